@@ -164,15 +164,15 @@ func official(t *testing.T) string {
 
 func TestAnOfficialOllamaCanLeadWithTheLlamaServerOfARelease(t *testing.T) {
 	ollama, folder, loan := official(t), t.TempDir(), lentMemory(t)
-	if _, err := lend.Leader(t.Context(), ollama, folder, loan); err == nil || !strings.Contains(err.Error(), "RPC not supported in this build") {
+	if _, _, err := lend.Leader(t.Context(), ollama, folder, loan); err == nil || !strings.Contains(err.Error(), "RPC not supported in this build") {
 		t.Errorf("without a release: %v", err)
 	}
 	t.Setenv("PATH", filepath.Dir(llamaServer(t))+":"+os.Getenv("PATH"))
-	command, err := lend.Leader(t.Context(), ollama, folder, loan)
+	command, _, err := lend.Leader(t.Context(), ollama, folder, loan)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if same, err := lend.Leader(t.Context(), newest(t), folder, loan); err != nil || same != newest(t) {
+	if same, _, err := lend.Leader(t.Context(), newest(t), folder, loan); err != nil || same != newest(t) {
 		t.Errorf("an Ollama that can lead was replaced by %s: %v", same, err)
 	}
 	say := func(url string) string {

@@ -200,8 +200,10 @@ func TestAPulledModelThatFitsNowhereAnswersOverTwoThreeOrFourMachines(t *testing
 				return n.Lends != nil && n.Lends.Total == int64(lends)
 			})
 		}
-		if i > 0 { // the running plan stays until it loses a part
-			_ = syscall.Kill(processes(t, c.parts(t)[0], "lent/*.json")[0], syscall.SIGKILL)
+		for _, m := range c.parts(t) { // the running plan stays until it loses a part
+			for _, pid := range processes(t, m, "lent/*.json") {
+				_ = syscall.Kill(pid, syscall.SIGKILL)
+			}
 		}
 		var text, problem string
 		eventually(t, time.Minute, "the model answers over the next number of machines", func() bool {

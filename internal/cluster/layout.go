@@ -7,6 +7,8 @@ type Layout struct {
 	Rest Layer
 	// Width is how many numbers one layer passes on to the next for each token, and Vocabulary how many tokens the model knows.
 	Width, Vocabulary int
+	// Context is how many tokens of context the model's Modelfile asks for; 0 if it does not say.
+	Context int
 }
 
 // Layer is the size of a part of a model, in bytes.

@@ -11,21 +11,21 @@ import (
 	"time"
 )
 
-// Leader returns the path of an Ollama whose llama-server can use the loans with these addresses, separated by commas. Ollama's own llama-server cannot, but
+// Leader returns the path of an Ollama whose llama-server can use the loans with these addresses, separated by commas, and the graphics card that it can use, too. Ollama's own llama-server cannot, but
 // that of llama.cpp's releases can. An Ollama looks for it only beside its own binary. So Leader puts a copy of the Ollama into the folder, with a link to the
 // other llama-server's folder, if necessary.
-func Leader(ctx context.Context, ollama, folder, loans string) (string, error) {
+func Leader(ctx context.Context, ollama, folder, loans string) (command string, card Card, err error) {
 	binary, err := exec.LookPath(ollama)
 	if err == nil {
 		binary, err = filepath.EvalSymlinks(binary)
 	}
 	if err != nil {
-		return "", fmt.Errorf("find Ollama: %w", err)
+		return "", card, fmt.Errorf("find Ollama: %w", err)
 	}
 	failure := errors.New("there is none")
 	for _, own := range besideOllama(binary, "llama-server") {
-		if failure = canBorrow(ctx, own, loans); failure == nil {
-			return ollama, nil
+		if card, failure = canBorrow(ctx, own, loans); failure == nil {
+			return ollama, card, nil
 		}
 	}
 	others := []string{"llama-server"} // on the PATH
@@ -37,11 +37,12 @@ func Leader(ctx context.Context, ollama, folder, loans string) (string, error) {
 		if err != nil {
 			continue
 		}
-		if failure = canBorrow(ctx, server, loans); failure == nil {
-			return copyOllama(binary, server, folder)
+		if card, failure = canBorrow(ctx, server, loans); failure == nil {
+			command, err = copyOllama(binary, server, folder)
+			return command, card, err
 		}
 	}
-	return "", fmt.Errorf("no llama-server of this machine can use the memory of other machines (%w): install the same release of llama.cpp here as there, into a folder on the PATH of OllamaMax", failure)
+	return "", card, fmt.Errorf("no llama-server of this machine can use the memory of other machines (%w): install the same release of llama.cpp here as there, into a folder on the PATH of OllamaMax", failure)
 }
 
 // besideOllama returns where an Ollama looks for one of its programs.
@@ -54,18 +55,19 @@ func besideOllama(binary, program string) (paths []string) {
 	return paths
 }
 
-// canBorrow returns why a llama-server cannot use loans: it lacks the library for that, or another version of llama.cpp is at the other end.
-func canBorrow(ctx context.Context, server, loans string) error {
+// canBorrow returns why a llama-server cannot use loans: it lacks the library for that, or another version of llama.cpp is at the other end. It also returns its
+// largest graphics card.
+func canBorrow(ctx context.Context, server, loans string) (Card, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxWaiting)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, server, "--version") // connects to the loans
+	cmd := exec.CommandContext(ctx, server, "--list-devices") // connects to the loans
 	cmd.Env = append(cmd.Environ(), "LLAMA_ARG_RPC="+loans, "GGML_NO_BACKTRACE=1")
 	said, err := cmd.CombinedOutput()
 	if err == nil {
-		return nil
+		return largestCard(string(said)), nil
 	}
 	lines := strings.Split(strings.TrimSpace(string(said)), "\n")
-	return fmt.Errorf("%w: %.200s", err, lines[len(lines)-1])
+	return Card{}, fmt.Errorf("%w: %.200s", err, lines[len(lines)-1])
 }
 
 // copyOllama makes folder/bin/ollama, unless it is there already, and folder/lib/ollama, a link to the folder of the llama-server.

@@ -90,6 +90,7 @@ type Lender struct {
 	mu      sync.Mutex
 	loans   map[string]*loan // by group
 	version string           // of the program; "" while it is missing
+	room    int64            // free memory of this machine that no loan will take, rounded down; 0 means unknown
 }
 
 // loan is memory that another node uses.
@@ -144,6 +145,9 @@ func (l *Lender) Lends() *cluster.Lends {
 	free := total
 	for _, loan := range l.loans {
 		free -= loan.bytes
+	}
+	if l.room > 0 {
+		free = min(free, l.room) // the owner's programs may have taken what he lends
 	}
 	if l.version == "" || l.deps.Closed() != "" {
 		free = 0

@@ -23,6 +23,11 @@ import (
 
 // TestMain lets the test's program be a ggml-rpc-server, which answers with what it hears.
 func TestMain(m *testing.M) {
+	if len(os.Args) == 3 && os.Args[1] == "--device" {
+		fmt.Println("error: unknown device: ?\navailable devices:\n  BLAS: OpenBLAS (0 MiB, 0 MiB free)\n  CUDA0: NVIDIA GeForce RTX 3060 (Ti) (8192 MiB, 2000 MiB free)")
+		fmt.Println("  CUDA1: NVIDIA GeForce RTX 3060 (8192 MiB, 7000 MiB free)\n  CPU: AMD EPYC (24105 MiB, 24105 MiB free)")
+		os.Exit(1)
+	}
 	if len(os.Args) >= 7 && os.Args[1] == "--host" {
 		if os.Args[len(os.Args)-1] == "--cache" {
 			_ = os.WriteFile(filepath.Join(os.Getenv("LLAMA_CACHE"), "layer"), nil, 0o600)
@@ -46,6 +51,7 @@ type machine struct {
 	*Lender
 	dir    string
 	memory atomic.Int64
+	free   atomic.Int64
 	leads  atomic.Value // the id of the node that leads each group
 	closed atomic.Value
 	stop   func()
@@ -56,6 +62,7 @@ func lender(t *testing.T, m *mesh.Memory) *machine {
 	t.Helper()
 	l := &machine{dir: t.TempDir()}
 	l.memory.Store(10e9)
+	l.free.Store(20e9)
 	l.leads.Store(cluster.NodeID("studio"))
 	l.closed.Store("")
 	program, err := os.Executable()
@@ -64,7 +71,7 @@ func lender(t *testing.T, m *mesh.Memory) *machine {
 	}
 	l.Lender = New(Deps{
 		Log: slog.New(slog.DiscardHandler), Mesh: node(t, m, "mini"), DataDir: l.dir, Environ: os.Environ(), Program: func() string { return program },
-		Memory: l.memory.Load, Free: func(context.Context) int64 { return 8e9 }, Room: func(bytes int64) bool { return bytes < 5e9 }, Changed: func() {},
+		Memory: l.memory.Load, Free: func(context.Context) int64 { return l.free.Load() }, Room: func(bytes int64) bool { return bytes < 5e9 }, Changed: func() {},
 		Leads: func(id cluster.NodeID, _ string) error {
 			if id != l.leads.Load() {
 				return cluster.Explained(cluster.ErrNotAllowed, "only the machine that leads the model may use this memory")
@@ -192,6 +199,7 @@ func TestNobodyGetsMoreMemoryThanThereIs(t *testing.T) {
 	m := mesh.NewMemory()
 	mini, studio := lender(t, m), node(t, m, "studio")
 	borrow(t, studio, "big", 3e9)
+	mini.free.Store(8e9)
 	refused := func(bytes int64, want string) {
 		t.Helper()
 		if _, err := Borrow(t.Context(), studio, "mini", "second", bytes); err == nil || !strings.Contains(err.Error(), want) {
@@ -209,6 +217,16 @@ func TestNobodyGetsMoreMemoryThanThereIs(t *testing.T) {
 	refused(1e9, "engine.lend")
 }
 
+func TestALenderOffersOnlyWhatItsOwnerHasLeftFree(t *testing.T) {
+	m := mesh.NewMemory()
+	mini, studio := lender(t, m), node(t, m, "studio")
+	mini.free.Store(3e9)
+	until(t, "it offers less", func() bool { free := mini.Lends().Free; return free > 2.7e9 && free <= 3e9 })
+	borrow(t, studio, "big", mini.Lends().Free)
+	mini.free.Store(20e9)
+	until(t, "it offers all again", func() bool { return mini.Lends().Free > 7e9 })
+}
+
 func TestAnOwnerGetsTheMemoryBack(t *testing.T) {
 	m := mesh.NewMemory()
 	mini, studio := lender(t, m), node(t, m, "studio")
@@ -217,6 +235,18 @@ func TestAnOwnerGetsTheMemoryBack(t *testing.T) {
 	<-loan.Lost
 	if err := loan.Err(); !strings.Contains(err.Error(), "asked for 3.0 GB") {
 		t.Error(err)
+	}
+}
+
+func TestALoanIsOnOneGraphicsCardOrOnTheProcessor(t *testing.T) {
+	program, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for bytes, want := range map[int64]string{1e9: "CUDA1", 7e9: "CUDA1", 8e9: "CPU"} {
+		if got := device(t.Context(), program, bytes); got != want {
+			t.Errorf("%d bytes are on %q, want %q", bytes, got, want)
+		}
 	}
 }
 

@@ -69,6 +69,7 @@ func (l *Lender) startOnce(ctx context.Context, loan *loan) (*process.Process, e
 	if program == "" {
 		return nil, errors.New("ggml-rpc-server is missing on this machine")
 	}
+	device := device(ctx, program, loan.bytes)
 	addr, err := process.FreeAddr()
 	if err != nil {
 		return nil, err
@@ -82,6 +83,9 @@ func (l *Lender) startOnce(ctx context.Context, loan *loan) (*process.Process, e
 		return nil, err
 	}
 	cmd := exec.Command(program, "--host", host, "--port", port, "--threads", l.threads(ctx))
+	if device != "" {
+		cmd.Args = append(cmd.Args, "--device", device)
+	}
 	// Without this, threads wait in busy loops. Beside an engine that also computes, that is many times slower.
 	cmd.Env = append(slices.Clone(l.deps.Environ), "OMP_WAIT_POLICY=passive")
 	if loan.bytes > 0 && l.deps.Room != nil && l.deps.Room(loan.bytes) && os.MkdirAll(weights, 0o700) == nil { // without a folder, it only takes longer
@@ -106,6 +110,40 @@ func (l *Lender) startOnce(ctx context.Context, loan *loan) (*process.Process, e
 	defer l.mu.Unlock()
 	loan.addr, loan.pid = addr, server.PID
 	return server, nil
+}
+
+// device returns the one device that computes for a loan: the graphics card with the most free memory if the loan fits there, or else the processor. Without
+// a choice, ggml-rpc-server uses all graphics cards and nothing else. The lead would take each card for another machine, and a smaller card would fail to load.
+func device(ctx context.Context, program string, bytes int64) string {
+	ctx, cancel := context.WithTimeout(ctx, maxWaiting)
+	defer cancel()
+	said, _ := exec.CommandContext(ctx, program, "--device", "?").CombinedOutput() // it lists its devices, and fails
+	if card := largestCard(string(said)); card.Free >= max(bytes, 1) {
+		return card.Name
+	}
+	if strings.Contains(string(said), "  CPU: ") {
+		return "CPU"
+	}
+	return ""
+}
+
+// Card is a graphics card.
+type Card struct {
+	Name string // as llama.cpp's programs call it; "": there is none
+	Free int64  // bytes of memory
+}
+
+// largestCard returns the card with the most free memory from a list of devices that a program of llama.cpp has written.
+func largestCard(list string) (largest Card) {
+	for line := range strings.Lines(list) { // such as "  CUDA0: NVIDIA GeForce RTX 3060 (12035 MiB, 11200 MiB free)"
+		name, about, _ := strings.Cut(strings.TrimSpace(line), ": ")
+		var total, free int64
+		_, err := fmt.Sscanf(about[strings.LastIndex(about, "(")+1:], "%d MiB, %d MiB free)", &total, &free)
+		if err == nil && name != "CPU" && !strings.HasPrefix(name, "RPC") && free<<20 > largest.Free {
+			largest = Card{name, free << 20}
+		}
+	}
+	return largest
 }
 
 // weights returns the folder where the servers of a group keep weights.
@@ -201,6 +239,7 @@ func (l *Lender) watch(ctx context.Context) {
 			return
 		case <-ticker.C:
 			l.check()
+			l.measure(ctx)
 		}
 	}
 }
@@ -244,6 +283,31 @@ func (l *Lender) check() {
 	}
 	if total := l.deps.Memory(); float64(used) > tolerance*float64(total) {
 		worst.end(fmt.Errorf("it uses %s and asked for %s, and this machine lends %s in all", gigabytes(worst.used), gigabytes(worst.bytes), gigabytes(total)))
+	}
+}
+
+// roomUnit keeps small changes from being told to all nodes.
+const roomUnit = 256 << 20
+
+// measure notes how much memory this machine has for new loans.
+func (l *Lender) measure(ctx context.Context) {
+	if l.deps.Memory() == 0 {
+		return
+	}
+	room := l.deps.Free(ctx)
+	if room == 0 {
+		return
+	}
+	l.mu.Lock()
+	for _, loan := range l.loans {
+		room -= max(loan.bytes-loan.used, 0)
+	}
+	room = max(room/roomUnit*roomUnit, 1)
+	changed := l.room != room
+	l.room = room
+	l.mu.Unlock()
+	if changed {
+		l.deps.Changed()
 	}
 }
 

@@ -119,6 +119,7 @@ func (m *Models) LoadOn(ctx context.Context, id cluster.NodeID, name string) err
 func (m *Models) load(ctx context.Context, id cluster.NodeID, name string, keep any, request map[string]any) error {
 	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
+	ctx = cluster.WithRequest(ctx, &cluster.Request{Model: name}) // a split model has an engine of its own
 	request["model"], request["keep_alive"] = name, keep
 	err := m.tellEngine(ctx, id, "/api/generate", request)
 	if err != nil && ctx.Err() == nil { // a model for embeddings does not generate

@@ -49,7 +49,7 @@ func (n *Node) openModels() (err error) {
 		RemoveOn: func(ctx context.Context, id cluster.NodeID, name string) error {
 			return n.plan.Do(ctx, plan.Step{Action: placement.Action{Kind: placement.Remove, Node: id, Name: name}}, nil)
 		},
-		Engine: n.engine.Own(), ModelsDir: n.engine.ModelsDir(), OwnFolder: n.cfg.Engine.Command != "", Files: n.engineFiles(),
+		Engine: n.split.Own(n.engine.Own()), ModelsDir: n.engine.ModelsDir(), OwnFolder: n.cfg.Engine.Command != "", Files: n.engineFiles(),
 		EngineModels: func() ([]cluster.Model, bool) {
 			s := n.engine.Status()
 			return s.Models, s.Engine.Kind == cluster.Ollama && s.Engine.Condition == cluster.EngineReady

@@ -95,7 +95,7 @@ func (n *Node) keepAvailable(ctx context.Context) {
 		}
 		once, cancel := context.WithTimeout(ctx, availableTimeout)
 		defer cancel()
-		why := watch.Look(once, time.Now(), n.busy() > 0)
+		why := watch.Look(once, time.Now(), n.busy() > 0 || !n.lender.Idle())
 		if why != last {
 			last = why
 			n.unavailable.Store(&why)

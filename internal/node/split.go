@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -35,7 +36,7 @@ func (n *Node) newSplit() *split.Runner {
 func (n *Node) busy() int { return n.engine.Busy() + n.split.Busy() }
 
 // splitEngine returns an engine for a split model. It reads the models of the usual engine.
-func (n *Node) splitEngine(ctx context.Context, folder string, env map[string]string) (split.Engine, error) {
+func (n *Node) splitEngine(ctx context.Context, folder, loans string, environment func(card string, free int64) map[string]string) (split.Engine, error) {
 	cfg := n.cfg.Engine
 	if cfg.Kind != "" && cfg.Kind != cluster.Ollama {
 		return nil, errors.New("only an Ollama can lead a model that is spread over machines")
@@ -45,7 +46,7 @@ func (n *Node) splitEngine(ctx context.Context, folder string, env map[string]st
 		return nil, errors.New("the folder of the Ollama's models is not known, or cannot be read: set engine.models_dir")
 	}
 	all := filepath.Join(n.cfg.Node.DataDir, splitDir)
-	command, err := lend.Leader(ctx, cmp.Or(cfg.Command, "ollama"), all, env["LLAMA_ARG_RPC"])
+	command, card, err := lend.Leader(ctx, cmp.Or(cfg.Command, "ollama"), all, loans)
 	if err != nil {
 		return nil, err
 	}
@@ -53,8 +54,11 @@ func (n *Node) splitEngine(ctx context.Context, folder string, env map[string]st
 	if err := os.MkdirAll(own, 0o700); err != nil {
 		return nil, err
 	}
+	env := environment(card.Name, card.Free)
 	for key, value := range cfg.Env {
-		env[key] = value
+		if _, planned := env[key]; !planned {
+			env[key] = value
+		}
 	}
 	return engine.New(engine.Config{Kind: cluster.Ollama, Command: command, ModelsDir: dir, Env: env}, engine.Deps{
 		Log: n.log, DataDir: own, Environ: os.Environ(), Changed: n.touch, Hidden: passing,
@@ -86,12 +90,23 @@ func (n *Node) planSplit(ctx context.Context, m cluster.Model, had map[cluster.N
 	}
 	machines := n.splitMachines(ctx, had, without)
 	n.meter.Fill(ctx, n.View(), machines)
-	plan, err := split.Choose(split.Input{Model: m.Name, Layout: layout, Lead: n.id, Machines: machines})
+	window, answers := cmp.Or(layout.Context, n.engineNumber("OLLAMA_CONTEXT_LENGTH"), split.DefaultContext), max(1, n.engineNumber("OLLAMA_NUM_PARALLEL"))
+	plan, err := split.Choose(split.Input{Model: m.Name, Layout: layout, Context: window * answers, Lead: n.id, Machines: machines})
+	plan.Context = window              // of each answer
 	if errors.Is(err, split.ErrSlow) { // better than nothing: somebody wants the model, or a machine is lost
 		plan.Text += fmt.Sprint("; ", split.ErrSlow)
 		err = nil
 	}
 	return plan, err
+}
+
+// engineNumber returns a number from the environment of this node's Ollama, or 0.
+func (n *Node) engineNumber(variable string) int {
+	number, err := strconv.Atoi(cmp.Or(n.cfg.Engine.Env[variable], os.Getenv(variable)))
+	if err != nil {
+		return 0
+	}
+	return max(number, 0)
 }
 
 // awaitPlan waits until the lead of a split model has told how it runs the model, but not while it still fetches the files.
@@ -117,12 +132,12 @@ func (n *Node) splitMachines(ctx context.Context, had map[cluster.NodeID]int64, 
 		if node.Condition == cluster.Dead || node.State != cluster.Active || node.Leaving {
 			continue
 		}
-		m := split.Machine{ID: node.ID, Name: node.Name, Free: node.Memory.Free}
-		if free := freeMemory(ctx); node.ID == n.id && free > 0 { // this model may just have left it
-			m.Free = min(free, node.Memory.Total)
-		}
-		m.Free -= node.Memory.Total / 20 // which the machine keeps for itself
-		if node.Lends != nil && node.ID != n.id && !slices.Contains(without, node.ID) {
+		m := split.Machine{ID: node.ID, Name: node.Name}
+		if node.ID == n.id {
+			now := n.machine.Space(ctx) // the View may be half a minute old, and count an engine that has just ended
+			now.Memory.Free -= now.Memory.Total / 20
+			m.Free = n.counted(now).Memory.Free
+		} else if node.Lends != nil && node.Unavailable == "" && !slices.Contains(without, node.ID) {
 			m.Lent = min(node.Lends.Free+had[node.ID], node.Lends.Total)
 		}
 		machines = append(machines, m)

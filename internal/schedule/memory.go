@@ -137,8 +137,11 @@ func (n *nodeState) applyView(v *cluster.View, shown *cluster.Node, now time.Tim
 	}
 }
 
-// memoryOf estimates the bytes that a model takes in memory.
+// memoryOf estimates the bytes that a model takes in memory. A model that several machines run together has an engine of its own, which evicts no other model.
 func memoryOf(m cluster.Model, context int) int64 {
+	if m.Spread != "" {
+		return 0
+	}
 	return cmp.Or(m.Footprint.Memory(cmp.Or(context, 4096)), m.Size)
 }
 
@@ -151,7 +154,7 @@ func (n *nodeState) victims(p *pair, now time.Time) (victims []*pair, sure bool)
 	free := n.memoryLimit - p.size
 	var loaded []*pair
 	for _, other := range n.pairs {
-		if other.isLoaded(now) {
+		if other.isLoaded(now) && other.size > 0 {
 			loaded = append(loaded, other)
 			free -= other.size
 		}

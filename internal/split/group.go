@@ -19,10 +19,14 @@ import (
 )
 
 const (
-	defaultContext = 4096             // tokens
-	borrowTimeout  = 10 * time.Second // of one lender
-	planAgain      = 2 * time.Second  // after a plan that failed
-	maxCrashes     = 3                // of an engine; then requests do not wait for it
+	borrowTimeout = 75 * time.Second // of one lender that is alive: a slow disk or a graphics card may have to wake up
+	unloadTimeout = 10 * time.Second
+	planFresh     = 10 * time.Second // then a request needs a new plan
+	failureFresh  = 2 * time.Second  // then a request has a failed plan made anew
+	planEvery     = time.Minute      // without requests, so that lists are right
+	restAfter     = time.Minute      // without the model in memory; then the lenders get theirs back
+	cardReserve   = 1 << 30          // bytes of the lead's graphics card, for what is no layer
+	maxCrashes    = 3                // of an engine; then requests do not wait for it
 )
 
 // group is one split model and its engine.
@@ -34,21 +38,25 @@ type group struct {
 	end   context.CancelFunc
 	done  chan struct{}
 
+	asked chan struct{} // signalled when a request comes
+
 	mu      sync.Mutex
 	now     state
 	changed chan struct{} // closed when now has changed
+	waiting int           // requests that the engine has not begun to answer
 }
 
-// state is an engine that runs, or why there is none. Neither means that one is being started.
+// state is an engine that runs, or why there is none. Neither means that a request starts one.
 type state struct {
 	engine Engine
-	window int    // tokens of context
+	loaded bool   // requests may go to the engine
 	text   string // how it runs, for people
 	err    error
+	at     time.Time // of err
 }
 
 func newGroup(ctx context.Context, deps Deps, key string, m cluster.Model) *group {
-	g := &group{deps: deps, key: key, model: m, done: make(chan struct{}), changed: make(chan struct{})}
+	g := &group{deps: deps, key: key, model: m, done: make(chan struct{}), changed: make(chan struct{}), asked: make(chan struct{}, 1)}
 	g.ctx, g.end = context.WithCancel(ctx)
 	return g
 }
@@ -82,23 +90,74 @@ func (g *group) engine() Engine {
 	return now.engine
 }
 
-// run plans, borrows and runs the engine again and again, until the group's context ends.
+// await waits a while for a request. It returns false if none has come.
+func (g *group) await() bool {
+	ctx, cancel := context.WithTimeout(g.ctx, planEvery)
+	defer cancel()
+	for {
+		g.mu.Lock()
+		waiting := g.waiting
+		g.mu.Unlock()
+		if waiting > 0 {
+			return true
+		}
+		select {
+		case <-ctx.Done():
+			return false
+		case <-g.asked:
+		}
+	}
+}
+
+// expect changes the number of requests that wait.
+func (g *group) expect(more int) {
+	g.mu.Lock()
+	g.waiting += more
+	g.mu.Unlock()
+	select {
+	case g.asked <- struct{}{}:
+	default:
+	}
+}
+
+// rest takes the engine away from later requests. It returns false if one has just come.
+func (g *group) rest() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.waiting > 0 {
+		return false
+	}
+	g.now.engine = nil
+	return true
+}
+
+// run plans again and again, until the group's context ends. It borrows memory and runs the engine only while somebody uses the model.
 func (g *group) run() {
 	defer close(g.done)
 	defer g.set(state{err: errors.New("the model has just moved: ask again")})
 	g.unload()
 	var without []cluster.NodeID // lenders that have failed since the last plan that worked
 	var failure error            // the last one's
+	problem := ""                // of the last start, for people
 	had := map[cluster.NodeID]int64{}
 	for g.ctx.Err() == nil {
 		plan, err := g.deps.Plan(g.ctx, g.model, had, without)
 		clear(had)
 		if err == nil {
+			g.set(state{text: plan.Text + problem})
+			if planned := time.Now(); !g.await() || time.Since(planned) > planFresh {
+				without, failure = nil, nil // they may be back
+				continue
+			}
 			for _, p := range plan.Parts {
 				had[p.Lender] = p.Bytes
 			}
 			var lost *lostError
-			if err = g.runPlan(plan); errors.As(err, &lost) {
+			err, problem = g.runPlan(plan), ""
+			if err != nil {
+				problem = "; the last problem: " + err.Error()
+			}
+			if errors.As(err, &lost) {
 				if lost.ran {
 					without = nil
 				}
@@ -114,11 +173,12 @@ func (g *group) run() {
 		}
 		if now, _ := g.state(); now.err == nil || now.err.Error() != err.Error() {
 			g.deps.Log.Warn("a split model cannot run now", "model", g.model.Name, "why", err)
-			g.set(state{err: err})
 		}
+		g.set(state{err: err, at: time.Now()})
 		select {
 		case <-g.ctx.Done():
-		case <-time.After(planAgain):
+		case <-time.After(failureFresh):
+			g.await()
 		}
 	}
 }
@@ -128,29 +188,59 @@ func (g *group) unload() {
 	if _, loaded := g.deps.View().SelfNode().LoadedModel(g.key); !loaded {
 		return
 	}
-	ctx, cancel := context.WithTimeout(g.ctx, borrowTimeout)
+	ctx, cancel := context.WithTimeout(g.ctx, unloadTimeout)
 	defer cancel()
-	body, err := json.Marshal(map[string]any{"model": g.model.Name, "keep_alive": 0})
-	var r *http.Request
-	if err == nil {
-		r, err = http.NewRequestWithContext(ctx, http.MethodPost, "http://engine/api/generate", bytes.NewReader(body))
-	}
-	var resp *http.Response
-	if err == nil {
-		resp, err = g.deps.Usual.RoundTrip(r)
-	}
-	if err != nil {
+	if err := g.tell(ctx, g.deps.Usual, map[string]any{"model": g.model.Name, "keep_alive": 0}); err != nil {
 		g.deps.Log.Warn("cannot unload a model that is to be spread over machines", "model", g.model.Name, "err", err)
-		return
 	}
-	resp.Body.Close()
+}
+
+// load loads the model, and then lets the requests go to the engine. If the first request loaded it, the load would end with its client's patience, and the
+// next request would begin it again.
+func (g *group) load(ctx context.Context, e Engine, text string) {
+	for !answers(e) && e.Crashes() < maxCrashes {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(lookEvery):
+		}
+	}
+	if err := g.tell(ctx, e, map[string]any{"model": g.model.Name}); err != nil && ctx.Err() == nil { // the next request tries it, too, and gets the reason
+		g.deps.Log.Warn("cannot load a split model", "model", g.model.Name, "err", err)
+	}
+	if now, _ := g.state(); ctx.Err() == nil && now.engine == e {
+		now.loaded, now.text = true, text
+		g.set(now)
+	}
+}
+
+func answers(e Engine) bool {
+	return slices.Contains([]cluster.EngineCondition{cluster.EngineReady, cluster.EngineSilent}, e.Status().Engine.Condition)
+}
+
+// tell sends a request without a prompt to an engine.
+func (g *group) tell(ctx context.Context, engine http.RoundTripper, request map[string]any) error {
+	body, err := json.Marshal(request)
+	if err != nil {
+		return err
+	}
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://engine/api/generate", bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	resp, err := engine.RoundTrip(r)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(io.Discard, resp.Body)
+	return errors.Join(err, resp.Body.Close())
 }
 
 // lostError says which lender a plan has lost.
 type lostError struct {
 	lender cluster.NodeID
 	text   string
-	ran    bool // the engine had started
+	ran    bool // the model had been loaded
 }
 
 func (e *lostError) Error() string { return e.text }
@@ -165,15 +255,18 @@ func (g *group) runPlan(plan Plan) error {
 		}
 	}()
 	for _, p := range plan.Parts {
-		ctx, cancel := context.WithTimeout(g.ctx, borrowTimeout)
-		loan, err := g.deps.Borrow(ctx, p.Lender, g.key, p.Bytes)
-		cancel()
+		loan, err := g.borrow(p)
 		if err != nil {
 			return &lostError{lender: p.Lender, text: fmt.Sprintf("%s does not lend its memory: %v", g.nameOf(p.Lender), err)}
 		}
 		loans = append(loans, loan)
 	}
-	e, err := g.deps.Start(g.ctx, g.folder(), environment(plan, loans))
+	var addrs []string
+	for _, l := range loans {
+		addrs = append(addrs, l.Addr)
+	}
+	lent := strings.Join(addrs, ",")
+	e, err := g.deps.Start(g.ctx, g.folder(), lent, func(card string, free int64) map[string]string { return environment(plan, lent, card, free) })
 	if err != nil {
 		return err
 	}
@@ -182,12 +275,15 @@ func (g *group) runPlan(plan Plan) error {
 	ended := make(chan error, 1)
 	go func() { ended <- e.Run(ctx) }()
 	g.deps.Log.Info("a model is spread over machines", "model", g.model.Name, "plan", plan.Text)
-	g.set(state{engine: e, window: cmp.Or(plan.Context, defaultContext), text: plan.Text})
+	g.set(state{engine: e, text: plan.Text + "; it is being loaded"})
+	loading := make(chan struct{})
+	go func() { defer close(loading); g.load(ctx, e, plan.Text) }()
 	lost := g.watch(ctx, plan, loans, e)
 	if lost != nil {
 		g.set(state{text: "starts again: " + lost.text})
 	}
 	stop()
+	<-loading
 	if err := <-ended; err != nil || lost == nil {
 		return err
 	}
@@ -195,22 +291,44 @@ func (g *group) runPlan(plan Plan) error {
 	return lost
 }
 
-// environment returns what makes an Ollama, and the llama-server that it starts, use the parts. Both take each part for a graphics card.
-func environment(plan Plan, loans []Loan) map[string]string {
-	var addrs, devices, layers []string
-	lent := 0
-	for i, l := range loans {
-		n := plan.Parts[i].Layers
-		lent += n
-		if i == len(loans)-1 {
-			n++ // the output layer, which LLAMA_ARG_OVERRIDE_TENSOR keeps here
+// borrow borrows the memory for a part. It waits long for a slow lender, but not for a dead one.
+func (g *group) borrow(p Part) (Loan, error) {
+	ctx, cancel := context.WithTimeout(g.ctx, borrowTimeout)
+	defer cancel()
+	go func() {
+		for n := g.deps.View().Node(p.Lender); ctx.Err() == nil && n != nil && n.Condition != cluster.Dead; n = g.deps.View().Node(p.Lender) {
+			select {
+			case <-ctx.Done():
+			case <-time.After(lookEvery):
+			}
 		}
-		addrs, devices, layers = append(addrs, l.Addr), append(devices, "RPC"+strconv.Itoa(i)), append(layers, strconv.Itoa(n))
+		cancel()
+	}()
+	return g.deps.Borrow(ctx, p.Lender, g.key, p.Bytes)
+}
+
+// environment returns what makes an Ollama, and the llama-server that it starts, use the parts. Both take each part for a graphics card. This machine's own card
+// gets as many of the lead's layers as fit, and the processor the others.
+func environment(plan Plan, loans, card string, free int64) map[string]string {
+	var devices, layers []string
+	sum := 0
+	add := func(device string, n int) {
+		sum += n
+		devices, layers = append(devices, device), append(layers, strconv.Itoa(n))
+	}
+	if n := min(int64(plan.LeadLayers), (free-cardReserve)/max(plan.LeadLayer, 1)); card != "" && n > 0 {
+		add(card, int(n))
+	}
+	for i, p := range plan.Parts {
+		if i == len(plan.Parts)-1 {
+			p.Layers++ // the output layer, which LLAMA_ARG_OVERRIDE_TENSOR keeps here
+		}
+		add("RPC"+strconv.Itoa(i), p.Layers)
 	}
 	return map[string]string{
-		"LLAMA_ARG_RPC":                strings.Join(addrs, ","),
-		"LLAMA_ARG_DEVICE":             strings.Join(devices, ","), // no graphics card of this machine, which would shift the split
-		"LLAMA_ARG_N_GPU_LAYERS":       strconv.Itoa(lent + 1),
+		"LLAMA_ARG_RPC":                loans,
+		"LLAMA_ARG_DEVICE":             strings.Join(devices, ","), // no other card of this machine, which would shift the split
+		"LLAMA_ARG_N_GPU_LAYERS":       strconv.Itoa(sum),
 		"LLAMA_ARG_TENSOR_SPLIT":       strings.Join(layers, ","),
 		"LLAMA_ARG_OVERRIDE_TENSOR":    "^(output|token_embd)=CPU",                         // else 500 kB cross the network for each token
 		"LLAMA_ARG_FIT":                "off",                                              // the plan fits already
@@ -218,7 +336,7 @@ func environment(plan Plan, loans []Loan) map[string]string {
 		"LLAMA_ARG_N_GPU_LAYERS_DRAFT": "0",                                                // and a draft model
 		"OLLAMA_SCHED_SPREAD":          "1",                                                // else it uses one part only
 		"OLLAMA_FLASH_ATTENTION":       "1",                                                // as it does for a whole model; else the text differs
-		"OLLAMA_CONTEXT_LENGTH":        strconv.Itoa(cmp.Or(plan.Context, defaultContext)), // else it grows with the memory of all parts
+		"OLLAMA_CONTEXT_LENGTH":        strconv.Itoa(cmp.Or(plan.Context, DefaultContext)), // else it grows with the memory of all parts
 		"OLLAMA_LOAD_TIMEOUT":          "1h",                                               // the layers go over a network
 		"OLLAMA_NOPRUNE":               "1",                                                // another Ollama uses the same folder
 		"GGML_NO_BACKTRACE":            "1",                                                // a debugger would delay the end of llama-server
@@ -226,11 +344,13 @@ func environment(plan Plan, loans []Loan) map[string]string {
 	}
 }
 
-// watch returns the first part that is lost, or nil when the context ends. A lender that is being drained or stopped may first finish the running answers.
+// watch returns the first part that is lost, or nil when the context ends, or nobody has used the model for a while. A lender that is being drained or stopped, or that its owner
+// wants back, may first finish the running answers.
 func (g *group) watch(ctx context.Context, plan Plan, loans []Loan, e Engine) *lostError {
 	losses := make(chan *lostError, len(loans))
 	lost := func(p Part, why string) *lostError {
-		return &lostError{lender: p.Lender, text: g.nameOf(p.Lender) + ", which lent memory, " + why, ran: true}
+		now, _ := g.state()
+		return &lostError{lender: p.Lender, text: g.nameOf(p.Lender) + ", which lent memory, " + why, ran: now.loaded}
 	}
 	for i, l := range loans {
 		go func() {
@@ -243,6 +363,7 @@ func (g *group) watch(ctx context.Context, plan Plan, loans []Loan, e Engine) *l
 	}
 	ticker := time.NewTicker(lookEvery)
 	defer ticker.Stop()
+	used := time.Now()
 	for {
 		select {
 		case <-ctx.Done():
@@ -260,7 +381,14 @@ func (g *group) watch(ctx context.Context, plan Plan, loans []Loan, e Engine) *l
 				return lost(p, "is "+n.Unreachable(time.Now()))
 			case (n.State != cluster.Active || n.Leaving) && e.Idle():
 				return lost(p, "is being drained or stopped")
+			case n.Unavailable != "" && e.Idle():
+				return lost(p, "is kept by its owner: "+n.Unavailable)
 			}
+		}
+		if now, _ := g.state(); !now.loaded || !e.Idle() || answers(e) && len(e.Status().Loaded) > 0 {
+			used = time.Now()
+		} else if time.Since(used) >= restAfter && g.rest() {
+			return nil
 		}
 	}
 }
@@ -284,13 +412,15 @@ func (g *group) folder() string {
 
 // roundTrip sends a request to the engine as soon as there is one.
 func (g *group) roundTrip(r *http.Request) (*http.Response, error) {
+	g.expect(1)
+	defer g.expect(-1)
 	for {
 		now, changed := g.state()
 		switch {
-		case now.err != nil:
+		case now.err != nil && (time.Since(now.at) <= failureFresh || g.ctx.Err() != nil):
 			return refusal(r, now.err.Error()), nil
-		case now.engine != nil && slices.Contains([]cluster.EngineCondition{cluster.EngineReady, cluster.EngineSilent}, now.engine.Status().Engine.Condition):
-			if err := keepPlan(r, now.window); err != nil {
+		case now.engine != nil && now.loaded && answers(now.engine):
+			if err := keepPlan(r); err != nil {
 				return nil, err
 			}
 			return now.engine.RoundTrip(r)

@@ -15,6 +15,8 @@ const (
 	meterProtocol = "measure/1"
 	// rememberFor is how long a measurement counts. A plan that replaces a lost machine should not have to wait for new ones.
 	rememberFor = time.Hour
+	// rememberSlow is the same for a connection that was too slow to measure. It may have been busy.
+	rememberSlow = 5 * time.Minute
 )
 
 // Meter finds out how fast machines and their connections are.
@@ -99,9 +101,8 @@ func (m *Meter) measure(ctx context.Context, id cluster.NodeID) measurement {
 		defer conn.Close()
 		found.link, found.speed, err = Measure(ctx, conn)
 		if errors.Is(err, context.DeadlineExceeded) {
-			return measurement{link: Link{RoundTrip: measureTimeout / roundTrips}} // at least
-		}
-		if err != nil {
+			found = measurement{link: Link{RoundTrip: measureTimeout / roundTrips}, at: found.at.Add(rememberSlow - rememberFor)} // at least
+		} else if err != nil {
 			return measurement{}
 		}
 	}

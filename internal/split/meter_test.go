@@ -59,8 +59,8 @@ func TestAMeterFillsInWhatPlansNeed(t *testing.T) {
 				t.Errorf("(-want +got)\n%s", diff)
 			}
 		}
-		if dials := host.dials.Load(); dials != 5 {
-			t.Errorf("%d connections: the node that has answered is asked again", dials)
+		if dials := host.dials.Load(); dials != 4 {
+			t.Errorf("%d connections: a node that has answered, or was too slow, is asked again", dials)
 		}
 	})
 }

@@ -10,33 +10,51 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// keepPlan removes the options from a prompt that would undo the plan: where layers go, and a context for which the parts have too little memory. The engine then
-// uses the planned ones.
-func keepPlan(r *http.Request, window int) error {
-	if r.Body == nil {
-		return nil
-	}
-	body, err := io.ReadAll(r.Body)
-	r.Body.Close()
-	if err != nil {
+// planned are the options for which an Ollama loads a model again. That would take long, and could undo the plan: where layers go, and how much memory they need.
+var planned = []string{"num_ctx", "num_batch", "num_gpu", "main_gpu", "use_mmap", "num_thread"}
+
+// keepPlan removes these options from a prompt. The engine then uses the planned ones.
+func keepPlan(r *http.Request) error {
+	body, err := readBody(r)
+	if err != nil || body == nil {
 		return err
 	}
 	if options := gjson.GetBytes(body, "options"); options.IsObject() && options.Index > 0 {
 		all := map[string]json.RawMessage{}
 		if err := json.Unmarshal([]byte(options.Raw), &all); err == nil { // else the engine refuses it
 			had := len(all)
-			delete(all, "num_gpu")
-			delete(all, "main_gpu")
-			if gjson.ParseBytes(all["num_ctx"]).Int() > int64(window) {
-				delete(all, "num_ctx")
+			for _, option := range planned {
+				delete(all, option)
 			}
 			if text, err := json.Marshal(all); err == nil && len(all) < had {
 				body = slices.Concat(body[:options.Index], text, body[options.Index+len(options.Raw):])
 			}
 		}
 	}
+	setBody(r, body)
+	return nil
+}
+
+// unloads reports whether a request only wants the model out of the memory, as `ollama stop` does.
+func unloads(r *http.Request) bool {
+	body, err := readBody(r)
+	keep := gjson.GetBytes(body, "keep_alive")
+	return err == nil && slices.Contains([]string{"0", "0s"}, keep.String()) && gjson.GetBytes(body, "prompt").Str == "" && !gjson.GetBytes(body, "messages.0").Exists()
+}
+
+// readBody returns the body of a request, which keeps it; nil if it has none.
+func readBody(r *http.Request) ([]byte, error) {
+	if r.Body == nil {
+		return nil, nil
+	}
+	body, err := io.ReadAll(r.Body)
+	r.Body.Close()
+	setBody(r, body)
+	return body, err
+}
+
+func setBody(r *http.Request, body []byte) {
 	r.ContentLength = int64(len(body))
 	r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
-	r.Body, err = r.GetBody()
-	return err
+	r.Body = io.NopCloser(bytes.NewReader(body))
 }

@@ -11,6 +11,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
+// DefaultContext is how many tokens of context a model has if nobody says otherwise, as in an Ollama without a graphics card.
+const DefaultContext = 4096
+
 const (
 	// readable is how many tokens a second people read: 240 words a minute, with 4 tokens for 3 words.
 	readable = 5
@@ -39,7 +42,7 @@ var ErrSlow = fmt.Errorf("slower than people read (%d tokens a second)", readabl
 type Input struct {
 	Model    string // its name, for people
 	Layout   cluster.Layout
-	Context  int            // tokens; 0 means 4096
+	Context  int            // tokens; 0 means DefaultContext
 	Lead     cluster.NodeID // the machine that has the model's files
 	Machines []Machine
 }
@@ -63,7 +66,8 @@ type Link struct {
 
 // Plan says which machine computes which layers of a model.
 type Plan struct {
-	LeadLayers int // the first ones; the lead also has Layout.Rest
+	LeadLayers int   // the first ones; the lead also has Layout.Rest
+	LeadLayer  int64 // bytes of memory for the largest of them
 	Parts      []Part
 	Context    int           // tokens
 	Speed      float64       // expected tokens a second, for one short chat
@@ -119,7 +123,7 @@ type stage struct {
 }
 
 func newSearch(in Input) *search {
-	in.Context = cmp.Or(in.Context, 4096)
+	in.Context = cmp.Or(in.Context, DefaultContext)
 	s := &search{Input: in, memory: []int64{0}, read: []int64{0}}
 	for i, l := range in.Layout.Layers {
 		s.memory = append(s.memory, s.memory[i]+s.size(l))
@@ -240,6 +244,9 @@ func (s *search) plan(last *stage) Plan {
 		end = begin
 	}
 	p.LeadLayers = end
+	for _, l := range s.Layout.Layers[:end] {
+		p.LeadLayer = max(p.LeadLayer, s.size(l))
+	}
 	slices.Reverse(p.Parts)
 	names = append(names, last.Name)
 	slices.Reverse(names)

@@ -1,7 +1,8 @@
 // Package split runs models that are larger than any machine of the cluster. One machine, the lead, has a model's files and computes its first layers. Other
 // machines lend memory for the rest.
 //
-// The Runner works on the lead. For each split model it plans who computes which layers, borrows the memory, and starts an Ollama for this model alone. If a part
+// The Runner works on the lead. For each split model it plans who computes which layers. When somebody asks for the model, it borrows the memory, and starts an
+// Ollama for this model alone. When that Ollama has unloaded the model, it ends, and the lenders get their memory back. If a part
 // is lost, the whole engine is useless: llama-server aborts, or waits for ever. So the Runner ends it, plans without that part, and starts another one. Requests
 // wait meanwhile, and the gateway continues the broken answers.
 //
@@ -33,8 +34,9 @@ type Deps struct {
 	Plan func(ctx context.Context, model cluster.Model, had map[cluster.NodeID]int64, without []cluster.NodeID) (Plan, error)
 	// Borrow has another node lend memory for a model of this node.
 	Borrow func(ctx context.Context, lender cluster.NodeID, model string, bytes int64) (Loan, error)
-	// Start returns an Ollama with more variables in its environment, whose own data is in a folder of this name. Its Run starts it.
-	Start func(ctx context.Context, folder string, env map[string]string) (Engine, error)
+	// Start returns an Ollama that can use the loans with these addresses, separated by commas. Its own data is in a folder of this name. Environment returns more
+	// variables for it, and needs the name of this machine's graphics card, or "", and the card's free bytes. The Engine's Run starts it.
+	Start func(ctx context.Context, folder, loans string, environment func(card string, free int64) map[string]string) (Engine, error)
 	// Usual carries the requests for all other models.
 	Usual http.RoundTripper
 	// Changed is called when Loaded or Busy may have changed. It must not block.
@@ -155,12 +157,15 @@ func (r *Runner) all() (groups []*group) {
 	return groups
 }
 
-// Loaded returns the split models in memory.
+// Loaded returns the split models in memory. Their VRAM is unknown: most of it is on other machines.
 func (r *Runner) Loaded() (loaded []cluster.Loaded) {
 	for _, g := range r.all() {
 		if e := g.engine(); e != nil {
 			loaded = append(loaded, e.Status().Loaded...)
 		}
+	}
+	for i := range loaded {
+		loaded[i].VRAM = 0
 	}
 	return loaded
 }
@@ -183,19 +188,36 @@ func (r *Runner) Idle() bool {
 // RoundTrip sends a request to the engine of its model, which its context names (cluster.RequestOf). For a split model, it waits while that engine is being
 // started. If the model cannot run now, the response is an error that says what is missing.
 func (r *Runner) RoundTrip(req *http.Request) (*http.Response, error) {
+	return r.roundTrip(req, r.deps.Usual)
+}
+
+// Own returns a transport for the node's own requests. It differs from the Runner only in what carries those for all other models.
+func (r *Runner) Own(usual http.RoundTripper) http.RoundTripper { return own{r, usual} }
+
+type own struct {
+	*Runner
+	usual http.RoundTripper
+}
+
+func (o own) RoundTrip(req *http.Request) (*http.Response, error) { return o.roundTrip(req, o.usual) }
+
+func (r *Runner) roundTrip(req *http.Request, usual http.RoundTripper) (*http.Response, error) {
 	prompt := cluster.RequestOf(req.Context())
 	if prompt == nil || req.URL.Path == "/api/show" {
-		return r.deps.Usual.RoundTrip(req)
+		return usual.RoundTrip(req)
 	}
 	for {
 		r.mu.Lock()
 		g := r.groups[prompt.Key()]
 		r.mu.Unlock()
+		if g != nil && g.engine() == nil && unloads(req) { // the usual engine answers it without loading the model
+			return usual.RoundTrip(req)
+		}
 		if g != nil {
 			return g.roundTrip(req)
 		}
 		if _, leads := r.leads(prompt.Key()); !leads {
-			return r.deps.Usual.RoundTrip(req)
+			return usual.RoundTrip(req)
 		}
 		select { // until Run has noticed
 		case <-req.Context().Done():

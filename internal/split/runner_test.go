@@ -26,9 +26,13 @@ const digest = "d1"
 // fakeEngine is an Ollama that answers each request with its lenders.
 type fakeEngine struct {
 	lenders string
+	env     map[string]string
 	ended   atomic.Bool
 	busy    atomic.Bool
-	body    atomic.Value // of the last request
+	body    atomic.Value  // of the last request
+	loads   time.Duration // how long it loads the model
+	loaded  atomic.Int32  // how often it has
+	empty   atomic.Bool   // it has unloaded the model
 }
 
 func (e *fakeEngine) Run(ctx context.Context) error {
@@ -43,12 +47,23 @@ func (e *fakeEngine) RoundTrip(r *http.Request) (*http.Response, error) {
 		if err != nil {
 			return nil, err
 		}
+		if string(body) == `{"model":"big:latest"}` {
+			select {
+			case <-time.After(e.loads):
+				e.loaded.Add(1)
+			case <-r.Context().Done():
+				return nil, r.Context().Err()
+			}
+		}
 		e.body.Store(string(body))
 	}
 	return respond(e.lenders), nil
 }
 
 func (e *fakeEngine) Status() *engine.Status {
+	if e.empty.Load() {
+		return &engine.Status{Engine: cluster.Engine{Condition: cluster.EngineReady}}
+	}
 	return &engine.Status{Engine: cluster.Engine{Condition: cluster.EngineReady}, Loaded: []cluster.Loaded{{Name: "big:latest"}}}
 }
 func (e *fakeEngine) Busy() int      { return 0 }
@@ -74,6 +89,10 @@ type lead struct {
 	engines []*fakeEngine
 	lost    map[cluster.NodeID]chan struct{}
 	refuses map[cluster.NodeID]bool
+	card    string        // of the lead, with 4 GB free
+	lent    int           // loans now
+	lends   time.Duration // how long a lender needs
+	loads   time.Duration // how long an engine needs
 }
 
 func newLead(t *testing.T) *lead {
@@ -116,9 +135,9 @@ func (l *lead) view() *cluster.View {
 }
 
 func (l *lead) plan(_ context.Context, _ cluster.Model, _ map[cluster.NodeID]int64, without []cluster.NodeID) (split.Plan, error) {
-	var p split.Plan
+	p := split.Plan{LeadLayers: 5, LeadLayer: 1 << 30}
 	for _, n := range l.view().Nodes {
-		if n.ID != "lead" && n.Condition == cluster.Alive && n.State == cluster.Active && !slices.Contains(without, n.ID) && len(p.Parts) < 2 {
+		if n.ID != "lead" && n.Condition == cluster.Alive && n.State == cluster.Active && n.Unavailable == "" && !n.Leaving && !slices.Contains(without, n.ID) && len(p.Parts) < 2 {
 			p.Parts = append(p.Parts, split.Part{Lender: n.ID, Layers: 4, Bytes: 1})
 		}
 	}
@@ -128,7 +147,12 @@ func (l *lead) plan(_ context.Context, _ cluster.Model, _ map[cluster.NodeID]int
 	return p, nil
 }
 
-func (l *lead) borrow(_ context.Context, lender cluster.NodeID, _ string, _ int64) (split.Loan, error) {
+func (l *lead) borrow(ctx context.Context, lender cluster.NodeID, _ string, _ int64) (split.Loan, error) {
+	select {
+	case <-time.After(l.lends):
+	case <-ctx.Done():
+		return split.Loan{}, ctx.Err()
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.refuses[lender] {
@@ -136,13 +160,20 @@ func (l *lead) borrow(_ context.Context, lender cluster.NodeID, _ string, _ int6
 	}
 	lost := make(chan struct{})
 	l.lost[lender] = lost
-	return split.Loan{Addr: string(lender), Lost: lost, Why: func() error { return errors.New("killed") }, Release: func() {}}, nil
+	l.lent++
+	return split.Loan{Addr: string(lender), Lost: lost, Why: func() error { return errors.New("killed") }, Release: l.release}, nil
 }
 
-func (l *lead) start(_ context.Context, _ string, env map[string]string) (split.Engine, error) {
+func (l *lead) release() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	e := &fakeEngine{lenders: env["LLAMA_ARG_RPC"]}
+	l.lent--
+}
+
+func (l *lead) start(_ context.Context, _, loans string, environment func(string, int64) map[string]string) (split.Engine, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	e := &fakeEngine{lenders: loans, loads: l.loads, env: environment(l.card, 4<<30)}
 	l.engines = append(l.engines, e)
 	return e, nil
 }
@@ -219,7 +250,7 @@ func TestTheEngineStartsAgainWithoutALostPart(t *testing.T) {
 func TestASlowOrSuspectPartIsNotLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLead(t)
-		synctest.Wait()
+		l.expect("a,b")
 		l.change("a", func(n *cluster.Node) { n.Condition = cluster.Suspect })
 		time.Sleep(time.Hour)
 		l.expect("a,b")
@@ -229,26 +260,34 @@ func TestASlowOrSuspectPartIsNotLost(t *testing.T) {
 	})
 }
 
-func TestADrainedLenderFinishesTheRunningAnswers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
-		synctest.Wait()
-		l.started()[0].busy.Store(true)
-		l.change("a", func(n *cluster.Node) { n.State = cluster.Draining })
-		time.Sleep(time.Minute)
-		if len(l.started()) != 1 {
-			t.Fatal("the engine was ended in the middle of an answer")
-		}
-		l.started()[0].busy.Store(false)
-		time.Sleep(time.Second)
-		l.expect("b,c")
-	})
+func TestALenderThatIsNeededElsewhereFinishesTheRunningAnswers(t *testing.T) {
+	for name, need := range map[string]func(*cluster.Node){
+		"it is drained":        func(n *cluster.Node) { n.State = cluster.Draining },
+		"its owner wants it":   func(n *cluster.Node) { n.Unavailable = "on battery" },
+		"it is to be shut off": func(n *cluster.Node) { n.Leaving = true },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l := newLead(t)
+				l.expect("a,b")
+				l.started()[0].busy.Store(true)
+				l.change("a", need)
+				time.Sleep(time.Minute)
+				if len(l.started()) != 1 {
+					t.Fatal("the engine was ended in the middle of an answer")
+				}
+				l.started()[0].busy.Store(false)
+				time.Sleep(time.Second)
+				l.expect("b,c")
+			})
+		})
+	}
 }
 
 func TestTheErrorSaysWhatIsMissing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLead(t)
-		synctest.Wait()
+		l.expect("a,b")
 		l.mu.Lock()
 		l.refuses["b"], l.refuses["c"] = true, true
 		l.mu.Unlock()
@@ -276,7 +315,8 @@ func TestAPromptCannotUndoThePlan(t *testing.T) {
 		synctest.Wait()
 		for _, tc := range []struct{ sent, want string }{
 			{`{"model":"big","options":{"num_gpu":0,"main_gpu":1,"num_ctx":99999,"seed":1},"prompt":"num_gpu"}`, `{"model":"big","options":{"seed":1},"prompt":"num_gpu"}`},
-			{`{"options": {"num_ctx": 2048, "top_k": 1}}`, `{"options": {"num_ctx": 2048, "top_k": 1}}`},
+			{`{"options": {"num_ctx": 2048, "top_k": 1}}`, `{"options": {"top_k":1}}`}, // else each client's own length would load the model again
+			{`{"options": {"top_k": 1}}`, `{"options": {"top_k": 1}}`},
 			{`{"options":7}`, `{"options":7}`},
 			{`no JSON`, `no JSON`},
 		} {
@@ -293,5 +333,180 @@ func TestAPromptCannotUndoThePlan(t *testing.T) {
 				t.Errorf("%s: the engine got %s", tc.sent, got)
 			}
 		}
+	})
+}
+
+func TestMemoryIsBorrowedOnlyWhileSomebodyUsesTheModel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLead(t)
+		lent := func() int {
+			synctest.Wait()
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			return l.lent
+		}
+		time.Sleep(time.Hour)
+		if n := lent(); n != 0 || len(l.started()) != 0 {
+			t.Errorf("nobody has asked for the model, and %d machines lend memory to %d engines", n, len(l.started()))
+		}
+		l.expect("a,b")
+		time.Sleep(time.Hour)
+		if n := lent(); n != 2 {
+			t.Errorf("the model is in memory, and %d machines lend it", n)
+		}
+		l.started()[0].empty.Store(true)
+		time.Sleep(2 * time.Minute)
+		if n := lent(); n != 0 || !l.started()[0].ended.Load() {
+			t.Errorf("the model was unloaded, and %d machines lend memory to its engine", n)
+		}
+		l.expect("a,b")
+	})
+}
+
+func TestAClientThatGivesUpDoesNotEndALongLoad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLead(t)
+		l.loads = 30 * time.Minute
+		began := time.Now()
+		ctx, cancel := context.WithTimeout(cluster.WithRequest(t.Context(), &cluster.Request{Model: "big"}), 5*time.Minute)
+		defer cancel()
+		r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://engine/api/chat", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if resp, err := l.RoundTrip(r); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("the impatient client got %v, %v", resp, err)
+		}
+		time.Sleep(10 * time.Minute)
+		l.expect("a,b")
+		if e := l.started()[0]; time.Since(began) > 31*time.Minute || e.loaded.Load() != 1 {
+			t.Errorf("the next client was answered after %v and %d loads", time.Since(began), e.loaded.Load())
+		}
+	})
+}
+
+func TestALenderMayBeSlowButNotDead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLead(t)
+		l.lends = 30 * time.Second // it swaps
+		l.expect("a,b")
+		close(l.lost["a"])
+		synctest.Wait()
+		l.lends = time.Hour
+		time.AfterFunc(time.Second, func() {
+			for _, id := range []cluster.NodeID{"b", "c"} {
+				l.change(id, func(n *cluster.Node) { n.Condition = cluster.Dead })
+			}
+		})
+		began := time.Now()
+		if _, status := l.ask("big"); status != http.StatusInsufficientStorage || time.Since(began) > 3*time.Second {
+			t.Errorf("answered %d after %v, although the lenders are dead", status, time.Since(began))
+		}
+	})
+}
+
+func TestStoppingAModelDoesNotLoadIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLead(t)
+		synctest.Wait()
+		ctx := cluster.WithRequest(t.Context(), &cluster.Request{Model: "big"})
+		r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://engine/api/generate", strings.NewReader(`{"model":"big","keep_alive":0}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := l.RoundTrip(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		if n := len(l.started()); n != 0 {
+			t.Errorf("%d engines were started to unload the model", n)
+		}
+	})
+}
+
+func TestTheNodesOwnRequestsForASplitModelDoNotLoadItWhole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLead(t)
+		r, err := http.NewRequestWithContext(cluster.WithRequest(t.Context(), &cluster.Request{Model: "big"}), http.MethodPost, "/api/generate", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := l.Own(usual{}).RoundTrip(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		if text, err := io.ReadAll(resp.Body); string(text) != "a,b" {
+			t.Errorf("answered by %q, %v", text, err)
+		}
+	})
+}
+
+func TestTheLeadsGraphicsCardGetsTheLayersThatFit(t *testing.T) {
+	for card, want := range map[string][3]string{
+		"":      {"RPC0,RPC1", "4,5", "9"},
+		"CUDA0": {"CUDA0,RPC0,RPC1", "3,4,5", "12"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			l := newLead(t)
+			l.card = card
+			l.expect("a,b")
+			env := l.started()[0].env
+			if got := [3]string{env["LLAMA_ARG_DEVICE"], env["LLAMA_ARG_TENSOR_SPLIT"], env["LLAMA_ARG_N_GPU_LAYERS"]}; got != want {
+				t.Errorf("with the card %q: %v, want %v", card, got, want)
+			}
+		})
+	}
+}
+
+func TestAModelThatCannotBeLoadedIsNotLoadedForEver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLead(t)
+		l.loads = time.Hour
+		stop := make(chan struct{})
+		defer close(stop)
+		go func() { // the first part of each plan has too little memory
+			for last := (chan struct{})(nil); ; {
+				select {
+				case <-stop:
+					return
+				case <-time.After(10 * time.Minute):
+				}
+				l.mu.Lock()
+				first, _, _ := strings.Cut(l.engines[len(l.engines)-1].lenders, ",")
+				if lost := l.lost[cluster.NodeID(first)]; lost != last {
+					last = lost
+					close(lost)
+				}
+				l.mu.Unlock()
+			}
+		}()
+		text, status := l.ask("big")
+		if status != http.StatusInsufficientStorage || !strings.Contains(text, "b, which lent memory, has stopped lending") || len(l.started()) != 2 {
+			t.Errorf("after %d starts: %d %s", len(l.started()), status, text)
+		}
+		time.Sleep(2 * time.Minute)
+		if text := l.Spread("big:latest"); !strings.Contains(text, "the last problem") {
+			t.Errorf("people are told %q", text)
+		}
+	})
+}
+
+func TestAnOldErrorIsNotToldAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLead(t)
+		gone := func(condition cluster.Condition) {
+			for _, id := range []cluster.NodeID{"b", "c"} {
+				l.change(id, func(n *cluster.Node) { n.Condition = condition })
+			}
+		}
+		gone(cluster.Dead)
+		if _, status := l.ask("big"); status != http.StatusInsufficientStorage {
+			t.Errorf("answered %d without lenders", status)
+		}
+		time.Sleep(10 * time.Second)
+		gone(cluster.Alive)
+		l.expect("a,b")
 	})
 }

@@ -3,9 +3,12 @@ package gguf
 import (
 	"cmp"
 	"fmt"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
@@ -76,6 +79,12 @@ func LayoutOf(m manifest.Manifest, path func(digest string) string) (l cluster.L
 			}
 		case "draft", "projector", "adapter":
 			l.Rest.Weights += b.Size
+		case "params":
+			text, err := os.ReadFile(path(b.Digest))
+			if err != nil {
+				return cluster.Layout{}, fmt.Errorf("read the parameters of model %s: %w", m.Model, err)
+			}
+			l.Context = int(gjson.GetBytes(text, "num_ctx").Int())
 		}
 	}
 	if model == nil || model.number("block_count") == 0 {

@@ -61,6 +61,15 @@ func TestTheLayersOfAModelAreMeasured(t *testing.T) {
 	}
 }
 
+func TestTheModelfilesContextIsKnown(t *testing.T) {
+	t.Parallel()
+	m, path := modelOf(t, llama(1, 64, 2, 2).tensor("blk.0.attn_q.weight", 0).file(64), []byte(`{"stop":["x"],"num_ctx":32768}`))
+	m.Blobs[1].MediaType = "application/vnd.ollama.image.params"
+	if l, err := LayoutOf(m, path); err != nil || l.Context != 32768 {
+		t.Errorf("%+v, %v", l, err)
+	}
+}
+
 func TestAFileThatLiesAboutItsLayersIsAnError(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
