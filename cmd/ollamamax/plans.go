@@ -25,7 +25,7 @@ func plansCommand() *cobra.Command {
 	}
 	cmd.AddCommand(
 		decide("approve ID", "Let the cluster do what it proposes", "approve", "approved; `ollamamax plans` shows how it goes"),
-		decide("cancel ID", "Stop a plan, or refuse a proposed one", "cancel", "cancelled; the cluster leaves it alone for an hour"),
+		decide("cancel ID", "Refuse a proposed plan, stop a copy, or end a machine's rest; a restart or reload that has begun is finished", "cancel", "cancelled; the cluster leaves it alone for an hour"),
 	)
 	return cmd
 }
@@ -41,6 +41,9 @@ func printPlans(w *tabwriter.Writer, l api.Plans) {
 		if p.Error != "" {
 			notes += "\n" + p.ID + ": " + strings.Join(strings.Fields(p.Error), " ") // on one line
 			retried = retried || p.Fault == ""                                       // after a remedy comes the next one
+		}
+		if p.Size > 0 {
+			p.State += ", " + share(p.Have, p.Size)
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", p.ID, p.State, p.What, p.Why, p.Since.Local().Format(time.TimeOnly))
 	}

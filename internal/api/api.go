@@ -245,6 +245,8 @@ type Plan struct {
 	Node  string    `json:"node"`
 	Model string    `json:"model,omitempty"`
 	Fault string    `json:"fault,omitempty"` // the id of the fault that it is a remedy for
+	Size  int64     `json:"size,omitempty"`  // bytes of the model that is being copied
+	Have  int64     `json:"have,omitempty"`  // bytes of it that have arrived
 	Since time.Time `json:"since"`
 	Ended time.Time `json:"ended,omitzero"`
 	Error string    `json:"error,omitempty"`

@@ -15,6 +15,8 @@ const (
 	CheckModel RemedyKind = "check_model"
 	// Rest keeps new prompts away from the machine until the fault is over or the machine is needed, for ten minutes at most.
 	Rest RemedyKind = "rest"
+	// EndRest undoes a Rest. The other remedies leave nothing that could be undone.
+	EndRest RemedyKind = "end_rest"
 	// RestartEngine restarts an engine that its node has started.
 	RestartEngine RemedyKind = "restart_engine"
 )

@@ -118,7 +118,7 @@ func (e *executor) approve(id string) error {
 	return nil
 }
 
-// cancel ends a step. Nothing is done to the same target for an hour.
+// cancel ends a step, or undoes a rest. Nothing is done to the same target for an hour.
 func (e *executor) cancel(id string) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -130,8 +130,20 @@ func (e *executor) cancel(id string) error {
 		}
 	}
 	for _, a := range e.last {
-		if a.step.id() == id && a.run != nil {
+		switch {
+		case a.step.id() != id:
+		case a.run != nil:
 			a.run.cancel(errCancelled)
+			return nil
+		case a.step.Remedy.Kind == cluster.Rest && e.ctx.Err() == nil:
+			a.ended, a.err = time.Now(), errCancelled
+			undo := a.step
+			undo.Remedy.Kind = cluster.EndRest
+			e.work.Go(func() {
+				if err := e.deps.Do(e.ctx, undo, nil); err != nil {
+					e.deps.Log.Warn("cannot end a rest; it ends by itself", "node", e.deps.Peers.Name(undo.Node), "err", err)
+				}
+			})
 			return nil
 		}
 	}

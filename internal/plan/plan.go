@@ -5,6 +5,9 @@
 // steps, one at a time for each model on each node. After a failure it waits longer each time. A new leader needs nothing from the last one,
 // because the nodes tell what is under way.
 //
+// Steps have no list of dependencies. A step is due only when the View shows what it needs: a replica is loaded after it has arrived, and an old one is
+// removed after the new one answers. All due steps run in parallel.
+//
 // A node that wants a model somewhere calls Place, and Do to follow a step.
 //
 // Start reading at Planner.Lead, then executor.begin.

@@ -1,13 +1,16 @@
 package plan
 
 import (
+	"context"
 	"log/slog"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/fault/heal"
+	"github.com/ollamamax/ollamamax/internal/peercall"
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
 
@@ -40,4 +43,23 @@ func TestARefusedRemedyTakesNobodysTurn(t *testing.T) {
 			t.Errorf("after a refused remedy for a, b gets none: %+v", l)
 		}
 	})
+}
+
+func TestAPersonCanUndoARest(t *testing.T) {
+	log := slog.New(slog.DiscardHandler)
+	machine := heal.NewWorker(heal.WorkerDeps{Log: log, File: filepath.Join(t.TempDir(), "remedies.json"), Changed: func() {}})
+	steps := &executor{ctx: t.Context(), last: map[target]*attempt{}, deps: Deps{
+		Log: log, Peers: peercall.Caller{Name: func(id cluster.NodeID) string { return string(id) }},
+		Do: func(ctx context.Context, s Step, _ func([]byte) error) error { return machine.Do(ctx, s.Remedy) },
+	}}
+	rest := Step{Action: placement.Action{Kind: Treat, Node: "a"}, Remedy: cluster.Remedy{Kind: cluster.Rest}}
+	<-steps.begin(rest).done
+	if machine.Resting() == "" {
+		t.Fatal("the machine does not rest")
+	}
+	err := steps.cancel(rest.id())
+	steps.work.Wait()
+	if why, l := machine.Resting(), steps.list(); err != nil || why != "" || l[0].State != Cancelled {
+		t.Errorf("%v, %q, %+v", err, why, l)
+	}
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -53,7 +52,8 @@ type WorkerDeps struct {
 // Worker carries out remedies on this machine, one at a time. It is safe for concurrent use.
 type Worker struct {
 	deps    WorkerDeps
-	working sync.Mutex
+	working chan struct{} // has a value during a remedy, and after Run
+	stopped chan struct{} // closed when Run ends
 	done    atomic.Pointer[[]cluster.Remedy]
 	resting atomic.Pointer[rest]
 }
@@ -72,7 +72,7 @@ var ErrBusy = errors.New("the engine answers a request, or installs a model")
 
 // NewWorker returns a Worker with the remedies in its file.
 func NewWorker(deps WorkerDeps) *Worker {
-	w := &Worker{deps: deps}
+	w := &Worker{deps: deps, working: make(chan struct{}, 1), stopped: make(chan struct{})}
 	var done []cluster.Remedy
 	if err := atomicfile.ReadJSON(deps.File, &done); err != nil {
 		deps.Log.Warn("cannot read which remedies were tried", "err", err)
@@ -103,6 +103,8 @@ func (w *Worker) Run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
+			close(w.stopped)
+			w.working <- struct{}{} // waits for the running remedy
 			return
 		case <-ticker.C:
 		}
@@ -113,10 +115,34 @@ func (w *Worker) Run(ctx context.Context) {
 	}
 }
 
-// Do carries out a remedy and remembers it.
+// Do carries out a remedy and remembers it. Ctx ends only the wait. A remedy that has begun is finished, also if its leader dies: half of one would leave a
+// model unloaded.
 func (w *Worker) Do(ctx context.Context, r cluster.Remedy) error {
-	w.working.Lock()
-	defer w.working.Unlock()
+	if r.Kind == cluster.EndRest {
+		w.resting.Store(nil)
+		w.deps.Changed()
+		return nil
+	}
+	select {
+	case w.working <- struct{}{}:
+	default:
+		return errors.New("this machine is still carrying out the last remedy")
+	}
+	done := make(chan error, 1)
+	go func() {
+		err := w.do(context.WithoutCancel(ctx), r)
+		<-w.working
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func (w *Worker) do(ctx context.Context, r cluster.Remedy) error {
 	began, recent, helped := time.Now(), 0, false
 	for _, done := range w.Done() {
 		if began.Sub(done.Did) < time.Hour {
@@ -137,6 +163,13 @@ func (w *Worker) Do(ctx context.Context, r cluster.Remedy) error {
 	w.deps.Log.Warn("trying a remedy", "fault", r.Incident, "remedy", r.Kind, "models", r.Models)
 	ctx, cancel := context.WithTimeout(ctx, maxTime)
 	defer cancel()
+	go func() {
+		select {
+		case <-w.stopped:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
 	err := w.carryOut(ctx, r)
 	if err == nil && r.Class == cluster.ModelFails && r.Kind != cluster.CheckModel {
 		err = w.tryLoad(ctx, r.Models)

@@ -168,3 +168,34 @@ func TestAHotMachineRestsUntilItIsCool(t *testing.T) {
 		<-ended
 	})
 }
+
+func TestARemedyOutlivesItsLeaderAndIsNotDoneTwice(t *testing.T) {
+	idle, hot := flags(true, false)
+	synctest.Test(t, func(t *testing.T) {
+		w := worker(filepath.Join(t.TempDir(), "remedies.json"), idle, hot)
+		unloaded, loaded := 0, 0
+		w.deps.Evidence = func(cluster.FaultClass) time.Time { return time.Now() }
+		w.deps.Reload = func(ctx context.Context, _ []string) error {
+			unloaded++
+			select {
+			case <-time.After(90 * time.Second):
+				loaded++
+			case <-ctx.Done():
+			}
+			return ctx.Err()
+		}
+		remedy := cluster.Remedy{Incident: "i", Class: cluster.OffGPU, Kind: cluster.ReloadModel}
+		leads, dies := context.WithTimeout(t.Context(), time.Second)
+		defer dies()
+		if began := time.Now(); w.Do(leads, remedy) == nil || time.Since(began) > time.Second {
+			t.Error("the old leader waits for the remedy")
+		}
+		if w.Do(t.Context(), remedy) == nil {
+			t.Error("the new leader's order was carried out, too")
+		}
+		time.Sleep(maxTime)
+		if done := w.Done(); len(done) != 1 || done[0].Error != "" || unloaded != 1 || loaded != 1 {
+			t.Errorf("unloaded %d times, loaded %d times: %+v", unloaded, loaded, done)
+		}
+	})
+}
