@@ -72,7 +72,7 @@ type Deps struct {
 	// Free returns how many bytes of memory are free on this machine; 0 means unknown.
 	Free func(context.Context) int64
 	// Room reports whether the disk of DataDir has room for so many bytes. Then the server keeps the weights there, and need not get them again
-	// when the lead starts anew. It may be nil: there is no room.
+	// when the lead starts anew.
 	Room func(bytes int64) bool
 	// Leads returns nil if a node leads a group.
 	Leads func(id cluster.NodeID, group string) error

@@ -295,11 +295,8 @@ func formatSpeed(tokens float64) string {
 	return fmt.Sprintf("%.0f", tokens)
 }
 
-// join returns "a", "a and b" or "a, b and c".
+// join returns "a and b" or "a, b and c".
 func join(names []string) string {
 	last := len(names) - 1
-	if last < 1 {
-		return strings.Join(names, "")
-	}
 	return strings.Join(names[:last], ", ") + " and " + names[last]
 }
