@@ -60,6 +60,12 @@ try {
   await page.getByRole('button', { name: 'Get it' }).click()
   await page.locator('tr', { hasText: 'deep' }).getByText('2 of 2').waitFor({ timeout: 60000 })
 
+  // The owner lends memory.
+  await view('nodes/studio')
+  await page.getByLabel('Gigabytes').fill('1')
+  await page.getByRole('button', { name: 'Lend' }).click()
+  await page.locator('.facts div', { hasText: 'Lends' }).getByText('1 GB').waitFor()
+
   // A machine is paused, which serves this page: others answer.
   await view('nodes')
   await page.locator('tr', { hasText: 'studio' }).getByRole('button', { name: 'Pause' }).click()

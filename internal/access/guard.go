@@ -277,6 +277,9 @@ const machineKey = "machine"
 // machine is the person who runs this machine.
 var machine = cluster.Caller{Key: machineKey, Role: cluster.Administrator}
 
+// RunsThisMachine reports whether a caller is the person who runs this machine.
+func RunsThisMachine(c cluster.Caller) bool { return c.Key == machineKey }
+
 func callerOf(k cluster.Key) cluster.Caller {
 	return cluster.Caller{User: k.User, Key: k.ID, Role: k.Role, Models: k.Models, Limits: k.Limits}
 }

@@ -90,6 +90,7 @@ var Permissions = map[string]cluster.UserRole{
 	"POST /api/v1/nodes/{node}/drain":      cluster.Operator,
 	"POST /api/v1/nodes/{node}/undrain":    cluster.Operator,
 
+	"PUT /api/v1/lend":            cluster.Administrator, // and only the person who runs the machine
 	"GET /api/v1/config":          cluster.Administrator,
 	"POST /api/v1/auth/code":      cluster.Administrator,
 	"POST /api/v1/config/reload":  cluster.Administrator,

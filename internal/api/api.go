@@ -266,3 +266,8 @@ type Lesson struct {
 	// Took is the mean time until the fault was over.
 	Took Duration `json:"took"`
 }
+
+// Lend is the body of PUT /api/v1/lend.
+type Lend struct {
+	Bytes int64 `json:"bytes"` // of the asked machine's memory; 0: none
+}

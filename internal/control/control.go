@@ -60,6 +60,8 @@ type Deps struct {
 	// Settings returns the node's settings, and Reload reads its configuration file again.
 	Settings func() (api.Settings, error)
 	Reload   func() (api.Reloaded, error)
+	// Lend sets how much memory this machine lends.
+	Lend func(context.Context, api.Lend) error
 	// Cancel ends the requests with this id in this node's gateway. It returns false if there are none.
 	Cancel func(id string) bool
 
@@ -137,6 +139,13 @@ func (c *Control) Register(routes Routes) {
 	routes.HandleFunc("GET /api/v1/config", c.handle(func(*http.Request) (int, any, error) { s, err := c.deps.Settings(); return http.StatusOK, s, err }))
 	routes.HandleFunc("POST /api/v1/config/reload", c.handle(func(*http.Request) (int, any, error) { r, err := c.deps.Reload(); return http.StatusOK, r, err }))
 	routes.HandleFunc("DELETE /api/v1/requests/{id}", c.cancel)
+	routes.HandleFunc("PUT /api/v1/lend", c.handle(func(r *http.Request) (int, any, error) {
+		var lend api.Lend
+		if err := decode(r, &lend); err != nil {
+			return 0, nil, err
+		}
+		return http.StatusNoContent, nil, c.deps.Lend(r.Context(), lend)
+	}))
 	c.registerMembers(routes)
 	c.registerModels(routes)
 	c.registerTransfers(routes)

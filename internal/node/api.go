@@ -60,7 +60,7 @@ func (n *Node) openAPI() error {
 		Log: n.log, Gatherer: registry, View: n.View, State: n.state, Stopping: n.stopping.Load, Now: time.Now,
 		Apply: n.apply, Transfer: n.transfer, Join: n.joinOther, Leave: n.leave, Evacuate: n.evacuate, Addrs: n.tokenAddrs, Strangers: n.listStrangers,
 		Requests: n.requests, Cancel: n.front.Cancel, Network: n.network, Settings: n.showSettings, Reload: n.Reload, Speed: n.speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
-		Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.transfers, CancelTransfer: n.cancelTransfer,
+		Lend: n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.transfers, CancelTransfer: n.cancelTransfer,
 		Session: n.session, Reachable: n.reachable, Usage: n.usage, Audit: n.audit, Faults: n.faults, Predictions: n.predictions, Lessons: func() []api.Lesson { return heal.Learn(n.View(), n.incidents.Incidents()) }, Plans: n.plans, Approve: n.plan.Approve, CancelPlan: n.plan.Cancel,
 	})
 	guard := n.newGuard()

@@ -5,20 +5,29 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/shirou/gopsutil/v4/mem"
 
+	"github.com/ollamamax/ollamamax/internal/access"
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lend"
 )
 
 // newLender returns what lends this machine's memory to the nodes that lead split models.
 func (n *Node) newLender() *lend.Lender {
+	var kept api.Lend
+	if err := atomicfile.ReadJSON(filepath.Join(n.cfg.Node.DataDir, lentFile), &kept); err != nil {
+		n.log.Warn("cannot read how much memory this machine lends", "err", err)
+	}
+	n.lent.Store(max(kept.Bytes, 0))
 	return lend.New(lend.Deps{
 		Log: n.log, Mesh: n.host, DataDir: n.cfg.Node.DataDir, Environ: os.Environ(), Changed: n.touch, Leads: n.leads, Closed: n.lendsNothing,
 		Program: func() string { return lend.Find(cmp.Or(n.cfg.Engine.Command, "ollama")) },
-		Memory:  func() int64 { return int64(n.now.Load().Engine.Lend) },
+		Memory:  func() int64 { return cmp.Or(int64(n.now.Load().Engine.Lend), n.lent.Load()) },
 		Room: func(bytes int64) bool {
 			return n.machine.Latest().DiskFree-n.now.Load().Models.DiskReserveBytes > bytes
 		},
@@ -54,4 +63,33 @@ func (n *Node) lendsNothing() string {
 		return "it is " + string(self.State)
 	}
 	return self.Unavailable
+}
+
+// lentFile says how much memory the owner has lent on the page.
+const lentFile = "lent.json"
+
+// setLent changes how much memory this machine lends. Only its owner may: a borrower commands a program here that its authors call insecure.
+func (n *Node) setLent(ctx context.Context, to api.Lend) error {
+	n.reloading.Lock()
+	defer n.reloading.Unlock()
+	cfg := n.now.Load().Engine
+	switch total := n.machine.Latest().Memory.Total; {
+	case !access.RunsThisMachine(cluster.CallerOf(ctx)):
+		return &api.Error{Code: api.CodeForbidden, Message: "only the person who runs this machine can lend its memory", Hint: "open the page with `ollamamax ui` on that machine"}
+	case cfg.Lend != 0:
+		return &api.Error{Code: api.CodeConflict, Message: "the settings of this machine say how much it lends", Hint: "change or remove engine.lend there"}
+	case total > 0 && to.Bytes > total:
+		return &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("this machine has only %.1f GB of memory", float64(total)/1e9), Hint: "lend less"}
+	}
+	cfg.Lend = cluster.Size(to.Bytes)
+	if err := cfg.Validate(); err != nil {
+		return &api.Error{Code: api.CodeBadRequest, Message: err.Error()}
+	}
+	if err := atomicfile.WriteJSON(filepath.Join(n.cfg.Node.DataDir, lentFile), to); err != nil {
+		return err
+	}
+	n.lent.Store(to.Bytes)
+	cluster.Note(ctx, "lends "+cfg.Lend.String()+" of memory")
+	n.rebuild()
+	return nil
 }

@@ -78,6 +78,7 @@ type Node struct {
 	engine      *engine.Engine
 	split       *split.Runner // of models that are larger than a machine
 	lender      *lend.Lender  // of memory for them
+	lent        atomic.Int64  // bytes that the owner has lent on the page
 	meter       *split.Meter  // of the machines that may run them
 	models      *models.Models
 	plan        *plan.Planner

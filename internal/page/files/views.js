@@ -40,6 +40,17 @@ export function machines(name) {
   ];
 }
 
+async function lend(event) {
+  event.preventDefault();
+  const bytes = Math.round(event.target.elements.gigabytes.valueAsNumber * 1e9);
+  try { await call('PUT', '/api/v1/lend', { bytes }); tell(bytes ? `It lends ${num(bytes / 1e9)} GB now.` : 'It lends nothing now.'); } catch (problem) { tell(problem.message); }
+}
+const lending = n => may('administrator') && h('section', {}, h('h2', {}, 'Lend memory'),
+  h('p', { class: 'dim' }, 'Machines that lend memory can run a model together that fits on none of them. The memory is taken only while somebody uses such a model.'),
+  n.lends && !n.lends.version && h('p', { class: 'advice' }, 'This needs the program ggml-rpc-server. ', h('code', {}, 'ollamamax doctor'), ' says how to get it.'),
+  n === self() ? h('form', { class: 'pull', onsubmit: lend }, h('label', {}, 'Gigabytes', h('input', { name: 'gigabytes', type: 'number', min: '0', step: 'any', required: true })), h('button', {}, 'Lend'))
+    : h('p', { class: 'dim' }, 'Its owner decides that, with ', h('code', {}, 'ollamamax ui'), ` on ${n.name}.`));
+
 function machine(n) {
   const here = now.models.filter(m => m.replicas.some(r => r.node === n.name));
   return [
@@ -49,6 +60,7 @@ function machine(n) {
       h('td', { class: 'num' }, answersOn(n.name, m.name).length > 0 && num(Math.round(sum(answersOn(n.name, m.name), r => r.rate))) + ' tok/s')))))),
     h('dl', { class: 'facts' }, [['Address', n.api_addr || '–'], ['OllamaMax', n.version || '–'], ['Engine', n.engine ? `${n.engine.kind} ${n.engine.version}` : 'none'], ['Memory', n.memory?.total ? gb(n.memory.total) : '–'], ['Lends for large models', n.lends ? num(n.lends.total / 1e9) + ' GB' : 'nothing'],
       ['Graphics cards', n.gpus?.join(', ') || 'none found'], ['Free disk', disk(n) < Infinity ? gb(disk(n)) : '–'], ['Vote', n.role === 'voter' ? (n.leader ? 'yes, and it leads' : 'yes') : 'no']].map(([k, v]) => h('div', {}, h('dt', {}, k), h('dd', { class: 'num' }, v)))),
+    lending(n),
   ];
 }
 
