@@ -6,12 +6,13 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/tidwall/gjson"
 )
 
 // planned are the options for which an Ollama loads a model again. That would take long, and could undo the plan: where layers go, and how much memory they need.
-var planned = []string{"num_ctx", "num_batch", "num_gpu", "main_gpu", "use_mmap", "num_thread"}
+var planned = []string{"num_ctx", "num_batch", "num_gpu", "main_gpu", "use_mmap", "num_thread", "draft_num_predict"}
 
 // keepPlan removes these options from a prompt. The engine then uses the planned ones.
 func keepPlan(r *http.Request) error {
@@ -19,20 +20,36 @@ func keepPlan(r *http.Request) error {
 	if err != nil || body == nil {
 		return err
 	}
-	if options := gjson.GetBytes(body, "options"); options.IsObject() && options.Index > 0 {
-		all := map[string]json.RawMessage{}
-		if err := json.Unmarshal([]byte(options.Raw), &all); err == nil { // else the engine refuses it
-			had := len(all)
-			for _, option := range planned {
-				delete(all, option)
-			}
-			if text, err := json.Marshal(all); err == nil && len(all) < had {
-				body = slices.Concat(body[:options.Index], text, body[options.Index+len(options.Raw):])
-			}
+	var kept []byte
+	at := 0 // kept has the body up to here
+	// An Ollama ignores the case of the key, and merges the options if the key is repeated.
+	gjson.ParseBytes(body).ForEach(func(key, options gjson.Result) bool {
+		if strings.EqualFold(key.Str, "options") && options.IsObject() {
+			kept = append(append(kept, body[at:options.Index]...), withoutPlanned(options.Raw)...)
+			at = options.Index + len(options.Raw)
 		}
+		return true
+	})
+	if at > 0 {
+		setBody(r, append(kept, body[at:]...))
 	}
-	setBody(r, body)
 	return nil
+}
+
+// withoutPlanned removes the planned options from a JSON object.
+func withoutPlanned(options string) string {
+	all := map[string]json.RawMessage{}
+	if err := json.Unmarshal([]byte(options), &all); err != nil {
+		return options // the engine refuses it
+	}
+	had := len(all)
+	for _, option := range planned {
+		delete(all, option)
+	}
+	if text, err := json.Marshal(all); err == nil && len(all) < had {
+		return string(text)
+	}
+	return options
 }
 
 // unloads reports whether a request only wants the model out of the memory, as `ollama stop` does.

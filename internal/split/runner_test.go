@@ -317,6 +317,10 @@ func TestAPromptCannotUndoThePlan(t *testing.T) {
 			{`{"model":"big","options":{"num_gpu":0,"main_gpu":1,"num_ctx":99999,"seed":1},"prompt":"num_gpu"}`, `{"model":"big","options":{"seed":1},"prompt":"num_gpu"}`},
 			{`{"options": {"num_ctx": 2048, "top_k": 1}}`, `{"options": {"top_k":1}}`}, // else each client's own length would load the model again
 			{`{"options": {"top_k": 1}}`, `{"options": {"top_k": 1}}`},
+			{`{"options":{"draft_num_predict":7}}`, `{"options":{}}`},
+			{` {"Options":{"num_gpu":0}} x`, ` {"Options":{}} x`},
+			{`{"option\u017f":{"num\u005fgpu":0}}`, `{"option\u017f":{}}`}, // a long s
+			{`{"options":null,"options":{"num_ctx":1,"seed":1},"options":{"num_gpu":0}}`, `{"options":null,"options":{"seed":1},"options":{}}`},
 			{`{"options":7}`, `{"options":7}`},
 			{`no JSON`, `no JSON`},
 		} {
