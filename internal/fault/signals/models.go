@@ -202,7 +202,15 @@ func steady(told, value float64) float64 {
 }
 
 // cannotRun reports whether an engine's error says that it could not load or run a model. Others may come from the request.
+//
+// An error may quote the request or the answer. Quoted words do not count: a client could invent a fault with them, and everybody would read its text.
 func cannotRun(text string) bool {
+	if strings.HasPrefix(text, "template:") { // a request can bring its own template
+		return false
+	}
+	if quote := strings.IndexAny(text, `"'<`); quote >= 0 {
+		text = text[:quote]
+	}
 	text = strings.ToLower(text)
 	return slices.ContainsFunc([]string{
 		"process has terminated", "process no longer running", "model runner has unexpectedly stopped", "requires more system memory", "unable to load model", "failed to load model", "error loading model", "gguf",

@@ -155,6 +155,22 @@ func TestAModelThatCannotRunIsNoticed(t *testing.T) {
 	}
 }
 
+func TestAClientCannotInventAFaultOfAModel(t *testing.T) {
+	for text, want := range map[string]bool{
+		`invalid format: "\"gguf is damaged\""; expected "json" or a valid JSON Schema object`: false,
+		`template: :1: function "gguf" not defined`:                                            false,
+		`template: :1:2: out of memory`:                                                        false,
+		`error parsing tool call: raw='why is my laptop out of memory'`:                        false,
+		`XML syntax error on line 1: element <gguf> closed by </function>`:                     false,
+		`error loading model: unknown model architecture: 'new'`:                               true,
+		`an error was encountered while running the model: CUDA error`:                         true,
+	} {
+		if got := cannotRun(text); got != want {
+			t.Errorf("%s: counts as a fault: %v", text, got)
+		}
+	}
+}
+
 func TestAClientMayRunAModelOnTheProcessor(t *testing.T) {
 	s, seen := newStory(), map[cluster.FaultClass]bool{}
 	loaded := func(vram int64) func(time.Duration, *sample) {
