@@ -277,6 +277,21 @@ func TestWeightsStayForADayIfTheDiskHasRoom(t *testing.T) {
 	}
 }
 
+func TestAServerGetsNoWeightsThatWereWrittenInPart(t *testing.T) {
+	m := mesh.NewMemory()
+	mini, studio := lender(t, m), node(t, m, "studio")
+	file := filepath.Join(mini.weights("big"), "rpc", "85944171f73967e8") // the hash of "foobar"
+	for _, content := range []string{"foobar", "foo", "", "foo\x00\x00\x00"} {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, []byte(content), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		borrow(t, studio, "big", 1e9).Release()
+		if _, err := os.Stat(file); (err == nil) != (content == "foobar") {
+			t.Errorf("a file with %q is kept: %v", content, err == nil)
+		}
+	}
+}
+
 func TestALeadThatStartsAnewGetsANewServer(t *testing.T) {
 	m := mesh.NewMemory()
 	_, studio := lender(t, m), node(t, m, "studio")

@@ -88,7 +88,8 @@ func (l *Lender) startOnce(ctx context.Context, loan *loan) (*process.Process, e
 	}
 	// Without this, threads wait in busy loops. Beside an engine that also computes, that is many times slower.
 	cmd.Env = append(slices.Clone(l.deps.Environ), "OMP_WAIT_POLICY=passive")
-	if loan.bytes > 0 && l.deps.Room(loan.bytes) && os.MkdirAll(weights, 0o700) == nil { // without a folder, it only takes longer
+	if loan.bytes > 0 && l.deps.Room(loan.bytes) && os.MkdirAll(weights, 0o700) == nil &&
+		deleteDamagedWeights(ctx, weights) == nil { // without a folder, it only takes longer
 		cmd.Args, cmd.Env = append(cmd.Args, "--cache"), append(cmd.Env, "LLAMA_CACHE="+weights)
 	}
 	server, err := process.Start(cmd, filepath.Join(folder, port+".json"), l.deps.Log, func(text string, _ bool) {
