@@ -134,7 +134,10 @@ func (p *Planner) place(ctx context.Context, wish cluster.Wish) (placed cluster.
 		return placed, err
 	}
 	nodes, refusals, err := placement.Choose(cfg, in, wanted, wish.Size, wish.Footprint)
-	if len(nodes) == 0 && !wish.Strict && len(wanted.Nodes) == 0 {
+	// Only a person splits a model that has whole copies. Their machines may just be away, and would lose the copies when they return.
+	_, managed := state.WantedModel(name)
+	hasCopies := managed && len(view.Replicas(name)) > 0
+	if len(nodes) == 0 && !wish.Strict && len(wanted.Nodes) == 0 && !hasCopies {
 		if over, impossible := spread(cfg, in, state, wish); impossible == nil { // it fits nowhere whole
 			wish = over
 			if wanted, err = wantedAfter(state, wish.Place); err != nil {

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -29,5 +30,31 @@ func TestWhoWantsAModelThatFitsNowhereHearsHowMachinesRunItTogether(t *testing.T
 		"Machines can run it together if they lend memory: see engine.lend in `ollamamax config example`"
 	if !errors.Is(err, cluster.ErrTooLarge) || err.Error() != want {
 		t.Errorf("%v\nwant %s", err, want)
+	}
+}
+
+func TestAPullWhileTheLargeMachinesSleepLeavesTheirCopiesWanted(t *testing.T) {
+	big := cluster.Model{Name: "big:latest", Digest: strings.Repeat("e", 64), Size: 24e9, Placed: true}
+	small, large := []*cluster.Node{node("a"), node("b")}, []*cluster.Node{node("c", big), node("d", big)}
+	for i := range 2 {
+		small[i].Memory.Total, small[i].Lends = 16e9, &cluster.Lends{Total: 12e9}
+		large[i].Memory.Total, large[i].Condition = 64e9, cluster.Dead
+	}
+	view := cluster.NewView("a", time.Now(), append(small, large...))
+	view.Leader = "a"
+	state := cluster.NewState()
+	state.ClusterID, state.Members["a"], state.Members["b"] = "home", cluster.Member{ID: "a"}, cluster.Member{ID: "b"}
+	state.Models[big.Name] = cluster.Wanted{Name: big.Name, Digest: big.Digest, Replicas: 2}
+	p := New(Deps{
+		Self: "a", Config: func() placement.Config { return placement.Config{} },
+		State: func() *cluster.State { return state }, View: func() *cluster.View { return view },
+		Apply: func(_ context.Context, c cluster.Command) (err error) { state, err = state.Apply(c); return err },
+	})
+	_, err := p.Place(t.Context(), cluster.Wish{Place: cluster.Place{Model: big.Name, Digest: &big.Digest}, Size: big.Size})
+	if err == nil || !strings.Contains(err.Error(), "c: is not reachable") {
+		t.Errorf("the pull ends with %v", err)
+	}
+	if w := state.Models[big.Name]; w.Split || w.Replicas != 2 || w.Nodes != nil {
+		t.Errorf("wanted: %+v", w)
 	}
 }
