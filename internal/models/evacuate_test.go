@@ -89,3 +89,25 @@ func TestAModelThatWasToStayOnTheMachineThatLeavesIsCopiedToAnother(t *testing.T
 	}
 	nodes[0].hasSoon("mine", m)
 }
+
+func TestALeadThatLeavesHandsItsSplitModelToTheLargestMachine(t *testing.T) {
+	g := newGroup(t, "a", "b", "c")
+	var m manifest.Manifest
+	nodes := g.start(func(n *member) {
+		n.memory = map[cluster.NodeID]int64{"a": 500, "b": 700, "c": 600}[n.id]
+		if n.id == "b" {
+			m = n.write("mine", 1<<10, 7)
+		}
+	})
+	split := true
+	if _, err := nodes[0].Place(t.Context(), cluster.Place{Model: "mine", Nodes: &[]cluster.NodeID{"b"}, Split: &split}); err != nil {
+		t.Fatal(err)
+	}
+	if err := nodes[0].Evacuate(t.Context(), "b", []cluster.Model{{Name: "mine", Digest: m.Model, Size: m.Size()}}, func([]byte) error { return nil }); err != nil {
+		t.Fatal(err)
+	}
+	nodes[2].hasSoon("mine", m)
+	if w, _ := g.agreed().WantedModel("mine"); !w.Split || !w.Made || w.Nodes[0] != "c" {
+		t.Errorf("wanted: %+v", w)
+	}
+}

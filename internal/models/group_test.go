@@ -62,6 +62,7 @@ type member struct {
 	files  *Files // nil: it is an Ollama
 	own    bool   // the engine's folder is the node's
 	hidden bool   // the engine's folder cannot be read
+	memory int64  // bytes; 0: unknown
 	engine *httptest.Server
 	http   *http.Transport
 	stop   func()
@@ -301,6 +302,7 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 	for id, n := range g.members {
 		node := &cluster.Node{ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active, Boot: 1, Models: slices.Clone(n.held),
 			Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}}
+		node.Memory.Total = n.memory
 		if n.dead {
 			node.Condition = cluster.Dead
 		}

@@ -171,6 +171,14 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 		wish.Place.Nodes = &[]cluster.NodeID{} // only the machine that leaves was allowed to have the model: now any machine is
 	}
 	placed, err := m.deps.Place(ctx, wish)
+	if w.Split && errors.Is(err, cluster.ErrContradiction) { // it fits on no other machine, so another one must lead it
+		for _, lead := range otherLeads(m.deps.View(), from) {
+			wish.Place = cluster.Place{Model: of.Name, Digest: &of.Digest, Nodes: &[]cluster.NodeID{lead.ID}, Split: &w.Split, Seen: w.Version}
+			if placed, err = m.deps.Place(ctx, wish); !errors.Is(err, cluster.ErrContradiction) {
+				break
+			}
+		}
+	}
 	if err != nil {
 		return err
 	}
@@ -187,4 +195,13 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 		return fmt.Errorf("copy %s: no other machine has taken it", of.Name)
 	}
 	return nil
+}
+
+// otherLeads returns the other nodes that have an Ollama, the one with the most memory first.
+func otherLeads(view *cluster.View, than cluster.NodeID) []*cluster.Node {
+	nodes := slices.DeleteFunc(slices.Clone(view.Nodes), func(n *cluster.Node) bool {
+		return n.ID == than || n.Engine == nil || n.Engine.Kind != cluster.Ollama
+	})
+	slices.SortStableFunc(nodes, func(a, b *cluster.Node) int { return cmp.Compare(b.Memory.Total, a.Memory.Total) })
+	return nodes
 }
