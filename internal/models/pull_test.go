@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -126,5 +127,19 @@ func TestAModelThatWasJustDeletedCanBePulledWhileTheLeaderIsSlow(t *testing.T) {
 	time.AfterFunc(agreeWithin+time.Second, func() { g.grants("a") })
 	if err := errors.Join(nodes[1].pullHere("m"), <-deleted); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestASplitModelStaysSplitWhenItsUpdateIsCancelled(t *testing.T) {
+	old := cluster.Model{Name: "m:latest", Digest: strings.Repeat("a", 64)}
+	state := cluster.NewState()
+	state.ClusterID, state.Members["a"] = "home", cluster.Member{ID: "a"}
+	state.Models[old.Name] = cluster.Wanted{Name: "m", Digest: strings.Repeat("b", 64), Replicas: 1, Nodes: []cluster.NodeID{"a"}, Split: true}
+	lead := &cluster.Node{ID: "a", Condition: cluster.Alive, Models: []cluster.Model{old}, Engine: &cluster.Engine{Kind: cluster.Ollama}}
+	command := asHeld(cluster.NewView("a", time.Now(), []*cluster.Node{lead}), state.Models[old.Name])
+	command.At = time.Now()
+	state, err := state.Apply(command)
+	if w := state.Models[old.Name]; err != nil || !w.Split || w.Digest != old.Digest {
+		t.Errorf("wanted: %+v, %v", w, err)
 	}
 }

@@ -155,6 +155,9 @@ func asHeld(view *cluster.View, w cluster.Wanted) cluster.Command {
 	if held[digest] == 0 {
 		digest = slices.MaxFunc(slices.Sorted(maps.Keys(held)), func(a, b string) int { return cmp.Compare(held[a], held[b]) })
 	}
+	if w.Split { // a number of replicas would ask for whole copies
+		return cluster.Command{Place: &cluster.Place{Model: w.Name, Digest: &digest, Seen: w.Version}}
+	}
 	n := cluster.Replicas(held[digest])
 	if w.Replicas != cluster.EveryNode {
 		n = min(n, w.Replicas)
