@@ -90,8 +90,8 @@ func (g *group) engine() Engine {
 	return now.engine
 }
 
-// await waits a while for a request. It returns false if none has come.
-func (g *group) await() bool {
+// await waits a while for a request. It returns false if none has come, or as soon as the lenders differ from those that the last plan knew.
+func (g *group) await(known []lender) bool {
 	ctx, cancel := context.WithTimeout(g.ctx, planEvery)
 	defer cancel()
 	for {
@@ -105,6 +105,10 @@ func (g *group) await() bool {
 		case <-ctx.Done():
 			return false
 		case <-g.asked:
+		case <-time.After(time.Second):
+			if !slices.Equal(known, lenders(g.deps.View())) {
+				return false
+			}
 		}
 	}
 }
@@ -141,11 +145,12 @@ func (g *group) run() {
 	problem := ""                // of the last start, for people
 	had := map[cluster.NodeID]int64{}
 	for g.ctx.Err() == nil {
+		known := lenders(g.deps.View())
 		plan, err := g.deps.Plan(g.ctx, g.model, had, without)
 		clear(had)
 		if err == nil {
 			g.set(state{text: plan.Text + problem})
-			if planned := time.Now(); !g.await() || time.Since(planned) > planFresh {
+			if planned := time.Now(); !g.await(known) || time.Since(planned) > planFresh {
 				without, failure = nil, nil // they may be back
 				continue
 			}
@@ -166,6 +171,8 @@ func (g *group) run() {
 			}
 		} else if failure != nil {
 			err = fmt.Errorf("%w; %w", failure, err)
+		} else {
+			err = nameAbsent(err, known)
 		}
 		without, failure = nil, nil // they may be back
 		if err == nil || g.ctx.Err() != nil {
@@ -178,7 +185,7 @@ func (g *group) run() {
 		select {
 		case <-g.ctx.Done():
 		case <-time.After(failureFresh):
-			g.await()
+			g.await(known)
 		}
 	}
 }

@@ -1,0 +1,52 @@
+package split
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// lender is another machine whose owner lends memory.
+type lender struct {
+	name   string
+	total  int64  // bytes
+	absent string // why it lends nothing now, or ""
+}
+
+func lenders(v *cluster.View) (all []lender) {
+	for _, n := range v.Nodes {
+		if n.ID != v.Self && n.Lends != nil {
+			all = append(all, lender{n.Name, n.Lends.Total, whyAbsent(n)})
+		}
+	}
+	return all
+}
+
+func whyAbsent(n *cluster.Node) string {
+	switch {
+	case n.Condition == cluster.Dead:
+		return "is " + n.Unreachable(time.Now())
+	case n.Leaving:
+		return "is being stopped"
+	case n.State != cluster.Active:
+		return "is " + string(n.State)
+	case n.Unavailable != "":
+		return "is kept by its owner: " + n.Unavailable
+	case n.Lends.Version == "":
+		return "has no ggml-rpc-server that starts"
+	case n.Lends.Free == 0:
+		return "has no memory to lend now"
+	}
+	return ""
+}
+
+// nameAbsent adds to an error which lenders lend nothing now, and why.
+func nameAbsent(err error, all []lender) error {
+	for _, l := range all {
+		if l.absent != "" {
+			err = fmt.Errorf("%w; %s %s", err, l.name, l.absent)
+		}
+	}
+	return err
+}
