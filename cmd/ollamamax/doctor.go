@@ -146,6 +146,7 @@ func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all
 		}
 		diagnoseEngine(n, add)
 		diagnoseLending(n, add)
+		diagnoseSplitModels(n, add)
 		free := leastDisk(n)
 		if free > 0 && free < littleDisk && n.ModelsDiskFree > free {
 			add(n.Name, "the disk with the data of OllamaMax is almost full: "+size(free)+" free", "Delete files on it. The models are on another disk")
@@ -222,6 +223,15 @@ func diagnoseLending(n *cluster.Node, add func(where, what, remedy string)) {
 		add(n.Name, "it should lend "+size(lends.Total)+" of memory, and has "+size(n.Memory.Total)+" for models", "Lower engine.lend in its settings, or raise engine.memory if that is set")
 	default:
 		add(n.Name, "it lends "+size(lends.Total)+" of memory to models that are larger than a machine", "")
+	}
+}
+
+// diagnoseSplitModels finds the split models that a node leads and cannot run.
+func diagnoseSplitModels(n *cluster.Node, add func(where, what, remedy string)) {
+	for _, m := range n.Models {
+		if strings.HasPrefix(m.Spread, cluster.CannotRun) {
+			add(n.Name, m.Name+" "+m.Spread, "Correct this, and send the model a prompt to check it")
+		}
 	}
 }
 

@@ -61,6 +61,12 @@ func TestTheDoctorFindsFaultsAndLeavesHealthyMachinesAlone(t *testing.T) {
 		"two versions": {func(s *api.Status, _ *api.Network) {
 			s.Nodes[0].Lends, s.Nodes[1].Lends = &cluster.Lends{Total: 1e9, Version: "8.0.0"}, &cluster.Lends{Total: 1e9, Version: "7.2.0"}
 		}, "the same version"},
+		"a split model runs": {func(s *api.Status, _ *api.Network) {
+			s.Nodes[0].Models = []cluster.Model{{Name: "big", Spread: "about 6 tokens a second over a and b"}}
+		}, ""},
+		"a split model cannot run": {func(s *api.Status, _ *api.Network) {
+			s.Nodes[0].Models = []cluster.Model{{Name: "big", Spread: cluster.CannotRun + "2 GB are missing"}}
+		}, "a: big cannot run now: 2 GB are missing"},
 		"a lonely member": {func(s *api.Status, n *api.Network) { s.Nodes, n.Links, n.Clocks = s.Nodes[:1], nil, nil }, ""},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -42,7 +42,7 @@ func Leader(ctx context.Context, ollama, folder, loans string) (command string, 
 			return command, card, err
 		}
 	}
-	return "", card, fmt.Errorf("no llama-server of this machine can use the memory of other machines (%w): install the same release of llama.cpp here as there, into a folder on the PATH of OllamaMax", failure)
+	return "", card, fmt.Errorf("no llama-server can use the memory of other machines (%w): install the same release of llama.cpp as on the machines that lend, into a folder on the PATH of OllamaMax", failure)
 }
 
 // besideOllama returns where an Ollama looks for one of its programs.

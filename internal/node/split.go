@@ -48,7 +48,7 @@ func (n *Node) splitEngine(ctx context.Context, folder, loans string, environmen
 	all := filepath.Join(n.cfg.Node.DataDir, splitDir)
 	command, card, err := lend.Leader(ctx, cmp.Or(cfg.Command, "ollama"), all, loans)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("on %s: %w", n.nameOf(n.id), err)
 	}
 	own := filepath.Join(all, folder)
 	if err := os.MkdirAll(own, 0o700); err != nil {
