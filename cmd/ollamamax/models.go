@@ -176,6 +176,9 @@ func placeCommand() *cobra.Command {
 		if !slices.ContainsFunc([]string{"replicas", "nodes", "also", "label", "pin", "preload", "split"}, cmd.Flags().Changed) {
 			return "", usageError{errors.New("say where the model should be: give --replicas, --nodes, --also, --label, --pin, --preload or --split")}
 		}
+		if split && (len(nodes) > 1 || len(also) > 0 || replicas != "" && replicas != "1") {
+			return "", usageError{errors.New("a split model has one copy: give --split alone, or with the one machine that leads in --nodes. Other machines take part if they set engine.lend")}
+		}
 		p := api.Placement{Also: also}
 		var err error
 		if p.Replicas, err = replicasFlag(cmd, replicas); err != nil {
