@@ -210,6 +210,12 @@ func Spared(v *cluster.View, n *cluster.Node, ill map[cluster.NodeID]bool) bool 
 	if slices.ContainsFunc(v.Nodes, func(other *cluster.Node) bool { return other.Condition == cluster.Alive && other.Queue > 0 }) {
 		return false
 	}
+	leads := func(other *cluster.Node) bool {
+		return slices.ContainsFunc(other.Models, func(m cluster.Model) bool { return m.Spread != "" })
+	}
+	if n.Lends != nil && slices.ContainsFunc(v.Nodes, leads) { // a resting machine lends nothing, and the split model may need its memory
+		return false
+	}
 	return !slices.ContainsFunc(n.Models, func(m cluster.Model) bool {
 		return !slices.ContainsFunc(v.Replicas(cluster.CanonicalModel(m.Name)), func(r cluster.Replica) bool {
 			alike := len(n.Machine.GPUs) == 0 || len(r.Node.Machine.GPUs) > 0

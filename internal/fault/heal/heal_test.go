@@ -150,6 +150,23 @@ func TestAMachineThatIsAboutToFailRestsFirst(t *testing.T) {
 	}
 }
 
+// A part that comes over a slow network fills the lender's memory as steadily as a leak.
+func TestALenderDoesNotRestWhileAModelIsSplit(t *testing.T) {
+	nodes := machines(4)
+	nodes[0].Lends = &cluster.Lends{Total: 12e9}
+	foreseen := fault(cluster.Failing, nodes[0], start.Add(time.Minute))
+	next := func() []Treatment {
+		return Next(Input{Now: start.Add(time.Minute), View: cluster.NewView("node1", start, nodes), Incidents: []cluster.Incident{foreseen}})
+	}
+	if got := next(); len(got) != 1 {
+		t.Errorf("without a split model: %+v", got)
+	}
+	nodes[1].Models = append(nodes[1].Models, cluster.Model{Name: "big", Spread: "about 6 tokens a second over n1 and n0"})
+	if got := next(); len(got) != 0 {
+		t.Errorf("with a split model: %+v", got)
+	}
+}
+
 func TestARemedyThatNeverHelpsComesLast(t *testing.T) {
 	nodes := machines(8)
 	var past []cluster.Incident
