@@ -25,6 +25,7 @@ const (
 	failureFresh  = 2 * time.Second  // then a request has a failed plan made anew
 	planEvery     = time.Minute      // without requests, so that lists are right
 	restAfter     = time.Minute      // without the model in memory; then the lenders get theirs back
+	maxSilence    = 50 * time.Second // of a lender that nobody can replace; it keeps its part for a minute
 	cardReserve   = 1 << 30          // bytes of the lead's graphics card, for what is no layer
 	maxCrashes    = 3                // of an engine; then requests do not wait for it
 )
@@ -384,7 +385,7 @@ func (g *group) watch(ctx context.Context, plan Plan, loans []Loan, e Engine) *l
 			switch {
 			case n == nil:
 				return lost(p, "is no member any more")
-			case n.Condition == cluster.Dead:
+			case n.Condition == cluster.Dead && (time.Since(n.LastSeen) >= maxSilence || g.othersLend()):
 				return lost(p, "is "+n.Unreachable(time.Now()))
 			case (n.State != cluster.Active || n.Leaving) && e.Idle():
 				return lost(p, "is being drained or stopped")
@@ -398,6 +399,15 @@ func (g *group) watch(ctx context.Context, plan Plan, loans []Loan, e Engine) *l
 			return nil
 		}
 	}
+}
+
+// othersLend reports whether a living machine has memory left to lend. If none has, a new plan would fail, so it is better to wait for a silent lender.
+// A lender whose process has ended is lost at once, with its loan.
+func (g *group) othersLend() bool {
+	v := g.deps.View()
+	return slices.ContainsFunc(v.Nodes, func(n *cluster.Node) bool {
+		return n.ID != v.Self && n.Condition != cluster.Dead && n.Lends != nil && n.Lends.Free > 0
+	})
 }
 
 func (g *group) nameOf(id cluster.NodeID) string {
