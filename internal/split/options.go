@@ -54,6 +54,9 @@ func withoutPlanned(options string) string {
 
 // unloads reports whether a request only wants the model out of the memory, as `ollama stop` does.
 func unloads(r *http.Request) bool {
+	if r.URL.Path != "/api/generate" && r.URL.Path != "/api/chat" { // the other routes load the model first
+		return false
+	}
 	body, err := readBody(r)
 	keep := gjson.GetBytes(body, "keep_alive")
 	return err == nil && slices.Contains([]string{"0", "0s"}, keep.String()) && gjson.GetBytes(body, "prompt").Str == "" && !gjson.GetBytes(body, "messages.0").Exists()

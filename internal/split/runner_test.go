@@ -429,6 +429,25 @@ func TestStoppingAModelDoesNotLoadIt(t *testing.T) {
 	})
 }
 
+func TestAnEmbeddingThatUnloadsAfterwardsDoesNotLoadTheModelWhole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLead(t)
+		ctx := cluster.WithRequest(t.Context(), &cluster.Request{Model: "big"})
+		r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://engine/api/embed", strings.NewReader(`{"model":"big","input":"sea","keep_alive":0}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := l.RoundTrip(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		if text, err := io.ReadAll(resp.Body); string(text) != "a,b" {
+			t.Errorf("answered by %q, %v", text, err)
+		}
+	})
+}
+
 func TestTheNodesOwnRequestsForASplitModelDoNotLoadItWhole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLead(t)
