@@ -135,7 +135,7 @@ func (n *Node) splitMachines(ctx context.Context, had map[cluster.NodeID]int64, 
 		m := split.Machine{ID: node.ID, Name: node.Name}
 		if node.ID == n.id {
 			now := n.machine.Space(ctx) // the View may be half a minute old, and count an engine that has just ended
-			now.Memory.Free -= now.Memory.Total / 20
+			now.Memory.Free += had[n.id] - now.Memory.Total/20
 			m.Free = n.counted(now).Memory.Free
 		} else if node.Lends != nil && node.Unavailable == "" && !slices.Contains(without, node.ID) {
 			m.Lent = min(node.Lends.Free+had[node.ID], node.Lends.Total)

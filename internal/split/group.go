@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -38,7 +39,9 @@ type group struct {
 	end   context.CancelFunc
 	done  chan struct{}
 
-	asked chan struct{} // signalled when a request comes
+	asked chan struct{}        // signalled when a request comes
+	all   func() []*group      // of this lead
+	hold  atomic.Pointer[hold] // nil while no plan runs
 
 	mu      sync.Mutex
 	now     state
@@ -55,8 +58,8 @@ type state struct {
 	at     time.Time // of err
 }
 
-func newGroup(ctx context.Context, deps Deps, key string, m cluster.Model) *group {
-	g := &group{deps: deps, key: key, model: m, done: make(chan struct{}), changed: make(chan struct{}), asked: make(chan struct{}, 1)}
+func newGroup(ctx context.Context, deps Deps, key string, m cluster.Model, all func() []*group) *group {
+	g := &group{deps: deps, key: key, model: m, all: all, done: make(chan struct{}), changed: make(chan struct{}), asked: make(chan struct{}, 1)}
 	g.ctx, g.end = context.WithCancel(ctx)
 	return g
 }
@@ -95,10 +98,7 @@ func (g *group) await() bool {
 	ctx, cancel := context.WithTimeout(g.ctx, planEvery)
 	defer cancel()
 	for {
-		g.mu.Lock()
-		waiting := g.waiting
-		g.mu.Unlock()
-		if waiting > 0 {
+		if g.awaited() {
 			return true
 		}
 		select {
@@ -107,6 +107,13 @@ func (g *group) await() bool {
 		case <-g.asked:
 		}
 	}
+}
+
+// awaited reports whether a request waits.
+func (g *group) awaited() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.waiting > 0
 }
 
 // expect changes the number of requests that wait.
@@ -164,6 +171,12 @@ func (g *group) run() {
 				without, failure = append(without, lost.lender), err
 				continue
 			}
+		} else if plan, victims := g.planEvicting(without); victims != nil {
+			g.set(state{text: plan.Text + "; it takes turns with another model" + problem})
+			if planned := time.Now(); g.await() && time.Since(planned) <= planFresh {
+				g.evict(victims)
+			}
+			err = nil
 		} else if failure != nil {
 			err = fmt.Errorf("%w; %w", failure, err)
 		}
@@ -248,11 +261,15 @@ func (e *lostError) Error() string { return e.text }
 // runPlan runs the engine with the parts of a plan. It returns when the engine has ended: because of an error, which is a *lostError if a part was lost, or
 // because the group's context has ended.
 func (g *group) runPlan(plan Plan) error {
+	h := &hold{plan: plan, evict: make(chan struct{}), released: make(chan struct{})}
+	g.hold.Store(h)
 	var loans []Loan
 	defer func() {
 		for _, l := range loans {
 			l.Release()
 		}
+		g.hold.Store(nil)
+		close(h.released)
 	}()
 	for _, p := range plan.Parts {
 		loan, err := g.borrow(p)
@@ -344,7 +361,7 @@ func environment(plan Plan, loans, card string, free int64) map[string]string {
 	}
 }
 
-// watch returns the first part that is lost, or nil when the context ends, or nobody has used the model for a while. A lender that is being drained or stopped, or that its owner
+// watch returns the first part that is lost, or nil when the context ends, the model is evicted, or nobody has used it for a while. A lender that is being drained or stopped, or that its owner
 // wants back, may first finish the running answers.
 func (g *group) watch(ctx context.Context, plan Plan, loans []Loan, e Engine) *lostError {
 	losses := make(chan *lostError, len(loans))
@@ -385,7 +402,11 @@ func (g *group) watch(ctx context.Context, plan Plan, loans []Loan, e Engine) *l
 				return lost(p, "is kept by its owner: "+n.Unavailable)
 			}
 		}
-		if now, _ := g.state(); !now.loaded || !e.Idle() || answers(e) && len(e.Status().Loaded) > 0 {
+		now, _ := g.state()
+		if now.loaded && !g.awaited() && e.Idle() && g.hold.Load().evicted() && g.rest() {
+			return nil
+		}
+		if !now.loaded || !e.Idle() || answers(e) && len(e.Status().Loaded) > 0 {
 			used = time.Now()
 		} else if time.Since(used) >= restAfter && g.rest() {
 			return nil

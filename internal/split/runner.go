@@ -30,7 +30,7 @@ type Deps struct {
 	View  func() *cluster.View
 	State func() *cluster.State
 	// Plan spreads a model that this node leads. The nodes of without are not asked to lend. Those of had have just got back so many bytes from this model, which
-	// the View may not show yet.
+	// the View may not show yet, or would get them from evicted models.
 	Plan func(ctx context.Context, model cluster.Model, had map[cluster.NodeID]int64, without []cluster.NodeID) (Plan, error)
 	// Borrow has another node lend memory for a model of this node.
 	Borrow func(ctx context.Context, lender cluster.NodeID, model string, bytes int64) (Loan, error)
@@ -98,7 +98,7 @@ func (r *Runner) Run(ctx context.Context) {
 			}
 		}
 		for key, m := range wanted {
-			g := newGroup(ctx, r.deps, key, m)
+			g := newGroup(ctx, r.deps, key, m, r.all)
 			r.groups[key] = g
 			running.Go(g.run)
 		}

@@ -1,0 +1,67 @@
+package split
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// releaseLag is how long a lender needs to end a server, and to tell that its memory is free.
+const releaseLag = 3 * time.Second
+
+// hold is the memory of a plan that runs.
+type hold struct {
+	plan     Plan
+	evict    chan struct{} // its group receives from it only while the engine is idle
+	released chan struct{}
+}
+
+// planEvicting plans with the memory of this lead's other split models. It returns no victims if their memory would not help.
+func (g *group) planEvicting(without []cluster.NodeID) (plan Plan, victims []*hold) {
+	freed := map[cluster.NodeID]int64{}
+	for _, other := range g.all() {
+		h := other.hold.Load()
+		if h == nil {
+			continue
+		}
+		victims = append(victims, h)
+		freed[g.deps.View().Self] += int64(h.plan.LeadLayers) * h.plan.LeadLayer
+		for _, p := range h.plan.Parts {
+			freed[p.Lender] += p.Bytes
+		}
+		without = slices.DeleteFunc(slices.Clone(without), func(id cluster.NodeID) bool { return freed[id] > 0 }) // they may only have been full
+		if plan, err := g.deps.Plan(g.ctx, g.model, freed, without); err == nil {
+			return plan, victims
+		}
+	}
+	return Plan{}, nil
+}
+
+// evict ends the victims' engines when they are idle, as an Ollama unloads one model for another. It gives up if no request waits any more.
+func (g *group) evict(victims []*hold) {
+	for len(victims) > 0 && g.awaited() {
+		select {
+		case <-g.ctx.Done():
+			return
+		case <-g.asked:
+		case victims[0].evict <- struct{}{}:
+		case <-victims[0].released:
+			victims = victims[1:]
+		}
+	}
+	select {
+	case <-g.ctx.Done():
+	case <-time.After(releaseLag):
+	}
+}
+
+// evicted reports whether another group waits for this memory.
+func (h *hold) evicted() bool {
+	select {
+	case <-h.evict:
+		return true
+	default:
+		return false
+	}
+}
