@@ -52,6 +52,7 @@ type group struct {
 // state is an engine that runs, or why there is none. Neither means that a request starts one.
 type state struct {
 	engine Engine
+	window int    // tokens of context for each answer
 	loaded bool   // requests may go to the engine
 	text   string // how it runs, for people
 	err    error
@@ -292,7 +293,7 @@ func (g *group) runPlan(plan Plan) error {
 	ended := make(chan error, 1)
 	go func() { ended <- e.Run(ctx) }()
 	g.deps.Log.Info("a model is spread over machines", "model", g.model.Name, "plan", plan.Text)
-	g.set(state{engine: e, text: plan.Text + "; it is being loaded"})
+	g.set(state{engine: e, window: cmp.Or(plan.Context, DefaultContext), text: plan.Text + "; it is being loaded"})
 	loading := make(chan struct{})
 	go func() { defer close(loading); g.load(ctx, e, plan.Text) }()
 	lost := g.watch(ctx, plan, loans, e)
@@ -441,10 +442,14 @@ func (g *group) roundTrip(r *http.Request) (*http.Response, error) {
 		case now.err != nil && (time.Since(now.at) <= failureFresh || g.ctx.Err() != nil):
 			return refusal(r, now.err.Error()), nil
 		case now.engine != nil && now.loaded && answers(now.engine):
-			if err := keepPlan(r); err != nil {
+			if err := keepPlan(r, now.window); err != nil {
 				return nil, err
 			}
-			return now.engine.RoundTrip(r)
+			resp, err := now.engine.RoundTrip(r)
+			if err == nil && resp.StatusCode == http.StatusBadRequest {
+				return adviseContext(resp)
+			}
+			return resp, err
 		case now.engine != nil && now.engine.Crashes() >= maxCrashes:
 			return refusal(r, "the Ollama for "+g.model.Name+" does not start: "+now.engine.Ended()), nil
 		}

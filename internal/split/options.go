@@ -13,8 +13,9 @@ import (
 // planned are the options for which an Ollama loads a model again. That would take long, and could undo the plan: where layers go, and how much memory they need.
 var planned = []string{"num_ctx", "num_batch", "num_gpu", "main_gpu", "use_mmap", "num_thread"}
 
-// keepPlan removes these options from a prompt. The engine then uses the planned ones.
-func keepPlan(r *http.Request) error {
+// keepPlan removes these options from a prompt. The engine then uses the planned ones. If the client wants a context of more than window tokens, the engine
+// must refuse a prompt that does not fit. Otherwise it would drop a part of the prompt in silence.
+func keepPlan(r *http.Request, window int) error {
 	body, err := readBody(r)
 	if err != nil || body == nil {
 		return err
@@ -27,12 +28,29 @@ func keepPlan(r *http.Request) error {
 				delete(all, option)
 			}
 			if text, err := json.Marshal(all); err == nil && len(all) < had {
+				if options.Get("num_ctx").Int() > int64(window) && !gjson.GetBytes(body, "truncate").Exists() {
+					text = append(text, `,"truncate":false`...)
+				}
 				body = slices.Concat(body[:options.Index], text, body[options.Index+len(options.Raw):])
 			}
 		}
 	}
 	setBody(r, body)
 	return nil
+}
+
+// adviseContext corrects the engine's advice for a prompt that is too long: a request cannot increase the context.
+func adviseContext(resp *http.Response) (*http.Response, error) {
+	body, err := io.ReadAll(resp.Body)
+	resp.Body.Close()
+	if err != nil {
+		return nil, err
+	}
+	const advice = ". A model on several machines ignores the num_ctx of a request: set PARAMETER num_ctx in its Modelfile"
+	body = bytes.Replace(body, []byte(", try increasing it"), []byte(advice), 1)
+	resp.Header.Del("Content-Length")
+	resp.Body, resp.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	return resp, nil
 }
 
 // unloads reports whether a request only wants the model out of the memory, as `ollama stop` does.

@@ -56,6 +56,11 @@ func (e *fakeEngine) RoundTrip(r *http.Request) (*http.Response, error) {
 			}
 		}
 		e.body.Store(string(body))
+		if strings.Contains(string(body), `"truncate":false,"prompt":"long"`) {
+			resp := respond(`{"error":"request (6000 tokens) exceeds the available context size (4096 tokens), try increasing it"}`)
+			resp.StatusCode = http.StatusBadRequest
+			return resp, nil
+		}
 	}
 	return respond(e.lenders), nil
 }
@@ -314,7 +319,8 @@ func TestAPromptCannotUndoThePlan(t *testing.T) {
 		l := newLead(t)
 		synctest.Wait()
 		for _, tc := range []struct{ sent, want string }{
-			{`{"model":"big","options":{"num_gpu":0,"main_gpu":1,"num_ctx":99999,"seed":1},"prompt":"num_gpu"}`, `{"model":"big","options":{"seed":1},"prompt":"num_gpu"}`},
+			{`{"model":"big","options":{"num_gpu":0,"main_gpu":1,"num_ctx":99999,"seed":1},"prompt":"num_gpu"}`, `{"model":"big","options":{"seed":1},"truncate":false,"prompt":"num_gpu"}`},
+			{`{"options":{"num_ctx":99999},"truncate":true}`, `{"options":{},"truncate":true}`},
 			{`{"options": {"num_ctx": 2048, "top_k": 1}}`, `{"options": {"top_k":1}}`}, // else each client's own length would load the model again
 			{`{"options": {"top_k": 1}}`, `{"options": {"top_k": 1}}`},
 			{`{"options":7}`, `{"options":7}`},
@@ -332,6 +338,24 @@ func TestAPromptCannotUndoThePlan(t *testing.T) {
 			if got := l.started()[0].body.Load(); got != tc.want {
 				t.Errorf("%s: the engine got %s", tc.sent, got)
 			}
+		}
+	})
+}
+
+func TestAPromptThatAsksForMoreContextIsNotCutInSilence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := cluster.WithRequest(t.Context(), &cluster.Request{Model: "big"})
+		r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://engine/api/generate", strings.NewReader(`{"options":{"num_ctx":8192},"prompt":"long"}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := newLead(t).RoundTrip(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		if text, err := io.ReadAll(resp.Body); resp.StatusCode != http.StatusBadRequest || !strings.Contains(string(text), "PARAMETER num_ctx") {
+			t.Errorf("answered %d: %s, %v", resp.StatusCode, text, err)
 		}
 	})
 }
