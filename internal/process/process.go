@@ -17,6 +17,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/shirou/gopsutil/v4/host"
 	"github.com/shirou/gopsutil/v4/process"
 )
 
@@ -130,6 +131,9 @@ func EndOrphan(path string, log *slog.Logger) error {
 	var r record
 	if json.Unmarshal(data, &r) != nil || r.PID <= 1 {
 		return os.Remove(path) // the record is incomplete, as after a power failure
+	}
+	if boot, err := host.BootTime(); err == nil && r.Started/1000+1 < int64(boot) {
+		return os.Remove(path) // the machine has started since, and another program may have the id
 	}
 	started, err := startTime(r.PID)
 	leaderIsOurs := err == nil && started-r.Started < 1000 && r.Started-started < 1000
