@@ -99,7 +99,13 @@ func (c *Consensus) Found(ctx context.Context, command cluster.Command) error {
 	case err != nil:
 		return fmt.Errorf("found cluster: %w", err)
 	}
-	return c.Apply(ctx, command)
+	for began := time.Now(); ; { // no other machine is missing: a very busy one is only slow
+		if err = c.Apply(ctx, command); c.State().Founded() {
+			return nil
+		} else if !errors.Is(err, cluster.ErrNoQuorum) && !errors.Is(err, cluster.ErrUncertain) || ctx.Err() != nil || time.Since(began) > time.Minute {
+			return err
+		}
+	}
 }
 
 // propose makes one attempt. proposed is false if there was no leader.
