@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -20,7 +21,7 @@ import (
 // splitCluster is machines on which the model "big" fits nowhere whole, and what that model says when it is whole.
 type splitCluster struct {
 	testCluster
-	whole string
+	file, whole string
 }
 
 const splitPrompt = `{"model":"big","prompt":"The sea","options":{"num_predict":120,"temperature":0,"seed":1}}`
@@ -35,24 +36,53 @@ func needsLending(t *testing.T) {
 	}
 }
 
-// newSplitCluster makes the first machine lead the model. Each machine lends as much as lends says.
+// newSplitCluster gives the first machine the model. Each machine lends as much as lends says.
 func newSplitCluster(t *testing.T, lends ...string) *splitCluster {
 	t.Helper()
 	needsLending(t)
 	file := testModel(t, bigModel...)
-	c := &splitCluster{}
+	c := &splitCluster{file: file}
 	for i, lent := range lends {
 		m := realMember(t, string(rune('a'+i)))
 		m.args = append(m.args, "--config", configured(t, smallMachine(lent, quietModels)))
 		c.testCluster = append(c.testCluster, m)
 	}
 	form(t, c.testCluster...)
-	create(t, c.testCluster[0].url, "big", file)
-	c.whole, _, _ = c.read(t, c.testCluster[0], nil) // before anybody splits it
-	if out, code := run(t, "place", "big", "--split", "--api", c.testCluster[1].url); code != 0 || !strings.Contains(out, "tokens a second over a and ") {
-		t.Fatalf("place: %d %s", code, out)
+	lead := c.testCluster[0]
+	create(t, lead.engineURL(), "big", file)
+	c.readWhole(t, lead)
+	for _, m := range c.testCluster {
+		eventually(t, time.Minute, "all know the model and the lenders", func() bool {
+			n := nodeOf(t, m, lead.name)
+			lends := nodeOf(t, lead, m.name).Lends
+			return len(n.Models) == 1 && n.Models[0].Footprint != nil && len(n.Loaded) == 0 && lends != nil && lends.Free > 0
+		})
 	}
 	return c
+}
+
+// engineURL returns the address of the first Ollama that the member has started.
+func (m *member) engineURL() string {
+	return "http://" + engineStarted.FindStringSubmatch(m.output.String())[1]
+}
+
+// readWhole asks a member's Ollama directly, which knows nothing of engine.memory.
+func (c *splitCluster) readWhole(t *testing.T, m *member) {
+	t.Helper()
+	_, text := ask(t, "POST", m.engineURL()+"/api/generate", strings.Replace(splitPrompt, "{", `{"stream":false,"keep_alive":0,`, 1))
+	if c.whole = gjson.Get(text, "response").Str; c.whole == "" {
+		t.Fatal(text)
+	}
+}
+
+// split spreads the model by hand, also on a machine that other tests make slow, and returns what the command says.
+func (c *splitCluster) split(t *testing.T) string {
+	t.Helper()
+	out, code := run(t, "place", "big", "--split", "--force", "--api", c.testCluster[1].url)
+	if code != 0 || !strings.Contains(out, "tokens a second over a and ") {
+		t.Fatalf("place: %d %s", code, out)
+	}
+	return out
 }
 
 // smallMachine is the configuration of a machine that lends memory and has 300 MB for models.
@@ -112,6 +142,7 @@ func names(members []*member) (all string) {
 func TestAModelThatFitsOnNoMachineGoesOnWithoutALostPart(t *testing.T) {
 	t.Parallel()
 	c := newSplitCluster(t, "500MB", "500MB", "500MB")
+	c.split(t)
 	text, problem, _ := c.read(t, c.testCluster[1], nil)
 	if text != c.whole || problem != "" {
 		t.Fatalf("split: %q %s\nwhole: %q", text, problem, c.whole)
@@ -133,6 +164,7 @@ func TestAModelThatFitsOnNoMachineGoesOnWithoutALostPart(t *testing.T) {
 func TestASplitAnswerThatCannotGoOnEndsWithAClearErrorAndTheNextOneWorks(t *testing.T) {
 	t.Parallel()
 	c := newSplitCluster(t, "500MB", "500MB")
+	c.split(t)
 	a, b := c.testCluster[0], c.testCluster[1]
 	for _, tc := range []struct {
 		name         string
@@ -190,6 +222,11 @@ func TestAPulledModelThatFitsNowhereAnswersOverTwoThreeOrFourMachines(t *testing
 	if len(held) != 1 {
 		t.Errorf("the files are on %v, not on one machine", held)
 	}
+	for _, m := range c.testCluster {
+		if len(nodeOf(t, m, m.name).Models) > 0 {
+			c.readWhole(t, m)
+		}
+	}
 	for i, lends := range []cluster.Size{500e6, 310e6, 250e6} {
 		for j, m := range c.testCluster {
 			if err := os.WriteFile(files[j], []byte("p2p: {mdns: false}\n"+configure(lends.String())), 0o600); err != nil {
@@ -212,11 +249,47 @@ func TestAPulledModelThatFitsNowhereAnswersOverTwoThreeOrFourMachines(t *testing
 		})
 		_, models := ask(t, "GET", c.testCluster[i].url+"/api/v1/models/big", "")
 		t.Logf("each lends %v: %s", lends, gjson.Get(models, "replicas.0.spread"))
-		if c.whole == "" {
-			c.whole = text
-		}
 		if text != c.whole {
-			t.Errorf("over %d machines: %q\nbefore: %q", i+2, text, c.whole)
+			t.Errorf("over %d machines: %q\nwhole: %q", i+2, text, c.whole)
 		}
+	}
+}
+
+// TestFiguresOfASplitModel asks for a model that fits nowhere, which spreads it. It compares its speed with the predicted one, and with that of a bare
+// llama-server --rpc.
+func TestFiguresOfASplitModel(t *testing.T) {
+	figures(t)
+	c := newSplitCluster(t, "500MB", "500MB")
+	door := c.testCluster[0]
+	if text, problem, _ := c.read(t, door, nil); text != c.whole || len(c.parts(t)) != 1 {
+		t.Fatalf("over the lenders %q: %q %s", names(c.parts(t)), text, problem)
+	}
+	var predicted float64
+	if _, err := fmt.Sscanf(nodeOf(t, door, door.name).Models[0].Spread, "about %g", &predicted); err != nil {
+		t.Fatal(err)
+	}
+	addr := freeAddr(t)
+	_, port, _ := strings.Cut(addr, ":")
+	start(t, []string{"OMP_WAIT_POLICY=passive"}, lend.Find(newest(t)), "--port", port, "--threads", "1", "--device", "CPU")
+	time.Sleep(2 * time.Second)
+	bare := writer(t, c.file, "--rpc", addr, "-ngl", "7", "-ot", "^(output|token_embd)=CPU", "--fit", "off", "-fa", "on")
+	const rounds, tokens = 21, 40
+	var shares, speeds []float64
+	for range rounds {
+		began := time.Now()
+		bare(tokens)
+		alone, began := time.Since(began), time.Now()
+		if _, err := complete(door.url+"/api/generate", fmt.Sprintf(`{"model":"big","prompt":"The sea","raw":true,"options":{"num_predict":%d,"temperature":0}}`, tokens)); err != nil {
+			t.Fatal(err)
+		}
+		ours := time.Since(began)
+		shares, speeds = append(shares, float64(alone)/float64(ours)), append(speeds, tokens/ours.Seconds())
+	}
+	slices.Sort(shares)
+	slices.Sort(speeds)
+	share, speed := shares[rounds/2], speeds[rounds/2]
+	t.Logf("medians of %d: %.1f tokens a second, predicted %.0f; %.1f %% of a bare llama-server --rpc", rounds, speed, predicted, 100*share)
+	if share < .95 || predicted < .7*speed || predicted > 1.3*speed {
+		t.Error("want 95 %, and a prediction within 30 %")
 	}
 }

@@ -170,7 +170,7 @@ func replicasFlag(cmd *cobra.Command, text string) (*cluster.Replicas, error) {
 func placeCommand() *cobra.Command {
 	var replicas string
 	var nodes, also, labels []string
-	var pin, preload, split bool
+	var pin, preload, split, force bool
 	var cmd *cobra.Command
 	cmd = actionCommand("place MODEL", "Choose which machines, or how many, should have a model", 1, "one MODEL", func(ctx context.Context, c *api.Client, args []string) (string, error) {
 		if !slices.ContainsFunc([]string{"replicas", "nodes", "also", "label", "pin", "preload", "split"}, cmd.Flags().Changed) {
@@ -179,7 +179,7 @@ func placeCommand() *cobra.Command {
 		if split && (len(nodes) > 1 || len(also) > 0 || replicas != "" && replicas != "1") {
 			return "", usageError{errors.New("a split model has one copy: give --split alone, or with the one machine that leads in --nodes. Other machines take part if they set engine.lend")}
 		}
-		p := api.Placement{Also: also}
+		p := api.Placement{Also: also, Force: force}
 		var err error
 		if p.Replicas, err = replicasFlag(cmd, replicas); err != nil {
 			return "", err
@@ -222,7 +222,8 @@ func placeCommand() *cobra.Command {
 	cmd.Flags().StringSliceVar(&also, "also", nil, "`MACHINE` that gets a copy too; other copies stay")
 	cmd.Flags().StringArrayVar(&labels, "label", nil, "only machines with this label may have a copy: `K=V`; may be repeated; replaces earlier labels; \"\" removes them")
 	cmd.Flags().BoolVar(&pin, "pin", false, "never remove copies, even if there are more than --replicas")
-	cmd.Flags().BoolVar(&split, "split", false, "run a model that is too large for one machine on several; --nodes may name the one that leads them")
+	cmd.Flags().BoolVar(&split, "split", false, "run a model that is too large for one machine on several; --nodes may name the one that leads them; --split=false goes back")
+	cmd.Flags().BoolVar(&force, "force", false, "with --split: also if the model would write more slowly than people read")
 	cmd.Flags().BoolVar(&preload, "preload", false, "keep the model loaded on each machine that has it")
 	return cmd
 }

@@ -92,6 +92,8 @@ type Placement struct {
 	Preload *bool              `json:"preload,omitempty"`
 	// Split has several machines run the model together. Nodes may name the one that leads them.
 	Split *bool `json:"split,omitempty"`
+	// Force allows a split that is slower than people read.
+	Force bool `json:"force,omitempty"`
 	// Seen is the Version of the Wanted that the caller knows. If the placement has changed since, the request fails. 0: no check.
 	Seen uint64 `json:"version,omitempty"`
 }

@@ -19,3 +19,6 @@ type Layer struct {
 	// PerToken is the layer's part of the KV cache, for each token of context.
 	PerToken int64
 }
+
+// MaxLenders is the most machines that lend memory for one model. Each one costs a round trip for each token, and the answer pauses if any of them fails.
+const MaxLenders = 3

@@ -91,6 +91,8 @@ type Wanted struct {
 	// Split says that the model is larger than any machine. Nodes then names only the lead, which holds the files and
 	// spreads the layers over the memory that other nodes lend. See package split.
 	Split bool `json:"split,omitempty"`
+	// OrWhole says that no person has asked for the split. While it is not possible, the lead runs the model alone, as it did before.
+	OrWhole bool `json:"or_whole,omitempty"`
 	// Made says that a person made this digest, so no registry has it. Only that person may replace it by another
 	// digest.
 	Made bool `json:"made,omitempty"`
@@ -112,8 +114,9 @@ type Place struct {
 	Labels   *map[string]string `json:"labels,omitempty"`
 	Pin      *bool              `json:"pin,omitempty"`
 	Preload  *bool              `json:"preload,omitempty"`
-	Split    *bool              `json:"split,omitempty"` // true needs one node in Nodes; without it, Replicas, Nodes and Also want whole copies
-	Made     bool               `json:"made,omitempty"`  // as in Wanted
+	Split    *bool              `json:"split,omitempty"`    // true needs one node in Nodes; without it, Replicas, Nodes and Also want whole copies
+	OrWhole  bool               `json:"or_whole,omitempty"` // as in Wanted; counts only with Split
+	Made     bool               `json:"made,omitempty"`     // as in Wanted
 	// Seen is the Version of the Wanted that the caller has read; 0 skips the check. If the Wanted has changed since,
 	// Place is refused, unless it would change nothing.
 	Seen uint64 `json:"seen,omitempty"`
@@ -250,9 +253,9 @@ func (w Wanted) changed(p *Place) Wanted {
 		w.Preload = *p.Preload
 	}
 	if p.Split != nil {
-		w.Split = *p.Split
+		w.Split, w.OrWhole = *p.Split, *p.Split && p.OrWhole
 	} else if p.Replicas != nil || p.Nodes != nil || len(p.Also) > 0 {
-		w.Split = false
+		w.Split, w.OrWhole = false, false
 	}
 	return w
 }
@@ -266,7 +269,7 @@ func mergeNodes(nodes, more []NodeID) []NodeID {
 
 func (w Wanted) equal(o Wanted) bool {
 	return w.Name == o.Name && w.Digest == o.Digest && w.Replicas == o.Replicas && slices.Equal(w.Nodes, o.Nodes) && slices.Equal(w.Also, o.Also) &&
-		maps.Equal(w.Labels, o.Labels) && w.Pin == o.Pin && w.Preload == o.Preload && w.Split == o.Split && w.Made == o.Made
+		maps.Equal(w.Labels, o.Labels) && w.Pin == o.Pin && w.Preload == o.Preload && w.Split == o.Split && w.OrWhole == o.OrWhole && w.Made == o.Made
 }
 
 // dropOldestDeleted removes the model with the oldest deletion from s.Models, which the caller must own. It returns
@@ -333,7 +336,7 @@ func withoutNode(models map[string]Wanted, id NodeID, version uint64) map[string
 			w.Also = nil
 		}
 		if len(w.Nodes) == 0 {
-			w.Nodes, w.Split = nil, false // now any node may hold the model
+			w.Nodes, w.Split, w.OrWhole = nil, false, false // now any node may hold the model
 		} else if w.Replicas != EveryNode {
 			w.Replicas = min(w.Replicas, Replicas(len(w.Nodes)))
 		}

@@ -46,19 +46,22 @@ func (r *runners) hang(now time.Time, awaited bool, used float64, after time.Dur
 // lookAtRunners finds out whether the models' programs hang. It only knows those of a supervised engine.
 func (e *Engine) lookAtRunners(ctx context.Context) {
 	pid, now := e.pid.Load(), time.Now()
-	_, spread := e.cfg.Env["LLAMA_ARG_RPC"] // then the model's program waits while other machines compute
-	if spread || pid == 0 || now.Sub(e.runners.looked) < runnersEvery {
+	if pid == 0 || now.Sub(e.runners.looked) < runnersEvery {
 		return
 	}
 	awaited := e.awaited.Load() > 0 && e.awaited.Load() == e.busy.Load() // else a client reads slowly, or a machine elsewhere answers
-	used := e.runners.used
+	used, elsewhere := e.runners.used, 0.
+	cards := slices.ContainsFunc(e.Status().Loaded, func(l cluster.Loaded) bool { return l.VRAM > 0 })
+	if e.deps.Elsewhere != nil {
+		elsewhere, cards = e.deps.Elsewhere()
+	}
 	if e.pieces.Swap(0) > 0 { // they write an answer
 		used = math.NaN()
 	} else if awaited || e.Hangs() { // else nobody needs to know
-		used = processorTime(ctx, int32(pid)) // which looks at all processes
+		used = elsewhere + processorTime(ctx, int32(pid)) // which looks at all processes
 	}
 	after := hungAfter
-	if slices.ContainsFunc(e.Status().Loaded, func(l cluster.Loaded) bool { return l.VRAM > 0 }) {
+	if cards {
 		after = hungOnCardAfter
 	}
 	e.hangs.Store(e.runners.hang(now, awaited, used, after))

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net"
 	"sync"
@@ -24,6 +23,7 @@ type Loan struct {
 	end  context.CancelCauseFunc
 	ctx  context.Context
 	work sync.WaitGroup
+	traffic
 }
 
 // Borrow has another node start a server with so much memory for a group that this node leads. It ends the group's earlier loan from that node. Ctx
@@ -60,8 +60,8 @@ func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string,
 	context.AfterFunc(l.ctx, func() { control.Close(); local.Close() })
 	l.work.Go(func() {
 		err := next(answers)
-		if err == nil {
-			err = errors.New("the lender said something unexpected")
+		for ; err == nil; err = next(answers) { // the server computes
+			l.count(0, 0)
 		}
 		l.end(err)
 	})
@@ -96,7 +96,7 @@ func open(ctx context.Context, mesh Mesh, lender cluster.NodeID, r request) (net
 	return conn, nil
 }
 
-// next reads an answer of the lender. It returns nil if the loan begins.
+// next reads an answer of the lender. It returns nil if the loan begins, or goes on.
 func next(answers *bufio.Scanner) error {
 	if !answers.Scan() {
 		return disconnected(answers.Err())
@@ -142,7 +142,7 @@ func (l *Loan) accept(mesh Mesh, lender cluster.NodeID, group string, local net.
 				conn.Close()
 				return // llama-server reports it
 			}
-			join(l.ctx, stream, stream, conn)
+			join(l.ctx, stream, stream, counted{conn, &l.traffic})
 		})
 	}
 }

@@ -100,11 +100,14 @@ type loan struct {
 	bytes int64
 	end   context.CancelCauseFunc
 	ended chan struct{}
+	// computes has a value if the server has used the processor since the borrower last heard so.
+	computes chan struct{}
 
 	// Guarded by Lender.mu.
 	addr string // of the server; "" until it listens
 	pid  int
-	used int64 // bytes of memory, as last measured
+	used int64   // bytes of memory, as last measured
+	time float64 // seconds of processor time, as last measured
 }
 
 // New returns a Lender. It lends nothing until Run.
@@ -192,7 +195,7 @@ func (l *Lender) lend(ctx context.Context, lead cluster.NodeID, r request, conn 
 	}
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	loan := &loan{group: r.Group, lead: lead, bytes: r.Bytes, end: end, ended: make(chan struct{})}
+	loan := &loan{group: r.Group, lead: lead, bytes: r.Bytes, end: end, ended: make(chan struct{}), computes: make(chan struct{}, 1)}
 	if err := l.reserve(ctx, loan); err != nil {
 		return err
 	}
@@ -209,11 +212,15 @@ func (l *Lender) lend(ctx context.Context, lead cluster.NodeID, r request, conn 
 	}
 	l.deps.Log.Info("lends memory", "group", r.Group, "to", lead, "bytes", r.Bytes, "pid", server.PID)
 	var why error
-	select {
-	case <-server.Ended:
-		why = fmt.Errorf("ggml-rpc-server ended: %w", server.Err)
-	case <-ctx.Done():
-		why = context.Cause(ctx)
+	for why == nil {
+		select {
+		case <-server.Ended:
+			why = fmt.Errorf("ggml-rpc-server ended: %w", server.Err)
+		case <-ctx.Done():
+			why = context.Cause(ctx)
+		case <-loan.computes:
+			_ = answer(conn, nil) // the loan ends if the borrower is gone
+		}
 	}
 	l.deps.Log.Info("lends memory no more", "group", r.Group, "to", lead, "why", why)
 	_ = answer(conn, why) // before the server stops, which may take seconds; a borrower that has left does not need it
@@ -236,7 +243,7 @@ func renewed(conn net.Conn) error {
 	}
 }
 
-// answer writes nil for a loan that begins, or the reason why there is none any more.
+// answer writes nil for a loan that begins or whose server computes, or the reason why there is none any more.
 func answer(conn net.Conn, err error) error {
 	if errors.Is(err, context.Canceled) {
 		err = peercall.ErrStopping
@@ -286,6 +293,7 @@ func (l *Lender) refusal(ctx context.Context, bytes int64) error {
 		return errors.New("this machine lends no memory: its owner can set engine.lend")
 	}
 	left, free := total, l.deps.Free(ctx)
+	known := free != 0
 	for _, other := range l.loans {
 		left -= other.bytes
 		free -= max(other.bytes-other.used, 0) // it will still take that
@@ -295,7 +303,7 @@ func (l *Lender) refusal(ctx context.Context, bytes int64) error {
 		return fmt.Errorf("this machine lends memory to %d models already", maxLoans)
 	case bytes < 0 || bytes > left:
 		return fmt.Errorf("this machine lends %s, of which %s are left: %s are too much", gigabytes(total), gigabytes(left), gigabytes(bytes))
-	case free != 0 && bytes > free:
+	case known && bytes > free:
 		return fmt.Errorf("this machine has %s of free memory now: %s are too much", gigabytes(free), gigabytes(bytes))
 	}
 	return nil

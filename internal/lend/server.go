@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"os"
 	"os/exec"
@@ -320,6 +321,17 @@ func (l *loan) measure() (stopped bool) {
 	}
 	if m, err := p.MemoryInfo(); err == nil {
 		l.used = int64(m.RSS)
+	}
+	before := l.time
+	l.time = math.NaN() // a server whose time is not known must not count as one that hangs
+	if t, err := p.Times(); err == nil && t.User+t.System > 0 {
+		l.time = t.User + t.System
+	}
+	if l.time != before {
+		select {
+		case l.computes <- struct{}{}:
+		default:
+		}
 	}
 	status, err := p.Status()
 	return err == nil && slices.Contains(status, gopsutil.Stop)

@@ -203,6 +203,11 @@ func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (le
 		nodes := nodeIDs(*p.Nodes)
 		place.Nodes = &nodes
 	}
+	if p.Split != nil && *p.Split {
+		if err := n.chooseLead(ctx, &place, p.Force); err != nil {
+			return nil, err
+		}
+	}
 	refusals, err := n.models.Place(ctx, place)
 	for _, r := range refusals {
 		left = append(left, api.LeftOut{Node: r.Name, Why: r.Why})

@@ -78,6 +78,7 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	mux.HandleFunc("POST "+comparePath, n.serveCompare)
 	mux.HandleFunc("GET "+positionPath, n.servePosition)
 	mux.HandleFunc("POST "+healPath, n.serveHeal)
+	mux.HandleFunc("POST "+splitPath, n.serveSplit)
 	mux.HandleFunc("POST "+transferPath, n.serveTransfer)
 	mux.HandleFunc("GET "+entryPath, n.serveEntry)
 	mux.HandleFunc("GET "+membersPath, n.serveMembers)

@@ -28,7 +28,7 @@ const (
 
 func (n *Node) newSplit() *split.Runner {
 	return split.New(split.Deps{
-		Log: n.log, View: n.View, State: n.state, Plan: n.planSplit, Borrow: n.borrow, Start: n.splitEngine, Usual: n.engine, Changed: n.touch,
+		Log: n.log, View: n.View, State: n.state, Plan: n.planSplit, Borrow: n.borrow, Start: n.splitEngine, Spread: n.spreadAsked, Usual: n.engine, Changed: n.touch,
 	})
 }
 
@@ -36,7 +36,7 @@ func (n *Node) newSplit() *split.Runner {
 func (n *Node) busy() int { return n.engine.Busy() + n.split.Busy() }
 
 // splitEngine returns an engine for a split model. It reads the models of the usual engine.
-func (n *Node) splitEngine(ctx context.Context, folder, loans string, environment func(card string, free int64) map[string]string) (split.Engine, error) {
+func (n *Node) splitEngine(ctx context.Context, folder, loans string, environment func(card string, free int64) map[string]string, observers engine.Deps) (split.Engine, error) {
 	cfg := n.cfg.Engine
 	if cfg.Kind != "" && cfg.Kind != cluster.Ollama {
 		return nil, errors.New("only an Ollama can lead a model that is spread over machines")
@@ -61,7 +61,7 @@ func (n *Node) splitEngine(ctx context.Context, folder, loans string, environmen
 		}
 	}
 	return engine.New(engine.Config{Kind: cluster.Ollama, Command: command, ModelsDir: dir, Env: env}, engine.Deps{
-		Log: n.log, DataDir: own, Environ: os.Environ(), Changed: n.touch, Hidden: passing,
+		Log: n.log, DataDir: own, Environ: os.Environ(), Changed: n.touch, Hidden: passing, Answered: observers.Answered, Elsewhere: observers.Elsewhere,
 	})
 }
 
@@ -92,12 +92,16 @@ func (n *Node) planSplit(ctx context.Context, m cluster.Model, had map[cluster.N
 	n.meter.Fill(ctx, n.View(), machines)
 	window, answers := cmp.Or(layout.Context, n.engineNumber("OLLAMA_CONTEXT_LENGTH"), split.DefaultContext), max(1, n.engineNumber("OLLAMA_NUM_PARALLEL"))
 	plan, err := split.Choose(split.Input{Model: m.Name, Layout: layout, Context: window * answers, Lead: n.id, Machines: machines})
-	plan.Context = window              // of each answer
-	if errors.Is(err, split.ErrSlow) { // better than nothing: somebody wants the model, or a machine is lost
-		plan.Text += fmt.Sprint("; ", split.ErrSlow)
-		err = nil
+	plan.Context = window // of each answer
+	if err != nil && !errors.Is(err, split.ErrSlow) {
+		return plan, err
 	}
-	return plan, err
+	if self := n.View().SelfNode(); len(self.GPUs) > 0 && plan.LeadLayers > 0 {
+		plan.Text += "; the graphics card of " + self.Name + " makes it faster"
+	} else if err != nil { // better than nothing, once the model is split
+		plan.Slow, plan.Text = true, fmt.Sprint(plan.Text, "; ", split.ErrSlow)
+	}
+	return plan, nil
 }
 
 // engineNumber returns a number from the environment of this node's Ollama, or 0.
@@ -158,5 +162,5 @@ func (n *Node) borrow(ctx context.Context, lender cluster.NodeID, model string, 
 	if err != nil {
 		return split.Loan{}, err
 	}
-	return split.Loan{Addr: l.Addr, Lost: l.Lost, Why: l.Err, Release: l.Release}, nil
+	return split.Loan{Addr: l.Addr, Lost: l.Lost, Why: l.Err, Release: l.Release, Work: l.Work, Waited: l.Waited}, nil
 }

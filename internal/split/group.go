@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/engine"
 )
 
 const (
@@ -56,6 +57,7 @@ type state struct {
 	window int    // tokens of context for each answer
 	loaded bool   // requests may go to the engine
 	text   string // how it runs, for people
+	note   string // what to add to text, about the last answer
 	err    error
 	at     time.Time // of err
 }
@@ -96,8 +98,8 @@ func (g *group) engine() Engine {
 }
 
 // await waits a while for a request. It returns false if none has come, or as soon as the lenders differ from those that the last plan knew.
-func (g *group) await(known []lender) bool {
-	ctx, cancel := context.WithTimeout(g.ctx, planEvery)
+func (g *group) await(known []lender, limit time.Duration) bool {
+	ctx, cancel := context.WithTimeout(g.ctx, limit)
 	defer cancel()
 	for {
 		if g.awaited() {
@@ -149,6 +151,7 @@ func (g *group) run() {
 	defer close(g.done)
 	defer g.set(state{err: errors.New("the model has just moved: ask again")})
 	g.unload()
+	began := time.Now()
 	var without []cluster.NodeID // lenders that have failed since the last plan that worked
 	var failure error            // the last one's
 	problem := ""                // of the last start, for people
@@ -159,7 +162,7 @@ func (g *group) run() {
 		clear(had)
 		if err == nil {
 			g.set(state{text: plan.Text + problem})
-			if planned := time.Now(); !g.await(known) || time.Since(planned) > planFresh {
+			if planned := time.Now(); !g.await(known, planEvery) || time.Since(planned) > planFresh {
 				without, failure = nil, nil // they may be back
 				continue
 			}
@@ -180,7 +183,7 @@ func (g *group) run() {
 			}
 		} else if plan, victims := g.planEvicting(without); victims != nil {
 			g.set(state{text: plan.Text + "; it takes turns with another model" + problem})
-			if planned := time.Now(); g.await() && time.Since(planned) <= planFresh {
+			if planned := time.Now(); g.await(known, planEvery) && time.Since(planned) <= planFresh {
 				g.evict(victims)
 			}
 			err = nil
@@ -200,7 +203,7 @@ func (g *group) run() {
 		select {
 		case <-g.ctx.Done():
 		case <-time.After(failureFresh):
-			g.await(known)
+			g.await(known, min(time.Since(began), planEvery)) // sooner at first: a starting node does not know its files yet
 		}
 	}
 }
@@ -260,7 +263,7 @@ func (g *group) tell(ctx context.Context, engine http.RoundTripper, request map[
 
 // lostError says which lender a plan has lost.
 type lostError struct {
-	lender cluster.NodeID
+	lender cluster.NodeID // "" for the lead's own part
 	text   string
 	ran    bool // the model had been loaded
 }
@@ -292,8 +295,16 @@ func (g *group) runPlan(plan Plan) error {
 		addrs = append(addrs, l.Addr)
 	}
 	lent := strings.Join(addrs, ",")
-	e, err := g.deps.Start(g.ctx, g.folder(), lent, func(card string, free int64) map[string]string { return environment(plan, lent, card, free) })
+	work := &progress{group: g, plan: plan, loans: loans, waited: make([]time.Duration, len(loans))}
+	e, err := g.deps.Start(g.ctx, g.folder(), lent, func(card string, free int64) map[string]string { return environment(plan, lent, card, free) },
+		engine.Deps{Answered: work.answered, Elsewhere: work.elsewhere})
 	if err != nil {
+		for i, p := range plan.Parts {
+			if strings.Contains(err.Error(), "handshake failed for "+addrs[i]) { // as llama-server says it
+				return &lostError{lender: p.Lender, text: fmt.Sprintf("%s and %s have versions of llama.cpp that do not understand each other: install the same release on both",
+					g.nameOf(g.deps.View().Self), g.nameOf(p.Lender))}
+			}
+		}
 		return err
 	}
 	ctx, stop := context.WithCancel(g.ctx)
@@ -303,7 +314,7 @@ func (g *group) runPlan(plan Plan) error {
 	g.deps.Log.Info("a model is spread over machines", "model", g.model.Name, "plan", plan.Text)
 	g.set(state{engine: e, window: cmp.Or(plan.Context, DefaultContext), text: plan.Text + "; it is being loaded"})
 	loading := make(chan struct{})
-	go func() { defer close(loading); g.load(ctx, e, plan.Text) }()
+	go func() { defer close(loading); g.load(ctx, e, plan.Text); work.waitedSince() }()
 	lost := g.watch(ctx, plan, loans, e)
 	if lost != nil {
 		g.set(state{text: "starts again: " + lost.text})
@@ -411,6 +422,12 @@ func (g *group) watch(ctx context.Context, plan Plan, loans []Loan, e Engine) *l
 				return lost(p, "is kept by its owner: "+n.Unavailable)
 			}
 		}
+		if e.Hangs() {
+			if i := slices.IndexFunc(loans, func(l Loan) bool { _, now := l.Waited(); return now }); i >= 0 {
+				return lost(plan.Parts[i], "hangs: it neither computes nor answers")
+			}
+			return &lostError{text: "the llama-server of " + g.nameOf(g.deps.View().Self) + " hangs"}
+		}
 		now, _ := g.state()
 		if now.loaded && !g.awaited() && e.Idle() && g.hold.Load().evicted() && g.rest() {
 			return nil
@@ -450,14 +467,21 @@ func (g *group) folder() string {
 }
 
 // roundTrip sends a request to the engine as soon as there is one.
-func (g *group) roundTrip(r *http.Request) (*http.Response, error) {
+func (g *group) roundTrip(r *http.Request, usual http.RoundTripper) (*http.Response, error) {
 	g.expect(1)
-	defer g.expect(-1)
+	done := sync.OnceFunc(func() { g.expect(-1) })
+	defer done()
+	refuse := func(why string) (*http.Response, error) {
+		if done(); g.orWhole() {
+			return usual.RoundTrip(r)
+		}
+		return refusal(r, why), nil
+	}
 	for {
 		now, changed := g.state()
 		switch {
 		case now.err != nil && (time.Since(now.at) <= failureFresh || g.ctx.Err() != nil):
-			return refusal(r, now.err.Error()), nil
+			return refuse(now.err.Error())
 		case now.engine != nil && now.loaded && answers(now.engine):
 			if err := keepPlan(r, now.window); err != nil {
 				return nil, err
@@ -468,7 +492,7 @@ func (g *group) roundTrip(r *http.Request) (*http.Response, error) {
 			}
 			return resp, err
 		case now.engine != nil && now.engine.Crashes() >= maxCrashes:
-			return refusal(r, "the Ollama for "+g.model.Name+" does not start: "+now.engine.Ended()), nil
+			return refuse("the Ollama for " + g.model.Name + " does not start: " + now.engine.Ended())
 		}
 		select {
 		case <-r.Context().Done():
@@ -477,6 +501,12 @@ func (g *group) roundTrip(r *http.Request) (*http.Response, error) {
 		case <-time.After(lookEvery): // the engine is starting
 		}
 	}
+}
+
+// orWhole reports whether the usual engine gets the prompts while the model cannot be spread.
+func (g *group) orWhole() bool {
+	w, _ := g.deps.State().WantedModel(g.key)
+	return w.OrWhole
 }
 
 // refusal answers in the engine's place. The status says that another attempt would give the same now.

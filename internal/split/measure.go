@@ -9,6 +9,7 @@ import (
 	"math"
 	"net"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 )
@@ -41,10 +42,12 @@ func Measure(ctx context.Context, conn net.Conn) (Link, float64, error) {
 		return time.Since(began)
 	}
 	exchange(0) // the first one may have to wake something
-	var link Link
+	var trips []time.Duration
 	for range roundTrips {
-		link.RoundTrip += exchange(0) / roundTrips
+		trips = append(trips, exchange(0))
 	}
+	slices.Sort(trips)
+	link := Link{RoundTrip: trips[roundTrips/2]}
 	for _, size := range []int{maxSent / 16, maxSent} {
 		took := exchange(size)
 		link.Bandwidth = float64(size) / max(took-link.RoundTrip, time.Microsecond).Seconds()
@@ -76,10 +79,10 @@ func Answer(ctx context.Context, conn net.Conn) {
 }
 
 // ReadSpeed estimates how many bytes of weights a second an engine reads now if it computes on this machine's processor. An engine needs all of its weights for
-// each token, so this is what limits it. The measurement takes about 20 ms on all cores, and 64 MB.
+// each token, so this is what limits it. The measurement takes about 100 ms on all cores, and 64 MB.
 func ReadSpeed() float64 {
 	const (
-		passes = 3
+		passes = 12 // the fastest one counts: other programs delay some
 		share  = .8 // of a loop that only reads; llama.cpp reached .95 with 16 bits a weight, and .75 with 4
 	)
 	data := make([]uint64, 8<<20) // more than fits into most processors' caches
@@ -88,17 +91,17 @@ func ReadSpeed() float64 {
 	}
 	cores := runtime.GOMAXPROCS(0)
 	part := len(data) / cores
-	began := time.Now()
-	var reading sync.WaitGroup
-	for core := range cores {
-		reading.Go(func() {
-			for range passes {
-				sum(data[core*part : (core+1)*part])
-			}
-		})
+	fastest, end := time.Hour, time.Now().Add(300*time.Millisecond)
+	for pass := 0; pass == 0 || pass < passes && time.Now().Before(end); pass++ {
+		began := time.Now()
+		var reading sync.WaitGroup
+		for core := range cores {
+			reading.Go(func() { sum(data[core*part : (core+1)*part]) })
+		}
+		reading.Wait()
+		fastest = min(fastest, time.Since(began))
 	}
-	reading.Wait()
-	return share * passes * float64(8*part*cores) / max(time.Since(began), time.Microsecond).Seconds()
+	return share * float64(8*part*cores) / max(fastest, time.Microsecond).Seconds()
 }
 
 //go:noinline

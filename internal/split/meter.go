@@ -76,7 +76,7 @@ func (m *Meter) Fill(ctx context.Context, view *cluster.View, machines []Machine
 		measuring.Go(func() {
 			found := m.measure(ctx, machine.ID)
 			machine.Speed, machine.Link = found.speed, found.link
-			if machine.ID != m.host.ID() { // the lead does not use its own card
+			if machine.ID != m.host.ID() { // it is not known yet how many layers fit on the lead's card
 				machine.Speed = max(found.speed, cardSpeed(view.Node(machine.ID)))
 			}
 		})

@@ -16,9 +16,8 @@ const DefaultContext = 4096
 
 const (
 	// readable is how many tokens a second people read: 240 words a minute, with 4 tokens for 3 words.
-	readable = 5
-	// maxLenders bounds the parts of a plan. Each one costs a round trip for each token, and the answer ends if any of them fails.
-	maxLenders = 3
+	readable   = 5
+	maxLenders = cluster.MaxLenders
 	// worthMore is how many times as fast a slow plan must become with another machine.
 	worthMore = 1.2
 	// maxCandidates bounds the search. Of more lenders, those with the most memory are considered.
@@ -71,6 +70,7 @@ type Plan struct {
 	Parts      []Part
 	Context    int           // tokens
 	Speed      float64       // expected tokens a second, for one short chat
+	Slow       bool          // too slow to be chosen unless a person insists
 	Load       time.Duration // to send the lenders their layers; they keep them for the next start
 	Text       string        // what to expect, for people
 }
@@ -272,6 +272,9 @@ func (s *search) refusal() error {
 	}
 	needs := s.leadOverhead() + s.memory[len(s.memory)-1] + int64(max(1, len(names)-1))*s.lenderOverhead()
 	text := fmt.Sprintf("%s needs %s of memory with a context of %d tokens", s.Model, formatBytes(needs), s.Context)
+	if len(s.lenders) > maxLenders {
+		text += fmt.Sprintf(", from %d machines at most", 1+maxLenders)
+	}
 	switch {
 	case len(names) == 1:
 		return fmt.Errorf("%s; %s, and no other machine lends any now (engine.lend)", text, names[0])

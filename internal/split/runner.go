@@ -6,7 +6,7 @@
 // is lost, the whole engine is useless: llama-server aborts, or waits for ever. So the Runner ends it, plans without that part, and starts another one. Requests
 // wait meanwhile, and the gateway continues the broken answers.
 //
-// The package does not decide which models are split, and copies no files. A slow part is not lost: only the lender itself, or its node's death, tells of a loss.
+// The package copies no files. A slow part is not lost. A part is lost if its server or its node dies, or if nothing computes or moves while somebody waits for a token.
 //
 // Start reading at Runner, then group.run.
 package split
@@ -35,8 +35,11 @@ type Deps struct {
 	// Borrow has another node lend memory for a model of this node.
 	Borrow func(ctx context.Context, lender cluster.NodeID, model string, bytes int64) (Loan, error)
 	// Start returns an Ollama that can use the loans with these addresses, separated by commas. Its own data is in a folder of this name. Environment returns more
-	// variables for it, and needs the name of this machine's graphics card, or "", and the card's free bytes. The Engine's Run starts it.
-	Start func(ctx context.Context, folder, loans string, environment func(card string, free int64) map[string]string) (Engine, error)
+	// variables for it, and needs the name of this machine's graphics card, or "", and the card's free bytes. The Engine uses Answered and Elsewhere of
+	// observers. Its Run starts it.
+	Start func(ctx context.Context, folder, loans string, environment func(card string, free int64) map[string]string, observers engine.Deps) (Engine, error)
+	// Spread makes this node the lead of a model that a client asks for and that fits nowhere whole, if there is a good plan.
+	Spread func(ctx context.Context, model string)
 	// Usual carries the requests for all other models.
 	Usual http.RoundTripper
 	// Changed is called when Loaded or Busy may have changed. It must not block.
@@ -50,6 +53,7 @@ type Engine interface {
 	Status() *engine.Status
 	Busy() int
 	Idle() bool
+	Hangs() bool
 	Crashes() int64
 	Ended() string
 }
@@ -60,6 +64,8 @@ type Loan struct {
 	Lost    <-chan struct{} // closed when the memory is lost
 	Why     func() error    // why it is lost
 	Release func()
+	Work    func() int64                           // grows while the lender works
+	Waited  func() (total time.Duration, now bool) // for the lender's responses
 }
 
 // lookEvery is how often the Runner looks for changes.
@@ -141,10 +147,13 @@ func (r *Runner) Spread(key string) string {
 		return ""
 	}
 	now, _ := g.state()
-	if now.err != nil {
+	switch {
+	case now.err != nil && g.orWhole():
+		return ""
+	case now.err != nil:
 		return cluster.CannotRun + now.err.Error()
 	}
-	return now.text
+	return now.text + now.note
 }
 
 // all returns the groups in the order of their models' names.
@@ -188,6 +197,9 @@ func (r *Runner) Idle() bool {
 // RoundTrip sends a request to the engine of its model, which its context names (cluster.RequestOf). For a split model, it waits while that engine is being
 // started. If the model cannot run now, the response is an error that says what is missing.
 func (r *Runner) RoundTrip(req *http.Request) (*http.Response, error) {
+	if p := cluster.RequestOf(req.Context()); p != nil && needed(r.deps.View(), r.deps.State(), p.Key()) && req.URL.Path != "/api/show" && !unloads(req) {
+		r.deps.Spread(req.Context(), p.Key())
+	}
 	return r.roundTrip(req, r.deps.Usual)
 }
 
@@ -214,7 +226,7 @@ func (r *Runner) roundTrip(req *http.Request, usual http.RoundTripper) (*http.Re
 			return usual.RoundTrip(req)
 		}
 		if g != nil {
-			return g.roundTrip(req)
+			return g.roundTrip(req, usual)
 		}
 		if _, leads := r.leads(prompt.Key()); !leads {
 			return usual.RoundTrip(req)

@@ -25,14 +25,16 @@ const digest = "d1"
 
 // fakeEngine is an Ollama that answers each request with its lenders.
 type fakeEngine struct {
-	lenders string
-	env     map[string]string
-	ended   atomic.Bool
-	busy    atomic.Bool
-	body    atomic.Value  // of the last request
-	loads   time.Duration // how long it loads the model
-	loaded  atomic.Int32  // how often it has
-	empty   atomic.Bool   // it has unloaded the model
+	lenders   string
+	env       map[string]string
+	ended     atomic.Bool
+	hangs     atomic.Bool
+	observers engine.Deps
+	busy      atomic.Bool
+	body      atomic.Value  // of the last request
+	loads     time.Duration // how long it loads the model
+	loaded    atomic.Int32  // how often it has
+	empty     atomic.Bool   // it has unloaded the model
 }
 
 func (e *fakeEngine) Run(ctx context.Context) error {
@@ -71,6 +73,7 @@ func (e *fakeEngine) Status() *engine.Status {
 	}
 	return &engine.Status{Engine: cluster.Engine{Condition: cluster.EngineReady}, Loaded: []cluster.Loaded{{Name: "big:latest"}}}
 }
+func (e *fakeEngine) Hangs() bool    { return e.hangs.Load() }
 func (e *fakeEngine) Busy() int      { return 0 }
 func (e *fakeEngine) Idle() bool     { return !e.busy.Load() }
 func (e *fakeEngine) Crashes() int64 { return 0 }
@@ -94,6 +97,8 @@ type lead struct {
 	engines []*fakeEngine
 	lost    map[cluster.NodeID]chan struct{}
 	refuses map[cluster.NodeID]bool
+	foreign string // the lender with another llama.cpp
+	orWhole atomic.Bool
 	card    string        // of the lead, with 4 GB free
 	lent    int           // loans now
 	lends   time.Duration // how long a lender needs
@@ -110,7 +115,7 @@ func newLead(t *testing.T) *lead {
 		Log: slog.New(slog.DiscardHandler), View: l.view, Usual: usual{}, Changed: func() {}, Plan: l.plan, Borrow: l.borrow, Start: l.start,
 		State: func() *cluster.State {
 			s := cluster.NewState()
-			s.Models["big:latest"] = cluster.Wanted{Name: "big", Digest: digest, Replicas: 1, Nodes: []cluster.NodeID{"lead"}, Split: true}
+			s.Models["big:latest"] = cluster.Wanted{Name: "big", Digest: digest, Replicas: 1, Nodes: []cluster.NodeID{"lead"}, Split: true, OrWhole: l.orWhole.Load()}
 			return s
 		},
 	})
@@ -140,7 +145,7 @@ func (l *lead) view() *cluster.View {
 }
 
 func (l *lead) plan(_ context.Context, _ cluster.Model, _ map[cluster.NodeID]int64, without []cluster.NodeID) (split.Plan, error) {
-	p := split.Plan{LeadLayers: 5, LeadLayer: 1 << 30}
+	p := split.Plan{Speed: 20, LeadLayers: 5, LeadLayer: 1 << 30}
 	for _, n := range l.view().Nodes {
 		if n.ID != "lead" && n.Condition == cluster.Alive && n.State == cluster.Active && n.Unavailable == "" && !n.Leaving && !slices.Contains(without, n.ID) && len(p.Parts) < 2 {
 			p.Parts = append(p.Parts, split.Part{Lender: n.ID, Layers: 4, Bytes: 1})
@@ -166,7 +171,14 @@ func (l *lead) borrow(ctx context.Context, lender cluster.NodeID, _ string, _ in
 	lost := make(chan struct{})
 	l.lost[lender] = lost
 	l.lent++
-	return split.Loan{Addr: string(lender), Lost: lost, Why: func() error { return errors.New("killed") }, Release: l.release}, nil
+	began := time.Now()
+	waited := func() (time.Duration, bool) { // the lead always waits for a
+		if lender == "a" {
+			return time.Since(began), true
+		}
+		return 0, false
+	}
+	return split.Loan{Waited: waited, Addr: string(lender), Lost: lost, Why: func() error { return errors.New("killed") }, Release: l.release}, nil
 }
 
 func (l *lead) release() {
@@ -175,10 +187,13 @@ func (l *lead) release() {
 	l.lent--
 }
 
-func (l *lead) start(_ context.Context, _, loans string, environment func(string, int64) map[string]string) (split.Engine, error) {
+func (l *lead) start(_ context.Context, _, loans string, environment func(string, int64) map[string]string, observers engine.Deps) (split.Engine, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	e := &fakeEngine{lenders: loans, loads: l.loads, env: environment(l.card, 4<<30)}
+	if l.foreign != "" && strings.Contains(loans, l.foreign) {
+		return nil, errors.New("ggml-rpc.cpp:653: RPC handshake failed for " + l.foreign)
+	}
+	e := &fakeEngine{observers: observers, lenders: loans, loads: l.loads, env: environment(l.card, 4<<30)}
 	l.engines = append(l.engines, e)
 	return e, nil
 }
@@ -234,6 +249,7 @@ func TestOnlyPromptsForTheSplitModelGoToItsEngine(t *testing.T) {
 func TestTheEngineStartsAgainWithoutALostPart(t *testing.T) {
 	for name, lose := range map[string]func(*lead){
 		"the lender tells": func(l *lead) { close(l.lost["a"]) },
+		"the part hangs":   func(l *lead) { l.started()[0].hangs.Store(true) },
 		"the node is dead": func(l *lead) { l.change("a", func(n *cluster.Node) { n.Condition = cluster.Dead }) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -555,5 +571,64 @@ func TestAnOldErrorIsNotToldAgain(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		gone(cluster.Alive)
 		l.expect("a,b")
+	})
+}
+
+func TestAFailedPlanOfAStartingNodeIsSoonMadeAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLead(t)
+		for _, condition := range []cluster.Condition{cluster.Dead, cluster.Alive} {
+			for _, id := range []cluster.NodeID{"b", "c"} {
+				l.change(id, func(n *cluster.Node) { n.Condition = condition })
+			}
+			time.Sleep(3 * time.Second)
+		}
+		if text := l.Spread("big:latest"); strings.HasPrefix(text, cluster.CannotRun) {
+			t.Errorf("people are told %q", text)
+		}
+	})
+}
+
+func TestALenderWithAnotherLlamaCppIsLeftOutAndNamed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLead(t)
+		l.foreign = "a"
+		l.expect("b,c")
+		l.change("c", func(n *cluster.Node) { n.Condition = cluster.Dead })
+		time.Sleep(time.Minute)
+		if got, _ := l.ask("big"); !strings.Contains(got, "lead and a have versions of llama.cpp that do not understand each other") {
+			t.Error(got)
+		}
+	})
+}
+
+func TestASlowAnswerNamesTheMachineThatTookTheTimeAndChangesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLead(t)
+		l.expect("a,b")
+		time.Sleep(time.Minute)
+		answered := l.started()[0].observers.Answered
+		answered(engine.Answer{Tokens: 120, Took: time.Minute})
+		if got := l.Spread("big:latest"); !strings.HasSuffix(got, "only 2.0, probably because a is busy, swaps or has a slow network") {
+			t.Error(got)
+		}
+		l.expect("a,b")
+		answered(engine.Answer{Tokens: 1000, Took: time.Minute})
+		if got := l.Spread("big:latest"); got != "" {
+			t.Error(got)
+		}
+	})
+}
+
+func TestAModelThatNobodyAskedToSplitRunsWholeWithoutItsLenders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLead(t)
+		l.orWhole.Store(true)
+		l.expect("a,b")
+		for _, id := range []cluster.NodeID{"a", "b"} {
+			l.change(id, func(n *cluster.Node) { n.Condition = cluster.Dead })
+		}
+		time.Sleep(time.Second)
+		l.expect("usual")
 	})
 }

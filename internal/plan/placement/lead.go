@@ -25,11 +25,16 @@ func Lead(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cl
 	kind, advice := cluster.ErrContradiction, ""
 	for _, c := range all {
 		n := c.node
-		lent := int64(0)
+		var offers []int64
 		for _, other := range in.View.Nodes {
 			if other != n && other.Lends != nil && other.Condition != cluster.Dead && inService(other) {
-				lent = add(lent, other.Lends.Total)
+				offers = append(offers, other.Lends.Total)
 			}
+		}
+		slices.Sort(offers)
+		lent := int64(0)
+		for _, offer := range offers[max(0, len(offers)-cluster.MaxLenders):] {
+			lent = add(lent, offer)
 		}
 		switch {
 		case c.refusal != "":
@@ -42,6 +47,9 @@ func Lead(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cl
 			lends := "no other machine lends it memory"
 			if lent > 0 {
 				lends = "others lend " + formatBytes(lent)
+			}
+			if len(offers) > cluster.MaxLenders {
+				lends += fmt.Sprintf(" (a model can use %d of them)", cluster.MaxLenders)
 			}
 			why = append(why, fmt.Sprintf("%s has %s of memory, and %s", n.Name, formatBytes(n.Memory.Total), lends))
 			kind, advice = cluster.ErrTooLarge, ". Machines can run it together if they lend memory: see engine.lend in `ollamamax config example`"

@@ -1,0 +1,81 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/peercall"
+	"github.com/ollamamax/ollamamax/internal/split"
+)
+
+const splitPath = "/internal/split" // POST a model's name to a node that has it: the split.Plan with that node as the lead
+
+// trySplit returns the plan for a model if this node led it. It changes nothing.
+func (n *Node) trySplit(ctx context.Context, model string) (split.Plan, error) {
+	m, ok := n.View().SelfNode().Model(cluster.CanonicalModel(model))
+	if !ok {
+		return split.Plan{}, cluster.ErrUnknownModel
+	}
+	return n.planSplit(ctx, m, nil, nil)
+}
+
+func (n *Node) serveSplit(w http.ResponseWriter, r *http.Request) {
+	var model string
+	if peercall.Read(w, r, peercall.Small, &model) {
+		plan, err := n.trySplit(r.Context(), model)
+		peercall.Answer(w, plan, err)
+	}
+}
+
+// chooseLead asks the machines that have a model for their plans, before anything changes, and names the one with the fastest plan as the lead. It refuses a
+// plan that is slower than people read. If no machine has a plan, the leader of the cluster chooses, or says what is missing.
+func (n *Node) chooseLead(ctx context.Context, place *cluster.Place, force bool) error {
+	if w, _ := n.state().WantedModel(place.Model); w.Split {
+		return nil // the memory that it uses now would count against it
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*planTimeout)
+	defer cancel()
+	var best split.Plan
+	var lead cluster.NodeID
+	chosen, _ := n.View().Chosen(place.Model, "/api/tags")
+	for _, r := range n.View().Replicas(place.Model) {
+		var plan split.Plan
+		var err error
+		switch {
+		case !r.Node.Serves(), r.Model.Digest != chosen.Digest, place.Nodes != nil && !slices.Contains(*place.Nodes, r.Node.ID):
+		case r.Node.ID == n.id:
+			plan, err = n.trySplit(ctx, place.Model)
+		default:
+			err = n.peers.Call(ctx, r.Node.ID, http.MethodPost, splitPath, place.Model, &plan)
+		}
+		if err == nil && plan.Speed > best.Speed {
+			best, lead = plan, r.Node.ID
+		}
+	}
+	if best.Slow && !force {
+		return &api.Error{Code: api.CodeConflict, Message: fmt.Sprintf("%s would write %s", place.Model, best.Text), Hint: "nothing has changed; --force spreads it anyway"}
+	}
+	if lead != "" && place.Nodes == nil {
+		place.Nodes = &[]cluster.NodeID{lead}
+	}
+	return nil
+}
+
+// spreadAsked makes this node the lead of a model that somebody asks for and that fits nowhere whole.
+func (n *Node) spreadAsked(ctx context.Context, model string) {
+	plan, err := n.trySplit(ctx, model)
+	if err == nil && plan.Slow {
+		err = errors.New(plan.Text)
+	}
+	if err == nil {
+		_, err = n.models.Place(ctx, cluster.Place{Model: model, Nodes: &[]cluster.NodeID{n.id}, Split: new(true), OrWhole: true})
+	}
+	if err != nil {
+		n.log.Info("a model is too large for this machine, and is not spread over others", "model", model, "why", err)
+	}
+}

@@ -1,0 +1,29 @@
+package split
+
+import (
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// needed reports whether this node should spread a model, by its CanonicalModel, although nobody has said so. The model must be larger than the memory of
+// each machine that has it. A model that is loaded stays whole, and so does one for which a person has chosen machines, or of which copies would be removed.
+func needed(v *cluster.View, s *cluster.State, model string) bool {
+	if !v.Quorum || !slices.ContainsFunc(v.Nodes, func(n *cluster.Node) bool { return n.Lends != nil && n.ID != v.Self && whyAbsent(n) == "" }) {
+		return false
+	}
+	own, has := v.SelfNode().Model(model)
+	if w, wanted := s.WantedModel(model); !has || wanted && (w.Digest != own.Digest || len(w.Nodes)+len(w.Also)+len(w.Labels) > 0) {
+		return false
+	}
+	return !slices.ContainsFunc(v.Replicas(model), func(r cluster.Replica) bool {
+		_, loaded := r.Node.LoadedModel(model)
+		return loaded || r.Model.Placed && r.Node.ID != v.Self || mayFit(r.Node, own, model)
+	})
+}
+
+// mayFit reports whether a machine may have enough memory for a model. Nodes do not tell the size of their graphics cards: there, only failed loads show it.
+func mayFit(n *cluster.Node, m cluster.Model, model string) bool {
+	fails := slices.ContainsFunc(n.Symptoms, func(s cluster.Symptom) bool { return s.Class == cluster.ModelFails && s.Model == model })
+	return n.Memory.Total == 0 || m.Footprint.Memory(DefaultContext) <= n.Memory.Total || len(n.GPUs) > 0 && !fails
+}

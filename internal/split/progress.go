@@ -1,0 +1,69 @@
+package split
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/engine"
+)
+
+const (
+	// slowShare is the share of the planned speed below which an answer is worth a word.
+	slowShare = 1. / 3
+	// enoughTokens is the length of an answer whose speed counts.
+	enoughTokens = 16
+)
+
+// progress follows how the parts of a running plan work.
+type progress struct {
+	*group
+	plan  Plan
+	loans []Loan
+
+	counting sync.Mutex
+	waited   []time.Duration // for each part, until the end of the last answer
+}
+
+// elsewhere tells the engine how much the lenders have worked. See engine.Deps.
+func (p *progress) elsewhere() (work float64, cards bool) {
+	v := p.deps.View()
+	cards = len(v.SelfNode().GPUs) > 0
+	for i, l := range p.loans {
+		n := v.Node(p.plan.Parts[i].Lender)
+		work, cards = work+float64(l.Work()), cards || n != nil && len(n.GPUs) > 0
+	}
+	return work, cards
+}
+
+// answered says in the model's description if an answer was far slower than planned, and which machine took the time. It changes nothing else.
+func (p *progress) answered(a engine.Answer) {
+	waited := p.waitedSince()
+	if a.Tokens < enoughTokens || a.Took <= 0 {
+		return
+	}
+	note := ""
+	if speed := float64(a.Tokens) / a.Took.Seconds(); speed*max(a.Together, 1) < slowShare*p.plan.Speed {
+		note = p.nameOf(p.deps.View().Self) + " is busy or swaps"
+		if longest := slices.Max(waited); longest > a.Took/time.Duration(len(waited)+1) {
+			note = p.nameOf(p.plan.Parts[slices.Index(waited, longest)].Lender) + " is busy, swaps or has a slow network"
+		}
+		note = fmt.Sprintf("; the last answer had only %s, probably because %s", formatSpeed(speed), note)
+	}
+	p.mu.Lock()
+	p.now.note = note
+	p.mu.Unlock()
+	p.deps.Changed()
+}
+
+// waitedSince returns how long the lead has waited for each part since the last call.
+func (p *progress) waitedSince() (more []time.Duration) {
+	p.counting.Lock()
+	defer p.counting.Unlock()
+	for i, l := range p.loans {
+		total, _ := l.Waited()
+		more, p.waited[i] = append(more, total-p.waited[i]), total
+	}
+	return more
+}
