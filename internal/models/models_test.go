@@ -362,7 +362,7 @@ func TestFullDiskIsOneErrorWithTheNumbers(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "MB free at") || strings.Contains(err.Error(), "\n") || wanted {
 		t.Errorf("%v, wanted %v", err, wanted)
 	}
-	g.until("no transfer is left", func() bool { return len(n.Transfers()) == 0 }) // the leader's own step may come just after the pull's
+	until(t, "no transfer is left", func() bool { return len(n.Transfers()) == 0 }) // the leader's own step may come just after the pull's
 	if total := g.registry.Total(); total > 0 {
 		t.Errorf("the registry sent %d bytes", total)
 	}
