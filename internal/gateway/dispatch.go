@@ -92,7 +92,7 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 // retried tells whether it is used.
 func (g *Gateway) nextLease(x *exchange, req *request, verdict verdict, died bool, retried *bool) *cluster.Lease {
 	switch {
-	case verdict == tryAnother:
+	case verdict == tryAnother, verdict == tryInBudget && g.budget.spend():
 		req.Again = true // ahead of the requests that have not had their turn
 		lease, err := g.choose(x, req)
 		if errors.Is(err, cluster.ErrNobody) && len(req.tried) == 1 && died && !*retried && g.budget.spend() {

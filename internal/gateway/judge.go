@@ -13,9 +13,10 @@ import (
 type verdict int8
 
 const (
-	accept     verdict = iota // the response goes to the client, or the error does
-	tryAnother                // the node did nothing that matters: any other node may be tried
-	tryIfFree                 // the engine may be overloaded: try another node if it has a free slot and the budget allows
+	accept      verdict = iota // the response goes to the client, or the error does
+	tryAnother                 // the node did nothing that matters: any other node may be tried
+	tryInBudget                // the model's process has died: wait for another node, if the budget allows
+	tryIfFree                  // the engine may be overloaded: try another node if it has a free slot and the budget allows
 )
 
 // judge decides whether another node may be tried, and tells why this one failed. A request that may have changed an
@@ -28,6 +29,8 @@ func judge(req *request, a *answer, err error) (verdict, error) {
 	switch {
 	case errors.As(err, new(runnerError)) && len(req.tried) > 1:
 		return accept, err // the prompt itself may end every runner
+	case errors.As(err, new(runnerError)) && repeatable:
+		return tryInBudget, err
 	case err != nil:
 		if repeatable || neverSent(err) || errors.As(err, new(refusedError)) {
 			return tryAnother, err
