@@ -111,6 +111,7 @@ func TestChaosOfOrdinaryDays(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			m.start(t)
 			m.up(t)
+			eventually(t, time.Minute, "its engine answers", func() bool { _, err := c.askEngine(m, "/_fault", `{"kind":"none"}`); return err == nil })
 			c.load.avoid(m.url, false)
 		}
 	}
@@ -259,6 +260,9 @@ func TestChaosOfASlowEngine(t *testing.T) {
 		t.Logf("%s is slow: found %v, also blamed %v", m.name, found, blamed)
 	}
 	t.Logf("precision %.2f, recall %.2f of %d", float64(right)/max(1, float64(right+wrong)), float64(right)/float64(right+missed), right+missed)
+	if 19*wrong > right || 9*missed > right {
+		t.Error("want a precision of .95, and a recall of .90")
+	}
 	if len(took) > 0 {
 		t.Log("found after ", spread(took))
 	}

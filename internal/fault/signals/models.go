@@ -21,6 +21,7 @@ const (
 	minTokens     = 16 // of an answer whose speed counts
 	maxPrompt     = 4096
 	knownAfter    = 20            // answers
+	fewAnswers    = 3             // that give a first idea of a speed
 	forgetsIn     = 6 * time.Hour // the usual speed follows a lasting change in about this time
 	sameSpeed     = 0.15          // a smaller change is not told
 
@@ -58,6 +59,8 @@ type model struct {
 	usual   float64 // logarithm of the tokens a second
 	learned time.Time
 	told    cluster.Pace
+	// beside is the usual speed while the engine writes about 1, 1.4, 2, 2.8, 4 and so on answers at once.
+	beside [12]usualSpeed
 
 	failures int // in a row
 	failedAt time.Time
@@ -66,6 +69,11 @@ type model struct {
 	vram    int64 // bytes, when the model was on the graphics card; 0: it never was
 	context int   // at that time
 	tuned   bool  // a client has moved it since then
+}
+
+type usualSpeed struct {
+	answers int
+	log     float64 // of the tokens a second
 }
 
 type speed struct {
@@ -126,9 +134,22 @@ func (m *model) learn(least, most float64, now time.Time) {
 	if len(m.recent) == recentAnswers {
 		m.recent = slices.Delete(m.recent, 0, 1)
 	}
+	weight := min(float64(now.Sub(m.learned))/float64(forgetsIn), 0.1)
+	if i := int(math.Round(2 * math.Log2(most/least))); i < len(m.beside) {
+		alike := &m.beside[i] // the earlier answers beside as many others show what these cost
+		differs := math.Log(least) - alike.log
+		if alike.answers >= fewAnswers {
+			most = min(most, max(least, math.Exp(m.usual+differs)))
+		}
+		if alike.answers < fewAnswers || alike.answers < knownAfter && differs > -2*sameSpeed {
+			alike.answers++
+			alike.log += differs / float64(alike.answers)
+		} else {
+			alike.log += differs * weight
+		}
+	}
 	m.recent = append(m.recent, speed{now, most})
 	m.answers++
-	weight := min(float64(now.Sub(m.learned))/float64(forgetsIn), 0.1)
 	if m.answers <= knownAfter {
 		weight = 1 / float64(m.answers)
 	}

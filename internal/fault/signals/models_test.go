@@ -189,3 +189,25 @@ func TestAClientMayRunAModelOnTheProcessor(t *testing.T) {
 		t.Error("later, a model that leaves the card by itself is not noticed")
 	}
 }
+
+// A slow engine writes more answers at once, because each one takes longer. That must not hide its slowness.
+func TestAnEngineThatUsuallyWritesTwoAnswersAsFastAsOneIsSlowIfItDoesNot(t *testing.T) {
+	for name, tc := range map[string]struct {
+		usualForTwo time.Duration
+		slow        bool
+	}{"as fast as one": {time.Second, true}, "at half the speed": {2 * time.Second, false}} {
+		m, now := &models{known: map[string]*model{}}, time.Now()
+		answer := func(times int, together float64, took time.Duration) {
+			for range times {
+				now = now.Add(time.Second)
+				m.answered(Answer{Model: "m", Tokens: 20, Took: took, Together: together}, now)
+			}
+		}
+		answer(30, 1, time.Second)
+		answer(5, 2, tc.usualForTwo)
+		answer(30, 2, 2*time.Second)
+		if got := m.speed(now); got < .6 != tc.slow {
+			t.Errorf("%s: %.2f of the usual speed", name, got)
+		}
+	}
+}
