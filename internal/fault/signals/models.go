@@ -18,7 +18,8 @@ const (
 
 	recentAnswers = 9
 	recently      = time.Minute
-	minTokens     = 16 // of an answer whose speed counts
+	outdated      = 40 * time.Second // then only the last answer counts: a slow engine gets few new prompts
+	minTokens     = 16               // of an answer whose speed counts
 	maxPrompt     = 4096
 	knownAfter    = 20            // answers
 	fewAnswers    = 3             // that give a first idea of a speed
@@ -166,6 +167,9 @@ func (m *models) paces(now time.Time) (all []cluster.Pace) {
 		if present == 0 {
 			continue
 		}
+		if present < 0.7*of.told.Usual && present < 0.95*of.told.Now {
+			of.told.Now = 0 // here a small change decides whether the engine counts as slow
+		}
 		of.told.Model, of.told.Now = name, steady(of.told.Now, present)
 		if of.answers >= knownAfter {
 			of.told.Usual = steady(of.told.Usual, math.Exp(of.usual))
@@ -179,6 +183,9 @@ func (m *models) paces(now time.Time) (all []cluster.Pace) {
 // present returns the median speed of the recent answers, but no more than the usual speed, or 0 if there are none.
 func (m *model) present(now time.Time) float64 {
 	m.recent = slices.DeleteFunc(m.recent, func(s speed) bool { return now.Sub(s.at) > recently })
+	for len(m.recent) > 1 && now.Sub(m.recent[0].at) > outdated {
+		m.recent = slices.Delete(m.recent, 0, 1)
+	}
 	if len(m.recent) == 0 {
 		return 0
 	}

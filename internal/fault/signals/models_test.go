@@ -211,3 +211,15 @@ func TestAnEngineThatUsuallyWritesTwoAnswersAsFastAsOneIsSlowIfItDoesNot(t *test
 		}
 	}
 }
+
+func TestAHalvedSpeedIsToldSoonAndExactly(t *testing.T) {
+	m := &models{known: map[string]*model{}}
+	now := answers(m, time.Now(), 30, answer(100, time.Second))
+	now = answers(m, now, 2, answer(57, time.Second)).Add(40 * time.Second) // then prompts avoid the engine
+	if p := m.paces(now); p[0].Now != 57 {
+		t.Errorf("after two slow answers: %+v", p)
+	}
+	if p := m.paces(answers(m, now, 9, answer(50, time.Second))); p[0].Now != 50 {
+		t.Errorf("at half the speed: %+v", p)
+	}
+}
