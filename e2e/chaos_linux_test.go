@@ -231,8 +231,14 @@ func TestChaosKillsHalfOfTheMachines(t *testing.T) {
 func TestChaosOfASlowEngine(t *testing.T) {
 	lasts, random := chaosFor(t)
 	c := newChaos(t, 8, steadyEngine, "--config", configured(t, "fault: {healing: off}\n"))
+	// The engines have had busy moments. If one has never written two answers at once, nobody can know whether half the speed is usual for that.
+	for _, rate := range []int{18, 12, 9} {
+		c.begin(rate, 24)
+		time.Sleep(15 * time.Second)
+		c.load.end(t)
+	}
 	c.begin(6, 24)
-	time.Sleep(60 * time.Second)
+	time.Sleep(15 * time.Second)
 	right, wrong, missed := 0, 0, 0
 	var took []time.Duration
 	for began := time.Now(); time.Since(began) < lasts; {
