@@ -256,7 +256,11 @@ func TestChaosOfASlowEngine(t *testing.T) {
 			time.Sleep(500 * time.Millisecond)
 		}
 		c.engineFault(m, `{"kind":"none"}`)
+		// Prompts avoid the machine until the others are busy, and only its answers can show that it is well again.
+		busy := &load{rate: 20, model: "m", tokens: 24, targets: c.load.targets}
+		busy.begin()
 		eventually(t, 3*time.Minute, "nobody is slow", func() bool { return len(c.slow()) == 0 })
+		busy.end(t)
 		wrong += len(blamed)
 		if found {
 			right++
