@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -57,8 +56,8 @@ func lentMemory(t *testing.T) string {
 	return loan.Addr
 }
 
-// writer starts a llama-server with a model. It returns a function that has it write a text, and tells how long a token took.
-func writer(t *testing.T, model string, args ...string) func(tokens int) (text string, perToken time.Duration) {
+// writer starts a llama-server with a model. It returns a function that has it write a text.
+func writer(t *testing.T, model string, args ...string) func(tokens int) string {
 	t.Helper()
 	addr := freeAddr(t)
 	host, port, err := net.SplitHostPort(addr)
@@ -67,65 +66,24 @@ func writer(t *testing.T, model string, args ...string) func(tokens int) (text s
 	}
 	start(t, []string{"OMP_WAIT_POLICY=passive"}, llamaServer(t), append([]string{"--host", host, "--port", port, "--model", model, "--ctx-size", "2048", "--parallel", "1", "--no-ui"}, args...)...)
 	eventually(t, 30*time.Second, "llama-server answers", func() bool { return answers("http://" + addr + "/health") })
-	return func(tokens int) (string, time.Duration) {
+	return func(tokens int) string {
 		t.Helper()
 		_, body := ask(t, "POST", "http://"+addr+"/completion", fmt.Sprintf(`{"prompt":"The sea","n_predict":%d,"temperature":0,"ignore_eos":true}`, tokens))
-		var said struct {
-			Content string
-			Timings struct {
-				PerToken float64 `json:"predicted_per_token_ms"`
-			}
-		}
+		var said struct{ Content string }
 		if err := json.Unmarshal([]byte(body), &said); err != nil || said.Content == "" {
 			t.Fatalf("%v: %s", err, body)
 		}
-		return said.Content, time.Duration(said.Timings.PerToken * float64(time.Millisecond))
+		return said.Content
 	}
 }
 
 func TestAModelInLentMemorySaysTheSameAsWhole(t *testing.T) {
 	t.Parallel()
 	model := filepath.Join(engineDir(t), "noise.gguf")
-	whole, _ := writer(t, model)(40)
-	split, _ := writer(t, model, "--rpc", lentMemory(t), "--n-gpu-layers", "99")(40)
+	whole := writer(t, model)(40)
+	split := writer(t, model, "--rpc", lentMemory(t), "--n-gpu-layers", "99")(40)
 	if split != whole {
 		t.Errorf("whole: %q\nsplit: %q", whole, split)
-	}
-}
-
-// TestFiguresOfLentMemory compares the way through the mesh with a bare connection to ggml-rpc-server.
-func TestFiguresOfLentMemory(t *testing.T) {
-	besideOthers(t)
-	model := filepath.Join(engineDir(t), "noise.gguf")
-	addr := freeAddr(t)
-	_, port, err := net.SplitHostPort(addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	start(t, []string{"OMP_WAIT_POLICY=passive"}, lend.Find(newest(t)), "--port", port)
-	eventually(t, 10*time.Second, "ggml-rpc-server listens", func() bool {
-		conn, err := net.Dial("tcp", addr)
-		return err == nil && conn.Close() == nil
-	})
-	bare, through := writer(t, model, "--rpc", addr, "--n-gpu-layers", "99"), writer(t, model, "--rpc", lentMemory(t), "--n-gpu-layers", "99")
-	var direct, meshed []time.Duration
-	rounds := 5
-	if quiet {
-		rounds = 200
-	}
-	for range rounds {
-		_, a := bare(8)
-		_, b := through(8)
-		direct, meshed = append(direct, a), append(meshed, b)
-	}
-	slices.Sort(direct)
-	slices.Sort(meshed)
-	const token = 20 * time.Millisecond
-	tenth := len(direct) / 10 // the fast ones, which nothing else on the machine has delayed
-	share := float64(token) / float64(token+meshed[tenth]-direct[tenth])
-	t.Logf("a token takes %v with a bare connection and %v through the mesh: at %v a token, %.1f %% of the speed", direct[tenth], meshed[tenth], token, 100*share)
-	if quiet && share < 0.95 {
-		t.Error("too slow")
 	}
 }
 

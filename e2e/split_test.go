@@ -37,10 +37,10 @@ func needsLending(t *testing.T) {
 }
 
 // newSplitCluster gives the first machine the model. Each machine lends as much as lends says.
-func newSplitCluster(t *testing.T, lends ...string) *splitCluster {
+func newSplitCluster(t *testing.T, model []string, lends ...string) *splitCluster {
 	t.Helper()
 	needsLending(t)
-	file := testModel(t, bigModel...)
+	file := testModel(t, model...)
 	c := &splitCluster{file: file}
 	for i, lent := range lends {
 		m := realMember(t, string(rune('a'+i)))
@@ -75,14 +75,13 @@ func (c *splitCluster) readWhole(t *testing.T, m *member) {
 	}
 }
 
-// split spreads the model by hand, also on a machine that other tests make slow, and returns what the command says.
-func (c *splitCluster) split(t *testing.T) string {
+// split spreads the model by hand, also on a machine that other tests make slow.
+func (c *splitCluster) split(t *testing.T) {
 	t.Helper()
 	out, code := run(t, "place", "big", "--split", "--force", "--api", c.testCluster[1].url)
 	if code != 0 || !strings.Contains(out, "tokens a second over a and ") {
 		t.Fatalf("place: %d %s", code, out)
 	}
-	return out
 }
 
 // smallMachine is the configuration of a machine that lends memory and has 300 MB for models.
@@ -141,7 +140,7 @@ func names(members []*member) (all string) {
 
 func TestAModelThatFitsOnNoMachineGoesOnWithoutALostPart(t *testing.T) {
 	t.Parallel()
-	c := newSplitCluster(t, "500MB", "500MB", "500MB")
+	c := newSplitCluster(t, bigModel, "500MB", "500MB", "500MB")
 	c.split(t)
 	text, problem, _ := c.read(t, c.testCluster[1], nil)
 	if text != c.whole || problem != "" {
@@ -163,9 +162,17 @@ func TestAModelThatFitsOnNoMachineGoesOnWithoutALostPart(t *testing.T) {
 
 func TestASplitAnswerThatCannotGoOnEndsWithAClearErrorAndTheNextOneWorks(t *testing.T) {
 	t.Parallel()
-	c := newSplitCluster(t, "500MB", "500MB")
-	c.split(t)
+	c := newSplitCluster(t, bigModel, "500MB", "500MB")
 	a, b := c.testCluster[0], c.testCluster[1]
+	for _, step := range []struct{ command, says string }{
+		{"drain b", ""}, {"place big --split", "no other machine lends any now"}, {"undrain b", ""},
+	} {
+		if out, code := run(t, append(strings.Fields(step.command), "--api", a.url)...); (code == 0) != (step.says == "") || !strings.Contains(out, step.says) {
+			t.Fatalf("%s: %d %s", step.command, code, out)
+		}
+	}
+	eventually(t, time.Minute, "b lends again", func() bool { return nodeOf(t, a, "b").Lends.Free > 0 })
+	c.split(t)
 	for _, tc := range []struct {
 		name         string
 		victim, door *member
@@ -259,7 +266,7 @@ func TestAPulledModelThatFitsNowhereAnswersOverTwoThreeOrFourMachines(t *testing
 // llama-server --rpc.
 func TestFiguresOfASplitModel(t *testing.T) {
 	figures(t)
-	c := newSplitCluster(t, "500MB", "500MB")
+	c := newSplitCluster(t, []string{"-model", "noise", "-layers", "8", "-width", "768"}, "500MB", "500MB")
 	door := c.testCluster[0]
 	if text, problem, _ := c.read(t, door, nil); text != c.whole || len(c.parts(t)) != 1 {
 		t.Fatalf("over the lenders %q: %q %s", names(c.parts(t)), text, problem)

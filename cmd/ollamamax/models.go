@@ -223,7 +223,7 @@ func placeCommand() *cobra.Command {
 	cmd.Flags().StringArrayVar(&labels, "label", nil, "only machines with this label may have a copy: `K=V`; may be repeated; replaces earlier labels; \"\" removes them")
 	cmd.Flags().BoolVar(&pin, "pin", false, "never remove copies, even if there are more than --replicas")
 	cmd.Flags().BoolVar(&split, "split", false, "run a model that is too large for one machine on several; --nodes may name the one that leads them; --split=false goes back")
-	cmd.Flags().BoolVar(&force, "force", false, "with --split: also if the model would write more slowly than people read")
+	cmd.Flags().BoolVar(&force, "force", false, "with --split: also if the model would write more slowly than people read, or cannot run now")
 	cmd.Flags().BoolVar(&preload, "preload", false, "keep the model loaded on each machine that has it")
 	return cmd
 }

@@ -33,7 +33,8 @@ const (
 	CodeTooMany    = "too_many" // too many wrong keys or requests
 	CodeInternal   = "internal"
 	CodeConflict   = "conflict"
-	CodeLastCopy   = "last_copy" // the node has the only copy of some models
+	CodeLastCopy   = "last_copy"   // the node has the only copy of some models
+	CodeLastLender = "last_lender" // a split model needs the memory of the node; ?force=true goes on
 )
 
 // ErrorBody is the body of a response with an Error.

@@ -370,3 +370,21 @@ func TestRequestsCanIncludeFinishedOnesAndOtherNodes(t *testing.T) {
 	h.refused(t, "GET", "/api/v1/requests?recnt=true", "", 400, api.CodeBadRequest, "recnt")
 	h.refused(t, "GET", "/api/v1/requests?all=perhaps", "", 400, api.CodeBadRequest, "perhaps")
 }
+
+func TestALenderThatNobodyCanReplaceIsNotDrainedUnasked(t *testing.T) {
+	h := newRoom(t)
+	h.state.Models["big:latest"] = cluster.Wanted{Name: "big", Digest: digest, Replicas: 1, Nodes: []cluster.NodeID{"id-alpha"}, Split: true}
+	lender := func(name string) *cluster.Node {
+		return &cluster.Node{ID: cluster.NodeID("id-" + name), Name: name, Condition: cluster.Alive, State: cluster.Active, Lends: &cluster.Lends{Total: 12e9, Version: "8"}}
+	}
+	lead := lender("alpha")
+	lead.Memory.Total, lead.Models = 16e9, []cluster.Model{{Name: "big", Digest: digest, Size: 24e9, Spread: "about 6 tokens a second"}}
+	h.view = cluster.NewView("id-alpha", noon, []*cluster.Node{lead, lender("beta")})
+	h.refused(t, "POST", "/api/v1/nodes/beta/drain", "", 409, "last_lender", "big cannot run without the memory that beta lends")
+	h.ask(t, "POST", "/api/v1/nodes/beta/drain?force=true", "", nil)
+	h.view = cluster.NewView("id-alpha", noon, []*cluster.Node{lead, lender("beta"), lender("gamma")})
+	h.ask(t, "POST", "/api/v1/nodes/beta/drain", "", nil)
+	if !cmp.Equal(h.done, []string{"drain", "drain"}) {
+		t.Errorf("forced, and then with another lender: %v", h.done)
+	}
+}

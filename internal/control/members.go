@@ -64,7 +64,10 @@ func (c *Control) guardLastCopies(do func(*http.Request) (int, any, error)) http
 			return w.Deleted != nil && w.Takes(m) // the cluster is about to delete it
 		})
 		query := r.URL.Query()
-		switch {
+		switch stranded := needLender(v, state, id); {
+		case len(only) == 0 && len(stranded) > 0 && query.Get("force") != "true":
+			c.fail(w, http.StatusConflict, &api.Error{Code: api.CodeLastLender, Message: strings.Join(stranded, ", ") + " cannot run without the memory that " + nameOf(v, id) + " lends",
+				Hint: "let another machine lend memory first, or continue with --force"})
 		case len(only) == 0 || query.Get("force") == "true":
 			c.handle(do)(w, r)
 		case query.Get("copy") == "true":
@@ -89,6 +92,31 @@ func (c *Control) guardLastCopies(do func(*http.Request) (int, any, error)) http
 			c.fail(w, http.StatusConflict, &api.Error{Code: api.CodeLastCopy, Message: "only " + nameOf(v, id) + " can answer for " + strings.Join(names, ", "), Hint: hint})
 		}
 	}
+}
+
+// needLender returns the split models that run now, and for which the other machines surely have too little memory.
+func needLender(v *cluster.View, state *cluster.State, id cluster.NodeID) (models []string) {
+	lends := func(n *cluster.Node) bool {
+		return n != nil && n.Lends != nil && n.Lends.Version != "" && n.Condition != cluster.Dead && n.State == cluster.Active
+	}
+	for _, lead := range v.Nodes {
+		if lead.ID == id || !lends(v.Node(id)) {
+			continue
+		}
+		var rest int64
+		for _, n := range v.Nodes {
+			if n != lead && n.ID != id && lends(n) {
+				rest += n.Lends.Total
+			}
+		}
+		for _, m := range lead.Models {
+			w, _ := state.WantedModel(m.Name)
+			if m.Spread != "" && !strings.HasPrefix(m.Spread, cluster.CannotRun) && !w.OrWhole && (rest == 0 || m.Size > lead.Memory.Total+rest) {
+				models = append(models, m.Name)
+			}
+		}
+	}
+	return models
 }
 
 // onNode applies a command to the node in the path, and returns the node.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,7 +22,7 @@ func (n *Node) trySplit(ctx context.Context, model string) (split.Plan, error) {
 	if !ok {
 		return split.Plan{}, cluster.ErrUnknownModel
 	}
-	return n.planSplit(ctx, m, nil, nil)
+	return n.planSplit(ctx, m, n.split.Held(), nil)
 }
 
 func (n *Node) serveSplit(w http.ResponseWriter, r *http.Request) {
@@ -33,7 +34,7 @@ func (n *Node) serveSplit(w http.ResponseWriter, r *http.Request) {
 }
 
 // chooseLead asks the machines that have a model for their plans, before anything changes, and names the one with the fastest plan as the lead. It refuses a
-// plan that is slower than people read. If no machine has a plan, the leader of the cluster chooses, or says what is missing.
+// plan that is slower than people read. It also refuses if none of them has a plan, because the model would stop working.
 func (n *Node) chooseLead(ctx context.Context, place *cluster.Place, force bool) error {
 	if w, _ := n.state().WantedModel(place.Model); w.Split {
 		return nil // the memory that it uses now would count against it
@@ -42,6 +43,7 @@ func (n *Node) chooseLead(ctx context.Context, place *cluster.Place, force bool)
 	defer cancel()
 	var best split.Plan
 	var lead cluster.NodeID
+	var failure error
 	chosen, _ := n.View().Chosen(place.Model, "/api/tags")
 	for _, r := range n.View().Replicas(place.Model) {
 		var plan split.Plan
@@ -53,9 +55,13 @@ func (n *Node) chooseLead(ctx context.Context, place *cluster.Place, force bool)
 		default:
 			err = n.peers.Call(ctx, r.Node.ID, http.MethodPost, splitPath, place.Model, &plan)
 		}
+		failure = cmp.Or(failure, err)
 		if err == nil && plan.Speed > best.Speed {
 			best, lead = plan, r.Node.ID
 		}
+	}
+	if lead == "" && failure != nil && !force {
+		return &api.Error{Code: api.CodeConflict, Message: failure.Error(), Hint: "nothing has changed; `ollamamax doctor` checks the lenders, and --nodes names another machine to lead"}
 	}
 	if best.Slow && !force {
 		return &api.Error{Code: api.CodeConflict, Message: fmt.Sprintf("%s would write %s", place.Model, best.Text), Hint: "nothing has changed; --force spreads it anyway"}

@@ -17,6 +17,25 @@ type hold struct {
 	released chan struct{}
 }
 
+// addTo adds the bytes that the plan takes on each machine.
+func (h *hold) addTo(bytes map[cluster.NodeID]int64, lead cluster.NodeID) {
+	bytes[lead] += int64(h.plan.LeadLayers) * h.plan.LeadLayer
+	for _, p := range h.plan.Parts {
+		bytes[p.Lender] += p.Bytes
+	}
+}
+
+// Held returns the bytes that this lead's models take on each machine. Another model can have them in its turn.
+func (r *Runner) Held() map[cluster.NodeID]int64 {
+	bytes := map[cluster.NodeID]int64{}
+	for _, g := range r.all() {
+		if h := g.hold.Load(); h != nil {
+			h.addTo(bytes, r.deps.View().Self)
+		}
+	}
+	return bytes
+}
+
 // planEvicting plans with the memory of this lead's other split models. It returns no victims if their memory would not help.
 func (g *group) planEvicting(without []cluster.NodeID) (plan Plan, victims []*hold) {
 	freed := map[cluster.NodeID]int64{}
@@ -26,10 +45,7 @@ func (g *group) planEvicting(without []cluster.NodeID) (plan Plan, victims []*ho
 			continue
 		}
 		victims = append(victims, h)
-		freed[g.deps.View().Self] += int64(h.plan.LeadLayers) * h.plan.LeadLayer
-		for _, p := range h.plan.Parts {
-			freed[p.Lender] += p.Bytes
-		}
+		h.addTo(freed, g.deps.View().Self)
 		without = slices.DeleteFunc(slices.Clone(without), func(id cluster.NodeID) bool { return freed[id] > 0 }) // they may only have been full
 		if plan, err := g.deps.Plan(g.ctx, g.model, freed, without); err == nil {
 			return plan, victims

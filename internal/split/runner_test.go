@@ -237,6 +237,9 @@ func TestOnlyPromptsForTheSplitModelGoToItsEngine(t *testing.T) {
 		l := newLead(t)
 		synctest.Wait()
 		l.expect("a,b")
+		if diff := cmp.Diff(map[cluster.NodeID]int64{"lead": 5 << 30, "a": 1, "b": 1}, l.Held()); diff != "" {
+			t.Errorf("held memory (-want +got):\n%s", diff)
+		}
 		if got, _ := l.ask("small"); got != "usual" {
 			t.Errorf("another model was answered by %q", got)
 		}

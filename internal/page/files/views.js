@@ -11,8 +11,9 @@ const remove = n => ask({ title: `Remove ${n.name} for good?`, danger: true, tex
 // leaves sends a request that takes a machine out of use. If only that machine has some models, it asks once more.
 async function leaves(method, route, n, done) {
   try { await call(method, route); } catch (problem) {
-    if (problem.code !== 'last_copy') throw problem;
     const again = query => async () => { await call(method, route + query); return done; };
+    if (problem.code === 'last_lender') return void ask({ title: 'A model needs that machine', text: problem.message.split(': ')[0] + '.', danger: true, yes: 'Continue without it', run: again('?force=true') });
+    if (problem.code !== 'last_copy') throw problem;
     return void ask(dead(n)
       ? { title: 'Only that machine has some models', text: problem.message, danger: true, yes: 'Continue without them', run: again('?force=true') }
       : { title: 'Only that machine has some models', text: [problem.message.split(':')[0] + '.', 'They are copied to other machines first. That can take a while.'], yes: 'Copy them first', run: again('?copy=true') });
