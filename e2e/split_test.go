@@ -266,7 +266,7 @@ func TestAPulledModelThatFitsNowhereAnswersOverTwoThreeOrFourMachines(t *testing
 // llama-server --rpc.
 func TestFiguresOfASplitModel(t *testing.T) {
 	figures(t)
-	c := newSplitCluster(t, []string{"-model", "noise", "-layers", "8", "-width", "768"}, "500MB", "500MB")
+	c := newSplitCluster(t, []string{"-model", "noise", "-layers", "10", "-width", "768"}, "500MB", "500MB")
 	door := c.testCluster[0]
 	if text, problem, _ := c.read(t, door, nil); text != c.whole || len(c.parts(t)) != 1 {
 		t.Fatalf("over the lenders %q: %q %s", names(c.parts(t)), text, problem)

@@ -54,7 +54,7 @@ var mayImport = map[string][]string{
 	"internal/admission":      {"internal/cluster"},
 	"internal/connections":    {}, // of net/http only
 	"internal/join":           {"internal/cluster"},
-	"internal/lend":           {"internal/cluster", "internal/peercall", "internal/process"},
+	"internal/lend":           {"internal/cluster", "internal/peercall", "internal/process", "internal/socket"},
 	"internal/view":           {"internal/cluster", "internal/atomicfile"},
 	"internal/config":         {"internal/cluster", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/schedule", "internal/schedule/availability", "internal/telemetry"},
 	"internal/node":           {"*"},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/peercall"
+	"github.com/ollamamax/ollamamax/internal/socket"
 )
 
 // Loan is memory of another node that this node uses. Release must be called.
@@ -142,7 +143,7 @@ func (l *Loan) accept(mesh Mesh, lender cluster.NodeID, group string, local net.
 				conn.Close()
 				return // llama-server reports it
 			}
-			join(l.ctx, stream, stream, counted{conn, &l.traffic})
+			join(l.ctx, stream, stream, counted{socket.Direct(conn), &l.traffic})
 		})
 	}
 }

@@ -3,7 +3,7 @@
 // The lender runs one ggml-rpc-server of llama.cpp for each group. A group is a model that several machines run together, and one of them leads. The server
 // listens on loopback only. The leading machine borrows: it gets an address on its own loopback, whose connections go through the mesh to the server.
 //
-// The package does not decide who lends how much to whom, and does not look at what goes through.
+// The package does not decide who lends how much to whom, and changes nothing that goes through.
 //
 // Invariants:
 //   - Only the node that leads a group reaches the group's server. The lender checks that for each connection.
@@ -27,6 +27,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/peercall"
+	"github.com/ollamamax/ollamamax/internal/socket"
 )
 
 // protocol is the name of the streams on the mesh. Each begins with a request.
@@ -335,5 +336,5 @@ func (l *Lender) connect(ctx context.Context, lead cluster.NodeID, group string,
 		l.deps.Log.Warn("cannot reach ggml-rpc-server", "group", group, "err", err)
 		return
 	}
-	join(ctx, conn, in, server)
+	join(ctx, conn, in, socket.Direct(server))
 }

@@ -2,8 +2,11 @@ package lend
 
 import (
 	"context"
+	"encoding/binary"
+	"errors"
 	"io"
 	"net"
+	"os"
 	"sync"
 	"time"
 )
@@ -68,10 +71,41 @@ type counted struct {
 	traffic *traffic
 }
 
+// Read joins the 30 small pieces that llama.cpp sends for each token. Sent one by one, they take most of a millisecond.
 func (c counted) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
+	if err == nil && moreFollows(b[:n]) && c.SetReadDeadline(time.Now().Add(maxGathering)) == nil {
+		for more := 0; err == nil && n < len(b) && moreFollows(b[:n]); n += more {
+			more, err = c.Conn.Read(b[n:])
+		}
+		if err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+			err = c.SetReadDeadline(time.Time{})
+		}
+	}
 	c.traffic.count(n, 0)
 	return n, err
+}
+
+// maxGathering is all that a wrong guess of moreFollows costs.
+const maxGathering = 2 * time.Millisecond
+
+// moreFollows guesses whether b has inputs of a computation, but not yet the whole command that starts it.
+func moreFollows(b []byte) bool {
+	const setTensor, header = 6, 1 + 8 // a message begins with its command and its length
+	if len(b) == 0 || b[0] != setTensor {
+		return false
+	}
+	for len(b) >= header {
+		size := binary.LittleEndian.Uint64(b[1:])
+		if size > uint64(len(b)-header) {
+			break
+		}
+		if b[0] != setTensor {
+			return false
+		}
+		b = b[header+size:]
+	}
+	return true
 }
 
 func (c counted) Write(b []byte) (int, error) {
@@ -79,4 +113,4 @@ func (c counted) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-func (c counted) CloseWrite() error { return c.Conn.(*net.TCPConn).CloseWrite() }
+func (c counted) CloseWrite() error { return c.Conn.(interface{ CloseWrite() error }).CloseWrite() }
