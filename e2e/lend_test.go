@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lend"
 	"github.com/ollamamax/ollamamax/internal/mesh/meshtest"
@@ -68,12 +70,15 @@ func writer(t *testing.T, model string, args ...string) func(tokens int) string 
 	eventually(t, 30*time.Second, "llama-server answers", func() bool { return answers("http://" + addr + "/health") })
 	return func(tokens int) string {
 		t.Helper()
-		_, body := ask(t, "POST", "http://"+addr+"/completion", fmt.Sprintf(`{"prompt":"The sea","n_predict":%d,"temperature":0,"ignore_eos":true}`, tokens))
-		var said struct{ Content string }
-		if err := json.Unmarshal([]byte(body), &said); err != nil || said.Content == "" {
-			t.Fatalf("%v: %s", err, body)
+		_, body := ask(t, "POST", "http://"+addr+"/completion", fmt.Sprintf(`{"prompt":"The sea","n_predict":%d,"temperature":0,"ignore_eos":true,"stream":true}`, tokens))
+		text := ""
+		for line := range strings.Lines(body) {
+			text += gjson.Get(strings.TrimPrefix(line, "data: "), "content").Str
 		}
-		return said.Content
+		if text == "" {
+			t.Fatal(body)
+		}
+		return text
 	}
 }
 

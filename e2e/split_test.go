@@ -263,7 +263,7 @@ func TestAPulledModelThatFitsNowhereAnswersOverTwoThreeOrFourMachines(t *testing
 }
 
 // TestFiguresOfASplitModel asks for a model that fits nowhere, which spreads it. It compares its speed with the predicted one, and with that of a bare
-// llama-server --rpc.
+// llama-server --rpc that has the same layers and context, and streams too.
 func TestFiguresOfASplitModel(t *testing.T) {
 	figures(t)
 	c := newSplitCluster(t, []string{"-model", "noise", "-layers", "10", "-width", "768"}, "500MB", "500MB")
@@ -279,7 +279,13 @@ func TestFiguresOfASplitModel(t *testing.T) {
 	_, port, _ := strings.Cut(addr, ":")
 	start(t, []string{"OMP_WAIT_POLICY=passive"}, lend.Find(newest(t)), "--port", port, "--threads", "1", "--device", "CPU")
 	time.Sleep(2 * time.Second)
-	bare := writer(t, c.file, "--rpc", addr, "-ngl", "7", "-ot", "^(output|token_embd)=CPU", "--fit", "off", "-fa", "on")
+	environ, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", processes(t, door, "split/*/engine.json")[0]))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, layers, _ := strings.Cut(string(environ), "LLAMA_ARG_N_GPU_LAYERS=")
+	layers, _, _ = strings.Cut(layers, "\x00")
+	bare := writer(t, c.file, "--rpc", addr, "-ngl", layers, "--ctx-size", "4096", "-ot", "^(output|token_embd)=CPU", "--fit", "off", "-fa", "on")
 	const rounds, tokens = 21, 40
 	var shares, speeds []float64
 	for range rounds {
