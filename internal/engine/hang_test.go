@@ -108,6 +108,26 @@ func TestASlowAnswerIsNoHang(t *testing.T) {
 	}
 }
 
+func TestASlowLenderIsNoHang(t *testing.T) {
+	program(t, "--model", "m", "--port", "1")
+	lenders := func(work float64, cards bool) func(*Engine) {
+		total := 0.
+		return func(e *Engine) {
+			total += work
+			e.deps.Elsewhere = func() (float64, bool) { return total, cards }
+		}
+	}
+	if !hangs(t, 2*time.Minute, lenders(0, false)) {
+		t.Error("the control: nothing works, and the engine does not hang")
+	}
+	if hangs(t, 3*time.Minute, lenders(1, false)) {
+		t.Error("the engine hangs while its lenders work")
+	}
+	if hangs(t, 3*time.Minute, lenders(0, true)) {
+		t.Error("the engine hangs because a lender's graphics card computes for three minutes")
+	}
+}
+
 // The engine's command may be a script that starts a container. Its programs here sleep while the Ollama in the container works.
 func TestAContainerThatWorksIsNoHang(t *testing.T) {
 	program(t, "run", "--network", "host", "ollama/ollama")

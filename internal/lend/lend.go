@@ -72,8 +72,7 @@ type Deps struct {
 	Memory func() int64
 	// Free returns how many bytes of memory are free on this machine; 0 means unknown.
 	Free func(context.Context) int64
-	// Room reports whether the disk of DataDir has room for so many bytes. Then the server keeps the weights there, and need not get them again
-	// when the lead starts anew.
+	// Room reports whether the disk of DataDir has room for so many bytes. If so, the server keeps the weights there for its next start.
 	Room func(bytes int64) bool
 	// Leads returns nil if a node leads a group.
 	Leads func(id cluster.NodeID, group string) error

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/mesh"
 )
 
 func TestThePiecesOfATokenGoTogetherAndNothingWaitsLong(t *testing.T) {
@@ -35,4 +37,15 @@ func TestThePiecesOfATokenGoTogetherAndNothingWaitsLong(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestABorrowerSeesThatItsLenderWorks(t *testing.T) {
+	m := mesh.NewMemory()
+	mini, studio := lender(t, m), node(t, m, "studio")
+	loan := borrow(t, studio, "big", 3e9)
+	until(t, "that the server has used the processor", func() bool { return loan.Work() > 0 }) // no byte has passed
+	before := loan.Work()
+	if got := echo(t, loan, "hello"); got != "hello" || loan.Work() == before || mini.Idle() {
+		t.Errorf("%q, work %d, and %d before: %v", got, loan.Work(), before, loan.Err())
+	}
 }

@@ -173,7 +173,7 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 	placed, err := m.deps.Place(ctx, wish)
 	if w.Split && errors.Is(err, cluster.ErrContradiction) { // it fits on no other machine, so another one must lead it
 		for _, lead := range otherLeads(m.deps.View(), from) {
-			wish.Place = cluster.Place{Model: of.Name, Digest: &of.Digest, Nodes: &[]cluster.NodeID{lead.ID}, Split: &w.Split, Seen: w.Version}
+			wish.Place = cluster.Place{Model: of.Name, Digest: &of.Digest, Nodes: &[]cluster.NodeID{lead.ID}, Split: &w.Split, OrWhole: w.OrWhole, Seen: w.Version}
 			if placed, err = m.deps.Place(ctx, wish); !errors.Is(err, cluster.ErrContradiction) {
 				break
 			}

@@ -2,7 +2,6 @@ package split
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,21 +9,19 @@ import (
 	"io"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/engine"
 )
 
 const (
 	borrowTimeout = 75 * time.Second // of one lender that is alive: a slow disk or a graphics card may have to wake up
 	unloadTimeout = 10 * time.Second
-	planFresh     = 10 * time.Second // then a request needs a new plan
-	failureFresh  = 2 * time.Second  // then a request has a failed plan made anew
+	planFresh     = 10 * time.Second // how long a plan is good for a start
+	failureFresh  = 2 * time.Second  // how long requests get the last error without a new plan
 	planEvery     = time.Minute      // without requests, so that lists are right
 	restAfter     = time.Minute      // without the model in memory; then the lenders get theirs back
 	maxSilence    = 50 * time.Second // of a lender that nobody can replace; it keeps its part for a minute
@@ -259,194 +256,6 @@ func (g *group) tell(ctx context.Context, engine http.RoundTripper, request map[
 	}
 	_, err = io.Copy(io.Discard, resp.Body)
 	return errors.Join(err, resp.Body.Close())
-}
-
-// lostError says which lender a plan has lost.
-type lostError struct {
-	lender cluster.NodeID // "" for the lead's own part
-	text   string
-	ran    bool // the model had been loaded
-}
-
-func (e *lostError) Error() string { return e.text }
-
-// runPlan runs the engine with the parts of a plan. It returns when the engine has ended: because of an error, which is a *lostError if a part was lost, or
-// because the group's context has ended.
-func (g *group) runPlan(plan Plan) error {
-	h := &hold{plan: plan, evict: make(chan struct{}), released: make(chan struct{})}
-	g.hold.Store(h)
-	var loans []Loan
-	defer func() {
-		for _, l := range loans {
-			l.Release()
-		}
-		g.hold.Store(nil)
-		close(h.released)
-	}()
-	for _, p := range plan.Parts {
-		loan, err := g.borrow(p)
-		if err != nil {
-			return &lostError{lender: p.Lender, text: fmt.Sprintf("%s does not lend its memory: %v", g.nameOf(p.Lender), err)}
-		}
-		loans = append(loans, loan)
-	}
-	var addrs []string
-	for _, l := range loans {
-		addrs = append(addrs, l.Addr)
-	}
-	lent := strings.Join(addrs, ",")
-	work := &progress{group: g, plan: plan, loans: loans, waited: make([]time.Duration, len(loans))}
-	e, err := g.deps.Start(g.ctx, g.folder(), lent, func(card string, free int64) map[string]string { return environment(plan, lent, card, free) },
-		engine.Deps{Answered: work.answered, Elsewhere: work.elsewhere})
-	if err != nil {
-		for i, p := range plan.Parts {
-			if strings.Contains(err.Error(), "handshake failed for "+addrs[i]) { // as llama-server says it
-				return &lostError{lender: p.Lender, text: fmt.Sprintf("%s and %s have versions of llama.cpp that do not understand each other: install the same release on both",
-					g.nameOf(g.deps.View().Self), g.nameOf(p.Lender))}
-			}
-		}
-		return err
-	}
-	ctx, stop := context.WithCancel(g.ctx)
-	defer stop()
-	ended := make(chan error, 1)
-	go func() { ended <- e.Run(ctx) }()
-	g.deps.Log.Info("a model is spread over machines", "model", g.model.Name, "plan", plan.Text)
-	g.set(state{engine: e, window: cmp.Or(plan.Context, DefaultContext), text: plan.Text + "; it is being loaded"})
-	loading := make(chan struct{})
-	go func() { defer close(loading); g.load(ctx, e, plan.Text); work.waitedSince() }()
-	lost := g.watch(ctx, plan, loans, e)
-	if lost != nil {
-		g.set(state{text: "starts again: " + lost.text})
-	}
-	stop()
-	<-loading
-	if err := <-ended; err != nil || lost == nil {
-		return err
-	}
-	g.deps.Log.Warn("a part of a split model is lost; its engine starts again without that part", "model", g.model.Name, "why", lost)
-	return lost
-}
-
-// borrow borrows the memory for a part. It waits long for a slow lender, but not for a dead one.
-func (g *group) borrow(p Part) (Loan, error) {
-	ctx, cancel := context.WithTimeout(g.ctx, borrowTimeout)
-	defer cancel()
-	go func() {
-		for n := g.deps.View().Node(p.Lender); ctx.Err() == nil && n != nil && n.Condition != cluster.Dead; n = g.deps.View().Node(p.Lender) {
-			select {
-			case <-ctx.Done():
-			case <-time.After(lookEvery):
-			}
-		}
-		cancel()
-	}()
-	return g.deps.Borrow(ctx, p.Lender, g.key, p.Bytes)
-}
-
-// environment returns what makes an Ollama, and the llama-server that it starts, use the parts. Both take each part for a graphics card. This machine's own card
-// gets as many of the lead's layers as fit, and the processor the others.
-func environment(plan Plan, loans, card string, free int64) map[string]string {
-	var devices, layers []string
-	sum := 0
-	add := func(device string, n int) {
-		sum += n
-		devices, layers = append(devices, device), append(layers, strconv.Itoa(n))
-	}
-	if n := min(int64(plan.LeadLayers), (free-cardReserve)/max(plan.LeadLayer, 1)); card != "" && n > 0 {
-		add(card, int(n))
-	}
-	for i, p := range plan.Parts {
-		if i == len(plan.Parts)-1 {
-			p.Layers++ // the output layer, which LLAMA_ARG_OVERRIDE_TENSOR keeps here
-		}
-		add("RPC"+strconv.Itoa(i), p.Layers)
-	}
-	return map[string]string{
-		"LLAMA_ARG_RPC":                loans,
-		"LLAMA_ARG_DEVICE":             strings.Join(devices, ","), // no other card of this machine, which would shift the split
-		"LLAMA_ARG_N_GPU_LAYERS":       strconv.Itoa(sum),
-		"LLAMA_ARG_TENSOR_SPLIT":       strings.Join(layers, ","),
-		"LLAMA_ARG_OVERRIDE_TENSOR":    "^(output|token_embd)=CPU",                         // else 500 kB cross the network for each token
-		"LLAMA_ARG_FIT":                "off",                                              // the plan fits already
-		"LLAMA_ARG_MMPROJ_OFFLOAD":     "0",                                                // a projector stays here
-		"LLAMA_ARG_N_GPU_LAYERS_DRAFT": "0",                                                // and a draft model
-		"OLLAMA_SCHED_SPREAD":          "1",                                                // else it uses one part only
-		"OLLAMA_FLASH_ATTENTION":       "1",                                                // as it does for a whole model; else the text differs
-		"OLLAMA_CONTEXT_LENGTH":        strconv.Itoa(cmp.Or(plan.Context, DefaultContext)), // else it grows with the memory of all parts
-		"OLLAMA_LOAD_TIMEOUT":          "1h",                                               // the layers go over a network
-		"OLLAMA_NOPRUNE":               "1",                                                // another Ollama uses the same folder
-		"GGML_NO_BACKTRACE":            "1",                                                // a debugger would delay the end of llama-server
-		"OMP_WAIT_POLICY":              "passive",                                          // while other machines compute
-	}
-}
-
-// watch returns the first part that is lost, or nil when the context ends, the model is evicted, or nobody has used it for a while. A lender that is being drained or stopped, or that its owner
-// wants back, may first finish the running answers.
-func (g *group) watch(ctx context.Context, plan Plan, loans []Loan, e Engine) *lostError {
-	losses := make(chan *lostError, len(loans))
-	lost := func(p Part, why string) *lostError {
-		now, _ := g.state()
-		return &lostError{lender: p.Lender, text: g.nameOf(p.Lender) + ", which lent memory, " + why, ran: now.loaded}
-	}
-	for i, l := range loans {
-		go func() {
-			select {
-			case <-l.Lost:
-				losses <- lost(plan.Parts[i], fmt.Sprint("has stopped lending: ", l.Why()))
-			case <-ctx.Done():
-			}
-		}()
-	}
-	ticker := time.NewTicker(lookEvery)
-	defer ticker.Stop()
-	used := time.Now()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case l := <-losses:
-			return l
-		case <-ticker.C:
-		}
-		for _, p := range plan.Parts {
-			n := g.deps.View().Node(p.Lender)
-			switch {
-			case n == nil:
-				return lost(p, "is no member any more")
-			case n.Condition == cluster.Dead && (time.Since(n.LastSeen) >= maxSilence || g.othersLend()):
-				return lost(p, "is "+n.Unreachable(time.Now()))
-			case (n.State != cluster.Active || n.Leaving) && e.Idle():
-				return lost(p, "is being drained or stopped")
-			case n.Unavailable != "" && e.Idle():
-				return lost(p, "is kept by its owner: "+n.Unavailable)
-			}
-		}
-		if e.Hangs() {
-			if i := slices.IndexFunc(loans, func(l Loan) bool { _, now := l.Waited(); return now }); i >= 0 {
-				return lost(plan.Parts[i], "hangs: it neither computes nor answers")
-			}
-			return &lostError{text: "the llama-server of " + g.nameOf(g.deps.View().Self) + " hangs"}
-		}
-		now, _ := g.state()
-		if now.loaded && !g.awaited() && e.Idle() && g.hold.Load().evicted() && g.rest() {
-			return nil
-		}
-		if !now.loaded || !e.Idle() || answers(e) && len(e.Status().Loaded) > 0 {
-			used = time.Now()
-		} else if time.Since(used) >= restAfter && g.rest() {
-			return nil
-		}
-	}
-}
-
-// othersLend reports whether a living machine has memory left to lend. If none has, a new plan would fail, so it is better to wait for a silent lender.
-// A lender whose process has ended is lost at once, with its loan.
-func (g *group) othersLend() bool {
-	v := g.deps.View()
-	return slices.ContainsFunc(v.Nodes, func(n *cluster.Node) bool {
-		return n.ID != v.Self && n.Condition != cluster.Dead && n.Lends != nil && n.Lends.Free > 0
-	})
 }
 
 func (g *group) nameOf(id cluster.NodeID) string {

@@ -6,8 +6,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// needed reports whether this node should spread a model, by its CanonicalModel, although nobody has said so. The model must be larger than the memory of
-// each machine that has it. A model that is loaded stays whole, and so does one for which a person has chosen machines, or of which copies would be removed.
+// needed reports whether this node should spread a model without being told to. The model is given by its CanonicalModel. It stays whole if:
+//   - it is loaded, or may fit on a machine that has it;
+//   - a person has chosen its machines;
+//   - the split would remove copies.
 func needed(v *cluster.View, s *cluster.State, model string) bool {
 	if !v.Quorum || !slices.ContainsFunc(v.Nodes, func(n *cluster.Node) bool { return n.Lends != nil && n.ID != v.Self && whyAbsent(n) == "" }) {
 		return false
