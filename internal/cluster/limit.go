@@ -52,10 +52,11 @@ func ParseLimit(text string) (Limit, error) {
 		l, digits = Limit{Of: LimitedStreams}, parts[5]
 	}
 	n, err := strconv.ParseInt(digits, 10, 64)
-	if err != nil || n < 1 || n > 1e12 {
+	unit := map[string]int64{"": 1, "k": 1e3, "M": 1e6}[parts[2]]
+	if err != nil || n < 1 || n > 1e12/unit {
 		return Limit{}, fmt.Errorf("%.40q is no limit: the number is from 1 to 1000000M", text)
 	}
-	l.Count = n * map[string]int64{"": 1, "k": 1e3, "M": 1e6}[parts[2]]
+	l.Count = n * unit
 	return l, nil
 }
 

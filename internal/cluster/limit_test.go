@@ -17,6 +17,7 @@ func TestLimitsAreReadAndWritten(t *testing.T) {
 		"600":              {},
 		"0/m":              {},
 		"-5/m":             {},
+		"2000000M/m":       {},
 		"600/h":            {},
 		"5 streams/m":      {},
 		"99999999999999/m": {},
