@@ -69,6 +69,8 @@ func (s *State) change(c Command) (*State, error) {
 		return s.createKey(c.CreateKey, at)
 	case c.RevokeKeys != nil:
 		return s.revokeKeys(c.RevokeKeys)
+	case c.Restore != nil:
+		return s.restore(*c.Restore)
 	default:
 		return s.update(c.Update)
 	}

@@ -45,6 +45,7 @@ type Command struct {
 	SetRoot     *SetRoot     `json:"set_root,omitempty"`
 	CreateKey   *CreateKey   `json:"create_key,omitempty"`
 	RevokeKeys  *RevokeKeys  `json:"revoke_keys,omitempty"`
+	Restore     *Restore     `json:"restore,omitempty"`
 }
 
 // Found begins a cluster with its first member.
@@ -148,7 +149,7 @@ func (c Command) kind() (kind string, n int) {
 		{"drain", c.Drain != nil}, {"create token", c.CreateToken != nil},
 		{"revoke token", c.RevokeToken != nil}, {"update", c.Update != nil},
 		{"place", c.Place != nil}, {"forget", c.Forget != nil}, {"set root", c.SetRoot != nil},
-		{"create key", c.CreateKey != nil}, {"revoke keys", c.RevokeKeys != nil},
+		{"create key", c.CreateKey != nil}, {"revoke keys", c.RevokeKeys != nil}, {"restore", c.Restore != nil},
 	} {
 		if k.set {
 			kind, n = k.name, n+1
@@ -160,6 +161,9 @@ func (c Command) kind() (kind string, n int) {
 // Format returns the StateFormat of the first version that knows the command. No node may propose it before all members
 // have that format or a newer one.
 func (c Command) Format() int {
+	if c.Restore != nil {
+		return 8
+	}
 	if c.Place != nil && c.Place.Split != nil {
 		return 7
 	}
@@ -254,6 +258,8 @@ func (c Command) malformed() string {
 		return c.Place.malformed()
 	case c.CreateKey != nil:
 		return c.CreateKey.malformed()
+	case c.Restore != nil:
+		return c.Restore.Malformed()
 	}
 	return ""
 }

@@ -154,16 +154,8 @@ func (c *CreateKey) malformed() string {
 		return "the expiry is out of range"
 	case c.Invitation != nil:
 		return ""
-	case !validName(k.User) || strings.ToLower(k.User) != k.User:
-		return "the user's name is malformed"
-	case !slices.Contains(UserRoles(), k.Role):
-		return "the role is unknown"
-	case len(k.Models) > 100 || slices.ContainsFunc(k.Models, func(p string) bool { return !ValidPattern(p) }):
-		return "a pattern of models is malformed"
-	case CheckLimits(k.Limits) != nil:
-		return "two limits are of one kind"
 	}
-	return ""
+	return k.Person().malformed()
 }
 
 // sameAs compares two keys, but not their CreatedAt.
@@ -207,6 +199,9 @@ func (s *State) createKey(c *CreateKey, at time.Time) (*State, error) {
 		delete(n.Keys, KeyID(c.Invitation))
 	}
 	n.Keys[k.ID] = k
+	if k.Kind != Invitation { // which may expire unused
+		n.dropKeyless(k.User)
+	}
 	return n, nil
 }
 
@@ -214,7 +209,8 @@ func (s *State) revokeKeys(r *RevokeKeys) (*State, error) {
 	n := s.next()
 	n.Keys = maps.Clone(s.Keys)
 	maps.DeleteFunc(n.Keys, func(id string, k Key) bool { return id == r.ID || r.User != "" && k.User == r.User })
-	if len(n.Keys) < len(s.Keys) {
+	n.dropKeyless(r.User)
+	if len(n.Keys) < len(s.Keys) || len(n.Keyless) < len(s.Keyless) {
 		return n, nil
 	}
 	if r.User != "" {

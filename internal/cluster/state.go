@@ -14,10 +14,11 @@ import (
 
 // StateFormat is the version of the JSON that Encode writes. DecodeState reads this version and all older ones.
 // It refuses a newer one, because it would lose the fields that it does not know.
-const StateFormat = 7
+const StateFormat = 8
 
 const (
-	wholeFormat     = 6 // no model is split
+	splitFormat     = 7 // nothing of a restore is waiting
+	wholeFormat     = 6 // and no model is split
 	anonymousFormat = 5 // no command had an id yet
 	keylessFormat   = 4 // and there are no keys
 )
@@ -55,6 +56,10 @@ type State struct {
 	Roots map[string]Root `json:"roots"`
 	// Keys are the keys of the people and programs that may use the cluster, by id.
 	Keys map[string]Key `json:"keys,omitempty"`
+	// Keyless are the people who came back from a backup and have no key yet, by name. They have no access.
+	Keyless map[string]Person `json:"keyless,omitempty"`
+	// Restoring holds the first parts of a Restore, which have no effect yet. If the last part never comes, the next Restore drops them.
+	Restoring *Restore `json:"restoring,omitempty"`
 }
 
 // Member is a node that belongs to the cluster.
@@ -115,6 +120,7 @@ func NewState() *State {
 		Models:     map[string]Wanted{},
 		Roots:      map[string]Root{},
 		Keys:       map[string]Key{},
+		Keyless:    map[string]Person{},
 	}
 }
 
@@ -185,7 +191,7 @@ type stateFile struct {
 
 // Encode writes the State, secrets included, as JSON with its format number.
 func (s *State) Encode() ([]byte, error) {
-	format := StateFormat
+	format := splitFormat
 	if !s.splits() { // so that earlier versions can still read the State
 		format = wholeFormat
 	}
@@ -194,6 +200,9 @@ func (s *State) Encode() ([]byte, error) {
 		if len(s.Keys) == 0 {
 			format = keylessFormat
 		}
+	}
+	if len(s.Keyless) > 0 || s.Restoring != nil {
+		format = StateFormat
 	}
 	b, err := json.Marshal(stateFile{Format: format, State: s})
 	if err != nil {
@@ -235,7 +244,7 @@ func DecodeState(b []byte) (*State, error) {
 		return nil, fmt.Errorf("decode cluster state: %w", err)
 	}
 	s := f.State
-	if s == nil || s.Members == nil || s.Barred == nil || s.Tokens == nil || s.Models == nil || s.Roots == nil || s.Keys == nil {
+	if s == nil || s.Members == nil || s.Barred == nil || s.Tokens == nil || s.Models == nil || s.Roots == nil || s.Keys == nil || s.Keyless == nil {
 		return nil, fmt.Errorf("decode cluster state: a part is missing")
 	}
 	return s, nil

@@ -197,18 +197,10 @@ func (s *State) place(p *Place) (*State, error) {
 	}
 	old := w
 	w = w.changed(p)
-	for _, id := range slices.Concat(w.Nodes, w.Also) {
-		if _, ok := s.Members[id]; !ok {
-			return s, fmt.Errorf("place model %s: node %s: %w", p.Model, id, ErrUnknownNode)
-		}
+	if err := s.checkWanted(p.Model, w); err != nil {
+		return s, err
 	}
-	if w.Nodes != nil && w.Replicas.Of(len(w.Nodes)) > len(w.Nodes) {
-		return s, Explained(ErrContradiction, fmt.Sprintf("copies of %s wanted: %d, machines named for them: %d", p.Model, w.Replicas, len(w.Nodes)))
-	}
-	if w.Split && (w.Replicas != 1 || len(w.Nodes) != 1) {
-		return s, Explained(ErrContradiction, fmt.Sprintf("%s is to be spread over several machines: name the one that leads them, and no number of copies", p.Model))
-	}
-	if known && s.Models[key].Deleted == nil && old.equal(w) {
+	if known && s.Models[key].Deleted == nil && old.SameAs(w) {
 		return s, nil // despite a conflict: the proposer may repeat a command whose response was lost
 	}
 	if conflict != nil {
@@ -222,6 +214,22 @@ func (s *State) place(p *Place) (*State, error) {
 	}
 	n.Models[key] = w
 	return n, nil
+}
+
+// checkWanted returns an error if w names a node that is no member, or contradicts itself.
+func (s *State) checkWanted(name string, w Wanted) error {
+	for _, id := range slices.Concat(w.Nodes, w.Also) {
+		if _, ok := s.Members[id]; !ok {
+			return fmt.Errorf("place model %s: node %s: %w", name, id, ErrUnknownNode)
+		}
+	}
+	if w.Nodes != nil && w.Replicas.Of(len(w.Nodes)) > len(w.Nodes) {
+		return Explained(ErrContradiction, fmt.Sprintf("copies of %s wanted: %d, machines named for them: %d", name, w.Replicas, len(w.Nodes)))
+	}
+	if w.Split && (w.Replicas != 1 || len(w.Nodes) != 1) {
+		return Explained(ErrContradiction, fmt.Sprintf("%s is to be spread over several machines: name the one that leads them, and no number of copies", name))
+	}
+	return nil
 }
 
 // changed returns w with the changes of p.
@@ -267,7 +275,8 @@ func mergeNodes(nodes, more []NodeID) []NodeID {
 	return slices.Compact(all)
 }
 
-func (w Wanted) equal(o Wanted) bool {
+// SameAs compares the name, the digest and the settings.
+func (w Wanted) SameAs(o Wanted) bool {
 	return w.Name == o.Name && w.Digest == o.Digest && w.Replicas == o.Replicas && slices.Equal(w.Nodes, o.Nodes) && slices.Equal(w.Also, o.Also) &&
 		maps.Equal(w.Labels, o.Labels) && w.Pin == o.Pin && w.Preload == o.Preload && w.Split == o.Split && w.OrWhole == o.OrWhole && w.Made == o.Made
 }

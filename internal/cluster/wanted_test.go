@@ -208,7 +208,7 @@ func TestASplitModelHasOneLead(t *testing.T) {
 	}
 	split := placed("m", func(p *Place) { p.Split, p.Replicas, p.Nodes = ref(true), ref(Replicas(1)), &[]NodeID{"b"} })
 	s = must(t, s, split)
-	if w := s.Models["m:latest"]; !w.Split || split.Format() != StateFormat {
+	if w := s.Models["m:latest"]; !w.Split || split.Format() != splitFormat {
 		t.Errorf("%+v, format %d", w, split.Format())
 	}
 	for what, tc := range map[string]struct {

@@ -1,0 +1,156 @@
+package cluster
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// Person is a user with the rights that a Key gives, but without the key.
+type Person struct {
+	Name   string   `json:"name"`
+	Role   UserRole `json:"role"`
+	Models []string `json:"models,omitempty"`
+	Limits []Limit  `json:"limits,omitempty"`
+}
+
+// Person returns the key's user and rights.
+func (k Key) Person() Person { return Person{k.User, k.Role, k.Models, k.Limits} }
+
+// malformed returns what is malformed about the person, or "".
+func (p Person) malformed() string {
+	switch {
+	case !validName(p.Name) || strings.ToLower(p.Name) != p.Name:
+		return "the user's name is malformed"
+	case !slices.Contains(UserRoles(), p.Role):
+		return "the role is unknown"
+	case len(p.Models) > 100 || slices.ContainsFunc(p.Models, func(p string) bool { return !ValidPattern(p) }):
+		return "a pattern of models is malformed"
+	case slices.Contains(p.Limits, Limit{}):
+		return "a limit is empty"
+	case CheckLimits(p.Limits) != nil:
+		return "two limits are of one kind"
+	}
+	return ""
+}
+
+// Users returns the names of all who have a key or an invitation, also an expired one, or who wait for a key.
+func (s *State) Users() map[string]bool {
+	names := map[string]bool{}
+	for _, k := range s.Keys {
+		names[k.User] = true
+	}
+	for name := range s.Keyless {
+		names[name] = true
+	}
+	return names
+}
+
+// Restore adds models and people from a backup: all of them, or none. It changes no model that the cluster wants, and no person whom the
+// cluster knows. So the State only goes forward, and keeps its Incarnation.
+//
+// A large Restore comes in parts, because Raft must get each command through a thin link in time. The last part puts all into effect.
+type Restore struct {
+	// ID is the same in all parts. Part counts them from 0, and More is set in all but the last one.
+	ID   string `json:"id"`
+	Part int    `json:"part,omitempty"`
+	More bool   `json:"more,omitempty"`
+	// The Version of each model is that of the deletion which the proposer saw; 0 if the State did not know the name.
+	Models []Wanted `json:"models,omitempty"`
+	People []Person `json:"people,omitempty"`
+}
+
+// Parts splits a Restore into parts that each fit into a command.
+func (r Restore) Parts() []*Restore {
+	parts, used := []*Restore{{ID: NewCommandID()}}, 0
+	partFor := func(item any) *Restore {
+		text, _ := json.Marshal(item) // Command.Encode reports an error
+		if used += len(text) + 1; used > MaxCommand-1024 {
+			parts[len(parts)-1].More = true
+			parts, used = append(parts, &Restore{ID: parts[0].ID, Part: len(parts)}), len(text)
+		}
+		return parts[len(parts)-1]
+	}
+	for _, w := range r.Models {
+		part := partFor(w)
+		part.Models = append(part.Models, w)
+	}
+	for _, p := range r.People {
+		part := partFor(p)
+		part.People = append(part.People, p)
+	}
+	return parts
+}
+
+// Malformed returns what is malformed about the models and people, or "".
+func (r Restore) Malformed() string {
+	for _, w := range r.Models {
+		why := (&Place{Model: w.Name, Digest: &w.Digest, Replicas: &w.Replicas, Nodes: &w.Nodes, Also: w.Also, Labels: &w.Labels}).malformed()
+		if w.Deleted != nil {
+			why = "it is deleted"
+		}
+		if why != "" {
+			return fmt.Sprintf("model %.80q: %s", w.Name, why)
+		}
+	}
+	for _, p := range r.People {
+		if why := p.malformed(); why != "" {
+			return fmt.Sprintf("person %.80q: %s", p.Name, why)
+		}
+	}
+	return ""
+}
+
+func (s *State) restore(r Restore) (*State, error) {
+	if r.Part != 0 {
+		earlier := s.Restoring
+		if earlier == nil || earlier.ID != r.ID || earlier.Part != r.Part-1 {
+			return s, Explained(ErrChanged, "another restore has begun meanwhile")
+		}
+		r.Models, r.People = slices.Concat(earlier.Models, r.Models), slices.Concat(earlier.People, r.People)
+	}
+	added := 0
+	for _, w := range r.Models {
+		if _, known := s.Models[CanonicalModel(w.Name)]; !known {
+			added++
+		}
+	}
+	if max(len(r.Models), len(s.Models)+added) > maxWanted || len(s.Keyless)+len(r.People) > maxKeys {
+		return s, Explained(ErrNotAllowed, fmt.Sprintf("the cluster would know more than %d models or %d people: restore into a new cluster", maxWanted, maxKeys))
+	}
+	n := s.next()
+	if r.More {
+		n.Restoring = &r
+		return n, nil
+	}
+	n.Restoring, n.Models, n.Keyless = nil, maps.Clone(s.Models), maps.Clone(s.Keyless)
+	for _, w := range r.Models {
+		key := CanonicalModel(w.Name)
+		if old, known := s.Models[key]; known && old.Deleted == nil || old.Version != w.Version {
+			return s, Explained(ErrChanged, "somebody has changed the model "+w.Name+" meanwhile")
+		}
+		w.Nodes, w.Also, w.Version = mergeNodes(nil, w.Nodes), mergeNodes(nil, w.Also), n.Version
+		if err := s.checkWanted(w.Name, w); err != nil {
+			return s, err
+		}
+		n.Models[key] = w
+	}
+	known := s.Users()
+	for _, p := range r.People {
+		if known[p.Name] {
+			return s, Explained(ErrChanged, "somebody has added "+p.Name+" meanwhile")
+		}
+		n.Keyless[p.Name] = p
+	}
+	return n, nil
+}
+
+// dropKeyless removes a person from s.Keyless. The caller must own s: see next.
+func (s *State) dropKeyless(name string) {
+	if _, ok := s.Keyless[name]; ok {
+		s.Keyless = maps.Clone(s.Keyless)
+		delete(s.Keyless, name)
+	}
+}
