@@ -31,7 +31,7 @@ outside: engine clients debian
 	OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.cache/clients OLLAMAMAX_DEBIAN=$(CURDIR)/.cache/debian/root $(PLAIN) $(GO) test -parallel 6 -timeout 20m ./e2e
 
 figures: engine clients       ## what measures, on a quiet machine: prints what it finds
-	OLLAMAMAX_FIGURES=1 OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.cache/clients $(GO) test -count=1 -v -timeout 15m -run 'Figures|Losing|AllNodes|ThePage' ./e2e
+	OLLAMAMAX_FIGURES=1 OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.cache/clients $(GO) test -count=1 -v -timeout 15m -run 'Figures|KillingABackup|Losing|AllNodes|ThePage' ./e2e
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -timeout 5m -run 'KillNine|EightNodes' ./internal/models/exchange/...
 
 # SEED=7 repeats the faults of an earlier run, FAULT='engine' chooses some, and OLLAMAMAX_BINARY tests another build.

@@ -26,11 +26,13 @@ var mayImport = map[string][]string{
 	"internal/localname":  {}, // mDNS only
 	"internal/ledger":     {"internal/cluster", "internal/api", "internal/atomicfile"},
 	"internal/gateway":    {"internal/cluster", "internal/api", "internal/gateway/record", "internal/gateway/resume"},
-	"internal/control":    {"internal/cluster", "internal/api"},
+	"internal/control":    {"internal/cluster", "internal/api", "internal/control/backup"},
 	"internal/schedule":   {"internal/cluster"},
 	// The wire forms of answers, and how the rest of one is asked for: values only.
 	"internal/gateway/record": {},
 	"internal/gateway/resume": {"internal/cluster"},
+	// Backups, and what a restore changes: values only.
+	"internal/control/backup": {"internal/cluster", "internal/api"},
 	// Whether the owner lets the cluster have this machine, which is asked of the machine.
 	"internal/schedule/availability": {},
 	"internal/telemetry":             {},
@@ -60,7 +62,7 @@ var mayImport = map[string][]string{
 	"internal/node":           {"*"},
 	"internal/page":           {}, // files only
 	"internal/service":        {}, // the machine's service manager only
-	"cmd/ollamamax":           {"internal/node", "internal/config", "internal/api", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly"},
+	"cmd/ollamamax":           {"internal/node", "internal/config", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly"},
 
 	// How the components of different nodes call each other.
 	"internal/peercall": {"internal/cluster"},

@@ -345,7 +345,7 @@ func printNextSteps(ctx context.Context, cmd *cobra.Command, s service.Service, 
 		return nil
 	}
 	var people api.People
-	if err := c.Get(ctx, "/api/v1/users", &people); err != nil || len(people.Users) > 0 {
+	if err := c.Get(ctx, "/api/v1/users", &people); err != nil || slices.ContainsFunc(people.Users, func(p api.Person) bool { return p.Keys > 0 || p.Invited }) {
 		return err
 	}
 	fmt.Fprintln(out, "\nThe whole network can reach it, and everybody there needs a key. This link gives you yours. `ollamamax invite NAME` makes links for others.")

@@ -62,6 +62,7 @@ func root() *cobra.Command {
 	cmd.AddCommand(inviteCommand(), keyCommand(), userCommand(), usageCommand(), auditCommand())
 	cmd.AddCommand(memberCommands()...)
 	cmd.AddCommand(modelCommands()...)
+	cmd.AddCommand(backupCommand(), restoreCommand())
 	cmd.SuggestionsMinimumDistance = 2 // letters
 	cmd.CompletionOptions.HiddenDefaultCmd = true
 	return cmd

@@ -40,6 +40,7 @@ func invite(ctx context.Context, cmd *cobra.Command, c *api.Client, request api.
 		qrterminal.GenerateHalfBlock(i.Link, qrterminal.L, cmd.OutOrStdout())
 		fmt.Fprintf(cmd.ErrOrStderr(), "Send this link to %s, or let them scan it. It works once, until %s.\n", i.User, i.ExpiresAt.Local().Format("Jan 2 15:04"))
 	}
+	sayRestoredRights(cmd, i.User, i.Restored)
 	if i.OtherKeys > 0 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s has %d keys already. If you meant somebody else, revoke this invitation and choose another name.\n", i.User, i.OtherKeys)
 	}
@@ -72,7 +73,7 @@ func keyCommand() *cobra.Command {
 func keyFlags(cmd *cobra.Command, request *api.KeyRequest) {
 	cmd.Flags().StringArrayVar(&request.Models, "models", nil, "allow only models that match this `PATTERN`, such as 'llama*'; may be repeated (default: all models)")
 	cmd.Flags().Var((*limits)(&request.Limits), "limit", "limit the use: a `LIMIT` such as 600/m, 5000/d, '100k tokens/m' or '4 streams'; may be repeated")
-	cmd.Flags().StringVar(&request.Role, "role", string(cluster.User), "what the key allows: `ROLE` is viewer, user, operator or administrator")
+	cmd.Flags().StringVar(&request.Role, "role", "", "what the key allows: `ROLE` is viewer, user, operator or administrator (default: user; for a person from a backup, the earlier role)")
 }
 
 func expiresFlag(cmd *cobra.Command, request *api.KeyRequest) {
@@ -110,6 +111,7 @@ func createKeyCommand() *cobra.Command {
 		if err == nil && isTerminal(cmd.OutOrStdout()) {
 			fmt.Fprintln(cmd.ErrOrStderr(), "Enter this key as the program's API key (Authorization: Bearer). It is not shown again.")
 		}
+		sayRestoredRights(cmd, k.User, k.Restored)
 		return k.Key, err
 	})
 	cmd.Flags().StringVar(&request.User, "name", "", "`NAME` of the program or the person")
@@ -120,7 +122,8 @@ func createKeyCommand() *cobra.Command {
 
 func addKeyCommand() *cobra.Command {
 	var request api.KeyRequest
-	cmd := actionCommand("add NAME FILE.pub", "Let a person's ollama command sign in with its key, ~/.ollama/id_ed25519.pub", 2, "a NAME and a public key", func(ctx context.Context, c *api.Client, args []string) (string, error) {
+	var cmd *cobra.Command
+	cmd = actionCommand("add NAME FILE.pub", "Let a person's ollama command sign in with its key, ~/.ollama/id_ed25519.pub", 2, "a NAME and a public key", func(ctx context.Context, c *api.Client, args []string) (string, error) {
 		request.User, request.PublicKey = args[0], args[1]
 		if !strings.HasPrefix(args[1], "ssh-") { // else the argument is the key itself, as a refused ollama command prints it
 			text, err := os.ReadFile(args[1])
@@ -138,6 +141,7 @@ func addKeyCommand() *cobra.Command {
 		if err := c.Call(ctx, http.MethodPost, "/api/v1/keys", request, &k); err != nil {
 			return "", err
 		}
+		sayRestoredRights(cmd, k.User, k.Restored)
 		who := k.User + " can use the models now"
 		if k.OtherKeys > 0 {
 			who = fmt.Sprintf("%s has %d keys now", k.User, k.OtherKeys+1)
@@ -162,6 +166,8 @@ func userCommand() *cobra.Command {
 				keys := fmt.Sprint(u.Keys)
 				if u.Invited {
 					keys = "invited"
+				} else if u.Keys == 0 {
+					keys = "none (from a backup)"
 				}
 				fmt.Fprintf(w, "%s\t%s\t%s\n", u.Name, u.Role, keys)
 			}

@@ -102,7 +102,7 @@ func leaveCluster(cmd *cobra.Command, s service.Service, copies, force bool) err
 	if len(status.Nodes) < 2 {
 		var people api.People
 		err := c.Get(cmd.Context(), "/api/v1/users", &people)
-		if err == nil && !force && slices.ContainsFunc(people.Users, func(p api.Person) bool { return !p.Invited }) {
+		if err == nil && !force && slices.ContainsFunc(people.Users, func(p api.Person) bool { return p.Keys > 0 }) {
 			err = errors.New("people have keys for this machine and would lose them: `ollamamax user list` shows these people")
 		}
 		return err

@@ -99,6 +99,8 @@ var Permissions = map[string]cluster.UserRole{
 	"DELETE /api/v1/nodes/{node}": cluster.Administrator,
 	"GET /api/v1/usage":           cluster.Operator,
 	"GET /api/v1/audit":           cluster.Administrator,
+	"POST /api/v1/backup":         cluster.Administrator,
+	"POST /api/v1/restore":        cluster.Administrator,
 	"GET /api/v1/tokens":          cluster.Administrator,
 	"POST /api/v1/tokens":         cluster.Administrator,
 	"DELETE /api/v1/tokens/{id}":  cluster.Administrator,

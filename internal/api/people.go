@@ -9,7 +9,7 @@ import (
 // KeyRequest is the body of POST /api/v1/keys.
 type KeyRequest struct {
 	User string `json:"user"`
-	// Role defaults to user.
+	// Role defaults to user. For a person from a backup who has no key yet, Role, Models and Limits default to those in the backup.
 	Role string `json:"role,omitempty"`
 	// Models has patterns such as "llama*"; empty: all models.
 	Models []string `json:"models,omitempty"`
@@ -33,6 +33,8 @@ type Key struct {
 	ExpiresAt *time.Time       `json:"expires_at,omitempty"`
 	// OtherKeys is the number of the user's other keys.
 	OtherKeys int `json:"other_keys,omitempty"`
+	// Restored describes the rights of a new key whose user is from a backup.
+	Restored string `json:"restored,omitempty"`
 	// Key is the secret. Only the response to the key's creation has it.
 	Key string `json:"key,omitempty"`
 }
@@ -42,7 +44,7 @@ type Keys struct {
 	Keys []Key `json:"keys"`
 }
 
-// Person is a user of the cluster. Role is the highest role of the user's keys.
+// Person is a user of the cluster. Role is the highest role of the user's keys. A person from a backup has no keys at first.
 type Person struct {
 	Name string           `json:"name"`
 	Role cluster.UserRole `json:"role"`
@@ -82,6 +84,7 @@ type InvitationRequest struct {
 type Invitation struct {
 	User      string    `json:"user"`
 	OtherKeys int       `json:"other_keys,omitempty"` // number of keys that the user has already
+	Restored  string    `json:"restored,omitempty"`   // as in Key
 	Link      string    `json:"link"`
 	ExpiresAt time.Time `json:"expires_at"`
 }

@@ -34,6 +34,10 @@ type Deps struct {
 	State func() *cluster.State
 	// Apply sends a command to the leader, and returns when the cluster has agreed on it.
 	Apply func(context.Context, cluster.Command) error
+	// Supported returns an error if the version of some member does not know a command.
+	Supported func(cluster.Command) error
+	// CatchUp returns when State has all changes that the cluster agreed on before the call.
+	CatchUp func(context.Context) error
 	// Transfer makes another voter the leader.
 	Transfer func(context.Context, cluster.NodeID) error
 	// Join joins the token's cluster. It returns ErrNotAlone if this node's cluster has, or had, other members.
@@ -150,6 +154,7 @@ func (c *Control) Register(routes Routes) {
 	c.registerModels(routes)
 	c.registerTransfers(routes)
 	c.registerPeople(routes)
+	c.registerBackup(routes)
 	c.registerFaults(routes)
 	c.registerPlans(routes)
 	routes.HandleFunc("GET /api/v1/ws", c.feed.serve)

@@ -87,7 +87,8 @@ func (c *Control) invite(r *http.Request) (int, any, error) {
 		return 0, nil, &api.Error{Code: api.CodeConflict, Message: "only this machine itself can reach its API, so the link would not open on another machine", Hint: "let the network in with `sudo ollamamax install --listen :11435` or `ollamamax serve --listen :11435`"}
 	}
 	secret := cluster.NewSecret()
-	k, err := newKey(api.KeyRequest{User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits}, cluster.Invitation, cluster.HashSecret(secret))
+	rights, restored := c.withRestoredRights(api.KeyRequest{User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits})
+	k, err := newKey(rights, cluster.Invitation, cluster.HashSecret(secret))
 	if err != nil {
 		return 0, nil, err
 	}
@@ -96,7 +97,7 @@ func (c *Control) invite(r *http.Request) (int, any, error) {
 		return 0, nil, err
 	}
 	cluster.Note(r.Context(), "invited "+k.User+" as "+string(k.Role))
-	return http.StatusCreated, api.Invitation{User: k.User, OtherKeys: c.otherKeys(k), Link: at[0] + "/ui/invite#" + secret, ExpiresAt: k.ExpiresAt.UTC()}, nil
+	return http.StatusCreated, api.Invitation{User: k.User, OtherKeys: c.otherKeys(k), Restored: restored, Link: at[0] + "/ui/invite#" + secret, ExpiresAt: k.ExpiresAt.UTC()}, nil
 }
 
 // accept exchanges an invitation for a key that the client has chosen. The client may repeat the request if the response was lost.
@@ -148,6 +149,7 @@ func (c *Control) createKey(r *http.Request) (int, any, error) {
 		}
 		hash = cluster.HashSecret(string(public.Marshal()))
 	}
+	request, restored := c.withRestoredRights(request)
 	k, err := newKey(request, kind, hash)
 	if err != nil {
 		return 0, nil, err
@@ -165,7 +167,7 @@ func (c *Control) createKey(r *http.Request) (int, any, error) {
 	k.ID, k.CreatedAt = cluster.KeyID(hash), c.deps.Now()
 	cluster.Note(r.Context(), "made key "+k.ID+" for "+k.User+" as "+string(k.Role))
 	key := keyForAPI(k)
-	key.Key, key.OtherKeys = secret, c.otherKeys(k)
+	key.Key, key.OtherKeys, key.Restored = secret, c.otherKeys(k), restored
 	return http.StatusCreated, key, nil
 }
 
@@ -242,6 +244,11 @@ func (c *Control) people(*http.Request) (int, any, error) {
 		}
 		p.Keys++
 		p.Invited = false
+	}
+	for name, p := range c.deps.State().Keyless {
+		if by[name] == nil {
+			by[name] = &api.Person{Name: name, Role: p.Role}
+		}
 	}
 	list := api.People{Users: []api.Person{}}
 	for _, p := range by {

@@ -255,6 +255,13 @@ func TestTheAPISpeaksHTTPS(t *testing.T) {
 	http.DefaultClient.CloseIdleConnections()
 }
 
+func TestNothingIsRestoredWhileAMachineWouldMissIt(t *testing.T) {
+	view := cluster.NewView("a", time.Now(), []*cluster.Node{{ID: "b", Name: "attic", Version: "0.1", StateFormat: 7}})
+	if err := checkSupported(view, cluster.Command{Restore: &cluster.Restore{}}); err == nil {
+		t.Error("no error")
+	}
+}
+
 func TestNoKeyIsMadeWhileAMachineWouldMissIt(t *testing.T) {
 	self := cluster.Node{ID: "a", Name: "a", Version: "0.2", StateFormat: cluster.StateFormat}
 	old := cluster.Node{ID: "b", Name: "attic", Version: "0.1"} // which tells no StateFormat

@@ -107,6 +107,15 @@ func (n *Node) apply(ctx context.Context, c cluster.Command) error {
 	return nil
 }
 
+// catchUp returns when this node's State has all that was agreed before the call.
+func (n *Node) catchUp(ctx context.Context) error {
+	agreement := n.consensus.Load()
+	if agreement == nil || n.kept.read().Removed != "" {
+		return cluster.Explained(cluster.ErrNotMember, "this machine has left its cluster")
+	}
+	return agreement.CatchUp(ctx)
+}
+
 // checkSupported refuses a command that the version of some member does not know. That member, even if it is away now, could not follow the agreement
 // any more.
 func checkSupported(v *cluster.View, c cluster.Command) error {

@@ -58,6 +58,7 @@ func (n *Node) openAPI() error {
 	}
 	operators := control.New(control.Deps{
 		Log: n.log, Gatherer: registry, View: n.View, State: n.state, Stopping: n.stopping.Load, Now: time.Now,
+		CatchUp: n.catchUp, Supported: func(c cluster.Command) error { return checkSupported(n.View(), c) },
 		Apply: n.apply, Transfer: n.transfer, Join: n.joinOther, Leave: n.leave, Evacuate: n.evacuate, Addrs: n.tokenAddrs, Strangers: n.listStrangers,
 		Requests: n.requests, Cancel: n.front.Cancel, Network: n.network, Settings: n.showSettings, Reload: n.Reload, Speed: n.speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
 		Lend: n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.transfers, CancelTransfer: n.cancelTransfer,

@@ -1,0 +1,174 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/control/backup"
+)
+
+func backupCommand() *cobra.Command {
+	var cmd *cobra.Command
+	cmd = actionCommand("backup FILE", "Save the cluster's list of models, their settings, and the people", 1, "one FILE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
+		text, err := c.Do(ctx, http.MethodPost, "/api/v1/backup", nil)
+		if err != nil {
+			return "", explainNoBackups(err)
+		}
+		b, err := backup.Read(bytes.NewReader(text))
+		if err != nil {
+			return "", fmt.Errorf("check the new backup: %w: run the command on the machine that you asked", err)
+		}
+		file := args[0]
+		if target, err := filepath.EvalSymlinks(file); err == nil { // else there is no file yet, or checkReplace refuses it
+			file = target
+		}
+		if err := checkReplace(file, b); err != nil {
+			return "", fmt.Errorf("%s is not overwritten: %w: choose another name", args[0], err)
+		}
+		if err := atomicfile.Write(file, text); err != nil {
+			return "", err
+		}
+		if b.Unconfirmed {
+			fmt.Fprintln(cmd.ErrOrStderr(), "This machine reaches no majority of the cluster, so the backup may lack the newest changes.")
+		}
+		return fmt.Sprintf("saved %s (models: %d, people: %d). It has no keys, model files or configuration files", args[0], len(b.Models), len(b.People)), nil
+	})
+	cmd.Long = cmd.Short + ", while the cluster runs.\n" +
+		"The list has the models that were pulled, created or placed through the cluster.\n" +
+		"A backup has no keys, model files or configuration files. It overwrites only an earlier backup of the same cluster."
+	return cmd
+}
+
+// checkReplace returns an error if something would be lost when a new backup takes the place of a file.
+func checkReplace(file string, b api.Backup) error {
+	switch info, err := os.Lstat(file); {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return err
+	case !info.Mode().IsRegular():
+		return errors.New("it is not a regular file")
+	case info.Size() == 0:
+		return nil
+	}
+	switch old, err := readBackup(file); {
+	case err != nil:
+		return err
+	case old.ClusterID != b.ClusterID: // a nightly job on a machine that was set up again
+		return errors.New("it is the backup of another cluster")
+	case cluster.Position{Incarnation: old.Incarnation, Version: old.Version}.After(cluster.Position{Incarnation: b.Incarnation, Version: b.Version}):
+		return errors.New("it has changes that this machine does not know")
+	}
+	return nil
+}
+
+func readBackup(file string) (api.Backup, error) {
+	f, err := os.Open(file)
+	if err != nil {
+		return api.Backup{}, errors.Unwrap(err) // the caller names the file
+	}
+	defer f.Close()
+	return backup.Read(f)
+}
+
+// explainNoBackups explains the error of a node that lacks the routes.
+func explainNoBackups(err error) error {
+	if e := (*api.Error)(nil); errors.As(err, &e) && e.Code == api.CodeNotFound {
+		return errors.New(e.Origin + " runs an older version of ollamamax, which does not know backups: update it first")
+	}
+	return err
+}
+
+func restoreCommand() *cobra.Command {
+	var dryRun, force, yes bool
+	var cmd *cobra.Command
+	cmd = actionCommand("restore FILE", "Bring back the models, settings and people of a backup that the cluster lacks", 1, "one FILE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
+		b, err := readBackup(args[0])
+		if err != nil {
+			return "", fmt.Errorf("read %s: %w: %s", args[0], err, backup.Advice(err))
+		}
+		var plan api.Restored
+		path := fmt.Sprint("/api/v1/restore?force=", force)
+		if err := c.Call(ctx, http.MethodPost, path+"&dry_run=true", b, &plan); err != nil {
+			return "", explainNoBackups(err)
+		}
+		w := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
+		fmt.Fprintf(w, "The backup is from %s. A restore only adds: it deletes and replaces nothing.\n", b.MadeAt.Local().Format("2006-01-02 15:04"))
+		models, people := printRestored(w, "model", plan.Models), printRestored(w, "person", plan.People)
+		switch err := w.Flush(); {
+		case err != nil:
+			return "", err
+		case models[api.RestoreAdd]+people[api.RestoreAdd] == 0:
+			return "nothing to restore", nil
+		case dryRun:
+			return "nothing was changed (--dry-run)", nil
+		case !yes && isTerminal(cmd.InOrStdin()) && !agreesToRestore(cmd):
+			return "", errors.New("nothing was restored")
+		}
+		if _, err := c.Do(ctx, http.MethodPost, path+"&plan="+plan.Plan, b); errors.As(err, new(*api.Error)) {
+			return "", err
+		} else if err != nil {
+			return "", fmt.Errorf("%w. Either all was restored or nothing: it is safe to restore again", err)
+		}
+		done := fmt.Sprintf("restored (models: %d, people: %d, skipped: %d)", models[api.RestoreAdd], people[api.RestoreAdd], models[api.RestoreSkip]+people[api.RestoreSkip])
+		if people[api.RestoreAdd] > 0 {
+			done += "\nThese people have no keys yet. `ollamamax invite NAME` or `ollamamax key create --name NAME` gives one with the rights above"
+		}
+		return done, nil
+	})
+	cmd.Long = cmd.Short + ".\n" +
+		"It first lists the changes, and at a terminal it asks. It only adds: what the cluster has now stays as it is.\n" +
+		"Machines and keys do not come back. In a new cluster, first add the machines under their old names. Afterwards invite the people again."
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only check the backup and list the changes")
+	cmd.Flags().BoolVar(&force, "force", false, "continue even if the backup is from another cluster, and this cluster has its own models or people")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask at a terminal")
+	return cmd
+}
+
+// printRestored prints a line for each item, and returns how often each action occurs.
+func printRestored(w io.Writer, kind string, items []api.RestoredItem) map[string]int {
+	count := map[string]int{}
+	for _, item := range items {
+		count[item.Action]++
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", item.Action, kind, item.Name, item.Note)
+	}
+	return count
+}
+
+// agreesToRestore asks the person at the terminal. Ctrl-C means no.
+func agreesToRestore(cmd *cobra.Command) bool {
+	fmt.Fprint(cmd.ErrOrStderr(), "Restore this? [y/N] ")
+	answer := make(chan string, 1)
+	go func() {
+		line, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n') // no answer means no
+		answer <- strings.ToLower(strings.TrimSpace(line))
+	}()
+	select {
+	case line := <-answer:
+		return line == "y" || line == "yes"
+	case <-cmd.Context().Done():
+		return false
+	}
+}
+
+// sayRestoredRights tells which rights a person from a backup gets, since they are not the defaults.
+func sayRestoredRights(cmd *cobra.Command, user, rights string) {
+	if rights != "" {
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s is from a backup, and gets the %s.\n", user, rights)
+	}
+}

@@ -1,0 +1,94 @@
+package control
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/control/backup"
+)
+
+// registerBackup adds the routes that back up and restore the agreed state.
+func (c *Control) registerBackup(routes Routes) {
+	routes.HandleFunc("POST /api/v1/backup", c.handle(c.backup))
+	routes.HandleFunc("POST /api/v1/restore", func(w http.ResponseWriter, r *http.Request) { // backup.Read limits the body
+		told, err := c.restore(r)
+		if errors.Is(err, cluster.ErrChanged) {
+			err = &api.Error{Code: api.CodeConflict, Message: err.Error() + ", so nothing was restored", Hint: "restore again"}
+		}
+		if err != nil {
+			c.failWith(w, err)
+			return
+		}
+		reply(w, http.StatusOK, told)
+	})
+}
+
+// backup also works without a majority: then people need a backup most.
+func (c *Control) backup(r *http.Request) (int, any, error) {
+	confirmed := c.deps.CatchUp(r.Context()) == nil
+	state := c.deps.State()
+	if !state.Founded() {
+		return 0, nil, &api.Error{Code: api.CodeConflict, Message: "this machine knows nothing of a cluster", Hint: "make the backup on another machine, or wait until this one has joined"}
+	}
+	cluster.Note(r.Context(), "made a backup")
+	return http.StatusOK, backup.Of(state, c.deps.Now(), confirmed), nil
+}
+
+func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
+	query, asked := r.URL.Query(), map[string]bool{}
+	for key, values := range query { // a misspelled dry_run must not restore
+		asked[key], err = strconv.ParseBool(cmp.Or(values[0], "true"))
+		if key != "plan" && (err != nil || key != "dry_run" && key != "force") {
+			return told, badRequest("?"+key+"="+values[0]+" is not understood", "give ?dry_run=true, ?force=true or ?plan=")
+		}
+	}
+	b, err := backup.Read(r.Body)
+	if err != nil {
+		return told, badRequest("read backup: "+err.Error(), backup.Advice(err))
+	}
+	if err := cmp.Or(c.deps.CatchUp(r.Context()), c.deps.Supported(cluster.Command{Restore: &cluster.Restore{}})); err != nil {
+		return told, err
+	}
+	state := c.deps.State()
+	if err := backup.CheckCluster(b, state, c.deps.Now()); err != nil && !asked["force"] {
+		return told, err
+	}
+	change, told := backup.Plan(b, state, c.deps.View())
+	if query.Has("plan") && query.Get("plan") != told.Plan {
+		return told, cluster.Explained(cluster.ErrChanged, "the cluster has changed since the plan was shown")
+	}
+	if asked["dry_run"] || len(change.Models)+len(change.People) == 0 {
+		cluster.Note(r.Context(), "compared a backup with the cluster")
+		return told, nil
+	}
+	for _, part := range change.Parts() {
+		if err := c.apply(r, cluster.Command{Restore: part}); err != nil {
+			return told, err
+		}
+	}
+	cluster.Note(r.Context(), fmt.Sprintf("restored a backup (models: %d, people: %d)", len(change.Models), len(change.People)))
+	return told, nil
+}
+
+// withRestoredRights fills in the rights that a request leaves out, if its user came back from a backup and has no key yet. It then
+// also describes the rights; else the text is "".
+func (c *Control) withRestoredRights(request api.KeyRequest) (api.KeyRequest, string) {
+	p, ok := c.deps.State().Keyless[strings.ToLower(request.User)]
+	if !ok {
+		return request, ""
+	}
+	request.Role = cmp.Or(request.Role, string(p.Role))
+	if request.Models == nil {
+		request.Models = p.Models
+	}
+	if request.Limits == nil {
+		request.Limits = p.Limits
+	}
+	return request, backup.Rights(cluster.Person{Role: cluster.UserRole(request.Role), Models: request.Models, Limits: request.Limits})
+}

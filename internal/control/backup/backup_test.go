@@ -1,0 +1,241 @@
+package backup
+
+import (
+	"bytes"
+	"crypto/rand"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+var (
+	now        = time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
+	one, other = strings.Repeat("a", 64), strings.Repeat("b", 64)
+)
+
+type ids = []cluster.NodeID
+
+// clusterOf returns a cluster whose members have the ids ID-NAME.
+func clusterOf(id string, names ...string) *cluster.State {
+	s := cluster.NewState()
+	s.ClusterID = id
+	for _, name := range names {
+		node := cluster.NodeID(id + "-" + name)
+		s.Members[node] = cluster.Member{ID: node, Name: name}
+	}
+	return s
+}
+
+// try applies commands as they come out of Raft's log.
+func try(s *cluster.State, commands ...cluster.Command) (*cluster.State, error) {
+	for _, c := range commands {
+		c.At = now
+		text, err := c.Encode()
+		if err == nil {
+			c, err = cluster.DecodeCommand(text)
+		}
+		if err == nil {
+			s, err = s.Apply(c)
+		}
+		if err != nil {
+			return s, err
+		}
+	}
+	return s, nil
+}
+
+func must(t *testing.T, s *cluster.State, commands ...cluster.Command) *cluster.State {
+	t.Helper()
+	s, err := try(s, commands...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func place(name, digest string) cluster.Command {
+	return cluster.Command{Place: &cluster.Place{Model: name, Digest: &digest}}
+}
+
+func forget(name string) cluster.Command {
+	return cluster.Command{Forget: &cluster.Forget{Model: name}}
+}
+
+func key(user string, role cluster.UserRole) cluster.Command {
+	return cluster.Command{CreateKey: &cluster.CreateKey{Key: cluster.Key{User: user, Role: role, Kind: cluster.SecretKey, Hash: cluster.HashSecret(cluster.NewSecret())}}}
+}
+
+// restore plans a restore into a cluster where the machine attic holds some models.
+func restore(b api.Backup, s *cluster.State, held ...cluster.Model) (commands []cluster.Command, told api.Restored) {
+	change, told := Plan(b, s, cluster.NewView("new-attic", now, []*cluster.Node{{ID: "new-attic", Name: "attic", Condition: cluster.Alive, Models: held}}))
+	for _, part := range change.Parts() {
+		commands = append(commands, cluster.Command{Restore: part})
+	}
+	return commands, told
+}
+
+func encode(t *testing.T, b api.Backup) []byte {
+	t.Helper()
+	text, err := json.Marshal(b)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return text
+}
+
+func TestARestoreAdaptsModelsAndReplacesNone(t *testing.T) {
+	type W = cluster.Wanted
+	for name, tc := range map[string]struct {
+		saved W
+		since []cluster.Command
+		held  cluster.Model
+		says  string
+		want  *W // nil: as before the restore
+	}{
+		"machines by name":  {saved: W{Replicas: 1, Nodes: ids{"old-attic"}, Split: true}, says: "add copies: 1, only on attic", want: &W{Replicas: 1, Nodes: ids{"new-attic"}, Split: true}},
+		"one machine gone":  {saved: W{Replicas: 2, Nodes: ids{"old-attic", "old-shed"}, Also: ids{"old-shed"}}, says: "not in this cluster: shed;", want: &W{Replicas: 1, Nodes: ids{"new-attic"}}},
+		"all machines gone": {saved: W{Replicas: 1, Nodes: ids{"old-shed"}}, says: "skip may only be on shed"},
+		"pulled again":      {saved: W{Replicas: 1}, since: []cluster.Command{place("M", other)}, says: "keep the cluster has another model"},
+		"placed again":      {saved: W{Replicas: 2}, since: []cluster.Command{place("m", one)}, says: "keep has other settings"},
+		"deleted":           {saved: W{Replicas: 2}, since: []cluster.Command{forget("m")}, says: "was deleted on 2026-05-01; will be downloaded", want: &W{Replicas: 2}},
+		"a person's model":  {saved: W{Replicas: 1}, held: cluster.Model{Name: "m:latest", Digest: other}, says: "skip attic has another model"},
+		"forgotten copies":  {saved: W{Replicas: 1}, held: cluster.Model{Name: "m", Digest: one, Placed: true}, says: "gets pinned", want: &W{Replicas: 1, Pin: true}},
+		"made and lost":     {saved: W{Replicas: 1, Made: true}, says: "skip no machine has its files"},
+		"made and renamed":  {saved: W{Replicas: 1, Made: true}, held: cluster.Model{Name: "n", Digest: one}, says: "add", want: &W{Replicas: 1, Made: true}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			old := must(t, clusterOf("old", "attic", "shed"), forget("mine"))
+			tc.saved.Name, tc.saved.Digest = "m", one
+			old.Models["m:latest"] = tc.saved
+			before := must(t, clusterOf("new", "attic"), append(tc.since, place("mine", other))...)
+			commands, told := restore(Of(old, now, true), before, tc.held)
+			if len(told.Models) != 1 || !strings.Contains(told.Models[0].Action+" "+told.Models[0].Note, tc.says) {
+				t.Errorf("%+v", told.Models)
+			}
+			after := must(t, before, commands...)
+			if w := tc.want; w != nil {
+				w.Name, w.Digest, w.Version = "m", one, after.Version
+				before.Models["m:latest"] = *w
+			}
+			if diff := cmp.Diff(before.Models, after.Models); diff != "" {
+				t.Error(diff)
+			}
+		})
+	}
+}
+
+func TestPeopleComeBackWithoutAccess(t *testing.T) {
+	guest := key("guest", cluster.User)
+	guest.CreateKey.Key.ExpiresAt = now.Add(time.Minute)
+	old := must(t, clusterOf("old"), key("ann", cluster.Viewer), key("bob", cluster.Operator), key("bob", cluster.User), guest)
+	b := Of(old, now.Add(time.Hour), true)
+	for id, k := range old.Keys {
+		if text := string(encode(t, b)); strings.Contains(text, id) || strings.Contains(text, base64.StdEncoding.EncodeToString(k.Hash)) {
+			t.Errorf("the backup has a key: %s", text)
+		}
+	}
+	removeBob := cluster.Command{RevokeKeys: &cluster.RevokeKeys{User: "bob"}}
+	if _, told := restore(b, must(t, old, removeBob)); told.People[1].Action != api.RestoreSkip {
+		t.Errorf("a removed person: %+v", told.People)
+	}
+	before := must(t, clusterOf("new"), key("ann", cluster.Administrator))
+	commands, _ := restore(b, before)
+	after := must(t, before, commands...)
+	if diff := cmp.Diff(before.Keys, after.Keys) + cmp.Diff(map[string]cluster.Person{"bob": {Name: "bob", Role: cluster.Operator}}, after.Keyless); diff != "" {
+		t.Error(diff)
+	}
+	for s, waits := range map[*cluster.State]bool{before: false, after: true, must(t, after, removeBob): false, must(t, after, key("bob", cluster.User)): false} {
+		if text, err := s.Encode(); err != nil || bytes.Contains(text, []byte(`"format":8`)) != waits {
+			t.Errorf("older versions must read the State unless a person waits: %v %s", err, text)
+		}
+	}
+}
+
+func TestALargeRestoreTakesEffectWholeOrNotAtAll(t *testing.T) {
+	old := must(t, clusterOf("old"), key("ann", cluster.User))
+	for i := range 1500 {
+		old.Models[fmt.Sprint("m:", i)] = cluster.Wanted{Name: fmt.Sprint("m:", i), Digest: one, Replicas: 1}
+	}
+	b, s := Of(old, now, true), clusterOf("new")
+	parts, _ := restore(b, s)
+	again, _ := restore(b, s)
+	last := parts[len(parts)-1]
+	snapshot, err := must(t, s, parts[:len(parts)-1]...).Encode()
+	if err == nil {
+		s, err = cluster.DecodeState(snapshot)
+	}
+	if err != nil || len(parts) < 3 || len(s.Models) > 0 {
+		t.Fatalf("before the last of %d parts: %v", len(parts), err)
+	}
+	for _, meanwhile := range []cluster.Command{place("m:7", other), forget("m:7"), key("ann", cluster.Viewer), again[0]} {
+		if after, err := try(s, meanwhile, last); !errors.Is(err, cluster.ErrChanged) || len(after.Models) > 1 || len(after.Keyless) > 0 {
+			t.Errorf("after %s: %v, %d models", meanwhile.Kind(), err, len(after.Models))
+		}
+	}
+	for _, after := range []*cluster.State{must(t, s, forget("unrelated"), last), must(t, s, again...)} {
+		if got := Of(after, now, true); !cmp.Equal(b.Models, got.Models) || !cmp.Equal(b.People, got.People) || after.Restoring != nil {
+			t.Errorf("%d models, people %v", len(got.Models), got.People)
+		}
+	}
+}
+
+func TestTheBackupOfAnotherClusterFitsOnlyANewOne(t *testing.T) {
+	old, fresh := must(t, clusterOf("old"), place("m", one), key("ann", cluster.User)), clusterOf("new")
+	b := Of(old, now, true)
+	commands, _ := restore(b, fresh)
+	for s, fits := range map[*cluster.State]bool{
+		fresh:                       true,
+		must(t, fresh, commands...): true,
+		must(t, fresh, key("root", cluster.Administrator)): true,
+		must(t, old, place("n", one)):                      true,
+		must(t, fresh, place("m", other)):                  false,
+		must(t, fresh, key("bob", cluster.User)):           false,
+	} {
+		if err := CheckCluster(b, s, now); (err == nil) != fits {
+			t.Errorf("%+v: %v", s, err)
+		}
+	}
+}
+
+func TestReadRefusesWhatIsNoWholeBackup(t *testing.T) {
+	b := Of(must(t, clusterOf("old"), place("m", one), key("ann", cluster.User)), now, true)
+	text := encode(t, b)
+	if got, err := Read(bytes.NewReader(text)); err != nil || !cmp.Equal(b, got) {
+		t.Fatalf("%v %+v", err, got)
+	}
+	for i := range text {
+		altered := bytes.Clone(text)
+		altered[i] ^= 1
+		for _, bad := range [][]byte{text[:i], altered} {
+			if _, err := Read(bytes.NewReader(bad)); err == nil {
+				t.Errorf("accepted %s", bad)
+			}
+		}
+	}
+	if _, err := Read(rand.Reader); err == nil || !strings.Contains(err.Error(), "16 MiB") {
+		t.Errorf("an endless file: %v", err)
+	}
+	for says, forge := range map[string]func(*api.Backup){
+		"newer version":   func(b *api.Backup) { b.Format++ },
+		"name twice":      func(b *api.Backup) { b.Models = append(b.Models, b.Models...) },
+		"role is unknown": func(b *api.Backup) { b.People = []cluster.Person{{Name: "ann", Role: "king"}} },
+		"it is deleted":   func(b *api.Backup) { b.Models = []cluster.Wanted{{Name: "m", Digest: one, Replicas: 1, Deleted: &now}} },
+	} {
+		forged := b
+		forge(&forged)
+		forged.SHA256 = ""
+		forged.SHA256 = checksum(forged)
+		if _, err := Read(bytes.NewReader(encode(t, forged))); err == nil || !strings.Contains(err.Error(), says) {
+			t.Errorf("want %q: %v", says, err)
+		}
+	}
+}

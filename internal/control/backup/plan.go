@@ -1,0 +1,178 @@
+package backup
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// Plan returns the change that restores a backup, and says what happens to each model and person in the backup.
+func Plan(b api.Backup, s *cluster.State, v *cluster.View) (cluster.Restore, api.Restored) {
+	var change cluster.Restore
+	told := api.Restored{Models: []api.RestoredItem{}, People: []api.RestoredItem{}}
+	p := planner{backup: b, state: s, view: v, held: map[string]bool{}}
+	for _, n := range v.Nodes {
+		for _, m := range n.Models {
+			p.held[m.Digest] = true
+		}
+	}
+	for _, w := range b.Models {
+		action, note := p.model(&w)
+		if action == api.RestoreAdd {
+			change.Models = append(change.Models, w)
+		}
+		told.Models = append(told.Models, api.RestoredItem{Name: w.Name, Action: action, Note: note})
+	}
+	// A cluster that was recovered since may have lost people. Otherwise an administrator has removed those who are missing.
+	lostNothing := s.ClusterID == b.ClusterID && s.Incarnation == b.Incarnation && s.Version >= b.Version
+	known := s.Users()
+	for _, person := range b.People {
+		item := api.RestoredItem{Name: person.Name}
+		switch {
+		case known[person.Name]:
+			item.Action = api.RestoreKeep
+		case lostNothing:
+			item.Action, item.Note = api.RestoreSkip, "was removed since the backup; had the "+Rights(person)
+		default:
+			item.Action, item.Note = api.RestoreAdd, Rights(person)
+			change.People = append(change.People, person)
+		}
+		told.People = append(told.People, item)
+	}
+	told.Plan = checksum(change)
+	return change, told
+}
+
+// CheckCluster returns an error if the backup is from another cluster, and this cluster has a model or a person that the backup lacks. One
+// administrator does not count: a new cluster needs one. So a restore into a new cluster can be repeated.
+func CheckCluster(b api.Backup, s *cluster.State, now time.Time) error {
+	if b.ClusterID == s.ClusterID {
+		return nil
+	}
+	models, users := maps.Clone(s.Models), people(s, now)
+	maps.DeleteFunc(models, func(_ string, w cluster.Wanted) bool { return w.Deleted != nil })
+	for _, w := range b.Models {
+		if key := cluster.CanonicalModel(w.Name); models[key].Digest == w.Digest {
+			delete(models, key)
+		}
+	}
+	for _, p := range b.People {
+		delete(users, p.Name)
+	}
+	own := slices.Concat(slices.Sorted(maps.Keys(models)), slices.Sorted(maps.Keys(users)))
+	if len(own) == 0 || len(own) == 1 && users[own[0]].Role == cluster.Administrator {
+		return nil
+	}
+	return &api.Error{
+		Code:    api.CodeConflict,
+		Message: "the backup is from another cluster, and this cluster has its own models or people, such as " + own[0],
+		Hint:    "check the file and the machine. To add the backup to this cluster anyway, give --force (in the API: ?force=true)",
+	}
+}
+
+// Rights describes what a person may do, such as "role user, models llama*, limit 600/m".
+func Rights(p cluster.Person) string {
+	text := "role " + string(p.Role)
+	if len(p.Models) > 0 {
+		text += ", models " + strings.Join(p.Models, " ")
+	}
+	for _, l := range p.Limits {
+		text += ", limit " + l.String()
+	}
+	return text
+}
+
+type planner struct {
+	backup api.Backup
+	state  *cluster.State
+	view   *cluster.View
+	held   map[string]bool // the digests that some node has, under any name
+}
+
+// model decides what happens to a model of the backup, and adapts w to this cluster.
+func (p planner) model(w *cluster.Wanted) (action, note string) {
+	nodes, missing := p.machines(w.Nodes)
+	also, alsoMissing := p.machines(w.Also)
+	w.Nodes, w.Also = nodes, also
+	now, wanted := p.state.WantedModel(w.Name)
+	switch {
+	case wanted && now.Digest != w.Digest:
+		return api.RestoreKeep, "the cluster has another model of this name now"
+	case wanted && !now.SameAs(*w):
+		return api.RestoreKeep, "has other settings now; in the backup: " + p.settings(*w)
+	case wanted:
+		return api.RestoreKeep, ""
+	case len(nodes) == 0 && len(missing) > 0: // it may be private, or too large for the others
+		return api.RestoreSkip, "may only be on " + strings.Join(missing, ", ") + ": add a machine of that name and restore again, or use `ollamamax pull`"
+	}
+	placed := false
+	for _, r := range p.view.Replicas(w.Name) {
+		if digest := r.Model.Of(); digest != "" && digest != w.Digest { // the name would change its meaning for the clients of other machines
+			return api.RestoreSkip, r.Node.Name + " has another model of this name, which stays"
+		}
+		placed = placed || r.Model.Placed
+	}
+	if w.Made && !p.held[w.Digest] {
+		return api.RestoreSkip, "no machine has its files, and the cluster did not download it: add a machine that has it, and restore again"
+	}
+	w.Version = now.Version
+	if len(nodes) > 0 && w.Replicas != cluster.EveryNode {
+		w.Replicas = min(w.Replicas, cluster.Replicas(len(nodes)))
+	}
+	note = p.settings(*w)
+	if missing = slices.Compact(slices.Sorted(slices.Values(append(missing, alsoMissing...)))); len(missing) > 0 {
+		note += "; not in this cluster: " + strings.Join(missing, ", ")
+	}
+	if now.Deleted != nil {
+		note += "; was deleted on " + now.Deleted.Format(time.DateOnly)
+	} else if placed && !w.Pin { // the cluster made copies and has forgotten why
+		w.Pin, note = true, note+"; gets pinned, so that all its copies stay"
+	}
+	if !p.held[w.Digest] {
+		note += "; will be downloaded"
+	}
+	return api.RestoreAdd, note
+}
+
+// machines returns the members that have the id, or else the name, of the backup's machines. missing has the names of the rest.
+func (p planner) machines(ids []cluster.NodeID) (found []cluster.NodeID, missing []string) {
+	for _, id := range ids {
+		name := p.backup.Machines[id]
+		if _, ok := p.state.Members[id]; ok {
+			found = append(found, id)
+		} else if m, err := p.state.Member(name); err == nil && strings.EqualFold(m.Name, name) {
+			found = append(found, m.ID)
+		} else {
+			missing = append(missing, name)
+		}
+	}
+	slices.Sort(found)
+	return slices.Compact(found), missing
+}
+
+// settings describes where a model should be, such as "copies: 2, only on attic studio, pinned".
+func (p planner) settings(w cluster.Wanted) string {
+	text := "copies: " + w.Replicas.String()
+	add := func(is bool, words string, ids ...cluster.NodeID) {
+		if is {
+			text += ", " + words
+		}
+		for _, id := range ids {
+			text += " " + p.state.Members[id].Name
+		}
+	}
+	add(len(w.Nodes) > 0, "only on", w.Nodes...)
+	add(len(w.Also) > 0, "always on", w.Also...)
+	for _, key := range slices.Sorted(maps.Keys(w.Labels)) {
+		text += fmt.Sprintf(", label %q", key+"="+w.Labels[key])
+	}
+	add(w.Pin, "pinned")
+	add(w.Preload, "preloaded")
+	add(w.Split, "spread over several machines")
+	return text
+}
