@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -133,52 +132,6 @@ func (h *home) ownOllama(m *machine, model, modelfile string) {
 	}
 }
 
-// step is a command in docs/start.md, with the output that the guide shows.
-type step struct {
-	line             int
-	machine, command string
-	shows            []string
-	unplugs          bool // the machine that writes the answer, while the command runs
-}
-
-// steps reads the guide: a typed line begins with a machine's name and a $, and the output follows it.
-func steps(t *testing.T) (all []step) {
-	t.Helper()
-	guide, err := os.ReadFile("../docs/start.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	typed, within, unplugs := regexp.MustCompile(`^(\w+)\$ (.*)$`), false, false
-	for i, line := range strings.Split(string(guide), "\n") {
-		found := typed.FindStringSubmatch(line)
-		switch {
-		case strings.HasPrefix(line, "<!-- unplugged"):
-			unplugs = true
-		case strings.HasPrefix(line, "```"):
-			within = !within
-		case within && found != nil:
-			all = append(all, step{line: i + 1, machine: found[1], command: found[2], unplugs: unplugs})
-			unplugs = false
-		case within:
-			all[len(all)-1].shows = append(all[len(all)-1].shows, line)
-		}
-	}
-	return all
-}
-
-var number = regexp.MustCompile(`\d[\d.\\]*( [kMG]B)?`)
-
-// isIn tells whether the output has the lines that the guide shows, in their order. A … stands for anything, a number for any
-// number or size, and one space for several.
-func (s step) isIn(output string) bool {
-	var lines []string
-	for _, line := range s.shows {
-		words := strings.Fields(number.ReplaceAllLiteralString(regexp.QuoteMeta(line), `[\d.]+(\s[kMG]B)?`))
-		lines = append(lines, `(?m:^)\s*`+strings.ReplaceAll(strings.Join(words, `\s+`), "…", ".*")+`\s*(?m:$)`)
-	}
-	return regexp.MustCompile(strings.Join(lines, `(?s:.*)`)).MatchString(output)
-}
-
 // storyModel returns a GGUF file with a slow model, so that a machine can be unplugged while it writes.
 func storyModel(t *testing.T) string {
 	t.Helper()
@@ -204,37 +157,24 @@ func TestTheFirstHour(t *testing.T) {
 		h.ownOllama(m, model, "FROM "+story+"\nPARAMETER temperature 0\nPARAMETER num_predict 100\nSYSTEM I am "+model+"\n")
 	}
 
-	began, token, key := time.Now(), "", "omx_…"
-	for _, s := range steps(t) {
-		m, at := h.machines[s.machine], time.Now()
-		if m == nil {
-			t.Fatalf("start.md:%d: there is no machine %s", s.line, s.machine)
+	r := &reader{t: t}
+	r.sets = func(machine, settings string) {
+		if err := os.WriteFile(filepath.Join(h.machines[machine].home, "settings.yaml"), []byte(settings), 0o644); err != nil {
+			t.Fatal(err)
 		}
-		if token != "" {
-			s.command = strings.ReplaceAll(s.command, "omx1-…", token)
-		}
-		s.command = strings.ReplaceAll(s.command, "omx_…", key)
-		if s.unplugs {
-			h.losesTheWriter(m, s.command)
-			continue
-		}
-		text, err := h.types(m, s.command)
-		for err == nil && !s.isIn(text) && time.Since(at) < time.Minute { // a person looks again
-			time.Sleep(500 * time.Millisecond)
-			text, err = h.types(m, s.command)
-		}
-		if err != nil || !s.isIn(text) {
-			t.Fatalf("start.md:%d: %s: %v\n%s", s.line, s.command, err, text)
-		}
-		if strings.HasPrefix(text, "omx1-") {
-			token = strings.TrimSpace(text)
-		}
-		if strings.Contains(text, "/ui/invite#") {
-			key = h.accepts(h.machines["phone"], strings.TrimSpace(text))
-		}
-		t.Logf("%s$ %.100s  (%.1f s)\n%.1500s", s.machine, s.command, time.Since(at).Seconds(), text)
 	}
-	t.Logf("all of it took %.0f s", time.Since(began).Seconds())
+	r.types = func(s step) (string, error) {
+		if s.given != "" {
+			h.losesTheWriter(h.machines[s.machine], s.command)
+			return "", nil
+		}
+		text, err := h.types(h.machines[s.machine], s.command)
+		if strings.Contains(text, "/ui/invite#") {
+			r.key = h.accepts(h.machines["phone"], strings.TrimSpace(text))
+		}
+		return text, err
+	}
+	r.follow(steps(t, "start.md"))
 }
 
 // accepts accepts an invitation on a machine as its page does, and returns the new key.

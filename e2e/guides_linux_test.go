@@ -1,0 +1,136 @@
+package e2e
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidwall/gjson"
+	"golang.org/x/sys/unix"
+)
+
+// office is three computers with systemd and a real Ollama, and a person who follows the guides on them.
+type office struct {
+	reader
+	home      *home
+	computers map[string]*computer
+}
+
+const officeSettings = "models: {mirror: \"http://10.11.43.1\"}\napi:\n  listen: \"127.0.0.1:11435\"\n"
+
+func newOffice(t *testing.T) *office {
+	debianTree(t)
+	o := &office{home: newHome(t, "registry"), computers: map[string]*computer{}}
+	o.reader = reader{t: t, types: o.run, sets: func(name, settings string) {
+		write := o.computers[name].command("root", "cat >>/etc/ollamamax/config.yaml")
+		write.Stdin = strings.NewReader(settings)
+		o.computers[name].must(write)
+	}}
+	registry, _, _ := upstreamOf(t, "llama3.2", "sentence.gguf")
+	server := &http.Server{Handler: registry}
+	go server.Serve(listenIn(t, o.home.machines["registry"].pid, ":80"))
+	t.Cleanup(func() { server.Close() })
+	for i, name := range []string{"studio", "tower", "mini"} {
+		c := o.home.newComputer(name, i+2)
+		o.computers[name] = c
+		c.startOllama()
+		c.root("mkdir /etc/ollamamax; echo 10.11.43.2 studio >>/etc/hosts")
+		o.sets(name, officeSettings)
+		c.alice("echo silent >.curlrc; mkdir .ollama; echo ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB" + strings.Repeat("x", 42) + " >.ollama/id_ed25519.pub")
+	}
+	return o
+}
+
+// listenIn listens in the network of a process.
+func listenIn(t *testing.T, pid, addr string) (l net.Listener) {
+	t.Helper()
+	network, err := os.Open("/proc/" + pid + "/ns/net")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer network.Close()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		runtime.LockOSThread() // the thread ends with the goroutine
+		if err = unix.Setns(int(network.Fd()), unix.CLONE_NEWNET); err == nil {
+			l, err = net.Listen("tcp", addr)
+		}
+	}()
+	if <-done; err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
+// download puts a program into alice's folder on each computer.
+func (o *office) download(program string) {
+	for _, c := range o.computers {
+		c.must(exec.Command("cp", program, filepath.Join(c.tree, "home/alice/ollamamax")))
+	}
+}
+
+func (o *office) run(s step) (string, error) {
+	if names, is := strings.CutPrefix(s.given, "lost: "); is {
+		for name := range strings.FieldsSeq(names) {
+			o.computers[name].off()
+		}
+	}
+	c := o.computers[s.machine]
+	if command, is := strings.CutPrefix(s.command, "sudo "); is {
+		return c.run("root", "cd /home/alice; "+strings.Replace(command, "-u ollamamax ollamamax", "setpriv --reuid=ollamamax --regid=ollamamax --clear-groups ollamamax", 1))
+	}
+	return c.run("alice", s.command)
+}
+
+// upgrade follows upgrade.md for one computer. Meanwhile a program asks another computer without a pause, and must get every answer.
+func (o *office) upgrade(name, asked string) {
+	const prompts = `until [ -e stop ]; do echo "$(curl http://127.0.0.1:11435/api/generate -H "Authorization: Bearer %s" -d '{"model":"llama3.2","prompt":"Hello","stream":false}')"; sleep 0.1; done; rm stop`
+	asks := start(o.t, nil, "nsenter", o.computers[asked].command("alice", fmt.Sprintf(prompts, o.key)).Args[1:]...)
+	eventually(o.t, time.Minute, "the first answer is there", func() bool { return asks.output.String() != "" })
+	guide := steps(o.t, "upgrade.md")
+	for i := range guide {
+		s := &guide[i]
+		s.machine, s.command = name, strings.ReplaceAll(s.command, "tower", name)
+		for j := range s.shows {
+			s.shows[j] = strings.ReplaceAll(s.shows[j], "tower", name)
+		}
+	}
+	const process = "systemctl show -P MainPID ollamamax"
+	before := o.computers[name].root(process)
+	o.follow(guide)
+	if o.computers[name].root(process) == before {
+		o.t.Errorf("the old program still runs on %s", name)
+	}
+	o.computers[asked].alice("touch stop")
+	<-asks.exited
+	answers := slices.Collect(strings.Lines(asks.output.String()))
+	for _, answer := range answers {
+		if !gjson.Get(answer, "done").Bool() {
+			o.t.Errorf("while %s was upgraded, %s answered %q", name, asked, answer)
+		}
+	}
+	o.t.Logf("%d answers while %s was upgraded", len(answers), name)
+}
+
+// TestTheGuides does what the guides say, line by line. With OLLAMAMAX_OLD, the computers begin with that program.
+func TestTheGuides(t *testing.T) {
+	t.Parallel()
+	o := newOffice(t)
+	o.download(cmp.Or(os.Getenv("OLLAMAMAX_OLD"), binary))
+	o.follow(steps(t, "tasks.md"))
+	o.download(binary)
+	o.upgrade("tower", "studio")
+	o.upgrade("studio", "mini")
+	o.upgrade("mini", "tower")
+	o.follow(steps(t, "trouble.md"))
+}
