@@ -44,43 +44,45 @@ func modelCommands() []*cobra.Command {
 func modelPath(name, tail string) string { return "/api/v1/models/" + url.PathEscape(name) + tail }
 
 func modelsCommand() *cobra.Command {
-	return listCommand("models", "List the models, and which machines have or should have them", "/api/v1/models", func(w *tabwriter.Writer, m api.Models) {
-		fmt.Fprintln(w, "MODEL\tSIZE\tDIGEST\tWANTED\tMACHINES")
-		for _, m := range m.Models {
-			bytes, digest, on := "-", "-", []string{}
-			if m.Wanted != nil {
-				digest = shortDigest(m.Wanted.Digest)
-			}
-			if len(m.Replicas) > 0 {
-				bytes, digest = size(m.Replicas[0].Size), shortDigest(m.Replicas[0].Of())
-			}
-			if m.Conflict {
-				digest = "conflict"
-			}
-			for _, r := range m.Replicas {
-				at := r.Node
-				if m.Conflict {
-					at += "=" + shortDigest(r.Of())
-				}
-				if r.Loaded {
-					at += "*"
-				}
-				if r.Condition == cluster.Dead {
-					at += "(off)"
-				} else if r.Damaged {
-					at += "(damaged)"
-				}
-				if r.Spread != "" {
-					at += " (" + r.Spread + ")"
-				}
-				on = append(on, at)
-			}
-			if len(on) == 0 {
-				on = append(on, "none")
-			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", m.Name, bytes, digest, wantedText(m.Wanted), strings.Join(on, " "))
+	return listCommand("models", "List the models, and which machines have or should have them", "/api/v1/models", printModels)
+}
+
+func printModels(w *tabwriter.Writer, m api.Models) {
+	fmt.Fprintln(w, "MODEL\tSIZE\tDIGEST\tWANTED\tMACHINES")
+	for _, m := range m.Models {
+		bytes, digest, on := "-", "-", []string{}
+		if m.Wanted != nil {
+			digest = shortDigest(m.Wanted.Digest)
 		}
-	})
+		if len(m.Replicas) > 0 {
+			bytes, digest = size(m.Replicas[0].Size), shortDigest(m.Replicas[0].Of())
+		}
+		if m.Conflict {
+			digest = "conflict"
+		}
+		for _, r := range m.Replicas {
+			at := r.Node
+			if m.Conflict {
+				at += "=" + shortDigest(r.Of())
+			}
+			if r.Loaded {
+				at += "*"
+			}
+			if r.Condition == cluster.Dead {
+				at += "(off)"
+			} else if r.Damaged {
+				at += "(damaged)"
+			}
+			if r.Spread != "" {
+				at += " (" + r.Spread + ")"
+			}
+			on = append(on, at)
+		}
+		if len(on) == 0 {
+			on = append(on, "none")
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", m.Name, bytes, digest, wantedText(m.Wanted), strings.Join(on, " "))
+	}
 }
 
 // wantedText describes where a model should be, such as "2 on alpha,beta disk=ssd pinned".

@@ -29,21 +29,25 @@ func requestsCommand() *cobra.Command {
 			}
 			fmt.Fprintln(w, text)
 		} else {
-			fmt.Fprintln(w, "BEGAN\tCALLER\tASKED\tMODEL\tSTATE\tMACHINE\tWAITED\tFIRST TOKEN\tTOTAL\tWHY THIS MACHINE")
-		}
-		for _, r := range l.Requests {
-			total := time.Duration(r.Took)
-			if total == 0 {
-				total = time.Since(r.Since)
-			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", r.Since.Local().Format(time.TimeOnly), r.Caller, r.Asked, r.Model,
-				progressText(r), cmp.Or(r.Node, "-"), seconds(time.Duration(r.Waited)), seconds(time.Duration(r.First)), seconds(total), r.Why)
+			printRequests(w, l.Requests)
 		}
 		printMissing(w, l.Missing)
 	})
 	cmd.Flags().BoolVar(&recent, "recent", false, "also list the prompts that ended last")
 	cmd.Flags().BoolVar(&all, "all", false, "list the prompts of all machines")
 	return cmd
+}
+
+func printRequests(w *tabwriter.Writer, requests []api.Request) {
+	fmt.Fprintln(w, "BEGAN\tCALLER\tASKED\tMODEL\tSTATE\tMACHINE\tWAITED\tFIRST TOKEN\tTOTAL\tWHY THIS MACHINE")
+	for _, r := range requests {
+		total := time.Duration(r.Took)
+		if total == 0 {
+			total = time.Since(r.Since)
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", r.Since.Local().Format(time.TimeOnly), r.Caller, r.Asked, r.Model,
+			progressText(r), cmp.Or(r.Node, "-"), seconds(time.Duration(r.Waited)), seconds(time.Duration(r.First)), seconds(total), r.Why)
+	}
 }
 
 func explainCommand() *cobra.Command {

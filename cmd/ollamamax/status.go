@@ -24,10 +24,10 @@ func nodesCommand() *cobra.Command {
 	})
 }
 
-func printStatus(w *tabwriter.Writer, s api.Status) {
+// printSummary prints how many machines are up, and whether the cluster can be changed.
+func printSummary(w *tabwriter.Writer, s api.Status) {
 	if removed(s) { // such a machine lists only itself
-		fmt.Fprint(w, "This machine is no longer in the cluster.\n\n")
-		printNodes(w, s.Nodes)
+		fmt.Fprintln(w, "This machine is no longer in the cluster.")
 		return
 	}
 	up := 0
@@ -50,8 +50,15 @@ func printStatus(w *tabwriter.Writer, s api.Status) {
 	} else if !s.Quorum {
 		fmt.Fprintln(w, "No leader now: prompts are answered; changes to the cluster must wait.")
 	}
+}
+
+func printStatus(w *tabwriter.Writer, s api.Status) {
+	printSummary(w, s)
 	fmt.Fprintln(w)
 	printNodes(w, s.Nodes)
+	if removed(s) {
+		return
+	}
 	if s.Problems > 0 {
 		fmt.Fprintf(w, "\nProblems now: %d. `ollamamax faults` says what the cluster does, and what you can do.\n", s.Problems)
 	}

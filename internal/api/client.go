@@ -58,6 +58,11 @@ func NewClient(base, token string, timeout time.Duration) (*Client, error) {
 	return &Client{base: strings.TrimSuffix(u.String(), "/"), token: token, http: c}, nil
 }
 
+// WithToken returns a client that shares the connections of c, and sends another token.
+func (c *Client) WithToken(token string) *Client {
+	return &Client{base: c.base, token: token, http: c.http}
+}
+
 // Do sends a request and returns the body of the response. If the status is 400 or more, the error is an *Error where the body has one.
 func (c *Client) Do(ctx context.Context, method, path string, body any) ([]byte, error) {
 	resp, err := c.send(ctx, c.http, method, path, body)
