@@ -310,6 +310,10 @@ func (c Config) Masked() Config {
 	for name := range c.Engine.Env {
 		c.Engine.Env[name] = secret
 	}
+	c.Telemetry.Traces.Headers = maps.Clone(c.Telemetry.Traces.Headers)
+	for name := range c.Telemetry.Traces.Headers {
+		c.Telemetry.Traces.Headers[name] = secret
+	}
 	return c
 }
 

@@ -316,3 +316,17 @@ telemetry:
   # log_requests writes one line at level info for each finished prompt: the user, the model, the node that answered,
   # and the time that the answer took. The line never has the prompt's text. Default false.
   log_requests: false
+
+  # traces sends an OpenTelemetry trace of each prompt to a collector: the wait in the queue, each machine that was asked, and each resume.
+  # Set it on every machine. traces never have the text of a prompt or an answer, a key, or the name of a user.
+  traces:
+
+    # endpoint is the URL of a collector that takes OTLP over HTTP, such as http://localhost:4318. The node adds /v1/traces if the
+    # URL does not end with it. Prompts never wait for the collector: if it is away or too slow, spans are lost. Default none: no traces.
+    endpoint: ""
+
+    # headers go to the collector with each request, such as {Authorization: "Bearer ${TRACES_KEY}"}. Default none.
+    headers: {}
+
+    # sample is the share of prompts that are traced, from 0 to 1. If a prompt has a traceparent header, that header decides. Default 1.
+    sample: 1.0

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tidwall/gjson"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/gateway/record"
@@ -26,6 +27,7 @@ type answer struct {
 	cancel  context.CancelCauseFunc // ends the exchange with the node, so that its engine stops
 	sent    time.Time
 	outcome cluster.Outcome
+	span    trace.Span // nil without traces
 
 	form     record.Form
 	isStream bool // the response is a stream of records of this form
@@ -54,6 +56,7 @@ func (a *answer) close() {
 	}
 	a.x.spent.add(a.outcome)
 	a.lease.Done(a.outcome)
+	a.endSpan()
 	a.mu.Unlock()
 }
 

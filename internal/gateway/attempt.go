@@ -73,6 +73,7 @@ func (g *Gateway) attempt(ctx context.Context, x *exchange, req *request, lease 
 	ctx, cancel := context.WithCancelCause(ctx)
 	a := &answer{x: x, lease: lease, node: lease.Node, cancel: cancel, sent: time.Now()}
 	a.since = a.sent
+	ctx = g.traceAttempt(ctx, req, a)
 	if hedged && req.mayHedge() {
 		var failed []cluster.NodeID
 		g.watchSilence(a, func(yield func()) hedge { return g.hedgeRequest(x, req, a.node, &failed, yield) })

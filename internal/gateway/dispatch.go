@@ -120,6 +120,7 @@ func (g *Gateway) choose(x *exchange, req *request) (*cluster.Lease, error) {
 	x.progress.waiting.Store(req.Infers)
 	defer x.progress.waiting.Store(false)
 	since := time.Now()
+	defer g.traceQueue(x, since)
 	defer func() { x.progress.waited.Add(int64(time.Since(since))) }()
 	return g.deps.Acquire(x.ctx, &req.Request, req.tried)
 }

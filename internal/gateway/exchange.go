@@ -67,6 +67,7 @@ func (g *Gateway) handler(rt *route) http.Handler {
 			x.priority, err = priority(r)
 		}
 		x.ctx, x.cancel = withDeadline(r.Context(), at)
+		g.traceExchange(x)
 		defer x.running.Wait()
 		defer x.cancel(nil)
 		g.metrics.inFlight.Inc()
@@ -84,6 +85,7 @@ func (g *Gateway) handler(rt *route) http.Handler {
 func (g *Gateway) finish(x *exchange) {
 	took := time.Since(x.began)
 	g.requests.remove(x)
+	g.endExchangeSpan(x)
 	g.bodies.release(x)
 	g.metrics.inFlight.Dec()
 	g.metrics.observe(x, took)

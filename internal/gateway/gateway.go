@@ -30,6 +30,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -130,6 +131,8 @@ type Deps struct {
 	Models Models
 	// Ledger counts prompts. It may be nil.
 	Ledger Ledger
+	// Tracer records the spans of prompts: see trace.go. It is nil if traces are off.
+	Tracer trace.Tracer
 	// Stopping tells whether the node is shutting down and takes no new requests.
 	Stopping func() bool
 	// LogRequests logs each prompt at level info instead of debug.

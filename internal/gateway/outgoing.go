@@ -26,6 +26,7 @@ func (g *Gateway) outgoing(ctx context.Context, x *exchange, req *request) *http
 	}).WithContext(ctx)
 	copyHeader(out.Header, x.r.Header)
 	out.Header["X-Request-Id"] = []string{x.id}
+	g.passTrace(x, out)
 	if req.uncompressed || req.derived {
 		delete(out.Header, "Content-Encoding")
 	}

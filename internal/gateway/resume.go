@@ -88,11 +88,13 @@ func (s *stream) resume(a *answer, broken *breakError) {
 			tried.fail(failed.ID, 0)
 			var err error
 			if next, err = s.findSuccessor(attempt, tried, digest, window); err != nil {
+				s.traceResume(began, broken, failed, nil)
 				s.giveUp(broken, failed, err)
 				return
 			}
 		}
 		pause := time.Since(began)
+		s.traceResume(began, broken, failed, next)
 		if next.answer == nil {
 			s.writeEnd(s.missingEnd())
 			s.log(broken, failed, next.method, "", pause)

@@ -20,6 +20,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.opentelemetry.io/otel/trace"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ollamamax/ollamamax/internal/access"
@@ -103,6 +104,9 @@ type Node struct {
 	secret   string // makes the commands on this machine an administrator's
 	front    *gateway.Gateway
 	ledger   *ledger.Ledger
+
+	tracer     trace.Tracer // nil if traces are off
+	stopTracer func()
 
 	// For other nodes.
 	host       *mesh.Host
@@ -191,6 +195,7 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	n.machine = machine.New(ctx, machine.Deps{
 		Sys: here.Sys, Output: here.Output, DataDir: cfg.Node.DataDir, ModelsDiskFree: n.models.EngineDiskFree, Changed: n.touch,
 	})
+	n.openTracer(ctx)
 	if err := n.openAPI(); err != nil {
 		return nil, err
 	}
@@ -370,6 +375,9 @@ func (n *Node) close() error {
 	}
 	if n.host != nil {
 		errs = append(errs, n.host.Close())
+	}
+	if n.stopTracer != nil {
+		n.stopTracer()
 	}
 	return errors.Join(errs...)
 }

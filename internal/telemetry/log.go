@@ -1,4 +1,4 @@
-// Package telemetry creates a node's logger and metrics registry. Neither is global, because tests run several nodes in one process.
+// Package telemetry creates a node's logger, metrics registry and tracer. None is global, because tests run several nodes in one process.
 package telemetry
 
 import (
@@ -12,7 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 )
 
-// Config configures the log.
+// Config configures the log and traces.
 type Config struct {
 	// LogLevel is debug, info (the default), warn or error.
 	LogLevel string `yaml:"log_level"`
@@ -21,14 +21,17 @@ type Config struct {
 	// LogRequests writes one line at level info for each finished prompt: the user, the model, the node that answered,
 	// and the time that the answer took. The line never has the prompt's text. Default false.
 	LogRequests bool `yaml:"log_requests"`
+	// Traces sends an OpenTelemetry trace of each prompt to a collector: the wait in the queue, each machine that was asked, and each resume.
+	// Set it on every machine. Traces never have the text of a prompt or an answer, a key, or the name of a user.
+	Traces Traces `yaml:"traces"`
 }
 
 // Default returns the defaults.
-func Default() Config { return Config{LogLevel: "info", LogFormat: "text"} }
+func Default() Config { return Config{LogLevel: "info", LogFormat: "text", Traces: Traces{Sample: 1}} }
 
 // Validate returns an error for the operator if the configuration is invalid.
 func (c Config) Validate() error {
-	var errs []error
+	errs := c.Traces.mistakes()
 	if err := new(slog.LevelVar).UnmarshalText([]byte(c.LogLevel)); err != nil {
 		errs = append(errs, fmt.Errorf("telemetry.log_level is %q: use debug, info, warn or error", c.LogLevel))
 	}

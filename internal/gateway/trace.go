@@ -1,0 +1,172 @@
+package gateway
+
+import (
+	"context"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// The trace of a prompt has these spans:
+//
+//	POST /api/chat        the node that the client asked
+//	  queue               each wait for a slot
+//	  chat MODEL          each attempt, by OpenTelemetry's conventions for generative AI; only these spans count tokens
+//	    POST /api/chat    the node that serves the attempt, if it is another one
+//	  resume              the pause between a broken answer and its rest
+//
+// All attributes are set in this file. None has the text of an error, because an engine's error may quote the prompt.
+
+// traces reports whether an exchange gets spans.
+func (g *Gateway) traces(x *exchange) bool { return g.deps.Tracer != nil && x.route.infers }
+
+// traceExchange begins the span of an exchange, below the sender's traceparent, and puts it into x.ctx.
+func (g *Gateway) traceExchange(x *exchange) {
+	if !g.traces(x) {
+		return
+	}
+	ctx := propagation.TraceContext{}.Extract(x.ctx, propagation.HeaderCarrier(x.r.Header))
+	x.ctx, _ = g.deps.Tracer.Start(ctx, "POST "+x.route.path, trace.WithSpanKind(trace.SpanKindServer), trace.WithTimestamp(x.began), trace.WithAttributes(
+		attribute.String("http.request.method", http.MethodPost), attribute.String("http.route", x.route.path), attribute.String("ollamamax.request.id", x.id)))
+}
+
+// endExchangeSpan ends the span that traceExchange began.
+func (g *Gateway) endExchangeSpan(x *exchange) {
+	if !g.traces(x) {
+		return
+	}
+	span := trace.SpanFromContext(x.ctx)
+	span.SetAttributes(attribute.String("gen_ai.request.model", tracedModel(x.model)))
+	setCount(span, "http.response.status_code", x.status)
+	setCount(span, "ollamamax.resumes", int(x.progress.resumes.Load()))
+	switch {
+	case x.truncated:
+		setError(span, "truncated")
+	case x.status >= http.StatusInternalServerError && x.w.Header().Get(fullHeader) == "": // a full node is no failure
+		setError(span, strconv.Itoa(x.status))
+	case x.clientLeft || x.status == 0:
+		span.SetAttributes(attribute.Bool("ollamamax.client_left", true))
+	}
+	span.End()
+}
+
+// traceQueue records a wait for a slot that ends now.
+func (g *Gateway) traceQueue(x *exchange, since time.Time) {
+	if !g.traces(x) {
+		return
+	}
+	_, span := g.deps.Tracer.Start(x.ctx, "queue", trace.WithTimestamp(since), trace.WithAttributes(attribute.String("ollamamax.priority", x.priority.String())))
+	span.End()
+}
+
+// traceAttempt begins a.span, and returns a context with it.
+func (g *Gateway) traceAttempt(ctx context.Context, req *request, a *answer) context.Context {
+	if !g.traces(a.x) || a.x.local {
+		return ctx
+	}
+	name, model := operation(a.x.route.path), tracedModel(req.Model)
+	ctx, a.span = g.deps.Tracer.Start(ctx, name+" "+model, trace.WithSpanKind(trace.SpanKindClient), trace.WithAttributes(
+		attribute.String("gen_ai.operation.name", name), attribute.String("gen_ai.request.model", model), attribute.String("ollamamax.node", a.node.Name)))
+	if e := a.node.Engine; e != nil {
+		a.span.SetAttributes(attribute.String("gen_ai.provider.name", string(e.Kind)))
+	}
+	setCount(a.span, "gen_ai.request.max_tokens", req.MaxTokens)
+	return ctx
+}
+
+// endSpan ends the span that traceAttempt began.
+func (a *answer) endSpan() {
+	if a.span == nil {
+		return
+	}
+	o := a.outcome
+	result := resultNames[o.Result]
+	a.span.SetAttributes(attribute.String("ollamamax.result", result))
+	setCount(a.span, "gen_ai.usage.input_tokens", o.PromptTokens)
+	setCount(a.span, "gen_ai.usage.cache_read.input_tokens", o.CachedTokens)
+	setCount(a.span, "gen_ai.usage.output_tokens", o.OutputTokens)
+	setSeconds(a.span, "ollamamax.load_seconds", o.Load)
+	setSeconds(a.span, "ollamamax.prefill_seconds", o.Prefill)
+	if a.isStream {
+		setSeconds(a.span, "gen_ai.response.time_to_first_chunk", o.First)
+	}
+	switch {
+	case o.Result == cluster.Full: // the request goes back to the queue
+	case a.resp != nil && a.resp.StatusCode >= http.StatusBadRequest:
+		setError(a.span, strconv.Itoa(a.resp.StatusCode))
+	case o.Result == cluster.Failed || o.Result == cluster.Overloaded:
+		setError(a.span, result)
+	}
+	a.span.End()
+}
+
+var resultNames = map[cluster.Result]string{
+	cluster.Abandoned: "abandoned", cluster.Answered: "answered", cluster.Failed: "failed", cluster.Overloaded: "overloaded", cluster.Full: "full",
+}
+
+// traceResume records the pause after a broken answer, which ends now. If next is nil, no node goes on.
+func (s *stream) traceResume(since time.Time, broken *breakError, failed *cluster.Node, next *rest) {
+	if !s.g.traces(s.x) {
+		return
+	}
+	_, span := s.g.deps.Tracer.Start(s.x.ctx, "resume", trace.WithTimestamp(since), trace.WithAttributes(
+		attribute.String("ollamamax.resume.reason", broken.kind), attribute.String("ollamamax.resume.from", failed.Name), attribute.Int("ollamamax.resume.after_tokens", s.pieces)))
+	if next == nil {
+		setError(span, "not_resumed")
+	} else {
+		span.SetAttributes(attribute.String("ollamamax.resume.method", next.method.String()))
+		if next.answer != nil {
+			span.SetAttributes(attribute.String("ollamamax.resume.to", next.node.Name))
+		}
+	}
+	span.End()
+}
+
+// passTrace makes the span in a request's context its traceparent. Without traces, the client's header goes on unchanged.
+func (g *Gateway) passTrace(x *exchange, out *http.Request) {
+	if g.traces(x) {
+		propagation.TraceContext{}.Inject(out.Context(), propagation.HeaderCarrier(out.Header))
+	}
+}
+
+// operation returns the gen_ai.operation.name of a route.
+func operation(path string) string {
+	switch {
+	case strings.Contains(path, "/embed"):
+		return "embeddings"
+	case strings.HasSuffix(path, "/generate"), path == "/v1/completions":
+		return "text_completion"
+	case strings.Contains(path, "/chat"), path == "/v1/messages", path == "/v1/responses":
+		return "chat"
+	}
+	return "generate_content"
+}
+
+// tracedModel returns a short copy of a model's name. The name itself is a part of the body, which a waiting span must not keep in memory.
+func tracedModel(name string) string { return strings.Clone(shown(name, 200)) }
+
+// setCount sets an attribute, unless its value is 0, which means unknown.
+func setCount(span trace.Span, key string, n int) {
+	if n > 0 {
+		span.SetAttributes(attribute.Int(key, n))
+	}
+}
+
+func setSeconds(span trace.Span, key string, d time.Duration) {
+	if d > 0 {
+		span.SetAttributes(attribute.Float64(key, d.Seconds()))
+	}
+}
+
+func setError(span trace.Span, kind string) {
+	span.SetAttributes(attribute.String("error.type", kind))
+	span.SetStatus(codes.Error, "")
+}

@@ -1,0 +1,69 @@
+package telemetry
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	otlp "go.opentelemetry.io/proto/otlp/trace/v1"
+	"google.golang.org/protobuf/proto"
+)
+
+const (
+	tracesPath  = "/v1/traces"
+	sendTimeout = 10 * time.Second
+	maxReply    = 64 << 10 // bytes
+)
+
+// collector is an otlptrace.Client for OTLP over HTTP. OpenTelemetry's own one, otlptracehttp, would add all of gRPC to the program.
+type collector struct {
+	url     string
+	headers map[string]string
+	client  *http.Client
+}
+
+func newCollector(cfg Traces, transport http.RoundTripper) *collector {
+	url := strings.TrimSuffix(strings.TrimSuffix(cfg.Endpoint, "/"), tracesPath) + tracesPath
+	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse } // a redirect would take the headers to another host
+	return &collector{url: url, headers: cfg.Headers, client: &http.Client{Transport: transport, CheckRedirect: stay}}
+}
+
+func (*collector) Start(context.Context) error { return nil }
+func (*collector) Stop(context.Context) error  { return nil }
+
+// UploadTraces sends a batch.
+func (c *collector) UploadTraces(ctx context.Context, spans []*otlp.ResourceSpans) error {
+	body, err := proto.Marshal(&otlp.TracesData{ResourceSpans: spans}) // the same bytes as an ExportTraceServiceRequest
+	if err != nil {
+		return fmt.Errorf("encode spans: %w", err)
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, sendTimeout, fmt.Errorf("no answer within %v", sendTimeout))
+	defer cancel()
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, c.url, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	for name, value := range c.headers {
+		r.Header.Set(name, value)
+	}
+	r.Header.Set("Content-Type", "application/x-protobuf")
+	resp, err := c.client.Do(r)
+	if err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	defer resp.Body.Close()
+	_, _ = io.CopyN(io.Discard, resp.Body, maxReply) // only so that the connection can be used again
+	switch {
+	case resp.StatusCode/100 != 2:
+		return fmt.Errorf("status %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
+	case strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html"):
+		return errors.New("the answer is a web page: OTLP over HTTP usually has port 4318")
+	}
+	return nil
+}

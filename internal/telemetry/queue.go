@@ -1,0 +1,89 @@
+package telemetry
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	sdk "go.opentelemetry.io/otel/sdk/trace"
+)
+
+const (
+	maxSpans   = 4096 // that wait for the collector; newer ones are dropped
+	batchSpans = 512
+	sendEvery  = time.Second // a node that crashes loses the spans of this time
+	warnEvery  = 10 * time.Minute
+)
+
+// queue is an sdk.SpanProcessor that sends spans in batches. A batch that fails is not sent again.
+//
+// The SDK's own batcher sends about one span a request if the collector is slower than its timer. It also reports errors and dropped spans
+// only to handlers that are global to the process.
+type queue struct {
+	to      sdk.SpanExporter
+	log     *slog.Logger
+	spans   chan sdk.ReadOnlySpan
+	filled  chan struct{} // has a value when a whole batch waits
+	dropped atomic.Int64
+
+	// Only run uses these.
+	warned  time.Time
+	failing bool // as the log said last
+}
+
+func (*queue) OnStart(context.Context, sdk.ReadWriteSpan) {}
+func (*queue) ForceFlush(context.Context) error           { return nil }
+func (*queue) Shutdown(context.Context) error             { return nil }
+
+// OnEnd never waits.
+func (q *queue) OnEnd(span sdk.ReadOnlySpan) {
+	select {
+	case q.spans <- span:
+	default:
+		q.dropped.Add(1)
+	}
+	if len(q.spans) >= batchSpans {
+		select {
+		case q.filled <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// run sends spans until stopping is closed, and then the last ones, while ctx lasts.
+func (q *queue) run(ctx context.Context, stopping <-chan struct{}) {
+	ticker := time.NewTicker(sendEvery)
+	defer ticker.Stop()
+	for last := false; !last; {
+		select {
+		case <-ticker.C:
+		case <-q.filled:
+		case <-stopping:
+			last = true
+		}
+		for left := len(q.spans); left > 0 && ctx.Err() == nil; left -= batchSpans {
+			batch := make([]sdk.ReadOnlySpan, min(left, batchSpans))
+			for i := range batch {
+				batch[i] = <-q.spans
+			}
+			q.report(q.to.ExportSpans(ctx, batch))
+		}
+	}
+}
+
+// report logs that spans are lost, and when that is over.
+func (q *queue) report(err error) {
+	if n := q.dropped.Swap(0); n > 0 && err == nil {
+		err = fmt.Errorf("%d spans were dropped because the collector is too slow: lower telemetry.traces.sample", n)
+	}
+	switch {
+	case err != nil && time.Since(q.warned) >= warnEvery:
+		q.warned, q.failing = time.Now(), true
+		q.log.Warn("cannot send traces, so they are lost; prompts are not affected. Check the collector and telemetry.traces", "err", err)
+	case err == nil && q.failing:
+		q.failing = false
+		q.log.Info("the collector takes traces again")
+	}
+}

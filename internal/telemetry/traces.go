@@ -1,0 +1,84 @@
+package telemetry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"time"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/exporters/otlp/otlptrace"
+	"go.opentelemetry.io/otel/sdk/resource"
+	sdk "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/trace"
+	"golang.org/x/net/http/httpguts"
+)
+
+// Traces says where a node sends OpenTelemetry traces.
+type Traces struct {
+	// Endpoint is the URL of a collector that takes OTLP over HTTP, such as http://localhost:4318. The node adds /v1/traces if the
+	// URL does not end with it. Prompts never wait for the collector: if it is away or too slow, spans are lost. Default none: no traces.
+	Endpoint string `yaml:"endpoint"`
+	// Headers go to the collector with each request, such as {Authorization: "Bearer ${TRACES_KEY}"}. Default none.
+	Headers map[string]string `yaml:"headers"`
+	// Sample is the share of prompts that are traced, from 0 to 1. If a prompt has a traceparent header, that header decides. Default 1.
+	Sample float64 `yaml:"sample"`
+}
+
+// mistakes returns what is wrong with the settings. The errors repeat no value that may be a secret.
+func (t Traces) mistakes() (errs []error) {
+	switch u, err := url.Parse(t.Endpoint); {
+	case t.Endpoint == "":
+	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "":
+		errs = append(errs, errors.New("telemetry.traces.endpoint is no URL of OTLP over HTTP: write it like http://localhost:4318"))
+	case u.User != nil || strings.ContainsAny(t.Endpoint, "?#"):
+		errs = append(errs, errors.New("telemetry.traces.endpoint has more than a host and a path: put keys and passwords into telemetry.traces.headers"))
+	}
+	for name, value := range t.Headers {
+		if !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
+			errs = append(errs, errors.New(`telemetry.traces.headers has an invalid header: write each on one line, like {Authorization: "Bearer KEY"}`))
+		}
+	}
+	if !(t.Sample >= 0 && t.Sample <= 1) {
+		errs = append(errs, fmt.Errorf("telemetry.traces.sample is %v: give a share from 0 to 1, such as 0.1", t.Sample))
+	}
+	return errs
+}
+
+const closeGrace = time.Second // for the last spans
+
+// Source names the node in its spans.
+type Source struct{ ID, Name, Version string }
+
+// OpenTracer returns a tracer that sends its spans in the background, or nil if traces are off. Only stop ends it: stop sends the last
+// spans, and waits at most a second for the collector.
+func OpenTracer(ctx context.Context, cfg Traces, from Source, transport http.RoundTripper, log *slog.Logger) (tracer trace.Tracer, stop func()) {
+	if cfg.Endpoint == "" {
+		return nil, func() {}
+	}
+	to := newCollector(cfg, transport)
+	q := &queue{to: otlptrace.NewUnstarted(to), log: log.With("collector", to.url), spans: make(chan sdk.ReadOnlySpan, maxSpans), filled: make(chan struct{}, 1)}
+	ctx, giveUp := context.WithCancelCause(context.WithoutCancel(ctx))
+	stopping := make(chan struct{})
+	var sending sync.WaitGroup
+	sending.Go(func() { q.run(ctx, stopping) })
+	provider := sdk.NewTracerProvider(
+		sdk.WithSpanProcessor(q),
+		sdk.WithSampler(sdk.ParentBased(sdk.TraceIDRatioBased(cfg.Sample))),
+		sdk.WithResource(resource.NewSchemaless(attribute.String("service.name", "ollamamax"), attribute.String("service.version", from.Version),
+			attribute.String("service.instance.id", from.ID), attribute.String("host.name", from.Name))),
+	)
+	return provider.Tracer("ollamamax"), sync.OnceFunc(func() {
+		defer giveUp(nil)
+		late := time.AfterFunc(closeGrace, func() { giveUp(errors.New("no answer before the node stopped")) })
+		defer late.Stop()
+		close(stopping)
+		sending.Wait()
+		to.client.CloseIdleConnections()
+	})
+}
