@@ -156,7 +156,7 @@ func (p situation) successor(votes map[cluster.NodeID]bool) (next cluster.NodeID
 		}
 	}
 	for _, id := range p.members {
-		if id != p.self && votes[id] && p.condition(id) == up {
+		if id != p.self && votes[id] && p.condition(id) == up && !p.nonvoting[id] {
 			return id, others
 		}
 	}

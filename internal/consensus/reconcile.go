@@ -87,6 +87,7 @@ func (c *Consensus) situation(seen map[cluster.NodeID]reachability, now time.Tim
 			delete(seen, id)
 		}
 	}
+	c.limitSleepers(p, seen, now)
 	return p
 }
 
