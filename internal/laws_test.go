@@ -57,8 +57,9 @@ var mayImport = map[string][]string{
 	"internal/connections":    {}, // of net/http only
 	"internal/join":           {"internal/cluster"},
 	"internal/lend":           {"internal/cluster", "internal/peercall", "internal/process", "internal/socket"},
+	"internal/wake":           {"internal/cluster"},
 	"internal/view":           {"internal/cluster", "internal/atomicfile"},
-	"internal/config":         {"internal/cluster", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/schedule", "internal/schedule/availability", "internal/telemetry"},
+	"internal/config":         {"internal/cluster", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/schedule", "internal/schedule/availability", "internal/telemetry", "internal/wake"},
 	"internal/node":           {"*"},
 	"internal/page":           {}, // files only
 	"internal/service":        {}, // the machine's service manager only

@@ -118,11 +118,20 @@ func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all
 	} else if !s.Quorum && !slices.ContainsFunc(s.Nodes, func(n *cluster.Node) bool { return n.Condition != cluster.Alive || n.State == cluster.Removed }) {
 		add("cluster", "all machines are on, but this one knows no leader: it answers prompts, and cannot change anything",
 			"Wait a minute. If that does not help, look for a copy of this machine's data directory that runs on another machine, and stop it. Then restart OllamaMax here")
+	} else if !s.Quorum && cluster.VotersToWake(s.Nodes) != nil {
+		add("cluster", "the machines that vote are asleep; a change wakes them", "")
 	} else if !s.Quorum && !removed(s) {
 		add("cluster", "there is no leader: prompts are answered, but nothing can be changed", "Start the machines that are off. If most machines are lost for good, see `ollamamax recover --help`")
 	}
 	for _, n := range s.Nodes {
-		if n.Condition != cluster.Alive && n.Portable { // it sleeps
+		if n.Sleep != nil && len(n.Neighbours(s.Nodes)) == 0 && !slices.ContainsFunc(s.Nodes, func(o *cluster.Node) bool { return o.Wakeable() && !n.Asleep }) {
+			add(n.Name, cluster.NoNeighbour, "Keep a machine with this version of OllamaMax on in the same IPv4 network, or turn off sleep.wake")
+		}
+		if n.Lost() && n.NoWake != "" {
+			add(n.Name, n.Why, "Check its power and its network. Turn on wake-on-LAN in its firmware and system, on Linux with `sudo ethtool -s INTERFACE wol g`")
+			continue
+		}
+		if n.Asleep || n.Condition != cluster.Alive && n.Portable { // it sleeps
 			add(n.Name, stateText(n, time.Now()), "")
 			continue
 		}

@@ -68,7 +68,9 @@ func printModels(w *tabwriter.Writer, m api.Models) {
 			if r.Loaded {
 				at += "*"
 			}
-			if r.Condition == cluster.Dead {
+			if r.Asleep {
+				at += "(asleep)"
+			} else if r.Condition == cluster.Dead {
 				at += "(off)"
 			} else if r.Damaged {
 				at += "(damaged)"

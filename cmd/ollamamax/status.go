@@ -30,10 +30,12 @@ func printSummary(w *tabwriter.Writer, s api.Status) {
 		fmt.Fprintln(w, "This machine is no longer in the cluster.")
 		return
 	}
-	up := 0
+	up, asleep := 0, 0
 	for _, n := range s.Nodes {
 		if n.Condition == cluster.Alive {
 			up++
+		} else if n.Asleep {
+			asleep++
 		}
 	}
 	machines := "1 machine"
@@ -41,12 +43,17 @@ func printSummary(w *tabwriter.Writer, s api.Status) {
 		machines = fmt.Sprintf("%d machines", len(s.Nodes))
 	}
 	fmt.Fprintf(w, "%s, %d up", machines, up)
+	if asleep > 0 {
+		fmt.Fprintf(w, ", %d asleep", asleep)
+	}
 	if slices.ContainsFunc(s.Nodes, func(n *cluster.Node) bool { return n.Name == s.Leader }) { // false while the leader's name is not known yet
 		fmt.Fprintf(w, ", led by %s", s.Leader)
 	}
 	fmt.Fprintln(w)
 	if s.Apart != "" {
 		fmt.Fprintf(w, "This machine answers prompts, but takes no part in changes to the cluster: %s.\n", s.Apart)
+	} else if cluster.VotersToWake(s.Nodes) != nil {
+		fmt.Fprintln(w, "The machines that vote are asleep. A change to the cluster wakes them.")
 	} else if !s.Quorum {
 		fmt.Fprintln(w, "No leader now: prompts are answered; changes to the cluster must wait.")
 	}
@@ -82,6 +89,11 @@ func printNodes(w *tabwriter.Writer, nodes []*cluster.Node) {
 		}
 		if n.Unavailable != "" && n.Condition != cluster.Dead {
 			notes = append(notes, n.Name+": the cluster does not use its engine now: "+n.Unavailable)
+		}
+		if n.NoWake != "" {
+			notes = append(notes, n.Name+": "+n.NoWake)
+		} else if n.Sleep != nil && n.Sleep.StaysAwake != "" && n.Condition != cluster.Dead {
+			notes = append(notes, n.Name+" stays awake: "+n.Sleep.StaysAwake)
 		}
 		disk := "-"
 		if free := leastDisk(n); free > 0 {

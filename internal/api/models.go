@@ -11,6 +11,7 @@ import (
 type Replica struct {
 	Node      string            `json:"node"`      // name
 	Condition cluster.Condition `json:"condition"` // of the node
+	Asleep    bool              `json:"asleep,omitempty"`
 	Digest    string            `json:"digest"`
 	// Weights is set instead of Digest if the engine is a llama-server that got only the weights of a model. It is that model's digest.
 	Weights string `json:"weights,omitempty"`

@@ -275,6 +275,16 @@ type Node struct {
 	LastSeen time.Time `json:"last_seen"` // the zero time means never
 	Boot     uint64    `json:"boot"`      // greater after each start of the node
 
+	// Sleep is nil unless the owner lets the cluster wake the machine.
+	Sleep *Sleep `json:"sleep,omitempty"`
+	// Asleep says that the viewer takes the node's silence for sleep, which is no fault. Its Condition is Dead.
+	Asleep bool `json:"asleep,omitempty"`
+	// NoWake says why the viewer cannot wake the node. A node that has failed to wake is not Asleep any more.
+	NoWake string `json:"no_wake,omitempty"`
+	// LANs are the local networks in which the node can wake others. Unwoken are the nodes that it has failed to wake.
+	LANs    []string `json:"lans,omitempty"`
+	Unwoken []NodeID `json:"unwoken,omitempty"`
+
 	Engine *Engine  `json:"engine"` // nil for a node that is only a gateway
 	Models []Model  `json:"models"`
 	Loaded []Loaded `json:"loaded"`
@@ -313,12 +323,14 @@ func (n *Node) Serves() bool {
 		(n.Engine.Condition == EngineReady || n.Engine.Condition == EngineSilent)
 }
 
-// Unreachable returns a text such as "not reachable since 09:48" for a dead node, or "off since 09:48" if somebody stopped it. The time is in now's time
-// zone.
+// Unreachable returns a text such as "not reachable since 09:48" for a dead node, or "off since 09:48" if somebody stopped it, or
+// "asleep since 09:48". The time is in now's time zone.
 func (n *Node) Unreachable(now time.Time) string {
 	what := "not reachable"
 	if n.Leaving {
 		what = "off"
+	} else if n.Asleep {
+		what = "asleep"
 	}
 	if n.LastSeen.IsZero() {
 		return what

@@ -198,6 +198,9 @@ func (v *View) Away(model string) string {
 			return ""
 		}
 		nodes = append(nodes, r.Node.Name+", "+r.Node.Unreachable(v.At))
+		if r.Node.NoWake != "" {
+			nodes[len(nodes)-1] += " (" + r.Node.NoWake + ")"
+		}
 	}
 	if len(nodes) == 0 {
 		return ""

@@ -34,6 +34,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/schedule"
 	"github.com/ollamamax/ollamamax/internal/schedule/availability"
 	"github.com/ollamamax/ollamamax/internal/telemetry"
+	"github.com/ollamamax/ollamamax/internal/wake"
 )
 
 // Config is the configuration of one node.
@@ -45,6 +46,7 @@ type Config struct {
 	Engine    engine.Config    `yaml:"engine"`
 	Gateway   Gateway          `yaml:"gateway"`
 	Schedule  Schedule         `yaml:"schedule"`
+	Sleep     wake.Config      `yaml:"sleep"`
 	Models    models.Config    `yaml:"models"`
 	Access    Access           `yaml:"access"`
 	Fault     Fault            `yaml:"fault"`
@@ -149,6 +151,7 @@ func Default() Config {
 		Cluster:   Cluster{Voters: 5},
 		Gateway:   Gateway{Config: gateway.Default(), Queue: schedule.DefaultQueue()},
 		Schedule:  Schedule{Config: schedule.Default()},
+		Sleep:     wake.Default(),
 		Models:    models.Default(),
 		Access:    Access{Mode: AccessAuto},
 		Fault:     Fault{Healing: HealingAct},
@@ -281,7 +284,7 @@ func (c Config) Validate() error {
 		add(len(parts) == 5 && parts[3] == "tcp" && parts[4] == port && port != "0" && overlap(host, parts[2]), "p2p.listen and api.listen both have port %s: choose different ports", port)
 	}
 	for _, err := range []error{c.API.TLS.Validate(), c.P2P.Validate(), c.Engine.Validate(), c.Gateway.Validate(), c.Gateway.Queue.Validate(),
-		c.Schedule.Validate(), c.Access.Limits.Validate(), c.Schedule.Availability.Validate(), c.Models.Validate(), c.Telemetry.Validate()} {
+		c.Schedule.Validate(), c.Access.Limits.Validate(), c.Schedule.Availability.Validate(), c.Sleep.Validate(), c.Models.Validate(), c.Telemetry.Validate()} {
 		if several, is := err.(interface{ Unwrap() []error }); is {
 			all = append(all, several.Unwrap()...)
 		} else if err != nil {

@@ -246,6 +246,24 @@ schedule:
     # much. 0 ignores the GPU.
     not_above_gpu_percent: 0
 
+# Takes effect at once.
+sleep:
+
+  # wake lets the cluster wake this machine when it needs one of its models, except in the hours of schedule.availability.not_during. Turn on
+  # wake-on-LAN in the machine's firmware and system. Another member in its local network must be awake. Default false.
+  wake: false
+
+  # wake_timeout is how long this machine may take to wake. after that, prompts get an error, and the machine counts as failed. Default 1m.
+  wake_timeout: 1m0s
+
+  # after puts this machine to sleep when nobody has used it for so long, such as 30m. It needs wake, and Linux with systemd.
+  # Default 0: only the system's own power settings put the machine to sleep.
+  after: 0s
+
+  # command is the program that puts this machine to sleep, with its arguments. The user that runs OllamaMax must be allowed to do that.
+  # Default [systemctl, suspend].
+  command: []
+
 models:
 
   # replicas is how many nodes hold a model that is pulled or created through the cluster, unless the

@@ -58,7 +58,7 @@ func equal(a, b reflect.Value) bool {
 
 // live has the settings and sections that take effect at once. All others need a restart.
 var live = []string{
-	"node.labels", "api.cors", "engine.lend", "engine.memory", "gateway.max_body_bytes", "gateway.resume", "gateway.stall", "gateway.queue", "schedule",
+	"node.labels", "api.cors", "engine.lend", "engine.memory", "gateway.max_body_bytes", "gateway.resume", "gateway.stall", "gateway.queue", "schedule", "sleep",
 	"models.replicas", "models.repair_after", "models.preload", "models.disk_reserve_bytes", "models.check_rate", "models.check_every",
 	"access.limits", "fault", "telemetry.log_level",
 }

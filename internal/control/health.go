@@ -31,13 +31,13 @@ func (c *Control) health(w http.ResponseWriter, _ *http.Request) {
 	h := api.Health{Status: api.Healthy, NodeID: v.Self, Timestamp: c.deps.Now().UTC(), Services: map[string]string{
 		"gateway": api.OK, "engine": api.OK, "scheduler": api.OK, "consensus": api.OK, "p2p": api.OK,
 	}}
-	if !v.Quorum {
+	if !v.Quorum && cluster.VotersToWake(v.Nodes) == nil {
 		h.Services["consensus"] = api.Down
 		h.Status = api.Degraded
 	}
 	others, reached := 0, 0
 	for _, n := range v.Nodes {
-		if n.ID != v.Self {
+		if n.ID != v.Self && !n.Asleep {
 			others++
 			if n.Condition == cluster.Alive {
 				reached++
@@ -73,10 +73,10 @@ func (c *Control) health(w http.ResponseWriter, _ *http.Request) {
 	reply(w, status, h)
 }
 
-// engines counts the engines that take work.
+// engines counts the engines that take work, if need be after their machine is woken.
 func engines(v *cluster.View) (n int) {
 	for _, node := range v.Nodes {
-		if node.Serves() {
+		if node.Serves() || node.Wakeable() && node.Engine != nil && node.State == cluster.Active {
 			n++
 		}
 	}

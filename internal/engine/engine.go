@@ -81,6 +81,7 @@ type Engine struct {
 	created      time.Time
 	answeredAt   atomic.Int64 // last time when the engine sent anything, in nanoseconds since created
 	busy         atomic.Int64 // clients' requests that need a slot
+	served       atomic.Int64 // see Served
 	openRequests atomic.Int64 // all clients' requests
 	ownRequests  atomic.Int64 // the node's, on Own
 	awaited      atomic.Int64 // of busy, those of which the node waits for the next bytes

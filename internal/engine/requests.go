@@ -82,6 +82,7 @@ func (e *Engine) RoundTrip(r *http.Request) (*http.Response, error) {
 		awaits = 0
 	}
 	e.openRequests.Add(1)
+	e.served.Add(1)
 	e.busy.Add(slots)
 	done := sync.OnceFunc(func() { e.busy.Add(-slots); e.openRequests.Add(-1) })
 	e.awaited.Add(awaits)

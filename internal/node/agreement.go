@@ -46,7 +46,7 @@ func (n *Node) openConsensus() error {
 		Position: func(ctx context.Context, id cluster.NodeID) (p cluster.Position, err error) {
 			return p, n.peers.Call(ctx, id, http.MethodGet, positionPath, nil, &p)
 		},
-		Healthy: n.health.Healthy,
+		Healthy: n.awake, Habits: n.habits,
 		Votes: func(id cluster.NodeID) bool {
 			node := n.View().Node(id)
 			return node != nil && (node.Engine != nil || node.Version == "" && node.Role == cluster.Voter) // it may have told nothing since this node started

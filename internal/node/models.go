@@ -142,6 +142,7 @@ func (c clientModels) Pull(ctx context.Context, name string, insecure bool, prog
 	if err := c.n.member(); err != nil {
 		return err
 	}
+	c.n.wakeVoters(ctx)
 	return c.n.models.Pull(ctx, models.Request{Name: name, Insecure: insecure, Here: true}, progress)
 }
 
@@ -182,6 +183,7 @@ func (n *Node) pullModel(ctx context.Context, name string, wish api.Download, pr
 	if len(wish.Labels) > 0 {
 		req.Labels = &wish.Labels
 	}
+	n.wakeVoters(ctx)
 	return n.models.Pull(ctx, req, progress)
 }
 
@@ -198,6 +200,7 @@ func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (le
 	if err := n.member(); err != nil {
 		return nil, err
 	}
+	n.wakeVoters(ctx)
 	place := cluster.Place{Model: name, Replicas: p.Replicas, Also: nodeIDs(p.Also), Labels: p.Labels, Pin: p.Pin, Preload: p.Preload, Split: p.Split, Seen: p.Seen}
 	if p.Nodes != nil {
 		nodes := nodeIDs(*p.Nodes)
@@ -223,6 +226,7 @@ func (n *Node) deleteModel(ctx context.Context, name string) (kept []string, err
 	if err := n.member(); err != nil {
 		return nil, err
 	}
+	n.wakeVoters(ctx)
 	return n.models.Delete(ctx, name)
 }
 

@@ -49,6 +49,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/schedule/availability"
 	"github.com/ollamamax/ollamamax/internal/split"
 	"github.com/ollamamax/ollamamax/internal/view"
+	"github.com/ollamamax/ollamamax/internal/wake"
 )
 
 // Protocols between members.
@@ -93,6 +94,11 @@ type Node struct {
 	signals     *signals.Watch
 	speeds      atomic.Pointer[[]float64] // see keepSpeed
 	unavailable atomic.Pointer[string]    // why the owner keeps the engine from the cluster; nil: nothing does
+
+	// Sleep.
+	waker   *wake.Waker
+	sleeper *wake.Sleeper
+	posts   atomic.Int64 // that clients have sent
 
 	// For clients and operators.
 	listener net.Listener
@@ -152,6 +158,7 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	n.signals = n.newSignals()
 	n.log = slog.New(n.signals.Listen(n.log.Handler()))
 	n.admission, n.health = n.newAdmission(), n.newHealth()
+	n.waker, n.sleeper = n.newWaker(), n.newSleeper()
 	n.view, n.incidents, n.forecasts = n.newView(), n.newIncidents(), n.newForecasts()
 	n.hurried, n.hurry = context.WithCancel(context.WithoutCancel(ctx))
 	if n.cfg.Node.Labels == nil {
@@ -286,6 +293,7 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 		group.Go(func() error { return run(ctx) })
 	}
 	for _, run := range []func(context.Context){
+		n.waker.Run, n.sleeper.Run,
 		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.admission.Run, n.front.Run, n.runSplit,
 		n.bootstrap, n.keepReachingAll, n.keepAvailable, n.keepHeld, n.keepName, n.keepSpeed, n.watchSettings, n.keepCalling,
 	} {

@@ -79,6 +79,7 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	mux.HandleFunc("GET "+positionPath, n.servePosition)
 	mux.HandleFunc("POST "+healPath, n.serveHeal)
 	mux.HandleFunc("POST "+splitPath, n.serveSplit)
+	mux.HandleFunc("POST "+wakePath, n.serveWake)
 	mux.HandleFunc("POST "+transferPath, n.serveTransfer)
 	mux.HandleFunc("GET "+entryPath, n.serveEntry)
 	mux.HandleFunc("GET "+membersPath, n.serveMembers)

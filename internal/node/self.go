@@ -15,7 +15,7 @@ import (
 
 func (n *Node) newView() *view.Builder {
 	return view.New(view.Deps{
-		Log: n.log, Folder: filepath.Join(n.cfg.Node.DataDir, peersFolder), Self: n.self, Load: n.load, Judge: n.health.Judge, Risk: n.risk,
+		Log: n.log, Folder: filepath.Join(n.cfg.Node.DataDir, peersFolder), Self: n.self, Load: n.load, Judge: n.health.Judge, Risk: n.risk, Mark: n.waker.Mark,
 		Agreed: func() (*cluster.State, view.Agreement) {
 			now := n.agreed()
 			return n.state(), view.Agreement{Leader: now.Leader, Term: now.Term, Quorum: now.Quorum, Voters: now.Voters, Apart: now.Apart}
@@ -54,6 +54,7 @@ func (n *Node) self() *cluster.Node {
 	self.Remedies, self.HandsOff = n.worker.Done(), n.now.Load().Fault.Healing == config.HealingOff
 	self.Unavailable = n.worker.Resting()
 	n.describeModels(self)
+	n.describeSleep(self)
 	if out := n.unavailable.Load(); out != nil && *out != "" {
 		self.Unavailable = *out
 	}

@@ -28,7 +28,7 @@ const (
 
 func (n *Node) newSplit() *split.Runner {
 	return split.New(split.Deps{
-		Log: n.log, View: n.View, State: n.state, Plan: n.planSplit, Borrow: n.borrow, Start: n.splitEngine, Spread: n.spreadAsked, Usual: n.engine, Changed: n.touch,
+		Log: n.log, View: n.View, State: n.state, Plan: n.planSplit, Borrow: n.borrow, Start: n.splitEngine, Spread: n.spreadAsked, WakeLenders: n.wakeLenders, Usual: n.engine, Changed: n.touch,
 	})
 }
 

@@ -53,11 +53,12 @@ func (s *Scheduler) sendNext(round *round) bool {
 			break
 		}
 		offers, later := s.offers(round, w.r, w.tried)
-		if len(offers) == 0 && !later {
+		if waking := s.wakeFor(round, w.r, w.since, offers); len(offers) == 0 && !later && !waking {
 			if w.nobodySince.IsZero() {
 				w.nobodySince = round.now
 			}
-			if round.now.Sub(w.nobodySince) >= noNodePatience {
+			unwoken := len(round.sleepers) > 0 && round.sleepers[0].Node.NoWake != "" && len(round.sleepers) == len(round.view.Replicas(w.r.Key()))
+			if unwoken || round.now.Sub(w.nobodySince) >= noNodePatience {
 				s.queue.drop(w)
 				w.granted <- grant{err: cluster.ErrNobody}
 				return true

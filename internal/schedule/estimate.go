@@ -21,6 +21,7 @@ type round struct {
 	variants    map[string]int      // number of variants of each model that waiting requests need
 	able        []offer             // for the last request: the nodes that can serve it
 	notLoadable []offer             // for the last request: the nodes that may not load its model now
+	sleepers    []cluster.Replica   // for the last request: on silent nodes that could serve it if they woke
 	recheckIn   time.Duration       // time until the next round, if nothing happens before
 }
 
@@ -65,6 +66,7 @@ func (o *offer) total() float64 {
 func (s *Scheduler) offers(round *round, r *cluster.Request, tried []cluster.NodeID) (_ []offer, later bool) {
 	v, all := round.view, s.offerBuffer[:0]
 	defer func() { s.offerBuffer = all[:0] }()
+	round.sleepers = round.sleepers[:0]
 	replicas := v.Replicas(r.Key())
 	if cloud := cluster.CloudModel(r.Key()); len(replicas) == 0 || cloud {
 		if n := engineFor(v, r, tried, cloud); n != nil {
@@ -86,6 +88,9 @@ func (s *Scheduler) offers(round *round, r *cluster.Request, tried []cluster.Nod
 			all = append(all, o)
 		case notServing:
 			later = later || servesSoon(replica.Node)
+			if n := replica.Node; n.Sleep != nil && n.Condition == cluster.Dead && n.State == cluster.Active {
+				round.sleepers = append(round.sleepers, replica)
+			}
 		}
 	}
 	fit := bestRank(all)

@@ -101,6 +101,8 @@ func whyNone(round *round, r *cluster.Request, offers []offer) string {
 // whyNotServing returns the reason for Node.Serves being false.
 func whyNotServing(n *cluster.Node) string {
 	switch {
+	case n.Wakeable() && n.State == cluster.Active:
+		return n.Unreachable(time.Now()) + "; a prompt that needs it wakes it"
 	case n.Condition == cluster.Dead:
 		return n.Unreachable(time.Now())
 	case n.Unavailable != "":

@@ -7,6 +7,7 @@
 //   - dispatch.go: a request waits for a fast node if that is quicker than a free slow one.
 //   - memory.go: a model stays loaded unless another one saves more time.
 //   - speeds.go, slots.go, promptcache.go: the measurements come from earlier answers.
+//   - wake.go: a sleeping node is woken if no other one has the model, or if it would be much quicker.
 //   - queue.go: the queue is fair between callers.
 //   - admit.go: each node can refuse requests of other gateways while its own engine is busy.
 //
@@ -82,6 +83,8 @@ type Deps struct {
 	Busy func() int
 	// Freed tells the other nodes that this node's engine has a free slot. It must not block. It may be nil.
 	Freed func()
+	// Wake begins to wake a node, if its owner allows that. It must not block. It is only called for nodes with cluster.Node.Sleep.
+	Wake func(*cluster.Node)
 }
 
 // Scheduler chooses nodes and keeps the queue. It is safe for concurrent use.
@@ -187,12 +190,13 @@ func (s *Scheduler) acquireOrQueue(r *cluster.Request, tried []cluster.NodeID) (
 	defer s.mu.Unlock()
 	now := time.Now()
 	round, offers, later := s.evaluate(r, tried, now)
+	waking := s.wakeFor(round, r, now, offers)
 	if len(s.queue.waiters) == 0 || !r.Infers || r.Loads || r.Urgent {
 		if o := s.choose(round, r, now, offers); o != nil {
 			return s.newLease(round, o, r), nil, nil
 		}
 	}
-	if !later && len(offers) == 0 || !r.Infers || r.Urgent {
+	if !waking && (!later && len(offers) == 0 || !r.Infers) || r.Urgent {
 		return nil, nil, cluster.ErrNobody
 	}
 	w := &waiter{r: r, tried: tried, kind: kindOf(r, tried), since: now, granted: make(chan grant, 1)}
@@ -229,6 +233,9 @@ func (s *Scheduler) Try(r *cluster.Request, tried []cluster.NodeID) *cluster.Lea
 	defer s.mu.Unlock()
 	now := time.Now()
 	round, offers, _ := s.evaluate(r, tried, now)
+	if r.Urgent && len(offers) == 0 { // for the next try
+		s.wakeFor(round, r, now, nil)
+	}
 	if o := s.choose(round, r, now, offers); o != nil {
 		return s.newLease(round, o, r)
 	}
@@ -278,6 +285,7 @@ func (s *Scheduler) Heard(id cluster.NodeID, busy int, slots string) {
 func (s *Scheduler) Notify() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.wakeAwaited()
 	s.dispatch(time.Now())
 }
 

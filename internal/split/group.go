@@ -286,11 +286,16 @@ func (g *group) roundTrip(r *http.Request, usual http.RoundTripper) (*http.Respo
 		}
 		return refusal(r, why), nil
 	}
+	var woken time.Time // the lenders, for this request
 	for {
 		now, changed := g.state()
 		switch {
+		case now.err != nil && now.at.Before(woken) && g.ctx.Err() == nil: // wait for a plan with them
 		case now.err != nil && (time.Since(now.at) <= failureFresh || g.ctx.Err() != nil):
-			return refuse(now.err.Error())
+			if !woken.IsZero() || g.ctx.Err() != nil || g.deps.WakeLenders == nil || !g.deps.WakeLenders(r.Context()) {
+				return refuse(now.err.Error())
+			}
+			woken = time.Now()
 		case now.engine != nil && now.loaded && answers(now.engine):
 			if err := keepPlan(r, now.window); err != nil {
 				return nil, err

@@ -38,6 +38,8 @@ type Deps struct {
 	// variables for it, and needs the name of this machine's graphics card, or "", and the card's free bytes. The Engine uses Answered and Elsewhere of
 	// observers. Its Run starts it.
 	Start func(ctx context.Context, folder, loans string, environment func(card string, free int64) map[string]string, observers engine.Deps) (Engine, error)
+	// WakeLenders wakes the lenders that sleep, and waits for them. It returns false if there are none. It may be nil.
+	WakeLenders func(context.Context) bool
 	// Spread makes this node the lead of a model that a client asks for and that fits nowhere whole, if there is a good plan.
 	Spread func(ctx context.Context, model string)
 	// Usual carries the requests for all other models.

@@ -51,7 +51,7 @@ func (b *Builder) Told(id cluster.NodeID, boot, version uint64, data []byte) (to
 	if boot < p.told.Boot || boot == p.told.Boot && version <= p.version {
 		return told, false
 	}
-	if boot != p.told.Boot || !sameModels(p.told.Models, told.Models) {
+	if boot != p.told.Boot || !sameModels(p.told.Models, told.Models) || (told.Sleep == nil) != (p.told.Sleep == nil) {
 		b.save(id)
 	}
 	p.told, p.version = told, version
@@ -84,7 +84,7 @@ func (b *Builder) describePeer(m cluster.Member) *cluster.Node {
 	p := b.peer(m.ID)
 	node, leaving := p.told, p.load.Leaving
 	if node.Boot == 0 && node.ID != "" { // told before this node started
-		leaving = condition == cluster.Dead // the node may have said goodbye while this one was away itself
+		leaving = condition == cluster.Dead && node.Sleep == nil // the node may have said goodbye while this one was away itself
 		if lastSeen.IsZero() {
 			lastSeen = p.lastSeen
 		}

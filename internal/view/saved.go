@@ -78,6 +78,9 @@ func (b *Builder) write(id cluster.NodeID, stopping bool) error {
 	var last saved
 	if p := b.peers[id]; p != nil {
 		last.Node = p.told
+		if p.load.Leaving {
+			last.Node.Sleep = nil // it is off, also after a restart of this node
+		}
 	}
 	b.mu.Unlock()
 	if last.Node.Boot == 0 {

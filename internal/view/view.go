@@ -53,6 +53,8 @@ type Deps struct {
 	Judge func(cluster.NodeID) (condition cluster.Condition, why string, lastHeard time.Time)
 	// Risk estimates how likely a node is to fail soon, from 0 to 1.
 	Risk func(*cluster.Node) float64
+	// Mark decides which of the nodes sleep. The first node is this one. It may be nil.
+	Mark func([]*cluster.Node)
 	// Published is called after each new View. With newEntry the other nodes have to hear of a change.
 	Published func(newEntry bool)
 }
@@ -140,6 +142,8 @@ func (b *Builder) Publish() {
 		case node.Condition != cluster.Dead:
 			b.deps.Log.Info("node changed", "peer", node.Name, "condition", node.Condition, "why", node.Why)
 			continue
+		case node.Asleep:
+			b.deps.Log.Info("node is asleep", "peer", node.Name)
 		case node.Leaving:
 			b.deps.Log.Info("node was stopped", "peer", node.Name)
 		default:
@@ -163,6 +167,9 @@ func (b *Builder) publish() (before, now *cluster.View, newEntry bool) {
 				nodes = append(nodes, b.describePeer(m))
 			}
 		}
+	}
+	if b.deps.Mark != nil {
+		b.deps.Mark(nodes)
 	}
 	self.PeerAddrs = map[cluster.NodeID][]string{}
 	for _, node := range nodes[1:] {

@@ -23,7 +23,7 @@ const (
 )
 
 // away returns a finding for each machine that has died, and one for all machines that cannot be reached because of the network. A machine
-// is not missed if somebody stopped it, or if it has a battery: it sleeps or is on the road.
+// is not missed if somebody stopped it, if it is asleep, or if it has a battery: then it may be on the road.
 func (f Facts) away() (found []*finding) {
 	var gone, apart []*cluster.Node
 	others := 0 // that are still there
@@ -95,7 +95,7 @@ func (f Facts) missed(n *cluster.Node) bool {
 	if !saidGoodbye && n.Condition != cluster.Alive && (f.inPartition(n) || f.Open[incidentID(cluster.NodeDead, string(n.ID))] != nil) {
 		return true
 	}
-	return n.Condition == cluster.Dead && !n.Leaving && !n.Portable
+	return n.Lost() && !n.Leaving && !n.Portable
 }
 
 // inPartition reports whether the machine is a part of the partition that is open now.

@@ -16,17 +16,22 @@ func (f Facts) quorum(away []*finding) []*finding {
 	if v.SelfNode().State == cluster.Removed {
 		return nil
 	}
-	here, off := 0, []*cluster.Node{}
+	here, asleep, off := 0, 0, []*cluster.Node{}
 	for _, n := range v.Nodes {
 		if n.Role == cluster.Voter && n.Condition != cluster.Dead {
 			here++
 		} else if n.Role == cluster.Voter {
 			off = append(off, n)
+			if n.Asleep {
+				asleep++
+			}
 		}
 	}
 	risk, majority := newFinding(cluster.QuorumAtRisk, "", nil), v.Voters/2+1
 	risk.after = time.Minute // an election takes seconds
 	switch {
+	case here < majority && here+asleep >= majority:
+		return nil // a change wakes them
 	case !v.Quorum:
 		risk.evidence = []string{"the cluster cannot agree on changes now"}
 		if here < majority {

@@ -25,7 +25,7 @@ export function chat() { chatChanged(); return [h('h1', { class: 'hide' }, 'Chat
 
 // chatChanged updates the chat after new data: the list of models, and marks where another machine continued.
 export function chatChanged() {
-  const names = now.models.filter(m => m.replicas.some(r => r.condition !== 'dead')).map(m => tag(m.name));
+  const names = now.models.filter(m => m.replicas.some(r => r.condition !== 'dead' || r.asleep)).map(m => tag(m.name));
   if (!names.length) input.placeholder = 'There is no model yet: get one under Models';
   else input.placeholder = 'Ask something';
   chosen ||= tag(now.nodes.nodes.flatMap(n => n.loaded || [])[0]?.name || names[0] || '');

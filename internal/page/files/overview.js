@@ -18,7 +18,8 @@ export const who = r => { const [user, rest] = r.caller.includes(' at ') ? r.cal
 // how describes the state of a machine with a sign and a few words.
 export function how(n) {
   if (n.state === 'removed') return ['rest', 'Not in the cluster'];
-  if (dead(n)) return n.leaving ? ['rest', 'Off'] : n.portable ? ['rest', 'Away'] : ['down', 'Not answering'];
+  if (n.asleep) return ['rest', 'Asleep'];
+  if (dead(n)) return n.leaving ? ['rest', 'Off'] : n.portable ? ['rest', 'Away'] : ['down', n.no_wake ? 'Did not wake' : 'Not answering'];
   if (n.condition === 'suspect') return ['look', 'Silent for a moment'];
   if (n.leaving) return ['rest', 'Stopping'];
   if (n.state !== 'active') return ['rest', 'Paused'];
@@ -108,20 +109,20 @@ function speedNow() {
 }
 
 export function overview() {
-  const all = nodes(), mine = self(), gone = all.filter(n => dead(n) && !n.leaving && !n.portable), parts = [], link = n => h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, n.name);
+  const all = nodes(), mine = self(), gone = all.filter(n => dead(n) && !n.asleep && !n.leaving && !n.portable), parts = [], link = n => h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, n.name);
   if (now.lost) parts.push(h('p', { class: 'banner', role: 'alert' }, sign('look'), h('span', {}, h('b', {}, 'No machine answers this page.'), ' What you see is from ', when(now.at), '. It tries again every second.')));
-  const engines = all.filter(n => !dead(n) && n.engine && ['ready', 'silent', 'starting'].includes(n.engine.condition));
+  const engines = all.filter(n => (!dead(n) || n.asleep) && n.engine && ['ready', 'silent', 'starting'].includes(n.engine.condition));
   if (!engines.length && mine?.state !== 'removed') return [...parts, noEngine(mine)];
   if (mine?.state === 'removed') parts.push(verdict('look', `${mine.name} is no longer in a cluster.`, 'It answers with its own models only.'));
   else if (now.nodes.apart) parts.push(verdict('look', `${mine.name} answers, but takes no part in changes.`, now.nodes.apart + '.', true));
-  else if (all.length > 1 && all.every(n => dead(n) && !ended(n) || n.id === mine?.id)) {
+  else if (all.length > 1 && all.every(n => dead(n) && !n.asleep && !ended(n) || n.id === mine?.id)) {
     parts.push(gone.length ? verdict('down', `${mine.name} has lost the other machines.`, 'It works alone for now.') : verdict('look', `${mine.name} works alone.`, 'The other machines are off.'),
       h('p', { class: 'advice' }, 'It still answers with its own models. ', !now.nodes.quorum && 'New machines and other changes must wait. ', gone.length > 0 && 'Check its network cable or Wi-Fi, and the power of the other machines.'));
   }
   else if (gone.length) parts.push(verdict('down', `${all.length - gone.length} of ${all.length} machines ${all.length - gone.length === 1 ? 'is' : 'are'} fine.`, [link(gone[0]), ' stopped answering ', gone[0].last_seen > '1' ? when(gone[0].last_seen) : '', gone.length > 1 ? `, and ${gone.length - 1} more.` : '.'], true),
     h('p', { class: 'advice' }, 'Other machines continued its answers, if they have the models. ', ended(gone[0]) ? 'OllamaMax has ended there, but the machine is on: start OllamaMax again. ' : 'Check its power and its network. ', may('administrator') && ['If it is gone for good, ', h('a', { href: '#/nodes/' + encodeURIComponent(gone[0].name) }, 'remove it'), '.']));
   else if (troubles().length) parts.push(verdict(kind(troubles()[0]), troubles()[0].what + '.', troubles().length > 1 && h('a', { href: '#/faults' }, `And ${troubles().length - 1} more.`)), steps(troubles()[0]));
-  else if (!now.nodes.quorum) parts.push(verdict('look', 'Changes wait until more machines are back.', 'Questions are answered.'));
+  else if (!now.nodes.quorum && !all.some(n => n.asleep && !n.no_wake && n.role === 'voter')) parts.push(verdict('look', 'Changes wait until more machines are back.', 'Questions are answered.'));
   else if (!now.models.some(m => m.replicas.length)) parts.push(verdict('fine', `${mine.name} is ready.`, 'It has no models yet.'), h('p', { class: 'advice' }, h('a', { href: '#/models' }, 'Get one'), ' to begin with. Others can follow any time.'));
   else parts.push(verdict('fine', 'Everything is fine.', `${all.length === 1 ? 'One machine' : all.length + ' machines'}, ${now.models.length === 1 ? 'one model' : now.models.length + ' models'}, nothing waits for you.`));
   return [...parts, looking(), shelf(), h('div', { class: 'two' }, nowList(), speedNow())];

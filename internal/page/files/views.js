@@ -72,7 +72,7 @@ function cell(m, n) {
   const r = m.replicas.find(r => r.node === n.name), t = coming(m, n);
   if (t && !r) { const share = t.size ? t.have / t.size : 0; return h('span', { class: 'cell part' }, h('i', {}, h('i', { css: { width: share * 100 + '%' } })), h('span', { class: 'num' }, `${Math.round(share * 100)} %`)); }
   if (!r) return h('span', { class: 'cell none' }, h('i', {}), h('span', { class: 'hide' }, 'not here'));
-  const v = dead(n) ? 'gone' : r.damaged ? 'bad' : answersOn(n.name, m.name).length ? 'busy' : r.loaded ? 'mem' : 'disk';
+  const v = n.asleep ? 'disk' : dead(n) ? 'gone' : r.damaged ? 'bad' : answersOn(n.name, m.name).length ? 'busy' : r.loaded ? 'mem' : 'disk';
   return h('span', { class: 'cell ' + v }, h('i', {}), kinds[v]);
 }
 const model = name => '/api/v1/models/' + encodeURIComponent(name);
@@ -92,7 +92,7 @@ async function get(event) {
 }
 
 export function models() {
-  const all = nodes(), copies = m => m.replicas.filter(r => r.condition !== 'dead').length, want = m => m.wanted ? (m.wanted.replicas === 'all' ? all.length : m.wanted.replicas) : 0;
+  const all = nodes(), copies = m => m.replicas.filter(r => r.condition !== 'dead' || r.asleep).length, want = m => m.wanted ? (m.wanted.replicas === 'all' ? all.length : m.wanted.replicas) : 0;
   const fetching = now.transfers.filter(t => !now.models.some(m => tag(m.name) === tag(t.model))).map(t => ({ name: t.model, replicas: [], wanted: null }));
   const list = [...now.models, ...fetching.filter((m, i) => fetching.findIndex(x => x.name === m.name) === i)];
   return [
@@ -103,7 +103,7 @@ export function models() {
       h('button', { class: 'main' }, 'Get it')),
     h('p', { class: 'legend', 'aria-hidden': 'true' }, ['busy', 'mem', 'disk', 'gone'].map(k => h('span', { class: 'cell ' + k }, h('i', {}), kinds[k]))),
     list.length === 0 ? h('p', { class: 'dim' }, 'There are no models yet.') :
-    table(all.length > 6 ? 'matrix many' : 'matrix', [['Model'], ['Size', 'num opt'], ...all.length > most ? [['Where']] : all.map(n => [h('span', {}, n.name, h('small', { class: 'num' }, dead(n) ? 'not answering' : disk(n) < Infinity && gb(disk(n)) + ' free')), n.condition]), ['Copies', 'num'], ['Actions', 'mute']],
+    table(all.length > 6 ? 'matrix many' : 'matrix', [['Model'], ['Size', 'num opt'], ...all.length > most ? [['Where']] : all.map(n => [h('span', {}, n.name, h('small', { class: 'num' }, n.asleep ? 'asleep' : dead(n) ? 'not answering' : disk(n) < Infinity && gb(disk(n)) + ' free')), n.asleep ? '' : n.condition]), ['Copies', 'num'], ['Actions', 'mute']],
       list.map(m => h('tr', { 'data-key': m.name }, h('th', { scope: 'row' }, tag(m.name), m.conflict && h('small', {}, 'differs between machines'), m.replicas.map(r => r.spread && h('small', {}, r.spread))), h('td', { class: 'num dim opt' }, m.replicas.length > 0 && gb(Math.max(...m.replicas.map(r => r.size)))),
         all.length > most ? h('td', {}, m.replicas.map((r, i) => [i > 0 && ', ', h('a', { href: '#/nodes/' + encodeURIComponent(r.node) }, r.node)])) :
         all.map(n => h('td', {}, may('operator') && !m.replicas.some(r => r.node === n.name) && !coming(m, n) && !dead(n) && n.engine && m.replicas.length > 0 ? h('button', { type: 'button', class: 'plain', onclick: () => keep(m, n) }, h('span', { class: 'hide' }, `Keep ${tag(m.name)} on ${n.name} too: `), cell(m, n)) : cell(m, n))),

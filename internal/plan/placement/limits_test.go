@@ -96,6 +96,7 @@ func TestReplicasOfAnUnreachableNodeCountForAWhile(t *testing.T) {
 		{"dead for a moment", node("b", with(right), away(2*time.Second)), 0, nil, 48 * time.Hour},
 		{"dead for nearly ten minutes", node("b", with(right), away(10*time.Minute-time.Second)), 0, nil, 48 * time.Hour},
 		{"dead for ten minutes", node("b", with(right), away(10*time.Minute)), 0, copied, 48 * time.Hour},
+		{"asleep since yesterday", node("b", with(right), away(40*time.Hour), func(n *cluster.Node) { n.Asleep = true }), 0, nil, 48 * time.Hour},
 		{"it is being stopped", node("b", with(right), leaving), 0, nil, 48 * time.Hour},
 		{"it was stopped this evening", node("b", with(right), leaving, away(12*time.Hour)), 0, nil, 48 * time.Hour},
 		{"it was stopped yesterday", node("b", with(right), leaving, away(24*time.Hour)), 0, copied, 48 * time.Hour},

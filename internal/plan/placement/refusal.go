@@ -34,6 +34,8 @@ func (p *planner) refusal(key string, w cluster.Wanted, c *candidate) string {
 	switch {
 	case n.Condition == cluster.Dead && c.holding == holdsModel && !p.goneTooLong(n):
 		return "" // its replica still counts
+	case n.Asleep:
+		return "is asleep"
 	case n.Condition == cluster.Dead:
 		return "is not reachable"
 	case !inService(n):

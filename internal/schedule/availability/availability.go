@@ -86,13 +86,11 @@ const gpuLooks = 2
 // Look returns the reason why the cluster may not use the engine now, or "". engineBusy says that the node's own engine
 // is working, and so may be the cause of a busy GPU.
 func (w *Watch) Look(ctx context.Context, now time.Time, engineBusy bool) string {
-	for _, h := range w.hours {
-		if h.contains(now) {
-			return "not during " + h.text
-		}
+	if why := w.during(now); why != "" {
+		return why
 	}
 	if w.cfg.NotOnBattery && w.onBattery(ctx) {
-		return "on battery"
+		return unplugged
 	}
 	if w.cfg.NotAboveGPUPercent == 0 {
 		return ""
@@ -113,6 +111,25 @@ func (w *Watch) Look(ctx context.Context, now time.Time, engineBusy bool) string
 	}
 	if w.gpuBusy {
 		return "GPU is busy with something else"
+	}
+	return ""
+}
+
+const unplugged = "on battery"
+
+// Asleep is Look for another machine, which sleeps. last is that machine's last reason, and now is in its time zone.
+func Asleep(last string, notDuring []string, now time.Time) string {
+	if last == unplugged {
+		return last
+	}
+	return New(Config{NotDuring: notDuring}, Machine{}).during(now)
+}
+
+func (w *Watch) during(now time.Time) string {
+	for _, h := range w.hours {
+		if h.contains(now) {
+			return "not during " + h.text
+		}
 	}
 	return ""
 }

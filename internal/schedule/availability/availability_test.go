@@ -123,3 +123,16 @@ func TestAGPUBusyWithAnotherProgramMakesTheEngineUnavailable(t *testing.T) {
 		t.Errorf("a machine without a GPU: %q", why)
 	}
 }
+
+func TestTheOwnersHoursBeginAndEndWhileTheMachineSleeps(t *testing.T) {
+	night := []string{"22:00-06:00"}
+	for _, tc := range []struct {
+		last string
+		hour int
+		want string
+	}{{"", 23, "not during 22:00-06:00"}, {"not during 22:00-06:00", 7, ""}, {"on battery", 7, "on battery"}} {
+		if got := Asleep(tc.last, night, time.Date(2026, 1, 1, tc.hour, 0, 0, 0, time.UTC)); got != tc.want {
+			t.Errorf("%+v: got %q", tc, got)
+		}
+	}
+}

@@ -1,0 +1,41 @@
+package engine
+
+import (
+	"context"
+	"os"
+	"slices"
+	"strconv"
+
+	"github.com/shirou/gopsutil/v4/net"
+)
+
+// Served returns how many requests of clients the node has given to the engine.
+func (e *Engine) Served() int64 { return e.served.Load() }
+
+// UsedDirectly reports whether another program than this node is connected to the engine.
+func (e *Engine) UsedDirectly(ctx context.Context) (bool, error) {
+	first, err := e.otherClients(ctx)
+	if len(first) == 0 {
+		return false, err
+	}
+	second, err := e.otherClients(ctx) // a connection that this node opens during a look seems to have no owner
+	return slices.ContainsFunc(first, func(port uint32) bool { return slices.Contains(second, port) }), err
+}
+
+// otherClients returns the ports from which other programs are connected to the engine.
+func (e *Engine) otherClients(ctx context.Context) (ports []uint32, err error) {
+	base := e.base.Load()
+	if base == nil {
+		return nil, nil
+	}
+	all, err := net.ConnectionsWithoutUidsWithContext(ctx, "tcp")
+	own := map[uint32]bool{}
+	for _, c := range all {
+		if int(c.Pid) == os.Getpid() {
+			own[c.Laddr.Port] = true
+		} else if c.Status == "ESTABLISHED" && strconv.Itoa(int(c.Laddr.Port)) == base.Port() {
+			ports = append(ports, c.Raddr.Port)
+		}
+	}
+	return slices.DeleteFunc(ports, func(port uint32) bool { return own[port] }), err
+}

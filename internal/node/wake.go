@@ -1,0 +1,159 @@
+package node
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/fault/health"
+	"github.com/ollamamax/ollamamax/internal/peercall"
+	"github.com/ollamamax/ollamamax/internal/schedule/availability"
+	"github.com/ollamamax/ollamamax/internal/wake"
+)
+
+const wakePath = "/internal/wake" // POST {"node"}: send the magic packet for a neighbour
+
+func (n *Node) newWaker() *wake.Waker {
+	return wake.NewWaker(wake.WakerDeps{
+		Log: n.log, View: n.View, Changed: n.touch,
+		Refuses: func(node *cluster.Node) bool { return node.Why == health.ErrRefused.Error() },
+		Kept: func(node *cluster.Node) string {
+			return availability.Asleep(node.Unavailable, node.Sleep.NotDuring, time.Now().In(time.FixedZone("", node.Sleep.UTCOffset)))
+		},
+		Send: func(ctx context.Context, by, sleeper cluster.NodeID) error {
+			if by == n.id {
+				return n.sendWake(sleeper)
+			}
+			return n.peers.Call(ctx, by, http.MethodPost, wakePath, api.NodeName{Node: string(sleeper)}, &struct{}{})
+		},
+	})
+}
+
+func (n *Node) serveWake(w http.ResponseWriter, r *http.Request) {
+	var sleeper api.NodeName
+	if peercall.Read(w, r, peercall.Small, &sleeper) {
+		peercall.Answer(w, struct{}{}, n.sendWake(cluster.NodeID(sleeper.Node)))
+	}
+}
+
+// sendWake sends the magic packet for a member. The permission and the addresses come from that member, never from the node that asks.
+func (n *Node) sendWake(id cluster.NodeID) error {
+	node := n.View().Node(id)
+	if node == nil || node.Sleep == nil || node.Unavailable != "" {
+		return cluster.Explained(cluster.ErrNotAllowed, "its owner does not let the cluster wake it now")
+	}
+	return wake.Send(node.Sleep.Cards)
+}
+
+func (n *Node) newSleeper() *wake.Sleeper {
+	return wake.NewSleeper(wake.SleeperDeps{
+		Log: n.log, View: n.View, Changed: n.touch, Config: func() wake.Config { return n.now.Load().Sleep },
+		Worked: n.watchWork(), Cards: wake.Cards, Suspend: wake.Suspend, HoldAwake: wake.HoldAwake,
+		InUse: func(ctx context.Context) string {
+			if used, err := n.engine.UsedDirectly(ctx); err != nil {
+				return "it cannot tell whether a program uses its engine: " + err.Error()
+			} else if used {
+				return "a program is connected to its engine"
+			}
+			return wake.InUse(ctx)
+		},
+	})
+}
+
+// watchWork returns a function that reports whether this node or its engine works, or has done so since the last call.
+func (n *Node) watchWork() func() bool {
+	var count int64
+	var loaded []cluster.Loaded
+	return func() bool {
+		countBefore, loadedBefore := count, loaded
+		count, loaded = n.engine.Served()+n.posts.Load(), n.engine.Status().Loaded
+		renewed := slices.ContainsFunc(loaded, func(l cluster.Loaded) bool { // each answer changes the time, also one that went past this node
+			return !slices.ContainsFunc(loadedBefore, func(b cluster.Loaded) bool { return b.Name == l.Name && b.ExpiresAt.Equal(l.ExpiresAt) })
+		})
+		return count != countBefore || renewed || !n.engine.Idle() || n.engine.Working() || len(n.front.Requests(false)) > 0 ||
+			!n.split.Idle() || len(n.split.Loaded()) > 0 || !n.lender.Idle() || copies(n.View()) || n.stopping.Load()
+	}
+}
+
+// copies reports whether this node fetches a model, or has one that another node fetches.
+func copies(v *cluster.View) bool {
+	self := v.SelfNode()
+	holds := func(f cluster.Fetch) bool {
+		return slices.ContainsFunc(self.Models, func(m cluster.Model) bool { return m.Of() == f.Digest })
+	}
+	return len(self.Fetches) > 0 || slices.ContainsFunc(v.Nodes, func(o *cluster.Node) bool {
+		return o.Condition != cluster.Dead && slices.ContainsFunc(o.Fetches, holds)
+	})
+}
+
+// describeSleep adds to the description of this machine whether, when and how it may be woken.
+func (n *Node) describeSleep(self *cluster.Node) {
+	if n.sleeper.Describe(self); self.Sleep != nil {
+		self.Sleep.NotDuring = n.now.Load().Schedule.Availability.NotDuring
+		_, self.Sleep.UTCOffset = time.Now().Zone()
+	}
+}
+
+// habits tells whether a member may sleep, or is known to stay on. A laptop does neither.
+func (n *Node) habits(id cluster.NodeID) (sleeps, staysOn bool) {
+	node := n.View().Node(id)
+	if node == nil {
+		return false, false
+	}
+	return node.Sleep != nil, node.Sleep == nil && node.Engine != nil && !node.Portable
+}
+
+// awake reports whether a member is healthy, and has not announced its sleep.
+func (n *Node) awake(id cluster.NodeID) bool {
+	node := n.View().Node(id)
+	return n.health.Healthy(id) && (node == nil || !node.Asleep)
+}
+
+// wakeVoters wakes the sleeping voters if the others are no majority, and waits for a leader. Only a person's change is worth that.
+func (n *Node) wakeVoters(ctx context.Context) {
+	var woken time.Time
+	n.wakeUntil(ctx, func(v *cluster.View) bool {
+		sleepers := cluster.VotersToWake(v.Nodes)
+		for _, node := range sleepers {
+			n.waker.Wake(node)
+			woken = time.Now()
+		}
+		return sleepers == nil && (v.Quorum || time.Since(woken) > transferTimeout)
+	})
+}
+
+// wakeLenders wakes the members that lend memory, and waits until each is awake or has failed to wake. It returns false if none slept.
+func (n *Node) wakeLenders(ctx context.Context) bool {
+	sleepers, slept := slices.Clone(n.View().Nodes), false
+	n.wakeUntil(ctx, func(v *cluster.View) bool {
+		sleepers = slices.DeleteFunc(sleepers, func(was *cluster.Node) bool {
+			node := v.Node(was.ID)
+			return node == nil || !node.Wakeable() || node.Lends == nil || node.State != cluster.Active
+		})
+		for _, node := range sleepers {
+			n.waker.Wake(node)
+			slept = true
+		}
+		return len(sleepers) == 0
+	})
+	return slept
+}
+
+// wakeUntil calls wake with ever newer Views until it returns true, or ctx ends.
+func (n *Node) wakeUntil(ctx context.Context, wake func(*cluster.View) (done bool)) {
+	for ctx.Err() == nil && !wake(n.View()) {
+		select {
+		case <-ctx.Done():
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+}
+
+// applyForPerson is apply, and wakes the voters that it needs.
+func (n *Node) applyForPerson(ctx context.Context, c cluster.Command) error {
+	n.wakeVoters(ctx)
+	return n.apply(ctx, c)
+}

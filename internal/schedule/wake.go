@@ -1,0 +1,68 @@
+package schedule
+
+import (
+	"cmp"
+	"math"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const (
+	guessWake = 15.0 // seconds until a machine that slept answers
+	// wakeGain is how many times as long an answer must take without a sleeping machine. Waking costs power, and the estimates are rough.
+	wakeGain = 1.5
+)
+
+// wakeFor wakes one of round.sleepers if there are no offers, or if it would complete the answer much sooner. It returns whether a machine is being woken.
+// The request is not bound to that machine: it takes the first good slot.
+func (s *Scheduler) wakeFor(round *round, r *cluster.Request, since time.Time, offers []offer) bool {
+	nobody := len(offers) == 0 && (!r.Infers || len(round.notLoadable) == 0)
+	needsModel := r.Loads || r.Path == "/api/show" // `ollama run` begins with these two
+	if len(round.sleepers) == 0 || !r.Infers && !(nobody && needsModel) {
+		return false
+	}
+	typical, _ := typicalSpeeds(offers)
+	var best *cluster.Node
+	soonest := math.Inf(1)
+	for _, replica := range round.sleepers {
+		if !replica.Node.Wakeable() {
+			if nobody {
+				s.deps.Wake(replica.Node) // it may work this time, but nobody waits for that
+			}
+		} else if takes := s.afterWaking(replica, r, typical); takes < soonest {
+			best, soonest = replica.Node, takes
+		}
+	}
+	worth := func(seconds float64) bool { return seconds > wakeGain*soonest }
+	sooner := len(offers) > 0
+	for i := range offers {
+		sooner = sooner && offers[i].pair.gap > 0 && worth(offers[i].total()-offers[i].penalty) // a guess wakes nobody
+	}
+	if best == nil || !nobody && !sooner && !worth(round.now.Sub(since).Seconds()) {
+		return false
+	}
+	s.deps.Wake(best)
+	return true
+}
+
+// afterWaking estimates the seconds until a sleeping node would have completed the answer.
+func (s *Scheduler) afterWaking(replica cluster.Replica, r *cluster.Request, typical speeds) float64 {
+	p, m := s.nodeState(replica.Node.ID).pair(r.Key()), s.model(r.Key())
+	tokens := cmp.Or(m.answerTokens, guessOutput)
+	if r.MaxTokens > 0 {
+		tokens = min(tokens, float64(r.MaxTokens))
+	}
+	load := cmp.Or(p.loadTime, typical.load, guessLoad+float64(replica.Model.Size)*cmp.Or(s.loadPerByte, guessPerByte))
+	prefill := float64(r.PromptBytes) / cmp.Or(m.bytesPerToken, guessBytes) * cmp.Or(p.prefill, typical.prefill)
+	return guessWake + load + prefill + tokens*cmp.Or(p.gap, typical.gap)
+}
+
+// wakeAwaited wakes the nodes that have fallen asleep with a request that no other node has taken over.
+func (s *Scheduler) wakeAwaited() {
+	for _, n := range s.deps.View().Nodes {
+		if n.Wakeable() && len(s.nodeState(n.ID).running) > 0 {
+			s.deps.Wake(n)
+		}
+	}
+}

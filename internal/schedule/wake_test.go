@@ -1,0 +1,64 @@
+package schedule
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestAMachineIsWokenOnlyIfThatHelps(t *testing.T) {
+	for _, tc := range []struct {
+		name      string
+		gap, its  float64 // seconds for a token, of the node that is awake (0: it lacks the model), and of the sleeper
+		requests  int
+		change    func(*cluster.Node)
+		wakes     bool
+		wantFirst error
+	}{
+		{name: "nobody else has the model", requests: 1, wakes: true, wantFirst: context.DeadlineExceeded},
+		{name: "it is drained", requests: 1, change: func(n *cluster.Node) { n.State = cluster.Drained }, wantFirst: cluster.ErrNobody},
+		{name: "it failed to wake: nobody waits", requests: 1, change: func(n *cluster.Node) { n.Asleep, n.NoWake = false, "failed" }, wakes: true, wantFirst: cluster.ErrNobody},
+		{name: "another is quick enough", gap: 0.1, its: 0.01, requests: 1},
+		{name: "another is slow, and so is the sleeper", gap: 2, its: 2, requests: 1},
+		{name: "another is slow, and the sleeper unknown", gap: 2, requests: 1},
+		{name: "it is much quicker, and another answers meanwhile", gap: 2, its: 0.01, requests: 1, wakes: true},
+		{name: "a short queue", gap: 0.1, its: 0.1, requests: 3},
+		{name: "a long queue", gap: 0.1, its: 0.1, requests: 10, wakes: true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				self, tower := ready("self"), ready("tower", "m")
+				tower.Condition, tower.Asleep, tower.Sleep = cluster.Dead, true, &cluster.Sleep{}
+				if tc.gap > 0 {
+					self = slots(loaded(ready("self", "m"), "m", 4096), 1)
+				}
+				if tc.change != nil {
+					tc.change(tower)
+				}
+				var woken atomic.Bool
+				s := scheduler(t, Default(), self, tower)
+				s.deps.Wake = func(*cluster.Node) { woken.Store(true) }
+				for id, gap := range map[cluster.NodeID]float64{"self": tc.gap, "tower": tc.its} {
+					p := s.nodeState(id).pair(prompt(0).Key())
+					p.gap, p.fastestGap = gap, gap
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), noNodePatience+time.Second)
+				defer cancel()
+				if _, err := s.Acquire(ctx, prompt(10), nil); !errors.Is(err, tc.wantFirst) {
+					t.Errorf("the first request gets %v, want %v", err, tc.wantFirst)
+				}
+				for range tc.requests - 1 {
+					go s.Acquire(ctx, prompt(10), nil)
+				}
+				if synctest.Wait(); woken.Load() != tc.wakes {
+					t.Errorf("woken: %v", woken.Load())
+				}
+			})
+		})
+	}
+}

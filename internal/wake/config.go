@@ -1,0 +1,53 @@
+// Package wake wakes other machines with wake-on-LAN, and lets this machine sleep by its owner's rule.
+//
+// Only a machine's own settings allow either. A system that suspends its machine tells nobody. So a machine that may be woken counts as asleep
+// when it falls silent, and as lost only after it has failed to wake.
+//
+// Package schedule decides which request is worth waking a machine. Start reading at Waker.Mark and Sleeper.Run.
+package wake
+
+import (
+	"errors"
+	"fmt"
+	"runtime"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// Config says whether this machine may be woken, and when it sleeps.
+type Config struct {
+	// Wake lets the cluster wake this machine when it needs one of its models, except in the hours of schedule.availability.not_during. Turn on
+	// wake-on-LAN in the machine's firmware and system. Another member in its local network must be awake. Default false.
+	Wake bool `yaml:"wake"`
+	// WakeTimeout is how long this machine may take to wake. After that, prompts get an error, and the machine counts as failed. Default 1m.
+	WakeTimeout time.Duration `yaml:"wake_timeout"`
+	// After puts this machine to sleep when nobody has used it for so long, such as 30m. It needs wake, and Linux with systemd.
+	// Default 0: only the system's own power settings put the machine to sleep.
+	After time.Duration `yaml:"after"`
+	// Command is the program that puts this machine to sleep, with its arguments. The user that runs OllamaMax must be allowed to do that.
+	// Default [systemctl, suspend].
+	Command []string `yaml:"command"`
+}
+
+// shortest gives the request that woke a machine the time to arrive.
+const shortest = 5 * time.Second
+
+// Default returns the defaults.
+func Default() Config { return Config{WakeTimeout: time.Minute} }
+
+// Validate returns an error for the operator if the configuration is invalid.
+func (c Config) Validate() error {
+	switch {
+	case c.WakeTimeout < shortest || c.WakeTimeout > cluster.MaxWakeTimeout:
+		return fmt.Errorf("sleep.wake_timeout is %v: give %v to %v", c.WakeTimeout, shortest, cluster.MaxWakeTimeout)
+	case c.After == 0:
+	case c.After < shortest:
+		return fmt.Errorf("sleep.after is %v: give at least %v, such as 30m, or 0 to leave it to the system", c.After, shortest)
+	case !c.Wake:
+		return errors.New("sleep.after is set, but nobody may wake this machine again: set sleep.wake to true")
+	case runtime.GOOS != "linux":
+		return errors.New("sleep.after works only on Linux: remove it, and choose the time in the system's power settings")
+	}
+	return nil
+}

@@ -1,0 +1,23 @@
+package wake
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+
+	"golang.org/x/sys/windows"
+)
+
+// HoldAwake tells the system that this machine is not idle, until ctx ends. A person can still put it to sleep.
+func HoldAwake(ctx context.Context) error {
+	const continuous, systemRequired = 0x80000000, 0x1
+	runtime.LockOSThread() // the state belongs to the thread
+	defer runtime.UnlockOSThread()
+	set := windows.NewLazySystemDLL("kernel32.dll").NewProc("SetThreadExecutionState")
+	if before, _, err := set.Call(continuous | systemRequired); before == 0 {
+		return fmt.Errorf("set the execution state: %w", err)
+	}
+	<-ctx.Done()
+	_, _, _ = set.Call(continuous) // it fails only for unknown flags
+	return nil
+}

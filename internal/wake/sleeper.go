@@ -1,0 +1,214 @@
+package wake
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const (
+	lookEvery   = time.Second      // at the node's work
+	askEvery    = 30 * time.Second // the system, at most
+	notice      = 2 * time.Second  // between the announcement and the sleep, for requests that are on their way
+	holdFor     = time.Minute      // the system stays awake after the last work: the next prompt often follows
+	sleepWithin = 20 * time.Second // after the command has begun
+	standstill  = time.Second      // a longer delay of this process counts as sleep
+	retryAfter  = 10 * time.Minute // a command that failed
+)
+
+// SleeperDeps is what a Sleeper needs.
+type SleeperDeps struct {
+	Log     *slog.Logger
+	Config  func() Config
+	View    func() *cluster.View
+	Changed func() // asks for a new View
+	// Worked reports whether the node or its engine works, or has done so since the last call.
+	Worked func() bool
+	// InUse returns who else uses the machine now, or "". It may be slow.
+	InUse func(context.Context) string
+	// These are the functions of the same names, except in tests.
+	Cards     func() []cluster.NetworkCard
+	Suspend   func(ctx context.Context, command []string) error
+	HoldAwake func(context.Context) error
+}
+
+// Sleeper puts this machine to sleep by its owner's rule, and keeps the system from doing so during work.
+type Sleeper struct {
+	deps SleeperDeps
+
+	mu   sync.Mutex
+	told cluster.Sleep
+}
+
+// NewSleeper returns a Sleeper.
+func NewSleeper(deps SleeperDeps) *Sleeper { return &Sleeper{deps: deps} }
+
+// Describe sets LANs and Sleep in the description of this machine.
+func (s *Sleeper) Describe(self *cluster.Node) {
+	s.mu.Lock()
+	told := s.told
+	s.mu.Unlock()
+	for _, c := range told.Cards {
+		self.LANs = append(self.LANs, c.LAN)
+	}
+	if cfg := s.deps.Config(); cfg.Wake {
+		told.WakeSeconds = int(cfg.WakeTimeout.Seconds())
+		self.Sleep = &told
+	}
+}
+
+func (s *Sleeper) tell(announced bool, staysAwake string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.told.Announced != announced || s.told.StaysAwake != staysAwake {
+		s.told.Announced, s.told.StaysAwake = announced, staysAwake
+		s.deps.Changed()
+	}
+}
+
+// readCards keeps the old cards if there are none: a system takes its network down around a sleep.
+func (s *Sleeper) readCards() {
+	cards := s.deps.Cards()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(cards) > 0 && !slices.Equal(cards, s.told.Cards) {
+		s.told.Cards = cards
+		s.deps.Changed()
+	}
+}
+
+// Run follows the owner's rule until ctx ends.
+func (s *Sleeper) Run(ctx context.Context) {
+	hold := hold{deps: s.deps}
+	defer hold.set(ctx, false)
+	var worked, asked, read, retry time.Time
+	for used := time.Now(); ; {
+		if time.Since(read) >= askEvery {
+			read = time.Now()
+			s.readCards()
+		}
+		if wait(ctx, lookEvery) { // somebody woke the machine, and needs it
+			used = time.Now()
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		cfg, now := s.deps.Config(), time.Now()
+		if cfg.Wake && s.deps.Worked() {
+			worked, used = now, now
+		}
+		linger := holdFor
+		if cfg.After > 0 {
+			linger = min(holdFor, cfg.After/4)
+		}
+		hold.set(ctx, now.Sub(worked) < linger)
+		switch {
+		case cfg.After == 0:
+			used, retry = now, now
+			s.tell(false, "")
+			continue
+		case now.Sub(worked) < linger+lookEvery, now.Before(retry), now.Sub(asked) < min(askEvery, cfg.After/4):
+			continue // during the hold, the system says that it is not idle
+		}
+		asked = now
+		why := s.obstacle(ctx)
+		if s.tell(false, why); why != "" {
+			used = now
+		} else if now.Sub(used) >= cfg.After {
+			if err := s.sleep(ctx, cfg.Command); err != nil && ctx.Err() == nil {
+				s.deps.Log.Warn("cannot put this machine to sleep", "err", err)
+				why, retry = err.Error()+"; check sleep.command, and that the user of OllamaMax may run it", time.Now().Add(retryAfter)
+			}
+			s.tell(false, why)
+			// If the last two machines announce their sleep at the same moment, both stay awake. Next time one must be first.
+			used = time.Now().Add(rand.N(min(cfg.After, 2*askEvery)))
+		}
+	}
+}
+
+// obstacle returns why the machine must stay awake although the node has no work, or "".
+func (s *Sleeper) obstacle(ctx context.Context) string {
+	if why := s.deps.InUse(ctx); why != "" {
+		return why
+	}
+	v := s.deps.View()
+	if !slices.ContainsFunc(v.SelfNode().Neighbours(v.Nodes), func(n *cluster.Node) bool { return n.Condition == cluster.Alive && !n.Leaving }) {
+		return cluster.NoNeighbour
+	}
+	return ""
+}
+
+// sleep announces the sleep, and runs the command unless somebody has come meanwhile. It returns when the machine is awake again.
+func (s *Sleeper) sleep(ctx context.Context, command []string) error {
+	s.tell(true, "")
+	if wait(ctx, notice) || s.obstacle(ctx) != "" || s.deps.Worked() || s.deps.Config().After == 0 || ctx.Err() != nil {
+		return nil
+	}
+	s.deps.Log.Info("going to sleep")
+	var running sync.WaitGroup
+	ctx, cancel := context.WithTimeout(ctx, sleepWithin)
+	defer cancel()
+	defer running.Wait() // a script may have more to do after the sleep
+	failed := make(chan error, 1)
+	last := time.Now().Round(0)
+	running.Go(func() { // some commands return before the sleep, others after it
+		if err := s.deps.Suspend(ctx, command); err != nil {
+			failed <- err
+		}
+	})
+	for {
+		wait(ctx, standstill/10)
+		now := time.Now().Round(0)
+		switch {
+		case now.Sub(last) > standstill:
+			s.deps.Log.Info("awake again", "slept", now.Sub(last).Round(time.Second))
+			s.tell(false, "")
+			return nil
+		case len(failed) > 0:
+			return <-failed
+		case ctx.Err() != nil:
+			return errors.New("the command ran, but the machine did not sleep")
+		}
+		last = now
+	}
+}
+
+// wait waits, and reports whether the machine slept meanwhile. Only the clock on the wall goes on during sleep.
+func wait(ctx context.Context, d time.Duration) (slept bool) {
+	began := time.Now().Round(0)
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return time.Since(began) > d+standstill
+}
+
+// hold runs HoldAwake while it is set.
+type hold struct {
+	deps    SleeperDeps
+	release context.CancelFunc
+	running sync.WaitGroup
+	warn    sync.Once
+}
+
+func (h *hold) set(ctx context.Context, on bool) {
+	switch {
+	case on && h.release == nil:
+		ctx, h.release = context.WithCancel(ctx)
+		h.running.Go(func() {
+			if err := h.deps.HoldAwake(ctx); err != nil && ctx.Err() == nil {
+				h.warn.Do(func() { h.deps.Log.Warn("cannot keep the system from sleeping during work", "err", err) })
+			}
+		})
+	case !on && h.release != nil:
+		h.release()
+		h.running.Wait()
+		h.release = nil
+	}
+}

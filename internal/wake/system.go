@@ -1,0 +1,62 @@
+package wake
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+)
+
+// Suspend runs Config.Command.
+func Suspend(ctx context.Context, command []string) error {
+	if len(command) == 0 {
+		command = []string{"systemctl", "suspend"}
+	}
+	_, err := output(ctx, command...)
+	return err
+}
+
+func output(ctx context.Context, command ...string) (string, error) {
+	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
+	cmd.WaitDelay = time.Second // a child process may keep the output open
+	text, err := cmd.CombinedOutput()
+	if err != nil {
+		line, _, _ := bytes.Cut(text, []byte("\n"))
+		return "", fmt.Errorf("run %s: %w: %.200q", command[0], err, line)
+	}
+	return string(text), nil
+}
+
+// busyLoad is the load average from which on some program works: half of one core.
+const busyLoad = 0.5
+
+// InUse asks Linux whether a person or a program uses this machine, and returns "" if not. A machine that cannot tell counts as used.
+func InUse(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	logind, err := output(ctx, "loginctl", "show-session", "--property=IdleHint", "--property=BlockInhibited") // without a session: of the whole machine
+	if err != nil {
+		return "it cannot tell whether a person uses it: " + err.Error()
+	}
+	loadavg, err := os.ReadFile("/proc/loadavg")
+	if err != nil {
+		return "it cannot tell whether a program works: " + err.Error()
+	}
+	return inUse(logind, string(loadavg))
+}
+
+func inUse(logind, loadavg string) string {
+	var load float64
+	switch _, err := fmt.Sscan(loadavg, &load); {
+	case !strings.Contains(logind, "IdleHint=yes"):
+		return "a person uses it"
+	case strings.Contains(logind, "sleep"):
+		return "a program forbids sleep; see `systemd-inhibit --list`"
+	case err != nil || load >= busyLoad:
+		return "another program works"
+	}
+	return ""
+}
