@@ -33,6 +33,7 @@ outside: engine clients debian
 figures: engine clients       ## what measures, on a quiet machine: prints what it finds
 	OLLAMAMAX_FIGURES=1 OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.cache/clients $(GO) test -count=1 -v -timeout 15m -run 'Figures|KillingABackup|Losing|AllNodes|ThePage' ./e2e
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -timeout 5m -run 'KillNine|EightNodes' ./internal/models/exchange/...
+	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -p 1 -run FindEachOtherBy ./internal/mesh ./internal/node
 
 # SEED=7 repeats the faults of an earlier run, FAULT='engine' chooses some, and OLLAMAMAX_BINARY tests another build.
 chaos: engine                 ## faults in a real cluster under load, each test for CHAOS=5m: what was noticed, and what was mended

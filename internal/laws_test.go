@@ -41,6 +41,7 @@ var mayImport = map[string][]string{
 	"internal/process":               {}, // of the machine
 	"internal/mesh":                  {"internal/cluster", "internal/socket", "internal/atomicfile"},
 	"internal/mesh/meshtest":         {"internal/cluster", "internal/mesh"},
+	"internal/mesh/dnstest":          {},
 	"internal/consensus":             {"internal/cluster"},
 	// One file of a model in pieces, and its way between nodes.
 	"internal/models/blob":     {"internal/atomicfile"},

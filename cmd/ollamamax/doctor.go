@@ -166,6 +166,7 @@ func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all
 		}
 	}
 	diagnoseVersions(s, add)
+	diagnoseDiscovery(s, network, add)
 	diagnoseClocks(network, add)
 	diagnoseLinks(s, network, add)
 	diagnoseFaults(faults, add)

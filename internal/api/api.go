@@ -194,6 +194,8 @@ type Network struct {
 	// Clocks says how far the clocks of the other nodes, by name, are ahead of the asked node's clock.
 	Clocks  map[string]Duration `json:"clocks"`
 	Missing []string            `json:"missing"` // names of the nodes that did not answer
+
+	Discovery []Discovery `json:"discovery"` // how each node finds the others
 }
 
 // Link says whether one node can open a connection to another.

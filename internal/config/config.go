@@ -82,10 +82,8 @@ type API struct {
 
 // P2P is the listener for other nodes.
 type P2P struct {
-	mesh.Config `yaml:",inline"`
-	// Bootstrap has addresses of members, as multiaddrs that end in /p2p/ID. The node needs them only if all addresses that it remembers may have
-	// changed.
-	Bootstrap []string `yaml:"bootstrap"`
+	mesh.Config    `yaml:",inline"`
+	mesh.Discovery `yaml:",inline"`
 }
 
 // Cluster says which cluster the node belongs to.
@@ -147,7 +145,7 @@ func Default() Config {
 	c := Config{
 		Sources:   Sources{},
 		API:       API{Listen: "127.0.0.1:11435", MaxConnections: 16384},
-		P2P:       P2P{Config: mesh.DefaultConfig()},
+		P2P:       P2P{Config: mesh.DefaultConfig(), Discovery: mesh.Discovery{Rendezvous: true}},
 		Cluster:   Cluster{Voters: 5},
 		Gateway:   Gateway{Config: gateway.Default(), Queue: schedule.DefaultQueue()},
 		Schedule:  Schedule{Config: schedule.Default()},
@@ -283,7 +281,7 @@ func (c Config) Validate() error {
 		parts := strings.Split(addr, "/")
 		add(len(parts) == 5 && parts[3] == "tcp" && parts[4] == port && port != "0" && overlap(host, parts[2]), "p2p.listen and api.listen both have port %s: choose different ports", port)
 	}
-	for _, err := range []error{c.API.TLS.Validate(), c.P2P.Validate(), c.Engine.Validate(), c.Gateway.Validate(), c.Gateway.Queue.Validate(),
+	for _, err := range []error{c.API.TLS.Validate(), c.P2P.Config.Validate(), c.P2P.Discovery.Validate(), c.Engine.Validate(), c.Gateway.Validate(), c.Gateway.Queue.Validate(),
 		c.Schedule.Validate(), c.Access.Limits.Validate(), c.Schedule.Availability.Validate(), c.Sleep.Validate(), c.Models.Validate(), c.Telemetry.Validate()} {
 		if several, is := err.(interface{ Unwrap() []error }); is {
 			all = append(all, several.Unwrap()...)

@@ -12,7 +12,7 @@
 //   - There is no package-level state: any number of nodes can run in one process.
 //
 // Start reading at Transport. Host implements it over libp2p, MemoryNode in memory for tests. Then read gate (how
-// a stream is admitted), conn and Heartbeats. A peer is another node, or a stranger.
+// a stream is admitted), conn, Heartbeats and Finder. A peer is another node, or a stranger.
 package mesh
 
 import (

@@ -324,6 +324,7 @@ func (n *Node) follow(ctx context.Context, state *cluster.State) {
 		}
 	}
 	n.host.Protect(members)
+	n.finder.Notify()
 	for id := range state.Barred { // others may be members that this State has not heard of yet
 		if n.view.Forget(id) {
 			n.health.Forget(id)

@@ -52,12 +52,13 @@ func (n *Node) newHealth() *health.Detector {
 func (n *Node) entryReceived(id cluster.NodeID, boot, version uint64, data []byte) {
 	if told, newer := n.view.Told(id, boot, version, data); newer {
 		n.keepAddrs(id, told.P2PAddrs)
-		n.learnAddrs(told.PeerAddrs)
+		n.finder.Told(id, told.PeerAddrs)
 	}
 }
 
 // connectionLost hears that a peer cannot be reached, and why.
 func (n *Node) connectionLost(id cluster.NodeID, err error) {
+	n.finder.Notify()
 	var refused *mesh.RefusedError
 	if errors.As(err, &refused) {
 		why := admission.Refusal(refused.Reason)

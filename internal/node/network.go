@@ -31,6 +31,9 @@ func (n *Node) serveLinks(w http.ResponseWriter, r *http.Request) {
 
 // network asks every node to connect to all others. Missing has the names of the nodes that did not answer.
 func (n *Node) network(ctx context.Context) (found api.Network) {
+	discovery := make(chan []api.Discovery, 1)
+	go func() { discovery <- n.discovery(ctx) }()
+	defer func() { found.Discovery = <-discovery }()
 	var mu sync.Mutex
 	found.Clocks = map[string]api.Duration{}
 	found.Links, found.Missing = gather(ctx, n.View().Nodes, func(ctx context.Context, node *cluster.Node) ([]api.Link, error) {

@@ -116,6 +116,7 @@ type Node struct {
 
 	// For other nodes.
 	host       *mesh.Host
+	finder     *mesh.Finder
 	heartbeats *mesh.Heartbeats
 	join       net.Listener // of newcomers
 	peering    net.Listener // of members' HTTP
@@ -245,6 +246,7 @@ func (n *Node) openMesh() error {
 	for id, addrs := range n.kept.read().Addrs {
 		n.host.AddAddrs(id, addrs)
 	}
+	n.finder = mesh.NewFinder(n.cfg.P2P.Discovery, n.host, n.heartbeatDeps().Members)
 	if n.join, err = n.host.ListenOpen(join.Protocol); err != nil {
 		return err
 	}
@@ -289,13 +291,13 @@ func (n *Node) Run(ctx context.Context) error {
 
 // start starts everything but the API.
 func (n *Node) start(ctx context.Context, group *errgroup.Group) {
-	for _, run := range []func(context.Context) error{n.engine.Run, n.models.Run, n.lender.Run, n.meter.Run, n.host.Run, n.heartbeats.Run, n.runConsensus} {
+	for _, run := range []func(context.Context) error{n.engine.Run, n.models.Run, n.lender.Run, n.meter.Run, n.host.Run, n.finder.Run, n.heartbeats.Run, n.runConsensus} {
 		group.Go(func() error { return run(ctx) })
 	}
 	for _, run := range []func(context.Context){
 		n.waker.Run, n.sleeper.Run,
 		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.admission.Run, n.front.Run, n.runSplit,
-		n.bootstrap, n.keepReachingAll, n.keepAvailable, n.keepHeld, n.keepName, n.keepSpeed, n.watchSettings, n.keepCalling,
+		n.keepReachingAll, n.keepAvailable, n.keepHeld, n.keepName, n.keepSpeed, n.watchSettings, n.keepCalling,
 	} {
 		group.Go(func() error { run(ctx); return nil })
 	}

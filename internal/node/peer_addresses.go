@@ -1,20 +1,15 @@
 package node
 
 import (
-	"context"
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/view"
 )
 
-const (
-	bootstrapEvery = 15 * time.Second
-	maxTokenAddrs  = 32
-)
+const maxTokenAddrs = 32
 
 // addrs returns the addresses at which other nodes reach this one, at most view.MaxAddrs.
 func (n *Node) addrs() []string {
@@ -32,39 +27,6 @@ func (n *Node) tokenAddrs() []string {
 		}
 	}
 	return addrs
-}
-
-// bootstrap connects to the configured peers, for a node that has lost all remembered addresses.
-func (n *Node) bootstrap(ctx context.Context) {
-	if len(n.cfg.P2P.Bootstrap) == 0 {
-		return
-	}
-	connect := func() {
-		if _, err := n.host.Connect(ctx, n.cfg.P2P.Bootstrap); err != nil {
-			n.log.Debug("cannot reach every bootstrap address", "err", err)
-		}
-		n.heartbeats.Notify()
-	}
-	connect()
-	every(ctx, bootstrapEvery, connect)
-}
-
-// tryAddrs has the heartbeats try new addresses of a member.
-func (n *Node) tryAddrs(id cluster.NodeID, addrs []string) {
-	n.host.AddAddrs(id, addrs[:min(len(addrs), view.MaxAddrs)])
-	n.host.ClearBackoff(id)
-	n.heartbeats.Notify()
-}
-
-// learnAddrs tries another member's addresses for nodes that this node cannot reach.
-func (n *Node) learnAddrs(addrs map[cluster.NodeID][]string) {
-	v, members := n.View(), n.state().Members
-	for id, at := range addrs {
-		node := v.Node(id)
-		if _, member := members[id]; id != n.id && member && (node == nil || node.Condition != cluster.Alive) {
-			n.tryAddrs(id, at)
-		}
-	}
 }
 
 // keepAddrs keeps the addresses of a peer, also for the next start.

@@ -26,8 +26,8 @@ type strangers struct {
 // found hears of a node on the local network. A member's new addresses are tried; anybody else is
 // only remembered, for an operator to see: what is said there proves nothing, and admits nobody.
 func (n *Node) found(id cluster.NodeID, name string, addrs []string) {
+	n.finder.Seen(id, addrs)
 	if _, member := n.state().Members[id]; member {
-		n.tryAddrs(id, addrs)
 		return
 	}
 	if name != "" {

@@ -1,0 +1,98 @@
+// Package dnstest runs a real DNS server on loopback, for tests.
+//
+// Start reading at Start.
+package dnstest
+
+import (
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/miekg/dns"
+)
+
+// Server answers over UDP, and over TCP if an answer is too long.
+type Server struct {
+	Addr    string // IP:PORT
+	Queries atomic.Int64
+
+	t       testing.TB
+	mu      sync.Mutex
+	records map[string][]dns.RR
+}
+
+// Silent is a name for which the server never answers.
+const Silent = "silent.test."
+
+// Start runs a Server until the test ends.
+func Start(t testing.TB) *Server {
+	t.Helper()
+	for range 100 {
+		tcp, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := &Server{Addr: tcp.Addr().String(), t: t, records: map[string][]dns.RR{}}
+		udp, err := net.ListenPacket("udp", s.Addr)
+		if err != nil {
+			tcp.Close()
+			continue
+		}
+		for _, server := range []*dns.Server{{Listener: tcp}, {PacketConn: udp}} {
+			started := make(chan struct{})
+			server.Handler, server.NotifyStartedFunc = dns.HandlerFunc(s.answer), func() { close(started) }
+			go server.ActivateAndServe()
+			<-started
+			t.Cleanup(func() { server.Shutdown() })
+		}
+		return s
+	}
+	t.Fatal("no port is free for both TCP and UDP")
+	return nil
+}
+
+// Add lets a name lead to a multiaddr such as /ip4/127.0.0.1/tcp/1. A name that begins with "_" gets an SRV record.
+func (s *Server) Add(name, multiaddr string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	add := func(name, data string) {
+		record, err := dns.NewRR(name + " 0 IN " + data)
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		s.records[name] = append(s.records[name], record)
+	}
+	name, parts := dns.Fqdn(name), strings.Split(multiaddr, "/")
+	if strings.HasPrefix(name, "_") {
+		target := fmt.Sprintf("host%d.test.", len(s.records))
+		add(name, "SRV 0 0 "+parts[4]+" "+target)
+		name = target
+	}
+	add(name, map[string]string{"ip4": "A ", "ip6": "AAAA "}[parts[1]]+parts[2])
+}
+
+func (s *Server) answer(w dns.ResponseWriter, request *dns.Msg) {
+	s.Queries.Add(1)
+	question, reply := request.Question[0], new(dns.Msg).SetReply(request)
+	if question.Name == Silent {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	reply.Authoritative, reply.Compress = true, true
+	if s.records[question.Name] == nil {
+		reply.Rcode = dns.RcodeNameError
+	}
+	for _, record := range s.records[question.Name] {
+		if record.Header().Rrtype == question.Qtype {
+			reply.Answer = append(reply.Answer, record)
+		}
+	}
+	if w.LocalAddr().Network() == "udp" {
+		reply.Truncate(dns.MinMsgSize)
+	}
+	_ = w.WriteMsg(reply) // the client has left
+}

@@ -1,0 +1,290 @@
+package mesh
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	dht "github.com/libp2p/go-libp2p-kad-dht"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// Discovery says how a node finds members whose addresses have changed. It is a part of the configuration tree under p2p.
+type Discovery struct {
+	// Bootstrap has addresses of members, as multiaddrs that end in /p2p/ID. The node needs them only if all addresses that it remembers may have
+	// changed.
+	Bootstrap []string `yaml:"bootstrap"`
+
+	// DNS has names that lead to members. The node looks them up only while it misses a member. A name that begins with "_" has SRV
+	// records: _ollamamax._tcp.example.org. Any other name has A or AAAA records, as a headless service of Kubernetes does. It may have a port:
+	// office.example.org:11436. Without one, this node's own port counts. A name makes nobody a member. Default none.
+	DNS []string `yaml:"dns"`
+
+	// DNSServer is the IP:PORT of the server that knows these names. Default none: this machine's own servers.
+	DNSServer string `yaml:"dns_server"`
+
+	// Rendezvous makes every member a meeting point: a node that reaches one member learns from it where the others are. It sends no
+	// messages of its own. Default true.
+	Rendezvous bool `yaml:"rendezvous"`
+
+	// DHT asks a distributed hash table (Kademlia) for missing members. Only members can use the table, and only those with this setting
+	// take part. The node must reach one of them in another way. Default false.
+	DHT bool `yaml:"dht"`
+}
+
+// Validate checks all that can be checked without the network.
+func (d Discovery) Validate() error {
+	for _, name := range d.DNS {
+		if _, _, ok := splitDNSName(name); !ok {
+			return fmt.Errorf("p2p.dns %q: want a name such as office.example.org, office.example.org:11436 or _ollamamax._tcp.example.org", name)
+		}
+	}
+	if _, err := netip.ParseAddrPort(d.DNSServer); d.DNSServer != "" && err != nil {
+		return fmt.Errorf("p2p.dns_server %q: want IP:PORT, such as 192.0.2.1:53", d.DNSServer)
+	}
+	return nil
+}
+
+// The strategies. All but the first have the names of their settings.
+const (
+	byLastKnown  = "last-known"
+	byMDNS       = "mdns"
+	byBootstrap  = "bootstrap"
+	byDNS        = "dns"
+	byRendezvous = "rendezvous"
+	byDHT        = "dht"
+)
+
+// Finder connects to members that are no longer at their last known addresses. Heartbeats dial those.
+//
+// Each strategy gives hints: addresses that somebody else has told, and that may be lies. Hints stay apart from the known addresses until the
+// member has answered there. The sources of hints take turns, so a liar only wastes its own turns.
+// While all members are connected, a Finder sends nothing.
+type Finder struct {
+	host     *Host
+	config   Discovery
+	members  func() []cluster.NodeID
+	notified chan struct{}
+	work     sync.WaitGroup
+
+	mu      sync.Mutex
+	dht     *dht.IpfsDHT // nil if it is off, and before Run
+	sources map[source]*hints
+	missing map[cluster.NodeID]bool // members without a connection
+	guessed map[cluster.NodeID]bool // missing members for which a hint was dialed without a probe
+	lookups map[source]*retry
+	tries   map[hint]*retry
+	nextTry time.Time
+	turns   uint64                    // counts the tries
+	dialing map[peer.ID]int           // how many hints libp2p dials now
+	credits map[cluster.NodeID]credit // the last connection that a hint has led to
+}
+
+// source is somebody who gives hints.
+type source struct {
+	strategy string
+	name     string         // the entry of Discovery.DNS or Discovery.Bootstrap
+	member   cluster.NodeID // who has told them, for rendezvous and the DHT
+}
+
+type hints struct {
+	addrs map[cluster.NodeID][]string
+	turn  uint64 // Finder.turns at the last try
+}
+
+// anybody stands for the member in a hint of DNS, which has no ids.
+const anybody cluster.NodeID = ""
+
+// NewFinder makes a Finder. members returns the nodes to find; the own id is skipped.
+func NewFinder(config Discovery, host *Host, members func() []cluster.NodeID) *Finder {
+	f := &Finder{
+		host: host, config: config, members: members, notified: make(chan struct{}, 1), sources: map[source]*hints{}, guessed: map[cluster.NodeID]bool{},
+		lookups: map[source]*retry{}, tries: map[hint]*retry{}, dialing: map[peer.ID]int{}, credits: map[cluster.NodeID]credit{},
+	}
+	for _, addr := range config.Bootstrap {
+		if info, err := peer.AddrInfoFromString(addr); err == nil && info.ID != host.p2p.ID() { // Report names the error
+			f.hintsOf(source{strategy: byBootstrap, name: addr}).addrs[cluster.NodeID(info.ID.String())] = []string{addr}
+		}
+	}
+	for _, name := range config.DNS {
+		f.lookups[source{strategy: byDNS, name: name}] = new(retry)
+	}
+	if config.DHT {
+		f.lookups[source{strategy: byDHT}] = new(retry)
+	}
+	return f
+}
+
+// Notify says that the members have changed, or that one cannot be reached. It never blocks.
+func (f *Finder) Notify() { signal(f.notified) }
+
+// Told takes the addresses at which a member reaches the others. This is the rendezvous. Nobody may change addrs afterwards.
+func (f *Finder) Told(by cluster.NodeID, addrs map[cluster.NodeID][]string) {
+	if !f.config.Rendezvous {
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.hintsOf(source{strategy: byRendezvous, member: by}).addrs = addrs
+	if len(f.missing) > 0 {
+		f.Notify()
+	}
+}
+
+// maxSeen is the number of nodes from which on Seen takes only members. Anybody can invent any number of nodes.
+const maxSeen = 256
+
+// Seen takes the addresses of a node that mDNS has found. The node may become a member later.
+func (f *Finder) Seen(id cluster.NodeID, addrs []string) {
+	member := f.isMember(id)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if seen := f.hintsOf(source{strategy: byMDNS}).addrs; member || len(seen) < maxSeen {
+		seen[id] = addrs
+	}
+	if member {
+		f.Notify()
+	}
+}
+
+// Run looks for missing members until ctx ends. It may be called once.
+func (f *Finder) Run(ctx context.Context) error {
+	if f.config.DHT {
+		f.mu.Lock() // the first request waits for f.dht
+		table, err := f.openDHT(ctx)
+		f.dht = table
+		f.mu.Unlock()
+		if err != nil {
+			return fmt.Errorf("start the DHT: %w", err)
+		}
+		defer table.Close()
+	}
+	defer f.work.Wait()
+	changed := func(network.Network, network.Conn) { f.Notify() }
+	events := &network.NotifyBundle{ConnectedF: changed, DisconnectedF: changed}
+	f.host.p2p.Network().Notify(events)
+	defer f.host.p2p.Network().StopNotify(events)
+	for ctx.Err() == nil {
+		var due <-chan time.Time
+		if next := f.step(ctx); !next.IsZero() {
+			due = time.After(time.Until(next))
+		}
+		select {
+		case <-ctx.Done():
+		case <-f.notified:
+		case <-due:
+		}
+	}
+	return nil
+}
+
+// step starts the work that is due. It returns when more is due, or the zero time.
+func (f *Finder) step(ctx context.Context) (next time.Time) {
+	members, now := f.members(), time.Now()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.follow(members, now)
+	for s, r := range f.lookups {
+		switch {
+		case len(f.missing) == 0 || r.running:
+		case r.due.After(now):
+			next = earlier(next, r.due)
+		case s.strategy == byDHT:
+			f.start(r, func() { f.askDHT(ctx) })
+		default:
+			f.start(r, func() { f.askDNS(ctx, s) })
+		}
+	}
+	return earlier(next, f.startTry(ctx, now))
+}
+
+// follow notes which members are missing, and forgets the hints of former members. The caller holds mu.
+func (f *Finder) follow(members []cluster.NodeID, now time.Time) {
+	missing, lost := map[cluster.NodeID]bool{}, false
+	for _, id := range members {
+		if id != f.host.id && !f.connected(id) {
+			missing[id], lost = true, lost || !f.missing[id]
+		}
+	}
+	if lost { // the member may now be where nobody was a moment ago
+		for _, r := range f.lookups {
+			r.hurry(now)
+		}
+		for h, r := range f.tries {
+			if h.id == anybody {
+				r.hurry(now)
+			}
+		}
+	}
+	if r := f.lookups[source{strategy: byDHT}]; r != nil && len(missing) < len(f.missing) {
+		r.wait, r.due = 0, now.Add(firstRetry) // there is a new peer to ask, unless the present hints find everybody
+	}
+	f.missing = missing
+	maps.DeleteFunc(f.guessed, func(id cluster.NodeID, _ bool) bool { return !missing[id] })
+	maps.DeleteFunc(f.sources, func(s source, _ *hints) bool {
+		return s.member != "" && !slices.Contains(members, s.member) && !f.connected(s.member)
+	})
+}
+
+// retry is work that is repeated less and less often.
+type retry struct {
+	running bool
+	due     time.Time
+	wait    time.Duration
+}
+
+const (
+	firstRetry = 250 * time.Millisecond
+	lastRetry  = 10 * time.Second
+)
+
+func (r *retry) hurry(now time.Time) {
+	if r.wait = 0; r.due.After(now.Add(firstRetry)) {
+		r.due = now.Add(firstRetry)
+	}
+}
+
+// start runs do in a goroutine, and then plans the next time, unless do has. The caller holds mu.
+func (f *Finder) start(r *retry, do func()) {
+	r.running = true
+	f.work.Go(func() {
+		do()
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		r.running, r.wait = false, min(max(2*r.wait, firstRetry), lastRetry)
+		if due := time.Now().Add(r.wait); due.After(r.due) {
+			r.due = due
+		}
+		f.Notify()
+	})
+}
+
+// hintsOf returns the hints of a source. The caller holds mu.
+func (f *Finder) hintsOf(s source) *hints {
+	if f.sources[s] == nil {
+		f.sources[s] = &hints{addrs: map[cluster.NodeID][]string{}}
+	}
+	return f.sources[s]
+}
+
+func (f *Finder) isMember(id cluster.NodeID) bool { return slices.Contains(f.members(), id) }
+
+func (f *Finder) connected(id cluster.NodeID) bool {
+	p, err := peer.Decode(string(id))
+	return err == nil && f.host.p2p.Network().Connectedness(p) != network.NotConnected
+}
+
+// earlier returns the earlier time. The zero time means never.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}

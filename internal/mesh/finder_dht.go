@@ -1,0 +1,202 @@
+package mesh
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	dht "github.com/libp2p/go-libp2p-kad-dht"
+	pb "github.com/libp2p/go-libp2p-kad-dht/pb"
+	"github.com/libp2p/go-libp2p/core/connmgr"
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+	"github.com/libp2p/go-msgio/pbio"
+	"golang.org/x/time/rate"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// The DHT answers one question: where is this member? It stores no records. libp2p's DHT is made for an open network, and believes
+// what it hears. dhtHost keeps strangers out of it, and dhtSender turns the answers into hints.
+const (
+	dhtPrefix   = "/ollamamax"
+	dhtProtocol = dhtPrefix + "/kad/1.0.0"
+
+	dhtTimeout   = 5 * time.Second // of a stream, which carries one request
+	dhtStreams   = 256             // inbound, of all members
+	dhtPerSecond = 10              // new streams of one member, with bursts of four times as many
+	dhtLookups   = 2               // at the same time
+	dhtBucket    = 20              // Kademlia's k. An answer has so many peers, and the wanted one.
+	maxDHTAnswer = 256 << 10       // bytes
+	maxHint      = 512             // bytes of an address
+)
+
+func (f *Finder) openDHT(ctx context.Context) (*dht.IpfsDHT, error) {
+	return dht.New(ctx, dhtHost{f.host.p2p, f.host},
+		dht.ProtocolPrefix(dhtPrefix), dht.Mode(dht.ModeServer), dht.BucketSize(dhtBucket),
+		dht.DisableValues(), dht.DisableProviders(), dht.DisableAutoRefresh(),
+		dht.LookupCheckConcurrency(0), // or it would send each new peer a request, and add it to the table
+		dht.WithCustomMessageSender(func(host.Host, []protocol.ID) pb.MessageSenderWithDisconnect { return dhtSender{f} }),
+		dht.OnRequestHook(func(_ context.Context, s network.Stream, _ *pb.Message) {
+			if f.host.admit(cluster.NodeID(s.Conn().RemotePeer().String())) != nil { // it was removed after the stream began
+				s.Reset()
+			}
+			f.fillTable()
+		}))
+}
+
+// askDHT looks for some of the missing members. The answers name their neighbours in the table, too.
+func (f *Finder) askDHT(ctx context.Context) {
+	f.mu.Lock()
+	table, missing := f.dht, slices.Collect(maps.Keys(f.missing))
+	f.mu.Unlock()
+	f.fillTable()
+	ctx, cancel := context.WithTimeout(ctx, 3*dhtTimeout)
+	defer cancel()
+	var work sync.WaitGroup
+	for _, id := range sample(missing)[:min(len(missing), dhtLookups)] {
+		if p, err := peer.Decode(string(id)); err == nil {
+			work.Go(func() { _, _ = table.FindPeer(ctx, p) }) // dhtSender takes the answers
+		}
+	}
+	work.Wait()
+}
+
+// fillTable makes the routing table follow the connections. It is called before each use, so the table costs nothing in between.
+func (f *Finder) fillTable() {
+	f.mu.Lock()
+	table := f.dht.RoutingTable()
+	f.mu.Unlock()
+	peers, before := f.dhtPeers(), table.ListPeers()
+	for _, p := range before {
+		if !slices.Contains(peers, p) {
+			table.RemovePeer(p)
+		}
+	}
+	for _, p := range peers {
+		if !slices.Contains(before, p) {
+			_, _ = table.TryAddPeer(p, true, false) // fails if the bucket has enough others
+		}
+	}
+}
+
+// dhtPeers returns the connected members that take part in the DHT.
+func (f *Finder) dhtPeers() []peer.ID {
+	members := f.members()
+	return slices.DeleteFunc(f.host.p2p.Network().Peers(), func(p peer.ID) bool {
+		speaks, err := f.host.p2p.Peerstore().FirstSupportedProtocol(p, dhtProtocol)
+		return err != nil || speaks == "" || !slices.Contains(members, cluster.NodeID(p.String()))
+	})
+}
+
+// dhtHost is the host as the DHT sees it.
+type dhtHost struct {
+	host.Host
+	of *Host
+}
+
+// SetStreamHandler lets only members' streams through. A stranger that opens too many is disconnected, as at the gate.
+func (d dhtHost) SetStreamHandler(name protocol.ID, handle network.StreamHandler) {
+	members := newStreamLimiter(dhtStreams, rate.Inf, dhtPerSecond)
+	d.Host.SetStreamHandler(name, func(s network.Stream) {
+		id := cluster.NodeID(s.Conn().RemotePeer().String())
+		if d.of.admit(id) != nil {
+			s.Reset()
+			if release, err := d.of.gate.pendingStrangers.acquire(id); err == nil {
+				release()
+			} else {
+				s.Conn().Close()
+			}
+			return
+		}
+		release, err := members.acquire(id)
+		if err != nil {
+			s.Reset()
+			return
+		}
+		defer release()
+		s.SetDeadline(time.Now().Add(dhtTimeout))
+		handle(s)
+	})
+}
+
+// Connect dials nobody. The Finder does that.
+func (d dhtHost) Connect(_ context.Context, info peer.AddrInfo) error {
+	if d.Network().Connectedness(info.ID) == network.NotConnected {
+		return network.ErrNoConn
+	}
+	return nil
+}
+
+// ConnManager keeps the DHT from protecting the peers in its table. A removed member would keep a member's limits.
+func (dhtHost) ConnManager() connmgr.ConnManager { return connmgr.NullConnMgr{} }
+
+// dhtSender sends the DHT's requests, to members only.
+type dhtSender struct{ f *Finder }
+
+// SendRequest returns an answer that has only connected members, and no addresses. The addresses of missing members become hints.
+func (d dhtSender) SendRequest(ctx context.Context, to peer.ID, request *pb.Message) (*pb.Message, error) {
+	members, asked := d.f.members(), cluster.NodeID(to.String())
+	if !slices.Contains(members, asked) {
+		return nil, cluster.ErrNotMember
+	}
+	answer, err := exchangeDHT(ctx, d.f.host.p2p, to, request)
+	if err != nil {
+		return nil, err
+	}
+	checked := &pb.Message{Type: answer.Type}
+	for _, told := range answer.CloserPeers[:min(len(answer.CloserPeers), dhtBucket+1)] {
+		if len(told.Id) > maxHint { // the text of a long id takes seconds to compute
+			continue
+		}
+		switch id := cluster.NodeID(peer.ID(told.Id).String()); {
+		case id == d.f.host.id || !slices.Contains(members, id):
+		case d.f.connected(id):
+			checked.CloserPeers = append(checked.CloserPeers, &pb.Message_Peer{Id: told.Id})
+		default:
+			d.keep(asked, id, told)
+		}
+	}
+	return checked, nil
+}
+
+func (d dhtSender) keep(by, id cluster.NodeID, told *pb.Message_Peer) {
+	told.Addrs = slices.DeleteFunc(told.Addrs[:min(len(told.Addrs), maxAddrs)], func(a []byte) bool { return len(a) > maxHint })
+	var addrs []string
+	for _, a := range told.Addresses() {
+		addrs = append(addrs, a.String())
+	}
+	d.f.mu.Lock()
+	defer d.f.mu.Unlock()
+	d.f.hintsOf(source{strategy: byDHT, member: by}).addrs[id] = addrs
+	d.f.Notify()
+}
+
+// SendMessage is only used for provider records, which are off.
+func (dhtSender) SendMessage(context.Context, peer.ID, *pb.Message) error {
+	return errors.ErrUnsupported
+}
+
+// OnDisconnect has nothing to do, because no stream stays open.
+func (dhtSender) OnDisconnect(context.Context, peer.ID) {}
+
+// exchangeDHT sends a request to a connected peer, and reads the answer.
+func exchangeDHT(ctx context.Context, from host.Host, to peer.ID, request *pb.Message) (*pb.Message, error) {
+	ctx, cancel := context.WithTimeout(ctx, dhtTimeout)
+	defer cancel()
+	s, err := from.NewStream(network.WithNoDial(network.WithAllowLimitedConn(ctx, byDHT), byDHT), to, dhtProtocol)
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, func() { s.Reset() })
+	if err := pbio.NewDelimitedWriter(s).WriteMsg(request); err != nil {
+		return nil, err
+	}
+	answer := new(pb.Message)
+	return answer, pbio.NewDelimitedReader(s, maxDHTAnswer).ReadMsg(answer)
+}

@@ -1,0 +1,142 @@
+package mesh
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/miekg/dns"
+	ma "github.com/multiformats/go-multiaddr"
+	"golang.org/x/sync/errgroup"
+)
+
+const (
+	dnsTimeout = 15 * time.Second // of one name; a resolver may wait 5 s for each of its servers
+	maxRecords = 256              // taken of one name
+	maxAtOnce  = 32               // lookups of SRV targets, or probes of a report
+)
+
+// askDNS replaces the hints of a name. If the lookup fails, the old hints stay.
+func (f *Finder) askDNS(ctx context.Context, s source) {
+	ctx, cancel := context.WithTimeout(ctx, dnsTimeout)
+	defer cancel()
+	addrs, err := f.resolve(ctx, s.name)
+	if err != nil {
+		f.host.log.Debug("cannot look up a name of p2p.dns", "name", s.name, "err", err)
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.hintsOf(s).addrs[anybody] = addrs
+}
+
+// resolve returns the multiaddrs of an entry of Discovery.DNS, in random order. It fails only if there is none.
+func (f *Finder) resolve(ctx context.Context, name string) (addrs []string, err error) {
+	resolver := &net.Resolver{PreferGo: f.config.DNSServer != "", Dial: f.dialDNS}
+	host, port, _ := splitDNSName(name)
+	ownPort, quic := f.ownPort()
+	targets := []*net.SRV{{Target: host, Port: cmp.Or(port, ownPort)}}
+	if strings.HasPrefix(host, "_") {
+		quic = strings.Contains(host, "._udp.")
+		_, targets, err = resolver.LookupSRV(ctx, "", "", host)
+	}
+	var mu sync.Mutex
+	var work errgroup.Group
+	work.SetLimit(maxAtOnce)
+	for _, target := range sample(targets) {
+		work.Go(func() error {
+			ips, err := resolver.LookupNetIP(ctx, "ip", target.Target)
+			mu.Lock()
+			defer mu.Unlock()
+			for _, ip := range sample(ips) {
+				if ip = ip.Unmap(); ip.IsGlobalUnicast() || ip.IsLoopback() {
+					addrs = append(addrs, multiaddrAt(ip, target.Port, quic))
+				}
+			}
+			return err
+		})
+	}
+	if err = cmp.Or(err, work.Wait()); len(addrs) == 0 {
+		return nil, explainDNS(cmp.Or(ctx.Err(), err))
+	}
+	slices.Sort(addrs)
+	return sample(slices.Compact(addrs)), nil
+}
+
+// dialDNS connects to a DNS server. The connection ends with ctx: package net would wait for a silent server while the node stops.
+func (f *Finder) dialDNS(ctx context.Context, network, server string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, cmp.Or(f.config.DNSServer, server))
+	if err == nil {
+		context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
+	}
+	return conn, err
+}
+
+// explainDNS says why a name has no addresses. The text of a net.DNSError names this machine's server even if another one was asked.
+func explainDNS(err error) error {
+	cause, ok := errors.AsType[*net.DNSError](err)
+	switch {
+	case err == nil:
+		return errors.New("the name has no address that can be dialed")
+	case IsTimeout(err):
+		return errors.New("the DNS server did not answer in time")
+	case ok && cause.IsNotFound:
+		return fmt.Errorf("the DNS server does not know %s", strings.TrimSuffix(cause.Name, "."))
+	case ok:
+		return fmt.Errorf("ask the DNS server: %s", cause.Err)
+	}
+	return err
+}
+
+// splitDNSName splits an entry of Discovery.DNS. The port is 0 if there is none.
+func splitDNSName(name string) (host string, port uint16, ok bool) {
+	host = name
+	if before, after, err := net.SplitHostPort(name); err == nil {
+		n, err := strconv.ParseUint(after, 10, 16)
+		if err != nil || n == 0 || strings.HasPrefix(name, "_") {
+			return "", 0, false
+		}
+		host, port = before, uint16(n)
+	}
+	_, ok = dns.IsDomainName(host)
+	return host, port, ok && !strings.ContainsAny(host, "/:, ") || net.ParseIP(host) != nil
+}
+
+// ownPort returns a TCP port that this node listens on, or else a port of QUIC.
+func (f *Finder) ownPort() (port uint16, quic bool) {
+	for _, code := range []int{ma.P_TCP, ma.P_UDP} {
+		for _, a := range f.host.p2p.Network().ListenAddresses() {
+			if text, err := a.ValueForProtocol(code); err == nil {
+				n, _ := strconv.ParseUint(text, 10, 16) // a multiaddr has no other ports
+				return uint16(n), code == ma.P_UDP
+			}
+		}
+	}
+	return 0, false
+}
+
+func multiaddrAt(ip netip.Addr, port uint16, quic bool) string {
+	family := "ip6"
+	if ip.Is4() {
+		family = "ip4"
+	}
+	if quic {
+		return fmt.Sprintf("/%s/%s/udp/%d/quic-v1", family, ip, port)
+	}
+	return fmt.Sprintf("/%s/%s/tcp/%d", family, ip, port)
+}
+
+// sample shuffles records, and returns at most maxRecords. So a true record behind many false ones gets its turn.
+func sample[T any](records []T) []T {
+	rand.Shuffle(len(records), func(i, j int) { records[i], records[j] = records[j], records[i] })
+	return slices.Clone(records[:min(len(records), maxRecords)])
+}
