@@ -98,6 +98,22 @@ p2p:
   # changed.
   bootstrap: []
 
+  # dns has names that lead to members. The node looks them up only while it misses a member. A name that begins with "_" has SRV
+  # records: _ollamamax._tcp.example.org. Any other name has A or AAAA records, as a headless service of Kubernetes does. It may have a port:
+  # office.example.org:11436. Without one, this node's own port counts. A name makes nobody a member. Default none.
+  dns: []
+
+  # dns_server is the IP:PORT of the server that knows these names. Default none: this machine's own servers.
+  dns_server: ""
+
+  # rendezvous makes every member a meeting point: a node that reaches one member learns from it where the others are. It sends no
+  # messages of its own. Default true.
+  rendezvous: true
+
+  # dht asks a distributed hash table (Kademlia) for missing members. Only members can use the table, and only those with this setting
+  # take part. The node must reach one of them in another way. Default false.
+  dht: false
+
 cluster:
 
   # join is the token of a cluster to join. The node must not have a cluster yet.

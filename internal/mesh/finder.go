@@ -223,8 +223,13 @@ func (f *Finder) follow(members []cluster.NodeID, now time.Time) {
 			}
 		}
 	}
-	if r := f.lookups[source{strategy: byDHT}]; r != nil && len(missing) < len(f.missing) {
-		r.wait, r.due = 0, now.Add(firstRetry) // there is a new peer to ask, unless the present hints find everybody
+	if len(missing) < len(f.missing) {
+		for s, r := range f.lookups {
+			r.wait, r.due = 0, now.Add(firstRetry) // the present hints may find everybody
+			if s.strategy == byDHT && len(f.missing) == len(members)-1 {
+				r.due = now.Add(tryEvery) // there is a first peer to ask, once it has told its protocols
+			}
+		}
 	}
 	f.missing = missing
 	maps.DeleteFunc(f.guessed, func(id cluster.NodeID, _ bool) bool { return !missing[id] })

@@ -22,7 +22,7 @@ import (
 const (
 	dnsTimeout = 15 * time.Second // of one name; a resolver may wait 5 s for each of its servers
 	maxRecords = 256              // taken of one name
-	maxAtOnce  = 32               // lookups of SRV targets, or probes of a report
+	maxLookups = 4                // of SRV targets at the same time; a server drops the queries of a burst
 )
 
 // askDNS replaces the hints of a name. If the lookup fails, the old hints stay.
@@ -51,7 +51,7 @@ func (f *Finder) resolve(ctx context.Context, name string) (addrs []string, err 
 	}
 	var mu sync.Mutex
 	var work errgroup.Group
-	work.SetLimit(maxAtOnce)
+	work.SetLimit(maxLookups)
 	for _, target := range sample(targets) {
 		work.Go(func() error {
 			ips, err := resolver.LookupNetIP(ctx, "ip", target.Target)

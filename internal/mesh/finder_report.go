@@ -104,12 +104,14 @@ func (f *Finder) checkBootstrap(ctx context.Context, r *Finding) {
 	}
 }
 
+const maxProbes = 32 // at the same time, for one name
+
 func (f *Finder) checkDNS(ctx context.Context, r *Finding) {
 	var addrs []string
 	addrs, r.Err = f.resolve(ctx, r.Name)
 	there := make([]cluster.NodeID, len(addrs))
 	var work errgroup.Group
-	work.SetLimit(maxAtOnce)
+	work.SetLimit(maxProbes)
 	for i, text := range addrs {
 		work.Go(func() error {
 			addr, err := ma.NewMultiaddr(text)

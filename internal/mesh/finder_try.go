@@ -114,7 +114,7 @@ func (f *Finder) compareInRing(a, b hint, ownAddrs []string) int {
 	if a.id == anybody && b.id == anybody && len(ownAddrs) > 0 {
 		x, y, own = a.addr, b.addr, ownAddrs[0]
 	}
-	if x > own != (y > own) {
+	if (x > own) != (y > own) {
 		return cmp.Compare(y, x)
 	}
 	return cmp.Compare(x, y)

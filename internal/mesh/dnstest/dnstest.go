@@ -41,6 +41,7 @@ func Start(t testing.TB) *Server {
 			tcp.Close()
 			continue
 		}
+		_ = udp.(*net.UDPConn).SetReadBuffer(1 << 20) // with a smaller one, clients must ask again
 		for _, server := range []*dns.Server{{Listener: tcp}, {PacketConn: udp}} {
 			started := make(chan struct{})
 			server.Handler, server.NotifyStartedFunc = dns.HandlerFunc(s.answer), func() { close(started) }
