@@ -30,6 +30,7 @@ var Permissions = map[string]cluster.UserRole{
 	"/v1/models/{model}":              cluster.Viewer,
 	"GET /metrics":                    cluster.Viewer,
 	"GET /api/v1/metrics":             cluster.Viewer,
+	"GET /api/v1/openapi.json":        cluster.Viewer,
 	"GET /api/v1/cluster/status":      cluster.Viewer,
 	"GET /api/v1/cluster/leader":      cluster.Viewer,
 	"GET /api/v1/nodes":               cluster.Viewer,

@@ -103,7 +103,7 @@ type Leader struct {
 
 // TokenRequest is the body of POST /api/v1/tokens.
 type TokenRequest struct {
-	TTL  string `json:"ttl"`            // such as 90m or 7d; "": an hour
+	TTL  string `json:"ttl,omitempty"`  // such as 90m or 7d; "": an hour
 	Uses int    `json:"uses,omitempty"` // how many machines may join with the token; 0: one
 }
 

@@ -55,6 +55,8 @@ type Deps struct {
 	Requests func(ctx context.Context, recent, all bool) (requests []api.Request, missing []string)
 	// Speed returns how many tokens a second the cluster's clients got: a value for each 10 s of the last 15 minutes, newest last.
 	Speed func(context.Context) []float64
+	// Roles has the lowest role that may use each route, by its pattern.
+	Roles map[string]cluster.UserRole
 	// Version is the version of this program.
 	Version string
 	// Code returns a code with which a page can sign in once, as the caller.
@@ -122,28 +124,34 @@ type Routes interface {
 }
 
 // Register adds the operators' routes.
-func (c *Control) Register(routes Routes) {
+func (c *Control) Register(to Routes) {
+	routes := &catalog{Routes: to, operations: gatewayOperations()}
+	c.registerOpenAPI(routes)
 	metrics := promhttp.HandlerFor(c.deps.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: 4})
 	metricsWithDeadline := func(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(writeTimeout)) // not all connections support this
 		metrics.ServeHTTP(w, r)
 	}
-	routes.HandleFunc("GET /metrics", metricsWithDeadline)
-	routes.HandleFunc("GET /api/v1/metrics", metricsWithDeadline)
-	routes.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { text(w, http.StatusOK, "ok\n") })
-	routes.HandleFunc("GET /readyz", c.ready)
-	routes.HandleFunc("GET /api/v1/health", c.health)
-	routes.HandleFunc("GET /api/v1/cluster/status", c.status)
-	routes.HandleFunc("GET /api/v1/nodes", func(w http.ResponseWriter, _ *http.Request) {
+	routes.add("GET /metrics", does("Get the metrics for Prometheus").givesAs(200, "text/plain", ""), metricsWithDeadline)
+	routes.add("GET /api/v1/metrics", does("Get the metrics for Prometheus").givesAs(200, "text/plain", ""), metricsWithDeadline)
+	routes.add("GET /healthz", does("Check that the process lives").givesAs(200, "text/plain", ""), func(w http.ResponseWriter, _ *http.Request) { text(w, http.StatusOK, "ok\n") })
+	routes.add("GET /readyz", does("Check that clients can use this node").givesAs(200, "text/plain", "").givesAs(503, "text/plain", ""), c.ready)
+	routes.add("GET /api/v1/health", does("Get the health of this node's services").gives(200, api.Health{}).gives(503, api.Health{}), c.health)
+	routes.add("GET /api/v1/cluster/status", does("Get the state of the cluster").gives(200, api.Status{}), c.status)
+	routes.add("GET /api/v1/nodes", does("List the nodes").gives(200, api.Nodes{}), func(w http.ResponseWriter, _ *http.Request) {
 		reply(w, http.StatusOK, api.Nodes{Nodes: c.deps.View().Nodes})
 	})
-	routes.HandleFunc("GET /api/v1/nodes/{node}", c.node)
-	routes.HandleFunc("GET /api/v1/network", func(w http.ResponseWriter, r *http.Request) { reply(w, http.StatusOK, c.deps.Network(r.Context())) })
-	routes.HandleFunc("GET /api/v1/requests", c.requests)
-	routes.HandleFunc("GET /api/v1/config", c.handle(func(*http.Request) (int, any, error) { s, err := c.deps.Settings(); return http.StatusOK, s, err }))
-	routes.HandleFunc("POST /api/v1/config/reload", c.handle(func(*http.Request) (int, any, error) { r, err := c.deps.Reload(); return http.StatusOK, r, err }))
-	routes.HandleFunc("DELETE /api/v1/requests/{id}", c.cancel)
-	routes.HandleFunc("PUT /api/v1/lend", c.handle(func(r *http.Request) (int, any, error) {
+	routes.add("GET /api/v1/nodes/{node}", does("Get a node").gives(200, cluster.Node{}), c.node)
+	routes.add("GET /api/v1/network", does("Test the connections between all nodes").gives(200, api.Network{}),
+		func(w http.ResponseWriter, r *http.Request) { reply(w, http.StatusOK, c.deps.Network(r.Context())) })
+	routes.add("GET /api/v1/requests", does("List the requests that run or wait").gives(200, api.Requests{}).
+		query("recent", "boolean", "Add the last finished prompts.").query("all", "boolean", "Add the requests of the other nodes."), c.requests)
+	routes.add("GET /api/v1/config", does("Get this node's settings").gives(200, api.Settings{}),
+		c.handle(func(*http.Request) (int, any, error) { s, err := c.deps.Settings(); return http.StatusOK, s, err }))
+	routes.add("POST /api/v1/config/reload", does("Read the configuration file again").gives(200, api.Reloaded{}),
+		c.handle(func(*http.Request) (int, any, error) { r, err := c.deps.Reload(); return http.StatusOK, r, err }))
+	routes.add("DELETE /api/v1/requests/{id}", does("Cancel a request").gives(204, nil), c.cancel)
+	routes.add("PUT /api/v1/lend", does("Set how much memory this machine lends; only for the person who runs it").takes(api.Lend{}).gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
 		var lend api.Lend
 		if err := decode(r, &lend); err != nil {
 			return 0, nil, err
@@ -157,7 +165,7 @@ func (c *Control) Register(routes Routes) {
 	c.registerBackup(routes)
 	c.registerFaults(routes)
 	c.registerPlans(routes)
-	routes.HandleFunc("GET /api/v1/ws", c.feed.serve)
+	routes.add("GET /api/v1/ws", does("Open a WebSocket that sends the changes of the cluster").gives(101, nil), c.feed.serve)
 	routes.HandleFunc("/api/v1/", func(w http.ResponseWriter, r *http.Request) {
 		c.fail(w, http.StatusNotFound, &api.Error{Code: api.CodeNotFound, Message: "no route " + r.Method + " " + r.URL.Path})
 	})

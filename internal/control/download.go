@@ -68,7 +68,7 @@ type stream struct {
 func (s *stream) begin() {
 	if !s.begun {
 		s.begun = true
-		s.w.Header().Set("Content-Type", "application/x-ndjson")
+		s.w.Header().Set("Content-Type", linesType)
 		s.w.WriteHeader(http.StatusOK)
 	}
 }

@@ -25,25 +25,25 @@ const (
 )
 
 // registerMembers adds the routes about members, tokens and the leader.
-func (c *Control) registerMembers(routes Routes) {
-	routes.HandleFunc("GET /api/v1/cluster/leader", c.leader)
-	routes.HandleFunc("POST /api/v1/cluster/leader", c.handle(c.transfer))
-	routes.HandleFunc("POST /api/v1/cluster/join", c.handle(c.join))
-	routes.HandleFunc("POST /api/v1/cluster/leave", c.guardLastCopies(func(r *http.Request) (int, any, error) {
+func (c *Control) registerMembers(routes *catalog) {
+	routes.add("GET /api/v1/cluster/leader", does("Get the leader").gives(200, api.Leader{}), c.leader)
+	routes.add("POST /api/v1/cluster/leader", does("Make another voter the leader").takes(api.NodeName{}).gives(200, api.Leader{}), c.handle(c.transfer))
+	routes.add("POST /api/v1/cluster/join", does("Join another cluster").takes(api.JoinRequest{}).gives(204, nil), c.handle(c.join))
+	routes.add("POST /api/v1/cluster/leave", does("Leave the cluster").gives(204, nil).guardsLastCopies(), c.guardLastCopies(func(r *http.Request) (int, any, error) {
 		return http.StatusNoContent, nil, c.deps.Leave(r.Context())
 	}))
-	routes.HandleFunc("GET /api/v1/tokens", c.handle(c.tokens))
-	routes.HandleFunc("POST /api/v1/tokens", c.handle(c.createToken))
-	routes.HandleFunc("DELETE /api/v1/tokens/{id}", c.handle(func(r *http.Request) (int, any, error) {
+	routes.add("GET /api/v1/tokens", does("List the join tokens").gives(200, api.Tokens{}), c.handle(c.tokens))
+	routes.add("POST /api/v1/tokens", does("Create a join token").takes(api.TokenRequest{}).gives(201, api.Token{}), c.handle(c.createToken))
+	routes.add("DELETE /api/v1/tokens/{id}", does("Revoke a join token").gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
 		return http.StatusNoContent, nil, c.apply(r, cluster.Command{RevokeToken: &cluster.RevokeToken{ID: r.PathValue("id")}})
 	}))
-	routes.HandleFunc("DELETE /api/v1/nodes/{node}", c.guardLastCopies(c.onNode(func(id cluster.NodeID) cluster.Command {
+	routes.add("DELETE /api/v1/nodes/{node}", does("Remove a node").gives(204, nil).guardsLastCopies(), c.guardLastCopies(c.onNode(func(id cluster.NodeID) cluster.Command {
 		return cluster.Command{Remove: &cluster.Remove{ID: id, Why: "removed by an operator"}}
 	})))
-	routes.HandleFunc("POST /api/v1/nodes/{node}/drain", c.guardLastCopies(c.onNode(func(id cluster.NodeID) cluster.Command {
+	routes.add("POST /api/v1/nodes/{node}/drain", does("Give a node no new work").gives(200, cluster.Node{}).guardsLastCopies(), c.guardLastCopies(c.onNode(func(id cluster.NodeID) cluster.Command {
 		return cluster.Command{Drain: &cluster.Drain{ID: id, On: true}}
 	})))
-	routes.HandleFunc("POST /api/v1/nodes/{node}/undrain", c.handle(c.onNode(func(id cluster.NodeID) cluster.Command {
+	routes.add("POST /api/v1/nodes/{node}/undrain", does("Give a node work again").gives(200, cluster.Node{}), c.handle(c.onNode(func(id cluster.NodeID) cluster.Command {
 		return cluster.Command{Drain: &cluster.Drain{ID: id, On: false}}
 	})))
 }
@@ -92,6 +92,13 @@ func (c *Control) guardLastCopies(do func(*http.Request) (int, any, error)) http
 			c.fail(w, http.StatusConflict, &api.Error{Code: api.CodeLastCopy, Message: "only " + nameOf(v, id) + " can answer for " + strings.Join(names, ", "), Hint: hint})
 		}
 	}
+}
+
+// guardsLastCopies describes what guardLastCopies adds to a route.
+func (o *operation) guardsLastCopies() *operation {
+	return o.givesAs(200, linesType, api.Progress{}).
+		query("copy", "boolean", "First copy the models that only this node has, and stream the progress.").
+		query("force", "boolean", "Continue even if a model needs this node.")
 }
 
 // needLender returns the split models that run now, and for which the other machines surely have too little memory.

@@ -10,13 +10,13 @@ import (
 )
 
 // registerModels adds the routes about models.
-func (c *Control) registerModels(routes Routes) {
-	routes.HandleFunc("GET /api/v1/models", func(w http.ResponseWriter, r *http.Request) {
+func (c *Control) registerModels(routes *catalog) {
+	routes.add("GET /api/v1/models", does("List the models").gives(200, api.Models{}), func(w http.ResponseWriter, r *http.Request) {
 		who := cluster.CallerOf(r.Context())
 		all := slices.DeleteFunc(models(c.deps.View(), c.deps.State()), func(m api.Model) bool { return !who.MayUse(m.Name) })
 		reply(w, http.StatusOK, api.Models{Models: all})
 	})
-	routes.HandleFunc("GET /api/v1/models/{model}", c.handle(func(r *http.Request) (int, any, error) {
+	routes.add("GET /api/v1/models/{model}", does("Get a model").gives(200, api.Model{}), c.handle(func(r *http.Request) (int, any, error) {
 		m, ok := c.find(r.PathValue("model"))
 		ok = ok && cluster.CallerOf(r.Context()).MayUse(m.Name)
 		if !ok {
@@ -24,9 +24,9 @@ func (c *Control) registerModels(routes Routes) {
 		}
 		return http.StatusOK, m, nil
 	}))
-	routes.HandleFunc("POST /api/v1/models/{model}/download", c.download)
-	routes.HandleFunc("PUT /api/v1/models/{model}/placement", c.handle(c.place))
-	routes.HandleFunc("DELETE /api/v1/models/{model}", c.handle(func(r *http.Request) (int, any, error) {
+	routes.add("POST /api/v1/models/{model}/download", does("Download a model").takes(api.Download{}).gives(202, api.Model{}).givesAs(200, linesType, api.Progress{}), c.download)
+	routes.add("PUT /api/v1/models/{model}/placement", does("Change where the cluster keeps a model").takes(api.Placement{}).gives(200, api.Placed{}), c.handle(c.place))
+	routes.add("DELETE /api/v1/models/{model}", does("Delete a model").gives(204, nil).gives(200, api.Deleted{}), c.handle(func(r *http.Request) (int, any, error) {
 		name, err := modelOf(r)
 		if err != nil {
 			return 0, nil, err

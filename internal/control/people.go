@@ -22,28 +22,28 @@ const (
 )
 
 // registerPeople adds the routes about people and their keys.
-func (c *Control) registerPeople(routes Routes) {
+func (c *Control) registerPeople(routes *catalog) {
 	routes.HandleFunc("GET /ui/invite", invitePage)
-	routes.HandleFunc("POST /api/v1/invitations", c.handle(c.invite))
-	routes.HandleFunc("POST /api/v1/invitations/accept", c.handle(c.accept))
-	routes.HandleFunc("GET /api/v1/keys", c.handle(c.keys))
-	routes.HandleFunc("POST /api/v1/keys", c.handle(c.createKey))
-	routes.HandleFunc("DELETE /api/v1/keys/{id}", c.handle(func(r *http.Request) (int, any, error) {
+	routes.add("POST /api/v1/invitations", does("Invite a person").takes(api.InvitationRequest{}).gives(201, api.Invitation{}), c.handle(c.invite))
+	routes.add("POST /api/v1/invitations/accept", does("Exchange an invitation for a key").takes(api.AcceptRequest{}).gives(201, api.Key{}).gives(200, api.Key{}), c.handle(c.accept))
+	routes.add("GET /api/v1/keys", does("List the keys").gives(200, api.Keys{}), c.handle(c.keys))
+	routes.add("POST /api/v1/keys", does("Create a key").takes(api.KeyRequest{}).gives(201, api.Key{}), c.handle(c.createKey))
+	routes.add("DELETE /api/v1/keys/{id}", does("Revoke a key").gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
 		return http.StatusNoContent, nil, c.apply(r, cluster.Command{RevokeKeys: &cluster.RevokeKeys{ID: r.PathValue("id")}})
 	}))
-	routes.HandleFunc("GET /api/v1/users", c.handle(c.people))
-	routes.HandleFunc("DELETE /api/v1/users/{user}", c.handle(func(r *http.Request) (int, any, error) {
+	routes.add("GET /api/v1/users", does("List the people").gives(200, api.People{}), c.handle(c.people))
+	routes.add("DELETE /api/v1/users/{user}", does("Revoke all keys of a person").gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
 		return http.StatusNoContent, nil, c.apply(r, cluster.Command{RevokeKeys: &cluster.RevokeKeys{User: strings.ToLower(r.PathValue("user"))}})
 	}))
-	routes.HandleFunc("GET /api/v1/usage", c.handle(c.usage))
-	routes.HandleFunc("GET /api/v1/audit", c.handle(c.audit))
-	routes.HandleFunc("POST /api/v1/auth/login", c.login)
-	routes.HandleFunc("POST /api/v1/auth/refresh", c.login) // with a session, or the cookie of an earlier one
-	routes.HandleFunc("POST /api/v1/auth/logout", func(w http.ResponseWriter, _ *http.Request) {
+	routes.add("GET /api/v1/usage", does("List who used which model").gives(200, api.UsageList{}).query("days", "integer", "How many days to list. Default 7."), c.handle(c.usage))
+	routes.add("GET /api/v1/audit", does("List the last changes").gives(200, api.Audit{}).query("refused", "string", "With any value: list the refused requests instead."), c.handle(c.audit))
+	routes.add("POST /api/v1/auth/login", does("Exchange a key for a session").gives(200, api.Session{}), c.login)
+	routes.add("POST /api/v1/auth/refresh", does("Renew a session").gives(200, api.Session{}), c.login) // with a session, or the cookie of an earlier one
+	routes.add("POST /api/v1/auth/logout", does("Delete the session cookie").gives(204, nil), func(w http.ResponseWriter, _ *http.Request) {
 		http.SetCookie(w, cookie("", -1))
 		w.WriteHeader(http.StatusNoContent)
 	})
-	routes.HandleFunc("POST /api/v1/auth/code", c.handle(func(r *http.Request) (int, any, error) {
+	routes.add("POST /api/v1/auth/code", does("Create a code with which a page signs in once").gives(201, api.Code{}), c.handle(func(r *http.Request) (int, any, error) {
 		return http.StatusCreated, api.Code{Code: c.deps.Code(cluster.CallerOf(r.Context()))}, nil
 	}))
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -16,12 +17,12 @@ func remedies(ctx context.Context, deps Deps) []api.Plan {
 }
 
 // registerPlans adds the routes about what the leader does on other machines.
-func (c *Control) registerPlans(routes Routes) {
-	routes.HandleFunc("GET /api/v1/plans", c.handle(func(r *http.Request) (int, any, error) {
+func (c *Control) registerPlans(routes *catalog) {
+	routes.add("GET /api/v1/plans", does("List the leader's plans").gives(200, api.Plans{}), c.handle(func(r *http.Request) (int, any, error) {
 		list, err := c.deps.Plans(r.Context())
 		return http.StatusOK, api.Plans{Plans: list}, err
 	}))
-	routes.HandleFunc("GET /api/v1/plans/{id}", c.handle(func(r *http.Request) (int, any, error) {
+	routes.add("GET /api/v1/plans/{id}", does("Get a plan").gives(200, api.Plan{}), c.handle(func(r *http.Request) (int, any, error) {
 		list, err := c.deps.Plans(r.Context())
 		if err != nil {
 			return 0, nil, err
@@ -31,8 +32,8 @@ func (c *Control) registerPlans(routes Routes) {
 		}
 		return 0, nil, cluster.ErrUnknownPlan
 	}))
-	for verb, do := range map[string]func(context.Context, string) error{"approve": c.deps.Approve, "cancel": c.deps.CancelPlan} {
-		routes.HandleFunc("POST /api/v1/plans/{id}/"+verb, c.handle(func(r *http.Request) (int, any, error) {
+	for verb, do := range map[string]func(context.Context, string) error{"Approve": c.deps.Approve, "Cancel": c.deps.CancelPlan} {
+		routes.add("POST /api/v1/plans/{id}/"+strings.ToLower(verb), does(verb+" a plan").gives(200, struct{}{}), c.handle(func(r *http.Request) (int, any, error) {
 			return http.StatusOK, struct{}{}, do(r.Context(), r.PathValue("id"))
 		}))
 	}

@@ -14,11 +14,11 @@ import (
 var ErrUnknownTransfer = errors.New("unknown transfer")
 
 // registerTransfers adds the routes about downloads and copies of models.
-func (c *Control) registerTransfers(routes Routes) {
-	routes.HandleFunc("GET /api/v1/transfers", func(w http.ResponseWriter, r *http.Request) {
+func (c *Control) registerTransfers(routes *catalog) {
+	routes.add("GET /api/v1/transfers", does("List the downloads and copies of models").gives(200, api.Transfers{}), func(w http.ResponseWriter, r *http.Request) {
 		reply(w, http.StatusOK, c.transfers(r))
 	})
-	routes.HandleFunc("GET /api/v1/transfers/{id}", c.handle(func(r *http.Request) (int, any, error) {
+	routes.add("GET /api/v1/transfers/{id}", does("Get a transfer").gives(200, api.Transfer{}), c.handle(func(r *http.Request) (int, any, error) {
 		id, list := r.PathValue("id"), c.transfers(r)
 		if i := slices.IndexFunc(list.Transfers, func(t api.Transfer) bool { return t.ID == id }); i >= 0 {
 			return http.StatusOK, list.Transfers[i], nil
@@ -29,7 +29,7 @@ func (c *Control) registerTransfers(routes Routes) {
 		}
 		return 0, nil, e
 	}))
-	routes.HandleFunc("DELETE /api/v1/transfers/{id}", c.handle(func(r *http.Request) (int, any, error) {
+	routes.add("DELETE /api/v1/transfers/{id}", does("Cancel a transfer").gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
 		return http.StatusNoContent, nil, c.deps.CancelTransfer(r.Context(), r.PathValue("id"))
 	}))
 }

@@ -1,0 +1,169 @@
+package control
+
+import (
+	"cmp"
+	"net/http"
+	"reflect"
+	"strconv"
+	"strings"
+	"sync"
+	"unicode"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const (
+	jsonType  = "application/json"
+	linesType = "application/x-ndjson"
+)
+
+// catalog registers routes, and keeps their descriptions for /api/v1/openapi.json.
+type catalog struct {
+	Routes
+	operations map[string]*operation // by method and path
+}
+
+// add registers and describes a route.
+func (c *catalog) add(pattern string, o *operation, serve http.HandlerFunc) {
+	c.operations[pattern] = o
+	c.HandleFunc(pattern, serve)
+}
+
+// operation describes a route. Only the types of its bodies matter, not their values.
+type operation struct {
+	summary   string
+	request   any
+	responses []response
+	queries   []object
+	failure   any // the body of all other responses
+}
+
+type response struct {
+	status int
+	media  string
+	body   any // nil: none
+}
+
+// object is any JSON object.
+type object = map[string]any
+
+// does begins the description of a route.
+func does(summary string) *operation { return &operation{summary: summary, failure: api.ErrorBody{}} }
+
+// takes sets the JSON body of the request.
+func (o *operation) takes(body any) *operation {
+	o.request = body
+	return o
+}
+
+// gives adds a response with a JSON body, or with none if body is nil.
+func (o *operation) gives(status int, body any) *operation { return o.givesAs(status, jsonType, body) }
+
+// givesAs adds a response of another media type. For linesType, body is one line.
+func (o *operation) givesAs(status int, media string, body any) *operation {
+	o.responses = append(o.responses, response{status, media, body})
+	return o
+}
+
+// query adds an optional parameter. kind is a type of JSON Schema.
+func (o *operation) query(name, kind, description string) *operation {
+	o.queries = append(o.queries, object{"name": name, "in": "query", "description": description, "schema": object{"type": kind}})
+	return o
+}
+
+// gatewayOperations describes the routes under /api/v1 that the gateway serves. Their requests and errors are Ollama's.
+func gatewayOperations() map[string]*operation {
+	ollama := func(summary string) *operation {
+		return &operation{summary: summary, request: object{}, failure: object{}}
+	}
+	return map[string]*operation{
+		"POST /api/v1/generate":   ollama("Answer a prompt, as Ollama's /api/generate").gives(200, object{}).givesAs(200, linesType, object{}),
+		"POST /api/v1/chat":       ollama("Answer in a chat, as Ollama's /api/chat").gives(200, object{}).givesAs(200, linesType, object{}),
+		"POST /api/v1/embeddings": ollama("Compute embeddings, as Ollama's /api/embed").gives(200, object{}),
+		"POST /api/v1/schedule/explain": ollama("Explain which node would answer the request in the body").gives(200, cluster.Explanation{}).
+			query("path", "string", "The route of that request. Default /api/chat."),
+	}
+}
+
+// registerOpenAPI adds the route that describes all routes. It makes the document at the first request, when the catalog is complete.
+func (c *Control) registerOpenAPI(routes *catalog) {
+	document := sync.OnceValues(func() (object, error) { return c.openAPI(routes.operations) })
+	routes.add("GET /api/v1/openapi.json", does("Get this description of the API").gives(200, object{}), c.handle(func(*http.Request) (int, any, error) {
+		d, err := document()
+		return http.StatusOK, d, err
+	}))
+}
+
+// openAPI returns a document of OpenAPI 3.1.
+func (c *Control) openAPI(operations map[string]*operation) (object, error) {
+	types, paths := newSchemas(), map[string]object{}
+	for pattern, o := range operations {
+		method, path, _ := strings.Cut(pattern, " ")
+		if paths[path] == nil {
+			paths[path] = object{}
+		}
+		method = strings.ToLower(method)
+		paths[path][method] = o.openAPI(method, path, cmp.Or(c.deps.Roles[pattern], c.deps.Roles[path]), types)
+	}
+	return object{
+		"openapi": "3.1.0",
+		"info": object{"title": "OllamaMax", "version": c.deps.Version, "license": object{"name": "MIT", "identifier": "MIT"},
+			"description": "The operators' API. Each node also serves Ollama's own routes, which are not listed here. Sizes are in bytes, and durations are texts such as 1m30s. " +
+				"The schema of " + linesType + " describes one line; the last line may be an error instead. Newer versions may add fields to responses."},
+		"servers": []object{{"url": "/"}},
+		"paths":   paths,
+		"components": object{"schemas": types.named, "securitySchemes": object{
+			"key": object{"type": "http", "scheme": "bearer", "description": "A key from `ollamamax key create`, or a session."}}},
+	}, types.err
+}
+
+// pathParameters explains the parameters in paths whose names do not say enough.
+var pathParameters = map[string]string{"node": "A name or an id.", "model": "A name, with %2F for each slash."}
+
+func (o *operation) openAPI(method, path string, role cluster.UserRole, types *schemas) object {
+	parameters := []object{}
+	for part := range strings.SplitSeq(path, "/") {
+		if name := strings.Trim(part, "{}"); name != part {
+			parameters = append(parameters, object{"name": name, "in": "path", "required": true, "description": pathParameters[name], "schema": object{"type": "string"}})
+		}
+	}
+	schema := func(body any) object { return object{"schema": types.of(reflect.TypeOf(body))} }
+	responses := object{"default": object{"description": "An error", "content": object{jsonType: schema(o.failure)}}}
+	contents := map[int]object{}
+	for _, r := range o.responses {
+		described := object{"description": http.StatusText(r.status)}
+		if r.body != nil {
+			if contents[r.status] == nil {
+				contents[r.status] = object{}
+			}
+			contents[r.status][r.media] = schema(r.body)
+			described["content"] = contents[r.status]
+		}
+		responses[strconv.Itoa(r.status)] = described
+	}
+	d := object{"operationId": operationID(method, path), "summary": o.summary, "description": "Needs no key.", "security": []object{},
+		"parameters": append(parameters, o.queries...), "responses": responses}
+	if role != "" {
+		d["description"], d["security"] = "Needs the role "+string(role)+".", []object{{"key": []cluster.UserRole{role}}}
+	}
+	if o.request != nil {
+		d["requestBody"] = object{"required": true, "content": object{jsonType: schema(o.request)}}
+		types.refuseUnknownFields(reflect.TypeOf(o.request))
+	}
+	return d
+}
+
+// operationID returns a name for generated clients, such as postNodesByNodeDrain, or getRootMetrics outside /api/v1.
+func operationID(method, path string) string {
+	path, inside := strings.CutPrefix(path, "/api/v1/")
+	if !inside {
+		path = "root" + path
+	}
+	for word := range strings.FieldsFuncSeq(strings.ReplaceAll(path, "{", "by/"), func(r rune) bool { return !unicode.IsLetter(r) }) {
+		method += capital(word)
+	}
+	return method
+}
+
+func capital(word string) string { return strings.ToUpper(word[:1]) + word[1:] }
