@@ -10,7 +10,7 @@ COMPUTING := PlainProxy|OrdinaryDay|AsIfTheyHadNotBroken|EightNodesCopy|LowOwnRa
 PLAIN := CGO_ENABLED=0 GOFLAGS=-trimpath
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
-.PHONY: demo test inside outside figures chaos bench build engine clients debian node lint package clean
+.PHONY: demo test inside outside figures chaos bench build engine clients debian prometheus node lint package clean
 
 demo: build engine            ## a real cluster on this machine
 	bin/ollamamax demo
@@ -26,9 +26,9 @@ inside:                       # the tests of the packages; those of internal/nod
 	$(GO) test -C tools ./...
 
 # Tests the built program from outside.
-outside: engine clients debian
+outside: engine clients debian prometheus
 	$(MAKE) package PLATFORMS=linux/amd64
-	OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.cache/clients OLLAMAMAX_DEBIAN=$(CURDIR)/.cache/debian/root $(PLAIN) $(GO) test -parallel 6 -timeout 20m ./e2e
+	OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.cache/clients OLLAMAMAX_DEBIAN=$(CURDIR)/.cache/debian/root OLLAMAMAX_PROMETHEUS=$(CURDIR)/.cache/prometheus/root/run $(PLAIN) $(GO) test -parallel 6 -timeout 20m ./e2e
 
 figures: engine clients       ## what measures, on a quiet machine: prints what it finds
 	OLLAMAMAX_FIGURES=1 OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.cache/clients $(GO) test -count=1 -v -timeout 15m -run 'Figures|KillingABackup|Losing|AllNodes|ThePage' ./e2e
@@ -51,6 +51,9 @@ engine:                       ## a real Ollama and the test models in .cache/eng
 
 debian:                       ## a small Debian that systemd can start, in .cache/debian
 	tools/debian.sh
+
+prometheus:                   ## Debian's Prometheus, in .cache/prometheus
+	tools/prometheus.sh
 
 clients: node .cache/clients/stamp  ## npm's clients of Ollama, OpenAI and Anthropic in .cache/clients
 

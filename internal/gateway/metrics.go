@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"net/http"
 	"strconv"
 	"time"
 
@@ -19,11 +20,13 @@ type metrics struct {
 	pause                       prometheus.Histogram
 	cut                         prometheus.Counter
 	peers                       prometheus.Counter
+	prompts                     *promptMetrics
 }
 
 func newMetrics(r prometheus.Registerer) *metrics {
 	buckets := []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300}
 	m := &metrics{
+		prompts: newPromptMetrics(r),
 		inFlight: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "ollamamax_requests_in_flight", Help: "Client requests being served."}),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -33,7 +36,7 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		first: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "ollamamax_first_byte_seconds", Help: "From a request's arrival to the first byte of its answer.", Buckets: buckets}, []string{"route"}),
 		resumes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "ollamamax_resumes_total", Help: "Broken streams, by how they broke and how they went on: raw, template, prefill, replay, finish, or failed."}, []string{"broke", "method"}),
+			Name: "ollamamax_resumes_total", Help: "Broken streams, by how they broke (reset, error, truncated, frozen, garbage, drained) and how they went on (raw, template, prefill, replay, finish, stayed, failed)."}, []string{"broke", "method"}),
 		pause: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "ollamamax_resume_pause_seconds", Help: "From a stream's break to the first piece of its rest.", Buckets: buckets}),
 		cut: prometheus.NewCounter(prometheus.CounterOpts{
@@ -42,7 +45,7 @@ func newMetrics(r prometheus.Registerer) *metrics {
 			Name: "ollamamax_peer_requests_total", Help: "Requests that this node's engine served for other nodes' gateways."}),
 	}
 	attempts := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "ollamamax_attempts_total", Help: "Attempts to have a request served, by result."}, []string{"result"})
+		Name: "ollamamax_attempts_total", Help: "Attempts to have a request served, by result: answered, failed or abandoned."}, []string{"result"})
 	m.answered, m.failed, m.abandoned = attempts.WithLabelValues("answered"), attempts.WithLabelValues("failed"), attempts.WithLabelValues("abandoned")
 	r.MustRegister(m.inFlight, m.requests, m.duration, m.first, attempts, m.resumes, m.pause, m.cut, m.peers)
 	return m
@@ -78,5 +81,58 @@ func (m *metrics) observe(x *exchange, took time.Duration) {
 	}
 	if x.truncated {
 		m.cut.Inc()
+	}
+	if x.route.infers {
+		m.prompts.observe(x, took)
+	}
+}
+
+// promptMetrics count only the requests that use a model. Lists and health checks would hide them.
+type promptMetrics struct {
+	answered, left, refused, unavailable, failed prometheus.Counter
+	input, output                                prometheus.Counter
+	waited, firstToken                           prometheus.Histogram
+}
+
+func newPromptMetrics(r prometheus.Registerer) *promptMetrics {
+	buckets := []float64{.001, .01, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 120, 300, 900, 3600}
+	results := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "ollamamax_prompts_total",
+		Help: "Finished requests that use a model, by result: answered; left (the client left, its deadline passed, or an operator cancelled it); " +
+			"refused (a wrong request, or a limit); unavailable (the queue is full, or no machine with the model takes work); failed."}, []string{"result"})
+	tokens := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "ollamamax_tokens_total", Help: "Tokens of finished prompts, by kind: input or output."}, []string{"kind"})
+	m := &promptMetrics{
+		answered: results.WithLabelValues("answered"), left: results.WithLabelValues("left"), refused: results.WithLabelValues("refused"),
+		unavailable: results.WithLabelValues("unavailable"), failed: results.WithLabelValues("failed"),
+		input: tokens.WithLabelValues("input"), output: tokens.WithLabelValues("output"),
+		waited: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name: "ollamamax_queue_wait_seconds", Help: "How long prompts waited for a slot of an engine.", Buckets: buckets}),
+		firstToken: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name: "ollamamax_first_token_seconds", Help: "From a prompt's arrival to the first token of its answer.", Buckets: buckets}),
+	}
+	r.MustRegister(results, tokens, m.waited, m.firstToken)
+	return m
+}
+
+func (m *promptMetrics) observe(x *exchange, took time.Duration) {
+	switch {
+	case x.clientLeft, x.status == 0, (x.truncated || x.status >= 500) && x.ctx.Err() != nil:
+		m.left.Inc()
+	case x.status == http.StatusServiceUnavailable:
+		m.unavailable.Inc()
+	case x.status/100 == 4, x.status == http.StatusNotImplemented:
+		m.refused.Inc()
+		return
+	case x.status >= 500, x.truncated:
+		m.failed.Inc()
+	default:
+		m.answered.Inc()
+	}
+	spent := x.spent.total(x.status, took)
+	m.input.Add(float64(max(0, spent.PromptTokens))) // an engine may report nonsense, and Add panics below 0
+	m.output.Add(float64(max(0, spent.OutputTokens)))
+	m.waited.Observe(time.Duration(x.progress.waited.Load()).Seconds())
+	if first := x.progress.first.Load(); first > 0 {
+		m.firstToken.Observe(time.Duration(first).Seconds())
 	}
 }

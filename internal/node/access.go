@@ -30,6 +30,9 @@ func (n *Node) newGuard() *access.Guard {
 		FreeClients: mode == config.AccessOpen || mode == config.AccessAuto && local,
 		FreeReaders: mode == config.AccessOpen || mode == config.AccessAuto && local,
 	}, n.sessions, n.secret, n.state, func(r *http.Request, what string, status int, refused bool) {
+		if refused {
+			n.metrics.refused.Inc()
+		}
 		who, from := cluster.CallerOf(r.Context()), r.RemoteAddr
 		if host, _, err := net.SplitHostPort(from); err == nil {
 			from = host

@@ -6,11 +6,21 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
+// metrics has all metrics of a node. docs/reference/metrics.md fixes their names and labels.
+type metrics struct {
+	registry *prometheus.Registry
+	refused  prometheus.Counter
+}
+
 // registerMetrics registers gauges that show the cluster as this node sees it.
-func (n *Node) registerMetrics(r prometheus.Registerer) {
+func (n *Node) registerMetrics(r *prometheus.Registry) {
+	n.metrics = metrics{r, prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "ollamamax_access_refused_total", Help: "Requests that had no valid key, or a key whose role is too low."})}
+	r.MustRegister(n.metrics.refused)
+	registerMachines(r, n.View, n.faults, n.predictions)
 	for _, condition := range []cluster.Condition{cluster.Alive, cluster.Suspect, cluster.Dead} {
 		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "ollamamax_nodes", Help: "Members of the cluster, by condition.", ConstLabels: prometheus.Labels{"condition": string(condition)},
+			Name: "ollamamax_nodes", Help: "Members of the cluster, by condition: alive, suspect or dead.", ConstLabels: prometheus.Labels{"condition": string(condition)},
 		}, func() (count float64) {
 			for _, node := range n.View().Nodes {
 				if node.Condition == condition {
@@ -22,12 +32,6 @@ func (n *Node) registerMetrics(r prometheus.Registerer) {
 	}
 	gauge := func(name, help string, value func() float64) {
 		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value))
-	}
-	truth := func(b bool) float64 {
-		if b {
-			return 1
-		}
-		return 0
 	}
 	gauge("ollamamax_quorum", "1 if the cluster can agree on changes now, as far as this node knows.", func() float64 { return truth(n.View().Quorum) })
 	gauge("ollamamax_leader", "1 when this node leads.", func() float64 { return truth(n.View().Leader == n.id) })
@@ -48,6 +52,13 @@ func (n *Node) registerMetrics(r prometheus.Registerer) {
 	})
 	gauge("ollamamax_models_short", "Models with fewer living replicas than are wanted.", func() float64 { return float64(short(n.state(), n.View())) })
 	gauge("ollamamax_mesh_streams", "Streams open with other nodes.", func() float64 { return float64(n.host.Streams()) })
+}
+
+func truth(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
 }
 
 // short counts the models with fewer living replicas than are wanted.

@@ -106,6 +106,7 @@ type Node struct {
 	server   *http.Server
 	door     atomic.Pointer[http.Handler] // before guard
 	guard    *access.Guard
+	metrics  metrics
 	sessions access.Sessions
 	secret   string // makes the commands on this machine an administrator's
 	front    *gateway.Gateway

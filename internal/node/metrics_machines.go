@@ -1,0 +1,98 @@
+package node
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/fault/incident"
+)
+
+// registerMachines registers the gauges about each member. Every node reports all members, because Prometheus cannot ask a machine that is dead or
+// behind a NAT.
+func registerMachines(r prometheus.Registerer, view func() *cluster.View, faults func() []cluster.Incident, coming func() api.Predictions) {
+	gauge := func(name, help string, labels []string, collect func(setGauge)) {
+		r.MustRegister(gauges{prometheus.NewDesc(name, help, labels, nil), collect})
+	}
+	each := func(name, help string, value func(*cluster.Node) (v float64, known bool)) {
+		gauge(name, help, []string{"machine"}, func(set setGauge) {
+			for _, m := range view().Nodes {
+				if v, known := value(m); known {
+					set(v, m.Name)
+				}
+			}
+		})
+	}
+	flag := func(name, help string, is func(*cluster.Node) bool) {
+		each(name, help, func(m *cluster.Node) (float64, bool) { return truth(is(m)), true })
+	}
+	up := func(m *cluster.Node) bool { return m.Condition != cluster.Dead }
+	count := func(name, help string, value func(*cluster.Node) int) {
+		each(name, help, func(m *cluster.Node) (float64, bool) { return float64(value(m)), up(m) })
+	}
+	size := func(name, help string, value func(*cluster.Node) int64) { // 0 is unknown
+		each(name, help, func(m *cluster.Node) (float64, bool) { return float64(value(m)), up(m) && value(m) > 0 })
+	}
+	flag("ollamamax_machine_up", "1 if this node hears the machine. It is also 0 if somebody stopped the machine.", up)
+	flag("ollamamax_machine_serving", "1 if the machine's engine may get new requests.", (*cluster.Node).Serves)
+	flag("ollamamax_machine_drained", "1 if an operator has drained the machine.", func(m *cluster.Node) bool {
+		return !m.Leaving && (m.State == cluster.Draining || m.State == cluster.Drained)
+	})
+	count("ollamamax_machine_slots_busy", "Requests that the machine's engine is serving.", func(m *cluster.Node) int { return m.Slots.Busy })
+	count("ollamamax_machine_models_loaded", "Models in the memory of the machine's engine.", func(m *cluster.Node) int { return len(m.Loaded) })
+	size("ollamamax_machine_memory_bytes", "The machine's main memory.", func(m *cluster.Node) int64 { return m.Memory.Total })
+	size("ollamamax_machine_memory_free_bytes", "Main memory that programs can get without swapping.", func(m *cluster.Node) int64 { return m.Memory.Free })
+	size("ollamamax_machine_disk_free_bytes", "Free space on the disk with the machine's models.", func(m *cluster.Node) int64 { return cmp.Or(m.ModelsDiskFree, m.DiskFree) })
+	gauge("ollamamax_machine_info", "1, with the version of OllamaMax on the machine.", []string{"machine", "version"}, func(set setGauge) {
+		for _, m := range view().Nodes {
+			if m.Version != "" {
+				set(1, m.Name, incident.Clean(m.Version))
+			}
+		}
+	})
+	gauge("ollamamax_fault", "1 while a fault lasts, as in `ollamamax faults`. The severity is notice, warning or critical. A fault of the whole cluster has no machine.",
+		[]string{"class", "severity", "machine"}, func(set setGauge) {
+			for _, f := range faults() {
+				if f.Ended != nil {
+					continue
+				}
+				if len(f.Machines) == 0 {
+					set(1, string(f.Class), string(f.Severity), "")
+				}
+				for _, m := range f.Machines {
+					set(1, string(f.Class), string(f.Severity), m.Name)
+				}
+			}
+		})
+	gauge("ollamamax_fault_predicted", "1 while a fault will probably come.", []string{"class", "machine"}, func(set setGauge) {
+		for _, p := range coming().Predictions {
+			set(1, string(p.Class), p.Machine.Name)
+		}
+	})
+}
+
+// setGauge gives the series with these values of the labels its value.
+type setGauge func(value float64, labels ...string)
+
+// gauges is a gauge whose series are made at each scrape. So a removed machine or an ended fault leaves no series behind.
+type gauges struct {
+	desc    *prometheus.Desc
+	collect func(setGauge)
+}
+
+func (g gauges) Describe(to chan<- *prometheus.Desc) { to <- g.desc }
+
+func (g gauges) Collect(to chan<- prometheus.Metric) {
+	seen := map[string]bool{}
+	g.collect(func(value float64, labels ...string) {
+		// A repeated or invalid series would make the whole scrape fail.
+		key := strings.Join(labels, "\n")
+		if m, err := prometheus.NewConstMetric(g.desc, prometheus.GaugeValue, value, labels...); err == nil && !seen[key] {
+			seen[key] = true
+			to <- m
+		}
+	})
+}
