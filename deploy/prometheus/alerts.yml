@@ -14,6 +14,7 @@ groups:
           summary: "{{ $labels.machine }} stopped answering"
           description: Check its power and its network. If it is gone for good, run `ollamamax remove {{ $labels.machine }}`.
 
+      # Prometheus cannot tell why. Remove this rule if all machines that it asks may be off or asleep at the same time.
       - alert: ClusterDown
         expr: max by (job) (up{job=~"ollamamax.*"}) == 0
         for: 2m
