@@ -75,6 +75,9 @@ func newImpatientReader(x *exchange, timeout time.Duration) *impatientReader {
 }
 
 func (i *impatientReader) Read(p []byte) (int, error) {
+	if i.ended() {
+		return 0, context.Canceled
+	}
 	over, limited := i.x.ctx.Deadline()
 	now := time.Now()
 	switch {
@@ -106,9 +109,15 @@ func (i *impatientReader) Read(p []byte) (int, error) {
 
 // giveUp returns err. It also ends the server's wait for the rest of the body.
 func (i *impatientReader) giveUp(err error) error {
-	_ = i.control.SetReadDeadline(time.Now())
+	if !i.ended() {
+		_ = i.control.SetReadDeadline(time.Now())
+	}
 	return err
 }
+
+// ended reports whether the exchange is over, or its client is gone. A transport may still read an upload then, but the connection may already
+// serve the client's next request, which a deadline would break.
+func (i *impatientReader) ended() bool { return errors.Is(context.Cause(i.x.ctx), context.Canceled) }
 
 // extendDeadline gives the client time for the next pieces, but not beyond over, the exchange's own deadline, if it has one.
 func (i *impatientReader) extendDeadline(now, over time.Time) {

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -33,5 +34,27 @@ func TestAClientHasNoMoreThanItsTimeForABodyOfOurOwn(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// reused is a connection on which the client sends more requests.
+type reused struct {
+	*httptest.ResponseRecorder
+	deadline time.Time
+}
+
+func (c *reused) SetReadDeadline(at time.Time) error { c.deadline = at; return nil }
+
+// If an engine answers early, the transport may read the upload after the exchange has ended.
+func TestALateReadOfAnUploadDoesNotBreakTheClientsNextRequest(t *testing.T) {
+	var upload io.Reader
+	h := testGateway(t, func(_ string, r *http.Request) (*http.Response, error) {
+		upload = r.Body
+		return respond(404, "{}"), nil
+	})
+	w := &reused{ResponseRecorder: httptest.NewRecorder()}
+	h.ServeHTTP(w, httptest.NewRequest("POST", "/api/blobs/sha256:1", strings.NewReader("bytes")))
+	if _, err := upload.Read(make([]byte, 1)); err == nil || !w.deadline.IsZero() {
+		t.Errorf("error %v, deadline of the connection %v", err, w.deadline)
 	}
 }

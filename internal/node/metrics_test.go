@@ -203,7 +203,7 @@ func TestClientsCannotAddSeriesToTheMetrics(t *testing.T) {
 	}
 	first := round()
 	if !slices.Contains(first, `ollamamax_requests_total{code="404",route="/api/generate"}`) {
-		t.Fatal("the requests were not counted: ", first)
+		t.Fatal("the requests were not counted as expected: ", submatches(`(ollamamax_requests_total.*)`, strings.Join(first, "\n")))
 	}
 	if diff := cmp.Diff(first, round()); diff != "" {
 		t.Error("other words gave other series:\n", diff)
