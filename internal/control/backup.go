@@ -14,9 +14,13 @@ import (
 )
 
 // registerBackup adds the routes that back up and restore the agreed state.
-func (c *Control) registerBackup(routes Routes) {
-	routes.HandleFunc("POST /api/v1/backup", c.handle(c.backup))
-	routes.HandleFunc("POST /api/v1/restore", func(w http.ResponseWriter, r *http.Request) { // backup.Read limits the body
+func (c *Control) registerBackup(routes *catalog) {
+	routes.add("POST /api/v1/backup", does("Make a backup of the models' settings and the people").gives(200, api.Backup{}), c.handle(c.backup))
+	restores := does("Restore a backup").takes(api.Backup{}).gives(200, api.Restored{}).
+		query("dry_run", "boolean", "Only show the changes.").
+		query("force", "boolean", "Allow the backup of another cluster in a cluster that is in use.").
+		query("plan", "string", "The plan of a dry run. The restore is refused if it would make other changes.")
+	routes.add("POST /api/v1/restore", restores, func(w http.ResponseWriter, r *http.Request) { // backup.Read limits the body
 		told, err := c.restore(r)
 		if errors.Is(err, cluster.ErrChanged) {
 			err = &api.Error{Code: api.CodeConflict, Message: err.Error() + ", so nothing was restored", Hint: "restore again"}

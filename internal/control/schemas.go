@@ -6,6 +6,8 @@ import (
 	"errors"
 	"path"
 	"reflect"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/jsonschema-go/jsonschema"
@@ -87,6 +89,13 @@ func (s *schemas) infer(t reflect.Type) *jsonschema.Schema {
 	schema, err := jsonschema.ForType(t, &jsonschema.ForOptions{TypeSchemas: parts})
 	s.err = errors.Join(s.err, err)
 	loosen(schema)
+	if err == nil && t.Kind() == reflect.Struct {
+		for _, f := range reflect.VisibleFields(t) {
+			if tag := strings.Split(f.Tag.Get("json"), ","); slices.Contains(tag[1:], "string") { // the library ignores this option
+				schema.Properties[tag[0]] = &jsonschema.Schema{Type: "string"}
+			}
+		}
+	}
 	return schema
 }
 
