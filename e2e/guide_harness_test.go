@@ -45,7 +45,7 @@ func steps(t *testing.T, name string) (all []step) {
 	return all
 }
 
-var number = regexp.MustCompile(`\d[\d.\\]*( [kMG]B)?`)
+var number = regexp.MustCompile(`\d+(\\\.\d+)*( [kMG]B)?`)
 
 // isIn tells whether the output has the lines that the guide shows, in their order. A … stands for anything, a number for any
 // number or size, and one space for several.
@@ -76,7 +76,7 @@ func (r *reader) follow(guide []step) {
 		s.command = strings.NewReplacer("omx1-…", r.token, "omx_…", r.key).Replace(s.command)
 		began := time.Now()
 		text, err := r.types(s)
-		for s.given = ""; !s.isIn(text) && time.Since(began) < time.Minute; { // a person looks again
+		for s.given = ""; (err != nil && len(s.shows) > 0 || !s.isIn(text)) && time.Since(began) < time.Minute; { // a person looks again
 			time.Sleep(500 * time.Millisecond)
 			text, err = r.types(s)
 		}

@@ -132,5 +132,7 @@ func TestTheGuides(t *testing.T) {
 	o.upgrade("tower", "studio")
 	o.upgrade("studio", "mini")
 	o.upgrade("mini", "tower")
-	o.follow(steps(t, "trouble.md"))
+	for _, guide := range []string{"monitor.md", "backup.md", "sleep.md", "trouble.md"} {
+		o.follow(steps(t, guide))
+	}
 }

@@ -87,7 +87,7 @@ func TestTheDocsNameOnlyCommandsThatATestRuns(t *testing.T) {
 		return cmd.CommandPath()
 	}
 	typed := map[string]bool{"ollamamax": true}
-	inDocs(t, `(?m)^\w+\$ .*\bollamamax ([^|>#\n]+)`, func(file, line string) { typed[parse(file, line)] = true })
+	inDocs(t, `(?m)^\w+\$ (?:sudo (?:-u \w+ )?)?(?:\./)?ollamamax ([^|>#\n]+)`, func(file, line string) { typed[parse(file, line)] = true })
 	inDocs(t, "(?m)(?:`|^    (?:\\w+\\$ )?)(?:sudo )?ollamamax ([^`#\n]+)", func(file, line string) {
 		if !typed[parse(file, line)] {
 			t.Errorf("%s names `ollamamax %s`, which no guide runs", file, line)

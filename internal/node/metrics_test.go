@@ -2,6 +2,7 @@ package node
 
 import (
 	"crypto/rand"
+	"flag"
 	"fmt"
 	"io"
 	"maps"
@@ -23,6 +24,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
+
+var update = flag.Bool("update", false, "rewrite docs/reference/metrics.md")
 
 type declaredMetric struct {
 	kind, help string
@@ -85,7 +88,7 @@ func repositoryFile(t *testing.T, name string) string {
 
 func TestMetricsAreThoseOfTheReference(t *testing.T) {
 	const file = "docs/reference/metrics.md"
-	text := "# Metrics\n\n<!-- Generated: UPDATE=1 go test -run Reference ./internal/node -->\n\n" +
+	text := "# Metrics\n\n<!-- Generated from the code by `go test ./internal/node -run Reference -update`. -->\n\n" +
 		"Each node serves these at `/metrics`, with Go's usual `go_` and `process_` metrics. A key with the role `viewer` can read them.\n" +
 		"`deploy/` has a [configuration for Prometheus](../../deploy/prometheus/prometheus.yml), [alerts](../../deploy/prometheus/alerts.yml), and a [dashboard](../../deploy/grafana/dashboard.json) for Grafana.\n\n" +
 		"- A request counts on the node that the client asked. Use `sum` for the whole cluster.\n" +
@@ -96,13 +99,13 @@ func TestMetricsAreThoseOfTheReference(t *testing.T) {
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		text += fmt.Sprintf("| `%s` | %s | %s | %s |\n", name, all[name].kind, strings.Join(all[name].labels, ", "), all[name].help)
 	}
-	if os.Getenv("UPDATE") == "1" {
+	if *update {
 		if err := os.WriteFile("../../"+file, []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if diff := cmp.Diff(repositoryFile(t, file), text); diff != "" {
-		t.Errorf("people's dashboards rely on %s; if you mean this change, run the test with UPDATE=1:\n%s", file, diff)
+		t.Errorf("people's dashboards rely on %s; if you mean this change, run the test with -update:\n%s", file, diff)
 	}
 }
 
