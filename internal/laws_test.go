@@ -40,6 +40,7 @@ var mayImport = map[string][]string{
 	"internal/socket":                {},
 	"internal/process":               {}, // of the machine
 	"internal/mesh":                  {"internal/cluster", "internal/socket", "internal/atomicfile"},
+	"internal/mesh/links":            {"internal/cluster", "internal/mesh"},
 	"internal/mesh/meshtest":         {"internal/cluster", "internal/mesh"},
 	"internal/mesh/dnstest":          {},
 	"internal/consensus":             {"internal/cluster"},

@@ -21,11 +21,12 @@ type directTCP struct {
 	*tcp.TcpTransport
 	upgrader transport.Upgrader
 	manager  network.ResourceManager
+	sockets  *sockets
 }
 
 func newTCP(upgrader transport.Upgrader, manager network.ResourceManager) (*directTCP, error) {
 	t, err := tcp.NewTCPTransport(upgrader, manager, nil, tcp.DisableReuseport())
-	return &directTCP{t, upgrader, manager}, err
+	return &directTCP{t, upgrader, manager, &sockets{}}, err
 }
 
 // Dial is transport.Transport's.
@@ -41,7 +42,7 @@ func (t *directTCP) DialWithUpdates(ctx context.Context, at ma.Multiaddr, p peer
 	}
 	var conn manet.Conn
 	if err = scope.SetPeer(p); err == nil {
-		conn, err = connect(ctx, at)
+		conn, err = t.connect(ctx, at)
 	}
 	if err != nil {
 		scope.Done()
@@ -63,7 +64,7 @@ func (t *directTCP) DialWithUpdates(ctx context.Context, at ma.Multiaddr, p peer
 // connectTimeout is libp2p's own, without the handshake.
 const connectTimeout = 5 * time.Second
 
-func connect(ctx context.Context, at ma.Multiaddr) (manet.Conn, error) {
+func (t *directTCP) connect(ctx context.Context, at ma.Multiaddr) (manet.Conn, error) {
 	network, addr, err := manet.DialArgs(at)
 	if err != nil {
 		return nil, err
@@ -72,6 +73,7 @@ func connect(ctx context.Context, at ma.Multiaddr) (manet.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	t.sockets.add(plain)
 	conn, err := manet.WrapNetConn(direct(plain))
 	if err != nil {
 		_ = plain.Close() // nobody has used it
@@ -88,13 +90,17 @@ func direct(conn net.Conn) net.Conn {
 	return socket.Direct(conn)
 }
 
-type directListener struct{ net.Listener }
+type directListener struct {
+	net.Listener
+	sockets *sockets
+}
 
 func (l directListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
+	l.sockets.add(conn)
 	return direct(conn), nil
 }
 
@@ -109,7 +115,7 @@ func (t *directTCP) Listen(at ma.Multiaddr) (transport.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	l, err := manet.WrapNetListener(directListener{plain})
+	l, err := manet.WrapNetListener(directListener{plain, t.sockets})
 	if err != nil {
 		_ = plain.Close() // nobody has used it
 		return nil, err

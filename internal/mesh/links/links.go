@@ -1,0 +1,193 @@
+// Package links measures the ways from this node to the other members, and keeps copies of models from filling them.
+//
+// At rest it sends three pings a minute to each member. The loss comes from the counters of TCP and QUIC. The bandwidth comes from copies that
+// fill the link. Only Measure sends test data, because a line may be metered.
+//
+// Start reading at Meter.Run, then pacer.
+package links
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const (
+	pingEvery = time.Minute
+	pingAgain = 5 * time.Second // for a new link: nodes that have just started are busy
+	// recent is the number of measurements of which the best one is the round trip.
+	recent = 3
+	// A link is far if no ping came back within farFrom for nearFor. So a busy Wi-Fi or processor does not make it far.
+	farFrom = 10 * time.Millisecond
+	nearFor = time.Hour
+	// bandwidthFor is how long a bandwidth counts.
+	bandwidthFor = 24 * time.Hour
+)
+
+// Host is what a Meter needs of mesh.Host.
+type Host interface {
+	Listen(protocol string) (net.Listener, error)
+	Dial(ctx context.Context, id cluster.NodeID, protocol string) (net.Conn, error)
+	Path(id cluster.NodeID) (path cluster.Path, relay cluster.NodeID)
+	Packets(id cluster.NodeID) (sent, lost uint64)
+}
+
+// Meter knows the links from this node to the others. It is safe for concurrent use.
+type Meter struct {
+	host    Host
+	members func() []cluster.NodeID
+	heard   chan cluster.NodeID
+
+	mu    sync.Mutex
+	links map[cluster.NodeID]*link // with the connected members
+}
+
+// link has the measurements of one path to a member. Meter.mu guards it.
+type link struct {
+	cluster.Link
+	pingAt      time.Time // the next time
+	pings       int
+	trips       []time.Duration // the recent ones
+	nearAt      time.Time
+	bandwidthAt time.Time
+
+	sent, lost             uint64  // the Host's counters at the last look
+	sentLately, lostLately float64 // each look halves the earlier packets
+}
+
+// New returns a Meter of the links to the members.
+func New(host Host, members func() []cluster.NodeID) *Meter {
+	return &Meter{host: host, members: members, heard: make(chan cluster.NodeID, 64), links: map[cluster.NodeID]*link{}}
+}
+
+// Link returns what is known of the link to a node. It sends nothing.
+func (m *Meter) Link(id cluster.NodeID) cluster.Link {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if l := m.links[id]; l != nil {
+		return l.Link
+	}
+	return cluster.Link{}
+}
+
+// Run pings the connected members, and answers their pings, until ctx ends.
+func (m *Meter) Run(ctx context.Context) error {
+	listener, err := m.host.Listen(protocol)
+	if err != nil {
+		return fmt.Errorf("measure links: %w", err)
+	}
+	var work sync.WaitGroup
+	defer work.Wait()
+	defer listener.Close()
+	work.Go(func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			work.Go(func() { answer(ctx, conn) })
+		}
+	})
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	pingIfDue := func(id cluster.NodeID) {
+		m.update(id, func(l *link) {
+			if l.due(time.Now()) {
+				work.Go(func() { _ = m.probe(ctx, id) }) // the heartbeats report a silent member
+			}
+		})
+	}
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case id := <-m.heard:
+			pingIfDue(id)
+		case <-ticker.C:
+			members := m.members()
+			m.mu.Lock()
+			maps.DeleteFunc(m.links, func(id cluster.NodeID, _ *link) bool { return !slices.Contains(members, id) })
+			m.mu.Unlock()
+			for _, id := range members {
+				pingIfDue(id)
+			}
+		}
+	}
+}
+
+// Heard says that a member is connected. A new link is then measured at once, before copies fill it. Heard never blocks.
+func (m *Meter) Heard(id cluster.NodeID) {
+	select {
+	case m.heard <- id:
+	default: // Run finds the member within a second
+	}
+}
+
+// update changes the link to a node, if there is a connection. It forgets the measurements of an earlier path.
+func (m *Meter) update(id cluster.NodeID, change func(*link)) {
+	path, relay := m.host.Path(id)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if path == "" {
+		delete(m.links, id)
+		return
+	}
+	l := m.links[id]
+	if l == nil || l.Path != path || l.Relay != relay {
+		l = &link{Link: cluster.Link{Path: path, Relay: relay, Far: path == cluster.Relayed}}
+		m.links[id] = l
+	}
+	if time.Since(l.bandwidthAt) > bandwidthFor {
+		l.Bandwidth = 0
+	}
+	change(l)
+}
+
+// due reports whether it is time to ping, and then sets the next time.
+func (l *link) due(now time.Time) bool {
+	if now.Before(l.pingAt) {
+		return false
+	}
+	l.pingAt = now.Add(pingEvery)
+	if l.pings++; l.pings < recent {
+		l.pingAt = now.Add(pingAgain)
+	}
+	return true
+}
+
+// addTrips takes the round trips of one measurement.
+func (l *link) addTrips(trips []time.Duration) {
+	slices.Sort(trips)
+	l.trips = append(l.trips[max(0, len(l.trips)-recent+1):], trips[len(trips)/2])
+	l.RoundTrip = max(slices.Min(l.trips), time.Microsecond) // some clocks are coarse, and 0 means unknown
+	if trips[0] < farFrom {
+		l.nearAt = time.Now()
+	}
+	l.Far = l.Path == cluster.Relayed || len(l.trips) > 1 && time.Since(l.nearAt) > nearFor
+}
+
+// addPackets takes the Host's counters.
+func (l *link) addPackets(sent, lost uint64) {
+	const enough = 50   // packets
+	if sent >= l.sent { // else a connection has ended
+		l.sentLately = l.sentLately/2 + float64(sent-l.sent)
+		l.lostLately = l.lostLately/2 + float64(lost-min(lost, l.lost))
+	}
+	l.sent, l.lost = sent, lost
+	if l.sentLately >= enough {
+		l.Loss = new(min(1, l.lostLately/l.sentLately))
+	}
+}
+
+// addCopied takes the bytes a second of copies. Copies that did not fill the link only show that it is not slower.
+func (l *link) addCopied(rate float64, filled bool) {
+	if l.Bandwidth > 0 && rate > l.Bandwidth || filled && time.Since(l.bandwidthAt) > time.Minute {
+		l.Bandwidth, l.bandwidthAt = rate, time.Now()
+	}
+}

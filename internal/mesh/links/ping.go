@@ -1,0 +1,106 @@
+package links
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/mesh"
+)
+
+// A ping is a length in 4 bytes, and so many bytes. The other node answers each ping with one byte.
+
+const (
+	protocol    = "ping/1"
+	pingTimeout = 5 * time.Second
+	maxPing     = 1 << 20     // bytes
+	maxStream   = time.Minute // for which a node answers the pings of one stream
+)
+
+// Measure measures the round trip and the bandwidth to a node now, within 5 s. It sends 1.1 MB, or 66 kB on a thin link. That is too
+// little to fill a link that is both fast and long: a copy corrects the figure. Of an older version it measures only the round trip.
+func (m *Meter) Measure(ctx context.Context, id cluster.NodeID) error {
+	if err := m.probe(ctx, id, maxPing/16, maxPing); err != nil {
+		return fmt.Errorf("measure link: %w", err)
+	}
+	return nil
+}
+
+// probe measures the round trip and the loss, and then the bandwidth with pings of the given sizes.
+func (m *Meter) probe(ctx context.Context, id cluster.NodeID, sizes ...int) error {
+	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
+	defer cancel()
+	conn, err := m.host.Dial(ctx, id, protocol)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()
+	var trips []time.Duration
+	for range 3 {
+		took, err := ping(conn, 0)
+		trips = append(trips, took)
+		if errors.Is(err, mesh.ErrNoListener) { // an older version: its refusal took a round trip, too
+			sizes = nil
+			break
+		}
+		if err != nil {
+			return cmp.Or(ctx.Err(), err)
+		}
+	}
+	sent, lost := m.host.Packets(id)
+	m.update(id, func(l *link) { l.addTrips(trips); l.addPackets(sent, lost) })
+	for _, size := range sizes {
+		took, err := ping(conn, size)
+		if err != nil {
+			return cmp.Or(ctx.Err(), err)
+		}
+		trip := m.Link(id).RoundTrip
+		took = max(took-trip, took/10, time.Microsecond)
+		m.update(id, func(l *link) { l.Bandwidth, l.bandwidthAt = float64(size)/took.Seconds(), time.Now() })
+		if took > 100*time.Millisecond+min(trip, 100*time.Millisecond) { // more bytes would only delay others
+			break
+		}
+	}
+	return nil
+}
+
+// ping sends a ping and waits for its answer.
+func ping(conn net.Conn, size int) (time.Duration, error) {
+	began := time.Now()
+	failed := writePing(conn, size)
+	_, err := io.ReadFull(conn, make([]byte, 1)) // also after a failure: only a Read reports a refusal
+	return time.Since(began), cmp.Or(err, failed)
+}
+
+func writePing(conn net.Conn, size int) error {
+	b := make([]byte, 4+size)
+	binary.BigEndian.PutUint32(b, uint32(size))
+	_, err := conn.Write(b)
+	return err
+}
+
+// answer answers pings until the other node or ctx ends, and closes the stream.
+func answer(ctx context.Context, conn net.Conn) {
+	defer conn.Close()
+	conn.SetDeadline(time.Now().Add(maxStream))
+	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()
+	for {
+		var size uint32
+		if err := binary.Read(conn, binary.BigEndian, &size); err != nil || size > maxPing {
+			return
+		}
+		if _, err := io.CopyN(io.Discard, conn, int64(size)); err != nil {
+			return
+		}
+		if _, err := conn.Write([]byte{0}); err != nil {
+			return
+		}
+	}
+}

@@ -1,0 +1,46 @@
+package links
+
+import "time"
+
+const (
+	// minQueue is how long other traffic may wait behind copies. On a long link it is a quarter of the round trip.
+	minQueue = 25 * time.Millisecond
+
+	minChunk    = 4 << 10
+	minWindow   = 3 * minChunk
+	firstWindow = 32 << 10
+)
+
+// window computes how many bytes of copies may be on their way: as many as the link delivers in a round trip plus a short queue. With a
+// queue the link is never idle, so a larger window would not make copies faster. The idea is that of BBR (Cardwell et al., 2016).
+type window struct {
+	base time.Duration // the round trip without copies; 0 until the next answer
+
+	// The largest estimates of this period and of the one before. One late answer therefore changes nothing.
+	newer, older int64
+	since        time.Time
+}
+
+func (w *window) size() int64 { return max(w.newer, w.older, minWindow) }
+
+// chunk returns the bytes between two pings.
+func (w *window) chunk() int64 { return max(w.size()/8, minChunk) }
+
+// answered takes the round trip of a ping that was sent behind so many bytes. It reports whether the ping has waited in a queue.
+func (w *window) answered(now time.Time, trip time.Duration, behind int64) (queued bool) {
+	trip = max(trip, time.Microsecond)
+	if w.base == 0 || trip < w.base {
+		w.base = trip
+	}
+	if now.Sub(w.since) > max(500*time.Millisecond, 2*trip) {
+		w.newer, w.older, w.since = 0, w.newer, now
+	}
+	queue := max(minQueue, w.base/4)
+	queued = trip > w.base+queue/4
+	growth := 2.0
+	if queued {
+		growth = min(growth, float64(w.base+queue)/float64(trip))
+	}
+	w.newer = max(w.newer, int64(growth*float64(behind)))
+	return queued
+}
