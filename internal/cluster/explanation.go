@@ -74,6 +74,7 @@ type Candidate struct {
 	Evicts  string `json:"evicts"`  // the cost of the models that this load evicts
 	Prefill string `json:"prefill"` // reading the prompt
 	Write   string `json:"write"`   // writing the answer
+	Network string `json:"network"` // the way there and back; 0 on the local network
 
 	PromptTokens int     `json:"prompt_tokens"`
 	CachedTokens int     `json:"cached_tokens"`

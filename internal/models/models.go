@@ -150,6 +150,8 @@ type Deps struct {
 	Peers   peercall.Caller
 	// Mesh carries blobs.
 	Mesh exchange.Transport
+	// Links knows the links of the Mesh. It may be nil.
+	Links exchange.Links
 	// Busy tells whether the engine answers prompts now.
 	Busy func() bool
 	// Upstream carries requests to registries.
@@ -249,7 +251,7 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 		},
 		MayReplace: m.mayReplace, Named: m.noteNamed,
 	})
-	m.exchange = exchange.New(exchange.Config{In: cfg.Bandwidth, Out: cfg.Bandwidth}, exchange.Deps{Transport: deps.Mesh, Hold: m.hold, Busy: deps.Busy})
+	m.exchange = exchange.New(exchange.Config{In: cfg.Bandwidth, Out: cfg.Bandwidth}, exchange.Deps{Transport: deps.Mesh, Links: deps.Links, Hold: m.hold, Busy: deps.Busy})
 	m.supplier = supply.New(supply.Deps{
 		Log: deps.Log, Self: deps.Self, View: deps.View, Peers: deps.Peers, Refresh: deps.RefreshNode, Spool: m.spool, Exchange: m.exchange, Upstream: m.upstream,
 		Go: m.life.Go, Changed: m.tell, Unused: m.dropHeld,

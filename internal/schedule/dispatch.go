@@ -173,7 +173,7 @@ func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Request) *cluste
 	why := reasonsFor(round, o, r)
 	for i := range round.notLoadable {
 		c := &round.notLoadable[i]
-		c.pair.addMissed(round.now, max(0, o.total()-c.wait-c.prefill-c.write))
+		c.pair.addMissed(round.now, max(0, o.total()-c.wait-c.prefill-c.write-c.network))
 	}
 	if !o.warm {
 		o.pair.missed = 0

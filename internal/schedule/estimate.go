@@ -12,6 +12,9 @@ import (
 // riskCosts is how much longer an answer may take elsewhere to avoid a machine that will surely fail soon.
 const riskCosts = 0.1
 
+// guessBandwidth is assumed for a far link that nobody has measured, in bytes a second: the upload of an ordinary home.
+const guessBandwidth = 2.5e6
+
 // round is one decision: which waiting requests go where now. All its estimates use the same View and time.
 type round struct {
 	view        *cluster.View
@@ -46,6 +49,7 @@ type offer struct {
 	eviction float64 // the time that other requests lose because their models are evicted
 	prefill  float64 // reading the prompt
 	write    float64 // writing the answer
+	network  float64 // the way to a far node and back
 	penalty  float64 // for a node that may be dead or too slow
 
 	victims      []*pair // the models that the load evicts
@@ -58,7 +62,7 @@ type offer struct {
 
 // total is the expected time until the answer is complete.
 func (o *offer) total() float64 {
-	return o.wait + o.load + o.eviction + o.prefill + o.write + o.penalty
+	return o.wait + o.load + o.eviction + o.prefill + o.write + o.network + o.penalty
 }
 
 // offers returns an offer from each node that can serve the request now. later says that another node may be able to
@@ -212,6 +216,7 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Request, typical
 	o.prefill = o.idlePrefill * slowdown
 	o.write = o.answerTokens * gap * slowdown
 	o.penalty += riskCosts * o.node.Risk * (o.prefill + o.write)
+	o.network = s.networkTime(o.node.ID, r)
 	o.saved = o.write
 	load := cmp.Or(p.loadTime, typical.load, guessLoad+float64(o.model.Size)*cmp.Or(s.loadPerByte, guessPerByte))
 	if holders == 0 || holders == 1 && o.warm { // no other node has the model loaded
@@ -232,6 +237,23 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Request, typical
 		return r.Idle && n.requests() == 0 && len(victims) == 0
 	}
 	return s.mayLoad(round, o, r, holders > 0, only)
+}
+
+// networkTime returns the seconds that the link to a node adds to an answer. On the local network it is 0, so that noise decides nothing.
+func (s *Scheduler) networkTime(id cluster.NodeID, r *cluster.Request) float64 {
+	if s.deps.Link == nil {
+		return 0
+	}
+	link := s.deps.Link(id)
+	if !link.Far {
+		return 0
+	}
+	trips, bytes := 1.0, float64(r.PromptBytes+r.ImageBytes)
+	if link.Loss != nil { // if any packet is lost, it takes one more round trip
+		const packet = 1400 // bytes
+		trips += min(1, *link.Loss*(1+bytes/packet))
+	}
+	return trips*link.RoundTrip.Seconds() + bytes/cmp.Or(link.Bandwidth, guessBandwidth)
 }
 
 // findSlot decides whether the node has a free slot, or how long the request would wait for one. answer is the time of a mean

@@ -58,7 +58,7 @@ func (s *Scheduler) Explain(r *cluster.Request) cluster.Explanation {
 			Node: o.node.Name, Why: why, Loaded: replica.Loaded != nil, Fits: o.pair.fits(r, s.model(r.Key())),
 			Busy: o.busy, Slots: o.limit, Ejected: o.ejectedFor.String(),
 			Score: durationText(o.total()), Wait: durationText(o.wait), Load: durationText(o.load), Evicts: durationText(o.eviction),
-			Prefill: durationText(o.prefill), Write: durationText(o.write),
+			Prefill: durationText(o.prefill), Write: durationText(o.write), Network: durationText(o.network),
 			PromptTokens: o.promptTokens, CachedTokens: int(float64(o.cachedBytes) / float64(max(r.PromptBytes, 1)) * float64(o.promptTokens)),
 			Learned: cluster.Learned{Load: durationText(o.pair.loadTime), Prefill: perSecond(o.pair.prefill), Gap: durationText(o.pair.gap), Output: s.model(r.Key()).answerTokens},
 		})

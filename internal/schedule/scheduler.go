@@ -81,6 +81,8 @@ type Deps struct {
 	View func() *cluster.View
 	// Busy returns the number of requests that this node's engine is serving. It may be nil.
 	Busy func() int
+	// Link returns the link to another node. It may be nil.
+	Link func(cluster.NodeID) cluster.Link
 	// Freed tells the other nodes that this node's engine has a free slot. It must not block. It may be nil.
 	Freed func()
 	// Wake begins to wake a node, if its owner allows that. It must not block. It is only called for nodes with cluster.Node.Sleep.

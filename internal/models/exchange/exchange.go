@@ -37,6 +37,13 @@ type Transport interface {
 	Dial(ctx context.Context, id cluster.NodeID, protocol string) (net.Conn, error)
 }
 
+// Links knows the links to other nodes, as links.Meter does.
+type Links interface {
+	Link(id cluster.NodeID) cluster.Link
+	// Yield makes the listener's connections leave room for other traffic.
+	Yield(ctx context.Context, l net.Listener) net.Listener
+}
+
 // Holding is a blob, or a part of one, that this node can send.
 type Holding interface {
 	io.ReaderAt
@@ -47,6 +54,7 @@ type Holding interface {
 // Deps are what an Exchange needs of its node.
 type Deps struct {
 	Transport Transport
+	Links     Links // nil: all sources are equally near, and blobs yield to nothing
 	// Hold finds a blob for a peer, or returns fs.ErrNotExist. The Exchange calls release after use.
 	Hold func(digest string) (h Holding, release func(), err error)
 	// Busy reports whether the node serves inference now. Nil: never.
@@ -102,6 +110,9 @@ func (x *Exchange) Run(ctx context.Context) error {
 	l, err := x.deps.Transport.Listen(Protocol)
 	if err != nil {
 		return fmt.Errorf("serve blobs: %w", err)
+	}
+	if x.deps.Links != nil {
+		l = x.deps.Links.Yield(ctx, l)
 	}
 	server := &http.Server{Handler: x, ReadHeaderTimeout: x.config.Stall, IdleTimeout: time.Minute, ErrorLog: log.New(io.Discard, "", 0)}
 	defer x.client.CloseIdleConnections()

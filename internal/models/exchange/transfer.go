@@ -62,6 +62,10 @@ type source struct {
 	have      blob.Map  // nil: unknown
 	refreshed time.Time // when have was received; in the future while a request for it runs
 
+	distance int       // see Exchange.distance
+	slow     bool      // its last piece took longer than duplicateAfter
+	askedAt  time.Time // the last request
+
 	requests int // running
 	backoff  time.Duration
 	retryAt  time.Time
@@ -137,14 +141,16 @@ func (t *Transfer) sendRequests(ctx context.Context, work *sync.WaitGroup) error
 	t.updateRates(now)
 	stored, allKnown := t.to.Have(), len(ids) > 0
 	for _, id := range ids {
-		s := t.nodes[id]
-		if s == nil {
-			s = &source{}
-			t.nodes[id] = s
+		if t.nodes[id] == nil {
+			t.nodes[id] = &source{}
 		}
+		t.nodes[id].distance = t.x.distance(id)
+	}
+	for _, id := range ids {
+		s := t.nodes[id]
 		for s.requests < requestsPerSource && !now.Before(s.retryAt) {
 			if !s.whole && now.Sub(s.refreshed) >= refreshEvery {
-				s.refreshed = now.Add(t.x.config.Stall)
+				s.refreshed, s.askedAt = now.Add(t.x.config.Stall), now
 				s.requests++
 				work.Go(func() {
 					err := t.fetchMap(ctx, id, s)
@@ -154,17 +160,19 @@ func (t *Transfer) sendRequests(ctx context.Context, work *sync.WaitGroup) error
 				})
 				break
 			}
-			piece := t.pick(s, stored, now)
+			piece := t.pick(s, t.nearer(s, ids, now), stored, now)
 			if piece < 0 {
 				break
 			}
 			t.inFlight[piece] = flight{t.inFlight[piece].requests + 1, s, now}
+			s.askedAt = now
 			s.requests++
 			work.Go(func() {
 				err := t.fetchPiece(ctx, id, s, piece)
 				t.mu.Lock()
 				defer t.mu.Unlock()
 				t.landed(piece)
+				s.slow = time.Since(now) > duplicateAfter
 				t.finish(s, err)
 			})
 		}
@@ -191,14 +199,38 @@ func (t *Transfer) updateRates(now time.Time) {
 	}
 }
 
+// distance returns 0 for a node on the local network, 1 for one elsewhere, and 2 if its bytes also use the line of a relay.
+func (x *Exchange) distance(id cluster.NodeID) int {
+	if x.deps.Links == nil {
+		return 0
+	}
+	switch link := x.deps.Links.Link(id); {
+	case link.Path == cluster.Relayed:
+		return 2
+	case link.Far:
+		return 1
+	}
+	return 0
+}
+
+// nearer returns the sources that are nearer than s and need no help: they neither fail nor are slow.
+func (t *Transfer) nearer(s *source, ids []cluster.NodeID, now time.Time) (all []*source) {
+	for _, id := range ids {
+		if n := t.nodes[id]; n.distance < s.distance && n.failure == nil && !n.slow && (n.requests == 0 || now.Sub(n.askedAt) <= duplicateAfter) {
+			all = append(all, n)
+		}
+	}
+	return all
+}
+
 // pick returns a missing piece that the source has: the rarest one that nobody has requested. If there is none, it returns a piece that
-// takes long from another source; else -1.
-func (t *Transfer) pick(s *source, stored blob.Map, now time.Time) int {
+// takes long from another source; else -1. It leaves out the pieces that a nearer source may have.
+func (t *Transfer) pick(s *source, nearer []*source, stored blob.Map, now time.Time) int {
 	best, late, rarest := -1, -1, 0
 	first := rand.IntN(t.to.Len())
 	for k := range t.to.Len() {
 		i := (first + k) % t.to.Len()
-		if stored.Has(i) || !s.has(i) {
+		if stored.Has(i) || !s.has(i) || slices.ContainsFunc(nearer, func(n *source) bool { return n.have == nil || n.has(i) }) {
 			continue
 		}
 		if f := t.inFlight[i]; f.requests > 0 {
