@@ -59,6 +59,9 @@ func TestThePage(t *testing.T) {
 		createWith(t, m.url, "story", story, map[string]any{"num_predict": 150, "temperature": 0})
 		pids[m.name] = m.Process.Pid
 	}
+	if text, code := run(t, "network", "--measure", "--api", members[0].url); code != 0 || strings.Count(text, "B/s") != 4 {
+		t.Fatalf("want the bandwidths from and to one machine:\n%s", text)
+	}
 	link, code := run(t, "ui", "--api", members[0].url)
 	if code != 0 {
 		t.Fatal(link)

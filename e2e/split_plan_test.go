@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/mesh/links"
 	"github.com/ollamamax/ollamamax/internal/models/gguf"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	planner "github.com/ollamamax/ollamamax/internal/split"
@@ -115,29 +117,33 @@ func tokensPerSecond(t *testing.T, url string) float64 {
 	return answer.Timings.Predicted
 }
 
-// measured returns what split.Measure finds out about a link.
+// measured returns what a node finds out about a link.
 func measured(t *testing.T, link planner.Link) planner.Link {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer l.Close()
-	go func() {
-		if conn, err := l.Accept(); err == nil {
-			planner.Answer(t.Context(), conn)
-		}
-	}()
-	conn, err := net.Dial("tcp", slowLink(t, l.Addr().String(), link))
-	if err != nil {
+	meter := links.New(loopHost{l, slowLink(t, l.Addr().String(), link)}, func() []cluster.NodeID { return []cluster.NodeID{"lender"} })
+	go meter.Run(t.Context())
+	if err := meter.Measure(t.Context(), "lender"); err != nil {
 		t.Fatal(err)
 	}
-	defer conn.Close()
-	found, _, err := planner.Measure(t.Context(), conn)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return found
+	found := meter.Link("lender")
+	return planner.Link{RoundTrip: found.RoundTrip, Bandwidth: found.Bandwidth}
+}
+
+// loopHost is a links.Host that reaches its own listener through an address.
+type loopHost struct {
+	listener net.Listener
+	addr     string
+}
+
+func (h loopHost) Listen(string) (net.Listener, error)                { return h.listener, nil }
+func (h loopHost) Path(cluster.NodeID) (cluster.Path, cluster.NodeID) { return cluster.Direct, "" }
+func (h loopHost) Packets(cluster.NodeID) (sent, lost uint64)         { return 0, 0 }
+func (h loopHost) Dial(context.Context, cluster.NodeID, string) (net.Conn, error) {
+	return net.Dial("tcp", h.addr)
 }
 
 // slowLink returns an address whose connections lead to another address over a slow network.

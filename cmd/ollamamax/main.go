@@ -58,7 +58,7 @@ func root() *cobra.Command {
 		return usageError{fmt.Errorf("%w: see `%s --help`", err, cmd.CommandPath())}
 	})
 	cmd.AddCommand(serveCommand(), demoCommand(), installCommand(), uninstallCommand(), configCommand(), recoverCommand(), versionCommand())
-	cmd.AddCommand(statusCommand(), topCommand(), nodesCommand(), requestsCommand(), faultsCommand(), plansCommand(), explainCommand(), doctorCommand(), uiCommand(), dnsCommand())
+	cmd.AddCommand(statusCommand(), topCommand(), nodesCommand(), requestsCommand(), faultsCommand(), plansCommand(), explainCommand(), networkCommand(), doctorCommand(), uiCommand(), dnsCommand())
 	cmd.AddCommand(inviteCommand(), keyCommand(), userCommand(), usageCommand(), auditCommand())
 	cmd.AddCommand(memberCommands()...)
 	cmd.AddCommand(modelCommands()...)

@@ -34,6 +34,12 @@ try {
   await page.reload() // still signed in
   await text('Add a machine')
 
+  // The links between the machines: all have a round trip, and those that were measured have a speed.
+  await view('nodes')
+  await page.locator('.links td', { hasText: /\d ms.*direct/ }).nth(5).waitFor({ timeout: 30000 })
+  await page.locator('.links td', { hasText: /\d [kM]B\/s/ }).nth(3).waitFor({ timeout: 30000 })
+  if (pictures) await page.screenshot({ path: `${pictures}/machines.png` })
+
   // Every view, wide in light colours and on a phone in dark ones.
   for (const [colorScheme, width] of [['light', 1440], ['dark', 390]]) {
     await page.emulateMedia({ colorScheme })

@@ -198,12 +198,19 @@ type Network struct {
 	Discovery []Discovery `json:"discovery"` // how each node finds the others
 }
 
-// Link says whether one node can open a connection to another.
+// Link says whether one node can open a connection to another, and what it has measured of the connection in use. Unknown figures are left out.
 type Link struct {
 	From  string `json:"from"`
 	To    string `json:"to"`
 	Error string `json:"error,omitempty"` // why the connection failed; "" if it did not
 	VPN   string `json:"vpn,omitempty"`   // the network interface, if the connection uses a VPN
+
+	Path      cluster.Path `json:"path,omitempty"`  // "" without a connection, and from older versions
+	Relay     string       `json:"relay,omitempty"` // the name of the node that relays
+	RoundTrip Duration     `json:"round_trip,omitempty"`
+	Loss      *float64     `json:"loss,omitempty"`      // the share of the packets that were lost lately, 0 to 1
+	Bandwidth int64        `json:"bandwidth,omitempty"` // bytes a second
+	Far       bool         `json:"far,omitempty"`       // not on one local network: the link counts in the choice of machines and sources
 }
 
 // Settings is the response of GET /api/v1/config.

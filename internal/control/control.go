@@ -63,6 +63,9 @@ type Deps struct {
 	Code func(cluster.Caller) string
 	// Network lets all nodes try to connect to each other.
 	Network func(context.Context) api.Network
+	// Links returns what all nodes have measured of their links. MeasureLinks measures the bandwidth of this node's links now.
+	Links        func(context.Context) []api.Link
+	MeasureLinks func(context.Context)
 	// Settings returns the node's settings, and Reload reads its configuration file again.
 	Settings func() (api.Settings, error)
 	Reload   func() (api.Reloaded, error)
@@ -142,8 +145,8 @@ func (c *Control) Register(to Routes) {
 		reply(w, http.StatusOK, api.Nodes{Nodes: c.deps.View().Nodes})
 	})
 	routes.add("GET /api/v1/nodes/{node}", does("Get a node").gives(200, cluster.Node{}), c.node)
-	routes.add("GET /api/v1/network", does("Test the connections between all nodes").gives(200, api.Network{}),
-		func(w http.ResponseWriter, r *http.Request) { reply(w, http.StatusOK, c.deps.Network(r.Context())) })
+	routes.add("GET /api/v1/network", does("Test the connections between all nodes").gives(200, api.Network{}).
+		query("measure", "boolean", "First measure the bandwidth from and to this node."), c.network)
 	routes.add("GET /api/v1/requests", does("List the requests that run or wait").gives(200, api.Requests{}).
 		query("recent", "boolean", "Add the last finished prompts.").query("all", "boolean", "Add the requests of the other nodes."), c.requests)
 	routes.add("GET /api/v1/config", does("Get this node's settings").gives(200, api.Settings{}),
@@ -195,6 +198,19 @@ func (c *Control) node(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	reply(w, http.StatusOK, n)
+}
+
+// network reports the links between the nodes. With ?measure=true it first measures those of this node.
+func (c *Control) network(w http.ResponseWriter, r *http.Request) {
+	measure, err := strconv.ParseBool(cmp.Or(r.URL.Query().Get("measure"), "false"))
+	if err != nil {
+		c.fail(w, http.StatusBadRequest, &api.Error{Code: api.CodeBadRequest, Message: "?measure is not understood", Hint: "give ?measure=true, or leave it out"})
+		return
+	}
+	if measure {
+		c.deps.MeasureLinks(r.Context())
+	}
+	reply(w, http.StatusOK, c.deps.Network(r.Context()))
 }
 
 // requests lists the requests that this node's gateway is serving. ?recent adds finished prompts, ?all adds the other nodes.

@@ -29,6 +29,7 @@ func TestAPageGetsAllAndThenOnlyWhatHasChanged(t *testing.T) {
 		Plans:     func(context.Context) ([]api.Plan, error) { return nil, nil },
 		Transfers: func(context.Context) ([]api.Transfer, []string) { return nil, nil },
 		Faults:    func() []cluster.Incident { return nil },
+		Links:     func(context.Context) []api.Link { return nil },
 		Speed:     func(context.Context) []float64 { return []float64{1} },
 		Stopping:  func() bool { return false },
 	})
@@ -51,7 +52,7 @@ func TestAPageGetsAllAndThenOnlyWhatHasChanged(t *testing.T) {
 		}
 		count[m.Type]++
 	}
-	for _, topic := range []string{"nodes", "models", "transfers", "plans", "speed"} {
+	for _, topic := range []string{"nodes", "models", "transfers", "plans", "links", "speed"} {
 		if count[topic] != 1 {
 			t.Errorf("%s came %d times: %v", topic, count[topic], count)
 		}

@@ -46,7 +46,7 @@ func (n *Node) openAPI() error {
 	}
 	registry := telemetry.NewRegistry(n.version)
 	n.registerMetrics(registry)
-	if n.scheduler, err = schedule.New(n.cfg.Schedule.Config, n.cfg.Gateway.Queue, schedule.Deps{View: n.View, Busy: n.busy, Wake: n.waker.Wake, Freed: func() { n.heartbeats.Notify() }}); err != nil {
+	if n.scheduler, err = schedule.New(n.cfg.Schedule.Config, n.cfg.Gateway.Queue, schedule.Deps{View: n.View, Busy: n.busy, Link: n.linkMeter.Link, Wake: n.waker.Wake, Freed: func() { n.heartbeats.Notify() }}); err != nil {
 		return err
 	}
 	n.front, err = gateway.New(n.cfg.Gateway.Config, gateway.Deps{
@@ -62,6 +62,7 @@ func (n *Node) openAPI() error {
 		CatchUp: n.catchUp, Supported: func(c cluster.Command) error { return checkSupported(n.View(), c) },
 		Apply: n.applyForPerson, Transfer: n.transfer, Join: n.joinOther, Leave: n.leave, Evacuate: n.evacuate, Addrs: n.tokenAddrs, Strangers: n.listStrangers,
 		Requests: n.requests, Cancel: n.front.Cancel, Network: n.network, Settings: n.showSettings, Reload: n.Reload, Speed: n.speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
+		Links: n.measured, MeasureLinks: n.measureLinks,
 		Lend: n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.transfers, CancelTransfer: n.cancelTransfer,
 		Session: n.session, Reachable: n.reachable, Usage: n.usage, Audit: n.audit, Faults: n.faults, Predictions: n.predictions, Lessons: func() []api.Lesson { return heal.Learn(n.View(), n.incidents.Incidents()) }, Plans: n.plans, Approve: n.plan.Approve, CancelPlan: n.plan.Cancel,
 	})

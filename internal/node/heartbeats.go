@@ -50,6 +50,7 @@ func (n *Node) newHealth() *health.Detector {
 
 // entryReceived takes what a peer tells of itself, and the addresses in it.
 func (n *Node) entryReceived(id cluster.NodeID, boot, version uint64, data []byte) {
+	n.linkMeter.Heard(id)
 	if told, newer := n.view.Told(id, boot, version, data); newer {
 		n.keepAddrs(id, told.P2PAddrs)
 		n.finder.Told(id, told.PeerAddrs)

@@ -57,7 +57,7 @@ func (n *Node) openModels() (err error) {
 		Refresh:     func(ctx context.Context) { n.engine.Refresh(ctx); n.rebuild() },
 		RefreshNode: refreshNode,
 		Changed:     n.touch,
-		Peers:       n.peers, Mesh: n.host,
+		Peers:       n.peers, Mesh: n.host, Links: n.linkMeter,
 		Busy:     func() bool { return n.busy() > 0 },
 		Upstream: upstreamTransport(),
 	})

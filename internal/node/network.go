@@ -62,10 +62,7 @@ func (n *Node) links(ctx context.Context) []api.Link {
 	links := make([]api.Link, len(v.Nodes))
 	var trying sync.WaitGroup
 	for i, node := range v.Nodes {
-		links[i] = api.Link{From: n.cfg.Node.Name, To: node.Name}
-		if self := v.SelfNode(); self != nil {
-			links[i].From = self.Name
-		}
+		links[i] = n.linkTo(node)
 		if node.ID != n.id {
 			trying.Go(func() { try(ctx, n.outward(node.P2PAddrs), &links[i]) })
 		}

@@ -42,6 +42,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lend"
 	"github.com/ollamamax/ollamamax/internal/machine"
 	"github.com/ollamamax/ollamamax/internal/mesh"
+	"github.com/ollamamax/ollamamax/internal/mesh/links"
 	"github.com/ollamamax/ollamamax/internal/models"
 	"github.com/ollamamax/ollamamax/internal/peercall"
 	"github.com/ollamamax/ollamamax/internal/plan"
@@ -119,6 +120,7 @@ type Node struct {
 	host       *mesh.Host
 	finder     *mesh.Finder
 	heartbeats *mesh.Heartbeats
+	linkMeter  *links.Meter
 	join       net.Listener // of newcomers
 	peering    net.Listener // of members' HTTP
 	inner      *http.Server
@@ -196,7 +198,8 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	if err := n.openMesh(); err != nil {
 		return nil, err
 	}
-	n.lender, n.meter = n.newLender(), split.NewMeter(n.host)
+	n.linkMeter = n.newLinkMeter()
+	n.lender, n.meter = n.newLender(), split.NewMeter(n.host, n.linkMeter)
 	if err := n.openModels(); err != nil {
 		return nil, err
 	}
@@ -292,7 +295,7 @@ func (n *Node) Run(ctx context.Context) error {
 
 // start starts everything but the API.
 func (n *Node) start(ctx context.Context, group *errgroup.Group) {
-	for _, run := range []func(context.Context) error{n.engine.Run, n.models.Run, n.lender.Run, n.meter.Run, n.host.Run, n.finder.Run, n.heartbeats.Run, n.runConsensus} {
+	for _, run := range []func(context.Context) error{n.engine.Run, n.models.Run, n.lender.Run, n.meter.Run, n.linkMeter.Run, n.host.Run, n.finder.Run, n.heartbeats.Run, n.runConsensus} {
 		group.Go(func() error { return run(ctx) })
 	}
 	for _, run := range []func(context.Context){

@@ -88,6 +88,7 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 		peercall.Answer(w, api.Requests{Requests: n.front.Requests(r.URL.Query().Has("recent"))}, nil)
 	})
 	mux.HandleFunc("GET "+linksPath, n.serveLinks)
+	n.registerLinks(mux)
 	mux.HandleFunc("GET "+speedPath, func(w http.ResponseWriter, _ *http.Request) {
 		peercall.Answer(w, [][]float64{n.ownSpeed()}, nil)
 	})

@@ -4,78 +4,39 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"fmt"
-	"io"
-	"math"
 	"net"
 	"runtime"
-	"slices"
 	"sync"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// A node measures the connection to another one before a plan. The other node, which answers, first sends its ReadSpeed. Then the first one sends how many
-// bytes it will send, in 4 bytes, and these bytes. The other one answers with a byte, and so on.
+// A node that accepts a stream of meterProtocol sends its ReadSpeed, in 8 bytes.
 
-const (
-	measureTimeout = 5 * time.Second
-	roundTrips     = 5
-	maxSent        = 1 << 20 // bytes
-)
+const measureTimeout = 5 * time.Second
 
-// Measure returns the connection to another node, which answers with Answer, and that node's ReadSpeed. It takes less than a second, and longer on a slow
-// connection.
-func Measure(ctx context.Context, conn net.Conn) (Link, float64, error) {
+// askSpeed returns the ReadSpeed of another node.
+func (m *Meter) askSpeed(ctx context.Context, id cluster.NodeID) (speed float64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()
-	var speed [8]byte
-	_, err := io.ReadFull(conn, speed[:])
-	exchange := func(size int) time.Duration {
-		began := time.Now()
-		if err == nil {
-			_, err = conn.Write(append(binary.BigEndian.AppendUint32(nil, uint32(size)), make([]byte, size)...))
-		}
-		if err == nil {
-			_, err = io.ReadFull(conn, make([]byte, 1))
-		}
-		return time.Since(began)
-	}
-	exchange(0) // the first one may have to wake something
-	var trips []time.Duration
-	for range roundTrips {
-		trips = append(trips, exchange(0))
-	}
-	slices.Sort(trips)
-	link := Link{RoundTrip: trips[roundTrips/2]}
-	for _, size := range []int{maxSent / 16, maxSent} {
-		took := exchange(size)
-		link.Bandwidth = float64(size) / max(took-link.RoundTrip, time.Microsecond).Seconds()
-		if took > 100*time.Millisecond { // more bytes would only take longer
-			break
-		}
-	}
+	conn, err := m.host.Dial(ctx, id, meterProtocol)
 	if err != nil {
-		return Link{}, 0, fmt.Errorf("measure connection: %w", cmp.Or(context.Cause(ctx), err))
+		return 0, err
 	}
-	return link, math.Float64frombits(binary.BigEndian.Uint64(speed[:])), nil
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()
+	if err := binary.Read(conn, binary.BigEndian, &speed); err != nil {
+		return 0, cmp.Or(ctx.Err(), err)
+	}
+	return speed, nil
 }
 
-// Answer answers another node's Measure until the other node or ctx ends, and closes the connection.
-func Answer(ctx context.Context, conn net.Conn) {
+// tellSpeed answers askSpeed, and closes the stream.
+func tellSpeed(conn net.Conn) {
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	conn.SetDeadline(time.Now().Add(2 * measureTimeout))
-	_, err := conn.Write(binary.BigEndian.AppendUint64(nil, math.Float64bits(ReadSpeed())))
-	for err == nil {
-		var size [4]byte
-		if _, err = io.ReadFull(conn, size[:]); err != nil {
-			return
-		}
-		if _, err = io.CopyN(io.Discard, conn, int64(min(binary.BigEndian.Uint32(size[:]), maxSent))); err == nil {
-			_, err = conn.Write([]byte{0})
-		}
-	}
+	conn.SetDeadline(time.Now().Add(measureTimeout))
+	_ = binary.Write(conn, binary.BigEndian, ReadSpeed()) // without it, the other node assumes what is usual
 }
 
 // ReadSpeed estimates how many bytes of weights a second an engine reads now if it computes on this machine's processor. An engine needs all of its weights for

@@ -19,9 +19,10 @@ const (
 	rememberSlow = 5 * time.Minute
 )
 
-// Meter finds out how fast machines and their connections are.
+// Meter finds out how fast machines are, and asks Links about their connections.
 type Meter struct {
-	host Host
+	host  Host
+	links Links
 
 	mu    sync.Mutex
 	found map[cluster.NodeID]measurement
@@ -34,15 +35,21 @@ type Host interface {
 	Dial(ctx context.Context, id cluster.NodeID, protocol string) (net.Conn, error)
 }
 
+// Links measures the links to other nodes, as links.Meter does.
+type Links interface {
+	Link(id cluster.NodeID) cluster.Link
+	Measure(ctx context.Context, id cluster.NodeID) error
+}
+
 type measurement struct {
-	link  Link
-	speed float64
-	at    time.Time
+	silent bool // it did not answer in time
+	speed  float64
+	at     time.Time
 }
 
 // NewMeter makes a Meter of this node.
-func NewMeter(host Host) *Meter {
-	return &Meter{host: host, found: map[cluster.NodeID]measurement{}}
+func NewMeter(host Host, links Links) *Meter {
+	return &Meter{host: host, links: links, found: map[cluster.NodeID]measurement{}}
 }
 
 // Run answers the Meters of other nodes until ctx ends.
@@ -59,7 +66,7 @@ func (m *Meter) Run(ctx context.Context) error {
 		if err != nil {
 			return nil
 		}
-		answering.Go(func() { Answer(ctx, conn) })
+		answering.Go(func() { tellSpeed(conn) })
 	}
 }
 
@@ -76,7 +83,11 @@ func (m *Meter) Fill(ctx context.Context, view *cluster.View, machines []Machine
 		}
 		measuring.Go(func() {
 			found := m.measure(ctx, machine.ID)
-			machine.Speed, machine.Link = found.speed, found.link
+			link := m.links.Link(machine.ID)
+			machine.Speed, machine.Link = found.speed, Link{RoundTrip: link.RoundTrip, Bandwidth: link.Bandwidth}
+			if found.silent {
+				machine.Link = Link{RoundTrip: time.Second} // at least
+			}
 			if machine.ID != m.host.ID() { // it is not known yet how many layers fit on the lead's card
 				machine.Speed = max(found.speed, cardSpeed(view.Node(machine.ID)))
 			}
@@ -88,21 +99,21 @@ func (m *Meter) measure(ctx context.Context, id cluster.NodeID) measurement {
 	m.mu.Lock()
 	known, ok := m.found[id]
 	m.mu.Unlock()
-	if ok && time.Since(known.at) < rememberFor {
+	link := m.links.Link(id)
+	moved := link.Far && link.Bandwidth == 0 && !known.silent // the path has changed since
+	if ok && time.Since(known.at) < rememberFor && !moved {
 		return known
 	}
 	found := measurement{at: time.Now()}
 	if id == m.host.ID() {
 		found.speed = ReadSpeed()
 	} else {
-		conn, err := m.host.Dial(ctx, id, meterProtocol)
-		if err != nil {
-			return measurement{}
+		var err error
+		if found.speed, err = m.askSpeed(ctx, id); err == nil {
+			err = m.links.Measure(ctx, id)
 		}
-		defer conn.Close()
-		found.link, found.speed, err = Measure(ctx, conn)
 		if errors.Is(err, context.DeadlineExceeded) {
-			found = measurement{link: Link{RoundTrip: measureTimeout / roundTrips}, at: found.at.Add(rememberSlow - rememberFor)} // at least
+			found = measurement{silent: true, at: found.at.Add(rememberSlow - rememberFor)}
 		} else if err != nil {
 			return measurement{}
 		}

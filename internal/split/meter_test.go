@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -16,15 +17,16 @@ import (
 
 // fakeHost is a node whose other nodes are as far away as links says. A node without a link refuses, and one with an infinite round trip never answers.
 type fakeHost struct {
-	links map[cluster.NodeID]Link
-	dials atomic.Int32
+	links    map[cluster.NodeID]Link
+	dials    atomic.Int32
+	measured sync.Map
 }
 
 func (h *fakeHost) ID() cluster.NodeID { return "lead" }
 
 func (h *fakeHost) Listen(string) (net.Listener, error) { return nil, errors.ErrUnsupported }
 
-func (h *fakeHost) Dial(ctx context.Context, id cluster.NodeID, _ string) (net.Conn, error) {
+func (h *fakeHost) Dial(_ context.Context, id cluster.NodeID, _ string) (net.Conn, error) {
 	h.dials.Add(1)
 	link, ok := h.links[id]
 	if !ok {
@@ -32,9 +34,21 @@ func (h *fakeHost) Dial(ctx context.Context, id cluster.NodeID, _ string) (net.C
 	}
 	near, far := net.Pipe()
 	if link.RoundTrip < time.Hour {
-		go Answer(ctx, slowConn{far, link.RoundTrip / 2, 1e12})
+		go tellSpeed(far)
 	}
-	return slowConn{near, link.RoundTrip / 2, link.Bandwidth}, nil
+	return near, nil
+}
+
+func (h *fakeHost) Measure(_ context.Context, id cluster.NodeID) error {
+	h.measured.Store(id, true)
+	return nil
+}
+
+func (h *fakeHost) Link(id cluster.NodeID) cluster.Link {
+	if _, ok := h.measured.Load(id); !ok {
+		return cluster.Link{}
+	}
+	return cluster.Link{RoundTrip: h.links[id].RoundTrip, Bandwidth: h.links[id].Bandwidth}
 }
 
 func TestAMeterFillsInWhatPlansNeed(t *testing.T) {
@@ -43,11 +57,11 @@ func TestAMeterFillsInWhatPlansNeed(t *testing.T) {
 		card := cluster.Node{ID: "old", Machine: cluster.Machine{GPUs: []string{"NVIDIA"}}, Paces: []cluster.Pace{{Model: "m:latest", Now: 50, Usual: 60}},
 			Models: []cluster.Model{{Name: "m", Footprint: &cluster.Footprint{Weights: 20e9, Read: 4e9}}}}
 		view := cluster.NewView("lead", time.Now(), []*cluster.Node{&card})
-		meter := NewMeter(host)
+		meter := NewMeter(host, host)
 		for range 2 {
 			machines := []Machine{{ID: "lead"}, {ID: "near", Lent: 1}, {ID: "silent", Lent: 1}, {ID: "old", Lent: 1}, {ID: "lends nothing"}}
 			meter.Fill(t.Context(), view, machines)
-			if lead, near := machines[0], machines[1]; lead.Speed <= 0 || lead.Link != (Link{}) || near.Speed <= 0 || near.Link.RoundTrip.Round(time.Millisecond) != time.Millisecond {
+			if lead, near := machines[0], machines[1]; lead.Speed <= 0 || lead.Link != (Link{}) || near.Speed <= 0 || near.Link != host.links["near"] {
 				t.Errorf("lead %+v, near %+v", lead, near)
 			}
 			want := []Machine{

@@ -1,7 +1,7 @@
 // Gets the page's data over one WebSocket. If the machine fails, the page connects to another one.
 
 // now has the latest value of each topic, and the time of the last message.
-export const now = { nodes: null, models: [], requests: [], transfers: [], faults: [], plans: [], predictions: { predictions: [] }, speed: [], at: 0, lost: false };
+export const now = { nodes: null, models: [], requests: [], transfers: [], faults: [], plans: [], predictions: { predictions: [] }, speed: [], links: [], at: 0, lost: false };
 // me is the person who is signed in. The token is '' if nobody is; a page on the machine itself can still read.
 export const me = { token: '', user: '', role: '', out: false };
 const ranks = ['viewer', 'user', 'operator', 'administrator'];

@@ -2,6 +2,7 @@
 import { h, sign, pie, num, gb, sum, when, head, table, meter, ask, tell, tag } from './parts.js';
 import { now, may, self, call, urlOf, redraw } from './feed.js';
 import { nodes, dead, state, answersOn, who, running, waiting, joinCommand, looking } from './overview.js';
+import { links } from './links.js';
 
 const path = n => '/api/v1/nodes/' + encodeURIComponent(n.name);
 const pause = n => ask({ title: `Pause ${n.name}?`, text: ['It gets no new questions. Running answers end there, or another machine continues them.', 'It stays in the cluster and keeps its models.'], yes: 'Pause it', same: 'ollamamax drain ' + n.name,
@@ -36,6 +37,7 @@ export function machines(name) {
     table('list', [['Machine'], ['Memory', 'num'], ['Free disk', 'num opt'], ['Answering', 'num'], ['Actions', 'mute']], nodes().map(n => h('tr', { 'data-key': n.id },
       h('th', { scope: 'row' }, h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, n.name), state(n)),
       h('td', { class: 'num' }, memory(n)), h('td', { class: 'num opt' }, disk(n) < Infinity ? gb(disk(n)) : '–'), h('td', { class: 'num' }, answersOn(n.name).length || '–'), h('td', { class: 'num' }, acts(n))))),
+    links(),
     may('administrator') && h('section', {}, h('h2', {}, near.length ? 'Seen on your network' : 'Add a machine'),
       near.length > 0 && h('p', { class: 'near' }, h('b', {}, near.map(p => p.name || 'a machine without a name').join(', ')), near.length > 1 ? ' run' : ' runs', ' OllamaMax and belongs to another cluster, or to none.'), joinCommand()),
   ];
@@ -61,7 +63,7 @@ function machine(n) {
       h('td', { class: 'num' }, answersOn(n.name, m.name).length > 0 && num(Math.round(sum(answersOn(n.name, m.name), r => r.rate))) + ' tok/s')))))),
     h('dl', { class: 'facts' }, [['Address', n.api_addr || '–'], ['OllamaMax', n.version || '–'], ['Engine', n.engine ? `${n.engine.kind} ${n.engine.version}` : 'none'], ['Memory', n.memory?.total ? gb(n.memory.total) : '–'], ['Lends for large models', n.lends ? num(n.lends.total / 1e9) + ' GB' : 'nothing'],
       ['Graphics cards', n.gpus?.join(', ') || 'none found'], ['Free disk', disk(n) < Infinity ? gb(disk(n)) : '–'], ['Vote', n.role === 'voter' ? (n.leader ? 'yes, and it leads' : 'yes') : 'no']].map(([k, v]) => h('div', {}, h('dt', {}, k), h('dd', { class: 'num' }, v)))),
-    lending(n),
+    links(n), lending(n),
   ];
 }
 

@@ -1,0 +1,52 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+)
+
+func networkCommand() *cobra.Command {
+	var measure bool
+	cmd := showCommand("network", "Show the path, round trip, loss and bandwidth between the machines", noArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
+		return f.get(ctx, fmt.Sprintf("/api/v1/network?measure=%t", measure))
+	}, printLinks)
+	cmd.Flags().BoolVar(&measure, "measure", false, "first measure the bandwidth between this machine and each other one; sends up to 1.1 MB each way")
+	return cmd
+}
+
+func printLinks(w *tabwriter.Writer, n api.Network) {
+	if len(n.Links) == 0 {
+		fmt.Fprintln(w, "No links: this is the only machine")
+		return
+	}
+	fmt.Fprintln(w, "FROM\tTO\tPATH\tROUND TRIP\tLOSS\tBANDWIDTH")
+	note := ""
+	for _, l := range n.Links {
+		path, trip, loss, bandwidth := cmp.Or(string(l.Path), "-"), "-", "-", "-"
+		if l.Relay != "" {
+			path += " by " + l.Relay
+		} else if l.Path == "" && l.Error != "" {
+			path = "none"
+		}
+		if l.RoundTrip > 0 {
+			trip = l.RoundTrip.String()
+		}
+		if l.Loss != nil {
+			loss = fmt.Sprintf("%.1f%%", 100**l.Loss)
+		}
+		if l.Bandwidth > 0 {
+			bandwidth = size(l.Bandwidth) + "/s"
+		} else if l.Path != "" {
+			note = "\nA bandwidth is known after a copy has filled the link, or after `ollamamax network --measure` on one of its two machines.\n"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", l.From, l.To, path, trip, loss, bandwidth)
+	}
+	fmt.Fprint(w, note)
+	printMissing(w, n.Missing)
+}
