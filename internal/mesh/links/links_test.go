@@ -235,6 +235,20 @@ func TestANewMemberThatGetsCopiesAtOnceIsNear(t *testing.T) {
 	})
 }
 
+func TestACopyLeavesTheRelayForABetterPath(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, m := start(t, 1e6, 30*ms)
+		l.with(func() { l.path = cluster.Relayed })
+		l.copyTo(m, 1, 0)
+		time.Sleep(4 * time.Second)
+		l.with(func() { l.path = cluster.Punched })
+		time.Sleep(time.Minute)
+		if n := l.sent(); n < 4e6 || n > 6e6 {
+			t.Errorf("%d bytes went through the relay, want those of 5 s", n)
+		}
+	})
+}
+
 func TestMeasure(t *testing.T) {
 	for _, c := range []struct {
 		rate, want float64

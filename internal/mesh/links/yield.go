@@ -2,6 +2,7 @@ package links
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync"
 	"time"
@@ -15,6 +16,9 @@ func (m *Meter) Yield(ctx context.Context, l net.Listener) net.Listener {
 	ctx, cancel := context.WithCancel(ctx)
 	return &yieldingListener{Listener: l, meter: m, ctx: ctx, cancel: cancel, pacers: map[cluster.NodeID]*pacer{}}
 }
+
+// errBetterPath ends a stream through a relay. Otherwise a copy would stay there for hours, and its pings would take another way.
+var errBetterPath = errors.New("the node can be reached without a relay now")
 
 type yieldingListener struct {
 	net.Listener
@@ -43,7 +47,8 @@ func (l *yieldingListener) Accept() (net.Conn, error) {
 		}
 	}
 	ctx, cancel := context.WithCancel(l.ctx)
-	return &yieldingConn{conn, l.pacers[id], ctx.Done(), cancel}, nil
+	path, _ := l.meter.host.Path(id)
+	return &yieldingConn{conn, l.pacers[id], path == cluster.Relayed, ctx.Done(), cancel}, nil
 }
 
 func (l *yieldingListener) Close() error {
@@ -56,12 +61,18 @@ func (l *yieldingListener) Close() error {
 
 type yieldingConn struct {
 	net.Conn
-	pacer  *pacer
-	closed <-chan struct{}
-	cancel context.CancelFunc
+	pacer   *pacer
+	relayed bool
+	closed  <-chan struct{}
+	cancel  context.CancelFunc
 }
 
 func (c *yieldingConn) Write(b []byte) (written int, err error) {
+	if c.relayed {
+		if path, _ := c.pacer.meter.host.Path(c.pacer.id); path == cluster.Direct || path == cluster.Punched {
+			return 0, errBetterPath
+		}
+	}
 	for written < len(b) && err == nil {
 		select {
 		case c.pacer.wants <- len(b) - written:
