@@ -36,6 +36,7 @@ figures: engine clients       ## what measures, on a quiet machine: prints what 
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -p 1 -run FindEachOtherBy ./internal/mesh ./internal/node
 
 # SEED=7 repeats the faults of an earlier run, FAULT='engine' chooses some, and OLLAMAMAX_BINARY tests another build.
+# RELAYED=1 puts every second machine behind a NAT of its own.
 chaos: engine                 ## faults in a real cluster under load, each test for CHAOS=5m: what was noticed, and what was mended
 	CHAOS=$(or $(CHAOS),5m) OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine $(PLAIN) $(GO) test -count=1 -v -timeout 5h -run Chaos ./e2e
 
@@ -48,6 +49,12 @@ build:                        ## bin/ollamamax
 
 engine:                       ## a real Ollama and the test models in .cache/engine
 	tools/engine.sh
+
+# The tests of NAT look for these programs in .cache/router.
+.PHONY: router
+outside figures chaos: router
+router:                       ## nftables, miniupnpd and a STUN server
+	tools/router.sh
 
 debian:                       ## a small Debian that systemd can start, in .cache/debian
 	tools/debian.sh

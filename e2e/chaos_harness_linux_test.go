@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -92,6 +93,7 @@ func newChaos(t *testing.T, size int, engine string, extra ...string) *chaos {
 	for i, name := range names {
 		m := supervisedFake(t, name)
 		c.settle(m, i+1)
+		c.relayHalf(m, i+1)
 		m.env = []string{"FAKEENGINE_MODELS=m", "FAKEENGINE_ARGS=" + engine, "PATH=" + filepath.Join(c.fakes, name, "bin") + ":" + os.Getenv("PATH")}
 		m.args = append(m.args, extra...)
 		m.models = quietModels + "}\nengine: {models_dir: " + c.disk(m)
@@ -107,6 +109,16 @@ func (c *chaos) settle(m *member, number int) {
 	machines.Store(m.api, m.machine)
 	c.t.Cleanup(func() { machines.Delete(m.api) })
 	c.members = append(c.members, m)
+}
+
+// relayed is true for `make chaos RELAYED=1`.
+var relayed = os.Getenv("RELAYED") != ""
+
+// relayHalf gives a machine a network of its own if relayed is set, and every second one a NAT through which nobody can punch.
+func (c *chaos) relayHalf(m *member, number int) {
+	if relayed {
+		c.moveOut(m, number, []natKind{symmetric, noNAT}[number%2])
+	}
 }
 
 // fakeHardware gives a machine a temperature sensor and an NVIDIA card that faults can change.
@@ -138,11 +150,15 @@ func (c *chaos) disk(m *member) string { return filepath.Join(c.fakes, m.name, "
 func (c *chaos) silence(m *member, command string) {
 	script := ""
 	for i, other := range c.members {
+		ip := fmt.Sprint("10.11.43.", i+1)
+		if m.edge != "" {
+			ip = publicIP(i + 1)
+		}
 		if other != m {
-			script += fmt.Sprintf("ip neigh %s 10.11.43.%d lladdr 02:00:00:00:00:99 dev eth0 nud permanent;", command, i+1)
+			script += fmt.Sprintf("ip neigh %s %s lladdr 02:00:00:00:00:99 dev eth0 nud permanent;", command, ip)
 		}
 	}
-	c.within(m.machine, script)
+	c.within(cmp.Or(m.edge, m.machine), script)
 }
 
 func (c *chaos) write(m *member, file, text string) {
@@ -298,7 +314,11 @@ func (c *chaos) inject(k *kind, m *member) {
 		return ill
 	}
 	k.begin(c, m)
-	for k.lasts > 0 && time.Since(i.at) < k.lasts {
+	lasts := k.lasts
+	if relayed && k.away { // behind a NAT, only silence shows a crash
+		lasts = max(lasts, 20*time.Second)
+	}
+	for time.Since(i.at) < lasts {
 		over()
 		time.Sleep(time.Second)
 	}

@@ -25,6 +25,7 @@ func TestChaosWithRealOllamas(t *testing.T) {
 		m := memberOf(t, name, ollama)
 		m.models = `replicas: 4, mirror: "http://127.0.0.1:9", check_rate: 500000000, check_every: 5s`
 		c.settle(m, i+1)
+		c.relayHalf(m, i+1)
 		slowly[m] = marker
 		if err := os.Mkdir(filepath.Join(c.fakes, name), 0o755); err != nil {
 			t.Fatal(err)

@@ -32,6 +32,7 @@ type member struct {
 	again              bool   // a node with a disk of its own is started again when it ends
 	disk               string // the size of a disk of its own for the data directory, as mount takes it; "": none
 	machine            string // a process whose network and mounts the node has; "": those of the test
+	edge               string // a process in the network with its public address: its router or its machine; "": it has none
 }
 
 // testCluster is a cluster whose nodes are processes.

@@ -135,6 +135,10 @@ func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all
 			add(n.Name, stateText(n, time.Now()), "")
 			continue
 		}
+		if what, remedy := cutOff(s, network, n); what != "" {
+			add(n.Name, what, remedy)
+			continue
+		}
 		if n.Condition == cluster.Dead && n.Leaving {
 			add(n.Name, stateText(n, time.Now()), "Start OllamaMax there again. If it is gone for good, type `ollamamax remove "+n.Name+"`")
 			continue
@@ -168,6 +172,7 @@ func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all
 	diagnoseVersions(s, add)
 	diagnoseDiscovery(s, network, add)
 	diagnoseClocks(network, add)
+	diagnoseReachability(network, add)
 	diagnoseLinks(s, network, add)
 	diagnoseFaults(faults, add)
 	return all
@@ -296,7 +301,7 @@ func diagnoseLinks(s api.Status, network api.Network, add func(where, what, reme
 		why := ""
 		for _, l := range network.Links {
 			switch {
-			case l.To != n.Name:
+			case l.To != n.Name, l.Error != "" && acrossNetworks(network, l):
 			case l.Error != "":
 				fail, why = append(fail, l.From), l.Error
 			default:

@@ -27,6 +27,7 @@ const (
 func tokenCommand() *cobra.Command {
 	ttl, uses := api.Duration(time.Hour), 1
 	var f clientFlags
+	var at string
 	create := &cobra.Command{
 		Use:   "create",
 		Short: "Create a token with which another machine can join the cluster",
@@ -42,11 +43,11 @@ func tokenCommand() *cobra.Command {
 				return err
 			}
 			var t api.Token
-			if err := c.Call(cmd.Context(), http.MethodPost, "/api/v1/tokens", api.TokenRequest{TTL: ttl.String(), Uses: uses}, &t); err != nil {
+			if err := c.Call(cmd.Context(), http.MethodPost, "/api/v1/tokens", api.TokenRequest{TTL: ttl.String(), Uses: uses, At: at}, &t); err != nil {
 				return err
 			}
 			if isTerminal(cmd.OutOrStdout()) {
-				return waitForMachines(cmd.Context(), cmd.OutOrStdout(), c, t)
+				return waitForMachines(cmd.Context(), cmd.OutOrStdout(), c, t, at)
 			}
 			fmt.Fprintln(cmd.OutOrStdout(), t.Token)
 			return nil
@@ -55,6 +56,7 @@ func tokenCommand() *cobra.Command {
 	f.add(create)
 	create.Flags().TextVar(&ttl, "ttl", ttl, "how long the token is valid: a `duration` such as 90m or 7d")
 	create.Flags().IntVar(&uses, "uses", uses, "how many machines can join with the token")
+	create.Flags().StringVar(&at, "at", "", "public `HOST[:PORT]` of a new machine that cannot reach this network, such as a rented one: this machine connects to it")
 	return groupCommand("token", "Create, list and revoke tokens with which machines join the cluster", create,
 		listCommand("list", "List the tokens", "/api/v1/tokens", func(w *tabwriter.Writer, l api.Tokens) {
 			fmt.Fprintln(w, "ID\tEXPIRES\tMACHINES")
@@ -73,7 +75,7 @@ func tokenCommand() *cobra.Command {
 }
 
 // waitForMachines prints the command to paste on a new machine, and waits until as many machines have joined as the token admits.
-func waitForMachines(ctx context.Context, out io.Writer, c *api.Client, t api.Token) error {
+func waitForMachines(ctx context.Context, out io.Writer, c *api.Client, t api.Token, at string) error {
 	token, err := cluster.ParseToken(t.Token)
 	if err != nil {
 		return err
@@ -125,6 +127,10 @@ func waitForMachines(ctx context.Context, out io.Writer, c *api.Client, t api.To
 			return errors.New("the token has expired: create another one")
 		case joined == 0 && !hint.IsZero() && time.Now().After(hint):
 			hint = time.Time{}
+			if at != "" {
+				fmt.Fprintf(out, "No machine has joined yet. This machine must reach %s over TCP, by default at port 11436: check the firewall there.\n", at)
+				continue
+			}
 			fmt.Fprintf(out, "No machine has joined yet. It must reach %s over TCP or UDP: check the firewall of this machine.\n", net.JoinHostPort(hostOf(token.Addrs), portOf(token.Addrs)))
 		}
 	}

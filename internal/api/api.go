@@ -105,6 +105,8 @@ type Leader struct {
 type TokenRequest struct {
 	TTL  string `json:"ttl,omitempty"`  // such as 90m or 7d; "": an hour
 	Uses int    `json:"uses,omitempty"` // how many machines may join with the token; 0: one
+	// At is the HOST or HOST:PORT of a new machine that cannot reach the cluster. The asked node connects to it while the token is valid.
+	At string `json:"at,omitempty"`
 }
 
 // JoinRequest is the body of POST /api/v1/cluster/join.
@@ -191,6 +193,8 @@ type Requests struct {
 // Network is the response of GET /api/v1/network. For this request, all nodes try to connect to each other.
 type Network struct {
 	Links []Link `json:"links"`
+	// Reachability says of each node whether other networks can connect to it, and how it gets through routers.
+	Reachability []cluster.Reachability `json:"reachability"`
 	// Clocks says how far the clocks of the other nodes, by name, are ahead of the asked node's clock.
 	Clocks  map[string]Duration `json:"clocks"`
 	Missing []string            `json:"missing"` // names of the nodes that did not answer

@@ -51,6 +51,21 @@ p2p:
   # mdns finds members' addresses on the local network, and shows this node's. It makes nobody a member.
   # Default true.
   mdns: true
+
+  # relay connects members behind different NATs. Members that the internet can reach pass the encrypted bytes on, for members only, until
+  # hole punching has made a direct connection. With auto, nothing of this runs until a member is in another network or offers to relay.
+  # With on, this node relays even without a public address, for NATs inside a private network. With off, it neither relays nor uses
+  # relays. Default auto.
+  relay: auto
+
+  # port_mapping asks the router, by UPnP or NAT-PMP, to open the ports of listen to the internet while the node runs. One such machine
+  # is enough for a cluster. The outside port is between 20000 and 29999, and stays the same.
+  # It never opens the port of the API. Default false.
+  port_mapping: false
+
+  # stun_servers, as HOST or HOST:PORT, tell this node its public address before it knows a member in another network. Join tokens
+  # then have that address. Default none: only members are asked.
+  stun_servers: []
   limits:
 
     # connections is the most connections in all, members and strangers. Default 1024.
@@ -63,6 +78,9 @@ p2p:
 
     # member_streams is the most streams with one member in each direction. Default 4096.
     member_streams: 4096
+
+    # relayed is the most connections that this node relays for one member. Their time and their bytes have no limit. Default 128.
+    relayed: 128
 
     # memory is the sum of all streams' receive windows, in bytes. A window begins with 256 KiB, and may grow to
     # 16 MiB while less than half of memory is given away. A window takes real memory only while

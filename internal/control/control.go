@@ -48,6 +48,8 @@ type Deps struct {
 	Evacuate func(ctx context.Context, from cluster.NodeID, held []cluster.Model, progress func(record []byte) error) error
 	// Addrs returns the addresses for a join token.
 	Addrs func() []string
+	// Call prepares to connect to a new machine at HOST or HOST:PORT. It returns one more address for the token, and a function that begins to connect.
+	Call func(ctx context.Context, at string) (addr string, begin func(cluster.JoinToken), err error)
 	// Strangers returns the nodes on the local network that are not members.
 	Strangers func() []api.Stranger
 	// Requests lists the requests that this node's gateway is serving. With recent it also lists the last finished prompts. With

@@ -201,12 +201,21 @@ func (c *Control) createToken(r *http.Request) (int, any, error) {
 	if request.Uses < 0 || request.Uses > cluster.MaxTokenUses {
 		return 0, nil, &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("uses is %d", request.Uses), Hint: fmt.Sprintf("give a number of machines from 1 to %d", cluster.MaxTokenUses)}
 	}
-	token, command, err := cluster.NewToken(c.deps.Now(), ttl, max(1, request.Uses), c.deps.State().ClusterID, c.deps.Addrs())
+	addrs, call := c.deps.Addrs(), func(cluster.JoinToken) {}
+	if request.At != "" {
+		addr, begin, err := c.deps.Call(r.Context(), request.At)
+		if err != nil {
+			return 0, nil, &api.Error{Code: api.CodeBadRequest, Message: "at: " + err.Error(), Hint: "give the public address of the new machine, such as 203.0.113.7"}
+		}
+		addrs, call = append([]string{addr}, addrs...), begin
+	}
+	token, command, err := cluster.NewToken(c.deps.Now(), ttl, max(1, request.Uses), c.deps.State().ClusterID, addrs)
 	if err != nil {
 		return 0, nil, err
 	}
 	if err := c.deps.Apply(r.Context(), command); err != nil {
 		return 0, nil, err
 	}
+	call(token)
 	return http.StatusCreated, api.Token{ID: token.ID, Token: token.Text(), Command: api.JoinCommand(c.deps.Version, token.Text(), c.deps.View().SelfNode()), ExpiresAt: command.CreateToken.ExpiresAt.UTC(), Uses: command.CreateToken.Uses}, nil
 }

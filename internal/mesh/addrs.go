@@ -23,10 +23,16 @@ import (
 const maxAddrs = 32
 
 // Addrs returns the multiaddrs at which others can dial this node, each ending in /p2p/ and its id. They are
-// Config.Announce, or else the addresses of the network interfaces: loopback only if there is no other.
+// Config.Announce, or else the addresses of the network interfaces: loopback only if there is no other. Addresses on routers follow.
 func (h *Host) Addrs() []string {
 	var out []string
-	for _, a := range h.announce(h.listening()) {
+	addrs := h.announce(h.listening())
+	for _, a := range h.nat.publicAddrs() {
+		if len(h.config.Announce) == 0 && !ma.Contains(addrs, a) {
+			addrs = append(addrs, a)
+		}
+	}
+	for _, a := range addrs {
 		out = append(out, a.String()+"/p2p/"+string(h.id))
 	}
 	return out
@@ -42,7 +48,7 @@ func (h *Host) listening() []ma.Multiaddr {
 		if err != nil { // the interfaces cannot be read now
 			found = h.p2p.Network().ListenAddresses()
 		}
-		h.listened, h.listenedUntil = found, now.Add(listenedFor)
+		h.listened, h.listenedUntil = slices.DeleteFunc(found, isCircuit), now.Add(listenedFor)
 	}
 	return h.listened
 }
@@ -62,7 +68,7 @@ func (h *Host) announce(found []ma.Multiaddr) []ma.Multiaddr {
 		return addrs
 	}
 	useful := slices.DeleteFunc(slices.Clone(found), func(a ma.Multiaddr) bool {
-		return manet.IsIPLoopback(a) || manet.IsIP6LinkLocal(a)
+		return manet.IsIPLoopback(a) || manet.IsIP6LinkLocal(a) || isCircuit(a)
 	})
 	if len(useful) == 0 {
 		useful = slices.Clone(found)
@@ -72,7 +78,7 @@ func (h *Host) announce(found []ma.Multiaddr) []ma.Multiaddr {
 }
 
 // Connect dials peers at multiaddrs that end in /p2p/ and an id, all at the same time. It returns the peers that
-// it reached, and an error that names the others.
+// it reached, and an error that names the others. A multiaddr that has only an id makes it wait for that peer's Caller.
 func (h *Host) Connect(ctx context.Context, addrs []string) (reached []cluster.NodeID, err error) {
 	var (
 		mu   sync.Mutex
@@ -81,6 +87,7 @@ func (h *Host) Connect(ctx context.Context, addrs []string) (reached []cluster.N
 	)
 	ctx, cancel := withDialTimeout(ctx)
 	defer cancel()
+	calls := make(map[peer.ID]bool)
 	byPeer := make(map[peer.ID][]ma.Multiaddr)
 	for _, s := range addrs {
 		info, err := peer.AddrInfoFromString(s)
@@ -88,6 +95,7 @@ func (h *Host) Connect(ctx context.Context, addrs []string) (reached []cluster.N
 			errs = append(errs, fmt.Errorf("connect to %q: want a multiaddr such as /ip4/192.0.2.1/tcp/11436/p2p/ID: %w", s, err))
 			continue
 		}
+		calls[info.ID] = calls[info.ID] || len(info.Addrs) == 0
 		byPeer[info.ID] = append(byPeer[info.ID], info.Addrs...)
 	}
 	delete(byPeer, h.p2p.ID())
@@ -95,7 +103,7 @@ func (h *Host) Connect(ctx context.Context, addrs []string) (reached []cluster.N
 		work.Go(func() {
 			id := cluster.NodeID(p.String())
 			h.p2p.Peerstore().AddAddrs(p, addrs, peerstore.TempAddrTTL)
-			_, err := h.p2p.Network().DialPeer(ctx, p)
+			err := h.dialPeer(ctx, p, calls[p])
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -148,7 +156,7 @@ func (h *Host) ClearBackoff(id cluster.NodeID) {
 }
 
 // rankDials tries TCP first, and QUIC after 250 ms in case TCP is blocked. libp2p does the opposite. On a local
-// network TCP is faster and takes less CPU.
+// network TCP is faster and takes less CPU. Relays come last.
 func rankDials(addrs []ma.Multiaddr) []network.AddrDelay {
 	var first, later []ma.Multiaddr
 	for _, a := range addrs {
@@ -165,6 +173,9 @@ func rankDials(addrs []ma.Multiaddr) []network.AddrDelay {
 	}
 	for _, d := range swarm.DefaultDialRanker(later) {
 		d.Delay += offset
+		if isCircuit(d.Addr) {
+			d.Delay = swarm.RelayDelay
+		}
 		ranked = append(ranked, d)
 	}
 	return ranked

@@ -3,6 +3,8 @@ package mesh
 import (
 	"cmp"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	ma "github.com/multiformats/go-multiaddr"
@@ -22,6 +24,21 @@ type Config struct {
 	// Default true.
 	MDNS bool `yaml:"mdns"`
 
+	// Relay connects members behind different NATs. Members that the internet can reach pass the encrypted bytes on, for members only, until
+	// hole punching has made a direct connection. With auto, nothing of this runs until a member is in another network or offers to relay.
+	// With on, this node relays even without a public address, for NATs inside a private network. With off, it neither relays nor uses
+	// relays. Default auto.
+	Relay RelayMode `yaml:"relay"`
+
+	// PortMapping asks the router, by UPnP or NAT-PMP, to open the ports of Listen to the internet while the node runs. One such machine
+	// is enough for a cluster. The outside port is between 20000 and 29999, and stays the same.
+	// It never opens the port of the API. Default false.
+	PortMapping bool `yaml:"port_mapping"`
+
+	// STUNServers, as HOST or HOST:PORT, tell this node its public address before it knows a member in another network. Join tokens
+	// then have that address. Default none: only members are asked.
+	STUNServers []string `yaml:"stun_servers"`
+
 	Limits Limits `yaml:"limits"`
 }
 
@@ -37,6 +54,9 @@ type Limits struct {
 
 	// MemberStreams is the most streams with one member in each direction. Default 4096.
 	MemberStreams int `yaml:"member_streams"`
+
+	// Relayed is the most connections that this node relays for one member. Their time and their bytes have no limit. Default 128.
+	Relayed int `yaml:"relayed"`
 
 	// Memory is the sum of all streams' receive windows, in bytes. A window begins with 256 KiB, and may grow to
 	// 16 MiB while less than half of Memory is given away. A window takes real memory only while
@@ -74,6 +94,7 @@ func DefaultConfig() Config {
 	return Config{
 		Listen: []string{"/ip4/0.0.0.0/tcp/11436", "/ip4/0.0.0.0/udp/11436/quic-v1"},
 		MDNS:   true,
+		Relay:  RelayAuto,
 		Limits: Limits{}.withDefaults(),
 	}
 }
@@ -90,9 +111,20 @@ func (c Config) Validate() error {
 			}
 		}
 	}
+	if !c.Relay.valid() {
+		return fmt.Errorf("p2p.relay %q: want auto, on or off", c.Relay)
+	}
+	for _, server := range c.STUNServers {
+		if _, _, err := splitHost(server, 1); err != nil {
+			return fmt.Errorf("p2p.stun_servers: %w, such as stun.example.org:3478", err)
+		}
+		if !slices.ContainsFunc(c.Listen, func(a string) bool { return strings.HasPrefix(a, "/ip4/") && strings.HasSuffix(a, "/quic-v1") }) {
+			return fmt.Errorf("p2p.stun_servers: STUN needs a UDP port: add /ip4/0.0.0.0/udp/11436/quic-v1 to p2p.listen")
+		}
+	}
 	l := c.Limits
 	for name, n := range map[string]float64{
-		"connections": float64(l.Connections), "per_ip": float64(l.PerIP),
+		"connections": float64(l.Connections), "per_ip": float64(l.PerIP), "relayed": float64(l.Relayed),
 		"member_streams": float64(l.MemberStreams), "memory": float64(l.Memory),
 		"strangers": float64(l.Strangers), "stranger_streams": float64(l.StrangerStreams),
 		"stranger_lifetime": float64(l.StrangerLifetime), "pending": float64(l.Pending),
@@ -112,6 +144,7 @@ func (l Limits) withDefaults() Limits {
 		Connections:      cmp.Or(l.Connections, 1024),
 		PerIP:            cmp.Or(l.PerIP, 64),
 		MemberStreams:    cmp.Or(l.MemberStreams, 4096),
+		Relayed:          cmp.Or(l.Relayed, 128),
 		Memory:           cmp.Or(l.Memory, 4<<30),
 		Strangers:        cmp.Or(l.Strangers, 64),
 		StrangerStreams:  cmp.Or(l.StrangerStreams, 16),

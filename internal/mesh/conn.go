@@ -93,7 +93,7 @@ func (c *conn) Write(b []byte) (int, error) {
 // Quiet reports whether the stream is open and every byte that the peer has sent was read. It never waits.
 // After false the conn must not be used any more, because Quiet may have taken a byte from it.
 func (c *conn) Quiet() bool {
-	if c.quic || !c.answered.Load() || c.s.SetReadDeadline(time.Unix(1, 0)) != nil {
+	if c.quic || detour(c.s) || !c.answered.Load() || c.s.SetReadDeadline(time.Unix(1, 0)) != nil {
 		return false
 	}
 	n, err := c.s.Read(make([]byte, 1))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"syscall"
 	"time"
 
@@ -29,6 +30,11 @@ func (h *Host) Dial(ctx context.Context, id cluster.NodeID, protocol string) (ne
 	}
 	ctx, cancel := withDialTimeout(ctx)
 	defer cancel()
+	if err := h.dialPeer(ctx, p, false); err != nil {
+		e := dialError(ctx, id, err)
+		e.Refused = e.Refused && !h.nat.behindNAT(p)
+		return nil, e
+	}
 	s, err := h.p2p.Network().NewStream(ctx, p)
 	if err != nil {
 		return nil, dialError(ctx, id, err)
@@ -43,9 +49,9 @@ func (h *Host) Dial(ctx context.Context, id cluster.NodeID, protocol string) (ne
 		s.Reset()
 		return nil, dialError(ctx, id, err)
 	}
-	c := h.gate.newConn(s, id, func() {})
+	c := h.gate.newConn(h.markRelayed(s, protocol), id, func() {})
 	c.greeting = greeting
-	c.quic = s.Conn().ConnState().StreamMultiplexer != yamux.ID
+	c.quic = s.Conn().ConnState().StreamMultiplexer != yamux.ID && !relayed(s.Conn())
 	return c, nil
 }
 
@@ -57,15 +63,16 @@ func withDialTimeout(ctx context.Context) (context.Context, context.CancelFunc) 
 }
 
 // dialError finds out what a failed dial says about the peer.
-func dialError(ctx context.Context, id cluster.NodeID, err error) error {
+func dialError(ctx context.Context, id cluster.NodeID, err error) *DialError {
 	if cause := ctx.Err(); cause != nil {
 		err = cause
 	}
 	e := &DialError{Peer: id, Err: err, TimedOut: IsTimeout(err)}
 	var attempts *swarm.DialError
 	if errors.As(err, &attempts) {
-		e.Refused = len(attempts.DialErrors) > 0
-		for _, a := range attempts.DialErrors {
+		direct := slices.DeleteFunc(slices.Clone(attempts.DialErrors), func(a swarm.TransportError) bool { return isCircuit(a.Address) })
+		e.Refused = len(direct) > 0
+		for _, a := range direct {
 			refused := errors.Is(a.Cause, syscall.ECONNREFUSED) || errors.Is(a.Cause, wsaeconnrefused)
 			e.Refused = e.Refused && refused
 			e.TimedOut = e.TimedOut || IsTimeout(a.Cause)

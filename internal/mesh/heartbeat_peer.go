@@ -153,7 +153,7 @@ func (p *heartbeatPeer) exchange(ctx context.Context, conn net.Conn) {
 		conn.Close()
 	})
 	stop(p.read(ctx, conn))
-	p.end(ctx, conn, context.Cause(open)) // the first error
+	p.end(ctx, conn, blameRelay(conn, context.Cause(open))) // the first error
 	conn.Close()
 }
 

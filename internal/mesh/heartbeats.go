@@ -72,6 +72,7 @@ type HeartbeatDeps struct {
 	//   - *RefusedError: the peer's gate does not admit us;
 	//   - *DialError with Refused: the peer's process is gone;
 	//   - IsTimeout: the peer was silent, nothing more is known;
+	//   - ErrRelayBroke: the peer or its relay is gone;
 	//   - any other error: the connection broke.
 	Closed func(id cluster.NodeID, err error)
 }

@@ -22,6 +22,7 @@ import (
 	libp2ptls "github.com/libp2p/go-libp2p/p2p/security/tls"
 	quic "github.com/libp2p/go-libp2p/p2p/transport/quic"
 	ma "github.com/multiformats/go-multiaddr"
+	"go.uber.org/fx"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -34,6 +35,7 @@ type Host struct {
 	p2p    host.Host
 	id     cluster.NodeID
 	gate   *gate
+	nat    *traversal
 
 	// connections closes connections if there are too many, except those of protected peers. Protected peers are trusted: they
 	// get members' limits.
@@ -76,12 +78,13 @@ func Open(config Config, key crypto.PrivKey, log *slog.Logger, deps Deps) (*Host
 	}
 	h := &Host{config: config, log: log, deps: deps, id: id, addrs: make(map[peer.ID][]ma.Multiaddr)}
 	h.gate = newGate(id, h.admit, config.Limits)
+	h.nat = newTraversal(h)
 	if h.p2p, err = h.open(key); err != nil {
 		return nil, fmt.Errorf("open mesh: %w", err)
 	}
 	h.p2p.SetStreamHandler(streamProtocol, func(s network.Stream) {
 		p := s.Conn().RemotePeer()
-		if !h.gate.serve(s, cluster.NodeID(p.String()), h.trusts(p)) {
+		if !h.gate.serve(h.markRelayed(s, ""), cluster.NodeID(p.String()), h.trusts(p)) {
 			s.Conn().Close() // the connection is gone, even after an error
 		}
 	})
@@ -95,6 +98,10 @@ func Open(config Config, key crypto.PrivKey, log *slog.Logger, deps Deps) (*Host
 			h.Close()
 			return nil, fmt.Errorf("open mesh: %w", err)
 		}
+	}
+	if err := h.nat.observe(); err != nil {
+		h.Close()
+		return nil, fmt.Errorf("open mesh: %w", err)
 	}
 	return h, nil
 }
@@ -124,9 +131,10 @@ func (h *Host) open(key crypto.PrivKey) (host.Host, error) {
 		libp2p.ConnectionGater(strangerGater{h}),
 		libp2p.AddrsFactory(h.announce),
 		libp2p.SwarmOpts(swarm.WithDialRanker(rankDials)),
-		libp2p.DisableRelay(),
+		libp2p.WithFxOption(fx.Populate(&h.nat.upgrader, &h.nat.identify, &h.nat.udp)),
+		libp2p.DisableRelay(),             // traversal starts it when it is needed
 		libp2p.Ping(false),                // it answers strangers without a limit
-		libp2p.ForceReachabilityPrivate(), // no AutoNAT
+		libp2p.ForceReachabilityPrivate(), // traversal asks AutoNAT itself
 		libp2p.DisableIdentifyAddressDiscovery(),
 		// These would stop all dialing over UDP or IPv6 because a few dead members do not answer.
 		libp2p.UDPBlackHoleSuccessCounter(nil),
@@ -169,13 +177,14 @@ func (h *Host) listenAddr(addr string) error {
 }
 
 // Run closes old connections of strangers and, with Config.MDNS, looks for members on the local network. It
-// returns nil when ctx ends. Streams work without it.
+// returns nil when ctx ends. Streams work without it, except across NATs.
 func (h *Host) Run(ctx context.Context) error {
 	var work sync.WaitGroup
 	defer work.Wait()
 	if h.config.MDNS && h.deps.Found != nil {
 		work.Go(func() { h.runMDNS(ctx) })
 	}
+	h.nat.start(ctx)
 	sweep := time.NewTicker(h.config.Limits.StrangerLifetime / 4)
 	defer sweep.Stop()
 	for {
@@ -191,7 +200,9 @@ func (h *Host) Run(ctx context.Context) error {
 // Close closes every connection and listener. It may be called more than once.
 func (h *Host) Close() error {
 	h.closing.Do(func() {
+		h.nat.stop()
 		h.closed = h.p2p.Close()
+		h.nat.close()
 		h.gate.close()
 	})
 	return h.closed

@@ -44,6 +44,9 @@ func TestConfigIsChecked(t *testing.T) {
 	for name, c := range map[string]Config{
 		"no address":     {},
 		"no multiaddr":   {Listen: []string{"0.0.0.0:11436"}},
+		"no relay mode":  {Listen: []string{loopbackTCP}, Relay: "always"},
+		"no STUN server": {Listen: []string{loopbackQUIC}, STUNServers: []string{"stun://example.org"}},
+		"STUN over TCP":  {Listen: []string{loopbackTCP}, STUNServers: []string{"example.org"}},
 		"negative limit": {Listen: []string{loopbackTCP}, Limits: Limits{Backlog: -1}},
 	} {
 		if h, err := Open(c, newKey(t), nil, Deps{}); err == nil {

@@ -62,6 +62,9 @@ type Deps struct {
 	// The text of its error is sent to the peer. If Admit is nil, nobody is a member.
 	Admit func(id cluster.NodeID) error
 
+	// AddrsChanged is told that Host.Addrs has gained or lost an address on a router. It must not block, and may be nil.
+	AddrsChanged func()
+
 	// Name is the name that mDNS shows on the local network, or "".
 	Name string
 

@@ -40,6 +40,7 @@ func (l replaceableListener) Accept() (transport.CapableConn, error) {
 }
 
 // Reconnect is Transport's. It also closes the connections that have no streams. It leaves QUIC's alone, which end after 30 s of silence.
+// But it closes a punched one, because a relay may still work.
 func (h *Host) Reconnect(id cluster.NodeID) {
 	p, err := peer.Decode(string(id))
 	if err != nil {
@@ -50,6 +51,9 @@ func (h *Host) Reconnect(id cluster.NodeID) {
 		var old *replaceable
 		switch {
 		case !conn.As(&old):
+			if h.nat.behindNAT(p) {
+				_ = conn.Close() // it is gone, even after an error
+			}
 		case len(conn.GetStreams()) == 0:
 			_ = conn.Close() // nobody uses it
 		case len(conns) < maxReplaced:

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/admission"
@@ -72,7 +71,7 @@ func (n *Node) askByToken(ctx context.Context) []cluster.NodeID {
 func redeem(ctx context.Context, newcomer join.Newcomer, token cluster.JoinToken) (*membership, error) {
 	a, err := newcomer.Redeem(ctx, token)
 	if errors.Is(err, join.ErrUnreachable) {
-		return nil, fmt.Errorf("join: nothing answers at %s: start ollamamax there, and let that port through its firewall", strings.Join(reachableAt(token.Addrs), " or "))
+		return nil, unreachable(token)
 	}
 	if err != nil {
 		return nil, err

@@ -23,7 +23,7 @@ func (n *Node) newIncidents() *incident.Watcher {
 	var uncopied []string
 	var looked time.Time
 	return incident.New(incident.Deps{Log: n.log, File: filepath.Join(n.cfg.Node.DataDir, faultsFile), Tell: n.tellWebhook, Facts: func() incident.Facts {
-		f := incident.Facts{View: n.View(), Wanted: n.state().Models, RepairAfter: n.now.Load().Models.RepairAfter}
+		f := incident.Facts{View: n.View(), Wanted: n.state().Models, RepairAfter: n.now.Load().Models.RepairAfter, Relays: n.host.LastRelays()}
 		if now := time.Now(); now.Sub(looked) >= uncopiedEvery {
 			uncopied, looked = n.uncopied(f.View), now
 		}

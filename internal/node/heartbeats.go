@@ -68,7 +68,9 @@ func (n *Node) connectionLost(id cluster.NodeID, err error) {
 		}
 		n.notAdmitted(id, why)
 	}
-	if !mesh.IsTimeout(err) {
+	if errors.Is(err, mesh.ErrRelayBroke) {
+		n.health.Interrupted(id, err)
+	} else if !mesh.IsTimeout(err) {
 		n.health.Broke(id, processGone(err))
 	}
 }

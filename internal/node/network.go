@@ -22,11 +22,13 @@ const tryTimeout = 2 * time.Second
 type linksReply struct {
 	Links []api.Link `json:"links"`
 	Now   time.Time  `json:"now"`
+
+	Reachability cluster.Reachability `json:"reachability"` // earlier versions send none
 }
 
 func (n *Node) serveLinks(w http.ResponseWriter, r *http.Request) {
 	links := n.links(r.Context())
-	_ = json.NewEncoder(w).Encode(linksReply{links, time.Now()}) // a peer that is gone has no use for it
+	_ = json.NewEncoder(w).Encode(linksReply{links, time.Now(), n.reachability()}) // a peer that is gone has no use for it
 }
 
 // network asks every node to connect to all others. Missing has the names of the nodes that did not answer.
@@ -36,6 +38,7 @@ func (n *Node) network(ctx context.Context) (found api.Network) {
 	defer func() { found.Discovery = <-discovery }()
 	var mu sync.Mutex
 	found.Clocks = map[string]api.Duration{}
+	found.Reachability = []cluster.Reachability{n.reachability()}
 	found.Links, found.Missing = gather(ctx, n.View().Nodes, func(ctx context.Context, node *cluster.Node) ([]api.Link, error) {
 		if node.ID == n.id {
 			return n.links(ctx), nil
@@ -48,9 +51,13 @@ func (n *Node) network(ctx context.Context) (found api.Network) {
 		mu.Lock()
 		defer mu.Unlock()
 		found.Clocks[node.Name] = api.Duration(ahead)
+		if told.Reachability.Node != "" {
+			found.Reachability = append(found.Reachability, told.Reachability)
+		}
 		return told.Links, nil
 	})
 	slices.SortFunc(found.Links, func(a, b api.Link) int { return strings.Compare(a.From+" "+a.To, b.From+" "+b.To) })
+	slices.SortFunc(found.Reachability, func(a, b cluster.Reachability) int { return strings.Compare(a.Node, b.Node) })
 	return found
 }
 

@@ -242,7 +242,7 @@ func (n *Node) openMesh() error {
 		return err
 	}
 	n.host, err = mesh.Open(n.cfg.P2P.Config, key, n.log, mesh.Deps{
-		Admit: n.admission.Admit, Name: n.cfg.Node.Name, Found: n.found,
+		Admit: n.admission.Admit, Name: n.cfg.Node.Name, Found: n.found, AddrsChanged: n.touch,
 	})
 	if err != nil {
 		return err

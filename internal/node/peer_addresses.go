@@ -17,13 +17,13 @@ func (n *Node) addrs() []string {
 	return addrs[:min(len(addrs), view.MaxAddrs)]
 }
 
-// tokenAddrs returns the addresses for a token: this node's first, then those of the others as far as they fit.
+// tokenAddrs returns the addresses for a token: this node's first, then public ones, then those of the others as far as they fit.
 func (n *Node) tokenAddrs() []string {
-	addrs := n.addrs()
+	addrs := slices.Concat(n.addrs(), n.publicAddrs())
 	for _, m := range n.state().Sorted() {
 		node := n.View().Node(m.ID)
-		if m.ID != n.id && node != nil && node.Condition == cluster.Alive && len(addrs)+len(m.Addrs) <= maxTokenAddrs {
-			addrs = append(addrs, m.Addrs...) // agreed, and so well-formed
+		if m.ID != n.id && node != nil && node.Condition == cluster.Alive && len(addrs)+len(m.Addrs) <= maxTokenAddrs-1 { // one is for callNewcomer
+			addrs = append(addrs, slices.DeleteFunc(slices.Clone(m.Addrs), func(a string) bool { return slices.Contains(addrs, a) })...) // agreed, and so well-formed
 		}
 	}
 	return addrs

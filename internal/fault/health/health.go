@@ -84,6 +84,12 @@ func (d *Detector) Broke(id cluster.NodeID, err error) {
 	d.wake()
 }
 
+// Interrupted notes that the connection with a node ended, perhaps because of a relay. The node is suspect, and only silence makes it dead.
+func (d *Detector) Interrupted(id cluster.NodeID, err error) {
+	d.answered(id)
+	d.Broke(id, err)
+}
+
 // reason says in a few words why there is no connection.
 func reason(err error) string {
 	if errors.Is(err, io.EOF) {

@@ -22,6 +22,8 @@ type Facts struct {
 	// Waiting are the requests that wait at this node's gateway. Answer is how long an answer takes here, in the median; 0 if unknown.
 	Waiting []Waiting
 	Answer  time.Duration
+	// Relays has the relay of each machine that this one last reached through a relay.
+	Relays map[cluster.NodeID]cluster.NodeID
 	// Open are the incidents that are open now, by id. Some faults need more evidence to begin than to last.
 	Open map[string]*cluster.Incident
 }

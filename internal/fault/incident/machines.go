@@ -40,6 +40,14 @@ func (f Facts) away() (found []*finding) {
 			others++
 		}
 	}
+	gone = slices.DeleteFunc(gone, func(n *cluster.Node) bool {
+		relay := f.lostRelay(n.ID)
+		if relay == nil || others == 0 && f.missed(relay) && together(n, relay) { // then this machine may be the one that is cut off
+			return false
+		}
+		apart = append(apart, n)
+		return true
+	})
 	slices.SortStableFunc(gone, func(a, b *cluster.Node) int { return b.LastSeen.Compare(a.LastSeen) })
 	atOnce := func(i int) bool { // whether another machine vanished at the same moment
 		return i > 0 && together(gone[i-1], gone[i]) || i+1 < len(gone) && together(gone[i], gone[i+1])
@@ -65,6 +73,9 @@ func (f Facts) away() (found []*finding) {
 	}
 	for _, n := range apart {
 		partition.evidence = append(partition.evidence, "no sign of life from "+n.Name)
+		if relay := f.View.Node(f.Relays[n.ID]); relay != nil {
+			partition.evidence = append(partition.evidence, n.Name+" was reached through the relay "+relay.Name)
+		}
 		if by := f.reachedBy(n); by != nil {
 			partition.evidence = append(partition.evidence, by.Name+" still reaches "+n.Name)
 		}
@@ -77,6 +88,14 @@ func (f Facts) away() (found []*finding) {
 		}
 	}
 	return append(found, partition)
+}
+
+// lostRelay returns the relay through which a machine was reached, if the relay is away and the machine had not died before. Else it returns nil.
+func (f Facts) lostRelay(id cluster.NodeID) *cluster.Node {
+	if relay := f.View.Node(f.Relays[id]); relay != nil && relay.Condition != cluster.Alive && f.Open[incidentID(cluster.NodeDead, string(id))] == nil {
+		return relay
+	}
+	return nil
 }
 
 func (f Facts) dead(n *cluster.Node) *finding {

@@ -93,6 +93,9 @@ func (f *finding) write(facts Facts) {
 	case f.Class == cluster.Partition && len(f.explains) > 0:
 		w.what, w.cause = "{self} has lost the other machines", "Its network has failed, or the other machines have no power"
 		w.cluster, w.person = "{self} still answers with its own models", "Check the network cable or the Wi-Fi of {self}, and the power of the other machines"
+	case f.Class == cluster.Partition && facts.lostRelay(f.Machines[0].ID) != nil:
+		relay := facts.lostRelay(f.Machines[0].ID).Name
+		w.cause, w.person = "The relay "+relay+" is away; {machine} may be well", "Bring "+relay+" back; a second machine that other networks can connect to would take over"
 	case f.Class == cluster.NodeDead && facts.View.Node(f.Machines[0].ID).Why == health.ErrRefused.Error():
 		w.cause, w.person = "OllamaMax has crashed there, or somebody has killed it; the machine itself is on",
 			"If it does not come back by itself, type `sudo systemctl restart ollamamax` on {machine}, or start it as you did before"

@@ -21,6 +21,7 @@ type world struct {
 	missing []string
 	quorum  bool
 	removed map[cluster.NodeID]bool
+	relays  map[cluster.NodeID]cluster.NodeID
 	book    *book
 	alarms  []cluster.Incident // that were ever above the lowest severity
 	changes int                // that people saw
@@ -68,7 +69,7 @@ func (w *world) facts() Facts {
 	}
 	v := cluster.NewView(w.nodes[0].ID, w.now, nodes)
 	v.Quorum, v.Voters = w.quorum, voters
-	return Facts{View: v, Wanted: w.wanted, RepairAfter: 10 * time.Minute, Waiting: w.waiting, Uncopied: w.missing, Answer: time.Minute, Open: w.book.incidents()}
+	return Facts{View: v, Relays: w.relays, Wanted: w.wanted, RepairAfter: 10 * time.Minute, Waiting: w.waiting, Uncopied: w.missing, Answer: time.Minute, Open: w.book.incidents()}
 }
 
 // pass lets the time pass in which nothing else changes.

@@ -1,0 +1,103 @@
+package main
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// diagnoseReachability explains how machines in different networks reach each other. It says nothing about a cluster in one house.
+func diagnoseReachability(network api.Network, add func(where, what, remedy string)) {
+	for _, r := range network.Reachability {
+		switch {
+		case r.State == cluster.ReachPublic && r.Relaying:
+			add(r.Node, "other networks can connect to it, and it relays for machines that need it", "")
+		case r.State == cluster.ReachPublic:
+			add(r.Node, "other networks can connect to it", "")
+		case r.State == cluster.ReachPrivate:
+			add(r.Node, "it is behind a NAT or a firewall", "")
+		}
+		if r.MappingError != "" {
+			add(r.Node, "p2p.port_mapping does not work: "+r.MappingError, "Allow UPnP or NAT-PMP on the router that has the public address, or remove this setting")
+		} else if len(r.Mapped) > 0 {
+			add(r.Node, "its router has opened port "+portOf(r.Mapped)+" of "+hostOf(r.Mapped)+" for it", "")
+		}
+		if r.STUNError != "" {
+			add(r.Node, "no STUN server answers ("+r.STUNError+")", "Correct p2p.stun_servers, or let UDP out through its firewall")
+		} else if r.Outside != "" {
+			add(r.Node, "the internet sees it as "+r.Outside, "")
+		}
+		var ways []string
+		for _, to := range r.Remote {
+			switch {
+			case to.Lost && answered(network, to.Node):
+				add(r.Node, "it has lost "+to.Node+", which is on", relayRemedy(r))
+			case to.Lost:
+			case to.Path == cluster.Relayed:
+				ways = append(ways, to.Node+" through the relay "+to.Relay)
+			case to.Path == cluster.Punched:
+				ways = append(ways, to.Node+" through a hole punched in the NAT")
+			default:
+				ways = append(ways, to.Node+" directly")
+			}
+		}
+		if len(ways) > 0 {
+			add(r.Node, "in other networks it reaches "+strings.Join(ways, ", "), "")
+		}
+	}
+}
+
+// cutOff explains why the asked machine does not hear another one, if the cause is a relay or the lack of one. Otherwise it returns "".
+func cutOff(s api.Status, network api.Network, n *cluster.Node) (what, remedy string) {
+	self := slices.IndexFunc(s.Nodes, func(n *cluster.Node) bool { return n.ID == s.Self })
+	if n.Condition != cluster.Dead || n.Leaving || self < 0 {
+		return "", ""
+	}
+	own := reachabilityOf(network, s.Nodes[self].Name)
+	last := remoteOf(own, n.Name)
+	for _, other := range s.Nodes {
+		_, reaches := other.PeerAddrs[n.ID]
+		switch {
+		case other.Name == last.Relay && other.Condition != cluster.Alive:
+			return "it may be well, but its relay " + other.Name + " is away", "Bring " + other.Name + " back. A second machine that other networks can connect to would take over"
+		case reaches && other.Condition == cluster.Alive && (last.Node != "" || remoteOf(reachabilityOf(network, other.Name), n.Name).Node != ""):
+			return "this machine does not reach it, but " + other.Name + " does", relayRemedy(own)
+		}
+	}
+	return "", ""
+}
+
+func relayRemedy(r cluster.Reachability) string {
+	if len(r.Relays) == 0 {
+		return "No machine relays for " + r.Node + ". Open the port of one machine to the internet, or set p2p.port_mapping: true there. p2p.relay must not be off"
+	}
+	return "Nothing gets through the relay " + strings.Join(r.Relays, " or ") + ": check its network, and restart OllamaMax there. " +
+		"Both ends need this version, and p2p.relay must not be off"
+}
+
+// acrossNetworks reports whether a link is between different networks. There it is usual that a new TCP connection fails.
+func acrossNetworks(network api.Network, l api.Link) bool {
+	return remoteOf(reachabilityOf(network, l.From), l.To).Node != "" || remoteOf(reachabilityOf(network, l.To), l.From).Node != ""
+}
+
+func answered(network api.Network, name string) bool { return reachabilityOf(network, name).Node != "" }
+
+func reachabilityOf(network api.Network, name string) cluster.Reachability {
+	for _, r := range network.Reachability {
+		if r.Node == name {
+			return r
+		}
+	}
+	return cluster.Reachability{}
+}
+
+func remoteOf(r cluster.Reachability, name string) cluster.Remote {
+	for _, to := range r.Remote {
+		if to.Node == name {
+			return to
+		}
+	}
+	return cluster.Remote{}
+}

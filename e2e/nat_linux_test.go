@@ -1,0 +1,200 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// TestAHouseAnOfficeAndARentedMachine begins at home, and has no setting for NAT.
+func TestAHouseAnOfficeAndARentedMachine(t *testing.T) {
+	t.Parallel()
+	c := newInternet(t, site{"house", portRestricted}, site{"rented", noNAT}, site{"office", symmetric}, site{"cottage", portRestricted})
+	house, rented, office, cottage := c.members[0], c.members[1], c.members[2], c.members[3]
+	form(t, house)
+	rented.start(t, "--join", newToken(t, house))
+	eventually(t, time.Minute, "the error says what to do", func() bool { return strings.Contains(rented.output.String(), "token create --at ADDRESS") })
+	<-rented.exited
+	token, err := c.command(house, "token create --at "+publicIP(2))
+	if err != nil {
+		t.Fatal(err, token)
+	}
+	rented.start(t, "--join", token)
+	rented.up(t)
+	c.members[:2].settled(t)
+
+	token = newToken(t, house)
+	office.start(t, "--join", token)
+	cottage.start(t, "--join", token)
+	c.members.settled(t)
+	c.awaitPath(office, house, cluster.Relayed)
+	c.awaitPath(house, cottage, cluster.Punched)
+	c.prompt(office, house)
+	c.prompt(rented, office)
+	report := c.doctorSays(house, "office through the relay rented", "house: it is behind a NAT", "rented: other networks can connect to it")
+	if strings.Contains(report, "cannot connect") {
+		t.Error("the doctor takes a NAT for a fault")
+	}
+
+	rented.crash(t)
+	c.doctorSays(house, "office: it may be well, but its relay rented is away")
+	eventually(t, time.Minute, "the incident names the relay", func() bool {
+		var list api.Faults
+		look(house, "/api/v1/faults", &list)
+		return slices.ContainsFunc(list.Faults, func(f cluster.Incident) bool {
+			if f.Class == cluster.NodeDead && f.Machines[0].Name != rented.name {
+				t.Fatalf("the relay has died, and the incident is: %s", f.What)
+			}
+			return strings.Contains(f.Cause, "The relay rented is away")
+		})
+	})
+	c.prompt(house, cottage)
+	rented.start(t)
+	c.awaitPath(house, office, cluster.Relayed)
+	c.prompt(house, office)
+}
+
+// TestARouterOpensAPortOnlyWhenAsked has two houses, and no machine with a public address.
+func TestARouterOpensAPortOnlyWhenAsked(t *testing.T) {
+	t.Parallel()
+	with := func(protocols string) func(t *testing.T) {
+		return func(t *testing.T) {
+			c := newInternet(t, site{"house", symmetric}, site{"office", symmetric})
+			house, office := c.members[0], c.members[1]
+			for _, m := range c.members {
+				file := filepath.Join(t.TempDir(), "miniupnpd.conf")
+				text := "ext_ifname=eth0\nlistening_ip=lan\nipv6_disable=yes\nuuid=00000000-0000-0000-0000-000000000001\n" + protocols
+				if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+					t.Fatal(err)
+				}
+				router := start(t, nil, "nsenter", "-t", m.edge, "-n", routerProgram(t, "miniupnpd"), "-d", "-f", file, "-P", file+".pid")
+				eventually(t, 20*time.Second, "the router listens", func() bool { return strings.Contains(strings.ToLower(router.output.String()), "listening") })
+			}
+			closed := "! " + routerProgram(t, "nft") + " list ruleset | grep dnat"
+			c.setP2P(house, "port_mapping: true")
+			form(t, house)
+			eventually(t, time.Minute, "both ports are open", func() bool { return len(c.reachabilities(house)["house"].Mapped) == 2 })
+			office.start(t, "--join", newToken(t, house))
+			c.members.settled(t)
+			c.prompt(office, house)
+			c.doctorSays(office, "house: its router has opened port", "house: other networks can connect to it, and it relays")
+			c.within(office.edge, closed)
+			house.stop(t)
+			c.within(house.edge, closed)
+			house.start(t)
+			c.members.settled(t) // the port is the same
+		}
+	}
+	atOnce(t, map[string]func(t *testing.T){
+		"UPnP":    with("enable_upnp=yes\nenable_pcp_pmp=no\n"),
+		"NAT-PMP": with("enable_upnp=no\nenable_pcp_pmp=yes\n"),
+	})
+}
+
+// TestSTUNPutsThePublicAddressIntoTheToken has a machine that does not see its own public address, as in many data centres.
+func TestSTUNPutsThePublicAddressIntoTheToken(t *testing.T) {
+	t.Parallel()
+	c := newInternet(t, site{"rented", natKind{"dnat ip to HOST", "masquerade"}}, site{"house", portRestricted}, site{"stun", noNAT})
+	rented, house, server := c.members[0], c.members[1], c.members[2]
+	c.within(server.machine, "ip address add 11.0.3.2/24 dev eth0")
+	start(t, nil, "nsenter", "-t", server.machine, "-n", routerProgram(t, "stund"), "-h", publicIP(3), "-a", "11.0.3.2")
+	c.setP2P(rented, "relay: true, stun_servers: ["+publicIP(3)+"]")
+	c.setP2P(house, "relay: off, stun_servers: ['"+publicIP(3)+":9']")
+	form(t, rented)
+	eventually(t, time.Minute, "the server has answered", func() bool { return c.reachabilities(rented)["rented"].Outside == publicIP(1)+":11436" })
+	house.start(t, "--join", newToken(t, rented))
+	c.members[:2].settled(t)
+	c.doctorSays(house, "FIX   house: no STUN server answers (11.0.3.1:9: no answer)")
+}
+
+// TestFiguresOfNATs has one reachable member and NATs of each kind. Then it pulls cables.
+func TestFiguresOfNATs(t *testing.T) {
+	figures(t)
+	sites := []site{{"rented", noNAT}, {"full-cone", fullCone}, {"restricted", restricted}, {"port-a", portRestricted}, {"port-b", portRestricted},
+		{"symmetric-a", symmetric}, {"symmetric-b", symmetric}}
+	c := newInternet(t, sites...)
+	rented, portA, portB, far := c.members[0], c.members[3], c.members[4], c.members[5]
+	began := time.Now()
+	since := func() time.Duration { return time.Since(began).Round(100 * time.Millisecond) }
+	form(t, c.members...)
+	t.Logf("all reach all %v after the first one's start; paths are looked at every 2 s", since())
+	seen := map[string]cluster.Path{}
+	eventually(t, 2*time.Minute, "each pair has its best path, and AutoNAT has answered", func() bool {
+		all, best := c.reachabilities(rented), true
+		for i, from := range c.members {
+			best = best && all[from.name].State == map[bool]cluster.Reach{true: cluster.ReachPublic, false: cluster.ReachPrivate}[from == rented]
+			for j := i + 1; j < len(sites); j++ {
+				want, pair, got := cluster.Punched, from.name+" and "+sites[j].name, pathTo(all[from.name], c.members[j])
+				if from == rented {
+					want = cluster.Direct
+				} else if sites[j].nat == symmetric && (sites[i].nat == symmetric || sites[i].nat == portRestricted) {
+					want = cluster.Relayed
+				}
+				if best = best && got == want; got != seen[pair] {
+					seen[pair] = got
+					t.Logf("%-28s %-8s by %v", pair, got, since())
+				}
+			}
+		}
+		return best
+	})
+	for _, from := range c.members {
+		for _, to := range c.members {
+			c.prompt(from, to)
+		}
+	}
+	c.within(rented.machine, "tc qdisc add dev eth0 root tbf rate 256kbit burst 4kb latency 400ms") // slow is not broken
+	for range 20 {
+		c.prompt(portA, far)
+	}
+	c.within(rented.machine, "tc qdisc del dev eth0 root")
+	if all := c.disruptions(); len(all) > 0 {
+		t.Errorf("without any fault:\n%s", strings.Join(all, "\n"))
+	}
+
+	// during pulls a cable in the middle of an answer that takes 5 s.
+	during := func(what string, from, to *member, pull func()) {
+		done := make(chan error, 1)
+		began = time.Now()
+		go func() {
+			_, err := complete(from.url+"/api/generate", fmt.Sprintf(`{"model":%q,"prompt":"x","options":{"num_predict":100}}`, to.name))
+			done <- err
+		}()
+		time.Sleep(2 * time.Second)
+		pull()
+		if err := <-done; err != nil {
+			t.Errorf("%s: %v", what, err)
+		}
+		t.Logf("%s: an answer of 5 s took %v", what, since())
+	}
+	unplug := func(m *member, lasts time.Duration) func() {
+		return func() {
+			c.within(c.network, "ip link set "+m.name+" down")
+			time.Sleep(lasts)
+			c.within(c.network, "ip link set "+m.name+" up")
+		}
+	}
+	during("the relay is unplugged for 5 s", portA, far, unplug(rented, 5*time.Second))
+	c.members.settled(t)
+	during("the punched path is cut for good", portA, portB, func() { c.nft(portA, "add element inet filter cut { "+publicIP(5)+" }") })
+	c.awaitPath(portA, portB, cluster.Relayed)
+	c.prompt(portA, portB)
+	c.nft(portA, "flush set inet filter cut")
+	began = time.Now()
+	c.awaitPath(portA, portB, cluster.Punched)
+	t.Logf("punched again %v after the repair", since())
+	for _, m := range []*member{far, rented} {
+		unplug(m, 30*time.Second)()
+		began = time.Now()
+		c.members.settled(t)
+		t.Logf("%s was unplugged for 30 s: all reach all %v later", m.name, since())
+		c.prompt(portA, far)
+	}
+}

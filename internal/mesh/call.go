@@ -1,0 +1,110 @@
+package mesh
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/peerstore"
+	"github.com/libp2p/go-libp2p/core/sec"
+	"github.com/libp2p/go-libp2p/p2p/net/swarm"
+	ma "github.com/multiformats/go-multiaddr"
+	manet "github.com/multiformats/go-multiaddr/net"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const (
+	usualPort   = 11436
+	callEvery   = time.Second
+	callTimeout = 3 * time.Second
+)
+
+// Caller connects to a machine that wants to join, and cannot reach this node behind its NAT. The machine stays a stranger until it shows a token.
+type Caller struct {
+	h  *Host
+	at ma.Multiaddr
+}
+
+// NewCaller returns a Caller for HOST or HOST:PORT.
+func (h *Host) NewCaller(ctx context.Context, address string) (*Caller, error) {
+	host, port, err := splitHost(address, usualPort)
+	if err != nil {
+		return nil, err
+	}
+	ips, err := net.DefaultResolver.LookupIP(ctx, "ip4", host) // by default, nodes listen only there
+	if err != nil {
+		if ips, err = net.DefaultResolver.LookupIP(ctx, "ip", host); err != nil {
+			return nil, err
+		}
+	}
+	at, err := manet.FromNetAddr(&net.TCPAddr{IP: ips[0], Port: port})
+	return &Caller{h, at}, err
+}
+
+// Addr returns the address for the token. It makes Connect on the other machine wait for the call.
+func (c *Caller) Addr() string { return "/p2p/" + string(c.h.id) }
+
+// Run keeps a connection with the machine until it is a member, wanted returns false, or ctx ends.
+func (c *Caller) Run(ctx context.Context, wanted func() bool) {
+	var p peer.ID
+	for ctx.Err() == nil && wanted() && !c.h.trusts(p) {
+		if c.h.bestConn(p) == nil {
+			var err error
+			if p, err = c.call(ctx); err != nil {
+				c.h.log.Debug("the new machine does not answer yet", "at", c.at, "err", err)
+			}
+		}
+		pause(ctx, callEvery)
+	}
+}
+
+// call connects twice. libp2p dials only peers whose id it knows, and the error of a handshake with a wrong id has the right one.
+func (c *Caller) call(ctx context.Context) (peer.ID, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	s := c.h.p2p.Network().(*swarm.Swarm)
+	conn, err := s.TransportForDialing(c.at).Dial(ctx, c.at, s.LocalPeer())
+	if err == nil {
+		return "", errors.Join(errors.New("that is this machine"), conn.Close())
+	}
+	var other sec.ErrPeerIDMismatch
+	if !errors.As(err, &other) {
+		return "", fmt.Errorf("ask for its id: %w", err)
+	}
+	s.Peerstore().AddAddr(other.Actual, c.at, peerstore.TempAddrTTL)
+	s.Backoff().Clear(other.Actual)
+	_, err = s.DialPeer(ctx, other.Actual)
+	return other.Actual, err
+}
+
+// dialPeer returns as soon as there is a connection with a peer, whoever has dialed it. libp2p would go on waiting for addresses behind a NAT.
+// With awaitCall, it waits for the peer until ctx ends, even if all addresses have failed.
+func (h *Host) dialPeer(ctx context.Context, p peer.ID, awaitCall bool) error {
+	if h.bestConn(p) != nil {
+		return nil
+	}
+	var ttl time.Duration // 0 removes the address: libp2p would remember its failure when the first relay comes
+	if len(h.nat.relaysTo(p)) > 0 {
+		ttl = peerstore.PermanentAddrTTL
+	}
+	h.p2p.Peerstore().SetAddr(p, anyRelay, ttl)
+	ctx, connected := context.WithCancel(ctx)
+	defer connected()
+	defer h.Watch(func(id cluster.NodeID) {
+		if string(id) == p.String() {
+			connected()
+		}
+	})()
+	_, err := h.p2p.Network().DialPeer(ctx, p)
+	if err != nil && awaitCall {
+		<-ctx.Done()
+	}
+	if h.bestConn(p) != nil {
+		return nil
+	}
+	return err
+}

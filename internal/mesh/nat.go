@@ -1,0 +1,320 @@
+package mesh
+
+import (
+	"context"
+	"io"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/event"
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+	"github.com/libp2p/go-libp2p/core/transport"
+	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/proto"
+	"github.com/libp2p/go-libp2p/p2p/protocol/holepunch"
+	"github.com/libp2p/go-libp2p/p2p/protocol/identify"
+	"github.com/libp2p/go-libp2p/p2p/transport/quicreuse"
+	ma "github.com/multiformats/go-multiaddr"
+	manet "github.com/multiformats/go-multiaddr/net"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// traversal connects members across NATs. It sends nothing until a member is in another network, or offers to relay. Then:
+//
+//  1. A member in another network tries to connect to this node (reachability.go). If it can, this node relays.
+//  2. This node reserves a place at some relays, and dials through them when no address of a peer answers (relay.go).
+//  3. It asks the relays for the outside address of its UDP port (stun.go).
+//  4. Two nodes with a relayed connection try to punch a direct one (punch.go).
+//
+// The protocols are libp2p's. Its automation of them is made for large public networks: it waits for minutes, and for four peers that agree.
+type traversal struct {
+	h *Host
+
+	// Parts of the libp2p host.
+	upgrader transport.Upgrader
+	identify identify.IDService
+	udp      *quicreuse.ConnManager
+
+	work   sync.WaitGroup
+	wake   chan struct{}
+	active atomic.Bool
+
+	// Only run uses these.
+	services []io.Closer
+	puncher  *holepunch.Service
+	told     []ma.Multiaddr // publicAddrs at the last call of Deps.AddrsChanged
+
+	mu            sync.Mutex
+	stops         []func()                      // nil after stop
+	observed      map[network.Conn]ma.Multiaddr // this node's address, as the peer of a connection sees it
+	routes        map[peer.ID]*route
+	reservations  map[peer.ID]*reservation
+	relaying      bool
+	reach         reachability
+	stun          stunState
+	mapped        []ma.Multiaddr
+	mappingError  string
+	networks      []net.Addr // of this machine's interfaces, valid until networksUntil
+	networksUntil time.Time
+}
+
+// route is the last way to a member.
+type route struct {
+	path       cluster.Path // "": there was none yet
+	relay      cluster.NodeID
+	remote     bool // in another network
+	wasRelayed bool
+	relayDials int
+	punch      attempts
+}
+
+// attempts times something that is tried again and again, one attempt at a time.
+type attempts struct {
+	running bool
+	next    time.Time
+	backoff time.Duration
+}
+
+// begin reports whether an attempt is due. If so, end must follow.
+func (a *attempts) begin() bool {
+	if a.running || time.Now().Before(a.next) {
+		return false
+	}
+	a.running = true
+	return true
+}
+
+// end makes the next attempt wait twice as long as the last, within the limits.
+func (a *attempts) end(least, most time.Duration) {
+	a.backoff = min(max(2*a.backoff, least), most)
+	a.running, a.next = false, time.Now().Add(a.backoff)
+}
+
+// hurry makes the next attempt due.
+func (a *attempts) hurry() { a.next, a.backoff = time.Time{}, 0 }
+
+func newTraversal(h *Host) *traversal {
+	return &traversal{
+		h: h, wake: make(chan struct{}, 1), reach: reachability{state: cluster.ReachUnknown},
+		observed: map[network.Conn]ma.Multiaddr{}, routes: map[peer.ID]*route{}, reservations: map[peer.ID]*reservation{},
+	}
+}
+
+// observe notes how peers see this node, until stop. It begins before Host.Run, because a node joins its cluster before that.
+func (t *traversal) observe() error {
+	identified, err := t.h.p2p.EventBus().Subscribe(new(event.EvtPeerIdentificationCompleted))
+	if err != nil {
+		return err
+	}
+	t.stops = append(t.stops, func() { identified.Close() })
+	t.work.Go(func() {
+		for e := range identified.Out() {
+			done := e.(event.EvtPeerIdentificationCompleted)
+			t.mu.Lock()
+			maps.DeleteFunc(t.observed, func(c network.Conn, _ ma.Multiaddr) bool { return c.IsClosed() })
+			t.observed[done.Conn] = done.ObservedAddr
+			t.mu.Unlock()
+			signal(t.wake)
+		}
+	})
+	return nil
+}
+
+// start begins the work, which ends with ctx or stop.
+func (t *traversal) start(ctx context.Context) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.stops == nil {
+		return
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	t.stops = append(t.stops, cancel)
+	t.work.Go(func() { t.run(ctx) })
+	if t.h.config.PortMapping {
+		t.work.Go(func() { t.mapPorts(ctx) })
+	}
+}
+
+func (t *traversal) stop() {
+	t.mu.Lock()
+	stops := t.stops
+	t.stops = nil
+	t.mu.Unlock()
+	for _, stop := range stops {
+		stop()
+	}
+}
+
+// close follows stop and the end of all connections, on which some work may wait.
+func (t *traversal) close() {
+	t.work.Wait()
+	for _, s := range slices.Backward(t.services) {
+		_ = s.Close() // its connections are gone
+	}
+}
+
+func (t *traversal) run(ctx context.Context) {
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	for {
+		if err := t.step(ctx); err != nil && ctx.Err() == nil {
+			t.h.log.Error("cannot connect machines across NATs; direct connections still work", "err", err)
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		case <-t.wake:
+		}
+	}
+}
+
+// step starts what is due. It never waits for the network.
+func (t *traversal) step(ctx context.Context) error {
+	conns := t.memberConns()
+	if needed := t.noteRoutes(conns); !t.active.Load() && !t.h.config.Relay.off() && (needed || t.h.config.Relay.on()) {
+		if err := t.useRelays(); err != nil {
+			return err
+		}
+		if err := t.serveAutoNAT(); err != nil {
+			return err
+		}
+		t.active.Store(true)
+	}
+	t.checkReachability(ctx, conns)
+	t.askSTUN(ctx)
+	if addrs := t.publicAddrs(); !slices.EqualFunc(addrs, t.told, ma.Multiaddr.Equal) && t.h.deps.AddrsChanged != nil {
+		t.told = addrs
+		t.h.deps.AddrsChanged()
+	}
+	if !t.active.Load() {
+		return nil
+	}
+	if err := t.serveRelay(); err != nil {
+		return err
+	}
+	t.reserve(ctx, conns)
+	return t.punch(ctx, conns)
+}
+
+// memberConns returns the best connection with each member, sorted by id.
+func (t *traversal) memberConns() (conns []network.Conn) {
+	for _, p := range slices.Sorted(slices.Values(t.h.p2p.Network().Peers())) {
+		if c := t.h.bestConn(p); c != nil && t.h.trusts(p) {
+			conns = append(conns, c)
+		}
+	}
+	return conns
+}
+
+// noteRoutes records the paths. It reports whether a member is in another network, or offers to relay.
+func (t *traversal) noteRoutes(conns []network.Conn) (needed bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, c := range conns {
+		needed = t.noteRoute(c).remote || needed || t.speaks(c.RemotePeer(), proto.ProtoIDv2Hop)
+	}
+	return needed
+}
+
+// noteRoute records the path of a connection. The caller holds mu, as for route, pathOf and remote.
+func (t *traversal) noteRoute(c network.Conn) *route {
+	r := t.route(c.RemotePeer())
+	r.path, r.relay, r.remote = t.pathOf(c), relayOf(c), relayed(c) || t.remote(c)
+	r.wasRelayed = r.wasRelayed || relayed(c)
+	return r
+}
+
+func (t *traversal) route(p peer.ID) *route {
+	if t.routes[p] == nil {
+		t.routes[p] = &route{}
+	}
+	return t.routes[p]
+}
+
+// pathOf takes a QUIC connection across the internet for punched if the two nodes needed a relay before.
+func (t *traversal) pathOf(c network.Conn) cluster.Path {
+	switch r := t.routes[c.RemotePeer()]; {
+	case relayed(c):
+		return cluster.Relayed
+	case r != nil && r.wasRelayed && hasProtocol(c.RemoteMultiaddr(), ma.P_QUIC_V1) && t.remote(c):
+		return cluster.Punched
+	}
+	return cluster.Direct
+}
+
+// remote reports whether a connection goes, without a relay, to a public address outside this machine's own networks.
+func (t *traversal) remote(c network.Conn) bool {
+	if relayed(c) || !manet.IsPublicAddr(c.RemoteMultiaddr()) {
+		return false
+	}
+	if now := time.Now(); now.After(t.networksUntil) {
+		t.networks, _ = net.InterfaceAddrs() // without them, every public address is remote
+		t.networksUntil = now.Add(time.Minute)
+	}
+	return !slices.ContainsFunc(t.networks, func(a net.Addr) bool {
+		own, ok := a.(*net.IPNet)
+		return ok && own.Contains(addrIP(c.RemoteMultiaddr()).AsSlice())
+	})
+}
+
+// behindNAT reports whether the last path to a peer was relayed or punched. Its addresses may then be those of other machines here.
+func (t *traversal) behindNAT(p peer.ID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := t.routes[p]
+	return r != nil && (r.path == cluster.Relayed || r.path == cluster.Punched)
+}
+
+func (t *traversal) speaks(p peer.ID, id protocol.ID) bool {
+	found, err := t.h.p2p.Peerstore().FirstSupportedProtocol(p, id)
+	return err == nil && found == id
+}
+
+// addrIP returns the IP address of a multiaddr, or the zero value.
+func addrIP(a ma.Multiaddr) netip.Addr {
+	ip, _ := manet.ToIP(a)
+	addr, _ := netip.AddrFromSlice(ip)
+	return addr.Unmap()
+}
+
+// withIP returns the addresses that have a protocol, such as TCP, and the family of ip, with ip in place of their own.
+func withIP(ip netip.Addr, code int, addrs []ma.Multiaddr) (moved []ma.Multiaddr) {
+	first, err := manet.FromIP(ip.AsSlice())
+	if err != nil {
+		return nil
+	}
+	for _, a := range addrs {
+		if hasProtocol(a, code) && a[0].Code() == first[0].Code() {
+			moved = append(moved, slices.Concat(first, a[1:]))
+		}
+	}
+	return ma.Unique(moved)
+}
+
+// gatedHost is the host for libp2p's services, which would serve everybody. It gives them only the streams of members.
+type gatedHost struct {
+	host.Host
+	of *Host
+}
+
+func (t *traversal) gated() gatedHost { return gatedHost{t.h.p2p, t.h} }
+
+func (g gatedHost) SetStreamHandler(id protocol.ID, handler network.StreamHandler) {
+	g.Host.SetStreamHandler(id, func(s network.Stream) {
+		if g.of.admit(cluster.NodeID(s.Conn().RemotePeer().String())) != nil {
+			s.Reset()
+			return
+		}
+		handler(s)
+	})
+}

@@ -1,0 +1,197 @@
+package mesh
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/huin/goupnp"
+	"github.com/huin/goupnp/dcps/internetgateway2"
+	natpmp "github.com/jackpal/go-nat-pmp"
+	"github.com/libp2p/go-netroute"
+	ma "github.com/multiformats/go-multiaddr"
+	manet "github.com/multiformats/go-multiaddr/net"
+)
+
+// This file uses the libraries below libp2p's port mapping. libp2p itself takes a new random port at each start, so members in other networks
+// would lose the node. It also leaves ports open when it stops.
+
+const (
+	mapEvery      = 30 * time.Second
+	mapLease      = 600 // seconds; so long a port stays open after a crash
+	routerTimeout = 3 * time.Second
+)
+
+// router opens ports.
+type router interface {
+	publicIP(context.Context) (netip.Addr, error)
+	open(context.Context, forward) (outside uint16, err error)
+	close(context.Context, forward) error
+}
+
+// forward is a port on the router that leads to a port of this node.
+type forward struct {
+	protocol        string // tcp or udp
+	inside, outside uint16
+}
+
+// mapPorts keeps this node's ports open on the router until ctx ends.
+func (t *traversal) mapPorts(ctx context.Context) {
+	var r router
+	opened := map[forward]router{}
+	for ; ctx.Err() == nil; pause(ctx, mapEvery) {
+		var mapped []ma.Multiaddr
+		var err error
+		if r == nil {
+			r, err = findRouter(ctx)
+		}
+		if err == nil {
+			mapped, err = t.openPorts(ctx, r, opened)
+		}
+		t.mu.Lock()
+		if t.mapped, t.mappingError = mapped, ""; err != nil {
+			r, t.mappingError = nil, err.Error() // the router may have restarted, or the machine has moved
+		}
+		t.mu.Unlock()
+		signal(t.wake)
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), routerTimeout)
+	defer cancel()
+	for f, r := range opened {
+		if err := r.close(ctx, f); err != nil {
+			t.h.log.Warn("cannot close a port on the router", "port", f.outside, "err", err)
+		}
+	}
+}
+
+// openPorts opens one port for TCP and one for UDP, and adds them to opened. Their number follows from the node's id. So it is the same at each
+// start, and is not the 11436 that a person may have forwarded.
+func (t *traversal) openPorts(ctx context.Context, r router, opened map[forward]router) (mapped []ma.Multiaddr, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 3*routerTimeout)
+	defer cancel()
+	ip, err := r.publicIP(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("the router does not tell its address: %w", err)
+	}
+	if !ip.Is4() || !manet.IsPublicAddr(ma.StringCast("/ip4/"+ip.String())) {
+		return nil, fmt.Errorf("the router is behind another NAT itself: its address is %s", ip)
+	}
+	listened := ma.FilterAddrs(t.h.p2p.Network().ListenAddresses(), func(a ma.Multiaddr) bool { return !manet.IsIPLoopback(a) })
+	for _, code := range []int{ma.P_TCP, ma.P_UDP} {
+		addrs := withIP(ip, code, listened)
+		if len(addrs) == 0 {
+			continue
+		}
+		port := addrs[0][1]
+		f := forward{port.Protocol().Name, binary.BigEndian.Uint16(port.RawValue()), uint16(20000 + crc32.ChecksumIEEE([]byte(t.h.id))%10000)}
+		outside, err := r.open(ctx, f)
+		if err != nil {
+			return mapped, fmt.Errorf("the router refuses to open %s port %d: %w", f.protocol, f.outside, err)
+		}
+		opened[f] = r
+		mapped = append(mapped, slices.Concat(ma.StringCast(fmt.Sprintf("/ip4/%s/%s/%d", ip, f.protocol, outside)), addrs[0][2:]))
+	}
+	return mapped, nil
+}
+
+// findRouter asks the default gateway for NAT-PMP, and then for UPnP.
+func findRouter(ctx context.Context) (router, error) {
+	routes, err := netroute.New()
+	if err != nil {
+		return nil, fmt.Errorf("read the routes: %w", err)
+	}
+	_, gateway, own, err := routes.Route(net.IPv4(203, 0, 113, 1)) // any address on the internet
+	if err != nil || gateway == nil {
+		return nil, errors.New("this machine has no default gateway")
+	}
+	pmp := pmpRouter{natpmp.NewClientWithTimeout(gateway, routerTimeout)}
+	if _, err := pmp.publicIP(ctx); err == nil {
+		return pmp, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, mapEvery)
+	defer cancel()
+	for _, kind := range []string{internetgateway2.URN_WANIPConnection_2, internetgateway2.URN_WANIPConnection_1, internetgateway2.URN_WANPPPConnection_1} {
+		services, _, _ := goupnp.NewServiceClientsCtx(ctx, kind) // after an error there are none
+		for _, s := range services {
+			if r := (upnpRouter{newUPnP(kind, s), own}); s.Location.Hostname() == gateway.String() {
+				if _, err := r.publicIP(ctx); err == nil {
+					return r, nil
+				}
+			}
+		}
+	}
+	return nil, fmt.Errorf("the router %s answers neither NAT-PMP nor UPnP", gateway)
+}
+
+type pmpRouter struct{ *natpmp.Client }
+
+func (r pmpRouter) publicIP(context.Context) (netip.Addr, error) {
+	result, err := r.GetExternalAddress()
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	return netip.AddrFrom4(result.ExternalIPAddress), nil
+}
+
+func (r pmpRouter) open(_ context.Context, f forward) (uint16, error) {
+	result, err := r.AddPortMapping(f.protocol, int(f.inside), int(f.outside), mapLease)
+	if err != nil {
+		return 0, err
+	}
+	return result.MappedExternalPort, nil
+}
+
+func (r pmpRouter) close(_ context.Context, f forward) error {
+	_, err := r.AddPortMapping(f.protocol, int(f.inside), 0, 0)
+	return err
+}
+
+// upnpService is what the kinds of UPnP routers have in common.
+type upnpService interface {
+	GetExternalIPAddressCtx(context.Context) (string, error)
+	AddPortMappingCtx(ctx context.Context, from string, outside uint16, protocol string, inside uint16, to string, on bool, name string, lease uint32) error
+	DeletePortMappingCtx(ctx context.Context, from string, outside uint16, protocol string) error
+}
+
+func newUPnP(kind string, s goupnp.ServiceClient) upnpService {
+	switch kind {
+	case internetgateway2.URN_WANIPConnection_2:
+		return &internetgateway2.WANIPConnection2{ServiceClient: s}
+	case internetgateway2.URN_WANIPConnection_1:
+		return &internetgateway2.WANIPConnection1{ServiceClient: s}
+	}
+	return &internetgateway2.WANPPPConnection1{ServiceClient: s}
+}
+
+type upnpRouter struct {
+	upnpService
+	own net.IP // of this machine
+}
+
+func (r upnpRouter) publicIP(ctx context.Context) (netip.Addr, error) {
+	text, err := r.GetExternalIPAddressCtx(ctx)
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	return netip.ParseAddr(text)
+}
+
+func (r upnpRouter) open(ctx context.Context, f forward) (_ uint16, err error) {
+	for _, lease := range []uint32{mapLease, 0} { // some routers know no leases
+		if err = r.AddPortMappingCtx(ctx, "", f.outside, strings.ToUpper(f.protocol), f.inside, r.own.String(), true, "OllamaMax", lease); err == nil {
+			break
+		}
+	}
+	return f.outside, err
+}
+
+func (r upnpRouter) close(ctx context.Context, f forward) error {
+	return r.DeletePortMappingCtx(ctx, "", f.outside, strings.ToUpper(f.protocol))
+}

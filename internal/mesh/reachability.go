@@ -1,0 +1,154 @@
+package mesh
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/libp2p/go-libp2p"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/p2p/host/autonat"
+	ma "github.com/multiformats/go-multiaddr"
+	manet "github.com/multiformats/go-multiaddr/net"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const (
+	checkEvery   = 10 * time.Minute
+	checkTimeout = 30 * time.Second // AutoNAT says no after 15 s
+)
+
+// reachability is the last evidence of whether other networks can connect to this node.
+type reachability struct {
+	attempts
+	state cluster.Reach
+	at    []ma.Multiaddr // where they can
+	asked string         // the addresses of the last check; other ones are checked at once
+}
+
+// Reachability returns what this node knows about its way through routers. name returns the name of a member, and "" for other nodes.
+func (h *Host) Reachability(name func(cluster.NodeID) string) cluster.Reachability {
+	t := h.nat
+	relays := t.relaysTo("")
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := cluster.Reachability{Node: name(h.id), State: t.reach.state, Relaying: t.relaying, STUNError: t.stun.err, MappingError: t.mappingError}
+	if t.stun.outside.IsValid() {
+		r.Outside = t.stun.outside.String()
+	}
+	for _, a := range t.mapped {
+		r.Mapped = append(r.Mapped, a.String())
+	}
+	for _, p := range relays {
+		r.Relays = append(r.Relays, name(cluster.NodeID(p.String())))
+	}
+	for p, route := range t.routes {
+		if to := name(cluster.NodeID(p.String())); to != "" && route.remote {
+			r.Remote = append(r.Remote, cluster.Remote{Node: to, Path: route.path, Relay: name(route.relay), Lost: h.bestConn(p) == nil})
+		}
+	}
+	slices.SortFunc(r.Remote, func(a, b cluster.Remote) int { return strings.Compare(a.Node, b.Node) })
+	return r
+}
+
+// PublicAddrs returns the multiaddrs among addrs that have a public IP address and an id.
+func PublicAddrs(addrs []string) []string {
+	const longest = 128 // bytes, with IPv6, QUIC and an id
+	return slices.DeleteFunc(slices.Clone(addrs), func(s string) bool {
+		a, err := ma.NewMultiaddr(s)
+		return err != nil || len(s) > longest || !strings.Contains(s, "/p2p/") || !addrIP(a).IsValid() || !manet.IsPublicAddr(a)
+	})
+}
+
+// publicAddrs returns the addresses on routers that lead to this node. Until a member has tried it, the STUN servers' answer counts as one.
+func (t *traversal) publicAddrs() []ma.Multiaddr {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	addrs := slices.Concat(t.mapped, t.reach.at)
+	if t.reach.state == cluster.ReachUnknown && len(t.h.config.STUNServers) > 0 {
+		addrs = append(addrs, t.tcpAt(t.stun.outside.Addr())...)
+	}
+	return ma.Unique(ma.FilterAddrs(addrs, manet.IsPublicAddr))
+}
+
+// tcpAt returns this node's TCP ports at another IP address.
+func (t *traversal) tcpAt(ip netip.Addr) []ma.Multiaddr {
+	return withIP(ip, ma.P_TCP, t.h.p2p.Network().ListenAddresses())
+}
+
+// serveAutoNAT connects to members that ask for it. It uses only TCP: many routers let UDP in from an address to which they have just sent.
+// This is version 1 of AutoNAT, in which the client chooses the server, and one answer counts.
+func (t *traversal) serveAutoNAT() error {
+	dialer, err := libp2p.New(libp2p.Transport(newTCP), libp2p.NoListenAddrs, libp2p.DisableRelay(), libp2p.Ping(false), libp2p.DisableMetrics(),
+		libp2p.ForceReachabilityPrivate(), libp2p.DisableIdentifyAddressDiscovery(), libp2p.IPv6BlackHoleSuccessCounter(nil),
+		libp2p.ResourceManager(&network.NullResourceManager{})) // AutoNAT limits its dials, and closes each connection at once
+	if err != nil {
+		return fmt.Errorf("start AutoNAT: %w", err)
+	}
+	t.services = append(t.services, dialer)
+	service, err := autonat.New(t.gated(), autonat.EnableService(dialer.Network()), autonat.WithReachability(network.ReachabilityPublic)) // only the server
+	if err != nil {
+		return fmt.Errorf("start AutoNAT: %w", err)
+	}
+	t.services = append(t.services, service)
+	return nil
+}
+
+// checkReachability asks a member in another network to connect to this node, unless one has done so by itself.
+func (t *traversal) checkReachability(ctx context.Context, conns []network.Conn) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var servers []peer.ID
+	var guessed []ma.Multiaddr
+	for _, c := range conns {
+		seen := t.observed[c]
+		if !t.remote(c) || len(seen) == 0 {
+			continue
+		}
+		if c.Stat().Direction == network.DirInbound && hasProtocol(c.RemoteMultiaddr(), ma.P_TCP) {
+			t.reach.state, t.reach.at = cluster.ReachPublic, []ma.Multiaddr{seen}
+			return
+		}
+		if t.active.Load() && t.speaks(c.RemotePeer(), autonat.AutoNATProto) {
+			servers, guessed = append(servers, c.RemotePeer()), append(guessed, t.tcpAt(addrIP(seen))...)
+		}
+	}
+	if len(servers) == 0 {
+		return
+	}
+	if guessed = ma.Unique(guessed); len(t.mapped) > 0 {
+		guessed = t.mapped
+	}
+	if now := fmt.Sprint(guessed); now != t.reach.asked && !t.reach.running {
+		t.reach.asked = now
+		t.reach.hurry()
+	}
+	if t.reach.begin() {
+		t.work.Go(func() { t.askAutoNAT(ctx, servers[rand.IntN(len(servers))], guessed) })
+	}
+}
+
+func (t *traversal) askAutoNAT(ctx context.Context, server peer.ID, addrs []ma.Multiaddr) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	err := autonat.NewAutoNATClient(t.h.p2p, func() []ma.Multiaddr { return t.h.announce(addrs) }, nil).DialBack(ctx, server)
+	defer signal(t.wake)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case err == nil:
+		t.reach.state, t.reach.at = cluster.ReachPublic, addrs
+	case autonat.IsDialError(err):
+		t.reach.state, t.reach.at = cluster.ReachPrivate, nil
+	default: // the server has not tried it
+		t.reach.end(time.Second, time.Minute)
+		return
+	}
+	t.reach.end(time.Minute, checkEvery)
+}
