@@ -198,3 +198,33 @@ func TestFiguresOfNATs(t *testing.T) {
 		c.prompt(portA, far)
 	}
 }
+
+// TestFiguresOfACopyThroughARelay has real Ollamas. The house has two machines, and the rented one does not see its public address.
+func TestFiguresOfACopyThroughARelay(t *testing.T) {
+	figures(t)
+	c := newInternet(t, site{"house", symmetric}, site{"attic", noNAT}, site{"rented", natKind{"dnat ip to HOST", "masquerade"}}, site{"office", symmetric})
+	house, attic, rented, office := c.members[0], c.members[1], c.members[2], c.members[3]
+	c.within(c.network, "ip link del attic")
+	c.within(house.edge, "ip link add up2 type veth peer name eth0 netns "+attic.machine+" && ip address add 192.168.2.1/24 dev up2 && ip link set up2 up")
+	c.within(attic.machine, "ip address add 192.168.2.2/24 dev eth0 && ip link set eth0 up && ip route add default via 192.168.2.1")
+	for _, m := range []*member{attic, office} {
+		m.args = append(m.args, "--engine-command", newest(t))
+	}
+	form(t, house, attic)
+	token, err := c.command(house, "token create --at "+publicIP(3))
+	if err != nil {
+		t.Fatal(err, token)
+	}
+	rented.start(t, "--join", token)
+	c.members[:3].settled(t)
+	office.start(t, "--join", newToken(t, attic))
+	c.members.settled(t)
+	c.awaitPath(office, attic, cluster.Relayed)
+	create(t, attic.url, "m", filepath.Join(engineDir(t), "noise.gguf"))
+	began := time.Now()
+	if text, err := c.command(attic, "place m --nodes attic,office"); err != nil {
+		t.Fatal(err, text)
+	}
+	eventually(t, time.Minute, "the office holds the model", func() bool { return heldBy(t, office, "m")["office"] != "" })
+	t.Logf("11 MB went through the relay in %v", time.Since(began).Round(100*time.Millisecond))
+}

@@ -2,15 +2,11 @@ package mesh
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"net"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
-	"github.com/libp2p/go-libp2p/core/sec"
-	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	ma "github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
@@ -62,23 +58,19 @@ func (c *Caller) Run(ctx context.Context, wanted func() bool) {
 	}
 }
 
-// call connects twice. libp2p dials only peers whose id it knows, and the error of a handshake with a wrong id has the right one.
+// call connects to whoever is at the address.
 func (c *Caller) call(ctx context.Context) (peer.ID, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	s := c.h.p2p.Network().(*swarm.Swarm)
-	conn, err := s.TransportForDialing(c.at).Dial(ctx, c.at, s.LocalPeer())
-	if err == nil {
-		return "", errors.Join(errors.New("that is this machine"), conn.Close())
+	id, err := c.h.probe(ctx, c.at)
+	if err != nil {
+		return "", err
 	}
-	var other sec.ErrPeerIDMismatch
-	if !errors.As(err, &other) {
-		return "", fmt.Errorf("ask for its id: %w", err)
+	c.h.ClearBackoff(id)
+	if _, err := c.h.Connect(ctx, []string{c.at.String() + "/p2p/" + string(id)}); err != nil {
+		return "", err
 	}
-	s.Peerstore().AddAddr(other.Actual, c.at, peerstore.TempAddrTTL)
-	s.Backoff().Clear(other.Actual)
-	_, err = s.DialPeer(ctx, other.Actual)
-	return other.Actual, err
+	return peer.Decode(string(id))
 }
 
 // dialPeer returns as soon as there is a connection with a peer, whoever has dialed it. libp2p would go on waiting for addresses behind a NAT.

@@ -96,7 +96,7 @@ func (f *Finder) checkBootstrap(ctx context.Context, r *Finding) {
 		return
 	}
 	id := cluster.NodeID(info.ID.String())
-	there, _ := f.probe(ctx, info.Addrs[0]) // "" after an error
+	there, _ := f.host.probe(ctx, info.Addrs[0]) // "" after an error
 	if relay, relayed := relayIn(info.Addrs[0]); (there == id || relayed && f.connected(relay) && f.connected(id)) && f.isMember(id) {
 		r.Found = []cluster.NodeID{id}
 	} else {
@@ -116,7 +116,7 @@ func (f *Finder) checkDNS(ctx context.Context, r *Finding) {
 		work.Go(func() error {
 			addr, err := ma.NewMultiaddr(text)
 			if err == nil {
-				there[i], err = f.probe(ctx, addr)
+				there[i], err = f.host.probe(ctx, addr)
 			}
 			return err
 		})

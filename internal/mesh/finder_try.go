@@ -181,7 +181,7 @@ func (f *Finder) needsProbe(s source, id cluster.NodeID, addr ma.Multiaddr) bool
 // try reports whether a member that is wanted answers at an address, and is connected now.
 func (f *Finder) try(ctx context.Context, s source, id cluster.NodeID, addr ma.Multiaddr, probe bool) bool {
 	if probe {
-		there, err := f.probe(ctx, addr)
+		there, err := f.host.probe(ctx, addr)
 		if err != nil || id != anybody && id != there || !f.isMember(there) {
 			return false
 		}
@@ -192,13 +192,13 @@ func (f *Finder) try(ctx context.Context, s source, id cluster.NodeID, addr ma.M
 
 // probe returns who claims to be at an address. libp2p cannot dial without an id. So probe asks for an id that nobody has, and takes the
 // right one from the error of the handshake. No connection results, and the other side does not learn who has asked.
-func (f *Finder) probe(ctx context.Context, addr ma.Multiaddr) (cluster.NodeID, error) {
+func (h *Host) probe(ctx context.Context, addr ma.Multiaddr) (cluster.NodeID, error) {
 	lookup, cancel := context.WithTimeout(ctx, dnsTimeout)
 	defer cancel()
 	resolved, err := madns.Resolve(lookup, addr)
 	for _, a := range resolved[:min(len(resolved), maxResolved)] {
 		a, _ = peer.SplitAddr(a)
-		via := f.host.p2p.Network().(*swarm.Swarm).TransportForDialing(a)
+		via := h.p2p.Network().(*swarm.Swarm).TransportForDialing(a)
 		if _, relayed := relayIn(a); via == nil || relayed {
 			continue
 		}
