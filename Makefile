@@ -8,9 +8,11 @@ PACKAGE_VERSION := $(shell echo $(VERSION) | sed -E 's/^v([0-9])/\1/; t; s/^/0.0
 COMPUTING := PlainProxy|OrdinaryDay|AsIfTheyHadNotBroken|EightNodesCopy|LowOwnRateLimit|AreForeseen
 # The flags of the packages. Tests and linters that use them need not compile everything again.
 PLAIN := CGO_ENABLED=0 GOFLAGS=-trimpath
+# Where the tests from outside find what they run.
+PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.cache/clients OLLAMAMAX_DEBIAN=$(CURDIR)/.cache/debian/root
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
-.PHONY: demo test inside outside figures chaos bench build engine clients debian prometheus node lint package clean
+.PHONY: demo test inside outside figures chaos bench build engine clients debian node lint package clean
 
 demo: build engine            ## a real cluster on this machine
 	bin/ollamamax demo
@@ -26,19 +28,19 @@ inside:                       # the tests of the packages; those of internal/nod
 	$(GO) test -C tools ./...
 
 # Tests the built program from outside.
-outside: engine clients debian prometheus
+outside: engine clients debian
 	$(MAKE) package PLATFORMS=linux/amd64
-	OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.cache/clients OLLAMAMAX_DEBIAN=$(CURDIR)/.cache/debian/root OLLAMAMAX_PROMETHEUS=$(CURDIR)/.cache/prometheus/root/run $(PLAIN) $(GO) test -parallel 6 -timeout 20m ./e2e
+	$(PARTS) $(PLAIN) $(GO) test -parallel 6 -timeout 20m ./e2e
 
-figures: engine clients       ## what measures, on a quiet machine: prints what it finds
-	OLLAMAMAX_FIGURES=1 OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.cache/clients $(GO) test -count=1 -v -timeout 15m -run 'Figures|KillingABackup|Losing|AllNodes|ThePage' ./e2e
+figures: engine clients debian ## what measures, on a quiet machine: prints what it finds
+	OLLAMAMAX_FIGURES=1 $(PARTS) $(GO) test -count=1 -v -timeout 1h -run 'Figures|KillingABackup|Losing|AllNodes|ThePage' ./e2e
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -timeout 5m -run 'KillNine|EightNodes' ./internal/models/exchange/...
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -p 1 -run FindEachOtherBy ./internal/mesh ./internal/node
 
 # SEED=7 repeats the faults of an earlier run, FAULT='engine' chooses some, and OLLAMAMAX_BINARY tests another build.
 # RELAYED=1 puts every second machine behind a NAT of its own.
-chaos: engine                 ## faults in a real cluster under load, each test for CHAOS=5m: what was noticed, and what was mended
-	CHAOS=$(or $(CHAOS),5m) OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine $(PLAIN) $(GO) test -count=1 -v -timeout 5h -run Chaos ./e2e
+chaos: engine debian          ## faults in a real cluster under load, each test for CHAOS=5m: what was noticed, and what was mended
+	CHAOS=$(or $(CHAOS),5m) $(PARTS) $(PLAIN) $(GO) test -count=1 -v -timeout 5h -run Chaos ./e2e
 
 bench:                        ## beside nginx, HAProxy and Caddy: docs/benchmarks.md (BENCH='-rounds 1 -only "32 clients"': a quick look)
 	tools/bench.sh
@@ -50,17 +52,8 @@ build:                        ## bin/ollamamax
 engine:                       ## a real Ollama and the test models in .cache/engine
 	tools/engine.sh
 
-# The tests of NAT look for these programs in .cache/router.
-.PHONY: router
-outside figures chaos: router
-router:                       ## nftables, miniupnpd and a STUN server
-	tools/router.sh
-
-debian:                       ## a small Debian that systemd can start, in .cache/debian
+debian:                       ## a small Debian that systemd can start, Prometheus and a router's programs, in .cache/debian
 	tools/debian.sh
-
-prometheus:                   ## Debian's Prometheus, in .cache/prometheus
-	tools/prometheus.sh
 
 clients: node .cache/clients/stamp  ## npm's clients of Ollama, OpenAI and Anthropic in .cache/clients
 

@@ -31,11 +31,11 @@ func steps(t *testing.T, name string) (all []step) {
 		case strings.HasPrefix(line, "<!-- "):
 			given = strings.Trim(line, "<!-> ")
 		case strings.HasPrefix(line, "```"):
-			within = !within && line != "```mermaid"
+			within = !within
 		case within && found != nil:
 			all = append(all, step{place: fmt.Sprintf("%s:%d", name, i+1), machine: found[1] + found[3], command: found[2], given: given})
 			given = ""
-		case within:
+		case within && len(all) > 0: // a picture may come first
 			all[len(all)-1].shows = append(all[len(all)-1].shows, line)
 		}
 	}

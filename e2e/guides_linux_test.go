@@ -136,3 +136,20 @@ func TestTheGuides(t *testing.T) {
 		o.follow(steps(t, guide))
 	}
 }
+
+func TestTheGuideForMachinesInOtherPlaces(t *testing.T) {
+	t.Parallel()
+	debianTree(t)
+	o := &office{home: newHome(t), computers: map[string]*computer{}}
+	o.reader = reader{t: t, types: o.run}
+	for i, s := range []site{{"house", portRestricted}, {"rented", noNAT}, {"office", symmetric}} {
+		c := o.home.newComputer(s.name, i+1)
+		o.computers[s.name] = c
+		c.root("echo " + publicIP(2) + " rented.example >>/etc/hosts")
+		c.startOllama()
+		// The computer has no ip command. Its Ollama is in its network, and sees this machine's programs.
+		(&chaos{home: o.home}).moveOut(&member{name: s.name, machine: fmt.Sprint(c.ollama.Process.Pid)}, i+1, s.nat)
+	}
+	o.download(binary)
+	o.follow(steps(t, "anywhere.md"))
+}

@@ -38,19 +38,6 @@ const routerRules = `table inet filter {
 }
 `
 
-// routerProgram returns a program that `make router` has unpacked, or skips the test.
-func routerProgram(t *testing.T, name string) string {
-	t.Helper()
-	file, err := filepath.Abs("../.cache/router/root/programs/" + name)
-	if err == nil {
-		_, err = os.Stat(file)
-	}
-	if err != nil && os.Getenv("CI") == "" {
-		t.Skip("needs the programs of a router: run `make router`, or `make test`")
-	}
-	return file
-}
-
 // publicIP returns the address of a network. It exists only in the test's namespaces. libp2p does not take those for documentation as public.
 func publicIP(number int) string { return fmt.Sprintf("11.0.%d.1", number) }
 
@@ -75,7 +62,7 @@ func (c *chaos) moveOut(m *member, number int, nat natKind) {
 // nft changes the rules of a member's router.
 func (c *chaos) nft(m *member, rules string) {
 	c.t.Helper()
-	c.within(m.edge, "echo '"+rules+"' | "+routerProgram(c.t, "nft")+" -f -")
+	c.within(m.edge, "echo '"+rules+"' | "+debianProgram(c.t, "nft")+" -f -")
 }
 
 // site is a network with one machine.

@@ -74,10 +74,10 @@ func TestARouterOpensAPortOnlyWhenAsked(t *testing.T) {
 				if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 					t.Fatal(err)
 				}
-				router := start(t, nil, "nsenter", "-t", m.edge, "-n", routerProgram(t, "miniupnpd"), "-d", "-f", file, "-P", file+".pid")
+				router := start(t, nil, "nsenter", "-t", m.edge, "-n", debianProgram(t, "miniupnpd"), "-d", "-f", file, "-P", file+".pid")
 				eventually(t, 20*time.Second, "the router listens", func() bool { return strings.Contains(strings.ToLower(router.output.String()), "listening") })
 			}
-			closed := "! " + routerProgram(t, "nft") + " list ruleset | grep dnat"
+			closed := "! " + debianProgram(t, "nft") + " list ruleset | grep dnat"
 			c.setP2P(house, "port_mapping: true")
 			form(t, house)
 			eventually(t, time.Minute, "both ports are open", func() bool { return len(c.reachabilities(house)["house"].Mapped) == 2 })
@@ -104,7 +104,7 @@ func TestSTUNPutsThePublicAddressIntoTheToken(t *testing.T) {
 	c := newInternet(t, site{"rented", natKind{"dnat ip to HOST", "masquerade"}}, site{"house", portRestricted}, site{"stun", noNAT})
 	rented, house, server := c.members[0], c.members[1], c.members[2]
 	c.within(server.machine, "ip address add 11.0.3.2/24 dev eth0")
-	start(t, nil, "nsenter", "-t", server.machine, "-n", routerProgram(t, "stund"), "-h", publicIP(3), "-a", "11.0.3.2")
+	start(t, nil, "nsenter", "-t", server.machine, "-n", debianProgram(t, "stund"), "-h", publicIP(3), "-a", "11.0.3.2")
 	c.setP2P(rented, "relay: true, stun_servers: ["+publicIP(3)+"]")
 	c.setP2P(house, "relay: off, stun_servers: ['"+publicIP(3)+":9']")
 	form(t, rented)

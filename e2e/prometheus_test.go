@@ -14,19 +14,9 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// prometheusProgram returns a program that `make prometheus` fetched, or skips the test.
-func prometheusProgram(t *testing.T, name string) string {
-	t.Helper()
-	dir := os.Getenv("OLLAMAMAX_PROMETHEUS")
-	if _, err := os.Stat(dir); err != nil && os.Getenv("CI") == "" {
-		t.Skip("needs Prometheus: run `make prometheus` and set OLLAMAMAX_PROMETHEUS=$PWD/.cache/prometheus/root/run, or run `make test`")
-	}
-	return filepath.Join(dir, name)
-}
-
 func promtool(t *testing.T, input string, args ...string) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), prometheusProgram(t, "promtool"), args...)
+	cmd := exec.CommandContext(t.Context(), debianProgram(t, "promtool"), args...)
 	cmd.Stdin = strings.NewReader(input)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("promtool %v: %v\n%s", args, err, out)
@@ -61,7 +51,7 @@ func startPrometheus(t *testing.T, c testCluster, key string) func(query string)
 			t.Fatal(err)
 		}
 	}
-	start(t, nil, prometheusProgram(t, "prometheus"), "--config.file", filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", addr)
+	start(t, nil, debianProgram(t, "prometheus"), "--config.file", filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", addr)
 	eventually(t, time.Minute, "Prometheus is ready", func() bool { return answers("http://" + addr + "/-/ready") })
 	return func(query string) []gjson.Result {
 		t.Helper()
@@ -79,7 +69,7 @@ func TestAlertsFireForFaultsAndNotForSlowness(t *testing.T) {
 }
 
 func TestPrometheusFiresAndResolvesNodeDown(t *testing.T) {
-	prometheusProgram(t, "prometheus")
+	debianProgram(t, "prometheus")
 	besideOthers(t)
 	var all testCluster
 	for _, name := range []string{"a", "b", "c"} {

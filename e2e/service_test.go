@@ -48,6 +48,12 @@ func debianTree(t *testing.T) string {
 	return tree
 }
 
+// debianProgram returns a program that `make debian` has unpacked, or skips the test.
+func debianProgram(t *testing.T, name string) string {
+	t.Helper()
+	return filepath.Join(debianTree(t), "../programs/run", name)
+}
+
 func (c *computer) must(cmd *exec.Cmd) {
 	c.t.Helper()
 	if text, err := cmd.CombinedOutput(); err != nil {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Fills .cache/debian/root with a small Debian that systemd can start, for the tests of the service. It has only the packages that systemd and a
-# person at a terminal need. parts.sh says when it is built again.
+# person at a terminal need. .cache/debian/programs/run gets Prometheus and the programs of a router. parts.sh says when they are built again.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -27,9 +27,22 @@ make_root() {
 	version="a Debian $suite"
 }
 
+make_programs() {
+	local program root=$work/programs
+	rm -rf "$into/programs"
+	unpack_packages "$root" $suite "run the tests on a machine with Debian's packages" nftables miniupnpd-nftables stun-server prometheus promtool
+	mkdir -p "$root/run"
+	for program in sbin/nft sbin/miniupnpd sbin/stund bin/prometheus bin/promtool; do
+		wrap "$root" usr/$program "$root/run/${program#*/}" usr/lib/x86_64-linux-gnu
+	done
+	mv "$root" "$into/programs"
+	version="Prometheus and the programs of a router"
+}
+
 if ! command -v apt-get >/dev/null; then
-	say "this machine has no apt-get: the tests of the service will be skipped"
+	say "this machine has no apt-get: the tests of the service, of NAT and of the alerts will be skipped"
 	exit
 fi
 begin_parts
 part debian make_root root "$suite $packages $(cat tools/apt.sh)"
+part programs make_programs programs "$suite $(cat tools/apt.sh)"
