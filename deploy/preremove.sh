@@ -5,6 +5,8 @@ case $1 in remove | 0) ;; *) exit 0 ;; esac
 if grep -qs '^ExecStart=/usr/bin/ollamamax ' $unit; then
 	systemctl disable --now ollamamax || true
 	rm -f $unit
+	rule=/etc/polkit-1/rules.d/60-ollamamax.rules
+	if grep -qs '^// Made by "ollamamax install"' $rule; then rm -f $rule; fi
 	systemctl daemon-reload || true
 	echo 'This machine is still a member of its cluster; its data is in /var/lib/ollamamax. To remove it, type "ollamamax remove" with its name on another machine.'
 fi

@@ -100,6 +100,7 @@ func install(cmd *cobra.Command, token, listen string) error {
 	if err := writeSettings(s.Config, settings); err != nil {
 		return err
 	}
+	s.KeepsAwake, s.Suspends = cfg.Sleep.Wake, cfg.Sleep.After > 0
 	if err := s.Install(ctx, who); err != nil {
 		return fmt.Errorf("install the service: %w", err)
 	}

@@ -114,3 +114,26 @@ func TestUninstallRemovesWhatInstallMadeAndNothingElse(t *testing.T) {
 		})
 	}
 }
+
+func TestTheServiceGetsOnlyTheRightsThatItsSleepSettingsNeed(t *testing.T) {
+	file, all := filepath.Join(t.TempDir(), "rule"), Service{KeepsAwake: true, Suspends: true}
+	check := func(file string, s Service, want string) {
+		t.Helper()
+		if err := allowSleep(file, s); err != nil {
+			t.Fatal(err)
+		}
+		if text, err := os.ReadFile(file); !strings.Contains(string(text), want) || (err != nil) != (want == "") {
+			t.Errorf("want %q, got %v:\n%s", want, err, text)
+		}
+	}
+	check(filepath.Join(file, "no polkit"), all, "")
+	check(file, Service{}, "")
+	check(file, all, "(inhibit-block-sleep|suspend|suspend-multiple-sessions)$")
+	check(file, Service{KeepsAwake: true}, "(inhibit-block-sleep)$")
+	check(file, Service{}, "")
+	if err := os.WriteFile(file, []byte("a person's rule"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	check(file, all, "a person's rule")
+	check(file, Service{}, "a person's rule")
+}

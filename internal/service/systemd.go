@@ -82,6 +82,9 @@ func (m systemd) install(ctx context.Context, s Service, who Person) error {
 			who.UID, _ = strconv.Atoi(string(uid[1]))
 		}
 	}
+	if err := allowSleep(ruleFile, s); err != nil {
+		return fmt.Errorf("set the service's rights for sleep: %w", err)
+	}
 	text := filepath.Join(filepath.Dir(unitFile), "."+Name+".new") // systemd ignores this name
 	if err := os.WriteFile(text, []byte(unit(s, who)), 0o644); err != nil {
 		return err
@@ -142,6 +145,9 @@ func (m systemd) uninstall(ctx context.Context, _ Service) error {
 		if err := errors.Join(os.Remove(unitFile), run(ctx, "systemctl", "daemon-reload")); err != nil {
 			return err
 		}
+	}
+	if err := allowSleep(ruleFile, Service{}); err != nil {
+		return err
 	}
 	if account, _ := exec.Command("getent", "passwd", Name).Output(); strings.Contains(string(account), madeHere) { // else a person or a package made the account
 		return run(ctx, "userdel", Name)

@@ -1,0 +1,41 @@
+package service
+
+import (
+	"errors"
+	"os"
+	"strings"
+)
+
+const (
+	ruleFile = "/etc/polkit-1/rules.d/60-" + Name + ".rules"
+	ruleHead = `// Made by "ollamamax install", `
+)
+
+// allowSleep writes or removes the polkit rule with the service's rights. Without it, logind refuses a user who has no session.
+// The service never gets the right to ignore a program that forbids sleep.
+func allowSleep(file string, s Service) error {
+	old, _ := os.ReadFile(file)                                                                     // usually there is none
+	if ours := strings.HasPrefix(string(old), ruleHead); !ours && (len(old) > 0 || !s.KeepsAwake) { // a person's file, or nothing to do
+		return nil
+	}
+	if !s.KeepsAwake {
+		return os.Remove(file)
+	}
+	actions := "inhibit-block-sleep"
+	if s.Suspends {
+		actions += "|suspend|suspend-multiple-sessions" // the second one while somebody is logged in
+	}
+	err := os.WriteFile(file, []byte(ruleHead+`which replaces this file. It follows the section sleep in `+s.Config+`.
+polkit.addRule(function(action, subject) {
+	if (subject.user == "`+Name+`" && /^org\.freedesktop\.login1\.(`+actions+`)$/.test(action.id)) {
+		return polkit.Result.YES;
+	}
+});
+`), 0o644)
+	if errors.Is(err, os.ErrNotExist) { // the machine has no polkit, and `ollamamax doctor` says so
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return os.Chmod(file, 0o644) // polkit has its own user, and must read the file whatever the umask is
+}
