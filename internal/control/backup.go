@@ -56,6 +56,7 @@ func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 	if err != nil {
 		return told, badRequest("read backup: "+err.Error(), backup.Advice(err))
 	}
+	c.deps.WakeVoters(r.Context())
 	if err := cmp.Or(c.deps.CatchUp(r.Context()), c.deps.Supported(cluster.Command{Restore: &cluster.Restore{}})); err != nil {
 		return told, err
 	}

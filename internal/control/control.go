@@ -36,6 +36,8 @@ type Deps struct {
 	Apply func(context.Context, cluster.Command) error
 	// Supported returns an error if the version of some member does not know a command.
 	Supported func(cluster.Command) error
+	// WakeVoters wakes the sleeping voters that a majority needs, and waits for them. Apply does that by itself.
+	WakeVoters func(context.Context)
 	// CatchUp returns when State has all changes that the cluster agreed on before the call.
 	CatchUp func(context.Context) error
 	// Transfer makes another voter the leader.
