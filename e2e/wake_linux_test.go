@@ -2,7 +2,10 @@ package e2e
 
 import (
 	"encoding/hex"
+	"fmt"
+	"io"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -276,6 +279,128 @@ func TestAChangeWakesTheOnlyVoter(t *testing.T) {
 	seesAsleep(t, two.member, "one")
 	c.prints(two.member, "status", "A change to the cluster wakes them")
 	newToken(t, two.member)
+
+	_, backup := ask(t, "POST", two.url+"/api/v1/backup", "")
+	c.members.settled(t)
+	time.Sleep(time.Second) // for packets that are on their way
+	one.suspend()
+	seesAsleep(t, two.member, "one")
+	if code, text := ask(t, "POST", two.url+"/api/v1/restore", backup); code != 200 {
+		t.Errorf("restore: %d %s", code, text)
+	}
+}
+
+func TestAPromptOnItsWayToAMachineThatNeverWakesEndsInTime(t *testing.T) {
+	besideOthers(t)
+	c := newHouse(t, "mini", "tower")
+	mini, tower := c.members[0], c.maySleep(c.members[1], "wake_timeout: 5s")
+	form(t, c.members...)
+	wakesFor(t, mini, "tower", "tower") // leaves a connection open
+	tower.deaf.Store(true)
+	tower.suspend()
+	began := time.Now()
+	code, _, text := generate(t, mini, "tower", "hello")
+	t.Logf("%d after %.0f s: %s", code, time.Since(began).Seconds(), text)
+	if code != 503 || !strings.Contains(text, "did not wake") || time.Since(began) > 45*time.Second {
+		t.Fail()
+	}
+}
+
+func TestAMachineSaysWhatKeepsItFromSleeping(t *testing.T) {
+	besideOthers(t)
+	c := newHouse(t, "far", "tower")
+	far, tower := c.members[0], c.maySleep(c.members[1], "after: 5s")
+	c.within(far.machine, "ip address add 10.11.43.1/32 dev eth0 && ip address del 10.11.43.1/24 dev eth0 && ip route replace default dev eth0")
+	for i, m := range c.members { // two houses with the same addresses
+		c.within(c.network, fmt.Sprintf("ip link add house%d up type veth peer name eth1 netns %s", i, m.machine))
+		c.within(m.machine, fmt.Sprintf("ip address add 192.168.1.%d/24 dev eth1 && ip link set eth1 up", i+1))
+	}
+	tower.write("systemd-inhibit", "#!/bin/sh\necho Access denied >&2; exit 1")
+	form(t, c.members...)
+	if time.Sleep(12 * time.Second); tower.has("suspend") {
+		t.Fatal("it went to sleep, and nobody in its house can wake it")
+	}
+	c.prints(far, "nodes", "tower stays awake: "+cluster.NoNeighbour)
+	c.prints(far, "nodes", "Access denied")
+	c.prints(far, "doctor", "sudo ollamamax install")
+	c.within(c.network, "ip link add cable up type bridge && ip link set house0 master cable && ip link set house1 master cable")
+	eventually(t, time.Minute, "with a real neighbour it sleeps", func() bool { return tower.has("suspend") })
+}
+
+func TestASlowMachineAnswersWhileAQuickOneWakes(t *testing.T) {
+	besideOthers(t)
+	c := newHouse(t, "mini", "tower")
+	mini := c.members[0]
+	mini.env, c.members[1].env = []string{"FAKEENGINE_MODELS=m", "FAKEENGINE_ARGS=-token-gap 400ms"}, []string{"FAKEENGINE_MODELS=m", "FAKEENGINE_ARGS=-token-gap 2ms -length 400"}
+	tower := c.maySleep(c.members[1], "")
+	form(t, c.members...)
+	long := func() *http.Response {
+		resp, err := client.Post(mini.url+"/api/generate", "application/json", strings.NewReader(`{"model":"m","prompt":"a story"}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { resp.Body.Close() })
+		return resp
+	}
+	first := long() // one of these two goes to tower, and shows its speed
+	for _, resp := range []*http.Response{long(), first} {
+		if resp.Header.Get("X-Ollamamax-Node") == "tower" {
+			_, _ = io.Copy(io.Discard, resp.Body)
+		}
+		resp.Body.Close()
+	}
+	tower.deaf.Store(true)
+	tower.suspend()
+	seesAsleep(t, mini, "tower")
+	for range 2 {
+		if wakesFor(t, mini, "m", "mini"); tower.packets.Load() > 0 {
+			t.Fatal("a short answer wakes it")
+		}
+	}
+	if resp := long(); resp.StatusCode != 200 || resp.Header.Get("X-Ollamamax-Node") != "mini" {
+		t.Fatalf("nobody answers meanwhile: %v", resp)
+	}
+	eventually(t, 20*time.Second, "a long answer wakes it", func() bool { return tower.packets.Load() > 0 })
+	tower.deaf.Store(false)
+	c.members.settled(t)
+	wakesFor(t, mini, "m", "tower")
+}
+
+// watchHold gives a member a system that never sleeps. It returns the member's sleep settings, and a check of whether the member forbids sleep.
+func watchHold(t *testing.T, m *member) (settings string, holds func(bool)) {
+	s := &sleeper{c: &chaos{home: &home{t: t}}, dir: t.TempDir()}
+	s.write("loginctl", "#!/bin/sh\necho IdleHint=no")
+	s.write("systemd-inhibit", "#!/bin/sh\ntouch "+s.dir+"/held; cat; rm "+s.dir+"/held")
+	m.env = append(m.env, "PATH="+s.dir+":"+os.Getenv("PATH"))
+	return "}\nsleep: {wake: true, after: 5s, command: ['false']", func(want bool) {
+		t.Helper()
+		since := time.Now()
+		eventually(t, 40*time.Second, fmt.Sprint(m.name, " forbids sleep: ", want), func() bool {
+			if s.has("held") != want {
+				since = time.Now()
+			}
+			return time.Since(since) > 5*time.Second // longer than the hold after a request
+		})
+	}
+}
+
+func TestBothMachinesStayAwakeForACopy(t *testing.T) {
+	besideOthers(t)
+	a, folder := folderMember(t, "a", quietModels+", bandwidth: 65536")
+	b, _ := folderMember(t, "b", a.models)
+	write(t, folder, "big:v1", 8e6, 1)
+	settings, sender := watchHold(t, a)
+	_, receiver := watchHold(t, b)
+	a.models, b.models = a.models+settings, b.models+settings
+	form(t, a, b)
+	sender(false)
+	pull := start(t, []string{"HOME=" + homeDir(t)}, binary, "pull", "big:v1", "--replicas", "2", "--api", b.url)
+	eventually(t, time.Minute, "the copy begins", func() bool { return len(transfers(t, b)) > 0 })
+	pull.kill() // the copy goes on without a request
+	receiver(true)
+	sender(true)
+	b.kill()
+	sender(false)
 }
 
 // TestFiguresOfWaking has a real Ollama sleep until all its connections have ended. The hardware's own time to wake is not in the figures.
@@ -309,4 +434,22 @@ func TestFiguresOfWaking(t *testing.T) {
 	if !strings.Contains(text, "did not wake") {
 		t.Fail()
 	}
+}
+
+func TestFiguresOfALenderThatStaysAwake(t *testing.T) {
+	figures(t)
+	c := newSplitCluster(t, bigModel, "500MB", "500MB")
+	a, b := c.testCluster[0], c.testCluster[1]
+	settings, holds := watchHold(t, b)
+	b.crash(t)
+	b.start(t, "--config", configured(t, smallMachine("500MB", quietModels+settings)))
+	b.up(t)
+	holds(false)
+	c.split(t)
+	if _, problem, _ := c.read(t, a, nil); problem != "" {
+		t.Fatal(problem)
+	}
+	holds(true)
+	a.crash(t)
+	holds(false)
 }

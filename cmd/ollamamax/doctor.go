@@ -127,6 +127,9 @@ func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all
 		if n.Sleep != nil && len(n.Neighbours(s.Nodes)) == 0 && !slices.ContainsFunc(s.Nodes, func(o *cluster.Node) bool { return o.Wakeable() && !n.Asleep }) {
 			add(n.Name, cluster.NoNeighbour, "Keep a machine with this version of OllamaMax on in the same IPv4 network, or turn off sleep.wake")
 		}
+		if n.Sleep != nil && n.Sleep.Refused != "" {
+			add(n.Name, n.Sleep.Refused, "On Linux, type `sudo ollamamax install` there: it gives the service the rights for its sleep settings. That needs polkit (the package polkitd). If you have set sleep.command, check it")
+		}
 		if n.Lost() && n.NoWake != "" {
 			add(n.Name, n.Why, "Check its power and its network. Turn on wake-on-LAN in its firmware and system, on Linux with `sudo ethtool -s INTERFACE wol g`")
 			continue

@@ -95,6 +95,9 @@ func printNodes(w *tabwriter.Writer, nodes []*cluster.Node) {
 		} else if n.Sleep != nil && n.Sleep.StaysAwake != "" && n.Condition != cluster.Dead {
 			notes = append(notes, n.Name+" stays awake: "+n.Sleep.StaysAwake)
 		}
+		if n.Sleep != nil && n.Sleep.Refused != "" {
+			notes = append(notes, n.Name+": "+n.Sleep.Refused+"; see `ollamamax doctor`")
+		}
 		disk := "-"
 		if free := leastDisk(n); free > 0 {
 			disk = size(free)

@@ -281,9 +281,9 @@ type Node struct {
 	Asleep bool `json:"asleep,omitempty"`
 	// NoWake says why the viewer cannot wake the node. A node that has failed to wake is not Asleep any more.
 	NoWake string `json:"no_wake,omitempty"`
-	// LANs are the local networks in which the node can wake others. Unwoken are the nodes that it has failed to wake.
-	LANs    []string `json:"lans,omitempty"`
-	Unwoken []NodeID `json:"unwoken,omitempty"`
+	// Cards lead to the local networks in which the node can wake others. Unwoken are the nodes that it has failed to wake.
+	Cards   []NetworkCard `json:"network_cards,omitempty"`
+	Unwoken []NodeID      `json:"unwoken,omitempty"`
 
 	Engine *Engine  `json:"engine"` // nil for a node that is only a gateway
 	Models []Model  `json:"models"`

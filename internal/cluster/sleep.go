@@ -17,11 +17,14 @@ type Sleep struct {
 	Announced bool `json:"announced,omitempty"`
 	// StaysAwake says why the machine does not go to sleep, although the cluster has no work for it.
 	StaysAwake string `json:"stays_awake,omitempty"`
+	// Refused says what the machine's system does not let OllamaMax do: keep it awake, or put it to sleep.
+	Refused string `json:"refused,omitempty"`
 }
 
 // NetworkCard is a network card that may wake its machine.
 type NetworkCard struct {
 	MAC string `json:"mac"`
+	IP  string `json:"ip"`
 	LAN string `json:"lan"` // such as 192.168.1.0/24
 }
 
@@ -39,10 +42,13 @@ func (n *Node) Wakeable() bool { return n.Asleep && n.NoWake == "" }
 // Lost reports whether the node is dead and does not just sleep.
 func (n *Node) Lost() bool { return n.Condition == Dead && !n.Asleep }
 
-// Neighbours returns the nodes that can wake n: they are awake, and in one of its local networks.
+// Neighbours returns the nodes that can wake n: they are awake, and in one of its local networks. A network in another house may have the
+// same addresses; only n itself can tell.
 func (n *Node) Neighbours(nodes []*Node) (found []*Node) {
 	for _, other := range nodes {
-		beside := func(c NetworkCard) bool { return slices.Contains(other.LANs, c.LAN) }
+		beside := func(c NetworkCard) bool {
+			return slices.ContainsFunc(other.Cards, func(o NetworkCard) bool { return o.LAN == c.LAN })
+		}
 		if other.ID != n.ID && other.Condition != Dead && n.Sleep != nil && slices.ContainsFunc(n.Sleep.Cards, beside) {
 			found = append(found, other)
 		}

@@ -19,7 +19,8 @@ const wakePath = "/internal/wake" // POST {"node"}: send the magic packet for a 
 func (n *Node) newWaker() *wake.Waker {
 	return wake.NewWaker(wake.WakerDeps{
 		Log: n.log, View: n.View, Changed: n.touch,
-		Refuses: func(node *cluster.Node) bool { return node.Why == health.ErrRefused.Error() },
+		Disconnect: func(id cluster.NodeID) { n.host.Disconnect(id) },
+		Refuses:    func(node *cluster.Node) bool { return node.Why == health.ErrRefused.Error() },
 		Kept: func(node *cluster.Node) string {
 			return availability.Asleep(node.Unavailable, node.Sleep.NotDuring, time.Now().In(time.FixedZone("", node.Sleep.UTCOffset)))
 		},
@@ -51,7 +52,7 @@ func (n *Node) sendWake(id cluster.NodeID) error {
 func (n *Node) newSleeper() *wake.Sleeper {
 	return wake.NewSleeper(wake.SleeperDeps{
 		Log: n.log, View: n.View, Changed: n.touch, Config: func() wake.Config { return n.now.Load().Sleep },
-		Worked: n.watchWork(), Cards: wake.Cards, Suspend: wake.Suspend, HoldAwake: wake.HoldAwake,
+		Worked: n.watchWork(), Cards: wake.Cards, Near: wake.Near, Suspend: wake.Suspend, HoldAwake: wake.HoldAwake,
 		InUse: func(ctx context.Context) string {
 			if used, err := n.engine.UsedDirectly(ctx); err != nil {
 				return "it cannot tell whether a program uses its engine: " + err.Error()

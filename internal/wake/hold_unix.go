@@ -4,15 +4,13 @@ package wake
 
 import (
 	"context"
-	"fmt"
 	"os/exec"
 	"runtime"
-	"time"
 )
 
-// HoldAwake tells the system that this machine is not idle, until ctx ends. A person can still put it to sleep.
-func HoldAwake(ctx context.Context) error {
-	command := []string{"systemd-inhibit", "--what=idle", "--who=OllamaMax", "--why=It works for the cluster", "cat"}
+// HoldAwake keeps the system awake until ctx ends. On Linux, what names the locks of systemd-inhibit.
+func HoldAwake(ctx context.Context, what string) error {
+	command := []string{"systemd-inhibit", "--what=" + what, "--who=OllamaMax", "--why=It works for the cluster", "cat"}
 	if runtime.GOOS == "darwin" {
 		command = []string{"caffeinate", "-i", "-s", "cat"} // -s: after wake-on-LAN, a Mac is only half awake
 	}
@@ -21,9 +19,7 @@ func HoldAwake(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	cmd.Cancel, cmd.WaitDelay = input.Close, time.Second
-	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("run %s: %w", command[0], err)
-	}
-	return nil
+	cmd.Cancel = input.Close
+	_, err = outputOf(cmd)
+	return err
 }

@@ -2,13 +2,16 @@ package wake
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -32,7 +35,7 @@ func Cards() (cards []cluster.NetworkCard) {
 		addrs, _ := i.Addrs() // the interface has just gone
 		for _, a := range addrs {
 			if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().Is4() && p.Bits() < 31 && len(cards) < maxCards {
-				cards = append(cards, cluster.NetworkCard{MAC: i.HardwareAddr.String(), LAN: p.Masked().String()})
+				cards = append(cards, cluster.NetworkCard{MAC: i.HardwareAddr.String(), IP: p.Addr().String(), LAN: p.Masked().String()})
 			}
 		}
 	}
@@ -69,4 +72,30 @@ func broadcast(c cluster.NetworkCard) error {
 	defer conn.Close()
 	_, err = conn.Write(append(bytes.Repeat([]byte{0xff}, 6), bytes.Repeat(mac, 16)...))
 	return err
+}
+
+// Near reports whether one of the cards really is in a network of this machine, and not in another house with the same addresses. It has Linux ask
+// for their hardware addresses (ARP). That question goes as far as a magic packet, and ordinary firewalls let it pass.
+func Near(ctx context.Context, cards []cluster.NetworkCard) bool {
+	for _, own := range Cards() {
+		for _, c := range cards {
+			if ip, err := netip.ParseAddr(c.IP); err == nil && netip.MustParsePrefix(own.LAN).Contains(ip) {
+				if conn, err := net.DialUDP("udp4", nil, &net.UDPAddr{IP: ip.AsSlice(), Port: port}); err == nil {
+					_, _ = conn.Write([]byte{0}) // after an error, here and below, the card is not found
+					conn.Close()
+				}
+			}
+		}
+	}
+	for range 10 {
+		table, _ := os.ReadFile("/proc/net/arp")
+		for line := range strings.Lines(string(table)) {
+			f := strings.Fields(line) // IP address, type, flags, hardware address
+			if len(f) > 3 && f[2] != "0x0" && slices.ContainsFunc(cards, func(c cluster.NetworkCard) bool { return c.MAC == f[3] }) {
+				return true
+			}
+		}
+		wait(ctx, 100*time.Millisecond)
+	}
+	return false
 }

@@ -1,6 +1,7 @@
 package wake
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -34,8 +35,9 @@ type SleeperDeps struct {
 	InUse func(context.Context) string
 	// These are the functions of the same names, except in tests.
 	Cards     func() []cluster.NetworkCard
+	Near      func(context.Context, []cluster.NetworkCard) bool
 	Suspend   func(ctx context.Context, command []string) error
-	HoldAwake func(context.Context) error
+	HoldAwake func(ctx context.Context, what string) error
 }
 
 // Sleeper puts this machine to sleep by its owner's rule, and keeps the system from doing so during work.
@@ -44,19 +46,20 @@ type Sleeper struct {
 
 	mu   sync.Mutex
 	told cluster.Sleep
+	// Why the last hold and the last sleep failed, or "".
+	noHold, noSleep string
 }
 
 // NewSleeper returns a Sleeper.
 func NewSleeper(deps SleeperDeps) *Sleeper { return &Sleeper{deps: deps} }
 
-// Describe sets LANs and Sleep in the description of this machine.
+// Describe sets Cards and Sleep in the description of this machine.
 func (s *Sleeper) Describe(self *cluster.Node) {
 	s.mu.Lock()
 	told := s.told
+	told.Refused = cmp.Or(s.noSleep, s.noHold)
 	s.mu.Unlock()
-	for _, c := range told.Cards {
-		self.LANs = append(self.LANs, c.LAN)
-	}
+	self.Cards = told.Cards
 	if cfg := s.deps.Config(); cfg.Wake {
 		told.WakeSeconds = int(cfg.WakeTimeout.Seconds())
 		self.Sleep = &told
@@ -72,6 +75,19 @@ func (s *Sleeper) tell(announced bool, staysAwake string) {
 	}
 }
 
+// setRefusal sets noHold or noSleep.
+func (s *Sleeper) setRefusal(field *string, why string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if *field == why {
+		return
+	}
+	if *field = why; why != "" {
+		s.deps.Log.Warn("the system refuses; see `ollamamax doctor`", "why", why)
+	}
+	s.deps.Changed()
+}
+
 // readCards keeps the old cards if there are none: a system takes its network down around a sleep.
 func (s *Sleeper) readCards() {
 	cards := s.deps.Cards()
@@ -85,7 +101,8 @@ func (s *Sleeper) readCards() {
 
 // Run follows the owner's rule until ctx ends.
 func (s *Sleeper) Run(ctx context.Context) {
-	hold := hold{deps: s.deps}
+	hold := hold{run: s.holdAwake}
+	tried := false
 	defer hold.set(ctx, false)
 	var worked, asked, read, retry time.Time
 	for used := time.Now(); ; {
@@ -100,9 +117,10 @@ func (s *Sleeper) Run(ctx context.Context) {
 			return
 		}
 		cfg, now := s.deps.Config(), time.Now()
-		if cfg.Wake && s.deps.Worked() {
+		if cfg.Wake && (s.deps.Worked() || !tried) { // a first hold shows a refusal while the owner still looks
 			worked, used = now, now
 		}
+		tried = cfg.Wake
 		linger := holdFor
 		if cfg.After > 0 {
 			linger = min(holdFor, cfg.After/4)
@@ -111,6 +129,7 @@ func (s *Sleeper) Run(ctx context.Context) {
 		switch {
 		case cfg.After == 0:
 			used, retry = now, now
+			s.setRefusal(&s.noSleep, "")
 			s.tell(false, "")
 			continue
 		case now.Sub(worked) < linger+lookEvery, now.Before(retry), now.Sub(asked) < min(askEvery, cfg.After/4):
@@ -122,10 +141,10 @@ func (s *Sleeper) Run(ctx context.Context) {
 			used = now
 		} else if now.Sub(used) >= cfg.After {
 			if err := s.sleep(ctx, cfg.Command); err != nil && ctx.Err() == nil {
-				s.deps.Log.Warn("cannot put this machine to sleep", "err", err)
-				why, retry = err.Error()+"; check sleep.command, and that the user of OllamaMax may run it", time.Now().Add(retryAfter)
+				why, retry = "it cannot go to sleep: "+err.Error(), time.Now().Add(retryAfter)
 			}
-			s.tell(false, why)
+			s.setRefusal(&s.noSleep, why)
+			s.tell(false, "")
 			// If the last two machines announce their sleep at the same moment, both stay awake. Next time one must be first.
 			used = time.Now().Add(rand.N(min(cfg.After, 2*askEvery)))
 		}
@@ -138,7 +157,13 @@ func (s *Sleeper) obstacle(ctx context.Context) string {
 		return why
 	}
 	v := s.deps.View()
-	if !slices.ContainsFunc(v.SelfNode().Neighbours(v.Nodes), func(n *cluster.Node) bool { return n.Condition == cluster.Alive && !n.Leaving }) {
+	var cards []cluster.NetworkCard
+	for _, n := range v.SelfNode().Neighbours(v.Nodes) {
+		if n.Condition == cluster.Alive && !n.Leaving {
+			cards = append(cards, n.Cards[:min(len(n.Cards), maxCards)]...)
+		}
+	}
+	if len(cards) == 0 || !s.deps.Near(ctx, cards) {
 		return cluster.NoNeighbour
 	}
 	return ""
@@ -189,23 +214,28 @@ func wait(ctx context.Context, d time.Duration) (slept bool) {
 	return time.Since(began) > d+standstill
 }
 
-// hold runs HoldAwake while it is set.
+// holdAwake forbids sleep until ctx ends. Without that right, it only says that the machine is not idle, which a desktop may ignore.
+func (s *Sleeper) holdAwake(ctx context.Context) {
+	if err := s.deps.HoldAwake(ctx, "idle:sleep"); err != nil && ctx.Err() == nil {
+		s.setRefusal(&s.noHold, "it may fall asleep during work: "+err.Error())
+		_ = s.deps.HoldAwake(ctx, "idle") // the first error says enough
+		return
+	}
+	s.setRefusal(&s.noHold, "")
+}
+
+// hold runs a function while it is set.
 type hold struct {
-	deps    SleeperDeps
+	run     func(context.Context)
 	release context.CancelFunc
 	running sync.WaitGroup
-	warn    sync.Once
 }
 
 func (h *hold) set(ctx context.Context, on bool) {
 	switch {
 	case on && h.release == nil:
 		ctx, h.release = context.WithCancel(ctx)
-		h.running.Go(func() {
-			if err := h.deps.HoldAwake(ctx); err != nil && ctx.Err() == nil {
-				h.warn.Do(func() { h.deps.Log.Warn("cannot keep the system from sleeping during work", "err", err) })
-			}
-		})
+		h.running.Go(func() { h.run(ctx) })
 	case !on && h.release != nil:
 		h.release()
 		h.running.Wait()

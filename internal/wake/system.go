@@ -20,12 +20,15 @@ func Suspend(ctx context.Context, command []string) error {
 }
 
 func output(ctx context.Context, command ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
+	return outputOf(exec.CommandContext(ctx, command[0], command[1:]...))
+}
+
+func outputOf(cmd *exec.Cmd) (string, error) {
 	cmd.WaitDelay = time.Second // a child process may keep the output open
 	text, err := cmd.CombinedOutput()
 	if err != nil {
 		line, _, _ := bytes.Cut(text, []byte("\n"))
-		return "", fmt.Errorf("run %s: %w: %.200q", command[0], err, line)
+		return "", fmt.Errorf("run %s: %w: %.200q", cmd.Args[0], err, line)
 	}
 	return string(text), nil
 }

@@ -21,7 +21,7 @@ func house() []*node {
 	return []*node{
 		{ID: "far", Boot: 1, Condition: cluster.Alive},
 		{ID: "tower", Boot: 1, Condition: cluster.Dead, Sleep: &cluster.Sleep{WakeSeconds: 60, Cards: []cluster.NetworkCard{{LAN: lan}}}},
-		{ID: "mini", Boot: 1, Condition: cluster.Alive, LANs: []string{lan}},
+		{ID: "mini", Boot: 1, Condition: cluster.Alive, Cards: []cluster.NetworkCard{{LAN: lan}}},
 	}
 }
 
@@ -46,10 +46,11 @@ func TestOnlyAMachineThatSleepsWithItsOwnersPermissionIsWoken(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var view atomic.Pointer[cluster.View]
-				var sent atomic.Int64
+				var sent, cut atomic.Int64
 				w := NewWaker(WakerDeps{
 					Log: slog.New(slog.DiscardHandler), View: view.Load, Changed: func() {},
-					Refuses: func(n *node) bool { return n.Why == "refused" }, Kept: func(n *node) string { return n.Unavailable },
+					Disconnect: func(cluster.NodeID) { cut.Add(1) },
+					Refuses:    func(n *node) bool { return n.Why == "refused" }, Kept: func(n *node) string { return n.Unavailable },
 					Send: func(ctx context.Context, _, _ cluster.NodeID) error { sent.Add(1); <-ctx.Done(); return ctx.Err() },
 				})
 				look := func(change func(tower, mini *node)) *node {
@@ -68,8 +69,8 @@ func TestOnlyAMachineThatSleepsWithItsOwnersPermissionIsWoken(t *testing.T) {
 					w.Wake(tower)
 				}
 				time.Sleep(time.Hour)
-				if n := sent.Load(); (n > 0) != tc.sends || n > 61 {
-					t.Errorf("%d packets", n)
+				if n := sent.Load(); (n > 0) != tc.sends || n > 61 || (cut.Load() > 0) != tc.sends {
+					t.Errorf("%d packets, %d disconnections", n, cut.Load())
 				}
 				if tc.sends && (!look(tc.change).Lost() || len(view.Load().SelfNode().Unwoken) != 1) {
 					t.Error("it did not wake, and nobody is told")
@@ -84,7 +85,7 @@ func TestOnlyAMachineThatSleepsWithItsOwnersPermissionIsWoken(t *testing.T) {
 }
 
 func TestAMachineSleepsOnlyByItsOwnersRuleAndUnused(t *testing.T) {
-	for _, name := range []string{"idle", "no rule", "work now and then", "work after the announcement", "a person", "the last one awake"} {
+	for _, name := range []string{"idle", "no rule", "work now and then", "work after the announcement", "a person", "the last one awake", "another house"} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cfg, nodes, user := Config{Wake: true, After: 30 * time.Minute}, house(), ""
@@ -106,7 +107,8 @@ func TestAMachineSleepsOnlyByItsOwnersRuleAndUnused(t *testing.T) {
 						return name == "work now and then" && time.Now().Minute()%20 == 0 || name == "work after the announcement" && told().Announced
 					},
 					InUse: func(context.Context) string { return user }, Cards: func() []cluster.NetworkCard { return nil },
-					HoldAwake: func(ctx context.Context) error { <-ctx.Done(); return nil },
+					Near:      func(context.Context, []cluster.NetworkCard) bool { return name != "another house" },
+					HoldAwake: func(ctx context.Context, _ string) error { <-ctx.Done(); return nil },
 					Suspend:   func(context.Context, []string) error { suspends.Add(1); return errors.New("access denied") },
 				})
 				go s.Run(t.Context())
@@ -114,7 +116,7 @@ func TestAMachineSleepsOnlyByItsOwnersRuleAndUnused(t *testing.T) {
 					t.Error("it sleeps too early")
 				}
 				time.Sleep(6 * time.Minute)
-				if n := suspends.Load(); (n > 0) != (name == "idle") || n > 1 || told().Announced || n == 1 && !strings.Contains(told().StaysAwake, "access denied") {
+				if n := suspends.Load(); (n > 0) != (name == "idle") || n > 1 || told().Announced || n == 1 && !strings.Contains(told().Refused, "access denied") {
 					t.Errorf("%d commands; it tells %+v", n, told())
 				}
 			})
