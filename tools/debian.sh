@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Fills .cache/debian/root with a small Debian that systemd can start, for the tests of the service. It has only the packages that systemd and a
+# Fills .cache/debian/root with a small Debian that systemd can start, for the tests of the service. It has only the packages that systemd, logind and a
 # person at a terminal need. .cache/debian/programs/run gets Prometheus and the programs of a router. parts.sh says when they are built again.
 set -euo pipefail
 
@@ -9,7 +9,7 @@ target=debian into=$PWD/.cache/debian
 . tools/apt.sh
 
 suite=trixie
-packages="base-files base-passwd bsdutils ca-certificates coreutils curl dash diffutils dpkg findutils grep gzip hostname libc-bin mount passwd procps sed systemd systemd-sysv tar util-linux"
+packages="base-files base-passwd bsdutils ca-certificates coreutils curl dash dbus diffutils dpkg findutils grep gzip hostname libc-bin mount passwd polkitd procps sed systemd systemd-sysv tar util-linux"
 
 make_root() {
 	rm -rf "$into/root"
