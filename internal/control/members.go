@@ -216,6 +216,7 @@ func (c *Control) createToken(r *http.Request) (int, any, error) {
 	if err := c.deps.Apply(r.Context(), command); err != nil {
 		return 0, nil, err
 	}
+	token.ClusterID = c.deps.State().ClusterID // a node that has just joined had no State before Apply
 	call(token)
 	return http.StatusCreated, api.Token{ID: token.ID, Token: token.Text(), Command: api.JoinCommand(c.deps.Version, token.Text(), c.deps.View().SelfNode()), ExpiresAt: command.CreateToken.ExpiresAt.UTC(), Uses: command.CreateToken.Uses}, nil
 }
