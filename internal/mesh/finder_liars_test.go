@@ -14,9 +14,6 @@ import (
 	pb "github.com/libp2p/go-libp2p-kad-dht/pb"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/libp2p/go-libp2p/p2p/net/swarm"
-	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/client"
-	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/relay"
 	"github.com/libp2p/go-msgio/pbio"
 	ma "github.com/multiformats/go-multiaddr"
 
@@ -214,28 +211,4 @@ func TestOnlyMembersCanUseTheDHT(t *testing.T) {
 	if asked.Load() {
 		t.Error("a stranger was asked")
 	}
-}
-
-func TestAHintMayLeadThroughARelay(t *testing.T) {
-	t.Parallel()
-	c := scatter(t, 3)
-	a, between, b := c.hosts[0], c.hosts[1], c.hosts[2]
-	service, err := relay.New(between.p2p, relay.WithInfiniteLimits())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer service.Close()
-	for _, h := range []*Host{a, b} {
-		tcp := h.p2p.Network().(*swarm.Swarm).TransportForDialing(h.listening()[0]).(*directTCP)
-		if err := client.AddTransport(h.p2p, tcp.upgrader); err != nil {
-			t.Fatal(err)
-		}
-		c.connect(h, between)
-	}
-	if _, err := client.Reserve(t.Context(), b.p2p, peer.AddrInfo{ID: between.p2p.ID()}); err != nil {
-		t.Fatal(err)
-	}
-	f := c.find(a, Discovery{Rendezvous: true})
-	f.Told(between.ID(), map[cluster.NodeID][]string{b.ID(): {between.Addrs()[0] + "/p2p-circuit/p2p/" + string(b.ID())}})
-	c.await("b", func() bool { return slices.Contains(findingOf(t.Context(), f, byRendezvous).Connected, b.ID()) })
 }

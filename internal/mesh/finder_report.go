@@ -97,7 +97,7 @@ func (f *Finder) checkBootstrap(ctx context.Context, r *Finding) {
 	}
 	id := cluster.NodeID(info.ID.String())
 	there, _ := f.host.probe(ctx, info.Addrs[0]) // "" after an error
-	if relay, relayed := relayIn(info.Addrs[0]); (there == id || relayed && f.connected(relay) && f.connected(id)) && f.isMember(id) {
+	if there == id && f.isMember(id) {
 		r.Found = []cluster.NodeID{id}
 	} else {
 		r.Unanswered = 1

@@ -150,16 +150,13 @@ func (f *Finder) screen(s source, h hint, first bool) (addr ma.Multiaddr, wait t
 	whole, err := ma.NewMultiaddr(h.addr)
 	addr, named := peer.SplitAddr(whole)
 	p, _ := peer.Decode(string(h.id)) // "" for anybody
-	relay, relayed := relayIn(addr)
 	isAt := func(p peer.ID) bool { return ma.Contains(f.host.p2p.Peerstore().Addrs(p), addr) }
 	switch {
-	case err != nil || len(addr) == 0 || named != "" && named != p:
+	case err != nil || len(addr) == 0 || named != "" && named != p || isCircuit(addr): // Host.dialPeer chooses the relays
 		return nil, recheckAfter
 	case s.strategy == byBootstrap:
 	case ma.Contains(f.knownAddrs(p), addr): // heartbeats dial it
 		return nil, lastRetry
-	case relayed && !f.connected(relay): // relays are members, and are found first
-		return nil, firstRetry
 	case h.id == anybody && first && slices.ContainsFunc(f.host.p2p.Network().Peers(), isAt):
 		return nil, time.Second // a connected peer was there, and probably still is
 	}
@@ -168,7 +165,7 @@ func (f *Finder) screen(s source, h hint, first bool) (addr ma.Multiaddr, wait t
 
 // needsProbe reports whether an address must be probed before libp2p dials it beside the known ones. The caller holds mu.
 func (f *Finder) needsProbe(s source, id cluster.NodeID, addr ma.Multiaddr) bool {
-	if _, relayed := relayIn(addr); relayed || s.strategy == byBootstrap { // a relay must be told whom to call
+	if s.strategy == byBootstrap {
 		return false
 	}
 	if s.member == "" || f.guessed[id] || madns.Matches(addr) {
@@ -199,7 +196,7 @@ func (h *Host) probe(ctx context.Context, addr ma.Multiaddr) (cluster.NodeID, er
 	for _, a := range resolved[:min(len(resolved), maxResolved)] {
 		a, _ = peer.SplitAddr(a)
 		via := h.p2p.Network().(*swarm.Swarm).TransportForDialing(a)
-		if _, relayed := relayIn(a); via == nil || relayed {
+		if via == nil || isCircuit(a) {
 			continue
 		}
 		dial, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -238,7 +235,7 @@ func (f *Finder) connect(ctx context.Context, s source, id cluster.NodeID, addr 
 	if err != nil {
 		return false
 	}
-	if _, relayed := relayIn(addr); there && !relayed { // a connection through a relay does not prove the relay's address
+	if there {
 		h.AddAddrs(id, []string{addr.String()})
 	}
 	if conn.Stat().Direction == network.DirOutbound && (there || !ma.Contains(f.knownAddrs(p), conn.RemoteMultiaddr())) {
@@ -262,11 +259,4 @@ func (f *Finder) knownAddrs(p peer.ID) []ma.Multiaddr {
 	f.host.mu.Lock()
 	defer f.host.mu.Unlock()
 	return f.host.addrs[p]
-}
-
-// relayIn returns the relay of an address such as /ip4/192.0.2.1/tcp/11436/p2p/RELAY/p2p-circuit.
-func relayIn(addr ma.Multiaddr) (relay cluster.NodeID, relayed bool) {
-	before, circuit := ma.SplitFunc(addr, func(c ma.Component) bool { return c.Code() == ma.P_CIRCUIT })
-	_, p := peer.SplitAddr(before)
-	return cluster.NodeID(p.String()), len(circuit) > 0
 }
