@@ -215,11 +215,11 @@ func (f *Finder) follow(members []cluster.NodeID, now time.Time) {
 	}
 	if lost { // the member may now be where nobody was a moment ago
 		for _, r := range f.lookups {
-			r.hurry(now)
+			r.hurry(now.Add(firstRetry))
 		}
 		for h, r := range f.tries {
 			if h.id == anybody {
-				r.hurry(now)
+				r.hurry(now.Add(firstRetry))
 			}
 		}
 	}
@@ -238,7 +238,7 @@ func (f *Finder) follow(members []cluster.NodeID, now time.Time) {
 	})
 }
 
-// retry is work that is repeated less and less often.
+// retry is work that is repeated less and less often, one try at a time.
 type retry struct {
 	running bool
 	due     time.Time
@@ -250,9 +250,27 @@ const (
 	lastRetry  = 10 * time.Second
 )
 
-func (r *retry) hurry(now time.Time) {
-	if r.wait = 0; r.due.After(now.Add(firstRetry)) {
-		r.due = now.Add(firstRetry)
+// begin reports whether a try is due. If so, end must follow.
+func (r *retry) begin() bool {
+	if r.running || time.Now().Before(r.due) {
+		return false
+	}
+	r.running = true
+	return true
+}
+
+// end doubles the wait for the next try, within the limits. If due is later already, it stays.
+func (r *retry) end(least, most time.Duration) {
+	r.running, r.wait = false, min(max(2*r.wait, least), most)
+	if due := time.Now().Add(r.wait); due.After(r.due) {
+		r.due = due
+	}
+}
+
+// hurry begins again with the shortest wait. The next try is due at latest, or earlier.
+func (r *retry) hurry(latest time.Time) {
+	if r.wait = 0; r.due.After(latest) {
+		r.due = latest
 	}
 }
 
@@ -263,10 +281,7 @@ func (f *Finder) start(r *retry, do func()) {
 		do()
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		r.running, r.wait = false, min(max(2*r.wait, firstRetry), lastRetry)
-		if due := time.Now().Add(r.wait); due.After(r.due) {
-			r.due = due
-		}
+		r.end(firstRetry, lastRetry)
 		f.Notify()
 	})
 }

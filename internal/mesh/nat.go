@@ -73,33 +73,8 @@ type route struct {
 	remote     bool // in another network
 	wasRelayed bool
 	relayDials int
-	punch      attempts
+	punch      retry
 }
-
-// attempts times something that is tried again and again, one attempt at a time.
-type attempts struct {
-	running bool
-	next    time.Time
-	backoff time.Duration
-}
-
-// begin reports whether an attempt is due. If so, end must follow.
-func (a *attempts) begin() bool {
-	if a.running || time.Now().Before(a.next) {
-		return false
-	}
-	a.running = true
-	return true
-}
-
-// end makes the next attempt wait twice as long as the last, within the limits.
-func (a *attempts) end(least, most time.Duration) {
-	a.backoff = min(max(2*a.backoff, least), most)
-	a.running, a.next = false, time.Now().Add(a.backoff)
-}
-
-// hurry makes the next attempt due.
-func (a *attempts) hurry() { a.next, a.backoff = time.Time{}, 0 }
 
 func newTraversal(h *Host) *traversal {
 	return &traversal{

@@ -26,7 +26,7 @@ const (
 
 // reachability is the last evidence of whether other networks can connect to this node.
 type reachability struct {
-	attempts
+	retry
 	state cluster.Reach
 	at    []ma.Multiaddr // where they can
 	asked string         // the addresses of the last check; other ones are checked at once
@@ -127,7 +127,7 @@ func (t *traversal) checkReachability(ctx context.Context, conns []network.Conn)
 	}
 	if now := fmt.Sprint(guessed); now != t.reach.asked && !t.reach.running {
 		t.reach.asked = now
-		t.reach.hurry()
+		t.reach.hurry(time.Now())
 	}
 	if t.reach.begin() {
 		t.work.Go(func() { t.askAutoNAT(ctx, servers[rand.IntN(len(servers))], guessed) })

@@ -83,7 +83,7 @@ func (t *traversal) useRelays() error {
 		if relayed(c) { // the next step may be too late to see it
 			t.mu.Lock()
 			defer t.mu.Unlock()
-			t.noteRoute(c).punch.hurry()
+			t.noteRoute(c).punch.hurry(time.Now())
 		}
 	}})
 	c.Start()
@@ -92,7 +92,7 @@ func (t *traversal) useRelays() error {
 
 // reservation is this node's place at a relay.
 type reservation struct {
-	attempts
+	retry
 	conn   network.Conn // with the relay
 	held   bool         // the relay has agreed once
 	failed bool         // the last attempt
@@ -144,7 +144,7 @@ func (t *traversal) renew(ctx context.Context, r *reservation) {
 	r.held, r.failed = r.held || err == nil, err != nil
 	r.end(time.Second, reserveEvery)
 	if first {
-		t.stun.hurry()
+		t.stun.hurry(time.Now())
 	}
 	t.mu.Unlock()
 	if err != nil {

@@ -28,7 +28,7 @@ const (
 // stunState is about the outside address of the QUIC port. Members connect to their relays over TCP, so libp2p cannot observe that address.
 // Instead, relays answer their members' STUN requests (RFC 8489).
 type stunState struct {
-	attempts
+	retry
 	port    *stunPort
 	outside netip.AddrPort // the last answer
 	err     string         // if none of Config.STUNServers answered
