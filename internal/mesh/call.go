@@ -37,7 +37,7 @@ func (h *Host) NewCaller(ctx context.Context, address string) (*Caller, error) {
 			return nil, err
 		}
 	}
-	at, err := manet.FromNetAddr(&net.TCPAddr{IP: ips[0], Port: port})
+	at, err := manet.FromNetAddr(&net.TCPAddr{IP: ips[0], Port: int(port)})
 	return &Caller{h, at}, err
 }
 

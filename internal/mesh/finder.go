@@ -42,7 +42,7 @@ type Discovery struct {
 // Validate checks all that can be checked without the network.
 func (d Discovery) Validate() error {
 	for _, name := range d.DNS {
-		if _, _, ok := splitDNSName(name); !ok {
+		if _, port, err := splitHost(name, 0); err != nil || name[0] == '_' && port != 0 { // SRV records have their own ports
 			return fmt.Errorf("p2p.dns %q: want a name such as office.example.org, office.example.org:11436 or _ollamamax._tcp.example.org", name)
 		}
 	}

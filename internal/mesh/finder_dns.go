@@ -14,7 +14,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miekg/dns"
 	ma "github.com/multiformats/go-multiaddr"
 	"golang.org/x/sync/errgroup"
 )
@@ -42,9 +41,9 @@ func (f *Finder) askDNS(ctx context.Context, s source) {
 // resolve returns the multiaddrs of an entry of Discovery.DNS, in random order. It fails only if there is none.
 func (f *Finder) resolve(ctx context.Context, name string) (addrs []string, err error) {
 	resolver := &net.Resolver{PreferGo: f.config.DNSServer != "", Dial: f.dialDNS}
-	host, port, _ := splitDNSName(name)
 	ownPort, quic := f.ownPort()
-	targets := []*net.SRV{{Target: host, Port: cmp.Or(port, ownPort)}}
+	host, port, _ := splitHost(name, ownPort) // Validate has checked it
+	targets := []*net.SRV{{Target: host, Port: port}}
 	if strings.HasPrefix(host, "_") {
 		quic = strings.Contains(host, "._udp.")
 		_, targets, err = resolver.LookupSRV(ctx, "", "", host)
@@ -95,20 +94,6 @@ func explainDNS(err error) error {
 		return fmt.Errorf("ask the DNS server: %s", cause.Err)
 	}
 	return err
-}
-
-// splitDNSName splits an entry of Discovery.DNS. The port is 0 if there is none.
-func splitDNSName(name string) (host string, port uint16, ok bool) {
-	host = name
-	if before, after, err := net.SplitHostPort(name); err == nil {
-		n, err := strconv.ParseUint(after, 10, 16)
-		if err != nil || n == 0 || strings.HasPrefix(name, "_") {
-			return "", 0, false
-		}
-		host, port = before, uint16(n)
-	}
-	_, ok = dns.IsDomainName(host)
-	return host, port, ok && !strings.ContainsAny(host, "/:, ") || net.ParseIP(host) != nil
 }
 
 // ownPort returns a TCP port that this node listens on, or else a port of QUIC.

@@ -248,7 +248,7 @@ func TestDiscoveryIsChecked(t *testing.T) {
 	if err := (Discovery{DNS: []string{"a", "a.b:1", "_a._tcp.b", "192.0.2.1", "[::1]:1"}, DNSServer: "[::1]:53"}).Validate(); err != nil {
 		t.Error(err)
 	}
-	for _, name := range []string{"", "http://a", "a:0", "a:70000", "_a._tcp.b:1", "a..b", "a, b", "/dns4/a/tcp/1"} {
+	for _, name := range []string{"", "http://a", "a:0", "a:70000", "_a._tcp.b:1", "a..b", "a, b", "me@a", "[::1]", "/dns4/a/tcp/1"} {
 		if (Discovery{DNS: []string{name}}).Validate() == nil {
 			t.Errorf("%q passes", name)
 		}

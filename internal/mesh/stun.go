@@ -165,7 +165,7 @@ func (p *stunPort) ask(ctx context.Context, server string) (none netip.AddrPort,
 		case <-ctx.Done():
 			return none, errors.New("no answer")
 		case <-send:
-			if _, err := p.WriteTo(request.Raw, &net.UDPAddr{IP: ips[0], Port: port}); err != nil {
+			if _, err := p.WriteTo(request.Raw, &net.UDPAddr{IP: ips[0], Port: int(port)}); err != nil {
 				return none, err
 			}
 			send = time.After(stunResend)
@@ -179,16 +179,17 @@ func (p *stunPort) ask(ctx context.Context, server string) (none netip.AddrPort,
 }
 
 // splitHost reads HOST or HOST:PORT.
-func splitHost(text string, usualPort int) (host string, port int, err error) {
-	host, digits, err := net.SplitHostPort(text)
-	if err != nil {
-		host, digits = text, strconv.Itoa(usualPort)
+func splitHost(text string, usualPort uint16) (host string, port uint16, err error) {
+	host, port = text, usualPort
+	if before, digits, err := net.SplitHostPort(text); err == nil {
+		if n, err := strconv.ParseUint(digits, 10, 16); err == nil && n > 0 { // else host keeps the colon, and is refused
+			host, port = before, uint16(n)
+		}
 	}
-	port, err = strconv.Atoi(digits)
-	if err != nil || port < 1 || port > 65535 || net.ParseIP(host) == nil && !hostName.MatchString(host) {
+	if len(host) > 254 || net.ParseIP(host) == nil && !hostName.MatchString(host) {
 		return "", 0, fmt.Errorf("%q is no HOST or HOST:PORT", text)
 	}
 	return host, port, nil
 }
 
-var hostName = regexp.MustCompile(`^[\w.-]{1,253}$`)
+var hostName = regexp.MustCompile(`^([\w-]+\.?)+$`)
