@@ -37,7 +37,7 @@ const (
 )
 
 func (f *Finder) openDHT(ctx context.Context) (*dht.IpfsDHT, error) {
-	return dht.New(ctx, dhtHost{f.host.p2p, f.host},
+	return dht.New(ctx, dhtHost{f.host.nat.gated()},
 		dht.ProtocolPrefix(dhtPrefix), dht.Mode(dht.ModeServer), dht.BucketSize(dhtBucket),
 		dht.DisableValues(), dht.DisableProviders(), dht.DisableAutoRefresh(),
 		dht.LookupCheckConcurrency(0), // or it would send each new peer a request, and add it to the table
@@ -95,26 +95,13 @@ func (f *Finder) dhtPeers() []peer.ID {
 }
 
 // dhtHost is the host as the DHT sees it.
-type dhtHost struct {
-	host.Host
-	of *Host
-}
+type dhtHost struct{ gatedHost }
 
-// SetStreamHandler lets only members' streams through. A stranger that opens too many is disconnected, as at the gate.
+// SetStreamHandler limits the streams of members.
 func (d dhtHost) SetStreamHandler(name protocol.ID, handle network.StreamHandler) {
 	members := newStreamLimiter(dhtStreams, rate.Inf, dhtPerSecond)
-	d.Host.SetStreamHandler(name, func(s network.Stream) {
-		id := cluster.NodeID(s.Conn().RemotePeer().String())
-		if d.of.admit(id) != nil {
-			s.Reset()
-			if release, err := d.of.gate.pendingStrangers.acquire(id); err == nil {
-				release()
-			} else {
-				s.Conn().Close()
-			}
-			return
-		}
-		release, err := members.acquire(id)
+	d.gatedHost.SetStreamHandler(name, func(s network.Stream) {
+		release, err := members.acquire(cluster.NodeID(s.Conn().RemotePeer().String()))
 		if err != nil {
 			s.Reset()
 			return

@@ -284,12 +284,19 @@ type gatedHost struct {
 
 func (t *traversal) gated() gatedHost { return gatedHost{t.h.p2p, t.h} }
 
-func (g gatedHost) SetStreamHandler(id protocol.ID, handler network.StreamHandler) {
-	g.Host.SetStreamHandler(id, func(s network.Stream) {
-		if g.of.admit(cluster.NodeID(s.Conn().RemotePeer().String())) != nil {
-			s.Reset()
+// SetStreamHandler disconnects a stranger that opens too many streams, as the gate does.
+func (g gatedHost) SetStreamHandler(name protocol.ID, handler network.StreamHandler) {
+	g.Host.SetStreamHandler(name, func(s network.Stream) {
+		id := cluster.NodeID(s.Conn().RemotePeer().String())
+		if g.of.admit(id) == nil {
+			handler(s)
 			return
 		}
-		handler(s)
+		s.Reset()
+		if release, err := g.of.gate.pendingStrangers.acquire(id); err == nil {
+			release()
+		} else {
+			s.Conn().Close()
+		}
 	})
 }

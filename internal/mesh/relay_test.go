@@ -148,6 +148,13 @@ func TestARelayServesNoStranger(t *testing.T) {
 	if _, err := client.Reserve(t.Context(), stranger.p2p, peer.AddrInfo{ID: relays[0].p2p.ID()}); err == nil {
 		t.Error("a stranger has a place")
 	}
+	conn := stranger.bestConn(relays[0].p2p.ID())
+	awaitRelay(t, "a stranger that keeps asking is disconnected", func() bool {
+		for i := 0; i < 50 && !conn.IsClosed(); i++ {
+			_, _ = client.Reserve(t.Context(), stranger.p2p, peer.AddrInfo{ID: conn.RemotePeer()})
+		}
+		return conn.IsClosed()
+	})
 }
 
 func TestNothingForNATStartsInOneHouse(t *testing.T) {
