@@ -23,34 +23,45 @@ type linksReply struct {
 	Links []api.Link `json:"links"`
 	Now   time.Time  `json:"now"`
 
-	Reachability cluster.Reachability `json:"reachability"` // earlier versions send none
+	// Earlier versions send neither of these.
+	Reachability cluster.Reachability `json:"reachability"`
+	Discovery    []api.Discovery      `json:"discovery"`
 }
 
 func (n *Node) serveLinks(w http.ResponseWriter, r *http.Request) {
-	links := n.links(r.Context())
-	_ = json.NewEncoder(w).Encode(linksReply{links, time.Now(), n.reachability()}) // a peer that is gone has no use for it
+	_ = json.NewEncoder(w).Encode(n.ownNetwork(r.Context())) // a peer that is gone has no use for it
+}
+
+// ownNetwork returns this node's part of network, within tryTimeout.
+func (n *Node) ownNetwork(ctx context.Context) (own linksReply) {
+	var checking sync.WaitGroup
+	checking.Go(func() { own.Discovery = n.discovery(ctx) })
+	own.Links = n.links(ctx)
+	checking.Wait()
+	own.Reachability, own.Now = n.reachability(), time.Now()
+	return own
 }
 
 // network asks every node to connect to all others. Missing has the names of the nodes that did not answer.
-func (n *Node) network(ctx context.Context) (found api.Network) {
-	discovery := make(chan []api.Discovery, 1)
-	go func() { discovery <- n.discovery(ctx) }()
-	defer func() { found.Discovery = <-discovery }()
+func (n *Node) network(ctx context.Context) api.Network {
 	var mu sync.Mutex
-	found.Clocks = map[string]api.Duration{}
-	found.Reachability = []cluster.Reachability{n.reachability()}
+	found := api.Network{Clocks: map[string]api.Duration{}, Reachability: []cluster.Reachability{}, Discovery: []api.Discovery{}}
 	found.Links, found.Missing = gather(ctx, n.View().Nodes, func(ctx context.Context, node *cluster.Node) ([]api.Link, error) {
-		if node.ID == n.id {
-			return n.links(ctx), nil
-		}
 		var told linksReply
-		if err := n.peers.Call(ctx, node.ID, http.MethodGet, linksPath, nil, &told); err != nil {
+		if node.ID == n.id {
+			told = n.ownNetwork(ctx)
+		} else if err := n.peers.Call(ctx, node.ID, http.MethodGet, linksPath, nil, &told); err != nil {
 			return nil, err
 		}
-		ahead := time.Until(told.Now)
 		mu.Lock()
 		defer mu.Unlock()
-		found.Clocks[node.Name] = api.Duration(ahead)
+		if node.ID != n.id {
+			found.Clocks[node.Name] = api.Duration(time.Until(told.Now))
+		}
+		for _, d := range told.Discovery {
+			d.Node = node.Name
+			found.Discovery = append(found.Discovery, d)
+		}
 		if told.Reachability.Node != "" {
 			found.Reachability = append(found.Reachability, told.Reachability)
 		}
@@ -58,6 +69,7 @@ func (n *Node) network(ctx context.Context) (found api.Network) {
 	})
 	slices.SortFunc(found.Links, func(a, b api.Link) int { return strings.Compare(a.From+" "+a.To, b.From+" "+b.To) })
 	slices.SortFunc(found.Reachability, func(a, b cluster.Reachability) int { return strings.Compare(a.Node, b.Node) })
+	slices.SortStableFunc(found.Discovery, func(a, b api.Discovery) int { return strings.Compare(a.Node, b.Node) })
 	return found
 }
 

@@ -83,7 +83,6 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	mux.HandleFunc("POST "+transferPath, n.serveTransfer)
 	mux.HandleFunc("GET "+entryPath, n.serveEntry)
 	mux.HandleFunc("GET "+membersPath, n.serveMembers)
-	mux.HandleFunc("GET "+discoveryPath, n.serveDiscovery)
 	mux.HandleFunc("GET "+requestsPath, func(w http.ResponseWriter, r *http.Request) {
 		peercall.Answer(w, api.Requests{Requests: n.front.Requests(r.URL.Query().Has("recent"))}, nil)
 	})
