@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strconv"
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/api"
@@ -45,12 +44,12 @@ func (c *Control) backup(r *http.Request) (int, any, error) {
 }
 
 func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
-	query, asked := r.URL.Query(), map[string]bool{}
-	for key, values := range query { // a misspelled dry_run must not restore
-		asked[key], err = strconv.ParseBool(cmp.Or(values[0], "true"))
-		if key != "plan" && (err != nil || key != "dry_run" && key != "force") {
-			return told, badRequest("?"+key+"="+values[0]+" is not understood", "give ?dry_run=true, ?force=true or ?plan=")
-		}
+	query := r.URL.Query()
+	shown := query["plan"]
+	query.Del("plan")
+	asked, err := switches(query, "dry_run", "force") // a misspelled dry_run must not restore
+	if err != nil {
+		return told, err
 	}
 	b, err := backup.Read(r.Body)
 	if err != nil {
@@ -65,7 +64,7 @@ func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 		return told, err
 	}
 	change, told := backup.Plan(b, state, c.deps.View())
-	if query.Has("plan") && query.Get("plan") != told.Plan {
+	if shown != nil && shown[0] != told.Plan {
 		return told, cluster.Explained(cluster.ErrChanged, "the cluster has changed since the plan was shown")
 	}
 	if asked["dry_run"] || len(change.Models)+len(change.People) == 0 {

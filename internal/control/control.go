@@ -11,8 +11,10 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -150,9 +152,9 @@ func (c *Control) Register(to Routes) {
 	})
 	routes.add("GET /api/v1/nodes/{node}", does("Get a node").gives(200, cluster.Node{}), c.node)
 	routes.add("GET /api/v1/network", does("Test the connections between all nodes").gives(200, api.Network{}).
-		query("measure", "boolean", "First measure the bandwidth from and to this node."), c.network)
+		query("measure", "boolean", "First measure the bandwidth from and to this node."), c.handle(c.network))
 	routes.add("GET /api/v1/requests", does("List the requests that run or wait").gives(200, api.Requests{}).
-		query("recent", "boolean", "Add the last finished prompts.").query("all", "boolean", "Add the requests of the other nodes."), c.requests)
+		query("recent", "boolean", "Add the last finished prompts.").query("all", "boolean", "Add the requests of the other nodes."), c.handle(c.requests))
 	routes.add("GET /api/v1/config", does("Get this node's settings").gives(200, api.Settings{}),
 		c.handle(func(*http.Request) (int, any, error) { s, err := c.deps.Settings(); return http.StatusOK, s, err }))
 	routes.add("POST /api/v1/config/reload", does("Read the configuration file again").gives(200, api.Reloaded{}),
@@ -205,31 +207,36 @@ func (c *Control) node(w http.ResponseWriter, r *http.Request) {
 }
 
 // network reports the links between the nodes. With ?measure=true it first measures those of this node.
-func (c *Control) network(w http.ResponseWriter, r *http.Request) {
-	measure, err := strconv.ParseBool(cmp.Or(r.URL.Query().Get("measure"), "false"))
+func (c *Control) network(r *http.Request) (int, any, error) {
+	asked, err := switches(r.URL.Query(), "measure")
 	if err != nil {
-		c.fail(w, http.StatusBadRequest, &api.Error{Code: api.CodeBadRequest, Message: "?measure is not understood", Hint: "give ?measure=true, or leave it out"})
-		return
+		return 0, nil, err
 	}
-	if measure {
+	if asked["measure"] {
 		c.deps.MeasureLinks(r.Context())
 	}
-	reply(w, http.StatusOK, c.deps.Network(r.Context()))
+	return http.StatusOK, c.deps.Network(r.Context()), nil
 }
 
 // requests lists the requests that this node's gateway is serving. ?recent adds finished prompts, ?all adds the other nodes.
-func (c *Control) requests(w http.ResponseWriter, r *http.Request) {
-	asked := map[string]bool{}
-	for key, values := range r.URL.Query() {
-		yes, err := strconv.ParseBool(cmp.Or(values[0], "true"))
-		if err != nil || key != "recent" && key != "all" {
-			c.fail(w, http.StatusBadRequest, &api.Error{Code: api.CodeBadRequest, Message: "?" + key + "=" + values[0] + " is not understood", Hint: "give ?recent=true, ?all=true, or both"})
-			return
-		}
-		asked[key] = yes
+func (c *Control) requests(r *http.Request) (int, any, error) {
+	asked, err := switches(r.URL.Query(), "recent", "all")
+	if err != nil {
+		return 0, nil, err
 	}
 	list, missing := c.deps.Requests(r.Context(), asked["recent"], asked["all"])
-	reply(w, http.StatusOK, api.Requests{Requests: list, Missing: missing})
+	return http.StatusOK, api.Requests{Requests: list, Missing: missing}, nil
+}
+
+// switches reads parameters that are true or false. A name without a value is true. It refuses unknown names.
+func switches(query url.Values, known ...string) (asked map[string]bool, err error) {
+	asked = map[string]bool{}
+	for key, values := range query {
+		if asked[key], err = strconv.ParseBool(cmp.Or(values[0], "true")); err != nil || !slices.Contains(known, key) {
+			return nil, badRequest("?"+key+"="+values[0]+" is not understood", "give ?"+strings.Join(known, "=true or ?")+"=true")
+		}
+	}
+	return asked, nil
 }
 
 func (c *Control) cancel(w http.ResponseWriter, r *http.Request) {

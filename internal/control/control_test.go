@@ -369,6 +369,7 @@ func TestRequestsCanIncludeFinishedOnesAndOtherNodes(t *testing.T) {
 	}
 	h.refused(t, "GET", "/api/v1/requests?recnt=true", "", 400, api.CodeBadRequest, "recnt")
 	h.refused(t, "GET", "/api/v1/requests?all=perhaps", "", 400, api.CodeBadRequest, "perhaps")
+	h.refused(t, "GET", "/api/v1/network?mesure=true", "", 400, api.CodeBadRequest, "mesure")
 }
 
 func TestALenderThatNobodyCanReplaceIsNotDrainedUnasked(t *testing.T) {
