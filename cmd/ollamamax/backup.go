@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -11,7 +10,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"strings"
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
@@ -150,20 +148,9 @@ func printRestored(w io.Writer, kind string, items []api.RestoredItem) map[strin
 	return count
 }
 
-// agreesToRestore asks the person at the terminal. Ctrl-C means no.
 func agreesToRestore(cmd *cobra.Command) bool {
-	fmt.Fprint(cmd.ErrOrStderr(), "Restore this? [y/N] ")
-	answer := make(chan string, 1)
-	go func() {
-		line, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n') // no answer means no
-		answer <- strings.ToLower(strings.TrimSpace(line))
-	}()
-	select {
-	case line := <-answer:
-		return line == "y" || line == "yes"
-	case <-cmd.Context().Done():
-		return false
-	}
+	answer := askPerson(cmd.Context(), cmd.InOrStdin(), cmd.ErrOrStderr(), "Restore this? [y/N] ")
+	return answer == "y" || answer == "yes"
 }
 
 // sayRestoredRights tells which rights a person from a backup gets, since they are not the defaults.

@@ -71,7 +71,7 @@ func requestRemoval(ctx context.Context, cmd *cobra.Command, c *api.Client, meth
 		return err
 	}
 	if !copies && isTerminal(cmd.InOrStdin()) {
-		copies, force = askAboutCopies(cmd.InOrStdin(), cmd.ErrOrStderr(), last.Message)
+		copies, force = askAboutCopies(ctx, cmd.InOrStdin(), cmd.ErrOrStderr(), last.Message)
 	}
 	switch {
 	case copies:
@@ -90,14 +90,28 @@ func requestRemoval(ctx context.Context, cmd *cobra.Command, c *api.Client, meth
 }
 
 // askAboutCopies asks the user what to do about models that only one node has. Both results are false if the command is to stop.
-func askAboutCopies(in io.Reader, out io.Writer, why string) (copies, force bool) {
-	fmt.Fprintf(out, "%s.\nCopy these models to other machines first (c), go on without them (g), or stop (s)? ", why)
-	answer, _ := bufio.NewReader(in).ReadString('\n') // an error means stop
-	switch strings.ToLower(strings.TrimSpace(answer)) {
+func askAboutCopies(ctx context.Context, in io.Reader, out io.Writer, why string) (copies, force bool) {
+	switch askPerson(ctx, in, out, why+".\nCopy these models to other machines first (c), go on without them (g), or stop (s)? ") {
 	case "c", "copy":
 		return true, false
 	case "g", "go":
 		return false, true
 	}
 	return false, false
+}
+
+// askPerson prints a question, and returns the answer in lower case. After Ctrl-C it returns "".
+func askPerson(ctx context.Context, in io.Reader, out io.Writer, question string) string {
+	fmt.Fprint(out, question)
+	answer := make(chan string, 1)
+	go func() {
+		line, _ := bufio.NewReader(in).ReadString('\n') // an error is no answer
+		answer <- strings.ToLower(strings.TrimSpace(line))
+	}()
+	select {
+	case line := <-answer:
+		return line
+	case <-ctx.Done():
+		return ""
+	}
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"net/http"
@@ -113,9 +114,19 @@ func TestOnlyThePersonGivesUpTheLastCopyOfAModel(t *testing.T) {
 	}
 	for answer, want := range map[string][2]bool{"c\n": {true, false}, "G\n": {false, true}, "s\n": {}, "yes\n": {}, "": {}} {
 		var out bytes.Buffer
-		if copies, force := askAboutCopies(strings.NewReader(answer), &out, "only house can answer for m"); (want != [2]bool{copies, force}) || !strings.HasPrefix(out.String(), "only house can answer for m.\n") {
+		if copies, force := askAboutCopies(t.Context(), strings.NewReader(answer), &out, "only house can answer for m"); (want != [2]bool{copies, force}) || !strings.HasPrefix(out.String(), "only house can answer for m.\n") {
 			t.Errorf("%q: copy %v, force %v, asked %q", answer, copies, force, out.String())
 		}
+	}
+}
+
+func TestCtrlCEndsAQuestion(t *testing.T) {
+	ctx, interrupt := context.WithCancel(t.Context())
+	interrupt()
+	silent, keyboard := io.Pipe()
+	defer keyboard.Close()
+	if copies, force := askAboutCopies(ctx, silent, io.Discard, "why"); copies || force {
+		t.Errorf("copy %v, force %v", copies, force)
 	}
 }
 
