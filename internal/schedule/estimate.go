@@ -199,10 +199,7 @@ func typicalSpeeds(offers []offer) (u speeds, holders int) {
 func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Request, typical *speeds, holders int, only bool) bool {
 	p, n, m := o.pair, o.state, s.model(r.Key())
 	gap, prefill := cmp.Or(p.expectedGap(round.now), typical.gap), cmp.Or(p.prefill, typical.prefill)
-	o.answerTokens = cmp.Or(m.answerTokens, guessOutput)
-	if r.MaxTokens > 0 {
-		o.answerTokens = min(o.answerTokens, float64(r.MaxTokens))
-	}
+	o.answerTokens = m.expectedTokens(r)
 	slowdown := o.findSlot(round, r, cmp.Or(m.answerTokens, o.answerTokens)*gap)
 	if round.now.Sub(p.gaveUpAt) < forgivesAfter {
 		o.penalty += p.gaveUpAfter
@@ -218,7 +215,7 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Request, typical
 	o.penalty += riskCosts * o.node.Risk * (o.prefill + o.write)
 	o.network = s.networkTime(o.node.ID, r)
 	o.saved = o.write
-	load := cmp.Or(p.loadTime, typical.load, guessLoad+float64(o.model.Size)*cmp.Or(s.loadPerByte, guessPerByte))
+	load := s.expectedLoad(p, typical, o.model.Size)
 	if holders == 0 || holders == 1 && o.warm { // no other node has the model loaded
 		o.saved += load
 	}
@@ -237,6 +234,20 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Request, typical
 		return r.Idle && n.requests() == 0 && len(victims) == 0
 	}
 	return s.mayLoad(round, o, r, holders > 0, only)
+}
+
+// expectedTokens returns the probable length of the answer to a request.
+func (m *model) expectedTokens(r *cluster.Request) float64 {
+	tokens := cmp.Or(m.answerTokens, guessOutput)
+	if r.MaxTokens > 0 {
+		return min(tokens, float64(r.MaxTokens))
+	}
+	return tokens
+}
+
+// expectedLoad returns the seconds in which a node probably loads a model of so many bytes.
+func (s *Scheduler) expectedLoad(p *pair, typical *speeds, size int64) float64 {
+	return cmp.Or(p.loadTime, typical.load, guessLoad+float64(size)*cmp.Or(s.loadPerByte, guessPerByte))
 }
 
 // networkTime returns the seconds that the link to a node adds to an answer. On the local network it is 0, so that noise decides nothing.

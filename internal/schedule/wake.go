@@ -49,13 +49,8 @@ func (s *Scheduler) wakeFor(round *round, r *cluster.Request, since time.Time, o
 // afterWaking estimates the seconds until a sleeping node would have completed the answer.
 func (s *Scheduler) afterWaking(replica cluster.Replica, r *cluster.Request, typical speeds) float64 {
 	p, m := s.nodeState(replica.Node.ID).pair(r.Key()), s.model(r.Key())
-	tokens := cmp.Or(m.answerTokens, guessOutput)
-	if r.MaxTokens > 0 {
-		tokens = min(tokens, float64(r.MaxTokens))
-	}
-	load := cmp.Or(p.loadTime, typical.load, guessLoad+float64(replica.Model.Size)*cmp.Or(s.loadPerByte, guessPerByte))
 	prefill := float64(r.PromptBytes) / cmp.Or(m.bytesPerToken, guessBytes) * cmp.Or(p.prefill, typical.prefill)
-	return guessWake + load + prefill + tokens*cmp.Or(p.gap, typical.gap)
+	return guessWake + s.expectedLoad(p, &typical, replica.Model.Size) + prefill + m.expectedTokens(r)*cmp.Or(p.gap, typical.gap)
 }
 
 // wakeAwaited wakes the nodes that have fallen asleep with a request that no other node has taken over.
