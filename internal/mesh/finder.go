@@ -138,7 +138,7 @@ func (f *Finder) Told(by cluster.NodeID, addrs map[cluster.NodeID][]string) {
 	}
 }
 
-// maxSeen is the number of nodes from which on Seen takes only members. Anybody can invent any number of nodes.
+// maxSeen limits the nodes that Seen remembers, except for members. Anybody can invent any number of nodes.
 const maxSeen = 256
 
 // Seen takes the addresses of a node that mDNS has found. The node may become a member later.
@@ -274,7 +274,7 @@ func (r *retry) hurry(latest time.Time) {
 	}
 }
 
-// start runs do in a goroutine, and then plans the next time, unless do has. The caller holds mu.
+// start runs do in a goroutine, and then sets the time of the next try. do may set a later one. The caller holds mu.
 func (f *Finder) start(r *retry, do func()) {
 	r.running = true
 	f.work.Go(func() {

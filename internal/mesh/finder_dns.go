@@ -20,7 +20,7 @@ import (
 
 const (
 	dnsTimeout = 15 * time.Second // of one name; a resolver may wait 5 s for each of its servers
-	maxRecords = 256              // taken of one name
+	maxRecords = 256              // the most records that are used for one name
 	maxLookups = 4                // of SRV targets at the same time; a server drops the queries of a burst
 )
 

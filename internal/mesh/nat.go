@@ -128,7 +128,7 @@ func (t *traversal) stop() {
 	}
 }
 
-// close follows stop and the end of all connections, on which some work may wait.
+// close waits for the work, and closes the services. First call stop and close all connections, because the work may wait for them.
 func (t *traversal) close() {
 	t.work.Wait()
 	for _, s := range slices.Backward(t.services) {
@@ -216,7 +216,7 @@ func (t *traversal) route(p peer.ID) *route {
 	return t.routes[p]
 }
 
-// pathOf takes a QUIC connection across the internet for punched if the two nodes needed a relay before.
+// pathOf returns the path of a connection. QUIC across the internet counts as punched if the two nodes needed a relay before.
 func (t *traversal) pathOf(c network.Conn) cluster.Path {
 	switch r := t.routes[c.RemotePeer()]; {
 	case relayed(c):

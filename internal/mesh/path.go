@@ -81,7 +81,7 @@ type relayedStream struct {
 	network.Stream
 	host *Host
 	// restarts says that the stream fails as soon as there is a direct connection. Heartbeats and Raft never end their streams, and lose nothing
-	// if they must dial again. Answers and copies end on the path on which they began.
+	// if they must dial again. Answers end on the path on which they began. Package links moves copies.
 	restarts bool
 }
 

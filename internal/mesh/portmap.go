@@ -25,7 +25,7 @@ import (
 
 const (
 	mapEvery      = 30 * time.Second
-	mapLease      = 600 // seconds; so long a port stays open after a crash
+	mapLease      = 600 // seconds for which a port stays open after a crash
 	routerTimeout = 3 * time.Second
 )
 

@@ -16,7 +16,7 @@ import (
 
 const (
 	punchTimeout = 3 * time.Second  // of one dial; libp2p makes up to four
-	punchEvery   = 5 * time.Minute  // at last; it begins with a second
+	punchEvery   = 5 * time.Minute  // the longest wait between tries; the first is a second
 	settledAfter = 10 * time.Second // then the peer surely knows a direct connection, too
 )
 
@@ -70,7 +70,7 @@ func (t *traversal) closeIdleRelayed(p peer.ID) {
 	}
 }
 
-// punchAddrs returns the outside address of the QUIC port. Once there is one, there always is.
+// punchAddrs returns the outside address of the QUIC port. The last known address stays if STUN fails later.
 func (t *traversal) punchAddrs() []ma.Multiaddr {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -97,7 +97,7 @@ func echoMegabyte(t *testing.T, c net.Conn) {
 	}
 }
 
-func TestACopyGoesOnThroughTheRelayWhenADirectConnectionComes(t *testing.T) {
+func TestAStreamGoesOnThroughTheRelayWhenADirectConnectionComes(t *testing.T) {
 	t.Parallel()
 	a, b, relays := relayedPair(t, 1)
 	c := dialThrough(t, a, b, relays[0])

@@ -34,7 +34,7 @@ func (n *Node) publicAddrs() (addrs []string) {
 	return addrs[:min(len(addrs), most)]
 }
 
-// callNewcomer is control.Deps.Call.
+// callNewcomer prepares to connect to a new machine, for `token create --at`. See control.Deps.Call.
 func (n *Node) callNewcomer(ctx context.Context, at string) (addr string, begin func(cluster.JoinToken), err error) {
 	caller, err := n.host.NewCaller(ctx, at)
 	if err != nil {

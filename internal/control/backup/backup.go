@@ -121,7 +121,7 @@ func malformed(b api.Backup) string {
 	if b.SHA256 = ""; sum == "" || sum != checksum(b) {
 		return "its checksum is wrong"
 	}
-	names := map[string]bool{} // only those of models have a colon
+	names := map[string]bool{} // of models and people; only a model's name has a colon
 	for _, w := range b.Models {
 		names[cluster.CanonicalModel(w.Name)] = true
 		for _, id := range slices.Concat(w.Nodes, w.Also) {

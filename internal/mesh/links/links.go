@@ -21,7 +21,7 @@ import (
 const (
 	pingEvery = time.Minute
 	pingAgain = 5 * time.Second // for a new link: nodes that have just started are busy
-	// recent is the number of measurements of which the best one is the round trip.
+	// recent is how many measurements are kept. The shortest one counts as the round trip.
 	recent = 3
 	// A link is far if no ping came back within farFrom for nearFor. So a busy Wi-Fi or processor does not make it far.
 	farFrom = 10 * time.Millisecond
