@@ -173,9 +173,11 @@ func (s *State) Member(nameOrID string) (Member, error) {
 
 // Sorted returns the members in the order in which they joined.
 func (s *State) Sorted() []Member {
-	return slices.SortedFunc(maps.Values(s.Members), func(a, b Member) int {
+	members := slices.AppendSeq(slices.Grow([]Member(nil), len(s.Members)), maps.Values(s.Members))
+	slices.SortFunc(members, func(a, b Member) int {
 		return cmp.Or(cmp.Compare(a.Serial, b.Serial), cmp.Compare(a.ID, b.ID))
 	})
+	return members
 }
 
 // Done is a command that changed the State.

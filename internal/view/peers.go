@@ -51,8 +51,10 @@ func (b *Builder) Told(id cluster.NodeID, boot, version uint64, data []byte) (to
 	if boot < p.told.Boot || boot == p.told.Boot && version <= p.version {
 		return told, false
 	}
-	if boot != p.told.Boot || !sameModels(p.told.Models, told.Models) || (told.Sleep == nil) != (p.told.Sleep == nil) {
+	if told.ID != p.told.ID || told.Version != p.told.Version || !sameModels(p.told.Models, told.Models) || (told.Sleep == nil) != (p.told.Sleep == nil) {
 		b.save(id)
+	} else if boot != p.told.Boot {
+		b.restarted[id] = true
 	}
 	p.told, p.version = told, version
 	b.Touch()

@@ -36,7 +36,17 @@ func (b *Builder) read(id cluster.NodeID) (last saved) {
 // save has a node's file brought up to date soon. The caller holds the lock.
 func (b *Builder) save(id cluster.NodeID) {
 	b.unsaved[id] = true
+	delete(b.restarted, id)
 	signal(b.saving)
+}
+
+// saveRestarted saves one of the nodes that have started again with the same version and models. Their files have little news. After a power cut
+// they would all be written at the moment when the agreement needs the disk. The caller holds the lock.
+func (b *Builder) saveRestarted() {
+	for id := range b.restarted {
+		b.save(id)
+		return
+	}
 }
 
 // keepSaving writes the files that are out of date. When ctx ends, it writes those of all nodes, with the time at which they were last heard.

@@ -66,19 +66,21 @@ type Builder struct {
 	changed chan struct{} // the View is old
 	saving  chan struct{} // unsaved has something
 
-	mu      sync.Mutex
-	peers   map[cluster.NodeID]*peer
-	unsaved map[cluster.NodeID]bool
-	load    Load   // of this machine, as published
-	entry   []byte // what this node tells of itself
-	version uint64 // of entry
+	mu        sync.Mutex
+	peers     map[cluster.NodeID]*peer
+	unsaved   map[cluster.NodeID]bool
+	restarted map[cluster.NodeID]bool // nodes whose files can wait: see saveRestarted
+	reached   reached
+	load      Load   // of this machine, as published
+	entry     []byte // what this node tells of itself
+	version   uint64 // of entry
 }
 
 // New returns a Builder with an empty View.
 func New(deps Deps) *Builder {
 	b := &Builder{
 		deps: deps, changed: make(chan struct{}, 1), saving: make(chan struct{}, 1),
-		peers: map[cluster.NodeID]*peer{}, unsaved: map[cluster.NodeID]bool{},
+		peers: map[cluster.NodeID]*peer{}, unsaved: map[cluster.NodeID]bool{}, restarted: map[cluster.NodeID]bool{},
 	}
 	b.view.Store(cluster.NewView("", time.Time{}, nil))
 	return b
@@ -120,7 +122,8 @@ func (b *Builder) Run(ctx context.Context) {
 			b.Publish()
 		case <-ticker.C:
 			b.mu.Lock()
-			same := b.load == b.deps.Load()
+			b.saveRestarted()
+			same := b.load == b.deps.Load() && b.reached.waiting == 0
 			b.mu.Unlock()
 			if !same {
 				b.Publish()
@@ -158,6 +161,10 @@ func (b *Builder) Publish() {
 func (b *Builder) publish() (before, now *cluster.View, newEntry bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	select {
+	case <-b.changed: // this View has that change, too
+	default:
+	}
 	state, agreement := b.deps.Agreed()
 	self := b.describeSelf(state)
 	nodes := []*cluster.Node{self}
@@ -171,12 +178,7 @@ func (b *Builder) publish() (before, now *cluster.View, newEntry bool) {
 	if b.deps.Mark != nil {
 		b.deps.Mark(nodes)
 	}
-	self.PeerAddrs = map[cluster.NodeID][]string{}
-	for _, node := range nodes[1:] {
-		if node.Condition == cluster.Alive && len(node.P2PAddrs) > 0 {
-			self.PeerAddrs[node.ID] = node.P2PAddrs
-		}
-	}
+	self.PeerAddrs = b.reached.update(nodes[1:], time.Now())
 	newEntry = b.tell(*self)
 	for _, node := range nodes {
 		node.Leader = node.ID == agreement.Leader

@@ -3,9 +3,11 @@ package view
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"log/slog"
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -148,4 +150,60 @@ func TestWhatANodeToldLastSurvivesARestart(t *testing.T) {
 	if files, err := os.ReadDir(folder); err != nil || len(files) != 0 {
 		t.Errorf("of a removed node there is still %v %v", files, err)
 	}
+}
+
+func TestArrivalsAreToldTogetherAndLossesAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld()
+		delete(w.state.Members, "b")
+		id := func(i int) cluster.NodeID { return cluster.NodeID(fmt.Sprint(i)) }
+		for i := range 10 {
+			w.state.Members[id(i)] = cluster.Member{ID: id(i)}
+		}
+		b := w.builder(t.TempDir())
+		t.Cleanup(synctest.Wait) // for the last files
+		go b.Run(t.Context())
+		arrive := func(from, to int, gap time.Duration) {
+			for i := from; i < to; i++ {
+				b.Told(id(i), 1, 1, entry(t, cluster.Node{P2PAddrs: []string{"there"}}))
+				time.Sleep(gap)
+			}
+		}
+		want := func(when string, count int) {
+			t.Helper()
+			synctest.Wait()
+			if got := len(b.View().SelfNode().PeerAddrs); got != count {
+				t.Errorf("%s: %d nodes are told, want %d", when, got, count)
+			}
+		}
+		arrive(0, 3, 900*time.Millisecond)
+		want("while more arrive", 0)
+		arrive(3, 4, 600*time.Millisecond)
+		want("after the longest wait", 4)
+		arrive(4, 5, gatherQuiet+loadEvery)
+		want("when no more arrive", 5)
+		arrive(5, 10, 0)
+		want("when all are there", 10)
+		b.Told(id(0), 1, 2, entry(t, cluster.Node{}))
+		want("when one has no address", 9)
+		w.condition = cluster.Suspect
+		b.Touch()
+		want("when all are silent", 0)
+	})
+}
+
+func TestTheFileOfARestartedNodeIsWrittenSoon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newWorld().builder(t.TempDir())
+		t.Cleanup(synctest.Wait) // for the last files
+		go b.Run(t.Context())
+		for boot, wait := range []time.Duration{0, loadEvery} {
+			b.Told("b", uint64(boot+1), 1, entry(t, cluster.Node{ID: "b"}))
+			time.Sleep(wait)
+			synctest.Wait()
+			if got := b.read("b").Node.Boot; got != uint64(boot+1) {
+				t.Errorf("the file has start %d, want %d", got, boot+1)
+			}
+		}
+	})
 }
