@@ -298,9 +298,11 @@ func (n *Node) runMember(ctx context.Context, c *consensus.Consensus) error {
 		}
 		return nil
 	})
-	for {
+	for before := cluster.NewState(); ; {
 		changed := c.Changed()
-		n.follow(ctx, c.State())
+		state := c.State()
+		n.follow(ctx, before, state)
+		before = state
 		n.checkBranch()
 		select {
 		case <-changed:
@@ -311,7 +313,7 @@ func (n *Node) runMember(ctx context.Context, c *consensus.Consensus) error {
 }
 
 // follow acts on a new State.
-func (n *Node) follow(ctx context.Context, state *cluster.State) {
+func (n *Node) follow(ctx context.Context, before, state *cluster.State) {
 	if bar, ok := state.Barred[n.id]; ok {
 		n.noteRemoval(bar.Why)
 		return
@@ -319,12 +321,16 @@ func (n *Node) follow(ctx context.Context, state *cluster.State) {
 	members := make([]cluster.NodeID, 0, len(state.Members))
 	for id, m := range state.Members {
 		members = append(members, id)
-		if id != n.id {
+		if id != n.id && !slices.Equal(m.Addrs, before.Members[id].Addrs) {
 			n.host.AddAddrs(id, m.Addrs)
 		}
 	}
-	n.host.Protect(members)
-	n.finder.Notify()
+	sameIDs := maps.EqualFunc(before.Members, state.Members, func(_, _ cluster.Member) bool { return true })
+	if !sameIDs || !state.Founded() {
+		n.host.Protect(members)
+		n.finder.Notify()
+		n.heartbeats.Notify() // sends every member a heartbeat
+	}
 	for id := range state.Barred { // others may be members that this State has not heard of yet
 		if n.view.Forget(id) {
 			n.health.Forget(id)
@@ -332,7 +338,6 @@ func (n *Node) follow(ctx context.Context, state *cluster.State) {
 		}
 	}
 	n.touch()
-	n.heartbeats.Notify()
 	if m, ok := state.Members[n.id]; ok && n.announced.CompareAndSwap(false, true) {
 		n.handlers.Go(func() { n.announce(ctx, m) })
 	}

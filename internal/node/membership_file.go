@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"sync"
@@ -19,6 +20,7 @@ type kept struct {
 
 	mu sync.Mutex
 	membership
+	unsaved bool // Addrs is newer than the file
 }
 
 // membership is the file's content.
@@ -80,6 +82,27 @@ func (k *kept) change(f func(*membership)) error {
 	if err := atomicfile.Write(k.path, append(data, '\n')); err != nil {
 		return err
 	}
-	k.membership = next
+	k.membership, k.unsaved = next, false
 	return nil
+}
+
+// setAddrs changes the addresses of a peer. The next change or saveAddrs writes them.
+func (k *kept) setAddrs(id cluster.NodeID, addrs []string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	next := make(map[cluster.NodeID][]string, len(k.Addrs)+1)
+	maps.Copy(next, k.Addrs)
+	next[id] = addrs
+	k.Addrs, k.unsaved = next, true
+}
+
+// saveAddrs writes the file if it lacks addresses.
+func (k *kept) saveAddrs() error {
+	k.mu.Lock()
+	unsaved := k.unsaved
+	k.mu.Unlock()
+	if !unsaved {
+		return nil
+	}
+	return k.change(func(*membership) {})
 }

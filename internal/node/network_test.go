@@ -34,6 +34,10 @@ func TestAddressesOfNoUseDoNotReplaceGoodOnes(t *testing.T) {
 	if kept := a.kept.read().Addrs["peer"]; kept[0] != good[0] {
 		t.Errorf("kept %q", kept)
 	}
+	until(t, "the address in the file", func() bool {
+		file, err := openKept(a.cfg.Node.DataDir)
+		return err == nil && len(file.Addrs["peer"]) == 1
+	})
 }
 
 func TestAMachineIsReachedInLessThanATickOfTheClock(t *testing.T) {

@@ -301,7 +301,7 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 	for _, run := range []func(context.Context){
 		n.waker.Run, n.sleeper.Run,
 		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.admission.Run, n.front.Run, n.runSplit,
-		n.keepReachingAll, n.keepAvailable, n.keepHeld, n.keepName, n.keepSpeed, n.watchSettings, n.keepCalling,
+		n.keepReachingAll, n.keepAvailable, n.keepHeld, n.keepSavingAddrs, n.keepName, n.keepSpeed, n.watchSettings, n.keepCalling,
 	} {
 		group.Go(func() error { run(ctx); return nil })
 	}

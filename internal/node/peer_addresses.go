@@ -1,9 +1,10 @@
 package node
 
 import (
-	"maps"
+	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/view"
@@ -36,16 +37,23 @@ func (n *Node) keepAddrs(id cluster.NodeID, addrs []string) {
 		return
 	}
 	n.host.AddAddrs(id, addrs)
-	err := n.kept.change(func(m *membership) {
-		m.Addrs = maps.Clone(m.Addrs)
-		if m.Addrs == nil {
-			m.Addrs = map[cluster.NodeID][]string{}
+	n.kept.setAddrs(id, addrs)
+}
+
+const saveAddrsEvery = time.Second
+
+// keepSavingAddrs writes down the peers' new addresses, many at a time, until ctx ends.
+func (n *Node) keepSavingAddrs(ctx context.Context) {
+	failing := false
+	save := func() {
+		err := n.kept.saveAddrs()
+		if err != nil && !failing {
+			n.log.Warn("cannot keep a peer's address", "err", err)
 		}
-		m.Addrs[id] = addrs
-	})
-	if err != nil {
-		n.log.Warn("cannot keep a peer's address", "err", err)
+		failing = err != nil
 	}
+	every(ctx, saveAddrsEvery, save)
+	save()
 }
 
 // onlyLocal tells whether no other machine can use the addresses. Such addresses never replace better ones.
