@@ -77,8 +77,9 @@ type Finder struct {
 	mu      sync.Mutex
 	dht     *dht.IpfsDHT // nil if it is off, and before Run
 	sources map[source]*hints
-	missing map[cluster.NodeID]bool // members without a connection
-	guessed map[cluster.NodeID]bool // missing members for which a hint was dialed without a probe
+	decoded map[cluster.NodeID]peer.ID // the members' ids, which each step needs
+	missing map[cluster.NodeID]bool    // members without a connection
+	guessed map[cluster.NodeID]bool    // missing members for which a hint was dialed without a probe
 	lookups map[source]*retry
 	tries   map[hint]*retry
 	nextTry time.Time
@@ -107,6 +108,7 @@ func NewFinder(config Discovery, host *Host, members func() []cluster.NodeID) *F
 	f := &Finder{
 		host: host, config: config, members: members, notified: make(chan struct{}, 1), sources: map[source]*hints{}, guessed: map[cluster.NodeID]bool{},
 		lookups: map[source]*retry{}, tries: map[hint]*retry{}, dialing: map[peer.ID]int{}, credits: map[cluster.NodeID]credit{},
+		decoded: map[cluster.NodeID]peer.ID{},
 	}
 	for _, addr := range config.Bootstrap {
 		if info, err := peer.AddrInfoFromString(addr); err == nil && info.ID != host.p2p.ID() { // Report names the error
@@ -208,8 +210,14 @@ func (f *Finder) step(ctx context.Context) (next time.Time) {
 // follow notes which members are missing, and forgets the hints of former members. The caller holds mu.
 func (f *Finder) follow(members []cluster.NodeID, now time.Time) {
 	missing, lost := map[cluster.NodeID]bool{}, false
+	if len(f.decoded) > len(members) {
+		clear(f.decoded)
+	}
 	for _, id := range members {
-		if id != f.host.id && !f.connected(id) {
+		if f.decoded[id] == "" {
+			f.decoded[id], _ = peer.Decode(string(id)) // a bad id is never connected
+		}
+		if id != f.host.id && f.host.p2p.Network().Connectedness(f.decoded[id]) == network.NotConnected {
 			missing[id], lost = true, lost || !f.missing[id]
 		}
 	}

@@ -76,12 +76,15 @@ func (d *Detector) Broke(id cluster.NodeID, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	r := d.record(id)
+	before := *r
 	if r.broken.IsZero() {
 		r.broken = time.Now()
 	}
 	r.refused = r.refused || errors.Is(err, ErrRefused)
 	r.why = reason(err)
-	d.wake()
+	if *r != before { // a node that is away fails each dial in the same way
+		d.wake()
+	}
 }
 
 // Interrupted notes that the connection with a node ended, perhaps because of a relay. The node is suspect, and only silence makes it dead.
