@@ -363,6 +363,9 @@ func (n *Node) announce(ctx context.Context, m cluster.Member) {
 	if slices.Equal(addrs, m.Addrs) && m.Name == name {
 		return
 	}
+	if m.Name == name {
+		n.waitForMembers(ctx)
+	}
 	ticker := time.NewTicker(announceEvery)
 	defer ticker.Stop()
 	for {
@@ -383,4 +386,19 @@ func (n *Node) announce(ctx context.Context, m cluster.Member) {
 	}
 }
 
-const announceEvery = time.Second
+const (
+	announceEvery = time.Second
+	announceWait  = 3 * time.Second
+)
+
+// waitForMembers returns when this node hears all members, or after announceWait. Every node writes each agreed address to its disk. If all
+// addresses have changed, that slows the search for the members. Connected members have the new addresses from the entry meanwhile.
+func (n *Node) waitForMembers(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, announceWait)
+	defer cancel()
+	every(ctx, announceWait/10, func() {
+		if !slices.ContainsFunc(n.View().Nodes, func(m *cluster.Node) bool { return m.Condition != cluster.Alive }) {
+			cancel()
+		}
+	})
+}
