@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"text/tabwriter"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -37,6 +38,9 @@ func backupCommand() *cobra.Command {
 		}
 		if err := checkReplace(file, b); err != nil {
 			return "", fmt.Errorf("%s is not overwritten: %w: choose another name", args[0], err)
+		}
+		if err := keepEarlier(cmd.OutOrStdout(), file, b); err != nil {
+			return "", fmt.Errorf("keep the earlier backup: %w", err)
 		}
 		if err := atomicfile.Write(file, text); err != nil {
 			return "", err
@@ -72,6 +76,27 @@ func checkReplace(file string, b api.Backup) error {
 	case cluster.Position{Incarnation: old.Incarnation, Version: old.Version}.After(cluster.Position{Incarnation: b.Incarnation, Version: b.Version}):
 		return errors.New("it has changes that this machine does not know")
 	}
+	return nil
+}
+
+// keepEarlier copies the backup in a file to another name, if the new backup lacks a part of it. A nightly job must not overwrite the only record
+// of what a mistake, a recovery or an old disk image took from the cluster.
+func keepEarlier(out io.Writer, file string, b api.Backup) error {
+	text, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) || err == nil && len(text) == 0 {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	old, err := backup.Read(bytes.NewReader(text))
+	if err != nil || backup.Covers(b, old) {
+		return err
+	}
+	kept := fmt.Sprintf("%s.%s-%.8s", file, old.MadeAt.Local().Format(time.DateOnly), old.SHA256)
+	if err := atomicfile.Write(kept, text); err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "The earlier backup may have something that the cluster lacks now. It is kept as %s.\n", kept)
 	return nil
 }
 

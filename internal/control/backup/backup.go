@@ -121,22 +121,36 @@ func malformed(b api.Backup) string {
 	if b.SHA256 = ""; sum == "" || sum != checksum(b) {
 		return "its checksum is wrong"
 	}
-	names := map[string]bool{} // of models and people; only a model's name has a colon
 	for _, w := range b.Models {
-		names[cluster.CanonicalModel(w.Name)] = true
 		for _, id := range slices.Concat(w.Nodes, w.Also) {
 			if name := b.Machines[id]; name != cluster.CleanName(name) {
 				return "a machine's name is malformed"
 			}
 		}
 	}
-	for _, p := range b.People {
-		names[p.Name] = true
-	}
-	if len(names) < len(b.Models)+len(b.People) {
+	if len(names(b)) < len(b.Models)+len(b.People) {
 		return "it has a name twice"
 	}
 	return cluster.Restore{Models: b.Models, People: b.People}.Malformed()
+}
+
+// names returns the names of the models and people in some backups. Only a model's name has a colon.
+func names(backups ...api.Backup) map[string]bool {
+	all := map[string]bool{}
+	for _, b := range backups {
+		for _, w := range b.Models {
+			all[cluster.CanonicalModel(w.Name)] = true
+		}
+		for _, p := range b.People {
+			all[p.Name] = true
+		}
+	}
+	return all
+}
+
+// Covers reports whether b has all models and people of an earlier backup, and no recovery can have undone their settings.
+func Covers(b, earlier api.Backup) bool {
+	return b.Incarnation == earlier.Incarnation && len(names(b, earlier)) == len(names(b))
 }
 
 // Advice says what to do about an error of Read.
