@@ -289,3 +289,16 @@ func TestImpossibleSizesFitNowhere(t *testing.T) {
 	}
 	expect(t, input(want(2), node("a", negative), node("b", negative), node("c", negative)), "remove c m")
 }
+
+// Nobody tries to wake a machine while another one answers for its models, so nobody notices that it is broken.
+func TestTheCopyOfASleeperDoesNotCountForEver(t *testing.T) {
+	asleep := func(days int) change {
+		return func(n *cluster.Node) {
+			n.Condition, n.Asleep, n.LastSeen = cluster.Dead, true, now.AddDate(0, 0, -days)
+		}
+	}
+	expect(t, input(want(2), node("a", with(right)), node("b", with(right), asleep(6)), node("c")))
+	expect(t, input(want(2), node("a", with(right)), node("b", with(right), asleep(8)), node("c")), "fetch c M")
+	expect(t, input(want(2), node("a", with(right)), node("b", with(right), asleep(8)), node("c", with(right))))
+	expect(t, input(want(1), node("a"), node("b", with(right), asleep(365)))) // the next prompt tries to wake it
+}

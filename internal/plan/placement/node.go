@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -27,6 +28,16 @@ func (p *planner) goneTooLong(n *cluster.Node) bool {
 		}
 	}
 	return gone && (wait <= 0 || p.in.Now.Sub(since) >= wait)
+}
+
+// usualSleep is how long a silent machine is trusted to be only asleep.
+const usualSleep = 7 * 24 * time.Hour
+
+// sleptTooLong reports whether a sleeper's replica no longer counts. A broken machine looks asleep until a prompt needs it, and none
+// may need it while another machine has the model.
+func (p *planner) sleptTooLong(n *cluster.Node, digest string) bool {
+	silent := p.in.Now.Sub(cmp.Or(n.LastSeen, p.in.Since))
+	return n.Asleep && len(p.digest(digest).holders) > 0 && silent >= max(usualSleep, p.cfg.RepairAfter)
 }
 
 func isOllama(n *cluster.Node) bool { return n.Engine != nil && n.Engine.Kind == cluster.Ollama }

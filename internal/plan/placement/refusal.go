@@ -32,7 +32,7 @@ func exclusion(n *cluster.Node, w cluster.Wanted) string {
 func (p *planner) refusal(key string, w cluster.Wanted, c *candidate) string {
 	n, hasReplica := c.node, c.holding == holdsModel || c.holding == fetchesModel
 	switch {
-	case n.Condition == cluster.Dead && c.holding == holdsModel && !p.goneTooLong(n):
+	case n.Condition == cluster.Dead && c.holding == holdsModel && !p.goneTooLong(n) && !p.sleptTooLong(n, w.Digest):
 		return "" // its replica still counts
 	case n.Asleep:
 		return "is asleep"
