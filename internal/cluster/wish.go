@@ -7,6 +7,8 @@ type Wish struct {
 	Footprint *Footprint `json:"footprint,omitempty"`
 	// Strict makes it an error if fewer nodes can hold the model than are wanted.
 	Strict bool `json:"strict,omitempty"`
+	// Awake says that replicas on sleeping nodes do not count: a broken machine looks the same.
+	Awake bool `json:"awake,omitempty"`
 	// Manifest is a node that has the model's manifest.
 	Manifest NodeID `json:"manifest,omitempty"`
 	// Asked is the machine on which a person asked for the model; empty: none.

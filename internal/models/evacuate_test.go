@@ -54,10 +54,16 @@ func TestACopyInAFolderThatMachinesShareIsTheLastOne(t *testing.T) {
 }
 
 func TestACopyOnADeadMachineIsNoCopyWhenAnotherMachineLeaves(t *testing.T) {
+	t.Run("lost", func(t *testing.T) { leaveBesideADeadMachine(t, false) })
+	t.Run("seems asleep", func(t *testing.T) { leaveBesideADeadMachine(t, true) })
+}
+
+func leaveBesideADeadMachine(t *testing.T, sleeps bool) {
 	g := newGroup(t, "a", "b", "c")
 	g.cfg.RepairAfter = 10 * time.Minute
 	var m manifest.Manifest
 	nodes := g.start(func(n *member) {
+		n.sleeps = sleeps
 		if n.id != "a" {
 			m = n.write("mine", 1<<10, 7)
 		}

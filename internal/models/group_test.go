@@ -62,6 +62,7 @@ type member struct {
 	files  *Files // nil: it is an Ollama
 	own    bool   // the engine's folder is the node's
 	hidden bool   // the engine's folder cannot be read
+	sleeps bool   // when it is dead, it seems asleep
 	memory int64  // bytes; 0: unknown
 	engine *httptest.Server
 	http   *http.Transport
@@ -304,7 +305,7 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 			Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}}
 		node.Memory.Total = n.memory
 		if n.dead {
-			node.Condition = cluster.Dead
+			node.Condition, node.Asleep = cluster.Dead, n.sleeps
 		}
 		for i, of := range node.Models {
 			p, there := n.owners.Get(cluster.CanonicalModel(of.Name)) // CopyOf would ask for what is agreed

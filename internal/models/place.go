@@ -166,7 +166,7 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 	if err := to(status("copying " + of.Name)); err != nil {
 		return err
 	}
-	wish := cluster.Wish{Place: cluster.Place{Model: of.Name, Digest: &of.Digest, Replicas: &n, Made: !wanted}, Size: of.Size, Strict: n == 1 || n == 2, Manifest: from}
+	wish := cluster.Wish{Place: cluster.Place{Model: of.Name, Digest: &of.Digest, Replicas: &n, Made: !wanted}, Size: of.Size, Strict: n == 1 || n == 2, Awake: true, Manifest: from}
 	if wanted && len(w.Nodes) > 0 && !slices.ContainsFunc(w.Nodes, func(id cluster.NodeID) bool { return id != from }) {
 		wish.Place.Nodes = &[]cluster.NodeID{} // only the machine that leaves was allowed to have the model: now any machine is
 	}

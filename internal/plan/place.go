@@ -117,7 +117,7 @@ func (p *Planner) place(ctx context.Context, wish cluster.Wish) (placed cluster.
 	if now := state.Models[cluster.CanonicalModel(name)]; wish.Deferred && now.Version != wish.Place.Seen {
 		return placed, fmt.Errorf("place model %s: another one of that name was agreed on meanwhile: %w", name, cluster.ErrChanged)
 	}
-	in := placement.Input{View: view, Asked: wish.Asked}
+	in := placement.Input{View: view, Asked: wish.Asked, Awake: wish.Awake}
 	steps := p.steps.Load()
 	if steps != nil {
 		in.Running = steps.running()

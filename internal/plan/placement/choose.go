@@ -49,7 +49,7 @@ func (e *NoRoomError) Error() string {
 // Choose returns the nodes that should hold a model, and why each other node that may hold the model cannot. The nodes that
 // hold the model already come first, then the best ones. Size (in bytes) and footprint describe the model. If they are 0 and nil,
 // Choose uses the nodes' reports. The error is a *NoRoomError if fewer nodes than wanted can hold the model, or
-// if a model for every node fits nowhere. Choose needs only View, Running and Asked of the Input.
+// if a model for every node fits nowhere. Choose needs only View, Running, Asked and Awake of the Input.
 func Choose(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cluster.Footprint) (nodes []cluster.NodeID, refusals []cluster.Refusal, err error) {
 	if in.View == nil {
 		in.View = &cluster.View{}

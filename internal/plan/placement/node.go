@@ -13,7 +13,7 @@ const usualAbsence = 24 * time.Hour
 // goneTooLong reports whether the node has been unreachable, or its engine not ready, for so long that its replicas no longer count.
 func (p *planner) goneTooLong(n *cluster.Node) bool {
 	if n.Asleep {
-		return false
+		return p.in.Awake
 	}
 	since, gone := p.in.Down[n.ID]
 	gone = gone && n.Engine.Condition != cluster.EngineReady

@@ -77,6 +77,8 @@ type Input struct {
 	Failed []Action
 	// Asked is the machine where a person asked for the model. There the model may replace that person's own one; "": none.
 	Asked cluster.NodeID
+	// Awake is as in cluster.Wish.
+	Awake bool
 	// Down is since when the engine of each node has not been ready. The replicas there count as long as those of an
 	// unreachable node. Without an entry, the engine has just stopped.
 	Down map[cluster.NodeID]time.Time
