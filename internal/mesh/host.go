@@ -15,6 +15,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/p2p/host/peerstore/pstoremem"
 	"github.com/libp2p/go-libp2p/p2p/muxer/yamux"
 	"github.com/libp2p/go-libp2p/p2p/net/connmgr"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
@@ -118,7 +119,14 @@ func (h *Host) open(key crypto.PrivKey) (host.Host, error) {
 		manager.Close()
 		return nil, err
 	}
+	store, err := pstoremem.NewPeerstore()
+	if err != nil {
+		h.connections.Close()
+		manager.Close()
+		return nil, err
+	}
 	p2p, err := libp2p.New(
+		libp2p.Peerstore(boundedPeerstore{store, store, h.trusts}),
 		libp2p.Identity(key),
 		libp2p.Security(libp2ptls.ID, libp2ptls.New),
 		libp2p.Security(noise.ID, noise.New),
@@ -143,6 +151,7 @@ func (h *Host) open(key crypto.PrivKey) (host.Host, error) {
 		libp2p.UserAgent("ollamamax"),
 	)
 	if err != nil {
+		store.Close()
 		h.connections.Close()
 		manager.Close()
 		return nil, err
