@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
@@ -36,6 +37,7 @@ type Guard struct {
 	note     Note
 	codes    codes
 	wrong    wrongKeys
+	posts    atomic.Int64
 	mux      *http.ServeMux
 }
 
@@ -46,6 +48,9 @@ func NewGuard(cfg GuardConfig, sessions Sessions, machineSecret string, state fu
 
 // NewCode returns a code with which a browser can sign in as a caller, once, within a minute.
 func (g *Guard) NewCode(who cluster.Caller) string { return g.codes.issue(who) }
+
+// Posts returns how many POST requests the guard has let in, except on routes for everybody. They keep a machine awake.
+func (g *Guard) Posts() int64 { return g.posts.Load() }
 
 // ServeHTTP serves the registered routes.
 func (g *Guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -111,6 +116,9 @@ func (rs Routes) Handle(pattern string, next http.Handler) {
 		}
 		switch {
 		case free, err == nil && caller.Role.Includes(need): // a wrong key does no harm where none is needed
+			if r.Method == http.MethodPost {
+				g.posts.Add(1)
+			}
 			next.ServeHTTP(w, r)
 		case err == nil:
 			rs.refuse(w, r, http.StatusForbidden, "this needs the role "+string(need)+", but "+nameOf(caller)+" has the role "+string(caller.Role), hintFor(pattern))

@@ -281,3 +281,19 @@ func TestNoKeyIsMadeWhileAMachineWouldMissIt(t *testing.T) {
 		t.Errorf("what it understands: %v", err)
 	}
 }
+
+func TestAStrangerCannotKeepAMachineAwake(t *testing.T) {
+	defer http.DefaultClient.CloseIdleConnections()
+	cfg := settings(t.TempDir(), "a", "")
+	cfg.Access.Mode, cfg.Engine.Kind = config.AccessRequired, cluster.NoEngine // the first questions to an engine are work, too
+	n, _ := openWith(t, cfg, slog.DiscardHandler)
+	worked := n.watchWork()
+	for _, path := range []string{"/api/chat", "/api/v1/auth/logout", "/nothing"} {
+		if status, _ := call(t, n, "POST", path, "", nil); worked() {
+			t.Errorf("%s without a key (status %d) counts as work", path, status)
+		}
+	}
+	if call(t, n, "POST", "/api/chat", n.secret, nil); !worked() {
+		t.Error("a prompt with a key does not count as work")
+	}
+}

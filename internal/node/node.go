@@ -99,7 +99,6 @@ type Node struct {
 	// Sleep.
 	waker   *wake.Waker
 	sleeper *wake.Sleeper
-	posts   atomic.Int64 // counts the POST requests of clients, which keep the machine awake
 
 	// For clients and operators.
 	listener net.Listener

@@ -98,9 +98,6 @@ func (n *Node) throughDoor(w http.ResponseWriter, r *http.Request) {
 		http.Redirect(w, r, page.Root, http.StatusFound) // a browser; programs hear what an Ollama says there
 		return
 	}
-	if r.Method == http.MethodPost {
-		n.posts.Add(1)
-	}
 	(*n.door.Load()).ServeHTTP(w, r)
 }
 

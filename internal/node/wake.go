@@ -70,7 +70,7 @@ func (n *Node) watchWork() func() bool {
 	var loaded []cluster.Loaded
 	return func() bool {
 		countBefore, loadedBefore := count, loaded
-		count, loaded = n.engine.Served()+n.posts.Load(), n.engine.Status().Loaded
+		count, loaded = n.engine.Served()+n.guard.Posts(), n.engine.Status().Loaded
 		renewed := slices.ContainsFunc(loaded, func(l cluster.Loaded) bool { // each answer changes the time, also one that went past this node
 			return !slices.ContainsFunc(loadedBefore, func(b cluster.Loaded) bool { return b.Name == l.Name && b.ExpiresAt.Equal(l.ExpiresAt) })
 		})
