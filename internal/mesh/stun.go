@@ -22,7 +22,7 @@ const (
 	stunEvery     = 20 * time.Second // routers forget a UDP port after 30 s
 	stunTimeout   = 3 * time.Second  // of one server
 	stunResend    = 500 * time.Millisecond
-	stunPerSecond = 100 // requests that a relay looks at
+	stunPerSecond = 100 // requests that a relay answers
 )
 
 // stunState is about the outside address of the QUIC port. Members connect to their relays over TCP, so libp2p cannot observe that address.
@@ -107,8 +107,9 @@ func (t *traversal) openSTUN(ctx context.Context) *stunPort {
 // relaysFor reports whether this node relays, and has a connection with a member at an IP address.
 func (t *traversal) relaysFor(ip netip.Addr) bool {
 	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.relaying && slices.ContainsFunc(t.h.p2p.Network().Conns(), func(c network.Conn) bool {
+	relaying := t.relaying
+	t.mu.Unlock()
+	return relaying && slices.ContainsFunc(t.h.p2p.Network().Conns(), func(c network.Conn) bool {
 		return addrIP(c.RemoteMultiaddr()) == ip && t.h.trusts(c.RemotePeer())
 	})
 }
@@ -129,7 +130,7 @@ func (p *stunPort) read(allowed func(netip.Addr) bool) {
 			case p.responses <- m:
 			default: // nobody has asked
 			}
-		case m.Type == stun.BindingRequest && limit.Allow() && allowed(from.AddrPort().Addr().Unmap()):
+		case m.Type == stun.BindingRequest && allowed(from.AddrPort().Addr().Unmap()) && limit.Allow():
 			if response, err := stun.Build(m, stun.BindingSuccess, &stun.XORMappedAddress{IP: from.IP, Port: from.Port}); err == nil {
 				_, _ = p.WriteTo(response.Raw, from) // the member asks again
 			}
