@@ -158,6 +158,9 @@ func (t *traversal) renew(ctx context.Context, r *reservation) {
 	known := slices.Collect(maps.Keys(t.h.addrs))
 	t.h.mu.Unlock()
 	for _, p := range known {
+		if t.h.deps.admit(cluster.NodeID(p.String())) != nil { // a removed member must not learn where this node is now
+			continue
+		}
 		t.work.Go(func() {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), relayTimeout) // closing the host ends the dial
 			defer cancel()

@@ -167,3 +167,17 @@ func TestNothingForNATStartsInOneHouse(t *testing.T) {
 		t.Errorf("%v, %d routes, %d services", err, len(a.nat.routes), len(a.nat.services))
 	}
 }
+
+func TestANewPlaceAtARelayDialsNoFormerMember(t *testing.T) {
+	t.Parallel()
+	a, _, relays := relayedPair(t, 1)
+	removed := openHost(t, loopbackTCP, Deps{})
+	a.AddAddrs(removed.ID(), removed.Addrs())
+	place := &reservation{conn: a.bestConn(relays[0].p2p.ID())}
+	a.nat.renew(t.Context(), place)
+	a.nat.stop()
+	a.nat.work.Wait()
+	if c := a.bestConn(removed.p2p.ID()); c != nil || !place.held {
+		t.Errorf("connection: %v, place: %v", c, place.held)
+	}
+}
