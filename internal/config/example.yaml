@@ -68,7 +68,7 @@ p2p:
   stun_servers: []
   limits:
 
-    # connections is the most connections in all, members and strangers. Default 1024.
+    # connections is the most connections in all, members and strangers. Members' last addresses get a quarter more. Default 1024.
     connections: 1024
 
     # per_ip is the most connections with one IP address (IPv6: one /56), inbound and outbound. It is also the most

@@ -44,7 +44,7 @@ type Config struct {
 
 // Limits bound what peers can use of this node. Zero means the default.
 type Limits struct {
-	// Connections is the most connections in all, members and strangers. Default 1024.
+	// Connections is the most connections in all, members and strangers. Members' last addresses get a quarter more. Default 1024.
 	Connections int `yaml:"connections"`
 
 	// PerIP is the most connections with one IP address (IPv6: one /56), inbound and outbound. It is also the most

@@ -44,6 +44,7 @@ type Host struct {
 
 	mu            sync.Mutex
 	members       map[peer.ID]bool           // from Protect
+	room          map[peer.ID]ma.Multiaddr   // from keepRoomFor
 	addrs         map[peer.ID][]ma.Multiaddr // from AddAddrs, newest first
 	listened      []ma.Multiaddr             // cached result of listening, valid until listenedUntil
 	listenedUntil time.Time
@@ -77,7 +78,7 @@ func Open(config Config, key crypto.PrivKey, log *slog.Logger, deps Deps) (*Host
 	if err != nil {
 		return nil, fmt.Errorf("open mesh: %w", err)
 	}
-	h := &Host{config: config, log: log, deps: deps, id: id, addrs: make(map[peer.ID][]ma.Multiaddr)}
+	h := &Host{config: config, log: log, deps: deps, id: id, addrs: make(map[peer.ID][]ma.Multiaddr), room: make(map[peer.ID]ma.Multiaddr)}
 	h.gate = newGate(id, h.admit, config.Limits)
 	h.nat = newTraversal(h)
 	if h.p2p, err = h.open(key); err != nil {
@@ -85,6 +86,7 @@ func Open(config Config, key crypto.PrivKey, log *slog.Logger, deps Deps) (*Host
 	}
 	h.p2p.SetStreamHandler(streamProtocol, func(s network.Stream) {
 		p := s.Conn().RemotePeer()
+		h.keepRoomFor(s.Conn())
 		if !h.gate.serve(h.markRelayed(s, ""), cluster.NodeID(p.String()), h.trusts(p)) {
 			s.Conn().Close() // the connection is gone, even after an error
 		}
@@ -264,6 +266,7 @@ func (h *Host) Protect(members []cluster.NodeID) {
 	for p := range before {
 		if !h.members[p] {
 			h.connections.Unprotect(p, memberTag)
+			h.dropRoom(p)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	rcmgr "github.com/libp2p/go-libp2p/p2p/host/resource-manager"
 	"github.com/libp2p/go-libp2p/x/rate"
+	ma "github.com/multiformats/go-multiaddr"
 )
 
 // newResourceManager bounds what libp2p may use. libp2p's default is about 70 inbound streams for each peer, which
@@ -25,6 +26,8 @@ func newResourceManager(l Limits, trusts func(peer.ID) bool) (network.ResourceMa
 			Streams: limit(l.MemberStreams), StreamsInbound: limit(l.MemberStreams),
 			Memory: rcmgr.LimitVal64(l.Memory / 4),
 		},
+		// The addresses of keepRoomFor get these, when the others are used up.
+		AllowlistedSystem: rcmgr.ResourceLimits{Conns: limit(l.Connections / 4), Memory: rcmgr.LimitVal64(l.Memory / 4)},
 	}.Build(rcmgr.InfiniteLimits)
 	perIP := func(bits int) rcmgr.ConnLimitPerSubnet {
 		return rcmgr.ConnLimitPerSubnet{PrefixLength: bits, ConnCount: l.PerIP}
@@ -43,6 +46,29 @@ func newResourceManager(l Limits, trusts func(peer.ID) bool) (network.ResourceMa
 				IPv4SubnetLimits: []rate.SubnetLimit{rateOf(32)}, IPv6SubnetLimits: []rate.SubnetLimit{rateOf(56)},
 			},
 		}))
+}
+
+// keepRoomFor lets a member connect again from the same address, even while strangers use up all connections.
+func (h *Host) keepRoomFor(c network.Conn) {
+	p, from := c.RemotePeer(), c.RemoteMultiaddr()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	old := h.room[p]
+	if !h.members[p] || isCircuit(from) || old != nil && old[0].Equal(&from[0]) {
+		return
+	}
+	h.dropRoom(p)
+	if at := from[:1].Encapsulate(ma.StringCast("/p2p/" + p.String())); rcmgr.GetAllowlist(h.p2p.Network().ResourceManager()).Add(at) == nil {
+		h.room[p] = at
+	}
+}
+
+// dropRoom undoes keepRoomFor. The caller holds mu.
+func (h *Host) dropRoom(p peer.ID) {
+	if at := h.room[p]; at != nil {
+		_ = rcmgr.GetAllowlist(h.p2p.Network().ResourceManager()).Remove(at) // Add has accepted the address
+		delete(h.room, p)
+	}
 }
 
 func limit(n int) rcmgr.LimitVal { return rcmgr.LimitVal(n) }
