@@ -96,6 +96,7 @@ func (t *traversal) observe() error {
 			t.mu.Lock()
 			maps.DeleteFunc(t.observed, func(c network.Conn, _ ma.Multiaddr) bool { return c.IsClosed() })
 			t.observed[done.Conn] = done.ObservedAddr
+			t.checkMoved(done.Conn)
 			t.mu.Unlock()
 			signal(t.wake)
 		}
