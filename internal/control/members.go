@@ -202,12 +202,14 @@ func (c *Control) createToken(r *http.Request) (int, any, error) {
 		return 0, nil, &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("uses is %d", request.Uses), Hint: fmt.Sprintf("give a number of machines from 1 to %d", cluster.MaxTokenUses)}
 	}
 	addrs, call := c.deps.Addrs(), func(cluster.JoinToken) {}
+	neighbour := c.deps.View().SelfNode()
 	if request.At != "" {
 		addr, begin, err := c.deps.Call(r.Context(), request.At)
 		if err != nil {
 			return 0, nil, &api.Error{Code: api.CodeBadRequest, Message: "at: " + err.Error(), Hint: "give the public address of the new machine, such as 203.0.113.7"}
 		}
 		addrs, call = append([]string{addr}, addrs...), begin
+		neighbour = nil // the new machine must not copy --listen: its network is the internet
 	}
 	token, command, err := cluster.NewToken(c.deps.Now(), ttl, max(1, request.Uses), c.deps.State().ClusterID, addrs)
 	if err != nil {
@@ -218,5 +220,5 @@ func (c *Control) createToken(r *http.Request) (int, any, error) {
 	}
 	token.ClusterID = c.deps.State().ClusterID // a node that has just joined had no State before Apply
 	call(token)
-	return http.StatusCreated, api.Token{ID: token.ID, Token: token.Text(), Command: api.JoinCommand(c.deps.Version, token.Text(), c.deps.View().SelfNode()), ExpiresAt: command.CreateToken.ExpiresAt.UTC(), Uses: command.CreateToken.Uses}, nil
+	return http.StatusCreated, api.Token{ID: token.ID, Token: token.Text(), Command: api.JoinCommand(c.deps.Version, token.Text(), neighbour), ExpiresAt: command.CreateToken.ExpiresAt.UTC(), Uses: command.CreateToken.Uses}, nil
 }
