@@ -52,7 +52,7 @@ func diagnoseReachability(network api.Network, add func(where, what, remedy stri
 // cutOff explains why the asked machine does not hear another one, if the cause is a relay or the lack of one. Otherwise it returns "".
 func cutOff(s api.Status, network api.Network, n *cluster.Node) (what, remedy string) {
 	self := slices.IndexFunc(s.Nodes, func(n *cluster.Node) bool { return n.ID == s.Self })
-	if n.Condition != cluster.Dead || n.Leaving || self < 0 {
+	if n.Condition != cluster.Dead || self < 0 {
 		return "", ""
 	}
 	own := reachabilityOf(network, s.Nodes[self].Name)
@@ -60,7 +60,7 @@ func cutOff(s api.Status, network api.Network, n *cluster.Node) (what, remedy st
 	for _, other := range s.Nodes {
 		_, reaches := other.PeerAddrs[n.ID]
 		switch {
-		case other.Name == last.Relay && other.Condition != cluster.Alive:
+		case !n.Leaving && other.Name == last.Relay && other.Condition != cluster.Alive:
 			return "it may be well, but its relay " + other.Name + " is away", "Bring " + other.Name + " back. A second machine that other networks can connect to would take over"
 		case reaches && other.Condition == cluster.Alive && (last.Node != "" || remoteOf(reachabilityOf(network, other.Name), n.Name).Node != ""):
 			return "this machine does not reach it, but " + other.Name + " does", relayRemedy(own)
