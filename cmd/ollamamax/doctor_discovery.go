@@ -64,7 +64,7 @@ func diagnoseDiscovery(s api.Status, network api.Network, add func(where, what, 
 	}
 	what := "the machines find each other by " + strings.Join(working, ", ")
 	if len(silent) > 0 {
-		what += ". None of these reaches " + strings.Join(silent, ", ") + ". If addresses have changed, set `p2p: {dns: [HOST:PORT]}` there to a member that is on"
+		what += ". None of these reaches " + strings.Join(silent, ", ") + ". If addresses have changed, set `p2p: {dns: [\"HOST:PORT\"]}` there to a member that is on"
 	}
 	add("cluster", what, "")
 }

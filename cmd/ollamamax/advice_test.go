@@ -1,0 +1,38 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/config"
+)
+
+func TestTheSettingsThatWeAdviseCanBeRead(t *testing.T) {
+	guide, err := os.ReadFile("../../docs/anywhere.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	doctor := ""
+	diagnoseDiscovery(api.Status{Nodes: []*cluster.Node{{Condition: cluster.Alive}, {Condition: cluster.Dead}}},
+		api.Network{Discovery: []api.Discovery{{Strategy: "mdns", Found: []string{"a"}}}}, func(_, what, _ string) { doctor += what })
+	for _, text := range []string{string(guide), strings.ReplaceAll(doctor, "HOST:PORT", "home.example:21153")} {
+		settings := regexp.MustCompile("p2p: {[^`]*").FindAllString(text, -1)
+		if len(settings) == 0 {
+			t.Errorf("no setting in %q", text)
+		}
+		for _, setting := range settings {
+			file := filepath.Join(t.TempDir(), "config.yaml")
+			if err := os.WriteFile(file, []byte(setting), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := config.Load(file); err != nil {
+				t.Errorf("%s: %v", setting, err)
+			}
+		}
+	}
+}
