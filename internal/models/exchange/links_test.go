@@ -44,3 +44,24 @@ func TestAFarSourceOnlyHelpsIfTheNearOneNeedsIt(t *testing.T) {
 		})
 	}
 }
+
+func TestAFarSourceHelpsIfItIsMuchFaster(t *testing.T) {
+	const piece = 128 << 10
+	c := newContent(64 * piece)
+	wifi := Config{Out: 160e3} // like 5 MB/s with real pieces; alone it takes 52 s
+	for faster, far := range map[bool]Config{true: {Out: 12 * wifi.Out}, false: {Out: wifi.Out / 2}} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			w.peer("far", far, piece, c, nil)
+			w.peer("near", wifi, piece, c, nil)
+			to := w.peer("to", Config{}, piece, nil, nil)
+			synctest.Wait()
+			to.x.deps.Links = fixedLinks{"far": {Far: true}}
+			began := time.Now()
+			p, err := to.fetch(t.Context(), c, "far", "near")
+			if err != nil || faster && time.Since(began) > 10*time.Second || !faster && p.Sources[0].Bytes > requestsPerSource*piece {
+				t.Errorf("the far source is faster: %v; %+v, %v after %v", faster, p, err, time.Since(began))
+			}
+		})
+	}
+}

@@ -25,6 +25,7 @@ const (
 	refreshEvery      = 250 * time.Millisecond // ask a source that is fetching the blob itself which pieces it has now
 	giveUpAfter       = 2 * time.Second        // end a transfer if all sources answer and none has a missing piece
 	duplicateAfter    = 2 * time.Second        // request one of the last pieces from a second source too
+	tryFarAfter       = 500 * time.Millisecond // if a piece from a near source takes longer, see whether a far one is faster
 	minBackoff        = 100 * time.Millisecond // before a failed source is asked again; doubles each time
 	maxBackoff        = 10 * time.Second
 	maxRequestTime    = 20 * time.Minute // for one piece
@@ -62,9 +63,9 @@ type source struct {
 	have      blob.Map  // nil: unknown
 	refreshed time.Time // when have was received; in the future while a request for it runs
 
-	distance int       // see Exchange.distance
-	slow     bool      // its last piece took longer than duplicateAfter
-	askedAt  time.Time // the last request
+	distance int           // see Exchange.distance
+	took     time.Duration // its last piece; 0: none yet
+	askedAt  time.Time     // the last request
 
 	requests int // running
 	backoff  time.Duration
@@ -172,7 +173,7 @@ func (t *Transfer) sendRequests(ctx context.Context, work *sync.WaitGroup) error
 				t.mu.Lock()
 				defer t.mu.Unlock()
 				t.landed(piece)
-				s.slow = time.Since(now) > duplicateAfter
+				s.took = time.Since(now)
 				t.finish(s, err)
 			})
 		}
@@ -213,10 +214,12 @@ func (x *Exchange) distance(id cluster.NodeID) int {
 	return 0
 }
 
-// nearer returns the sources that are nearer than s and need no help: they neither fail nor are slow.
+// nearer returns the sources that are nearer than s and need no help: they neither fail nor are slow. A source on a weak Wi-Fi
+// is slow if s is twice as fast.
 func (t *Transfer) nearer(s *source, ids []cluster.NodeID, now time.Time) (all []*source) {
+	slow := min(max(2*s.took, tryFarAfter), duplicateAfter)
 	for _, id := range ids {
-		if n := t.nodes[id]; n.distance < s.distance && n.failure == nil && !n.slow && (n.requests == 0 || now.Sub(n.askedAt) <= duplicateAfter) {
+		if n := t.nodes[id]; n.distance < s.distance && n.failure == nil && n.took <= slow && (n.requests == 0 || now.Sub(n.askedAt) <= duplicateAfter) {
 			all = append(all, n)
 		}
 	}
