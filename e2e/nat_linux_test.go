@@ -199,6 +199,30 @@ func TestFiguresOfNATs(t *testing.T) {
 	}
 }
 
+// Over TCP, as in a VPN, an answer simply waits until the line is back.
+func TestFiguresOfAnOutageOnAPunchedPath(t *testing.T) {
+	figures(t)
+	c := newInternet(t, site{"rented", noNAT}, site{"house", portRestricted}, site{"office", portRestricted})
+	house, office := c.members[1], c.members[2]
+	form(t, c.members...)
+	c.awaitPath(house, office, cluster.Punched)
+	time.Sleep(15 * time.Second) // the relayed connection is closed
+	done := make(chan error, 1)
+	go func() {
+		_, err := complete(house.url+"/api/generate", `{"model":"office","prompt":"x","options":{"num_predict":100}}`)
+		done <- err
+	}()
+	time.Sleep(2 * time.Second)
+	c.within(c.network, "ip link set office nomaster")
+	time.Sleep(40 * time.Second)
+	c.within(c.network, "ip link set office master switch")
+	back := time.Now()
+	if err := <-done; err != nil {
+		t.Fatal(err)
+	}
+	t.Logf("the answer was complete %v after an outage of 40 s", time.Since(back).Round(100*time.Millisecond))
+}
+
 // TestFiguresOfACopyThroughARelay has real Ollamas. The house has two machines, and the rented one does not see its public address.
 func TestFiguresOfACopyThroughARelay(t *testing.T) {
 	figures(t)

@@ -218,7 +218,7 @@ gateway:
     # Default 1 MiB.
     max_bytes: 1048576
 
-    # wait is how long a broken answer waits for a node that can go on with it. Default 15s.
+    # wait is how long a broken answer waits for a node that can go on with it; four times as long after a punched connection. Default 15s.
     wait: 15s
 
     # drain_grace is how long answers may go on at a node that an operator drains. Then other nodes go on with

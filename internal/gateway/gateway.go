@@ -125,6 +125,8 @@ type Deps struct {
 	Engine http.RoundTripper
 	// Peers carries requests to the handlers that RegisterLocal adds on other nodes. The URL's host is the node's id.
 	Peers http.RoundTripper
+	// WasPunched tells whether the last path to a node was punched through a NAT. It may be nil.
+	WasPunched func(cluster.NodeID) bool
 	// Refresh reads the lists of a node's engine again. It returns when the View shows them.
 	Refresh func(context.Context, *cluster.Node)
 	// Models manages the cluster's models. If it is nil, each engine manages its own.

@@ -19,7 +19,7 @@ type Resume struct {
 	// MaxBytes bounds the text that is kept for that. A longer answer breaks with its node.
 	// Default 1 MiB.
 	MaxBytes int64 `yaml:"max_bytes"`
-	// Wait is how long a broken answer waits for a node that can go on with it. Default 15s.
+	// Wait is how long a broken answer waits for a node that can go on with it; four times as long after a punched connection. Default 15s.
 	Wait time.Duration `yaml:"wait"`
 	// DrainGrace is how long answers may go on at a node that an operator drains. Then other nodes go on with
 	// them, as far as they can. Default 30s. With 0, answers move at once.
@@ -87,7 +87,7 @@ func (s *stream) resume(a *answer, broken *breakError) {
 			}
 			tried.fail(failed.ID, 0)
 			var err error
-			if next, err = s.findSuccessor(attempt, tried, digest, window); err != nil {
+			if next, err = s.findSuccessor(failed.ID, attempt, tried, digest, window); err != nil {
 				s.traceResume(began, broken, failed, nil)
 				s.giveUp(broken, failed, err)
 				return
@@ -131,7 +131,7 @@ func (s *stream) giveUp(broken *breakError, failed *cluster.Node, err error) {
 }
 
 // findSuccessor asks nodes for the rest of the answer, until one begins to send it. Nodes that have failed are asked last.
-func (s *stream) findSuccessor(attempt int, tried backoffs, digest string, window int) (*rest, error) {
+func (s *stream) findSuccessor(failed cluster.NodeID, attempt int, tried backoffs, digest string, window int) (*rest, error) {
 	limit := s.g.cfg().Resume
 	switch {
 	case s.tracker.Finished(): // only closing records are missing
@@ -144,6 +144,9 @@ func (s *stream) findSuccessor(attempt int, tried backoffs, digest string, windo
 		return nil, fmt.Errorf("the answer is longer than %d bytes", limit.MaxBytes)
 	}
 	wait := limit.Wait
+	if punched := s.g.deps.WasPunched; punched != nil && punched(failed) {
+		wait *= 4 // such a connection ends after seconds of silence, where TCP would have waited for the line to come back
+	}
 	if s.split {
 		wait = min(wait, splitWait)
 	}
@@ -178,7 +181,7 @@ func (s *stream) findSuccessor(attempt int, tried backoffs, digest string, windo
 			errors.As(err, &rejected)
 			tried.fail(lease.Node.ID, rejected.after)
 			if rejected.final {
-				tried[lease.Node.ID] = backoff{until: time.Now().Add(2 * limit.Wait)}
+				tried[lease.Node.ID] = backoff{until: time.Now().Add(2 * max(wait, limit.Wait))}
 				if !s.anyLeft(tried, digest) {
 					return nil, last
 				}

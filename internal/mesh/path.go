@@ -32,6 +32,15 @@ func (h *Host) Path(id cluster.NodeID) (path cluster.Path, relay cluster.NodeID)
 	return h.nat.pathOf(c), relayOf(c)
 }
 
+// WasPunched reports whether the last path to a peer was punched, even if that connection has ended.
+func (h *Host) WasPunched(id cluster.NodeID) bool {
+	p, _ := peer.Decode(string(id)) // an invalid id has no route
+	h.nat.mu.Lock()
+	defer h.nat.mu.Unlock()
+	r := h.nat.routes[p]
+	return r != nil && r.path == cluster.Punched
+}
+
 // LastRelays returns the relay of each peer whose last path was relayed, even if that connection has ended.
 func (h *Host) LastRelays() map[cluster.NodeID]cluster.NodeID {
 	h.nat.mu.Lock()
