@@ -2,10 +2,12 @@ package e2e
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -59,6 +61,29 @@ func TestAHouseAnOfficeAndARentedMachine(t *testing.T) {
 	rented.start(t)
 	c.awaitPath(house, office, cluster.Relayed)
 	c.prompt(house, office)
+}
+
+func TestAPunchedPathOutlastsAMachineThatSwaps(t *testing.T) {
+	t.Parallel()
+	c := newInternet(t, site{"rented", noNAT}, site{"house", portRestricted}, site{"cottage", portRestricted})
+	house, cottage := c.members[1], c.members[2]
+	form(t, c.members...)
+	c.awaitPath(house, cottage, cluster.Punched)
+	resp, err := client.Post(house.url+"/api/generate", "application/json", strings.NewReader(`{"model":"cottage","prompt":"x","options":{"num_predict":100}}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	time.Sleep(2 * time.Second) // the heartbeats leave the relay
+	signalTo(syscall.SIGSTOP, true, false)(c, cottage)
+	time.Sleep(13 * time.Second) // longer than they wait
+	signalTo(syscall.SIGCONT, true, false)(c, cottage)
+	if text, err := io.ReadAll(resp.Body); err != nil || !strings.Contains(string(text), `"done":true`) {
+		t.Errorf("%v: %s", err, text)
+	}
+	if _, metrics := ask(t, "GET", house.url+"/metrics", ""); !strings.Contains(metrics, "ollamamax_resume_pause_seconds_count 0") {
+		t.Error("the answer broke, and had to be resumed")
+	}
 }
 
 // TestARouterOpensAPortOnlyWhenAsked has two houses, and no machine with a public address.

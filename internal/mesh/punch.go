@@ -9,9 +9,11 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
+	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/libp2p/go-libp2p/p2p/protocol/holepunch"
 	ma "github.com/multiformats/go-multiaddr"
 	"github.com/multiformats/go-multistream"
+	"github.com/quic-go/quic-go"
 )
 
 const (
@@ -68,6 +70,32 @@ func (t *traversal) closeIdleRelayed(p peer.ID) {
 			t.work.Go(func() { c.Close() })
 		}
 	}
+}
+
+// closeIfCut closes a punched connection if it stays silent although the peer answers through a relay. A peer that is silent on both paths may
+// only be swapping, and then its answers go on. closeIfCut does not wait.
+func (t *traversal) closeIfCut(c network.Conn) {
+	var punched *quic.Conn
+	relays := t.h.p2p.Network().(*swarm.Swarm).TransportForDialing(anyRelay)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.stops == nil || relays == nil || !c.As(&punched) {
+		return
+	}
+	t.work.Go(func() {
+		open, received := punched.Context(), punched.ConnectionStats().PacketsReceived
+		for answers := false; open.Err() == nil && punched.ConnectionStats().PacketsReceived == received; {
+			if answers {
+				_ = c.Close() // it is gone, even after an error
+				return
+			}
+			if probe, err := relays.Dial(open, anyRelay, c.RemotePeer()); err == nil {
+				answers = true
+				_ = probe.Close() // nobody has used it
+			}
+			pause(open, time.Second) // a peer that has just come back needs time to answer on both paths
+		}
+	})
 }
 
 // punchAddrs returns the outside address of the QUIC port. The last known address stays if STUN fails later.

@@ -40,7 +40,7 @@ func (l replaceableListener) Accept() (transport.CapableConn, error) {
 }
 
 // Reconnect is Transport's. It also closes the connections that have no streams. It leaves QUIC's alone, which end after 30 s of silence.
-// But it closes a punched one, because a relay may still work.
+// But it closes a punched one if only a relay still reaches the peer.
 func (h *Host) Reconnect(id cluster.NodeID) {
 	p, err := peer.Decode(string(id))
 	if err != nil {
@@ -52,7 +52,7 @@ func (h *Host) Reconnect(id cluster.NodeID) {
 		switch {
 		case !conn.As(&old):
 			if h.nat.behindNAT(p) {
-				_ = conn.Close() // it is gone, even after an error
+				h.nat.closeIfCut(conn)
 			}
 		case len(conn.GetStreams()) == 0:
 			_ = conn.Close() // nobody uses it
