@@ -57,7 +57,7 @@ func (s *Scheduler) sendNext(round *round) bool {
 			if w.nobodySince.IsZero() {
 				w.nobodySince = round.now
 			}
-			unwoken := len(round.sleepers) > 0 && round.sleepers[0].Node.NoWake != "" && len(round.sleepers) == len(round.view.Replicas(w.r.Key()))
+			unwoken := len(round.sleepers) > 0 && round.sleepers[0].Node.Lost() && round.sleepers[0].Node.NoWake != "" && len(round.sleepers) == len(round.view.Replicas(w.r.Key()))
 			if unwoken || round.now.Sub(w.nobodySince) >= noNodePatience {
 				s.queue.drop(w)
 				w.granted <- grant{err: cluster.ErrNobody}

@@ -62,3 +62,33 @@ func TestAMachineIsWokenOnlyIfThatHelps(t *testing.T) {
 		})
 	}
 }
+
+func TestTheQueueOutlastsAShortSilenceOfAMachineThatNobodyCanWake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tower := slots(loaded(ready("tower", "m"), "m", 4096), 1)
+		s := scheduler(t, Default(), ready("self"), tower)
+		s.deps.Wake = func(*cluster.Node) {}
+		ended := make(chan error, 5)
+		for range cap(ended) {
+			go func() {
+				if _, err := s.Acquire(t.Context(), prompt(10), nil); err != nil {
+					ended <- err
+				}
+			}()
+		}
+		synctest.Wait()
+		silent := *tower // it only swaps
+		silent.Condition, silent.Asleep, silent.Sleep, silent.NoWake = cluster.Dead, true, &cluster.Sleep{}, cluster.NoNeighbour
+		v := cluster.NewView("self", time.Now(), []*cluster.Node{ready("self"), &silent})
+		s.mu.Lock()
+		s.deps.View = func() *cluster.View { return v }
+		s.mu.Unlock()
+		s.Notify()
+		if time.Sleep(noNodePatience - time.Second); len(ended) > 0 {
+			t.Fatalf("a waiting request gets %q sooner than with a machine that never sleeps", <-ended)
+		}
+		if time.Sleep(noNodePatience); len(ended) == 0 {
+			t.Error("the requests wait for ever")
+		}
+	})
+}
