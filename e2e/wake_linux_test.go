@@ -453,3 +453,25 @@ func TestFiguresOfALenderThatStaysAwake(t *testing.T) {
 	a.crash(t)
 	holds(false)
 }
+
+func TestAMachineThatMaySleepButOnlySwapsKeepsItsAnswer(t *testing.T) {
+	besideOthers(t)
+	c := newHouse(t, "mini", "tower")
+	mini, tower := c.members[0], c.maySleep(c.members[1], "wake_timeout: 5s")
+	form(t, c.members...)
+	wakesFor(t, mini, "tower", "tower")
+	tower.deaf.Store(true)
+	tower.Process.Signal(syscall.SIGSTOP)
+	defer tower.Process.Signal(syscall.SIGCONT)
+	done := make(chan error, 1)
+	go func() {
+		_, err := complete(mini.url+"/api/generate", `{"model":"tower","prompt":"x"}`)
+		done <- err
+	}()
+	eventually(t, time.Minute, "the time to wake is over", func() bool { return strings.Contains(mini.output.String(), "did not wake") })
+	time.Sleep(time.Second)
+	tower.Process.Signal(syscall.SIGCONT)
+	if err := <-done; err != nil {
+		t.Error(err)
+	}
+}

@@ -19,7 +19,7 @@ const wakePath = "/internal/wake" // POST {"node"}: send the magic packet for a 
 func (n *Node) newWaker() *wake.Waker {
 	return wake.NewWaker(wake.WakerDeps{
 		Log: n.log, View: n.View, Changed: n.touch,
-		Disconnect: func(id cluster.NodeID) { n.host.Disconnect(id) },
+		Disconnect: n.disconnectIfOff,
 		Refuses:    func(node *cluster.Node) bool { return node.Why == health.ErrRefused.Error() },
 		Kept: func(node *cluster.Node) string {
 			return availability.Asleep(node.Unavailable, node.Sleep.NotDuring, time.Now().In(time.FixedZone("", node.Sleep.UTCOffset)))
@@ -157,4 +157,15 @@ func (n *Node) wakeUntil(ctx context.Context, wake func(*cluster.View) (done boo
 func (n *Node) applyForPerson(ctx context.Context, c cluster.Command) error {
 	n.wakeVoters(ctx)
 	return n.apply(ctx, c)
+}
+
+// disconnectIfOff ends the requests that wait for a silent node, unless its system still takes connections. Such a machine may only swap.
+func (n *Node) disconnectIfOff(ctx context.Context, node *cluster.Node) {
+	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
+	defer cancel()
+	var link api.Link
+	try(ctx, n.outward(node.P2PAddrs), &link)
+	if now := n.View().Node(node.ID); link.Error != "" && now != nil && now.Condition == cluster.Dead {
+		n.host.Disconnect(node.ID)
+	}
 }

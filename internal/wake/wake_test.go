@@ -49,7 +49,7 @@ func TestOnlyAMachineThatSleepsWithItsOwnersPermissionIsWoken(t *testing.T) {
 				var sent, cut atomic.Int64
 				w := NewWaker(WakerDeps{
 					Log: slog.New(slog.DiscardHandler), View: view.Load, Changed: func() {},
-					Disconnect: func(cluster.NodeID) { cut.Add(1) },
+					Disconnect: func(context.Context, *cluster.Node) { cut.Add(1) },
 					Refuses:    func(n *node) bool { return n.Why == "refused" }, Kept: func(n *node) string { return n.Unavailable },
 					Send: func(ctx context.Context, _, _ cluster.NodeID) error { sent.Add(1); <-ctx.Done(); return ctx.Err() },
 				})

@@ -25,8 +25,8 @@ type WakerDeps struct {
 	Changed func()
 	// Send has a node, which may be this one, send the magic packet for a sleeper.
 	Send func(ctx context.Context, by, sleeper cluster.NodeID) error
-	// Disconnect ends all requests that wait for a node.
-	Disconnect func(cluster.NodeID)
+	// Disconnect ends all requests that wait for a node, if its machine is off.
+	Disconnect func(context.Context, *cluster.Node)
 	// Refuses reports whether a dead node's machine refuses connections, and so is awake.
 	Refuses func(*cluster.Node) bool
 	// Kept returns why the owner of a sleeping node keeps it from the cluster now, or "".
@@ -167,7 +167,7 @@ func (w *Waker) round(ctx context.Context, sending *sync.WaitGroup, onlyNew bool
 			delete(w.waking, id)
 			w.failed[id] = true
 			w.deps.Changed()
-			sending.Go(func() { w.deps.Disconnect(id) })
+			sending.Go(func() { w.deps.Disconnect(ctx, n) })
 			continue
 		}
 		a.rounds++
