@@ -151,6 +151,7 @@ func TestCopiesFillALinkButNotItsBuffer(t *testing.T) {
 		"across an ocean":              {50e6, 200 * ms, 300 * ms, 1, nil},
 		"six nodes share it":           {2.5e6, 30 * ms, 100 * ms, 6, nil},
 		"a restless Wi-Fi":             {20e6, 2 * ms, 200 * ms, 1, func(l *line) { l.jitter = 60 * ms }},
+		"a bad Wi-Fi":                  {30e6, 2 * ms, time.Second, 1, func(l *line) { l.jitter = 300 * ms }},
 		"it gets thinner":              {12e6, 30 * ms, 80 * ms, 1, func(l *line) { l.rate = 500e3 }},
 		"it gets wider":                {500e3, 30 * ms, 70 * ms, 1, func(l *line) { l.rate = 12e6 }},
 		"somebody else adds a queue":   {1.25e6, 30 * ms, 400 * ms, 1, func(l *line) { l.trip = 300 * ms }},
@@ -174,7 +175,7 @@ func TestCopiesFillALinkButNotItsBuffer(t *testing.T) {
 				slices.Sort(queues)
 				idle, _ := slices.BinarySearch(queues, 1)
 				t.Logf("idle %d of 1000 times; queue: median %v, p95 %v", idle, queues[500], queues[950])
-				if idle > 80 || queues[950] > c.queue {
+				if idle > 80+int(l.jitter/ms) || queues[950] > c.queue {
 					t.Errorf("want a busy link with a queue below %v", c.queue)
 				}
 				if got := m.Link("0").Bandwidth; c.change == nil && c.nodes == 1 && (got < .85*c.rate || got > 1.15*c.rate) {

@@ -5,6 +5,8 @@ import "time"
 const (
 	// minQueue is how long other traffic may wait behind copies. On a long link it is a quarter of the round trip.
 	minQueue = 25 * time.Millisecond
+	// maxPause is the longest pause that makes the queue longer.
+	maxPause = 300 * time.Millisecond
 
 	minChunk    = 4 << 10
 	minWindow   = 3 * minChunk
@@ -15,6 +17,10 @@ const (
 // queue the link is never idle, so a larger window would not make copies faster. The idea is that of BBR (Cardwell et al., 2016).
 type window struct {
 	base time.Duration // the round trip without copies; 0 until the next answer
+
+	// pause is the longest recent time without any answer, less base. A bad Wi-Fi pauses often. The queue must be nearly as long, or the link looks always full.
+	pause     time.Duration
+	lastHeard time.Time
 
 	// The largest estimates of this period and of the one before. One late answer therefore changes nothing.
 	newer, older int64
@@ -34,8 +40,10 @@ func (w *window) answered(now time.Time, trip time.Duration, behind int64) (queu
 	}
 	if now.Sub(w.since) > max(500*time.Millisecond, 2*trip) {
 		w.newer, w.older, w.since = 0, w.newer, now
+		w.pause = w.pause * 7 / 8
 	}
-	queue := max(minQueue, w.base/4)
+	w.pause, w.lastHeard = max(w.pause, min(min(trip, now.Sub(w.lastHeard))-w.base, maxPause)), now
+	queue := max(minQueue, w.base/4, w.pause*3/4) // less than all, because other copies in the queue cause pauses too
 	queued = trip > w.base+queue/4
 	growth := 2.0
 	if queued {
