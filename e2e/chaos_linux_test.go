@@ -148,22 +148,23 @@ func TestChaosIsNoticedSoon(t *testing.T) {
 				continue
 			}
 			looking.Go(func() {
-				sure := false
+				sure, before := false, cluster.Alive
 				for time.Since(at) < 25*time.Second && !sure {
 					time.Sleep(10 * time.Millisecond)
 					now := condition(t, from, m.name)
 					mu.Lock()
-					if took := time.Since(at); now == cluster.Dead {
-						dead, sure = max(dead, took), true
-					} else if now == cluster.Alive {
-						doubt = max(doubt, took)
+					if before == cluster.Alive {
+						doubt = max(doubt, time.Since(at))
+					}
+					if before = now; now == cluster.Dead {
+						dead, sure = max(dead, time.Since(at)), true
 					}
 					mu.Unlock()
 				}
 			})
 		}
 		looking.Wait()
-		times[k.name].doubt, times[k.name].dead = append(times[k.name].doubt, cmp.Or(doubt, dead)), append(times[k.name].dead, dead)
+		times[k.name].doubt, times[k.name].dead = append(times[k.name].doubt, doubt), append(times[k.name].dead, dead)
 		k.end(c, m)
 		m.up(t)
 		c.load.avoid(m.url, false)
