@@ -1,10 +1,12 @@
 package e2e
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -131,11 +133,21 @@ func TestChaosBetweenTwoMachines(t *testing.T) {
 	part := func(command string) {
 		for _, way := range [][2]*member{{a, b}, {b, a}} {
 			to, _, _ := strings.Cut(way[1].p2p, ":")
-			c.within(way[0].machine, fmt.Sprintf("ip neigh %s %s lladdr 02:00:00:00:00:99 dev eth0 nud permanent", command, to))
+			if relayed {
+				to = publicIP(slices.Index(c.members, way[1]) + 1)
+			}
+			c.within(cmp.Or(way[0].edge, way[0].machine), fmt.Sprintf("ip neigh %s %s lladdr 02:00:00:00:00:99 dev eth0 nud permanent", command, to))
 		}
 	}
 	part("replace")
 	at := time.Now()
+	if relayed { // another machine passes their bytes on
+		c.awaitPath(a, b, cluster.Relayed)
+		c.members.settled(t)
+		t.Logf("%s reaches %s through a relay after %.1fs", a.name, b.name, time.Since(at).Seconds())
+		c.load.end(t)
+		return
+	}
 	for time.Since(at) < 40*time.Second {
 		for _, from := range others {
 			for _, m := range []*member{a, b} {
