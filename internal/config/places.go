@@ -162,7 +162,7 @@ func kindOf(t reflect.Type) string {
 	case reflect.Bool:
 		return "write true or false"
 	case reflect.Slice:
-		return "write a list, such as [a, b]"
+		return "write a list, such as [a, b]; an entry with a colon needs quotes"
 	case reflect.Map:
 		return "write names with values, such as {a: b}"
 	case reflect.String:
