@@ -30,7 +30,7 @@ inside:                       # the tests of the packages; those of internal/nod
 # Tests the built program from outside.
 outside: engine clients debian
 	$(MAKE) package PLATFORMS=linux/amd64
-	$(PARTS) $(PLAIN) $(GO) test -parallel 6 -timeout 20m ./e2e
+	$(PARTS) $(PLAIN) $(GO) test -parallel 8 -timeout 20m ./e2e
 
 figures: engine clients debian ## what measures, on a quiet machine: prints what it finds
 	OLLAMAMAX_FIGURES=1 $(PARTS) $(GO) test -count=1 -v -timeout 1h -run 'Figures|KillingABackup|Losing|AllNodes|ThePage' ./e2e
