@@ -48,7 +48,7 @@ func TestOnlyADeadConnectionIsClosedAfterAMove(t *testing.T) {
 		"the whole network is away": {time.Hour, time.Hour, false},
 	} {
 		old := &lateConn{delay: tc.old}
-		if closeIfDead(old, &lateConn{delay: tc.fresh}); old.closed != tc.closed {
+		if closeIfDead(t.Context(), old, &lateConn{delay: tc.fresh}); old.closed != tc.closed {
 			t.Errorf("%s: closed is %t", name, old.closed)
 		}
 	}

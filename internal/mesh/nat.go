@@ -55,6 +55,7 @@ type traversal struct {
 	mu            sync.Mutex
 	stops         []func()                      // nil after stop
 	observed      map[network.Conn]ma.Multiaddr // this node's address, as the peer of a connection sees it
+	fresh         []network.Conn                // checkMoved has not seen them yet
 	routes        map[peer.ID]*route
 	reservations  map[peer.ID]*reservation
 	relaying      bool
@@ -96,7 +97,7 @@ func (t *traversal) observe() error {
 			t.mu.Lock()
 			maps.DeleteFunc(t.observed, func(c network.Conn, _ ma.Multiaddr) bool { return c.IsClosed() })
 			t.observed[done.Conn] = done.ObservedAddr
-			t.checkMoved(done.Conn)
+			t.fresh = append(slices.DeleteFunc(t.fresh, func(c network.Conn) bool { return c == done.Conn || c.IsClosed() }), done.Conn)
 			t.mu.Unlock()
 			signal(t.wake)
 		}
@@ -156,6 +157,7 @@ func (t *traversal) run(ctx context.Context) {
 
 // step starts what is due. It never waits for the network.
 func (t *traversal) step(ctx context.Context) error {
+	t.checkMoved(ctx)
 	conns := t.memberConns()
 	if needed := t.noteRoutes(conns); !t.active.Load() && !t.h.config.Relay.off() && (needed || t.h.config.Relay.on()) {
 		if err := t.useRelays(); err != nil {
