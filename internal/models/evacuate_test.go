@@ -37,6 +37,7 @@ func TestAMachineThatLeavesIsNotToldOfCopiesThatNobodyHas(t *testing.T) {
 func TestACopyInAFolderThatMachinesShareIsTheLastOne(t *testing.T) {
 	shared := t.TempDir()
 	g := newGroup(t, "a", "b")
+	g.cfg.Replicas = 1 // two engines that pull at the same time would write the same partial file
 	nodes := g.start(func(n *member) { n.folder = shared })
 	m := g.publish("m", some(3000, 1), some(300, 2))
 	if err := nodes[0].pullHere("m"); err != nil {
