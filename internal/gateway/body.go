@@ -71,7 +71,11 @@ const minBodyRate = 1 << 10
 func newImpatientReader(x *exchange, timeout time.Duration) *impatientReader {
 	control := http.NewResponseController(x.w)
 	x.progress.reading.Store(control) // Cancel ends a Read that waits
-	return &impatientReader{x: x, control: control, timeout: timeout}
+	i := &impatientReader{x: x, control: control, timeout: timeout}
+	if over, limited := x.ctx.Deadline(); limited && x.r.ContentLength != 0 { // the time may be over before the first Read
+		i.extendDeadline(time.Now(), over)
+	}
+	return i
 }
 
 func (i *impatientReader) Read(p []byte) (int, error) {

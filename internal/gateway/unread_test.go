@@ -58,3 +58,15 @@ func TestALateReadOfAnUploadDoesNotBreakTheClientsNextRequest(t *testing.T) {
 		t.Errorf("error %v, deadline of the connection %v", err, w.deadline)
 	}
 }
+
+func TestNobodyWaitsForAnUploadWhoseTimeIsOverBeforeItsFirstRead(t *testing.T) {
+	h := testGateway(t, func(_ string, r *http.Request) (*http.Response, error) {
+		<-r.Context().Done()
+		return nil, r.Context().Err()
+	})
+	w, r := &reused{ResponseRecorder: httptest.NewRecorder()}, httptest.NewRequest("POST", "/api/blobs/sha256:1", strings.NewReader("bytes"))
+	r.Header.Set("X-Deadline", "10ms")
+	if h.ServeHTTP(w, r); w.Code != http.StatusGatewayTimeout || w.deadline.IsZero() {
+		t.Errorf("status %d, deadline of the connection %v", w.Code, w.deadline)
+	}
+}
