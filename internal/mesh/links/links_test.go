@@ -53,6 +53,9 @@ func (l *line) send(n int) (queue time.Duration, answer time.Time) {
 func (l *line) sent() (n int) { l.with(func() { n = l.bytes }); return n }
 
 func (l *line) wait(d time.Duration) {
+	if d <= 0 { // timers that are due at once can crash Go's race detector in a bubble
+		return
+	}
 	select {
 	case <-time.After(d):
 	case <-l.ctx.Done():
