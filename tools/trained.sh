@@ -1,0 +1,100 @@
+#!/usr/bin/env bash
+# Fills .cache/trained with two small trained models, for the demo and for `make field`:
+#
+#   chat.gguf    HuggingFaceTB/SmolLM2-135M-Instruct as Q8_0 (a download of 271 MB)
+#   embed.gguf   sentence-transformers/all-MiniLM-L6-v2 (91 MB)
+#
+#   tools/trained.sh [--within SECONDS] [chat] [embed]
+#
+# Both have the licence Apache 2.0. They come from huggingface.co, or from the mirror that HF_ENDPOINT names. Each file is pinned by its checksum.
+# A download ends if almost nothing arrives for 20 seconds, or when the time of --within is over. The next run continues it.
+# The script needs curl and Go, and a network only the first time. parts.sh says when a model is made again.
+set -euo pipefail
+
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+target=trained into=$PWD/.cache/trained
+. tools/parts.sh
+
+hub=${HF_ENDPOINT:-https://huggingface.co}
+deadline= # in $SECONDS
+
+main() {
+	local model
+	if [[ ${1-} == --within ]]; then
+		[[ ${2-} =~ ^[1-9][0-9]*$ ]] || fail "--within needs a number of seconds"
+		deadline=$((SECONDS + $2))
+		shift 2
+	fi
+	(($# > 0)) || set -- chat embed
+	begin_parts
+	for model; do
+		[[ $model == chat || $model == embed ]] || fail "there is no model $model: name chat, embed, or none for both"
+		part "$model" "make_$model" "$model.gguf" "$(cat tools/convert/{main,quantize}.go)"
+	done
+}
+
+make_chat() {
+	version=HuggingFaceTB/SmolLM2-135M-Instruct
+	download chat "$version" 12fd25f77366fa6b3b4b768ec3050bf629380bac "271 MB" <<-FILES
+		8eb740e8bbe4cff95ea7b4588d17a2432deb16e8075bc5828ff7ba9be94d982a config.json
+		4ec77d44f62efeb38d7e044a1db318f6a939438425312dfa333b8382dbad98df tokenizer_config.json
+		9ca9acddb6525a194ec8ac7a87f24fbba7232a9a15ffa1af0c1224fcd888e47c tokenizer.json
+		5af571cbf074e6d21a03528d2330792e532ca608f24ac70a143f6b369968ab8c model.safetensors
+	FILES
+	convert chat -splitter smollm -quantize
+}
+
+make_embed() {
+	version=sentence-transformers/all-MiniLM-L6-v2
+	download embed "$version" 1110a243fdf4706b3f48f1d95db1a4f5529b4d41 "91 MB" <<-FILES
+		953f9c0d463486b10a6871cc2fd59f223b2c70184f49815e7efbcab5d8908b41 config.json
+		84e40c8e006c9b1d6c122e02cba9b02458120b5fb0c87b746c41e0207cf642cf modules.json
+		4be450dde3b0273bb9787637cfbd28fe04a7ba6ab9d36ac48e92b11e350ffc23 1_Pooling/config.json
+		acb92769e8195aabd29b7b2137a9e6d6e25c476a4f15aa4355c233426c61576b tokenizer_config.json
+		be50c3628f2bf5bb5e3a7f17b1f74611b2561a3a27eeab05e5aa30f411572037 tokenizer.json
+		53aa51172d142c89d9012cce15ae4d6cc0ca6895895114379cacb4fab128d9db model.safetensors
+	FILES
+	convert embed
+}
+
+# download MODEL REPOSITORY REVISION SIZE gets the files that its input lists, each after its checksum, into downloads/MODEL.
+download() {
+	local sum file
+	command -v curl >/dev/null || fail "curl is missing, so $2 cannot be downloaded: install curl, then run \`make trained\`"
+	say "downloading $2 ($4)"
+	while read -r sum file; do
+		fetch "${hub%/}/$2/resolve/$3/$file" "$into/downloads/$1/$file" "$sum"
+	done
+}
+
+# fetch URL FILE CHECKSUM completes a file. It keeps a part for the next run, and deletes a file with wrong content.
+fetch() {
+	local options=(--fail --location --create-dirs --connect-timeout 15 --speed-limit 1000 --speed-time 20) status=0
+	! is_whole "$2" "$3" || return 0
+	[[ -z $deadline ]] || options+=(--max-time "$((deadline > SECONDS ? deadline - SECONDS : 1))")
+	if [[ -t 2 && $2 == *.safetensors ]]; then options+=(--progress-bar); else options+=(--silent --show-error); fi
+	curl "${options[@]}" --continue-at - --output "$2" "$1" </dev/null || status=$?
+	if ((status == 33)); then # the server cannot continue a download
+		rm "$2"
+		fetch "$@"
+		return
+	fi
+	((status == 0)) || fail "$1 did not arrive (above): \`make trained\` continues the download"
+	is_whole "$2" "$3" || {
+		rm -f "$2"
+		fail "$1 arrived with a wrong checksum, and was deleted: \`make trained\` downloads it again"
+	}
+}
+
+is_whole() {
+	[[ -f $1 && $(checksum <"$1") == "$2 "* ]]
+}
+
+# convert MODEL FLAG... turns downloads/MODEL into MODEL.gguf.
+convert() {
+	go run -C tools ./convert "${@:2}" "$into/downloads/$1" "$work/$1.gguf" </dev/null || fail "$1 was not converted (above)"
+	mv "$work/$1.gguf" "$into/$1.gguf"
+	rm -r "$into/downloads/$1"
+}
+
+main "$@"
