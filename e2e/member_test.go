@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"log/slog"
@@ -27,6 +28,7 @@ type member struct {
 	engine             string   // the engine's URL; "" if the node supervises it
 	api, p2p           string   // HOST:PORT
 	quic               bool     // peers over QUIC instead of TCP
+	executable         string   // the program that the node runs; "": the one under test
 	args, env          []string
 	models             string // what is configured of models; "": quietModels
 	again              bool   // a node with a disk of its own is started again when it ends
@@ -83,13 +85,13 @@ func (m *member) start(t *testing.T, extra ...string) {
 	args := slices.Concat([]string{"serve", "--config", quietConfig(t, m.models), "--name", m.name, "--data-dir", m.dataDir, "--listen", m.api,
 		"--p2p-listen", listen, "--log-level", "debug"}, m.args, extra)
 	m.url = "http://" + m.api
-	command := binary
+	command := cmp.Or(m.executable, binary)
 	if m.disk != "" {
 		script := `mkdir -p "$1" && mount -t tmpfs -o size="$2" none "$1" && shift 2 && exec "$@"`
 		if m.again {
 			script = strings.Replace(script, `exec "$@"`, `"$@"; "$@"`, 1)
 		}
-		args = slices.Concat([]string{"-m", "sh", "-c", script, "sh", m.dataDir, m.disk, binary}, args)
+		args = slices.Concat([]string{"-m", "sh", "-c", script, "sh", m.dataDir, m.disk, command}, args)
 		command = "unshare"
 	}
 	if m.machine != "" {
