@@ -148,11 +148,16 @@ func (p *heartbeatPeer) end(ctx context.Context, conn net.Conn, err error) {
 // exchange sends and receives heartbeats on a stream until either fails or ctx ends.
 func (p *heartbeatPeer) exchange(ctx context.Context, conn net.Conn) {
 	open, stop := context.WithCancelCause(ctx)
+	readEnded := make(chan struct{})
 	p.h.work.Go(func() {
 		stop(p.write(open, conn))
+		if ctx.Err() != nil && p.h.deps.Pulse().Leaving {
+			p.sayGoodbye(conn, readEnded)
+		}
 		conn.Close()
 	})
 	stop(p.read(ctx, conn))
+	close(readEnded)
 	p.end(ctx, conn, blameRelay(conn, context.Cause(open))) // the first error
 	conn.Close()
 }
@@ -176,11 +181,22 @@ func (p *heartbeatPeer) write(ctx context.Context, conn net.Conn) error {
 		case <-ticker.C:
 		case <-changed:
 		case <-ctx.Done():
-			if p.h.deps.Pulse().Leaving {
-				p.h.send(conn, interval/2) // a peer that does not get it sees the stream end
-			}
 			return ctx.Err()
 		}
+	}
+}
+
+// sayGoodbye sends the last heartbeat, and waits until the peer has read it and closed the stream. The connection ends next, and with it all
+// bytes that the peer has not read. The peer would then take the stop for a crash.
+func (p *heartbeatPeer) sayGoodbye(conn net.Conn, readEnded <-chan struct{}) {
+	interval := p.h.config.Interval
+	half, ok := conn.(interface{ CloseWrite() error })
+	if p.h.send(conn, interval/2) != nil || !ok || half.CloseWrite() != nil {
+		return
+	}
+	select {
+	case <-readEnded:
+	case <-time.After(2 * interval):
 	}
 }
 

@@ -389,6 +389,41 @@ func TestALeavingNodeSaysSo(t *testing.T) {
 	})
 }
 
+func TestALeavingNodeWaitsUntilItsGoodbyeWasRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := NewMemory()
+		a, b := m.Node("a", Deps{Admit: admitAll}), m.Node("b", Deps{Admit: admitAll})
+		defer m.Kill("a")
+		defer m.Kill("b")
+		streams, err := b.Listen(heartbeatProtocol)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer streams.Close()
+		leaver := newBeater(t, a, 1, "a", "b")
+		conn, err := streams.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		leaver.set(func() { leaver.pulse.Leaving = true })
+		var stopped atomic.Bool
+		go func() { leaver.stop(); stopped.Store(true) }()
+		settle(time.Second) // b is busy
+		if stopped.Load() {
+			t.Error("a has stopped before b has read its goodbye")
+		}
+		var last beat
+		for next, err := readBeat(conn); err == nil; next, err = readBeat(conn) {
+			last = next
+		}
+		conn.Close()
+		synctest.Wait()
+		if !last.pulse.Leaving || !stopped.Load() {
+			t.Errorf("the last heartbeat is %+v, and a has stopped: %v", last, stopped.Load())
+		}
+	})
+}
+
 func TestALargeEntryArrivesAndATooLargeOneDoesNot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := beating(t, NewMemory(), "a", "b")
