@@ -76,7 +76,8 @@ func (c *Control) health(w http.ResponseWriter, _ *http.Request) {
 // engines counts the engines that take work, if need be after their machine is woken.
 func engines(v *cluster.View) (n int) {
 	for _, node := range v.Nodes {
-		if node.Serves() || node.Wakeable() && node.Engine != nil && node.State == cluster.Active {
+		heard := node.ID == v.Self || node.Boot != 0 || node.Condition == cluster.Alive // else its engine is only remembered from before this node's start
+		if heard && node.Serves() || node.Wakeable() && node.Engine != nil && node.State == cluster.Active {
 			n++
 		}
 	}

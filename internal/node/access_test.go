@@ -179,15 +179,10 @@ func TestAPersonIsInvitedAndHerKeyCountsEverywhereAtOnce(t *testing.T) {
 	if status, text := call(t, a, "DELETE", "/api/v1/users/Alice", secret, nil); status != 204 {
 		t.Fatalf("remove: %d %s", status, text)
 	}
-	began := time.Now()
 	for _, credential := range []string{key, session.Token} {
-		until(t, "that b refuses her", func() bool {
-			status, _ := call(t, b, "POST", "/api/generate", credential, prompt("a"))
-			return status == 401
-		})
-	}
-	if took := time.Since(began); took > time.Second {
-		t.Errorf("a revoked key counts for %s more", took)
+		if status, text := call(t, b, "POST", "/api/generate", credential, prompt("a")); status != 401 {
+			t.Errorf("a revoked key still counts at another node: %d %s", status, text)
+		}
 	}
 }
 

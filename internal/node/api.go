@@ -60,7 +60,7 @@ func (n *Node) openAPI() error {
 	operators := control.New(control.Deps{
 		Log: n.log, Gatherer: registry, Roles: access.Permissions, View: n.View, State: n.state, Stopping: n.stopping.Load, Now: time.Now,
 		CatchUp: n.catchUp, WakeVoters: n.wakeVoters, Supported: func(c cluster.Command) error { return checkSupported(n.View(), c) },
-		Apply: n.applyForPerson, Transfer: n.transfer, Join: n.joinOther, Leave: n.leave, Evacuate: n.evacuate, Addrs: n.tokenAddrs, Call: n.callNewcomer, Strangers: n.listStrangers,
+		Apply: n.applyForPerson, Transfer: n.transferForPerson, Join: n.joinAndIntroduce, Leave: n.leave, Evacuate: n.evacuate, Addrs: n.tokenAddrs, Call: n.callNewcomer, Strangers: n.listStrangers,
 		Requests: n.requests, Cancel: n.front.Cancel, Network: n.network, Settings: n.showSettings, Reload: n.Reload, Speed: n.speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
 		Links: n.measured, MeasureLinks: n.measureLinks,
 		Lend: n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.transfers, CancelTransfer: n.cancelTransfer,

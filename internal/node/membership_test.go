@@ -124,11 +124,12 @@ func TestAMachineGetsTheNameOfOneThatWasRemoved(t *testing.T) {
 	second, stopSecond := openWith(t, settings(dir, "mini", token), slog.NewTextHandler(said, nil))
 	called(second, "mini-2")
 	until(t, "how to get the name", func() bool { return said.says("another one is called mini.") && said.says("ollamamax remove mini") })
+	untilAllVote(t, a, first, second)
 	stopFirst()
-	stopSecond()
 	if err := a.apply(t.Context(), cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: first.id, Why: "it is gone"}}); err != nil {
 		t.Fatal(err)
 	}
+	stopSecond() // only now: a alone is no majority of three
 	again, _ := openIn(t, dir, "mini", "")
 	called(again, "mini")
 }

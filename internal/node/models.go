@@ -143,7 +143,7 @@ func (c clientModels) Pull(ctx context.Context, name string, insecure bool, prog
 		return err
 	}
 	c.n.wakeVoters(ctx)
-	return c.n.models.Pull(ctx, models.Request{Name: name, Insecure: insecure, Here: true}, progress)
+	return c.n.spreadAfter(ctx, c.n.models.Pull(ctx, models.Request{Name: name, Insecure: insecure, Here: true}, progress))
 }
 
 // Made has a model spread that was just made.
@@ -151,7 +151,7 @@ func (c clientModels) Made(ctx context.Context, on cluster.NodeID, name, digest 
 	if err := c.n.member(); err != nil {
 		return err
 	}
-	return c.n.models.Made(ctx, on, name, digest, size)
+	return c.n.spreadAfter(ctx, c.n.models.Made(ctx, on, name, digest, size))
 }
 
 // MadeForPeer notes that nobody at this machine made a model.
@@ -184,7 +184,7 @@ func (n *Node) pullModel(ctx context.Context, name string, wish api.Download, pr
 		req.Labels = &wish.Labels
 	}
 	n.wakeVoters(ctx)
-	return n.models.Pull(ctx, req, progress)
+	return n.spreadAfter(ctx, n.models.Pull(ctx, req, progress))
 }
 
 func nodeIDs(texts []string) []cluster.NodeID {
@@ -218,7 +218,7 @@ func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (le
 	if err == nil && p.Split != nil && *p.Split {
 		n.awaitPlan(ctx, name)
 	}
-	return left, err
+	return left, n.spreadAfter(ctx, err)
 }
 
 // deleteModel deletes a model for a person at this machine, and returns the names of the nodes where copies of other people stay.
@@ -227,7 +227,8 @@ func (n *Node) deleteModel(ctx context.Context, name string) (kept []string, err
 		return nil, err
 	}
 	n.wakeVoters(ctx)
-	return n.models.Delete(ctx, name)
+	kept, err = n.models.Delete(ctx, name)
+	return kept, n.spreadAfter(ctx, err)
 }
 
 // evacuate copies models of a node to others.

@@ -65,6 +65,8 @@ const (
 	lastWords = time.Second // then, for those who wait
 
 	handOverGrace = 10 * time.Second // then, for the leadership
+
+	firstLook = 3 * time.Second // how long the start waits for the first answer of the engine
 )
 
 // Node is one OllamaMax node.
@@ -136,7 +138,10 @@ type Node struct {
 	branches  chan struct{}  // has a value when changeBranch is due
 	calls     chan faultCall // that wait for the webhook
 	admitting sync.RWMutex   // read while a newcomer is admitted, written while this node changes to another cluster
+	newMember bool           // it has joined at this start
 	announced atomic.Bool    // the own addresses are agreed, or being told
+
+	withoutState atomic.Bool // it started as a member, but with an empty agreed state: see lost_state.go
 
 	stopping atomic.Bool
 	hurried  context.Context // ends when Hurry is called
@@ -176,6 +181,7 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	if n.kept, err = openKept(cfg.Node.DataDir); err != nil {
 		return nil, err
 	}
+	lastToken := n.kept.read().Token
 	if err := n.checkCopy(ctx); err != nil {
 		return nil, err
 	}
@@ -213,10 +219,12 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	if n.heartbeats, err = mesh.NewHeartbeats(mesh.HeartbeatConfig{Boot: n.boot}, n.host, n.heartbeatDeps()); err != nil {
 		return nil, err
 	}
+	n.lookAtEngine(ctx)
 	n.rebuild() // the agreement asks the View who is well
 	if err := n.findCluster(ctx); err != nil {
 		return nil, err
 	}
+	n.newMember = n.kept.read().Token != lastToken
 	dir := cfg.Node.DataDir // which is this process's alone by now
 	if err := atomicfile.Clean(dir, filepath.Join(dir, peersFolder), filepath.Join(dir, ledgerDir)); err != nil {
 		n.log.Warn("cannot remove what a crash has left", "err", err)
@@ -226,6 +234,16 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	}
 	n.rebuild()
 	return n, nil
+}
+
+// lookAtEngine asks an engine that runs by itself how it is. Otherwise the first clients, and the other nodes, would hear that it is down.
+func (n *Node) lookAtEngine(ctx context.Context) {
+	if n.cfg.Engine.Command != "" {
+		return // Run starts it, and prompts wait for that
+	}
+	ctx, cancel := context.WithTimeout(ctx, firstLook)
+	defer cancel()
+	n.engine.Refresh(ctx)
 }
 
 // openMesh takes the ports for other nodes.
@@ -273,6 +291,9 @@ func (n *Node) Run(ctx context.Context) error {
 	defer stopBase()
 	group, groupCtx := errgroup.WithContext(ctx)
 	n.start(base, group)
+	if n.newMember {
+		n.introduce(groupCtx) // before the API: whoever waits for it may name this machine in the next command, anywhere
+	}
 	forgetSecret := n.writeSecret()
 	forgetAddress := n.writeAddress()                            // after the secret: who finds the address needs it
 	group.Go(func() error { return serve(n.server, n.clients) }) // last: a command that waited for the API reads both files at once

@@ -204,6 +204,15 @@ func until(t *testing.T, what string, ok func() bool) {
 	}
 }
 
+// untilAllVote waits until the nodes have their votes, about a second after they have joined. A test that stops a node before that cannot know
+// whether the others are a majority.
+func untilAllVote(t *testing.T, nodes ...*Node) {
+	t.Helper()
+	for _, n := range nodes {
+		until(t, "that all vote", func() bool { v := n.View(); return v.Quorum && v.Voters == len(nodes) })
+	}
+}
+
 func TestNodesOfOneProcessAreAClusterAndLeaveNothingBehind(t *testing.T) {
 	a := open(t, "a", "")
 	token := newToken(t, a, time.Hour)

@@ -22,6 +22,7 @@ const (
 	applyPath    = "/internal/apply"    // POST a command: the leader has it agreed
 	comparePath  = "/internal/compare"  // POST the position of a State: the leader says whether its own follows from it
 	positionPath = "/internal/position" // GET the position of the node's State
+	learnPath    = "/internal/learn"    // POST the caller's knowledge: the node answers when it knows as much
 	transferPath = "/internal/transfer" // POST {"node"}: the leader hands over
 	entryPath    = "/internal/entry"    // GET what the node tells of itself, now
 	membersPath  = "/internal/members"  // GET the ids of all members
@@ -77,6 +78,7 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	mux.HandleFunc("POST "+applyPath, n.serveApply)
 	mux.HandleFunc("POST "+comparePath, n.serveCompare)
 	mux.HandleFunc("GET "+positionPath, n.servePosition)
+	mux.HandleFunc("POST "+learnPath, n.serveLearn)
 	mux.HandleFunc("POST "+healPath, n.serveHeal)
 	mux.HandleFunc("POST "+splitPath, n.serveSplit)
 	mux.HandleFunc("POST "+wakePath, n.serveWake)
@@ -124,6 +126,9 @@ func (n *Node) serveApply(w http.ResponseWriter, r *http.Request) {
 		version = c.State().Version
 	default:
 		version, err = c.ApplyAsLeader(r.Context(), command)
+	}
+	if err == nil && command.Remove != nil && command.Remove.ID == command.By { // the others no longer listen to a node that has left
+		n.spread(r.Context())
 	}
 	peercall.Answer(w, applied{version}, err)
 }
@@ -191,11 +196,18 @@ func (n *Node) refreshNode(ctx context.Context, node *cluster.Node) {
 	// The peer has read its engine anew before it ended its answer; only its entry may not be here yet.
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
+	_ = n.fetchEntry(ctx, node.ID) // after an error the next heartbeat brings it
+}
+
+// fetchEntry puts the newest entry of another node into the View.
+func (n *Node) fetchEntry(ctx context.Context, id cluster.NodeID) error {
 	var e entryNow
-	if n.peers.Call(ctx, node.ID, http.MethodGet, entryPath, nil, &e) == nil { // else the next heartbeat brings it
-		n.entryReceived(node.ID, e.Boot, e.Version, e.Entry)
-		n.rebuild()
+	if err := n.peers.Call(ctx, id, http.MethodGet, entryPath, nil, &e); err != nil {
+		return err
 	}
+	n.entryReceived(id, e.Boot, e.Version, e.Entry)
+	n.rebuild()
+	return nil
 }
 
 // refreshTimeout bounds asking a peer that is alive and very slow; the connection of one that dies breaks.

@@ -156,7 +156,7 @@ func (n *Node) wakeUntil(ctx context.Context, wake func(*cluster.View) (done boo
 // applyForPerson is apply, and wakes the voters that it needs.
 func (n *Node) applyForPerson(ctx context.Context, c cluster.Command) error {
 	n.wakeVoters(ctx)
-	return n.apply(ctx, c)
+	return n.spreadAfter(ctx, n.apply(ctx, c))
 }
 
 // disconnectIfOff ends the requests that wait for a silent node, unless its system still takes connections. Such a machine may only swap.

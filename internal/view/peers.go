@@ -22,6 +22,30 @@ type peer struct {
 	lastSeen time.Time // before this node started; the zero time: not known
 }
 
+// Stamp orders the entries of one node.
+type Stamp struct {
+	Boot    uint64 `json:"boot"`
+	Version uint64 `json:"version"`
+}
+
+// After reports whether s belongs to a newer entry than other.
+func (s Stamp) After(other Stamp) bool {
+	return s.Boot > other.Boot || s.Boot == other.Boot && s.Version > other.Version
+}
+
+func (p *peer) stamp() Stamp { return Stamp{p.told.Boot, p.version} }
+
+// Stamps returns the stamp of each other node's entry. It is zero for a node that has told nothing since this one started.
+func (b *Builder) Stamps() map[cluster.NodeID]Stamp {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	stamps := make(map[cluster.NodeID]Stamp, len(b.peers))
+	for id, p := range b.peers {
+		stamps[id] = p.stamp()
+	}
+	return stamps
+}
+
 // Heard takes the load that a node tells with a heartbeat.
 func (b *Builder) Heard(id cluster.NodeID, load Load) {
 	b.mu.Lock()
@@ -48,7 +72,7 @@ func (b *Builder) Told(id cluster.NodeID, boot, version uint64, data []byte) (to
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := b.peer(id)
-	if boot < p.told.Boot || boot == p.told.Boot && version <= p.version {
+	if !(Stamp{boot, version}).After(p.stamp()) {
 		return told, false
 	}
 	if told.ID != p.told.ID || told.Version != p.told.Version || !sameModels(p.told.Models, told.Models) || (told.Sleep == nil) != (p.told.Sleep == nil) {
