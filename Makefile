@@ -9,15 +9,18 @@ COMPUTING := PlainProxy|OrdinaryDay|AsIfTheyHadNotBroken|EightNodesCopy|LowOwnRa
 # The flags of the packages. Tests and linters that use them need not compile everything again.
 PLAIN := CGO_ENABLED=0 GOFLAGS=-trimpath
 # Where the tests from outside find what they run.
-PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.cache/clients OLLAMAMAX_DEBIAN=$(CURDIR)/.cache/debian/root
+PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.cache/clients OLLAMAMAX_DEBIAN=$(CURDIR)/.cache/debian/root \
+  OLLAMAMAX_BROWSER=$(CURDIR)/.cache/chromium/chromium
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
-.PHONY: demo test inside outside figures chaos bench build engine clients debian node lint package clean
+.PHONY: demo test inside outside figures chaos bench build parts chromium trained engine clients debian node lint package clean
 
 demo: build engine            ## a real cluster on this machine
+# Without the download, the demo uses its own small model and says so.
+	@tools/trained.sh --within 180 chat || true
 	bin/ollamamax demo
 
-test: engine clients debian   ## every test and linter
+test: parts                   ## every test and linter
 	$(MAKE) inside
 # The linters use the time that the tests from outside wait. If they find something, they run again, to say it last.
 	nice -n 19 $(MAKE) lint >/dev/null 2>&1 & lint=$$!; $(MAKE) outside && { wait $$lint || $(MAKE) lint; }
@@ -28,11 +31,11 @@ inside:                       # the tests of the packages; those of internal/nod
 	$(GO) test -C tools ./...
 
 # Tests the built program from outside.
-outside: engine clients debian
+outside: parts
 	$(MAKE) package PLATFORMS=linux/amd64
 	$(PARTS) $(PLAIN) $(GO) test -parallel 8 -timeout 20m ./e2e
 
-figures: engine clients debian ## what measures, on a quiet machine: prints what it finds
+figures: parts                ## what measures, on a quiet machine: prints what it finds
 	OLLAMAMAX_FIGURES=1 $(PARTS) $(GO) test -count=1 -v -timeout 1h -run 'Figures|KillingABackup|Losing|AllNodes|ThePage' ./e2e
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -timeout 5m -run 'KillNine|EightNodes' ./internal/models/exchange/...
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -p 1 -run FindEachOtherBy ./internal/mesh ./internal/node
@@ -48,6 +51,14 @@ bench:                        ## beside nginx, HAProxy and Caddy: docs/benchmark
 
 build:                        ## bin/ollamamax
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/ollamamax ./cmd/ollamamax
+
+parts: engine clients debian chromium
+
+chromium:                     ## a browser for the tests of the page, in .cache/chromium
+	tools/chromium.sh
+
+trained:                      ## two small trained models from huggingface.co, in .cache/trained
+	tools/trained.sh
 
 engine:                       ## a real Ollama and the test models in .cache/engine
 	tools/engine.sh

@@ -176,11 +176,7 @@ func TestALimitHoldsWhicheverMachineIsAsked(t *testing.T) {
 
 func TestAHostilePageReadsAndChangesNothing(t *testing.T) {
 	t.Parallel()
-	browser, err := exec.LookPath("chromium")
-	if err != nil {
-		t.Skip("needs chromium on the PATH")
-	}
-	npm := newNPMClients(t)
+	chromium, npm := browser(t), newNPMClients(t)
 	m := fakeMember(t, "a", "m")
 	form(t, m)
 	m.up(t)
@@ -200,7 +196,7 @@ func TestAHostilePageReadsAndChangesNothing(t *testing.T) {
 		}
 		cmd := exec.CommandContext(t.Context(), "node", "hostile.mjs")
 		cmd.Dir = npm.dir
-		cmd.Env = append(os.Environ(), "NODE_URL="+m.url, "BROWSER="+browser, "ROUTES="+string(text))
+		cmd.Env = append(os.Environ(), "NODE_URL="+m.url, "BROWSER="+chromium, "ROUTES="+string(text))
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%v\n%s", err, out)

@@ -20,14 +20,15 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
-// browser returns a real Chromium, or skips the test on a person's machine.
+// browser returns the Chromium of `make chromium`, or skips the test.
 func browser(t *testing.T) string {
 	t.Helper()
-	path, err := exec.LookPath("chromium")
-	if err != nil && os.Getenv("CI") != "" {
-		t.Fatal("there is no chromium on the PATH")
-	} else if err != nil {
-		t.Skip("needs chromium on the PATH")
+	path := os.Getenv("OLLAMAMAX_BROWSER")
+	if path == "" && os.Getenv("CI") == "" {
+		t.Skip("needs a browser: run `make test`, or set OLLAMAMAX_BROWSER to the path of a Chromium")
+	}
+	if _, err := os.Stat(path); err != nil {
+		t.Fatalf("no browser in OLLAMAMAX_BROWSER=%q: run `make chromium`: %v", path, err)
 	}
 	return path
 }

@@ -192,13 +192,8 @@ func (h *home) accepts(m *machine, link string) string {
 // acceptsInBrowser opens an invitation in a real browser, if there is one, and returns the key that the page gives.
 func (h *home) acceptsInBrowser(m *machine, link string) string {
 	h.t.Helper()
-	browser, err := exec.LookPath("chromium")
-	if err != nil {
-		h.t.Log("there is no chromium on the PATH: the invitation is accepted without its page")
-		return h.accepts(m, link)
-	}
-	npm := newNPMClients(h.t)
-	text, err := h.types(m, fmt.Sprintf("cd %s && LINK='%s' BROWSER=%s node invite.mjs", npm.dir, link, browser))
+	chromium, npm := browser(h.t), newNPMClients(h.t)
+	text, err := h.types(m, fmt.Sprintf("cd %s && LINK='%s' BROWSER=%s node invite.mjs", npm.dir, link, chromium))
 	if err != nil {
 		h.t.Fatalf("%v\n%s", err, text)
 	}
