@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/bounded"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/folder"
@@ -267,7 +268,7 @@ func (s *Stock) kept(digest string) ([]byte, bool) {
 	if !manifest.IsDigest(digest) {
 		return nil, false
 	}
-	data, err := os.ReadFile(s.manifestFile(digest))
+	data, err := bounded.ReadFile(s.manifestFile(digest), manifest.MaxSize)
 	return data, err == nil && manifest.DigestOf(data) == digest
 }
 
@@ -316,7 +317,9 @@ func (s *Stock) readFootprint(m Model, dir *folder.Folder) {
 		return
 	}
 	f, err := gguf.OfModel(m.Manifest, dir.BlobPath)
-	if err != nil {
+	if errors.Is(err, bounded.ErrLimit) {
+		s.deps.Log.Warn("cannot tell what memory a model takes; the engine can still run it", "model", m.Model, "err", err)
+	} else if err != nil {
 		s.deps.Log.Debug("cannot read what memory a model takes", "model", m.Model, "err", err)
 	}
 	s.mu.Lock()
