@@ -11,6 +11,8 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
 // version is set by the linker.
@@ -35,7 +37,7 @@ func main() {
 		stop() // a second signal ends the program at once, unless the command handles it
 	}()
 	if err := root().ExecuteContext(ctx); err != nil {
-		fmt.Fprintln(os.Stderr, "ollamamax:", err)
+		fmt.Fprintln(os.Stderr, "ollamamax:", plaintext.Message(err.Error()))
 		if errors.As(err, new(usageError)) {
 			os.Exit(wrongUsage)
 		}

@@ -10,7 +10,6 @@ import (
 	"net/url"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	tea "charm.land/bubbletea/v2"
@@ -38,10 +37,7 @@ func topCommand() *cobra.Command {
 			}
 			given, runDir := cmp.Or(f.token, os.Getenv("OLLAMAMAX_TOKEN")), thisService().RunDir
 			t := &top{ctx: cmd.Context(), address: f.api, client: c, key: func() string { return cmp.Or(given, node.LocalSecret(f.api, runDir)) }}
-			if err := runTop(cmd, t); err != nil {
-				return errors.New(harmless(err.Error()))
-			}
-			return nil
+			return runTop(cmd, t)
 		},
 	}
 	f.add(cmd)
@@ -105,10 +101,6 @@ type (
 	topChange func() // stores a response
 )
 
-// oneLine replaces tabs and line ends in the strings of a JSON text, so that no name can add a cell or a row to a table. U+240x are the pictures of
-// the control characters U+000x.
-var oneLine = strings.NewReplacer(`\\`, `\\`, `\n`, " ", `\t`, " ", `\f`, " ", `\u000`, `\u240`)
-
 // ask returns a command that renews the value, or nil while the last one runs.
 func (p *polled[T]) ask(t *top, path string) tea.Cmd {
 	if p.asking {
@@ -119,7 +111,7 @@ func (p *polled[T]) ask(t *top, path string) tea.Cmd {
 		var value T
 		body, err := t.client.WithToken(t.key()).Do(t.ctx, http.MethodGet, path, nil)
 		if err == nil {
-			if err = json.Unmarshal([]byte(oneLine.Replace(string(body))), &value); err != nil {
+			if err = json.Unmarshal(body, &value); err != nil {
 				err = fmt.Errorf("read response of %s: %w: is it an OllamaMax node?", t.address, err)
 			}
 		}

@@ -7,16 +7,16 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
-	"unicode"
 
 	tea "charm.land/bubbletea/v2"
 	"github.com/charmbracelet/x/ansi"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
-// section is one of the lists on the screen. Its texts are harmless.
+// section is one of the lists on the screen.
 type section struct {
 	title string
 	head  []string // the line with the names of the columns, if there is one
@@ -71,7 +71,7 @@ func (t *top) widest() (width int) {
 
 // wrapped breaks a text into lines. It takes at most a quarter of the screen.
 func (t *top) wrapped(text string) []string {
-	lines := strings.Split(ansi.Wrap(harmless(text), t.width, ""), "\n")
+	lines := strings.Split(ansi.Wrap(plaintext.Line(text), t.width, ""), "\n")
 	return lines[:min(len(lines), max(1, t.height/4))]
 }
 
@@ -101,7 +101,7 @@ func (t *top) sections() []section {
 	}
 	requests := tableSection("Requests"+t.requests.age(), printed(printRequests, t.requests.value.Requests))
 	if missing := t.requests.value.Missing; len(missing) > 0 {
-		requests.title += harmless(" (no answer from " + strings.Join(missing, ", ") + ")")
+		requests.title += " (no answer from " + strings.Join(missing, ", ") + ")"
 	}
 	return []section{
 		tableSection("Machines", printed(printLoad, t.status.value.Nodes)), problems, requests,
@@ -113,7 +113,7 @@ func (t *top) sections() []section {
 func (p *polled[T]) age() string {
 	switch {
 	case p.at.IsZero() && p.err != nil:
-		return harmless(" (" + p.err.Error() + ")")
+		return plaintext.Line(" (" + p.err.Error() + ")")
 	case p.at.IsZero():
 		return " (not known yet)"
 	case p.err != nil || time.Since(p.at) > staleAfter:
@@ -179,27 +179,13 @@ func (t *top) draw(s section, height, first, cursor int) []string {
 	return lines
 }
 
-// printed returns the lines that another command would print, made harmless.
+// printed returns the lines that another command would print.
 func printed[T any](print func(*tabwriter.Writer, T), value T) []string {
 	var text strings.Builder
 	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	print(w, value)
 	_ = w.Flush() // a Builder has no errors
-	lines := strings.Split(strings.TrimRight(text.String(), "\n"), "\n")
-	for i, line := range lines {
-		lines[i] = harmless(line)
-	}
-	return lines
-}
-
-// harmless replaces the characters that a terminal would obey instead of showing them.
-func harmless(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsGraphic(r) {
-			return r
-		}
-		return '?'
-	}, text)
+	return strings.Split(strings.TrimRight(text.String(), "\n"), "\n")
 }
 
 // printLoad prints what each machine is doing.

@@ -110,5 +110,5 @@ func TestTopDisarmsEscapeCodesInNames(t *testing.T) {
 	}
 	s := crowdedTop()
 	s.status.err, s.notice = &api.Error{Message: "\x1b[2Jerror"}, "\x1b[2Jnotice"
-	wantOnScreen(t, s, "?[2Jerror", "?[2Jnotice")
+	wantOnScreen(t, s, `\x1b[2Jerror`, `\x1b[2Jnotice`)
 }

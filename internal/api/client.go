@@ -13,6 +13,9 @@ import (
 	"net/url"
 	"strings"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/bounded"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
 const (
@@ -20,11 +23,16 @@ const (
 	maxRecord   = 1 << 20  // bytes in one record of a stream, or in an error
 )
 
-// Client sends requests to the operators' API of one node.
+// longMembers have a join token, which people must get whole.
+var longMembers = []string{"token", "command"}
+
+// Client sends requests to the operators' API of one node. Responses quote engines and people, and the node may be too old to have
+// checked those texts. So the client makes each string of a response one short line that is safe to print: see plaintext.JSON.
 type Client struct {
 	base  string
 	token string
 	http  *http.Client
+	exact bool
 }
 
 // Base parses the address of a node and adds what people leave out: "mini" means http://mini:11435.
@@ -60,7 +68,20 @@ func NewClient(base, token string, timeout time.Duration) (*Client, error) {
 
 // WithToken returns a client that shares the connections of c, and sends another token.
 func (c *Client) WithToken(token string) *Client {
-	return &Client{base: c.base, token: token, http: c.http}
+	return &Client{base: c.base, token: token, http: c.http, exact: c.exact}
+}
+
+// Exact returns a client whose responses have the true values, for programs and files. Such a response is safe to print only as JSON.
+func (c *Client) Exact() *Client {
+	return &Client{base: c.base, token: c.token, http: c.http, exact: true}
+}
+
+// printable returns a response or a record in the form that the client gives to its caller.
+func (c *Client) printable(data []byte) []byte {
+	if c.exact {
+		return plaintext.EscapeJSON(data)
+	}
+	return plaintext.JSON(data, longMembers...)
 }
 
 // Do sends a request and returns the body of the response. If the status is 400 or more, the error is an *Error where the body has one.
@@ -70,11 +91,11 @@ func (c *Client) Do(ctx context.Context, method, path string, body any) ([]byte,
 		return nil, err
 	}
 	defer resp.Body.Close()
-	answer, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
+	answer, err := bounded.ReadAll(resp.Body, maxResponse)
 	if err != nil {
 		return nil, fmt.Errorf("read response of %s: %w", c.base, err)
 	}
-	return answer, nil
+	return c.printable(answer), nil
 }
 
 // Stream sends a request and calls f with each line of the response. f must not keep the line. Stream returns when the response ends, when
@@ -94,7 +115,7 @@ func (c *Client) Stream(ctx context.Context, method, path string, body any, f fu
 		if err := errorIn(lines.Bytes()); err != nil {
 			return err
 		}
-		if err := f(lines.Bytes()); err != nil {
+		if err := f(c.printable(lines.Bytes())); err != nil {
 			return err
 		}
 	}
@@ -152,7 +173,7 @@ func (c *Client) send(ctx context.Context, client *http.Client, method, path str
 	if strings.Contains(string(answer), "HTTP request to an HTTPS server") {
 		return nil, fmt.Errorf("%s uses HTTPS: write --api %s", c.base, strings.Replace(c.base, "http://", "https://", 1))
 	}
-	return nil, fmt.Errorf("ask %s for %s: status %d: %.200s", c.base, path, resp.StatusCode, answer)
+	return nil, fmt.Errorf("ask %s for %s: status %d: %.200s", c.base, path, resp.StatusCode, plaintext.Line(string(answer)))
 }
 
 // errorIn returns the error that a body contains, or nil. It understands this API's form, and Ollama's, which the clients' routes use.
@@ -160,7 +181,10 @@ func errorIn(body []byte) error {
 	var e ErrorBody
 	if json.Unmarshal(body, &e) == nil {
 		if e.Error != nil && e.Error.Message != "" {
-			return e.Error
+			return &Error{ // the message may list several mistakes in the settings
+				Code: e.Error.Code, Message: plaintext.Message(e.Error.Message),
+				Hint: plaintext.Line(e.Error.Hint), Origin: plaintext.Line(e.Error.Origin),
+			}
 		}
 		return nil
 	}
@@ -168,7 +192,7 @@ func errorIn(body []byte) error {
 		Error string `json:"error"`
 	}
 	if json.Unmarshal(body, &ollamas) == nil && ollamas.Error != "" {
-		return &Error{Message: ollamas.Error}
+		return &Error{Message: plaintext.Line(ollamas.Error)}
 	}
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/fault/heal"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
 const (
@@ -86,6 +87,7 @@ func (n *Node) callWebhook(ctx context.Context, client *http.Client, c faultCall
 	if err != nil {
 		return err
 	}
+	data = plaintext.JSON(data) // chat programs and scripts show the texts, some of which other machines wrote
 	for try := range webhookTries {
 		if try > 0 {
 			select {

@@ -1,7 +1,9 @@
 package node
 
 import (
+	"encoding/json"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -35,6 +37,30 @@ func TestTheWebhookSaysThatARepairNeedsAnApproval(t *testing.T) {
 	}
 	if text := newFaultCall(cluster.Incident{Class: cluster.NodeDead}, config.HealingPropose).Text; strings.Contains(text, "approve") {
 		t.Errorf("a fault without a remedy: %s", text)
+	}
+}
+
+func TestTheWebhookGetsShortText(t *testing.T) {
+	heard := make(chan faultCall, 1)
+	hook := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		var c faultCall
+		if err := json.NewDecoder(r.Body).Decode(&c); err != nil {
+			t.Error(err)
+		}
+		heard <- c
+	}))
+	defer hook.Close()
+	n := &Node{}
+	n.now.Store(&config.Config{Fault: config.Fault{Webhook: hook.URL}})
+	fault := cluster.Incident{What: "It says \x1b[2J\n\u202e" + strings.Repeat("x", 1<<20)}
+	if err := n.callWebhook(t.Context(), hook.Client(), newFaultCall(fault, config.HealingAct)); err != nil {
+		t.Fatal(err)
+	}
+	c := <-heard
+	for _, text := range []string{c.Text, c.Content, c.Fault.What} {
+		if !strings.HasPrefix(text, `It says \x1b[2J \u202ex`) || len(text) > 2000 {
+			t.Errorf("%d bytes: %.100q", len(text), text)
+		}
 	}
 }
 

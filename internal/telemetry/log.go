@@ -42,11 +42,13 @@ func (c Config) Validate() error {
 }
 
 // NewLogger returns a logger that writes to w. It sets level to the configured one. The caller may change level later.
+// Each record is one line, with short values and without characters that a terminal would obey.
 func NewLogger(cfg Config, w io.Writer, level *slog.LevelVar) (*slog.Logger, error) {
 	if err := errors.Join(cfg.Validate(), level.UnmarshalText([]byte(cfg.LogLevel))); err != nil {
 		return nil, err
 	}
-	options := &slog.HandlerOptions{Level: level}
+	w = escaping{w}
+	options := &slog.HandlerOptions{Level: level, ReplaceAttr: shorten}
 	if strings.ToLower(cfg.LogFormat) == "json" {
 		return slog.New(slog.NewJSONHandler(w, options)), nil
 	}
