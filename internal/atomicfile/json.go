@@ -4,7 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
-	"os"
+
+	"github.com/ollamamax/ollamamax/internal/bounded"
 )
 
 // WriteJSON writes a value as JSON. See Write.
@@ -16,9 +17,15 @@ func WriteJSON(path string, value any) error {
 	return Write(path, data)
 }
 
+// maxSize is far above the largest file that a node writes, which has the 4 MiB that another node may tell.
+const maxSize = 64 << 20
+
+// Read is os.ReadFile for a file that the node has written. A file that is too large for that is an error.
+func Read(path string) ([]byte, error) { return bounded.ReadFile(path, maxSize) }
+
 // ReadJSON reads what WriteJSON has written. If there is no file, the value stays as it is.
 func ReadJSON(path string, value any) error {
-	data, err := os.ReadFile(path)
+	data, err := Read(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ollamamax/ollamamax/internal/bounded"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
@@ -110,7 +111,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 }
 
 func readState(r io.Reader) (*cluster.State, error) {
-	b, err := io.ReadAll(io.LimitReader(r, maxSnapshot))
+	b, err := bounded.ReadAll(r, maxSnapshot)
 	if err != nil {
 		return nil, fmt.Errorf("read snapshot: %w", err)
 	}

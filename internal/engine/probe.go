@@ -13,11 +13,19 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/ollamamax/ollamamax/internal/bounded"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
-// maxProbeBody is the greatest size of a response to a probe. It is enough for some ten thousand models.
-const maxProbeBody = 16 << 20
+// The limits of a response to a probe.
+const (
+	maxProbeBody = 16 << 20 // bytes
+	maxListed    = 10_000   // models
+	maxVersion   = 200      // bytes; a longer version is cut
+	// maxProbeNesting leaves room, because the descriptions of models become parts of the node's own messages.
+	maxProbeNesting = bounded.Nesting / 2
+)
 
 // answers are the engine's responses to the last probe. While they stay the same, Status does too.
 type answers struct {
@@ -52,7 +60,7 @@ func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
 	if now.version, err = e.get(ctx, "/api/version"); err != nil {
 		return nil, err
 	}
-	version := gjson.GetBytes(now.version, "version").String()
+	version := plaintext.Cut(gjson.GetBytes(now.version, "version").String(), maxVersion)
 	if version == "" {
 		return nil, fmt.Errorf("read engine version: no Ollama at %s", e.Where())
 	}
@@ -150,7 +158,7 @@ func (e *Engine) get(ctx context.Context, path string) ([]byte, error) {
 		return nil, fmt.Errorf("ask engine for %s: %w", path, err)
 	}
 	defer resp.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxProbeBody))
+	body, err := readProbeBody(resp.Body)
 	if err != nil {
 		return nil, fmt.Errorf("read engine's %s: %w", path, err)
 	}
@@ -164,6 +172,21 @@ func (e *Engine) get(ctx context.Context, path string) ([]byte, error) {
 		return nil, fmt.Errorf("ask engine for %s: status %d, no %s at %s", path, resp.StatusCode, e.kindName(), e.Where())
 	}
 	e.noteAnswer()
+	return body, nil
+}
+
+// readProbeBody reads a response to a probe, unless it is past a limit.
+func readProbeBody(r io.Reader) ([]byte, error) {
+	body, err := bounded.ReadAll(r, maxProbeBody)
+	if err != nil {
+		return nil, err
+	}
+	if err := bounded.CheckJSON(body, maxProbeNesting); err != nil {
+		return nil, err
+	}
+	if max(gjson.GetBytes(body, "models.#").Int(), gjson.GetBytes(body, "data.#").Int()) > maxListed {
+		return nil, bounded.TooMany(maxListed, "models")
+	}
 	return body, nil
 }
 

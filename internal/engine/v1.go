@@ -12,6 +12,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
 // errLoading: a llama-server accepts no requests until it has loaded its model.
@@ -63,7 +64,7 @@ func (e *Engine) probeV1(ctx context.Context) (*Status, error) {
 		}
 		props = gjson.ParseBytes(body)
 	}
-	next.Engine.Version = props.Get("build_info").String()
+	next.Engine.Version = plaintext.Cut(props.Get("build_info").String(), maxVersion)
 	next.Slots = int(props.Get("total_slots").Int())
 	for i, m := range now {
 		next.Models = append(next.Models, cluster.Model{Name: m.id, Size: m.size, V1: json.RawMessage(entries[i].Raw)})

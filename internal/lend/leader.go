@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/bounded"
 )
 
 // Leader returns the path of an Ollama whose llama-server can use the loans with these addresses, separated by commas, and the graphics card that it can use, too. Ollama's own llama-server cannot, but
@@ -62,7 +64,7 @@ func canBorrow(ctx context.Context, server, loans string) (Card, error) {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, server, "--list-devices") // connects to the loans
 	cmd.Env = append(cmd.Environ(), "LLAMA_ARG_RPC="+loans, "GGML_NO_BACKTRACE=1")
-	said, err := cmd.CombinedOutput()
+	said, err := bounded.CombinedOutput(cmd)
 	if err == nil {
 		return largestCard(string(said)), nil
 	}

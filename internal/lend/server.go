@@ -19,6 +19,7 @@ import (
 	"github.com/shirou/gopsutil/v4/cpu"
 	gopsutil "github.com/shirou/gopsutil/v4/process"
 
+	"github.com/ollamamax/ollamamax/internal/bounded"
 	"github.com/ollamamax/ollamamax/internal/process"
 )
 
@@ -119,7 +120,7 @@ func (l *Lender) startOnce(ctx context.Context, loan *loan) (*process.Process, e
 func device(ctx context.Context, program string, bytes int64) string {
 	ctx, cancel := context.WithTimeout(ctx, maxWaiting)
 	defer cancel()
-	said, _ := exec.CommandContext(ctx, program, "--device", "?").CombinedOutput() // it lists its devices, and fails
+	said, _ := bounded.CombinedOutput(exec.CommandContext(ctx, program, "--device", "?")) // it lists its devices, and fails
 	if card := largestCard(string(said)); card.Free >= max(bytes, 1) {
 		return card.Name
 	}

@@ -20,7 +20,7 @@ import (
 // libp2p's encoding, readable by the owner only. Whoever has this file can act as the node. The folder must exist,
 // and only one process may use it.
 func LoadIdentity(path string) (crypto.PrivKey, error) {
-	data, err := os.ReadFile(path)
+	data, err := atomicfile.Read(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return createIdentity(path)
 	}

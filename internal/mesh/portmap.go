@@ -161,6 +161,7 @@ type upnpService interface {
 }
 
 func newUPnP(kind string, s goupnp.ServiceClient) upnpService {
+	s.SOAPClient.HTTPClient.Transport = upnpTransport{}
 	switch kind {
 	case internetgateway2.URN_WANIPConnection_2:
 		return &internetgateway2.WANIPConnection2{ServiceClient: s}

@@ -30,6 +30,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/singleflight"
 
+	"github.com/ollamamax/ollamamax/internal/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/check"
@@ -278,7 +279,7 @@ func listenRegistry(configured, file string) (net.Listener, error) {
 		}
 		return l, nil
 	}
-	if kept, err := os.ReadFile(file); err == nil {
+	if kept, err := atomicfile.Read(file); err == nil {
 		if l, err := net.Listen("tcp", string(kept)); err == nil {
 			return l, nil
 		}

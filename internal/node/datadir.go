@@ -62,7 +62,7 @@ func writable(dir string) error {
 func nextBoot(dir string, now time.Time) (uint64, error) {
 	path := filepath.Join(dir, "boot")
 	var last uint64
-	if data, err := os.ReadFile(path); err == nil {
+	if data, err := atomicfile.Read(path); err == nil {
 		last, _ = strconv.ParseUint(strings.TrimSpace(string(data)), 10, 64) // damaged: the clock takes over
 	}
 	boot := max(last+1, uint64(now.UnixMilli()))

@@ -37,7 +37,7 @@ type membership struct {
 
 func openKept(dir string) (*kept, error) {
 	k := &kept{path: filepath.Join(dir, membershipFile)}
-	data, err := os.ReadFile(k.path)
+	data, err := atomicfile.Read(k.path)
 	if errors.Is(err, os.ErrNotExist) {
 		return k, nil
 	}

@@ -14,6 +14,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/bounded"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
@@ -107,7 +108,10 @@ func (c Caller) Call(ctx context.Context, id cluster.NodeID, method, path string
 		return err
 	}
 	defer resp.Body.Close()
-	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
+	data, err := bounded.ReadAll(resp.Body, maxResponse)
+	if errors.Is(err, bounded.ErrLimit) {
+		return fmt.Errorf("read what node %s answers to %s: %w", c.Name(id), path, err)
+	}
 	if err != nil {
 		return fmt.Errorf("ask node %s for %s: %w: %w", c.Name(id), path, ErrNoAnswer, err)
 	}
@@ -115,7 +119,7 @@ func (c Caller) Call(ctx context.Context, id cluster.NodeID, method, path string
 	if json.Unmarshal(data, &failure) == nil && failure.Error != "" {
 		return failure.Err()
 	}
-	if err := json.Unmarshal(data, result); err != nil {
+	if err := bounded.Unmarshal(data, result); err != nil {
 		return fmt.Errorf("read what node %s answers to %s: %w", c.Name(id), path, err)
 	}
 	return nil
@@ -123,7 +127,7 @@ func (c Caller) Call(ctx context.Context, id cluster.NodeID, method, path string
 
 // Read decodes the body of a request, of at most max bytes. If it returns false, it has refused the request.
 func Read(w http.ResponseWriter, r *http.Request, max int64, body any) bool {
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, max)).Decode(body); err != nil {
+	if err := bounded.Decode(r.Body, max, body); err != nil {
 		http.Error(w, "read request: "+err.Error(), http.StatusBadRequest)
 		return false
 	}

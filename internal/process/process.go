@@ -19,9 +19,14 @@ import (
 
 	"github.com/shirou/gopsutil/v4/host"
 	"github.com/shirou/gopsutil/v4/process"
+
+	"github.com/ollamamax/ollamamax/internal/bounded"
 )
 
-const stopGrace = 5 * time.Second // from SIGTERM to SIGKILL
+const (
+	stopGrace = 5 * time.Second // from SIGTERM to SIGKILL
+	maxRecord = 64 << 10        // bytes
+)
 
 // Process is a running program with its child processes. Stop must be called, also if the program has ended by itself.
 type Process struct {
@@ -121,11 +126,11 @@ func writeRecord(path string, pid int) error {
 // EndOrphan ends the process that a crashed node left behind, and all its child processes, because they would still
 // occupy memory. It does not touch another process that has got the same process id since. The record may be missing.
 func EndOrphan(path string, log *slog.Logger) error {
-	data, err := os.ReadFile(path)
+	data, err := bounded.ReadFile(path, maxRecord)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, bounded.ErrLimit) { // a file that is too large is no record either
 		return fmt.Errorf("read the record of a process: %w", err)
 	}
 	var r record

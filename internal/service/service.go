@@ -24,6 +24,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/bounded"
 )
 
 // Name is the service's name in the service manager.
@@ -209,7 +211,7 @@ func removeIfThere(path string) error {
 func run(ctx context.Context, name string, args ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
-	text, err := exec.CommandContext(ctx, name, args...).CombinedOutput()
+	text, err := bounded.CombinedOutput(exec.CommandContext(ctx, name, args...))
 	if err != nil {
 		return fmt.Errorf("%s %s: %w: %s", name, strings.Join(args, " "), err, strings.TrimSpace(string(text)))
 	}

@@ -3,12 +3,15 @@ package split
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/bounded"
 )
 
 // planned are the options for which an Ollama loads a model again. That would take long, and could undo the plan: where layers go, and how much memory they need.
@@ -58,10 +61,11 @@ func withoutPlanned(options string) string {
 
 // adviseContext corrects the engine's advice for a prompt that is too long: a request cannot increase the context.
 func adviseContext(resp *http.Response) (*http.Response, error) {
-	body, err := io.ReadAll(resp.Body)
+	const maxError = 1 << 20 // bytes
+	body, err := bounded.ReadAll(resp.Body, maxError)
 	resp.Body.Close()
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("read engine's error: %w", err)
 	}
 	const advice = ". A model on several machines ignores the num_ctx of a request: set PARAMETER num_ctx in its Modelfile"
 	body = bytes.Replace(body, []byte(", try increasing it"), []byte(advice), 1)

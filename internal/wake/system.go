@@ -8,6 +8,8 @@ import (
 	"os/exec"
 	"strings"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/bounded"
 )
 
 // Suspend runs Config.Command.
@@ -25,7 +27,7 @@ func output(ctx context.Context, command ...string) (string, error) {
 
 func outputOf(cmd *exec.Cmd) (string, error) {
 	cmd.WaitDelay = time.Second // a child process may keep the output open
-	text, err := cmd.CombinedOutput()
+	text, err := bounded.CombinedOutput(cmd)
 	if err != nil {
 		line, _, _ := bytes.Cut(text, []byte("\n"))
 		return "", fmt.Errorf("run %s: %w: %.200q", cmd.Args[0], err, line)

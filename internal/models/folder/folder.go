@@ -14,7 +14,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"net/http"
 	"os"
@@ -22,6 +21,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/bounded"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
@@ -56,7 +56,7 @@ func Find(ctx context.Context, engine http.RoundTripper, name manifest.Name) (*F
 	var wire struct {
 		Modelfile string `json:"modelfile"`
 	}
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxShow)).Decode(&wire); err != nil {
+	if err := bounded.Decode(resp.Body, maxShow, &wire); err != nil {
 		return nil, fmt.Errorf("find model folder: %w", err)
 	}
 	dir, ok := dirOf(wire.Modelfile)
@@ -175,18 +175,7 @@ func (f *Folder) Manifest(name manifest.Name, model string) ([]byte, error) {
 	return data, nil
 }
 
-func readManifest(path string) ([]byte, error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	data, err := io.ReadAll(io.LimitReader(file, manifest.MaxSize+1))
-	if err == nil && len(data) > manifest.MaxSize {
-		err = errors.New("the manifest is too large")
-	}
-	return data, err
-}
+func readManifest(path string) ([]byte, error) { return bounded.ReadFile(path, manifest.MaxSize) }
 
 // names lists the names that have a manifest file.
 func (f *Folder) names() ([]manifest.Name, error) {

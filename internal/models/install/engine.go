@@ -13,7 +13,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/bounded"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
 const (
@@ -28,7 +30,9 @@ type EngineError struct {
 	Text   string
 }
 
-func (e *EngineError) Error() string { return "engine says to " + e.Route + ": " + e.Text }
+func (e *EngineError) Error() string {
+	return "engine says to " + e.Route + ": " + plaintext.Line(e.Text)
+}
 
 // Is treats status 404 as ErrNoModel.
 func (e *EngineError) Is(target error) bool {
@@ -101,7 +105,9 @@ func (i *Installer) stream(ctx context.Context, route string, body any, progress
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if err := lines.Err(); err != nil {
+	if err := lines.Err(); errors.Is(err, bufio.ErrTooLong) {
+		return fmt.Errorf("read a record of progress: %w", bounded.TooLarge(maxRecord))
+	} else if err != nil {
 		return fmt.Errorf("read progress: %w", err)
 	}
 	if !ended {
@@ -173,7 +179,7 @@ func (i *Installer) list(ctx context.Context) ([]listedModel, error) {
 	var wire struct {
 		Models []listedModel `json:"models"`
 	}
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxResponse)).Decode(&wire); err != nil {
+	if err := bounded.Decode(resp.Body, maxResponse, &wire); err != nil {
 		return nil, fmt.Errorf("list models: %w", err)
 	}
 	return wire.Models, nil

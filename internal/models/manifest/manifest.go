@@ -4,11 +4,12 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/bounded"
 )
 
 // MaxSize is the most bytes that a manifest may have. A model with a blob for each tensor has the largest manifests: some thousand lines of 200
@@ -62,7 +63,7 @@ func (m Manifest) Blob(digest string) (Blob, bool) {
 // Parse parses an untrusted manifest.
 func Parse(data []byte) (Manifest, error) {
 	if len(data) > MaxSize {
-		return Manifest{}, fmt.Errorf("read manifest: it has %d bytes; the limit is %d", len(data), MaxSize)
+		return Manifest{}, fmt.Errorf("read manifest: %w", bounded.TooLarge(MaxSize))
 	}
 	type layer struct {
 		MediaType string `json:"mediaType"`
@@ -73,7 +74,7 @@ func Parse(data []byte) (Manifest, error) {
 		Config layer   `json:"config"`
 		Layers []layer `json:"layers"`
 	}
-	if err := json.Unmarshal(data, &wire); err != nil {
+	if err := bounded.Unmarshal(data, &wire); err != nil {
 		return Manifest{}, fmt.Errorf("read manifest: %w", err)
 	}
 	if len(wire.Layers) == 0 {
@@ -89,7 +90,7 @@ func Parse(data []byte) (Manifest, error) {
 	for _, l := range all {
 		digest, ok := CutDigest(l.Digest)
 		if !ok {
-			return Manifest{}, fmt.Errorf("read manifest: %q is not a SHA-256 digest", l.Digest)
+			return Manifest{}, fmt.Errorf("read manifest: %.100q is not a SHA-256 digest", l.Digest)
 		}
 		if size, seen := sizes[digest]; seen {
 			if size != l.Size {

@@ -94,7 +94,7 @@ func Open(deps Deps, keep func(Copy) bool) (*Owners, error) {
 	if atomicfile.ReadJSON(o.file(madeFile), &o.made) != nil || o.made == nil {
 		o.made = map[string]string{} // what is made again stays where it is made
 	}
-	data, err := os.ReadFile(o.file(copiesFile))
+	data, err := atomicfile.Read(o.file(copiesFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return o, nil
 	}

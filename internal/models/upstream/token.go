@@ -3,13 +3,13 @@ package upstream
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/bounded"
 )
 
 // get sends a request with the registry's token. If the registry requires a new token, get requests one and tries once more.
@@ -96,7 +96,11 @@ func (r *Remote) requestToken(ctx context.Context, c challenge) (string, error) 
 	if resp.StatusCode != http.StatusOK {
 		return "", statusError(resp)
 	}
-	data, err := io.ReadAll(io.LimitReader(resp, 64<<10))
+	const maxAnswer = 64 << 10 // bytes
+	data, err := bounded.ReadAll(resp, maxAnswer)
+	if errors.Is(err, bounded.ErrLimit) {
+		return "", finalError{fmt.Errorf("read token: %w", err)}
+	}
 	if err != nil {
 		return "", err
 	}
@@ -104,7 +108,7 @@ func (r *Remote) requestToken(ctx context.Context, c challenge) (string, error) 
 		Token  string `json:"token"`
 		Access string `json:"access_token"`
 	}
-	if err := json.Unmarshal(data, &wire); err != nil {
+	if err := bounded.Unmarshal(data, &wire); err != nil {
 		return "", finalError{fmt.Errorf("read token: %w", err)}
 	}
 	token := cmp.Or(wire.Token, wire.Access)

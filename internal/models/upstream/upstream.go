@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
 // Config configures the downloads.
@@ -222,7 +223,8 @@ func statusError(resp *response) error {
 	return e
 }
 
-// printable joins a text to one line without control characters.
+// printable joins a text to one short line without control characters.
 func printable(text string) string {
-	return strings.Join(strings.FieldsFunc(text, func(c rune) bool { return c < ' ' || c == 0x7f || c == 0xfffd }), " ")
+	words := strings.FieldsFunc(text, func(c rune) bool { return c < ' ' || c == 0x7f || c == 0xfffd })
+	return plaintext.Line(strings.Join(words, " "))
 }

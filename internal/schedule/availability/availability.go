@@ -17,6 +17,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/bounded"
 )
 
 // Config says when the cluster may not use the engine. By default it always may.
@@ -56,7 +58,7 @@ func ThisMachine() Machine {
 	return Machine{Sys: os.DirFS("/sys"), Output: func(ctx context.Context, name string, args ...string) ([]byte, error) {
 		cmd := exec.CommandContext(ctx, name, args...)
 		cmd.WaitDelay = time.Second // a child process may keep the output open
-		return cmd.Output()
+		return bounded.Output(cmd)
 	}}
 }
 
