@@ -57,6 +57,31 @@ type Explanation struct {
 	Candidates []Candidate `json:"candidates"`
 }
 
+// For returns what a caller may see. A key for some models gets no sentences from engines and machines, which may name other models.
+func (e Explanation) For(who Caller) Explanation {
+	if !who.Restricted() {
+		return e
+	}
+	shown := Explanation{Model: e.Model, Policy: e.Policy, Chosen: e.Chosen, Waiting: e.Waiting, Candidates: []Candidate{}}
+	shown.Reason = "it is the best machine now"
+	if e.Chosen == "" {
+		shown.Reason = "no machine can answer at once"
+	}
+	for _, c := range e.Candidates {
+		why := ""
+		if c.Why != "" {
+			why = "it cannot answer now, or only as a last resort"
+		}
+		shown.Candidates = append(shown.Candidates, Candidate{
+			Node: c.Node, Why: why, Loaded: c.Loaded, Fits: c.Fits, Busy: c.Busy, Slots: c.Slots, Ejected: c.Ejected,
+			Score: c.Score, Wait: c.Wait, Load: c.Load, Evicts: c.Evicts, Prefill: c.Prefill, Write: c.Write, Network: c.Network,
+			Link: c.Link, Risk: c.Risk, PromptTokens: c.PromptTokens, CachedTokens: c.CachedTokens,
+			Learned: Learned{Load: c.Learned.Load, Prefill: c.Learned.Prefill, Gap: c.Learned.Gap, Output: c.Learned.Output},
+		})
+	}
+	return shown
+}
+
 // Candidate is a node that holds the model. Its score is the expected time to the end of the answer.
 type Candidate struct {
 	Node    string `json:"node"`
@@ -75,6 +100,9 @@ type Candidate struct {
 	Prefill string `json:"prefill"` // reading the prompt
 	Write   string `json:"write"`   // writing the answer
 	Network string `json:"network"` // the way there and back; 0 on the local network
+
+	Link string  `json:"link"` // the measured round trip to the node; 0 for the asked node, and if it is unknown
+	Risk float64 `json:"risk"` // the share by which doubts about the node raise the sum of the parts
 
 	PromptTokens int     `json:"prompt_tokens"`
 	CachedTokens int     `json:"cached_tokens"`

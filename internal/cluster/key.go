@@ -233,7 +233,12 @@ type Caller struct {
 	Role   UserRole
 	Models []string // as in Key
 	Limits []Limit  // as in Key
+	// Trusted marks a program without a key that access.mode: trusted has let in. It may have been written before there were keys.
+	Trusted bool
 }
+
+// Restricted reports whether the caller's key is for some models only.
+func (c Caller) Restricted() bool { return len(c.Models) > 0 }
 
 // MayUse reports whether the caller's key is valid for a model, whose name may have any spelling.
 func (c Caller) MayUse(model string) bool {

@@ -196,6 +196,13 @@ type Left struct {
 	Engine int64 `json:"engine"` // to copy from the spool into the engine's folder
 }
 
+// Demand says how much the clients of one gateway use a model.
+type Demand struct {
+	Name string `json:"name"` // as CanonicalModel returns it
+	// Busy is the number of requests that run or wait at the same time. It is the mean of about a minute, coarsely rounded.
+	Busy float64 `json:"busy"`
+}
+
 // Loaded is a model in an engine's memory.
 type Loaded struct {
 	Name          string          `json:"name"`
@@ -293,6 +300,8 @@ type Node struct {
 	// Blobs are the files of models that the node can send to other nodes or is fetching.
 	Blobs   []Blob  `json:"blobs,omitempty"`
 	Fetches []Fetch `json:"fetches,omitempty"`
+	// Demand has the models that this node's clients use, whichever node answers. It is sorted by name.
+	Demand []Demand `json:"demand,omitempty"`
 	// Preload are the models that the node keeps loaded while it holds them, by CanonicalModel. Its owner chose them.
 	Preload []string `json:"preload,omitempty"`
 	// Unavailable is the reason why the owner does not let the cluster use the engine now; "" if the cluster may.

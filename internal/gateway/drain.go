@@ -22,14 +22,15 @@ const maxMoves = 8
 
 func newDrains() drains { return drains{moving: make(chan struct{}, maxMoves)} }
 
-// Run watches which nodes drain or stop, until ctx ends. The grace begins when this gateway hears of it, so no clocks are
-// compared.
+// Run measures the demand and watches which nodes drain or stop, until ctx ends. The grace begins when this gateway hears
+// of it, so no clocks are compared.
 func (g *Gateway) Run(ctx context.Context) {
 	ticker := time.NewTicker(drainCheck)
 	defer ticker.Stop()
 	since := map[cluster.NodeID]time.Time{}
 	for {
 		now := time.Now()
+		g.measureDemand(now)
 		var over []cluster.NodeID
 		for _, n := range g.deps.View().Nodes {
 			if n.State != cluster.Draining && n.State != cluster.Drained {

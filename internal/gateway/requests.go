@@ -18,6 +18,7 @@ import (
 type requests struct {
 	shards [16]shard
 	recent recent
+	demand demand
 }
 
 // keptRequests is how many finished prompts are remembered.

@@ -83,7 +83,7 @@ const (
 	speedPoints = 90
 )
 
-// keepSpeed notes how many tokens a second this node's clients get, until ctx ends.
+// keepSpeed notes how many tokens a second this node's clients get, and publishes a change of their demand, until ctx ends.
 func (n *Node) keepSpeed(ctx context.Context) {
 	before := n.front.Tokens()
 	every(ctx, speedEvery, func() {
@@ -91,6 +91,9 @@ func (n *Node) keepSpeed(ctx context.Context) {
 		history = append(slices.Clone(history[max(0, len(history)-speedPoints+1):]), float64(now-before)/speedEvery.Seconds())
 		n.speeds.Store(&history)
 		before = now
+		if self := n.View().SelfNode(); self != nil && !slices.Equal(self.Demand, n.front.Demand()) {
+			n.touch()
+		}
 	})
 }
 

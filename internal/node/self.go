@@ -51,6 +51,9 @@ func (n *Node) self() *cluster.Node {
 	if n.cfg.Engine.Kind == cluster.NoEngine {
 		self.Engine = nil
 	}
+	if n.front != nil { // the first View is older than the gateway
+		self.Demand = n.front.Demand()
+	}
 	self.Remedies, self.HandsOff = n.worker.Done(), n.now.Load().Fault.Healing == config.HealingOff
 	self.Unavailable = n.worker.Resting()
 	n.describeModels(self)

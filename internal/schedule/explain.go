@@ -59,11 +59,28 @@ func (s *Scheduler) Explain(r *cluster.Request) cluster.Explanation {
 			Busy: o.busy, Slots: o.limit, Ejected: o.ejectedFor.String(),
 			Score: durationText(o.total()), Wait: durationText(o.wait), Load: durationText(o.load), Evicts: durationText(o.eviction),
 			Prefill: durationText(o.prefill), Write: durationText(o.write), Network: durationText(o.network),
+			Link: s.roundTrip(o.node.ID).String(), Risk: o.risk(),
 			PromptTokens: o.promptTokens, CachedTokens: int(float64(o.cachedBytes) / float64(max(r.PromptBytes, 1)) * float64(o.promptTokens)),
 			Learned: cluster.Learned{Load: durationText(o.pair.loadTime), Prefill: perSecond(o.pair.prefill), Gap: durationText(o.pair.gap), Output: s.model(r.Key()).answerTokens},
 		})
 	}
 	return e
+}
+
+// roundTrip returns the measured time to a node and back, or 0 if there is none.
+func (s *Scheduler) roundTrip(id cluster.NodeID) time.Duration {
+	if s.deps.Link == nil {
+		return 0
+	}
+	return s.deps.Link(id).RoundTrip.Round(time.Microsecond)
+}
+
+// risk returns the share by which the penalty raises the other parts of an offer's time.
+func (o *offer) risk() float64 {
+	if rest := o.total() - o.penalty; rest > 0 {
+		return o.penalty / rest
+	}
+	return 0
 }
 
 // reasonsFor returns the reasons why choose has taken an offer.

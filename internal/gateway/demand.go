@@ -1,0 +1,85 @@
+package gateway
+
+import (
+	"maps"
+	"math"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const (
+	demandMemory = 30 * time.Second // the time constant of the mean
+	demandEvery  = 5 * time.Second  // between two reports; all other nodes fetch a report that has changed
+)
+
+// demand keeps the mean number of requests for each model. It takes samples, so requests do no work for it. Only Run changes it.
+type demand struct {
+	means    map[string]float64 // by canonical name
+	sampled  time.Time
+	reported time.Time
+	report   atomic.Pointer[[]cluster.Demand]
+}
+
+// Demand returns how much this gateway's clients use each model, sorted by name. The caller must not change the list.
+func (g *Gateway) Demand() []cluster.Demand {
+	if report := g.requests.demand.report.Load(); report != nil {
+		return *report
+	}
+	return nil
+}
+
+// measureDemand counts the prompts that run or wait now. It ignores names that no node has, so clients cannot make the list grow.
+func (g *Gateway) measureDemand(now time.Time) {
+	asked := map[string]int{}
+	g.requests.each(func(x *exchange) {
+		if model := x.progress.model.Load(); model != nil && x.route.infers {
+			asked[*model]++
+		}
+	})
+	busy, view := map[string]float64{}, g.deps.View()
+	for name, requests := range asked {
+		if canonical := cluster.CanonicalModel(name); len(view.Replicas(canonical)) > 0 {
+			busy[canonical] += float64(requests)
+		}
+	}
+	g.requests.demand.add(now, busy)
+}
+
+// add takes a sample, which stands for the time since the last one. It keeps the map.
+func (d *demand) add(now time.Time, busy map[string]float64) {
+	weight := 0.0
+	if !d.sampled.IsZero() {
+		weight = 1 - math.Exp(-now.Sub(d.sampled).Seconds()/demandMemory.Seconds())
+	}
+	for name := range busy {
+		busy[name] *= weight
+	}
+	for name, mean := range d.means {
+		if mean > 0.001 { // forget a model that nobody uses any more
+			busy[name] += (1 - weight) * mean
+		}
+	}
+	d.means, d.sampled = busy, now
+	if now.Sub(d.reported) < demandEvery {
+		return
+	}
+	var report []cluster.Demand
+	for _, name := range slices.Sorted(maps.Keys(d.means)) {
+		if mean := roundDemand(d.means[name]); mean > 0 {
+			report = append(report, cluster.Demand{Name: name, Busy: mean})
+		}
+	}
+	d.report.Store(&report)
+	d.reported = now
+}
+
+// roundDemand rounds to halves up to 4, and above that in steps of about 40 %. So a steady load rarely changes the report.
+func roundDemand(mean float64) float64 {
+	if mean <= 4 {
+		return math.Round(2*mean) / 2
+	}
+	return math.Round(math.Exp2(math.Round(2*math.Log2(mean)) / 2))
+}
