@@ -45,8 +45,8 @@ const exposedHeaders = "X-Ollamamax-Node,X-Request-Id,Retry-After,X-RateLimit-Li
 // refuses foreign Host headers, against DNS rebinding. It answers preflights, and removes internal headers from requests.
 //
 // Ollama's routes follow Ollama's rules. The node's own routes are stricter. A page must come from the node, or the configuration must name its
-// origin without "*". On a loopback listener, the Host must be a loopback address. A body must be application/json, which pages can send to
-// other origins only after a preflight.
+// origin without "*". On a loopback listener, a browser's Host must be a loopback address. A browser's body must be application/json, which
+// pages can send to other origins only after a preflight.
 //
 // members returns the APIs of the members as HOST:PORT. If the network can reach this node, pages of other members may call it too: a page
 // continues here when its own machine fails.
@@ -58,14 +58,15 @@ func Door(cfg Config, loopback bool, members func() []string, next http.Handler)
 	named := slices.DeleteFunc(slices.Clone(cfg.AllowedOrigins), func(origin string) bool { return strings.Contains(origin, "*") })
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ownAPI := ownRoute(r.URL.Path)
-		if loopback && (!localHost(r.Host, hostname) || ownAPI && !loopbackHost(r.Host)) {
+		strict := ownAPI && fromBrowser(r)
+		if loopback && (!localHost(r.Host, hostname) || strict && !loopbackHost(r.Host)) {
 			http.Error(w, "this Host is not served here: use 127.0.0.1 or localhost", http.StatusForbidden)
 			return
 		}
 		if ownAPI {
 			w.Header().Set("X-Content-Type-Options", "nosniff")
 		}
-		if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); ownAPI && r.ContentLength != 0 && (err != nil || kind != "application/json") {
+		if strict && r.ContentLength != 0 && !hasJSON(r) {
 			http.Error(w, "this route takes JSON: send the header Content-Type: application/json", http.StatusUnsupportedMediaType)
 			return
 		}
@@ -101,6 +102,11 @@ func Door(cfg Config, loopback bool, members func() []string, next http.Handler)
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+func hasJSON(r *http.Request) bool {
+	kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
+	return err == nil && kind == "application/json"
 }
 
 // sameOrigin reports whether a page comes from the host that it calls.

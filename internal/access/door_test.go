@@ -83,7 +83,7 @@ func TestNoForeignPageReachesOurRoutesOnLoopback(t *testing.T) {
 		name, path, host, origin, kind, body string
 		status                               int
 	}{
-		{"the command line", "/api/v1/tokens", "127.0.0.1:11435", "", "application/json", "{}", 200},
+		{"JSON", "/api/v1/tokens", "127.0.0.1:11435", "", "application/json", "{}", 200},
 		{"with a charset", "/api/v1/tokens", "localhost", "", "application/json; charset=utf-8", "{}", 200},
 		{"without a body", "/api/v1/nodes/b/drain", "[::1]:11435", "", "", "", 200},
 		{"the node's own page", "/api/v1/tokens", "127.0.0.1:11435", "http://127.0.0.1:11435", "application/json", "{}", 200},
@@ -103,7 +103,7 @@ func TestNoForeignPageReachesOurRoutesOnLoopback(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			r := httptest.NewRequest("POST", tc.path, strings.NewReader(tc.body))
 			r.Host = tc.host
-			for key, value := range map[string]string{"Origin": tc.origin, "Content-Type": tc.kind} {
+			for key, value := range map[string]string{"Origin": tc.origin, "Content-Type": tc.kind, "User-Agent": "Mozilla/5.0"} {
 				if value != "" {
 					r.Header.Set(key, value)
 				}

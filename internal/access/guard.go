@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"crypto/subtle"
 	"errors"
-	"net"
+	"fmt"
 	"net/http"
-	"net/netip"
-	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -16,14 +14,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
-
-// GuardConfig says who needs no key.
-type GuardConfig struct {
-	// FreeClients lets everybody who reaches the listener use the routes of Ollama.
-	FreeClients bool
-	// FreeReaders lets programs on this machine read the operators' API.
-	FreeReaders bool
-}
 
 // Note records a change or a refused request, with the status of the response. what describes the change if the path does not.
 type Note func(r *http.Request, what string, status int, refused bool)
@@ -99,31 +89,38 @@ func (rs Routes) Handle(pattern string, next http.Handler) {
 		g.mux.Handle(pattern, next)
 		return
 	}
-	operators := ownRoute(pattern[strings.IndexByte(pattern, '/'):]) && need != cluster.User
+	own := ownRoute(pattern[strings.IndexByte(pattern, '/'):]) && need != cluster.User // prompts under /api/v1 count as Ollama's routes
 	g.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
-		free := g.cfg.FreeClients
-		if operators {
-			free = g.cfg.FreeReaders && need == cluster.Viewer && fromThisMachine(r)
-		}
 		caller, err := g.identify(r)
-		if !errors.Is(err, errRefused) {
+		keyless := errors.Is(err, errRefused)
+		if !keyless {
 			for _, header := range credentialHeaders {
 				delete(r.Header, header) // engines must not see our keys
 			}
 		}
-		if err == nil && (!free || caller.Role.Includes(need)) {
+		// A wrong or weak key does no harm on Ollama's routes and for reading. Everywhere else, a caller who sends a key gets only its rights.
+		free := (keyless || !own || need == cluster.Viewer) && g.cfg.roleWithoutKey(r, own).Includes(need)
+		allowed := err == nil && caller.Role.Includes(need)
+		switch {
+		case allowed, err == nil && !free:
 			r = r.WithContext(cluster.WithCaller(r.Context(), caller))
+		case free && own && g.cfg.trusts(r):
+			r = r.WithContext(cluster.WithCaller(r.Context(), cluster.Caller{Trusted: true}))
 		}
 		switch {
-		case free, err == nil && caller.Role.Includes(need): // a wrong key does no harm where none is needed
+		case allowed && caller.Restricted() && !forRestrictedKeys[pattern]:
+			rs.refuse(w, r, http.StatusForbidden, "the key of "+caller.User+" is for some models only, and this route concerns others too",
+				"ask an administrator for a key without --models")
+		case allowed, free:
 			if r.Method == http.MethodPost {
 				g.posts.Add(1)
 			}
 			next.ServeHTTP(w, r)
 		case err == nil:
-			rs.refuse(w, r, http.StatusForbidden, "this needs the role "+string(need)+", but "+nameOf(caller)+" has the role "+string(caller.Role), hintFor(pattern))
+			message := "this needs the role " + string(need) + ", but " + nameOf(caller) + " has the role " + string(caller.Role)
+			rs.refuse(w, r, http.StatusForbidden, message, hintFor(pattern))
 		default:
-			g.refuseStranger(w, r, rs.refuse, err)
+			g.refuseStranger(w, r, rs.refuse, err, g.cfg.otherWay(r, own, need))
 		}
 	})
 }
@@ -156,8 +153,8 @@ func (w *statusWriter) WriteHeader(status int) {
 // Unwrap is for http.ResponseController.
 func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// refuseStranger refuses a request without a valid key.
-func (g *Guard) refuseStranger(w http.ResponseWriter, r *http.Request, refuse Refuse, err error) {
+// refuseStranger refuses a request without a valid key. otherWay ends the hint for a request without any key.
+func (g *Guard) refuseStranger(w http.ResponseWriter, r *http.Request, refuse Refuse, err error, otherWay string) {
 	hasCredential := !errors.Is(err, errRefused) || len(r.Header["Authorization"])+len(r.Header["X-Api-Key"]) > 0
 	if hasCredential && g.wrong.tooMany(r.RemoteAddr, time.Now()) {
 		w.Header().Set("Retry-After", strconv.Itoa(int(wrongKeyEvery.Seconds())))
@@ -171,6 +168,7 @@ func (g *Guard) refuseStranger(w http.ResponseWriter, r *http.Request, refuse Re
 	} else {
 		w.Header().Set("WWW-Authenticate", "Bearer")
 	}
+	hint += otherWay
 	var known *identityError
 	if errors.As(err, &known) {
 		hint = known.hint
@@ -196,6 +194,9 @@ func nameOf(c cluster.Caller) string {
 
 // credentialHeaders are the headers with keys. Anthropic's clients use X-Api-Key, all others Authorization.
 var credentialHeaders = [...]string{"Authorization", "X-Api-Key"}
+
+// maxCredential is the most bytes of a key, session or signature. A signature with the largest RSA key has 5.6 KB.
+const maxCredential = 8 << 10
 
 // errRefused means that a request has no key of this cluster. Programs that insist on a key often send some other text; this counts as no key.
 var errRefused = errors.New("this request has no key of this cluster")
@@ -227,6 +228,9 @@ func (g *Guard) identify(r *http.Request) (cluster.Caller, error) {
 		}
 		if len(values) > 1 {
 			return cluster.Caller{}, &identityError{errors.New("the request has more than one header " + header), "send one key"}
+		}
+		if len(values[0]) > maxCredential {
+			return cluster.Caller{}, &identityError{fmt.Errorf("the header %s is longer than %d bytes", header, maxCredential), "send one key"}
 		}
 		text := strings.TrimSpace(values[0])
 		if scheme, rest, ok := strings.Cut(text, " "); ok && strings.EqualFold(scheme, "Bearer") {
@@ -290,28 +294,4 @@ func RunsThisMachine(c cluster.Caller) bool { return c.Key == machineKey }
 
 func callerOf(k cluster.Key) cluster.Caller {
 	return cluster.Caller{User: k.User, Key: k.ID, Role: k.Role, Models: k.Models, Limits: k.Limits}
-}
-
-// fromThisMachine reports whether a request comes from a program on this machine, and not from another machine through a proxy.
-func fromThisMachine(r *http.Request) bool {
-	client, err := netip.ParseAddrPort(r.RemoteAddr)
-	return err == nil && client.Addr().Unmap().IsLoopback() && loopbackHost(r.Host) && !throughProxy(r)
-}
-
-// throughProxy reports whether a request seems to come from a proxy. Nginx shows itself only by using HTTP/1.0.
-func throughProxy(r *http.Request) bool {
-	return !r.ProtoAtLeast(1, 1) || slices.ContainsFunc([]string{"X-Forwarded-For", "X-Real-Ip", "Forwarded", "Via"}, func(header string) bool { return r.Header.Get(header) != "" })
-}
-
-// loopbackHost reports whether a Host is localhost or a loopback address.
-func loopbackHost(hostport string) bool {
-	host, _, err := net.SplitHostPort(hostport)
-	if err != nil { // no port
-		host = strings.TrimSuffix(strings.TrimPrefix(hostport, "["), "]")
-	}
-	if strings.EqualFold(host, "localhost") {
-		return true
-	}
-	addr, err := netip.ParseAddr(host)
-	return err == nil && addr.Unmap().IsLoopback()
 }

@@ -97,7 +97,7 @@ func example(pattern string) *http.Request {
 
 func TestEveryRouteWithEveryRoleAndKey(t *testing.T) {
 	roles := append([]cluster.UserRole{everybody}, cluster.UserRoles()...)
-	for name, cfg := range map[string]GuardConfig{"closed": {}, "open": {FreeClients: true}, "loopback": {FreeClients: true, FreeReaders: true}} {
+	for name, cfg := range map[string]GuardConfig{"closed": {}, "open": {FreeClients: true}, "loopback": {FreeClients: true, FreeLocal: true}} {
 		t.Run(name, func(t *testing.T) {
 			p, machines := newPeople(t, cfg), 0
 			keys := map[cluster.UserRole]string{everybody: ""}
@@ -112,10 +112,11 @@ func TestEveryRouteWithEveryRoleAndKey(t *testing.T) {
 			p.do(t, cluster.Command{RevokeKeys: &cluster.RevokeKeys{User: "gone"}})
 			for pattern, need := range Permissions {
 				operators := strings.Contains(pattern, "/api/v1/") && need != cluster.User || pattern == "GET /metrics"
-				free := need == everybody || cfg.FreeClients && !operators || cfg.FreeReaders && need == cluster.Viewer
+				free := need == everybody || cfg.FreeClients && !operators || cfg.FreeLocal && need == cluster.Viewer
+				freeWithoutKey := cfg.FreeLocal && need == cluster.Operator
 				expect := func(who, key string, want int) {
 					t.Helper()
-					if free {
+					if free || freeWithoutKey && !strings.HasPrefix(key, cluster.KeyPrefix) {
 						want = http.StatusOK // a wrong key does no harm where none is needed
 					}
 					for _, header := range []string{"Authorization", "X-Api-Key"} {
@@ -208,7 +209,7 @@ func TestOnlyWrongKeysAreSlowedDown(t *testing.T) {
 }
 
 func TestHostileRequestsReachNoRoute(t *testing.T) {
-	p := newPeople(t, GuardConfig{FreeClients: true, FreeReaders: true})
+	p := newPeople(t, GuardConfig{FreeClients: true, FreeLocal: true})
 	key := p.key(t, "alice", cluster.User)
 	for _, tc := range []struct {
 		name, method, path string

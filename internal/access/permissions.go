@@ -113,6 +113,67 @@ var Permissions = map[string]cluster.UserRole{
 	"DELETE /api/v1/users/{user}": cluster.Administrator,
 }
 
+// forRestrictedKeys has the routes that a key for some models may use, if its role allows them. Add a route only if it shows and changes
+// nothing of other models, and gives the caller no wider rights.
+var forRestrictedKeys = map[string]bool{
+	"/api/version":       true,
+	"/api/tags":          true,
+	"/api/ps":            true,
+	"/api/show":          true,
+	"/api/status":        true,
+	"/v1/models":         true,
+	"/v1/models/{model}": true,
+
+	"/api/generate":                           true,
+	"/api/chat":                               true,
+	"/api/embed":                              true,
+	"/api/embeddings":                         true,
+	"/v1/chat/completions":                    true,
+	"/v1/completions":                         true,
+	"/v1/embeddings":                          true,
+	"/v1/responses":                           true,
+	"/v1/responses/compact":                   true,
+	"/v1/systemone":                           true,
+	"/v1/messages":                            true,
+	"/v1/audio/transcriptions":                true,
+	"/api/v1/generate":                        true,
+	"/api/v1/chat":                            true,
+	"/api/v1/embeddings":                      true,
+	"/api/v1/schedule/explain":                true,
+	"/api/experimental/web_search":            true,
+	"/api/experimental/web_fetch":             true,
+	"/api/experimental/model-recommendations": true,
+
+	"/api/pull":   true,
+	"/api/create": true,
+	"/api/push":   true,
+	"/api/copy":   true,
+	"/api/delete": true,
+
+	"GET /api/v1/openapi.json":             true,
+	"GET /api/v1/cluster/status":           true,
+	"GET /api/v1/cluster/leader":           true,
+	"GET /api/v1/nodes":                    true,
+	"GET /api/v1/nodes/{node}":             true,
+	"GET /api/v1/models":                   true,
+	"GET /api/v1/models/{model}":           true,
+	"GET /api/v1/transfers":                true,
+	"GET /api/v1/transfers/{id}":           true,
+	"GET /api/v1/requests":                 true,
+	"GET /api/v1/faults":                   true,
+	"GET /api/v1/faults/{id}":              true,
+	"GET /api/v1/usage":                    true,
+	"GET /api/v1/ws":                       true,
+	"POST /api/v1/auth/login":              true,
+	"POST /api/v1/auth/refresh":            true,
+	"POST /api/v1/auth/code":               true,
+	"POST /api/v1/models/{model}/download": true,
+	"PUT /api/v1/models/{model}/placement": true,
+	"DELETE /api/v1/models/{model}":        true,
+	"DELETE /api/v1/transfers/{id}":        true,
+	"DELETE /api/v1/requests/{id}":         true,
+}
+
 // ownRoute reports whether a path belongs to OllamaMax and not to Ollama's API.
 func ownRoute(path string) bool {
 	return path != "/api/v1/health" && strings.HasPrefix(path, "/api/v1/") || path == "/metrics"

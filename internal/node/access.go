@@ -26,9 +26,10 @@ func newSessions(key crypto.PrivKey, self cluster.NodeID) (access.Sessions, erro
 func (n *Node) newGuard() *access.Guard {
 	local, mode := n.cfg.LoopbackOnly(), n.cfg.Access.Mode
 	n.secret = cluster.NewSecret()
+	required := mode == config.AccessRequired
+	free := mode == config.AccessOpen || local && !required
 	return access.NewGuard(access.GuardConfig{
-		FreeClients: mode == config.AccessOpen || mode == config.AccessAuto && local,
-		FreeReaders: mode == config.AccessOpen || mode == config.AccessAuto && local,
+		FreeClients: free, FreeLocal: free, KeysRequired: required,
 	}, n.sessions, n.secret, n.state, func(r *http.Request, what string, status int, refused bool) {
 		if refused {
 			n.metrics.refused.Inc()
@@ -44,11 +45,13 @@ func (n *Node) newGuard() *access.Guard {
 	})
 }
 
-// action returns the method and path of a request, without a key that somebody has typed into the path.
+// action returns the method and path of a request, without a key or a join token that somebody has typed into the path.
 func action(r *http.Request) string {
-	path, _, secret := strings.Cut(r.URL.EscapedPath(), cluster.KeyPrefix)
-	if secret {
-		path += cluster.KeyPrefix + "…"
+	path := r.URL.EscapedPath()
+	for _, prefix := range []string{cluster.KeyPrefix, cluster.TokenPrefix} {
+		if before, _, secret := strings.Cut(path, prefix); secret {
+			path = before + prefix + "…"
+		}
 	}
 	return r.Method + " " + path[:min(len(path), 300)]
 }
