@@ -25,10 +25,10 @@ func (c *Control) registerBackup(routes *catalog) {
 			err = &api.Error{Code: api.CodeConflict, Message: err.Error() + ", so nothing was restored", Hint: "restore again"}
 		}
 		if err != nil {
-			c.failWith(w, err)
+			c.failWith(w, r, err)
 			return
 		}
-		reply(w, http.StatusOK, told)
+		c.show(w, r, http.StatusOK, told)
 	})
 }
 
@@ -46,8 +46,12 @@ func (c *Control) backup(r *http.Request) (int, any, error) {
 func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 	query := r.URL.Query()
 	shown := query["plan"]
-	query.Del("plan")
-	asked, err := switches(query, "dry_run", "force") // a misspelled dry_run must not restore
+	for name := range query {
+		if name != "dry_run" && strings.HasPrefix(strings.ToLower(name), "dry") { // a misspelled dry_run must not restore
+			return told, badRequest("?"+name+" is not understood", "give ?dry_run=true")
+		}
+	}
+	asked, err := switches(query, "dry_run", "force")
 	if err != nil {
 		return told, err
 	}

@@ -14,7 +14,6 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -147,8 +146,8 @@ func (c *Control) Register(to Routes) {
 	routes.add("GET /readyz", does("Check that clients can use this node").givesAs(200, "text/plain", "").givesAs(503, "text/plain", ""), c.ready)
 	routes.add("GET /api/v1/health", does("Get the health of this node's services").gives(200, api.Health{}).gives(503, api.Health{}), c.health)
 	routes.add("GET /api/v1/cluster/status", does("Get the state of the cluster").gives(200, api.Status{}), c.status)
-	routes.add("GET /api/v1/nodes", does("List the nodes").gives(200, api.Nodes{}), func(w http.ResponseWriter, _ *http.Request) {
-		reply(w, http.StatusOK, api.Nodes{Nodes: c.deps.View().Nodes})
+	routes.add("GET /api/v1/nodes", does("List the nodes").gives(200, api.Nodes{}), func(w http.ResponseWriter, r *http.Request) {
+		c.show(w, r, http.StatusOK, api.Nodes{Nodes: c.deps.View().Nodes})
 	})
 	routes.add("GET /api/v1/nodes/{node}", does("Get a node").gives(200, cluster.Node{}), c.node)
 	routes.add("GET /api/v1/network", does("Test the connections between all nodes").gives(200, api.Network{}).
@@ -180,14 +179,14 @@ func (c *Control) Register(to Routes) {
 	})
 }
 
-func (c *Control) status(w http.ResponseWriter, _ *http.Request) {
+func (c *Control) status(w http.ResponseWriter, r *http.Request) {
 	s := statusOfView(c.deps.View(), c.deps.Strangers())
-	for _, f := range c.deps.Faults() {
+	for _, f := range faultsFor(cluster.CallerOf(r.Context()), c.deps.Faults()) {
 		if f.Ended == nil && f.Severity != cluster.Notice {
 			s.Problems++
 		}
 	}
-	reply(w, http.StatusOK, s)
+	c.show(w, r, http.StatusOK, s)
 }
 
 func statusOfView(v *cluster.View, strangers []api.Stranger) api.Status {
@@ -203,7 +202,7 @@ func (c *Control) node(w http.ResponseWriter, r *http.Request) {
 		c.fail(w, http.StatusNotFound, &api.Error{Code: api.CodeNotFound, Message: "no node " + name, Hint: "`ollamamax nodes` lists the names and ids"})
 		return
 	}
-	reply(w, http.StatusOK, n)
+	c.show(w, r, http.StatusOK, n)
 }
 
 // network reports the links between the nodes. With ?measure=true it first measures those of this node.
@@ -228,12 +227,15 @@ func (c *Control) requests(r *http.Request) (int, any, error) {
 	return http.StatusOK, api.Requests{Requests: list, Missing: missing}, nil
 }
 
-// switches reads parameters that are true or false. A name without a value is true. It refuses unknown names.
+// switches reads parameters that are true or false. A name without a value is true. It ignores other parameters.
 func switches(query url.Values, known ...string) (asked map[string]bool, err error) {
 	asked = map[string]bool{}
-	for key, values := range query {
-		if asked[key], err = strconv.ParseBool(cmp.Or(values[0], "true")); err != nil || !slices.Contains(known, key) {
-			return nil, badRequest("?"+key+"="+values[0]+" is not understood", "give ?"+strings.Join(known, "=true or ?")+"=true")
+	for _, key := range known {
+		if !query.Has(key) {
+			continue
+		}
+		if asked[key], err = strconv.ParseBool(cmp.Or(query.Get(key), "true")); err != nil {
+			return nil, badRequest("?"+key+"="+query.Get(key)+" is not understood", "give ?"+key+"=true or ?"+key+"=false")
 		}
 	}
 	return asked, nil
@@ -241,7 +243,7 @@ func switches(query url.Values, known ...string) (asked map[string]bool, err err
 
 func (c *Control) cancel(w http.ResponseWriter, r *http.Request) {
 	id := r.PathValue("id")
-	if !c.deps.Cancel(id) {
+	if !c.mayCancelRequest(r, id) || !c.deps.Cancel(id) {
 		c.fail(w, http.StatusNotFound, &api.Error{Code: api.CodeNotFound, Message: "no request " + id,
 			Hint: "ask the node that the client asked; `ollamamax requests` lists its requests"})
 		return
@@ -249,14 +251,41 @@ func (c *Control) cancel(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-func reply(w http.ResponseWriter, status int, v any) {
-	body, err := json.Marshal(v)
-	if err != nil {
-		panic(err) // our own types always marshal
+// mayCancelRequest reports whether the caller's key allows the models of all requests with this id.
+func (c *Control) mayCancelRequest(r *http.Request, id string) bool {
+	who := cluster.CallerOf(r.Context())
+	if !who.Restricted() {
+		return true
 	}
+	list, _ := c.deps.Requests(r.Context(), false, false)
+	list = slices.DeleteFunc(list, func(q api.Request) bool { return q.ID != id })
+	return len(list) > 0 && len(requestsFor(who, list)) == len(list)
+}
+
+// show responds with the part of v that the caller may see.
+func (c *Control) show(w http.ResponseWriter, r *http.Request, status int, v any) {
+	shown, ok := shownTo(cluster.CallerOf(r.Context()), v)
+	if !ok {
+		c.Refuse(w, r, http.StatusForbidden, "a key for some models may not see this", "ask an administrator for a key without --models")
+		return
+	}
+	reply(w, status, shown)
+}
+
+// reply responds with all of v. Only show knows what a key for some models may see.
+func reply(w http.ResponseWriter, status int, v any) {
+	body := marshal(v)
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
 	w.WriteHeader(status)
 	write(w, append(body, '\n'))
+}
+
+func marshal(v any) []byte {
+	data, err := json.Marshal(v)
+	if err != nil {
+		panic(err) // our own types always marshal
+	}
+	return data
 }
 
 func text(w http.ResponseWriter, status int, s string) {
@@ -314,11 +343,11 @@ func (c *Control) handle(f func(*http.Request) (int, any, error)) http.HandlerFu
 		status, body, err := f(r)
 		switch {
 		case err != nil:
-			c.failWith(w, err)
+			c.failWith(w, r, err)
 		case body == nil:
 			w.WriteHeader(status)
 		default:
-			reply(w, status, body)
+			c.show(w, r, status, body)
 		}
 	}
 }

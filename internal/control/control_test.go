@@ -359,7 +359,8 @@ func TestSlowClientsGetTimeForEachPiece(t *testing.T) {
 func TestRequestsCanIncludeFinishedOnesAndOtherNodes(t *testing.T) {
 	h := newRoom(t)
 	for query, want := range map[string]string{
-		"": "recent false all false", "?recent": "recent true all false", "?recent=true&all=1": "recent true all true", "?recent=false&all=true": "recent false all true",
+		"?_=1&recent&x": "recent true all false",
+		"":              "recent false all false", "?recent": "recent true all false", "?recent=true&all=1": "recent true all true", "?recent=false&all=true": "recent false all true",
 	} {
 		var got api.Requests
 		h.ask(t, "GET", "/api/v1/requests"+query, "", &got)
@@ -367,9 +368,9 @@ func TestRequestsCanIncludeFinishedOnesAndOtherNodes(t *testing.T) {
 			t.Errorf("%q: %+v, want %s", query, got, want)
 		}
 	}
-	h.refused(t, "GET", "/api/v1/requests?recnt=true", "", 400, api.CodeBadRequest, "recnt")
 	h.refused(t, "GET", "/api/v1/requests?all=perhaps", "", 400, api.CodeBadRequest, "perhaps")
-	h.refused(t, "GET", "/api/v1/network?mesure=true", "", 400, api.CodeBadRequest, "mesure")
+	h.refused(t, "GET", "/api/v1/network?measure=perhaps", "", 400, api.CodeBadRequest, "perhaps")
+	h.refused(t, "POST", "/api/v1/restore?dry-run=true", "", 400, api.CodeBadRequest, "dry_run")
 }
 
 func TestALenderThatNobodyCanReplaceIsNotDrainedUnasked(t *testing.T) {

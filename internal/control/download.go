@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 // writeTimeout is how long a client may take to accept one record of a stream, or one piece of another response.
@@ -25,20 +26,21 @@ func (c *Control) download(w http.ResponseWriter, r *http.Request) {
 		wish.Nodes, err = c.ids(wish.Nodes)
 	}
 	if err != nil {
-		c.failWith(w, err)
+		c.failWith(w, r, err)
 		return
 	}
 	if !wish.Stream {
 		if err := c.deps.Pull(r.Context(), name, wish, nil); err != nil {
-			c.failWith(w, err)
+			c.failWith(w, r, err)
 			return
 		}
 		m, _ := c.find(name)
-		reply(w, http.StatusAccepted, m)
+		c.show(w, r, http.StatusAccepted, m)
 		return
 	}
-	s := &stream{w: w, control: http.NewResponseController(w)}
-	c.end(s, c.deps.Pull(r.Context(), name, wish, s.write))
+	s := &stream{w: w, r: r, control: http.NewResponseController(w)}
+	who := cluster.CallerOf(r.Context())
+	c.end(s, c.deps.Pull(r.Context(), name, wish, func(record []byte) error { return s.write(progressFor(who, record)) }))
 }
 
 // end ends a stream. An error becomes its last record, or the whole response if the stream has no records yet.
@@ -47,10 +49,10 @@ func (c *Control) end(s *stream, err error) {
 	case err == nil:
 		s.begin()
 	case !s.begun:
-		c.failWith(s.w, err)
+		c.failWith(s.w, s.r, err)
 		return
 	default:
-		_, e := explain(err)
+		_, e := explainTo(cluster.CallerOf(s.r.Context()), err)
 		if last, err := json.Marshal(c.errorBody(e)); err == nil { // our own types always marshal
 			_ = s.write(last) // fails only if the client is gone
 		}
@@ -61,6 +63,7 @@ func (c *Control) end(s *stream, err error) {
 // stream is a response with one record on each line. Until the first record, the response can still become an error.
 type stream struct {
 	w       http.ResponseWriter
+	r       *http.Request
 	control *http.ResponseController
 	begun   bool
 }

@@ -33,8 +33,8 @@ func (c *Control) errorBody(e *api.Error) api.ErrorBody {
 }
 
 // failWith responds with an error, which explain turns into a status and a hint.
-func (c *Control) failWith(w http.ResponseWriter, err error) {
-	status, e := explain(err)
+func (c *Control) failWith(w http.ResponseWriter, r *http.Request, err error) {
+	status, e := explainTo(cluster.CallerOf(r.Context()), err)
 	c.fail(w, status, e)
 }
 

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"net"
 	"net/http"
-	"slices"
 	"sync"
 	"time"
 
@@ -41,6 +40,7 @@ type topic struct {
 	mu   sync.Mutex
 	at   time.Time     // start of the last renewal
 	read chan struct{} // closed when the last renewal has ended
+	last any           // the value; nobody changes it
 	data []byte        // the value as JSON; nil until the first renewal has ended
 }
 
@@ -93,13 +93,26 @@ func (t *topic) value(ctx context.Context) []byte {
 
 func (t *topic) renew(ctx context.Context, read chan struct{}) {
 	defer close(read)
-	data, err := json.Marshal(t.get(ctx))
-	if err != nil {
-		panic(err) // our own types always marshal
-	}
+	value := t.get(ctx)
+	data := marshal(value)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.data = data
+	t.last, t.data = value, data
+}
+
+// valueFor returns the part of the topic's value that a caller may see, or nil if there is none.
+func (t *topic) valueFor(ctx context.Context, who cluster.Caller) []byte {
+	data := t.value(ctx)
+	if data == nil || !who.Restricted() {
+		return data
+	}
+	t.mu.Lock()
+	value := t.last
+	t.mu.Unlock()
+	if shown, ok := shownTo(who, value); ok {
+		return marshal(shown)
+	}
+	return nil
 }
 
 // renewing reports whether a renewal with this read channel is still running.
@@ -167,10 +180,7 @@ func (f *feed) serve(w http.ResponseWriter, r *http.Request) {
 			}
 		}
 		for _, t := range f.topics {
-			data := t.value(ctx)
-			if t.name == "models" && len(who.Models) > 0 {
-				data = f.modelsFor(who)
-			}
+			data := t.valueFor(ctx, who)
 			if data == nil || bytes.Equal(sent[t.name], data) {
 				continue
 			}
@@ -191,15 +201,6 @@ func (f *feed) serve(w http.ResponseWriter, r *http.Request) {
 		case <-ticker.C:
 		}
 	}
-}
-
-// modelsFor returns the topic models with only those that the caller's key allows.
-func (f *feed) modelsFor(who cluster.Caller) []byte {
-	data, err := json.Marshal(slices.DeleteFunc(models(f.deps.View(), f.deps.State()), func(m api.Model) bool { return !who.MayUse(m.Name) }))
-	if err != nil {
-		panic(err) // our own types always marshal
-	}
-	return data
 }
 
 func send(ctx context.Context, conn *websocket.Conn, m message) error {

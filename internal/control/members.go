@@ -50,7 +50,8 @@ func (c *Control) registerMembers(routes *catalog) {
 
 // guardLastCopies protects models that only one node has. It wraps requests after which the cluster can no longer use the models of a node:
 // the node in the path, or this node. If that node has the only copy of a model, guardLastCopies refuses the request with 409. With
-// copy=true it first copies these models to other nodes, and responds with a stream of progress. With force=true it checks nothing.
+// copy=true it first copies these models to other nodes, and responds with a stream of progress. With force=true, and
+// for a trusted program that asks for no copies, it checks nothing.
 func (c *Control) guardLastCopies(do func(*http.Request) (int, any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		v, state := c.deps.View(), c.deps.State()
@@ -63,15 +64,16 @@ func (c *Control) guardLastCopies(do func(*http.Request) (int, any, error)) http
 			w := state.Models[cluster.CanonicalModel(m.Name)]
 			return w.Deleted != nil && w.Takes(m) // the cluster is about to delete it
 		})
-		query := r.URL.Query()
+		query, who := r.URL.Query(), cluster.CallerOf(r.Context())
+		force := query.Get("force") == "true" || who.Trusted && query.Get("copy") != "true"
 		switch stranded := needLender(v, state, id); {
-		case len(only) == 0 && len(stranded) > 0 && query.Get("force") != "true":
+		case len(only) == 0 && len(stranded) > 0 && !force:
 			c.fail(w, http.StatusConflict, &api.Error{Code: api.CodeLastLender, Message: strings.Join(stranded, ", ") + " cannot run without the memory that " + nameOf(v, id) + " lends",
 				Hint: "let another machine lend memory first, or continue with --force"})
-		case len(only) == 0 || query.Get("force") == "true":
+		case len(only) == 0 || force:
 			c.handle(do)(w, r)
 		case query.Get("copy") == "true":
-			s := &stream{w: w, control: http.NewResponseController(w)}
+			s := &stream{w: w, r: r, control: http.NewResponseController(w)}
 			err := c.deps.Evacuate(r.Context(), id, only, s.write)
 			if err == nil {
 				_, _, err = do(r)
@@ -88,6 +90,9 @@ func (c *Control) guardLastCopies(do func(*http.Request) (int, any, error)) http
 			hint := "--copy copies them to other machines first, --force continues without them"
 			if n := v.Node(id); n != nil && n.Condition == cluster.Dead {
 				hint = "that machine is off: start it, or give these models up with --force"
+			}
+			if who.Key == "" {
+				hint += ". Programs add ?copy=true or ?force=true; with access.mode: trusted, they are not asked"
 			}
 			c.fail(w, http.StatusConflict, &api.Error{Code: api.CodeLastCopy, Message: "only " + nameOf(v, id) + " can answer for " + strings.Join(names, ", "), Hint: hint})
 		}
@@ -148,9 +153,9 @@ func (c *Control) apply(r *http.Request, command cluster.Command) error {
 	return c.deps.Apply(r.Context(), command)
 }
 
-func (c *Control) leader(w http.ResponseWriter, _ *http.Request) {
+func (c *Control) leader(w http.ResponseWriter, r *http.Request) {
 	v := c.deps.View()
-	reply(w, http.StatusOK, api.Leader{Leader: nameOf(v, v.Leader), ID: v.Leader, Term: v.Term})
+	c.show(w, r, http.StatusOK, api.Leader{Leader: nameOf(v, v.Leader), ID: v.Leader, Term: v.Term})
 }
 
 func (c *Control) transfer(r *http.Request) (int, any, error) {
@@ -200,6 +205,9 @@ func (c *Control) createToken(r *http.Request) (int, any, error) {
 	}
 	if request.Uses < 0 || request.Uses > cluster.MaxTokenUses {
 		return 0, nil, &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("uses is %d", request.Uses), Hint: fmt.Sprintf("give a number of machines from 1 to %d", cluster.MaxTokenUses)}
+	}
+	if request.Uses == 0 && cluster.CallerOf(r.Context()).Trusted {
+		request.Uses = cluster.MaxTokenUses // before there were keys, a token had no such limit
 	}
 	addrs, call := c.deps.Addrs(), func(cluster.JoinToken) {}
 	neighbour := c.deps.View().SelfNode()

@@ -12,9 +12,7 @@ import (
 // registerModels adds the routes about models.
 func (c *Control) registerModels(routes *catalog) {
 	routes.add("GET /api/v1/models", does("List the models").gives(200, api.Models{}), func(w http.ResponseWriter, r *http.Request) {
-		who := cluster.CallerOf(r.Context())
-		all := slices.DeleteFunc(models(c.deps.View(), c.deps.State()), func(m api.Model) bool { return !who.MayUse(m.Name) })
-		reply(w, http.StatusOK, api.Models{Models: all})
+		c.show(w, r, http.StatusOK, api.Models{Models: models(c.deps.View(), c.deps.State())})
 	})
 	routes.add("GET /api/v1/models/{model}", does("Get a model").gives(200, api.Model{}), c.handle(func(r *http.Request) (int, any, error) {
 		m, ok := c.find(r.PathValue("model"))

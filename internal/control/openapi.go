@@ -86,12 +86,15 @@ func gatewayOperations() map[string]*operation {
 	}
 }
 
+// apiDocument describes the routes, and nothing of a cluster.
+type apiDocument object
+
 // registerOpenAPI adds the route that describes all routes. It makes the document at the first request, when the catalog is complete.
 func (c *Control) registerOpenAPI(routes *catalog) {
 	document := sync.OnceValues(func() (object, error) { return c.openAPI(routes.operations) })
 	routes.add("GET /api/v1/openapi.json", does("Get this description of the API").gives(200, object{}), c.handle(func(*http.Request) (int, any, error) {
 		d, err := document()
-		return http.StatusOK, d, err
+		return http.StatusOK, apiDocument(d), err
 	}))
 }
 

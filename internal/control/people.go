@@ -53,23 +53,23 @@ func (c *Control) registerPeople(routes *catalog) {
 func (c *Control) login(w http.ResponseWriter, r *http.Request) {
 	caller := cluster.CallerOf(r.Context())
 	if caller.Key == "" {
-		c.failWith(w, badRequest("the request has no key of a person", "send your key as Authorization: Bearer"))
+		c.failWith(w, r, badRequest("the request has no key of a person", "send your key as Authorization: Bearer"))
 		return
 	}
 	session, err := c.deps.Session(caller, "")
 	if err != nil {
-		c.failWith(w, err)
+		c.failWith(w, r, err)
 		return
 	}
 	if half := r.Header.Get(api.HalfHeader); half != "" { // only pages send this header
 		keep, err := c.deps.Session(caller, half)
 		if err != nil {
-			c.failWith(w, err)
+			c.failWith(w, r, err)
 			return
 		}
 		http.SetCookie(w, cookie(keep.Token, int(time.Until(keep.ExpiresAt).Seconds())))
 	}
-	reply(w, http.StatusOK, session)
+	c.show(w, r, http.StatusOK, session)
 }
 
 // cookie returns the session cookie. Browsers send it only to the route that reads it, never from pages of other sites, and hide it from scripts.

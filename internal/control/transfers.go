@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 // ErrUnknownTransfer means that no transfer has this id, or that the transfer has ended.
@@ -16,7 +17,7 @@ var ErrUnknownTransfer = errors.New("unknown transfer")
 // registerTransfers adds the routes about downloads and copies of models.
 func (c *Control) registerTransfers(routes *catalog) {
 	routes.add("GET /api/v1/transfers", does("List the downloads and copies of models").gives(200, api.Transfers{}), func(w http.ResponseWriter, r *http.Request) {
-		reply(w, http.StatusOK, c.transfers(r))
+		c.show(w, r, http.StatusOK, c.transfers(r))
 	})
 	routes.add("GET /api/v1/transfers/{id}", does("Get a transfer").gives(200, api.Transfer{}), c.handle(func(r *http.Request) (int, any, error) {
 		id, list := r.PathValue("id"), c.transfers(r)
@@ -30,15 +31,20 @@ func (c *Control) registerTransfers(routes *catalog) {
 		return 0, nil, e
 	}))
 	routes.add("DELETE /api/v1/transfers/{id}", does("Cancel a transfer").gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
-		return http.StatusNoContent, nil, c.deps.CancelTransfer(r.Context(), r.PathValue("id"))
+		id := r.PathValue("id")
+		hasID := func(t api.Transfer) bool { return t.ID == id }
+		if cluster.CallerOf(r.Context()).Restricted() && !slices.ContainsFunc(c.transfers(r).Transfers, hasID) {
+			return 0, nil, ErrUnknownTransfer
+		}
+		return http.StatusNoContent, nil, c.deps.CancelTransfer(r.Context(), id)
 	}))
 }
 
-// transfers lists the transfers of all nodes, oldest first.
+// transfers lists the transfers of all nodes that the caller may see, oldest first.
 func (c *Control) transfers(r *http.Request) api.Transfers {
 	transfers, missing := c.deps.Transfers(r.Context())
 	list := api.Transfers{Transfers: []api.Transfer{}, Missing: append([]string{}, missing...)}
-	for _, t := range transfers {
+	for _, t := range transfersFor(cluster.CallerOf(r.Context()), transfers) {
 		if t.Sources == nil {
 			t.Sources = []api.TransferSource{}
 		}

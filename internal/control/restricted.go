@@ -1,0 +1,258 @@
+package control
+
+import (
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// shownTo returns the part of a response that a caller may see. It returns false if the caller may see none of it. It does not change v.
+//
+// A key for some models gets only the types below, and of these only the fields that this file copies. So a new type or field stays
+// hidden until somebody adds it here. Sentences of engines and machines are never copied, because they may name any model.
+func shownTo(who cluster.Caller, v any) (any, bool) {
+	if !who.Restricted() {
+		return v, true
+	}
+	switch v := v.(type) {
+	case apiDocument, []float64: // the second is the history of the cluster's speed
+		return v, true
+	case api.Session:
+		return api.Session{Token: v.Token, ExpiresAt: v.ExpiresAt, User: v.User, Role: v.Role}, true
+	case api.Code:
+		return api.Code{Code: v.Code}, true
+	case api.Leader:
+		return api.Leader{Leader: v.Leader, ID: v.ID, Term: v.Term}, true
+	case api.Status:
+		return api.Status{
+			Self: v.Self, ClusterID: v.ClusterID, Leader: v.Leader, Term: v.Term, Quorum: v.Quorum, Voters: v.Voters,
+			Apart: instead(v.Apart, askWhy), Nodes: nodesFor(who, v.Nodes), Problems: v.Problems, Pending: []api.Stranger{},
+		}, true
+	case api.Nodes:
+		return api.Nodes{Nodes: nodesFor(who, v.Nodes)}, true
+	case *cluster.Node:
+		return nodeFor(who, v), true
+	case []api.Link:
+		return each(v, safeLink), true
+	case []api.Model:
+		return modelsFor(who, v), true
+	case api.Models:
+		return api.Models{Models: modelsFor(who, v.Models)}, true
+	case api.Model:
+		return safeModel(v), who.MayUse(v.Name)
+	case api.Placed:
+		left := each(v.LeftOut, func(l api.LeftOut) api.LeftOut { return api.LeftOut{Node: l.Node, Why: askWhy} })
+		return api.Placed{Model: safeModel(v.Model), LeftOut: left}, who.MayUse(v.Name)
+	case api.Deleted:
+		return api.Deleted{Kept: v.Kept}, true
+	case api.Requests:
+		return api.Requests{Requests: requestsFor(who, v.Requests), Missing: v.Missing}, true
+	case api.Transfers:
+		return api.Transfers{Transfers: transfersFor(who, v.Transfers), Missing: v.Missing}, true
+	case api.Transfer:
+		return safeTransfer(v), who.MayUse(v.Model)
+	case []cluster.Incident:
+		return faultsFor(who, v), true
+	case cluster.Incident:
+		return safeFault(who, v), concerns(who, v)
+	case api.Faults:
+		none := api.Predictions{Predictions: []cluster.Prediction{}}
+		return api.Faults{Faults: faultsFor(who, v.Faults), Remedies: []api.Plan{}, Learned: []api.Lesson{}, Coming: none}, true
+	case api.UsageList:
+		usage := allowed(who, v.Usage, func(u api.Usage) string { return u.Model })
+		return api.UsageList{Usage: each(usage, safeUsage), Missing: v.Missing}, true
+	}
+	return nil, false
+}
+
+// askWhy replaces a reason that may name other models.
+const askWhy = "a key for all models shows the reason"
+
+// instead returns the replacement for a text, or "" if there is no text.
+func instead(text, replacement string) string {
+	if text == "" {
+		return ""
+	}
+	return replacement
+}
+
+// each returns the results of f for a list. The result is never nil.
+func each[T any](list []T, f func(T) T) []T {
+	results := make([]T, len(list))
+	for i, one := range list {
+		results[i] = f(one)
+	}
+	return results
+}
+
+// allowed returns the elements whose model the caller may use.
+func allowed[T any](who cluster.Caller, list []T, model func(T) string) []T {
+	return slices.DeleteFunc(append([]T{}, list...), func(one T) bool { return model(one) == "" || !who.MayUse(model(one)) })
+}
+
+func nodesFor(who cluster.Caller, nodes []*cluster.Node) []*cluster.Node {
+	return each(nodes, func(n *cluster.Node) *cluster.Node { return nodeFor(who, n) })
+}
+
+func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
+	shown := &cluster.Node{
+		ID: n.ID, Name: n.Name, Version: n.Version, APIAddr: n.APIAddr, APITLS: n.APITLS, Labels: n.Labels, P2PAddrs: n.P2PAddrs,
+		Role: n.Role, Leader: n.Leader, Condition: n.Condition, State: n.State, Leaving: n.Leaving, LastSeen: n.LastSeen, Boot: n.Boot,
+		Why:    n.Why, // about the connection or the membership
+		Asleep: n.Asleep, NoWake: instead(n.NoWake, askWhy), Unavailable: instead(n.Unavailable, askWhy),
+		Slots: cluster.Slots{Busy: n.Slots.Busy, Total: n.Slots.Total}, Queue: n.Queue, Risk: n.Risk,
+		Machine: cluster.Machine{
+			Memory: n.Memory, DiskFree: n.DiskFree, ModelsDiskFree: n.ModelsDiskFree, Load: n.Load, GPUs: n.GPUs, Portable: n.Portable,
+		},
+	}
+	if e := n.Engine; e != nil {
+		shown.Engine = &cluster.Engine{Kind: e.Kind, Version: e.Version, Condition: e.Condition, Why: instead(e.Why, askWhy)}
+	}
+	if l := n.Lends; l != nil {
+		shown.Lends = &cluster.Lends{Total: l.Total, Free: l.Free, Version: l.Version}
+	}
+	shown.Models = each(allowed(who, n.Models, func(m cluster.Model) string { return m.Name }), func(m cluster.Model) cluster.Model {
+		return cluster.Model{
+			Name: m.Name, Digest: m.Digest, Weights: m.Weights, Size: m.Size, Thinks: m.Thinks, ModifiedAt: m.ModifiedAt,
+			Damaged: m.Damaged, Placed: m.Placed, Spread: safeSpread(m.Spread),
+		}
+	})
+	shown.Loaded = each(allowed(who, n.Loaded, func(l cluster.Loaded) string { return l.Name }), func(l cluster.Loaded) cluster.Loaded {
+		return cluster.Loaded{Name: l.Name, Digest: l.Digest, ContextLength: l.ContextLength, VRAM: l.VRAM, ExpiresAt: l.ExpiresAt}
+	})
+	shown.Demand = each(allowed(who, n.Demand, func(d cluster.Demand) string { return d.Name }), func(d cluster.Demand) cluster.Demand {
+		return cluster.Demand{Name: d.Name, Busy: d.Busy}
+	})
+	return shown
+}
+
+func safeSpread(text string) string {
+	if strings.HasPrefix(text, cluster.CannotRun) {
+		return cluster.CannotRun + askWhy
+	}
+	return instead(text, "runs on several machines")
+}
+
+func safeLink(l api.Link) api.Link {
+	return api.Link{From: l.From, To: l.To, Path: l.Path, Relay: l.Relay, RoundTrip: l.RoundTrip, Loss: l.Loss, Bandwidth: l.Bandwidth, Far: l.Far}
+}
+
+func modelsFor(who cluster.Caller, list []api.Model) []api.Model {
+	return each(allowed(who, list, func(m api.Model) string { return m.Name }), safeModel)
+}
+
+func safeModel(m api.Model) api.Model {
+	shown := api.Model{Name: m.Name, Conflict: m.Conflict}
+	if w := m.Wanted; w != nil {
+		shown.Wanted = &api.Wanted{
+			Digest: w.Digest, Replicas: w.Replicas, Nodes: w.Nodes, Also: w.Also, Labels: w.Labels,
+			Pin: w.Pin, Preload: w.Preload, Split: w.Split, Version: w.Version,
+		}
+	}
+	shown.Replicas = each(m.Replicas, func(r api.Replica) api.Replica {
+		return api.Replica{
+			Node: r.Node, Condition: r.Condition, Asleep: r.Asleep, Digest: r.Digest, Weights: r.Weights, Size: r.Size,
+			Loaded: r.Loaded, Damaged: r.Damaged, Spread: safeSpread(r.Spread),
+		}
+	})
+	return shown
+}
+
+func requestsFor(who cluster.Caller, list []api.Request) []api.Request {
+	return each(allowed(who, list, func(r api.Request) string { return r.Model }), func(r api.Request) api.Request {
+		return api.Request{
+			ID: r.ID, Path: r.Path, Model: r.Model, Caller: r.Caller, Asked: r.Asked, State: r.State, Place: r.Place, Node: r.Node,
+			Why:      r.Why, // from cluster.Choice, which knows no models
+			Priority: r.Priority, Since: r.Since, Deadline: r.Deadline, Pieces: r.Pieces, Resumes: r.Resumes, Resumed: r.Resumed,
+			Broke: r.Broke, Waited: r.Waited, First: r.First, Took: r.Took, Status: r.Status,
+		}
+	})
+}
+
+// transfersFor returns the transfers as any caller may see them.
+func transfersFor(who cluster.Caller, list []api.Transfer) []api.Transfer {
+	if !who.Restricted() {
+		return list
+	}
+	return each(allowed(who, list, func(t api.Transfer) string { return t.Model }), safeTransfer)
+}
+
+func safeTransfer(t api.Transfer) api.Transfer {
+	sources := each(t.Sources, func(s api.TransferSource) api.TransferSource {
+		return api.TransferSource{
+			Node: s.Node, Bytes: s.Bytes, Rate: s.Rate, Connected: s.Connected, Failure: instead(s.Failure, askWhy), Banned: s.Banned,
+		}
+	})
+	return api.Transfer{
+		ID: t.ID, Node: t.Node, Model: t.Model, Digest: t.Digest, State: t.State, Size: t.Size, Have: t.Have, Rate: t.Rate, ETA: t.ETA,
+		Sources: sources, Upstream: t.Upstream, Since: t.Since,
+	}
+}
+
+// faultsFor returns the faults as any caller may see them.
+func faultsFor(who cluster.Caller, list []cluster.Incident) []cluster.Incident {
+	if !who.Restricted() {
+		return list
+	}
+	list = slices.DeleteFunc(slices.Clone(list), func(f cluster.Incident) bool { return !concerns(who, f) })
+	return each(list, func(f cluster.Incident) cluster.Incident { return safeFault(who, f) })
+}
+
+// concerns reports whether a fault is about a machine as a whole, or about a model that the caller may use.
+func concerns(who cluster.Caller, f cluster.Incident) bool {
+	aboutModels := slices.Contains([]cluster.FaultClass{cluster.OffGPU, cluster.ModelFails, cluster.ReplicaMissing}, f.Class)
+	return !aboutModels || len(f.Models) == 0 || slices.ContainsFunc(f.Models, who.MayUse)
+}
+
+// safeFault makes a new id and new sentences from the class and the machines. The real id may be made of a model's name.
+func safeFault(who cluster.Caller, f cluster.Incident) cluster.Incident {
+	id, names := string(f.Class), []string{}
+	machines := each(f.Machines, func(m cluster.Affected) cluster.Affected { return cluster.Affected{ID: m.ID, Name: m.Name} })
+	for _, m := range machines {
+		id, names = id+"-"+m.Name, append(names, m.Name)
+	}
+	if len(names) == 0 {
+		names = []string{"the cluster"}
+	}
+	return cluster.Incident{
+		ID: id, Class: f.Class, Severity: f.Severity, Machines: machines, Models: allowed(who, f.Models, func(m string) string { return m }),
+		What:  "A problem of " + strings.Join(names, ", ") + ": " + strings.ReplaceAll(string(f.Class), "_", " "),
+		Cause: "only a key for all models shows it", Cluster: "Only a key for all models shows what the cluster does",
+		Person: "Tell somebody who looks after these machines",
+		Since:  f.Since, Noticed: f.Noticed, Ended: f.Ended, Timeline: []cluster.IncidentEvent{},
+	}
+}
+
+func safeUsage(u api.Usage) api.Usage {
+	return api.Usage{
+		Day: u.Day, User: u.User, Key: u.Key, Model: u.Model,
+		Requests: u.Requests, PromptTokens: u.PromptTokens, OutputTokens: u.OutputTokens, Took: u.Took,
+	}
+}
+
+// progressFor returns a record of a download as any caller may see it.
+func progressFor(who cluster.Caller, record []byte) []byte {
+	if !who.Restricted() {
+		return record
+	}
+	var p api.Progress
+	_ = json.Unmarshal(record, &p) // a record that cannot be read shows no figures
+	if p.Status != api.Success {
+		p.Status = "pulling"
+	}
+	return marshal(api.Progress{Status: p.Status, Digest: p.Digest, Total: p.Total, Completed: p.Completed})
+}
+
+// explainTo is explain for any caller. A key for some models gets the text of an error only if the error is about the request itself.
+func explainTo(who cluster.Caller, err error) (int, *api.Error) {
+	status, e := explain(err)
+	if !who.Restricted() || slices.Contains([]string{api.CodeBadRequest, api.CodeNotFound, api.CodeForbidden}, e.Code) {
+		return status, e
+	}
+	message := strings.ToLower(http.StatusText(status)) + " (" + strings.ReplaceAll(e.Code, "_", " ") + ")"
+	return status, &api.Error{Code: e.Code, Message: message, Hint: askWhy}
+}
