@@ -13,7 +13,7 @@ PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.c
   OLLAMAMAX_BROWSER=$(CURDIR)/.cache/chromium/chromium
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
-.PHONY: demo test inside outside figures chaos bench build parts chromium trained engine clients debian node lint package clean
+.PHONY: demo test inside outside figures chaos fuzz field bench build parts chromium trained engine clients debian node lint package clean
 
 demo: build engine            ## a real cluster on this machine
 # Without the download, the demo uses its own small model and says so.
@@ -44,6 +44,12 @@ figures: parts                ## what measures, on a quiet machine: prints what 
 # RELAYED=1 puts every second machine behind a NAT of its own.
 chaos: engine debian          ## faults in a real cluster under load, each test for CHAOS=5m: what was noticed, and what was mended
 	CHAOS=$(or $(CHAOS),5m) $(PARTS) $(PLAIN) $(GO) test -count=1 -v -timeout 5h -run Chaos ./e2e
+
+fuzz:                         ## every fuzz target, for FUZZ=10m in all
+	$(PLAIN) tools/fuzz.sh $(or $(FUZZ),10m)
+
+field:                        ## other people's software and trained models; not in CI (FIELD='-run FieldClients/openai': a part)
+	$(PLAIN) tools/field.sh $(FIELD)
 
 bench:                        ## beside nginx, HAProxy and Caddy: docs/benchmarks.md (BENCH='-rounds 1 -only "32 clients"': a quick look)
 	tools/bench.sh

@@ -1,10 +1,10 @@
 package view
 
 import (
-	"encoding/json"
 	"slices"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/bounded"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
@@ -58,7 +58,7 @@ func (b *Builder) Heard(id cluster.NodeID, load Load) {
 
 // Told takes the entry of another node. It returns false if the entry is not newer than the one that is known.
 func (b *Builder) Told(id cluster.NodeID, boot, version uint64, data []byte) (told cluster.Node, newer bool) {
-	if err := json.Unmarshal(data, &told); err != nil {
+	if err := bounded.Unmarshal(data, &told); err != nil {
 		b.deps.Log.Warn("cannot read what a peer tells; is it of another version?", "peer", id, "err", err)
 		return told, false
 	}
