@@ -71,14 +71,15 @@ const (
 
 // Node is one OllamaMax node.
 type Node struct {
-	log       *slog.Logger
-	version   string
-	cfg       config.Config                 // at the start
-	now       atomic.Pointer[config.Config] // with what has changed since
-	settings  Settings
-	reloading sync.Mutex
-	id        cluster.NodeID
-	boot      uint64 // the number of this start
+	log         *slog.Logger
+	version     string
+	cfg         config.Config                 // at the start
+	now         atomic.Pointer[config.Config] // with what has changed since
+	settings    Settings
+	reloading   sync.Mutex
+	badSettings atomic.Pointer[string] // see checkSettings; nil or "": the file is fine
+	id          cluster.NodeID
+	boot        uint64 // the number of this start
 
 	engine      *engine.Engine
 	split       *split.Runner // of models that are larger than a machine

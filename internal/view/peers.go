@@ -68,6 +68,7 @@ func (b *Builder) Told(id cluster.NodeID, boot, version uint64, data []byte) (to
 	told.Blobs = told.Blobs[:min(len(told.Blobs), maxModels)]
 	told.Fetches = told.Fetches[:min(len(told.Fetches), maxModels)]
 	told.Preload = told.Preload[:min(len(told.Preload), maxModels)]
+	told.Demand = told.Demand[:min(len(told.Demand), maxModels)]
 	told.P2PAddrs = told.P2PAddrs[:min(len(told.P2PAddrs), MaxAddrs)]
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -127,6 +128,9 @@ func (b *Builder) describePeer(m cluster.Member) *cluster.Node {
 		node.State = cluster.Draining // agreed, and not yet told by itself
 	}
 	node.Condition, node.Why, node.LastSeen = condition, why, lastSeen.UTC()
+	if condition == cluster.Dead {
+		node.Demand = nil // its clients have gone elsewhere
+	}
 	return &node
 }
 
