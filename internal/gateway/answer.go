@@ -54,7 +54,6 @@ func (a *answer) close() {
 		putBuffer(a.buf)
 		a.buf = nil
 	}
-	a.x.spent.add(a.outcome)
 	a.lease.Done(a.outcome)
 	a.endSpan()
 	a.mu.Unlock()
@@ -174,23 +173,20 @@ func (a *answer) readFirst(stream bool) {
 	}
 }
 
-// readUsage reads token counts and durations from a whole response.
+// readUsage reads token counts and durations from a whole response, for the scheduler.
 func (a *answer) readUsage(req *request) {
 	if !req.Infers || req.local || a.err != io.EOF || a.resp.StatusCode != http.StatusOK {
 		return
 	}
 	body := (*a.buf)[:a.n]
-	if form, generates := record.FormOf(req.Path); generates {
-		u := form.Usage(body)
-		a.outcome.PromptTokens, a.outcome.OutputTokens, a.outcome.CachedTokens = u.Prompt, u.Output, u.Cached
-		a.outcome.Load, a.outcome.Prefill, a.outcome.Eval, a.outcome.Total = u.Load, u.Prefill, u.Eval, u.Total
+	form, generates := record.FormOf(req.Path)
+	if !generates {
+		a.outcome.PromptTokens = lastNumber(body, "prompt_eval_count", "prompt_tokens")
 		return
 	}
-	for _, path := range [...]string{"prompt_eval_count", "usage.prompt_tokens"} {
-		if n := gjson.GetBytes(body, path).Int(); n > 0 {
-			a.outcome.PromptTokens = int(n)
-		}
-	}
+	u := form.Usage(body)
+	a.outcome.PromptTokens, a.outcome.OutputTokens, a.outcome.CachedTokens = u.Prompt, u.Output, u.Cached
+	a.outcome.Load, a.outcome.Prefill, a.outcome.Eval, a.outcome.Total = u.Load, u.Prefill, u.Eval, u.Total
 }
 
 // Small buffers hold the records of a stream, large ones the pieces of other responses.

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
 	"sync"
 	"time"
 
@@ -28,11 +27,8 @@ func (g *Gateway) readBody(x *exchange) ([]byte, error) {
 	impatient := newImpatientReader(x, g.cfg().Timeouts.Read)
 	impatient.bodies, impatient.caller = &g.bodies, g.caller(r)
 	defer x.progress.reading.Store(nil)
-	var buf bytes.Buffer
-	if r.ContentLength > 0 {
-		buf.Grow(int(min(r.ContentLength, freeBody)) + bytes.MinRead) // the client may claim any length
-	}
-	if _, err := buf.ReadFrom(io.LimitReader(impatient, max+1)); err != nil {
+	body, err := readAll(io.LimitReader(impatient, max+1), r.ContentLength, r.ContentLength/4) // the client may claim any length
+	if err != nil {
 		if over := contextError(x.ctx); over != nil && !errors.Is(over, context.Canceled) { // if it is canceled, the client is gone
 			return nil, over
 		}
@@ -41,10 +37,46 @@ func (g *Gateway) readBody(x *exchange) ([]byte, error) {
 		}
 		return nil, badRequest("read request body: " + err.Error())
 	}
-	if int64(buf.Len()) > max {
+	if int64(len(body)) > max {
 		return nil, tooLarge(max)
 	}
-	return buf.Bytes(), nil
+	return body, nil
+}
+
+// spare is the room behind a body in which prepareBody's changes fit.
+const spare = 256
+
+// readAll is io.ReadAll with less memory: it keeps small pieces, and copies them once. expected is the length of the text, or more,
+// and negative if it is unknown. Memory for so many bytes is taken when proof bytes have arrived.
+func readAll(r io.Reader, expected, proof int64) ([]byte, error) {
+	var full [][]byte
+	var last []byte
+	join := func(room int64) []byte {
+		text := make([]byte, 0, room+spare)
+		for _, piece := range full {
+			text = append(text, piece...)
+		}
+		return append(text, last...)
+	}
+	for received := int64(0); ; {
+		if len(last) == cap(last) {
+			if expected > received && (received >= proof || expected <= freeBody) {
+				full, last = nil, join(expected)
+			} else {
+				full, last = append(full, last), make([]byte, 0, max(smallBuffer, received/16))
+			}
+		}
+		n, err := r.Read(last[len(last):cap(last)])
+		last, received = last[:len(last)+n], received+int64(n)
+		switch {
+		case err == io.EOF && int64(len(last)) < received:
+			return join(received), nil
+		case err == io.EOF:
+			return last, nil
+		case err != nil:
+			return nil, err
+		}
+	}
 }
 
 func tooLarge(max int64) error {
@@ -136,22 +168,22 @@ func (i *impatientReader) extendDeadline(now, over time.Time) {
 // maxDecompressed bounds the text of a compressed body. Ollama has the same limit.
 const maxDecompressed = 20 << 20
 
-// decompressed returns the text of a body, which clients of /v1 may compress with zstd. hold reserves memory while the text
-// grows, since a few hundred bytes can become megabytes.
-func decompressed(r *http.Request, body []byte, hold func(int64) error) ([]byte, error) {
-	if r.Header.Get("Content-Encoding") != "zstd" || !strings.HasPrefix(r.URL.Path, "/v1/") {
-		return body, nil
-	}
+// decompress returns the text of a body in zstd. hold reserves memory while the text grows, since a few hundred bytes can become
+// megabytes.
+func decompress(body []byte, hold func(int64) error) ([]byte, error) {
 	d, err := zstd.NewReader(bytes.NewReader(body), zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(8<<20))
 	if err != nil {
 		return nil, badRequest("failed to decompress request body")
 	}
 	defer d.Close()
-	text, err := io.ReadAll(io.LimitReader(&reservingReader{Reader: d, reserve: hold}, maxDecompressed+1))
+	text, err := readAll(io.LimitReader(&reservingReader{Reader: d, reserve: hold}, maxDecompressed+1), -1, 0)
 	if errors.As(err, new(*refusal)) {
 		return nil, err
 	}
-	if err != nil || len(text) > maxDecompressed {
+	if len(text) > maxDecompressed {
+		return nil, badRequest(fmt.Sprintf("failed to decompress request body: it becomes more than %d bytes; send it without compression", maxDecompressed))
+	}
+	if err != nil {
 		return nil, badRequest("failed to decompress request body")
 	}
 	return text, nil

@@ -11,6 +11,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
 	"github.com/ollamamax/ollamamax/internal/gateway/record"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
 )
@@ -30,6 +31,9 @@ func (s *stream) continueOn(ctx context.Context, lease *cluster.Lease, hedged bo
 	}
 	before := resume.Answer{Path: s.req.Path, Body: s.req.text, Pieces: s.pieces, ToolDone: s.toolDone,
 		Text: record.Unescape(s.text), Thinking: record.Unescape(s.thinking)}
+	if s.req.renamed {
+		before.Model = s.req.Model
+	}
 	method, why := resume.Decide(before, facts)
 	switch {
 	case method == resume.None && s.fold != nil: // the client has nothing yet, so the answer may start over
@@ -95,7 +99,9 @@ func (s *stream) continuation(ctx context.Context, lease *cluster.Lease, method 
 		if err != nil {
 			return nil, err
 		}
-		return s.derived(s.req.Path, body), nil
+		req := s.derived(s.req.Path, nil)
+		req.replace(body) // asCalled needs the text
+		return req, nil
 	}
 	path, body, err := resume.Render(before, facts)
 	if err != nil {
@@ -126,29 +132,35 @@ func (s *stream) continuation(ctx context.Context, lease *cluster.Lease, method 
 // sameRequest returns the client's request once more.
 func (s *stream) sameRequest() *request {
 	req := *s.req
-	req.body, req.stream, req.derived = req.text, true, true
+	req.stream, req.derived = true, true
 	return &req
 }
 
 // derived returns a request of the gateway's own.
-func (s *stream) derived(path string, body []byte) *request {
+func (s *stream) derived(path string, body rawjson.Pieces) *request {
 	req := *s.req
-	req.Path, req.body, req.text, req.stream, req.derived, req.folded = path, body, body, true, true, false
+	req.Path, req.body, req.text = path, body, nil
+	req.stream, req.derived, req.folded, req.compressed = true, true, false, false
 	return &req
 }
 
 // render asks an engine for the prompt that it would make of a request.
-func (s *stream) render(ctx context.Context, lease *cluster.Lease, path string, body []byte) (resume.Rendering, error) {
-	text, err := s.callEngine(ctx, lease, path, body)
+func (s *stream) render(ctx context.Context, lease *cluster.Lease, path string, body rawjson.Pieces) (resume.Rendering, error) {
+	most := int64(len(s.req.text))*5/4 + renderingMargin
+	text, err := s.callEngine(ctx, lease, path, body, most, most)
 	if err != nil {
 		return resume.Rendering{}, err
 	}
 	return resume.ReadRendering(text)
 }
 
+// renderingMargin is the room for the model's template and system prompt. A prompt that grows by more than this and a quarter, as
+// by many escapes, takes too much memory. Its answer is asked for again from the beginning.
+const renderingMargin = 1 << 20
+
 // callEngine sends a request of the gateway's own and returns the response's body. It takes no slot, but may wait until the
-// model is loaded.
-func (s *stream) callEngine(ctx context.Context, lease *cluster.Lease, path string, body []byte) ([]byte, error) {
+// model is loaded. The response may have most bytes; expected is as in readAll.
+func (s *stream) callEngine(ctx context.Context, lease *cluster.Lease, path string, body rawjson.Pieces, most, expected int64) ([]byte, error) {
 	within := loadTimeout
 	if _, loaded := lease.Node.LoadedModel(s.req.Key()); loaded {
 		within = s.g.cfg().Resume.Wait
@@ -160,12 +172,12 @@ func (s *stream) callEngine(ctx context.Context, lease *cluster.Lease, path stri
 		return nil, err
 	}
 	defer resp.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(resp.Body, maxEngineReply+1))
+	text, err := readAll(io.LimitReader(resp.Body, most+1), expected, 2*freeBody)
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("read answer of %s: %w", path, err)
-	case len(text) > maxEngineReply:
-		return nil, fmt.Errorf("read answer of %s: longer than %d bytes", path, maxEngineReply)
+	case int64(len(text)) > most:
+		return nil, fmt.Errorf("read answer of %s: longer than %d bytes", path, most)
 	case resp.Header.Get(refusedHeader) != "" && lease.Node.ID != s.g.deps.View().Self:
 		return nil, refusedError(resp.Header.Get(refusedHeader))
 	case resp.StatusCode != http.StatusOK:
@@ -177,8 +189,8 @@ func (s *stream) callEngine(ctx context.Context, lease *cluster.Lease, path stri
 // loadTimeout is how long a node may load a model to go on with an answer.
 const loadTimeout = 10 * time.Minute
 
-// maxEngineReply bounds such a body. A model's vocabulary takes some megabytes.
-const maxEngineReply = 64 << 20
+// maxShown bounds the response of /api/show. A model's vocabulary takes some megabytes.
+const maxShown = 64 << 20
 
 // facts returns what resume must know about a node's model. An Ollama is asked once for each digest.
 func (s *stream) facts(ctx context.Context, lease *cluster.Lease) (resume.Facts, error) {
@@ -197,7 +209,7 @@ func (s *stream) facts(ctx context.Context, lease *cluster.Lease) (resume.Facts,
 		if err != nil {
 			return resume.Facts{}, err
 		}
-		text, err := s.callEngine(ctx, lease, "/api/show", body)
+		text, err := s.callEngine(ctx, lease, "/api/show", rawjson.Pieces{body}, maxShown, -1)
 		if err != nil {
 			return resume.Facts{}, err
 		}

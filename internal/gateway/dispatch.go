@@ -10,17 +10,17 @@ import (
 
 // dispatch serves a request that may name an alias. It tries the models of the alias in their order, until a node answers for one.
 func (g *Gateway) dispatch(x *exchange, req *request) {
-	requests := []*request{req}
-	if models := g.deps.Resolve(req.Model); len(models) > 0 && !req.route.changes { // nobody deletes or pushes a model by its alias
-		requests = nil
-		for _, model := range models {
-			requests = append(requests, req.forModel(model))
+	models := g.deps.Resolve(req.Model)
+	if len(models) == 0 || req.route.changes { // nobody deletes or pushes a model by its alias
+		if err := g.serve(x, req); err != nil {
+			g.fail(x, err)
 		}
+		return
 	}
 	var err error
-	for _, req := range requests {
-		x.setModel(req.Model)
-		if err = g.serve(x, req); err == nil || x.ctx.Err() != nil {
+	for _, model := range models {
+		err = g.serve(x, req.forModel(model))
+		if err == nil || x.ctx.Err() != nil || errors.As(err, new(*cluster.LimitError)) {
 			break
 		}
 	}
@@ -32,10 +32,14 @@ func (g *Gateway) dispatch(x *exchange, req *request) {
 // serve tries one node after the other until one answers: choose a node, send the request, judge the response, go on.
 // If it returns an error, the client has received nothing.
 func (g *Gateway) serve(x *exchange, req *request) error {
+	x.setModel(req.Model)
+	if err := g.mustBeListed(x, req); err != nil {
+		return err
+	}
 	g.budget.earn()
-	lease, err := g.choose(x, req)
+	lease, err := g.chooseWithinLimits(x, req)
 	if err != nil {
-		return g.whyNoLease(x, req, err)
+		return err
 	}
 	for retried := false; ; {
 		node, before := lease.Node, req.tried
@@ -49,6 +53,7 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 		a, err := g.attempt(x.ctx, x, req, lease, true)
 
 		if over := contextError(x.ctx); over != nil {
+			x.spent.worked.Store(true)
 			a.close()
 			g.metrics.abandoned.Inc()
 			return over
@@ -56,8 +61,8 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 		if errors.As(err, new(fullError)) { // back to the request's old place in the queue
 			x.attempts--
 			req.tried = before
-			if lease, err = g.choose(x, req); err != nil {
-				return g.whyNoLease(x, req, err)
+			if lease, err = g.chooseWithinLimits(x, req); err != nil {
+				return err
 			}
 			continue
 		}

@@ -171,7 +171,7 @@ func TestARecordingIsNoPrompt(t *testing.T) {
 
 func TestAnAliasTakesThePlaceOfTheNameInABodyThatWasChanged(t *testing.T) {
 	for body, want := range map[string]string{
-		`{"name":"alias","prompt":"p","stream":false}`:                 `{"seed":1,"name":"m","prompt":"p"}`,
+		`{"model":"alias","prompt":"p","stream":false}`:                `{"seed":1,"model":"m","prompt":"p"}`,
 		`{"prompt":"p","stream":false,"name":"x","model":"alias"}`:     `{"seed":1,"prompt":"p","name":"x","model":"m"}`,
 		`{"model":"alias","prompt":"p","stream":false,"name":"other"}`: `{"seed":1,"model":"m","prompt":"p","name":"other"}`,
 	} {
@@ -180,7 +180,7 @@ func TestAnAliasTakesThePlaceOfTheNameInABodyThatWasChanged(t *testing.T) {
 			t.Fatal(err)
 		}
 		req.replace([]byte(strings.ReplaceAll(want, `"m"`, `"alias"`)))
-		if got := string(req.forModel("m").body); got != want {
+		if got := string(req.forModel("m").body.Bytes()); got != want {
 			t.Errorf("%s became %s, want %s", body, got, want)
 		}
 	}

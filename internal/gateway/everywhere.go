@@ -39,8 +39,8 @@ func (o nodeAnswer) failed() string {
 // node's answer, or the first one's. Otherwise it gets an error that names the nodes. If the request concerns no node, one
 // engine answers.
 func (g *Gateway) onEveryNode(x *exchange, req *request, concerns func(*cluster.Node) bool) {
-	if c := req.change(); req.route.path == "/api/copy" && !req.notObject && c.Destination == "" { // the errors are Ollama's
-		if c.Source == "" {
+	if req.route.path == "/api/copy" && req.destination == "" && (req.Model != "" || !req.malformed) { // as Ollama does
+		if req.Model == "" {
 			g.fail(x, emptySourceInvalid(req))
 		} else {
 			g.fail(x, badRequest(`destination "" is invalid`))
@@ -98,6 +98,7 @@ func (g *Gateway) onEveryNode(x *exchange, req *request, concerns func(*cluster.
 		return
 	}
 	first := outcomes[0].a
+	x.spent.worked.Store(first.resp.StatusCode == http.StatusOK)
 	x.node, x.model = outcomes[0].node.Name, req.Model
 	copyHeader(x.w.Header(), first.resp.Header)
 	x.w.Header().Set("X-Ollamamax-Node", strings.Join(done, ","))

@@ -38,7 +38,7 @@ type exchange struct {
 	truncated    bool // the response broke off after its first byte
 	clientLeft   bool // before the end of the response
 	local        bool // from another node's gateway
-	counted      bool // Ledger.Begin has succeeded
+	counted      bool // Ledger.Begin has succeeded, and Ledger.End must follow
 	spent        spent
 	progress     progress
 	writeTimeout time.Duration  // for each piece of the response
@@ -89,13 +89,7 @@ func (g *Gateway) finish(x *exchange) {
 	g.bodies.release(x)
 	g.metrics.inFlight.Dec()
 	g.metrics.observe(x, took)
-	if x.counted {
-		model := ""
-		if x.status == http.StatusOK {
-			model = cluster.CanonicalModel(x.model)
-		}
-		g.deps.Ledger.End(cluster.CallerOf(x.r.Context()), machine(x.r), model, x.spent.total(x.status, took))
-	}
+	g.book(x)
 	if x.route.infers {
 		g.remember(x, took)
 	}

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 // explain returns the facts on which the choice of a node for a request rests. Its body is the client's request. ?path=
@@ -32,7 +33,7 @@ func (g *Gateway) explain(x *exchange) {
 		if chain := g.deps.Resolve(req.Model); chain != nil {
 			req = req.forModel(chain[0])
 		}
-		body, err := json.Marshal(g.deps.Explain(&req.Request))
+		body, err := json.Marshal(g.deps.Explain(&req.Request).For(cluster.CallerOf(x.r.Context())))
 		if err != nil {
 			g.fail(x, err)
 			return

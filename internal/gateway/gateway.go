@@ -10,7 +10,9 @@
 // A request goes through these files:
 //
 //   - route.go: the routes, and who serves each.
-//   - request.go, body.go, rewrite.go: the body is read, and changed where it must be.
+//   - request.go, body.go, fields.go, form.go: the body is read, as the engine will read it.
+//   - restricted.go, limits.go: the caller's key must allow the request, and its cost is counted.
+//   - rewrite.go: the body is changed where it must be.
 //   - dispatch.go: a node is chosen, and the next one if it fails.
 //   - attempt.go, judge.go: one node is asked, and its response judged.
 //   - hedge.go: a second node is asked while the first is silent.
@@ -145,7 +147,10 @@ type Deps struct {
 type Ledger interface {
 	// Begin admits a prompt, and returns the rest of the caller's quota. Its error is a *cluster.LimitError or the context's.
 	Begin(ctx context.Context, c cluster.Caller, address string) (cluster.Quota, error)
-	// End follows each successful Begin. Model is "" if the prompt was not answered.
+	// Check tells whether an admitted prompt may go to an engine now. It returns how long the prompt must wait, or a
+	// *cluster.LimitError.
+	Check(c cluster.Caller, address string) (wait time.Duration, err error)
+	// End follows each successful Begin. Model is "" if no engine has worked on the prompt.
 	End(c cluster.Caller, address, model string, spent cluster.Spent)
 }
 

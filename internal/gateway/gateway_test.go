@@ -3,7 +3,6 @@ package gateway
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -244,7 +243,7 @@ func TestWhatIsTakenFromABody(t *testing.T) {
 	for body, want := range map[string]taken{
 		`{"model":"a"}`: {Model: "a", Stream: true},
 		`{"MODEL":"a","model":"b","stream":false}`:       {Model: "b"},
-		`{"name":"a","prompt":"x"}`:                      {Model: "a", Stream: true, Prompt: true},
+		`{"name":"a","prompt":"x"}`:                      {Stream: true, Prompt: true},
 		`{"model":"a","options":{"num_ctx":8192}}`:       {Model: "a", Stream: true, NumCtx: 8192},
 		`{"model":"a","keep_alive":0}`:                   {Model: "a", Stream: true, Unload: true},
 		`{"model":"a","keep_alive":"0s"}`:                {Model: "a", Stream: true, Unload: true},
@@ -433,16 +432,4 @@ func TestTheLowestVersionSpeaksForANodeWithoutAnEngine(t *testing.T) {
 			t.Errorf("%s to %s: %d", tc.a, tc.b, got)
 		}
 	}
-}
-
-func FuzzPeekNeverPanics(f *testing.F) {
-	for _, seed := range []string{`{"model":"a"}`, `[`, `{"messages":[{}]`, `"`, `{"options":{"num_ctx":1e99}}`, "\x00", `{"keep_alive":{"a":[]}}`} {
-		f.Add(seed)
-	}
-	f.Fuzz(func(t *testing.T, body string) {
-		req := &request{route: &route{path: "/api/copy"}}
-		if err := req.readFields([]byte(body)); err == nil {
-			_ = fmt.Sprint(req.Model, req.NumCtx)
-		}
-	})
 }

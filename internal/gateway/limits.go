@@ -1,46 +1,127 @@
 package gateway
 
 import (
+	"bytes"
+	"context"
+	"errors"
 	"net/http"
 	"strconv"
 	"sync/atomic"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
 )
 
-// spent is the cost of a request, as the engines tell it.
+// spent is the cost of a request: of the one answer that the client got or left, however many nodes wrote it.
 type spent struct {
-	prompt, output atomic.Int64
+	prompt, output atomic.Int64 // tokens
 	bytes          atomic.Int64 // of the prompt, for an estimate
-	sent           atomic.Bool  // an engine has had the request
+	worked         atomic.Bool  // an engine has answered, or had the request when the client left
 }
 
-// bytesPerToken estimates the tokens of a prompt if no engine told them.
+// bytesPerToken estimates the tokens of a text if no engine told them.
 const bytesPerToken = 4
 
-// add adds one attempt. Each attempt that goes on with an answer reads the prompt again.
-func (s *spent) add(o cluster.Outcome) {
-	s.sent.Store(s.sent.Load() || o.Result == cluster.Answered || o.Result == cluster.Abandoned)
-	s.prompt.Store(max(s.prompt.Load(), int64(o.PromptTokens)))
-	s.output.Add(int64(o.OutputTokens))
+// set records the tokens of the answer. 0 means that no engine told them.
+func (s *spent) set(prompt, output int) {
+	s.prompt.Store(int64(max(0, prompt))) // an engine may report nonsense
+	s.output.Store(int64(max(0, output)))
 }
 
-// total returns the cost of a request that was answered with a status. 0 means that the client left before.
-func (s *spent) total(status int, took time.Duration) cluster.Spent {
+// readTail reads the tokens from the last bytes of an answer in one body, where engines write them.
+func (s *spent) readTail(tail []byte) {
+	s.set(lastNumber(tail, "prompt_eval_count", "prompt_tokens", "input_tokens"),
+		lastNumber(tail, "eval_count", "completion_tokens", "output_tokens"))
+}
+
+// lastNumber returns the value of the last member with one of the names in a part of a JSON text, 0 if there is none.
+func lastNumber(part []byte, names ...string) int {
+	for _, name := range names {
+		if value := lastMember(part, name); value != nil {
+			return tokens(value)
+		}
+	}
+	return 0
+}
+
+// lastMember returns the value of the last member with a name, at any depth. A string cannot hold a key, since its quotes are escaped.
+func lastMember(part []byte, name string) rawjson.Value {
+	key := []byte(`"` + name + `":`)
+	at := bytes.LastIndex(part, key)
+	if at < 0 {
+		return nil
+	}
+	value, _, _ := rawjson.First(part[at+len(key):]) // nil if the part ends inside the value
+	return value
+}
+
+// total returns the cost of the request.
+func (s *spent) total(took time.Duration) cluster.Spent {
 	prompt := s.prompt.Load()
-	if prompt == 0 && s.sent.Load() && status < http.StatusBadRequest {
+	if prompt == 0 && s.worked.Load() {
 		prompt = s.bytes.Load() / bytesPerToken
 	}
 	return cluster.Spent{PromptTokens: prompt, OutputTokens: s.output.Load(), Took: took}
 }
 
-// countRequest asks the Ledger to admit a prompt, and tells the client what is left of its quota.
-func (g *Gateway) countRequest(x *exchange) error {
+// countRequest asks the Ledger to admit a request, and tells the client what is left of its quota. It returns false if it has
+// answered with a refusal. Call it after the body was read: only then does net/http notice that a client has left.
+func (g *Gateway) countRequest(x *exchange) bool {
+	if g.deps.Ledger == nil {
+		return true
+	}
 	quota, err := g.deps.Ledger.Begin(x.ctx, cluster.CallerOf(x.r.Context()), machine(x.r))
 	x.counted = err == nil
 	tellQuota(x.w.Header(), quota)
-	return err
+	if err != nil {
+		g.fail(x, err)
+	}
+	return x.counted
+}
+
+// chooseWithinLimits is choose, and checks the caller's limits of tokens again when the request leaves the queue. The requests
+// before it may have used them up.
+func (g *Gateway) chooseWithinLimits(x *exchange, req *request) (*cluster.Lease, error) {
+	for {
+		lease, err := g.choose(x, req)
+		if err != nil {
+			return nil, g.whyNoLease(x, req, err)
+		}
+		if !x.counted {
+			return lease, nil
+		}
+		wait, err := g.deps.Ledger.Check(cluster.CallerOf(x.r.Context()), machine(x.r))
+		if wait == 0 && err == nil {
+			return lease, nil
+		}
+		lease.Done(cluster.Outcome{}) // others may use the slot meanwhile
+		if limited := new(cluster.LimitError); errors.As(err, &limited) {
+			tellQuota(x.w.Header(), limited.Quota)
+		}
+		if err != nil {
+			return nil, err
+		}
+		select {
+		case <-time.After(wait):
+		case <-x.ctx.Done():
+			return nil, context.Cause(x.ctx)
+		}
+	}
+}
+
+// book gives the cost of a request to the Ledger, once. Call it before the answer's slot is free, so that the next request in the
+// queue is checked against it.
+func (g *Gateway) book(x *exchange) {
+	if !x.counted {
+		return
+	}
+	x.counted = false
+	model := ""
+	if x.spent.worked.Load() {
+		model = cluster.CanonicalModel(x.model)
+	}
+	g.deps.Ledger.End(cluster.CallerOf(x.r.Context()), machine(x.r), model, x.spent.total(time.Since(x.began)))
 }
 
 func tellQuota(h http.Header, q cluster.Quota) {

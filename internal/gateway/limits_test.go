@@ -23,6 +23,8 @@ func (b *book) Begin(context.Context, cluster.Caller, string) (cluster.Quota, er
 	return cluster.Quota{Limit: cluster.Limit{Of: cluster.LimitedRequests, Count: 600, Per: time.Minute}, Remaining: 9}, b.refuses
 }
 
+func (*book) Check(cluster.Caller, string) (time.Duration, error) { return 0, nil }
+
 func (b *book) End(_ cluster.Caller, _, model string, spent cluster.Spent) {
 	b.model, b.spent = model, spent
 	b.ended++

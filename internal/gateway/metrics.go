@@ -128,9 +128,9 @@ func (m *promptMetrics) observe(x *exchange, took time.Duration) {
 	default:
 		m.answered.Inc()
 	}
-	spent := x.spent.total(x.status, took)
-	m.input.Add(float64(max(0, spent.PromptTokens))) // an engine may report nonsense, and Add panics below 0
-	m.output.Add(float64(max(0, spent.OutputTokens)))
+	spent := x.spent.total(took)
+	m.input.Add(float64(spent.PromptTokens))
+	m.output.Add(float64(spent.OutputTokens))
 	m.waited.Observe(time.Duration(x.progress.waited.Load()).Seconds())
 	if first := x.progress.first.Load(); first > 0 {
 		m.firstToken.Observe(time.Duration(first).Seconds())

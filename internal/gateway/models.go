@@ -89,26 +89,13 @@ func (g *Gateway) forwardToSelf(x *exchange, req *request) {
 	g.dispatch(x, req)
 }
 
-// change holds the fields of requests that change models.
-type change struct {
-	Model, Name, Source, Destination, From string
-	Files, Adapters                        json.RawMessage
-}
-
-// change reads these fields as Ollama does: the case of keys is ignored, and the last of equal keys counts.
-func (req *request) change() (c change) {
-	_ = json.Unmarshal(req.text, &c) // the engine answers with the error
-	return c
-}
-
 // newModel returns the name of the model that a request creates, "" if it creates none.
 func (req *request) newModel() string {
 	switch req.route.path {
 	case "/api/create":
-		c := req.change()
-		return cmp.Or(req.made, c.Model, c.Name)
+		return cmp.Or(req.made, req.Model)
 	case "/api/copy":
-		return req.change().Destination
+		return req.destination
 	}
 	return ""
 }
@@ -147,8 +134,7 @@ func (g *Gateway) reportMade(ctx context.Context, req *request, before *cluster.
 func whyProtected(self *cluster.Node, req *request) string {
 	name := req.newModel()
 	if path := req.route.path; path == "/api/delete" || path == "/api/pull" {
-		c := req.change()
-		name = cmp.Or(c.Model, c.Name)
+		name = req.Model
 	}
 	if held, there := self.Model(cluster.CanonicalModel(name)); name != "" && there && !held.Placed {
 		return "somebody on this machine has put a model named '" + name + "' there: it stays as it is"
@@ -164,11 +150,10 @@ func (g *Gateway) create(x *exchange) {
 		return
 	}
 	req.made = req.newModel()
-	c := req.change()
-	from := c.From
+	from := req.from
 	held := g.deps.View().Replicas(from)
 	own := func(r cluster.Replica) bool { return r.Node.ID == g.deps.View().Self }
-	if len(held) == 0 || c.Files != nil || c.Adapters != nil || slices.ContainsFunc(held, own) {
+	if len(held) == 0 || req.hasFiles || slices.ContainsFunc(held, own) {
 		g.forwardToSelf(x, req)
 		return
 	}
@@ -193,7 +178,7 @@ func (g *Gateway) delete(x *exchange) {
 	}
 	err := error(cluster.ErrNotMember)
 	var kept []string
-	if g.deps.Models != nil && !req.notObject {
+	if g.deps.Models != nil && !req.malformed {
 		kept, err = g.deps.Models.Delete(x.ctx, req.Model)
 	}
 	switch {

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"bytes"
 	"context"
 	"io"
 	"net/http"
@@ -27,7 +26,7 @@ func (g *Gateway) outgoing(ctx context.Context, x *exchange, req *request) *http
 	copyHeader(out.Header, x.r.Header)
 	out.Header["X-Request-Id"] = []string{x.id}
 	g.passTrace(x, out)
-	if req.uncompressed || req.derived {
+	if !req.compressed && req.upload == nil { // the engine must read the same text as the gateway
 		delete(out.Header, "Content-Encoding")
 	}
 	if req.Infers {
@@ -36,11 +35,11 @@ func (g *Gateway) outgoing(ctx context.Context, x *exchange, req *request) *http
 	switch {
 	case req.upload != nil:
 		out.Body, out.ContentLength = req.upload.attempt(), x.r.ContentLength
-	case len(req.body) > 0:
-		out.ContentLength = int64(len(req.body))
-		out.Body = io.NopCloser(bytes.NewReader(req.body))
+	case req.body.Len() > 0:
+		out.ContentLength = int64(req.body.Len())
+		out.Body = io.NopCloser(req.body.Reader())
 		if !req.route.changes { // GetBody allows net/http to send the request twice
-			out.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(req.body)), nil }
+			out.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(req.body.Reader()), nil }
 		}
 	}
 	if out.Header.Get("User-Agent") == "" {

@@ -3,8 +3,6 @@ package gateway
 import (
 	"hash/maphash"
 
-	"github.com/tidwall/gjson"
-
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
@@ -24,14 +22,14 @@ func (g *Gateway) prefix(req *request) []cluster.Prefix {
 	}
 	c := chain{seed: g.seed, list: make([]cluster.Prefix, 0, 8)}
 	for _, part := range req.parts {
-		if part[0] != '[' {
+		if !part.IsArray() {
 			c.add(part)
-			continue
 		}
-		gjson.Parse(part).ForEach(func(_, message gjson.Result) bool {
-			c.add(message.Raw)
-			return len(c.list) < maxPieces
-		})
+		for message := range part.Elements {
+			if c.add(message); len(c.list) == maxPieces {
+				break
+			}
+		}
 	}
 	return c.list
 }
@@ -44,10 +42,10 @@ type chain struct {
 	list   []cluster.Prefix
 }
 
-func (c *chain) add(text string) {
-	for text != "" && len(c.list) < maxPieces {
+func (c *chain) add(text []byte) {
+	for len(text) > 0 && len(c.list) < maxPieces {
 		n := min(len(text), minPiece<<min(len(c.list)/piecesPerSize*2, 16))
-		c.digest = (c.digest ^ maphash.String(c.seed, text[:n])) * 0x9e3779b97f4a7c15
+		c.digest = (c.digest ^ maphash.Bytes(c.seed, text[:n])) * 0x9e3779b97f4a7c15
 		c.bytes += n
 		c.list = append(c.list, cluster.Prefix{Digest: c.digest, Bytes: c.bytes})
 		text = text[n:]

@@ -1,22 +1,11 @@
 package gateway
 
 import (
-	"bytes"
-	"cmp"
-	"encoding/json"
-	"errors"
-	"hash/fnv"
-	"io"
-	"mime"
-	"mime/multipart"
 	"net/http"
 	"strings"
-	"time"
-	"unsafe"
-
-	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
 	"github.com/ollamamax/ollamamax/internal/gateway/record"
 )
 
@@ -24,26 +13,35 @@ import (
 type request struct {
 	cluster.Request // for the scheduler
 	route           *route
-	body            []byte
-	stream          bool    // the client wants a stream
-	unload          bool    // the engine is to unload the model afterwards
-	prompt          bool    // the body has a prompt or messages
-	upload          *upload // a body that is passed on while it arrives; nil for a body in memory
+	body            rawjson.Pieces // for the engine
+	text            []byte         // the body without compression; it keeps the client's name of the model
+	upload          *upload        // a body that is passed on while it arrives; nil for a body in memory
 
-	notObject             bool // the body is JSON but no object: the engine answers with the error
-	hasMessages, hasInput bool // Ollama's /v1 routes check these before the model
+	names       []string // of all models in the body, also of those in repeated fields
+	oldName     string   // the field "name", which older clients send instead of "model"
+	from        string   // the model of which /api/create makes a new one
+	destination string   // of /api/copy
+	hasFiles    bool     // /api/create uses blobs
+	oddModel    bool     // the field "model" is repeated or spelled otherwise, so engines differ in how they read it
+	malformed   bool     // the body is JSON but no object, or a name is no text: the engine answers with the error
 
-	text         []byte   // the body without compression
-	needsReplay  bool     // with tools, a format or images, a broken answer can only be asked for again as a whole
-	parts        []string // the values that the model reads, in its order
-	tools        bool     // the model may call tools
-	format       bool     // the answer follows a grammar
-	usage        bool     // the client wants token counts in its stream (stream_options.include_usage)
-	uncompressed bool     // body is sent without the client's compression
-	folded       bool     // the engine streams, and the client gets one body
-	derived      bool     // the gateway's own request to an engine, to serve a client's
-	made         string   // the model that the engine is to create
-	local        bool     // from another node's gateway, which follows the answer itself
+	stream   bool // the client wants a stream
+	unload   bool // the engine is to unload the model afterwards
+	saysMore bool // a field that is not one of unloadFields has a value
+	tools    bool // the model may call tools
+	format   bool // the answer follows a grammar
+	usage    bool // the client wants token counts in its stream (stream_options.include_usage)
+
+	prompt                           bool             // the body has a prompt or messages that its route reads
+	hasPrompt, hasMessages, hasInput bool             // Ollama's /v1 routes check these before the model
+	parts                            [5]rawjson.Value // the values that the model reads, in its order; only until text changes
+
+	compressed bool   // body has the client's compression
+	renamed    bool   // body names another model than text
+	folded     bool   // the engine streams, and the client gets one body
+	derived    bool   // the gateway's own request to an engine, to serve a client's
+	made       string // the model that the engine is to create
+	local      bool   // from another node's gateway, which follows the answer itself
 
 	only  *cluster.Node    // the only node that may serve the request; nil: the scheduler chooses
 	tried []cluster.NodeID // the nodes that had the request
@@ -62,14 +60,7 @@ func (g *Gateway) read(x *exchange) *request {
 		err = req.parse(x.r, body, func(more int64) error { return g.bodies.reserve(x, int64(len(body))+more, g.caller(x.r)) })
 	}
 	if err == nil {
-		err = mayUse(x.r, req.Model)
-	}
-	if err == nil && req.route.changes && len(cluster.CallerOf(x.r.Context()).Models) > 0 {
-		c := req.change()
-		err = cmp.Or(mayUse(x.r, c.Source), mayUse(x.r, c.From), mayUse(x.r, c.Destination))
-		if err == nil && (c.Files != nil || c.Adapters != nil) { // the files may belong to another model
-			err = refuse(http.StatusForbidden, "a key for some models can make new models only from these, not from files")
-		}
+		err = g.restrict(x, req)
 	}
 	if err == nil && req.Infers && !req.local {
 		req.Loads = generates && !req.prompt && record.DialectOf(req.Path) == record.OllamaDialect
@@ -80,9 +71,7 @@ func (g *Gateway) read(x *exchange) *request {
 		req.Labels, err = requiredLabels(x.r)
 		g.prepareBody(req)
 	}
-	if more := len(req.text); err == nil && more > 0 && &req.text[0] != &body[0] { // a second copy: decompressed, or with a seed
-		err = g.bodies.reserve(x, int64(len(body)+more), req.Caller)
-	}
+	clear(req.parts[:])
 	if err != nil {
 		g.fail(x, err)
 		return nil
@@ -93,201 +82,50 @@ func (g *Gateway) read(x *exchange) *request {
 	return req
 }
 
-// mayUse returns an error if the caller's key does not allow the model.
-func mayUse(r *http.Request, model string) error {
-	c := cluster.CallerOf(r.Context())
-	if model == "" || c.MayUse(model) {
-		return nil
-	}
-	return refuse(http.StatusForbidden, "the key of "+c.User+" is for the models "+strings.Join(c.Models, ", ")+" only, not for "+shown(model, 200))
-}
-
 // parse reads the fields that routing needs. It refuses a body that no engine would take, in Ollama's words.
 // hold reserves memory for the decompressed text.
 func (req *request) parse(r *http.Request, body []byte, hold func(int64) error) error {
 	rt := req.route
-	req.body, req.stream, req.PromptBytes = body, rt.streams, len(body)
+	req.body, req.stream = rawjson.Pieces{body}, rt.streams
+	var err error
 	if rt.multipart {
-		model, err := multipartModel(r.Header.Get("Content-Type"), body)
-		if err != nil {
-			return badRequest("failed to parse multipart form: " + err.Error())
-		}
-		if q := r.URL.Query().Get("model"); q != "" && q != model { // an Ollama would use the address, other engines the form
-			return badRequest("the address and the form name different models: name one in the form")
-		}
-		req.Model, req.PromptBytes = model, 0 // the form holds a recording, no text
+		err = req.readForm(r, body)
 	} else {
-		var err error
-		if req.text, err = decompressed(r, body, hold); err != nil {
-			return err
-		}
-		if len(req.text) > 0 || !rt.bodyless {
-			if err := req.readFields(req.text); err != nil {
-				return err
-			}
-		}
+		err = req.readJSON(r, body, hold)
+	}
+	if err != nil {
+		return err
 	}
 	req.Canonical = cluster.CanonicalModel(req.Model)
-	if req.Model == "" && rt.missing != nil && !req.notObject {
+	if req.Model == "" && rt.missing != nil && !req.malformed {
 		return rt.missing(req)
 	}
 	return nil
 }
 
-// readFields reads the fields that the gateway needs, in one pass. Like Ollama's decoder it ignores the case of keys, takes the last
-// of equal keys, and ignores all behind the first JSON value.
-func (req *request) readFields(text []byte) error {
-	if !valid(text) {
-		decoder := json.NewDecoder(bytes.NewReader(text))
-		var first json.RawMessage
-		if err := decoder.Decode(&first); err != nil {
-			return req.notJSON(err)
-		}
-		text, req.text = first, first
-	}
-	var name string
-	var parts [5]string
-	value := gjson.Parse(alias(text)) // nothing writes to text again
-	req.notObject = !value.IsObject()
-	value.ForEach(func(key, value gjson.Result) bool {
-		field := strings.ToLower(key.Str)
-		if value.Type == gjson.Null && (field == "model" || field == "name" || field == "source") { // Go's decoder ignores null
-			return true
-		}
-		switch field {
-		case "model":
-			req.Model = value.String()
-		case "name":
-			name = value.String()
-		case "source":
-			if req.route.path == "/api/copy" {
-				req.Model = value.String()
-			}
-		case "stream":
-			if value.IsBool() {
-				req.stream = value.Bool()
-			}
-		case "stream_options":
-			req.usage = value.Get("include_usage").Bool()
-		case "keep_alive":
-			d, err := time.ParseDuration(value.Str)
-			req.unload = value.Raw == "0" || value.Str == "0" || err == nil && d == 0
-		case "options":
-			req.readOptions(value)
-		case "max_tokens", "max_completion_tokens", "max_output_tokens":
-			req.MaxTokens = tokens(value)
-		case "images":
-			req.needsReplay = true
-		case "format", "response_format":
-			req.needsReplay, req.format = true, value.String() != ""
-		case "text":
-			req.format = req.format || value.Get("format").Exists()
-		case "tools":
-			req.needsReplay, req.tools = true, value.Get("#").Int() > 0
-			parts[0] = value.Raw
-		case "system", "instructions":
-			parts[1] = value.Raw
-		case "prompt", "state": // state is the prompt of /v1/systemone
-			req.prompt = req.prompt || value.String() != ""
-			parts[2] = value.Raw
-		case "messages":
-			req.hasMessages = value.IsArray() && value.Get("#").Int() > 0
-			req.prompt = req.prompt || req.hasMessages
-			parts[3] = value.Raw
-		case "input":
-			req.hasInput = value.Type != gjson.Null && !(value.IsArray() && value.Get("#").Int() == 0)
-			parts[4] = value.Raw
-		}
-		return true
-	})
-	if req.Model == "" {
-		req.Model = name
-	}
-	if req.Infers {
-		req.PromptBytes = 0
-		for _, part := range parts {
-			if part != "" {
-				req.parts = append(req.parts, part)
-				images := imageBytes(part)
-				req.PromptBytes += len(part) - images
-				req.ImageBytes += images
-				req.needsReplay = req.needsReplay || images > 0
-			}
+// readJSON reads a body of JSON, which clients of /v1 may compress with zstd.
+func (req *request) readJSON(r *http.Request, body []byte, hold func(int64) error) (err error) {
+	req.text = body
+	req.compressed = r.Header.Get("Content-Encoding") == "zstd" && strings.HasPrefix(r.URL.Path, "/v1/")
+	if req.compressed {
+		if req.text, err = decompress(body, hold); err != nil {
+			return err
 		}
 	}
-	return nil
+	if len(req.text) == 0 && req.route.bodyless {
+		return nil
+	}
+	return req.readFields(req.text)
 }
 
-// readOptions reads Ollama's options: the limit of tokens, and the options that make an engine load the model again.
-func (req *request) readOptions(value gjson.Result) {
-	value.ForEach(func(key, value gjson.Result) bool {
-		switch key.Str {
-		case "num_predict":
-			req.MaxTokens = tokens(value)
-		case "num_ctx":
-			req.NumCtx = tokens(value)
-		case "num_batch", "num_gpu", "main_gpu", "use_mmap", "num_thread", "draft_num_predict":
-			h := fnv.New64a()
-			_, _ = io.WriteString(h, key.Str+"="+value.Raw) // never fails
-			req.Runner += h.Sum64()                         // a sum does not depend on the order
-		}
-		return true
-	})
+// isUnload tells whether the request asks to unload its model, and has no prompt.
+func (req *request) isUnload() bool {
+	return req.route.infers && req.unload && !req.prompt && !req.hasInput && record.DialectOf(req.Path) == record.OllamaDialect
 }
 
-// tokens reads a limit of tokens. 0 means no limit.
-func tokens(value gjson.Result) int { return int(max(0, min(value.Int(), 1<<30))) }
-
-// imageBytes returns how many bytes of a value are images.
-func imageBytes(part string) (n int) {
-	if !strings.Contains(part, "image") {
-		return 0
-	}
-	for _, path := range [...]string{"#.images", "#.content.#.image_url", "#.content.#.source"} {
-		n += len(gjson.Get(part, path).Raw)
-	}
-	return n
-}
-
-// valid tells whether a text is JSON that is nested no deeper than encoding/json allows. gjson checks faster, but without
-// a limit of depth, so it gets only texts with few brackets.
-func valid(text []byte) bool {
-	if bytes.Count(text, []byte("["))+bytes.Count(text, []byte("{")) > maxNesting {
-		return json.Valid(text)
-	}
-	return gjson.ValidBytes(text)
-}
-
-const maxNesting = 10_000
-
-// alias returns a text as a string without a copy.
-func alias(text []byte) string { return unsafe.String(unsafe.SliceData(text), len(text)) }
-
-func (req *request) notJSON(err error) error {
-	if errors.Is(err, io.EOF) && record.DialectOf(req.Path) == record.OllamaDialect {
-		return badRequest("missing request body")
-	}
-	return badRequest(err.Error())
-}
-
-// multipartModel returns the form's field "model".
-func multipartModel(contentType string, body []byte) (string, error) {
-	_, params, err := mime.ParseMediaType(contentType)
-	if err != nil || params["boundary"] == "" {
-		return "", http.ErrNotMultipart
-	}
-	form := multipart.NewReader(bytes.NewReader(body), params["boundary"])
-	for {
-		part, err := form.NextPart()
-		if errors.Is(err, io.EOF) {
-			return "", nil
-		}
-		if err != nil {
-			return "", err
-		}
-		if part.FormName() == "model" && part.FileName() == "" {
-			value, err := io.ReadAll(io.LimitReader(part, 1<<10))
-			return string(value), err
-		}
-	}
+// onlyUnloads tells whether an Ollama is known to do nothing for the request but to unload its model. The routes for embeddings
+// load the model first, and nobody knows what a cloud does.
+func (req *request) onlyUnloads() bool {
+	_, generates := record.FormOf(req.Path)
+	return req.isUnload() && generates && !req.saysMore && !cluster.CloudModel(req.Model)
 }

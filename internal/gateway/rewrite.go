@@ -4,12 +4,9 @@ import (
 	"cmp"
 	"iter"
 	"math/rand/v2"
-	"slices"
-	"strings"
-
-	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
 	"github.com/ollamamax/ollamamax/internal/gateway/record"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
 )
@@ -18,7 +15,7 @@ import (
 // A request for a long answer in one body becomes a request for a stream, which the gateway folds into that body.
 func (g *Gateway) prepareBody(req *request) {
 	form, generates := record.FormOf(req.Path)
-	if !generates || g.cfg().Resume.Attempts == 0 || req.notObject {
+	if !generates || g.cfg().Resume.Attempts == 0 || req.malformed {
 		return
 	}
 	if !req.stream && (req.MaxTokens > 0 && req.MaxTokens <= minFolded || !req.prompt && !req.hasInput || !g.canFold(req.Model, form)) {
@@ -58,7 +55,7 @@ func (g *Gateway) canFold(model string, form record.Form) bool {
 // needsSeed tells whether the answer may have to be repeated and could come out different.
 func (g *Gateway) needsSeed(req *request) bool {
 	facts := resume.Facts{Kind: cluster.Ollama} // also for a model that no node holds
-	if req.needsReplay && resume.NeedsSeed(req.Path, req.text, facts) {
+	if resume.NeedsSeed(req.Path, req.text, facts) {
 		return true
 	}
 	for r := range g.replicasFor(req.Model) {
@@ -90,12 +87,13 @@ func (g *Gateway) replicasFor(model string) iter.Seq[cluster.Replica] {
 	}
 }
 
-// forModel returns the request with another model's name.
+// forModel returns the request with another model's name, and every other byte as it was.
 func (req *request) forModel(model string) *request {
 	other := *req
 	other.Model, other.Canonical = model, cluster.CanonicalModel(model)
-	if text := replaceModel(req.text, model); text != nil {
-		other.replace(text)
+	if len(req.text) > 0 && !req.malformed {
+		other.body = rawjson.With(req.text, rawjson.Field{Name: "model", Value: rawjson.Pieces{rawjson.Quote(model)}})
+		other.compressed, other.renamed = false, true
 	}
 	return &other
 }
@@ -108,38 +106,15 @@ func (g *Gateway) asCalled(n *cluster.Node, req *request) *request {
 	}
 	m, held := n.Model(req.Key())
 	name := cmp.Or(m.Called, m.Name)
-	if !held || name == req.Model {
+	if !held || name == req.Model && !req.oddModel {
 		return req
 	}
-	text := replaceModel(req.text, name)
-	if text == nil {
-		return req
-	}
-	other := *req
-	other.replace(text)
-	return &other
-}
-
-// replaceModel returns a body with another model's name and every other byte as it was, nil if the body names no model.
-func replaceModel(text []byte, model string) []byte {
-	var named gjson.Result
-	own := false // named is the value of "model", not of "name"
-	gjson.ParseBytes(text).ForEach(func(key, value gjson.Result) bool {
-		switch strings.ToLower(key.Str) {
-		case "model":
-			named, own = value, true
-		case "name":
-			if !own {
-				named = value
-			}
-		}
-		return true
-	})
-	if !named.Exists() {
-		return nil
-	}
-	return slices.Concat(text[:named.Index], gjson.AppendJSONString(nil, model), text[named.Index+len(named.Raw):])
+	other := req.forModel(name)
+	other.Request = req.Request
+	return other
 }
 
 // replace sets another body.
-func (req *request) replace(text []byte) { req.body, req.text, req.uncompressed = text, text, true }
+func (req *request) replace(text []byte) {
+	req.body, req.text, req.compressed = rawjson.Pieces{text}, text, false
+}

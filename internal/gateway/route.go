@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"net/http"
 	"path"
 	"slices"
@@ -21,11 +22,17 @@ type route struct {
 	bodyless  bool // the body may be empty
 	holders   bool // concerns every replica, also on nodes that take no prompts
 	changes   bool // changes the engine: never sent twice, and the engine's lists are read again afterwards
+	named     bool // the field "name" may stand for "model"
+	noModel   bool // the request concerns no model
+	counted   bool // counts against the caller's limits, as prompts do
 	unknown   bool // a route of a newer Ollama; the engine's lists are not read afterwards
 	servedAs  string
 	// missing returns Ollama's error for a body without a model. If it is nil, the engine answers.
 	missing func(*request) error
 }
+
+// engineRoute returns the path under which an engine serves the route.
+func (rt *route) engineRoute() string { return cmp.Or(rt.servedAs, rt.path) }
 
 var (
 	get     = []string{http.MethodGet}
@@ -61,23 +68,23 @@ func routes() []*route {
 
 		{path: "/api/v1/schedule/explain", methods: post, serve: (*Gateway).explain},
 
-		{path: "/api/show", methods: post, serve: (*Gateway).forward, missing: modelRequired},
+		{path: "/api/show", methods: post, serve: (*Gateway).forward, named: true, missing: modelRequired},
 		{path: "/v1/models/{model}", methods: get, serve: (*Gateway).forwardModel},
 
-		{path: "/api/pull", methods: post, serve: (*Gateway).pull, streams: true, changes: true, missing: invalidModelName},
-		{path: "/api/create", methods: post, serve: (*Gateway).create, streams: true, changes: true},
+		{path: "/api/pull", methods: post, serve: (*Gateway).pull, named: true, streams: true, changes: true, missing: invalidModelName},
+		{path: "/api/create", methods: post, serve: (*Gateway).create, named: true, streams: true, changes: true},
 		{path: "/api/blobs/{digest}", methods: []string{http.MethodPost, http.MethodHead}, serve: (*Gateway).blob},
-		{path: "/api/push", methods: post, serve: (*Gateway).forward, streams: true, changes: true, missing: modelRequired},
+		{path: "/api/push", methods: post, serve: (*Gateway).forward, named: true, streams: true, changes: true, missing: modelRequired},
 		{path: "/api/copy", methods: post, serve: (*Gateway).forwardHolders, holders: true, changes: true, missing: emptySourceInvalid},
-		{path: "/api/delete", methods: []string{http.MethodDelete}, serve: (*Gateway).delete, holders: true, changes: true, missing: modelRequired},
+		{path: "/api/delete", methods: []string{http.MethodDelete}, serve: (*Gateway).delete, named: true, holders: true, changes: true, missing: modelRequired},
 
 		// An account belongs to one engine.
 		{path: "/api/status", methods: get, serve: (*Gateway).forwardOwn},
 		{path: "/api/me", methods: post, serve: (*Gateway).forwardOwn, bodyless: true, changes: true},
 		{path: "/api/signout", methods: post, serve: (*Gateway).changeAccount, bodyless: true, changes: true},
 		{path: "/api/user/keys/{key}", methods: []string{http.MethodDelete}, serve: (*Gateway).changeAccount, bodyless: true, changes: true},
-		{path: "/api/experimental/web_search", methods: post, serve: (*Gateway).forwardOwn},
-		{path: "/api/experimental/web_fetch", methods: post, serve: (*Gateway).forwardOwn},
+		{path: "/api/experimental/web_search", methods: post, serve: (*Gateway).forwardOwn, noModel: true, counted: true},
+		{path: "/api/experimental/web_fetch", methods: post, serve: (*Gateway).forwardOwn, noModel: true, counted: true},
 		{path: "/api/experimental/model-recommendations", methods: get, serve: (*Gateway).forwardOwn},
 	}
 }
@@ -143,25 +150,23 @@ func missingInEmbeddings(req *request) error {
 
 func missingInMessages(*request) error { return badRequest("model is required") }
 
-// forward sends a request to a node with its model. A request to unload the model goes to every node that has it loaded.
+// forward sends a request to a node with its model. A request to unload the model goes to every node that has it loaded. It is
+// free of limits only if it is known to do nothing else.
 func (g *Gateway) forward(x *exchange) {
 	req := g.read(x)
 	if req == nil {
 		return
 	}
-	if req.route.infers && req.unload && !req.prompt && !req.hasInput {
+	if x.route.infers && !req.onlyUnloads() && !g.countRequest(x) {
+		return
+	}
+	if req.isUnload() {
 		canonical := req.Key()
 		g.onEveryNode(x, req, func(n *cluster.Node) bool {
 			_, loaded := n.LoadedModel(canonical)
 			return loaded && n.Serves() && n.Engine.Has(req.Path)
 		})
 		return
-	}
-	if x.route.infers && g.deps.Ledger != nil { // net/http notices that a client has left only after the body was read
-		if err := g.countRequest(x); err != nil {
-			g.fail(x, err)
-			return
-		}
 	}
 	g.dispatch(x, req)
 }
@@ -178,7 +183,7 @@ func (g *Gateway) forwardHolders(x *exchange) {
 // first node that answers serves it. Models of Ollama's cloud are served in the same way, with that engine's account.
 func (g *Gateway) forwardOwn(x *exchange) {
 	req := g.read(x)
-	if req == nil {
+	if req == nil || x.route.counted && !g.countRequest(x) {
 		return
 	}
 	if self := g.deps.View().SelfNode(); self != nil && self.Engine.Has(req.Path) {

@@ -43,6 +43,7 @@ func (s *stream) startOver() {
 	s.tracker = record.NewTracker(s.form, s.req.usage)
 	s.fold = newFold(s.form)
 	s.text, s.thinking, s.lastPiece = nil, nil, nil
+	s.used, s.toolTokens = record.Usage{}, 0
 	s.pieces, s.repeats, s.toolDone, s.replayOnly, s.tooLong, s.unmovable = 0, 0, false, false, false, false
 }
 
@@ -73,6 +74,7 @@ func (s *stream) passContinuation(r *rest) *breakError {
 		if e.Done {
 			usage := record.Usage{Load: e.Load, Prefill: e.Prefill, Eval: e.Eval, Total: e.Total}
 			usage.Prompt, usage.Output = resume.Count(before, r.outcome.PromptTokens, r.outcome.OutputTokens)
+			s.used = usage
 			end := record.End{Reason: ollamaReason(reason), Usage: usage, CreatedAt: bytes.Clone(e.CreatedAt), Text: s.text, Thinking: s.thinking}
 			s.emit(func(b []byte) []byte { return s.tracker.AppendEnd(b, end) })
 			s.end(r.answer)
@@ -120,6 +122,9 @@ func (s *stream) passReplay(r *rest, replay *record.Replay) *breakError {
 		s.countUsage(&r.outcome, e)
 		if verdict == record.Delivered {
 			s.remember(e, 0)
+			if e.Tool {
+				s.estimateTool(rec)
+			}
 		}
 		r.followed += len(rec)
 		if e.Done {

@@ -38,6 +38,9 @@ type stream struct {
 	nextMove    time.Time // when to try next to move the answer to another node
 	failedMoves int       // how often that has failed
 
+	used       record.Usage // the counts of the whole answer, as far as engines have told them
+	toolTokens int          // about how many tokens the tool calls have
+
 	half halfRecord // waits for the next record
 	gaps gaps
 }
@@ -53,6 +56,7 @@ func (g *Gateway) follow(x *exchange, req *request, a *answer) {
 	if req.folded {
 		s.fold = newFold(a.form)
 	}
+	defer s.countTokens()
 	s.watchSilence(a)
 	if broken := s.pass(a); broken != nil {
 		s.resume(a, broken)
@@ -93,6 +97,9 @@ func (s *stream) pass(a *answer) *breakError {
 		}
 		s.hear(a, e)
 		s.countUsage(&a.outcome, e)
+		if e.Tool {
+			s.estimateTool(rec)
+		}
 		before := s.pieces
 		s.remember(e, 0)
 		s.half = halfRecord{}
@@ -241,10 +248,25 @@ func (s *stream) remember(e record.Event, before int) {
 func (s *stream) countUsage(o *cluster.Outcome, e record.Event) {
 	if e.Prompt > 0 || e.Output > 0 {
 		o.PromptTokens, o.OutputTokens, o.CachedTokens = e.Prompt, e.Output, e.Cached
+		s.used = e.Usage
 	}
 	if e.Total+e.Prefill+e.Eval > 0 {
 		o.Load, o.Prefill, o.Eval, o.Total = e.Load, e.Prefill, e.Eval, e.Total
 	}
+}
+
+// countTokens records the cost of the answer. If no engine told it, as in an answer that was left, the records are counted.
+func (s *stream) countTokens() {
+	output := s.used.Output
+	if output == 0 || output < s.pieces {
+		output = s.pieces + s.toolTokens
+	}
+	s.x.spent.set(s.used.Prompt, output)
+}
+
+// estimateTool counts a record with a part of a tool call. Ollama sends a whole call in one record.
+func (s *stream) estimateTool(rec []byte) {
+	s.toolTokens += max(1, len(lastMember(rec, "arguments"))/bytesPerToken)
 }
 
 // write sends the followed records to the client: the first node's own bytes, or those that the gateway wrote.

@@ -4,7 +4,7 @@
 // limit holds for the whole cluster. The nodes do not use Raft for this, so requests at several nodes in the same half second can exceed a limit a
 // little.
 //
-// Start reading at Begin and End: a prompt goes through both.
+// Start reading at Begin, Check and End: a prompt goes through all three.
 package ledger
 
 import (
@@ -40,6 +40,7 @@ type Ledger struct {
 	mu       sync.Mutex
 	accounts map[string]*account // by holder.account
 	days     map[string]*day     // by date
+	saved    map[string]daily    // the content of countsFile; only Run and Open use it
 
 	files     sync.Mutex    // guards the audit files
 	refusals  *rate.Limiter // for refused requests with a key
@@ -54,6 +55,7 @@ func Open(cfg Config, dir, self string, log *slog.Logger) (*Ledger, error) {
 		return nil, fmt.Errorf("make folder for usage: %w", err)
 	}
 	l.load(time.Now())
+	l.loadCounts(time.Now())
 	return l, nil
 }
 
@@ -67,7 +69,7 @@ func (l *Ledger) Run(ctx context.Context, tell func(map[string]Counts)) {
 	saveTick := time.NewTicker(saveEvery)
 	defer saveTick.Stop()
 	save := func() {
-		if err := l.save(time.Now()); err != nil {
+		if err := errors.Join(l.save(time.Now()), l.saveCounts(time.Now())); err != nil {
 			l.log.Warn("cannot save usage; a restart now would lose it", "err", err)
 		}
 	}
@@ -115,7 +117,32 @@ func (l *Ledger) Begin(ctx context.Context, c cluster.Caller, address string) (c
 	}
 }
 
-// End counts what a prompt has used, after Begin has admitted it. model is "" if there was no answer.
+// Check tells whether a prompt that Begin has admitted may go to an engine now. The caller's other prompts may have used up a limit
+// of tokens while it waited. Check returns how long the prompt must wait, at most maxWait, or a *cluster.LimitError.
+func (l *Ledger) Check(c cluster.Caller, address string) (wait time.Duration, err error) {
+	held := l.holders(c, address)
+	if len(held) == 0 {
+		return 0, nil
+	}
+	now := time.Now()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, h := range held {
+		for _, limit := range h.limits {
+			if limit.Of != cluster.LimitedTokens { // Begin has counted the prompt against the others
+				continue
+			}
+			q, turn := l.account(h.account, now).quota(limit, 0, now)
+			if q.Remaining < 1 {
+				return 0, &cluster.LimitError{Quota: q, Who: h.who}
+			}
+			wait = max(wait, turn)
+		}
+	}
+	return wait, nil
+}
+
+// End counts what a prompt has used, after Begin has admitted it. model is "" if no engine has worked on it.
 func (l *Ledger) End(c cluster.Caller, address, model string, spent cluster.Spent) {
 	now := time.Now()
 	if held := l.holders(c, address); len(held) > 0 {

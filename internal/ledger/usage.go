@@ -53,7 +53,7 @@ func (l *Ledger) open(date string) *day {
 	return d
 }
 
-// addUsage counts one answered prompt.
+// addUsage counts one prompt on which an engine has worked.
 func (l *Ledger) addUsage(c cluster.Caller, model string, spent cluster.Spent, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
 )
 
 // unit is one step through the inside of a JSON string: a byte, or an escape.
@@ -42,7 +44,7 @@ func nextUnit(s []byte) (u unit) {
 	case 't':
 		r = '\t'
 	case 'u':
-		r, _ = hex4(s[2:])
+		r, _ = rawjson.Hex4(s[2:])
 		u.size = min(6, len(s))
 		if utf16.IsSurrogate(r) {
 			if low, ok := escapedSurrogate(s[u.size:]); ok && utf16.DecodeRune(r, low) != utf8.RuneError {
@@ -78,31 +80,11 @@ func escapedSurrogate(s []byte) (rune, bool) {
 	if len(s) < 6 || s[0] != '\\' || s[1] != 'u' {
 		return 0, false
 	}
-	r, ok := hex4(s[2:])
+	r, ok := rawjson.Hex4(s[2:])
 	return r, ok && utf16.IsSurrogate(r)
 }
 
 // hex4 reads four hexadecimal digits.
-func hex4(s []byte) (r rune, ok bool) {
-	if len(s) < 4 {
-		return 0, false
-	}
-	for _, c := range s[:4] {
-		switch {
-		case c >= '0' && c <= '9':
-			c -= '0'
-		case c >= 'a' && c <= 'f':
-			c -= 'a' - 10
-		case c >= 'A' && c <= 'F':
-			c -= 'A' - 10
-		default:
-			return 0, false
-		}
-		r = r<<4 | rune(c)
-	}
-	return r, true
-}
-
 // half tells whether an escaped text ends in the middle of a character: with a lone high surrogate, with the first bytes of
 // a character, or with U+FFFD, which engines write for such bytes.
 func half(text []byte) bool {
@@ -123,7 +105,7 @@ func half(text []byte) bool {
 	if (len(text)-n)%2 == 1 {
 		return false
 	}
-	r, _ := hex4(text[len(text)-4:])
+	r, _ := rawjson.Hex4(text[len(text)-4:])
 	return r == utf8.RuneError || utf16.IsSurrogate(r) && r < lowSurrogates
 }
 

@@ -10,6 +10,12 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
+// rendered returns a prompt as Ollama escapes it.
+func rendered(text string, images int) Rendering {
+	quoted, _ := json.Marshal(text) // a string always marshals
+	return Rendering{Text: quoted[1 : len(quoted)-1], Images: images}
+}
+
 // sameJSON compares what two texts say.
 func sameJSON(t *testing.T, got []byte, want string) {
 	t.Helper()
@@ -47,7 +53,7 @@ func TestRenderAsksForThePromptOfTheSameRequest(t *testing.T) {
 			if err != nil || path != tc.wantPath {
 				t.Fatalf("%s %v, want %s", path, err, tc.wantPath)
 			}
-			sameJSON(t, body, tc.want)
+			sameJSON(t, body.Bytes(), tc.want)
 		})
 	}
 }
@@ -61,7 +67,7 @@ func TestRenderWholeShowsAnAnswerThatHasBegun(t *testing.T) {
 	if err != nil || path != "/api/chat" {
 		t.Fatal(path, err)
 	}
-	sameJSON(t, body, `{"model":"m","messages":[{"role":"system","content":"s"},{"role":"user","content":"x","images":["aGk="]},{"role":"assistant","thinking":"Hm","content":"ollamamax-goes-on-here"}],
+	sameJSON(t, body.Bytes(), `{"model":"m","messages":[{"role":"system","content":"s"},{"role":"user","content":"x","images":["aGk="]},{"role":"assistant","thinking":"Hm","content":"ollamamax-goes-on-here"}],
 		"options":{"num_ctx":9},"shift":false,"think":"low","_debug_render_only":true,"keep_alive":"5m","stream":false}`)
 	if _, _, err := RenderWhole(Answer{Path: "/api/generate", Body: []byte(`{"prompt":"x","raw":true}`)}, thinking); err == nil {
 		t.Error("a raw prompt has been rendered from messages")
@@ -70,7 +76,7 @@ func TestRenderWholeShowsAnAnswerThatHasBegun(t *testing.T) {
 
 func TestReadRenderingTellsAnErrorFromAPrompt(t *testing.T) {
 	t.Parallel()
-	if r, err := ReadRendering([]byte(`{"model":"m","_debug_info":{"rendered_template":"a\u003cb","image_count":2}}`)); err != nil || r != (Rendering{"a<b", 2}) {
+	if r, err := ReadRendering([]byte(`{"model":"m","_debug_info":{"rendered_template":"a\u003cb","image_count":2}}`)); err != nil || r.Text.String() != "a<b" || r.Images != 2 {
 		t.Error(r, err)
 	}
 	for name, answer := range map[string]string{
@@ -91,21 +97,21 @@ func TestRawBodyGoesOnAsTheRequestWas(t *testing.T) {
 		facts            Facts
 		want             string
 	}{
-		{"chat with all there is", "/api/chat", chat + `,"options":{"num_predict":9,"seed":3,"stop":["z"],"num_ctx":99,"mirostat":1},"keep_alive":"7s","logprobs":true,"top_logprobs":2,"shift":false,"truncate":false`, Rendering{Text: "<p>"}, plain,
+		{"chat with all there is", "/api/chat", chat + `,"options":{"num_predict":9,"seed":3,"stop":["z"],"num_ctx":99,"mirostat":1},"keep_alive":"7s","logprobs":true,"top_logprobs":2,"shift":false,"truncate":false`, rendered("<p>", 0), plain,
 			`{"prompt":"<p>Once","options":{"num_predict":7,"seed":3,"stop":["z"],"num_ctx":99,"mirostat":1},"keep_alive":"7s","logprobs":true,"top_logprobs":2,"shift":false,"truncate":false}`},
-		{"no limit", "/api/chat", chat, Rendering{Text: "<p>"}, plain, `{"prompt":"<p>Once","options":{}}`},
-		{"a limit of none", "/api/chat", chat + `,"options":{"num_predict":-1}`, Rendering{Text: "<p>"}, plain, `{"prompt":"<p>Once","options":{"num_predict":-1}}`},
-		{"the model's limit", "/api/chat", chat, Rendering{Text: "<p>"}, Facts{Kind: cluster.Ollama, NumPredict: 3}, `{"prompt":"<p>Once","options":{"num_predict":1}}`},
-		{"loaded for ever", "/api/chat", chat + `,"keep_alive":-1`, Rendering{Text: "<p>"}, plain, `{"prompt":"<p>Once","options":{},"keep_alive":"2562047h47m16.854775807s"}`},
-		{"images", "/api/chat", `"messages":[{"role":"user","content":"x","images":["aGk="]},{"role":"user","content":"y","images":["aG8="]}]`, Rendering{"[img-0]x[img-1]y", 2}, plain,
+		{"no limit", "/api/chat", chat, rendered("<p>", 0), plain, `{"prompt":"<p>Once","options":{}}`},
+		{"a limit of none", "/api/chat", chat + `,"options":{"num_predict":-1}`, rendered("<p>", 0), plain, `{"prompt":"<p>Once","options":{"num_predict":-1}}`},
+		{"the model's limit", "/api/chat", chat, rendered("<p>", 0), Facts{Kind: cluster.Ollama, NumPredict: 3}, `{"prompt":"<p>Once","options":{"num_predict":1}}`},
+		{"loaded for ever", "/api/chat", chat + `,"keep_alive":-1`, rendered("<p>", 0), plain, `{"prompt":"<p>Once","options":{},"keep_alive":"2562047h47m16.854775807s"}`},
+		{"images", "/api/chat", `"messages":[{"role":"user","content":"x","images":["aGk="]},{"role":"user","content":"y","images":["aG8="]}]`, rendered("[img-0]x[img-1]y", 2), plain,
 			`{"prompt":"[img-0]x[img-1]yOnce","options":{},"images":["aGk=","aG8="]}`},
-		{"a token that renderer and tokenizer add", "/v1/chat/completions", chat + `,"temperature":0`, Rendering{Text: "<s><p>"}, Facts{Kind: cluster.Ollama, Renderer: "r", BOS: "<s>"}, `{"prompt":"<p>Once","options":{"temperature":0,"top_p":1}}`},
-		{"a token that the template adds too", "/api/chat", chat, Rendering{Text: "<s><p>"}, Facts{Kind: cluster.Ollama, BOS: "<s>"}, `{"prompt":"<s><p>Once","options":{}}`},
-		{"a token that the client added too", "/api/generate", `"prompt":"x","raw":true`, Rendering{Text: "<s><p>"}, Facts{Kind: cluster.Ollama, Renderer: "r", BOS: "<s>"}, `{"prompt":"<s><p>Once","options":{}}`},
-		{"completion", "/v1/completions", `"prompt":"x","max_tokens":4,"logprobs":2,"frequency_penalty":0.1`, Rendering{Text: "<p>"}, plain,
+		{"a token that renderer and tokenizer add", "/v1/chat/completions", chat + `,"temperature":0`, rendered("<s><p>", 0), Facts{Kind: cluster.Ollama, Renderer: "r", BOS: "<s>"}, `{"prompt":"<p>Once","options":{"temperature":0,"top_p":1}}`},
+		{"a token that the template adds too", "/api/chat", chat, rendered("<s><p>", 0), Facts{Kind: cluster.Ollama, BOS: "<s>"}, `{"prompt":"<s><p>Once","options":{}}`},
+		{"a token that the client added too", "/api/generate", `"prompt":"x","raw":true`, rendered("<s><p>", 0), Facts{Kind: cluster.Ollama, Renderer: "r", BOS: "<s>"}, `{"prompt":"<s><p>Once","options":{}}`},
+		{"completion", "/v1/completions", `"prompt":"x","max_tokens":4,"logprobs":2,"frequency_penalty":0.1`, rendered("<p>", 0), plain,
 			`{"prompt":"<p>Once","options":{"num_predict":2,"temperature":1,"top_p":1,"frequency_penalty":0.1,"presence_penalty":0},"logprobs":true,"top_logprobs":2}`},
-		{"messages", "/v1/messages", chat + `,"max_tokens":5,"stop_sequences":["z"],"top_k":4`, Rendering{Text: "<p>"}, plain, `{"prompt":"<p>Once","options":{"num_predict":3,"stop":["z"],"top_k":4}}`},
-		{"responses", "/v1/responses", `"input":"x"`, Rendering{Text: "<p>"}, plain, `{"prompt":"<p>Once","options":{"temperature":1}}`},
+		{"messages", "/v1/messages", chat + `,"max_tokens":5,"stop_sequences":["z"],"top_k":4`, rendered("<p>", 0), plain, `{"prompt":"<p>Once","options":{"num_predict":3,"stop":["z"],"top_k":4}}`},
+		{"responses", "/v1/responses", `"input":"x"`, rendered("<p>", 0), plain, `{"prompt":"<p>Once","options":{"temperature":1}}`},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -114,7 +120,7 @@ func TestRawBodyGoesOnAsTheRequestWas(t *testing.T) {
 				t.Fatal(err)
 			}
 			want := `{"model":"m","raw":true,"stream":true,"think":false,"suffix":"","system":"","template":"",` + strings.TrimPrefix(tc.want, "{")
-			sameJSON(t, body, want)
+			sameJSON(t, body.Bytes(), want)
 		})
 	}
 }
@@ -126,10 +132,10 @@ func TestRawBodyRefusesWhatItCannotJoin(t *testing.T) {
 		body     string
 		rendered Rendering
 	}{
-		"an image was cut off":                  {picture, Rendering{"x", 0}},
-		"the file's template renders the image": {picture, Rendering{"<__media__>x", 1}},
-		"an image's place is written twice":     {picture, Rendering{"[img-0]x[img-0]", 1}},
-		"nothing is left":                       {hello + `,"options":{"num_predict":2}`, Rendering{"x", 0}},
+		"an image was cut off":                  {picture, rendered("x", 0)},
+		"the file's template renders the image": {picture, rendered("<__media__>x", 1)},
+		"an image's place is written twice":     {picture, rendered("[img-0]x[img-0]", 1)},
+		"nothing is left":                       {hello + `,"options":{"num_predict":2}`, rendered("x", 0)},
 	} {
 		if body, err := RawBody(Answer{Path: "/api/chat", Body: []byte("{" + tc.body + "}"), Text: "Once", Pieces: 2}, tc.rendered, plain); err == nil {
 			t.Errorf("%s: %s", name, body)
@@ -149,10 +155,10 @@ func TestProbedBodyTakesOnlyWhatTheTemplateAdds(t *testing.T) {
 		{"the text is shown twice", "<u>x<a>", "<u>x<a>Hm" + sentinel + sentinel, ""},
 		{"the text is in the prompt already", "<u>" + sentinel + "<a>", "<u>" + sentinel + "<a>Hm:" + sentinel, "<u>" + sentinel + "<a>Hm:Once "},
 	} {
-		body, err := ProbedBody(a, Rendering{Text: tc.plain}, Rendering{Text: tc.whole}, thinking)
+		body, err := ProbedBody(a, rendered(tc.plain, 0), rendered(tc.whole, 0), thinking)
 		var got struct{ Prompt string }
 		if err == nil {
-			err = json.Unmarshal(body, &got)
+			err = json.Unmarshal(body.Bytes(), &got)
 		}
 		if got.Prompt != tc.prompt || (err == nil) != (tc.prompt != "") {
 			t.Errorf("%s: %q %v, want %q", tc.name, got.Prompt, err, tc.prompt)

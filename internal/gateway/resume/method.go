@@ -13,7 +13,8 @@
 //
 // Invariants: the second engine gets the same request as the first, with the same defaults. Defaults differ between APIs, so
 // Ollama's own code converts /v1 requests. A limit of tokens holds for the whole answer. If the parts cannot be joined exactly,
-// the result is an error, never another answer. If Raw, Probe or Prefill fails, Replay is left.
+// the result is an error, never another answer. If Raw, Probe or Prefill fails, Replay is left. The long texts of a request are
+// never decoded: see outline.
 package resume
 
 import (
@@ -26,6 +27,8 @@ import (
 type Answer struct {
 	Path string // the client's route
 	Body []byte // JSON, as the first engine got it
+	// Model is the model to ask for, if Body names an alias.
+	Model string
 	// Text and Thinking are the client's part, without JSON's escapes.
 	Text, Thinking string
 	// Pieces is about how many tokens the client has: one for each record with text or thinking, or as many as the

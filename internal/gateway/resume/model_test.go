@@ -141,10 +141,10 @@ func FuzzNothingPanics(f *testing.F) {
 				NeedsSeed(path, a.Body, facts)
 				_, render, err1 := Render(a, facts)
 				_, whole, err2 := RenderWhole(a, facts)
-				raw, err3 := RawBody(a, Rendering{Text: body}, facts)
-				probed, err4 := ProbedBody(a, Rendering{Text: body}, Rendering{Text: body + thought + sentinel}, facts)
+				raw, err3 := RawBody(a, rendered(body, 0), facts)
+				probed, err4 := ProbedBody(a, rendered(body, 0), rendered(body+thought+sentinel, 0), facts)
 				prefill, err5 := PrefillBody(a, facts)
-				made := [][]byte{render, whole, raw, probed, prefill}
+				made := [][]byte{render.Bytes(), whole.Bytes(), raw.Bytes(), probed.Bytes(), prefill}
 				for i, err := range []error{err1, err2, err3, err4, err5} {
 					if err == nil && !json.Valid(made[i]) {
 						t.Errorf("%s %+v: body %d of %q is no JSON: %q", path, facts, i, body, made[i])

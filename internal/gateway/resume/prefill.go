@@ -1,10 +1,10 @@
 package resume
 
 import (
-	"encoding/json"
 	"errors"
+	"slices"
 
-	"github.com/tidwall/gjson"
+	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
 )
 
 // PrefillBody returns the client's request as a stream, with the client's text at the end of the prompt. A llama-server goes
@@ -18,25 +18,17 @@ func PrefillBody(a Answer, f Facts) ([]byte, error) {
 	if !r.appendable {
 		return nil, errors.New("lengthen a prompt: it does not end in one text")
 	}
-	var fields []field
+	var fields []rawjson.Field
 	switch r.path {
 	case pathCompletions:
-		prompt := r.fields["prompt"]
-		if prompt.IsArray() {
-			prompt = prompt.Get("0")
-		}
-		fields = append(fields, field{"prompt", prompt.Str + a.Text})
+		fields = append(fields, rawjson.Field{Name: "prompt", Value: lengthened(r.firstPrompt().Inside(), a.Text)})
 	case pathResponses:
-		fields = append(fields, field{"input", lengthenedInput(r.fields["input"], a.Text)})
+		fields = append(fields, rawjson.Field{Name: "input", Value: lengthenedInput(r.fields["input"], a.Text)})
 	default:
-		messages, err := r.lengthenedMessages(a.Text, f)
-		if err != nil {
-			return nil, err
-		}
-		fields = append(fields, field{"messages", messages})
+		fields = append(fields, rawjson.Field{Name: "messages", Value: r.lengthenedMessages(a.Text, f)})
 	}
 	if r.path != pathCompletions {
-		fields = append(fields, field{"continue_final_message", true}, field{"add_generation_prompt", false})
+		fields = append(fields, field("continue_final_message", "true"), field("add_generation_prompt", "false"))
 	}
 	if limit := r.limit(f); limit >= 0 {
 		rest := limit - a.Pieces
@@ -44,56 +36,39 @@ func PrefillBody(a Answer, f Facts) ([]byte, error) {
 			return nil, errors.New("lengthen a prompt: nothing is left of the limit of tokens")
 		}
 		for _, name := range r.limits() {
-			if r.fields[name].Type == gjson.Number {
-				fields = append(fields, field{name, rest})
+			if isNumber(r.fields[name]) {
+				fields = append(fields, numberField(name, rest))
 			}
 		}
 	}
-	return with(r.body, append(fields, field{"stream", true})...)
+	return rawjson.With(r.body, a.naming(append(fields, field("stream", "true"))...)...).Bytes(), nil
 }
 
 // lengthenedMessages returns the messages with the text in a new last message. If the client's own last message begins the
 // answer, the text comes at its end.
-func (r *request) lengthenedMessages(text string, f Facts) ([]json.RawMessage, error) {
-	var messages []json.RawMessage
+func (r *request) lengthenedMessages(text string, f Facts) rawjson.Pieces {
 	list := r.fields["messages"]
-	for _, m := range list.Array() {
-		messages = append(messages, json.RawMessage(m.Raw))
+	if !fromAssistant(list) || !r.continued(f) {
+		return withElement(list, `{"role":"assistant","content":`+string(rawjson.Quote(text))+`}`)
 	}
-	if fromAssistant(list) && r.continued(f) {
-		begun := lastOf(list)
-		longer, err := with([]byte(begun.Raw), field{"content", begun.Get("content").Str + text})
-		if err != nil {
-			return nil, err
-		}
-		messages[len(messages)-1] = longer
-		return messages, nil
-	}
-	m, err := marshal(struct {
-		Role    string `json:"role"`
-		Content string `json:"content"`
-	}{"assistant", text})
-	return append(messages, m), err
+	begun := lastOf(list)
+	longer := rawjson.With(begun, rawjson.Field{Name: "content", Value: lengthened(begun.Get("content").Inside(), text)})
+	return slices.Concat(rawjson.Pieces{list[:rawjson.Offset(list, begun)]}, longer, rawjson.Literal("]"))
 }
 
 // lengthenedInput is lengthenedMessages for /v1/responses, where a single text may stand for the user's message.
-func lengthenedInput(input gjson.Result, text string) []any {
-	type message struct {
-		Type    string `json:"type"`
-		Role    string `json:"role"`
-		Content any    `json:"content"`
+func lengthenedInput(input rawjson.Value, text string) rawjson.Pieces {
+	begun := `{"type":"message","role":"assistant","content":[{"type":"output_text","text":` + string(rawjson.Quote(text)) + `}]}`
+	if input.IsString() {
+		return rawjson.Pieces{[]byte(`[{"type":"message","role":"user","content":`), input, []byte("}," + begun + "]")}
 	}
-	var items []any
-	if input.Type == gjson.String {
-		items = append(items, message{"message", "user", input.Str})
-	} else {
-		for _, item := range input.Array() {
-			items = append(items, json.RawMessage(item.Raw))
-		}
+	return withElement(input, begun)
+}
+
+// withElement returns an array with one more element at its end.
+func withElement(list rawjson.Value, element string) rawjson.Pieces {
+	if list.HasElements() {
+		element = "," + element
 	}
-	type part struct {
-		Type string `json:"type"`
-		Text string `json:"text"`
-	}
-	return append(items, message{"message", "assistant", []part{{"output_text", text}}})
+	return rawjson.Pieces{list[:len(list)-1], []byte(element + "]")}
 }

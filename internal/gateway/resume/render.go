@@ -1,61 +1,59 @@
 package resume
 
 import (
-	"encoding/json"
+	"bytes"
 	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/ollama/ollama/api"
+
+	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
 )
 
 // renderKeepAlive keeps the model loaded until the next request, which has the client's own keep_alive. It is Ollama's
 // default.
-const renderKeepAlive = "5m"
+const renderKeepAlive = `"5m"`
 
 // sentinel marks the place of the client's text in a rendered prompt. No template changes it, and no model writes it.
 const sentinel = "ollamamax-goes-on-here"
 
 // Rendering is the prompt that an engine would give to its model.
 type Rendering struct {
-	Text   string
-	Images int // the number of images
+	Text   rawjson.Escaped // as it stands in the response
+	Images int             // the number of images
 }
 
 // Render returns the request that asks an Ollama for the prompt of a client's request. It loads the model, with the client's
 // options, and generates nothing.
-func Render(a Answer, f Facts) (path string, body []byte, err error) {
+func Render(a Answer, f Facts) (path string, body rawjson.Pieces, err error) {
 	if path = canonical(a.Path); path == pathChat || path == pathGenerate { // keeps fields that only a newer Ollama knows
-		if body, err = firstObject(a.Body); err == nil {
-			body, err = onlyRendered(body)
+		object, err := firstObject(a.Body)
+		if err != nil {
+			return "", nil, err
 		}
-		return path, body, err
+		return path, rawjson.With(object, a.onlyRendered()...), nil
 	}
 	n, err := nativeOf(a, f)
 	if err != nil {
 		return "", nil, err
 	}
 	if n.chat != nil {
-		path = pathChat
-		body, err = marshal(n.chat)
-	} else {
-		path = pathGenerate
-		body, err = marshal(n.generate)
+		body, err = n.write(n.chat, a.onlyRendered()...)
+		return pathChat, body, err
 	}
-	if err == nil {
-		body, err = onlyRendered(body)
-	}
-	return path, body, err
+	body, err = n.write(n.generate, a.onlyRendered()...)
+	return pathGenerate, body, err
 }
 
-// onlyRendered returns a request's body that asks for the prompt alone.
-func onlyRendered(body []byte) ([]byte, error) {
-	return with(body, field{"_debug_render_only", true}, field{"keep_alive", renderKeepAlive}, field{"stream", false})
+// onlyRendered returns the fields with which a request asks for the prompt alone.
+func (a Answer) onlyRendered() []rawjson.Field {
+	return a.naming(field("_debug_render_only", "true"), field("keep_alive", renderKeepAlive), field("stream", "false"))
 }
 
 // RenderWhole returns a request like Render's, for a conversation whose last message is the begun answer: the thinking that
 // the client has, and the sentinel instead of its text.
-func RenderWhole(a Answer, f Facts) (path string, body []byte, err error) {
+func RenderWhole(a Answer, f Facts) (path string, body rawjson.Pieces, err error) {
 	n, err := nativeOf(a, f)
 	if err != nil {
 		return "", nil, err
@@ -74,81 +72,85 @@ func RenderWhole(a Answer, f Facts) (path string, body []byte, err error) {
 		chat.Messages = append(chat.Messages, api.Message{Role: "user", Content: g.Prompt, Images: g.Images})
 	}
 	chat.Messages = append(chat.Messages, begun)
-	if body, err = marshal(chat); err == nil {
-		body, err = onlyRendered(body)
-	}
+	body, err = n.write(chat, a.onlyRendered()...)
 	return pathChat, body, err
 }
 
-// ReadRendering reads the response to a request of Render or RenderWhole.
+// ReadRendering reads the response to a request of Render or RenderWhole. The result is a part of the response.
 func ReadRendering(answer []byte) (Rendering, error) {
-	var r struct {
-		Error string         `json:"error"`
-		Debug *api.DebugInfo `json:"_debug_info"`
-	}
-	if err := json.Unmarshal(answer, &r); err != nil {
+	object, err := firstObject(answer)
+	if err != nil {
 		return Rendering{}, fmt.Errorf("read rendering: %w", err)
 	}
-	if r.Error != "" {
-		return Rendering{}, fmt.Errorf("read rendering: %s", r.Error)
+	if failure := object.Get("error"); !failure.IsEmpty() {
+		return Rendering{}, fmt.Errorf("read rendering: %.200s", []byte(failure))
 	}
-	if r.Debug == nil {
+	debug := object.Get("_debug_info")
+	if !debug.IsObject() {
 		return Rendering{}, errors.New("read rendering: the engine does not render without generating")
 	}
-	return Rendering{Text: r.Debug.RenderedTemplate, Images: r.Debug.ImageCount}, nil
+	return Rendering{Text: debug.Get("rendered_template").Inside(), Images: count(debug.Get("image_count"))}, nil
 }
 
 // RawBody returns the body for /api/generate with which an Ollama goes on after a prompt and the client's text, as a stream.
-func RawBody(a Answer, plain Rendering, f Facts) ([]byte, error) {
+func RawBody(a Answer, plain Rendering, f Facts) (rawjson.Pieces, error) {
 	n, err := nativeOf(a, f)
 	if err != nil {
 		return nil, err
 	}
-	return n.raw(a, plain, plain.Text+a.Text, f)
+	return n.raw(a, plain, nil, f)
 }
 
 // ProbedBody is RawBody with the template's own text before the answer, which whole shows. It returns an error if the
 // template changes the prompt for an answer that has begun.
-func ProbedBody(a Answer, plain, whole Rendering, f Facts) ([]byte, error) {
+func ProbedBody(a Answer, plain, whole Rendering, f Facts) (rawjson.Pieces, error) {
 	n, err := nativeOf(a, f)
 	if err != nil {
 		return nil, err
 	}
-	added, ok := strings.CutPrefix(whole.Text, plain.Text)
+	added, ok := bytes.CutPrefix(whole.Text, plain.Text) // one engine has escaped both in the same way
 	if !ok {
 		return nil, errors.New("go on after a prompt: an answer that has begun changes the prompt")
 	}
-	before, _, ok := strings.Cut(added, sentinel)
-	if !ok || strings.Count(added, sentinel) > 1 {
+	before, _, ok := bytes.Cut(added, []byte(sentinel))
+	if !ok || bytes.Count(added, []byte(sentinel)) > 1 {
 		return nil, errors.New("go on after a prompt: the template does not show the text once")
 	}
-	if thought := strings.TrimSpace(a.Thinking); !strings.Contains(before, thought) {
+	if thought := strings.TrimSpace(a.Thinking); !strings.Contains(rawjson.Escaped(before).String(), thought) {
 		return nil, errors.New("go on after a prompt: the template does not show what was thought")
 	}
-	return n.raw(a, plain, plain.Text+before+a.Text, f)
+	return n.raw(a, plain, before, f)
 }
 
-func nativeOf(a Answer, f Facts) (*native, error) { return convert(canonical(a.Path), a.Body, f) }
+func nativeOf(a Answer, f Facts) (*native, error) {
+	object, err := firstObject(a.Body)
+	if err != nil {
+		return nil, err
+	}
+	return convert(canonical(a.Path), object, f)
+}
 
-// raw writes the request. Raw mode still applies the model's own options, such as stop sequences. It also parses thinking,
-// unless that is turned off.
-func (n *native) raw(a Answer, plain Rendering, prompt string, f Facts) ([]byte, error) {
+// raw writes the request, with an escaped text between the prompt and the client's text. Raw mode still applies the model's own
+// options, such as stop sequences. It also parses thinking, unless that is turned off.
+func (n *native) raw(a Answer, plain Rendering, between []byte, f Facts) (rawjson.Pieces, error) {
 	images := n.images()
 	if plain.Images != len(images) {
 		return nil, fmt.Errorf("go on after a prompt: it has %d of %d images", plain.Images, len(images))
 	}
 	for i := range images {
-		if strings.Count(plain.Text, fmt.Sprintf("[img-%d]", i)) != 1 {
+		if bytes.Count(plain.Text, fmt.Appendf(nil, "[img-%d]", i)) != 1 {
 			return nil, fmt.Errorf("go on after a prompt: it does not show where image %d is", i)
 		}
 	}
+	prompt := plain.Text
 	if f.Renderer != "" && n.chatLike() {
 		// A built-in renderer writes a first token that the tokenizer adds too. Ollama removes one of the two,
 		// but in raw mode only Gemma's.
-		prompt = strings.TrimPrefix(prompt, f.BOS)
+		prompt, _ = prompt.CutPrefix(f.BOS)
 	}
 	out := api.GenerateRequest{
-		Prompt: prompt, Raw: true, Stream: new(true), Think: &api.ThinkValue{Value: false},
+		Prompt: n.mark(prompt, between, rawjson.Quote(a.Text).Inside()),
+		Raw:    true, Stream: new(true), Think: &api.ThinkValue{Value: false},
 		Images: images, Options: map[string]any{},
 	}
 	if c := n.chat; c != nil {
@@ -169,5 +171,5 @@ func (n *native) raw(a Answer, plain Rendering, prompt string, f Facts) ([]byte,
 		}
 		out.Options["num_predict"] = rest
 	}
-	return marshal(out)
+	return n.write(out, a.naming()...)
 }

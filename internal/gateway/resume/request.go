@@ -1,24 +1,22 @@
 package resume
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
-	"strings"
 
 	"github.com/ollama/ollama/anthropic"
 	"github.com/ollama/ollama/api"
 	"github.com/ollama/ollama/openai"
-	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
 )
 
 // request is what Decide needs of a client's request.
 type request struct {
 	path       string
-	body       []byte                  // the object that the body begins with
-	fields     map[string]gjson.Result // by their names in lower case; of equal names the last one
+	body       rawjson.Value            // the object that the body begins with
+	fields     map[string]rawjson.Value // by their names in lower case; of equal names the last one
 	native     *native
 	tools      bool // the model may call tools
 	format     bool // the answer follows a grammar
@@ -29,6 +27,21 @@ type request struct {
 // read reads a request for an engine. For an Ollama it uses Ollama's own types, so that the request means the same. native
 // is nil if they cannot read it.
 func read(path string, body []byte, f Facts) (*request, error) {
+	r, err := readFields(path, body, f)
+	if err != nil {
+		return nil, err
+	}
+	if f.Kind != cluster.Ollama && f.Kind != "" {
+		r.readOther(f)
+	} else if n, err := convert(r.path, r.body, f); err == nil {
+		r.native = n
+		r.tools, r.format = len(n.tools) > 0, bound(n.format)
+	}
+	return r, nil
+}
+
+// readFields finds the members of a request.
+func readFields(path string, body []byte, f Facts) (*request, error) {
 	path = canonical(path)
 	switch path {
 	case pathChat, pathGenerate:
@@ -43,74 +56,64 @@ func read(path string, body []byte, f Facts) (*request, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &request{path: path, body: object, choices: 1}
-	if f.Kind == cluster.Ollama || f.Kind == "" {
-		if n, err := convert(path, r.body, f); err == nil {
-			r.native = n
-			r.tools, r.format = len(n.tools) > 0, bound(n.format)
-		}
-		return r, nil
+	r := &request{path: path, body: object, choices: 1, fields: map[string]rawjson.Value{}}
+	for key, value := range object.Members {
+		r.fields[key.Name()] = value
 	}
-	r.fields = map[string]gjson.Result{}
-	gjson.ParseBytes(object).ForEach(func(key, value gjson.Result) bool {
-		r.fields[strings.ToLower(key.Str)] = value
-		return true
-	})
-	r.readOther(f)
 	return r, nil
 }
 
 // readOther reads the request as other engines do.
 func (r *request) readOther(f Facts) {
-	for _, name := range []string{"tools", "functions"} {
-		r.tools = r.tools || len(r.fields[name].Array()) > 0
-	}
-	for _, kind := range []gjson.Result{r.fields["response_format"].Get("type"), r.fields["text"].Get("format.type")} {
-		r.format = r.format || kind.Exists() && kind.Str != "text"
+	r.tools = r.fields["tools"].HasElements() || r.fields["functions"].HasElements()
+	for _, kind := range []rawjson.Value{r.fields["response_format"].Get("type"), r.fields["text"].Get("format").Get("type")} {
+		r.format = r.format || kind != nil && !kind.Inside().Is("text")
 	}
 	for _, name := range []string{"json_schema", "grammar", "structured_outputs", "guided_json", "guided_regex", "guided_choice", "guided_grammar"} {
-		value := r.fields[name]
-		r.format = r.format || value.Type != gjson.Null && value.Raw != `""`
+		r.format = r.format || bound(r.fields[name])
 	}
-	r.choices = max(1, int(r.fields["n"].Int()), int(r.fields["best_of"].Int()))
+	r.choices = max(1, count(r.fields["n"]), count(r.fields["best_of"]))
 	switch r.path {
 	case pathCompletions:
-		prompt := r.fields["prompt"]
-		if prompt.IsArray() {
-			var texts []gjson.Result
-			for _, element := range prompt.Array() {
-				if element.Type == gjson.String || element.IsArray() {
-					texts = append(texts, element)
-				}
+		texts := 0
+		for element := range r.fields["prompt"].Elements {
+			if element.IsString() || element.IsArray() {
+				texts++
 			}
-			r.choices = max(r.choices, len(texts))
-			prompt = prompt.Get("0")
 		}
-		r.appendable = prompt.Type == gjson.String && !r.fields["echo"].Bool() && r.fields["suffix"].Str == ""
+		r.choices = max(r.choices, texts)
+		r.appendable = r.firstPrompt().IsString() && !r.fields["echo"].IsTrue() && r.fields["suffix"].IsEmpty()
 	case pathResponses:
 		input := r.fields["input"]
-		r.appendable = input.Type == gjson.String || input.IsArray() && !fromAssistant(input)
+		r.appendable = input.IsString() || input.IsArray() && !fromAssistant(input)
 	default:
 		messages := r.fields["messages"]
 		r.appendable = messages.IsArray() &&
-			(!fromAssistant(messages) || !r.continued(f) || lastOf(messages).Get("content").Type == gjson.String)
+			(!fromAssistant(messages) || !r.continued(f) || lastOf(messages).Get("content").IsString())
 	}
+}
+
+// firstPrompt returns the prompt of a completion, or the first of a list.
+func (r *request) firstPrompt() rawjson.Value {
+	for first := range r.fields["prompt"].Elements {
+		return first
+	}
+	return r.fields["prompt"]
 }
 
 // continued tells whether the engine takes a last message of the assistant for the beginning of its answer.
 func (r *request) continued(f Facts) bool {
-	return f.Kind == cluster.LlamaServer || r.fields["continue_final_message"].Bool()
+	return f.Kind == cluster.LlamaServer || r.fields["continue_final_message"].IsTrue()
 }
 
-func lastOf(list gjson.Result) gjson.Result {
-	elements := list.Array()
-	if len(elements) == 0 {
-		return gjson.Result{}
+func lastOf(list rawjson.Value) (last rawjson.Value) {
+	for element := range list.Elements {
+		last = element
 	}
-	return elements[len(elements)-1]
+	return last
 }
 
-func fromAssistant(list gjson.Result) bool { return lastOf(list).Get("role").Str == "assistant" }
+func fromAssistant(list rawjson.Value) bool { return lastOf(list).Get("role").Inside().Is("assistant") }
 
 // limit returns how many tokens the answer may have, -1 for no limit. Ollama ignores a limit of 0.
 func (r *request) limit(f Facts) int {
@@ -128,8 +131,8 @@ func (r *request) limit(f Facts) int {
 		return limit
 	}
 	for _, name := range r.limits() {
-		if value := r.fields[name]; value.Type == gjson.Number {
-			return max(int(value.Int()), -1)
+		if value := r.fields[name]; isNumber(value) {
+			return count(value)
 		}
 	}
 	return -1
@@ -154,8 +157,10 @@ func integer(v any) (int, bool) {
 	return 0, false
 }
 
-// native is a request as Ollama's own handlers get it: chat or generate, with the fields that both have.
+// native is a request as Ollama's own handlers get it: chat or generate, with the fields that both have. Its long texts are
+// marks of the outline.
 type native struct {
+	*outline
 	chat     *api.ChatRequest
 	generate *api.GenerateRequest
 
@@ -180,7 +185,21 @@ func nativeGenerate(r api.GenerateRequest, err error) (*native, error) {
 }
 
 // convert turns a client's request into what Ollama's middleware would make of it.
-func convert(path string, body []byte, f Facts) (*native, error) {
+func convert(path string, body rawjson.Value, f Facts) (*native, error) {
+	o, short, err := newOutline(body)
+	if err != nil {
+		return nil, err
+	}
+	n, err := decode(path, short, f)
+	if err != nil {
+		return nil, err
+	}
+	n.outline = o
+	return n, nil
+}
+
+// decode reads a request with Ollama's types and converters.
+func decode(path string, body []byte, f Facts) (*native, error) {
 	switch path {
 	case pathChat:
 		return decoded(body, func(r api.ChatRequest) (*native, error) { return nativeChat(&r, nil) })
@@ -206,14 +225,14 @@ func convert(path string, body []byte, f Facts) (*native, error) {
 
 func decoded[T any](body []byte, next func(T) (*native, error)) (*native, error) {
 	var r T
-	if err := json.NewDecoder(bytes.NewReader(body)).Decode(&r); err != nil {
+	if err := json.Unmarshal(body, &r); err != nil {
 		return nil, fmt.Errorf("read request: %w", err)
 	}
 	return next(r)
 }
 
 // bound tells whether a format is set. Ollama ignores null and "".
-func bound(format json.RawMessage) bool {
+func bound(format []byte) bool {
 	return len(format) > 0 && string(format) != "null" && string(format) != `""`
 }
 

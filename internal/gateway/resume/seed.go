@@ -2,83 +2,124 @@ package resume
 
 import (
 	"bytes"
-	"encoding/json"
 	"slices"
-	"strings"
-
-	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
 )
 
 // NeedsSeed tells whether an answer may have to be repeated and would come out different, because the engine samples and the
-// request has no seed. It is false for routes without a seed. It decodes the whole request only if one of a few words is in
-// it.
+// request has no seed. It is false for routes without a seed. Every prompt passes here, so it decodes nothing.
 func NeedsSeed(path string, body []byte, f Facts) bool {
-	if f.Kind == cluster.Ollama && !f.Thinks && f.Parser == "" && !slices.ContainsFunc(
-		[]string{`"tools"`, `format"`, `"image`, `"input_audio"`}, func(sign string) bool { return bytes.Contains(body, []byte(sign)) }) {
+	if path = canonical(path); path == pathMessages || path == pathResponses {
 		return false
 	}
-	r, err := read(path, body, f)
-	if err != nil {
+	plainModel := f.Kind == cluster.Ollama && !f.Thinks && f.Parser == ""
+	has := func(sign string) bool { return bytes.Contains(body, []byte(sign)) }
+	if plainModel && len(body) < 2*maxValues && !slices.ContainsFunc([]string{`"tools"`, `format"`, `"image`, `"input_audio"`}, has) {
 		return false
 	}
-	switch r.path {
-	case pathMessages, pathResponses:
+	r, err := readFields(path, body, f)
+	if err != nil || !r.setting("seed").IsNull() || isZero(r.setting("temperature")) {
 		return false
 	}
-	if r.native == nil && (f.Kind == cluster.Ollama || f.Kind == "") {
+	if f.Kind != cluster.Ollama && f.Kind != "" {
+		r.readOther(f)
+		// The model of a chat may think. After thinking, the whole answer must be repeated.
+		return r.path == pathChatCompletions || r.tools || r.format || f.Thinks || !r.appendable
+	}
+	if messages := r.fields["messages"]; !messages.IsNull() && !messages.IsArray() {
 		return false // the engine will refuse the request
 	}
-	if r.native != nil {
-		options := r.native.options
-		if options["seed"] != nil || isZero(options["temperature"]) {
-			return false
-		}
-		return r.tools || r.format || len(r.native.images()) > 0 || f.Thinks && r.native.thinks() || f.Parser != ""
+	if f.Parser != "" || f.Thinks && !r.forbidsThinking() {
+		return true
 	}
-	if temperature := r.fields["temperature"]; r.fields["seed"].Type != gjson.Null || temperature.Type == gjson.Number && temperature.Num == 0 {
-		return false
-	}
-	// The model of a chat may think. After thinking, the whole answer must be repeated.
-	return r.path == pathChatCompletions || r.tools || r.format || f.Thinks || !r.appendable
+	return r.fields["tools"].HasElements() || r.hasFormat() || r.hasImages() || !convertible(r.body)
 }
 
-// isZero tells whether an option is set to 0.
-func isZero(option any) bool { return option == 0.0 || option == float32(0) }
+// setting returns an option of the sampler. On Ollama's own routes it is in the options, which add up if they are repeated.
+func (r *request) setting(name string) (value rawjson.Value) {
+	if r.path != pathChat && r.path != pathGenerate {
+		return r.fields[name]
+	}
+	for key, options := range r.body.Members {
+		if !key.Matches("options") {
+			continue
+		}
+		if options.IsNull() {
+			value = nil
+		}
+		for option, v := range options.Members {
+			if option.Is(name) {
+				value = v
+			}
+		}
+	}
+	return value
+}
 
-// WithSeed returns the body with a seed if its route takes one, and every other byte as it was.
+// forbidsThinking tells whether the request turns an Ollama's thinking off.
+func (r *request) forbidsThinking() bool {
+	if r.path == pathChat || r.path == pathGenerate {
+		return r.fields["think"].IsFalse()
+	}
+	effort := r.fields["reasoning_effort"]
+	if reasoning := r.fields["reasoning"]; !reasoning.IsNull() {
+		effort = reasoning.Get("effort")
+	}
+	return r.path == pathChatCompletions && effort.Inside().Is("none")
+}
+
+// hasFormat tells whether an Ollama's answer follows a grammar.
+func (r *request) hasFormat() bool {
+	kind := r.fields["response_format"].Get("type")
+	return bound(r.fields["format"]) || kind.IsString() && !kind.Inside().Is("text")
+}
+
+// hasImages tells whether the prompt has images or recordings.
+func (r *request) hasImages() bool {
+	for message := range r.fields["messages"].Elements {
+		if message.Get("images").HasElements() {
+			return true
+		}
+		for part := range message.Get("content").Elements {
+			if !part.Get("type").Inside().Is("text") {
+				return true
+			}
+		}
+	}
+	return r.fields["images"].HasElements()
+}
+
+// isZero tells whether a value is the number 0.
+func isZero(v rawjson.Value) bool {
+	n, is := v.Number()
+	return is && n == 0
+}
+
+// WithSeed adds a seed to a body if its route takes one, and leaves every other byte as it was. It uses the body's memory, as
+// rawjson.Set does.
 func WithSeed(path string, body []byte, seed int) []byte {
 	object, err := firstObject(body)
 	if err != nil {
 		return body // the engine answers with the error
 	}
-	var seeded []byte
 	switch canonical(path) {
 	case pathChatCompletions, pathCompletions:
-		seeded, err = with(object, field{"seed", seed})
+		return rawjson.Set(body, numberField("seed", seed))
 	case pathChat, pathGenerate:
-		name, options := "options", gjson.Result{}
-		gjson.ParseBytes(object).ForEach(func(key, value gjson.Result) bool {
-			if strings.EqualFold(key.Str, name) {
-				name, options = key.Str, value
+		name, options := "options", rawjson.Value(nil)
+		for key, value := range object.Members {
+			if key.Matches("options") {
+				name, options = key.String(), value
 			}
-			return true
-		})
-		if options.Type == gjson.Null {
-			options.Raw = "{}"
-		} else if !options.IsObject() {
-			return body
 		}
-		if seeded, err = with([]byte(options.Raw), field{"seed", seed}); err == nil {
-			seeded, err = with(object, field{name, json.RawMessage(seeded)})
+		if options.IsNull() {
+			options = rawjson.Value("{}")
 		}
-	default:
-		return body
+		if options.IsObject() {
+			return rawjson.Set(body, rawjson.Field{Name: name, Value: rawjson.With(options, numberField("seed", seed))})
+		}
 	}
-	if err != nil {
-		return body
-	}
-	start := bytes.IndexByte(body, '{')
-	return slices.Concat(body[:start], seeded, body[start+len(object):])
+	return body
 }

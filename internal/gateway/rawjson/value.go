@@ -1,0 +1,239 @@
+// Package rawjson reads and edits JSON where it lies, without decoding or copying it. So the cost of a request's body does not
+// depend on its shape: encoding/json takes hundreds of bytes for each "{}" that it decodes into a message.
+//
+// The package accepts the same texts as encoding/json, up to MaxDepth, and matches keys in the same way. Ollama reads requests with
+// encoding/json, and the gateway must not read them differently.
+//
+// Start reading at First, then Value.Members.
+package rawjson
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"strconv"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+	"unsafe"
+)
+
+// MaxDepth is how many objects and arrays may lie inside each other.
+const MaxDepth = 1000
+
+// The errors of First.
+var (
+	ErrInvalid = errors.New("invalid JSON")
+	ErrTooDeep = errors.New("JSON is nested too deeply")
+)
+
+// Value is a valid JSON value without white space around it. It is a part of a longer text. A missing value is nil.
+type Value []byte
+
+// First returns the value that a text begins with, and the text behind it.
+func First(text []byte) (v Value, rest []byte, err error) {
+	start := Space(text, 0)
+	switch end := skip(text, start, MaxDepth); end {
+	case invalid:
+		return nil, nil, ErrInvalid
+	case tooDeep:
+		return nil, nil, ErrTooDeep
+	default:
+		return text[start:end], text[end:], nil
+	}
+}
+
+// IsObject reports whether the value is an object.
+func (v Value) IsObject() bool { return len(v) > 0 && v[0] == '{' }
+
+// IsArray reports whether the value is an array.
+func (v Value) IsArray() bool { return len(v) > 0 && v[0] == '[' }
+
+// IsString reports whether the value is a string.
+func (v Value) IsString() bool { return len(v) > 0 && v[0] == '"' }
+
+// IsNull reports whether the value is null or missing.
+func (v Value) IsNull() bool { return len(v) == 0 || v[0] == 'n' }
+
+// IsTrue reports whether the value is true.
+func (v Value) IsTrue() bool { return len(v) > 0 && v[0] == 't' }
+
+// IsFalse reports whether the value is false.
+func (v Value) IsFalse() bool { return len(v) > 0 && v[0] == 'f' }
+
+// IsEmpty reports whether the value is missing, null, false, "", [] or {}.
+func (v Value) IsEmpty() bool {
+	if v.IsObject() || v.IsArray() {
+		return Space(v, 1) == len(v)-1
+	}
+	return v.IsNull() || v.IsFalse() || string(v) == `""`
+}
+
+// HasElements reports whether the value is an array that is not empty.
+func (v Value) HasElements() bool { return v.IsArray() && !v.IsEmpty() }
+
+// Number returns the value of a number. It returns false for other values, and for a number that is too large.
+func (v Value) Number() (float64, bool) {
+	if len(v) == 0 || v[0] != '-' && (v[0] < '0' || v[0] > '9') {
+		return 0, false
+	}
+	n, err := strconv.ParseFloat(unsafe.String(&v[0], len(v)), 64) // keeps no reference to the text
+	return n, err == nil
+}
+
+// Inside returns a string's text with its escapes, nil for other values.
+func (v Value) Inside() Escaped {
+	if !v.IsString() {
+		return nil
+	}
+	return Escaped(v[1 : len(v)-1])
+}
+
+// Members yields the keys and values of an object, and nothing for other values.
+func (v Value) Members(yield func(Escaped, Value) bool) {
+	if v.IsObject() {
+		Walk(v, 0, MaxDepth, func(key, value []byte) bool { return yield(key, value) })
+	}
+}
+
+// Elements yields the elements of an array, and nothing for other values.
+func (v Value) Elements(yield func(Value) bool) {
+	if v.IsArray() {
+		Walk(v, 0, MaxDepth, func(_, value []byte) bool { return yield(value) })
+	}
+}
+
+// Get returns the last member of an object whose key matches a name, nil if there is none.
+func (v Value) Get(name string) (last Value) {
+	for key, value := range v.Members {
+		if key.Matches(name) {
+			last = value
+		}
+	}
+	return last
+}
+
+// Strings yields each string of the value, at any depth, with the last key before it. It takes one pass. It returns about how many
+// values there are.
+func (v Value) Strings(yield func(key Escaped, text Value)) (values int) {
+	var key Escaped
+	for i := 0; i < len(v); i++ {
+		switch v[i] {
+		case '{', '[', ',':
+			values++
+		case '"':
+			end := skipString(v, i)
+			if next := Space(v, end); next < len(v) && v[next] == ':' {
+				key = v[i:end].Inside()
+			} else {
+				yield(key, v[i:end])
+			}
+			i = end - 1
+		}
+	}
+	return values
+}
+
+// Escaped is the text between the quotes of a valid JSON string.
+type Escaped []byte
+
+// String returns a copy of the text without escapes.
+func (e Escaped) String() string {
+	if bytes.IndexByte(e, '\\') < 0 && utf8.Valid(e) {
+		return string(e)
+	}
+	var text strings.Builder
+	text.Grow(len(e))
+	for len(e) > 0 {
+		r, size := e.next()
+		text.WriteRune(r)
+		e = e[size:]
+	}
+	return text.String()
+}
+
+// Is reports whether the text equals a plain one.
+func (e Escaped) Is(plain string) bool {
+	rest, found := e.CutPrefix(plain)
+	return found && len(rest) == 0
+}
+
+// CutPrefix returns the text without a plain text at its beginning, as strings.CutPrefix does.
+func (e Escaped) CutPrefix(plain string) (rest Escaped, found bool) {
+	rest = e
+	for _, want := range plain {
+		if len(rest) == 0 {
+			return e, false
+		}
+		r, size := rest.next()
+		if r != want {
+			return e, false
+		}
+		rest = rest[size:]
+	}
+	return rest, true
+}
+
+// Matches reports whether encoding/json takes the key for a field's name. The name is ASCII, in lower case.
+func (e Escaped) Matches(name string) bool {
+	for i := range len(name) {
+		if len(e) == 0 {
+			return false
+		}
+		r, size := e.next()
+		if fold(r) != rune(name[i]) {
+			return false
+		}
+		e = e[size:]
+	}
+	return len(e) == 0
+}
+
+// Name returns the name that the key matches.
+func (e Escaped) Name() string { return strings.Map(fold, e.String()) }
+
+// fold returns the small ASCII letter that Unicode's case folding joins with a character, else the character.
+func fold(r rune) rune {
+	switch {
+	case r >= 'A' && r <= 'Z':
+		return r + 'a' - 'A'
+	case r == '\u017f': // the long s
+		return 's'
+	case r == '\u212a': // the Kelvin sign
+		return 'k'
+	}
+	return r
+}
+
+// next returns the first character of a text that is not empty, and its length there. Invalid characters become U+FFFD.
+func (e Escaped) next() (r rune, size int) {
+	if e[0] != '\\' || len(e) == 1 {
+		return utf8.DecodeRune(e)
+	}
+	if at := strings.IndexByte("bfnrt", e[1]); at >= 0 {
+		return rune("\b\f\n\r\t"[at]), 2
+	}
+	r, isCode := Hex4(e[2:])
+	if e[1] != 'u' || !isCode {
+		return rune(e[1]), 2
+	}
+	if !utf16.IsSurrogate(r) {
+		return r, 6
+	}
+	if bytes.HasPrefix(e[6:], []byte(`\u`)) {
+		low, _ := Hex4(e[8:])
+		if pair := utf16.DecodeRune(r, low); pair != utf8.RuneError {
+			return pair, 12
+		}
+	}
+	return utf8.RuneError, 6
+}
+
+// Quote returns a text as a JSON string. It leaves out the escapes for HTML, which would only lengthen prompts.
+func Quote(text string) Value {
+	var out bytes.Buffer
+	e := json.NewEncoder(&out)
+	e.SetEscapeHTML(false)
+	_ = e.Encode(text) // a string always encodes
+	return bytes.TrimSpace(out.Bytes())
+}

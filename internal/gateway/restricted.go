@@ -1,0 +1,157 @@
+package gateway
+
+import (
+	"fmt"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
+)
+
+// A key for some models gets only the fields that are known to reach no other model. A newer engine may have a new field that
+// does, as draft_files does in /api/create. Package access has the list of routes for such a key.
+
+// changeFields are the safe fields of the routes that change models. A request with another field is refused.
+var changeFields = map[string]wordSet{
+	"/api/pull":   words("model name stream insecure username password runner"),
+	"/api/push":   words("model name stream insecure username password"),
+	"/api/delete": words("model name"),
+	"/api/copy":   words("source destination"),
+	"/api/create": words(`model name stream from template license system parameters messages renderer parser requires capabilities
+		quantize quantization`),
+}
+
+// promptFields are the safe fields of prompts and of /api/show: those of Ollama, OpenAI and Anthropic, and the sampling fields of
+// llama-server and vLLM. Clients often send fields that Ollama ignores, so other fields are removed, and the request goes on.
+var promptFields = words(`
+	model runner prompt suffix system template context stream raw format keep_alive images options think truncate shift logprobs
+	top_logprobs _debug_render_only messages tools input dimensions state questions verbose all_manifests
+
+	stream_options max_tokens max_completion_tokens max_output_tokens seed stop temperature top_p frequency_penalty presence_penalty
+	logit_bias n best_of echo response_format tool_choice parallel_tool_calls functions function_call reasoning reasoning_effort
+	verbosity encoding_format instructions text truncation include background store user metadata prompt_cache_key service_tier
+
+	stop_sequences top_k thinking output_config
+
+	n_predict n_keep n_probs n_cmpl min_p typical_p top_n_sigma repeat_penalty repeat_last_n repetition_penalty dynatemp_range
+	dynatemp_exponent dry_multiplier dry_base dry_allowed_length dry_penalty_last_n dry_sequence_breakers xtc_probability xtc_threshold
+	mirostat mirostat_tau mirostat_eta samplers grammar json_schema ignore_eos min_tokens stop_token_ids skip_special_tokens cache_prompt
+	timings_per_token return_progress reasoning_format chat_template_kwargs add_generation_prompt continue_final_message
+	structured_outputs guided_json guided_regex guided_choice guided_grammar`)
+
+// droppedHeader tells the client which fields were removed from its request.
+const droppedHeader = "X-Ollamamax-Dropped"
+
+// restrict refuses a request that the caller's key does not allow, and removes unknown fields from a prompt.
+func (g *Gateway) restrict(x *exchange, req *request) error {
+	c := cluster.CallerOf(x.r.Context())
+	if !c.Restricted() || req.route.noModel {
+		return nil
+	}
+	// Engines differ in which of several names they use, and some read the address.
+	for _, name := range slices.Concat(req.names, x.r.URL.Query()["model"]) {
+		if err := mayUse(x.r, name); err != nil {
+			return err
+		}
+	}
+	if req.Model == "" || req.malformed { // some engines would use the model that they have
+		return badRequest("model is required, as a text")
+	}
+	if req.route.multipart {
+		return nil
+	}
+	object, _, _ := rawjson.First(req.text) // readFields has found it
+	if req.route.changes {
+		return g.restrictChange(c, req, object)
+	}
+	var dropped []string
+	rawjson.Blank(object, func(key rawjson.Escaped) bool {
+		name := key.Name()
+		unknown := !promptFields.has(name) && (name != "name" || !req.route.named)
+		if unknown {
+			dropped = append(dropped, name)
+		}
+		return unknown
+	})
+	if len(dropped) > 0 {
+		req.replace(req.text)
+		x.w.Header().Set(droppedHeader, shown(strings.Join(dropped, ", "), 200))
+	}
+	return nil
+}
+
+// restrictChange refuses a change that might bring the files of other models under a name that the key allows.
+func (g *Gateway) restrictChange(c cluster.Caller, req *request, object rawjson.Value) error {
+	for key, value := range object.Members {
+		if name := key.Name(); !value.IsEmpty() && !changeFields[req.route.path].has(name) {
+			return refuse(http.StatusForbidden, fmt.Sprintf(
+				"a key for some models can make new models only from these, not from files or other sources: leave out %q, or use a key for all models",
+				shown(name, 100)))
+		}
+	}
+	if req.route.path == "/api/pull" {
+		return mayPull(c, req.Model)
+	}
+	if req.from != "" && len(g.deps.View().Replicas(req.from)) == 0 { // Ollama would pull it
+		return mayPull(c, req.from)
+	}
+	return nil
+}
+
+// publicRegistries serve only manifests whose files they have.
+var publicRegistries = words(cluster.DefaultRegistry + " ollama.com hf.co huggingface.co")
+
+// mayPull refuses a registry that the key does not name. Anybody can run one whose manifest lists the files of another model, and an
+// engine that has these files would take them.
+func mayPull(c cluster.Caller, model string) error {
+	parts := strings.Split(cluster.CanonicalModel(model), "/")
+	if len(parts) < 3 || publicRegistries.has(parts[0]) {
+		return nil
+	}
+	if slices.ContainsFunc(c.Models, func(pattern string) bool { return strings.HasPrefix(strings.ToLower(pattern), parts[0]+"/") }) {
+		return nil
+	}
+	return refuse(http.StatusForbidden, fmt.Sprintf("a key for some models can pull from %[1]s only if it names this registry: "+
+		"use a key for '%[1]s/*'", shown(parts[0], 200)))
+}
+
+// digestName matches the names that Ollama 0.40 takes for the digest of any model's manifest.
+var digestName = regexp.MustCompile(`^(sha256[-:])?[0-9a-f]{12,64}(:latest|:local)*$`)
+
+// mayUse returns an error if the caller's key does not allow the model.
+func mayUse(r *http.Request, model string) error {
+	c := cluster.CallerOf(r.Context())
+	if model == "" || !c.Restricted() || c.MayUse(model) && !digestName.MatchString(cluster.CanonicalModel(model)) {
+		return nil
+	}
+	return refuse(http.StatusForbidden, "the key of "+c.User+" is for the models "+strings.Join(c.Models, ", ")+" only, not for "+shown(model, 200))
+}
+
+// mustBeListed returns Ollama's error if a key for some models asks for a model that no node has. Otherwise any engine would get
+// the request, and a llama-server answers with its model, whatever the name.
+func (g *Gateway) mustBeListed(x *exchange, req *request) error {
+	if !cluster.CallerOf(x.r.Context()).Restricted() || req.Model == "" || req.route.changes {
+		return nil
+	}
+	if cluster.CloudModel(req.Model) || len(g.deps.View().Replicas(req.Key())) > 0 {
+		return nil
+	}
+	return &refusal{status: http.StatusNotFound, message: "model '" + req.Model + "' not found", fromAPI: true}
+}
+
+// wordSet is a set of names.
+type wordSet map[string]bool
+
+// words returns the set of the words in a text.
+func words(text string) wordSet {
+	set := wordSet{}
+	for word := range strings.FieldsSeq(text) {
+		set[word] = true
+	}
+	return set
+}
+
+func (s wordSet) has(word string) bool { return s[word] }
