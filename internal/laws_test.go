@@ -25,13 +25,13 @@ var mayImport = map[string][]string{
 	"internal/engine":     {"internal/cluster", "internal/process", "internal/roundtrip", "internal/socket"},
 	"internal/localname":  {}, // mDNS only
 	"internal/ledger":     {"internal/cluster", "internal/api", "internal/atomicfile"},
-	"internal/gateway":    {"internal/cluster", "internal/api", "internal/gateway/rawjson", "internal/gateway/record", "internal/gateway/resume"},
+	"internal/gateway":    {"internal/cluster", "internal/api", "internal/rawjson", "internal/gateway/record", "internal/gateway/resume"},
 	"internal/control":    {"internal/cluster", "internal/api", "internal/control/backup"},
 	"internal/schedule":   {"internal/cluster"},
 	// The wire forms of answers, and how the rest of one is asked for: values only.
-	"internal/gateway/rawjson": {},
-	"internal/gateway/record":  {"internal/gateway/rawjson"},
-	"internal/gateway/resume":  {"internal/cluster", "internal/gateway/rawjson"},
+	"internal/rawjson":        {},
+	"internal/gateway/record": {"internal/rawjson"},
+	"internal/gateway/resume": {"internal/cluster", "internal/rawjson"},
 	// Backups, and what a restore changes: values only.
 	"internal/control/backup": {"internal/cluster", "internal/api"},
 	// Whether the owner lets the cluster have this machine, which is asked of the machine.

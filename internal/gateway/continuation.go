@@ -11,9 +11,9 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
 	"github.com/ollamamax/ollamamax/internal/gateway/record"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
 // continueOn lets a node go on with the answer, while ctx lasts. With hedged, a second node is asked too if this one is

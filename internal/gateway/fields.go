@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
 	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
 // The limits of a body's outermost object.

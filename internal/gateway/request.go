@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
 	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
 // request is a client's request with the fields of its body that the gateway needs.

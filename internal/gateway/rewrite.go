@@ -6,9 +6,9 @@ import (
 	"math/rand/v2"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
 	"github.com/ollamamax/ollamamax/internal/gateway/record"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
 // prepareBody changes a body so that the answer can survive its node. A request that may have to be repeated gets a seed.

@@ -4,7 +4,7 @@ import (
 	"iter"
 	"strconv"
 
-	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
 // object is a JSON object whose validity is not known yet. Its members are read and checked in one pass, without allocating.

@@ -1,7 +1,7 @@
 package resume
 
 import (
-	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
 // AsStream changes a request for an answer in one body into a request for a stream, with every other byte as it was. It uses the

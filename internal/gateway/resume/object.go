@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
 // firstObject returns the JSON object that a body begins with, as a part of the body. Like Ollama it ignores what follows.

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
 // PrefillBody returns the client's request as a stream, with the client's text at the end of the prompt. A llama-server goes

@@ -9,7 +9,7 @@ import (
 	"github.com/ollama/ollama/openai"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
 // request is what Decide needs of a client's request.

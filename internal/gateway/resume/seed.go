@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/rawjson"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
 // NeedsSeed tells whether an answer may have to be repeated and would come out different, because the engine samples and the
