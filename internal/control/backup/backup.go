@@ -122,6 +122,9 @@ func malformed(b api.Backup) string {
 		return "its checksum is wrong"
 	}
 	for _, w := range b.Models {
+		if w.Split && (w.Replicas != 1 || len(w.Nodes) != 1) {
+			return "a model on several machines does not have exactly one lead"
+		}
 		for _, id := range slices.Concat(w.Nodes, w.Also) {
 			if name := b.Machines[id]; name != cluster.CleanName(name) {
 				return "a machine's name is malformed"
