@@ -19,8 +19,11 @@ const ours = "github.com/ollamamax/ollamamax/"
 var mayImport = map[string][]string{
 	"internal/cluster":    {},
 	"internal/atomicfile": {}, // files only
+	"internal/input":      {}, // text only
+	"internal/bounded":    {},
+	"internal/plaintext":  {},
 	"internal/api":        {"internal/cluster"},
-	"internal/access":     {"internal/cluster", "internal/api", "internal/atomicfile"},
+	"internal/access":     {"internal/cluster", "internal/input", "internal/api", "internal/atomicfile"},
 	"internal/split":      {"internal/cluster", "internal/engine"}, // a split model has an engine of its own
 	"internal/engine":     {"internal/cluster", "internal/process", "internal/roundtrip", "internal/socket"},
 	"internal/localname":  {}, // mDNS only
@@ -62,11 +65,11 @@ var mayImport = map[string][]string{
 	"internal/lend":           {"internal/cluster", "internal/peercall", "internal/process", "internal/socket"},
 	"internal/wake":           {"internal/cluster"},
 	"internal/view":           {"internal/cluster", "internal/atomicfile"},
-	"internal/config":         {"internal/cluster", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/schedule", "internal/schedule/availability", "internal/telemetry", "internal/wake"},
+	"internal/config":         {"internal/cluster", "internal/input", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/schedule", "internal/schedule/availability", "internal/telemetry", "internal/wake"},
 	"internal/node":           {"*"},
 	"internal/page":           {}, // files only
 	"internal/service":        {}, // the machine's service manager only
-	"cmd/ollamamax":           {"internal/node", "internal/config", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly"},
+	"cmd/ollamamax":           {"internal/node", "internal/config", "internal/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly"},
 
 	// How the components of different nodes call each other.
 	"internal/peercall": {"internal/cluster"},
@@ -94,6 +97,9 @@ var mayImport = map[string][]string{
 	"internal/engine/enginetest/fakeengine": {"internal/engine/enginetest"},
 }
 
+// anybodyMayImport are the tools for input from outside.
+var anybodyMayImport = []string{"internal/bounded", "internal/plaintext"}
+
 func TestRoomsImportOnlyWhatTheyMay(t *testing.T) {
 	seen := map[string]bool{}
 	for _, root := range []string{"../internal", "../cmd"} {
@@ -118,7 +124,7 @@ func TestRoomsImportOnlyWhatTheyMay(t *testing.T) {
 					return err
 				}
 				target, is := strings.CutPrefix(name, ours)
-				if is && !slices.Contains(allowed, target) && !slices.Contains(allowed, "*") {
+				if is && !slices.Contains(slices.Concat(allowed, anybodyMayImport), target) && !slices.Contains(allowed, "*") {
 					t.Errorf("%s imports %s: let node introduce them", path, target)
 				}
 			}

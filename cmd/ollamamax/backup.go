@@ -19,12 +19,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/control/backup"
+	"github.com/ollamamax/ollamamax/internal/input"
 )
 
 func backupCommand() *cobra.Command {
 	var cmd *cobra.Command
 	cmd = actionCommand("backup FILE", "Save the cluster's list of models, their settings, and the people", 1, "one FILE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-		text, err := c.Do(ctx, http.MethodPost, "/api/v1/backup", nil)
+		text, err := c.Exact().Do(ctx, http.MethodPost, "/api/v1/backup", nil)
 		if err != nil {
 			return "", explainNoBackups(err)
 		}
@@ -32,7 +33,7 @@ func backupCommand() *cobra.Command {
 		if err != nil {
 			return "", fmt.Errorf("check the new backup: %w: run the command on the machine that you asked", err)
 		}
-		file := args[0]
+		file := input.Path(args[0])
 		if target, err := filepath.EvalSymlinks(file); err == nil { // else there is no file yet, or checkReplace refuses it
 			file = target
 		}
@@ -88,7 +89,7 @@ func keepEarlier(out io.Writer, file string, b api.Backup) error {
 	} else if err != nil {
 		return err
 	}
-	old, err := backup.Read(bytes.NewReader(text))
+	old, err := backup.Read(input.NewReader(bytes.NewReader(text)))
 	if err != nil || backup.Covers(b, old) {
 		return err
 	}
@@ -106,7 +107,7 @@ func readBackup(file string) (api.Backup, error) {
 		return api.Backup{}, errors.Unwrap(err) // the caller names the file
 	}
 	defer f.Close()
-	return backup.Read(f)
+	return backup.Read(input.NewReader(f))
 }
 
 // explainNoBackups explains the error of a node that lacks the routes.
@@ -121,7 +122,7 @@ func restoreCommand() *cobra.Command {
 	var dryRun, force, yes bool
 	var cmd *cobra.Command
 	cmd = actionCommand("restore FILE", "Bring back the models, settings and people of a backup that the cluster lacks", 1, "one FILE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-		b, err := readBackup(args[0])
+		b, err := readBackup(input.Path(args[0]))
 		if err != nil {
 			return "", fmt.Errorf("read %s: %w: %s", args[0], err, backup.Advice(err))
 		}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/input"
 	"github.com/ollamamax/ollamamax/internal/node"
 )
 
@@ -36,6 +37,7 @@ func (f *clientFlags) add(cmd *cobra.Command) {
 // client returns a client of the node that the flags name, or else of the node on this machine.
 func (f *clientFlags) client() (*api.Client, error) {
 	service := thisService()
+	f.api = input.Unquote(f.api) // in cmd.exe, `set NAME="text"` keeps the quotes
 	f.remote = f.api != ""
 	if !f.remote {
 		f.api = node.LocalAPI(config.Default().Node.DataDir, service.RunDir)
@@ -48,7 +50,7 @@ func (f *clientFlags) client() (*api.Client, error) {
 		}
 	}
 	f.api = cmp.Or(f.api, "http://127.0.0.1:11435")
-	key := cmp.Or(f.token, os.Getenv("OLLAMAMAX_TOKEN"))
+	key := pastedKey(cmp.Or(f.token, os.Getenv("OLLAMAMAX_TOKEN")))
 	if u, err := api.Base(f.api); err == nil && key == "" {
 		if u.Hostname() == "localhost" {
 			u.Host = "127.0.0.1:" + u.Port() // the local secret is only for this address: ::1 may belong to another program
@@ -60,6 +62,9 @@ func (f *clientFlags) client() (*api.Client, error) {
 	c, err := api.NewClient(f.api, key, clientTimeout)
 	if err != nil {
 		return nil, usageError{err}
+	}
+	if f.json {
+		return c.Exact(), nil
 	}
 	return c, nil
 }

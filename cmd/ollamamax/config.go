@@ -13,17 +13,20 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
 func configCommand() *cobra.Command {
 	return groupCommand("config", "Check, show or reload the settings", &cobra.Command{
 		Use:   "check FILE",
 		Short: "Find the mistakes in a configuration file",
+		Long:  "Finds the mistakes in a configuration file, and the settings that cannot work on this machine, such as a missing certificate.",
 		Args:  exactArgs(1, "one FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cfg, err := config.Load(args[0])
 			if err == nil {
-				err = cfg.Validate()
+				printWarnings(cmd, cfg)
+				err = cfg.Check()
 			}
 			if err != nil {
 				return err
@@ -61,17 +64,12 @@ func showConfigCommand() *cobra.Command {
 		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file != "" {
-				cfg, err := config.Load(file)
-				if err != nil {
-					return err
-				}
-				text, err := yaml.Marshal(cfg.Masked())
-				if err != nil {
-					return fmt.Errorf("write settings: %w", err)
-				}
-				return printSettings(cmd.OutOrStdout(), text, cfg.Sources)
+				return showFile(cmd, file)
 			}
 			body, err := f.get(cmd.Context(), "/api/v1/config")
+			if err != nil && !cmd.Flags().Changed("api") && !cmd.Flags().Changed("token") {
+				return showWithoutNode(cmd, err)
+			}
 			if err != nil {
 				return err
 			}
@@ -86,6 +84,38 @@ func showConfigCommand() *cobra.Command {
 	f.add(cmd)
 	cmd.Flags().StringVar(&file, "config", "", "show this configuration `FILE` (YAML) instead of the running settings")
 	return cmd
+}
+
+// showWithoutNode prints the settings with which a node would start here: those of the service, or else the defaults.
+func showWithoutNode(cmd *cobra.Command, why error) error {
+	file, what := "", "the defaults"
+	if s := thisService(); s.Installed() {
+		if _, err := config.Read(s.Config); err == nil {
+			file, what = s.Config, "the settings of "+s.Config
+		}
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "These are %s. The running settings are not known: %s\n", what, plaintext.Message(why.Error()))
+	return showFile(cmd, file)
+}
+
+// showFile prints the settings of a file, or the defaults if file is "".
+func showFile(cmd *cobra.Command, file string) error {
+	cfg, err := config.Load(file)
+	if err != nil {
+		return err
+	}
+	printWarnings(cmd, cfg)
+	text, err := yaml.Marshal(cfg.Masked())
+	if err != nil {
+		return fmt.Errorf("write settings: %w", err)
+	}
+	return printSettings(cmd.OutOrStdout(), text, cfg.Sources)
+}
+
+func printWarnings(cmd *cobra.Command, cfg config.Config) {
+	for _, warning := range cfg.Warnings {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", plaintext.Message(warning))
+	}
 }
 
 // restartNote returns a line that lists the settings that need a restart, or "" if there are none.

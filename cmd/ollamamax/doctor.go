@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -15,6 +17,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/node"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
 func doctorCommand() *cobra.Command {
@@ -73,10 +76,16 @@ func report(out io.Writer, findings []finding) (wrong int) {
 	for _, f := range findings {
 		if f.remedy != "" {
 			wrong++
-			fmt.Fprintf(out, "FIX   %s: %s.\n      %s.\n", f.where, f.what, f.remedy)
+			fmt.Fprintf(out, "FIX   %s: %s.\n      %s.\n", f.where, plaintext.Message(f.what), f.remedy)
 		}
 	}
 	return wrong
+}
+
+// capital returns a text with its first letter in upper case.
+func capital(text string) string {
+	_, size := utf8.DecodeRuneInString(text)
+	return strings.ToUpper(text[:size]) + text[size:]
 }
 
 // notRunning finds out why no node answers on this machine.
@@ -94,7 +103,7 @@ func notRunning(err error) []finding {
 		return []finding{{"this machine", "the service is not running", "`sudo ollamamax doctor` finds the cause; `" + s.Restart + "` restarts it"}}
 	}
 	if problem == nil {
-		problem = cfg.Validate()
+		problem = cfg.Check()
 	}
 	if problem != nil {
 		return []finding{{"this machine", "the service cannot read its settings: " + problem.Error(), "Correct " + s.Config + "; the service then starts by itself"}}
@@ -114,7 +123,7 @@ const (
 func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all []finding) {
 	add := func(where, what, remedy string) { all = append(all, finding{where, what, remedy}) }
 	if what, remedy, _ := strings.Cut(s.Apart, ": "); s.Apart != "" {
-		add("this machine", "it answers prompts, but takes no part in changes to the cluster: "+what, strings.ToUpper(remedy[:1])+remedy[1:])
+		add("this machine", "it answers prompts, but takes no part in changes to the cluster: "+what, capital(cmp.Or(remedy, "read its log")))
 	} else if !s.Quorum && !slices.ContainsFunc(s.Nodes, func(n *cluster.Node) bool { return n.Condition != cluster.Alive || n.State == cluster.Removed }) {
 		add("cluster", "all machines are on, but this one knows no leader: it answers prompts, and cannot change anything",
 			"Wait a minute. If that does not help, look for a copy of this machine's data directory that runs on another machine, and stop it. Then restart OllamaMax here")
@@ -211,7 +220,7 @@ func diagnoseEngine(n *cluster.Node, add func(where, what, remedy string)) {
 		if remedy == "" {
 			remedy = "Read the log of the engine on that machine"
 		}
-		add(n.Name, what, strings.ToUpper(remedy[:1])+remedy[1:])
+		add(n.Name, what, capital(remedy))
 		return
 	}
 	add(n.Name, text+" answers", "")

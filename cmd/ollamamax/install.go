@@ -23,6 +23,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/input"
 	"github.com/ollamamax/ollamamax/internal/node"
 	"github.com/ollamamax/ollamamax/internal/service"
 )
@@ -49,7 +50,7 @@ func installCommand() *cobra.Command {
 		Long: "Installs OllamaMax as a service that starts with this machine. Ollama stays as it is. Run this again to upgrade the service to this\n" +
 			"program, to join a cluster, or to change the address. `ollamamax uninstall` undoes it.",
 		Args: noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return install(cmd, token, listen) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return install(cmd, token, config.ListenAddress(listen)) },
 	}
 	cmd.Flags().StringVar(&token, "join", "", "`TOKEN` of the cluster to join, from 'ollamamax token create' on one of its machines; - reads the token from standard input")
 	cmd.Flags().StringVar(&listen, "listen", "", "`HOST:PORT` of the API; :11435 lets the network in, with keys (default: 127.0.0.1:11435)")
@@ -123,7 +124,9 @@ func readToken(in io.Reader, token string) (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("read token: %w", err)
 		}
-		token = string(text)
+		if token = string(input.Text(text)); strings.TrimSpace(token) == "" {
+			return "", usageError{errors.New("--join is -, and standard input is empty: pipe the token into this command")}
+		}
 	}
 	if token != "" {
 		if _, err := cluster.ParseToken(token); err != nil {
@@ -185,7 +188,7 @@ func serviceSettings(s service.Service, listen string) ([]byte, config.Config, e
 		return nil, config.Config{}, fmt.Errorf("read settings: %w", err)
 	}
 	if listen != "" {
-		text = listenLine.ReplaceAll(text, []byte("${1}"+`"`+strings.ReplaceAll(listen, "$", "$$")+`"`))
+		text = listenLine.ReplaceAll(input.Text(text), []byte("${1}"+`"`+strings.ReplaceAll(listen, "$", "$$")+`"`))
 	}
 	cfg, err := config.Parse(s.Config, text)
 	if err == nil {

@@ -154,7 +154,7 @@ func pullCommand() *cobra.Command {
 		return "pulled " + args[0], err
 	})
 	cmd.Flags().StringVar(&replicas, "replicas", "", "how many machines should have a copy: `N` or all")
-	cmd.Flags().StringSliceVar(&nodes, "nodes", nil, "put a copy on each of these machines and on no others: `A,B`; with --replicas, on some of them")
+	cmd.Flags().Var((*listFlag)(&nodes), "nodes", "put a copy on each of these machines and on no others: `A,B`; with --replicas, on some of them")
 	cmd.Flags().BoolVar(&insecure, "insecure", false, "allow a registry without TLS")
 	return cmd
 }
@@ -222,8 +222,8 @@ func placeCommand() *cobra.Command {
 		return done, err
 	})
 	cmd.Flags().StringVar(&replicas, "replicas", "", "how many machines should have a copy: `N` or all")
-	cmd.Flags().StringSliceVar(&nodes, "nodes", nil, "put a copy on each of these machines and on no others: `A,B`; with --replicas, on some of them; \"\" allows all machines")
-	cmd.Flags().StringSliceVar(&also, "also", nil, "`MACHINE` that gets a copy too; other copies stay")
+	cmd.Flags().Var((*listFlag)(&nodes), "nodes", "put a copy on each of these machines and on no others: `A,B`; with --replicas, on some of them; \"\" allows all machines")
+	cmd.Flags().Var((*listFlag)(&also), "also", "`MACHINE` that gets a copy too; other copies stay")
 	cmd.Flags().StringArrayVar(&labels, "label", nil, "only machines with this label may have a copy: `K=V`; may be repeated; replaces earlier labels; \"\" removes them")
 	cmd.Flags().BoolVar(&pin, "pin", false, "never remove copies, even if there are more than --replicas")
 	cmd.Flags().BoolVar(&split, "split", false, "run a model that is too large for one machine on several; --nodes may name the one that leads them; --split=false goes back")
@@ -238,14 +238,27 @@ func labelsFlag(values []string) (*map[string]string, error) {
 	if len(values) == 1 && values[0] == "" {
 		return &labels, nil
 	}
-	for _, text := range values {
+	for _, text := range splitLabels(values) {
 		key, value, ok := strings.Cut(text, "=")
+		key, value = strings.TrimSpace(key), strings.TrimSpace(value)
 		if !ok || key == "" {
 			return nil, usageError{fmt.Errorf("--label is %q: write it like gpu=yes", text)}
 		}
 		labels[key] = value
 	}
 	return &labels, nil
+}
+
+// splitLabels splits values such as gpu=yes,zone=cellar. If a part has no "=", the commas belong to the label's value.
+func splitLabels(values []string) (labels []string) {
+	for _, text := range values {
+		parts := strings.Split(text, ",")
+		if slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(part, "=") }) {
+			parts = []string{text}
+		}
+		labels = append(labels, parts...)
+	}
+	return labels
 }
 
 func transfersCommand() *cobra.Command {

@@ -5,10 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net/http"
 	"net/url"
-	"os"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -18,6 +16,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/input"
 )
 
 func inviteCommand() *cobra.Command {
@@ -60,7 +59,7 @@ func keyCommand() *cobra.Command {
 			}
 		}),
 		actionCommand("revoke ID", "Revoke a key or an invitation, given its id or the key itself", 1, "one ID", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-			id := args[0]
+			id := pastedKey(args[0])
 			if strings.HasPrefix(id, cluster.KeyPrefix) { // the key itself must not be sent or logged
 				id = cluster.KeyID(cluster.HashSecret(id))
 			}
@@ -71,7 +70,7 @@ func keyCommand() *cobra.Command {
 
 // keyFlags adds the flags that all commands for new keys have.
 func keyFlags(cmd *cobra.Command, request *api.KeyRequest) {
-	cmd.Flags().StringArrayVar(&request.Models, "models", nil, "allow only models that match this `PATTERN`, such as 'llama*'; may be repeated (default: all models)")
+	cmd.Flags().Var((*patterns)(&request.Models), "models", "allow only models that match a `PATTERN`, such as 'llama*,qwen3'; may be repeated (default: all models)")
 	cmd.Flags().Var((*limits)(&request.Limits), "limit", "limit the use: a `LIMIT` such as 600/m, 5000/d, '100k tokens/m' or '4 streams'; may be repeated")
 	cmd.Flags().StringVar(&request.Role, "role", "", "what the key allows: `ROLE` is viewer, user, operator or administrator (default: user; for a person from a backup, the earlier role)")
 }
@@ -80,12 +79,28 @@ func expiresFlag(cmd *cobra.Command, request *api.KeyRequest) {
 	cmd.Flags().StringVar(&request.Expires, "expires", "", "how long the key is valid: a `duration` such as 90d (default: until you revoke it)")
 }
 
+// patterns collects the values of --models.
+type patterns []string
+
+func (p *patterns) Set(text string) error {
+	more := input.List(text)
+	if len(more) == 0 { // an empty variable in a script must not allow all models
+		more = []string{""} // the node refuses it
+	}
+	*p = append(*p, more...)
+	return nil
+}
+
+func (p *patterns) String() string { return strings.Join(*p, ",") }
+
+func (p *patterns) Type() string { return "list" }
+
 // limits collects the values of --limit, which may be repeated.
 type limits []cluster.Limit
 
 func (l *limits) Set(text string) error {
-	one, err := cluster.ParseLimit(text)
-	*l = append(*l, one)
+	more, err := cluster.ParseLimits(text)
+	*l = append(*l, more...)
 	return err
 }
 
@@ -124,18 +139,10 @@ func addKeyCommand() *cobra.Command {
 	var request api.KeyRequest
 	var cmd *cobra.Command
 	cmd = actionCommand("add NAME FILE.pub", "Let a person's ollama command sign in with its key, ~/.ollama/id_ed25519.pub", 2, "a NAME and a public key", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-		request.User, request.PublicKey = args[0], args[1]
-		if !strings.HasPrefix(args[1], "ssh-") { // else the argument is the key itself, as a refused ollama command prints it
-			text, err := os.ReadFile(args[1])
-			if errors.Is(err, fs.ErrNotExist) {
-				return "", usageError{fmt.Errorf("there is no file %s: give the public key file, or its text in quotes", args[1])}
-			} else if err != nil {
-				return "", fmt.Errorf("read public key: %w", err)
-			}
-			request.PublicKey = string(text)
-		}
-		if strings.Contains(request.PublicKey, "PRIVATE KEY") { // must not be sent
-			return "", usageError{fmt.Errorf("%s is a private key: give the file that ends in .pub", args[1])}
+		var err error
+		request.User = args[0]
+		if request.PublicKey, err = readPublicKey(args[1]); err != nil {
+			return "", err
 		}
 		var k api.Key
 		if err := c.Call(ctx, http.MethodPost, "/api/v1/keys", request, &k); err != nil {

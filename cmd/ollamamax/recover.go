@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/input"
 	"github.com/ollamamax/ollamamax/internal/node"
 	"github.com/ollamamax/ollamamax/internal/telemetry"
 )
@@ -27,7 +28,7 @@ func recoverCommand() *cobra.Command {
 				return err
 			}
 			if dir != "" {
-				cfg.Node.DataDir = dir
+				cfg.Node.DataDir = input.Path(dir)
 			}
 			log, err := telemetry.NewLogger(cfg.Telemetry, os.Stderr, new(slog.LevelVar))
 			if err != nil {

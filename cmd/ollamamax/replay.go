@@ -1,53 +1,58 @@
 package main
 
 import (
-	"bufio"
 	"encoding/csv"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ollamamax/ollamamax/internal/fault/anomaly"
+	"github.com/ollamamax/ollamamax/internal/input"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
 func replayCommand() *cobra.Command {
-	return &cobra.Command{
+	var decimal string
+	cmd := &cobra.Command{
 		Use:   "replay FILE.csv",
 		Short: "Score how unusual each value of a recorded metric is",
-		Long: "Reads a CSV file with the header timestamp,value and compares each value with the values before it.\n" +
+		Long: "Reads a CSV file with the columns timestamp and value, and compares each value with the values before it.\n" +
 			"Prints timestamp,value,score,alert. The score is between 0 (usual) and 1. The alert is 1 if the score is " + fmt.Sprint(anomaly.Alert) + " or higher.\n" +
+			"The file may come from a spreadsheet: with a title, semicolons or tabs, and decimal commas. A missing value gets the score 0.\n" +
 			"The timestamps are only copied. /dev/stdin reads from a pipe.",
 		Args: exactArgs(1, "one FILE.csv"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			f, err := os.Open(args[0])
+			mark, known := map[string]decimalMark{"": "", "point": ".", ".": ".", "comma": ",", ",": ","}[decimal]
+			if !known {
+				return usageError{fmt.Errorf("--decimal is %q: use point or comma", decimal)}
+			}
+			f, err := os.Open(input.Path(args[0]))
 			if err != nil {
 				return err
 			}
 			defer f.Close()
-			if err := replay(f, cmd.OutOrStdout()); err != nil {
+			if err := replay(f, cmd.OutOrStdout(), mark); err != nil {
 				return fmt.Errorf("%s: %w", args[0], err)
 			}
 			return nil
 		},
 	}
+	cmd.Flags().StringVar(&decimal, "decimal", "", "`MARK` before the fraction of a number: point or comma (default: as the values show)")
+	return cmd
 }
 
+// maxUnclear is the most rows that wait for a value that shows the decimal mark.
+const maxUnclear = 1000
+
 // replay scores the rows of a recorded metric one by one. If a row is malformed, the rows before it are still written.
-func replay(from io.Reader, to io.Writer) error {
-	buffer := bufio.NewReader(from)
-	in, out := csv.NewReader(buffer), csv.NewWriter(to)
+func replay(from io.Reader, to io.Writer, mark decimalMark) error {
+	out := csv.NewWriter(to)
 	defer out.Flush()
-	in.FieldsPerRecord = 2
-	in.ReuseRecord = true
-	header, err := in.Read()
-	if errors.Is(err, io.EOF) || err == nil && !slices.Equal(header, []string{"timestamp", "value"}) {
-		return errors.New("line 1: the header must be timestamp,value")
-	}
+	in, err := openMetric(from, out.Flush) // whoever waits for the next row of a pipe sees the last score
 	if err != nil {
 		return err
 	}
@@ -55,29 +60,44 @@ func replay(from io.Reader, to io.Writer) error {
 		return err
 	}
 	var d anomaly.Detector
-	for {
-		row, err := in.Read()
+	var waiting []metricRow
+	for len(waiting) < maxUnclear {
+		row, err := in.next()
 		if errors.Is(err, io.EOF) {
-			out.Flush()
-			return out.Error()
-		}
-		if err != nil {
+			break
+		} else if err != nil {
 			return err
 		}
-		value, err := strconv.ParseFloat(row[1], 64)
-		if err != nil && !errors.Is(err, strconv.ErrRange) { // a number out of range is an infinite value
-			line, _ := in.FieldPos(1)
-			return fmt.Errorf("line %d: %q is not a number", line, row[1])
+		row.value = plainValue(row.value)
+		if mark == "" {
+			mark = markOf(row.value, in.rows.Comma)
 		}
-		score, alert := d.Add(value), "0"
-		if score >= anomaly.Alert {
-			alert = "1"
+		if waiting = append(waiting, row); mark == "" && eitherMark.MatchString(waiting[0].value) {
+			continue
 		}
-		if err := out.Write([]string{row[0], row[1], strconv.FormatFloat(score, 'g', -1, 64), alert}); err != nil {
-			return err
+		for _, row := range waiting {
+			if err := writeScore(out, &d, row, mark); err != nil {
+				return err
+			}
 		}
-		if buffer.Buffered() == 0 { // whoever waits for the next row of a pipe sees the last score
-			out.Flush()
-		}
+		waiting = waiting[:0]
 	}
+	if len(waiting) > 0 {
+		const advice = "give --decimal point or --decimal comma"
+		return fmt.Errorf("line %d: %q may have a fraction or a mark for thousands: %s", waiting[0].line, waiting[0].value, advice)
+	}
+	out.Flush()
+	return out.Error()
+}
+
+func writeScore(out *csv.Writer, d *anomaly.Detector, row metricRow, mark decimalMark) error {
+	value, text, err := mark.parse(row.value)
+	if err != nil {
+		return fmt.Errorf("line %d: %w", row.line, err)
+	}
+	score, alert := d.Add(value), "0"
+	if score >= anomaly.Alert {
+		alert = "1"
+	}
+	return out.Write([]string{plaintext.Line(row.time), text, strconv.FormatFloat(score, 'g', -1, 64), alert})
 }

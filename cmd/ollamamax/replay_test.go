@@ -2,14 +2,16 @@ package main
 
 import (
 	"bytes"
+	"encoding/csv"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"unicode/utf16"
 )
 
-func replayText(t *testing.T, text string) (string, error) {
+func replayText(t *testing.T, text string, flags ...string) (string, error) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "metric.csv")
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
@@ -17,7 +19,7 @@ func replayText(t *testing.T, text string) (string, error) {
 	}
 	var out bytes.Buffer
 	cmd := root()
-	cmd.SetArgs([]string{"faults", "replay", file})
+	cmd.SetArgs(append([]string{"faults", "replay", file}, flags...))
 	cmd.SetOut(&out)
 	err := cmd.ExecuteContext(t.Context())
 	return out.String(), err
@@ -47,10 +49,15 @@ func TestReplayScoresEachRowByTheRowsBefore(t *testing.T) {
 
 func TestReplayNamesTheLineOfAMalformedRow(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                                    "line 1: the header must be timestamp,value",
-		"time,value\n1,2\n":                   "line 1: the header must be timestamp,value",
-		"timestamp,value\n1,2\n2,two\n":       `line 3: "two" is not a number`,
-		"timestamp,value\n1,2\n\n2,\n":        `line 4: "" is not a number`,
+		"":                                         "line 1: the header must be timestamp,value",
+		"hello\nworld\n":                           "line 1: the header must be timestamp,value",
+		"time,cpu,memory\n1,2,3\n":                 "line 1: there are 3 columns",
+		"timestamp,value\n1,2\n2,two\n":            `line 3: "two" is not a number`,
+		"timestamp,value\n1,2\n\n2,3 GB\n":         `line 4: "3 GB" is not a number`,
+		"timestamp;value\n1;2\n2;1.234\n":          `line 3: "1.234" may have a fraction or a mark for thousands: give --decimal`,
+		"title\n\ntimestamp;value\n1;2,5\n2;2.5\n": `line 5: "2.5" does not have the decimal mark ","`,
+		"timestamp,value\n1,2\n\"" + strings.Repeat("x\n", maxRow): "a row is longer than 65536 bytes",
+		"PK\x03\x04\x00":                      "export it as CSV",
 		"timestamp,value\n1,2\n2\n":           "line 3: wrong number of fields",
 		"timestamp,value\n1,2\n2,3,4\n":       "line 3: wrong number of fields",
 		"timestamp,value\n1,2\n\"2,3\n4,5\n":  "line 3",
@@ -58,10 +65,58 @@ func TestReplayNamesTheLineOfAMalformedRow(t *testing.T) {
 	} {
 		out, err := replayText(t, text)
 		if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "metric.csv") {
-			t.Errorf("%q: error %v, want %s", text, err, want)
+			t.Errorf("%.80q: error %v, want %s", text, err, want)
 		}
 		if strings.Contains(text, "\n1,2") && strings.HasPrefix(text, "timestamp") && out != "timestamp,value,score,alert\n1,2,0,0\n" {
 			t.Errorf("%q: the rows before the malformed one are missing: %q", text, out)
 		}
 	}
+}
+
+// asUTF16 returns a text as Windows PowerShell saves it.
+func asUTF16(text string) string {
+	var data []byte
+	for _, unit := range utf16.Encode([]rune("\ufeff" + strings.ReplaceAll(text, "\n", "\r\n"))) {
+		data = append(data, byte(unit), byte(unit>>8))
+	}
+	return string(data)
+}
+
+var exports = map[string]string{
+	"clean":                "timestamp,value\n1,1.234\n2,1234.5\n3,\n4,7\n",
+	"byte order mark":      "\ufeff\"timestamp\",\"value\"\r\n1,1.234\r\n2,1234.5\r\n3,\r\n4,7",
+	"UTF-16 with tabs":     asUTF16("timestamp\tvalue\n1\t1.234\n2\t1234.5\n3\t\n4\t7\n"),
+	"capitals and spaces":  "Timestamp , VALUE\n1, 1.234 \n 2, \"1,234.5\"\n3, N/A\n4, 7\n",
+	"German":               "sep=;\nZeit;Wert\n1;1,234\n2;1.234,5\n3;-\n4;7\n",
+	"quoted decimal comma": "time,cpu\n1,\"1,234\"\n2,\"1 234,5\"\n3,null\n4,7%\n",
+	"title and empty rows": "Load of tower,,\nDate,2026-01-01,\n,,\ntimestamp,value,\n1,1.234,\n,,\n2,1234.5,\n\n3,,\ntimestamp,value\n4,7,\n",
+	"more columns":         "host,value,time\na,1.234,1\na,1234.5,2\na,,3\na,7,4\n",
+	"no header, old Mac":   "1,1.234\r2,1234.5\r3,\r4,7\r",
+}
+
+func TestReplayReadsAnExportLikeTheCleanFile(t *testing.T) {
+	const want = "timestamp,value,score,alert\n1,1.234,0,0\n2,1234.5,0,0\n3,,0,0\n4,7,0,0\n"
+	for name, text := range exports {
+		if got, err := replayText(t, text); got != want || err != nil {
+			t.Errorf("%s: %q, %v", name, got, err)
+		}
+	}
+	for mark, want := range map[string]string{"point": "\n1,1.234,", "comma": "\n1,1234,"} {
+		if got, err := replayText(t, "time;value\n1;1.234\n", "--decimal", mark); !strings.Contains(got, want) || err != nil {
+			t.Errorf("--decimal %s: %q, %v", mark, got, err)
+		}
+	}
+}
+
+func FuzzReplay(f *testing.F) {
+	for _, text := range exports {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		var out bytes.Buffer
+		_ = replay(strings.NewReader(text), &out, "") // also after an error the output is whole rows
+		if rows, err := csv.NewReader(&out).ReadAll(); err != nil || len(rows) > 0 && len(rows[0]) != 4 {
+			t.Errorf("%q: %v", rows, err)
+		}
+	})
 }

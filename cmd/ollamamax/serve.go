@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/input"
 	"github.com/ollamamax/ollamamax/internal/node"
 	"github.com/ollamamax/ollamamax/internal/telemetry"
 )
@@ -35,6 +36,7 @@ func serveCommand() *cobra.Command {
 			if asService {
 				output, file = svc.Output(), cmp.Or(file, svc.Config)
 			}
+			file = input.Path(file)
 			load := func() (config.Config, error) {
 				cfg, err := config.Load(file)
 				if asService {
@@ -57,11 +59,17 @@ func serveCommand() *cobra.Command {
 					return err
 				}
 				gologshim.SetDefaultHandler(telemetry.Demoted(log.Handler())) // else libp2p logs to stderr
+				for _, warning := range cfg.Warnings {
+					log.Warn("check the configuration file", "warning", warning)
+				}
 				useHalfTheCores()
 				defer runtime.KeepAlive(heapBallast())
 				n, err := node.Open(ctx, cfg, version, log)
 				if err != nil {
 					return err
+				}
+				if err := cfg.Check(); err != nil {
+					log.Warn("a setting cannot work", "err", err)
 				}
 				n.Follow(node.Settings{File: file, Load: load, Level: level})
 				defer hurryOnSecondSignal(n)()
@@ -81,7 +89,7 @@ func serveCommand() *cobra.Command {
 	f.StringVar(&flags.Node.Name, "name", "", "`NAME` of this machine in the cluster (default: the host name)")
 	f.StringVar(&flags.Node.DataDir, "data-dir", "", "`DIR` where OllamaMax keeps its data (default: ~/.ollamamax)")
 	f.StringVar(&flags.API.Listen, "listen", "", "`HOST:PORT` of the API; :11435 lets the network in, with keys (default: 127.0.0.1:11435)")
-	f.StringArrayVar(&flags.P2P.Listen, "p2p-listen", nil, "`MULTIADDR` where other machines connect; may be repeated (default: port 11436, TCP and QUIC)")
+	f.Var((*listFlag)(&flags.P2P.Listen), "p2p-listen", "`MULTIADDR` where other machines connect; may be repeated (default: port 11436, TCP and QUIC)")
 	f.StringVar(&flags.Cluster.Join, "join", "", "`TOKEN` of the cluster to join, from 'ollamamax token create' on one of its machines")
 	f.StringVar((*string)(&flags.Engine.Kind), "engine", "", "`KIND` of engine: ollama; llama-server or openai, for /v1 only; or none, if this machine only uses the others (default: ollama)")
 	f.StringVar(&flags.Engine.URL, "engine-url", "", "`URL` of a running engine (default: http://127.0.0.1:11434; llama-server: http://127.0.0.1:8080)")
@@ -111,6 +119,7 @@ func setFlags(cmd *cobra.Command, cfg *config.Config, flags config.Config) {
 			cfg.Sources[f.path] = "--" + f.name
 		}
 	}
+	cfg.Tidy()
 }
 
 // hurryOnSecondSignal handles repeated Ctrl-C and SIGTERM. The first one starts a normal stop, the second cuts running answers, and the third ends

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"bytes"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -17,10 +18,12 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"sync"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/input"
 )
 
 // TLS says whether the API uses HTTPS. Changes need a restart, but the content of the files may change at any time.
@@ -112,13 +115,38 @@ func (c *certificate) load(now time.Time) error {
 		return nil
 	}
 	c.stamp = stamp // also if they do not fit together: until they change again, reading them is useless
-	pair, err := tls.LoadX509KeyPair(c.cfg.CertFile, c.cfg.KeyFile)
+	pair, err := c.cfg.ReadPair()
 	if err != nil {
 		return fmt.Errorf("read certificate %s: %w: check both files of api.tls; with self_signed, delete both", c.cfg.CertFile, err)
 	}
 	c.loaded = &pair
 	return nil
 }
+
+const maxPEM = 1 << 20 // bytes
+
+// ReadPair reads the certificate and its key, in any encoding that editors use. Its errors name the format of a file that it cannot use.
+func (c TLS) ReadPair() (tls.Certificate, error) {
+	var texts [2][]byte
+	for i, file := range []string{c.CertFile, c.KeyFile} {
+		text, err := input.ReadFile(file, maxPEM)
+		switch {
+		case err != nil:
+			return tls.Certificate{}, err
+		case !bytes.Contains(text, []byte("-----BEGIN ")):
+			return tls.Certificate{}, fmt.Errorf("%s is no PEM file: convert a DER or PFX file with openssl", file)
+		case i == 1 && encryptedKey.Match(text):
+			return tls.Certificate{}, fmt.Errorf("%s needs a password: remove it with `openssl pkey -in FILE -out NEW`", file)
+		}
+		texts[i] = indentation.ReplaceAll(text, nil) // of text that was copied from a web page or a YAML file
+	}
+	return tls.X509KeyPair(texts[0], texts[1])
+}
+
+var (
+	encryptedKey = regexp.MustCompile(`BEGIN ENCRYPTED|Proc-Type: 4,ENCRYPTED`)
+	indentation  = regexp.MustCompile(`(?m)^[ \t]+`)
+)
 
 const (
 	signedFor = 825 * 24 * time.Hour // Apple's systems refuse certificates that last longer

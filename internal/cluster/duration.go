@@ -2,28 +2,63 @@ package cluster
 
 import (
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
 )
 
-// ParseDuration is time.ParseDuration, but the text may begin with days: 7d, 1d12h, 30m.
-func ParseDuration(text string) (time.Duration, error) {
-	withoutDays := text
-	if days, rest, has := strings.Cut(text, "d"); has {
-		n, err := strconv.ParseFloat(days, 64)
-		if err != nil {
-			return 0, notDuration(text)
-		}
-		withoutDays = strconv.FormatFloat(n*24, 'f', -1, 64) + "h" + rest
-	}
-	d, err := time.ParseDuration(withoutDays)
-	if err != nil {
-		return 0, notDuration(text)
-	}
-	return d, nil
+const day = 24 * time.Hour
+
+// timeUnits has the spellings of each unit of time, in lower case.
+var timeUnits = map[string]time.Duration{
+	"ns": time.Nanosecond, "us": time.Microsecond, "µs": time.Microsecond, "μs": time.Microsecond,
+	"ms": time.Millisecond, "msec": time.Millisecond, "millisecond": time.Millisecond, "milliseconds": time.Millisecond,
+	"s": time.Second, "sec": time.Second, "secs": time.Second, "second": time.Second, "seconds": time.Second,
+	"m": time.Minute, "min": time.Minute, "mins": time.Minute, "minute": time.Minute, "minutes": time.Minute,
+	"h": time.Hour, "hr": time.Hour, "hrs": time.Hour, "hour": time.Hour, "hours": time.Hour,
+	"d": day, "day": day, "days": day,
+	"w": 7 * day, "week": 7 * day, "weeks": 7 * day,
+	"y": 365 * day, "year": 365 * day, "years": 365 * day,
 }
 
-func notDuration(text string) error {
-	return fmt.Errorf("%.40q is no duration: write it like 7d, 12h or 30m", text)
+// durationPart matches the first number of a duration, with its unit.
+var durationPart = regexp.MustCompile(`^([0-9]+,[0-9]{1,2}|[0-9]*\.?[0-9]+) *(\pL*) *`)
+
+// ParseDuration reads what time.ParseDuration reads, and also days, weeks, years and whole words: 7d, 1d12h, 90 days, 1h 30min.
+// It refuses a number without a unit, because "90" may be seconds or days.
+func ParseDuration(text string) (time.Duration, error) {
+	if d, err := time.ParseDuration(text); err == nil {
+		return d, nil
+	}
+	wrong := func(why string) (time.Duration, error) {
+		return 0, fmt.Errorf("%.40q is no duration: %swrite it like 7d, 12h or 30m", text, why)
+	}
+	rest, negative := strings.CutPrefix(strings.TrimSpace(text), "-")
+	var sum float64
+	var previous time.Duration
+	for more := true; more; more = rest != "" {
+		part := durationPart.FindStringSubmatch(rest)
+		if part == nil {
+			return wrong("")
+		}
+		unit := timeUnits[strings.ToLower(part[2])]
+		switch {
+		case part[2] == "":
+			return wrong("a number has no unit; ")
+		case part[2] == "M" && previous == 0:
+			return wrong("M may be minutes or months; ")
+		case unit == 0, previous != 0 && unit >= previous:
+			return wrong("")
+		}
+		n, _ := strconv.ParseFloat(strings.Replace(part[1], ",", ".", 1), 64) // too many digits give infinity
+		sum, previous, rest = sum+n*float64(unit), unit, rest[len(part[0]):]
+	}
+	if sum >= 1<<63 {
+		return wrong("it is longer than 292 years; ")
+	}
+	if negative {
+		sum = -sum
+	}
+	return time.Duration(sum).Round(time.Microsecond), nil // without the errors of floating point
 }

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"math"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -32,32 +33,60 @@ type Limit struct {
 // PerDay is the period of a limit per day. It begins at midnight UTC on all nodes.
 const PerDay = 24 * time.Hour
 
-var limitForm = regexp.MustCompile(`^([0-9]+)([kM]?)(?: ?(requests|tokens))?/([md])$|^([0-9]+) ?streams$`)
+// limitForm matches a number, a factor, what is counted, and a period. The number may have groups of thousands, or a fraction.
+var limitForm = regexp.MustCompile(`^([0-9]{1,3}(?:[,_' ][0-9]{3})+|[0-9]+(?:\.[0-9]{1,2})?) ?([kKM]?) ?([a-zA-Z]*) ?(?:(?:/| per | a ) ?1?([a-zA-Z]+))?$`)
 
-// ParseLimit reads the text of a limit. "k" stands for thousand and "M" for million.
+// limitedWords has the spellings of what a limit counts, in lower case and without the s of the plural.
+var limitedWords = map[string]Limited{
+	"": LimitedRequests, "r": LimitedRequests, "req": LimitedRequests, "request": LimitedRequests, "prompt": LimitedRequests,
+	"tok": LimitedTokens, "token": LimitedTokens, "stream": LimitedStreams,
+}
+
+// limitAcronyms are the names that providers of models use for their limits.
+var limitAcronyms = map[string][2]string{"rpm": {"req", "m"}, "rpd": {"req", "d"}, "tpm": {"tok", "m"}, "tpd": {"tok", "d"}}
+
+// ParseLimit reads the text of a limit, also in spellings such as "600/min", "1,000 requests per day" and "1.5M TPD". "k" stands for
+// thousand and "M" for million.
 func ParseLimit(text string) (Limit, error) {
-	parts := limitForm.FindStringSubmatch(strings.TrimSpace(text))
+	wrong := func(advice string) (Limit, error) { return Limit{}, fmt.Errorf("%.40q is no limit: %s", text, advice) }
+	const examples = "write it like 600/m, 5000/d, 100k tokens/m, 2M tokens/d or 4 streams"
+	parts := limitForm.FindStringSubmatch(strings.Join(strings.Fields(text), " "))
 	if parts == nil {
-		return Limit{}, fmt.Errorf("%.40q is no limit: write it like 600/m, 5000/d, 100k tokens/m, 2M tokens/d or 4 streams", text)
+		return wrong(examples)
 	}
-	l := Limit{Of: LimitedRequests, Per: time.Minute}
-	if parts[3] == "tokens" {
-		l.Of = LimitedTokens
+	word, period := strings.ToLower(parts[3]), strings.ToLower(parts[4])
+	if long, is := limitAcronyms[word]; is && period == "" {
+		word, period = long[0], long[1]
 	}
-	if parts[4] == "d" {
-		l.Per = PerDay
+	l := Limit{Of: limitedWords[strings.TrimSuffix(word, "s")], Per: timeUnits[period]}
+	switch {
+	case l.Of == "", word == "s", l.Of == LimitedStreams && period != "":
+		return wrong(examples)
+	case l.Of != LimitedStreams && l.Per != time.Minute && l.Per != PerDay:
+		return wrong("its period must be a minute or a day; " + examples)
 	}
-	digits := parts[1]
-	if parts[5] != "" {
-		l, digits = Limit{Of: LimitedStreams}, parts[5]
+	digits := strings.NewReplacer(",", "", "_", "", "'", "", " ", "").Replace(parts[1])
+	n, _ := strconv.ParseFloat(digits+map[string]string{"k": "e3", "K": "e3", "M": "e6"}[parts[2]], 64) // too many digits give infinity
+	if n < 1 || n > 1e12 || n != math.Trunc(n) {
+		return wrong("give a whole number from 1 to 1000000M")
 	}
-	n, err := strconv.ParseInt(digits, 10, 64)
-	unit := map[string]int64{"": 1, "k": 1e3, "M": 1e6}[parts[2]]
-	if err != nil || n < 1 || n > 1e12/unit {
-		return Limit{}, fmt.Errorf("%.40q is no limit: the number is from 1 to 1000000M", text)
-	}
-	l.Count = n * unit
+	l.Count = int64(n)
 	return l, nil
+}
+
+// betweenLimits matches a comma or a semicolon after a limit. A comma after a digit is a part of a number.
+var betweenLimits = regexp.MustCompile(`([^0-9])[,;]`)
+
+// ParseLimits reads one or more limits with commas between them.
+func ParseLimits(text string) (all []Limit, err error) {
+	for one := range strings.SplitSeq(strings.TrimRight(betweenLimits.ReplaceAllString(text, "$1\n"), " \n"), "\n") {
+		l, err := ParseLimit(one)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, l)
+	}
+	return all, nil
 }
 
 // CheckLimits returns an error if two limits are of one kind.

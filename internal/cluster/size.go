@@ -12,7 +12,8 @@ type Size int64
 
 const sizeUnits = "kMGT"
 
-// ParseSize reads a number with one of the units B, kB, MB, GB, TB, or KiB, MiB, GiB, TiB.
+// ParseSize reads a number with one of the units B, kB, MB, GB, TB, or KiB, MiB, GiB, TiB. Case does not matter, and the B may be
+// missing: 12G, 8Gi. Only 0 needs no unit.
 func ParseSize(text string) (Size, error) {
 	number, bytes := strings.CutSuffix(strings.ToLower(strings.TrimSpace(text)), "b")
 	number, binary := strings.CutSuffix(number, "i")
@@ -27,9 +28,16 @@ func ParseSize(text string) (Size, error) {
 	if binary {
 		base = 1024
 	}
-	n, err := strconv.ParseFloat(strings.TrimSpace(number), 64)
+	number = strings.TrimSpace(number)
+	if whole, fraction, has := strings.Cut(number, ","); has && len(fraction) < 3 { // 1,500 may be 1.5 or 1500
+		number = whole + "." + fraction
+	}
+	n, err := strconv.ParseFloat(number, 64)
 	n *= math.Pow(base, float64(power))
-	if err != nil || !bytes && n != 0 || !(n >= 0 && n < math.MaxInt64) { // NaN is neither
+	if err == nil && n != 0 && !bytes && power == 0 {
+		return 0, fmt.Errorf("%.40q has no unit: write it like 12GB", text)
+	}
+	if err != nil || !(n >= 0 && n < math.MaxInt64) { // NaN is neither
 		return 0, fmt.Errorf("%.40q is no size: write it like 12GB", text)
 	}
 	return Size(n), nil
@@ -52,9 +60,3 @@ func (s Size) String() string {
 
 // MarshalYAML writes the text.
 func (s Size) MarshalYAML() ([]byte, error) { return []byte(s.String()), nil }
-
-// UnmarshalYAML reads the text.
-func (s *Size) UnmarshalYAML(data []byte) (err error) {
-	*s, err = ParseSize(strings.Trim(strings.TrimSpace(string(data)), `"'`))
-	return err
-}

@@ -3,7 +3,9 @@ package cluster
 import "testing"
 
 func TestASizeIsReadAsPeopleWriteIt(t *testing.T) {
-	for text, want := range map[string]Size{"0": 0, "12GB": 12e9, "12 gb": 12e9, "1.5TB": 1.5e12, "8GiB": 8 << 30, "500MB": 500e6, "64kB": 64e3, "7B": 7} {
+	for text, want := range map[string]Size{"0": 0, "12GB": 12e9, "12 gb": 12e9, "1.5TB": 1.5e12, "8GiB": 8 << 30, "500MB": 500e6, "64kB": 64e3, "7B": 7,
+		"12G": 12e9, "8Gi": 8 << 30, "1,5 GB": 1.5e9,
+	} {
 		got, err := ParseSize(text)
 		if err != nil || got != want {
 			t.Errorf("%q is %d, want %d: %v", text, got, want, err)
@@ -12,7 +14,7 @@ func TestASizeIsReadAsPeopleWriteIt(t *testing.T) {
 			t.Errorf("%q is written as %q: %v", text, got, err)
 		}
 	}
-	for _, text := range []string{"", "12", "GB", "B", "12 apples", "-1GB", "NaNGB", "1e99TB", "12GBGB", "b", "ib"} {
+	for _, text := range []string{"", "12", "GB", "B", "12 apples", "-1GB", "NaNGB", "1e99TB", "12GBGB", "b", "ib", "1,500GB"} {
 		if got, err := ParseSize(text); err == nil {
 			t.Errorf("%q was taken for %d", text, got)
 		}

@@ -80,7 +80,8 @@ func (t JoinToken) Text() string {
 	return TokenPrefix + base64.RawURLEncoding.EncodeToString(append(b, sum[:checksumSize]...))
 }
 
-// ParseToken reads a token's text and ignores white space in it, such as a pasted line break. An incomplete or altered
+// ParseToken reads a token's text and ignores quotes around it and white space in it, such as a pasted line break.
+// An incomplete or altered
 // text gives an error that wraps ErrTokenDamaged. Only the cluster knows whether it accepts the token.
 func ParseToken(text string) (JoinToken, error) {
 	bad := func(why string) (JoinToken, error) {
@@ -89,7 +90,7 @@ func ParseToken(text string) (JoinToken, error) {
 	if len(text) > 2*MaxToken {
 		return bad("the text is far too long")
 	}
-	text = strings.Join(strings.Fields(text), "")
+	text = strings.Trim(strings.Join(strings.Fields(text), ""), "\"'`“”„‘’\ufeff\u200b")
 	switch {
 	case text == "":
 		return bad("it is empty")

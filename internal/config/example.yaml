@@ -1,5 +1,6 @@
 # All settings of OllamaMax with their defaults. Generated from the code by `go test ./internal/config -update`.
 # Your file needs only the settings that you change. ${NAME} is replaced by the environment variable NAME.
+# Write times like 30s, 10m or 7d; a number alone means seconds. Write sizes like 128MiB or 12GB. A path may begin with ~.
 # A change needs a restart of OllamaMax, unless the setting says "Takes effect at once".
 
 node:
@@ -148,6 +149,7 @@ engine:
 
   # url is the address of a running engine. The default is http://127.0.0.1:11434 for ollama and
   # http://127.0.0.1:8080 for llama-server. openai has no default.
+  # For an engine behind a proxy with basic authentication, write http://USER:PASSWORD@HOST:PORT.
   url: ""
 
   # command is the path of an ollama or a llama-server that the node starts itself on a private port, instead of using url.
@@ -334,8 +336,10 @@ models:
 
 access:
 
-  # mode says what needs a key. required: everything. open: only reading and changing the cluster; everybody can use, pull and delete models.
-  # auto (the default): everything; if the API listens on loopback only, just changes to the cluster.
+  # mode says who needs a key. auto (the default): everybody. But if the API listens on loopback only, programs on this machine need one only
+  # for what an administrator does. required: everybody, always. open: everybody can use, pull and delete models without a key.
+  # trusted: as auto, but every program that reaches the API is an operator without a key, and an administrator if it connects from this
+  # machine, also through a proxy. Web pages get nothing more.
   mode: auto
 
   # limits apply to everybody. For the limits of one key, see `ollamamax key create --help`. Takes effect at once.

@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -25,6 +28,7 @@ type Config struct {
 	Kind cluster.EngineKind `yaml:"kind"`
 	// URL is the address of a running engine. The default is http://127.0.0.1:11434 for ollama and
 	// http://127.0.0.1:8080 for llama-server. openai has no default.
+	// For an engine behind a proxy with basic authentication, write http://USER:PASSWORD@HOST:PORT.
 	URL string `yaml:"url"`
 	// Command is the path of an ollama or a llama-server that the node starts itself on a private port, instead of using URL.
 	Command string `yaml:"command"`
@@ -99,9 +103,44 @@ func (c Config) Validate() error {
 		return fmt.Errorf("engine.lend is %s: give at least %s, or 0 to lend nothing", c.Lend, cluster.Size(minLend))
 	}
 	if c.URL != "" {
-		if u, err := url.Parse(c.URL); err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
-			return fmt.Errorf("engine.url is %q: write it like %s", c.URL, DefaultURL)
-		}
+		return validateURL(c.URL)
 	}
 	return nil
+}
+
+// validateURL checks engine.url. Its errors do not repeat the URL, which may have a password.
+func validateURL(text string) error {
+	u, err := url.Parse(text)
+	if strings.Contains(text, "@") && (err != nil || u.Host != "" && u.User == nil && !strings.Contains(u.Path, "/@")) {
+		return errors.New("engine.url seems to have a password with special characters: write / as %2F, # as %23, ? as %3F, % as %25 and a space as %20")
+	}
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
+		return fmt.Errorf("engine.url is no URL: write it like %s", DefaultURL)
+	}
+	if port, err := strconv.ParseUint(cmp.Or(u.Port(), "80"), 10, 16); err != nil || port == 0 {
+		return errors.New("engine.url has an impossible port: give 1 to 65535")
+	}
+	return nil
+}
+
+// The parts of a URL that may be secrets. A long part of a path may be a token.
+var (
+	urlLogin = regexp.MustCompile(`(?s)^([a-zA-Z]+://)?.*@`)
+	urlQuery = regexp.MustCompile(`(?s)([?#]).*`)
+	urlToken = regexp.MustCompile(`/+[^/?#]{12,}`)
+)
+
+// Mask stands for a secret in texts for people.
+const Mask = "(secret)"
+
+// HideSecrets returns a URL with Mask for its user, password and query, and for the long parts of its path. The URL may be malformed.
+func HideSecrets(address string) string {
+	address = urlLogin.ReplaceAllString(address, "${1}"+Mask+"@")
+	address = urlQuery.ReplaceAllString(address, "${1}"+Mask)
+	return urlToken.ReplaceAllStringFunc(address, func(part string) string {
+		if strings.HasPrefix(part, "//") { // the host
+			return part
+		}
+		return "/" + Mask
+	})
 }

@@ -10,7 +10,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
@@ -25,6 +24,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 	"github.com/ollamamax/ollamamax/internal/roundtrip"
 )
 
@@ -126,13 +126,14 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 	if cfg.Command != "" {
 		condition, why = cluster.EngineStarting, "starting"
 	} else if cfg.Kind != cluster.NoEngine {
-		text := strings.TrimSuffix(cfg.URL, "/")
+		text, _, _ := strings.Cut(cfg.URL, "?") // requests have their own queries
+		text = strings.TrimSuffix(text, "/")
 		if cfg.Kind != cluster.Ollama {
 			text = strings.TrimSuffix(text, "/v1") // people often include it in the address
 		}
 		u, err := url.Parse(text)
 		if err != nil {
-			return nil, fmt.Errorf("parse engine.url: %w", err)
+			return nil, errors.New("parse engine.url: it is no URL") // err has the password
 		}
 		e.base.Store(u)
 	}
@@ -179,7 +180,7 @@ func (e *Engine) Status() *Status { return e.status.Load() }
 // report. 0 means unknown.
 func (e *Engine) Slots() int { return cmp.Or(e.cfg.Slots, e.Status().Slots) }
 
-// Where returns the engine's URL or command, for a person.
+// Where returns the engine's URL or command, for a person. It has no secret.
 func (e *Engine) Where() string {
 	if e.cfg.Kind == cluster.NoEngine {
 		return "none: all requests go to the other nodes"
@@ -187,7 +188,7 @@ func (e *Engine) Where() string {
 	if e.cfg.Command != "" {
 		return e.cfg.Command
 	}
-	return e.cfg.URL
+	return HideSecrets(e.cfg.URL)
 }
 
 // Refresh updates Status. Call it after a request that changes the engine's models. For other changes, Run checks the
@@ -249,7 +250,7 @@ func (e *Engine) setStatus(previous, next *Status) {
 // statusAfterFailure returns the status after a failed probe, or nil if the status does not change.
 func (e *Engine) statusAfterFailure(previous *Status, err error) *Status {
 	next := *previous // keep the models, so that clients do not hear that a model does not exist
-	next.Engine.Condition, next.Engine.Why = cluster.EngineDown, err.Error()
+	next.Engine.Condition, next.Engine.Why = cluster.EngineDown, plaintext.Line(err.Error())
 	switch ended := e.whyEnded.Load(); {
 	case errors.Is(err, errHangs):
 		next.Engine.Condition = cluster.EngineSilent

@@ -142,6 +142,9 @@ func (e *Engine) send(r *http.Request) (*http.Response, error) {
 	r.Header.Del("Origin")
 	if e.cfg.APIKey != "" {
 		r.Header.Set("Authorization", "Bearer "+string(e.cfg.APIKey))
+	} else if base.User != nil {
+		password, _ := base.User.Password()
+		r.SetBasicAuth(base.User.Username(), password)
 	}
 	if base.Scheme == "http" && (r.Body == nil || r.Body == http.NoBody || r.GetBody != nil) {
 		return e.client.RoundTrip(r)

@@ -1,0 +1,28 @@
+package main
+
+import (
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/input"
+)
+
+// listFlag is a flag with a list of names. It may be repeated, and each value may have several names: a,b.
+type listFlag []string
+
+func (l *listFlag) Set(text string) error {
+	*l = append(append([]string{}, *l...), input.List(text)...) // not nil, so that "" is an empty list in JSON
+	return nil
+}
+
+func (l *listFlag) String() string { return strings.Join(*l, ",") }
+
+func (l *listFlag) Type() string { return "list" }
+
+// pastedKey returns a person's key without what is often pasted with it: quotes, line breaks, and the word Bearer.
+func pastedKey(text string) string {
+	words := strings.Fields(input.Unquote(text))
+	if len(words) > 1 && strings.EqualFold(words[0], "Bearer") {
+		words = words[1:]
+	}
+	return strings.Join(words, "")
+}

@@ -1,0 +1,121 @@
+package main
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/crypto/ssh"
+)
+
+// sentBy runs a command, and returns the key and the body of its last request.
+func sentBy(t *testing.T, args ...string) (string, error) {
+	t.Helper()
+	sent := make(chan string, 1)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		sent <- r.Header.Get("Authorization") + " " + string(body)
+		_, _ = io.WriteString(w, "{}")
+	}))
+	defer server.Close()
+	cmd := root()
+	cmd.SetArgs(append(args, "--api", server.URL))
+	cmd.SetOut(io.Discard)
+	if err := cmd.ExecuteContext(t.Context()); err != nil {
+		return "", err
+	}
+	return <-sent, nil
+}
+
+func TestArgumentsAreReadAsPeopleTypeThem(t *testing.T) {
+	create := func(flags ...string) []string { return append([]string{"key", "create", "--name", "a"}, flags...) }
+	for want, forms := range map[string][][]string{
+		`"models":["a","b*"]`:             {create("--models", "a,b*"), create("--models", "a, b*"), create("--models", "a", "--models", "b*")},
+		`"models":[""]`:                   {create("--models", ""), create("--models", ",")}, // never all models
+		`"limits":["1000/m","4 streams"]`: {create("--limit", "1,000/min, 4 streams"), create("--limit", "1k rpm", "--limit", "4 streams")},
+		"Bearer omx_abcd ":                {create("--token", "\"omx_abcd\"\r\n"), create("--token", "Bearer omx_ab\ncd")},
+		`"nodes":["a","b"]`:               {{"place", "m", "--nodes", "a, b"}, {"place", "m", "--nodes", "a b"}},
+		`"nodes":[]`:                      {{"place", "m", "--nodes", ""}},
+		`"labels":{"a":"1","b":"2"}`:      {{"place", "m", "--label", "a=1, b=2"}},
+		`"labels":{"a":"1,2"}`:            {{"place", "m", "--label", "a=1,2"}},
+	} {
+		for _, args := range forms {
+			if got, err := sentBy(t, args...); err != nil || !strings.Contains(got, want) {
+				t.Errorf("%q sends %s, want %s: %v", args, got, want, err)
+			}
+		}
+	}
+}
+
+func TestAPublicKeyIsReadAsItWasSavedOrPasted(t *testing.T) {
+	public, err := ssh.NewPublicKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)).Public())
+	if err != nil {
+		t.Fatal(err)
+	}
+	key := string(ssh.MarshalAuthorizedKey(public))
+	want, _ := json.Marshal(key)
+	t.Chdir(t.TempDir())
+	saved := func(name, text string) string {
+		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return name
+	}
+	for _, arg := range []string{
+		key, `"` + key + `"`, key[:40] + "\n" + strings.TrimSpace(key[40:]) + " me@box",
+		saved("ssh-key.pub", key), saved("mark.pub", "\ufeff"+key), saved("windows.pub", asUTF16(key)),
+	} {
+		if got, err := sentBy(t, "key", "add", "a", arg); err != nil || !strings.Contains(got, string(want)) {
+			t.Errorf("%q sends %s: %v", arg, got, err)
+		}
+	}
+	for arg, want := range map[string]string{
+		saved("two.pub", key+key): "several keys",
+		saved("private", asUTF16("-----BEGIN OPENSSH PRIVATE KEY-----\n")): "is a private key",
+		saved("putty.ppk", "PuTTY-User-Key-File-3: ssh-ed25519\n"):         "is a private key",
+		saved("large", strings.Repeat("x", maxPublicKey+1)):                "larger than",
+	} {
+		if _, err := sentBy(t, "key", "add", "a", arg); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v", arg, err)
+		}
+	}
+}
+
+func TestConfigShowWithoutANodePrintsAFileThatPassesTheCheck(t *testing.T) {
+	gone := httptest.NewServer(nil)
+	gone.Close()
+	t.Setenv("OLLAMAMAX_API", gone.URL)
+	if thisService().Installed() {
+		t.Skip("this machine has the service, whose settings would be shown")
+	}
+	run := func(args ...string) (stdout, stderr string, err error) {
+		var out, notes bytes.Buffer
+		cmd := root()
+		cmd.SetArgs(args)
+		cmd.SetOut(&out)
+		cmd.SetErr(&notes)
+		err = cmd.ExecuteContext(t.Context())
+		return out.String(), notes.String(), err
+	}
+	shown, note, err := run("config", "show")
+	if err != nil || !strings.Contains(shown, "voters: 5") || !strings.Contains(note, "These are the defaults") {
+		t.Fatalf("%v\n%s\n%s", err, note, shown)
+	}
+	file := filepath.Join(t.TempDir(), "c.yaml")
+	if err := os.WriteFile(file, []byte(shown+"schedule.ceiling: true\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out, note, err := run("config", "check", file); out != "ok\n" || !strings.Contains(note, "no effect any more") {
+		t.Errorf("%q %q %v", out, note, err)
+	}
+	if _, _, err := run("config", "show", "--api", gone.URL); err == nil {
+		t.Error("the defaults are shown for a machine that --api names")
+	}
+}

@@ -1,0 +1,70 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// decimalMark is the character before the fraction in the numbers of a file: "." or ",". It is "" while it is unknown.
+type decimalMark string
+
+var (
+	// eitherMark matches a number whose mark may stand before a fraction or before thousands.
+	eitherMark = regexp.MustCompile(`^[+-]?[1-9][0-9]{0,2}[.,][0-9]{3}$`)
+	withPoint  = regexp.MustCompile(`^[+-]?([0-9]{1,3}(,[0-9]{3})+|[0-9]*)(\.[0-9]*)?([eE][+-]?[0-9]+)?$`)
+	withComma  = regexp.MustCompile(`^[+-]?([0-9]{1,3}(\.[0-9]{3})+|[0-9]*)(,[0-9]*)?([eE][+-]?[0-9]+)?$`)
+	// thousands matches the other marks between thousands.
+	thousands = regexp.MustCompile(`[ '’\x{a0}\x{202f}]([0-9]{3})`)
+)
+
+// gaps are what programs write for a missing value, in lower case.
+var gaps = []string{"", "-", "--", "–", "na", "n/a", "#n/a", "null", "none", "undefined", `\n`}
+
+// plainValue returns a cell without percent sign and spaces, or "" for a missing value.
+func plainValue(cell string) string {
+	if slices.Contains(gaps, strings.ToLower(cell)) {
+		return ""
+	}
+	cell = strings.TrimSpace(strings.TrimSuffix(cell, "%"))
+	return strings.Replace(thousands.ReplaceAllString(cell, "$1"), "−", "-", 1)
+}
+
+// markOf returns the decimal mark that a value proves, or "". Between commas, 1.234 is the usual form and has a decimal point.
+func markOf(value string, separator rune) decimalMark {
+	switch {
+	case !strings.ContainsAny(value, ".,"):
+		return ""
+	case eitherMark.MatchString(value) && (separator != ',' || strings.Contains(value, ",")):
+		return ""
+	case withPoint.MatchString(value):
+		return "."
+	case withComma.MatchString(value):
+		return ","
+	}
+	return ""
+}
+
+// parse returns a value as a number, and as a text with a decimal point. A missing value is NaN.
+func (mark decimalMark) parse(value string) (float64, string, error) {
+	clean := value
+	switch {
+	case value == "":
+		return math.NaN(), "", nil
+	case mark == "," && withComma.MatchString(value):
+		clean = strings.NewReplacer(".", "", ",", ".").Replace(value)
+	case mark != "," && withPoint.MatchString(value):
+		clean = strings.ReplaceAll(value, ",", "")
+	case withPoint.MatchString(value) || withComma.MatchString(value):
+		return 0, "", fmt.Errorf("%.40q does not have the decimal mark %q of the other values: write all numbers in one way", value, mark)
+	}
+	n, err := strconv.ParseFloat(clean, 64)
+	if err != nil && !errors.Is(err, strconv.ErrRange) { // a number out of range is an infinite value
+		return 0, "", fmt.Errorf("%.40q is not a number: export the values without units", value)
+	}
+	return n, clean, nil
+}

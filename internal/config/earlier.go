@@ -1,0 +1,56 @@
+package config
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/goccy/go-yaml/ast"
+
+	"github.com/ollamamax/ollamamax/internal/models"
+)
+
+// This file keeps the promise that a file of an earlier release still starts a node.
+
+// retired are the settings of earlier releases that have no effect any more. Never remove one from this list.
+var retired = []string{"gateway.retry.hedge", "gateway.stall.first_floor", "gateway.stall.first_ceiling", "schedule.ceiling"}
+
+// warnOfRetired adds one warning for all retired settings of the file.
+func (r *reader) warnOfRetired() {
+	if len(r.retired) > 0 {
+		warning := r.file + ": these settings have no effect any more, and you can remove them: " + strings.Join(r.retired, ", ")
+		r.config.Warnings = append(r.config.Warnings, warning)
+	}
+}
+
+// leastNanoseconds is the least number without a unit that counts as nanoseconds, as all did in earlier releases. It is a tenth of a second.
+// As seconds it would be three years.
+const leastNanoseconds = 100_000_000
+
+// withUnit adds the unit to a duration that is only a number.
+func (r *reader) withUnit(path string, node ast.Node, text string) string {
+	text = strings.TrimSpace(text)
+	if n, err := strconv.ParseInt(text, 10, 64); err == nil && n >= leastNanoseconds {
+		r.warn(node, fmt.Sprintf("%s is so large that it counts as nanoseconds: write %v", path, time.Duration(n)))
+		return text + "ns"
+	}
+	if n, err := parseNumber(text); err == nil && !strings.HasSuffix(text, "%") {
+		return strconv.FormatFloat(n, 'f', -1, 64) + "s"
+	}
+	return text
+}
+
+// keepEarlierValues replaces values that earlier releases accepted, and Validate refuses, by the nearest valid ones.
+func (c *Config) keepEarlierValues() {
+	if c.Cluster.Voters > maxVoters {
+		c.Warnings = append(c.Warnings, fmt.Sprintf("%s: cluster.voters is %d: at most %d nodes vote", c.Sources["cluster.voters"], c.Cluster.Voters, maxVoters))
+		c.Cluster.Voters = maxVoters
+	}
+	if c.Models.CheckRate == 0 && c.Models.CheckEvery < time.Second { // there are no checks
+		c.Models.CheckEvery = models.Default().CheckEvery
+	}
+	if stall := &c.Gateway.Stall; c.Sources["gateway.stall.ceiling"] == "" { // its default was longer
+		stall.Ceiling = max(stall.Ceiling, stall.Floor)
+	}
+}

@@ -1,0 +1,71 @@
+package config
+
+import (
+	"maps"
+	"reflect"
+	"regexp"
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/engine"
+)
+
+// secretMaps are the settings whose values are secrets, and whose names are not.
+var secretMaps = map[string]bool{"engine.env": true, "telemetry.traces.headers": true}
+
+// Masked returns the configuration without its secrets. engine.api_key masks itself.
+func (c Config) Masked() Config {
+	for _, secret := range []*string{&c.Cluster.Join, &c.Fault.Webhook} { // whoever knows a chat program's address can write there
+		if *secret != "" {
+			*secret = engine.Mask
+		}
+	}
+	for _, address := range []*string{&c.Engine.URL, &c.Models.Mirror, &c.Telemetry.Traces.Endpoint} {
+		*address = engine.HideSecrets(*address)
+	}
+	for _, secrets := range []*map[string]string{&c.Engine.Env, &c.Telemetry.Traces.Headers} {
+		*secrets = maps.Clone(*secrets)
+		for name := range *secrets {
+			(*secrets)[name] = engine.Mask
+		}
+	}
+	c.Sleep.Command = slices.Clone(c.Sleep.Command)
+	for i := 1; i < len(c.Sleep.Command); i++ { // a command may call a web service with a key
+		c.Sleep.Command[i] = engine.Mask
+	}
+	hideMisplaced(reflect.ValueOf(&c).Elem())
+	return c
+}
+
+// hideMisplaced applies hideSecrets to every text of a setting or a section. It copies lists and maps first.
+func hideMisplaced(v reflect.Value) {
+	switch v.Kind() {
+	case reflect.Struct:
+		for _, setting := range settingsOf(v) {
+			hideMisplaced(setting)
+		}
+	case reflect.String:
+		v.SetString(hideSecrets(v.String()))
+	}
+	switch texts := v.Addr().Interface().(type) {
+	case *[]string:
+		*texts = slices.Clone(*texts)
+		for i, text := range *texts {
+			(*texts)[i] = hideSecrets(text)
+		}
+	case *map[string]string:
+		*texts = maps.Clone(*texts)
+		for name, text := range *texts {
+			(*texts)[name] = hideSecrets(text)
+		}
+	}
+}
+
+var (
+	urlInText   = regexp.MustCompile(`[a-zA-Z]+://[^\s"]+|[^\s":]+:[^\s"]+@[^\s"]+`)
+	tokenInText = regexp.MustCompile(`\bomx\w*[-_][\w-]{16,}`)
+)
+
+// hideSecrets masks what looks like a secret in a message. A secret may stand in the wrong setting, whose error repeats its value.
+func hideSecrets(message string) string {
+	return tokenInText.ReplaceAllString(urlInText.ReplaceAllStringFunc(message, engine.HideSecrets), engine.Mask)
+}

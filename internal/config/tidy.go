@@ -1,0 +1,69 @@
+package config
+
+import (
+	"net"
+	"net/netip"
+	"regexp"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/input"
+)
+
+// pathSettings are the settings that name a file or a folder.
+var pathSettings = []string{"node.data_dir", "api.tls.cert_file", "api.tls.key_file", "engine.command", "engine.models_dir"}
+
+// wordSettings are the settings whose value is one of a few words.
+var wordSettings = []string{
+	"p2p.relay", "engine.kind", "gateway.resume.thinking", "schedule.policy", "access.mode", "fault.healing", "telemetry.log_level",
+}
+
+// synonyms are other words for the values of wordSettings. Many programs that write YAML turn on and off into true and false.
+var synonyms = map[string]string{"true": "on", "yes": "on", "false": "off", "no": "off", "warning": "warn"}
+
+// hostAndPort matches an address that lacks only its scheme to be a URL.
+var hostAndPort = regexp.MustCompile(`^([^/]*@)?[^/@]+:[0-9]+(/.*)?$`)
+
+// Tidy gives the settings their clean form: paths without ~, words in lower case, whole addresses. Parse calls it. Call it again after
+// flags have changed the settings.
+func (c *Config) Tidy() {
+	for _, path := range pathSettings {
+		s := c.setting(path)
+		s.SetString(input.Path(s.String()))
+	}
+	if len(c.Sleep.Command) > 0 {
+		c.Sleep.Command[0] = input.Path(c.Sleep.Command[0])
+	}
+	for _, path := range wordSettings {
+		s := c.setting(path)
+		word := strings.ToLower(strings.TrimSpace(s.String()))
+		if usual, has := synonyms[word]; has {
+			word = usual
+		}
+		s.SetString(word)
+	}
+	for _, path := range []string{"engine.url", "engine.api_key", "fault.webhook", "models.mirror", "telemetry.traces.endpoint"} {
+		s := c.setting(path)
+		s.SetString(strings.TrimSpace(s.String()))
+	}
+	if hostAndPort.MatchString(c.Engine.URL) { // as in OLLAMA_HOST
+		c.Engine.URL = "http://" + c.Engine.URL
+	}
+	c.API.Listen = ListenAddress(c.API.Listen)
+	if addr, err := netip.ParseAddr(c.P2P.DNSServer); err == nil {
+		c.P2P.DNSServer = netip.AddrPortFrom(addr, 53).String()
+	}
+	for i, origin := range c.API.CORS.AllowedOrigins {
+		if !strings.Contains(origin, "*") {
+			c.API.CORS.AllowedOrigins[i] = strings.TrimSuffix(origin, "/") // browsers show the slash, and send the origin without it
+		}
+	}
+}
+
+// ListenAddress returns api.listen as HOST:PORT. Like OLLAMA_HOST, the text may begin with http://, and an IP address may lack the port.
+func ListenAddress(text string) string {
+	text = strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(text), "http://"), "/")
+	if host := strings.Trim(text, "[]"); host == "localhost" || net.ParseIP(host) != nil {
+		return net.JoinHostPort(host, "11435")
+	}
+	return text
+}

@@ -1,0 +1,118 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const maxVoters = 15
+
+// Validate returns the mistakes with which no node starts, in words for an operator. An error begins with the setting's place in the file,
+// if the file has the setting. Validate does not look at the machine; Check does.
+func (c Config) Validate() error { return errors.Join(c.mistakes()...) }
+
+// findings collects errors. Each one begins with the path of a setting.
+type findings []error
+
+func (f *findings) add(wrong bool, format string, args ...any) {
+	if wrong {
+		*f = append(*f, fmt.Errorf(format, args...))
+	}
+}
+
+func (f *findings) join(errs ...error) {
+	for _, err := range errs {
+		if several, is := err.(interface{ Unwrap() []error }); is {
+			f.join(several.Unwrap()...)
+		} else if err != nil {
+			*f = append(*f, err)
+		}
+	}
+}
+
+// placed returns the errors with the sources of their settings, and without secrets.
+func (f findings) placed(sources Sources) (all []error) {
+	for _, err := range f {
+		text := hideSecrets(err.Error())
+		path, _, _ := strings.Cut(text, " ")
+		if from := sources.of(strings.TrimSuffix(path, ":")); from != "" {
+			text = from + ": " + text
+		}
+		all = append(all, errors.New(text))
+	}
+	return all
+}
+
+func (c Config) mistakes() []error {
+	var f findings
+	clean := cluster.CleanName(c.Node.Name)
+	f.add(c.Node.Name != clean, "node.name is %q: give 1 to %d letters, digits, dots, dashes and underscores, such as %s, with --name",
+		c.Node.Name, cluster.MaxName, clean)
+	f.add(c.Node.DataDir == "", "node.data_dir is empty: name a folder with --data-dir")
+	f.add(c.API.MaxConnections < 1, "api.max_connections is %d: give at least 1", c.API.MaxConnections)
+	modes, healings := []string{AccessAuto, AccessRequired, AccessOpen, AccessTrusted}, []string{HealingAct, HealingPropose, HealingOff}
+	f.add(!slices.Contains(modes, c.Access.Mode), "access.mode is %q: use auto, required, open or trusted", c.Access.Mode)
+	f.add(!slices.Contains(healings, c.Fault.Healing), "fault.healing is %q: use act, propose or off", c.Fault.Healing)
+	f.add(c.Fault.Webhook != "" && !isURL(c.Fault.Webhook), "fault.webhook is no URL that begins with http:// or https://")
+	f.add(c.Cluster.Voters < 1 || c.Cluster.Voters > maxVoters, "cluster.voters is %d: give 1 to %d, best 3 or 5", c.Cluster.Voters, maxVoters)
+	c.validateListeners(&f)
+	c.validateRanges(&f)
+	f.join(c.API.TLS.Validate(), c.P2P.Config.Validate(), c.P2P.Discovery.Validate(), c.Engine.Validate(), c.Gateway.Validate(),
+		c.Gateway.Queue.Validate(), c.Schedule.Validate(), c.Access.Limits.Validate(), c.Schedule.Availability.Validate(), c.Sleep.Validate(),
+		c.Telemetry.Validate())
+	if strings.Contains(c.Models.Mirror, "@") || c.Models.Mirror != "" && !isURL(c.Models.Mirror) { // the error of Models would repeat a password
+		f.add(true, "models.mirror is no URL without a user and a password: write it like https://registry.ollama.ai")
+		c.Models.Mirror = ""
+	}
+	f.join(c.Models.Validate())
+	return f.placed(c.Sources)
+}
+
+func isURL(text string) bool {
+	u, err := url.Parse(text)
+	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" && isPort(u.Port())
+}
+
+func isPort(text string) bool {
+	_, err := net.LookupPort("tcp", text)
+	return err == nil
+}
+
+func (c Config) validateListeners(f *findings) {
+	host, port, err := net.SplitHostPort(c.API.Listen)
+	f.add(err != nil || !isPort(port), "api.listen is %q: write HOST:PORT, such as 127.0.0.1:11435", c.API.Listen)
+	for _, addr := range c.P2P.Listen {
+		parts := strings.Split(addr, "/")
+		samePort := len(parts) == 5 && parts[3] == "tcp" && parts[4] == port && port != "0"
+		f.add(samePort && overlap(host, parts[2]), "p2p.listen and api.listen both have port %s: choose different ports", port)
+	}
+}
+
+// overlap reports whether two listeners with the same port and these addresses would conflict.
+func overlap(a, b string) bool {
+	x, y := net.ParseIP(a), net.ParseIP(b)
+	return x == nil || y == nil || x.IsUnspecified() || y.IsUnspecified() || x.Equal(y)
+}
+
+// validateRanges refuses the values with which a node would crash, or answer nothing. The components refuse negative values themselves.
+func (c Config) validateRanges(f *findings) {
+	const shortest = time.Millisecond
+	for _, path := range timeouts {
+		d := time.Duration(c.setting(path).Int())
+		f.add(d > 0 && d < shortest, "%s is %v: nothing can be done in that time; give at least 1s", path, d)
+	}
+	const mostBacklog = 1 << 20 // its memory is taken at the start
+	f.add(c.P2P.Limits.Backlog > mostBacklog, "p2p.limits.backlog is %d: give at most %d", c.P2P.Limits.Backlog, mostBacklog)
+}
+
+// timeouts are the settings that end a connection.
+var timeouts = []string{
+	"gateway.timeouts.header", "gateway.timeouts.read", "gateway.timeouts.write", "p2p.limits.preamble", "p2p.limits.stranger_lifetime",
+}

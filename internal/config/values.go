@@ -1,0 +1,148 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/goccy/go-yaml/ast"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/input"
+)
+
+// value reads the value of a setting. Without a value, or with a wrong one, the setting keeps its default.
+func (r *reader) value(path string, node ast.Node, into reflect.Value) error {
+	node, err := r.resolve(node)
+	if node == nil {
+		return err
+	}
+	switch into.Kind() {
+	case reflect.Slice:
+		return r.list(path, node, into)
+	case reflect.Map:
+		return r.mapping(path, node, into)
+	}
+	text, err := r.text(node)
+	if err != nil {
+		return err
+	}
+	if into.Type() == reflect.TypeFor[time.Duration]() {
+		text = r.withUnit(path, node, text)
+	}
+	v, err := parseValue(path, text, into)
+	if err == nil {
+		into.Set(reflect.ValueOf(v).Convert(into.Type()))
+	}
+	return err
+}
+
+// text returns a single value as it is written: 007 and 1.10 stay what they are.
+func (r *reader) text(node ast.Node) (string, error) {
+	node, err := r.resolve(node)
+	if node == nil {
+		return "", err
+	}
+	if _, is := node.(ast.ScalarNode); !is {
+		return "", errors.New("write a single value here; a text with a colon or a bracket needs quotes")
+	}
+	text := node.GetToken().Value
+	if strings.ContainsRune(text, utf8.RuneError) {
+		return "", errors.New("the value is in another encoding than UTF-8: save the file as UTF-8")
+	}
+	if first, _ := utf8.DecodeRuneInString(text); strings.ContainsRune("“„‘", first) { // a word processor has replaced the quotes
+		text = input.Unquote(text)
+	}
+	return text, nil
+}
+
+// list reads a list. It may be written without brackets, as one text with commas.
+func (r *reader) list(path string, node ast.Node, into reflect.Value) error {
+	var texts []string
+	if sequence, is := node.(*ast.SequenceNode); is {
+		for _, item := range sequence.Values {
+			text, err := r.text(item)
+			if err != nil {
+				return err
+			}
+			texts = append(texts, text)
+		}
+	} else if text, err := r.text(node); err != nil {
+		return errors.New("write a list, such as [a, b]; an entry with a colon needs quotes")
+	} else if texts, err = splitList(path, text); err != nil {
+		return err
+	}
+	if into.Type().Elem().Kind() == reflect.String {
+		into.Set(reflect.ValueOf(append([]string{}, texts...)))
+		return nil
+	}
+	limits := []cluster.Limit{} // the only other kind of list
+	for _, text := range texts {
+		more, err := cluster.ParseLimits(text)
+		if err != nil {
+			return err
+		}
+		limits = append(limits, more...)
+	}
+	into.Set(reflect.ValueOf(limits))
+	return nil
+}
+
+// splitList returns the entries of a list that is written as one text.
+func splitList(path, text string) ([]string, error) {
+	switch {
+	case strings.TrimSpace(text) == "":
+		return nil, nil
+	case path == "sleep.command" && strings.ContainsAny(text, `"'\|&;<>$`):
+		return nil, errors.New("no shell reads this command: write the program and its arguments as a list, such as [systemctl, suspend]")
+	case path == "sleep.command":
+		return strings.Fields(text), nil
+	case path == "schedule.availability.not_during":
+		return strings.Split(text, ","), nil
+	case strings.HasPrefix(path, "access.limits."):
+		return []string{text}, nil
+	}
+	return input.List(text), nil
+}
+
+// mapping reads a setting that has names with values.
+func (r *reader) mapping(path string, node ast.Node, into reflect.Value) error {
+	if sequence, is := node.(*ast.SequenceNode); is && into.Type().Elem().Kind() == reflect.String {
+		return r.assignments(sequence, into)
+	}
+	entries, err := r.entries(node)
+	if err != nil {
+		return err
+	}
+	all := reflect.MakeMap(into.Type())
+	for _, e := range entries {
+		if secretMaps[path] && strings.ContainsAny(e.name, "=: ") { // the name has the value in it, and names are shown
+			return errors.New("write each entry as NAME: VALUE, with a space after the colon")
+		}
+		v := reflect.New(into.Type().Elem()).Elem()
+		if err := r.value(path, e.value, v); err != nil {
+			return fmt.Errorf("%.40s: %w", e.name, err)
+		}
+		all.SetMapIndex(reflect.ValueOf(e.name), v)
+	}
+	into.Set(all)
+	return nil
+}
+
+// assignments reads a list of NAME=VALUE, as in a file of Docker Compose, into a map.
+func (r *reader) assignments(list *ast.SequenceNode, into reflect.Value) error {
+	all := map[string]string{}
+	for _, item := range list.Values {
+		text, err := r.text(item)
+		name, value, has := strings.Cut(text, "=")
+		if err != nil || !has || strings.ContainsAny(name, ": ") {
+			return errNoMapping
+		}
+		all[name] = value
+	}
+	into.Set(reflect.ValueOf(all))
+	return nil
+}

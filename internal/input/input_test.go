@@ -1,0 +1,47 @@
+package input
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+)
+
+func TestTextIsTheSameInEveryEncoding(t *testing.T) {
+	for _, data := range []string{
+		"a\nä", "\ufeffa\r\nä", "a\rä", "a\n\ufeffä",
+		"\xff\xfea\x00\r\x00\n\x00\xe4\x00", "\xfe\xff\x00a\x00\n\x00\xe4", "a\x00\n\x00\xe4\x00", "\x00a\x00\n\x00\xe4",
+	} {
+		if got := string(Text([]byte(data))); got != "a\nä" {
+			t.Errorf("%q is %q", data, got)
+		}
+	}
+}
+
+func TestAListHasCommasOrSpaces(t *testing.T) {
+	for _, text := range []string{"a*,b[1,2]", " a*, b[1,2], ", "a* b[1,2]", "a*;b[1,2]"} {
+		if got := List(text); !slices.Equal(got, []string{"a*", "b[1,2]"}) {
+			t.Errorf("%q is %q", text, got)
+		}
+	}
+}
+
+func TestAPathMayBeginWithTheHomeFolder(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	t.Setenv("USERPROFILE", home)
+	t.Chdir(t.TempDir())
+	if err := os.MkdirAll("~/stored", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	inHome := filepath.Join(home, "a", "b")
+	for path, want := range map[string]string{
+		"~": home, "~/a/b": inHome, `~\a\b`: inHome, "$HOME/a/b": inHome, `%USERPROFILE%\a\b`: inHome,
+		"": "", "a/~/b": "a/~/b", "~no such user/a": "~no such user/a",
+		"~/stored": "~/stored", // an earlier release made this folder
+	} {
+		if got := Path(path); got != want {
+			t.Errorf("%q is %q, want %q", path, got, want)
+		}
+	}
+}
