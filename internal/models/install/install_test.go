@@ -205,7 +205,7 @@ func TestBadProgressOfAnEngineIsAClearError(t *testing.T) {
 		"an error":    {"{\"status\":\"pulling manifest\"}\n{\"error\":\"no space left on device\"}\n", "engine says to /api/pull: no space left on device"},
 		"no end":      {"{\"status\":\"pulling manifest\"}\n", "ended its response early"},
 		"nothing":     {"\n", "ended its response early"},
-		"a long line": {strings.Repeat("x", 1<<20), "read progress"},
+		"a long line": {strings.Repeat("x", 1<<20), "larger than the limit of 64 KiB"},
 		"no success":  {"{\"status\":\"success\"}\n{\"status\":\"pulling\"}", "ended its response early"},
 		"other JSON":  {"null\n[]\n", "ended its response early"},
 	} {
