@@ -2,10 +2,55 @@ package consensus
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash/fnv"
+	"io/fs"
 	"os"
+	"path/filepath"
+
+	"github.com/hashicorp/raft"
 )
+
+// findLostLog returns an error if dir has a snapshot, and raft.db is empty or missing. Raft would go on from the snapshot without a
+// word, and a key that was revoked since would be valid again.
+func findLostLog(dir string, snapshots raft.SnapshotStore) error {
+	path := filepath.Join(dir, "raft.db")
+	info, err := os.Stat(path)
+	if lost := errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0; !lost {
+		return nil
+	}
+	last, err := lastInSnapshots(snapshots)
+	if err != nil || last == 0 {
+		return err
+	}
+	return fmt.Errorf("open agreed state: %s is empty or missing, so the newest changes are lost; %s", path, startAgain)
+}
+
+// findLostSnapshot returns an error if the log begins later than the newest snapshot ends. Raft would panic.
+func findLostSnapshot(dir string, snapshots raft.SnapshotStore, logs raft.LogStore) error {
+	last, err := lastInSnapshots(snapshots)
+	if err != nil {
+		return err
+	}
+	first, err := logs.FirstIndex()
+	if err != nil || first <= last+1 {
+		return err
+	}
+	return fmt.Errorf("open agreed state: the newest snapshot in %s is missing or damaged; %s", filepath.Join(dir, "snapshots"), startAgain)
+}
+
+// lastInSnapshots returns the index of the last entry in the newest snapshot, or 0 if there is no snapshot.
+func lastInSnapshots(snapshots raft.SnapshotStore) (uint64, error) {
+	list, err := snapshots.List()
+	if err != nil {
+		return 0, fmt.Errorf("list snapshots: %w", err)
+	}
+	if len(list) == 0 {
+		return 0, nil
+	}
+	return list[0].Index, nil
+}
 
 // findDamage checks the page structure of a bbolt file (format 2). bbolt itself does not: on a zeroed or missing page
 // it crashes or never returns. findDamage reads every page that is reachable from the root. It returns nil for a file

@@ -54,14 +54,20 @@ func openStore(dir string, log *slog.Logger) (_ *store, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open agreed state: %w", err)
 	}
+	snapshots, err := raft.NewFileSnapshotStoreWithLogger(dir, 2, raftLogger(log))
+	if err != nil {
+		return nil, fmt.Errorf("open agreed state in %s: %w", dir, err)
+	}
+	if err := findLostLog(dir, snapshots); err != nil { // before bbolt makes a new file
+		return nil, err
+	}
 	bolt, err := openBolt(dir)
 	if err != nil {
 		return nil, err
 	}
-	snapshots, err := raft.NewFileSnapshotStoreWithLogger(dir, 2, raftLogger(log))
-	if err != nil {
+	if err := findLostSnapshot(dir, snapshots, bolt); err != nil {
 		_ = bolt.Close()
-		return nil, fmt.Errorf("open agreed state in %s: %w", dir, err)
+		return nil, err
 	}
 	cached, err := raft.NewLogCache(cachedLogs, bolt) // the leader reads the last entry for every message
 	if err != nil {

@@ -27,7 +27,7 @@ func (n *Node) state() *cluster.State {
 // agreed is what this node knows of the agreement.
 func (n *Node) agreed() consensus.Status {
 	if c := n.consensus.Load(); c != nil {
-		return c.Status()
+		return n.explainLostState(c.Status())
 	}
 	return consensus.Status{}
 }

@@ -76,6 +76,7 @@ func (n *Node) comeBack(ctx context.Context, clusterID string, token cluster.Joi
 	if err := n.openConsensus(); err != nil {
 		return err
 	}
+	n.noteLostState()
 	if state := n.state(); state.Founded() && state.ClusterID != clusterID { // it died while it changed clusters
 		if err := n.replaceConsensus(); err != nil {
 			return err
