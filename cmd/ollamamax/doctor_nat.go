@@ -49,8 +49,13 @@ func diagnoseReachability(network api.Network, add func(where, what, remedy stri
 	}
 }
 
-// cutOff explains why the asked machine does not hear another one, if the cause is a relay or the lack of one. Otherwise it returns "".
+// cutOff explains why the asked machine does not hear another one, if the cause is its version, a relay or the lack of a relay.
+// Otherwise it returns "".
 func cutOff(s api.Status, network api.Network, n *cluster.Node) (what, remedy string) {
+	if n.RunsOldRelease() {
+		what, _, _ = strings.Cut(n.Why, ": ")
+		return what, "Install this machine's version there. docs/upgrade.md has the steps"
+	}
 	self := slices.IndexFunc(s.Nodes, func(n *cluster.Node) bool { return n.ID == s.Self })
 	if n.Condition != cluster.Dead || self < 0 {
 		return "", ""

@@ -87,6 +87,9 @@ func printNodes(w *tabwriter.Writer, nodes []*cluster.Node) {
 		if note != "" {
 			notes = append(notes, n.Name+": "+note)
 		}
+		if n.RunsOldRelease() {
+			notes = append(notes, n.Name+": "+n.Why)
+		}
 		if n.Unavailable != "" && n.Condition != cluster.Dead {
 			notes = append(notes, n.Name+": the cluster does not use its engine now: "+n.Unavailable)
 		}
@@ -122,6 +125,8 @@ func stateText(n *cluster.Node, now time.Time) string {
 	switch {
 	case n.State == cluster.Removed:
 		return "not in the cluster"
+	case n.RunsOldRelease():
+		return "version too old"
 	case n.Condition == cluster.Dead:
 		return n.Unreachable(now)
 	case n.Condition == cluster.Suspect:

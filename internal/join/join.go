@@ -9,12 +9,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"sync"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/bounded"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
@@ -111,6 +111,10 @@ func (n Newcomer) Ask(ctx context.Context, token cluster.JoinToken) (Answer, err
 	var refused, lost error
 	for _, id := range reached {
 		a, err := n.askMember(ctx, id, token)
+		if errors.Is(err, cluster.ErrOldRelease) {
+			refused = fmt.Errorf("ask the machine that the token names: %w", cluster.ErrOldRelease)
+			continue
+		}
 		if err != nil {
 			lost = fmt.Errorf("%w: %w", errLost, err)
 			continue
@@ -156,7 +160,7 @@ func (n Newcomer) askMember(ctx context.Context, id cluster.NodeID, token cluste
 	if err := json.NewEncoder(conn).Encode(Request{TokenID: token.ID, Secret: token.Secret, Name: n.Name, Addrs: n.Addrs}); err != nil {
 		return a, fmt.Errorf("ask member %s: %w", id, err)
 	}
-	if err := json.NewDecoder(io.LimitReader(conn, maxAnswer)).Decode(&a); err != nil {
+	if err := json.NewDecoder(bounded.Reader(conn, maxAnswer)).Decode(&a); err != nil {
 		return a, fmt.Errorf("read answer of member %s: %w", id, err)
 	}
 	return a, nil
@@ -180,7 +184,7 @@ func Serve(ctx context.Context, listener net.Listener, answer func(context.Conte
 			defer context.AfterFunc(ctx, func() { _ = conn.Close() })() // nobody waits for a stranger
 			_ = conn.SetDeadline(time.Now().Add(joinTimeout))           // a stream that is gone fails below
 			var r Request
-			if json.NewDecoder(io.LimitReader(conn, maxRequest)).Decode(&r) != nil {
+			if json.NewDecoder(bounded.Reader(conn, maxRequest)).Decode(&r) != nil {
 				return // no newcomer of ours
 			}
 			ctx, cancel := context.WithTimeout(ctx, joinTimeout)

@@ -39,6 +39,10 @@ func (h *Host) Dial(ctx context.Context, id cluster.NodeID, protocol string) (ne
 	if err != nil {
 		return nil, dialError(ctx, id, err)
 	}
+	if h.isOldRelease(ctx, s.Conn()) {
+		s.Reset()
+		return nil, &DialError{Peer: id, Err: cluster.ErrOldRelease}
+	}
 	if err := s.SetProtocol(streamProtocol); err != nil {
 		s.Reset()
 		return nil, dialError(ctx, id, err)

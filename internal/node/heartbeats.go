@@ -31,7 +31,7 @@ func (n *Node) heartbeatDeps() mesh.HeartbeatDeps {
 			now := n.load()
 			return mesh.Pulse{Busy: now.Slots.Busy, Total: now.Slots.Total, Queue: now.Queue, Leaving: now.Leaving, Slots: n.scheduler.Slots()}
 		},
-		Entry: n.view.Entry,
+		Entry: reportingLargeEntry(n.log, n.view.Entry),
 		Heard: func(id cluster.NodeID, pulse mesh.Pulse, at time.Time) {
 			n.scheduler.Heard(id, pulse.Busy, pulse.Slots)
 			n.health.Heard(id, pulse.Leaving, at)

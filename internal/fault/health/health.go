@@ -80,8 +80,14 @@ func (d *Detector) Broke(id cluster.NodeID, err error) {
 	if r.broken.IsZero() {
 		r.broken = time.Now()
 	}
-	r.refused = r.refused || errors.Is(err, ErrRefused)
-	r.why = reason(err)
+	switch {
+	case errors.Is(err, ErrRefused):
+		r.refused, r.why = true, reason(err)
+	case errors.Is(err, cluster.ErrOldRelease): // nobody need wait for such a node either
+		r.refused, r.why = true, cluster.ErrOldRelease.Error()
+	case r.why != cluster.ErrOldRelease.Error(): // that release also breaks connections, which says less
+		r.why = reason(err)
+	}
 	if *r != before { // a node that is away fails each dial in the same way
 		d.wake()
 	}
@@ -241,7 +247,7 @@ func (d *Detector) knock(ctx context.Context, id cluster.NodeID) {
 		switch err := d.deps.Knock(ctx, id); {
 		case err == nil:
 			d.answered(id)
-		case errors.Is(err, ErrRefused):
+		case errors.Is(err, ErrRefused), errors.Is(err, cluster.ErrOldRelease):
 			d.Broke(id, err)
 			return
 		}

@@ -25,7 +25,7 @@ type record struct {
 	gaps    accrual   // between its heartbeats
 
 	broken   time.Time // when the connection broke after the last heartbeat; zero: it did not
-	refused  bool      // a connection was refused since then: nothing listens there any more
+	refused  bool      // a connection was refused since then: nothing listens there, or only an old release
 	why      string    // why the connection broke
 	knocked  bool      // somebody has looked whether the node is still there
 	answered bool      // the node was still there

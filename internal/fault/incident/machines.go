@@ -30,6 +30,9 @@ func (f Facts) away() (found []*finding) {
 	for _, n := range f.View.Nodes {
 		switch {
 		case n.ID == f.View.Self:
+		case n.RunsOldRelease(): // the network works
+			others++
+			found = append(found, f.dead(n))
 		case f.missed(n) && (n.Why == health.ErrRefused.Error() || n.Boot == 0 && f.Open[incidentID(cluster.NodeDead, string(n.ID))] != nil):
 			// The network works. Boot is 0 after a restart of this node.
 			others++

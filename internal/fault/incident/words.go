@@ -96,6 +96,9 @@ func (f *finding) write(facts Facts) {
 	case f.Class == cluster.Partition && facts.lostRelay(f.Machines[0].ID) != nil:
 		relay := facts.lostRelay(f.Machines[0].ID).Name
 		w.cause, w.person = "The relay "+relay+" is away; {machine} may be well", "Bring "+relay+" back; a second machine that other networks can connect to would take over"
+	case f.Class == cluster.NodeDead && facts.View.Node(f.Machines[0].ID).RunsOldRelease():
+		w.what, w.cause = "{machine} runs a version of OllamaMax that is too old", "The version 56f18c2 cannot talk to newer ones"
+		w.person = "Install the version of {self} on {machine}; docs/upgrade.md has the steps"
 	case f.Class == cluster.NodeDead && facts.View.Node(f.Machines[0].ID).Why == health.ErrRefused.Error():
 		w.cause, w.person = "OllamaMax has crashed there, or somebody has killed it; the machine itself is on",
 			"If it does not come back by itself, type `sudo systemctl restart ollamamax` on {machine}, or start it as you did before"

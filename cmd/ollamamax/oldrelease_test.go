@@ -1,0 +1,30 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"text/tabwriter"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestStatusAndDoctorNameTheOldReleaseAndNotTheNetwork(t *testing.T) {
+	status := api.Status{Self: "studio", Quorum: true, Nodes: []*cluster.Node{
+		{ID: "studio", Name: "studio", Condition: cluster.Alive},
+		{ID: "tower", Name: "tower", Condition: cluster.Dead, Why: cluster.ErrOldRelease.Error()},
+	}}
+	var doctor, table strings.Builder
+	report(&doctor, diagnose(status, api.Network{}, nil))
+	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
+	printStatus(w, status)
+	if err := w.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	for _, text := range []string{doctor.String(), table.String()} {
+		names := strings.Contains(text, "tower: it runs OllamaMax 56f18c2") && strings.Contains(text, "docs/upgrade.md")
+		if !names || strings.Contains(text, "network") || strings.Contains(text, "not reachable") {
+			t.Error(text)
+		}
+	}
+}

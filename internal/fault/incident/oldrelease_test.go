@@ -1,0 +1,26 @@
+package incident
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestMachinesOfTheOldReleaseAreNoFailedNetwork(t *testing.T) {
+	w := newWorld("self", "b", "c")
+	w.pass(time.Minute)
+	w.dies("b", "c")
+	for _, n := range w.nodes[1:] { // this node has been upgraded, and has heard nobody since its start
+		n.Boot, n.Leaving, n.Why = 0, true, cluster.ErrOldRelease.Error()
+	}
+	w.quorum = false
+	w.pass(2 * time.Minute)
+	if open := w.open(); open != "node_dead b; node_dead c" {
+		t.Fatal(open)
+	}
+	if fault := w.book.list()[0]; !strings.Contains(fault.Cause, "56f18c2") || !strings.Contains(fault.Person, "docs/upgrade.md") {
+		t.Errorf("%+v", fault)
+	}
+}
