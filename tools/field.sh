@@ -1,0 +1,83 @@
+#!/usr/bin/env bash
+# Runs the tests with other people's software: the tests in e2e whose names begin with TestField.
+#
+#   tools/field.sh [FLAG...]   installs what is missing, and runs the tests; the flags go to `go test`, such as -run FieldClients/openai
+#   tools/field.sh --lock      writes the lock files again, after a change to an .in file in e2e/field/packages
+#
+# Each lock file e2e/field/packages/NAME.txt becomes a Python environment .cache/field/NAME. The tests run with an empty environment, in a network
+# that has only loopback. The script needs Linux, Python 3.11 or 3.12, and a network only the first time. It does not need root.
+set -euo pipefail
+
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+target=field into=$PWD/.cache/field
+. tools/parts.sh
+
+packages=e2e/field/packages
+uv_version=0.13.15
+python=${PYTHON:-python3}
+
+# In namespaces for users, network and processes. When the first process ends, the system ends all others.
+isolate=(unshare --map-root-user --net --pid --fork --kill-child --mount-proc sh -c 'ip link set lo up && "$@"; exit' sh)
+
+main() {
+	"$python" -c 'import sys, ensurepip; sys.exit(sys.version_info[:2] not in [(3, 11), (3, 12)])' 2>/dev/null ||
+		fail "Open WebUI needs Python 3.11 or 3.12 with venv (Debian: python3-venv): install one, and name it with PYTHON=python3.12"
+	if [[ ${1-} == --lock ]]; then
+		lock
+		return
+	fi
+	PATH=$PATH:/usr/sbin:/sbin # for ip
+	"${isolate[@]}" true || fail "the tests need a network of their own: use Linux with unshare and ip, and allow user namespaces or be root"
+	tools/engine.sh
+	tools/trained.sh
+	(install_all) # in a subshell, which holds the folder's lock
+	run_tests "$@"
+}
+
+install_all() {
+	local source name
+	begin_parts
+	part uv install_uv uv/bin/uv "$uv_version"
+	for source in "$packages"/*.in; do
+		name=$(basename "$source" .in)
+		part "$name" install_packages "$name/bin/python" "$("$python" --version && echo "$into" && cat "$packages/$name.txt")"
+	done
+}
+
+install_uv() {
+	"$python" -m venv --clear "$into/uv"
+	"$into/uv/bin/python" -m pip install --quiet --only-binary :all: "uv==$uv_version" || fail "uv was not installed (above)"
+	version="uv $uv_version"
+}
+
+# install_packages installs exactly the packages of the lock file $name. Wheels run no code while they are installed.
+# An environment cannot be moved, so it is built in its place: `part` takes it as whole only when the recipe has ended.
+install_packages() {
+	say "installing $packages/$name.txt"
+	uv venv --clear --python "$python" "$into/$name"
+	uv pip install --python "$into/$name" --no-deps --only-binary :all: -r "$packages/$name.txt" || fail "$name was not installed (above)"
+	version=$(paste -sd ' ' "$packages/$name.in")
+}
+
+lock() {
+	local source
+	begin_parts
+	part uv install_uv uv/bin/uv "$uv_version"
+	for source in "$packages"/*.in; do
+		uv pip compile "$source" --excludes "$packages/unused.txt" --python-version 3.11 --no-header --no-annotate -o "${source%.in}.txt"
+	done
+}
+
+uv() {
+	"$into/uv/bin/uv" --quiet --no-python-downloads --cache-dir "$work/uv" "$@"
+}
+
+run_tests() {
+	go mod download # the tests build the program, and have no network
+	"${isolate[@]}" env -i PATH="$(go env GOROOT)/bin:$PATH" HOME="$into/home" TMPDIR="${TMPDIR:-/tmp}" \
+		GOCACHE="$(go env GOCACHE)" GOMODCACHE="$(go env GOMODCACHE)" GOFLAGS=-trimpath CGO_ENABLED=0 \
+		OLLAMAMAX_ENGINE="$PWD/.cache/engine" OLLAMAMAX_TRAINED="$PWD/.cache/trained" OLLAMAMAX_FIELD="$into" \
+		OLLAMAMAX_BINARY="${OLLAMAMAX_BINARY-}" go test ./e2e -count=1 -v -timeout 1h -run '^TestField' "$@"
+}
+
+main "$@"
