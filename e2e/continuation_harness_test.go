@@ -13,6 +13,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
 // delivered is an answer as a client got it: the text of each record, and what the last one counted.
@@ -99,12 +100,12 @@ func facts(t *testing.T, url, model string) resume.Facts {
 }
 
 // rendering asks an Ollama for the prompt of a request.
-func rendering(t *testing.T, url string, path string, body []byte, err error) resume.Rendering {
+func rendering(t *testing.T, url string, path string, body rawjson.Pieces, err error) resume.Rendering {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
-	status, text := ask(t, "POST", url+path, string(body))
+	status, text := ask(t, "POST", url+path, string(body.Bytes()))
 	r, err := resume.ReadRendering([]byte(text))
 	if err != nil {
 		t.Fatalf("render by %s: %d %v", path, status, err)
@@ -116,12 +117,12 @@ func rendering(t *testing.T, url string, path string, body []byte, err error) re
 func goOn(t *testing.T, url string, a resume.Answer, f resume.Facts, alter func(string) string) (resume.Method, delivered) {
 	t.Helper()
 	method, why := resume.Decide(a, f)
-	var body []byte
+	var body rawjson.Pieces
 	var err error
 	plain := func() resume.Rendering {
 		path, body, err := resume.Render(a, f)
 		r := rendering(t, url, path, body, err)
-		r.Text = alter(r.Text)
+		r.Text = rawjson.Quote(alter(r.Text.String())).Inside()
 		return r
 	}
 	switch method {
@@ -130,7 +131,7 @@ func goOn(t *testing.T, url string, a resume.Answer, f resume.Facts, alter func(
 	case resume.Probe:
 		path, whole, renderErr := resume.RenderWhole(a, f)
 		r := rendering(t, url, path, whole, renderErr)
-		r.Text = alter(r.Text)
+		r.Text = rawjson.Quote(alter(r.Text.String())).Inside()
 		body, err = resume.ProbedBody(a, plain(), r, f)
 	default:
 		t.Fatalf("%s: %s: %s", a.Path, method, why)
@@ -138,7 +139,7 @@ func goOn(t *testing.T, url string, a resume.Answer, f resume.Facts, alter func(
 	if err != nil {
 		t.Fatal(err)
 	}
-	return method, streamed(t, url, "/api/generate", string(body))
+	return method, streamed(t, url, "/api/generate", string(body.Bytes()))
 }
 
 func unaltered(s string) string { return s }
@@ -222,14 +223,15 @@ func newCut(t *testing.T, first, second, path, model, body string) *cutAnswer {
 		t.Fatal(err)
 	}
 	var again map[string]any
-	if err := json.Unmarshal(raw, &again); err != nil {
+	if err := json.Unmarshal(raw.Bytes(), &again); err != nil {
 		t.Fatal(err)
 	}
 	again["logprobs"], again["top_logprobs"], again["stream"] = true, 2, false
-	if raw, err = json.Marshal(again); err != nil {
+	withLogprobs, err := json.Marshal(again)
+	if err != nil {
 		t.Fatal(err)
 	}
-	_, text := ask(t, "POST", first+"/api/generate", string(raw))
+	_, text := ask(t, "POST", first+"/api/generate", string(withLogprobs))
 	got, thought := gjson.Get(text, "response").Str, strings.Join(c.whole.thinking, "")
 	var ends bool
 	if c.before, ends = strings.CutSuffix(got, c.whole.text()); !ends || !strings.HasPrefix(c.before, thought) || thought == "" && c.before != "" {
