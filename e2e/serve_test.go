@@ -325,7 +325,8 @@ func TestForeignPagesAndHostsAreRefused(t *testing.T) {
 		{"local origin", "/api/tags", []string{"Origin", "http://localhost:3000"}, 200},
 		{"desktop program", "/api/tags", []string{"Origin", "app://obsidian.md"}, 200},
 		{"local name", "/api/tags", []string{"Host", "box.local"}, 200},
-		{"local name, operators' API", "/api/v1/nodes", []string{"Host", "box.local"}, 403},
+		{"local name, operators' API, with a key", "/api/v1/nodes", []string{"Host", "box.local"}, 200},
+		{"local name, operators' API, in a browser", "/api/v1/nodes", []string{"Host", "box.local", "User-Agent", "Mozilla/5.0"}, 403},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			if status, text := ask(t, "GET", node+tc.path, "", tc.header...); status != tc.want {
