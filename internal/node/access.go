@@ -29,7 +29,7 @@ func (n *Node) newGuard() *access.Guard {
 	required := mode == config.AccessRequired
 	free := mode == config.AccessOpen || local && !required
 	return access.NewGuard(access.GuardConfig{
-		FreeClients: free, FreeLocal: free, KeysRequired: required,
+		FreeClients: free, FreeLocal: free, TrustPrograms: mode == config.AccessTrusted, KeysRequired: required,
 	}, n.sessions, n.secret, n.state, func(r *http.Request, what string, status int, refused bool) {
 		if refused {
 			n.metrics.refused.Inc()
@@ -68,6 +68,8 @@ func (n *Node) logAccess() {
 		administered = administered || k.Role == cluster.Administrator
 	}
 	switch {
+	case n.cfg.Access.Mode == config.AccessTrusted:
+		n.log.Warn("access.mode is trusted: every program that reaches this address can change the cluster without a key", "address", n.Addr())
 	case n.cfg.LoopbackOnly() && n.cfg.Access.Mode != config.AccessRequired:
 		n.log.Info("use it: OLLAMA_HOST=" + strings.TrimPrefix(n.scheme(), "http://") + n.localAddr() + " ollama run MODEL")
 	case n.cfg.Access.Mode == config.AccessOpen:
