@@ -61,14 +61,16 @@ func TestOneMembersWordIsNotEnoughForANodeThatWasAway(t *testing.T) {
 	t.Parallel()
 	a, stopA, cfgA := pinned(t, "a", "")
 	token := newToken(t, a, time.Hour).Text()
-	_, stopB := openIn(t, t.TempDir(), "b", token)
+	b, stopB := openIn(t, t.TempDir(), "b", token)
 	away, stop, cfg := pinned(t, "away", token)
-	until(t, "three voters", func() bool { return away.agreed().Quorum && len(away.agreed().Voters) == 3 })
+	untilAllVote(t, a, b, away)
 	stop()
 	e := open(t, "e", token)
-	lead(t, e) // once it votes in place of the one that is away
+	untilAllVote(t, a, b, e) // e in place of the one that is away
 	stopA()
 	a, _ = openWith(t, cfgA, slog.DiscardHandler)
+	untilAllVote(t, a, b, e)
+	lead(t, e)
 	until(t, "a majority without b", func() bool { return a.View().Leader == e.id && e.View().Node(a.id).Condition == cluster.Alive })
 	stopB()
 

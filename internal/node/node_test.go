@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -204,12 +205,16 @@ func until(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// untilAllVote waits until the nodes have their votes, about a second after they have joined. A test that stops a node before that cannot know
-// whether the others are a majority.
+// untilAllVote waits until the nodes are the voters. Votes move one at a time, seconds after a node has joined or gone. A test that stops a
+// node before that cannot know whether the others are a majority.
 func untilAllVote(t *testing.T, nodes ...*Node) {
 	t.Helper()
 	for _, n := range nodes {
-		until(t, "that all vote", func() bool { v := n.View(); return v.Quorum && v.Voters == len(nodes) })
+		until(t, "that these nodes vote, and no other", func() bool {
+			now := n.agreed()
+			lacksVote := func(other *Node) bool { return !slices.Contains(now.Voters, other.id) }
+			return now.Quorum && len(now.Voters) == len(nodes) && !slices.ContainsFunc(nodes, lacksVote)
+		})
 	}
 }
 
