@@ -388,7 +388,7 @@ func until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	ticker := time.NewTicker(2 * time.Millisecond)
 	defer ticker.Stop()
-	limit := time.After(20 * time.Second)
+	limit := time.After(time.Minute) // as in package node: megabytes are slow under the race detector
 	for !ok() {
 		select {
 		case <-ticker.C:
