@@ -24,7 +24,7 @@ var mayImport = map[string][]string{
 	"internal/plaintext":  {},
 	"internal/api":        {"internal/cluster"},
 	"internal/access":     {"internal/cluster", "internal/input", "internal/api", "internal/atomicfile"},
-	"internal/split":      {"internal/cluster", "internal/engine"}, // a split model has an engine of its own
+	"internal/split":      {"internal/cluster", "internal/engine", "internal/rawjson"}, // a split model has an engine of its own
 	"internal/engine":     {"internal/cluster", "internal/process", "internal/roundtrip", "internal/socket"},
 	"internal/localname":  {}, // mDNS only
 	"internal/ledger":     {"internal/cluster", "internal/api", "internal/atomicfile"},

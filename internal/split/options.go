@@ -2,16 +2,13 @@ package split
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
 	"slices"
-	"strings"
-
-	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/bounded"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
 // planned are the options for which an Ollama loads a model again. That would take long, and could undo the plan: where layers go, and how much memory they need.
@@ -21,42 +18,24 @@ var planned = []string{"num_ctx", "num_batch", "num_gpu", "main_gpu", "use_mmap"
 // must refuse a prompt that does not fit. Otherwise it would drop a part of the prompt in silence.
 func keepPlan(r *http.Request, window int) error {
 	body, err := readBody(r)
-	if err != nil || body == nil {
+	if err != nil {
 		return err
 	}
-	var kept []byte
-	at := 0 // kept has the body up to here
-	// An Ollama ignores the case of the key, and merges the options if the key is repeated.
-	gjson.ParseBytes(body).ForEach(func(key, options gjson.Result) bool {
-		if strings.EqualFold(key.Str, "options") && options.IsObject() {
-			kept = append(append(kept, body[at:options.Index]...), withoutPlanned(options.Raw)...)
-			at = options.Index + len(options.Raw)
-			if options.Get("num_ctx").Int() > int64(window) && !gjson.GetBytes(body, "truncate").Exists() {
-				kept = append(kept, `,"truncate":false`...)
-			}
+	object, _, _ := rawjson.First(body) // the engine refuses what is no JSON
+	wantsMore := false
+	for key, options := range object.Members { // an Ollama merges the options if the key is repeated
+		if !key.Matches("options") {
+			continue
 		}
-		return true
-	})
-	if at > 0 {
-		setBody(r, append(kept, body[at:]...))
+		if context, _ := options.Get("num_ctx").Number(); context > float64(window) {
+			wantsMore = true
+		}
+		rawjson.Blank(options, func(option rawjson.Escaped) bool { return slices.ContainsFunc(planned, option.Is) })
+	}
+	if wantsMore && object.Get("truncate") == nil {
+		setBody(r, rawjson.Set(body, rawjson.Field{Name: "truncate", Value: rawjson.Literal("false")}))
 	}
 	return nil
-}
-
-// withoutPlanned removes the planned options from a JSON object.
-func withoutPlanned(options string) string {
-	all := map[string]json.RawMessage{}
-	if err := json.Unmarshal([]byte(options), &all); err != nil {
-		return options // the engine refuses it
-	}
-	had := len(all)
-	for _, option := range planned {
-		delete(all, option)
-	}
-	if text, err := json.Marshal(all); err == nil && len(all) < had {
-		return string(text)
-	}
-	return options
 }
 
 // adviseContext corrects the engine's advice for a prompt that is too long: a request cannot increase the context.
@@ -80,23 +59,37 @@ func unloads(r *http.Request) bool {
 		return false
 	}
 	body, err := readBody(r)
-	keep := gjson.GetBytes(body, "keep_alive")
-	return err == nil && slices.Contains([]string{"0", "0s"}, keep.String()) && gjson.GetBytes(body, "prompt").Str == "" && !gjson.GetBytes(body, "messages.0").Exists()
+	object, _, _ := rawjson.First(body) // nil if it is no JSON
+	switch string(object.Get("keep_alive")) {
+	case `0`, `"0"`, `"0s"`:
+		return err == nil && object.Get("prompt").IsEmpty() && object.Get("messages").IsEmpty()
+	}
+	return false
 }
 
-// readBody returns the body of a request, which keeps it; nil if it has none.
+// heldBody is a request's body in memory.
+type heldBody struct {
+	*bytes.Reader
+	text []byte
+}
+
+func (heldBody) Close() error { return nil }
+
+// readBody returns the body of a request, which keeps it; nil if it has none. The body is copied only once, and the gateway has
+// bounded its length.
 func readBody(r *http.Request) ([]byte, error) {
-	if r.Body == nil {
-		return nil, nil
+	if held, is := r.Body.(heldBody); is || r.Body == nil {
+		return held.text, nil
 	}
-	body, err := io.ReadAll(r.Body)
+	text := bytes.NewBuffer(make([]byte, 0, max(0, r.ContentLength)+bytes.MinRead))
+	_, err := text.ReadFrom(r.Body)
 	r.Body.Close()
-	setBody(r, body)
-	return body, err
+	setBody(r, text.Bytes())
+	return text.Bytes(), err
 }
 
 func setBody(r *http.Request, body []byte) {
 	r.ContentLength = int64(len(body))
-	r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
-	r.Body = io.NopCloser(bytes.NewReader(body))
+	r.GetBody = func() (io.ReadCloser, error) { return heldBody{bytes.NewReader(body), body}, nil }
+	r.Body = heldBody{bytes.NewReader(body), body}
 }

@@ -1,0 +1,106 @@
+package resume
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+)
+
+func FuzzAnOutlineIsConvertedAsTheWholeRequest(f *testing.F) {
+	long := strings.NewReplacer("TEXT", strings.Repeat(`say \"a<b\"\n\u00e9 `, 9), "IMAGE", strings.Repeat(`aGkg`, 30))
+	for _, body := range []string{
+		`{"model":"m","prompt":"TEXT","suffix":"TEXT","system":"TEXT","images":["IMAGE","IMAGE"],"options":{"stop":["TEXT"]}}`,
+		`{"messages":[{"role":"user","content":"TEXT","images":["IMAGE"]},{"role":"assistant","thinking":"TEXT","content":"x"}]}`,
+		`{"messages":[{"role":"user","content":[{"type":"text","text":"TEXT"},{"type":"image_url","image_url":{"url":"data:image/png;base64,IMAGE"}}]}]}`,
+		`{"messages":[{"role":"assistant","tool_calls":[{"id":"IMAGE","function":{"name":"f","arguments":"{\"text\":\"IMAGE\"}"}}]},
+			{"role":"tool","tool_call_id":"IMAGE","content":"TEXT"}]}`,
+		`{"system":[{"type":"text","text":"TEXT"},{"type":"text","text":"TEXT"}],"messages":[{"role":"user","content":[
+			{"type":"image","source":{"type":"base64","media_type":"image/png","data":"IMAGE"}},{"type":"text","text":"TEXT"},
+			{"type":"tool_result","tool_use_id":"1","content":"TEXT"}]},
+			{"role":"assistant","content":[{"type":"thinking","thinking":"TEXT"},{"type":"tool_use","id":"1","name":"f","input":{"text":"TEXT"}}]}]}`,
+		`{"instructions":"TEXT","input":[{"type":"reasoning","encrypted_content":"TEXT"},{"type":"function_call_output","call_id":"1","output":"TEXT"},
+			{"role":"user","content":[{"type":"input_text","text":"TEXT"},{"type":"input_image","image_url":"data:image/png;base64,IMAGE"}]}]}`,
+		`{"input":"TEXT"}`,
+	} {
+		f.Add(long.Replace(body))
+	}
+	f.Fuzz(func(t *testing.T, body string) {
+		object, err := firstObject([]byte(body))
+		if err != nil || !convertible(object) {
+			return
+		}
+		for _, path := range []string{pathChat, pathGenerate, pathChatCompletions, pathCompletions, pathMessages, pathResponses} {
+			whole, err := decode(path, object, plain)
+			if err != nil {
+				continue // the first engine would have refused the request
+			}
+			short, err := convert(path, object, plain)
+			if err != nil {
+				continue // the answer is asked for again from the beginning
+			}
+			got, err := short.write(map[string]any{"chat": short.chat, "generate": short.generate})
+			if err != nil {
+				t.Fatal(err)
+			}
+			var read struct { // as the next engine reads it
+				Chat     json.RawMessage
+				Generate json.RawMessage
+			}
+			if err := json.Unmarshal(got.Bytes(), &read); err != nil {
+				t.Fatalf("%s: %v", got.Bytes(), err)
+			}
+			want, err := json.Marshal(whole.chat)
+			if whole.generate != nil {
+				want, err = json.Marshal(whole.generate)
+				read.Chat = read.Generate
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			sameJSON(t, again(t, read.Chat, whole.generate != nil), string(again(t, want, whole.generate != nil)))
+		}
+	})
+}
+
+// again reads and writes a request with Ollama's types, since one image has several spellings.
+func again(t *testing.T, request []byte, generate bool) []byte {
+	t.Helper()
+	path := pathChat
+	if generate {
+		path = pathGenerate
+	}
+	n, err := decode(path, request, plain)
+	if err != nil {
+		return []byte(`"refused"`)
+	}
+	text, err := json.Marshal([]any{n.chat, n.generate})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return text
+}
+
+func TestLongTextsDoNotKeepAnAnswerFromGoingOn(t *testing.T) {
+	message := `{"role":"user","content":"` + strings.Repeat("word ", 100) + `"}`
+	for messages, want := range map[int]Method{3000: Raw, 4000: Replay} {
+		body := []byte(`{"model":"m","messages":[` + strings.Repeat(message+",", messages-1) + message + `]}`)
+		got, why := Decide(Answer{Path: pathChatCompletions, Body: body, Text: "Once", Pieces: 1}, plain)
+		if seeded := NeedsSeed(pathChatCompletions, body, plain); got != want || seeded != (want == Replay) {
+			t.Errorf("%d messages: %s (%s), seed %v; want %s", messages, got, why, seeded, want)
+		}
+	}
+}
+
+func TestTheRestIsAskedOfTheModelBehindAnAlias(t *testing.T) {
+	a := Answer{Path: pathChatCompletions, Body: []byte(`{"model":"alias",` + hello + `}`), Model: "m", Text: "Once", Pieces: 1}
+	_, render, err1 := Render(a, plain)
+	_, whole, err2 := RenderWhole(a, plain)
+	raw, err3 := RawBody(a, rendered("x", 0), plain)
+	prefill, err4 := PrefillBody(a, llama)
+	for i, body := range [][]byte{render.Bytes(), whole.Bytes(), raw.Bytes(), prefill} {
+		var got struct{ Model string }
+		if err := json.Unmarshal(body, &got); err != nil || got.Model != "m" {
+			t.Errorf("body %d is %s: %v", i, body, []error{err1, err2, err3, err4}[i])
+		}
+	}
+}
