@@ -104,9 +104,9 @@ func TestARequestCostsAtMostFiveTimesItsSize(t *testing.T) {
 			}
 		}
 		check(restricted, routeOf(t, "/api/chat"), s, body)
-		check(everybody, routeOf(t, "/v1/chat/completions"), s, s.of(2<<20))
+		check(everybody, routeOf(t, "/v1/chat/completions"), s, s.of(1280<<10))
 	}
-	check(everybody, routeOf(t, "/api/chat"), emptyMessages, emptyMessages.of(21<<20))
+	check(everybody, routeOf(t, "/api/chat"), emptyMessages, emptyMessages.of(10<<20))
 	t.Logf("the worst request cost %.1f times its size", worst)
 }
 

@@ -33,8 +33,9 @@ var promptFields = words(`
 	stream_options max_tokens max_completion_tokens max_output_tokens seed stop temperature top_p frequency_penalty presence_penalty
 	logit_bias n best_of echo response_format tool_choice parallel_tool_calls functions function_call reasoning reasoning_effort
 	verbosity encoding_format instructions text truncation include background store user metadata prompt_cache_key service_tier
+	conversation previous_response_id max_tool_calls modalities audio prediction safety_identifier
 
-	stop_sequences top_k thinking output_config
+	stop_sequences top_k thinking output_config cache_control context_management
 
 	n_predict n_keep n_probs n_cmpl min_p typical_p top_n_sigma repeat_penalty repeat_last_n repetition_penalty dynatemp_range
 	dynatemp_exponent dry_multiplier dry_base dry_allowed_length dry_penalty_last_n dry_sequence_breakers xtc_probability xtc_threshold

@@ -3,8 +3,13 @@ package gateway
 import (
 	"io"
 	"net/http"
+	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/ollama/ollama/anthropic"
+	ollama "github.com/ollama/ollama/api"
+	"github.com/ollama/ollama/openai"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -71,6 +76,19 @@ func TestAKeyForSomeModelsReachesNoOther(t *testing.T) {
 		h, sent := forSomeModels(t, cluster.Ollama)
 		if w := do(h, "POST", tc.path, tc.body); w.Code != tc.status || (*sent != "") != (tc.status == 200) {
 			t.Errorf("%s %s: %d %s, want %d; the engine got %q", tc.path, tc.body, w.Code, w.Body, tc.status, *sent)
+		}
+	}
+}
+
+func TestNoFieldThatOllamaReadsIsDroppedFromAPrompt(t *testing.T) {
+	for _, request := range []any{
+		ollama.GenerateRequest{}, ollama.ChatRequest{}, ollama.EmbedRequest{}, ollama.EmbeddingRequest{}, anthropic.MessagesRequest{},
+		openai.ChatCompletionRequest{}, openai.CompletionRequest{}, openai.EmbedRequest{}, openai.ResponsesRequest{},
+	} {
+		for field := range reflect.TypeOf(request).Fields() {
+			if name, _, _ := strings.Cut(field.Tag.Get("json"), ","); !promptFields.has(name) {
+				t.Errorf("%T has the field %q: add it to promptFields if it reaches no other model", request, name)
+			}
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/atomicfile"
 )
 
 const (
@@ -73,7 +74,7 @@ func (l *Ledger) Audit(refused bool) ([]api.AuditEntry, error) {
 	var all []api.AuditEntry
 	changes, others := l.auditFiles()
 	for _, file := range []string{changes + ".1", changes, others + ".1", others} {
-		data, err := os.ReadFile(file)
+		data, err := atomicfile.Read(file)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("read audit: %w", err)
 		}

@@ -1,11 +1,7 @@
 package ledger
 
 import (
-	"encoding/json"
-	"errors"
-	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -44,11 +40,7 @@ func (l *Ledger) saveCounts(now time.Time) error {
 
 // loadCounts adds what load could not find in the usage. The usage has more if an older version has run meanwhile.
 func (l *Ledger) loadCounts(now time.Time) {
-	data, err := os.ReadFile(l.countsFile())
-	if err == nil {
-		err = json.Unmarshal(data, &l.saved)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := atomicfile.ReadJSON(l.countsFile(), &l.saved); err != nil {
 		l.log.Warn("cannot read today's counts for limits: only the usage of keys counts", "file", l.countsFile(), "err", err)
 		return
 	}

@@ -40,7 +40,10 @@ type Ledger struct {
 	mu       sync.Mutex
 	accounts map[string]*account // by holder.account
 	days     map[string]*day     // by date
-	saved    map[string]daily    // the content of countsFile; only Run and Open use it
+
+	saving  sync.Mutex       // guards the files of usage and counts
+	saved   map[string]daily // the content of countsFile
+	stopped atomic.Bool      // Run saves no more
 
 	files     sync.Mutex    // guards the audit files
 	refusals  *rate.Limiter // for refused requests with a key
@@ -68,12 +71,8 @@ func (l *Ledger) Run(ctx context.Context, tell func(map[string]Counts)) {
 	defer tellTick.Stop()
 	saveTick := time.NewTicker(saveEvery)
 	defer saveTick.Stop()
-	save := func() {
-		if err := errors.Join(l.save(time.Now()), l.saveCounts(time.Now())); err != nil {
-			l.log.Warn("cannot save usage; a restart now would lose it", "err", err)
-		}
-	}
-	defer save()
+	defer l.saveAll()
+	defer l.stopped.Store(true)
 	for {
 		select {
 		case <-ctx.Done():
@@ -83,8 +82,17 @@ func (l *Ledger) Run(ctx context.Context, tell func(map[string]Counts)) {
 				tell(changes)
 			}
 		case <-saveTick.C:
-			save()
+			l.saveAll()
 		}
+	}
+}
+
+// saveAll writes the usage and today's counts.
+func (l *Ledger) saveAll() {
+	l.saving.Lock()
+	defer l.saving.Unlock()
+	if err := errors.Join(l.save(time.Now()), l.saveCounts(time.Now())); err != nil {
+		l.log.Warn("cannot save usage; a restart now would lose it", "err", err)
 	}
 }
 
@@ -150,6 +158,9 @@ func (l *Ledger) End(c cluster.Caller, address, model string, spent cluster.Spen
 	}
 	if model != "" {
 		l.addUsage(c, model, spent, now)
+	}
+	if l.stopped.Load() { // the node's stop has cut the answer
+		l.saveAll()
 	}
 }
 

@@ -113,7 +113,7 @@ func (l *Ledger) save(now time.Time) (err error) {
 // read returns the content of a day's file. It renames a damaged file, so that nothing overwrites it.
 func (l *Ledger) read(date string) (all []api.Usage) {
 	file := l.usageFile(date)
-	data, err := os.ReadFile(file)
+	data, err := atomicfile.Read(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
