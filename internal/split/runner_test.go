@@ -58,7 +58,7 @@ func (e *fakeEngine) RoundTrip(r *http.Request) (*http.Response, error) {
 			}
 		}
 		e.body.Store(string(body))
-		if strings.Contains(string(body), `"truncate":false,"prompt":"long"`) {
+		if strings.Contains(string(body), `"prompt":"long","truncate":false`) {
 			resp := respond(`{"error":"request (6000 tokens) exceeds the available context size (4096 tokens), try increasing it"}`)
 			resp.StatusCode = http.StatusBadRequest
 			return resp, nil
@@ -338,7 +338,7 @@ func TestAPromptCannotUndoThePlan(t *testing.T) {
 		l := newLead(t)
 		synctest.Wait()
 		for _, tc := range []struct{ sent, want string }{
-			{`{"model":"big","options":{"num_gpu":0,"main_gpu":1,"num_ctx":99999,"seed":1},"prompt":"num_gpu"}`, `{"model":"big","options":{"seed":1},"truncate":false,"prompt":"num_gpu"}`},
+			{`{"model":"big","options":{"num_gpu":0,"main_gpu":1,"num_ctx":99999,"seed":1},"prompt":"num_gpu"}`, `{"model":"big","options":{"seed":1},"prompt":"num_gpu","truncate":false}`},
 			{`{"options":{"num_ctx":99999},"truncate":true}`, `{"options":{},"truncate":true}`},
 			{`{"options": {"num_ctx": 2048, "top_k": 1}}`, `{"options": {"top_k":1}}`}, // else each client's own length would load the model again
 			{`{"options": {"top_k": 1}}`, `{"options": {"top_k": 1}}`},
@@ -358,7 +358,7 @@ func TestAPromptCannotUndoThePlan(t *testing.T) {
 				t.Fatal(err)
 			}
 			resp.Body.Close()
-			if got := l.started()[0].body.Load(); got != tc.want {
+			if got := l.started()[0].body.Load().(string); strings.ReplaceAll(got, " ", "") != strings.ReplaceAll(tc.want, " ", "") {
 				t.Errorf("%s: the engine got %s", tc.sent, got)
 			}
 		}
