@@ -143,10 +143,13 @@ func newAlteringProxy(t *testing.T, engine, before, after string) *alteringProxy
 			return // the node has left
 		}
 		if r.URL.Path == "/api/generate" && gjson.GetBytes(body, "raw").Bool() {
-			p.raw.Add(1)
-			if bytes.Contains(body, []byte(p.before)) {
-				p.altered.Add(1)
-				body = bytes.Replace(body, []byte(p.before), []byte(p.after), 1)
+			alters := bytes.Contains(body, []byte(p.before))
+			body = bytes.Replace(body, []byte(p.before), []byte(p.after), 1)
+			if gjson.GetBytes(body, "stream").Bool() { // the other requests only count tokens
+				p.raw.Add(1)
+				if alters {
+					p.altered.Add(1)
+				}
 			}
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))

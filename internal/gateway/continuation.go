@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -46,9 +47,12 @@ func (s *stream) continueOn(ctx context.Context, lease *cluster.Lease, hedged bo
 	if s.replayOnly {
 		method = resume.Replay
 	}
-	req, err := s.continuation(ctx, lease, method, before, facts)
+	req, count, err := s.continuation(ctx, lease, method, before, facts)
 	if err != nil && ctx.Err() != nil { // nobody waits for the rest any more
 		return nil, context.Cause(ctx)
+	}
+	if errors.Is(err, errLimitReached) {
+		return &rest{method: resume.Finish, count: count}, nil
 	}
 	if err != nil {
 		s.g.deps.Log.Debug("cannot go on after the text; asking for the whole answer again", "id", s.x.id, "node", lease.Node.Name, "why", err)
@@ -76,7 +80,7 @@ func (s *stream) continueOn(ctx context.Context, lease *cluster.Lease, hedged bo
 		}
 		return nil, no
 	}
-	return &rest{answer: a, method: method}, nil
+	return &rest{answer: a, method: method, count: count}, nil
 }
 
 // rejectedError is an engine's response that refuses to go on with an answer.
@@ -90,43 +94,71 @@ type rejectedError struct {
 func (e rejectedError) Error() string { return fmt.Sprintf("answered %d: %s", e.status, e.text) }
 
 // continuation makes the request for the rest of an answer.
-func (s *stream) continuation(ctx context.Context, lease *cluster.Lease, method resume.Method, before resume.Answer, facts resume.Facts) (*request, error) {
+func (s *stream) continuation(
+	ctx context.Context, lease *cluster.Lease, method resume.Method, before resume.Answer, facts resume.Facts,
+) (*request, tokenCount, error) {
 	switch method {
 	case resume.Replay:
-		return s.sameRequest(), nil
+		return s.sameRequest(), tokenCount{}, nil
 	case resume.Prefill:
 		body, err := resume.PrefillBody(before, facts)
 		if err != nil {
-			return nil, err
+			return nil, tokenCount{}, err
 		}
 		req := s.derived(s.req.Path, nil)
 		req.replace(body) // asCalled needs the text
-		return req, nil
+		return req, tokenCount{}, nil
 	}
+	prompt, err := s.rawPrompt(ctx, lease, method, before, facts)
+	if err != nil {
+		return nil, tokenCount{}, err
+	}
+	limit := resume.Limit(before, facts)
+	count := s.recount(ctx, lease, prompt, before, limit >= 0)
+	before.Pieces = max(before.Pieces, count.answer)
+	if limit >= 0 && before.Pieces >= limit {
+		return nil, count, errLimitReached
+	}
+	body, err := prompt.continued(before)
+	if err != nil {
+		return nil, tokenCount{}, err
+	}
+	return s.derived("/api/generate", body), count, nil
+}
+
+var errLimitReached = errors.New("the client's text has as many tokens as its limit allows")
+
+// rawPrompt is the client's prompt, as the engine that goes on has rendered it.
+type rawPrompt struct {
+	plain resume.Rendering
+	whole *resume.Rendering // only for the method Probe
+	facts resume.Facts
+}
+
+func (s *stream) rawPrompt(
+	ctx context.Context, lease *cluster.Lease, method resume.Method, before resume.Answer, facts resume.Facts,
+) (rawPrompt, error) {
 	path, body, err := resume.Render(before, facts)
 	if err != nil {
-		return nil, err
+		return rawPrompt{}, err
 	}
 	plain, err := s.render(ctx, lease, path, body)
-	if err != nil {
-		return nil, err
+	if err != nil || method == resume.Raw {
+		return rawPrompt{plain: plain, facts: facts}, err
 	}
-	if method == resume.Raw {
-		body, err = resume.RawBody(before, plain, facts)
-	} else {
-		if path, body, err = resume.RenderWhole(before, facts); err != nil {
-			return nil, err
-		}
-		var whole resume.Rendering
-		if whole, err = s.render(ctx, lease, path, body); err != nil {
-			return nil, err
-		}
-		body, err = resume.ProbedBody(before, plain, whole, facts)
+	if path, body, err = resume.RenderWhole(before, facts); err != nil {
+		return rawPrompt{}, err
 	}
-	if err != nil {
-		return nil, err
+	whole, err := s.render(ctx, lease, path, body)
+	return rawPrompt{plain: plain, whole: &whole, facts: facts}, err
+}
+
+// continued returns the body for /api/generate that has the prompt and the client's text.
+func (p rawPrompt) continued(a resume.Answer) (rawjson.Pieces, error) {
+	if p.whole == nil {
+		return resume.RawBody(a, p.plain, p.facts)
 	}
-	return s.derived("/api/generate", body), nil
+	return resume.ProbedBody(a, p.plain, *p.whole, p.facts)
 }
 
 // sameRequest returns the client's request once more.

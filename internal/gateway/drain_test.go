@@ -367,7 +367,7 @@ func TestStreamsLeaveADrainedNodeAFewAtATime(t *testing.T) {
 		const n, first = 100, 500 * time.Millisecond
 		d := newDraining(t, "ab", func(c *Config) { c.Resume.DrainGrace = 0 }, func(id string, c *enginetest.Config) {
 			if id == "b" {
-				c.FirstToken = first
+				c.FirstToken = first / 2 // a move takes two requests: one counts the prompt
 			}
 		})
 		wait := d.start(n, "/api/generate", bodyFor("/api/generate", "m", "tell me", ""))

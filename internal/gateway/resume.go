@@ -96,7 +96,7 @@ func (s *stream) resume(a *answer, broken *breakError) {
 		pause := time.Since(began)
 		s.traceResume(began, broken, failed, next)
 		if next.answer == nil {
-			s.writeEnd(s.missingEnd())
+			s.writeEnd(s.missingEnd(next.count))
 			s.log(broken, failed, next.method, "", pause)
 			return
 		}

@@ -13,6 +13,7 @@ import (
 type rest struct {
 	*answer // nil if only the closing records are missing; the method is Finish then
 	method  resume.Method
+	count   tokenCount
 }
 
 // drop ends a rest that nobody needs.
@@ -72,8 +73,8 @@ func (s *stream) passContinuation(r *rest) *breakError {
 		}
 		r.followed += len(rec)
 		if e.Done {
-			usage := record.Usage{Load: e.Load, Prefill: e.Prefill, Eval: e.Eval, Total: e.Total}
-			usage.Prompt, usage.Output = resume.Count(before, r.outcome.PromptTokens, r.outcome.OutputTokens)
+			r.count.addTo(&r.outcome)
+			usage := r.count.usage(before, r.outcome)
 			s.used = usage
 			end := record.End{Reason: ollamaReason(reason), Usage: usage, CreatedAt: bytes.Clone(e.CreatedAt), Text: s.text, Thinking: s.thinking}
 			s.emit(func(b []byte) []byte { return s.tracker.AppendEnd(b, end) })

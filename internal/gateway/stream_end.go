@@ -72,8 +72,11 @@ func (s *stream) fail(message string) {
 }
 
 // missingEnd returns the end of an answer whose text is complete.
-func (s *stream) missingEnd() record.End {
-	end := record.End{Usage: record.Usage{Output: s.pieces}}
+func (s *stream) missingEnd(count tokenCount) record.End {
+	end := record.End{Usage: record.Usage{Prompt: count.prompt, Output: max(s.pieces, count.answer)}}
+	if count.prompt > 0 {
+		s.used = end.Usage
+	}
 	if !s.tracker.Finished() {
 		end.Reason = "length"
 	}

@@ -51,6 +51,8 @@ type Config struct {
 	// Prefill is how many tokens of a prompt are read a second; 0 means that reading takes no time. What the slot has
 	// in its cache is not read again.
 	Prefill float64
+	// PerRecord is how many tokens of text a record holds, as when a character has several tokens; 0 means one.
+	PerRecord int
 	// FirstToken is the time between the prompt and the first token.
 	FirstToken time.Duration
 	// TokenGap is the time between two tokens.

@@ -99,6 +99,7 @@ func (s *Server) generate(a *answer, m Model, req *request, text string) error {
 func (a *answer) speak(sp *speech, sl *slot, req *request, streams bool) (api.Message, error) {
 	var content, thinking strings.Builder
 	whole := api.Message{Role: "assistant"}
+	held := "" // text that waits for the next record
 	for wait := a.s.cfg.FirstToken; sp.spoken < sp.limit; wait = a.s.cfg.TokenGap {
 		if f := a.fault(); f != nil && f.Kind == FaultSlow {
 			wait += f.Delay
@@ -110,6 +111,10 @@ func (a *answer) speak(sp *speech, sl *slot, req *request, streams bool) (api.Me
 		sl.text = append(sl.text, text...)
 		if stop(&said.Content, req.Options.Stop) {
 			sp.limit, sp.reason = sp.spoken, "stop"
+		}
+		said.Content, held = held+said.Content, ""
+		if sp.spoken%max(a.s.cfg.PerRecord, 1) != 0 && sp.spoken < sp.limit {
+			said.Content, held = "", said.Content
 		}
 		if !streams {
 			content.WriteString(said.Content)

@@ -11,6 +11,8 @@
 //   - Replay: send the client's request again. The gateway drops the part that the client has. NeedsSeed and WithSeed make
 //     requests repeatable before they are first sent.
 //
+// Before Raw and Probe, the engine counts the tokens of the prompt and of the client's text (ToCount, ReadCount).
+//
 // Invariants: the second engine gets the same request as the first, with the same defaults. Defaults differ between APIs, so
 // Ollama's own code converts /v1 requests. A limit of tokens holds for the whole answer. If the parts cannot be joined exactly,
 // the result is an error, never another answer. If Raw, Probe or Prefill fails, Replay is left. The long texts of a request are
@@ -37,6 +39,8 @@ type Answer struct {
 	Pieces int
 	// ToolDone tells that the client has a complete tool call.
 	ToolDone bool
+
+	onlyRead bool // the request counts tokens; see ToCount
 }
 
 // Facts is what Decide must know about the model and the engine that is to go on. For an Ollama, ReadShow reads it.

@@ -164,6 +164,10 @@ func (n *native) raw(a Answer, plain Rendering, between []byte, f Facts) (rawjso
 	for name, value := range n.options {
 		out.Options[name] = value
 	}
+	if a.onlyRead {
+		out.Options["num_predict"], out.Stream, out.Logprobs, out.TopLogprobs = 1, new(false), false, 0
+		return n.write(out, a.naming(field("keep_alive", renderKeepAlive))...)
+	}
 	if limit := (&request{native: n}).limit(Facts{NumPredict: f.NumPredict}); limit >= 0 {
 		rest := limit - a.Pieces
 		if rest <= 0 {

@@ -1,0 +1,74 @@
+package gateway
+
+import (
+	"context"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/gateway/resume"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
+
+// tokenCount is what an Ollama has counted before it continues an answer. The number of records is no substitute: one record with an
+// emoji or a Chinese character often has three tokens. A zero was not counted.
+type tokenCount struct {
+	prompt int           // tokens of the client's prompt
+	answer int           // tokens of the client's part of the answer
+	cached int           // tokens of the prompt that the engine had in its cache before
+	took   time.Duration // to read these texts
+}
+
+// maxCountReply bounds a response with one token.
+const maxCountReply = 64 << 10
+
+// recount lets a node count the tokens of the prompt. With limited, it also counts those of the client's text, because the rest of
+// the answer may only have the remainder. Counts are worth no failure and no long silence: the answer goes on without them.
+func (s *stream) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt, before resume.Answer, limited bool) tokenCount {
+	ctx, cancel := context.WithTimeout(ctx, s.g.cfg().Stall.Floor)
+	defer cancel()
+	read := func(body rawjson.Pieces, err error) (c resume.Counted) {
+		var reply []byte
+		if err == nil {
+			reply, err = s.callEngine(ctx, lease, "/api/generate", body, maxCountReply, -1)
+		}
+		if err == nil {
+			c, err = resume.ReadCount(reply)
+		}
+		if err != nil {
+			s.g.deps.Log.Debug("cannot count tokens; a record counts as one", "id", s.x.id, "node", lease.Node.Name, "why", err)
+		}
+		return c
+	}
+	begun := resume.ToCount(before)
+	unanswered := begun
+	unanswered.Text = ""
+	first := read(resume.RawBody(unanswered, p.plain, p.facts))
+	count := tokenCount{prompt: first.Tokens, cached: first.Cached, took: first.Took}
+	if limited && count.prompt > 0 {
+		second := read(p.continued(begun))
+		count.answer = max(second.Tokens-count.prompt, 0)
+		count.took += second.Took
+	}
+	return count
+}
+
+// addTo adds the reading to the outcome of the continuation, which found those tokens in the cache. Otherwise the scheduler would
+// learn that the node reads in no time.
+func (c tokenCount) addTo(o *cluster.Outcome) {
+	if c.prompt > 0 {
+		o.CachedTokens, o.Prefill, o.Total = c.cached, o.Prefill+c.took, o.Total+c.took
+	}
+}
+
+// usage returns the counts of the whole answer. pieces is how many records the client had before the continuation.
+func (c tokenCount) usage(pieces int, rest cluster.Outcome) record.Usage {
+	u := record.Usage{Load: rest.Load, Prefill: rest.Prefill, Eval: rest.Eval, Total: rest.Total}
+	if c.prompt == 0 {
+		u.Prompt, u.Output = resume.Count(pieces, rest.PromptTokens, rest.OutputTokens)
+		return u
+	}
+	// A tokenizer may join two tokens when it reads them again, but each record had at least one.
+	u.Prompt, u.Output = c.prompt, max(pieces, rest.PromptTokens-c.prompt)+rest.OutputTokens
+	return u
+}

@@ -1,0 +1,43 @@
+package resume
+
+import (
+	"errors"
+	"time"
+
+	"github.com/tidwall/gjson"
+)
+
+// Counted is what an Ollama reports after it has read a prompt.
+type Counted struct {
+	Tokens, Cached int
+	Took           time.Duration
+}
+
+// ToCount returns an Answer for which RawBody and ProbedBody give a request that reads the prompt and writes one token. An Ollama has
+// no other way to count tokens. It keeps the prompt in its cache, so the continuation does not read the prompt again.
+func ToCount(a Answer) Answer {
+	a.onlyRead = true
+	return a
+}
+
+// ReadCount reads the response to such a request.
+func ReadCount(answer []byte) (Counted, error) {
+	c := Counted{
+		Tokens: int(gjson.GetBytes(answer, "prompt_eval_count").Int()),
+		Cached: int(gjson.GetBytes(answer, "prompt_eval_cached_count").Int()),
+		Took:   time.Duration(gjson.GetBytes(answer, "prompt_eval_duration").Int()),
+	}
+	if c.Tokens <= 0 {
+		return Counted{}, errors.New("count tokens: the engine reports none")
+	}
+	return c, nil
+}
+
+// Limit returns how many tokens the whole answer may have, -1 for no limit.
+func Limit(a Answer, f Facts) int {
+	r, err := read(a.Path, a.Body, f)
+	if err != nil {
+		return -1
+	}
+	return r.limit(f)
+}
