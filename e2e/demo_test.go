@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,9 +15,44 @@ import (
 	"github.com/tidwall/gjson"
 )
 
+// startDemo runs the demo in a folder like the project's, with this file as the trained model. It waits until the demo has shown its answer.
+func startDemo(t *testing.T, trained string, env ...string) *program {
+	t.Helper()
+	project := t.TempDir()
+	for name, file := range map[string]string{
+		"engine/sentence.gguf": filepath.Join(engineDir(t), "sentence.gguf"),
+		"engine/noise.gguf":    filepath.Join(engineDir(t), "noise.gguf"),
+		"trained/chat.gguf":    trained,
+	} {
+		link := filepath.Join(project, ".cache", name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(file, link)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	p := start(t, env, "sh", "-c", `cd "$0" && exec "$@"`, project, binary, "demo", "--engine-command", newest(t))
+	eventually(t, 2*time.Minute, "the demo invites", func() bool {
+		select {
+		case <-p.exited:
+			t.Fatalf("the demo ended: %v\n%s", p.err, p.output)
+		default:
+		}
+		return strings.Contains(p.output.String(), "Ctrl-C")
+	})
+	return p
+}
+
+func TestFieldTheDemoAsksTheTrainedModel(t *testing.T) {
+	p := startDemo(t, filepath.Join(trainedDir(t), "chat.gguf"), "TMPDIR="+t.TempDir())
+	show := regexp.MustCompile(`(?s)Paris\?.*reading speed:\n(.*) ?⟨node-\d died; node-\d goes on⟩(.*)\n\nnode-\d was killed`).
+		FindStringSubmatch(p.output.String())
+	if show == nil || !strings.Contains(show[1]+show[2], "Eiffel") || len(strings.Fields(show[1])) < 5 || len(strings.Fields(show[2])) < 5 {
+		t.Errorf("want an answer about Paris from two machines:\n%s", p.output)
+	}
+}
+
 func TestDemoShowsHowAnAnswerSurvivesItsMachineAndLeavesNothingBehind(t *testing.T) {
 	t.Parallel()
-	dir := engineDir(t)
+	engineDir(t)
 	// The user's own node already uses the default ports.
 	const own = "http://127.0.0.1:11435"
 	if !answers(own + "/healthz") {
@@ -26,8 +62,11 @@ func TestDemoShowsHowAnAnswerSurvivesItsMachineAndLeavesNothingBehind(t *testing
 	}
 	_, before := ask(t, "GET", own+"/api/v1/nodes", "")
 	tmp := t.TempDir()
-	p := start(t, []string{"TMPDIR=" + tmp, "OLLAMA_HOST=127.0.0.1:1", "OLLAMAMAX_API=" + own}, binary, "demo", "--engine-command", filepath.Join(dir, "bin", "ollama"),
-		"--model", filepath.Join(dir, "sentence.gguf"), "--model", filepath.Join(dir, "noise.gguf"))
+	damaged := filepath.Join(t.TempDir(), "chat.gguf")
+	if err := os.WriteFile(damaged, []byte("GGUF, but no model"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p := startDemo(t, damaged, "TMPDIR="+tmp, "OLLAMA_HOST=127.0.0.1:1", "OLLAMAMAX_API="+own)
 	said := func(pattern string) []string {
 		found := regexp.MustCompile(pattern).FindStringSubmatch(p.output.String())
 		if found == nil {
@@ -35,14 +74,7 @@ func TestDemoShowsHowAnAnswerSurvivesItsMachineAndLeavesNothingBehind(t *testing
 		}
 		return found
 	}
-	eventually(t, 2*time.Minute, "the demo invites", func() bool {
-		select {
-		case <-p.exited:
-			t.Fatalf("the demo ended: %v\n%s", p.err, p.output)
-		default:
-		}
-		return strings.Contains(p.output.String(), "Ctrl-C")
-	})
+	said("The trained model .* does not work .* its own small model")
 	if _, after := ask(t, "GET", own+"/api/v1/nodes", ""); gjson.Get(after, "nodes.#.id").Raw != gjson.Get(before, "nodes.#.id").Raw {
 		t.Errorf("the demo has changed the user's own cluster: %s", after)
 	}

@@ -19,12 +19,14 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/node"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
 const (
 	demoFirstPort    = 11435 // the search for free ports begins here
 	demoEngine       = ".cache/engine/bin/ollama"
 	demoModels       = ".cache/engine/*.gguf"
+	demoTrained      = ".cache/trained/chat.gguf"
 	demoStartLimit   = 2 * time.Minute  // for an engine to start, or a model to be created
 	demoStopGrace    = 45 * time.Second // a stopping node itself waits 30 s for running answers
 	demoRestartPause = 2 * time.Second
@@ -35,7 +37,8 @@ const (
 type demo struct {
 	nodes   int
 	engine  string
-	models  []string
+	models  []string // the first one writes the answer that users see
+	trained bool     // the first model is demoTrained
 	keep    bool
 	dir     string
 	members []*demoNode
@@ -60,7 +63,7 @@ func demoCommand() *cobra.Command {
 	f := cmd.Flags()
 	f.IntVar(&d.nodes, "nodes", 3, "how many machines to run: `N`")
 	f.StringVar(&d.engine, "engine-command", "", "`PATH` of the ollama program (default: the one on the PATH, else "+demoEngine+")")
-	f.StringArrayVar(&d.models, "model", nil, "`FILE.gguf` to use as a model; may be repeated (default: "+demoModels+")")
+	f.StringArrayVar(&d.models, "model", nil, "`FILE.gguf` to use as a model; may be repeated (default: "+demoTrained+" and "+demoModels+")")
 	f.BoolVar(&d.keep, "keep", false, "keep the demo's files, and print their folder")
 	return cmd
 }
@@ -116,7 +119,7 @@ func (d *demo) run(ctx context.Context) (err error) {
 	d.ready.Store(true)
 	if d.nodes > 1 {
 		if err := d.killDuringAnswer(ctx); err != nil && ctx.Err() == nil {
-			d.say("The demo could not kill a machine in the middle of an answer: %v\n", err)
+			d.say("The demo could not kill a machine in the middle of an answer: %s\n", plaintext.Line(err.Error()))
 		}
 	}
 	if ctx.Err() == nil {
@@ -186,25 +189,51 @@ func (d *demo) joinToken(ctx context.Context) (string, error) {
 	return t.Token, err
 }
 
-// prepare waits for the nodes, creates the models on each, and sends one prompt.
+// prepare waits for the nodes and installs the models. If the trained model does not work, the demo goes on without it.
 func (d *demo) prepare(ctx context.Context) error {
-	group, groupCtx := errgroup.WithContext(ctx)
+	for _, n := range d.members {
+		if err := n.waitForEngine(ctx); err != nil {
+			return err
+		}
+	}
+	if d.trained {
+		err := d.install(ctx, d.models[:1])
+		if err == nil {
+			err = d.greet(ctx)
+		}
+		if err == nil {
+			return d.install(ctx, d.models[1:])
+		}
+		if ctx.Err() != nil || len(d.models) == 1 {
+			return err
+		}
+		d.say("The trained model %s does not work (%s), %s", demoTrained, plaintext.Line(err.Error()), ownModelInstead)
+		d.models, d.trained = d.models[1:], false
+	}
+	if err := d.install(ctx, d.models); err != nil {
+		return err
+	}
+	return d.greet(ctx)
+}
+
+// install creates models on each node.
+func (d *demo) install(ctx context.Context, files []string) error {
+	group, ctx := errgroup.WithContext(ctx)
 	for _, n := range d.members {
 		group.Go(func() error {
-			if err := n.waitForEngine(groupCtx); err != nil {
-				return err
-			}
-			for _, file := range d.models {
-				if err := createModel(groupCtx, n.url(), modelName(file), file); err != nil {
+			for _, file := range files {
+				if err := createModel(ctx, n.url(), modelName(file), file); err != nil {
 					return fmt.Errorf("%s: %w", n.name, err)
 				}
 			}
 			return nil
 		})
 	}
-	if err := group.Wait(); err != nil {
-		return err
-	}
+	return group.Wait()
+}
+
+// greet sends one prompt to the first model.
+func (d *demo) greet(ctx context.Context) error {
 	body := fmt.Sprintf(`{"model":%q,"prompt":"Hello","options":{"num_predict":1}}`, modelName(d.models[0]))
 	return post(ctx, d.members[0].url()+"/api/generate", strings.NewReader(body))
 }

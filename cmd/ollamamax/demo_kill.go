@@ -14,20 +14,28 @@ import (
 	"unicode/utf8"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
 const (
 	showSpeed = 120 // characters a second, about 20 words
 	showWidth = 76  // characters in a line
-	showLimit = 300 // tokens in the answer
+	showLimit = 400 // tokens in the answer
 	killAfter = 40  // tokens
 	showTries = 20
+
+	trainedQuestion = "What are three things to see on a first visit to Paris?"
+	storyPrompt     = "Tell me a long story." // the full stop makes the model sentence begin its story
 )
 
-// killDuringAnswer kills the node that writes an answer, and prints the answer at reading speed. The test models write a whole answer in
-// a tenth of a second, so the node is killed after the first words, long before the reader gets there.
+// killDuringAnswer kills the node that writes an answer, and prints the answer at reading speed. Small models write faster than people
+// read, so the node is killed after the first words, before the reader gets there.
 func (d *demo) killDuringAnswer(ctx context.Context) error {
-	d.say("\n%d machines are ready. One of them writes this answer, and is killed in the middle. You see the text at reading speed:\n", d.nodes)
+	d.say("\n%d machines are ready.", d.nodes)
+	if d.trained {
+		d.say(" Each has the trained model SmolLM2 (135 million parameters). The question:\n\n  %s\n", trainedQuestion)
+	}
+	d.say("\nOne machine writes the answer, and is killed in the middle. You see the text at reading speed:\n")
 	ctx, cancel := context.WithTimeout(ctx, demoStartLimit) // if anything hangs, the user still gets the nodes
 	defer cancel()
 	for after := killAfter; after > 0; after /= 2 {
@@ -81,7 +89,7 @@ func (a *demoAnswer) read() error {
 		case r.Done:
 			return io.EOF
 		case r.Response+r.Thinking != "":
-			a.pieces = append(a.pieces, r.Thinking+r.Response)
+			a.pieces = append(a.pieces, plaintext.Escape(r.Thinking+r.Response))
 			return nil
 		}
 	}
@@ -91,7 +99,11 @@ func (a *demoAnswer) read() error {
 // ask sends a prompt to a node. That node or another one writes the answer.
 func (d *demo) ask(ctx context.Context, asked *demoNode, model string, limit int, id string) (*demoAnswer, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	body := fmt.Sprintf(`{"model":%q,"prompt":"Tell me a long story.","options":{"num_predict":%d}}`, model, limit)
+	prompt := storyPrompt
+	if d.trained {
+		prompt = trainedQuestion
+	}
+	body := fmt.Sprintf(`{"model":%q,"prompt":%q,"options":{"num_predict":%d,"temperature":0}}`, model, prompt, limit)
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, asked.url()+"/api/generate", strings.NewReader(body))
 	if err != nil {
 		cancel()

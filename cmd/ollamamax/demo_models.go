@@ -20,6 +20,8 @@ import (
 	"strings"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/input"
 )
 
 // findEngineAndModels finds the ollama program and the model files.
@@ -28,6 +30,7 @@ func (d *demo) findEngineAndModels() error {
 	if d.program, err = os.Executable(); err != nil {
 		return fmt.Errorf("find own program: %w", err)
 	}
+	d.engine = input.Path(d.engine)
 	given := d.engine
 	if given == "" {
 		if d.engine, err = exec.LookPath("ollama"); err != nil || !newEnough(d.engine) {
@@ -42,10 +45,17 @@ func (d *demo) findEngineAndModels() error {
 	if d.engine, err = filepath.Abs(d.engine); err != nil {
 		return fmt.Errorf("find engine: %w", err)
 	}
-	if len(d.models) == 0 {
-		if d.models, err = filepath.Glob(demoModels); err != nil || len(d.models) == 0 {
-			return fmt.Errorf("no model at %s: run `make engine`, or name one with --model FILE.gguf", demoModels)
-		}
+	return d.findModels()
+}
+
+// ownModelInstead ends a sentence that says why the demo has no trained model.
+const ownModelInstead = "so the demo uses its own small model. That model recites one story, whatever you ask.\n"
+
+// findModels checks the models that the user has named. Without any, it takes the trained model and the project's own ones.
+func (d *demo) findModels() error {
+	named := len(d.models) > 0
+	if d.models = modelFiles(d.models); !named {
+		d.models, _ = filepath.Glob(demoModels) // fails only for a malformed pattern
 	}
 	for _, file := range d.models {
 		if _, err := os.Stat(file); err != nil {
@@ -54,7 +64,32 @@ func (d *demo) findEngineAndModels() error {
 	}
 	// Users see the answer of the first model, so the one that writes sentences comes before noise.
 	slices.SortStableFunc(d.models, func(a, b string) int { return strings.Compare(modelName(b), modelName(a)) })
+	if named {
+		return nil
+	}
+	switch _, err := os.Stat(demoTrained); {
+	case err == nil:
+		d.models, d.trained = slices.Insert(d.models, 0, demoTrained), true
+	case len(d.models) == 0:
+		return fmt.Errorf("no model at %s: run `make engine`, or name one with --model FILE.gguf", demoModels)
+	default:
+		d.say("The trained model has not been downloaded (`make trained` does that), %s", ownModelInstead)
+	}
 	return nil
+}
+
+// modelFiles returns the files that the values of --model name. A value may be a list with commas, unless a file has that whole name.
+func modelFiles(values []string) (files []string) {
+	for _, value := range values {
+		names := []string{value}
+		if _, err := os.Stat(input.Path(value)); err != nil {
+			names = strings.Split(value, ",")
+		}
+		for _, name := range names {
+			files = append(files, input.Path(name))
+		}
+	}
+	return files
 }
 
 // newEnough reports whether an ollama program has version 0.30 or later. These run llama-server as a child process.
@@ -79,13 +114,18 @@ func modelName(file string) string {
 
 // createModel creates a model from a file through Ollama's API, as `ollama create` does.
 func createModel(ctx context.Context, url, name, file string) error {
-	data, err := os.ReadFile(file)
+	f, err := os.Open(file)
 	if err != nil {
 		return fmt.Errorf("read model: %w", err)
 	}
-	sum := sha256.Sum256(data)
-	digest := "sha256:" + hex.EncodeToString(sum[:])
-	if err := post(ctx, url+"/api/blobs/"+digest, bytes.NewReader(data)); err != nil {
+	defer f.Close()
+	sum := sha256.New()
+	size, err := io.Copy(sum, f)
+	if err != nil {
+		return fmt.Errorf("read model: %w", err)
+	}
+	digest := "sha256:" + hex.EncodeToString(sum.Sum(nil))
+	if err := post(ctx, url+"/api/blobs/"+digest, io.NewSectionReader(f, 0, size)); err != nil {
 		return fmt.Errorf("send model %s: %w", name, err)
 	}
 	body, err := json.Marshal(map[string]any{"model": name, "files": map[string]string{filepath.Base(file): digest}})

@@ -1,0 +1,44 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestTheDemoTakesTheTrainedModelOrSaysThatItHasNone(t *testing.T) {
+	noise, sentence := filepath.FromSlash(".cache/engine/noise.gguf"), filepath.FromSlash(".cache/engine/sentence.gguf")
+	for _, tc := range []struct {
+		name               string
+		files, named, want []string
+		trained, saysSo    bool
+	}{
+		{name: "downloaded", files: []string{noise, sentence, demoTrained}, want: []string{demoTrained, sentence, noise}, trained: true},
+		{name: "not downloaded", files: []string{noise, sentence}, want: []string{sentence, noise}, saysSo: true},
+		{name: "named by the user", files: []string{noise, sentence, demoTrained}, named: []string{noise}, want: []string{noise}},
+		{name: "a list", files: []string{noise, sentence}, named: []string{noise + "," + sentence}, want: []string{sentence, noise}},
+		{name: "a comma in a name", files: []string{"a,b.gguf"}, named: []string{"a,b.gguf"}, want: []string{"a,b.gguf"}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			for _, file := range tc.files {
+				if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+					t.Fatal(err)
+				}
+				if err := os.WriteFile(file, nil, 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+			var said strings.Builder
+			d := demo{models: tc.named, out: &said}
+			if err := d.findModels(); err != nil {
+				t.Fatal(err)
+			}
+			if !slices.Equal(d.models, tc.want) || d.trained != tc.trained || strings.Contains(said.String(), "its own small model") != tc.saysSo {
+				t.Errorf("it takes %v (trained: %v) and says %q", d.models, d.trained, &said)
+			}
+		})
+	}
+}
