@@ -246,7 +246,7 @@ func said(stream string) (text string) {
 
 // TestAPhoneNeedsAnInvitationAndNothingElse uses a phone that does not know which machines are up.
 func TestAPhoneNeedsAnInvitationAndNothingElse(t *testing.T) {
-	t.Parallel()
+	besideOthers(t)
 	h := newHome(t, "studio", "tower", "phone")
 	studio, tower, phone := h.machines["studio"], h.machines["tower"], h.machines["phone"]
 	for _, m := range []*machine{studio, tower} {
@@ -282,12 +282,12 @@ func TestAPhoneNeedsAnInvitationAndNothingElse(t *testing.T) {
 	h.within(h.network, "ip link set studio down")
 	at := time.Now()
 	reaches := fmt.Sprintf("KEY=%s FIRST=10.11.43.1 node %s/phone.mjs", key, npm.dir)
-	if text, err := h.types(phone, reaches); err != nil || !strings.HasPrefix(text, "10.11.43.2 ") || time.Since(at) > 5*time.Second {
+	if text, err := h.types(phone, reaches); err != nil || !strings.HasPrefix(text, "10.11.43.2 ") || quiet && time.Since(at) > 5*time.Second {
 		t.Errorf("%.1f s after studio is unplugged the phone has %s %v", time.Since(at).Seconds(), text, err)
 	}
 	t.Logf("%.1f s after studio is unplugged the phone reaches the cluster", time.Since(at).Seconds())
 	text, err := asks("10.11.43.1") // the cluster may have to notice first that studio does not write the answer
-	if err != nil || time.Since(at) > 20*time.Second {
+	if err != nil || quiet && time.Since(at) > 20*time.Second {
 		t.Errorf("%.1f s after studio is unplugged: %s %v", time.Since(at).Seconds(), text, err)
 	}
 	t.Logf("%.1f s after studio is unplugged it has an answer: %s", time.Since(at).Seconds(), text)

@@ -113,7 +113,7 @@ func (n *Node) notOurselves() error {
 	if err != nil || strings.Replace(u.Host, "localhost:", "127.0.0.1:", 1) != n.Addr() {
 		return nil
 	}
-	return fmt.Errorf("engine.url is %s, which is this node itself: name the Ollama beside it, or listen elsewhere", where)
+	return fmt.Errorf("engine.url is %s, which is this node itself: name the Ollama beside it, or listen elsewhere", engine.HideSecrets(where))
 }
 
 // listenError says what an operator can do about a port.

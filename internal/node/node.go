@@ -220,7 +220,6 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	if n.heartbeats, err = mesh.NewHeartbeats(mesh.HeartbeatConfig{Boot: n.boot}, n.host, n.heartbeatDeps()); err != nil {
 		return nil, err
 	}
-	n.lookAtEngine(ctx)
 	n.rebuild() // the agreement asks the View who is well
 	if err := n.findCluster(ctx); err != nil {
 		return nil, err
@@ -233,6 +232,7 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	if err := n.kept.change(func(m *membership) { m.Home = &home{placeOf(dir), n.addrs()} }); err != nil && !atomicfile.DiskFull(err) {
 		return nil, err
 	}
+	n.lookAtEngine(ctx)
 	n.rebuild()
 	return n, nil
 }
