@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -55,5 +56,21 @@ func TestANightlyBackupKeepsWhatTheClusterHasLost(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestABackupThatWindowsSavedAgainIsRead(t *testing.T) {
+	b, file := backup.Of(cluster.NewState(), time.Now(), true), filepath.Join(t.TempDir(), "cluster.json")
+	text, err := json.MarshalIndent(b, "", "  ")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, saved := range []string{"\ufeff" + string(text), asUTF16(string(text))} {
+		if err := os.WriteFile(file, []byte(saved), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := readBackup(file); err != nil || got.SHA256 != b.SHA256 {
+			t.Errorf("%.20q: %v", saved, err)
+		}
 	}
 }

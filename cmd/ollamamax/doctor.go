@@ -25,7 +25,7 @@ func doctorCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "doctor",
 		Short: "Find out what is wrong with the machines, and what to do",
-		Long: "Checks the engines, graphics cards, disks and clocks of all machines, and whether all machines reach each other. It changes nothing.\n" +
+		Long: "Checks the settings, engines, graphics cards, disks and clocks of all machines, and whether all machines reach each other. It changes nothing.\n" +
 			"The exit status is 1 if there is something to fix.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -168,6 +168,10 @@ func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all
 		}
 		if n.State == cluster.Removed {
 			add(n.Name, "it is no longer in the cluster", "To let it join again, type there `sudo ollamamax uninstall`, then `sudo ollamamax install --join TOKEN`. Without the service, start `ollamamax serve --join TOKEN`")
+		}
+		if n.BadSettings != "" {
+			add(n.Name, "its settings have a mistake: "+n.BadSettings,
+				"Correct the file there, or OllamaMax may not start again. `ollamamax config check FILE` lists all mistakes")
 		}
 		diagnoseEngine(n, add)
 		diagnoseLending(n, add)

@@ -40,6 +40,7 @@ func TestTheDoctorFindsFaultsAndLeavesHealthyMachinesAlone(t *testing.T) {
 		"a busy Ollama":              {func(s *api.Status, _ *api.Network) { s.Nodes[0].Engine.Condition = cluster.EngineSilent }, ""},
 		"a built-in card":            {func(s *api.Status, _ *api.Network) { s.Nodes[0].GPUs, s.Nodes[0].Loaded[0].VRAM = []string{"AMD"}, 0 }, ""},
 		"an unused card":             {func(s *api.Status, _ *api.Network) { s.Nodes[0].Loaded[0].VRAM = 0 }, "driver"},
+		"a typo in the settings":     {func(s *api.Status, _ *api.Network) { s.Nodes[1].BadSettings = "c.yaml:1:1: no" }, "config check"},
 		"a full disk":                {func(s *api.Status, _ *api.Network) { s.Nodes[0].ModelsDiskFree = 1 << 30 }, "Delete models"},
 		"a full disk without models": {func(s *api.Status, _ *api.Network) { s.Nodes[0].DiskFree, s.Nodes[0].ModelsDiskFree = 1, 100<<30 }, "another disk"},
 		"no Ollama": {func(s *api.Status, _ *api.Network) {

@@ -306,6 +306,8 @@ type Node struct {
 	Preload []string `json:"preload,omitempty"`
 	// Unavailable is the reason why the owner does not let the cluster use the engine now; "" if the cluster may.
 	Unavailable string `json:"unavailable,omitempty"`
+	// BadSettings is the first mistake in the node's configuration file, as it is on the disk now. It has no secret.
+	BadSettings string `json:"bad_settings,omitempty"`
 	// Symptoms are what the node finds wrong with its machine and its engine, sorted by class, then model.
 	Symptoms []Symptom `json:"symptoms,omitempty"`
 	// Paces are the speeds of the engine's models, sorted by model. Models without a recent answer are missing.

@@ -61,6 +61,11 @@ func (n *Node) Reload() (api.Reloaded, error) {
 		return api.Reloaded{}, &api.Error{Code: api.CodeBadRequest, Message: err.Error(), Hint: "the former settings stay in effect"}
 	}
 	done := api.Reloaded{Changed: config.Changes(*n.now.Load(), next), Waiting: n.waiting(next)}
+	if !slices.Equal(next.Warnings, n.now.Load().Warnings) && len(done.Changed) > 0 {
+		for _, warning := range next.Warnings {
+			n.log.Warn("check the configuration file", "warning", warning)
+		}
+	}
 	if len(done.Changed) > 0 {
 		n.configure(next)
 		n.log.Info("read the configuration again", "changed", done.Changed, "wait_for_restart", done.Waiting)
@@ -113,7 +118,7 @@ func (n *Node) watchSettings(ctx context.Context) {
 	defer ticker.Stop()
 	var used, last []byte // the first look reads the file once more, since it may have changed after the start
 	readable := true
-	for {
+	for look := 1; ; look++ {
 		select {
 		case <-ctx.Done():
 			return
@@ -126,9 +131,12 @@ func (n *Node) watchSettings(ctx context.Context) {
 		if err != nil && readable {
 			n.log.Error("the configuration file cannot be read: the settings stay as they are, and the next start will fail", "err", err)
 		}
-		readable = err == nil
 		read := err == nil && settled(used, last, now)
-		last = now
+		back := err == nil && !readable
+		if read || back || err != nil || look%checkEvery == 0 {
+			n.checkSettings()
+		}
+		readable, last = err == nil, now
 		if !read {
 			continue
 		}

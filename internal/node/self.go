@@ -56,6 +56,7 @@ func (n *Node) self() *cluster.Node {
 	}
 	self.Remedies, self.HandsOff = n.worker.Done(), n.now.Load().Fault.Healing == config.HealingOff
 	self.Unavailable = n.worker.Resting()
+	self.BadSettings = n.settingsMistake()
 	n.describeModels(self)
 	n.describeSleep(self)
 	if out := n.unavailable.Load(); out != nil && *out != "" {

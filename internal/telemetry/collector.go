@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
@@ -29,9 +30,9 @@ type collector struct {
 }
 
 func newCollector(cfg Traces, transport http.RoundTripper) *collector {
-	url := strings.TrimSuffix(strings.TrimSuffix(cfg.Endpoint, "/"), tracesPath) + tracesPath
+	address := strings.TrimSuffix(strings.TrimSuffix(cfg.Endpoint, "/"), tracesPath) + tracesPath
 	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse } // a redirect would take the headers to another host
-	return &collector{url: url, headers: cfg.Headers, client: &http.Client{Transport: transport, CheckRedirect: stay}}
+	return &collector{url: address, headers: cfg.Headers, client: &http.Client{Transport: transport, CheckRedirect: stay}}
 }
 
 func (*collector) Start(context.Context) error { return nil }
@@ -54,6 +55,9 @@ func (c *collector) UploadTraces(ctx context.Context, spans []*otlp.ResourceSpan
 	}
 	r.Header.Set("Content-Type", "application/x-protobuf")
 	resp, err := c.client.Do(r)
+	if at := (*url.Error)(nil); errors.As(err, &at) { // it has the address, whose path may be a secret
+		err = at.Err
+	}
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
