@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
 	"strings"
 
 	"github.com/goccy/go-yaml"
@@ -133,14 +134,24 @@ func printSettings(out io.Writer, text []byte, sources map[string]string) error 
 	if err := yaml.UnmarshalWithOptions(text, &tree, yaml.UseOrderedMap()); err != nil {
 		return fmt.Errorf("read settings: %w", err)
 	}
-	comments := yaml.CommentMap{}
-	for path, from := range sources {
-		comments["$."+path] = []*yaml.Comment{yaml.LineComment(" " + from)}
-	}
-	text, err := yaml.MarshalWithOptions(tree, yaml.WithComment(comments))
+	text, err := yaml.Marshal(tree) // the library's own comments make an empty list invalid
 	if err != nil {
 		return fmt.Errorf("write settings: %w", err)
 	}
-	_, err = out.Write(text)
+	var file strings.Builder
+	var path []string
+	for line := range strings.Lines(string(text)) {
+		if name := settingLine.FindStringSubmatch(line); name != nil {
+			path = append(path[:min(len(path), len(name[1])/yaml.DefaultIndentSpaces)], name[2])
+			if from := sources[strings.Join(path, ".")]; from != "" {
+				line = strings.TrimSuffix(line, "\n") + " # " + plaintext.Line(from) + "\n"
+			}
+		}
+		file.WriteString(line)
+	}
+	_, err = io.WriteString(out, file.String())
 	return err
 }
+
+// settingLine matches the indentation and the name of a setting or a section.
+var settingLine = regexp.MustCompile(`^( *)(\w+):`)

@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"golang.org/x/crypto/ssh"
+
+	"github.com/ollamamax/ollamamax/internal/config"
 )
 
 // sentBy runs a command, and returns the key and the body of its last request.
@@ -114,6 +116,10 @@ func TestConfigShowWithoutANodePrintsAFileThatPassesTheCheck(t *testing.T) {
 	}
 	if out, note, err := run("config", "check", file); out != "ok\n" || !strings.Contains(note, "no effect any more") {
 		t.Errorf("%q %q %v", out, note, err)
+	}
+	again, _, err := run("config", "show", "--config", file) // now each line has a comment, also those with empty lists
+	if _, parseErr := config.Parse(file, []byte(again)); err != nil || parseErr != nil || !strings.Contains(again, "announce: [] # "+file) {
+		t.Errorf("%v, %v\n%s", err, parseErr, again)
 	}
 	if _, _, err := run("config", "show", "--api", gone.URL); err == nil {
 		t.Error("the defaults are shown for a machine that --api names")

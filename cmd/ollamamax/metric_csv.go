@@ -26,7 +26,8 @@ type metricFile struct {
 	above       int      // lines before the first one of rows
 	header      []string // nil if the file has none
 	columns     int
-	time, value int // columns
+	time, value int  // columns
+	begun       bool // a row of data was read
 }
 
 // metricRow is one row of a metricFile.
@@ -82,6 +83,7 @@ func trimCells(cells []string) []string {
 var (
 	timeName  = regexp.MustCompile(`(?i)^[#_ ]*(time ?_?stamp|time|date|date[ _/]?time|ts)( ?[(\[].*)?$`)
 	valueName = regexp.MustCompile(`(?i)^_?values?( ?[(\[].*)?$`)
+	sumName   = regexp.MustCompile(`(?i)^((grand |sub)?totals?|sum|average|mean|min|max|count):?$`)
 	// A row of data, in a file without a header.
 	dataTime  = regexp.MustCompile(`^[0-9][0-9TZ:./+ -]*$`)
 	dataValue = regexp.MustCompile(`^[+-]?[0-9][0-9.,]*$`)
@@ -124,7 +126,8 @@ func (m *metricFile) findColumns(cells []string) (bool, error) {
 	return true, nil
 }
 
-// next returns the next row. It skips empty rows and the header, which joined files repeat. After the last row the error is io.EOF.
+// next returns the next row. It skips empty rows, sums, and the header, which joined files repeat.
+// After the last row the error is io.EOF.
 func (m *metricFile) next() (metricRow, error) {
 	for {
 		m.source.read = 0
@@ -138,12 +141,14 @@ func (m *metricFile) next() (metricRow, error) {
 		line += m.above
 		filled := trimCells(cells)
 		switch {
-		case len(filled) == 0, slices.Equal(filled, m.header), strings.HasPrefix(cells[0], "#"):
+		case len(filled) == 0, slices.Equal(filled, m.header), strings.HasPrefix(cells[0], "#"), sumName.MatchString(cells[0]):
+		case !m.begun && !strings.ContainsAny(strings.Join(cells, ""), "0123456789"): // units, or a second line of the header
 		case len(filled) > m.columns:
 			return metricRow{}, fmt.Errorf("line %d: wrong number of fields: a value with a %q in it needs quotes", line, m.rows.Comma)
 		case len(cells) <= max(m.time, m.value):
 			return metricRow{}, fmt.Errorf("line %d: wrong number of fields: it needs a timestamp and a value", line)
 		default:
+			m.begun = true
 			return metricRow{line, cells[m.time], cells[m.value]}, nil
 		}
 	}

@@ -90,6 +90,7 @@ var exports = map[string]string{
 	"German":               "sep=;\nZeit;Wert\n1;1,234\n2;1.234,5\n3;-\n4;7\n",
 	"quoted decimal comma": "time,cpu\n1,\"1,234\"\n2,\"1 234,5\"\n3,null\n4,7%\n",
 	"title and empty rows": "Load of tower,,\nDate,2026-01-01,\n,,\ntimestamp,value,\n1,1.234,\n,,\n2,1234.5,\n\n3,,\ntimestamp,value\n4,7,\n",
+	"units and a sum":      "Details,Values\ntimestamp,value\ns,ms\n1,1.234\n2,1234.5\n3,\n4,7\nTotal,1242.734\n",
 	"more columns":         "host,value,time\na,1.234,1\na,1234.5,2\na,,3\na,7,4\n",
 	"no header, old Mac":   "1,1.234\r2,1234.5\r3,\r4,7\r",
 }

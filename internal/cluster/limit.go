@@ -34,7 +34,8 @@ type Limit struct {
 const PerDay = 24 * time.Hour
 
 // limitForm matches a number, a factor, what is counted, and a period. The number may have groups of thousands, or a fraction.
-var limitForm = regexp.MustCompile(`^([0-9]{1,3}(?:[,_' ][0-9]{3})+|[0-9]+(?:\.[0-9]{1,2})?) ?([kKM]?) ?([a-zA-Z]*) ?(?:(?:/| per | a ) ?1?([a-zA-Z]+))?$`)
+var limitForm = regexp.MustCompile(`^([0-9]{1,3}(?:[,_' ][0-9]{3})+|[0-9]+(?:\.[0-9]{1,2})?)` +
+	` ?([kKM]?) ?([a-zA-Z]*) ?(?:(?:/| per | a ) ?1?([a-zA-Z]+))?$`)
 
 // limitedWords has the spellings of what a limit counts, in lower case and without the s of the plural.
 var limitedWords = map[string]Limited{

@@ -11,12 +11,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"runtime"
 	"slices"
 	"strings"
-	"syscall"
-	"time"
 	"unicode"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -122,13 +121,14 @@ func canListen(host string) bool {
 	if err == nil {
 		_ = l.Close() // its only error: closed already
 	}
-	return err == nil || errors.Is(err, syscall.EMFILE)
+	return err == nil
 }
 
 func (c Config) checkAddresses(f *findings) {
 	for _, addr := range c.P2P.Announce {
 		parts := transport.FindStringSubmatch(addr)
-		f.add(parts == nil || net.ParseIP(parts[2]).IsUnspecified(), "p2p.announce has %s, which nobody can dial: write it like /ip4/192.0.2.1/tcp/11436", addr)
+		f.add(parts == nil || net.ParseIP(parts[2]).IsUnspecified(),
+			"p2p.announce has %s, which nobody can dial: write it like /ip4/192.0.2.1/tcp/11436", addr)
 	}
 	for _, addr := range c.P2P.Bootstrap {
 		parts := transport.FindStringSubmatch(addr)
@@ -137,7 +137,8 @@ func (c Config) checkAddresses(f *findings) {
 	for _, origin := range c.API.CORS.AllowedOrigins {
 		_, host, whole := strings.Cut(origin, "://")
 		pattern := strings.Contains(origin, "*") || origin == "null"
-		f.add(!pattern && (!whole || strings.Contains(host, "/")), "api.cors.allowed_origins has %s: write it like https://chat.example.org, without a path", origin)
+		f.add(!pattern && (!whole || strings.Contains(host, "/")),
+			"api.cors.allowed_origins has %s: write it like https://chat.example.org, without a path", origin)
 	}
 }
 
@@ -162,17 +163,23 @@ func (c Config) checkSecrets(f *findings) {
 	}
 }
 
-// checkAmounts finds the values that are too small for ordinary work. Most of them lack a unit.
+// least has the least value with which a setting allows ordinary work on a busy machine. 0 has a meaning of its own.
+var least = []struct{ path, value string }{
+	{"api.max_connections", "8"},
+	{"p2p.limits.connections", "8"}, {"p2p.limits.per_ip", "2"}, {"p2p.limits.member_streams", "16"}, {"p2p.limits.memory", "16MiB"},
+	{"p2p.limits.stranger_lifetime", "1s"}, {"p2p.limits.preamble", "1s"},
+	{"p2p.limits.open_per_second", "0.01"}, {"p2p.limits.open_per_peer", "0.01"},
+	{"gateway.timeouts.header", "1s"}, {"gateway.timeouts.read", "1s"}, {"gateway.timeouts.write", "1s"}, {"gateway.timeouts.idle", "1s"},
+	{"gateway.stall.floor", "100ms"}, {"models.repair_after", "1s"},
+}
+
+// checkAmounts finds the values that are too small. Most of them have the wrong unit, or none.
 func (c Config) checkAmounts(f *findings) {
-	for _, path := range timeouts {
-		d := time.Duration(c.setting(path).Int())
-		f.add(d > 0 && d < time.Second, "%s is %v: a busy machine or a slow network needs longer; give at least 1s", path, d)
+	number := func(v any) float64 { return reflect.ValueOf(v).Convert(reflect.TypeFor[float64]()).Float() }
+	for _, l := range least {
+		setting := c.setting(l.path)
+		limit, _ := parseValue(l.path, l.value, setting) // a test reads each one
+		n := number(setting.Interface())
+		f.add(n > 0 && n < number(limit), "%s is %v, too little for ordinary work: give at least %s", l.path, setting, l.value)
 	}
-	limits := c.P2P.Limits
-	const leastMemory = 16 << 20
-	f.add(limits.Memory > 0 && limits.Memory < leastMemory, "p2p.limits.memory is %d bytes: give at least 16MiB", limits.Memory)
-	const leastStreams = 16
-	f.add(limits.MemberStreams > 0 && limits.MemberStreams < leastStreams, "p2p.limits.member_streams is %d: give at least %d", limits.MemberStreams, leastStreams)
-	const leastConnections = 8
-	f.add(limits.Connections > 0 && limits.Connections < leastConnections, "p2p.limits.connections is %d: give at least %d", limits.Connections, leastConnections)
 }

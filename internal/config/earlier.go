@@ -44,7 +44,7 @@ func (r *reader) withUnit(path string, node ast.Node, text string) string {
 // keepEarlierValues replaces values that earlier releases accepted, and Validate refuses, by the nearest valid ones.
 func (c *Config) keepEarlierValues() {
 	if c.Cluster.Voters > maxVoters {
-		c.Warnings = append(c.Warnings, fmt.Sprintf("%s: cluster.voters is %d: at most %d nodes vote", c.Sources["cluster.voters"], c.Cluster.Voters, maxVoters))
+		c.Warnings = append(c.Warnings, fmt.Sprintf("%s: cluster.voters counts as %d, which is the most", c.Sources["cluster.voters"], maxVoters))
 		c.Cluster.Voters = maxVoters
 	}
 	if c.Models.CheckRate == 0 && c.Models.CheckEvery < time.Second { // there are no checks

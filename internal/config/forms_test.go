@@ -25,7 +25,7 @@ var sameAs = map[string][]string{
 		"\ufeffnode:\r\n  name: tower\r\n", "node:\r  name: tower\r", "node:\n\tname: tower\n", "node:\n  name:\ttower\t\n",
 		"\xff\xfen\x00o\x00d\x00e\x00.\x00n\x00a\x00m\x00e\x00:\x00 \x00t\x00o\x00w\x00e\x00r\x00", "node:\n\u00a0\u00a0name:\u00a0tower\n",
 		"node:\n  name: “tower”\n", "# f\xfcr mich\nnode:\n  name: tower # not ${OMX_NOT_SET}\n", "%YAML 1.2\n---\nnode: {name: tower}\n...\n",
-		`{"node": {"name": "tower"}, "api": null}`, "node.name: tower", "node:\n  name: !!str tower\napi:\n  listen:\n", "node:\n  name: >-\n    tower\n",
+		`{"node": {"name": "tower"}, "api": null}`, "```yaml\nnode.name: tower\n```\n", "node:\n  name: !!str tower\napi:\n  listen:\n", "node:\n  name: >-\n    tower\n",
 	},
 	"node: {name: '007', labels: {v: '1.10'}}": {"node: {name: 007, labels: {v: 1.10}}", "node: {name: 007, labels: [v=1.10]}"},
 	"gateway: {timeouts: {header: 90s, read: 90s}}": {
@@ -49,6 +49,9 @@ var sameAs = map[string][]string{
 	`engine.models_dir: 'C:\temp\new'`:                {`engine.models_dir: "C:\temp\new"`, `engine.models_dir: "C:\\temp\\new"`, `engine.models_dir: C:\temp\new`},
 	"{node.data_dir: /home/me/d, engine: {command: /home/me/o, models_dir: /home/me/m}, api.tls: {cert_file: /home/me/c, key_file: /home/me/k}}": {
 		`{node.data_dir: ~/d, engine: {command: ~/o, models_dir: "~\m"}, api.tls: {cert_file: $HOME/c, key_file: ~/k}}`,
+	},
+	"{p2p.limits.member_streams: 100000000, gateway.max_body_bytes: 1024TiB, gateway.resume.wait: 50y}": { // greater ones overflow
+		"{p2p.limits.member_streams: 9223372036854775807, gateway.max_body_bytes: 9223372036854775807, gateway.resume.wait: 2562047h}",
 	},
 	"sleep: {command: [/home/me/nap, now]}": {"sleep: {command: ~/nap now}"},
 }
@@ -113,6 +116,14 @@ func TestWhatIsUnclearOrCannotWorkIsRefusedWithItsCause(t *testing.T) {
 	}
 	if _, err := checked(Example); err != nil {
 		t.Errorf("the example: %v", err)
+	}
+}
+
+func TestTheLeastValuesPassTheCheck(t *testing.T) {
+	for _, l := range least {
+		if _, err := checked(l.path + ": " + l.value); err != nil {
+			t.Error(err)
+		}
 	}
 }
 

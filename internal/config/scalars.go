@@ -12,8 +12,12 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// longest is the longest duration that a node uses. A longer one means the same to people, and could overflow when it is multiplied.
-const longest = 50 * 365 * 24 * time.Hour
+// The greatest values that a node uses. People write greater ones for "no limit", and those would overflow in sums and products.
+const (
+	longest   = 50 * 365 * 24 * time.Hour
+	mostBytes = 1 << 50
+	mostCount = 100_000_000
+)
 
 // parseValue reads the text of a single value. The result can be converted to the type of the setting.
 func parseValue(path, text string, setting reflect.Value) (any, error) {
@@ -32,14 +36,17 @@ func parseValue(path, text string, setting reflect.Value) (any, error) {
 	case bool:
 		return parseBool(text)
 	case float64:
-		return parseNumber(text)
+		n, err := parseNumber(text)
+		return min(n, mostCount), err
 	case int64: // all such settings are bytes, or bytes a second
-		return parseBytes(text, path == "models.bandwidth" || path == "models.check_rate")
+		n, err := parseBytes(text, path == "models.bandwidth" || path == "models.check_rate")
+		return min(n, mostBytes), err
 	}
 	if strings.HasSuffix(path, "_percent") {
 		text = strings.TrimSpace(strings.TrimSuffix(text, "%"))
 	}
-	return parseWhole(text)
+	n, err := parseWhole(text)
+	return min(n, mostCount), err
 }
 
 func parseBool(text string) (bool, error) {
@@ -65,7 +72,7 @@ func parseNumber(text string) (float64, error) {
 		number = strings.Replace(number, ",", ".", 1)
 	}
 	if strings.EqualFold(number, ".inf") {
-		return math.MaxInt32, nil // no setting has a use for more
+		return mostCount, nil
 	}
 	n, err := strconv.ParseFloat(number, 64)
 	if err != nil || math.IsNaN(n) || math.IsInf(n, 0) {

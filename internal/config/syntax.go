@@ -24,6 +24,7 @@ func parseYAML(file string, data []byte) (documents []ast.Node, err error) {
 		return nil, fmt.Errorf("%s has more than %d lines and punctuation marks: is it the right file?", file, maxMarks)
 	}
 	text = strings.ReplaceAll(text, "\u00a0", " ") // web pages have spaces that do not break
+	text = codeFence.ReplaceAllString(text, "")
 	text = windowsPath.ReplaceAllStringFunc(text, keepBackslashes)
 	tabLine := 0
 	if at := tabIndent.FindStringIndex(text); at != nil && spaceIndent.MatchString(text) {
@@ -56,6 +57,7 @@ func parseYAML(file string, data []byte) (documents []ast.Node, err error) {
 }
 
 var (
+	codeFence   = regexp.MustCompile("(?m)^```[a-z]*$") // of Markdown
 	tabIndent   = regexp.MustCompile(`(?m)^ *\t[ \t]*[^ \t\n#]`)
 	spaceIndent = regexp.MustCompile(`(?m)^ [ \t]*[^ \t\n#]`)
 	leadingTabs = regexp.MustCompile(`(?m)^\t+`)

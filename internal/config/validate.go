@@ -104,15 +104,12 @@ func overlap(a, b string) bool {
 // validateRanges refuses the values with which a node would crash, or answer nothing. The components refuse negative values themselves.
 func (c Config) validateRanges(f *findings) {
 	const shortest = time.Millisecond
-	for _, path := range timeouts {
+	for _, path := range []string{
+		"gateway.timeouts.header", "gateway.timeouts.read", "gateway.timeouts.write", "p2p.limits.preamble", "p2p.limits.stranger_lifetime",
+	} {
 		d := time.Duration(c.setting(path).Int())
 		f.add(d > 0 && d < shortest, "%s is %v: nothing can be done in that time; give at least 1s", path, d)
 	}
 	const mostBacklog = 1 << 20 // its memory is taken at the start
 	f.add(c.P2P.Limits.Backlog > mostBacklog, "p2p.limits.backlog is %d: give at most %d", c.P2P.Limits.Backlog, mostBacklog)
-}
-
-// timeouts are the settings that end a connection.
-var timeouts = []string{
-	"gateway.timeouts.header", "gateway.timeouts.read", "gateway.timeouts.write", "p2p.limits.preamble", "p2p.limits.stranger_lifetime",
 }

@@ -52,6 +52,9 @@ func (r *Remote) request(ctx context.Context, at *url.URL, header http.Header) (
 	}
 	req.Header.Set("Accept-Encoding", "identity") // a range must refer to the uncompressed bytes
 	resp, err := r.client.http.Do(req)
+	if failed := (*url.Error)(nil); errors.As(err, &failed) {
+		failed.URL = at.Scheme + "://" + at.Host // the path or the query of a mirror may have a secret
+	}
 	if err != nil {
 		if ctx.Err() != nil {
 			err = context.Cause(ctx)
