@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"net"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 )
 
 // fieldServer is an Ollama or a node, as a client knows it. It has the models chat, tools and embed.
@@ -52,11 +54,7 @@ func fieldOllama(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	body, err := json.Marshal(map[string]any{"model": "tools", "from": "chat", "template": string(template), "stream": false})
-	if err != nil {
-		t.Fatal(err)
-	}
-	askJSON(t, url+"/api/create", string(body), new(any))
+	createFrom(t, url, "tools", "chat", map[string]any{"template": string(template)})
 	return url
 }
 
@@ -92,7 +90,9 @@ func runChecks(t *testing.T, packages, script string, at fieldServer) outcomes {
 	}
 	command := append(emptyEnvironment(t, t.TempDir()), "FIELD_URL="+at.url, "FIELD_KEY="+at.key, "FIELD_REMOTE="+at.remote,
 		filepath.Join(fieldDir(t), packages, "bin", "python"), file)
-	python := exec.CommandContext(t.Context(), "env", command...)
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
+	defer cancel()
+	python := exec.CommandContext(ctx, "env", command...)
 	var problems strings.Builder
 	python.Stderr = &problems
 	output, err := python.Output()

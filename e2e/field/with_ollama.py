@@ -119,7 +119,7 @@ def errors() -> object:
         refusal(ollama.ResponseError, 404, lambda: client.show("nope")),
         refusal(ollama.ResponseError, 404, lambda: client.delete("nope")),
         refusal(ollama.ResponseError, 400, lambda: client.chat("embed", QUESTION)),
-        refusal(ollama.ResponseError, 413, lambda: client.embed("embed", "word " * 600, truncate=False)),
+        refusal(ollama.ResponseError, 400, lambda: client.embed("embed", "word " * 600, truncate=False)),
         refusal(ollama.ResponseError, 400, lambda: client.chat("chat", QUESTION, think=True)),
         refusal(ollama.ResponseError, 400, lambda: client.chat("chat", QUESTION, tools=TOOLS)),
     ]

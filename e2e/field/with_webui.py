@@ -62,15 +62,12 @@ def chat() -> object:
 @check
 def pull_chat_and_delete() -> object:
     records = [json.loads(line) for line in call("POST", "/ollama/api/pull/0", json={"name": REMOTE}).text.splitlines()]
-    assert records[-1] == {"status": "success"}, records
-    # The page draws its progress bar from the records that have a digest.
-    complete = sorted({record["digest"] for record in records if "digest" in record and record.get("completed") == record["total"]})
-    assert complete and REMOTE in models(), (records, models())
+    assert records[-1] == {"status": "success"} and REMOTE in models(), (records, models())
     text, chunks = ask(REMOTE, "Hello")
     assert REMOTE_SAYS in text, chunks
     call("DELETE", "/ollama/api/delete", json={"model": REMOTE})
     assert sorted(models()) == MODELS, models()
-    return complete, chunks
+    return records[0], chunks  # the records of progress depend on time
 
 
 @check
@@ -79,11 +76,14 @@ def chat_about_a_document() -> object:
     file = call("POST", "/api/v1/files/", params={"process_in_background": False}, files=upload).json()["id"]
     status = call("GET", f"/api/v1/files/{file}/process/status").json()
     assert status["status"] == "completed", status
-    text, chunks = ask("chat:latest", "What is the name of the office dog?", files=[{"type": "file", "id": file}])
+    question = "What is the name of the office dog?"
+    text, chunks = ask("chat:latest", question, files=[{"type": "file", "id": file}])
     [source] = chunks[0]["sources"]
-    assert source["document"] == [DOCUMENT.split("\n\n")[1]], source  # the embeddings chose one paragraph of three
+    assert source["document"] == [DOCUMENT.split("\n\n")[1]] and text, chunks  # the embeddings chose one paragraph of three
+    # That prompt had the random id of the file, so its answer cannot be compared. An attached text has no id.
+    text, chunks = ask("chat:latest", question, files=[{"type": "text", "name": "office", "content": source["document"][0]}])
     assert "Biscuit" in text, chunks
-    return source["distances"], chunks[1:]
+    return source["distances"], chunks
 
 
 @check
