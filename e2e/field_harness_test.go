@@ -48,7 +48,7 @@ func fieldOllama(t *testing.T) string {
 	t.Helper()
 	url := startOllama(t)
 	for _, model := range []string{"chat", "embed"} {
-		create(t, url, model, filepath.Join(os.Getenv("OLLAMAMAX_TRAINED"), model+".gguf"))
+		create(t, url, model, filepath.Join(trainedDir(t), model+".gguf"))
 	}
 	template, err := os.ReadFile("field/tools.tmpl")
 	if err != nil {

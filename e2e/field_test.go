@@ -59,6 +59,11 @@ func TestFieldClientsGetTheSameFromAClusterAsFromOllama(t *testing.T) {
 			if served == 0 {
 				t.Error("no answer came from the other node")
 			}
+			for _, model := range []string{"chat", "tools", "embed"} {
+				if held := heldBy(t, asked, model); len(held) != 1 || held[holder.name] == "" {
+					t.Errorf("only the other node should have %s, but it is on %v", model, held)
+				}
+			}
 			t.Logf("%d checks compared; the other node served %v requests", len(want), served)
 		})
 	}
