@@ -191,18 +191,16 @@ func imageBytes(messages rawjson.Value) (n int) {
 // notJSON returns the error for a text that does not begin with JSON, in the words of Ollama's decoder. That decoder would copy the
 // text several times.
 func (req *request) notJSON(text []byte, err error) error {
-	switch {
-	case errors.Is(err, rawjson.ErrTooDeep):
-		return badRequest(fmt.Sprintf("request body has exceeded max depth: at most %d lists and objects may lie inside each other", rawjson.MaxDepth))
-	case rawjson.Space(text, 0) < len(text):
-	case record.DialectOf(req.Path) == record.OllamaDialect:
-		return badRequest("missing request body")
-	default:
+	if rawjson.Space(text, 0) == len(text) {
+		if record.DialectOf(req.Path) == record.OllamaDialect {
+			return badRequest("missing request body")
+		}
 		return badRequest("EOF")
 	}
 	var syntax *json.SyntaxError
-	if !errors.As(json.Unmarshal(text, new(struct{})), &syntax) {
-		return badRequest(err.Error())
+	if !errors.As(json.Unmarshal(text, new(struct{})), &syntax) || strings.HasSuffix(syntax.Error(), "after top-level value") {
+		// Ollama would read the text, since its own limit of depth is higher.
+		return badRequest(fmt.Sprintf("%v: at most %d lists and objects may lie inside each other", err, rawjson.MaxDepth))
 	}
 	// At the end of a text, Unmarshal reads one more space.
 	added := strings.HasPrefix(syntax.Error(), "invalid character ' '") && text[syntax.Offset-1] != ' '

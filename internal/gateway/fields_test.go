@@ -6,7 +6,9 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -16,9 +18,10 @@ import (
 	"github.com/ollama/ollama/openai"
 )
 
+var allRoutes = routes()
+
 func routeOf(t testing.TB, path string) *route {
-	t.Helper()
-	for _, rt := range routes() {
+	for _, rt := range allRoutes {
 		if rt.path == path {
 			return rt
 		}
@@ -29,8 +32,7 @@ func routeOf(t testing.TB, path string) *route {
 
 // parsed returns a body as the gateway reads it on a route.
 func parsed(t testing.TB, path string, body []byte, header ...string) (*request, error) {
-	t.Helper()
-	r := httptest.NewRequest("POST", path, nil)
+	r := &http.Request{URL: &url.URL{Path: path}, Header: http.Header{}}
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
 	}
@@ -137,7 +139,7 @@ func FuzzABodyIsReadAsOllamaReadsIt(f *testing.F) {
 func sameSyntaxError(t *testing.T, path string, body []byte, got error) {
 	t.Helper()
 	want := json.NewDecoder(bytes.NewReader(body)).Decode(new(json.RawMessage))
-	if want == nil || errors.Is(want, io.EOF) || bytes.Count(body, []byte("["))+bytes.Count(body, []byte("{")) > 1000 {
+	if want == nil || errors.Is(want, io.EOF) {
 		return
 	}
 	if got == nil || got.Error() != want.Error() {
