@@ -1,0 +1,124 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// oldestPeer is the oldest release whose nodes must work in one cluster with today's.
+const oldestPeer = "466aa22"
+
+// releases has a folder for each release, with what the release offered and stored. Nothing ever rewrites these files.
+const releases = "testdata/releases"
+
+var errNoHistory = errors.New("needs the git history, which a shallow clone or an archive does not have")
+
+var buildOldestPeer = sync.OnceValues(func() (string, error) { return buildRelease(oldestPeer) })
+
+// oldProgram returns the program of oldestPeer, or skips the test.
+func oldProgram(t *testing.T) string {
+	t.Helper()
+	program, err := buildOldestPeer()
+	if errors.Is(err, errNoHistory) {
+		t.Skip(err)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return program
+}
+
+// buildRelease builds the program of a commit, once, in .cache/releases.
+func buildRelease(commit string) (string, error) {
+	cache, err := filepath.Abs("../.cache/releases")
+	if err != nil {
+		return "", err
+	}
+	program := filepath.Join(cache, "ollamamax-"+commit)
+	if _, err := os.Stat(program); err == nil {
+		return program, nil
+	}
+	if exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run() != nil {
+		return "", fmt.Errorf("build the release %s: %w", commit, errNoHistory)
+	}
+	if err := os.MkdirAll(cache, 0o755); err != nil {
+		return "", err
+	}
+	source, err := os.MkdirTemp(cache, "source-")
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(source)
+	// With the flags of `make package`, most packages are compiled already.
+	const script = `git -C .. archive "$1" go.mod go.sum cmd internal | tar -x -C "$2" && cd "$2" &&
+		CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$1" -o built ./cmd/ollamamax`
+	if text, err := exec.Command("sh", "-c", script, "sh", commit, source).CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build the release %s: %w\n%s", commit, err, text)
+	}
+	return program, os.Rename(filepath.Join(source, "built"), program)
+}
+
+// eachRelease runs a subtest with the folder of each release.
+func eachRelease(t *testing.T, test func(t *testing.T, folder string)) {
+	t.Helper()
+	folders, err := os.ReadDir(releases)
+	if err != nil || len(folders) == 0 {
+		t.Fatalf("no releases in %s: %v", releases, err)
+	}
+	tests := map[string]func(*testing.T){}
+	for _, f := range folders {
+		tests[f.Name()] = func(t *testing.T) { test(t, filepath.Join(releases, f.Name())) }
+	}
+	atOnce(t, tests)
+}
+
+// recorded returns the lines of a release's file, without comments.
+func recorded(t *testing.T, folder, name string) (lines []string) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(folder, name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(text)) {
+		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
+			lines = append(lines, line)
+		}
+	}
+	if len(lines) == 0 {
+		t.Fatalf("%s in %s is empty", name, folder)
+	}
+	return lines
+}
+
+// toRecord returns the name of the release that `OLLAMAMAX_RECORD=NAME go test ./e2e -run Record` adds, or skips the test.
+func toRecord(t *testing.T) string {
+	t.Helper()
+	name := os.Getenv("OLLAMAMAX_RECORD")
+	if name == "" {
+		t.Skip("adds a release to " + releases + ": see docs/upgrade.md")
+	}
+	return name
+}
+
+// writeRecord writes a new file of a release. It never replaces one.
+func writeRecord(t *testing.T, release, name, content string) {
+	t.Helper()
+	folder := filepath.Join(releases, release)
+	if err := os.MkdirAll(folder, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	f, err := os.OpenFile(filepath.Join(folder, name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	if err != nil {
+		t.Fatalf("the record of a release never changes: %v", err)
+	}
+	_, err = f.WriteString(content)
+	if err := errors.Join(err, f.Close()); err != nil {
+		t.Fatal(err)
+	}
+}
