@@ -1,0 +1,146 @@
+package e2e
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/consensus"
+	"github.com/ollamamax/ollamamax/internal/node"
+)
+
+// TestWhatAReleaseStoredOpensWhole starts today's program with the settings and the data directories of each release's cluster.
+func TestWhatAReleaseStoredOpensWhole(t *testing.T) {
+	t.Parallel()
+	eachRelease(t, func(t *testing.T, folder string) {
+		r := newRoom(t, http.NotFoundHandler())
+		facts := r.unpack(folder)
+		r.checkTokens(facts)
+		r.start("studio")
+		r.start("tower")
+		r.start("mini", "--listen", fmt.Sprint(":", roomPorts["mini"])) // so that it asks for keys
+		r.settled(roomNodes...)
+		for asked, then := range facts.Shown {
+			command, part, _ := strings.Cut(asked, " | ")
+			r.hasAgain(command, gjson.ParseBytes(then), func() gjson.Result { return r.shows("studio", command, part) })
+		}
+		if facts.Key != "" {
+			r.at("mini", "nodes --token "+facts.Key)
+			if _, err := r.try(roomCommand("mini", "nodes --token "+facts.RevokedKey)...); err == nil {
+				t.Error("a revoked key is valid again")
+			}
+		}
+		r.checkWhoseCopies(filepath.Base(folder) != "56f18c2") // that release did not note which copies it had made
+		r.checkBackup()
+	})
+}
+
+// unpack puts the files of a release into the room.
+func (r *room) unpack(folder string) (facts storedFacts) {
+	r.t.Helper()
+	if err := os.CopyFS(r.dir, os.DirFS(folder)); err != nil {
+		r.t.Fatal(err)
+	}
+	r.must("tar", "-C", "/mnt", "-xzf", "/mnt/data.tar.gz")
+	if err := json.Unmarshal([]byte(r.must("cat", "/mnt/found.json")), &facts); err != nil {
+		r.t.Fatal(err)
+	}
+	// Usage is deleted after 400 days. With today's date in the names of its files, this test also works later.
+	days, _ := filepath.Glob(filepath.Join(r.dir, "*", "*", "usage-*.json")) // the pattern is well-formed
+	for _, day := range days {
+		if err := os.Rename(day, filepath.Join(filepath.Dir(day), "usage-"+time.Now().UTC().Format(time.DateOnly)+".json")); err != nil {
+			r.t.Fatal(err)
+		}
+	}
+	return facts
+}
+
+// checkTokens reads the agreed state itself, because the tokens have expired since the release stored them.
+func (r *room) checkTokens(facts storedFacts) {
+	r.t.Helper()
+	dir := filepath.Join(r.dir, "studio")
+	id, err := node.Identity(dir)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	onlyLooking := errors.New("change nothing")
+	_, err = consensus.Recover(consensus.Config{Dir: filepath.Join(dir, "raft")}, id, func(s *cluster.State) error {
+		for text, want := range map[string]error{facts.Token: nil, facts.RevokedToken: cluster.ErrTokenUnknown} {
+			token, err := cluster.ParseToken(text)
+			if err == nil {
+				err = s.CheckToken(token.ID, token.Hash(), facts.At)
+			}
+			if !errors.Is(err, want) {
+				r.t.Errorf("token %s: %v, want %v", token.ID, err, want)
+			}
+		}
+		if len(s.Barred) != 1 {
+			r.t.Errorf("one machine was removed, and these are barred: %v", s.Barred)
+		}
+		return onlyLooking
+	}, slog.New(slog.DiscardHandler))
+	if !errors.Is(err, onlyLooking) {
+		r.t.Fatal(err)
+	}
+}
+
+// hasAgain waits until a value has all that it had in the release.
+func (r *room) hasAgain(what string, then gjson.Result, now func() gjson.Result) {
+	r.t.Helper()
+	var lost []string
+	defer func() {
+		for _, value := range lost {
+			r.t.Errorf("%s: %s", what, value)
+		}
+	}()
+	r.until(what+" is as before", func() bool {
+		lost = lacking("", then, now())
+		return lost == nil
+	})
+}
+
+// checkWhoseCopies deletes two models. A copy that the cluster made on another machine must go, and a person's copy must stay.
+func (r *room) checkWhoseCopies(noted bool) {
+	r.t.Helper()
+	_, _ = r.try(roomCommand("studio", "rm personal")...) // it may say that there is only a person's copy
+	r.at("studio", "rm shared")
+	r.until("the deleted copies are gone", func() bool { return !r.holds("studio", "shared") && r.holds("tower", "shared") != noted })
+	if !r.holds("tower", "personal") {
+		r.t.Error("the cluster has deleted a person's model")
+	}
+}
+
+// checkBackup restores the release's backup, if it has one.
+func (r *room) checkBackup() {
+	r.t.Helper()
+	backup, err := os.ReadFile(filepath.Join(r.dir, "backup.json"))
+	if errors.Is(err, fs.ErrNotExist) {
+		return
+	}
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	restore := func(node, content string) {
+		r.at(node, "restore /mnt/backup.json --yes")
+		r.hasAgain("the backup", gjson.GetBytes(backup, content), func() gjson.Result {
+			r.at(node, "backup /mnt/"+node+".json")
+			return gjson.Get(r.must("cat", "/mnt/"+node+".json"), content)
+		})
+	}
+	r.at("studio", "rm pinned") // the last of the three models
+	restore("studio", "{models,machines}")
+	r.start("gone") // founds a new cluster, because people who were removed do not come back to the same one
+	r.settled("gone")
+	restore("gone", "people")
+}

@@ -1,0 +1,149 @@
+package e2e
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/models/registrytest"
+)
+
+// storedFacts is the file found.json of a release: what the release itself said about the cluster in data.tar.gz.
+type storedFacts struct {
+	At time.Time `json:"at"`
+	// Shown has parts of the output of commands, by "COMMAND | PART".
+	Shown map[string]json.RawMessage `json:"shown"`
+	// The tokens and keys open nothing but that cluster.
+	Token        string `json:"token"`
+	RevokedToken string `json:"revoked_token"`
+	Key          string `json:"key,omitempty"`
+	RevokedKey   string `json:"revoked_key,omitempty"`
+}
+
+// lasting has the parts of each command's output that a restart must not change.
+var lasting = map[string]string{
+	"status":          "cluster_id",
+	"nodes":           "nodes.#.{id,name,state}",
+	"models":          `models.#.{name,wanted,"replicas":replicas.#.{node,digest,size}}`,
+	"key list":        "keys",
+	"user list":       "@this",
+	"usage":           "usage.#.{user,key,model,requests,prompt_tokens,output_tokens,took}",
+	"audit":           "entries",
+	"audit --refused": "entries",
+}
+
+const storedSettings = `
+node: {name: studio, data_dir: /mnt/studio, labels: {zone: cellar}}
+api: {max_connections: 500}
+p2p: {mdns: false}
+cluster: {voters: 3}
+engine: {slots: 2}
+gateway: {timeouts: {header: 20s}, resume: {drain_grace: 45s}}
+schedule: {policy: weighted, weights: {tower: 2}}
+models: {replicas: 1, mirror: "http://127.0.0.1:5000", disk_reserve_bytes: 1000, check_every: 48h}
+`
+
+// TestRecordWhatIsStored uses a cluster of the program under test, and keeps all that it wrote.
+func TestRecordWhatIsStored(t *testing.T) {
+	release := toRecord(t)
+	registry := registrytest.New(t.TempDir())
+	for _, model := range []string{"shared", "pinned", "personal", "deleted"} {
+		if _, err := registry.Add(model, []byte("the weights of "+model), []byte(`{"model_format":"gguf"}`)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r := newRoom(t, registry)
+	help := r.must(binary, "--help")
+	has := func(command string) bool { return strings.Contains(help, "\n  "+strings.Fields(command)[0]+" ") }
+	r.must("sh", "-c", `echo "$1" >/mnt/short.yaml && "$0" config show --config /mnt/short.yaml >/mnt/settings.yaml`, binary, storedSettings)
+
+	facts := storedFacts{Shown: map[string]json.RawMessage{}}
+	r.addMachines(&facts)
+	r.addModels()
+	if has("key") {
+		r.addPeople(&facts)
+	}
+	if has("backup") {
+		r.at("studio", "backup /mnt/backup.json")
+	}
+	r.until("mini is drained", func() bool { return r.shows("studio", "nodes", `nodes.#(name=="mini").state`).Str == "drained" })
+	for command, part := range lasting {
+		if has(command) {
+			facts.Shown[command+" | "+part] = json.RawMessage(r.shows("studio", command, part).Raw)
+		}
+	}
+	facts.At = time.Now().UTC()
+	r.stop()
+
+	// The archive keeps the exact time of each file. The cluster knows its own copies of models by that.
+	r.must(append(strings.Fields("tar -C /mnt --format=posix --numeric-owner -czf /mnt/data.tar.gz"), roomNodes...)...)
+	for _, name := range []string{"data.tar.gz", "settings.yaml", "backup.json"} {
+		if content, err := os.ReadFile(filepath.Join(r.dir, name)); err == nil {
+			writeRecord(t, release, name, string(content))
+		}
+	}
+	found, err := json.MarshalIndent(facts, "", "  ")
+	if err != nil {
+		t.Fatal(err)
+	}
+	writeRecord(t, release, "found.json", string(found)+"\n")
+}
+
+func firstWord(text string) string { return strings.Fields(text)[0] }
+
+// addMachines makes a cluster that was recovered, and so has a snapshot. One machine is removed, and one is drained.
+func (r *room) addMachines(facts *storedFacts) {
+	r.start("studio")
+	r.settled("studio")
+	facts.RevokedToken = firstWord(r.at("studio", "token create --ttl 720h"))
+	r.at("studio", "token revoke "+r.shows("studio", "token list", "tokens.0.id").Str)
+	facts.Token = firstWord(r.at("studio", "token create --ttl 720h"))
+	r.stop()
+	r.must(binary, "recover", "--data-dir", "/mnt/studio")
+	r.start("studio")
+	members := []string{"studio"}
+	for _, name := range []string{"tower", "mini", "gone"} {
+		r.settled(members...)
+		r.start(name, "--join", firstWord(r.at("studio", "token create")))
+		members = append(members, name)
+	}
+	r.settled(members...)
+	r.at("studio", "remove gone")
+	r.at("studio", "drain mini")
+}
+
+// addModels leaves a copy of "shared" on tower that is the cluster's, and a copy of "personal" that is a person's.
+func (r *room) addModels() {
+	r.at("studio", "pull shared --replicas 2 --nodes studio,tower")
+	r.at("studio", "pull pinned --nodes studio")
+	r.at("studio", "place pinned --pin --preload --label zone=cellar")
+	r.must("curl", "-sf", "http://"+roomAPI("tower")+"/api/pull", "-d", `{"model":"personal"}`) // as `ollama pull` there
+	r.at("tower", "place personal --nodes tower")
+	r.at("studio", "pull deleted --nodes studio")
+	r.at("studio", "rm deleted")
+	r.until("studio lists the models", func() bool {
+		return r.shows("studio", "models", "models.#.replicas.#.node|@ugly").Raw == `[["tower"],["studio"],["studio","tower"]]`
+	})
+}
+
+// addPeople makes keys of several kinds, and uses them.
+func (r *room) addPeople(facts *storedFacts) {
+	facts.Key = firstWord(r.at("studio", "key create --name open-webui --models shar* --limit 600/m --limit 5000/d"))
+	r.at("tower", "key create --name backups --role administrator")
+	facts.RevokedKey = firstWord(r.at("studio", "key create --name old-script --role operator"))
+	r.at("studio", "key revoke "+facts.RevokedKey)
+	r.must("sh", "-c", "echo ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB"+strings.Repeat("x", 42)+" >/mnt/id.pub")
+	r.at("studio", "key add laptop /mnt/id.pub --role operator")
+	for _, node := range []string{"studio", "tower"} {
+		for _, key := range []string{facts.Key, facts.Key, facts.RevokedKey} {
+			r.must("curl", "-s", "http://"+roomAPI(node)+"/api/generate", "-H", "Authorization: Bearer "+key,
+				"-d", `{"model":"shared","prompt":"Hello","stream":false}`)
+		}
+		if _, err := r.try(roomCommand(node, "drain tower --token "+facts.Key)...); err == nil { // for the audit
+			r.t.Fatal("a user has drained a machine")
+		}
+	}
+}
