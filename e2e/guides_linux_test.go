@@ -1,7 +1,7 @@
 package e2e
 
 import (
-	"cmp"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -122,16 +122,32 @@ func (o *office) upgrade(name, asked string) {
 	o.t.Logf("%d answers while %s was upgraded", len(answers), name)
 }
 
-// TestTheGuides does what the guides say, line by line. With OLLAMAMAX_OLD, the computers begin with that program.
+// TestTheGuides does what the guides say, line by line. The computers begin with oldestPeer, and are upgraded.
 func TestTheGuides(t *testing.T) {
 	t.Parallel()
 	o := newOffice(t)
-	o.download(cmp.Or(os.Getenv("OLLAMAMAX_OLD"), binary))
-	o.follow(steps(t, "tasks.md"))
+	old, err := buildOldestPeer()
+	if errors.Is(err, errNoHistory) { // the guides are still worth their test
+		t.Log("upgrading from today's program: ", err)
+		old, err = binary, nil
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	o.download(old)
+	tasks := steps(t, "tasks.md")
+	pull := slices.IndexFunc(tasks, func(s step) bool { return strings.HasPrefix(s.command, "ollamamax pull ") })
+	o.follow(tasks[:pull+1])
+	o.follow([]step{
+		{machine: "studio", command: "ollamamax place llama3.2 --replicas all"},
+		{machine: "studio", command: "ollamamax models", shows: []string{"llama3.2:latest … mini studio tower"}},
+		{machine: "studio", command: "ollamamax key create --name load"},
+	})
 	o.download(binary)
 	o.upgrade("tower", "studio")
 	o.upgrade("studio", "mini")
 	o.upgrade("mini", "tower")
+	o.follow(tasks[pull:])
 	for _, guide := range []string{"monitor.md", "backup.md", "sleep.md", "trouble.md"} {
 		o.follow(steps(t, guide))
 	}
