@@ -22,14 +22,14 @@ const (
 
 var chatRoutes = []string{"/api/chat", "/v1/chat/completions", "/v1/responses", "/v1/messages"}
 
-// questions have answers in which a record is often not one token: a character has several tokens, or "<" may begin a stop sequence.
+// questions have answers with characters of several tokens, or with white space that a tokenizer cuts in more than one way.
 // Their number has no common factor with the number of routes, so each question comes on each route.
 var questions = []struct{ kind, text string }{
 	{"code", "Write a Python function that reverses a list. Only code."},
 	{"German", "Wiederhole: Die Größe der Übungen für Mädchen ändert sich täglich, außer im März."},
 	{"Chinese", "请用中文介绍一下北京。"},
 	{"emoji", "Repeat exactly: I love 🍕 and 🎉 and 🚀🌍 and 👨‍👩‍👧!"},
-	{"code", "Repeat exactly: <ul><li>one</li><li>two</li></ul>"},
+	{"code", "Write a minimal HTML page. Only code."},
 	{"German", "Erzähle auf Deutsch: Warum sind Äpfel größer als Kirschen?"},
 	{"Chinese", "重复这句话：今天天气很好，我们一起去公园散步。"},
 	{"emoji", "List five fruits with emoji: 🍎 🍌 🍇 🍓 🍉"},

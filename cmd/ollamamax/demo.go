@@ -39,6 +39,7 @@ type demo struct {
 	engine  string
 	models  []string // the first one writes the answer that users see
 	trained bool     // the first model is demoTrained
+	small   bool     // the models are the demo's own choice, not the user's
 	keep    bool
 	dir     string
 	members []*demoNode
@@ -119,7 +120,7 @@ func (d *demo) run(ctx context.Context) (err error) {
 	d.ready.Store(true)
 	if d.nodes > 1 {
 		if err := d.killDuringAnswer(ctx); err != nil && ctx.Err() == nil {
-			d.say("The demo could not kill a machine in the middle of an answer: %s\n", plaintext.Line(err.Error()))
+			d.say("\nThe demo could not kill a machine in the middle of an answer: %s\n", plaintext.Line(err.Error()))
 		}
 	}
 	if ctx.Err() == nil {

@@ -36,8 +36,11 @@ func (d *demo) killDuringAnswer(ctx context.Context) error {
 		d.say(" Each has the trained model SmolLM2 (135 million parameters). The question:\n\n  %s\n", trainedQuestion)
 	}
 	d.say("\nOne machine writes the answer, and is killed in the middle. You see the text at reading speed:\n")
-	ctx, cancel := context.WithTimeout(ctx, demoStartLimit) // if anything hangs, the user still gets the nodes
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	// If anything hangs, the user still gets the nodes. A slow answer does not hang: each piece starts the time again.
+	hangs := time.AfterFunc(demoStartLimit, func() { cancel(fmt.Errorf("nothing happened for %v", demoStartLimit)) })
+	defer hangs.Stop()
 	for after := killAfter; after > 0; after /= 2 {
 		a, err := d.killWriter(ctx, after)
 		if err != nil {
@@ -47,7 +50,7 @@ func (d *demo) killDuringAnswer(ctx context.Context) error {
 			continue
 		}
 		defer a.close()
-		if err := d.print(ctx, a); err != nil {
+		if err := d.print(ctx, a, func() { hangs.Reset(demoStartLimit) }); err != nil {
 			return err
 		}
 		d.say("\n\n%s was killed (SIGKILL) while it wrote. %s continued with the next word. ", a.writer.name, a.next)
@@ -208,11 +211,13 @@ func waitForResume(ctx context.Context, asked *demoNode, id string) (api.Request
 	}
 }
 
-// print prints an answer at reading speed, with a mark where the next node continued.
-func (d *demo) print(ctx context.Context, a *demoAnswer) error {
+// print prints an answer at reading speed, with a mark where the next node continued. It calls progress for each piece.
+func (d *demo) print(ctx context.Context, a *demoAnswer, progress func()) error {
 	d.printing.Lock()
 	defer d.printing.Unlock()
-	column := showWidth // so that the first word begins a new line
+	fmt.Fprint(d.out, "\n")
+	a.pieces[0] = strings.TrimPrefix(a.pieces[0], " ")
+	column := 0
 	put := func(text, before, after string) {
 		if rest, begins := strings.CutPrefix(text, " "); begins && column+utf8.RuneCountInString(text) > showWidth {
 			fmt.Fprint(d.out, "\n")
@@ -240,6 +245,7 @@ func (d *demo) print(ctx context.Context, a *demoAnswer) error {
 			}
 		}
 		put(a.pieces[i], "", "")
+		progress()
 		select {
 		case <-ctx.Done():
 			return ctx.Err()

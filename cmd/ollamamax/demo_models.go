@@ -53,8 +53,8 @@ const ownModelInstead = "so the demo uses its own small model. That model recite
 
 // findModels checks the models that the user has named. Without any, it takes the trained model and the project's own ones.
 func (d *demo) findModels() error {
-	named := len(d.models) > 0
-	if d.models = modelFiles(d.models); !named {
+	d.small = len(d.models) == 0
+	if d.models = modelFiles(d.models); d.small {
 		d.models, _ = filepath.Glob(demoModels) // fails only for a malformed pattern
 	}
 	for _, file := range d.models {
@@ -64,7 +64,7 @@ func (d *demo) findModels() error {
 	}
 	// Users see the answer of the first model, so the one that writes sentences comes before noise.
 	slices.SortStableFunc(d.models, func(a, b string) int { return strings.Compare(modelName(b), modelName(a)) })
-	if named {
+	if !d.small {
 		return nil
 	}
 	switch _, err := os.Stat(demoTrained); {

@@ -103,6 +103,10 @@ func (d *demo) start(n *demoNode, token string) (*exec.Cmd, error) {
 		cmd.Args = append(cmd.Args, "--join", token)
 	}
 	cmd.Env = append(environWithoutOllama(), "HOME="+filepath.Join(n.dir, "home"), "OLLAMA_NO_CLOUD=1")
+	if d.small {
+		// One thread writes faster than people read. Several wait for each other in busy loops, and are much slower on a busy machine.
+		cmd.Env = append(cmd.Env, "LLAMA_ARG_THREADS=1")
+	}
 	detach(cmd)
 	cmd.Stderr = &prefixWriter{say: d.say, name: n.name}
 	if err := cmd.Start(); err != nil {

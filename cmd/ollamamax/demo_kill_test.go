@@ -1,0 +1,25 @@
+package main
+
+import (
+	"bufio"
+	"strings"
+	"testing"
+	"testing/synctest"
+)
+
+func TestTheDemoPrintsAnAnswerWithItsSeamAndReportsEachPiece(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var said strings.Builder
+		d := demo{out: &said}
+		rest := `{"response":" visit\u001b[2J"}` + "\n" + `{"done":true}`
+		a := &demoAnswer{pieces: []string{"On", " a"}, seam: 2, writer: &demoNode{name: "one"}, next: "two"}
+		a.records = bufio.NewScanner(strings.NewReader(rest))
+		pieces := 0
+		if err := d.print(t.Context(), a, func() { pieces++ }); err != nil {
+			t.Fatal(err)
+		}
+		if want := "\nOn a ⟨one died; two goes on⟩ visit\\x1b[2J"; said.String() != want || pieces != 3 {
+			t.Errorf("it prints %q in %d pieces, want %q in 3", &said, pieces, want)
+		}
+	})
+}
