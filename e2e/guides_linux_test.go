@@ -147,6 +147,7 @@ func TestTheGuides(t *testing.T) {
 	o.upgrade("tower", "studio")
 	o.upgrade("studio", "mini")
 	o.upgrade("mini", "tower")
+	o.follow([]step{{machine: "studio", command: "ollamamax stop llama3.2"}}) // the guide shows a model that is not loaded
 	o.follow(tasks[pull:])
 	for _, guide := range []string{"monitor.md", "backup.md", "sleep.md", "trouble.md"} {
 		o.follow(steps(t, guide))
