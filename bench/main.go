@@ -56,6 +56,8 @@ var (
 			{"-slots", "2", "-first-token", "200ms", "-token-gap", "60ms"}}},
 		{name: "more models than memory", clients: 5, tokens: 30, stream: true, models: []string{"a", "b", "c"}, window: 30 * time.Second, choice: true,
 			engines: [][]string{small, small, small}},
+		{name: "more models than machines", clients: 5, tokens: 30, stream: true, models: []string{"a", "b", "c", "d"}, window: 30 * time.Second,
+			choice: true, engines: [][]string{small, small, small}},
 	}
 )
 
