@@ -7,7 +7,7 @@ PACKAGE_VERSION := $(shell echo $(VERSION) | sed -E 's/^v([0-9])/\1/; t; s/^/0.0
 # Tests that only compute, and would take minutes under the race detector.
 COMPUTING := PlainProxy|OrdinaryDay|AsIfTheyHadNotBroken|EightNodesCopy|LowOwnRateLimit|AreForeseen
 # The flags of the packages. Tests and linters that use them need not compile everything again.
-PLAIN := CGO_ENABLED=0 GOFLAGS=-trimpath
+PLAIN := CGO_ENABLED=0 GOFLAGS='-trimpath $(GOFLAGS)'
 # Where the tests from outside find what they run.
 PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.cache/clients OLLAMAMAX_DEBIAN=$(CURDIR)/.cache/debian/root \
   OLLAMAMAX_BROWSER=$(CURDIR)/.cache/chromium/chromium
