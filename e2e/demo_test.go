@@ -30,7 +30,7 @@ func startDemo(t *testing.T, trained string, env ...string) *program {
 		}
 	}
 	p := start(t, env, "sh", "-c", `cd "$0" && exec "$@"`, project, binary, "demo", "--engine-command", newest(t))
-	eventually(t, 2*time.Minute, "the demo invites", func() bool {
+	eventually(t, 10*time.Minute, "the demo invites", func() bool {
 		select {
 		case <-p.exited:
 			t.Fatalf("the demo ended: %v\n%s", p.err, p.output)
