@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
@@ -21,8 +22,8 @@ type outline struct {
 
 // The limits of a request that Ollama's converters get. They take some hundred bytes for each value.
 const (
-	maxValues  = 10_000    // about 3,000 messages
-	maxOutline = 256 << 10 // bytes
+	maxValues  = 50_000  // about 16,000 messages
+	maxOutline = 2 << 20 // bytes
 )
 
 // A mark is valid base64, so it can stand for an image too.
@@ -43,7 +44,7 @@ func longTexts(body rawjson.Value, each func(rawjson.Escaped)) bool {
 	values := body.Strings(func(key rawjson.Escaped, value rawjson.Value) {
 		text := value.Inside()
 		if key.Matches("arguments") { // JSON in a string, which the converters decode
-			inner += bytes.Count(text, []byte(",")) + bytes.Count(text, []byte("[")) + bytes.Count(text, []byte("{"))
+			inner += innerValues(text)
 		}
 		if len(text) <= 2*markLength || marks >= maxValues || !slices.ContainsFunc(textKeys, key.Matches) {
 			return
@@ -58,6 +59,38 @@ func longTexts(body rawjson.Value, each func(rawjson.Escaped)) bool {
 		}
 	})
 	return values+inner <= maxValues && size <= maxOutline
+}
+
+// innerValues estimates the values of JSON that is the text of a string. Commas and brackets in its own strings, such as code that a
+// tool wrote, are no values. If an escape may hide a quote, everything behind it counts.
+func innerValues(text rawjson.Escaped) (values int) {
+	inString, escaped := false, false // of the inner JSON
+	for i := 0; i < len(text); i++ {
+		c := text[i]
+		if c == '\\' { // the outer JSON is valid, so a byte follows
+			i++
+			if c = text[i]; c == 'u' && hidesQuote(text[i+1:]) {
+				return values + len(text[i:])/2
+			}
+		}
+		switch {
+		case escaped:
+			escaped = false
+		case c == '"':
+			inString = !inString
+		case inString:
+			escaped = c == '\\'
+		case c == ',', c == '[', c == '{':
+			values++
+		}
+	}
+	return values
+}
+
+// hidesQuote reports whether the four digits of an escape stand for a character that has a meaning in JSON.
+func hidesQuote(digits []byte) bool {
+	r, _ := rawjson.Hex4(digits)
+	return strings.ContainsRune(`"\,[{`, r)
 }
 
 // convertible reports whether a request is within the limits of an outline.

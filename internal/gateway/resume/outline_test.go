@@ -2,8 +2,11 @@ package resume
 
 import (
 	"encoding/json"
+	"errors"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
 func FuzzAnOutlineIsConvertedAsTheWholeRequest(f *testing.F) {
@@ -81,8 +84,8 @@ func again(t *testing.T, request []byte, generate bool) []byte {
 }
 
 func TestLongTextsDoNotKeepAnAnswerFromGoingOn(t *testing.T) {
-	message := `{"role":"user","content":"` + strings.Repeat("word ", 100) + `"}`
-	for messages, want := range map[int]Method{3000: Raw, 4000: Replay} {
+	message := `{"role":"user","content":"` + strings.Repeat("word ", 30) + `"}`
+	for messages, want := range map[int]Method{16_000: Raw, 17_000: Replay} {
 		body := []byte(`{"model":"m","messages":[` + strings.Repeat(message+",", messages-1) + message + `]}`)
 		got, why := Decide(Answer{Path: pathChatCompletions, Body: body, Text: "Once", Pieces: 1}, plain)
 		if seeded := NeedsSeed(pathChatCompletions, body, plain); got != want || seeded != (want == Replay) {
@@ -101,6 +104,29 @@ func TestTheRestIsAskedOfTheModelBehindAnAlias(t *testing.T) {
 		var got struct{ Model string }
 		if err := json.Unmarshal(body, &got); err != nil || got.Model != "m" {
 			t.Errorf("body %d is %s: %v", i, body, []error{err1, err2, err3, err4}[i])
+		}
+	}
+}
+
+func TestWhatAgentsAndLongChatsBringCanBeConverted(t *testing.T) {
+	call := func(arguments string) string {
+		return `{"role":"assistant","tool_calls":[{"id":"1","type":"function","function":{"name":"write","arguments":` + string(rawjson.Quote(arguments)) + `}}]}`
+	}
+	code := call(`{"path":"a.go","text":"` + strings.Repeat(`f(a, []int{1, 2}, \"x\")\n`, 2000) + `"}`)
+	numbers := `{"a":[` + strings.Repeat("1,", maxValues) + `1]}`
+	for name, tc := range map[string]struct {
+		path, fields string
+		within       bool
+	}{
+		"a context of 250,000 tokens": {pathGenerate, `"prompt":"x","context":[` + strings.Repeat("12345,", 250_000) + `1]`, true},
+		"5,000 messages":              {pathChat, `"messages":[` + strings.Repeat(`{"role":"user","content":"hello"},`, 5000) + `{}]`, true},
+		"tools that wrote much code":  {pathChatCompletions, `"messages":[` + strings.Repeat(code+",", 11) + code + `]`, true},
+		"too many values in a call":   {pathChatCompletions, `"messages":[` + call(numbers) + `]`, false},
+		"the same with hidden commas": {pathChatCompletions, `"messages":[` + strings.ReplaceAll(call(numbers), "1,", `1\u002c`) + `]`, false},
+	} {
+		_, err := convert(tc.path, rawjson.Value(`{"model":"m",`+tc.fields+`}`), plain)
+		if tc.within && err != nil || !tc.within && !errors.Is(err, errTooDetailed) {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

@@ -186,6 +186,9 @@ func nativeGenerate(r api.GenerateRequest, err error) (*native, error) {
 
 // convert turns a client's request into what Ollama's middleware would make of it.
 func convert(path string, body rawjson.Value, f Facts) (*native, error) {
+	if path == pathGenerate && body.Get("context").HasElements() { // it has a number for each token, and only its presence matters here
+		body = rawjson.With(body, field("context", "[0]")).Bytes()
+	}
 	o, short, err := newOutline(body)
 	if err != nil {
 		return nil, err
