@@ -36,7 +36,7 @@ func (r UserRole) Includes(other UserRole) bool {
 
 // ParseRole returns the role with that name.
 func ParseRole(text string) (UserRole, error) {
-	if r := UserRole(text); slices.Contains(UserRoles(), r) {
+	if r := UserRole(strings.ToLower(text)); slices.Contains(UserRoles(), r) {
 		return r, nil
 	}
 	return "", fmt.Errorf("no role %q: choose viewer, user, operator or administrator", text)
@@ -252,6 +252,22 @@ func (c Caller) MayUse(model string) bool {
 		short, _ := path.Match(pattern, strings.TrimSuffix(name, ":latest"))
 		return whole || short
 	})
+}
+
+// publicRegistries serve only manifests whose files they have.
+var publicRegistries = []string{DefaultRegistry, "ollama.com", "hf.co", "huggingface.co"}
+
+// ClosedRegistry returns the model's registry if the caller may not pull from it, else "". A key for some models must name a registry that is not
+// public. Anybody can run one whose manifest lists the files of another model, and an engine that has these files would take them.
+func (c Caller) ClosedRegistry(model string) string {
+	parts := strings.Split(CanonicalModel(model), "/")
+	if !c.Restricted() || len(parts) < 3 || slices.Contains(publicRegistries, parts[0]) {
+		return ""
+	}
+	if slices.ContainsFunc(c.Models, func(pattern string) bool { return strings.HasPrefix(strings.ToLower(pattern), parts[0]+"/") }) {
+		return ""
+	}
+	return parts[0]
 }
 
 type callerKey struct{}

@@ -26,7 +26,7 @@ func (r Replicas) String() string {
 
 // ParseReplicas reads a number from 1 on, or "all".
 func ParseReplicas(text string) (Replicas, error) {
-	if text == "all" {
+	if strings.EqualFold(text, "all") {
 		return EveryNode, nil
 	}
 	n, err := strconv.Atoi(text)

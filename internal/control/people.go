@@ -156,7 +156,10 @@ func (c *Control) createKey(r *http.Request) (int, any, error) {
 	}
 	if request.Expires != "" {
 		d, err := cluster.ParseDuration(request.Expires)
-		if err != nil || d <= 0 || d > maxKeyTTL {
+		if err != nil {
+			return 0, nil, badRequest("expires: "+err.Error(), "give a duration such as 90d")
+		}
+		if d <= 0 || d > maxKeyTTL {
 			return 0, nil, badRequest(fmt.Sprintf("expires is %q", request.Expires), "give a duration such as 90d")
 		}
 		k.ExpiresAt = c.deps.Now().Add(d)

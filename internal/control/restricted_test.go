@@ -227,6 +227,16 @@ func TestAKeyForSomeModelsChangesOnlyThese(t *testing.T) {
 	}
 }
 
+func TestAKeyForSomeModelsPullsOnlyFromRegistriesThatItMayTrust(t *testing.T) {
+	for pattern, want := range map[string]int{"*coder*": 403, "box.example/*": 202} {
+		n, who := newTalkative(), cluster.Caller{User: "ann", Role: cluster.Operator, Models: []string{pattern}}
+		status, text := n.ask(who, "POST /api/v1/models/box.example%2Fa%2Fcoder/download", "{}")
+		if status != want || (len(n.changes) > 0) != (want == 202) {
+			t.Errorf("a key for %s: %d %s, after %q", pattern, status, text, n.changes)
+		}
+	}
+}
+
 func TestUnknownParametersAreIgnored(t *testing.T) {
 	n := newTalkative()
 	for _, pattern := range n.patterns {

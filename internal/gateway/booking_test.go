@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -203,16 +204,30 @@ func TestTheTokensOfAVeryLongBodyAreBooked(t *testing.T) {
 	for path, end := range map[string]string{
 		"/v1/chat/completions":  `"usage":{"prompt_tokens":7,"completion_tokens":9000,"total_tokens":9007}`,
 		"/v1/responses/compact": `"usage":{"input_tokens":7,"output_tokens":9000}`,
+		"/api/generate":         `"prompt_eval_count":7,"eval_count":9000,"logprobs":"` + strings.Repeat("x", 1<<20) + `"`,
 	} {
 		for _, length := range []int{10, 2<<20 - 40, 3 << 20} {
 			g := newGateway(t, inOrder(testNodes("a")), testNodes("a"), func(string, *http.Request) (*http.Response, error) {
 				return respond(200, `{"text":"`+strings.Repeat("x", length)+`",`+end+`}`), nil
 			})
 			b := &book{}
-			do(booked(g, b), "POST", path, bodyFor(path, "m", "x", `"store":true`))
+			do(booked(g, b), "POST", path, bodyFor(path, "m", "x", `"store":true,"stream":false`))
 			if b.spent.PromptTokens != 7 || b.spent.OutputTokens != 9000 {
 				t.Errorf("%s, %d bytes: %+v", path, length, b.spent)
 			}
+		}
+	}
+}
+
+func TestTokensAreFoundBeforeLogprobsWhereverTheBodyIsCut(t *testing.T) {
+	body := []byte(`{"response":"x","prompt_eval_count":17,"eval_count":3900,"logprobs":[` + strings.Repeat(`{"token":"x"},`, 300) + `{}]}`)
+	for size := 1; size < 200; size++ {
+		counts := countFinder{spent: &spent{}}
+		for piece := range slices.Chunk(body, size) {
+			counts.read(piece)
+		}
+		if prompt, output := counts.spent.prompt.Load(), counts.spent.output.Load(); prompt != 17 || output != 3900 {
+			t.Errorf("in pieces of %d bytes: %d and %d tokens", size, prompt, output)
 		}
 	}
 }

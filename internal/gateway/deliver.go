@@ -65,14 +65,15 @@ func wholeType(a *answer) string {
 func (g *Gateway) copy(x *exchange, req *request, a *answer) {
 	flush := a.resp.ContentLength < 0
 	to := client{x: x, control: http.NewResponseController(x.w), timeout: g.cfg().Timeouts.Write}
-	var tail []byte // the last bytes of a prompt's answer
-	if req.Infers && !req.local && a.resp.StatusCode == http.StatusOK {
-		tail = make([]byte, 0, 2*tailLength)
-		defer func() { a.bookWhole(tail) }()
+	var counts *countFinder // if readUsage has found none
+	if o := a.outcome; req.Infers && !req.local && a.resp.StatusCode == http.StatusOK {
+		if x.spent.set(o.PromptTokens, o.OutputTokens); o.OutputTokens <= 0 {
+			counts = &countFinder{spent: &x.spent}
+		}
 	}
 	for {
-		if tail != nil {
-			tail = append(tail[:copy(tail, lastBytes(tail))], lastBytes((*a.buf)[:a.n])...)
+		if counts != nil {
+			counts.read((*a.buf)[:a.n])
 		}
 		if a.n > 0 && to.write((*a.buf)[:a.n], flush && a.err == nil) != nil {
 			a.outcome.Result = cluster.Abandoned
@@ -94,20 +95,6 @@ func (g *Gateway) copy(x *exchange, req *request, a *answer) {
 			g.refresh(x.ctx, req, a.node)
 		}
 	}
-}
-
-// tailLength is how far before the end of an answer engines write its token counts.
-const tailLength = 2 << 10
-
-func lastBytes(text []byte) []byte { return text[max(0, len(text)-tailLength):] }
-
-// bookWhole records the tokens of an answer in one body. If the body was too long for readUsage, they are in its last bytes.
-func (a *answer) bookWhole(tail []byte) {
-	if o := a.outcome; o.OutputTokens > 0 {
-		a.x.spent.set(o.PromptTokens, o.OutputTokens)
-		return
-	}
-	a.x.spent.readTail(tail)
 }
 
 // refresh reads the engine's lists again if the request has changed them. It does so before the client sees the end of the

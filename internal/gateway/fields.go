@@ -102,7 +102,9 @@ func (req *request) readSetting(name string, value rawjson.Value) {
 	case "options":
 		req.readOptions(value)
 	case "max_tokens", "max_completion_tokens", "max_output_tokens":
-		req.MaxTokens = tokens(value)
+		if record.DialectOf(req.Path) != record.OllamaDialect { // Ollama's own routes ignore these
+			req.MaxTokens = tokens(value)
+		}
 	case "format", "response_format":
 		req.format = !value.IsNull() && string(value) != `""`
 	case "text":

@@ -29,10 +29,33 @@ func (s *spent) set(prompt, output int) {
 	s.output.Store(int64(max(0, output)))
 }
 
-// readTail reads the tokens from the last bytes of an answer in one body, where engines write them.
-func (s *spent) readTail(tail []byte) {
-	s.set(lastNumber(tail, "prompt_eval_count", "prompt_tokens", "input_tokens"),
-		lastNumber(tail, "eval_count", "completion_tokens", "output_tokens"))
+// countFinder finds the token counts in an answer of one body that passes in pieces. They may stand anywhere: Ollama writes megabytes of
+// logprobs behind them.
+type countFinder struct {
+	spent *spent
+	seam  []byte // the end of the pieces so far, because a count may lie in two of them
+}
+
+// seamLength is longer than any count with its name.
+const seamLength = 64
+
+func (f *countFinder) read(piece []byte) {
+	f.seam = append(f.seam, piece[:min(len(piece), seamLength)]...)
+	f.search(f.seam)
+	if len(piece) > seamLength {
+		f.search(piece)
+		f.seam = append(f.seam[:0], piece[len(piece)-seamLength:]...)
+	}
+	f.seam = f.seam[max(0, len(f.seam)-seamLength):]
+}
+
+func (f *countFinder) search(part []byte) {
+	if n := lastNumber(part, "prompt_eval_count", "prompt_tokens", "input_tokens"); n > 0 {
+		f.spent.prompt.Store(int64(n))
+	}
+	if n := lastNumber(part, "eval_count", "completion_tokens", "output_tokens"); n > 0 {
+		f.spent.output.Store(int64(n))
+	}
 }
 
 // lastNumber returns the value of the last member with one of the names in a part of a JSON text, 0 if there is none.
@@ -48,10 +71,10 @@ func lastNumber(part []byte, names ...string) int {
 // lastMember returns the value of the last member with a name, at any depth. A string cannot hold a key, since its quotes are escaped.
 func lastMember(part []byte, name string) rawjson.Value {
 	key := []byte(`"` + name + `":`)
-	at := bytes.LastIndex(part, key)
-	if at < 0 {
+	if !bytes.Contains(part, key) { // much faster than LastIndex
 		return nil
 	}
+	at := bytes.LastIndex(part, key)
 	value, _, _ := rawjson.First(part[at+len(key):]) // nil if the part ends inside the value
 	return value
 }

@@ -249,3 +249,8 @@ func resumesBy(t *testing.T, g *Gateway, method string) (n float64) {
 	}
 	return n
 }
+
+// tailLength is how much of a body readToEnd keeps.
+const tailLength = 2 << 10
+
+func lastBytes(text []byte) []byte { return text[max(0, len(text)-tailLength):] }

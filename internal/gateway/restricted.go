@@ -41,7 +41,10 @@ var promptFields = words(`
 	dynatemp_exponent dry_multiplier dry_base dry_allowed_length dry_penalty_last_n dry_sequence_breakers xtc_probability xtc_threshold
 	mirostat mirostat_tau mirostat_eta samplers grammar json_schema ignore_eos min_tokens stop_token_ids skip_special_tokens cache_prompt
 	timings_per_token return_progress reasoning_format chat_template_kwargs add_generation_prompt continue_final_message
-	structured_outputs guided_json guided_regex guided_choice guided_grammar`)
+	structured_outputs guided_json guided_regex guided_choice guided_grammar cache_salt truncate_prompt_tokens bad_words
+	allowed_token_ids include_stop_str_in_output include_reasoning documents add_special_tokens spaces_between_special_tokens length_penalty
+	use_beam_search prompt_logprobs return_tokens return_token_ids mm_processor_kwargs thinking_budget_tokens t_max_predict_ms
+	embd_normalize post_sampling_probs min_keep n_indent n_discard`)
 
 // droppedHeader tells the client which fields were removed from its request.
 const droppedHeader = "X-Ollamamax-Dropped"
@@ -102,21 +105,13 @@ func (g *Gateway) restrictChange(c cluster.Caller, req *request, object rawjson.
 	return nil
 }
 
-// publicRegistries serve only manifests whose files they have.
-var publicRegistries = words(cluster.DefaultRegistry + " ollama.com hf.co huggingface.co")
-
-// mayPull refuses a registry that the key does not name. Anybody can run one whose manifest lists the files of another model, and an
-// engine that has these files would take them.
+// mayPull refuses a registry that the key does not name.
 func mayPull(c cluster.Caller, model string) error {
-	parts := strings.Split(cluster.CanonicalModel(model), "/")
-	if len(parts) < 3 || publicRegistries.has(parts[0]) {
-		return nil
+	if registry := c.ClosedRegistry(model); registry != "" {
+		return refuse(http.StatusForbidden, fmt.Sprintf("a key for some models can pull from %[1]s only if it names this registry: "+
+			"use a key for '%[1]s/*'", shown(registry, 200)))
 	}
-	if slices.ContainsFunc(c.Models, func(pattern string) bool { return strings.HasPrefix(strings.ToLower(pattern), parts[0]+"/") }) {
-		return nil
-	}
-	return refuse(http.StatusForbidden, fmt.Sprintf("a key for some models can pull from %[1]s only if it names this registry: "+
-		"use a key for '%[1]s/*'", shown(parts[0], 200)))
+	return nil
 }
 
 // digestName matches the names that Ollama 0.40 takes for the digest of any model's manifest.
