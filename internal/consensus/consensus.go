@@ -153,6 +153,7 @@ func (c *Consensus) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { c.adjustTimeouts(ctx) })
 	wg.Go(func() { c.compare(ctx) })
+	wg.Go(func() { c.renewSnapshot(ctx) })
 	err := c.WhileLeader(ctx, c.reconcile)
 	wg.Wait()
 	return err

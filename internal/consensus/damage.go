@@ -12,6 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+var errLostLog = errors.New("is empty or missing, so the newest changes are lost")
+
 // findLostLog returns an error if dir has a snapshot, and raft.db is empty or missing. Raft would go on from the snapshot without a
 // word, and a key that was revoked since would be valid again.
 func findLostLog(dir string, snapshots raft.SnapshotStore) error {
@@ -24,7 +26,8 @@ func findLostLog(dir string, snapshots raft.SnapshotStore) error {
 	if err != nil || last == 0 {
 		return err
 	}
-	return fmt.Errorf("open agreed state: %s is empty or missing, so the newest changes are lost; %s", path, startAgain)
+	return fmt.Errorf("open agreed state: %s %w; %s. Without a backup, `ollamamax recover` goes on from an older state: "+
+		"then revoke again the keys that you have revoked lately", path, errLostLog, startAgain)
 }
 
 // findLostSnapshot returns an error if the log begins later than the newest snapshot ends. Raft would panic.

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
 
 	"github.com/hashicorp/raft"
 
@@ -27,6 +28,14 @@ func Recover(cfg Config, self cluster.NodeID, check func(*cluster.State) error, 
 		}
 	}()
 	s, err := openStore(cfg.Dir, log)
+	if errors.Is(err, errLostLog) { // the snapshot is all that is left
+		defer func() {
+			if err != nil { // else the next start would take the new file for the lost one
+				err = errors.Join(err, os.Remove(filepath.Join(cfg.Dir, "raft.db")))
+			}
+		}()
+		s, err = openWithNewLog(cfg.Dir, log)
+	}
 	if err != nil {
 		return 0, err
 	}
@@ -60,6 +69,18 @@ func Recover(cfg Config, self cluster.NodeID, check func(*cluster.State) error, 
 	alone := raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: id, Address: addr}}}
 	fsm := &recoveringFSM{newFSM(s, known, &signal{}, log), known.NextIncarnation(cfg.Incarnation)}
 	return fsm.incarnation, raft.RecoverCluster(c.raftConfig(), fsm, s, s.stable, s.snapshots, trans, alone)
+}
+
+// openWithNewLog opens a store whose log is lost.
+func openWithNewLog(dir string, log *slog.Logger) (*store, error) {
+	empty, err := openBolt(dir)
+	if err != nil {
+		return nil, err
+	}
+	if err := empty.Close(); err != nil {
+		return nil, err
+	}
+	return openStore(dir, log)
 }
 
 // recoveringFSM writes the recovered State into its snapshot.

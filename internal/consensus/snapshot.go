@@ -1,0 +1,41 @@
+package consensus
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// renewSnapshot replaces a snapshot that names a single voter, once there are more, until ctx ends. Recover writes such a snapshot. If that
+// voter lost its State and got the snapshot from a later leader, it would take itself for the whole cluster, and lead alone.
+func (c *Consensus) renewSnapshot(ctx context.Context) {
+	for checked := []cluster.NodeID(nil); ; { // the voters for which the snapshot is good enough
+		changed := c.Changed()
+		now := c.Status()
+		if now.Quorum && len(now.Voters) > 1 && !slices.Equal(now.Voters, checked) {
+			// Raft refuses a snapshot while a change of the voters is under way. Then the next round tries again.
+			if c.snapshotHasOneVoter() {
+				_ = c.call(ctx, func() raft.Future { return c.raft.Snapshot() })
+			}
+			if !c.snapshotHasOneVoter() {
+				checked = now.Voters
+			}
+		}
+		if !pause(ctx, changed, time.Second) {
+			return
+		}
+	}
+}
+
+func (c *Consensus) snapshotHasOneVoter() bool {
+	list, err := c.store.snapshots.List()
+	if err != nil || len(list) == 0 {
+		return false
+	}
+	observes := func(s raft.Server) bool { return s.Suffrage != raft.Voter }
+	return len(slices.DeleteFunc(slices.Clone(list[0].Configuration.Servers), observes)) == 1
+}
