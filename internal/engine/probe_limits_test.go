@@ -19,7 +19,7 @@ func probed(t *testing.T, path, response string) cluster.Engine {
 	}))
 	defer server.Close()
 	e := newEngine(t, Config{URL: server.URL})
-	e.Refresh(t.Context())
+	e.update(t.Context(), true) // Refresh has too little time for 16 MiB under the race detector
 	return e.Status().Engine
 }
 

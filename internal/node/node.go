@@ -65,8 +65,6 @@ const (
 	lastWords = time.Second // then, for those who wait
 
 	handOverGrace = 10 * time.Second // then, for the leadership
-
-	firstLook = 3 * time.Second // how long the start waits for the first answer of the engine
 )
 
 // Node is one OllamaMax node.
@@ -232,19 +230,11 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	if err := n.kept.change(func(m *membership) { m.Home = &home{placeOf(dir), n.addrs()} }); err != nil && !atomicfile.DiskFull(err) {
 		return nil, err
 	}
-	n.lookAtEngine(ctx)
+	if cfg.Engine.Command == "" { // else Run starts the engine, and prompts wait for that
+		n.engine.Refresh(ctx) // or the first clients, and the other nodes, would hear that it is down
+	}
 	n.rebuild()
 	return n, nil
-}
-
-// lookAtEngine asks an engine that runs by itself how it is. Otherwise the first clients, and the other nodes, would hear that it is down.
-func (n *Node) lookAtEngine(ctx context.Context) {
-	if n.cfg.Engine.Command != "" {
-		return // Run starts it, and prompts wait for that
-	}
-	ctx, cancel := context.WithTimeout(ctx, firstLook)
-	defer cancel()
-	n.engine.Refresh(ctx)
 }
 
 // openMesh takes the ports for other nodes.

@@ -22,7 +22,7 @@ const (
 	applyPath    = "/internal/apply"    // POST a command: the leader has it agreed
 	comparePath  = "/internal/compare"  // POST the position of a State: the leader says whether its own follows from it
 	positionPath = "/internal/position" // GET the position of the node's State
-	learnPath    = "/internal/learn"    // POST the caller's knowledge: the node answers when it knows as much
+	learnPath    = "/internal/learn"    // POST the caller's knowledge: the node answers when it knows as much; GET its own
 	transferPath = "/internal/transfer" // POST {"node"}: the leader hands over
 	entryPath    = "/internal/entry"    // GET what the node tells of itself, now
 	membersPath  = "/internal/members"  // GET the ids of all members
@@ -79,6 +79,7 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	mux.HandleFunc("POST "+comparePath, n.serveCompare)
 	mux.HandleFunc("GET "+positionPath, n.servePosition)
 	mux.HandleFunc("POST "+learnPath, n.serveLearn)
+	mux.HandleFunc("GET "+learnPath, func(w http.ResponseWriter, _ *http.Request) { peercall.Answer(w, n.known(), nil) })
 	mux.HandleFunc("POST "+healPath, n.serveHeal)
 	mux.HandleFunc("POST "+splitPath, n.serveSplit)
 	mux.HandleFunc("POST "+wakePath, n.serveWake)

@@ -26,16 +26,27 @@ type knowledge struct {
 	Entries map[cluster.NodeID]view.Stamp `json:"entries"`
 }
 
+// known returns this node's knowledge. It has no entries of dead nodes: a node that has just started would wait for them.
+func (n *Node) known() knowledge {
+	n.rebuild()
+	version, _ := n.view.Entry()
+	k := knowledge{Entries: map[cluster.NodeID]view.Stamp{n.id: {Boot: n.boot, Version: version}}}
+	stamps := n.view.Stamps()
+	for _, node := range n.others() {
+		if node.Condition != cluster.Dead {
+			k.Entries[node.ID] = stamps[node.ID]
+		}
+	}
+	if now := n.agreed(); now.Quorum {
+		k.Version, k.Term = n.state().Version, now.Term
+	}
+	return k
+}
+
 // spread returns when all other nodes know what this one knows now. It leaves out dead nodes and those that are still joining. It waits at most
 // gatherTimeout for a silent node, which then catches up by itself.
 func (n *Node) spread(ctx context.Context) {
-	n.rebuild()
-	version, _ := n.view.Entry()
-	known := knowledge{Entries: n.view.Stamps()}
-	known.Entries[n.id] = view.Stamp{Boot: n.boot, Version: version}
-	if now := n.agreed(); now.Quorum {
-		known.Version, known.Term = n.state().Version, now.Term
-	}
+	known := n.known()
 	heard := slices.DeleteFunc(n.others(), func(node *cluster.Node) bool { return node.Boot == 0 })
 	n.askUntilDone(ctx, heard, func(ctx context.Context, id cluster.NodeID) error {
 		if n.peers.Call(ctx, id, http.MethodPost, learnPath, known, &struct{}{}) == nil {
@@ -63,8 +74,15 @@ func (n *Node) introduce(ctx context.Context) {
 		n.log.Debug("cannot catch up with the cluster yet", "err", err)
 		return
 	}
-	n.rebuild()
-	n.askUntilDone(ctx, n.others(), n.fetchEntry)
+	asked, cancel := context.WithTimeout(ctx, gatherTimeout)
+	defer cancel()
+	var leaders knowledge
+	if n.peers.Call(asked, n.agreed().Leader, http.MethodGet, learnPath, nil, &leaders) == nil {
+		n.fetchNewer(ctx, leaders.Entries)
+	} else { // a leader of an earlier version does not say who is alive
+		n.rebuild()
+		n.askUntilDone(ctx, n.others(), n.fetchEntry)
+	}
 	n.spread(ctx)
 }
 
@@ -101,11 +119,16 @@ func (n *Node) serveLearn(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+	n.fetchNewer(r.Context(), theirs.Entries)
+	peercall.Answer(w, struct{}{}, nil)
+}
+
+// fetchNewer fetches the entries of which another node has newer ones.
+func (n *Node) fetchNewer(ctx context.Context, theirs map[cluster.NodeID]view.Stamp) {
 	n.rebuild()
 	own := n.view.Stamps()
-	outdated := slices.DeleteFunc(n.others(), func(node *cluster.Node) bool { return !theirs.Entries[node.ID].After(own[node.ID]) })
-	n.askUntilDone(r.Context(), outdated, n.fetchEntry)
-	peercall.Answer(w, struct{}{}, nil)
+	outdated := slices.DeleteFunc(n.others(), func(node *cluster.Node) bool { return !theirs[node.ID].After(own[node.ID]) })
+	n.askUntilDone(ctx, outdated, n.fetchEntry)
 }
 
 // others returns all nodes but this one.

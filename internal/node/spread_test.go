@@ -66,6 +66,17 @@ func TestACommandHoldsOnEveryMachineWhenItReturns(t *testing.T) {
 	everywhere("that a machine has left", func(n *Node) bool { return n.View().Node(c.id) == nil })
 }
 
+func TestNobodyIsSentToAskADeadMachine(t *testing.T) {
+	a := open(t, "a", "")
+	b, stop := openIn(t, t.TempDir(), "b", newToken(t, a, time.Hour).Text())
+	until(t, "the entry of b", func() bool { return a.known().Entries[b.id].Boot == b.boot })
+	stop()
+	until(t, "that b is away", func() bool { return a.View().Node(b.id).Condition == cluster.Dead })
+	if entries := a.known().Entries; len(entries) != 1 {
+		t.Errorf("the others are to fetch %v", entries)
+	}
+}
+
 func TestANodeKnowsItsEngineBeforeItsFirstClient(t *testing.T) {
 	fake := httptest.NewServer(enginetest.New(enginetest.Config{Models: []enginetest.Model{{Name: "m"}}}))
 	defer fake.Close()
