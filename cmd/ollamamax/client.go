@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"net/http"
 	"os"
 	"text/tabwriter"
@@ -67,6 +68,12 @@ func (f *clientFlags) client() (*api.Client, error) {
 		return c.Exact(), nil
 	}
 	return c, nil
+}
+
+// onThisMachine reports whether the node that client has chosen is on this machine.
+func (f *clientFlags) onThisMachine() bool {
+	u, err := api.Base(f.api)
+	return !f.remote || err == nil && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
 }
 
 // listCommand returns a command that gets one path of the operators' API and prints the response as a table.

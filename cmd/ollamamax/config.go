@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -68,7 +69,8 @@ func showConfigCommand() *cobra.Command {
 				return showFile(cmd, file)
 			}
 			body, err := f.get(cmd.Context(), "/api/v1/config")
-			if err != nil && !cmd.Flags().Changed("api") && !cmd.Flags().Changed("token") {
+			refused := errors.As(err, new(*api.Error))
+			if err != nil && !refused && f.onThisMachine() && !cmd.Flags().Changed("api") {
 				return showWithoutNode(cmd, err)
 			}
 			if err != nil {

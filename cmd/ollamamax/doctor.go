@@ -129,6 +129,8 @@ func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all
 			"Wait a minute. If that does not help, look for a copy of this machine's data directory that runs on another machine, and stop it. Then restart OllamaMax here")
 	} else if !s.Quorum && cluster.VotersToWake(s.Nodes) != nil {
 		add("cluster", "the machines that vote are asleep; a change wakes them", "")
+	} else if !s.Quorum && slices.ContainsFunc(s.Nodes, (*cluster.Node).RunsOldRelease) {
+		add("cluster", "there is no leader: prompts are answered, but nothing can be changed", "Upgrade the machines that are too old")
 	} else if !s.Quorum && !removed(s) {
 		add("cluster", "there is no leader: prompts are answered, but nothing can be changed", "Start the machines that are off. If most machines are lost for good, see `ollamamax recover --help`")
 	}
@@ -171,7 +173,7 @@ func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all
 		}
 		if n.BadSettings != "" {
 			add(n.Name, "its settings have a mistake: "+n.BadSettings,
-				"Correct the file there, or OllamaMax may not start again. `ollamamax config check FILE` lists all mistakes")
+				"Correct the file there, or OllamaMax may not start again. `ollamamax config check FILE` names the mistakes")
 		}
 		diagnoseEngine(n, add)
 		diagnoseLending(n, add)

@@ -26,7 +26,7 @@ func diagnoseDiscovery(s api.Status, network api.Network, add func(where, what, 
 	for _, n := range s.Nodes {
 		if n.Condition == cluster.Alive {
 			alive++
-		} else if !n.Leaving && !n.Portable {
+		} else if !n.Leaving && !n.Portable && !n.RunsOldRelease() {
 			silent = append(silent, n.Name)
 		}
 	}

@@ -90,6 +90,25 @@ func TestAPublicKeyIsReadAsItWasSavedOrPasted(t *testing.T) {
 	}
 }
 
+func TestConfigShowDoesNotPassTheDefaultsOffAsTheSettingsOfANodeThatRefuses(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusUnauthorized)
+		_, _ = w.Write([]byte(`{"error":{"code":"unauthorized","message":"this key is revoked"}}`))
+	}))
+	defer node.Close()
+	t.Setenv("OLLAMAMAX_API", node.URL)
+	var out bytes.Buffer
+	cmd := root()
+	cmd.SetArgs([]string{"config", "show"})
+	cmd.SetOut(&out)
+	if err := cmd.ExecuteContext(t.Context()); err == nil || out.Len() > 0 {
+		t.Errorf("%v: %.100s", err, &out)
+	}
+	if elsewhere := (clientFlags{remote: true, api: "tower"}); elsewhere.onThisMachine() {
+		t.Error("the settings of this machine would be shown for another one")
+	}
+}
+
 func TestConfigShowWithoutANodePrintsAFileThatPassesTheCheck(t *testing.T) {
 	gone := httptest.NewServer(nil)
 	gone.Close()

@@ -10,7 +10,7 @@ import (
 )
 
 func TestStatusAndDoctorNameTheOldReleaseAndNotTheNetwork(t *testing.T) {
-	status := api.Status{Self: "studio", Quorum: true, Nodes: []*cluster.Node{
+	status := api.Status{Self: "studio", Nodes: []*cluster.Node{
 		{ID: "studio", Name: "studio", Condition: cluster.Alive},
 		{ID: "tower", Name: "tower", Condition: cluster.Dead, Why: cluster.ErrOldRelease.Error()},
 	}}
@@ -23,7 +23,7 @@ func TestStatusAndDoctorNameTheOldReleaseAndNotTheNetwork(t *testing.T) {
 	}
 	for _, text := range []string{doctor.String(), table.String()} {
 		names := strings.Contains(text, "tower: it runs OllamaMax 56f18c2") && strings.Contains(text, "docs/upgrade.md")
-		if !names || strings.Contains(text, "network") || strings.Contains(text, "not reachable") {
+		if !names || strings.Contains(text, "ollamamax recover") || strings.Contains(text, "network") || strings.Contains(text, "not reachable") {
 			t.Error(text)
 		}
 	}

@@ -183,3 +183,11 @@ func (c Config) checkAmounts(f *findings) {
 		f.add(n > 0 && n < number(limit), "%s is %v, too little for ordinary work: give at least %s", l.path, setting, l.value)
 	}
 }
+
+// warnOfEnginePath warns of the base addresses that clients of an Ollama use. They are no error, because a proxy may have such a path.
+func (c *Config) warnOfEnginePath() {
+	address := strings.TrimSuffix(c.Engine.URL, "/")
+	if cmp.Or(c.Engine.Kind, cluster.Ollama) == cluster.Ollama && (strings.HasSuffix(address, "/v1") || strings.HasSuffix(address, "/api")) {
+		c.Warnings = append(c.Warnings, c.Sources["engine.url"]+": engine.url ends in /api or /v1: remove that, unless a proxy adds it to Ollama's address")
+	}
+}

@@ -2,6 +2,8 @@ package config
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -24,9 +26,9 @@ func (r *reader) warnOfRetired() {
 	}
 }
 
-// leastNanoseconds is the least number without a unit that counts as nanoseconds, as all did in earlier releases. It is a tenth of a second.
-// As seconds it would be three years.
-const leastNanoseconds = 100_000_000
+// leastNanoseconds is the least number without a unit that counts as nanoseconds, as all did in earlier releases. It is 10 ms.
+// As seconds it would be 116 days.
+const leastNanoseconds = 10_000_000
 
 // withUnit adds the unit to a duration that is only a number.
 func (r *reader) withUnit(path string, node ast.Node, text string) string {
@@ -43,6 +45,11 @@ func (r *reader) withUnit(path string, node ast.Node, text string) string {
 
 // keepEarlierValues replaces values that earlier releases accepted, and Validate refuses, by the nearest valid ones.
 func (c *Config) keepEarlierValues() {
+	if rest, is := strings.CutPrefix(c.Node.DataDir, "~/"); is { // in a file this was always the home folder, even beside a folder called ~
+		if home, err := os.UserHomeDir(); err == nil {
+			c.Node.DataDir = filepath.Join(home, rest)
+		}
+	}
 	if c.Cluster.Voters > maxVoters {
 		c.Warnings = append(c.Warnings, fmt.Sprintf("%s: cluster.voters counts as %d, which is the most", c.Sources["cluster.voters"], maxVoters))
 		c.Cluster.Voters = maxVoters

@@ -289,7 +289,7 @@ sleep:
   # wake-on-LAN in the machine's firmware and system. Another member in its local network must be awake. Default false.
   wake: false
 
-  # wake_timeout is how long this machine may take to wake. after that, prompts get an error, and the machine counts as failed. Default 1m.
+  # wake_timeout is how long this machine may take to wake. Then prompts get an error, and the machine counts as failed. Default 1m.
   wake_timeout: 1m0s
 
   # after puts this machine to sleep when nobody has used it for so long, such as 30m. It needs wake, and Linux with systemd.

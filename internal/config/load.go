@@ -67,6 +67,7 @@ func Parse(path string, data []byte) (Config, error) {
 	r.warnOfRetired()
 	c.keepEarlierValues()
 	c.Tidy()
+	c.warnOfEnginePath()
 	if r.mistakes != nil {
 		return c, inOrder(path, append(r.mistakes, c.mistakes()...))
 	}

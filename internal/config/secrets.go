@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/engine"
 )
@@ -32,8 +33,20 @@ func (c Config) Masked() Config {
 	for i := 1; i < len(c.Sleep.Command); i++ { // a command may call a web service with a key
 		c.Sleep.Command[i] = engine.Mask
 	}
+	if len(c.Sleep.Command) > 0 {
+		c.Sleep.Command[0] = hideArguments(c.Sleep.Command[0])
+	}
+	c.Engine.Command = hideArguments(c.Engine.Command)
 	hideMisplaced(reflect.ValueOf(&c).Elem())
 	return c
+}
+
+// hideArguments masks the arguments of a whole command line that stands where only a program belongs.
+func hideArguments(program string) string {
+	if name, _, more := strings.Cut(program, " -"); more && !strings.Contains(program, " - ") {
+		return name + " " + engine.Mask
+	}
+	return program
 }
 
 // hideMisplaced applies hideSecrets to every text of a setting or a section. It copies lists and maps first.

@@ -53,7 +53,7 @@ func (c *Config) Tidy() {
 		c.P2P.DNSServer = netip.AddrPortFrom(addr, 53).String()
 	}
 	for i, origin := range c.API.CORS.AllowedOrigins {
-		if !strings.Contains(origin, "*") {
+		if !strings.Contains(origin, "*") && !strings.HasSuffix(origin, "://") {
 			c.API.CORS.AllowedOrigins[i] = strings.TrimSuffix(origin, "/") // browsers show the slash, and send the origin without it
 		}
 	}

@@ -53,7 +53,7 @@ func (f findings) placed(sources Sources) (all []error) {
 func (c Config) mistakes() []error {
 	var f findings
 	clean := cluster.CleanName(c.Node.Name)
-	f.add(c.Node.Name != clean, "node.name is %q: give 1 to %d letters, digits, dots, dashes and underscores, such as %s, with --name",
+	f.add(c.Node.Name != clean, "node.name is %q: give 1 to %d letters, digits, dots, dashes and underscores, such as %s, in node.name or with --name",
 		c.Node.Name, cluster.MaxName, clean)
 	f.add(c.Node.DataDir == "", "node.data_dir is empty: name a folder with --data-dir")
 	f.add(c.API.MaxConnections < 1, "api.max_connections is %d: give at least 1", c.API.MaxConnections)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -48,6 +49,9 @@ func (r *reader) text(node ast.Node) (string, error) {
 	}
 	if _, is := node.(ast.ScalarNode); !is {
 		return "", errors.New("write a single value here; a text with a colon or a bracket needs quotes")
+	}
+	if b, is := node.(*ast.BoolNode); is { // True has always been the label true
+		return strconv.FormatBool(b.Value), nil
 	}
 	text := node.GetToken().Value
 	if strings.ContainsRune(text, utf8.RuneError) {

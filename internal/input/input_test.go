@@ -1,6 +1,7 @@
 package input
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -31,12 +32,12 @@ func TestAPathMayBeginWithTheHomeFolder(t *testing.T) {
 	t.Setenv("HOME", home)
 	t.Setenv("USERPROFILE", home)
 	t.Chdir(t.TempDir())
-	if err := os.MkdirAll("~/stored", 0o700); err != nil {
+	if err := errors.Join(os.MkdirAll("~/stored", 0o700), os.Mkdir(filepath.Join(home, "stored"), 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	inHome := filepath.Join(home, "a", "b")
 	for path, want := range map[string]string{
-		"~": home, "~/a/b": inHome, `~\a\b`: inHome, "$HOME/a/b": inHome, `%USERPROFILE%\a\b`: inHome,
+		"~/a/b": inHome, `~\a\b`: inHome, "$HOME/a/b": inHome, `%USERPROFILE%\a\b`: inHome,
 		"": "", "a/~/b": "a/~/b", "~no such user/a": "~no such user/a",
 		"~/stored": "~/stored", // an earlier release made this folder
 	} {

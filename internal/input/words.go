@@ -29,7 +29,7 @@ var homeNames = []string{"~", "$HOME", "%USERPROFILE%", "$env:USERPROFILE"}
 
 // Path replaces ~ or ~USER at the beginning of a path by the home folder. Shells do not do that in files, in quotes, or after "--flag=".
 //
-// Earlier releases took ~ as the name of a folder, and stored data there. So Path keeps a path that exists only as it is written.
+// Earlier releases took ~ as the name of a folder, and stored data there. So Path keeps a path that exists as it is written.
 func Path(path string) string {
 	first, rest := path, ""
 	if i := strings.IndexAny(path, `/\`); i >= 0 {
@@ -39,14 +39,10 @@ func Path(path string) string {
 		}
 	}
 	home := homeOf(first)
-	if home == "" {
+	if home == "" || exists(path) {
 		return path
 	}
-	expanded := filepath.Join(home, rest)
-	if exists(path) && !exists(expanded) {
-		return path
-	}
-	return expanded
+	return filepath.Join(home, rest)
 }
 
 // homeOf returns the home folder that a name stands for, or "".

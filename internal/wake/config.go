@@ -20,7 +20,7 @@ type Config struct {
 	// Wake lets the cluster wake this machine when it needs one of its models, except in the hours of schedule.availability.not_during. Turn on
 	// wake-on-LAN in the machine's firmware and system. Another member in its local network must be awake. Default false.
 	Wake bool `yaml:"wake"`
-	// WakeTimeout is how long this machine may take to wake. After that, prompts get an error, and the machine counts as failed. Default 1m.
+	// WakeTimeout is how long this machine may take to wake. Then prompts get an error, and the machine counts as failed. Default 1m.
 	WakeTimeout time.Duration `yaml:"wake_timeout"`
 	// After puts this machine to sleep when nobody has used it for so long, such as 30m. It needs wake, and Linux with systemd.
 	// Default 0: only the system's own power settings put the machine to sleep.
