@@ -5,7 +5,7 @@ LDFLAGS := -s -w -X main.version=$(VERSION)
 # Packages need a version that begins with a number.
 PACKAGE_VERSION := $(shell echo $(VERSION) | sed -E 's/^v([0-9])/\1/; t; s/^/0.0.0+/')
 # Tests that only compute, and would take minutes under the race detector.
-COMPUTING := PlainProxy|OrdinaryDay|AsIfTheyHadNotBroken|EightNodesCopy|LowOwnRateLimit|AreForeseen
+COMPUTING := PlainProxy|OrdinaryDay|AsIfTheyHadNotBroken|EightNodesCopy|LowOwnRateLimit|AreForeseen|CostsAtMost
 # The flags of the packages. Tests and linters that use them need not compile everything again.
 PLAIN := CGO_ENABLED=0 GOFLAGS='-trimpath $(GOFLAGS)'
 # Where the tests from outside find what they run.
@@ -20,14 +20,15 @@ demo: build engine            ## a real cluster on this machine
 	@tools/trained.sh --within 180 chat || true
 	bin/ollamamax demo
 
-test: parts                   ## every test and linter
+test:                         ## every test and linter
+	$(MAKE) -j 4 parts
 	$(MAKE) inside
 # The linters use the time that the tests from outside wait. If they find something, they run again, to say it last.
 	nice -n 19 $(MAKE) lint >/dev/null 2>&1 & lint=$$!; $(MAKE) outside && { wait $$lint || $(MAKE) lint; }
 
 inside:                       # the tests of the packages; those of internal/node wait most, so they begin first
 	$(GO) test -race -p 3 -parallel 6 -timeout 20m -skip '$(COMPUTING)' ./internal/node ./cmd/... ./internal/...
-	$(PLAIN) $(GO) test -run '$(COMPUTING)' ./internal/schedule ./internal/ordinary ./internal/gateway/record ./internal/models/exchange ./internal/fault/predict
+	$(PLAIN) $(GO) test -run '$(COMPUTING)' ./internal/schedule ./internal/ordinary ./internal/gateway ./internal/gateway/record ./internal/models/exchange ./internal/fault/predict
 	$(GO) test -C tools ./...
 
 # Tests the built program from outside.
