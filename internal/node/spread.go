@@ -81,7 +81,7 @@ func (n *Node) introduce(ctx context.Context) {
 		n.fetchNewer(ctx, leaders.Entries)
 	} else { // a leader of an earlier version does not say who is alive
 		n.rebuild()
-		n.askUntilDone(ctx, n.others(), n.fetchEntry)
+		n.askUntilDone(ctx, n.others(), n.meet)
 	}
 	n.spread(ctx)
 }
@@ -128,7 +128,15 @@ func (n *Node) fetchNewer(ctx context.Context, theirs map[cluster.NodeID]view.St
 	n.rebuild()
 	own := n.view.Stamps()
 	outdated := slices.DeleteFunc(n.others(), func(node *cluster.Node) bool { return !theirs[node.ID].After(own[node.ID]) })
-	n.askUntilDone(ctx, outdated, n.fetchEntry)
+	n.askUntilDone(ctx, outdated, n.meet)
+}
+
+// meet fetches a node's entry once its heartbeats come. Until then the node is suspect here, and could not say goodbye.
+func (n *Node) meet(ctx context.Context, id cluster.NodeID) error {
+	if _, _, heard := n.health.Judge(id); heard.IsZero() {
+		return peercall.ErrNoAnswer
+	}
+	return n.fetchEntry(ctx, id)
 }
 
 // others returns all nodes but this one.

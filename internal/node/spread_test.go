@@ -34,7 +34,7 @@ func TestACommandHoldsOnEveryMachineWhenItReturns(t *testing.T) {
 	}
 	knowsAll := func(n *Node) bool {
 		for _, other := range nodes {
-			if len(n.View().Replicas(other.cfg.Node.Name)) != 1 || !n.View().Node(other.id).Serves() {
+			if len(n.View().Replicas(other.cfg.Node.Name)) != 1 || n.View().Node(other.id).LastSeen.IsZero() {
 				return false
 			}
 		}
