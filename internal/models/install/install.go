@@ -114,7 +114,21 @@ func (i *Installer) pull(ctx context.Context, model string, progress func([]byte
 	ctx, unfollow := i.deps.Follow(ctx, model)
 	defer unfollow()
 	temporary := manifest.Incoming(i.deps.Registry, model)
-	return i.stream(ctx, "/api/pull", map[string]any{"model": temporary.String(), "insecure": true}, progress)
+	for try := 1; ; try++ {
+		err := i.stream(ctx, "/api/pull", map[string]any{"model": temporary.String(), "insecure": true}, progress)
+		if try == pullTries || !joinedCancelledDownload(err) {
+			return err
+		}
+	}
+}
+
+const pullTries = 3
+
+// joinedCancelledDownload reports whether a pull has failed because another one was cancelled. An Ollama shares the download of a blob among
+// pulls, even while this download is ending.
+func joinedCancelledDownload(err error) bool {
+	var told *EngineError
+	return errors.As(err, &told) && told.Text == context.Canceled.Error()
 }
 
 // lock must be held to change the engine's names.

@@ -37,6 +37,7 @@ type ollama struct {
 	names    map[string]string // to digests
 	requests []string
 	pull     string                // the response to a pull; "": a success
+	joins    int                   // so many pulls join a download that somebody has cancelled
 	fails    string                // the request that fails, as in requests
 	cancel   func(error)           // ends the context that follow returned
 	push     func(n manifest.Name) // called for a push
@@ -79,6 +80,11 @@ func (o *ollama) RoundTrip(r *http.Request) (*http.Response, error) {
 			<-r.Context().Done()
 			o.mu.Lock()
 			return nil, r.Context().Err()
+		}
+		if o.joins > 0 {
+			o.joins--
+			text = `{"error":"context canceled"}`
+			break
 		}
 		if r.URL.Path == "/api/pull" {
 			o.names[body.Model] = name.Model
@@ -130,6 +136,16 @@ func named(t *testing.T, text string) manifest.Name {
 		t.Fatal(err)
 	}
 	return name
+}
+
+func TestAPullOutlivesTheCancelledOneBeforeIt(t *testing.T) {
+	for joins, installed := range map[int]bool{1: true, 100: false} {
+		o := &ollama{names: map[string]string{}, joins: joins}
+		err := newInstaller(o, nil).Install(t.Context(), named(t, "m"), newModel, func([]byte) error { return nil })
+		if (err == nil) != installed || (o.names["m:latest"] == newModel) != installed {
+			t.Errorf("after %d cancelled downloads: %v, %v", joins, err, o.names)
+		}
+	}
 }
 
 func TestANewModelTakesTheNameWithoutLosingTheOldOne(t *testing.T) {
