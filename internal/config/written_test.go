@@ -66,3 +66,9 @@ func TestTheArgumentsOfAWholeCommandLineAreMasked(t *testing.T) {
 		t.Errorf("shown is %s", shown)
 	}
 }
+
+func TestTheEnginesAddressMayHaveAMailAddressInItsPath(t *testing.T) {
+	if err := loaded(t, "engine: {url: 'https://hub.example/user/a@b.example/proxy/11434'}").Validate(); err != nil {
+		t.Error(err)
+	}
+}

@@ -111,7 +111,9 @@ func (c Config) Validate() error {
 // validateURL checks engine.url. Its errors do not repeat the URL, which may have a password.
 func validateURL(text string) error {
 	u, err := url.Parse(text)
-	if strings.Contains(text, "@") && (err != nil || u.Host != "" && u.User == nil && !strings.Contains(u.Path, "/@")) {
+	// A slash in a password ends the host early: USER:PASS is then taken for HOST:PORT.
+	cutShort := err != nil || strings.Contains(u.Host, ":") && u.User == nil && !strings.Contains(u.Path, "/@")
+	if strings.Contains(text, "@") && cutShort {
 		return errors.New("engine.url seems to have a password with special characters: write / as %2F, # as %23, ? as %3F, % as %25 and a space as %20")
 	}
 	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {

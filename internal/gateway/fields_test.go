@@ -1,5 +1,7 @@
 package gateway
 
+//lint:file-ignore SA1019 Ollama still reads the deprecated field name, so the gateway must read it too.
+
 import (
 	"bytes"
 	"cmp"
