@@ -113,7 +113,7 @@ func (r *room) hasAgain(what string, then gjson.Result, now func() gjson.Result)
 // checkWhoseCopies deletes two models. A copy that the cluster made on another machine must go, and a person's copy must stay.
 func (r *room) checkWhoseCopies(noted bool) {
 	r.t.Helper()
-	_, _ = r.try(roomCommand("studio", "rm personal")...) // it may say that there is only a person's copy
+	_, _ = r.try(roomCommand("studio", "rm personal")...) // may be refused, because a person made this model
 	r.at("studio", "rm shared")
 	r.until("the deleted copies are gone", func() bool { return !r.holds("studio", "shared") && r.holds("tower", "shared") != noted })
 	if !r.holds("tower", "personal") {

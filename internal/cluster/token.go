@@ -81,8 +81,8 @@ func (t JoinToken) Text() string {
 }
 
 // ParseToken reads a token's text and ignores quotes around it and white space in it, such as a pasted line break.
-// An incomplete or altered
-// text gives an error that wraps ErrTokenDamaged. Only the cluster knows whether it accepts the token.
+// An incomplete or altered text gives an error that wraps ErrTokenDamaged.
+// Only the cluster knows whether it accepts the token.
 func ParseToken(text string) (JoinToken, error) {
 	bad := func(why string) (JoinToken, error) {
 		return JoinToken{}, fmt.Errorf("parse join token: %s: %w", why, ErrTokenDamaged)

@@ -43,7 +43,7 @@ func (r *reader) withUnit(path string, node ast.Node, text string) string {
 	return text
 }
 
-// keepEarlierValues replaces values that earlier releases accepted, and Validate refuses, by the nearest valid ones.
+// keepEarlierValues keeps the files of earlier releases working. A value that Validate now refuses becomes the nearest valid one.
 func (c *Config) keepEarlierValues() {
 	if rest, is := strings.CutPrefix(c.Node.DataDir, "~/"); is { // in a file this was always the home folder, even beside a folder called ~
 		if home, err := os.UserHomeDir(); err == nil {

@@ -30,7 +30,7 @@ func Recover(cfg Config, self cluster.NodeID, check func(*cluster.State) error, 
 	s, err := openStore(cfg.Dir, log)
 	if errors.Is(err, errLostLog) { // the snapshot is all that is left
 		defer func() {
-			if err != nil { // else the next start would take the new file for the lost one
+			if err != nil { // remove the new, empty log, so that the next start still notices the loss
 				err = errors.Join(err, os.Remove(filepath.Join(cfg.Dir, "raft.db")))
 			}
 		}()

@@ -173,7 +173,7 @@ func requestsFor(who cluster.Caller, list []api.Request) []api.Request {
 	})
 }
 
-// transfersFor returns the transfers as any caller may see them.
+// transfersFor returns the transfers that the caller may see.
 func transfersFor(who cluster.Caller, list []api.Transfer) []api.Transfer {
 	if !who.Restricted() {
 		return list
@@ -193,7 +193,7 @@ func safeTransfer(t api.Transfer) api.Transfer {
 	}
 }
 
-// faultsFor returns the faults as any caller may see them.
+// faultsFor returns the faults that the caller may see.
 func faultsFor(who cluster.Caller, list []cluster.Incident) []cluster.Incident {
 	if !who.Restricted() {
 		return list
@@ -234,7 +234,7 @@ func safeUsage(u api.Usage) api.Usage {
 	}
 }
 
-// progressFor returns a record of a download as any caller may see it.
+// progressFor returns the part of a download's record that the caller may see.
 func progressFor(who cluster.Caller, record []byte) []byte {
 	if !who.Restricted() {
 		return record
@@ -247,7 +247,7 @@ func progressFor(who cluster.Caller, record []byte) []byte {
 	return marshal(api.Progress{Status: p.Status, Digest: p.Digest, Total: p.Total, Completed: p.Completed})
 }
 
-// explainTo is explain for any caller. A key for some models gets the text of an error only if the error is about the request itself.
+// explainTo is explain, without what the caller may not see. A key for some models gets the text of an error only if the error is about the request itself.
 func explainTo(who cluster.Caller, err error) (int, *api.Error) {
 	status, e := explain(err)
 	if !who.Restricted() || slices.Contains([]string{api.CodeBadRequest, api.CodeNotFound, api.CodeForbidden}, e.Code) {

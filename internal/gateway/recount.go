@@ -23,7 +23,7 @@ type tokenCount struct {
 const maxCountReply = 64 << 10
 
 // recount lets a node count the tokens of the prompt. With limited, it also counts those of the client's text, because the rest of
-// the answer may only have the remainder. Counts are worth no failure and no long silence: the answer goes on without them.
+// the answer may only have the remainder. If counting fails or takes long, the answer goes on without the counts.
 func (s *stream) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt, before resume.Answer, limited bool) tokenCount {
 	ctx, cancel := context.WithTimeout(ctx, s.g.cfg().Stall.Floor)
 	defer cancel()

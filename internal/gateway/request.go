@@ -19,7 +19,7 @@ type request struct {
 
 	names       []string // of all models in the body, also of those in repeated fields
 	oldName     string   // the field "name", which older clients send instead of "model"
-	from        string   // the model of which /api/create makes a new one
+	from        string   // the base model of /api/create
 	destination string   // of /api/copy
 	hasFiles    bool     // /api/create uses blobs
 	oddModel    bool     // the field "model" is repeated or spelled otherwise, so engines differ in how they read it

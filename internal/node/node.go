@@ -230,8 +230,9 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	if err := n.kept.change(func(m *membership) { m.Home = &home{placeOf(dir), n.addrs()} }); err != nil && !atomicfile.DiskFull(err) {
 		return nil, err
 	}
-	if cfg.Engine.Command == "" { // else Run starts the engine, and prompts wait for that
-		n.engine.Refresh(ctx) // or the first clients, and the other nodes, would hear that it is down
+	// An engine counts as down until it is checked, and the first clients would get a 503. Prompts wait for an engine that Run starts.
+	if cfg.Engine.Command == "" {
+		n.engine.Refresh(ctx)
 	}
 	n.rebuild()
 	return n, nil
@@ -283,7 +284,7 @@ func (n *Node) Run(ctx context.Context) error {
 	group, groupCtx := errgroup.WithContext(ctx)
 	n.start(base, group)
 	if n.newMember {
-		n.introduce(groupCtx) // before the API: whoever waits for it may name this machine in the next command, anywhere
+		n.introduce(groupCtx) // so that all nodes know this one when its API answers
 	}
 	forgetSecret := n.writeSecret()
 	forgetAddress := n.writeAddress()                            // after the secret: who finds the address needs it

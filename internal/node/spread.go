@@ -15,7 +15,7 @@ import (
 // News reaches every node by itself, within about a second. That is too late for a script that creates a key on one machine and uses it on
 // another. So a person's command ends with spread.
 
-// askAgain is the pause before a node is asked again that has not answered.
+// askAgain is the pause between two calls to a node that does not answer.
 const askAgain = 20 * time.Millisecond
 
 // knowledge says how new a node's picture of the cluster is.
@@ -123,7 +123,7 @@ func (n *Node) serveLearn(w http.ResponseWriter, r *http.Request) {
 	peercall.Answer(w, struct{}{}, nil)
 }
 
-// fetchNewer fetches the entries of which another node has newer ones.
+// fetchNewer fetches each entry whose stamp in theirs is newer than this node's.
 func (n *Node) fetchNewer(ctx context.Context, theirs map[cluster.NodeID]view.Stamp) {
 	n.rebuild()
 	own := n.view.Stamps()
@@ -131,7 +131,7 @@ func (n *Node) fetchNewer(ctx context.Context, theirs map[cluster.NodeID]view.St
 	n.askUntilDone(ctx, outdated, n.meet)
 }
 
-// meet fetches a node's entry once its heartbeats come. Until then the node is suspect here, and could not say goodbye.
+// meet fetches a node's entry. It fails until the node's first heartbeat has come, because the node is suspect until then.
 func (n *Node) meet(ctx context.Context, id cluster.NodeID) error {
 	if _, _, heard := n.health.Judge(id); heard.IsZero() {
 		return peercall.ErrNoAnswer

@@ -87,7 +87,7 @@ func (n *Node) callWebhook(ctx context.Context, client *http.Client, c faultCall
 	if err != nil {
 		return err
 	}
-	data = plaintext.JSON(data) // chat programs and scripts show the texts, some of which other machines wrote
+	data = plaintext.JSON(data) // the texts may come from other machines, and people will read them
 	for try := range webhookTries {
 		if try > 0 {
 			select {

@@ -84,7 +84,6 @@ func escapedSurrogate(s []byte) (rune, bool) {
 	return r, ok && utf16.IsSurrogate(r)
 }
 
-// hex4 reads four hexadecimal digits.
 // half tells whether an escaped text ends in the middle of a character: with a lone high surrogate, with the first bytes of
 // a character, or with U+FFFD, which engines write for such bytes.
 func half(text []byte) bool {

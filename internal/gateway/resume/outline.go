@@ -20,7 +20,7 @@ type outline struct {
 	texts  []rawjson.Pieces // escaped, by the number of their mark
 }
 
-// The limits of a request that Ollama's converters get. They take some hundred bytes for each value.
+// The limits of a request that Ollama's converters get. They take up to 1.3 KB for each value.
 const (
 	maxValues  = 50_000  // about 16,000 messages
 	maxOutline = 2 << 20 // bytes
