@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
@@ -62,15 +61,16 @@ func longTexts(body rawjson.Value, each func(rawjson.Escaped)) bool {
 }
 
 // innerValues estimates the values of JSON that is the text of a string. Commas and brackets in its own strings, such as code that a
-// tool wrote, are no values. If an escape may hide a quote, everything behind it counts.
+// tool wrote, are no values.
 func innerValues(text rawjson.Escaped) (values int) {
 	inString, escaped := false, false // of the inner JSON
 	for i := 0; i < len(text); i++ {
-		c := text[i]
+		c := rune(text[i])
 		if c == '\\' { // the outer JSON is valid, so a byte follows
 			i++
-			if c = text[i]; c == 'u' && hidesQuote(text[i+1:]) {
-				return values + len(text[i:])/2
+			if c = rune(text[i]); c == 'u' { // .NET writes every quote in this way
+				c, _ = rawjson.Hex4(text[i+1:])
+				i += 4
 			}
 		}
 		switch {
@@ -85,12 +85,6 @@ func innerValues(text rawjson.Escaped) (values int) {
 		}
 	}
 	return values
-}
-
-// hidesQuote reports whether the four digits of an escape stand for a character that has a meaning in JSON.
-func hidesQuote(digits []byte) bool {
-	r, _ := rawjson.Hex4(digits)
-	return strings.ContainsRune(`"\,[{`, r)
 }
 
 // convertible reports whether a request is within the limits of an outline.

@@ -121,6 +121,7 @@ func TestWhatAgentsAndLongChatsBringCanBeConverted(t *testing.T) {
 		"a context of 250,000 tokens": {pathGenerate, `"prompt":"x","context":[` + strings.Repeat("12345,", 250_000) + `1]`, true},
 		"5,000 messages":              {pathChat, `"messages":[` + strings.Repeat(`{"role":"user","content":"hello"},`, 5000) + `{}]`, true},
 		"tools that wrote much code":  {pathChatCompletions, `"messages":[` + strings.Repeat(code+",", 11) + code + `]`, true},
+		"quotes as .NET writes them":  {pathChatCompletions, `"messages":[` + strings.Repeat(strings.ReplaceAll(code, `\"`, `\u0022`)+",", 11) + code + `]`, true},
 		"too many values in a call":   {pathChatCompletions, `"messages":[` + call(numbers) + `]`, false},
 		"the same with hidden commas": {pathChatCompletions, `"messages":[` + strings.ReplaceAll(call(numbers), "1,", `1\u002c`) + `]`, false},
 	} {
