@@ -38,7 +38,7 @@ var mayImport = map[string][]string{
 	// Backups, and what a restore changes: values only.
 	"internal/control/backup": {"internal/cluster", "internal/api"},
 	// Whether the owner lets the cluster have this machine, which is asked of the machine.
-	"internal/schedule/availability": {},
+	"internal/schedule/availability": {"internal/cluster"},
 	"internal/telemetry":             {},
 	"internal/roundtrip":             {}, // connections only
 	"internal/socket":                {},
@@ -49,7 +49,7 @@ var mayImport = map[string][]string{
 	"internal/mesh/dnstest":          {},
 	"internal/consensus":             {"internal/cluster"},
 	// One file of a model in pieces, and its way between nodes.
-	"internal/models/blob":     {"internal/atomicfile"},
+	"internal/models/blob":     {"internal/cluster", "internal/atomicfile"},
 	"internal/models/exchange": {"internal/cluster", "internal/models/blob"},
 	// Inside fault only leftward: anomaly, signals, health, incident, predict, heal.
 	"internal/fault/anomaly":  {},
@@ -57,7 +57,7 @@ var mayImport = map[string][]string{
 	"internal/fault/predict":  {"internal/cluster", "internal/atomicfile", "internal/fault/anomaly", "internal/fault/incident"},
 	"internal/fault/heal":     {"internal/cluster", "internal/api", "internal/atomicfile"},
 	"internal/fault/health":   {"internal/cluster"},
-	"internal/fault/incident": {"internal/cluster", "internal/atomicfile", "internal/fault/health"},
+	"internal/fault/incident": {"internal/cluster", "internal/atomicfile"},
 	"internal/machine":        {"internal/cluster"},
 	"internal/admission":      {"internal/cluster"},
 	"internal/connections":    {}, // of net/http only

@@ -122,8 +122,8 @@ const (
 // diagnose checks the machines of a running cluster.
 func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all []finding) {
 	add := func(where, what, remedy string) { all = append(all, finding{where, what, remedy}) }
-	if what, remedy, _ := strings.Cut(s.Apart, ": "); s.Apart != "" {
-		add("this machine", "it answers prompts, but takes no part in changes to the cluster: "+what, capital(cmp.Or(remedy, "read its log")))
+	if s.Apart != "" {
+		add("this machine", "it answers prompts, but takes no part in changes to the cluster", capital(s.Apart))
 	} else if !s.Quorum && !slices.ContainsFunc(s.Nodes, func(n *cluster.Node) bool { return n.Condition != cluster.Alive || n.State == cluster.Removed }) {
 		add("cluster", "all machines are on, but this one knows no leader: it answers prompts, and cannot change anything",
 			"Wait a minute. If that does not help, look for a copy of this machine's data directory that runs on another machine, and stop it. Then restart OllamaMax here")
@@ -157,7 +157,7 @@ func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all
 			add(n.Name, stateText(n, time.Now()), "Start OllamaMax there again. If it is gone for good, type `ollamamax remove "+n.Name+"`")
 			continue
 		}
-		if n.Condition == cluster.Dead && strings.Contains(n.Why, "refused") {
+		if n.Condition == cluster.Dead && n.Cause == cluster.CauseRefused {
 			add(n.Name, "OllamaMax is not running there, but the machine is on", "Start it again, for a service with `sudo systemctl restart ollamamax`. If it is gone for good, type `ollamamax remove "+n.Name+"`")
 			continue
 		}
@@ -180,11 +180,11 @@ func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all
 		diagnoseSplitModels(n, add)
 		free := leastDisk(n)
 		if free > 0 && free < littleDisk && n.ModelsDiskFree > free {
-			add(n.Name, "the disk with the data of OllamaMax is almost full: "+size(free)+" free", "Delete files on it. The models are on another disk")
+			add(n.Name, "the disk with the data of OllamaMax is almost full: "+cluster.FormatSize(free)+" free", "Delete files on it. The models are on another disk")
 		} else if free > 0 && free < littleDisk {
-			add(n.Name, "its disk is almost full: "+size(free)+" free", "Delete models with `ollamamax rm`, or other files")
+			add(n.Name, "its disk is almost full: "+cluster.FormatSize(free)+" free", "Delete models with `ollamamax rm`, or other files")
 		} else if free > 0 {
-			add(n.Name, size(free)+" free on its disk", "")
+			add(n.Name, cluster.FormatSize(free)+" free on its disk", "")
 		}
 	}
 	diagnoseVersions(s, add)
@@ -214,22 +214,18 @@ func diagnoseFaults(faults []cluster.Incident, add func(where, what, remedy stri
 
 // diagnoseEngine checks a node's engine, and whether Ollama uses an NVIDIA card. Ollama does not support all cards of other makers.
 func diagnoseEngine(n *cluster.Node, add func(where, what, remedy string)) {
-	text, note := engineText(n)
+	engine := describeEngine(n)
 	switch {
 	case n.Engine == nil:
 		return
 	case n.Engine.Condition == cluster.EngineSilent:
-		add(n.Name, note, "")
+		add(n.Name, engine.what, "")
 		return
-	case note != "":
-		what, remedy, _ := strings.Cut(note, ": ")
-		if remedy == "" {
-			remedy = "Read the log of the engine on that machine"
-		}
-		add(n.Name, what, capital(remedy))
+	case engine.what != "":
+		add(n.Name, engine.what, capital(cmp.Or(engine.remedy, "read the log of the engine on that machine")))
 		return
 	}
-	add(n.Name, text+" answers", "")
+	add(n.Name, engine.short+" answers", "")
 	if n.Engine.Kind != cluster.Ollama || !slices.Contains(n.GPUs, "NVIDIA") {
 		return
 	}
@@ -250,19 +246,19 @@ func diagnoseLending(n *cluster.Node, add func(where, what, remedy string)) {
 	switch lends := n.Lends; {
 	case lends == nil:
 	case lends.Version == "":
-		add(n.Name, "it should lend "+size(lends.Total)+" of memory, but ggml-rpc-server is missing or does not start",
+		add(n.Name, "it should lend "+cluster.FormatSize(lends.Total)+" of memory, but ggml-rpc-server is missing or does not start",
 			"Install a release of llama.cpp there, which has this program, into a folder on the PATH of OllamaMax. On Debian 14 it is in llama.cpp-tools-extra and libggml0-backend-rpc")
 	case n.Memory.Total > 0 && lends.Total > n.Memory.Total:
-		add(n.Name, "it should lend "+size(lends.Total)+" of memory, and has "+size(n.Memory.Total)+" for models", "Lower engine.lend in its settings, or raise engine.memory if that is set")
+		add(n.Name, "it should lend "+cluster.FormatSize(lends.Total)+" of memory, and has "+cluster.FormatSize(n.Memory.Total)+" for models", "Lower engine.lend in its settings, or raise engine.memory if that is set")
 	default:
-		add(n.Name, "it lends "+size(lends.Total)+" of memory to models that are larger than a machine", "")
+		add(n.Name, "it lends "+cluster.FormatSize(lends.Total)+" of memory to models that are larger than a machine", "")
 	}
 }
 
 // diagnoseSplitModels finds the split models that a node leads and cannot run.
 func diagnoseSplitModels(n *cluster.Node, add func(where, what, remedy string)) {
 	for _, m := range n.Models {
-		if strings.HasPrefix(m.Spread, cluster.CannotRun) {
+		if m.CannotRun {
 			add(n.Name, m.Name+" "+m.Spread, "Correct this, and send the model a prompt to check it")
 		}
 	}

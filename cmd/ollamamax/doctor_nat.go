@@ -53,8 +53,7 @@ func diagnoseReachability(network api.Network, add func(where, what, remedy stri
 // Otherwise it returns "".
 func cutOff(s api.Status, network api.Network, n *cluster.Node) (what, remedy string) {
 	if n.RunsOldRelease() {
-		what, _, _ = strings.Cut(n.Why, ": ")
-		return what, "Install this machine's version there. docs/upgrade.md has the steps"
+		return cluster.OldRelease, "Install this machine's version there. docs/upgrade.md has the steps"
 	}
 	self := slices.IndexFunc(s.Nodes, func(n *cluster.Node) bool { return n.ID == s.Self })
 	if n.Condition != cluster.Dead || self < 0 {

@@ -32,7 +32,7 @@ func TestTheDoctorFindsFaultsAndLeavesHealthyMachinesAlone(t *testing.T) {
 			n.Links = []api.Link{link("a", "b", "timed out"), link("c", "b", "timed out"), link("a", "c", ""), link("c", "a", "")}
 		}, "power"},
 		"a killed OllamaMax": {func(s *api.Status, n *api.Network) {
-			s.Nodes[1].Condition, s.Nodes[1].Why, n.Missing = cluster.Dead, "connection refused: its process is gone", []string{"b"}
+			s.Nodes[1].Condition, s.Nodes[1].Cause, n.Missing = cluster.Dead, cluster.CauseRefused, []string{"b"}
 		}, "systemctl restart ollamamax"},
 		"a laptop sleeps": {func(s *api.Status, n *api.Network) {
 			s.Nodes[1].Condition, s.Nodes[1].Portable, n.Missing = cluster.Dead, true, []string{"b"}
@@ -44,7 +44,7 @@ func TestTheDoctorFindsFaultsAndLeavesHealthyMachinesAlone(t *testing.T) {
 		"a full disk":                {func(s *api.Status, _ *api.Network) { s.Nodes[0].ModelsDiskFree = 1 << 30 }, "Delete models"},
 		"a full disk without models": {func(s *api.Status, _ *api.Network) { s.Nodes[0].DiskFree, s.Nodes[0].ModelsDiskFree = 1, 100<<30 }, "another disk"},
 		"no Ollama": {func(s *api.Status, _ *api.Network) {
-			s.Nodes[0].Engine = &cluster.Engine{Kind: cluster.Ollama, Why: "connection refused"}
+			s.Nodes[0].Engine = &cluster.Engine{Kind: cluster.Ollama, Cause: cluster.CauseRefused}
 		}, "Start it"},
 		"a quiet member": {func(_ *api.Status, n *api.Network) { n.Missing = []string{"c"} }, "Upgrade it"},
 		"no leader":      {func(s *api.Status, _ *api.Network) { s.Quorum = false }, "copy of this machine's data"},
@@ -66,7 +66,7 @@ func TestTheDoctorFindsFaultsAndLeavesHealthyMachinesAlone(t *testing.T) {
 			s.Nodes[0].Models = []cluster.Model{{Name: "big", Spread: "about 6 tokens a second over a and b"}}
 		}, ""},
 		"a split model cannot run": {func(s *api.Status, _ *api.Network) {
-			s.Nodes[0].Models = []cluster.Model{{Name: "big", Spread: cluster.CannotRun + "2 GB are missing"}}
+			s.Nodes[0].Models = []cluster.Model{{Name: "big", Spread: cluster.CannotRunNow + "2 GB are missing", CannotRun: true}}
 		}, "a: big cannot run now: 2 GB are missing"},
 		"a lonely member": {func(s *api.Status, n *api.Network) { s.Nodes, n.Links, n.Clocks = s.Nodes[:1], nil, nil }, ""},
 	} {

@@ -338,7 +338,7 @@ func printNextSteps(ctx context.Context, cmd *cobra.Command, s service.Service, 
 		return err
 	}
 	for _, n := range status.Nodes {
-		if _, note := engineText(n); n.ID == status.Self && note != "" {
+		if note := describeEngine(n).note(); n.ID == status.Self && note != "" {
 			fmt.Fprintf(out, "\n%s.\n", note)
 		}
 		if _, open := n.OnNetwork(); n.ID == status.Self && !open {

@@ -55,7 +55,7 @@ func printModels(w *tabwriter.Writer, m api.Models) {
 			digest = shortDigest(m.Wanted.Digest)
 		}
 		if len(m.Replicas) > 0 {
-			bytes, digest = size(m.Replicas[0].Size), shortDigest(m.Replicas[0].Of())
+			bytes, digest = cluster.FormatSize(m.Replicas[0].Size), shortDigest(m.Replicas[0].Of())
 		}
 		if m.Conflict {
 			digest = "conflict"
@@ -267,7 +267,7 @@ func transfersCommand() *cobra.Command {
 		for _, t := range l.Transfers {
 			rate, eta := t.State, "-"
 			if t.State == api.TransferRunning {
-				rate = size(t.Rate) + "/s"
+				rate = cluster.FormatSize(t.Rate) + "/s"
 			}
 			if t.ETA != "" {
 				eta = t.ETA

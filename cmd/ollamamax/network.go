@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 func networkCommand() *cobra.Command {
@@ -41,7 +42,7 @@ func printLinks(w *tabwriter.Writer, n api.Network) {
 			loss = fmt.Sprintf("%.1f%%", 100**l.Loss)
 		}
 		if l.Bandwidth > 0 {
-			bandwidth = size(l.Bandwidth) + "/s"
+			bandwidth = cluster.FormatSize(l.Bandwidth) + "/s"
 		} else if l.Path != "" {
 			note = "\nA bandwidth is known after a copy has filled the link, or after `ollamamax network --measure` on one of its two machines.\n"
 		}

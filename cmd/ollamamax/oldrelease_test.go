@@ -12,7 +12,7 @@ import (
 func TestStatusAndDoctorNameTheOldReleaseAndNotTheNetwork(t *testing.T) {
 	status := api.Status{Self: "studio", Nodes: []*cluster.Node{
 		{ID: "studio", Name: "studio", Condition: cluster.Alive},
-		{ID: "tower", Name: "tower", Condition: cluster.Dead, Why: cluster.ErrOldRelease.Error()},
+		{ID: "tower", Name: "tower", Condition: cluster.Dead, Cause: cluster.CauseOldRelease, Why: cluster.ErrOldRelease.Error()},
 	}}
 	var doctor, table strings.Builder
 	report(&doctor, diagnose(status, api.Network{}, nil))

@@ -47,7 +47,7 @@ func printFaults(w *tabwriter.Writer, l api.Faults) {
 // printEvidence prints the newest signs of a fault, such as the engine's own error.
 func printEvidence(w *tabwriter.Writer, f cluster.Incident) {
 	const most = 3
-	signs := slices.DeleteFunc(slices.Clone(f.Timeline), func(e cluster.IncidentEvent) bool { return e.Text == "over" || e.Text == "again" })
+	signs := slices.DeleteFunc(slices.Clone(f.Timeline), func(e cluster.IncidentEvent) bool { return e.Text == cluster.FaultOver || e.Text == cluster.FaultAgain })
 	for _, sign := range signs[max(0, len(signs)-most):] {
 		fmt.Fprintf(w, "  Seen:           %s.\n", strings.TrimSuffix(sign.Text, "."))
 	}

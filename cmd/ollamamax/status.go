@@ -83,7 +83,8 @@ func printNodes(w *tabwriter.Writer, nodes []*cluster.Node) {
 	var notes []string
 	fmt.Fprintln(w, "NAME\tSTATE\tENGINE\tMODELS\tDISK FREE\tVERSION\tADDRESS")
 	for _, n := range nodes {
-		engine, note := engineText(n)
+		described := describeEngine(n)
+		engine, note := described.short, described.note()
 		if note != "" {
 			notes = append(notes, n.Name+": "+note)
 		}
@@ -103,7 +104,7 @@ func printNodes(w *tabwriter.Writer, nodes []*cluster.Node) {
 		}
 		disk := "-"
 		if free := leastDisk(n); free > 0 {
-			disk = size(free)
+			disk = cluster.FormatSize(free)
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\n", n.Name, stateText(n, time.Now()), engine, len(n.Models), disk, cmp.Or(n.Version, "-"), cmp.Or(hostOf(n.P2PAddrs), n.APIAddr, "-"))
 	}
@@ -141,36 +142,45 @@ func stateText(n *cluster.Node, now time.Time) string {
 	return "up"
 }
 
-// engineText describes the state of a machine's engine. note explains a problem, and is "" if there is none.
-func engineText(n *cluster.Node) (text, note string) {
+// engineState is the state of a machine's engine in words.
+type engineState struct {
+	short        string // for a table
+	what, remedy string // of a problem; each may be ""
+}
+
+// note returns the problem with its remedy, or "".
+func (s engineState) note() string {
+	if s.remedy == "" {
+		return s.what
+	}
+	return s.what + ": " + s.remedy
+}
+
+func describeEngine(n *cluster.Node) engineState {
 	e := n.Engine
 	if e == nil {
-		return "none", ""
+		return engineState{short: "none"}
 	}
-	if n.Condition == cluster.Dead {
-		return "-", ""
+	kind := string(e.Kind)
+	switch {
+	case n.Condition == cluster.Dead:
+		return engineState{short: "-"}
+	case e.Condition == cluster.EngineReady:
+		return engineState{short: strings.TrimSpace(kind + " " + e.Version)}
+	case e.Condition == cluster.EngineStarting && (e.Why == "" || e.Cause == cluster.CauseStarting):
+		return engineState{short: "starting"}
+	case e.Condition == cluster.EngineStarting:
+		return engineState{short: "starting", what: kind + " is not ready yet: " + e.Why}
+	case e.Cause == cluster.CauseHangs:
+		return engineState{short: "hangs", what: e.Why}
+	case e.Condition == cluster.EngineSilent:
+		return engineState{short: "slow", what: kind + " has not answered for some seconds. It may be busy or stuck; other machines are asked first"}
+	case e.Cause == cluster.CauseRefused && e.Kind == cluster.Ollama && e.Version != "": // it has answered at this address
+		return engineState{"not running", "ollama is not running", "start it again, for a service with `sudo systemctl restart ollama`"}
+	case e.Cause == cluster.CauseRefused, e.Cause == cluster.CauseNotAsked:
+		return engineState{"not running", kind + " is not running, or has another address", "start it, or set its address with --engine-url or engine.url"}
 	}
-	switch e.Condition {
-	case cluster.EngineReady:
-		return strings.TrimSpace(string(e.Kind) + " " + e.Version), ""
-	case cluster.EngineStarting:
-		if e.Why != "" && e.Why != "starting" {
-			note = fmt.Sprintf("%s is not ready yet: %s", e.Kind, e.Why)
-		}
-		return "starting", note
-	case cluster.EngineSilent:
-		if strings.Contains(e.Why, "hangs") {
-			return "hangs", e.Why
-		}
-		return "slow", fmt.Sprintf("%s has not answered for some seconds. It may be busy or stuck; other machines are asked first", e.Kind)
-	}
-	if strings.Contains(e.Why, "refused") && e.Kind == cluster.Ollama && e.Version != "" { // it has answered at this address
-		return "not running", "ollama is not running: start it again, for a service with `sudo systemctl restart ollama`"
-	}
-	if strings.Contains(e.Why, "refused") || e.Why == "not yet reached" {
-		return "not running", fmt.Sprintf("%s is not running, or has another address: start it, or set its address with --engine-url or engine.url", e.Kind)
-	}
-	return "not usable", fmt.Sprintf("%s cannot be used: %s", e.Kind, e.Why)
+	return engineState{"not usable", kind + " cannot be used", e.Why}
 }
 
 // dnsCommand prints DNS records for networks with a DNS server of their own. On other networks, the nodes themselves answer for

@@ -192,7 +192,7 @@ func printed[T any](print func(*tabwriter.Writer, T), value T) []string {
 func printLoad(w *tabwriter.Writer, nodes []*cluster.Node) {
 	fmt.Fprintln(w, "NAME\tSTATE\tENGINE\tBUSY\tWAITING\tMEMORY FREE\tLOADED")
 	for _, n := range nodes {
-		engine, _ := engineText(n)
+		engine := describeEngine(n).short
 		fmt.Fprintf(w, "%s\t%s\t%s\t", n.Name, stateText(n, time.Now()), engine)
 		if n.Condition == cluster.Dead {
 			fmt.Fprintln(w, "-\t-\t-\t-")
@@ -203,7 +203,7 @@ func printLoad(w *tabwriter.Writer, nodes []*cluster.Node) {
 			busy += fmt.Sprintf(" of %d", n.Slots.Total)
 		}
 		if n.Memory.Total > 0 {
-			memory = size(n.Memory.Free)
+			memory = cluster.FormatSize(n.Memory.Free)
 		}
 		for _, l := range n.Loaded {
 			loaded = append(loaded, l.Name)

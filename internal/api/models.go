@@ -19,7 +19,8 @@ type Replica struct {
 	Loaded  bool   `json:"loaded"`
 	Damaged bool   `json:"damaged"` // a file of the model has changed on the disk
 	// Spread says how the node runs the model together with others, or why it cannot; "" if it runs the model alone.
-	Spread string `json:"spread,omitempty"`
+	Spread    string `json:"spread,omitempty"`
+	CannotRun bool   `json:"cannot_run,omitempty"` // the model is spread, and no machines can run it now
 }
 
 // Of returns the digest of the replica's model, also if the replica has only the weights.

@@ -1,11 +1,7 @@
 package cluster
 
 import (
-	"cmp"
-	"encoding/json"
 	"net/netip"
-	"slices"
-	"strings"
 	"time"
 )
 
@@ -42,125 +38,6 @@ const (
 	Voter    Role = "voter"
 	Observer Role = "observer" // receives the log and has no vote
 )
-
-// EngineCondition says whether the engine beside a node answers.
-type EngineCondition string
-
-// The conditions of an engine.
-const (
-	EngineReady    EngineCondition = "ready"
-	EngineStarting EngineCondition = "starting" // the node has started the engine, which does not answer yet or loads its model
-	EngineDown     EngineCondition = "down"
-	// EngineSilent: the engine accepts connections, but has not answered its node for some seconds. It may be busy,
-	// swapping or stuck. It keeps its current requests. It gets new ones only if no other node can serve them.
-	EngineSilent EngineCondition = "silent"
-)
-
-// EngineKind names a kind of inference server.
-type EngineKind string
-
-// The kinds of engine. Only Ollama serves the /api routes.
-const (
-	Ollama      EngineKind = "ollama"
-	LlamaServer EngineKind = "llama-server"
-	OpenAI      EngineKind = "openai"
-	NoEngine    EngineKind = "none" // the node only forwards requests to other nodes
-)
-
-// Engine describes the inference server beside a node.
-type Engine struct {
-	Kind      EngineKind      `json:"kind"`
-	Version   string          `json:"version"` // as the engine reports it; "" while unknown
-	Condition EngineCondition `json:"condition"`
-	Why       string          `json:"why,omitempty"` // why the engine is not ready, for a person
-	// Routes are the /v1 routes for a model that the engine reports. An Ollama has none here.
-	Routes []string `json:"routes,omitempty"`
-	// Ours says that the node has started the engine, and can restart it.
-	Ours bool `json:"ours,omitempty"`
-	// Folder says that the node can put models into the engine's folder. The engine is a llama-server that the node
-	// started.
-	Folder bool `json:"folder,omitempty"`
-}
-
-// Has reports whether the engine serves a client's route. An Ollama serves all routes. Other engines serve their Routes
-// and the lists of models. A nil Engine serves none.
-func (e *Engine) Has(path string) bool {
-	switch {
-	case e == nil:
-		return false
-	case e.Kind == Ollama, path == "/v1/models", strings.HasPrefix(path, "/v1/models/"):
-		return true
-	}
-	return slices.Contains(e.Routes, path)
-}
-
-// Model is a replica: one model held by one node.
-type Model struct {
-	Name string `json:"name"` // as the engine lists it
-	// Digest is the manifest's digest, without "sha256:". It is "" on engines other than Ollama. Two replicas with the
-	// digest "" may hold different models of the same name.
-	Digest string `json:"digest"`
-	// Weights is set if the cluster copied only the weights of a model, to a llama-server. It is the digest of that
-	// model. Such a replica has no Digest, because it uses the engine's template and defaults, and not the model's.
-	Weights string `json:"weights,omitempty"`
-	// Called is the engine's name for the model, if it differs from Name.
-	Called string `json:"called,omitempty"`
-	Size   int64  `json:"size"`             // bytes; 0 when unknown
-	Thinks bool   `json:"thinks,omitempty"` // thinks before it answers, unless the request turns that off
-	// ModifiedAt is the time when the model last changed in the engine; the zero time when unknown.
-	ModifiedAt time.Time `json:"modified_at"`
-	// Footprint is the memory that the model needs according to its file; nil when unknown.
-	Footprint *Footprint `json:"footprint,omitempty"`
-	// Damaged says that a file of the model no longer matches its digest.
-	Damaged bool `json:"damaged,omitempty"`
-	// Placed says that the cluster put this copy there on its own, and may remove or replace it. Every other copy
-	// belongs to a person.
-	Placed bool `json:"placed,omitempty"`
-	// Made says that a client of another node created this placed copy. The cluster removes it only when a person
-	// deletes the model.
-	Made bool `json:"made,omitempty"`
-	// Spread says how the node runs the model together with others, such as "about 6 tokens a second over studio and closet",
-	// or CannotRun and the reason. It is "" for a model that runs on its node alone. See package split.
-	Spread string `json:"spread,omitempty"`
-	// Tags and V1 are the engine's own descriptions, byte for byte, for the lists that clients read. Tags is an element
-	// of "models" in /api/tags, which only an Ollama has. V1 is an element of "data" in /v1/models.
-	Tags json.RawMessage `json:"tags,omitempty"`
-	V1   json.RawMessage `json:"v1,omitempty"`
-}
-
-// Of returns the digest of the model that the replica holds, whole or only its weights; "" if unknown.
-func (m Model) Of() string { return cmp.Or(m.Digest, m.Weights) }
-
-// Kin returns an equal text for replicas that can continue each other's answers. Those replicas have the same digest,
-// or only the weights of the same model.
-func (m Model) Kin() string {
-	if m.Digest == "" && m.Weights != "" {
-		return "weights of " + m.Weights
-	}
-	return m.Digest
-}
-
-// CannotRun is the beginning of Model.Spread while no machines can run the model.
-const CannotRun = "cannot run now: "
-
-// Footprint is the memory that a loaded model needs. Zero means unknown.
-type Footprint struct {
-	Weights  int64 `json:"weights"`        // bytes
-	Read     int64 `json:"read,omitempty"` // bytes of the weights that each token needs: few in a model with experts
-	PerToken int64 `json:"per_token"`      // bytes of the KV cache for each token of context
-	Context  int   `json:"context"`        // the model's greatest context length in tokens
-}
-
-// Memory returns the bytes that the model needs with so many tokens of context; 0 when unknown.
-func (f *Footprint) Memory(context int) int64 {
-	if f == nil || f.Weights == 0 {
-		return 0
-	}
-	if f.Context > 0 {
-		context = min(context, f.Context)
-	}
-	return f.Weights + int64(context)*f.PerToken
-}
 
 // BlobState is how a node holds a blob.
 type BlobState string
@@ -203,32 +80,10 @@ type Demand struct {
 	Busy float64 `json:"busy"`
 }
 
-// Loaded is a model in an engine's memory.
-type Loaded struct {
-	Name          string          `json:"name"`
-	Digest        string          `json:"digest"`
-	ContextLength int             `json:"context_length"` // tokens; 0 when unknown
-	VRAM          int64           `json:"vram"`           // bytes; 0 when unknown, and for an Ollama without a GPU
-	ExpiresAt     time.Time       `json:"expires_at"`
-	PS            json.RawMessage `json:"ps,omitempty"` // the engine's own description: an element of "models" in /api/ps
-}
-
 // Slots counts the requests that a node's engine is serving.
 type Slots struct {
 	Busy  int `json:"busy"`
 	Total int `json:"total"` // 0 when unknown
-}
-
-// Memory is a machine's main memory, in bytes.
-type Memory struct {
-	Total int64 `json:"total"`
-	Free  int64 `json:"free"` // available to programs without swapping
-}
-
-// Load is the average length of a machine's run queue over one and five minutes.
-type Load struct {
-	One  float64 `json:"1m"`
-	Five float64 `json:"5m"`
 }
 
 // Lends is the memory that a node lends to other nodes, in bytes.
@@ -237,20 +92,6 @@ type Lends struct {
 	Free  int64 `json:"free"` // for new loans
 	// Version is that of the protocol of the node's ggml-rpc-server; "" if the program is missing. Nodes can compute together if the first number is the same.
 	Version string `json:"version"`
-}
-
-// Machine describes the computer on which a node runs. The node updates it twice a minute and rounds the figures, so
-// that heartbeats rarely have to carry a change. Zero means unknown.
-type Machine struct {
-	Memory   Memory `json:"memory"`
-	DiskFree int64  `json:"disk_free"` // bytes, on the disk with the node's data
-	// ModelsDiskFree is the free bytes on the disk with the engine's models; 0 if that is the same disk.
-	ModelsDiskFree int64 `json:"models_disk_free,omitempty"`
-	Load           Load  `json:"load"`
-	// GPUs are the makers of the graphics cards that an engine may use, as far as the system reports them.
-	GPUs []string `json:"gpus,omitempty"`
-	// Portable says that the machine has a battery. People often close such a machine or carry it away.
-	Portable bool `json:"portable,omitempty"`
 }
 
 // Node is a member of the cluster in a View: the node's own report, and the viewer's judgement of it. It is also the
@@ -276,6 +117,7 @@ type Node struct {
 
 	Condition Condition    `json:"condition"`
 	Why       string       `json:"why"` // the reason for a condition other than alive
+	Cause     Cause        `json:"cause,omitempty"`
 	State     ServiceState `json:"state"`
 	// Leaving says that the node announced its stop and has not come back. It is still a member.
 	Leaving  bool      `json:"leaving,omitempty"`
@@ -305,7 +147,8 @@ type Node struct {
 	// Preload are the models that the node keeps loaded while it holds them, by CanonicalModel. Its owner chose them.
 	Preload []string `json:"preload,omitempty"`
 	// Unavailable is the reason why the owner does not let the cluster use the engine now; "" if the cluster may.
-	Unavailable string `json:"unavailable,omitempty"`
+	Unavailable      string `json:"unavailable,omitempty"`
+	UnavailableCause Cause  `json:"unavailable_cause,omitempty"`
 	// BadSettings is the first mistake in the node's configuration file, as it is on the disk now. It has no secret.
 	BadSettings string `json:"bad_settings,omitempty"`
 	// Symptoms are what the node finds wrong with its machine and its engine, sorted by class, then model.

@@ -58,5 +58,17 @@ func (s Size) String() string {
 	return fmt.Sprintf("%d%cB", int64(s), sizeUnits[power-1])
 }
 
+// FormatSize returns a number of bytes for people, such as "4.9 GB". A GB has 1,000,000,000 bytes, as in Ollama's own texts.
+func FormatSize(bytes int64) string {
+	if bytes < 1000 {
+		return fmt.Sprintf("%d B", max(bytes, 0))
+	}
+	number, unit := float64(bytes)/1000, 0
+	for number >= 999.95 && sizeUnits[unit] != 'G' { // else it would be rounded to 1000.0
+		number, unit = number/1000, unit+1
+	}
+	return fmt.Sprintf("%.1f %cB", number, sizeUnits[unit])
+}
+
 // MarshalYAML writes the text.
 func (s Size) MarshalYAML() ([]byte, error) { return []byte(s.String()), nil }

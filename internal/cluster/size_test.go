@@ -20,3 +20,11 @@ func TestASizeIsReadAsPeopleWriteIt(t *testing.T) {
 		}
 	}
 }
+
+func TestASizeForPeopleIsInThousands(t *testing.T) {
+	for bytes, want := range map[int64]string{-1: "0 B", 999: "999 B", 1000: "1.0 kB", 999_999: "1.0 MB", 16 << 30: "17.2 GB", 4e12: "4000.0 GB"} {
+		if got := FormatSize(bytes); got != want {
+			t.Errorf("%d bytes are %q, want %q", bytes, got, want)
+		}
+	}
+}

@@ -123,7 +123,7 @@ func needLender(v *cluster.View, state *cluster.State, id cluster.NodeID) (model
 		}
 		for _, m := range lead.Models {
 			w, _ := state.WantedModel(m.Name)
-			if m.Spread != "" && !strings.HasPrefix(m.Spread, cluster.CannotRun) && !w.OrWhole && (rest == 0 || m.Size > lead.Memory.Total+rest) {
+			if m.Spread != "" && !m.CannotRun && !w.OrWhole && (rest == 0 || m.Size > lead.Memory.Total+rest) {
 				models = append(models, m.Name)
 			}
 		}

@@ -121,7 +121,8 @@ func models(v *cluster.View, s *cluster.State) []api.Model {
 			}
 			_, loaded := n.LoadedModel(name)
 			m := model(name)
-			m.Replicas = append(m.Replicas, api.Replica{Node: n.Name, Condition: n.Condition, Asleep: n.Asleep, Digest: held.Digest, Weights: held.Weights, Size: held.Size, Loaded: loaded, Damaged: held.Damaged, Spread: held.Spread})
+			m.Replicas = append(m.Replicas, api.Replica{Node: n.Name, Condition: n.Condition, Asleep: n.Asleep, Digest: held.Digest, Weights: held.Weights, Size: held.Size, Loaded: loaded, Damaged: held.Damaged,
+				Spread: held.Spread, CannotRun: held.CannotRun})
 		}
 	}
 	for name, w := range s.Models {

@@ -102,7 +102,7 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 	shown := &cluster.Node{
 		ID: n.ID, Name: n.Name, Version: n.Version, APIAddr: n.APIAddr, APITLS: n.APITLS, Labels: n.Labels, P2PAddrs: n.P2PAddrs,
 		Role: n.Role, Leader: n.Leader, Condition: n.Condition, State: n.State, Leaving: n.Leaving, LastSeen: n.LastSeen, Boot: n.Boot,
-		Why:    n.Why, // about the connection or the membership
+		Cause: n.Cause, Why: n.Why, // about the connection or the membership
 		Asleep: n.Asleep, NoWake: instead(n.NoWake, askWhy), Unavailable: instead(n.Unavailable, askWhy),
 		Slots: cluster.Slots{Busy: n.Slots.Busy, Total: n.Slots.Total}, Queue: n.Queue, Risk: n.Risk,
 		Machine: cluster.Machine{
@@ -110,7 +110,7 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 		},
 	}
 	if e := n.Engine; e != nil {
-		shown.Engine = &cluster.Engine{Kind: e.Kind, Version: e.Version, Condition: e.Condition, Why: instead(e.Why, askWhy)}
+		shown.Engine = &cluster.Engine{Kind: e.Kind, Version: e.Version, Condition: e.Condition, Cause: e.Cause, Why: instead(e.Why, askWhy)}
 	}
 	if l := n.Lends; l != nil {
 		shown.Lends = &cluster.Lends{Total: l.Total, Free: l.Free, Version: l.Version}
@@ -118,7 +118,7 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 	shown.Models = each(allowed(who, n.Models, func(m cluster.Model) string { return m.Name }), func(m cluster.Model) cluster.Model {
 		return cluster.Model{
 			Name: m.Name, Digest: m.Digest, Weights: m.Weights, Size: m.Size, Thinks: m.Thinks, ModifiedAt: m.ModifiedAt,
-			Damaged: m.Damaged, Placed: m.Placed, Spread: safeSpread(m.Spread),
+			Damaged: m.Damaged, Placed: m.Placed, Spread: safeSpread(m.Spread, m.CannotRun), CannotRun: m.CannotRun,
 		}
 	})
 	shown.Loaded = each(allowed(who, n.Loaded, func(l cluster.Loaded) string { return l.Name }), func(l cluster.Loaded) cluster.Loaded {
@@ -130,9 +130,9 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 	return shown
 }
 
-func safeSpread(text string) string {
-	if strings.HasPrefix(text, cluster.CannotRun) {
-		return cluster.CannotRun + askWhy
+func safeSpread(text string, cannotRun bool) string {
+	if cannotRun {
+		return cluster.CannotRunNow + askWhy
 	}
 	return instead(text, "runs on several machines")
 }
@@ -156,7 +156,7 @@ func safeModel(m api.Model) api.Model {
 	shown.Replicas = each(m.Replicas, func(r api.Replica) api.Replica {
 		return api.Replica{
 			Node: r.Node, Condition: r.Condition, Asleep: r.Asleep, Digest: r.Digest, Weights: r.Weights, Size: r.Size,
-			Loaded: r.Loaded, Damaged: r.Damaged, Spread: safeSpread(r.Spread),
+			Loaded: r.Loaded, Damaged: r.Damaged, Spread: safeSpread(r.Spread, r.CannotRun), CannotRun: r.CannotRun,
 		}
 	})
 	return shown

@@ -26,6 +26,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/plaintext"
 	"github.com/ollamamax/ollamamax/internal/roundtrip"
+	"github.com/ollamamax/ollamamax/internal/socket"
 )
 
 const (
@@ -122,9 +123,9 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 	}
 	e.transport, e.client = newTransports(cfg)
 	condition := cluster.EngineDown
-	why := "not yet reached"
+	why := cluster.Reason{Cause: cluster.CauseNotAsked, Text: "not yet reached"}
 	if cfg.Command != "" {
-		condition, why = cluster.EngineStarting, "starting"
+		condition, why = cluster.EngineStarting, cluster.Reason{Cause: cluster.CauseStarting, Text: "starting"}
 	} else if cfg.Kind != cluster.NoEngine {
 		text, _, _ := strings.Cut(cfg.URL, "?") // requests have their own queries
 		text = strings.TrimSuffix(text, "/")
@@ -138,7 +139,7 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 		e.base.Store(u)
 	}
 	e.status.Store(&Status{
-		Engine: cluster.Engine{Kind: cfg.Kind, Condition: condition, Why: why, Folder: e.Folder() != ""},
+		Engine: cluster.Engine{Kind: cfg.Kind, Condition: condition, Why: why.Text, Cause: why.Cause, Folder: e.Folder() != ""},
 		Models: append([]cluster.Model{}, deps.Held...), Loaded: []cluster.Loaded{},
 	})
 	return e, nil
@@ -238,7 +239,7 @@ func (e *Engine) setStatus(previous, next *Status) {
 		if a.Condition == cluster.EngineDown {
 			log = e.deps.Log.Warn
 		}
-		if a.Condition == cluster.EngineDown && strings.Contains(a.Why, "refused") {
+		if a.Cause == cluster.CauseRefused {
 			log("no " + string(a.Kind) + " at " + e.Where() + ": start it, or give --engine-url")
 		} else {
 			log("engine changed", "where", e.Where(), "condition", a.Condition, "version", a.Version, "why", a.Why)
@@ -250,10 +251,10 @@ func (e *Engine) setStatus(previous, next *Status) {
 // statusAfterFailure returns the status after a failed probe, or nil if the status does not change.
 func (e *Engine) statusAfterFailure(previous *Status, err error) *Status {
 	next := *previous // keep the models, so that clients do not hear that a model does not exist
-	next.Engine.Condition, next.Engine.Why = cluster.EngineDown, plaintext.Line(err.Error())
+	next.Engine.Condition, next.Engine.Cause, next.Engine.Why = cluster.EngineDown, cluster.CauseOther, plaintext.Line(err.Error())
 	switch ended := e.whyEnded.Load(); {
 	case errors.Is(err, errHangs):
-		next.Engine.Condition = cluster.EngineSilent
+		next.Engine.Condition, next.Engine.Cause = cluster.EngineSilent, cluster.CauseHangs
 	case timedOut(err): // the engine may only be slow
 		if previous.Engine.Condition == cluster.EngineStarting || time.Since(e.created)-time.Duration(e.answeredAt.Load()) < silentAfter {
 			return nil
@@ -262,10 +263,12 @@ func (e *Engine) statusAfterFailure(previous *Status, err error) *Status {
 	case errors.Is(err, errLoading):
 		next.Engine.Condition = cluster.EngineStarting
 	case e.cfg.Command != "" && neverSent(err): // the process is not running or not listening yet
-		next.Engine.Condition, next.Engine.Why = cluster.EngineStarting, "starting"
+		next.Engine.Condition, next.Engine.Cause, next.Engine.Why = cluster.EngineStarting, cluster.CauseStarting, "starting"
 		if ended != nil {
-			next.Engine.Why = "starting again: " + *ended
+			next.Engine.Cause, next.Engine.Why = cluster.CauseOther, "starting again: "+*ended
 		}
+	case socket.Refused(err):
+		next.Engine.Cause = cluster.CauseRefused
 	}
 	if next.Engine.Condition != cluster.EngineSilent {
 		e.lastAnswers = answers{} // the next response may come from another engine
@@ -284,7 +287,7 @@ func (e *Engine) noteAnswer() {
 	e.answeredAt.Store(int64(time.Since(e.created)))
 	if previous := e.Status(); previous.Engine.Condition == cluster.EngineSilent && !e.Hangs() {
 		next := *previous
-		next.Engine.Condition, next.Engine.Why = cluster.EngineReady, ""
+		next.Engine.Condition, next.Engine.Cause, next.Engine.Why = cluster.EngineReady, "", ""
 		e.setStatus(previous, &next)
 	}
 }

@@ -95,7 +95,7 @@ func (e *Engine) ollamaModels(tags, list []byte) []cluster.Model {
 		}
 		models = append(models, cluster.Model{
 			Name: name, Thinks: hasWord(m.Get("capabilities"), "thinking"), Digest: digestField(m), Size: m.Get("size").Int(), ModifiedAt: timeField(m, "modified_at"),
-			Tags: json.RawMessage(m.Raw), V1: v1[name],
+			Runner: m.Get("runner").String(), Tags: json.RawMessage(m.Raw), V1: v1[name],
 		})
 	}
 	return models
@@ -111,7 +111,7 @@ func (e *Engine) ollamaLoaded(ps []byte) []cluster.Loaded {
 		}
 		loaded = append(loaded, cluster.Loaded{
 			Name: name, Digest: digestField(m), ContextLength: int(m.Get("context_length").Int()),
-			VRAM: m.Get("size_vram").Int(), ExpiresAt: timeField(m, "expires_at"), PS: json.RawMessage(m.Raw),
+			Size: m.Get("size").Int(), VRAM: m.Get("size_vram").Int(), ExpiresAt: timeField(m, "expires_at"), PS: json.RawMessage(m.Raw),
 		})
 	}
 	slices.SortFunc(loaded, func(a, b cluster.Loaded) int { return strings.Compare(a.Name, b.Name) })

@@ -302,14 +302,12 @@ func (l *Lender) refusal(ctx context.Context, bytes int64) error {
 	case len(l.loans) >= maxLoans:
 		return fmt.Errorf("this machine lends memory to %d models already", maxLoans)
 	case bytes < 0 || bytes > left:
-		return fmt.Errorf("this machine lends %s, of which %s are left: %s are too much", gigabytes(total), gigabytes(left), gigabytes(bytes))
+		return fmt.Errorf("this machine lends %s, of which %s are left: %s are too much", cluster.FormatSize(total), cluster.FormatSize(left), cluster.FormatSize(bytes))
 	case known && bytes > free:
-		return fmt.Errorf("this machine has %s of free memory now: %s are too much", gigabytes(free), gigabytes(bytes))
+		return fmt.Errorf("this machine has %s of free memory now: %s are too much", cluster.FormatSize(free), cluster.FormatSize(bytes))
 	}
 	return nil
 }
-
-func gigabytes(n int64) string { return fmt.Sprintf("%.1f GB", float64(max(n, 0))/1e9) }
 
 func (l *Lender) release(loan *loan) {
 	l.mu.Lock()

@@ -20,6 +20,7 @@ import (
 	gopsutil "github.com/shirou/gopsutil/v4/process"
 
 	"github.com/ollamamax/ollamamax/internal/bounded"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/process"
 )
 
@@ -285,7 +286,7 @@ func (l *Lender) check() {
 		}
 	}
 	if total := l.deps.Memory(); float64(used) > tolerance*float64(total) {
-		worst.end(fmt.Errorf("it uses %s and asked for %s, and this machine lends %s in all", gigabytes(worst.used), gigabytes(worst.bytes), gigabytes(total)))
+		worst.end(fmt.Errorf("it uses %s and asked for %s, and this machine lends %s in all", cluster.FormatSize(worst.used), cluster.FormatSize(worst.bytes), cluster.FormatSize(total)))
 	}
 }
 

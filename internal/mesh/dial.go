@@ -14,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/socket"
 )
 
 // dialTimeout applies if the context has no deadline.
@@ -77,16 +78,12 @@ func dialError(ctx context.Context, id cluster.NodeID, err error) *DialError {
 		direct := slices.DeleteFunc(slices.Clone(attempts.DialErrors), func(a swarm.TransportError) bool { return isCircuit(a.Address) })
 		e.Refused = len(direct) > 0
 		for _, a := range direct {
-			refused := errors.Is(a.Cause, syscall.ECONNREFUSED) || errors.Is(a.Cause, wsaeconnrefused)
-			e.Refused = e.Refused && refused
+			e.Refused = e.Refused && socket.Refused(a.Cause)
 			e.TimedOut = e.TimedOut || IsTimeout(a.Cause)
 		}
 	}
 	return e
 }
 
-// Errors of Windows that do not match syscall's EADDRINUSE and ECONNREFUSED.
-const (
-	wsaeaddrinuse   = syscall.Errno(10048)
-	wsaeconnrefused = syscall.Errno(10061)
-)
+// wsaeaddrinuse is the error of Windows, which does not match syscall.EADDRINUSE.
+const wsaeaddrinuse = syscall.Errno(10048)

@@ -79,7 +79,7 @@ func (n *Node) setLent(ctx context.Context, to api.Lend) error {
 	case cfg.Lend != 0:
 		return &api.Error{Code: api.CodeConflict, Message: "the settings of this machine say how much it lends", Hint: "change or remove engine.lend there"}
 	case total > 0 && to.Bytes > total:
-		return &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("this machine has only %.1f GB of memory", float64(total)/1e9), Hint: "lend less"}
+		return &api.Error{Code: api.CodeBadRequest, Message: "this machine has only " + cluster.FormatSize(total) + " of memory", Hint: "lend less"}
 	}
 	cfg.Lend = cluster.Size(to.Bytes)
 	if err := cfg.Validate(); err != nil {

@@ -116,7 +116,7 @@ func (n *Node) describeModels(self *cluster.Node) {
 		self.Models[i].Footprint = told.Footprints[self.Models[i].Digest]
 		self.Models[i].Damaged = told.Damaged[self.Models[i].Digest]
 		n.models.Mark(&self.Models[i])
-		self.Models[i].Spread = n.split.Spread(cluster.CanonicalModel(self.Models[i].Name))
+		self.Models[i].Spread, self.Models[i].CannotRun = n.split.Spread(cluster.CanonicalModel(self.Models[i].Name))
 	}
 }
 

@@ -94,8 +94,8 @@ type Node struct {
 	forecasts   *predict.Watch
 	worker      *heal.Worker
 	signals     *signals.Watch
-	speeds      atomic.Pointer[[]float64] // see keepSpeed
-	unavailable atomic.Pointer[string]    // why the owner keeps the engine from the cluster; nil: nothing does
+	speeds      atomic.Pointer[[]float64]      // see keepSpeed
+	unavailable atomic.Pointer[cluster.Reason] // why the owner keeps the engine from the cluster; nil: nothing does
 
 	// Sleep.
 	waker   *wake.Waker

@@ -55,15 +55,16 @@ func (n *Node) self() *cluster.Node {
 		self.Demand = n.front.Demand()
 	}
 	self.Remedies, self.HandsOff = n.worker.Done(), n.now.Load().Fault.Healing == config.HealingOff
-	self.Unavailable = n.worker.Resting()
+	kept := cluster.Because(n.worker.Resting())
 	self.BadSettings = n.settingsMistake()
 	n.describeModels(self)
 	n.describeSleep(self)
-	if out := n.unavailable.Load(); out != nil && *out != "" {
-		self.Unavailable = *out
+	if out := n.unavailable.Load(); out != nil && out.Cause != "" {
+		kept = *out
 	}
+	self.UnavailableCause, self.Unavailable = kept.Cause, kept.Text
 	if removed := n.kept.read().Removed; removed != "" {
-		self.State, self.Why = cluster.Removed, removed
+		self.State, self.Cause, self.Why = cluster.Removed, cluster.CauseOther, removed
 	}
 	return self
 }
@@ -93,7 +94,7 @@ const (
 func (n *Node) keepAvailable(ctx context.Context) {
 	var watch *availability.Watch
 	var watched *config.Config
-	last := ""
+	var last cluster.Reason
 	look := func() {
 		if now := n.now.Load(); now != watched {
 			watch, watched = availability.New(now.Schedule.Availability, availability.ThisMachine()), now
@@ -105,7 +106,7 @@ func (n *Node) keepAvailable(ctx context.Context) {
 			last = why
 			n.unavailable.Store(&why)
 			n.touch()
-			n.log.Info("availability of the engine for the cluster changed", "unavailable", why)
+			n.log.Info("availability of the engine for the cluster changed", "unavailable", why.Text)
 		}
 	}
 	look()

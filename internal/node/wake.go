@@ -8,7 +8,6 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/fault/health"
 	"github.com/ollamamax/ollamamax/internal/peercall"
 	"github.com/ollamamax/ollamamax/internal/schedule/availability"
 	"github.com/ollamamax/ollamamax/internal/wake"
@@ -20,9 +19,8 @@ func (n *Node) newWaker() *wake.Waker {
 	return wake.NewWaker(wake.WakerDeps{
 		Log: n.log, View: n.View, Changed: n.touch,
 		Disconnect: n.disconnectIfOff,
-		Refuses:    func(node *cluster.Node) bool { return node.Why == health.ErrRefused.Error() },
-		Kept: func(node *cluster.Node) string {
-			return availability.Asleep(node.Unavailable, node.Sleep.NotDuring, time.Now().In(time.FixedZone("", node.Sleep.UTCOffset)))
+		Kept: func(node *cluster.Node) cluster.Reason {
+			return availability.Asleep(node.UnavailableCause, node.Sleep.NotDuring, time.Now().In(time.FixedZone("", node.Sleep.UTCOffset)))
 		},
 		Send: func(ctx context.Context, by, sleeper cluster.NodeID) error {
 			if by == n.id {

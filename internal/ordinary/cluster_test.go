@@ -196,15 +196,15 @@ func (m *machine) rebuild() {
 	nodes := make([]*cluster.Node, 0, len(m.all))
 	for _, other := range m.all {
 		status := other.engine.Status()
-		beside, condition, why := status.Engine, cluster.Alive, ""
+		beside, condition, why := status.Engine, cluster.Alive, cluster.Reason{}
 		if other != m {
 			condition, why, _ = m.health.Judge(other.id)
 		}
 		if condition == cluster.Dead && !m.cutOff(other) && time.Since(m.day.begins.Add(m.day.cutOff.to)).Abs() > time.Second {
-			m.dead = append(m.dead, fmt.Sprintf("%s of %s after %v: %s", other.id, m.id, time.Since(m.day.begins), why))
+			m.dead = append(m.dead, fmt.Sprintf("%s of %s after %v: %s", other.id, m.id, time.Since(m.day.begins), why.Text))
 		}
 		nodes = append(nodes, &cluster.Node{
-			ID: other.id, Name: string(other.id), Condition: condition, Why: why, State: cluster.Active, LastSeen: time.Now(), Engine: &beside, Models: status.Models, Loaded: status.Loaded,
+			ID: other.id, Name: string(other.id), Condition: condition, Cause: why.Cause, Why: why.Text, State: cluster.Active, LastSeen: time.Now(), Engine: &beside, Models: status.Models, Loaded: status.Loaded,
 			Slots: cluster.Slots{Busy: other.engine.Busy(), Total: other.engine.Slots()}, Queue: other.scheduler.Length(),
 		})
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -27,7 +26,7 @@ func (s *Scheduler) Explain(r *cluster.Request) cluster.Explanation {
 		e.Chosen, e.Reason = o.node.Name, why.Text(o.node.Name, 0)
 		if m, _ := o.node.Model(r.Key()); m.Spread != "" {
 			e.Reason = m.Spread
-			if strings.HasPrefix(m.Spread, cluster.CannotRun) {
+			if m.CannotRun {
 				e.Chosen = ""
 			}
 		}

@@ -265,13 +265,13 @@ func (s *search) refusal() error {
 	if s.lead == nil {
 		return fmt.Errorf("the machine with the files of %s is not available", s.Model)
 	}
-	has, names := s.lead.Free, []string{fmt.Sprintf("%s has %s free", s.lead.Name, formatBytes(s.lead.Free))}
+	has, names := s.lead.Free, []string{fmt.Sprintf("%s has %s free", s.lead.Name, cluster.FormatSize(s.lead.Free))}
 	for _, m := range s.lenders[:min(len(s.lenders), maxLenders)] {
 		has += m.Lent
-		names = append(names, fmt.Sprintf("%s lends %s", m.Name, formatBytes(m.Lent)))
+		names = append(names, fmt.Sprintf("%s lends %s", m.Name, cluster.FormatSize(m.Lent)))
 	}
 	needs := s.leadOverhead() + s.memory[len(s.memory)-1] + int64(max(1, len(names)-1))*s.lenderOverhead()
-	text := fmt.Sprintf("%s needs %s of memory with a context of %d tokens", s.Model, formatBytes(needs), s.Context)
+	text := fmt.Sprintf("%s needs %s of memory with a context of %d tokens", s.Model, cluster.FormatSize(needs), s.Context)
 	if len(s.lenders) > maxLenders {
 		text += fmt.Sprintf(", from %d machines at most", 1+maxLenders)
 	}
@@ -281,14 +281,7 @@ func (s *search) refusal() error {
 	case has >= needs:
 		return fmt.Errorf("%s; %s: enough together, but its layers do not fit into these parts", text, join(names))
 	}
-	return fmt.Errorf("%s; %s: %s are missing", text, join(names), formatBytes(needs-has))
-}
-
-func formatBytes(n int64) string {
-	if n < 1e9 {
-		return fmt.Sprintf("%.0f MB", float64(n)/1e6)
-	}
-	return fmt.Sprintf("%.1f GB", float64(n)/1e9)
+	return fmt.Errorf("%s; %s: %s are missing", text, join(names), cluster.FormatSize(needs-has))
 }
 
 func formatSpeed(tokens float64) string {

@@ -81,7 +81,7 @@ func TestARefusalHasTheNumbers(t *testing.T) {
 			"big would be slower than people read (5 tokens a second): about 0.2 tokens a second over studio and closet; the first start takes about 2 minutes"},
 		{"the lead is away", []Machine{lender}, "the machine with the files of big is not available"},
 		{"parts smaller than a layer", []Machine{{ID: "s", Name: "studio", Free: 44 * gb}, {ID: "c", Name: "closet", Lent: 0.7 * gb}},
-			"big needs 44.4 GB of memory with a context of 4096 tokens; studio has 44.0 GB free and closet lends 700 MB: enough together, but its layers do not fit into these parts"},
+			"big needs 44.4 GB of memory with a context of 4096 tokens; studio has 44.0 GB free and closet lends 700.0 MB: enough together, but its layers do not fit into these parts"},
 	} {
 		if plan, err := Choose(Input{Model: "big", Layout: llama70B(), Machines: tc.machines, Lead: "s"}); err == nil || err.Error() != tc.want {
 			t.Errorf("%s: %+v, %v\nwant %s", tc.name, plan, err, tc.want)

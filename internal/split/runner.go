@@ -140,22 +140,22 @@ func (r *Runner) leads(key string) (m cluster.Model, leads bool) {
 	return m, leads && m.Digest == w.Digest
 }
 
-// Spread says how a split model runs now, or why it does not. It returns "" for other models, and until the first plan is made.
-func (r *Runner) Spread(key string) string {
+// Spread says how a split model runs now, or why it cannot. It returns "" for other models, and until the first plan is made.
+func (r *Runner) Spread(key string) (text string, cannotRun bool) {
 	r.mu.Lock()
 	g := r.groups[key]
 	r.mu.Unlock()
 	if g == nil {
-		return ""
+		return "", false
 	}
 	now, _ := g.state()
 	switch {
 	case now.err != nil && g.orWhole():
-		return ""
+		return "", false
 	case now.err != nil:
-		return cluster.CannotRun + now.err.Error()
+		return cluster.CannotRunNow + now.err.Error(), true
 	}
-	return now.text + now.note
+	return now.text + now.note, false
 }
 
 // all returns the groups in the order of their models' names.

@@ -553,7 +553,7 @@ func TestAModelThatCannotBeLoadedIsNotLoadedForEver(t *testing.T) {
 			t.Errorf("after %d starts: %d %s", len(l.started()), status, text)
 		}
 		time.Sleep(2 * time.Minute)
-		if text := l.Spread("big:latest"); !strings.Contains(text, "the last problem") {
+		if text, _ := l.Spread("big:latest"); !strings.Contains(text, "the last problem") {
 			t.Errorf("people are told %q", text)
 		}
 	})
@@ -586,7 +586,7 @@ func TestAFailedPlanOfAStartingNodeIsSoonMadeAgain(t *testing.T) {
 			}
 			time.Sleep(3 * time.Second)
 		}
-		if text := l.Spread("big:latest"); strings.HasPrefix(text, cluster.CannotRun) {
+		if text, cannotRun := l.Spread("big:latest"); cannotRun {
 			t.Errorf("people are told %q", text)
 		}
 	})
@@ -612,12 +612,12 @@ func TestASlowAnswerNamesTheMachineThatTookTheTimeAndChangesNothing(t *testing.T
 		time.Sleep(time.Minute)
 		answered := l.started()[0].observers.Answered
 		answered(engine.Answer{Tokens: 120, Took: time.Minute})
-		if got := l.Spread("big:latest"); !strings.HasSuffix(got, "only 2.0, probably because a is busy, swaps or has a slow network") {
+		if got, _ := l.Spread("big:latest"); !strings.HasSuffix(got, "only 2.0, probably because a is busy, swaps or has a slow network") {
 			t.Error(got)
 		}
 		l.expect("a,b")
 		answered(engine.Answer{Tokens: 1000, Took: time.Minute})
-		if got := l.Spread("big:latest"); got != "" {
+		if got, _ := l.Spread("big:latest"); got != "" {
 			t.Error(got)
 		}
 	})

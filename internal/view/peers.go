@@ -127,7 +127,7 @@ func (b *Builder) describePeer(m cluster.Member) *cluster.Node {
 	case node.State != cluster.Drained:
 		node.State = cluster.Draining // agreed, and not yet told by itself
 	}
-	node.Condition, node.Why, node.LastSeen = condition, why, lastSeen.UTC()
+	node.Condition, node.Cause, node.Why, node.LastSeen = condition, why.Cause, why.Text, lastSeen.UTC()
 	if condition == cluster.Dead {
 		node.Demand = nil // its clients have gone elsewhere
 	}

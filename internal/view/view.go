@@ -50,7 +50,7 @@ type Deps struct {
 	// Load returns the load of this machine.
 	Load func() Load
 	// Judge returns a node's condition, the reason for one other than alive, and when the node was last heard.
-	Judge func(cluster.NodeID) (condition cluster.Condition, why string, lastHeard time.Time)
+	Judge func(cluster.NodeID) (condition cluster.Condition, why cluster.Reason, lastHeard time.Time)
 	// Risk estimates how likely a node is to fail soon, from 0 to 1.
 	Risk func(*cluster.Node) float64
 	// Mark decides which of the nodes sleep. The first node is this one. It may be nil.

@@ -39,8 +39,8 @@ func (w *world) builder(folder string) *Builder {
 		Self: func() *cluster.Node { self := w.self; return &self },
 		Risk: func(*cluster.Node) float64 { return 0 },
 		Load: func() Load { return w.load },
-		Judge: func(cluster.NodeID) (cluster.Condition, string, time.Time) {
-			return w.condition, "", w.lastHeard
+		Judge: func(cluster.NodeID) (cluster.Condition, cluster.Reason, time.Time) {
+			return w.condition, cluster.Reason{}, w.lastHeard
 		},
 		Published: func(newEntry bool) {
 			if newEntry {

@@ -37,7 +37,7 @@ func TestOnlyAMachineThatSleepsWithItsOwnersPermissionIsWoken(t *testing.T) {
 		"only slow":               {func(n, _ *node) { n.Condition = cluster.Suspect }, false, false, ""},
 		"no permission":           {func(n, _ *node) { n.Sleep = nil }, false, false, ""},
 		"stopped":                 {func(n, _ *node) { n.Leaving = true }, false, false, ""},
-		"crashed":                 {func(n, _ *node) { n.Why = "refused" }, false, false, ""},
+		"crashed":                 {func(n, _ *node) { n.Cause = cluster.CauseRefused }, false, false, ""},
 		"another hears it":        {func(_, m *node) { m.PeerAddrs = map[cluster.NodeID][]string{"tower": {"x"}} }, false, false, ""},
 		"kept by its owner":       {func(n, _ *node) { n.Unavailable = "on battery" }, true, false, "on battery"},
 		"no neighbour":            {func(_, m *node) { m.Condition = cluster.Dead }, true, false, cluster.NoNeighbour},
@@ -50,8 +50,8 @@ func TestOnlyAMachineThatSleepsWithItsOwnersPermissionIsWoken(t *testing.T) {
 				w := NewWaker(WakerDeps{
 					Log: slog.New(slog.DiscardHandler), View: view.Load, Changed: func() {},
 					Disconnect: func(context.Context, *cluster.Node) { cut.Add(1) },
-					Refuses:    func(n *node) bool { return n.Why == "refused" }, Kept: func(n *node) string { return n.Unavailable },
-					Send: func(ctx context.Context, _, _ cluster.NodeID) error { sent.Add(1); <-ctx.Done(); return ctx.Err() },
+					Kept:       func(n *node) cluster.Reason { return cluster.Because(n.Unavailable) },
+					Send:       func(ctx context.Context, _, _ cluster.NodeID) error { sent.Add(1); <-ctx.Done(); return ctx.Err() },
 				})
 				look := func(change func(tower, mini *node)) *node {
 					nodes := house()

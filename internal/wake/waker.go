@@ -27,10 +27,8 @@ type WakerDeps struct {
 	Send func(ctx context.Context, by, sleeper cluster.NodeID) error
 	// Disconnect ends all requests that wait for a node, if its machine is off.
 	Disconnect func(context.Context, *cluster.Node)
-	// Refuses reports whether a dead node's machine refuses connections, and so is awake.
-	Refuses func(*cluster.Node) bool
-	// Kept returns why the owner of a sleeping node keeps it from the cluster now, or "".
-	Kept func(*cluster.Node) string
+	// Kept returns why the owner of a sleeping node keeps it from the cluster now, if there is a reason.
+	Kept func(*cluster.Node) cluster.Reason
 }
 
 // Waker decides which other machines sleep, and wakes them. It is safe for concurrent use.
@@ -62,7 +60,9 @@ func (w *Waker) Mark(nodes []*cluster.Node) {
 	self, others := nodes[0], nodes[1:]
 	for _, n := range others {
 		if n.Asleep, n.NoWake = w.seemsAsleep(n, others), ""; n.Asleep {
-			n.Condition, n.Why, n.Unavailable = cluster.Dead, "asleep", w.deps.Kept(n)
+			kept := w.deps.Kept(n)
+			n.Condition, n.Cause, n.Why = cluster.Dead, cluster.CauseOther, "asleep"
+			n.UnavailableCause, n.Unavailable = kept.Cause, kept.Text
 			continue
 		}
 		if a := w.waking[n.ID]; a != nil && n.Condition != cluster.Dead {
@@ -100,7 +100,7 @@ func (w *Waker) seemsAsleep(n *cluster.Node, others []*cluster.Node) bool {
 	if n.Condition != cluster.Dead && !unheard {
 		return n.Sleep.Announced
 	}
-	return !w.deps.Refuses(n) && !slices.ContainsFunc(others, func(o *cluster.Node) bool {
+	return n.Cause != cluster.CauseRefused && !slices.ContainsFunc(others, func(o *cluster.Node) bool {
 		return o.Condition == cluster.Alive && o.PeerAddrs[n.ID] != nil
 	})
 }

@@ -20,7 +20,6 @@ package heal
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -171,12 +170,11 @@ func choose(in Input, i *cluster.Incident, n *cluster.Node, learned func() []api
 }
 
 // cannotLoad reports whether the machine has too little memory for a model that fails, or has the model no more. An Ollama unloads all others itself before
-// it says that the memory does not suffice. The incident quotes what the machine said.
+// it says that the memory does not suffice.
 func cannotLoad(i *cluster.Incident, n *cluster.Node) bool {
 	held := slices.ContainsFunc(n.Models, func(m cluster.Model) bool { return slices.Contains(i.Models, cluster.CanonicalModel(m.Name)) })
-	return !held || slices.ContainsFunc(i.Timeline, func(e cluster.IncidentEvent) bool {
-		said, ok := strings.CutPrefix(e.Text, n.Name+": ")
-		return ok && strings.Contains(said, "memory")
+	return !held || slices.ContainsFunc(n.Symptoms, func(s cluster.Symptom) bool {
+		return s.Cause == cluster.CauseLacksMemory && slices.Contains(i.Models, s.Model)
 	})
 }
 

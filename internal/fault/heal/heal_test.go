@@ -306,3 +306,20 @@ func TestARemedyThatHelpedIsNoFailureIfTheFaultComesBack(t *testing.T) {
 		t.Errorf("learned %+v", l)
 	}
 }
+
+func TestOnlyTheCauseSaysThatAModelLacksMemory(t *testing.T) {
+	now := start.Add(time.Hour)
+	for cause, want := range map[cluster.Cause]int{cluster.CauseOther: 1, cluster.CauseLacksMemory: 0} {
+		nodes := machines(4)
+		n := nodes[0]
+		model := cluster.CanonicalModel(n.Models[0].Name)
+		i := fault(cluster.ModelFails, n, now)
+		i.Models = []string{model}
+		i.Timeline = append(i.Timeline, cluster.IncidentEvent{At: start, Text: n.Name + ": 2.0 GB of memory are free, which is unusual"})
+		n.Symptoms = []cluster.Symptom{{Class: cluster.ModelFails, Model: model, Cause: cause}}
+		n.Remedies = []cluster.Remedy{{Incident: i.ID, Class: i.Class, Kind: cluster.CheckModel, At: start.Add(time.Minute)}}
+		if got := Next(Input{Now: now, View: cluster.NewView("node1", now, nodes), Incidents: []cluster.Incident{i}}); len(got) != want {
+			t.Errorf("%s: the remedies are %+v, want %d", cause, got, want)
+		}
+	}
+}

@@ -82,11 +82,11 @@ func (d *Detector) Broke(id cluster.NodeID, err error) {
 	}
 	switch {
 	case errors.Is(err, ErrRefused):
-		r.refused, r.why = true, reason(err)
+		r.refused, r.why = true, cluster.Reason{Cause: cluster.CauseRefused, Text: reason(err)}
 	case errors.Is(err, cluster.ErrOldRelease): // nobody need wait for such a node either
-		r.refused, r.why = true, cluster.ErrOldRelease.Error()
-	case r.why != cluster.ErrOldRelease.Error(): // that release also breaks connections, which says less
-		r.why = reason(err)
+		r.refused, r.why = true, cluster.Reason{Cause: cluster.CauseOldRelease, Text: cluster.ErrOldRelease.Error()}
+	case r.why.Cause != cluster.CauseOldRelease: // that release also breaks connections, which says less
+		r.why = cluster.Because(reason(err))
 	}
 	if *r != before { // a node that is away fails each dial in the same way
 		d.wake()
@@ -117,7 +117,7 @@ func (d *Detector) Forget(id cluster.NodeID) {
 
 // Judge returns a node's condition, the reason for one other than alive, and when the node was last heard; the zero time: never.
 // The first question about a node starts the time that it has for its first heartbeat.
-func (d *Detector) Judge(id cluster.NodeID) (condition cluster.Condition, why string, lastHeard time.Time) {
+func (d *Detector) Judge(id cluster.NodeID) (condition cluster.Condition, why cluster.Reason, lastHeard time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	r := d.record(id)

@@ -55,7 +55,7 @@ func TestJudge(t *testing.T) {
 				d := New(Deps{})
 				tc.events(d)
 				time.Sleep(tc.after)
-				if got, why, _ := d.Judge("a"); got != tc.want || (why == "") != (got == cluster.Alive) {
+				if got, why, _ := d.Judge("a"); got != tc.want || (why.Text == "") != (got == cluster.Alive) {
 					t.Errorf("%s: %q, want %s", got, why, tc.want)
 				}
 			})
@@ -155,7 +155,7 @@ func TestAProcessThatIsGoneIsDeadAfterAFewKnocks(t *testing.T) {
 		answer.Store(&ErrRefused) // it was ending
 		time.Sleep(knockEvery)
 		synctest.Wait()
-		if got, why, _ := d.Judge("a"); got != cluster.Dead || why != ErrRefused.Error() || disconnected.Load() != 1 {
+		if got, why, _ := d.Judge("a"); got != cluster.Dead || why.Cause != cluster.CauseRefused || disconnected.Load() != 1 {
 			t.Errorf("%s: %q, disconnected %d times", got, why, disconnected.Load())
 		}
 	})

@@ -24,33 +24,33 @@ type record struct {
 	leaving bool      // the last heartbeat said that the node is about to stop
 	gaps    accrual   // between its heartbeats
 
-	broken   time.Time // when the connection broke after the last heartbeat; zero: it did not
-	refused  bool      // a connection was refused since then: nothing listens there, or only an old release
-	why      string    // why the connection broke
-	knocked  bool      // somebody has looked whether the node is still there
-	answered bool      // the node was still there
+	broken   time.Time      // when the connection broke after the last heartbeat; zero: it did not
+	refused  bool           // a connection was refused since then: nothing listens there, or only an old release
+	why      cluster.Reason // why the connection broke
+	knocked  bool           // somebody has looked whether the node is still there
+	answered bool           // the node was still there
 
 	condition cluster.Condition // at the last look
 }
 
 // judge returns the node's condition, and the reason for one other than alive.
-func (r *record) judge(now time.Time) (cluster.Condition, string) {
+func (r *record) judge(now time.Time) (cluster.Condition, cluster.Reason) {
 	silence, broken := now.Sub(r.heard), !r.broken.IsZero()
 	switch {
 	case broken && r.leaving:
-		return cluster.Dead, "stopped"
+		return cluster.Dead, cluster.Because("stopped")
 	case broken && r.refused:
 		return cluster.Dead, r.why
 	case broken && r.ever && !r.answered && now.Sub(r.broken) >= DeadAfterBreak:
 		return cluster.Dead, r.why
 	case silence >= DeadAfter:
-		return cluster.Dead, "silent for " + silence.Truncate(time.Second).String()
+		return cluster.Dead, cluster.Because("silent for " + silence.Truncate(time.Second).String())
 	case broken:
 		return cluster.Suspect, r.why
 	case silence >= r.gaps.patience():
-		return cluster.Suspect, "silent"
+		return cluster.Suspect, cluster.Because("silent")
 	case !r.ever:
-		return cluster.Suspect, "not heard yet"
+		return cluster.Suspect, cluster.Because("not heard yet")
 	}
-	return cluster.Alive, ""
+	return cluster.Alive, cluster.Reason{}
 }

@@ -16,7 +16,7 @@ func TestTheOldReleaseStaysTheReasonUntilItsProcessEnds(t *testing.T) {
 		{ErrRefused, ErrRefused},
 	} {
 		d.Broke("a", step.evidence)
-		if got, why, _ := d.Judge("a"); got != cluster.Dead || why != step.want.Error() {
+		if got, why, _ := d.Judge("a"); got != cluster.Dead || why.Text != step.want.Error() {
 			t.Errorf("after %q the node is %s: %s", step.evidence, got, why)
 		}
 	}

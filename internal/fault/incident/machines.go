@@ -9,7 +9,6 @@ import (
 	"unicode"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/fault/health"
 )
 
 const (
@@ -33,7 +32,7 @@ func (f Facts) away() (found []*finding) {
 		case n.RunsOldRelease(): // the network works
 			others++
 			found = append(found, f.dead(n))
-		case f.missed(n) && (n.Why == health.ErrRefused.Error() || n.Boot == 0 && f.Open[incidentID(cluster.NodeDead, string(n.ID))] != nil):
+		case f.missed(n) && (n.Cause == cluster.CauseRefused || n.Boot == 0 && f.Open[incidentID(cluster.NodeDead, string(n.ID))] != nil):
 			// The network works. Boot is 0 after a restart of this node.
 			others++
 			found = append(found, f.dead(n))

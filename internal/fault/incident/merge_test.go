@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/fault/health"
 )
 
 func TestAnEngineThatCrashesAgainAndAgainIsNoUpdate(t *testing.T) {
@@ -139,7 +138,7 @@ func TestKilledNodesAreNoFailedNetwork(t *testing.T) {
 	w := newWorld("self", "b", "c")
 	w.pass(time.Minute)
 	w.dies("b", "c")
-	w.node("b").Why, w.node("c").Why, w.quorum = health.ErrRefused.Error(), health.ErrRefused.Error(), false
+	w.node("b").Cause, w.node("c").Cause, w.quorum = cluster.CauseRefused, cluster.CauseRefused, false
 	w.pass(2 * time.Minute)
 	if open := w.open(); open != "node_dead b; node_dead c" {
 		t.Errorf("%s", open)

@@ -13,7 +13,7 @@ func TestMachinesOfTheOldReleaseAreNoFailedNetwork(t *testing.T) {
 	w.pass(time.Minute)
 	w.dies("b", "c")
 	for _, n := range w.nodes[1:] { // this node has been upgraded, and has heard nobody since its start
-		n.Boot, n.Leaving, n.Why = 0, true, cluster.ErrOldRelease.Error()
+		n.Boot, n.Leaving, n.Cause = 0, true, cluster.CauseOldRelease
 	}
 	w.quorum = false
 	w.pass(2 * time.Minute)

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/fault/health"
 )
 
 // words say what an incident means. Each is a sentence without the full stop. {machine}, {engine}, {model}, {first}, {self} and {repair} are replaced.
@@ -99,7 +98,7 @@ func (f *finding) write(facts Facts) {
 	case f.Class == cluster.NodeDead && facts.View.Node(f.Machines[0].ID).RunsOldRelease():
 		w.what, w.cause = "{machine} runs a version of OllamaMax that is too old", "The version 56f18c2 cannot talk to newer ones"
 		w.person = "Install the version of {self} on {machine}; docs/upgrade.md has the steps"
-	case f.Class == cluster.NodeDead && facts.View.Node(f.Machines[0].ID).Why == health.ErrRefused.Error():
+	case f.Class == cluster.NodeDead && facts.View.Node(f.Machines[0].ID).Cause == cluster.CauseRefused:
 		w.cause, w.person = "OllamaMax has crashed there, or somebody has killed it; the machine itself is on",
 			"If it does not come back by itself, type `sudo systemctl restart ollamamax` on {machine}, or start it as you did before"
 	case f.Class == cluster.EngineCrashed && absent:

@@ -97,7 +97,7 @@ func (w *world) dies(names ...string) {
 func (w *world) returns(names ...string) {
 	for _, name := range names {
 		n := w.node(name)
-		n.Condition, n.Why, n.Leaving = cluster.Alive, "", false
+		n.Condition, n.Cause, n.Why, n.Leaving = cluster.Alive, "", "", false
 		n.Boot++
 	}
 }

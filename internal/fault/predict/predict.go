@@ -16,7 +16,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -41,30 +40,31 @@ type signal struct {
 	class cluster.FaultClass
 	// read returns the present value and its limit. The value falls towards the limit.
 	read func(Reading) (value, limit float64)
-	// text is the evidence. It gets the value, how much the value falls in a unit of time, and the name of that unit.
-	text string
-	in   float64 // the text has multiples of this
+	// has and loses are the two halves of the evidence: what the value is, and how much of it goes in a unit of time.
+	has, loses string
+	format     func(float64) string
 }
 
 var signals = [...]signal{
-	{cluster.OutOfMemory, func(r Reading) (float64, float64) { return r.MemoryFree, r.Memory / 32 }, "%s GB of memory are free, and %s GB less each %s", 1 << 30},
-	{cluster.DiskFull, func(r Reading) (float64, float64) { return r.DiskFree, 1 << 30 }, "%s GB on its disk are free, and %s GB less each %s", 1 << 30},
-	{cluster.DiskFull, func(r Reading) (float64, float64) { return r.ModelsFree, 1 << 30 }, "%s GB on the disk with the engine's models are free, and %s GB less each %s", 1 << 30},
-	{cluster.Overheating, func(r Reading) (float64, float64) { return r.Cooler, 2 }, "Its hottest sensor is %s °C below its critical mark, and %s °C warmer each %s", 1},
-	{cluster.Slow, func(r Reading) (float64, float64) { return r.Speed, 0.5 }, "Its engine writes at %s %% of its usual speed, and loses %s %% each %s", 0.01},
+	{cluster.OutOfMemory, func(r Reading) (float64, float64) { return r.MemoryFree, r.Memory / 32 }, "%s of memory are free", "%s less", size},
+	{cluster.DiskFull, func(r Reading) (float64, float64) { return r.DiskFree, 1 << 30 }, "%s on its disk are free", "%s less", size},
+	{cluster.DiskFull, func(r Reading) (float64, float64) { return r.ModelsFree, 1 << 30 }, "%s on the disk with the engine's models are free", "%s less", size},
+	{cluster.Overheating, func(r Reading) (float64, float64) { return r.Cooler, 2 }, "Its hottest sensor is %s °C below its critical mark", "%s °C warmer", short},
+	{cluster.Slow, func(r Reading) (float64, float64) { return r.Speed, 0.5 }, "Its engine writes at %s %% of its usual speed", "loses %s %%", percent},
 }
 
 // state says what the value is.
-func (s *signal) state(value float64) string {
-	text, _, _ := strings.Cut(s.text, ", and")
-	return fmt.Sprintf(text, short(value/s.in))
-}
+func (s *signal) state(value float64) string { return fmt.Sprintf(s.has, s.format(value)) }
 
 // evidence says what the value is, and how much it falls in a second.
 func (s *signal) evidence(value, rate float64) string {
 	each, seconds := unit(value / rate)
-	return fmt.Sprintf(s.text, short(value/s.in), short(rate*seconds/s.in), each)
+	return s.state(value) + ", and " + fmt.Sprintf(s.loses, s.format(rate*seconds)) + " each " + each
 }
+
+func size(bytes float64) string { return cluster.FormatSize(int64(bytes)) }
+
+func percent(share float64) string { return short(100 * share) }
 
 // short returns a number with about two digits.
 func short(number float64) string {

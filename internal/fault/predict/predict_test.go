@@ -95,7 +95,7 @@ func TestADiskThatFillsUpIsForeseenAndScored(t *testing.T) {
 	fills := func(h float64, r *Reading) { r.DiskFree = 31*gb - 1.5*gb*h } // full after 20 hours
 	pass(19, fills)
 	got := w.Forecasts()
-	if len(got) != 1 || got[0].Class != cluster.DiskFull || got[0].Likely.Sub(start.Add(20*time.Hour)).Abs() > 10*time.Minute || !strings.HasSuffix(got[0].Text, "GB on its disk are free, and 1.5 GB less each hour") {
+	if len(got) != 1 || got[0].Class != cluster.DiskFull || got[0].Likely.Sub(start.Add(20*time.Hour)).Abs() > 10*time.Minute || !strings.HasSuffix(got[0].Text, "GB on its disk are free, and 1.6 GB less each hour") {
 		t.Fatalf("%+v", got)
 	}
 	t.Log(got[0].Text, got[0].Since, got[0].Earliest, got[0].Likely, got[0].Latest)

@@ -4,11 +4,8 @@ import (
 	"cmp"
 	"math"
 	"slices"
-	"strings"
 	"sync"
 	"time"
-
-	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -65,7 +62,7 @@ type model struct {
 
 	failures int // in a row
 	failedAt time.Time
-	failure  string
+	failure  cluster.Reason
 
 	vram    int64 // bytes, when the model was on the graphics card; 0: it never was
 	context int   // at that time
@@ -96,11 +93,12 @@ func (m *models) answered(a Answer, now time.Time) {
 		of.tuned = true
 		return
 	}
-	switch {
+	switch cause := causeOfError(a.Error); {
 	case a.Error == "":
 		of.failures = 0
-	case cannotRun(a.Error) && now.Sub(of.failedAt) >= oneFailure:
-		of.failures, of.failedAt, of.failure = min(of.failures+1, manyFailures), now, a.Error
+	case cause != "" && now.Sub(of.failedAt) >= oneFailure:
+		of.failures, of.failedAt = min(of.failures+1, manyFailures), now
+		of.failure = cluster.Reason{Cause: cause, Text: "the engine cannot run the model: " + shorten(a.Error, 160)}
 	}
 	// Some engines write eight answers as fast as one, others each of them at an eighth of the speed. Alone, this answer would have had a speed between both.
 	least := float64(a.Tokens) / a.Took.Seconds()
@@ -229,25 +227,8 @@ func steady(told, value float64) float64 {
 	return math.Round(value/unit) * unit
 }
 
-// cannotRun reports whether an engine's error says that it could not load or run a model. Others may come from the request.
-//
-// An error may quote the request or the answer. Quoted words do not count: a client could invent a fault with them, and everybody would read its text.
-func cannotRun(text string) bool {
-	if strings.HasPrefix(text, "template:") { // a request can bring its own template
-		return false
-	}
-	if quote := strings.IndexAny(text, `"'<`); quote >= 0 {
-		text = text[:quote]
-	}
-	text = strings.ToLower(text)
-	return slices.ContainsFunc([]string{
-		"process has terminated", "process no longer running", "model runner has unexpectedly stopped", "requires more system memory", "unable to load model", "failed to load model", "error loading model", "gguf",
-		"timed out waiting for llama", "out of memory", "cuda error", "rocm error", "cudamalloc failed",
-	}, func(part string) bool { return strings.Contains(text, part) })
-}
-
 // judge notes the evidence for and against the symptoms of all models.
-func (m *models) judge(s sample, note func(class cluster.FaultClass, model, text string, begins, ends time.Duration)) {
+func (m *models) judge(s sample, note func(class cluster.FaultClass, model string, evidence cluster.Reason, begins, ends time.Duration)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	onCards := int64(0)
@@ -263,31 +244,31 @@ func (m *models) judge(s sample, note func(class cluster.FaultClass, model, text
 			*of = model{usedAt: s.now}
 		}
 		of.digest = l.Digest
-		if size := gjson.GetBytes(l.PS, "size").Int(); l.VRAM > 0 && float64(l.VRAM) >= 0.9*float64(size) {
+		if l.VRAM > 0 && float64(l.VRAM) >= 0.9*float64(l.Size) {
 			of.vram, of.context, of.tuned = l.VRAM, l.ContextLength, false
 		}
 	}
 	for name, of := range m.known {
-		text, ends := "", time.Duration(0)
+		var fails cluster.Reason
+		ends := time.Duration(0)
 		if of.failures >= manyFailures {
 			ends = failedLately // nobody may ask again soon
 			if s.now.Sub(of.failedAt) <= s.step {
-				text = "the engine cannot run the model: " + shorten(of.failure, 160)
+				fails = of.failure
 			}
 		}
-		note(cluster.ModelFails, name, text, 0, ends)
+		note(cluster.ModelFails, name, fails, 0, ends)
 
-		text, ends = "", 10*time.Minute
+		text, ends := "", 10*time.Minute
 		if l, is := loaded[name]; is && of.vram > 0 && !of.tuned {
 			// An Ollama that finds no graphics card reports 0 for both sizes.
-			size := gjson.GetBytes(l.PS, "size").Int()
 			hadRoom := onCards-l.VRAM+of.vram <= m.peak && l.ContextLength <= of.context && s.cards.free+l.VRAM >= of.vram // not if the free memory is unknown
-			if l.VRAM <= size/2 && hadRoom {
+			if l.VRAM <= l.Size/2 && hadRoom {
 				text = "the model ran on the graphics card, and now runs on the processor"
 			} else {
 				ends = 5 * time.Second
 			}
 		}
-		note(cluster.OffGPU, name, text, time.Minute, ends)
+		note(cluster.OffGPU, name, cluster.Because(text), time.Minute, ends)
 	}
 }

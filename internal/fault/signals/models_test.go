@@ -165,7 +165,7 @@ func TestAClientCannotInventAFaultOfAModel(t *testing.T) {
 		`error loading model: unknown model architecture: 'new'`:                               true,
 		`an error was encountered while running the model: CUDA error`:                         true,
 	} {
-		if got := cannotRun(text); got != want {
+		if got := (causeOfError(text) != ""); got != want {
 			t.Errorf("%s: counts as a fault: %v", text, got)
 		}
 	}

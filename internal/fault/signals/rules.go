@@ -57,7 +57,7 @@ type condition struct {
 	level  float64
 	told   bool
 	since  time.Time // the first evidence
-	text   string
+	why    cluster.Reason
 	textAt time.Time
 	judged time.Time
 }
@@ -71,8 +71,8 @@ func (r *rules) judge(s sample) []cluster.Symptom {
 	r.now, r.step = s.now, min(max(s.step, 0), maxStep)
 	r.judgeMemory(s.memory)
 	r.judgeDisk(s)
-	r.note(cluster.Overheating, "", s.heat.text, 3*time.Minute, 3*time.Minute)
-	r.note(cluster.GPULost, "", s.cards.trouble, 45*time.Second, lookEvery) // at least two looks
+	r.note(cluster.Overheating, "", cluster.Because(s.heat.text), 3*time.Minute, 3*time.Minute)
+	r.note(cluster.GPULost, "", cluster.Because(s.cards.trouble), 45*time.Second, lookEvery) // at least two looks
 	r.judgeEngine(s.engine)
 	r.models.judge(s, r.note)
 	return r.symptoms()
@@ -86,7 +86,7 @@ func (r *rules) judgeMemory(m memory) {
 	case m.in >= manyPages && m.out >= manyPages && (m.stalled > 0.1 || math.IsNaN(m.stalled)):
 		text = "the machine moves memory to its disk and back all the time: its programs need more than it has"
 	}
-	r.note(cluster.OutOfMemory, "", text, begins, 5*time.Minute)
+	r.note(cluster.OutOfMemory, "", cluster.Because(text), begins, 5*time.Minute)
 }
 
 func (r *rules) judgeDisk(s sample) {
@@ -105,12 +105,12 @@ func (r *rules) judgeDisk(s sample) {
 		begins = 0
 	}
 	r.looked = true
-	r.note(cluster.DiskFull, "", text, begins, time.Minute)
+	r.note(cluster.DiskFull, "", cluster.Because(text), begins, time.Minute)
 	text = ""
 	if s.disk != nil {
 		text = *s.disk
 	}
-	r.note(cluster.DiskFailing, "", text, 0, 15*time.Minute)
+	r.note(cluster.DiskFailing, "", cluster.Because(text), 0, 15*time.Minute)
 }
 
 func (r *rules) judgeEngine(e Engine) {
@@ -119,26 +119,26 @@ func (r *rules) judgeEngine(e Engine) {
 	switch {
 	case e.Crashes > r.crashes || e.Crashes > 0 && !ready && e.Condition != cluster.EngineSilent && r.has(cluster.EngineCrashed): // a silent one runs
 		text, begins = "the engine ended by itself: "+shorten(e.Ended, 160), 0
-	case r.answered && e.Condition == cluster.EngineDown && strings.Contains(e.Why, "refused"):
+	case r.answered && e.Cause == cluster.CauseRefused:
 		text = "the engine has ended: nothing listens at its address"
 	case e.Crashes > 0:
 		ends = time.Minute // it may crash again
 	}
 	r.crashes, r.answered = e.Crashes, r.answered || ready
-	r.note(cluster.EngineCrashed, "", text, begins, ends)
+	r.note(cluster.EngineCrashed, "", cluster.Because(text), begins, ends)
 
 	// A silent engine has sent nothing at all for some seconds, neither a token nor its version.
 	text, begins = "", time.Minute
 	if e.Condition == cluster.EngineSilent {
 		text = "the engine accepts connections and answers nothing"
-		if strings.Contains(e.Why, "hangs") { // only the program that runs the model
+		if e.Cause == cluster.CauseHangs { // only the program that runs the model
 			text = e.Why
 		}
 	}
 	if e.Busy {
 		begins = 3 * time.Minute
 	}
-	r.note(cluster.EngineFrozen, "", text, begins, 5*time.Second)
+	r.note(cluster.EngineFrozen, "", cluster.Because(text), begins, 5*time.Second)
 }
 
 // has reports whether a class has a symptom that is about no model.
@@ -147,26 +147,26 @@ func (r *rules) has(class cluster.FaultClass) bool {
 	return c != nil && c.told
 }
 
-// note takes the evidence for a symptom in this sample; "" is none. The symptom begins after so much time with evidence, and ends after so
+// note takes the evidence for a symptom in this sample, if there is any. The symptom begins after so much time with evidence, and ends after so
 // much time without.
-func (r *rules) note(class cluster.FaultClass, model, text string, begins, ends time.Duration) {
+func (r *rules) note(class cluster.FaultClass, model string, evidence cluster.Reason, begins, ends time.Duration) {
 	about := subject{class, model}
 	c := r.conditions[about]
 	if c == nil {
-		if text == "" {
+		if evidence.Cause == "" {
 			return
 		}
 		c = &condition{since: r.now}
 		r.conditions[about] = c
 	}
 	c.judged = r.now
-	if text == "" {
+	if evidence.Cause == "" {
 		c.level -= share(r.step, ends)
 	} else {
 		c.level = min(1, c.level+share(r.step, begins))
 		r.evidence[class] = r.now
-		if r.now.Sub(c.textAt) >= textEvery {
-			c.text, c.textAt = text, r.now
+		if r.now.Sub(c.textAt) >= textEvery || evidence.Cause != c.why.Cause {
+			c.why, c.textAt = evidence, r.now
 		}
 	}
 	c.told = c.told || c.level >= 1
@@ -187,7 +187,7 @@ func (r *rules) symptoms() (all []cluster.Symptom) {
 		if c.judged != r.now { // its model was forgotten
 			delete(r.conditions, about)
 		} else if c.told {
-			all = append(all, cluster.Symptom{Class: about.class, Model: about.model, Since: c.since.UTC().Truncate(time.Second), Text: c.text})
+			all = append(all, cluster.Symptom{Class: about.class, Model: about.model, Since: c.since.UTC().Truncate(time.Second), Cause: c.why.Cause, Text: c.why.Text})
 		}
 	}
 	slices.SortFunc(all, func(a, b cluster.Symptom) int {

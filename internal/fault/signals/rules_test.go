@@ -1,7 +1,6 @@
 package signals
 
 import (
-	"encoding/json"
 	"fmt"
 	"math"
 	"testing"
@@ -48,7 +47,7 @@ func (s *story) last(long time.Duration, seen map[cluster.FaultClass]bool, chang
 }
 
 func onCard(name string, size, vram int64) cluster.Loaded {
-	return cluster.Loaded{Name: name, Digest: "d", ContextLength: 4096, VRAM: vram, PS: json.RawMessage(fmt.Sprintf(`{"size":%d}`, size))}
+	return cluster.Loaded{Name: name, Digest: "d", ContextLength: 4096, VRAM: vram, Size: size}
 }
 
 func TestASlowMachineIsNotAFaultyOne(t *testing.T) {
@@ -81,11 +80,11 @@ func TestASlowMachineIsNotAFaultyOne(t *testing.T) {
 		},
 		"a person who restarts the engine": func(at time.Duration, s *sample) {
 			if at > time.Minute && at < 68*time.Second {
-				s.engine.Condition, s.engine.Why = cluster.EngineDown, "connection refused"
+				s.engine.Condition, s.engine.Cause = cluster.EngineDown, cluster.CauseRefused
 			}
 		},
 		"an engine that never ran": func(_ time.Duration, s *sample) {
-			s.engine.Condition, s.engine.Why = cluster.EngineDown, "connection refused"
+			s.engine.Condition, s.engine.Cause = cluster.EngineDown, cluster.CauseRefused
 		},
 		"an engine that wants another key": func(at time.Duration, s *sample) {
 			if at > time.Minute {
@@ -154,7 +153,7 @@ func TestEachFaultIsNoticedAndIsOverAgain(t *testing.T) {
 		"a hot processor":                 {class: cluster.Overheating, ill: func(s *sample) { s.heat.text = "x" }, within: 3 * time.Minute, ends: 3 * time.Minute},
 		"a lost graphics card":            {class: cluster.GPULost, ill: func(s *sample) { s.cards.trouble = "x" }, within: time.Minute, ends: time.Minute},
 		"a crash of an engine that somebody else started": {class: cluster.EngineCrashed, ill: func(s *sample) {
-			s.engine.Condition, s.engine.Why = cluster.EngineDown, "connection refused"
+			s.engine.Condition, s.engine.Cause = cluster.EngineDown, cluster.CauseRefused
 		}, within: 10 * time.Second, ends: 5 * time.Second},
 		"a crash of the node's own engine": {class: cluster.EngineCrashed, ill: func(s *sample) { s.engine.Crashes, s.engine.Condition = 1, cluster.EngineStarting }, within: time.Second, ends: time.Minute},
 		"a frozen engine":                  {class: cluster.EngineFrozen, ill: func(s *sample) { s.engine.Condition = cluster.EngineSilent }, within: time.Minute, ends: 5 * time.Second},

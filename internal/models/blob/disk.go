@@ -6,6 +6,8 @@ import (
 	"math"
 
 	"github.com/shirou/gopsutil/v4/disk"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 // NoRoomError says that a disk has too little space for a model.
@@ -15,7 +17,8 @@ type NoRoomError struct {
 }
 
 func (e *NoRoomError) Error() string {
-	return fmt.Sprintf("need %d MB free at %s, and only %d MB are free: free some space or choose another node", e.Need>>20, e.Dir, e.Free>>20)
+	return fmt.Sprintf("need %s free at %s, and only %s are free: free some space or choose another node",
+		cluster.FormatSize(e.Need), e.Dir, cluster.FormatSize(e.Free))
 }
 
 // CheckRoom returns a *NoRoomError unless the folder's disk has space for more bytes and the reserve.

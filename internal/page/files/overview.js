@@ -6,7 +6,7 @@ import { kind, steps, troubles } from './problems.js';
 export const nodes = () => now.nodes.nodes;
 export const dead = n => n.condition === 'dead';
 // ended reports whether a dead node's machine is on: it refuses connections.
-const ended = n => /refused/.test(n.why);
+const ended = n => n.cause === 'refused';
 const memory = n => n.memory?.total || 0, used = n => sum(n.loaded || [], m => m.vram);
 export const running = () => now.requests.filter(r => r.state === 'running' && r.model);
 export const waiting = () => now.requests.filter(r => r.state === 'waiting');

@@ -39,7 +39,7 @@ export function morphKids(old, kids) {
 
 // Numbers as text.
 export const num = n => n.toLocaleString('en', { maximumFractionDigits: n < 10 ? 1 : 0 });
-export const GB = 2 ** 30;
+export const GB = 1e9;
 export const gb = bytes => { const n = bytes / GB; return num(n >= 10 ? Math.round(n) : Math.round(n * 10) / 10) + ' GB'; };
 export const sum = (list, f) => list.reduce((a, x) => a + f(x), 0);
 export function span(ms) {

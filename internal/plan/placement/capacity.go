@@ -39,9 +39,9 @@ func (p *planner) memoryRefusal(n *cluster.Node, digest string) string {
 	case total <= 0 || need <= total-reserve:
 		return ""
 	case need > total:
-		return fmt.Sprintf("needs %s of memory, has %s", formatBytes(need), formatBytes(total))
+		return fmt.Sprintf("needs %s of memory, has %s", cluster.FormatSize(need), cluster.FormatSize(total))
 	}
-	return fmt.Sprintf("needs %s of memory, has %s, of which %s are kept free", formatBytes(need), formatBytes(total), formatBytes(reserve))
+	return fmt.Sprintf("needs %s of memory, has %s, of which %s are kept free", cluster.FormatSize(need), cluster.FormatSize(total), cluster.FormatSize(reserve))
 }
 
 // diskRefusal says why the node has too little disk space to fetch a digest besides the running fetches; "" if there is enough.
@@ -58,11 +58,11 @@ func (p *planner) diskRefusal(n *cluster.Node, digest string) string {
 	}
 	need, free := add(need-have, p.cfg.Reserve), n.DiskFree-(promised-othersHave)
 	if n.DiskFree > 0 && free < need {
-		return fmt.Sprintf("needs %s of disk with the reserve, has %s free", formatBytes(need), formatBytes(max(free, 0)))
+		return fmt.Sprintf("needs %s of disk with the reserve, has %s free", cluster.FormatSize(need), cluster.FormatSize(max(free, 0)))
 	}
 	need, free = add(size, p.cfg.Reserve), n.ModelsDiskFree-work.toEngine
 	if n.ModelsDiskFree > 0 && free < need {
-		return fmt.Sprintf("needs %s with the reserve on the disk of the engine's models, has %s free", formatBytes(need), formatBytes(max(free, 0)))
+		return fmt.Sprintf("needs %s with the reserve on the disk of the engine's models, has %s free", cluster.FormatSize(need), cluster.FormatSize(max(free, 0)))
 	}
 	return ""
 }
@@ -73,11 +73,4 @@ func add(a, b int64) int64 {
 		return math.MaxInt64
 	}
 	return a + b
-}
-
-func formatBytes(n int64) string {
-	if n < 1e9 {
-		return fmt.Sprintf("%.1f MB", float64(n)/1e6)
-	}
-	return fmt.Sprintf("%.1f GB", float64(n)/1e9)
 }

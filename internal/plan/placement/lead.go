@@ -46,14 +46,14 @@ func Lead(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cl
 		default:
 			lends := "no other machine lends it memory"
 			if lent > 0 {
-				lends = "others lend " + formatBytes(lent)
+				lends = "others lend " + cluster.FormatSize(lent)
 			}
 			if len(offers) > cluster.MaxLenders {
 				lends += fmt.Sprintf(" (a model can use %d of them)", cluster.MaxLenders)
 			}
-			why = append(why, fmt.Sprintf("%s has %s of memory, and %s", n.Name, formatBytes(n.Memory.Total), lends))
+			why = append(why, fmt.Sprintf("%s has %s of memory, and %s", n.Name, cluster.FormatSize(n.Memory.Total), lends))
 			kind, advice = cluster.ErrTooLarge, ". Machines can run it together if they lend memory: see engine.lend in `ollamamax config example`"
 		}
 	}
-	return "", cluster.Explained(kind, fmt.Sprintf("%s needs %s of memory: %s%s", wanted.Name, formatBytes(need), strings.Join(why, "; "), advice))
+	return "", cluster.Explained(kind, fmt.Sprintf("%s needs %s of memory: %s%s", wanted.Name, cluster.FormatSize(need), strings.Join(why, "; "), advice))
 }

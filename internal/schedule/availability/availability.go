@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/bounded"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 // Config says when the cluster may not use the engine. By default it always may.
@@ -85,17 +86,17 @@ func New(cfg Config, m Machine) *Watch {
 // gpuLooks is the number of consecutive looks that change gpuBusy, because every GPU is busy for a moment from time to time.
 const gpuLooks = 2
 
-// Look returns the reason why the cluster may not use the engine now, or "". engineBusy says that the node's own engine
+// Look returns the reason why the cluster may not use the engine now, if there is one. engineBusy says that the node's own engine
 // is working, and so may be the cause of a busy GPU.
-func (w *Watch) Look(ctx context.Context, now time.Time, engineBusy bool) string {
+func (w *Watch) Look(ctx context.Context, now time.Time, engineBusy bool) cluster.Reason {
 	if why := w.during(now); why != "" {
-		return why
+		return cluster.Because(why)
 	}
 	if w.cfg.NotOnBattery && w.onBattery(ctx) {
 		return unplugged
 	}
 	if w.cfg.NotAboveGPUPercent == 0 {
-		return ""
+		return cluster.Reason{}
 	}
 	percent, known := w.gpuPercent(ctx)
 	switch {
@@ -112,19 +113,19 @@ func (w *Watch) Look(ctx context.Context, now time.Time, engineBusy bool) string
 		w.gpuBusy = false
 	}
 	if w.gpuBusy {
-		return "GPU is busy with something else"
+		return cluster.Because("GPU is busy with something else")
 	}
-	return ""
+	return cluster.Reason{}
 }
 
-const unplugged = "on battery"
+var unplugged = cluster.Reason{Cause: cluster.CauseOnBattery, Text: "on battery"}
 
-// Asleep is Look for another machine, which sleeps. last is that machine's last reason, and now is in its time zone.
-func Asleep(last string, notDuring []string, now time.Time) string {
-	if last == unplugged {
-		return last
+// Asleep is Look for another machine, which sleeps. last is that machine's last cause, and now is in its time zone.
+func Asleep(last cluster.Cause, notDuring []string, now time.Time) cluster.Reason {
+	if last == unplugged.Cause {
+		return unplugged
 	}
-	return New(Config{NotDuring: notDuring}, Machine{}).during(now)
+	return cluster.Because(New(Config{NotDuring: notDuring}, Machine{}).during(now))
 }
 
 func (w *Watch) during(now time.Time) string {

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/fstest"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 func at(t *testing.T, text string) time.Time {
@@ -41,7 +43,7 @@ func TestTheOwnersHoursMakeTheEngineUnavailable(t *testing.T) {
 		{"sat-sun 00:00-23:59", "Mon 2026-11-30 12:00", false},
 	} {
 		w := New(Config{NotDuring: []string{tc.hours}}, Machine{Sys: fstest.MapFS{}, Output: nothing})
-		if why := w.Look(t.Context(), at(t, tc.now), false); (why != "") != tc.out {
+		if why := w.Look(t.Context(), at(t, tc.now), false).Text; (why != "") != tc.out {
 			t.Errorf("%s at %s: %q", tc.hours, tc.now, why)
 		}
 	}
@@ -81,7 +83,7 @@ func TestABatteryMakesTheEngineUnavailableOnlyWithoutMains(t *testing.T) {
 		"a Mac on battery":      {Machine{Sys: fstest.MapFS{}, Output: says("Now drawing from 'Battery Power'\n")}, true},
 		"a Mac on mains supply": {Machine{Sys: fstest.MapFS{}, Output: says("Now drawing from 'AC Power'\n")}, false},
 	} {
-		if why := New(Config{NotOnBattery: true}, tc.machine).Look(t.Context(), time.Now(), false); (why != "") != tc.out {
+		if why := New(Config{NotOnBattery: true}, tc.machine).Look(t.Context(), time.Now(), false).Text; (why != "") != tc.out {
 			t.Errorf("%s: %q", name, why)
 		}
 	}
@@ -107,19 +109,19 @@ func TestAGPUBusyWithAnotherProgramMakesTheEngineUnavailable(t *testing.T) {
 		{"90", false, false}, {"5", false, false}, {"90", false, false},
 	} {
 		now = step.percent
-		if why := w.Look(t.Context(), time.Now(), step.engineBusy); (why != "") != step.out {
+		if why := w.Look(t.Context(), time.Now(), step.engineBusy).Text; (why != "") != step.out {
 			t.Errorf("step %d: %q", i, why)
 		}
 	}
 	amd := fstest.MapFS{"class/drm/card0/device/gpu_busy_percent": {Data: []byte("77\n")}}
 	w = New(Config{NotAboveGPUPercent: 50}, Machine{Sys: amd, Output: nothing})
 	w.Look(t.Context(), time.Now(), false)
-	if why := w.Look(t.Context(), time.Now(), false); why == "" {
+	if why := w.Look(t.Context(), time.Now(), false).Text; why == "" {
 		t.Error("the load in AMD's driver was ignored")
 	}
 	w = New(Config{NotAboveGPUPercent: 1}, Machine{Sys: fstest.MapFS{}, Output: nothing})
 	w.Look(t.Context(), time.Now(), false)
-	if why := w.Look(t.Context(), time.Now(), false); why != "" {
+	if why := w.Look(t.Context(), time.Now(), false).Text; why != "" {
 		t.Errorf("a machine without a GPU: %q", why)
 	}
 }
@@ -127,11 +129,11 @@ func TestAGPUBusyWithAnotherProgramMakesTheEngineUnavailable(t *testing.T) {
 func TestTheOwnersHoursBeginAndEndWhileTheMachineSleeps(t *testing.T) {
 	night := []string{"22:00-06:00"}
 	for _, tc := range []struct {
-		last string
+		last cluster.Cause
 		hour int
 		want string
-	}{{"", 23, "not during 22:00-06:00"}, {"not during 22:00-06:00", 7, ""}, {"on battery", 7, "on battery"}} {
-		if got := Asleep(tc.last, night, time.Date(2026, 1, 1, tc.hour, 0, 0, 0, time.UTC)); got != tc.want {
+	}{{"", 23, "not during 22:00-06:00"}, {cluster.CauseOther, 7, ""}, {cluster.CauseOnBattery, 7, "on battery"}} {
+		if got := Asleep(tc.last, night, time.Date(2026, 1, 1, tc.hour, 0, 0, 0, time.UTC)).Text; got != tc.want {
 			t.Errorf("%+v: got %q", tc, got)
 		}
 	}

@@ -1,0 +1,58 @@
+package cluster
+
+import (
+	"slices"
+	"strings"
+)
+
+// EngineCondition says whether the engine beside a node answers.
+type EngineCondition string
+
+// The conditions of an engine.
+const (
+	EngineReady    EngineCondition = "ready"
+	EngineStarting EngineCondition = "starting" // the node has started the engine, which does not answer yet or loads its model
+	EngineDown     EngineCondition = "down"
+	// EngineSilent: the engine accepts connections, but has not answered its node for some seconds. It may be busy,
+	// swapping or stuck. It keeps its current requests. It gets new ones only if no other node can serve them.
+	EngineSilent EngineCondition = "silent"
+)
+
+// EngineKind names a kind of inference server.
+type EngineKind string
+
+// The kinds of engine. Only Ollama serves the /api routes.
+const (
+	Ollama      EngineKind = "ollama"
+	LlamaServer EngineKind = "llama-server"
+	OpenAI      EngineKind = "openai"
+	NoEngine    EngineKind = "none" // the node only forwards requests to other nodes
+)
+
+// Engine describes the inference server beside a node.
+type Engine struct {
+	Kind      EngineKind      `json:"kind"`
+	Version   string          `json:"version"` // as the engine reports it; "" while unknown
+	Condition EngineCondition `json:"condition"`
+	Why       string          `json:"why,omitempty"` // why the engine is not ready, for a person
+	Cause     Cause           `json:"cause,omitempty"`
+	// Routes are the /v1 routes for a model that the engine reports. An Ollama has none here.
+	Routes []string `json:"routes,omitempty"`
+	// Ours says that the node has started the engine, and can restart it.
+	Ours bool `json:"ours,omitempty"`
+	// Folder says that the node can put models into the engine's folder. The engine is a llama-server that the node
+	// started.
+	Folder bool `json:"folder,omitempty"`
+}
+
+// Has reports whether the engine serves a client's route. An Ollama serves all routes. Other engines serve their Routes
+// and the lists of models. A nil Engine serves none.
+func (e *Engine) Has(path string) bool {
+	switch {
+	case e == nil:
+		return false
+	case e.Kind == Ollama, path == "/v1/models", strings.HasPrefix(path, "/v1/models/"):
+		return true
+	}
+	return slices.Contains(e.Routes, path)
+}

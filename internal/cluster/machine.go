@@ -1,0 +1,102 @@
+package cluster
+
+import "slices"
+
+// Memory is a machine's main memory, in bytes.
+type Memory struct {
+	Total int64 `json:"total"`
+	Free  int64 `json:"free"` // available to programs without swapping
+}
+
+// Load is the average length of a machine's run queue over one and five minutes.
+type Load struct {
+	One  float64 `json:"1m"`
+	Five float64 `json:"5m"`
+}
+
+// Machine describes the computer on which a node runs. The node updates it twice a minute and rounds the figures, so
+// that heartbeats rarely have to carry a change. Zero means unknown.
+type Machine struct {
+	Memory   Memory `json:"memory"`
+	DiskFree int64  `json:"disk_free"` // bytes, on the disk with the node's data
+	// ModelsDiskFree is the free bytes on the disk with the engine's models; 0 if that is the same disk.
+	ModelsDiskFree int64 `json:"models_disk_free,omitempty"`
+	Load           Load  `json:"load"`
+	// GPUs are the makers of the graphics cards that an engine may use, as far as the system reports them.
+	GPUs []string `json:"gpus,omitempty"`
+	// Portable says that the machine has a battery. People often close such a machine or carry it away.
+	Portable bool `json:"portable,omitempty"`
+	// OS and Arch are as Go names them, such as "darwin" and "arm64". A node of 466aa22 does not tell them.
+	OS   string `json:"os,omitempty"`
+	Arch string `json:"arch,omitempty"`
+	// Accelerators are the graphics cards and the graphics that are built into the processor.
+	Accelerators []Accelerator `json:"accelerators,omitempty"`
+	// Room is nil for a node of 466aa22. Read it with ForModels.
+	Room *Room `json:"room,omitempty"`
+}
+
+// Room is the memory that an engine has for models. It follows from the accelerators that the engine uses, the main memory, a
+// container's limit, what the engine has reported, and the setting engine.memory. A Total of zero means unknown.
+type Room struct {
+	// All is the memory of the cards and the main memory together. Unified memory counts once.
+	All Memory `json:"all"`
+	// Fast is the part of All in which an accelerator computes; zero if there is none, or its size is unknown.
+	Fast Memory `json:"fast"`
+}
+
+// ForModels returns the memory that the machine's engine has for models.
+func (m *Machine) ForModels() Room {
+	switch {
+	case m.Room != nil:
+		return *m.Room
+	case len(m.GPUs) > 0: // an older node does not tell how large its cards are
+		return Room{}
+	}
+	return Room{All: m.Memory}
+}
+
+// Accelerated reports whether the machine's engine computes on an accelerator, as far as anybody knows.
+func (m *Machine) Accelerated() bool {
+	if m.Room == nil {
+		return len(m.GPUs) > 0
+	}
+	return slices.ContainsFunc(m.Accelerators, func(a Accelerator) bool { return a.Use != Unused })
+}
+
+// The makers of accelerators.
+const (
+	NVIDIA = "NVIDIA"
+	AMD    = "AMD"
+	Apple  = "Apple"
+	Intel  = "Intel"
+)
+
+// AcceleratorUse says whether the engine computes on an accelerator.
+type AcceleratorUse string
+
+// The uses of an accelerator.
+const (
+	Used     AcceleratorUse = "used"     // the engine has reported a model on it
+	Expected AcceleratorUse = "expected" // engines use its kind, and this one has not shown it yet
+	Unused   AcceleratorUse = "unused"   // engines leave its kind alone, or this one has shown that it does
+)
+
+// Accelerator is a graphics card, or the graphics of a processor.
+type Accelerator struct {
+	Maker string `json:"maker"` // "" if only the engine's reports show that there is an accelerator
+	Name  string `json:"name"`  // "" when unknown
+	// Memory is what models can use of it; zero when unknown.
+	Memory Memory `json:"memory"`
+	// Unified says that this memory is a part of the main memory.
+	Unified bool           `json:"unified,omitempty"`
+	BuiltIn bool           `json:"built_in,omitempty"`
+	Use     AcceleratorUse `json:"use"`
+	// Busy is in percent, and Heat in degrees Celsius. They are rounded, and nil when unknown.
+	Busy *int `json:"busy,omitempty"`
+	Heat *int `json:"heat,omitempty"`
+	// Asleep says that the system has switched it off to save power. Nobody asks it then, so its figures are the last ones.
+	Asleep bool `json:"asleep,omitempty"`
+	// Cause and Why say what is wrong with it; "" if nothing is.
+	Cause Cause  `json:"cause,omitempty"`
+	Why   string `json:"why,omitempty"`
+}

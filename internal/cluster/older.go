@@ -1,0 +1,57 @@
+package cluster
+
+import (
+	"encoding/json"
+	"strings"
+)
+
+// UnmarshalJSON reads a node. A node of 466aa22 tells sentences without causes, and this is the one place that finds the causes in them.
+// Its sentences never change.
+func (n *Node) UnmarshalJSON(data []byte) error {
+	type fields Node // without this method
+	if err := json.Unmarshal(data, (*fields)(n)); err != nil {
+		return err
+	}
+	findCause(&n.Cause, n.Why, phrase{"refused", CauseRefused}, phrase{"runs OllamaMax 56f18c2", CauseOldRelease})
+	findCause(&n.UnavailableCause, n.Unavailable, phrase{"on battery", CauseOnBattery})
+	if e := n.Engine; e != nil {
+		findCause(&e.Cause, e.Why, phrase{"starting again", CauseOther}, phrase{"refused", CauseRefused}, phrase{"hangs", CauseHangs},
+			phrase{"not yet reached", CauseNotAsked}, phrase{"starting", CauseStarting})
+	}
+	for i, s := range n.Symptoms {
+		if s.Class == ModelFails {
+			findCause(&n.Symptoms[i].Cause, s.Text, phrase{"memory", CauseLacksMemory})
+		}
+	}
+	for i, m := range n.Models {
+		n.Models[i].CannotRun = m.CannotRun || strings.HasPrefix(m.Spread, CannotRunNow)
+	}
+	for i, l := range n.Loaded {
+		if l.Size == 0 {
+			var ps struct{ Size int64 }
+			_ = json.Unmarshal(l.PS, &ps) // else the size stays unknown
+			n.Loaded[i].Size = ps.Size
+		}
+	}
+	return nil
+}
+
+// phrase is a part of a sentence, and the cause that it stands for.
+type phrase struct {
+	text  string
+	cause Cause
+}
+
+// findCause sets a missing cause from the first phrase that the sentence has.
+func findCause(cause *Cause, sentence string, phrases ...phrase) {
+	if *cause != "" || sentence == "" {
+		return
+	}
+	*cause = CauseOther
+	for _, p := range phrases {
+		if strings.Contains(sentence, p.text) {
+			*cause = p.cause
+			return
+		}
+	}
+}

@@ -1,0 +1,92 @@
+package cluster
+
+import (
+	"cmp"
+	"encoding/json"
+	"time"
+)
+
+// Model is a replica: one model held by one node.
+type Model struct {
+	Name string `json:"name"` // as the engine lists it
+	// Digest is the manifest's digest, without "sha256:". It is "" on engines other than Ollama. Two replicas with the
+	// digest "" may hold different models of the same name.
+	Digest string `json:"digest"`
+	// Weights is set if the cluster copied only the weights of a model, to a llama-server. It is the digest of that
+	// model. Such a replica has no Digest, because it uses the engine's template and defaults, and not the model's.
+	Weights string `json:"weights,omitempty"`
+	// Called is the engine's name for the model, if it differs from Name.
+	Called string `json:"called,omitempty"`
+	Size   int64  `json:"size"`             // bytes; 0 when unknown
+	Thinks bool   `json:"thinks,omitempty"` // thinks before it answers, unless the request turns that off
+	// Runner is what runs this variant of the model in an Ollama, such as "mlx" or "llamacpp"; "" if the engine does not tell.
+	Runner string `json:"runner,omitempty"`
+	// Context is the number of tokens that the engine gives a request which names no number; 0 when unknown.
+	Context int `json:"context,omitempty"`
+	// ModifiedAt is the time when the model last changed in the engine; the zero time when unknown.
+	ModifiedAt time.Time `json:"modified_at"`
+	// Footprint is the memory that the model needs according to its file; nil when unknown.
+	Footprint *Footprint `json:"footprint,omitempty"`
+	// Damaged says that a file of the model no longer matches its digest.
+	Damaged bool `json:"damaged,omitempty"`
+	// Placed says that the cluster put this copy there on its own, and may remove or replace it. Every other copy
+	// belongs to a person.
+	Placed bool `json:"placed,omitempty"`
+	// Made says that a client of another node created this placed copy. The cluster removes it only when a person
+	// deletes the model.
+	Made bool `json:"made,omitempty"`
+	// Spread says how the node runs the model together with others, such as "about 6 tokens a second over studio and closet",
+	// or CannotRunNow and the reason. It is "" for a model that runs on its node alone. See package split.
+	Spread string `json:"spread,omitempty"`
+	// CannotRun says that the model is spread, and no machines can run it now.
+	CannotRun bool `json:"cannot_run,omitempty"`
+	// Tags and V1 are the engine's own descriptions, byte for byte, for the lists that clients read. Tags is an element
+	// of "models" in /api/tags, which only an Ollama has. V1 is an element of "data" in /v1/models.
+	Tags json.RawMessage `json:"tags,omitempty"`
+	V1   json.RawMessage `json:"v1,omitempty"`
+}
+
+// Of returns the digest of the model that the replica holds, whole or only its weights; "" if unknown.
+func (m Model) Of() string { return cmp.Or(m.Digest, m.Weights) }
+
+// Kin returns an equal text for replicas that can continue each other's answers. Those replicas have the same digest,
+// or only the weights of the same model.
+func (m Model) Kin() string {
+	if m.Digest == "" && m.Weights != "" {
+		return "weights of " + m.Weights
+	}
+	return m.Digest
+}
+
+// CannotRunNow is the beginning of Model.Spread while no machines can run the model.
+const CannotRunNow = "cannot run now: "
+
+// Footprint is the memory that a loaded model needs. Zero means unknown.
+type Footprint struct {
+	Weights  int64 `json:"weights"`        // bytes
+	Read     int64 `json:"read,omitempty"` // bytes of the weights that each token needs: few in a model with experts
+	PerToken int64 `json:"per_token"`      // bytes of the KV cache for each token of context
+	Context  int   `json:"context"`        // the model's greatest context length in tokens
+}
+
+// Memory returns the bytes that the model needs with so many tokens of context; 0 when unknown.
+func (f *Footprint) Memory(context int) int64 {
+	if f == nil || f.Weights == 0 {
+		return 0
+	}
+	if f.Context > 0 {
+		context = min(context, f.Context)
+	}
+	return f.Weights + int64(context)*f.PerToken
+}
+
+// Loaded is a model in an engine's memory.
+type Loaded struct {
+	Name          string          `json:"name"`
+	Digest        string          `json:"digest"`
+	ContextLength int             `json:"context_length"` // tokens; 0 when unknown
+	Size          int64           `json:"size,omitempty"` // bytes in all, with the cache; 0 when unknown
+	VRAM          int64           `json:"vram"`           // bytes; 0 when unknown, and for an Ollama without a GPU
+	ExpiresAt     time.Time       `json:"expires_at"`
+	PS            json.RawMessage `json:"ps,omitempty"` // the engine's own description: an element of "models" in /api/ps
+}

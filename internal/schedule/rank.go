@@ -1,0 +1,63 @@
+package schedule
+
+import (
+	"math"
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// newOffer returns an offer without times. estimate adds them.
+func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.Request) offer {
+	n := replica.Node
+	o := offer{node: n, model: replica.Model, state: s.nodeState(n.ID)}
+	o.pair = o.state.pair(r.Key())
+	if n.ID == round.view.Self && s.deps.Busy != nil {
+		o.state.reportBusy(s.deps.Busy(), round.now)
+	}
+	context := o.pair.numCtx // for a load that the View does not show yet
+	if o.pair.loaded != nil {
+		context = o.pair.loaded.ContextLength
+	}
+	o.warm = o.pair.isLoaded(round.now) && o.pair.sameRunner(context, r)
+	o.ejectedFor = o.pair.breaker.ejectedFor(round.now)
+	// The rank counts more than any time: first whether the engine answers its node, then whether this node has ever
+	// heard the other one, then whether the request fits into the context.
+	if n.Engine != nil && n.Engine.Condition != cluster.EngineSilent {
+		o.rank += 4
+	}
+	if !n.LastSeen.IsZero() || n.Condition == cluster.Alive {
+		o.rank += 2
+	}
+	if n.Condition != cluster.Alive { // it may be dead, or its heartbeat is late
+		o.penalty = 3 * round.now.Sub(n.LastSeen).Seconds()
+	}
+	if o.pair.fits(r, s.model(r.Key())) {
+		o.rank++
+	}
+	return o
+}
+
+// saysItFails reports whether the node tells that its engine cannot run the model.
+func saysItFails(n *cluster.Node, model string) bool {
+	return slices.ContainsFunc(n.Symptoms, func(s cluster.Symptom) bool { return s.Class == cluster.ModelFails && s.Model == model })
+}
+
+// bestRank returns the offers with the highest rank, except those with an open circuit breaker. If all their breakers
+// are open, the cause is probably not the nodes, so bestRank returns them all.
+func bestRank(offers []offer) []offer {
+	highest, anyClosed := math.MinInt, false
+	for i := range offers {
+		highest = max(highest, offers[i].rank)
+	}
+	for i := range offers {
+		anyClosed = anyClosed || offers[i].rank == highest && offers[i].ejectedFor == 0
+	}
+	kept := offers[:0]
+	for _, o := range offers {
+		if o.rank == highest && (!anyClosed || o.ejectedFor == 0) {
+			kept = append(kept, o)
+		}
+	}
+	return kept
+}

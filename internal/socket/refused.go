@@ -1,0 +1,14 @@
+package socket
+
+import (
+	"errors"
+	"syscall"
+)
+
+// wsaeconnrefused is the error of Windows, which does not match syscall.ECONNREFUSED.
+const wsaeconnrefused = syscall.Errno(10061)
+
+// Refused reports whether a dial has failed because nothing listens at the address.
+func Refused(err error) bool {
+	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, wsaeconnrefused)
+}
