@@ -43,6 +43,17 @@ type Engine struct {
 	// Folder says that the node can put models into the engine's folder. The engine is a llama-server that the node
 	// started.
 	Folder bool `json:"folder,omitempty"`
+	// Contained says that the engine has a network of its own on this machine, as in a container. The node cannot see its limits.
+	Contained bool `json:"contained,omitempty"`
+	// NoCopies is set while the engine can neither get models from its node nor give them to it. It still answers prompts, and pulls by itself.
+	NoCopies *Obstacle `json:"no_copies,omitempty"`
+}
+
+// Obstacle says why something cannot work on a machine, and what its owner can change.
+type Obstacle struct {
+	Cause  Cause  `json:"cause"`
+	Why    string `json:"why"`
+	Remedy string `json:"remedy"` // names the line to change
 }
 
 // Has reports whether the engine serves a client's route. An Ollama serves all routes. Other engines serve their Routes
