@@ -19,6 +19,7 @@ const (
 	DiskFailing   FaultClass = "disk_failing" // reading or writing gives errors
 	Overheating   FaultClass = "overheating"  // a part is too hot, or was slowed down because of that
 	Failing       FaultClass = "failing"      // the machine will probably be too hot or out of memory within minutes
+	PromptCut     FaultClass = "prompt_cut"   // a client's prompt was longer than the context of every machine
 
 	NodeDead       FaultClass = "node_dead"
 	Partition      FaultClass = "partition"       // several machines cannot be reached from here at once

@@ -97,6 +97,12 @@ var faults = map[cluster.FaultClass]func(w *world, r *rand.Rand, victims []*clus
 		}
 		w.pass(20 * time.Minute)
 	},
+	cluster.PromptCut: func(w *world, r *rand.Rand, v []*cluster.Node) {
+		for _, n := range v[:1+r.IntN(3)] { // each has its own clients
+			symptom(n, cluster.PromptCut, "shared")
+			symptom(n, cluster.PromptCut, "of-"+n.Name)
+		}
+	},
 	cluster.QuorumAtRisk: func(w *world, r *rand.Rand, v []*cluster.Node) { w.quorum = false },
 	cluster.Overload: func(w *world, r *rand.Rand, v []*cluster.Node) {
 		for i := range 2 + r.IntN(20) {
@@ -239,5 +245,20 @@ func TestAModelThatNobodyCanUseIsNamed(t *testing.T) {
 	symptom(w.node("self"), cluster.ModelFails, "shared")
 	if w.pass(15 * time.Second); !strings.HasPrefix(w.book.list()[0].Cluster, "Nobody can use shared now") {
 		t.Errorf("a model that fails everywhere: %+v", w.book.list()[0])
+	}
+}
+
+// A machine with a fault counts as ill, and several of them would stop all healing.
+func TestCutPromptsAreOneFaultOfNoMachine(t *testing.T) {
+	w := newWorld("self", "b", "c")
+	symptom(w.node("b"), cluster.PromptCut, "shared")
+	symptom(w.node("c"), cluster.PromptCut, "of-c")
+	w.pass(time.Minute)
+	all := w.book.list()
+	if len(all) != 1 || len(all[0].Machines) > 0 || all[0].What != "Prompts for shared and of-c were cut" {
+		t.Fatalf("%+v", all)
+	}
+	if !strings.Contains(all[0].Person, "OLLAMA_CONTEXT_LENGTH") {
+		t.Error(all[0].Person)
 	}
 }

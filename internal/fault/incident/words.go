@@ -53,6 +53,10 @@ var vocabulary = map[cluster.FaultClass]words{
 		"It tries again and again to make the copies", "`ollamamax plans` shows why, and `ollamamax pull {first}` gets the model again"},
 	cluster.QuorumAtRisk: {cluster.Warning, "Changes to the cluster must wait", "Too many of its machines are off",
 		"Prompts are answered as usual", "Start the machines that are off"},
+	cluster.PromptCut: {cluster.Warning, "Prompts for {model} were cut", "They were longer than the context of every machine that could answer",
+		"Long prompts go to a machine with room for them. Without one, Ollama leaves a part out, and a header of the answer says so",
+		"Set OLLAMA_CONTEXT_LENGTH higher for the Ollama of the machine with the most memory, and restart that Ollama. " +
+			"If the model allows no more, shorten the prompts"},
 	cluster.Overload: {cluster.Warning, "Requests for {model} wait very long", "There are more requests than the machines can answer",
 		"People take turns, so nobody waits for all requests of somebody else", "Let another machine help: `ollamamax place {first} --also MACHINE`"},
 }
@@ -112,6 +116,8 @@ func (f *finding) write(facts Facts) {
 		w.what = "{engine} uses the processor of {machine} instead of its graphics card"
 	case f.Class == cluster.ModelFails && len(f.Models) == 0:
 		w.what, w.cluster = "A model does not load on {machine}", "Prompts for it go to other machines that have it"
+	case f.Class == cluster.PromptCut && len(f.Models) == 0:
+		w.what = "Prompts were cut"
 	case f.Class == cluster.QuorumAtRisk && len(f.Machines) == 0:
 		w.cause, w.person = "All machines are on, but {self} knows no leader", "Type `ollamamax doctor` on {self}"
 	}

@@ -64,6 +64,8 @@ type model struct {
 	failedAt time.Time
 	failure  cluster.Reason
 
+	cut string // the evidence for a prompt that was cut since the last sample
+
 	vram    int64 // bytes, when the model was on the graphics card; 0: it never was
 	context int   // at that time
 	tuned   bool  // a client has moved it since then
@@ -249,6 +251,9 @@ func (m *models) judge(s sample, note func(class cluster.FaultClass, model strin
 		}
 	}
 	for name, of := range m.known {
+		note(cluster.PromptCut, name, cluster.Because(of.cut), 0, cutLately)
+		of.cut = ""
+
 		var fails cluster.Reason
 		ends := time.Duration(0)
 		if of.failures >= manyFailures {

@@ -1,0 +1,91 @@
+package cluster
+
+import "slices"
+
+// The methods of this file say what a person can do on a machine, in the words of its system. Each returns an order that names the
+// machine. It begins with a small letter and has no full stop. Commands are in backquotes.
+
+// HowToRestartOllamaMax says how to start or restart OllamaMax on the machine.
+func (n *Node) HowToRestartOllamaMax() string {
+	const byHand = ", or start it as you did before"
+	switch n.OS {
+	case "linux":
+		return "type `sudo systemctl restart ollamamax` on " + n.Name + byHand
+	case "darwin":
+		return "type `sudo launchctl kickstart -k system/ollamamax` on " + n.Name + byHand
+	case "windows":
+		return "type `Restart-Service ollamamax` in an administrator's PowerShell on " + n.Name + byHand
+	}
+	return "restart OllamaMax on " + n.Name + " (on Linux: `sudo systemctl restart ollamamax`)"
+}
+
+// HowToRestartEngine says how to start or restart the machine's engine.
+func (n *Node) HowToRestartEngine() string {
+	switch e := n.Engine; {
+	case e != nil && e.Ours: // it has no service
+		return "restart OllamaMax on " + n.Name + ", which restarts the engine too"
+	case e == nil || e.Kind != Ollama:
+		return "restart the engine on " + n.Name
+	case e.Contained:
+		return "restart Ollama's container on " + n.Name + ", for example with `docker restart ollama`"
+	case n.OS == "linux":
+		return "type `sudo systemctl restart ollama` on " + n.Name + ", or start Ollama as you did before"
+	case n.OS == "darwin":
+		return "open Ollama again on " + n.Name + "; quit it first if its icon is in the menu bar"
+	case n.OS == "windows":
+		return "open Ollama again on " + n.Name + "; quit it first if its icon is in the taskbar"
+	}
+	return "restart Ollama on " + n.Name + " (on Linux: `sudo systemctl restart ollama`)"
+}
+
+// HowToFindTheCard says what helps if the engine computes on the processor although the machine has an accelerator. The steps for
+// NVIDIA's cards on Linux are those of Ollama's documentation.
+func (n *Node) HowToFindTheCard() string {
+	if a, ill := n.IllAccelerator(); ill {
+		return n.HowToMendTheCard(a)
+	}
+	restart := n.HowToRestartEngine() + ". If that does not help, "
+	nvidiaCard := n.OS == "linux" && slices.ContainsFunc(n.Accelerators, func(a Accelerator) bool { return a.Maker == NVIDIA && !a.Unified })
+	switch {
+	case !nvidiaCard:
+		return restart + "restart " + n.Name
+	case n.Engine != nil && n.Engine.Contained:
+		return restart + "restart " + n.Name + ". If it happens again, add " +
+			"`\"exec-opts\": [\"native.cgroupdriver=cgroupfs\"]` to /etc/docker/daemon.json there"
+	}
+	return restart + "as often after a suspend, stop the engine, type `sudo rmmod nvidia_uvm && sudo modprobe nvidia_uvm`, and start it again"
+}
+
+// HowToMendTheCard says what helps against the Cause of one of the machine's accelerators.
+func (n *Node) HowToMendTheCard(a Accelerator) string {
+	restart := "restart " + n.Name
+	switch {
+	case a.Cause == CauseDriverUpdated:
+		return restart + ": the new driver works only then. A restart of the engine alone does not help"
+	case a.Cause == CauseNoDriver:
+		return "install the driver of the graphics card on " + n.Name + ", and restart the machine"
+	case a.BuiltIn || a.Unified || a.Maker == Apple: // it has no slot
+		return restart + "; if that does not help, update its system and drivers"
+	}
+	lister := "the system"
+	switch {
+	case a.Maker == NVIDIA:
+		lister = "`nvidia-smi`"
+	case n.OS == "linux":
+		lister = "`lspci`"
+	case n.OS == "windows":
+		lister = "the Device Manager"
+	}
+	return restart + "; if " + lister + " still does not list the card, check its driver, its power and its slot"
+}
+
+// IllAccelerator returns an accelerator that the engine would use, and that is gone or has trouble with a driver which worked before.
+// A lost one comes before one whose driver was updated.
+func (m *Machine) IllAccelerator() (Accelerator, bool) {
+	for _, cause := range []Cause{CauseCardGone, CauseDriverHangs, CauseDriverFails, CauseDriverUpdated} {
+		if i := slices.IndexFunc(m.Accelerators, func(a Accelerator) bool { return a.Cause == cause && a.Use != Unused }); i >= 0 {
+			return m.Accelerators[i], true
+		}
+	}
+	return Accelerator{}, false
+}

@@ -1,0 +1,21 @@
+package signals
+
+import (
+	"fmt"
+	"time"
+)
+
+// cutLately is how long a prompt that was cut stays a symptom.
+const cutLately = time.Hour
+
+// Cut notes that a prompt of this node's client is cut, because no machine has room for it. The model is a CanonicalModel. The prompt
+// has about so many tokens, and context is the largest one that a machine has; each is 0 if unknown. Cut never blocks for long.
+func (w *Watch) Cut(model string, tokens, context int) {
+	text := "a prompt was longer than the context of every machine"
+	if tokens > context && context > 0 {
+		text = fmt.Sprintf("a prompt had about %d tokens, and the largest context has %d", tokens, context)
+	}
+	w.models.mu.Lock()
+	defer w.models.mu.Unlock()
+	w.models.get(model, time.Now()).cut = text
+}
