@@ -25,6 +25,9 @@ func (n *Node) UnmarshalJSON(data []byte) error {
 	}
 	for i, m := range n.Models {
 		n.Models[i].CannotRun = m.CannotRun || strings.HasPrefix(m.Spread, CannotRunNow)
+		if m.Runner == "" {
+			n.Models[i].Runner = RunnerOf(m.Tags)
+		}
 	}
 	for i, l := range n.Loaded {
 		if l.Size == 0 {

@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"encoding/json"
+	"math"
 	"time"
 )
 
@@ -67,6 +68,9 @@ type Footprint struct {
 	Read     int64 `json:"read,omitempty"` // bytes of the weights that each token needs: few in a model with experts
 	PerToken int64 `json:"per_token"`      // bytes of the KV cache for each token of context
 	Context  int   `json:"context"`        // the model's greatest context length in tokens
+	// OllamaOnly says why only Ollama reads the model: its architecture, or "safetensors". It is "" if llama.cpp reads it too, or if
+	// nobody knows. A split runs llama.cpp. A node of 466aa22 does not tell it.
+	OllamaOnly string `json:"ollama_only,omitempty"`
 }
 
 // Memory returns the bytes that the model needs with so many tokens of context; 0 when unknown.
@@ -76,6 +80,9 @@ func (f *Footprint) Memory(context int) int64 {
 	}
 	if f.Context > 0 {
 		context = min(context, f.Context)
+	}
+	if bytes := float64(f.Weights) + float64(context)*float64(f.PerToken); bytes >= math.MaxInt64/2 {
+		return math.MaxInt64 / 2 // another node may tell anything
 	}
 	return f.Weights + int64(context)*f.PerToken
 }

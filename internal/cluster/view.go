@@ -35,6 +35,8 @@ type Replica struct {
 	Loaded *Loaded // nil if the model is only stored
 	// Spared says that the files are damaged and another serving node has good ones. The replica gets no requests.
 	Spared bool
+	// VariantOf are the digests of which this replica is the variant for another runner; nearly always nil. See Is.
+	VariantOf []string
 }
 
 // NewView indexes the nodes, which belong to the View from then on. The caller may set the other fields before it
@@ -59,8 +61,20 @@ func NewView(self NodeID, at time.Time, nodes []*Node) *View {
 	}
 	for _, replicas := range v.replicas {
 		markSpared(replicas)
+		markVariants(replicas, "")
 	}
 	return v
+}
+
+// SetWanted gives the View the agreed models, by CanonicalModel. Call it before the View is published.
+func (v *View) SetWanted(models map[string]Wanted) {
+	v.Wanted = make(map[string]string, len(models))
+	for key, w := range models {
+		v.Wanted[key] = w.Digest
+		if w.Made {
+			markVariants(v.replicas[key], w.Digest)
+		}
+	}
 }
 
 // markSpared marks each damaged replica that a good one can replace.
@@ -77,7 +91,7 @@ func markSpared(replicas []Replica) {
 // nodes whose engines serve the route. It prefers, in this order:
 //
 //  1. the model that a person put on the viewer's machine
-//  2. the agreed digest, if a living node holds it
+//  2. the agreed digest, or else its variant, if a living node holds it
 //  3. the model that the viewer holds
 //  4. a model that a living node holds
 //  5. the model that most living nodes hold
@@ -86,7 +100,7 @@ func (v *View) choose(replicas []Replica, path string) (Model, bool) {
 	type candidate struct {
 		model    Model
 		personal int // 1 if a person put it on the viewer's machine
-		agreed   int // 1 if its digest is agreed
+		agreed   int // 2 if its digest is agreed, 1 if that of its variant is
 		own      int // 1 if the viewer holds it
 		alive    int // 1 if a living node holds it
 		count    int // living nodes that hold it
@@ -101,7 +115,9 @@ func (v *View) choose(replicas []Replica, path string) (Model, bool) {
 		if i < 0 {
 			i = len(candidates)
 			candidates = append(candidates, &candidate{model: m})
-			if m.Of() != "" && v.Wanted[CanonicalModel(m.Name)] == m.Of() {
+			if agreed := v.Wanted[CanonicalModel(m.Name)]; agreed != "" && agreed == m.Of() {
+				candidates[i].agreed = 2
+			} else if slices.Contains(r.VariantOf, agreed) {
 				candidates[i].agreed = 1
 			}
 		}
@@ -175,6 +191,11 @@ func (v *View) Replicas(model string) []Replica {
 	return v.replicas[CanonicalModel(model)]
 }
 
+// Holds reports whether a node has the model of this digest under the name, or its variant.
+func (v *View) Holds(id NodeID, name, digest string) bool {
+	return slices.ContainsFunc(v.Replicas(name), func(r Replica) bool { return r.Node.ID == id && r.Is(digest) })
+}
+
 // Models returns the models that a client can use on a route, newest first. For /api/tags these are the Ollamas'
 // models, for /v1/models all.
 func (v *View) Models(path string) []Model {
@@ -209,7 +230,7 @@ func (v *View) Away(model string) string {
 }
 
 // Chosen returns the model that the name means on a client's route. Requests for the name go only to nodes that hold
-// this model. Two replicas hold the same model if their Of is equal.
+// this model or its variant: see Replica.Answers.
 func (v *View) Chosen(model, path string) (Model, bool) {
 	return v.choose(v.Replicas(model), path)
 }
@@ -227,6 +248,7 @@ func (v *View) OnlyOn(id NodeID) (only []Model) {
 		}
 		elsewhere := slices.ContainsFunc(v.Replicas(m.Name), func(r Replica) bool {
 			same := r.Model.Digest == m.Of() || r.Model.Kin() == m.Kin() // a whole copy can replace a copy of the weights, but not the reverse
+			same = same || r.Model.Digest != "" && slices.Contains(r.VariantOf, m.Of())
 			return same && r.Node != n && r.Node.Condition != Dead && r.Node.State == Active && !r.Model.Damaged
 		})
 		if !elsewhere {

@@ -32,13 +32,3 @@ type Refusal struct {
 	Name string `json:"name"`
 	Why  string `json:"why"`
 }
-
-// Holds tells whether a node has a model of this digest under the name.
-func (v *View) Holds(id NodeID, name, digest string) bool {
-	n := v.Node(id)
-	if n == nil {
-		return false
-	}
-	has, ok := n.Model(CanonicalModel(name))
-	return ok && has.Of() == digest
-}

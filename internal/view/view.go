@@ -191,10 +191,7 @@ func (b *Builder) publish() (before, now *cluster.View, newEntry bool) {
 	now = cluster.NewView(self.ID, time.Now(), nodes)
 	now.ClusterID, now.Leader, now.Term, now.Quorum, now.Voters = state.ClusterID, agreement.Leader, agreement.Term, agreement.Quorum, len(agreement.Voters)
 	now.Apart = agreement.Apart
-	now.Wanted = make(map[string]string, len(state.Models))
-	for key, w := range state.Models {
-		now.Wanted[key] = w.Digest
-	}
+	now.SetWanted(state.Models)
 	return b.view.Swap(now), now, newEntry
 }
 

@@ -1,0 +1,125 @@
+package cluster
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strings"
+)
+
+// One name in a registry may have variants: a Mac pulls the one for MLX, and a PC the GGUF. They have different digests, and are the same
+// model for people. Ollama does not tell which variants a name has besides the pulled one. So an MLX and a GGUF of one name count as
+// variants unless something speaks against it.
+
+// MLX is the Runner of the variants for Apple silicon. All other runners read GGUF.
+const MLX = "mlx"
+
+// MLX reports whether the replica needs an Ollama with MLX.
+func (m Model) MLX() bool { return m.Runner == MLX }
+
+// description is the part of an element of /api/tags that tells variants apart.
+type description struct {
+	Runner  string
+	Details struct {
+		Runner, Format, Family string
+		Parent                 string `json:"parent_model"`
+	}
+}
+
+func describe(tags json.RawMessage) (d description) {
+	_ = json.Unmarshal(tags, &d) // else everything stays unknown
+	return d
+}
+
+// RunnerOf returns the Model.Runner for an element of "models" in /api/tags. Before 0.40, an Ollama tells only the format.
+func RunnerOf(tags json.RawMessage) string {
+	d := describe(tags)
+	runner := cmp.Or(d.Details.Runner, d.Runner)
+	if runner == "" && d.Details.Format == "safetensors" {
+		return MLX
+	}
+	return runner
+}
+
+// derived reports whether somebody made the model from another one, with FROM in a Modelfile. A registry's model has no parent, or
+// the file from which it was published.
+func (d description) derived() bool {
+	parent := d.Details.Parent
+	return parent != "" && !strings.Contains(parent, "sha256-") && !strings.HasSuffix(parent, ".gguf")
+}
+
+// sameFamily reports whether the families may be the same. The formats spell them differently, such as "gpt_oss" and "gptoss".
+func (d description) sameFamily(o description) bool {
+	a, b := strings.ToLower(d.Details.Family), strings.ToLower(o.Details.Family)
+	n := min(len(a), len(b), 3)
+	return a[:n] == b[:n]
+}
+
+// markVariants sets VariantOf in the replicas of one name. made is a digest that a person made; "" if none is known.
+func markVariants(replicas []Replica, made string) {
+	mlx := func(r Replica) bool { return r.Model.MLX() }
+	if !slices.ContainsFunc(replicas, mlx) {
+		return // nearly always
+	}
+	models := pulledModels(replicas, made)
+	variantOf := map[string][]string{}
+	for _, m := range models {
+		// Two versions for one runner are different models, so only the first one is a variant of m.
+		i := slices.IndexFunc(models, func(o pulledModel) bool { return o.MLX() != m.MLX() && o.sameFamily(m.description) })
+		if i >= 0 {
+			variantOf[models[i].Digest] = append(variantOf[models[i].Digest], m.Digest)
+		}
+	}
+	for i, r := range replicas {
+		replicas[i].VariantOf = variantOf[r.Model.Of()]
+	}
+}
+
+type pulledModel struct {
+	Model
+	description
+}
+
+// pulledModels returns one replica for each digest that may come from a registry. The one that a person pulled last comes first.
+func pulledModels(replicas []Replica, made string) (pulled []pulledModel) {
+	skip := map[string]bool{"": true, made: true}
+	models := make([]Model, len(replicas))
+	for i, r := range replicas {
+		models[i] = r.Model
+		skip[r.Model.Digest] = skip[r.Model.Digest] || r.Model.Made
+	}
+	slices.SortStableFunc(models, func(a, b Model) int {
+		if a.Placed == b.Placed {
+			return b.ModifiedAt.Compare(a.ModifiedAt)
+		} else if a.Placed {
+			return 1
+		}
+		return -1
+	})
+	for _, m := range models {
+		if skip[m.Digest] {
+			continue
+		}
+		skip[m.Digest] = true
+		if d := describe(m.Tags); !d.derived() {
+			pulled = append(pulled, pulledModel{m, d})
+		}
+	}
+	return pulled
+}
+
+// Is reports whether the replica holds the model with that digest, or its variant for another runner.
+func (r Replica) Is(digest string) bool {
+	return r.Model.Of() == digest || slices.Contains(r.VariantOf, digest)
+}
+
+// Answers reports whether the replica may answer a request for the model with that digest. Any variant may write an answer. But the
+// embeddings of two variants differ, and people compare them with those that they have stored.
+func (r Replica) Answers(req *Request, digest string) bool {
+	return r.Model.Of() == digest || r.Is(digest) && !strings.Contains(req.Path, "/embed")
+}
+
+// SameModel reports whether two digests of a name are equal, or variants of one model.
+func (v *View) SameModel(name, a, b string) bool {
+	return a == b || slices.ContainsFunc(v.Replicas(name), func(r Replica) bool { return r.Model.Of() == a && r.Is(b) })
+}

@@ -1,0 +1,96 @@
+package cluster_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// The details of /api/tags, in the forms that Ollama writes.
+const (
+	ggufDetails = `{"parent_model":"","format":"gguf","family":"gptoss","parameter_size":"20.9B","runner":"llamacpp"}`
+	mlxDetails  = `{"parent_model":"","format":"safetensors","family":"gpt_oss","parameter_size":"","runner":"mlx"}`
+)
+
+// holder returns a node as 466aa22 tells it, without a runner. It has pulled q on that day.
+func holder(t *testing.T, name, digest, details string, day int) *cluster.Node {
+	t.Helper()
+	var n cluster.Node
+	text := fmt.Sprintf(`{"id":%q,"name":%[1]q,"condition":"alive","state":"active","engine":{"kind":"ollama","condition":"ready"},
+		"models":[{"name":"q:latest","digest":%q,"modified_at":"2026-01-%02dT00:00:00Z","tags":{"details":%s}}]}`, name, digest, day, details)
+	if err := json.Unmarshal([]byte(text), &n); err != nil {
+		t.Fatal(err)
+	}
+	return &n
+}
+
+func viewOf(nodes ...*cluster.Node) *cluster.View {
+	return cluster.NewView("asker", time.Time{}, nodes)
+}
+
+func TestWhichModelsOfOneNameAreVariants(t *testing.T) {
+	for _, c := range []struct {
+		name, mac, pc string
+		want          bool
+	}{
+		{"MLX and GGUF", mlxDetails, ggufDetails, true},
+		{"an Ollama before 0.40 tells only the format", `{"format":"safetensors","family":""}`, `{"format":"gguf","family":"qwen3"}`, true},
+		{"published from a file", mlxDetails, `{"parent_model":"/Users/x/.ollama/models/blobs/sha256-1f","format":"gguf"}`, true},
+		{"one runner", ggufDetails, ggufDetails, false},
+		{"two versions in GGUF", `{"runner":"ggml"}`, ggufDetails, false},
+		{"made from another model", mlxDetails, `{"parent_model":"gpt-oss:20b","format":"gguf","family":"gptoss"}`, false},
+		{"another family", mlxDetails, `{"format":"gguf","family":"llama"}`, false},
+		{"nonsense", `7`, `[]`, false},
+	} {
+		v := viewOf(holder(t, "mac", "a", c.mac, 1), holder(t, "pc", "b", c.pc, 1))
+		if v.SameModel("q", "a", "b") != c.want || v.Holds("pc", "q", "a") != c.want || v.Holds("mac", "q", "b") != c.want {
+			t.Errorf("%s: variants should be %v", c.name, c.want)
+		}
+		if lost := len(v.OnlyOn("mac")) > 0; lost == c.want {
+			t.Errorf("%s: lost with the Mac: %v", c.name, lost)
+		}
+		if listed := v.Models("/api/tags"); len(listed) != 1 {
+			t.Errorf("%s: listed %d times", c.name, len(listed))
+		}
+	}
+}
+
+func TestAModelThatAPersonMadeHasNoVariant(t *testing.T) {
+	v := viewOf(holder(t, "mac", "a", mlxDetails, 1), holder(t, "pc", "b", ggufDetails, 1))
+	v.SetWanted(map[string]cluster.Wanted{"q:latest": {Digest: "b", Made: true}})
+	if v.SameModel("q", "a", "b") || v.SameModel("q", "b", "a") {
+		t.Error("the agreed model that a person made is mixed with the Mac's")
+	}
+	made := holder(t, "mac", "a", mlxDetails, 1)
+	made.Models[0].Placed, made.Models[0].Made = true, true
+	if viewOf(made, holder(t, "pc", "b", ggufDetails, 1)).SameModel("q", "a", "b") {
+		t.Error("the model that another node's client made is mixed with the PC's")
+	}
+}
+
+func TestOnlyTheLastPulledVersionIsTheVariant(t *testing.T) {
+	copied := holder(t, "copy", "old", mlxDetails, 9)
+	copied.Models[0].Placed = true
+	v := viewOf(copied, holder(t, "air", "older", mlxDetails, 1), holder(t, "mac", "new", mlxDetails, 2), holder(t, "pc", "b", ggufDetails, 1))
+	for _, r := range v.Replicas("q") {
+		if want := r.Node.Name == "mac" || r.Node.Name == "pc"; r.Is("b") != want {
+			t.Errorf("%s answers for the PC's model: %v", r.Node.Name, !want)
+		}
+	}
+}
+
+func TestTheVariantStandsInForTheAgreedModel(t *testing.T) {
+	pc := holder(t, "pc", "b", ggufDetails, 1)
+	v := viewOf(holder(t, "mac", "a", mlxDetails, 1), pc, holder(t, "other", "c", `{"parent_model":"x"}`, 5))
+	v.SetWanted(map[string]cluster.Wanted{"q:latest": {Digest: "b"}})
+	if got := v.ChosenDigest("q", "/api/chat"); got != "b" {
+		t.Errorf("the name means %s", got)
+	}
+	pc.Condition = cluster.Dead
+	if got := v.ChosenDigest("q", "/api/chat"); got != "a" {
+		t.Errorf("without the PC, the name means %s", got)
+	}
+}
