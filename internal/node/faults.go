@@ -13,8 +13,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
 
-// faultsFile is the file in the data directory with the incidents.
-const faultsFile = "faults.json"
+// The files in the data directory with the incidents, and with the versions that the engines had.
+const (
+	faultsFile   = "faults.json"
+	versionsFile = "engine-versions.json"
+)
 
 // uncopiedEvery is how often a node looks for copies that the leader should have begun to make. Such a fault takes many minutes anyway.
 const uncopiedEvery = 10 * time.Second
@@ -22,7 +25,7 @@ const uncopiedEvery = 10 * time.Second
 func (n *Node) newIncidents() *incident.Watcher {
 	var uncopied []string
 	var looked time.Time
-	return incident.New(incident.Deps{Log: n.log, File: filepath.Join(n.cfg.Node.DataDir, faultsFile), Tell: n.tellWebhook, Facts: func() incident.Facts {
+	facts := func() incident.Facts {
 		f := incident.Facts{View: n.View(), Wanted: n.state().Models, RepairAfter: n.now.Load().Models.RepairAfter, Relays: n.host.LastRelays()}
 		if now := time.Now(); now.Sub(looked) >= uncopiedEvery {
 			uncopied, looked = n.uncopied(f.View), now
@@ -30,7 +33,11 @@ func (n *Node) newIncidents() *incident.Watcher {
 		f.Uncopied = uncopied
 		f.Waiting, f.Answer = n.waitingRequests()
 		return f
-	}})
+	}
+	return incident.New(incident.Deps{
+		Log: n.log, Tell: n.tellWebhook, Facts: facts,
+		File: filepath.Join(n.cfg.Node.DataDir, faultsFile), VersionsFile: filepath.Join(n.cfg.Node.DataDir, versionsFile),
+	})
 }
 
 // faults returns the incidents. Those that the cluster would repair, and does not, say why.

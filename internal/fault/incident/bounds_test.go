@@ -112,7 +112,8 @@ func TestNamesOfModelsAreNoOptionsAndNoLinks(t *testing.T) {
 // watch runs a Watcher for a while, with the facts of a world.
 func watch(t *testing.T, w *world, path string, d time.Duration) *Watcher {
 	t.Helper()
-	watcher := New(Deps{Log: slog.New(slog.DiscardHandler), File: path, Facts: func() Facts { w.now = time.Now(); return w.facts() }, Tell: func(cluster.Incident) {}})
+	watcher := New(Deps{Log: slog.New(slog.DiscardHandler), File: path, VersionsFile: path + ".versions",
+		Facts: func() Facts { w.now = time.Now(); return w.facts() }, Tell: func(cluster.Incident) {}})
 	ctx, stop := context.WithTimeout(t.Context(), d)
 	defer stop()
 	watcher.Run(ctx)
@@ -145,9 +146,10 @@ func TestAFaultIsToldOnceAndAgainWhenItIsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, path, told := newWorld("self", "b"), filepath.Join(t.TempDir(), "faults.json"), ""
 		run := func() { // a restart in between tells nothing again
-			watcher := New(Deps{Log: slog.New(slog.DiscardHandler), File: path, Facts: func() Facts { w.now = time.Now(); return w.facts() }, Tell: func(i cluster.Incident) {
-				told += fmt.Sprint(i.Class, " over: ", i.Ended != nil, "; ")
-			}})
+			watcher := New(Deps{Log: slog.New(slog.DiscardHandler), File: path, VersionsFile: path + ".versions",
+				Facts: func() Facts { w.now = time.Now(); return w.facts() }, Tell: func(i cluster.Incident) {
+					told += fmt.Sprint(i.Class, " over: ", i.Ended != nil, "; ")
+				}})
 			ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 			defer stop()
 			watcher.Run(ctx)

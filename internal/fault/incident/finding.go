@@ -26,6 +26,11 @@ type Facts struct {
 	Relays map[cluster.NodeID]cluster.NodeID
 	// Open are the incidents that are open now, by id. Some faults need more evidence to begin than to last.
 	Open map[string]*cluster.Incident
+
+	// The Watcher adds what it remembers.
+	now      time.Time
+	closed   []cluster.Incident
+	versions versions
 }
 
 // Waiting is a request that waits for an engine.

@@ -28,6 +28,8 @@ type Deps struct {
 	Log *slog.Logger
 	// File keeps the incidents over a restart.
 	File string
+	// VersionsFile keeps the versions of the engines over a restart.
+	VersionsFile string
 	// Facts returns what the node knows now, without Open.
 	Facts func() Facts
 	// Tell is called when a fault needs attention from now on, and when such a fault is over. It must not block.
@@ -54,6 +56,7 @@ func (w *Watcher) Incidents() []cluster.Incident { return *w.list.Load() }
 func (w *Watcher) Run(ctx context.Context) {
 	b, saved, unsaved := w.load(), time.Now(), false
 	w.publish(b)
+	known := w.loadVersions()
 	ticker := time.NewTicker(lookEvery)
 	defer ticker.Stop()
 	for {
@@ -67,7 +70,10 @@ func (w *Watcher) Run(ctx context.Context) {
 		}
 		now := time.Now()
 		facts := w.deps.Facts()
-		facts.Open = b.incidents()
+		if known.note(facts.View, now) {
+			w.saveVersions(known)
+		}
+		facts.Open, facts.now, facts.closed, facts.versions = b.incidents(), now, b.closed, known
 		alarms, over, changed := b.update(now, find(facts))
 		for _, i := range alarms {
 			w.deps.Log.Warn("fault: "+i.What, "id", i.ID, "severity", i.Severity)

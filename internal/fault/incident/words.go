@@ -8,16 +8,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// words say what an incident means. Each is a sentence without the full stop. {machine}, {engine}, {model}, {first}, {self} and {repair} are replaced.
+// words say what an incident means. Each is a sentence without the full stop. {machine}, {engine}, {model}, {first}, {self} and {repair}
+// are replaced. advise replaces the remedies that depend on the machine's system.
 type words struct {
 	severity                     cluster.Severity
 	what, cause, cluster, person string
 }
 
-const (
-	goesElsewhere = "Prompts go to the machine that will finish first, so {machine} gets fewer of them"
-	startEngine   = "If it does not come back by itself, type `sudo systemctl restart ollama` on {machine}, or quit Ollama there and open it again"
-)
+const goesElsewhere = "Prompts go to the machine that will finish first, so {machine} gets fewer of them"
 
 // vocabulary has the words for each class. The third column says only what the cluster really does.
 var vocabulary = map[cluster.FaultClass]words{
@@ -27,14 +25,13 @@ var vocabulary = map[cluster.FaultClass]words{
 	cluster.Partition: {cluster.Critical, "{self} cannot reach {machine}", "A switch, a Wi-Fi or a power strip that they use has failed",
 		"Prompts go to the machines that {self} still reaches", "Check the network and the power of {machine}; `ollamamax doctor` tests all connections"},
 	cluster.EngineCrashed: {cluster.Critical, "{engine} on {machine} is not running", "It crashed, or somebody stopped or updated it",
-		"Prompts go to other machines that have the models", startEngine},
+		"Prompts go to other machines that have the models", ""},
 	cluster.EngineFrozen: {cluster.Critical, "{engine} on {machine} answers nothing any more", "It hangs, often because of the driver of a graphics card",
-		"Prompts go to other machines that have the models, and to {machine} only if there are none", startEngine},
+		"Prompts go to other machines that have the models, and to {machine} only if there are none", ""},
 	cluster.GPULost: {cluster.Warning, "A graphics card of {machine} is missing or hangs", "Its driver has failed, or the card itself",
-		goesElsewhere, "Restart {machine}; if `nvidia-smi` still does not list the card, the card or its slot is broken"},
+		goesElsewhere, ""},
 	cluster.OffGPU: {cluster.Warning, "{model} runs on the processor of {machine} instead of its graphics card",
-		"Ollama does not find the card after a sleep, or other programs use its memory", goesElsewhere,
-		"Type `sudo systemctl restart ollama` on {machine}, or quit Ollama there and open it again"},
+		"The engine does not find the card any more, as after a sleep, or other programs used its memory", goesElsewhere, ""},
 	cluster.Slow: {cluster.Warning, "{machine} writes much slower than usual", "Another program uses its processor or its graphics card",
 		goesElsewhere, "Find out which program keeps {machine} busy"},
 	cluster.ModelFails: {cluster.Warning, "{model} does not load on {machine}", "It needs more memory than there is, or a newer Ollama",
@@ -76,12 +73,12 @@ func newFinding(class cluster.FaultClass, model string, machines []cluster.Affec
 // write puts the finding into words.
 func (f *finding) write(facts Facts) {
 	w, self := vocabulary[f.Class], facts.View.SelfNode()
-	engine, absent, ours, back := "Ollama", false, false, false
+	engine, absent, back := "Ollama", false, false
 	var only []string // models that nobody can use now
 	for _, m := range f.Machines {
 		n := facts.View.Node(m.ID)
 		if n.Engine != nil {
-			absent, ours, back = n.Engine.Version == "", n.Engine.Ours, n.Engine.Condition == cluster.EngineReady || n.Engine.Condition == cluster.EngineSilent
+			absent, back = n.Engine.Version == "", n.Engine.Condition == cluster.EngineReady || n.Engine.Condition == cluster.EngineSilent
 			if n.Engine.Kind != cluster.Ollama {
 				engine = "The engine"
 			}
@@ -91,6 +88,9 @@ func (f *finding) write(facts Facts) {
 				only = append(only, name)
 			}
 		}
+	}
+	if len(f.Machines) > 0 {
+		w.advise(f.Class, facts.View.Node(f.Machines[0].ID))
 	}
 	switch {
 	case f.Class == cluster.Partition && len(f.explains) > 0:
@@ -104,11 +104,9 @@ func (f *finding) write(facts Facts) {
 		w.person = "Install the version of {self} on {machine}; docs/upgrade.md has the steps"
 	case f.Class == cluster.NodeDead && facts.View.Node(f.Machines[0].ID).Cause == cluster.CauseRefused:
 		w.cause, w.person = "OllamaMax has crashed there, or somebody has killed it; the machine itself is on",
-			"If it does not come back by itself, type `sudo systemctl restart ollamamax` on {machine}, or start it as you did before"
+			unlessBack+facts.View.Node(f.Machines[0].ID).HowToRestartOllamaMax()
 	case f.Class == cluster.EngineCrashed && absent:
 		w.what, w.cause, w.person = "{engine} has never answered on {machine}", "It is not installed, or it has not been started", "Start it, or see `ollamamax doctor` on {machine}"
-	case (f.Class == cluster.EngineCrashed || f.Class == cluster.EngineFrozen) && engine != "Ollama":
-		w.person = "If it does not come back by itself, start it again on {machine}"
 	case f.Class == cluster.DiskFull && modelsElsewhere(facts.View.Node(f.Machines[0].ID)):
 		w.what, w.cause = "The disk of {machine} with the data of OllamaMax is full", "Other files need much space: the models are on another disk"
 		w.person = "Delete files on that disk"
@@ -123,8 +121,9 @@ func (f *finding) write(facts Facts) {
 	}
 	if f.Class == cluster.EngineCrashed && back { // it may crash again
 		w.what, w.cluster, w.person = "{engine} on {machine} ended, and runs again", "{machine} gets prompts again", "Nothing, unless it happens often: then look at the engine's log"
-	} else if ours && slices.Contains([]cluster.FaultClass{cluster.EngineCrashed, cluster.EngineFrozen, cluster.OffGPU}, f.Class) { // it has no service
-		w.person = "If that does not end by itself, restart OllamaMax on {machine}, which restarts the engine too"
+	}
+	if n, u := facts.updateBefore(f); n != nil {
+		w.blame(f.Class, n, u)
 	}
 	if len(only) > 0 && !(f.Class == cluster.EngineCrashed && back) {
 		slices.Sort(only)
@@ -141,6 +140,41 @@ func (f *finding) write(facts Facts) {
 		"{self}", self.Name, "{repair}", plain(facts.RepairAfter))
 	f.What, f.Cause, f.Cluster, f.Person = fill.Replace(w.what), fill.Replace(w.cause), fill.Replace(w.cluster), fill.Replace(w.person)
 }
+
+const unlessBack = "If it does not come back by itself, "
+
+// advise sets the remedies that depend on the machine's system, and the causes that its accelerators show.
+func (w *words) advise(class cluster.FaultClass, n *cluster.Node) {
+	card, ill := n.IllAccelerator()
+	switch class {
+	case cluster.EngineCrashed, cluster.EngineFrozen:
+		w.person = unlessBack + n.HowToRestartEngine()
+		return
+	case cluster.GPULost:
+		if n.Room == nil && len(n.Accelerators) == 0 { // an older node notices only these
+			card.Maker = cluster.NVIDIA
+		}
+		w.person = capital(n.HowToMendTheCard(card))
+	case cluster.OffGPU:
+		w.person = capital(n.HowToFindTheCard())
+	default:
+		return
+	}
+	if ill {
+		w.cause = cardCauses[card.Cause]
+	}
+}
+
+// cardCauses has a sentence for each Cause of an IllAccelerator.
+var cardCauses = map[cluster.Cause]string{
+	cluster.CauseCardGone:      "The system lists the card no more: it has lost its power or its connection, or its driver has failed",
+	cluster.CauseDriverHangs:   "The card's driver hangs",
+	cluster.CauseDriverFails:   "The card's driver has failed, or the card itself",
+	cluster.CauseDriverUpdated: "The card's driver was updated, and programs that start now find no card",
+}
+
+// capital returns a text of package cluster as the beginning of a sentence.
+func capital(text string) string { return strings.ToUpper(text[:1]) + text[1:] }
 
 // stops reports whether the machines cannot serve a model because of the fault. The name may be "".
 func (f *finding) stops(model string) bool {

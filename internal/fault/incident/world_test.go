@@ -23,12 +23,13 @@ type world struct {
 	removed map[cluster.NodeID]bool
 	relays  map[cluster.NodeID]cluster.NodeID
 	book    *book
+	engines versions
 	alarms  []cluster.Incident // that were ever above the lowest severity
 	changes int                // that people saw
 }
 
 func newWorld(names ...string) *world {
-	w := &world{now: noon, quorum: true, removed: map[cluster.NodeID]bool{}, book: newBook(),
+	w := &world{now: noon, quorum: true, removed: map[cluster.NodeID]bool{}, book: newBook(), engines: versions{},
 		wanted: map[string]cluster.Wanted{"shared:latest": {Name: "shared", Digest: digest, Replicas: 2}}}
 	for _, name := range names {
 		w.nodes = append(w.nodes, &cluster.Node{ID: cluster.NodeID("id-" + name), Name: name, Condition: cluster.Alive, State: cluster.Active, Role: cluster.Voter, Boot: 1,
@@ -69,7 +70,9 @@ func (w *world) facts() Facts {
 	}
 	v := cluster.NewView(w.nodes[0].ID, w.now, nodes)
 	v.Quorum, v.Voters = w.quorum, voters
-	return Facts{View: v, Relays: w.relays, Wanted: w.wanted, RepairAfter: 10 * time.Minute, Waiting: w.waiting, Uncopied: w.missing, Answer: time.Minute, Open: w.book.incidents()}
+	w.engines.note(v, w.now)
+	return Facts{now: w.now, closed: w.book.closed, versions: w.engines,
+		View: v, Relays: w.relays, Wanted: w.wanted, RepairAfter: 10 * time.Minute, Waiting: w.waiting, Uncopied: w.missing, Answer: time.Minute, Open: w.book.incidents()}
 }
 
 // pass lets the time pass in which nothing else changes.
