@@ -26,9 +26,10 @@ const (
 func (n *Node) newWorker() *heal.Worker {
 	return heal.NewWorker(heal.WorkerDeps{
 		Log: n.log, File: filepath.Join(n.cfg.Node.DataDir, remediesFile), Idle: n.engine.Idle, Changed: n.touch,
-		Free:   func(ctx context.Context) error { return n.models.FreeMemory(ctx) }, // n.models is opened later
-		Reload: func(ctx context.Context, models []string) error { return n.models.Reload(ctx, models) },
-		Check:  func(_ context.Context, models []string) error { return n.models.CheckNow(models) },
+		Machine: func() cluster.Machine { return n.View().SelfNode().Machine },
+		Free:    func(ctx context.Context) error { return n.models.FreeMemory(ctx) }, // n.models is opened later
+		Reload:  func(ctx context.Context, models []string) error { return n.models.Reload(ctx, models) },
+		Check:   func(_ context.Context, models []string) error { return n.models.CheckNow(models) },
 		Load: func(ctx context.Context, models []string) error {
 			if n.engine.Status().Engine.Kind != cluster.Ollama {
 				return nil // clients' prompts will show it

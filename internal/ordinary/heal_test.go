@@ -78,7 +78,10 @@ func (p *patient) start() {
 			return []byte("GPU-1, 9000\n"), nil
 		},
 	})
-	p.found = incident.New(incident.Deps{Log: log, Tell: func(cluster.Incident) {}, File: filepath.Join(p.folder, "faults.json"), Facts: func() incident.Facts { return incident.Facts{View: p.view()} }})
+	p.found = incident.New(incident.Deps{
+		Log: log, Tell: func(cluster.Incident) {}, Facts: func() incident.Facts { return incident.Facts{View: p.view()} },
+		File: filepath.Join(p.folder, "faults.json"), VersionsFile: filepath.Join(p.folder, "versions.json"),
+	})
 	p.worker = heal.NewWorker(heal.WorkerDeps{
 		Log: log, File: filepath.Join(p.folder, "remedies.json"), Idle: func() bool { return true }, Changed: func() {}, Free: nothing,
 		Reload:   func(context.Context, []string) error { return nil },
@@ -87,6 +90,7 @@ func (p *patient) start() {
 		Restart:  func(context.Context, bool) error { return nil },
 		Spared:   func() bool { return true },
 		Evidence: p.signals.Evidence,
+		Machine:  p.machine,
 		Has: func(class cluster.FaultClass) bool {
 			return slices.ContainsFunc(p.signals.Symptoms(), func(s cluster.Symptom) bool { return s.Class == class })
 		},

@@ -12,7 +12,7 @@
 //   - If more than a third of the machines fell ill at about the same time, and at least two, nothing is done for them: the cause is probably the
 //     network, or this program. See Suspended.
 //   - Only a frozen engine is restarted while it has requests. A remedy for one model never unloads others that work. Nothing keeps prompts away
-//     from the last machine that can serve a model.
+//     from the last machine that can serve a model. No remedy takes a model from a card to which it could not return.
 //
 // Start reading at Next.
 package heal
@@ -158,6 +158,9 @@ func choose(in Input, i *cluster.Incident, n *cluster.Node, learned func() []api
 		if count[kind] >= tries || kind == cluster.CheckModel && count[kind] > 0 || kind == cluster.RestartEngine && !n.Engine.Ours {
 			continue
 		}
+		if endangersCard(&n.Machine, i.Class, kind) {
+			continue
+		}
 		if kind != cluster.CheckModel && i.Class == cluster.ModelFails && cannotLoad(i, n) {
 			return ""
 		}
@@ -167,6 +170,18 @@ func choose(in Input, i *cluster.Incident, n *cluster.Node, learned func() []api
 		return kind
 	}
 	return ""
+}
+
+// endangersCard reports whether a remedy would make the trouble with a driver worse. After an update of the driver, only programs that
+// run already have the card: a model that is loaded again runs on the processor. A new program gets stuck in a driver that hangs. Only
+// a frozen engine has nothing to lose.
+func endangersCard(m *cluster.Machine, class cluster.FaultClass, kind cluster.RemedyKind) bool {
+	if kind == cluster.CheckModel || kind == cluster.Rest || class == cluster.EngineFrozen {
+		return false
+	}
+	return slices.ContainsFunc(m.Accelerators, func(a cluster.Accelerator) bool {
+		return a.Use != cluster.Unused && (a.Cause == cluster.CauseDriverUpdated || a.Cause == cluster.CauseDriverHangs)
+	})
 }
 
 // cannotLoad reports whether the machine has too little memory for a model that fails, or has the model no more. An Ollama unloads all others itself before
@@ -216,10 +231,35 @@ func Spared(v *cluster.View, n *cluster.Node, ill map[cluster.NodeID]bool) bool 
 	}
 	return !slices.ContainsFunc(n.Models, func(m cluster.Model) bool {
 		return !slices.ContainsFunc(v.Replicas(cluster.CanonicalModel(m.Name)), func(r cluster.Replica) bool {
-			alike := len(n.Machine.GPUs) == 0 || len(r.Node.Machine.GPUs) > 0
-			return r.Node.ID != n.ID && r.Node.Serves() && !ill[r.Node.ID] && alike
+			return r.Node.ID != n.ID && r.Node.Serves() && !ill[r.Node.ID] && accelerates(r.Node, m) >= accelerates(n, m)
 		})
 	})
+}
+
+// share says how much of a model an accelerator computes.
+type share int
+
+const (
+	noShare share = iota
+	someShare
+	fullShare
+)
+
+// accelerates returns how much of a model a node computes on its accelerators. The engine's own report counts most.
+func accelerates(n *cluster.Node, m cluster.Model) share {
+	l, _ := n.LoadedModel(cluster.CanonicalModel(m.Name))
+	fast := n.ForModels().Fast.Total
+	switch {
+	case l.VRAM > 0 && l.VRAM >= l.Size:
+		return fullShare
+	case l.VRAM > 0:
+		return someShare
+	case l.Size > 0, !n.Accelerated():
+		return noShare
+	case fast > 0 && fast < m.Size:
+		return someShare
+	}
+	return fullShare
 }
 
 // Learn joins what the nodes remember of their remedies with the incidents. A remedy helped if its fault ended soon afterwards, before the next

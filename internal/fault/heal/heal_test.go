@@ -45,6 +45,13 @@ func course(class cluster.FaultClass, change func(n *cluster.Node)) (tried []clu
 	return tried
 }
 
+// card gives a machine a graphics card with some trouble.
+func card(trouble cluster.Cause) func(*cluster.Node) {
+	return func(n *cluster.Node) {
+		n.Accelerators = []cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Used, Cause: trouble}}
+	}
+}
+
 func TestRemediesGoFromGentleToHarshAndThenItIsAPersonsTurn(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -66,6 +73,12 @@ func TestRemediesGoFromGentleToHarshAndThenItIsAPersonsTurn(t *testing.T) {
 		{"all models fell off the graphics card", cluster.OffGPU, func(n *cluster.Node) {
 			n.Loaded, n.Symptoms = []cluster.Loaded{{Name: "m"}}, []cluster.Symptom{{Class: cluster.OffGPU, Model: "m:latest"}}
 		}, []cluster.RemedyKind{cluster.ReloadModel, cluster.ReloadModel, cluster.RestartEngine, cluster.RestartEngine}},
+		{"a card is gone", cluster.GPULost, card(cluster.CauseCardGone), []cluster.RemedyKind{cluster.RestartEngine, cluster.RestartEngine}},
+		{"a new engine would get stuck in the driver", cluster.GPULost, card(cluster.CauseDriverHangs), nil},
+		{"a model fell off its card after an update of the driver", cluster.OffGPU, card(cluster.CauseDriverUpdated), nil},
+		{"a model does not load after an update of the driver", cluster.ModelFails, card(cluster.CauseDriverUpdated), []cluster.RemedyKind{cluster.CheckModel}},
+		{"unloaded models would lose the card", cluster.OutOfMemory, card(cluster.CauseDriverUpdated), nil},
+		{"a frozen engine has no card to lose", cluster.EngineFrozen, card(cluster.CauseDriverUpdated), []cluster.RemedyKind{cluster.RestartEngine, cluster.RestartEngine}},
 		{"somebody else's engine is never restarted", cluster.OffGPU, func(n *cluster.Node) { n.Engine.Ours = false }, []cluster.RemedyKind{cluster.ReloadModel, cluster.ReloadModel}},
 		{"a frozen engine with requests", cluster.EngineFrozen, func(n *cluster.Node) { n.Slots.Busy = 1 }, []cluster.RemedyKind{cluster.RestartEngine, cluster.RestartEngine}},
 		{"an engine that works", cluster.OffGPU, func(n *cluster.Node) { n.Slots.Busy = 1 }, nil},
@@ -129,6 +142,31 @@ func TestTheLastMachineWithAModelDoesNotRest(t *testing.T) {
 	nodes[0].Models = append(nodes[0].Models, cluster.Model{Name: "only-here"})
 	if next() != 0 {
 		t.Error("nobody can use a model while its only machine rests")
+	}
+}
+
+func TestOnlyACardThatTheEngineUsesReplacesAnotherOne(t *testing.T) {
+	with := func(use cluster.AcceleratorUse, size int64) cluster.Machine {
+		return cluster.Machine{GPUs: []string{"any"}, Accelerators: []cluster.Accelerator{{Use: use}}, Room: &cluster.Room{Fast: cluster.Memory{Total: size}}}
+	}
+	older := cluster.Machine{GPUs: []string{cluster.AMD}}
+	for name, tc := range map[string]struct {
+		hot, other cluster.Machine
+		loaded     []cluster.Loaded // on the other one
+		spared     bool
+	}{
+		"a card that holds the model":             {hot: with(cluster.Used, 24e9), other: with(cluster.Expected, 12e9), spared: true},
+		"built-in graphics that the engine skips": {hot: with(cluster.Used, 24e9), other: with(cluster.Unused, 0)},
+		"a card that is too small":                {hot: with(cluster.Used, 24e9), other: with(cluster.Used, 2e9)},
+		"an older node whose engine uses no card": {hot: with(cluster.Used, 24e9), other: older, loaded: []cluster.Loaded{{Name: "m", Size: 10e9}}},
+		"the hot machine uses no card either":     {hot: with(cluster.Unused, 0), spared: true},
+	} {
+		nodes := machines(2)
+		nodes[0].Machine, nodes[1].Machine, nodes[1].Loaded = tc.hot, tc.other, tc.loaded
+		nodes[0].Models[0].Size = 9e9
+		if got := Spared(cluster.NewView("node1", start, nodes), nodes[0], nil); got != tc.spared {
+			t.Errorf("%s: spared: %v", name, got)
+		}
 	}
 }
 

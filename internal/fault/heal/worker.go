@@ -28,6 +28,8 @@ type WorkerDeps struct {
 	Log *slog.Logger
 	// File keeps the remedies over a restart.
 	File string
+	// Machine describes this machine now.
+	Machine func() cluster.Machine
 	// Idle reports whether the engine serves no request.
 	Idle func() bool
 	// Free unloads the models that nobody uses. Reload unloads models and loads them again. Check reads their files.
@@ -155,6 +157,8 @@ func (w *Worker) do(ctx context.Context, r cluster.Remedy) error {
 	switch {
 	case recent >= maxAnHour:
 		return fmt.Errorf("%s: this machine has done %d remedies in an hour, and a person should look at it", r.Kind, recent)
+	case endangersCard(new(w.deps.Machine()), r.Class, r.Kind): // an older leader does not know that
+		return fmt.Errorf("%s: that could cost the engine its graphics card, whose driver needs a restart of this machine", r.Kind)
 	case r.Class != cluster.EngineFrozen && r.Kind != cluster.CheckModel && r.Kind != cluster.Rest && !w.deps.Idle():
 		return ErrBusy
 	case helped && r.Kind != cluster.CheckModel:

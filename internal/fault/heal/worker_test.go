@@ -17,6 +17,7 @@ func worker(file string, idle, hot *atomic.Bool) *Worker {
 	nothing := func(context.Context) error { return nil }
 	return NewWorker(WorkerDeps{
 		Log: slog.New(slog.DiscardHandler), File: file, Idle: func() bool { return idle.Load() }, Changed: func() {}, Free: nothing,
+		Machine:  func() cluster.Machine { return cluster.Machine{} },
 		Reload:   func(context.Context, []string) error { return errors.New("no") },
 		Check:    func(context.Context, []string) error { return nil },
 		Restart:  func(ctx context.Context, frozen bool) error { <-ctx.Done(); return ctx.Err() },
@@ -198,4 +199,18 @@ func TestARemedyOutlivesItsLeaderAndIsNotDoneTwice(t *testing.T) {
 			t.Errorf("unloaded %d times, loaded %d times: %+v", unloaded, loaded, done)
 		}
 	})
+}
+
+// A leader of 466aa22 knows nothing about drivers.
+func TestAMachineKeepsItsCardWhoeverLeads(t *testing.T) {
+	idle, hot := flags(true, false)
+	w, n := worker(filepath.Join(t.TempDir(), "remedies.json"), idle, hot), &cluster.Node{}
+	card(cluster.CauseDriverUpdated)(n)
+	w.deps.Machine = func() cluster.Machine { return n.Machine }
+	w.deps.Restart = func(context.Context, bool) error { return nil }
+	for _, kind := range []cluster.RemedyKind{cluster.ReloadModel, cluster.FreeMemory, cluster.RestartEngine} {
+		if err := w.Do(t.Context(), cluster.Remedy{Incident: "i", Class: cluster.OffGPU, Kind: kind}); err == nil || len(w.Done()) > 0 {
+			t.Errorf("%s: %v, did %v", kind, err, w.Done())
+		}
+	}
 }
