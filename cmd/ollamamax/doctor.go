@@ -158,7 +158,7 @@ func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all
 			continue
 		}
 		if n.Condition == cluster.Dead && n.Cause == cluster.CauseRefused {
-			add(n.Name, "OllamaMax is not running there, but the machine is on", "Start it again, for a service with `sudo systemctl restart ollamamax`. If it is gone for good, type `ollamamax remove "+n.Name+"`")
+			add(n.Name, "OllamaMax is not running there, but the machine is on", capital(n.HowToRestartOllamaMax())+". If it is gone for good, type `ollamamax remove "+n.Name+"`")
 			continue
 		}
 		if n.Condition != cluster.Alive {
@@ -176,6 +176,7 @@ func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all
 				"Correct the file there, or OllamaMax may not start again. `ollamamax config check FILE` names the mistakes")
 		}
 		diagnoseEngine(n, add)
+		diagnoseHardware(n, faults, add)
 		diagnoseLending(n, add)
 		diagnoseSplitModels(n, add)
 		free := leastDisk(n)
@@ -187,6 +188,7 @@ func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all
 			add(n.Name, cluster.FormatSize(free)+" free on its disk", "")
 		}
 	}
+	diagnoseContexts(s.Nodes, add)
 	diagnoseVersions(s, add)
 	diagnoseDiscovery(s, network, add)
 	diagnoseClocks(network, add)
@@ -199,7 +201,7 @@ func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all
 // diagnoseFaults adds what the cluster has noticed by itself, as `ollamamax faults` shows it. The doctor looks for some faults itself, and sees them
 // earlier.
 func diagnoseFaults(faults []cluster.Incident, add func(where, what, remedy string)) {
-	own := []cluster.FaultClass{cluster.NodeDead, cluster.Partition, cluster.EngineCrashed, cluster.OffGPU, cluster.DiskFull, cluster.QuorumAtRisk}
+	own := []cluster.FaultClass{cluster.NodeDead, cluster.Partition, cluster.EngineCrashed, cluster.DiskFull, cluster.QuorumAtRisk}
 	for _, f := range faults {
 		if f.Ended != nil || f.Severity == cluster.Notice || slices.Contains(own, f.Class) {
 			continue
@@ -212,7 +214,7 @@ func diagnoseFaults(faults []cluster.Incident, add func(where, what, remedy stri
 	}
 }
 
-// diagnoseEngine checks a node's engine, and whether Ollama uses an NVIDIA card. Ollama does not support all cards of other makers.
+// diagnoseEngine checks a node's engine.
 func diagnoseEngine(n *cluster.Node, add func(where, what, remedy string)) {
 	engine := describeEngine(n)
 	switch {
@@ -225,19 +227,13 @@ func diagnoseEngine(n *cluster.Node, add func(where, what, remedy string)) {
 		add(n.Name, engine.what, capital(cmp.Or(engine.remedy, "read the log of the engine on that machine")))
 		return
 	}
-	add(n.Name, engine.short+" answers", "")
-	if n.Engine.Kind != cluster.Ollama || !slices.Contains(n.GPUs, "NVIDIA") {
-		return
+	if n.Engine.Contained {
+		add(n.Name, engine.short+" answers, in a container", "")
+	} else {
+		add(n.Name, engine.short+" answers", "")
 	}
-	slow := slices.IndexFunc(n.Loaded, func(l cluster.Loaded) bool { return l.VRAM == 0 })
-	switch {
-	case len(n.Loaded) == 0:
-		add(n.Name, "no model is loaded, so nobody can see whether its graphics card is used", "")
-	case slow >= 0:
-		add(n.Name, n.Loaded[slow].Name+" runs on the processor, although there is an NVIDIA graphics card",
-			"Install the card's driver and restart Ollama. Ollama's log says which cards it found")
-	default:
-		add(n.Name, "its graphics card is used", "")
+	if o := n.Engine.NoCopies; o != nil {
+		add(n.Name, "it gets and gives no copies of models: "+plaintext.Line(o.Why), capital(plaintext.Line(cmp.Or(o.Remedy, "read its log"))))
 	}
 }
 

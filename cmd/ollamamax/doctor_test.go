@@ -46,6 +46,9 @@ func TestTheDoctorFindsFaultsAndLeavesHealthyMachinesAlone(t *testing.T) {
 		"no Ollama": {func(s *api.Status, _ *api.Network) {
 			s.Nodes[0].Engine = &cluster.Engine{Kind: cluster.Ollama, Cause: cluster.CauseRefused}
 		}, "Start it"},
+		"a container without a way": {func(s *api.Status, _ *api.Network) {
+			s.Nodes[0].Engine.NoCopies = &cluster.Obstacle{Why: "Ollama cannot reach its node", Remedy: "add `--network host`"}
+		}, "Add `--network host`"},
 		"a quiet member": {func(_ *api.Status, n *api.Network) { n.Missing = []string{"c"} }, "Upgrade it"},
 		"no leader":      {func(s *api.Status, _ *api.Network) { s.Quorum = false }, "copy of this machine's data"},
 		"no majority": {func(s *api.Status, _ *api.Network) {

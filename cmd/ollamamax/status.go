@@ -88,6 +88,11 @@ func printNodes(w *tabwriter.Writer, nodes []*cluster.Node) {
 		if note != "" {
 			notes = append(notes, n.Name+": "+note)
 		}
+		for _, a := range n.Accelerators {
+			if n.Condition != cluster.Dead {
+				notes = append(notes, n.Name+": "+acceleratorText(a))
+			}
+		}
 		if n.RunsOldRelease() {
 			notes = append(notes, n.Name+": "+n.Why)
 		}
@@ -176,7 +181,7 @@ func describeEngine(n *cluster.Node) engineState {
 	case e.Condition == cluster.EngineSilent:
 		return engineState{short: "slow", what: kind + " has not answered for some seconds. It may be busy or stuck; other machines are asked first"}
 	case e.Cause == cluster.CauseRefused && e.Kind == cluster.Ollama && e.Version != "": // it has answered at this address
-		return engineState{"not running", "ollama is not running", "start it again, for a service with `sudo systemctl restart ollama`"}
+		return engineState{"not running", "ollama is not running", n.HowToRestartEngine()}
 	case e.Cause == cluster.CauseRefused, e.Cause == cluster.CauseNotAsked:
 		return engineState{"not running", kind + " is not running, or has another address", "start it, or set its address with --engine-url or engine.url"}
 	}

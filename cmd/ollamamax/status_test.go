@@ -28,7 +28,7 @@ func TestStatusListsMachinesAndTheirProblems(t *testing.T) {
 		"laptop not reachable since Jun 1 - 0 - 0.9.1 -",
 		"attic drained not running 0 - 0.9.1 -",
 		"",
-		"desktop-pc: ollama is not running: start it again, for a service with `sudo systemctl restart ollama`",
+		"desktop-pc: ollama is not running: restart Ollama on desktop-pc (on Linux: `sudo systemctl restart ollama`)",
 		"house: ollama has not answered for some seconds. It may be busy or stuck; other machines are asked first",
 		"attic: ollama is not running, or has another address: start it, or set its address with --engine-url or engine.url",
 		"",

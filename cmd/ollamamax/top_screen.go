@@ -202,8 +202,10 @@ func printLoad(w *tabwriter.Writer, nodes []*cluster.Node) {
 		if n.Slots.Total > 0 {
 			busy += fmt.Sprintf(" of %d", n.Slots.Total)
 		}
-		if n.Memory.Total > 0 {
-			memory = cluster.FormatSize(n.Memory.Free)
+		if room := n.ForModels(); room.Fast.Total > 0 {
+			memory = cluster.FormatSize(room.All.Free) + ", " + cluster.FormatSize(room.Fast.Free) + " fast"
+		} else if total := cmp.Or(room.All, n.Memory); total.Total > 0 {
+			memory = cluster.FormatSize(total.Free)
 		}
 		for _, l := range n.Loaded {
 			loaded = append(loaded, l.Name)

@@ -6,8 +6,11 @@ const { LINK: link, BROWSER: executablePath, QUIET: quiet } = process.env // qui
 const evil = '<img src=x onerror="document.title=1">' + 'x'.repeat(200)
 const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
 
+// The first machine has two cards, and a model that lies partly on them.
+const card = { maker: 'NVIDIA', name: 'RTX 4090', memory: { total: 24e9, free: 4e9 }, use: 'used', busy: 40, heat: 60 }
+const hardware = { accelerators: [card, { ...card, name: evil, why: evil }], room: { all: { total: 80e9 }, fast: { total: 48e9 } }, loaded: [{ name: 'model-0:latest', size: 10e9, vram: 3e8 }] }
 const machine = (i, step) => ({ id: `n${i}`, name: i === 3 ? evil : `machine-${i}`, condition: i % 17 === 5 ? 'dead' : 'alive', state: 'active', version: '1', api_addr: `10.0.0.${i}:11435`, last_seen: '2026-01-01T00:00:00Z',
-  engine: { kind: 'ollama', version: '0.40', condition: 'ready' }, loaded: [{ name: `model-${i % 9}:latest`, vram: 8e9 }, { name: i === 4 ? evil : 'small', vram: 1e9 }], memory: { total: 32e9, free: 1e9 + step }, disk_free: 1e11, slots: { busy: step % 4, total: 4 } })
+  engine: { kind: 'ollama', version: '0.40', condition: 'ready' }, loaded: [{ name: `model-${i % 9}:latest`, vram: 8e9 }, { name: i === 4 ? evil : 'small', vram: 1e9 }], memory: { total: 32e9, free: 1e9 + step }, disk_free: 1e11, slots: { busy: step % 4, total: 4 }, ...(i === 0 && hardware) })
 const status = (count, step) => ({ self: 'n0', cluster_id: 'c', leader: 'machine-0', quorum: true, nodes: Array.from({ length: count }, (_, i) => machine(i, step)), pending: [] })
 const requests = (count, step) => ({ missing: [], requests: Array.from({ length: count }, (_, i) => ({ id: `r${i}`, caller: i === 2 ? evil : `10.1.1.${i} app/1`, model: i === 1 ? evil : `model-${i % 9}`, asked: 'machine-0', state: 'running', node: `machine-${i}`, pieces: step * 20, since: new Date().toISOString(), why: evil, priority: 'normal' })) })
 const models = Array.from({ length: 60 }, (_, i) => ({ name: i === 0 ? evil : `model-${i}:latest`, replicas: Array.from({ length: 3 }, (_, j) => ({ node: `machine-${(i + j) % 100}`, condition: 'alive', size: 4e9 })), wanted: null }))
@@ -51,6 +54,14 @@ try {
     assert(!quiet || frames[30] < 50, `${view} is not smooth`)
     assert.equal(await page.locator('img[src=x]').count(), 0, 'a name became a part of the page')
   }
+
+  // A machine's cards, and sizes in thousands.
+  await page.evaluate(() => { location.hash = '#/nodes/machine-0' })
+  assert.match(await page.locator('.cards tbody tr').first().innerText(), /RTX 4090\s+Used\s+20 of 24 GB\s+40 %\s+60 °C/)
+  await page.locator('.facts div', { hasText: 'Memory for models' }).getByText('80 GB').waitFor()
+  assert.equal(await page.locator('img[src=x]').count(), 0, 'a name became a part of the page')
+  await page.evaluate(() => { location.hash = '#/' })
+  await page.locator('.model[title*="10 GB (3 % on the card)"]').waitFor()
 
   // Few machines, or one; names of 200 letters stay inside, also on a phone.
   for (count of [40, 1]) {

@@ -107,6 +107,7 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 		Slots: cluster.Slots{Busy: n.Slots.Busy, Total: n.Slots.Total}, Queue: n.Queue, Risk: n.Risk,
 		Machine: cluster.Machine{
 			Memory: n.Memory, DiskFree: n.DiskFree, ModelsDiskFree: n.ModelsDiskFree, Load: n.Load, GPUs: n.GPUs, Portable: n.Portable,
+			Room: n.Room,
 		},
 	}
 	if e := n.Engine; e != nil {
@@ -117,12 +118,12 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 	}
 	shown.Models = each(allowed(who, n.Models, func(m cluster.Model) string { return m.Name }), func(m cluster.Model) cluster.Model {
 		return cluster.Model{
-			Name: m.Name, Digest: m.Digest, Weights: m.Weights, Size: m.Size, Thinks: m.Thinks, ModifiedAt: m.ModifiedAt,
+			Name: m.Name, Digest: m.Digest, Weights: m.Weights, Size: m.Size, Thinks: m.Thinks, Context: m.Context, ModifiedAt: m.ModifiedAt,
 			Damaged: m.Damaged, Placed: m.Placed, Spread: safeSpread(m.Spread, m.CannotRun), CannotRun: m.CannotRun,
 		}
 	})
 	shown.Loaded = each(allowed(who, n.Loaded, func(l cluster.Loaded) string { return l.Name }), func(l cluster.Loaded) cluster.Loaded {
-		return cluster.Loaded{Name: l.Name, Digest: l.Digest, ContextLength: l.ContextLength, VRAM: l.VRAM, ExpiresAt: l.ExpiresAt}
+		return cluster.Loaded{Name: l.Name, Digest: l.Digest, ContextLength: l.ContextLength, Size: l.Size, VRAM: l.VRAM, ExpiresAt: l.ExpiresAt}
 	})
 	shown.Demand = each(allowed(who, n.Demand, func(d cluster.Demand) string { return d.Name }), func(d cluster.Demand) cluster.Demand {
 		return cluster.Demand{Name: d.Name, Busy: d.Busy}
@@ -204,7 +205,7 @@ func faultsFor(who cluster.Caller, list []cluster.Incident) []cluster.Incident {
 
 // concerns reports whether a fault is about a machine as a whole, or about a model that the caller may use.
 func concerns(who cluster.Caller, f cluster.Incident) bool {
-	aboutModels := slices.Contains([]cluster.FaultClass{cluster.OffGPU, cluster.ModelFails, cluster.ReplicaMissing}, f.Class)
+	aboutModels := slices.Contains([]cluster.FaultClass{cluster.OffGPU, cluster.ModelFails, cluster.ReplicaMissing, cluster.PromptCut}, f.Class)
 	return !aboutModels || len(f.Models) == 0 || slices.ContainsFunc(f.Models, who.MayUse)
 }
 

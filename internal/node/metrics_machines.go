@@ -45,6 +45,11 @@ func registerMachines(r prometheus.Registerer, view func() *cluster.View, faults
 	count("ollamamax_machine_models_loaded", "Models in the memory of the machine's engine.", func(m *cluster.Node) int { return len(m.Loaded) })
 	size("ollamamax_machine_memory_bytes", "The machine's main memory.", func(m *cluster.Node) int64 { return m.Memory.Total })
 	size("ollamamax_machine_memory_free_bytes", "Main memory that programs can get without swapping.", func(m *cluster.Node) int64 { return m.Memory.Free })
+	size("ollamamax_machine_model_memory_bytes", "The memory that the machine's engine has for models, on graphics cards and in main memory.",
+		func(m *cluster.Node) int64 { return m.ForModels().All.Total })
+	size("ollamamax_machine_fast_memory_bytes", "The part of the memory for models in which an accelerator computes.",
+		func(m *cluster.Node) int64 { return m.ForModels().Fast.Total })
+	registerAccelerators(r, view)
 	size("ollamamax_machine_disk_free_bytes", "Free space on the disk with the machine's models.", func(m *cluster.Node) int64 { return cmp.Or(m.ModelsDiskFree, m.DiskFree) })
 	gauge("ollamamax_machine_info", "1, with the version of OllamaMax on the machine.", []string{"machine", "version"}, func(set setGauge) {
 		for _, m := range view().Nodes {

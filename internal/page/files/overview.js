@@ -2,12 +2,12 @@
 import { h, sign, num, gb, GB, sum, when, chart, command, tag } from './parts.js';
 import { now, me, may, self, call } from './feed.js';
 import { kind, steps, troubles } from './problems.js';
+import { room as memory, used, takes, lies } from './hardware.js';
 
 export const nodes = () => now.nodes.nodes;
 export const dead = n => n.condition === 'dead';
 // ended reports whether a dead node's machine is on: it refuses connections.
 const ended = n => n.cause === 'refused';
-const memory = n => n.memory?.total || 0, used = n => sum(n.loaded || [], m => m.vram);
 export const running = () => now.requests.filter(r => r.state === 'running' && r.model);
 export const waiting = () => now.requests.filter(r => r.state === 'waiting');
 // answersOn returns the requests that a machine is answering now.
@@ -47,8 +47,8 @@ function shelf() {
     const tank = h('div', { class: 'tank' + (gone ? ' gone' : ''), css: { width: size / longest * 100 + '%' } },
       !gone && (n.loaded || []).map(m => {
         const answers = answersOn(n.name, m.name);
-        return h('a', { class: 'model' + (answers.length ? ' busy' : ''), href: '#/models', css: { width: m.vram / size / scale * 100 + '%' }, 'data-name': tag(m.name), 'data-key': m.name,
-          title: `${tag(m.name)}, ${gb(m.vram)}` + (answers.length ? `, ${answers.length} answering` : ', ready') },
+        return h('a', { class: 'model' + (answers.length ? ' busy' : ''), href: '#/models', css: { width: takes(n, m) / size / scale * 100 + '%' }, 'data-name': tag(m.name), 'data-key': m.name,
+          title: `${tag(m.name)}, ${gb(takes(n, m))}${lies(n, m)}` + (answers.length ? `, ${answers.length} answering` : ', ready') },
         h('span', { class: 'what' }, tag(m.name)), answers.map(r => h('i', { class: 'flow', 'data-key': r.id, css: { '--pace': Math.round(2400 / Math.max(2, Math.round(r.rate / 10) * 10)) + 'ms' } })));
       }), h('span', { class: 'rest', 'data-own': '1' }));
     return h('li', { class: 'machine', 'data-key': n.id }, h('a', { class: 'name', href: '#/nodes/' + encodeURIComponent(n.name) }, h('b', {}, n.name), state(n)),

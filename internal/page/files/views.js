@@ -3,6 +3,7 @@ import { h, sign, pie, num, gb, sum, when, head, table, meter, ask, tell, tag } 
 import { now, may, self, call, urlOf, redraw } from './feed.js';
 import { nodes, dead, state, answersOn, who, running, waiting, joinCommand, looking } from './overview.js';
 import { links } from './links.js';
+import { room, used, lies, loaded, accelerators } from './hardware.js';
 
 const path = n => '/api/v1/nodes/' + encodeURIComponent(n.name);
 const pause = n => ask({ title: `Pause ${n.name}?`, text: ['It gets no new questions. Running answers end there, or another machine continues them.', 'It stays in the cluster and keeps its models.'], yes: 'Pause it', same: 'ollamamax drain ' + n.name,
@@ -25,7 +26,7 @@ const goOn = n => call('POST', path(n) + '/undrain').then(() => tell(`${n.name} 
 const acts = (n, all) => h('span', { class: 'row end' },
   !dead(n) && may('operator') && (n.state === 'active' ? h('button', { type: 'button', onclick: () => pause(n) }, 'Pause') : n.state !== 'removed' && h('button', { type: 'button', onclick: () => goOn(n) }, 'Go on')),
   (all || dead(n)) && may('administrator') && nodes().length > 1 && h('button', { type: 'button', onclick: () => remove(n) }, 'Remove…'));
-const memory = n => n.memory?.total > 0 && !dead(n) ? meter(sum(n.loaded || [], m => m.vram), n.memory.total) : '–';
+const memory = n => room(n) > 0 && !dead(n) ? meter(used(n), room(n)) : '–';
 const disk = n => Math.min(...[n.disk_free, n.models_disk_free].filter(x => x > 0));
 
 export function machines(name) {
@@ -46,7 +47,7 @@ export function machines(name) {
 async function lend(event) {
   event.preventDefault();
   const bytes = Math.round(event.target.elements.gigabytes.valueAsNumber * 1e9);
-  try { await call('PUT', '/api/v1/lend', { bytes }); tell(bytes ? `It lends ${num(bytes / 1e9)} GB now.` : 'It lends nothing now.'); } catch (problem) { tell(problem.message); }
+  try { await call('PUT', '/api/v1/lend', { bytes }); tell(bytes ? `It lends ${gb(bytes)} now.` : 'It lends nothing now.'); } catch (problem) { tell(problem.message); }
 }
 const lending = n => may('administrator') && h('section', {}, h('h2', {}, 'Lend memory'),
   h('p', { class: 'dim' }, 'Machines that lend memory can run a model together that fits on none of them. The memory is taken only while somebody uses such a model.'),
@@ -59,11 +60,11 @@ function machine(n) {
   return [
     h('div', { class: 'head' }, h('div', {}, h('p', { class: 'crumb' }, h('a', { href: '#/nodes' }, 'Machines')), h('h1', {}, n.name), state(n)), acts(n, true)),
     (n.why || n.engine?.why || n.unavailable) && h('p', { class: 'advice' }, [n.why, n.engine?.why, n.unavailable].filter(Boolean).join('. ')),
-    h('section', {}, h('h2', {}, 'Models here ', h('span', { class: 'num' }, h('b', {}, here.length))), here.length > 0 && h('table', {}, h('tbody', {}, here.map(m => h('tr', { 'data-key': m.name }, h('th', { scope: 'row' }, tag(m.name)), h('td', {}, cell(m, n)),
+    h('section', {}, h('h2', {}, 'Models here ', h('span', { class: 'num' }, h('b', {}, here.length))), here.length > 0 && h('table', {}, h('tbody', {}, here.map(m => h('tr', { 'data-key': m.name }, h('th', { scope: 'row' }, tag(m.name)), h('td', {}, cell(m, n), lies(n, loaded(n, m.name))),
       h('td', { class: 'num' }, answersOn(n.name, m.name).length > 0 && num(Math.round(sum(answersOn(n.name, m.name), r => r.rate))) + ' tok/s')))))),
-    h('dl', { class: 'facts' }, [['Address', n.api_addr || '–'], ['OllamaMax', n.version || '–'], ['Engine', n.engine ? `${n.engine.kind} ${n.engine.version}` : 'none'], ['Memory', n.memory?.total ? gb(n.memory.total) : '–'], ['Lends for large models', n.lends ? num(n.lends.total / 1e9) + ' GB' : 'nothing'],
-      ['Graphics cards', n.gpus?.join(', ') || 'none found'], ['Free disk', disk(n) < Infinity ? gb(disk(n)) : '–'], ['Vote', n.role === 'voter' ? (n.leader ? 'yes, and it leads' : 'yes') : 'no']].map(([k, v]) => h('div', {}, h('dt', {}, k), h('dd', { class: 'num' }, v)))),
-    links(n), lending(n),
+    h('dl', { class: 'facts' }, [['Address', n.api_addr || '–'], ['OllamaMax', n.version || '–'], ['Engine', n.engine ? `${n.engine.kind} ${n.engine.version}` : 'none'], ['Memory for models', room(n) ? gb(room(n)) : '–'], ['Lends for large models', n.lends ? gb(n.lends.total) : 'nothing'],
+      ['Free disk', disk(n) < Infinity ? gb(disk(n)) : '–'], ['Vote', n.role === 'voter' ? (n.leader ? 'yes, and it leads' : 'yes') : 'no']].map(([k, v]) => h('div', {}, h('dt', {}, k), h('dd', { class: 'num' }, v)))),
+    accelerators(n), links(n), lending(n),
   ];
 }
 

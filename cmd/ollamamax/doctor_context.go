@@ -1,0 +1,45 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// diagnoseContexts names the machines that give a model different contexts. That is no problem to fix, because long prompts go where they fit.
+func diagnoseContexts(nodes []*cluster.Node, add func(where, what, remedy string)) {
+	type holder struct {
+		name    string
+		context int
+	}
+	holders := map[string][]holder{} // by model
+	for _, n := range nodes {
+		for _, m := range n.Models {
+			if name := cluster.CanonicalModel(m.Name); m.Context > 0 {
+				holders[name] = append(holders[name], holder{n.Name, m.Context})
+			}
+		}
+	}
+	models := map[string][]string{} // by the text of their contexts: most models of a machine have the same one
+	for _, model := range slices.Sorted(maps.Keys(holders)) {
+		list := holders[model]
+		slices.SortStableFunc(list, func(a, b holder) int { return cmp.Compare(a.context, b.context) })
+		if list[0].context == list[len(list)-1].context {
+			continue
+		}
+		var parts []string
+		for _, h := range list {
+			parts = append(parts, fmt.Sprintf("%d tokens on %s", h.context, h.name))
+		}
+		text := strings.Join(parts, ", ")
+		models[text] = append(models[text], model)
+	}
+	for _, text := range slices.Sorted(maps.Keys(models)) {
+		add("cluster", "the contexts of "+strings.Join(models[text], ", ")+" differ: "+text+
+			". Long prompts go only where they fit. To raise a context, set OLLAMA_CONTEXT_LENGTH for that Ollama", "")
+	}
+}

@@ -1,0 +1,81 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// pcWith returns a healthy machine with one card, and a model of 10 GB of which so many bytes lie on the card.
+func pcWith(card cluster.Accelerator, vram int64) *cluster.Node {
+	room := &cluster.Room{All: cluster.Memory{Total: 40e9}}
+	if card.Use != cluster.Unused {
+		room.Fast = card.Memory
+	}
+	return &cluster.Node{ID: "pc", Name: "pc", Condition: cluster.Alive, State: cluster.Active,
+		Engine:  &cluster.Engine{Kind: cluster.Ollama, Version: "0.40.4", Condition: cluster.EngineReady},
+		Loaded:  []cluster.Loaded{{Name: "m", Size: 10e9, VRAM: vram}},
+		Machine: cluster.Machine{GPUs: []string{card.Maker}, Accelerators: []cluster.Accelerator{card}, Room: room}}
+}
+
+func rtx(use cluster.AcceleratorUse) cluster.Accelerator {
+	return cluster.Accelerator{Maker: cluster.NVIDIA, Name: "RTX 4090", Memory: cluster.Memory{Total: 24e9}, Use: use, Busy: new(40), Heat: new(60)}
+}
+
+func TestTheDoctorSaysWhereAModelLies(t *testing.T) {
+	slipped := []cluster.Incident{{Class: cluster.OffGPU, Severity: cluster.Warning, Machines: []cluster.Affected{{ID: "pc", Name: "pc"}},
+		What: "m has slipped", Person: "Restart it"}}
+	updated := rtx(cluster.Used)
+	updated.Cause, updated.Why = cluster.CauseDriverUpdated, "its driver was updated"
+	builtIn := cluster.Accelerator{Maker: cluster.AMD, BuiltIn: true, Use: cluster.Unused}
+	for name, tc := range map[string]struct {
+		node   *cluster.Node
+		faults []cluster.Incident
+		wrong  int
+		want   string
+	}{
+		"wholly":                      {pcWith(rtx(cluster.Used), 10e9), nil, 0, "m runs wholly on the graphics card"},
+		"a sliver":                    {pcWith(rtx(cluster.Used), 3e8), nil, 0, "m has only 3 % of its 10.0 GB on the graphics card"},
+		"on the processor on purpose": {pcWith(rtx(cluster.Used), 0), nil, 0, "ok    pc: m runs on the processor"},
+		"slipped":                     {pcWith(rtx(cluster.Used), 0), slipped, 1, "FIX   pc: m has slipped"},
+		"never on the card":           {pcWith(rtx(cluster.Unused), 0), nil, 1, "Ollama's log says which cards"},
+		"a driver was updated":        {pcWith(updated, 10e9), nil, 1, "the new driver works only then"},
+		"named by a fault already":    {pcWith(rtx(cluster.Expected), 0), slipped, 1, "FIX   pc: m has slipped"},
+		"built-in graphics":           {pcWith(builtIn, 0), nil, 0, "AMD graphics, not used by the engine"},
+	} {
+		var out strings.Builder
+		wrong := report(&out, diagnose(api.Status{Quorum: true, Nodes: []*cluster.Node{tc.node}}, api.Network{}, tc.faults))
+		if wrong != tc.wrong || !strings.Contains(out.String(), tc.want) {
+			t.Errorf("%s: %d found:\n%s", name, wrong, out.String())
+		}
+	}
+}
+
+func TestStatusNamesEachAccelerator(t *testing.T) {
+	n := pcWith(rtx(cluster.Used), 10e9)
+	n.Accelerators = append(n.Accelerators, cluster.Accelerator{Name: "RTX\x1b[2J\n3060", Cause: cluster.CauseCardGone, Why: "it is gone"})
+	out := strings.Join(printed(printNodes, []*cluster.Node{n}), "\n")
+	if !strings.Contains(out, "\npc: RTX 4090, 24.0 GB, 40 % busy, 60 °C, used by the engine\n") || !strings.HasSuffix(out, "3060: it is gone") ||
+		strings.Contains(out, "\x1b") || strings.Contains(out, "\n3060") {
+		t.Errorf("%q", out)
+	}
+}
+
+func TestTheDoctorNamesMachinesWhoseContextsDiffer(t *testing.T) {
+	holder := func(name string, contexts ...int) *cluster.Node {
+		n := &cluster.Node{Name: name, Condition: cluster.Alive}
+		for i, model := range []string{"a", "b", "equal", "unknown"} {
+			n.Models = append(n.Models, cluster.Model{Name: model, Context: contexts[i]})
+		}
+		return n
+	}
+	nodes := []*cluster.Node{holder("pc", 32768, 32768, 2048, 32768), holder("nas", 4096, 4096, 2048, 0)}
+	var out strings.Builder
+	wrong := report(&out, diagnose(api.Status{Quorum: true, Nodes: nodes}, api.Network{}, nil))
+	want := "ok    cluster: the contexts of a:latest, b:latest differ: 4096 tokens on nas, 32768 tokens on pc. "
+	if wrong != 0 || !strings.HasPrefix(out.String(), want) || strings.Count(out.String(), "\n") != 1 {
+		t.Errorf("%d found:\n%s", wrong, out.String())
+	}
+}

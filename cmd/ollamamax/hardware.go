@@ -1,0 +1,60 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
+)
+
+// acceleratorName returns a name such as "NVIDIA GeForce RTX 4090".
+func acceleratorName(a cluster.Accelerator) string {
+	if a.Name == "" && a.Maker != "" {
+		return plaintext.Line(a.Maker) + " graphics"
+	}
+	return plaintext.Line(cmp.Or(a.Name, "a graphics card"))
+}
+
+// acceleratorText describes an accelerator in one line, with the figures that are known.
+func acceleratorText(a cluster.Accelerator) string {
+	parts := []string{acceleratorName(a)}
+	switch size := cluster.FormatSize(a.Memory.Total); {
+	case a.Memory.Total > 0 && a.Unified:
+		parts = append(parts, size+" of the main memory")
+	case a.Memory.Total > 0:
+		parts = append(parts, size)
+	}
+	if a.Asleep {
+		parts = append(parts, "asleep")
+	}
+	if a.Busy != nil && !a.Asleep {
+		parts = append(parts, fmt.Sprintf("%d %% busy", *a.Busy))
+	}
+	if a.Heat != nil && !a.Asleep {
+		parts = append(parts, fmt.Sprintf("%d °C", *a.Heat))
+	}
+	switch {
+	case a.Why != "":
+		return strings.Join(parts, ", ") + ": " + plaintext.Line(a.Why)
+	case a.Use == cluster.Used:
+		parts = append(parts, "used by the engine")
+	case a.Use == cluster.Unused:
+		parts = append(parts, "not used by the engine")
+	}
+	return strings.Join(parts, ", ")
+}
+
+// whereLoaded says how much of a loaded model lies on the graphics cards.
+func whereLoaded(l cluster.Loaded) string {
+	switch {
+	case l.VRAM <= 0:
+		return l.Name + " runs on the processor"
+	case l.VRAM >= l.Size:
+		return l.Name + " runs wholly on the graphics card"
+	}
+	percent := min(max(1, int(100*float64(l.VRAM)/float64(l.Size))), 99)
+	return fmt.Sprintf("%s has only %d %% of its %s on the graphics card; the processor computes the rest, which is slower",
+		l.Name, percent, cluster.FormatSize(l.Size))
+}
