@@ -239,13 +239,16 @@ func diagnoseEngine(n *cluster.Node, add func(where, what, remedy string)) {
 
 // diagnoseLending checks whether a node can lend the memory that its owner wants to lend.
 func diagnoseLending(n *cluster.Node, add func(where, what, remedy string)) {
-	switch lends := n.Lends; {
+	switch lends, room := n.Lends, n.ForModels(); {
 	case lends == nil:
 	case lends.Version == "":
 		add(n.Name, "it should lend "+cluster.FormatSize(lends.Total)+" of memory, but ggml-rpc-server is missing or does not start",
 			"Install a release of llama.cpp there, which has this program, into a folder on the PATH of OllamaMax. On Debian 14 it is in llama.cpp-tools-extra and libggml0-backend-rpc")
-	case n.Memory.Total > 0 && lends.Total > n.Memory.Total:
-		add(n.Name, "it should lend "+cluster.FormatSize(lends.Total)+" of memory, and has "+cluster.FormatSize(n.Memory.Total)+" for models", "Lower engine.lend in its settings, or raise engine.memory if that is set")
+	case room.All.Total > 0 && lends.Total > room.All.Total:
+		add(n.Name, "it should lend "+cluster.FormatSize(lends.Total)+" of memory, and has "+cluster.FormatSize(room.All.Total)+" for models", "Lower engine.lend in its settings, or raise engine.memory if that is set")
+	case room.Fast.Total > 0 && lends.Cards == 0:
+		add(n.Name, "it lends "+cluster.FormatSize(lends.Total)+" of memory, but its ggml-rpc-server sees no graphics card, so its processor computes. "+
+			"A release of llama.cpp for its card (CUDA, ROCm, Metal or Vulkan) is faster", "")
 	default:
 		add(n.Name, "it lends "+cluster.FormatSize(lends.Total)+" of memory to models that are larger than a machine", "")
 	}

@@ -19,8 +19,11 @@ func diagnoseContexts(nodes []*cluster.Node, add func(where, what, remedy string
 	holders := map[string][]holder{} // by model
 	for _, n := range nodes {
 		for _, m := range n.Models {
-			if name := cluster.CanonicalModel(m.Name); m.Context > 0 {
+			name := cluster.CanonicalModel(m.Name)
+			if m.Context > 0 {
 				holders[name] = append(holders[name], holder{n.Name, m.Context})
+			} else if l, _ := n.LoadedModel(name); l.ContextLength > 0 { // a client may have chosen it
+				holders[name] = append(holders[name], holder{n.Name + " (as loaded now)", l.ContextLength})
 			}
 		}
 	}
@@ -40,6 +43,6 @@ func diagnoseContexts(nodes []*cluster.Node, add func(where, what, remedy string
 	}
 	for _, text := range slices.Sorted(maps.Keys(models)) {
 		add("cluster", "the contexts of "+strings.Join(models[text], ", ")+" differ: "+text+
-			". Long prompts go only where they fit. To raise a context, set OLLAMA_CONTEXT_LENGTH for that Ollama", "")
+			". Long prompts go only where they fit. To raise a context, set OLLAMA_CONTEXT_LENGTH for an Ollama, or -c for a llama-server", "")
 	}
 }

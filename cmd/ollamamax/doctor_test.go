@@ -60,7 +60,7 @@ func TestTheDoctorFindsFaultsAndLeavesHealthyMachinesAlone(t *testing.T) {
 		"lent memory":   {func(s *api.Status, _ *api.Network) { s.Nodes[0].Lends = &cluster.Lends{Total: 12e9, Version: "8.0.0"} }, ""},
 		"lends nothing": {func(s *api.Status, _ *api.Network) { s.Nodes[0].Lends = &cluster.Lends{Total: 12e9} }, "Install a release of llama.cpp"},
 		"lends more than it has": {func(s *api.Status, _ *api.Network) {
-			s.Nodes[0].Lends, s.Nodes[0].Memory.Total = &cluster.Lends{Total: 64e9, Version: "8.0.0"}, 16e9
+			s.Nodes[0].Lends, s.Nodes[0].Room = &cluster.Lends{Total: 64e9, Version: "8.0.0"}, &cluster.Room{All: cluster.Memory{Total: 16e9}}
 		}, "engine.lend"},
 		"two versions": {func(s *api.Status, _ *api.Network) {
 			s.Nodes[0].Lends, s.Nodes[1].Lends = &cluster.Lends{Total: 1e9, Version: "8.0.0"}, &cluster.Lends{Total: 1e9, Version: "7.2.0"}

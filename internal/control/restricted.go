@@ -114,7 +114,7 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 		shown.Engine = &cluster.Engine{Kind: e.Kind, Version: e.Version, Condition: e.Condition, Cause: e.Cause, Why: instead(e.Why, askWhy)}
 	}
 	if l := n.Lends; l != nil {
-		shown.Lends = &cluster.Lends{Total: l.Total, Free: l.Free, Version: l.Version}
+		shown.Lends = &cluster.Lends{Total: l.Total, Free: l.Free, Version: l.Version, Cards: l.Cards, CardMemory: l.CardMemory}
 	}
 	shown.Models = each(allowed(who, n.Models, func(m cluster.Model) string { return m.Name }), func(m cluster.Model) cluster.Model {
 		return cluster.Model{
