@@ -5,6 +5,8 @@ type Wish struct {
 	Place     Place      `json:"place"`
 	Size      int64      `json:"size"` // bytes of the model
 	Footprint *Footprint `json:"footprint,omitempty"`
+	// Runner is the part of Ollama that runs the model, as in Model; empty: unknown.
+	Runner string `json:"runner,omitempty"`
 	// Strict makes it an error if fewer nodes can hold the model than are wanted.
 	Strict bool `json:"strict,omitempty"`
 	// Awake says that replicas on sleeping nodes do not count: a broken machine looks the same.
@@ -24,6 +26,8 @@ type Placed struct {
 	Version uint64   `json:"version,omitempty"` // the version of the name's Wanted
 	// Refusals tell which nodes get no replica of a model that every node is to hold.
 	Refusals []Refusal `json:"refusals,omitempty"`
+	// Warnings are whole sentences for the person who asked, such as that the model may not fit into memory.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Refusal is why a node cannot hold a model.
