@@ -184,13 +184,14 @@ func endangersCard(m *cluster.Machine, class cluster.FaultClass, kind cluster.Re
 	})
 }
 
-// cannotLoad reports whether the machine has too little memory for a model that fails, or has the model no more. An Ollama unloads all others itself before
-// it says that the memory does not suffice.
+// cannotLoad reports whether the machine has too little memory for a model that fails, or has the model or its symptom no more. An
+// Ollama unloads all others itself before it says that the memory does not suffice.
 func cannotLoad(i *cluster.Incident, n *cluster.Node) bool {
 	held := slices.ContainsFunc(n.Models, func(m cluster.Model) bool { return slices.Contains(i.Models, cluster.CanonicalModel(m.Name)) })
-	return !held || slices.ContainsFunc(n.Symptoms, func(s cluster.Symptom) bool {
-		return s.Cause == cluster.CauseLacksMemory && slices.Contains(i.Models, s.Model)
+	curable := slices.ContainsFunc(n.Symptoms, func(s cluster.Symptom) bool { // the incident outlives the symptom by some seconds
+		return s.Class == cluster.ModelFails && s.Cause != cluster.CauseLacksMemory && slices.Contains(i.Models, s.Model)
 	})
+	return !held || !curable
 }
 
 // stillFails reports whether the node has tried the model after the remedy, and it did not load.

@@ -30,9 +30,15 @@ func fault(class cluster.FaultClass, on *cluster.Node, at time.Time) cluster.Inc
 		Machines: []cluster.Affected{{ID: on.ID, Name: on.Name}}, Models: []string{"m:latest"}}
 }
 
+// failing are the symptoms of a machine on which m fails.
+var failing = []cluster.Symptom{{Class: cluster.ModelFails, Model: "m:latest", Cause: cluster.CauseOther}}
+
 // course plays a fault that no remedy ends, and returns what was tried.
 func course(class cluster.FaultClass, change func(n *cluster.Node)) (tried []cluster.RemedyKind) {
 	nodes := machines(8)
+	if class == cluster.ModelFails {
+		nodes[0].Symptoms = failing
+	}
 	change(nodes[0])
 	for at := start; at.Before(start.Add(3 * time.Hour)); at = at.Add(time.Second) {
 		for _, t := range Next(Input{Now: at, View: cluster.NewView("node1", at, nodes), Incidents: []cluster.Incident{fault(class, nodes[0], at)}}) {
@@ -96,6 +102,7 @@ func TestRemediesGoFromGentleToHarshAndThenItIsAPersonsTurn(t *testing.T) {
 // Prompts avoid a model that fails, so no new evidence comes.
 func TestAModelThatStillDoesNotLoadGetsTheNextRemedyAtOnce(t *testing.T) {
 	nodes := machines(4)
+	nodes[0].Symptoms = failing
 	i := fault(cluster.ModelFails, nodes[0], start)
 	i.Noticed = start.Add(-time.Minute)
 	nodes[0].Remedies = []cluster.Remedy{{Incident: i.ID, Class: i.Class, Kind: cluster.CheckModel, At: start.Add(-2 * time.Minute)}, {Incident: i.ID, Class: i.Class, Kind: cluster.FreeMemory, At: start.Add(-time.Second)}}
