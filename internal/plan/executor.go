@@ -3,6 +3,7 @@ package plan
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -237,8 +238,18 @@ func (e *executor) do(ctx context.Context, s Step, to func(record []byte) error)
 		if !wants(state, s.Action) {
 			return errUnwanted // since a moment ago
 		}
+		if holdsVariant(e.deps.View(), s.Action) {
+			return nil // a node of 466aa22 asks for this step: it knows no variants
+		}
 		w, _ := state.WantedModel(s.Name)
 		s.Version = w.Version
 	}
 	return e.deps.Do(ctx, s, to)
+}
+
+// holdsVariant reports whether the action's node has good files of the model's variant for another runner.
+func holdsVariant(v *cluster.View, a placement.Action) bool {
+	return slices.ContainsFunc(v.Replicas(a.Name), func(r cluster.Replica) bool {
+		return r.Node.ID == a.Node && slices.Contains(r.VariantOf, a.Digest) && !r.Model.Damaged
+	})
 }

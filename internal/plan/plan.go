@@ -170,7 +170,7 @@ func (h *history) noteCopies(in placement.Input, actions []placement.Action) {
 		c, changed := h.copies[key], w.Replicas == cluster.EveryNode // a new node gets its replica at once
 		var on []cluster.NodeID
 		for _, r := range in.View.Replicas(key) {
-			if r.Model.Of() == w.Digest {
+			if r.Is(w.Digest) {
 				on = append(on, r.Node.ID)
 				changed = changed || !r.Node.Serves()
 			}

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 
@@ -10,14 +11,11 @@ import (
 // size is a digest's size in bytes; 0 if unknown.
 func (p *planner) size(digest string) int64 { return max(p.digest(digest).size, 0) }
 
-// memoryNeeded is the memory that a digest takes when loaded; 0 if unknown. Without a footprint, it is at least the digest's size.
+// memoryNeeded is the memory that a digest takes when loaded; 0 if unknown. Without a footprint, it is the digest's size.
+// What an engine reports does not count: its cache depends on its own context and number of slots.
 func (p *planner) memoryNeeded(digest string) int64 {
 	d := p.digest(digest)
-	need := d.footprint.Memory(p.cfg.Context)
-	if need == 0 {
-		need = d.size
-	}
-	return max(need, d.measured)
+	return cmp.Or(d.footprint.Memory(p.cfg.Context), d.size)
 }
 
 // memoryToLoad is memoryNeeded, but never less than the digest's size: a preload that does not fit would unload other models.
@@ -31,9 +29,9 @@ func (p *planner) diskNeeded(digest string) int64 {
 }
 
 // memoryRefusal says why the node has too little memory for a digest; "" if the digest fits, or the node does not report its memory.
-// A tenth of the memory must stay free.
+// The cards and the main memory count together. A tenth must stay free.
 func (p *planner) memoryRefusal(n *cluster.Node, digest string) string {
-	need, total := p.memoryNeeded(digest), n.Memory.Total
+	need, total := p.memoryNeeded(digest), n.ForModels().All.Total
 	reserve := total / 10
 	switch {
 	case total <= 0 || need <= total-reserve:
@@ -41,7 +39,8 @@ func (p *planner) memoryRefusal(n *cluster.Node, digest string) string {
 	case need > total:
 		return fmt.Sprintf("needs %s of memory, has %s", cluster.FormatSize(need), cluster.FormatSize(total))
 	}
-	return fmt.Sprintf("needs %s of memory, has %s, of which %s are kept free", cluster.FormatSize(need), cluster.FormatSize(total), cluster.FormatSize(reserve))
+	return fmt.Sprintf("needs %s of memory, has %s, of which %s are kept free",
+		cluster.FormatSize(need), cluster.FormatSize(total), cluster.FormatSize(reserve))
 }
 
 // diskRefusal says why the node has too little disk space to fetch a digest besides the running fetches; "" if there is enough.
@@ -57,12 +56,14 @@ func (p *planner) diskRefusal(n *cluster.Node, digest string) string {
 		need, promised = add(size, size), add(work.toSpool, work.toEngine)
 	}
 	need, free := add(need-have, p.cfg.Reserve), n.DiskFree-(promised-othersHave)
-	if n.DiskFree > 0 && free < need {
+	needsSpool := n.ModelsDiskFree == 0 || n.ID != p.in.Puller
+	if needsSpool && n.DiskFree > 0 && free < need {
 		return fmt.Sprintf("needs %s of disk with the reserve, has %s free", cluster.FormatSize(need), cluster.FormatSize(max(free, 0)))
 	}
 	need, free = add(size, p.cfg.Reserve), n.ModelsDiskFree-work.toEngine
 	if n.ModelsDiskFree > 0 && free < need {
-		return fmt.Sprintf("needs %s with the reserve on the disk of the engine's models, has %s free", cluster.FormatSize(need), cluster.FormatSize(max(free, 0)))
+		return fmt.Sprintf("needs %s with the reserve on the disk of the engine's models, has %s free",
+			cluster.FormatSize(need), cluster.FormatSize(max(free, 0)))
 	}
 	return ""
 }

@@ -49,17 +49,9 @@ func (e *NoRoomError) Error() string {
 // Choose returns the nodes that should hold a model, and why each other node that may hold the model cannot. The nodes that
 // hold the model already come first, then the best ones. Size (in bytes) and footprint describe the model. If they are 0 and nil,
 // Choose uses the nodes' reports. The error is a *NoRoomError if fewer nodes than wanted can hold the model, or
-// if a model for every node fits nowhere. Choose needs only View, Running, Asked and Awake of the Input.
+// if a model for every node fits nowhere. Choose needs neither State nor times in the Input.
 func Choose(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cluster.Footprint) (nodes []cluster.NodeID, refusals []cluster.Refusal, err error) {
-	if in.View == nil {
-		in.View = &cluster.View{}
-	}
-	p := newPlanner(cfg, in)
-	d := p.digest(wanted.Digest)
-	d.size = max(d.size, size)
-	if footprint != nil {
-		d.footprint = footprint
-	}
+	p := plannerFor(cfg, in, wanted.Digest, size, footprint)
 	chosen, all := p.choose(cluster.CanonicalModel(wanted.Name), wanted)
 	for _, c := range chosen {
 		nodes = append(nodes, c.node.ID)
@@ -70,7 +62,7 @@ func Choose(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *
 		}
 	}
 	for _, id := range slices.Concat(wanted.Nodes, wanted.Also) {
-		if in.View.Node(id) == nil {
+		if p.in.View.Node(id) == nil {
 			refusals = append(refusals, cluster.Refusal{Node: id, Name: string(id), Why: "is not known to the cluster"})
 		}
 	}
@@ -78,6 +70,29 @@ func Choose(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *
 		err = &NoRoomError{Model: wanted.Name, Wanted: wanted.Replicas, Room: len(nodes), Refusals: refusals}
 	}
 	return nodes, refusals, err
+}
+
+// Warnings returns a sentence for each of the nodes that gets a model although it has too little memory. The other arguments are as for Choose.
+func Warnings(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cluster.Footprint, nodes []cluster.NodeID) (all []string) {
+	p := plannerFor(cfg, in, wanted.Digest, size, footprint)
+	for _, id := range nodes {
+		n := p.in.View.Node(id)
+		if why := p.memoryRefusal(n, wanted.Digest); why != "" && !wanted.Split && !p.in.View.Holds(id, wanted.Name, wanted.Digest) {
+			all = append(all, fmt.Sprintf("%s may be too large for %s: it %s", wanted.Name, n.Name, why))
+		}
+	}
+	return all
+}
+
+// plannerFor returns a planner that knows a model which no node may hold yet.
+func plannerFor(cfg Config, in Input, digest string, size int64, footprint *cluster.Footprint) *planner {
+	if in.View == nil {
+		in.View = &cluster.View{}
+	}
+	p := newPlanner(cfg, in)
+	d := p.digest(digest)
+	d.size, d.footprint, d.mlx = max(d.size, size), cmp.Or(footprint, d.footprint), d.mlx || in.Runner == cluster.MLX
+	return p
 }
 
 func minReplicas(w cluster.Wanted) int {
@@ -91,7 +106,7 @@ func minReplicas(w cluster.Wanted) int {
 type holding int
 
 const (
-	holdsModel          holding = iota // the wanted digest under the wanted name, undamaged
+	holdsModel          holding = iota // the wanted digest or its variant under the wanted name, undamaged
 	fetchesModel                       // a fetch of it is under way
 	holdsUnderOtherName                // the wanted digest under another name
 	holdsWrongReplica                  // another digest under the wanted name, or a damaged replica
@@ -164,7 +179,7 @@ func (p *planner) candidates(key string, w cluster.Wanted) []*candidate {
 			available: isReady(n) && inService(n) && n.Unavailable == ""}
 		fetching := p.targets[target{n.ID, key}].fetching
 		switch {
-		case c.replica != nil && c.replica.Model.Of() == w.Digest && !c.replica.Model.Damaged:
+		case c.replica != nil && c.replica.Is(w.Digest) && !c.replica.Model.Damaged:
 			c.holding = holdsModel
 		case fetching != "" && fetching == w.Digest:
 			c.holding = fetchesModel

@@ -2,6 +2,7 @@ package placement
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -41,6 +42,20 @@ func (p *planner) sleptTooLong(n *cluster.Node, digest string) bool {
 }
 
 func isOllama(n *cluster.Node) bool { return n.Engine != nil && n.Engine.Kind == cluster.Ollama }
+
+// mayRunMLX reports whether the node's engine may have MLX. An Ollama has it on Apple silicon, and for NVIDIA cards if somebody has added it.
+// An Ollama without MLX refuses such a model, but only after its node has fetched the files. named says that a person wants the model there.
+func mayRunMLX(n *cluster.Node, named bool) bool {
+	switch {
+	case !isOllama(n):
+		return false
+	case slices.ContainsFunc(n.Models, cluster.Model.MLX), named && slices.Contains(n.GPUs, cluster.NVIDIA):
+		return true
+	case n.OS == "": // a node of 466aa22, which tells cards only on Linux
+		return len(n.GPUs) == 0
+	}
+	return n.OS == "darwin" && n.Arch == "arm64" && !n.Engine.Contained // a container runs Linux
+}
 
 // takesWeights reports whether the node can put a model's weights into the folder of its own llama-server.
 func takesWeights(n *cluster.Node) bool { return n.Engine != nil && n.Engine.Folder }

@@ -12,7 +12,9 @@
 //   - A node's own llama-server gets a model's weights only if an operator named that node. They count there as a replica. But an
 //     Ollama's replica is removed only if another Ollama keeps one: the model cannot be restored from its weights.
 //   - Memory and disk limit which nodes get a replica, not which nodes keep one. An existing replica is assumed to
-//     run: its engine may have memory that nobody reports.
+//     run: its engine may have memory that nobody reports. A node that a person names is never refused for memory.
+//   - A new replica goes where the model runs fastest. No replica moves because a faster node has come.
+//   - The variant of a model for another runner counts as a replica. It is not replaced, and is never a surplus.
 //   - A drained node gets nothing new and keeps its replicas. A node that its owner reserves gets nothing new.
 //   - Models that were not placed through the cluster are left alone.
 //   - Equal inputs give equal plans, and carrying out a plan leads to an empty one.
@@ -77,6 +79,12 @@ type Input struct {
 	Failed []Action
 	// Asked is the machine where a person asked for the model. There the model may replace that person's own one; "": none.
 	Asked cluster.NodeID
+	// Puller is the machine through which a person pulls the model. Its Ollama can pull by itself, without the spool; "": none.
+	Puller cluster.NodeID
+	// Anyway is a machine that may get the model although it has too little memory; "": none.
+	Anyway cluster.NodeID
+	// Runner is the cluster.Model.Runner of the model for Choose, which no node may hold yet; "" if unknown.
+	Runner string
 	// Awake is as in cluster.Wish.
 	Awake bool
 	// Down is since when the engine of each node has not been ready. The replicas there count as long as those of an

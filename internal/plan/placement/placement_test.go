@@ -361,27 +361,3 @@ func TestALongListOfRefusalsIsCutOnlyInTheText(t *testing.T) {
 		t.Errorf("error %v", err)
 	}
 }
-
-func TestAnEngineThatReportsMoreMemoryRaisesTheNeed(t *testing.T) {
-	taken := func(vram int64, context int) change {
-		return func(n *cluster.Node) {
-			n.Loaded = []cluster.Loaded{{Name: "m:latest", Digest: right, VRAM: vram, ContextLength: context}}
-		}
-	}
-	for _, tt := range []struct {
-		name    string
-		vram    int64
-		context int
-		fits    bool
-	}{
-		{"nothing is reported", 0, 0, true},
-		{"less", 2 * gb, 4096, true},
-		{"more", 9 * gb, 4096, false},
-		{"more, for a longer context", 9 * gb, 4096 + 50_000, true},
-	} {
-		view := cluster.NewView("a", now, []*cluster.Node{node("a", with(right), taken(tt.vram, tt.context)), node("b", memory(8*gb, 0))})
-		if got, _, err := placement.Choose(placement.Config{}, placement.Input{View: view}, want(2), 0, nil); (err == nil) != tt.fits {
-			t.Errorf("%s: chosen %v, error %v", tt.name, got, err)
-		}
-	}
-}

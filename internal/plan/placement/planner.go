@@ -23,7 +23,8 @@ type planner struct {
 type digestInfo struct {
 	size      int64
 	footprint *cluster.Footprint
-	measured  int64           // the most memory that an engine reported for the model, reduced to the configured context
+	listed    bool            // some node holds it, also a dead one
+	mlx       bool            // it needs an Ollama with MLX
 	holders   []*cluster.Node // Ollamas with undamaged files, on nodes that are not dead
 }
 
@@ -69,11 +70,6 @@ func newPlanner(cfg Config, in Input) *planner {
 	for _, n := range in.View.Nodes {
 		p.readModels(n)
 		p.readProgress(n)
-	}
-	for _, n := range in.View.Nodes {
-		for _, l := range n.Loaded {
-			p.readMemory(l)
-		}
 	}
 	for _, a := range in.Running {
 		if a.Size > 0 {
@@ -121,7 +117,7 @@ func (p *planner) readModels(n *cluster.Node) {
 			continue
 		}
 		d := p.digest(m.Digest)
-		d.size = max(d.size, m.Size)
+		d.size, d.listed, d.mlx = max(d.size, m.Size), true, d.mlx || m.MLX()
 		if m.Footprint != nil && m.Footprint.Memory(p.cfg.Context) > d.footprint.Memory(p.cfg.Context) {
 			d.footprint = m.Footprint
 		}
@@ -146,18 +142,6 @@ func (p *planner) readProgress(n *cluster.Node) {
 			w.inSpool = add(w.inSpool, min(b.Have, b.Size))
 		}
 	}
-}
-
-func (p *planner) readMemory(l cluster.Loaded) {
-	d := p.digests[l.Digest]
-	if d == nil {
-		return
-	}
-	memory := l.VRAM
-	if longer := int64(l.ContextLength - p.cfg.Context); longer > 0 && d.footprint != nil {
-		memory -= longer * d.footprint.PerToken
-	}
-	d.measured = max(d.measured, memory)
 }
 
 // countAction counts an action as under way. A fetch counts once, though the leader and the node both report it.
@@ -222,12 +206,14 @@ func (p *planner) isFetching(digest string) bool {
 	return false
 }
 
-// sources returns the alive nodes that hold a digest, and whether a suspect node holds it too, which may soon be back.
+// sources returns the alive nodes that can send a digest, and whether a suspect node holds it too, which may soon be back.
 func (p *planner) sources(digest string) (alive []*cluster.Node, suspect bool) {
 	for _, n := range p.digest(digest).holders {
-		if n.Condition == cluster.Alive {
+		switch {
+		case n.Engine.NoCopies != nil:
+		case n.Condition == cluster.Alive:
 			alive = append(alive, n)
-		} else {
+		default:
 			suspect = true
 		}
 	}

@@ -8,12 +8,24 @@ func (p *planner) preload(key string, w cluster.Wanted) {
 		return
 	}
 	for _, r := range p.in.View.Replicas(key) {
-		n, loaded := r.Node, r.Loaded != nil && (r.Loaded.Digest == w.Digest || r.Loaded.Digest == "")
-		if loaded || r.Model.Digest != w.Digest || r.Model.Damaged || !n.Serves() || !isReady(n) || p.targets[target{n.ID, key}].removing {
-			continue
-		}
-		if w.Split || n.Memory.Free == 0 || p.memoryToLoad(w.Digest) <= n.Memory.Free-p.node(n.ID).loading {
-			p.addAction(Action{Kind: Load, Node: n.ID, Name: r.Model.Name, Digest: w.Digest, Why: "the model is to stay loaded wherever it is held"})
+		n, m := r.Node, r.Model
+		switch {
+		case m.Digest == "", !r.Is(w.Digest), m.Damaged:
+		case r.Loaded != nil && (r.Loaded.Digest == m.Digest || r.Loaded.Digest == ""):
+		case !n.Serves(), !isReady(n), p.targets[target{n.ID, key}].removing:
+		case w.Split, p.fitsBeside(n, p.memoryToLoad(m.Digest)):
+			p.addAction(Action{Kind: Load, Node: n.ID, Name: m.Name, Digest: w.Digest, Why: "the model is to stay loaded wherever it is held"})
 		}
 	}
+}
+
+// fitsBeside reports whether the node can load a model without unloading another one. An Ollama with a card puts only a single model
+// partly into the main memory: for a second one, it makes room on the card.
+func (p *planner) fitsBeside(n *cluster.Node, need int64) bool {
+	loading, fast := p.node(n.ID).loading, n.ForModels().Fast
+	if fast.Total > 0 && (len(n.Loaded) > 0 || loading > 0) {
+		return need <= fast.Free-loading
+	}
+	free := memoryOf(n).Free
+	return free == 0 || need <= free-loading // 0 is unknown
 }

@@ -107,7 +107,7 @@ func (w *world) checkFetch(in placement.Input, a placement.Action, others []plac
 		fail("the node of a llama-server is not named")
 	case wanted.Labels["gpu"] != "" && wanted.Labels["gpu"] != n.Labels["gpu"]:
 		fail("the node lacks the label")
-	case size > n.Memory.Total:
+	case size > n.Memory.Total && !slices.Contains(wanted.Nodes, n.ID):
 		fail("too little memory")
 	case n.DiskFree < 2*size+reserve && n.DiskFree > 0:
 		fail("too little disk space")

@@ -55,27 +55,48 @@ func toInt(b bool) int64 {
 
 // keepScore rates a node that holds the model: which replica to keep. The most important figure comes first, and more is better.
 func (p *planner) keepScore(r *cluster.Replica) []int64 {
-	n := r.Node
+	n, need := r.Node, p.memoryNeeded(r.Model.Of())
+	total := memoryOf(n).Total
 	return []int64{
 		toInt(!r.Model.Placed), // a person's copy stays in any case
-		ratio(n.Memory.Total, p.memoryNeeded(r.Model.Of())),
+		speed(n, need),
+		ratio(total, need),
 		toInt(n.DiskFree == 0 || n.DiskFree > p.cfg.Reserve),
 		toInt(r.Loaded != nil),
-		n.Memory.Total,
+		total,
 		n.DiskFree,
 	}
 }
 
 // fetchScore rates a node that lacks the model: which one should fetch it. Figures that change all the time are rounded, or come last.
 func (p *planner) fetchScore(n *cluster.Node, digest string) []int64 {
+	need, free := p.memoryNeeded(digest), memoryOf(n).Free
 	return []int64{
-		ratio(n.Memory.Free, p.memoryNeeded(digest)),
+		toInt(p.memoryRefusal(n, digest) == ""), // a named node may have too little
+		speed(n, need),
+		ratio(free, need),
 		ratio(n.DiskFree, p.diskNeeded(digest)),
 		-int64(p.node(n.ID).fetches),
 		-int64(n.Slots.Busy) * 1000 / int64(max(1, n.Slots.Total)),
-		n.Memory.Free,
+		free,
 	}
 }
+
+// speed rates how fast a model that needs so many bytes runs on a node: 0 on the processor, 1 to 4 partly on an accelerator, 5 wholly.
+// It reads no free memory, because a game or another model takes that only for a while.
+func speed(n *cluster.Node, need int64) int64 {
+	switch share, known := n.FastShare(need); {
+	case !known:
+		return 4
+	case share == 0:
+		return 0
+	default:
+		return 1 + int64(4*share)
+	}
+}
+
+// memoryOf returns the node's memory for models. If that is unknown, the node has at least its main memory.
+func memoryOf(n *cluster.Node) cluster.Memory { return cmp.Or(n.ForModels().All, n.Memory) }
 
 // ratio rates has/need in powers of two, up to a ratio of 16. If need is unknown, it rates has alone.
 func ratio(has, need int64) int64 {

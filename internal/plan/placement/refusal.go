@@ -54,16 +54,30 @@ func (p *planner) refusal(key string, w cluster.Wanted, c *candidate) string {
 		return ""
 	case c.replica != nil && (!c.replica.Model.Placed || c.replica.Model.Made) && c.replica.Model.Of() != w.Digest && n.ID != p.in.Asked:
 		return fmt.Sprintf("holds another model of that name, which a person put there (%.12s)", c.replica.Model.Of())
+	case c.replica != nil && p.mayBeVariant(c.replica.Model, w) && n.ID != p.in.Asked:
+		return "holds the variant of that name for another runner"
+	case n.Engine.NoCopies != nil:
+		return n.Engine.NoCopies.Why + ": " + n.Engine.NoCopies.Remedy
 	case n.Unavailable != "":
 		return "its owner keeps it: " + n.Unavailable
 	case p.failed[step{target{n.ID, key}, Fetch, w.Digest}]:
 		return "failed to fetch the model a moment ago"
 	}
-	if why := p.memoryRefusal(n, w.Digest); why != "" && !w.Split {
+	named := slices.Contains(w.Nodes, n.ID) || slices.Contains(w.Also, n.ID)
+	if p.digest(w.Digest).mlx && !mayRunMLX(n, named || n.ID == p.in.Puller) {
+		return "cannot run the variant for MLX, which is made for Apple silicon: pull the model on that machine to get its own variant"
+	}
+	if why := p.memoryRefusal(n, w.Digest); why != "" && !w.Split && !named && n.ID != p.in.Anyway {
 		return why
 	}
 	if c.holding == holdsUnderOtherName { // the files are there already
 		return ""
 	}
 	return p.diskRefusal(n, w.Digest)
+}
+
+// mayBeVariant reports whether a replica may turn out to be the variant of the wanted model. The View pairs variants only when both have come.
+func (p *planner) mayBeVariant(m cluster.Model, w cluster.Wanted) bool {
+	d := p.digest(w.Digest)
+	return !d.listed && !w.Made && m.MLX() != d.mlx
 }

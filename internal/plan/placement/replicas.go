@@ -39,7 +39,7 @@ func (p *planner) isComplete(key string, w cluster.Wanted) bool {
 	replicas := p.in.View.Replicas(key)
 	for _, r := range replicas {
 		if !isManaged(r) || r.Node.Condition == cluster.Dead || !inService(r.Node) || p.goneTooLong(r.Node) ||
-			r.Model.Of() != w.Digest || r.Model.Damaged || p.targets[target{r.Node.ID, key}].removing || exclusion(r.Node, w) != "" {
+			!r.Is(w.Digest) || r.Model.Damaged || p.targets[target{r.Node.ID, key}].removing || exclusion(r.Node, w) != "" {
 			return false
 		}
 	}
@@ -113,6 +113,12 @@ func (p *planner) removeSurplus(key string, w cluster.Wanted, chosen, all []*can
 		ollamaKeepsOne = ollamaKeepsOne || isOllama(c.node)
 		rank.addChosen(c)
 	}
+	agreed := 0 // replicas that are no variants
+	for _, c := range all {
+		if c.holding == holdsModel && c.refusal == "" && isReady(c.node) && c.replica.Model.Of() == w.Digest {
+			agreed++
+		}
+	}
 	var worst *candidate
 	for _, c := range all {
 		switch {
@@ -120,6 +126,10 @@ func (p *planner) removeSurplus(key string, w cluster.Wanted, chosen, all []*can
 			continue
 		case isOllama(c.node) && !ollamaKeepsOne: // a llama-server's weights do not replace the whole model
 			continue
+		case agreed == 0: // only variants would remain
+			continue
+		case c.holding == holdsModel && !c.excluded && (c.replica.Model.Of() != w.Digest || agreed <= minReplicas(w)):
+			continue // a variant is no surplus, and makes none
 		}
 		if worst == nil || cmp.Or(trueFirst(worst.excluded, c.excluded), rank.compare(c, worst)) > 0 {
 			worst = c
