@@ -68,6 +68,9 @@ func printModels(w *tabwriter.Writer, m api.Models) {
 			if r.Loaded {
 				at += "*"
 			}
+			if r.Runner == cluster.MLX {
+				at += "(mlx)"
+			}
 			if r.Asleep {
 				at += "(asleep)"
 			} else if r.Condition == cluster.Dead {

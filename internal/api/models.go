@@ -18,6 +18,8 @@ type Replica struct {
 	Size    int64  `json:"size"` // bytes
 	Loaded  bool   `json:"loaded"`
 	Damaged bool   `json:"damaged"` // a file of the model has changed on the disk
+	// Runner is what runs this variant in an Ollama, such as "mlx" or "llamacpp"; "" if the engine does not tell.
+	Runner string `json:"runner,omitempty"`
 	// Spread says how the node runs the model together with others, or why it cannot; "" if it runs the model alone.
 	Spread    string `json:"spread,omitempty"`
 	CannotRun bool   `json:"cannot_run,omitempty"` // the model is spread, and no machines can run it now
@@ -42,7 +44,7 @@ type Wanted struct {
 // Model is a model of the cluster, in GET /api/v1/models.
 type Model struct {
 	Name     string    `json:"name"`     // canonical, with the tag
-	Conflict bool      `json:"conflict"` // the replicas have different digests
+	Conflict bool      `json:"conflict"` // the replicas have different digests, and are no variants of one model
 	Wanted   *Wanted   `json:"wanted"`   // null if nobody placed the model
 	Replicas []Replica `json:"replicas"` // empty if the model is wanted, but no node has it yet
 }

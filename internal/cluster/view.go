@@ -182,6 +182,12 @@ func (v *View) Find(nameOrID string) *Node {
 	return nil
 }
 
+// ByMemory returns the nodes in a new slice, the one with the most memory for models first.
+func (v *View) ByMemory() []*Node {
+	total := func(n *Node) int64 { return cmp.Or(n.ForModels().All.Total, n.Memory.Total) }
+	return slices.SortedStableFunc(slices.Values(v.Nodes), func(a, b *Node) int { return cmp.Compare(total(b), total(a)) })
+}
+
 // Replicas returns all replicas of the model, at most one for each node, in the order of Nodes. It includes those on
 // dead nodes. The slice belongs to the View.
 func (v *View) Replicas(model string) []Replica {

@@ -122,7 +122,7 @@ func models(v *cluster.View, s *cluster.State) []api.Model {
 			_, loaded := n.LoadedModel(name)
 			m := model(name)
 			m.Replicas = append(m.Replicas, api.Replica{Node: n.Name, Condition: n.Condition, Asleep: n.Asleep, Digest: held.Digest, Weights: held.Weights, Size: held.Size, Loaded: loaded, Damaged: held.Damaged,
-				Spread: held.Spread, CannotRun: held.CannotRun})
+				Runner: held.Runner, Spread: held.Spread, CannotRun: held.CannotRun})
 		}
 	}
 	for name, w := range s.Models {
@@ -132,11 +132,19 @@ func models(v *cluster.View, s *cluster.State) []api.Model {
 	}
 	list := make([]api.Model, 0, len(byName))
 	for _, m := range byName {
-		m.Conflict = slices.ContainsFunc(m.Replicas, func(r api.Replica) bool { return r.Of() != m.Replicas[0].Of() })
+		m.Conflict = conflict(v, m)
 		list = append(list, *m)
 	}
 	slices.SortFunc(list, func(a, b api.Model) int { return cmp.Compare(a.Name, b.Name) })
 	return list
+}
+
+// conflict reports whether machines hold different models under one name. Variants for different runners are one model.
+func conflict(v *cluster.View, m *api.Model) bool {
+	return slices.ContainsFunc(m.Replicas, func(r api.Replica) bool {
+		first := m.Replicas[0].Of()
+		return !v.SameModel(m.Name, r.Of(), first) || !v.SameModel(m.Name, first, r.Of())
+	})
 }
 
 // wanted converts a placement for the API: with names of nodes instead of ids.

@@ -29,7 +29,7 @@ func (m *Models) Delete(ctx context.Context, name string) (kept []string, err er
 	here, placed := false, false
 	stays := map[cluster.NodeID]bool{}
 	private := slices.ContainsFunc(view.Replicas(key), func(r cluster.Replica) bool {
-		return r.Node.ID == m.deps.Self && r.Node.Engine.Has("/api/delete") && !r.Model.Placed && r.Model.Of() != w.Digest
+		return r.Node.ID == m.deps.Self && r.Node.Engine.Has("/api/delete") && !r.Model.Placed && !r.Is(w.Digest)
 	})
 	for _, r := range view.Replicas(key) {
 		switch {

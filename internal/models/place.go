@@ -30,11 +30,12 @@ func (m *Models) Place(ctx context.Context, p cluster.Place) ([]cluster.Refusal,
 		if !ok || held.Digest == "" {
 			return nil, cluster.Explained(cluster.ErrUnknownModel, "no Ollama has "+p.Model)
 		}
-		p.Digest, p.Made, size = &held.Digest, true, held.Size
+		held, pulled := portable(m.deps.View(), held)
+		p.Digest, p.Made, size = &held.Digest, !pulled, held.Size
 		if p.Replicas == nil {
 			n := cluster.Replicas(0)
 			for _, r := range m.deps.View().Replicas(p.Model) {
-				if r.Model.Of() == held.Digest {
+				if r.Is(held.Digest) {
 					n++
 				}
 			}
@@ -48,6 +49,19 @@ func (m *Models) Place(ctx context.Context, p cluster.Place) ([]cluster.Refusal,
 	strict := p.Replicas != nil || p.Nodes != nil || p.Labels != nil
 	placed, err := m.deps.Place(ctx, cluster.Wish{Place: p, Size: size, Strict: strict})
 	return placed.Refusals, err
+}
+
+// portable returns the variant of a model that every machine runs, and whether there are variants. Only a registry's models have them.
+func portable(view *cluster.View, held cluster.Model) (_ cluster.Model, variants bool) {
+	for _, r := range view.Replicas(held.Name) {
+		if r.Model.Digest != "" && slices.Contains(r.VariantOf, held.Digest) {
+			if held.MLX() {
+				return r.Model, true
+			}
+			return held, true
+		}
+	}
+	return held, false
 }
 
 // oneOnEach returns how many replicas are wanted if somebody names nodes and no number; nil: no nodes are named.
@@ -153,7 +167,7 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 	switch {
 	case of.Digest == "":
 		return fmt.Errorf("copy %s: the engine of %s gives no models away", of.Name, m.nameOf(from))
-	case wanted && w.Digest != of.Digest:
+	case wanted && !m.deps.View().SameModel(of.Name, of.Digest, w.Digest):
 		return fmt.Errorf("copy %s: other machines have another model of that name: give this one a new name with `ollama cp` on %s", of.Name, m.nameOf(from))
 	}
 	n := cluster.Replicas(1)
@@ -199,9 +213,7 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 
 // otherLeads returns the other nodes that have an Ollama, the one with the most memory first.
 func otherLeads(view *cluster.View, than cluster.NodeID) []*cluster.Node {
-	nodes := slices.DeleteFunc(slices.Clone(view.Nodes), func(n *cluster.Node) bool {
+	return slices.DeleteFunc(view.ByMemory(), func(n *cluster.Node) bool {
 		return n.ID == than || n.Engine == nil || n.Engine.Kind != cluster.Ollama
 	})
-	slices.SortStableFunc(nodes, func(a, b *cluster.Node) int { return cmp.Compare(b.Memory.Total, a.Memory.Total) })
-	return nodes
 }

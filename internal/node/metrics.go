@@ -72,7 +72,7 @@ func short(state *cluster.State, view *cluster.View) (count int) {
 	for key, w := range state.Models {
 		living := 0
 		for _, r := range view.Replicas(key) {
-			if r.Model.Digest == w.Digest && !r.Node.Lost() {
+			if r.Model.Digest != "" && r.Is(w.Digest) && !r.Node.Lost() {
 				living++
 			}
 		}

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -117,7 +118,7 @@ func (p *Planner) place(ctx context.Context, wish cluster.Wish) (placed cluster.
 	if now := state.Models[cluster.CanonicalModel(name)]; wish.Deferred && now.Version != wish.Place.Seen {
 		return placed, fmt.Errorf("place model %s: another one of that name was agreed on meanwhile: %w", name, cluster.ErrChanged)
 	}
-	in := placement.Input{View: view, Asked: wish.Asked, Awake: wish.Awake}
+	in := placement.Input{View: view, Asked: wish.Asked, Puller: puller(wish), Runner: wish.Runner, Awake: wish.Awake}
 	steps := p.steps.Load()
 	if steps != nil {
 		in.Running = steps.running()
@@ -148,6 +149,13 @@ func (p *Planner) place(ctx context.Context, wish cluster.Wish) (placed cluster.
 			err = impossible
 		}
 	}
+	if len(nodes) == 0 && !wish.Strict && in.Puller != "" {
+		nodes, refusals = chooseAnyway(cfg, in, wanted, wish)
+	}
+	warnings := placement.Warnings(cfg, in, wanted, wish.Size, wish.Footprint, nodes)
+	if len(warnings) > 0 && errors.Is(err, cluster.ErrTooLarge) {
+		warnings = append(warnings, err.Error()) // why several machines do not run it together
+	}
 	for _, r := range refusals {
 		if slices.Contains(wish.Place.Also, r.Node) {
 			return placed, fmt.Errorf("place model %s: %s cannot hold it: %s", name, r.Name, r.Why)
@@ -173,7 +181,32 @@ func (p *Planner) place(ctx context.Context, wish cluster.Wish) (placed cluster.
 	if wanted.Replicas != cluster.EveryNode {
 		refusals = nil // nobody expects a replica on every node
 	}
-	return cluster.Placed{Nodes: nodes, Version: agreed.Version, Refusals: refusals}, nil
+	return cluster.Placed{Nodes: nodes, Version: agreed.Version, Refusals: refusals, Warnings: warnings}, nil
+}
+
+// puller returns the machine through which a person pulls the model; "" if the wish is no pull.
+func puller(wish cluster.Wish) cluster.NodeID {
+	if wish.Place.Made || wish.Awake { // Awake: a machine that leaves hands its models over
+		return ""
+	}
+	return cmp.Or(wish.Asked, wish.Manifest)
+}
+
+// chooseAnyway chooses one machine for a pulled model that fits nowhere: an Ollama alone never refuses a pull for memory. It is the machine
+// where the person pulls. If that cannot take models, it is the one with the most memory.
+func chooseAnyway(cfg placement.Config, in placement.Input, w cluster.Wanted, wish cluster.Wish) (nodes []cluster.NodeID, refusals []cluster.Refusal) {
+	tried := []cluster.NodeID{in.Puller}
+	if own := in.View.Node(in.Puller); own == nil || !own.Engine.Has("/api/pull") {
+		for _, n := range in.View.ByMemory() {
+			tried = append(tried, n.ID)
+		}
+	}
+	for _, in.Anyway = range tried {
+		if nodes, refusals, _ = placement.Choose(cfg, in, w, wish.Size, wish.Footprint); len(nodes) > 0 {
+			break
+		}
+	}
+	return nodes, refusals
 }
 
 // wantedAfter returns what would be wanted of a model after a change.

@@ -3,6 +3,7 @@ package plan
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -56,5 +57,44 @@ func TestAPullWhileTheLargeMachinesSleepLeavesTheirCopiesWanted(t *testing.T) {
 	}
 	if w := state.Models[big.Name]; w.Split || w.Replicas != 2 || w.Nodes != nil {
 		t.Errorf("wanted: %+v", w)
+	}
+}
+
+func TestAPersonsPullIsNeverRefusedForMemory(t *testing.T) {
+	for name, c := range map[string]struct {
+		wish cluster.Wish
+		want []cluster.NodeID // nil: refused
+	}{
+		"it fits on another machine":      {cluster.Wish{Asked: "laptop", Size: 20e9}, []cluster.NodeID{"pc"}},
+		"it fits nowhere":                 {cluster.Wish{Asked: "laptop", Size: 40e9}, []cluster.NodeID{"laptop"}},
+		"ollamamax pull":                  {cluster.Wish{Manifest: "laptop", Size: 40e9}, []cluster.NodeID{"laptop"}},
+		"the machine has no engine":       {cluster.Wish{Asked: "door", Size: 40e9}, []cluster.NodeID{"pc"}},
+		"a machine hands its models over": {cluster.Wish{Manifest: "door", Awake: true, Size: 40e9}, nil},
+		"the system's disk is small":      {cluster.Wish{Asked: "laptop", Size: 200e9}, []cluster.NodeID{"laptop"}},
+		"the models' disk is too small":   {cluster.Wish{Asked: "laptop", Size: 600e9}, nil},
+		"two copies are ordered":          {cluster.Wish{Asked: "laptop", Size: 40e9, Strict: true}, nil},
+	} {
+		door, laptop, pc := node("door"), node("laptop"), node("pc")
+		door.Engine, laptop.Memory.Total, pc.Memory.Total = nil, 8e9, 32e9
+		laptop.DiskFree, laptop.ModelsDiskFree = 100e9, 500e9
+		view := cluster.NewView("pc", time.Now(), []*cluster.Node{door, laptop, pc})
+		view.Leader = "pc"
+		state := cluster.NewState()
+		state.ClusterID = "home"
+		p := New(Deps{
+			Self: "pc", Config: func() placement.Config { return placement.Config{} },
+			State: func() *cluster.State { return state }, View: func() *cluster.View { return view },
+			Apply: func(_ context.Context, c cluster.Command) (err error) { state, err = state.Apply(c); return err },
+		})
+		c.wish.Place = cluster.Place{Model: "big", Digest: new(strings.Repeat("e", 64)), Replicas: new(cluster.Replicas(2))}
+		placed, err := p.Place(t.Context(), c.wish)
+		if !slices.Equal(placed.Nodes, c.want) || (err != nil) != (c.want == nil) {
+			t.Errorf("%s: placed on %v: %v", name, placed.Nodes, err)
+		}
+		said := strings.Join(placed.Warnings, "\n")
+		warned := strings.Contains(said, "big may be too large for ") && strings.Contains(said, "engine.lend")
+		if warned != (err == nil && c.wish.Size > 32e9) {
+			t.Errorf("%s: the warnings are %q", name, said)
+		}
 	}
 }

@@ -114,35 +114,12 @@ func (s *Scheduler) offers(round *round, r *cluster.Request, tried []cluster.Nod
 	return kept, later || len(kept) < len(fit)
 }
 
-// speeds are as in pair.
-type speeds struct{ gap, prefill, load float64 }
-
-// typicalSpeeds returns speeds for nodes without measurements: a little better than the best measured ones, so that
-// such a node gets a request. holders is the number of nodes that have the model loaded.
-func typicalSpeeds(offers []offer) (u speeds, holders int) {
-	least := func(a *float64, b float64) {
-		if b > 0 && (*a == 0 || b < *a) {
-			*a = b
-		}
-	}
-	for i := range offers {
-		p := offers[i].pair
-		least(&u.gap, p.gap)
-		least(&u.prefill, p.prefill)
-		least(&u.load, p.loadTime)
-		if offers[i].warm {
-			holders++
-		}
-	}
-	u.gap, u.prefill = 0.9*cmp.Or(u.gap, guessGap), 0.9*cmp.Or(u.prefill, u.gap/10)
-	return u, holders
-}
-
 // estimate computes the times of an offer. It returns false if the request may not load its model there now. holders is
 // the number of nodes that have the model loaded. only says that no other node can serve the request.
 func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Request, typical *speeds, holders int, only bool) bool {
 	p, n, m := o.pair, o.state, s.model(r.Key())
-	gap, prefill := cmp.Or(p.expectedGap(round.now), typical.gap), cmp.Or(p.prefill, typical.prefill)
+	writes, reads := typical.slowness(o)
+	gap, prefill := cmp.Or(p.expectedGap(round.now), typical.gap*writes), cmp.Or(p.prefill, typical.prefill*reads)
 	o.answerTokens = m.expectedTokens(r)
 	slowdown := o.findSlot(round, r, cmp.Or(m.answerTokens, o.answerTokens)*gap)
 	if round.now.Sub(p.gaveUpAt) < forgivesAfter {
@@ -174,7 +151,7 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Request, typical
 	}
 	o.load = load
 	if r.Warm {
-		victims, _ := n.victims(p, round.now)
+		victims, _ := n.victims(p, o.node, round.now)
 		return r.Idle && n.requests() == 0 && len(victims) == 0
 	}
 	return s.mayLoad(round, o, r, holders > 0, only)

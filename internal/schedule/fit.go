@@ -27,7 +27,7 @@ func (s *Scheduler) whyUnfit(replica cluster.Replica, r *cluster.Request, tried 
 		return noRoute
 	case slices.Contains(tried, n.ID):
 		return wasTried
-	case r.Pinned && replica.Model.Kin() != r.Digest, !r.Pinned && replica.Model.Of() != digest:
+	case r.Pinned && replica.Model.Kin() != r.Digest, !r.Pinned && !replica.Answers(r, digest):
 		return otherDigest
 	case replica.Spared:
 		return damaged

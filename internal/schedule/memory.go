@@ -15,6 +15,9 @@ type memory struct {
 	size   int64           // bytes that the model takes when loaded
 	usedAt time.Time       // last use by this gateway
 
+	share   float64 // how much of the model was on the card while its speeds were learned; see followCard
+	shareOf int64   // bytes of the whole model when it was last loaded; 0 if share is unknown
+
 	// The View shows loads and evictions late. For those that this gateway causes, assumedLoaded counts until
 	// assumedUntil, and not loaded. Otherwise the next request would load an evicted model again.
 	assumedUntil  time.Time
@@ -118,6 +121,7 @@ func (n *nodeState) applyView(v *cluster.View, shown *cluster.Node, now time.Tim
 	}
 	evicted := false
 	for _, p := range n.pairs {
+		p.followCard(shown, now)
 		old := was[p]
 		if old != nil {
 			before += p.size
@@ -147,11 +151,12 @@ func memoryOf(m cluster.Model, context int) int64 {
 
 // victims guesses which models the engine will evict to load another: the least recently used ones, until the rest fits. Only
 // the engine decides, and it may also limit the number of models. sure is false until the node has once evicted a model.
-func (n *nodeState) victims(p *pair, now time.Time) (victims []*pair, sure bool) {
+func (n *nodeState) victims(p *pair, shown *cluster.Node, now time.Time) (victims []*pair, sure bool) {
 	if p.isLoaded(now) { // the engine reloads the model with other options
 		return []*pair{p}, true
 	}
-	free := n.memoryLimit - p.size
+	// An Ollama loads a second model if it takes at most four fifths of the card's free memory.
+	free := cmp.Or(n.memoryLimit, shown.ForModels().Fast.Total/5*4) - p.size
 	var loaded []*pair
 	for _, other := range n.pairs {
 		if other.isLoaded(now) && other.size > 0 {
@@ -197,7 +202,7 @@ func (round *round) waitedByVariant(q *queue) map[variant]float64 {
 // mayLoad decides whether the request may load its model on a node, and adds the cost of evictions to the offer. A load that
 // evicts another model must save more time than it costs. It must not evict a model in use if another node can serve the request.
 func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Request, loadedElsewhere, only bool) bool {
-	victims, sure := o.state.victims(o.pair, round.now)
+	victims, sure := o.state.victims(o.pair, o.node, round.now)
 	if len(victims) == 0 {
 		return true
 	}

@@ -17,7 +17,7 @@ func TestASplitModelEvictsNoOtherModelOfItsLead(t *testing.T) {
 	n.applyView(cluster.NewView("lead", time.Now(), []*cluster.Node{lead}), lead, time.Now())
 	other := n.pair("other:latest")
 	other.size = 4e9
-	if victims, _ := n.victims(other, time.Now()); len(victims) > 0 {
+	if victims, _ := n.victims(other, ready("a"), time.Now()); len(victims) > 0 {
 		t.Errorf("a small model that fits is to evict %d others", len(victims))
 	}
 	if n.memoryLimit != 16e9 {
