@@ -187,7 +187,7 @@ func TestTwoBareMachinesAndAPhoneInThreeCommands(t *testing.T) {
 		line = regexp.MustCompile(`echo \S+ \| sudo .*`).FindString(token.output.String())
 		return line != ""
 	})
-	tower.root(strings.Replace(strings.TrimSpace(line), "sudo ollamamax install", "sh /dist/install.sh", 1))
+	tower.root(strings.Replace(strings.TrimSpace(line), `sudo "$(command -v ollamamax || echo ./ollamamax)" install`, "sh /dist/install.sh", 1))
 	eventually(t, 10*time.Second, "the terminal of the first machine says that the second has arrived", func() bool {
 		return strings.Contains(token.output.String(), "tower has arrived")
 	})

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/node"
 	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
@@ -242,7 +244,7 @@ func (d *demo) greet(ctx context.Context) error {
 // printInstructions says how to send prompts to the nodes, and how to kill a node.
 func (d *demo) printInstructions(ctx context.Context) {
 	killText := ""
-	if d.nodes > 1 {
+	if d.nodes > 1 && runtime.GOOS != "windows" { // the commands need sh
 		killText = d.killCommands(ctx)
 	}
 	first := d.members[0]
@@ -250,14 +252,19 @@ func (d *demo) printInstructions(ctx context.Context) {
 	for _, n := range d.members {
 		addrs = append(addrs, n.name+" "+n.url())
 	}
+	send := "curl %s/api/generate -d '%s'"
+	if runtime.GOOS == "windows" {
+		send = "Invoke-RestMethod %s/api/generate -Method Post -Body '%s'"
+	}
+	prompt := fmt.Sprintf(send, first.url(), `{"model":"`+modelName(d.models[0])+`","prompt":"Hello","stream":false}`)
 	d.say(`
 OllamaMax is ready at %s
 
-  curl %s/api/generate -d '{"model":"%s","prompt":"Hello","stream":false}'
+  %s
 
-Every client of Ollama, OpenAI or Anthropic works with it: OLLAMA_HOST=%s ollama list
+Every client of Ollama, OpenAI or Anthropic works with it: %s
 Each machine answers every prompt: %s
 %sSee the cluster: %s status --api %s
 Ctrl-C stops everything.
-`, first.url(), first.url(), modelName(d.models[0]), first.addr(), strings.Join(addrs, ", "), killText, d.program, first.url())
+`, first.url(), prompt, cluster.OllamaAt(runtime.GOOS, first.url(), "list"), strings.Join(addrs, ", "), killText, d.program, first.url())
 }

@@ -42,6 +42,9 @@ func thisService() service.Service {
 	return service.Here(who.Home)
 }
 
+// asAdministrator says how to type a command with all rights on this machine.
+func asAdministrator(command string) string { return cluster.AsAdministrator(runtime.GOOS, command) }
+
 func installCommand() *cobra.Command {
 	var token, listen string
 	cmd := &cobra.Command{
@@ -101,7 +104,7 @@ func install(cmd *cobra.Command, token, listen string) error {
 	if err := writeSettings(s.Config, settings); err != nil {
 		return err
 	}
-	s.KeepsAwake, s.Suspends = cfg.Sleep.Wake, cfg.Sleep.After > 0
+	s.Suspends = cfg.Sleep.After > 0
 	if err := s.Install(ctx, who); err != nil {
 		return fmt.Errorf("install the service: %w", err)
 	}
@@ -305,7 +308,7 @@ func join(ctx context.Context, c *api.Client, token string) error {
 	}
 	switch {
 	case removed(status):
-		return errors.New("this machine was removed from a cluster: type `sudo ollamamax uninstall`, then this command again")
+		return fmt.Errorf("this machine was removed from a cluster: type %s, then this command again", asAdministrator("ollamamax uninstall"))
 	case status.ClusterID == t.ClusterID:
 		return nil
 	}
@@ -323,13 +326,13 @@ func printNextSteps(ctx context.Context, cmd *cobra.Command, s service.Service, 
 	out := cmd.OutOrStdout()
 	fmt.Fprintf(out, `OllamaMax is running, and starts with this machine.
 
-  Ask a model     OLLAMA_HOST=%s ollama run MODEL
+  Ask a model     %s
   See machines    ollamamax status
   Add a machine   ollamamax token create
   Find faults     ollamamax doctor
   Settings        %s
   Log             %s
-`, strings.TrimPrefix(at, "http://"), s.Config, s.Log)
+`, cluster.OllamaAt(runtime.GOOS, at, "run MODEL"), s.Config, s.Log)
 	if runtime.GOOS == "windows" {
 		fmt.Fprintf(out, "\nIn PowerShell, type this first: $env:PATH += ';%s'; $env:OLLAMA_HOST = '%s'\n", filepath.Dir(s.Program), strings.TrimPrefix(at, "http://"))
 	}
@@ -342,7 +345,8 @@ func printNextSteps(ctx context.Context, cmd *cobra.Command, s service.Service, 
 			fmt.Fprintf(out, "\n%s.\n", note)
 		}
 		if _, open := n.OnNetwork(); n.ID == status.Self && !open {
-			fmt.Fprintln(out, "\nOnly programs on this machine can use it. To let in phones and other machines, with keys: sudo ollamamax install --listen :11435")
+			fmt.Fprintf(out, "\nOnly programs on this machine can use it. To let in phones and other machines, with keys, type %s.\n",
+				asAdministrator("ollamamax install --listen :11435"))
 		}
 	}
 	if !inviteFirst || !isTerminal(out) {

@@ -155,7 +155,8 @@ func addKeyCommand() *cobra.Command {
 		}
 		return who + ". On the machine with this key, set OLLAMA_AUTH=1", nil
 	})
-	cmd.Long = cmd.Short + ".\nIf that machine has no such file: mkdir -p ~/.ollama; ssh-keygen -t ed25519 -N '' -f ~/.ollama/id_ed25519"
+	cmd.Long = cmd.Short + ".\nIf that machine has no such file: mkdir -p ~/.ollama; ssh-keygen -t ed25519 -N '' -f ~/.ollama/id_ed25519\n" +
+		"On Windows, Ollama makes the file when it first starts."
 	keyFlags(cmd, &request)
 	expiresFlag(cmd, &request)
 	return cmd

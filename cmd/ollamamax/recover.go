@@ -20,7 +20,8 @@ func recoverCommand() *cobra.Command {
 		Short: "Make the cluster work again after most machines are lost for good",
 		Long: "Makes this machine the only one that decides about changes to the cluster. Stop OllamaMax here first.\n" +
 			"Use it only if the other machines are lost for good. If one comes back after all, it takes over what this machine knows.\n" +
-			"For the service on Linux: sudo -u ollamamax ollamamax recover --data-dir /var/lib/ollamamax",
+			"For the service on Linux: sudo -u ollamamax ollamamax recover --data-dir /var/lib/ollamamax\n" +
+			`For the service on Windows, as administrator: ollamamax recover --data-dir $env:ProgramData\OllamaMax\data`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := config.Load(file)

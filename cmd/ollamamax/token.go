@@ -94,7 +94,10 @@ func waitForMachines(ctx context.Context, out io.Writer, c *api.Client, t api.To
 	if !strings.HasPrefix(t.Command, "curl ") {
 		fmt.Fprintln(out, "First copy this program to the other machine. `make package` builds it for other systems.")
 	}
-	fmt.Fprintf(out, "Paste this line there before %s:\n\n%s\n\n", t.ExpiresAt.Local().Format("15:04 on Jan 2"), t.Command)
+	fmt.Fprintf(out, "Paste this line there before %s. On Linux and macOS:\n\n%s\n\n", t.ExpiresAt.Local().Format("15:04 on Jan 2"), t.Command)
+	if t.WindowsCommand != "" { // an older node has none
+		fmt.Fprintf(out, "On Windows, unpack the .zip, and open PowerShell in its folder as administrator:\n\n%s\n\n", t.WindowsCommand)
+	}
 	fmt.Fprint(out, "Give this line only to people you trust: whoever runs a machine of the cluster can administer the whole cluster.\nWaiting for the machine. Ctrl-C ends only the waiting.\n")
 
 	hint, heard, joined := time.Now().Add(hintAfter), time.Now(), 0

@@ -114,14 +114,15 @@ type JoinRequest struct {
 	Token string `json:"token"`
 }
 
-// Token is a join token. Only the response to its creation has the fields Token and Command.
+// Token is a join token. Only the response to its creation has the token and the commands.
 type Token struct {
-	ID        string    `json:"id"`
-	Token     string    `json:"token,omitempty"`
-	Command   string    `json:"command,omitempty"` // what to type on the new machine
-	ExpiresAt time.Time `json:"expires_at"`
-	Uses      int       `json:"uses"` // how many machines may join with the token; 0: any number
-	Used      int       `json:"used"` // how many have joined
+	ID             string    `json:"id"`
+	Token          string    `json:"token,omitempty"`
+	Command        string    `json:"command,omitempty"`         // what to type on a new machine with Linux or macOS
+	WindowsCommand string    `json:"windows_command,omitempty"` // the same for an administrator's PowerShell
+	ExpiresAt      time.Time `json:"expires_at"`
+	Uses           int       `json:"uses"` // how many machines may join with the token; 0: any number
+	Used           int       `json:"used"` // how many have joined
 }
 
 // Tokens is the response of GET /api/v1/tokens.

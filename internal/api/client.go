@@ -166,7 +166,7 @@ func (c *Client) send(ctx context.Context, client *http.Client, method, path str
 	}
 	if err := errorIn(answer); err != nil {
 		if apiError := (*Error)(nil); errors.As(err, &apiError) && apiError.Code == CodeNoKey && c.token == "" {
-			apiError.Message, apiError.Hint = c.base+" asks for a key", "give your key with --token or $OLLAMAMAX_TOKEN. On that machine itself you need no key if you run this with sudo, or as the user who installed OllamaMax"
+			apiError.Message, apiError.Hint = c.base+" asks for a key", "give your key with --token or $OLLAMAMAX_TOKEN. On that machine itself you need no key if you run this with sudo (on Windows: as administrator), or as the user who installed OllamaMax"
 		}
 		return nil, err
 	}

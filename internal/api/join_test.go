@@ -1,24 +1,48 @@
 package api
 
 import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-func TestTheJoinCommandOpensTheNewMachineIfTheAskedOneIsOpen(t *testing.T) {
+func TestTheJoinCommandsOpenTheNewMachineIfTheAskedOneIsOpen(t *testing.T) {
+	const copied = `echo T | sudo "$(command -v ollamamax || echo ./ollamamax)" install --join -`
 	open, closed := &cluster.Node{APIAddr: "192.0.2.1:11435"}, &cluster.Node{APIAddr: "127.0.0.1:11435"}
 	for _, tc := range []struct {
-		version string
-		asked   *cluster.Node
-		want    string
+		version      string
+		asked        *cluster.Node
+		unix, listen string
 	}{
-		{"f00-dirty", closed, "echo T | sudo ollamamax install --join -"},
-		{"v1.2.0-3-gf00", nil, "echo T | sudo ollamamax install --join -"},
-		{"v1.2.0", open, "curl -fsSL " + installScript + " | OLLAMAMAX_JOIN=T sh -s -- --listen :11435"},
+		{"f00-dirty", closed, copied, ""},
+		{"v1.2.0-3-gf00", nil, copied, ""},
+		{"v1.2.0", open, "curl -fsSL " + installScript + " | OLLAMAMAX_JOIN=T sh -s --", " --listen :11435"},
 	} {
-		if got := JoinCommand(tc.version, "T", tc.asked); got != tc.want {
-			t.Errorf("%s: %s", tc.version, got)
+		unix, windows := JoinCommands(tc.version, "T", tc.asked)
+		if unix != tc.unix+tc.listen || windows != `echo T | .\ollamamax.exe install --join -`+tc.listen {
+			t.Errorf("%s:\n%s\n%s", tc.version, unix, windows)
+		}
+	}
+}
+
+func TestTheJoinCommandFindsAProgramThatIsInstalledOrOnlyUnpacked(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("needs sh")
+	}
+	line, _ := JoinCommands("dev", "T", nil)
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "ollamamax"), []byte("#!/bin/sh\nread -r token; echo $token $*"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	for name, at := range map[string]struct{ folder, path string }{"installed": {t.TempDir(), dir}, "unpacked": {dir, t.TempDir()}} {
+		sh := exec.Command("/bin/sh", "-c", `sudo() { "$@"; }; `+line)
+		sh.Dir, sh.Env = at.folder, []string{"PATH=" + at.path}
+		if said, err := sh.CombinedOutput(); err != nil || string(said) != "T install --join -\n" {
+			t.Errorf("%s: %v: %s", name, err, said)
 		}
 	}
 }

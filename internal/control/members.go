@@ -228,5 +228,7 @@ func (c *Control) createToken(r *http.Request) (int, any, error) {
 	}
 	token.ClusterID = c.deps.State().ClusterID // a node that has just joined had no State before Apply
 	call(token)
-	return http.StatusCreated, api.Token{ID: token.ID, Token: token.Text(), Command: api.JoinCommand(c.deps.Version, token.Text(), neighbour), ExpiresAt: command.CreateToken.ExpiresAt.UTC(), Uses: command.CreateToken.Uses}, nil
+	created := api.Token{ID: token.ID, Token: token.Text(), ExpiresAt: command.CreateToken.ExpiresAt.UTC(), Uses: command.CreateToken.Uses}
+	created.Command, created.WindowsCommand = api.JoinCommands(c.deps.Version, created.Token, neighbour)
+	return http.StatusCreated, created, nil
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -84,7 +85,11 @@ func (c *Control) invite(r *http.Request) (int, any, error) {
 	}
 	at := c.deps.Reachable()
 	if len(at) == 0 {
-		return 0, nil, &api.Error{Code: api.CodeConflict, Message: "only this machine itself can reach its API, so the link would not open on another machine", Hint: "let the network in with `sudo ollamamax install --listen :11435` or `ollamamax serve --listen :11435`"}
+		install := cluster.AsAdministrator(runtime.GOOS, "ollamamax install --listen :11435")
+		return 0, nil, &api.Error{
+			Code: api.CodeConflict, Message: "only this machine itself can reach its API, so the link would not open on another machine",
+			Hint: "let the network in with " + install + " or `ollamamax serve --listen :11435`",
+		}
 	}
 	secret := cluster.NewSecret()
 	rights, restored := c.withRestoredRights(api.KeyRequest{User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits})

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"net"
 	"net/http"
+	"runtime"
 	"strings"
 	"time"
 
@@ -71,7 +72,7 @@ func (n *Node) logAccess() {
 	case n.cfg.Access.Mode == config.AccessTrusted:
 		n.log.Warn("access.mode is trusted: every program that reaches this address can change the cluster without a key", "address", n.Addr())
 	case n.cfg.LoopbackOnly() && n.cfg.Access.Mode != config.AccessRequired:
-		n.log.Info("use it: OLLAMA_HOST=" + strings.TrimPrefix(n.scheme(), "http://") + n.localAddr() + " ollama run MODEL")
+		n.log.Info("use it: " + cluster.OllamaAt(runtime.GOOS, n.scheme()+n.localAddr(), "run MODEL"))
 	case n.cfg.Access.Mode == config.AccessOpen:
 		n.log.Warn("access.mode is open: whoever reaches this address can use, pull and delete models without a key", "address", n.Addr())
 	case administered || !state.Founded(): // a node that has just joined does not know the keys yet

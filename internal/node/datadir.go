@@ -70,7 +70,10 @@ func nextBoot(dir string, now time.Time) (uint64, error) {
 }
 
 // lasting are the files and folders of a data directory that a node cannot make again.
-var lasting = []string{identityFile, raftFolder, raftFolder + "-old", "boot", ledgerDir, peersFolder, heldFile, lentFile, faultsFile, forecastsFile, "tls.crt", "tls.key"}
+var lasting = []string{
+	identityFile, raftFolder, raftFolder + "-old", "boot", ledgerDir, peersFolder, heldFile, lentFile, faultsFile, versionsFile, forecastsFile,
+	"tls.crt", "tls.key",
+}
 
 // Files returns the names of a node's files and folders in its data directory, without its models.
 func Files() []string {

@@ -50,7 +50,8 @@ func (n *Node) sendWake(id cluster.NodeID) error {
 func (n *Node) newSleeper() *wake.Sleeper {
 	return wake.NewSleeper(wake.SleeperDeps{
 		Log: n.log, View: n.View, Changed: n.touch, Config: func() wake.Config { return n.now.Load().Sleep },
-		Worked: n.watchWork(), Cards: wake.Cards, Near: wake.Near, Suspend: wake.Suspend, HoldAwake: wake.HoldAwake,
+		Worked: n.watchWork(), Answers: n.answering,
+		Cards: wake.Cards, Near: wake.Near, Suspend: wake.Suspend, HoldAwake: wake.HoldAwake,
 		InUse: func(ctx context.Context) string {
 			if used, err := n.engine.UsedDirectly(ctx); err != nil {
 				return "it cannot tell whether a program uses its engine: " + err.Error()
@@ -75,6 +76,20 @@ func (n *Node) watchWork() func() bool {
 		return count != countBefore || renewed || !n.engine.Idle() || n.engine.Working() || len(n.front.Requests(false)) > 0 ||
 			!n.split.Idle() || len(n.split.Loaded()) > 0 || !n.lender.Idle() || copies(n.View()) || n.stopping.Load()
 	}
+}
+
+// answering reports whether this machine writes an answer, passes one on, or lends memory for one. A model that is only loaded does not count.
+func (n *Node) answering() bool {
+	forModel := func(r api.Request) bool { return r.Model != "" } // programs ask for the list of models all day
+	return n.busy() > 0 || slices.ContainsFunc(n.front.Requests(false), forModel) || !n.lender.Idle() && leadAnswers(n.View())
+}
+
+// leadAnswers reports whether a living node that leads a split model is busy. Each heartbeat says so, also while a slow part computes in silence.
+func leadAnswers(v *cluster.View) bool {
+	split := func(m cluster.Model) bool { return m.Spread != "" }
+	return slices.ContainsFunc(v.Nodes, func(lead *cluster.Node) bool {
+		return lead.Condition != cluster.Dead && lead.Slots.Busy > 0 && slices.ContainsFunc(lead.Models, split)
+	})
 }
 
 // copies reports whether this node fetches a model, or has one that another node fetches.

@@ -11,15 +11,11 @@ const (
 	ruleHead = `// Made by "ollamamax install", `
 )
 
-// allowSleep writes or removes the polkit rule with the service's rights. Without it, logind refuses a user who has no session.
+// allowSleep writes the polkit rule with the service's rights. Without it, logind refuses a user who has no session.
 // The service never gets the right to ignore a program that forbids sleep.
 func allowSleep(file string, s Service) error {
-	old, _ := os.ReadFile(file)                                                                     // usually there is none
-	if ours := strings.HasPrefix(string(old), ruleHead); !ours && (len(old) > 0 || !s.KeepsAwake) { // a person's file, or nothing to do
+	if old, _ := os.ReadFile(file); len(old) > 0 && !strings.HasPrefix(string(old), ruleHead) { // a person's file
 		return nil
-	}
-	if !s.KeepsAwake {
-		return os.Remove(file)
 	}
 	actions := "inhibit-block-sleep"
 	if s.Suspends {
@@ -38,4 +34,12 @@ polkit.addRule(function(action, subject) {
 		return err
 	}
 	return os.Chmod(file, 0o644) // polkit has its own user, and must read the file whatever the umask is
+}
+
+// removeRule removes what allowSleep has written.
+func removeRule(file string) error {
+	if text, _ := os.ReadFile(file); !strings.HasPrefix(string(text), ruleHead) { // none, or a person's
+		return nil
+	}
+	return os.Remove(file)
 }

@@ -41,8 +41,8 @@ type Service struct {
 	Log string
 	// Restart is the command that restarts the service.
 	Restart string
-	// KeepsAwake and Suspends are the rights that Install gives the service on Linux: to forbid sleep, and to put the machine to sleep.
-	KeepsAwake, Suspends bool
+	// Suspends makes Install give the service on Linux the right to put the machine to sleep. It always gets the right to forbid sleep.
+	Suspends bool
 
 	manager manager
 }

@@ -116,7 +116,7 @@ func TestUninstallRemovesWhatInstallMadeAndNothingElse(t *testing.T) {
 }
 
 func TestTheServiceGetsOnlyTheRightsThatItsSleepSettingsNeed(t *testing.T) {
-	file, all := filepath.Join(t.TempDir(), "rule"), Service{KeepsAwake: true, Suspends: true}
+	file, all := filepath.Join(t.TempDir(), "rule"), Service{Suspends: true}
 	check := func(file string, s Service, want string) {
 		t.Helper()
 		if err := allowSleep(file, s); err != nil {
@@ -127,13 +127,17 @@ func TestTheServiceGetsOnlyTheRightsThatItsSleepSettingsNeed(t *testing.T) {
 		}
 	}
 	check(filepath.Join(file, "no polkit"), all, "")
-	check(file, Service{}, "")
 	check(file, all, "(inhibit-block-sleep|suspend|suspend-multiple-sessions)$")
-	check(file, Service{KeepsAwake: true}, "(inhibit-block-sleep)$")
-	check(file, Service{}, "")
+	check(file, Service{}, "(inhibit-block-sleep)$")
+	if err := removeRule(file); err != nil || os.Remove(file) == nil {
+		t.Errorf("the rule stays: %v", err)
+	}
 	if err := os.WriteFile(file, []byte("a person's rule"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	check(file, all, "a person's rule")
+	if err := removeRule(file); err != nil {
+		t.Error(err)
+	}
 	check(file, Service{}, "a person's rule")
 }

@@ -146,7 +146,7 @@ func (m systemd) uninstall(ctx context.Context, _ Service) error {
 			return err
 		}
 	}
-	if err := allowSleep(ruleFile, Service{}); err != nil {
+	if err := removeRule(ruleFile); err != nil {
 		return err
 	}
 	if account, _ := exec.Command("getent", "passwd", Name).Output(); strings.Contains(string(account), madeHere) { // else a person or a package made the account

@@ -18,6 +18,7 @@ const (
 	askEvery    = 30 * time.Second // the system, at most
 	notice      = 2 * time.Second  // between the announcement and the sleep, for requests that are on their way
 	holdFor     = time.Minute      // the system stays awake after the last work: the next prompt often follows
+	holdAnswer  = 15 * time.Second // the same on a machine that nobody may wake, after the last answer
 	sleepWithin = 20 * time.Second // after the command has begun
 	standstill  = time.Second      // a longer delay of this process counts as sleep
 	retryAfter  = 10 * time.Minute // a command that failed
@@ -31,6 +32,8 @@ type SleeperDeps struct {
 	Changed func() // asks for a new View
 	// Worked reports whether the node or its engine works, or has done so since the last call.
 	Worked func() bool
+	// Answers reports whether the machine takes part in an answer now.
+	Answers func() bool
 	// InUse returns who else uses the machine now, or "". It may be slow.
 	InUse func(context.Context) string
 	// These are the functions of the same names, except in tests.
@@ -83,7 +86,11 @@ func (s *Sleeper) setRefusal(field *string, why string) {
 		return
 	}
 	if *field = why; why != "" {
-		s.deps.Log.Warn("the system refuses; see `ollamamax doctor`", "why", why)
+		if s.deps.Config().Wake {
+			s.deps.Log.Warn("the system refuses; see `ollamamax doctor`", "why", why)
+		} else { // many such machines never sleep
+			s.deps.Log.Info("cannot keep this machine awake; that matters only if it sleeps by itself", "why", why)
+		}
 	}
 	s.deps.Changed()
 }
@@ -117,14 +124,11 @@ func (s *Sleeper) Run(ctx context.Context) {
 			return
 		}
 		cfg, now := s.deps.Config(), time.Now()
-		if cfg.Wake && (s.deps.Worked() || !tried) { // a first hold shows a refusal while the owner still looks
+		works, linger := s.works(cfg)
+		if works || cfg.Wake && !tried { // a first hold shows a refusal while the owner still looks
 			worked, used = now, now
 		}
 		tried = cfg.Wake
-		linger := holdFor
-		if cfg.After > 0 {
-			linger = min(holdFor, cfg.After/4)
-		}
 		hold.set(ctx, now.Sub(worked) < linger)
 		switch {
 		case cfg.After == 0:
@@ -149,6 +153,18 @@ func (s *Sleeper) Run(ctx context.Context) {
 			used = time.Now().Add(rand.N(min(cfg.After, 2*askEvery)))
 		}
 	}
+}
+
+// works reports whether the system must stay awake now, and for how long after that. Every machine stays awake for answers. If its owner
+// lets the cluster wake it, it does so for all work.
+func (s *Sleeper) works(cfg Config) (now bool, linger time.Duration) {
+	switch {
+	case !cfg.Wake:
+		return s.deps.Answers(), holdAnswer
+	case cfg.After > 0:
+		return s.deps.Worked(), min(holdFor, cfg.After/4)
+	}
+	return s.deps.Worked(), holdFor
 }
 
 // obstacle returns why the machine must stay awake although the node has no work, or "".
