@@ -75,7 +75,8 @@ func startBesideOf(t *testing.T, ollama string, source registry.Source) *beside 
 		}
 	})
 	b.install = install.New(install.Deps{
-		Log: slog.New(slog.DiscardHandler), Engine: b, Registry: listener.Addr().String(), Follow: b.registry.Follow,
+		Log: slog.New(slog.DiscardHandler), Engine: b, Follow: b.registry.Follow,
+		Reach: func(_ context.Context, transfer func(string) error) error { return transfer(listener.Addr().String()) },
 		Receive: func(model string, wanted ...manifest.Wanted) (install.Receipt, error) {
 			return b.registry.Receive(model, wanted...)
 		},

@@ -56,6 +56,14 @@ type Obstacle struct {
 	Remedy string `json:"remedy"` // names the line to change
 }
 
+// The causes of Engine.NoCopies.
+const (
+	CauseNoEntrance  Cause = "no_entrance"   // the node listens nowhere that the engine could reach
+	CauseFirewall    Cause = "firewall"      // the node listens for the engine, and nothing arrives
+	CauseEngineProxy Cause = "engine_proxy"  // the engine sends its requests for the node to a proxy
+	CauseNeedsPort80 Cause = "needs_port_80" // the engine can only use a registry at port 80
+)
+
 // Has reports whether the engine serves a client's route. An Ollama serves all routes. Other engines serve their Routes
 // and the lists of models. A nil Engine serves none.
 func (e *Engine) Has(path string) bool {

@@ -313,8 +313,9 @@ models:
   # preload names models that this node keeps loaded whenever it holds them. Default none. Takes effect at once.
   preload: []
 
-  # registry_listen is the address of the registry that the engine on this machine pulls from: HOST:PORT, of
-  # 127.0.0.0/8. Default: a free port of 127.0.0.1, chosen once and kept.
+  # registry_listen is the address of the registry that this node's Ollama pulls from: an IPv4 address of this machine, and a port.
+  # Only that Ollama's side may connect, and it needs a secret. Set it if `ollamamax doctor` says so. Default: a free port
+  # of 127.0.0.1, and for an Ollama in a container also port 11437 of the container's bridge.
   registry_listen: ""
 
   # mirror is the URL of the registry that names without a host mean. Default: Ollama's own.

@@ -2,7 +2,7 @@
 //
 // A person pulls, creates, places or deletes a model through any node (pull.go, delete.go, place.go). The node has the leader agree on what is wanted. The
 // leader has the chosen nodes fetch the model (package plan); this package does that on each of them (fetch.go): it gets the manifest from a member, has
-// package supply bring the blobs into the spool, and has the engine pull the model from a registry on loopback (package install). A llama-server of the
+// package supply bring the blobs into the spool, and has the engine pull the model from the node's registry (package install, way.go). A llama-server of the
 // node's own is given the weights as a file (files.go).
 //
 // What the engine holds is told to the other nodes, and served to them (tell.go, peers.go). Its blobs are read from time to time. A model with a damaged
@@ -21,6 +21,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"sync"
@@ -30,7 +31,6 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/singleflight"
 
-	"github.com/ollamamax/ollamamax/internal/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/check"
@@ -55,8 +55,9 @@ type Config struct {
 	RepairAfter time.Duration `yaml:"repair_after"`
 	// Preload names models that this node keeps loaded whenever it holds them. Default none.
 	Preload []string `yaml:"preload"`
-	// RegistryListen is the address of the registry that the engine on this machine pulls from: HOST:PORT, of
-	// 127.0.0.0/8. Default: a free port of 127.0.0.1, chosen once and kept.
+	// RegistryListen is the address of the registry that this node's Ollama pulls from: an IPv4 address of this machine, and a port.
+	// Only that Ollama's side may connect, and it needs a secret. Set it if `ollamamax doctor` says so. Default: a free port
+	// of 127.0.0.1, and for an Ollama in a container also port 11437 of the container's bridge.
 	RegistryListen string `yaml:"registry_listen"`
 	// Mirror is the URL of the registry that names without a host mean. Default: Ollama's own.
 	Mirror string `yaml:"mirror"`
@@ -105,11 +106,23 @@ func (c Config) Validate() error {
 	}
 	if c.RegistryListen != "" {
 		host, _, err := net.SplitHostPort(c.RegistryListen)
-		if ip := net.ParseIP(host).To4(); err != nil || ip == nil || ip[0] != 127 {
-			return fmt.Errorf("models.registry_listen is %q: write HOST:PORT with an address of 127.0.0.0/8, such as 127.0.0.1:11437", c.RegistryListen)
+		if ip := net.ParseIP(host).To4(); err != nil || !ip.IsLoopback() && !ip.IsGlobalUnicast() {
+			return fmt.Errorf("models.registry_listen is %q: write HOST:PORT with one IPv4 address of this machine, such as 127.0.0.1:11437", c.RegistryListen)
 		}
 	}
 	return c.upstream().Validate()
+}
+
+// registryAddr returns RegistryListen; it is invalid if that is not set.
+func (c Config) registryAddr() (netip.AddrPort, error) {
+	if c.RegistryListen == "" {
+		return netip.AddrPort{}, nil
+	}
+	addr, err := net.ResolveTCPAddr("tcp4", c.RegistryListen)
+	if err != nil {
+		return netip.AddrPort{}, fmt.Errorf("read models.registry_listen: %w", err)
+	}
+	return netip.AddrPortFrom(addr.AddrPort().Addr().Unmap(), addr.AddrPort().Port()), nil
 }
 
 func (c Config) upstream() upstream.Config {
@@ -134,6 +147,8 @@ type Deps struct {
 	RemoveOn func(ctx context.Context, id cluster.NodeID, name string) error
 	// Engine sends a request to the own engine, which does not count as a client's. Its URL has a path only.
 	Engine http.RoundTripper
+	// EngineHost is the host of the engine's URL. "": the engine is known to share this process's loopback.
+	EngineHost string
 	// EngineModels is what the own engine holds, as it said last; false: it is no Ollama, or not ready.
 	EngineModels func() ([]cluster.Model, bool)
 	// ModelsDir is the engine's folder of models, if it is known without asking.
@@ -173,7 +188,7 @@ type Models struct {
 	upstream *upstream.Client
 	install  *install.Installer
 	registry *registry.Registry
-	listener net.Listener
+	way      *way               // from the engine to the registry
 	pushes   singleflight.Group // of blobs that the engine pushes
 
 	nudge     chan struct{} // asks for a look at the engine
@@ -217,6 +232,7 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 	}()
 	m.stock, err = stock.New(stock.Deps{
 		Log: deps.Log, Dir: dir, ModelsDir: deps.ModelsDir, Engine: deps.Engine, Models: deps.EngineModels, Changed: m.damageChanged,
+		Refresh: deps.Refresh, Apart: func() bool { return m.way.now().apart },
 		Export: func(ctx context.Context, name manifest.Name, model string, wanted ...manifest.Wanted) ([]byte, error) {
 			return m.install.Export(ctx, name, model, wanted...)
 		},
@@ -241,17 +257,9 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 	if m.upstream, err = upstream.New(cfg.upstream(), deps.Upstream); err != nil {
 		return nil, err
 	}
-	if m.listener, err = listenRegistry(cfg.RegistryListen, filepath.Join(dir, "registry.addr")); err != nil {
+	if err := m.openRegistry(cfg, dir); err != nil {
 		return nil, err
 	}
-	m.registry = registry.New(registry.Default(), registry.Deps{Log: deps.Log, Source: source{m}})
-	m.install = install.New(install.Deps{
-		Log: deps.Log, Engine: deps.Engine, Registry: registryName(m.listener.Addr()), Follow: m.registry.Follow,
-		Receive: func(model string, wanted ...manifest.Wanted) (install.Receipt, error) {
-			return m.registry.Receive(model, wanted...)
-		},
-		MayReplace: m.mayReplace, Named: m.noteNamed,
-	})
 	m.exchange = exchange.New(exchange.Config{In: cfg.Bandwidth, Out: cfg.Bandwidth}, exchange.Deps{Transport: deps.Mesh, Links: deps.Links, Hold: m.hold, Busy: deps.Busy})
 	m.supplier = supply.New(supply.Deps{
 		Log: deps.Log, Self: deps.Self, View: deps.View, Peers: deps.Peers, Refresh: deps.RefreshNode, Spool: m.spool, Exchange: m.exchange, Upstream: m.upstream,
@@ -264,52 +272,44 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 	return m, nil
 }
 
+// openRegistry takes the registry's port, and prepares the installer that uses it.
+func (m *Models) openRegistry(cfg Config, dir string) error {
+	configured, err := cfg.registryAddr()
+	if err != nil {
+		return err
+	}
+	listener, err := listenRegistry(configured, filepath.Join(dir, "registry.addr"))
+	if err != nil {
+		return err
+	}
+	log, secret := m.deps.Log, manifest.NewSecret()
+	m.registry = registry.New(registry.Default(), registry.Deps{Log: log, Source: source{m}, Secret: secret})
+	m.way = &way{
+		log: log, engineHost: m.deps.EngineHost, configured: configured, listener: listener, registry: m.registry,
+		survey: registry.Survey, changed: func() { m.tell(); m.Look() }, searching: make(chan struct{}, 1),
+	}
+	m.install = install.New(install.Deps{
+		Log: log, Engine: m.deps.Engine, Reach: m.way.use, Secret: secret, Follow: m.registry.Follow,
+		Receive: func(model string, wanted ...manifest.Wanted) (install.Receipt, error) {
+			return m.registry.Receive(model, wanted...)
+		},
+		MayReplace: m.mayReplace, Named: m.noteNamed,
+	})
+	m.way.pull = m.install.Probe
+	return nil
+}
+
 // Configure has all that begins from now on follow a configuration, which must be valid. Only Open reads the registries and the bandwidth.
 func (m *Models) Configure(cfg Config) {
 	cfg.Preload = canonicals(cfg.Preload)
 	m.config.Store(&cfg)
 }
 
-// listenRegistry listens at the address, or at the one in the file, or at a free one, which it keeps there.
-func listenRegistry(configured, file string) (net.Listener, error) {
-	if configured != "" {
-		l, err := net.Listen("tcp", configured)
-		if err != nil {
-			return nil, fmt.Errorf("listen on models.registry_listen %s: %w: choose another port, or leave it out", configured, err)
-		}
-		return l, nil
-	}
-	if kept, err := atomicfile.Read(file); err == nil {
-		if l, err := net.Listen("tcp", string(kept)); err == nil {
-			return l, nil
-		}
-	}
-	l, err := listenAnywhere()
-	if err != nil {
-		return nil, fmt.Errorf("listen for the own engine: %w", err)
-	}
-	if err := os.WriteFile(file, []byte(l.Addr().String()), 0o600); err != nil {
-		return nil, errors.Join(fmt.Errorf("keep the registry's address: %w", err), l.Close())
-	}
-	return l, nil
-}
-
-// registryName is an address as it stands in a model's name: without the port that it has anyway.
-func registryName(addr net.Addr) string {
-	host, port, err := net.SplitHostPort(addr.String())
-	if err == nil && port == "80" {
-		return host
-	}
-	return addr.String()
-}
-
 // Close releases what Open took.
 func (m *Models) Close() error {
 	var errs []error
-	if m.listener != nil {
-		if err := m.listener.Close(); !errors.Is(err, net.ErrClosed) {
-			errs = append(errs, err)
-		}
+	if m.way != nil {
+		errs = append(errs, m.way.listener.Close())
 	}
 	if m.spool != nil {
 		errs = append(errs, m.spool.Close())
@@ -323,11 +323,15 @@ func (m *Models) Run(ctx context.Context) error {
 	m.life.begin(ctx)
 	defer m.life.end()
 	group.Go(func() error { return m.exchange.Run(ctx) })
-	group.Go(func() error { return m.registry.Serve(ctx, m.listener) })
-	for _, work := range []func(context.Context){m.watch, m.checker.Run, m.keepRepairing, m.keepLoaded, m.keepDeferred} {
+	group.Go(func() error { return m.registry.Serve(ctx, m.way.listener) })
+	for _, work := range []func(context.Context){m.watch, m.keepWay, m.checker.Run, m.keepRepairing, m.keepLoaded, m.keepDeferred} {
 		group.Go(func() error { work(ctx); return nil })
 	}
 	return group.Wait()
+}
+
+func (m *Models) keepWay(ctx context.Context) {
+	m.way.keep(ctx, func() bool { _, ready := m.deps.EngineModels(); return ready })
 }
 
 // Lead is called when this node begins to lead.

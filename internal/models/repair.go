@@ -202,6 +202,9 @@ func (m *Models) repair(ctx context.Context, digest string) error {
 	if !m.isReplaceable(r) {
 		return errLastCopy
 	}
+	if err := m.way.check(ctx); err != nil { // the model is deleted before it comes again
+		return err
+	}
 	all := slices.Concat(r.bad, r.good)
 	var size int64
 	for _, b := range all {

@@ -30,6 +30,9 @@ type Told struct {
 	// Files are the models that a llama-server lists by the names of files which this node put into its folder. A Model without a name is not to be
 	// told: its file is on its way in or out.
 	Files map[string]cluster.Model
+	// Contained and NoCopies are those of cluster.Engine.
+	Contained bool
+	NoCopies  *cluster.Obstacle
 }
 
 // Told returns what is told now. It is never changed.
@@ -171,11 +174,15 @@ func (m *Models) tellNow() {
 		held.Blobs[d] = b
 	}
 	left := m.left()
-	files := m.files()
+	files, way := m.files(), m.way.now()
 	m.mu.Lock()
 	told := Told{Footprints: held.Footprints, Damaged: held.Damaged, Files: files}
+	told.Contained, told.NoCopies = way.apart && way.local, way.obstacle
 	told.Blobs = slices.SortedFunc(maps.Values(held.Blobs), func(a, b cluster.Blob) int { return cmp.Compare(a.Digest, b.Digest) })
 	for of, j := range m.jobs {
+		if of.digest == "" {
+			continue // the engine pulls by itself, and nobody knows yet which model it gets
+		}
 		f := cluster.Fetch{Name: of.name, Digest: of.digest, Left: left[of]}
 		if j.manifest != nil {
 			f.Size = j.manifest.Size()

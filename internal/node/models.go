@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -50,6 +51,7 @@ func (n *Node) openModels() (err error) {
 			return n.plan.Do(ctx, plan.Step{Action: placement.Action{Kind: placement.Remove, Node: id, Name: name}}, nil)
 		},
 		Engine: n.split.Own(n.engine.Own()), ModelsDir: n.engine.ModelsDir(), OwnFolder: n.cfg.Engine.Command != "", Files: n.engineFiles(),
+		EngineHost: engineHost(n.cfg.Engine.URL),
 		EngineModels: func() ([]cluster.Model, bool) {
 			s := n.engine.Status()
 			return s.Models, s.Engine.Kind == cluster.Ollama && s.Engine.Condition == cluster.EngineReady
@@ -62,6 +64,14 @@ func (n *Node) openModels() (err error) {
 		Upstream: upstreamTransport(),
 	})
 	return err
+}
+
+// engineHost returns the host of engine.url. Without one, the engine is on this machine.
+func engineHost(address string) string {
+	if u, err := url.Parse(address); err == nil && u.Hostname() != "" {
+		return u.Hostname()
+	}
+	return "127.0.0.1"
 }
 
 // nameOf returns a node's name, or its id if this node does not know it.
@@ -108,6 +118,7 @@ func (n *Node) engineChanged() {
 func (n *Node) describeModels(self *cluster.Node) {
 	told := n.models.Told()
 	self.Blobs, self.Fetches, self.Preload = told.Blobs, told.Fetches, n.models.Preload()
+	self.Engine.Contained, self.Engine.NoCopies = told.Contained, told.NoCopies
 	if len(told.Files) > 0 {
 		nameFiles(self, told.Files)
 	}

@@ -34,6 +34,9 @@ func (e *EngineError) Error() string {
 	return "engine says to " + e.Route + ": " + plaintext.Line(e.Text)
 }
 
+// Began reports whether the engine accepted the request, and failed while it worked on it.
+func (e *EngineError) Began() bool { return e.Status == http.StatusOK }
+
 // Is treats status 404 as ErrNoModel.
 func (e *EngineError) Is(target error) bool {
 	return target == ErrNoModel && e.Status == http.StatusNotFound
@@ -65,7 +68,7 @@ func (i *Installer) send(ctx context.Context, method, route string, body any) (*
 	if err != nil {
 		return nil, fmt.Errorf("ask engine: %w", causeOf(ctx, err))
 	}
-	return nil, &EngineError{Route: route, Status: resp.StatusCode, Text: cmp.Or(errorText(text), resp.Status)}
+	return nil, &EngineError{Route: route, Status: resp.StatusCode, Text: cmp.Or(i.hide(errorText(text)), resp.Status)}
 }
 
 // causeOf returns the cause of the context's end if the context ended, else err.
@@ -87,7 +90,7 @@ func (i *Installer) stream(ctx context.Context, route string, body any, progress
 	lines.Buffer(make([]byte, 0, 4<<10), maxRecord)
 	ended := false
 	for lines.Scan() {
-		record := bytes.TrimSpace(lines.Bytes())
+		record := []byte(i.hide(strings.TrimSpace(lines.Text())))
 		if len(record) == 0 {
 			continue
 		}
@@ -148,7 +151,7 @@ func (i *Installer) do(ctx context.Context, method, route string, body any) erro
 func (i *Installer) copy(ctx context.Context, from, to manifest.Name) error {
 	err := i.do(ctx, http.MethodPost, "/api/copy", map[string]string{"source": from.String(), "destination": to.String()})
 	if err != nil {
-		return fmt.Errorf("copy %s to %s: %w", from, to, err)
+		return fmt.Errorf("copy %s to %s: %w", i.shown(from), i.shown(to), err)
 	}
 	return nil
 }
@@ -157,7 +160,7 @@ func (i *Installer) copy(ctx context.Context, from, to manifest.Name) error {
 func (i *Installer) deleteName(ctx context.Context, name manifest.Name) error {
 	err := i.do(ctx, http.MethodDelete, "/api/delete", map[string]string{"model": name.String()})
 	if err != nil && !errors.Is(err, ErrNoModel) {
-		return fmt.Errorf("delete name %s: %w", name, err)
+		return fmt.Errorf("delete name %s: %w", i.shown(name), err)
 	}
 	return nil
 }
@@ -197,5 +200,5 @@ func (i *Installer) modelNamed(ctx context.Context, name manifest.Name) (Held, e
 			return Held{digest, m.ModifiedAt}, nil
 		}
 	}
-	return Held{}, fmt.Errorf("%w: %s", ErrNoModel, name)
+	return Held{}, fmt.Errorf("%w: %s", ErrNoModel, i.shown(name))
 }

@@ -1,4 +1,4 @@
-// Package install brings models into this node's Ollama and out of it. It uses only the engine's API and a registry on loopback, and
+// Package install brings models into this node's Ollama and out of it. It uses only the engine's API and the node's registry, and
 // touches none of the engine's files.
 //
 // An Ollama names a pulled model after the registry that it came from. So Install pulls the model under a temporary name, and then gives it
@@ -35,8 +35,10 @@ type Deps struct {
 	Log *slog.Logger
 	// Engine sends a request to the engine. The request's URL has only a path.
 	Engine http.RoundTripper
-	// Registry is the HOST:PORT of the loopback registry.
-	Registry string
+	// Reach calls transfer with the HOST:PORT at which the engine reaches the registry. If that fails, it may call it again with another one.
+	Reach func(ctx context.Context, transfer func(host string) error) error
+	// Secret is the registry's. It is a part of each temporary name, and of no error or progress record.
+	Secret string
 	// Follow returns a context that ends with the cause if a pull or push of the registry's repository fails. The
 	// registry knows the cause, while the engine may only report a failed request.
 	Follow func(ctx context.Context, repository string) (context.Context, context.CancelFunc)
@@ -58,7 +60,6 @@ type Held struct {
 
 // Receipt is a push that the registry accepts.
 type Receipt interface {
-	Repository() string // for Follow
 	// Manifest returns the manifest's bytes if all wanted blobs arrived and match their digests.
 	Manifest() ([]byte, error)
 	Close()
@@ -81,6 +82,9 @@ func New(deps Deps) *Installer {
 // ErrNoModel is returned for a name that the engine does not know.
 var ErrNoModel = errors.New("engine has no such model")
 
+// ErrNoWay is returned while the engine cannot use the registry.
+var ErrNoWay = errors.New("models cannot travel")
+
 // Install makes the engine pull a model, given by the digest of its manifest, and gives it the name. Progress gets each of the engine's
 // progress records unchanged, without the newline. The success record comes when the model has its name. If progress returns an
 // error, the pull ends.
@@ -91,29 +95,40 @@ func (i *Installer) Install(ctx context.Context, name manifest.Name, model strin
 	if name.IsPassing() {
 		return fmt.Errorf("install %s: this is a temporary name", name)
 	}
-	defer i.use(manifest.Incoming(i.deps.Registry, model))()
 	var success []byte
-	err := i.pull(ctx, model, func(record []byte) error {
-		if isSuccess(record) {
-			success = append(success[:0], record...)
-			return nil
+	err := i.deps.Reach(ctx, func(host string) error {
+		temporary := i.incoming(host, model)
+		defer i.use(temporary)()
+		err := i.pull(ctx, temporary, func(record []byte) error {
+			if isSuccess(record) {
+				success = append(success[:0], record...)
+				return nil
+			}
+			return progress(record)
+		})
+		if err == nil {
+			err = i.giveName(ctx, name, temporary)
 		}
-		return progress(record)
+		if err != nil {
+			return errors.Join(err, i.deleteTemporaryName(ctx, temporary))
+		}
+		return nil
 	})
-	if err == nil {
-		err = i.giveName(ctx, name, model)
-	}
 	if err != nil {
-		return fmt.Errorf("install %s: %w", name, errors.Join(err, i.deleteTemporaryName(ctx, model)))
+		return fmt.Errorf("install %s: %w", name, err)
 	}
 	return progress(success)
 }
 
+// Probe makes the engine pull a name that no model has. The error tells how far the engine got.
+func (i *Installer) Probe(ctx context.Context, name manifest.Name) error {
+	return i.stream(ctx, "/api/pull", map[string]any{"model": name.String(), "insecure": true}, func([]byte) error { return nil })
+}
+
 // pull makes the engine pull the model under its temporary name.
-func (i *Installer) pull(ctx context.Context, model string, progress func([]byte) error) error {
-	ctx, unfollow := i.deps.Follow(ctx, model)
+func (i *Installer) pull(ctx context.Context, temporary manifest.Name, progress func([]byte) error) error {
+	ctx, unfollow := i.deps.Follow(ctx, temporary.Model)
 	defer unfollow()
-	temporary := manifest.Incoming(i.deps.Registry, model)
 	for try := 1; ; try++ {
 		err := i.stream(ctx, "/api/pull", map[string]any{"model": temporary.String(), "insecure": true}, progress)
 		if try == pullTries || !joinedCancelledDownload(err) {
@@ -144,19 +159,19 @@ func (i *Installer) lock(ctx context.Context) error {
 func (i *Installer) unlock() { <-i.naming }
 
 // giveName gives a pulled model its real name. Once it changes names, it finishes even if ctx ends.
-func (i *Installer) giveName(ctx context.Context, name manifest.Name, model string) error {
+func (i *Installer) giveName(ctx context.Context, name, temporary manifest.Name) error {
 	if err := i.lock(ctx); err != nil {
 		return err
 	}
 	defer i.unlock()
 	// Pull again. When the engine deletes another model's name, it deletes the blobs that no name uses. This may include blobs that the first
 	// pull found and did not download. While we hold the lock, nothing is deleted.
-	if err := i.pull(ctx, model, func([]byte) error { return nil }); err != nil {
+	if err := i.pull(ctx, temporary, func([]byte) error { return nil }); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
-	temporary := manifest.Incoming(i.deps.Registry, model)
+	model := temporary.Model
 	old, err := i.modelNamed(ctx, name)
 	if errors.Is(err, ErrNoModel) {
 		old, err = Held{}, nil
@@ -183,14 +198,13 @@ func (i *Installer) giveName(ctx context.Context, name manifest.Name, model stri
 
 // deleteTemporaryName deletes the temporary name after a failed installation: the engine may have given it before the pull was
 // cancelled. A concurrent installation of the same model under another name is not harmed, because giveName pulls again.
-func (i *Installer) deleteTemporaryName(ctx context.Context, model string) error {
+func (i *Installer) deleteTemporaryName(ctx context.Context, temporary manifest.Name) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	if err := i.lock(ctx); err != nil {
 		return err
 	}
 	defer i.unlock()
-	temporary := manifest.Incoming(i.deps.Registry, model)
 	if _, err := i.modelNamed(ctx, temporary); err != nil {
 		return nil // no such name, or the engine does not answer: then Clean deletes the name later
 	}
@@ -203,7 +217,7 @@ func (i *Installer) moveName(ctx context.Context, name manifest.Name, old string
 	if old == "" {
 		return i.copy(ctx, from, name)
 	}
-	backup := manifest.Incoming(i.deps.Registry, old)
+	backup := i.incoming(from.Host, old)
 	if err := i.copy(ctx, name, backup); err != nil {
 		return err
 	}
@@ -229,7 +243,7 @@ func (i *Installer) use(temporary manifest.Name) (done func()) {
 	return func() { add(-1) }
 }
 
-// Clean deletes temporary names that are not in use. With all, this includes the names of earlier runs, whose registry had another port. Call it
+// Clean deletes temporary names that are not in use. With all, this includes the names of earlier runs, whose registry had another secret. Call it
 // once with all before the first Install or Export.
 func (i *Installer) Clean(ctx context.Context, all bool) error {
 	unused, err := i.unusedNames(ctx, all)
@@ -247,7 +261,7 @@ func (i *Installer) Clean(ctx context.Context, all bool) error {
 	for _, name := range unused {
 		err := i.deleteName(ctx, name)
 		if err == nil {
-			i.deps.Log.Info("deleted an unused temporary name", "name", name)
+			i.deps.Log.Info("deleted an unused temporary name", "name", i.shown(name))
 		}
 		errs = append(errs, err)
 	}
@@ -263,7 +277,7 @@ func (i *Installer) unusedNames(ctx context.Context, all bool) (names []manifest
 	defer i.mu.Unlock()
 	for _, m := range models {
 		name, err := manifest.ParseName(m.Name)
-		if err == nil && name.IsPassing() && i.users[name] == 0 && (all || name.Host == i.deps.Registry) {
+		if err == nil && name.IsPassing() && i.users[name] == 0 && (all || name.Namespace == manifest.SecretNamespace(i.deps.Secret)) {
 			names = append(names, name)
 		}
 	}
@@ -280,13 +294,23 @@ func (i *Installer) Export(ctx context.Context, name manifest.Name, model string
 	return data, nil
 }
 
-func (i *Installer) export(ctx context.Context, name manifest.Name, model string, wanted []manifest.Wanted) (data []byte, err error) {
+func (i *Installer) export(ctx context.Context, name manifest.Name, model string, wanted []manifest.Wanted) ([]byte, error) {
 	receipt, err := i.deps.Receive(model, wanted...)
 	if err != nil {
 		return nil, err
 	}
 	defer receipt.Close()
-	temporary := manifest.Outgoing(i.deps.Registry, model)
+	err = i.deps.Reach(ctx, func(host string) error {
+		return i.push(ctx, name, model, manifest.Outgoing(host, model).WithSecret(i.deps.Secret))
+	})
+	if err != nil {
+		return nil, err
+	}
+	return receipt.Manifest()
+}
+
+// push gives a model a temporary name, and makes the engine push it.
+func (i *Installer) push(ctx context.Context, name manifest.Name, model string, temporary manifest.Name) (err error) {
 	defer i.use(temporary)()
 	// Ollama 0.40 may have several variants of a model under one name, and accepts a digest as the name of each. Older versions do not.
 	err = i.copy(ctx, manifest.ByDigest(model), temporary)
@@ -294,24 +318,21 @@ func (i *Installer) export(ctx context.Context, name manifest.Name, model string
 		err = i.copy(ctx, name, temporary)
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
 		if lockErr := i.lock(ctx); lockErr != nil {
-			err = errors.Join(err, fmt.Errorf("delete name %s: %w", temporary, lockErr))
+			err = errors.Join(err, fmt.Errorf("delete name %s: %w", i.shown(temporary), lockErr))
 			return
 		}
 		defer i.unlock()
 		err = errors.Join(err, i.deleteName(ctx, temporary))
 	}()
-	ctx, unfollow := i.deps.Follow(ctx, receipt.Repository())
+	ctx, unfollow := i.deps.Follow(ctx, temporary.Model)
 	defer unfollow()
-	if err := i.stream(ctx, "/api/push", map[string]any{"model": temporary.String(), "insecure": true}, func([]byte) error { return nil }); err != nil {
-		return nil, err
-	}
-	return receipt.Manifest()
+	return i.stream(ctx, "/api/push", map[string]any{"model": temporary.String(), "insecure": true}, func([]byte) error { return nil })
 }
 
 // errNoSuccess is returned if the progress of a pull or push ends without a success record.

@@ -125,8 +125,10 @@ func (o *ollama) follow(ctx context.Context, _ string) (context.Context, context
 	return ctx, func() { cancel(nil) }
 }
 
+func reach(_ context.Context, transfer func(string) error) error { return transfer(registry) }
+
 func newInstaller(o *ollama, receive func(string, ...manifest.Wanted) (install.Receipt, error)) *install.Installer {
-	return install.New(install.Deps{Log: slog.New(slog.DiscardHandler), Engine: o, Registry: registry, Follow: o.follow, Receive: receive})
+	return install.New(install.Deps{Log: slog.New(slog.DiscardHandler), Engine: o, Reach: reach, Follow: o.follow, Receive: receive})
 }
 
 func named(t *testing.T, text string) manifest.Name {
@@ -303,7 +305,7 @@ func TestTemporaryNamesAreNeitherInstalledNorKept(t *testing.T) {
 
 func TestCleanKeepsTheNamesInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		used, left, foreign := manifest.Incoming(registry, newModel), manifest.Outgoing(registry, oldModel), manifest.Incoming("127.0.0.1:1", oldModel)
+		used, left, foreign := manifest.Incoming(registry, newModel), manifest.Outgoing(registry, oldModel), manifest.Incoming("127.0.0.1:1", oldModel).WithSecret(manifest.NewSecret())
 		o := &ollama{hangs: true, names: map[string]string{used.String(): newModel, left.String(): oldModel, foreign.String(): oldModel}}
 		i := newInstaller(o, nil)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -325,7 +327,6 @@ func TestCleanKeepsTheNamesInUse(t *testing.T) {
 
 type receipt struct{ closed bool }
 
-func (*receipt) Repository() string        { return "out" }
 func (*receipt) Manifest() ([]byte, error) { return []byte("{}"), nil }
 func (r *receipt) Close()                  { r.closed = true }
 

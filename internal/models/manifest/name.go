@@ -1,6 +1,8 @@
 package manifest
 
 import (
+	"crypto/rand"
+	"encoding/hex"
 	"fmt"
 	"strings"
 
@@ -103,8 +105,8 @@ func ByDigest(model string) Name {
 	return Name{Host: DefaultHost, Namespace: defaultNamespace, Model: "sha256-" + model, Tag: defaultTag}
 }
 
-// A model has a temporary name while its engine pulls it from the node's loopback registry, or pushes it there. Clients never see such
-// names, and only the node may use this namespace with a host in 127.0.0.0/8.
+// A model has a temporary name while its engine pulls it from the node's registry, or pushes it there. Clients never see such
+// names, and only the node may use them.
 const (
 	// PassingNamespace is the namespace of temporary names.
 	PassingNamespace = "omx"
@@ -113,6 +115,8 @@ const (
 	passingTag = "omx"
 	// outgoing is the prefix of the digest in a name for a push.
 	outgoing = "out-"
+	// secretSize is in bytes.
+	secretSize = 16
 )
 
 // Incoming returns the temporary name under which an engine pulls a model from the registry at host. The model is the digest of its manifest.
@@ -125,8 +129,32 @@ func Outgoing(host, model string) Name {
 	return Name{Host: host, Namespace: PassingNamespace, Model: outgoing + model, Tag: passingTag}
 }
 
-// IsPassing reports whether Incoming or Outgoing made the name, with any port: an earlier run may have used another one.
+// NewSecret returns a secret for WithSecret.
+func NewSecret() string {
+	var secret [secretSize]byte
+	_, _ = rand.Read(secret[:]) // it never fails
+	return hex.EncodeToString(secret[:])
+}
+
+// SecretNamespace returns the namespace of temporary names with a secret, which may be empty. An Ollama sends no password to a registry, but each
+// of its requests has the namespace.
+func SecretNamespace(secret string) string {
+	if secret == "" {
+		return PassingNamespace
+	}
+	return PassingNamespace + "-" + secret
+}
+
+// WithSecret returns a temporary name with the secret of its registry.
+func (n Name) WithSecret(secret string) Name {
+	n.Namespace = SecretNamespace(secret)
+	return n
+}
+
+// IsPassing reports whether Incoming or Outgoing made the name, with any secret and port: an earlier run had others. Earlier releases had no secret.
 func (n Name) IsPassing() bool {
-	return strings.HasPrefix(n.Host, "127.") && strings.EqualFold(n.Namespace, PassingNamespace) &&
-		IsDigest(strings.TrimPrefix(n.Model, outgoing))
+	secret, marked := strings.CutPrefix(n.Namespace, PassingNamespace+"-")
+	withSecret := marked && len(secret) == 2*secretSize && strings.Trim(secret, "0123456789abcdef") == ""
+	without := strings.HasPrefix(n.Host, "127.") && strings.EqualFold(n.Namespace, PassingNamespace)
+	return (withSecret || without) && IsDigest(strings.TrimPrefix(n.Model, outgoing))
 }

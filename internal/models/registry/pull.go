@@ -1,13 +1,15 @@
 package registry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"net/netip"
+	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
@@ -83,7 +85,8 @@ func sleep(ctx context.Context, pause time.Duration) bool {
 //
 //   - HEAD returns the blob's size. For a push, it says whether the engine must send the blob.
 //   - GET with a range returns these bytes.
-//   - GET without a range redirects to the same path at another name of this address. There it returns the whole blob.
+//   - GET without a range redirects to the same path at another name of this address. There it returns the whole blob. A host name has no
+//     other spelling that is sure to resolve. Then the blob comes at once, with its own URL as Location, which Ollama accepts too.
 //
 // Ollama needs the redirect. It first sends a GET without a range to learn where to download the blob, and ignores the body. If the host stays the
 // same, it expects another redirect. For models of many small blobs, it then downloads each blob without a range.
@@ -117,8 +120,8 @@ func (r *Registry) serveBlob(w http.ResponseWriter, req *http.Request) {
 		}
 		status = http.StatusPartialContent
 		w.Header().Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", offset, offset+length-1, size))
-	} else if url, ok := downloadURL(req); ok && req.Method != http.MethodHead {
-		w.Header().Set("Location", url)
+	} else if other, ok := downloadURL(req); ok && req.Method != http.MethodHead {
+		w.Header().Set("Location", other)
 		w.WriteHeader(http.StatusTemporaryRedirect)
 		return
 	}
@@ -126,20 +129,21 @@ func (r *Registry) serveBlob(w http.ResponseWriter, req *http.Request) {
 	if req.Method == http.MethodHead {
 		return
 	}
+	if status == http.StatusOK && length > 0 && !strings.HasPrefix(req.Host, "[") {
+		w.Header().Set("Location", "http://"+req.Host+req.URL.EscapedPath())
+		_ = http.NewResponseController(w).Flush() // Ollama waits only 30 s for the Location; after an error, send fails too
+		status = 0
+	}
 	r.send(w, req, status, blobRange{repo, blob, offset, length})
 }
 
-// downloadURL returns the request's URL with the same address written as IPv6, such as [::ffff:127.0.0.1]. It returns false if the
-// request was sent to such a host already, or if the address is not IPv4.
+// downloadURL returns the request's URL with the same address written as IPv6, such as [::ffff:127.0.0.1]. It returns false unless the
+// request was sent to an IPv4 address.
 func downloadURL(req *http.Request) (string, bool) {
-	local, ok := req.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
-	if !ok || local.IP.To4() == nil {
+	to := url.URL{Host: req.Host}
+	addr, err := netip.ParseAddr(to.Hostname())
+	if err != nil || !addr.Is4() {
 		return "", false
 	}
-	if host, _, err := net.SplitHostPort(req.Host); err == nil {
-		if addr, err := netip.ParseAddr(host); err == nil && addr.Is4In6() {
-			return "", false
-		}
-	}
-	return fmt.Sprintf("http://[::ffff:%s]:%d%s", local.IP.To4(), local.Port, req.URL.EscapedPath()), true
+	return fmt.Sprintf("http://[::ffff:%s]:%s%s", addr, cmp.Or(to.Port(), "80"), req.URL.EscapedPath()), true
 }

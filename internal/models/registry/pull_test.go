@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -50,8 +49,8 @@ func TestAModelIsServedInTheFormThatOllamaNeeds(t *testing.T) {
 		if err != nil || resp.StatusCode != 200 || text != string(s.data) {
 			t.Errorf("after the redirect: %v %v, %d bytes", err, resp, len(text))
 		}
-		for _, path := range []string{"/v2/library/" + s.model() + "/manifests/omx", "/v2/omx/x/manifests/omx", "/v2/omx/" + s.model() + "/blobs/sha256:x",
-			"/v2/omx/" + s.model() + "/blobs/sha256:" + strings.Repeat("0", 64), "/", "/v2/omx/out-" + s.model() + "/manifests/omx"} {
+		for _, path := range []string{"/v2/omx/x/manifests/omx", "/v2/omx/" + s.model() + "/blobs/sha256:x",
+			"/v2/omx/" + s.model() + "/blobs/sha256:" + strings.Repeat("0", 64), "/v2/omx/out-" + s.model() + "/manifests/omx"} {
 			if resp, text, err := b.ask(t, "GET", "http://"+host+path, ""); err != nil || resp.StatusCode != 404 {
 				t.Errorf("%s: %v %v %q", path, err, resp, text)
 			}
@@ -198,47 +197,6 @@ func TestAManifestWithAnotherDigestIsRefused(t *testing.T) {
 		}
 	})
 }
-
-func TestOnlyProgramsOnThisMachineAreServed(t *testing.T) {
-	s := newSource(data(10))
-	r := registry.New(registry.Default(), registry.Deps{Log: slog.New(slog.DiscardHandler), Source: s})
-	for what, c := range map[string]struct {
-		from, host, origin string
-		want               int
-	}{
-		"a program":                    {"127.0.0.1:9", host, "", 200},
-		"a program after the redirect": {"127.0.0.1:9", "[::ffff:127.0.0.1]:4711", "", 200},
-		"on port 80":                   {"127.0.0.1:9", "127.3.0.1", "", 200},
-		"another machine":              {"192.168.1.2:9", host, "", 403},
-		"a host name that points here": {"127.0.0.1:9", "evil.example:4711", "", 403},
-		"a web page":                   {"127.0.0.1:9", host, "http://evil.example", 403},
-		"a web page without an origin": {"127.0.0.1:9", host, "null", 403},
-		"an unknown client":            {"pipe", host, "", 403},
-	} {
-		req, err := http.NewRequestWithContext(t.Context(), "GET", manifestURL(s), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		req.RemoteAddr, req.Host = c.from, c.host
-		if c.origin != "" {
-			req.Header.Set("Origin", c.origin)
-		}
-		w := &recorder{header: http.Header{}, status: 200}
-		r.ServeHTTP(w, req)
-		if w.status != c.want {
-			t.Errorf("%s: %d", what, w.status)
-		}
-	}
-}
-
-type recorder struct {
-	header http.Header
-	status int
-}
-
-func (r *recorder) Header() http.Header         { return r.header }
-func (r *recorder) WriteHeader(status int)      { r.status = status }
-func (r *recorder) Write(p []byte) (int, error) { return len(p), nil }
 
 func TestAClientThatStopsReadingIsDisconnected(t *testing.T) {
 	s := newSource(data(5_000_000))

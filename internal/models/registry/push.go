@@ -56,7 +56,7 @@ func (r *Registry) Receive(model string, wanted ...manifest.Wanted) (*Receipt, e
 	return p, nil
 }
 
-// Repository returns the repository for Follow.
+// Repository returns the repository that the engine pushes to.
 func (p *Receipt) Repository() string { return p.repository }
 
 // Manifest returns the bytes of the manifest after a successful push: every wanted blob is complete and matches its digest.
@@ -138,7 +138,7 @@ func (r *Registry) beginUpload(w http.ResponseWriter, req *http.Request) {
 
 // acceptMore tells the engine where to send the next bytes.
 func (u *upload) acceptMore(w http.ResponseWriter, req *http.Request, repo string) {
-	w.Header().Set("Location", "http://"+req.Host+"/v2/"+manifest.PassingNamespace+"/"+repo+"/blobs/uploads/sha256:"+u.Digest)
+	w.Header().Set("Location", "http://"+req.Host+"/v2/"+req.PathValue("namespace")+"/"+repo+"/blobs/uploads/sha256:"+u.Digest)
 	w.WriteHeader(http.StatusAccepted)
 }
 

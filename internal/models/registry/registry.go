@@ -1,5 +1,4 @@
-// Package registry is a model registry on a loopback port (the /v2/ protocol). This node's Ollama pulls models from it and pushes models
-// to it.
+// Package registry is a model registry for this node's Ollama (the /v2/ protocol), which pulls models from it and pushes models to it.
 //
 // A pull uses the repository omx/MODEL, where MODEL is the digest of the manifest. The bytes come from a Source. A read may block, because other
 // nodes may still be sending. Ollama's downloader has two limits, which the registry avoids:
@@ -14,8 +13,8 @@
 // A push uses the repository omx/out-MODEL, and is accepted only after a call of Receive. Ollama does not send a blob that the registry
 // claims to have, so the registry claims to have all blobs that are not wanted.
 //
-// The registry serves only programs on this machine, and no web pages. It stores nothing. It verifies manifests and pushed blobs; Ollama verifies pulled
-// blobs.
+// The registry listens on loopback. For an engine in a container it opens one more Entrance, which only the container's side reaches. Each request needs
+// a secret, which follows "omx" in its path. The registry stores nothing. It verifies manifests and pushed blobs; Ollama verifies pulled blobs.
 //
 // Start reading at New, then serveBlob, send and Receipt.
 package registry
@@ -28,7 +27,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"net/netip"
 	"sync"
 	"time"
 
@@ -70,9 +68,10 @@ var ErrNotHeld = errors.New("nobody holds it")
 type Deps struct {
 	Log    *slog.Logger
 	Source Source
+	Secret string // of manifest.NewSecret
 }
 
-// Registry is the loopback registry. It is safe for concurrent use.
+// Registry serves one engine. It is safe for concurrent use.
 type Registry struct {
 	cfg     Config
 	deps    Deps
@@ -82,6 +81,7 @@ type Registry struct {
 	mu        sync.Mutex
 	followers map[string]map[*context.CancelCauseFunc]struct{} // by repository; see Follow
 	receipts  map[string]*Receipt                              // by repository
+	probes    map[string]*Probe                                // by namespace
 }
 
 // New returns a Registry. Call Serve to start it.
@@ -91,9 +91,9 @@ func New(cfg Config, deps Deps) *Registry {
 		running:   make(chan struct{}, cfg.MaxRequests),
 		followers: map[string]map[*context.CancelCauseFunc]struct{}{},
 		receipts:  map[string]*Receipt{},
+		probes:    map[string]*Probe{},
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /v2/{$}", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "{}\n") })
 	mux.HandleFunc("GET /v2/{namespace}/{repository}/manifests/{reference}", r.serveManifest)
 	mux.HandleFunc("GET /v2/{namespace}/{repository}/blobs/{digest}", r.serveBlob)
 	mux.HandleFunc("PUT /v2/{namespace}/{repository}/manifests/{reference}", r.receiveManifest)
@@ -104,10 +104,11 @@ func New(cfg Config, deps Deps) *Registry {
 	return r
 }
 
-// ServeHTTP serves programs on this machine.
+// ServeHTTP serves the requests that have the secret.
 func (r *Registry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	if !isLocal(req) {
-		writeError(w, req, http.StatusForbidden, "DENIED", "this registry serves only programs on its own machine")
+	if !r.admit(req) {
+		w.Header().Set("Connection", "close")
+		writeError(w, req, http.StatusForbidden, "DENIED", "this registry serves only the engine of its node")
 		return
 	}
 	select {
@@ -121,22 +122,7 @@ func (r *Registry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	r.handler.ServeHTTP(w, req)
 }
 
-// isLocal reports whether a request comes from a program on this machine. The client's address must be a loopback address. A request
-// with an Origin comes from a web page. The host must be an address, because any host name may point to this machine.
-func isLocal(req *http.Request) bool {
-	from, err := netip.ParseAddrPort(req.RemoteAddr)
-	if err != nil || !from.Addr().IsLoopback() || req.Header.Get("Origin") != "" {
-		return false
-	}
-	host := req.Host
-	if name, _, err := net.SplitHostPort(host); err == nil {
-		host = name
-	}
-	to, err := netip.ParseAddr(host)
-	return err == nil && to.IsLoopback()
-}
-
-// Serve serves requests from a listener on 127.0.0.0/8. It returns after ctx and the last request have ended.
+// Serve serves requests from a listener. It returns after ctx and the last request have ended.
 func (r *Registry) Serve(ctx context.Context, listener net.Listener) error {
 	server := &http.Server{
 		Handler:           r,
@@ -195,7 +181,7 @@ func (r *Registry) fail(repository string, err error) {
 
 // repositoryOf returns the repository in the request's path: MODEL or out-MODEL.
 func repositoryOf(req *http.Request) (string, bool) {
-	name := manifest.Name{Host: "127.", Namespace: req.PathValue("namespace"), Model: req.PathValue("repository")}
+	name := manifest.Incoming("127.", req.PathValue("repository"))
 	return name.Model, name.IsPassing()
 }
 

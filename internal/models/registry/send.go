@@ -32,7 +32,7 @@ type chunk struct {
 }
 
 // send streams a range of a blob to the client while the bytes arrive. An error closes the connection: Ollama would write an error text into
-// the blob.
+// the blob. Status is 0 if it was written already.
 func (r *Registry) send(w http.ResponseWriter, req *http.Request, status int, part blobRange) {
 	ctx, cancel := context.WithCancel(req.Context())
 	chunks := make(chan chunk)

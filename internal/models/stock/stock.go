@@ -39,6 +39,10 @@ type Deps struct {
 	Engine http.RoundTripper
 	// Models is what the engine holds; false: it is no Ollama, or not ready.
 	Models func() ([]cluster.Model, bool)
+	// Refresh makes Models current.
+	Refresh func(context.Context)
+	// Apart tells whether the engine is known to run in a container or on another machine. Nil: the folder that the engine names is its own.
+	Apart func() bool
 	// Export has the engine push a model, of which only the wanted blobs cross, and returns its manifest.
 	Export func(ctx context.Context, name manifest.Name, model string, wanted ...manifest.Wanted) ([]byte, error)
 	// Checks tells whether blobs are checked for damage.
@@ -185,7 +189,11 @@ func (s *Stock) findAnew(ctx context.Context, models []cluster.Model) (*folder.F
 			continue
 		}
 		var dir *folder.Folder
-		if dir, err = folder.Find(ctx, s.deps.Engine, name); err == nil || errors.Is(err, folder.ErrUnreadable) {
+		dir, err = folder.Find(ctx, s.deps.Engine, name)
+		if err == nil && s.isForeign(ctx, dir, models) {
+			return nil, fmt.Errorf("%w: %s of this machine is not the engine's", folder.ErrUnreadable, dir.Dir())
+		}
+		if err == nil || errors.Is(err, folder.ErrUnreadable) {
 			return dir, err
 		}
 	}

@@ -1,0 +1,109 @@
+package models
+
+import (
+	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/registry"
+)
+
+// windowsAgent matches the User-Agent of an Ollama 0.x for Windows, such as "ollama/0.33.0 (amd64 windows) Go/go1.26.0".
+var windowsAgent = regexp.MustCompile(`^ollama/0\.([1-9]\d?)\.\S* \(\w+ windows\)`)
+
+// needsPort80 returns an obstacle if the engine reached the registry, but cannot store a name with its host. An Ollama makes a folder of the host, and
+// Windows allows no colon there. Ollama 0.40 writes %3A for it. Earlier versions can only use a host without a port.
+func needsPort80(a attempt) *cluster.Obstacle {
+	match := windowsAgent.FindStringSubmatch(a.Agent)
+	if match == nil || !strings.Contains(a.host, ":") {
+		return nil
+	}
+	if minor, _ := strconv.Atoi(match[1]); minor >= 40 {
+		return nil
+	}
+	return &cluster.Obstacle{
+		Cause:  cluster.CauseNeedsPort80,
+		Why:    "an Ollama for Windows before 0.40 reaches OllamaMax only at port 80, which is taken or not chosen in models.registry_listen",
+		Remedy: "update Ollama; or free port 80, and restart OllamaMax",
+	}
+}
+
+// obstacleOf explains why the engine reached no entrance. It returns nil unless all attempts have clearly failed.
+func obstacleOf(around registry.Surroundings, configured netip.AddrPort, tried []attempt) *cluster.Obstacle {
+	if slices.ContainsFunc(tried, func(a attempt) bool { return a.failure == "" }) {
+		return nil
+	}
+	var proxied, bridges []string
+	var port uint16
+	for _, a := range tried {
+		if a.wentToProxy() {
+			host, _, _ := strings.Cut(a.host, ":")
+			proxied = append(proxied, host)
+		}
+		if a.entrance.Device != "" && a.host != "" {
+			bridges, port = append(bridges, a.entrance.Device), a.entrance.Addr.Port()
+		}
+	}
+	own := "THIS_MACHINES_ADDRESS"
+	if around.Own.IsValid() {
+		own = around.Own.String()
+	}
+	setting := fmt.Sprintf("set `models.registry_listen: %s:%d`, and restart OllamaMax", own, registry.UsualPort)
+	chosen := configured.IsValid() && !configured.Addr().IsLoopback()
+
+	switch {
+	case len(proxied) > 0:
+		return &cluster.Obstacle{
+			Cause:  cluster.CauseEngineProxy,
+			Why:    "Ollama sends its requests for OllamaMax to the proxy in its HTTP_PROXY",
+			Remedy: "start Ollama without HTTP_PROXY (it needs only HTTPS_PROXY), or with `-e NO_PROXY=" + strings.Join(few(proxied), ",") + "`",
+		}
+	case chosen && tried[0].host == "":
+		return &cluster.Obstacle{
+			Cause:  cluster.CauseNoEntrance,
+			Why:    fmt.Sprintf("OllamaMax cannot listen at models.registry_listen %s: this machine lacks the address, or the port is taken", configured),
+			Remedy: setting,
+		}
+	case chosen:
+		return &cluster.Obstacle{
+			Cause: cluster.CauseFirewall,
+			Why:   fmt.Sprintf("Ollama does not reach OllamaMax at models.registry_listen %s", configured),
+			Remedy: fmt.Sprintf("open TCP port %d for Ollama in this machine's firewall, or correct the address; then restart OllamaMax",
+				configured.Port()),
+		}
+	case len(bridges) > 0:
+		rule := fmt.Sprintf("`sudo ufw allow in on %s to any port %d proto tcp`", bridges[0], port)
+		if len(bridges) > 1 {
+			rule += " (or on Ollama's bridge among " + strings.Join(few(bridges[1:]), ", ") + ")"
+		}
+		return &cluster.Obstacle{
+			Cause:  cluster.CauseFirewall,
+			Why:    "Ollama runs in a container, and its requests do not reach OllamaMax; a firewall may drop them",
+			Remedy: "open the port, as with " + rule + ", and restart OllamaMax. If the container runs without root, " + setting,
+		}
+	case around.Local:
+		return &cluster.Obstacle{
+			Cause:  cluster.CauseNoEntrance,
+			Why:    "Ollama has a network of its own, as in a container without root, and does not reach OllamaMax",
+			Remedy: setting + "; or start the container with `--network host` in place of `-p 11434:11434`",
+		}
+	}
+	return &cluster.Obstacle{
+		Cause:  cluster.CauseNoEntrance,
+		Why:    "Ollama runs on another machine, and OllamaMax does not listen for it there unless you say so",
+		Remedy: "run OllamaMax on Ollama's machine; or " + setting,
+	}
+}
+
+// wentToProxy reports whether the engine could not connect to its proxy, or got an answer from somebody else. An Ollama quotes the URL only if it
+// got no answer.
+func (a attempt) wentToProxy() bool {
+	return a.host != "" && (strings.Contains(a.failure, "proxyconnect") || !strings.Contains(a.failure, "http://"+a.host+"/"))
+}
+
+// few returns as many as a sentence can name.
+func few(all []string) []string { return all[:min(len(all), 8)] }

@@ -1,0 +1,40 @@
+package stock
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/folder"
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
+)
+
+// isForeign reports whether a folder only has the path that the engine names. An engine in a container names a path in the container, and this
+// machine may have a folder of another Ollama there.
+func (s *Stock) isForeign(ctx context.Context, dir *folder.Folder, listed []cluster.Model) bool {
+	if s.deps.Apart == nil || !s.looksForeign(dir, listed) {
+		return false
+	}
+	s.deps.Refresh(ctx) // the list may be older than the folder
+	listed, ready := s.deps.Models()
+	return ready && s.looksForeign(dir, listed)
+}
+
+func (s *Stock) looksForeign(dir *folder.Folder, listed []cluster.Model) bool {
+	written := func(m cluster.Model) bool {
+		name, err := manifest.ParseName(m.Name)
+		return err == nil && dir.WrittenAt(name, m.ModifiedAt)
+	}
+	lacking := func(m cluster.Model) bool {
+		name, err := manifest.ParseName(m.Name)
+		if err != nil || m.Digest == "" || cluster.CloudModel(m.Name) {
+			return false
+		}
+		_, err = dir.Manifest(name, m.Digest)
+		return err != nil
+	}
+	if len(listed) == 0 || slices.ContainsFunc(listed, written) {
+		return false
+	}
+	return s.deps.Apart() || slices.ContainsFunc(listed, lacking)
+}

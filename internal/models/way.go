@@ -1,0 +1,309 @@
+package models
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/install"
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
+	"github.com/ollamamax/ollamamax/internal/models/registry"
+)
+
+const (
+	// probeTimeout ends a probe of an engine that says nothing. That proves nothing. If packets vanish, an Ollama says so after 30 s.
+	probeTimeout = 2 * time.Minute
+	wayEvery     = time.Second // how often the node looks whether its engine is back
+	// The pause before a blocked way is tried again. It doubles each time, because a try keeps the machine from sleeping.
+	firstWayPause = 10 * time.Second
+	lastWayPause  = 4 * time.Hour
+)
+
+// way finds the address at which the engine reaches the node's registry. It is loopback until the engine has failed there. Then the registry opens
+// the entrances that may suit, the engine tries them all, and the first that works stays open.
+type way struct {
+	log        *slog.Logger
+	engineHost string // "": the way is always loopback
+	configured netip.AddrPort
+	listener   *registry.Listener
+	registry   *registry.Registry
+	pull       func(context.Context, manifest.Name) error
+	survey     func(ctx context.Context, engineHost string, configured netip.AddrPort) (registry.Surroundings, error)
+	changed    func()
+
+	searching chan struct{} // one search at a time
+	found     atomic.Pointer[finding]
+}
+
+// finding is the result of a search. It is never changed.
+type finding struct {
+	host     string // as it stands in a model's name; "": none was found
+	shut     func() // closes the entrance of host; may be nil
+	apart    bool   // the engine has another loopback than this process
+	local    bool   // the engine runs on this machine
+	obstacle *cluster.Obstacle
+}
+
+// attempt is a host that the engine was asked to reach.
+type attempt struct {
+	host     string
+	entrance registry.Entrance
+	shut     func()
+	registry.Probe
+	failure string // what the engine said if it tried in vain; "": it arrived, or nobody knows
+}
+
+// listenRegistry opens the registry on loopback: at the configured address, or at the one in the file, or at a free one, which it keeps there.
+// On Windows it prefers port 80: see needsPort80.
+func listenRegistry(configured netip.AddrPort, file string) (*registry.Listener, error) {
+	if configured.Addr().IsLoopback() {
+		l, err := registry.Listen(configured)
+		if err != nil {
+			return nil, fmt.Errorf("listen on models.registry_listen %s: %w: choose another port, or leave it out", configured, err)
+		}
+		return l, nil
+	}
+	data, _ := atomicfile.Read(file) // without it any port will do
+	kept, _ := netip.ParseAddrPort(string(data))
+	l, err := registry.Listen(loopbackAddrs(runtime.GOOS, kept)...)
+	if err != nil {
+		return nil, fmt.Errorf("listen for the own engine: %w", err)
+	}
+	if l.Loopback() == kept {
+		return l, nil
+	}
+	if err := os.WriteFile(file, []byte(l.Loopback().String()), 0o600); err != nil {
+		return nil, errors.Join(fmt.Errorf("keep the registry's address: %w", err), l.Close())
+	}
+	return l, nil
+}
+
+// loopbackAddrs returns where the registry may listen, the best address first.
+func loopbackAddrs(system string, kept netip.AddrPort) (addrs []netip.AddrPort) {
+	if system == "windows" {
+		addrs = registry.AtPort80()
+	}
+	if kept.Addr().IsLoopback() && (system != "windows" || kept.Port() == 80) {
+		addrs = append([]netip.AddrPort{kept}, addrs...)
+	}
+	return append(addrs, netip.MustParseAddrPort("127.0.0.1:0"))
+}
+
+// hostAt returns a host as it stands in a model's name: without the port that it has anyway.
+func hostAt(host string, port uint16) string {
+	if port == 80 {
+		return host
+	}
+	return net.JoinHostPort(host, strconv.Itoa(int(port)))
+}
+
+func (w *way) loopbackHost() string {
+	addr := w.listener.Loopback()
+	return hostAt(addr.Addr().String(), addr.Port())
+}
+
+// now returns the last finding. It never waits.
+func (w *way) now() finding {
+	if w == nil || w.found.Load() == nil {
+		return finding{}
+	}
+	return *w.found.Load()
+}
+
+// blocked returns an error that wraps install.ErrNoWay if the engine is known not to reach the registry.
+func (w *way) blocked() error {
+	if o := w.now().obstacle; o != nil {
+		return fmt.Errorf("%w: %s: %s", install.ErrNoWay, o.Why, o.Remedy)
+	}
+	return nil
+}
+
+// use calls transfer with the registry's host. If the engine fails, and another host works, it calls transfer again with that one.
+func (w *way) use(ctx context.Context, transfer func(host string) error) error {
+	if err := w.blocked(); err != nil {
+		return err
+	}
+	host := w.host()
+	err := transfer(host)
+	if !errors.As(err, new(*install.EngineError)) || ctx.Err() != nil {
+		return err
+	}
+	if blocked := w.check(ctx); blocked != nil {
+		return blocked
+	}
+	if next := w.host(); next != host {
+		return transfer(next)
+	}
+	return err
+}
+
+func (w *way) host() string {
+	if host := w.now().host; host != "" {
+		return host
+	}
+	return w.loopbackHost()
+}
+
+// check makes the engine try the way, and looks for another one if it fails. It returns the result of blocked.
+func (w *way) check(ctx context.Context) error {
+	w.exclusively(ctx, func() {
+		if w.blocked() == nil { // else another search has just failed
+			w.search(ctx)
+		}
+	})
+	return w.blocked()
+}
+
+func (w *way) exclusively(ctx context.Context, search func()) {
+	if w == nil || w.engineHost == "" {
+		return
+	}
+	select {
+	case w.searching <- struct{}{}:
+		defer func() { <-w.searching }()
+		search()
+	case <-ctx.Done():
+	}
+}
+
+// keep searches before a model has to travel, so that the cluster and the operator learn of an obstacle early. It does so when the engine has
+// started, if there is a reason for doubt, and again while the way is blocked.
+func (w *way) keep(ctx context.Context, isReady func() bool) {
+	var wasReady bool
+	var pause time.Duration
+	var again time.Time
+	for ok := w.engineHost != ""; ok; ok = sleep(ctx, wayEvery) {
+		ready := isReady()
+		started := ready && !wasReady
+		if wasReady = ready; started || w.blocked() == nil {
+			pause, again = firstWayPause, time.Now().Add(firstWayPause)
+		}
+		if started && w.inDoubt() || ready && time.Now().After(again) {
+			w.exclusively(ctx, func() { w.search(ctx) })
+			again, pause = time.Now().Add(pause), min(2*pause, lastWayPause)
+		}
+	}
+}
+
+// inDoubt reports whether anything suggests that the engine cannot use the registry on loopback.
+func (w *way) inDoubt() bool {
+	addr, _ := netip.ParseAddr(w.engineHost)
+	elsewhere := !addr.IsLoopback() && w.engineHost != "localhost"
+	lacksPort80 := runtime.GOOS == "windows" && w.listener.Loopback().Port() != 80
+	return w.now().apart || elsewhere || lacksPort80 || registry.HasContainers()
+}
+
+// search tries loopback, then the last way, and then all entrances. An engine that gives no clear answer changes nothing.
+func (w *way) search(ctx context.Context) {
+	near := w.try(ctx, attempt{host: w.loopbackHost()})
+	if near.Arrived {
+		w.closeEntrance()
+		w.settle(finding{host: near.host, local: true, obstacle: needsPort80(near)})
+		return
+	}
+	if !strings.Contains(near.failure, near.host) { // an engine that could not connect quotes the URL
+		return
+	}
+	if host := w.host(); host != near.host && w.try(ctx, attempt{host: host}).failure == "" {
+		return
+	}
+	around, err := w.survey(ctx, w.engineHost, w.configured)
+	if err != nil {
+		w.log.Warn("cannot look for a way from the engine to this node", "err", err)
+		return
+	}
+	w.closeEntrance()
+	tried := w.tryAll(ctx, around.Entrances)
+	found := finding{apart: true, local: around.Local}
+	var best attempt
+	if i := slices.IndexFunc(tried, func(a attempt) bool { return a.Arrived }); i >= 0 {
+		best = tried[i]
+		found.host, found.shut, found.obstacle = best.host, best.shut, needsPort80(best)
+	} else {
+		found.obstacle = obstacleOf(around, w.configured, tried)
+	}
+	for _, a := range tried {
+		if a.shut != nil && a.entrance.Addr != best.entrance.Addr {
+			a.shut()
+		}
+	}
+	w.settle(found)
+}
+
+func (w *way) closeEntrance() {
+	if shut := w.now().shut; shut != nil {
+		shut()
+	}
+}
+
+// tryAll opens the entrances, and makes the engine try them all at once. It returns when one works, or all have failed.
+func (w *way) tryAll(ctx context.Context, entrances []registry.Entrance) (all []attempt) {
+	for _, e := range entrances {
+		addr, shut, err := w.listener.Open(ctx, e)
+		if err != nil {
+			all = append(all, attempt{entrance: e, failure: err.Error()})
+			continue
+		}
+		e.Addr = addr
+		if !addr.Addr().IsLoopback() {
+			all = append(all, attempt{host: hostAt(addr.Addr().String(), addr.Port()), entrance: e, shut: shut})
+		}
+		for _, name := range e.Names {
+			all = append(all, attempt{host: hostAt(name, addr.Port()), entrance: e, shut: shut})
+		}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var tries sync.WaitGroup
+	for i, a := range all {
+		if a.host == "" {
+			continue
+		}
+		tries.Go(func() {
+			if all[i] = w.try(ctx, a); all[i].Arrived {
+				cancel()
+			}
+		})
+	}
+	tries.Wait()
+	return all
+}
+
+// try makes the engine send one request to a host.
+func (w *way) try(ctx context.Context, a attempt) attempt {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	var err error
+	a.Probe = w.registry.Probe(a.host, func(name manifest.Name) { err = w.pull(ctx, name) })
+	if said := new(install.EngineError); !a.Arrived && errors.As(err, &said) && said.Began() {
+		a.failure = said.Text
+	}
+	w.log.Debug("the engine tried to reach this node", "host", a.host, "arrived", a.Arrived, "err", err)
+	return a
+}
+
+// settle publishes a finding.
+func (w *way) settle(found finding) {
+	was := w.now()
+	w.found.Store(&found)
+	switch o := found.obstacle; {
+	case o != nil && (was.obstacle == nil || *was.obstacle != *o):
+		w.log.Warn("the engine gets and gives no copies of models", "why", o.Why, "remedy", o.Remedy)
+	case found.apart && found.host != "" && found.host != was.host:
+		w.log.Info("the engine has a network of its own, and reaches this node", "at", found.host)
+	}
+	w.changed()
+}
