@@ -97,7 +97,7 @@ func unavailable(t *testing.T, m *member, node string) string {
 func TestTheOwnersHoursAndGamesKeepANodeOut(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "nvidia-smi"), []byte("#!/bin/sh\necho 3\necho 90\n"), 0o700); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "nvidia-smi"), []byte("#!/bin/sh\necho GPU-1,A,8192,8000,3,40\necho GPU-2,B,8192,900,90,70\n"), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	now := time.Now()

@@ -52,24 +52,25 @@ var mayImport = map[string][]string{
 	"internal/models/blob":     {"internal/cluster", "internal/atomicfile"},
 	"internal/models/exchange": {"internal/cluster", "internal/models/blob"},
 	// Inside fault only leftward: anomaly, signals, health, incident, predict, heal.
-	"internal/fault/anomaly":  {},
-	"internal/fault/signals":  {"internal/cluster"}, // what a machine tells about itself
-	"internal/fault/predict":  {"internal/cluster", "internal/atomicfile", "internal/fault/anomaly", "internal/fault/incident"},
-	"internal/fault/heal":     {"internal/cluster", "internal/api", "internal/atomicfile"},
-	"internal/fault/health":   {"internal/cluster"},
-	"internal/fault/incident": {"internal/cluster", "internal/atomicfile"},
-	"internal/machine":        {"internal/cluster"},
-	"internal/admission":      {"internal/cluster"},
-	"internal/connections":    {}, // of net/http only
-	"internal/join":           {"internal/cluster"},
-	"internal/lend":           {"internal/cluster", "internal/peercall", "internal/process", "internal/socket"},
-	"internal/wake":           {"internal/cluster"},
-	"internal/view":           {"internal/cluster", "internal/atomicfile"},
-	"internal/config":         {"internal/cluster", "internal/input", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/schedule", "internal/schedule/availability", "internal/telemetry", "internal/wake"},
-	"internal/node":           {"*"},
-	"internal/page":           {}, // files only
-	"internal/service":        {}, // the machine's service manager only
-	"cmd/ollamamax":           {"internal/node", "internal/config", "internal/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly"},
+	"internal/fault/anomaly":       {},
+	"internal/fault/signals":       {"internal/cluster"}, // what a machine tells about itself
+	"internal/fault/predict":       {"internal/cluster", "internal/atomicfile", "internal/fault/anomaly", "internal/fault/incident"},
+	"internal/fault/heal":          {"internal/cluster", "internal/api", "internal/atomicfile"},
+	"internal/fault/health":        {"internal/cluster"},
+	"internal/fault/incident":      {"internal/cluster", "internal/atomicfile"},
+	"internal/machine":             {"internal/cluster"},
+	"internal/machine/machinetest": {"internal/cluster", "internal/machine"},
+	"internal/admission":           {"internal/cluster"},
+	"internal/connections":         {}, // of net/http only
+	"internal/join":                {"internal/cluster"},
+	"internal/lend":                {"internal/cluster", "internal/machine", "internal/peercall", "internal/process", "internal/socket"},
+	"internal/wake":                {"internal/cluster"},
+	"internal/view":                {"internal/cluster", "internal/atomicfile"},
+	"internal/config":              {"internal/cluster", "internal/input", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/schedule", "internal/schedule/availability", "internal/telemetry", "internal/wake"},
+	"internal/node":                {"*"},
+	"internal/page":                {}, // files only
+	"internal/service":             {}, // the machine's service manager only
+	"cmd/ollamamax":                {"internal/node", "internal/config", "internal/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly"},
 
 	// How the components of different nodes call each other.
 	"internal/peercall": {"internal/cluster"},
@@ -80,7 +81,7 @@ var mayImport = map[string][]string{
 
 	// Of models: manifest has the nouns, and models joins the others.
 	"internal/models": {"internal/cluster", "internal/atomicfile", "internal/peercall", "internal/progress", "internal/models/blob", "internal/models/check", "internal/models/exchange", "internal/models/install",
-		"internal/models/manifest", "internal/models/owner", "internal/models/registry", "internal/models/stock", "internal/models/supply", "internal/models/upstream"},
+		"internal/models/gguf", "internal/models/manifest", "internal/models/owner", "internal/models/registry", "internal/models/stock", "internal/models/supply", "internal/models/upstream"},
 	"internal/models/manifest":     {"internal/cluster"},
 	"internal/models/registry":     {"internal/models/manifest"},
 	"internal/models/upstream":     {"internal/models/manifest"},

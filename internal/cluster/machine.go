@@ -1,6 +1,10 @@
 package cluster
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/plaintext"
+)
 
 // Memory is a machine's main memory, in bytes.
 type Memory struct {
@@ -42,7 +46,15 @@ type Room struct {
 	All Memory `json:"all"`
 	// Fast is the part of All in which an accelerator computes; zero if there is none, or its size is unknown.
 	Fast Memory `json:"fast"`
+	// Container is the limit of the engine's container on main memory, in bytes; 0 if there is none.
+	Container int64 `json:"container,omitempty"`
+	// Cause and Why say which report of the engine does not count; "" if all do.
+	Cause Cause  `json:"cause,omitempty"`
+	Why   string `json:"why,omitempty"`
 }
+
+// CauseOverstated is the Cause of a Room whose engine reports more memory than exists.
+const CauseOverstated Cause = "overstated"
 
 // ForModels returns the memory that the machine's engine has for models.
 func (m *Machine) ForModels() Room {
@@ -60,7 +72,7 @@ func (m *Machine) Accelerated() bool {
 	if m.Room == nil {
 		return len(m.GPUs) > 0
 	}
-	return slices.ContainsFunc(m.Accelerators, func(a Accelerator) bool { return a.Use != Unused })
+	return slices.ContainsFunc(m.Accelerators, Accelerator.Works)
 }
 
 // The makers of accelerators.
@@ -85,7 +97,7 @@ const (
 type Accelerator struct {
 	Maker string `json:"maker"` // "" if only the engine's reports show that there is an accelerator
 	Name  string `json:"name"`  // "" when unknown
-	// Memory is what models can use of it; zero when unknown.
+	// Memory is what models can use of it; zero when unknown. A full memory has one byte free.
 	Memory Memory `json:"memory"`
 	// Unified says that this memory is a part of the main memory.
 	Unified bool           `json:"unified,omitempty"`
@@ -94,9 +106,47 @@ type Accelerator struct {
 	// Busy is in percent, and Heat in degrees Celsius. They are rounded, and nil when unknown.
 	Busy *int `json:"busy,omitempty"`
 	Heat *int `json:"heat,omitempty"`
+	// HeatLimit is the heat that the maker calls critical; 0 when unknown.
+	HeatLimit int `json:"heat_limit,omitempty"`
 	// Asleep says that the system has switched it off to save power. Nobody asks it then, so its figures are the last ones.
 	Asleep bool `json:"asleep,omitempty"`
 	// Cause and Why say what is wrong with it; "" if nothing is.
 	Cause Cause  `json:"cause,omitempty"`
 	Why   string `json:"why,omitempty"`
+}
+
+// Works reports whether the engine would load its next model on the accelerator. If only the maker's program has trouble, it may.
+func (a Accelerator) Works() bool {
+	return a.Use != Unused && !slices.Contains([]Cause{CauseCardGone, CauseDriverFails, CauseDriverUpdated, CauseNoDriver}, a.Cause)
+}
+
+// Limits of what a node tells about its machine.
+const (
+	MaxAccelerators = 32
+	MaxMemory       = 1 << 46 // bytes; the sum of 100,000 such figures does not overflow
+)
+
+// Bounded returns the machine with its lists, texts and sizes within their limits.
+func (m Machine) Bounded() Machine {
+	const maxName, maxWhy = 100, 300
+	m.Memory, m.GPUs = m.Memory.bounded(), m.GPUs[:min(len(m.GPUs), MaxAccelerators)]
+	m.OS, m.Arch = plaintext.Cut(m.OS, maxName), plaintext.Cut(m.Arch, maxName)
+	m.Accelerators = slices.Clone(m.Accelerators[:min(len(m.Accelerators), MaxAccelerators)])
+	for i := range m.Accelerators {
+		a := &m.Accelerators[i]
+		a.Maker, a.Name, a.Why = plaintext.Cut(a.Maker, maxName), plaintext.Cut(a.Name, maxName), plaintext.Cut(a.Why, maxWhy)
+		a.Memory = a.Memory.bounded()
+	}
+	if m.Room != nil {
+		r := *m.Room
+		r.All, r.Fast, r.Why = r.All.bounded(), r.Fast.bounded(), plaintext.Cut(r.Why, maxWhy)
+		r.Fast = Memory{Total: min(r.Fast.Total, r.All.Total), Free: min(r.Fast.Free, r.All.Free)}
+		m.Room = &r
+	}
+	return m
+}
+
+func (m Memory) bounded() Memory {
+	total := min(max(m.Total, 0), MaxMemory)
+	return Memory{Total: total, Free: min(max(m.Free, 0), total)}
 }

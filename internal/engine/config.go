@@ -42,8 +42,8 @@ type Config struct {
 	Env map[string]string `yaml:"env"`
 	// APIKey is sent to the engine as a bearer token, instead of the client's. "" sends none.
 	APIKey APIKey `yaml:"api_key"`
-	// Memory is how much of this machine's memory the cluster counts on for models, such as 12GB. Larger models do not come here
-	// whole. Default 0: all of it.
+	// Memory is how much memory the cluster counts on for models here, cards included, such as 12GB. It may be less or more than
+	// the node finds. Larger models do not come here whole. Default 0: what the node finds.
 	Memory cluster.Size `yaml:"memory"`
 	// Lend is how much memory of this machine the other nodes may use for models that are larger than any one machine, such as
 	// 12GB. It needs ggml-rpc-server, a program of llama.cpp. The node keeps its part of such a model on its disk for a day. Default 0: none.

@@ -1,85 +1,183 @@
-// Package machine measures this machine: its memory, disks and load, its graphics cards, and whether it has a battery.
-// It only measures. Others decide what the figures mean.
+// Package machine measures this machine: its memory, disks, load and battery, its accelerators, and the room that its engine has for models.
+// It only measures. Others decide what is a fault.
 //
-// Start reading at Meter.Measure.
+// What the engine reports counts more than what the system suggests. A figure that nobody tells stays unknown. A sleeping card is
+// not woken, and a driver that hangs delays nothing.
+//
+// Start reading at Meter.read. System has all calls to the operating system; package machinetest pretends them.
 package machine
 
 import (
 	"context"
-	"io/fs"
 	"math"
-	"path"
 	"slices"
-	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/shirou/gopsutil/v4/disk"
 	"github.com/shirou/gopsutil/v4/load"
-	"github.com/shirou/gopsutil/v4/mem"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 const (
-	measureEvery   = 30 * time.Second
-	programTimeout = 3 * time.Second // of the program that tells whether there is a battery
+	measureEvery = 30 * time.Second
+	// soonest is the least time between two measurements that the engine's changes cause.
+	soonest = 2 * time.Second
+	// idleEvery is the time between two runs of NVIDIA's program while no model is loaded, because the driver may have to start for each.
+	idleEvery      = 5 * time.Minute
+	programTimeout = 3 * time.Second // the longest that a caller waits for a program
 )
+
+// Engine is what the Meter needs to know about the node's engine.
+type Engine struct {
+	cluster.Engine
+	Loaded []cluster.Loaded
+	// Elsewhere says that the engine runs on another host. This machine's parts say nothing about it then.
+	Elsewhere bool
+}
 
 // Deps is what a Meter needs.
 type Deps struct {
-	// Sys is Linux's /sys.
-	Sys fs.FS
-	// Output runs a program and returns what it writes.
-	Output func(ctx context.Context, name string, args ...string) ([]byte, error)
+	System System
+	// Engine returns the engine's latest report. It must not block.
+	Engine func() Engine
 	// DataDir is the folder whose disk is measured.
 	DataDir string
 	// ModelsDiskFree returns how many bytes are free where the engine keeps its models, if that is another disk; else 0.
 	ModelsDiskFree func(context.Context) int64
-	// Changed is called after each measurement.
+	// Changed is called after each measurement of Run.
 	Changed func()
 }
 
-// Meter has the latest figures of the machine.
+// Meter has the latest figures of the machine. It is safe for concurrent use.
 type Meter struct {
-	deps   Deps
-	fixed  cluster.Machine // what does not change while the node runs
-	latest atomic.Pointer[cluster.Machine]
+	deps     Deps
+	portable bool
+	nvidia   nvidia
+	latest   atomic.Pointer[cluster.Machine]
+	exists   atomic.Int64 // see mostOnCards
+
+	mu       sync.Mutex // is held during a measurement
+	listed   []card     // all that the system has ever listed
+	evidence evidence
 }
 
-// New looks once at the machine's parts, and measures the rest for the first time.
+// New measures the machine for the first time. It does not ask NVIDIA's program; Run does that at once.
 func New(ctx context.Context, deps Deps) *Meter {
-	m := &Meter{deps: deps}
-	once, cancel := context.WithTimeout(ctx, programTimeout)
-	defer cancel()
-	m.fixed = cluster.Machine{Portable: m.portable(once), GPUs: gpus(deps.Sys)}
-	m.Measure(ctx)
+	m := &Meter{deps: deps, nvidia: nvidia{system: deps.System, answered: make(chan struct{}, 1)}}
+	m.portable, _ = deps.System.battery(ctx)
+	m.read(ctx)
 	return m
 }
 
 // Latest returns the figures of the last measurement.
 func (m *Meter) Latest() cluster.Machine { return *m.latest.Load() }
 
-// Run measures the machine twice a minute until ctx ends.
+// Run measures the machine until ctx ends: twice a minute, and when the engine has loaded or unloaded a model.
 func (m *Meter) Run(ctx context.Context) {
-	ticker := time.NewTicker(measureEvery)
+	defer m.nvidia.stop()
+	ticker := time.NewTicker(soonest)
 	defer ticker.Stop()
+	if m.mayAsk(ctx) {
+		m.nvidia.ask(ctx)
+	}
+	var loaded []cluster.Loaded
+	measured := time.Now()
 	for {
 		select {
 		case <-ctx.Done():
 			return
+		case <-m.nvidia.answered:
 		case <-ticker.C:
-			m.Measure(ctx)
-			m.deps.Changed()
+			now := m.deps.Engine().Loaded
+			changed := !slices.EqualFunc(loaded, now, func(a, b cluster.Loaded) bool { return a.Size == b.Size && a.VRAM == b.VRAM })
+			if !changed && time.Since(measured) < measureEvery {
+				continue
+			}
+			loaded, measured = now, time.Now()
+			if m.due(changed || len(now) > 0) && m.mayAsk(ctx) {
+				m.nvidia.ask(ctx)
+			}
+		}
+		m.read(ctx)
+		m.deps.Changed()
+	}
+}
+
+// due tells whether it is time to ask NVIDIA's program again.
+func (m *Meter) due(engineActive bool) bool {
+	troubled := slices.ContainsFunc(m.Latest().Accelerators, func(a cluster.Accelerator) bool {
+		return a.Cause != "" && a.Cause != cluster.CauseNoDriver
+	})
+	mayBeAsleep := m.portable && m.deps.System.OS == "windows" // Windows does not tell
+	return engineActive || troubled || !mayBeAsleep && time.Since(m.nvidia.lastAsked()) >= idleEvery
+}
+
+// mayAsk tells whether NVIDIA's program can be asked without waking a card, which costs a laptop much power.
+// If one card is awake, the machine is at work, and the figures of that card are needed.
+func (m *Meter) mayAsk(ctx context.Context) bool {
+	s := m.deps.System
+	if s.OS != "linux" {
+		return s.OS == "windows"
+	}
+	cards := s.linuxCards(s.Memory(ctx))
+	asleep := count(cards, func(c card) bool { return isNVIDIA(c) && c.Asleep })
+	return asleep == 0 || asleep < count(cards, isNVIDIA)
+}
+
+// Measure measures the machine now. If NVIDIA's program needs more than three seconds, its last answer counts.
+func (m *Meter) Measure(ctx context.Context) cluster.Machine {
+	m.askAndWait(ctx)
+	m.read(ctx)
+	return m.Latest()
+}
+
+func (m *Meter) askAndWait(ctx context.Context) {
+	if ctx.Err() != nil || !m.mayAsk(ctx) {
+		return
+	}
+	began, ended := m.nvidia.ask(ctx)
+	select {
+	case <-ended:
+	case <-ctx.Done():
+	case <-time.After(time.Until(began.Add(programTimeout))):
+	}
+}
+
+// OnBattery tells whether the machine runs on its battery now.
+func (m *Meter) OnBattery(ctx context.Context) bool {
+	_, inUse := m.deps.System.battery(ctx)
+	return inUse
+}
+
+// Busiest returns the load of the busiest accelerator now, not rounded.
+func (m *Meter) Busiest(ctx context.Context) (percent int, known bool) {
+	m.askAndWait(ctx)
+	s := m.deps.System
+	for _, c := range m.nvidia.describe(s.cards(ctx, s.Memory(ctx))) {
+		if c.Busy != nil {
+			percent, known = max(percent, *c.Busy), true
 		}
 	}
+	return percent, known
+}
+
+// Believed returns the engine's models without the sizes that cannot be true. Those become unknown.
+func (m *Meter) Believed(loaded []cluster.Loaded) []cluster.Loaded {
+	loaded = slices.Clone(loaded)
+	for i, l := range loaded {
+		if l.VRAM < 0 || l.Size < 0 || l.VRAM > m.exists.Load() || l.Size > maxCard {
+			loaded[i].Size, loaded[i].VRAM = 0, 0
+		}
+	}
+	return loaded
 }
 
 // Space returns how much memory and disk space the machine has now. The other figures are missing. Zero means that the system does not tell a figure.
 func (m *Meter) Space(ctx context.Context) (now cluster.Machine) {
-	if v, err := mem.VirtualMemoryWithContext(ctx); err == nil {
-		now.Memory = cluster.Memory{Total: int64(v.Total), Free: int64(v.Available)}
-	}
+	now.Memory = m.deps.System.Memory(ctx)
 	if u, err := disk.UsageWithContext(ctx, m.deps.DataDir); err == nil {
 		now.DiskFree = max(int64(u.Free), 1)
 	}
@@ -87,60 +185,58 @@ func (m *Meter) Space(ctx context.Context) (now cluster.Machine) {
 	return now
 }
 
-// Measure measures the machine once. Zero means that the system does not tell a figure. The figures are rounded, since every change
-// is told to all nodes.
-func (m *Meter) Measure(ctx context.Context) {
-	now, space := m.fixed, m.Space(ctx)
-	now.Memory = cluster.Memory{Total: space.Memory.Total, Free: round(uint64(space.Memory.Free), 256<<20)}
-	if space.DiskFree > 0 {
-		now.DiskFree = roundDisk(uint64(space.DiskFree))
+// read measures the machine, with the last answer of NVIDIA's program.
+func (m *Meter) read(ctx context.Context) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := m.Space(ctx)
+	now.OS, now.Arch, now.Portable = m.deps.System.OS, m.deps.System.Arch, m.portable
+	m.readAccelerators(ctx, &now)
+	now.Memory.Free = round(uint64(now.Memory.Free), memoryUnit)
+	if now.DiskFree > 0 {
+		now.DiskFree = roundDisk(uint64(now.DiskFree))
 	}
-	if space.ModelsDiskFree > 0 {
-		now.ModelsDiskFree = roundDisk(uint64(space.ModelsDiskFree))
+	if now.ModelsDiskFree > 0 {
+		now.ModelsDiskFree = roundDisk(uint64(now.ModelsDiskFree))
 	}
 	if l, err := load.AvgWithContext(ctx); err == nil {
 		now.Load = cluster.Load{One: math.Round(l.Load1*2) / 2, Five: math.Round(l.Load5*2) / 2}
 	}
+	now = now.Bounded()
 	m.latest.Store(&now)
 }
 
-// portable tells whether the machine has a battery, as a laptop does.
-func (m *Meter) portable(ctx context.Context) bool {
-	supplies, err := fs.ReadDir(m.deps.Sys, "class/power_supply")
-	if err != nil { // no Linux
-		text, err := m.deps.Output(ctx, "pmset", "-g", "batt")
-		return err == nil && strings.Contains(string(text), "InternalBattery")
-	}
-	return slices.ContainsFunc(supplies, func(s fs.DirEntry) bool {
-		kind, _ := fs.ReadFile(m.deps.Sys, path.Join("class/power_supply", s.Name(), "type"))
-		scope, _ := fs.ReadFile(m.deps.Sys, path.Join("class/power_supply", s.Name(), "scope")) // not every battery has one
-		return strings.TrimSpace(string(kind)) == "Battery" && strings.TrimSpace(string(scope)) != "Device"
-	})
-}
-
-// gpus returns the makers of the machine's graphics cards that an engine may use, also of those without a driver. Only Linux tells.
-func gpus(sys fs.FS) (makers []string) {
-	const devices = "bus/pci/devices"
-	entries, _ := fs.ReadDir(sys, devices) // nil: no Linux, or no cards
-	for _, d := range entries {
-		class, _ := fs.ReadFile(sys, path.Join(devices, d.Name(), "class"))
-		vendor, _ := fs.ReadFile(sys, path.Join(devices, d.Name(), "vendor"))
-		maker := map[string]string{"0x10de": "NVIDIA", "0x1002": "AMD"}[strings.TrimSpace(string(vendor))]
-		if maker != "" && strings.HasPrefix(string(class), "0x03") { // a display controller
-			makers = append(makers, maker)
+// readAccelerators fills in the accelerators, and the room that follows from them.
+func (m *Meter) readAccelerators(ctx context.Context, now *cluster.Machine) {
+	engine, main, ev := m.deps.Engine(), now.Memory, &m.evidence
+	m.listed = withMissing(m.deps.System.cards(ctx, main), m.listed, gone)
+	cards := m.nvidia.describe(m.listed)
+	for _, c := range cards {
+		if c.Maker == cluster.NVIDIA || c.Maker == cluster.AMD {
+			now.GPUs = append(now.GPUs, c.Maker)
 		}
 	}
-	return makers
-}
-
-// round rounds down to a whole number of units.
-func round(bytes, unit uint64) int64 { return int64(bytes / unit * unit) }
-
-// roundDisk rounds the free bytes of a disk down, to smaller units the fewer there are. A full disk has one byte free, since 0 means unknown.
-func roundDisk(bytes uint64) int64 {
-	unit := uint64(1 << 30)
-	for unit > 1<<20 && bytes < 32*unit {
-		unit /= 2
+	if engine.Elsewhere {
+		cards, main = nil, cluster.Memory{}
 	}
-	return max(round(bytes, unit), 1)
+	m.exists.Store(mostOnCards(cards, main))
+	ev.learn(engine, cards, m.exists.Load())
+	cards = ev.judge(cards, main)
+	if m.portable { // a laptop switches its card off, or leaves its dock
+		cards = slices.DeleteFunc(cards, isGone)
+	}
+	fillMemory(cards, main, ev.onCards)
+
+	var container int64
+	if limit := m.deps.System.engineLimit(engine); limit.Total > ev.peakMain && limit.Total < main.Total {
+		main, container = atMost(main, limit), limit.Total
+	}
+	r := room(cards, main, ev)
+	now.Room = &cluster.Room{All: roundMemory(r.All), Fast: roundMemory(r.Fast), Container: container}
+	if ev.overstated != "" {
+		now.Room.Cause, now.Room.Why = cluster.CauseOverstated, ev.overstated
+	}
+	for _, c := range cards {
+		now.Accelerators = append(now.Accelerators, roundAccelerator(c.Accelerator))
+	}
 }

@@ -47,7 +47,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/peercall"
 	"github.com/ollamamax/ollamamax/internal/plan"
 	"github.com/ollamamax/ollamamax/internal/schedule"
-	"github.com/ollamamax/ollamamax/internal/schedule/availability"
 	"github.com/ollamamax/ollamamax/internal/split"
 	"github.com/ollamamax/ollamamax/internal/view"
 	"github.com/ollamamax/ollamamax/internal/wake"
@@ -207,10 +206,7 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	if err := n.openModels(); err != nil {
 		return nil, err
 	}
-	here := availability.ThisMachine()
-	n.machine = machine.New(ctx, machine.Deps{
-		Sys: here.Sys, Output: here.Output, DataDir: cfg.Node.DataDir, ModelsDiskFree: n.models.EngineDiskFree, Changed: n.touch,
-	})
+	n.machine = n.newMachine(ctx)
 	n.openTracer(ctx)
 	if err := n.openAPI(); err != nil {
 		return nil, err

@@ -45,7 +45,8 @@ func (n *Node) self() *cluster.Node {
 	engineNow.Ours = n.cfg.Engine.Command != ""
 	self := &cluster.Node{
 		ID: n.id, Name: n.cfg.Node.Name, Version: n.version, APIAddr: n.apiAddr(), APITLS: n.cfg.API.TLS.On(), StateFormat: cluster.StateFormat, Incarnation: n.kept.read().Incarnation, P2PAddrs: n.addrs(),
-		Boot: n.boot, Labels: n.now.Load().Node.Labels, Machine: n.counted(n.machine.Latest()), Engine: &engineNow, Models: status.Models, Loaded: append(slices.Clip(status.Loaded), n.split.Loaded()...),
+		Boot: n.boot, Labels: n.now.Load().Node.Labels, Machine: n.counted(n.machine.Latest()), Engine: &engineNow,
+		Models: status.Models, Loaded: append(n.machine.Believed(status.Loaded), n.split.Loaded()...),
 		Symptoms: n.symptoms(), Paces: n.signals.Paces(), Forecasts: n.forecasts.Forecasts(), Unusual: n.forecasts.Unusual(), Lends: n.lender.Lends(),
 	}
 	if n.cfg.Engine.Kind == cluster.NoEngine {
@@ -69,14 +70,6 @@ func (n *Node) self() *cluster.Node {
 	return self
 }
 
-// counted limits what a machine reports to the memory on which the cluster may count.
-func (n *Node) counted(m cluster.Machine) cluster.Machine {
-	if limit := int64(n.now.Load().Engine.Memory); limit > 0 && m.Memory.Total > 0 {
-		m.Memory.Total, m.Memory.Free = min(m.Memory.Total, limit), min(m.Memory.Free, limit)
-	}
-	return m
-}
-
 // load is how busy this node is.
 func (n *Node) load() view.Load {
 	return view.Load{
@@ -97,7 +90,7 @@ func (n *Node) keepAvailable(ctx context.Context) {
 	var last cluster.Reason
 	look := func() {
 		if now := n.now.Load(); now != watched {
-			watch, watched = availability.New(now.Schedule.Availability, availability.ThisMachine()), now
+			watch, watched = availability.New(now.Schedule.Availability, n.machine), now
 		}
 		once, cancel := context.WithTimeout(ctx, availableTimeout)
 		defer cancel()
@@ -132,7 +125,7 @@ func (n *Node) keepHeld(ctx context.Context) {
 	keep := func() {
 		status := n.engine.Status()
 		same := slices.EqualFunc(held, status.Models, func(a, b cluster.Model) bool {
-			return a.Name == b.Name && a.Digest == b.Digest && a.ModifiedAt.Equal(b.ModifiedAt)
+			return a.Name == b.Name && a.Digest == b.Digest && a.ModifiedAt.Equal(b.ModifiedAt) && a.Context == b.Context
 		})
 		if same || status.Engine.Condition != cluster.EngineReady {
 			return

@@ -8,7 +8,6 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/fault/signals"
-	"github.com/ollamamax/ollamamax/internal/schedule/availability"
 )
 
 func (n *Node) newSignals() *signals.Watch {
@@ -18,7 +17,7 @@ func (n *Node) newSignals() *signals.Watch {
 			return signals.Engine{Engine: now.Engine, Loaded: now.Loaded, Busy: !n.engine.Idle() && !n.engine.Hangs(), Crashes: n.engine.Crashes(), Ended: n.engine.Ended()}
 		},
 		Machine: func() cluster.Machine { return n.machine.Latest() }, Root: os.DirFS("/"),
-		Temperatures: sensors.TemperaturesWithContext, Output: availability.ThisMachine().Output, Changed: n.touch,
+		Temperatures: sensors.TemperaturesWithContext, Changed: n.touch,
 		OpenForWriting: func() error {
 			file, err := os.OpenFile(filepath.Join(n.cfg.Node.DataDir, identityFile), os.O_WRONLY, 0)
 			if err != nil {

@@ -70,6 +70,11 @@ func (b *Builder) Told(id cluster.NodeID, boot, version uint64, data []byte) (to
 	told.Preload = told.Preload[:min(len(told.Preload), maxModels)]
 	told.Demand = told.Demand[:min(len(told.Demand), maxModels)]
 	told.P2PAddrs = told.P2PAddrs[:min(len(told.P2PAddrs), MaxAddrs)]
+	told.Machine = told.Machine.Bounded()
+	for i := range told.Loaded {
+		l := &told.Loaded[i]
+		l.Size, l.VRAM = min(max(l.Size, 0), cluster.MaxMemory), min(max(l.VRAM, 0), cluster.MaxMemory)
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := b.peer(id)

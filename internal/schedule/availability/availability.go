@@ -10,15 +10,9 @@ package availability
 import (
 	"context"
 	"fmt"
-	"io/fs"
-	"os"
-	"os/exec"
-	"path"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/bounded"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
@@ -46,21 +40,11 @@ func (c Config) Validate() error {
 	return nil
 }
 
-// Machine gives access to the state of the machine.
-type Machine struct {
-	// Sys is Linux's /sys.
-	Sys fs.FS
-	// Output runs a program and returns its output.
-	Output func(ctx context.Context, name string, args ...string) ([]byte, error)
-}
-
-// ThisMachine returns the machine on which this program runs.
-func ThisMachine() Machine {
-	return Machine{Sys: os.DirFS("/sys"), Output: func(ctx context.Context, name string, args ...string) ([]byte, error) {
-		cmd := exec.CommandContext(ctx, name, args...)
-		cmd.WaitDelay = time.Second // a child process may keep the output open
-		return bounded.Output(cmd)
-	}}
+// Machine tells the state of the machine.
+type Machine interface {
+	OnBattery(context.Context) bool
+	// Busiest returns the load of the busiest GPU.
+	Busiest(context.Context) (percent int, known bool)
 }
 
 // Watch checks the conditions of a Config. It is not safe for concurrent use.
@@ -92,13 +76,13 @@ func (w *Watch) Look(ctx context.Context, now time.Time, engineBusy bool) cluste
 	if why := w.during(now); why != "" {
 		return cluster.Because(why)
 	}
-	if w.cfg.NotOnBattery && w.onBattery(ctx) {
+	if w.cfg.NotOnBattery && w.machine.OnBattery(ctx) {
 		return unplugged
 	}
 	if w.cfg.NotAboveGPUPercent == 0 {
 		return cluster.Reason{}
 	}
-	percent, known := w.gpuPercent(ctx)
+	percent, known := w.machine.Busiest(ctx)
 	switch {
 	case !known:
 		w.looks, w.gpuBusy = 0, false
@@ -125,7 +109,7 @@ func Asleep(last cluster.Cause, notDuring []string, now time.Time) cluster.Reaso
 	if last == unplugged.Cause {
 		return unplugged
 	}
-	return cluster.Because(New(Config{NotDuring: notDuring}, Machine{}).during(now))
+	return cluster.Because(New(Config{NotDuring: notDuring}, nil).during(now))
 }
 
 func (w *Watch) during(now time.Time) string {
@@ -135,60 +119,6 @@ func (w *Watch) during(now time.Time) string {
 		}
 	}
 	return ""
-}
-
-// onBattery asks /sys on Linux, and pmset on macOS.
-func (w *Watch) onBattery(ctx context.Context) bool {
-	supplies, err := fs.ReadDir(w.machine.Sys, "class/power_supply")
-	if err != nil {
-		text, err := w.machine.Output(ctx, "pmset", "-g", "batt")
-		return err == nil && strings.Contains(string(text), "'Battery Power'")
-	}
-	discharging := false
-	for _, s := range supplies {
-		read := func(name string) string {
-			text, err := fs.ReadFile(w.machine.Sys, path.Join("class/power_supply", s.Name(), name))
-			if err != nil {
-				return ""
-			}
-			return strings.TrimSpace(string(text))
-		}
-		switch read("type") {
-		case "Mains", "USB":
-			if read("online") == "1" {
-				return false
-			}
-		case "Battery":
-			if read("scope") != "Device" { // such as a mouse
-				discharging = discharging || read("status") == "Discharging"
-			}
-		}
-	}
-	return discharging
-}
-
-// gpuPercent returns the load of the busiest GPU. It asks AMD's driver first, then NVIDIA's tool.
-func (w *Watch) gpuPercent(ctx context.Context) (percent int, known bool) {
-	var texts []string
-	cards, _ := fs.Glob(w.machine.Sys, "class/drm/card*/device/gpu_busy_percent") // the only error is a malformed pattern
-	for _, card := range cards {
-		if text, err := fs.ReadFile(w.machine.Sys, card); err == nil {
-			texts = append(texts, string(text))
-		}
-	}
-	if len(texts) == 0 {
-		text, err := w.machine.Output(ctx, "nvidia-smi", "--query-gpu=utilization.gpu", "--format=csv,noheader,nounits")
-		if err != nil {
-			return 0, false
-		}
-		texts = strings.Split(string(text), "\n")
-	}
-	for _, text := range texts {
-		if n, err := strconv.Atoi(strings.TrimSpace(text)); err == nil {
-			percent, known = max(percent, n), true
-		}
-	}
-	return percent, known
 }
 
 // hours is a range of hours on some days of the week.

@@ -2,9 +2,7 @@ package availability
 
 import (
 	"context"
-	"errors"
 	"testing"
-	"testing/fstest"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -17,10 +15,6 @@ func at(t *testing.T, text string) time.Time {
 		t.Fatal(err)
 	}
 	return when
-}
-
-func nothing(context.Context, string, ...string) ([]byte, error) {
-	return nil, errors.New("no such program")
 }
 
 func TestTheOwnersHoursMakeTheEngineUnavailable(t *testing.T) {
@@ -42,7 +36,7 @@ func TestTheOwnersHoursMakeTheEngineUnavailable(t *testing.T) {
 		{"sat-sun 00:00-23:59", "Sun 2026-11-29 12:00", true},
 		{"sat-sun 00:00-23:59", "Mon 2026-11-30 12:00", false},
 	} {
-		w := New(Config{NotDuring: []string{tc.hours}}, Machine{Sys: fstest.MapFS{}, Output: nothing})
+		w := New(Config{NotDuring: []string{tc.hours}}, nil)
 		if why := w.Look(t.Context(), at(t, tc.now), false).Text; (why != "") != tc.out {
 			t.Errorf("%s at %s: %q", tc.hours, tc.now, why)
 		}
@@ -54,75 +48,42 @@ func TestTheOwnersHoursMakeTheEngineUnavailable(t *testing.T) {
 	}
 }
 
-func TestABatteryMakesTheEngineUnavailableOnlyWithoutMains(t *testing.T) {
-	supply := func(kind, field, value string) fstest.MapFS {
-		return fstest.MapFS{"type": {Data: []byte(kind + "\n")}, field: {Data: []byte(value + "\n")}}
-	}
-	machine := func(supplies map[string]fstest.MapFS) Machine {
-		sys := fstest.MapFS{"class/power_supply/none": {Mode: 0o755}}
-		for name, files := range supplies {
-			for file, f := range files {
-				sys["class/power_supply/"+name+"/"+file] = f
-			}
-		}
-		return Machine{Sys: sys, Output: nothing}
-	}
-	mouse := supply("Battery", "status", "Discharging")
-	mouse["scope"] = &fstest.MapFile{Data: []byte("Device\n")}
-	for name, tc := range map[string]struct {
-		machine Machine
-		out     bool
-	}{
-		"discharging":           {machine(map[string]fstest.MapFS{"BAT0": supply("Battery", "status", "Discharging")}), true},
-		"charging":              {machine(map[string]fstest.MapFS{"BAT0": supply("Battery", "status", "Charging")}), false},
-		"mains is there":        {machine(map[string]fstest.MapFS{"BAT0": supply("Battery", "status", "Discharging"), "AC": supply("Mains", "online", "1")}), false},
-		"mains is pulled":       {machine(map[string]fstest.MapFS{"BAT0": supply("Battery", "status", "Discharging"), "AC": supply("Mains", "online", "0")}), true},
-		"a mouse's":             {machine(map[string]fstest.MapFS{"mouse": mouse}), false},
-		"no battery":            {machine(nil), false},
-		"an unknown machine":    {Machine{Sys: fstest.MapFS{}, Output: nothing}, false},
-		"a Mac on battery":      {Machine{Sys: fstest.MapFS{}, Output: says("Now drawing from 'Battery Power'\n")}, true},
-		"a Mac on mains supply": {Machine{Sys: fstest.MapFS{}, Output: says("Now drawing from 'AC Power'\n")}, false},
-	} {
-		if why := New(Config{NotOnBattery: true}, tc.machine).Look(t.Context(), time.Now(), false).Text; (why != "") != tc.out {
-			t.Errorf("%s: %q", name, why)
-		}
-	}
+// state is a Machine. A negative percent is unknown.
+type state struct {
+	battery bool
+	percent int
 }
 
-func says(text string) func(context.Context, string, ...string) ([]byte, error) {
-	return func(context.Context, string, ...string) ([]byte, error) { return []byte(text), nil }
+func (s *state) OnBattery(context.Context) bool      { return s.battery }
+func (s *state) Busiest(context.Context) (int, bool) { return s.percent, s.percent >= 0 }
+
+func TestABatteryMakesTheEngineUnavailableIfTheOwnerSaysSo(t *testing.T) {
+	for _, tc := range []struct{ forbidden, battery, out bool }{{true, true, true}, {true, false, false}, {false, true, false}} {
+		why := New(Config{NotOnBattery: tc.forbidden}, &state{battery: tc.battery}).Look(t.Context(), time.Now(), false)
+		if (why.Cause == cluster.CauseOnBattery) != tc.out {
+			t.Errorf("%+v: %+v", tc, why)
+		}
+	}
 }
 
 func TestAGPUBusyWithAnotherProgramMakesTheEngineUnavailable(t *testing.T) {
-	now := "0"
-	w := New(Config{NotAboveGPUPercent: 30}, Machine{Sys: fstest.MapFS{}, Output: func(context.Context, string, ...string) ([]byte, error) {
-		return []byte("3\n" + now + "\n"), nil
-	}})
+	m := &state{}
+	w := New(Config{NotAboveGPUPercent: 30}, m)
 	for i, step := range []struct {
-		percent    string
+		percent    int
 		engineBusy bool
 		out        bool
 	}{
-		{"90", true, false}, {"90", true, false}, // the engine's own work
-		{"90", false, false}, {"90", false, true}, // another program's work
-		{"5", false, true}, {"5", false, false}, // a short pause does not count
-		{"90", false, false}, {"5", false, false}, {"90", false, false},
+		{90, true, false}, {90, true, false}, // the engine's own work
+		{90, false, false}, {90, false, true}, // another program's work
+		{5, false, true}, {5, false, false}, // a short pause does not count
+		{90, false, false}, {5, false, false}, {90, false, false},
+		{90, false, true}, {-1, false, false}, // the GPU tells no more
 	} {
-		now = step.percent
+		m.percent = step.percent
 		if why := w.Look(t.Context(), time.Now(), step.engineBusy).Text; (why != "") != step.out {
 			t.Errorf("step %d: %q", i, why)
 		}
-	}
-	amd := fstest.MapFS{"class/drm/card0/device/gpu_busy_percent": {Data: []byte("77\n")}}
-	w = New(Config{NotAboveGPUPercent: 50}, Machine{Sys: amd, Output: nothing})
-	w.Look(t.Context(), time.Now(), false)
-	if why := w.Look(t.Context(), time.Now(), false).Text; why == "" {
-		t.Error("the load in AMD's driver was ignored")
-	}
-	w = New(Config{NotAboveGPUPercent: 1}, Machine{Sys: fstest.MapFS{}, Output: nothing})
-	w.Look(t.Context(), time.Now(), false)
-	if why := w.Look(t.Context(), time.Now(), false).Text; why != "" {
-		t.Errorf("a machine without a GPU: %q", why)
 	}
 }
 

@@ -1,0 +1,53 @@
+package machine
+
+import (
+	"regexp"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// The names of built-in graphics, such as "AMD Radeon(TM) Graphics" and "AMD Radeon 780M", and of Intel's cards.
+var (
+	amdBuiltInName = regexp.MustCompile(`Graphics|Radeon(\(TM\))? \d{3,4}[MS]\b`)
+	strixHaloName  = regexp.MustCompile(`\b80[456]0S\b`)
+	intelCardName  = regexp.MustCompile(`Arc.* (A\d{2,3}|B\d{2}|B[5-9]\d{2})M?\b`)
+)
+
+// windowsCards reads Windows' display adapters. Windows does not tell simply how much of their memory is free.
+func windowsCards(adapters []Adapter) (cards []card) {
+	makers := map[string]string{`PCI\VEN_10DE`: cluster.NVIDIA, `PCI\VEN_1002`: cluster.AMD, `PCI\VEN_8086`: cluster.Intel}
+	for _, a := range adapters {
+		vendor, _, _ := strings.Cut(strings.ToUpper(a.ID), "&")
+		if makers[vendor] == "" { // such as the adapter of a remote desktop
+			continue
+		}
+		c := card{id: a.ID}
+		c.Maker, c.Name, c.Use = makers[vendor], a.Name, cluster.Expected
+		c.BuiltIn = builtIn(c.Maker, a.Name)
+		if a.Memory <= maxCard {
+			c.Memory = cluster.Memory{Total: int64(a.Memory), Free: untold}
+		}
+		if c.BuiltIn && c.Memory.Total <= 4<<30 {
+			c.Memory, c.Unified = cluster.Memory{}, true
+		}
+		if c.BuiltIn && !strixHaloName.MatchString(a.Name) {
+			c.Use = cluster.Unused
+		}
+		cards = append(cards, c)
+	}
+	return cards
+}
+
+// builtIn tells by its name whether an accelerator is a part of the processor.
+func builtIn(maker, name string) bool {
+	switch maker {
+	case cluster.AMD:
+		return amdBuiltInName.MatchString(name)
+	case cluster.Intel:
+		return !intelCardName.MatchString(name)
+	case cluster.NVIDIA:
+		return nvidiaBuiltInName.MatchString(name)
+	}
+	return maker == cluster.Apple
+}

@@ -1,0 +1,105 @@
+package machine
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// maxCard is more than the accelerators of any machine have together. It bounds a figure that nothing else can check.
+const maxCard = 4 << 40
+
+// evidence is what the engine's reports have shown since the node started.
+type evidence struct {
+	version  string // of the engine
+	onCards  int64  // bytes now
+	inAll    int64  // bytes now
+	peak     int64  // the most bytes on accelerators at once
+	peakMain int64  // the most bytes in main memory at once
+	spilled  bool   // a model was only partly on the accelerators, so peak is near their size
+	// offCard is a model that ran on the processor although a card had room. One model may do that on purpose.
+	offCard string
+	noCard  bool // a second model did so, or the engine has found no accelerator
+
+	overstated string // for a person, while the engine reports more memory than exists
+}
+
+// learn takes the engine's report. exists is the most memory that its accelerators can have.
+func (ev *evidence) learn(e Engine, cards []card, exists int64) {
+	if e.Version != "" && e.Version != ev.version { // it may know more cards
+		ev.version, ev.offCard, ev.noCard = e.Version, "", false
+	}
+	ev.onCards, ev.inAll, ev.overstated = 0, 0, ""
+	taken := slices.ContainsFunc(cards, func(c card) bool { // as by a game
+		return c.Use == cluster.Expected && c.Memory.Free != untold && c.Memory.Free < c.Memory.Total/2
+	})
+	for _, l := range e.Loaded {
+		if l.VRAM < 0 || l.Size < 0 || l.VRAM > exists-ev.onCards || l.Size > maxCard {
+			ev.overstated = fmt.Sprintf("the engine reports %s of memory for a model, which this machine cannot have; the figure is not counted",
+				cluster.FormatSize(max(l.VRAM, l.Size, 0)))
+			continue
+		}
+		ev.onCards += l.VRAM
+		ev.inAll += max(l.Size, l.VRAM)
+		ev.spilled = ev.spilled || l.VRAM > 0 && l.VRAM < l.Size
+		if l.VRAM == 0 && e.Kind == cluster.Ollama && !taken { // other engines tell no sizes
+			ev.noCard = ev.noCard || l.Size == 0 || ev.offCard != "" && ev.offCard != l.Name
+			ev.offCard = l.Name
+		}
+	}
+	ev.peak, ev.peakMain = max(ev.peak, ev.onCards), max(ev.peakMain, ev.inAll-ev.onCards)
+}
+
+// mostOnCards returns the most memory that the engine can have on accelerators. Drivers can add main memory to a card's.
+func mostOnCards(cards []card, main cluster.Memory) int64 {
+	most, known := main.Total, false
+	for _, c := range cards {
+		if !c.Unified && c.Memory.Total == 0 {
+			return maxCard
+		}
+		if !c.Unified {
+			most += c.Memory.Total
+		}
+		known = known || c.Use != cluster.Unused
+	}
+	if !known || main.Total == 0 { // the system may hide a card
+		return maxCard
+	}
+	return most
+}
+
+// judge corrects the system's list by the evidence: which accelerators the engine uses, and how large they are at least.
+func (ev *evidence) judge(cards []card, main cluster.Memory) []card {
+	expected := func(c card) bool { return c.Use == cluster.Expected }
+	if ev.peak == 0 {
+		for i := range cards {
+			if ev.offCard != "" {
+				cards[i].Use = cluster.Unused
+			}
+		}
+		return cards
+	}
+	if !slices.ContainsFunc(cards, expected) {
+		i := slices.IndexFunc(cards, func(c card) bool { return !c.BuiltIn || ev.peak <= main.Total+c.Memory.Total })
+		if i < 0 {
+			i, cards = len(cards), append(cards, card{}) // the system hides it
+		}
+		cards[i].Use = cluster.Expected
+	}
+	var total int64
+	var last *card
+	for i := range cards {
+		if c := &cards[i]; expected(*c) {
+			c.Use, total, last = cluster.Used, total+c.Memory.Total, c
+			if c.Cause == cluster.CauseNoDriver {
+				c.Cause, c.Why = "", ""
+			}
+		}
+	}
+	if ev.peak > total && (last.Memory.Total > 0 || ev.spilled) {
+		last.Unified = last.Unified || last.BuiltIn && ev.peak <= main.Total
+		last.Memory = cluster.Memory{Total: last.Memory.Total + ev.peak - total, Free: untold}
+	}
+	return cards
+}

@@ -1,0 +1,171 @@
+// Package machinetest pretends the machines that people have. It gives the real reader of package machine the files and the
+// programs' outputs of each, in their real formats.
+//
+// Start reading at Nine.
+package machinetest
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os/exec"
+	"strings"
+	"sync"
+	"testing/fstest"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/machine"
+)
+
+// Computer is a pretended machine with an Ollama. Its methods are safe for concurrent use.
+type Computer struct {
+	Name string
+
+	mu       sync.Mutex
+	os, arch string
+	memory   cluster.Memory
+	files    fstest.MapFS // replaced at each change
+	programs map[string]Program
+	adapters []machine.Adapter
+	power    machine.PowerStatus
+	engine   machine.Engine
+	meter    *machine.Meter
+}
+
+// Program is a pretended program.
+type Program func(context.Context) (string, error)
+
+// Exit is the error of a program that ends with this status.
+type Exit int
+
+func (e Exit) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
+
+// ExitCode returns the status.
+func (e Exit) ExitCode() int { return int(e) }
+
+// Prints returns a program that prints a text and ends with err.
+func Prints(text string, err error) Program {
+	return func(context.Context) (string, error) { return text, err }
+}
+
+// New returns a machine without accelerators. Seven eighths of its main memory are free.
+func New(name, os, arch string, gib int64) *Computer {
+	return &Computer{
+		Name: name, os: os, arch: arch, memory: cluster.Memory{Total: gib << 30, Free: gib << 30 / 8 * 7},
+		files: fstest.MapFS{}, programs: map[string]Program{}, power: machine.PowerStatus{ACLineStatus: 1, BatteryFlag: 128},
+		engine: machine.Engine{Engine: cluster.Engine{Kind: cluster.Ollama}},
+	}
+}
+
+// Machine measures the machine with the real reader. The reader remembers earlier measurements. The disks are unknown.
+func (c *Computer) Machine(ctx context.Context) cluster.Machine {
+	m := c.Meter(ctx).Measure(ctx)
+	m.Load = cluster.Load{} // of the machine that runs the test
+	return m
+}
+
+// Meter returns the machine's reader. The first call makes it, and must not run beside another call.
+func (c *Computer) Meter(ctx context.Context) *machine.Meter {
+	if c.meter != nil {
+		return c.meter
+	}
+	c.meter = machine.New(ctx, machine.Deps{
+		System: machine.System{
+			OS: c.os, Arch: c.arch, Root: root{c}, Output: c.output,
+			Memory:   func(context.Context) cluster.Memory { return c.memory },
+			Adapters: func() []machine.Adapter { return get(c, &c.adapters) },
+			Power:    func() machine.PowerStatus { return get(c, &c.power) },
+		},
+		Engine:         func() machine.Engine { return get(c, &c.engine) },
+		ModelsDiskFree: func(context.Context) int64 { return 0 },
+		Changed:        func() {},
+	})
+	return c.meter
+}
+
+// Load sets the models that the engine reports.
+func (c *Computer) Load(models ...cluster.Loaded) *Computer {
+	return c.change(func() { c.engine.Loaded = models })
+}
+
+// EngineElsewhere puts the engine on another host.
+func (c *Computer) EngineElsewhere() *Computer { return c.change(func() { c.engine.Elsewhere = true }) }
+
+// Install adds or replaces a program.
+func (c *Computer) Install(name string, p Program) *Computer {
+	return c.change(func() { c.programs[name] = p })
+}
+
+// Write writes files into a folder. pairs are names and contents.
+func (c *Computer) Write(dir string, pairs ...any) *Computer {
+	return c.change(func() {
+		c.files = maps.Clone(c.files)
+		for i := 0; i < len(pairs); i += 2 {
+			c.files[fmt.Sprint(dir, "/", pairs[i])] = &fstest.MapFile{Data: fmt.Appendln(nil, pairs[i+1])}
+		}
+	})
+}
+
+// Adapt adds a display adapter to Windows' list.
+func (c *Computer) Adapt(id, name string, bytes uint64) *Computer {
+	return c.change(func() { c.adapters = append(c.adapters, machine.Adapter{ID: id, Name: name, Memory: bytes}) })
+}
+
+// Power sets what Windows tells about the battery.
+func (c *Computer) Power(line, battery byte) *Computer {
+	return c.change(func() { c.power = machine.PowerStatus{ACLineStatus: line, BatteryFlag: battery} })
+}
+
+// LoseCards makes all accelerators vanish from the system's lists. A Mac cannot lose its graphics.
+func (c *Computer) LoseCards() *Computer {
+	c.FailDriver("No devices were found\n", Exit(6))
+	return c.change(func() {
+		c.adapters, c.files = nil, maps.Clone(c.files)
+		maps.DeleteFunc(c.files, func(name string, _ *fstest.MapFile) bool {
+			return strings.HasPrefix(name, "sys/bus/pci/") || strings.HasPrefix(name, "sys/class/drm/")
+		})
+	})
+}
+
+// UpdateDriver installs a new NVIDIA driver without a restart.
+func (c *Computer) UpdateDriver() *Computer {
+	return c.FailDriver("Failed to initialize NVML: Driver/library version mismatch\nNVML library version: 580.159\n", Exit(18))
+}
+
+// FailDriver makes nvidia-smi print a text and end with err, if the machine has it. context.DeadlineExceeded stands for a hang.
+func (c *Computer) FailDriver(text string, err error) *Computer {
+	return c.change(func() {
+		if c.programs["nvidia-smi"] != nil {
+			c.programs["nvidia-smi"] = Prints(text, err)
+		}
+	})
+}
+
+func (c *Computer) output(ctx context.Context, name string, _ ...string) ([]byte, error) {
+	c.mu.Lock()
+	program := c.programs[name]
+	c.mu.Unlock()
+	if program == nil {
+		return nil, exec.ErrNotFound
+	}
+	text, err := program(ctx)
+	return []byte(text), err
+}
+
+func (c *Computer) change(do func()) *Computer {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	do()
+	return c
+}
+
+func get[T any](c *Computer, field *T) T {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return *field
+}
+
+type root struct{ c *Computer }
+
+func (r root) Open(name string) (fs.File, error) { return get(r.c, &r.c.files).Open(name) }

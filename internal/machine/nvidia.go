@@ -1,0 +1,206 @@
+package machine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
+)
+
+const (
+	smiProgram = "nvidia-smi"
+	smiQuery   = "--query-gpu=uuid,name,memory.total,memory.free,utilization.gpu,temperature.gpu"
+	// smiTimeout is the time after which the program hangs. Waking the driver takes it some seconds.
+	smiTimeout = 30 * time.Second
+	// smiMismatch is the program's exit status if its library and the running driver have different versions.
+	smiMismatch = 18
+)
+
+var (
+	nvidiaBuiltInName = regexp.MustCompile(`\b(GB10|Orin|Thor|Xavier|Tegra)\b`)
+
+	hangs = cluster.Reason{Cause: cluster.CauseDriverHangs, Text: "the driver of the graphics card hangs: nvidia-smi does not answer"}
+)
+
+// nvidia runs NVIDIA's program, and keeps what it said. A program that hangs in the driver cannot be killed. So there is never a
+// second one, and nobody waits for its end.
+type nvidia struct {
+	system   System
+	answered chan struct{} // has a value after each answer
+
+	mu      sync.Mutex
+	asked   time.Time
+	running chan struct{} // closed at the program's end; nil: none runs
+	kill    context.CancelFunc
+	cards   []card         // all that it has ever listed
+	trouble cluster.Reason // of its last run
+}
+
+// ask starts the program, unless it runs. It returns when that run began, and a channel that is closed at its end.
+func (n *nvidia) ask(ctx context.Context) (began time.Time, ended <-chan struct{}) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.running == nil {
+		ctx, kill := context.WithTimeout(context.WithoutCancel(ctx), smiTimeout) // a slow program outlives the caller's patience
+		n.asked, n.running, n.kill = time.Now(), make(chan struct{}), kill
+		go n.run(ctx)
+	}
+	return n.asked, n.running
+}
+
+func (n *nvidia) run(ctx context.Context) {
+	text, err := n.system.Output(ctx, smiProgram, smiQuery, "--format=csv,noheader,nounits")
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if err != nil {
+		err = cmp.Or(ctx.Err(), err)
+	}
+	if !errors.Is(err, context.Canceled) {
+		listed := parseSMI(string(text))
+		n.trouble = smiTrouble(string(text), err, len(listed))
+		n.cards = withMissing(listed, n.cards, cmp.Or(n.trouble, gone))
+	}
+	n.kill()
+	close(n.running)
+	n.running = nil
+	select {
+	case n.answered <- struct{}{}:
+	default:
+	}
+}
+
+// stop kills a program that runs.
+func (n *nvidia) stop() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.running != nil {
+		n.kill()
+	}
+}
+
+func (n *nvidia) lastAsked() time.Time {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.asked
+}
+
+// describe replaces NVIDIA's cards in the system's list by what the program said about them.
+func (n *nvidia) describe(all []card) []card {
+	n.mu.Lock()
+	cards, trouble := slices.Clone(n.cards), n.trouble
+	stuck := n.running != nil && time.Since(n.asked) >= smiTimeout
+	n.mu.Unlock()
+	if stuck {
+		trouble = hangs
+	}
+	listed := slices.DeleteFunc(slices.Clone(all), func(c card) bool { return !isNVIDIA(c) })
+	if len(cards) == 0 {
+		cards = neverTold(listed, trouble)
+	} else {
+		sinceTold(cards, listed, stuck)
+	}
+	return append(cards, slices.DeleteFunc(slices.Clone(all), isNVIDIA)...)
+}
+
+// neverTold returns NVIDIA's cards as the system lists them, because the program has never listed one.
+func neverTold(listed []card, trouble cluster.Reason) []card {
+	if len(listed) == 0 && trouble.Cause == cluster.CauseDriverHangs { // only a card's driver can hang
+		listed = []card{{Accelerator: cluster.Accelerator{Maker: cluster.NVIDIA, Use: cluster.Expected}}}
+	}
+	for i := range listed {
+		c := &listed[i]
+		switch {
+		case c.Cause != "", trouble.Cause == "", trouble.Cause == cluster.CauseOther, c.BuiltIn:
+		case trouble.Cause == cluster.CauseDriverFails:
+			c.Use = cluster.Unused
+			c.fail(cluster.Reason{Cause: cluster.CauseNoDriver, Text: trouble.Text})
+		default:
+			c.fail(trouble)
+		}
+	}
+	return listed
+}
+
+// sinceTold adds to the program's cards what has happened since its answer.
+func sinceTold(cards, listed []card, stuck bool) {
+	lost := count(listed, isGone)
+	allAsleep := len(listed) > 0 && count(listed, func(c card) bool { return c.Asleep }) == len(listed)
+	for i := range cards {
+		c := &cards[i]
+		switch {
+		case i >= len(cards)-lost: // those that the program misses come last
+			c.fail(gone)
+		case stuck:
+			c.fail(hangs)
+		case c.Cause == cluster.CauseOther:
+			c.Cause = cluster.CauseUnreadable
+		case allAsleep && c.Cause == "": // so no program uses it
+			c.Asleep, c.Memory.Free, c.Busy, c.Heat = true, c.Memory.Total, new(0), nil
+		}
+	}
+}
+
+// smiTrouble says what is wrong after a run of the program. CauseOther means that there is no such program.
+func smiTrouble(text string, err error, listed int) cluster.Reason {
+	said := plaintext.Cut(plaintext.Line(strings.Join(strings.Fields(text), " ")), 160)
+	var failed interface{ ExitCode() int }
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
+		return hangs
+	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
+		return cluster.Because("nvidia-smi is not installed")
+	case errors.As(err, &failed) && failed.ExitCode() == smiMismatch:
+		return cluster.Reason{Cause: cluster.CauseDriverUpdated, Text: "the driver of the graphics card was updated, and the old one still runs"}
+	case errors.As(err, &failed) && failed.ExitCode() > 0:
+		return cluster.Reason{Cause: cluster.CauseDriverFails, Text: "the driver of the graphics card says: " + cmp.Or(said, err.Error())}
+	case err != nil:
+		return cluster.Reason{Cause: cluster.CauseUnreadable, Text: "cannot run nvidia-smi: " + err.Error()}
+	case listed == 0 && said != "":
+		return cluster.Reason{Cause: cluster.CauseUnreadable, Text: "cannot understand what nvidia-smi prints: " + said}
+	}
+	return cluster.Reason{}
+}
+
+// parseSMI reads lines such as "GPU-8f6d, NVIDIA GeForce RTX 4090, 24564, 23600, 3, 41". Any figure may be a note in brackets.
+func parseSMI(text string) (cards []card) {
+	for line := range strings.Lines(text) {
+		fields := strings.Split(strings.TrimSpace(line), ",")
+		if len(fields) < 6 || len(cards) == cluster.MaxAccelerators {
+			continue
+		}
+		figures := fields[len(fields)-4:] // a name may have commas
+		c := card{id: fields[0]}
+		c.Maker, c.Use = cluster.NVIDIA, cluster.Expected
+		c.Name = strings.TrimSpace(strings.Join(fields[1:len(fields)-4], ","))
+		c.BuiltIn = builtIn(c.Maker, c.Name)
+		c.Unified = c.BuiltIn
+		if !strings.HasPrefix(c.id, "GPU-") && !c.BuiltIn { // a Jetson's id has another form
+			continue
+		}
+		c.Busy, c.Heat = figure(numberUpTo(figures[2], 100), 100), figure(numberUpTo(figures[3], maxHeat), maxHeat)
+		total, free := numberUpTo(figures[0], maxCard>>20), int64(untold)
+		if n := numberUpTo(figures[1], total); n >= 0 {
+			free = n << 20
+		}
+		if total > 0 {
+			c.Memory = cluster.Memory{Total: total << 20, Free: free}
+		}
+		switch {
+		case strings.Contains(line, "[GPU requires reset]"), strings.Contains(line, "[GPU is lost]"):
+			c.fail(cluster.Reason{Cause: cluster.CauseDriverFails, Text: "the driver of the graphics card says that the card needs a reset"})
+		case total < 0 && !strings.ContainsAny(figures[0], "[/"): // neither a size nor [N/A]
+			c.Cause, c.Why = cluster.CauseUnreadable, "nvidia-smi prints an impossible size of the card's memory"
+		}
+		cards = append(cards, c)
+	}
+	return cards
+}

@@ -1,0 +1,41 @@
+package machine
+
+import "github.com/ollamamax/ollamamax/internal/cluster"
+
+// Figures are rounded, since every change is told to all nodes.
+const memoryUnit = 256 << 20
+
+// round rounds down to a whole number of units.
+func round(bytes, unit uint64) int64 { return int64(bytes / unit * unit) }
+
+// roundDisk rounds the free bytes of a disk down, to smaller units the fewer there are. A full disk has one byte free, since 0 means unknown.
+func roundDisk(bytes uint64) int64 {
+	unit := uint64(1 << 30)
+	for unit > 1<<20 && bytes < 32*unit {
+		unit /= 2
+	}
+	return max(round(bytes, unit), 1)
+}
+
+// roundMemory rounds the free bytes down. A full memory has one byte free, since 0 means unknown.
+func roundMemory(m cluster.Memory) cluster.Memory {
+	if m.Total > 0 {
+		m.Free = max(round(uint64(m.Free), memoryUnit), 1)
+	}
+	return m
+}
+
+func roundAccelerator(a cluster.Accelerator) cluster.Accelerator {
+	a.Memory = roundMemory(a.Memory)
+	if a.Busy != nil {
+		a.Busy = new((*a.Busy + 5) / 10 * 10)
+	}
+	if a.Heat != nil {
+		unit := 5
+		if *a.Heat >= 80 { // near its limit
+			unit = 2
+		}
+		a.Heat = new(*a.Heat / unit * unit)
+	}
+	return a
+}

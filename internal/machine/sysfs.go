@@ -1,0 +1,110 @@
+package machine
+
+import (
+	"cmp"
+	"path"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const (
+	strixHaloDevice = "0x1586"       // the only built-in graphics of AMD that Ollama uses by itself
+	intelBuiltIn    = "0000:00:02.0" // the address of the graphics in every Intel processor
+)
+
+// linuxCards lists the accelerators in /sys, also those without a driver.
+func (s System) linuxCards(main cluster.Memory) (cards []card) {
+	if s.text("etc/nv_tegra_release") != "" { // a Jetson
+		name := s.text("sys/firmware/devicetree/base/model")
+		a := cluster.Accelerator{Maker: cluster.NVIDIA, Name: name, Unified: true, BuiltIn: true, Use: cluster.Expected}
+		return []card{{a, "tegra"}}
+	}
+	for _, total := range s.glob("sys/class/drm/card*/device/mem_info_vram_total") {
+		cards = append(cards, s.amdCard(path.Dir(total), main))
+	}
+	amdDriven := len(cards)
+	for _, dir := range s.glob("sys/bus/pci/devices/*") {
+		if !strings.HasPrefix(s.text(dir, "class"), "0x03") { // no display controller
+			continue
+		}
+		c := card{id: path.Base(dir)}
+		c.Use, c.Asleep = cluster.Expected, s.asleep(dir)
+		event := s.text(dir, "uevent")
+		driver := after(event, "DRIVER=")
+		switch s.text(dir, "vendor") {
+		case "0x10de":
+			c.Maker = cluster.NVIDIA
+			if event != "" && driver != "nvidia" {
+				c.Use = cluster.Unused
+				c.fail(cluster.Reason{Cause: cluster.CauseNoDriver, Text: "the graphics card does not have NVIDIA's driver"})
+			}
+		case "0x1002":
+			if amdDriven--; amdDriven >= 0 {
+				continue
+			}
+			c.Maker, c.Use = cluster.AMD, cluster.Unused // its driver is too old for an engine
+		case "0x8086":
+			c.Maker, c.Name = cluster.Intel, "Intel Arc" // the driver tells its memory only to programs that open the card
+			if c.id == intelBuiltIn {
+				c.Name, c.BuiltIn, c.Unified, c.Use = "", true, true, cluster.Unused
+			}
+			s.readHeat(&c, dir)
+		default:
+			continue
+		}
+		if driver != "vfio-pci" { // else it belongs to a virtual machine
+			cards = append(cards, c)
+		}
+	}
+	return cards
+}
+
+// amdCard reads the files of the driver amdgpu. Built-in graphics have VRAM, which the firmware takes from the main memory before
+// Linux counts it, and GTT, which is a part of the main memory. Models go to the larger one.
+func (s System) amdCard(dir string, main cluster.Memory) card {
+	c := card{id: cmp.Or(after(s.text(dir, "uevent"), "PCI_SLOT_NAME="), dir)}
+	c.Maker, c.Use, c.Asleep = cluster.AMD, cluster.Expected, s.asleep(dir)
+	vram, gtt := s.amdMemory(dir, "vram"), s.amdMemory(dir, "gtt")
+	halo := s.text(dir, "device") == strixHaloDevice
+	northbridge := len(s.glob(dir, "hwmon/*/in1_label")) > 0 // only a processor tells this voltage
+	small := vram.Total <= 4<<30 && s.text(dir, "mem_info_vram_vendor") == ""
+	c.Memory, c.BuiltIn = vram, halo || northbridge || small
+	if c.BuiltIn && gtt.Total > vram.Total {
+		c.Memory, c.Unified = gtt, true
+	}
+	raised := c.Unified && gtt.Total > main.Total/4*3 // an owner does that for models
+	if c.BuiltIn && !halo && !raised {
+		c.Use = cluster.Unused
+	}
+	if !c.Asleep {
+		c.Name, c.Busy = s.text(dir, "product_name"), figure(s.number(dir, "gpu_busy_percent"), 100)
+	}
+	if halo {
+		c.Name = "AMD Strix Halo"
+	}
+	s.readHeat(&c, dir)
+	return c
+}
+
+func (s System) amdMemory(dir, kind string) cluster.Memory {
+	total := max(0, numberUpTo(s.text(dir, "mem_info_"+kind+"_total"), maxCard))
+	used := max(0, s.number(dir, "mem_info_"+kind+"_used"))
+	return cluster.Memory{Total: total, Free: max(0, total-used)}
+}
+
+// readHeat reads the first sensor of a card, unless that would wake the card.
+func (s System) readHeat(c *card, dir string) {
+	sensors := s.glob(dir, "hwmon/*/temp[12]_input")
+	if c.Asleep || len(sensors) == 0 {
+		return
+	}
+	if milli := s.number(sensors[0]); milli > 0 {
+		c.Heat = figure(milli/1000, maxHeat)
+	}
+	if limit := s.number(strings.TrimSuffix(sensors[0], "input")+"crit") / 1000; limit <= maxHeat {
+		c.HeatLimit = int(limit)
+	}
+}
+
+func (s System) asleep(dir string) bool { return s.text(dir, "power/runtime_status") == "suspended" }

@@ -1,0 +1,131 @@
+package machine
+
+import (
+	"context"
+	"io/fs"
+	"math"
+	"os"
+	"os/exec"
+	"path"
+	"runtime"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/shirou/gopsutil/v4/mem"
+
+	"github.com/ollamamax/ollamamax/internal/bounded"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// System has the calls to the operating system. They return what the system says, and decide nothing. So a test can pretend any system.
+type System struct {
+	// OS and Arch are as Go names them.
+	OS, Arch string
+	// Root is the root of the file system, for Linux's /sys, /proc and /etc.
+	Root fs.FS
+	// Output runs a program and returns its standard output, also if it fails.
+	Output func(ctx context.Context, name string, args ...string) ([]byte, error)
+	// Memory returns the main memory; zero if the system does not tell it.
+	Memory func(context.Context) cluster.Memory
+	// Adapters and Power are nil on other systems than Windows.
+	Adapters func() []Adapter
+	Power    func() PowerStatus
+}
+
+// Adapter is a display adapter as Windows lists it.
+type Adapter struct {
+	ID     string // such as PCI\VEN_10DE&DEV_2684&SUBSYS_88E21043&REV_A1\4&2283F625&0&0019
+	Name   string
+	Memory uint64 // bytes of its own; 0 when unknown
+}
+
+// PowerStatus has two fields of Windows' SYSTEM_POWER_STATUS.
+type PowerStatus struct {
+	ACLineStatus byte // 0: offline; 1: online; 255: unknown
+	BatteryFlag  byte // 128: no battery; 255: unknown
+}
+
+// ThisSystem returns the system on which this program runs.
+func ThisSystem() System {
+	return withWindows(System{OS: runtime.GOOS, Arch: runtime.GOARCH, Root: os.DirFS("/"), Output: output, Memory: mainMemory})
+}
+
+func output(ctx context.Context, name string, args ...string) ([]byte, error) {
+	cmd := exec.CommandContext(ctx, findProgram(name), args...)
+	cmd.WaitDelay = time.Second // a child process may keep the output open
+	return bounded.Output(cmd)
+}
+
+// findProgram also looks where NVIDIA's drivers put their program, because a service has a short PATH.
+func findProgram(name string) string {
+	for _, folder := range programFolders() {
+		if found, err := exec.LookPath(folder + name); err == nil {
+			return found
+		}
+	}
+	return name
+}
+
+func mainMemory(ctx context.Context) cluster.Memory {
+	v, err := mem.VirtualMemoryWithContext(ctx)
+	if err != nil {
+		return cluster.Memory{}
+	}
+	return cluster.Memory{Total: int64(v.Total), Free: int64(v.Available)}
+}
+
+// ask returns what a quick program writes; "" if it writes nothing in time.
+func (s System) ask(ctx context.Context, name string, args ...string) string {
+	ctx, cancel := context.WithTimeout(ctx, programTimeout)
+	defer cancel()
+	text, _ := s.Output(ctx, name, args...) // sysctl fails for one unknown name, and still prints the others
+	return string(text)
+}
+
+// text returns the content of a small file; "" if there is none.
+func (s System) text(elem ...string) string {
+	file, err := s.Root.Open(path.Join(elem...))
+	if err != nil {
+		return ""
+	}
+	defer file.Close()
+	data, _ := bounded.ReadAll(file, 64<<10) // nil: the device does not tell
+	return strings.Trim(string(data), " \n\x00")
+}
+
+// number returns the number in a file; -1 if there is none.
+func (s System) number(elem ...string) int64 { return numberUpTo(s.text(elem...), math.MaxInt64) }
+
+// glob returns the paths that match a pattern.
+func (s System) glob(elem ...string) []string {
+	paths, _ := fs.Glob(s.Root, path.Join(elem...)) // the only error is a malformed pattern
+	return paths
+}
+
+// numberUpTo returns the number in a text; -1 if it is none from 0 to limit.
+func numberUpTo(text string, limit int64) int64 {
+	n, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64)
+	if err != nil || n < 0 || n > limit {
+		return -1
+	}
+	return n
+}
+
+// figure returns nil for a number that is not from 0 to limit.
+func figure(n, limit int64) *int {
+	if n < 0 || n > limit {
+		return nil
+	}
+	return new(int(n))
+}
+
+// after returns the rest of the first line that begins with prefix.
+func after(text, prefix string) string {
+	for line := range strings.Lines(text) {
+		if rest, ok := strings.CutPrefix(line, prefix); ok {
+			return strings.TrimSpace(rest)
+		}
+	}
+	return ""
+}
