@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -31,8 +30,7 @@ type patient struct {
 	engine   atomic.Pointer[signals.Engine]
 	files    files
 	celsius  atomic.Int64
-	updated  atomic.Bool // the driver of its graphics card
-	portable atomic.Bool
+	hardware atomic.Pointer[cluster.Machine]
 	folder   string
 	signals  *signals.Watch
 	found    *incident.Watcher
@@ -58,6 +56,7 @@ func newPatient(t *testing.T) *patient {
 	p.engine.Store(&signals.Engine{Engine: engine})
 	p.files.Store(&fstest.MapFS{})
 	p.celsius.Store(50)
+	p.hardware.Store(&cluster.Machine{})
 	p.start()
 	return p
 }
@@ -70,12 +69,6 @@ func (p *patient) start() {
 		Root: &p.files, OpenForWriting: func() error { return nil }, Changed: func() {},
 		Temperatures: func(context.Context) ([]sensors.TemperatureStat, error) {
 			return []sensors.TemperatureStat{{SensorKey: "cpu", Temperature: float64(p.celsius.Load()), Critical: 100}}, nil
-		},
-		Output: func(context.Context, string, ...string) ([]byte, error) {
-			if p.updated.Load() {
-				return []byte("Failed to initialize NVML: Driver/library version mismatch\nNVML library version: 580.95\n"), &exec.ExitError{}
-			}
-			return []byte("GPU-1, 9000\n"), nil
 		},
 	})
 	p.found = incident.New(incident.Deps{
@@ -103,13 +96,15 @@ func (p *patient) start() {
 	p.shutdown = func() { cancel(); running.Wait() }
 }
 
-func (p *patient) machine() cluster.Machine { return cluster.Machine{Portable: p.portable.Load()} }
+func (p *patient) machine() cluster.Machine { return *p.hardware.Load() }
 
 func (p *patient) view() *cluster.View {
 	self := p.node
 	self.Machine = p.machine()
 	self.Symptoms, self.Paces, self.Remedies, self.Unavailable = p.signals.Symptoms(), p.signals.Paces(), p.worker.Done(), p.worker.Resting()
-	return cluster.NewView("a", time.Now(), append([]*cluster.Node{&self}, p.others...))
+	v := cluster.NewView("a", time.Now(), append([]*cluster.Node{&self}, p.others...))
+	v.Quorum = true
+	return v
 }
 
 // live lets time pass, in which the leader heals what it can. each is called every second.
@@ -168,7 +163,7 @@ func TestNobodyHealsWhatIsNotBroken(t *testing.T) {
 			})
 		}, want: []cluster.RemedyKind{cluster.Rest, cluster.Rest}},
 		"a thin laptop is hot while it works": {live: func(p *patient) {
-			p.portable.Store(true)
+			p.hardware.Store(&cluster.Machine{Portable: true})
 			p.live(2*time.Minute, nil)
 			p.celsius.Store(99)
 			p.live(time.Hour, nil)
@@ -180,10 +175,7 @@ func TestNobodyHealsWhatIsNotBroken(t *testing.T) {
 			p.live(time.Hour, nil)
 		}, want: []cluster.RemedyKind{cluster.FreeMemory}},
 		"the driver of the graphics card is updated, and works on until the next start": {live: func(p *patient) {
-			const card = "sys/bus/pci/devices/0000:01:00.0/"
-			p.files.Store(&fstest.MapFS{card + "vendor": {Data: []byte("0x10de")}, card + "class": {Data: []byte("0x030000")}})
-			p.live(10*time.Minute, nil)
-			p.updated.Store(true)
+			p.hardware.Store(&cluster.Machine{Accelerators: []cluster.Accelerator{{Use: cluster.Used, Cause: cluster.CauseDriverUpdated}}})
 			p.live(time.Hour, nil)
 		}},
 		"OllamaMax is updated while an engine is frozen, and both are well afterwards": {live: func(p *patient) {

@@ -66,9 +66,7 @@ type model struct {
 
 	cut string // the evidence for a prompt that was cut since the last sample
 
-	vram    int64 // bytes, when the model was on the graphics card; 0: it never was
-	context int   // at that time
-	tuned   bool  // a client has moved it since then
+	place place
 }
 
 type usualSpeed struct {
@@ -92,7 +90,7 @@ func (m *models) answered(a Answer, now time.Time) {
 	defer m.mu.Unlock()
 	of := m.get(a.Model, now)
 	if a.Tuned {
-		of.tuned = true
+		of.place.tuned = now
 		return
 	}
 	switch cause := causeOfError(a.Error); {
@@ -246,9 +244,7 @@ func (m *models) judge(s sample, note func(class cluster.FaultClass, model strin
 			*of = model{usedAt: s.now}
 		}
 		of.digest = l.Digest
-		if l.VRAM > 0 && float64(l.VRAM) >= 0.9*float64(l.Size) {
-			of.vram, of.context, of.tuned = l.VRAM, l.ContextLength, false
-		}
+		of.place.learn(l, s.now)
 	}
 	for name, of := range m.known {
 		note(cluster.PromptCut, name, cluster.Because(of.cut), 0, cutLately)
@@ -265,12 +261,9 @@ func (m *models) judge(s sample, note func(class cluster.FaultClass, model strin
 		note(cluster.ModelFails, name, fails, 0, ends)
 
 		text, ends := "", 10*time.Minute
-		if l, is := loaded[name]; is && of.vram > 0 && !of.tuned {
-			// An Ollama that finds no graphics card reports 0 for both sizes.
-			hadRoom := onCards-l.VRAM+of.vram <= m.peak && l.ContextLength <= of.context && s.cards.free+l.VRAM >= of.vram // not if the free memory is unknown
-			if l.VRAM <= l.Size/2 && hadRoom {
-				text = "the model ran on the graphics card, and now runs on the processor"
-			} else {
+		if l, is := loaded[name]; is {
+			text = of.place.slipped(l, cardsNow{&s.machine, onCards - l.VRAM, m.peak})
+			if text == "" {
 				ends = 5 * time.Second
 			}
 		}

@@ -175,11 +175,12 @@ func TestAClientMayRunAModelOnTheProcessor(t *testing.T) {
 	s, seen := newStory(), map[cluster.FaultClass]bool{}
 	loaded := func(vram int64) func(time.Duration, *sample) {
 		return func(_ time.Duration, next *sample) {
-			next.engine.Loaded, next.cards.free = []cluster.Loaded{onCard("M", 8e9, vram)}, 9e9
+			next.engine.Loaded, next.machine.Accelerators = []cluster.Loaded{onCard("M", 8e9, vram)}, cardWith(9e9)
 		}
 	}
 	s.last(time.Minute, seen, loaded(8e9))
 	s.models.answered(Answer{Model: "m:latest", Tuned: true}, s.now) // with num_gpu: 0
+	s.last(2*time.Second, seen, loaded(8e9))                         // the node has not asked the engine again yet
 	s.last(time.Hour, seen, loaded(0))
 	if len(seen) > 0 {
 		t.Errorf("a client's wish is taken for a fault: %v", seen)

@@ -18,7 +18,6 @@ type sample struct {
 	machine cluster.Machine
 	memory  memory
 	heat    heat
-	cards   cards
 	disk    *string // an error since the last sample; nil: none
 }
 
@@ -72,7 +71,7 @@ func (r *rules) judge(s sample) []cluster.Symptom {
 	r.judgeMemory(s.memory)
 	r.judgeDisk(s)
 	r.note(cluster.Overheating, "", cluster.Because(s.heat.text), 3*time.Minute, 3*time.Minute)
-	r.note(cluster.GPULost, "", cluster.Because(s.cards.trouble), 45*time.Second, lookEvery) // at least two looks
+	r.note(cluster.GPULost, "", lostCard(&s.machine), 45*time.Second, lookEvery) // the machine is read twice a minute
 	r.judgeEngine(s.engine)
 	r.models.judge(s, r.note)
 	return r.symptoms()

@@ -50,6 +50,11 @@ func onCard(name string, size, vram int64) cluster.Loaded {
 	return cluster.Loaded{Name: name, Digest: "d", ContextLength: 4096, VRAM: vram, Size: size}
 }
 
+// cardWith returns a graphics card of 12 GB with so many free bytes.
+func cardWith(free int64) []cluster.Accelerator {
+	return []cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Used, Memory: cluster.Memory{Total: 12e9, Free: free}}}
+}
+
 func TestASlowMachineIsNotAFaultyOne(t *testing.T) {
 	for name, change := range map[string]func(at time.Duration, s *sample){
 		"an engine that is busy for an hour": func(_ time.Duration, s *sample) { s.engine.Busy = true },
@@ -98,7 +103,7 @@ func TestASlowMachineIsNotAFaultyOne(t *testing.T) {
 			}
 		},
 		"a model that has no room beside a game": func(at time.Duration, s *sample) {
-			s.engine.Loaded, s.cards.free = []cluster.Loaded{onCard("big", 8e9, 8e9)}, 1e9
+			s.engine.Loaded, s.machine.Accelerators = []cluster.Loaded{onCard("big", 8e9, 8e9)}, cardWith(1e9)
 			if at > time.Minute {
 				s.engine.Loaded = []cluster.Loaded{onCard("big", 8e9, 0)}
 			}
@@ -106,7 +111,27 @@ func TestASlowMachineIsNotAFaultyOne(t *testing.T) {
 		"a model that has no room beside a game, on a system that does not tell what is free": func(at time.Duration, s *sample) {
 			s.engine.Loaded = []cluster.Loaded{onCard("big", 8e9, 8e9)}
 			if at > time.Minute {
-				s.engine.Loaded = []cluster.Loaded{onCard("big", 8e9, 0)}
+				s.engine.Loaded = []cluster.Loaded{onCard("big", 8e9, 4e8)}
+			}
+		},
+		"a model whose experts lie on the processor, sometimes more of them": func(at time.Duration, s *sample) {
+			s.engine.Loaded, s.machine.Accelerators = []cluster.Loaded{onCard("big", 40e9, 11e9)}, cardWith(9e9)
+			if at > time.Minute {
+				s.engine.Loaded = []cluster.Loaded{onCard("big", 40e9, 3e9)}
+			}
+		},
+		"a model whose Modelfile keeps it on the processor": func(at time.Duration, s *sample) {
+			s.engine.Loaded, s.machine.Accelerators = []cluster.Loaded{onCard("big", 8e9, 8e9)}, cardWith(11e9)
+			if at > time.Minute {
+				s.engine.Loaded = []cluster.Loaded{onCard("small", 1e9, 0)}
+			}
+		},
+		"trouble with graphics that the engine does not use": func(_ time.Duration, s *sample) {
+			s.machine.Accelerators = []cluster.Accelerator{{BuiltIn: true, Use: cluster.Unused, Cause: cluster.CauseCardGone}}
+		},
+		"cards without a driver, with a new one, and with one that prints nonsense": func(_ time.Duration, s *sample) {
+			for _, cause := range []cluster.Cause{cluster.CauseNoDriver, cluster.CauseDriverUpdated, cluster.CauseUnreadable} {
+				s.machine.Accelerators = append(s.machine.Accelerators, cluster.Accelerator{Use: cluster.Expected, Cause: cause})
 			}
 		},
 		"a model that gets a longer context": func(at time.Duration, s *sample) {
@@ -151,7 +176,9 @@ func TestEachFaultIsNoticedAndIsOverAgain(t *testing.T) {
 		"a full disk with models":         {class: cluster.DiskFull, ill: func(s *sample) { s.machine.ModelsDiskFree = 500 << 20 }, within: 2 * time.Minute, ends: time.Minute},
 		"a disk that gives errors":        {class: cluster.DiskFailing, ill: func(s *sample) { s.disk = new("x") }, within: time.Second, ends: 15 * time.Minute},
 		"a hot processor":                 {class: cluster.Overheating, ill: func(s *sample) { s.heat.text = "x" }, within: 3 * time.Minute, ends: 3 * time.Minute},
-		"a lost graphics card":            {class: cluster.GPULost, ill: func(s *sample) { s.cards.trouble = "x" }, within: time.Minute, ends: time.Minute},
+		"a lost graphics card": {class: cluster.GPULost, ill: func(s *sample) {
+			s.machine.Accelerators = []cluster.Accelerator{{Use: cluster.Used, Cause: cluster.CauseCardGone}}
+		}, within: time.Minute, ends: time.Minute},
 		"a crash of an engine that somebody else started": {class: cluster.EngineCrashed, ill: func(s *sample) {
 			s.engine.Condition, s.engine.Cause = cluster.EngineDown, cluster.CauseRefused
 		}, within: 10 * time.Second, ends: 5 * time.Second},
@@ -159,11 +186,23 @@ func TestEachFaultIsNoticedAndIsOverAgain(t *testing.T) {
 		"a frozen engine":                  {class: cluster.EngineFrozen, ill: func(s *sample) { s.engine.Condition = cluster.EngineSilent }, within: time.Minute, ends: 5 * time.Second},
 		"a frozen engine with a request":   {class: cluster.EngineFrozen, ill: func(s *sample) { s.engine.Condition, s.engine.Busy = cluster.EngineSilent, true }, within: 3 * time.Minute, ends: 5 * time.Second},
 		"a model that left the card": {class: cluster.OffGPU, model: "m:latest", well: card, ill: func(s *sample) {
-			s.engine.Loaded, s.cards.free = []cluster.Loaded{onCard("M", 8e9, 1e9)}, 9e9
+			s.engine.Loaded, s.machine.Accelerators = []cluster.Loaded{onCard("M", 8e9, 1e9)}, cardWith(9e9)
 		}, within: time.Minute, ends: 5 * time.Second},
 		"an Ollama that lost all cards": {class: cluster.OffGPU, model: "m:latest", well: card, ill: func(s *sample) {
-			s.engine.Loaded, s.cards.free = []cluster.Loaded{onCard("M", 0, 0)}, 9e9
+			s.engine.Loaded = []cluster.Loaded{onCard("M", 0, 0)}
 		}, within: time.Minute, ends: 5 * time.Second},
+		"a model that left a card of unknown size": {class: cluster.OffGPU, model: "m:latest", well: card, ill: func(s *sample) {
+			s.engine.Loaded = []cluster.Loaded{onCard("M", 8e9, 0)}
+		}, within: time.Minute, ends: 5 * time.Second},
+		"a model that lay partly on the card, and left it": {class: cluster.OffGPU, model: "m:latest", well: func(s *sample) {
+			s.engine.Loaded = []cluster.Loaded{onCard("M", 40e9, 11e9)}
+		}, ill: func(s *sample) {
+			s.engine.Loaded, s.machine.Accelerators = []cluster.Loaded{onCard("M", 40e9, 0)}, cardWith(11.5e9)
+		}, within: time.Minute, ends: 5 * time.Second},
+		"another model finds no card after an update of the driver": {class: cluster.OffGPU, model: "new:latest", well: card, ill: func(s *sample) {
+			s.engine.Loaded = []cluster.Loaded{onCard("new", 8e9, 0)}
+			s.machine.Accelerators = []cluster.Accelerator{{Use: cluster.Used, Cause: cluster.CauseDriverUpdated}}
+		}, within: time.Minute, ends: 10 * time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			crashes := int64(0)

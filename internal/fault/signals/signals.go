@@ -25,7 +25,7 @@ import (
 
 const (
 	sampleEvery = time.Second
-	lookEvery   = 30 * time.Second // at what is slow to read: sensors, disks and graphics cards
+	lookEvery   = 30 * time.Second // at what is slow to read: sensors and disks
 )
 
 // Engine is the state of the engine beside this node.
@@ -45,8 +45,6 @@ type Deps struct {
 	Root fs.FS
 	// Temperatures reads the machine's sensors.
 	Temperatures func(context.Context) ([]sensors.TemperatureStat, error)
-	// Output runs a program and returns what it writes.
-	Output func(ctx context.Context, name string, args ...string) ([]byte, error)
 	// OpenForWriting opens a file of the node for writing, and changes nothing.
 	OpenForWriting func() error
 	// Changed is called when Symptoms or Paces has a new result. It must not block.
@@ -58,7 +56,6 @@ type Watch struct {
 	deps   Deps
 	models models
 	heat   atomic.Pointer[heat]
-	cards  atomic.Pointer[cards]
 	disk   atomic.Pointer[string] // an error since the last sample; nil: none
 
 	told     atomic.Pointer[told]
@@ -75,7 +72,6 @@ type told struct {
 func New(deps Deps) *Watch {
 	w := &Watch{deps: deps, models: models{known: map[string]*model{}}}
 	w.heat.Store(&heat{cooler: math.Inf(1)})
-	w.cards.Store(&cards{})
 	w.told.Store(&told{})
 	w.evidence.Store(&map[cluster.FaultClass]time.Time{})
 	return w
@@ -101,7 +97,6 @@ func (w *Watch) Run(ctx context.Context) {
 	var looking sync.WaitGroup
 	defer looking.Wait()
 	looking.Go(func() { w.watchHeat(ctx) })
-	looking.Go(func() { w.watchCards(ctx) })
 	rules := newRules(&w.models)
 	counters, last := readCounters(w.deps.Root), time.Now()
 	ticker := time.NewTicker(sampleEvery)
@@ -115,7 +110,7 @@ func (w *Watch) Run(ctx context.Context) {
 		now, read := time.Now(), readCounters(w.deps.Root)
 		s := sample{
 			now: now, step: now.Sub(last), engine: w.deps.Engine(), machine: w.deps.Machine(),
-			memory: read.since(counters, now.Sub(last), slept(last, now)), heat: *w.heat.Load(), cards: *w.cards.Load(), disk: w.disk.Swap(nil),
+			memory: read.since(counters, now.Sub(last), slept(last, now)), heat: *w.heat.Load(), disk: w.disk.Swap(nil),
 		}
 		counters, last = read, now
 		symptoms, evidence := rules.judge(s), maps.Clone(rules.evidence)

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"math"
 	"os"
-	"os/exec"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -24,18 +23,11 @@ import (
 
 func file(text string) *fstest.MapFile { return &fstest.MapFile{Data: []byte(text + "\n")} }
 
-// nvidia is the /sys of a machine with one card that is awake.
-func nvidia() fstest.MapFS {
-	const card = "sys/bus/pci/devices/0000:01:00.0/"
-	return fstest.MapFS{card + "vendor": file("0x10de"), card + "class": file("0x030000"), card + "power/runtime_status": file("active")}
-}
-
 // deps are those of a healthy machine.
 func deps() Deps {
 	return Deps{
 		Engine: func() Engine { return healthy().engine }, Machine: func() cluster.Machine { return healthy().machine }, Root: fstest.MapFS{},
 		Temperatures:   func(context.Context) ([]sensors.TemperatureStat, error) { return nil, nil },
-		Output:         func(context.Context, string, ...string) ([]byte, error) { return nil, exec.ErrNotFound },
 		OpenForWriting: func() error { return nil }, Changed: func() {},
 	}
 }
@@ -140,143 +132,6 @@ func TestAThrottledProcessorIsNoticed(t *testing.T) {
 			}
 		}
 	})
-}
-
-func TestALostGraphicsCardIsNoticed(t *testing.T) {
-	two := "GPU-1, 20000\nGPU-2, 24000\n"
-	failed := &exec.ExitError{ProcessState: &os.ProcessState{}}
-	for name, tc := range map[string]struct {
-		text string
-		err  error
-		says string
-	}{
-		"all is well":                 {text: two},
-		"one is missing":              {text: "GPU-2, 24000\n", says: "1 of 2 graphics cards are missing"},
-		"the program names the fault": {text: "Unable to determine the device handle for GPU 0000:01:00.0: GPU is lost.\n", err: failed, says: "GPU is lost"},
-		"the driver does not answer":  {err: context.DeadlineExceeded, says: "hangs"},
-		"the program was removed":     {err: exec.ErrNotFound},
-	} {
-		most := 0
-		readCards(two, nil, &most)
-		if got := readCards(tc.text, tc.err, &most); (got.trouble == "") != (tc.says == "") || !strings.Contains(got.trouble, tc.says) {
-			t.Errorf("%s: %+v", name, got)
-		}
-	}
-	if got := readCards("NVIDIA-SMI has failed because it couldn't communicate with the NVIDIA driver.", failed, new(int)); got.trouble != "" {
-		t.Errorf("a driver that never worked: %+v", got)
-	}
-}
-
-// Without NVIDIA's program, the driver itself tells how much memory a game leaves.
-func TestAModelThatHasNoRoomBesideAGameOnAnAMDCardIsNoFault(t *testing.T) {
-	const card = "sys/class/drm/card1/device/mem_info_vram_"
-	for used, want := range map[string]string{"11500000000": "", "1000000000": "off_gpu"} {
-		d := deps()
-		var played atomic.Bool
-		d.Root = fstest.MapFS{card + "total": file("12000000000"), card + "used": file(used)}
-		d.Engine = func() Engine {
-			e := healthy().engine
-			e.Loaded = []cluster.Loaded{onCard("m", 8e9, 8e9)}
-			if played.Load() {
-				e.Loaded = []cluster.Loaded{onCard("m", 8e9, 0)}
-			}
-			return e
-		}
-		watch(t, d, func(w *Watch) {
-			time.Sleep(time.Minute)
-			played.Store(true)
-			time.Sleep(5 * time.Minute)
-			if got := classes(w); got != want {
-				t.Errorf("with %s bytes in use: %q, want %q", used, got, want)
-			}
-		})
-	}
-}
-
-func TestAHangingProgramRunsOnlyOnce(t *testing.T) {
-	d := deps()
-	d.Root = nvidia()
-	d.Engine = func() Engine {
-		e := healthy().engine
-		e.Loaded = []cluster.Loaded{onCard("m", 4e9, 4e9)}
-		return e
-	}
-	var running, started atomic.Int64
-	var released atomic.Bool
-	d.Output = func(ctx context.Context, _ string, _ ...string) ([]byte, error) {
-		if started.Add(1) < 3 || released.Load() {
-			time.Sleep(20 * time.Second)
-			return []byte("GPU-1, 8000\n"), nil
-		}
-		if running.Add(1) > 1 {
-			t.Error("two programs run")
-		}
-		for !released.Load() { // the system cannot kill it either
-			time.Sleep(time.Second)
-		}
-		running.Add(-1)
-		return nil, ctx.Err()
-	}
-	watch(t, d, func(w *Watch) {
-		time.Sleep(80 * time.Second)
-		synctest.Wait()
-		if got := classes(w); got != "" {
-			t.Errorf("a program that takes 20 s: %q", got)
-		}
-		time.Sleep(time.Hour)
-		synctest.Wait()
-		if got := classes(w); got != "gpu_lost" || started.Load() != 3 {
-			t.Errorf("after an hour: %q, %d programs", got, started.Load())
-		}
-		released.Store(true)
-		time.Sleep(2 * time.Minute)
-		synctest.Wait()
-		if got := classes(w); got != "" {
-			t.Errorf("when it answers again: %q", got)
-		}
-	})
-}
-
-func TestACardWithoutAModelIsSeldomAskedUntilItFails(t *testing.T) {
-	d := deps()
-	d.Root = nvidia()
-	var asked atomic.Int64
-	d.Output = func(context.Context, string, ...string) ([]byte, error) {
-		if asked.Add(1) > 12 {
-			return nil, nil
-		}
-		return []byte("GPU-1, 8000\n"), nil
-	}
-	watch(t, d, func(w *Watch) {
-		time.Sleep(59 * time.Minute)
-		synctest.Wait()
-		if n, got := asked.Load(), classes(w); n != 12 || got != "" {
-			t.Errorf("%d questions in an hour, %q", n, got)
-		}
-		time.Sleep(3 * time.Minute)
-		synctest.Wait()
-		if got := classes(w); got != "gpu_lost" || asked.Load() < 14 {
-			t.Errorf("%q after %d questions", got, asked.Load())
-		}
-	})
-}
-
-func TestACardThatSleepsIsLeftAlone(t *testing.T) {
-	d := deps()
-	var asked atomic.Bool
-	root := nvidia()
-	root["sys/bus/pci/devices/0000:01:00.0/power/runtime_status"] = file("suspended")
-	d.Root = root
-	d.Output = func(context.Context, string, ...string) ([]byte, error) { asked.Store(true); return nil, nil }
-	watch(t, d, func(w *Watch) {
-		time.Sleep(time.Hour)
-		if w.cards.Load().free == 0 {
-			t.Error("it seems to have no room for a model")
-		}
-	})
-	if asked.Load() {
-		t.Error("it was woken")
-	}
 }
 
 func TestDiskErrorsInTheLogAreNoticed(t *testing.T) {

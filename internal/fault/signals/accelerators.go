@@ -1,0 +1,107 @@
+package signals
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// lostCard returns the evidence that the machine has lost an accelerator. An updated driver is none: the engine may use the card for
+// as long as it runs.
+func lostCard(m *cluster.Machine) cluster.Reason {
+	a, ill := m.IllAccelerator()
+	if !ill || a.Cause == cluster.CauseDriverUpdated {
+		return cluster.Reason{}
+	}
+	return cluster.Reason{Cause: a.Cause, Text: cmp.Or(a.Name, "a graphics card") + ": " + shorten(a.Why, 160)}
+}
+
+// place remembers how a model lay on the accelerators.
+type place struct {
+	vram    int64     // bytes; 0: it never lay there
+	whole   bool      // all of it lay there
+	context int       // at that time
+	tuned   time.Time // when a client last sent options that may have moved it; zero if it has been back since then
+}
+
+// staleFor is how long the list of loaded models may still show a model where it was before a client moved it.
+const staleFor = 30 * time.Second
+
+// learn notes where a loaded model is, unless that may be a fault.
+func (p *place) learn(l cluster.Loaded, now time.Time) {
+	whole := float64(l.VRAM) >= 0.9*float64(l.Size)
+	larger := !p.whole && l.VRAM >= p.vram && l.VRAM >= l.Size/10 // a smaller part is only a buffer
+	if l.VRAM <= 0 || !whole && !larger {
+		return
+	}
+	p.vram, p.whole, p.context = l.VRAM, whole, l.ContextLength
+	if now.Sub(p.tuned) > staleFor {
+		p.tuned = time.Time{}
+	}
+}
+
+// cardsNow is what a model finds on the accelerators.
+type cardsNow struct {
+	machine *cluster.Machine
+	others  int64 // bytes that other models have there
+	peak    int64 // the most bytes that models had there at once
+}
+
+// slipped returns the evidence that a loaded model runs on the processor for no good reason, or "".
+func (p *place) slipped(l cluster.Loaded, cards cardsNow) string {
+	const left = "the model ran on the graphics card, and now runs on the processor"
+	switch {
+	case !p.tuned.IsZero():
+		return "" // a client wants it so
+	case l.VRAM == 0 && cards.others == 0 && cards.peak > 0 && foundNoCard(l, cards.machine):
+		return "the engine used a graphics card, and now finds none"
+	case p.vram == 0, l.VRAM > l.Size/2, l.VRAM > 0 && !p.whole:
+		return "" // it is about where it always was
+	case l.ContextLength > p.context, cards.others+p.vram > cards.peak:
+		return "" // a longer context, or another model, has taken its room
+	}
+	free, known := freeOnCards(cards.machine)
+	switch {
+	case known && free+l.VRAM >= p.vram:
+		return left
+	case l.VRAM == 0 && (!known || onlyUnified(cards.machine)):
+		// A game leaves some room for a part of a model. Unified memory had room, because the processor has the model in it.
+		return left
+	}
+	return ""
+}
+
+// foundNoCard reports whether the engine surely had no accelerator when it loaded a model. Some Ollamas then report no size at all.
+func foundNoCard(l cluster.Loaded, m *cluster.Machine) bool {
+	a, _ := m.IllAccelerator()
+	return l.Size == 0 || a.Cause == cluster.CauseDriverUpdated
+}
+
+// freeOnCards returns the bytes that no program uses on the engine's accelerators.
+func freeOnCards(m *cluster.Machine) (free int64, known bool) {
+	for _, a := range m.Accelerators {
+		switch {
+		case a.Use == cluster.Unused:
+			continue
+		case a.Memory.Total == 0 || a.Cause != "":
+			return 0, false
+		case a.Asleep: // no program uses it, and its figures are old
+			free += a.Memory.Total
+		default:
+			free += a.Memory.Free
+		}
+		known = true
+	}
+	return free, known
+}
+
+// onlyUnified reports whether all accelerators of the engine compute in the main memory.
+func onlyUnified(m *cluster.Machine) bool {
+	for _, a := range m.Accelerators {
+		if a.Use != cluster.Unused && !a.Unified {
+			return false
+		}
+	}
+	return true
+}
