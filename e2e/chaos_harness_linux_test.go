@@ -128,7 +128,7 @@ func (c *chaos) fakeHardware(m *member) {
 	for file, text := range map[string]string{
 		"class/hwmon/hwmon0/name": "coretemp\n", "class/hwmon/hwmon0/temp1_label": "Package\n", "class/hwmon/hwmon0/temp1_input": "45000\n",
 		"class/hwmon/hwmon0/temp1_crit": "100000\n", "devices/0000:01:00.0/vendor": "0x10de\n", "devices/0000:01:00.0/class": "0x030000\n",
-		"cards":          "GPU-1, 9000\n",
+		"cards":          "GPU-1, A, 12288, 9000, 0, 40\n",
 		"bin/nvidia-smi": "#!/bin/sh\nexec cat " + filepath.Join(dir, "cards") + "\n",
 	} {
 		file = filepath.Join(dir, file)
@@ -254,7 +254,7 @@ var kinds = []kind{
 	{"engine answers errors", cluster.ModelFails, false, 0, 5 * time.Minute,
 		func(c *chaos, m *member) { c.engineFault(m, `{"kind":"error500"}`) }, nil},
 	{"graphics card lost", cluster.GPULost, false, 80 * time.Second, 2 * time.Minute,
-		func(c *chaos, m *member) { c.write(m, "cards", "") }, func(c *chaos, m *member) { c.write(m, "cards", "GPU-1, 9000\n") }},
+		func(c *chaos, m *member) { c.write(m, "cards", "") }, func(c *chaos, m *member) { c.write(m, "cards", "GPU-1, A, 12288, 9000, 0, 40\n") }},
 	{"heat", cluster.Overheating, false, 4 * time.Minute, 5 * time.Minute,
 		func(c *chaos, m *member) { c.write(m, "class/hwmon/hwmon0/temp1_input", "99500\n") },
 		func(c *chaos, m *member) { c.write(m, "class/hwmon/hwmon0/temp1_input", "45000\n") }},
