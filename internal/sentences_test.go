@@ -41,7 +41,11 @@ func readsSentence(n ast.Node) bool {
 		return (n.Op == token.EQL || n.Op == token.NEQ) && (isSentence(n.X) && isWords(n.Y) || isWords(n.X) && isSentence(n.Y))
 	case *ast.CallExpr:
 		function, ok := n.Fun.(*ast.SelectorExpr)
-		return ok && slices.Contains(searches, function.Sel.Name) && len(n.Args) == 2 && isSentence(n.Args[0])
+		if !ok {
+			return false
+		}
+		from, ok := function.X.(*ast.Ident)
+		return ok && from.Name == "strings" && slices.Contains(searches, function.Sel.Name) && len(n.Args) == 2 && isSentence(n.Args[0])
 	}
 	return false
 }

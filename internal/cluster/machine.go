@@ -129,18 +129,17 @@ const (
 // Bounded returns the machine with its lists, texts and sizes within their limits.
 func (m Machine) Bounded() Machine {
 	const maxName, maxWhy = 100, 300
-	shorten := plaintext.Cut
 	m.Memory, m.GPUs = m.Memory.bounded(), m.GPUs[:min(len(m.GPUs), MaxAccelerators)]
-	m.OS, m.Arch = shorten(m.OS, maxName), shorten(m.Arch, maxName)
+	m.OS, m.Arch = plaintext.Cut(m.OS, maxName), plaintext.Cut(m.Arch, maxName)
 	m.Accelerators = slices.Clone(m.Accelerators[:min(len(m.Accelerators), MaxAccelerators)])
 	for i := range m.Accelerators {
 		a := &m.Accelerators[i]
-		a.Maker, a.Name, a.Why = shorten(a.Maker, maxName), shorten(a.Name, maxName), shorten(a.Why, maxWhy)
+		a.Maker, a.Name, a.Why = plaintext.Cut(a.Maker, maxName), plaintext.Cut(a.Name, maxName), plaintext.Cut(a.Why, maxWhy)
 		a.Memory = a.Memory.bounded()
 	}
 	if m.Room != nil {
 		r := *m.Room
-		r.All, r.Fast, r.Why = r.All.bounded(), r.Fast.bounded(), shorten(r.Why, maxWhy)
+		r.All, r.Fast, r.Why = r.All.bounded(), r.Fast.bounded(), plaintext.Cut(r.Why, maxWhy)
 		r.Fast = Memory{Total: min(r.Fast.Total, r.All.Total), Free: min(r.Fast.Free, r.All.Free)}
 		m.Room = &r
 	}
