@@ -1,4 +1,5 @@
 // Package atomicfile replaces files atomically. After a crash or a power failure there is either the old file or the new one.
+// It also keeps other users of the machine from these files, with modes or with the access lists of Windows.
 package atomicfile
 
 import (
@@ -10,9 +11,19 @@ import (
 	"syscall"
 )
 
-// Write replaces or creates a file, which only its owner can read. The folder must exist.
-func Write(path string, data []byte) error {
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+tempMark) // mode 0600
+// Write replaces or creates a file, which only its owner and administrators can read. The folder must exist.
+func Write(path string, data []byte) error { return write(path, data, createPrivate) }
+
+// WriteShared is like Write, but whoever may enter the folder can read the file.
+func WriteShared(path string, data []byte) error {
+	if err := write(path, data, os.CreateTemp); err != nil { // on Windows, the file inherits the folder's rights
+		return err
+	}
+	return os.Chmod(path, 0o644)
+}
+
+func write(path string, data []byte, create func(folder, prefix string) (*os.File, error)) error {
+	f, err := create(filepath.Dir(path), filepath.Base(path)+tempMark)
 	if err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}

@@ -102,9 +102,8 @@ func (n *Node) writeSecret() (remove func()) {
 
 // writeForCommands writes a file that the commands of this machine's user read. The folder of a service lets only that person in, who does not own the file.
 func (n *Node) writeForCommands(file string, text []byte) error {
-	err := atomicfile.Write(file, text)
-	if err == nil && n.cfg.Node.RunDir != "" {
-		err = os.Chmod(file, 0o644)
+	if n.cfg.Node.RunDir != "" {
+		return atomicfile.WriteShared(file, text)
 	}
-	return err
+	return atomicfile.Write(file, text)
 }

@@ -34,6 +34,9 @@ func (n *Node) raftDir() string { return filepath.Join(n.cfg.Node.DataDir, raftF
 // openDataDir makes the data directory if it is missing. A node that was here before starts also while the disk is full.
 func openDataDir(dir string, log *slog.Logger) error {
 	err := writable(dir)
+	if err == nil || atomicfile.DiskFull(err) {
+		protectSecrets(dir, log)
+	}
 	if _, missing := os.Stat(filepath.Join(dir, identityFile)); missing != nil || !atomicfile.DiskFull(err) {
 		return err
 	}
@@ -147,6 +150,7 @@ func copyNode(from, to string) error {
 	if err := os.MkdirAll(to, 0o700); err != nil {
 		return err
 	}
+	_ = protect(to)                                                     // before the secrets come; the node warns at its start
 	for _, name := range append([]string{membershipFile}, lasting...) { // of a node that is no member, or of half a copy
 		if err := os.RemoveAll(filepath.Join(to, name)); err != nil {
 			return err

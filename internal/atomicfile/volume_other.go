@@ -1,0 +1,18 @@
+//go:build unix && !darwin
+
+package atomicfile
+
+import "os"
+
+// KeepsRights reports whether the file system of a folder keeps other users out. FAT and many shares give all files one mode. In doubt it
+// returns true.
+func KeepsRights(folder string) bool {
+	f, err := createPrivate(folder, "rights"+tempMark)
+	if err != nil {
+		return true
+	}
+	defer os.Remove(f.Name()) // or else Clean does
+	defer f.Close()
+	info, err := f.Stat()
+	return err != nil || info.Mode()&0o077 == 0
+}

@@ -1,0 +1,61 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"runtime"
+
+	"github.com/ollamamax/ollamamax/internal/atomicfile"
+)
+
+// secretFolders have what other users must not read or change: the hashes of keys, the members, and who asked what.
+var secretFolders = []string{raftFolder, raftFolder + "-old", ledgerDir, peersFolder}
+
+// protectSecrets keeps other users of this machine from the secrets in a data directory, or warns that it cannot.
+func protectSecrets(dir string, log *slog.Logger) {
+	if err := protect(dir); err != nil {
+		log.Warn("other users of this machine may read or replace this node's keys", "data_dir", dir, "why", err)
+	}
+}
+
+// protect closes a data directory that has only a node's files. In a directory with a person's files, it closes only the node's secrets.
+func protect(dir string) error {
+	if !atomicfile.KeepsRights(dir) {
+		return errors.New("its file system keeps nobody out: name a folder on the system's disk with --data-dir")
+	}
+	var errs []error
+	_, err := os.Lstat(filepath.Join(dir, "models"))
+	shared := err == nil || Foreign(dir) != "" // a person's Ollama may use these models
+	if !shared && atomicfile.Exposed(dir) {
+		errs = append(errs, atomicfile.Restrict(dir))
+	}
+	if atomicfile.Exposed(dir) {
+		errs = append(errs, errors.New("they have rights in this folder: name a folder for OllamaMax alone with --data-dir"))
+		for _, name := range []string{raftFolder, ledgerDir, peersFolder} { // on Windows they would inherit these rights later
+			errs = append(errs, os.MkdirAll(filepath.Join(dir, name), 0o700))
+		}
+	}
+	for _, name := range append(secretFiles(), secretFolders...) {
+		path := filepath.Join(dir, name)
+		if info, err := os.Lstat(path); err == nil && info.Mode().Type()&^fs.ModeDir == 0 { // a link leads to what a person has arranged
+			errs = append(errs, atomicfile.Restrict(path))
+		}
+	}
+	if err := errors.Join(errs...); err != nil {
+		return fmt.Errorf("protect the data directory: %w", err)
+	}
+	return nil
+}
+
+// secretFiles returns the files that protect closes. Outside Windows, mesh.LoadIdentity refuses a key that others could read, so that its owner
+// hears of it.
+func secretFiles() []string {
+	if runtime.GOOS == "windows" {
+		return []string{membershipFile, identityFile}
+	}
+	return []string{membershipFile}
+}
