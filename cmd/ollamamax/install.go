@@ -104,7 +104,7 @@ func install(cmd *cobra.Command, token, listen string) error {
 	if err := writeSettings(s.Config, settings); err != nil {
 		return err
 	}
-	s.Suspends = cfg.Sleep.After > 0
+	s.Suspends, s.Files = cfg.Sleep.After > 0, node.Files()
 	if err := s.Install(ctx, who); err != nil {
 		return fmt.Errorf("install the service: %w", err)
 	}
@@ -117,7 +117,7 @@ func install(cmd *cobra.Command, token, listen string) error {
 			return fmt.Errorf("OllamaMax is installed and running, but could not join that cluster: %w", err)
 		}
 	}
-	return printNextSteps(ctx, cmd, s, c, at, who.Name, token == "" && !cfg.LoopbackOnly()) // a cluster that one joins has users already
+	return printNextSteps(ctx, cmd, s, c, at, who, token == "" && !cfg.LoopbackOnly()) // a cluster that one joins has users already
 }
 
 // readToken checks the value of --join, which is "" without the flag. For "-" it reads the token from in.
@@ -322,7 +322,7 @@ func removed(s api.Status) bool {
 }
 
 // printNextSteps says what the user can do next. If inviteFirst is set and nobody has a key yet, the user at the terminal gets an invitation.
-func printNextSteps(ctx context.Context, cmd *cobra.Command, s service.Service, c *api.Client, at, person string, inviteFirst bool) error {
+func printNextSteps(ctx context.Context, cmd *cobra.Command, s service.Service, c *api.Client, at string, who service.Person, inviteFirst bool) error {
 	out := cmd.OutOrStdout()
 	fmt.Fprintf(out, `OllamaMax is running, and starts with this machine.
 
@@ -334,7 +334,10 @@ func printNextSteps(ctx context.Context, cmd *cobra.Command, s service.Service, 
   Log             %s
 `, cluster.OllamaAt(runtime.GOOS, at, "run MODEL"), s.Config, s.Log)
 	if runtime.GOOS == "windows" {
-		fmt.Fprintf(out, "\nIn PowerShell, type this first: $env:PATH += ';%s'; $env:OLLAMA_HOST = '%s'\n", filepath.Dir(s.Program), strings.TrimPrefix(at, "http://"))
+		fmt.Fprintln(out, "\nOpen a new PowerShell for these commands.")
+	}
+	if limits := s.Limits(who); limits != "" {
+		fmt.Fprint(out, "\n"+limits)
 	}
 	var status api.Status
 	if err := c.Get(ctx, "/api/v1/cluster/status", &status); err != nil {
@@ -357,7 +360,7 @@ func printNextSteps(ctx context.Context, cmd *cobra.Command, s service.Service, 
 		return err
 	}
 	fmt.Fprintln(out, "\nThe whole network can reach it, and everybody there needs a key. This link gives you yours. `ollamamax invite NAME` makes links for others.")
-	link, err := invite(ctx, cmd, c, api.InvitationRequest{User: cluster.CleanName(person), Role: string(cluster.Administrator)})
+	link, err := invite(ctx, cmd, c, api.InvitationRequest{User: cluster.CleanName(who.Name), Role: string(cluster.Administrator)})
 	if err == nil {
 		fmt.Fprintln(out, link)
 	}

@@ -5,8 +5,8 @@ import (
 	"syscall"
 )
 
-// ownedBy always returns false: Windows has no numeric user ids.
-func ownedBy(string, int) bool { return false }
+// ownedBy always returns true. It is asked about a folder in the installer's profile, and on Windows the installer acts as himself.
+func ownedBy(string, int) bool { return true }
 
 // detach keeps the terminal's Ctrl-C from a node of the demo. The demo stops its nodes itself.
 func detach(cmd *exec.Cmd) {

@@ -76,7 +76,7 @@ func plist(s Service, who Person) string {
 	<key>ProgramArguments</key><array><string>PROGRAM</string><string>serve</string><string>--service</string></array>
 	<key>UserName</key><string>PERSON</string>
 	<key>EnvironmentVariables</key><dict><key>HOME</key><string>HOMEDIR</string>
-		<key>PATH</key><string>/usr/local/bin:/opt/homebrew/bin:/usr/bin:/bin:/usr/sbin:/sbin</string></dict>
+		<key>PATH</key><string>/usr/local/bin:/opt/homebrew/bin:/usr/bin:/bin:/usr/sbin:/sbinMOREFOLDERS</string></dict>
 	<key>StandardErrorPath</key><string>LOGFILE</string>
 	<key>RunAtLoad</key><true/>
 	<key>KeepAlive</key><true/>
@@ -85,6 +85,11 @@ func plist(s Service, who Person) string {
 </dict>
 </plist>
 `
-	return strings.NewReplacer("PROGRAM", html.EscapeString(s.Program), "PERSON", html.EscapeString(who.Name),
+	folders := ""
+	for _, folder := range findOllama("darwin", who.Home).programs {
+		folders += ":" + folder
+	}
+	return strings.NewReplacer("MOREFOLDERS", html.EscapeString(folders), "PROGRAM", html.EscapeString(s.Program),
+		"PERSON", html.EscapeString(who.Name),
 		"HOMEDIR", html.EscapeString(who.Home), "LOGFILE", html.EscapeString(launchdLog(who.Home))).Replace(text)
 }

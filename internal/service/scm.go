@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/kardianos/service"
+
+	"github.com/ollamamax/ollamamax/internal/bounded"
 )
 
 // account is the service's own account. Windows creates it, and it needs no password.
@@ -35,7 +37,7 @@ func (scm) service(s Service, p service.Interface) (service.Service, error) {
 }
 
 func (m scm) able() error {
-	if _, err := os.ReadDir(filepath.Join(os.Getenv("SystemRoot"), "System32", "config")); err != nil { // only administrators can read this folder
+	if !elevated() {
 		return errors.New("only an administrator can do this: open the terminal with 'Run as administrator'")
 	}
 	return nil
@@ -63,7 +65,11 @@ func (m scm) install(ctx context.Context, s Service, who Person) error {
 		}
 		_ = run(ctx, "netsh", "advfirewall", "firewall", "add", "rule", "name=OllamaMax", "dir=in", "action=allow", "program="+s.Program) // if this fails, `ollamamax doctor` reports the closed port
 	}
-	if err := os.MkdirAll(s.RunDir, 0o700); err != nil {
+	if err := errors.Join(os.MkdirAll(s.RunDir, 0o700), os.MkdirAll(s.Data, 0o700)); err != nil {
+		return err
+	}
+	programs := strings.Join(findOllama("windows", who.Home).programs, ";")
+	if err := os.WriteFile(m.pathFile(), []byte(programs), 0o600); err != nil {
 		return err
 	}
 	for _, args := range m.rights(s, who) {
@@ -71,18 +77,39 @@ func (m scm) install(ctx context.Context, s Service, who Person) error {
 			return err
 		}
 	}
-	return is.Start()
+	return errors.Join(is.Start(), setOnPath(filepath.Dir(s.Program), true))
+}
+
+// pathFile has the folders that the service adds to its PATH: those of the installer's Ollama and llama.cpp.
+func (m scm) pathFile() string { return filepath.Join(m.folder, "path.txt") }
+
+// extendPath adds the folders of pathFile to the PATH of this process. They come last, so that they replace no program of the system.
+func (m scm) extendPath() {
+	if programs, _ := bounded.ReadFile(m.pathFile(), 32<<10); len(programs) > 0 { // an earlier version wrote none
+		_ = os.Setenv("PATH", os.Getenv("PATH")+";"+string(programs)) // fails only for a damaged file; the node says which program it misses
+	}
 }
 
 // rights returns commands that let only the service and administrators use the service's folder, whoever created the folder.
 // *S-1-5-18 means the system and *S-1-5-32-544 the administrators, in every language.
 func (m scm) rights(s Service, who Person) [][]string {
-	return [][]string{
+	commands := [][]string{
 		{"icacls", m.folder, "/setowner", "*S-1-5-32-544", "/T"},
 		{"icacls", m.folder, "/reset", "/T"},
 		{"icacls", m.folder, "/inheritance:r", "/grant:r", "*S-1-5-18:(OI)(CI)F", "*S-1-5-32-544:(OI)(CI)F", account + ":(OI)(CI)F"},
 		{"icacls", s.RunDir, "/grant", who.Name + ":(OI)(CI)R"},
 	}
+	if s.Data == filepath.Dir(s.RunDir) {
+		return commands
+	}
+	// Another data directory may also have a person's models, which keep their rights. The node closes its own files when it starts.
+	commands = append(commands, []string{"icacls", s.Data, "/grant", account + ":F"})
+	for _, name := range s.Files {
+		if _, err := os.Lstat(filepath.Join(s.Data, name)); err == nil {
+			commands = append(commands, []string{"icacls", filepath.Join(s.Data, name), "/grant", account + ":F", "/T"})
+		}
+	}
+	return commands
 }
 
 func (m scm) uninstall(ctx context.Context, s Service) error {
@@ -92,10 +119,11 @@ func (m scm) uninstall(ctx context.Context, s Service) error {
 	}
 	_ = is.Stop()                                                                        // fails if the service is not running
 	_ = run(ctx, "netsh", "advfirewall", "firewall", "delete", "rule", "name=OllamaMax") // fails if there is no such rule
+	err = errors.Join(setOnPath(filepath.Dir(s.Program), false), removeIfThere(m.pathFile()))
 	if !m.installed() {
-		return nil
+		return err
 	}
-	return is.Uninstall()
+	return errors.Join(err, is.Uninstall())
 }
 
 // Run runs serve as a service. On Windows, the service manager stops it; elsewhere, ctx does.
@@ -103,6 +131,7 @@ func (s Service) Run(ctx context.Context, serve func(context.Context) error) err
 	if runtime.GOOS != "windows" {
 		return serve(ctx)
 	}
+	scm{filepath.Dir(s.Config)}.extendPath()
 	// Windows also sends a signal to services when a user logs off. Ignore it: only the service manager may stop this service.
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()

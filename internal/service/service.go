@@ -3,7 +3,7 @@
 //   - Linux: a systemd unit with its own user, folder and configuration file.
 //   - macOS: a launchd daemon that runs as the person who installed it. On macOS, Ollama is an application of that person, and keeps its models in
 //     a folder that nobody else can read.
-//   - Windows: a service with its own account.
+//   - Windows: a service with its own account. It uses the Ollama of the person who is logged in; ollama.go says what it cannot do.
 //
 // Install can be repeated: it replaces the program and restarts it. If Install fails, repeat it. Uninstall removes what Install made, but no models.
 //
@@ -43,6 +43,8 @@ type Service struct {
 	Restart string
 	// Suspends makes Install give the service on Linux the right to put the machine to sleep. It always gets the right to forbid sleep.
 	Suspends bool
+	// Files are the names of the service's own files in Data. On Windows, Install gives it the rights for them.
+	Files []string
 
 	manager manager
 }

@@ -1,0 +1,19 @@
+package service
+
+import (
+	"slices"
+	"strings"
+)
+
+// withFolder returns a PATH of Windows with a folder at its end, or without that folder. All other entries stay as they are.
+func withFolder(path, folder string, wanted bool) string {
+	isOurs := func(entry string) bool { return strings.EqualFold(strings.TrimSuffix(entry, `\`), folder) }
+	entries := strings.Split(path, ";")
+	switch {
+	case slices.ContainsFunc(entries, isOurs) == wanted:
+		return path
+	case wanted:
+		return path + ";" + folder
+	}
+	return strings.Join(slices.DeleteFunc(entries, isOurs), ";")
+}

@@ -1,0 +1,40 @@
+package service
+
+import (
+	"fmt"
+	"unsafe"
+
+	"golang.org/x/sys/windows"
+	"golang.org/x/sys/windows/registry"
+)
+
+// elevated reports whether this process has an administrator's rights.
+func elevated() bool { return windows.GetCurrentProcessToken().IsElevated() }
+
+// setOnPath adds a folder to the PATH of all terminals that open from now on, or removes it.
+func setOnPath(folder string, wanted bool) error {
+	const where = `SYSTEM\CurrentControlSet\Control\Session Manager\Environment`
+	key, err := registry.OpenKey(registry.LOCAL_MACHINE, where, registry.QUERY_VALUE|registry.SET_VALUE)
+	if err != nil {
+		return fmt.Errorf("open the machine's PATH: %w", err)
+	}
+	defer key.Close()
+	path, _, err := key.GetStringValue("Path") // with its variables unexpanded
+	if err != nil {
+		return fmt.Errorf("read the machine's PATH: %w", err)
+	}
+	changed := withFolder(path, folder, wanted)
+	if changed == path {
+		return nil
+	}
+	if err := key.SetExpandStringValue("Path", changed); err != nil {
+		return fmt.Errorf("write the machine's PATH: %w", err)
+	}
+	// Tell Explorer, which starts the terminals. If that fails, the change counts from the next login.
+	const allWindows, settingChange, abortIfHung, milliseconds = 0xffff, 0x1a, 0x2, 1000
+	send := windows.NewLazySystemDLL("user32.dll").NewProc("SendMessageTimeoutW")
+	if what, err := windows.UTF16PtrFromString("Environment"); err == nil && send.Find() == nil {
+		_, _, _ = send.Call(allWindows, settingChange, 0, uintptr(unsafe.Pointer(what)), abortIfHung, milliseconds, 0)
+	}
+	return nil
+}
