@@ -109,17 +109,13 @@ func (m *Models) RemoveOn(ctx context.Context, id cluster.NodeID, name, digest s
 	return nil
 }
 
-// LoadOn has a node's engine load a model and keep it loaded.
-func (m *Models) LoadOn(ctx context.Context, id cluster.NodeID, name string) error {
-	return m.load(ctx, id, name, -1, map[string]any{})
-}
-
 // load has a node's engine load a model, and keep it loaded for a time as Ollama's API takes it: -1 is for ever. The request
 // may have options.
 func (m *Models) load(ctx context.Context, id cluster.NodeID, name string, keep any, request map[string]any) error {
 	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
-	ctx = cluster.WithRequest(ctx, &cluster.Request{Model: name}) // a split model has an engine of its own
+	// A split model has an engine of its own.
+	ctx = cluster.WithRequest(ctx, &cluster.Request{Model: name, DefaultContext: request["options"] == nil})
 	request["model"], request["keep_alive"] = name, keep
 	err := m.tellEngine(ctx, id, "/api/generate", request)
 	if err != nil && ctx.Err() == nil { // a model for embeddings does not generate

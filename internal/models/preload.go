@@ -12,13 +12,18 @@ const (
 	preloadEvery = time.Second
 	steadyFor    = time.Minute          // a model that stays loaded for so long has not failed
 	forEver      = 365 * 24 * time.Hour // a model that the engine keeps for longer is kept for ever
+	// renewBefore is how long before its end a model is kept that a client has loaded with another context than the default.
+	renewBefore = 15 * time.Second
+	// reloadTakes bounds the time for which an engine lists no model while it loads one anew for a client.
+	reloadTakes = 10 * time.Second
 )
 
 // preloading is what this node has done to keep a model loaded.
 type preloading struct {
-	loads int       // since the model last stayed loaded
-	until time.Time // when it may be loaded again
-	since time.Time // since when it has been loaded; zero: it is not
+	loads   int       // since the model last stayed loaded
+	until   time.Time // when it may be loaded again
+	since   time.Time // since when it has been loaded; zero: it is not
+	context int       // with which it was last loaded, if that is not the engine's default; else 0
 }
 
 // Preload returns the models that are configured to be kept loaded, by cluster.CanonicalModel. It is never changed.
@@ -67,6 +72,11 @@ func (m *Models) keepOneLoaded(ctx context.Context, name string, p *preloading) 
 		return
 	}
 	loaded, is := self.LoadedModel(name)
+	if is {
+		if p.context = 0; held.Context > 0 && loaded.ContextLength != held.Context {
+			p.context = loaded.ContextLength
+		}
+	}
 	if is && loaded.ExpiresAt.Sub(now) > forEver {
 		if p.since.IsZero() {
 			p.since = now
@@ -77,16 +87,54 @@ func (m *Models) keepOneLoaded(ctx context.Context, name string, p *preloading) 
 		return
 	}
 	p.since = time.Time{}
-	if now.Before(p.until) {
+	// Such a client may have set options that the engine does not list, and without which it would load the model again.
+	inUse := is && p.context > 0 && loaded.ExpiresAt.Sub(now) > renewBefore
+	if inUse || now.Before(p.until) {
 		return
 	}
 	m.deps.Log.Info("model is loaded, to be kept so", "model", held.Name, "loaded", is)
-	err := m.LoadOn(ctx, m.deps.Self, held.Name)
+	m.deps.Refresh(ctx) // a client may just have chosen another context
+	err := m.loadForEver(ctx, m.deps.Self, held.Name, p.context)
 	m.deps.Refresh(ctx)
+	if err != nil {
+		p.context = 0 // it may need too much memory
+	}
 	wait := backoff(p.loads)
 	p.loads++
 	p.until = time.Now().Add(wait)
 	if err != nil && ctx.Err() == nil {
 		m.deps.Log.Warn("cannot load the model that is to be kept loaded; it is tried again", "model", held.Name, "err", err, "in", wait)
 	}
+}
+
+// LoadOn has a node's engine load a model and keep it loaded. A model that is loaded already keeps its context.
+func (m *Models) LoadOn(ctx context.Context, id cluster.NodeID, name string) error {
+	return m.loadForEver(ctx, id, name, 0)
+}
+
+// loadForEver is LoadOn. tokens is the context for a model that is not loaded; 0 means the engine's default.
+func (m *Models) loadForEver(ctx context.Context, id cluster.NodeID, name string, tokens int) error {
+	for began := time.Now(); ; {
+		n := m.deps.View().Node(id)
+		if n == nil {
+			break
+		}
+		loaded, is := n.LoadedModel(cluster.CanonicalModel(name))
+		if is {
+			tokens = loaded.ContextLength
+		}
+		if is || n.Slots.Busy == 0 || time.Since(began) >= reloadTakes {
+			break
+		}
+		select { // a client's request may be loading the model with its own context
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(preloadEvery):
+		}
+	}
+	request := map[string]any{}
+	if tokens > 0 {
+		request["options"] = map[string]any{"num_ctx": tokens}
+	}
+	return m.load(ctx, id, name, -1, request)
 }

@@ -1,6 +1,7 @@
 package models
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"io"
@@ -64,6 +65,9 @@ func (l *loader) RoundTrip(r *http.Request) (*http.Response, error) {
 	var wire struct {
 		Model     string
 		KeepAlive any `json:"keep_alive"`
+		Options   struct {
+			Context int `json:"num_ctx"`
+		}
 	}
 	if err := json.NewDecoder(r.Body).Decode(&wire); err != nil {
 		return nil, err
@@ -91,7 +95,8 @@ func (l *loader) RoundTrip(r *http.Request) (*http.Response, error) {
 		if l.room > 0 && len(l.node.Loaded) >= l.room {
 			l.node.Loaded = l.node.Loaded[1:]
 		}
-		l.node.Loaded = append(l.node.Loaded, cluster.Loaded{Name: wire.Model, Digest: strings.Repeat("d", 64), ExpiresAt: expires})
+		l.node.Loaded = append(l.node.Loaded, cluster.Loaded{Name: wire.Model, Digest: strings.Repeat("d", 64), ExpiresAt: expires,
+			ContextLength: cmp.Or(wire.Options.Context, 512)})
 	}
 	return &http.Response{StatusCode: status, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(`{}`))}, nil
 }
@@ -175,6 +180,28 @@ func TestWhatCannotBeKeptLoadedIsTriedLessAndLessOften(t *testing.T) {
 					t.Errorf("loaded %d times after the engine was started anew twice", got)
 				}
 			})
+		})
+	}
+}
+
+func TestPreloadingKeepsAClientsContext(t *testing.T) {
+	for _, told := range []int{0, 512} {
+		synctest.Test(t, func(t *testing.T) {
+			l := newLoader("m:latest")
+			l.node.Models[0].Context = told
+			l.run(t, []string{"m"}, keepLoaded)
+			time.Sleep(2 * time.Minute)
+			l.change(func(n *cluster.Node) {
+				n.Loaded[0].ContextLength, n.Loaded[0].ExpiresAt = 2048, time.Now().Add(5*time.Minute)
+			})
+			time.Sleep(4 * time.Minute)
+			if told > 0 && len(l.loadedAt()) != 1 {
+				t.Errorf("loaded at %v, while the client's own time lasts", l.loadedAt())
+			}
+			time.Sleep(time.Minute)
+			if got := l.view().SelfNode().Loaded[0]; got.ContextLength != 2048 || time.Until(got.ExpiresAt) < forEver {
+				t.Errorf("with a default of %d: %+v", told, got)
+			}
 		})
 	}
 }
