@@ -39,7 +39,7 @@ const allowedHeaders = "Authorization,Content-Type,User-Agent,Accept,X-Requested
 	"X-Request-Id,X-Priority,X-Deadline,X-Require-Label,X-Api-Key," +
 	"Anthropic-Version,Anthropic-Beta,Anthropic-Dangerous-Direct-Browser-Access"
 
-const exposedHeaders = "X-Ollamamax-Node,X-Request-Id,Retry-After,X-RateLimit-Limit,X-RateLimit-Remaining,X-RateLimit-Reset,X-Ollamamax-Dropped"
+const exposedHeaders = "X-Ollamamax-Node,X-Request-Id,Retry-After,X-RateLimit-Limit,X-RateLimit-Remaining,X-RateLimit-Reset,X-Ollamamax-Dropped,X-Ollamamax-Cut"
 
 // Door returns a handler that protects next from web pages. It refuses pages of foreign origins. If the listener is on loopback only, it also
 // refuses foreign Host headers, against DNS rebinding. It answers preflights, and removes internal headers from requests.

@@ -25,8 +25,17 @@ type Request struct {
 
 	PromptBytes int // length of the prompt's JSON, without images
 	ImageBytes  int // length of the images in the prompt
-	MaxTokens   int // greatest length of the answer in tokens; 0 means no limit
-	NumCtx      int // context length that the client wants; 0 means the engine's default
+	Images      int // number of the images
+	// LongestInput is the length of the longest text to embed; 0 for other requests. An engine reads each text alone.
+	LongestInput int
+	Exceeds      int // a context that was too small for the prompt, in tokens; 0 if none is known
+	// Refusable says that even an Ollama can be made to refuse the prompt if it is too long, instead of cutting it.
+	Refusable bool
+	// DefaultContext says that an Ollama which answers the request has loaded the model with its default context.
+	DefaultContext bool
+
+	MaxTokens int // greatest length of the answer in tokens; 0 means no limit
+	NumCtx    int // context length that the client wants; 0 means the engine's default
 	// Runner is a digest of the options for which an engine reloads the model when they change; 0 means the engine's
 	// defaults.
 	Runner uint64
@@ -37,6 +46,7 @@ type Request struct {
 	Labels     map[string]string // only nodes with all these labels
 	Pinned     bool              // only replicas whose Kin is Digest; otherwise replicas of the View's chosen digest
 	Digest     string            // "" is the Kin of models without a digest
+	OneVariant bool              // only replicas of the chosen digest, because the request names a runner
 	MinContext int               // only nodes that have loaded the model with at least this context length, or would; 0 means any
 	Caller     string            // the fair queue's name for the sender; never logged
 	Since      time.Time         // arrival; the zero time means long ago
@@ -112,8 +122,9 @@ func (p Priority) String() string {
 
 // Lease gives one attempt a slot of a node.
 type Lease struct {
-	Node *Node
-	Why  Choice
+	Node    *Node
+	Why     Choice
+	Context LeaseContext
 	// Try marks a request beyond the known number of slots. It tests whether the engine serves one more at a time, and
 	// may have to wait in the engine.
 	Try bool
@@ -129,6 +140,17 @@ type Lease struct {
 	Done func(Outcome)
 }
 
+// LeaseContext says how much context a request has on the node of its lease.
+type LeaseContext struct {
+	Tokens     int // 0 means unknown
+	MostTokens int // the prompt has no more tokens than this
+	// Unsure says that the holder must ask the engine for its context before it sends the prompt, and call Found.
+	Unsure bool
+	// Found reports the engine's context; 0 if the engine does not tell. Exceeded reports that the prompt is longer than a context. Both
+	// return false if the request should go to another node than this one and those in tried. They are nil if the prompt surely fits.
+	Found, Exceeded func(tokens int, tried []NodeID) (stay bool)
+}
+
 // Result classifies an attempt, to judge its node.
 type Result int8
 
@@ -139,6 +161,7 @@ const (
 	Failed                   // the node or its engine broke, or sent an invalid response
 	Overloaded               // the engine reported overload, or was silent until another node had begun
 	Full                     // the node had no free slot and refused the request
+	TooLong                  // the node has too little context for the prompt, and has not worked on it
 )
 
 // Outcome holds the result of an attempt and the measured figures. Zero means unknown.
@@ -154,6 +177,8 @@ type Outcome struct {
 	PromptTokens, OutputTokens int
 	CachedTokens               int // part of PromptTokens that came from the engine's cache
 	Load, Prefill, Eval, Total time.Duration
+	// MayBeCut says that PromptTokens may count only a part of the prompt.
+	MayBeCut bool
 }
 
 // ErrNobody means that no node can serve the request, even after waiting.

@@ -48,7 +48,7 @@ type Deps struct {
 	// Changed is called after every change of Status. It must not block.
 	Changed func()
 	// Held are the engine's models at the last stop of this node. They count until the engine answers. Otherwise
-	// clients would hear that a model does not exist while the engine is still starting.
+	// clients would hear that a model does not exist while the engine is still starting. Their contexts count until the engine shows others.
 	Held []cluster.Model
 	// Hidden reports whether Status must not include a model. It may be nil.
 	Hidden func(name string) bool
@@ -78,6 +78,8 @@ type Engine struct {
 
 	probing     chan struct{} // a lock whose wait a context can end
 	lastAnswers answers       // guarded by probing
+
+	contexts *contexts
 
 	created      time.Time
 	answeredAt   atomic.Int64 // last time when the engine sent anything, in nanoseconds since created
@@ -117,6 +119,7 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 		cfg:       cfg,
 		deps:      deps,
 		created:   time.Now(),
+		contexts:  newContexts(deps.Held),
 		probing:   make(chan struct{}, 1),
 		restart:   make(chan struct{}, 1),
 		reloading: make(chan struct{}, 1),
@@ -159,12 +162,16 @@ func (e *Engine) Run(ctx context.Context) error {
 	group.Go(func() error {
 		ticker := time.NewTicker(probeInterval)
 		defer ticker.Stop()
-		for i := 0; ; i++ {
-			e.update(ctx, i%fullProbeEvery == 0)
+		e.update(ctx, true)
+		for ticks := 0; ; {
 			select {
 			case <-ctx.Done():
 				return nil
+			case <-e.contexts.look:
+				e.update(ctx, false)
 			case <-ticker.C:
+				ticks++
+				e.update(ctx, ticks%fullProbeEvery == 0)
 			}
 		}
 	})
@@ -212,11 +219,17 @@ func (e *Engine) update(ctx context.Context, full bool) {
 	case <-ctx.Done():
 		return
 	}
+	shown := e.contexts.shown()
 	next, err := e.probe(ctx, full)
 	if at, limited := ctx.Deadline(); ctx.Err() != nil || limited && !time.Now().Before(at) { // a dial may time out just before the context does
 		return // the caller has left, or the node is stopping; this says nothing about the engine
 	}
 	previous := e.Status()
+	if err == nil && (next != nil || len(shown) > 0) {
+		if learned := e.contexts.learn(cmp.Or(next, previous), shown); learned != previous {
+			next = learned
+		}
+	}
 	if e.lookAtRunners(ctx); err == nil && e.Hangs() {
 		err = errHangs
 	}

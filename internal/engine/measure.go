@@ -82,7 +82,9 @@ const (
 // measure reports the answer to Deps.Answered when it has ended. length is that of the request's body.
 func (e *Engine) measure(prompt *cluster.Request, length int64, resp *http.Response) {
 	model := prompt.Key()
-	if e.deps.Answered == nil || model == "" || resp.StatusCode != http.StatusOK && resp.StatusCode < 500 || resp.StatusCode == http.StatusServiceUnavailable {
+	status := resp.StatusCode
+	refused := status != http.StatusOK && status < 500 || status == http.StatusServiceUnavailable || status == http.StatusNotImplemented
+	if e.deps.Answered == nil || model == "" || refused {
 		return
 	}
 	if prompt.Runner != 0 {
@@ -133,6 +135,8 @@ func (b *measuredBody) ended() {
 	switch {
 	case b.prompt.Runner != 0, a.Error != "" && b.prompt.NumCtx != 0:
 		return // the options may be why it is slow, or why the model needs too much memory
+	case a.Error != "" && cluster.SaysTooLong(a.Error):
+		return // an error in the request, whatever its status
 	case a.Error == "" && b.failed:
 		a.Error = "it gave no reason"
 	case a.Error == "" && b.n == 0, bytes.Contains(end, []byte(`"model":""`)):

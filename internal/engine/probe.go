@@ -95,7 +95,7 @@ func (e *Engine) ollamaModels(tags, list []byte) []cluster.Model {
 		}
 		models = append(models, cluster.Model{
 			Name: name, Thinks: hasWord(m.Get("capabilities"), "thinking"), Digest: digestField(m), Size: m.Get("size").Int(), ModifiedAt: timeField(m, "modified_at"),
-			Runner: m.Get("runner").String(), Tags: json.RawMessage(m.Raw), V1: v1[name],
+			Runner: cluster.RunnerOf(json.RawMessage(m.Raw)), Tags: json.RawMessage(m.Raw), V1: v1[name],
 		})
 	}
 	return models

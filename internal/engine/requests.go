@@ -43,7 +43,7 @@ type own struct{ *Engine }
 func (o own) RoundTrip(r *http.Request) (*http.Response, error) {
 	o.ownRequests.Add(1)
 	done := sync.OnceFunc(func() { o.ownRequests.Add(-1) })
-	resp, err := o.send(r)
+	resp, err := o.sendAndLearn(r)
 	if err != nil {
 		done()
 		return nil, err
@@ -86,7 +86,7 @@ func (e *Engine) RoundTrip(r *http.Request) (*http.Response, error) {
 	e.busy.Add(slots)
 	done := sync.OnceFunc(func() { e.busy.Add(-slots); e.openRequests.Add(-1) })
 	e.awaited.Add(awaits)
-	resp, err := e.send(r)
+	resp, err := e.sendAndLearn(r)
 	e.awaited.Add(-awaits)
 	if err != nil {
 		done()

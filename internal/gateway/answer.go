@@ -29,6 +29,12 @@ type answer struct {
 	outcome cluster.Outcome
 	span    trace.Span // nil without traces
 
+	slotReturned bool
+	context      int           // of the engine for this request, in tokens; 0 means unknown
+	loading      time.Duration // that the engine took to load the model before it got the prompt
+	cut          bool          // the engine cuts the prompt
+	leastTokens  int           // of the prompt, if that was needed
+
 	form     record.Form
 	isStream bool // the response is a stream of records of this form
 	spoke    bool // a record had text
@@ -54,9 +60,21 @@ func (a *answer) close() {
 		putBuffer(a.buf)
 		a.buf = nil
 	}
-	a.lease.Done(a.outcome)
+	a.returnSlot()
 	a.endSpan()
 	a.mu.Unlock()
+}
+
+// returnSlot ends the lease. It may be called twice.
+func (a *answer) returnSlot() {
+	if a.slotReturned {
+		return
+	}
+	a.slotReturned = true
+	if a.outcome.Total > 0 { // the engine's times lack the load
+		a.outcome.Load, a.outcome.Total = a.outcome.Load+a.loading, a.outcome.Total+a.loading
+	}
+	a.lease.Done(a.outcome)
 }
 
 // readUntil reads records until enough returns true. The records stay in the buffer for the client.
@@ -134,6 +152,9 @@ func (a *answer) fill() {
 	a.waitBegins()
 	n, err := a.resp.Body.Read((*a.buf)[a.n:])
 	a.waitEnds()
+	if a.next != nil { // a hedge has won just now, and goes on behind what was read before
+		n, err = 0, errOvertaken
+	}
 	a.n += n
 	a.err = err
 }

@@ -99,6 +99,8 @@ func (g *Gateway) attempt(ctx context.Context, x *exchange, req *request, lease 
 		a.outcome.Result = cluster.Abandoned // the node's heartbeat tells why: no failure to count
 	} else if full := (fullError{}); errors.As(err, &full) {
 		a.outcome.Result, a.outcome.Slots = cluster.Full, cluster.Slots(full)
+	} else if errors.As(err, new(lessContextError)) || streamRefusesLength(err) {
+		a.outcome.Result = cluster.TooLong
 	}
 	a.close()
 	return nil, err
@@ -107,11 +109,11 @@ func (g *Gateway) attempt(ctx context.Context, x *exchange, req *request, lease 
 // usable tells whether the answer should go to the client even if a hedge may still answer.
 func (a *answer) usable() bool {
 	status := a.resp.StatusCode
-	return !serverError(a) && status != http.StatusNotFound && status != http.StatusTooManyRequests
+	return !serverError(a) && !a.refusesLength() && status != http.StatusNotFound && status != http.StatusTooManyRequests
 }
 
-// begin sends the request and reads the first piece of the answer. When it returns, the caller holds a.mu.
-func (g *Gateway) begin(ctx context.Context, x *exchange, req *request, a *answer) (err error) {
+// sendLeased sends the request to the node of an attempt, which may refuse it if it has no slot.
+func (g *Gateway) sendLeased(ctx context.Context, x *exchange, req *request, a *answer) (*http.Response, error) {
 	out := g.outgoing(ctx, x, g.asCalled(a.node, req))
 	if a.lease.Returns && a.node.ID != g.deps.View().Self {
 		asks := slotTry
@@ -120,7 +122,12 @@ func (g *Gateway) begin(ctx context.Context, x *exchange, req *request, a *answe
 		}
 		out.Header[slotHeader] = []string{asks}
 	}
-	a.resp, err = g.send(a.node, out)
+	return g.send(a.node, out)
+}
+
+// begin sends the request and reads the first piece of the answer. When it returns, the caller holds a.mu.
+func (g *Gateway) begin(ctx context.Context, x *exchange, req *request, a *answer) (err error) {
+	a.resp, err = g.sendWhole(ctx, x, req, a)
 	a.waitEnds()
 	if err != nil {
 		return err
@@ -165,7 +172,9 @@ func (g *Gateway) begin(ctx context.Context, x *exchange, req *request, a *answe
 		a.outcome.First = time.Since(a.sent)
 	}
 	a.outcome.Result = cluster.Answered
-	if serverError(a) {
+	if req.Infers && a.refusesLength() {
+		a.outcome.Result = cluster.TooLong
+	} else if serverError(a) {
 		a.outcome.Result, a.outcome.RetryAfter = cluster.Failed, retryAfter(a.resp.Header)
 		if status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout {
 			a.outcome.Result = cluster.Overloaded

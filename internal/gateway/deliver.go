@@ -34,8 +34,12 @@ func (g *Gateway) deliver(x *exchange, req *request, a *answer) {
 	copyHeader(header, a.resp.Header)
 	header["X-Ollamamax-Node"] = []string{a.node.Name}
 	header["X-Request-Id"] = []string{x.id}
+	x.noteCut(req, a)
 	if a.isStream {
 		delete(header, "Content-Length") // another node may write the rest
+	} else {
+		a.readUsage(req)
+		x.checkCount(a.outcome.PromptTokens)
 	}
 	if req.folded && a.isStream {
 		header["Content-Type"] = []string{wholeType(a)}
@@ -48,7 +52,6 @@ func (g *Gateway) deliver(x *exchange, req *request, a *answer) {
 		g.follow(x, req, a)
 		return
 	}
-	a.readUsage(req)
 	g.copy(x, req, a)
 }
 

@@ -58,7 +58,11 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 			g.metrics.abandoned.Inc()
 			return over
 		}
-		if errors.As(err, new(fullError)) { // back to the request's old place in the queue
+		var less lessContextError
+		if errors.As(err, &less) {
+			req.Exceeds, req.Again = max(req.Exceeds, less.exceeds), true
+		}
+		if errors.As(err, new(fullError)) || errors.As(err, &less) { // back to the request's old place in the queue
 			x.attempts--
 			req.tried = before
 			if lease, err = g.chooseWithinLimits(x, req); err != nil {
@@ -72,7 +76,11 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 			x.progress.at(node)
 		}
 		verdict, why := judge(req, a, err)
-		lease = g.nextLease(x, req, verdict, diedBeforeAnswer(a, err), &retried)
+		if verdict == tryLarger {
+			lease = g.leaseLarger(x, req, a, lease)
+		} else {
+			lease = g.nextLease(x, req, verdict, diedBeforeAnswer(a, err), &retried)
+		}
 		if lease == nil && err == nil { // if no node is left to try, return the last response
 			g.metrics.answered.Inc()
 			g.deliver(x, req, a)

@@ -39,6 +39,8 @@ type exchange struct {
 	clientLeft   bool // before the end of the response
 	local        bool // from another node's gateway
 	counted      bool // Ledger.Begin has succeeded, and Ledger.End must follow
+	cutIsFault   bool // if the prompt is cut, the client has not asked for that
+	doubt        doubt
 	spent        spent
 	progress     progress
 	writeTimeout time.Duration  // for each piece of the response
@@ -91,6 +93,7 @@ func (g *Gateway) finish(x *exchange) {
 	g.metrics.observe(x, took)
 	g.book(x)
 	if x.route.infers {
+		g.reportCut(x)
 		g.remember(x, took)
 	}
 	if x.route.changes {

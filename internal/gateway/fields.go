@@ -101,6 +101,14 @@ func (req *request) readSetting(name string, value rawjson.Value) {
 		req.unload = known && isNoTime(value)
 	case "options":
 		req.readOptions(value)
+	case "runner":
+		req.OneVariant = !value.IsEmpty()
+	case "truncate":
+		if record.DialectOf(req.Path) == record.OllamaDialect { // the other routes ignore it
+			req.wantsCut, req.neverCut = value.IsTrue(), req.neverCut || value.IsFalse()
+		}
+	case "_debug_render_only":
+		req.neverCut = req.neverCut || value.IsTrue()
 	case "max_tokens", "max_completion_tokens", "max_output_tokens":
 		if record.DialectOf(req.Path) != record.OllamaDialect { // Ollama's own routes ignore these
 			req.MaxTokens = tokens(value)
@@ -133,7 +141,9 @@ func (req *request) readOptions(options rawjson.Value) {
 		case "num_predict":
 			req.MaxTokens = tokens(value)
 		case "num_ctx":
-			req.NumCtx = tokens(value)
+			if record.DialectOf(req.Path) == record.OllamaDialect && !value.IsNull() { // the other routes ignore it
+				req.NumCtx, req.setsContext = tokens(value), true
+			}
 		case "num_batch", "num_gpu", "main_gpu", "use_mmap", "num_thread", "draft_num_predict":
 			req.Runner += uint64(crc32.Update(crc32.ChecksumIEEE(key), crc32.IEEETable, value)) // a sum does not depend on the order
 		}
@@ -164,6 +174,12 @@ func (req *request) readPrompt(name string, value rawjson.Value) {
 		req.parts[3], req.hasMessages = value, value.HasElements()
 	case "input":
 		req.parts[4], req.hasInput = value, !value.IsNull() && (!value.IsArray() || value.HasElements())
+		if req.embeds() {
+			req.LongestInput = len(longestInput(value))
+		}
+	case "images":
+		req.Images += countElements(value)
+		return
 	case "suffix", "template", "context":
 		if value.IsEmpty() { // Ollama's own client always sends them
 			return
@@ -171,20 +187,33 @@ func (req *request) readPrompt(name string, value rawjson.Value) {
 	default:
 		return
 	}
-	images := imageBytes(value)
-	req.PromptBytes += len(value) - images
-	req.ImageBytes += images
+	images, size := imagesIn(value)
+	req.PromptBytes += len(value) - size
+	req.Images, req.ImageBytes = req.Images+images, req.ImageBytes+size
 }
 
-// imageBytes returns how many bytes of a list of messages are images.
-func imageBytes(messages rawjson.Value) (n int) {
+// imagesIn returns how many images a list of messages has, and how many of its bytes they are.
+func imagesIn(messages rawjson.Value) (images, size int) {
 	if !bytes.Contains(messages, []byte("image")) {
-		return 0
+		return 0, 0
 	}
 	for message := range messages.Elements {
-		n += len(message.Get("images"))
+		list := message.Get("images")
+		images, size = images+countElements(list), size+len(list)
 		for part := range message.Get("content").Elements {
-			n += len(part.Get("image_url")) + len(part.Get("source"))
+			if n := len(part.Get("image_url")) + len(part.Get("source")); n > 0 {
+				images, size = images+1, size+n
+			}
+		}
+	}
+	return images, size
+}
+
+// countElements returns the length of a list of images, up to a number that no context holds.
+func countElements(list rawjson.Value) (n int) {
+	for range list.Elements {
+		if n++; n == 1<<10 {
+			break
 		}
 	}
 	return n

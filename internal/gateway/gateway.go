@@ -2,7 +2,7 @@
 // passes the engine's bytes on unchanged.
 //
 // The gateway does not declare the engine's types. It reads the few fields of a body that routing needs, and sends the body on as it
-// came. The few changes to a body are in rewrite.go. Deps.Scheduler chooses the node, and Deps.Peers reaches it.
+// came. The few changes to a body are in rewrite.go and context.go. Deps.Scheduler chooses the node, and Deps.Peers reaches it.
 //
 // Invariants: a client gets one answer, even if several nodes write it. A request that changes an engine (pull, push, create, copy,
 // delete) is never sent twice. Every answer ends once, and a broken answer never looks complete.
@@ -15,6 +15,7 @@
 //   - rewrite.go: the body is changed where it must be.
 //   - dispatch.go: a node is chosen, and the next one if it fails.
 //   - attempt.go, judge.go: one node is asked, and its response judged.
+//   - context.go, cut.go: a long prompt stays whole, or the client hears that it was cut.
 //   - hedge.go: a second node is asked while the first is silent.
 //   - deliver.go, stream.go: the response goes to the client.
 //   - resume.go, continuation.go, splice.go: another node goes on with a broken stream.
@@ -137,6 +138,9 @@ type Deps struct {
 	Ledger Ledger
 	// Tracer records the spans of prompts: see trace.go. It is nil if traces are off.
 	Tracer trace.Tracer
+	// Cut is told of each prompt that an engine has cut because no machine had room for it: its CanonicalModel, about how many tokens
+	// it has, and the context. It may be nil.
+	Cut func(model string, tokens, context int)
 	// Stopping tells whether the node is shutting down and takes no new requests.
 	Stopping func() bool
 	// LogRequests logs each prompt at level info instead of debug.

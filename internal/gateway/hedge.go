@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -105,6 +106,9 @@ func (s *stream) takeOver(ctx context.Context, lease *cluster.Lease) (*rest, err
 func (g *Gateway) leaseForHedge(r cluster.Request, silent *cluster.Node, tried []cluster.NodeID, yield func()) *cluster.Lease {
 	if r.Urgent = g.unresponsive(silent); !r.Urgent {
 		r.Warm, r.Idle, r.Yield = true, g.streamsStuck(silent), yield
+		// A long prompt is read in silence. A node that cuts it would always begin first.
+		most := r.Tokens(1)
+		r.MinContext = max(r.MinContext, min(most, cmp.Or(r.NumCtx, g.contextOn(silent, &r), most)))
 	}
 	if !slices.Contains(tried, silent.ID) {
 		tried = append(slices.Clip(tried), silent.ID)

@@ -17,6 +17,7 @@ const (
 	tryAnother                 // the node did nothing that matters: any other node may be tried
 	tryInBudget                // the model's process has died: wait for another node, if the budget allows
 	tryIfFree                  // the engine may be overloaded: try another node if it has a free slot and the budget allows
+	tryLarger                  // the prompt is too long for the engine: wait for a node that may have more context
 )
 
 // judge decides whether another node may be tried, and tells why this one failed. A request that may have changed an
@@ -27,6 +28,11 @@ func judge(req *request, a *answer, err error) (verdict, error) {
 	}
 	repeatable := !req.route.changes && req.upload == nil
 	switch {
+	case req.Infers && (a.refusesLength() || streamRefusesLength(err)):
+		if req.NumCtx > 0 { // the client has chosen the context
+			return accept, err
+		}
+		return tryLarger, errors.New("has too little context for the prompt")
 	case errors.As(err, new(runnerError)) && len(req.tried) > 1:
 		return accept, err // the prompt itself may end every runner
 	case errors.As(err, new(runnerError)) && repeatable:

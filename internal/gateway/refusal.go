@@ -147,6 +147,9 @@ func (g *Gateway) allFailed(req *request, err error, node *cluster.Node) error {
 	if why := runnerError(""); errors.As(err, &why) {
 		return refuse(http.StatusInternalServerError, string(why)) // as Ollama does
 	}
+	if said := engineError(""); streamRefusesLength(err) && errors.As(err, &said) {
+		return badRequest(string(said))
+	}
 	if away := g.deps.View().Away(req.Model); away != "" {
 		return refuse(http.StatusServiceUnavailable, away)
 	}

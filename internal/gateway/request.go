@@ -32,6 +32,10 @@ type request struct {
 	format   bool // the answer follows a grammar
 	usage    bool // the client wants token counts in its stream (stream_options.include_usage)
 
+	setsContext bool // the options have num_ctx, with any value
+	wantsCut    bool // the client itself asks to cut a prompt that is too long
+	neverCut    bool // the client forbids that, or only wants the prompt rendered
+
 	prompt                           bool             // the body has a prompt or messages that its route reads
 	hasPrompt, hasMessages, hasInput bool             // Ollama's /v1 routes check these before the model
 	parts                            [5]rawjson.Value // the values that the model reads, in its order; only until text changes
@@ -62,7 +66,9 @@ func (g *Gateway) read(x *exchange) *request {
 	if err == nil {
 		err = g.restrict(x, req)
 	}
+	req.DefaultContext = req.Infers && !req.setsContext && !req.isUnload()
 	if err == nil && req.Infers && !req.local {
+		req.Refusable = record.DialectOf(req.Path) == record.OllamaDialect
 		req.Loads = generates && !req.prompt && record.DialectOf(req.Path) == record.OllamaDialect
 		req.Unloads = req.unload
 		req.Caller, req.Since = g.caller(x.r), x.began
@@ -116,6 +122,11 @@ func (req *request) readJSON(r *http.Request, body []byte, hold func(int64) erro
 		return nil
 	}
 	return req.readFields(req.text)
+}
+
+// embeds tells whether the request asks for embeddings.
+func (req *request) embeds() bool {
+	return req.Path == "/api/embed" || req.Path == "/api/embeddings" || req.Path == "/v1/embeddings"
 }
 
 // isUnload tells whether the request asks to unload its model, and has no prompt.

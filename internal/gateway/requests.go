@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"slices"
@@ -106,6 +107,7 @@ type progress struct {
 	pieces  atomic.Int64
 	said    atomic.Int64 // when the last token came, in Unix nanoseconds; 0 before the first
 	resumes atomic.Int32
+	cut     atomic.Int64                            // the context for which the engine has cut the prompt; 0 if it has not
 	resumed atomic.Int64                            // pieces that the client had at the last resume
 	waited  atomic.Int64                            // for a slot, in nanoseconds
 	first   atomic.Int64                            // nanoseconds from the request's arrival to the first token; 0 before it
@@ -140,6 +142,9 @@ func (x *exchange) listed() api.Request {
 	if broke := p.broke.Load(); broke != nil {
 		r.Broke = *broke
 		r.Why = "went on when another machine's answer broke (" + r.Broke + ")"
+	}
+	if r.Cut = int(p.cut.Load()); r.Cut > 0 {
+		r.Why = strings.TrimSuffix(fmt.Sprintf("prompt cut for a context of %d tokens; %s", r.Cut, r.Why), "; ")
 	}
 	if at, ok := x.ctx.Deadline(); ok {
 		at = at.UTC()

@@ -216,8 +216,8 @@ func (s *stream) restRequest(digest string, window int) cluster.Request {
 	if r.NumCtx > 0 {
 		window = min(window, r.NumCtx)
 	}
-	r.MinContext = min(window, (r.PromptBytes+r.ImageBytes)/minBytesPerToken+limit)
-	r.Urgent, r.Pinned, r.Digest = true, true, digest
+	r.MinContext = min(window, max((r.PromptBytes+r.ImageBytes)/minBytesPerToken, r.Exceeds)+limit)
+	r.Urgent, r.Pinned, r.Digest, r.Refusable = true, true, digest, false
 	r.PromptBytes += len(s.text)
 	return r
 }
@@ -270,9 +270,5 @@ func modelDigest(n *cluster.Node, canonical string) string {
 
 // window returns the length of the context that the node has loaded the model with, 0 if that is not known.
 func (s *stream) window(n *cluster.Node) int {
-	if now := s.g.deps.View().Node(n.ID); now != nil {
-		n = now
-	}
-	l, _ := n.LoadedModel(s.req.Key())
-	return l.ContextLength
+	return s.g.contextOn(n, &s.req.Request)
 }

@@ -127,6 +127,7 @@ var maxFolded = 16 * maxRecord
 func (s *stream) sendWhole() {
 	body := s.fold.AppendBody(nil)
 	s.x.w.Header()["Content-Length"] = []string{strconv.Itoa(len(body))}
+	s.x.checkCount(s.used.Prompt)
 	s.x.start(http.StatusOK)
 	_ = s.client.write(body, false) // the client may be gone
 }

@@ -126,7 +126,11 @@ func (o *ollama) infer(w http.ResponseWriter, r *http.Request, body []byte) {
 	}
 	defer o.release(run, keep)
 	loaded := time.Since(began)
-	if !empty && !req.Render {
+	if empty { // it writes no words
+		o.fake.ServeHTTP(w, r)
+		return
+	}
+	if !req.Render {
 		select {
 		case run.slots <- struct{}{}:
 			defer func() { <-run.slots }()

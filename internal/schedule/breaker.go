@@ -53,7 +53,7 @@ func (b *breaker) began(now time.Time) {
 // ended records the outcome of a request.
 func (b *breaker) ended(now time.Time, o cluster.Outcome) {
 	switch o.Result {
-	case cluster.Abandoned:
+	case cluster.Abandoned, cluster.TooLong:
 		b.probeUntil = time.Time{}
 		return
 	case cluster.Answered:

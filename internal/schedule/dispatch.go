@@ -179,7 +179,7 @@ func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Request) *cluste
 		o.pair.missed = 0
 	}
 	lease := s.startAttempt(round, o, r, false)
-	lease.Why = why
+	lease.Why, lease.Context = why, s.leaseContext(o, r)
 	lease.Returns = !r.Loads && !r.Unloads && !r.Urgent && !r.Warm
 	return lease
 }
@@ -231,12 +231,16 @@ func (s *Scheduler) finishAttempt(a *attempt, o cluster.Outcome) {
 		s.nodeWasFull(a, o.Slots, now)
 		return
 	}
-	if o.Result == cluster.Answered {
+	switch o.Result {
+	case cluster.TooLong: // the engine has only loaded the model
+		a.endLoad(now, viewLag)
+		a.pair.forgetPrompt(a.r.Prefix)
+	case cluster.Answered:
 		if !a.foreign {
 			s.learn(a, o, now)
 		}
 		a.endLoad(now, viewLag)
-	} else if o.Result == cluster.Abandoned {
+	case cluster.Abandoned:
 		a.learnFromAbandoned(o, now)
 	}
 	a.endLoad(now, 0)

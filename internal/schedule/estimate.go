@@ -35,6 +35,7 @@ type offer struct {
 	pair       *pair
 	rank       int           // a lower rank is used only if no node has a higher one
 	ejectedFor time.Duration // how long the circuit breaker stays open
+	window     window        // the context that the request would have
 
 	warm  bool // the model is loaded with the options that the request needs
 	free  bool // the node has a free slot
@@ -96,7 +97,7 @@ func (s *Scheduler) offers(round *round, r *cluster.Request, tried []cluster.Nod
 			}
 		}
 	}
-	fit := bestRank(all)
+	fit := s.roomiest(round, bestRank(all), r)
 	if !r.Infers && !r.Loads {
 		return fit, later
 	}

@@ -39,6 +39,7 @@ func (s *Scheduler) Explain(r *cluster.Request) cluster.Explanation {
 	for _, replica := range round.view.Replicas(r.Key()) {
 		o := s.newOffer(round, replica, r)
 		why := s.whyUnfit(replica, r, nil, digest)
+		fits := s.model(r.Key()).fits(&o, r, cmp.Or(o.window.tokens, o.pair.defaultCtx, usualContext))
 		switch {
 		case why == notServing:
 			why = whyNotServing(o.node)
@@ -49,12 +50,14 @@ func (s *Scheduler) Explain(r *cluster.Request) cluster.Explanation {
 			why = "not heard from lately"
 		case o.ejectedFor > 0:
 			why = "its last answers failed: left alone for " + o.ejectedFor.Round(time.Second).String()
+		case !s.model(r.Key()).mayFit(&o, r):
+			why = "its context may be too small for the prompt"
 		}
 		if !s.estimate(round, &o, r, &typical, holders, len(offers) == 1) && why == "" {
 			why = "the model stays where it is loaded: loading it here would push out other models that are in use"
 		}
 		e.Candidates = append(e.Candidates, cluster.Candidate{
-			Node: o.node.Name, Why: why, Loaded: replica.Loaded != nil, Fits: o.pair.fits(r, s.model(r.Key())),
+			Node: o.node.Name, Why: why, Loaded: replica.Loaded != nil, Fits: fits,
 			Busy: o.busy, Slots: o.limit, Ejected: o.ejectedFor.String(),
 			Score: durationText(o.total()), Wait: durationText(o.wait), Load: durationText(o.load), Evicts: durationText(o.eviction),
 			Prefill: durationText(o.prefill), Write: durationText(o.write), Network: durationText(o.network),

@@ -29,11 +29,13 @@ func (s *Scheduler) whyUnfit(replica cluster.Replica, r *cluster.Request, tried 
 		return wasTried
 	case r.Pinned && replica.Model.Kin() != r.Digest, !r.Pinned && !replica.Answers(r, digest):
 		return otherDigest
+	case !r.Pinned && r.OneVariant && replica.Model.Of() != digest:
+		return otherDigest
 	case replica.Spared:
 		return damaged
 	case !labelled(n, r.Labels):
 		return otherLabels
-	case r.MinContext > 0 && s.hasLessContext(n.ID, r):
+	case r.MinContext > 0 && s.hasLessContext(replica, r):
 		return lessContext
 	case r.Infers && !r.Urgent && s.settings.Load().Policy == Weighted && s.nodeWeight(n) == 0: // but the node may continue a broken answer
 		return noWeight
@@ -44,8 +46,9 @@ func (s *Scheduler) whyUnfit(replica cluster.Replica, r *cluster.Request, tried 
 }
 
 // hasLessContext reports whether the request would have less than its MinContext on the node.
-func (s *Scheduler) hasLessContext(id cluster.NodeID, r *cluster.Request) bool {
-	context := s.nodeState(id).pair(r.Key()).contextFor(r)
+func (s *Scheduler) hasLessContext(replica cluster.Replica, r *cluster.Request) bool {
+	o := offer{node: replica.Node, model: replica.Model, pair: s.nodeState(replica.Node.ID).pair(r.Key())}
+	context := cmp.Or(windowOf(&o, r).tokens, o.pair.defaultCtx)
 	return context > 0 && context < r.MinContext
 }
 
@@ -85,31 +88,14 @@ func engineFor(v *cluster.View, r *cluster.Request, tried []cluster.NodeID, clou
 	return nil
 }
 
-// sameRunner reports whether the loaded model can serve the request as it is. context is its context length; 0 means
-// unknown. An Ollama reloads the model for another context length, and for other options of its runner.
-func (p *pair) sameRunner(context int, r *cluster.Request) bool {
+// sameRunner reports whether the loaded model can serve the request as it is. context is its context length, and defaultContext the
+// engine's; 0 means unknown. An Ollama reloads the model for another context length, and for other options of its runner.
+func (p *pair) sameRunner(context, defaultContext int, r *cluster.Request) bool {
 	switch {
 	case p.runnerKnown && p.runner != r.Runner:
 		return false
 	case r.NumCtx > 0:
 		return context == 0 || r.NumCtx == context
 	}
-	return !p.runnerKnown || p.numCtx == 0 || context == p.defaultCtx
-}
-
-// contextFor returns the context length that the request would have on the node; 0 means unknown.
-func (p *pair) contextFor(r *cluster.Request) int {
-	if r.NumCtx == 0 && p.loaded != nil && p.sameRunner(p.loaded.ContextLength, r) {
-		return cmp.Or(p.loaded.ContextLength, p.defaultCtx)
-	}
-	return cmp.Or(r.NumCtx, p.defaultCtx)
-}
-
-// fits reports whether the prompt and the answer should fit into the context. It estimates few tokens for the prompt,
-// so that it returns false only if the context is surely too short. Clients often set the answer's limit far too high,
-// so at most half of the context counts for the answer.
-func (p *pair) fits(r *cluster.Request, m *model) bool {
-	context := p.contextFor(r)
-	tokens := int(float64(r.PromptBytes) / cmp.Or(m.bytesPerToken, 2*guessBytes))
-	return context == 0 || tokens+min(r.MaxTokens, context/2) <= context
+	return !p.runnerKnown || p.numCtx == 0 || context == cmp.Or(defaultContext, p.defaultCtx)
 }

@@ -15,6 +15,7 @@ type nodeState struct {
 	freedAt      time.Time  // when this gateway's last request there ended
 	refusedAt    time.Time  // when the node last refused another gateway's request; only for this gateway's own node
 	memoryLimit  int64      // bytes for models, estimated from the smallest total that evicted a model; 0 means unknown
+	boot         uint64     // see doubtContexts
 	pairs        map[string]*pair
 
 	requestSeconds float64 // the sum of requests × seconds, to compute the mean number of requests
@@ -55,7 +56,8 @@ type pair struct {
 	runnerKnown bool
 	runner      uint64
 	numCtx      int
-	defaultCtx  int // context length for a request without NumCtx; 0 means unknown
+	defaultCtx  int // context length with which the model was last seen, unless this gateway asked for it; another client may have
+	found       foundContext
 
 	memory
 	breaker breaker
@@ -66,6 +68,7 @@ type model struct {
 	answerTokens  float64 // mean length of an answer
 	answers       float64 // number of answers in that mean
 	bytesPerToken float64 // of a prompt
+	ownTokens     int     // that the model adds to each prompt, such as a long system prompt, as far as they have shown
 }
 
 // Guesses for a small model on a modest machine, until there are measurements.

@@ -47,3 +47,8 @@ func commonPrefix(a, b []cluster.Prefix) int {
 	}
 	return n
 }
+
+// forgetPrompt undoes rememberPrompt for a prompt that the engine has not read.
+func (p *pair) forgetPrompt(prefix []cluster.Prefix) {
+	p.prompts = slices.DeleteFunc(p.prompts, func(kept []cluster.Prefix) bool { return slices.Equal(kept, prefix) })
+}

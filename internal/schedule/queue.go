@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math/bits"
 	"slices"
 	"time"
 
@@ -80,11 +81,12 @@ type grant struct {
 // kind is equal for requests that the same nodes can serve.
 type kind struct {
 	model, path, digest string
+	length              int    // grows as the prompt doubles: long prompts wait for other nodes than short ones
 	rest                string // labels and tried nodes
 }
 
 func kindOf(r *cluster.Request, tried []cluster.NodeID) kind {
-	k := kind{model: r.Key(), path: r.Path, digest: r.Digest}
+	k := kind{model: r.Key(), path: r.Path, digest: r.Digest, length: bits.Len(uint(r.Tokens(1) / usualContext))}
 	if len(r.Labels)+len(tried) > 0 {
 		k.rest = fmt.Sprint(r.Labels, tried)
 	}
@@ -185,7 +187,7 @@ func (q *queue) remove(w *waiter) bool {
 // correctCost replaces the expected cost of a request by the real one.
 func (q *queue) correctCost(r *cluster.Request, o cluster.Outcome) {
 	a := q.accounts[account{r.Caller, r.Priority}]
-	if a == nil || o.OutputTokens == 0 && o.Result == cluster.Answered { // the engine reports no tokens
+	if a == nil || o.Result == cluster.TooLong || o.OutputTokens == 0 && o.Result == cluster.Answered { // it comes again; or the engine reports no tokens
 		return
 	}
 	used := float64(o.PromptTokens + o.OutputTokens)

@@ -19,10 +19,11 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.R
 	if o.pair.loaded != nil {
 		context = o.pair.loaded.ContextLength
 	}
-	o.warm = o.pair.isLoaded(round.now) && o.pair.sameRunner(context, r)
+	defaultContext, _ := o.pair.defaultContext(o.model)
+	o.warm = o.pair.isLoaded(round.now) && o.pair.sameRunner(context, defaultContext, r)
 	o.ejectedFor = o.pair.breaker.ejectedFor(round.now)
 	// The rank counts more than any time: first whether the engine answers its node, then whether this node has ever
-	// heard the other one, then whether the request fits into the context.
+	// heard the other one.
 	if n.Engine != nil && n.Engine.Condition != cluster.EngineSilent {
 		o.rank += 4
 	}
@@ -32,9 +33,7 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.R
 	if n.Condition != cluster.Alive { // it may be dead, or its heartbeat is late
 		o.penalty = 3 * round.now.Sub(n.LastSeen).Seconds()
 	}
-	if o.pair.fits(r, s.model(r.Key())) {
-		o.rank++
-	}
+	o.window = windowOf(&o, r)
 	return o
 }
 

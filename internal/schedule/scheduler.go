@@ -5,6 +5,7 @@
 //   - estimate.go: a request goes to the node that should complete the answer first. The estimate adds the times for
 //     waiting, loading the model, reading the uncached part of the prompt, and writing the answer.
 //   - dispatch.go: a request waits for a fast node if that is quicker than a free slow one.
+//   - context.go: a prompt goes only to nodes whose context has room for it.
 //   - memory.go: a model stays loaded unless another one saves more time.
 //   - speeds.go, slots.go, promptcache.go: the measurements come from earlier answers.
 //   - wake.go: a sleeping node is woken if no other one has the model, or if it would be much quicker.
@@ -288,6 +289,7 @@ func (s *Scheduler) Notify() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.wakeAwaited()
+	s.doubtContexts()
 	s.dispatch(time.Now())
 }
 

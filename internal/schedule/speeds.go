@@ -24,9 +24,7 @@ func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 		return // the engine refused the request for a reason in the request
 	}
 	p, m := a.pair, s.model(a.r.Key())
-	if o.PromptTokens > 0 && a.r.PromptBytes > 0 {
-		updateMean(&m.bytesPerToken, min(max(1, float64(a.r.PromptBytes)/float64(o.PromptTokens)), 16), 0.2)
-	}
+	m.learnLength(a.r, o)
 	if a.cold {
 		load := boundedSeconds(o.Load)
 		if o.Total == 0 { // the engine reports no times

@@ -38,6 +38,8 @@ type Config struct {
 	Queue int
 	// Context is the context length, in tokens, with which a model is loaded for a request without num_ctx; 0 means 4096.
 	Context int
+	// Cuts makes the length of a prompt count. An Ollama then cuts a prompt that is too long, and other kinds refuse it.
+	Cuts bool
 	// Length is how many tokens an answer has if the request sets no limit; 0 means 64.
 	Length int
 	// ClosesAssistant makes the template close a last message of the assistant, as the templates of some models do.

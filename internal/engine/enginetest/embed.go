@@ -26,6 +26,9 @@ func (s *Server) embed(a *answer) {
 	if !ok {
 		texts = []any{req.Input}
 	}
+	if s.refusesToEmbed(a, m.Model, &req, texts) {
+		return
+	}
 	all := strings.TrimSpace(fmt.Sprintln(texts...))
 	s.finish(a, s.infer(a, m.Model, &request{GenerateRequest: api.GenerateRequest{KeepAlive: req.KeepAlive}}, all, func(_ *slot, took api.Metrics) error {
 		if err := a.sleep(s.cfg.FirstToken); err != nil {

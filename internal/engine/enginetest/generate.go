@@ -40,11 +40,7 @@ func (s *Server) infer(a *answer, m Model, req *request, text string, answer fun
 
 // load brings the model into memory, with the context that the request wants, unless it is there.
 func (s *Server) load(a *answer, m Model, req *request) (*loaded, error) {
-	length := s.cfg.Context
-	if req.Options.NumCtx >= 1 {
-		length = int(req.Options.NumCtx)
-	}
-	return s.memory.use(a.r.Context(), m, min(length, m.ContextLength), func() error {
+	return s.memory.use(a.r.Context(), m, s.context(m, req), func() error {
 		s.count.loads.Add(1)
 		return a.sleep(s.cfg.LoadTime)
 	})

@@ -58,7 +58,9 @@ func (s *Server) prompt(a *answer, req *request) {
 		a.json(a.form.body(api.ChatResponse{Model: req.Model, CreatedAt: time.Now().UTC(), DebugInfo: &api.DebugInfo{RenderedTemplate: text}}))
 		return
 	}
-	s.finish(a, s.generate(a, m.Model, req, text))
+	if text, ok = s.fit(a, m.Model, req, text); ok {
+		s.finish(a, s.generate(a, m.Model, req, text))
+	}
 }
 
 func (s *Server) loadOnly(a *answer, m Model, req *request) error {

@@ -1,7 +1,7 @@
 // Package enginetest is a fake inference engine for tests and load: an Ollama, a llama-server or another server with
 // OpenAI's routes. It has no model. Its words mean nothing, but they stream, take time, and fail on demand.
 //
-// It does what OllamaMax needs of an engine, and no more. It ignores pictures, log probabilities and the length of a prompt. It creates
+// It does what OllamaMax needs of an engine, and no more. It ignores pictures and log probabilities. It creates
 // no models. What a real Ollama does besides, the tests in e2e try with a real one.
 //
 // Two words in a prompt make the models do what some real ones do. CALL calls a tool (see Model.Tools). With REPEAT all

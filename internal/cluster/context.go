@@ -1,0 +1,40 @@
+package cluster
+
+import (
+	"slices"
+	"strings"
+)
+
+const (
+	// templateTokens is the room for what a model's template puts around a prompt. The JSON around each message covers the rest.
+	templateTokens = 128
+	// imageTokens is the room for a picture. An Ollama drops messages as if a picture had 768 tokens. If it has more, the engine refuses.
+	imageTokens = 1024
+)
+
+// TextBytes returns the length of the text that must fit into the context at once.
+func (r *Request) TextBytes() int {
+	if r.LongestInput > 0 {
+		return r.LongestInput
+	}
+	return r.PromptBytes
+}
+
+// Tokens returns the length of the prompt in tokens, if each token has so many bytes. No tokenizer makes more than one token of a byte.
+func (r *Request) Tokens(bytesPerToken float64) int {
+	return max(int(float64(r.TextBytes())/bytesPerToken)+r.Images*imageTokens+templateTokens, r.Exceeds+1)
+}
+
+// tooLong are parts of the errors with which engines refuse a prompt for its length, in lower case. Engines have no common status or code for it.
+var tooLong = []string{
+	"exceed_context_size", "exceeds the available context size", "larger than the max context size", "too large to process", // llama-server
+	"maximum context length", "maximum model length", "context_length_exceeded", // vLLM, OpenAI, and Ollama with MLX
+	"exceeds the context length", "longer than the context length", // Ollama
+	"longer than the model's context length", "greater than the context length", // SGLang, LM Studio
+}
+
+// SaysTooLong reports whether an engine's error refuses a prompt for its length.
+func SaysTooLong(engineError string) bool {
+	text := strings.ToLower(engineError)
+	return slices.ContainsFunc(tooLong, func(part string) bool { return strings.Contains(text, part) })
+}

@@ -1,0 +1,128 @@
+package engine
+
+import (
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const (
+	// maxContext bounds the context that an engine reports, in tokens. A greater one counts as unknown.
+	maxContext = 1 << 30
+	// shownFor is how long after an answer the loaded model counts as the one that gave the answer. Other programs may use the engine too.
+	shownFor = 2 * time.Second
+)
+
+// contexts learns cluster.Model.Context. No route of an Ollama tells its default: it follows from the graphics memory, the environment, the
+// model's num_ctx and the model's own limit. /api/ps only tells the context of a loaded model, which any client may have chosen. But an
+// Ollama that answers a request without num_ctx has loaded the model with the default. So the next look at /api/ps shows it.
+type contexts struct {
+	look chan struct{} // a value asks for a look at the loaded models
+
+	mu     sync.Mutex
+	models map[string]*modelContext // of the listed models, by CanonicalModel
+}
+
+type modelContext struct {
+	digest  string
+	tokens  int
+	settled bool      // the model is loaded with that many tokens, so an answer shows nothing new
+	shownAt time.Time // when the engine last began an answer with its default; zero after the next look
+
+	// Of the requests that may load the model with another context.
+	othersBegun, othersOpen int
+}
+
+func newContexts(held []cluster.Model) *contexts {
+	c := &contexts{look: make(chan struct{}, 1), models: map[string]*modelContext{}}
+	for _, m := range held {
+		c.models[cluster.CanonicalModel(m.Name)] = &modelContext{digest: m.Digest, tokens: m.Context}
+	}
+	return c
+}
+
+// sendAndLearn is send, and notes what the request does to the context of its model.
+func (e *Engine) sendAndLearn(r *http.Request) (*http.Response, error) {
+	prompt := cluster.RequestOf(r.Context())
+	if prompt == nil || e.cfg.Kind != cluster.Ollama || !takesSlot(r.URL.Path) {
+		return e.send(r)
+	}
+	c := e.contexts
+	c.mu.Lock()
+	m := c.models[prompt.Key()]
+	if m == nil { // not listed yet
+		c.mu.Unlock()
+		return e.send(r)
+	}
+	if !prompt.DefaultContext {
+		m.othersBegun, m.othersOpen, m.settled, m.shownAt = m.othersBegun+1, m.othersOpen+1, false, time.Time{}
+	}
+	before := *m
+	c.mu.Unlock()
+
+	resp, err := e.send(r) // an Ollama responds after the load
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	alone := before.othersOpen == 0 && before.othersBegun == m.othersBegun
+	if !prompt.DefaultContext {
+		m.othersOpen--
+	} else if err == nil && resp.StatusCode == http.StatusOK && alone && !m.settled {
+		m.shownAt = time.Now()
+		select {
+		case c.look <- struct{}{}:
+		default: // a look is due already
+		}
+	}
+	return resp, err
+}
+
+// shown returns the models whose default a look that begins now shows, with their othersBegun.
+func (c *contexts) shown() map[string]int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	shown := map[string]int{}
+	for name, m := range c.models {
+		if time.Since(m.shownAt) < shownFor {
+			shown[name] = m.othersBegun
+		}
+		m.shownAt = time.Time{}
+	}
+	return shown
+}
+
+// learn takes the result of a look, and returns it with the contexts of its models. It returns the same Status if that has them already.
+func (c *contexts) learn(status *Status, shown map[string]int) *Status {
+	loaded := map[string]int{}
+	for _, l := range status.Loaded {
+		if l.ContextLength > 0 && l.ContextLength <= maxContext {
+			loaded[cluster.CanonicalModel(l.Name)] = l.ContextLength
+		}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	next, changed := *status, false
+	next.Models = slices.Clone(status.Models)
+	listed := make(map[string]*modelContext, len(status.Models))
+	for i, held := range status.Models {
+		name := cluster.CanonicalModel(held.Name)
+		m := c.models[name]
+		if m == nil || m.digest != held.Digest { // another model may have another num_ctx
+			m = &modelContext{digest: held.Digest}
+		}
+		begun, isShown := shown[name]
+		isDefault := status.Engine.Kind != cluster.Ollama || isShown && begun == m.othersBegun // other engines let no client choose
+		if isDefault && loaded[name] > 0 {
+			m.tokens = loaded[name]
+		}
+		m.settled = m.tokens > 0 && m.tokens == loaded[name]
+		listed[name], next.Models[i].Context, changed = m, m.tokens, changed || held.Context != m.tokens
+	}
+	if c.models = listed; !changed {
+		return status
+	}
+	return &next
+}

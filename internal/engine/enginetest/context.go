@@ -1,0 +1,62 @@
+package enginetest
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/ollama/ollama/api"
+)
+
+// context returns the context length that a request gets.
+func (s *Server) context(m Model, req *request) int {
+	if req.Options.NumCtx >= 1 {
+		return min(int(req.Options.NumCtx), m.ContextLength)
+	}
+	return min(s.cfg.Context, m.ContextLength)
+}
+
+// fit returns the part of a prompt that the model reads, or refuses the prompt. An Ollama first drops the oldest messages. If the last one
+// is still too long, it keeps half a context of its end.
+func (s *Server) fit(a *answer, m Model, req *request, text string) (string, bool) {
+	context := s.context(m, req)
+	if !s.cfg.Cuts || tokens(text) < context {
+		return text, true
+	}
+	if s.cfg.Kind != KindOllama || req.Truncate != nil && !*req.Truncate {
+		a.fail(http.StatusBadRequest, fmt.Sprintf("request (%d tokens) exceeds the available context size (%d tokens)", tokens(text), context))
+		return "", false
+	}
+	s.count.cut.Add(1)
+	for len(req.Messages) > 1 && tokens(text) >= context {
+		req.Messages = req.Messages[1:]
+		text = s.render(m, req)
+	}
+	if n := tokens(text); n >= context {
+		for range n - context/2 {
+			text = text[strings.IndexAny(text, " \n")+1:]
+		}
+	}
+	return text, true
+}
+
+// refusesToEmbed answers with an error if a text is too long and must not be cut, or else if the model does not embed.
+func (s *Server) refusesToEmbed(a *answer, m Model, req *api.EmbedRequest, texts []any) bool {
+	if !s.cfg.Cuts || req.Input == nil {
+		return false
+	}
+	tooLong := slices.ContainsFunc(texts, func(text any) bool { return tokens(fmt.Sprint(text)) > s.context(m, &request{}) })
+	switch {
+	case tooLong && req.Truncate != nil && !*req.Truncate:
+		a.fail(http.StatusBadRequest, "the input length exceeds the context length")
+	case !m.Embedding:
+		a.fail(http.StatusNotImplemented, "This server does not support embeddings. Start it with `--embeddings`")
+	default:
+		if tooLong {
+			s.count.cut.Add(1)
+		}
+		return false
+	}
+	return true
+}

@@ -1,0 +1,219 @@
+package gateway
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
+
+// An Ollama cuts a prompt that is longer than its context, and says nothing. The count in its answer comes late, and may be far below the
+// context. So the gateway finds out before: first the context, if the scheduler is not sure of it, and then whether the prompt exceeds it.
+
+const (
+	maxRefusal = 4 << 10 // bytes of an engine's error that are searched
+	maxPS      = 1 << 20 // bytes of /api/ps
+	psTimeout  = 5 * time.Second
+)
+
+// lessContextError says that a node has too little context for a prompt, and has not worked on it. The scheduler chooses again, and may
+// choose the same node.
+type lessContextError struct {
+	exceeds int // a number of tokens that the prompt exceeds; 0 if it is only not sure to fit
+}
+
+func (lessContextError) Error() string { return "its context may be too small for the prompt" }
+
+// sendWhole sends a request to the node of an attempt. If that would cut the prompt and another node may not, it returns a lessContextError.
+func (g *Gateway) sendWhole(ctx context.Context, x *exchange, req *request, a *answer) (*http.Response, error) {
+	lease := a.lease.Context
+	a.context = lease.Tokens
+	if lease.Unsure {
+		found, err := g.findContext(ctx, x, req, a)
+		if err != nil && !errors.Is(err, errNotShown) {
+			return nil, err
+		}
+		if err == nil && !lease.Found(found, req.tried) {
+			return nil, lessContextError{}
+		}
+		a.context = cmp.Or(found, a.context)
+	}
+	a.outcome.MayBeCut = req.mayBeCutOn(a.node) && lease.MostTokens >= cmp.Or(a.context, leastContext)
+	if !a.outcome.MayBeCut || a.context == 0 {
+		return g.sendLeased(ctx, x, req, a)
+	}
+	if req.Exceeds >= a.context { // the scheduler knows that
+		a.cut = true
+		return g.sendLeased(ctx, x, req, a)
+	}
+	if !req.Refusable {
+		if a.cut = g.exceeds(ctx, x, req, a); a.cut && !lease.Exceeded(a.context, req.tried) {
+			return nil, lessContextError{a.context}
+		}
+		return g.sendLeased(ctx, x, req, a)
+	}
+	resp, err := g.sendLeased(ctx, x, req.uncut(), a)
+	if err != nil {
+		return nil, err
+	}
+	// Any refusal may be for the field that the client did not send.
+	a.cut = resp.StatusCode >= http.StatusBadRequest && cluster.SaysTooLong(peek(resp))
+	if !a.cut && resp.StatusCode != http.StatusBadRequest {
+		a.outcome.MayBeCut = false
+		return resp, nil
+	}
+	_ = resp.Body.Close() // only read from
+	if a.cut && !lease.Exceeded(a.context, req.tried) {
+		return nil, lessContextError{a.context}
+	}
+	return g.send(a.node, g.outgoing(ctx, x, req)) // the node has admitted the request already
+}
+
+// leastContext is assumed for an engine that does not tell its context, in tokens.
+const leastContext = 512
+
+// mayBeCutOn tells whether the node's engine would cut the prompt if it is too long. Other engines than Ollama refuse it, and so does MLX.
+func (req *request) mayBeCutOn(n *cluster.Node) bool {
+	if !req.Infers || req.local || req.derived || req.malformed || req.neverCut || n.Engine == nil || n.Engine.Kind != cluster.Ollama {
+		return false
+	}
+	_, generates := record.FormOf(req.Path)
+	held, _ := n.Model(req.Key())
+	return !held.MLX() && (generates || req.Path == "/api/embed" || req.Path == "/v1/embeddings")
+}
+
+// uncut returns the request with a body that an Ollama refuses if the prompt is too long. Only Ollama's own routes have that field.
+func (req *request) uncut() *request {
+	fields := []rawjson.Field{{Name: "truncate", Value: rawjson.Literal("false")}}
+	if req.renamed {
+		fields = append(fields, rawjson.Field{Name: "model", Value: rawjson.Pieces{rawjson.Quote(req.Model)}})
+	}
+	other := *req
+	other.body = rawjson.With(req.text, fields...)
+	return &other
+}
+
+// peek returns the beginning of a response's body, and leaves the body whole.
+func peek(resp *http.Response) string {
+	head, _ := io.ReadAll(io.LimitReader(resp.Body, maxRefusal)) // the next reader meets the error again
+	resp.Body = struct {
+		io.Reader
+		io.Closer
+	}{io.MultiReader(bytes.NewReader(head), resp.Body), resp.Body}
+	return string(head)
+}
+
+// errNotShown says that an engine has not loaded the model, or has not listed the loaded ones. The client's own request gets the reason.
+var errNotShown = errors.New("the engine has not shown its context")
+
+// findContext has an Ollama load the model as the request would, and returns the context that it then lists; 0 if it lists none.
+func (g *Gateway) findContext(ctx context.Context, x *exchange, req *request, a *answer) (int, error) {
+	path, fields := "/api/generate", []rawjson.Field(nil)
+	if req.embeds() {
+		path = "/api/embed"
+	}
+	if record.DialectOf(req.Path) == record.OllamaDialect {
+		body, _, _ := rawjson.First(req.text)                         // it was read before
+		for _, name := range []string{"options", "shift", "runner"} { // an Ollama loads the model again if these differ
+			if value := body.Get(name); value != nil {
+				fields = append(fields, rawjson.Field{Name: name, Value: rawjson.Pieces{value}})
+			}
+		}
+	}
+	began := time.Now()
+	status, _, err := g.askEngine(ctx, x, a.node, req.about(path, fields...), maxRefusal)
+	if a.loading = time.Since(began); err != nil {
+		return 0, fmt.Errorf("load the model: %w", err)
+	}
+	if status != http.StatusOK {
+		return 0, errNotShown
+	}
+	ctx, cancel := context.WithTimeout(ctx, psTimeout)
+	defer cancel()
+	status, ps, err := g.askEngine(ctx, x, a.node, &request{Request: cluster.Request{Path: "/api/ps"}, route: req.route, derived: true}, maxPS)
+	if err != nil || status != http.StatusOK {
+		return 0, errNotShown
+	}
+	list, _, _ := rawjson.First(ps) // nil if it is no JSON
+	for loaded := range list.Get("models").Elements {
+		if cluster.CanonicalModel(gjson.GetBytes(loaded, "name").Str) == req.Key() {
+			return tokens(loaded.Get("context_length")), nil
+		}
+	}
+	return 0, nil
+}
+
+// about returns a request of the gateway's own about the same model.
+func (req *request) about(path string, fields ...rawjson.Field) *request {
+	fields = append(fields, rawjson.Field{Name: "model", Value: rawjson.Pieces{rawjson.Quote(req.Model)}})
+	own := &request{route: req.route, derived: true, body: rawjson.With([]byte(`{"stream":false}`), fields...)}
+	own.Path, own.Model, own.Canonical, own.Infers = path, req.Model, req.Key(), true
+	own.Runner, own.DefaultContext = req.Runner, true
+	return own
+}
+
+// askEngine sends a request of the gateway's own, and returns the status and at most so many bytes of the response.
+func (g *Gateway) askEngine(ctx context.Context, x *exchange, node *cluster.Node, req *request, most int64) (int, []byte, error) {
+	out := g.outgoing(ctx, x, req)
+	for _, key := range []string{"Content-Length", "Accept-Encoding", "Expect"} {
+		out.Header.Del(key)
+	}
+	if req.body.Len() == 0 {
+		out.Method = http.MethodGet
+	}
+	resp, err := g.send(node, out)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(resp.Body, most))
+	return resp.StatusCode, text, err
+}
+
+// refusesLength tells whether the engine's response refuses the prompt for its length.
+func (a *answer) refusesLength() bool {
+	return a != nil && a.resp.StatusCode >= http.StatusBadRequest && cluster.SaysTooLong(string((*a.buf)[:min(a.n, maxRefusal)]))
+}
+
+// streamRefusesLength tells whether an attempt's error is such a refusal. Some engines begin a stream with it.
+func streamRefusesLength(err error) bool {
+	var said engineError
+	return errors.As(err, &said) && cluster.SaysTooLong(string(said))
+}
+
+// leaseLarger returns a slot of a node that may have more context than one that has refused the prompt, nil if there is none. It returns
+// the slot of the refusal first: two requests might wait for each other's.
+func (g *Gateway) leaseLarger(x *exchange, req *request, a *answer, refusedBy *cluster.Lease) *cluster.Lease {
+	context := refusedBy.Context.Tokens
+	if a != nil {
+		context = a.context
+		a.stopWatching()
+		a.returnSlot()
+	}
+	if context > 0 {
+		req.Exceeds, req.MinContext = max(req.Exceeds, context), max(req.MinContext, context+1)
+	}
+	req.Again = true
+	lease, _ := g.choose(x, req) // without a lease the client gets the refusal
+	return lease
+}
+
+// contextOn returns the context that a request has on a node now, 0 if that is not known.
+func (g *Gateway) contextOn(n *cluster.Node, r *cluster.Request) int {
+	if now := g.deps.View().Node(n.ID); now != nil {
+		n = now
+	}
+	loaded, _ := n.LoadedModel(r.Key())
+	held, _ := n.Model(r.Key())
+	return cmp.Or(loaded.ContextLength, held.Context)
+}

@@ -1,0 +1,38 @@
+package gateway
+
+import (
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestATooLongPromptIsTriedElsewhereAndNoFailure(t *testing.T) {
+	for name, refusal := range map[string]func() *http.Response{
+		"llama-server": func() *http.Response { return respond(400, `{"error":{"type":"exceed_context_size_error"}}`) },
+		"vLLM": func() *http.Response {
+			return respond(400, `{"message":"This model's maximum context length is 4096 tokens."}`)
+		},
+		"Ollama": func() *http.Response { return respond(500, `{"error":"the input length exceeds the context length"}`) },
+		"in a stream": func() *http.Response {
+			return respond(200, `data: {"error":{"message":"maximum context length is 4096"}}`+"\n\n", "Content-Type", "text/event-stream")
+		},
+	} {
+		for _, large := range []string{"c", "none"} {
+			nodes, of := testNodes("a", "b", "c"), &house{leases: new(atomic.Int64)}
+			h := gatewayOf(t, counted{inOrder(nodes), of}, nodes, func(node string, _ *http.Request) (*http.Response, error) {
+				if node == large {
+					return respond(200, "{}"), nil
+				}
+				return refusal(), nil
+			})
+			w := do(h, "POST", "/v1/chat/completions", `{"model":"m","messages":[{}]}`)
+			refused := w.Code != 502 && strings.Contains(w.Body.String(), "context") && of.outcome.Load().Result == cluster.TooLong
+			if large == "c" && w.Code != 200 || large == "none" && !refused || of.leases.Load() != 0 {
+				t.Errorf("%s, room on %s: %d %s, %d slots are lent", name, large, w.Code, w.Body, of.leases.Load())
+			}
+		}
+	}
+}

@@ -1,0 +1,139 @@
+package gateway
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"strconv"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
+
+// cutHeader tells the client that the engine has cut the prompt. Its value is the context in tokens that was too small.
+const cutHeader = "X-Ollamamax-Cut"
+
+// textKeys are the keys of the strings that every template gives to the model.
+var textKeys = []string{"prompt", "system", "instructions", "input", "role", "content", "text", "output", "name", "description"}
+
+// maxTexts bounds the strings of a prompt that are looked at.
+const maxTexts = 10_000
+
+// texts returns the strings of the prompt that the model reads at once.
+func (req *request) texts() (texts []rawjson.Escaped) {
+	body, _, _ := rawjson.First(req.text) // it was read before
+	if req.embeds() {
+		return []rawjson.Escaped{longestInput(body.Get("input")).Inside()}
+	}
+	for _, name := range []string{"tools", "system", "instructions", "prompt", "messages", "input"} {
+		body.Get(name).Strings(func(key rawjson.Escaped, text rawjson.Value) {
+			if len(texts) < maxTexts && (key == nil || slices.ContainsFunc(textKeys, key.Is)) {
+				texts = append(texts, text.Inside())
+			}
+		})
+	}
+	return texts
+}
+
+// longestInput returns the longest of the texts to embed.
+func longestInput(input rawjson.Value) (longest rawjson.Value) {
+	if !input.IsArray() {
+		return input
+	}
+	for text := range input.Elements {
+		if len(text) > len(longest) {
+			longest = text
+		}
+	}
+	return longest
+}
+
+// leastTokens returns a number of tokens that the texts have with any usual tokenizer: one for a word, and one for 16 letters of a long one.
+func leastTokens(texts []rawjson.Escaped) (tokens int) {
+	const lettersPerToken = 16
+	for _, text := range texts {
+		letters := 0
+		for i := 0; i < len(text); i++ {
+			switch c := text[i]; {
+			case c == ' ':
+				letters = 0
+			case c == '\\':
+				i++ // an escape is no letter
+			case c|0x20 >= 'a' && c|0x20 <= 'z', c >= '0' && c <= '9', c >= 0xc0: // the last is the first byte of a character
+				if letters++; letters%lettersPerToken == 1 {
+					tokens++
+				}
+			}
+		}
+	}
+	return tokens
+}
+
+// exceeds tells whether a prompt is surely longer than the context, on a route where an Ollama cannot be told to refuse it. The engine's
+// tokenizer decides: asked to embed a text, an Ollama checks its length first, and only then finds that the model does not embed.
+func (g *Gateway) exceeds(ctx context.Context, x *exchange, req *request, a *answer) bool {
+	texts := req.texts()
+	a.leastTokens = leastTokens(texts)
+	if req.embeds() || a.leastTokens > 2*a.context { // such a model would do the work twice; or there is no doubt
+		return a.leastTokens > a.context
+	}
+	input := rawjson.Literal(`"`)
+	for _, text := range texts {
+		input = append(input, text, []byte(`\n`))
+	}
+	ask := req.about("/api/embed", rawjson.Field{Name: "truncate", Value: rawjson.Literal("false")},
+		rawjson.Field{Name: "input", Value: append(input, []byte(`"`))})
+	status, text, err := g.askEngine(ctx, x, a.node, ask, maxRefusal)
+	if err == nil && status >= http.StatusBadRequest && cluster.SaysTooLong(string(text)) {
+		return true
+	}
+	return status != http.StatusNotImplemented && a.leastTokens > a.context
+}
+
+// doubt is a prompt of which only the count in the answer can show that it was cut. The zero value is no doubt.
+type doubt struct {
+	context     int
+	leastTokens int
+}
+
+// noteCut records what is known about the prompt of the answer that the client gets.
+func (x *exchange) noteCut(req *request, a *answer) {
+	if a.resp.StatusCode != http.StatusOK || !a.outcome.MayBeCut || a.context == 0 {
+		return
+	}
+	x.cutIsFault = req.NumCtx == 0 && !req.wantsCut
+	if a.cut {
+		x.setCut(a.context)
+	} else if !req.embeds() || req.PromptBytes-req.LongestInput <= len("[ ]") { // the count of several texts says nothing about one
+		x.doubt = doubt{a.context, a.leastTokens}
+	}
+}
+
+// checkCount looks whether the engine's count of the prompt shows a cut: it fills the context, or it is far too small for the text.
+func (x *exchange) checkCount(tokens int) {
+	d := x.doubt
+	if d.context == 0 || tokens <= 0 || x.progress.resumes.Load() > 0 {
+		return
+	}
+	if tokens == d.context || d.leastTokens > d.context/2 && tokens < d.leastTokens*3/4 {
+		x.setCut(d.context)
+	}
+}
+
+// setCut says in the list of requests that the prompt was cut, and in the header unless that has been sent.
+func (x *exchange) setCut(context int) {
+	x.progress.cut.Store(int64(context))
+	if x.status == 0 {
+		x.w.Header().Set(cutHeader, strconv.Itoa(context))
+	}
+}
+
+// reportCut tells Deps.Cut of a finished exchange whose prompt was cut against the client's will.
+func (g *Gateway) reportCut(x *exchange) {
+	if !x.clientLeft && !x.truncated {
+		x.checkCount(int(x.spent.prompt.Load()))
+	}
+	if context := int(x.progress.cut.Load()); context > 0 && x.cutIsFault && g.deps.Cut != nil {
+		g.deps.Cut(cluster.CanonicalModel(x.model), max(context+1, int(x.spent.bytes.Load()/bytesPerToken)), context)
+	}
+}

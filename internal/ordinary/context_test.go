@@ -1,0 +1,161 @@
+package ordinary
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+)
+
+// contextCluster has machines whose engines differ in their contexts, and cut or refuse long prompts.
+type contextCluster struct {
+	t        *testing.T
+	machines []*machine
+	engines  []*enginetest.Server
+}
+
+func withContexts(t *testing.T, cfg enginetest.Config, contexts []int, play func(*contextCluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &contextCluster{t: t}
+		var listeners []*memoryListener
+		for _, tokens := range contexts {
+			cfg.Models = []enginetest.Model{{Name: "m"}, {Name: "e", Embedding: true}}
+			cfg.Context, cfg.Cuts, cfg.Length = tokens, true, 2
+			e, l := enginetest.New(cfg), newMemoryListener()
+			defer l.serve(e)()
+			c.engines, listeners = append(c.engines, e), append(listeners, l)
+		}
+		var stop func()
+		c.machines, stop = openCluster(t, &day{begins: time.Now()}, listeners)
+		defer stop()
+		time.Sleep(2 * time.Second)
+		play(c)
+	})
+}
+
+// ask sends a prompt to a machine, and returns the headers of its whole answer.
+func (c *contextCluster) ask(machine int, path, body string) http.Header {
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return c.machines[machine].api.dial(ctx) }
+	client := http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}, Timeout: time.Hour}
+	resp, err := client.Post("http://node"+path, "application/json", strings.NewReader(body))
+	if err != nil {
+		c.t.Errorf("%s: %v", path, err)
+		return nil
+	}
+	defer resp.Body.Close()
+	if text, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != http.StatusOK {
+		c.t.Errorf("%s: status %d, %v: %.200s", path, resp.StatusCode, err, text)
+	}
+	return resp.Header
+}
+
+func (c *contextCluster) cut() (n int64) {
+	for _, e := range c.engines {
+		n += e.Stats().Cut
+	}
+	return n
+}
+
+// promptForms are bodies for a text. The templates add fewer than 10 tokens.
+var promptForms = []struct{ path, body string }{
+	{"/api/generate", `{"model":"m","prompt":"%s"}`},
+	{"/api/chat", `{"model":"m","stream":false,"messages":[{"role":"user","content":"%s"},{"role":"user","content":"so"}]}`},
+	{"/v1/chat/completions", `{"model":"m","messages":[{"role":"user","content":"%s"},{"role":"user","content":"so"}]}`},
+	{"/v1/completions", `{"model":"m","stream":true,"prompt":"%s"}`},
+	{"/v1/messages", `{"model":"m","stream":true,"max_tokens":9,"messages":[{"role":"user","content":"%s"}]}`},
+	{"/v1/responses", `{"model":"m","input":"%s"}`},
+	{"/api/embed", `{"model":"e","input":["a","%s"]}`},
+}
+
+func TestNoPromptIsCutThatAMachineCouldHold(t *testing.T) {
+	contexts := []int{4096, 32768, 131072}
+	random := rand.New(rand.NewPCG(28, 3))
+	answered := map[string]int{}
+	for range 10 { // each cluster begins cold, and knows nothing
+		random.Shuffle(3, func(i, j int) { contexts[i], contexts[j] = contexts[j], contexts[i] })
+		withContexts(t, enginetest.Config{LoadTime: time.Second}, contexts, func(c *contextCluster) {
+			for i := range 20 {
+				if i == 15 {
+					time.Sleep(6 * time.Minute) // the models are unloaded
+				}
+				limit := []int{4096, 4096, 4096, 4096, 4096, 32768, 32768, 32768, 131072}[random.IntN(9)]
+				tokens := 1 + random.IntN(limit*5/4)
+				if random.IntN(2) == 0 {
+					tokens = limit - 30 + random.IntN(60)
+				}
+				token := []string{" ", "a ", "word "}[random.IntN(2+4096/limit)] // down to one byte
+				form := promptForms[random.IntN(len(promptForms))]
+				before := c.cut()
+				header := c.ask(random.IntN(3), form.path, fmt.Sprintf(form.body, "a "+strings.Repeat(token, tokens-1)))
+				cut, said := c.cut() > before, header.Get("X-Ollamamax-Cut")
+				if cut && tokens < 131072-10 || !cut && said != "" || tokens > 131072 && said != "131072" {
+					c.t.Errorf("%v, %s, %d tokens %q: cut %t, header %q", contexts, form.path, tokens, token, cut, said)
+				}
+				answered[fmt.Sprint(contexts[header.Get("X-Ollamamax-Node")[0]-'a'], " cut ", cut)]++
+			}
+		})
+	}
+	if t.Log(answered); len(answered) != 4 {
+		t.Errorf("each machine should answer, and only the largest cut: %v", answered)
+	}
+}
+
+func TestACutIsToldOnEveryRoute(t *testing.T) {
+	withContexts(t, enginetest.Config{}, []int{1024, 2048}, func(c *contextCluster) {
+		for _, form := range promptForms {
+			for tokens, want := range map[int]int{2000: 0, 2100: 2048} {
+				header := c.ask(0, form.path, fmt.Sprintf(form.body, strings.Repeat("word ", tokens)))
+				time.Sleep(time.Second)
+				listed := c.machines[0].gateway.Requests(true)
+				if got := listed[len(listed)-1].Cut; got != want || (header.Get("X-Ollamamax-Cut") == "2048") != (want > 0) {
+					c.t.Errorf("%s, %d tokens: listed with %d, %v", form.path, tokens, got, header)
+				}
+			}
+		}
+	})
+}
+
+func TestAClientsContextIsNotTheDefault(t *testing.T) {
+	withContexts(t, enginetest.Config{}, []int{1024}, func(c *contextCluster) {
+		const own = `{"model":"m","prompt":"a","options":{"num_ctx":8192}}`
+		for i, step := range []struct {
+			body string
+			want int
+		}{{own, 0}, {`{"model":"m","prompt":"a"}`, 1024}, {own, 1024}} {
+			c.ask(0, "/api/generate", step.body)
+			time.Sleep(3 * time.Second)
+			if held, _ := c.machines[0].view.Load().SelfNode().Model("m:latest"); held.Context != step.want {
+				c.t.Errorf("step %d: the node tells %d, want %d", i, held.Context, step.want)
+			}
+		}
+	})
+}
+
+func TestASlowReaderKeepsItsLongPrompt(t *testing.T) {
+	withContexts(t, enginetest.Config{Prefill: 100}, []int{1024, 32768}, func(c *contextCluster) {
+		c.ask(0, "/api/generate", `{"model":"m"}`)
+		c.ask(0, "/v1/completions", `{"model":"m","prompt":"`+strings.Repeat("a ", 20000)+`"}`)
+		if c.cut() > 0 {
+			c.t.Error("the small machine took the prompt while the large one was reading it")
+		}
+	})
+}
+
+func TestALongPromptDoesNotWaitForALargeMachineThatHangs(t *testing.T) {
+	withContexts(t, enginetest.Config{}, []int{1024, 32768}, func(c *contextCluster) {
+		long := `{"model":"m","prompt":"` + strings.Repeat("a ", 2000) + `"}`
+		c.ask(0, "/api/generate", long)
+		c.machines[1].day.cutOff = span{time.Since(c.machines[1].day.begins), 2 * time.Hour}
+		if header := c.ask(0, "/api/generate", long); header.Get("X-Ollamamax-Cut") != "1024" {
+			c.t.Error(header)
+		}
+	})
+}

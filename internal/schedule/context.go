@@ -1,0 +1,204 @@
+package schedule
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// An Ollama cuts a prompt that is longer than its context, and says nothing. So a prompt goes only to nodes with room for it, and else to
+// those with the largest context. A node whose context is not sure is no exception: the gateway finds it out before it sends the prompt.
+
+const (
+	// leastContext is assumed to fit into any engine, in tokens.
+	leastContext = 512
+	// usualContext is assumed for an engine that does not tell its context. It is the smallest default of an Ollama.
+	usualContext = 4096
+	// maxContext bounds what a node tells.
+	maxContext = 1 << 30
+)
+
+// foundContext is what this gateway has seen of the default context of one model on one node.
+type foundContext struct {
+	looked bool   // the gateway has asked the engine
+	tokens int    // what the engine said; 0 if it does not tell
+	digest string // of the model then
+	told   int    // Model.Context then; if that changes, the node knows better
+	// confirmed says that the engine has shown the known context since its last start. Otherwise its owner may have changed it.
+	confirmed bool
+}
+
+// window is the context that a request would have on a node.
+type window struct {
+	tokens int  // 0 means unknown
+	unsure bool // the gateway must find it out before it sends a long prompt
+}
+
+// windowOf returns the context that a request would have on the node of an offer.
+func windowOf(o *offer, r *cluster.Request) window {
+	p, loaded := o.pair, 0
+	if p.loaded != nil {
+		loaded = boundedContext(p.loaded.ContextLength)
+	}
+	switch {
+	case o.node.Engine == nil || o.node.Engine.Kind != cluster.Ollama || o.model.Spread != "": // no client chooses the context here
+		p.found.confirmed = loaded > 0
+		return window{tokens: cmp.Or(loaded, boundedContext(o.model.Context))}
+	case r.NumCtx > 0 && o.model.Footprint != nil && o.model.Footprint.Context > 0:
+		return window{tokens: min(r.NumCtx, o.model.Footprint.Context)}
+	case r.NumCtx > 0:
+		return window{tokens: r.NumCtx}
+	}
+	known, looked := p.defaultContext(o.model)
+	if known == 0 {
+		return window{unsure: !looked || !p.found.confirmed}
+	}
+	p.found.confirmed = p.found.confirmed || known == loaded
+	return window{tokens: known, unsure: known != loaded || !o.warm}
+}
+
+// defaultContext returns the context of a request without NumCtx, 0 if unknown. looked says that this gateway has asked the engine.
+func (p *pair) defaultContext(m cluster.Model) (tokens int, looked bool) {
+	if f := p.found; f.looked && f.digest == m.Digest && f.told == m.Context {
+		return cmp.Or(f.tokens, boundedContext(m.Context)), true
+	}
+	return boundedContext(m.Context), false
+}
+
+func boundedContext(tokens int) int { return min(max(tokens, 0), maxContext) }
+
+// mostTokens returns a length that the prompt does not exceed.
+func (m *model) mostTokens(r *cluster.Request) int { return r.Tokens(1) + m.ownTokens }
+
+// likelyTokens returns the probable length of the prompt.
+func (m *model) likelyTokens(r *cluster.Request) int {
+	return r.Tokens(cmp.Or(m.bytesPerToken, guessBytes))
+}
+
+// fits reports whether the prompt and the answer fit into a context. If the engine would cut the prompt, that must be sure. If it would
+// refuse the prompt, it must be likely. Clients often set the answer's limit far too high, so at most half of the context counts for it.
+func (m *model) fits(o *offer, r *cluster.Request, context int) bool {
+	tokens := m.mostTokens(r)
+	if r.Refusable || o.node.Engine != nil && o.node.Engine.Kind != cluster.Ollama {
+		tokens = m.likelyTokens(r)
+	}
+	return tokens+min(r.MaxTokens, context/2) <= context
+}
+
+// mayFit is fits for an offer. A context that the gateway is yet to find out gets the chance, unless the model was seen with too small a
+// one. Otherwise the first node whose context is known would get all long prompts.
+func (m *model) mayFit(o *offer, r *cluster.Request) bool {
+	context := cmp.Or(o.window.tokens, o.pair.defaultCtx)
+	willTell := o.window.unsure || o.node.Engine != nil && o.node.Engine.Kind == cluster.LlamaServer && o.pair.loaded == nil
+	return context == 0 && willTell || m.fits(o, r, cmp.Or(context, usualContext))
+}
+
+// roomiest returns the offers with room for the request. Without any, it returns those that may have more than is known, and else those with
+// the largest context. It returns none if the request should wait for a sleeping node, and leaves only such nodes in round.sleepers.
+func (s *Scheduler) roomiest(round *round, offers []offer, r *cluster.Request) []offer {
+	if !r.Infers || r.Loads || len(offers) == 0 {
+		return offers
+	}
+	m, largest := s.model(r.Key()), 0
+	if fitting := keepOffers(offers, func(o *offer) bool { return m.mayFit(o, r) }); fitting != nil {
+		return fitting
+	}
+	for i := range offers {
+		largest = max(largest, offers[i].window.tokens)
+	}
+	tooLong := m.likelyTokens(r) > largest
+	mayHaveMore := func(o *offer) bool {
+		return o.window.tokens == 0 || tooLong && o.window.unsure && !o.pair.found.confirmed
+	}
+	if doubted := keepOffers(offers, mayHaveMore); doubted != nil {
+		return doubted
+	}
+	noHelp := func(sleeper cluster.Replica) bool {
+		return !sleeper.Node.Wakeable() || sleeper.Model.Context <= largest
+	}
+	if tooLong && r.NumCtx == 0 && !r.Urgent && !r.Warm {
+		if round.sleepers = slices.DeleteFunc(round.sleepers, noHelp); len(round.sleepers) > 0 {
+			return offers[:0]
+		}
+	}
+	return keepOffers(offers, func(o *offer) bool { return o.window.tokens == largest })
+}
+
+// keepOffers returns the wanted offers in the memory of all. If none is wanted, it returns nil and changes nothing.
+func keepOffers(offers []offer, wanted func(*offer) bool) []offer {
+	kept := 0
+	for i := range offers {
+		if wanted(&offers[i]) {
+			offers[kept] = offers[i]
+			kept++
+		}
+	}
+	if kept == 0 {
+		return nil
+	}
+	return offers[:kept]
+}
+
+// leaseContext returns what the holder of a lease needs to keep the prompt whole.
+func (s *Scheduler) leaseContext(o *offer, r *cluster.Request) cluster.LeaseContext {
+	c := cluster.LeaseContext{Tokens: o.window.tokens, MostTokens: s.model(r.Key()).mostTokens(r)}
+	c.Unsure = o.window.unsure && c.MostTokens > leastContext && !r.Loads
+	if !c.Unsure && (c.Tokens == 0 || c.MostTokens < c.Tokens) {
+		return c
+	}
+	id, held, p := o.node.ID, o.model, o.pair
+	c.Found = func(tokens int, tried []cluster.NodeID) bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		before, _ := p.defaultContext(held)
+		news := before != tokens || !p.found.confirmed // without news, the scheduler has chosen this node knowingly
+		p.found = foundContext{looked: true, tokens: boundedContext(tokens), digest: held.Digest, told: held.Context, confirmed: true}
+		return !news || s.isOffered(id, r, tried)
+	}
+	c.Exceeded = func(tokens int, tried []cluster.NodeID) bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		longer := *r
+		longer.Exceeds = tokens
+		return s.isOffered(id, &longer, tried)
+	}
+	return c
+}
+
+// isOffered reports whether a node that has a request is still among those from which the scheduler would choose.
+func (s *Scheduler) isOffered(id cluster.NodeID, r *cluster.Request, tried []cluster.NodeID) bool {
+	others := slices.DeleteFunc(slices.Clone(tried), func(other cluster.NodeID) bool { return other == id })
+	round, offers, _ := s.evaluate(r, others, time.Now())
+	same := func(o offer) bool { return o.node.ID == id }
+	return slices.ContainsFunc(offers, same) || slices.ContainsFunc(round.notLoadable, same)
+}
+
+// doubtContexts withdraws the confirmation of contexts on nodes and engines that start again.
+func (s *Scheduler) doubtContexts() {
+	for _, n := range s.deps.View().Nodes {
+		state := s.nodes[n.ID]
+		if state == nil {
+			continue
+		}
+		down := n.Engine != nil && (n.Engine.Condition == cluster.EngineDown || n.Engine.Condition == cluster.EngineStarting)
+		if down || state.boot != n.Boot && state.boot != 0 {
+			for _, p := range state.pairs {
+				p.found.confirmed = false
+			}
+		}
+		state.boot = n.Boot
+	}
+}
+
+// learnLength learns from an answer how many tokens the model makes of a prompt.
+func (m *model) learnLength(r *cluster.Request, o cluster.Outcome) {
+	if o.PromptTokens <= 0 || r.PromptBytes <= 0 || o.MayBeCut {
+		return
+	}
+	updateMean(&m.bytesPerToken, min(max(1, float64(r.PromptBytes)/float64(o.PromptTokens)), 16), 0.2)
+	if own := min(o.PromptTokens-r.PromptBytes, maxTokens); r.Images == 0 && (own > m.ownTokens || r.PromptBytes < leastContext) {
+		m.ownTokens = max(own, 0)
+	}
+}
