@@ -152,8 +152,8 @@ func (n network) around(engine []netip.Addr, configured netip.AddrPort) (s Surro
 	case chosen:
 		s.Entrances = []Entrance{{Addr: configured, From: onlyEngine}}
 	case s.Local: // on a Mac and on Windows, the names lead to the host's 127.0.0.1
-		desktop := Entrance{Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), 0), From: loopback, Names: hostNames}
-		s.Entrances = append(bridges, desktop)
+		addr := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), UsualPort)
+		s.Entrances = append(bridges, Entrance{Addr: addr, AnyPort: true, From: loopback, Names: hostNames})
 	case n.contained && direct && towards.kind == vethLink: // two containers of one network
 		s.Local, s.Entrances = true, []Entrance{towards.entrance(onlyEngine...)}
 	}

@@ -16,7 +16,7 @@ func TestOnlyTheOperatorOpensAnEntranceTowardsTheLAN(t *testing.T) {
 	compose := link{"br-3f2a9c81d07e", at("172.18.0.1/16"), innerBridge}
 	veth := link{"eth0", at("172.18.0.3/16"), vethLink}
 	const (
-		desktop   = "127.0.0.1:0 [127.0.0.0/8]"
+		desktop   = "127.0.0.1:11437 [127.0.0.0/8]"
 		onDocker  = "172.17.0.1:11437 docker0 [172.17.0.1/16]; "
 		onCompose = "172.18.0.1:11437 br-3f2a9c81d07e [172.18.0.1/16]; "
 	)
