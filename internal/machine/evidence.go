@@ -31,6 +31,7 @@ func (ev *evidence) learn(e Engine, cards []card, exists int64) {
 		ev.version, ev.offCard, ev.noCard = e.Version, "", false
 	}
 	ev.onCards, ev.inAll, ev.overstated = 0, 0, ""
+	expected := slices.ContainsFunc(cards, isExpected)
 	taken := slices.ContainsFunc(cards, func(c card) bool { // as by a game
 		return c.Use == cluster.Expected && c.Memory.Free != untold && c.Memory.Free < c.Memory.Total/2
 	})
@@ -38,6 +39,9 @@ func (ev *evidence) learn(e Engine, cards []card, exists int64) {
 		if l.VRAM < 0 || l.Size < 0 || l.VRAM > exists-ev.onCards || l.Size > maxCard {
 			ev.overstated = fmt.Sprintf("the engine reports %s of memory for a model, which this machine cannot have; the figure is not counted",
 				cluster.FormatSize(max(l.VRAM, l.Size, 0)))
+			continue
+		}
+		if !expected && isFileSize(l, e.Models) {
 			continue
 		}
 		ev.onCards += l.VRAM
@@ -50,6 +54,17 @@ func (ev *evidence) learn(e Engine, cards []card, exists int64) {
 	}
 	ev.peak, ev.peakMain = max(ev.peak, ev.onCards), max(ev.peakMain, ev.inAll-ev.onCards)
 }
+
+// isFileSize tells whether a model's sizes are only the size of its weights. Ollama reports that if it cannot read its runner's log,
+// also without a card.
+func isFileSize(l cluster.Loaded, models []cluster.Model) bool {
+	const smallFiles = 1 << 20 // such as the template and the licence
+	return l.VRAM == l.Size && slices.ContainsFunc(models, func(m cluster.Model) bool {
+		return m.Name == l.Name && l.Size <= m.Size && m.Size-l.Size < smallFiles
+	})
+}
+
+func isExpected(c card) bool { return c.Use == cluster.Expected }
 
 // mostOnCards returns the most memory that the engine can have on accelerators. Drivers can add main memory to a card's.
 func mostOnCards(cards []card, main cluster.Memory) int64 {
@@ -71,7 +86,6 @@ func mostOnCards(cards []card, main cluster.Memory) int64 {
 
 // judge corrects the system's list by the evidence: which accelerators the engine uses, and how large they are at least.
 func (ev *evidence) judge(cards []card, main cluster.Memory) []card {
-	expected := func(c card) bool { return c.Use == cluster.Expected }
 	if ev.peak == 0 {
 		for i := range cards {
 			if ev.offCard != "" {
@@ -80,7 +94,7 @@ func (ev *evidence) judge(cards []card, main cluster.Memory) []card {
 		}
 		return cards
 	}
-	if !slices.ContainsFunc(cards, expected) {
+	if !slices.ContainsFunc(cards, isExpected) {
 		i := slices.IndexFunc(cards, func(c card) bool { return !c.BuiltIn || ev.peak <= main.Total+c.Memory.Total })
 		if i < 0 {
 			i, cards = len(cards), append(cards, card{}) // the system hides it
@@ -90,7 +104,7 @@ func (ev *evidence) judge(cards []card, main cluster.Memory) []card {
 	var total int64
 	var last *card
 	for i := range cards {
-		if c := &cards[i]; expected(*c) {
+		if c := &cards[i]; isExpected(*c) {
 			c.Use, total, last = cluster.Used, total+c.Memory.Total, c
 			if c.Cause == cluster.CauseNoDriver {
 				c.Cause, c.Why = "", ""

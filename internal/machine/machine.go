@@ -33,6 +33,7 @@ const (
 // Engine is what the Meter needs to know about the node's engine.
 type Engine struct {
 	cluster.Engine
+	Models []cluster.Model
 	Loaded []cluster.Loaded
 	// Elsewhere says that the engine runs on another host. This machine's parts say nothing about it then.
 	Elsewhere bool

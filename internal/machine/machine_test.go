@@ -126,6 +126,7 @@ func TestTheEnginesReportsCountMoreThanTheSystem(t *testing.T) {
 		"a hidden card":             {linux(16), models{model("m", 20, 20)}, "0/0, 0 used"},
 		"a hidden card that filled": {linux(16), models{model("m", 30, 23)}, "39/23, 23 used"},
 		"more than the container":   {pretend.NAS(), models{model("m", 12, 0)}, "32/0, Intel 32 unused"},
+		"only the file's size":      {pretend.OldServer().Hold(cluster.Model{Name: "m", Size: 9<<30 + 1500}), models{model("m", 9, 9)}, "64/0"},
 		"no card, and no sizes":     {pretend.OldServer(), models{model("m", 0, 0)}, "64/0"},
 		"more than exists":          {pretend.WindowsPC(), models{model("m", 500, 500)}, "40/24 overstated, NVIDIA 24 expected"},
 		"more than can exist":       {pretend.OldServer(), models{{Size: math.MaxInt64, VRAM: math.MaxInt64}}, "64/0 overstated"},

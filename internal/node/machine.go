@@ -18,7 +18,7 @@ func (n *Node) newMachine(ctx context.Context) *machine.Meter {
 		System: machine.ThisSystem(), DataDir: n.cfg.Node.DataDir, ModelsDiskFree: n.models.EngineDiskFree, Changed: n.touch,
 		Engine: func() machine.Engine {
 			now := n.engine.Status()
-			e := machine.Engine{Engine: now.Engine, Loaded: now.Loaded, Elsewhere: elsewhere}
+			e := machine.Engine{Engine: now.Engine, Models: now.Models, Loaded: now.Loaded, Elsewhere: elsewhere}
 			e.Ours = n.cfg.Engine.Command != ""
 			return e
 		},

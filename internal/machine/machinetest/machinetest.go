@@ -89,6 +89,11 @@ func (c *Computer) Load(models ...cluster.Loaded) *Computer {
 	return c.change(func() { c.engine.Loaded = models })
 }
 
+// Hold sets the models on the engine's disk.
+func (c *Computer) Hold(models ...cluster.Model) *Computer {
+	return c.change(func() { c.engine.Models = models })
+}
+
 // EngineElsewhere puts the engine on another host.
 func (c *Computer) EngineElsewhere() *Computer { return c.change(func() { c.engine.Elsewhere = true }) }
 
