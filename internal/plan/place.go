@@ -138,6 +138,7 @@ func (p *Planner) place(ctx context.Context, wish cluster.Wish) (placed cluster.
 	// Only a person splits a model that has whole copies. Their machines may just be away, and would lose the copies when they return.
 	_, managed := state.WantedModel(name)
 	hasCopies := managed && len(view.Replicas(name)) > 0
+	var noSplit error // why several machines do not run the model together
 	if len(nodes) == 0 && !wish.Strict && len(wanted.Nodes) == 0 && !hasCopies {
 		if over, impossible := spread(cfg, in, state, wish); impossible == nil { // it fits nowhere whole
 			wish = over
@@ -146,15 +147,15 @@ func (p *Planner) place(ctx context.Context, wish cluster.Wish) (placed cluster.
 			}
 			nodes, refusals, err = placement.Choose(cfg, in, wanted, wish.Size, wish.Footprint)
 		} else if errors.Is(impossible, cluster.ErrTooLarge) {
-			err = impossible
+			err, noSplit = impossible, impossible
 		}
 	}
 	if len(nodes) == 0 && !wish.Strict && in.Puller != "" {
-		nodes, refusals = chooseAnyway(cfg, in, wanted, wish)
+		nodes, refusals, err = chooseAnyway(cfg, in, wanted, wish)
 	}
 	warnings := placement.Warnings(cfg, in, wanted, wish.Size, wish.Footprint, nodes)
-	if len(warnings) > 0 && errors.Is(err, cluster.ErrTooLarge) {
-		warnings = append(warnings, err.Error()) // why several machines do not run it together
+	if len(warnings) > 0 && noSplit != nil {
+		warnings = append(warnings, noSplit.Error())
 	}
 	for _, r := range refusals {
 		if slices.Contains(wish.Place.Also, r.Node) {
@@ -193,8 +194,10 @@ func puller(wish cluster.Wish) cluster.NodeID {
 }
 
 // chooseAnyway chooses one machine for a pulled model that fits nowhere: an Ollama alone never refuses a pull for memory. It is the machine
-// where the person pulls. If that cannot take models, it is the one with the most memory.
-func chooseAnyway(cfg placement.Config, in placement.Input, w cluster.Wanted, wish cluster.Wish) (nodes []cluster.NodeID, refusals []cluster.Refusal) {
+// where the person pulls. If that has no Ollama, it is the one with the most memory.
+func chooseAnyway(cfg placement.Config, in placement.Input, w cluster.Wanted, wish cluster.Wish) (
+	nodes []cluster.NodeID, refusals []cluster.Refusal, err error,
+) {
 	tried := []cluster.NodeID{in.Puller}
 	if own := in.View.Node(in.Puller); own == nil || !own.Engine.Has("/api/pull") {
 		for _, n := range in.View.ByMemory() {
@@ -202,11 +205,11 @@ func chooseAnyway(cfg placement.Config, in placement.Input, w cluster.Wanted, wi
 		}
 	}
 	for _, in.Anyway = range tried {
-		if nodes, refusals, _ = placement.Choose(cfg, in, w, wish.Size, wish.Footprint); len(nodes) > 0 {
+		if nodes, refusals, err = placement.Choose(cfg, in, w, wish.Size, wish.Footprint); len(nodes) > 0 {
 			break
 		}
 	}
-	return nodes, refusals
+	return nodes, refusals, err
 }
 
 // wantedAfter returns what would be wanted of a model after a change.

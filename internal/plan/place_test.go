@@ -91,6 +91,9 @@ func TestAPersonsPullIsNeverRefusedForMemory(t *testing.T) {
 		if !slices.Equal(placed.Nodes, c.want) || (err != nil) != (c.want == nil) {
 			t.Errorf("%s: placed on %v: %v", name, placed.Nodes, err)
 		}
+		if c.wish.Size > 500e9 && !strings.Contains(err.Error(), "on the disk of the engine's models") {
+			t.Errorf("%s: the reason is missing: %v", name, err)
+		}
 		said := strings.Join(placed.Warnings, "\n")
 		warned := strings.Contains(said, "big may be too large for ") && strings.Contains(said, "engine.lend")
 		if warned != (err == nil && c.wish.Size > 32e9) {
