@@ -1,5 +1,10 @@
 package cluster
 
+import (
+	"errors"
+	"fmt"
+)
+
 // Layout is how a model's weights and cache are divided into layers. Machines that run a model together divide it between layers.
 type Layout struct {
 	Layers []Layer
@@ -22,3 +27,36 @@ type Layer struct {
 
 // MaxLenders is the most machines that lend memory for one model. Each one costs a round trip for each token, and the answer pauses if any of them fails.
 const MaxLenders = 3
+
+// CardReserve is the bytes of a graphics card that a split model leaves for what is no layer.
+const CardReserve = 1 << 30
+
+// Card is a graphics card that may compute layers of a split model.
+type Card struct {
+	Name string // as llama.cpp's programs call it
+	Free int64  // bytes of memory
+}
+
+// FillCards gives consecutive layers to each card, as many as fit. Layers are bytes of memory. It returns the number of layers for each card.
+func FillCards(cards []Card, layers []int64) []int {
+	counts := make([]int, len(cards))
+	for i, card := range cards {
+		for left := card.Free - CardReserve; len(layers) > 0 && layers[0] <= left; layers = layers[1:] {
+			left -= layers[0]
+			counts[i]++
+		}
+	}
+	return counts
+}
+
+// ErrOllamaOnly says that a model cannot be spread, because llama.cpp cannot read it.
+var ErrOllamaOnly = errors.New("only Ollama's own runner reads this file")
+
+// CannotSpread returns an ErrOllamaOnly for people if llama.cpp cannot read the model; nil if it can, or if nobody knows.
+func (f *Footprint) CannotSpread(model string) error {
+	if f == nil || f.OllamaOnly == "" {
+		return nil
+	}
+	return fmt.Errorf("%s cannot be spread over machines: %w (%.40q), and a split runs plain llama.cpp. "+
+		"A GGUF of the same model that was made for llama.cpp can be spread", model, ErrOllamaOnly, f.OllamaOnly)
+}

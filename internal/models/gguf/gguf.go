@@ -1,10 +1,12 @@
 // Package gguf reads from a model's GGUF files how much memory the model needs: for its weights, and for the key-value cache of each token of
-// context. OfModel returns it for the whole model, LayoutOf for each layer.
+// context. OfModel returns it for the whole model, LayoutOf for each layer. OllamaOnly tells whether llama.cpp can read the files.
 package gguf
 
 import (
 	"cmp"
 	"fmt"
+	"io"
+	"os"
 	"slices"
 	"strings"
 
@@ -48,6 +50,7 @@ func OfModel(m manifest.Manifest, path func(digest string) string) (sum cluster.
 		}
 		sum.Weights += b.Size
 	}
+	sum.OllamaOnly = OllamaOnly(m, func(b manifest.Blob) (io.ReadCloser, error) { return os.Open(path(b.Digest)) })
 	if l, err := LayoutOf(m, path); err == nil { // only to compare machines
 		sum.Read = l.Rest.Read
 		for _, layer := range l.Layers {

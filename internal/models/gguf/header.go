@@ -14,9 +14,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/bounded"
 )
 
-// The limits of a header. A model with 260,000 tokens has about 15 MB, some dozen keys, and up to a few thousand tensors.
+// MaxHeader is the most bytes of a header. A model with 260,000 tokens has about 15 MB.
+const MaxHeader = 128 << 20
+
+// The other limits of a header. A model has some dozen keys, and up to a few thousand tensors.
 const (
-	maxHeader     = 128 << 20 // bytes
 	maxKeys       = 1 << 14
 	maxNumbers    = 1 << 18 // in all values together, apart from the arrays that are skipped
 	maxTensors    = 1 << 17 // in all files of a model
@@ -57,13 +59,12 @@ func readHeader(path string, tensors bool) (*metadata, error) {
 		return nil, err
 	}
 	defer file.Close()
-	r := &headerReader{Reader: bufio.NewReader(file)}
-	if magic, version := r.number(4), r.number(4); magic != 'G'|'G'<<8|'U'<<16|'F'<<24 || version < 2 {
-		return nil, errors.New("it is not a GGUF file")
+	r, count, err := beginHeader(file)
+	if err != nil {
+		return nil, err
 	}
-	count := r.number(8)
 	h := &metadata{values: map[string][]int64{}}
-	if err := h.readValues(r); err != nil || !tensors {
+	if err := h.readValues(r, func() bool { return false }); err != nil || !tensors {
 		return h, err
 	}
 	info, err := file.Stat()
@@ -73,15 +74,24 @@ func readHeader(path string, tensors bool) (*metadata, error) {
 	return h, h.readTensors(r, count, info.Size())
 }
 
-// readValues reads the keys and their values. If a key is repeated, its last value counts.
-func (m *metadata) readValues(r *headerReader) error {
+// beginHeader reads what stands before the keys, and returns the number of tensors.
+func beginHeader(file io.Reader) (r *headerReader, tensors uint64, err error) {
+	r = &headerReader{Reader: bufio.NewReader(file)}
+	if magic, version := r.number(4), r.number(4); magic != 'G'|'G'<<8|'U'<<16|'F'<<24 || version < 2 {
+		return nil, 0, errors.New("it is not a GGUF file")
+	}
+	return r, r.number(8), nil
+}
+
+// readValues reads the keys and their values, until the caller has enough. If a key is repeated, its last value counts.
+func (m *metadata) readValues(r *headerReader, enough func() bool) error {
 	sizes := [...]int{1, 1, 2, 2, 4, 4, 4, 1, 0, 0, 8, 8, 8}
 	const texts, array = 8, 9
 	keys, numbers := r.number(8), uint64(0)
 	if keys > maxKeys {
 		return bounded.TooMany(maxKeys, "keys")
 	}
-	for ; keys > 0 && r.err == nil; keys-- {
+	for ; keys > 0 && r.err == nil && !enough(); keys-- {
 		key, kind, n := r.text(), r.number(4), uint64(1)
 		if kind == array {
 			kind, n = r.number(4), r.number(8)
@@ -96,7 +106,7 @@ func (m *metadata) readValues(r *headerReader) error {
 		case kind >= uint64(len(sizes)):
 			return fmt.Errorf("it has a value of type %d", kind)
 		case n > maxLayers:
-			r.skip(min(n, maxHeader) * uint64(sizes[kind]))
+			r.skip(min(n, MaxHeader) * uint64(sizes[kind]))
 		default:
 			if numbers += n; numbers > maxNumbers {
 				return bounded.TooMany(maxNumbers, "numbers in short arrays")
@@ -113,30 +123,14 @@ func (m *metadata) readValues(r *headerReader) error {
 
 // readTensors reads the list of tensors. It takes their sizes from their places in the file, so it need not know their types.
 func (m *metadata) readTensors(r *headerReader, count uint64, fileSize int64) error {
-	if count > maxTensors {
-		return bounded.TooMany(maxTensors, "tensors")
-	}
-	for ; count > 0 && r.err == nil; count-- {
-		name := r.text()
-		t := tensor{
-			layer: layerOf(name), experts: strings.Contains(name, "_exps."),
+	err := eachTensor(r, count, func(name string, rows, offset int64) {
+		m.tensors = append(m.tensors, tensor{
+			offset: offset, rows: rows, layer: layerOf(name), experts: strings.Contains(name, "_exps."),
 			embeddings: name == "token_embd.weight", output: name == "output.weight",
-		}
-		dimensions := r.number(4)
-		if dimensions > maxDimensions {
-			return bounded.TooMany(maxDimensions, "dimensions in a tensor")
-		}
-		for i := range dimensions {
-			if n := int64(r.number(8) & math.MaxInt64); i == 1 {
-				t.rows = n
-			}
-		}
-		r.number(4) // its type
-		t.offset = int64(r.number(8) & math.MaxInt64)
-		m.tensors = append(m.tensors, t)
-	}
-	if r.err != nil {
-		return r.err
+		})
+	})
+	if err != nil {
+		return err
 	}
 	slices.SortFunc(m.tensors, func(a, b tensor) int { return cmp.Compare(a.offset, b.offset) })
 	end := fileSize - (r.read+31)/32*32 // the tensors begin at a multiple of 32, in nearly all files
@@ -149,6 +143,28 @@ func (m *metadata) readTensors(r *headerReader, count uint64, fileSize int64) er
 		end = t.offset
 	}
 	return nil
+}
+
+// eachTensor reads the list of tensors. Rows is a tensor's second dimension.
+func eachTensor(r *headerReader, count uint64, found func(name string, rows, offset int64)) error {
+	if count > maxTensors {
+		return bounded.TooMany(maxTensors, "tensors")
+	}
+	for ; count > 0 && r.err == nil; count-- {
+		name, dimensions := r.text(), r.number(4)
+		if dimensions > maxDimensions {
+			return bounded.TooMany(maxDimensions, "dimensions in a tensor")
+		}
+		var rows int64
+		for i := range dimensions {
+			if n := int64(r.number(8) & math.MaxInt64); i == 1 {
+				rows = n
+			}
+		}
+		r.number(4) // its type
+		found(name, rows, int64(r.number(8)&math.MaxInt64))
+	}
+	return r.err
 }
 
 // headerReader reads the header of a GGUF file. After an error it reads nothing more, and returns zero values.
@@ -170,8 +186,8 @@ func (r *headerReader) next(size int) (b []byte) {
 }
 
 func (r *headerReader) skip(bytes uint64) {
-	if r.err == nil && bytes > uint64(maxHeader-r.read) {
-		r.err = bounded.TooLarge(maxHeader)
+	if r.err == nil && bytes > uint64(MaxHeader-r.read) {
+		r.err = bounded.TooLarge(MaxHeader)
 	}
 	if r.err == nil {
 		_, r.err = r.Discard(int(bytes))

@@ -62,7 +62,7 @@ func TestAHeaderPastALimitIsRefusedAndCostsLittleMemory(t *testing.T) {
 		{"many dimensions", "8 dimensions", (&header{version: 3, tensors: 1}).put("a", uint32(1<<32-1))},
 		{"an array in an array", "1 level of arrays", one(uint32(typeArray), uint32(typeArray), uint64(1))},
 		{"a long array", "128 MiB", one(uint32(typeArray), uint32(typeUint64), uint64(1<<61))},
-		{"a long text", "128 MiB", one(uint32(typeString), uint64(maxHeader))},
+		{"a long text", "128 MiB", one(uint32(typeString), uint64(MaxHeader))},
 	} {
 		m, path := modelOf(t, tc.head.file(100))
 		var err error

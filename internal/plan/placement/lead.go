@@ -22,9 +22,13 @@ func Lead(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cl
 	var rank ranking
 	slices.SortFunc(all, rank.compare)
 	need, why := p.memoryNeeded(wanted.Digest), []string{}
+	if err := d.footprint.CannotSpread(wanted.Name); err != nil {
+		return "", cluster.Explained(cluster.ErrTooLarge, fmt.Sprintf("%s needs %s of memory. %v", wanted.Name, cluster.FormatSize(need), err))
+	}
 	kind, advice := cluster.ErrContradiction, ""
 	for _, c := range all {
 		n := c.node
+		room := n.ForModels().All.Total
 		var offers []int64
 		for _, other := range in.View.Nodes {
 			if other != n && other.Lends != nil && other.Condition != cluster.Dead && inService(other) {
@@ -41,7 +45,7 @@ func Lead(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cl
 			why = append(why, n.Name+": "+c.refusal)
 		case !isOllama(n):
 			why = append(why, n.Name+" has no Ollama")
-		case lent > 0 && (n.Memory.Total == 0 || need <= add(n.Memory.Total-n.Memory.Total/10, lent)):
+		case lent > 0 && (room == 0 || need <= add(room-room/10, lent)):
 			return n.ID, nil
 		default:
 			lends := "no other machine lends it memory"
@@ -51,7 +55,7 @@ func Lead(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cl
 			if len(offers) > cluster.MaxLenders {
 				lends += fmt.Sprintf(" (a model can use %d of them)", cluster.MaxLenders)
 			}
-			why = append(why, fmt.Sprintf("%s has %s of memory, and %s", n.Name, cluster.FormatSize(n.Memory.Total), lends))
+			why = append(why, fmt.Sprintf("%s has %s of memory, and %s", n.Name, cluster.FormatSize(room), lends))
 			kind, advice = cluster.ErrTooLarge, ". Machines can run it together if they lend memory: see engine.lend in `ollamamax config example`"
 		}
 	}

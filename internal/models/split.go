@@ -1,0 +1,46 @@
+package models
+
+import (
+	"context"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/gguf"
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
+)
+
+// headerTimeout is how long a pull waits for the header of a model's file. The largest headers have about 15 MB.
+const headerTimeout = 20 * time.Second
+
+// footprintForPull returns what the leader should know about a model before its download; nil if nothing is known. If the leader may spread
+// the model, this includes whether llama.cpp can read it.
+func (m *Models) footprintForPull(ctx context.Context, name manifest.Name, of manifest.Manifest) *cluster.Footprint {
+	if known := m.stock.Footprint(of.Model); known != nil || !mayBeSpread(m.deps.View(), of) {
+		return known
+	}
+	ctx, cancel := context.WithTimeout(ctx, headerTimeout)
+	defer cancel()
+	remote := m.upstream.Remote(name)
+	only := gguf.OllamaOnly(of, func(b manifest.Blob) (io.ReadCloser, error) {
+		return remote.Open(ctx, b.Digest, 0, min(b.Size, gguf.MaxHeader))
+	})
+	if only == "" {
+		return nil
+	}
+	return &cluster.Footprint{OllamaOnly: only}
+}
+
+// mayBeSpread reports whether the leader may spread a model of which no node has read the header.
+func mayBeSpread(view *cluster.View, of manifest.Manifest) bool {
+	lends, small := false, false
+	for _, n := range view.Nodes {
+		if slices.ContainsFunc(n.Models, func(m cluster.Model) bool { return m.Digest == of.Model && m.Footprint != nil }) {
+			return false
+		}
+		lends = lends || n.Lends != nil
+		small = small || n.ForModels().All.Total/2 < of.Size()
+	}
+	return lends && small
+}
