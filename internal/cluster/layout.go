@@ -37,6 +37,13 @@ type Card struct {
 	Free int64  // bytes of memory
 }
 
+// LoanWish is what the lead of a split model asks of a lender.
+type LoanWish struct {
+	Bytes  int64   // of memory in all
+	Layers []int64 // bytes of memory for each layer; without them, one device computes the whole part
+	Cards  int     // the most graphics cards that the lender may use
+}
+
 // FillCards gives consecutive layers to each card, as many as fit. Layers are bytes of memory. It returns the number of layers for each card.
 func FillCards(cards []Card, layers []int64) []int {
 	counts := make([]int, len(cards))

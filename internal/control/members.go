@@ -123,7 +123,10 @@ func needLender(v *cluster.View, state *cluster.State, id cluster.NodeID) (model
 		}
 		for _, m := range lead.Models {
 			w, _ := state.WantedModel(m.Name)
-			if m.Spread != "" && !m.CannotRun && !w.OrWhole && (rest == 0 || m.Size > lead.Memory.Total+rest) {
+			room := lead.ForModels()
+			onCards := room.Fast.Total > 0 && m.Size <= room.Fast.Total
+			tooLittle := rest == 0 || room.All.Total > 0 && m.Size > room.All.Total+rest
+			if m.Spread != "" && !m.CannotRun && !w.OrWhole && !onCards && tooLittle {
 				models = append(models, m.Name)
 			}
 		}

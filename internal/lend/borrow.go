@@ -4,13 +4,13 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"sync"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/peercall"
 	"github.com/ollamamax/ollamamax/internal/socket"
 )
 
@@ -18,6 +18,8 @@ import (
 type Loan struct {
 	// Addr is the address of the server on this machine's loopback, as HOST:PORT.
 	Addr string
+	// Layers is the number of layers on each device of the server; nil if it has one device for all.
+	Layers []int
 	// Lost is closed when the loan has ended. Err says why.
 	Lost <-chan struct{}
 
@@ -29,17 +31,24 @@ type Loan struct {
 
 // Borrow has another node start a server with so much memory for a group that this node leads. It ends the group's earlier loan from that node. Ctx
 // limits only the wait for the server.
-func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string, bytes int64) (*Loan, error) {
-	if bytes <= 0 {
-		return nil, fmt.Errorf("borrow %d bytes for %s: give a number above 0", bytes, group)
+func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string, wish cluster.LoanWish) (*Loan, error) {
+	if wish.Bytes <= 0 {
+		return nil, fmt.Errorf("borrow %d bytes for %s: give a number above 0", wish.Bytes, group)
 	}
-	control, err := open(ctx, mesh, lender, request{Group: group, Bytes: bytes})
+	r := request{Group: group, Bytes: wish.Bytes, Cards: wish.Cards}
+	for _, size := range wish.Layers {
+		r.LayerMiB = append(r.LayerMiB, uint32((size+1<<20-1)>>20))
+	}
+	control, err := open(ctx, mesh, lender, r)
 	if err != nil {
 		return nil, err
 	}
 	answers := bufio.NewScanner(control)
 	stop := context.AfterFunc(ctx, func() { control.Close() })
-	err = next(answers)
+	layers, err := next(answers)
+	if err == nil && !fitsWish(layers, wish) {
+		err = errors.New("it has divided other layers among its devices than it was asked for")
+	}
 	if cause := answers.Err(); cause != nil { // such as a refusal, because this node is no member
 		err = cause
 	}
@@ -55,13 +64,13 @@ func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string,
 		control.Close()
 		return nil, err
 	}
-	l := &Loan{Addr: local.Addr().String()}
+	l := &Loan{Addr: local.Addr().String(), Layers: layers}
 	l.ctx, l.end = context.WithCancelCause(context.WithoutCancel(ctx))
 	l.Lost = l.ctx.Done()
 	context.AfterFunc(l.ctx, func() { control.Close(); local.Close() })
 	l.work.Go(func() {
-		err := next(answers)
-		for ; err == nil; err = next(answers) { // the server computes
+		_, err := next(answers)
+		for ; err == nil; _, err = next(answers) { // the server computes
 			l.count(0, 0)
 		}
 		l.end(err)
@@ -69,6 +78,18 @@ func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string,
 	l.work.Go(func() { l.renew(control) })
 	l.work.Go(func() { l.accept(mesh, lender, group, local) })
 	return l, nil
+}
+
+// fitsWish reports whether a lender has given each layer to one of its devices. A lender of 466aa22 has one device, and tells nothing.
+func fitsWish(layers []int, wish cluster.LoanWish) bool {
+	left := len(wish.Layers)
+	for _, n := range layers {
+		if n <= 0 || n > left {
+			return false
+		}
+		left -= n
+	}
+	return len(layers) == 0 || left == 0 && len(layers) <= wish.Cards+1
 }
 
 // Err returns why the loan has ended, or nil while it lasts.
@@ -97,16 +118,16 @@ func open(ctx context.Context, mesh Mesh, lender cluster.NodeID, r request) (net
 	return conn, nil
 }
 
-// next reads an answer of the lender. It returns nil if the loan begins, or goes on.
-func next(answers *bufio.Scanner) error {
+// next reads an answer of the lender. The error is nil if the loan begins, or goes on.
+func next(answers *bufio.Scanner) (layers []int, err error) {
 	if !answers.Scan() {
-		return disconnected(answers.Err())
+		return nil, disconnected(answers.Err())
 	}
-	var f peercall.Failure
+	var f reply
 	if err := json.Unmarshal(answers.Bytes(), &f); err != nil {
-		return fmt.Errorf("read what the lender says: %w", err)
+		return nil, fmt.Errorf("read what the lender says: %w", err)
 	}
-	return f.Err()
+	return f.Layers, f.Err()
 }
 
 // disconnected returns an error for people, who need not know the cause.

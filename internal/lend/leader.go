@@ -1,33 +1,33 @@
 package lend
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/bounded"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Leader returns the path of an Ollama whose llama-server can use the loans with these addresses, separated by commas, and the graphics card that it can use, too. Ollama's own llama-server cannot, but
+// Leader returns the path of an Ollama whose llama-server can use the loans with these addresses, separated by commas, and the graphics cards that it can use, too. Ollama's own llama-server cannot, but
 // that of llama.cpp's releases can. An Ollama looks for it only beside its own binary. So Leader puts a copy of the Ollama into the folder, with a link to the
 // other llama-server's folder, if necessary.
-func Leader(ctx context.Context, ollama, folder, loans string) (command string, card Card, err error) {
-	binary, err := exec.LookPath(ollama)
-	if err == nil {
-		binary, err = filepath.EvalSymlinks(binary)
-	}
+func Leader(ctx context.Context, ollama, folder, loans string) (command string, cards []cluster.Card, err error) {
+	binary, err := realPath(ollama)
 	if err != nil {
-		return "", card, fmt.Errorf("find Ollama: %w", err)
+		return "", nil, fmt.Errorf("find Ollama: %w", err)
 	}
 	failure := errors.New("there is none")
 	for _, own := range besideOllama(binary, "llama-server") {
-		if card, failure = canBorrow(ctx, own, loans); failure == nil {
-			return ollama, card, nil
+		if cards, failure = canBorrow(ctx, own, loans); failure == nil {
+			return ollama, cards, nil
 		}
 	}
 	others := []string{"llama-server"} // on the PATH
@@ -39,12 +39,50 @@ func Leader(ctx context.Context, ollama, folder, loans string) (command string, 
 		if err != nil {
 			continue
 		}
-		if card, failure = canBorrow(ctx, server, loans); failure == nil {
+		if cards, failure = canBorrow(ctx, server, loans); failure == nil {
 			command, err = copyOllama(binary, server, folder)
-			return command, card, err
+			return command, cards, err
 		}
 	}
-	return "", card, fmt.Errorf("no llama-server can use the memory of other machines (%w): install the same release of llama.cpp as on the machines that lend, into a folder on the PATH of OllamaMax", failure)
+	return "", nil, fmt.Errorf("no llama-server can use the memory of other machines (%w): install the same release of llama.cpp as on the machines that lend, into a folder on the PATH of OllamaMax", failure)
+}
+
+// LeadsWithPatches reports whether an Ollama's own llama-server has both Ollama's patches and the library for loans. The published one lacks
+// the library. With both, a split can use the files that only Ollama reads.
+func LeadsWithPatches(ollama string) bool {
+	binary, err := realPath(ollama)
+	if err != nil {
+		return false
+	}
+	for _, server := range besideOllama(binary, "llama-server") {
+		files := func(pattern string) []string {
+			found, _ := filepath.Glob(filepath.Join(filepath.Dir(server), pattern)) // a strange name finds nothing
+			return found
+		}
+		if len(files("*ggml-rpc.*")) > 0 && slices.ContainsFunc(slices.Concat(files("libllama.*"), files("llama.dll"), []string{server}), patched) {
+			return true
+		}
+	}
+	return false
+}
+
+// patched reports whether a program or a library has the name of the variable that switches Ollama's patches off.
+func patched(path string) bool {
+	const maxProgram = 64 << 20 // bytes
+	data, err := bounded.ReadFile(path, maxProgram)
+	return err == nil && bytes.Contains(data, []byte("OLLAMA_LLAMA_CPP_COMPAT"))
+}
+
+// realPath returns the file that a command runs. A service on Windows may be unable to follow links above a user's Ollama; that is no error.
+func realPath(command string) (string, error) {
+	path, err := exec.LookPath(command)
+	if err != nil {
+		return "", err
+	}
+	if real, err := filepath.EvalSymlinks(path); err == nil {
+		return real, nil
+	}
+	return path, nil
 }
 
 // besideOllama returns where an Ollama looks for one of its programs.
@@ -58,18 +96,18 @@ func besideOllama(binary, program string) (paths []string) {
 }
 
 // canBorrow returns why a llama-server cannot use loans: it lacks the library for that, or another version of llama.cpp is at the other end. It also returns its
-// largest graphics card.
-func canBorrow(ctx context.Context, server, loans string) (Card, error) {
+// graphics cards, the one with the most free memory first.
+func canBorrow(ctx context.Context, server, loans string) ([]cluster.Card, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxWaiting)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, server, "--list-devices") // connects to the loans
 	cmd.Env = append(cmd.Environ(), "LLAMA_ARG_RPC="+loans, "GGML_NO_BACKTRACE=1")
 	said, err := bounded.CombinedOutput(cmd)
 	if err == nil {
-		return largestCard(string(said)), nil
+		return asCards(usable(string(said))), nil
 	}
 	lines := strings.Split(strings.TrimSpace(string(said)), "\n")
-	return Card{}, fmt.Errorf("%w: %.200s", err, lines[len(lines)-1])
+	return nil, fmt.Errorf("%w: %.200s", err, lines[len(lines)-1])
 }
 
 // copyOllama makes folder/bin/ollama, unless it is there already, and folder/lib/ollama, a link to the folder of the llama-server.

@@ -3,6 +3,8 @@
 // The lender runs one ggml-rpc-server of llama.cpp for each group. A group is a model that several machines run together, and one of them leads. The server
 // listens on loopback only. The leading machine borrows: it gets an address on its own loopback, whose connections go through the mesh to the server.
 //
+// A loan fills as few graphics cards as possible, and the processor computes the rest. The borrower sees one device for each of them.
+//
 // The package does not decide who lends how much to whom, and changes nothing that goes through.
 //
 // Invariants:
@@ -38,6 +40,17 @@ type request struct {
 	Group string `json:"group"`
 	// Bytes asks for a loan, which lasts as long as the stream. 0 connects to the server of an existing loan.
 	Bytes int64 `json:"bytes,omitempty"`
+	// LayerMiB is the memory for each layer, and Cards the most graphics cards that they may fill. A node of 466aa22 knows neither. It reads
+	// only 4,096 bytes of a request, which is why the unit is so large.
+	LayerMiB []uint32 `json:"layer_mib,omitempty"`
+	Cards    int      `json:"cards,omitempty"`
+}
+
+// reply is a line that the lender writes.
+type reply struct {
+	peercall.Failure
+	// Layers is the number of layers on each device of the server. It is only in the first line, if the request has told the layers.
+	Layers []int `json:"layers,omitempty"`
 }
 
 const (
@@ -70,8 +83,12 @@ type Deps struct {
 	Program func() string
 	// Memory returns how many bytes the owner lends; 0 means none.
 	Memory func() int64
-	// Free returns how many bytes of memory are free on this machine; 0 means unknown.
+	// Free returns how many bytes of main memory are free on this machine; 0 means unknown.
 	Free func(context.Context) int64
+	// CardMemory returns the memory that the machine's graphics cards have besides the main memory, as last measured.
+	CardMemory func() cluster.Memory
+	// OneDevice reports whether a member may borrow that uses only one device of a lender. The lender then offers only main memory.
+	OneDevice func() bool
 	// Room reports whether the disk of DataDir has room for so many bytes. If so, the server keeps the weights there for its next start.
 	Room func(bytes int64) bool
 	// Leads returns nil if a node leads a group.
@@ -89,6 +106,7 @@ type Lender struct {
 
 	mu      sync.Mutex
 	loans   map[string]*loan // by group
+	devices devices          // of the program, as last listed
 	version string           // of the program; "" while it is missing
 	room    int64            // free memory of this machine that no loan will take, rounded down; 0 means unknown
 }
@@ -98,16 +116,19 @@ type loan struct {
 	group string
 	lead  cluster.NodeID
 	bytes int64
-	end   context.CancelCauseFunc
-	ended chan struct{}
+	// shares say which devices compute, and onCards how many of the bytes need no main memory. Reserve sets both.
+	shares  []share
+	onCards int64
+	end     context.CancelCauseFunc
+	ended   chan struct{}
 	// computes has a value if the server has used the processor since the borrower last heard so.
 	computes chan struct{}
 
 	// Guarded by Lender.mu.
-	addr string // of the server; "" until it listens
-	pid  int
-	used int64   // bytes of memory, as last measured
-	time float64 // seconds of processor time, as last measured
+	addr     string // of the server; "" until it listens
+	pid      int
+	resident int64   // bytes of main memory, as last measured
+	time     float64 // seconds of processor time, as last measured
 }
 
 // New returns a Lender. It lends nothing until Run.
@@ -155,7 +176,11 @@ func (l *Lender) Lends() *cluster.Lends {
 	if l.version == "" || l.deps.Closed() != "" {
 		free = 0
 	}
-	return &cluster.Lends{Total: total, Free: max(free, 0), Version: l.version}
+	lends := &cluster.Lends{Total: total, Free: max(free, 0), Version: l.version, Cards: len(l.devices.cards)}
+	for _, card := range l.devices.cards {
+		lends.CardMemory += card.Memory.Total
+	}
+	return lends
 }
 
 // Idle reports whether nobody uses memory of this machine.
@@ -196,7 +221,7 @@ func (l *Lender) lend(ctx context.Context, lead cluster.NodeID, r request, conn 
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	loan := &loan{group: r.Group, lead: lead, bytes: r.Bytes, end: end, ended: make(chan struct{}), computes: make(chan struct{}, 1)}
-	if err := l.reserve(ctx, loan); err != nil {
+	if err := l.reserve(ctx, loan, r); err != nil {
 		return err
 	}
 	defer l.release(loan)
@@ -207,10 +232,16 @@ func (l *Lender) lend(ctx context.Context, lead cluster.NodeID, r request, conn 
 		return err
 	}
 	defer server.Stop()
-	if err := answer(conn, nil); err != nil {
+	var layers []int
+	for _, s := range loan.shares {
+		if s.layers > 0 {
+			layers = append(layers, s.layers)
+		}
+	}
+	if err := answer(conn, nil, layers...); err != nil {
 		return err
 	}
-	l.deps.Log.Info("lends memory", "group", r.Group, "to", lead, "bytes", r.Bytes, "pid", server.PID)
+	l.deps.Log.Info("lends memory", "group", r.Group, "to", lead, "bytes", r.Bytes, "devices", loan.deviceList(), "pid", server.PID)
 	var why error
 	for why == nil {
 		select {
@@ -244,11 +275,11 @@ func renewed(conn net.Conn) error {
 }
 
 // answer writes nil for a loan that begins or whose server computes, or the reason why there is none any more.
-func answer(conn net.Conn, err error) error {
+func answer(conn net.Conn, err error, layers ...int) error {
 	if errors.Is(err, context.Canceled) {
 		err = peercall.ErrStopping
 	}
-	line, encoding := json.Marshal(peercall.Failed(err))
+	line, encoding := json.Marshal(reply{peercall.Failed(err), layers})
 	if encoding != nil {
 		return encoding
 	}
@@ -258,12 +289,23 @@ func answer(conn net.Conn, err error) error {
 }
 
 // reserve adds a loan, if there is memory for it. It ends an earlier loan of the same group: its borrower has started anew, or leads no more.
-func (l *Lender) reserve(ctx context.Context, loan *loan) error {
+func (l *Lender) reserve(ctx context.Context, loan *loan, r request) error {
 	for {
+		var found devices
+		if l.deps.Memory() > 0 {
+			found = l.list(ctx) // again after an earlier loan has left the cards
+		}
+		ownMemory := l.deps.CardMemory().Total > 0
 		l.mu.Lock()
 		old := l.loans[loan.group]
 		if old == nil {
-			err := l.refusal(ctx, loan.bytes)
+			loan.shares = l.unpromised(found).divide(r)
+			for _, s := range loan.shares {
+				if ownMemory && s.device != processor {
+					loan.onCards += s.bytes
+				}
+			}
+			err := l.refusal(ctx, loan)
 			if err == nil {
 				l.loans[loan.group] = loan
 			}
@@ -284,8 +326,8 @@ func (l *Lender) reserve(ctx context.Context, loan *loan) error {
 }
 
 // refusal returns why there is no memory for a new loan, or nil. The caller holds the lock.
-func (l *Lender) refusal(ctx context.Context, bytes int64) error {
-	total := l.deps.Memory()
+func (l *Lender) refusal(ctx context.Context, loan *loan) error {
+	total, bytes := l.deps.Memory(), loan.bytes
 	if why := l.deps.Closed(); why != "" {
 		return errors.New("this machine lends no memory now: " + why)
 	}
@@ -296,15 +338,16 @@ func (l *Lender) refusal(ctx context.Context, bytes int64) error {
 	known := free != 0
 	for _, other := range l.loans {
 		left -= other.bytes
-		free -= max(other.bytes-other.used, 0) // it will still take that
+		free -= other.toCome()
 	}
 	switch {
 	case len(l.loans) >= maxLoans:
 		return fmt.Errorf("this machine lends memory to %d models already", maxLoans)
 	case bytes < 0 || bytes > left:
 		return fmt.Errorf("this machine lends %s, of which %s are left: %s are too much", cluster.FormatSize(total), cluster.FormatSize(left), cluster.FormatSize(bytes))
-	case known && bytes > free:
-		return fmt.Errorf("this machine has %s of free memory now: %s are too much", cluster.FormatSize(free), cluster.FormatSize(bytes))
+	case known && bytes-loan.onCards > max(free, 0):
+		has := cluster.FormatSize(max(free, 0) + loan.onCards)
+		return fmt.Errorf("this machine has %s of free memory now: %s are too much", has, cluster.FormatSize(bytes))
 	}
 	return nil
 }

@@ -46,21 +46,23 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// machine is a lender whose owner can change his mind.
-type machine struct {
+// owner has a lender, and can change his mind.
+type owner struct {
 	*Lender
-	dir    string
-	memory atomic.Int64
-	free   atomic.Int64
-	leads  atomic.Value // the id of the node that leads each group
-	closed atomic.Value
-	stop   func()
+	dir       string
+	memory    atomic.Int64
+	free      atomic.Int64
+	onCards   atomic.Int64 // free bytes; 0: the cards have no memory of their own
+	oneDevice atomic.Bool
+	leads     atomic.Value // the id of the node that leads each group
+	closed    atomic.Value
+	stop      func()
 }
 
 // lender starts a lender "mini" of 10 GB on a mesh, for groups that "studio" leads.
-func lender(t *testing.T, m *mesh.Memory) *machine {
+func lender(t *testing.T, m *mesh.Memory) *owner {
 	t.Helper()
-	l := &machine{dir: t.TempDir()}
+	l := &owner{dir: t.TempDir()}
 	l.memory.Store(10e9)
 	l.free.Store(20e9)
 	l.leads.Store(cluster.NodeID("studio"))
@@ -78,7 +80,9 @@ func lender(t *testing.T, m *mesh.Memory) *machine {
 			}
 			return nil
 		},
-		Closed: func() string { return l.closed.Load().(string) },
+		CardMemory: func() cluster.Memory { return cluster.Memory{Total: l.onCards.Load(), Free: l.onCards.Load()} },
+		OneDevice:  l.oneDevice.Load,
+		Closed:     func() string { return l.closed.Load().(string) },
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -142,7 +146,7 @@ func echo(t *testing.T, loan *Loan, text string) string {
 
 func borrow(t *testing.T, m Mesh, group string, bytes int64) *Loan {
 	t.Helper()
-	loan, err := Borrow(t.Context(), m, "mini", group, bytes)
+	loan, err := Borrow(t.Context(), m, "mini", group, cluster.LoanWish{Bytes: bytes})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,7 +176,7 @@ func TestOnlyTheLeadOfAModelGetsMemory(t *testing.T) {
 	loan := borrow(t, studio, "big", 1e9)
 	for id, want := range map[cluster.NodeID]string{"closet": "only the machine that leads", "stranger": "not a member"} {
 		other := node(t, m, id)
-		if _, err := Borrow(t.Context(), other, "mini", "big", 1e9); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Borrow(t.Context(), other, "mini", "big", cluster.LoanWish{Bytes: 1e9}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s borrows: %v", id, err)
 		}
 		conn, err := open(t.Context(), other, "mini", request{Group: "big"}) // past Borrow
@@ -202,7 +206,7 @@ func TestNobodyGetsMoreMemoryThanThereIs(t *testing.T) {
 	mini.free.Store(8e9)
 	refused := func(bytes int64, want string) {
 		t.Helper()
-		if _, err := Borrow(t.Context(), studio, "mini", "second", bytes); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Borrow(t.Context(), studio, "mini", "second", cluster.LoanWish{Bytes: bytes}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%d bytes: %v", bytes, err)
 		}
 	}
@@ -235,18 +239,6 @@ func TestAnOwnerGetsTheMemoryBack(t *testing.T) {
 	<-loan.Lost
 	if err := loan.Err(); !strings.Contains(err.Error(), "asked for 3.0 GB") {
 		t.Error(err)
-	}
-}
-
-func TestALoanIsOnOneGraphicsCardOrOnTheProcessor(t *testing.T) {
-	program, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for bytes, want := range map[int64]string{1e9: "CUDA1", 7e9: "CUDA1", 8e9: "CPU"} {
-		if got := device(t.Context(), program, bytes); got != want {
-			t.Errorf("%d bytes are on %q, want %q", bytes, got, want)
-		}
 	}
 }
 

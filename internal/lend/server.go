@@ -19,7 +19,6 @@ import (
 	"github.com/shirou/gopsutil/v4/cpu"
 	gopsutil "github.com/shirou/gopsutil/v4/process"
 
-	"github.com/ollamamax/ollamamax/internal/bounded"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/process"
 )
@@ -39,10 +38,7 @@ func EndOrphans(dataDir string, log *slog.Logger) error {
 // Find returns the path of ggml-rpc-server, or "" if this machine has none. It looks beside an Ollama's other programs, on the PATH, and where Debian puts it.
 func Find(ollama string) string {
 	const name = "ggml-rpc-server"
-	if path, err := exec.LookPath(ollama); err == nil {
-		if real, err := filepath.EvalSymlinks(path); err == nil {
-			path = real
-		}
+	if path, err := realPath(ollama); err == nil {
 		if found := besideOllama(path, name); found != nil {
 			return found[0]
 		}
@@ -72,7 +68,6 @@ func (l *Lender) startOnce(ctx context.Context, loan *loan) (*process.Process, e
 	if program == "" {
 		return nil, errors.New("ggml-rpc-server is missing on this machine")
 	}
-	device := device(ctx, program, loan.bytes)
 	addr, err := process.FreeAddr()
 	if err != nil {
 		return nil, err
@@ -86,8 +81,8 @@ func (l *Lender) startOnce(ctx context.Context, loan *loan) (*process.Process, e
 		return nil, err
 	}
 	cmd := exec.Command(program, "--host", host, "--port", port, "--threads", l.threads(ctx))
-	if device != "" {
-		cmd.Args = append(cmd.Args, "--device", device)
+	if len(loan.shares) > 0 { // without a choice, it uses all graphics cards and nothing else
+		cmd.Args = append(cmd.Args, "--device", loan.deviceList())
 	}
 	// Without this, threads wait in busy loops. Beside an engine that also computes, that is many times slower.
 	cmd.Env = append(slices.Clone(l.deps.Environ), "OMP_WAIT_POLICY=passive")
@@ -116,38 +111,13 @@ func (l *Lender) startOnce(ctx context.Context, loan *loan) (*process.Process, e
 	return server, nil
 }
 
-// device returns the one device that computes for a loan: the graphics card with the most free memory if the loan fits there, or else the processor. Without
-// a choice, ggml-rpc-server uses all graphics cards and nothing else. The lead would take each card for another machine, and a smaller card would fail to load.
-func device(ctx context.Context, program string, bytes int64) string {
-	ctx, cancel := context.WithTimeout(ctx, maxWaiting)
-	defer cancel()
-	said, _ := bounded.CombinedOutput(exec.CommandContext(ctx, program, "--device", "?")) // it lists its devices, and fails
-	if card := largestCard(string(said)); card.Free >= max(bytes, 1) {
-		return card.Name
+// deviceList returns the value of the server's flag --device.
+func (l *loan) deviceList() string {
+	var names []string
+	for _, s := range l.shares {
+		names = append(names, s.device)
 	}
-	if strings.Contains(string(said), "  CPU: ") {
-		return "CPU"
-	}
-	return ""
-}
-
-// Card is a graphics card.
-type Card struct {
-	Name string // as llama.cpp's programs call it; "": there is none
-	Free int64  // bytes of memory
-}
-
-// largestCard returns the card with the most free memory from a list of devices that a program of llama.cpp has written.
-func largestCard(list string) (largest Card) {
-	for line := range strings.Lines(list) { // such as "  CUDA0: NVIDIA GeForce RTX 3060 (12035 MiB, 11200 MiB free)"
-		name, about, _ := strings.Cut(strings.TrimSpace(line), ": ")
-		var total, free int64
-		_, err := fmt.Sscanf(about[strings.LastIndex(about, "(")+1:], "%d MiB, %d MiB free)", &total, &free)
-		if err == nil && name != "CPU" && !strings.HasPrefix(name, "RPC") && free<<20 > largest.Free {
-			largest = Card{name, free << 20}
-		}
-	}
-	return largest
+	return strings.Join(names, ",")
 }
 
 // weights returns the folder where the servers of a group keep weights.
@@ -248,15 +218,19 @@ func (l *Lender) watch(ctx context.Context) {
 	}
 }
 
-// try starts the program once if its version is not known, and there is memory to lend.
+// try finds out the cards and the version of the program if they are not known, and there is memory to lend.
 func (l *Lender) try(ctx context.Context) error {
-	l.mu.Lock()
-	known := l.version != ""
-	l.mu.Unlock()
-	if known || l.deps.Memory() == 0 {
+	if l.deps.Memory() == 0 {
 		return nil
 	}
-	server, err := l.start(ctx, &loan{})
+	l.Cards(ctx, false)
+	l.mu.Lock()
+	known, shares := l.version != "", l.devices.divide(request{})
+	l.mu.Unlock()
+	if known {
+		return nil
+	}
+	server, err := l.start(ctx, &loan{shares: shares})
 	if err == nil {
 		server.Stop()
 	}
@@ -280,38 +254,13 @@ func (l *Lender) check() {
 		if loan.pid != 0 && loan.measure() {
 			loan.end(errors.New("somebody has stopped its ggml-rpc-server"))
 		}
-		used += loan.used
-		if worst == nil || loan.used-loan.bytes > worst.used-worst.bytes {
+		used += loan.used()
+		if worst == nil || loan.used()-loan.bytes > worst.used()-worst.bytes {
 			worst = loan
 		}
 	}
 	if total := l.deps.Memory(); float64(used) > tolerance*float64(total) {
-		worst.end(fmt.Errorf("it uses %s and asked for %s, and this machine lends %s in all", cluster.FormatSize(worst.used), cluster.FormatSize(worst.bytes), cluster.FormatSize(total)))
-	}
-}
-
-// roomUnit keeps small changes from being told to all nodes.
-const roomUnit = 256 << 20
-
-// measure notes how much memory this machine has for new loans.
-func (l *Lender) measure(ctx context.Context) {
-	if l.deps.Memory() == 0 {
-		return
-	}
-	room := l.deps.Free(ctx)
-	if room == 0 {
-		return
-	}
-	l.mu.Lock()
-	for _, loan := range l.loans {
-		room -= max(loan.bytes-loan.used, 0)
-	}
-	room = max(room/roomUnit*roomUnit, 1)
-	changed := l.room != room
-	l.room = room
-	l.mu.Unlock()
-	if changed {
-		l.deps.Changed()
+		worst.end(fmt.Errorf("it uses %s and asked for %s, and this machine lends %s in all", cluster.FormatSize(worst.used()), cluster.FormatSize(worst.bytes), cluster.FormatSize(total)))
 	}
 }
 
@@ -322,7 +271,7 @@ func (l *loan) measure() (stopped bool) {
 		return false // it has ended
 	}
 	if m, err := p.MemoryInfo(); err == nil {
-		l.used = int64(m.RSS)
+		l.resident = int64(m.RSS)
 	}
 	before := l.time
 	l.time = math.NaN() // a server whose time is not known must not count as one that hangs

@@ -31,8 +31,22 @@ func (n *Node) newLender() *lend.Lender {
 		Room: func(bytes int64) bool {
 			return n.machine.Latest().DiskFree-n.now.Load().Models.DiskReserveBytes > bytes
 		},
-		Free: freeMemory,
+		Free:       freeMemory,
+		CardMemory: func() cluster.Memory { return cardMemory(n.machine.Latest()) },
+		OneDevice: func() bool { // only a node of 466aa22 tells its memory and no Room
+			return slices.ContainsFunc(n.View().Nodes, func(other *cluster.Node) bool { return other.Room == nil && other.Memory.Total > 0 })
+		},
 	})
+}
+
+// cardMemory returns the memory that a machine's working cards have besides the main memory.
+func cardMemory(m cluster.Machine) (sum cluster.Memory) {
+	for _, a := range m.Accelerators {
+		if a.Works() && !a.Unified {
+			sum.Total, sum.Free = sum.Total+a.Memory.Total, sum.Free+a.Memory.Free
+		}
+	}
+	return sum
 }
 
 // freeMemory returns how much memory of this machine is free at this moment, 0 if that is unknown. The machine's report may be half a minute old.
@@ -73,12 +87,14 @@ func (n *Node) setLent(ctx context.Context, to api.Lend) error {
 	n.reloading.Lock()
 	defer n.reloading.Unlock()
 	cfg := n.now.Load().Engine
-	switch total := n.machine.Latest().Memory.Total; {
+	now := n.machine.Latest()
+	known := now.ForModels().All.Total > 0 // else a card has an unknown size
+	switch total := now.Memory.Total + cardMemory(now).Total; {
 	case !access.RunsThisMachine(cluster.CallerOf(ctx)):
 		return &api.Error{Code: api.CodeForbidden, Message: "only the person who runs this machine can lend its memory", Hint: "open the page with `ollamamax ui` on that machine"}
 	case cfg.Lend != 0:
 		return &api.Error{Code: api.CodeConflict, Message: "the settings of this machine say how much it lends", Hint: "change or remove engine.lend there"}
-	case total > 0 && to.Bytes > total:
+	case known && to.Bytes > total:
 		return &api.Error{Code: api.CodeBadRequest, Message: "this machine has only " + cluster.FormatSize(total) + " of memory", Hint: "lend less"}
 	}
 	cfg.Lend = cluster.Size(to.Bytes)

@@ -36,7 +36,7 @@ func (n *Node) newSplit() *split.Runner {
 func (n *Node) busy() int { return n.engine.Busy() + n.split.Busy() }
 
 // splitEngine returns an engine for a split model. It reads the models of the usual engine.
-func (n *Node) splitEngine(ctx context.Context, folder, loans string, environment func(card string, free int64) map[string]string, observers engine.Deps) (split.Engine, error) {
+func (n *Node) splitEngine(ctx context.Context, folder, loans string, environment split.Environment, observers engine.Deps) (split.Engine, error) {
 	cfg := n.cfg.Engine
 	if cfg.Kind != "" && cfg.Kind != cluster.Ollama {
 		return nil, errors.New("only an Ollama can lead a model that is spread over machines")
@@ -46,7 +46,7 @@ func (n *Node) splitEngine(ctx context.Context, folder, loans string, environmen
 		return nil, errors.New("the folder of the Ollama's models is not known, or cannot be read: set engine.models_dir")
 	}
 	all := filepath.Join(n.cfg.Node.DataDir, splitDir)
-	command, card, err := lend.Leader(ctx, cmp.Or(cfg.Command, "ollama"), all, loans)
+	command, cards, err := lend.Leader(ctx, cmp.Or(cfg.Command, "ollama"), all, loans)
 	if err != nil {
 		return nil, fmt.Errorf("on %s: %w", n.nameOf(n.id), err)
 	}
@@ -54,7 +54,7 @@ func (n *Node) splitEngine(ctx context.Context, folder, loans string, environmen
 	if err := os.MkdirAll(own, 0o700); err != nil {
 		return nil, err
 	}
-	env := environment(card.Name, card.Free)
+	env := environment(cards)
 	for key, value := range cfg.Env {
 		if _, planned := env[key]; !planned {
 			env[key] = value
@@ -91,12 +91,18 @@ func (n *Node) planSplit(ctx context.Context, m cluster.Model, had map[cluster.N
 	machines := n.splitMachines(ctx, had, without)
 	n.meter.Fill(ctx, n.View(), machines)
 	window, answers := cmp.Or(layout.Context, n.engineNumber("OLLAMA_CONTEXT_LENGTH"), split.DefaultContext), max(1, n.engineNumber("OLLAMA_NUM_PARALLEL"))
-	plan, err := split.Choose(split.Input{Model: m.Name, Layout: layout, Context: window * answers, Lead: n.id, Machines: machines})
+	in := split.Input{Model: m.Name, Layout: layout, Context: window * answers, Lead: n.id, Machines: machines}
+	if err := m.Footprint.CannotSpread(m.Name); err != nil && !lend.LeadsWithPatches(cmp.Or(n.cfg.Engine.Command, "ollama")) {
+		in.Unreadable = err
+	}
+	plan, err := split.Choose(in)
 	plan.Context = window // of each answer
 	if err != nil && !errors.Is(err, split.ErrSlow) {
 		return plan, err
 	}
-	if self := n.View().SelfNode(); len(self.GPUs) > 0 && plan.LeadLayers > 0 {
+	lead := machines[slices.IndexFunc(machines, func(m split.Machine) bool { return m.ID == n.id })] // each plan has its lead
+	unmeasured := lead.Cards == 0 || lead.CardSpeed == 0
+	if self := n.View().SelfNode(); self.Accelerated() && unmeasured && plan.LeadLayers > 0 {
 		plan.Text += "; the graphics card of " + self.Name + " makes it faster"
 	} else if err != nil { // better than nothing, once the model is split
 		plan.Slow, plan.Text = true, fmt.Sprint(plan.Text, "; ", split.ErrSlow)
@@ -133,34 +139,54 @@ func (n *Node) awaitPlan(ctx context.Context, model string) {
 // splitMachines returns the machines that can compute a part of a model now.
 func (n *Node) splitMachines(ctx context.Context, had map[cluster.NodeID]int64, without []cluster.NodeID) (machines []split.Machine) {
 	for _, node := range n.View().Nodes {
-		if node.Condition == cluster.Dead || node.State != cluster.Active || node.Leaving {
-			continue
+		switch {
+		case node.Condition == cluster.Dead || node.State != cluster.Active || node.Leaving:
+		case node.ID == n.id:
+			machines = append(machines, n.asLead(ctx, node, had))
+		case !slices.Contains(without, node.ID):
+			machines = append(machines, split.LenderOf(node, had[node.ID]))
 		}
-		m := split.Machine{ID: node.ID, Name: node.Name}
-		if node.ID == n.id {
-			now := n.machine.Space(ctx) // the View may be half a minute old, and count an engine that has just ended
-			now.Memory.Free += had[n.id] - now.Memory.Total/20
-			m.Free = n.counted(now).Memory.Free
-		} else if node.Lends != nil && node.Unavailable == "" && !slices.Contains(without, node.ID) {
-			m.Lent = min(node.Lends.Free+had[node.ID], node.Lends.Total)
-		}
-		machines = append(machines, m)
 	}
 	return machines
 }
 
+// asLead returns this machine as the lead of a plan. The View may be half a minute old, and count an engine that has just ended.
+func (n *Node) asLead(ctx context.Context, self *cluster.Node, had map[cluster.NodeID]int64) split.Machine {
+	lead := split.MachineOf(self)
+	now := n.machine.Latest()
+	own := cardMemory(now)
+	if now.Accelerated() { // llama.cpp's programs come together, so llama-server has the cards of ggml-rpc-server
+		ended := len(had) > 0
+		cards, known := n.lender.Cards(ctx, ended)
+		var free int64
+		for _, c := range cards {
+			free += max(c.Free-cluster.CardReserve, 0)
+		}
+		if known && (ended || len(cards) == 0) {
+			lead.OnCards = free
+		}
+	}
+	own.Free = min(own.Total, lead.OnCards)
+	main := n.machine.Space(ctx).Memory
+	main.Free += had[n.id] - main.Total/20
+	now.Memory, now.Room = main, &cluster.Room{All: cluster.Memory{Total: main.Total + own.Total, Free: main.Free + own.Free}}
+	now = n.counted(now)
+	lead.Free = now.ForModels().All.Free
+	return lead
+}
+
 // borrow has another node lend memory. A lender may hear a moment late that this node leads the model.
-func (n *Node) borrow(ctx context.Context, lender cluster.NodeID, model string, bytes int64) (split.Loan, error) {
-	l, err := lend.Borrow(ctx, n.host, lender, model, bytes)
+func (n *Node) borrow(ctx context.Context, lender cluster.NodeID, model string, wish cluster.LoanWish) (split.Loan, error) {
+	l, err := lend.Borrow(ctx, n.host, lender, model, wish)
 	for began := time.Now(); errors.Is(err, cluster.ErrNotAllowed) && time.Since(began) < agreementLag; {
 		select {
 		case <-ctx.Done():
 		case <-time.After(100 * time.Millisecond):
 		}
-		l, err = lend.Borrow(ctx, n.host, lender, model, bytes)
+		l, err = lend.Borrow(ctx, n.host, lender, model, wish)
 	}
 	if err != nil {
 		return split.Loan{}, err
 	}
-	return split.Loan{Addr: l.Addr, Lost: l.Lost, Why: l.Err, Release: l.Release, Work: l.Work, Waited: l.Waited}, nil
+	return split.Loan{Addr: l.Addr, Layers: l.Layers, Lost: l.Lost, Why: l.Err, Release: l.Release, Work: l.Work, Waited: l.Waited}, nil
 }

@@ -35,6 +35,7 @@ func (n *Node) serveSplit(w http.ResponseWriter, r *http.Request) {
 
 // chooseLead asks the machines that have a model for their plans, before anything changes, and names the one with the fastest plan as the lead. It refuses a
 // plan that is slower than people read. It also refuses if none of them has a plan, because the model would stop working.
+// A machine on whose cards the model fits comes first, and will run it alone.
 func (n *Node) chooseLead(ctx context.Context, place *cluster.Place, force bool) error {
 	if w, _ := n.state().WantedModel(place.Model); w.Split {
 		return nil // the memory that it uses now would count against it
@@ -56,9 +57,12 @@ func (n *Node) chooseLead(ctx context.Context, place *cluster.Place, force bool)
 			err = n.peers.Call(ctx, r.Node.ID, http.MethodPost, splitPath, place.Model, &plan)
 		}
 		failure = cmp.Or(failure, err)
-		if err == nil && plan.Speed > best.Speed {
+		if err == nil && (plan.Whole && !best.Whole || plan.Whole == best.Whole && plan.Speed > best.Speed) {
 			best, lead = plan, r.Node.ID
 		}
+	}
+	if err := unreadable(n.View().Replicas(place.Model), chosen.Digest); err != nil && lead == "" { // also with force: waiting does not help
+		return &api.Error{Code: api.CodeConflict, Message: err.Error(), Hint: "nothing has changed"}
 	}
 	if lead == "" && failure != nil && !force {
 		return &api.Error{Code: api.CodeConflict, Message: failure.Error(), Hint: "nothing has changed; `ollamamax doctor` checks the lenders, and --nodes names another machine to lead"}
@@ -72,10 +76,20 @@ func (n *Node) chooseLead(ctx context.Context, place *cluster.Place, force bool)
 	return nil
 }
 
+// unreadable returns why a split cannot load a model, if one of its holders has seen that in the file.
+func unreadable(replicas []cluster.Replica, digest string) error {
+	for _, r := range replicas {
+		if err := r.Model.Footprint.CannotSpread(r.Model.Name); err != nil && r.Model.Digest == digest {
+			return err
+		}
+	}
+	return nil
+}
+
 // spreadAsked makes this node the lead of a model that somebody asks for and that fits nowhere whole.
 func (n *Node) spreadAsked(ctx context.Context, model string) {
 	plan, err := n.trySplit(ctx, model)
-	if err == nil && plan.Slow {
+	if err == nil && (plan.Slow || plan.Whole) {
 		err = errors.New(plan.Text)
 	}
 	if err == nil {

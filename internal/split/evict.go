@@ -19,7 +19,9 @@ type hold struct {
 
 // addTo adds the bytes that the plan takes on each machine.
 func (h *hold) addTo(bytes map[cluster.NodeID]int64, lead cluster.NodeID) {
-	bytes[lead] += int64(h.plan.LeadLayers) * h.plan.LeadLayer
+	for _, size := range h.plan.LeadSizes {
+		bytes[lead] += size
+	}
 	for _, p := range h.plan.Parts {
 		bytes[p.Lender] += p.Bytes
 	}

@@ -37,11 +37,11 @@ func newCrowdedLead(t *testing.T) *lead {
 			}
 			return split.Plan{Parts: []split.Part{{Lender: "a", Layers: 4, Bytes: 1}}}, nil
 		},
-		Borrow: func(ctx context.Context, lender cluster.NodeID, model string, bytes int64) (split.Loan, error) {
+		Borrow: func(ctx context.Context, lender cluster.NodeID, model string, wish cluster.LoanWish) (split.Loan, error) {
 			if lent() > 0 {
 				return split.Loan{}, errors.New("nothing is left")
 			}
-			return l.borrow(ctx, lender, model, bytes)
+			return l.borrow(ctx, lender, model, wish)
 		},
 	})
 	go l.Run(t.Context())

@@ -25,7 +25,6 @@ const (
 	planEvery     = time.Minute      // without requests, so that lists are right
 	restAfter     = time.Minute      // without the model in memory; then the lenders get theirs back
 	maxSilence    = 50 * time.Second // of a lender that nobody can replace; it keeps its part for a minute
-	cardReserve   = 1 << 30          // bytes of the lead's graphics card, for what is no layer
 	maxCrashes    = 3                // of an engine; then requests do not wait for it
 )
 
@@ -53,6 +52,7 @@ type state struct {
 	engine Engine
 	window int    // tokens of context for each answer
 	loaded bool   // requests may go to the engine
+	whole  bool   // requests go to the usual engine
 	text   string // how it runs, for people
 	note   string // what to add to text, about the last answer
 	err    error
@@ -157,6 +157,19 @@ func (g *group) run() {
 		known := lenders(g.deps.View())
 		plan, err := g.deps.Plan(g.ctx, g.model, had, without)
 		clear(had)
+		if plan.Whole {
+			g.set(state{whole: true, text: plan.Text})
+			select {
+			case <-g.ctx.Done():
+			case <-time.After(planEvery): // a card may get lost
+			}
+			continue
+		}
+		if now, _ := g.state(); now.whole { // until now
+			g.set(state{})
+			g.unload()
+			continue
+		}
 		if err == nil {
 			g.set(state{text: plan.Text + problem})
 			if planned := time.Now(); !g.await(known, planEvery) || time.Since(planned) > planFresh {
@@ -208,6 +221,9 @@ func (g *group) run() {
 // unload has the usual engine free the memory of the model, which may have run there until now.
 func (g *group) unload() {
 	if _, loaded := g.deps.View().SelfNode().LoadedModel(g.key); !loaded {
+		return
+	}
+	if plan, _ := g.deps.Plan(g.ctx, g.model, nil, nil); plan.Whole { // other errors come again
 		return
 	}
 	ctx, cancel := context.WithTimeout(g.ctx, unloadTimeout)
@@ -290,6 +306,9 @@ func (g *group) roundTrip(r *http.Request, usual http.RoundTripper) (*http.Respo
 	for {
 		now, changed := g.state()
 		switch {
+		case now.whole:
+			done()
+			return usual.RoundTrip(r)
 		case now.err != nil && now.at.Before(woken) && g.ctx.Err() == nil: // wait for a plan with them
 		case now.err != nil && (time.Since(now.at) <= failureFresh || g.ctx.Err() != nil):
 			if !woken.IsZero() || g.ctx.Err() != nil || g.deps.WakeLenders == nil || !g.deps.WakeLenders(r.Context()) {

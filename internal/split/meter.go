@@ -88,8 +88,12 @@ func (m *Meter) Fill(ctx context.Context, view *cluster.View, machines []Machine
 			if found.silent {
 				machine.Link = Link{RoundTrip: time.Second} // at least
 			}
-			if machine.ID != m.host.ID() { // it is not known yet how many layers fit on the lead's card
-				machine.Speed = max(found.speed, cardSpeed(view.Node(machine.ID)))
+			switch n := view.Node(machine.ID); {
+			case n == nil:
+			case n.Room != nil:
+				machine.CardSpeed = cardSpeed(n)
+			case machine.ID != m.host.ID(): // a lender of 466aa22 does not tell how many layers fit on its card
+				machine.Speed = max(found.speed, cardSpeed(n))
 			}
 		})
 	}
@@ -127,7 +131,7 @@ func (m *Meter) measure(ctx context.Context, id cluster.NodeID) measurement {
 // cardSpeed returns how many bytes of weights a second a node's graphics card reads, as its Ollama's answers show; 0 if it has none, or nothing is known.
 // A lender's program uses the card, too.
 func cardSpeed(n *cluster.Node) (speed float64) {
-	if n == nil || len(n.GPUs) == 0 {
+	if !n.Accelerated() {
 		return 0
 	}
 	for _, p := range n.Paces {

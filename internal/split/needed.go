@@ -6,16 +6,20 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// needed reports whether this node should spread a model without being told to. The model is given by its CanonicalModel. It stays whole if:
+// Needed reports whether this node should spread a model without being told to. The model is given by its CanonicalModel. It stays whole if:
 //   - it is loaded, or may fit on a machine that has it;
+//   - llama.cpp cannot read it;
 //   - a person has chosen its machines;
 //   - the split would remove copies.
-func needed(v *cluster.View, s *cluster.State, model string) bool {
+func Needed(v *cluster.View, s *cluster.State, model string) bool {
 	if !v.Quorum || !slices.ContainsFunc(v.Nodes, func(n *cluster.Node) bool { return n.Lends != nil && n.ID != v.Self && whyAbsent(n) == "" }) {
 		return false
 	}
 	own, has := v.SelfNode().Model(model)
 	if w, wanted := s.WantedModel(model); !has || wanted && (w.Digest != own.Digest || len(w.Nodes)+len(w.Also)+len(w.Labels) > 0) {
+		return false
+	}
+	if own.Footprint.CannotSpread(model) != nil {
 		return false
 	}
 	return !slices.ContainsFunc(v.Replicas(model), func(r cluster.Replica) bool {
@@ -24,8 +28,12 @@ func needed(v *cluster.View, s *cluster.State, model string) bool {
 	})
 }
 
-// mayFit reports whether a machine may have enough memory for a model. Nodes do not tell the size of their graphics cards: there, only failed loads show it.
+// mayFit reports whether a machine may have enough memory for a model. If the size of its cards is unknown, only failed loads show it.
 func mayFit(n *cluster.Node, m cluster.Model, model string) bool {
+	need := m.Footprint.Memory(DefaultContext)
+	if room := n.ForModels().All.Total; room > 0 {
+		return need <= room
+	}
 	fails := slices.ContainsFunc(n.Symptoms, func(s cluster.Symptom) bool { return s.Class == cluster.ModelFails && s.Model == model })
-	return n.Memory.Total == 0 || m.Footprint.Memory(DefaultContext) <= n.Memory.Total || len(n.GPUs) > 0 && !fails
+	return n.Memory.Total == 0 || need <= n.Memory.Total || !fails
 }

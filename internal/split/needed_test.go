@@ -23,7 +23,12 @@ func TestOnlyAModelThatSurelyFitsNowhereIsSpreadUnasked(t *testing.T) {
 		"nobody lends":            {func(w *world) { w.other.Lends = nil }, false},
 		"it may fit on a card":    {func(w *world) { w.self.GPUs = []string{"NVIDIA"} }, false},
 		"a larger machine has it": {func(w *world) { w.other.Models, w.other.Memory.Total = w.self.Models, 32e9 }, false},
-		"a person placed it":      {func(w *world) { w.wanted[name] = cluster.Wanted{Digest: "d", Nodes: []cluster.NodeID{"self"}} }, false},
+		"it fits on the cards":    {func(w *world) { w.self.Room = &cluster.Room{All: cluster.Memory{Total: 42e9}} }, false},
+		"the card is too small": {func(w *world) {
+			w.self.GPUs, w.self.Room = []string{"NVIDIA"}, &cluster.Room{All: cluster.Memory{Total: 20e9}}
+		}, true},
+		"only Ollama reads it": {func(w *world) { w.self.Models[0].Footprint.OllamaOnly = "gptoss" }, false},
+		"a person placed it":   {func(w *world) { w.wanted[name] = cluster.Wanted{Digest: "d", Nodes: []cluster.NodeID{"self"}} }, false},
 		"it fails beside a card": {func(w *world) {
 			w.self.GPUs, w.self.Symptoms = []string{"NVIDIA"}, []cluster.Symptom{{Class: cluster.ModelFails, Model: name}}
 		}, true},
@@ -36,7 +41,7 @@ func TestOnlyAModelThatSurelyFitsNowhereIsSpreadUnasked(t *testing.T) {
 		tc.change(&w)
 		v := cluster.NewView("self", time.Now(), []*cluster.Node{&w.self, &w.other})
 		v.Quorum = true
-		if got := needed(v, s, name); got != tc.want {
+		if got := Needed(v, s, name); got != tc.want {
 			t.Errorf("%s: %v", what, got)
 		}
 	}

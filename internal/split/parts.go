@@ -36,7 +36,7 @@ func (g *group) runPlan(plan Plan) error {
 		close(h.released)
 	}()
 	for _, p := range plan.Parts {
-		loan, err := g.borrow(p)
+		loan, err := g.borrow(p.Lender, plan.askFor(p))
 		if err != nil {
 			return &lostError{lender: p.Lender, text: fmt.Sprintf("%s does not lend its memory: %v", g.nameOf(p.Lender), err)}
 		}
@@ -48,8 +48,8 @@ func (g *group) runPlan(plan Plan) error {
 	}
 	lent := strings.Join(addrs, ",")
 	work := &progress{group: g, plan: plan, loans: loans, waited: make([]time.Duration, len(loans))}
-	e, err := g.deps.Start(g.ctx, g.folder(), lent, func(card string, free int64) map[string]string { return environment(plan, lent, card, free) },
-		engine.Deps{Answered: work.answered, Elsewhere: work.elsewhere})
+	env := func(cards []cluster.Card) map[string]string { return environment(plan, lent, loans, cards) }
+	e, err := g.deps.Start(g.ctx, g.folder(), lent, env, engine.Deps{Answered: work.answered, Elsewhere: work.elsewhere})
 	if err != nil {
 		for i, p := range plan.Parts {
 			if strings.Contains(err.Error(), "handshake failed for "+addrs[i]) { // as llama-server says it
@@ -81,11 +81,11 @@ func (g *group) runPlan(plan Plan) error {
 }
 
 // borrow borrows the memory for a part. It waits long for a slow lender, but not for a dead one.
-func (g *group) borrow(p Part) (Loan, error) {
+func (g *group) borrow(lender cluster.NodeID, wish cluster.LoanWish) (Loan, error) {
 	ctx, cancel := context.WithTimeout(g.ctx, borrowTimeout)
 	defer cancel()
 	go func() {
-		for n := g.deps.View().Node(p.Lender); ctx.Err() == nil && n != nil && n.Condition != cluster.Dead; n = g.deps.View().Node(p.Lender) {
+		for n := g.deps.View().Node(lender); ctx.Err() == nil && n != nil && n.Condition != cluster.Dead; n = g.deps.View().Node(lender) {
 			select {
 			case <-ctx.Done():
 			case <-time.After(lookEvery):
@@ -93,29 +93,20 @@ func (g *group) borrow(p Part) (Loan, error) {
 		}
 		cancel()
 	}()
-	return g.deps.Borrow(ctx, p.Lender, g.key, p.Bytes)
+	return g.deps.Borrow(ctx, lender, g.key, wish)
 }
 
-// environment returns what makes an Ollama, and the llama-server that it starts, use the parts. Both take each part for a graphics card. This machine's own card
-// gets as many of the lead's layers as fit, and the processor the others.
-func environment(plan Plan, loans, card string, free int64) map[string]string {
-	var devices, layers []string
+// environment returns what makes an Ollama, and the llama-server that it starts, use the loans at these addresses. Both take each device of a
+// loan for a graphics card.
+func environment(plan Plan, addrs string, loans []Loan, cards []cluster.Card) map[string]string {
+	devices, counts := tensorSplit(plan, loans, cards)
+	var layers []string
 	sum := 0
-	add := func(device string, n int) {
-		sum += n
-		devices, layers = append(devices, device), append(layers, strconv.Itoa(n))
-	}
-	if n := min(int64(plan.LeadLayers), (free-cardReserve)/max(plan.LeadLayer, 1)); card != "" && n > 0 {
-		add(card, int(n))
-	}
-	for i, p := range plan.Parts {
-		if i == len(plan.Parts)-1 {
-			p.Layers++ // the output layer, which LLAMA_ARG_OVERRIDE_TENSOR keeps here
-		}
-		add("RPC"+strconv.Itoa(i), p.Layers)
+	for _, n := range counts {
+		sum, layers = sum+n, append(layers, strconv.Itoa(n))
 	}
 	return map[string]string{
-		"LLAMA_ARG_RPC":                loans,
+		"LLAMA_ARG_RPC":                addrs,
 		"LLAMA_ARG_DEVICE":             strings.Join(devices, ","), // no other card of this machine, which would shift the split
 		"LLAMA_ARG_N_GPU_LAYERS":       strconv.Itoa(sum),
 		"LLAMA_ARG_TENSOR_SPLIT":       strings.Join(layers, ","),

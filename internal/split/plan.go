@@ -30,6 +30,7 @@ const (
 // Assumed for machines and networks that nobody has measured: an ordinary desktop, and a cable.
 const (
 	usualSpeed     = 10e9
+	usualCardSpeed = 100e9 // a small card
 	usualRoundTrip = time.Millisecond
 	usualBandwidth = 100e6
 )
@@ -44,6 +45,8 @@ type Input struct {
 	Context  int            // tokens; 0 means DefaultContext
 	Lead     cluster.NodeID // the machine that has the model's files
 	Machines []Machine
+	// Unreadable is why the llama-server of a split cannot load the model; nil if it can, or if nobody knows.
+	Unreadable error
 }
 
 // Machine is a machine that may lead or lend.
@@ -54,7 +57,10 @@ type Machine struct {
 	Lent int64 // bytes that it can lend now
 	// Speed is how many bytes of weights its engine reads in a second while it writes an answer; 0 when unknown. This limits the speed of every answer.
 	Speed float64
-	Link  Link // to the lead
+	// Cards is the bytes of the graphics cards that its usual engine has, and OnCards the bytes of layers that fit on its cards now.
+	Cards, OnCards int64
+	CardSpeed      float64 // like Speed, for the layers on cards
+	Link           Link    // to the lead
 }
 
 // Link is the connection between two machines. Zero means unknown.
@@ -65,8 +71,10 @@ type Link struct {
 
 // Plan says which machine computes which layers of a model.
 type Plan struct {
-	LeadLayers int   // the first ones; the lead also has Layout.Rest
-	LeadLayer  int64 // bytes of memory for the largest of them
+	// Whole says that the model is not spread: the lead's usual engine runs it. Such a plan has no layers.
+	Whole      bool
+	LeadLayers int     // the first ones; the lead also has Layout.Rest
+	LeadSizes  []int64 `json:"-"` // bytes of memory for each of them
 	Parts      []Part
 	Context    int           // tokens
 	Speed      float64       // expected tokens a second, for one short chat
@@ -79,16 +87,26 @@ type Plan struct {
 type Part struct {
 	Lender cluster.NodeID
 	Layers int
-	Bytes  int64 // that the lender needs for it
+	Bytes  int64   // that the lender needs for it
+	Sizes  []int64 `json:"-"` // bytes of memory for each layer
 }
 
 // Choose spreads a model over as few machines as possible, at least two, and over the fastest ones of that number. It takes more machines only if fewer are
 // slower than people read. The error says in numbers why no plan is possible. With an ErrSlow there is a plan.
 //
+// A model that fits on the cards of the lead stays whole. So does one that a split cannot load; then the error is Input.Unreadable.
+//
 // For each token, the machines compute one after the other. So a token takes the sum of their times, and a round trip from the lead to each lender. A machine
 // needs the time in which it reads the weights of its layers from its memory.
 func Choose(in Input) (Plan, error) {
 	s := newSearch(in)
+	switch {
+	case s.lead == nil:
+	case len(s.Layout.Layers) > 0 && s.leadOverhead()+s.memory[len(s.memory)-1] <= s.lead.Cards:
+		return s.alone("it fits on the graphics cards there"), nil
+	case in.Unreadable != nil:
+		return s.alone("the llama.cpp of a split cannot read its file"), in.Unreadable
+	}
 	var slow Plan
 	for lenders := 1; lenders <= min(maxLenders, len(s.lenders)); lenders++ {
 		if plan, ok := s.fastest(lenders); ok && plan.Speed >= readable {
@@ -145,6 +163,14 @@ func newSearch(in Input) *search {
 // size returns the bytes of memory that a layer needs.
 func (s *search) size(l cluster.Layer) int64 { return l.Weights + int64(s.Context)*l.PerToken }
 
+// sizes returns the bytes of memory for each of some layers.
+func (s *search) sizes(begin, end int) (sizes []int64) {
+	for _, l := range s.Layout.Layers[begin:end] {
+		sizes = append(sizes, s.size(l))
+	}
+	return sizes
+}
+
 // lenderOverhead returns the bytes that a lender needs besides its layers. The factor was measured.
 func (s *search) lenderOverhead() int64 { return programSize + 10*batch*4*int64(s.Layout.Width) }
 
@@ -190,7 +216,7 @@ func (s *search) first() *stage {
 	for n := range lead.seconds {
 		lead.seconds[n] = math.Inf(1)
 		if s.leadOverhead()+s.memory[n] <= s.lead.Free {
-			lead.seconds[n] = s.lead.seconds(s.Layout.Rest.Read + s.read[n])
+			lead.seconds[n] = s.lead.seconds(s.Layout.Rest.Read, 0) + s.lead.seconds(s.read[n], s.memory[n])
 		}
 	}
 	return lead
@@ -203,7 +229,7 @@ func (s *search) add(before *stage, m *Machine) *stage {
 	for end := range next.seconds {
 		next.seconds[end] = math.Inf(1)
 		for begin := end - 1; begin >= 0 && s.lenderOverhead()+s.memory[end]-s.memory[begin] <= m.Lent; begin-- {
-			if t := before.seconds[begin] + m.seconds(s.read[end]-s.read[begin]) + exchange; t < next.seconds[end] {
+			if t := before.seconds[begin] + m.seconds(s.read[end]-s.read[begin], s.memory[end]-s.memory[begin]) + exchange; t < next.seconds[end] {
 				next.seconds[end], next.begin[end] = t, begin
 			}
 		}
@@ -211,9 +237,15 @@ func (s *search) add(before *stage, m *Machine) *stage {
 	return next
 }
 
-// seconds returns how long a machine computes if it reads so many bytes of weights.
-func (m *Machine) seconds(bytes int64) float64 {
-	return float64(bytes) / cmp.Or(m.Speed, usualSpeed)
+// seconds returns how long a machine computes if it reads so many bytes of weights. They are in layers that need so much memory, and fill its
+// cards first. Weights outside the layers stay on the processor.
+func (m *Machine) seconds(read, layers int64) float64 {
+	speed := cmp.Or(m.Speed, usualSpeed)
+	if layers == 0 || m.OnCards <= 0 {
+		return float64(read) / speed
+	}
+	onCards := min(1, float64(m.OnCards)/float64(layers))
+	return float64(read) * (onCards/max(speed, cmp.Or(m.CardSpeed, usualCardSpeed)) + (1-onCards)/speed)
 }
 
 // exchange returns the seconds that the network needs for each token between the lead and a lender. The lead sends the state behind the last layer twice, with
@@ -233,7 +265,8 @@ func (s *search) plan(last *stage) Plan {
 	var limit string
 	for ; last.before != nil; last = last.before {
 		begin := last.begin[end]
-		p.Parts = append(p.Parts, Part{Lender: last.ID, Layers: end - begin, Bytes: s.lenderOverhead() + s.memory[end] - s.memory[begin]})
+		bytes := s.lenderOverhead() + s.memory[end] - s.memory[begin]
+		p.Parts = append(p.Parts, Part{Lender: last.ID, Layers: end - begin, Bytes: bytes, Sizes: s.sizes(begin, end)})
 		for _, l := range s.Layout.Layers[begin:end] {
 			p.Load += time.Duration(float64(l.Weights) / last.bandwidth() * float64(time.Second))
 		}
@@ -243,10 +276,7 @@ func (s *search) plan(last *stage) Plan {
 		}
 		end = begin
 	}
-	p.LeadLayers = end
-	for _, l := range s.Layout.Layers[:end] {
-		p.LeadLayer = max(p.LeadLayer, s.size(l))
-	}
+	p.LeadLayers, p.LeadSizes = end, s.sizes(0, end)
 	slices.Reverse(p.Parts)
 	names = append(names, last.Name)
 	slices.Reverse(names)

@@ -29,10 +29,10 @@ type progress struct {
 // elsewhere tells the engine how much the lenders have worked. See engine.Deps.
 func (p *progress) elsewhere() (work float64, cards bool) {
 	v := p.deps.View()
-	cards = len(v.SelfNode().GPUs) > 0
+	cards = v.SelfNode().Accelerated()
 	for i, l := range p.loans {
 		n := v.Node(p.plan.Parts[i].Lender)
-		work, cards = work+float64(l.Work()), cards || n != nil && len(n.GPUs) > 0
+		work, cards = work+float64(l.Work()), cards || n != nil && n.Accelerated()
 	}
 	return work, cards
 }

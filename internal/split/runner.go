@@ -33,11 +33,11 @@ type Deps struct {
 	// the View may not show yet, or would get them from evicted models.
 	Plan func(ctx context.Context, model cluster.Model, had map[cluster.NodeID]int64, without []cluster.NodeID) (Plan, error)
 	// Borrow has another node lend memory for a model of this node.
-	Borrow func(ctx context.Context, lender cluster.NodeID, model string, bytes int64) (Loan, error)
+	Borrow func(ctx context.Context, lender cluster.NodeID, model string, wish cluster.LoanWish) (Loan, error)
 	// Start returns an Ollama that can use the loans with these addresses, separated by commas. Its own data is in a folder of this name. Environment returns more
-	// variables for it, and needs the name of this machine's graphics card, or "", and the card's free bytes. The Engine uses Answered and Elsewhere of
+	// variables for it, and needs this machine's graphics cards. The Engine uses Answered and Elsewhere of
 	// observers. Its Run starts it.
-	Start func(ctx context.Context, folder, loans string, environment func(card string, free int64) map[string]string, observers engine.Deps) (Engine, error)
+	Start func(ctx context.Context, folder, loans string, environment Environment, observers engine.Deps) (Engine, error)
 	// WakeLenders wakes the lenders that sleep, and waits for them. It returns false if there are none. It may be nil.
 	WakeLenders func(context.Context) bool
 	// Spread makes this node the lead of a model that a client asks for and that fits nowhere whole, if there is a good plan.
@@ -47,6 +47,9 @@ type Deps struct {
 	// Changed is called when Loaded or Busy may have changed. It must not block.
 	Changed func()
 }
+
+// Environment returns the variables for an Ollama whose llama-server has these cards, the one with the most free memory first.
+type Environment func([]cluster.Card) map[string]string
 
 // Engine is a second Ollama on this machine.
 type Engine interface {
@@ -63,6 +66,7 @@ type Engine interface {
 // Loan is memory that another node lends.
 type Loan struct {
 	Addr    string          // of a ggml-rpc-server, on this machine's loopback
+	Layers  []int           // on each device of the server; nil: it has one device
 	Lost    <-chan struct{} // closed when the memory is lost
 	Why     func() error    // why it is lost
 	Release func()
@@ -199,7 +203,7 @@ func (r *Runner) Idle() bool {
 // RoundTrip sends a request to the engine of its model, which its context names (cluster.RequestOf). For a split model, it waits while that engine is being
 // started. If the model cannot run now, the response is an error that says what is missing.
 func (r *Runner) RoundTrip(req *http.Request) (*http.Response, error) {
-	if p := cluster.RequestOf(req.Context()); p != nil && needed(r.deps.View(), r.deps.State(), p.Key()) && req.URL.Path != "/api/show" && !unloads(req) {
+	if p := cluster.RequestOf(req.Context()); p != nil && Needed(r.deps.View(), r.deps.State(), p.Key()) && req.URL.Path != "/api/show" && !unloads(req) {
 		r.deps.Spread(req.Context(), p.Key())
 	}
 	return r.roundTrip(req, r.deps.Usual)

@@ -99,10 +99,12 @@ type lead struct {
 	refuses map[cluster.NodeID]bool
 	foreign string // the lender with another llama.cpp
 	orWhole atomic.Bool
-	card    string        // of the lead, with 4 GB free
-	lent    int           // loans now
-	lends   time.Duration // how long a lender needs
-	loads   time.Duration // how long an engine needs
+	whole   atomic.Bool              // the model fits on the cards of the lead
+	cards   []cluster.Card           // of the lead
+	layers  map[cluster.NodeID][]int // on the devices of each lender
+	lent    int                      // loans now
+	lends   time.Duration            // how long a lender needs
+	loads   time.Duration            // how long an engine needs
 }
 
 func newLead(t *testing.T) *lead {
@@ -145,7 +147,10 @@ func (l *lead) view() *cluster.View {
 }
 
 func (l *lead) plan(_ context.Context, _ cluster.Model, _ map[cluster.NodeID]int64, without []cluster.NodeID) (split.Plan, error) {
-	p := split.Plan{Speed: 20, LeadLayers: 5, LeadLayer: 1 << 30}
+	p := split.Plan{Speed: 20, LeadLayers: 5, LeadSizes: slices.Repeat([]int64{1 << 30}, 5)}
+	if l.whole.Load() {
+		return split.Plan{Whole: true, Text: "alone"}, nil
+	}
 	for _, n := range l.view().Nodes {
 		if n.ID != "lead" && n.Condition == cluster.Alive && n.State == cluster.Active && n.Unavailable == "" && !n.Leaving && !slices.Contains(without, n.ID) && len(p.Parts) < 2 {
 			p.Parts = append(p.Parts, split.Part{Lender: n.ID, Layers: 4, Bytes: 1})
@@ -157,7 +162,7 @@ func (l *lead) plan(_ context.Context, _ cluster.Model, _ map[cluster.NodeID]int
 	return p, nil
 }
 
-func (l *lead) borrow(ctx context.Context, lender cluster.NodeID, _ string, _ int64) (split.Loan, error) {
+func (l *lead) borrow(ctx context.Context, lender cluster.NodeID, _ string, _ cluster.LoanWish) (split.Loan, error) {
 	select {
 	case <-time.After(l.lends):
 	case <-ctx.Done():
@@ -178,7 +183,7 @@ func (l *lead) borrow(ctx context.Context, lender cluster.NodeID, _ string, _ in
 		}
 		return 0, false
 	}
-	return split.Loan{Waited: waited, Addr: string(lender), Lost: lost, Why: func() error { return errors.New("killed") }, Release: l.release}, nil
+	return split.Loan{Waited: waited, Addr: string(lender), Layers: l.layers[lender], Lost: lost, Why: func() error { return errors.New("killed") }, Release: l.release}, nil
 }
 
 func (l *lead) release() {
@@ -187,13 +192,13 @@ func (l *lead) release() {
 	l.lent--
 }
 
-func (l *lead) start(_ context.Context, _, loans string, environment func(string, int64) map[string]string, observers engine.Deps) (split.Engine, error) {
+func (l *lead) start(_ context.Context, _, loans string, environment split.Environment, observers engine.Deps) (split.Engine, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.foreign != "" && strings.Contains(loans, l.foreign) {
 		return nil, errors.New("ggml-rpc.cpp:653: RPC handshake failed for " + l.foreign)
 	}
-	e := &fakeEngine{observers: observers, lenders: loans, loads: l.loads, env: environment(l.card, 4<<30)}
+	e := &fakeEngine{observers: observers, lenders: loans, loads: l.loads, env: environment(l.cards)}
 	l.engines = append(l.engines, e)
 	return e, nil
 }
@@ -510,20 +515,43 @@ func TestTheNodesOwnRequestsForASplitModelDoNotLoadItWhole(t *testing.T) {
 }
 
 func TestTheLeadsGraphicsCardGetsTheLayersThatFit(t *testing.T) {
-	for card, want := range map[string][3]string{
-		"":      {"RPC0,RPC1", "4,5", "9"},
-		"CUDA0": {"CUDA0,RPC0,RPC1", "3,4,5", "12"},
+	large, small := cluster.Card{Name: "CUDA1", Free: 4 << 30}, cluster.Card{Name: "CUDA0", Free: 2 << 30}
+	for _, tc := range []struct {
+		cards []cluster.Card
+		a, b  []int
+		want  [3]string
+	}{
+		{want: [3]string{"RPC0,RPC1", "4,5", "9"}},
+		{cards: []cluster.Card{large}, want: [3]string{"CUDA1,RPC0,RPC1", "3,4,5", "12"}},
+		{cards: []cluster.Card{large, small}, want: [3]string{"CUDA0,CUDA1,RPC0,RPC1", "1,3,4,5", "13"}},
+		{a: []int{2, 1, 1}, want: [3]string{"RPC0,RPC1,RPC2,RPC3", "2,1,1,5", "9"}},
+		{b: []int{3, 1}, want: [3]string{"RPC0,RPC1,RPC2", "4,3,2", "9"}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := newLead(t)
-			l.card = card
+			l.cards, l.layers = tc.cards, map[cluster.NodeID][]int{"a": tc.a, "b": tc.b}
 			l.expect("a,b")
 			env := l.started()[0].env
-			if got := [3]string{env["LLAMA_ARG_DEVICE"], env["LLAMA_ARG_TENSOR_SPLIT"], env["LLAMA_ARG_N_GPU_LAYERS"]}; got != want {
-				t.Errorf("with the card %q: %v, want %v", card, got, want)
+			if got := [3]string{env["LLAMA_ARG_DEVICE"], env["LLAMA_ARG_TENSOR_SPLIT"], env["LLAMA_ARG_N_GPU_LAYERS"]}; got != tc.want {
+				t.Errorf("%+v: %v", tc, got)
 			}
 		})
 	}
+}
+
+func TestTheUsualEngineAnswersWhileTheModelFitsOnItsCards(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLead(t)
+		l.whole.Store(true)
+		time.Sleep(2 * time.Minute)
+		l.expect("usual")
+		if text, cannotRun := l.Spread("big:latest"); text != "alone" || cannotRun || len(l.started()) > 0 {
+			t.Errorf("%q, and %d engines", text, len(l.started()))
+		}
+		l.whole.Store(false) // a card is lost
+		time.Sleep(2 * time.Minute)
+		l.expect("a,b")
+	})
 }
 
 func TestAModelThatCannotBeLoadedIsNotLoadedForEver(t *testing.T) {

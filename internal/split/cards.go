@@ -1,0 +1,81 @@
+package split
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// llama.cpp computes on 16 devices at most. Two of them may be the lead's processor and its library for matrices.
+const (
+	maxDevices     = 14
+	maxLentDevices = 12
+)
+
+// MachineOf returns what a node's report says about it as a lead and as a lender. Meter.Fill adds the speeds.
+func MachineOf(n *cluster.Node) Machine {
+	room := n.ForModels()
+	m := Machine{ID: n.ID, Name: n.Name, Free: max(room.All.Free-n.Memory.Total/20, 0), Cards: room.Fast.Total}
+	m.OnCards = max(room.Fast.Free-cluster.CardReserve, 0)
+	if n.Lends != nil && n.Unavailable == "" {
+		m.Lent = min(n.Lends.Free, n.Lends.Total)
+	}
+	return m
+}
+
+// LenderOf is like MachineOf, but counts only the cards that the node's ggml-rpc-server can use. The node has just got back had bytes, which
+// its report may not show yet.
+func LenderOf(n *cluster.Node, had int64) Machine {
+	m := MachineOf(n)
+	if n.Lends == nil || n.Unavailable != "" {
+		return m
+	}
+	m.Lent = min(n.Lends.Free+had, n.Lends.Total)
+	free := n.Lends.CardMemory
+	if m.Cards > 0 {
+		free = min(free, n.ForModels().Fast.Free+had)
+	}
+	m.OnCards = max(free-int64(n.Lends.Cards)*cluster.CardReserve, 0)
+	return m
+}
+
+// alone returns the plan for a model that the lead's usual engine runs. The reason follows the word "because".
+func (s *search) alone(reason string) Plan {
+	lead := *s.lead
+	lead.OnCards = lead.Cards
+	seconds := lead.seconds(s.Layout.Rest.Read+s.read[len(s.read)-1], s.memory[len(s.memory)-1])
+	text := fmt.Sprintf("runs on %s alone, because %s", lead.Name, reason)
+	return Plan{Whole: true, Context: s.Context, Speed: 1 / max(seconds, 1e-6), Text: text}
+}
+
+// askFor returns what to ask of the lender of a part.
+func (p Plan) askFor(part Part) cluster.LoanWish {
+	return cluster.LoanWish{Bytes: part.Bytes, Layers: part.Sizes, Cards: maxLentDevices/len(p.Parts) - 1} // and its processor
+}
+
+// tensorSplit returns the devices of a plan in the order of their layers, and the number of layers on each. The lead's processor is no such
+// device: it gets the first layers, as far as the lead's cards have no room for them. llama.cpp numbers the devices of all loans in one row.
+func tensorSplit(plan Plan, loans []Loan, cards []cluster.Card) (devices []string, layers []int) {
+	var lent []int
+	for i, p := range plan.Parts {
+		if lent = append(lent, loans[i].Layers...); len(loans[i].Layers) == 0 {
+			lent = append(lent, p.Layers)
+		}
+	}
+	lent[len(lent)-1]++ // the output layer, which LLAMA_ARG_OVERRIDE_TENSOR keeps on the lead
+
+	cards = cards[:min(len(cards), max(maxDevices-len(lent), 0))]
+	lastFirst := slices.Clone(plan.LeadSizes)
+	slices.Reverse(lastFirst)
+	for i, n := range slices.Backward(cluster.FillCards(cards, lastFirst)) {
+		if n > 0 {
+			devices, layers = append(devices, cards[i].Name), append(layers, n)
+		}
+	}
+	for i, n := range lent {
+		devices, layers = append(devices, "RPC"+strconv.Itoa(i)), append(layers, n)
+	}
+	return devices, layers
+}

@@ -1,0 +1,47 @@
+package split
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// withCards returns a node with 32 GB of main memory and so many cards of 24 GB. It lends 60 GB.
+func withCards(id cluster.NodeID, cards int) *cluster.Node {
+	fast := int64(cards) * 24 * gb
+	n := &cluster.Node{ID: id, Name: string(id), Lends: &cluster.Lends{Total: 60 * gb, Free: 60 * gb, Cards: cards, CardMemory: fast}}
+	n.Room = &cluster.Room{All: cluster.Memory{Total: 32*gb + fast, Free: 30*gb + fast}, Fast: cluster.Memory{Total: fast, Free: fast}}
+	return n
+}
+
+func TestAPlanKeepsLayersOnCards(t *testing.T) {
+	blind := withCards("lender", 2)
+	blind.Lends.Cards, blind.Lends.CardMemory = 0, 0
+	for _, tc := range []struct {
+		name         string
+		lead, lender *cluster.Node
+		onLead       int // layers; -1: the model stays whole
+		slow         bool
+	}{
+		{"it fits on two cards of the lead", withCards("lead", 2), withCards("lender", 2), -1, false},
+		{"the lead fills its card before a faster processor gets layers", withCards("lead", 1), withCards("lender", 0), 43, true},
+		{"two cards of the lender", withCards("lead", 0), withCards("lender", 2), 0, false},
+		{"the lender's llama.cpp has no cards", withCards("lead", 0), blind, 0, true},
+	} {
+		lender := LenderOf(tc.lender, 0)
+		lender.Speed, lender.CardSpeed = 20*gb, 800*gb
+		plan, err := Choose(Input{Model: "big", Layout: llama70B(), Lead: "lead", Machines: []Machine{MachineOf(tc.lead), lender}})
+		if plan.Whole != (tc.onLead < 0) || plan.LeadLayers != max(tc.onLead, 0) || errors.Is(err, ErrSlow) != tc.slow {
+			t.Errorf("%s: %d layers on the lead, %s: %v", tc.name, plan.LeadLayers, plan.Text, err)
+		}
+	}
+}
+
+func TestAModelThatLlamaCppCannotReadStaysWhole(t *testing.T) {
+	machines := []Machine{MachineOf(withCards("lead", 0)), LenderOf(withCards("lender", 2), 0)}
+	plan, err := Choose(Input{Model: "big", Layout: llama70B(), Lead: "lead", Machines: machines, Unreadable: cluster.ErrOllamaOnly})
+	if !plan.Whole || !errors.Is(err, cluster.ErrOllamaOnly) {
+		t.Errorf("%+v: %v", plan, err)
+	}
+}
