@@ -27,12 +27,12 @@ type devices struct {
 }
 
 // Cards returns the graphics cards of this machine's ggml-rpc-server. Known is false if the program has listed no devices. A new list wakes
-// the cards, so Cards makes one only if fresh is set, or if it knows no card.
-func (l *Lender) Cards(ctx context.Context, fresh bool) (cards []cluster.Card, known bool) {
+// the cards, so Cards makes one only if it knows no card.
+func (l *Lender) Cards(ctx context.Context) (cards []cluster.Card, known bool) {
 	l.mu.Lock()
 	found := l.devices
 	l.mu.Unlock()
-	if fresh || len(found.cards) == 0 && time.Since(found.at) >= listAgain {
+	if len(found.cards) == 0 && time.Since(found.at) >= listAgain {
 		found = l.list(ctx)
 	}
 	return asCards(found.cards), found.processor

@@ -121,8 +121,8 @@ func copyOllama(binary, server, folder string) (string, error) {
 		return "", err
 	}
 	if to, err := os.Readlink(link); err != nil || to != filepath.Dir(server) {
-		_ = os.Remove(link) // of an earlier version; Symlink reports a failure
-		if err := os.Symlink(filepath.Dir(server), link); err != nil {
+		_ = os.Remove(link) // of an earlier version; linkFolder reports a failure
+		if err := linkFolder(filepath.Dir(server), link); err != nil {
 			return "", err
 		}
 	}

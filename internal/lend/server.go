@@ -223,7 +223,7 @@ func (l *Lender) try(ctx context.Context) error {
 	if l.deps.Memory() == 0 {
 		return nil
 	}
-	l.Cards(ctx, false)
+	l.Cards(ctx)
 	l.mu.Lock()
 	known, shares := l.version != "", l.devices.divide(request{})
 	l.mu.Unlock()

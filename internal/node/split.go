@@ -152,21 +152,20 @@ func (n *Node) splitMachines(ctx context.Context, had map[cluster.NodeID]int64, 
 
 // asLead returns this machine as the lead of a plan. The View may be half a minute old, and count an engine that has just ended.
 func (n *Node) asLead(ctx context.Context, self *cluster.Node, had map[cluster.NodeID]int64) split.Machine {
-	lead := split.MachineOf(self)
+	node := *self
 	now := n.machine.Latest()
-	own := cardMemory(now)
+	if len(had) > 0 { // else the cards may sleep on
+		now = n.machine.Measure(ctx)
+	}
+	node.Machine = n.counted(now)
+	lead := split.MachineOf(&node)
 	if now.Accelerated() { // llama.cpp's programs come together, so llama-server has the cards of ggml-rpc-server
-		ended := len(had) > 0
-		cards, known := n.lender.Cards(ctx, ended)
-		var free int64
-		for _, c := range cards {
-			free += max(c.Free-cluster.CardReserve, 0)
-		}
-		if known && (ended || len(cards) == 0) {
-			lead.OnCards = free
+		if cards, known := n.lender.Cards(ctx); known && len(cards) == 0 {
+			lead.OnCards = 0
 		}
 	}
-	own.Free = min(own.Total, lead.OnCards)
+	own := cardMemory(now)
+	own.Free = min(own.Free, lead.OnCards)
 	main := n.machine.Space(ctx).Memory
 	main.Free += had[n.id] - main.Total/20
 	now.Memory, now.Room = main, &cluster.Room{All: cluster.Memory{Total: main.Total + own.Total, Free: main.Free + own.Free}}

@@ -18,7 +18,12 @@ const (
 func MachineOf(n *cluster.Node) Machine {
 	room := n.ForModels()
 	m := Machine{ID: n.ID, Name: n.Name, Free: max(room.All.Free-n.Memory.Total/20, 0), Cards: room.Fast.Total}
-	m.OnCards = max(room.Fast.Free-cluster.CardReserve, 0)
+	m.OnCards = room.Fast.Free
+	for _, a := range n.Accelerators {
+		if a.Works() {
+			m.OnCards = max(m.OnCards-cluster.CardReserve, 0)
+		}
+	}
 	if n.Lends != nil && n.Unavailable == "" {
 		m.Lent = min(n.Lends.Free, n.Lends.Total)
 	}

@@ -12,6 +12,7 @@ func withCards(id cluster.NodeID, cards int) *cluster.Node {
 	fast := int64(cards) * 24 * gb
 	n := &cluster.Node{ID: id, Name: string(id), Lends: &cluster.Lends{Total: 60 * gb, Free: 60 * gb, Cards: cards, CardMemory: fast}}
 	n.Room = &cluster.Room{All: cluster.Memory{Total: 32*gb + fast, Free: 30*gb + fast}, Fast: cluster.Memory{Total: fast, Free: fast}}
+	n.Accelerators = make([]cluster.Accelerator, cards)
 	return n
 }
 
