@@ -134,6 +134,6 @@ func (g *Gateway) reportCut(x *exchange) {
 		x.checkCount(int(x.spent.prompt.Load()))
 	}
 	if context := int(x.progress.cut.Load()); context > 0 && x.cutIsFault && g.deps.Cut != nil {
-		g.deps.Cut(cluster.CanonicalModel(x.model), max(context+1, int(x.spent.bytes.Load()/bytesPerToken)), context)
+		g.deps.Cut(cluster.CanonicalModel(x.model), int(x.spent.bytes.Load()/bytesPerToken), context)
 	}
 }
