@@ -2,10 +2,14 @@ package control
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -67,7 +71,8 @@ func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 	if err := backup.CheckCluster(b, state, c.deps.Now()); err != nil && !asked["force"] {
 		return told, err
 	}
-	change, told := backup.Plan(b, state, c.deps.View())
+	view := c.deps.View()
+	change, told := backup.Plan(b, state, view, c.inRegistry(r.Context(), backup.Lost(b, state, view)))
 	if shown != nil && shown[0] != told.Plan {
 		return told, cluster.Explained(cluster.ErrChanged, "the cluster has changed since the plan was shown")
 	}
@@ -82,6 +87,28 @@ func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 	}
 	cluster.Note(r.Context(), fmt.Sprintf("restored a backup (models: %d, people: %d)", len(change.Models), len(change.People)))
 	return told, nil
+}
+
+// inRegistry returns the canonical names of the models that their registries still have. A registry that is too slow has none.
+func (c *Control) inRegistry(ctx context.Context, models []cluster.Wanted) map[string]bool {
+	const within, atOnce = 10 * time.Second, 8
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	var asking errgroup.Group
+	asking.SetLimit(atOnce)
+	found := make([]bool, len(models))
+	for i, w := range models {
+		asking.Go(func() error {
+			found[i] = c.deps.InRegistry != nil && c.deps.InRegistry(ctx, w) == nil
+			return nil
+		})
+	}
+	_ = asking.Wait() // no call returns an error
+	names := map[string]bool{}
+	for i, w := range models {
+		names[cluster.CanonicalModel(w.Name)] = found[i]
+	}
+	return names
 }
 
 // withRestoredRights fills in the rights that a request leaves out, if its user came back from a backup and has no key yet. It then

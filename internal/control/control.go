@@ -79,11 +79,13 @@ type Deps struct {
 	// Cancel ends the requests with this id in this node's gateway. It returns false if there are none.
 	Cancel func(id string) bool
 
-	// Pull makes the cluster download a model. The name is as the operator wrote it; nodes in the wish are ids. If progress is nil,
-	// Pull returns once the cluster has agreed on the wish. Otherwise Pull returns when the replicas are there. Until then it calls
+	// Pull makes the cluster download a model. The name is as the operator wrote it; nodes in the wish are ids. Without wish.Stream,
+	// Pull returns once the download has begun. Otherwise Pull returns when the replicas are there. Until then it calls
 	// progress with records, one at a time: api.Progress as JSON, the last with the status api.Success. If progress returns an error,
-	// Pull returns, but the download continues.
+	// Pull returns. The cluster's download continues then, but not one that this machine's Ollama does by itself.
 	Pull func(ctx context.Context, model string, wish api.Download, progress func(record []byte) error) error
+	// InRegistry returns nil if the registry still has this version of a model. If it is nil, no registry is asked.
+	InRegistry func(context.Context, cluster.Wanted) error
 	// Place changes where the cluster keeps a model. Nodes in the placement are ids. If every node should have the model, Place returns
 	// the nodes that get none.
 	Place func(ctx context.Context, model string, p api.Placement) ([]api.LeftOut, error)

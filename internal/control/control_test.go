@@ -77,7 +77,7 @@ func newRoom(t *testing.T) *room {
 		Gatherer: prometheus.NewRegistry(), Now: func() time.Time { return noon },
 		View: func() *cluster.View { return h.view }, State: func() *cluster.State { return h.state },
 		Pull: func(ctx context.Context, model string, wish api.Download, progress func([]byte) error) error {
-			h.model, h.wish, h.streamed = model, wish, progress != nil
+			h.model, h.wish, h.streamed = model, wish, wish.Stream
 			return h.pull(ctx, progress)
 		},
 		Place: func(_ context.Context, model string, p api.Placement) ([]api.LeftOut, error) {

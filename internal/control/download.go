@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
@@ -34,17 +35,34 @@ func (c *Control) download(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if !wish.Stream {
-		if err := c.deps.Pull(r.Context(), name, wish, nil); err != nil {
-			c.failWith(w, r, err)
-			return
-		}
-		m, _ := c.find(name)
-		c.show(w, r, http.StatusAccepted, m)
+		c.beginDownload(w, r, name, wish)
 		return
 	}
 	s := &stream{w: w, r: r, control: http.NewResponseController(w)}
 	who := cluster.CallerOf(r.Context())
 	c.end(s, c.deps.Pull(r.Context(), name, wish, func(record []byte) error { return s.write(progressFor(who, record)) }))
+}
+
+// beginDownload answers when a download has begun.
+func (c *Control) beginDownload(w http.ResponseWriter, r *http.Request, name string, wish api.Download) {
+	var warnings []string
+	err := c.deps.Pull(r.Context(), name, wish, func(record []byte) error {
+		var said struct{ Status, Warning string }
+		if json.Unmarshal(record, &said) == nil && said.Warning != "" && said.Status != api.Success { // the success repeats them
+			warnings = append(warnings, said.Warning)
+		}
+		return nil
+	})
+	if err != nil {
+		c.failWith(w, r, err)
+		return
+	}
+	m, _ := c.find(name)
+	if cluster.CallerOf(r.Context()).Restricted() { // a warning may name machines
+		c.show(w, r, http.StatusAccepted, m)
+		return
+	}
+	c.show(w, r, http.StatusAccepted, api.Downloading{Model: m, Warning: strings.Join(warnings, "; ")})
 }
 
 // end ends a stream. An error becomes its last record, or the whole response if the stream has no records yet.

@@ -22,7 +22,7 @@ func (c *Control) registerModels(routes *catalog) {
 		}
 		return http.StatusOK, m, nil
 	}))
-	routes.add("POST /api/v1/models/{model}/download", does("Download a model").takes(api.Download{}).gives(202, api.Model{}).givesAs(200, linesType, api.Progress{}), c.download)
+	routes.add("POST /api/v1/models/{model}/download", does("Download a model").takes(api.Download{}).gives(202, api.Downloading{}).givesAs(200, linesType, api.Progress{}), c.download)
 	routes.add("PUT /api/v1/models/{model}/placement", does("Change where the cluster keeps a model").takes(api.Placement{}).gives(200, api.Placed{}), c.handle(c.place))
 	routes.add("DELETE /api/v1/models/{model}", does("Delete a model").gives(204, nil).gives(200, api.Deleted{}), c.handle(func(r *http.Request) (int, any, error) {
 		name, err := modelOf(r)

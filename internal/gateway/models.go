@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
@@ -17,8 +19,8 @@ import (
 type Models interface {
 	// Valid tells whether a model can be pulled by the name.
 	Valid(name string) bool
-	// Pull brings a model into the cluster. It reports progress in records of Ollama's form.
-	Pull(ctx context.Context, name string, insecure bool, progress func(record []byte) error) error
+	// Pull brings a model into the cluster. It reports progress in records of Ollama's form. runner asks for a variant; it is mostly empty.
+	Pull(ctx context.Context, name, runner string, insecure bool, progress func(record []byte) error) error
 	// Made tells that a client of this node created or copied a model on a node.
 	Made(ctx context.Context, on cluster.NodeID, name, digest string, size int64) error
 	// MadeForPeer tells that a client of another node created or copied a model on this node.
@@ -37,6 +39,7 @@ func (g *Gateway) pull(x *exchange) {
 	}
 	var wants struct {
 		Model, Name string
+		Runner      string
 		Insecure    bool
 		Stream      *bool
 	}
@@ -56,11 +59,11 @@ func (g *Gateway) pull(x *exchange) {
 		}
 		return to.write(append(record, '\n'), true)
 	}
-	said := write
+	said, last := write, []byte(nil)
 	if !req.stream {
-		said = func([]byte) error { return nil }
+		said = func(record []byte) error { last = append(last[:0], record...); return nil }
 	}
-	err := g.deps.Models.Pull(x.ctx, req.Model, wants.Insecure, said)
+	err := g.deps.Models.Pull(x.ctx, req.Model, wants.Runner, wants.Insecure, said)
 	if err != nil && x.ctx.Err() != nil { // the deadline has passed, or an operator has cancelled the request
 		if err = context.Cause(x.ctx); x.status != 0 && errors.Is(err, context.DeadlineExceeded) {
 			err = errors.New("the request's deadline passed before the model was here")
@@ -78,6 +81,8 @@ func (g *Gateway) pull(x *exchange) {
 		g.fail(x, err)
 	case err != nil:
 		g.fail(x, refuse(http.StatusInternalServerError, err.Error()))
+	case !req.stream && gjson.GetBytes(last, "warning").Exists():
+		x.answer(http.StatusOK, jsonType, last)
 	case !req.stream:
 		x.answer(http.StatusOK, jsonType, []byte(`{"status":"success"}`))
 	}

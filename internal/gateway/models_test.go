@@ -30,8 +30,8 @@ type keeper struct {
 
 func (k *keeper) Valid(name string) bool { return !strings.Contains(name, " ") }
 
-func (k *keeper) Pull(ctx context.Context, name string, insecure bool, progress func([]byte) error) error {
-	k.said = append(k.said, fmt.Sprintf("pull %s %v", name, insecure))
+func (k *keeper) Pull(ctx context.Context, name, runner string, insecure bool, progress func([]byte) error) error {
+	k.said = append(k.said, fmt.Sprintf("pull %s%s %v", name, runner, insecure))
 	for _, record := range k.says {
 		if err := progress([]byte(record)); err != nil {
 			return err
@@ -74,6 +74,7 @@ func (h holding) Acquire(ctx context.Context, r *cluster.Request, tried []cluste
 
 func TestAPullIsTheClustersAffair(t *testing.T) {
 	pulling, success := `{"status":"pulling manifest"}`, `{"status":"success"}`
+	const warned = `{"status":"success","warning":"it may not be the newest"}`
 	for what, tc := range map[string]struct {
 		says         []string
 		err          error
@@ -84,6 +85,8 @@ func TestAPullIsTheClustersAffair(t *testing.T) {
 	}{
 		"in a stream":                   {[]string{pulling, success}, nil, `{"model":"X"}`, 200, pulling + "\n" + success + "\n", "pull X false", false},
 		"whole":                         {[]string{pulling, success}, nil, `{"name":"x","insecure":true,"stream":false}`, 200, success, "pull x true", false},
+		"whole, with a warning":         {[]string{pulling, warned}, nil, `{"model":"x","stream":false}`, 200, warned, "pull x false", false},
+		"of a variant":                  {[]string{success}, nil, `{"model":"x","runner":"mlx","stream":false}`, 200, success, "pull xmlx false", false},
 		"that fails on its way":         {[]string{pulling}, errors.New("no room"), `{"model":"x"}`, 200, pulling + "\n" + `{"error":"no room"}` + "\n", "pull x false", false},
 		"that fails, whole":             {[]string{pulling}, errors.New("no room"), `{"model":"x","stream":false}`, 500, `{"error":"no room"}`, "pull x false", false},
 		"of what is no name":            {nil, nil, `{"model":"x y"}`, 400, `{"error":"invalid model name"}`, "", false},

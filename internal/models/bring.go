@@ -15,6 +15,9 @@ import (
 
 // bring gets the blobs that the engine lacks, and has the engine pull the model.
 func (m *Models) bring(ctx context.Context, j *job, name manifest.Name) error {
+	if err := m.way.blocked(); err != nil { // before its blobs come for nothing
+		return fmt.Errorf("fetch %s: %w", name, err)
+	}
 	release, err := m.gather(ctx, j, name)
 	defer release()
 	if err == nil {
@@ -174,10 +177,7 @@ func (m *Models) manifestFromAnywhere(ctx context.Context, name manifest.Name, r
 			return stock.Model{}, context.Cause(ctx)
 		}
 	}
-	data, err := m.upstream.Remote(name).Manifest(ctx)
-	if err == nil && manifest.DigestOf(data) != req.Digest {
-		err = fmt.Errorf("the registry's %s is another model by now (%s)", name, short(manifest.DigestOf(data)))
-	}
+	data, err := m.upstream.Remote(name).ManifestOf(ctx, req.Digest)
 	if err != nil {
 		return stock.Model{}, fmt.Errorf("find manifest %s of %s: %w", short(req.Digest), name, errors.Join(append(said, err)...))
 	}

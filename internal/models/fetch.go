@@ -1,6 +1,7 @@
 package models
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,10 +24,10 @@ const (
 var (
 	// ErrNoEngine is returned for a model that is to come to a node whose engine takes none.
 	ErrNoEngine = errors.New("the node's engine is neither an Ollama nor a llama-server of its own: it cannot be given models")
-	// ErrCancelled is returned for a fetch that an operator cancelled.
-	ErrCancelled = errors.New("cancelled by an operator")
+	// ErrCancelled is returned for a fetch that an operator cancelled. Other nodes see it as cluster.ErrChanged.
+	ErrCancelled = cluster.Explained(cluster.ErrChanged, "cancelled by an operator")
 	// errDeleted ends the fetch of a model that is deleted.
-	errDeleted = errors.New("the model was deleted")
+	errDeleted = cluster.Explained(cluster.ErrChanged, "the model was deleted")
 )
 
 // FetchRequest asks a node to bring a model into its engine.
@@ -41,13 +42,14 @@ type FetchRequest struct {
 }
 
 // target is a model under a name in this node's engine.
-type target struct{ name, digest string } // the name is canonical
+type target struct{ name, digest string } // the name is canonical; no digest: the engine pulls by itself
 
 // job is a fetch, for all who wait for it.
 type job struct {
 	target
 	id       string
 	request  FetchRequest
+	own      *ownPull // not nil: the engine pulls by itself
 	since    time.Time
 	progress *progress.Progress
 	done     chan struct{}
@@ -81,23 +83,28 @@ func (m *Models) Fetch(ctx context.Context, req FetchRequest, to func(record []b
 	if req.Version == 0 {
 		req.Version = m.deps.State().Version
 	}
+	return m.doJob(ctx, req, nil, to)
+}
+
+// doJob joins or begins a job, and returns when it has ended.
+func (m *Models) doJob(ctx context.Context, req FetchRequest, own *ownPull, to func(record []byte) error) error {
 	of := target{cluster.CanonicalModel(req.Name), req.Digest}
 	for {
 		if m.deletedSince(of.name, req.Version) {
 			return fmt.Errorf("fetch %s: %w", req.Name, errDeleted)
 		}
-		j, cancelled, err := m.join(of, req)
+		j, joined, err := m.join(of, req, own)
 		if err != nil {
 			return err
 		}
-		if !cancelled {
+		if joined {
 			defer m.leave(j)
 			if err := j.progress.Follow(ctx, j.done, to); err != nil {
 				return err
 			}
 			return j.err
 		}
-		select { // it was cancelled before this request came: begin a new one
+		select { // begin a new one after it
 		case <-j.done:
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -105,33 +112,36 @@ func (m *Models) Fetch(ctx context.Context, req FetchRequest, to func(record []b
 	}
 }
 
-// join joins the running job, or begins it. The caller of one that is not cancelled must leave it.
-func (m *Models) join(of target, req FetchRequest) (j *job, cancelled bool, err error) {
+// join joins the running job, or begins it. Then the caller must leave it. A job that is cancelled, or pulls in another way, is not joined.
+func (m *Models) join(of target, req FetchRequest, own *ownPull) (j *job, joined bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if j := m.jobs[of]; j != nil {
-		if !j.cancelled {
+		joined = !j.cancelled && (own == nil || *own == *j.own)
+		if joined {
 			j.users++
 			j.version = max(j.version, req.Version)
 		}
-		return j, j.cancelled, nil
+		return j, joined, nil
 	}
 	m.numbered++
-	j = &job{target: of, id: fmt.Sprintf("%s-%d", short(of.digest)[:8], m.numbered), request: req, users: 1, version: req.Version,
-		since: time.Now(), progress: progress.New(), done: make(chan struct{})}
+	j = &job{target: of, id: fmt.Sprintf("%.8s-%d", cmp.Or(of.digest, "pull"), m.numbered), request: req, own: own,
+		users: 1, version: req.Version, since: time.Now(), progress: progress.New(), done: make(chan struct{})}
 	cancel, running := m.life.Go(func(ctx context.Context) { m.run(ctx, j) })
 	if !running {
 		return nil, false, peercall.ErrStopping
 	}
 	j.cancel, m.jobs[of] = cancel, j
-	return j, false, nil
+	return j, true, nil
 }
 
 // run does a job.
 func (m *Models) run(ctx context.Context, j *job) {
 	m.tell()
-	err := m.fetch(ctx, j)
-	if err == nil {
+	var err error
+	if j.own != nil {
+		err = m.pullOwn(ctx, j)
+	} else if err = m.fetch(ctx, j); err == nil {
 		err = m.removeIfDeleted(ctx, j)
 	}
 	if err != nil && ctx.Err() != nil {
@@ -187,7 +197,12 @@ func (m *Models) deletedSince(key string, version uint64) bool {
 func (m *Models) leave(j *job) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if j.users--; j.users == 0 {
+	j.users--
+	switch {
+	case j.users > 0:
+	case j.own != nil:
+		j.stop(supply.ErrUnwanted) // as with Ollama alone; it keeps the parts that it has
+	default:
 		time.AfterFunc(linger, func() { m.cancelUnwanted(j) })
 	}
 }
@@ -232,6 +247,9 @@ func (m *Models) fetch(ctx context.Context, j *job) error {
 	_, isOllama := m.deps.EngineModels()
 	if !isOllama && m.deps.Files == nil {
 		return ErrNoEngine
+	}
+	if arrived, err := m.awaitOwnPull(ctx, j); arrived || err != nil {
+		return err
 	}
 	if model, ok := m.stock.Model(j.digest); ok {
 		if err := m.awaitRepair(ctx, model.Manifest); err != nil {

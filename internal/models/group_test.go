@@ -2,6 +2,7 @@ package models
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -44,8 +45,9 @@ type group struct {
 	mu      sync.Mutex
 	state   *cluster.State
 	leader  cluster.NodeID
-	idle    bool // the leader does nothing by itself
-	cut     bool // nothing can be agreed
+	idle    bool  // the leader does nothing by itself
+	refusal error // of the leader, for a model that nobody holds
+	cut     bool  // nothing can be agreed
 	members map[cluster.NodeID]*member
 	logs    sync.Mutex // of logged: nodes write while they hold locks of their own
 	logged  bytes.Buffer
@@ -54,22 +56,25 @@ type group struct {
 // member is a node of the group.
 type member struct {
 	*Models
-	plan   *plan.Planner
-	g      *group
-	id     cluster.NodeID
-	data   string // the node's
-	folder string // the engine's
-	files  *Files // nil: it is an Ollama
-	own    bool   // the engine's folder is the node's
-	hidden bool   // the engine's folder cannot be read
-	sleeps bool   // when it is dead, it seems asleep
-	memory int64  // bytes; 0: unknown
-	engine *httptest.Server
-	http   *http.Transport
-	stop   func()
-	loses  atomic.Int32  // so many answers of other nodes are lost
-	swept  time.Duration // how far ahead of the time sweepLater has been
-	net    *mesh.MemoryNode
+	plan     *plan.Planner
+	g        *group
+	id       cluster.NodeID
+	data     string            // the node's
+	folder   string            // the engine's
+	files    *Files            // nil: it is an Ollama
+	own      bool              // the engine's folder is the node's
+	hidden   bool              // the engine's folder cannot be read
+	sleeps   bool              // when it is dead, it seems asleep
+	proxy    http.RoundTripper // of the engine alone; nil: none
+	os       string            // as runtime.GOOS; its processor is arm64
+	noOllama bool              // its engine is of another kind
+	memory   int64             // bytes; 0: unknown
+	engine   *httptest.Server
+	http     *http.Transport
+	stop     func()
+	loses    atomic.Int32  // so many answers of other nodes are lost
+	swept    time.Duration // how far ahead of the time sweepLater has been
+	net      *mesh.MemoryNode
 
 	// Under the group's lock.
 	held  []cluster.Model
@@ -130,7 +135,8 @@ func (g *group) start(before ...func(*member)) []*member {
 func (g *group) open(n *member) {
 	t := g.t
 	t.Helper()
-	n.engine = httptest.NewServer(enginetest.New(enginetest.Config{Folder: n.folder, Models: []enginetest.Model{}, Transport: &http.Transport{DisableKeepAlives: true}}))
+	direct := cmp.Or[http.RoundTripper](n.proxy, &http.Transport{DisableKeepAlives: true})
+	n.engine = httptest.NewServer(enginetest.New(enginetest.Config{Folder: n.folder, Models: []enginetest.Model{}, Transport: direct}))
 	n.http = &http.Transport{DisableKeepAlives: true}
 	in := g.mesh.Node(n.id, mesh.Deps{Admit: func(cluster.NodeID) error { return nil }})
 	n.net = in
@@ -157,14 +163,14 @@ func (g *group) open(n *member) {
 		},
 	})
 	m, err := Open(g.cfg, Deps{
-		Log: log, DataDir: n.data, Self: n.id, View: view, State: g.agreed, Apply: g.apply, Place: n.plan.Place,
+		Log: log, DataDir: n.data, Self: n.id, View: view, State: g.agreed, Apply: g.apply, Place: n.askLeader,
 		FetchOn: func(ctx context.Context, id cluster.NodeID, r FetchRequest, to func([]byte) error) error {
 			return n.plan.Do(ctx, plan.Step{Action: placement.Action{Kind: placement.Fetch, Node: id, Name: r.Name, Digest: r.Digest}, Manifest: r.From}, to)
 		},
 		RemoveOn: func(ctx context.Context, id cluster.NodeID, name string) error {
 			return n.plan.Do(ctx, plan.Step{Action: placement.Action{Kind: placement.Remove, Node: id, Name: name}}, nil)
 		},
-		Files: n.files, OwnFolder: n.own, ModelsDir: map[bool]string{true: n.folder}[n.own], Engine: n, EngineModels: func() ([]cluster.Model, bool) { g.mu.Lock(); defer g.mu.Unlock(); return n.held, true },
+		Files: n.files, OwnFolder: n.own, ModelsDir: map[bool]string{true: n.folder}[n.own], Engine: n, EngineModels: func() ([]cluster.Model, bool) { g.mu.Lock(); defer g.mu.Unlock(); return n.held, !n.noOllama },
 		Refresh: n.refresh, RefreshNode: g.seen, Changed: func() {}, Peers: caller, Mesh: in, Upstream: n.http,
 	})
 	if err != nil {
@@ -202,6 +208,17 @@ func (g *group) open(n *member) {
 		n.engine.Close()
 	})
 	t.Cleanup(func() { n.stop() })
+}
+
+// askLeader has the leader place a model.
+func (n *member) askLeader(ctx context.Context, wish cluster.Wish) (cluster.Placed, error) {
+	n.g.mu.Lock()
+	refusal := n.g.refusal
+	n.g.mu.Unlock()
+	if refusal != nil && len(n.g.view(n.id).Replicas(wish.Place.Model)) == 0 {
+		return cluster.Placed{}, refusal
+	}
+	return n.plan.Place(ctx, wish)
 }
 
 // do carries out a step of the plan.
@@ -303,7 +320,7 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 	for id, n := range g.members {
 		node := &cluster.Node{ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active, Boot: 1, Models: slices.Clone(n.held),
 			Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}}
-		node.Memory.Total = n.memory
+		node.Memory.Total, node.OS, node.Arch = n.memory, n.os, "arm64"
 		if n.dead {
 			node.Condition, node.Asleep = cluster.Dead, n.sleeps
 		}

@@ -356,10 +356,10 @@ func TestFullDiskIsOneErrorWithTheNumbers(t *testing.T) {
 	g := newGroup(t, "a")
 	g.publish("m", some(5<<20, 5), some(300, 6))
 	g.cfg.DiskReserveBytes = 1 << 62
-	n := g.start()[0]
+	n := g.start(func(n *member) { n.own = true })[0] // where the disk of the models is unknown, the engine tries
 	err := n.pull("m", 1)
 	_, wanted := g.agreed().WantedModel("m")
-	if err == nil || !strings.Contains(err.Error(), "MB free at") || strings.Contains(err.Error(), "\n") || wanted {
+	if err == nil || !strings.Contains(err.Error(), "B free at") || strings.Contains(err.Error(), "\n") || wanted {
 		t.Errorf("%v, wanted %v", err, wanted)
 	}
 	until(t, "no transfer is left", func() bool { return len(n.Transfers()) == 0 }) // the leader's own step may come just after the pull's

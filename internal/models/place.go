@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/tidwall/gjson"
-
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/progress"
 )
@@ -196,12 +194,7 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 	if err != nil {
 		return err
 	}
-	placed, err = m.follow(ctx, wish, placed, progress.New(), func(record []byte) error {
-		if gjson.GetBytes(record, "status").String() == "success" {
-			return nil // of this model only
-		}
-		return to(record)
-	})
+	placed, err = follower{Models: m}.follow(ctx, wish, placed, progress.New(), to)
 	if err != nil {
 		return err
 	}

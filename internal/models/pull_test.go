@@ -94,7 +94,7 @@ func TestAPullThatWaitedInSilenceLooksAMinuteForALostNode(t *testing.T) {
 						return nil
 					}}}
 				digest := "1"
-				_, err := m.await(t.Context(), cluster.Wish{Place: cluster.Place{Model: "m", Digest: &digest}}, cluster.Placed{Nodes: []cluster.NodeID{"b"}}, progress.New())
+				_, err := follower{Models: m}.await(t.Context(), cluster.Wish{Place: cluster.Place{Model: "m", Digest: &digest}}, cluster.Placed{Nodes: []cluster.NodeID{"b"}}, progress.New())
 				if (err != nil) != c.lost {
 					t.Error(err)
 				}

@@ -24,10 +24,10 @@ var (
 type Transfer struct {
 	ID       string
 	Model    string
-	Digest   string
-	Waiting  bool  // others are fetched before it
-	Repair   bool  // it brings back what a repair deleted
-	Size     int64 // bytes of the model; 0 until its manifest is here
+	Digest   string // "" while the engine pulls by itself
+	Waiting  bool   // others are fetched before it
+	Repair   bool   // it brings back what a repair deleted
+	Size     int64  // bytes of the model; 0 until its manifest is here
 	Have     int64
 	Rate     float64 // bytes a second
 	ETA      time.Duration
@@ -68,6 +68,11 @@ func (m *Models) transfer(j *job) Transfer {
 			b, _ := j.manifest.Blob(digest)
 			t.Have -= b.Size
 		}
+	}
+	if j.own != nil {
+		t.Upstream = true
+		t.Have, t.Size = j.progress.Bytes()
+		t.Rate = float64(t.Have) / max(time.Since(j.since).Seconds(), 0.1)
 	}
 	sources := map[cluster.NodeID]Source{}
 	for _, s := range j.supplies {
@@ -145,7 +150,11 @@ func asHeld(view *cluster.View, w cluster.Wanted) cluster.Command {
 	held := map[string]int{}
 	for _, r := range view.Replicas(w.Name) {
 		if r.Model.Of() != "" && r.Node.Condition != cluster.Dead && (len(w.Nodes) == 0 || slices.Contains(w.Nodes, r.Node.ID)) {
-			held[r.Model.Of()]++
+			if r.Is(w.Digest) {
+				held[w.Digest]++
+			} else {
+				held[r.Model.Of()]++
+			}
 		}
 	}
 	if len(held) == 0 {

@@ -64,7 +64,8 @@ func (n *Node) openAPI() error {
 		Requests: n.requests, Cancel: n.front.Cancel, Network: n.network, Settings: n.showSettings, Reload: n.Reload, Speed: n.speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
 		Links: n.measured, MeasureLinks: n.measureLinks,
 		Lend: n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.transfers, CancelTransfer: n.cancelTransfer,
-		Session: n.session, Reachable: n.reachable, Usage: n.usage, Audit: n.audit, Faults: n.faults, Predictions: n.predictions, Lessons: func() []api.Lesson { return heal.Learn(n.View(), n.incidents.Incidents()) }, Plans: n.plans, Approve: n.plan.Approve, CancelPlan: n.plan.Cancel,
+		InRegistry: n.models.InRegistry,
+		Session:    n.session, Reachable: n.reachable, Usage: n.usage, Audit: n.audit, Faults: n.faults, Predictions: n.predictions, Lessons: func() []api.Lesson { return heal.Learn(n.View(), n.incidents.Incidents()) }, Plans: n.plans, Approve: n.plan.Approve, CancelPlan: n.plan.Cancel,
 	})
 	guard := n.newGuard()
 	n.front.Register(guard.Routes(n.front.Refuse))

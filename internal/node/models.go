@@ -149,12 +149,12 @@ func (c clientModels) Valid(name string) bool {
 }
 
 // Pull brings a model into the cluster.
-func (c clientModels) Pull(ctx context.Context, name string, insecure bool, progress func([]byte) error) error {
+func (c clientModels) Pull(ctx context.Context, name, runner string, insecure bool, progress func([]byte) error) error {
 	if err := c.n.member(); err != nil {
 		return err
 	}
 	c.n.wakeVoters(ctx)
-	return c.n.spreadAfter(ctx, c.n.models.Pull(ctx, models.Request{Name: name, Insecure: insecure, Here: true}, progress))
+	return c.n.spreadAfter(ctx, c.n.models.Pull(ctx, models.Request{Name: name, Runner: runner, Insecure: insecure, Here: true}, progress))
 }
 
 // Made has a model spread that was just made.
@@ -185,7 +185,7 @@ func (n *Node) pullModel(ctx context.Context, name string, wish api.Download, pr
 	if !(clientModels{n}).Valid(name) {
 		return &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("%q is no model's name", name), Hint: "write it like llama3.2:1b, USER/MODEL:TAG or HOST/USER/MODEL:TAG"}
 	}
-	req := models.Request{Name: name, Insecure: wish.Insecure, Replicas: wish.Replicas}
+	req := models.Request{Name: name, Insecure: wish.Insecure, Replicas: wish.Replicas, Detach: !wish.Stream}
 	req.Here = wish.Replicas == nil && len(wish.Nodes) == 0 && len(wish.Labels) == 0 // as `ollama pull`
 	if len(wish.Nodes) > 0 {
 		nodes := nodeIDs(wish.Nodes)

@@ -39,7 +39,7 @@ type Entry struct {
 }
 
 // errCancelled ends a step that a person has cancelled.
-var errCancelled = errors.New("cancelled by a person")
+var errCancelled = cluster.Explained(cluster.ErrChanged, "cancelled by a person")
 
 const (
 	listPath    = "/internal/plan/steps"   // GET the leader's list of steps

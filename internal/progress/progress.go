@@ -4,6 +4,7 @@ package progress
 import (
 	"bytes"
 	"context"
+	"math"
 	"slices"
 	"sync"
 
@@ -23,6 +24,7 @@ type entry struct {
 	key       string
 	seq       int
 	completed int64
+	total     int64
 	record    []byte
 }
 
@@ -49,9 +51,20 @@ func (p *Progress) Say(record []byte) {
 		return
 	}
 	p.seq++
-	p.records[i] = entry{key, p.seq, completed, bytes.Clone(record)}
+	p.records[i] = entry{key, p.seq, completed, gjson.GetBytes(record, "total").Int(), bytes.Clone(record)}
 	close(p.changed)
 	p.changed = make(chan struct{})
+}
+
+// Bytes returns how many bytes have come of the files that the records name, and how many these files have.
+func (p *Progress) Bytes() (completed, total int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, e := range p.records {
+		size := min(max(e.total, 0), math.MaxInt64/maxRecords) // the sum must not overflow
+		completed, total = completed+min(max(e.completed, 0), size), total+size
+	}
+	return completed, total
 }
 
 // Count returns how many records have been added.

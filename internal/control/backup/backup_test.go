@@ -76,7 +76,7 @@ func key(user string, role cluster.UserRole) cluster.Command {
 
 // restore plans a restore into a cluster where the machine attic holds some models.
 func restore(b api.Backup, s *cluster.State, held ...cluster.Model) (commands []cluster.Command, told api.Restored) {
-	change, told := Plan(b, s, cluster.NewView("new-attic", now, []*cluster.Node{{ID: "new-attic", Name: "attic", Condition: cluster.Alive, Models: held}}))
+	change, told := Plan(b, s, cluster.NewView("new-attic", now, []*cluster.Node{{ID: "new-attic", Name: "attic", Condition: cluster.Alive, Models: held}}), nil)
 	for _, part := range change.Parts() {
 		commands = append(commands, cluster.Command{Restore: part})
 	}
@@ -130,6 +130,21 @@ func TestARestoreAdaptsModelsAndReplacesNone(t *testing.T) {
 				t.Error(diff)
 			}
 		})
+	}
+}
+
+func TestAModelThatAnOllamaHadBeforeComesBackFromItsRegistry(t *testing.T) {
+	old := clusterOf("old", "attic")
+	old.Models["m:latest"] = cluster.Wanted{Name: "m", Digest: one, Replicas: 1, Made: true}
+	b, s, view := Of(old, now, true), clusterOf("new", "attic"), cluster.NewView("new-attic", now, nil)
+	if lost := Lost(b, s, view); len(lost) != 1 || len(Lost(b, old, view)) != 0 {
+		t.Fatalf("lost: %+v", lost)
+	}
+	if change, told := Plan(b, s, view, map[string]bool{"m:latest": true}); len(change.Models) != 1 {
+		t.Errorf("%+v", told.Models)
+	}
+	if change, told := Plan(b, s, view, nil); len(change.Models) != 0 || !strings.Contains(told.Models[0].Note, "ollamamax pull") {
+		t.Errorf("%+v", told.Models)
 	}
 }
 

@@ -11,16 +11,32 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Plan returns the change that restores a backup, and says what happens to each model and person in the backup.
-func Plan(b api.Backup, s *cluster.State, v *cluster.View) (cluster.Restore, api.Restored) {
-	var change cluster.Restore
-	told := api.Restored{Models: []api.RestoredItem{}, People: []api.RestoredItem{}}
-	p := planner{backup: b, state: s, view: v, held: map[string]bool{}}
+// Lost returns the models of a backup that the cluster neither wants nor has. Only a registry can bring them back.
+func Lost(b api.Backup, s *cluster.State, v *cluster.View) []cluster.Wanted {
+	held := heldDigests(v)
+	return slices.DeleteFunc(slices.Clone(b.Models), func(w cluster.Wanted) bool {
+		_, wanted := s.WantedModel(w.Name)
+		return wanted || held[w.Digest]
+	})
+}
+
+// heldDigests returns the digests that some node has, under any name.
+func heldDigests(v *cluster.View) map[string]bool {
+	held := map[string]bool{}
 	for _, n := range v.Nodes {
 		for _, m := range n.Models {
-			p.held[m.Digest] = true
+			held[m.Digest] = true
 		}
 	}
+	return held
+}
+
+// Plan returns the change that restores a backup, and says what happens to each model and person in the backup. inRegistry has the canonical
+// names of the Lost models that their registries still have.
+func Plan(b api.Backup, s *cluster.State, v *cluster.View, inRegistry map[string]bool) (cluster.Restore, api.Restored) {
+	var change cluster.Restore
+	told := api.Restored{Models: []api.RestoredItem{}, People: []api.RestoredItem{}}
+	p := planner{backup: b, state: s, view: v, held: heldDigests(v), inRegistry: inRegistry}
 	for _, w := range b.Models {
 		action, note := p.model(&w)
 		if action == api.RestoreAdd {
@@ -88,10 +104,11 @@ func Rights(p cluster.Person) string {
 }
 
 type planner struct {
-	backup api.Backup
-	state  *cluster.State
-	view   *cluster.View
-	held   map[string]bool // the digests that some node has, under any name
+	backup     api.Backup
+	state      *cluster.State
+	view       *cluster.View
+	held       map[string]bool // the digests that some node has, under any name
+	inRegistry map[string]bool
 }
 
 // model decides what happens to a model of the backup, and adapts w to this cluster.
@@ -110,15 +127,17 @@ func (p planner) model(w *cluster.Wanted) (action, note string) {
 	case len(nodes) == 0 && len(missing) > 0: // it may be private, or too large for the others
 		return api.RestoreSkip, "may only be on " + strings.Join(missing, ", ") + ": add a machine of that name and restore again, or use `ollamamax pull`"
 	}
+	downloadable := p.inRegistry[cluster.CanonicalModel(w.Name)]
 	placed := false
 	for _, r := range p.view.Replicas(w.Name) {
-		if digest := r.Model.Of(); digest != "" && digest != w.Digest { // the name would change its meaning for the clients of other machines
+		if r.Model.Of() != "" && !r.Is(w.Digest) { // the name would change its meaning for the clients of other machines
 			return api.RestoreSkip, r.Node.Name + " has another model of this name, which stays"
 		}
 		placed = placed || r.Model.Placed
 	}
-	if w.Made && !p.held[w.Digest] {
-		return api.RestoreSkip, "no machine has its files, and the cluster did not download it: add a machine that has it, and restore again"
+	if w.Made && !p.held[w.Digest] && !downloadable { // Made also marks a model that an Ollama had pulled before it joined
+		return api.RestoreSkip, "no machine has its files, and no registry gives this version: add a machine that has it and restore again, " +
+			"or use `ollamamax pull`"
 	}
 	w.Version = now.Version
 	if len(nodes) > 0 && w.Replicas != cluster.EveryNode {
@@ -133,8 +152,10 @@ func (p planner) model(w *cluster.Wanted) (action, note string) {
 	} else if placed && !w.Pin { // the cluster made copies and has forgotten why
 		w.Pin, note = true, note+"; gets pinned, so that all its copies stay"
 	}
-	if !p.held[w.Digest] {
+	if downloadable {
 		note += "; will be downloaded"
+	} else if !p.held[w.Digest] {
+		note += "; will be downloaded when the registry gives this version, which it does not now: if it is private or has changed, use `ollamamax pull`"
 	}
 	return api.RestoreAdd, note
 }

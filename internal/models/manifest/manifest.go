@@ -34,6 +34,8 @@ type Manifest struct {
 	Model string
 	// Blobs are the layers in their order, then the configuration. Each digest occurs once.
 	Blobs []Blob
+	// Runner is the part of Ollama that runs the model; "" if the manifest does not say.
+	Runner string
 }
 
 // Wanted is a requested blob and the writer for its bytes.
@@ -73,6 +75,7 @@ func Parse(data []byte) (Manifest, error) {
 	var wire struct {
 		Config layer   `json:"config"`
 		Layers []layer `json:"layers"`
+		Runner string  `json:"runner"`
 	}
 	if err := bounded.Unmarshal(data, &wire); err != nil {
 		return Manifest{}, fmt.Errorf("read manifest: %w", err)
@@ -80,7 +83,7 @@ func Parse(data []byte) (Manifest, error) {
 	if len(wire.Layers) == 0 {
 		return Manifest{}, fmt.Errorf("read manifest: %w", ErrNoLayers)
 	}
-	m := Manifest{Model: DigestOf(data)}
+	m := Manifest{Model: DigestOf(data), Runner: canonicalRunner(wire.Runner)}
 	all := wire.Layers
 	if wire.Config.Digest != "" {
 		all = append(all, wire.Config)
@@ -100,6 +103,9 @@ func Parse(data []byte) (Manifest, error) {
 		}
 		if total += l.Size; l.Size < 0 || total < 0 {
 			return Manifest{}, fmt.Errorf("read manifest: blob %s has %d bytes", digest, l.Size)
+		}
+		if m.Runner == "" && l.MediaType == "application/vnd.ollama.image.tensor" {
+			m.Runner = MLX
 		}
 		sizes[digest] = l.Size
 		m.Blobs = append(m.Blobs, Blob{MediaType: l.MediaType, Digest: digest, Size: l.Size})

@@ -60,7 +60,7 @@ const (
 // A Remote wraps these errors.
 var (
 	ErrNoModel = errors.New("no such model")
-	ErrDenied  = errors.New("registry requires a login, which a cluster does not have")
+	ErrDenied  = errors.New("registry requires a login")
 	ErrStalled = errors.New("registry is silent")
 )
 
@@ -116,12 +116,42 @@ func (c *Client) Remote(name manifest.Name) *Remote {
 	return &Remote{client: c, name: name, base: base.JoinPath("v2", name.Namespace, name.Model)}
 }
 
-// Manifest returns the bytes of the model's manifest, which is valid.
+// ForEngine returns the name under which an Ollama finds a model at the registry that this Client asks. That is another name if there is a
+// mirror. It returns false if no name can express the mirror's URL.
+func (c *Client) ForEngine(name manifest.Name) (manifest.Name, bool) {
+	if !c.Mirrors(name) {
+		return name, true
+	}
+	name.Host, name.Plain = c.mirror.Host, c.mirror.Scheme == "http"
+	_, err := manifest.ParseName(name.String())
+	return name, err == nil && strings.Trim(c.mirror.Path, "/") == "" && c.mirror.RawQuery == ""
+}
+
+// Mirrors reports whether a mirror stands for the registry of the name.
+func (c *Client) Mirrors(name manifest.Name) bool {
+	return strings.EqualFold(name.Host, manifest.DefaultHost) && strings.TrimSuffix(c.cfg.Mirror, "/") != Default().Mirror
+}
+
+// Manifest returns the bytes that the name stands for: a valid manifest, or a list of variants. It asks as Ollama 0.40 does.
 func (r *Remote) Manifest(ctx context.Context) ([]byte, error) {
-	var data []byte
-	err := r.retry(ctx, func() error {
-		resp, err := r.get(ctx, r.base.JoinPath("manifests", r.name.Tag), http.Header{
-			"Accept": {"application/vnd.docker.distribution.manifest.v2+json"}})
+	return r.manifest(ctx, manifest.ListMediaType+", "+manifest.MediaType)
+}
+
+func (r *Remote) manifest(ctx context.Context, accept string) ([]byte, error) {
+	data, err := r.document(ctx, r.base.JoinPath("manifests", r.name.Tag), accept)
+	if _, isList := manifest.ParseList(data); err == nil && !isList {
+		_, err = manifest.Parse(data)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read manifest of %s from %s: %w", r.name, r.base.Host, err)
+	}
+	return data, nil
+}
+
+// document reads a manifest or a list, and at most one byte beyond their limit.
+func (r *Remote) document(ctx context.Context, at *url.URL, accept string) (data []byte, err error) {
+	err = r.retry(ctx, func() error {
+		resp, err := r.get(ctx, at, http.Header{"Accept": {accept}})
 		if unreachable := new(net.OpError); errors.As(err, &unreachable) && unreachable.Op == "dial" {
 			return finalError{err} // a person waits for the result, and may have no internet
 		}
@@ -135,13 +165,7 @@ func (r *Remote) Manifest(ctx context.Context) ([]byte, error) {
 		data, err = io.ReadAll(io.LimitReader(resp, manifest.MaxSize+1))
 		return err
 	})
-	if err == nil {
-		_, err = manifest.Parse(data)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read manifest of %s from %s: %w", r.name, r.base.Host, err)
-	}
-	return data, nil
+	return data, err
 }
 
 // retry calls try until it succeeds, returns a final error, or has failed maxAttempts times.
@@ -168,7 +192,7 @@ func (r *Remote) retry(ctx context.Context, try func() error) error {
 		case <-timer.C:
 		case <-ctx.Done():
 			timer.Stop()
-			return context.Cause(ctx)
+			return fmt.Errorf("%w; before that: %v", context.Cause(ctx), err)
 		}
 		pause = min(2*pause, maxPause)
 	}

@@ -1,0 +1,191 @@
+package models
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/blob"
+	"github.com/ollamamax/ollamamax/internal/models/install"
+	"github.com/ollamamax/ollamamax/internal/models/stock"
+	"github.com/ollamamax/ollamamax/internal/models/supply"
+	"github.com/ollamamax/ollamamax/internal/models/upstream"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
+)
+
+// The engine's own pull has what this node lacks: the key for private models, the proxy of its environment, and the knowledge of what it can run.
+// It needs no spool. It runs as a job without a digest, so operators see it among the transfers and can cancel it.
+
+// ownPull is what a job needs to let the engine pull.
+type ownPull struct {
+	install.Own
+	here bool // as in Request: the copy is a person's
+}
+
+// ownPull returns how the engine would pull the model, or why it cannot.
+func (p *pull) ownPull() (*ownPull, error) {
+	if _, isOllama := p.m.deps.EngineModels(); !isOllama {
+		return nil, errors.New("this machine has no running Ollama that could try with its own key and proxy: " + p.m.whereToPull())
+	}
+	from, ok := p.m.upstream.ForEngine(p.name)
+	if !ok {
+		return nil, errors.New("this machine's Ollama cannot pull from models.mirror: give the mirror a URL without a path, or remove the setting")
+	}
+	if _, err := p.m.othersMade(p.req, ""); err != nil {
+		return nil, errors.New("this machine's Ollama was not asked, because it could replace a model that somebody made")
+	}
+	own := &ownPull{Own: install.Own{Name: p.name, From: from, Runner: p.req.Runner, Patience: engineWaits}, here: p.req.Here}
+	if p.held() != "" {
+		own.Patience = engineWaitsIfHeld
+	}
+	return own, nil
+}
+
+// whereToPull says what a person can do whose machine has no Ollama.
+func (m *Models) whereToPull() string {
+	const most = 3
+	var names []string
+	for _, n := range m.deps.View().Nodes {
+		ready := n.Engine != nil && n.Engine.Kind == cluster.Ollama && n.Engine.Condition == cluster.EngineReady
+		if ready && n.ID != m.deps.Self && n.Condition != cluster.Dead && len(names) < most {
+			names = append(names, n.Name)
+		}
+	}
+	if len(names) == 0 {
+		return "start one"
+	}
+	return "pull it on " + strings.Join(names, " or ")
+}
+
+// byEngine lets this machine's Ollama pull the model, and tells the person why. An error is final if no other way should be tried:
+// the engine has got the manifest, or somebody has ended the pull.
+func (p *pull) byEngine(ctx context.Context, why error) (final bool, err error) {
+	own, err := p.ownPull()
+	if err != nil {
+		return false, err
+	}
+	who := "this machine's Ollama"
+	if p.m.upstream.Mirrors(p.name) {
+		who += ", through models.mirror"
+	}
+	notice := status(plaintext.Line(fmt.Sprintf("trying with %s: %v", who, why)))
+	told := !errors.Is(why, upstream.ErrNoModel) // that is mostly a wrong name: tell it only if the engine finds the model
+	if told {
+		if err := p.say(notice); err != nil {
+			return true, err
+		}
+	}
+	req := FetchRequest{Name: p.name.String(), Version: p.m.deps.State().Version}
+	if own.here {
+		req.Version = math.MaxUint64 // what others delete does not end a person's own pull
+	}
+	err = p.m.doJob(ctx, req, own, func(record []byte) error {
+		if final = final || install.BeyondManifest(record); !final {
+			return nil // the person has seen "pulling manifest"
+		}
+		if !told {
+			told = true
+			_ = p.say(notice) // the next call repeats the error
+		}
+		p.begun()
+		return p.say(record)
+	})
+	if err != nil {
+		return final || ctx.Err() != nil || errors.Is(err, cluster.ErrChanged), fmt.Errorf("%s: %w", who, err)
+	}
+	return true, nil
+}
+
+// pullOwn does the work of a job in which the engine pulls.
+func (m *Models) pullOwn(ctx context.Context, j *job) error {
+	m.mu.Lock()
+	j.started = true
+	m.mu.Unlock()
+	if held, there := m.heldHere(j.name); there && !j.own.here {
+		if c, placed := m.owners.CopyOf(held); !placed || c.Made {
+			return errors.New("it was not asked, because a person put its copy there: `ollama pull` on this machine updates that copy")
+		}
+	}
+	if err := m.install.PullOwn(ctx, j.own.Own, j.progress.Say); err != nil {
+		return err
+	}
+	m.deps.Refresh(ctx)
+	m.stock.Look(ctx) // the other nodes are to find the files
+	held, there := m.heldHere(j.name)
+	model, _ := m.stock.Model(held.Digest)
+	for _, b := range model.Blobs {
+		m.dropHeld(b.Digest) // what the cluster's way has left in the spool
+	}
+	var err error
+	if j.own.here || !there {
+		err = m.owners.Set(j.name, nil)
+	} else {
+		err = m.owners.Placed(held, j.request.Version, false) // the operator may want it only on other machines
+	}
+	if err != nil {
+		m.deps.Log.Warn("cannot note whose a pulled model is; it stays until a person deletes it", "model", j.name, "err", err)
+	}
+	m.tell()
+	m.deps.Refresh(ctx)
+	return nil
+}
+
+// awaitOwnPull makes a fetch wait while the engine pulls the same name, and tells whether that has brought the model. Ollama would
+// join the two downloads, and both would fail with the cluster's.
+func (m *Models) awaitOwnPull(ctx context.Context, j *job) (arrived bool, err error) {
+	m.mu.Lock()
+	own := m.jobs[target{name: j.name}]
+	m.mu.Unlock()
+	if own == nil {
+		return false, nil
+	}
+	select {
+	case <-own.done:
+	case <-ctx.Done():
+		return false, context.Cause(ctx)
+	}
+	held, _ := m.heldHere(j.name)
+	return own.err == nil && held.Digest == j.digest, nil
+}
+
+// shareOwn has the cluster copy what the engine has pulled. A person who has asked at this machine has the model, so a failure is only a warning.
+func (p *pull) shareOwn(ctx context.Context) error {
+	m := p.m
+	held, there := m.heldHere(p.key)
+	model, known := m.stock.Model(held.Digest)
+	err := errors.New("its files cannot be read from this machine's Ollama: see `ollamamax doctor`")
+	if there && known {
+		w, _ := m.deps.State().WantedModel(p.key)
+		if leader := m.deps.View().Leader; leader != "" && leader != m.deps.Self && w.Digest != held.Digest {
+			sleep(ctx, supply.UntilTold) // the leader must count this copy
+		}
+		err = p.share(ctx, model).err
+	}
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case !p.req.Here:
+		return fmt.Errorf("%s is on this machine, but not where it is wanted: %w", p.name, err)
+	}
+	return p.warn(fmt.Sprintf("%s is on this machine, but the cluster makes no copies: %v", p.name, err))
+}
+
+// engineHasRoom returns false only if the disk of the engine's models is known, and too small for a model.
+func (m *Models) engineHasRoom(ctx context.Context, model stock.Model) bool {
+	dir := m.EngineFolder()
+	if dir == "" {
+		return true
+	}
+	var size int64
+	for _, digest := range m.stock.Missing(model.Manifest) {
+		b, _ := model.Blob(digest)
+		size = plus(size, b.Size-blob.Folder(dir).OnDisk(digest))
+	}
+	var full *blob.NoRoomError
+	return size == 0 || !errors.As(blob.CheckRoom(ctx, dir, size, m.config.Load().DiskReserveBytes), &full)
+}

@@ -1,0 +1,136 @@
+package models
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/peercall"
+	"github.com/ollamamax/ollamamax/internal/progress"
+)
+
+// lostFor is how long a pull whose nodes cannot be reached looks for them, or for the nodes that the leader chooses instead.
+const lostFor = time.Minute
+
+// failure is why a pull has not brought a model to its nodes.
+type failure struct {
+	model string
+	texts []string // of each node
+	lost  int      // how many of the nodes cannot be reached: they may get the model still
+	// stopped: a person has cancelled a fetch, or has deleted the model.
+	stopped bool
+	// elsewhere: the asked machine has no copy, but others have one. That is enough if its engine cannot pull either.
+	elsewhere bool
+}
+
+func (f *failure) Error() string { return "pull " + f.model + ": " + strings.Join(f.texts, "; ") }
+
+// follower waits for the nodes that fetch a model.
+type follower struct {
+	*Models
+	// onlyWatches: nobody waits for the model, so the leader alone decides whether this node goes on fetching it.
+	onlyWatches bool
+}
+
+// follow passes on the progress of the nodes that fetch a model, as that of one pull, and returns which nodes they were at last.
+func (m follower) follow(ctx context.Context, wish cluster.Wish, placed cluster.Placed, said *progress.Progress, to func([]byte) error) (last cluster.Placed, err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		last, err = m.await(ctx, wish, placed, said)
+	}()
+	if gone := said.Follow(ctx, done, to); gone != nil {
+		cancel(gone)
+		<-done
+		return last, gone
+	}
+	return last, err
+}
+
+// await returns when the model is where it is wanted. If a node or the way to it is lost, await turns to the nodes that the leader has chosen by then.
+func (m follower) await(ctx context.Context, wish cluster.Wish, placed cluster.Placed, said *progress.Progress) (cluster.Placed, error) {
+	again := wish // asks for nothing new, and fails if the cluster wants something else by now
+	again.Place = cluster.Place{Model: wish.Place.Model, Digest: wish.Place.Digest, Seen: placed.Version}
+	var lost time.Time // since when nodes have been lost without any progress
+	for last := said.Count(); ; {
+		begun := time.Now()
+		failed := m.awaitNodes(ctx, wish, placed, said)
+		if failed == nil {
+			return placed, nil
+		}
+		if failed.lost == 0 || failed.elsewhere || wish.Strict && failed.lost < len(failed.texts) || ctx.Err() != nil {
+			return placed, failed
+		}
+		heard := said.Count()
+		if lost.IsZero() || heard > last || time.Since(begun) > lostFor { // a node that waits for its turn says nothing
+			lost, last = time.Now(), heard
+		} else if time.Since(lost) > lostFor {
+			return placed, failed
+		}
+		if !sleep(ctx, time.Second) {
+			return placed, context.Cause(ctx)
+		}
+		next, err := m.deps.Place(ctx, again)
+		if err == nil {
+			placed = next
+		} else if !peercall.LeaderLost(err) {
+			return placed, err
+		}
+	}
+}
+
+// awaitNodes waits until the chosen nodes have fetched the model.
+func (m follower) awaitNodes(ctx context.Context, wish cluster.Wish, placed cluster.Placed, said *progress.Progress) *failure {
+	fetch := FetchRequest{Name: wish.Place.Model, Digest: *wish.Place.Digest, From: wish.Manifest, Version: placed.Version}
+	merged := newMerged(said)
+	errs := make([]error, len(placed.Nodes))
+	var running sync.WaitGroup
+	for i, id := range placed.Nodes {
+		running.Go(func() {
+			to := func(record []byte) error { merged.say(id, record); return nil }
+			switch {
+			case m.needsNoFetch(id, wish):
+			case id == m.deps.Self && !m.onlyWatches: // this needs no leader
+				errs[i] = m.Fetch(ctx, fetch, to)
+			default:
+				errs[i] = m.deps.FetchOn(ctx, id, fetch, to)
+			}
+		})
+	}
+	running.Wait()
+	failed, failedHere := &failure{model: fetch.Name}, false
+	for i, err := range errs {
+		if id := placed.Nodes[i]; err != nil {
+			failed.texts = append(failed.texts, fmt.Sprintf("node %s: %v", m.nameOf(id), err))
+			failed.stopped = failed.stopped || errors.Is(err, cluster.ErrChanged)
+			failedHere = failedHere || id == wish.Asked
+			if (id != m.deps.Self || m.onlyWatches) && peercall.LeaderLost(err) {
+				failed.lost++
+			}
+		}
+	}
+	own, here := m.heldHere(cluster.CanonicalModel(fetch.Name))
+	old := wish.Asked == m.deps.Self && here && own.Digest != fetch.Digest // the name still means another model on this machine
+	enough := !wish.Strict && !old && len(failed.texts) < len(errs)
+	switch {
+	case len(failed.texts) == 0, enough && !failedHere:
+		return nil
+	case enough:
+		failed.elsewhere = true
+	}
+	return failed
+}
+
+// needsNoFetch tells whether a node has the model of a wish. A variant will do, except on the machine where a person has asked.
+func (m follower) needsNoFetch(id cluster.NodeID, wish cluster.Wish) bool {
+	if own, here := m.heldHere(cluster.CanonicalModel(wish.Place.Model)); here && id == wish.Asked && m.deps.Files == nil {
+		return own.Digest == *wish.Place.Digest
+	}
+	return m.deps.View().Holds(id, wish.Place.Model, *wish.Place.Digest)
+}

@@ -1,0 +1,102 @@
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
+)
+
+// stalledAfter is how long the engine's own pull may get no byte of a blob. Ollama itself waits for ever.
+const stalledAfter = 5 * time.Minute
+
+// Own is a pull that the engine does by itself, with its own key, proxy and choice of variant.
+type Own struct {
+	Name manifest.Name
+	// From is the name that the engine pulls: Name, or the name of that model at a mirror. Plain allows a registry without TLS.
+	From   manifest.Name
+	Runner string // "": the engine chooses
+	// Patience is how long the registry may take to send the manifest.
+	Patience time.Duration
+}
+
+// PullOwn has the engine pull a model from its registry. Progress gets the engine's records, except for the last one, "success".
+func (i *Installer) PullOwn(ctx context.Context, own Own, progress func(record []byte)) error {
+	if own.From.Equal(own.Name) {
+		return i.download(ctx, own, progress)
+	}
+	_, err := i.modelNamed(ctx, own.From)
+	if err != nil && !errors.Is(err, ErrNoModel) {
+		return err
+	}
+	keep := err == nil // a person has pulled it from the mirror by that name
+	err = i.download(ctx, own, progress)
+	// Go on even if the caller has left: the engine may have given the mirror's name by then.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	defer cancel()
+	if lockErr := i.lock(ctx); lockErr != nil {
+		return errors.Join(err, lockErr)
+	}
+	defer i.unlock()
+	if err == nil {
+		err = i.nameAfterMirror(ctx, own)
+	}
+	if !keep {
+		err = errors.Join(err, i.deleteName(ctx, own.From))
+	}
+	return err
+}
+
+// nameAfterMirror gives the real name to a model from a mirror. The caller holds the lock.
+func (i *Installer) nameAfterMirror(ctx context.Context, own Own) error {
+	old, err := i.modelNamed(ctx, own.Name)
+	if err != nil && !errors.Is(err, ErrNoModel) {
+		return err
+	}
+	return i.moveName(ctx, own.Name, old.Digest, own.From)
+}
+
+// download sends the request for a pull, and ends it if the registry is silent.
+func (i *Installer) download(ctx context.Context, own Own, progress func([]byte)) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	noManifest := time.AfterFunc(own.Patience, func() { cancel(fmt.Errorf("%s sent no manifest within %v", own.From.Host, own.Patience)) })
+	defer noManifest.Stop()
+	stalled := time.AfterFunc(stalledAfter, func() { cancel(fmt.Errorf("%s sent no byte for %v", own.From.Host, stalledAfter)) })
+	stalled.Stop()
+	defer stalled.Stop()
+	request := map[string]any{"model": own.From.String(), "insecure": own.From.Plain}
+	if own.Runner != "" {
+		request["runner"] = own.Runner
+	}
+	last := ""
+	pass := func(record []byte) error {
+		if isSuccess(record) || string(record) == last { // Ollama repeats its record while it waits
+			return nil
+		}
+		last = string(record)
+		if BeyondManifest(record) {
+			noManifest.Stop()
+		}
+		if r := gjson.ParseBytes(record); r.Get("completed").Int() < r.Get("total").Int() {
+			stalled.Reset(stalledAfter)
+		} else {
+			stalled.Stop() // the engine verifies a large file in silence
+		}
+		progress(record)
+		return nil
+	}
+	for try := 1; ; try++ {
+		err := i.stream(ctx, "/api/pull", request, pass)
+		if try == pullTries || !joinedCancelledDownload(err) {
+			return err
+		}
+	}
+}
+
+// BeyondManifest reports whether a record of a pull shows that the engine has the manifest.
+func BeyondManifest(record []byte) bool { return gjson.GetBytes(record, "digest").String() != "" }

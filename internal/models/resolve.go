@@ -1,0 +1,153 @@
+package models
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
+	"github.com/ollamamax/ollamamax/internal/models/stock"
+	"github.com/ollamamax/ollamamax/internal/models/upstream"
+)
+
+// How long a pull waits for a manifest. It waits less if the cluster has a model of that name: the internet may be away.
+const (
+	nodeWaits       = 10 * time.Second // then the engine tries
+	nodeWaitsIfHeld = 5 * time.Second
+
+	engineWaits       = 2 * time.Minute
+	engineWaitsIfHeld = 20 * time.Second
+)
+
+// askPeersWithin is how long other nodes may take to tell what they hold now.
+const askPeersWithin = 3 * time.Second
+
+// errNowhere is returned for a name that neither its registry nor a member knows. An Ollama says the same.
+var errNowhere = errors.New("pull model manifest: file does not exist")
+
+// resolve asks the registry what the name means. Of a list it takes the variant that this machine's Ollama prefers.
+func (p *pull) resolve(ctx context.Context) (stock.Model, error) {
+	if wait := p.patience(); wait > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, wait, fmt.Errorf("no manifest within %v", wait))
+		defer cancel()
+	}
+	remote := p.m.upstream.Remote(p.name)
+	data, err := remote.Manifest(ctx)
+	if list, is := manifest.ParseList(data); is {
+		p.variants = list
+		variant, ok := list.Choose(p.runners()...)
+		if !ok {
+			return stock.Model{}, fmt.Errorf("the registry has no variant of %s for the runners %.40q", p.name, p.runners())
+		}
+		data, err = remote.Variant(ctx, variant.Digest)
+	}
+	if err != nil {
+		return stock.Model{}, err
+	}
+	model, err := p.m.stock.Learn(manifest.DigestOf(data), data)
+	if err == nil && p.req.Runner != "" && model.Runner != "" && !strings.EqualFold(model.Runner, p.req.Runner) {
+		err = fmt.Errorf("the registry has %s only for the runner %q", p.name, model.Runner)
+	}
+	return model, err
+}
+
+// patience is how long this node waits for the registry; 0: until package upstream gives up, because there is no other way.
+func (p *pull) patience() time.Duration {
+	if p.held() != "" {
+		return nodeWaitsIfHeld
+	}
+	if _, err := p.ownPull(); err == nil {
+		return nodeWaits
+	}
+	return 0
+}
+
+// runners returns the runners whose variants will do, the best first. If an operator chooses the machines, GGUF comes first: it runs on all of them.
+func (p *pull) runners() []string {
+	if p.req.Runner != "" {
+		return []string{p.req.Runner}
+	}
+	self := p.m.deps.View().Node(p.m.deps.Self)
+	return manifest.Runners(p.req.Here && self != nil && self.OS == "darwin" && self.Arch == "arm64")
+}
+
+// runnerOf returns the runner of a model; "" if it is unknown.
+func (p *pull) runnerOf(model stock.Model) string {
+	if i := slices.IndexFunc(p.variants, func(v manifest.Variant) bool { return v.Digest == model.Model }); i >= 0 {
+		return p.variants[i].Runner
+	}
+	if own, _ := p.m.heldHere(p.key); own.Digest == model.Model {
+		return cmp.Or(model.Runner, own.Runner)
+	}
+	return model.Runner
+}
+
+// held returns the digest of the cluster's model of this name; "": it has none.
+func (p *pull) held() string {
+	if w, wanted := p.m.deps.State().WantedModel(p.key); wanted {
+		return w.Digest
+	}
+	chosen, _ := p.m.deps.View().Chosen(p.key, "/api/tags")
+	return chosen.Digest
+}
+
+// heldInstead returns the model that the cluster holds under the name, after the registry has not helped. The person is told.
+func (p *pull) heldInstead(ctx context.Context, why error) (stock.Model, error) {
+	m, unknown := p.m, errors.Is(why, upstream.ErrNoModel)
+	held := p.held()
+	if held == "" {
+		held = m.heldByNow(ctx, p.key)
+	}
+	switch {
+	case held == "" && unknown && m.upstream.Mirrors(p.name):
+		return stock.Model{}, fmt.Errorf("%w at models.mirror, and no other registry was asked", errNowhere)
+	case held == "" && unknown:
+		return stock.Model{}, errNowhere
+	case held == "":
+		return stock.Model{}, why
+	}
+	if own, here := m.heldHere(p.key); here && own.Digest != held {
+		if _, placed := m.owners.CopyOf(own); !placed {
+			return stock.Model{}, fmt.Errorf("pull %s: this machine has a model of its own under that name, which the cluster's would replace, "+
+				"and the registry does not help: %w; `ollama rm` it first", p.name, why)
+		}
+	}
+	if w, _ := m.deps.State().WantedModel(p.key); !unknown || !w.Made { // no registry has what a person made
+		if err := p.warn(fmt.Sprintf("this is the cluster's copy of %s, which may not be the newest: %v", p.name, why)); err != nil {
+			return stock.Model{}, err
+		}
+	}
+	return m.manifestFromAnywhere(ctx, p.name, FetchRequest{Digest: held})
+}
+
+// heldByNow asks the other nodes for a model that may have been made a moment ago, and returns its digest; "": none has it.
+func (m *Models) heldByNow(ctx context.Context, name string) string {
+	ctx, cancel := context.WithTimeout(ctx, askPeersWithin)
+	defer cancel()
+	var asking sync.WaitGroup
+	for _, n := range m.deps.View().Nodes {
+		if n.ID != m.deps.Self && n.Condition != cluster.Dead {
+			asking.Go(func() { m.deps.RefreshNode(ctx, n.ID) })
+		}
+	}
+	asking.Wait()
+	held, _ := m.deps.View().Chosen(name, "/api/tags")
+	return held.Digest
+}
+
+// InRegistry returns nil if the registry still has a model under its name. The error says why not.
+func (m *Models) InRegistry(ctx context.Context, w cluster.Wanted) error {
+	name, err := manifest.ParseName(w.Name)
+	if err != nil {
+		return err
+	}
+	_, err = m.upstream.Remote(name).ManifestOf(ctx, w.Digest)
+	return err
+}

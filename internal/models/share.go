@@ -1,0 +1,183 @@
+package models
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
+	"github.com/ollamamax/ollamamax/internal/models/stock"
+	"github.com/ollamamax/ollamamax/internal/peercall"
+	"github.com/ollamamax/ollamamax/internal/progress"
+)
+
+// outcome is what has come of the cluster's way to a model.
+type outcome struct {
+	wish    cluster.Wish
+	placed  cluster.Placed
+	agreed  bool // placed.Version is that of the name's Wanted
+	refused bool // the leader has found no place for the model
+	err     error
+}
+
+// share has the cluster agree on a model, and waits until it is where it is wanted.
+func (p *pull) share(ctx context.Context, model stock.Model) outcome {
+	m := p.m
+	a := p.agree(ctx, model)
+	if a.err == nil {
+		a.err = p.tellPlaced(a.placed)
+	}
+	if a.err == nil {
+		p.begun()
+		own, here := m.heldHere(p.key)
+		if here && own.Digest != model.Model && p.req.Here && !slices.Contains(a.placed.Nodes, m.deps.Self) {
+			a.placed.Nodes = append(slices.Clone(a.placed.Nodes), m.deps.Self) // else the name would still mean the old model here
+		}
+		a.placed, a.err = follower{m, p.req.Detach && a.agreed}.follow(ctx, a.wish, a.placed, progress.New(), p.say)
+	}
+	if a.err == nil && a.wish.Deferred {
+		m.deferWish(a.wish)
+	}
+	if a.err != nil && a.wish.Asked == m.deps.Self {
+		m.owners.Unclaim(p.req.Name, model.Model)
+	}
+	return a
+}
+
+// tellPlaced passes on what the leader says about its choice.
+func (p *pull) tellPlaced(placed cluster.Placed) (err error) {
+	for _, text := range placed.Warnings {
+		err = p.warn(text)
+	}
+	for _, r := range placed.Refusals {
+		if !p.req.Here {
+			err = p.say(status(r.Name + " gets no copy: " + r.Why))
+		}
+	}
+	return err // say repeats its first error
+}
+
+// agree has the cluster agree on a pull.
+func (p *pull) agree(ctx context.Context, model stock.Model) outcome {
+	m := p.m
+	a := outcome{wish: p.wishFor(ctx, model)}
+	alone, err := m.othersMade(p.req, model.Model)
+	if err != nil {
+		a.err = err
+		return a
+	}
+	if p.req.Here {
+		a.wish.Asked = m.deps.Self
+		m.claim(p.req.Name, model.Model)
+	}
+	here := func() cluster.Placed {
+		return cluster.Placed{Nodes: []cluster.NodeID{m.deps.Self}, Version: m.deps.State().Version}
+	}
+	if alone || p.keepsAgreedVariant(a.wish) {
+		a.placed = here()
+		return a
+	}
+	place := m.placeSoon
+	if _, ready := m.deps.EngineModels(); !p.req.Here || p.req.Detach || !ready {
+		place = m.deps.Place
+	}
+	seen := m.deps.State().Models[p.key].Version
+	a.placed, a.err = place(ctx, a.wish)
+	switch {
+	case a.err == nil:
+		a.agreed = true
+	case errors.Is(a.err, errUnagreed): // the model comes to this machine alone
+		a.wish.Place.Seen, a.wish.Deferred = seen, true
+		a.placed, a.err = here(), nil
+	default:
+		a.refused = !peercall.LeaderLost(a.err) && !errors.Is(a.err, cluster.ErrUncertain)
+	}
+	return a
+}
+
+// keepsAgreedVariant tells whether a person on a Mac pulls the MLX variant of a name that the cluster has as GGUF. The agreed digest stays then,
+// because only the GGUF can be copied to every machine.
+func (p *pull) keepsAgreedVariant(wish cluster.Wish) bool {
+	w, wanted := p.m.deps.State().WantedModel(p.key)
+	if !wanted || !p.req.Here || wish.Runner != manifest.MLX || w.Digest == *wish.Place.Digest {
+		return false
+	}
+	return slices.ContainsFunc(p.m.deps.View().Replicas(p.key), func(r cluster.Replica) bool { return r.Model.Of() == w.Digest && !r.Model.MLX() })
+}
+
+// wishFor is the wish of a pull.
+func (p *pull) wishFor(ctx context.Context, model stock.Model) cluster.Wish {
+	m, req, name := p.m, p.req, p.name
+	text := name.String()
+	if name.Plain {
+		text = "http://" + text
+	}
+	wish := cluster.Wish{Place: cluster.Place{Model: text, Digest: &model.Model, Replicas: req.Replicas, Nodes: req.Nodes, Labels: req.Labels},
+		Size: model.Size(), Footprint: m.footprintForPull(ctx, name, model.Manifest),
+		Strict: req.Replicas != nil || req.Nodes != nil, Manifest: m.deps.Self}
+	wish.Runner = p.runnerOf(model)
+	if req.Replicas == nil {
+		wish.Place.Replicas = oneOnEach(req.Nodes)
+	}
+	if _, wanted := m.deps.State().WantedModel(req.Name); !wanted && wish.Place.Replicas == nil {
+		wish.Place.Replicas = &m.config.Load().Replicas
+	}
+	return wish
+}
+
+// othersMade tells whether the cluster holds another model under the name which somebody made through another node. No registry has that one: a model that
+// is pulled comes to the asked machine alone, and not in the place of the last copy that answers.
+func (m *Models) othersMade(req Request, digest string) (bool, error) {
+	key := cluster.CanonicalModel(req.Name)
+	w, wanted := m.deps.State().WantedModel(key)
+	if !wanted || !w.Made || w.Digest == digest || m.owners.Made(key) == w.Digest {
+		return false, nil
+	}
+	if !req.Here {
+		return true, fmt.Errorf("pull %s: somebody in the cluster made another model of that name, which this one would replace: `ollama rm` it first", req.Name)
+	}
+	held, _ := m.heldHere(key)
+	_, placed := m.owners.CopyOf(held)
+	if placed && !slices.ContainsFunc(m.deps.View().Replicas(key), func(r cluster.Replica) bool {
+		return r.Node.ID != m.deps.Self && r.Node.Condition != cluster.Dead && r.Model.Digest == held.Digest
+	}) {
+		return true, fmt.Errorf("pull %s: this machine has the last copy of a model of that name which somebody made on another one: copy it to another name, or `ollama rm` it first", req.Name)
+	}
+	return true, nil
+}
+
+// isStillWanted tells whether the cluster wants a model as it did when a pull began. It asks the leader, because this node may not have heard
+// yet of a deletion or a cancellation.
+func (m *Models) isStillWanted(ctx context.Context, a outcome) bool {
+	same := cluster.Place{Model: a.wish.Place.Model, Digest: a.wish.Place.Digest, Seen: a.placed.Version}
+	ctx, cancel := context.WithTimeout(ctx, agreeWithin)
+	defer cancel()
+	if errors.Is(m.deps.Apply(ctx, cluster.Command{At: time.Now(), Place: &same}), cluster.ErrChanged) {
+		return false
+	}
+	return m.deps.State().Models[cluster.CanonicalModel(same.Model)].Version <= a.placed.Version
+}
+
+// giveUp makes the cluster forget a model that cannot be had, so that it does not try for ever.
+func (m *Models) giveUp(ctx context.Context, a outcome) error {
+	if m.isComing(a.wish, a.placed) {
+		return nil
+	}
+	err := m.deps.Apply(ctx, cluster.Command{At: time.Now(), Forget: &cluster.Forget{Model: a.wish.Place.Model, Kept: true, Seen: a.placed.Version}})
+	if errors.Is(err, cluster.ErrChanged) { // somebody wants it in another way
+		return nil
+	}
+	return err
+}
+
+// isComing tells whether anybody has the model, or another node than the chosen ones fetches it.
+func (m *Models) isComing(wish cluster.Wish, placed cluster.Placed) bool {
+	view, key := m.deps.View(), cluster.CanonicalModel(wish.Place.Model)
+	return len(view.Replicas(key)) > 0 || slices.ContainsFunc(view.Nodes, func(n *cluster.Node) bool {
+		return n.Condition != cluster.Dead && !slices.Contains(placed.Nodes, n.ID) &&
+			slices.ContainsFunc(n.Fetches, func(f cluster.Fetch) bool { return cluster.CanonicalModel(f.Name) == key })
+	})
+}

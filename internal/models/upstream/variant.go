@@ -1,0 +1,41 @@
+package upstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
+)
+
+// ErrOtherModel says that the registry has another model under the name.
+var ErrOtherModel = errors.New("the name is another model by now")
+
+// Variant returns the bytes of a manifest that a list names. They match the digest.
+func (r *Remote) Variant(ctx context.Context, digest string) ([]byte, error) {
+	data, err := r.document(ctx, r.base.JoinPath("blobs", "sha256:"+digest), "*/*")
+	if err == nil && manifest.DigestOf(data) != digest {
+		err = errors.New("registry sends other bytes than its list names")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read variant %.12s of %s from %s: %w", digest, r.name, r.base.Host, err)
+	}
+	return data, nil
+}
+
+// ManifestOf returns the bytes of the manifest with a digest, if the name still means this model or has it as a variant.
+func (r *Remote) ManifestOf(ctx context.Context, digest string) ([]byte, error) {
+	data, err := r.Manifest(ctx)
+	if list, is := manifest.ParseList(data); is && list.Has(digest) {
+		return r.Variant(ctx, digest)
+	} else if is { // an Ollama that knows no lists may have got another answer
+		data, err = r.manifest(ctx, manifest.MediaType)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if manifest.DigestOf(data) != digest {
+		return nil, fmt.Errorf("read manifest of %s from %s: %w (%.12s)", r.name, r.base.Host, ErrOtherModel, manifest.DigestOf(data))
+	}
+	return data, nil
+}
