@@ -157,7 +157,7 @@ engine:
 
   # models_dir is the model folder of the engine that the node starts. The default is "models" in the node's data
   # directory. For a llama-server the folder contains *.gguf files. A single model is loaded at the start. Of
-  # several, each is loaded at its first request.
+  # several, each is loaded at its first request. For an Ollama in a container, name the host's folder that has its models.
   models_dir: ""
 
   # slots is the number of requests that the engine serves at once. 0 means the engine's own report, if it has one.
@@ -169,8 +169,8 @@ engine:
   # api_key is sent to the engine as a bearer token, instead of the client's. "" sends none.
   api_key: ""
 
-  # memory is how much of this machine's memory the cluster counts on for models, such as 12GB. Larger models do not come here
-  # whole. Default 0: all of it. Takes effect at once.
+  # memory is how much memory the cluster counts on for models here, cards included, such as 12GB. It may be less or more than
+  # the node finds. Larger models do not come here whole. Default 0: what the node finds. Takes effect at once.
   memory: 0
 
   # lend is how much memory of this machine the other nodes may use for models that are larger than any one machine, such as

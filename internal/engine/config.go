@@ -34,7 +34,7 @@ type Config struct {
 	Command string `yaml:"command"`
 	// ModelsDir is the model folder of the engine that the node starts. The default is "models" in the node's data
 	// directory. For a llama-server the folder contains *.gguf files. A single model is loaded at the start. Of
-	// several, each is loaded at its first request.
+	// several, each is loaded at its first request. For an Ollama in a container, name the host's folder that has its models.
 	ModelsDir string `yaml:"models_dir"`
 	// Slots is the number of requests that the engine serves at once. 0 means the engine's own report, if it has one.
 	Slots int `yaml:"slots"`
