@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"context"
 	"path"
 	"strings"
 
@@ -38,6 +39,18 @@ func (s System) engineLimit(e Engine) (limit cluster.Memory) {
 		return own
 	}
 	return limit
+}
+
+// OwnFreeMemory returns how much main memory the programs that this one starts can take at this moment; 0 if that is unknown.
+func (s System) OwnFreeMemory(ctx context.Context) int64 {
+	free := s.Memory(ctx).Free
+	if s.OS != "linux" {
+		return free
+	}
+	if limit := s.limitOf(s.text("proc/self/cgroup")); limit.Total > 0 {
+		return min(free, max(limit.Free, 1))
+	}
+	return free
 }
 
 // limitOf returns the smallest limit of a process's group and the groups above it. groups is the text of /proc/PID/cgroup.

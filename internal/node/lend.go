@@ -8,13 +8,12 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/shirou/gopsutil/v4/mem"
-
 	"github.com/ollamamax/ollamamax/internal/access"
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lend"
+	"github.com/ollamamax/ollamamax/internal/machine"
 )
 
 // newLender returns what lends this machine's memory to the nodes that lead split models.
@@ -31,7 +30,7 @@ func (n *Node) newLender() *lend.Lender {
 		Room: func(bytes int64) bool {
 			return n.machine.Latest().DiskFree-n.now.Load().Models.DiskReserveBytes > bytes
 		},
-		Free:       freeMemory,
+		Free:       machine.ThisSystem().OwnFreeMemory, // the machine's report may be half a minute old
 		CardMemory: func() cluster.Memory { return cardMemory(n.machine.Latest()) },
 		OneDevice: func() bool { // only a node of 466aa22 tells its memory and no Room
 			return slices.ContainsFunc(n.View().Nodes, func(other *cluster.Node) bool { return other.Room == nil && other.Memory.Total > 0 })
@@ -47,14 +46,6 @@ func cardMemory(m cluster.Machine) (sum cluster.Memory) {
 		}
 	}
 	return sum
-}
-
-// freeMemory returns how much memory of this machine is free at this moment, 0 if that is unknown. The machine's report may be half a minute old.
-func freeMemory(ctx context.Context) int64 {
-	if m, err := mem.VirtualMemoryWithContext(ctx); err == nil {
-		return int64(m.Available)
-	}
-	return 0
 }
 
 // leads returns nil if the cluster has agreed that a node leads a split model.
