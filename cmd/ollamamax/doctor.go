@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -92,7 +93,8 @@ func capital(text string) string {
 func notRunning(err error) []finding {
 	s := thisService()
 	if !s.Installed() {
-		f := finding{"this machine", "OllamaMax is not running", "Start it with `ollamamax serve`, or install it as a service with `sudo ollamamax install`"}
+		f := finding{"this machine", "OllamaMax is not running", "Start it with `ollamamax serve`, or install it as a service with " +
+			cluster.AsAdministrator(runtime.GOOS, "ollamamax install")}
 		if err := node.PortsFree(config.Default()); err != nil {
 			f.what += ", and cannot start: " + err.Error()
 		}
@@ -100,7 +102,8 @@ func notRunning(err error) []finding {
 	}
 	cfg, problem := config.Load(s.Config)
 	if errors.Is(problem, fs.ErrPermission) {
-		return []finding{{"this machine", "the service is not running", "`sudo ollamamax doctor` finds the cause; `" + s.Restart + "` restarts it"}}
+		return []finding{{"this machine", "the service is not running",
+			cluster.AsAdministrator(runtime.GOOS, "ollamamax doctor") + " finds the cause; `" + s.Restart + "` restarts it"}}
 	}
 	if problem == nil {
 		problem = cfg.Check()
@@ -169,7 +172,8 @@ func diagnose(s api.Status, network api.Network, faults []cluster.Incident) (all
 			add(n.Name, "it gets no new work, because somebody has drained it", "To give it work again, type `ollamamax undrain "+n.Name+"`")
 		}
 		if n.State == cluster.Removed {
-			add(n.Name, "it is no longer in the cluster", "To let it join again, type there `sudo ollamamax uninstall`, then `sudo ollamamax install --join TOKEN`. Without the service, start `ollamamax serve --join TOKEN`")
+			add(n.Name, "it is no longer in the cluster", "To let it join again, type there "+cluster.AsAdministrator(n.OS, "ollamamax uninstall")+
+				", then "+cluster.AsAdministrator(n.OS, "ollamamax install --join TOKEN")+". Without the service, start `ollamamax serve --join TOKEN`")
 		}
 		if n.BadSettings != "" {
 			add(n.Name, "its settings have a mistake: "+n.BadSettings,

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
 // diagnoseHardware says what a machine has for models, and where its loaded models lie. A model on the processor is only a problem if the
@@ -23,6 +24,9 @@ func diagnoseHardware(n *cluster.Node, faults []cluster.Incident, add func(where
 		add(n.Name, cluster.FormatSize(room.All.Total)+" for models, of which "+cluster.FormatSize(room.Fast.Total)+" are fast", "")
 	} else if room != nil && room.All.Total > 0 {
 		add(n.Name, cluster.FormatSize(room.All.Total)+" for models", "")
+	}
+	if n.Room != nil && n.Room.Why != "" {
+		add(n.Name, plaintext.Line(n.Room.Why), "")
 	}
 	if n.Engine.Kind != cluster.Ollama || !n.Accelerated() && !hasIdleNVIDIA(n) {
 		return // other engines do not tell where a model lies

@@ -29,6 +29,8 @@ func TestTheDoctorSaysWhereAModelLies(t *testing.T) {
 		What: "m has slipped", Person: "Restart it"}}
 	updated := rtx(cluster.Used)
 	updated.Cause, updated.Why = cluster.CauseDriverUpdated, "its driver was updated"
+	overstated := pcWith(rtx(cluster.Used), 10e9)
+	overstated.Room.Cause, overstated.Room.Why = cluster.CauseOverstated, "the engine reports more memory than exists"
 	builtIn := cluster.Accelerator{Maker: cluster.AMD, BuiltIn: true, Use: cluster.Unused}
 	for name, tc := range map[string]struct {
 		node   *cluster.Node
@@ -43,6 +45,7 @@ func TestTheDoctorSaysWhereAModelLies(t *testing.T) {
 		"never on the card":           {pcWith(rtx(cluster.Unused), 0), nil, 1, "Ollama's log says which cards"},
 		"a driver was updated":        {pcWith(updated, 10e9), nil, 1, "the new driver works only then"},
 		"named by a fault already":    {pcWith(rtx(cluster.Expected), 0), slipped, 1, "FIX   pc: m has slipped"},
+		"too much memory":             {overstated, nil, 0, "pc: the engine reports more memory than exists"},
 		"built-in graphics":           {pcWith(builtIn, 0), nil, 0, "AMD graphics, not used by the engine"},
 	} {
 		var out strings.Builder

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -206,7 +207,8 @@ func dnsCommand() *cobra.Command {
 			found = true
 		}
 		if !found {
-			fmt.Fprintln(w, "; the network cannot reach any machine: let it in with `sudo ollamamax install --listen :11435` or `ollamamax serve --listen :11435`")
+			fmt.Fprintln(w, "; the network cannot reach any machine: let it in with "+
+				cluster.AsAdministrator(runtime.GOOS, "ollamamax install --listen :11435")+" or `ollamamax serve --listen :11435`")
 		}
 	})
 }

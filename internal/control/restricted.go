@@ -107,8 +107,10 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 		Slots: cluster.Slots{Busy: n.Slots.Busy, Total: n.Slots.Total}, Queue: n.Queue, Risk: n.Risk,
 		Machine: cluster.Machine{
 			Memory: n.Memory, DiskFree: n.DiskFree, ModelsDiskFree: n.ModelsDiskFree, Load: n.Load, GPUs: n.GPUs, Portable: n.Portable,
-			Room: n.Room,
 		},
+	}
+	if r := n.Room; r != nil {
+		shown.Room = &cluster.Room{All: r.All, Fast: r.Fast}
 	}
 	if e := n.Engine; e != nil {
 		shown.Engine = &cluster.Engine{Kind: e.Kind, Version: e.Version, Condition: e.Condition, Cause: e.Cause, Why: instead(e.Why, askWhy)}
@@ -167,6 +169,7 @@ func requestsFor(who cluster.Caller, list []api.Request) []api.Request {
 	return each(allowed(who, list, func(r api.Request) string { return r.Model }), func(r api.Request) api.Request {
 		return api.Request{
 			ID: r.ID, Path: r.Path, Model: r.Model, Caller: r.Caller, Asked: r.Asked, State: r.State, Place: r.Place, Node: r.Node,
+			Cut:      r.Cut,
 			Why:      r.Why, // from cluster.Choice, which knows no models
 			Priority: r.Priority, Since: r.Since, Deadline: r.Deadline, Pieces: r.Pieces, Resumes: r.Resumes, Resumed: r.Resumed,
 			Broke: r.Broke, Waited: r.Waited, First: r.First, Took: r.Took, Status: r.Status,

@@ -67,8 +67,9 @@ function shelf() {
 export const looking = () => !me.role && h('p', { class: 'advice' }, 'You can look around and chat. To change something, type ', h('code', {}, 'ollamamax ui'), ' on this machine.');
 
 // joinCommand shows the command for a new machine. A click on Copy creates the token, because the API returns a token only once.
-export const joinCommand = () => command('ollamamax install --join omx1-…', { note: 'Copy OllamaMax to the new machine, and run this there. The copied line works for one hour.',
-  make: async () => (await call('POST', '/api/v1/tokens', {})).command });
+export const joinCommand = () => command('ollamamax install --join omx1-…', { note: 'Copy OllamaMax to the new machine, and run this there; on Windows in an administrator’s PowerShell. The copied line works for one hour.',
+  make: async () => (await call('POST', '/api/v1/tokens', {})).command,
+  other: { label: 'For Windows', make: async () => { const token = await call('POST', '/api/v1/tokens', {}); return token.windows_command || token.command; } } });
 
 // fitNames moves a model's name out of a block that is too short for it: behind the last block, else behind the machine's end, else below. It measures
 // everything before it changes anything, because the browser calculates the layout again after each change.
