@@ -59,7 +59,8 @@ type Config struct {
 	// Only that Ollama's side may connect, and it needs a secret. Set it if `ollamamax doctor` says so. Default: a free port
 	// of 127.0.0.1, and for an Ollama in a container also port 11437 of the container's bridge.
 	RegistryListen string `yaml:"registry_listen"`
-	// Mirror is the URL of the registry that names without a host mean. Default: Ollama's own.
+	// Mirror is the URL of the registry that names without a host mean. Default: Ollama's own. If this machine's Ollama
+	// has to pull by itself, it also asks the mirror, whose URL must have no path for that.
 	Mirror string `yaml:"mirror"`
 	// Bandwidth is the most bytes a second that go to other nodes, and as much the other way; 0 (the default): no
 	// limit. While the engine answers prompts a quarter of it is used.

@@ -118,7 +118,9 @@ func (n *Node) engineChanged() {
 func (n *Node) describeModels(self *cluster.Node) {
 	told := n.models.Told()
 	self.Blobs, self.Fetches, self.Preload = told.Blobs, told.Fetches, n.models.Preload()
-	self.Engine.Contained, self.Engine.NoCopies = told.Contained, told.NoCopies
+	if self.Engine != nil {
+		self.Engine.Contained, self.Engine.NoCopies = told.Contained, told.NoCopies
+	}
 	if len(told.Files) > 0 {
 		nameFiles(self, told.Files)
 	}
