@@ -99,6 +99,8 @@ type Accelerator struct {
 	Name  string `json:"name"`  // "" when unknown
 	// Memory is what models can use of it; zero when unknown. A full memory has one byte free.
 	Memory Memory `json:"memory"`
+	// FreeGuessed says that the system does not tell Memory.Free, so other programs do not count in it. Only the own node knows this.
+	FreeGuessed bool `json:"-"`
 	// Unified says that this memory is a part of the main memory.
 	Unified bool           `json:"unified,omitempty"`
 	BuiltIn bool           `json:"built_in,omitempty"`

@@ -18,6 +18,7 @@ func fillMemory(cards []card, main cluster.Memory, onCards int64) {
 				taken = min(onCards, c.Memory.Total)
 			}
 			c.Memory.Free, onCards = c.Memory.Total-taken, onCards-taken
+			c.FreeGuessed = !c.Unified // the free main memory bounds the figure of a unified one
 		}
 		if c.Unified {
 			c.Memory.Free = min(c.Memory.Free, main.Free)

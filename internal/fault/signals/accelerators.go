@@ -84,7 +84,7 @@ func freeOnCards(m *cluster.Machine) (free int64, known bool) {
 		switch {
 		case a.Use == cluster.Unused:
 			continue
-		case a.Memory.Total == 0 || a.Cause != "":
+		case a.Memory.Total == 0 || a.FreeGuessed || a.Cause != "":
 			return 0, false
 		case a.Asleep: // no program uses it, and its figures are old
 			free += a.Memory.Total
