@@ -35,13 +35,20 @@ func (ev *evidence) learn(e Engine, cards []card, exists int64) {
 	taken := slices.ContainsFunc(cards, func(c card) bool { // as by a game
 		return c.Use == cluster.Expected && c.Memory.Free != untold && c.Memory.Free < c.Memory.Total/2
 	})
+	var size int64 // of the expected cards; 0: unknown
+	for _, c := range cards {
+		if isExpected(c) {
+			size += c.Memory.Total
+		}
+	}
 	for _, l := range e.Loaded {
 		if l.VRAM < 0 || l.Size < 0 || l.VRAM > exists-ev.onCards || l.Size > maxCard {
 			ev.overstated = fmt.Sprintf("the engine reports %s of memory for a model, which this machine cannot have; the figure is not counted",
 				cluster.FormatSize(max(l.VRAM, l.Size, 0)))
 			continue
 		}
-		if !expected && isFileSize(l, e.Models) {
+		unlikely := !expected || size > 0 && ev.onCards+l.VRAM > size
+		if unlikely && isFileSize(l, e.Models) {
 			continue
 		}
 		ev.onCards += l.VRAM

@@ -127,6 +127,8 @@ func TestTheEnginesReportsCountMoreThanTheSystem(t *testing.T) {
 		"a hidden card that filled": {linux(16), models{model("m", 30, 23)}, "39/23, 23 used"},
 		"more than the container":   {pretend.NAS(), models{model("m", 12, 0)}, "32/0, Intel 32 unused"},
 		"only the file's size":      {pretend.OldServer().Hold(cluster.Model{Name: "m", Size: 9<<30 + 1500}), models{model("m", 9, 9)}, "64/0"},
+		"a file beyond the card":    {pretend.WindowsLaptop().Hold(cluster.Model{Name: "m", Size: 18 << 30}), models{model("m", 18, 18)}, "22/6, NVIDIA 6 expected, Intel 16 unused"},
+		"a file within the card":    {pretend.WindowsPC().Hold(cluster.Model{Name: "m", Size: 18 << 30}), models{model("m", 18, 18)}, "40/24, NVIDIA 24 used"},
 		"no card, and no sizes":     {pretend.OldServer(), models{model("m", 0, 0)}, "64/0"},
 		"more than exists":          {pretend.WindowsPC(), models{model("m", 500, 500)}, "40/24 overstated, NVIDIA 24 expected"},
 		"more than can exist":       {pretend.OldServer(), models{{Size: math.MaxInt64, VRAM: math.MaxInt64}}, "64/0 overstated"},
@@ -165,6 +167,8 @@ func TestTroubleWithACardIsNamed(t *testing.T) {
 		"a reset":                  {pretend.WindowsPC(), says("GPU-1, A, 24564, 24000, [N/A], [GPU requires reset]", nil), "16/0, NVIDIA 24 expected driver_fails"},
 		"a hang":                   {pretend.WindowsPC(), says("", context.DeadlineExceeded), "40/24, NVIDIA 24 expected driver_hangs"},
 		"nonsense":                 {pretend.WindowsPC(), says("\x1b[2J,,,,,,\xff"+strings.Repeat("x", 9000), nil), "40/24, NVIDIA 24 expected unreadable"},
+		"nothing at all":           {pretend.WindowsPC(), says("", nil), "40/24, NVIDIA 24 expected unreadable"},
+		"one line of nonsense":     {pretend.TwoCards(), says(pretend.RTX3090+"\nGPU-5b1c, NVI", nil), "80/48, NVIDIA 24 expected, NVIDIA 24 expected unreadable"},
 		"an impossible size":       {pretend.WindowsPC(), says("GPU-1, A, 99999999999999, -5, 900, -3", nil), "0/0, NVIDIA 0 expected unreadable"},
 		"no figures":               {pretend.WindowsPC(), says("GPU-1, A, [N/A], [N/A], [N/A], [N/A]", nil), "0/0, NVIDIA 0 expected"},
 	} {

@@ -164,7 +164,9 @@ func smiTrouble(text string, err error, listed int) cluster.Reason {
 		return cluster.Reason{Cause: cluster.CauseDriverFails, Text: "the driver of the graphics card says: " + cmp.Or(said, err.Error())}
 	case err != nil:
 		return cluster.Reason{Cause: cluster.CauseUnreadable, Text: "cannot run nvidia-smi: " + err.Error()}
-	case listed == 0 && said != "":
+	case said == "":
+		return cluster.Reason{Cause: cluster.CauseUnreadable, Text: "nvidia-smi prints nothing"}
+	case listed <= strings.Count(strings.TrimSpace(text), "\n"): // a line that is not understood may be a card's
 		return cluster.Reason{Cause: cluster.CauseUnreadable, Text: "cannot understand what nvidia-smi prints: " + said}
 	}
 	return cluster.Reason{}
