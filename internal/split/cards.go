@@ -17,7 +17,8 @@ const (
 // MachineOf returns what a node's report says about it as a lead and as a lender. Meter.Fill adds the speeds.
 func MachineOf(n *cluster.Node) Machine {
 	room := n.ForModels()
-	m := Machine{ID: n.ID, Name: n.Name, Free: max(room.All.Free-n.Memory.Total/20, 0), Cards: room.Fast.Total}
+	m := Machine{ID: n.ID, Name: n.Name, Free: max(room.All.Free-n.Memory.Total/20, 0)}
+	m.Cards = min(room.Fast.Total, max(room.All.Total-n.Memory.Total/10, 0)) // the system needs a part of unified memory
 	m.OnCards = room.Fast.Free
 	for _, a := range n.Accelerators {
 		if a.Works() {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	pretend "github.com/ollamamax/ollamamax/internal/machine/machinetest"
 )
 
 // withCards returns a node with 32 GB of main memory and so many cards of 24 GB. It lends 60 GB.
@@ -44,5 +45,17 @@ func TestAModelThatLlamaCppCannotReadStaysWhole(t *testing.T) {
 	plan, err := Choose(Input{Model: "big", Layout: llama70B(), Lead: "lead", Machines: machines, Unreadable: cluster.ErrOllamaOnly})
 	if !plan.Whole || !errors.Is(err, cluster.ErrOllamaOnly) {
 		t.Errorf("%+v: %v", plan, err)
+	}
+}
+
+// All main memory of a DGX Spark counts as its card's, but the system needs a part of it.
+func TestAModelThatFillsUnifiedMemoryIsSpread(t *testing.T) {
+	for gib, whole := range map[int64]bool{44: false, 64: true} {
+		spark := pretend.New("spark", "linux", "arm64", gib).Install("nvidia-smi", pretend.Prints("GPU-1, NVIDIA GB10, [N/A], [N/A], 0, 38", nil))
+		lead := MachineOf(&cluster.Node{ID: "lead", Name: "lead", Machine: spark.Machine(t.Context())})
+		plan, err := Choose(Input{Model: "big", Layout: llama70B(), Lead: "lead", Machines: []Machine{lead, LenderOf(withCards("lender", 2), 0)}})
+		if plan.Whole != whole {
+			t.Errorf("%d GiB, of which %s are free: %s: %v", gib, cluster.FormatSize(lead.Free), plan.Text, err)
+		}
 	}
 }

@@ -28,12 +28,13 @@ func Needed(v *cluster.View, s *cluster.State, model string) bool {
 	})
 }
 
-// mayFit reports whether a machine may have enough memory for a model. If the size of its cards is unknown, only failed loads show it.
+// mayFit reports whether a machine may have enough memory for a model. If the model would nearly fill the machine, or the size of
+// its cards is unknown, only failed loads show it.
 func mayFit(n *cluster.Node, m cluster.Model, model string) bool {
 	need := m.Footprint.Memory(DefaultContext)
-	if room := n.ForModels().All.Total; room > 0 {
-		return need <= room
-	}
 	fails := slices.ContainsFunc(n.Symptoms, func(s cluster.Symptom) bool { return s.Class == cluster.ModelFails && s.Model == model })
+	if room := n.ForModels().All.Total; room > 0 {
+		return need <= room-room/10 || need <= room && !fails
+	}
 	return n.Memory.Total == 0 || need <= n.Memory.Total || !fails
 }

@@ -27,6 +27,10 @@ func TestOnlyAModelThatSurelyFitsNowhereIsSpreadUnasked(t *testing.T) {
 		"the card is too small": {func(w *world) {
 			w.self.GPUs, w.self.Room = []string{"NVIDIA"}, &cluster.Room{All: cluster.Memory{Total: 20e9}}
 		}, true},
+		"it fits barely, and fails": {func(w *world) {
+			w.self.Room = &cluster.Room{All: cluster.Memory{Total: 26e9}}
+			w.self.Symptoms = []cluster.Symptom{{Class: cluster.ModelFails, Model: name}}
+		}, true},
 		"only Ollama reads it": {func(w *world) { w.self.Models[0].Footprint.OllamaOnly = "gptoss" }, false},
 		"a person placed it":   {func(w *world) { w.wanted[name] = cluster.Wanted{Digest: "d", Nodes: []cluster.NodeID{"self"}} }, false},
 		"it fails beside a card": {func(w *world) {
