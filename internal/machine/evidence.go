@@ -22,6 +22,9 @@ type evidence struct {
 	offCard string
 	noCard  bool // a second model did so, or the engine has found no accelerator
 
+	failing bool // NVIDIA's program fails for all cards that the engine would use
+	despite bool // the engine has loaded a model on them since, so only the program has trouble
+
 	overstated string // for a person, while the engine reports more memory than exists
 }
 
@@ -30,6 +33,7 @@ func (ev *evidence) learn(e Engine, cards []card, exists int64) {
 	if e.Version != "" && e.Version != ev.version { // it may know more cards
 		ev.version, ev.offCard, ev.noCard = e.Version, "", false
 	}
+	before := ev.onCards
 	ev.onCards, ev.inAll, ev.overstated = 0, 0, ""
 	expected := slices.ContainsFunc(cards, isExpected)
 	taken := slices.ContainsFunc(cards, func(c card) bool { // as by a game
@@ -60,6 +64,11 @@ func (ev *evidence) learn(e Engine, cards []card, exists int64) {
 		}
 	}
 	ev.peak, ev.peakMain = max(ev.peak, ev.onCards), max(ev.peakMain, ev.inAll-ev.onCards)
+
+	failing := expected && !slices.ContainsFunc(cards, func(c card) bool { return isExpected(c) && c.Cause != cluster.CauseDriverFails })
+	onlyOffCard := len(e.Loaded) > 0 && ev.onCards == 0
+	loadedSince := ev.failing && ev.onCards > before
+	ev.failing, ev.despite = failing, failing && !onlyOffCard && (ev.despite || loadedSince)
 }
 
 // isFileSize tells whether a model's sizes are only the size of its weights. Ollama reports that if it cannot read its runner's log,
@@ -115,6 +124,9 @@ func (ev *evidence) judge(cards []card, main cluster.Memory) []card {
 			c.Use, total, last = cluster.Used, total+c.Memory.Total, c
 			if c.Cause == cluster.CauseNoDriver {
 				c.Cause, c.Why = "", ""
+			}
+			if ev.despite {
+				c.Cause = cluster.CauseUnreadable
 			}
 		}
 	}

@@ -319,3 +319,25 @@ func TestThisSystemTellsItsMemoryAndDisk(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+// A container can lose its access to the driver, while the engine beside it still has the card.
+func TestALaterLoadOnTheCardCountsMoreThanAFailingProgram(t *testing.T) {
+	const fails, works = "32/0, NVIDIA 24 used driver_fails, AMD 16 unused", "56/24, NVIDIA 24 used unreadable, AMD 16 unused"
+	c := pretend.CardBesideRyzen().Load(model("m", 9, 9))
+	c.Machine(t.Context())
+	c.FailDriver("Failed to initialize NVML: Unknown Error", pretend.Exit(255))
+	for i, step := range []struct {
+		loaded []cluster.Loaded
+		want   string
+	}{
+		{[]cluster.Loaded{model("m", 9, 9)}, fails},
+		{[]cluster.Loaded{model("m", 9, 9)}, fails},
+		{[]cluster.Loaded{model("n", 20, 20)}, works},
+		{nil, works},
+		{[]cluster.Loaded{model("n", 20, 0)}, fails},
+	} {
+		if got := brief(c.Load(step.loaded...).Machine(t.Context())); got != step.want {
+			t.Errorf("step %d: got %q, want %q", i, got, step.want)
+		}
+	}
+}
