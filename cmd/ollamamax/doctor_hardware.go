@@ -7,38 +7,54 @@ import (
 	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
-// diagnoseHardware says what a machine has for models, and where its loaded models lie. A model on the processor is only a problem if the
-// engine has never used the card: the model may be too large, or somebody may want it there. The faults report a model that has slipped off.
+// diagnoseHardware says what a machine has for models, and where its loaded models lie.
 func diagnoseHardware(n *cluster.Node, faults []cluster.Incident, add func(where, what, remedy string)) {
 	if n.Engine == nil || n.Engine.Condition != cluster.EngineReady {
 		return
 	}
+	reported := hasFault(faults, n, cluster.GPULost, cluster.OffGPU) // one remedy is enough
 	for _, a := range n.Accelerators {
-		if needsMending(a) && !hasFault(faults, n, cluster.GPULost, cluster.OffGPU) {
-			add(n.Name, acceleratorText(a), capital(n.HowToMendTheCard(a)))
-		} else {
-			add(n.Name, acceleratorText(a), "")
+		remedy := ""
+		if needsMending(a) && !reported {
+			remedy, reported = capital(n.HowToMendTheCard(a)), true
 		}
+		add(n.Name, acceleratorText(a), remedy)
 	}
-	if room := n.Room; room != nil && room.Fast.Total > 0 {
-		add(n.Name, cluster.FormatSize(room.All.Total)+" for models, of which "+cluster.FormatSize(room.Fast.Total)+" are fast", "")
-	} else if room != nil && room.All.Total > 0 {
-		add(n.Name, cluster.FormatSize(room.All.Total)+" for models", "")
+	if room := n.Room; room != nil && room.All.Total > 0 {
+		add(n.Name, roomText(*room), "")
 	}
-	if n.Room != nil && n.Room.Why != "" {
-		add(n.Name, plaintext.Line(n.Room.Why), "")
+	if room := n.Room; room != nil && room.Cause == cluster.CauseOverstated {
+		add(n.Name, plaintext.Line(room.Why), "")
+		return // nobody knows where its models lie
 	}
-	if n.Engine.Kind != cluster.Ollama || !n.Accelerated() && !hasIdleNVIDIA(n) {
-		return // other engines do not tell where a model lies
+	if n.Engine.Kind == cluster.Ollama && (n.Accelerated() || hasIdleNVIDIA(n)) { // other engines do not tell
+		diagnoseLoaded(n, reported, add)
 	}
-	if len(n.Loaded) == 0 && !slices.ContainsFunc(n.Accelerators, func(a cluster.Accelerator) bool { return a.Use != cluster.Expected }) {
+}
+
+func roomText(room cluster.Room) string {
+	text := cluster.FormatSize(room.All.Total) + " for models"
+	if room.Fast.Total > 0 {
+		text += ", of which " + cluster.FormatSize(room.Fast.Total) + " are fast"
+	}
+	if room.Container > 0 {
+		text += "; its container has a limit of " + cluster.FormatSize(room.Container)
+	}
+	return text
+}
+
+// diagnoseLoaded says where each loaded model lies. A model on the processor is only a problem if the engine has never used the card: the model
+// may be too large, or somebody may want it there. The faults report a model that has slipped off. reported says that the card has a remedy already.
+func diagnoseLoaded(n *cluster.Node, reported bool, add func(where, what, remedy string)) {
+	used := slices.ContainsFunc(n.Accelerators, func(a cluster.Accelerator) bool { return a.Use == cluster.Used })
+	if len(n.Loaded) == 0 && !used && !reported {
 		add(n.Name, "no model is loaded, so nobody can see whether its graphics card is used", "")
 	}
 	for _, l := range n.Loaded {
 		if held, _ := n.Model(cluster.CanonicalModel(l.Name)); held.Spread != "" {
 			continue
 		}
-		if hasIdleNVIDIA(n) && !slices.ContainsFunc(n.Accelerators, needsMending) && !hasFault(faults, n, cluster.GPULost, cluster.OffGPU) {
+		if hasIdleNVIDIA(n) && !reported {
 			add(n.Name, l.Name+" runs on the processor, although there is an NVIDIA graphics card", howToUseTheCard(n))
 			return
 		}

@@ -29,7 +29,10 @@ func TestTheDoctorSaysWhereAModelLies(t *testing.T) {
 		What: "m has slipped", Person: "Restart it"}}
 	updated := rtx(cluster.Used)
 	updated.Cause, updated.Why = cluster.CauseDriverUpdated, "its driver was updated"
-	overstated := pcWith(rtx(cluster.Used), 10e9)
+	twoUpdated, contained := pcWith(updated, 10e9), pcWith(rtx(cluster.Used), 10e9)
+	twoUpdated.Accelerators = append(twoUpdated.Accelerators, updated)
+	contained.Room.Container = 8e9
+	overstated := pcWith(rtx(cluster.Expected), 0)
 	overstated.Room.Cause, overstated.Room.Why = cluster.CauseOverstated, "the engine reports more memory than exists"
 	builtIn := cluster.Accelerator{Maker: cluster.AMD, BuiltIn: true, Use: cluster.Unused}
 	for name, tc := range map[string]struct {
@@ -43,7 +46,8 @@ func TestTheDoctorSaysWhereAModelLies(t *testing.T) {
 		"on the processor on purpose": {pcWith(rtx(cluster.Used), 0), nil, 0, "ok    pc: m runs on the processor"},
 		"slipped":                     {pcWith(rtx(cluster.Used), 0), slipped, 1, "FIX   pc: m has slipped"},
 		"never on the card":           {pcWith(rtx(cluster.Unused), 0), nil, 1, "Ollama's log says which cards"},
-		"a driver was updated":        {pcWith(updated, 10e9), nil, 1, "the new driver works only then"},
+		"a driver was updated":        {twoUpdated, nil, 1, "the new driver works only then"},
+		"a container":                 {contained, nil, 0, "its container has a limit of 8.0 GB"},
 		"named by a fault already":    {pcWith(rtx(cluster.Expected), 0), slipped, 1, "FIX   pc: m has slipped"},
 		"too much memory":             {overstated, nil, 0, "pc: the engine reports more memory than exists"},
 		"built-in graphics":           {pcWith(builtIn, 0), nil, 0, "AMD graphics, not used by the engine"},

@@ -91,7 +91,7 @@ async function get(event) {
   const { model: name, replicas } = event.target.elements, wanted = name.value.trim();
   if (!wanted) return name.focus();
   tell(`Looking for ${wanted}.`);
-  try { await call('POST', model(wanted) + '/download', replicas.value ? { replicas: replicas.value === 'all' ? 'all' : Number(replicas.value) } : {}); name.value = ''; tell(`${wanted} is on its way.`); } catch (problem) { tell(problem.message); }
+  try { const begun = await call('POST', model(wanted) + '/download', replicas.value ? { replicas: replicas.value === 'all' ? 'all' : Number(replicas.value) } : {}); name.value = ''; tell(begun?.warning ? `${wanted}: ${begun.warning}` : `${wanted} is on its way.`); } catch (problem) { tell(problem.message); }
 }
 
 export function models() {
