@@ -55,6 +55,9 @@ func (d description) sameFamily(o description) bool {
 	return a[:n] == b[:n]
 }
 
+// similarSize reports whether two models may have the same weights, one with 4 bits each and one with 16. A size of 0 is unknown.
+func similarSize(a, b int64) bool { return min(a, b) <= 0 || max(a, b)/4 <= min(a, b) }
+
 // markVariants sets VariantOf in the replicas of one name. made is a digest that a person made; "" if none is known.
 func markVariants(replicas []Replica, made string) {
 	mlx := func(r Replica) bool { return r.Model.MLX() }
@@ -65,7 +68,9 @@ func markVariants(replicas []Replica, made string) {
 	variantOf := map[string][]string{}
 	for _, m := range models {
 		// Two versions for one runner are different models, so only the first one is a variant of m.
-		i := slices.IndexFunc(models, func(o pulledModel) bool { return o.MLX() != m.MLX() && o.sameFamily(m.description) })
+		i := slices.IndexFunc(models, func(o pulledModel) bool {
+			return o.MLX() != m.MLX() && o.sameFamily(m.description) && similarSize(o.Size, m.Size)
+		})
 		if i >= 0 {
 			variantOf[models[i].Digest] = append(variantOf[models[i].Digest], m.Digest)
 		}

@@ -58,6 +58,17 @@ func TestWhichModelsOfOneNameAreVariants(t *testing.T) {
 	}
 }
 
+func TestModelsOfVeryDifferentSizesAreNoVariants(t *testing.T) {
+	const gguf = 4900 << 20
+	for mlx, want := range map[int64]bool{0: true, 4500 << 20: true, 16000 << 20: true, 400 << 20: false, 40000 << 20: false} {
+		mac, pc := holder(t, "mac", "a", mlxDetails, 1), holder(t, "pc", "b", ggufDetails, 1)
+		mac.Models[0].Size, pc.Models[0].Size = mlx, gguf
+		if v := viewOf(mac, pc); v.SameModel("q", "a", "b") != want || v.SameModel("q", "b", "a") != want {
+			t.Errorf("%d and %d bytes: variants should be %v", mlx, int64(gguf), want)
+		}
+	}
+}
+
 func TestAModelThatAPersonMadeHasNoVariant(t *testing.T) {
 	v := viewOf(holder(t, "mac", "a", mlxDetails, 1), holder(t, "pc", "b", ggufDetails, 1))
 	v.SetWanted(map[string]cluster.Wanted{"q:latest": {Digest: "b", Made: true}})
