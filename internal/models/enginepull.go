@@ -5,11 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
+
+	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/install"
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/stock"
 	"github.com/ollamamax/ollamamax/internal/models/supply"
 	"github.com/ollamamax/ollamamax/internal/models/upstream"
@@ -67,6 +71,9 @@ func (p *pull) byEngine(ctx context.Context, why error) (final bool, err error) 
 	if err != nil {
 		return false, err
 	}
+	if errors.Is(why, manifest.ErrNoLayers) && p.anybodyHasFiles() {
+		return false, errors.New("this machine's Ollama was not asked, because it would replace the model with an empty one")
+	}
 	who := "this machine's Ollama"
 	if p.m.upstream.Mirrors(p.name) {
 		who += ", through models.mirror"
@@ -97,6 +104,13 @@ func (p *pull) byEngine(ctx context.Context, why error) (final bool, err error) 
 		return final || ctx.Err() != nil || errors.Is(err, cluster.ErrChanged), fmt.Errorf("%s: %w", who, err)
 	}
 	return true, nil
+}
+
+// anybodyHasFiles tells whether a node holds a model under the name that is no cloud model. Only cloud models have no layers.
+func (p *pull) anybodyHasFiles() bool {
+	return slices.ContainsFunc(p.m.deps.View().Replicas(p.key), func(r cluster.Replica) bool {
+		return gjson.GetBytes(r.Model.Tags, "remote_host").String() == ""
+	})
 }
 
 // pullOwn does the work of a job in which the engine pulls.
