@@ -232,13 +232,14 @@ func (p *pull) anybodyHolds(digest string) bool {
 
 // warnOfOldVariants names the machines whose variant for another runner is not in the registry's list any more. This pull does not update them.
 func (p *pull) warnOfOldVariants() error {
-	own, here := p.m.heldHere(p.key)
-	if !here || p.variants == nil {
+	if p.variants == nil {
 		return nil
 	}
+	own, _ := p.m.heldHere(p.key)
+	pulledMLX := p.req.Here && own.MLX() || p.req.Runner == manifest.MLX
 	var names []string
 	for _, r := range p.m.deps.View().Replicas(p.key) {
-		if r.Model.Digest != "" && r.Model.MLX() != own.MLX() && !p.variants.Has(r.Model.Digest) {
+		if r.Model.Digest != "" && r.Model.MLX() != pulledMLX && !p.variants.Has(r.Model.Digest) {
 			names = append(names, r.Node.Name)
 		}
 	}
