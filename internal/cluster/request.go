@@ -31,6 +31,8 @@ type Request struct {
 	Exceeds      int // a context that was too small for the prompt, in tokens; 0 if none is known
 	// Refusable says that even an Ollama can be made to refuse the prompt if it is too long, instead of cutting it.
 	Refusable bool
+	// Measurable says that the gateway can have an Ollama show that the prompt fits, before it sends the prompt.
+	Measurable bool
 	// DefaultContext says that an Ollama which answers the request has loaded the model with its default context.
 	DefaultContext bool
 
@@ -149,6 +151,8 @@ type LeaseContext struct {
 	// Found reports the engine's context; 0 if the engine does not tell. Exceeded reports that the prompt is longer than a context. Both
 	// return false if the request should go to another node than this one and those in tried. They are nil if the prompt surely fits.
 	Found, Exceeded func(tokens int, tried []NodeID) (stay bool)
+	// MustMeasure reports whether the node was chosen only because the request is Measurable. It may be nil, which means false.
+	MustMeasure func(tried []NodeID) bool
 }
 
 // Result classifies an attempt, to judge its node.

@@ -29,7 +29,8 @@ const (
 // lessContextError says that a node has too little context for a prompt, and has not worked on it. The scheduler chooses again, and may
 // choose the same node.
 type lessContextError struct {
-	exceeds int // a number of tokens that the prompt exceeds; 0 if it is only not sure to fit
+	exceeds  int  // a number of tokens that the prompt exceeds; 0 if it is only not sure to fit
+	measured bool // measuring has not shown that it fits
 }
 
 func (lessContextError) Error() string { return "its context may be too small for the prompt" }
@@ -49,6 +50,12 @@ func (g *Gateway) sendWhole(ctx context.Context, x *exchange, req *request, a *a
 		a.context = cmp.Or(found, a.context)
 	}
 	a.outcome.MayBeCut = req.mayBeCutOn(a.node) && lease.MostTokens >= cmp.Or(a.context, leastContext)
+	if a.outcome.MayBeCut && lease.MustMeasure != nil && lease.MustMeasure(req.tried) {
+		if !g.surelyFits(ctx, x, req, a) {
+			return nil, lessContextError{measured: true}
+		}
+		a.outcome.MayBeCut = false
+	}
 	if !a.outcome.MayBeCut || a.context == 0 {
 		return g.sendLeased(ctx, x, req, a)
 	}
@@ -58,7 +65,7 @@ func (g *Gateway) sendWhole(ctx context.Context, x *exchange, req *request, a *a
 	}
 	if !req.Refusable {
 		if a.cut = g.exceeds(ctx, x, req, a); a.cut && !lease.Exceeded(a.context, req.tried) {
-			return nil, lessContextError{a.context}
+			return nil, lessContextError{exceeds: a.context}
 		}
 		return g.sendLeased(ctx, x, req, a)
 	}
@@ -74,7 +81,7 @@ func (g *Gateway) sendWhole(ctx context.Context, x *exchange, req *request, a *a
 	}
 	_ = resp.Body.Close() // only read from
 	if a.cut && !lease.Exceeded(a.context, req.tried) {
-		return nil, lessContextError{a.context}
+		return nil, lessContextError{exceeds: a.context}
 	}
 	return g.send(a.node, g.outgoing(ctx, x, req)) // the node has admitted the request already
 }

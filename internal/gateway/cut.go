@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/rawjson"
@@ -81,13 +82,28 @@ func (g *Gateway) exceeds(ctx context.Context, x *exchange, req *request, a *ans
 	for _, text := range texts {
 		input = append(input, text, []byte(`\n`))
 	}
-	ask := req.about("/api/embed", rawjson.Field{Name: "truncate", Value: rawjson.Literal("false")},
-		rawjson.Field{Name: "input", Value: append(input, []byte(`"`))})
-	status, text, err := g.askEngine(ctx, x, a.node, ask, maxRefusal)
+	status, text, err := g.measure(ctx, x, req, a, append(input, []byte(`"`)))
 	if err == nil && status >= http.StatusBadRequest && cluster.SaysTooLong(string(text)) {
 		return true
 	}
 	return status != http.StatusNotImplemented && a.leastTokens > a.context
+}
+
+// surelyFits is the opposite of exceeds. The engine gets the whole body with the tools' schemas, and more words for what a template adds.
+func (g *Gateway) surelyFits(ctx context.Context, x *exchange, req *request, a *answer) bool {
+	const mostBytesPerToken, spareShare = 16, 8
+	spare := max(a.lease.Context.MostTokens-req.PromptBytes, 0) + a.context/spareShare
+	if spare+len(req.text)/mostBytesPerToken >= a.context {
+		return false
+	}
+	status, _, err := g.measure(ctx, x, req, a, rawjson.Pieces{rawjson.Quote(string(req.text) + strings.Repeat(" a", spare))})
+	return err == nil && status == http.StatusNotImplemented
+}
+
+// measure asks an Ollama to embed a JSON string, and not to cut it. If the text fits, a model that does not embed gives status 501.
+func (g *Gateway) measure(ctx context.Context, x *exchange, req *request, a *answer, input rawjson.Pieces) (int, []byte, error) {
+	ask := req.about("/api/embed", rawjson.Field{Name: "truncate", Value: rawjson.Literal("false")}, rawjson.Field{Name: "input", Value: input})
+	return g.askEngine(ctx, x, a.node, ask, maxRefusal)
 }
 
 // doubt is a prompt of which only the count in the answer can show that it was cut. The zero value is no doubt.

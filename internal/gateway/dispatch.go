@@ -61,6 +61,7 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 		var less lessContextError
 		if errors.As(err, &less) {
 			req.Exceeds, req.Again = max(req.Exceeds, less.exceeds), true
+			req.Measurable = req.Measurable && !less.measured
 		}
 		if errors.As(err, new(fullError)) || errors.As(err, &less) { // back to the request's old place in the queue
 			x.attempts--

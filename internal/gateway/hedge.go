@@ -104,6 +104,7 @@ func (s *stream) takeOver(ctx context.Context, lease *cluster.Lease) (*rest, err
 // stuck, an idle node with room for the model will do too. Only if the engine does not even answer its own node, the request
 // goes to the best other node, in its turn.
 func (g *Gateway) leaseForHedge(r cluster.Request, silent *cluster.Node, tried []cluster.NodeID, yield func()) *cluster.Lease {
+	r.Measurable = false // a hedge cannot go back to the queue
 	if r.Urgent = g.unresponsive(silent); !r.Urgent {
 		r.Warm, r.Idle, r.Yield = true, g.streamsStuck(silent), yield
 		// A long prompt is read in silence. A node that cuts it would always begin first.

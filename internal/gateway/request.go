@@ -69,6 +69,7 @@ func (g *Gateway) read(x *exchange) *request {
 	req.DefaultContext = req.Infers && !req.setsContext && !req.isUnload()
 	if err == nil && req.Infers && !req.local {
 		req.Refusable = record.DialectOf(req.Path) == record.OllamaDialect
+		req.Measurable = generates && !req.Refusable && req.Images == 0
 		req.Loads = generates && !req.prompt && record.DialectOf(req.Path) == record.OllamaDialect
 		req.Unloads = req.unload
 		req.Caller, req.Since = g.caller(x.r), x.began

@@ -217,7 +217,7 @@ func (s *stream) restRequest(digest string, window int) cluster.Request {
 		window = min(window, r.NumCtx)
 	}
 	r.MinContext = min(window, max((r.PromptBytes+r.ImageBytes)/minBytesPerToken, r.Exceeds)+limit)
-	r.Urgent, r.Pinned, r.Digest, r.Refusable = true, true, digest, false
+	r.Urgent, r.Pinned, r.Digest, r.Refusable, r.Measurable = true, true, digest, false, false
 	r.PromptBytes += len(s.text)
 	return r
 }

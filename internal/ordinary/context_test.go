@@ -159,3 +159,19 @@ func TestALongPromptDoesNotWaitForALargeMachineThatHangs(t *testing.T) {
 		}
 	})
 }
+
+// A prompt of 8,000 bytes might have more tokens than any known context. It has only 1,600.
+func TestAPromptThatFitsLoadsOneOfEqualMachines(t *testing.T) {
+	const load = 40 * time.Second
+	for _, form := range promptForms[:6] {
+		withContexts(t, enginetest.Config{LoadTime: load}, []int{4096, 4096, 4096}, func(c *contextCluster) {
+			began := time.Now()
+			for range 2 {
+				c.ask(0, form.path, fmt.Sprintf(form.body, strings.Repeat("word ", 1600)))
+			}
+			if took := time.Since(began); took >= 2*load {
+				c.t.Errorf("%s: two prompts took %s, and a load takes %s", form.path, took, load)
+			}
+		})
+	}
+}

@@ -78,10 +78,11 @@ func (m *model) likelyTokens(r *cluster.Request) int {
 }
 
 // fits reports whether the prompt and the answer fit into a context. If the engine would cut the prompt, that must be sure. If it would
-// refuse the prompt, it must be likely. Clients often set the answer's limit far too high, so at most half of the context counts for it.
+// refuse the prompt, or the gateway measures it first, it must be likely. Clients often set the answer's limit far too high, so at most half
+// of the context counts for it.
 func (m *model) fits(o *offer, r *cluster.Request, context int) bool {
 	tokens := m.mostTokens(r)
-	if r.Refusable || o.node.Engine != nil && o.node.Engine.Kind != cluster.Ollama {
+	if r.Refusable || r.Measurable || o.node.Engine != nil && o.node.Engine.Kind != cluster.Ollama {
 		tokens = m.likelyTokens(r)
 	}
 	return tokens+min(r.MaxTokens, context/2) <= context
@@ -145,10 +146,20 @@ func keepOffers(offers []offer, wanted func(*offer) bool) []offer {
 func (s *Scheduler) leaseContext(o *offer, r *cluster.Request) cluster.LeaseContext {
 	c := cluster.LeaseContext{Tokens: o.window.tokens, MostTokens: s.model(r.Key()).mostTokens(r)}
 	c.Unsure = o.window.unsure && c.MostTokens > leastContext && !r.Loads
+	id, p := o.node.ID, o.pair
+	if r.Measurable && (c.Unsure || c.MostTokens >= cmp.Or(c.Tokens, leastContext)) {
+		c.MustMeasure = func(tried []cluster.NodeID) bool {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			unmeasured := *r
+			unmeasured.Measurable = false
+			return !s.isOffered(id, &unmeasured, tried)
+		}
+	}
 	if !c.Unsure && (c.Tokens == 0 || c.MostTokens < c.Tokens) {
 		return c
 	}
-	id, held, p := o.node.ID, o.model, o.pair
+	held := o.model
 	c.Found = func(tokens int, tried []cluster.NodeID) bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
