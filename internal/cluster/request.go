@@ -150,7 +150,9 @@ type LeaseContext struct {
 	Unsure bool
 	// Found reports the engine's context; 0 if the engine does not tell. Exceeded reports that the prompt is longer than a context. Both
 	// return false if the request should go to another node than this one and those in tried. They are nil if the prompt surely fits.
-	Found, Exceeded func(tokens int, tried []NodeID) (stay bool)
+	// kept says that the engine has kept the model loaded after it was asked.
+	Found    func(tokens int, kept bool, tried []NodeID) (stay bool)
+	Exceeded func(tokens int, tried []NodeID) (stay bool)
 	// MustMeasure reports whether the node was chosen only because the request is Measurable. It may be nil, which means false.
 	MustMeasure func(tried []NodeID) bool
 }

@@ -24,6 +24,7 @@ const (
 	maxRefusal = 4 << 10 // bytes of an engine's error that are searched
 	maxPS      = 1 << 20 // bytes of /api/ps
 	psTimeout  = 5 * time.Second
+	leastKept  = 2 * time.Second // a model that ends sooner is being unloaded
 )
 
 // lessContextError says that a node has too little context for a prompt, and has not worked on it. The scheduler chooses again, and may
@@ -40,11 +41,11 @@ func (g *Gateway) sendWhole(ctx context.Context, x *exchange, req *request, a *a
 	lease := a.lease.Context
 	a.context = lease.Tokens
 	if lease.Unsure {
-		found, err := g.findContext(ctx, x, req, a)
+		found, kept, err := g.findContext(ctx, x, req, a)
 		if err != nil && !errors.Is(err, errNotShown) {
 			return nil, err
 		}
-		if err == nil && !lease.Found(found, req.tried) {
+		if err == nil && !lease.Found(found, kept, req.tried) {
 			return nil, lessContextError{}
 		}
 		a.context = cmp.Or(found, a.context)
@@ -124,7 +125,8 @@ func peek(resp *http.Response) string {
 var errNotShown = errors.New("the engine has not shown its context")
 
 // findContext has an Ollama load the model as the request would, and returns the context that it then lists; 0 if it lists none.
-func (g *Gateway) findContext(ctx context.Context, x *exchange, req *request, a *answer) (int, error) {
+// It also returns whether the engine keeps the model loaded.
+func (g *Gateway) findContext(ctx context.Context, x *exchange, req *request, a *answer) (int, bool, error) {
 	path, fields := "/api/generate", []rawjson.Field(nil)
 	if req.embeds() {
 		path = "/api/embed"
@@ -140,24 +142,25 @@ func (g *Gateway) findContext(ctx context.Context, x *exchange, req *request, a 
 	began := time.Now()
 	status, _, err := g.askEngine(ctx, x, a.node, req.about(path, fields...), maxRefusal)
 	if a.loading = time.Since(began); err != nil {
-		return 0, fmt.Errorf("load the model: %w", err)
+		return 0, false, fmt.Errorf("load the model: %w", err)
 	}
 	if status != http.StatusOK {
-		return 0, errNotShown
+		return 0, false, errNotShown
 	}
 	ctx, cancel := context.WithTimeout(ctx, psTimeout)
 	defer cancel()
 	status, ps, err := g.askEngine(ctx, x, a.node, &request{Request: cluster.Request{Path: "/api/ps"}, route: req.route, derived: true}, maxPS)
 	if err != nil || status != http.StatusOK {
-		return 0, errNotShown
+		return 0, false, errNotShown
 	}
 	list, _, _ := rawjson.First(ps) // nil if it is no JSON
 	for loaded := range list.Get("models").Elements {
 		if cluster.CanonicalModel(gjson.GetBytes(loaded, "name").Str) == req.Key() {
-			return tokens(loaded.Get("context_length")), nil
+			ends := gjson.GetBytes(loaded, "expires_at").Time()
+			return tokens(loaded.Get("context_length")), ends.IsZero() || time.Until(ends) > leastKept, nil
 		}
 	}
-	return 0, nil
+	return 0, false, nil
 }
 
 // about returns a request of the gateway's own about the same model.

@@ -175,3 +175,17 @@ func TestAPromptThatFitsLoadsOneOfEqualMachines(t *testing.T) {
 		})
 	}
 }
+
+func TestAnEngineThatKeepsNoModelLoadsItOnceForAPrompt(t *testing.T) {
+	withContexts(t, enginetest.Config{LoadTime: time.Second, Unloads: true}, []int{4096}, func(c *contextCluster) {
+		c.ask(0, "/api/generate", `{"model":"m","prompt":"a","keep_alive":"5s"}`) // the node learns the context
+		for i := range 4 {
+			time.Sleep(time.Minute)
+			before, form := c.engines[0].Stats().Loads, promptForms[i]
+			c.ask(0, form.path, fmt.Sprintf(form.body, strings.Repeat("word ", 200)))
+			if loads := c.engines[0].Stats().Loads - before; i > 0 && loads != 1 { // the first prompt shows what the engine does
+				c.t.Errorf("%s: %d loads", form.path, loads)
+			}
+		}
+	})
+}

@@ -28,6 +28,8 @@ type foundContext struct {
 	told   int    // Model.Context then; if that changes, the node knows better
 	// confirmed says that the engine has shown the known context since its last start. Otherwise its owner may have changed it.
 	confirmed bool
+	// unloads says that the engine keeps no model loaded (OLLAMA_KEEP_ALIVE=0). To ask it again would cost each prompt a second load.
+	unloads bool
 }
 
 // window is the context that a request would have on a node.
@@ -54,6 +56,9 @@ func windowOf(o *offer, r *cluster.Request) window {
 	known, looked := p.defaultContext(o.model)
 	if known == 0 {
 		return window{unsure: !looked || !p.found.confirmed}
+	}
+	if p.found.unloads && p.found.confirmed && p.found.digest == o.model.Digest {
+		return window{tokens: known}
 	}
 	p.found.confirmed = p.found.confirmed || known == loaded
 	return window{tokens: known, unsure: known != loaded || !o.warm}
@@ -160,12 +165,12 @@ func (s *Scheduler) leaseContext(o *offer, r *cluster.Request) cluster.LeaseCont
 		return c
 	}
 	held := o.model
-	c.Found = func(tokens int, tried []cluster.NodeID) bool {
+	c.Found = func(tokens int, kept bool, tried []cluster.NodeID) bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		before, _ := p.defaultContext(held)
 		news := before != tokens || !p.found.confirmed // without news, the scheduler has chosen this node knowingly
-		p.found = foundContext{looked: true, tokens: boundedContext(tokens), digest: held.Digest, told: held.Context, confirmed: true}
+		p.found = foundContext{looked: true, tokens: boundedContext(tokens), digest: held.Digest, told: held.Context, confirmed: true, unloads: !kept}
 		return !news || s.isOffered(id, r, tried)
 	}
 	c.Exceeded = func(tokens int, tried []cluster.NodeID) bool {

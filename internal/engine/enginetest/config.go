@@ -40,6 +40,8 @@ type Config struct {
 	Context int
 	// Cuts makes the length of a prompt count. An Ollama then cuts a prompt that is too long, and other kinds refuse it.
 	Cuts bool
+	// Unloads is like OLLAMA_KEEP_ALIVE=0: a model stays loaded only if a request asks for that.
+	Unloads bool
 	// Length is how many tokens an answer has if the request sets no limit; 0 means 64.
 	Length int
 	// ClosesAssistant makes the template close a last message of the assistant, as the templates of some models do.

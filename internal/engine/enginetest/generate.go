@@ -25,7 +25,7 @@ func (s *Server) infer(a *answer, m Model, req *request, text string, answer fun
 	if err != nil {
 		return err
 	}
-	defer s.memory.release(l, req.KeepAlive)
+	defer s.memory.release(l, s.keepAlive(req))
 	reading := time.Now()
 	prompt, fresh := tokens(text), sl.read(m.Digest, text)
 	s.count.promptTokens.Add(int64(prompt))

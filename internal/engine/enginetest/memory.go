@@ -111,6 +111,14 @@ func (m *memory) release(l *loaded, keep *api.Duration) {
 	}
 }
 
+// keepAlive returns how long the model of a request stays loaded; nil means the usual time.
+func (s *Server) keepAlive(req *request) *api.Duration {
+	if req.KeepAlive == nil && s.cfg.Unloads {
+		return &api.Duration{}
+	}
+	return req.KeepAlive
+}
+
 // unload takes a model out of memory if nobody uses it.
 func (m *memory) unload(name string) {
 	m.mu.Lock()

@@ -73,7 +73,7 @@ func (s *Server) loadOnly(a *answer, m Model, req *request) error {
 		if err != nil {
 			return err
 		}
-		s.memory.release(l, req.KeepAlive)
+		s.memory.release(l, s.keepAlive(req))
 	}
 	return a.whole(a.form.body(api.ChatResponse{Model: req.Model, CreatedAt: time.Now().UTC(), Message: api.Message{Role: "assistant"}, Done: true, DoneReason: reason}))
 }
