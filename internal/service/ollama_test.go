@@ -33,10 +33,16 @@ func TestTheServiceLearnsWhereThePersonsOllamaIs(t *testing.T) {
 func TestOnWindowsTheServiceGetsOnlyItsOwnFilesInAnotherDataDirectory(t *testing.T) {
 	s := scmService("programs", "data")
 	s.Data, s.Files = t.TempDir(), []string{"raft", "spool"}
+	if got := s.manager.(scm).rights(s, Person{})[4]; got[3] != account+":(OI)(CI)F" {
+		t.Errorf("new folders give the service no rights: %q", got)
+	}
 	if err := errors.Join(os.Mkdir(filepath.Join(s.Data, "raft"), 0o700), os.Mkdir(filepath.Join(s.Data, "models"), 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	want := [][]string{{"icacls", s.Data, "/grant", account + ":F"}, {"icacls", filepath.Join(s.Data, "raft"), "/grant", account + ":F", "/T"}}
+	want := [][]string{
+		{"icacls", s.Data, "/grant", account + ":F", "*S-1-3-0:(OI)(CI)(IO)F"},
+		{"icacls", filepath.Join(s.Data, "raft"), "/grant", account + ":F", "/T"},
+	}
 	if got := s.manager.(scm).rights(s, Person{})[4:]; !slices.EqualFunc(got, want, slices.Equal) {
 		t.Errorf("%q", got)
 	}

@@ -102,8 +102,12 @@ func (m scm) rights(s Service, who Person) [][]string {
 	if s.Data == filepath.Dir(s.RunDir) {
 		return commands
 	}
-	// Another data directory may also have a person's models, which keep their rights. The node closes its own files when it starts.
-	commands = append(commands, []string{"icacls", s.Data, "/grant", account + ":F"})
+	// The service needs rights in another data directory, and in all that it makes there. The node closes its own files when it starts.
+	grant := []string{"icacls", s.Data, "/grant", account + ":(OI)(CI)F"}
+	if _, err := os.Lstat(filepath.Join(s.Data, "models")); err == nil { // perhaps a person's, so the service must not inherit them
+		grant = []string{"icacls", s.Data, "/grant", account + ":F", "*S-1-3-0:(OI)(CI)(IO)F"} // *S-1-3-0 means the owner of each file
+	}
+	commands = append(commands, grant)
 	for _, name := range s.Files {
 		if _, err := os.Lstat(filepath.Join(s.Data, name)); err == nil {
 			commands = append(commands, []string{"icacls", filepath.Join(s.Data, name), "/grant", account + ":F", "/T"})
