@@ -30,6 +30,7 @@ main() {
 	"${isolate[@]}" true || fail "the tests need a network of their own: use Linux with unshare and ip, and allow user namespaces or be root"
 	tools/engine.sh
 	tools/trained.sh
+	tools/systems.sh
 	(install_all) # in a subshell, which holds the folder's lock
 	run_tests "$@"
 }
@@ -77,6 +78,7 @@ run_tests() {
 	"${isolate[@]}" env -i PATH="$(go env GOROOT)/bin:$PATH" HOME="$into/home" TMPDIR="${TMPDIR:-/tmp}" \
 		GOCACHE="$(go env GOCACHE)" GOMODCACHE="$(go env GOMODCACHE)" GOFLAGS=-trimpath CGO_ENABLED=0 \
 		OLLAMAMAX_ENGINE="$PWD/.cache/engine" OLLAMAMAX_TRAINED="$PWD/.cache/trained" OLLAMAMAX_FIELD="$into" \
+		OLLAMAMAX_SYSTEMS="$PWD/.cache/systems" \
 		OLLAMAMAX_BINARY="${OLLAMAMAX_BINARY-}" go test ./e2e -count=1 -v -timeout 1h -run '^TestField' "$@"
 }
 

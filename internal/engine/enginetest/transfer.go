@@ -151,6 +151,9 @@ func (f *folder) fetch(ctx context.Context, url string, l layer) error {
 	if _, err := io.Copy(sum, file); err != nil {
 		return err
 	}
+	if err := file.Close(); err != nil { // Windows neither renames nor removes an open file
+		return err
+	}
 	if got := "sha256:" + hex.EncodeToString(sum.Sum(nil)); got != l.Digest {
 		return errors.Join(fmt.Errorf("digest mismatch, file must be downloaded again: want %s, got %s", l.Digest, got), os.Remove(file.Name()))
 	}
