@@ -60,7 +60,8 @@ func TestAFullDiskInMidTransferIsOneErrorAndWhatCameIsKept(t *testing.T) {
 		}
 	}
 	inside(`rm "$1"`)
-	eventually(t, 20*time.Second, "the leader knows that b has room again", func() bool { return nodeOf(t, a, "b").DiskFree > 300e6 })
+	// A node measures its disk twice a minute.
+	eventually(t, time.Minute, "the leader knows that b has room again", func() bool { return nodeOf(t, a, "b").DiskFree > 300e6 })
 	began := time.Now()
 	end = pull()
 	eventually(t, 30*time.Second, "it goes on", func() bool { return have() > 0 })

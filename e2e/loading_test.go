@@ -32,7 +32,8 @@ func TestShortPromptsGoWhereTheModelIsLoaded(t *testing.T) {
 	if !warm.Loaded || cold.Loaded || warm.Load != "0s" || duration(t, cold.Load) <= 0 || duration(t, cold.Score) <= duration(t, warm.Score) {
 		t.Errorf("cold %+v, warm %+v", cold, warm)
 	}
-	sum := duration(t, warm.Wait) + duration(t, warm.Load) + duration(t, warm.Evicts) + duration(t, warm.Prefill) + duration(t, warm.Write)
+	sum := duration(t, warm.Wait) + duration(t, warm.Load) + duration(t, warm.Evicts) + duration(t, warm.Prefill) + duration(t, warm.Write) +
+		duration(t, warm.Network) // on a busy machine, loopback may count as a far link
 	if sum <= 0 || (sum-duration(t, warm.Score)).Abs() > 10*time.Microsecond { // they are rounded
 		t.Errorf("the terms make %v: %+v", sum, warm)
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -395,7 +396,9 @@ func TestBothMachinesStayAwakeForACopy(t *testing.T) {
 	form(t, a, b)
 	sender(false)
 	pull := start(t, []string{"HOME=" + homeDir(t)}, binary, "pull", "big:v1", "--replicas", "2", "--api", b.url)
-	eventually(t, time.Minute, "the copy begins", func() bool { return len(transfers(t, b)) > 0 })
+	eventually(t, time.Minute, "the copy begins", func() bool { // before that, the engine asks the registry in vain
+		return slices.ContainsFunc(transfers(t, b), func(c api.Transfer) bool { return c.Digest != "" })
+	})
 	pull.kill() // the copy goes on without a request
 	receiver(true)
 	sender(true)

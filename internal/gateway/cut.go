@@ -110,6 +110,7 @@ func (g *Gateway) measure(ctx context.Context, x *exchange, req *request, a *ans
 type doubt struct {
 	context     int
 	leastTokens int
+	bytes       int // of the prompt, with the schemas of its tools
 }
 
 // noteCut records what is known about the prompt of the answer that the client gets.
@@ -121,19 +122,28 @@ func (x *exchange) noteCut(req *request, a *answer) {
 	if a.cut {
 		x.setCut(a.context)
 	} else if !req.embeds() || req.PromptBytes-req.LongestInput <= len("[ ]") { // the count of several texts says nothing about one
-		x.doubt = doubt{a.context, a.leastTokens}
+		x.doubt = doubt{a.context, a.leastTokens, req.PromptBytes}
 	}
 }
 
-// checkCount looks whether the engine's count of the prompt shows a cut: it fills the context, or it is far too small for the text.
+// checkCount looks whether the engine's count of the prompt shows a cut: it fills the context, it is far too small for the text, or it is
+// just what an Ollama keeps of a prompt with that many bytes.
 func (x *exchange) checkCount(tokens int) {
 	d := x.doubt
 	if d.context == 0 || tokens <= 0 || x.progress.resumes.Load() > 0 {
 		return
 	}
-	if tokens == d.context || d.leastTokens > d.context/2 && tokens < d.leastTokens*3/4 {
+	tooFew := d.leastTokens > d.context/2 && tokens < d.leastTokens*3/4
+	halved := d.bytes > bytesPerToken*d.context && isHalved(tokens, d.context)
+	if tokens == d.context || tooFew || halved {
 		x.setCut(d.context)
 	}
+}
+
+// isHalved tells whether an Ollama keeps so many tokens of a message that is too long: half of the context, and half of num_keep. That is 4,
+// and one more if the model begins each text with a token.
+func isHalved(tokens, context int) bool {
+	return tokens == context-(context-4)/2 || tokens == context-(context-5)/2
 }
 
 // setCut says in the list of requests that the prompt was cut, and in the header unless that has been sent.

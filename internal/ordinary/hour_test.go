@@ -30,5 +30,7 @@ func TestAnHourOfOrdinaryDaysTakesNobodyForDeadAndCutsNoAnswer(t *testing.T) {
 	t.Parallel()
 	const machines = 3
 	alone := hour.run(t, 0)
-	compare(t, alone, hour.run(t, machines), machines)
+	through := hour.run(t, machines)
+	through.loads -= len(hour.known) // the laptop sleeps until its models have expired, which the engine alone never does
+	compare(t, alone, through, machines)
 }
