@@ -81,9 +81,9 @@ try {
   // One is added.
   await view('')
   await page.getByRole('button', { name: 'For Windows' }).click()
-  await page.waitForFunction(() => /^(?!sudo).*omx1-\w{20}/.test(document.querySelector('.join code').textContent))
+  await page.waitForFunction(() => /omx1-\w{20}.*ollamamax\.exe install/.test(document.querySelector('.join code').textContent))
   await page.getByRole('button', { name: 'Copy' }).click()
-  await page.waitForFunction(() => /^sudo .*omx1-\w{20}/.test(document.querySelector('.join code').textContent))
+  await page.waitForFunction(() => /omx1-\w{20}.* sudo /.test(document.querySelector('.join code').textContent))
   const token = (await page.locator('.join code').textContent()).match(/omx1-[\w-]+/)[0]
   child = spawn(fourth[0], [...fourth.slice(1), '--join', token], { stdio: 'ignore' })
   await page.locator('.machine', { hasText: 'attic' }).waitFor({ timeout: 20000 })

@@ -108,8 +108,6 @@ type Accelerator struct {
 	// Busy is in percent, and Heat in degrees Celsius. They are rounded, and nil when unknown.
 	Busy *int `json:"busy,omitempty"`
 	Heat *int `json:"heat,omitempty"`
-	// HeatLimit is the heat that the maker calls critical; 0 when unknown.
-	HeatLimit int `json:"heat_limit,omitempty"`
 	// Asleep says that the system has switched it off to save power. Nobody asks it then, so its figures are the last ones.
 	Asleep bool `json:"asleep,omitempty"`
 	// Cause and Why say what is wrong with it; "" if nothing is.

@@ -318,7 +318,8 @@ models:
   # of 127.0.0.1, and for an Ollama in a container also port 11437 of the container's bridge.
   registry_listen: ""
 
-  # mirror is the URL of the registry that names without a host mean. Default: Ollama's own.
+  # mirror is the URL of the registry that names without a host mean. Default: Ollama's own. If this machine's Ollama
+  # has to pull by itself, it also asks the mirror, whose URL must have no path for that.
   mirror: https://registry.ollama.ai
 
   # bandwidth is the most bytes a second that go to other nodes, and as much the other way; 0 (the default): no

@@ -102,9 +102,6 @@ func (s System) readHeat(c *card, dir string) {
 	if milli := s.number(sensors[0]); milli > 0 {
 		c.Heat = figure(milli/1000, maxHeat)
 	}
-	if limit := s.number(strings.TrimSuffix(sensors[0], "input")+"crit") / 1000; limit <= maxHeat {
-		c.HeatLimit = int(limit)
-	}
 }
 
 func (s System) asleep(dir string) bool { return s.text(dir, "power/runtime_status") == "suspended" }
