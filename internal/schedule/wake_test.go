@@ -92,3 +92,29 @@ func TestTheQueueOutlastsAShortSilenceOfAMachineThatNobodyCanWake(t *testing.T) 
 		}
 	})
 }
+
+func TestAMachineIsWokenForAPromptThatOnlyItHasRoomFor(t *testing.T) {
+	for name, tc := range map[string]struct {
+		bytes, its int // of the prompt; the sleeper's context
+		wakes      bool
+	}{
+		"the prompt fits here":         {8000, 131072, false},
+		"only the sleeper has room":    {60_000, 131072, true},
+		"the sleeper has no more room": {60_000, 4096, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			self, tower := loaded(ready("self", "m"), "m", 4096), ready("tower", "m")
+			self.Models[0].Context, tower.Models[0].Context = 4096, tc.its
+			tower.Condition, tower.Asleep, tower.Sleep = cluster.Dead, true, &cluster.Sleep{}
+			s := scheduler(t, Default(), self, tower)
+			var woken atomic.Bool
+			s.deps.Wake = func(*cluster.Node) { woken.Store(true) }
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			defer cancel()
+			_, err := s.Acquire(ctx, prompt(tc.bytes), nil)
+			if woken.Load() != tc.wakes || errors.Is(err, context.DeadlineExceeded) != tc.wakes {
+				t.Errorf("%s: woken %v, %v", name, woken.Load(), err)
+			}
+		})
+	}
+}
