@@ -129,7 +129,7 @@ func (c *chaos) fakeHardware(m *member) {
 		"class/hwmon/hwmon0/name": "coretemp\n", "class/hwmon/hwmon0/temp1_label": "Package\n", "class/hwmon/hwmon0/temp1_input": "45000\n",
 		"class/hwmon/hwmon0/temp1_crit": "100000\n", "devices/0000:01:00.0/vendor": "0x10de\n", "devices/0000:01:00.0/class": "0x030000\n",
 		"cards":          "GPU-1, A, 12288, 9000, 0, 40\n",
-		"bin/nvidia-smi": "#!/bin/sh\nexec cat " + filepath.Join(dir, "cards") + "\n",
+		"bin/nvidia-smi": "#!/bin/sh\ngrep . " + filepath.Join(dir, "cards") + " || { echo 'No devices were found'; exit 6; }\n",
 	} {
 		file = filepath.Join(dir, file)
 		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
