@@ -8,7 +8,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// pcWith returns a healthy machine with one card, and a model of 10 GB of which so many bytes lie on the card.
+// pcWith returns a healthy machine with one card and a loaded model of 10 GB. vram is the part of the model on the card.
 func pcWith(card cluster.Accelerator, vram int64) *cluster.Node {
 	room := &cluster.Room{All: cluster.Memory{Total: 40e9}}
 	if card.Use != cluster.Unused {

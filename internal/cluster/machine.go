@@ -95,7 +95,7 @@ const (
 
 // Accelerator is a graphics card, or the graphics of a processor.
 type Accelerator struct {
-	Maker string `json:"maker"` // "" if only the engine's reports show that there is an accelerator
+	Maker string `json:"maker"` // "" if the engine uses an accelerator that the system does not list
 	Name  string `json:"name"`  // "" when unknown
 	// Memory is what models can use of it; zero when unknown. A full memory has one byte free.
 	Memory Memory `json:"memory"`

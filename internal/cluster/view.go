@@ -35,7 +35,7 @@ type Replica struct {
 	Loaded *Loaded // nil if the model is only stored
 	// Spared says that the files are damaged and another serving node has good ones. The replica gets no requests.
 	Spared bool
-	// VariantOf are the digests of which this replica is the variant for another runner; nearly always nil. See Is.
+	// VariantOf has the digests of this model's other variants, such as the GGUF of an MLX model. It is nearly always nil. See Is.
 	VariantOf []string
 }
 

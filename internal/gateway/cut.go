@@ -106,7 +106,7 @@ func (g *Gateway) measure(ctx context.Context, x *exchange, req *request, a *ans
 	return g.askEngine(ctx, x, a.node, ask, maxRefusal)
 }
 
-// doubt is a prompt of which only the count in the answer can show that it was cut. The zero value is no doubt.
+// doubt describes a prompt that may have been cut. The token count in the answer will tell. The zero value means no doubt.
 type doubt struct {
 	context     int
 	leastTokens int

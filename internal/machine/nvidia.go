@@ -149,7 +149,7 @@ func sinceTold(cards, listed []card, stuck bool) {
 	}
 }
 
-// smiTrouble says what is wrong after a run of the program. CauseOther means that there is no such program.
+// smiTrouble returns the problem that a run of nvidia-smi shows, if any. CauseOther means that nvidia-smi is not installed.
 func smiTrouble(text string, err error, listed int) cluster.Reason {
 	said := plaintext.Cut(plaintext.Line(strings.Join(strings.Fields(text), " ")), 160)
 	var failed interface{ ExitCode() int }

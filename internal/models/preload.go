@@ -14,7 +14,7 @@ const (
 	forEver      = 365 * 24 * time.Hour // a model that the engine keeps for longer is kept for ever
 	// renewBefore is how long before its end a model is kept that a client has loaded with another context than the default.
 	renewBefore = 15 * time.Second
-	// reloadTakes bounds the time for which an engine lists no model while it loads one anew for a client.
+	// reloadTakes is how long to wait for a busy engine to list a model again. It lists none while it reloads the model for a client.
 	reloadTakes = 10 * time.Second
 )
 

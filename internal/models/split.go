@@ -32,7 +32,7 @@ func (m *Models) footprintForPull(ctx context.Context, name manifest.Name, of ma
 	return &cluster.Footprint{OllamaOnly: only}
 }
 
-// mayBeSpread reports whether the leader may spread a model of which no node has read the header.
+// mayBeSpread reports whether a model may need a split, and no node has read its header yet.
 func mayBeSpread(view *cluster.View, of manifest.Manifest) bool {
 	lends, small := false, false
 	for _, n := range view.Nodes {
