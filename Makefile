@@ -28,7 +28,7 @@ test:                         ## every test and linter
 
 inside:                       # the tests of the packages; those of internal/node wait most, so they begin first
 	$(GO) test -race -p 3 -parallel 6 -timeout 20m -skip '$(COMPUTING)' ./internal/node ./cmd/... ./internal/...
-	$(PLAIN) $(GO) test -run '$(COMPUTING)' ./internal/schedule ./internal/ordinary ./internal/gateway ./internal/gateway/record ./internal/models/exchange ./internal/fault/predict
+	$(PLAIN) $(GO) test -run '$(COMPUTING)' ./internal/schedule ./internal/ordinary ./internal/gateway ./internal/dialect ./internal/models/exchange ./internal/fault/predict
 	$(GO) test -C tools ./...
 
 # Tests the built program from outside.

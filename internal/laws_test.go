@@ -28,12 +28,12 @@ var mayImport = map[string][]string{
 	"internal/engine":     {"internal/cluster", "internal/process", "internal/roundtrip", "internal/socket"},
 	"internal/localname":  {}, // mDNS only
 	"internal/ledger":     {"internal/cluster", "internal/api", "internal/atomicfile"},
-	"internal/gateway":    {"internal/cluster", "internal/api", "internal/rawjson", "internal/gateway/record", "internal/gateway/resume"},
+	"internal/gateway":    {"internal/cluster", "internal/api", "internal/rawjson", "internal/dialect", "internal/gateway/resume"},
 	"internal/control":    {"internal/cluster", "internal/api", "internal/control/backup"},
 	"internal/schedule":   {"internal/cluster"},
 	// The wire forms of answers, and how the rest of one is asked for: values only.
 	"internal/rawjson":        {},
-	"internal/gateway/record": {"internal/rawjson"},
+	"internal/dialect":        {"internal/rawjson"},
 	"internal/gateway/resume": {"internal/cluster", "internal/rawjson"},
 	// Backups, and what a restore changes: values only.
 	"internal/control/backup": {"internal/cluster", "internal/api"},

@@ -13,7 +13,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // answer is one node's response. Its beginning has been read: the first record of a stream, or all of a short answer. If the node
@@ -35,7 +35,7 @@ type answer struct {
 	cut          bool          // the engine cuts the prompt
 	leastTokens  int           // of the prompt, if that was needed
 
-	form     record.Form
+	form     dialect.Form
 	isStream bool // the response is a stream of records of this form
 	spoke    bool // a record had text
 	buf      *[]byte
@@ -78,8 +78,8 @@ func (a *answer) returnSlot() {
 }
 
 // readUntil reads records until enough returns true. The records stay in the buffer for the client.
-func (a *answer) readUntil(enough func(record.Event) (bool, error)) error {
-	of := record.NewTracker(a.form, false)
+func (a *answer) readUntil(enough func(dialect.Event) (bool, error)) error {
+	of := dialect.NewTracker(a.form, false)
 	for at := 0; ; {
 		n := a.form.Split((*a.buf)[at:a.n])
 		if a.err == io.EOF && n == 0 {
@@ -115,7 +115,7 @@ func (a *answer) readUntil(enough func(record.Event) (bool, error)) error {
 
 // hear records the time of each token. The first one starts the answer. It returns the silence before the token, 0 for the
 // first one.
-func (a *answer) hear(e record.Event) (gap time.Duration) {
+func (a *answer) hear(e dialect.Event) (gap time.Duration) {
 	if !e.Says() {
 		return 0
 	}
@@ -200,7 +200,7 @@ func (a *answer) readUsage(req *request) {
 		return
 	}
 	body := (*a.buf)[:a.n]
-	form, generates := record.FormOf(req.Path)
+	form, generates := dialect.FormOf(req.Path)
 	if !generates {
 		a.outcome.PromptTokens = lastNumber(body, "prompt_eval_count", "prompt_tokens")
 		return

@@ -15,7 +15,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // refusedHeader tells the asking gateway why a node refused a request. Nothing was sent to the node's engine.
@@ -144,13 +144,13 @@ func (g *Gateway) begin(ctx context.Context, x *exchange, req *request, a *answe
 			return errors.New(why)
 		}
 	}
-	form, generates := record.FormOf(req.Path)
+	form, generates := dialect.FormOf(req.Path)
 	a.form = form
 	a.isStream = generates && !req.local && a.resp.StatusCode == http.StatusOK && streamed(a.resp.Header)
 	a.buf = getBuffer(a.isStream)
 	switch {
 	case a.isStream:
-		err = a.readUntil(func(record.Event) (bool, error) { return true, nil })
+		err = a.readUntil(func(dialect.Event) (bool, error) { return true, nil })
 	case req.Infers && !req.local:
 		if err = a.readWhole(g.cfg().Resume.MaxBytes, generates); err == nil {
 			err = a.runnerError()

@@ -13,7 +13,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
@@ -95,7 +95,7 @@ func (req *request) mayBeCutOn(n *cluster.Node) bool {
 	if !req.Infers || req.local || req.derived || req.malformed || req.neverCut || n.Engine == nil || n.Engine.Kind != cluster.Ollama {
 		return false
 	}
-	_, generates := record.FormOf(req.Path)
+	_, generates := dialect.FormOf(req.Path)
 	held, _ := n.Model(req.Key())
 	return !held.MLX() && (generates || req.Path == "/api/embed" || req.Path == "/v1/embeddings")
 }
@@ -131,7 +131,7 @@ func (g *Gateway) findContext(ctx context.Context, x *exchange, req *request, a 
 	if req.embeds() {
 		path = "/api/embed"
 	}
-	if record.DialectOf(req.Path) == record.OllamaDialect {
+	if dialect.DialectOf(req.Path) == dialect.OllamaDialect {
 		body, _, _ := rawjson.First(req.text)                         // it was read before
 		for _, name := range []string{"options", "shift", "runner"} { // an Ollama loads the model again if these differ
 			if value := body.Get(name); value != nil {

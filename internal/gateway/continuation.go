@@ -12,7 +12,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
@@ -31,7 +31,7 @@ func (s *stream) continueOn(ctx context.Context, lease *cluster.Lease, hedged bo
 		return nil, err
 	}
 	before := resume.Answer{Path: s.req.Path, Body: s.req.text, Pieces: s.pieces, ToolDone: s.toolDone,
-		Text: record.Unescape(s.text), Thinking: record.Unescape(s.thinking)}
+		Text: dialect.Unescape(s.text), Thinking: dialect.Unescape(s.thinking)}
 	if s.req.renamed {
 		before.Model = s.req.Model
 	}

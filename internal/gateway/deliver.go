@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // deliver sends an answer to the client.
@@ -57,7 +57,7 @@ func (g *Gateway) deliver(x *exchange, req *request, a *answer) {
 
 // wholeType returns the Content-Type with which the engine answers in one body.
 func wholeType(a *answer) string {
-	if kind := a.node.Engine.Kind; kind == cluster.LlamaServer || a.form == record.Generate || a.form == record.Chat {
+	if kind := a.node.Engine.Kind; kind == cluster.LlamaServer || a.form == dialect.Generate || a.form == dialect.Chat {
 		return jsonType
 	}
 	return "application/json"

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
@@ -97,20 +97,20 @@ func (req *request) readSetting(name string, value rawjson.Value) {
 	case "stream_options":
 		req.usage = value.Get("include_usage").IsTrue()
 	case "keep_alive":
-		known := record.DialectOf(req.Path) == record.OllamaDialect || req.Path == "/v1/chat/completions"
+		known := dialect.DialectOf(req.Path) == dialect.OllamaDialect || req.Path == "/v1/chat/completions"
 		req.unload = known && isNoTime(value)
 	case "options":
 		req.readOptions(value)
 	case "runner":
 		req.OneVariant = !value.IsEmpty()
 	case "truncate":
-		if record.DialectOf(req.Path) == record.OllamaDialect { // the other routes ignore it
+		if dialect.DialectOf(req.Path) == dialect.OllamaDialect { // the other routes ignore it
 			req.wantsCut, req.neverCut = value.IsTrue(), req.neverCut || value.IsFalse()
 		}
 	case "_debug_render_only":
 		req.neverCut = req.neverCut || value.IsTrue()
 	case "max_tokens", "max_completion_tokens", "max_output_tokens":
-		if record.DialectOf(req.Path) != record.OllamaDialect { // Ollama's own routes ignore these
+		if dialect.DialectOf(req.Path) != dialect.OllamaDialect { // Ollama's own routes ignore these
 			req.MaxTokens = tokens(value)
 		}
 	case "format", "response_format":
@@ -141,7 +141,7 @@ func (req *request) readOptions(options rawjson.Value) {
 		case "num_predict":
 			req.MaxTokens = tokens(value)
 		case "num_ctx":
-			if record.DialectOf(req.Path) == record.OllamaDialect && !value.IsNull() { // the other routes ignore it
+			if dialect.DialectOf(req.Path) == dialect.OllamaDialect && !value.IsNull() { // the other routes ignore it
 				req.NumCtx, req.setsContext = tokens(value), true
 			}
 		case "num_batch", "num_gpu", "main_gpu", "use_mmap", "num_thread", "draft_num_predict":
@@ -223,7 +223,7 @@ func countElements(list rawjson.Value) (n int) {
 // text several times.
 func (req *request) notJSON(text []byte, err error) error {
 	if rawjson.Space(text, 0) == len(text) {
-		if record.DialectOf(req.Path) == record.OllamaDialect {
+		if dialect.DialectOf(req.Path) == dialect.OllamaDialect {
 			return badRequest("missing request body")
 		}
 		return badRequest("EOF")

@@ -11,8 +11,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
-	"github.com/ollamamax/ollamamax/internal/gateway/record"
 )
 
 // wholeBody reads a body without what differs between two answers to the same request: ids and times,
@@ -137,7 +137,7 @@ func TestAWholeAnswerThatCannotGoOnIsMadeAnew(t *testing.T) {
 func TestWhatCannotBeFoldedIsAskedForAsItCame(t *testing.T) {
 	h := newHouse(t, 2, nil, func(c *enginetest.Config) { c.Kind = enginetest.KindLlamaServer; c.Length = 40 })
 	h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 5})
-	for form, want := range map[record.Form]bool{record.Chat: true, record.ChatCompletions: true, record.Completions: true, record.Messages: false, record.Responses: false} {
+	for form, want := range map[dialect.Form]bool{dialect.Chat: true, dialect.ChatCompletions: true, dialect.Completions: true, dialect.Messages: false, dialect.Responses: false} {
 		if h.gateway.canFold("m", form) != want {
 			t.Errorf("form %d of a llama-server is folded: %v", form, !want)
 		}

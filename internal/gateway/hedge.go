@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
 )
 
@@ -35,7 +35,7 @@ func (g *Gateway) hedgeRequest(x *exchange, req *request, silent *cluster.Node, 
 		switch {
 		case err != nil:
 		case a.isStream:
-			err = a.readUntil(func(e record.Event) (bool, error) { return e.Says(), nil })
+			err = a.readUntil(func(e dialect.Event) (bool, error) { return e.Says(), nil })
 		case a.resp.StatusCode != http.StatusOK:
 			err = fmt.Errorf("answered %d", a.resp.StatusCode)
 		}
@@ -75,16 +75,16 @@ func (s *stream) takeOver(ctx context.Context, lease *cluster.Lease) (*rest, err
 	case err != nil || next.method == resume.Finish:
 		return next, err
 	case next.method != resume.Replay:
-		err = next.readUntil(func(e record.Event) (bool, error) { return e.Says(), nil })
+		err = next.readUntil(func(e dialect.Event) (bool, error) { return e.Says(), nil })
 	case s.fold != nil: // the client has nothing yet and waits for the end
 		pieces := 0
-		err = next.readUntil(func(e record.Event) (bool, error) {
+		err = next.readUntil(func(e dialect.Event) (bool, error) {
 			pieces += e.Tokens()
 			return pieces >= s.pieces || e.Done, nil
 		})
 	default:
-		repeat := record.NewRepeat(s.text, s.thinking)
-		err = next.readUntil(func(e record.Event) (bool, error) {
+		repeat := dialect.NewRepeat(s.text, s.thinking)
+		err = next.readUntil(func(e dialect.Event) (bool, error) {
 			more, same := repeat.Follow(e)
 			if !same {
 				return false, errDiverged

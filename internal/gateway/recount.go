@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
@@ -62,8 +62,8 @@ func (c tokenCount) addTo(o *cluster.Outcome) {
 }
 
 // usage returns the counts of the whole answer. pieces is how many records the client had before the continuation.
-func (c tokenCount) usage(pieces int, rest cluster.Outcome) record.Usage {
-	u := record.Usage{Load: rest.Load, Prefill: rest.Prefill, Eval: rest.Eval, Total: rest.Total}
+func (c tokenCount) usage(pieces int, rest cluster.Outcome) dialect.Usage {
+	u := dialect.Usage{Load: rest.Load, Prefill: rest.Prefill, Eval: rest.Eval, Total: rest.Total}
 	if c.prompt == 0 {
 		u.Prompt, u.Output = resume.Count(pieces, rest.PromptTokens, rest.OutputTokens)
 		return u

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // refusal is an error that the gateway itself answers with.
@@ -67,7 +67,7 @@ func (g *Gateway) fail(x *exchange, err error) {
 		x.w.Header().Set("Retry-After", strconv.FormatInt(inSeconds(after), 10))
 	}
 	body, contentType := errorBody(x.r.URL.Path, status, message), jsonType
-	if fromAPI && record.DialectOf(x.r.URL.Path) != record.OllamaDialect {
+	if fromAPI && dialect.DialectOf(x.r.URL.Path) != dialect.OllamaDialect {
 		body, contentType = append(body, '\n'), "application/json"
 	}
 	x.answer(status, contentType, body)
@@ -161,5 +161,5 @@ func (g *Gateway) allFailed(req *request, err error, node *cluster.Node) error {
 
 // errorBody returns an error as Ollama writes it on a route: in Ollama's, OpenAI's or Anthropic's form.
 func errorBody(path string, status int, message string) []byte {
-	return record.DialectOf(path).AppendError(nil, status, message, "req_"+strings.ToLower(rand.Text())[:24])
+	return dialect.DialectOf(path).AppendError(nil, status, message, "req_"+strings.ToLower(rand.Text())[:24])
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
@@ -55,7 +55,7 @@ type request struct {
 func (g *Gateway) read(x *exchange) *request {
 	req := &request{route: x.route, local: x.local}
 	req.Path, req.ID, req.Infers, req.Priority = x.r.URL.Path, x.id, x.route.infers, x.priority
-	_, generates := record.FormOf(req.Path)
+	_, generates := dialect.FormOf(req.Path)
 	if x.r.Method == http.MethodGet {
 		return req
 	}
@@ -68,9 +68,9 @@ func (g *Gateway) read(x *exchange) *request {
 	}
 	req.DefaultContext = req.Infers && !req.setsContext && !req.isUnload()
 	if err == nil && req.Infers && !req.local {
-		req.Refusable = record.DialectOf(req.Path) == record.OllamaDialect
+		req.Refusable = dialect.DialectOf(req.Path) == dialect.OllamaDialect
 		req.Measurable = generates && !req.Refusable && req.Images == 0
-		req.Loads = generates && !req.prompt && record.DialectOf(req.Path) == record.OllamaDialect
+		req.Loads = generates && !req.prompt && dialect.DialectOf(req.Path) == dialect.OllamaDialect
 		req.Unloads = req.unload
 		req.Caller, req.Since = g.caller(x.r), x.began
 		req.Deadline, _ = x.ctx.Deadline()
@@ -132,12 +132,12 @@ func (req *request) embeds() bool {
 
 // isUnload tells whether the request asks to unload its model, and has no prompt.
 func (req *request) isUnload() bool {
-	return req.route.infers && req.unload && !req.prompt && !req.hasInput && record.DialectOf(req.Path) == record.OllamaDialect
+	return req.route.infers && req.unload && !req.prompt && !req.hasInput && dialect.DialectOf(req.Path) == dialect.OllamaDialect
 }
 
 // onlyUnloads tells whether an Ollama is known to do nothing for the request but to unload its model. The routes for embeddings
 // load the model first, and nobody knows what a cloud does.
 func (req *request) onlyUnloads() bool {
-	_, generates := record.FormOf(req.Path)
+	_, generates := dialect.FormOf(req.Path)
 	return req.isUnload() && generates && !req.saysMore && !cluster.CloudModel(req.Model)
 }

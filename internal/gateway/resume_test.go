@@ -20,8 +20,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
-	"github.com/ollamamax/ollamamax/internal/gateway/record"
 )
 
 // house is a gateway whose nodes are fake engines with the same models, asked in order.
@@ -170,9 +170,9 @@ var idsIn = regexp.MustCompile(`"(?:id|item_id|created|response_id)":("[^"]*"|\d
 
 func listen(t *testing.T, path, text string) (s said) {
 	t.Helper()
-	form, _ := record.FormOf(path)
+	form, _ := dialect.FormOf(path)
 	s.ids = map[string]bool{}
-	tracker := record.NewTracker(form, false)
+	tracker := dialect.NewTracker(form, false)
 	for rest := []byte(text); len(rest) > 0; {
 		n := form.Split(rest)
 		if n == 0 {
@@ -184,7 +184,7 @@ func listen(t *testing.T, path, text string) (s said) {
 		if e.Garbage {
 			t.Fatalf("%s: no record: %q", path, rec)
 		}
-		s.text, s.thinking = s.text+record.Unescape(e.Text), s.thinking+record.Unescape(e.Thinking)
+		s.text, s.thinking = s.text+dialect.Unescape(e.Text), s.thinking+dialect.Unescape(e.Thinking)
 		if e.Tool {
 			s.tools += "call "
 		}

@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
@@ -14,7 +14,7 @@ import (
 // prepareBody changes a body so that the answer can survive its node. A request that may have to be repeated gets a seed.
 // A request for a long answer in one body becomes a request for a stream, which the gateway folds into that body.
 func (g *Gateway) prepareBody(req *request) {
-	form, generates := record.FormOf(req.Path)
+	form, generates := dialect.FormOf(req.Path)
 	if !generates || g.cfg().Resume.Attempts == 0 || req.malformed {
 		return
 	}
@@ -36,15 +36,15 @@ func (g *Gateway) prepareBody(req *request) {
 // minFolded is the limit of tokens up to which an answer in one body does not stream from its engine.
 const minFolded = 32
 
-// canFold tells whether record.Fold can make the engine's own body of a stream, for all nodes that may answer.
-func (g *Gateway) canFold(model string, form record.Form) bool {
-	if form == record.Generate || form == record.Chat {
+// canFold tells whether dialect.Fold can make the engine's own body of a stream, for all nodes that may answer.
+func (g *Gateway) canFold(model string, form dialect.Form) bool {
+	if form == dialect.Generate || form == dialect.Chat {
 		return true
 	}
 	for r := range g.replicasFor(model) {
 		switch e := r.Node.Engine; {
 		case e == nil || e.Kind == cluster.Ollama:
-		case form == record.Messages || form == record.Responses,
+		case form == dialect.Messages || form == dialect.Responses,
 			e.Kind == cluster.OpenAI && !resume.Continues(r.Model.V1): // an unknown engine may stream in its own way
 			return false
 		}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // Stall says when a second node is asked because the first one is silent. The first answer is dropped only when the second
@@ -221,7 +221,7 @@ func (p *gaps) limit(s Stall) time.Duration {
 }
 
 // hear records the silence before a token, unless the engine may pause there.
-func (s *stream) hear(a *answer, e record.Event) {
+func (s *stream) hear(a *answer, e dialect.Event) {
 	pauses := s.pauses(a)
 	gap := a.hear(e)
 	if gap == 0 || pauses && (e.Tool || e.Done || s.req.format && len(e.Text) > 0) {

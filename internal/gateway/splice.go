@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
 )
 
@@ -36,22 +36,22 @@ func (s *stream) splice(r *rest) *breakError {
 	if s.fold != nil { // the client has nothing yet
 		s.startOver()
 	}
-	return s.passReplay(r, record.NewReplay(s.tracker, bytes.Clone(s.text), bytes.Clone(s.thinking)))
+	return s.passReplay(r, dialect.NewReplay(s.tracker, bytes.Clone(s.text), bytes.Clone(s.thinking)))
 }
 
 // startOver forgets a broken answer of which the client has nothing yet. The next node may write another one.
 func (s *stream) startOver() {
-	s.tracker = record.NewTracker(s.form, s.req.usage)
+	s.tracker = dialect.NewTracker(s.form, s.req.usage)
 	s.fold = newFold(s.form)
 	s.text, s.thinking, s.lastPiece = nil, nil, nil
-	s.used, s.toolTokens = record.Usage{}, 0
+	s.used, s.toolTokens = dialect.Usage{}, 0
 	s.pieces, s.repeats, s.toolDone, s.replayOnly, s.tooLong, s.unmovable = 0, 0, false, false, false, false
 }
 
 // passContinuation passes on a rest that begins where the client's text ends.
 func (s *stream) passContinuation(r *rest) *breakError {
 	before := s.pieces
-	of := record.NewTracker(r.form, false)
+	of := dialect.NewTracker(r.form, false)
 	reason := ""
 	for {
 		rec, broken := s.next(r.answer)
@@ -76,7 +76,7 @@ func (s *stream) passContinuation(r *rest) *breakError {
 			r.count.addTo(&r.outcome)
 			usage := r.count.usage(before, r.outcome)
 			s.used = usage
-			end := record.End{Reason: ollamaReason(reason), Usage: usage, CreatedAt: bytes.Clone(e.CreatedAt), Text: s.text, Thinking: s.thinking}
+			end := dialect.End{Reason: ollamaReason(reason), Usage: usage, CreatedAt: bytes.Clone(e.CreatedAt), Text: s.text, Thinking: s.thinking}
 			s.emit(func(b []byte) []byte { return s.tracker.AppendEnd(b, end) })
 			s.end(r.answer)
 			return nil
@@ -94,20 +94,20 @@ func ollamaReason(reason string) string {
 }
 
 // passReplay passes on the new part of an answer that a node writes again from the beginning.
-func (s *stream) passReplay(r *rest, replay *record.Replay) *breakError {
+func (s *stream) passReplay(r *rest, replay *dialect.Replay) *breakError {
 	for {
 		rec, broken := s.next(r.answer)
 		if rec == nil {
 			return broken
 		}
-		var e record.Event
-		var verdict record.Verdict
+		var e dialect.Event
+		var verdict dialect.Verdict
 		s.emit(func(b []byte) []byte {
 			b, e, verdict = replay.Append(b, rec)
-			if verdict == record.Diverged && s.g.cfg().Resume.Thinking == thinkingRestart {
+			if verdict == dialect.Diverged && s.g.cfg().Resume.Thinking == thinkingRestart {
 				var again bool
 				if b, e, again = replay.Restart(b, rec, e); again {
-					verdict = record.Delivered
+					verdict = dialect.Delivered
 				}
 			}
 			return b
@@ -115,13 +115,13 @@ func (s *stream) passReplay(r *rest, replay *record.Replay) *breakError {
 		switch {
 		case e.Failed || e.Garbage:
 			return s.breakAt(r.answer, e)
-		case verdict == record.Diverged:
+		case verdict == dialect.Diverged:
 			s.fail(fmt.Sprintf("node %s gives another answer to the same request, so it cannot go on after the first %d tokens", r.node.Name, s.pieces))
 			return nil
 		}
 		s.hear(r.answer, e)
 		s.countUsage(&r.outcome, e)
-		if verdict == record.Delivered {
+		if verdict == dialect.Delivered {
 			s.remember(e, 0)
 			if e.Tool {
 				s.estimateTool(rec)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // stream is an answer on its way to the client, record by record. Several nodes may write it, one after the other. The text
@@ -20,10 +20,10 @@ type stream struct {
 	x       *exchange
 	req     *request
 	client  client
-	form    record.Form
-	tracker *record.Tracker // has followed all records that the client has
-	fold    *fold           // not nil if the client gets one body at the end
-	written []byte          // records that the gateway wrote itself, to be sent
+	form    dialect.Form
+	tracker *dialect.Tracker // has followed all records that the client has
+	fold    *fold            // not nil if the client gets one body at the end
+	written []byte           // records that the gateway wrote itself, to be sent
 
 	text, thinking []byte // that the client has, escaped as in a JSON string
 	pieces         int    // about how many tokens these are
@@ -38,8 +38,8 @@ type stream struct {
 	nextMove    time.Time // when to try next to move the answer to another node
 	failedMoves int       // how often that has failed
 
-	used       record.Usage // the counts of the whole answer, as far as engines have told them
-	toolTokens int          // about how many tokens the tool calls have
+	used       dialect.Usage // the counts of the whole answer, as far as engines have told them
+	toolTokens int           // about how many tokens the tool calls have
 
 	half halfRecord // waits for the next record
 	gaps gaps
@@ -51,7 +51,7 @@ type halfRecord struct{ bytes, text, thinking, pieces int }
 
 // follow passes a stream on to the client until its end, even if nodes break.
 func (g *Gateway) follow(x *exchange, req *request, a *answer) {
-	s := &stream{g: g, x: x, req: req, form: a.form, tracker: record.NewTracker(a.form, req.usage),
+	s := &stream{g: g, x: x, req: req, form: a.form, tracker: dialect.NewTracker(a.form, req.usage),
 		client: client{x: x, control: http.NewResponseController(x.w), timeout: g.cfg().Timeouts.Write}}
 	if req.folded {
 		s.fold = newFold(a.form)
@@ -174,7 +174,7 @@ func (s *stream) ended(a *answer) *breakError {
 }
 
 // breakAt sends the records before one that breaks the answer, and returns how it broke. It returns nil if the client has left.
-func (s *stream) breakAt(a *answer, e record.Event) *breakError {
+func (s *stream) breakAt(a *answer, e dialect.Event) *breakError {
 	if s.write(a) != nil {
 		s.abandon(a)
 		return nil
@@ -208,12 +208,12 @@ func trimmed(inside []byte) []byte {
 	if bytes.IndexByte(inside, '\\') < 0 {
 		return bytes.TrimSpace(inside)
 	}
-	return []byte(strings.TrimSpace(record.Unescape(inside)))
+	return []byte(strings.TrimSpace(dialect.Unescape(inside)))
 }
 
 // remember keeps what a record has added to the client's answer. before is the number of pieces when the record's node
 // began.
-func (s *stream) remember(e record.Event, before int) {
+func (s *stream) remember(e dialect.Event, before int) {
 	s.toolDone = s.toolDone || e.ToolDone
 	s.unmovable = s.unmovable || e.Tool // no other node can finish half a tool call
 	s.pieces += e.Tokens()
@@ -245,7 +245,7 @@ func (s *stream) remember(e record.Event, before int) {
 }
 
 // countUsage reads token counts and durations from a record.
-func (s *stream) countUsage(o *cluster.Outcome, e record.Event) {
+func (s *stream) countUsage(o *cluster.Outcome, e dialect.Event) {
 	if e.Prompt > 0 || e.Output > 0 {
 		o.PromptTokens, o.OutputTokens, o.CachedTokens = e.Prompt, e.Output, e.Cached
 		s.used = e.Usage

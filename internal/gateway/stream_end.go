@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/record"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // abandon notes that an answer was given up in the middle. The scheduler learns only the engine's speed from it.
@@ -72,8 +72,8 @@ func (s *stream) fail(message string) {
 }
 
 // missingEnd returns the end of an answer whose text is complete.
-func (s *stream) missingEnd(count tokenCount) record.End {
-	end := record.End{Usage: record.Usage{Prompt: count.prompt, Output: max(s.pieces, count.answer)}}
+func (s *stream) missingEnd(count tokenCount) dialect.End {
+	end := dialect.End{Usage: dialect.Usage{Prompt: count.prompt, Output: max(s.pieces, count.answer)}}
 	if count.prompt > 0 {
 		s.used = end.Usage
 	}
@@ -84,7 +84,7 @@ func (s *stream) missingEnd(count tokenCount) record.End {
 }
 
 // writeEnd writes the closing records that the client lacks.
-func (s *stream) writeEnd(end record.End) {
+func (s *stream) writeEnd(end dialect.End) {
 	end.Text, end.Thinking = s.text, s.thinking
 	s.emit(func(b []byte) []byte { return s.tracker.AppendEnd(b, end) })
 	if s.fold != nil {
@@ -114,11 +114,11 @@ func (s *stream) emit(write func([]byte) []byte) {
 
 // fold collects the records of an answer that the client wants in one body.
 type fold struct {
-	*record.Fold
-	tracker *record.Tracker
+	*dialect.Fold
+	tracker *dialect.Tracker
 }
 
-func newFold(f record.Form) *fold { return &fold{record.NewFold(f), record.NewTracker(f, false)} }
+func newFold(f dialect.Form) *fold { return &fold{dialect.NewFold(f), dialect.NewTracker(f, false)} }
 
 // maxFolded bounds the memory of such an answer. It is enough for many log probabilities a token. Only a test lowers it.
 var maxFolded = 16 * maxRecord

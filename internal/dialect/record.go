@@ -1,4 +1,4 @@
-// Package record knows the forms in which the six generating routes answer. It cuts a stream into records, tells what each record
+// Package dialect knows the forms in which the six generating routes answer. It cuts a stream into records, tells what each record
 // means, and writes the rest of a broken answer in the same form and with the same ids.
 //
 // The package only turns bytes into bytes and values. It has no clock, and callers bound the length of a record. It does not declare
@@ -15,7 +15,7 @@
 //
 // Invariants: an answer has one last record. No character is lost or doubled. An id that the client has seen keeps its
 // meaning. Start reading at Event, then Tracker.Follow.
-package record
+package dialect
 
 import (
 	"bytes"

@@ -1,4 +1,4 @@
-package record
+package dialect
 
 // arguments follows the arguments of a tool call: JSON inside a JSON string, which may come in pieces. The call is complete
 // when its object is closed.
