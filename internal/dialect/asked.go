@@ -1,0 +1,16 @@
+package dialect
+
+// Asked is what the translation of an answer must know of the client's request.
+type Asked struct {
+	Form   Form   // of the client
+	Model  string // the name that the client's answer carries
+	Stream bool
+	Usage  bool // the client wants counts in a stream of chunks (stream_options.include_usage)
+	// Request is the client's body. Only Responses needs it, whose answer repeats the tools and settings.
+	Request []byte
+	// Tools has the client's names of the tools that the engine knows by another name. Only Responses has such tools.
+	Tools map[string]ToolName
+}
+
+// ToolName is the name of a tool in a namespace.
+type ToolName struct{ Namespace, Name string }
