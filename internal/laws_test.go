@@ -69,8 +69,9 @@ var mayImport = map[string][]string{
 	"internal/config":              {"internal/cluster", "internal/input", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/schedule", "internal/schedule/availability", "internal/telemetry", "internal/wake"},
 	"internal/node":                {"*"},
 	"internal/page":                {}, // files only
-	"internal/service":             {}, // the machine's service manager only
-	"cmd/ollamamax":                {"internal/node", "internal/config", "internal/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly"},
+	"internal/service":             {"internal/cluster"},
+	"internal/doctor":              {"internal/cluster", "internal/api"}, // values only
+	"cmd/ollamamax":                {"internal/node", "internal/doctor", "internal/config", "internal/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly"},
 
 	// How the components of different nodes call each other.
 	"internal/peercall": {"internal/cluster"},

@@ -10,6 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/doctor"
 )
 
 func TestTheSettingsThatWeAdviseCanBeRead(t *testing.T) {
@@ -17,10 +18,10 @@ func TestTheSettingsThatWeAdviseCanBeRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	doctor := ""
-	diagnoseDiscovery(api.Status{Nodes: []*cluster.Node{{Condition: cluster.Alive}, {Condition: cluster.Dead}}},
-		api.Network{Discovery: []api.Discovery{{Strategy: "mdns", Found: []string{"a"}}}}, func(_, what, _ string) { doctor += what })
-	for _, text := range []string{string(guide), strings.ReplaceAll(doctor, "HOST:PORT", "home.example:21153")} {
+	var advice strings.Builder
+	status := api.Status{Nodes: []*cluster.Node{{Condition: cluster.Alive}, {Condition: cluster.Dead}}}
+	report(&advice, doctor.Diagnose(status, api.Network{Discovery: []api.Discovery{{Strategy: "mdns", Found: []string{"a"}}}}, nil))
+	for _, text := range []string{string(guide), strings.ReplaceAll(advice.String(), "HOST:PORT", "home.example:21153")} {
 		settings := regexp.MustCompile("p2p: {[^`]*").FindAllString(text, -1)
 		if len(settings) == 0 {
 			t.Errorf("no setting in %q", text)

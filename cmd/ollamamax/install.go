@@ -23,6 +23,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/input"
 	"github.com/ollamamax/ollamamax/internal/node"
 	"github.com/ollamamax/ollamamax/internal/service"
@@ -307,18 +308,13 @@ func join(ctx context.Context, c *api.Client, token string) error {
 		return err
 	}
 	switch {
-	case removed(status):
+	case status.Removed():
 		return fmt.Errorf("this machine was removed from a cluster: type %s, then this command again", asAdministrator("ollamamax uninstall"))
 	case status.ClusterID == t.ClusterID:
 		return nil
 	}
 	_, err = c.Do(ctx, http.MethodPost, "/api/v1/cluster/join", api.JoinRequest{Token: token})
 	return err
-}
-
-// removed reports whether the asked node was removed from its cluster. Such a node lists only itself.
-func removed(s api.Status) bool {
-	return slices.ContainsFunc(s.Nodes, func(n *cluster.Node) bool { return n.State == cluster.Removed })
 }
 
 // printNextSteps says what the user can do next. If inviteFirst is set and nobody has a key yet, the user at the terminal gets an invitation.
@@ -344,7 +340,7 @@ func printNextSteps(ctx context.Context, cmd *cobra.Command, s service.Service, 
 		return err
 	}
 	for _, n := range status.Nodes {
-		if note := describeEngine(n).note(); n.ID == status.Self && note != "" {
+		if note := doctor.DescribeEngine(n).Note(); n.ID == status.Self && note != "" {
 			fmt.Fprintf(out, "\n%s.\n", note)
 		}
 		if _, open := n.OnNetwork(); n.ID == status.Self && !open {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/doctor"
 )
 
 func TestStatusAndDoctorNameTheOldReleaseAndNotTheNetwork(t *testing.T) {
@@ -14,14 +15,14 @@ func TestStatusAndDoctorNameTheOldReleaseAndNotTheNetwork(t *testing.T) {
 		{ID: "studio", Name: "studio", Condition: cluster.Alive},
 		{ID: "tower", Name: "tower", Condition: cluster.Dead, Cause: cluster.CauseOldRelease, Why: cluster.ErrOldRelease.Error()},
 	}}
-	var doctor, table strings.Builder
-	report(&doctor, diagnose(status, api.Network{}, nil))
+	var findings, table strings.Builder
+	report(&findings, doctor.Diagnose(status, api.Network{}, nil))
 	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
 	printStatus(w, status)
 	if err := w.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	for _, text := range []string{doctor.String(), table.String()} {
+	for _, text := range []string{findings.String(), table.String()} {
 		names := strings.Contains(text, "tower: it runs OllamaMax 56f18c2") && strings.Contains(text, "docs/upgrade.md")
 		if !names || strings.Contains(text, "ollamamax recover") || strings.Contains(text, "network") || strings.Contains(text, "not reachable") {
 			t.Error(text)

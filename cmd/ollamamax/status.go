@@ -13,6 +13,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/doctor"
 )
 
 func statusCommand() *cobra.Command {
@@ -27,7 +28,7 @@ func nodesCommand() *cobra.Command {
 
 // printSummary prints how many machines are up, and whether the cluster can be changed.
 func printSummary(w *tabwriter.Writer, s api.Status) {
-	if removed(s) { // such a machine lists only itself
+	if s.Removed() { // such a machine lists only itself
 		fmt.Fprintln(w, "This machine is no longer in the cluster.")
 		return
 	}
@@ -64,7 +65,7 @@ func printStatus(w *tabwriter.Writer, s api.Status) {
 	printSummary(w, s)
 	fmt.Fprintln(w)
 	printNodes(w, s.Nodes)
-	if removed(s) {
+	if s.Removed() {
 		return
 	}
 	if s.Problems > 0 {
@@ -75,7 +76,7 @@ func printStatus(w *tabwriter.Writer, s api.Status) {
 	}
 	fmt.Fprintln(w, "\nOther machines on the local network. `ollamamax token create` lets them join:")
 	for _, p := range s.Pending {
-		fmt.Fprintf(w, "%s\t%s\n", cmp.Or(p.Name, "a machine without a name"), cmp.Or(hostOf(p.Addrs), "on this machine"))
+		fmt.Fprintf(w, "%s\t%s\n", cmp.Or(p.Name, "a machine without a name"), cmp.Or(cluster.HostOf(p.Addrs), "on this machine"))
 	}
 }
 
@@ -84,14 +85,14 @@ func printNodes(w *tabwriter.Writer, nodes []*cluster.Node) {
 	var notes []string
 	fmt.Fprintln(w, "NAME\tSTATE\tENGINE\tMODELS\tDISK FREE\tVERSION\tADDRESS")
 	for _, n := range nodes {
-		described := describeEngine(n)
-		engine, note := described.short, described.note()
+		described := doctor.DescribeEngine(n)
+		engine, note := described.Short, described.Note()
 		if note != "" {
 			notes = append(notes, n.Name+": "+note)
 		}
 		for _, a := range n.Accelerators {
 			if n.Condition != cluster.Dead {
-				notes = append(notes, n.Name+": "+acceleratorText(a))
+				notes = append(notes, n.Name+": "+doctor.AcceleratorText(a))
 			}
 		}
 		if n.RunsOldRelease() {
@@ -109,84 +110,14 @@ func printNodes(w *tabwriter.Writer, nodes []*cluster.Node) {
 			notes = append(notes, n.Name+": "+n.Sleep.Refused+"; see `ollamamax doctor`")
 		}
 		disk := "-"
-		if free := leastDisk(n); free > 0 {
+		if free := n.LeastDiskFree(); free > 0 {
 			disk = cluster.FormatSize(free)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\n", n.Name, stateText(n, time.Now()), engine, len(n.Models), disk, cmp.Or(n.Version, "-"), cmp.Or(hostOf(n.P2PAddrs), n.APIAddr, "-"))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\n", n.Name, doctor.StateText(n, time.Now()), engine, len(n.Models), disk, cmp.Or(n.Version, "-"), cmp.Or(cluster.HostOf(n.P2PAddrs), n.APIAddr, "-"))
 	}
 	if len(notes) > 0 {
 		fmt.Fprintln(w, "\n"+strings.Join(notes, "\n"))
 	}
-}
-
-// leastDisk returns the free bytes of the fuller one of a machine's two disks: one has the data of OllamaMax, the other one the engine's models.
-func leastDisk(n *cluster.Node) int64 {
-	if n.ModelsDiskFree > 0 && (n.DiskFree == 0 || n.ModelsDiskFree < n.DiskFree) { // 0: unknown, or the same disk
-		return n.ModelsDiskFree
-	}
-	return n.DiskFree
-}
-
-// stateText describes the state of a machine. It writes times in the time zone of now.
-func stateText(n *cluster.Node, now time.Time) string {
-	switch {
-	case n.State == cluster.Removed:
-		return "not in the cluster"
-	case n.RunsOldRelease():
-		return "version too old"
-	case n.Condition == cluster.Dead:
-		return n.Unreachable(now)
-	case n.Condition == cluster.Suspect:
-		return "does not answer"
-	case n.Leaving:
-		return "stopping"
-	case n.State == cluster.Draining, n.State == cluster.Drained:
-		return string(n.State)
-	case n.Unavailable != "":
-		return "kept by its owner"
-	}
-	return "up"
-}
-
-// engineState is the state of a machine's engine in words.
-type engineState struct {
-	short        string // for a table
-	what, remedy string // of a problem; each may be ""
-}
-
-// note returns the problem with its remedy, or "".
-func (s engineState) note() string {
-	if s.remedy == "" {
-		return s.what
-	}
-	return s.what + ": " + s.remedy
-}
-
-func describeEngine(n *cluster.Node) engineState {
-	e := n.Engine
-	if e == nil {
-		return engineState{short: "none"}
-	}
-	kind := string(e.Kind)
-	switch {
-	case n.Condition == cluster.Dead:
-		return engineState{short: "-"}
-	case e.Condition == cluster.EngineReady:
-		return engineState{short: strings.TrimSpace(kind + " " + e.Version)}
-	case e.Condition == cluster.EngineStarting && (e.Why == "" || e.Cause == cluster.CauseStarting):
-		return engineState{short: "starting"}
-	case e.Condition == cluster.EngineStarting:
-		return engineState{short: "starting", what: kind + " is not ready yet: " + e.Why}
-	case e.Cause == cluster.CauseHangs:
-		return engineState{short: "hangs", what: e.Why}
-	case e.Condition == cluster.EngineSilent:
-		return engineState{short: "slow", what: kind + " has not answered for some seconds. It may be busy or stuck; other machines are asked first"}
-	case e.Cause == cluster.CauseRefused && e.Kind == cluster.Ollama && e.Version != "": // it has answered at this address
-		return engineState{"not running", "ollama is not running", n.HowToRestartEngine()}
-	case e.Cause == cluster.CauseRefused, e.Cause == cluster.CauseNotAsked:
-		return engineState{"not running", kind + " is not running, or has another address", "start it, or set its address with --engine-url or engine.url"}
-	}
-	return engineState{"not usable", kind + " cannot be used", e.Why}
 }
 
 // dnsCommand prints DNS records for networks with a DNS server of their own. On other networks, the nodes themselves answer for

@@ -3,7 +3,6 @@ package main
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -61,20 +60,13 @@ func TestStatusWithoutALeaderAndAfterLeaving(t *testing.T) {
 	}
 }
 
-func TestTheStateOfAMachineIsInWords(t *testing.T) {
-	now := time.Date(2025, 6, 1, 12, 0, 0, 0, time.FixedZone("", 7200))
-	for want, n := range map[string]cluster.Node{
-		"up":                        {Condition: cluster.Alive, State: cluster.Active},
-		"stopping":                  {Condition: cluster.Alive, State: cluster.Draining, Leaving: true},
-		"draining":                  {Condition: cluster.Alive, State: cluster.Draining},
-		"does not answer":           {Condition: cluster.Suspect, State: cluster.Active, Why: "silent"},
-		"not reachable":             {Condition: cluster.Dead, State: cluster.Active},
-		"not reachable since 09:49": {Condition: cluster.Dead, State: cluster.Active, LastSeen: time.Date(2025, 6, 1, 7, 49, 0, 0, time.UTC)},
-		"kept by its owner":         {Condition: cluster.Alive, State: cluster.Active, Unavailable: "on battery"},
-		"not in the cluster":        {Condition: cluster.Alive, State: cluster.Removed},
-	} {
-		if got := stateText(&n, now); got != want {
-			t.Errorf("%+v is %q, want %q", n, got, want)
-		}
+func TestStatusNamesEachAccelerator(t *testing.T) {
+	n := &cluster.Node{Name: "pc", Condition: cluster.Alive}
+	n.Accelerators = []cluster.Accelerator{{Name: "RTX 4090", Memory: cluster.Memory{Total: 24e9}, Use: cluster.Used, Busy: new(40), Heat: new(60)}}
+	n.Accelerators = append(n.Accelerators, cluster.Accelerator{Name: "RTX\x1b[2J\n3060", Cause: cluster.CauseCardGone, Why: "it is gone"})
+	out := strings.Join(printed(printNodes, []*cluster.Node{n}), "\n")
+	if !strings.Contains(out, "\npc: RTX 4090, 24.0 GB, 40 % busy, 60 °C, used by the engine\n") || !strings.HasSuffix(out, "3060: it is gone") ||
+		strings.Contains(out, "\x1b") || strings.Contains(out, "\n3060") {
+		t.Errorf("%q", out)
 	}
 }

@@ -80,7 +80,7 @@ func waitForMachines(ctx context.Context, out io.Writer, c *api.Client, t api.To
 	if err != nil {
 		return err
 	}
-	if hostOf(token.Addrs) == "" {
+	if cluster.HostOf(token.Addrs) == "" {
 		return errors.New("no other machine can reach this one: connect this machine to the network, then create another token")
 	}
 	var before api.Status
@@ -134,7 +134,7 @@ func waitForMachines(ctx context.Context, out io.Writer, c *api.Client, t api.To
 				fmt.Fprintf(out, "No machine has joined yet. This machine must reach %s over TCP, by default at port 11436: check the firewall there.\n", at)
 				continue
 			}
-			fmt.Fprintf(out, "No machine has joined yet. It must reach %s over TCP or UDP: check the firewall of this machine.\n", net.JoinHostPort(hostOf(token.Addrs), portOf(token.Addrs)))
+			fmt.Fprintf(out, "No machine has joined yet. It must reach %s over TCP or UDP: check the firewall of this machine.\n", net.JoinHostPort(cluster.HostOf(token.Addrs), cluster.PortOf(token.Addrs)))
 		}
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
@@ -192,8 +193,8 @@ func printed[T any](print func(*tabwriter.Writer, T), value T) []string {
 func printLoad(w *tabwriter.Writer, nodes []*cluster.Node) {
 	fmt.Fprintln(w, "NAME\tSTATE\tENGINE\tBUSY\tWAITING\tMEMORY FREE\tLOADED")
 	for _, n := range nodes {
-		engine := describeEngine(n).short
-		fmt.Fprintf(w, "%s\t%s\t%s\t", n.Name, stateText(n, time.Now()), engine)
+		engine := doctor.DescribeEngine(n).Short
+		fmt.Fprintf(w, "%s\t%s\t%s\t", n.Name, doctor.StateText(n, time.Now()), engine)
 		if n.Condition == cluster.Dead {
 			fmt.Fprintln(w, "-\t-\t-\t-")
 			continue

@@ -96,7 +96,7 @@ func leaveCluster(cmd *cobra.Command, s service.Service, copies, force bool) err
 	if err := c.Get(cmd.Context(), "/api/v1/cluster/status", &status); err != nil {
 		return err
 	}
-	if removed(status) {
+	if status.Removed() {
 		return nil
 	}
 	if len(status.Nodes) < 2 {

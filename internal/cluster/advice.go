@@ -8,15 +8,14 @@ import "slices"
 // HowToRestartOllamaMax says how to start or restart OllamaMax on the machine.
 func (n *Node) HowToRestartOllamaMax() string {
 	const byHand = ", or start it as you did before"
+	command := "`" + RestartService(n.OS) + "`"
 	switch n.OS {
-	case "linux":
-		return "type `sudo systemctl restart ollamamax` on " + n.Name + byHand
-	case "darwin":
-		return "type `sudo launchctl kickstart -k system/ollamamax` on " + n.Name + byHand
+	case "linux", "darwin":
+		return "type " + command + " on " + n.Name + byHand
 	case "windows":
-		return "type `Restart-Service ollamamax` in an administrator's PowerShell on " + n.Name + byHand
+		return "type " + command + " in an administrator's PowerShell on " + n.Name + byHand
 	}
-	return "restart OllamaMax on " + n.Name + " (on Linux: `sudo systemctl restart ollamamax`)"
+	return "restart OllamaMax on " + n.Name + " (on Linux: " + command + ")"
 }
 
 // HowToRestartEngine says how to start or restart the machine's engine.

@@ -20,3 +20,15 @@ func OllamaAt(system, url, arguments string) string {
 	}
 	return "OLLAMA_HOST=" + host + " ollama " + arguments
 }
+
+// RestartService returns the command that restarts the service of OllamaMax. On Windows it needs an administrator's PowerShell. Any other
+// system than Windows and macOS gets the command of Linux.
+func RestartService(system string) string {
+	switch system {
+	case "darwin":
+		return "sudo launchctl kickstart -k system/ollamamax"
+	case "windows":
+		return "Restart-Service ollamamax"
+	}
+	return "sudo systemctl restart ollamamax"
+}

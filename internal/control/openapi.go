@@ -11,6 +11,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
 const (
@@ -164,9 +165,7 @@ func operationID(method, path string) string {
 		path = "root" + path
 	}
 	for word := range strings.FieldsFuncSeq(strings.ReplaceAll(path, "{", "by/"), func(r rune) bool { return !unicode.IsLetter(r) }) {
-		method += capital(word)
+		method += plaintext.Capital(word)
 	}
 	return method
 }
-
-func capital(word string) string { return strings.ToUpper(word[:1]) + word[1:] }

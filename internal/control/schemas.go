@@ -13,6 +13,7 @@ import (
 	"github.com/google/jsonschema-go/jsonschema"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
 // schemas makes JSON Schemas of Go types. It describes each named struct once, so that generated clients get one type for it.
@@ -121,7 +122,7 @@ func loosen(s *jsonschema.Schema) {
 // schemaName returns Model for api.Model, and ClusterModel for cluster.Model.
 func schemaName(t reflect.Type) string {
 	if pkg := path.Base(t.PkgPath()); pkg != "api" {
-		return capital(pkg) + t.Name()
+		return plaintext.Capital(pkg) + t.Name()
 	}
 	return t.Name()
 }

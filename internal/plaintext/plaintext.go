@@ -79,3 +79,9 @@ func Cut(text string, limit int) string {
 	}
 	return text[:head] + gap + text[tail:]
 }
+
+// Capital returns a text with its first letter in upper case.
+func Capital(text string) string {
+	_, size := utf8.DecodeRuneInString(text)
+	return strings.ToUpper(text[:size]) + text[size:]
+}

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 type launchd struct{ file string }
@@ -16,7 +18,8 @@ func launchdService(home string) Service {
 	data := filepath.Join(home, ".ollamamax")
 	return Service{
 		Program: "/usr/local/bin/ollamamax", Config: "/usr/local/etc/ollamamax/config.yaml", Data: data, RunDir: filepath.Join(data, "run"),
-		Log: "tail -n 100 " + launchdLog(home), Restart: "sudo launchctl kickstart -k system/" + Name, manager: launchd{"/Library/LaunchDaemons/" + Name + ".plist"},
+		Log: "tail -n 100 " + launchdLog(home), Restart: cluster.RestartService("darwin"),
+		manager: launchd{"/Library/LaunchDaemons/" + Name + ".plist"},
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/kardianos/service"
 
 	"github.com/ollamamax/ollamamax/internal/bounded"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 // account is the service's own account. Windows creates it, and it needs no password.
@@ -25,7 +26,7 @@ func scmService(programs, data string) Service {
 	return Service{
 		Program: filepath.Join(programs, "OllamaMax", "ollamamax.exe"), Config: filepath.Join(folder, "config.yaml"),
 		Data: filepath.Join(folder, "data"), RunDir: filepath.Join(folder, "data", "run"),
-		Log: "Get-WinEvent -ProviderName " + Name + " -MaxEvents 100", Restart: "Restart-Service " + Name, manager: scm{folder},
+		Log: "Get-WinEvent -ProviderName " + Name + " -MaxEvents 100", Restart: cluster.RestartService("windows"), manager: scm{folder},
 	}
 }
 

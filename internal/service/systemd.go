@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 const (
@@ -29,7 +31,7 @@ func systemdService() Service {
 	}
 	return Service{
 		Program: program, Config: "/etc/ollamamax/config.yaml", Data: "/var/lib/ollamamax", RunDir: "/run/ollamamax/operator",
-		Log: "journalctl -u ollamamax", Restart: "sudo systemctl restart ollamamax", manager: systemd{},
+		Log: "journalctl -u ollamamax", Restart: cluster.RestartService("linux"), manager: systemd{},
 	}
 }
 

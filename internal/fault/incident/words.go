@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
 // words say what an incident means. Each is a sentence without the full stop. {machine}, {engine}, {model}, {first}, {self} and {repair}
@@ -107,7 +108,7 @@ func (f *finding) write(facts Facts) {
 			unlessBack+facts.View.Node(f.Machines[0].ID).HowToRestartOllamaMax()
 	case f.Class == cluster.EngineCrashed && absent:
 		w.what, w.cause, w.person = "{engine} has never answered on {machine}", "It is not installed, or it has not been started", "Start it, or see `ollamamax doctor` on {machine}"
-	case f.Class == cluster.DiskFull && modelsElsewhere(facts.View.Node(f.Machines[0].ID)):
+	case f.Class == cluster.DiskFull && facts.View.Node(f.Machines[0].ID).DataDiskIsFuller():
 		w.what, w.cause = "The disk of {machine} with the data of OllamaMax is full", "Other files need much space: the models are on another disk"
 		w.person = "Delete files on that disk"
 	case f.Class == cluster.OffGPU && len(f.Models) == 0:
@@ -154,9 +155,9 @@ func (w *words) advise(class cluster.FaultClass, n *cluster.Node) {
 		if n.Room == nil && len(n.Accelerators) == 0 { // an older node notices only these
 			card.Maker = cluster.NVIDIA
 		}
-		w.person = capital(n.HowToMendTheCard(card))
+		w.person = plaintext.Capital(n.HowToMendTheCard(card))
 	case cluster.OffGPU:
-		w.person = capital(n.HowToFindTheCard())
+		w.person = plaintext.Capital(n.HowToFindTheCard())
 	default:
 		return
 	}
@@ -172,9 +173,6 @@ var cardCauses = map[cluster.Cause]string{
 	cluster.CauseDriverFails:   "The card's driver has failed, or the card itself",
 	cluster.CauseDriverUpdated: "The card's driver was updated, and programs that start now find no card",
 }
-
-// capital returns a text of package cluster as the beginning of a sentence.
-func capital(text string) string { return strings.ToUpper(text[:1]) + text[1:] }
 
 // stops reports whether the machines cannot serve a model because of the fault. The name may be "".
 func (f *finding) stops(model string) bool {
@@ -193,9 +191,6 @@ func servedElsewhere(v *cluster.View, model string, affected []cluster.Affected)
 		return r.Node.Serves() && !r.Model.Damaged && !slices.ContainsFunc(affected, func(m cluster.Affected) bool { return m.ID == r.Node.ID })
 	})
 }
-
-// modelsElsewhere reports whether the disk with the node's data has less room than the disk with its models. Zero means unknown, or the same disk.
-func modelsElsewhere(n *cluster.Node) bool { return n.DiskFree > 0 && n.DiskFree < n.ModelsDiskFree }
 
 // plain returns a duration such as 10m instead of 10m0s.
 func plain(d time.Duration) string {

@@ -1,9 +1,10 @@
-package main
+package doctor
 
 import (
 	"cmp"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/plaintext"
@@ -17,8 +18,8 @@ func acceleratorName(a cluster.Accelerator) string {
 	return plaintext.Line(cmp.Or(a.Name, "a graphics card"))
 }
 
-// acceleratorText describes an accelerator in one line, with the figures that are known.
-func acceleratorText(a cluster.Accelerator) string {
+// AcceleratorText describes an accelerator in one line, with the figures that are known.
+func AcceleratorText(a cluster.Accelerator) string {
 	parts := []string{acceleratorName(a)}
 	switch size := cluster.FormatSize(a.Memory.Total); {
 	case a.Memory.Total > 0 && a.Unified:
@@ -57,4 +58,25 @@ func whereLoaded(l cluster.Loaded) string {
 	percent := min(max(1, int(100*float64(l.VRAM)/float64(l.Size))), 99)
 	return fmt.Sprintf("%s has only %d %% of its %s on the graphics card; the processor computes the rest, which is slower",
 		l.Name, percent, cluster.FormatSize(l.Size))
+}
+
+// StateText describes the state of a machine. It writes times in the time zone of now.
+func StateText(n *cluster.Node, now time.Time) string {
+	switch {
+	case n.State == cluster.Removed:
+		return "not in the cluster"
+	case n.RunsOldRelease():
+		return "version too old"
+	case n.Condition == cluster.Dead:
+		return n.Unreachable(now)
+	case n.Condition == cluster.Suspect:
+		return "does not answer"
+	case n.Leaving:
+		return "stopping"
+	case n.State == cluster.Draining, n.State == cluster.Drained:
+		return string(n.State)
+	case n.Unavailable != "":
+		return "kept by its owner"
+	}
+	return "up"
 }

@@ -1,4 +1,4 @@
-package main
+package doctor
 
 import (
 	"strings"
@@ -27,8 +27,8 @@ func TestDoctorExplainsHowMachinesFindEachOther(t *testing.T) {
 		if tc.off {
 			s.Nodes[1].Condition = cluster.Dead
 		}
-		var all []finding
-		diagnoseDiscovery(s, api.Network{Discovery: tc.told}, func(where, what, remedy string) { all = append(all, finding{where, what, remedy}) })
+		var all []Finding
+		diagnoseDiscovery(s, api.Network{Discovery: tc.told}, func(where, what, remedy string) { all = append(all, Finding{where, what, remedy}) })
 		var out strings.Builder
 		if wrong := report(&out, all); wrong != tc.wrong || !strings.Contains(out.String(), tc.want) {
 			t.Errorf("%s:\n%s", name, &out)

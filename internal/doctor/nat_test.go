@@ -1,4 +1,4 @@
-package main
+package doctor
 
 import (
 	"strings"
@@ -20,7 +20,7 @@ func TestTheDoctorSaysWhyAMachineBehindANATIsNotHeard(t *testing.T) {
 			{Node: "rented", Remote: []cluster.Remote{{Node: "office", Path: cluster.Direct}}},
 		}}
 		var text strings.Builder
-		if wrong := report(&text, diagnose(status, network, nil)); wrong != 1 || !strings.Contains(text.String(), want) {
+		if wrong := report(&text, Diagnose(status, network, nil)); wrong != 1 || !strings.Contains(text.String(), want) {
 			t.Errorf("want one problem, %q:\n%s", want, &text)
 		}
 	}

@@ -1,4 +1,4 @@
-package main
+package doctor
 
 import (
 	"cmp"
@@ -11,7 +11,7 @@ import (
 )
 
 // diagnoseDiscovery says how the machines find each other, and finds settings that lead to nobody.
-func diagnoseDiscovery(s api.Status, network api.Network, add func(where, what, remedy string)) {
+func diagnoseDiscovery(s api.Status, network api.Network, add addFunc) {
 	var groups [][]api.Discovery // the machines with the same setting and the same error
 	for _, d := range network.Discovery {
 		i := slices.IndexFunc(groups, func(g []api.Discovery) bool {

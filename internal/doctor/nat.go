@@ -1,4 +1,4 @@
-package main
+package doctor
 
 import (
 	"slices"
@@ -9,7 +9,7 @@ import (
 )
 
 // diagnoseReachability explains how machines in different networks reach each other. It says nothing about a cluster in one house.
-func diagnoseReachability(network api.Network, add func(where, what, remedy string)) {
+func diagnoseReachability(network api.Network, add addFunc) {
 	for _, r := range network.Reachability {
 		switch {
 		case r.State == cluster.ReachPublic && r.Relaying:
@@ -22,7 +22,7 @@ func diagnoseReachability(network api.Network, add func(where, what, remedy stri
 		if r.MappingError != "" {
 			add(r.Node, "p2p.port_mapping does not work: "+r.MappingError, "Allow UPnP or NAT-PMP on the router that has the public address, or remove this setting")
 		} else if len(r.Mapped) > 0 {
-			add(r.Node, "its router has opened port "+portOf(r.Mapped)+" of "+hostOf(r.Mapped)+" for it", "")
+			add(r.Node, "its router has opened port "+cluster.PortOf(r.Mapped)+" of "+cluster.HostOf(r.Mapped)+" for it", "")
 		}
 		if r.STUNError != "" {
 			add(r.Node, "no STUN server answers ("+r.STUNError+")", "Correct p2p.stun_servers, or let UDP out through its firewall")

@@ -1,4 +1,4 @@
-package main
+package doctor
 
 import (
 	"slices"
@@ -8,7 +8,7 @@ import (
 )
 
 // diagnoseHardware says what a machine has for models, and where its loaded models lie.
-func diagnoseHardware(n *cluster.Node, faults []cluster.Incident, add func(where, what, remedy string)) {
+func diagnoseHardware(n *cluster.Node, faults []cluster.Incident, add addFunc) {
 	if n.Engine == nil || n.Engine.Condition != cluster.EngineReady {
 		return
 	}
@@ -16,9 +16,9 @@ func diagnoseHardware(n *cluster.Node, faults []cluster.Incident, add func(where
 	for _, a := range n.Accelerators {
 		remedy := ""
 		if needsMending(a) && !reported {
-			remedy, reported = capital(n.HowToMendTheCard(a)), true
+			remedy, reported = plaintext.Capital(n.HowToMendTheCard(a)), true
 		}
-		add(n.Name, acceleratorText(a), remedy)
+		add(n.Name, AcceleratorText(a), remedy)
 	}
 	if room := n.Room; room != nil && room.All.Total > 0 {
 		add(n.Name, roomText(*room), "")
@@ -45,7 +45,7 @@ func roomText(room cluster.Room) string {
 
 // diagnoseLoaded says where each loaded model lies. A model on the processor is only a problem if the engine has never used the card: the model
 // may be too large, or somebody may want it there. The faults report a model that has slipped off. reported says that the card has a remedy already.
-func diagnoseLoaded(n *cluster.Node, reported bool, add func(where, what, remedy string)) {
+func diagnoseLoaded(n *cluster.Node, reported bool, add addFunc) {
 	used := slices.ContainsFunc(n.Accelerators, func(a cluster.Accelerator) bool { return a.Use == cluster.Used })
 	if len(n.Loaded) == 0 && !used && !reported {
 		add(n.Name, "no model is loaded, so nobody can see whether its graphics card is used", "")
@@ -76,7 +76,7 @@ func howToUseTheCard(n *cluster.Node) string {
 	case n.Room == nil || slices.ContainsFunc(n.Accelerators, func(a cluster.Accelerator) bool { return a.Cause == cluster.CauseNoDriver }):
 		return "Install the card's driver and restart Ollama" + log
 	}
-	return capital(n.HowToFindTheCard()) + log
+	return plaintext.Capital(n.HowToFindTheCard()) + log
 }
 
 // hasIdleNVIDIA reports whether a machine has an NVIDIA card, and its engine has shown no use of any card. Ollama does not support all cards of

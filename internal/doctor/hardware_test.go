@@ -1,4 +1,4 @@
-package main
+package doctor
 
 import (
 	"strings"
@@ -53,20 +53,10 @@ func TestTheDoctorSaysWhereAModelLies(t *testing.T) {
 		"built-in graphics":           {pcWith(builtIn, 0), nil, 0, "AMD graphics, not used by the engine"},
 	} {
 		var out strings.Builder
-		wrong := report(&out, diagnose(api.Status{Quorum: true, Nodes: []*cluster.Node{tc.node}}, api.Network{}, tc.faults))
+		wrong := report(&out, Diagnose(api.Status{Quorum: true, Nodes: []*cluster.Node{tc.node}}, api.Network{}, tc.faults))
 		if wrong != tc.wrong || !strings.Contains(out.String(), tc.want) {
 			t.Errorf("%s: %d found:\n%s", name, wrong, out.String())
 		}
-	}
-}
-
-func TestStatusNamesEachAccelerator(t *testing.T) {
-	n := pcWith(rtx(cluster.Used), 10e9)
-	n.Accelerators = append(n.Accelerators, cluster.Accelerator{Name: "RTX\x1b[2J\n3060", Cause: cluster.CauseCardGone, Why: "it is gone"})
-	out := strings.Join(printed(printNodes, []*cluster.Node{n}), "\n")
-	if !strings.Contains(out, "\npc: RTX 4090, 24.0 GB, 40 % busy, 60 °C, used by the engine\n") || !strings.HasSuffix(out, "3060: it is gone") ||
-		strings.Contains(out, "\x1b") || strings.Contains(out, "\n3060") {
-		t.Errorf("%q", out)
 	}
 }
 
@@ -80,7 +70,7 @@ func TestTheDoctorNamesMachinesWhoseContextsDiffer(t *testing.T) {
 	}
 	nodes := []*cluster.Node{holder("pc", 32768, 32768, 2048, 32768), holder("nas", 4096, 4096, 2048, 0)}
 	var out strings.Builder
-	wrong := report(&out, diagnose(api.Status{Quorum: true, Nodes: nodes}, api.Network{}, nil))
+	wrong := report(&out, Diagnose(api.Status{Quorum: true, Nodes: nodes}, api.Network{}, nil))
 	want := "ok    cluster: the contexts of a:latest, b:latest differ: 4096 tokens on nas, 32768 tokens on pc. "
 	if wrong != 0 || !strings.HasPrefix(out.String(), want) || strings.Count(out.String(), "\n") != 1 {
 		t.Errorf("%d found:\n%s", wrong, out.String())

@@ -1,4 +1,4 @@
-package main
+package cluster
 
 import (
 	"net/netip"
@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// hostOf returns the first network address in multiaddrs such as /ip4/192.0.2.1/tcp/11436, or "". It prefers IPv4, and takes a DNS name last.
-func hostOf(multiaddrs []string) string {
+// HostOf returns the first network address in multiaddrs such as /ip4/192.0.2.1/tcp/11436, or "". It prefers IPv4, and takes a DNS name last.
+func HostOf(multiaddrs []string) string {
 	var found []netip.Addr
 	name := ""
 	for _, text := range multiaddrs {
@@ -28,8 +28,8 @@ func hostOf(multiaddrs []string) string {
 	return found[0].String()
 }
 
-// portOf returns the first port of multiaddrs such as /ip4/192.0.2.1/tcp/11436/p2p/ID.
-func portOf(multiaddrs []string) string {
+// PortOf returns the first port of multiaddrs such as /ip4/192.0.2.1/tcp/11436/p2p/ID.
+func PortOf(multiaddrs []string) string {
 	for _, addr := range multiaddrs {
 		if parts := strings.Split(addr, "/"); len(parts) > 4 {
 			return parts[4]

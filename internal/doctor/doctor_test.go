@@ -1,6 +1,10 @@
-package main
+package doctor
 
 import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
 	"strings"
 	"testing"
 	"time"
@@ -81,7 +85,7 @@ func TestTheDoctorFindsFaultsAndLeavesHealthyMachinesAlone(t *testing.T) {
 			}
 			tc.change(&s, &n)
 			var out strings.Builder
-			wrong := report(&out, diagnose(s, n, nil))
+			wrong := report(&out, Diagnose(s, n, nil))
 			if tc.want == "" && wrong > 0 || tc.want != "" && (wrong != 1 || !strings.Contains(out.String(), tc.want)) {
 				t.Errorf("%d found:\n%s", wrong, out.String())
 			}
@@ -95,7 +99,53 @@ func TestTheDoctorAgreesWithTheFaults(t *testing.T) {
 	over.Ended, notice.Severity = new(time.Time), cluster.Notice
 	var out strings.Builder
 	want := "FIX   mini: Ollama on mini answers nothing any more.\n      Restart it.\n"
-	if wrong := report(&out, diagnose(api.Status{Quorum: true}, api.Network{}, []cluster.Incident{frozen, over, notice})); wrong != 1 || out.String() != want {
+	if wrong := report(&out, Diagnose(api.Status{Quorum: true}, api.Network{}, []cluster.Incident{frozen, over, notice})); wrong != 1 || out.String() != want {
 		t.Errorf("%d found:\n%s", wrong, out.String())
+	}
+}
+
+// report prints findings as the command does, and returns the number of problems.
+func report(out io.Writer, findings []Finding) (wrong int) {
+	for _, f := range findings {
+		fmt.Fprintln(out, f)
+		if f.Problem() {
+			wrong++
+		}
+	}
+	return wrong
+}
+
+func TestTheDoctorSaysWhyNoNodeAnswers(t *testing.T) {
+	silent, taken, typo := errors.New("timed out"), errors.New("the port is in use"), errors.New("line 3")
+	for want, s := range map[string]Stopped{
+		"is not running.\n      Start it with":              {},
+		"is not running, and cannot start: the port":        {Ports: taken},
+		"`sudo ollamamax doctor` finds the cause":           {Installed: true, Forbidden: true, Settings: fs.ErrPermission},
+		"its settings: line 3.\n      Correct c.yaml":       {Installed: true, Config: "c.yaml", Settings: typo},
+		"the service cannot start: the port":                {Installed: true, Ports: taken},
+		"`more` shows its log; `Restart-Service ollamamax`": {Installed: true, OS: "windows", Log: "more"},
+	} {
+		s.Asking = silent
+		if f := s.Diagnose(); !f.Problem() || !strings.Contains(f.String(), want) {
+			t.Errorf("want %q:\n%s", want, f)
+		}
+	}
+}
+
+func TestTheStateOfAMachineIsInWords(t *testing.T) {
+	now := time.Date(2025, 6, 1, 12, 0, 0, 0, time.FixedZone("", 7200))
+	for want, n := range map[string]cluster.Node{
+		"up":                        {Condition: cluster.Alive, State: cluster.Active},
+		"stopping":                  {Condition: cluster.Alive, State: cluster.Draining, Leaving: true},
+		"draining":                  {Condition: cluster.Alive, State: cluster.Draining},
+		"does not answer":           {Condition: cluster.Suspect, State: cluster.Active, Why: "silent"},
+		"not reachable":             {Condition: cluster.Dead, State: cluster.Active},
+		"not reachable since 09:49": {Condition: cluster.Dead, State: cluster.Active, LastSeen: time.Date(2025, 6, 1, 7, 49, 0, 0, time.UTC)},
+		"kept by its owner":         {Condition: cluster.Alive, State: cluster.Active, Unavailable: "on battery"},
+		"not in the cluster":        {Condition: cluster.Alive, State: cluster.Removed},
+	} {
+		if got := StateText(&n, now); got != want {
+			t.Errorf("%+v is %q, want %q", n, got, want)
+		}
 	}
 }

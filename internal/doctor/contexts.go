@@ -1,4 +1,4 @@
-package main
+package doctor
 
 import (
 	"cmp"
@@ -11,7 +11,7 @@ import (
 )
 
 // diagnoseContexts names the machines that give a model different contexts. That is no problem to fix, because long prompts go where they fit.
-func diagnoseContexts(nodes []*cluster.Node, add func(where, what, remedy string)) {
+func diagnoseContexts(nodes []*cluster.Node, add addFunc) {
 	type holder struct {
 		name    string
 		context int

@@ -1,0 +1,86 @@
+// Package doctor has the rules of `ollamamax doctor`. It turns what the API tells about a cluster into findings with remedies.
+//
+// It asks nobody and changes nothing: the command collects the values, and prints the findings. The package also has the words for the
+// state of a machine, its engine and its cards, so that `status` and `top` say the same as the doctor.
+//
+// A new rule is a function that calls add. Start reading at Diagnose.
+package doctor
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
+)
+
+// Finding is the result of one check.
+type Finding struct {
+	Where, What string
+	Remedy      string // "": all is well
+}
+
+// Problem reports whether there is something to fix.
+func (f Finding) Problem() bool { return f.Remedy != "" }
+
+// String returns the finding as the command prints it, without the last line break.
+func (f Finding) String() string {
+	if f.Problem() {
+		return fmt.Sprintf("FIX   %s: %s.\n      %s.", f.Where, plaintext.Message(f.What), f.Remedy)
+	}
+	return fmt.Sprintf("ok    %s: %s", f.Where, f.What)
+}
+
+// addFunc takes the parts of a Finding from a rule.
+type addFunc func(where, what, remedy string)
+
+// Diagnose checks the machines of a running cluster. Problems come last, where people look first.
+func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Finding {
+	var well, problems []Finding
+	add := func(where, what, remedy string) {
+		if f := (Finding{where, what, remedy}); f.Problem() {
+			problems = append(problems, f)
+		} else {
+			well = append(well, f)
+		}
+	}
+	diagnoseAgreement(s, add)
+	for _, n := range s.Nodes {
+		diagnoseSleep(s, n, add)
+		if what, remedy, absent := absence(s, network, n); absent {
+			add(n.Name, what, remedy)
+			continue
+		}
+		diagnoseService(n, add)
+		diagnoseEngine(n, add)
+		diagnoseHardware(n, faults, add)
+		diagnoseLending(n, add)
+		diagnoseSplitModels(n, add)
+		diagnoseDisk(n, add)
+	}
+	diagnoseContexts(s.Nodes, add)
+	diagnoseVersions(s, add)
+	diagnoseDiscovery(s, network, add)
+	diagnoseClocks(network, add)
+	diagnoseReachability(network, add)
+	diagnoseLinks(s, network, add)
+	diagnoseFaults(faults, add)
+	return append(well, problems...)
+}
+
+// diagnoseFaults adds what the cluster has noticed by itself, as `ollamamax faults` shows it. The doctor looks for some faults itself, and sees them
+// earlier.
+func diagnoseFaults(faults []cluster.Incident, add addFunc) {
+	own := []cluster.FaultClass{cluster.NodeDead, cluster.Partition, cluster.EngineCrashed, cluster.DiskFull, cluster.QuorumAtRisk}
+	for _, f := range faults {
+		if f.Ended != nil || f.Severity == cluster.Notice || slices.Contains(own, f.Class) {
+			continue
+		}
+		where := "cluster"
+		if len(f.Machines) == 1 {
+			where = f.Machines[0].Name
+		}
+		add(where, f.What, f.Person)
+	}
+}

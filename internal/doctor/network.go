@@ -1,0 +1,74 @@
+package doctor
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const maxClockDiff = time.Minute
+
+// diagnoseClocks finds wrong clocks. Clocks are compared with the asked node's. If all of them differ, the asked node's clock is wrong.
+func diagnoseClocks(network api.Network, add addFunc) {
+	const remedy = "Let it set its clock from the internet; on Linux: sudo timedatectl set-ntp true"
+	var wrong []string
+	for name, ahead := range network.Clocks {
+		if time.Duration(ahead).Abs() > maxClockDiff {
+			wrong = append(wrong, name)
+		}
+	}
+	slices.Sort(wrong)
+	switch {
+	case len(network.Clocks) == 0:
+	case len(wrong) == 0:
+		add("cluster", "the clocks agree", "")
+	case len(wrong) == len(network.Clocks):
+		add("this machine", "its clock differs from the clock of "+strings.Join(wrong, ", ")+" by "+network.Clocks[wrong[0]].String(), remedy)
+	default:
+		for _, name := range wrong {
+			add(name, "its clock is wrong by "+network.Clocks[name].String(), remedy)
+		}
+	}
+}
+
+// diagnoseLinks finds machines that others cannot connect to. Such a machine works as long as it connects to the others itself.
+func diagnoseLinks(s api.Status, network api.Network, add addFunc) {
+	for _, n := range s.Nodes {
+		if n.Condition != cluster.Alive {
+			continue
+		}
+		var reach, fail []string
+		why := ""
+		for _, l := range network.Links {
+			switch {
+			case l.To != n.Name, l.Error != "" && acrossNetworks(network, l):
+			case l.Error != "":
+				fail, why = append(fail, l.From), l.Error
+			default:
+				reach = append(reach, l.From)
+				if l.VPN != "" {
+					add(l.From, "it reaches "+l.To+" through a VPN, "+l.VPN+": copies of models may be slow", "")
+				}
+			}
+		}
+		port := "TCP and UDP port " + cluster.PortOf(n.P2PAddrs)
+		switch {
+		case len(fail) == 0 && len(reach) > 0:
+			add(n.Name, "reached by "+strings.Join(reach, ", "), "")
+		case len(fail) > 0 && len(reach) == 0:
+			add(n.Name, fmt.Sprintf("%s cannot connect to it (%s)", strings.Join(fail, ", "), why), "Open "+port+" in the firewall of "+n.Name)
+		case len(fail) > 0:
+			add(n.Name, fmt.Sprintf("%s cannot connect to it (%s); %s can", strings.Join(fail, ", "), why, strings.Join(reach, ", ")),
+				"Look for a firewall between them that blocks "+port)
+		}
+	}
+	for _, name := range network.Missing {
+		if n := slices.IndexFunc(s.Nodes, func(n *cluster.Node) bool { return n.Name == name && n.Condition == cluster.Alive }); n >= 0 {
+			add(name, "it did not say which machines it reaches", "Upgrade it if its version is older, or try again")
+		}
+	}
+}

@@ -1,0 +1,39 @@
+package doctor
+
+import "github.com/ollamamax/ollamamax/internal/cluster"
+
+// Stopped is what is known about this machine if no node answers on it.
+type Stopped struct {
+	OS        string
+	Installed bool   // as a service
+	Config    string // the file with the service's settings
+	Log       string // the command that shows the service's log
+	Forbidden bool   // this user may not read Config
+
+	Asking   error // why the API gave no answer
+	Settings error // why the service's settings cannot be used
+	Ports    error // why a node could not take its ports
+}
+
+// Diagnose finds out why no node answers.
+func (s Stopped) Diagnose() Finding {
+	const where = "this machine"
+	restart := "`" + cluster.RestartService(s.OS) + "` restarts it"
+	switch {
+	case !s.Installed:
+		what := "OllamaMax is not running"
+		if s.Ports != nil {
+			what += ", and cannot start: " + s.Ports.Error()
+		}
+		install := cluster.AsAdministrator(s.OS, "ollamamax install")
+		return Finding{where, what, "Start it with `ollamamax serve`, or install it as a service with " + install}
+	case s.Forbidden:
+		return Finding{where, "the service is not running", cluster.AsAdministrator(s.OS, "ollamamax doctor") + " finds the cause; " + restart}
+	case s.Settings != nil:
+		return Finding{where, "the service cannot read its settings: " + s.Settings.Error(),
+			"Correct " + s.Config + "; the service then starts by itself"}
+	case s.Ports != nil:
+		return Finding{where, "the service cannot start: " + s.Ports.Error(), "The service starts by itself when the port is free"}
+	}
+	return Finding{where, "the service does not answer: " + s.Asking.Error(), "`" + s.Log + "` shows its log; " + restart}
+}
