@@ -84,7 +84,7 @@ func TestALlamaServerGoesOnInTheTextOfAnother(t *testing.T) {
 	t.Parallel()
 	first, second := startLlamaServer(t), startLlamaServer(t)
 	const turns = `"messages":[{"role":"user","content":"Hé \"x\""},{"role":"assistant","content":"Ho"},{"role":"user","content":"%s now?"}]`
-	facts := resume.Facts{Kind: cluster.LlamaServer}
+	facts := resume.Facts{Continues: cluster.ByPrefill}
 	for _, tc := range []struct{ name, path, body string }{
 		{"chat", "/v1/chat/completions", turns + `,"temperature":0,"max_tokens":60`},
 		{"chat that the client had begun", "/v1/chat/completions", `"messages":[{"role":"user","content":"%s"},{"role":"assistant","content":"Once "}],"temperature":0,"max_completion_tokens":60`},
@@ -204,7 +204,7 @@ func seeded(t *testing.T, first, second string) {
 		"/v1/chat/completions": `{"model":"noise","messages":[{"role":"user","content":"Hi"}],"max_tokens":20,"stream":true}`,
 		"/v1/completions":      `{"model":"noise","prompt":"Hi","max_tokens":20,"stream":true}`,
 	} {
-		if !resume.NeedsSeed(path, []byte(body), resume.Facts{Kind: cluster.Ollama, Thinks: true}) {
+		if !resume.NeedsSeed(path, []byte(body), resume.Facts{Continues: cluster.ByRendering, Thinks: true}) {
 			t.Errorf("%s needs no seed", path)
 		}
 		seeded := string(resume.WithSeed(path, []byte(body), 4711))

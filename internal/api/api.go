@@ -144,13 +144,14 @@ type Request struct {
 	ID       string     `json:"id"`
 	Path     string     `json:"path"`
 	Model    string     `json:"model"`
-	Caller   string     `json:"caller"`          // the user, the client's address and its program, as far as known
-	Asked    string     `json:"asked"`           // the node that got the request from the client
-	State    string     `json:"state"`           // one of the constants above
-	Place    int        `json:"place,omitempty"` // in the queue, from 1
-	Node     string     `json:"node"`            // the node that writes the answer, or wrote it; "" while the request waits
-	Why      string     `json:"why"`             // why that node was chosen, in words for people
-	Priority string     `json:"priority"`        // high, normal or low
+	Caller   string     `json:"caller"`           // the user, the client's address and its program, as far as known
+	Asked    string     `json:"asked"`            // the node that got the request from the client
+	State    string     `json:"state"`            // one of the constants above
+	Place    int        `json:"place,omitempty"`  // in the queue, from 1
+	Node     string     `json:"node"`             // the node that writes the answer, or wrote it; "" while the request waits
+	Engine   string     `json:"engine,omitempty"` // of that node; "" for its main engine
+	Why      string     `json:"why"`              // why that node was chosen, in words for people
+	Priority string     `json:"priority"`         // high, normal or low
 	Since    time.Time  `json:"since"`
 	Deadline *time.Time `json:"deadline,omitempty"`
 	Pieces   int64      `json:"pieces"`                  // records of a stream that the client has so far

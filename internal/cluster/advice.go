@@ -23,7 +23,7 @@ func (n *Node) HowToRestartEngine() string {
 	switch e := n.Engine; {
 	case e != nil && e.Ours: // it has no service
 		return "restart OllamaMax on " + n.Name + ", which restarts the engine too"
-	case e == nil || e.Kind != Ollama:
+	case !e.Can().Stores:
 		return "restart the engine on " + n.Name
 	case e.Contained:
 		return "restart Ollama's container on " + n.Name + ", for example with `docker restart ollama`"

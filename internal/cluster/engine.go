@@ -29,15 +29,18 @@ const (
 	NoEngine    EngineKind = "none" // the node only forwards requests to other nodes
 )
 
-// Engine describes the inference server beside a node.
+// Engine describes an inference server.
 type Engine struct {
-	Kind      EngineKind      `json:"kind"`
-	Version   string          `json:"version"` // as the engine reports it; "" while unknown
+	Name      string          `json:"name,omitempty"` // "" for a node's main engine
+	Kind      EngineKind      `json:"kind"`           // for people; code reads Can
+	Version   string          `json:"version"`        // as the engine reports it; "" while unknown
 	Condition EngineCondition `json:"condition"`
 	Why       string          `json:"why,omitempty"` // why the engine is not ready, for a person
 	Cause     Cause           `json:"cause,omitempty"`
 	// Routes are the /v1 routes for a model that the engine reports. An Ollama has none here.
 	Routes []string `json:"routes,omitempty"`
+	// Abilities is nil for an older node. Read it with Can.
+	Abilities *Abilities `json:"abilities,omitempty"`
 	// Ours says that the node has started the engine, and can restart it.
 	Ours bool `json:"ours,omitempty"`
 	// Folder says that the node can put models into the engine's folder. The engine is a llama-server that the node
@@ -70,7 +73,7 @@ func (e *Engine) Has(path string) bool {
 	switch {
 	case e == nil:
 		return false
-	case e.Kind == Ollama, path == "/v1/models", strings.HasPrefix(path, "/v1/models/"):
+	case e.Can().AnyRoute, path == "/v1/models", strings.HasPrefix(path, "/v1/models/"):
 		return true
 	}
 	return slices.Contains(e.Routes, path)

@@ -34,7 +34,10 @@ func TestOneModelIsChosenForANameOnARoute(t *testing.T) {
 	chat := []string{"/v1/chat/completions"}
 	node := func(id NodeID, kind EngineKind, routes []string, model, digest string) *Node {
 		return &Node{ID: id, Name: string(id), Condition: Alive, State: Active,
-			Engine: &Engine{Kind: kind, Condition: EngineReady, Routes: routes}, Models: []Model{{Name: model, Digest: digest}}}
+			EngineState: EngineState{
+				Engine: &Engine{Kind: kind, Condition: EngineReady, Routes: routes},
+				Models: []Model{{Name: model, Digest: digest}},
+			}}
 	}
 	nodes := func() []*Node {
 		return []*Node{
@@ -74,10 +77,13 @@ func TestACopyOfTheWeightsIsAReplica(t *testing.T) {
 	nodes := func(ollama Condition) []*Node {
 		llama := &Engine{Kind: LlamaServer, Condition: EngineReady, Routes: []string{path}, Folder: true}
 		return []*Node{
-			{ID: "a", Name: "a", Condition: ollama, Engine: &Engine{Kind: Ollama, Condition: EngineReady}, Models: []Model{{Name: "m:latest", Digest: "1"}}},
-			{ID: "b", Name: "b", Condition: Alive, Engine: llama, Models: []Model{{Name: "m:latest", Weights: "1", Called: "m_latest"}}},
-			{ID: "c", Name: "c", Condition: Alive, Engine: llama, Models: []Model{{Name: "m:latest", Weights: "2", Called: "m_latest"}}},
-			{ID: "d", Name: "d", Condition: Alive, Engine: llama, Models: []Model{{Name: "m"}}},
+			{ID: "a", Name: "a", Condition: ollama, EngineState: EngineState{
+				Engine: &Engine{Kind: Ollama, Condition: EngineReady},
+				Models: []Model{{Name: "m:latest", Digest: "1"}},
+			}},
+			{ID: "b", Name: "b", Condition: Alive, EngineState: EngineState{Engine: llama, Models: []Model{{Name: "m:latest", Weights: "1", Called: "m_latest"}}}},
+			{ID: "c", Name: "c", Condition: Alive, EngineState: EngineState{Engine: llama, Models: []Model{{Name: "m:latest", Weights: "2", Called: "m_latest"}}}},
+			{ID: "d", Name: "d", Condition: Alive, EngineState: EngineState{Engine: llama, Models: []Model{{Name: "m"}}}},
 		}
 	}
 	v := NewView("a", time.Time{}, nodes(Alive))

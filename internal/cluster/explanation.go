@@ -73,7 +73,7 @@ func (e Explanation) For(who Caller) Explanation {
 			why = "it cannot answer now, or only as a last resort"
 		}
 		shown.Candidates = append(shown.Candidates, Candidate{
-			Node: c.Node, Why: why, Loaded: c.Loaded, Fits: c.Fits, Busy: c.Busy, Slots: c.Slots, Ejected: c.Ejected,
+			Node: c.Node, Engine: c.Engine, Why: why, Loaded: c.Loaded, Fits: c.Fits, Busy: c.Busy, Slots: c.Slots, Ejected: c.Ejected,
 			Score: c.Score, Wait: c.Wait, Load: c.Load, Evicts: c.Evicts, Prefill: c.Prefill, Write: c.Write, Network: c.Network,
 			Link: c.Link, Risk: c.Risk, PromptTokens: c.PromptTokens, CachedTokens: c.CachedTokens,
 			Learned: Learned{Load: c.Learned.Load, Prefill: c.Learned.Prefill, Gap: c.Learned.Gap, Output: c.Learned.Output},
@@ -82,10 +82,11 @@ func (e Explanation) For(who Caller) Explanation {
 	return shown
 }
 
-// Candidate is a node that holds the model. Its score is the expected time to the end of the answer.
+// Candidate is an engine that holds the model. Its score is the expected time to the end of the answer.
 type Candidate struct {
 	Node    string `json:"node"`
-	Why     string `json:"why"` // why it cannot serve the request, or only as a last resort; "" if it can
+	Engine  string `json:"engine,omitempty"` // "" for the node's main engine
+	Why     string `json:"why"`              // why it cannot serve the request, or only as a last resort; "" if it can
 	Loaded  bool   `json:"loaded"`
 	Fits    bool   `json:"fits"` // prompt and answer fit into its context
 	Busy    int    `json:"busy"`

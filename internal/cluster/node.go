@@ -80,7 +80,7 @@ type Demand struct {
 	Busy float64 `json:"busy"`
 }
 
-// Slots counts the requests that a node's engine is serving.
+// Slots counts the requests that an engine is serving.
 type Slots struct {
 	Busy  int `json:"busy"`
 	Total int `json:"total"` // 0 when unknown
@@ -138,11 +138,13 @@ type Node struct {
 	Cards   []NetworkCard `json:"network_cards,omitempty"`
 	Unwoken []NodeID      `json:"unwoken,omitempty"`
 
-	Engine *Engine  `json:"engine"` // nil for a node that is only a gateway
-	Models []Model  `json:"models"`
-	Loaded []Loaded `json:"loaded"`
-	Slots  Slots    `json:"slots"`
-	Queue  int      `json:"queue"` // requests that wait at this node's gateway
+	// EngineState is that of the main engine. Only this one takes copies of models, and has the machine's memory and disk. Its Engine
+	// is nil if there is none.
+	EngineState
+	// OtherEngines are sorted by name. A node of 466aa22 has none, and ignores those of other nodes.
+	OtherEngines []EngineState `json:"other_engines,omitempty"`
+
+	Queue int `json:"queue"` // requests that wait at this node's gateway
 	// Blobs are the files of models that the node can send to other nodes or is fetching.
 	Blobs   []Blob  `json:"blobs,omitempty"`
 	Fetches []Fetch `json:"fetches,omitempty"`
@@ -173,13 +175,8 @@ type Node struct {
 	Machine
 }
 
-// Serves reports whether the node's engine may get new requests. It also returns true for a suspect node and a silent
-// engine: the scheduler uses them only if there is no other. A removed node appears only in its own View, and serves
-// its own clients.
-func (n *Node) Serves() bool {
-	return n.Condition != Dead && n.Unavailable == "" && (n.State == Active || n.State == Removed) && n.Engine != nil &&
-		(n.Engine.Condition == EngineReady || n.Engine.Condition == EngineSilent)
-}
+// Serves reports whether the node's main engine may get new requests. See Target.Serves.
+func (n *Node) Serves() bool { return n.Main().Serves() }
 
 // Unreachable returns a text such as "not reachable since 09:48" for a dead node, or "off since 09:48" if somebody stopped it, or
 // "asleep since 09:48". The time is in now's time zone.
@@ -198,26 +195,6 @@ func (n *Node) Unreachable(now time.Time) string {
 		form = "Jan 2"
 	}
 	return what + " since " + last.Format(form)
-}
-
-// Model returns the node's replica of a model, by its CanonicalModel.
-func (n *Node) Model(canonical string) (Model, bool) {
-	for _, m := range n.Models {
-		if CanonicalModel(m.Name) == canonical {
-			return m, true
-		}
-	}
-	return Model{}, false
-}
-
-// LoadedModel returns a model in the memory of the node's engine, by its CanonicalModel.
-func (n *Node) LoadedModel(canonical string) (Loaded, bool) {
-	for _, m := range n.Loaded {
-		if CanonicalModel(m.Name) == canonical {
-			return m, true
-		}
-	}
-	return Loaded{}, false
 }
 
 // OnNetwork returns the address at which other machines reach the node's API. It returns false if only this machine

@@ -58,3 +58,14 @@ func findCause(cause *Cause, sentence string, phrases ...phrase) {
 		}
 	}
 }
+
+// olderAbilities returns the abilities of an engine whose node does not tell them. Such a node knows three kinds.
+func olderAbilities(kind EngineKind) Abilities {
+	switch kind {
+	case Ollama:
+		return Abilities{AnyRoute: true, Stores: true, Cloud: true, TellsSizes: true, Cuts: true, Continues: ByRendering}
+	case LlamaServer:
+		return Abilities{TellsContext: true, StreamsTools: true, Charset: true, Continues: ByPrefill}
+	}
+	return Abilities{Continues: ByRepeating}
+}

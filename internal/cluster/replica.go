@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Model is a replica: one model held by one node.
+// Model is a replica: one model held by one engine.
 type Model struct {
 	Name string `json:"name"` // as the engine lists it
 	// Digest is the manifest's digest, without "sha256:". It is "" on engines other than Ollama. Two replicas with the

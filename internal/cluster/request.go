@@ -122,9 +122,9 @@ func (p Priority) String() string {
 	return "normal"
 }
 
-// Lease gives one attempt a slot of a node.
+// Lease gives one attempt a slot of an engine.
 type Lease struct {
-	Node    *Node
+	Target
 	Why     Choice
 	Context LeaseContext
 	// Try marks a request beyond the known number of slots. It tests whether the engine serves one more at a time, and
@@ -151,10 +151,10 @@ type LeaseContext struct {
 	// Found reports the engine's context; 0 if the engine does not tell. Exceeded reports that the prompt is longer than a context. Both
 	// return false if the request should go to another node than this one and those in tried. They are nil if the prompt surely fits.
 	// kept says that the engine has kept the model loaded after it was asked.
-	Found    func(tokens int, kept bool, tried []NodeID) (stay bool)
-	Exceeded func(tokens int, tried []NodeID) (stay bool)
+	Found    func(tokens int, kept bool, tried []EngineID) (stay bool)
+	Exceeded func(tokens int, tried []EngineID) (stay bool)
 	// MustMeasure reports whether the node was chosen only because the request is Measurable. It may be nil, which means false.
-	MustMeasure func(tried []NodeID) bool
+	MustMeasure func(tried []EngineID) bool
 }
 
 // Result classifies an attempt, to judge its node.

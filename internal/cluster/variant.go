@@ -126,5 +126,5 @@ func (r Replica) Answers(req *Request, digest string) bool {
 
 // SameModel reports whether two digests of a name are equal, or variants of one model.
 func (v *View) SameModel(name, a, b string) bool {
-	return a == b || slices.ContainsFunc(v.Replicas(name), func(r Replica) bool { return r.Model.Of() == a && r.Is(b) })
+	return a == b || slices.ContainsFunc(v.Holders(name), func(r Replica) bool { return r.Model.Of() == a && r.Is(b) })
 }

@@ -28,9 +28,9 @@ type View struct {
 	replicas map[string][]Replica
 }
 
-// Replica is a model on one node.
+// Replica is a model in one engine.
 type Replica struct {
-	Node   *Node
+	Target
 	Model  Model
 	Loaded *Loaded // nil if the model is only stored
 	// Spared says that the files are damaged and another serving node has good ones. The replica gets no requests.
@@ -48,15 +48,9 @@ func NewView(self NodeID, at time.Time, nodes []*Node) *View {
 	})
 	for _, n := range nodes {
 		v.byID[n.ID] = n
-		loaded := make(map[string]*Loaded, len(n.Loaded))
-		for i := range n.Loaded {
-			loaded[CanonicalModel(n.Loaded[i].Name)] = &n.Loaded[i]
-		}
-		for _, m := range n.Models {
-			key := CanonicalModel(m.Name)
-			if held := v.replicas[key]; len(held) == 0 || held[len(held)-1].Node != n { // a node may list two spellings of one name
-				v.replicas[key] = append(held, Replica{Node: n, Model: m, Loaded: loaded[key]})
-			}
+		v.index(n.Main())
+		for i := range n.OtherEngines {
+			v.index(Target{n, &n.OtherEngines[i]})
 		}
 	}
 	for _, replicas := range v.replicas {
@@ -64,6 +58,20 @@ func NewView(self NodeID, at time.Time, nodes []*Node) *View {
 		markVariants(replicas, "")
 	}
 	return v
+}
+
+// index adds the replicas of an engine.
+func (v *View) index(t Target) {
+	loaded := make(map[string]*Loaded, len(t.Loaded))
+	for i := range t.Loaded {
+		loaded[CanonicalModel(t.Loaded[i].Name)] = &t.Loaded[i]
+	}
+	for _, m := range t.Models {
+		key := CanonicalModel(m.Name)
+		if held := v.replicas[key]; len(held) == 0 || held[len(held)-1].Target != t { // an engine may list two spellings of one name
+			v.replicas[key] = append(held, Replica{Target: t, Model: m, Loaded: loaded[key]})
+		}
+	}
 }
 
 // SetWanted gives the View the agreed models, by CanonicalModel. Call it before the View is published.
@@ -82,7 +90,7 @@ func markSpared(replicas []Replica) {
 	for i, r := range replicas {
 		replicas[i].Spared = r.Model.Damaged && slices.ContainsFunc(replicas, func(o Replica) bool {
 			same := o.Model.Digest == r.Model.Digest || r.Model.Digest == ""
-			return same && o.Model.Of() == r.Model.Of() && !o.Model.Damaged && o.Node.Serves()
+			return same && o.Model.Of() == r.Model.Of() && !o.Model.Damaged && o.Serves()
 		})
 	}
 }
@@ -108,7 +116,7 @@ func (v *View) choose(replicas []Replica, path string) (Model, bool) {
 	var candidates []*candidate
 	for _, r := range replicas {
 		n, m := r.Node, r.Model
-		if !n.Engine.Has(path) {
+		if !r.Engine.Has(path) {
 			continue
 		}
 		i := slices.IndexFunc(candidates, func(c *candidate) bool { return c.model.Of() == m.Of() })
@@ -148,10 +156,10 @@ func (v *View) choose(replicas []Replica, path string) (Model, bool) {
 // ChosenDigest returns the Of of the Chosen model. It is faster if all nodes hold the same model, which is nearly
 // always so.
 func (v *View) ChosenDigest(model, path string) string {
-	replicas := v.Replicas(model)
+	replicas := v.Holders(model)
 	first, same := -1, true
 	for i, r := range replicas {
-		if !r.Node.Engine.Has(path) {
+		if !r.Engine.Has(path) {
 			continue
 		}
 		if first < 0 {
@@ -168,6 +176,9 @@ func (v *View) ChosenDigest(model, path string) string {
 
 // Node returns the node with that id, or nil.
 func (v *View) Node(id NodeID) *Node { return v.byID[id] }
+
+// Target returns the engine with that id.
+func (v *View) Target(id EngineID) (Target, bool) { return v.Node(id.Node).Target(id.Name) }
 
 // SelfNode returns the viewer's own node. It is nil until the viewer has described itself.
 func (v *View) SelfNode() *Node { return v.byID[v.Self] }
@@ -188,9 +199,18 @@ func (v *View) ByMemory() []*Node {
 	return slices.SortedStableFunc(slices.Values(v.Nodes), func(a, b *Node) int { return cmp.Compare(total(b), total(a)) })
 }
 
-// Replicas returns all replicas of the model, at most one for each node, in the order of Nodes. It includes those on
-// dead nodes. The slice belongs to the View.
+// Replicas returns the Holders that are main engines: at most one for each node. These are the copies that the cluster counts, places and repairs.
 func (v *View) Replicas(model string) []Replica {
+	all, inOther := v.Holders(model), func(r Replica) bool { return !r.IsMain() }
+	if !slices.ContainsFunc(all, inOther) {
+		return all
+	}
+	return slices.DeleteFunc(slices.Clone(all), inOther)
+}
+
+// Holders returns the replicas of the model in all engines, in the order of Nodes. It includes those on dead nodes. The slice belongs
+// to the View.
+func (v *View) Holders(model string) []Replica {
 	if replicas, ok := v.replicas[model]; ok { // the name is canonical already, as nearly always
 		return replicas
 	}
@@ -220,11 +240,11 @@ func (v *View) Models(path string) []Model {
 // Away explains to a client that only dead nodes hold the model, such as "noise is only on laptop, off since 09:48". Times are in this machine's time zone. Away returns "" if a living node holds the model, or none does.
 func (v *View) Away(model string) string {
 	var nodes []string
-	for _, r := range v.Replicas(model) {
+	for _, r := range v.Holders(model) {
 		if r.Node.Condition != Dead {
 			return ""
 		}
-		nodes = append(nodes, r.Node.Name+", "+r.Node.Unreachable(v.At))
+		nodes = append(nodes, r.Name()+", "+r.Node.Unreachable(v.At))
 		if r.Node.NoWake != "" {
 			nodes[len(nodes)-1] += " (" + r.Node.NoWake + ")"
 		}
@@ -238,7 +258,7 @@ func (v *View) Away(model string) string {
 // Chosen returns the model that the name means on a client's route. Requests for the name go only to nodes that hold
 // this model or its variant: see Replica.Answers.
 func (v *View) Chosen(model, path string) (Model, bool) {
-	return v.choose(v.Replicas(model), path)
+	return v.choose(v.Holders(model), path)
 }
 
 // OnlyOn returns the models that the cluster would lose if the node left, because no other active node has a good copy.

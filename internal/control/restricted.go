@@ -104,7 +104,7 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 		Role: n.Role, Leader: n.Leader, Condition: n.Condition, State: n.State, Leaving: n.Leaving, LastSeen: n.LastSeen, Boot: n.Boot,
 		Cause: n.Cause, Why: n.Why, // about the connection or the membership
 		Asleep: n.Asleep, NoWake: instead(n.NoWake, askWhy), Unavailable: instead(n.Unavailable, askWhy),
-		Slots: cluster.Slots{Busy: n.Slots.Busy, Total: n.Slots.Total}, Queue: n.Queue, Risk: n.Risk,
+		EngineState: cluster.EngineState{Slots: cluster.Slots{Busy: n.Slots.Busy, Total: n.Slots.Total}}, Queue: n.Queue, Risk: n.Risk,
 		Machine: cluster.Machine{
 			Memory: n.Memory, DiskFree: n.DiskFree, ModelsDiskFree: n.ModelsDiskFree, Load: n.Load, GPUs: n.GPUs, Portable: n.Portable,
 		},
@@ -168,7 +168,7 @@ func safeModel(m api.Model) api.Model {
 func requestsFor(who cluster.Caller, list []api.Request) []api.Request {
 	return each(allowed(who, list, func(r api.Request) string { return r.Model }), func(r api.Request) api.Request {
 		return api.Request{
-			ID: r.ID, Path: r.Path, Model: r.Model, Caller: r.Caller, Asked: r.Asked, State: r.State, Place: r.Place, Node: r.Node,
+			ID: r.ID, Path: r.Path, Model: r.Model, Caller: r.Caller, Asked: r.Asked, State: r.State, Place: r.Place, Node: r.Node, Engine: r.Engine,
 			Cut:      r.Cut,
 			Why:      r.Why, // from cluster.Choice, which knows no models
 			Priority: r.Priority, Since: r.Since, Deadline: r.Deadline, Pieces: r.Pieces, Resumes: r.Resumes, Resumed: r.Resumed,

@@ -15,8 +15,10 @@ func pcWith(card cluster.Accelerator, vram int64) *cluster.Node {
 		room.Fast = card.Memory
 	}
 	return &cluster.Node{ID: "pc", Name: "pc", Condition: cluster.Alive, State: cluster.Active,
-		Engine:  &cluster.Engine{Kind: cluster.Ollama, Version: "0.40.4", Condition: cluster.EngineReady},
-		Loaded:  []cluster.Loaded{{Name: "m", Size: 10e9, VRAM: vram}},
+		EngineState: cluster.EngineState{
+			Engine: &cluster.Engine{Kind: cluster.Ollama, Version: "0.40.4", Condition: cluster.EngineReady},
+			Loaded: []cluster.Loaded{{Name: "m", Size: 10e9, VRAM: vram}},
+		},
 		Machine: cluster.Machine{GPUs: []string{card.Maker}, Accelerators: []cluster.Accelerator{card}, Room: room}}
 }
 

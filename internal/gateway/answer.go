@@ -16,13 +16,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// answer is one node's response. Its beginning has been read: the first record of a stream, or all of a short answer. If the node
+// answer is one engine's response. Its beginning has been read: the first record of a stream, or all of a short answer. If the node
 // dies before that, another node can still answer.
 type answer struct {
 	silence
 	x       *exchange
 	lease   *cluster.Lease
-	node    *cluster.Node
+	target  cluster.Target
 	resp    *http.Response
 	cancel  context.CancelCauseFunc // ends the exchange with the node, so that its engine stops
 	sent    time.Time

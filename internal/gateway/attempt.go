@@ -21,11 +21,13 @@ import (
 // refusedHeader tells the asking gateway why a node refused a request. Nothing was sent to the node's engine.
 const refusedHeader = "X-Ollamamax-Refused"
 
+// engineHeader names an engine that is not its node's main one. A gateway tells another node with it where a request is to go, and a client
+// who has answered.
+const engineHeader = "X-Ollamamax-Engine"
+
 // brokeHeader tells that a node's engine failed before it answered.
 const brokeHeader = "X-Ollamamax-Broke"
 
-// slotHeader tells a node that it may refuse a request if its engine has no slot for it. It says for how many milliseconds the request
-// has waited, or slotTry if it shows whether the engine takes one more. Older gateways do not send it.
 const (
 	// slotHeader allows a node to refuse a request if its engine has no free slot. Its value is how many milliseconds the
 	// request has waited, or slotTry if the request tests whether the engine takes one more. Older gateways do not send it.
@@ -71,12 +73,12 @@ func (e refusedError) Error() string { return string(e) }
 // is true, a second node is asked too. attempt returns the answer that begins first. After an error the slot is free again.
 func (g *Gateway) attempt(ctx context.Context, x *exchange, req *request, lease *cluster.Lease, hedged bool) (*answer, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	a := &answer{x: x, lease: lease, node: lease.Node, cancel: cancel, sent: time.Now()}
+	a := &answer{x: x, lease: lease, target: lease.Target, cancel: cancel, sent: time.Now()}
 	a.since = a.sent
 	ctx = g.traceAttempt(ctx, req, a)
 	if hedged && req.mayHedge() {
-		var failed []cluster.NodeID
-		g.watchSilence(a, func(yield func()) hedge { return g.hedgeRequest(x, req, a.node, &failed, yield) })
+		var failed []cluster.EngineID
+		g.watchSilence(a, func(yield func()) hedge { return g.hedgeRequest(x, req, a.target, &failed, yield) })
 	}
 	err := g.begin(ctx, x, req, a)
 	if a.next != nil || err != nil || !a.usable() {
@@ -114,15 +116,15 @@ func (a *answer) usable() bool {
 
 // sendLeased sends the request to the node of an attempt, which may refuse it if it has no slot.
 func (g *Gateway) sendLeased(ctx context.Context, x *exchange, req *request, a *answer) (*http.Response, error) {
-	out := g.outgoing(ctx, x, g.asCalled(a.node, req))
-	if a.lease.Returns && a.node.ID != g.deps.View().Self {
+	out := g.outgoing(ctx, x, g.asCalled(a.target, req))
+	if a.lease.Returns && a.target.Node.ID != g.deps.View().Self {
 		asks := slotTry
 		if !a.lease.Try {
 			asks = strconv.FormatInt(time.Since(x.began).Milliseconds(), 10)
 		}
 		out.Header[slotHeader] = []string{asks}
 	}
-	return g.send(a.node, out)
+	return g.send(a.target, out)
 }
 
 // begin sends the request and reads the first piece of the answer. When it returns, the caller holds a.mu.
@@ -132,7 +134,7 @@ func (g *Gateway) begin(ctx context.Context, x *exchange, req *request, a *answe
 	if err != nil {
 		return err
 	}
-	if a.node.ID != g.deps.View().Self { // these headers are from a node, never from an engine
+	if a.target.Node.ID != g.deps.View().Self { // these headers are from a node, never from an engine
 		if why := a.resp.Header.Get(refusedHeader); why != "" {
 			return refusedError(why)
 		}

@@ -35,9 +35,12 @@ func (s *sink) SetReadDeadline(time.Time) error { return nil }
 // benchGateway is a gateway with the real scheduler and one node, whose engine answers at once.
 func benchGateway(b *testing.B, answer string, contentType string) http.Handler {
 	b.Helper()
-	node := &cluster.Node{ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active, Slots: cluster.Slots{Total: 1 << 20},
+	node := &cluster.Node{ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
+		Slots:  cluster.Slots{Total: 1 << 20},
 		Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady, Version: "0.33.0"},
-		Models: []cluster.Model{{Name: "m", Digest: "1"}}, Loaded: []cluster.Loaded{{Name: "m", ContextLength: 4096}}}
+		Models: []cluster.Model{{Name: "m", Digest: "1"}},
+		Loaded: []cluster.Loaded{{Name: "m", ContextLength: 4096}},
+	}}
 	v := cluster.NewView("a", time.Time{}, []*cluster.Node{node})
 	view := func() *cluster.View { return v }
 	s, err := schedule.New(schedule.Default(), schedule.DefaultQueue(), schedule.Deps{View: view})
@@ -50,7 +53,7 @@ func benchGateway(b *testing.B, answer string, contentType string) http.Handler 
 	})
 	g, err := New(Default(), Deps{
 		Log: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry(), View: view, Scheduler: s, Waiting: s.Waiting,
-		Engine: engine, Peers: engine, Refresh: func(context.Context, *cluster.Node) {}, Stopping: func() bool { return false },
+		Engines: engine, Peers: engine, Refresh: func(context.Context, cluster.Target) {}, Stopping: func() bool { return false },
 	})
 	if err != nil {
 		b.Fatal(err)

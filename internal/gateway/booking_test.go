@@ -65,9 +65,9 @@ type oneSlot struct {
 	taken chan struct{}
 }
 
-func (s oneSlot) Acquire(context.Context, *cluster.Request, []cluster.NodeID) (*cluster.Lease, error) {
+func (s oneSlot) Acquire(context.Context, *cluster.Request, []cluster.EngineID) (*cluster.Lease, error) {
 	s.taken <- struct{}{}
-	return &cluster.Lease{Node: s.inOrder[0], Done: func(cluster.Outcome) {
+	return &cluster.Lease{Target: s.inOrder[0].Main(), Done: func(cluster.Outcome) {
 		<-s.taken
 		time.Sleep(time.Millisecond) // the next request runs before this one goes on
 	}}, nil

@@ -50,7 +50,7 @@ func (g *Gateway) sendWhole(ctx context.Context, x *exchange, req *request, a *a
 		}
 		a.context = cmp.Or(found, a.context)
 	}
-	a.outcome.MayBeCut = req.mayBeCutOn(a.node) && lease.MostTokens >= cmp.Or(a.context, leastContext)
+	a.outcome.MayBeCut = req.mayBeCutOn(a.target) && lease.MostTokens >= cmp.Or(a.context, leastContext)
 	if a.outcome.MayBeCut && lease.MustMeasure != nil && lease.MustMeasure(req.tried) {
 		if !g.surelyFits(ctx, x, req, a) {
 			return nil, lessContextError{measured: true}
@@ -84,19 +84,19 @@ func (g *Gateway) sendWhole(ctx context.Context, x *exchange, req *request, a *a
 	if a.cut && !lease.Exceeded(a.context, req.tried) {
 		return nil, lessContextError{exceeds: a.context}
 	}
-	return g.send(a.node, g.outgoing(ctx, x, req)) // the node has admitted the request already
+	return g.send(a.target, g.outgoing(ctx, x, req)) // the node has admitted the request already
 }
 
 // leastContext is assumed for an engine that does not tell its context, in tokens.
 const leastContext = 512
 
 // mayBeCutOn tells whether the node's engine would cut the prompt if it is too long. Other engines than Ollama refuse it, and so does MLX.
-func (req *request) mayBeCutOn(n *cluster.Node) bool {
-	if !req.Infers || req.local || req.derived || req.malformed || req.neverCut || n.Engine == nil || n.Engine.Kind != cluster.Ollama {
+func (req *request) mayBeCutOn(t cluster.Target) bool {
+	if !req.Infers || req.local || req.derived || req.malformed || req.neverCut || !t.Engine.Can().Cuts {
 		return false
 	}
 	_, generates := dialect.FormOf(req.Path)
-	held, _ := n.Model(req.Key())
+	held, _ := t.Model(req.Key())
 	return !held.MLX() && (generates || req.Path == "/api/embed" || req.Path == "/v1/embeddings")
 }
 
@@ -140,7 +140,7 @@ func (g *Gateway) findContext(ctx context.Context, x *exchange, req *request, a 
 		}
 	}
 	began := time.Now()
-	status, _, err := g.askEngine(ctx, x, a.node, req.about(path, fields...), maxRefusal)
+	status, _, err := g.askEngine(ctx, x, a.target, req.about(path, fields...), maxRefusal)
 	if a.loading = time.Since(began); err != nil {
 		return 0, false, fmt.Errorf("load the model: %w", err)
 	}
@@ -149,7 +149,7 @@ func (g *Gateway) findContext(ctx context.Context, x *exchange, req *request, a 
 	}
 	ctx, cancel := context.WithTimeout(ctx, psTimeout)
 	defer cancel()
-	status, ps, err := g.askEngine(ctx, x, a.node, &request{Request: cluster.Request{Path: "/api/ps"}, route: req.route, derived: true}, maxPS)
+	status, ps, err := g.askEngine(ctx, x, a.target, &request{Request: cluster.Request{Path: "/api/ps"}, route: req.route, derived: true}, maxPS)
 	if err != nil || status != http.StatusOK {
 		return 0, false, errNotShown
 	}
@@ -173,7 +173,7 @@ func (req *request) about(path string, fields ...rawjson.Field) *request {
 }
 
 // askEngine sends a request of the gateway's own, and returns the status and at most so many bytes of the response.
-func (g *Gateway) askEngine(ctx context.Context, x *exchange, node *cluster.Node, req *request, most int64) (int, []byte, error) {
+func (g *Gateway) askEngine(ctx context.Context, x *exchange, to cluster.Target, req *request, most int64) (int, []byte, error) {
 	out := g.outgoing(ctx, x, req)
 	for _, key := range []string{"Content-Length", "Accept-Encoding", "Expect"} {
 		out.Header.Del(key)
@@ -181,7 +181,7 @@ func (g *Gateway) askEngine(ctx context.Context, x *exchange, node *cluster.Node
 	if req.body.Len() == 0 {
 		out.Method = http.MethodGet
 	}
-	resp, err := g.send(node, out)
+	resp, err := g.send(to, out)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -219,11 +219,11 @@ func (g *Gateway) leaseLarger(x *exchange, req *request, a *answer, refusedBy *c
 }
 
 // contextOn returns the context that a request has on a node now, 0 if that is not known.
-func (g *Gateway) contextOn(n *cluster.Node, r *cluster.Request) int {
-	if now := g.deps.View().Node(n.ID); now != nil {
-		n = now
+func (g *Gateway) contextOn(t cluster.Target, r *cluster.Request) int {
+	if now, there := g.deps.View().Target(t.ID()); there {
+		t = now
 	}
-	loaded, _ := n.LoadedModel(r.Key())
-	held, _ := n.Model(r.Key())
+	loaded, _ := t.LoadedModel(r.Key())
+	held, _ := t.Model(r.Key())
 	return cmp.Or(loaded.ContextLength, held.Context)
 }

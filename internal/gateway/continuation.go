@@ -55,12 +55,12 @@ func (s *stream) continueOn(ctx context.Context, lease *cluster.Lease, hedged bo
 		return &rest{method: resume.Finish, count: count}, nil
 	}
 	if err != nil {
-		s.g.deps.Log.Debug("cannot go on after the text; asking for the whole answer again", "id", s.x.id, "node", lease.Node.Name, "why", err)
+		s.g.deps.Log.Debug("cannot go on after the text; asking for the whole answer again", "id", s.x.id, "node", lease.Name(), "why", err)
 		method, req = resume.Replay, s.sameRequest()
 	}
 	answered = true // the attempt gives the slot back
-	req.tried = []cluster.NodeID{lease.Node.ID}
-	req.Pinned, req.Digest = true, modelDigest(lease.Node, s.req.Key()) // for a hedge
+	req.tried = []cluster.EngineID{lease.ID()}
+	req.Pinned, req.Digest = true, modelDigest(lease.Target, s.req.Key()) // for a hedge
 	a, err := s.g.attempt(ctx, s.x, req, lease, hedged)
 	if err != nil {
 		return nil, err
@@ -194,12 +194,12 @@ const renderingMargin = 1 << 20
 // model is loaded. The response may have most bytes; expected is as in readAll.
 func (s *stream) callEngine(ctx context.Context, lease *cluster.Lease, path string, body rawjson.Pieces, most, expected int64) ([]byte, error) {
 	within := loadTimeout
-	if _, loaded := lease.Node.LoadedModel(s.req.Key()); loaded {
+	if _, loaded := lease.LoadedModel(s.req.Key()); loaded {
 		within = s.g.cfg().Resume.Wait
 	}
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	resp, err := s.g.send(lease.Node, s.g.outgoing(ctx, s.x, s.derived(path, body)))
+	resp, err := s.g.send(lease.Target, s.g.outgoing(ctx, s.x, s.derived(path, body)))
 	if err != nil {
 		return nil, err
 	}
@@ -224,12 +224,20 @@ const loadTimeout = 10 * time.Minute
 // maxShown bounds the response of /api/show. A model's vocabulary takes some megabytes.
 const maxShown = 64 << 20
 
+// continuationOf returns how an engine goes on behind a given beginning of an answer of the model.
+func continuationOf(e *cluster.Engine, model cluster.Model) cluster.Continuation {
+	way := e.Can().Continues
+	if way == cluster.ByRepeating && resume.Continues(model.V1) {
+		return cluster.ByFlag
+	}
+	return way
+}
+
 // facts returns what resume must know about a node's model. An Ollama is asked once for each digest.
 func (s *stream) facts(ctx context.Context, lease *cluster.Lease) (resume.Facts, error) {
-	node := lease.Node
-	model, _ := node.Model(s.req.Key())
-	if node.Engine.Kind != cluster.Ollama {
-		return resume.Facts{Kind: node.Engine.Kind, Continues: resume.Continues(model.V1)}, nil
+	model, _ := lease.Model(s.req.Key())
+	if way := continuationOf(lease.Engine, model); way != cluster.ByRendering {
+		return resume.Facts{Continues: way}, nil
 	}
 	if known, ok := s.g.shown.Load(model.Digest); ok && model.Digest != "" {
 		return known.(resume.Facts), nil

@@ -103,7 +103,7 @@ func (g *Gateway) surelyFits(ctx context.Context, x *exchange, req *request, a *
 // measure asks an Ollama to embed a JSON string, and not to cut it. If the text fits, a model that does not embed gives status 501.
 func (g *Gateway) measure(ctx context.Context, x *exchange, req *request, a *answer, input rawjson.Pieces) (int, []byte, error) {
 	ask := req.about("/api/embed", rawjson.Field{Name: "truncate", Value: rawjson.Literal("false")}, rawjson.Field{Name: "input", Value: input})
-	return g.askEngine(ctx, x, a.node, ask, maxRefusal)
+	return g.askEngine(ctx, x, a.target, ask, maxRefusal)
 }
 
 // doubt describes a prompt that may have been cut. The token count in the answer will tell. The zero value means no doubt.

@@ -23,16 +23,19 @@ func (g *Gateway) deliver(x *exchange, req *request, a *answer) {
 	if !a.isStream {
 		a.stopWatching()
 	}
-	x.node = a.node.Name
+	x.node = a.target.Name()
 	if first := a.outcome.First; first > 0 {
 		x.progress.first.Store(int64(a.sent.Add(first).Sub(x.began)))
 	}
 	if a.err == io.EOF && !a.isStream {
-		g.refresh(x.ctx, req, a.node)
+		g.refresh(x.ctx, req, a.target)
 	}
 	header := x.w.Header()
 	copyHeader(header, a.resp.Header)
-	header["X-Ollamamax-Node"] = []string{a.node.Name}
+	header["X-Ollamamax-Node"] = []string{a.target.Node.Name}
+	if !a.target.IsMain() {
+		header[engineHeader] = []string{a.target.Engine.Name}
+	}
 	header["X-Request-Id"] = []string{x.id}
 	x.noteCut(req, a)
 	if a.isStream {
@@ -57,7 +60,7 @@ func (g *Gateway) deliver(x *exchange, req *request, a *answer) {
 
 // wholeType returns the Content-Type with which the engine answers in one body.
 func wholeType(a *answer) string {
-	if kind := a.node.Engine.Kind; kind == cluster.LlamaServer || a.form == dialect.Generate || a.form == dialect.Chat {
+	if a.target.Engine.Can().Charset || a.form == dialect.Generate || a.form == dialect.Chat {
 		return jsonType
 	}
 	return "application/json"
@@ -95,26 +98,28 @@ func (g *Gateway) copy(x *exchange, req *request, a *answer) {
 		}
 		a.n, a.err = a.resp.Body.Read(*a.buf)
 		if a.err == io.EOF {
-			g.refresh(x.ctx, req, a.node)
+			g.refresh(x.ctx, req, a.target)
 		}
 	}
 }
 
 // refresh reads the engine's lists again if the request has changed them. It does so before the client sees the end of the
 // answer, so that the client's next request finds the model created, deleted, loaded or unloaded.
-func (g *Gateway) refresh(ctx context.Context, req *request, node *cluster.Node) {
+func (g *Gateway) refresh(ctx context.Context, req *request, target cluster.Target) {
 	if req.route.unknown {
 		return
 	}
-	_, loaded := node.LoadedModel(req.Key())
+	_, loaded := target.LoadedModel(req.Key())
 	if req.route.changes || req.unload || req.route.infers && !loaded && !cluster.CloudModel(req.Key()) { // an engine does not load cloud models
 		if !req.route.changes && !req.unload { // the lists are of little use to this client
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, refreshTimeout)
 			defer cancel()
 		}
-		g.deps.Refresh(ctx, node)
-		g.reportMade(ctx, req, node)
+		g.deps.Refresh(ctx, target)
+		if target.IsMain() {
+			g.reportMade(ctx, req, target.Node)
+		}
 	}
 }
 

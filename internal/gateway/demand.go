@@ -41,7 +41,7 @@ func (g *Gateway) measureDemand(now time.Time) {
 	})
 	busy, view := map[string]float64{}, g.deps.View()
 	for name, requests := range asked {
-		if canonical := cluster.CanonicalModel(name); len(view.Replicas(canonical)) > 0 {
+		if canonical := cluster.CanonicalModel(name); len(view.Holders(canonical)) > 0 {
 			busy[canonical] += float64(requests)
 		}
 	}

@@ -42,12 +42,12 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 		return err
 	}
 	for retried := false; ; {
-		node, before := lease.Node, req.tried
-		if !slices.Contains(req.tried, node.ID) {
-			req.tried = append(req.tried, node.ID)
+		target, before := lease.Target, req.tried
+		if !slices.Contains(req.tried, target.ID()) {
+			req.tried = append(req.tried, target.ID())
 		}
 		x.attempts++
-		x.progress.at(node)
+		x.progress.at(target)
 		x.progress.why.Store(&lease.Why)
 
 		a, err := g.attempt(x.ctx, x, req, lease, true)
@@ -71,10 +71,10 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 			}
 			continue
 		}
-		if a != nil && a.node != node { // the hedge has answered first
-			x.progress.why.Store(&cluster.Choice{Silent: node.Name})
-			node = a.node
-			x.progress.at(node)
+		if a != nil && a.target != target { // the hedge has answered first
+			x.progress.why.Store(&cluster.Choice{Silent: target.Name()})
+			target = a.target
+			x.progress.at(target)
 		}
 		verdict, why := judge(req, a, err)
 		if verdict == tryLarger {
@@ -96,9 +96,9 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 			return over
 		}
 		if lease == nil {
-			return g.allFailed(req, err, node)
+			return g.allFailed(req, err, target)
 		}
-		g.deps.Log.Info("trying the next node", "id", x.id, "failed", node.Name, "why", why, "next", lease.Node.Name)
+		g.deps.Log.Info("trying the next node", "id", x.id, "failed", target.Name(), "why", why, "next", lease.Name())
 	}
 }
 
@@ -129,7 +129,7 @@ func (g *Gateway) nextLease(x *exchange, req *request, verdict verdict, died boo
 // choose leases a slot of a node that was not tried yet, and waits for one if necessary. Operators see that the request waits.
 func (g *Gateway) choose(x *exchange, req *request) (*cluster.Lease, error) {
 	if req.only != nil {
-		return &cluster.Lease{Node: req.only, Done: func(cluster.Outcome) {}}, nil
+		return &cluster.Lease{Target: *req.only, Done: func(cluster.Outcome) {}}, nil
 	}
 	x.progress.waiting.Store(req.Infers)
 	defer x.progress.waiting.Store(false)

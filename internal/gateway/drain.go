@@ -63,7 +63,7 @@ const drainCheck = 250 * time.Millisecond
 // only when the other has begun. nil means that the answer stays where it is.
 func (s *stream) leaveDrained(a *answer) *breakError {
 	over := s.g.drains.over.Load()
-	if over == nil || s.unmovable || s.half.bytes > 0 || !slices.Contains(*over, a.node.ID) {
+	if over == nil || s.unmovable || s.half.bytes > 0 || !slices.Contains(*over, a.target.Node.ID) {
 		return nil
 	}
 	if s.g.cfg().Resume.Attempts == 0 || s.tooLong || s.toolDone || s.tracker.Finished() {
@@ -80,13 +80,13 @@ func (s *stream) leaveDrained(a *answer) *breakError {
 		return nil
 	}
 	defer func() { <-s.g.drains.moving }()
-	next, err := s.move(a.node)
+	next, err := s.move(a.target)
 	switch {
 	case err != nil:
 		s.nextMove = time.Now().Add(moveRetry << min(s.failedMoves, 10))
 		s.failedMoves++
 		s.g.metrics.resumes.WithLabelValues("drained", "stayed").Inc()
-		s.g.deps.Log.Debug("stream stays on a drained node", "id", s.x.id, "node", a.node.Name, "why", err)
+		s.g.deps.Log.Debug("stream stays on a drained node", "id", s.x.id, "node", a.target.Name(), "why", err)
 		return nil
 	case next == nil:
 		s.nextMove = time.Now().Add(drainCheck)
@@ -99,11 +99,11 @@ func (s *stream) leaveDrained(a *answer) *breakError {
 const moveRetry = 10 * time.Second
 
 // move asks other nodes for the rest of an answer. It returns nil without an error if no node is free.
-func (s *stream) move(from *cluster.Node) (*rest, error) {
+func (s *stream) move(from cluster.Target) (*rest, error) {
 	ctx, cancel := context.WithCancelCause(s.x.ctx) // the rest lives as long as the request
 	late := time.AfterFunc(s.g.cfg().Resume.Wait, func() { cancel(errLate) })
 	r := s.restRequest(modelDigest(from, s.req.Key()), s.window(from))
-	tried := []cluster.NodeID{from.ID}
+	tried := []cluster.EngineID{from.ID()}
 	var last error
 	for ctx.Err() == nil && !s.unmovable {
 		lease := s.g.deps.Try(&r, tried)
@@ -122,10 +122,10 @@ func (s *stream) move(from *cluster.Node) (*rest, error) {
 			next.drop()
 			err = errLate
 		}
-		last = fmt.Errorf("node %s: %w", lease.Node.Name, err)
+		last = fmt.Errorf("node %s: %w", lease.Name(), err)
 		s.unmovable = errors.As(err, new(*cannotResumeError)) || errors.Is(err, errDiverged) || errors.Is(err, errNothingLeft) || ctx.Err() != nil
 		if again == s.replayOnly { // otherwise the node may still answer the client's own request
-			tried = append(tried, lease.Node.ID)
+			tried = append(tried, lease.ID())
 		}
 	}
 	late.Stop()

@@ -22,7 +22,7 @@ type tardy struct {
 	after time.Duration
 }
 
-func (s tardy) Try(r *cluster.Request, tried []cluster.NodeID) *cluster.Lease {
+func (s tardy) Try(r *cluster.Request, tried []cluster.EngineID) *cluster.Lease {
 	time.Sleep(s.after)
 	return s.inOrder.Try(r, tried)
 }
@@ -75,8 +75,8 @@ func TestANodeThatTakesOverTooLateSaysNothing(t *testing.T) {
 		g, err := New(config, Deps{
 			Log: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry(), View: func() *cluster.View { return v },
 			Scheduler: tardy{inOrder(nodes), config.Resume.Wait + time.Second}, Waiting: func() map[string]int { return nil },
-			Engine: answer(&paced{records, 100 * time.Millisecond}), Peers: answer(strings.NewReader(otherwise)),
-			Refresh: func(context.Context, *cluster.Node) {}, Stopping: func() bool { return false },
+			Engines: answer(&paced{records, 100 * time.Millisecond}), Peers: answer(strings.NewReader(otherwise)),
+			Refresh: func(context.Context, cluster.Target) {}, Stopping: func() bool { return false },
 		})
 		if err != nil {
 			t.Fatal(err)

@@ -54,14 +54,14 @@ func newDraining(t *testing.T, nodes string, cfg func(*Config), engine func(node
 	}
 	send := transport(func(r *http.Request) (*http.Response, error) {
 		id := r.URL.Host
-		if id == "node" {
+		if id == "" {
 			id = "a"
 		}
 		return inMemory(d.engines[id], r)
 	})
 	var err error
 	d.Gateway, err = New(config, Deps{Log: slog.New(slog.DiscardHandler), Registry: d.registry, View: d.view.Load, Scheduler: d,
-		Waiting: func() map[string]int { return nil }, Engine: send, Peers: send, Refresh: func(context.Context, *cluster.Node) {}, Stopping: func() bool { return false }})
+		Waiting: func() map[string]int { return nil }, Engines: send, Peers: send, Refresh: func(context.Context, cluster.Target) {}, Stopping: func() bool { return false }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,7 +80,9 @@ func (d *draining) set(change func(*cluster.Node)) {
 	var nodes []*cluster.Node
 	for id := range d.engines {
 		n := &cluster.Node{ID: cluster.NodeID(id), Name: id, Condition: cluster.Alive, State: cluster.Active,
-			Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady, Version: "0.33.0"}}
+			EngineState: cluster.EngineState{
+				Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady, Version: "0.33.0"},
+			}}
 		for _, m := range houseModels {
 			n.Models = append(n.Models, cluster.Model{Name: m.Name, Digest: m.Name, Thinks: m.Thinking})
 			n.Loaded = append(n.Loaded, cluster.Loaded{Name: m.Name, ContextLength: 4096})
@@ -99,26 +101,26 @@ func (d *draining) drain(id string) {
 	})
 }
 
-func (d *draining) Admit(r *cluster.Request, _ bool) (*cluster.Lease, cluster.Slots) {
+func (d *draining) Admit(r *cluster.Request, _ cluster.Target, _ bool) (*cluster.Lease, cluster.Slots) {
 	return d.Try(r, nil), cluster.Slots{}
 }
 
-func (d *draining) Acquire(_ context.Context, r *cluster.Request, tried []cluster.NodeID) (*cluster.Lease, error) {
+func (d *draining) Acquire(_ context.Context, r *cluster.Request, tried []cluster.EngineID) (*cluster.Lease, error) {
 	if lease := d.Try(r, tried); lease != nil {
 		return lease, nil
 	}
 	return nil, cluster.ErrNobody
 }
 
-func (d *draining) Try(r *cluster.Request, tried []cluster.NodeID) *cluster.Lease {
+func (d *draining) Try(r *cluster.Request, tried []cluster.EngineID) *cluster.Lease {
 	for _, n := range d.view.Load().Nodes {
-		if !n.Serves() || slices.Contains(tried, n.ID) {
+		if !n.Serves() || slices.Contains(tried, n.Main().ID()) {
 			continue
 		}
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		d.lent[n.Name]++
-		return &cluster.Lease{Node: n, Done: func(o cluster.Outcome) {
+		return &cluster.Lease{Target: n.Main(), Done: func(o cluster.Outcome) {
 			d.mu.Lock()
 			defer d.mu.Unlock()
 			d.lent[n.Name]--

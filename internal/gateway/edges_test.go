@@ -45,7 +45,7 @@ type keeping struct {
 	outcomes chan cluster.Outcome
 }
 
-func (k keeping) Acquire(ctx context.Context, r *cluster.Request, tried []cluster.NodeID) (*cluster.Lease, error) {
+func (k keeping) Acquire(ctx context.Context, r *cluster.Request, tried []cluster.EngineID) (*cluster.Lease, error) {
 	l, err := k.inOrder.Acquire(ctx, r, tried)
 	if l != nil {
 		l.Done = func(o cluster.Outcome) { k.outcomes <- o }
@@ -143,7 +143,7 @@ func TestStreamFalseBehindWhitespace(t *testing.T) {
 // stuck has the first node, and no room on another until the request's time is over.
 type stuck struct{ inOrder }
 
-func (s stuck) Acquire(ctx context.Context, r *cluster.Request, tried []cluster.NodeID) (*cluster.Lease, error) {
+func (s stuck) Acquire(ctx context.Context, r *cluster.Request, tried []cluster.EngineID) (*cluster.Lease, error) {
 	if len(tried) == 0 {
 		return s.inOrder.Acquire(ctx, r, tried)
 	}

@@ -16,15 +16,15 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// nodeAnswer is the answer of one of several nodes.
-type nodeAnswer struct {
-	node *cluster.Node
-	a    *answer // nil after an error
-	err  error
+// engineAnswer is the answer of one of several engines.
+type engineAnswer struct {
+	target cluster.Target
+	a      *answer // nil after an error
+	err    error
 }
 
 // failed returns why the node did not do the work, "" if it did.
-func (o nodeAnswer) failed() string {
+func (o engineAnswer) failed() string {
 	switch {
 	case o.err != nil:
 		return o.err.Error()
@@ -35,10 +35,10 @@ func (o nodeAnswer) failed() string {
 	return ""
 }
 
-// onEveryNode sends the request to every node that it concerns, at the same time. If all succeed, the client gets the own
+// onEveryEngine sends the request to every engine that it concerns, at the same time. If all succeed, the client gets the own
 // node's answer, or the first one's. Otherwise it gets an error that names the nodes. If the request concerns no node, one
 // engine answers.
-func (g *Gateway) onEveryNode(x *exchange, req *request, concerns func(*cluster.Node) bool) {
+func (g *Gateway) onEveryEngine(x *exchange, req *request, concerns func(cluster.Target) bool) {
 	if req.route.path == "/api/copy" && req.destination == "" && (req.Model != "" || !req.malformed) { // as Ollama does
 		if req.Model == "" {
 			g.fail(x, emptySourceInvalid(req))
@@ -47,32 +47,34 @@ func (g *Gateway) onEveryNode(x *exchange, req *request, concerns func(*cluster.
 		}
 		return
 	}
-	var nodes []*cluster.Node
+	var targets []cluster.Target
 	v := g.deps.View()
 	for _, n := range v.Nodes {
-		if concerns(n) {
-			nodes = append(nodes, n)
+		for t := range n.Targets() {
+			if concerns(t) {
+				targets = append(targets, t)
+			}
 		}
 	}
-	if len(nodes) == 0 {
+	if len(targets) == 0 {
 		g.dispatch(x, req)
 		return
 	}
-	slices.SortStableFunc(nodes, func(a, b *cluster.Node) int { return ownRank(v, a) - ownRank(v, b) })
+	slices.SortStableFunc(targets, func(a, b cluster.Target) int { return ownRank(v, a.Node) - ownRank(v, b.Node) })
 	if name := req.newModel(); name != "" { // on one machine only, and without replacing somebody's model
-		maker, err := makerOf(v, nodes, req.Model, name)
+		maker, err := makerOf(v, targets, req.Model, name)
 		if err != nil {
 			g.fail(x, err)
 			return
 		}
-		nodes = []*cluster.Node{maker}
+		targets = []cluster.Target{maker}
 	}
 
 	req.stream = false // the answers are short; each is read whole
-	outcomes := make([]nodeAnswer, len(nodes))
+	outcomes := make([]engineAnswer, len(targets))
 	var running sync.WaitGroup
-	for i, n := range nodes {
-		running.Go(func() { outcomes[i] = g.onNode(x, req, n) })
+	for i, t := range targets {
+		running.Go(func() { outcomes[i] = g.onEngine(x, req, t) })
 	}
 	running.Wait()
 	defer func() {
@@ -84,9 +86,9 @@ func (g *Gateway) onEveryNode(x *exchange, req *request, concerns func(*cluster.
 	var failed, done []string
 	for _, o := range outcomes {
 		if why := o.failed(); why != "" {
-			failed = append(failed, o.node.Name+": "+why)
+			failed = append(failed, o.target.Name()+": "+why)
 		} else {
-			done = append(done, o.node.Name)
+			done = append(done, o.target.Name())
 		}
 	}
 	if only := outcomes[0]; len(failed) > 0 && (len(outcomes) > 1 || only.err != nil) {
@@ -99,7 +101,7 @@ func (g *Gateway) onEveryNode(x *exchange, req *request, concerns func(*cluster.
 	}
 	first := outcomes[0].a
 	x.spent.worked.Store(first.resp.StatusCode == http.StatusOK)
-	x.node, x.model = outcomes[0].node.Name, req.Model
+	x.node, x.model = outcomes[0].target.Name(), req.Model
 	copyHeader(x.w.Header(), first.resp.Header)
 	x.w.Header().Set("X-Ollamamax-Node", strings.Join(done, ","))
 	x.start(first.resp.StatusCode)
@@ -109,46 +111,46 @@ func (g *Gateway) onEveryNode(x *exchange, req *request, concerns func(*cluster.
 // makerOf returns the first node with a model that may make a new model of it under a name. The asked node always may.
 // Another node may not if people there use the name for a model of their own. It may not either if people here do, because
 // they would still get their old model.
-func makerOf(v *cluster.View, nodes []*cluster.Node, from, name string) (*cluster.Node, error) {
+func makerOf(v *cluster.View, holders []cluster.Target, from, name string) (cluster.Target, error) {
 	taken := func(n *cluster.Node) bool {
 		held, there := n.Model(cluster.CanonicalModel(name))
 		return there && !held.Placed
 	}
 	self := v.SelfNode()
-	if slices.Contains(nodes, self) {
-		return self, nil
+	if self != nil && slices.Contains(holders, self.Main()) {
+		return self.Main(), nil
 	}
 	if self != nil && taken(self) {
-		return nil, refuse(http.StatusConflict, fmt.Sprintf("this machine has a model '%s' of its own, and lacks '%s' to make a new one: `ollama pull %s` here first, or choose another name", name, from, from))
+		return cluster.Target{}, refuse(http.StatusConflict, fmt.Sprintf("this machine has a model '%s' of its own, and lacks '%s' to make a new one: `ollama pull %s` here first, or choose another name", name, from, from))
 	}
-	for _, n := range nodes {
-		if n.Condition != cluster.Dead && n.Engine != nil && n.Engine.Condition == cluster.EngineReady && !taken(n) {
-			return n, nil
+	for _, t := range holders {
+		if t.Node.Condition != cluster.Dead && t.Engine != nil && t.Engine.Condition == cluster.EngineReady && !taken(t.Node) {
+			return t, nil
 		}
 	}
-	return nil, refuse(http.StatusConflict, "the machines with the model have another one named '"+name+"': choose another name")
+	return cluster.Target{}, refuse(http.StatusConflict, "the machines with the model have another one named '"+name+"': choose another name")
 }
 
-// onNode sends the request to one of several nodes.
-func (g *Gateway) onNode(x *exchange, req *request, n *cluster.Node) nodeAnswer {
-	if n.Condition == cluster.Dead {
-		return nodeAnswer{node: n, err: fmt.Errorf("the node is dead: %s", n.Why)}
+// onEngine sends the request to one of several engines.
+func (g *Gateway) onEngine(x *exchange, req *request, t cluster.Target) engineAnswer {
+	if t.Node.Condition == cluster.Dead {
+		return engineAnswer{target: t, err: fmt.Errorf("the node is dead: %s", t.Node.Why)}
 	}
 	ctx, cancel := context.WithTimeoutCause(x.ctx, everyNodeTimeout, errSilent) // the other nodes must not wait for one that hangs
 	defer cancel()
-	a, err := g.attempt(ctx, x, req, &cluster.Lease{Node: n, Done: func(cluster.Outcome) {}}, false)
+	a, err := g.attempt(ctx, x, req, &cluster.Lease{Target: t, Done: func(cluster.Outcome) {}}, false)
 	if err != nil {
-		return nodeAnswer{node: n, err: err}
+		return engineAnswer{target: t, err: err}
 	}
 	for a.err == nil && err == nil { // the answer is short even if it is a stream
 		err = a.readMore()
 	}
 	if a.err != io.EOF {
 		a.close()
-		return nodeAnswer{node: n, err: fmt.Errorf("read answer: %w", cmp.Or(a.err, err))}
+		return engineAnswer{target: t, err: fmt.Errorf("read answer: %w", cmp.Or(a.err, err))}
 	}
-	g.refresh(x.ctx, req, n)
-	return nodeAnswer{node: n, a: a}
+	g.refresh(x.ctx, req, t)
+	return engineAnswer{target: t, a: a}
 }
 
 // everyNodeTimeout is how long an engine may take for work that needs no model.

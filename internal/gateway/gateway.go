@@ -97,15 +97,15 @@ func (c Config) Validate() error {
 
 // Scheduler chooses the nodes for requests.
 type Scheduler interface {
-	// Acquire leases a slot of the best node that is not in tried, and waits for one if necessary. Its error is
+	// Acquire leases a slot of the best engine that is not in tried, and waits for one if necessary. Its error is
 	// cluster.ErrNobody, a *cluster.NoRoomError or the context's.
-	Acquire(ctx context.Context, r *cluster.Request, tried []cluster.NodeID) (*cluster.Lease, error)
+	Acquire(ctx context.Context, r *cluster.Request, tried []cluster.EngineID) (*cluster.Lease, error)
 	// Try leases a slot without waiting. It returns nil if no node is left, or if none has a free slot and the request is
 	// not urgent.
-	Try(r *cluster.Request, tried []cluster.NodeID) *cluster.Lease
-	// Admit leases a slot of the own engine for another gateway's request, nil if none is free. With try, the request tests
+	Try(r *cluster.Request, tried []cluster.EngineID) *cluster.Lease
+	// Admit leases a slot of an own engine for another gateway's request, nil if none is free. With try, the request tests
 	// whether the engine takes one more.
-	Admit(r *cluster.Request, try bool) (*cluster.Lease, cluster.Slots)
+	Admit(r *cluster.Request, engine cluster.Target, try bool) (*cluster.Lease, cluster.Slots)
 	// Resolve returns the models of an alias, in the order to try them, nil for other names.
 	Resolve(model string) []string
 	// Shed refuses a waiting request, to free memory for a caller who holds that many bytes. It returns false if nobody who
@@ -124,14 +124,14 @@ type Deps struct {
 	Scheduler
 	// Waiting returns the place in the queue of each waiting request, by the request's id.
 	Waiting func() map[string]int
-	// Engine carries requests to the engine on this machine.
-	Engine http.RoundTripper
+	// Engines carries requests to the engines of this node. The URL's host is the engine's name, "" for the main one.
+	Engines http.RoundTripper
 	// Peers carries requests to the handlers that RegisterLocal adds on other nodes. The URL's host is the node's id.
 	Peers http.RoundTripper
 	// WasPunched tells whether the last path to a node was punched through a NAT. It may be nil.
 	WasPunched func(cluster.NodeID) bool
-	// Refresh reads the lists of a node's engine again. It returns when the View shows them.
-	Refresh func(context.Context, *cluster.Node)
+	// Refresh reads the lists of an engine again. It returns when the View shows them.
+	Refresh func(context.Context, cluster.Target)
 	// Models manages the cluster's models. If it is nil, each engine manages its own.
 	Models Models
 	// Ledger counts prompts. It may be nil.

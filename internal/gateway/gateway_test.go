@@ -48,8 +48,11 @@ func testGateway(t *testing.T, serve func(node string, r *http.Request) (*http.R
 func testNodes(ids ...cluster.NodeID) (nodes []*cluster.Node) {
 	for _, id := range ids {
 		nodes = append(nodes, &cluster.Node{ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active,
-			Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady, Version: "0.33.0"},
-			Models: []cluster.Model{{Name: "m", Digest: "1"}, {Name: "n", Digest: "2"}}, Loaded: []cluster.Loaded{{Name: "m"}}})
+			EngineState: cluster.EngineState{
+				Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady, Version: "0.33.0"},
+				Models: []cluster.Model{{Name: "m", Digest: "1"}, {Name: "n", Digest: "2"}},
+				Loaded: []cluster.Loaded{{Name: "m"}},
+			}})
 	}
 	return nodes
 }
@@ -68,9 +71,9 @@ func newGateway(t testing.TB, s Scheduler, nodes []*cluster.Node, serve func(nod
 	g, err := New(Default(), Deps{
 		Log: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry(), View: func() *cluster.View { return v },
 		Scheduler: s, Waiting: func() map[string]int { return nil },
-		Engine:   transport(func(r *http.Request) (*http.Response, error) { return serve("a", r) }),
+		Engines:  transport(func(r *http.Request) (*http.Response, error) { return serve("a", r) }),
 		Peers:    transport(func(r *http.Request) (*http.Response, error) { return serve(r.URL.Host, r) }),
-		Refresh:  func(context.Context, *cluster.Node) {},
+		Refresh:  func(context.Context, cluster.Target) {},
 		Stopping: func() bool { return false },
 	})
 	if err != nil {
@@ -82,23 +85,23 @@ func newGateway(t testing.TB, s Scheduler, nodes []*cluster.Node, serve func(nod
 // inOrder lends slots of nodes in their order, without end.
 type inOrder []*cluster.Node
 
-func (o inOrder) Acquire(_ context.Context, r *cluster.Request, tried []cluster.NodeID) (*cluster.Lease, error) {
+func (o inOrder) Acquire(_ context.Context, r *cluster.Request, tried []cluster.EngineID) (*cluster.Lease, error) {
 	if lease := o.Try(r, tried); lease != nil {
 		return lease, nil
 	}
 	return nil, cluster.ErrNobody
 }
 
-func (o inOrder) Try(_ *cluster.Request, tried []cluster.NodeID) *cluster.Lease {
+func (o inOrder) Try(_ *cluster.Request, tried []cluster.EngineID) *cluster.Lease {
 	for _, n := range o {
-		if !slices.Contains(tried, n.ID) {
-			return &cluster.Lease{Node: n, Done: func(cluster.Outcome) {}}
+		if !slices.Contains(tried, n.Main().ID()) {
+			return &cluster.Lease{Target: n.Main(), Done: func(cluster.Outcome) {}}
 		}
 	}
 	return nil
 }
 
-func (o inOrder) Admit(*cluster.Request, bool) (*cluster.Lease, cluster.Slots) {
+func (o inOrder) Admit(*cluster.Request, cluster.Target, bool) (*cluster.Lease, cluster.Slots) {
 	return o.Try(nil, nil), cluster.Slots{}
 }
 

@@ -20,7 +20,7 @@ type hedge func(ctx context.Context) (*rest, error)
 
 // hedgeRequest returns a hedge for a request that no node has begun to answer, nil if no node is free. Nodes whose hedge
 // failed are in failed. They are asked again only if the silent engine responds no more.
-func (g *Gateway) hedgeRequest(x *exchange, req *request, silent *cluster.Node, failed *[]cluster.NodeID, yield func()) hedge {
+func (g *Gateway) hedgeRequest(x *exchange, req *request, silent cluster.Target, failed *[]cluster.EngineID, yield func()) hedge {
 	tried := req.tried
 	if !g.unresponsive(silent) { // otherwise any node must do
 		tried = slices.Concat(tried, *failed)
@@ -43,7 +43,7 @@ func (g *Gateway) hedgeRequest(x *exchange, req *request, silent *cluster.Node, 
 			return &rest{answer: a}, nil
 		}
 		a.close()
-		*failed = append(*failed, lease.Node.ID)
+		*failed = append(*failed, lease.ID())
 		return nil, err
 	}
 }
@@ -51,7 +51,7 @@ func (g *Gateway) hedgeRequest(x *exchange, req *request, silent *cluster.Node, 
 // hedgeStream returns a hedge for a stream whose engine is silent in the middle. The hedge works on a copy of the stream,
 // since the first engine may go on meanwhile.
 func (s *stream) hedgeStream(a *answer, yield func()) hedge {
-	if s.g.cfg().Resume.Attempts == 0 || s.tooLong || s.pauses(a) && !s.g.unresponsive(a.node) {
+	if s.g.cfg().Resume.Attempts == 0 || s.tooLong || s.pauses(a) && !s.g.unresponsive(a.target) {
 		return nil
 	}
 	if s.tracker.Finished() {
@@ -60,7 +60,7 @@ func (s *stream) hedgeStream(a *answer, yield func()) hedge {
 	t := *s
 	t.text, t.thinking = bytes.Clone(s.text[:len(s.text)-s.half.text]), bytes.Clone(s.thinking[:len(s.thinking)-s.half.thinking])
 	t.pieces -= s.half.pieces
-	lease := s.g.leaseForHedge(t.restRequest(modelDigest(a.node, s.req.Key()), s.window(a.node)), a.node, nil, yield)
+	lease := s.g.leaseForHedge(t.restRequest(modelDigest(a.target, s.req.Key()), s.window(a.target)), a.target, nil, yield)
 	if lease == nil {
 		return nil
 	}
@@ -103,7 +103,7 @@ func (s *stream) takeOver(ctx context.Context, lease *cluster.Lease) (*rest, err
 // model loaded and a free slot, and gives the slot back when somebody needs it. If all streams of the silent engine are
 // stuck, an idle node with room for the model will do too. Only if the engine does not even answer its own node, the request
 // goes to the best other node, in its turn.
-func (g *Gateway) leaseForHedge(r cluster.Request, silent *cluster.Node, tried []cluster.NodeID, yield func()) *cluster.Lease {
+func (g *Gateway) leaseForHedge(r cluster.Request, silent cluster.Target, tried []cluster.EngineID, yield func()) *cluster.Lease {
 	r.Measurable = false // a hedge cannot go back to the queue
 	if r.Urgent = g.unresponsive(silent); !r.Urgent {
 		r.Warm, r.Idle, r.Yield = true, g.streamsStuck(silent), yield
@@ -111,18 +111,18 @@ func (g *Gateway) leaseForHedge(r cluster.Request, silent *cluster.Node, tried [
 		most := r.Tokens(1)
 		r.MinContext = max(r.MinContext, min(most, cmp.Or(r.NumCtx, g.contextOn(silent, &r), most)))
 	}
-	if !slices.Contains(tried, silent.ID) {
-		tried = append(slices.Clip(tried), silent.ID)
+	if !slices.Contains(tried, silent.ID()) {
+		tried = append(slices.Clip(tried), silent.ID())
 	}
 	return g.deps.Try(&r, tried)
 }
 
 // streamsStuck tells whether all answers of a node's engine to this gateway are silent.
-func (g *Gateway) streamsStuck(node *cluster.Node) bool {
+func (g *Gateway) streamsStuck(target cluster.Target) bool {
 	begun, moving := false, false
 	since := time.Now().Add(-g.cfg().Stall.Ceiling).UnixNano()
 	g.requests.each(func(x *exchange) {
-		if name := x.progress.node.Load(); name != nil && *name == node.Name {
+		if at := x.progress.target.Load(); at != nil && at.ID() == target.ID() {
 			said := x.progress.said.Load()
 			begun, moving = begun || said > 0, moving || said > since
 		}
@@ -132,12 +132,12 @@ func (g *Gateway) streamsStuck(node *cluster.Node) bool {
 
 // unresponsive tells whether a node's engine does not even answer its own node, or the node has sent no heartbeat for some
 // seconds.
-func (g *Gateway) unresponsive(node *cluster.Node) bool {
-	now := g.deps.View().Node(node.ID)
-	switch {
-	case now == nil || now.Condition == cluster.Dead || now.Engine == nil:
+func (g *Gateway) unresponsive(target cluster.Target) bool {
+	now, there := g.deps.View().Target(target.ID())
+	switch n := now.Node; {
+	case !there || n.Condition == cluster.Dead:
 		return true
-	case now.Condition == cluster.Suspect && !now.LastSeen.IsZero() && time.Since(now.LastSeen) > unresponsiveAfter:
+	case n.Condition == cluster.Suspect && !n.LastSeen.IsZero() && time.Since(n.LastSeen) > unresponsiveAfter:
 		return true
 	}
 	return now.Engine.Condition == cluster.EngineSilent || now.Engine.Condition == cluster.EngineDown

@@ -42,7 +42,7 @@ func judge(req *request, a *answer, err error) (verdict, error) {
 			return tryAnother, err
 		}
 	case a.resp.StatusCode == http.StatusNotFound && repeatable && req.Model != "":
-		if _, held := a.node.Model(req.Key()); held {
+		if _, held := a.target.Model(req.Key()); held {
 			return tryAnother, errors.New("does not hold the model any more")
 		}
 	case serverError(a) && repeatable:

@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// RegisterLocal adds the routes for other nodes' gateways to the mux of the mesh's listener. The own engine serves these
+// RegisterLocal adds the routes for other nodes' gateways to the mux of the mesh's listener. An own engine serves these
 // requests, or the node refuses them. They are never forwarded again.
 func (g *Gateway) RegisterLocal(mux *http.ServeMux) {
 	for _, rt := range routes() {
@@ -31,15 +31,15 @@ func (g *Gateway) RegisterLocal(mux *http.ServeMux) {
 // gateway may ask the next node. If the engine fails before it answers, the other gateway learns that too. An error after
 // that breaks the connection, as the engine's own death would.
 func (g *Gateway) local(x *exchange) {
-	self := g.deps.View().SelfNode()
+	own, known := g.deps.View().SelfNode().Target(x.r.Header.Get(engineHeader))
 	switch {
 	case g.deps.Stopping():
 		refusePeer(x, "node is stopping")
 		return
-	case self == nil || !self.Serves() && !(x.route.holders && self.Engine != nil && self.Engine.Condition == cluster.EngineReady):
+	case !known || !own.Serves() && !(x.route.holders && own.Engine.Condition == cluster.EngineReady):
 		refusePeer(x, "node takes no work: draining, or its engine is not running")
 		return
-	case !self.Engine.Has(x.r.URL.Path):
+	case !own.Engine.Has(x.r.URL.Path):
 		refusePeer(x, "node's engine has no "+x.r.URL.Path)
 		return
 	}
@@ -54,17 +54,17 @@ func (g *Gateway) local(x *exchange) {
 		}
 	}
 	req.local = true
-	if why := whyProtected(self, req); why != "" {
+	if why := whyProtected(own, req); why != "" {
 		refusePeer(x, why)
 		return
 	}
 	g.metrics.peers.Inc()
-	lease := &cluster.Lease{Node: self, Done: func(cluster.Outcome) {}}
+	lease := &cluster.Lease{Target: own, Done: func(cluster.Outcome) {}}
 	if asks := x.r.Header.Get(slotHeader); asks != "" && req.Infers {
 		waited, _ := strconv.ParseInt(asks, 10, 32) // 0 for a try
 		req.Since = x.began.Add(-time.Duration(waited) * time.Millisecond)
 		var slots cluster.Slots
-		if lease, slots = g.deps.Admit(&req.Request, asks == slotTry); lease == nil {
+		if lease, slots = g.deps.Admit(&req.Request, own, asks == slotTry); lease == nil {
 			x.w.Header().Set(fullHeader, fmt.Sprintf("%d/%d", slots.Busy, slots.Total))
 			x.answer(http.StatusServiceUnavailable, textType, []byte("all slots are taken\n"))
 			return

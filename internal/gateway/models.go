@@ -136,12 +136,12 @@ func (g *Gateway) reportMade(ctx context.Context, req *request, before *cluster.
 }
 
 // whyProtected returns why another node's client must not change a model that people put on this node, "" if the client may.
-func whyProtected(self *cluster.Node, req *request) string {
+func whyProtected(own cluster.Target, req *request) string {
 	name := req.newModel()
 	if path := req.route.path; path == "/api/delete" || path == "/api/pull" {
 		name = req.Model
 	}
-	if held, there := self.Model(cluster.CanonicalModel(name)); name != "" && there && !held.Placed {
+	if held, there := own.Model(cluster.CanonicalModel(name)); name != "" && there && !held.Placed {
 		return "somebody on this machine has put a model named '" + name + "' there: it stays as it is"
 	}
 	return ""
@@ -162,16 +162,16 @@ func (g *Gateway) create(x *exchange) {
 		g.forwardToSelf(x, req)
 		return
 	}
-	var holders []*cluster.Node
+	var holders []cluster.Target
 	for _, r := range held {
-		holders = append(holders, r.Node)
+		holders = append(holders, r.Target)
 	}
 	maker, err := makerOf(g.deps.View(), holders, from, req.made)
 	if err != nil {
 		g.fail(x, err)
 		return
 	}
-	req.Model, req.Canonical, req.only = from, cluster.CanonicalModel(from), maker
+	req.Model, req.Canonical, req.only = from, cluster.CanonicalModel(from), &maker
 	g.dispatch(x, req)
 }
 
@@ -202,7 +202,7 @@ func (g *Gateway) delete(x *exchange) {
 		held := len(v.Replicas(req.Model)) > 0
 		switch {
 		case self.Engine.Has(req.Path) && (here || !held):
-			g.onEveryNode(x, req, func(n *cluster.Node) bool { return n.ID == self.ID })
+			g.onEveryEngine(x, req, func(t cluster.Target) bool { return t.ID() == self.Main().ID() })
 		case held: // by engines that cannot delete
 			g.fail(x, noCandidate(v, req))
 		default:

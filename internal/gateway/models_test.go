@@ -63,10 +63,10 @@ func (k *keeper) Delete(_ context.Context, name string) ([]string, error) {
 // holding picks the first node that holds the model of the request, if it names one.
 type holding struct{ inOrder }
 
-func (h holding) Acquire(ctx context.Context, r *cluster.Request, tried []cluster.NodeID) (*cluster.Lease, error) {
+func (h holding) Acquire(ctx context.Context, r *cluster.Request, tried []cluster.EngineID) (*cluster.Lease, error) {
 	for _, n := range h.inOrder {
 		if _, holds := n.Model(r.Canonical); !holds && r.Model != "" {
-			tried = append(slices.Clone(tried), n.ID)
+			tried = append(slices.Clone(tried), n.Main().ID())
 		}
 	}
 	return h.inOrder.Acquire(ctx, r, tried)
@@ -185,7 +185,7 @@ func TestWhatIsMadeIsTold(t *testing.T) {
 				return respond(200, "{}"), nil
 			})
 			g.deps.View = now.Load
-			g.deps.Refresh = func(context.Context, *cluster.Node) { now.Store(cluster.NewView("a", time.Time{}, after)) }
+			g.deps.Refresh = func(context.Context, cluster.Target) { now.Store(cluster.NewView("a", time.Time{}, after)) }
 			var k keeper
 			g.deps.Models = &k
 			mux := http.NewServeMux()
@@ -284,7 +284,7 @@ func TestAnEngineIsLookedAtAnewOnlyForWhatItMayHaveLoaded(t *testing.T) {
 		nodes := testNodes("a")
 		g := newGateway(t, inOrder(nodes), nodes, func(string, *http.Request) (*http.Response, error) { return respond(200, "{}"), nil })
 		looked := 0
-		g.deps.Refresh = func(context.Context, *cluster.Node) { looked++ }
+		g.deps.Refresh = func(context.Context, cluster.Target) { looked++ }
 		mux := http.NewServeMux()
 		g.Register(mux)
 		if w := do(mux, "POST", "/api/generate", body); w.Code != 200 || looked != want {
@@ -317,7 +317,7 @@ func TestAnotherNodesClientChangesNothingThatPeopleHerePutThere(t *testing.T) {
 		now.Store(cluster.NewView("a", time.Time{}, nodes))
 		g := newGateway(t, inOrder(nodes), nodes, func(string, *http.Request) (*http.Response, error) { asked = true; return respond(200, "{}"), nil })
 		g.deps.View = now.Load
-		g.deps.Refresh = func(context.Context, *cluster.Node) { now.Store(cluster.NewView("a", time.Time{}, after)) }
+		g.deps.Refresh = func(context.Context, cluster.Target) { now.Store(cluster.NewView("a", time.Time{}, after)) }
 		var k keeper
 		g.deps.Models = &k
 		mux := http.NewServeMux()

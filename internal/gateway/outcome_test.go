@@ -18,18 +18,20 @@ type toldOutcomes struct {
 	told *[]cluster.Result
 }
 
-func (s toldOutcomes) Acquire(_ context.Context, _ *cluster.Request, tried []cluster.NodeID) (*cluster.Lease, error) {
+func (s toldOutcomes) Acquire(_ context.Context, _ *cluster.Request, tried []cluster.EngineID) (*cluster.Lease, error) {
 	if len(tried) > 0 {
 		return nil, cluster.ErrNobody
 	}
-	return &cluster.Lease{Node: s.inOrder[0], Done: func(o cluster.Outcome) { *s.told = append(*s.told, o.Result) }}, nil
+	return &cluster.Lease{Target: s.inOrder[0].Main(), Done: func(o cluster.Outcome) { *s.told = append(*s.told, o.Result) }}, nil
 }
 
-func (s toldOutcomes) Try(*cluster.Request, []cluster.NodeID) *cluster.Lease { return nil }
+func (s toldOutcomes) Try(*cluster.Request, []cluster.EngineID) *cluster.Lease { return nil }
 
 func TestTooMuchWorkIsToldFromABrokenEngine(t *testing.T) {
-	node := &cluster.Node{ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active, Models: []cluster.Model{{Name: "m"}},
-		Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}}
+	node := &cluster.Node{ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
+		Models: []cluster.Model{{Name: "m"}},
+		Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady},
+	}}
 	v := cluster.NewView("a", time.Time{}, []*cluster.Node{node})
 	for name, tc := range map[string]struct {
 		serve transport
@@ -48,7 +50,7 @@ func TestTooMuchWorkIsToldFromABrokenEngine(t *testing.T) {
 			g, err := New(config, Deps{
 				Log: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry(), View: func() *cluster.View { return v },
 				Scheduler: toldOutcomes{inOrder{node}, &told}, Waiting: func() map[string]int { return nil },
-				Engine: tc.serve, Peers: tc.serve, Refresh: func(context.Context, *cluster.Node) {}, Stopping: func() bool { return false },
+				Engines: tc.serve, Peers: tc.serve, Refresh: func(context.Context, cluster.Target) {}, Stopping: func() bool { return false },
 			})
 			if err != nil {
 				t.Fatal(err)

@@ -71,11 +71,16 @@ func copyHeader(to, from http.Header) {
 	}
 }
 
-// send sends a request to the own engine, or through the mesh to another node.
-func (g *Gateway) send(node *cluster.Node, r *http.Request) (*http.Response, error) {
-	if node.ID == g.deps.View().Self {
-		return g.deps.Engine.RoundTrip(r)
+// send sends a request to an own engine, or through the mesh to the node of another one.
+func (g *Gateway) send(to cluster.Target, r *http.Request) (*http.Response, error) {
+	id := to.ID()
+	if id.Node == g.deps.View().Self {
+		r.URL.Host = id.Name
+		return g.deps.Engines.RoundTrip(r)
 	}
-	r.URL.Host = string(node.ID)
+	r.URL.Host = string(id.Node)
+	if id.Name != "" {
+		r.Header[engineHeader] = []string{id.Name}
+	}
 	return g.deps.Peers.RoundTrip(r)
 }

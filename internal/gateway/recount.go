@@ -36,7 +36,7 @@ func (s *stream) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt,
 			c, err = resume.ReadCount(reply)
 		}
 		if err != nil {
-			s.g.deps.Log.Debug("cannot count tokens; a record counts as one", "id", s.x.id, "node", lease.Node.Name, "why", err)
+			s.g.deps.Log.Debug("cannot count tokens; a record counts as one", "id", s.x.id, "node", lease.Name(), "why", err)
 		}
 		return c
 	}

@@ -103,17 +103,17 @@ func noCandidate(v *cluster.View, req *request) error {
 	}
 	var engines []string
 	var last *cluster.Engine
-	for _, replica := range v.Replicas(req.Model) {
+	for _, replica := range v.Holders(req.Model) {
 		n := replica.Node
-		if n.Engine.Has(req.Path) && n.Condition != cluster.Dead && !n.Leaving && (n.State == cluster.Draining || n.State == cluster.Drained) {
+		if replica.Engine.Has(req.Path) && n.Condition != cluster.Dead && !n.Leaving && (n.State == cluster.Draining || n.State == cluster.Drained) {
 			return refuse(http.StatusServiceUnavailable, fmt.Sprintf("'%s' is on %s, which gets no new work: `ollamamax undrain %s` changes that", req.Model, n.Name, n.Name))
 		}
-		if n.Engine.Has(req.Path) {
+		if replica.Engine.Has(req.Path) {
 			return errNoEngine
 		}
-		if n.Engine != nil {
-			last = n.Engine
-			engines = append(engines, fmt.Sprintf("%s on node %s", last.Kind, n.Name))
+		if replica.Engine != nil {
+			last = replica.Engine
+			engines = append(engines, fmt.Sprintf("%s on node %s", last.Kind, replica.Name()))
 		}
 	}
 	if last == nil {
@@ -143,7 +143,7 @@ func counterpart(path string) string {
 }
 
 // allFailed tells that the last candidate has failed, and why.
-func (g *Gateway) allFailed(req *request, err error, node *cluster.Node) error {
+func (g *Gateway) allFailed(req *request, err error, last cluster.Target) error {
 	if why := runnerError(""); errors.As(err, &why) {
 		return refuse(http.StatusInternalServerError, string(why)) // as Ollama does
 	}
@@ -154,9 +154,9 @@ func (g *Gateway) allFailed(req *request, err error, node *cluster.Node) error {
 		return refuse(http.StatusServiceUnavailable, away)
 	}
 	if len(req.tried) <= 1 {
-		return refuse(http.StatusBadGateway, fmt.Sprintf("node %s failed, and no other can serve this: %v", node.Name, err))
+		return refuse(http.StatusBadGateway, fmt.Sprintf("node %s failed, and no other can serve this: %v", last.Name(), err))
 	}
-	return refuse(http.StatusBadGateway, fmt.Sprintf("all %d nodes that can serve this failed; the last, %s: %v", len(req.tried), node.Name, err))
+	return refuse(http.StatusBadGateway, fmt.Sprintf("all %d nodes that can serve this failed; the last, %s: %v", len(req.tried), last.Name(), err))
 }
 
 // errorBody returns an error as Ollama writes it on a route: in Ollama's, OpenAI's or Anthropic's form.

@@ -47,8 +47,8 @@ type request struct {
 	made       string // the model that the engine is to create
 	local      bool   // from another node's gateway, which follows the answer itself
 
-	only  *cluster.Node    // the only node that may serve the request; nil: the scheduler chooses
-	tried []cluster.NodeID // the nodes that had the request
+	only  *cluster.Target    // the only engine that may serve the request; nil: the scheduler chooses
+	tried []cluster.EngineID // the engines that had the request
 }
 
 // read reads and parses the body. If that fails, read answers with the error and returns nil.

@@ -101,7 +101,7 @@ func (r *requests) each(f func(*exchange)) {
 // progress is the part of an exchange that others read while it runs.
 type progress struct {
 	model   atomic.Pointer[string]
-	node    atomic.Pointer[string]
+	target  atomic.Pointer[cluster.Target]
 	why     atomic.Pointer[cluster.Choice] // why the scheduler chose that node
 	waiting atomic.Bool
 	pieces  atomic.Int64
@@ -115,10 +115,10 @@ type progress struct {
 	broke   atomic.Pointer[string]                  // how the stream broke before the last resume
 }
 
-// at notes the node that has the request now.
-func (p *progress) at(n *cluster.Node) {
+// at notes the engine that has the request now.
+func (p *progress) at(t cluster.Target) {
 	p.said.Store(0)
-	p.node.Store(&n.Name)
+	p.target.Store(&t)
 }
 
 // errCancelled ends a request that an operator cancelled.
@@ -133,8 +133,8 @@ func (x *exchange) listed() api.Request {
 	if model := p.model.Load(); model != nil {
 		r.Model = shown(*model, 200) // a refused request may name anything
 	}
-	if node := p.node.Load(); node != nil {
-		r.Node = *node
+	if at := p.target.Load(); at != nil {
+		r.Node, r.Engine = at.Node.Name, at.ID().Name
 	}
 	if why := p.why.Load(); why != nil {
 		r.Why = why.Text(r.Node, time.Duration(r.Waited))

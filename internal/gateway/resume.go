@@ -56,8 +56,8 @@ func (r Resume) Validate() error {
 
 // resume lets other nodes go on with a broken answer, until it ends or no node can.
 func (s *stream) resume(a *answer, broken *breakError) {
-	digest, window := modelDigest(a.node, s.req.Key()), s.window(a.node)
-	model, _ := a.node.Model(s.req.Key())
+	digest, window := modelDigest(a.target, s.req.Key()), s.window(a.target)
+	model, _ := a.target.Model(s.req.Key())
 	s.split = model.Spread != ""
 	tried := backoffs{}
 	defer func() { a.close() }()
@@ -70,7 +70,7 @@ func (s *stream) resume(a *answer, broken *breakError) {
 			s.fail(broken.Error())
 			return
 		}
-		failed, began, next := a.node, time.Now(), broken.next
+		failed, began, next := a.target, time.Now(), broken.next
 		if next != nil { // another node goes on already: only failures count as attempts
 			began, attempt = broken.since, attempt-1
 			s.abandon(a)
@@ -85,9 +85,9 @@ func (s *stream) resume(a *answer, broken *breakError) {
 				s.interrupted()
 				return
 			}
-			tried.fail(failed.ID, 0)
+			tried.fail(failed.ID(), 0)
 			var err error
-			if next, err = s.findSuccessor(failed.ID, attempt, tried, digest, window); err != nil {
+			if next, err = s.findSuccessor(failed.ID(), attempt, tried, digest, window); err != nil {
 				s.traceResume(began, broken, failed, nil)
 				s.giveUp(broken, failed, err)
 				return
@@ -101,11 +101,11 @@ func (s *stream) resume(a *answer, broken *breakError) {
 			return
 		}
 		s.x.progress.broke.Store(&broken.kind)
-		s.x.progress.at(next.node)
+		s.x.progress.at(next.target)
 		s.x.progress.resumed.Store(int64(s.pieces))
 		s.x.progress.resumes.Add(1) // last, so that whoever sees it sees the others
 		s.g.metrics.pause.Observe(pause.Seconds())
-		s.log(broken, failed, next.method, next.node.Name, pause)
+		s.log(broken, failed, next.method, next.target.Name(), pause)
 		s.gaps = gaps{}
 		a = next.answer
 		s.watchSilence(a)
@@ -114,24 +114,24 @@ func (s *stream) resume(a *answer, broken *breakError) {
 }
 
 // log counts a resume and logs it.
-func (s *stream) log(broken *breakError, failed *cluster.Node, method resume.Method, node string, pause time.Duration) {
+func (s *stream) log(broken *breakError, failed cluster.Target, method resume.Method, node string, pause time.Duration) {
 	s.g.metrics.resumes.WithLabelValues(broken.kind, method.String()).Inc()
-	s.g.deps.Log.Info("stream broke and goes on", "id", s.x.id, "broke", broken.kind, "why", broken, "failed", failed.Name,
+	s.g.deps.Log.Info("stream broke and goes on", "id", s.x.id, "broke", broken.kind, "why", broken, "failed", failed.Name(),
 		"method", method, "node", node, "pieces", s.pieces, "pause", pause)
 }
 
 // giveUp tells the client that no node goes on with its answer.
-func (s *stream) giveUp(broken *breakError, failed *cluster.Node, err error) {
+func (s *stream) giveUp(broken *breakError, failed cluster.Target, err error) {
 	if s.x.ctx.Err() != nil {
 		s.interrupted()
 		return
 	}
 	s.g.metrics.resumes.WithLabelValues(broken.kind, "failed").Inc()
-	s.fail(fmt.Sprintf("node %s failed in the middle of the answer (%v), and no other could go on with it: %v", failed.Name, broken, err))
+	s.fail(fmt.Sprintf("node %s failed in the middle of the answer (%v), and no other could go on with it: %v", failed.Name(), broken, err))
 }
 
 // findSuccessor asks nodes for the rest of the answer, until one begins to send it. Nodes that have failed are asked last.
-func (s *stream) findSuccessor(failed cluster.NodeID, attempt int, tried backoffs, digest string, window int) (*rest, error) {
+func (s *stream) findSuccessor(failed cluster.EngineID, attempt int, tried backoffs, digest string, window int) (*rest, error) {
 	limit := s.g.cfg().Resume
 	switch {
 	case s.tracker.Finished(): // only closing records are missing
@@ -144,7 +144,7 @@ func (s *stream) findSuccessor(failed cluster.NodeID, attempt int, tried backoff
 		return nil, fmt.Errorf("the answer is longer than %d bytes", limit.MaxBytes)
 	}
 	wait := limit.Wait
-	if punched := s.g.deps.WasPunched; punched != nil && punched(failed) {
+	if punched := s.g.deps.WasPunched; punched != nil && punched(failed.Node) {
 		wait *= 4 // such a connection ends after seconds of silence, where TCP would have waited for the line to come back
 	}
 	if s.split {
@@ -172,16 +172,16 @@ func (s *stream) findSuccessor(failed cluster.NodeID, attempt int, tried backoff
 			if errors.As(err, new(*cannotResumeError)) || s.x.ctx.Err() != nil {
 				return nil, err
 			}
-			last = fmt.Errorf("node %s: %w", lease.Node.Name, err)
+			last = fmt.Errorf("node %s: %w", lease.Name(), err)
 			if s.replayOnly != replayOnly { // the same node may still answer the client's own request
 				replayOnly = s.replayOnly
 				continue
 			}
 			var rejected rejectedError
 			errors.As(err, &rejected)
-			tried.fail(lease.Node.ID, rejected.after)
+			tried.fail(lease.ID(), rejected.after)
 			if rejected.final {
-				tried[lease.Node.ID] = backoff{until: time.Now().Add(2 * max(wait, limit.Wait))}
+				tried[lease.ID()] = backoff{until: time.Now().Add(2 * max(wait, limit.Wait))}
 				if !s.anyLeft(tried, digest) {
 					return nil, last
 				}
@@ -200,8 +200,8 @@ func (s *stream) findSuccessor(failed cluster.NodeID, attempt int, tried backoff
 // anyLeft tells whether a node with the model may still be asked before the time is over.
 func (s *stream) anyLeft(tried backoffs, digest string) bool {
 	late := time.Now().Add(s.g.cfg().Resume.Wait)
-	return slices.ContainsFunc(s.g.deps.View().Replicas(s.req.Key()), func(r cluster.Replica) bool {
-		return r.Model.Kin() == digest && tried[r.Node.ID].until.Before(late)
+	return slices.ContainsFunc(s.g.deps.View().Holders(s.req.Key()), func(r cluster.Replica) bool {
+		return r.Model.Kin() == digest && tried[r.ID()].until.Before(late)
 	})
 }
 
@@ -239,7 +239,7 @@ type cannotResumeError struct{ why string }
 func (e *cannotResumeError) Error() string { return e.why }
 
 // backoffs tells until when each node that has failed is not asked again.
-type backoffs map[cluster.NodeID]backoff
+type backoffs map[cluster.EngineID]backoff
 
 type backoff struct {
 	until time.Time
@@ -247,7 +247,7 @@ type backoff struct {
 }
 
 // blocked returns the nodes that may not be asked now.
-func (t backoffs) blocked(now time.Time) (ids []cluster.NodeID) {
+func (t backoffs) blocked(now time.Time) (ids []cluster.EngineID) {
 	for id, b := range t {
 		if now.Before(b.until) {
 			ids = append(ids, id)
@@ -257,18 +257,18 @@ func (t backoffs) blocked(now time.Time) (ids []cluster.NodeID) {
 }
 
 // fail blocks a node after a failure, at least for the given time.
-func (t backoffs) fail(id cluster.NodeID, least time.Duration) {
+func (t backoffs) fail(id cluster.EngineID, least time.Duration) {
 	pause := max(resumeInterval, 2*t[id].pause)
 	t[id] = backoff{time.Now().Add(max(pause, least)), pause}
 }
 
 // modelDigest returns the digest that a node's model shares with its other replicas.
-func modelDigest(n *cluster.Node, canonical string) string {
-	m, _ := n.Model(canonical)
+func modelDigest(t cluster.Target, canonical string) string {
+	m, _ := t.Model(canonical)
 	return m.Kin()
 }
 
 // window returns the length of the context that the node has loaded the model with, 0 if that is not known.
-func (s *stream) window(n *cluster.Node) int {
-	return s.g.contextOn(n, &s.req.Request)
+func (s *stream) window(t cluster.Target) int {
+	return s.g.contextOn(t, &s.req.Request)
 }

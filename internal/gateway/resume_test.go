@@ -63,8 +63,10 @@ func newHouse(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Co
 			kind = cluster.Ollama
 		}
 		node := &cluster.Node{ID: cluster.NodeID(id), Name: id, Condition: cluster.Alive, State: cluster.Active,
-			Engine: &cluster.Engine{Kind: kind, Condition: cluster.EngineReady, Version: "0.33.0",
-				Routes: []string{"/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/messages"}}}
+			EngineState: cluster.EngineState{
+				Engine: &cluster.Engine{Kind: kind, Condition: cluster.EngineReady, Version: "0.33.0",
+					Routes: []string{"/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/messages"}},
+			}}
 		for _, m := range houseModels {
 			digest := m.Name
 			if kind != cluster.Ollama {
@@ -86,7 +88,7 @@ func newHouse(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Co
 	g, err := New(config, Deps{
 		Log: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry(), View: func() *cluster.View { return v },
 		Scheduler: counted{inOrder(nodes), h}, Waiting: func() map[string]int { return nil },
-		Engine: send, Peers: send, Refresh: func(context.Context, *cluster.Node) {}, Stopping: func() bool { return false },
+		Engines: send, Peers: send, Refresh: func(context.Context, cluster.Target) {}, Stopping: func() bool { return false },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -109,7 +111,7 @@ func newHouse(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Co
 func transportTo(to *http.Transport, addrs map[string]*url.URL) transport {
 	return func(r *http.Request) (*http.Response, error) {
 		id := r.URL.Host
-		if id == "node" {
+		if id == "" {
 			id = "a"
 		}
 		r.URL.Host, r.Host = addrs[id].Host, addrs[id].Host
@@ -123,14 +125,14 @@ type counted struct {
 	of *house
 }
 
-func (c counted) Acquire(ctx context.Context, r *cluster.Request, tried []cluster.NodeID) (*cluster.Lease, error) {
+func (c counted) Acquire(ctx context.Context, r *cluster.Request, tried []cluster.EngineID) (*cluster.Lease, error) {
 	if lease := c.Try(r, tried); lease != nil {
 		return lease, nil
 	}
 	return nil, cluster.ErrNobody
 }
 
-func (c counted) Try(r *cluster.Request, tried []cluster.NodeID) *cluster.Lease {
+func (c counted) Try(r *cluster.Request, tried []cluster.EngineID) *cluster.Lease {
 	lease := c.inOrder.Try(r, tried)
 	if lease != nil {
 		c.of.leases.Add(1)

@@ -42,10 +42,10 @@ func (g *Gateway) canFold(model string, form dialect.Form) bool {
 		return true
 	}
 	for r := range g.replicasFor(model) {
-		switch e := r.Node.Engine; {
-		case e == nil || e.Kind == cluster.Ollama:
+		switch way := continuationOf(r.Engine, r.Model); {
+		case r.Engine == nil || way == cluster.ByRendering:
 		case form == dialect.Messages || form == dialect.Responses,
-			e.Kind == cluster.OpenAI && !resume.Continues(r.Model.V1): // an unknown engine may stream in its own way
+			way == cluster.ByRepeating: // an unknown engine may stream in its own way
 			return false
 		}
 	}
@@ -54,14 +54,14 @@ func (g *Gateway) canFold(model string, form dialect.Form) bool {
 
 // needsSeed tells whether the answer may have to be repeated and could come out different.
 func (g *Gateway) needsSeed(req *request) bool {
-	facts := resume.Facts{Kind: cluster.Ollama} // also for a model that no node holds
+	facts := resume.Facts{Continues: cluster.ByRendering} // also for a model that no node holds
 	if resume.NeedsSeed(req.Path, req.text, facts) {
 		return true
 	}
 	for r := range g.replicasFor(req.Model) {
 		before := facts
-		if e := r.Node.Engine; e != nil {
-			facts = resume.Facts{Kind: e.Kind, Thinks: r.Model.Thinks}
+		if r.Engine != nil {
+			facts = resume.Facts{Continues: r.Engine.Can().Continues, Thinks: r.Model.Thinks}
 		}
 		if facts != before && resume.NeedsSeed(req.Path, req.text, facts) {
 			return true
@@ -78,7 +78,7 @@ func (g *Gateway) replicasFor(model string) iter.Seq[cluster.Replica] {
 			models = []string{model}
 		}
 		for _, name := range models {
-			for _, r := range view.Replicas(name) {
+			for _, r := range view.Holders(name) {
 				if !yield(r) {
 					return
 				}
@@ -100,11 +100,11 @@ func (req *request) forModel(model string) *request {
 
 // asCalled returns the request with the name by which the own engine knows the model. An engine that is no Ollama knows only one
 // spelling, or the name of a file. Other nodes get the name that the client wrote.
-func (g *Gateway) asCalled(n *cluster.Node, req *request) *request {
-	if n.ID != g.deps.View().Self || n.Engine == nil || n.Engine.Kind == cluster.Ollama {
+func (g *Gateway) asCalled(t cluster.Target, req *request) *request {
+	if t.Node.ID != g.deps.View().Self || t.Engine == nil || t.Engine.Can().Stores {
 		return req
 	}
-	m, held := n.Model(req.Key())
+	m, held := t.Model(req.Key())
 	name := cmp.Or(m.Called, m.Name)
 	if !held || name == req.Model && !req.oddModel {
 		return req

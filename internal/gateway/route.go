@@ -116,7 +116,7 @@ func (g *Gateway) forwardUnknown(x *exchange) {
 	if x.r.ContentLength != 0 {
 		req = g.streamed(x)
 	}
-	req.only, req.stream = self, true // the response may be a stream
+	req.only, req.stream = new(self.Main()), true // the response may be a stream
 	g.dispatch(x, req)
 }
 
@@ -162,20 +162,23 @@ func (g *Gateway) forward(x *exchange) {
 	}
 	if req.isUnload() {
 		canonical := req.Key()
-		g.onEveryNode(x, req, func(n *cluster.Node) bool {
-			_, loaded := n.LoadedModel(canonical)
-			return loaded && n.Serves() && n.Engine.Has(req.Path)
+		g.onEveryEngine(x, req, func(t cluster.Target) bool {
+			_, loaded := t.LoadedModel(canonical)
+			return loaded && t.Serves() && t.Engine.Has(req.Path)
 		})
 		return
 	}
 	g.dispatch(x, req)
 }
 
-// forwardHolders sends a request to every node with the model.
+// forwardHolders sends a request to every main engine with the model.
 func (g *Gateway) forwardHolders(x *exchange) {
 	if req := g.read(x); req != nil {
 		canonical := req.Key()
-		g.onEveryNode(x, req, func(n *cluster.Node) bool { _, holds := n.Model(canonical); return holds && n.Engine.Has(req.Path) })
+		g.onEveryEngine(x, req, func(t cluster.Target) bool {
+			_, holds := t.Model(canonical)
+			return holds && t.IsMain() && t.Engine.Has(req.Path)
+		})
 	}
 }
 
@@ -187,7 +190,7 @@ func (g *Gateway) forwardOwn(x *exchange) {
 		return
 	}
 	if self := g.deps.View().SelfNode(); self != nil && self.Engine.Has(req.Path) {
-		req.only = self
+		req.only = new(self.Main())
 	}
 	g.forwardToSelf(x, req)
 }
@@ -245,7 +248,7 @@ func (g *Gateway) hasBlob(x *exchange, req *request) bool {
 	for _, key := range []string{"Content-Length", "Content-Type", "Expect"} {
 		head.Header.Del(key)
 	}
-	resp, err := g.send(lease.Node, head)
+	resp, err := g.send(lease.Target, head)
 	if err != nil {
 		return false // the next attempt will fail too, and tell why
 	}

@@ -64,7 +64,7 @@ const hedgePause = time.Second
 // watchSilence starts the timer that checks the answer's silence.
 func (g *Gateway) watchSilence(a *answer, ask func(yield func()) hedge) {
 	a.limit, a.findHedge, a.log = g.cfg().Stall.Ceiling, ask, g.deps.Log.Debug
-	a.responds = func() bool { return !g.unresponsive(a.node) }
+	a.responds = func() bool { return !g.unresponsive(a.target) }
 	a.floor = g.cfg().Stall.Floor
 	a.timer = time.AfterFunc(1<<62, a.checkSilence) // set before it may fire
 	a.timer.Reset(a.floor)
@@ -132,7 +132,7 @@ func (a *answer) checkSilence() {
 	case err == nil: // the first engine has sent a token meanwhile
 		next.drop()
 	default:
-		a.log("another node does not go on with a silent answer", "id", a.x.id, "silent", a.node.Name, "why", err)
+		a.log("another node does not go on with a silent answer", "id", a.x.id, "silent", a.target.Name(), "why", err)
 	}
 	cancel()
 	if !a.ended {
@@ -233,10 +233,10 @@ func (s *stream) hear(a *answer, e dialect.Event) {
 // pauses tells whether the engine may be silent while it generates. All engines but llama-server send a tool call only when
 // it is complete. After its thinking, an Ollama starts the answer again if that follows a grammar.
 func (s *stream) pauses(a *answer) bool {
-	switch a.node.Engine.Kind {
-	case cluster.LlamaServer:
+	switch can := a.target.Engine.Can(); {
+	case can.StreamsTools:
 		return false
-	case cluster.Ollama:
+	case can.Continues == cluster.ByRendering:
 		return s.req.tools || s.req.format && len(s.thinking) > 0 && !a.spoke
 	}
 	return s.req.tools

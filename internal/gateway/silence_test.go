@@ -59,17 +59,17 @@ type outcomes struct {
 	kept *[]cluster.Outcome
 }
 
-func (s outcomes) Acquire(_ context.Context, r *cluster.Request, tried []cluster.NodeID) (*cluster.Lease, error) {
+func (s outcomes) Acquire(_ context.Context, r *cluster.Request, tried []cluster.EngineID) (*cluster.Lease, error) {
 	if lease := s.Try(r, tried); lease != nil {
 		return lease, nil
 	}
 	return nil, cluster.ErrNobody
 }
 
-func (s outcomes) Try(r *cluster.Request, tried []cluster.NodeID) *cluster.Lease {
+func (s outcomes) Try(r *cluster.Request, tried []cluster.EngineID) *cluster.Lease {
 	if r.Warm {
 		for id := range strings.SplitSeq(s.busy, "") {
-			tried = append(slices.Clip(tried), cluster.NodeID(id))
+			tried = append(slices.Clip(tried), cluster.EngineID{Node: cluster.NodeID(id)})
 		}
 	}
 	lease := s.inOrder.Try(r, tried)
@@ -101,7 +101,10 @@ func (s slowly) ask(t *testing.T, path, body string, serve func(node string, r *
 				condition = cluster.EngineSilent
 			}
 			list = append(list, &cluster.Node{ID: cluster.NodeID(id), Name: id, Condition: cluster.Alive, State: cluster.Active,
-				Engine: &cluster.Engine{Kind: s.kind, Condition: condition, Routes: []string{path}}, Models: []cluster.Model{{Name: "m", Digest: "1"}}})
+				EngineState: cluster.EngineState{
+					Engine: &cluster.Engine{Kind: s.kind, Condition: condition, Routes: []string{path}},
+					Models: []cluster.Model{{Name: "m", Digest: "1"}},
+				}})
 		}
 		var mu sync.Mutex // two nodes may be asked at a time
 		mux := gatewayOf(t, outcomes{list, s.busy, &kept}, list, func(node string, r *http.Request) (*http.Response, error) {

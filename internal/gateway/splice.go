@@ -116,7 +116,7 @@ func (s *stream) passReplay(r *rest, replay *dialect.Replay) *breakError {
 		case e.Failed || e.Garbage:
 			return s.breakAt(r.answer, e)
 		case verdict == dialect.Diverged:
-			s.fail(fmt.Sprintf("node %s gives another answer to the same request, so it cannot go on after the first %d tokens", r.node.Name, s.pieces))
+			s.fail(fmt.Sprintf("node %s gives another answer to the same request, so it cannot go on after the first %d tokens", r.target.Name(), s.pieces))
 			return nil
 		}
 		s.hear(r.answer, e)

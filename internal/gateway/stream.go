@@ -122,7 +122,7 @@ func (s *stream) pass(a *answer) *breakError {
 func (s *stream) next(a *answer) ([]byte, *breakError) {
 	if s.fold != nil && s.fold.Size() > maxFolded {
 		a.outcome.Result = cluster.Failed
-		s.fail(fmt.Sprintf("node %s sends an answer of more than %d bytes: ask for it as a stream, or limit it", a.node.Name, maxFolded))
+		s.fail(fmt.Sprintf("node %s sends an answer of more than %d bytes: ask for it as a stream, or limit it", a.target.Name(), maxFolded))
 		return nil, nil
 	}
 	for {

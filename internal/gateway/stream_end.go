@@ -22,7 +22,7 @@ func (s *stream) end(a *answer) {
 		a.outcome.OutputTokens = s.pieces
 	}
 	a.outcome.MeanGap = s.gaps.mean()
-	s.g.refresh(s.x.ctx, s.req, a.node)
+	s.g.refresh(s.x.ctx, s.req, a.target)
 	if s.fold != nil {
 		s.sendWhole()
 	} else if s.write(a) != nil {
@@ -39,7 +39,7 @@ func (s *stream) end(a *answer) {
 		}
 	}
 	if a.n > a.followed {
-		s.g.deps.Log.Warn("engine went on after its last record; the rest is dropped", "id", s.x.id, "node", a.node.Name)
+		s.g.deps.Log.Warn("engine went on after its last record; the rest is dropped", "id", s.x.id, "node", a.target.Name())
 	}
 }
 

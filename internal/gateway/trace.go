@@ -74,8 +74,8 @@ func (g *Gateway) traceAttempt(ctx context.Context, req *request, a *answer) con
 	}
 	name, model := operation(a.x.route.path), tracedModel(req.Model)
 	ctx, a.span = g.deps.Tracer.Start(ctx, name+" "+model, trace.WithSpanKind(trace.SpanKindClient), trace.WithAttributes(
-		attribute.String("gen_ai.operation.name", name), attribute.String("gen_ai.request.model", model), attribute.String("ollamamax.node", a.node.Name)))
-	if e := a.node.Engine; e != nil {
+		attribute.String("gen_ai.operation.name", name), attribute.String("gen_ai.request.model", model), attribute.String("ollamamax.node", a.target.Node.Name)))
+	if e := a.target.Engine; e != nil {
 		a.span.SetAttributes(attribute.String("gen_ai.provider.name", string(e.Kind)))
 	}
 	setCount(a.span, "gen_ai.request.max_tokens", req.MaxTokens)
@@ -113,18 +113,18 @@ var resultNames = map[cluster.Result]string{
 }
 
 // traceResume records the pause after a broken answer, which ends now. If next is nil, no node goes on.
-func (s *stream) traceResume(since time.Time, broken *breakError, failed *cluster.Node, next *rest) {
+func (s *stream) traceResume(since time.Time, broken *breakError, failed cluster.Target, next *rest) {
 	if !s.g.traces(s.x) {
 		return
 	}
 	_, span := s.g.deps.Tracer.Start(s.x.ctx, "resume", trace.WithTimestamp(since), trace.WithAttributes(
-		attribute.String("ollamamax.resume.reason", broken.kind), attribute.String("ollamamax.resume.from", failed.Name), attribute.Int("ollamamax.resume.after_tokens", s.pieces)))
+		attribute.String("ollamamax.resume.reason", broken.kind), attribute.String("ollamamax.resume.from", failed.Name()), attribute.Int("ollamamax.resume.after_tokens", s.pieces)))
 	if next == nil {
 		setError(span, "not_resumed")
 	} else {
 		span.SetAttributes(attribute.String("ollamamax.resume.method", next.method.String()))
 		if next.answer != nil {
-			span.SetAttributes(attribute.String("ollamamax.resume.to", next.node.Name))
+			span.SetAttributes(attribute.String("ollamamax.resume.to", next.target.Name()))
 		}
 	}
 	span.End()

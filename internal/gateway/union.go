@@ -28,7 +28,7 @@ func (g *Gateway) version(x *exchange) {
 	v := g.deps.View()
 	version := ""
 	for _, n := range v.Nodes {
-		if n.Lost() || n.Engine == nil || n.Engine.Kind != cluster.Ollama || n.Engine.Version == "" {
+		if n.Lost() || !n.Engine.Can().AnyRoute || n.Engine.Version == "" {
 			continue
 		}
 		if n.ID == v.Self {

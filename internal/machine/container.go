@@ -24,7 +24,7 @@ func (s System) engineLimit(e Engine) (limit cluster.Memory) {
 	}
 	found := false
 	for _, dir := range s.glob("proc/[1-9]*") {
-		if e.Kind != cluster.Ollama || s.text(dir, "comm") != "ollama" || !strings.Contains(s.text(dir, "cmdline"), "\x00serve") {
+		if !e.Can().Stores || s.text(dir, "comm") != "ollama" || !strings.Contains(s.text(dir, "cmdline"), "\x00serve") {
 			continue
 		}
 		its := s.limitOf(s.text(dir, "cgroup"))

@@ -58,7 +58,7 @@ func (ev *evidence) learn(e Engine, cards []card, exists int64) {
 		ev.onCards += l.VRAM
 		ev.inAll += max(l.Size, l.VRAM)
 		ev.spilled = ev.spilled || l.VRAM > 0 && l.VRAM < l.Size
-		if l.VRAM == 0 && e.Kind == cluster.Ollama && !taken { // other engines tell no sizes
+		if l.VRAM == 0 && e.Can().TellsSizes && !taken { // other engines tell no sizes
 			ev.noCard = ev.noCard || l.Size == 0 || ev.offCard != "" && ev.offCard != l.Name
 			ev.offCard = l.Name
 		}

@@ -352,7 +352,7 @@ func (w *stores) view() *cluster.View {
 	var nodes []*cluster.Node
 	for id, n := range w.nodes {
 		node := &cluster.Node{ID: id, Name: string(id), Boot: 1, Condition: cluster.Alive, State: cluster.Active,
-			Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}}
+			EngineState: cluster.EngineState{Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}}}
 		if n.ended {
 			node.Condition = cluster.Dead
 		}

@@ -53,7 +53,7 @@ func (m *Models) whereToPull() string {
 	const most = 3
 	var names []string
 	for _, n := range m.deps.View().Nodes {
-		ready := n.Engine != nil && n.Engine.Kind == cluster.Ollama && n.Engine.Condition == cluster.EngineReady
+		ready := n.Engine.Can().Stores && n.Engine.Condition == cluster.EngineReady
 		if ready && n.ID != m.deps.Self && n.Condition != cluster.Dead && len(names) < most {
 			names = append(names, n.Name)
 		}

@@ -318,8 +318,10 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 	defer g.mu.Unlock()
 	var nodes []*cluster.Node
 	for id, n := range g.members {
-		node := &cluster.Node{ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active, Boot: 1, Models: slices.Clone(n.held),
-			Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}}
+		node := &cluster.Node{ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active, Boot: 1, EngineState: cluster.EngineState{
+			Models: slices.Clone(n.held),
+			Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady},
+		}}
 		node.Memory.Total, node.OS, node.Arch = n.memory, n.os, "arm64"
 		if n.dead {
 			node.Condition, node.Asleep = cluster.Dead, n.sleeps

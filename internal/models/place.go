@@ -207,6 +207,6 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 // otherLeads returns the other nodes that have an Ollama, the one with the most memory first.
 func otherLeads(view *cluster.View, than cluster.NodeID) []*cluster.Node {
 	return slices.DeleteFunc(view.ByMemory(), func(n *cluster.Node) bool {
-		return n.ID == than || n.Engine == nil || n.Engine.Kind != cluster.Ollama
+		return n.ID == than || !n.Engine.Can().Stores
 	})
 }

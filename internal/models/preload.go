@@ -63,7 +63,7 @@ func (m *Models) keepLoaded(ctx context.Context) {
 // keepOneLoaded loads a model if it is not loaded, or only for a time.
 func (m *Models) keepOneLoaded(ctx context.Context, name string, p *preloading) {
 	self, now := m.deps.View().SelfNode(), time.Now()
-	if self == nil || !self.Serves() || self.Engine.Kind != cluster.Ollama || self.Engine.Condition != cluster.EngineReady {
+	if self == nil || !self.Serves() || !self.Engine.Can().Stores || self.Engine.Condition != cluster.EngineReady {
 		return // wait until the engine is ready
 	}
 	held, holds := self.Model(name)

@@ -31,7 +31,7 @@ type loader struct {
 
 func newLoader(models ...string) *loader {
 	l := &loader{began: time.Now(), node: cluster.Node{ID: "a", Condition: cluster.Alive, State: cluster.Active,
-		Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}}}
+		EngineState: cluster.EngineState{Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}}}}
 	for _, name := range models {
 		l.node.Models = append(l.node.Models, cluster.Model{Name: name, Digest: strings.Repeat("d", 64)})
 	}

@@ -38,8 +38,10 @@ func TestWhatIsCancelledIsWantedAsItIsHeld(t *testing.T) {
 	} {
 		var nodes []*cluster.Node
 		for id, digest := range c.held {
-			n := &cluster.Node{ID: id, Condition: cluster.Alive, State: cluster.Active, Models: []cluster.Model{{Name: "M:latest", Digest: digest}},
-				Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}}
+			n := &cluster.Node{ID: id, Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
+				Models: []cluster.Model{{Name: "M:latest", Digest: digest}},
+				Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady},
+			}}
 			if id == "dead" {
 				n.Condition = cluster.Dead
 			}
@@ -135,7 +137,7 @@ func TestASplitModelStaysSplitWhenItsUpdateIsCancelled(t *testing.T) {
 	state := cluster.NewState()
 	state.ClusterID, state.Members["a"] = "home", cluster.Member{ID: "a"}
 	state.Models[old.Name] = cluster.Wanted{Name: "m", Digest: strings.Repeat("b", 64), Replicas: 1, Nodes: []cluster.NodeID{"a"}, Split: true}
-	lead := &cluster.Node{ID: "a", Condition: cluster.Alive, Models: []cluster.Model{old}, Engine: &cluster.Engine{Kind: cluster.Ollama}}
+	lead := &cluster.Node{ID: "a", Condition: cluster.Alive, EngineState: cluster.EngineState{Models: []cluster.Model{old}, Engine: &cluster.Engine{Kind: cluster.Ollama}}}
 	command := asHeld(cluster.NewView("a", time.Now(), []*cluster.Node{lead}), state.Models[old.Name])
 	command.At = time.Now()
 	state, err := state.Apply(command)

@@ -49,7 +49,7 @@ func (m *Models) Reload(ctx context.Context, models []string) error {
 // loaded returns the models that the own engine has loaded.
 func (m *Models) loaded() ([]cluster.Loaded, error) {
 	self := m.deps.View().SelfNode()
-	if self.Engine == nil || self.Engine.Kind != cluster.Ollama {
+	if !self.Engine.Can().Stores {
 		return nil, errors.New("only an Ollama can unload models")
 	}
 	return self.Loaded, nil

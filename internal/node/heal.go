@@ -31,7 +31,7 @@ func (n *Node) newWorker() *heal.Worker {
 		Reload:  func(ctx context.Context, models []string) error { return n.models.Reload(ctx, models) },
 		Check:   func(_ context.Context, models []string) error { return n.models.CheckNow(models) },
 		Load: func(ctx context.Context, models []string) error {
-			if n.engine.Status().Engine.Kind != cluster.Ollama {
+			if !n.engine.Status().Engine.Can().Stores {
 				return nil // clients' prompts will show it
 			}
 			for _, model := range models {

@@ -65,7 +65,7 @@ func truth(b bool) float64 {
 func short(state *cluster.State, view *cluster.View) (count int) {
 	ollamas := 0
 	for _, n := range view.Nodes {
-		if n.Engine != nil && n.Engine.Kind == cluster.Ollama && n.Condition != cluster.Dead {
+		if n.Engine.Can().Stores && n.Condition != cluster.Dead {
 			ollamas++
 		}
 	}

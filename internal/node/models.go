@@ -54,7 +54,7 @@ func (n *Node) openModels() (err error) {
 		EngineHost: engineHost(n.cfg.Engine.URL),
 		EngineModels: func() ([]cluster.Model, bool) {
 			s := n.engine.Status()
-			return s.Models, s.Engine.Kind == cluster.Ollama && s.Engine.Condition == cluster.EngineReady
+			return s.Models, s.Engine.Can().Stores && s.Engine.Condition == cluster.EngineReady
 		},
 		Refresh:     func(ctx context.Context) { n.engine.Refresh(ctx); n.rebuild() },
 		RefreshNode: refreshNode,

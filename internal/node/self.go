@@ -45,8 +45,11 @@ func (n *Node) self() *cluster.Node {
 	engineNow.Ours = n.cfg.Engine.Command != ""
 	self := &cluster.Node{
 		ID: n.id, Name: n.cfg.Node.Name, Version: n.version, APIAddr: n.apiAddr(), APITLS: n.cfg.API.TLS.On(), StateFormat: cluster.StateFormat, Incarnation: n.kept.read().Incarnation, P2PAddrs: n.addrs(),
-		Boot: n.boot, Labels: n.now.Load().Node.Labels, Machine: n.counted(n.machine.Latest()), Engine: &engineNow,
-		Models: status.Models, Loaded: append(n.machine.Believed(status.Loaded), n.split.Loaded()...),
+		Boot: n.boot, Labels: n.now.Load().Node.Labels, Machine: n.counted(n.machine.Latest()), EngineState: cluster.EngineState{
+			Engine: &engineNow,
+			Models: status.Models,
+			Loaded: append(n.machine.Believed(status.Loaded), n.split.Loaded()...),
+		},
 		Symptoms: n.symptoms(), Paces: n.signals.Paces(), Forecasts: n.forecasts.Forecasts(), Unusual: n.forecasts.Unusual(), Lends: n.lender.Lends(),
 	}
 	if n.cfg.Engine.Kind == cluster.NoEngine {

@@ -20,7 +20,7 @@ func TestALenderStaysAwakeOnlyWhileALeadAnswers(t *testing.T) {
 		"it died meanwhile": {cluster.Dead, 1, "over two", false},
 		"no split model":    {cluster.Alive, 1, "", false},
 	} {
-		lead := &cluster.Node{ID: "lead", Condition: tc.condition, Slots: cluster.Slots{Busy: tc.busy}}
+		lead := &cluster.Node{ID: "lead", Condition: tc.condition, EngineState: cluster.EngineState{Slots: cluster.Slots{Busy: tc.busy}}}
 		lead.Models = []cluster.Model{{Name: "m:latest", Spread: tc.spread}}
 		if got := leadAnswers(cluster.NewView("lead", time.Now(), []*cluster.Node{lead})); got != tc.want {
 			t.Errorf("%s: %v", name, got)

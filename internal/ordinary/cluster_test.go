@@ -103,12 +103,12 @@ func (m *machine) open(t *testing.T, beside *memoryListener) {
 	m.signals = m.watch(t)
 	connect(m.engine, beside)
 	m.peers = roundtrip.New(roundtrip.Config{MaxIdle: 4096, IdleTimeout: 90 * time.Second, Dial: m.dial})
-	m.scheduler, err = schedule.New(cfg.Schedule.Config, cfg.Gateway.Queue, schedule.Deps{View: m.view.Load, Busy: m.engine.Busy, Freed: m.announceSlots})
+	m.scheduler, err = schedule.New(cfg.Schedule.Config, cfg.Gateway.Queue, schedule.Deps{View: m.view.Load, Busy: func(string) int { return m.engine.Busy() }, Freed: m.announceSlots})
 	if err != nil {
 		t.Fatal(err)
 	}
 	m.gateway, err = gateway.New(cfg.Gateway.Config, gateway.Deps{
-		Log: log, Registry: prometheus.NewRegistry(), View: m.view.Load, Engine: m.engine, Peers: m.peers,
+		Log: log, Registry: prometheus.NewRegistry(), View: m.view.Load, Engines: m.engine, Peers: m.peers,
 		Scheduler: m.scheduler, Waiting: m.scheduler.Waiting, Refresh: m.refresh, Stopping: func() bool { return false },
 	})
 	if err != nil {
@@ -204,8 +204,12 @@ func (m *machine) rebuild() {
 			m.dead = append(m.dead, fmt.Sprintf("%s of %s after %v: %s", other.id, m.id, time.Since(m.day.begins), why.Text))
 		}
 		nodes = append(nodes, &cluster.Node{
-			ID: other.id, Name: string(other.id), Condition: condition, Cause: why.Cause, Why: why.Text, State: cluster.Active, LastSeen: time.Now(), Engine: &beside, Models: status.Models, Loaded: status.Loaded,
-			Slots: cluster.Slots{Busy: other.engine.Busy(), Total: other.engine.Slots()}, Queue: other.scheduler.Length(),
+			ID: other.id, Name: string(other.id), Condition: condition, Cause: why.Cause, Why: why.Text, State: cluster.Active, LastSeen: time.Now(), EngineState: cluster.EngineState{
+				Engine: &beside,
+				Models: status.Models,
+				Loaded: status.Loaded,
+				Slots:  cluster.Slots{Busy: other.engine.Busy(), Total: other.engine.Slots()},
+			}, Queue: other.scheduler.Length(),
 		})
 	}
 	m.view.Store(cluster.NewView(m.id, time.Now(), nodes))
@@ -277,7 +281,8 @@ func (l *link) Close() error {
 }
 
 // refresh updates the engine's status. A peer has updated its own before the end of its answer.
-func (m *machine) refresh(ctx context.Context, n *cluster.Node) {
+func (m *machine) refresh(ctx context.Context, t cluster.Target) {
+	n := t.Node
 	if n.ID == m.id {
 		m.engine.Refresh(ctx)
 	}

@@ -60,7 +60,9 @@ func TestTheNineMachines(t *testing.T) {
 func nodeOn(t *testing.T, c *machinetest.Computer) *cluster.Node {
 	return &cluster.Node{
 		ID: cluster.NodeID(c.Name), Name: c.Name, Condition: cluster.Alive, State: cluster.Active, Machine: c.Machine(t.Context()),
-		Engine: &cluster.Engine{Kind: cluster.Ollama, Version: "0.40.4", Condition: cluster.EngineReady},
+		EngineState: cluster.EngineState{
+			Engine: &cluster.Engine{Kind: cluster.Ollama, Version: "0.40.4", Condition: cluster.EngineReady},
+		},
 	}
 }
 

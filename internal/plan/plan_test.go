@@ -19,8 +19,10 @@ import (
 var digest = strings.Repeat("d", 64)
 
 func node(id string, models ...cluster.Model) *cluster.Node {
-	return &cluster.Node{ID: cluster.NodeID(id), Name: id, Boot: 1, Condition: cluster.Alive, State: cluster.Active, Models: models,
-		Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}}
+	return &cluster.Node{ID: cluster.NodeID(id), Name: id, Boot: 1, Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
+		Models: models,
+		Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady},
+	}}
 }
 
 // lead has node a lead nodes that never change, until the test ends. Do carries out the steps. Forget makes the model unwanted.

@@ -18,20 +18,20 @@ import (
 // fair. Otherwise a busy gateway could starve the others.
 const refusableFor = 5 * time.Second
 
-// Admit returns a lease of this node's engine for a request from another gateway. try says that the request may be a probe
+// Admit returns a lease of one of this node's engines for a request from another gateway. try says that the request may be a probe
 // for one more slot. If there is no free slot, the lease is nil, and Admit returns the number of slots for the model.
-func (s *Scheduler) Admit(r *cluster.Request, try bool) (*cluster.Lease, cluster.Slots) {
+func (s *Scheduler) Admit(r *cluster.Request, engine cluster.Target, try bool) (*cluster.Lease, cluster.Slots) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
 	round := &round{view: s.refreshView(now), now: now}
-	replicas := round.view.Replicas(r.Key())
-	own := slices.IndexFunc(replicas, func(o cluster.Replica) bool { return o.Node.ID == round.view.Self })
+	replicas := round.view.Holders(r.Key())
+	own := slices.IndexFunc(replicas, func(o cluster.Replica) bool { return o.ID() == engine.ID() })
 	if own < 0 {
-		return &cluster.Lease{Node: round.view.SelfNode(), Done: func(cluster.Outcome) {}}, cluster.Slots{} // the engine returns the right error
+		return &cluster.Lease{Target: engine, Done: func(cluster.Outcome) {}}, cluster.Slots{} // the engine returns the right error
 	}
 	elsewhere := slices.ContainsFunc(replicas, func(o cluster.Replica) bool {
-		return o.Node.ID != round.view.Self && s.whyUnfit(o, r, nil, replicas[own].Model.Of()) == ""
+		return o.ID() != engine.ID() && s.whyUnfit(o, r, nil, replicas[own].Model.Of()) == ""
 	})
 	o := s.newOffer(round, replicas[own], r)
 	typical, holders := typicalSpeeds([]offer{o})
@@ -47,20 +47,20 @@ func (s *Scheduler) Admit(r *cluster.Request, try bool) (*cluster.Lease, cluster
 	return nil, cluster.Slots{Busy: o.busy, Total: o.limit}
 }
 
-// announceFreeSlot calls Deps.Freed if the attempt has left a free slot on this node's engine and another node may wait for it.
+// announceFreeSlot calls Deps.Freed if the attempt has left a free slot in an engine of this node and another node may wait for it.
 func (s *Scheduler) announceFreeSlot(a *attempt) {
-	self, busy, limit := s.view.SelfNode(), a.pair.busy, a.pair.limit
-	if s.deps.Freed == nil || self == nil || a.node != s.nodes[self.ID] {
+	if s.deps.Freed == nil || a.engine.id.Node != s.view.Self {
 		return
 	}
-	if self.Slots.Total > 0 { // all models share the slots
-		busy, limit = len(a.node.running), self.Slots.Total
+	busy, limit := a.pair.busy, a.pair.limit
+	if own, ok := s.view.Target(a.engine.id); ok && own.Slots.Total > 0 { // all models share the slots
+		busy, limit = len(a.engine.running), own.Slots.Total
 	}
 	if busy >= limit {
 		return
 	}
 	othersWait := func(n *cluster.Node) bool { return n.Queue > 0 && n.ID != s.view.Self }
-	if time.Since(a.node.refusedAt) < refusableFor || slices.ContainsFunc(s.view.Nodes, othersWait) {
+	if time.Since(a.engine.refusedAt) < refusableFor || slices.ContainsFunc(s.view.Nodes, othersWait) {
 		s.deps.Freed()
 	}
 }
@@ -73,7 +73,7 @@ func (s *Scheduler) nodeWasFull(a *attempt, has cluster.Slots, now time.Time) {
 	p.breaker.ended(now, cluster.Outcome{})
 	p.setReportedSlots(has.Busy, has.Total)
 	p.full = true
-	a.node.foreign = max(a.node.foreign, has.Busy-len(a.node.running))
+	a.engine.foreign = max(a.engine.foreign, has.Busy-len(a.engine.running))
 	a.r.Returns = true
 	s.dispatch(now)
 }
@@ -95,11 +95,20 @@ const probeDueBit = 1 << 7
 func (s *Scheduler) Slots() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n, now := s.nodeState(s.deps.View().Self), time.Now()
-	var report []byte
+	v, now := s.deps.View(), time.Now()
+	report := s.engineState(cluster.EngineID{Node: v.Self}).appendSlots(nil, now)
+	if self := v.SelfNode(); self != nil {
+		for _, other := range self.OtherEngines {
+			report = s.engineState(cluster.EngineID{Node: v.Self, Name: other.Engine.Name}).appendSlots(report, now)
+		}
+	}
+	return string(report)
+}
+
+func (n *engineState) appendSlots(report []byte, now time.Time) []byte {
 	for _, name := range slices.Sorted(maps.Keys(n.pairs)) {
 		if p := n.pairs[name]; p.isLoaded(now) && len(report) < 6*maxReportedModels {
-			report = append(report, nameDigest(name)...)
+			report = append(report, nameDigest(n.id.Name, name)...)
 			limit := byte(min(p.limit, probeDueBit-1))
 			if n.mayProbe(p, now) {
 				limit |= probeDueBit
@@ -107,15 +116,15 @@ func (s *Scheduler) Slots() string {
 			report = append(report, byte(min(p.busy+n.foreign, math.MaxUint8)), limit)
 		}
 	}
-	return string(report)
+	return report
 }
 
 // reportSlots takes another node's Slots.
-func (n *nodeState) reportSlots(slots string) {
+func (n *engineState) reportSlots(slots string) {
 	for name, p := range n.pairs {
 		p.reported = false
 		for at := 0; at+6 <= len(slots); at += 6 {
-			if slots[at:at+4] == nameDigest(name) {
+			if slots[at:at+4] == nameDigest(n.id.Name, name) {
 				p.setReportedSlots(int(slots[at+4]), int(slots[at+5]&^probeDueBit))
 				p.probeDue = slots[at+5]&probeDueBit != 0
 			}
@@ -124,7 +133,11 @@ func (n *nodeState) reportSlots(slots string) {
 	}
 }
 
-func nameDigest(model string) string {
+// nameDigest stands for a model in an engine. For a main engine, it is the digest of the model's name alone, as in older versions.
+func nameDigest(engine, model string) string {
+	if engine != "" {
+		model = engine + "\n" + model
+	}
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(model)) // never fails
 	return string(h.Sum(nil))

@@ -7,11 +7,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// attempt is one request at one node.
+// attempt is one request at one engine.
 type attempt struct {
-	r    *cluster.Request
-	node *nodeState
-	pair *pair
+	r      *cluster.Request
+	engine *engineState
+	pair   *pair
 
 	// What was known when the request was sent.
 	sentAt          time.Time
@@ -36,7 +36,7 @@ type attempt struct {
 
 // start records that the request is sent.
 func (a *attempt) start(now time.Time) {
-	n, p, r := a.node, a.pair, a.r
+	n, p, r := a.engine, a.pair, a.r
 	a.sentAt = now
 	p.breaker.sent(now)
 	p.runnerKnown, p.runner, p.numCtx, p.usedAt = true, r.Runner, r.NumCtx, now
@@ -62,7 +62,7 @@ func (a *attempt) start(now time.Time) {
 
 // returnSlot records that the engine no longer works on the request.
 func (a *attempt) returnSlot(now time.Time, result cluster.Result) {
-	n, p := a.node, a.pair
+	n, p := a.engine, a.pair
 	p.usedAt = now
 	if a.r.Loads {
 		return

@@ -14,7 +14,7 @@ func BenchmarkAnArrivalThatFindsRoom(b *testing.B) {
 		nodes = append(nodes, slots(loaded(ready(cluster.NodeID(fmt.Sprint("node", i)), "m"), "m", 4096), 8))
 	}
 	v := cluster.NewView("node0", time.Time{}, nodes)
-	s, err := New(Default(), DefaultQueue(), Deps{View: func() *cluster.View { return v }, Busy: func() int { return 0 }})
+	s, err := New(Default(), DefaultQueue(), Deps{View: func() *cluster.View { return v }, Busy: func(string) int { return 0 }})
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -30,23 +30,23 @@ func TestABreakerOpensAndSendsOneProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := twoNodes(t, "bad", "good")
 		for range opensAfter {
-			s.Try(prompt(1), []cluster.NodeID{"good"}).Done(cluster.Outcome{Result: cluster.Failed})
+			s.Try(prompt(1), mains("good")).Done(cluster.Outcome{Result: cluster.Failed})
 		}
 		if countRequests(s, "bad", 50) > 0 {
 			t.Fatal("a node that failed three times is still chosen")
 		}
-		if lease := s.Try(prompt(1), []cluster.NodeID{"good"}); lease == nil {
+		if lease := s.Try(prompt(1), mains("good")); lease == nil {
 			t.Fatal("the last fit node is shut out")
 		} else {
 			lease.Done(cluster.Outcome{})
 		}
 		time.Sleep(2 * time.Second) // the breaker's time is over: one probe may go
-		probe := s.Try(prompt(1), []cluster.NodeID{"good"})
+		probe := s.Try(prompt(1), mains("good"))
 		if countRequests(s, "bad", 50) > 0 {
 			t.Fatal("there were two probes at once")
 		}
 		probe.Began()
-		if busy := s.Try(prompt(1), []cluster.NodeID{"bad"}); countRequests(s, "bad", 50) == 0 {
+		if busy := s.Try(prompt(1), mains("bad")); countRequests(s, "bad", 50) == 0 {
 			t.Error("others wait for the end of an answer that has begun")
 		} else {
 			busy.Done(cluster.Outcome{})
@@ -61,11 +61,11 @@ func TestASecondAttemptGoesNotWhereTheModelFails(t *testing.T) {
 	}
 	s := scheduler(t, Default(), with(ready("fails", "m"), fails), with(ready("fails too", "m"), fails), slots(ready("works", "m"), 100))
 	for range 20 {
-		if lease := s.Try(prompt(1), []cluster.NodeID{"fails"}); lease.Node.ID != "works" {
+		if lease := s.Try(prompt(1), mains("fails")); lease.Node.ID != "works" {
 			t.Fatalf("it goes to the machine that %s", lease.Node.ID)
 		}
 	}
-	if s.Try(prompt(1), []cluster.NodeID{"fails", "works"}) == nil {
+	if s.Try(prompt(1), mains("fails", "works")) == nil {
 		t.Error("the last machine gets no attempt")
 	}
 }
@@ -73,7 +73,7 @@ func TestASecondAttemptGoesNotWhereTheModelFails(t *testing.T) {
 func TestRetryAfterOfAnEngineIsObeyed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := twoNodes(t, "busy", "good")
-		s.Try(prompt(1), []cluster.NodeID{"good"}).Done(cluster.Outcome{Result: cluster.Overloaded, RetryAfter: 20 * time.Second})
+		s.Try(prompt(1), mains("good")).Done(cluster.Outcome{Result: cluster.Overloaded, RetryAfter: 20 * time.Second})
 		time.Sleep(19 * time.Second)
 		if countRequests(s, "busy", 50) > 0 {
 			t.Fatal("got a request before the end of its Retry-After")

@@ -45,7 +45,7 @@ func windowOf(o *offer, r *cluster.Request) window {
 		loaded = boundedContext(p.loaded.ContextLength)
 	}
 	switch {
-	case o.node.Engine == nil || o.node.Engine.Kind != cluster.Ollama || o.model.Spread != "": // no client chooses the context here
+	case !o.Engine.Can().Cuts || o.model.Spread != "": // no client chooses the context here
 		p.found.confirmed = loaded > 0
 		return window{tokens: cmp.Or(loaded, boundedContext(o.model.Context))}
 	case r.NumCtx > 0 && o.model.Footprint != nil && o.model.Footprint.Context > 0:
@@ -87,7 +87,7 @@ func (m *model) likelyTokens(r *cluster.Request) int {
 // of the context counts for it.
 func (m *model) fits(o *offer, r *cluster.Request, context int) bool {
 	tokens := m.mostTokens(r)
-	if r.Refusable || r.Measurable || o.node.Engine != nil && o.node.Engine.Kind != cluster.Ollama {
+	if r.Refusable || r.Measurable || o.Engine != nil && !o.Engine.Can().Cuts {
 		tokens = m.likelyTokens(r)
 	}
 	return tokens+min(r.MaxTokens, context/2) <= context
@@ -97,7 +97,7 @@ func (m *model) fits(o *offer, r *cluster.Request, context int) bool {
 // one. Otherwise the first node whose context is known would get all long prompts.
 func (m *model) mayFit(o *offer, r *cluster.Request) bool {
 	context := cmp.Or(o.window.tokens, o.pair.defaultCtx)
-	willTell := o.window.unsure || o.node.Engine != nil && o.node.Engine.Kind == cluster.LlamaServer && o.pair.loaded == nil
+	willTell := o.window.unsure || o.Engine.Can().TellsContext && o.pair.loaded == nil
 	return context == 0 && willTell || m.fits(o, r, cmp.Or(context, usualContext))
 }
 
@@ -151,9 +151,9 @@ func keepOffers(offers []offer, wanted func(*offer) bool) []offer {
 func (s *Scheduler) leaseContext(o *offer, r *cluster.Request) cluster.LeaseContext {
 	c := cluster.LeaseContext{Tokens: o.window.tokens, MostTokens: s.model(r.Key()).mostTokens(r)}
 	c.Unsure = o.window.unsure && c.MostTokens > leastContext && !r.Loads
-	id, p := o.node.ID, o.pair
+	id, p := o.ID(), o.pair
 	if r.Measurable && (c.Unsure || c.MostTokens >= cmp.Or(c.Tokens, leastContext)) {
-		c.MustMeasure = func(tried []cluster.NodeID) bool {
+		c.MustMeasure = func(tried []cluster.EngineID) bool {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			unmeasured := *r
@@ -165,7 +165,7 @@ func (s *Scheduler) leaseContext(o *offer, r *cluster.Request) cluster.LeaseCont
 		return c
 	}
 	held := o.model
-	c.Found = func(tokens int, kept bool, tried []cluster.NodeID) bool {
+	c.Found = func(tokens int, kept bool, tried []cluster.EngineID) bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		before, _ := p.defaultContext(held)
@@ -173,7 +173,7 @@ func (s *Scheduler) leaseContext(o *offer, r *cluster.Request) cluster.LeaseCont
 		p.found = foundContext{looked: true, tokens: boundedContext(tokens), digest: held.Digest, told: held.Context, confirmed: true, unloads: !kept}
 		return !news || s.isOffered(id, r, tried)
 	}
-	c.Exceeded = func(tokens int, tried []cluster.NodeID) bool {
+	c.Exceeded = func(tokens int, tried []cluster.EngineID) bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		longer := *r
@@ -184,21 +184,22 @@ func (s *Scheduler) leaseContext(o *offer, r *cluster.Request) cluster.LeaseCont
 }
 
 // isOffered reports whether a node that has a request is still among those from which the scheduler would choose.
-func (s *Scheduler) isOffered(id cluster.NodeID, r *cluster.Request, tried []cluster.NodeID) bool {
-	others := slices.DeleteFunc(slices.Clone(tried), func(other cluster.NodeID) bool { return other == id })
+func (s *Scheduler) isOffered(id cluster.EngineID, r *cluster.Request, tried []cluster.EngineID) bool {
+	others := slices.DeleteFunc(slices.Clone(tried), func(other cluster.EngineID) bool { return other == id })
 	round, offers, _ := s.evaluate(r, others, time.Now())
-	same := func(o offer) bool { return o.node.ID == id }
+	same := func(o offer) bool { return o.ID() == id }
 	return slices.ContainsFunc(offers, same) || slices.ContainsFunc(round.notLoadable, same)
 }
 
 // doubtContexts withdraws the confirmation of contexts on nodes and engines that start again.
 func (s *Scheduler) doubtContexts() {
-	for _, n := range s.deps.View().Nodes {
-		state := s.nodes[n.ID]
-		if state == nil {
+	v := s.deps.View()
+	for id, state := range s.engines {
+		t, ok := v.Target(id)
+		if !ok {
 			continue
 		}
-		down := n.Engine != nil && (n.Engine.Condition == cluster.EngineDown || n.Engine.Condition == cluster.EngineStarting)
+		n, down := t.Node, t.Engine.Condition == cluster.EngineDown || t.Engine.Condition == cluster.EngineStarting
 		if down || state.boot != n.Boot && state.boot != 0 {
 			for _, p := range state.pairs {
 				p.found.confirmed = false

@@ -57,7 +57,7 @@ func (s *Scheduler) sendNext(round *round) bool {
 			if w.nobodySince.IsZero() {
 				w.nobodySince = round.now
 			}
-			unwoken := len(round.sleepers) > 0 && round.sleepers[0].Node.Lost() && round.sleepers[0].Node.NoWake != "" && len(round.sleepers) == len(round.view.Replicas(w.r.Key()))
+			unwoken := len(round.sleepers) > 0 && round.sleepers[0].Node.Lost() && round.sleepers[0].Node.NoWake != "" && len(round.sleepers) == len(round.view.Holders(w.r.Key()))
 			if unwoken || round.now.Sub(w.nobodySince) >= noNodePatience {
 				s.queue.drop(w)
 				w.granted <- grant{err: cluster.ErrNobody}
@@ -140,7 +140,7 @@ func preferSelf(round *round, offers []offer) *offer {
 	if len(offers) == 0 {
 		return nil
 	}
-	self := slices.IndexFunc(offers, func(o offer) bool { return o.node.ID == round.view.Self })
+	self := slices.IndexFunc(offers, func(o offer) bool { return o.Node.ID == round.view.Self })
 	return &offers[max(self, 0)]
 }
 
@@ -149,7 +149,7 @@ func (s *Scheduler) drawByWeight(offers []offer) (drawn *offer) {
 	sum := 0.0
 	for i := range offers {
 		if o := &offers[i]; o.free || o.probe {
-			weight := s.nodeWeight(o.node)
+			weight := s.nodeWeight(o.Node)
 			if sum += weight; rand.Float64()*sum < weight {
 				drawn = o
 			}
@@ -168,7 +168,7 @@ func (s *Scheduler) nodeWeight(n *cluster.Node) float64 {
 // newLease accepts an offer. It also records how much time each node in notLoadable would have saved with the model loaded.
 func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Request) *cluster.Lease {
 	if o.state == nil || !r.Infers && !r.Loads {
-		return &cluster.Lease{Node: o.node, Done: func(cluster.Outcome) {}}
+		return &cluster.Lease{Target: o.Target, Done: func(cluster.Outcome) {}}
 	}
 	why := reasonsFor(round, o, r)
 	for i := range round.notLoadable {
@@ -186,8 +186,8 @@ func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Request) *cluste
 
 // startAttempt starts an attempt and returns its lease. foreign says that another gateway sent the request to this node.
 func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Request, foreign bool) *cluster.Lease {
-	lease := &cluster.Lease{Node: o.node}
-	a := &attempt{r: r, node: o.state, pair: o.pair, foreign: foreign, probe: o.probe && !o.free,
+	lease := &cluster.Lease{Target: o.Target}
+	a := &attempt{r: r, engine: o.state, pair: o.pair, foreign: foreign, probe: o.probe && !o.free,
 		expectedPrefill: o.idlePrefill, uncached: o.cachedBytes == 0, cold: !o.warm}
 	lease.Try = a.probe
 	a.start(round.now)

@@ -27,11 +27,11 @@ type round struct {
 	recheckIn   time.Duration       // time until the next round, if nothing happens before
 }
 
-// offer estimates how a node would serve a request. Times are in seconds.
+// offer estimates how an engine would serve a request. Times are in seconds.
 type offer struct {
-	node       *cluster.Node
+	cluster.Target
 	model      cluster.Model
-	state      *nodeState // nil if no node holds the model; then the other fields do not matter
+	state      *engineState // nil if no node holds the model; then the other fields do not matter
 	pair       *pair
 	rank       int           // a lower rank is used only if no node has a higher one
 	ejectedFor time.Duration // how long the circuit breaker stays open
@@ -67,14 +67,14 @@ func (o *offer) total() float64 {
 
 // offers returns an offer from each node that can serve the request now. later says that another node may be able to
 // soon. The offers are valid until the next call.
-func (s *Scheduler) offers(round *round, r *cluster.Request, tried []cluster.NodeID) (_ []offer, later bool) {
+func (s *Scheduler) offers(round *round, r *cluster.Request, tried []cluster.EngineID) (_ []offer, later bool) {
 	v, all := round.view, s.offerBuffer[:0]
 	defer func() { s.offerBuffer = all[:0] }()
 	round.sleepers = round.sleepers[:0]
-	replicas := v.Replicas(r.Key())
+	replicas := v.Holders(r.Key())
 	if cloud := cluster.CloudModel(r.Key()); len(replicas) == 0 || cloud {
 		if n := engineFor(v, r, tried, cloud); n != nil {
-			all = append(all, offer{node: n, free: true})
+			all = append(all, offer{Target: n.Main(), free: true})
 		}
 		return all, false
 	}
@@ -86,12 +86,12 @@ func (s *Scheduler) offers(round *round, r *cluster.Request, tried []cluster.Nod
 		switch s.whyUnfit(replica, r, tried, digest) {
 		case "":
 			o := s.newOffer(round, replica, r)
-			if len(tried) > 0 && saysItFails(replica.Node, r.Key()) { // only first attempts find out whether the model works there again
+			if len(tried) > 0 && saysItFails(replica.Target, r.Key()) { // only first attempts find out whether the model works there again
 				o.rank -= 8
 			}
 			all = append(all, o)
 		case notServing:
-			later = later || servesSoon(replica.Node)
+			later = later || servesSoon(replica.Target)
 			if n := replica.Node; n.Sleep != nil && n.Condition == cluster.Dead && n.State == cluster.Active {
 				round.sleepers = append(round.sleepers, replica)
 			}
@@ -134,8 +134,8 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Request, typical
 	o.idlePrefill = float64(max(r.PromptBytes-o.cachedBytes, 0)) / bytesPerToken * prefill
 	o.prefill = o.idlePrefill * slowdown
 	o.write = o.answerTokens * gap * slowdown
-	o.penalty += riskCosts * o.node.Risk * (o.prefill + o.write)
-	o.network = s.networkTime(o.node.ID, r)
+	o.penalty += riskCosts * o.Node.Risk * (o.prefill + o.write)
+	o.network = s.networkTime(o.Node.ID, r)
 	o.saved = o.write
 	load := s.expectedLoad(p, typical, o.model.Size)
 	if holders == 0 || holders == 1 && o.warm { // no other node has the model loaded
@@ -152,7 +152,7 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Request, typical
 	}
 	o.load = load
 	if r.Warm {
-		victims, _ := n.victims(p, o.node, round.now)
+		victims, _ := n.victims(p, o.Machine(), round.now)
 		return r.Idle && n.requests() == 0 && len(victims) == 0
 	}
 	return s.mayLoad(round, o, r, holders > 0, only)
@@ -200,8 +200,8 @@ func (o *offer) findSlot(round *round, r *cluster.Request, answer float64) (slow
 	if p.reported {
 		o.busy = p.busy + p.others
 	}
-	if o.node.Slots.Total > 0 {
-		o.limit, o.busy = o.node.Slots.Total, n.requests()
+	if o.Slots.Total > 0 {
+		o.limit, o.busy = o.Slots.Total, n.requests()
 	}
 	busy := o.busy + round.reserved[p]
 	if o.free = busy < o.limit; o.free {
@@ -215,6 +215,6 @@ func (o *offer) findSlot(round *round, r *cluster.Request, answer float64) (slow
 	o.free = len(n.running) == 0 && round.reserved[p] == 0 && (!p.full || round.now.Sub(r.Since) >= refusableFor)
 	// A request that unloads its model waits inside the engine. Otherwise the next request would have to load the model again.
 	o.free = o.free || r.Unloads && busy == o.limit
-	o.probe = !o.free && o.node.Slots.Total == 0 && o.busy == o.limit && n.mayProbe(p, round.now)
+	o.probe = !o.free && o.Slots.Total == 0 && o.busy == o.limit && n.mayProbe(p, round.now)
 	return slowdown
 }

@@ -23,8 +23,8 @@ func (s *Scheduler) Explain(r *cluster.Request) cluster.Explanation {
 	e := cluster.Explanation{Model: r.Model, Policy: string(s.settings.Load().Policy), Candidates: []cluster.Candidate{}, Waiting: len(s.queue.waiters)}
 	if o := s.choose(round, r, now, offers); o != nil {
 		why := reasonsFor(round, o, r)
-		e.Chosen, e.Reason = o.node.Name, why.Text(o.node.Name, 0)
-		if m, _ := o.node.Model(r.Key()); m.Spread != "" {
+		e.Chosen, e.Reason = o.Name(), why.Text(o.Name(), 0)
+		if m, _ := o.Model(r.Key()); m.Spread != "" {
 			e.Reason = m.Spread
 			if m.CannotRun {
 				e.Chosen = ""
@@ -36,17 +36,17 @@ func (s *Scheduler) Explain(r *cluster.Request) cluster.Explanation {
 	}
 	round.reserved = nil
 	digest := round.view.ChosenDigest(r.Key(), r.Path)
-	for _, replica := range round.view.Replicas(r.Key()) {
+	for _, replica := range round.view.Holders(r.Key()) {
 		o := s.newOffer(round, replica, r)
 		why := s.whyUnfit(replica, r, nil, digest)
 		fits := s.model(r.Key()).fits(&o, r, cmp.Or(o.window.tokens, o.pair.defaultCtx, usualContext))
 		switch {
 		case why == notServing:
-			why = whyNotServing(o.node)
-		case why != "" || o.node.Name == e.Chosen:
-		case o.node.Engine.Condition == cluster.EngineSilent:
+			why = whyNotServing(o.Target)
+		case why != "" || o.Name() == e.Chosen:
+		case o.Engine.Condition == cluster.EngineSilent:
 			why = "its engine is silent: used only if no other can answer"
-		case o.node.Condition != cluster.Alive:
+		case o.Node.Condition != cluster.Alive:
 			why = "not heard from lately"
 		case o.ejectedFor > 0:
 			why = "its last answers failed: left alone for " + o.ejectedFor.Round(time.Second).String()
@@ -57,11 +57,11 @@ func (s *Scheduler) Explain(r *cluster.Request) cluster.Explanation {
 			why = "the model stays where it is loaded: loading it here would push out other models that are in use"
 		}
 		e.Candidates = append(e.Candidates, cluster.Candidate{
-			Node: o.node.Name, Why: why, Loaded: replica.Loaded != nil, Fits: fits,
+			Node: o.Node.Name, Engine: o.ID().Name, Why: why, Loaded: replica.Loaded != nil, Fits: fits,
 			Busy: o.busy, Slots: o.limit, Ejected: o.ejectedFor.String(),
 			Score: durationText(o.total()), Wait: durationText(o.wait), Load: durationText(o.load), Evicts: durationText(o.eviction),
 			Prefill: durationText(o.prefill), Write: durationText(o.write), Network: durationText(o.network),
-			Link: s.roundTrip(o.node.ID).String(), Risk: o.risk(),
+			Link: s.roundTrip(o.Node.ID).String(), Risk: o.risk(),
 			PromptTokens: o.promptTokens, CachedTokens: int(float64(o.cachedBytes) / float64(max(r.PromptBytes, 1)) * float64(o.promptTokens)),
 			Learned: cluster.Learned{Load: durationText(o.pair.loadTime), Prefill: perSecond(o.pair.prefill), Gap: durationText(o.pair.gap), Output: s.model(r.Key()).answerTokens},
 		})
@@ -87,13 +87,13 @@ func (o *offer) risk() float64 {
 
 // reasonsFor returns the reasons why choose has taken an offer.
 func reasonsFor(round *round, taken *offer, r *cluster.Request) cluster.Choice {
-	c := cluster.Choice{Holders: len(round.view.Replicas(r.Key())), Able: len(round.able), Loaded: taken.warm, Busy: taken.busy > 0}
+	c := cluster.Choice{Holders: len(round.view.Holders(r.Key())), Able: len(round.able), Loaded: taken.warm, Busy: taken.busy > 0}
 	if taken.state == nil {
 		c.Holders = 0 // the request needs no holder of the model
 	}
 	var free *offer
 	for i := range round.able {
-		if o := &round.able[i]; o.node != taken.node && o.free && (free == nil || o.total() < free.total()) {
+		if o := &round.able[i]; o.Target != taken.Target && o.free && (free == nil || o.total() < free.total()) {
 			free = o
 		}
 	}
@@ -108,18 +108,18 @@ func whyNone(round *round, r *cluster.Request, offers []offer) string {
 	switch {
 	case cluster.CloudModel(r.Key()):
 		return "it is a model of Ollama's cloud"
-	case len(round.view.Replicas(r.Key())) == 0:
+	case len(round.view.Holders(r.Key())) == 0:
 		return "no machine has the model"
 	case len(offers) == 0:
 		return "no machine with the model can answer now"
 	}
 	best := slices.MinFunc(offers, func(a, b offer) int { return cmp.Compare(a.total(), b.total()) })
-	return "it would wait for " + best.node.Name + ", about " + time.Duration(best.wait*float64(time.Second)).Round(100*time.Millisecond).String()
+	return "it would wait for " + best.Name() + ", about " + time.Duration(best.wait*float64(time.Second)).Round(100*time.Millisecond).String()
 }
 
-// whyNotServing returns the reason for Node.Serves being false.
-func whyNotServing(n *cluster.Node) string {
-	switch {
+// whyNotServing returns the reason for Target.Serves being false.
+func whyNotServing(t cluster.Target) string {
+	switch n := t.Node; {
 	case n.Wakeable() && n.State == cluster.Active:
 		return n.Unreachable(time.Now()) + "; a prompt that needs it wakes it"
 	case n.Condition == cluster.Dead:
@@ -128,12 +128,12 @@ func whyNotServing(n *cluster.Node) string {
 		return "its owner keeps it: " + n.Unavailable
 	case n.State != cluster.Active:
 		return string(n.State)
-	case n.Engine == nil:
+	case t.Engine == nil:
 		return "it has no engine"
-	case n.Engine.Why != "":
-		return "its engine is " + string(n.Engine.Condition) + ": " + n.Engine.Why
+	case t.Engine.Why != "":
+		return "its engine is " + string(t.Engine.Condition) + ": " + t.Engine.Why
 	}
-	return "its engine is " + string(n.Engine.Condition)
+	return "its engine is " + string(t.Engine.Condition)
 }
 
 func durationText(seconds float64) string {

@@ -20,12 +20,12 @@ const (
 )
 
 // whyUnfit returns the reason why a replica cannot serve the request, or "". digest is the digest that the model's name means.
-func (s *Scheduler) whyUnfit(replica cluster.Replica, r *cluster.Request, tried []cluster.NodeID, digest string) string {
+func (s *Scheduler) whyUnfit(replica cluster.Replica, r *cluster.Request, tried []cluster.EngineID, digest string) string {
 	n := replica.Node
 	switch {
-	case n.Engine != nil && !n.Engine.Has(r.Path):
+	case replica.Engine != nil && !replica.Engine.Has(r.Path):
 		return noRoute
-	case slices.Contains(tried, n.ID):
+	case slices.Contains(tried, replica.ID()):
 		return wasTried
 	case r.Pinned && replica.Model.Kin() != r.Digest, !r.Pinned && !replica.Answers(r, digest):
 		return otherDigest
@@ -39,7 +39,7 @@ func (s *Scheduler) whyUnfit(replica cluster.Replica, r *cluster.Request, tried 
 		return lessContext
 	case r.Infers && !r.Urgent && s.settings.Load().Policy == Weighted && s.nodeWeight(n) == 0: // but the node may continue a broken answer
 		return noWeight
-	case !n.Serves(): // the last case, because offers waits for a node for which this is the only reason
+	case !replica.Serves(): // the last case, because offers waits for a node for which this is the only reason
 		return notServing
 	}
 	return ""
@@ -47,7 +47,7 @@ func (s *Scheduler) whyUnfit(replica cluster.Replica, r *cluster.Request, tried 
 
 // hasLessContext reports whether the request would have less than its MinContext on the node.
 func (s *Scheduler) hasLessContext(replica cluster.Replica, r *cluster.Request) bool {
-	o := offer{node: replica.Node, model: replica.Model, pair: s.nodeState(replica.Node.ID).pair(r.Key())}
+	o := offer{Target: replica.Target, model: replica.Model, pair: s.engineState(replica.ID()).pair(r.Key())}
 	context := cmp.Or(windowOf(&o, r).tokens, o.pair.defaultCtx)
 	return context > 0 && context < r.MinContext
 }
@@ -61,16 +61,16 @@ func labelled(n *cluster.Node, labels map[string]string) bool {
 	return true
 }
 
-// servesSoon reports whether the node's engine is starting.
-func servesSoon(n *cluster.Node) bool {
-	return n.Condition != cluster.Dead && n.Engine != nil && n.Engine.Condition == cluster.EngineStarting
+// servesSoon reports whether the engine is starting.
+func servesSoon(t cluster.Target) bool {
+	return t.Node.Condition != cluster.Dead && t.Engine != nil && t.Engine.Condition == cluster.EngineStarting
 }
 
 // engineFor returns the node for a model that no node holds: this node if possible, otherwise the first one. Its engine
 // returns the right error, or uses Ollama's cloud.
-func engineFor(v *cluster.View, r *cluster.Request, tried []cluster.NodeID, cloud bool) *cluster.Node {
+func engineFor(v *cluster.View, r *cluster.Request, tried []cluster.EngineID, cloud bool) *cluster.Node {
 	able := func(n *cluster.Node) bool {
-		return n.Serves() && n.Engine.Has(r.Path) && (!cloud || n.Engine.Kind == cluster.Ollama) && !slices.Contains(tried, n.ID)
+		return n.Serves() && n.Engine.Has(r.Path) && (!cloud || n.Engine.Can().Cloud) && !slices.Contains(tried, n.Main().ID())
 	}
 	self := v.SelfNode()
 	if self != nil && able(self) {

@@ -33,11 +33,11 @@ func TestASecondAttemptNeedsALoadedModelAndAFreeSlot(t *testing.T) {
 	besides := prompt(1)
 	besides.Warm = true
 	first := s.Try(prompt(1), nil)
-	second := s.Try(besides, []cluster.NodeID{first.Node.ID})
+	second := s.Try(besides, mains(first.Node.ID))
 	if second == nil || second.Node.ID == "cold" {
 		t.Fatalf("%+v", second)
 	}
-	if lease := s.Try(besides, []cluster.NodeID{first.Node.ID}); lease != nil {
+	if lease := s.Try(besides, mains(first.Node.ID)); lease != nil {
 		t.Errorf("%s has no free slot, or must load the model", lease.Node.ID)
 	}
 	second.Done(cluster.Outcome{})

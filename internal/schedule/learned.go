@@ -7,8 +7,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// nodeState is what this gateway knows of a node in addition to the View.
-type nodeState struct {
+// engineState is what this gateway knows of an engine in addition to the View.
+type engineState struct {
+	id           cluster.EngineID
 	running      []*attempt // this gateway's requests there
 	foreign      int        // requests of other gateways there, according to the last heartbeat
 	foreignSince time.Time  // when foreign was last 0
@@ -22,7 +23,7 @@ type nodeState struct {
 	countedAt      time.Time
 }
 
-// pair is what this gateway knows of one model on one node. Times are in seconds. Zero means unknown.
+// pair is what this gateway knows of one model in one engine. Times are in seconds. Zero means unknown.
 type pair struct {
 	name string // of the model
 
@@ -80,16 +81,16 @@ const (
 	guessPerByte = 1.0 / (500 << 20) // seconds
 )
 
-func (s *Scheduler) nodeState(id cluster.NodeID) *nodeState {
-	n := s.nodes[id]
+func (s *Scheduler) engineState(id cluster.EngineID) *engineState {
+	n := s.engines[id]
 	if n == nil {
-		n = &nodeState{pairs: map[string]*pair{}}
-		s.nodes[id] = n
+		n = &engineState{id: id, pairs: map[string]*pair{}}
+		s.engines[id] = n
 	}
 	return n
 }
 
-func (n *nodeState) pair(model string) *pair {
+func (n *engineState) pair(model string) *pair {
 	p := n.pairs[model]
 	if p == nil {
 		p = &pair{name: model, limit: 1, probeBackoff: firstBackoff}
@@ -107,10 +108,10 @@ func (s *Scheduler) model(name string) *model {
 	return m
 }
 
-func (n *nodeState) requests() int { return len(n.running) + n.foreign }
+func (n *engineState) requests() int { return len(n.running) + n.foreign }
 
 // addRequestSeconds must be called before the number of requests changes.
-func (n *nodeState) addRequestSeconds(now time.Time) {
+func (n *engineState) addRequestSeconds(now time.Time) {
 	n.requestSeconds += float64(n.requests()) * now.Sub(n.countedAt).Seconds()
 	n.countedAt = now
 }
@@ -119,7 +120,7 @@ func (n *nodeState) addRequestSeconds(now time.Time) {
 const heartbeatLag = 100 * time.Millisecond
 
 // reportBusy takes the number of requests that the node's engine serves. Those that are not this gateway's are foreign.
-func (n *nodeState) reportBusy(busy int, now time.Time) {
+func (n *engineState) reportBusy(busy int, now time.Time) {
 	if now.Sub(n.freedAt) < heartbeatLag {
 		busy-- // the node may have counted the request that has just ended
 	}
@@ -133,7 +134,7 @@ func (n *nodeState) reportBusy(busy int, now time.Time) {
 }
 
 // reclaimSlots cancels second attempts, because other requests need their slots. See cluster.Request.Yield.
-func (n *nodeState) reclaimSlots() {
+func (n *engineState) reclaimSlots() {
 	for _, a := range n.running {
 		if yield := a.r.Yield; yield != nil {
 			a.r.Yield = nil
@@ -143,7 +144,7 @@ func (n *nodeState) reclaimSlots() {
 }
 
 // newestAnswerAge returns the age in seconds of the newest request that may occupy a slot for the model.
-func (n *nodeState) newestAnswerAge(p *pair, now time.Time) float64 {
+func (n *engineState) newestAnswerAge(p *pair, now time.Time) float64 {
 	least := time.Duration(math.MaxInt64)
 	if n.foreign > 0 {
 		least = now.Sub(n.foreignSince)

@@ -87,14 +87,16 @@ func (s *Scheduler) refreshView(now time.Time) *cluster.View {
 	}
 	s.view = v
 	for _, n := range v.Nodes {
-		if len(n.Loaded) > 0 || s.nodes[n.ID] != nil {
-			s.nodeState(n.ID).applyView(v, n, now)
+		for t := range n.Targets() {
+			if len(t.Loaded) > 0 || s.engines[t.ID()] != nil {
+				s.engineState(t.ID()).applyView(v, t, now)
+			}
 		}
 	}
 	return v
 }
 
-func (n *nodeState) applyView(v *cluster.View, shown *cluster.Node, now time.Time) {
+func (n *engineState) applyView(v *cluster.View, shown cluster.Target, now time.Time) {
 	was := map[*pair]*cluster.Loaded{} // the loaded models of the last View
 	for _, p := range n.pairs {
 		if p.loaded != nil {
@@ -108,8 +110,8 @@ func (n *nodeState) applyView(v *cluster.View, shown *cluster.Node, now time.Tim
 		p := n.pair(key)
 		p.loaded = l
 		if p.size = l.VRAM; p.size == 0 { // an Ollama without a GPU
-			for _, r := range v.Replicas(key) {
-				if r.Node == shown {
+			for _, r := range v.Holders(key) {
+				if r.Target == shown {
 					p.size = memoryOf(r.Model, l.ContextLength)
 				}
 			}
@@ -121,7 +123,7 @@ func (n *nodeState) applyView(v *cluster.View, shown *cluster.Node, now time.Tim
 	}
 	evicted := false
 	for _, p := range n.pairs {
-		p.followCard(shown, now)
+		p.followCard(shown.Machine(), now)
 		old := was[p]
 		if old != nil {
 			before += p.size
@@ -151,12 +153,12 @@ func memoryOf(m cluster.Model, context int) int64 {
 
 // victims guesses which models the engine will evict to load another: the least recently used ones, until the rest fits. Only
 // the engine decides, and it may also limit the number of models. sure is false until the node has once evicted a model.
-func (n *nodeState) victims(p *pair, shown *cluster.Node, now time.Time) (victims []*pair, sure bool) {
+func (n *engineState) victims(p *pair, machine *cluster.Machine, now time.Time) (victims []*pair, sure bool) {
 	if p.isLoaded(now) { // the engine reloads the model with other options
 		return []*pair{p}, true
 	}
 	// An Ollama loads a second model if it takes at most four fifths of the card's free memory.
-	free := cmp.Or(n.memoryLimit, shown.ForModels().Fast.Total/5*4) - p.size
+	free := cmp.Or(n.memoryLimit, machine.ForModels().Fast.Total/5*4) - p.size
 	var loaded []*pair
 	for _, other := range n.pairs {
 		if other.isLoaded(now) && other.size > 0 {
@@ -202,7 +204,7 @@ func (round *round) waitedByVariant(q *queue) map[variant]float64 {
 // mayLoad decides whether the request may load its model on a node, and adds the cost of evictions to the offer. A load that
 // evicts another model must save more time than it costs. It must not evict a model in use if another node can serve the request.
 func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Request, loadedElsewhere, only bool) bool {
-	victims, sure := o.state.victims(o.pair, o.node, round.now)
+	victims, sure := o.state.victims(o.pair, o.Machine(), round.now)
 	if len(victims) == 0 {
 		return true
 	}

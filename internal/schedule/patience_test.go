@@ -19,11 +19,11 @@ func TestARequestWaitsOnlyForAStartingEngineThatCouldServeIt(t *testing.T) {
 	for name, tc := range map[string]struct {
 		node  *cluster.Node
 		r     cluster.Request
-		tried []cluster.NodeID
+		tried []cluster.EngineID
 		waits bool
 	}{
 		"any":            {node: starting(ready("a", "m")), waits: true},
-		"tried already":  {node: starting(ready("a", "m")), tried: []cluster.NodeID{"a"}},
+		"tried already":  {node: starting(ready("a", "m")), tried: mains("a")},
 		"another label":  {node: starting(ready("a", "m")), r: cluster.Request{Labels: map[string]string{"zone": "cellar"}}},
 		"another digest": {node: starting(ready("a", "m")), r: cluster.Request{Pinned: true, Digest: "2"}},
 		"no such route":  {node: v1(starting(ready("a", "m"))), r: cluster.Request{Path: "/api/chat"}},
@@ -137,7 +137,7 @@ func TestASilentEngineIsUsedOnlyIfNoOtherCanServe(t *testing.T) {
 			t.Fatal("a silent engine got a request")
 		}
 	}
-	if lease := s.Try(prompt(1), []cluster.NodeID{"other"}); lease == nil {
+	if lease := s.Try(prompt(1), mains("other")); lease == nil {
 		t.Error("the only engine left got no request")
 	}
 }

@@ -34,7 +34,7 @@ func typicalSpeeds(offers []offer) (u speeds, holders int) {
 		}
 	}
 	for i := range offers {
-		if o := &offers[i]; showsCard(o.node) {
+		if o := &offers[i]; showsCard(o.Machine()) {
 			share, _ := o.cardShare()
 			u.best, u.compares = max(u.best, share), true
 		}
@@ -70,18 +70,18 @@ func (u *speeds) slowness(o *offer) (writes, reads float64) {
 
 // showsCard reports whether the node's system shows an accelerator that the engine uses. If only an engine has shown one,
 // the other nodes' systems may hide theirs too.
-func showsCard(n *cluster.Node) bool {
+func showsCard(n *cluster.Machine) bool {
 	named := func(a cluster.Accelerator) bool { return a.Maker != "" }
 	return n.Accelerated() && (n.Room == nil || slices.ContainsFunc(n.Accelerators, named))
 }
 
 // cardShare returns how much of the model is on the node's accelerators, or would be.
 func (o *offer) cardShare() (share float64, known bool) {
-	n := o.node
+	n := o.Machine()
 	if share, known = loadedShare(o.pair.loaded); known {
 		return share, true
 	}
-	if n.Room == nil || n.Engine == nil || n.Engine.Kind != cluster.Ollama || o.model.Spread != "" {
+	if n.Room == nil || !o.Engine.Can().TellsSizes || o.model.Spread != "" {
 		return 1, false // the node is of 466aa22, or its machine says little about the engine
 	}
 	if share, known = n.FastShare(memoryOf(o.model, o.model.Context)); !known {
@@ -102,7 +102,7 @@ func loadedShare(l *cluster.Loaded) (share float64, known bool) {
 const smallestSlip = 0.05
 
 // followCard forgets the learned speeds if the model has moved between the card and the processor, or will at its next load.
-func (p *pair) followCard(n *cluster.Node, now time.Time) {
+func (p *pair) followCard(n *cluster.Machine, now time.Time) {
 	share, known := loadedShare(p.loaded)
 	switch {
 	case known:

@@ -29,10 +29,10 @@ func running(n *cluster.Node, onCard int64) *cluster.Node {
 // answerOn has one node answer, with that time for a token.
 func answerOn(t *testing.T, s *Scheduler, id cluster.NodeID, gap time.Duration) {
 	t.Helper()
-	var others []cluster.NodeID
+	var others []cluster.EngineID
 	for _, n := range s.deps.View().Nodes {
 		if n.ID != id {
-			others = append(others, n.ID)
+			others = append(others, n.Main().ID())
 		}
 	}
 	s.Try(prompt(400), others).Done(cluster.Outcome{Result: cluster.Answered, First: gap, Total: 110 * gap,
@@ -116,7 +116,7 @@ func TestASecondModelThatFitsTheCardEvictsNothing(t *testing.T) {
 
 func TestVariantsAnswerButNeitherContinueNorEmbedForEachOther(t *testing.T) {
 	mac := with(digest(ready("mac", "m"), "a"), func(n *cluster.Node) { n.Models[0].Runner = cluster.MLX })
-	s, notSelf := scheduler(t, Default(), mac, digest(ready("self", "m"), "b")), []cluster.NodeID{"self"}
+	s, notSelf := scheduler(t, Default(), mac, digest(ready("self", "m"), "b")), mains("self")
 	rest, embed := prompt(40), prompt(40)
 	rest.Pinned, rest.Digest, embed.Path = true, "b", "/v1/embeddings"
 	if s.Try(rest, notSelf) != nil || s.Try(embed, notSelf) != nil {

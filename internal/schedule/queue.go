@@ -63,7 +63,7 @@ type served struct {
 // waiter is a waiting request.
 type waiter struct {
 	r           *cluster.Request
-	tried       []cluster.NodeID
+	tried       []cluster.EngineID
 	kind        kind
 	tag         float64
 	order       uint64 // decides between equal tags
@@ -85,7 +85,7 @@ type kind struct {
 	rest                string // labels and tried nodes
 }
 
-func kindOf(r *cluster.Request, tried []cluster.NodeID) kind {
+func kindOf(r *cluster.Request, tried []cluster.EngineID) kind {
 	k := kind{model: r.Key(), path: r.Path, digest: r.Digest, length: bits.Len(uint(r.Tokens(1) / usualContext))}
 	if len(r.Labels)+len(tried) > 0 {
 		k.rest = fmt.Sprint(r.Labels, tried)

@@ -233,7 +233,7 @@ func TestAClientThatLeavesFreesItsPlace(t *testing.T) {
 		held.Done(cluster.Outcome{})
 		(<-got).Done(cluster.Outcome{})
 		leaving.Wait()
-		if s.Length() != 0 || len(s.nodeState("a").running) != 0 {
+		if s.Length() != 0 || len(s.engineState(cluster.EngineID{Node: "a"}).running) != 0 {
 			t.Error("something is left")
 		}
 	})
@@ -354,7 +354,7 @@ func TestNothingIsLostUnderManyCallers(t *testing.T) {
 			})
 		}
 		all.Wait()
-		if s.Length() != 0 || len(s.nodeState("a").running)+len(s.nodeState("b").running) != 0 || len(s.queue.accounts) != 0 {
+		if s.Length() != 0 || len(s.engineState(cluster.EngineID{Node: "a"}).running)+len(s.engineState(cluster.EngineID{Node: "b"}).running) != 0 || len(s.queue.accounts) != 0 {
 			t.Errorf("left: %d waiting, %+v", s.Length(), s.queue.accounts)
 		}
 	})
@@ -363,7 +363,7 @@ func TestNothingIsLostUnderManyCallers(t *testing.T) {
 func TestRequestsThatWaitForOneNodeDoNotBlockAnIdleOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := scheduler(t, Default(), slots(loaded(ready("a", "m"), "m", 0), 1), slots(loaded(ready("b", "m"), "m", 0), 1))
-		busy, err := s.Acquire(t.Context(), from("x", 0), []cluster.NodeID{"a"})
+		busy, err := s.Acquire(t.Context(), from("x", 0), mains("a"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -372,7 +372,7 @@ func TestRequestsThatWaitForOneNodeDoNotBlockAnIdleOne(t *testing.T) {
 			waiting.Go(func() {
 				r := from("again", i)
 				r.Again = true
-				lease, err := s.Acquire(t.Context(), r, []cluster.NodeID{"a"})
+				lease, err := s.Acquire(t.Context(), r, mains("a"))
 				if err != nil {
 					t.Error(err)
 					return

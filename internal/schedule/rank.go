@@ -10,10 +10,10 @@ import (
 // newOffer returns an offer without times. estimate adds them.
 func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.Request) offer {
 	n := replica.Node
-	o := offer{node: n, model: replica.Model, state: s.nodeState(n.ID)}
+	o := offer{Target: replica.Target, model: replica.Model, state: s.engineState(replica.ID())}
 	o.pair = o.state.pair(r.Key())
 	if n.ID == round.view.Self && s.deps.Busy != nil {
-		o.state.reportBusy(s.deps.Busy(), round.now)
+		o.state.reportBusy(s.deps.Busy(o.state.id.Name), round.now)
 	}
 	context := o.pair.numCtx // for a load that the View does not show yet
 	if o.pair.loaded != nil {
@@ -24,7 +24,7 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.R
 	o.ejectedFor = o.pair.breaker.ejectedFor(round.now)
 	// The rank counts more than any time: first whether the engine answers its node, then whether this node has ever
 	// heard the other one.
-	if n.Engine != nil && n.Engine.Condition != cluster.EngineSilent {
+	if o.Engine != nil && o.Engine.Condition != cluster.EngineSilent {
 		o.rank += 4
 	}
 	if !n.LastSeen.IsZero() || n.Condition == cluster.Alive {
@@ -38,8 +38,9 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.R
 }
 
 // saysItFails reports whether the node tells that its engine cannot run the model.
-func saysItFails(n *cluster.Node, model string) bool {
-	return slices.ContainsFunc(n.Symptoms, func(s cluster.Symptom) bool { return s.Class == cluster.ModelFails && s.Model == model })
+func saysItFails(t cluster.Target, model string) bool {
+	fails := func(s cluster.Symptom) bool { return s.Class == cluster.ModelFails && s.Model == model }
+	return t.IsMain() && slices.ContainsFunc(t.Node.Symptoms, fails)
 }
 
 // bestRank returns the offers with the highest rank, except those with an open circuit breaker. If all their breakers

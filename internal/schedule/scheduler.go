@@ -1,4 +1,4 @@
-// Package schedule chooses the node that serves each request, and keeps the queue of requests that wait for a free slot.
+// Package schedule chooses the engine that serves each request, and keeps the queue of requests that wait for a free slot.
 //
 // Requests wait here and not inside engines, because a request inside an engine cannot move to another node.
 //
@@ -80,8 +80,8 @@ func (c Config) Validate() error {
 type Deps struct {
 	// View returns the current View; never nil.
 	View func() *cluster.View
-	// Busy returns the number of requests that this node's engine is serving. It may be nil.
-	Busy func() int
+	// Busy returns the number of requests that one of this node's engines is serving. It may be nil.
+	Busy func(engine string) int
 	// Link returns the link to another node. It may be nil.
 	Link func(cluster.NodeID) cluster.Link
 	// Freed tells the other nodes that this node's engine has a free slot. It must not block. It may be nil.
@@ -97,7 +97,7 @@ type Scheduler struct {
 
 	mu          sync.Mutex // guards the fields below and all that they point to
 	view        *cluster.View
-	nodes       map[cluster.NodeID]*nodeState
+	engines     map[cluster.EngineID]*engineState
 	models      map[string]*model
 	queue       queue
 	loadPerByte float64     // mean seconds to load a byte of a model, on all nodes
@@ -110,7 +110,7 @@ func New(cfg Config, limits Queue, deps Deps) (*Scheduler, error) {
 	if err := errors.Join(cfg.Validate(), limits.Validate()); err != nil {
 		return nil, err
 	}
-	s := &Scheduler{deps: deps, nodes: map[cluster.NodeID]*nodeState{}, models: map[string]*model{},
+	s := &Scheduler{deps: deps, engines: map[cluster.EngineID]*engineState{}, models: map[string]*model{},
 		queue: queue{accounts: map[account]*served{}}}
 	s.Configure(cfg, limits)
 	return s, nil
@@ -144,19 +144,19 @@ func (s *Scheduler) Resolve(model string) []string {
 	}
 	v := s.deps.View()
 	chain, ok := aliases[cluster.CanonicalModel(model)]
-	if !ok || len(v.Replicas(model)) > 0 {
+	if !ok || len(v.Holders(model)) > 0 {
 		return nil
 	}
-	available := slices.DeleteFunc(slices.Clone(chain), func(m string) bool { return len(v.Replicas(m)) == 0 && !cluster.CloudModel(m) })
+	available := slices.DeleteFunc(slices.Clone(chain), func(m string) bool { return len(v.Holders(m)) == 0 && !cluster.CloudModel(m) })
 	if len(available) == 0 {
 		return chain[len(chain)-1:]
 	}
 	return available
 }
 
-// Acquire returns a lease of the node that should serve the request. It never chooses a node in tried. If no slot is free, Acquire
+// Acquire returns a lease of the engine that should serve the request. It never chooses one in tried. If no slot is free, Acquire
 // waits until ctx ends. The error is cluster.ErrNobody, the context's error, or a *cluster.NoRoomError if waiting is hopeless.
-func (s *Scheduler) Acquire(ctx context.Context, r *cluster.Request, tried []cluster.NodeID) (*cluster.Lease, error) {
+func (s *Scheduler) Acquire(ctx context.Context, r *cluster.Request, tried []cluster.EngineID) (*cluster.Lease, error) {
 	lease, w, err := s.acquireOrQueue(r, tried)
 	if w == nil {
 		return lease, err
@@ -188,7 +188,7 @@ func (s *Scheduler) Acquire(ctx context.Context, r *cluster.Request, tried []clu
 }
 
 // acquireOrQueue returns a lease if a slot is free. Otherwise it puts the request into the queue and returns its waiter.
-func (s *Scheduler) acquireOrQueue(r *cluster.Request, tried []cluster.NodeID) (*cluster.Lease, *waiter, error) {
+func (s *Scheduler) acquireOrQueue(r *cluster.Request, tried []cluster.EngineID) (*cluster.Lease, *waiter, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
@@ -224,14 +224,14 @@ func (s *Scheduler) acquireOrQueue(r *cluster.Request, tried []cluster.NodeID) (
 }
 
 // evaluate returns a new round and the request's offers. See Scheduler.offers.
-func (s *Scheduler) evaluate(r *cluster.Request, tried []cluster.NodeID, now time.Time) (rd *round, offers []offer, later bool) {
+func (s *Scheduler) evaluate(r *cluster.Request, tried []cluster.EngineID, now time.Time) (rd *round, offers []offer, later bool) {
 	rd = &round{view: s.refreshView(now), now: now}
 	offers, later = s.offers(rd, r, tried)
 	return rd, offers, later
 }
 
 // Try is Acquire without waiting. It returns nil if no node can serve the request now.
-func (s *Scheduler) Try(r *cluster.Request, tried []cluster.NodeID) *cluster.Lease {
+func (s *Scheduler) Try(r *cluster.Request, tried []cluster.EngineID) *cluster.Lease {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
@@ -273,14 +273,20 @@ func (s *Scheduler) refuse(w *waiter, why string) {
 	w.granted <- grant{err: &cluster.NoRoomError{Why: why, RetryAfter: after}}
 }
 
-// Heard takes the newest report of a node: the number of requests that its engine serves, and its Slots. Older versions
+// Heard takes the newest report of a node: the number of requests that its main engine serves, and its Slots. Older versions
 // send no slots.
 func (s *Scheduler) Heard(id cluster.NodeID, busy int, slots string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	s.nodeState(id).reportBusy(busy, now)
-	s.nodeState(id).reportSlots(slots)
+	main := s.engineState(cluster.EngineID{Node: id})
+	main.reportBusy(busy, now)
+	main.reportSlots(slots)
+	if n := s.deps.View().Node(id); n != nil {
+		for _, other := range n.OtherEngines {
+			s.engineState(cluster.EngineID{Node: id, Name: other.Engine.Name}).reportSlots(slots)
+		}
+	}
 	s.dispatch(now)
 }
 

@@ -16,7 +16,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func ready(id cluster.NodeID, models ...string) *cluster.Node {
 	n := &cluster.Node{ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active,
-		Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}}
+		EngineState: cluster.EngineState{Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}}}
 	for _, m := range models {
 		n.Models = append(n.Models, cluster.Model{Name: m})
 	}
@@ -53,7 +53,7 @@ func TestPickPrefers(t *testing.T) {
 		name    string
 		nodes   []*cluster.Node
 		request cluster.Request
-		tried   []cluster.NodeID
+		tried   []cluster.EngineID
 		want    cluster.NodeID // "" for none
 	}{
 		{"the holder to others", []*cluster.Node{ready("a"), ready("b", "m")}, cluster.Request{Model: "M"}, nil, "b"},
@@ -65,7 +65,7 @@ func TestPickPrefers(t *testing.T) {
 		{"no dead node", []*cluster.Node{with(ready("a", "m"), func(n *cluster.Node) { n.Condition = cluster.Dead })}, cluster.Request{Model: "m"}, nil, ""},
 		{"no draining node", []*cluster.Node{with(ready("a", "m"), func(n *cluster.Node) { n.State = cluster.Draining })}, cluster.Request{Model: "m"}, nil, ""},
 		{"no node whose engine is down", []*cluster.Node{with(ready("a", "m"), func(n *cluster.Node) { n.Engine.Condition = cluster.EngineDown })}, cluster.Request{Model: "m"}, nil, ""},
-		{"none tried before", []*cluster.Node{ready("a", "m"), ready("b", "m")}, cluster.Request{Model: "m"}, []cluster.NodeID{"a"}, "b"},
+		{"none tried before", []*cluster.Node{ready("a", "m"), ready("b", "m")}, cluster.Request{Model: "m"}, mains("a"), "b"},
 		{"its own engine for a model that nobody holds", []*cluster.Node{ready("a"), ready("self")}, cluster.Request{Model: "x"}, nil, "self"},
 		{"its own engine for a cloud model", []*cluster.Node{ready("a", "m:cloud"), ready("self")}, cluster.Request{Model: "m:cloud"}, nil, "self"},
 		{"no other engine while its own is starting, for what names no model", []*cluster.Node{ready("a"), with(ready("self"), func(n *cluster.Node) { n.Engine.Condition = cluster.EngineStarting })}, cluster.Request{}, nil, ""},
@@ -74,7 +74,7 @@ func TestPickPrefers(t *testing.T) {
 		{"for Ollama's routes only Ollamas", []*cluster.Node{v1(ready("self", "m")), digest(ready("b", "m"), "1")}, cluster.Request{Path: "/api/chat", Model: "m"}, nil, "b"},
 		{"nobody for Ollama's routes, if only others hold the model", []*cluster.Node{ready("a"), v1(ready("b", "m"))}, cluster.Request{Path: "/api/chat", Model: "m"}, nil, ""},
 		{"its own engine's model for OpenAI's routes", []*cluster.Node{v1(ready("self", "m")), digest(ready("b", "m"), "1")}, cluster.Request{Path: "/v1/chat/completions", Model: "m"}, nil, "self"},
-		{"no model without a digest after one with", []*cluster.Node{v1(ready("a", "m")), digest(ready("self", "m"), "1")}, cluster.Request{Path: "/v1/chat/completions", Model: "m"}, []cluster.NodeID{"self"}, ""},
+		{"no model without a digest after one with", []*cluster.Node{v1(ready("a", "m")), digest(ready("self", "m"), "1")}, cluster.Request{Path: "/v1/chat/completions", Model: "m"}, mains("self"), ""},
 		{"an engine that has the route, for a model that nobody holds", []*cluster.Node{v1(ready("self")), ready("b")}, cluster.Request{Path: "/api/chat", Model: "x"}, nil, "b"},
 		{"an Ollama for a cloud model", []*cluster.Node{v1(ready("self")), ready("b")}, cluster.Request{Path: "/v1/chat/completions", Model: "x:cloud"}, nil, "b"},
 		{"another engine while its own is starting, for a route that it will not have", []*cluster.Node{ready("a"), v1(with(ready("self"), func(n *cluster.Node) { n.Engine.Condition = cluster.EngineStarting }))}, cluster.Request{Path: "/api/pull"}, nil, "a"},
@@ -206,7 +206,7 @@ func TestACopyOfTheWeightsContinuesOnlyAnswersOfSuchCopies(t *testing.T) {
 		{"goes on with the Ollama's", a.Models[0].Kin(), "a", ""}, {"goes on with the weights'", b.Models[0].Kin(), "b", ""},
 	} {
 		r := &cluster.Request{Model: "m", Path: "/v1/completions", Infers: true, Pinned: tc.digest != "", Digest: tc.digest}
-		lease, got := s.Try(r, []cluster.NodeID{tc.tried}), cluster.NodeID("")
+		lease, got := s.Try(r, mains(tc.tried)), cluster.NodeID("")
 		if lease != nil {
 			got = lease.Node.ID
 			lease.Done(cluster.Outcome{})
@@ -235,7 +235,7 @@ func TestAChoiceHasAReasonForPeople(t *testing.T) {
 	if why := first.Why.Text(first.Node.Name, 0); first.Node.ID != "a" || why != "model loaded, free" {
 		t.Errorf("%s: %q", first.Node.ID, why)
 	}
-	second := s.Try(prompt(10), []cluster.NodeID{"a"})
+	second := s.Try(prompt(10), mains("a"))
 	if why := second.Why.Text(second.Node.Name, 0); why != "only machine with the model that could answer" {
 		t.Errorf("%s: %q", second.Node.ID, why)
 	}
@@ -306,7 +306,7 @@ func TestANodeOfWeightZeroGetsNothingEvenIfTheOthersAreFull(t *testing.T) {
 	if lease := s.Try(prompt(1), nil); lease != nil {
 		t.Errorf("a node of weight 0 got a request when the others were full: %s", lease.Node.ID)
 	}
-	if lease := s.Try(prompt(1), []cluster.NodeID{"a", "c"}); lease != nil {
+	if lease := s.Try(prompt(1), mains("a", "c")); lease != nil {
 		t.Errorf("a node of weight 0 got a request after the others: %s", lease.Node.ID)
 	}
 }
@@ -317,7 +317,7 @@ func TestAnAnswerWithoutADigestContinuesOnANodeWithoutADigest(t *testing.T) {
 	if lease := s.Try(r, nil); lease == nil || lease.Node.ID != "a" {
 		t.Errorf("goes on at %+v", lease)
 	}
-	if lease := s.Try(r, []cluster.NodeID{"a"}); lease != nil {
+	if lease := s.Try(r, mains("a")); lease != nil {
 		t.Errorf("goes on with another model of the same name, of %s", lease.Node.ID)
 	}
 }
@@ -335,11 +335,24 @@ func TestAmongEqualNodesTheOneThatMayFailGetsFewerRequests(t *testing.T) {
 	}
 	s.mu.Lock() // the risky node writes 1.5 times as fast
 	for id, gap := range map[cluster.NodeID]float64{"a": 0.02, "b": 0.03} {
-		p := s.nodeState(id).pair("m:latest")
+		p := s.engineState(cluster.EngineID{Node: id}).pair("m:latest")
 		p.gap, p.fastestGap = gap, gap
 	}
 	s.mu.Unlock()
 	if lease := s.Try(prompt(100), nil); lease.Node.ID != "a" {
 		t.Error("a slow safe node got the request of a fast one that may fail")
 	}
+}
+
+// mains returns the ids of the nodes' main engines.
+func mains(nodes ...cluster.NodeID) (ids []cluster.EngineID) {
+	for _, id := range nodes {
+		ids = append(ids, cluster.EngineID{Node: id})
+	}
+	return ids
+}
+
+// admit is Admit for the main engine.
+func admit(s *Scheduler, r *cluster.Request, try bool) (*cluster.Lease, cluster.Slots) {
+	return s.Admit(r, s.deps.View().SelfNode().Main(), try)
 }

@@ -249,7 +249,7 @@ func (w *workload) schedulers(t *testing.T, ctx context.Context, engines []*olla
 			}
 		}
 		var err error
-		if all[i], err = New(Default(), DefaultQueue(), Deps{View: view.Load, Busy: func() int { return int(busy[i].Load()) }, Freed: freed}); err != nil {
+		if all[i], err = New(Default(), DefaultQueue(), Deps{View: view.Load, Busy: func(string) int { return int(busy[i].Load()) }, Freed: freed}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -283,7 +283,7 @@ func (w *workload) schedulers(t *testing.T, ctx context.Context, engines []*olla
 				other := *r
 				other.Prefix = nil // no other process knows these digests
 				var slots cluster.Slots
-				if theirs, slots = all[i].Admit(&other, lease.Try); theirs == nil {
+				if theirs, slots = admit(all[i], &other, lease.Try); theirs == nil {
 					w.refused.Add(1)
 					lease.Done(cluster.Outcome{Result: cluster.Full, Slots: slots})
 					continue

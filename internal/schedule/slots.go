@@ -48,8 +48,8 @@ func (a *attempt) learnSlots(o cluster.Outcome, tokens, took float64, now time.T
 // firstToken notes the time of the first token. If it came late, and soon after another answer ended, the request
 // waited for that answer's slot.
 func (a *attempt) firstToken(now time.Time) {
-	a.node.addRequestSeconds(now)
-	a.beganAt, a.secondsAtBegin = now, a.node.requestSeconds
+	a.engine.addRequestSeconds(now)
+	a.beganAt, a.secondsAtBegin = now, a.engine.requestSeconds
 	a.pair.breaker.began(now)
 	late := now.Sub(a.sentAt).Seconds() > 2*a.expectedPrefill*math.Sqrt(float64(a.modelRequests))+lateAfter
 	a.learnLimit(now, late && !a.firstEndAt.IsZero() && now.Sub(a.firstEndAt).Seconds() >= 0.8*a.expectedPrefill)
@@ -58,7 +58,7 @@ func (a *attempt) firstToken(now time.Time) {
 // concurrent returns how many answers of a model the engine has surely been writing at the same time, for at least the given time.
 // A younger answer proves nothing: the one before it may have ended without this gateway's knowledge. For an answer that is not a
 // stream the beginning is unknown. It counts if it was sent before the attempt that ends now, since the engine's queue is fair.
-func (n *nodeState) concurrent(p *pair, now time.Time, lasting time.Duration, ends *attempt) (count int) {
+func (n *engineState) concurrent(p *pair, now time.Time, lasting time.Duration, ends *attempt) (count int) {
 	for _, o := range n.running {
 		if o.pair == p && (o == ends || !o.beganAt.IsZero() && now.Sub(o.beganAt) > lasting || ends != nil && ends.sentAt.Sub(o.sentAt) > reorderTime) {
 			count++
@@ -75,7 +75,7 @@ func (p *pair) raiseLimit(served int, now time.Time) {
 }
 
 // mayProbe reports whether one more request than limit may now be sent as a probe.
-func (n *nodeState) mayProbe(p *pair, now time.Time) bool {
+func (n *engineState) mayProbe(p *pair, now time.Time) bool {
 	if p.reported {
 		return p.probeDue
 	}

@@ -19,7 +19,7 @@ func TestTheNumberOfSlotsIsLearnedUpAndDown(t *testing.T) {
 			m := func(int) string { return "m" }
 			c.runClients(ctx, 12, 30*time.Second, 50, m)
 			took := c.runClients(ctx, 12, 2*time.Minute, 50, m)
-			pair := c.Scheduler.nodeState("a").pair("m:latest")
+			pair := c.Scheduler.engineState(cluster.EngineID{Node: "a"}).pair("m:latest")
 			if pair.limit != slots {
 				t.Errorf("learned %[2]d slots of an engine with %[1]d", slots, pair.limit)
 			}
@@ -69,7 +69,7 @@ func TestSlotsAreLearnedFromShortAnswersOfWhichHalfAreNoStreams(t *testing.T) {
 			m := func(int) string { return "m" }
 			c.runClients(ctx, 20, 20*time.Second, 20, m)
 			took := c.runClients(ctx, 20, time.Minute, 20, m)
-			t.Logf("%.1f answers a second of 14.3, limit %d", float64(len(took))/60, c.Scheduler.nodeState("a").pair("m:latest").limit)
+			t.Logf("%.1f answers a second of 14.3, limit %d", float64(len(took))/60, c.Scheduler.engineState(cluster.EngineID{Node: "a"}).pair("m:latest").limit)
 			if len(took) < 12*60 {
 				t.Errorf("%d answers a second", len(took)/60)
 			}
@@ -84,7 +84,7 @@ func TestSlotsAreLearnedFromAnswersThatBeginTogether(t *testing.T) {
 		for _, slots := range []int{2, 3} {
 			synctest.Test(t, func(t *testing.T) {
 				s := scheduler(t, Default(), loaded(ready("a", "m"), "m", 0))
-				p := s.nodeState("a").pair("m:latest")
+				p := s.engineState(cluster.EngineID{Node: "a"}).pair("m:latest")
 				p.limit, p.gap, p.fastestGap = 2, 0.01, 0.01
 				stream, whole, probe := s.Try(prompt(1), nil), s.Try(prompt(1), nil), s.Try(prompt(1), nil)
 				if probe == nil || s.Try(prompt(1), nil) != nil {
@@ -130,7 +130,7 @@ func TestAnEngineWithOneSlotIsNotCreditedWithMore(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := scheduler(t, Default(), loaded(ready("a", "m"), "m", 0))
-			p := s.nodeState("a").pair("m:latest")
+			p := s.engineState(cluster.EngineID{Node: "a"}).pair("m:latest")
 			for i := range 200 {
 				first, second := 8.0, 0.5+float64(i%7)
 				if i%2 == 1 {
@@ -181,7 +181,7 @@ func TestAFreedSlotIsKeptForAMomentForItsLastClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := scheduler(t, Default(), slots(loaded(ready("fast", "m"), "m", 0), 1), slots(loaded(ready("slow", "m"), "m", 0), 1))
 		for id, gap := range map[cluster.NodeID]float64{"fast": 0.01, "slow": 0.03} {
-			p := s.nodeState(id).pair("m:latest")
+			p := s.engineState(cluster.EngineID{Node: id}).pair("m:latest")
 			p.gap, p.fastestGap = gap, gap
 		}
 		fast, slow := s.Try(prompt(1), nil), s.Try(prompt(1), nil)
@@ -212,18 +212,18 @@ func TestAFullNodeRefusesOtherGatewaysRequestsForSomeSeconds(t *testing.T) {
 	own := s.Try(prompt(1), nil)
 	r := prompt(1)
 	r.Since = time.Now()
-	if lease, has := s.Admit(r, false); lease != nil || has != (cluster.Slots{Busy: 1, Total: 1}) {
+	if lease, has := admit(s, r, false); lease != nil || has != (cluster.Slots{Busy: 1, Total: 1}) {
 		t.Fatalf("%v, %+v: the only slot is taken", lease, has)
 	}
 	r.Since = time.Now().Add(-refusableFor)
-	if lease, _ := s.Admit(r, false); lease == nil {
+	if lease, _ := admit(s, r, false); lease == nil {
 		t.Error("a request that has waited for long starves")
 	} else {
 		lease.Done(cluster.Outcome{})
 	}
 	own.Done(cluster.Outcome{})
 	r.Since = time.Now()
-	if lease, _ := s.Admit(r, false); lease == nil {
+	if lease, _ := admit(s, r, false); lease == nil {
 		t.Error("refused though the slot is free")
 	}
 }
@@ -238,7 +238,7 @@ func TestAFullNodeAcceptsRequestsThatNoOtherNodeCanServe(t *testing.T) {
 		s.Try(prompt(1), nil)
 		r := prompt(1)
 		r.Since = time.Now()
-		if lease, _ := s.Admit(r, false); lease == nil {
+		if lease, _ := admit(s, r, false); lease == nil {
 			t.Errorf("refused, though the other node %s", name)
 		}
 	}
@@ -277,7 +277,7 @@ func TestARequestGoesToANodeThatWasFullAtItsLastHeartbeat(t *testing.T) {
 		s.Try(prompt(1), nil).Done(cluster.Outcome{Result: cluster.Answered})
 		time.Sleep(time.Second)
 		own := there.Try(prompt(1), nil)
-		there.nodeState("self").pair("m:latest").probeAt = time.Now().Add(time.Minute) // the engine has shown that it has one slot
+		there.engineState(cluster.EngineID{Node: "self"}).pair("m:latest").probeAt = time.Now().Add(time.Minute) // the engine has shown that it has one slot
 		s.Heard("a", 1, there.Slots())
 		own.Done(cluster.Outcome{Result: cluster.Answered}) // no request waits for the slot, so there is no announcement
 		time.Sleep(100 * time.Millisecond)
@@ -298,9 +298,9 @@ func TestAFreeSlotIsAnnouncedIfTheEngineReportsItsSlots(t *testing.T) {
 		t.Fatal(err)
 	}
 	now := func() *cluster.Request { r := prompt(1); r.Since = time.Now(); return r }
-	first, _ := s.Admit(now(), false)
-	second, _ := s.Admit(now(), false)
-	if third, _ := s.Admit(now(), false); first == nil || second == nil || third != nil {
+	first, _ := admit(s, now(), false)
+	second, _ := admit(s, now(), false)
+	if third, _ := admit(s, now(), false); first == nil || second == nil || third != nil {
 		t.Fatalf("%v, %v, %v: it has two slots", first, second, third)
 	}
 	first.Done(cluster.Outcome{Result: cluster.Answered})

@@ -99,7 +99,7 @@ func (a *attempt) learnFromAbandoned(o cluster.Outcome, now time.Time) {
 // meanRequests returns the mean number of requests at the node since the answer began.
 func (a *attempt) meanRequests(now time.Time) float64 {
 	if took := now.Sub(a.beganAt).Seconds(); took > 0 && !a.beganAt.IsZero() {
-		return max(1, (a.node.requestSeconds-a.secondsAtBegin)/took)
+		return max(1, (a.engine.requestSeconds-a.secondsAtBegin)/took)
 	}
 	return float64(a.nodeRequests)
 }

@@ -59,7 +59,7 @@ func TestAClientThatLeavesASlowMachineIsSentElsewhereNextTime(t *testing.T) {
 
 // answer serves a request with the given speed in tokens a second, and returns the node.
 func answer(s *Scheduler, r *cluster.Request, speed float64, not ...cluster.NodeID) cluster.NodeID {
-	lease := s.Try(r, not)
+	lease := s.Try(r, mains(not...))
 	lease.Began()
 	writing := time.Duration(100 / speed * float64(time.Second))
 	time.Sleep(writing)
@@ -125,8 +125,8 @@ func TestAbsurdFiguresOfAnEngineBreakNothing(t *testing.T) {
 	for shift := range 63 {
 		told := time.Duration(1) << shift
 		s := scheduler(t, Default(), slots(loaded(ready("mad", "m"), "m", 0), 10), slots(loaded(ready("sane", "m"), "m", 0), 10))
-		s.Try(prompt(2000), []cluster.NodeID{"mad"}).Done(cluster.Outcome{Result: cluster.Answered, First: time.Millisecond, Prefill: time.Millisecond, Eval: time.Second, Total: time.Second, PromptTokens: 500, OutputTokens: 100})
-		s.Try(prompt(2000), []cluster.NodeID{"sane"}).Done(cluster.Outcome{Result: cluster.Answered, First: told, Load: -told, Prefill: told, Eval: told + 2*time.Second, Total: 2 * told, PromptTokens: 500, OutputTokens: 100})
+		s.Try(prompt(2000), mains("mad")).Done(cluster.Outcome{Result: cluster.Answered, First: time.Millisecond, Prefill: time.Millisecond, Eval: time.Second, Total: time.Second, PromptTokens: 500, OutputTokens: 100})
+		s.Try(prompt(2000), mains("sane")).Done(cluster.Outcome{Result: cluster.Answered, First: told, Load: -told, Prefill: told, Eval: told + 2*time.Second, Total: 2 * told, PromptTokens: 500, OutputTokens: 100})
 		for range 5 {
 			lease := s.Try(prompt(2000), nil)
 			if lease == nil || lease.Node.ID != "sane" {

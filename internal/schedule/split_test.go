@@ -9,15 +9,17 @@ import (
 
 // The engine of a split model is not the one that loads the lead's other models.
 func TestASplitModelEvictsNoOtherModelOfItsLead(t *testing.T) {
-	n := &nodeState{pairs: map[string]*pair{}, memoryLimit: 16e9}
+	n := &engineState{pairs: map[string]*pair{}, memoryLimit: 16e9}
 	lead := &cluster.Node{
-		ID: "lead", Loaded: []cluster.Loaded{{Name: "big:latest"}, {Name: "small:latest"}},
-		Models: []cluster.Model{{Name: "big:latest", Size: 40e9, Spread: "about 6 tokens a second"}, {Name: "small:latest", Size: 4e9}, {Name: "other:latest", Size: 4e9}},
+		ID: "lead", EngineState: cluster.EngineState{
+			Loaded: []cluster.Loaded{{Name: "big:latest"}, {Name: "small:latest"}},
+			Models: []cluster.Model{{Name: "big:latest", Size: 40e9, Spread: "about 6 tokens a second"}, {Name: "small:latest", Size: 4e9}, {Name: "other:latest", Size: 4e9}},
+		},
 	}
-	n.applyView(cluster.NewView("lead", time.Now(), []*cluster.Node{lead}), lead, time.Now())
+	n.applyView(cluster.NewView("lead", time.Now(), []*cluster.Node{lead}), lead.Main(), time.Now())
 	other := n.pair("other:latest")
 	other.size = 4e9
-	if victims, _ := n.victims(other, ready("a"), time.Now()); len(victims) > 0 {
+	if victims, _ := n.victims(other, &cluster.Machine{}, time.Now()); len(victims) > 0 {
 		t.Errorf("a small model that fits is to evict %d others", len(victims))
 	}
 	if n.memoryLimit != 16e9 {

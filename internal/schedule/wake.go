@@ -48,7 +48,7 @@ func (s *Scheduler) wakeFor(round *round, r *cluster.Request, since time.Time, o
 
 // afterWaking estimates the seconds until a sleeping node would have completed the answer.
 func (s *Scheduler) afterWaking(replica cluster.Replica, r *cluster.Request, typical speeds) float64 {
-	p, m := s.nodeState(replica.Node.ID).pair(r.Key()), s.model(r.Key())
+	p, m := s.engineState(replica.ID()).pair(r.Key()), s.model(r.Key())
 	prefill := float64(r.PromptBytes) / cmp.Or(m.bytesPerToken, guessBytes) * cmp.Or(p.prefill, typical.prefill)
 	return guessWake + s.expectedLoad(p, &typical, replica.Model.Size) + prefill + m.expectedTokens(r)*cmp.Or(p.gap, typical.gap)
 }
@@ -56,8 +56,10 @@ func (s *Scheduler) afterWaking(replica cluster.Replica, r *cluster.Request, typ
 // wakeAwaited wakes the nodes that have fallen asleep with a request that no other node has taken over.
 func (s *Scheduler) wakeAwaited() {
 	for _, n := range s.deps.View().Nodes {
-		if n.Wakeable() && len(s.nodeState(n.ID).running) > 0 {
-			s.deps.Wake(n)
+		for t := range n.Targets() {
+			if n.Wakeable() && len(s.engineState(t.ID()).running) > 0 {
+				s.deps.Wake(n)
+			}
 		}
 	}
 }

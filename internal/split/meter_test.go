@@ -55,7 +55,9 @@ func TestAMeterFillsInWhatPlansNeed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := &fakeHost{links: map[cluster.NodeID]Link{"near": {time.Millisecond, 100e6}, "silent": {time.Hour, 1}}}
 		card := cluster.Node{ID: "old", Machine: cluster.Machine{GPUs: []string{"NVIDIA"}}, Paces: []cluster.Pace{{Model: "m:latest", Now: 50, Usual: 60}},
-			Models: []cluster.Model{{Name: "m", Footprint: &cluster.Footprint{Weights: 20e9, Read: 4e9}}}}
+			EngineState: cluster.EngineState{
+				Models: []cluster.Model{{Name: "m", Footprint: &cluster.Footprint{Weights: 20e9, Read: 4e9}}},
+			}}
 		view := cluster.NewView("lead", time.Now(), []*cluster.Node{&card})
 		meter := NewMeter(host, host)
 		for range 2 {

@@ -33,8 +33,10 @@ func newWorld(names ...string) *world {
 		wanted: map[string]cluster.Wanted{"shared:latest": {Name: "shared", Digest: digest, Replicas: 2}}}
 	for _, name := range names {
 		w.nodes = append(w.nodes, &cluster.Node{ID: cluster.NodeID("id-" + name), Name: name, Condition: cluster.Alive, State: cluster.Active, Role: cluster.Voter, Boot: 1,
-			Engine: &cluster.Engine{Kind: cluster.Ollama, Version: "0.33", Condition: cluster.EngineReady}, PeerAddrs: map[cluster.NodeID][]string{},
-			Models: []cluster.Model{{Name: "shared", Digest: digest}, {Name: "of-" + name, Digest: strings.Repeat("b", 64)}}})
+			EngineState: cluster.EngineState{
+				Engine: &cluster.Engine{Kind: cluster.Ollama, Version: "0.33", Condition: cluster.EngineReady},
+				Models: []cluster.Model{{Name: "shared", Digest: digest}, {Name: "of-" + name, Digest: strings.Repeat("b", 64)}},
+			}, PeerAddrs: map[cluster.NodeID][]string{}})
 	}
 	return w
 }

@@ -45,7 +45,7 @@ type Answer struct {
 
 // Facts is what Decide must know about the model and the engine that is to go on. For an Ollama, ReadShow reads it.
 type Facts struct {
-	Kind cluster.EngineKind
+	Continues cluster.Continuation // "" counts as cluster.ByRendering
 
 	Thinks     bool   // the model can think, and does unless told otherwise
 	Renderer   string // Ollama's built-in renderer for the model's prompts; "" if it uses a template
@@ -53,11 +53,10 @@ type Facts struct {
 	Jinja      bool   // the template in the model's file makes the prompts of chats
 	BOS        string // the first token of a prompt, if both renderer and tokenizer add it
 	NumPredict int    // the model's own limit of tokens; 0 for none
-
-	// Continues tells that an engine of kind openai reads continue_final_message. Other engines would end the
-	// client's text and start a new message.
-	Continues bool
 }
+
+// renders tells whether Ollama's own code reads the request.
+func (f Facts) renders() bool { return f.Continues == cluster.ByRendering || f.Continues == "" }
 
 // Method is how another engine gives the rest of an answer.
 type Method int
@@ -101,7 +100,7 @@ func Decide(a Answer, f Facts) (Method, string) {
 	case r.format:
 		return Replay, "the request has a format, and a grammar cannot begin in the middle"
 	}
-	if f.Kind == cluster.Ollama {
+	if f.Continues == cluster.ByRendering {
 		return r.decideOllama(a, f)
 	}
 	return r.decideOther(a, f)
@@ -133,7 +132,7 @@ func (r *request) decideOllama(a Answer, f Facts) (Method, string) {
 
 // decideOther decides for engines that have only /v1 routes.
 func (r *request) decideOther(a Answer, f Facts) (Method, string) {
-	llama := f.Kind == cluster.LlamaServer
+	llama := f.Continues == cluster.ByPrefill
 	switch {
 	case r.path == pathCompletions && !r.appendable:
 		return Replay, "the prompt is not one text that can be lengthened"
@@ -141,7 +140,7 @@ func (r *request) decideOther(a Answer, f Facts) (Method, string) {
 		return Prefill, ""
 	case a.Thinking != "":
 		return Replay, "the model has thought before the text"
-	case !llama && !f.Continues:
+	case !llama && f.Continues != cluster.ByFlag:
 		return Replay, "the engine is not known to go on in a message"
 	case !llama && r.path != pathChatCompletions:
 		return Replay, "the engine is not known to go on in a message on this route"

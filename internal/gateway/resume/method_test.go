@@ -11,11 +11,11 @@ const hello = `"messages":[{"role":"user","content":"Hello"}]`
 const tool = `"tools":[{"type":"function","function":{"name":"f","description":"","parameters":{"type":"object","properties":{}}}}]`
 
 var (
-	plain    = Facts{Kind: cluster.Ollama}
-	thinking = Facts{Kind: cluster.Ollama, Thinks: true}
-	llama    = Facts{Kind: cluster.LlamaServer}
-	vllm     = Facts{Kind: cluster.OpenAI, Continues: true}
-	openAI   = Facts{Kind: cluster.OpenAI}
+	plain    = Facts{Continues: cluster.ByRendering}
+	thinking = Facts{Continues: cluster.ByRendering, Thinks: true}
+	llama    = Facts{Continues: cluster.ByPrefill}
+	vllm     = Facts{Continues: cluster.ByFlag}
+	openAI   = Facts{Continues: cluster.ByRepeating}
 )
 
 func TestDecideKnowsEveryCase(t *testing.T) {
@@ -49,10 +49,10 @@ func TestDecideKnowsEveryCase(t *testing.T) {
 		{"thinking that was asked for in vain", "/v1/messages", hello + `,"max_tokens":9,"thinking":{"type":"enabled"}`, text, plain, Raw},
 		{"thinking switched off", "/api/chat", hello + `,"think":false`, text, thinking, Raw},
 		{"thinking switched off in OpenAI's words", "/v1/chat/completions", hello + `,"reasoning_effort":"none"`, text, thinking, Raw},
-		{"thinking left in the text", "/api/generate", `"prompt":"Hello"`, text, Facts{Kind: cluster.Ollama, Thinks: true, Jinja: true}, Raw},
+		{"thinking left in the text", "/api/generate", `"prompt":"Hello"`, text, Facts{Continues: cluster.ByRendering, Thinks: true, Jinja: true}, Raw},
 		{"thinking left in a raw text", "/api/generate", `"prompt":"Hello","raw":true`, text, thinking, Raw},
-		{"an answer that Ollama takes apart", "/api/chat", hello + `,"think":false`, text, Facts{Kind: cluster.Ollama, Parser: "harmony"}, Probe},
-		{"an answer that Ollama takes apart, without messages", "/api/generate", `"prompt":"Hello","suffix":"x"`, text, Facts{Kind: cluster.Ollama, Parser: "qwen3-coder"}, Raw},
+		{"an answer that Ollama takes apart", "/api/chat", hello + `,"think":false`, text, Facts{Continues: cluster.ByRendering, Parser: "harmony"}, Probe},
+		{"an answer that Ollama takes apart, without messages", "/api/generate", `"prompt":"Hello","suffix":"x"`, text, Facts{Continues: cluster.ByRendering, Parser: "qwen3-coder"}, Raw},
 		{"cut while thinking", "/api/chat", hello, Answer{Thinking: "Hm", Pieces: 1}, thinking, Replay},
 
 		{"tools, only text so far", "/api/chat", hello + "," + tool, text, plain, Replay},
@@ -71,7 +71,7 @@ func TestDecideKnowsEveryCase(t *testing.T) {
 		{"format of responses", "/v1/responses", `"input":"Hello","text":{"format":{"type":"json_schema","schema":{"type":"object"}}}`, text, plain, Replay},
 
 		{"nothing left of the limit", "/api/chat", hello + `,"options":{"num_predict":2}`, thought, thinking, Finish},
-		{"nothing left of the model's own limit", "/api/chat", hello, text, Facts{Kind: cluster.Ollama, NumPredict: 1}, Finish},
+		{"nothing left of the model's own limit", "/api/chat", hello, text, Facts{Continues: cluster.ByRendering, NumPredict: 1}, Finish},
 		{"something left of the limit", "/v1/messages", hello + `,"max_tokens":2`, text, plain, Raw},
 		{"a limit of none", "/api/chat", hello + `,"options":{"num_predict":-1}`, text, plain, Raw},
 		{"nothing was delivered", "/api/chat", hello, Answer{}, plain, Replay},
@@ -152,9 +152,9 @@ func TestLimitIsTheEnginesReading(t *testing.T) {
 		{"without end", "/api/generate", `"options":{"num_predict":-1}`, plain, -1},
 		{"as long as the context", "/api/generate", `"options":{"num_predict":-2}`, plain, -1},
 		{"0, which Ollama leaves out", "/api/generate", `"options":{"num_predict":0}`, plain, -1},
-		{"the model's", "/api/generate", ``, Facts{Kind: cluster.Ollama, NumPredict: 5}, 5},
-		{"the client's before the model's", "/api/generate", `"options":{"num_predict":9}`, Facts{Kind: cluster.Ollama, NumPredict: 5}, 9},
-		{"the client's none before the model's", "/api/generate", `"options":{"num_predict":-1}`, Facts{Kind: cluster.Ollama, NumPredict: 5}, -1},
+		{"the model's", "/api/generate", ``, Facts{Continues: cluster.ByRendering, NumPredict: 5}, 5},
+		{"the client's before the model's", "/api/generate", `"options":{"num_predict":9}`, Facts{Continues: cluster.ByRendering, NumPredict: 5}, 9},
+		{"the client's none before the model's", "/api/generate", `"options":{"num_predict":-1}`, Facts{Continues: cluster.ByRendering, NumPredict: 5}, -1},
 		{"OpenAI's", "/v1/chat/completions", `"max_tokens":7`, plain, 7},
 		{"OpenAI's new name, which Ollama does not know", "/v1/chat/completions", `"max_completion_tokens":7`, plain, -1},
 		{"OpenAI's new name", "/v1/chat/completions", `"max_completion_tokens":7,"max_tokens":8`, llama, 7},

@@ -58,7 +58,7 @@ func TestASeedIsNeededWhereAReplayIsDrawn(t *testing.T) {
 		{"tools with a seed", "/v1/chat/completions", hello + `,"seed":3,` + tool, plain, false},
 		{"format", "/api/generate", `"prompt":"x","format":"json"`, plain, true},
 		{"images", "/api/generate", `"prompt":"x","images":["aGk="]`, plain, true},
-		{"an answer that Ollama takes apart", "/api/chat", hello, Facts{Kind: cluster.Ollama, Parser: "p"}, true},
+		{"an answer that Ollama takes apart", "/api/chat", hello, Facts{Continues: cluster.ByRendering, Parser: "p"}, true},
 		{"a route without a seed", "/v1/messages", hello + `,"max_tokens":1`, thinking, false},
 		{"another route without a seed", "/v1/responses", `"input":"x"`, thinking, false},
 		{"what Ollama refuses", "/api/chat", `"messages":7`, thinking, false},
@@ -87,16 +87,16 @@ func TestReadShowKnowsTheModel(t *testing.T) {
 		verbose      bool
 	}{
 		{"a plain model", `{"template":"{{ .Prompt }}","capabilities":["completion"],"model_info":{"tokenizer.ggml.add_bos_token":true,"tokenizer.ggml.bos_token_id":1}}`, plain, false},
-		{"one that thinks, with a limit", `{"capabilities":["completion","thinking"],"parameters":"stop                           \"x y\"\nnum_predict                    42\ntop_k 1","model_info":{}}`, Facts{Kind: cluster.Ollama, Thinks: true, NumPredict: 42}, false},
-		{"one with the template of its file", `{"template":"{% for m in messages %}","model_info":{}}`, Facts{Kind: cluster.Ollama, Jinja: true}, false},
-		{"one of built-in parts", `{"modelfile":"# x\nFROM /a b\nTEMPLATE {{ .Prompt }}\nRENDERER r\nPARSER p\n","model_info":{"tokenizer.ggml.add_bos_token":false}}`, Facts{Kind: cluster.Ollama, Renderer: "r", Parser: "p"}, false},
-		{"one of built-in parts, in fields", `{"renderer":"r","parser":"p","modelfile":"RENDERER x","model_info":{}}`, Facts{Kind: cluster.Ollama, Renderer: "r", Parser: "p"}, false},
-		{"one whose texts look like commands", `{"modelfile":"SYSTEM \"\"\"a\nRENDERER evil \"quoted\"\n\"\"\"\nTEMPLATE \"x\nPARSER evil\ny\"\nMESSAGE user \"z\nPARSER evil\"\nPARSER p\n","model_info":{}}`, Facts{Kind: cluster.Ollama, Parser: "p"}, false},
-		{"a tokenizer that adds its token, briefly", `{"modelfile":"RENDERER r","model_info":{"tokenizer.ggml.add_bos_token":true,"tokenizer.ggml.bos_token_id":1,"tokenizer.ggml.tokens":null}}`, Facts{Kind: cluster.Ollama, Renderer: "r"}, true},
-		{"a tokenizer that adds its token, cut short", `{"modelfile":"RENDERER r","model_info":{"tokenizer.ggml.add_bos_token":true,"tokenizer.ggml.bos_token_id":1,"tokenizer.ggml.tokens":[]}}`, Facts{Kind: cluster.Ollama, Renderer: "r"}, true},
-		{"a tokenizer that adds its token", `{"modelfile":"RENDERER r","model_info":{"tokenizer.ggml.add_bos_token":true,"tokenizer.ggml.bos_token_id":1,"tokenizer.ggml.tokens":["a","<s>"]}}`, Facts{Kind: cluster.Ollama, Renderer: "r", BOS: "<s>"}, false},
-		{"a tokenizer that adds it whatever it says", `{"modelfile":"RENDERER r","model_info":{"tokenizer.ggml.add_bos_token":false,"tokenizer.ggml.pre":"lfm2","tokenizer.ggml.bos_token_id":0,"tokenizer.ggml.tokens":["<s>","b"]}}`, Facts{Kind: cluster.Ollama, Renderer: "r", BOS: "<s>"}, false},
-		{"an old gpt-oss", `{"details":{"family":"gptoss"},"capabilities":["thinking"],"model_info":{}}`, Facts{Kind: cluster.Ollama, Thinks: true, Parser: "harmony"}, false},
+		{"one that thinks, with a limit", `{"capabilities":["completion","thinking"],"parameters":"stop                           \"x y\"\nnum_predict                    42\ntop_k 1","model_info":{}}`, Facts{Continues: cluster.ByRendering, Thinks: true, NumPredict: 42}, false},
+		{"one with the template of its file", `{"template":"{% for m in messages %}","model_info":{}}`, Facts{Continues: cluster.ByRendering, Jinja: true}, false},
+		{"one of built-in parts", `{"modelfile":"# x\nFROM /a b\nTEMPLATE {{ .Prompt }}\nRENDERER r\nPARSER p\n","model_info":{"tokenizer.ggml.add_bos_token":false}}`, Facts{Continues: cluster.ByRendering, Renderer: "r", Parser: "p"}, false},
+		{"one of built-in parts, in fields", `{"renderer":"r","parser":"p","modelfile":"RENDERER x","model_info":{}}`, Facts{Continues: cluster.ByRendering, Renderer: "r", Parser: "p"}, false},
+		{"one whose texts look like commands", `{"modelfile":"SYSTEM \"\"\"a\nRENDERER evil \"quoted\"\n\"\"\"\nTEMPLATE \"x\nPARSER evil\ny\"\nMESSAGE user \"z\nPARSER evil\"\nPARSER p\n","model_info":{}}`, Facts{Continues: cluster.ByRendering, Parser: "p"}, false},
+		{"a tokenizer that adds its token, briefly", `{"modelfile":"RENDERER r","model_info":{"tokenizer.ggml.add_bos_token":true,"tokenizer.ggml.bos_token_id":1,"tokenizer.ggml.tokens":null}}`, Facts{Continues: cluster.ByRendering, Renderer: "r"}, true},
+		{"a tokenizer that adds its token, cut short", `{"modelfile":"RENDERER r","model_info":{"tokenizer.ggml.add_bos_token":true,"tokenizer.ggml.bos_token_id":1,"tokenizer.ggml.tokens":[]}}`, Facts{Continues: cluster.ByRendering, Renderer: "r"}, true},
+		{"a tokenizer that adds its token", `{"modelfile":"RENDERER r","model_info":{"tokenizer.ggml.add_bos_token":true,"tokenizer.ggml.bos_token_id":1,"tokenizer.ggml.tokens":["a","<s>"]}}`, Facts{Continues: cluster.ByRendering, Renderer: "r", BOS: "<s>"}, false},
+		{"a tokenizer that adds it whatever it says", `{"modelfile":"RENDERER r","model_info":{"tokenizer.ggml.add_bos_token":false,"tokenizer.ggml.pre":"lfm2","tokenizer.ggml.bos_token_id":0,"tokenizer.ggml.tokens":["<s>","b"]}}`, Facts{Continues: cluster.ByRendering, Renderer: "r", BOS: "<s>"}, false},
+		{"an old gpt-oss", `{"details":{"family":"gptoss"},"capabilities":["thinking"],"model_info":{}}`, Facts{Continues: cluster.ByRendering, Thinks: true, Parser: "harmony"}, false},
 	} {
 		got, verbose, err := ReadShow([]byte(tc.answer))
 		if err != nil || verbose != tc.verbose {

@@ -31,7 +31,7 @@ func read(path string, body []byte, f Facts) (*request, error) {
 	if err != nil {
 		return nil, err
 	}
-	if f.Kind != cluster.Ollama && f.Kind != "" {
+	if !f.renders() {
 		r.readOther(f)
 	} else if n, err := convert(r.path, r.body, f); err == nil {
 		r.native = n
@@ -45,7 +45,7 @@ func readFields(path string, body []byte, f Facts) (*request, error) {
 	path = canonical(path)
 	switch path {
 	case pathChat, pathGenerate:
-		if f.Kind != cluster.Ollama && f.Kind != "" {
+		if !f.renders() {
 			return nil, fmt.Errorf("the engine has no %s", path)
 		}
 	case pathChatCompletions, pathCompletions, pathMessages, pathResponses:
@@ -103,7 +103,7 @@ func (r *request) firstPrompt() rawjson.Value {
 
 // continued tells whether the engine takes a last message of the assistant for the beginning of its answer.
 func (r *request) continued(f Facts) bool {
-	return f.Kind == cluster.LlamaServer || r.fields["continue_final_message"].IsTrue()
+	return f.Continues == cluster.ByPrefill || r.fields["continue_final_message"].IsTrue()
 }
 
 func lastOf(list rawjson.Value) (last rawjson.Value) {
@@ -117,7 +117,7 @@ func fromAssistant(list rawjson.Value) bool { return lastOf(list).Get("role").In
 
 // limit returns how many tokens the answer may have, -1 for no limit. Ollama ignores a limit of 0.
 func (r *request) limit(f Facts) int {
-	if f.Kind == cluster.Ollama || f.Kind == "" {
+	if f.renders() {
 		if r.native == nil {
 			return -1
 		}

@@ -14,7 +14,7 @@ func NeedsSeed(path string, body []byte, f Facts) bool {
 	if path = canonical(path); path == pathMessages || path == pathResponses {
 		return false
 	}
-	plainModel := f.Kind == cluster.Ollama && !f.Thinks && f.Parser == ""
+	plainModel := f.Continues == cluster.ByRendering && !f.Thinks && f.Parser == ""
 	has := func(sign string) bool { return bytes.Contains(body, []byte(sign)) }
 	if plainModel && len(body) < 2*maxValues && !slices.ContainsFunc([]string{`"tools"`, `format"`, `"image`, `"input_audio"`}, has) {
 		return false
@@ -23,7 +23,7 @@ func NeedsSeed(path string, body []byte, f Facts) bool {
 	if err != nil || !r.setting("seed").IsNull() || isZero(r.setting("temperature")) {
 		return false
 	}
-	if f.Kind != cluster.Ollama && f.Kind != "" {
+	if !f.renders() {
 		r.readOther(f)
 		// The model of a chat may think. After thinking, the whole answer must be repeated.
 		return r.path == pathChatCompletions || r.tools || r.format || f.Thinks || !r.appendable

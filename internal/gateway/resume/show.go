@@ -21,9 +21,9 @@ func ReadShow(answer []byte) (f Facts, verbose bool, err error) {
 	}
 	commands := commandsOf(show.Get("modelfile").Str)
 	f = Facts{
-		Kind:     cluster.Ollama,
-		Renderer: cmp.Or(show.Get("renderer").Str, commands["RENDERER"]), // Ollama 0.33 leaves the fields empty
-		Parser:   cmp.Or(show.Get("parser").Str, commands["PARSER"]),
+		Continues: cluster.ByRendering,
+		Renderer:  cmp.Or(show.Get("renderer").Str, commands["RENDERER"]), // Ollama 0.33 leaves the fields empty
+		Parser:    cmp.Or(show.Get("parser").Str, commands["PARSER"]),
 	}
 	// A renderer takes precedence over the template.
 	f.Jinja = f.Renderer == "" && strings.Contains(show.Get("template").Str, "{%")

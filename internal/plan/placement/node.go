@@ -41,7 +41,7 @@ func (p *planner) sleptTooLong(n *cluster.Node, digest string) bool {
 	return n.Asleep && len(p.digest(digest).holders) > 0 && silent >= max(usualSleep, p.cfg.RepairAfter)
 }
 
-func isOllama(n *cluster.Node) bool { return n.Engine != nil && n.Engine.Kind == cluster.Ollama }
+func isOllama(n *cluster.Node) bool { return n.Engine.Can().Stores }
 
 // mayRunMLX reports whether the node's engine may have MLX. An Ollama has it on Apple silicon, and for NVIDIA cards if somebody has added it.
 // An Ollama without MLX refuses such a model, but only after its node has fetched the files. named says that a person wants the model there.

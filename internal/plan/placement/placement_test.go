@@ -28,8 +28,8 @@ type change func(*cluster.Node)
 // node returns an alive node with a ready Ollama, 64 GB of memory and 500 GB of disk.
 func node(id string, changes ...change) *cluster.Node {
 	n := &cluster.Node{ID: cluster.NodeID(id), Name: id, Condition: cluster.Alive, State: cluster.Active, Labels: map[string]string{},
-		Engine:  &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady},
-		Machine: cluster.Machine{Memory: cluster.Memory{Total: 64 * gb, Free: 60 * gb}, DiskFree: 500 * gb}}
+		EngineState: cluster.EngineState{Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}},
+		Machine:     cluster.Machine{Memory: cluster.Memory{Total: 64 * gb, Free: 60 * gb}, DiskFree: 500 * gb}}
 	for _, c := range changes {
 		c(n)
 	}

@@ -1,0 +1,47 @@
+package cluster
+
+// Abilities say what an engine does beside answering on its routes. Code asks for an ability, and never for the kind of an engine. So a new
+// kind needs only package engine.
+type Abilities struct {
+	// AnyRoute says that the engine has Ollama's whole API, also routes that are newer than this program.
+	AnyRoute bool `json:"any_route,omitempty"`
+	// Stores says that the engine keeps models by name and digest. It pulls, copies and deletes them, loads and unloads them on
+	// request, and knows every spelling of their names.
+	Stores bool `json:"stores,omitempty"`
+	// Cloud says that the engine passes requests on to Ollama's cloud.
+	Cloud bool `json:"cloud,omitempty"`
+	// TellsSizes says that the engine tells how much of a loaded model is on a graphics card.
+	TellsSizes bool `json:"tells_sizes,omitempty"`
+	// Cuts says that each request chooses its context, and that the engine cuts a longer prompt. Other engines refuse it.
+	Cuts bool `json:"cuts,omitempty"`
+	// TellsContext says that the engine tells the context of each model that it has loaded.
+	TellsContext bool `json:"tells_context,omitempty"`
+	// StreamsTools says that the engine sends a tool call piece by piece. Others are silent until the call is whole.
+	StreamsTools bool `json:"streams_tools,omitempty"`
+	// Charset says that the engine names the charset in the Content-Type of a whole answer on /v1.
+	Charset bool `json:"charset,omitempty"`
+	// Continues is how the engine goes on behind a given beginning of its answer.
+	Continues Continuation `json:"continues,omitempty"`
+}
+
+// Continuation is a way to make an engine go on behind a given beginning of its answer.
+type Continuation string
+
+// The continuations.
+const (
+	ByRendering Continuation = "rendering" // it renders a prompt on request, and takes a raw one
+	ByPrefill   Continuation = "prefill"   // it goes on in a last message of the assistant
+	ByFlag      Continuation = "flag"      // as ByPrefill, in chat completions with continue_final_message
+	ByRepeating Continuation = "repeating" // no way is known: it must write the whole answer again
+)
+
+// Can returns the engine's abilities. A nil Engine has none.
+func (e *Engine) Can() Abilities {
+	switch {
+	case e == nil:
+		return Abilities{}
+	case e.Abilities == nil:
+		return olderAbilities(e.Kind)
+	}
+	return *e.Abilities
+}

@@ -1,0 +1,108 @@
+package cluster
+
+import "iter"
+
+// EngineState is one engine of a node, with its models and its load.
+type EngineState struct {
+	Engine *Engine  `json:"engine"`
+	Models []Model  `json:"models"`
+	Loaded []Loaded `json:"loaded"`
+	Slots  Slots    `json:"slots"`
+}
+
+// Model returns the engine's replica of a model, by its CanonicalModel.
+func (e *EngineState) Model(canonical string) (Model, bool) {
+	for _, m := range e.Models {
+		if CanonicalModel(m.Name) == canonical {
+			return m, true
+		}
+	}
+	return Model{}, false
+}
+
+// LoadedModel returns a model in the engine's memory, by its CanonicalModel.
+func (e *EngineState) LoadedModel(canonical string) (Loaded, bool) {
+	for _, m := range e.Loaded {
+		if CanonicalModel(m.Name) == canonical {
+			return m, true
+		}
+	}
+	return Loaded{}, false
+}
+
+// EngineID names an engine in the cluster.
+type EngineID struct {
+	Node NodeID
+	Name string // "" for the node's main engine
+}
+
+// Target is where a request goes: an engine, and the node that reaches it. Both belong to one View.
+type Target struct {
+	Node *Node
+	*EngineState
+}
+
+// Main returns the node's main engine. Its Engine is nil if the node has none.
+func (n *Node) Main() Target { return Target{n, &n.EngineState} }
+
+// Targets yields the node's engines, the main one first.
+func (n *Node) Targets() iter.Seq[Target] {
+	return func(yield func(Target) bool) {
+		if n.Engine != nil && !yield(n.Main()) {
+			return
+		}
+		for i := range n.OtherEngines {
+			if !yield(Target{n, &n.OtherEngines[i]}) {
+				return
+			}
+		}
+	}
+}
+
+// Target returns the node's engine of that name, "" for the main one. The node may be nil.
+func (n *Node) Target(name string) (Target, bool) {
+	if n == nil {
+		return Target{}, false
+	}
+	for t := range n.Targets() {
+		if t.Engine.Name == name {
+			return t, true
+		}
+	}
+	return Target{}, false
+}
+
+// IsMain reports whether the engine is its node's main one.
+func (t Target) IsMain() bool { return t.EngineState == &t.Node.EngineState }
+
+// ID returns the engine's id, which is the same in every View.
+func (t Target) ID() EngineID {
+	if t.IsMain() {
+		return EngineID{Node: t.Node.ID}
+	}
+	return EngineID{t.Node.ID, t.Engine.Name}
+}
+
+// Name returns the engine's name for people: "pc" for the main engine of that node, and "pc/vllm" for another one.
+func (t Target) Name() string {
+	if t.IsMain() {
+		return t.Node.Name
+	}
+	return t.Node.Name + "/" + t.Engine.Name
+}
+
+// Serves reports whether the engine may get new requests. It also returns true for a suspect node and a silent engine: the scheduler
+// uses them only if there is no other. A removed node appears only in its own View, and serves its own clients.
+func (t Target) Serves() bool {
+	n := t.Node
+	return n.Condition != Dead && n.Unavailable == "" && (n.State == Active || n.State == Removed) && t.Engine != nil &&
+		(t.Engine.Condition == EngineReady || t.Engine.Condition == EngineSilent)
+}
+
+// Machine returns the computer of the engine. It is only known for a main engine: another one may run on another box, or have one card of several.
+func (t Target) Machine() *Machine {
+	if t.IsMain() {
+		return &t.Node.Machine
+	}
+	return &Machine{}
+}
