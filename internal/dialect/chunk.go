@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// chunkState is what a Tracker needs to write more chunks, OpenAI's older forms.
-type chunkState struct {
+// chunks is the codec of OpenAI's older forms.
+type chunks struct {
+	Tracker
 	head, tail     []byte // the members before and after the choices
 	emptyUsage     []byte // the usage of a chunk without counts, raw: null or zeros
 	id             []byte // raw, as the next three
@@ -15,11 +16,13 @@ type chunkState struct {
 	fingerprint    []byte
 	thinkingKey    []byte // reasoning or reasoning_content
 	roleSent       bool
-	roleSentBefore bool // roleSent before the last record that was Half
+	roleSentBefore bool // roleSent before the last record with text
+	severalChoices bool // there are other choices than the first, which are not followed
+	arguments      arguments
 	usageSent      bool // the client has the token counts
 }
 
-func (t *Tracker) followChunk(data []byte, ev *Event) {
+func (t *chunks) follow(data []byte) (ev Event) {
 	var choices, model, fingerprint, usage, timings, kind []byte
 	known := false
 	m := object{data: data}
@@ -49,32 +52,40 @@ func (t *Tracker) followChunk(data []byte, ev *Event) {
 		ev.Message = errorMessage(data)
 	}
 	if m.bad || !known {
-		*ev = Event{Garbage: true}
-		return
+		return Event{Garbage: true}
 	}
 	if ev.Failed {
-		return
+		return ev
 	}
-	said := t.followChoices(choices, ev)
+	roleSent := t.roleSent
+	said := t.followChoices(choices, &ev)
+	if len(ev.Text)+len(ev.Thinking) > 0 {
+		t.roleSentBefore = roleSent
+	}
 	if len(usage) > 0 && usage[0] == '{' {
-		chunkUsage(usage, ev)
-		t.chunk.usageSent = t.chunk.usageSent || ev.Prompt+ev.Output > 0
+		chunkUsage(usage, &ev)
+		t.usageSent = t.usageSent || ev.Prompt+ev.Output > 0
 	}
 	if timings != nil {
-		chunkTimings(timings, ev)
+		chunkTimings(timings, &ev)
 	}
 	if string(model) == `""` && string(fingerprint) == `"fp_ollama"` && !said && ev.Prompt+ev.Output == 0 { // its runner died
 		ev.Failed = true
-		return
+		return ev
 	}
 	if !t.begun {
-		t.beginChunks(data, ev)
+		t.begin(data, &ev)
 	}
+	return ev
 }
+
+func (t *chunks) forget(_, _ int) { t.roleSent = t.roleSentBefore }
+
+func (t *chunks) complete() bool { return !t.severalChoices }
 
 // followChoices reads the first choice, and tells whether it adds anything. If the client asked for several choices, no node
 // can go on.
-func (t *Tracker) followChoices(choices []byte, ev *Event) (said bool) {
+func (t *chunks) followChoices(choices []byte, ev *Event) (said bool) {
 	for choice := range elements(choices) {
 		var delta []byte
 		index := 0
@@ -110,18 +121,18 @@ func (t *Tracker) followChoices(choices []byte, ev *Event) (said bool) {
 	return len(ev.Text) > 0 || len(ev.Thinking) > 0 || ev.Tool || ev.Reason != "" || ev.Logprobs != nil
 }
 
-func (t *Tracker) followDelta(delta []byte, ev *Event) {
+func (t *chunks) followDelta(delta []byte, ev *Event) {
 	for key, v := range members(delta) {
 		switch string(key) {
 		case "role":
-			t.chunk.roleSent = true
+			t.roleSent = true
 		case "content":
 			ev.Text = inside(v)
 		case "reasoning", "reasoning_content":
 			if s := inside(v); len(s) > 0 {
 				ev.Thinking = s
-				if t.chunk.thinkingKey == nil {
-					t.chunk.thinkingKey = bytes.Clone(key)
+				if t.thinkingKey == nil {
+					t.thinkingKey = bytes.Clone(key)
 				}
 			}
 		case "tool_calls":
@@ -186,29 +197,28 @@ func chunkTimings(timings []byte, ev *Event) {
 	}
 }
 
-// beginChunks keeps the members that all chunks have in common.
-func (t *Tracker) beginChunks(data []byte, ev *Event) {
-	t.begun = true
-	c := &t.chunk
-	at := &c.head
+// begin keeps the members that all chunks have in common.
+func (t *chunks) begin(data []byte, ev *Event) {
+	t.begun, t.head = true, make([]byte, 0, 192)
+	at := &t.head
 	for key, v := range members(data) {
 		switch string(key) {
 		case "choices":
-			at = &c.tail
+			at = &t.tail
 			continue
 		case "usage":
 			if isNull(v) || v[0] == '{' && ev.Prompt+ev.Output == 0 {
-				c.emptyUsage = bytes.Clone(v)
+				t.emptyUsage = bytes.Clone(v)
 			}
 			continue
 		case "id":
-			c.id = bytes.Clone(v)
+			t.id = bytes.Clone(v)
 		case "created":
-			c.created = bytes.Clone(v)
+			t.created = bytes.Clone(v)
 		case "model":
-			c.model = bytes.Clone(v)
+			t.model = bytes.Clone(v)
 		case "system_fingerprint":
-			c.fingerprint = bytes.Clone(v)
+			t.fingerprint = bytes.Clone(v)
 		case "object", "service_tier":
 		default:
 			continue

@@ -3,12 +3,11 @@ package dialect
 import "bytes"
 
 // appendChunk appends a chunk with the given choices.
-func (t *Tracker) appendChunk(b []byte, choices func([]byte) []byte, usage []byte) []byte {
-	c := &t.chunk
-	b = append(append(openSSE(b, ""), '{'), c.head...)
+func (t *chunks) appendChunk(b []byte, choices func([]byte) []byte, usage []byte) []byte {
+	b = append(append(openSSE(b, ""), '{'), t.head...)
 	b = choices(appendMember(b, "choices", nil))
-	if len(c.tail) > 0 {
-		b = append(append(b, ','), c.tail...)
+	if len(t.tail) > 0 {
+		b = append(append(b, ','), t.tail...)
 	}
 	if usage != nil {
 		b = appendMember(b, "usage", usage)
@@ -17,12 +16,12 @@ func (t *Tracker) appendChunk(b []byte, choices func([]byte) []byte, usage []byt
 }
 
 // appendChoice appends a chunk with one choice.
-func (t *Tracker) appendChoice(b, delta []byte, reason string, logprobs []byte) []byte {
-	return t.appendCounted(b, delta, reason, logprobs, t.chunk.emptyUsage)
+func (t *chunks) appendChoice(b, delta []byte, reason string, logprobs []byte) []byte {
+	return t.appendCounted(b, delta, reason, logprobs, t.emptyUsage)
 }
 
 // appendCounted appends a chunk with one choice and usage.
-func (t *Tracker) appendCounted(b, delta []byte, reason string, logprobs, usage []byte) []byte {
+func (t *chunks) appendCounted(b, delta []byte, reason string, logprobs, usage []byte) []byte {
 	return t.appendChunk(b, func(b []byte) []byte {
 		if t.form == Completions {
 			b = append(appendRaw(append(b, `[{"text":`...), delta), `,"index":0,"finish_reason":`...)
@@ -45,14 +44,14 @@ func (t *Tracker) appendCounted(b, delta []byte, reason string, logprobs, usage 
 	}, usage)
 }
 
-func (t *Tracker) chunkText(b []byte, ev Event) []byte {
+func (t *chunks) appendText(b []byte, ev Event) []byte {
 	if t.form == Completions {
 		if len(ev.Text) > 0 {
 			b = t.appendChoice(b, ev.Text, "", nil)
 		}
 		return b
 	}
-	role := t.chunk.roleSent
+	role := t.roleSent
 	delta := func() []byte {
 		if role {
 			return nil
@@ -62,7 +61,7 @@ func (t *Tracker) chunkText(b []byte, ev Event) []byte {
 	}
 	logprobs := ev.Logprobs
 	if len(ev.Thinking) > 0 {
-		key := string(t.chunk.thinkingKey)
+		key := string(t.thinkingKey)
 		if key == "" {
 			key = "reasoning"
 		}
@@ -86,14 +85,14 @@ func appendDelta(d []byte, key string) []byte {
 	return append(append(append(d, '"'), key...), '"', ':')
 }
 
-func (t *Tracker) chunkEnd(b []byte, end End) []byte {
-	if t.form == ChatCompletions && !t.chunk.roleSent {
+func (t *chunks) appendEnd(b []byte, end End) []byte {
+	if t.form == ChatCompletions && !t.roleSent {
 		b = t.appendChoice(b, []byte(`"role":"assistant","content":""`), "", nil)
 	}
 	usage := appendCount([]byte{'{'}, "prompt_tokens", int64(end.Prompt))
 	usage = appendCount(usage, "completion_tokens", int64(end.Output))
 	usage = append(appendCount(usage, "total_tokens", int64(end.Prompt+end.Output)), '}')
-	counted := t.chunk.usageSent
+	counted := t.usageSent
 	if !t.finished {
 		reason := end.Reason
 		if reason == "" {
@@ -102,8 +101,8 @@ func (t *Tracker) chunkEnd(b []byte, end End) []byte {
 		if reason == "stop" && t.calledTool {
 			reason = "tool_calls"
 		}
-		with := t.chunk.emptyUsage
-		if t.form == Completions && bytes.HasPrefix(inside(t.chunk.id), []byte("chatcmpl-")) { // from a llama-server, which always sends the counts
+		with := t.emptyUsage
+		if t.form == Completions && bytes.HasPrefix(inside(t.id), []byte("chatcmpl-")) { // from a llama-server, which always sends the counts
 			with, counted = usage, true
 		}
 		b = t.appendCounted(b, nil, reason, nil, with)
@@ -114,13 +113,29 @@ func (t *Tracker) chunkEnd(b []byte, end End) []byte {
 	return append(b, "data: [DONE]\n\n"...)
 }
 
-// rewriteChunk appends a chunk of another answer as one of this answer.
-func (t *Tracker) rewriteChunk(b, data []byte, ev Event) []byte {
-	c := &t.chunk
+func (*chunks) appendError(b []byte, status int, message string) []byte {
+	return closeSSE(OpenAIDialect.AppendError(openSSE(b, ""), status, message, ""))
+}
+
+func (t *chunks) part(_ *Replay, _ []byte, ev Event) part {
+	switch {
+	case ev.Reason != "":
+		return sentOr(t.finished, closing)
+	case ev.Tool || ev.Logprobs != nil || len(ev.Text)+len(ev.Thinking) > 0:
+		return plain
+	case ev.Prompt+ev.Output > 0:
+		return sentOr(t.usageSent, closing)
+	}
+	return sentOr(t.roleSent || t.begun && t.form == Completions, opening) // who speaks
+}
+
+func (t *chunks) thinkAgain([]byte) bool { return !t.finished }
+
+func (t *chunks) rewrite(b, data []byte, ev Event, _ *Tracker) []byte {
 	delta := func(b, key, v []byte) []byte {
 		switch string(key) {
 		case "role":
-			if c.roleSent {
+			if t.roleSent {
 				return nil
 			}
 		case "content":
@@ -154,13 +169,13 @@ func (t *Tracker) rewriteChunk(b, data []byte, ev Event) []byte {
 		with := v
 		switch string(key) {
 		case "id":
-			with = c.id
+			with = t.id
 		case "created":
-			with = c.created
+			with = t.created
 		case "model":
-			with = c.model
+			with = t.model
 		case "system_fingerprint":
-			with = c.fingerprint
+			with = t.fingerprint
 		case "choices":
 			if v[0] == '[' {
 				return rewriteFirst(b, v, choice)

@@ -8,18 +8,11 @@ import (
 // Fold collects the records of a stream into one body: the one that the engine sends to a request without a stream. For
 // Responses, it makes Ollama's body.
 type Fold struct {
+	folder         folder
 	form           Form
 	text, thinking []byte
 	more           int // about how many other bytes are held
-
-	line     lineFold
-	chunk    chunkFold
-	message  messageFold
-	response responseFold
 }
-
-// NewFold returns an empty Fold.
-func NewFold(f Form) *Fold { return &Fold{form: f} }
 
 // Add collects a record, which a Tracker read as ev. It leaves out errors and garbage.
 func (f *Fold) Add(rec []byte, ev Event) {
@@ -33,21 +26,8 @@ func (f *Fold) Add(rec []byte, ev Event) {
 	} else {
 		f.more += len(ev.Logprobs)
 	}
-	if f.form.lines() {
-		f.addLine(rec, ev)
-		return
-	}
-	e := parseSSE(rec)
-	if !e.some || string(e.data) == "[DONE]" {
-		return
-	}
-	switch f.form {
-	case ChatCompletions, Completions:
-		f.addChunk(e.data)
-	case Messages:
-		f.addMessages(e.data)
-	case Responses:
-		f.addResponses(e.data)
+	if e := f.form.unframe(rec); e.some {
+		f.folder.add(e.data, ev)
 	}
 }
 
@@ -62,17 +42,7 @@ const (
 func (f *Fold) Size() int { return len(f.text) + len(f.thinking) + f.more }
 
 // AppendBody appends the body. It may be called once, and appends nothing if nothing was added.
-func (f *Fold) AppendBody(b []byte) []byte {
-	switch f.form {
-	case Generate, Chat:
-		return f.lineBody(b)
-	case ChatCompletions, Completions:
-		return f.chunkBody(b)
-	case Messages:
-		return f.messageBody(b)
-	}
-	return f.responseBody(b)
-}
+func (f *Fold) AppendBody(b []byte) []byte { return f.folder.appendBody(b) }
 
 // endLine appends the newline at the end of Ollama's bodies on /v1 routes.
 func endLine(b []byte, ollama bool) []byte {

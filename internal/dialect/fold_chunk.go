@@ -4,12 +4,13 @@ import "slices"
 
 // chunkFold collects chunks, OpenAI's older forms. Members that it does not know go into the body with their last value.
 type chunkFold struct {
-	body     memberList
-	choice   memberList // the body's only choice
-	message  memberList // the message in the choice
-	usage    []byte
-	thinking []string // the keys under which thinking came
-	calls    []callFold
+	Fold
+	body         memberList
+	choice       memberList // the body's only choice
+	message      memberList // the message in the choice
+	usage        []byte
+	thinkingKeys []string // the keys under which thinking came
+	calls        []callFold
 
 	logprobs    []byte // raw elements
 	hasLogprobs bool   // the list may be empty
@@ -21,9 +22,7 @@ type callFold struct {
 	arguments      []byte // escaped
 }
 
-// addChunk collects one chunk.
-func (f *Fold) addChunk(data []byte) {
-	c := &f.chunk
+func (c *chunkFold) add(data []byte, _ Event) {
 	for key, v := range members(data) {
 		switch string(key) {
 		case "choices":
@@ -34,7 +33,7 @@ func (f *Fold) addChunk(data []byte) {
 				}
 			}
 		case "object":
-			if f.form == ChatCompletions {
+			if c.form == ChatCompletions {
 				v = []byte(`"chat.completion"`)
 			}
 			c.body.set(key, v)
@@ -88,8 +87,8 @@ func (c *chunkFold) addDelta(delta []byte) {
 		switch string(key) {
 		case "content":
 		case "reasoning", "reasoning_content":
-			if len(inside(v)) > 0 && !slices.Contains(c.thinking, string(key)) {
-				c.thinking = append(c.thinking, string(key))
+			if len(inside(v)) > 0 && !slices.Contains(c.thinkingKeys, string(key)) {
+				c.thinkingKeys = append(c.thinkingKeys, string(key))
 			}
 		case "tool_calls":
 			for piece := range elements(v) {
@@ -132,25 +131,24 @@ func (c *chunkFold) addCall(piece []byte) {
 	}
 }
 
-// chunkBody appends the body. Its lists have the places of the members that only now get their values.
-func (f *Fold) chunkBody(b []byte) []byte {
-	c := &f.chunk
+// appendBody appends the body. Its lists have the places of the members that only now get their values.
+func (c *chunkFold) appendBody(b []byte) []byte {
 	if len(c.body) == 0 {
 		return b
 	}
 	ollama := string(c.body.get("system_fingerprint")) == `"fp_ollama"`
-	buffer := func() []byte { return make([]byte, 0, f.Size()+256) } // large enough, as a rule
-	text := appendRaw(buffer(), f.text)
+	buffer := func() []byte { return make([]byte, 0, c.Size()+256) } // large enough, as a rule
+	text := appendRaw(buffer(), c.text)
 	if c.choice.has("text") {
 		c.choice.put("text", text)
 	}
 	if c.choice.has("message") {
-		if len(f.text) == 0 && len(c.calls) > 0 && !ollama {
+		if len(c.text) == 0 && len(c.calls) > 0 && !ollama {
 			text = []byte("null")
 		}
 		c.message.put("content", text)
-		for _, key := range c.thinking {
-			c.message.put(key, appendRaw(nil, f.thinking))
+		for _, key := range c.thinkingKeys {
+			c.message.put(key, appendRaw(nil, c.thinking))
 		}
 		if len(c.calls) > 0 {
 			c.message.put("tool_calls", c.appendCalls(nil, ollama))

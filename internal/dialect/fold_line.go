@@ -5,39 +5,38 @@ import "bytes"
 // lineFold collects lines of the /api forms. The body is the last line, with all text, thinking, tool calls and log
 // probabilities.
 type lineFold struct {
+	Fold
 	last            []byte
 	calls, logprobs []byte
 }
 
-func (f *Fold) addLine(rec []byte, ev Event) {
-	l := &f.line
+func (f *lineFold) add(rec []byte, ev Event) {
 	if ev.Tool {
 		from := rec
 		if f.form == Chat {
 			from = member(rec, "message")
 		}
-		l.calls = concat(l.calls, member(from, "tool_calls"))
+		f.calls = concat(f.calls, member(from, "tool_calls"))
 	}
-	l.logprobs = concat(l.logprobs, ev.Logprobs)
-	l.last = append(l.last[:0], rec...)
+	f.logprobs = concat(f.logprobs, ev.Logprobs)
+	f.last = append(f.last[:0], rec...)
 }
 
-// lineBody appends the body, with its members in Ollama's order.
-func (f *Fold) lineBody(b []byte) []byte {
-	l := &f.line
-	if l.last == nil {
+// appendBody appends the body, with its members in Ollama's order.
+func (f *lineFold) appendBody(b []byte) []byte {
+	if f.last == nil {
 		return b
 	}
 	figure := func(key []byte) bool { // in Chat, these follow the log probabilities
 		return f.form == Chat && (bytes.HasSuffix(key, []byte("_duration")) || bytes.HasSuffix(key, []byte("_count")))
 	}
-	b = f.appendMembers(append(b, '{'), l.last, func(key []byte) bool { return !figure(key) })
-	b = appendList(b, "logprobs", l.logprobs)
-	return append(f.appendMembers(b, l.last, figure), '}')
+	b = f.appendMembers(append(b, '{'), f.last, func(key []byte) bool { return !figure(key) })
+	b = appendList(b, "logprobs", f.logprobs)
+	return append(f.appendMembers(b, f.last, figure), '}')
 }
 
 // appendMembers appends the members that want accepts.
-func (f *Fold) appendMembers(b, object []byte, want func(key []byte) bool) []byte {
+func (f *lineFold) appendMembers(b, object []byte, want func(key []byte) bool) []byte {
 	for key, v := range members(object) {
 		if !want(key) {
 			continue
@@ -51,7 +50,7 @@ func (f *Fold) appendMembers(b, object []byte, want func(key []byte) bool) []byt
 		case "message":
 			b = f.appendMessage(appendMember(b, "message", nil), v)
 		case "tool_calls":
-			b = appendList(b, "tool_calls", f.line.calls)
+			b = appendList(b, "tool_calls", f.calls)
 		case "thinking", "logprobs":
 		default:
 			b = appendMember(b, string(key), v)
@@ -60,11 +59,11 @@ func (f *Fold) appendMembers(b, object []byte, want func(key []byte) bool) []byt
 	return b
 }
 
-func (f *Fold) appendMessage(b, message []byte) []byte {
+func (f *lineFold) appendMessage(b, message []byte) []byte {
 	early := func(key []byte) bool {
 		return string(key) == "role" || string(key) == "content" || string(key) == "images"
 	}
 	b = f.appendMembers(append(b, '{'), message, early)
-	b = appendList(b, "tool_calls", f.line.calls)
+	b = appendList(b, "tool_calls", f.calls)
 	return append(f.appendMembers(b, message, func(key []byte) bool { return !early(key) && string(key) != "tool_calls" }), '}')
 }

@@ -4,6 +4,7 @@ import "encoding/json"
 
 // messageFold collects events of Anthropic's form.
 type messageFold struct {
+	Fold
 	message memberList // the body
 	delta   memberList // from message_delta, such as stop_reason
 	usage   memberList
@@ -17,33 +18,31 @@ type blockFold struct {
 	input []byte // escaped
 }
 
-// addMessages collects one event.
-func (f *Fold) addMessages(data []byte) {
+func (f *messageFold) add(data []byte, _ Event) {
 	e, ok := parseMessages(data)
 	if !ok {
 		return
 	}
-	g := &f.message
 	switch string(e.kind) {
 	case "message_start":
-		g.message.merge(e.message)
-		g.usage.merge(g.message.get("usage"))
+		f.message.merge(e.message)
+		f.usage.merge(f.message.get("usage"))
 	case "content_block_start":
 		if e.index >= maxBlocks {
 			return
 		}
-		for len(g.blocks) <= e.index {
-			g.blocks = append(g.blocks, blockFold{})
+		for len(f.blocks) <= e.index {
+			f.blocks = append(f.blocks, blockFold{})
 		}
 		b := blockFold{}
 		b.block.merge(e.block)
 		b.kind = kindOf(inside(b.block.get("type")))
-		g.blocks[e.index] = b
+		f.blocks[e.index] = b
 	case "content_block_delta":
-		if e.index >= len(g.blocks) {
+		if e.index >= len(f.blocks) {
 			return
 		}
-		b := &g.blocks[e.index]
+		b := &f.blocks[e.index]
 		for key, v := range members(e.delta) {
 			switch string(key) {
 			case "partial_json":
@@ -53,35 +52,34 @@ func (f *Fold) addMessages(data []byte) {
 			}
 		}
 	case "message_delta":
-		g.delta.merge(e.delta)
+		f.delta.merge(e.delta)
 		if f.fromOllama() && member(e.usage, "input_tokens") != nil { // it has all counts, in the order of the body
-			g.usage = nil
+			f.usage = nil
 		}
-		g.usage.merge(e.usage)
+		f.usage.merge(e.usage)
 	}
 }
 
-// messageBody appends the body. Thinking and text come before the tool calls, as in engines' own bodies.
-func (f *Fold) messageBody(b []byte) []byte {
-	g := &f.message
-	if len(g.message) == 0 {
+// appendBody appends the body. Thinking and text come before the tool calls, as in engines' own bodies.
+func (f *messageFold) appendBody(b []byte) []byte {
+	if len(f.message) == 0 {
 		return b
 	}
 	b = append(b, '{')
-	for _, m := range g.message {
+	for _, m := range f.message {
 		switch m.key {
 		case "content":
 			b = f.appendContent(appendMember(b, m.key, nil))
-			for _, m := range g.delta {
-				if g.message.get(m.key) == nil {
+			for _, m := range f.delta {
+				if f.message.get(m.key) == nil {
 					b = appendMember(b, m.key, m.value)
 				}
 			}
 		case "usage":
-			b = g.usage.append(appendMember(b, m.key, nil))
+			b = f.usage.append(appendMember(b, m.key, nil))
 		default:
 			v := m.value
-			if with := g.delta.get(m.key); with != nil {
+			if with := f.delta.get(m.key); with != nil {
 				v = with
 			}
 			b = appendMember(b, m.key, v)
@@ -91,16 +89,15 @@ func (f *Fold) messageBody(b []byte) []byte {
 }
 
 // fromOllama tells whether an Ollama answers. Its message_start has no stop_reason.
-func (f *Fold) fromOllama() bool { return f.message.message.get("stop_reason") == nil }
+func (f *messageFold) fromOllama() bool { return f.message.get("stop_reason") == nil }
 
-func (f *Fold) appendContent(b []byte) []byte {
-	g := &f.message
+func (f *messageFold) appendContent(b []byte) []byte {
 	start := len(b)
 	b = append(b, '[')
 	b = f.appendSaid(b, thinkingBlock, "thinking", f.thinking)
 	b = f.appendSaid(b, textBlock, "text", f.text)
-	for i := range g.blocks {
-		if of := &g.blocks[i]; of.kind != thinkingBlock && of.kind != textBlock && len(of.block) > 0 {
+	for i := range f.blocks {
+		if of := &f.blocks[i]; of.kind != thinkingBlock && of.kind != textBlock && len(of.block) > 0 {
 			b = of.append(separated(b))
 		}
 	}
@@ -111,9 +108,9 @@ func (f *Fold) appendContent(b []byte) []byte {
 }
 
 // appendSaid appends the first block of a kind, with the text of all blocks of that kind. Without text it appends nothing.
-func (f *Fold) appendSaid(b []byte, kind blockKind, key string, text []byte) []byte {
-	for i := range f.message.blocks {
-		if of := &f.message.blocks[i]; of.kind == kind && len(text) > 0 {
+func (f *messageFold) appendSaid(b []byte, kind blockKind, key string, text []byte) []byte {
+	for i := range f.blocks {
+		if of := &f.blocks[i]; of.kind == kind && len(text) > 0 {
 			of.block.put(key, appendRaw(nil, text))
 			return of.block.append(separated(b))
 		}

@@ -4,22 +4,21 @@ import "bytes"
 
 // responseFold collects events of OpenAI's newer form.
 type responseFold struct {
+	Fold
 	object []byte            // the response in the last event that has one, raw
 	ended  bool              // that event was the stream's last
 	ids    [itemKinds][]byte // of the first item of each kind, escaped
 	calls  [][]byte          // the items other than text and thinking, raw
 }
 
-// addResponses collects one event.
-func (f *Fold) addResponses(data []byte) {
+func (f *responseFold) add(data []byte, _ Event) {
 	e, ok := parseResponses(data)
 	if !ok {
 		return
 	}
-	r := &f.response
 	if len(e.response) > 0 && e.response[0] == '{' {
-		r.object = append(r.object[:0], e.response...)
-		r.ended = string(e.kind) == "response.completed" || string(e.kind) == "response.incomplete"
+		f.object = append(f.object[:0], e.response...)
+		f.ended = string(e.kind) == "response.completed" || string(e.kind) == "response.incomplete"
 	}
 	if e.item == nil || e.item[0] != '{' {
 		return
@@ -27,32 +26,31 @@ func (f *Fold) addResponses(data []byte) {
 	kind, id := itemOf(e.item)
 	switch {
 	case kind != otherItem:
-		if r.ids[kind] == nil {
-			r.ids[kind] = append([]byte{}, id...)
+		if f.ids[kind] == nil {
+			f.ids[kind] = append([]byte{}, id...)
 		}
-	case e.once() == itemDone && len(r.calls) < maxBlocks:
-		r.calls = append(r.calls, bytes.Clone(e.item))
+	case e.once() == itemDone && len(f.calls) < maxBlocks:
+		f.calls = append(f.calls, bytes.Clone(e.item))
 	}
 }
 
-// responseBody appends the body. It has one item for thinking, and then either the tool calls or one item for text, which
+// appendBody appends the body. It has one item for thinking, and then either the tool calls or one item for text, which
 // may be empty.
-func (f *Fold) responseBody(b []byte) []byte {
-	r := &f.response
-	if r.object == nil {
+func (f *responseFold) appendBody(b []byte) []byte {
+	if f.object == nil {
 		return b
 	}
-	b = rewrite(b, r.object, func(b, key, v []byte) []byte {
+	b = rewrite(b, f.object, func(b, key, v []byte) []byte {
 		switch string(key) {
 		case "output":
 			return f.appendOutput(b)
 		case "status":
-			if !r.ended { // the stream broke off
+			if !f.ended { // the stream broke off
 				v = []byte(`"completed"`)
 			}
 		case "completed_at":
 			if isNull(v) {
-				v = completedAt(nil, r.object)
+				v = completedAt(nil, f.object)
 			}
 		case "usage":
 			if isNull(v) {
@@ -73,19 +71,18 @@ func (f *Fold) responseBody(b []byte) []byte {
 	return endLine(b, true)
 }
 
-func (f *Fold) appendOutput(b []byte) []byte {
-	r := &f.response
+func (f *responseFold) appendOutput(b []byte) []byte {
 	b = append(b, '[')
 	if len(f.thinking) > 0 {
-		b = appendItem(b, &item{kind: reasoningItem, id: r.ids[reasoningItem]}, f.thinking)
+		b = appendItem(b, &item{kind: reasoningItem, id: f.ids[reasoningItem]}, f.thinking)
 	}
-	for _, call := range r.calls {
+	for _, call := range f.calls {
 		b = append(separated(b), call...)
 	}
-	if len(r.calls) == 0 {
-		id := r.ids[messageItem]
+	if len(f.calls) == 0 {
+		id := f.ids[messageItem]
 		if id == nil {
-			id = append([]byte("msg_"), bytes.TrimPrefix(inside(member(r.object, "id")), []byte("resp_"))...)
+			id = append([]byte("msg_"), bytes.TrimPrefix(inside(member(f.object, "id")), []byte("resp_"))...)
 		}
 		b = appendItem(separated(b), &item{kind: messageItem, id: id}, f.text)
 	}

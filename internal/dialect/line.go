@@ -5,15 +5,17 @@ import (
 	"time"
 )
 
-// lineState is what a Tracker needs to write more lines of the /api forms.
-type lineState struct {
+// lines is the codec of the /api forms.
+type lines struct {
+	Tracker
 	head    []byte   // the members before created_at
 	role    []byte   // raw
 	created [48]byte // created_at of the last record
 	n       int      // length of created
+	room    [96]byte // for head, which then takes no allocation as a rule
 }
 
-func (t *Tracker) followLine(rec []byte, ev *Event) {
+func (t *lines) follow(rec []byte) (ev Event) {
 	var message, calls []byte
 	known := false
 	m := object{data: rec}
@@ -35,17 +37,16 @@ func (t *Tracker) followLine(rec []byte, ev *Event) {
 			ev.Failed, known = true, true
 			ev.Message = errorMessage(v)
 		default:
-			usageMember(ev, key, v)
+			usageMember(&ev, key, v)
 		}
 	}
 	if m.bad || !known {
-		*ev = Event{Garbage: true}
-		return
+		return Event{Garbage: true}
 	}
 	if t.form == Chat {
 		ev.Text, ev.Thinking, calls = nil, nil, nil
 		if len(message) > 0 && message[0] == '{' {
-			calls = t.followChatMessage(message, ev)
+			calls = t.followChatMessage(message, &ev)
 		}
 	}
 	if filled(calls) {
@@ -54,12 +55,17 @@ func (t *Tracker) followLine(rec []byte, ev *Event) {
 	if !ev.Failed && !t.begun {
 		t.begin(rec)
 	}
-	if len(ev.CreatedAt) <= len(t.line.created) {
-		t.line.n = copy(t.line.created[:], ev.CreatedAt)
+	if len(ev.CreatedAt) <= len(t.created) {
+		t.n = copy(t.created[:], ev.CreatedAt)
 	}
+	return ev
 }
 
-func (t *Tracker) followChatMessage(message []byte, ev *Event) (calls []byte) {
+func (*lines) forget(_, _ int) {}
+
+func (*lines) complete() bool { return true }
+
+func (t *lines) followChatMessage(message []byte, ev *Event) (calls []byte) {
 	for key, v := range members(message) {
 		switch string(key) {
 		case "content":
@@ -69,8 +75,8 @@ func (t *Tracker) followChatMessage(message []byte, ev *Event) (calls []byte) {
 		case "tool_calls":
 			calls = v
 		case "role":
-			if t.line.role == nil {
-				t.line.role = bytes.Clone(v)
+			if t.role == nil {
+				t.role = bytes.Clone(v)
 			}
 		}
 	}
@@ -139,121 +145,12 @@ func errorMessage(v []byte) string {
 }
 
 // begin keeps the first members of the first record.
-func (t *Tracker) begin(rec []byte) {
-	t.begun = true
+func (t *lines) begin(rec []byte) {
+	t.begun, t.head = true, t.room[:0]
 	for key, v := range members(rec) {
 		switch string(key) {
 		case "model", "remote_model", "remote_host":
-			t.line.head = appendMember(t.line.head, string(key), v)
+			t.head = appendMember(t.head, string(key), v)
 		}
 	}
-}
-
-// openLine appends a record up to its text.
-func (t *Tracker) openLine(b, created, text, thinking []byte) []byte {
-	b = append(b, '{')
-	b = append(b, t.line.head...)
-	if len(created) == 0 {
-		created = t.line.created[:t.line.n]
-	}
-	if len(created) > 0 {
-		b = appendRaw(appendMember(b, "created_at", nil), created)
-	}
-	if t.form == Chat {
-		b = appendMember(b, "message", nil)
-		b = append(b, `{"role":`...)
-		if t.line.role != nil {
-			b = append(b, t.line.role...)
-		} else {
-			b = append(b, `"assistant"`...)
-		}
-		b = appendRaw(append(b, `,"content":`...), text)
-	} else {
-		b = appendRaw(appendMember(b, "response", nil), text)
-	}
-	if len(thinking) > 0 {
-		b = appendRaw(append(b, `,"thinking":`...), thinking)
-	}
-	if t.form == Chat {
-		b = append(b, '}')
-	}
-	return b
-}
-
-func (t *Tracker) lineText(b []byte, ev Event) []byte {
-	if len(ev.Text) == 0 && len(ev.Thinking) == 0 && ev.Logprobs == nil {
-		return b
-	}
-	b = t.openLine(b, ev.CreatedAt, ev.Text, ev.Thinking)
-	b = append(b, `,"done":false`...)
-	if ev.Logprobs != nil {
-		b = appendMember(b, "logprobs", ev.Logprobs)
-	}
-	return append(b, '}', '\n')
-}
-
-func (t *Tracker) lineEnd(b []byte, end End) []byte {
-	b = append(t.openLine(b, end.CreatedAt, nil, nil), `,"done":true`...)
-	if end.Reason != "" {
-		b = appendString(append(b, `,"done_reason":`...), end.Reason)
-	}
-	for _, n := range [...]struct {
-		key string
-		n   int64
-	}{
-		{"total_duration", int64(end.Total)}, {"load_duration", int64(end.Load)},
-		{"prompt_eval_count", int64(end.Prompt)}, {"prompt_eval_duration", int64(end.Prefill)},
-		{"eval_count", int64(end.Output)}, {"eval_duration", int64(end.Eval)},
-	} {
-		if n.n > 0 {
-			b = appendCount(b, n.key, n.n)
-		}
-	}
-	return append(b, '}', '\n')
-}
-
-// rewriteLine appends a record of another answer as one of this answer.
-func (t *Tracker) rewriteLine(b, rec []byte, ev Event) []byte {
-	message := func(b, key, v []byte) []byte {
-		switch string(key) {
-		case "content":
-			return appendRaw(b, ev.Text)
-		case "thinking":
-			if len(ev.Thinking) == 0 {
-				return nil
-			}
-			return appendRaw(b, ev.Thinking)
-		case "role":
-			if t.line.role != nil {
-				return append(b, t.line.role...)
-			}
-		}
-		return append(b, v...)
-	}
-	return rewrite(b, rec, func(b, key, v []byte) []byte {
-		switch string(key) {
-		case "model":
-			if model := member(t.lineHead(), "model"); model != nil {
-				return append(b, model...)
-			}
-		case "response":
-			return appendRaw(b, ev.Text)
-		case "thinking":
-			return message(b, key, v)
-		case "message":
-			if v[0] == '{' {
-				return rewrite(b, v, message)
-			}
-		case "logprobs":
-			if ev.Logprobs == nil {
-				return nil
-			}
-		}
-		return append(b, v...)
-	})
-}
-
-// lineHead returns the first members as an object.
-func (t *Tracker) lineHead() []byte {
-	return append(append([]byte{'{'}, t.line.head...), '}')
 }

@@ -1,10 +1,10 @@
 package dialect
 
-import "slices"
-
-// messageState is what a Tracker needs to write more events of Anthropic's form.
-type messageState struct {
-	blocks []block // by their index
+// messages is the codec of Anthropic's form.
+type messages struct {
+	Tracker
+	blocks []block  // by their index
+	room   [8]block // for the first blocks
 }
 
 // block is a content block.
@@ -66,22 +66,21 @@ func parseMessages(data []byte) (e messageEvent, ok bool) {
 	return e, !m.bad && (e.kind != nil || e.fault != nil)
 }
 
-func (t *Tracker) followMessages(data []byte, ev *Event) {
+func (t *messages) follow(data []byte) (ev Event) {
 	e, ok := parseMessages(data)
 	if !ok {
-		ev.Garbage = true
-		return
+		return Event{Garbage: true}
 	}
 	switch string(e.kind) {
 	case "message_start":
 		t.begun = true
 		if u := member(e.message, "usage"); u != nil {
-			chunkUsage(u, ev)
+			chunkUsage(u, &ev)
 		}
 	case "content_block_start":
-		t.startBlock(e.index, e.block, ev)
+		t.startBlock(e.index, e.block, &ev)
 	case "content_block_delta":
-		messageDelta(e.delta, ev)
+		messageDelta(e.delta, &ev)
 	case "content_block_stop":
 		if b := t.block(e.index); b != nil {
 			ev.Tool = b.kind == toolBlock
@@ -92,7 +91,7 @@ func (t *Tracker) followMessages(data []byte, ev *Event) {
 		ev.Reason = reasonOf(inside(member(e.delta, "stop_reason")))
 		t.finished = t.finished || ev.Reason != ""
 		if e.usage != nil {
-			chunkUsage(e.usage, ev)
+			chunkUsage(e.usage, &ev)
 		}
 	case "message_stop":
 		ev.Done = true
@@ -102,9 +101,14 @@ func (t *Tracker) followMessages(data []byte, ev *Event) {
 			ev.Failed, ev.Message = true, errorMessage(e.fault)
 		}
 	}
+	return ev
 }
 
-func (t *Tracker) startBlock(index int, content []byte, ev *Event) {
+func (*messages) forget(_, _ int) {}
+
+func (*messages) complete() bool { return true }
+
+func (t *messages) startBlock(index int, content []byte, ev *Event) {
 	if index >= maxBlocks {
 		return
 	}
@@ -120,10 +124,10 @@ func (t *Tracker) startBlock(index int, content []byte, ev *Event) {
 		}
 	}
 	ev.Tool, ev.Other = kind == toolBlock, kind == unknownBlock
-	for len(t.message.blocks) <= index {
-		t.message.blocks = append(t.message.blocks, block{})
+	for len(t.blocks) <= index {
+		t.blocks = append(t.blocks, block{})
 	}
-	t.message.blocks[index] = block{kind: kind, open: true}
+	t.blocks[index] = block{kind: kind, open: true}
 }
 
 func messageDelta(delta []byte, ev *Event) {
@@ -143,91 +147,9 @@ func messageDelta(delta []byte, ev *Event) {
 }
 
 // block returns the block with an index, nil if there is none.
-func (t *Tracker) block(index int) *block {
-	if index >= len(t.message.blocks) {
+func (t *messages) block(index int) *block {
+	if index >= len(t.blocks) {
 		return nil
 	}
-	return &t.message.blocks[index]
-}
-
-func (t *Tracker) messageText(b []byte, ev Event) []byte {
-	blocks := slices.Clone(t.message.blocks)
-	say := func(kind blockKind, opening, delta string, text []byte) {
-		if len(text) == 0 {
-			return
-		}
-		last := len(blocks) - 1
-		if last < 0 || !blocks[last].open || blocks[last].kind != kind {
-			b = closeBlocks(b, blocks)
-			last++
-			blocks = append(blocks, block{kind: kind, open: true})
-			b = appendIndexed(b, "content_block_start", last)
-			b = closeSSE(append(append(b, opening...), '}'))
-		}
-		b = append(appendIndexed(b, "content_block_delta", last), delta...)
-		b = closeSSE(append(appendRaw(b, text), "}}"...))
-	}
-	say(thinkingBlock, `,"content_block":{"type":"thinking","thinking":""}`, `,"delta":{"type":"thinking_delta","thinking":`, ev.Thinking)
-	say(textBlock, `,"content_block":{"type":"text","text":""}`, `,"delta":{"type":"text_delta","text":`, ev.Text)
-	return b
-}
-
-// closeBlocks appends the end of all open blocks.
-func closeBlocks(b []byte, blocks []block) []byte {
-	for i := range blocks {
-		if blocks[i].open {
-			b = closeSSE(append(appendIndexed(b, "content_block_stop", i), '}'))
-			blocks[i].open = false
-		}
-	}
-	return b
-}
-
-// appendIndexed appends an event of a block, up to its index.
-func appendIndexed(b []byte, event string, index int) []byte {
-	b = append(openSSE(b, event), `{"type":`...)
-	b = appendRaw(b, []byte(event))
-	return appendCount(b, "index", int64(index))
-}
-
-func (t *Tracker) messageEnd(b []byte, end End) []byte {
-	b = closeBlocks(b, slices.Clone(t.message.blocks))
-	if !t.finished {
-		reason := "stop_sequence"
-		switch {
-		case t.calledTool:
-			reason = "tool_use"
-		case end.Reason == "stop" || end.Reason == "":
-			reason = "end_turn"
-		case end.Reason == "length":
-			reason = "max_tokens"
-		}
-		b = append(openSSE(b, "message_delta"), `{"type":"message_delta","delta":{"stop_reason":`...)
-		b = append(appendRaw(b, []byte(reason)), `},"usage":{`...)
-		if end.Prompt > 0 { // otherwise the count of message_start stands
-			b = appendCount(b, "input_tokens", int64(end.Prompt))
-		}
-		b = closeSSE(append(appendCount(b, "output_tokens", int64(end.Output)), "}}"...))
-	}
-	return closeSSE(append(openSSE(b, "message_stop"), `{"type":"message_stop"}`...))
-}
-
-// rewriteMessages appends an event of another answer as one of this answer. Only message_start has an id, and the client has
-// that event already.
-func (t *Tracker) rewriteMessages(b, data []byte, ev Event) []byte {
-	say := func(b, key, v []byte) []byte {
-		switch string(key) {
-		case "text":
-			return appendRaw(b, ev.Text)
-		case "thinking":
-			return appendRaw(b, ev.Thinking)
-		}
-		return append(b, v...)
-	}
-	return rewrite(b, data, func(b, key, v []byte) []byte {
-		if k := string(key); (k == "delta" || k == "content_block") && v[0] == '{' {
-			return rewrite(b, v, say)
-		}
-		return append(b, v...)
-	})
+	return &t.blocks[index]
 }

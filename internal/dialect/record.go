@@ -14,7 +14,7 @@
 // break more than once. A Fold collects a stream into one body, for requests without a stream.
 //
 // Invariants: an answer has one last record. No character is lost or doubled. An id that the client has seen keeps its
-// meaning. Start reading at Event, then Tracker.Follow.
+// meaning. Start reading at Event, then Tracker.Follow, then codec.
 package dialect
 
 import (

@@ -1,7 +1,5 @@
 package dialect
 
-import "bytes"
-
 // Replay joins another node's answer to the same request, from its beginning, to what the client has. It drops the part that
 // the client has, and passes the rest on with the first answer's ids. Only the text counts: the other node may cut records
 // and escape characters differently.
@@ -113,28 +111,15 @@ func (r *Replay) decide(rec []byte, ev, fresh *Event) Verdict {
 // thinking from the beginning, including rec, the record that diverged. The Event's Thinking is all that was appended.
 // Restart returns false, and appends nothing, if that is not possible.
 func (r *Replay) Restart(b, rec []byte, ev Event) ([]byte, Event, bool) {
-	if !r.diverged || !r.noText || r.calledTool || !r.to.thinks() {
+	if !r.diverged || !r.noText || r.calledTool || !r.to.codec.thinkAgain(r.hadThinking) {
 		return b, ev, false
 	}
 	again := append([]byte{}, r.hadThinking[:r.foundBefore]...)
 	r.diverged, r.text, r.thinking = false, match{}, match{}
-	r.to.response.oldThinking = bytes.Clone(r.hadThinking)
 	b = r.to.AppendText(b, Event{Thinking: again, CreatedAt: ev.CreatedAt})
 	b, fresh, verdict := r.deliver(b, rec, ev)
 	fresh.Thinking = append(again, fresh.Thinking...)
 	return b, fresh, verdict != Diverged
-}
-
-// thinks tells whether the answer can take more thinking.
-func (t *Tracker) thinks() bool {
-	switch t.form {
-	case Messages:
-		n := len(t.message.blocks)
-		return n > 0 && t.message.blocks[n-1].kind == thinkingBlock && t.message.blocks[n-1].open
-	case Responses:
-		return openItem(t.response.items, reasoningItem) != nil
-	}
-	return !t.finished
 }
 
 // part is a record's place in the structure of an answer.
@@ -149,33 +134,10 @@ const (
 )
 
 func (r *Replay) part(rec []byte, ev *Event) part {
-	if r.to.form.lines() {
-		return plain
+	if e := r.to.form.unframe(rec); e.some {
+		return r.to.codec.part(r, e.data, *ev)
 	}
-	e := parseSSE(rec)
-	if !e.some || string(e.data) == "[DONE]" {
-		return plain
-	}
-	switch r.to.form {
-	case Messages:
-		return r.messagePart(e.data)
-	case Responses:
-		return r.responsePart(e.data)
-	}
-	return r.chunkPart(ev)
-}
-
-func (r *Replay) chunkPart(ev *Event) part {
-	t := r.to
-	switch {
-	case ev.Reason != "":
-		return sentOr(t.finished, closing)
-	case ev.Tool || ev.Logprobs != nil || len(ev.Text)+len(ev.Thinking) > 0:
-		return plain
-	case ev.Prompt+ev.Output > 0:
-		return sentOr(t.chunk.usageSent, closing)
-	}
-	return sentOr(t.chunk.roleSent || t.begun && t.form == Completions, opening) // who speaks
+	return plain
 }
 
 // sentOr returns sent if the client has such a record, else p.
@@ -184,64 +146,4 @@ func sentOr(has bool, p part) part {
 		return sent
 	}
 	return p
-}
-
-func (r *Replay) messagePart(data []byte) part {
-	t := r.to
-	e, _ := parseMessages(data)
-	switch string(e.kind) {
-	case "message_start":
-		return sentOr(t.begun, opening)
-	case "message_delta":
-		return sentOr(t.finished, closing)
-	case "content_block_start", "content_block_delta", "content_block_stop":
-	default:
-		return plain
-	}
-	mine, theirs := t.block(e.index), r.other.block(e.index)
-	switch {
-	case theirs == nil || mine != nil && mine.kind != theirs.kind:
-		return impossible
-	case string(e.kind) == "content_block_start":
-		if mine == nil && (!r.CaughtUp() || e.index != len(t.message.blocks)) {
-			return impossible
-		}
-		return sentOr(mine != nil, opening)
-	case mine == nil:
-		return impossible
-	case string(e.kind) == "content_block_delta":
-		return sentOr(!mine.open, plain)
-	}
-	early := !r.CaughtUp() && mine.kind == thinkingBlock && r.thinking.all() // some engines close thinking before the text, others at the end
-	return sentOr(!mine.open || early, closing)
-}
-
-func (r *Replay) responsePart(data []byte) part {
-	t := r.to
-	e, _ := parseResponses(data)
-	switch string(e.kind) {
-	case "response.created", "response.in_progress", "response.queued":
-		return sentOr(r.other.response.events <= t.response.events, opening)
-	}
-	theirs := r.other.item(&e)
-	if theirs == nil {
-		return plain
-	}
-	mine := t.counterpart(r.other, theirs)
-	which := e.once()
-	switch {
-	case string(e.kind) == "response.output_item.added":
-		if mine == nil && !r.CaughtUp() {
-			return impossible
-		}
-		return sentOr(mine != nil, opening)
-	case mine == nil:
-		return impossible
-	case which == 0:
-		return sentOr(mine.sent&(textDone|itemDone) != 0, plain)
-	case which == partAdded:
-		return sentOr(mine.sent&(partAdded|itemDone) != 0, opening)
-	}
-	early := !r.CaughtUp() && mine.kind == reasoningItem && r.thinking.all()
-	return sentOr(mine.sent&(which|itemDone) != 0 || early, closing)
 }

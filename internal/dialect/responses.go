@@ -1,16 +1,21 @@
 package dialect
 
-import "bytes"
+import (
+	"bytes"
+	"slices"
+)
 
-// responseState is what a Tracker needs to write more events of OpenAI's newer form.
-type responseState struct {
+// responses is the codec of OpenAI's newer form.
+type responses struct {
+	Tracker
 	object      []byte // the response in the first event, raw
 	events      int    // how many opening events the client has (created, in_progress, queued)
 	sequence    int    // the next sequence_number
 	numbered    bool   // the events have a sequence_number
 	indexed     bool   // the events have an output_index
 	items       []item
-	oldThinking []byte // thinking before a Restart, which the other node's closing events lack
+	room        [2]item // for the first items
+	oldThinking []byte  // thinking before a Restart, which the other node's closing events lack
 }
 
 // item is an item of the response's output.
@@ -97,26 +102,24 @@ func (e *responseEvent) once() itemEvents {
 	return 0
 }
 
-func (t *Tracker) followResponses(data []byte, ev *Event) {
+func (t *responses) follow(data []byte) (ev Event) {
 	e, ok := parseResponses(data)
 	if !ok {
-		ev.Garbage = true
-		return
+		return Event{Garbage: true}
 	}
-	r := &t.response
 	if e.numbered {
-		r.numbered = true
+		t.numbered = true
 	}
-	r.indexed = r.indexed || e.indexed || e.numbered // numbered events always have the index of their item
+	t.indexed = t.indexed || e.indexed || e.numbered // numbered events always have the index of their item
 	switch string(e.kind) {
 	case "response.created", "response.in_progress", "response.queued":
-		r.events++
+		t.events++
 		if !t.begun {
 			t.begun = true
-			r.object = bytes.Clone(e.response)
+			t.object = bytes.Clone(e.response)
 		}
 	case "response.output_item.added":
-		t.addItem(&e, ev)
+		t.addItem(&e, &ev)
 	case "response.output_text.delta":
 		ev.Text = inside(e.delta)
 		if it := t.item(&e); it != nil {
@@ -134,9 +137,9 @@ func (t *Tracker) followResponses(data []byte, ev *Event) {
 		ev.Tool, ev.ToolDone = true, true
 	case "response.completed", "response.incomplete":
 		ev.Done = true
-		responseEnd(e.response, ev)
+		responseEnd(e.response, &ev)
 		if e.timings != nil {
-			chunkTimings(e.timings, ev)
+			chunkTimings(e.timings, &ev)
 		}
 	case "response.failed", "error":
 		ev.Failed = true
@@ -156,25 +159,43 @@ func (t *Tracker) followResponses(data []byte, ev *Event) {
 		ev.Other = bytes.HasPrefix(e.kind, []byte("response."))
 	}
 	if e.numbered && !ev.Failed { // the client does not get the engine's error
-		r.sequence = e.sequence + 1
+		t.sequence = e.sequence + 1
 	}
 	if which := e.once(); which != 0 {
-		t.itemEvent(&e, which, ev)
+		t.itemEvent(&e, which, &ev)
+	}
+	return ev
+}
+
+func (t *responses) forget(text, thinking int) {
+	if t.numbered {
+		t.sequence--
+	}
+	if it := openItem(t.items, messageItem); it != nil {
+		it.text -= text
+	}
+	if it := openItem(t.items, reasoningItem); it != nil {
+		it.text -= thinking
 	}
 }
 
-func (t *Tracker) addItem(e *responseEvent, ev *Event) {
-	if len(t.response.items) == maxBlocks {
+// complete is false while a tool call is not.
+func (t *responses) complete() bool {
+	return !slices.ContainsFunc(t.items, func(it item) bool { return it.kind == otherItem && it.raw == nil })
+}
+
+func (t *responses) addItem(e *responseEvent, ev *Event) {
+	if len(t.items) == maxBlocks {
 		return
 	}
 	it := item{index: e.index}
 	if !e.indexed {
-		it.index = len(t.response.items)
+		it.index = len(t.items)
 	}
 	it.kind, it.id = itemOf(e.item)
 	it.id = bytes.Clone(it.id)
 	ev.Tool = it.kind == otherItem
-	t.response.items = append(t.response.items, it)
+	t.items = append(t.items, it)
 }
 
 func itemOf(raw []byte) (kind itemKind, id []byte) {
@@ -195,12 +216,12 @@ func itemOf(raw []byte) (kind itemKind, id []byte) {
 }
 
 // item returns the item of an event, nil if there is none.
-func (t *Tracker) item(e *responseEvent) *item {
+func (t *responses) item(e *responseEvent) *item {
 	id := e.itemID
 	if id == nil && e.item != nil {
 		_, id = itemOf(e.item)
 	}
-	items := t.response.items
+	items := t.items
 	for i := len(items) - 1; i >= 0; i-- {
 		if id != nil && bytes.Equal(items[i].id, id) || id == nil && e.indexed && items[i].index == e.index {
 			return &items[i]
@@ -209,7 +230,7 @@ func (t *Tracker) item(e *responseEvent) *item {
 	return nil
 }
 
-func (t *Tracker) itemEvent(e *responseEvent, which itemEvents, ev *Event) {
+func (t *responses) itemEvent(e *responseEvent, which itemEvents, ev *Event) {
 	it := t.item(e)
 	if it == nil {
 		return
@@ -219,7 +240,7 @@ func (t *Tracker) itemEvent(e *responseEvent, which itemEvents, ev *Event) {
 	case it.kind == otherItem && which == itemDone:
 		it.raw = bytes.Clone(e.item)
 		ev.Tool, ev.ToolDone = true, true
-	case it.kind == messageItem && which == textDone && !filled(member(t.response.object, "tools")):
+	case it.kind == messageItem && which == textDone && !filled(member(t.object, "tools")):
 		t.finished = true // with tools, a call may follow
 	}
 }

@@ -1,13 +1,54 @@
 package dialect
 
-import "strconv"
+import (
+	"bytes"
+	"strconv"
+)
+
+func (t *responses) part(r *Replay, data []byte, _ Event) part {
+	other := r.other.codec.(*responses)
+	e, _ := parseResponses(data)
+	switch string(e.kind) {
+	case "response.created", "response.in_progress", "response.queued":
+		return sentOr(other.events <= t.events, opening)
+	}
+	theirs := other.item(&e)
+	if theirs == nil {
+		return plain
+	}
+	mine := t.counterpart(other, theirs)
+	which := e.once()
+	switch {
+	case string(e.kind) == "response.output_item.added":
+		if mine == nil && !r.CaughtUp() {
+			return impossible
+		}
+		return sentOr(mine != nil, opening)
+	case mine == nil:
+		return impossible
+	case which == 0:
+		return sentOr(mine.sent&(textDone|itemDone) != 0, plain)
+	case which == partAdded:
+		return sentOr(mine.sent&(partAdded|itemDone) != 0, opening)
+	}
+	early := !r.CaughtUp() && mine.kind == reasoningItem && r.thinking.all()
+	return sentOr(mine.sent&(which|itemDone) != 0 || early, closing)
+}
+
+func (t *responses) thinkAgain(old []byte) bool {
+	if openItem(t.items, reasoningItem) == nil {
+		return false
+	}
+	t.oldThinking = bytes.Clone(old)
+	return true
+}
 
 // counterpart returns this answer's item for an item of another answer: the one of the same kind and place, nil if there is
 // none yet.
-func (t *Tracker) counterpart(other *Tracker, of *item) *item {
+func (t *responses) counterpart(other *responses, of *item) *item {
 	nth := 0
-	for i := range other.response.items {
-		it := &other.response.items[i]
+	for i := range other.items {
+		it := &other.items[i]
 		if it == of {
 			break
 		}
@@ -15,8 +56,8 @@ func (t *Tracker) counterpart(other *Tracker, of *item) *item {
 			nth++
 		}
 	}
-	for i := range t.response.items {
-		if it := &t.response.items[i]; it.kind == of.kind {
+	for i := range t.items {
+		if it := &t.items[i]; it.kind == of.kind {
 			if nth == 0 {
 				return it
 			}
@@ -26,8 +67,8 @@ func (t *Tracker) counterpart(other *Tracker, of *item) *item {
 	return nil
 }
 
-// rewriteResponses appends an event of another answer as one of this answer.
-func (t *Tracker) rewriteResponses(b, data []byte, ev Event, other *Tracker) []byte {
+func (t *responses) rewrite(b, data []byte, ev Event, of *Tracker) []byte {
+	other := of.codec.(*responses)
 	e, ok := parseResponses(data)
 	if !ok {
 		return append(b, data...)
@@ -40,19 +81,19 @@ func (t *Tracker) rewriteResponses(b, data []byte, ev Event, other *Tracker) []b
 	b = rewrite(b, data, func(b, key, v []byte) []byte {
 		switch string(key) {
 		case "sequence_number":
-			if !t.response.numbered {
+			if !t.numbered {
 				return nil
 			}
-			return strconv.AppendInt(b, int64(t.response.sequence), 10)
+			return strconv.AppendInt(b, int64(t.sequence), 10)
 		case "output_index":
 			switch {
-			case !t.response.indexed:
+			case !t.indexed:
 				return nil
 			case mine != nil:
 				return strconv.AppendInt(b, int64(mine.index), 10)
 			}
 		case "content_index", "summary_index":
-			if !t.response.indexed {
+			if !t.indexed {
 				return nil
 			}
 		case "item_id":
@@ -85,11 +126,11 @@ func (t *Tracker) rewriteResponses(b, data []byte, ev Event, other *Tracker) []b
 }
 
 // numbers appends the numbers that this answer's events have and the other engine's lack.
-func (t *Tracker) numbers(b []byte, e *responseEvent, mine *item) []byte {
-	if t.response.numbered && !e.numbered {
-		b = appendCount(b, "sequence_number", int64(t.response.sequence))
+func (t *responses) numbers(b []byte, e *responseEvent, mine *item) []byte {
+	if t.numbered && !e.numbered {
+		b = appendCount(b, "sequence_number", int64(t.sequence))
 	}
-	if !t.response.indexed || e.indexed || e.itemID == nil && e.item == nil {
+	if !t.indexed || e.indexed || e.itemID == nil && e.item == nil {
 		return b
 	}
 	index := t.nextIndex()
@@ -104,7 +145,7 @@ func (t *Tracker) numbers(b []byte, e *responseEvent, mine *item) []byte {
 }
 
 // idFor returns this answer's id for an item of another answer.
-func (t *Tracker) idFor(other *Tracker, id []byte) []byte {
+func (t *responses) idFor(other *responses, id []byte) []byte {
 	if theirs := other.item(&responseEvent{itemID: id}); theirs != nil {
 		if mine := t.counterpart(other, theirs); mine != nil {
 			return mine.id
@@ -114,7 +155,7 @@ func (t *Tracker) idFor(other *Tracker, id []byte) []byte {
 }
 
 // rewriteItem appends an item of another answer as one of this answer.
-func (t *Tracker) rewriteItem(b, item []byte, other *Tracker) []byte {
+func (t *responses) rewriteItem(b, item []byte, other *responses) []byte {
 	if item[0] != '{' {
 		return append(b, item...)
 	}
@@ -137,7 +178,7 @@ func (t *Tracker) rewriteItem(b, item []byte, other *Tracker) []byte {
 }
 
 // thinkingText is for rewrite. It replaces the text by all of the thinking.
-func (t *Tracker) thinkingText(b, key, v []byte) []byte {
+func (t *responses) thinkingText(b, key, v []byte) []byte {
 	if string(key) == "text" {
 		return appendRaw(b, t.allThinking(inside(v)))
 	}
@@ -145,16 +186,16 @@ func (t *Tracker) thinkingText(b, key, v []byte) []byte {
 }
 
 // allThinking returns the thinking before a Restart, followed by the other answer's.
-func (t *Tracker) allThinking(theirs []byte) []byte {
-	return append(t.response.oldThinking[:len(t.response.oldThinking):len(t.response.oldThinking)], theirs...)
+func (t *responses) allThinking(theirs []byte) []byte {
+	return append(t.oldThinking[:len(t.oldThinking):len(t.oldThinking)], theirs...)
 }
 
 // rewriteResponse appends another answer's response as this answer's.
-func (t *Tracker) rewriteResponse(b, response []byte, rewriteItem func(b, item []byte) []byte) []byte {
+func (t *responses) rewriteResponse(b, response []byte, rewriteItem func(b, item []byte) []byte) []byte {
 	b = rewrite(b, response, func(b, key, v []byte) []byte {
 		switch string(key) {
 		case "id", "created_at", "model":
-			if first := member(t.response.object, string(key)); first != nil {
+			if first := member(t.object, string(key)); first != nil {
 				v = first
 			}
 		case "output":
@@ -173,7 +214,7 @@ func (t *Tracker) rewriteResponse(b, response []byte, rewriteItem func(b, item [
 		return append(b, v...)
 	})
 	b = b[:len(b)-1]
-	for key, v := range members(t.response.object) {
+	for key, v := range members(t.object) {
 		if member(response, string(key)) == nil { // the other engine lacks the member
 			b = appendMember(b, string(key), v)
 		}

@@ -7,9 +7,9 @@ import (
 )
 
 // openEvent appends the members that all events have.
-func (t *Tracker) openEvent(b []byte, kind string, sequence *int) []byte {
+func (t *responses) openEvent(b []byte, kind string, sequence *int) []byte {
 	b = appendRaw(append(openSSE(b, kind), `{"type":`...), []byte(kind))
-	if t.response.numbered {
+	if t.numbered {
 		b = appendCount(b, "sequence_number", int64(*sequence))
 		*sequence++
 	}
@@ -17,22 +17,22 @@ func (t *Tracker) openEvent(b []byte, kind string, sequence *int) []byte {
 }
 
 // ofItem appends the members that name an event's item.
-func (t *Tracker) ofItem(b []byte, it *item, id bool) []byte {
-	if t.response.indexed {
+func (t *responses) ofItem(b []byte, it *item, id bool) []byte {
+	if t.indexed {
 		b = appendCount(b, "output_index", int64(it.index))
 	}
 	if id {
 		b = appendRaw(appendMember(b, "item_id", nil), it.id)
-		if t.response.indexed && it.kind == messageItem {
+		if t.indexed && it.kind == messageItem {
 			b = append(b, `,"content_index":0`...)
 		}
 	}
 	return b
 }
 
-func (t *Tracker) responseText(b []byte, ev Event) []byte {
-	sequence := t.response.sequence
-	items := t.response.items
+func (t *responses) appendText(b []byte, ev Event) []byte {
+	sequence := t.sequence
+	items := t.items
 	say := func(kind itemKind, text []byte) {
 		if len(text) == 0 {
 			return
@@ -84,26 +84,26 @@ func openItem(items []item, kind itemKind) *item {
 }
 
 // newItem returns a new item, whose id is made from the response's.
-func (t *Tracker) newItem(kind itemKind, n int) item {
+func (t *responses) newItem(kind itemKind, n int) item {
 	prefix := "msg_"
 	if kind == reasoningItem {
 		prefix = "rs_"
 	}
-	id := append([]byte(prefix), bytes.TrimPrefix(inside(member(t.response.object, "id")), []byte("resp_"))...)
+	id := append([]byte(prefix), bytes.TrimPrefix(inside(member(t.object, "id")), []byte("resp_"))...)
 	id = strconv.AppendInt(append(id, '_'), int64(n), 10)
 	return item{kind: kind, id: id, index: max(t.nextIndex(), n)}
 }
 
 // nextIndex returns the output_index of a new item.
-func (t *Tracker) nextIndex() int {
+func (t *responses) nextIndex() int {
 	index := 0
-	for _, it := range t.response.items {
+	for _, it := range t.items {
 		index = max(index, it.index+1)
 	}
 	return index
 }
 
-func (t *Tracker) addedEvents(b []byte, it *item, sequence *int) []byte {
+func (t *responses) addedEvents(b []byte, it *item, sequence *int) []byte {
 	b = t.ofItem(t.openEvent(b, "response.output_item.added", sequence), it, false)
 	b = appendRaw(append(b, `,"item":{"id":`...), it.id)
 	if it.kind == reasoningItem {
@@ -155,9 +155,9 @@ func texts(items []item, end End) [][]byte {
 	return out
 }
 
-func (t *Tracker) responseEnd(b []byte, end End) []byte {
-	sequence := t.response.sequence
-	items := t.response.items
+func (t *responses) appendEnd(b []byte, end End) []byte {
+	sequence := t.sequence
+	items := t.items
 	said := texts(items, end)
 	for i := range items {
 		if it := &items[i]; it.kind != otherItem {
@@ -183,7 +183,7 @@ func (t *Tracker) responseEnd(b []byte, end End) []byte {
 }
 
 // doneEvents appends the closing events of an item that the client lacks.
-func (t *Tracker) doneEvents(b []byte, it *item, text []byte, sequence *int) []byte {
+func (t *responses) doneEvents(b []byte, it *item, text []byte, sequence *int) []byte {
 	if it.sent&(textDone|itemDone) == 0 {
 		kind := "response.output_text.done"
 		if it.kind == reasoningItem {
@@ -211,7 +211,7 @@ func (t *Tracker) doneEvents(b []byte, it *item, text []byte, sequence *int) []b
 }
 
 // appendResponse appends the response of the first event with another status and output, and with usage or an error.
-func (t *Tracker) appendResponse(b []byte, status string, output func([]byte) []byte, end *End, fault string) []byte {
+func (t *responses) appendResponse(b []byte, status string, output func([]byte) []byte, end *End, fault string) []byte {
 	values := map[string][]byte{"status": appendRaw(nil, []byte(status)), "output": output(nil)}
 	if fault != "" {
 		values["error"] = append(appendString([]byte(`{"code":"server_error","message":`), fault), '}')
@@ -221,7 +221,7 @@ func (t *Tracker) appendResponse(b []byte, status string, output func([]byte) []
 		usage = appendCount(append(usage, `,"output_tokens_details":{"reasoning_tokens":0}`...), "total_tokens", int64(end.Prompt+end.Output))
 		values["usage"] = append(usage, '}')
 	}
-	object := t.response.object
+	object := t.object
 	if len(object) == 0 || object[0] != '{' {
 		object = []byte(`{"object":"response"}`)
 	}
@@ -255,8 +255,8 @@ func completedAt(created, object []byte) []byte {
 	return []byte("null")
 }
 
-func (t *Tracker) responseError(b []byte, message string) []byte {
-	sequence := t.response.sequence
+func (t *responses) appendError(b []byte, _ int, message string) []byte {
+	sequence := t.sequence
 	if !t.begun {
 		b = appendString(append(t.openEvent(b, "error", &sequence), `,"code":"server_error","message":`...), message)
 		return closeSSE(append(b, `,"param":null}`...))

@@ -2,7 +2,6 @@ package dialect
 
 import (
 	"iter"
-	"strconv"
 
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
@@ -57,12 +56,7 @@ func space(data []byte, i int) int { return rawjson.Space(data, i) }
 const deepest = 10000
 
 // inside returns the inside of a raw JSON string, nil for any other value.
-func inside(value []byte) []byte {
-	if len(value) < 2 || value[0] != '"' {
-		return nil
-	}
-	return value[1 : len(value)-1]
-}
+func inside(value []byte) []byte { return rawjson.Value(value).Inside() }
 
 // whole returns the value of a raw JSON number, 0 if it is not a whole number that fits.
 func whole(value []byte) int {
@@ -78,15 +72,16 @@ func whole(value []byte) int {
 
 // decimal returns the value of a raw JSON number, 0 for any other value.
 func decimal(value []byte) float64 {
-	f, err := strconv.ParseFloat(string(value), 64)
-	if err != nil {
+	f, isNumber := rawjson.Value(value).Number()
+	if !isNumber {
 		return 0
 	}
 	return f
 }
 
-func isTrue(value []byte) bool { return len(value) == 4 && value[0] == 't' }
+func isTrue(value []byte) bool { return rawjson.Value(value).IsTrue() }
 
+// isNull is false for a missing value.
 func isNull(value []byte) bool { return len(value) == 4 && value[0] == 'n' }
 
 // empty tells whether a raw value is null, or an empty string, array or object.
@@ -95,6 +90,4 @@ func empty(value []byte) bool {
 }
 
 // filled tells whether a raw value is an array that is not empty.
-func filled(value []byte) bool {
-	return len(value) > 1 && value[0] == '[' && value[space(value, 1)] != ']'
-}
+func filled(value []byte) bool { return rawjson.Value(value).HasElements() }

@@ -1,0 +1,102 @@
+package dialect
+
+// codec reads and writes the answers of one family of forms. A codec embeds the Tracker that it serves, so both take one allocation.
+type codec interface {
+	recordReader
+	recordWriter
+	recordJoiner
+}
+
+// recordReader turns records into Events.
+type recordReader interface {
+	// follow reads the JSON of a record.
+	follow(data []byte) Event
+	// forget takes back the last record with text. Its text and thinking had these lengths.
+	forget(text, thinking int)
+	// complete tells whether an answer that has told its end lacks only its closing records.
+	complete() bool
+}
+
+// recordWriter turns Events into records. It changes no state: the Tracker follows what was written.
+type recordWriter interface {
+	appendText(b []byte, ev Event) []byte
+	appendEnd(b []byte, end End) []byte
+	appendError(b []byte, status int, message string) []byte
+}
+
+// recordJoiner joins the records of another answer to the same request to this answer. See Replay.
+type recordJoiner interface {
+	// part returns the place in this answer of a record that r.other has just followed.
+	part(r *Replay, data []byte, ev Event) part
+	// rewrite appends the JSON of such a record with this answer's ids, and with ev's text.
+	rewrite(b, data []byte, ev Event, other *Tracker) []byte
+	// thinkAgain lets the thinking begin again behind the old one. It returns false if the answer can take no more.
+	thinkAgain(old []byte) bool
+}
+
+// folder collects the records of one family of forms into one body. It embeds the Fold that it serves.
+type folder interface {
+	add(data []byte, ev Event)
+	appendBody(b []byte) []byte
+}
+
+// NewTracker returns a Tracker of an answer that begins. usage tells whether the client wants counts in the stream
+// (stream_options.include_usage).
+func NewTracker(f Form, usage bool) *Tracker {
+	var t *Tracker
+	switch f {
+	case Generate, Chat:
+		c := &lines{}
+		t, c.codec = &c.Tracker, c
+	case ChatCompletions, Completions:
+		c := &chunks{}
+		t, c.codec = &c.Tracker, c
+	case Messages:
+		c := &messages{}
+		t, c.codec, c.blocks = &c.Tracker, c, c.room[:0]
+	default:
+		c := &responses{}
+		t, c.codec, c.items = &c.Tracker, c, c.room[:0]
+	}
+	t.form, t.usage = f, usage
+	return t
+}
+
+// NewFold returns an empty Fold.
+func NewFold(f Form) *Fold {
+	var fold *Fold
+	switch f {
+	case Generate, Chat:
+		c := &lineFold{}
+		fold, c.folder = &c.Fold, c
+	case ChatCompletions, Completions:
+		c := &chunkFold{}
+		fold, c.folder = &c.Fold, c
+	case Messages:
+		c := &messageFold{}
+		fold, c.folder = &c.Fold, c
+	default:
+		c := &responseFold{}
+		fold, c.folder = &c.Fold, c
+	}
+	fold.form = f
+	return fold
+}
+
+// frame is what a record has around its JSON.
+type frame struct {
+	sse       // a line is an event without a name
+	last bool // the record is "data: [DONE]", and has no JSON
+}
+
+// unframe finds the JSON of a record. A record without any has no data.
+func (f Form) unframe(rec []byte) frame {
+	if f.lines() {
+		return frame{sse: sse{data: rec, some: space(rec, 0) < len(rec)}}
+	}
+	e := parseSSE(rec)
+	if string(e.data) == "[DONE]" {
+		return frame{last: true}
+	}
+	return frame{sse: e}
+}

@@ -1,0 +1,122 @@
+package dialect
+
+import "slices"
+
+func (t *messages) appendText(b []byte, ev Event) []byte {
+	blocks := slices.Clone(t.blocks)
+	say := func(kind blockKind, opening, delta string, text []byte) {
+		if len(text) == 0 {
+			return
+		}
+		last := len(blocks) - 1
+		if last < 0 || !blocks[last].open || blocks[last].kind != kind {
+			b = closeBlocks(b, blocks)
+			last++
+			blocks = append(blocks, block{kind: kind, open: true})
+			b = appendIndexed(b, "content_block_start", last)
+			b = closeSSE(append(append(b, opening...), '}'))
+		}
+		b = append(appendIndexed(b, "content_block_delta", last), delta...)
+		b = closeSSE(append(appendRaw(b, text), "}}"...))
+	}
+	say(thinkingBlock, `,"content_block":{"type":"thinking","thinking":""}`, `,"delta":{"type":"thinking_delta","thinking":`, ev.Thinking)
+	say(textBlock, `,"content_block":{"type":"text","text":""}`, `,"delta":{"type":"text_delta","text":`, ev.Text)
+	return b
+}
+
+// closeBlocks appends the end of all open blocks.
+func closeBlocks(b []byte, blocks []block) []byte {
+	for i := range blocks {
+		if blocks[i].open {
+			b = closeSSE(append(appendIndexed(b, "content_block_stop", i), '}'))
+			blocks[i].open = false
+		}
+	}
+	return b
+}
+
+// appendIndexed appends an event of a block, up to its index.
+func appendIndexed(b []byte, event string, index int) []byte {
+	b = append(openSSE(b, event), `{"type":`...)
+	b = appendRaw(b, []byte(event))
+	return appendCount(b, "index", int64(index))
+}
+
+func (t *messages) appendEnd(b []byte, end End) []byte {
+	b = closeBlocks(b, slices.Clone(t.blocks))
+	if !t.finished {
+		reason := "stop_sequence"
+		switch {
+		case t.calledTool:
+			reason = "tool_use"
+		case end.Reason == "stop" || end.Reason == "":
+			reason = "end_turn"
+		case end.Reason == "length":
+			reason = "max_tokens"
+		}
+		b = append(openSSE(b, "message_delta"), `{"type":"message_delta","delta":{"stop_reason":`...)
+		b = append(appendRaw(b, []byte(reason)), `},"usage":{`...)
+		if end.Prompt > 0 { // otherwise the count of message_start stands
+			b = appendCount(b, "input_tokens", int64(end.Prompt))
+		}
+		b = closeSSE(append(appendCount(b, "output_tokens", int64(end.Output)), "}}"...))
+	}
+	return closeSSE(append(openSSE(b, "message_stop"), `{"type":"message_stop"}`...))
+}
+
+func (*messages) appendError(b []byte, status int, message string) []byte {
+	return closeSSE(AnthropicDialect.AppendError(openSSE(b, "error"), status, message, ""))
+}
+
+func (t *messages) part(r *Replay, data []byte, _ Event) part {
+	e, _ := parseMessages(data)
+	switch string(e.kind) {
+	case "message_start":
+		return sentOr(t.begun, opening)
+	case "message_delta":
+		return sentOr(t.finished, closing)
+	case "content_block_start", "content_block_delta", "content_block_stop":
+	default:
+		return plain
+	}
+	mine, theirs := t.block(e.index), r.other.codec.(*messages).block(e.index)
+	switch {
+	case theirs == nil || mine != nil && mine.kind != theirs.kind:
+		return impossible
+	case string(e.kind) == "content_block_start":
+		if mine == nil && (!r.CaughtUp() || e.index != len(t.blocks)) {
+			return impossible
+		}
+		return sentOr(mine != nil, opening)
+	case mine == nil:
+		return impossible
+	case string(e.kind) == "content_block_delta":
+		return sentOr(!mine.open, plain)
+	}
+	early := !r.CaughtUp() && mine.kind == thinkingBlock && r.thinking.all() // some engines close thinking before the text, others at the end
+	return sentOr(!mine.open || early, closing)
+}
+
+func (t *messages) thinkAgain([]byte) bool {
+	n := len(t.blocks)
+	return n > 0 && t.blocks[n-1].kind == thinkingBlock && t.blocks[n-1].open
+}
+
+// rewrite changes no id. Only message_start has one, and the client has that event already.
+func (t *messages) rewrite(b, data []byte, ev Event, _ *Tracker) []byte {
+	say := func(b, key, v []byte) []byte {
+		switch string(key) {
+		case "text":
+			return appendRaw(b, ev.Text)
+		case "thinking":
+			return appendRaw(b, ev.Thinking)
+		}
+		return append(b, v...)
+	}
+	return rewrite(b, data, func(b, key, v []byte) []byte {
+		if k := string(key); (k == "delta" || k == "content_block") && v[0] == '{' {
+			return rewrite(b, v, say)
+		}
+		return append(b, v...)
+	})
+}
