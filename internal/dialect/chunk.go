@@ -136,15 +136,28 @@ func (t *chunks) followDelta(delta []byte, ev *Event) {
 				}
 			}
 		case "tool_calls":
-			if filled(v) {
-				ev.Tool = true
-				ev.ToolDone = t.arguments.calls(v)
-			}
+			t.followCalls(v, ev)
 		case "function_call": // what tool_calls replaced
-			ev.Tool = ev.Tool || v[0] == '{'
+			if v[0] == '{' {
+				var c Call
+				c.readFunction(v)
+				t.addCall(ev, c)
+			}
 		default:
 			ev.Other = ev.Other || !empty(v)
 		}
+	}
+}
+
+// followCalls reads the tool calls of a chunk. ToolDone tells whether the last one is complete.
+func (t *chunks) followCalls(calls []byte, ev *Event) {
+	for raw := range elements(calls) {
+		c := readCall(raw, len(ev.Calls))
+		if len(c.ID) > 0 {
+			t.arguments = arguments{}
+		}
+		ev.ToolDone = t.arguments.piece(c.Arguments)
+		t.addCall(ev, c)
 	}
 }
 

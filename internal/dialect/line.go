@@ -49,8 +49,10 @@ func (t *lines) follow(rec []byte) (ev Event) {
 			calls = t.followChatMessage(message, &ev)
 		}
 	}
-	if filled(calls) {
-		ev.Tool, ev.ToolDone = true, true
+	for raw := range elements(calls) {
+		c := readCall(raw, len(ev.Calls))
+		c.Last, ev.ToolDone = true, true
+		t.addCall(&ev, c)
 	}
 	if !ev.Failed && !t.begun {
 		t.begin(rec)

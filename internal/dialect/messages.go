@@ -1,5 +1,7 @@
 package dialect
 
+import "github.com/ollamamax/ollamamax/internal/rawjson"
+
 // messages is the codec of Anthropic's form.
 type messages struct {
 	Tracker
@@ -80,11 +82,12 @@ func (t *messages) follow(data []byte) (ev Event) {
 	case "content_block_start":
 		t.startBlock(e.index, e.block, &ev)
 	case "content_block_delta":
-		messageDelta(e.delta, &ev)
+		t.followDelta(e.index, e.delta, &ev)
 	case "content_block_stop":
 		if b := t.block(e.index); b != nil {
-			ev.Tool = b.kind == toolBlock
-			ev.ToolDone = ev.Tool
+			if ev.ToolDone = b.kind == toolBlock; ev.ToolDone {
+				t.addCall(&ev, Call{Index: e.index, Last: true})
+			}
 			b.open = false
 		}
 	case "message_delta":
@@ -112,7 +115,7 @@ func (t *messages) startBlock(index int, content []byte, ev *Event) {
 	if index >= maxBlocks {
 		return
 	}
-	kind := unknownBlock
+	kind, call := unknownBlock, Call{Index: index}
 	for key, v := range members(content) {
 		switch string(key) {
 		case "type":
@@ -121,16 +124,27 @@ func (t *messages) startBlock(index int, content []byte, ev *Event) {
 			ev.Text = inside(v)
 		case "thinking":
 			ev.Thinking = inside(v)
+		case "id":
+			call.ID = inside(v)
+		case "name":
+			call.Name = inside(v)
+		case "input":
+			if !rawjson.Value(v).IsEmpty() { // a stream has {} here, and the arguments in pieces
+				call.Object = v
+			}
 		}
 	}
-	ev.Tool, ev.Other = kind == toolBlock, kind == unknownBlock
+	if kind == toolBlock {
+		t.addCall(ev, call)
+	}
+	ev.Other = kind == unknownBlock
 	for len(t.blocks) <= index {
 		t.blocks = append(t.blocks, block{})
 	}
 	t.blocks[index] = block{kind: kind, open: true}
 }
 
-func messageDelta(delta []byte, ev *Event) {
+func (t *messages) followDelta(index int, delta []byte, ev *Event) {
 	for key, v := range members(delta) {
 		switch string(key) {
 		case "text":
@@ -138,7 +152,7 @@ func messageDelta(delta []byte, ev *Event) {
 		case "thinking":
 			ev.Thinking = inside(v)
 		case "partial_json":
-			ev.Tool = true
+			t.addCall(ev, Call{Index: index, Arguments: inside(v)})
 		case "type":
 		default:
 			ev.Other = true

@@ -90,9 +90,10 @@ type Event struct {
 	// Half tells that Text or Thinking ends in the middle of a character. If such a record waits for the next
 	// one, the client never has half a character when the stream breaks.
 	Half     bool
-	Tool     bool // has a tool call, or a part of one
-	ToolDone bool // completes a tool call
-	Other    bool // has another part of the answer: of another choice, a refusal, an image
+	Tool     bool   // has a tool call, or a part of one
+	ToolDone bool   // completes a tool call
+	Calls    []Call // the calls of functions and their pieces; valid until the Tracker follows the next record
+	Other    bool   // has another part of the answer: of another choice, a refusal, an image
 	// Done marks the last record. A stream that ends without one is broken.
 	Done   bool
 	Reason string // why the generation ended, in the route's own word

@@ -23,7 +23,7 @@ type item struct {
 	kind  itemKind
 	id    []byte // escaped
 	index int    // output_index
-	text  int    // length of its text, escaped
+	text  int    // length of its text or arguments, escaped
 	sent  itemEvents
 	plain bool   // its thinking is reasoning_text, not a summary
 	raw   []byte // the whole item, if it is neither text nor thinking
@@ -131,7 +131,13 @@ func (t *responses) follow(data []byte) (ev Event) {
 			it.text += len(ev.Thinking)
 			it.plain = string(e.kind) == "response.reasoning_text.delta"
 		}
-	case "response.function_call_arguments.delta", "response.custom_tool_call_input.delta":
+	case "response.function_call_arguments.delta":
+		if it := t.item(&e); it != nil {
+			it.text += len(inside(e.delta))
+			t.addCall(&ev, Call{Index: it.index, Arguments: inside(e.delta)})
+		}
+		ev.Tool = true
+	case "response.custom_tool_call_input.delta":
 		ev.Tool = true
 	case "response.function_call_arguments.done", "response.custom_tool_call_input.done":
 		ev.Tool, ev.ToolDone = true, true
@@ -195,7 +201,20 @@ func (t *responses) addItem(e *responseEvent, ev *Event) {
 	it.kind, it.id = itemOf(e.item)
 	it.id = bytes.Clone(it.id)
 	ev.Tool = it.kind == otherItem
+	if c, isCall := itemCall(e.item, it.index); isCall {
+		t.addCall(ev, Call{Index: c.Index, ID: c.ID, Name: c.Name})
+	}
 	t.items = append(t.items, it)
+}
+
+// itemCall reads an item that calls a function. It returns false for other items.
+func itemCall(raw []byte, index int) (c Call, isCall bool) {
+	if string(member(raw, "type")) != `"function_call"` {
+		return c, false
+	}
+	c = Call{Index: index, ID: inside(member(raw, "call_id")), Last: true}
+	c.readFunction(raw)
+	return c, true
 }
 
 func itemOf(raw []byte) (kind itemKind, id []byte) {
@@ -240,6 +259,12 @@ func (t *responses) itemEvent(e *responseEvent, which itemEvents, ev *Event) {
 	case it.kind == otherItem && which == itemDone:
 		it.raw = bytes.Clone(e.item)
 		ev.Tool, ev.ToolDone = true, true
+		if c, isCall := itemCall(e.item, it.index); isCall {
+			if it.text > 0 { // the arguments came in pieces
+				c.Arguments, c.Object = nil, nil
+			}
+			t.addCall(ev, c)
+		}
 	case it.kind == messageItem && which == textDone && !filled(member(t.object, "tools")):
 		t.finished = true // with tools, a call may follow
 	}

@@ -11,7 +11,8 @@ type Tracker struct {
 	begun      bool // the answer's ids are known
 	finished   bool
 	done       bool
-	calledTool bool // the answer has a tool call
+	calledTool bool   // the answer has a tool call
+	calls      []Call // the memory of Event.Calls
 }
 
 // Follow reads a record: what Split cuts off, or the rest of a stream that has ended.
