@@ -19,7 +19,7 @@ import (
 // answer is one engine's response. Its beginning has been read: the first record of a stream, or all of a short answer. If the node
 // dies before that, another node can still answer.
 type answer struct {
-	silence
+	watch   watch
 	x       *exchange
 	lease   *cluster.Lease
 	target  cluster.Target
@@ -50,7 +50,7 @@ func (a *answer) close() {
 	if a == nil || a.cancel == nil {
 		return
 	}
-	a.stopWatching()
+	a.watch.stop()
 	a.cancel(nil)
 	a.cancel = nil
 	if a.resp != nil {
@@ -62,7 +62,6 @@ func (a *answer) close() {
 	}
 	a.returnSlot()
 	a.endSpan()
-	a.mu.Unlock()
 }
 
 // returnSlot ends the lease. It may be called twice.
@@ -115,11 +114,12 @@ func (a *answer) readUntil(enough func(dialect.Event) (bool, error)) error {
 
 // hear records the time of each token. The first one starts the answer. It returns the silence before the token, 0 for the
 // first one.
-func (a *answer) hear(e dialect.Event) (gap time.Duration) {
+func (a *answer) hear(e dialect.Event) time.Duration {
 	if !e.Says() {
 		return 0
 	}
-	gap = a.resetSilence()
+	gap, at := a.watch.heard()
+	a.x.progress.said.Store(at.UnixNano())
 	a.spoke = a.spoke || len(e.Text) > 0
 	if a.outcome.First > 0 {
 		return gap
@@ -149,10 +149,9 @@ func (a *answer) readMore() error {
 
 // fill waits for the engine's next bytes.
 func (a *answer) fill() {
-	a.waitBegins()
+	a.watch.waitBegins()
 	n, err := a.resp.Body.Read((*a.buf)[a.n:])
-	a.waitEnds()
-	if a.next != nil { // a hedge has won just now, and goes on behind what was read before
+	if a.watch.waitEnds() { // a hedge has won just now, and goes on behind what was read before
 		n, err = 0, errOvertaken
 	}
 	a.n += n

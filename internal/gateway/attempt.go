@@ -74,25 +74,22 @@ func (e refusedError) Error() string { return string(e) }
 func (g *Gateway) attempt(ctx context.Context, x *exchange, req *request, lease *cluster.Lease, hedged bool) (*answer, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	a := &answer{x: x, lease: lease, target: lease.Target, cancel: cancel, sent: time.Now()}
-	a.since = a.sent
+	a.watch.waitBegins()
 	ctx = g.traceAttempt(ctx, req, a)
 	if hedged && req.mayHedge() {
 		var failed []cluster.EngineID
 		g.watchSilence(a, func(yield func()) hedge { return g.hedgeRequest(x, req, a.target, &failed, yield) })
 	}
 	err := g.begin(ctx, x, req, a)
-	if a.next != nil || err != nil || !a.usable() {
-		if next := a.successor(); next != nil {
+	if a.watch.overtaken() || err != nil || !a.usable() {
+		if next, _ := a.watch.successor(); next != nil {
 			a.outcome.Result = cluster.Overloaded
 			a.close()
 			return next.answer, nil
 		}
 	}
 	if err == nil {
-		if a.cancelHedge != nil {
-			a.cancelHedge()
-		}
-		a.findHedge = nil
+		a.watch.accept()
 		return a, nil
 	}
 	if over := contextError(ctx); over != nil {
@@ -127,10 +124,10 @@ func (g *Gateway) sendLeased(ctx context.Context, x *exchange, req *request, a *
 	return g.send(a.target, out)
 }
 
-// begin sends the request and reads the first piece of the answer. When it returns, the caller holds a.mu.
+// begin sends the request and reads the first piece of the answer.
 func (g *Gateway) begin(ctx context.Context, x *exchange, req *request, a *answer) (err error) {
 	a.resp, err = g.sendWhole(ctx, x, req, a)
-	a.waitEnds()
+	a.watch.waitEnds()
 	if err != nil {
 		return err
 	}

@@ -207,7 +207,7 @@ func (g *Gateway) leaseLarger(x *exchange, req *request, a *answer, refusedBy *c
 	context := refusedBy.Context.Tokens
 	if a != nil {
 		context = a.context
-		a.stopWatching()
+		a.watch.stop()
 		a.returnSlot()
 	}
 	if context > 0 {

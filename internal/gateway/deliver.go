@@ -21,7 +21,7 @@ func (g *Gateway) deliver(x *exchange, req *request, a *answer) {
 		x.spent.worked.Store(true)
 	}
 	if !a.isStream {
-		a.stopWatching()
+		a.watch.stop()
 	}
 	x.node = a.target.Name()
 	if first := a.outcome.First; first > 0 {

@@ -16,7 +16,7 @@
 //   - dispatch.go: a node is chosen, and the next one if it fails.
 //   - attempt.go, judge.go: one node is asked, and its response judged.
 //   - context.go, cut.go: a long prompt stays whole, or the client hears that it was cut.
-//   - hedge.go: a second node is asked while the first is silent.
+//   - watch.go, hedge.go: a second node is asked while the first is silent.
 //   - deliver.go, stream.go: the response goes to the client.
 //   - resume.go, continuation.go, splice.go: another node goes on with a broken stream.
 package gateway

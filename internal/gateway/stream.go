@@ -144,7 +144,7 @@ func (s *stream) next(a *answer) ([]byte, *breakError) {
 		if moved := s.leaveDrained(a); moved != nil {
 			return nil, moved
 		}
-		a.limit = s.gaps.limit(s.g.cfg().Stall)
+		a.watch.setLimit(s.gaps.limit(s.g.cfg().Stall))
 		if err := a.readMore(); err != nil {
 			return nil, &breakError{kind: "garbage", err: err}
 		}
@@ -154,8 +154,9 @@ func (s *stream) next(a *answer) ([]byte, *breakError) {
 // ended tells how a body broke off that has no last record, nil if no node is to blame.
 func (s *stream) ended(a *answer) *breakError {
 	s.dropHalf()
-	if next := a.successor(); next != nil {
-		return &breakError{kind: "frozen", err: fmt.Errorf("engine has been silent for %v", a.waited.Round(time.Millisecond)), next: next, since: time.Now().Add(-a.waited)}
+	if next, silent := a.watch.successor(); next != nil {
+		why := fmt.Errorf("engine has been silent for %v", silent.Round(time.Millisecond))
+		return &breakError{kind: "frozen", err: why, next: next, since: time.Now().Add(-silent)}
 	}
 	switch {
 	case s.x.ctx.Err() != nil:

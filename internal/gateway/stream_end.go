@@ -29,7 +29,7 @@ func (s *stream) end(a *answer) {
 		s.abandon(a)
 		return
 	}
-	a.stopWatching()
+	a.watch.stop()
 	stop := a.cancel
 	late := time.AfterFunc(endTimeout, func() { stop(nil) })
 	defer late.Stop()
