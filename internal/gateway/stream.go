@@ -58,7 +58,7 @@ func (g *Gateway) follow(x *exchange, req *request, a *answer) {
 	}
 	defer s.countTokens()
 	s.watchSilence(a)
-	if broken := s.pass(a); broken != nil {
+	if broken := s.pass(a, unchanged{s, a}); broken != nil {
 		s.resume(a, broken)
 	}
 }
@@ -75,40 +75,32 @@ type breakError struct {
 
 func (e *breakError) Error() string { return e.err.Error() }
 
-// pass sends the first node's records to the client unchanged. It returns nil if the answer has ended or the client has
-// left. Otherwise it returns how the stream broke, and the client has all whole records before the break.
-func (s *stream) pass(a *answer) *breakError {
+// joint joins the records of one engine to what the client has.
+type joint interface {
+	// read returns the content of a record. over says that the joint has ended the answer instead.
+	read(rec []byte) (e dialect.Event, over bool)
+	// add adds a good record to the client's answer.
+	add(rec []byte, e dialect.Event)
+}
+
+// pass sends an engine's records to the client. It returns nil if the answer has ended or the client has left. Otherwise it returns how
+// the stream broke, and the client has all whole records before the break.
+func (s *stream) pass(a *answer, j joint) *breakError {
 	for {
 		rec, broken := s.next(a)
 		if rec == nil {
 			return broken
 		}
-		e := s.tracker.Follow(rec)
+		e, over := j.read(rec)
 		switch {
-		case e.Failed && s.isRepeating(e.Message) && s.fold == nil:
-			a.followed = a.n
-			_ = s.write(a) // the answer ends here even if the client is gone
-			return nil
-		case e.Failed && s.isRepeating(e.Message) && e.Message == "": // with a message, resume answers with the error
-			s.sendWhole()
+		case over:
 			return nil
 		case e.Failed, e.Garbage:
 			return s.breakAt(a, e)
 		}
 		s.hear(a, e)
 		s.countUsage(&a.outcome, e)
-		if e.Tool {
-			s.estimateTool(rec)
-		}
-		before := s.pieces
-		s.remember(e, 0)
-		s.half = halfRecord{}
-		if e.Half && !e.Done && s.fold == nil && !s.tooLong {
-			s.half = halfRecord{len(rec), len(e.Text), len(e.Thinking), s.pieces - before}
-		}
-		if s.fold != nil {
-			s.fold.Add(rec, e)
-		}
+		j.add(rec, e)
 		a.followed += len(rec)
 		if e.Done {
 			s.end(a)

@@ -1,0 +1,43 @@
+package gateway
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// A token that has arrived, and a hedge that began before it, must not both reach the client.
+func TestAHedgeWinsOnlyIfTheFirstEngineHasAddedNothing(t *testing.T) {
+	for _, token := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			var w watch
+			var cancelled atomic.Bool
+			answered := make(chan struct{})
+			ask := func(context.Context) (*rest, error) { <-answered; return &rest{}, nil }
+			w.waitBegins()
+			w.start(watched{
+				x: &exchange{ctx: t.Context()}, floor: time.Second, findHedge: func(func()) hedge { return ask },
+				responds: func() bool { return true }, cancel: func(error) { cancelled.Store(true) },
+			}, time.Second)
+			defer w.stop()
+			time.Sleep(2 * time.Second)
+
+			w.waitEnds() // bytes have arrived, and the reader has not looked at them yet
+			close(answered)
+			synctest.Wait()
+			if cancelled.Load() {
+				t.Fatal("the hedge won while the reader had unread bytes")
+			}
+			if token {
+				w.heard()
+			}
+			w.waitBegins()
+			synctest.Wait()
+			if won := w.waitEnds(); won == token || cancelled.Load() != won {
+				t.Errorf("the bytes were a token: %v; the hedge won: %v", token, won)
+			}
+		})
+	}
+}
