@@ -19,7 +19,7 @@ const (
 // DialectOf returns the dialect of a client's route.
 func DialectOf(path string) Dialect {
 	switch {
-	case path == "/v1/messages":
+	case path == MessagesRoute:
 		return AnthropicDialect
 	case strings.HasPrefix(path, "/v1/"):
 		return OpenAIDialect

@@ -35,25 +35,6 @@ const (
 	Messages                    // /v1/messages
 )
 
-// FormOf returns the form of a route's answer, false for a route that does not generate.
-func FormOf(path string) (Form, bool) {
-	switch path {
-	case "/api/generate":
-		return Generate, true
-	case "/api/chat":
-		return Chat, true
-	case "/v1/chat/completions":
-		return ChatCompletions, true
-	case "/v1/completions":
-		return Completions, true
-	case "/v1/responses":
-		return Responses, true
-	case "/v1/messages":
-		return Messages, true
-	}
-	return 0, false
-}
-
 // lines tells whether a stream of this form has a JSON object on each line. The others are server-sent events.
 func (f Form) lines() bool { return f == Generate || f == Chat }
 

@@ -1,0 +1,66 @@
+package dialect
+
+// The routes that generate, one for each Form.
+const (
+	GenerateRoute        = "/api/generate"
+	ChatRoute            = "/api/chat"
+	ChatCompletionsRoute = "/v1/chat/completions"
+	CompletionsRoute     = "/v1/completions"
+	ResponsesRoute       = "/v1/responses"
+	MessagesRoute        = "/v1/messages"
+)
+
+// The routes that embed.
+const (
+	EmbedRoute         = "/api/embed"
+	OldEmbeddingsRoute = "/api/embeddings" // one text at a time
+	EmbeddingsRoute    = "/v1/embeddings"
+)
+
+// formRoutes is the one list of forms.
+var formRoutes = [...]string{
+	Generate:        GenerateRoute,
+	Chat:            ChatRoute,
+	ChatCompletions: ChatCompletionsRoute,
+	Completions:     CompletionsRoute,
+	Responses:       ResponsesRoute,
+	Messages:        MessagesRoute,
+}
+
+// FormOf returns the form of a route, false for a route that does not generate.
+func FormOf(path string) (Form, bool) {
+	for form, route := range formRoutes {
+		if route == path {
+			return Form(form), true
+		}
+	}
+	return 0, false
+}
+
+// Route returns the path of the route that has the form.
+func (f Form) Route() string { return formRoutes[f] }
+
+// Instead returns the routes into which a route's requests can be translated, the best first. The caller must not change the list.
+// raw says that a request of GenerateRoute has "raw" or a suffix. Such a prompt is no conversation.
+func Instead(route string, raw bool) []string {
+	if raw && route == GenerateRoute {
+		return insteadOfRaw
+	}
+	return instead[route]
+}
+
+var insteadOfRaw = []string{CompletionsRoute}
+
+// instead prefers chat completions: engines implement that route first, and most completely. Only an engine has the template that
+// makes one text of a conversation, so no conversation goes to CompletionsRoute.
+var instead = map[string][]string{
+	GenerateRoute:        {ChatCompletionsRoute, ChatRoute, ResponsesRoute, MessagesRoute},
+	ChatRoute:            {ChatCompletionsRoute, ResponsesRoute, MessagesRoute},
+	ChatCompletionsRoute: {ChatRoute, ResponsesRoute, MessagesRoute},
+	ResponsesRoute:       {ChatCompletionsRoute, ChatRoute, MessagesRoute},
+	MessagesRoute:        {ChatCompletionsRoute, ChatRoute, ResponsesRoute},
+	CompletionsRoute:     {GenerateRoute},
+	EmbedRoute:           {EmbeddingsRoute},
+	OldEmbeddingsRoute:   {EmbeddingsRoute},
+	EmbeddingsRoute:      {EmbedRoute},
+}
