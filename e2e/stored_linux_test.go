@@ -17,7 +17,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/consensus"
-	"github.com/ollamamax/ollamamax/internal/node"
+	membership "github.com/ollamamax/ollamamax/internal/member"
 )
 
 // TestWhatAReleaseStoredOpensWhole starts today's program with the settings and the data directories of each release's cluster.
@@ -70,7 +70,7 @@ func (r *room) unpack(folder string) (facts storedFacts) {
 func (r *room) checkTokens(facts storedFacts) {
 	r.t.Helper()
 	dir := filepath.Join(r.dir, "studio")
-	id, err := node.Identity(dir)
+	id, err := membership.Identity(dir)
 	if err != nil {
 		r.t.Fatal(err)
 	}

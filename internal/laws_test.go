@@ -71,11 +71,14 @@ var mayImport = map[string][]string{
 	"internal/page":                {}, // files only
 	"internal/service":             {"internal/cluster"},
 	"internal/doctor":              {"internal/cluster", "internal/api"}, // values only
-	"cmd/ollamamax":                {"internal/node", "internal/doctor", "internal/config", "internal/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly"},
+	"cmd/ollamamax":                {"internal/node", "internal/member", "internal/doctor", "internal/config", "internal/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly"},
 
 	// How the components of different nodes call each other.
-	"internal/peercall": {"internal/cluster"},
+	"internal/peercall": {"internal/cluster", "internal/roundtrip"},
 	"internal/progress": {}, // records of a pull, for several listeners
+	// A node's place in its cluster. member drives the parts that make a cluster.
+	"internal/member": {"internal/cluster", "internal/api", "internal/atomicfile", "internal/peercall",
+		"internal/admission", "internal/consensus", "internal/join", "internal/mesh", "internal/view"},
 	// The leader's work. Placement knows what is agreed and told, no files.
 	"internal/plan":           {"internal/cluster", "internal/peercall", "internal/progress", "internal/plan/placement"},
 	"internal/plan/placement": {"internal/cluster"},

@@ -19,6 +19,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/member"
 	"github.com/ollamamax/ollamamax/internal/node"
 )
 
@@ -71,7 +72,7 @@ func (d *demo) makeNodes() error {
 			return fmt.Errorf("write configuration of %s: %w", n.name, err)
 		}
 		var err error
-		if n.id, err = node.Identity(n.dataDir()); err != nil {
+		if n.id, err = member.Identity(n.dataDir()); err != nil {
 			return err
 		}
 		d.members = append(d.members, n)

@@ -25,6 +25,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/input"
+	"github.com/ollamamax/ollamamax/internal/member"
 	"github.com/ollamamax/ollamamax/internal/node"
 	"github.com/ollamamax/ollamamax/internal/service"
 )
@@ -97,7 +98,7 @@ func install(cmd *cobra.Command, token, listen string) error {
 	if err != nil {
 		return err
 	}
-	if own != s.Data && node.IsMember(own) && !s.Installed() && ownedBy(own, who.UID) {
+	if own != s.Data && member.IsMember(own) && !s.Installed() && ownedBy(own, who.UID) {
 		if err := takeOver(cmd.OutOrStdout(), own, s); err != nil {
 			return err
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/member"
 	"github.com/ollamamax/ollamamax/internal/node"
 	"github.com/ollamamax/ollamamax/internal/service"
 )
@@ -45,7 +46,7 @@ func uninstall(cmd *cobra.Command, copies, force bool) error {
 		}
 	}
 	_, configured := os.Stat(s.Config)
-	if !s.Installed() && configured != nil && !node.IsMember(s.Data) {
+	if !s.Installed() && configured != nil && !member.IsMember(s.Data) {
 		return errors.New("OllamaMax is not installed on this machine: there is nothing to remove")
 	}
 	err = nil

@@ -72,6 +72,14 @@ var (
 // ErrNewer means that a newer version wrote the data, and this version cannot read it.
 var ErrNewer = errors.New("made by a newer version of ollamamax: update this machine")
 
+// Why a node cannot join another cluster. These errors never pass between nodes, and have no code.
+var (
+	// ErrNotAlone: its own cluster has, or had, other members.
+	ErrNotAlone = errors.New("this node's cluster has, or had, other members")
+	// ErrHasUsers: the users of its own cluster would lose their keys.
+	ErrHasUsers = errors.New("people have keys for this machine's cluster and would lose them")
+)
+
 type coded struct {
 	code string
 	err  error

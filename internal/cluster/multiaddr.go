@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -36,4 +37,20 @@ func PortOf(multiaddrs []string) string {
 		}
 	}
 	return "11436"
+}
+
+// OnlyLocal tells whether no other machine can use the addresses. Such addresses never replace better ones.
+func OnlyLocal(multiaddrs []string) bool {
+	return !slices.ContainsFunc(multiaddrs, func(a string) bool { return !strings.HasPrefix(a, "/ip4/127.") && !strings.HasPrefix(a, "/ip6/::1/") })
+}
+
+// ReachableAt returns the hosts and ports of multiaddrs such as /ip4/192.0.2.1/tcp/11436/p2p/ID, each once.
+func ReachableAt(addrs []string) (all []string) {
+	for _, addr := range addrs {
+		if parts := strings.Split(addr, "/"); len(parts) > 4 {
+			all = append(all, net.JoinHostPort(parts[2], parts[4]))
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
 }

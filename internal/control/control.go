@@ -43,7 +43,7 @@ type Deps struct {
 	CatchUp func(context.Context) error
 	// Transfer makes another voter the leader.
 	Transfer func(context.Context, cluster.NodeID) error
-	// Join joins the token's cluster. It returns ErrNotAlone if this node's cluster has, or had, other members.
+	// Join joins the token's cluster. It returns cluster.ErrNotAlone if this node's cluster has, or had, other members.
 	Join func(ctx context.Context, token string) error
 	// Leave ends this node's membership.
 	Leave func(context.Context) error

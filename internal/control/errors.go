@@ -50,7 +50,7 @@ func explain(err error) (int, *api.Error) {
 		return statusOf(own.Code), own
 	case errors.As(err, new(*http.MaxBytesError)):
 		status, e.Code, e.Hint = http.StatusRequestEntityTooLarge, api.CodeBadRequest, fmt.Sprintf("send at most %d bytes", maxBody)
-	case errors.Is(err, ErrNotAlone):
+	case errors.Is(err, cluster.ErrNotAlone):
 		status, e.Code, e.Hint = http.StatusConflict, api.CodeConflict, "leave that cluster with `ollamamax leave`. Then start this machine again with --join TOKEN"
 	case errors.Is(err, ErrUnknownTransfer):
 		status, e.Code, e.Hint = http.StatusNotFound, api.CodeNotFound, "`ollamamax transfers` lists the running transfers"
@@ -68,7 +68,7 @@ func explain(err error) (int, *api.Error) {
 		status, e.Hint = http.StatusNotFound, "`ollamamax token list` lists the tokens; `ollamamax token create` creates one"
 	case is(cluster.ErrTokenExpired, cluster.ErrTokenSecret, cluster.ErrTokenDamaged, cluster.ErrTokenUsed):
 		status, e.Hint = http.StatusForbidden, "create a new token with `ollamamax token create` on a machine of the cluster"
-	case errors.Is(err, ErrHasUsers):
+	case errors.Is(err, cluster.ErrHasUsers):
 		status, e.Code, e.Hint = http.StatusConflict, api.CodeConflict, "`ollamamax user list` shows these people. To join anyway, run `ollamamax user remove NAME` for each"
 	case is(cluster.ErrKeyUnknown):
 		status, e.Hint = http.StatusNotFound, "`ollamamax key list` shows the keys and invitations"

@@ -2,7 +2,6 @@ package control
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -12,12 +11,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
-
-// ErrNotAlone means that a node cannot join another cluster, because its own cluster has, or had, other members.
-var ErrNotAlone = errors.New("this node's cluster has, or had, other members")
-
-// ErrHasUsers means that a node cannot join another cluster, because the users of its own cluster would lose their keys.
-var ErrHasUsers = errors.New("people have keys for this machine's cluster and would lose them")
 
 const (
 	defaultTokenTTL = time.Hour

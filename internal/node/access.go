@@ -31,7 +31,7 @@ func (n *Node) newGuard() *access.Guard {
 	free := mode == config.AccessOpen || local && !required
 	return access.NewGuard(access.GuardConfig{
 		FreeClients: free, FreeLocal: free, TrustPrograms: mode == config.AccessTrusted, KeysRequired: required,
-	}, n.sessions, n.secret, n.state, func(r *http.Request, what string, status int, refused bool) {
+	}, n.sessions, n.secret, n.member.State, func(r *http.Request, what string, status int, refused bool) {
 		if refused {
 			n.metrics.refused.Inc()
 		}
@@ -58,13 +58,13 @@ func action(r *http.Request) string {
 }
 
 func (n *Node) session(c cluster.Caller, cookieSecret string) (api.Session, error) {
-	text, expires, err := n.sessions.Issue(c, n.state().ClusterID, cookieSecret, time.Now())
+	text, expires, err := n.sessions.Issue(c, n.member.State().ClusterID, cookieSecret, time.Now())
 	return api.Session{Token: text, ExpiresAt: expires.UTC(), User: c.User, Role: c.Role}, err
 }
 
 // logAccess logs how people can use this node, and whether they need a key.
 func (n *Node) logAccess() {
-	state, administered := n.state(), false
+	state, administered := n.member.State(), false
 	for _, k := range state.Keys {
 		administered = administered || k.Role == cluster.Administrator
 	}

@@ -19,7 +19,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
-	"github.com/ollamamax/ollamamax/internal/control"
 	"github.com/ollamamax/ollamamax/internal/localname"
 )
 
@@ -99,7 +98,7 @@ func TestAPersonIsInvitedAndHerKeyCountsEverywhereAtOnce(t *testing.T) {
 	a := closed(t, "a", "")
 	b := closed(t, "b", newToken(t, a, time.Hour).Text())
 	until(t, "both", func() bool {
-		return len(a.View().Nodes) == 2 && len(b.state().Members) == 2 && len(b.View().Replicas("a")) == 1
+		return len(a.View().Nodes) == 2 && len(b.member.State().Members) == 2 && len(b.View().Replicas("a")) == 1
 	})
 	secret := LocalSecret("http://" + a.Addr())
 	if info, err := os.Stat(filepath.Join(SecretDir(), secretFile(a.Addr()))); err != nil || info.Mode().Perm() != 0o600 {
@@ -111,13 +110,13 @@ func TestAPersonIsInvitedAndHerKeyCountsEverywhereAtOnce(t *testing.T) {
 
 	// The link would name an address of the network, which this test has not.
 	invitation := cluster.NewSecret()
-	if err := a.apply(t.Context(), cluster.Command{At: time.Now(), CreateKey: &cluster.CreateKey{Key: cluster.Key{
+	if err := a.member.Apply(t.Context(), cluster.Command{At: time.Now(), CreateKey: &cluster.CreateKey{Key: cluster.Key{
 		User: "alice", Role: cluster.User, Kind: cluster.Invitation, Hash: cluster.HashSecret(invitation), Models: []string{"a", "c*"},
 	}}}); err != nil {
 		t.Fatal(err)
 	}
 	key := cluster.NewSecret()
-	until(t, "the invitation at b", func() bool { return len(b.state().Keys) == 1 })
+	until(t, "the invitation at b", func() bool { return len(b.member.State().Keys) == 1 })
 	if status, text := call(t, b, "GET", "/api/v1/keys", invitation, nil); status != 401 || !strings.Contains(text, "this is an invitation, not a key") {
 		t.Errorf("an invitation as a key: %d %s", status, text)
 	}
@@ -134,7 +133,7 @@ func TestAPersonIsInvitedAndHerKeyCountsEverywhereAtOnce(t *testing.T) {
 	}
 
 	until(t, "the key at a", func() bool {
-		return len(a.state().Keys) == 1 && a.state().Keys[cluster.KeyID(cluster.HashSecret(key))].Kind == cluster.SecretKey
+		return len(a.member.State().Keys) == 1 && a.member.State().Keys[cluster.KeyID(cluster.HashSecret(key))].Kind == cluster.SecretKey
 	})
 	prompt := func(model string) map[string]any {
 		return map[string]any{"model": model, "prompt": "x", "stream": false}
@@ -188,30 +187,30 @@ func TestAPersonIsInvitedAndHerKeyCountsEverywhereAtOnce(t *testing.T) {
 
 func TestWhoseClusterHasUsersDoesNotJoinAnother(t *testing.T) {
 	a, b := open(t, "a", ""), open(t, "b", "")
-	if err := b.apply(t.Context(), cluster.Command{At: time.Now(), CreateKey: &cluster.CreateKey{Key: cluster.Key{
+	if err := b.member.Apply(t.Context(), cluster.Command{At: time.Now(), CreateKey: &cluster.CreateKey{Key: cluster.Key{
 		User: "alice", Role: cluster.User, Kind: cluster.SecretKey, Hash: cluster.HashSecret("x"),
 	}}}); err != nil {
 		t.Fatal(err)
 	}
 	token := newToken(t, a, time.Hour).Text()
-	if err := b.joinOther(t.Context(), token); !errors.Is(err, control.ErrHasUsers) {
+	if err := b.member.Join(t.Context(), token); !errors.Is(err, cluster.ErrHasUsers) {
 		t.Errorf("join: %v", err)
 	}
-	if err := b.apply(t.Context(), cluster.Command{At: time.Now(), RevokeKeys: &cluster.RevokeKeys{User: "alice"}}); err != nil {
+	if err := b.member.Apply(t.Context(), cluster.Command{At: time.Now(), RevokeKeys: &cluster.RevokeKeys{User: "alice"}}); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.joinOther(t.Context(), token); err != nil {
+	if err := b.member.Join(t.Context(), token); err != nil {
 		t.Errorf("join without users: %v", err)
 	}
 
 	// Among others it is not told to remove people: their keys would end, and it still could not join.
-	if err := a.apply(t.Context(), cluster.Command{At: time.Now(), CreateKey: &cluster.CreateKey{Key: cluster.Key{
+	if err := a.member.Apply(t.Context(), cluster.Command{At: time.Now(), CreateKey: &cluster.CreateKey{Key: cluster.Key{
 		User: "bob", Role: cluster.User, Kind: cluster.SecretKey, Hash: cluster.HashSecret("y"),
 	}}}); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "bob's key", func() bool { return len(b.state().Keys) == 1 })
-	if err := b.joinOther(t.Context(), newToken(t, open(t, "c", ""), time.Hour).Text()); !errors.Is(err, control.ErrNotAlone) {
+	until(t, "bob's key", func() bool { return len(b.member.State().Keys) == 1 })
+	if err := b.member.Join(t.Context(), newToken(t, open(t, "c", ""), time.Hour).Text()); !errors.Is(err, cluster.ErrNotAlone) {
 		t.Errorf("join of a node that is not alone: %v", err)
 	}
 }
@@ -248,33 +247,6 @@ func TestTheAPISpeaksHTTPS(t *testing.T) {
 		t.Errorf("plain HTTP: %d %s", status, text)
 	}
 	http.DefaultClient.CloseIdleConnections()
-}
-
-func TestNothingIsRestoredWhileAMachineWouldMissIt(t *testing.T) {
-	view := cluster.NewView("a", time.Now(), []*cluster.Node{{ID: "b", Name: "attic", Version: "0.1", StateFormat: 7}})
-	if err := checkSupported(view, cluster.Command{Restore: &cluster.Restore{}}); err == nil {
-		t.Error("no error")
-	}
-}
-
-func TestNoKeyIsMadeWhileAMachineWouldMissIt(t *testing.T) {
-	self := cluster.Node{ID: "a", Name: "a", Version: "0.2", StateFormat: cluster.StateFormat}
-	old := cluster.Node{ID: "b", Name: "attic", Version: "0.1"} // which tells no StateFormat
-	view := func() *cluster.View { return cluster.NewView("a", time.Now(), []*cluster.Node{&self, &old}) }
-	create := cluster.Command{CreateKey: &cluster.CreateKey{}}
-	for condition, refused := range map[cluster.Condition]bool{cluster.Alive: true, cluster.Dead: true} { // one that is away comes back
-		old.Condition = condition
-		if err := checkSupported(view(), create); (err != nil) != refused || refused && !strings.Contains(err.Error(), "attic runs an older version") {
-			t.Errorf("with a machine that is %s: %v", condition, err)
-		}
-	}
-	old.Condition, old.Version = cluster.Alive, ""
-	if err := checkSupported(view(), create); err != nil {
-		t.Errorf("with a machine that has just arrived and told nothing yet: %v", err)
-	}
-	if err := checkSupported(view(), cluster.Command{RevokeToken: &cluster.RevokeToken{}}); err != nil {
-		t.Errorf("what it understands: %v", err)
-	}
 }
 
 func TestAStrangerCannotKeepAMachineAwake(t *testing.T) {

@@ -17,11 +17,12 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/mesh"
+	"github.com/ollamamax/ollamamax/internal/peercall"
 )
 
 func remove(t *testing.T, by *Node, gone cluster.NodeID) {
 	t.Helper()
-	if err := by.apply(t.Context(), cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: gone, Why: "sold"}}); err != nil {
+	if err := by.member.Apply(t.Context(), cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: gone, Why: "sold"}}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -29,7 +30,7 @@ func remove(t *testing.T, by *Node, gone cluster.NodeID) {
 func lead(t *testing.T, n *Node) {
 	t.Helper()
 	until(t, n.cfg.Node.Name+" votes", func() bool { return n.View().SelfNode().Role == cluster.Voter })
-	until(t, n.cfg.Node.Name+" leads", func() bool { return n.transfer(t.Context(), n.id) == nil }) // on a busy machine, a leader may be elected meanwhile
+	until(t, n.cfg.Node.Name+" leads", func() bool { return n.member.Transfer(t.Context(), n.id) == nil }) // on a busy machine, a leader may be elected meanwhile
 }
 
 // answersItself checks that a node serves from its own engine.
@@ -99,7 +100,7 @@ func TestWhomNobodyKnowsAnyMoreComesBackWithAToken(t *testing.T) {
 	away, stop := openWith(t, cfg, slog.NewTextHandler(said, nil))
 	until(t, "what to do", func() bool { return said.says("start this node with --join") })
 	answersItself(t, away)
-	if _, knows := away.state().Members[e.id]; knows || away.admission.Admit(e.id) == nil {
+	if _, knows := away.member.State().Members[e.id]; knows || away.member.Admit(e.id) == nil {
 		t.Error("it lets in a node that no member of its own has named")
 	}
 	stop()
@@ -132,7 +133,7 @@ func TestWhoIsNoMemberReachesNothingButTheJoin(t *testing.T) {
 			t.Fatal(err)
 		}
 		host.AddAddrs(a.id, a.host.Addrs())
-		for _, protocol := range []string{raftProtocol(0), httpProtocol, "heartbeat/1", "entry/1", "no/1"} {
+		for _, protocol := range []string{"raft/1", peercall.Protocol, "heartbeat/1", "entry/1", "no/1"} {
 			conn, err := host.Dial(t.Context(), a.id, protocol)
 			if err != nil {
 				t.Fatal(err)

@@ -59,9 +59,9 @@ func (n *Node) openAPI() error {
 		return err
 	}
 	operators := control.New(control.Deps{
-		Log: n.log, Gatherer: registry, Roles: access.Permissions, View: n.View, State: n.state, Stopping: n.stopping.Load, Now: time.Now,
-		CatchUp: n.catchUp, WakeVoters: n.wakeVoters, Supported: func(c cluster.Command) error { return checkSupported(n.View(), c) },
-		Apply: n.applyForPerson, Transfer: n.transferForPerson, Join: n.joinAndIntroduce, Leave: n.leave, Evacuate: n.evacuate, Addrs: n.tokenAddrs, Call: n.callNewcomer, Strangers: n.listStrangers,
+		Log: n.log, Gatherer: registry, Roles: access.Permissions, View: n.View, State: n.member.State, Stopping: n.stopping.Load, Now: time.Now,
+		CatchUp: n.member.CatchUp, WakeVoters: n.wakeVoters, Supported: n.member.Supported,
+		Apply: n.applyForPerson, Transfer: n.transferForPerson, Join: n.joinForPerson, Leave: n.member.Leave, Evacuate: n.evacuate, Addrs: n.member.TokenAddrs, Call: n.callNewcomer, Strangers: n.member.Strangers,
 		Requests: n.requests, Cancel: n.front.Cancel, Network: n.network, Settings: n.showSettings, Reload: n.Reload, Speed: n.speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
 		Links: n.measured, MeasureLinks: n.measureLinks,
 		Lend: n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.transfers, CancelTransfer: n.cancelTransfer,

@@ -14,22 +14,19 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/atomicfile"
-	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/consensus"
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/lend"
-	"github.com/ollamamax/ollamamax/internal/mesh"
+	"github.com/ollamamax/ollamamax/internal/member"
 )
 
 // Files and folders of a data directory that more than one place names.
 const (
-	identityFile   = "identity.key"
-	membershipFile = "membership.json" // makes the directory that of a member
-	raftFolder     = "raft"
+	identityFile   = member.IdentityFile
+	membershipFile = member.File
+	raftFolder     = member.RaftFolder
 	peersFolder    = "peers" // what each of them told last
 )
-
-func (n *Node) raftDir() string { return filepath.Join(n.cfg.Node.DataDir, raftFolder) }
 
 // openDataDir makes the data directory if it is missing. A node that was here before starts also while the disk is full.
 func openDataDir(dir string, log *slog.Logger) error {
@@ -95,15 +92,6 @@ func Foreign(folder string) string {
 	return ""
 }
 
-// Identity returns the id of the node with that data directory, which must exist. A new node gets its id here.
-func Identity(dataDir string) (cluster.NodeID, error) {
-	key, err := mesh.LoadIdentity(filepath.Join(dataDir, identityFile))
-	if err != nil {
-		return "", err
-	}
-	return mesh.NodeID(key)
-}
-
 // EndOrphan ends the engine that a killed node of a data directory has left behind, for one that is
 // not started again.
 func EndOrphan(dataDir string, log *slog.Logger) error {
@@ -114,7 +102,7 @@ func EndOrphan(dataDir string, log *slog.Logger) error {
 // The old directory gets another name, which TakeOver returns: two nodes with one identity would harm their cluster. After a crash it may be repeated.
 func TakeOver(from, to string) (kept string, err error) {
 	if !sameNode(from, to) {
-		if IsMember(to) { // of a service that was here before
+		if member.IsMember(to) { // of a service that was here before
 			return "", fmt.Errorf("%s and %s both have a place in a cluster: rename the one that you do not want to go on with, and type this again", from, to)
 		}
 		if err := copyNode(from, to); err != nil {
@@ -132,7 +120,7 @@ func TakeOver(from, to string) (kept string, err error) {
 // sameNode tells whether two data directories are of one member.
 func sameNode(a, b string) bool {
 	one, err := os.ReadFile(filepath.Join(a, identityFile))
-	if err != nil || !IsMember(b) {
+	if err != nil || !member.IsMember(b) {
 		return false
 	}
 	other, err := os.ReadFile(filepath.Join(b, identityFile))
@@ -143,7 +131,7 @@ func copyNode(from, to string) error {
 	if _, err := consensus.HasState(filepath.Join(from, raftFolder)); err != nil { // it runs
 		return err
 	}
-	membership, err := os.ReadFile(filepath.Join(from, membershipFile))
+	file, err := os.ReadFile(filepath.Join(from, membershipFile))
 	if err != nil {
 		return err
 	}
@@ -174,5 +162,5 @@ func copyNode(from, to string) error {
 			return err
 		}
 	}
-	return atomicfile.Write(filepath.Join(to, membershipFile), membership) // last: before it, all else counts as half a copy
+	return atomicfile.Write(filepath.Join(to, membershipFile), file) // last: before it, all else counts as half a copy
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/member"
 )
 
 func TestAServiceTakesTheMembershipOfANodeThatWasStoppedWhateverWasThereBefore(t *testing.T) {
@@ -31,7 +33,7 @@ func TestAServiceTakesTheMembershipOfANodeThatWasStoppedWhateverWasThereBefore(t
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := os.Stat(from); err == nil || !IsMember(kept) {
+		if _, err := os.Stat(from); err == nil || !member.IsMember(kept) {
 			t.Errorf("the old folder is still there, or was not kept: %v", err)
 		}
 		if i == 0 {
@@ -41,7 +43,7 @@ func TestAServiceTakesTheMembershipOfANodeThatWasStoppedWhateverWasThereBefore(t
 		}
 	}
 	now, _ := openIn(t, to, "a", "")
-	if _, known := now.state().Tokens[token.ID]; now.id != id || !known {
+	if _, known := now.member.State().Tokens[token.ID]; now.id != id || !known {
 		t.Errorf("it is %s now and was %s; it knows what was agreed: %v", now.id, id, known)
 	}
 }
@@ -61,5 +63,17 @@ func TestAPlaceInAnotherClusterIsNotOverwritten(t *testing.T) {
 	}
 	if text, _ := os.ReadFile(filepath.Join(to, identityFile)); string(text) != "kept" {
 		t.Errorf("it is that of %q now", text)
+	}
+}
+
+func TestEachStartHasAGreaterNumber(t *testing.T) {
+	dir := t.TempDir()
+	now := time.Now()
+	first, err := nextBoot(dir, now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if second, err := nextBoot(dir, now.Add(-time.Hour)); err != nil || second <= first {
+		t.Errorf("boot %d after %d: %v", second, first, err)
 	}
 }

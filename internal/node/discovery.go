@@ -15,7 +15,7 @@ func (n *Node) discovery(ctx context.Context) (all []api.Discovery) {
 	names := func(ids []cluster.NodeID) []string {
 		list := []string{}
 		for _, id := range ids {
-			if m, ok := n.state().Members[id]; ok {
+			if m, ok := n.member.State().Members[id]; ok {
 				list = append(list, m.Name)
 			}
 		}

@@ -54,7 +54,7 @@ func TestWholeNodesFindEachOtherByEachStrategy(t *testing.T) {
 	}
 	running.Wait()
 
-	port := strings.Split(nodes[0].kept.read().Home.Addrs[0], "/")[4]
+	port := strings.Split(nodes[0].View().SelfNode().P2PAddrs[0], "/")[4]
 	for round, name := range []string{"rendezvous", "dht", "SRV", "headless", "last-known"} {
 		server := dnstest.Start(t)
 		for i := range configs {

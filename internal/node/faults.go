@@ -26,7 +26,7 @@ func (n *Node) newIncidents() *incident.Watcher {
 	var uncopied []string
 	var looked time.Time
 	facts := func() incident.Facts {
-		f := incident.Facts{View: n.View(), Wanted: n.state().Models, RepairAfter: n.now.Load().Models.RepairAfter, Relays: n.host.LastRelays()}
+		f := incident.Facts{View: n.View(), Wanted: n.member.State().Models, RepairAfter: n.now.Load().Models.RepairAfter, Relays: n.host.LastRelays()}
 		if now := time.Now(); now.Sub(looked) >= uncopiedEvery {
 			uncopied, looked = n.uncopied(f.View), now
 		}
@@ -55,7 +55,7 @@ func (n *Node) faults() []cluster.Incident {
 // uncopied returns the models that need another copy, although the leader makes none. Usually there are none.
 func (n *Node) uncopied(v *cluster.View) (models []string) {
 	cfg := n.now.Load().Models
-	for _, a := range placement.Plan(placement.Config{Reserve: cfg.DiskReserveBytes, RepairAfter: cfg.RepairAfter}, placement.Input{View: v, State: n.state(), Now: time.Now()}) {
+	for _, a := range placement.Plan(placement.Config{Reserve: cfg.DiskReserveBytes, RepairAfter: cfg.RepairAfter}, placement.Input{View: v, State: n.member.State(), Now: time.Now()}) {
 		if a.Kind == placement.Fetch && !slices.Contains(models, a.Name) {
 			models = append(models, a.Name)
 		}

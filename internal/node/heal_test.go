@@ -123,10 +123,10 @@ func TestOnlyTheLeaderOrdersRemedies(t *testing.T) {
 	if err := b.treat(t.Context(), a.id, order); !errors.Is(err, cluster.ErrNotLeader) || len(a.worker.Done()) > 0 {
 		t.Errorf("a member that does not lead: %v", err)
 	}
-	if err := a.apply(t.Context(), cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: b.id, Why: "test"}}); err != nil {
+	if err := a.member.Apply(t.Context(), cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: b.id, Why: "test"}}); err != nil {
 		t.Fatal(err)
 	}
-	for _, path := range []string{healPath, comparePath, "/internal/plan/approve", "/internal/plan/cancel"} {
+	for _, path := range []string{healPath, "/internal/compare", "/internal/plan/approve", "/internal/plan/cancel"} {
 		if err := b.peers.Call(t.Context(), a.id, http.MethodPost, path, "x", &struct{}{}); err == nil || !strings.Contains(err.Error(), "barred") {
 			t.Errorf("a removed member at %s: %v", path, err)
 		}

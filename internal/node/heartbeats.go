@@ -3,30 +3,19 @@ package node
 import (
 	"context"
 	"errors"
-	"maps"
-	"slices"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/admission"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/fault/health"
 	"github.com/ollamamax/ollamamax/internal/mesh"
+	"github.com/ollamamax/ollamamax/internal/peercall"
 	"github.com/ollamamax/ollamamax/internal/view"
 )
 
 // heartbeatDeps joins the heartbeats to the rooms that tell something with them, and to those that hear them.
 func (n *Node) heartbeatDeps() mesh.HeartbeatDeps {
 	return mesh.HeartbeatDeps{
-		Members: func() []cluster.NodeID {
-			if n.kept.read().Removed != "" {
-				return nil
-			}
-			state := n.state()
-			if !state.Founded() { // it has joined, and heard nothing of the agreement yet
-				return slices.Collect(maps.Keys(n.kept.read().Addrs))
-			}
-			return slices.Collect(maps.Keys(state.Members))
-		},
+		Members: n.member.Members,
 		Pulse: func() mesh.Pulse {
 			now := n.load()
 			return mesh.Pulse{Busy: now.Slots.Busy, Total: now.Slots.Total, Queue: now.Queue, Leaving: now.Leaving, Slots: n.scheduler.Slots()}
@@ -52,7 +41,7 @@ func (n *Node) newHealth() *health.Detector {
 func (n *Node) entryReceived(id cluster.NodeID, boot, version uint64, data []byte) {
 	n.linkMeter.Heard(id)
 	if told, newer := n.view.Told(id, boot, version, data); newer {
-		n.keepAddrs(id, told.P2PAddrs)
+		n.member.KeepAddrs(id, told.P2PAddrs)
 		n.finder.Told(id, told.PeerAddrs)
 	}
 }
@@ -62,11 +51,7 @@ func (n *Node) connectionLost(id cluster.NodeID, err error) {
 	n.finder.Notify()
 	var refused *mesh.RefusedError
 	if errors.As(err, &refused) {
-		why := admission.Refusal(refused.Reason)
-		if _, member := n.state().Members[id]; member && errors.Is(why, cluster.ErrBarred) {
-			n.heardIncarnation(admission.Incarnation(refused.Reason))
-		}
-		n.notAdmitted(id, why)
+		n.member.Refused(id, refused.Reason)
 	}
 	if errors.Is(err, mesh.ErrRelayBroke) {
 		n.health.Interrupted(id, err)
@@ -78,7 +63,7 @@ func (n *Node) connectionLost(id cluster.NodeID, err error) {
 // knock opens a stream to a peer only to see whether the peer answers. Dial alone does not show that if there is an old connection.
 func (n *Node) knock(ctx context.Context, id cluster.NodeID) error {
 	n.host.ClearBackoff(id)
-	conn, err := n.host.Dial(ctx, id, httpProtocol)
+	conn, err := n.host.Dial(ctx, id, peercall.Protocol)
 	if err != nil {
 		return processGone(err)
 	}

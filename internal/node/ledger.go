@@ -25,7 +25,7 @@ func (n *Node) tellUsed(ctx context.Context, used map[string]ledger.Counts) {
 	ctx, cancel := context.WithTimeout(ctx, tellTimeout)
 	defer cancel()
 	others := slices.DeleteFunc(slices.Clone(n.View().Nodes), func(node *cluster.Node) bool { return node.ID == n.id || node.Condition != cluster.Alive })
-	_, missing := gather(ctx, others, func(ctx context.Context, node *cluster.Node) ([]struct{}, error) {
+	_, missing := peercall.Gather(ctx, others, func(ctx context.Context, node *cluster.Node) ([]struct{}, error) {
 		return nil, n.peers.Call(ctx, node.ID, http.MethodPost, usedPath, used, &struct{}{})
 	})
 	if len(missing) > 0 {

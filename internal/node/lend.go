@@ -50,7 +50,7 @@ func cardMemory(m cluster.Machine) (sum cluster.Memory) {
 
 // leads returns nil if the cluster has agreed that a node leads a split model.
 func (n *Node) leads(id cluster.NodeID, model string) error {
-	if w, ok := n.state().WantedModel(model); ok && w.Split && slices.Equal(w.Nodes, []cluster.NodeID{id}) {
+	if w, ok := n.member.State().WantedModel(model); ok && w.Split && slices.Equal(w.Nodes, []cluster.NodeID{id}) {
 		return nil
 	}
 	return cluster.Explained(cluster.ErrNotAllowed, fmt.Sprintf("%s does not lead %s", n.nameOf(id), model))

@@ -41,7 +41,7 @@ func TestRecoverGoesOnFromTheSnapshotIfTheLogIsLost(t *testing.T) {
 func TestARecoveredMachineThatLosesItsStateDoesNotLeadAlone(t *testing.T) {
 	t.Parallel()
 	a, stop := again(t, recovered(t))
-	until(t, "a to lead", func() bool { return a.agreed().Leader == a.id })
+	until(t, "a to lead", func() bool { return a.member.Agreed().Leader == a.id })
 	token := newToken(t, a, time.Hour).Text()
 	b, c := open(t, "b", token), open(t, "c", token)
 	untilAllVote(t, a, b, c)

@@ -12,7 +12,6 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/control"
 )
 
 func TestAClusterThatNeverHadASecondMemberJoinsAnother(t *testing.T) {
@@ -32,8 +31,8 @@ func TestAClusterThatNeverHadASecondMemberJoinsAnother(t *testing.T) {
 	joined := func(n *Node) {
 		t.Helper()
 		until(t, "both members", func() bool { return len(n.View().Nodes) == 2 && len(a.View().Replicas("b")) == 1 })
-		state := n.state()
-		if _, there := state.Tokens[old.ID]; there || state.ClusterID != a.state().ClusterID || len(state.Models) != 0 {
+		state := n.member.State()
+		if _, there := state.Tokens[old.ID]; there || state.ClusterID != a.member.State().ClusterID || len(state.Models) != 0 {
 			t.Errorf("something of the old cluster is agreed in the new one: %+v", state)
 		}
 	}
@@ -51,11 +50,11 @@ func TestAClusterThatNeverHadASecondMemberJoinsAnother(t *testing.T) {
 
 	c := open(t, "c", "") // it joins while it runs
 	newToken(t, c, time.Hour)
-	if err := c.joinOther(t.Context(), token); err != nil {
+	if err := c.member.Join(t.Context(), token); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "three members", func() bool { return len(c.View().Nodes) == 3 && len(a.View().Nodes) == 3 })
-	if err := c.joinOther(t.Context(), newToken(t, open(t, "d", ""), time.Hour).Text()); !errors.Is(err, control.ErrNotAlone) {
+	if err := c.member.Join(t.Context(), newToken(t, open(t, "d", ""), time.Hour).Text()); !errors.Is(err, cluster.ErrNotAlone) {
 		t.Errorf("a member of three leaves the others: %v", err)
 	}
 }
@@ -81,15 +80,15 @@ func TestAClusterOfOneStaysAsItWasWhenItCannotJoin(t *testing.T) {
 	} {
 		n, err := Open(t.Context(), settings(dir, "b", c.token.Text()), "test", slog.New(slog.DiscardHandler))
 		if err == nil {
-			t.Fatalf("%s: it joined cluster %s", name, n.state().ClusterID)
+			t.Fatalf("%s: it joined cluster %s", name, n.member.State().ClusterID)
 		}
 		if !strings.Contains(err.Error(), c.says) || !strings.Contains(err.Error(), "start without --join") {
 			t.Errorf("%s: nobody says what to do: %v", name, err)
 		}
 	}
 	b, _ = openIn(t, dir, "b", "")
-	if _, there := b.state().Tokens[was.ID]; !there || len(a.state().Members) != 1 {
-		t.Errorf("the cluster of one has changed: %+v", b.state())
+	if _, there := b.member.State().Tokens[was.ID]; !there || len(a.member.State().Members) != 1 {
+		t.Errorf("the cluster of one has changed: %+v", b.member.State())
 	}
 }
 
@@ -126,7 +125,7 @@ func TestAMachineGetsTheNameOfOneThatWasRemoved(t *testing.T) {
 	until(t, "how to get the name", func() bool { return said.says("another one is called mini.") && said.says("ollamamax remove mini") })
 	untilAllVote(t, a, first, second)
 	stopFirst()
-	if err := a.apply(t.Context(), cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: first.id, Why: "it is gone"}}); err != nil {
+	if err := a.member.Apply(t.Context(), cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: first.id, Why: "it is gone"}}); err != nil {
 		t.Fatal(err)
 	}
 	stopSecond() // only now: a alone is no majority of three
@@ -138,19 +137,19 @@ func TestARemovedMachineDoesNotComeBackWithTheTokenInItsStartScript(t *testing.T
 	a, dir := open(t, "a", ""), t.TempDir()
 	first := newToken(t, a, time.Hour).Text()
 	b, stop := openIn(t, dir, "b", first)
-	until(t, "b", func() bool { return len(b.state().Members) == 2 })
-	if err := a.apply(t.Context(), cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: b.id, Why: "by ann"}}); err != nil {
+	until(t, "b", func() bool { return len(b.member.State().Members) == 2 })
+	if err := a.member.Apply(t.Context(), cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: b.id, Why: "by ann"}}); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "that b hears of it", func() bool { return b.kept.read().Removed != "" })
+	until(t, "that b hears of it", func() bool { return b.member.Removed() != "" })
 	stop()
 	b, stop = openIn(t, dir, "b", first)
-	if b.kept.read().Removed == "" || len(a.state().Members) != 1 {
+	if b.member.Removed() == "" || len(a.member.State().Members) != 1 {
 		t.Error("a removed machine is a member again, and nobody has invited it")
 	}
 	stop()
 	openIn(t, dir, "b", newToken(t, a, time.Hour).Text())
-	if len(a.state().Members) != 2 {
+	if len(a.member.State().Members) != 2 {
 		t.Error("a new token is not enough to join again")
 	}
 }

@@ -50,7 +50,7 @@ func (n *Node) registerMetrics(r *prometheus.Registry) {
 		}
 		return count
 	})
-	gauge("ollamamax_models_short", "Models with fewer living replicas than are wanted.", func() float64 { return float64(short(n.state(), n.View())) })
+	gauge("ollamamax_models_short", "Models with fewer living replicas than are wanted.", func() float64 { return float64(short(n.member.State(), n.View())) })
 	gauge("ollamamax_mesh_streams", "Streams open with other nodes.", func() float64 { return float64(n.host.Streams()) })
 }
 

@@ -28,22 +28,20 @@ func passing(name string) bool {
 
 // openModels takes the spool and the port of the engine's registry.
 func (n *Node) openModels() (err error) {
-	n.toPeers = n.newPeerTransport()
-	n.peers = peercall.Caller{Transport: n.toPeers, Name: n.nameOf}
 	refreshNode := func(ctx context.Context, id cluster.NodeID) {
 		if node := n.View().Node(id); node != nil {
 			n.refreshNode(ctx, node)
 		}
 	}
 	n.plan = plan.New(plan.Deps{
-		Log: n.log, Self: n.id, View: n.View, State: n.state, Apply: n.apply, Refresh: refreshNode, Peers: n.peers, Do: n.carryOut, Remedies: n.remedies,
+		Log: n.log, Self: n.id, View: n.View, State: n.member.State, Apply: n.member.Apply, Refresh: refreshNode, Peers: n.peers, Do: n.carryOut, Remedies: n.remedies,
 		Config: func() placement.Config {
 			cfg := n.now.Load().Models
 			return placement.Config{Reserve: cfg.DiskReserveBytes, RepairAfter: cfg.RepairAfter}
 		},
 	})
 	n.models, err = models.Open(n.cfg.Models, models.Deps{
-		Log: n.log, DataDir: n.cfg.Node.DataDir, Self: n.id, View: n.View, State: n.state, Apply: n.apply, Place: n.plan.Place,
+		Log: n.log, DataDir: n.cfg.Node.DataDir, Self: n.id, View: n.View, State: n.member.State, Apply: n.member.Apply, Place: n.plan.Place,
 		FetchOn: func(ctx context.Context, id cluster.NodeID, r models.FetchRequest, to func([]byte) error) error {
 			return n.plan.Do(ctx, plan.Step{Action: placement.Action{Kind: placement.Fetch, Node: id, Name: r.Name, Digest: r.Digest}, Manifest: r.From}, to)
 		},
@@ -133,14 +131,6 @@ func (n *Node) describeModels(self *cluster.Node) {
 	}
 }
 
-// member is cluster.ErrNotMember on a node that belongs to no cluster.
-func (n *Node) member() error {
-	if n.consensus.Load() == nil || n.kept.read().Removed != "" {
-		return cluster.Explained(cluster.ErrNotMember, "this machine has left its cluster")
-	}
-	return nil
-}
-
 // clientModels is what the gateway needs of models.
 type clientModels struct{ n *Node }
 
@@ -152,24 +142,24 @@ func (c clientModels) Valid(name string) bool {
 
 // Pull brings a model into the cluster.
 func (c clientModels) Pull(ctx context.Context, name, runner string, insecure bool, progress func([]byte) error) error {
-	if err := c.n.member(); err != nil {
+	if err := c.n.member.Check(); err != nil {
 		return err
 	}
 	c.n.wakeVoters(ctx)
-	return c.n.spreadAfter(ctx, c.n.models.Pull(ctx, models.Request{Name: name, Runner: runner, Insecure: insecure, Here: true}, progress))
+	return c.n.member.SpreadAfter(ctx, c.n.models.Pull(ctx, models.Request{Name: name, Runner: runner, Insecure: insecure, Here: true}, progress))
 }
 
 // Made has a model spread that was just made.
 func (c clientModels) Made(ctx context.Context, on cluster.NodeID, name, digest string, size int64) error {
-	if err := c.n.member(); err != nil {
+	if err := c.n.member.Check(); err != nil {
 		return err
 	}
-	return c.n.spreadAfter(ctx, c.n.models.Made(ctx, on, name, digest, size))
+	return c.n.member.SpreadAfter(ctx, c.n.models.Made(ctx, on, name, digest, size))
 }
 
 // MadeForPeer notes that nobody at this machine made a model.
 func (c clientModels) MadeForPeer(ctx context.Context, name, digest string) {
-	if c.n.member() == nil {
+	if c.n.member.Check() == nil {
 		c.n.models.MadeForPeer(ctx, name, digest)
 	}
 }
@@ -181,7 +171,7 @@ func (c clientModels) Delete(ctx context.Context, name string) ([]string, error)
 
 // pullModel does what an operator wants of a model.
 func (n *Node) pullModel(ctx context.Context, name string, wish api.Download, progress func([]byte) error) error {
-	if err := n.member(); err != nil {
+	if err := n.member.Check(); err != nil {
 		return err
 	}
 	if !(clientModels{n}).Valid(name) {
@@ -197,7 +187,7 @@ func (n *Node) pullModel(ctx context.Context, name string, wish api.Download, pr
 		req.Labels = &wish.Labels
 	}
 	n.wakeVoters(ctx)
-	return n.spreadAfter(ctx, n.models.Pull(ctx, req, progress))
+	return n.member.SpreadAfter(ctx, n.models.Pull(ctx, req, progress))
 }
 
 func nodeIDs(texts []string) []cluster.NodeID {
@@ -210,7 +200,7 @@ func nodeIDs(texts []string) []cluster.NodeID {
 
 // placeModel has it agreed where a model is to be.
 func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (left []api.LeftOut, err error) {
-	if err := n.member(); err != nil {
+	if err := n.member.Check(); err != nil {
 		return nil, err
 	}
 	n.wakeVoters(ctx)
@@ -231,22 +221,22 @@ func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (le
 	if err == nil && p.Split != nil && *p.Split {
 		n.awaitPlan(ctx, name)
 	}
-	return left, n.spreadAfter(ctx, err)
+	return left, n.member.SpreadAfter(ctx, err)
 }
 
 // deleteModel deletes a model for a person at this machine, and returns the names of the nodes where copies of other people stay.
 func (n *Node) deleteModel(ctx context.Context, name string) (kept []string, err error) {
-	if err := n.member(); err != nil {
+	if err := n.member.Check(); err != nil {
 		return nil, err
 	}
 	n.wakeVoters(ctx)
 	kept, err = n.models.Delete(ctx, name)
-	return kept, n.spreadAfter(ctx, err)
+	return kept, n.member.SpreadAfter(ctx, err)
 }
 
 // evacuate copies models of a node to others.
 func (n *Node) evacuate(ctx context.Context, from cluster.NodeID, held []cluster.Model, progress func([]byte) error) error {
-	if err := n.member(); err != nil {
+	if err := n.member.Check(); err != nil {
 		return err
 	}
 	return n.models.Evacuate(ctx, from, held, progress)
@@ -255,7 +245,7 @@ func (n *Node) evacuate(ctx context.Context, from cluster.NodeID, held []cluster
 // transfers lists the models that are on their way, and the nodes that did not answer.
 func (n *Node) transfers(ctx context.Context) (all []api.Transfer, missing []string) {
 	up := slices.DeleteFunc(slices.Clone(n.View().Nodes), func(node *cluster.Node) bool { return node.Condition == cluster.Dead })
-	all, missing = gather(ctx, up, func(ctx context.Context, node *cluster.Node) (list []api.Transfer, err error) {
+	all, missing = peercall.Gather(ctx, up, func(ctx context.Context, node *cluster.Node) (list []api.Transfer, err error) {
 		transfers, err := n.models.TransfersOf(ctx, node.ID)
 		for _, t := range transfers {
 			list = append(list, n.wireTransfer(node, t))

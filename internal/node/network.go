@@ -13,9 +13,10 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/peercall"
 )
 
-// tryTimeout is how long a node waits for another one to take a connection. It is less than gatherTimeout.
+// tryTimeout is how long a node waits for another one to take a connection. It is less than peercall.GatherTimeout.
 const tryTimeout = 2 * time.Second
 
 // linksReply is the answer of linksPath.
@@ -46,7 +47,7 @@ func (n *Node) ownNetwork(ctx context.Context) (own linksReply) {
 func (n *Node) network(ctx context.Context) api.Network {
 	var mu sync.Mutex
 	found := api.Network{Clocks: map[string]api.Duration{}, Reachability: []cluster.Reachability{}, Discovery: []api.Discovery{}}
-	found.Links, found.Missing = gather(ctx, n.View().Nodes, func(ctx context.Context, node *cluster.Node) ([]api.Link, error) {
+	found.Links, found.Missing = peercall.Gather(ctx, n.View().Nodes, func(ctx context.Context, node *cluster.Node) ([]api.Link, error) {
 		var told linksReply
 		if node.ID == n.id {
 			told = n.ownNetwork(ctx)
@@ -92,10 +93,10 @@ func (n *Node) links(ctx context.Context) []api.Link {
 
 // outward leaves out addresses that lead back to this machine, unless all nodes run on this machine.
 func (n *Node) outward(multiaddrs []string) []string {
-	if onlyLocal(n.addrs()) {
+	if cluster.OnlyLocal(n.member.Addrs()) {
 		return multiaddrs
 	}
-	return slices.DeleteFunc(slices.Clone(multiaddrs), func(a string) bool { return onlyLocal([]string{a}) })
+	return slices.DeleteFunc(slices.Clone(multiaddrs), func(a string) bool { return cluster.OnlyLocal([]string{a}) })
 }
 
 // try connects to the TCP addresses among multiaddrs, all at the same time, and notes how the first one answered.
@@ -106,7 +107,7 @@ func try(ctx context.Context, multiaddrs []string, link *api.Link) {
 		conn net.Conn
 		err  error
 	}
-	addrs := reachableAt(slices.DeleteFunc(slices.Clone(multiaddrs), func(a string) bool { return !strings.Contains(a, "/tcp/") }))
+	addrs := cluster.ReachableAt(slices.DeleteFunc(slices.Clone(multiaddrs), func(a string) bool { return !strings.Contains(a, "/tcp/") }))
 	results := make(chan result, len(addrs))
 	for _, addr := range addrs {
 		go func() {
@@ -152,15 +153,4 @@ func tunnel(addr net.Addr) string {
 		}
 	}
 	return ""
-}
-
-// reachableAt returns the hosts and ports of multiaddrs such as /ip4/192.0.2.1/tcp/11436/p2p/ID, each once.
-func reachableAt(addrs []string) (all []string) {
-	for _, addr := range addrs {
-		if parts := strings.Split(addr, "/"); len(parts) > 4 {
-			all = append(all, net.JoinHostPort(parts[2], parts[4]))
-		}
-	}
-	slices.Sort(all)
-	return slices.Compact(all)
 }

@@ -26,20 +26,6 @@ func TestAllNodesSayWhomTheyReach(t *testing.T) {
 	}
 }
 
-func TestAddressesOfNoUseDoNotReplaceGoodOnes(t *testing.T) {
-	a := open(t, "a", "")
-	good, local := []string{"/ip4/192.0.2.1/tcp/1"}, []string{"/ip4/127.0.0.1/tcp/1", "/ip6/::1/udp/1/quic-v1"}
-	a.keepAddrs("peer", good)
-	a.keepAddrs("peer", local) // of a machine that has started before its network
-	if kept := a.kept.read().Addrs["peer"]; kept[0] != good[0] {
-		t.Errorf("kept %q", kept)
-	}
-	until(t, "the address in the file", func() bool {
-		file, err := openKept(a.cfg.Node.DataDir)
-		return err == nil && len(file.Addrs["peer"]) == 1
-	})
-}
-
 func TestAMachineIsReachedInLessThanATickOfTheClock(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -24,12 +24,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ollamamax/ollamamax/internal/access"
-	"github.com/ollamamax/ollamamax/internal/admission"
-	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
-	"github.com/ollamamax/ollamamax/internal/consensus"
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/fault/heal"
 	"github.com/ollamamax/ollamamax/internal/fault/health"
@@ -37,10 +34,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/fault/predict"
 	"github.com/ollamamax/ollamamax/internal/fault/signals"
 	"github.com/ollamamax/ollamamax/internal/gateway"
-	"github.com/ollamamax/ollamamax/internal/join"
 	"github.com/ollamamax/ollamamax/internal/ledger"
 	"github.com/ollamamax/ollamamax/internal/lend"
 	"github.com/ollamamax/ollamamax/internal/machine"
+	"github.com/ollamamax/ollamamax/internal/member"
 	"github.com/ollamamax/ollamamax/internal/mesh"
 	"github.com/ollamamax/ollamamax/internal/mesh/links"
 	"github.com/ollamamax/ollamamax/internal/models"
@@ -52,18 +49,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/wake"
 )
 
-// Protocols between members.
-const (
-	httpProtocol = "http/1"
-)
-
 const (
 	// StopGrace is how long running answers may take to end once the node is told to stop.
 	StopGrace = 30 * time.Second
 
 	lastWords = time.Second // then, for those who wait
-
-	handOverGrace = 10 * time.Second // then, for the leadership
 )
 
 // Node is one OllamaMax node.
@@ -120,26 +110,15 @@ type Node struct {
 	finder     *mesh.Finder
 	heartbeats *mesh.Heartbeats
 	linkMeter  *links.Meter
-	join       net.Listener // of newcomers
 	peering    net.Listener // of members' HTTP
 	inner      *http.Server
-	toPeers    *peerTransport
+	toPeers    *peercall.Transport
 	peers      peercall.Caller // over toPeers
-	strangers  strangers
 
-	// Membership.
-	kept      *kept
-	consensus atomic.Pointer[consensus.Consensus] // nil: no part in any agreement
-	admission *admission.Gate
-	refused   chan cluster.NodeID // members that do not know this node
-	moves     chan move
-	branches  chan struct{}  // has a value when changeBranch is due
-	calls     chan faultCall // that wait for the webhook
-	admitting sync.RWMutex   // read while a newcomer is admitted, written while this node changes to another cluster
-	newMember bool           // it has joined at this start
-	announced atomic.Bool    // the own addresses are agreed, or being told
+	member    *member.Member
+	newMember bool // it has joined at this start
 
-	withoutState atomic.Bool // it started as a member, but with an empty agreed state: see lost_state.go
+	calls chan faultCall // that wait for the webhook
 
 	stopping atomic.Bool
 	hurried  context.Context // ends when Hurry is called
@@ -158,12 +137,11 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	}
 	n := &Node{
 		cfg: cfg, version: version, log: log.With("node", cfg.Node.Name),
-		moves: make(chan move), branches: make(chan struct{}, 1), calls: make(chan faultCall, maxCalls), refused: make(chan cluster.NodeID, 1),
-		strangers: strangers{seen: map[cluster.NodeID]api.Stranger{}},
+		calls: make(chan faultCall, maxCalls),
 	}
 	n.signals = n.newSignals()
 	n.log = slog.New(n.signals.Listen(n.log.Handler()))
-	n.admission, n.health = n.newAdmission(), n.newHealth()
+	n.health = n.newHealth()
 	n.waker, n.sleeper = n.newWaker(), n.newSleeper()
 	n.view, n.incidents, n.forecasts = n.newView(), n.newIncidents(), n.newForecasts()
 	n.hurried, n.hurry = context.WithCancel(context.WithoutCancel(ctx))
@@ -176,14 +154,7 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 			err = errors.Join(err, n.close())
 		}
 	}()
-	if n.kept, err = openKept(cfg.Node.DataDir); err != nil {
-		return nil, err
-	}
-	lastToken := n.kept.read().Token
-	if err := n.checkCopy(ctx); err != nil {
-		return nil, err
-	}
-	if err := n.joinAgain(ctx); err != nil {
+	if n.member, err = n.openMember(ctx); err != nil {
 		return nil, err
 	}
 	if n.boot, err = nextBoot(cfg.Node.DataDir, time.Now()); err != nil && !atomicfile.DiskFull(err) { // then the clock alone numbers the starts
@@ -215,16 +186,12 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 		return nil, err
 	}
 	n.rebuild() // the agreement asks the View who is well
-	if err := n.findCluster(ctx); err != nil {
+	if n.newMember, err = n.member.FindCluster(ctx); err != nil {
 		return nil, err
 	}
-	n.newMember = n.kept.read().Token != lastToken
 	dir := cfg.Node.DataDir // which is this process's alone by now
 	if err := atomicfile.Clean(dir, filepath.Join(dir, peersFolder), filepath.Join(dir, ledgerDir)); err != nil {
 		n.log.Warn("cannot remove what a crash has left", "err", err)
-	}
-	if err := n.kept.change(func(m *membership) { m.Home = &home{placeOf(dir), n.addrs()} }); err != nil && !atomicfile.DiskFull(err) {
-		return nil, err
 	}
 	// An engine counts as down until it is checked, and the first clients would get a 503. Prompts wait for an engine that Run starts.
 	if cfg.Engine.Command == "" {
@@ -247,19 +214,18 @@ func (n *Node) openMesh() error {
 		return err
 	}
 	n.host, err = mesh.Open(n.cfg.P2P.Config, key, n.log, mesh.Deps{
-		Admit: n.admission.Admit, Name: n.cfg.Node.Name, Found: n.found, AddrsChanged: n.touch,
+		Admit: n.member.Admit, Name: n.cfg.Node.Name, Found: n.found, AddrsChanged: n.touch,
 	})
 	if err != nil {
 		return err
 	}
-	for id, addrs := range n.kept.read().Addrs {
-		n.host.AddAddrs(id, addrs)
-	}
-	n.finder = mesh.NewFinder(n.cfg.P2P.Discovery, n.host, n.heartbeatDeps().Members)
-	if n.join, err = n.host.ListenOpen(join.Protocol); err != nil {
+	n.toPeers = peercall.NewTransport(n.host.Dial)
+	n.peers = peercall.Caller{Transport: n.toPeers, Name: n.nameOf}
+	n.finder = mesh.NewFinder(n.cfg.P2P.Discovery, n.host, n.member.Members)
+	if err := n.member.Attach(n.host, n.peers); err != nil {
 		return err
 	}
-	n.peering, err = n.host.Listen(httpProtocol)
+	n.peering, err = n.host.Listen(peercall.Protocol)
 	return err
 }
 
@@ -280,7 +246,7 @@ func (n *Node) Run(ctx context.Context) error {
 	group, groupCtx := errgroup.WithContext(ctx)
 	n.start(base, group)
 	if n.newMember {
-		n.introduce(groupCtx) // so that all nodes know this one when its API answers
+		n.member.Introduce(groupCtx) // so that all nodes know this one when its API answers
 	}
 	forgetSecret := n.writeSecret()
 	forgetAddress := n.writeAddress()                            // after the secret: who finds the address needs it
@@ -294,7 +260,7 @@ func (n *Node) Run(ctx context.Context) error {
 	forgetAddress() // before the port is free: commands would tell whoever takes it their secret
 	forgetSecret()
 	n.endAnswers(base)
-	n.handOver(base)
+	n.member.HandOver(base)
 	stopBase()
 	err := group.Wait()
 	n.handlers.Wait()
@@ -303,13 +269,16 @@ func (n *Node) Run(ctx context.Context) error {
 
 // start starts everything but the API.
 func (n *Node) start(ctx context.Context, group *errgroup.Group) {
-	for _, run := range []func(context.Context) error{n.engine.Run, n.models.Run, n.lender.Run, n.meter.Run, n.linkMeter.Run, n.host.Run, n.finder.Run, n.heartbeats.Run, n.runConsensus} {
+	for _, run := range []func(context.Context) error{
+		n.engine.Run, n.models.Run, n.lender.Run, n.meter.Run, n.linkMeter.Run,
+		n.host.Run, n.finder.Run, n.heartbeats.Run, n.member.Run, n.member.ServeNewcomers,
+	} {
 		group.Go(func() error { return run(ctx) })
 	}
 	for _, run := range []func(context.Context){
 		n.waker.Run, n.sleeper.Run,
-		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.admission.Run, n.front.Run, n.runSplit,
-		n.keepReachingAll, n.keepAvailable, n.keepHeld, n.keepSavingAddrs, n.keepName, n.keepSpeed, n.watchSettings, n.keepCalling,
+		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.front.Run, n.runSplit,
+		n.keepAvailable, n.keepHeld, n.keepName, n.keepSpeed, n.watchSettings, n.keepCalling,
 	} {
 		group.Go(func() error { run(ctx); return nil })
 	}
@@ -317,7 +286,6 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 		n.ledger.Run(ctx, func(used map[string]ledger.Counts) { n.tellUsed(ctx, used) })
 		return nil
 	})
-	group.Go(func() error { return join.Serve(ctx, n.join, n.answerJoin) })
 	group.Go(func() error { return serve(n.inner, n.peering) })
 }
 
@@ -367,28 +335,17 @@ func (n *Node) endAnswers(ctx context.Context) {
 	}
 }
 
-// handOver lets another node lead, if this one does.
-func (n *Node) handOver(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, handOverGrace)
-	defer cancel()
-	if c := n.consensus.Load(); c != nil {
-		if err := c.HandOver(ctx); err != nil {
-			n.log.Warn("cannot hand over; the others may be unable to agree until this node is back", "err", err)
-		}
-	}
-}
-
 // close releases what Open took.
 func (n *Node) close() error {
 	var errs []error
-	if c := n.consensus.Swap(nil); c != nil {
-		errs = append(errs, c.Close())
+	if n.member != nil {
+		errs = append(errs, n.member.Close())
 	}
 	if n.models != nil {
 		errs = append(errs, n.models.Close())
 	}
 	if n.toPeers != nil {
-		n.toPeers.exchanges.CloseIdleConnections()
+		n.toPeers.CloseIdleConnections()
 	}
 	if n.listener != nil {
 		if err := n.listener.Close(); !errors.Is(err, net.ErrClosed) {

@@ -19,11 +19,9 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/ollamamax/ollamamax/internal/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
-	"github.com/ollamamax/ollamamax/internal/join"
 	"github.com/ollamamax/ollamamax/internal/mesh"
 )
 
@@ -101,9 +99,9 @@ func settings(dir, name, token string) config.Config {
 // newToken returns a token of a node's cluster, which expires after ttl.
 func newToken(t *testing.T, n *Node, ttl time.Duration) cluster.JoinToken {
 	t.Helper()
-	token, command, err := cluster.NewToken(time.Now(), ttl, 100, n.state().ClusterID, n.tokenAddrs())
+	token, command, err := cluster.NewToken(time.Now(), ttl, 100, n.member.State().ClusterID, n.member.TokenAddrs())
 	if err == nil {
-		err = n.apply(t.Context(), command)
+		err = n.member.Apply(t.Context(), command)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -211,7 +209,7 @@ func untilAllVote(t *testing.T, nodes ...*Node) {
 	t.Helper()
 	for _, n := range nodes {
 		until(t, "that these nodes vote, and no other", func() bool {
-			now := n.agreed()
+			now := n.member.Agreed()
 			lacksVote := func(other *Node) bool { return !slices.Contains(now.Voters, other.id) }
 			return now.Quorum && len(now.Voters) == len(nodes) && !slices.ContainsFunc(nodes, lacksVote)
 		})
@@ -315,7 +313,7 @@ func TestADrainedNodeHasNoRequestLeftNotEvenOneWithoutASlot(t *testing.T) {
 	}
 	until(t, "the node's own view", func() bool { return n.View().Quorum })
 	resp := ask()
-	if err := n.apply(t.Context(), cluster.Command{At: time.Now(), Drain: &cluster.Drain{ID: n.id, On: true}}); err != nil {
+	if err := n.member.Apply(t.Context(), cluster.Command{At: time.Now(), Drain: &cluster.Drain{ID: n.id, On: true}}); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "the node drains", state(cluster.Draining))
@@ -342,9 +340,9 @@ func TestAPeerThatTakesTooLongIsNotTakenForABrokenOne(t *testing.T) {
 func TestAMembersNonsenseIsRefused(t *testing.T) {
 	n := open(t, "a", "")
 	until(t, "the node's own view", func() bool { return n.View().Quorum })
-	before := n.state().Version
+	before := n.member.State().Version
 	for _, body := range []string{"", "{", "null", "[]", `{"at":"x"}`, `{"join":{}}`, `{"remove":{"id":"nobody"}}`, `{"drain":{"id":""},"found":{}}`, strings.Repeat("[", 1<<16), "\x00\xff"} {
-		for _, path := range []string{applyPath, transferPath, entryPath, "/api/chat", "/api/blobs/x", "/nowhere"} {
+		for _, path := range []string{"/internal/apply", "/internal/transfer", entryPath, "/api/chat", "/api/blobs/x", "/nowhere"} {
 			for _, method := range []string{http.MethodPost, http.MethodGet, http.MethodDelete} {
 				w := httptest.NewRecorder()
 				n.inner.Handler.ServeHTTP(w, httptest.NewRequest(method, path, strings.NewReader(body)))
@@ -354,14 +352,13 @@ func TestAMembersNonsenseIsRefused(t *testing.T) {
 		n.connectionLost("somebody", &mesh.RefusedError{Peer: "somebody", Reason: body})
 		n.found("somebody", body, []string{body})
 		n.found(n.id, body, []string{body})
-		_, _ = n.answerJoin(t.Context(), "somebody", join.Request{TokenID: body, Secret: []byte(body), Name: body, Addrs: []string{body}})
 	}
 	n.entryReceived("somebody", 2, 1, []byte(`{"models":[{"name":""},{"name":"/:@"}],"p2p_addrs":["nonsense"],"peer_addrs":{"":["x"]},"engine":null}`))
 	n.rebuild()
-	if state := n.state(); state.Version != before || len(state.Members) != 1 || n.kept.read().Removed != "" {
+	if state := n.member.State(); state.Version != before || len(state.Members) != 1 || n.member.Removed() != "" {
 		t.Errorf("nonsense changed what is agreed: %+v", state.Members)
 	}
-	if seen := n.listStrangers(); len(seen) != 1 || seen[0].ID != "somebody" {
+	if seen := n.member.Strangers(); len(seen) != 1 || seen[0].ID != "somebody" {
 		t.Errorf("seen on the local network: %+v", seen)
 	}
 }
@@ -379,35 +376,5 @@ func TestANodeThatCannotOpenHoldsNothing(t *testing.T) {
 	}
 	if err := n.close(); err != nil {
 		t.Error(err)
-	}
-}
-
-func TestWhatIsKeptIsReadAgain(t *testing.T) {
-	dir := t.TempDir()
-	k, err := openKept(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	err = k.change(func(m *membership) { m.ClusterID, m.Removed = "c", "why" })
-	if err != nil {
-		t.Fatal(err)
-	}
-	again, err := openKept(dir)
-	if err != nil || again.read().ClusterID != "c" || again.read().Removed != "why" {
-		t.Errorf("%+v %v", again, err)
-	}
-	now := time.Now()
-	first, err := nextBoot(dir, now)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if second, err := nextBoot(dir, now.Add(-time.Hour)); err != nil || second <= first {
-		t.Errorf("boot %d after %d: %v", second, first, err)
-	}
-	if err := atomicfile.Write(filepath.Join(dir, "membership.json"), []byte("{")); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := openKept(dir); err == nil || !strings.Contains(err.Error(), "backup") {
-		t.Errorf("half a file: %v", err)
 	}
 }

@@ -13,36 +13,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/consensus"
 )
 
-func TestAMachineKeepsItsStateIfARecoveredOneDiesBeforeItSendsItsOwn(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "a")
-	a, stop := openIn(t, dir, "a", "")
-	_, stopOther := openIn(t, t.TempDir(), "other", newToken(t, a, time.Hour).Text())
-	stopOther()
-	place(t, a, "m")
-	heard := a.state().NextIncarnation(0) + 1<<40 // the recovered machine had more changes
-	a.heardIncarnation(heard)
-	until(t, "a to wait for the recovered state", func() bool { return a.consensus.Load().Incarnation() == heard })
-	for range 2 {
-		stop()
-		a, stop = again(t, a)
-		if !wants(a, "m") {
-			t.Fatal("after a restart the machine has forgotten what was agreed")
-		}
-	}
-	stop()
-	if err := Recover(t.Context(), dir, slog.New(slog.DiscardHandler)); err != nil {
-		t.Fatal(err)
-	}
-	a, _ = again(t, a)
-	until(t, "a to lead", func() bool { return a.agreed().Leader == a.id })
-	if place(t, a, "more"); !wants(a, "m") {
-		t.Error("the recovered cluster has forgotten what was agreed")
-	}
-	if now := a.state().Incarnation; now <= heard {
-		t.Errorf("the others, who have heard of incarnation %x, do not follow %x", heard, now)
-	}
-}
-
 func TestAMachineThatWasAwayForWeeksDoesNotRecoverAClusterThatWorks(t *testing.T) {
 	dirs := t.TempDir()
 	a := open(t, "a", "")
@@ -53,10 +23,10 @@ func TestAMachineThatWasAwayForWeeksDoesNotRecoverAClusterThatWorks(t *testing.T
 	stopC()
 	d := open(t, "d", token)
 	until(t, "d to vote", func() bool {
-		return d.agreed().Leader != "" && a.View().Node(d.id) != nil && a.View().Node(d.id).Role == cluster.Voter
+		return d.member.Agreed().Leader != "" && a.View().Node(d.id) != nil && a.View().Node(d.id).Role == cluster.Voter
 	})
 	lead(t, d)
-	until(t, "all to follow d", func() bool { return b.agreed().Leader == d.id && a.agreed().Leader == d.id })
+	until(t, "all to follow d", func() bool { return b.member.Agreed().Leader == d.id && a.member.Agreed().Leader == d.id })
 	if err := Recover(t.Context(), filepath.Join(dirs, "c"), slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "can still agree") {
 		t.Errorf("recovered a cluster that works: %v", err)
 	}
@@ -70,7 +40,7 @@ func restored(t *testing.T, others ...string) (a *Node, joined []*Node) {
 	stop()
 	copyNodeDir(t, dir, backup)
 	a, stop = again(t, a)
-	until(t, "a to lead", func() bool { return a.agreed().Leader != "" })
+	until(t, "a to lead", func() bool { return a.member.Agreed().Leader != "" })
 	token := newToken(t, a, time.Hour).Text()
 	var stops []func()
 	for _, name := range others {
@@ -92,13 +62,13 @@ func restored(t *testing.T, others ...string) (a *Node, joined []*Node) {
 		joined[i], _ = again(t, n)
 	}
 	a, _ = again(t, a)
-	until(t, "a to lead its old cluster of one", func() bool { return a.agreed().Leader == a.id })
+	until(t, "a to lead its old cluster of one", func() bool { return a.member.Agreed().Leader == a.id })
 	return a, joined
 }
 
 func TestATokenBringsAMachineBackThatAnOldBackupDoesNotKnow(t *testing.T) {
 	a, others := restored(t, "b")
-	if err := others[0].joinOther(t.Context(), newToken(t, a, time.Hour).Text()); err != nil {
+	if err := others[0].member.Join(t.Context(), newToken(t, a, time.Hour).Text()); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "what was agreed since the backup", func() bool { return wants(a, "since") && wants(others[0], "since") })
@@ -108,8 +78,8 @@ func TestATokenBringsAMachineBackThatAnOldBackupDoesNotKnow(t *testing.T) {
 
 func TestATokenBringsAMachineBackThatHasAnOldBackup(t *testing.T) {
 	a, others := restored(t, "b", "c")
-	until(t, "the others to have a leader", func() bool { return others[0].agreed().Quorum })
-	if err := a.joinOther(t.Context(), newToken(t, others[0], time.Hour).Text()); err != nil {
+	until(t, "the others to have a leader", func() bool { return others[0].member.Agreed().Quorum })
+	if err := a.member.Join(t.Context(), newToken(t, others[0], time.Hour).Text()); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "what was agreed since the backup", func() bool { return wants(a, "since") })
@@ -149,8 +119,8 @@ func TestTwoRecoveriesAtTheSameTimeGiveOneCluster(t *testing.T) {
 		nodes[i], _ = again(t, n)
 	}
 	until(t, "one leader of three voters", func() bool {
-		l := nodes[0].agreed().Leader
-		return l != "" && nodes[1].agreed().Leader == l && nodes[2].agreed().Leader == l && nodes[0].View().Voters == 3
+		l := nodes[0].member.Agreed().Leader
+		return l != "" && nodes[1].member.Agreed().Leader == l && nodes[2].member.Agreed().Leader == l && nodes[0].View().Voters == 3
 	})
 	place(t, nodes[0], "after")
 	until(t, "all to agree", func() bool {
@@ -167,31 +137,15 @@ func TestLostMachinesThatWereRemovedFoundNoSecondCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	c, _ := again(t, nodes[2])
-	until(t, "c to lead", func() bool { return c.agreed().Leader == c.id })
+	until(t, "c to lead", func() bool { return c.member.Agreed().Leader == c.id })
 	for _, i := range []int{0, 1} {
-		if err := c.apply(t.Context(), cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: nodes[i].id, Why: "lost"}}); err != nil {
+		if err := c.member.Apply(t.Context(), cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: nodes[i].id, Why: "lost"}}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	a, _ := again(t, nodes[0])
 	b, _ := again(t, nodes[1])
-	until(t, "both to know that they were removed", func() bool { return a.kept.read().Removed != "" && b.kept.read().Removed != "" })
-}
-
-func TestANodeServesOnWhileItCannotTakeOverARecoveredCluster(t *testing.T) {
-	a, _ := openIn(t, t.TempDir(), "a", "")
-	elsewhere := a.raftDir() + "-elsewhere"
-	err := errors.Join(os.Rename(a.raftDir(), elsewhere), os.WriteFile(a.raftDir(), nil, 0o600)) // as if the disk failed
-	if err != nil {
-		t.Fatal(err)
-	}
-	heard := a.state().NextIncarnation(0)
-	a.heardIncarnation(heard)
-	until(t, "the node to try it", func() bool { return a.agreed().Leader == "" })
-	if err := errors.Join(os.Remove(a.raftDir()), os.Rename(elsewhere, a.raftDir())); err != nil {
-		t.Fatal(err)
-	}
-	until(t, "the node to wait for the recovered State", func() bool { return a.consensus.Load().Incarnation() == heard })
+	until(t, "both to know that they were removed", func() bool { return a.member.Removed() != "" && b.member.Removed() != "" })
 }
 
 func TestJoiningDeletesNoAgreedState(t *testing.T) {
@@ -233,7 +187,7 @@ func TestTheOthersGoOnIfTheRecoveredMachineGetsAnOlderBackup(t *testing.T) {
 	dir, backup := filepath.Join(dirs, "a"), filepath.Join(dirs, "backup")
 	a, stop := openIn(t, dir, "a", "")
 	b, stopB := openIn(t, filepath.Join(dirs, "b"), "b", newToken(t, a, time.Hour).Text())
-	until(t, "b to be a member", func() bool { return b.agreed().Leader == a.id })
+	until(t, "b to be a member", func() bool { return b.member.Agreed().Leader == a.id })
 	stopB()
 	stop()
 	copyNodeDir(t, dir, backup)
@@ -242,7 +196,7 @@ func TestTheOthersGoOnIfTheRecoveredMachineGetsAnOlderBackup(t *testing.T) {
 	}
 	a, stop = again(t, a)
 	b, stopB = again(t, b)
-	until(t, "a to lead", func() bool { return a.agreed().Leader == a.id })
+	until(t, "a to lead", func() bool { return a.member.Agreed().Leader == a.id })
 	place(t, a, "since")
 	until(t, "b to hear of it", func() bool { return wants(b, "since") })
 	stopB()
@@ -252,5 +206,5 @@ func TestTheOthersGoOnIfTheRecoveredMachineGetsAnOlderBackup(t *testing.T) {
 	}
 	a, _ = again(t, a)
 	b, _ = again(t, b)
-	until(t, "both to agree again", func() bool { return wants(a, "since") && a.agreed().Quorum && b.agreed().Quorum })
+	until(t, "both to agree again", func() bool { return wants(a, "since") && a.member.Agreed().Quorum && b.member.Agreed().Quorum })
 }

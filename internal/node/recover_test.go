@@ -1,10 +1,8 @@
 package node
 
 import (
-	"encoding/json"
 	"errors"
 	"log/slog"
-	"math"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,7 +16,7 @@ import (
 func place(t *testing.T, n *Node, name string) string {
 	t.Helper()
 	digest := strings.Repeat("a", 64)
-	if err := n.apply(t.Context(), cluster.Command{At: time.Now(), Place: &cluster.Place{Model: name, Digest: &digest}}); err != nil {
+	if err := n.member.Apply(t.Context(), cluster.Command{At: time.Now(), Place: &cluster.Place{Model: name, Digest: &digest}}); err != nil {
 		t.Fatal(err)
 	}
 	return name
@@ -27,7 +25,7 @@ func place(t *testing.T, n *Node, name string) string {
 // again starts a node that was stopped, at its old address.
 func again(t *testing.T, before *Node) (*Node, func()) {
 	cfg := settings(before.cfg.Node.DataDir, before.cfg.Node.Name, "")
-	cfg.P2P.Listen = []string{strings.TrimSuffix(before.kept.read().Home.Addrs[0], "/p2p/"+string(before.id))}
+	cfg.P2P.Listen = []string{strings.TrimSuffix(before.View().SelfNode().P2PAddrs[0], "/p2p/"+string(before.id))}
 	return openWith(t, cfg, slog.DiscardHandler)
 }
 
@@ -39,7 +37,7 @@ func copyNodeDir(t *testing.T, from, to string) {
 }
 
 func wants(n *Node, name string) bool {
-	_, ok := n.state().WantedModel(name)
+	_, ok := n.member.State().WantedModel(name)
 	return ok
 }
 
@@ -72,7 +70,7 @@ func TestLostMachinesThatComeBackTakeOverTheRecoveredCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	c = run("c", "")
-	until(t, "c to lead", func() bool { return c.agreed().Leader == c.id })
+	until(t, "c to lead", func() bool { return c.member.Agreed().Leader == c.id })
 	place(t, c, "kept")
 
 	// The machines were not lost for good, and have a majority of the old votes.
@@ -97,7 +95,7 @@ func TestAVoterFromABackupLosesNothingThatWasAgreedSince(t *testing.T) {
 	stop()
 	copyNodeDir(t, dir, backup)
 	a, stop = again(t, a)
-	until(t, "a to lead", func() bool { return a.agreed().Leader != "" })
+	until(t, "a to lead", func() bool { return a.member.Agreed().Leader != "" })
 	place(t, a, "since")
 	until(t, "b to hear of it", func() bool { return wants(b, "since") })
 	stop()
@@ -130,23 +128,4 @@ func TestACopyOfARunningMachineDoesNotStart(t *testing.T) {
 	}
 }
 
-func TestAMemberThatTellsAWrongIncarnationEndsNothing(t *testing.T) {
-	a := open(t, "a", "")
-	b := open(t, "b", newToken(t, a, time.Hour).Text())
-	until(t, "both to agree", func() bool { return len(a.state().Members) == 2 && len(b.state().Members) == 2 })
-	for _, pair := range [][2]*Node{{a, b}, {b, a}} {
-		hears, liar := pair[0], pair[1]
-		lie, err := json.Marshal(cluster.Node{ID: liar.id, Incarnation: math.MaxUint64})
-		if err != nil {
-			t.Fatal(err)
-		}
-		hears.entryReceived(liar.id, liar.boot+1, 1, lie)
-		hears.rebuild()
-		hears.findRecovered(t.Context(), hears.consensus.Load())
-		if got := hears.kept.read().Incarnation; got != 0 {
-			t.Errorf("%s follows incarnation %x, which nobody leads", hears.cfg.Node.Name, got)
-		}
-	}
-	place(t, a, "m")
-	until(t, "both to agree", func() bool { return wants(a, "m") && wants(b, "m") })
-}
+func (n *Node) raftDir() string { return filepath.Join(n.cfg.Node.DataDir, raftFolder) }

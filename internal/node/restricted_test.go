@@ -36,7 +36,7 @@ func TestAKeyForSomeModelsSeesNoOtherOnAnyRoute(t *testing.T) {
 	a := closed(t, "a", "")
 	b := closed(t, "b", newToken(t, a, time.Hour).Text())
 	key := cluster.NewSecret()
-	if err := a.apply(t.Context(), cluster.Command{At: time.Now(), CreateKey: &cluster.CreateKey{Key: cluster.Key{
+	if err := a.member.Apply(t.Context(), cluster.Command{At: time.Now(), CreateKey: &cluster.CreateKey{Key: cluster.Key{
 		User: "ann", Role: cluster.Administrator, Kind: cluster.SecretKey, Hash: cluster.HashSecret(key), Models: []string{"a"},
 	}}}); err != nil {
 		t.Fatal(err)

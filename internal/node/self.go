@@ -17,8 +17,8 @@ func (n *Node) newView() *view.Builder {
 	return view.New(view.Deps{
 		Log: n.log, Folder: filepath.Join(n.cfg.Node.DataDir, peersFolder), Self: n.self, Load: n.load, Judge: n.health.Judge, Risk: n.risk, Mark: n.waker.Mark,
 		Agreed: func() (*cluster.State, view.Agreement) {
-			now := n.agreed()
-			return n.state(), view.Agreement{Leader: now.Leader, Term: now.Term, Quorum: now.Quorum, Voters: now.Voters, Apart: now.Apart}
+			now := n.member.Agreed()
+			return n.member.State(), view.Agreement{Leader: now.Leader, Term: now.Term, Quorum: now.Quorum, Voters: now.Voters, Apart: now.Apart}
 		},
 		Published: func(newEntry bool) {
 			if newEntry {
@@ -44,7 +44,8 @@ func (n *Node) self() *cluster.Node {
 	engineNow := status.Engine
 	engineNow.Ours = n.cfg.Engine.Command != ""
 	self := &cluster.Node{
-		ID: n.id, Name: n.cfg.Node.Name, Version: n.version, APIAddr: n.apiAddr(), APITLS: n.cfg.API.TLS.On(), StateFormat: cluster.StateFormat, Incarnation: n.kept.read().Incarnation, P2PAddrs: n.addrs(),
+		ID: n.id, Name: n.cfg.Node.Name, Version: n.version, APIAddr: n.apiAddr(), APITLS: n.cfg.API.TLS.On(),
+		StateFormat: cluster.StateFormat, Incarnation: n.member.Incarnation(), P2PAddrs: n.member.Addrs(),
 		Boot: n.boot, Labels: n.now.Load().Node.Labels, Machine: n.counted(n.machine.Latest()), EngineState: cluster.EngineState{
 			Engine: &engineNow,
 			Models: status.Models,
@@ -67,7 +68,7 @@ func (n *Node) self() *cluster.Node {
 		kept = *out
 	}
 	self.UnavailableCause, self.Unavailable = kept.Cause, kept.Text
-	if removed := n.kept.read().Removed; removed != "" {
+	if removed := n.member.Removed(); removed != "" {
 		self.State, self.Cause, self.Why = cluster.Removed, cluster.CauseOther, removed
 	}
 	return self

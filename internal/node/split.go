@@ -28,7 +28,7 @@ const (
 
 func (n *Node) newSplit() *split.Runner {
 	return split.New(split.Deps{
-		Log: n.log, View: n.View, State: n.state, Plan: n.planSplit, Borrow: n.borrow, Start: n.splitEngine, Spread: n.spreadAsked, WakeLenders: n.wakeLenders, Usual: n.engine, Changed: n.touch,
+		Log: n.log, View: n.View, State: n.member.State, Plan: n.planSplit, Borrow: n.borrow, Start: n.splitEngine, Spread: n.spreadAsked, WakeLenders: n.wakeLenders, Usual: n.engine, Changed: n.touch,
 	})
 }
 
@@ -124,7 +124,7 @@ func (n *Node) awaitPlan(ctx context.Context, model string) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	for ctx.Err() == nil {
-		if w, ok := n.state().WantedModel(model); !ok || !w.Split || slices.ContainsFunc(n.View().Replicas(model), func(r cluster.Replica) bool {
+		if w, ok := n.member.State().WantedModel(model); !ok || !w.Split || slices.ContainsFunc(n.View().Replicas(model), func(r cluster.Replica) bool {
 			return r.Model.Spread != "" && slices.Contains(w.Nodes, r.Node.ID)
 		}) {
 			return

@@ -37,7 +37,7 @@ func (n *Node) serveSplit(w http.ResponseWriter, r *http.Request) {
 // plan that is slower than people read. It also refuses if none of them has a plan, because the model would stop working.
 // A machine on whose cards the model fits comes first, and will run it alone.
 func (n *Node) chooseLead(ctx context.Context, place *cluster.Place, force bool) error {
-	if w, _ := n.state().WantedModel(place.Model); w.Split {
+	if w, _ := n.member.State().WantedModel(place.Model); w.Split {
 		return nil // the memory that it uses now would count against it
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*planTimeout)

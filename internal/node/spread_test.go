@@ -1,6 +1,7 @@
 package node
 
 import (
+	"encoding/json"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/view"
 )
 
 // command sends a request to a node's API, as the person who runs the machine, and fails the test unless it succeeds.
@@ -53,7 +55,7 @@ func TestACommandHoldsOnEveryMachineWhenItReturns(t *testing.T) {
 	untilAllVote(t, nodes...)
 
 	command(t, a, "POST", "/api/v1/keys", map[string]string{"user": "tester"})
-	everywhere("a new key", func(n *Node) bool { return len(n.state().Keys) == 1 })
+	everywhere("a new key", func(n *Node) bool { return len(n.member.State().Keys) == 1 })
 
 	command(t, a, "POST", "/api/v1/nodes/b/drain?force=true", nil)
 	everywhere("a drain", func(n *Node) bool { return n.View().Node(b.id).State != cluster.Active })
@@ -69,10 +71,10 @@ func TestACommandHoldsOnEveryMachineWhenItReturns(t *testing.T) {
 func TestNobodyIsSentToAskADeadMachine(t *testing.T) {
 	a := open(t, "a", "")
 	b, stop := openIn(t, t.TempDir(), "b", newToken(t, a, time.Hour).Text())
-	until(t, "the entry of b", func() bool { return a.known().Entries[b.id].Boot == b.boot })
+	until(t, "the entry of b", func() bool { return stampsToLearn(t, a)[b.id].Boot == b.boot })
 	stop()
 	until(t, "that b is away", func() bool { return a.View().Node(b.id).Condition == cluster.Dead })
-	if entries := a.known().Entries; len(entries) != 1 {
+	if entries := stampsToLearn(t, a); len(entries) != 1 {
 		t.Errorf("the others are to fetch %v", entries)
 	}
 }
@@ -90,4 +92,17 @@ func TestANodeKnowsItsEngineBeforeItsFirstClient(t *testing.T) {
 	if self := n.View().SelfNode(); !self.Serves() || len(self.Models) != 1 {
 		t.Errorf("the first prompt would be refused: the engine is %+v, with %v", self.Engine, self.Models)
 	}
+}
+
+// stampsToLearn returns the entries that a node has other members fetch.
+func stampsToLearn(t *testing.T, n *Node) map[cluster.NodeID]view.Stamp {
+	t.Helper()
+	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/internal/learn", nil)
+	r.RemoteAddr = string(n.id)
+	n.inner.Handler.ServeHTTP(w, r)
+	var known struct{ Entries map[cluster.NodeID]view.Stamp }
+	if err := json.Unmarshal(w.Body.Bytes(), &known); err != nil {
+		t.Fatal(err)
+	}
+	return known.Entries
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/member"
 	"github.com/ollamamax/ollamamax/internal/peercall"
 	"github.com/ollamamax/ollamamax/internal/schedule/availability"
 	"github.com/ollamamax/ollamamax/internal/wake"
@@ -135,7 +136,7 @@ func (n *Node) wakeVoters(ctx context.Context) {
 			n.waker.Wake(node)
 			woken = time.Now()
 		}
-		return sleepers == nil && (v.Quorum || time.Since(woken) > transferTimeout)
+		return sleepers == nil && (v.Quorum || time.Since(woken) > member.TransferTimeout)
 	})
 }
 
@@ -164,12 +165,6 @@ func (n *Node) wakeUntil(ctx context.Context, wake func(*cluster.View) (done boo
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
-}
-
-// applyForPerson is apply, and wakes the voters that it needs.
-func (n *Node) applyForPerson(ctx context.Context, c cluster.Command) error {
-	n.wakeVoters(ctx)
-	return n.spreadAfter(ctx, n.apply(ctx, c))
 }
 
 // disconnectIfOff ends the requests that wait for a silent node, unless its system still takes connections. Such a machine may only swap.

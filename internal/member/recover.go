@@ -1,4 +1,4 @@
-package node
+package member
 
 import (
 	"context"
@@ -13,13 +13,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/consensus"
 	"github.com/ollamamax/ollamamax/internal/mesh"
-	"github.com/ollamamax/ollamamax/internal/models"
 	"github.com/ollamamax/ollamamax/internal/peercall"
 )
 
 // Recover makes the node of a data directory, which must not be running, the only voter of its cluster, for a majority that is lost for good.
-// It returns an error if the others still have a majority, or if one of them knows more.
-func Recover(ctx context.Context, dataDir string, log *slog.Logger) error {
+// It returns an error if the others still have a majority, or if one of them knows more. It calls disown before it changes anything:
+// see Deps.Disown.
+func Recover(ctx context.Context, dataDir string, disown func(dataDir string) error, log *slog.Logger) error {
 	known, err := openKept(dataDir)
 	if err != nil {
 		return err
@@ -35,23 +35,23 @@ func Recover(ctx context.Context, dataDir string, log *slog.Logger) error {
 		return err
 	}
 	incarnation, err := consensus.Recover(consensus.Config{
-		Dir: filepath.Join(dataDir, raftFolder), ClusterID: known.read().ClusterID, Incarnation: known.read().Incarnation,
+		Dir: filepath.Join(dataDir, RaftFolder), ClusterID: known.read().ClusterID, Incarnation: known.read().Incarnation,
 	}, id, func(state *cluster.State) error {
 		if err := askOthers(ctx, dataDir, known.read().Addrs, state); err != nil {
 			return err
 		}
-		return models.Disown(dataDir) // what is agreed from now on knows less than what was
+		return disown(dataDir) // what is agreed from now on knows less than what was
 	}, log)
 	if err != nil {
 		return err
 	}
-	return known.change(func(m *membership) { m.Incarnation = incarnation })
+	return known.change(func(k *membership) { k.Incarnation = incarnation })
 }
 
 // askOthers returns an error if the other members of the cluster have a leader, or if one of them knows a newer State than own. The node of the
 // data directory must not be running.
 func askOthers(ctx context.Context, dataDir string, members map[cluster.NodeID][]string, own *cluster.State) error {
-	key, err := mesh.LoadIdentity(filepath.Join(dataDir, identityFile))
+	key, err := mesh.LoadIdentity(filepath.Join(dataDir, IdentityFile))
 	if err != nil {
 		return err
 	}
@@ -62,9 +62,8 @@ func askOthers(ctx context.Context, dataDir string, members map[cluster.NodeID][
 	defer host.Close()
 	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
 	defer cancel()
-	visitor := &Node{host: host, log: slog.New(slog.DiscardHandler)}
-	transport := visitor.newPeerTransport()
-	defer transport.exchanges.CloseIdleConnections()
+	transport := peercall.NewTransport(host.Dial)
+	defer transport.CloseIdleConnections()
 	peers := peercall.Caller{Transport: transport, Name: func(id cluster.NodeID) string { return string(id) }}
 	asking, ctx := errgroup.WithContext(ctx)
 	for id, addrs := range members {

@@ -1,4 +1,4 @@
-package node
+package member
 
 import (
 	"context"
@@ -35,8 +35,8 @@ const lookTimeout = 3 * time.Second
 
 // checkCopy refuses to run a copy of a data directory while the original runs: both would be the same member of the cluster. A data
 // directory that was moved, or restored from a backup, may go on. The clone of a whole machine has the same name and the same folder.
-func (n *Node) checkCopy(ctx context.Context) error {
-	last := n.kept.read().Home
+func (m *Member) checkCopy(ctx context.Context) error {
+	last := m.kept.read().Home
 	if last == nil {
 		return nil
 	}
@@ -58,12 +58,12 @@ func (n *Node) checkCopy(ctx context.Context) error {
 	if reached, _ := host.Connect(ctx, addrs); len(reached) == 0 { // an error means the same
 		return nil
 	}
-	if _, err := consensus.HasState(n.raftDir()); err != nil { // this folder itself is in use
+	if _, err := consensus.HasState(m.raftDir()); err != nil { // this folder itself is in use
 		return err
 	}
 	return fmt.Errorf("start: %s is a copy of the data of a machine that is running (%s), and two machines cannot be the same one. "+
 		"Delete identity.key, membership.json and raft in this copy. To make one cluster of both, then start with --join and a token of that machine",
-		n.cfg.Node.DataDir, last.Place)
+		m.cfg.DataDir, last.Place)
 }
 
 // openVisitor opens a host that no other machine can dial.

@@ -1,4 +1,4 @@
-package node
+package member
 
 import "github.com/ollamamax/ollamamax/internal/consensus"
 
@@ -9,16 +9,16 @@ const stateLost = "it has no agreed state, because raft/raft.db in its data dire
 
 // noteLostState logs it if this member has just opened an empty agreed state. The node runs anyway: it can answer prompts, and usually
 // the leader sends the state in a moment.
-func (n *Node) noteLostState() {
-	if isEmpty(n.agreed()) {
-		n.withoutState.Store(true)
-		n.log.Error("this machine answers prompts, but takes no part in changes to the cluster: "+stateLost, "data_dir", n.cfg.Node.DataDir)
+func (m *Member) noteLostState() {
+	if isEmpty(m.Agreed()) {
+		m.withoutState.Store(true)
+		m.log.Error("this machine answers prompts, but takes no part in changes to the cluster: "+stateLost, "data_dir", m.cfg.DataDir)
 	}
 }
 
 // explainLostState adds the reason to the status of a member that still lacks its agreed state.
-func (n *Node) explainLostState(s consensus.Status) consensus.Status {
-	if s.Apart == "" && isEmpty(s) && n.withoutState.Load() {
+func (m *Member) explainLostState(s consensus.Status) consensus.Status {
+	if s.Apart == "" && isEmpty(s) && m.withoutState.Load() {
 		s.Apart = stateLost
 	}
 	return s

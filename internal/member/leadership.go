@@ -1,4 +1,4 @@
-package node
+package member
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/admission"
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/consensus"
@@ -21,16 +22,25 @@ const unknownFor = 3 * time.Second
 // may not know that yet.
 const lostFor = 30 * time.Second
 
+// Refused hears that a peer has refused this node, with the reason that the peer gave.
+func (m *Member) Refused(by cluster.NodeID, reason string) {
+	why := admission.Refusal(reason)
+	if _, member := m.State().Members[by]; member && errors.Is(why, cluster.ErrBarred) {
+		m.heardIncarnation(admission.Incarnation(reason))
+	}
+	m.notAdmitted(by, why)
+}
+
 // notAdmitted hears that a member does not let this node in, and why.
-func (n *Node) notAdmitted(by cluster.NodeID, why error) {
-	member := n.state().Members[by]
+func (m *Member) notAdmitted(by cluster.NodeID, why error) {
+	member := m.State().Members[by]
 	// One member's word is not enough while a majority is heard: it may be the one that is apart.
-	if errors.Is(why, cluster.ErrBarred) && member.ID == by && !n.agreed().Quorum {
-		n.noteRemoval("removed from the cluster, as its member " + member.Name + " says")
+	if errors.Is(why, cluster.ErrBarred) && member.ID == by && !m.Agreed().Quorum {
+		m.noteRemoval("removed from the cluster, as its member " + member.Name + " says")
 	}
 	if errors.Is(why, cluster.ErrNotMember) {
 		select {
-		case n.refused <- by:
+		case m.refused <- by:
 		default: // it will refuse again
 		}
 	}
@@ -39,7 +49,7 @@ func (n *Node) notAdmitted(by cluster.NodeID, why error) {
 // keepReachingAll lets another node lead when this one has lost a member that the other one reaches, or is unknown to a member for some time, until
 // ctx ends. If there is no leader, that member was perhaps restored from a backup that is older than this node's membership. A token then makes this
 // node known again, and the newer State wins.
-func (n *Node) keepReachingAll(ctx context.Context) {
+func (m *Member) keepReachingAll(ctx context.Context) {
 	refused := map[cluster.NodeID]time.Time{} // since when
 	advised := false
 	ticker := time.NewTicker(lostFor / 3)
@@ -49,25 +59,25 @@ func (n *Node) keepReachingAll(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
-			if v := n.View(); v.Leader == n.id {
+			if v := m.deps.View(); v.Leader == m.id {
 				if next, lost := reachesMore(v, time.Now()); next != nil {
-					n.log.Info("letting another machine lead, since this one does not reach all", "leader", next.Name, "lost", lost.Name)
-					if err := n.transfer(ctx, next.ID); err != nil {
-						n.log.Warn("cannot let another machine lead", "leader", next.Name, "err", err)
+					m.log.Info("letting another machine lead, since this one does not reach all", "leader", next.Name, "lost", lost.Name)
+					if err := m.Transfer(ctx, next.ID); err != nil {
+						m.log.Warn("cannot let another machine lead", "leader", next.Name, "err", err)
 					}
 				}
 			}
-		case id := <-n.refused:
+		case id := <-m.refused:
 			if first, again := refused[id]; !again || time.Since(first) > 4*unknownFor {
 				refused[id] = time.Now()
 			} else if time.Since(first) > unknownFor {
 				delete(refused, id)
-				if n.agreed().Quorum {
-					n.letKnownLead(ctx, id)
-				} else if n.askByToken(ctx) == nil && !advised {
+				if m.Agreed().Quorum {
+					m.letKnownLead(ctx, id)
+				} else if m.askByToken(ctx) == nil && !advised {
 					advised = true
-					n.log.Error("another machine does not know this one any more: was it restored from an old backup? "+
-						"Type `ollamamax token create` there, and start this one with --join and that token. Then both know all again", "machine", n.state().Members[id].Name)
+					m.log.Error("another machine does not know this one any more: was it restored from an old backup? "+
+						"Type `ollamamax token create` there, and start this one with --join and that token. Then both know all again", "machine", m.State().Members[id].Name)
 				}
 			}
 		}
@@ -82,9 +92,9 @@ func reachesMore(v *cluster.View, now time.Time) (voter, lost *cluster.Node) {
 			continue
 		}
 		for _, voter := range v.Nodes {
-			misses := func(n *cluster.Node) bool {
-				_, reaches := voter.PeerAddrs[n.ID]
-				return !reaches && n != voter && (n == lost || n.Condition == cluster.Alive)
+			misses := func(node *cluster.Node) bool {
+				_, reaches := voter.PeerAddrs[node.ID]
+				return !reaches && node != voter && (node == lost || node.Condition == cluster.Alive)
 			}
 			if voter.ID != v.Self && voter.Role == cluster.Voter && voter.Condition == cluster.Alive && !voter.Leaving && !slices.ContainsFunc(v.Nodes, misses) {
 				return voter, lost
@@ -96,43 +106,43 @@ func reachesMore(v *cluster.View, now time.Time) (voter, lost *cluster.Node) {
 
 // letKnownLead hands the leadership to the member that joined first, if this node leads. A member that was away, and finds too few of the voters that it
 // knows, learns of the others from a leader that it knows.
-func (n *Node) letKnownLead(ctx context.Context, stranded cluster.NodeID) {
-	state, v := n.state(), n.View()
-	if _, member := state.Members[stranded]; !member || v.Leader != n.id {
+func (m *Member) letKnownLead(ctx context.Context, stranded cluster.NodeID) {
+	state, v := m.State(), m.deps.View()
+	if _, member := state.Members[stranded]; !member || v.Leader != m.id {
 		return
 	}
-	for _, m := range state.Sorted() {
-		if m.ID == n.id {
+	for _, other := range state.Sorted() {
+		if other.ID == m.id {
 			return // who joined before is away
 		}
-		if node := v.Node(m.ID); node != nil && node.Condition == cluster.Alive && node.Role == cluster.Voter {
-			n.log.Info("letting another machine lead, since one that was away does not know this one", "leader", m.Name, "away", state.Members[stranded].Name)
-			if err := n.transfer(ctx, m.ID); err != nil {
-				n.log.Warn("cannot let another machine lead", "leader", m.Name, "err", err)
+		if node := v.Node(other.ID); node != nil && node.Condition == cluster.Alive && node.Role == cluster.Voter {
+			m.log.Info("letting another machine lead, since one that was away does not know this one", "leader", other.Name, "away", state.Members[stranded].Name)
+			if err := m.Transfer(ctx, other.ID); err != nil {
+				m.log.Warn("cannot let another machine lead", "leader", other.Name, "err", err)
 			}
 			return
 		}
 	}
 }
 
-func (n *Node) serveTransfer(w http.ResponseWriter, r *http.Request) {
+func (m *Member) serveTransfer(w http.ResponseWriter, r *http.Request) {
 	var to api.NodeName
 	if !peercall.Read(w, r, peercall.Small, &to) {
 		return
 	}
 	err := cluster.ErrNotLeader
-	if c := n.consensus.Load(); c != nil {
+	if c := m.consensus.Load(); c != nil {
 		err = c.Transfer(r.Context(), cluster.NodeID(to.Node))
 	}
 	peercall.Answer(w, applied{}, err)
 }
 
-// transfer hands the leadership over, through the leader. It waits a while for one to be elected.
-func (n *Node) transfer(ctx context.Context, to cluster.NodeID) error {
-	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
+// Transfer hands the leadership over, through the leader. It waits a while for one to be elected.
+func (m *Member) Transfer(ctx context.Context, to cluster.NodeID) error {
+	ctx, cancel := context.WithTimeout(ctx, TransferTimeout)
 	defer cancel()
 	for {
-		err := n.askToTransfer(ctx, to)
+		err := m.askToTransfer(ctx, to)
 		if !errors.Is(err, cluster.ErrNotLeader) && !errors.Is(err, cluster.ErrNoQuorum) {
 			return err
 		}
@@ -145,12 +155,13 @@ func (n *Node) transfer(ctx context.Context, to cluster.NodeID) error {
 }
 
 const (
-	transferTimeout = 5 * time.Second
+	// TransferTimeout is how long Transfer waits for the election of a leader.
+	TransferTimeout = 5 * time.Second
 	transferAgain   = 100 * time.Millisecond
 )
 
-func (n *Node) askToTransfer(ctx context.Context, to cluster.NodeID) error {
-	c := n.consensus.Load()
+func (m *Member) askToTransfer(ctx context.Context, to cluster.NodeID) error {
+	c := m.consensus.Load()
 	if c == nil {
 		return cluster.ErrNotMember
 	}
@@ -158,15 +169,15 @@ func (n *Node) askToTransfer(ctx context.Context, to cluster.NodeID) error {
 	switch leader {
 	case "":
 		return cluster.ErrNoQuorum
-	case n.id:
+	case m.id:
 		return c.Transfer(ctx, to)
 	}
-	return n.peers.Call(ctx, leader, http.MethodPost, transferPath, api.NodeName{Node: string(to)}, &applied{})
+	return m.peers.Call(ctx, leader, http.MethodPost, transferPath, api.NodeName{Node: string(to)}, &applied{})
 }
 
 // stepDown hands the leadership over before this node is removed. Afterwards the others do not let it in, and could not take over.
-func (n *Node) stepDown(ctx context.Context, agreement *consensus.Consensus) error {
-	if agreement.Status().Leader != n.id || len(agreement.State().Members) < 2 {
+func (m *Member) stepDown(ctx context.Context, agreement *consensus.Consensus) error {
+	if agreement.Status().Leader != m.id || len(agreement.State().Members) < 2 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, handOverGrace)
@@ -174,8 +185,22 @@ func (n *Node) stepDown(ctx context.Context, agreement *consensus.Consensus) err
 	if err := agreement.HandOver(ctx); err != nil {
 		return fmt.Errorf("hand over before leaving: %w", err)
 	}
-	if agreement.Status().Leader == n.id {
+	if agreement.Status().Leader == m.id {
 		return fmt.Errorf("%w: no other node is up to lead the cluster without this one: start one, or remove those that are gone first", cluster.ErrNoQuorum)
 	}
 	return nil
+}
+
+// handOverGrace is how long a leader waits for another node to take over.
+const handOverGrace = 10 * time.Second
+
+// HandOver lets another node lead, if this one does.
+func (m *Member) HandOver(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, handOverGrace)
+	defer cancel()
+	if c := m.consensus.Load(); c != nil {
+		if err := c.HandOver(ctx); err != nil {
+			m.log.Warn("cannot hand over; the others may be unable to agree until this node is back", "err", err)
+		}
+	}
 }

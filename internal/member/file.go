@@ -1,4 +1,4 @@
-package node
+package member
 
 import (
 	"cmp"
@@ -12,6 +12,14 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/mesh"
+)
+
+// The files and folders of this package in a data directory.
+const (
+	File         = "membership.json" // makes the directory that of a member
+	IdentityFile = "identity.key"
+	RaftFolder   = "raft"
 )
 
 // kept is the file membership.json in the data directory. By it a node finds its way back to its cluster. It is safe for concurrent use.
@@ -36,7 +44,7 @@ type membership struct {
 }
 
 func openKept(dir string) (*kept, error) {
-	k := &kept{path: filepath.Join(dir, membershipFile)}
+	k := &kept{path: filepath.Join(dir, File)}
 	data, err := atomicfile.Read(k.path)
 	if errors.Is(err, os.ErrNotExist) {
 		return k, nil
@@ -105,4 +113,13 @@ func (k *kept) saveAddrs() error {
 		return nil
 	}
 	return k.change(func(*membership) {})
+}
+
+// Identity returns the id of the node with that data directory, which must exist. A new node gets its id here.
+func Identity(dataDir string) (cluster.NodeID, error) {
+	key, err := mesh.LoadIdentity(filepath.Join(dataDir, IdentityFile))
+	if err != nil {
+		return "", err
+	}
+	return mesh.NodeID(key)
 }

@@ -1,0 +1,68 @@
+package member
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/mesh"
+	"github.com/ollamamax/ollamamax/internal/view"
+)
+
+const maxTokenAddrs = 32
+
+// Addrs returns the addresses at which other nodes reach this one, at most view.MaxAddrs.
+func (m *Member) Addrs() []string {
+	addrs := m.host.Addrs()
+	return addrs[:min(len(addrs), view.MaxAddrs)]
+}
+
+// TokenAddrs returns the addresses for a token: this node's first, then public ones, then those of the others as far as they fit.
+func (m *Member) TokenAddrs() []string {
+	addrs := slices.Concat(m.Addrs(), m.publicAddrs())
+	for _, other := range m.State().Sorted() {
+		node := m.deps.View().Node(other.ID)
+		if other.ID != m.id && node != nil && node.Condition == cluster.Alive && len(addrs)+len(other.Addrs) <= maxTokenAddrs-1 { // one is for callNewcomer
+			addrs = append(addrs, slices.DeleteFunc(slices.Clone(other.Addrs), func(a string) bool { return slices.Contains(addrs, a) })...) // agreed, and so well-formed
+		}
+	}
+	return addrs
+}
+
+// KeepAddrs keeps the addresses of a peer, also for the next start.
+func (m *Member) KeepAddrs(id cluster.NodeID, addrs []string) {
+	known := m.kept.read().Addrs[id]
+	if len(addrs) == 0 || slices.Equal(known, addrs) || cluster.OnlyLocal(addrs) && !cluster.OnlyLocal(known) {
+		return
+	}
+	m.host.AddAddrs(id, addrs)
+	m.kept.setAddrs(id, addrs)
+}
+
+const saveAddrsEvery = time.Second
+
+// keepSavingAddrs writes down the peers' new addresses, many at a time, until ctx ends.
+func (m *Member) keepSavingAddrs(ctx context.Context) {
+	failing := false
+	save := func() {
+		err := m.kept.saveAddrs()
+		if err != nil && !failing {
+			m.log.Warn("cannot keep a peer's address", "err", err)
+		}
+		failing = err != nil
+	}
+	every(ctx, saveAddrsEvery, save)
+	save()
+}
+
+// publicAddrs returns a few public addresses of other members. A machine in another network can join only there.
+func (m *Member) publicAddrs() (addrs []string) {
+	const most = 8
+	for _, node := range m.deps.View().Nodes {
+		if node.ID != m.id && node.Condition == cluster.Alive {
+			addrs = append(addrs, mesh.PublicAddrs(node.P2PAddrs)...)
+		}
+	}
+	return addrs[:min(len(addrs), most)]
+}

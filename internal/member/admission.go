@@ -1,0 +1,140 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/admission"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/join"
+	"github.com/ollamamax/ollamamax/internal/peercall"
+)
+
+func (m *Member) newAdmission() *admission.Gate {
+	return admission.New(admission.Deps{
+		Log: m.log, State: m.State, Ask: m.askWhoBelongs, AskByToken: m.askByToken,
+		ToldAtJoin: func() []cluster.NodeID { return slices.Collect(maps.Keys(m.kept.read().Addrs)) },
+		Agreement: func() (voters []cluster.NodeID, quorum bool) {
+			now := m.Agreed()
+			return now.Voters, now.Quorum
+		},
+	})
+}
+
+// Admit returns an error if a peer may not use the members' protocols.
+func (m *Member) Admit(id cluster.NodeID) error { return m.admission.Admit(id) }
+
+// ServeNewcomers answers machines that want to join, until ctx ends.
+func (m *Member) ServeNewcomers(ctx context.Context) error {
+	return join.Serve(ctx, m.newcomers, m.answerJoin)
+}
+
+// askWhoBelongs asks other nodes for the ids of all members.
+func (m *Member) askWhoBelongs(ctx context.Context, ids []cluster.NodeID) [][]cluster.NodeID {
+	var asked []*cluster.Node
+	for _, id := range ids {
+		if id != m.id {
+			asked = append(asked, &cluster.Node{ID: id, Name: string(id)})
+		}
+	}
+	lists, _ := peercall.Gather(ctx, asked, func(ctx context.Context, node *cluster.Node) ([][]cluster.NodeID, error) {
+		var members []cluster.NodeID
+		path := fmt.Sprint(membersPath, "?incarnation=", m.Incarnation())
+		err := m.peers.Call(ctx, node.ID, http.MethodGet, path, nil, &members)
+		return [][]cluster.NodeID{members}, err
+	})
+	return lists
+}
+
+// serveMembers answers askWhoBelongs. A node that has not heard of the cluster's last recovery does not know who belongs.
+func (m *Member) serveMembers(w http.ResponseWriter, r *http.Request) {
+	asked, _ := strconv.ParseUint(r.URL.Query().Get("incarnation"), 10, 64) // earlier versions do not send it
+	if s := m.State(); asked <= s.Incarnation {
+		peercall.Answer(w, slices.Collect(maps.Keys(s.Members)), nil)
+		return
+	}
+	peercall.Answer(w, nil, cluster.ErrOutdated)
+}
+
+// askByToken asks the members of the token that this node was started with, if the token is of this node's cluster.
+func (m *Member) askByToken(ctx context.Context) []cluster.NodeID {
+	token, err := cluster.ParseToken(m.cfg.Token)
+	if err != nil || token.ClusterID != m.kept.read().ClusterID {
+		return nil
+	}
+	a, err := m.newcomer().Ask(ctx, token)
+	if err != nil {
+		return nil // the Gate says what to do
+	}
+	return slices.Collect(maps.Keys(a.Addrs))
+}
+
+// redeem turns a token into a membership.
+func redeem(ctx context.Context, newcomer join.Newcomer, token cluster.JoinToken) (*membership, error) {
+	a, err := newcomer.Redeem(ctx, token)
+	if errors.Is(err, join.ErrUnreachable) {
+		return nil, unreachable(token)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &membership{ClusterID: a.ClusterID, Incarnation: a.Incarnation, Addrs: a.Addrs, Token: token.ID}, nil
+}
+
+// newcomer is this machine as it asks to join a cluster.
+func (m *Member) newcomer() join.Newcomer {
+	return join.Newcomer{Mesh: m.host, Log: m.log, Name: m.cfg.Name, Addrs: m.Addrs()}
+}
+
+// answerJoin lets a newcomer in whose token is good.
+func (m *Member) answerJoin(ctx context.Context, id cluster.NodeID, r join.Request) (a join.Answer, err error) {
+	m.admitting.RLock()
+	defer m.admitting.RUnlock()
+	name := cluster.CleanName(r.Name)
+	defer func() {
+		if err != nil {
+			m.log.Warn("refused a newcomer", "peer", id, "name", name, "why", cluster.ErrorCode(err))
+		}
+	}()
+	if m.Removed() != "" {
+		return a, cluster.ErrNotMember
+	}
+	token, now := cluster.JoinToken{ID: r.TokenID, Secret: r.Secret}, time.Now()
+	if _, member := m.State().Members[id]; !member { // a member is a newcomer whose answer was lost
+		if err := m.State().CheckToken(token.ID, token.Hash(), now); err != nil {
+			return a, err
+		}
+	}
+	err = m.Apply(ctx, cluster.Command{At: now, Join: &cluster.Join{ID: id, Name: name, Addrs: r.Addrs, TokenID: token.ID, SecretHash: token.Hash()}})
+	if err != nil {
+		return a, err
+	}
+	state := m.State()
+	m.host.AddAddrs(id, r.Addrs)
+	a = join.Answer{ClusterID: state.ClusterID, Incarnation: state.Incarnation, Addrs: map[cluster.NodeID][]string{}}
+	for _, node := range m.deps.View().Nodes {
+		if node.ID != id {
+			a.Addrs[node.ID] = node.P2PAddrs
+		}
+	}
+	m.log.Info("admitted a newcomer", "peer", id, "name", state.Members[id].Name)
+	return a, nil
+}
+
+// unreachable says what to do if no member of a token answers.
+func unreachable(token cluster.JoinToken) error {
+	if slices.ContainsFunc(token.Addrs, func(a string) bool { return strings.HasPrefix(a, "/p2p/") }) {
+		return errors.New("join: the machine that made the token has not connected to this one: let the port for other machines (11436, TCP and UDP) " +
+			"through the firewall here, and try again. If the address after --at was wrong, or that machine has restarted, create another token")
+	}
+	return fmt.Errorf("join: nothing answers at %s: start ollamamax there, and let that port through its firewall. "+
+		"If the cluster is in another network and this machine has a public address, type `ollamamax token create --at ADDRESS` there, with that address. "+
+		"If no machine has one, set p2p.port_mapping: true on a machine of the cluster, and create another token", strings.Join(cluster.ReachableAt(token.Addrs), " or "))
+}

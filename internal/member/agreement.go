@@ -1,0 +1,234 @@
+package member
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/consensus"
+)
+
+// State is what is agreed, as far as this node has heard; never nil.
+func (m *Member) State() *cluster.State {
+	if c := m.consensus.Load(); c != nil {
+		return c.State()
+	}
+	return cluster.NewState()
+}
+
+// Agreed is what this node knows of the agreement.
+func (m *Member) Agreed() consensus.Status {
+	if c := m.consensus.Load(); c != nil {
+		return m.explainLostState(c.Status())
+	}
+	return consensus.Status{}
+}
+
+// openConsensus takes the node's part in the agreement that its data directory knows, or waits for one.
+func (m *Member) openConsensus() error {
+	c, err := consensus.Open(consensus.Config{
+		Dir: m.raftDir(), Voters: m.cfg.Voters, Incarnation: m.Incarnation(), ClusterID: m.kept.read().ClusterID, Known: m.State(),
+	}, consensus.Deps{
+		Self:   m.id,
+		Listen: func(incarnation uint64) (net.Listener, error) { return m.host.Listen(raftProtocol(incarnation)) },
+		Dial: func(ctx context.Context, id cluster.NodeID, incarnation uint64) (net.Conn, error) {
+			return m.host.Dial(ctx, id, raftProtocol(incarnation))
+		},
+		Forward: m.forwardCommand, Compare: m.compareWithLeader,
+		Position: func(ctx context.Context, id cluster.NodeID) (p cluster.Position, err error) {
+			return p, m.peers.Call(ctx, id, http.MethodGet, positionPath, nil, &p)
+		},
+		Healthy: m.deps.Healthy, Habits: m.deps.Habits,
+		Votes: func(id cluster.NodeID) bool {
+			node := m.deps.View().Node(id)
+			return node != nil && (node.Engine != nil || node.Version == "" && node.Role == cluster.Voter) // it may have told nothing since this node started
+		},
+		Log: m.log,
+	})
+	if err != nil {
+		return err
+	}
+	m.consensus.Store(c)
+	return m.noteIncarnation(c.State().Incarnation)
+}
+
+// raftProtocol is the protocol of Raft among the nodes that follow the same incarnation of the cluster.
+func raftProtocol(incarnation uint64) string {
+	if incarnation == 0 {
+		return "raft/1"
+	}
+	return fmt.Sprintf("raft/1/%x", incarnation)
+}
+
+// Apply has a command agreed.
+func (m *Member) Apply(ctx context.Context, c cluster.Command) error {
+	agreement, err := m.agreement()
+	if err != nil {
+		return err
+	}
+	if err := checkSupported(m.deps.View(), c); err != nil {
+		return err
+	}
+	c.ID = cluster.NewCommandID()
+	if checkSupported(m.deps.View(), c) != nil { // an earlier version does not know ids
+		c.ID = ""
+	}
+	leaves := c.Remove != nil && c.Remove.ID == m.id
+	if leaves {
+		err = m.stepDown(ctx, agreement)
+	}
+	if err == nil {
+		err = agreement.Apply(ctx, c)
+	}
+	if err != nil && leaves {
+		agreement.Stay()
+	}
+	if err != nil {
+		return err
+	}
+	m.deps.Publish() // whoever asked sees what it did
+	return nil
+}
+
+// CatchUp returns when this node's State has all that was agreed before the call.
+func (m *Member) CatchUp(ctx context.Context) error {
+	agreement, err := m.agreement()
+	if err != nil {
+		return err
+	}
+	return agreement.CatchUp(ctx)
+}
+
+// Check returns cluster.ErrNotMember on a node that belongs to no cluster.
+func (m *Member) Check() error {
+	_, err := m.agreement()
+	return err
+}
+
+// agreement returns this node's part in the agreement, or cluster.ErrNotMember.
+func (m *Member) agreement() (*consensus.Consensus, error) {
+	c := m.consensus.Load()
+	if c == nil || m.Removed() != "" {
+		return nil, cluster.Explained(cluster.ErrNotMember, "this machine has left its cluster")
+	}
+	return c, nil
+}
+
+// Supported returns an error if the version of some member does not know a command.
+func (m *Member) Supported(c cluster.Command) error { return checkSupported(m.deps.View(), c) }
+
+// checkSupported refuses a command that the version of some member does not know. That member, even if it is away now, could not follow the agreement
+// any more.
+func checkSupported(v *cluster.View, c cluster.Command) error {
+	for _, node := range v.Nodes {
+		toldNothing := node.Version == "" // it has just arrived
+		if toldNothing || node.StateFormat >= c.Format() {
+			continue
+		}
+		remedy := ": update it first"
+		if node.Condition == cluster.Dead {
+			remedy = ", and is away: update it first, or remove it"
+		}
+		return cluster.Explained(cluster.ErrNotAllowed, node.Name+" runs an older version of ollamamax, which does not know this"+remedy)
+	}
+	return nil
+}
+
+// runConsensus takes part in the agreement until ctx ends, and changes to another cluster when asked to.
+func (m *Member) runConsensus(ctx context.Context) error {
+	for ctx.Err() == nil {
+		if err := m.runUntilMove(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// runUntilMove takes part in the agreement of one cluster, until ctx ends or the node has moved to another cluster.
+func (m *Member) runUntilMove(ctx context.Context) error {
+	member, leave := context.WithCancel(ctx)
+	defer leave()
+	done := make(chan error, 1)
+	if c := m.consensus.Load(); c != nil {
+		go func() { done <- m.runMember(member, c) }()
+	} else {
+		context.AfterFunc(member, func() { done <- nil })
+	}
+	for {
+		select {
+		case err := <-done:
+			return err
+		case asked := <-m.moves:
+			if m.isMemberWith(asked.token) {
+				var err error
+				if _, known := m.State().Tokens[asked.token.ID]; !known { // the others may not know this node any more: see keepReachingAll
+					_, err = redeem(asked.ctx, m.newcomer(), asked.token)
+				}
+				asked.reply <- err
+				continue
+			}
+			next, err := m.redeemIfAlone(asked.ctx, asked.token)
+			if err != nil {
+				asked.reply <- err
+				continue
+			}
+			leave()
+			if err = <-done; err == nil {
+				err = m.changeCluster(next)
+			}
+			asked.reply <- err
+			return nil
+		case <-m.branches:
+			if !m.onOldBranch() {
+				continue // it has changed since the request
+			}
+			leave()
+			if err := <-done; err != nil {
+				return err
+			}
+			m.changeBranch(ctx)
+			return nil
+		}
+	}
+}
+
+// replaceConsensus forgets the agreement of the cluster of one, and takes the node's part in that of its new cluster.
+func (m *Member) replaceConsensus() error {
+	if err := m.Close(); err != nil {
+		return fmt.Errorf("leave the cluster of one: %w", err)
+	}
+	if err := consensus.SetAside(m.raftDir()); err != nil {
+		return fmt.Errorf("leave the cluster of one: %w", err)
+	}
+	return m.openConsensus()
+}
+
+// runMember runs the agreement and follows its State, until ctx ends.
+func (m *Member) runMember(ctx context.Context, c *consensus.Consensus) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return c.Run(ctx) })
+	group.Go(func() error { every(ctx, time.Second, func() { m.findRecovered(ctx, c) }); return nil })
+	group.Go(func() error {
+		if err := c.WhileLeader(ctx, m.deps.Lead); err != nil {
+			m.log.Error("cannot lead", "err", err)
+		}
+		return nil
+	})
+	for before := cluster.NewState(); ; {
+		changed := c.Changed()
+		state := c.State()
+		m.follow(ctx, before, state)
+		before = state
+		m.checkBranch()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return group.Wait()
+		}
+	}
+}

@@ -1,0 +1,100 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// follow acts on a new State.
+func (m *Member) follow(ctx context.Context, before, state *cluster.State) {
+	if bar, ok := state.Barred[m.id]; ok {
+		m.noteRemoval(bar.Why)
+		return
+	}
+	members := make([]cluster.NodeID, 0, len(state.Members))
+	for id, member := range state.Members {
+		members = append(members, id)
+		if id != m.id && !slices.Equal(member.Addrs, before.Members[id].Addrs) {
+			m.host.AddAddrs(id, member.Addrs)
+		}
+	}
+	sameIDs := maps.EqualFunc(before.Members, state.Members, func(_, _ cluster.Member) bool { return true })
+	if !sameIDs || !state.Founded() {
+		m.host.Protect(members)
+		m.deps.MembersChanged()
+	}
+	for id := range state.Barred { // others may be members that this State has not heard of yet
+		if m.deps.Forget(id) {
+			m.handlers.Go(func() { m.expel(ctx, id) })
+		}
+	}
+	m.deps.Changed()
+	if member, ok := state.Members[m.id]; ok && m.announced.CompareAndSwap(false, true) {
+		m.handlers.Go(func() { m.announce(ctx, member) })
+	}
+}
+
+// expel closes what is still open with a node that was removed, once it has had the time to hear of it.
+func (m *Member) expel(ctx context.Context, id cluster.NodeID) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(farewell):
+		m.host.Disconnect(id)
+	}
+}
+
+const farewell = 5 * time.Second
+
+// announce tells the cluster this node's name and addresses if they have changed since it was last here.
+func (m *Member) announce(ctx context.Context, member cluster.Member) {
+	addrs, name := m.Addrs(), cluster.CleanName(m.cfg.Name)
+	if cluster.OnlyLocal(addrs) && !cluster.OnlyLocal(member.Addrs) { // the machine has started before its network
+		addrs = member.Addrs
+	}
+	if slices.Equal(addrs, member.Addrs) && member.Name == name {
+		return
+	}
+	if member.Name == name {
+		m.waitForMembers(ctx)
+	}
+	ticker := time.NewTicker(announceEvery)
+	defer ticker.Stop()
+	for {
+		err := m.Apply(ctx, cluster.Command{At: time.Now(), Update: &cluster.Update{ID: m.id, Name: &name, Addrs: &addrs}})
+		if called := m.State().Members[m.id].Name; err == nil && called != name {
+			m.log.Warn("this machine is called "+called+" in the cluster, since another one is called "+name+
+				". If that one is gone for good, type `ollamamax remove "+name+"`, and start this one again", "name", called)
+		}
+		if err == nil || ctx.Err() != nil || errors.Is(err, cluster.ErrNotMember) || errors.Is(err, cluster.ErrBarred) {
+			return
+		}
+		m.log.Debug("cannot tell the cluster the own addresses yet", "err", err)
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+	}
+}
+
+const (
+	announceEvery = time.Second
+	announceWait  = 3 * time.Second
+)
+
+// waitForMembers returns when this node hears all members, or after announceWait. Every node writes each agreed address to its disk. If all
+// addresses have changed, that slows the search for the members. Connected members have the new addresses from the entry meanwhile.
+func (m *Member) waitForMembers(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, announceWait)
+	defer cancel()
+	every(ctx, announceWait/10, func() {
+		if !slices.ContainsFunc(m.deps.View().Nodes, func(node *cluster.Node) bool { return node.Condition != cluster.Alive }) {
+			cancel()
+		}
+	})
+}

@@ -1,0 +1,230 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/consensus"
+	"github.com/ollamamax/ollamamax/internal/join"
+	"github.com/ollamamax/ollamamax/internal/mesh"
+)
+
+// takePart takes this node's part in a cluster: the one that its data directory knows, else the one that a token invites to, else a new one.
+func (m *Member) takePart(ctx context.Context) error {
+	known, text := m.kept.read(), m.cfg.Token
+	if known.Removed != "" {
+		m.log.Warn("this machine left its cluster; it serves from its own engine alone", "why", known.Removed, "cluster", known.ClusterID)
+		return nil
+	}
+	var token cluster.JoinToken
+	if text != "" {
+		var err error
+		if token, err = cluster.ParseToken(text); err != nil {
+			return fmt.Errorf("join: %w", err)
+		}
+	}
+	switch {
+	case known.ClusterID != "":
+		return m.comeBack(ctx, known.ClusterID, token)
+	case text != "":
+		return m.joinFirst(ctx, token)
+	default:
+		return m.foundCluster(ctx)
+	}
+}
+
+// joinAgain makes a node that was removed, or has left, a member again if it is started with a new token. It gets a new identity, because
+// the old one is barred. The token with which it once joined does not count: a start script may still have it, and somebody has removed the node.
+func (m *Member) joinAgain(ctx context.Context) error {
+	token, err := cluster.ParseToken(m.cfg.Token)
+	if known := m.kept.read(); known.Removed == "" || err != nil || token.ID == known.Token {
+		return nil
+	}
+	next := filepath.Join(m.cfg.DataDir, IdentityFile+".next")
+	key, err := mesh.LoadIdentity(next)
+	if err != nil {
+		return err
+	}
+	defer os.Remove(next) // unless it is the identity by then
+	host, err := openVisitor(key)
+	if err != nil {
+		return err
+	}
+	defer host.Close()
+	member, err := redeem(ctx, join.Newcomer{Mesh: host, Log: m.log, Name: m.cfg.Name}, token)
+	if err != nil {
+		m.log.Warn("cannot join again", "err", err)
+		return nil
+	}
+	if err := consensus.SetAside(m.raftDir()); err != nil {
+		return fmt.Errorf("join again: %w", err)
+	}
+	if err := os.Rename(next, filepath.Join(m.cfg.DataDir, IdentityFile)); err != nil {
+		return fmt.Errorf("join again: %w", err)
+	}
+	return m.kept.change(func(k *membership) { *k = *member })
+}
+
+// comeBack takes the node's part in the cluster that its data directory knows. With a token of another cluster it joins that one, if it is alone.
+func (m *Member) comeBack(ctx context.Context, clusterID string, token cluster.JoinToken) error {
+	if err := m.openConsensus(); err != nil {
+		return err
+	}
+	m.noteLostState()
+	if state := m.State(); state.Founded() && state.ClusterID != clusterID { // it died while it changed clusters
+		if err := m.replaceConsensus(); err != nil {
+			return err
+		}
+	}
+	switch {
+	case token.ClusterID == "":
+	case m.isMemberWith(token):
+		m.log.Info("--join is no longer needed: this node is a member", "cluster", clusterID)
+	default:
+		err := m.joinFromAlone(ctx, token)
+		if token.ClusterID != clusterID || err == nil {
+			return err
+		}
+		m.log.Warn("cannot come back to the others with the token", "err", err)
+	}
+	m.log.Info("coming back to the cluster", "cluster", clusterID)
+	return nil
+}
+
+// isMemberWith tells whether this node is a member of the token's cluster. A node that is alone in it, and does not know the token, has a backup from
+// before the others joined. It joins them like any other.
+func (m *Member) isMemberWith(token cluster.JoinToken) bool {
+	k := m.kept.read()
+	_, known := m.State().Tokens[token.ID]
+	return k.Removed == "" && k.ClusterID == token.ClusterID && (known || errors.Is(m.checkAlone(), cluster.ErrNotAlone))
+}
+
+// joinFromAlone joins the token's cluster at the start of a node whose data directory knows another one.
+func (m *Member) joinFromAlone(ctx context.Context, token cluster.JoinToken) error {
+	next, err := m.redeemIfAlone(ctx, token)
+	if err == nil {
+		err = m.changeCluster(next)
+	}
+	if errors.Is(err, cluster.ErrNotAlone) {
+		return fmt.Errorf("join: %s belongs to cluster %s and the token invites to %s. To join that one, first start without --join and type `ollamamax leave`",
+			m.cfg.DataDir, m.kept.read().ClusterID, token.ClusterID)
+	}
+	if err != nil {
+		return fmt.Errorf("%w. This machine is alone in its own cluster, as before: start without --join to go on so", err)
+	}
+	return nil
+}
+
+// joinFirst joins a cluster with a data directory that knows none.
+func (m *Member) joinFirst(ctx context.Context, token cluster.JoinToken) error {
+	if err := consensus.SetAside(m.raftDir()); err != nil { // of a cluster that was founded only by half, or whose membership.json is lost
+		return fmt.Errorf("join: %w", err)
+	}
+	next, err := redeem(ctx, m.newcomer(), token)
+	if err != nil {
+		return err
+	}
+	if err := m.writeMembership(next); err != nil {
+		return err
+	}
+	return m.openConsensus()
+}
+
+func (m *Member) foundCluster(ctx context.Context) error {
+	if err := m.openConsensus(); err != nil {
+		return err
+	}
+	c := m.consensus.Load()
+	if !c.State().Founded() {
+		if err := c.Found(ctx, cluster.NewFound(time.Now(), m.id, m.cfg.Name, m.Addrs())); err != nil {
+			return fmt.Errorf("found a cluster: %w", err)
+		}
+	}
+	m.log.Info("founded a cluster of one; others join with a token of `ollamamax token create`", "cluster", c.State().ClusterID)
+	return m.kept.change(func(k *membership) { k.ClusterID = c.State().ClusterID })
+}
+
+// writeMembership makes this node a member of another cluster. The models that it holds stay, as people's.
+func (m *Member) writeMembership(next *membership) error {
+	if err := m.deps.Disown(); err != nil {
+		return err
+	}
+	return m.kept.change(func(k *membership) {
+		next.Home = k.Home
+		*k = *next
+	})
+}
+
+// Join makes a node that is alone a member of another cluster, without a restart.
+func (m *Member) Join(ctx context.Context, text string) error {
+	token, err := cluster.ParseToken(text)
+	if err != nil {
+		return err
+	}
+	reply := make(chan error, 1)
+	select {
+	case m.moves <- move{ctx, token, reply}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	select {
+	case err := <-reply:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// checkAlone returns an error if this node's cluster has, or once had, another member, or if it has users.
+func (m *Member) checkAlone() error {
+	k, state := m.kept.read(), m.State()
+	for id := range state.Keys {
+		if _, err := state.Key(id, time.Now()); err == nil && len(state.Members) == 1 { // else the keys stay with the others
+			return cluster.ErrHasUsers
+		}
+	}
+	if k.Removed != "" || !state.Founded() || state.ClusterID != k.ClusterID || state.NextSerial != 2 {
+		return cluster.ErrNotAlone
+	}
+	return nil
+}
+
+// redeemIfAlone redeems the token of another cluster if this node is alone in its own. It changes nothing here.
+func (m *Member) redeemIfAlone(ctx context.Context, token cluster.JoinToken) (*membership, error) {
+	if err := m.checkAlone(); err != nil {
+		return nil, err
+	}
+	// A node that has just started may have an old State. After this empty update its State is the newest.
+	if err := m.Apply(ctx, cluster.Command{At: time.Now(), Update: &cluster.Update{ID: m.id}}); err != nil {
+		return nil, err
+	}
+	if err := m.checkAlone(); err != nil {
+		return nil, err
+	}
+	return redeem(ctx, m.newcomer(), token)
+}
+
+// changeCluster makes this node, which is alone in its cluster, a member of the next one. A crash leaves it in one of the two clusters: see comeBack.
+func (m *Member) changeCluster(next *membership) error {
+	m.admitting.Lock()
+	defer m.admitting.Unlock()
+	if err := m.checkAlone(); err != nil { // somebody has joined it meanwhile
+		return err
+	}
+	if err := m.writeMembership(next); err != nil {
+		return err
+	}
+	return m.replaceConsensus()
+}
+
+// move is a request to change to another cluster.
+type move struct {
+	ctx   context.Context
+	token cluster.JoinToken
+	reply chan error
+}

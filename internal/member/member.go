@@ -1,0 +1,187 @@
+// Package member keeps this node's place in a cluster. It founds, joins and leaves a cluster, takes part in the agreement, ends forks of
+// the agreed State, hands the leadership over, and spreads news after a person's command.
+//
+// It knows nothing of engines, models or requests, and a node answers prompts whatever happens here. It never deletes an agreed State: it
+// sets it aside. After a crash the node is in its old cluster or in its new one, never in both.
+//
+// A node calls Open, Attach, FindCluster and Run, in this order. Start reading there.
+package member
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"net"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ollamamax/ollamamax/internal/admission"
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/consensus"
+	"github.com/ollamamax/ollamamax/internal/join"
+	"github.com/ollamamax/ollamamax/internal/mesh"
+	"github.com/ollamamax/ollamamax/internal/peercall"
+	"github.com/ollamamax/ollamamax/internal/view"
+)
+
+// Config has the settings of a Member.
+type Config struct {
+	DataDir string
+	Name    string // of this machine
+	Token   string // the join token that the node was started with; may be ""
+	Voters  int    // at most
+}
+
+// Deps is what a Member needs of the rest of its node. Open uses only Log.
+type Deps struct {
+	Log  *slog.Logger
+	View func() *cluster.View
+	// Changed asks for a new View, and never blocks. Publish makes one at once.
+	Changed, Publish func()
+	// Stamps returns the stamp of each node's entry, also of this node's.
+	Stamps func() map[cluster.NodeID]view.Stamp
+	// Meet puts the newest entry of another node into the View.
+	Meet func(context.Context, cluster.NodeID) error
+	// Healthy and Habits are those of consensus.Deps.
+	Healthy func(cluster.NodeID) bool
+	Habits  func(cluster.NodeID) (sleeps, staysOn bool)
+	// Lead does the work of the leader until its context ends.
+	Lead func(context.Context) error
+	// MembersChanged hears that Members has another result.
+	MembersChanged func()
+	// Forget drops what is known of a node that was removed. It returns false if nothing was known.
+	Forget func(cluster.NodeID) bool
+	// Disown makes the models that the cluster has placed here people's, so that no other agreement removes them.
+	Disown func() error
+}
+
+// Member is this node as a member of a cluster. It is safe for concurrent use.
+type Member struct {
+	cfg  Config
+	deps Deps
+	log  *slog.Logger
+
+	// Set by Attach.
+	id        cluster.NodeID
+	host      *mesh.Host
+	peers     peercall.Caller
+	newcomers net.Listener
+
+	kept      *kept
+	lastToken string                              // the one in the file before this start
+	consensus atomic.Pointer[consensus.Consensus] // nil: no part in any agreement
+	admission *admission.Gate
+	strangers strangers
+
+	refused      chan cluster.NodeID // members that do not know this node
+	moves        chan move
+	branches     chan struct{}  // has a value when changeBranch is due
+	admitting    sync.RWMutex   // read while a newcomer is admitted, written while this node changes to another cluster
+	announced    atomic.Bool    // the own addresses are agreed, or being told
+	withoutState atomic.Bool    // it started as a member, but with an empty agreed state: see lost_state.go
+	handlers     sync.WaitGroup // short work that must end before Run returns
+}
+
+// Open reads the membership of a data directory. It refuses a copy of a node that is running. A removed node that has a new token joins
+// again here, and gets another identity. So load the identity after Open.
+func Open(ctx context.Context, cfg Config, deps Deps) (*Member, error) {
+	kept, err := openKept(cfg.DataDir)
+	if err != nil {
+		return nil, err
+	}
+	m := &Member{
+		cfg: cfg, deps: deps, log: deps.Log, kept: kept, lastToken: kept.read().Token,
+		moves: make(chan move), branches: make(chan struct{}, 1), refused: make(chan cluster.NodeID, 1),
+		strangers: strangers{seen: map[cluster.NodeID]api.Stranger{}},
+	}
+	m.admission = m.newAdmission()
+	if err := m.checkCopy(ctx); err != nil {
+		return nil, err
+	}
+	if err := m.joinAgain(ctx); err != nil {
+		return nil, err
+	}
+	return m, nil
+}
+
+// Attach gives the Member its way to other nodes. It comes after Open, because the host needs Admit.
+func (m *Member) Attach(host *mesh.Host, peers peercall.Caller) (err error) {
+	m.id, m.host, m.peers = host.ID(), host, peers
+	for id, addrs := range m.kept.read().Addrs {
+		host.AddAddrs(id, addrs)
+	}
+	m.newcomers, err = host.ListenOpen(join.Protocol)
+	return err
+}
+
+// FindCluster takes this node's part in a cluster, and notes where the node runs. It reports whether the node has joined at this start.
+func (m *Member) FindCluster(ctx context.Context) (joined bool, err error) {
+	if err := m.takePart(ctx); err != nil {
+		return false, err
+	}
+	here := &home{placeOf(m.cfg.DataDir), m.Addrs()}
+	if err := m.kept.change(func(k *membership) { k.Home = here }); err != nil && !atomicfile.DiskFull(err) {
+		return false, err
+	}
+	return m.kept.read().Token != m.lastToken, nil
+}
+
+// Run takes part in the agreement until ctx ends. Call HandOver before that.
+func (m *Member) Run(ctx context.Context) error {
+	defer m.handlers.Wait()
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return m.runConsensus(ctx) })
+	for _, run := range []func(context.Context){m.admission.Run, m.keepReachingAll, m.keepSavingAddrs} {
+		group.Go(func() error { run(ctx); return nil })
+	}
+	return group.Wait()
+}
+
+// Close releases the agreed State.
+func (m *Member) Close() error {
+	if c := m.consensus.Swap(nil); c != nil {
+		return c.Close()
+	}
+	return nil
+}
+
+// Removed returns why this node is no member any more, or "".
+func (m *Member) Removed() string { return m.kept.read().Removed }
+
+// Incarnation returns the greatest incarnation of the cluster that this node has heard of.
+func (m *Member) Incarnation() uint64 { return m.kept.read().Incarnation }
+
+// Members returns the nodes with which this one stays in touch. A removed node has none.
+func (m *Member) Members() []cluster.NodeID {
+	if m.Removed() != "" {
+		return nil
+	}
+	state := m.State()
+	if !state.Founded() { // it has joined, and heard nothing of the agreement yet
+		return slices.Collect(maps.Keys(m.kept.read().Addrs))
+	}
+	return slices.Collect(maps.Keys(state.Members))
+}
+
+func (m *Member) raftDir() string { return filepath.Join(m.cfg.DataDir, RaftFolder) }
+
+// every calls do again and again until ctx ends, the first time after an interval.
+func every(ctx context.Context, interval time.Duration, do func()) {
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+			do()
+		}
+	}
+}

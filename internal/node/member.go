@@ -1,0 +1,82 @@
+package node
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/member"
+	"github.com/ollamamax/ollamamax/internal/models"
+	"github.com/ollamamax/ollamamax/internal/peercall"
+	"github.com/ollamamax/ollamamax/internal/view"
+)
+
+// openMember reads which cluster this node belongs to. The components that its Deps use are made later.
+func (n *Node) openMember(ctx context.Context) (*member.Member, error) {
+	cfg := member.Config{DataDir: n.cfg.Node.DataDir, Name: n.cfg.Node.Name, Token: n.cfg.Cluster.Join, Voters: n.cfg.Cluster.Voters}
+	return member.Open(ctx, cfg, member.Deps{
+		Log: n.log, View: n.View, Changed: n.touch, Publish: n.rebuild, Meet: n.meet, Healthy: n.awake, Habits: n.habits, Lead: n.lead,
+		Stamps: func() map[cluster.NodeID]view.Stamp {
+			version, _ := n.view.Entry()
+			stamps := n.view.Stamps()
+			stamps[n.id] = view.Stamp{Boot: n.boot, Version: version}
+			return stamps
+		},
+		MembersChanged: func() {
+			n.finder.Notify()
+			n.heartbeats.Notify() // sends every member a heartbeat
+		},
+		Forget: func(id cluster.NodeID) bool {
+			known := n.view.Forget(id)
+			if known {
+				n.health.Forget(id)
+			}
+			return known
+		},
+		Disown: func() error { return n.models.Disown() },
+	})
+}
+
+// Recover makes the node of a data directory, which must not be running, the only voter of its cluster. See member.Recover.
+func Recover(ctx context.Context, dataDir string, log *slog.Logger) error {
+	return member.Recover(ctx, dataDir, models.Disown, log)
+}
+
+// meet fetches a node's entry. It fails until the node's first heartbeat has come, because the node is suspect until then.
+func (n *Node) meet(ctx context.Context, id cluster.NodeID) error {
+	if _, _, heard := n.health.Judge(id); heard.IsZero() {
+		return peercall.ErrNoAnswer
+	}
+	return n.fetchEntry(ctx, id)
+}
+
+// found hears of a node on the local network. A member's new addresses are tried.
+func (n *Node) found(id cluster.NodeID, name string, addrs []string) {
+	n.finder.Seen(id, addrs)
+	n.member.Seen(id, name, addrs)
+}
+
+// applyForPerson has a command agreed. It wakes the voters that it needs, and returns when all nodes know the result.
+func (n *Node) applyForPerson(ctx context.Context, c cluster.Command) error {
+	n.wakeVoters(ctx)
+	return n.member.SpreadAfter(ctx, n.member.Apply(ctx, c))
+}
+
+// joinForPerson joins another cluster for a person, whose next command may name this machine.
+func (n *Node) joinForPerson(ctx context.Context, token string) error {
+	if err := n.member.Join(ctx, token); err != nil {
+		return err
+	}
+	n.member.Introduce(ctx)
+	return nil
+}
+
+// transferForPerson hands the leadership over, and returns when all nodes know the new leader.
+func (n *Node) transferForPerson(ctx context.Context, to cluster.NodeID) error {
+	if err := n.member.Transfer(ctx, to); err != nil {
+		return err
+	}
+	_ = n.member.CatchUp(ctx) // this node may not have heard the new leader yet; the transfer is done all the same
+	n.member.Spread(ctx)
+	return nil
+}
