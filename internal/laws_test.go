@@ -56,6 +56,7 @@ var mayImport = map[string][]string{
 	"internal/fault/signals":       {"internal/cluster"}, // what a machine tells about itself
 	"internal/fault/predict":       {"internal/cluster", "internal/atomicfile", "internal/fault/anomaly", "internal/fault/incident"},
 	"internal/fault/heal":          {"internal/cluster", "internal/api", "internal/atomicfile"},
+	"internal/fault/webhook":       {"internal/cluster"},
 	"internal/fault/health":        {"internal/cluster"},
 	"internal/fault/incident":      {"internal/cluster", "internal/atomicfile"},
 	"internal/machine":             {"internal/cluster"},
@@ -71,7 +72,7 @@ var mayImport = map[string][]string{
 	"internal/page":                {}, // files only
 	"internal/service":             {"internal/cluster"},
 	"internal/doctor":              {"internal/cluster", "internal/api"}, // values only
-	"cmd/ollamamax":                {"internal/node", "internal/member", "internal/doctor", "internal/config", "internal/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly"},
+	"cmd/ollamamax":                {"internal/node", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly"},
 
 	// How the components of different nodes call each other.
 	"internal/peercall": {"internal/cluster", "internal/roundtrip"},
@@ -79,6 +80,9 @@ var mayImport = map[string][]string{
 	// A node's place in its cluster. member drives the parts that make a cluster.
 	"internal/member": {"internal/cluster", "internal/api", "internal/atomicfile", "internal/peercall",
 		"internal/admission", "internal/consensus", "internal/join", "internal/mesh", "internal/view"},
+	"internal/gauges":  {"internal/cluster", "internal/api", "internal/fault/incident"}, // values only
+	"internal/survey":  {"internal/cluster", "internal/api", "internal/peercall", "internal/mesh", "internal/mesh/links"},
+	"internal/datadir": {"internal/atomicfile", "internal/consensus", "internal/lend", "internal/member"}, // for the names of their files
 	// The leader's work. Placement knows what is agreed and told, no files.
 	"internal/plan":           {"internal/cluster", "internal/peercall", "internal/progress", "internal/plan/placement"},
 	"internal/plan/placement": {"internal/cluster"},

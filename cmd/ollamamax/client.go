@@ -17,8 +17,8 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/input"
-	"github.com/ollamamax/ollamamax/internal/node"
 )
 
 const clientTimeout = 30 * time.Second
@@ -41,7 +41,7 @@ func (f *clientFlags) client() (*api.Client, error) {
 	f.api = input.Unquote(f.api) // in cmd.exe, `set NAME="text"` keeps the quotes
 	f.remote = f.api != ""
 	if !f.remote {
-		f.api = node.LocalAPI(config.Default().Node.DataDir, service.RunDir)
+		f.api = datadir.LocalAPI(config.Default().Node.DataDir, service.RunDir)
 	}
 	if f.api == "" && service.Installed() {
 		// The user may read the folder of the service, but the service has written no address: it does not run. Do not try the
@@ -56,7 +56,7 @@ func (f *clientFlags) client() (*api.Client, error) {
 		if u.Hostname() == "localhost" {
 			u.Host = "127.0.0.1:" + u.Port() // the local secret is only for this address: ::1 may belong to another program
 		}
-		if key = node.LocalSecret(u.String(), service.RunDir); key != "" {
+		if key = datadir.LocalSecret(u.String(), service.RunDir); key != "" {
 			f.api = u.String()
 		}
 	}

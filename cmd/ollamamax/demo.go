@@ -20,6 +20,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/node"
 	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
@@ -183,7 +184,7 @@ func (d *demo) joinToken(ctx context.Context) (string, error) {
 	if err := first.wait(ctx, func(api.Health) bool { return true }); err != nil {
 		return "", err
 	}
-	c, err := api.NewClient(first.url(), node.LocalSecret(first.url()), clientTimeout)
+	c, err := api.NewClient(first.url(), datadir.LocalSecret(first.url()), clientTimeout)
 	if err != nil {
 		return "", err
 	}

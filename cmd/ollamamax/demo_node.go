@@ -19,8 +19,8 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/member"
-	"github.com/ollamamax/ollamamax/internal/node"
 )
 
 // demoNode is one node of the demo.
@@ -63,7 +63,7 @@ func (d *demo) makeNodes() error {
 		}
 		// Commands look for the nodes' secrets in the user's home, but each node has its own home. So link the two. Errors are
 		// ignored: without the link, the node refuses commands that change the cluster, and says why.
-		if run := node.SecretDir(); run != "" {
+		if run := datadir.SecretDir(); run != "" {
 			_ = os.MkdirAll(run, 0o700)
 			_ = os.MkdirAll(filepath.Join(n.dir, "home", ".ollamamax"), 0o700)
 			_ = os.Symlink(run, filepath.Join(n.dir, "home", ".ollamamax", "run"))

@@ -23,6 +23,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/input"
 	"github.com/ollamamax/ollamamax/internal/member"
@@ -81,7 +82,7 @@ func install(cmd *cobra.Command, token, listen string) error {
 		return err
 	}
 	if dir := dataDir(s, cfg); dir != s.Data {
-		if theirs := node.Foreign(dir); theirs != "" {
+		if theirs := datadir.Foreign(dir); theirs != "" {
 			return fmt.Errorf("node.data_dir is %s, but %s there does not belong to OllamaMax: choose a folder of its own, such as %s", dir, theirs, filepath.Join(dir, "ollamamax"))
 		}
 		s.Data = dir
@@ -89,7 +90,7 @@ func install(cmd *cobra.Command, token, listen string) error {
 	own := filepath.Join(who.Home, ".ollamamax")
 	if s.Installed() {
 		err = waitUntilIdle(ctx, cmd.ErrOrStderr(), s)
-	} else if at := node.LocalAPI(own); at != "" && answers(ctx, at) {
+	} else if at := datadir.LocalAPI(own); at != "" && answers(ctx, at) {
 		err = fmt.Errorf("`ollamamax serve` is running on this machine, at %s: stop it, and run this command again. The service then takes its place in the cluster", at)
 	}
 	if err == nil {
@@ -106,7 +107,7 @@ func install(cmd *cobra.Command, token, listen string) error {
 	if err := writeSettings(s.Config, settings); err != nil {
 		return err
 	}
-	s.Suspends, s.Files = cfg.Sleep.After > 0, node.Files()
+	s.Suspends, s.Files = cfg.Sleep.After > 0, datadir.Files()
 	if err := s.Install(ctx, who); err != nil {
 		return fmt.Errorf("install the service: %w", err)
 	}
@@ -143,7 +144,7 @@ func readToken(in io.Reader, token string) (string, error) {
 
 // takeOver moves the membership of the user's own `ollamamax serve`, whose data directory is own, to the service.
 func takeOver(out io.Writer, own string, s service.Service) error {
-	kept, err := node.TakeOver(own, s.Data)
+	kept, err := datadir.TakeOver(own, s.Data)
 	if err != nil {
 		return err
 	}
@@ -242,8 +243,8 @@ func writeSettings(file string, text []byte) error {
 
 // waitUntilIdle waits until the service has no running answers, because a restart would cut them.
 func waitUntilIdle(ctx context.Context, out io.Writer, s service.Service) error {
-	at := node.LocalAPI(s.RunDir)
-	c, err := api.NewClient(at, node.LocalSecret(at, s.RunDir), clientTimeout)
+	at := datadir.LocalAPI(s.RunDir)
+	c, err := api.NewClient(at, datadir.LocalSecret(at, s.RunDir), clientTimeout)
 	if at == "" || err != nil {
 		return nil // the service is not running
 	}
@@ -285,8 +286,8 @@ func answers(ctx context.Context, at string) bool {
 // program may listen there.
 func serviceClient(ctx context.Context, s service.Service) (*api.Client, string, error) {
 	for end := time.Now().Add(startTimeout); time.Now().Before(end); {
-		if at := node.LocalAPI(s.RunDir); at != "" && answers(ctx, at) {
-			c, err := api.NewClient(at, node.LocalSecret(at, s.RunDir), clientTimeout)
+		if at := datadir.LocalAPI(s.RunDir); at != "" && answers(ctx, at) {
+			c, err := api.NewClient(at, datadir.LocalSecret(at, s.RunDir), clientTimeout)
 			return c, at, err
 		}
 		select {

@@ -71,7 +71,7 @@ func serveCommand() *cobra.Command {
 				if err := cfg.Check(); err != nil {
 					log.Warn("a setting cannot work", "err", err)
 				}
-				n.Follow(node.Settings{File: file, Load: load, Level: level})
+				n.Follow(node.Settings{Source: config.Source{File: file, Load: load}, Level: level})
 				defer hurryOnSecondSignal(n)()
 				defer reloadOnHangUp(n, log)()
 				return n.Run(ctx)

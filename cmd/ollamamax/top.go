@@ -17,7 +17,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/node"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 )
 
 func topCommand() *cobra.Command {
@@ -36,7 +36,7 @@ func topCommand() *cobra.Command {
 				return err
 			}
 			given, runDir := cmp.Or(f.token, os.Getenv("OLLAMAMAX_TOKEN")), thisService().RunDir
-			t := &top{ctx: cmd.Context(), address: f.api, client: c, key: func() string { return cmp.Or(given, node.LocalSecret(f.api, runDir)) }}
+			t := &top{ctx: cmd.Context(), address: f.api, client: c, key: func() string { return cmp.Or(given, datadir.LocalSecret(f.api, runDir)) }}
 			return runTop(cmd, t)
 		},
 	}

@@ -13,8 +13,8 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/member"
-	"github.com/ollamamax/ollamamax/internal/node"
 	"github.com/ollamamax/ollamamax/internal/service"
 )
 
@@ -37,11 +37,11 @@ func uninstall(cmd *cobra.Command, copies, force bool) error {
 	if err := s.Able(); err != nil {
 		return err
 	}
-	files := node.Files()
+	files := datadir.Files()
 	cfg, err := config.Load(s.Config)
 	if dir := dataDir(s, cfg); err == nil && dir != s.Data {
 		s.Data = dir
-		if node.Foreign(dir) != "" { // files with these names may belong to another program
+		if datadir.Foreign(dir) != "" { // files with these names may belong to another program
 			files = nil
 		}
 	}
@@ -85,11 +85,11 @@ func uninstall(cmd *cobra.Command, copies, force bool) error {
 
 // leaveCluster makes the service leave its cluster, if the cluster has other members.
 func leaveCluster(cmd *cobra.Command, s service.Service, copies, force bool) error {
-	at := node.LocalAPI(s.RunDir)
+	at := datadir.LocalAPI(s.RunDir)
 	if at == "" {
 		return fmt.Errorf("the service is not running: `%s` shows its log, and `%s` starts it", s.Log, s.Restart)
 	}
-	c, err := api.NewClient(at, node.LocalSecret(at, s.RunDir), clientTimeout)
+	c, err := api.NewClient(at, datadir.LocalSecret(at, s.RunDir), clientTimeout)
 	if err != nil {
 		return err
 	}

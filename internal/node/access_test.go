@@ -19,6 +19,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/localname"
 )
 
@@ -88,7 +89,7 @@ func TestTheSecretIsThereAsSoonAsTheAPIAnswers(t *testing.T) {
 	defer http.DefaultClient.CloseIdleConnections()
 	n := closed(t, "a", "")
 	call(t, n, "GET", "/api/v1/health", "", nil)
-	if LocalSecret("http://"+n.Addr()) == "" {
+	if datadir.LocalSecret("http://"+n.Addr()) == "" {
 		t.Error("a command that waited for the API finds no secret")
 	}
 }
@@ -100,8 +101,8 @@ func TestAPersonIsInvitedAndHerKeyCountsEverywhereAtOnce(t *testing.T) {
 	until(t, "both", func() bool {
 		return len(a.View().Nodes) == 2 && len(b.member.State().Members) == 2 && len(b.View().Replicas("a")) == 1
 	})
-	secret := LocalSecret("http://" + a.Addr())
-	if info, err := os.Stat(filepath.Join(SecretDir(), secretFile(a.Addr()))); err != nil || info.Mode().Perm() != 0o600 {
+	secret := datadir.LocalSecret("http://" + a.Addr())
+	if info, err := os.Stat(filepath.Join(datadir.SecretDir(), a.Addr())); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("others may read the secret: %v %v", info, err)
 	}
 	if status, text := call(t, a, "POST", "/api/v1/invitations", secret, api.InvitationRequest{User: "alice"}); status != 409 || !strings.Contains(text, "--listen") {
@@ -219,8 +220,8 @@ func TestTheAPISpeaksHTTPS(t *testing.T) {
 	cfg := settings(t.TempDir(), "a", "")
 	cfg.API.TLS.SelfSigned = true
 	n, _ := openWith(t, cfg, slog.DiscardHandler)
-	until(t, "the address", func() bool { return LocalAPI(cfg.Node.DataDir) == "https://"+n.Addr() })
-	c, err := api.NewClient(LocalAPI(cfg.Node.DataDir), LocalSecret(LocalAPI(cfg.Node.DataDir)), time.Minute)
+	until(t, "the address", func() bool { return datadir.LocalAPI(cfg.Node.DataDir) == "https://"+n.Addr() })
+	c, err := api.NewClient(datadir.LocalAPI(cfg.Node.DataDir), datadir.LocalSecret(datadir.LocalAPI(cfg.Node.DataDir)), time.Minute)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/admission"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/member"
 	"github.com/ollamamax/ollamamax/internal/mesh"
 	"github.com/ollamamax/ollamamax/internal/peercall"
 )
@@ -113,7 +114,7 @@ func TestWhoIsNoMemberReachesNothingButTheJoin(t *testing.T) {
 	a := open(t, "a", "")
 	b, stopB := openIn(t, t.TempDir(), "b", newToken(t, a, time.Hour).Text())
 	until(t, "both", func() bool { return len(a.View().Nodes) == 2 && b.View().Quorum })
-	removed, err := mesh.LoadIdentity(filepath.Join(b.cfg.Node.DataDir, identityFile))
+	removed, err := mesh.LoadIdentity(filepath.Join(b.cfg.Node.DataDir, member.IdentityFile))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/connections"
 	"github.com/ollamamax/ollamamax/internal/control"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/fault/heal"
 	"github.com/ollamamax/ollamamax/internal/gateway"
@@ -42,7 +43,7 @@ func (n *Node) openAPI() error {
 	if err := n.notOurselves(); err != nil {
 		return err
 	}
-	if n.ledger, err = ledger.Open(n.cfg.Access.Limits, filepath.Join(n.cfg.Node.DataDir, ledgerDir), n.cfg.Node.Name, n.log); err != nil {
+	if n.ledger, err = ledger.Open(n.cfg.Access.Limits, filepath.Join(n.cfg.Node.DataDir, datadir.Ledger), n.cfg.Node.Name, n.log); err != nil {
 		return err
 	}
 	registry := telemetry.NewRegistry(n.version)
@@ -62,8 +63,8 @@ func (n *Node) openAPI() error {
 		Log: n.log, Gatherer: registry, Roles: access.Permissions, View: n.View, State: n.member.State, Stopping: n.stopping.Load, Now: time.Now,
 		CatchUp: n.member.CatchUp, WakeVoters: n.wakeVoters, Supported: n.member.Supported,
 		Apply: n.applyForPerson, Transfer: n.transferForPerson, Join: n.joinForPerson, Leave: n.member.Leave, Evacuate: n.evacuate, Addrs: n.member.TokenAddrs, Call: n.callNewcomer, Strangers: n.member.Strangers,
-		Requests: n.requests, Cancel: n.front.Cancel, Network: n.network, Settings: n.showSettings, Reload: n.Reload, Speed: n.speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
-		Links: n.measured, MeasureLinks: n.measureLinks,
+		Requests: n.requests, Cancel: n.front.Cancel, Network: n.survey.Network, Settings: n.showSettings, Reload: n.Reload, Speed: n.speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
+		Links: n.survey.Measured, MeasureLinks: n.survey.Measure,
 		Lend: n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.transfers, CancelTransfer: n.cancelTransfer,
 		InRegistry: n.models.InRegistry,
 		Session:    n.session, Reachable: n.reachable, Usage: n.usage, Audit: n.audit, Faults: n.faults, Predictions: n.predictions, Lessons: func() []api.Lesson { return heal.Learn(n.View(), n.incidents.Incidents()) }, Plans: n.plans, Approve: n.plan.Approve, CancelPlan: n.plan.Cancel,

@@ -8,15 +8,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/fault/heal"
 	"github.com/ollamamax/ollamamax/internal/fault/incident"
+	"github.com/ollamamax/ollamamax/internal/fault/webhook"
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
-)
-
-// The files in the data directory with the incidents, and with the versions that the engines had.
-const (
-	faultsFile   = "faults.json"
-	versionsFile = "engine-versions.json"
 )
 
 // uncopiedEvery is how often a node looks for copies that the leader should have begun to make. Such a fault takes many minutes anyway.
@@ -35,9 +31,21 @@ func (n *Node) newIncidents() *incident.Watcher {
 		return f
 	}
 	return incident.New(incident.Deps{
-		Log: n.log, Tell: n.tellWebhook, Facts: facts,
-		File: filepath.Join(n.cfg.Node.DataDir, faultsFile), VersionsFile: filepath.Join(n.cfg.Node.DataDir, versionsFile),
+		Log: n.log, Tell: n.webhook.Tell, Facts: facts,
+		File: filepath.Join(n.cfg.Node.DataDir, datadir.Faults), VersionsFile: filepath.Join(n.cfg.Node.DataDir, datadir.Versions),
 	})
+}
+
+func (n *Node) newWebhook() *webhook.Caller {
+	return webhook.New(webhook.Deps{
+		Log: n.log, View: n.View, Transport: upstreamTransport(), NeedsApproval: n.needsApproval,
+		URL: func() string { return n.now.Load().Fault.Webhook },
+	})
+}
+
+// needsApproval reports whether a person must approve the repair of such a fault.
+func (n *Node) needsApproval(class cluster.FaultClass) bool {
+	return n.now.Load().Fault.Healing == config.HealingPropose && heal.Treats(class)
 }
 
 // faults returns the incidents. Those that the cluster would repair, and does not, say why.

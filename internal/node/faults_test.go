@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/config"
 )
 
 // openIncidents returns the open incidents of a node.
@@ -62,5 +63,22 @@ func TestAKilledNodeIsOneIncidentUntilItIsBack(t *testing.T) {
 		if all := n.incidents.Incidents(); len(all) == 0 || all[len(all)-1].Class != cluster.NodeDead {
 			t.Errorf("what remains is %+v", all)
 		}
+	}
+}
+
+func TestOnlyAProposedRepairNeedsAnApproval(t *testing.T) {
+	n := &Node{}
+	for healing, want := range map[string]bool{config.HealingAct: false, config.HealingPropose: true} {
+		n.now.Store(&config.Config{Fault: config.Fault{Healing: healing}})
+		if n.needsApproval(cluster.EngineFrozen) != want || n.needsApproval(cluster.NodeDead) { // which has no remedy
+			t.Errorf("wrong with fault.healing: %s", healing)
+		}
+	}
+}
+
+func TestTheSettingsHideTheWebhooksAddress(t *testing.T) {
+	cfg := config.Config{Fault: config.Fault{Webhook: "http://127.0.0.1:9/secret"}}
+	if shown := cfg.Masked().Fault.Webhook; shown != "(secret)" {
+		t.Errorf("the settings show %s", shown)
 	}
 }

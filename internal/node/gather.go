@@ -11,16 +11,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/peercall"
 )
 
-// fromAll joins this node's own list with the lists that the other nodes answer on a path.
-func fromAll[T any](ctx context.Context, n *Node, path string, own func() ([]T, error)) ([]T, []string) {
-	return peercall.Gather(ctx, n.View().Nodes, func(ctx context.Context, node *cluster.Node) (list []T, err error) {
-		if node.ID == n.id {
-			return own()
-		}
-		return list, n.peers.Call(ctx, node.ID, http.MethodGet, path, nil, &list)
-	})
-}
-
 // requests lists the requests that this node's gateway is serving, the oldest first. With recent it also lists the last finished prompts. With
 // all it asks every node, and missing has the names of the nodes that did not answer.
 func (n *Node) requests(ctx context.Context, recent, all bool) (list []api.Request, missing []string) {
@@ -76,7 +66,7 @@ func (n *Node) ownSpeed() []float64 {
 
 // speed returns the history of the whole cluster: speedPoints points.
 func (n *Node) speed(ctx context.Context) []float64 {
-	all, _ := fromAll(ctx, n, speedPath, func() ([][]float64, error) { return [][]float64{n.ownSpeed()}, nil })
+	all, _ := peercall.FromAll(ctx, n.peers, n.View(), speedPath, func() ([][]float64, error) { return [][]float64{n.ownSpeed()}, nil })
 	sum := make([]float64, speedPoints)
 	for _, list := range all {
 		for i, v := range list[max(0, len(list)-speedPoints):] {

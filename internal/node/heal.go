@@ -9,6 +9,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/fault/heal"
 	"github.com/ollamamax/ollamamax/internal/fault/signals"
 	"github.com/ollamamax/ollamamax/internal/peercall"
@@ -17,15 +18,14 @@ import (
 )
 
 const (
-	remediesFile = "remedies.json"
-	healPath     = "/internal/heal" // POST a cluster.Remedy to the faulty node
-	healTimeout  = 10 * time.Minute
+	healPath    = "/internal/heal" // POST a cluster.Remedy to the faulty node
+	healTimeout = 10 * time.Minute
 )
 
 // newWorker returns what carries out remedies on this machine.
 func (n *Node) newWorker() *heal.Worker {
 	return heal.NewWorker(heal.WorkerDeps{
-		Log: n.log, File: filepath.Join(n.cfg.Node.DataDir, remediesFile), Idle: n.engine.Idle, Changed: n.touch,
+		Log: n.log, File: filepath.Join(n.cfg.Node.DataDir, datadir.Remedies), Idle: n.engine.Idle, Changed: n.touch,
 		Machine: func() cluster.Machine { return n.View().SelfNode().Machine },
 		Free:    func(ctx context.Context) error { return n.models.FreeMemory(ctx) }, // n.models is opened later
 		Reload:  func(ctx context.Context, models []string) error { return n.models.Reload(ctx, models) },

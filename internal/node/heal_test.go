@@ -18,8 +18,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/fault/heal"
 	"github.com/ollamamax/ollamamax/internal/fault/signals"
+	"github.com/ollamamax/ollamamax/internal/fault/webhook"
 	"github.com/ollamamax/ollamamax/internal/plan"
 )
 
@@ -32,7 +34,7 @@ func rememberFault(t *testing.T, dir string, on *Node) {
 		Machines: []cluster.Affected{{ID: on.id, Name: on.cfg.Node.Name}}, Models: []string{}, Timeline: []cluster.IncidentEvent{},
 	}})
 	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, faultsFile), data, 0o600)
+		err = os.WriteFile(filepath.Join(dir, datadir.Faults), data, 0o600)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -43,7 +45,7 @@ func TestAPersonApprovesWhatTheClusterProposesAndTheWebhookHearsOfFaults(t *test
 	var mu sync.Mutex
 	var heard []string
 	hook := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		var c faultCall
+		var c webhook.Call
 		_ = json.NewDecoder(r.Body).Decode(&c)
 		mu.Lock()
 		defer mu.Unlock()

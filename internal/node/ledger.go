@@ -14,9 +14,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/peercall"
 )
 
-// ledgerDir is the ledger's part of the data directory.
-const ledgerDir = "ledger"
-
 // tellTimeout is how long another node may take to hear what was used here. A node that does not hear it lets people use a little more.
 const tellTimeout = 2 * time.Second
 
@@ -57,7 +54,7 @@ func (n *Node) serveLedger(mux *http.ServeMux) {
 
 // usage returns who used what in the last days, through any node.
 func (n *Node) usage(ctx context.Context, days int) ([]api.Usage, []string) {
-	list, missing := fromAll(ctx, n, fmt.Sprint(usagePath, "?days=", days), func() ([]api.Usage, error) { return n.ledger.Usage(days), nil })
+	list, missing := peercall.FromAll(ctx, n.peers, n.View(), fmt.Sprint(usagePath, "?days=", days), func() ([]api.Usage, error) { return n.ledger.Usage(days), nil })
 	return ledger.Sum(list), missing
 }
 
@@ -67,7 +64,7 @@ func (n *Node) audit(ctx context.Context, refused bool) ([]api.AuditEntry, []str
 	if refused {
 		path += "?refused"
 	}
-	list, missing := fromAll(ctx, n, path, func() ([]api.AuditEntry, error) { return n.ledger.Audit(refused) })
+	list, missing := peercall.FromAll(ctx, n.peers, n.View(), path, func() ([]api.AuditEntry, error) { return n.ledger.Audit(refused) })
 	slices.SortStableFunc(list, func(a, b api.AuditEntry) int { return a.At.Compare(b.At) })
 	return list, missing
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/lend"
 	"github.com/ollamamax/ollamamax/internal/machine"
 )
@@ -19,7 +20,7 @@ import (
 // newLender returns what lends this machine's memory to the nodes that lead split models.
 func (n *Node) newLender() *lend.Lender {
 	var kept api.Lend
-	if err := atomicfile.ReadJSON(filepath.Join(n.cfg.Node.DataDir, lentFile), &kept); err != nil {
+	if err := atomicfile.ReadJSON(filepath.Join(n.cfg.Node.DataDir, datadir.Lent), &kept); err != nil {
 		n.log.Warn("cannot read how much memory this machine lends", "err", err)
 	}
 	n.lent.Store(max(kept.Bytes, 0))
@@ -70,9 +71,6 @@ func (n *Node) lendsNothing() string {
 	return self.Unavailable
 }
 
-// lentFile says how much memory the owner has lent on the page.
-const lentFile = "lent.json"
-
 // setLent changes how much memory this machine lends. Only its owner may: a borrower commands a program here that its authors call insecure.
 func (n *Node) setLent(ctx context.Context, to api.Lend) error {
 	n.reloading.Lock()
@@ -92,7 +90,7 @@ func (n *Node) setLent(ctx context.Context, to api.Lend) error {
 	if err := cfg.Validate(); err != nil {
 		return &api.Error{Code: api.CodeBadRequest, Message: err.Error()}
 	}
-	if err := atomicfile.WriteJSON(filepath.Join(n.cfg.Node.DataDir, lentFile), to); err != nil {
+	if err := atomicfile.WriteJSON(filepath.Join(n.cfg.Node.DataDir, datadir.Lent), to); err != nil {
 		return err
 	}
 	n.lent.Store(to.Bytes)

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"log/slog"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/member"
@@ -79,4 +80,19 @@ func (n *Node) transferForPerson(ctx context.Context, to cluster.NodeID) error {
 	_ = n.member.CatchUp(ctx) // this node may not have heard the new leader yet; the transfer is done all the same
 	n.member.Spread(ctx)
 	return nil
+}
+
+// callNewcomer prepares to connect to a new machine, for `token create --at`. See control.Deps.Call.
+func (n *Node) callNewcomer(ctx context.Context, at string) (addr string, begin func(cluster.JoinToken), err error) {
+	caller, err := n.host.NewCaller(ctx, at)
+	if err != nil {
+		return "", nil, err
+	}
+	return caller.Addr(), func(token cluster.JoinToken) {
+		n.handlers.Go(func() {
+			caller.Run(n.hurried, func() bool {
+				return !n.stopping.Load() && n.member.State().CheckToken(token.ID, token.Hash(), time.Now()) == nil
+			})
+		})
+	}, nil
 }

@@ -13,7 +13,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/goccy/go-yaml"
 	"github.com/google/go-cmp/cmp"
@@ -21,8 +20,6 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/access"
-	"github.com/ollamamax/ollamamax/internal/api"
-	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 var update = flag.Bool("update", false, "rewrite docs/reference/metrics.md")
@@ -210,16 +207,5 @@ func TestClientsCannotAddSeriesToTheMetrics(t *testing.T) {
 	}
 	if diff := cmp.Diff(first, round()); diff != "" {
 		t.Error("other words gave other series:\n", diff)
-	}
-}
-
-func TestMetricsSurviveEqualFaultsAndForgetEndedOnes(t *testing.T) {
-	now := time.Now()
-	fails := cluster.Incident{Class: cluster.ModelFails, Severity: cluster.Warning, Machines: []cluster.Affected{{Name: "a"}}}
-	faults := []cluster.Incident{fails, fails, {Class: cluster.Overload, Ended: &now}}
-	r := prometheus.NewPedanticRegistry()
-	registerMachines(r, func() *cluster.View { return &cluster.View{} }, func() []cluster.Incident { return faults }, func() api.Predictions { return api.Predictions{} })
-	if got, err := r.Gather(); err != nil || len(got) != 1 || len(got[0].Metric) != 1 {
-		t.Error(got, err)
 	}
 }

@@ -1,13 +1,9 @@
 package node
 
 import (
-	"net"
-	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
@@ -17,26 +13,11 @@ func TestAllNodesSayWhomTheyReach(t *testing.T) {
 	until(t, "both know each other", func() bool {
 		return a.View().Node(b.id) != nil && b.View().Node(a.id) != nil && a.View().Node(b.id).Condition == cluster.Alive && len(b.View().Node(a.id).P2PAddrs) > 0 && len(a.View().Node(b.id).P2PAddrs) > 0
 	})
-	found := a.network(t.Context())
+	found := a.survey.Network(t.Context())
 	if len(found.Links) != 2 || found.Links[0].From != "a" || found.Links[0].Error != "" || found.Links[1].To != "a" || found.Links[1].Error != "" || len(found.Missing) > 0 {
 		t.Errorf("%+v", found)
 	}
 	if ahead, told := found.Clocks["b"]; !told || time.Duration(ahead).Abs() > time.Minute {
 		t.Errorf("the clock of the same machine differs by %s", ahead)
 	}
-}
-
-func TestAMachineIsReachedInLessThanATickOfTheClock(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	synctest.Test(t, func(t *testing.T) { // where the clock stands still, as that of Windows does for a millisecond or more
-		var link api.Link
-		try(t.Context(), []string{"/ip4/127.0.0.1/tcp/" + strings.TrimPrefix(l.Addr().String(), "127.0.0.1:")}, &link)
-		if link.Error != "" {
-			t.Error(link.Error)
-		}
-	})
 }

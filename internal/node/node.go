@@ -27,12 +27,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/fault/heal"
 	"github.com/ollamamax/ollamamax/internal/fault/health"
 	"github.com/ollamamax/ollamamax/internal/fault/incident"
 	"github.com/ollamamax/ollamamax/internal/fault/predict"
 	"github.com/ollamamax/ollamamax/internal/fault/signals"
+	"github.com/ollamamax/ollamamax/internal/fault/webhook"
 	"github.com/ollamamax/ollamamax/internal/gateway"
 	"github.com/ollamamax/ollamamax/internal/ledger"
 	"github.com/ollamamax/ollamamax/internal/lend"
@@ -45,6 +47,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/plan"
 	"github.com/ollamamax/ollamamax/internal/schedule"
 	"github.com/ollamamax/ollamamax/internal/split"
+	"github.com/ollamamax/ollamamax/internal/survey"
 	"github.com/ollamamax/ollamamax/internal/view"
 	"github.com/ollamamax/ollamamax/internal/wake"
 )
@@ -80,6 +83,7 @@ type Node struct {
 	view        *view.Builder
 	health      *health.Detector
 	incidents   *incident.Watcher
+	webhook     *webhook.Caller
 	forecasts   *predict.Watch
 	worker      *heal.Worker
 	signals     *signals.Watch
@@ -110,6 +114,7 @@ type Node struct {
 	finder     *mesh.Finder
 	heartbeats *mesh.Heartbeats
 	linkMeter  *links.Meter
+	survey     *survey.Survey
 	peering    net.Listener // of members' HTTP
 	inner      *http.Server
 	toPeers    *peercall.Transport
@@ -117,8 +122,6 @@ type Node struct {
 
 	member    *member.Member
 	newMember bool // it has joined at this start
-
-	calls chan faultCall // that wait for the webhook
 
 	stopping atomic.Bool
 	hurried  context.Context // ends when Hurry is called
@@ -132,16 +135,13 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	if err := openDataDir(cfg.Node.DataDir, log); err != nil {
+	if err := datadir.Prepare(cfg.Node.DataDir, log); err != nil {
 		return nil, err
 	}
-	n := &Node{
-		cfg: cfg, version: version, log: log.With("node", cfg.Node.Name),
-		calls: make(chan faultCall, maxCalls),
-	}
+	n := &Node{cfg: cfg, version: version, log: log.With("node", cfg.Node.Name)}
 	n.signals = n.newSignals()
 	n.log = slog.New(n.signals.Listen(n.log.Handler()))
-	n.health = n.newHealth()
+	n.health, n.webhook = n.newHealth(), n.newWebhook()
 	n.waker, n.sleeper = n.newWaker(), n.newSleeper()
 	n.view, n.incidents, n.forecasts = n.newView(), n.newIncidents(), n.newForecasts()
 	n.hurried, n.hurry = context.WithCancel(context.WithoutCancel(ctx))
@@ -157,7 +157,7 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	if n.member, err = n.openMember(ctx); err != nil {
 		return nil, err
 	}
-	if n.boot, err = nextBoot(cfg.Node.DataDir, time.Now()); err != nil && !atomicfile.DiskFull(err) { // then the clock alone numbers the starts
+	if n.boot, err = datadir.NextBoot(cfg.Node.DataDir, time.Now()); err != nil && !atomicfile.DiskFull(err) { // then the clock alone numbers the starts
 		return nil, err
 	}
 	n.engine, err = engine.New(cfg.Engine, engine.Deps{
@@ -173,6 +173,7 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 		return nil, err
 	}
 	n.linkMeter = n.newLinkMeter()
+	n.survey = n.newSurvey()
 	n.lender, n.meter = n.newLender(), split.NewMeter(n.host, n.linkMeter)
 	if err := n.openModels(); err != nil {
 		return nil, err
@@ -190,7 +191,7 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 		return nil, err
 	}
 	dir := cfg.Node.DataDir // which is this process's alone by now
-	if err := atomicfile.Clean(dir, filepath.Join(dir, peersFolder), filepath.Join(dir, ledgerDir)); err != nil {
+	if err := atomicfile.Clean(dir, filepath.Join(dir, datadir.Peers), filepath.Join(dir, datadir.Ledger)); err != nil {
 		n.log.Warn("cannot remove what a crash has left", "err", err)
 	}
 	// An engine counts as down until it is checked, and the first clients would get a 503. Prompts wait for an engine that Run starts.
@@ -203,7 +204,7 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 
 // openMesh takes the ports for other nodes.
 func (n *Node) openMesh() error {
-	key, err := mesh.LoadIdentity(filepath.Join(n.cfg.Node.DataDir, identityFile))
+	key, err := mesh.LoadIdentity(filepath.Join(n.cfg.Node.DataDir, member.IdentityFile))
 	if err != nil {
 		return err
 	}
@@ -248,8 +249,9 @@ func (n *Node) Run(ctx context.Context) error {
 	if n.newMember {
 		n.member.Introduce(groupCtx) // so that all nodes know this one when its API answers
 	}
-	forgetSecret := n.writeSecret()
-	forgetAddress := n.writeAddress()                            // after the secret: who finds the address needs it
+	commands := datadir.Commands{Log: n.log, DataDir: n.cfg.Node.DataDir, RunDir: n.cfg.Node.RunDir, Scheme: n.scheme(), Addr: n.localAddr()}
+	forgetSecret := commands.WriteSecret(n.secret)
+	forgetAddress := commands.WriteAddress()                     // after the secret: who finds the address needs it
 	group.Go(func() error { return serve(n.server, n.clients) }) // last: a command that waited for the API reads both files at once
 	n.log.Info("serving", "api", n.scheme()+n.Addr(), "engine", n.engine.Where(), "data_dir", n.cfg.Node.DataDir, "id", n.id, "version", n.version)
 	n.logAccess()
@@ -278,7 +280,7 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 	for _, run := range []func(context.Context){
 		n.waker.Run, n.sleeper.Run,
 		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.front.Run, n.runSplit,
-		n.keepAvailable, n.keepHeld, n.keepName, n.keepSpeed, n.watchSettings, n.keepCalling,
+		n.keepAvailable, n.keepHeld, n.keepName, n.keepSpeed, n.watchSettings, n.webhook.Run,
 	} {
 		group.Go(func() error { run(ctx); return nil })
 	}

@@ -21,6 +21,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 	"github.com/ollamamax/ollamamax/internal/mesh"
 )
@@ -243,9 +244,9 @@ func TestNodesOfOneProcessAreAClusterAndLeaveNothingBehind(t *testing.T) {
 func TestCommandsOfTheMachineAreToldTheAddress(t *testing.T) {
 	dir := t.TempDir()
 	n, stop := openIn(t, dir, "a", "")
-	until(t, "the address in the data directory", func() bool { return LocalAPI(dir) == "http://"+n.Addr() })
+	until(t, "the address in the data directory", func() bool { return datadir.LocalAPI(dir) == "http://"+n.Addr() })
 	stop()
-	if left := LocalAPI(dir); left != "" {
+	if left := datadir.LocalAPI(dir); left != "" {
 		t.Errorf("a node that was stopped leaves %s", left)
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/consensus"
+	"github.com/ollamamax/ollamamax/internal/member"
 )
 
 func TestAMachineThatWasAwayForWeeksDoesNotRecoverAClusterThatWorks(t *testing.T) {
@@ -153,7 +154,7 @@ func TestJoiningDeletesNoAgreedState(t *testing.T) {
 	b, stop := openIn(t, dir, "b", "")
 	place(t, b, "m")
 	stop()
-	if err := os.Remove(filepath.Join(dir, membershipFile)); err != nil {
+	if err := os.Remove(filepath.Join(dir, member.File)); err != nil {
 		t.Fatal(err)
 	}
 	openIn(t, dir, "b", newToken(t, open(t, "a", ""), time.Hour).Text())

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/access"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 )
 
 // openAPIOf returns a node's operations by method and path, and its named schemas.
@@ -102,7 +103,7 @@ func TestRealRequestsAndAnswersFitTheOpenAPISchemas(t *testing.T) {
 	openWith(t, cfg, slog.DiscardHandler)
 	until(t, "both", func() bool { return len(a.View().Nodes) == 2 && len(a.View().Replicas("a")) == 1 })
 	operations, named := openAPIOf(t, a)
-	key := LocalSecret("http://" + a.Addr())
+	key := datadir.LocalSecret("http://" + a.Addr())
 	fits := func(body gjson.Result, text string) error {
 		schema := body.Get("content.application/json.schema").Raw
 		if schema == "" {

@@ -17,7 +17,6 @@ const (
 	entryPath    = "/internal/entry"    // GET what the node tells of itself, now
 	requestsPath = "/internal/requests" // GET what its gateway serves; ?recent also what it has served
 	speedPath    = "/internal/speed"    // GET how many tokens a second its clients got lately
-	linksPath    = "/internal/links"    // GET whom the node reaches, and its time
 	usedPath     = "/internal/used"     // POST what those with limits have used of the sender
 	usagePath    = "/internal/usage"    // GET who used what through it; ?days=N
 	auditPath    = "/internal/audit"    // GET who changed what through it; ?refused who was refused
@@ -34,8 +33,7 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	mux.HandleFunc("GET "+requestsPath, func(w http.ResponseWriter, r *http.Request) {
 		peercall.Answer(w, api.Requests{Requests: n.front.Requests(r.URL.Query().Has("recent"))}, nil)
 	})
-	mux.HandleFunc("GET "+linksPath, n.serveLinks)
-	n.registerLinks(mux)
+	n.survey.RegisterPeers(mux)
 	mux.HandleFunc("GET "+speedPath, func(w http.ResponseWriter, _ *http.Request) {
 		peercall.Answer(w, [][]float64{n.ownSpeed()}, nil)
 	})

@@ -10,15 +10,13 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/fault/predict"
 )
 
-// forecastsFile is the file in the data directory that says which forecasts came true.
-const forecastsFile = "forecasts.json"
-
 func (n *Node) newForecasts() *predict.Watch {
 	return predict.New(predict.Deps{
-		Log: n.log, File: filepath.Join(n.cfg.Node.DataDir, forecastsFile), Changed: n.touch,
+		Log: n.log, File: filepath.Join(n.cfg.Node.DataDir, datadir.Forecasts), Changed: n.touch,
 		Read: func(ctx context.Context) predict.Reading {
 			space := n.machine.Space(ctx)
 			return predict.Reading{

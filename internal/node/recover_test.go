@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/member"
 )
 
 // place has the cluster agree on a model, and returns its name.
@@ -31,7 +32,7 @@ func again(t *testing.T, before *Node) (*Node, func()) {
 
 func copyNodeDir(t *testing.T, from, to string) {
 	t.Helper()
-	if err := errors.Join(os.CopyFS(to, os.DirFS(from)), os.Chmod(filepath.Join(to, identityFile), 0o600)); err != nil {
+	if err := errors.Join(os.CopyFS(to, os.DirFS(from)), os.Chmod(filepath.Join(to, member.IdentityFile), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -128,4 +129,4 @@ func TestACopyOfARunningMachineDoesNotStart(t *testing.T) {
 	}
 }
 
-func (n *Node) raftDir() string { return filepath.Join(n.cfg.Node.DataDir, raftFolder) }
+func (n *Node) raftDir() string { return filepath.Join(n.cfg.Node.DataDir, member.RaftFolder) }

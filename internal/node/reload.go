@@ -1,16 +1,11 @@
 package node
 
 import (
-	"bytes"
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/goccy/go-yaml"
 
@@ -22,21 +17,9 @@ import (
 
 // Settings is where a node reads its configuration again.
 type Settings struct {
-	File string // is watched; "": there is none
-	// Load reads the file, and what wins over it.
-	Load func() (config.Config, error)
+	config.Source
 	// Level is that of the node's logger.
 	Level *slog.LevelVar
-}
-
-var errOnce = errors.New("the configuration came through a pipe, which can be read only at the start")
-
-// text reads the file after the start.
-func (s Settings) text() ([]byte, error) {
-	if info, err := os.Stat(s.File); err == nil && !info.Mode().IsRegular() {
-		return nil, errOnce
-	}
-	return config.Read(s.File)
 }
 
 // Reload reads the configuration again and puts what has changed into effect. A mistake anywhere changes nothing. Requests that are under way go on.
@@ -46,17 +29,7 @@ func (n *Node) Reload() (api.Reloaded, error) {
 	}
 	n.reloading.Lock()
 	defer n.reloading.Unlock()
-	var next config.Config
-	text, err := n.settings.text()
-	if err == nil && len(bytes.TrimSpace(text)) == 0 {
-		err = fmt.Errorf("%s is empty", n.settings.File) // an accident, such as a full disk
-	}
-	if err == nil {
-		next, err = n.settings.Load()
-	}
-	if err == nil {
-		err = next.Validate()
-	}
+	next, err := n.settings.Reread()
 	if err != nil {
 		return api.Reloaded{}, &api.Error{Code: api.CodeBadRequest, Message: err.Error(), Hint: "the former settings stay in effect"}
 	}
@@ -106,51 +79,9 @@ func (n *Node) throughDoor(w http.ResponseWriter, r *http.Request) {
 	(*n.door.Load()).ServeHTTP(w, r)
 }
 
-// lookEvery is how often the configuration file is looked at.
-const lookEvery = time.Second
-
 // watchSettings reloads the configuration when its file has changed, until ctx ends.
 func (n *Node) watchSettings(ctx context.Context) {
-	if n.settings.File == "" {
-		return
-	}
-	ticker := time.NewTicker(lookEvery)
-	defer ticker.Stop()
-	var used, last []byte // the first look reads the file once more, since it may have changed after the start
-	readable := true
-	for look := 1; ; look++ {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
-		now, err := n.settings.text()
-		if errors.Is(err, errOnce) {
-			return
-		}
-		if err != nil && readable {
-			n.log.Error("the configuration file cannot be read: the settings stay as they are, and the next start will fail", "err", err)
-		}
-		read := err == nil && settled(used, last, now)
-		back := err == nil && !readable
-		if read || back || err != nil || look%checkEvery == 0 {
-			n.checkSettings()
-		}
-		readable, last = err == nil, now
-		if !read {
-			continue
-		}
-		used = now
-		if _, err := n.Reload(); err != nil {
-			n.log.Error("the new settings have mistakes, and the former ones stay in effect", "err", err)
-		}
-	}
-}
-
-// settled tells whether a file has new text, out of the text in use and the last two looks. Editors write a file in pieces, so two looks must agree. A file that
-// was emptied does not count: that is an accident, such as a full disk.
-func settled(used, last, now []byte) bool {
-	return bytes.Equal(now, last) && !bytes.Equal(now, used) && len(bytes.TrimSpace(now)) > 0
+	n.settings.Watch(ctx, n.log, n.checkSettings, func() error { _, err := n.Reload(); return err })
 }
 
 // showSettings returns the settings that are in effect, without secrets.

@@ -42,7 +42,7 @@ func openFollowing(t *testing.T) (n *Node, write func(text string)) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, _ = openWith(t, cfg, slog.DiscardHandler, Settings{File: file, Load: load, Level: new(slog.LevelVar)})
+	n, _ = openWith(t, cfg, slog.DiscardHandler, Settings{Source: config.Source{File: file, Load: load}, Level: new(slog.LevelVar)})
 	return n, write
 }
 
@@ -120,18 +120,6 @@ func TestAChangedFileCountsByItselfUnlessSomethingIsWrongWithIt(t *testing.T) {
 		write(text)
 		if _, err := n.Reload(); err == nil || n.now.Load().Models.Replicas != 3 {
 			t.Errorf("a file that is %s: %v", name, err)
-		}
-	}
-}
-
-func TestAFileIsReadWhenItHasSettledAndNotWhenItWasEmptied(t *testing.T) {
-	old, half, whole := []byte("a: 1\nb: 1\n"), []byte("a: 2\n"), []byte("a: 2\nb: 2\n")
-	for _, tc := range []struct {
-		last, now []byte
-		want      bool
-	}{{old, old, false}, {old, half, false}, {half, whole, false}, {whole, whole, true}, {nil, nil, false}, {[]byte(" \n"), []byte(" \n"), false}} {
-		if got := settled(old, tc.last, tc.now); got != tc.want {
-			t.Errorf("%q, then %q: %v", tc.last, tc.now, got)
 		}
 	}
 }

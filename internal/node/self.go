@@ -9,13 +9,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/schedule/availability"
 	"github.com/ollamamax/ollamamax/internal/view"
 )
 
 func (n *Node) newView() *view.Builder {
 	return view.New(view.Deps{
-		Log: n.log, Folder: filepath.Join(n.cfg.Node.DataDir, peersFolder), Self: n.self, Load: n.load, Judge: n.health.Judge, Risk: n.risk, Mark: n.waker.Mark,
+		Log: n.log, Folder: filepath.Join(n.cfg.Node.DataDir, datadir.Peers), Self: n.self, Load: n.load, Judge: n.health.Judge, Risk: n.risk, Mark: n.waker.Mark,
 		Agreed: func() (*cluster.State, view.Agreement) {
 			now := n.member.Agreed()
 			return n.member.State(), view.Agreement{Leader: now.Leader, Term: now.Term, Quorum: now.Quorum, Voters: now.Voters, Apart: now.Apart}
@@ -110,14 +111,12 @@ func (n *Node) keepAvailable(ctx context.Context) {
 	every(ctx, availableEvery, look)
 }
 
-// heldFile has the models that the own engine held last. Until the engine answers after a restart, they count as held.
-const heldFile = "held.json"
-
 const keepHeldEvery = time.Second
 
-// loadHeld reads which models the own engine held when this node was stopped. Without the file it begins with none.
+// loadHeld reads which models the own engine held when this node was stopped. They count as held until the engine answers.
+// Without the file it begins with none.
 func (n *Node) loadHeld() (held []cluster.Model) {
-	if err := atomicfile.ReadJSON(filepath.Join(n.cfg.Node.DataDir, heldFile), &held); err != nil {
+	if err := atomicfile.ReadJSON(filepath.Join(n.cfg.Node.DataDir, datadir.Held), &held); err != nil {
 		n.log.Warn("cannot read which models the engine held", "err", err)
 	}
 	return held
@@ -135,7 +134,7 @@ func (n *Node) keepHeld(ctx context.Context) {
 			return
 		}
 		held = status.Models
-		if err := atomicfile.WriteJSON(filepath.Join(n.cfg.Node.DataDir, heldFile), held); err != nil {
+		if err := atomicfile.WriteJSON(filepath.Join(n.cfg.Node.DataDir, datadir.Held), held); err != nil {
 			n.log.Warn("cannot keep which models the engine holds", "err", err)
 		}
 	}

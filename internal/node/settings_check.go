@@ -1,15 +1,11 @@
 package node
 
 import (
-	"errors"
 	"net"
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
-
-// checkEvery is how often an unchanged configuration file is checked, in looks. A certificate or an address that it names may go away.
-const checkEvery = 60
 
 // checkSettings finds out whether the next start would work with the configuration file as it is now. The node tells the others, so that
 // the doctor reports a mistake on every machine.
@@ -27,7 +23,7 @@ func (n *Node) checkSettings() {
 
 // nextStart returns what would go wrong at the next start.
 func (n *Node) nextStart() error {
-	if _, err := n.settings.text(); errors.Is(err, errOnce) {
+	if n.settings.Piped() {
 		return nil
 	}
 	next, err := n.settings.Load()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/fault/signals"
+	"github.com/ollamamax/ollamamax/internal/member"
 )
 
 func (n *Node) newSignals() *signals.Watch {
@@ -19,7 +20,7 @@ func (n *Node) newSignals() *signals.Watch {
 		Machine: func() cluster.Machine { return n.machine.Latest() }, Root: os.DirFS("/"),
 		Temperatures: sensors.TemperaturesWithContext, Changed: n.touch,
 		OpenForWriting: func() error {
-			file, err := os.OpenFile(filepath.Join(n.cfg.Node.DataDir, identityFile), os.O_WRONLY, 0)
+			file, err := os.OpenFile(filepath.Join(n.cfg.Node.DataDir, member.IdentityFile), os.O_WRONLY, 0)
 			if err != nil {
 				return err
 			}

@@ -13,13 +13,11 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/lend"
 	"github.com/ollamamax/ollamamax/internal/split"
 )
-
-// splitDir is the folder in the data directory for the engines of split models.
-const splitDir = "split"
 
 const (
 	agreementLag = 3 * time.Second  // until all nodes have heard of a change
@@ -45,7 +43,7 @@ func (n *Node) splitEngine(ctx context.Context, folder, loans string, environmen
 	if dir == "" {
 		return nil, errors.New("the folder of the Ollama's models is not known, or cannot be read: set engine.models_dir")
 	}
-	all := filepath.Join(n.cfg.Node.DataDir, splitDir)
+	all := filepath.Join(n.cfg.Node.DataDir, datadir.Split)
 	command, cards, err := lend.Leader(ctx, cmp.Or(cfg.Command, "ollama"), all, loans)
 	if err != nil {
 		return nil, fmt.Errorf("on %s: %w", n.nameOf(n.id), err)
@@ -75,7 +73,7 @@ func (n *Node) runSplit(ctx context.Context) {
 
 // endSplitOrphans ends the engines of split models that an earlier run of this node has left behind.
 func endSplitOrphans(dataDir string, log *slog.Logger) error {
-	folders, err := filepath.Glob(filepath.Join(dataDir, splitDir, "*"))
+	folders, err := filepath.Glob(filepath.Join(dataDir, datadir.Split, "*"))
 	for _, folder := range folders {
 		err = errors.Join(err, engine.EndOrphan(folder, log))
 	}
@@ -188,4 +186,10 @@ func (n *Node) borrow(ctx context.Context, lender cluster.NodeID, model string, 
 		return split.Loan{}, err
 	}
 	return split.Loan{Addr: l.Addr, Layers: l.Layers, Lost: l.Lost, Why: l.Err, Release: l.Release, Work: l.Work, Waited: l.Waited}, nil
+}
+
+// EndOrphan ends the engine that a killed node of a data directory has left behind, for one that is
+// not started again.
+func EndOrphan(dataDir string, log *slog.Logger) error {
+	return errors.Join(engine.EndOrphan(dataDir, log), lend.EndOrphans(dataDir, log), endSplitOrphans(dataDir, log))
 }

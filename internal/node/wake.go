@@ -169,11 +169,8 @@ func (n *Node) wakeUntil(ctx context.Context, wake func(*cluster.View) (done boo
 
 // disconnectIfOff ends the requests that wait for a silent node, unless its system still takes connections. Such a machine may only swap.
 func (n *Node) disconnectIfOff(ctx context.Context, node *cluster.Node) {
-	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
-	defer cancel()
-	var link api.Link
-	try(ctx, n.outward(node.P2PAddrs), &link)
-	if now := n.View().Node(node.ID); link.Error != "" && now != nil && now.Condition == cluster.Dead {
+	on := n.survey.TakesConnections(ctx, node)
+	if now := n.View().Node(node.ID); !on && now != nil && now.Condition == cluster.Dead {
 		n.host.Disconnect(node.ID)
 	}
 }

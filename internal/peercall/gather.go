@@ -2,6 +2,7 @@ package peercall
 
 import (
 	"context"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -38,4 +39,14 @@ func Gather[T any](ctx context.Context, nodes []*cluster.Node, ask func(context.
 	asking.Wait()
 	slices.Sort(missing)
 	return all, missing
+}
+
+// FromAll joins this node's own list with the lists that the other nodes of a View answer on a path.
+func FromAll[T any](ctx context.Context, c Caller, v *cluster.View, path string, own func() ([]T, error)) (all []T, missing []string) {
+	return Gather(ctx, v.Nodes, func(ctx context.Context, node *cluster.Node) (list []T, err error) {
+		if node.ID == v.Self {
+			return own()
+		}
+		return list, c.Call(ctx, node.ID, http.MethodGet, path, nil, &list)
+	})
 }

@@ -1,4 +1,4 @@
-package node
+package datadir
 
 import (
 	"errors"
@@ -10,10 +10,11 @@ import (
 	"runtime"
 
 	"github.com/ollamamax/ollamamax/internal/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/member"
 )
 
 // secretFolders have what other users must not read or change: the hashes of keys, the members, and who asked what.
-var secretFolders = []string{raftFolder, raftFolder + "-old", ledgerDir, peersFolder}
+var secretFolders = []string{member.RaftFolder, member.RaftFolder + "-old", Ledger, Peers}
 
 // protectSecrets keeps other users of this machine from the secrets in a data directory, or warns that it cannot.
 func protectSecrets(dir string, log *slog.Logger) {
@@ -35,7 +36,7 @@ func protect(dir string) error {
 	}
 	if atomicfile.Exposed(dir) {
 		errs = append(errs, errors.New("they have rights in this folder: name a folder for OllamaMax alone with --data-dir"))
-		for _, name := range []string{raftFolder, ledgerDir, peersFolder} { // on Windows they would inherit these rights later
+		for _, name := range []string{member.RaftFolder, Ledger, Peers} { // on Windows they would inherit these rights later
 			errs = append(errs, os.MkdirAll(filepath.Join(dir, name), 0o700))
 		}
 	}
@@ -55,7 +56,7 @@ func protect(dir string) error {
 // hears of it.
 func secretFiles() []string {
 	if runtime.GOOS == "windows" {
-		return []string{membershipFile, identityFile}
+		return []string{member.File, member.IdentityFile}
 	}
-	return []string{membershipFile}
+	return []string{member.File}
 }

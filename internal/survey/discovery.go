@@ -1,4 +1,4 @@
-package node
+package survey
 
 import (
 	"context"
@@ -9,20 +9,20 @@ import (
 )
 
 // discovery returns how this node finds the others. It leaves out the name of this node.
-func (n *Node) discovery(ctx context.Context) (all []api.Discovery) {
+func (s *Survey) discovery(ctx context.Context) (all []api.Discovery) {
 	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
 	defer cancel()
 	names := func(ids []cluster.NodeID) []string {
 		list := []string{}
 		for _, id := range ids {
-			if m, ok := n.member.State().Members[id]; ok {
+			if m, ok := s.deps.State().Members[id]; ok {
 				list = append(list, m.Name)
 			}
 		}
 		slices.Sort(list)
 		return list
 	}
-	for _, f := range n.finder.Report(ctx) {
+	for _, f := range s.deps.Finder.Report(ctx) {
 		d := api.Discovery{Strategy: f.Strategy, Name: f.Name, Found: names(f.Found), Connected: names(f.Connected), Unanswered: f.Unanswered}
 		if f.Err != nil {
 			d.Error = f.Err.Error()

@@ -1,4 +1,4 @@
-package node
+package gauges
 
 import (
 	"strconv"
@@ -27,7 +27,7 @@ func registerAccelerators(r prometheus.Registerer, view func() *cluster.View) {
 	gauge("ollamamax_accelerator_info", "1, with the maker and the name of a graphics card or of built-in graphics.", []string{"maker", "name"},
 		func(a cluster.Accelerator, set setGauge) { set(1, incident.Clean(a.Maker), incident.Clean(a.Name)) })
 	gauge("ollamamax_accelerator_used", "1 if the engine has reported a model on the accelerator.", nil,
-		func(a cluster.Accelerator, set setGauge) { set(truth(a.Use == cluster.Used)) })
+		func(a cluster.Accelerator, set setGauge) { set(Truth(a.Use == cluster.Used)) })
 	gauge("ollamamax_accelerator_memory_bytes", "The accelerator's memory.", nil, func(a cluster.Accelerator, set setGauge) {
 		if a.Memory.Total > 0 {
 			set(float64(a.Memory.Total))

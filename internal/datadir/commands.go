@@ -1,9 +1,10 @@
-package node
+package datadir
 
 import (
 	"bytes"
 	"cmp"
 	"errors"
+	"log/slog"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -17,14 +18,23 @@ import (
 // addressFile says how commands on this machine reach the API. It is in config.Node.RunDir, or else in the data directory.
 const addressFile = "api.url"
 
+// Commands says how the commands of this machine's user get into a node's API.
+type Commands struct {
+	Log     *slog.Logger
+	DataDir string
+	RunDir  string // of a service; "": there is none
+	Scheme  string // such as "http://"
+	Addr    string // HOST:PORT
+}
+
 // LocalAPI returns the URL of the node that started last and wrote it into one of the folders; "" if there is none.
 func LocalAPI(folders ...string) string { return newest(addressFile, folders) }
 
-// writeAddress writes the API's URL where commands on this machine find it. The returned function deletes the file.
-func (n *Node) writeAddress() (remove func()) {
-	file := filepath.Join(cmp.Or(n.cfg.Node.RunDir, n.cfg.Node.DataDir), addressFile)
-	if err := n.writeForCommands(file, []byte(n.scheme()+n.localAddr()+"\n")); err != nil {
-		n.log.Warn("cannot write the API's address; commands on this machine need --api", "err", err)
+// WriteAddress writes the API's URL where commands on this machine find it. The returned function deletes the file.
+func (c Commands) WriteAddress() (remove func()) {
+	file := filepath.Join(cmp.Or(c.RunDir, c.DataDir), addressFile)
+	if err := c.writeForCommands(file, []byte(c.Scheme+c.Addr+"\n")); err != nil {
+		c.Log.Warn("cannot write the API's address; commands on this machine need --api", "err", err)
 	}
 	return func() { _ = os.Remove(file) } // if the file stays, commands say that the node does not answer
 }
@@ -75,22 +85,22 @@ func newest(name string, folders []string) (text string) {
 	return text
 }
 
-// writeSecret writes the secret where the commands of this machine's user find it. It is new at every start, so that nobody who listens on the port
+// WriteSecret writes the secret where the commands of this machine's user find it. It is new at every start, so that nobody who listens on the port
 // of a stopped node learns a good one. The returned function deletes the file.
-func (n *Node) writeSecret() (remove func()) {
-	folder, text := cmp.Or(n.cfg.Node.RunDir, SecretDir()), []byte(n.secret+"\n")
-	file := filepath.Join(folder, secretFile(n.localAddr()))
+func (c Commands) WriteSecret(secret string) (remove func()) {
+	folder, text := cmp.Or(c.RunDir, SecretDir()), []byte(secret+"\n")
+	file := filepath.Join(folder, secretFile(c.Addr))
 	err := errors.New("there is no home directory")
 	if folder != "" {
 		if err = os.MkdirAll(folder, 0o700); err == nil {
-			err = n.writeForCommands(file, text)
+			err = c.writeForCommands(file, text)
 		}
 	}
 	if err != nil {
-		file = filepath.Join(n.cfg.Node.DataDir, "secret")
-		n.log.Warn("commands on this machine need --token with the text of a file in the data directory", "file", file, "why", err)
+		file = filepath.Join(c.DataDir, "secret")
+		c.Log.Warn("commands on this machine need --token with the text of a file in the data directory", "file", file, "why", err)
 		if err := atomicfile.Write(file, text); err != nil {
-			n.log.Warn("cannot write that file either", "err", err)
+			c.Log.Warn("cannot write that file either", "err", err)
 		}
 	}
 	return func() {
@@ -101,8 +111,8 @@ func (n *Node) writeSecret() (remove func()) {
 }
 
 // writeForCommands writes a file that the commands of this machine's user read. The folder of a service lets only that person in, who does not own the file.
-func (n *Node) writeForCommands(file string, text []byte) error {
-	if n.cfg.Node.RunDir != "" {
+func (c Commands) writeForCommands(file string, text []byte) error {
+	if c.RunDir != "" {
 		return atomicfile.WriteShared(file, text)
 	}
 	return atomicfile.Write(file, text)

@@ -1,6 +1,6 @@
 //go:build unix
 
-package node
+package datadir
 
 import (
 	"bytes"
@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/member"
 )
 
 func TestSecretsAreProtectedInAnyDataDirectoryAndOtherFilesKeepTheirRights(t *testing.T) {
@@ -25,7 +27,7 @@ func TestSecretsAreProtectedInAnyDataDirectoryAndOtherFilesKeepTheirRights(t *te
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			want := map[string]os.FileMode{raftFolder: 0o700, ledgerDir: 0o700}
+			want := map[string]os.FileMode{member.RaftFolder: 0o700, Ledger: 0o700}
 			if tc.theirs != "" {
 				want[tc.theirs] = 0o755
 			}
@@ -36,7 +38,7 @@ func TestSecretsAreProtectedInAnyDataDirectoryAndOtherFilesKeepTheirRights(t *te
 				}
 			}
 			var log bytes.Buffer
-			if err := openDataDir(dir, slog.New(slog.NewTextHandler(&log, nil))); err != nil || (log.Len() > 0) != tc.warns {
+			if err := Prepare(dir, slog.New(slog.NewTextHandler(&log, nil))); err != nil || (log.Len() > 0) != tc.warns {
 				t.Errorf("%v; the log: %s", err, &log)
 			}
 			want["."] = tc.want

@@ -1,4 +1,4 @@
-package node
+package gauges
 
 import (
 	"cmp"
@@ -27,7 +27,7 @@ func registerMachines(r prometheus.Registerer, view func() *cluster.View, faults
 		})
 	}
 	flag := func(name, help string, is func(*cluster.Node) bool) {
-		each(name, help, func(m *cluster.Node) (float64, bool) { return truth(is(m)), true })
+		each(name, help, func(m *cluster.Node) (float64, bool) { return Truth(is(m)), true })
 	}
 	up := func(m *cluster.Node) bool { return m.Condition != cluster.Dead }
 	count := func(name, help string, value func(*cluster.Node) int) {

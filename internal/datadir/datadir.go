@@ -1,0 +1,99 @@
+// Package datadir knows a node's data directory: which files belong there, who may read them, and how they move to another folder. It
+// also has the files by which commands on this machine find their node.
+//
+// The components read and write their own files. A new file needs a name here, in lasting or in Files: otherwise it counts as a person's.
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/lend"
+	"github.com/ollamamax/ollamamax/internal/member"
+)
+
+// Files and folders of a data directory. Package member names its own.
+const (
+	Peers     = "peers"                // what each of them told last
+	Ledger    = "ledger"               // who used and changed what
+	Split     = "split"                // for the engines of split models
+	Held      = "held.json"            // the models that the own engine held last
+	Lent      = "lent.json"            // how much memory the owner has lent on the page
+	Faults    = "faults.json"          // the incidents
+	Versions  = "engine-versions.json" // the versions that the engines had
+	Forecasts = "forecasts.json"       // which forecasts came true
+	Remedies  = "remedies.json"        // what this machine has done against faults
+)
+
+// Prepare makes the data directory if it is missing. A node that was here before starts also while the disk is full.
+func Prepare(dir string, log *slog.Logger) error {
+	err := writable(dir)
+	if err == nil || atomicfile.DiskFull(err) {
+		protectSecrets(dir, log)
+	}
+	if _, missing := os.Stat(filepath.Join(dir, member.IdentityFile)); missing != nil || !atomicfile.DiskFull(err) {
+		return err
+	}
+	log.Error("the disk of the data directory is full: prompts are answered, and nothing new can be kept until there is room", "data_dir", dir)
+	return nil
+}
+
+// writable tries to write, so that a node fails at its start and not at the first thing that it has to keep.
+func writable(dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return fmt.Errorf("make data directory: %w: name another with --data-dir", err)
+	}
+	f, err := os.CreateTemp(dir, ".writable-")
+	if err != nil {
+		return fmt.Errorf("write to data directory: %w: make it writable, or name another with --data-dir", err)
+	}
+	_, err = io.WriteString(f, "x")
+	err = errors.Join(err, f.Close(), os.Remove(f.Name()))
+	if err != nil {
+		return fmt.Errorf("write to data directory: %w: is the disk full?", err)
+	}
+	return nil
+}
+
+// NextBoot numbers this start of the node: greater than all before, also after a restored backup.
+func NextBoot(dir string, now time.Time) (uint64, error) {
+	path := filepath.Join(dir, "boot")
+	var last uint64
+	if data, err := atomicfile.Read(path); err == nil {
+		last, _ = strconv.ParseUint(strings.TrimSpace(string(data)), 10, 64) // damaged: the clock takes over
+	}
+	boot := max(last+1, uint64(now.UnixMilli()))
+	return boot, atomicfile.Write(path, []byte(strconv.FormatUint(boot, 10)+"\n"))
+}
+
+// lasting are the files and folders of a data directory that a node cannot make again.
+var lasting = []string{
+	member.IdentityFile, member.RaftFolder, member.RaftFolder + "-old", "boot", Ledger, Peers, Held, Lent, Faults, Versions, Forecasts,
+	"tls.crt", "tls.key",
+}
+
+// Files returns the names of a node's files and folders in its data directory, without its models.
+func Files() []string {
+	return append([]string{member.File, addressFile, "run", "secret", "engine.json", "spool", Split, lend.Folder, Remedies, member.IdentityFile + ".next"}, lasting...)
+}
+
+// Foreign returns the name of something in a folder that no node makes; "" if there is nothing such.
+func Foreign(folder string) string {
+	entries, _ := os.ReadDir(folder)                 // none: there is no folder yet
+	known := append(Files(), "models", "lost+found") // the engine's, and a disk's
+	for _, e := range entries {
+		if !slices.Contains(known, e.Name()) {
+			return e.Name()
+		}
+	}
+	return ""
+}

@@ -1,0 +1,76 @@
+// Package gauges shows the cluster to Prometheus as one node sees it: the agreement, each machine, and the faults.
+//
+// The gauges keep nothing. Each scrape reads the View again. No label takes its value from a request.
+package gauges
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// Deps is where the gauges read their values.
+type Deps struct {
+	View        func() *cluster.View
+	State       func() *cluster.State
+	Faults      func() []cluster.Incident
+	Predictions func() api.Predictions
+}
+
+// Register registers all gauges. docs/reference/metrics.md fixes their names and labels.
+func Register(r prometheus.Registerer, deps Deps) {
+	registerMachines(r, deps.View, deps.Faults, deps.Predictions)
+	for _, condition := range []cluster.Condition{cluster.Alive, cluster.Suspect, cluster.Dead} {
+		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "ollamamax_nodes", Help: "Members of the cluster, by condition: alive, suspect or dead.", ConstLabels: prometheus.Labels{"condition": string(condition)},
+		}, func() (count float64) {
+			for _, node := range deps.View().Nodes {
+				if node.Condition == condition {
+					count++
+				}
+			}
+			return count
+		}))
+	}
+	gauge := func(name, help string, value func() float64) {
+		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value))
+	}
+	gauge("ollamamax_quorum", "1 if the cluster can agree on changes now, as far as this node knows.", func() float64 { return Truth(deps.View().Quorum) })
+	gauge("ollamamax_leader", "1 when this node leads.", func() float64 {
+		v := deps.View()
+		return Truth(v.Leader != "" && v.Leader == v.Self)
+	})
+	gauge("ollamamax_term", "The number of the election that chose the leader.", func() float64 { return float64(deps.View().Term) })
+	gauge("ollamamax_models_short", "Models with fewer living replicas than are wanted.", func() float64 { return float64(short(deps.State(), deps.View())) })
+}
+
+// Truth returns the value of a gauge for a yes or a no.
+func Truth(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+// short counts the models with fewer living replicas than are wanted.
+func short(state *cluster.State, view *cluster.View) (count int) {
+	ollamas := 0
+	for _, n := range view.Nodes {
+		if n.Engine.Can().Stores && n.Condition != cluster.Dead {
+			ollamas++
+		}
+	}
+	for key, w := range state.Models {
+		living := 0
+		for _, r := range view.Replicas(key) {
+			if r.Model.Digest != "" && r.Is(w.Digest) && !r.Node.Lost() {
+				living++
+			}
+		}
+		if w.Deleted == nil && living < max(1, w.Replicas.Of(ollamas)) {
+			count++
+		}
+	}
+	return count
+}
