@@ -79,6 +79,12 @@ func (t *chunks) follow(data []byte) (ev Event) {
 	return ev
 }
 
+func (t *chunks) followBody(body []byte, yield func(Event)) {
+	ev := t.follow(body)
+	ev.Done = filled(member(body, "choices"))
+	yield(ev)
+}
+
 func (t *chunks) forget(_, _ int) { t.roleSent = t.roleSentBefore }
 
 func (t *chunks) complete() bool { return !t.severalChoices }
@@ -100,6 +106,8 @@ func (t *chunks) followChoices(choices []byte, ev *Event) (said bool) {
 				delta = v
 			case "finish_reason":
 				one.Reason = reasonOf(inside(v))
+			case "stop_reason", "matched_stop": // of vLLM and SGLang; a number is a token
+				one.Stop = inside(v)
 			case "logprobs":
 				if v[0] == '{' {
 					one.Logprobs = v
@@ -111,7 +119,7 @@ func (t *chunks) followChoices(choices []byte, ev *Event) (said bool) {
 			ev.Other = ev.Other || len(one.Text) > 0 || one.Reason != "" || one.Logprobs != nil || saysOther(delta)
 			continue
 		}
-		ev.Text, ev.Reason, ev.Logprobs = one.Text, one.Reason, one.Logprobs
+		ev.Text, ev.Reason, ev.Stop, ev.Logprobs = one.Text, one.Reason, one.Stop, one.Logprobs
 		if len(delta) > 0 && delta[0] == '{' {
 			t.followDelta(delta, ev)
 		}
@@ -127,7 +135,16 @@ func (t *chunks) followDelta(delta []byte, ev *Event) {
 		case "role":
 			t.roleSent = true
 		case "content":
-			ev.Text = inside(v)
+			if ev.Text = inside(v); filled(v) {
+				ev.Foreign = []byte("content in parts")
+			}
+		case "refusal":
+			ev.Refusal = inside(v)
+			ev.Other = ev.Other || !empty(v)
+		case "audio", "images":
+			if !empty(v) {
+				ev.Foreign, ev.Other = key, true
+			}
 		case "reasoning", "reasoning_content":
 			if s := inside(v); len(s) > 0 {
 				ev.Thinking = s
@@ -195,8 +212,11 @@ func chunkTimings(timings []byte, ev *Event) {
 	prompt, output := 0, 0
 	for key, v := range members(timings) {
 		switch string(key) {
-		case "prompt_n", "cache_n":
+		case "prompt_n":
 			prompt += whole(v)
+		case "cache_n":
+			prompt += whole(v)
+			ev.Cached = max(ev.Cached, whole(v))
 		case "predicted_n":
 			output = whole(v)
 		case "prompt_ms":

@@ -1,6 +1,24 @@
 package dialect
 
-import "bytes"
+import (
+	"bytes"
+	"fmt"
+	"strconv"
+	"time"
+)
+
+func (t *chunks) appendStart(b []byte, s start) []byte {
+	id, object := "chatcmpl-", "chat.completion.chunk"
+	if t.form == Completions {
+		id, object = "cmpl-", "text_completion"
+	}
+	model := appendString(nil, s.Model)
+	t.begin(fmt.Appendf(nil, `{"id":%q,"object":%q,"created":%d,"model":%s}`, id+randomID(24), object, s.at.Unix(), model), &Event{})
+	if t.form == Completions {
+		return b
+	}
+	return t.appendChoice(b, []byte(`"role":"assistant","content":""`), "", nil)
+}
 
 // appendChunk appends a chunk with the given choices.
 func (t *chunks) appendChunk(b []byte, choices func([]byte) []byte, usage []byte) []byte {
@@ -33,7 +51,7 @@ func (t *chunks) appendCounted(b, delta []byte, reason string, logprobs, usage [
 		} else {
 			b = appendString(b, reason)
 		}
-		if logprobs != nil && t.form == ChatCompletions {
+		if logprobs != nil {
 			if logprobs[0] == '[' { // from an /api route
 				b = append(append(append(b, `,"logprobs":{"content":`...), logprobs...), '}')
 			} else {
@@ -46,8 +64,11 @@ func (t *chunks) appendCounted(b, delta []byte, reason string, logprobs, usage [
 
 func (t *chunks) appendText(b []byte, ev Event) []byte {
 	if t.form == Completions {
-		if len(ev.Text) > 0 {
-			b = t.appendChoice(b, ev.Text, "", nil)
+		if !t.author {
+			ev.Logprobs = nil // an Ollama writes none here
+		}
+		if len(ev.Text) > 0 || ev.Logprobs != nil {
+			b = t.appendChoice(b, ev.Text, "", ev.Logprobs)
 		}
 		return b
 	}
@@ -78,6 +99,18 @@ func (t *chunks) appendText(b []byte, ev Event) []byte {
 	return b
 }
 
+func (t *chunks) appendCall(b []byte, c callPiece) []byte {
+	delta := appendCount([]byte(`"tool_calls":[{`), "index", int64(c.number))
+	if c.begins {
+		delta = appendRaw(append(delta, `,"id":`...), c.id)
+		delta = appendRaw(append(delta, `,"type":"function","function":{"name":`...), c.name)
+	} else {
+		delta = append(delta, `,"function":{`...)
+	}
+	delta = appendRaw(appendMember(delta, "arguments", nil), c.arguments)
+	return t.appendChoice(b, append(delta, "}}]"...), "", nil)
+}
+
 func appendDelta(d []byte, key string) []byte {
 	if len(d) > 0 {
 		d = append(d, ',')
@@ -91,7 +124,11 @@ func (t *chunks) appendEnd(b []byte, end End) []byte {
 	}
 	usage := appendCount([]byte{'{'}, "prompt_tokens", int64(end.Prompt))
 	usage = appendCount(usage, "completion_tokens", int64(end.Output))
-	usage = append(appendCount(usage, "total_tokens", int64(end.Prompt+end.Output)), '}')
+	usage = appendCount(usage, "total_tokens", int64(end.Prompt+end.Output))
+	if end.Cached > 0 {
+		usage = append(appendCount(append(usage, `,"prompt_tokens_details":{`...), "cached_tokens", int64(end.Cached)), '}')
+	}
+	usage = append(usage, '}')
 	counted := t.usageSent
 	if !t.finished {
 		reason := end.Reason
@@ -106,11 +143,26 @@ func (t *chunks) appendEnd(b []byte, end End) []byte {
 			with, counted = usage, true
 		}
 		b = t.appendCounted(b, nil, reason, nil, with)
+		if t.author && (end.Prefill+end.Eval > 0 || !t.usage) { // without usage, only these tell the gateway the counts
+			b = addTimings(b, end.Usage)
+		}
 	}
 	if t.usage && !counted {
 		b = t.appendChunk(b, func(b []byte) []byte { return append(b, "[]"...) }, usage)
 	}
 	return append(b, "data: [DONE]\n\n"...)
+}
+
+// addTimings adds counts and durations to the event at the end of b, as llama-server and Ollama do.
+func addTimings(b []byte, u Usage) []byte {
+	b = append(bytes.TrimSuffix(b, []byte("}\n\n")), `,"timings":{`...)
+	b = appendCount(appendCount(b, "cache_n", int64(u.Cached)), "prompt_n", int64(u.Prompt-u.Cached))
+	b = appendCount(b, "predicted_n", int64(u.Output))
+	if u.Prefill+u.Eval > 0 {
+		b = strconv.AppendFloat(appendMember(b, "prompt_ms", nil), float64(u.Prefill)/float64(time.Millisecond), 'f', -1, 64)
+		b = strconv.AppendFloat(appendMember(b, "predicted_ms", nil), float64(u.Eval)/float64(time.Millisecond), 'f', -1, 64)
+	}
+	return closeSSE(append(b, "}}"...))
 }
 
 func (*chunks) appendError(b []byte, status int, message string) []byte {

@@ -1,5 +1,7 @@
 package dialect
 
+import "time"
+
 // codec reads and writes the answers of one family of forms. A codec embeds the Tracker that it serves, so both take one allocation.
 type codec interface {
 	recordReader
@@ -11,17 +13,28 @@ type codec interface {
 type recordReader interface {
 	// follow reads the JSON of a record.
 	follow(data []byte) Event
+	// followBody reads an answer that is one body, as if it were a stream. The last Event of a whole answer is Done.
+	followBody(body []byte, yield func(Event))
 	// forget takes back the last record with text. Its text and thinking had these lengths.
 	forget(text, thinking int)
 	// complete tells whether an answer that has told its end lacks only its closing records.
 	complete() bool
 }
 
-// recordWriter turns Events into records. It changes no state: the Tracker follows what was written.
+// recordWriter turns Events into records. The Tracker follows what was written, so that only appendStart changes any state.
 type recordWriter interface {
+	appendStart(b []byte, s start) []byte
+	appendCall(b []byte, c callPiece) []byte
 	appendText(b []byte, ev Event) []byte
 	appendEnd(b []byte, end End) []byte
 	appendError(b []byte, status int, message string) []byte
+}
+
+// start is the beginning of an answer that the Tracker writes itself.
+type start struct {
+	Asked
+	at     time.Time
+	counts Usage // as far as the engine has told them
 }
 
 // recordJoiner joins the records of another answer to the same request to this answer. See Replay.

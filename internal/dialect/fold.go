@@ -10,6 +10,7 @@ import (
 type Fold struct {
 	folder         folder
 	form           Form
+	authored       bool // a Tracker has written all records, not an engine
 	text, thinking []byte
 	more           int // about how many other bytes are held
 }

@@ -31,6 +31,9 @@ func (f *lineFold) appendBody(b []byte) []byte {
 		return f.form == Chat && (bytes.HasSuffix(key, []byte("_duration")) || bytes.HasSuffix(key, []byte("_count")))
 	}
 	b = f.appendMembers(append(b, '{'), f.last, func(key []byte) bool { return !figure(key) })
+	if f.form == Generate && member(f.last, "tool_calls") == nil {
+		b = appendList(b, "tool_calls", f.calls)
+	}
 	b = appendList(b, "logprobs", f.logprobs)
 	return append(f.appendMembers(b, f.last, figure), '}')
 }

@@ -13,9 +13,10 @@ type messageFold struct {
 
 // blockFold is a content block.
 type blockFold struct {
-	kind  blockKind
-	block memberList
-	input []byte // escaped
+	kind    blockKind
+	block   memberList
+	input   []byte // escaped
+	stopped bool
 }
 
 func (f *messageFold) add(data []byte, _ Event) {
@@ -50,6 +51,10 @@ func (f *messageFold) add(data []byte, _ Event) {
 			case "signature":
 				b.block.set(key, v)
 			}
+		}
+	case "content_block_stop":
+		if e.index < len(f.blocks) {
+			f.blocks[e.index].stopped = true
 		}
 	case "message_delta":
 		f.delta.merge(e.delta)
@@ -97,7 +102,8 @@ func (f *messageFold) appendContent(b []byte) []byte {
 	b = f.appendSaid(b, thinkingBlock, "thinking", f.thinking)
 	b = f.appendSaid(b, textBlock, "text", f.text)
 	for i := range f.blocks {
-		if of := &f.blocks[i]; of.kind != thinkingBlock && of.kind != textBlock && len(of.block) > 0 {
+		// A call without its end would look like one without arguments.
+		if of := &f.blocks[i]; of.kind == unknownBlock && len(of.block) > 0 || of.kind == toolBlock && of.stopped {
 			b = of.append(separated(b))
 		}
 	}

@@ -40,6 +40,9 @@ func (f *responseFold) appendBody(b []byte) []byte {
 	if f.object == nil {
 		return b
 	}
+	if f.authored {
+		return append(b, f.object...)
+	}
 	b = rewrite(b, f.object, func(b, key, v []byte) []byte {
 		switch string(key) {
 		case "output":

@@ -34,8 +34,10 @@ func (t *lines) follow(rec []byte) (ev Event) {
 		case "created_at":
 			ev.CreatedAt = inside(v)
 		case "error":
-			ev.Failed, known = true, true
-			ev.Message = errorMessage(v)
+			if !isNull(v) {
+				ev.Failed, known = true, true
+				ev.Message = errorMessage(v)
+			}
 		default:
 			usageMember(&ev, key, v)
 		}
@@ -62,6 +64,8 @@ func (t *lines) follow(rec []byte) (ev Event) {
 	}
 	return ev
 }
+
+func (t *lines) followBody(body []byte, yield func(Event)) { yield(t.follow(body)) }
 
 func (*lines) forget(_, _ int) {}
 
@@ -108,8 +112,14 @@ func usageMember(ev *Event, key, v []byte) {
 		ev.Eval = time.Duration(whole(v))
 	case "total_duration":
 		ev.Total = time.Duration(whole(v))
+	case estimatedKey: // it follows the durations
+		ev.Load, ev.Prefill, ev.Eval, ev.Total = 0, 0, 0, 0
 	}
 }
+
+// estimatedKey marks the durations of a translated answer that its engine did not report. They include the wait for a slot, so the
+// scheduler must not learn from them.
+const estimatedKey = "durations_estimated"
 
 // reasonOf returns an escaped word as a string. The usual words take no allocation.
 func reasonOf(inside []byte) string {

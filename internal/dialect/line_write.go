@@ -1,7 +1,13 @@
 package dialect
 
-// openLine appends a record up to its text.
-func (t *lines) openLine(b, created, text, thinking []byte) []byte {
+// appendStart appends nothing: each line names the model.
+func (t *lines) appendStart(b []byte, s start) []byte {
+	t.begun, t.head = true, appendMember(nil, "model", appendString(nil, s.Model))
+	return b
+}
+
+// openLine appends a record up to its text. call is raw JSON, or nil.
+func (t *lines) openLine(b, created, text, thinking, call []byte) []byte {
 	b = append(b, '{')
 	b = append(b, t.head...)
 	if len(created) == 0 {
@@ -25,6 +31,7 @@ func (t *lines) openLine(b, created, text, thinking []byte) []byte {
 	if len(thinking) > 0 {
 		b = appendRaw(append(b, `,"thinking":`...), thinking)
 	}
+	b = appendList(b, "tool_calls", call)
 	if t.form == Chat {
 		b = append(b, '}')
 	}
@@ -35,7 +42,7 @@ func (t *lines) appendText(b []byte, ev Event) []byte {
 	if len(ev.Text) == 0 && len(ev.Thinking) == 0 && ev.Logprobs == nil {
 		return b
 	}
-	b = t.openLine(b, ev.CreatedAt, ev.Text, ev.Thinking)
+	b = t.openLine(b, ev.CreatedAt, ev.Text, ev.Thinking, nil)
 	b = append(b, `,"done":false`...)
 	if ev.Logprobs != nil {
 		b = appendMember(b, "logprobs", ev.Logprobs)
@@ -43,8 +50,19 @@ func (t *lines) appendText(b []byte, ev Event) []byte {
 	return append(b, '}', '\n')
 }
 
+// appendCall appends a call when it is whole.
+func (t *lines) appendCall(b []byte, c callPiece) []byte {
+	if c.object == nil {
+		return b
+	}
+	call := append(appendRaw([]byte(`{"id":`), c.id), `,"function":{`...)
+	call = appendRaw(append(appendCount(call, "index", int64(c.number)), `,"name":`...), c.name)
+	call = append(appendCompact(append(call, `,"arguments":`...), c.object), "}}"...)
+	return append(t.openLine(b, timestamp(), nil, nil, call), `,"done":false}`+"\n"...)
+}
+
 func (t *lines) appendEnd(b []byte, end End) []byte {
-	b = append(t.openLine(b, end.CreatedAt, nil, nil), `,"done":true`...)
+	b = append(t.openLine(b, end.CreatedAt, nil, nil, nil), `,"done":true`...)
 	if end.Reason != "" {
 		b = appendString(append(b, `,"done_reason":`...), end.Reason)
 	}
@@ -53,12 +71,16 @@ func (t *lines) appendEnd(b []byte, end End) []byte {
 		n   int64
 	}{
 		{"total_duration", int64(end.Total)}, {"load_duration", int64(end.Load)},
-		{"prompt_eval_count", int64(end.Prompt)}, {"prompt_eval_duration", int64(end.Prefill)},
+		{"prompt_eval_count", int64(end.Prompt)}, {"prompt_eval_cached_count", int64(end.Cached)},
+		{"prompt_eval_duration", int64(end.Prefill)},
 		{"eval_count", int64(end.Output)}, {"eval_duration", int64(end.Eval)},
 	} {
 		if n.n > 0 {
 			b = appendCount(b, n.key, n.n)
 		}
+	}
+	if end.estimated {
+		b = appendMember(b, estimatedKey, []byte("true"))
 	}
 	return append(b, '}', '\n')
 }

@@ -1,6 +1,10 @@
 package dialect
 
-import "github.com/ollamamax/ollamamax/internal/rawjson"
+import (
+	"encoding/json"
+
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
 
 // messages is the codec of Anthropic's form.
 type messages struct {
@@ -41,8 +45,8 @@ const maxBlocks = 1 << 12
 
 // messageEvent is one event of Anthropic's form, with raw values.
 type messageEvent struct {
-	kind, delta, block, message, usage, fault []byte
-	index                                     int
+	kind, delta, block, message, usage, timings, fault []byte
+	index                                              int
 }
 
 func parseMessages(data []byte) (e messageEvent, ok bool) {
@@ -59,6 +63,8 @@ func parseMessages(data []byte) (e messageEvent, ok bool) {
 			e.message = v
 		case "usage":
 			e.usage = v
+		case "timings":
+			e.timings = v
 		case "error":
 			e.fault = v
 		case "index":
@@ -91,11 +97,12 @@ func (t *messages) follow(data []byte) (ev Event) {
 			b.open = false
 		}
 	case "message_delta":
-		ev.Reason = reasonOf(inside(member(e.delta, "stop_reason")))
+		readStop(e.delta, &ev)
 		t.finished = t.finished || ev.Reason != ""
 		if e.usage != nil {
 			chunkUsage(e.usage, &ev)
 		}
+		chunkTimings(e.timings, &ev)
 	case "message_stop":
 		ev.Done = true
 	case "ping":
@@ -105,6 +112,28 @@ func (t *messages) follow(data []byte) (ev Event) {
 		}
 	}
 	return ev
+}
+
+// readStop reads why a message has ended.
+func readStop(object []byte, ev *Event) {
+	ev.Reason, ev.Stop = reasonOf(inside(member(object, "stop_reason"))), inside(member(object, "stop_sequence"))
+}
+
+func (t *messages) followBody(body []byte, yield func(Event)) {
+	if e, _ := parseMessages(body); string(e.kind) != "message" || !json.Valid(body) {
+		return
+	}
+	t.begun = true
+	index := 0
+	for content := range elements(member(body, "content")) {
+		var ev Event
+		t.startBlock(min(index, maxBlocks-1), content, &ev)
+		yield(ev)
+		index++
+	}
+	end := Event{Done: true, Usage: Messages.Usage(body)}
+	readStop(body, &end)
+	yield(end)
 }
 
 func (*messages) forget(_, _ int) {}
@@ -120,6 +149,9 @@ func (t *messages) startBlock(index int, content []byte, ev *Event) {
 		switch string(key) {
 		case "type":
 			kind = kindOf(inside(v))
+			if kind == unknownBlock && string(v) != `"redacted_thinking"` { // which no client can read
+				ev.Foreign = inside(v)
+			}
 		case "text":
 			ev.Text = inside(v)
 		case "thinking":
@@ -142,6 +174,7 @@ func (t *messages) startBlock(index int, content []byte, ev *Event) {
 		t.blocks = append(t.blocks, block{})
 	}
 	t.blocks[index] = block{kind: kind, open: true}
+	t.parts = len(t.blocks)
 }
 
 func (t *messages) followDelta(index int, delta []byte, ev *Event) {

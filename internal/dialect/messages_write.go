@@ -1,9 +1,33 @@
 package dialect
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/ollama/ollama/anthropic"
+)
+
+func (*messages) appendStart(b []byte, s start) []byte {
+	b = appendString(append(openSSE(b, "message_start"), `{"type":"message_start","message":{"id":`...), anthropic.GenerateMessageID())
+	b = appendString(append(b, `,"type":"message","role":"assistant","model":`...), s.Model)
+	b = append(b, `,"content":[],"stop_reason":null,"stop_sequence":null,"usage":{`...)
+	return closeSSE(append(appendInputTokens(b, s.counts), `,"output_tokens":0}}}`...))
+}
+
+// appendInputTokens appends the counts of the prompt. Anthropic's input_tokens leaves out the cached ones.
+func appendInputTokens(b []byte, u Usage) []byte {
+	b = appendCount(b, "input_tokens", int64(max(u.Prompt-u.Cached, 0)))
+	if u.Cached > 0 {
+		b = appendCount(b, "cache_read_input_tokens", int64(u.Cached))
+	}
+	return b
+}
 
 func (t *messages) appendText(b []byte, ev Event) []byte {
 	blocks := slices.Clone(t.blocks)
+	thinking := `,"content_block":{"type":"thinking","thinking":""}`
+	if t.author { // some clients require the member
+		thinking = `,"content_block":{"type":"thinking","thinking":"","signature":""}`
+	}
 	say := func(kind blockKind, opening, delta string, text []byte) {
 		if len(text) == 0 {
 			return
@@ -19,15 +43,32 @@ func (t *messages) appendText(b []byte, ev Event) []byte {
 		b = append(appendIndexed(b, "content_block_delta", last), delta...)
 		b = closeSSE(append(appendRaw(b, text), "}}"...))
 	}
-	say(thinkingBlock, `,"content_block":{"type":"thinking","thinking":""}`, `,"delta":{"type":"thinking_delta","thinking":`, ev.Thinking)
+	say(thinkingBlock, thinking, `,"delta":{"type":"thinking_delta","thinking":`, ev.Thinking)
 	say(textBlock, `,"content_block":{"type":"text","text":""}`, `,"delta":{"type":"text_delta","text":`, ev.Text)
 	return b
 }
 
-// closeBlocks appends the end of all open blocks.
+func (t *messages) appendCall(b []byte, c callPiece) []byte {
+	index := len(t.blocks)
+	if c.begins {
+		b = appendIndexed(closeBlocks(b, slices.Clone(t.blocks)), "content_block_start", index)
+		b = appendRaw(append(b, `,"content_block":{"type":"tool_use","id":`...), c.id)
+		b = closeSSE(append(appendRaw(append(b, `,"name":`...), c.name), `,"input":{}}}`...))
+	} else {
+		index = slices.Index(t.blocks, block{kind: toolBlock, open: true})
+	}
+	b = append(appendIndexed(b, "content_block_delta", index), `,"delta":{"type":"input_json_delta","partial_json":`...)
+	b = closeSSE(append(appendRaw(b, c.arguments), "}}"...))
+	if c.object != nil {
+		b = closeSSE(append(appendIndexed(b, "content_block_stop", index), '}'))
+	}
+	return b
+}
+
+// closeBlocks appends the end of all open blocks but calls. Agents run a call as soon as its block ends.
 func closeBlocks(b []byte, blocks []block) []byte {
 	for i := range blocks {
-		if blocks[i].open {
+		if blocks[i].open && blocks[i].kind != toolBlock {
 			b = closeSSE(append(appendIndexed(b, "content_block_stop", i), '}'))
 			blocks[i].open = false
 		}
@@ -45,23 +86,38 @@ func appendIndexed(b []byte, event string, index int) []byte {
 func (t *messages) appendEnd(b []byte, end End) []byte {
 	b = closeBlocks(b, slices.Clone(t.blocks))
 	if !t.finished {
-		reason := "stop_sequence"
-		switch {
-		case t.calledTool:
-			reason = "tool_use"
-		case end.Reason == "stop" || end.Reason == "":
-			reason = "end_turn"
-		case end.Reason == "length":
-			reason = "max_tokens"
+		reason := t.stopReason(end)
+		b = appendRaw(append(openSSE(b, "message_delta"), `{"type":"message_delta","delta":{"stop_reason":`...), []byte(reason))
+		if reason == "stop_sequence" && len(end.stop) > 0 {
+			b = appendRaw(append(b, `,"stop_sequence":`...), end.stop)
+		} else if t.author {
+			b = append(b, `,"stop_sequence":null`...)
 		}
-		b = append(openSSE(b, "message_delta"), `{"type":"message_delta","delta":{"stop_reason":`...)
-		b = append(appendRaw(b, []byte(reason)), `},"usage":{`...)
+		b = append(b, `},"usage":{`...)
 		if end.Prompt > 0 { // otherwise the count of message_start stands
-			b = appendCount(b, "input_tokens", int64(end.Prompt))
+			b = appendInputTokens(b, end.Usage)
 		}
 		b = closeSSE(append(appendCount(b, "output_tokens", int64(end.Output)), "}}"...))
+		if t.author && end.Prefill+end.Eval > 0 {
+			b = addTimings(b, end.Usage)
+		}
 	}
 	return closeSSE(append(openSSE(b, "message_stop"), `{"type":"message_stop"}`...))
+}
+
+func (t *messages) stopReason(end End) string {
+	stopped := end.Reason == "stop" || end.Reason == ""
+	switch {
+	case t.calledTool && (stopped || !t.author):
+		return "tool_use"
+	case stopped && len(end.stop) == 0:
+		return "end_turn"
+	case end.Reason == "length":
+		return "max_tokens"
+	case end.Reason == filtered:
+		return "refusal"
+	}
+	return "stop_sequence"
 }
 
 func (*messages) appendError(b []byte, status int, message string) []byte {

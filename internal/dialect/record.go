@@ -1,8 +1,8 @@
 // Package dialect knows the forms in which the six generating routes answer. It cuts a stream into records, tells what each record
 // means, and writes the rest of a broken answer in the same form and with the same ids.
 //
-// The package only turns bytes into bytes and values. It has no clock, and callers bound the length of a record. It does not declare
-// the engines' types, so unknown members pass on as they came.
+// The package only turns bytes into bytes and values. It does not declare the engines' types, so unknown members pass on as they
+// came. Only the translation of an answer, Asked.Answer, has a clock and bounds its input; elsewhere callers bound a record's length.
 //
 // A Tracker follows the records of an answer, and remembers the ids, the open blocks and whatever else the rest needs. When the
 // stream breaks, another node goes on in one of two ways:
@@ -75,9 +75,12 @@ type Event struct {
 	ToolDone bool   // completes a tool call
 	Calls    []Call // the calls of functions and their pieces; valid until the Tracker follows the next record
 	Other    bool   // has another part of the answer: of another choice, a refusal, an image
+	Refusal  []byte // the text of a refusal, escaped
+	Foreign  []byte // names a part of the answer that the other forms lack, such as audio
 	// Done marks the last record. A stream that ends without one is broken.
 	Done   bool
 	Reason string // why the generation ended, in the route's own word
+	Stop   []byte // the stop sequence that ended it, escaped, if the engine tells that
 	// Failed marks an error. Ollama may also write an empty chunk without a model instead of one. Message is the
 	// error's text, if it has one.
 	Failed  bool

@@ -27,7 +27,12 @@ type item struct {
 	sent  itemEvents
 	plain bool   // its thinking is reasoning_text, not a summary
 	raw   []byte // the whole item, if it is neither text nor thinking
+
+	said, logprobs []byte // its escaped text, and raw elements; only the author of an answer keeps them
 }
+
+// isOpenCall tells whether the item is a tool call that is not complete.
+func (it item) isOpenCall() bool { return it.kind == otherItem && it.raw == nil }
 
 type itemKind uint8
 
@@ -53,7 +58,7 @@ type responseEvent struct {
 	kind, itemID, item, delta, text, response, fault, message []byte
 	sequence, index                                           int
 	numbered, indexed                                         bool
-	timings                                                   []byte
+	logprobs, timings                                         []byte
 }
 
 func parseResponses(data []byte) (e responseEvent, ok bool) {
@@ -80,6 +85,8 @@ func parseResponses(data []byte) (e responseEvent, ok bool) {
 			e.fault = v
 		case "message":
 			e.message = v
+		case "logprobs":
+			e.logprobs = v
 		case "timings":
 			e.timings = v
 		}
@@ -122,13 +129,18 @@ func (t *responses) follow(data []byte) (ev Event) {
 		t.addItem(&e, &ev)
 	case "response.output_text.delta":
 		ev.Text = inside(e.delta)
-		if it := t.item(&e); it != nil {
-			it.text += len(ev.Text)
+		if filled(e.logprobs) {
+			ev.Logprobs = e.logprobs
 		}
+		if it := t.item(&e); it != nil {
+			t.grow(it, ev.Text, ev.Logprobs)
+		}
+	case "response.refusal.delta":
+		ev.Refusal, ev.Other = inside(e.delta), true
 	case "response.reasoning_summary_text.delta", "response.reasoning_text.delta":
 		ev.Thinking = inside(e.delta)
 		if it := t.item(&e); it != nil {
-			it.text += len(ev.Thinking)
+			t.grow(it, ev.Thinking, nil)
 			it.plain = string(e.kind) == "response.reasoning_text.delta"
 		}
 	case "response.function_call_arguments.delta":
@@ -173,6 +185,14 @@ func (t *responses) follow(data []byte) (ev Event) {
 	return ev
 }
 
+// grow adds text to an item.
+func (t *responses) grow(it *item, text, logprobs []byte) {
+	it.text += len(text)
+	if t.author {
+		it.said, it.logprobs = append(it.said, text...), concat(it.logprobs, logprobs)
+	}
+}
+
 func (t *responses) forget(text, thinking int) {
 	if t.numbered {
 		t.sequence--
@@ -187,7 +207,7 @@ func (t *responses) forget(text, thinking int) {
 
 // complete is false while a tool call is not.
 func (t *responses) complete() bool {
-	return !slices.ContainsFunc(t.items, func(it item) bool { return it.kind == otherItem && it.raw == nil })
+	return !slices.ContainsFunc(t.items, item.isOpenCall)
 }
 
 func (t *responses) addItem(e *responseEvent, ev *Event) {
@@ -203,8 +223,11 @@ func (t *responses) addItem(e *responseEvent, ev *Event) {
 	ev.Tool = it.kind == otherItem
 	if c, isCall := itemCall(e.item, it.index); isCall {
 		t.addCall(ev, Call{Index: c.Index, ID: c.ID, Name: c.Name})
+	} else if it.kind == otherItem {
+		ev.Foreign = inside(member(e.item, "type"))
 	}
 	t.items = append(t.items, it)
+	t.parts = len(t.items)
 }
 
 // itemCall reads an item that calls a function. It returns false for other items.

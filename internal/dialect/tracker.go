@@ -8,11 +8,13 @@ type Tracker struct {
 	codec      codec
 	form       Form
 	usage      bool
+	author     bool // the Tracker writes the whole answer. Otherwise it goes on with an engine's answer, in Ollama's manner.
 	begun      bool // the answer's ids are known
 	finished   bool
 	done       bool
 	calledTool bool   // the answer has a tool call
 	calls      []Call // the memory of Event.Calls
+	parts      int    // how many blocks or items the answer has
 }
 
 // Follow reads a record: what Split cuts off, or the rest of a stream that has ended.
@@ -41,6 +43,14 @@ func (t *Tracker) AppendText(b []byte, ev Event) []byte {
 	return t.following(len(b), t.codec.appendText(b, ev))
 }
 
+func (t *Tracker) appendStart(b []byte, s start) []byte {
+	return t.following(len(b), t.codec.appendStart(b, s))
+}
+
+func (t *Tracker) appendCall(b []byte, c callPiece) []byte {
+	return t.following(len(b), t.codec.appendCall(b, c))
+}
+
 // End is the end of an answer.
 type End struct {
 	Reason string // in Ollama's words: stop, length
@@ -48,6 +58,9 @@ type End struct {
 	CreatedAt []byte // of the last record; nil for the time of the record before
 	// Text and Thinking are the whole answer's, escaped. Only Responses repeats them in its closing records.
 	Text, Thinking []byte
+
+	stop      []byte // the stop sequence that ended the answer, escaped
+	estimated bool   // the durations are not the engine's own
 }
 
 // AppendEnd appends the closing records that the client lacks, and follows them.

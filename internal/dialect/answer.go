@@ -1,0 +1,163 @@
+package dialect
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/bounded"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
+
+// The limits of an answer that is translated, in bytes.
+const (
+	maxEngineRecord = 4 << 20  // one record of a stream
+	maxKept         = 64 << 20 // a whole body, or all that the translation of a stream must keep
+	maxErrorBody    = 64 << 10
+)
+
+// Answer turns an engine's response into the one that an engine of the client's form would have sent. It changes the status, the
+// body and the headers that describe the body. The engine may stream although the client does not, and the other way round. sent
+// is when the request left.
+//
+// Answer waits for the first record, so that an error in its place gets a status. It returns an error only if the body broke off
+// before that. A stream that breaks later stays broken: it gets no end, and Read returns the engine's read error. The caller
+// closes resp.Body in every case.
+func (a Asked) Answer(resp *http.Response, engine Form, sent time.Time) error {
+	if resp.StatusCode != http.StatusOK {
+		body, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody))
+		if err != nil {
+			return err
+		}
+		status, body := a.Form.errors().Reword(resp.StatusCode, body)
+		setBody(resp, status, body)
+		return nil
+	}
+	t := newTranslation(a, engine, sent)
+	in := bufio.NewReaderSize(resp.Body, 16)
+	var stream *answerStream
+	if isStream(engine, resp.Header, in) {
+		stream = newAnswerStream(t, in, resp.Body)
+		if stream.fill(); stream.err != nil && len(t.out) == 0 && !t.ended {
+			return brokeOff(stream.err)
+		}
+	} else if err := t.readBody(in); err != nil {
+		return err
+	}
+	switch {
+	case t.fault != nil && (stream == nil || !a.Stream || !t.opened):
+		setBody(resp, t.fault.status, a.Form.errors().AppendError(nil, t.fault.status, t.fault.message, ""))
+	case !a.Stream:
+		setBody(resp, http.StatusOK, t.fold.AppendBody(nil))
+	case stream == nil:
+		setStream(resp, a.Form, heldBody{bytes.NewReader(t.out), resp.Body})
+	default:
+		setStream(resp, a.Form, stream)
+	}
+	return nil
+}
+
+// errors returns the dialect in which a form writes errors.
+func (f Form) errors() Dialect {
+	switch {
+	case f.lines():
+		return OllamaDialect
+	case f == Messages:
+		return AnthropicDialect
+	}
+	return OpenAIDialect
+}
+
+// isStream tells whether a response is a stream of records. Events are known by their first byte, whatever the Content-Type says.
+func isStream(f Form, h http.Header, body *bufio.Reader) bool {
+	isJSON := strings.HasPrefix(h.Get("Content-Type"), "application/json")
+	if f.lines() {
+		return !isJSON
+	}
+	first, err := body.Peek(1)
+	if err != nil {
+		body.Reset(failedReader{err}) // Peek has taken the error
+		return true
+	}
+	return first[0] != '{' && !(isJSON && space(first, 0) == 1)
+}
+
+type failedReader struct{ err error }
+
+func (r failedReader) Read([]byte) (int, error) { return 0, r.err }
+
+func brokeOff(err error) error {
+	if err == io.EOF {
+		return io.ErrUnexpectedEOF
+	}
+	return err
+}
+
+// readBody translates an answer that is one body.
+func (t *translation) readBody(in io.Reader) error {
+	body, err := bounded.ReadAll(in, maxKept)
+	switch {
+	case errors.Is(err, bounded.ErrLimit):
+		t.fail(badAnswer("the engine sent an answer of more than %d bytes: ask for it as a stream, or limit it", maxKept))
+	case err != nil:
+		return err
+	case SaysError(body):
+		t.fail(readFault(http.StatusOK, body))
+	default:
+		t.wholeBody = true
+		t.from.codec.followBody(body, func(ev Event) { t.take(ev, body) })
+		if !t.ended {
+			t.fail(invalidAnswer(body))
+		}
+	}
+	return nil
+}
+
+// SaysError tells whether a body is an error. Some engines send one with status 200.
+func SaysError(body []byte) bool {
+	for key, v := range members(body) {
+		if string(key) == "error" && !rawjson.Value(v).IsEmpty() || string(key) == "object" && string(v) == `"error"` {
+			return true
+		}
+	}
+	return false
+}
+
+// heldBody is a new body that closes the engine's.
+type heldBody struct {
+	io.Reader
+	io.Closer
+}
+
+func setBody(resp *http.Response, status int, body []byte) {
+	setHeader(resp, status, "application/json; charset=utf-8")
+	resp.Header.Set("Content-Length", strconv.Itoa(len(body)))
+	resp.Header.Del("Cache-Control")
+	resp.ContentLength, resp.Body = int64(len(body)), heldBody{bytes.NewReader(body), resp.Body}
+}
+
+func setStream(resp *http.Response, f Form, body io.ReadCloser) {
+	if f.lines() {
+		setHeader(resp, http.StatusOK, "application/x-ndjson")
+	} else {
+		setHeader(resp, http.StatusOK, "text/event-stream")
+		resp.Header.Set("Cache-Control", "no-cache")
+	}
+	resp.Header.Del("Content-Length")
+	resp.ContentLength, resp.Body = -1, body
+}
+
+func setHeader(resp *http.Response, status int, contentType string) {
+	if resp.Header == nil {
+		resp.Header = http.Header{}
+	}
+	resp.StatusCode, resp.Status = status, fmt.Sprintf("%d %s", status, http.StatusText(status))
+	resp.Header.Set("Content-Type", contentType)
+	resp.Header.Del("Content-Encoding")
+}

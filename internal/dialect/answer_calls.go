@@ -1,0 +1,198 @@
+package dialect
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/rand"
+	"encoding/json"
+	"slices"
+	"strings"
+)
+
+// callQueue joins the pieces of an engine's tool calls, and passes the calls on one after the other. It holds a call's last piece
+// back until the arguments are known to be a JSON object. So a client never takes half a call for a whole one.
+type callQueue struct {
+	names    map[string]ToolName
+	inPieces bool // the client's form takes a call before it is whole
+	calls    []*pendingCall
+	next     int // the first call that the client does not have whole
+}
+
+// pendingCall is a call as far as it has come.
+type pendingCall struct {
+	index          int    // the engine's
+	id, name, text []byte // escaped; text has the arguments
+	told           []byte // the id that the client has
+	brackets       arguments
+	first          byte // of the arguments, without white space; 0 if there is none yet
+	closed         bool // the brackets have closed
+	last           bool // the engine has said that no piece follows
+	invalid        bool // the arguments will never be an object
+	sent           int  // how much of text the client has
+}
+
+// callPiece is a part of a call for the client. Only one call is open at a time.
+type callPiece struct {
+	number              int    // counts the answer's calls from 0
+	id, name, namespace []byte // escaped
+	begins              bool
+	arguments           []byte // the next piece, escaped
+	object              []byte // in the last piece only: all arguments, a valid JSON object
+}
+
+// add collects a piece.
+func (q *callQueue) add(piece Call) *fault {
+	text := piece.Arguments
+	if piece.Object != nil {
+		text = inside(appendString(nil, string(piece.Object)))
+	}
+	c := q.find(piece)
+	switch {
+	case c != nil && c.closed && len(c.id) > 0 && bytes.Equal(c.id, piece.ID) && bytes.Equal(c.text, text):
+		return nil // the engine repeats a whole call
+	case c != nil && !c.endsBefore(piece, text):
+	case len(q.calls) == maxMembers:
+		return badAnswer("the engine's answer has more than %d tool calls", maxMembers)
+	default:
+		c = &pendingCall{index: piece.Index}
+		q.calls = append(q.calls, c)
+	}
+	if c.add(piece, text); len(c.id)+len(c.name)+len(c.text) > maxEngineRecord {
+		return badAnswer("the engine's answer has a tool call of more than %d bytes", maxEngineRecord)
+	}
+	return nil
+}
+
+// find returns the call that a piece may belong to: the last one with its index, and if possible with its id.
+func (q *callQueue) find(piece Call) (found *pendingCall) {
+	for _, c := range slices.Backward(q.calls) {
+		if c.index != piece.Index {
+			continue
+		}
+		if len(piece.ID) == 0 || bytes.Equal(c.id, piece.ID) {
+			return c
+		}
+		found = cmp.Or(found, c)
+	}
+	return found
+}
+
+// endsBefore tells whether a piece with the call's index begins another call. Engines repeat ids and names, or give no index.
+func (c *pendingCall) endsBefore(piece Call, text []byte) bool {
+	switch {
+	case len(piece.Name) == 0:
+		return false
+	case c.last:
+		return true
+	case len(piece.ID) > 0 && len(c.id) > 0 && !bytes.Equal(piece.ID, c.id):
+		return true
+	}
+	return c.closed && (len(text) > 0 || !bytes.Equal(piece.Name, c.name))
+}
+
+func (c *pendingCall) add(piece Call, text []byte) {
+	if len(c.id) == 0 && c.sent == 0 {
+		c.id = bytes.Clone(piece.ID)
+	}
+	if c.sent == 0 && !bytes.Equal(c.name, piece.Name) {
+		c.name = append(c.name, piece.Name...) // a name may come in pieces too
+	}
+	c.last = c.last || piece.Last
+	if c.first == 0 || c.closed {
+		plain := bytes.TrimSpace(unescape(nil, text))
+		if len(plain) == 0 {
+			return
+		}
+		c.first, c.invalid = cmp.Or(c.first, plain[0]), c.closed
+	}
+	c.text = append(c.text, text...)
+	c.closed = c.brackets.piece(text) || c.closed
+}
+
+// object returns the arguments if they are a JSON object, else nil.
+func (c *pendingCall) object() []byte {
+	if c.invalid || !c.closed || c.first != '{' || len(c.name) == 0 {
+		return nil
+	}
+	object := unescape(nil, c.text)
+	if c.invalid = !json.Valid(object); c.invalid {
+		return nil
+	}
+	return object
+}
+
+// release writes what the client may have. movedOn tells that the engine has gone on to something else than calls.
+func (q *callQueue) release(movedOn bool, write func(callPiece)) {
+	for ; q.next < len(q.calls); q.next++ {
+		c := q.calls[q.next]
+		if !c.closed && q.inPieces && c.first == '{' && len(c.name) > 0 && c.sent < len(c.text) {
+			write(q.piece(nil))
+		}
+		if !movedOn && !c.last && q.next == len(q.calls)-1 {
+			return // something may still follow the closing bracket
+		}
+		object := c.object()
+		if object == nil {
+			return
+		}
+		write(q.piece(object))
+	}
+}
+
+// finish writes the remaining calls. If the answer was cut short, it leaves out a call that is not whole, and all behind it.
+func (q *callQueue) finish(cut bool, write func(callPiece)) *fault {
+	for _, c := range q.calls[:q.next] {
+		if c.invalid {
+			return c.fault()
+		}
+	}
+	for ; q.next < len(q.calls); q.next++ {
+		c := q.calls[q.next]
+		mayLackArguments := !cut || q.next < len(q.calls)-1
+		if mayLackArguments && (c.first == 0 || strings.TrimSpace(Unescape(c.text)) == "null") {
+			c.text, c.first, c.closed = []byte("{}"), '{', true
+		}
+		switch object := c.object(); {
+		case object != nil:
+			write(q.piece(object))
+		case cut:
+			return nil
+		default:
+			return c.fault()
+		}
+	}
+	return nil
+}
+
+func (c *pendingCall) fault() *fault {
+	if len(c.name) == 0 {
+		return badAnswer("the engine sent a tool call without a name: try again, or use another model")
+	}
+	return badAnswer("the engine sent a call of the tool %.80q whose arguments are no whole JSON object: try again, or use another model",
+		Unescape(c.name))
+}
+
+// piece returns the part of the current call that the client lacks. With an object, it is the last piece.
+func (q *callQueue) piece(object []byte) callPiece {
+	c := q.calls[q.next]
+	p := callPiece{number: q.next, id: q.clientID(c), name: c.name, begins: c.sent == 0, arguments: c.text[c.sent:], object: object}
+	if tool, renamed := q.names[Unescape(c.name)]; renamed {
+		p.name, p.namespace = inside(appendString(nil, tool.Name)), inside(appendString(nil, tool.Namespace))
+	}
+	c.sent = len(c.text)
+	return p
+}
+
+// clientID returns the id of the current call. Clients need one that no other call of the answer has.
+func (q *callQueue) clientID(c *pendingCall) []byte {
+	taken := func(other *pendingCall) bool { return bytes.Equal(other.told, c.id) }
+	if c.told == nil {
+		if c.told = c.id; len(c.id) == 0 || slices.ContainsFunc(q.calls[:q.next], taken) {
+			c.told = []byte("call_" + randomID(8))
+		}
+	}
+	return c.told
+}
+
+// randomID returns up to 26 small letters and digits.
+func randomID(length int) string { return strings.ToLower(rand.Text()[:length]) }

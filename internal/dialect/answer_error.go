@@ -1,0 +1,79 @@
+package dialect
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/plaintext"
+)
+
+// fault is an error for the client.
+type fault struct {
+	status  int
+	message string
+}
+
+func badAnswer(format string, args ...any) *fault {
+	return &fault{http.StatusBadGateway, fmt.Sprintf(format, args...)}
+}
+
+func invalidAnswer(data []byte) *fault {
+	return badAnswer("the engine sent something that is no answer of its API: %.200q", bytes.TrimSpace(data))
+}
+
+// Reword returns an engine's error in this dialect. If the status is none of an error, the error's own code replaces it, or 502.
+func (d Dialect) Reword(status int, body []byte) (int, []byte) {
+	f := readFault(status, body)
+	if d == OpenAIDialect && json.Valid(body) && member(body, "type") == nil && inside(member(member(body, "error"), "message")) != nil {
+		return f.status, body // it has this dialect already, and clients read its code
+	}
+	return f.status, d.AppendError(nil, f.status, f.message, "")
+}
+
+// readFault reads an error as any engine writes it: a text, or JSON with the message at one of several places.
+func readFault(status int, body []byte) *fault {
+	detail := body
+	if response := member(body, "response"); member(response, "error") != nil {
+		detail = response
+	}
+	if v := member(detail, "error"); v != nil && !isNull(v) {
+		detail = v
+	}
+	message := cmp.Or(Unescape(inside(detail)), stringMember(detail, "message"), stringMember(detail, "detail"),
+		string(bytes.TrimSpace(body)), fmt.Sprintf("the engine answered with status %d, and gave no reason", status))
+	message = plaintext.Message(message)
+	kind := stringMember(detail, "type")
+	for _, code := range []string{stringMember(detail, "code"), kind} {
+		if strings.Contains(code, "context") && !strings.Contains(message, code) { // the gateway and agents know a long prompt by it
+			message += " (" + plaintext.Line(code) + ")"
+		}
+	}
+	if !isErrorStatus(status) {
+		status = whole(member(detail, "code"))
+	}
+	if !isErrorStatus(status) {
+		status = statusOfType(kind)
+	}
+	return &fault{status, message}
+}
+
+func stringMember(object []byte, name string) string { return Unescape(inside(member(object, name))) }
+
+func isErrorStatus(status int) bool { return status >= 400 && status < 600 }
+
+// statusOfType returns the status for the type of an error that came without one.
+func statusOfType(kind string) int {
+	switch kind {
+	case "invalid_request_error":
+		return http.StatusBadRequest
+	case "rate_limit_error":
+		return http.StatusTooManyRequests
+	case "overloaded_error":
+		return http.StatusServiceUnavailable
+	}
+	return http.StatusBadGateway
+}

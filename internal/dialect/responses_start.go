@@ -1,0 +1,53 @@
+package dialect
+
+import (
+	"bytes"
+	"encoding/json"
+
+	"github.com/ollama/ollama/api"
+	"github.com/ollama/ollama/openai"
+)
+
+func (t *responses) appendStart(b []byte, s start) []byte {
+	t.numbered = true
+	response, sequence := newResponse(s), t.sequence
+	for _, kind := range [...]string{"response.created", "response.in_progress"} {
+		b = closeSSE(append(appendMember(t.openEvent(b, kind, &sequence), "response", response), '}'))
+	}
+	return b
+}
+
+// newResponse returns a response that has just begun: Ollama's, with the settings of the client's request.
+func newResponse(s start) []byte {
+	r := openai.ToResponse(s.Model, "resp_"+randomID(24), "", api.ChatResponse{CreatedAt: s.at}, openai.ResponsesRequest{})
+	r.Status, r.Output, r.Usage = "in_progress", []openai.ResponsesOutputItem{}, nil
+	defaults, err := json.Marshal(r)
+	if err != nil {
+		panic(err) // it has only strings and finite numbers
+	}
+	settings := map[string][]byte{}
+	for key, v := range members(s.Request) {
+		switch string(key) {
+		case "instructions", "tools", "tool_choice", "parallel_tool_calls", "text", "reasoning", "temperature", "top_p", "top_logprobs",
+			"max_output_tokens", "truncation", "metadata", "prompt_cache_key", "safety_identifier":
+			if !isNull(v) {
+				settings[string(key)] = v
+			}
+		}
+	}
+	return rewrite(nil, defaults, func(b, key, v []byte) []byte {
+		if with, set := settings[string(key)]; set {
+			v = with
+		}
+		return appendCompact(b, v)
+	})
+}
+
+// appendCompact appends valid JSON without its white space. A line break would end a record.
+func appendCompact(b, value []byte) []byte {
+	out := bytes.NewBuffer(b)
+	if json.Compact(out, value) != nil {
+		return append(b, "null"...)
+	}
+	return out.Bytes()
+}
