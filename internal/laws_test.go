@@ -80,9 +80,10 @@ var mayImport = map[string][]string{
 	// A node's place in its cluster. member drives the parts that make a cluster.
 	"internal/member": {"internal/cluster", "internal/api", "internal/atomicfile", "internal/peercall",
 		"internal/admission", "internal/consensus", "internal/join", "internal/mesh", "internal/view"},
-	"internal/gauges":  {"internal/cluster", "internal/api", "internal/fault/incident"}, // values only
-	"internal/survey":  {"internal/cluster", "internal/api", "internal/peercall", "internal/mesh", "internal/mesh/links"},
-	"internal/datadir": {"internal/atomicfile", "internal/consensus", "internal/lend", "internal/member"}, // for the names of their files
+	"internal/gauges":        {"internal/cluster", "internal/api", "internal/fault/incident"}, // values only
+	"internal/survey":        {"internal/cluster", "internal/api", "internal/peercall", "internal/mesh", "internal/mesh/links"},
+	"internal/datadir":       {"internal/atomicfile", "internal/consensus", "internal/lend", "internal/member"}, // for the names of their files
+	"internal/split/planner": {"internal/cluster", "internal/api", "internal/peercall", "internal/split"},
 	// The leader's work. Placement knows what is agreed and told, no files.
 	"internal/plan":           {"internal/cluster", "internal/peercall", "internal/progress", "internal/plan/placement"},
 	"internal/plan/placement": {"internal/cluster"},

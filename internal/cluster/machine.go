@@ -150,3 +150,13 @@ func (m Memory) bounded() Memory {
 	total := min(max(m.Total, 0), MaxMemory)
 	return Memory{Total: total, Free: min(max(m.Free, 0), total)}
 }
+
+// CardMemory returns the memory that a machine's working cards have besides the main memory.
+func (m Machine) CardMemory() (sum Memory) {
+	for _, a := range m.Accelerators {
+		if a.Works() && !a.Unified {
+			sum.Total, sum.Free = sum.Total+a.Memory.Total, sum.Free+a.Memory.Free
+		}
+	}
+	return sum
+}

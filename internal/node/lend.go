@@ -32,21 +32,11 @@ func (n *Node) newLender() *lend.Lender {
 			return n.machine.Latest().DiskFree-n.now.Load().Models.DiskReserveBytes > bytes
 		},
 		Free:       machine.ThisSystem().OwnFreeMemory, // the machine's report may be half a minute old
-		CardMemory: func() cluster.Memory { return cardMemory(n.machine.Latest()) },
+		CardMemory: func() cluster.Memory { return n.machine.Latest().CardMemory() },
 		OneDevice: func() bool { // only a node of 466aa22 tells its memory and no Room
 			return slices.ContainsFunc(n.View().Nodes, func(other *cluster.Node) bool { return other.Room == nil && other.Memory.Total > 0 })
 		},
 	})
-}
-
-// cardMemory returns the memory that a machine's working cards have besides the main memory.
-func cardMemory(m cluster.Machine) (sum cluster.Memory) {
-	for _, a := range m.Accelerators {
-		if a.Works() && !a.Unified {
-			sum.Total, sum.Free = sum.Total+a.Memory.Total, sum.Free+a.Memory.Free
-		}
-	}
-	return sum
 }
 
 // leads returns nil if the cluster has agreed that a node leads a split model.
@@ -78,7 +68,7 @@ func (n *Node) setLent(ctx context.Context, to api.Lend) error {
 	cfg := n.now.Load().Engine
 	now := n.machine.Latest()
 	known := now.ForModels().All.Total > 0 // else a card has an unknown size
-	switch total := now.Memory.Total + cardMemory(now).Total; {
+	switch total := now.Memory.Total + now.CardMemory().Total; {
 	case !access.RunsThisMachine(cluster.CallerOf(ctx)):
 		return &api.Error{Code: api.CodeForbidden, Message: "only the person who runs this machine can lend its memory", Hint: "open the page with `ollamamax ui` on that machine"}
 	case cfg.Lend != 0:

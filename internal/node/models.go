@@ -210,7 +210,7 @@ func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (le
 		place.Nodes = &nodes
 	}
 	if p.Split != nil && *p.Split {
-		if err := n.chooseLead(ctx, &place, p.Force); err != nil {
+		if err := n.splitPlanner.ChooseLead(ctx, &place, p.Force); err != nil {
 			return nil, err
 		}
 	}
@@ -219,7 +219,7 @@ func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (le
 		left = append(left, api.LeftOut{Node: r.Name, Why: r.Why})
 	}
 	if err == nil && p.Split != nil && *p.Split {
-		n.awaitPlan(ctx, name)
+		n.splitPlanner.Await(ctx, name)
 	}
 	return left, n.member.SpreadAfter(ctx, err)
 }

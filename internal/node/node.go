@@ -47,6 +47,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/plan"
 	"github.com/ollamamax/ollamamax/internal/schedule"
 	"github.com/ollamamax/ollamamax/internal/split"
+	"github.com/ollamamax/ollamamax/internal/split/planner"
 	"github.com/ollamamax/ollamamax/internal/survey"
 	"github.com/ollamamax/ollamamax/internal/view"
 	"github.com/ollamamax/ollamamax/internal/wake"
@@ -71,24 +72,25 @@ type Node struct {
 	id          cluster.NodeID
 	boot        uint64 // the number of this start
 
-	engine      *engine.Engine
-	split       *split.Runner // of models that are larger than a machine
-	lender      *lend.Lender  // of memory for them
-	lent        atomic.Int64  // bytes that the owner has lent on the page
-	meter       *split.Meter  // of the machines that may run them
-	models      *models.Models
-	plan        *plan.Planner
-	scheduler   *schedule.Scheduler
-	machine     *machine.Meter
-	view        *view.Builder
-	health      *health.Detector
-	incidents   *incident.Watcher
-	webhook     *webhook.Caller
-	forecasts   *predict.Watch
-	worker      *heal.Worker
-	signals     *signals.Watch
-	speeds      atomic.Pointer[[]float64]      // see keepSpeed
-	unavailable atomic.Pointer[cluster.Reason] // why the owner keeps the engine from the cluster; nil: nothing does
+	engine       *engine.Engine
+	split        *split.Runner // of models that are larger than a machine
+	lender       *lend.Lender  // of memory for them
+	lent         atomic.Int64  // bytes that the owner has lent on the page
+	meter        *split.Meter  // of the machines that may run them
+	splitPlanner *planner.Planner
+	models       *models.Models
+	plan         *plan.Planner
+	scheduler    *schedule.Scheduler
+	machine      *machine.Meter
+	view         *view.Builder
+	health       *health.Detector
+	incidents    *incident.Watcher
+	webhook      *webhook.Caller
+	forecasts    *predict.Watch
+	worker       *heal.Worker
+	signals      *signals.Watch
+	speeds       atomic.Pointer[[]float64]      // see keepSpeed
+	unavailable  atomic.Pointer[cluster.Reason] // why the owner keeps the engine from the cluster; nil: nothing does
 
 	// Sleep.
 	waker   *wake.Waker
@@ -179,6 +181,7 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 		return nil, err
 	}
 	n.machine = n.newMachine(ctx)
+	n.splitPlanner = n.newSplitPlanner()
 	n.openTracer(ctx)
 	if err := n.openAPI(); err != nil {
 		return nil, err

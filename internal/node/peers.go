@@ -27,7 +27,7 @@ const (
 func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	n.member.RegisterPeers(mux)
 	mux.HandleFunc("POST "+healPath, n.serveHeal)
-	mux.HandleFunc("POST "+splitPath, n.serveSplit)
+	n.splitPlanner.RegisterPeers(mux)
 	mux.HandleFunc("POST "+wakePath, n.serveWake)
 	mux.HandleFunc("GET "+entryPath, n.serveEntry)
 	mux.HandleFunc("GET "+requestsPath, func(w http.ResponseWriter, r *http.Request) {

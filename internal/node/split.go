@@ -8,8 +8,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
-	"strconv"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -17,16 +15,35 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/lend"
 	"github.com/ollamamax/ollamamax/internal/split"
+	"github.com/ollamamax/ollamamax/internal/split/planner"
 )
 
-const (
-	agreementLag = 3 * time.Second  // until all nodes have heard of a change
-	planTimeout  = 10 * time.Second // of somebody who waits to hear of a plan
-)
+const agreementLag = 3 * time.Second // until all nodes have heard of a change
 
 func (n *Node) newSplit() *split.Runner {
 	return split.New(split.Deps{
-		Log: n.log, View: n.View, State: n.member.State, Plan: n.planSplit, Borrow: n.borrow, Start: n.splitEngine, Spread: n.spreadAsked, WakeLenders: n.wakeLenders, Usual: n.engine, Changed: n.touch,
+		Log: n.log, View: n.View, State: n.member.State, Borrow: n.borrow, Start: n.splitEngine,
+		WakeLenders: n.waker.WakeLenders, Usual: n.engine, Changed: n.touch,
+		// The planner is made later, because it needs the Runner.
+		Plan: func(ctx context.Context, m cluster.Model, had map[cluster.NodeID]int64, without []cluster.NodeID) (split.Plan, error) {
+			return n.splitPlanner.Plan(ctx, m, had, without)
+		},
+		Spread: func(ctx context.Context, model string) { n.splitPlanner.Spread(ctx, model) },
+	})
+}
+
+func (n *Node) newSplitPlanner() *planner.Planner {
+	return planner.New(planner.Deps{
+		Log: n.log, Self: n.id, View: n.View, State: n.member.State, Peers: n.peers,
+		Meter: n.meter, Layout: n.models.Layout, Held: n.split.Held,
+		Latest: n.machine.Latest, Measure: n.machine.Measure, Counted: n.counted, Cards: n.lender.Cards,
+		MainMemory: func(ctx context.Context) cluster.Memory { return n.machine.Space(ctx).Memory },
+		Variable:   func(name string) string { return cmp.Or(n.cfg.Engine.Env[name], os.Getenv(name)) },
+		Patched:    func() bool { return lend.LeadsWithPatches(cmp.Or(n.cfg.Engine.Command, "ollama")) },
+		Place: func(ctx context.Context, place cluster.Place) error {
+			_, err := n.models.Place(ctx, place)
+			return err
+		},
 	})
 }
 
@@ -78,98 +95,6 @@ func endSplitOrphans(dataDir string, log *slog.Logger) error {
 		err = errors.Join(err, engine.EndOrphan(folder, log))
 	}
 	return err
-}
-
-// planSplit spreads a model of this node over its machine and those that lend memory, except without.
-func (n *Node) planSplit(ctx context.Context, m cluster.Model, had map[cluster.NodeID]int64, without []cluster.NodeID) (split.Plan, error) {
-	layout, err := n.models.Layout(m.Digest)
-	if err != nil {
-		return split.Plan{}, err
-	}
-	machines := n.splitMachines(ctx, had, without)
-	n.meter.Fill(ctx, n.View(), machines)
-	window, answers := cmp.Or(layout.Context, n.engineNumber("OLLAMA_CONTEXT_LENGTH"), split.DefaultContext), max(1, n.engineNumber("OLLAMA_NUM_PARALLEL"))
-	in := split.Input{Model: m.Name, Layout: layout, Context: window * answers, Lead: n.id, Machines: machines}
-	if err := m.Footprint.CannotSpread(m.Name); err != nil && !lend.LeadsWithPatches(cmp.Or(n.cfg.Engine.Command, "ollama")) {
-		in.Unreadable = err
-	}
-	plan, err := split.Choose(in)
-	plan.Context = window // of each answer
-	if err != nil && !errors.Is(err, split.ErrSlow) {
-		return plan, err
-	}
-	lead := machines[slices.IndexFunc(machines, func(m split.Machine) bool { return m.ID == n.id })] // each plan has its lead
-	unmeasured := lead.Cards == 0 || lead.CardSpeed == 0
-	if self := n.View().SelfNode(); self.Accelerated() && unmeasured && plan.LeadLayers > 0 {
-		plan.Text += "; the graphics card of " + self.Name + " makes it faster"
-	} else if err != nil { // better than nothing, once the model is split
-		plan.Slow, plan.Text = true, fmt.Sprint(plan.Text, "; ", split.ErrSlow)
-	}
-	return plan, nil
-}
-
-// engineNumber returns a number from the environment of this node's Ollama, or 0.
-func (n *Node) engineNumber(variable string) int {
-	number, err := strconv.Atoi(cmp.Or(n.cfg.Engine.Env[variable], os.Getenv(variable)))
-	if err != nil {
-		return 0
-	}
-	return max(number, 0)
-}
-
-// awaitPlan waits until the lead of a split model has told how it runs the model, but not while it still fetches the files.
-func (n *Node) awaitPlan(ctx context.Context, model string) {
-	ctx, cancel := context.WithTimeout(ctx, planTimeout)
-	defer cancel()
-	for ctx.Err() == nil {
-		if w, ok := n.member.State().WantedModel(model); !ok || !w.Split || slices.ContainsFunc(n.View().Replicas(model), func(r cluster.Replica) bool {
-			return r.Model.Spread != "" && slices.Contains(w.Nodes, r.Node.ID)
-		}) {
-			return
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(100 * time.Millisecond):
-		}
-	}
-}
-
-// splitMachines returns the machines that can compute a part of a model now.
-func (n *Node) splitMachines(ctx context.Context, had map[cluster.NodeID]int64, without []cluster.NodeID) (machines []split.Machine) {
-	for _, node := range n.View().Nodes {
-		switch {
-		case node.Condition == cluster.Dead || node.State != cluster.Active || node.Leaving:
-		case node.ID == n.id:
-			machines = append(machines, n.asLead(ctx, node, had))
-		case !slices.Contains(without, node.ID):
-			machines = append(machines, split.LenderOf(node, had[node.ID]))
-		}
-	}
-	return machines
-}
-
-// asLead returns this machine as the lead of a plan. The View may be half a minute old, and count an engine that has just ended.
-func (n *Node) asLead(ctx context.Context, self *cluster.Node, had map[cluster.NodeID]int64) split.Machine {
-	node := *self
-	now := n.machine.Latest()
-	if len(had) > 0 { // else the cards may sleep on
-		now = n.machine.Measure(ctx)
-	}
-	node.Machine = n.counted(now)
-	lead := split.MachineOf(&node)
-	if now.Accelerated() { // llama.cpp's programs come together, so llama-server has the cards of ggml-rpc-server
-		if cards, known := n.lender.Cards(ctx); known && len(cards) == 0 {
-			lead.OnCards = 0
-		}
-	}
-	own := cardMemory(now)
-	own.Free = min(own.Free, lead.OnCards)
-	main := n.machine.Space(ctx).Memory
-	main.Free += had[n.id] - main.Total/20
-	now.Memory, now.Room = main, &cluster.Room{All: cluster.Memory{Total: main.Total + own.Total, Free: main.Free + own.Free}}
-	now = n.counted(now)
-	lead.Free = now.ForModels().All.Free
-	return lead
 }
 
 // borrow has another node lend memory. A lender may hear a moment late that this node leads the model.

@@ -71,37 +71,16 @@ func (n *Node) watchWork() func() bool {
 	return func() bool {
 		countBefore, loadedBefore := count, loaded
 		count, loaded = n.engine.Served()+n.guard.Posts(), n.engine.Status().Loaded
-		renewed := slices.ContainsFunc(loaded, func(l cluster.Loaded) bool { // each answer changes the time, also one that went past this node
-			return !slices.ContainsFunc(loadedBefore, func(b cluster.Loaded) bool { return b.Name == l.Name && b.ExpiresAt.Equal(l.ExpiresAt) })
-		})
+		renewed := wake.Renewed(loadedBefore, loaded)
 		return count != countBefore || renewed || !n.engine.Idle() || n.engine.Working() || len(n.front.Requests(false)) > 0 ||
-			!n.split.Idle() || len(n.split.Loaded()) > 0 || !n.lender.Idle() || copies(n.View()) || n.stopping.Load()
+			!n.split.Idle() || len(n.split.Loaded()) > 0 || !n.lender.Idle() || wake.Copies(n.View()) || n.stopping.Load()
 	}
 }
 
 // answering reports whether this machine writes an answer, passes one on, or lends memory for one. A model that is only loaded does not count.
 func (n *Node) answering() bool {
 	forModel := func(r api.Request) bool { return r.Model != "" } // programs ask for the list of models all day
-	return n.busy() > 0 || slices.ContainsFunc(n.front.Requests(false), forModel) || !n.lender.Idle() && leadAnswers(n.View())
-}
-
-// leadAnswers reports whether a living node that leads a split model is busy. Each heartbeat says so, also while a slow part computes in silence.
-func leadAnswers(v *cluster.View) bool {
-	split := func(m cluster.Model) bool { return m.Spread != "" }
-	return slices.ContainsFunc(v.Nodes, func(lead *cluster.Node) bool {
-		return lead.Condition != cluster.Dead && lead.Slots.Busy > 0 && slices.ContainsFunc(lead.Models, split)
-	})
-}
-
-// copies reports whether this node fetches a model, or has one that another node fetches.
-func copies(v *cluster.View) bool {
-	self := v.SelfNode()
-	holds := func(f cluster.Fetch) bool {
-		return slices.ContainsFunc(self.Models, func(m cluster.Model) bool { return m.Of() == f.Digest })
-	}
-	return len(self.Fetches) > 0 || slices.ContainsFunc(v.Nodes, func(o *cluster.Node) bool {
-		return o.Condition != cluster.Dead && slices.ContainsFunc(o.Fetches, holds)
-	})
+	return n.busy() > 0 || slices.ContainsFunc(n.front.Requests(false), forModel) || !n.lender.Idle() && wake.LeadAnswers(n.View())
 }
 
 // describeSleep adds to the description of this machine whether, when and how it may be woken.
@@ -127,46 +106,6 @@ func (n *Node) awake(id cluster.NodeID) bool {
 	return n.health.Healthy(id) && (node == nil || !node.Asleep)
 }
 
-// wakeVoters wakes the sleeping voters if the others are no majority, and waits for a leader. Only a person's change is worth that.
-func (n *Node) wakeVoters(ctx context.Context) {
-	var woken time.Time
-	n.wakeUntil(ctx, func(v *cluster.View) bool {
-		sleepers := cluster.VotersToWake(v.Nodes)
-		for _, node := range sleepers {
-			n.waker.Wake(node)
-			woken = time.Now()
-		}
-		return sleepers == nil && (v.Quorum || time.Since(woken) > member.TransferTimeout)
-	})
-}
-
-// wakeLenders wakes the members that lend memory, and waits until each is awake or has failed to wake. It returns false if none slept.
-func (n *Node) wakeLenders(ctx context.Context) bool {
-	sleepers, slept := slices.Clone(n.View().Nodes), false
-	n.wakeUntil(ctx, func(v *cluster.View) bool {
-		sleepers = slices.DeleteFunc(sleepers, func(was *cluster.Node) bool {
-			node := v.Node(was.ID)
-			return node == nil || !node.Wakeable() || node.Lends == nil || node.State != cluster.Active
-		})
-		for _, node := range sleepers {
-			n.waker.Wake(node)
-			slept = true
-		}
-		return len(sleepers) == 0
-	})
-	return slept
-}
-
-// wakeUntil calls wake with ever newer Views until it returns true, or ctx ends.
-func (n *Node) wakeUntil(ctx context.Context, wake func(*cluster.View) (done bool)) {
-	for ctx.Err() == nil && !wake(n.View()) {
-		select {
-		case <-ctx.Done():
-		case <-time.After(100 * time.Millisecond):
-		}
-	}
-}
-
 // disconnectIfOff ends the requests that wait for a silent node, unless its system still takes connections. Such a machine may only swap.
 func (n *Node) disconnectIfOff(ctx context.Context, node *cluster.Node) {
 	on := n.survey.TakesConnections(ctx, node)
@@ -174,3 +113,6 @@ func (n *Node) disconnectIfOff(ctx context.Context, node *cluster.Node) {
 		n.host.Disconnect(node.ID)
 	}
 }
+
+// wakeVoters wakes the voters that a change needs. Only a person's change is worth that.
+func (n *Node) wakeVoters(ctx context.Context) { n.waker.WakeVoters(ctx, member.TransferTimeout) }

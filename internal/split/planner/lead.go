@@ -1,4 +1,4 @@
-package node
+package planner
 
 import (
 	"cmp"
@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -17,27 +18,27 @@ import (
 const splitPath = "/internal/split" // POST a model's name to a node that has it: the split.Plan with that node as the lead
 
 // trySplit returns the plan for a model if this node led it. It changes nothing.
-func (n *Node) trySplit(ctx context.Context, model string) (split.Plan, error) {
-	m, ok := n.View().SelfNode().Model(cluster.CanonicalModel(model))
+func (p *Planner) trySplit(ctx context.Context, model string) (split.Plan, error) {
+	m, ok := p.deps.View().SelfNode().Model(cluster.CanonicalModel(model))
 	if !ok {
 		return split.Plan{}, cluster.ErrUnknownModel
 	}
-	return n.planSplit(ctx, m, n.split.Held(), nil)
+	return p.Plan(ctx, m, p.deps.Held(), nil)
 }
 
-func (n *Node) serveSplit(w http.ResponseWriter, r *http.Request) {
+func (p *Planner) serveSplit(w http.ResponseWriter, r *http.Request) {
 	var model string
 	if peercall.Read(w, r, peercall.Small, &model) {
-		plan, err := n.trySplit(r.Context(), model)
+		plan, err := p.trySplit(r.Context(), model)
 		peercall.Answer(w, plan, err)
 	}
 }
 
-// chooseLead asks the machines that have a model for their plans, before anything changes, and names the one with the fastest plan as the lead. It refuses a
+// ChooseLead asks the machines that have a model for their plans, before anything changes, and names the one with the fastest plan as the lead. It refuses a
 // plan that is slower than people read. It also refuses if none of them has a plan, because the model would stop working.
 // A machine on whose cards the model fits comes first, and will run it alone.
-func (n *Node) chooseLead(ctx context.Context, place *cluster.Place, force bool) error {
-	if w, _ := n.member.State().WantedModel(place.Model); w.Split {
+func (p *Planner) ChooseLead(ctx context.Context, place *cluster.Place, force bool) error {
+	if w, _ := p.deps.State().WantedModel(place.Model); w.Split {
 		return nil // the memory that it uses now would count against it
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*planTimeout)
@@ -45,23 +46,23 @@ func (n *Node) chooseLead(ctx context.Context, place *cluster.Place, force bool)
 	var best split.Plan
 	var lead cluster.NodeID
 	var failure error
-	chosen, _ := n.View().Chosen(place.Model, "/api/tags")
-	for _, r := range n.View().Replicas(place.Model) {
+	chosen, _ := p.deps.View().Chosen(place.Model, "/api/tags")
+	for _, r := range p.deps.View().Replicas(place.Model) {
 		var plan split.Plan
 		var err error
 		switch {
 		case !r.Node.Serves(), r.Model.Digest != chosen.Digest, place.Nodes != nil && !slices.Contains(*place.Nodes, r.Node.ID):
-		case r.Node.ID == n.id:
-			plan, err = n.trySplit(ctx, place.Model)
+		case r.Node.ID == p.deps.Self:
+			plan, err = p.trySplit(ctx, place.Model)
 		default:
-			err = n.peers.Call(ctx, r.Node.ID, http.MethodPost, splitPath, place.Model, &plan)
+			err = p.deps.Peers.Call(ctx, r.Node.ID, http.MethodPost, splitPath, place.Model, &plan)
 		}
 		failure = cmp.Or(failure, err)
 		if err == nil && (plan.Whole && !best.Whole || plan.Whole == best.Whole && plan.Speed > best.Speed) {
 			best, lead = plan, r.Node.ID
 		}
 	}
-	if err := unreadable(n.View().Replicas(place.Model), chosen.Digest); err != nil && lead == "" { // also with force: waiting does not help
+	if err := unreadable(p.deps.View().Replicas(place.Model), chosen.Digest); err != nil && lead == "" { // also with force: waiting does not help
 		return &api.Error{Code: api.CodeConflict, Message: err.Error(), Hint: "nothing has changed"}
 	}
 	if lead == "" && failure != nil && !force {
@@ -86,16 +87,33 @@ func unreadable(replicas []cluster.Replica, digest string) error {
 	return nil
 }
 
-// spreadAsked makes this node the lead of a model that somebody asks for and that fits nowhere whole.
-func (n *Node) spreadAsked(ctx context.Context, model string) {
-	plan, err := n.trySplit(ctx, model)
+// Spread makes this node the lead of a model that somebody asks for and that fits nowhere whole.
+func (p *Planner) Spread(ctx context.Context, model string) {
+	plan, err := p.trySplit(ctx, model)
 	if err == nil && (plan.Slow || plan.Whole) {
 		err = errors.New(plan.Text)
 	}
 	if err == nil {
-		_, err = n.models.Place(ctx, cluster.Place{Model: model, Nodes: &[]cluster.NodeID{n.id}, Split: new(true), OrWhole: true})
+		err = p.deps.Place(ctx, cluster.Place{Model: model, Nodes: &[]cluster.NodeID{p.deps.Self}, Split: new(true), OrWhole: true})
 	}
 	if err != nil {
-		n.log.Info("a model is too large for this machine, and is not spread over others", "model", model, "why", err)
+		p.deps.Log.Info("a model is too large for this machine, and is not spread over others", "model", model, "why", err)
+	}
+}
+
+// Await waits until the lead of a split model has told how it runs the model, but not while it still fetches the files.
+func (p *Planner) Await(ctx context.Context, model string) {
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	for ctx.Err() == nil {
+		if w, ok := p.deps.State().WantedModel(model); !ok || !w.Split || slices.ContainsFunc(p.deps.View().Replicas(model), func(r cluster.Replica) bool {
+			return r.Model.Spread != "" && slices.Contains(w.Nodes, r.Node.ID)
+		}) {
+			return
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(100 * time.Millisecond):
+		}
 	}
 }

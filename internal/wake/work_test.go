@@ -1,4 +1,4 @@
-package node
+package wake
 
 import (
 	"testing"
@@ -22,7 +22,7 @@ func TestALenderStaysAwakeOnlyWhileALeadAnswers(t *testing.T) {
 	} {
 		lead := &cluster.Node{ID: "lead", Condition: tc.condition, EngineState: cluster.EngineState{Slots: cluster.Slots{Busy: tc.busy}}}
 		lead.Models = []cluster.Model{{Name: "m:latest", Spread: tc.spread}}
-		if got := leadAnswers(cluster.NewView("lead", time.Now(), []*cluster.Node{lead})); got != tc.want {
+		if got := LeadAnswers(cluster.NewView("lead", time.Now(), []*cluster.Node{lead})); got != tc.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}

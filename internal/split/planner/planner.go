@@ -1,0 +1,139 @@
+// Package planner gathers what split.Choose needs for the plan of a model that this node would lead, and chooses the lead of a model
+// among the nodes that have it.
+//
+// It runs no engine and borrows no memory: split.Runner does that. Start reading at Plan, then ChooseLead.
+package planner
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/peercall"
+	"github.com/ollamamax/ollamamax/internal/split"
+)
+
+// planTimeout is the patience of somebody who waits to hear of a plan.
+const planTimeout = 10 * time.Second
+
+// Deps is what a Planner needs of its node.
+type Deps struct {
+	Log   *slog.Logger
+	Self  cluster.NodeID
+	View  func() *cluster.View
+	State func() *cluster.State
+	Peers peercall.Caller
+	Meter *split.Meter
+	// Layout returns the sizes of the layers of a model that this node has.
+	Layout func(digest string) (cluster.Layout, error)
+	// Held returns how many bytes the split models of this node use now on each machine.
+	Held func() map[cluster.NodeID]int64
+	// Place has it agreed where a model is to be.
+	Place func(context.Context, cluster.Place) error
+	// Variable returns a variable from the environment of this node's Ollama.
+	Variable func(name string) string
+	// Patched reports whether this node leads with a llama.cpp that has Ollama's patches.
+	Patched func() bool
+
+	// Latest returns the last report of this machine, and Measure makes a new one.
+	Latest  func() cluster.Machine
+	Measure func(context.Context) cluster.Machine
+	// MainMemory returns this machine's main memory as it is now.
+	MainMemory func(context.Context) cluster.Memory
+	// Counted applies the setting engine.memory to a report of this machine.
+	Counted func(cluster.Machine) cluster.Machine
+	// Cards returns the cards that this machine's llama.cpp sees.
+	Cards func(context.Context) (cards []cluster.Card, known bool)
+}
+
+// Planner is safe for concurrent use.
+type Planner struct{ deps Deps }
+
+// New returns a Planner.
+func New(deps Deps) *Planner { return &Planner{deps} }
+
+// RegisterPeers adds the route that other members call.
+func (p *Planner) RegisterPeers(mux *http.ServeMux) { mux.HandleFunc("POST "+splitPath, p.serveSplit) }
+
+// Plan spreads a model of this node over its machine and those that lend memory, except without.
+func (p *Planner) Plan(ctx context.Context, m cluster.Model, had map[cluster.NodeID]int64, without []cluster.NodeID) (split.Plan, error) {
+	layout, err := p.deps.Layout(m.Digest)
+	if err != nil {
+		return split.Plan{}, err
+	}
+	machines := p.machines(ctx, had, without)
+	p.deps.Meter.Fill(ctx, p.deps.View(), machines)
+	window := cmp.Or(layout.Context, p.engineNumber("OLLAMA_CONTEXT_LENGTH"), split.DefaultContext)
+	answers := max(1, p.engineNumber("OLLAMA_NUM_PARALLEL"))
+	in := split.Input{Model: m.Name, Layout: layout, Context: window * answers, Lead: p.deps.Self, Machines: machines}
+	if err := m.Footprint.CannotSpread(m.Name); err != nil && !p.deps.Patched() {
+		in.Unreadable = err
+	}
+	plan, err := split.Choose(in)
+	plan.Context = window // of each answer
+	if err != nil && !errors.Is(err, split.ErrSlow) {
+		return plan, err
+	}
+	lead := machines[slices.IndexFunc(machines, func(m split.Machine) bool { return m.ID == p.deps.Self })] // each plan has its lead
+	unmeasured := lead.Cards == 0 || lead.CardSpeed == 0
+	if self := p.deps.View().SelfNode(); self.Accelerated() && unmeasured && plan.LeadLayers > 0 {
+		plan.Text += "; the graphics card of " + self.Name + " makes it faster"
+	} else if err != nil { // better than nothing, once the model is split
+		plan.Slow, plan.Text = true, fmt.Sprint(plan.Text, "; ", split.ErrSlow)
+	}
+	return plan, nil
+}
+
+// engineNumber returns a number from the environment of this node's Ollama, or 0.
+func (p *Planner) engineNumber(variable string) int {
+	number, err := strconv.Atoi(p.deps.Variable(variable))
+	if err != nil {
+		return 0
+	}
+	return max(number, 0)
+}
+
+// machines returns the machines that can compute a part of a model now.
+func (p *Planner) machines(ctx context.Context, had map[cluster.NodeID]int64, without []cluster.NodeID) (machines []split.Machine) {
+	for _, node := range p.deps.View().Nodes {
+		switch {
+		case node.Condition == cluster.Dead || node.State != cluster.Active || node.Leaving:
+		case node.ID == p.deps.Self:
+			machines = append(machines, p.asLead(ctx, node, had))
+		case !slices.Contains(without, node.ID):
+			machines = append(machines, split.LenderOf(node, had[node.ID]))
+		}
+	}
+	return machines
+}
+
+// asLead returns this machine as the lead of a plan. The View may be half a minute old, and count an engine that has just ended.
+func (p *Planner) asLead(ctx context.Context, self *cluster.Node, had map[cluster.NodeID]int64) split.Machine {
+	node := *self
+	now := p.deps.Latest()
+	if len(had) > 0 { // else the cards may sleep on
+		now = p.deps.Measure(ctx)
+	}
+	node.Machine = p.deps.Counted(now)
+	lead := split.MachineOf(&node)
+	if now.Accelerated() { // llama.cpp's programs come together, so llama-server has the cards of ggml-rpc-server
+		if cards, known := p.deps.Cards(ctx); known && len(cards) == 0 {
+			lead.OnCards = 0
+		}
+	}
+	own := now.CardMemory()
+	own.Free = min(own.Free, lead.OnCards)
+	main := p.deps.MainMemory(ctx)
+	main.Free += had[p.deps.Self] - main.Total/20
+	now.Memory, now.Room = main, &cluster.Room{All: cluster.Memory{Total: main.Total + own.Total, Free: main.Free + own.Free}}
+	now = p.deps.Counted(now)
+	lead.Free = now.ForModels().All.Free
+	return lead
+}

@@ -1,0 +1,34 @@
+package wake
+
+import (
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// LeadAnswers reports whether a living node that leads a split model is busy. Each heartbeat says so, also while a slow part computes in silence.
+func LeadAnswers(v *cluster.View) bool {
+	split := func(m cluster.Model) bool { return m.Spread != "" }
+	return slices.ContainsFunc(v.Nodes, func(lead *cluster.Node) bool {
+		return lead.Condition != cluster.Dead && lead.Slots.Busy > 0 && slices.ContainsFunc(lead.Models, split)
+	})
+}
+
+// Copies reports whether this node fetches a model, or has one that another node fetches.
+func Copies(v *cluster.View) bool {
+	self := v.SelfNode()
+	holds := func(f cluster.Fetch) bool {
+		return slices.ContainsFunc(self.Models, func(m cluster.Model) bool { return m.Of() == f.Digest })
+	}
+	return len(self.Fetches) > 0 || slices.ContainsFunc(v.Nodes, func(o *cluster.Node) bool {
+		return o.Condition != cluster.Dead && slices.ContainsFunc(o.Fetches, holds)
+	})
+}
+
+// Renewed reports whether an engine has answered between two looks at its loaded models. Each answer changes the time at which its model
+// expires, also an answer that went past this node.
+func Renewed(before, now []cluster.Loaded) bool {
+	return slices.ContainsFunc(now, func(l cluster.Loaded) bool {
+		return !slices.ContainsFunc(before, func(b cluster.Loaded) bool { return b.Name == l.Name && b.ExpiresAt.Equal(l.ExpiresAt) })
+	})
+}
