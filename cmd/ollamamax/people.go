@@ -23,7 +23,9 @@ func inviteCommand() *cobra.Command {
 	var request api.KeyRequest
 	var cmd *cobra.Command
 	cmd = actionCommand("invite NAME", "Create a link that gives a person access", 1, "one NAME", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-		return invite(ctx, cmd, c, api.InvitationRequest{User: args[0], Role: request.Role, Models: request.Models, Limits: request.Limits})
+		return invite(ctx, cmd, c, api.InvitationRequest{
+			User: args[0], Role: request.Role, Models: request.Models, Limits: request.Limits, NoReserve: request.NoReserve,
+		})
 	})
 	keyFlags(cmd, &request)
 	return cmd
@@ -55,7 +57,12 @@ func keyCommand() *cobra.Command {
 				if k.ExpiresAt != nil {
 					expires = k.ExpiresAt.Format(time.RFC3339)
 				}
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", k.ID, k.User, k.Role, k.Kind, cmp.Or(strings.Join(k.Models, ", "), "all"), cmp.Or((*limits)(&k.Limits).String(), "-"), k.CreatedAt.Format(time.RFC3339), expires)
+				models, limited := cmp.Or(strings.Join(k.Models, ", "), "all"), (*limits)(&k.Limits).String()
+				if k.NoReserve {
+					limited = strings.TrimPrefix(limited+", no reserve", ", ")
+				}
+				made := k.CreatedAt.Format(time.RFC3339)
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", k.ID, k.User, k.Role, k.Kind, models, cmp.Or(limited, "-"), made, expires)
 			}
 		}),
 		actionCommand("revoke ID", "Revoke a key or an invitation, given its id or the key itself", 1, "one ID", func(ctx context.Context, c *api.Client, args []string) (string, error) {
@@ -72,6 +79,7 @@ func keyCommand() *cobra.Command {
 func keyFlags(cmd *cobra.Command, request *api.KeyRequest) {
 	cmd.Flags().Var((*patterns)(&request.Models), "models", "allow only models that match a `PATTERN`, such as 'llama*,qwen3'; may be repeated (default: all models)")
 	cmd.Flags().Var((*limits)(&request.Limits), "limit", "limit the use: a `LIMIT` such as 600/m, 5000/d, '100k tokens/m' or '4 streams'; may be repeated")
+	cmd.Flags().BoolVar(&request.NoReserve, "no-reserve", false, "never send this key's prompts to a reserve, outside this cluster")
 	cmd.Flags().StringVar(&request.Role, "role", "", "what the key allows: `ROLE` is viewer, user, operator or administrator (default: user; for a person from a backup, the earlier role)")
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -18,9 +19,19 @@ func usageCommand() *cobra.Command {
 	cmd := showCommand("usage", "Show who used which model, and how much", noArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
 		return f.get(ctx, fmt.Sprintf("/api/v1/usage?days=%d", days))
 	}, func(w *tabwriter.Writer, l api.UsageList) {
-		fmt.Fprintln(w, "DAY\tUSER\tKEY\tMODEL\tREQUESTS\tPROMPT TOKENS\tANSWER TOKENS\tTIME")
+		anyLeft := slices.ContainsFunc(l.Usage, func(u api.Usage) bool { return u.ToReserve > 0 })
+		endLine := func(toReserve any) {
+			if anyLeft {
+				fmt.Fprint(w, "\t", toReserve)
+			}
+			fmt.Fprintln(w)
+		}
+		fmt.Fprint(w, "DAY\tUSER\tKEY\tMODEL\tREQUESTS\tPROMPT TOKENS\tANSWER TOKENS\tTIME")
+		endLine("SENT TO A RESERVE")
 		for _, u := range l.Usage {
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%d\t%d\t%s\n", u.Day, cmp.Or(u.User, "-"), cmp.Or(u.Key, "-"), u.Model, u.Requests, u.PromptTokens, u.OutputTokens, seconds(time.Duration(u.Took)))
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t", u.Day, cmp.Or(u.User, "-"), cmp.Or(u.Key, "-"), u.Model)
+			fmt.Fprintf(w, "%d\t%d\t%d\t%s", u.Requests, u.PromptTokens, u.OutputTokens, seconds(time.Duration(u.Took)))
+			endLine(u.ToReserve)
 		}
 		printMissing(w, l.Missing)
 	})

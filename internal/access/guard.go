@@ -101,11 +101,14 @@ func (rs Routes) Handle(pattern string, next http.Handler) {
 		// A wrong or weak key does no harm on Ollama's routes and for reading. Everywhere else, a caller who sends a key gets only its rights.
 		free := (keyless || !own || need == cluster.Viewer) && g.cfg.roleWithoutKey(r, own).Includes(need)
 		allowed := err == nil && caller.Role.Includes(need)
+		barred := caller.NoReserve || err != nil && !keyless // a key that has expired, or is not known yet, may have been barred
 		switch {
 		case allowed, err == nil && !free:
 			r = r.WithContext(cluster.WithCaller(r.Context(), caller))
 		case free && own && g.cfg.trusts(r):
-			r = r.WithContext(cluster.WithCaller(r.Context(), cluster.Caller{Trusted: true}))
+			r = r.WithContext(cluster.WithCaller(r.Context(), cluster.Caller{Trusted: true, NoReserve: barred}))
+		case free && barred:
+			r = r.WithContext(cluster.WithCaller(r.Context(), cluster.Caller{NoReserve: true}))
 		}
 		switch {
 		case allowed && caller.Restricted() && !forRestrictedKeys[pattern]:
@@ -293,5 +296,6 @@ var machine = cluster.Caller{Key: machineKey, Role: cluster.Administrator}
 func RunsThisMachine(c cluster.Caller) bool { return c.Key == machineKey }
 
 func callerOf(k cluster.Key) cluster.Caller {
-	return cluster.Caller{User: k.User, Key: k.ID, Role: k.Role, Models: k.Models, Limits: k.Limits}
+	models, barred := cluster.SplitBar(k.Models)
+	return cluster.Caller{User: k.User, Key: k.ID, Role: k.Role, Models: models, Limits: k.Limits, NoReserve: barred}
 }

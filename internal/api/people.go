@@ -15,6 +15,8 @@ type KeyRequest struct {
 	Models []string `json:"models,omitempty"`
 	// Limits has texts such as "600/m": see cluster.Limit.
 	Limits []cluster.Limit `json:"limits,omitempty"`
+	// NoReserve bars the key from reserves. A key is also barred if a barred key creates it, or if its user was barred in the backup.
+	NoReserve bool `json:"no_reserve,omitempty"`
 	// Expires is a duration such as 90d; "": the key does not expire.
 	Expires string `json:"expires,omitempty"`
 	// PublicKey is the line in an SSH .pub file. Without it, the response has a new secret.
@@ -31,6 +33,8 @@ type Key struct {
 	Limits    []cluster.Limit  `json:"limits"`
 	CreatedAt time.Time        `json:"created_at"`
 	ExpiresAt *time.Time       `json:"expires_at,omitempty"`
+	// NoReserve says that no request with this key goes to a reserve.
+	NoReserve bool `json:"no_reserve,omitempty"`
 	// OtherKeys is the number of the user's other keys.
 	OtherKeys int `json:"other_keys,omitempty"`
 	// Restored describes the rights of a new key whose user is from a backup.
@@ -74,10 +78,11 @@ type People struct {
 // InvitationRequest is the body of POST /api/v1/invitations.
 type InvitationRequest struct {
 	User string `json:"user"`
-	// Role, Models and Limits are for the key that the person gets, as in KeyRequest.
-	Role   string          `json:"role,omitempty"`
-	Models []string        `json:"models,omitempty"`
-	Limits []cluster.Limit `json:"limits,omitempty"`
+	// Role, Models, Limits and NoReserve are for the key that the person gets, as in KeyRequest.
+	Role      string          `json:"role,omitempty"`
+	Models    []string        `json:"models,omitempty"`
+	Limits    []cluster.Limit `json:"limits,omitempty"`
+	NoReserve bool            `json:"no_reserve,omitempty"`
 }
 
 // Invitation is a link that gives one person a key.

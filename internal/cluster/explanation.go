@@ -13,6 +13,7 @@ type Choice struct {
 	Busy    bool    // the node was writing other answers
 	Faster  float64 // the node's expected speed divided by the best free node's; 0 if no other node was free
 	Silent  string  // the node that got the request first and sent nothing
+	Left    string  // why the request goes to a reserve; "" if it does not
 }
 
 // Text returns the reason in one short sentence, or "" if no node had the model. Waited is how long the request waited
@@ -20,6 +21,8 @@ type Choice struct {
 func (c *Choice) Text(node string, waited time.Duration) string {
 	why := "model loaded"
 	switch {
+	case c.Left != "":
+		return c.Left
 	case c.Silent != "":
 		return c.Silent + " was silent"
 	case c.Holders == 0:
@@ -55,6 +58,15 @@ type Explanation struct {
 	Reason     string      `json:"reason"`  // one sentence for people
 	Waiting    int         `json:"waiting"` // requests in the queue
 	Candidates []Candidate `json:"candidates"`
+	// Reserves has each reserve of the cluster.
+	Reserves []ReserveVerdict `json:"reserves,omitempty"`
+}
+
+// ReserveVerdict says whether a reserve would get the request now, and why.
+type ReserveVerdict struct {
+	Name string `json:"name"`
+	Used bool   `json:"used"`
+	Why  string `json:"why"`
 }
 
 // For returns what a caller may see. A key for some models gets no sentences from engines and machines, which may name other models.

@@ -62,7 +62,7 @@ type Key struct {
 	Kind KeyKind  `json:"kind"`
 	// Hash is the SHA-256 of the secret text, or of the public key in SSH's wire format.
 	Hash []byte `json:"hash"`
-	// Models are patterns of the models that the key may use, such as "llama*". None: all models.
+	// Models are patterns of the models that the key may use, such as "llama*". None: all models. Read them with SplitBar.
 	Models []string `json:"models,omitempty"`
 	// Limits count the key's use on all nodes together.
 	Limits    []Limit   `json:"limits,omitempty"`
@@ -231,8 +231,10 @@ type Caller struct {
 	User   string // "" if the node does not ask for keys
 	Key    string // the id of the key
 	Role   UserRole
-	Models []string // as in Key
+	Models []string // as in Key, without the bar
 	Limits []Limit  // as in Key
+	// NoReserve says that no request of the caller may go to a reserve.
+	NoReserve bool
 	// Trusted marks a program without a key that access.mode: trusted has let in. It may have been written before there were keys.
 	Trusted bool
 }

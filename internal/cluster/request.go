@@ -56,6 +56,8 @@ type Request struct {
 	Since      time.Time         // arrival; the zero time means long ago
 	Priority   Priority
 	Deadline   time.Time // the zero time means none
+	// Leaving says when the request may go to a reserve.
+	Leaving Leaving
 	// Again says that the request was sent to a node that then failed. It goes before requests that have not been sent
 	// yet.
 	Again bool

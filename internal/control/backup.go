@@ -119,11 +119,14 @@ func (c *Control) withRestoredRights(request api.KeyRequest) (api.KeyRequest, st
 		return request, ""
 	}
 	request.Role = cmp.Or(request.Role, string(p.Role))
+	models, barred := cluster.SplitBar(p.Models)
 	if request.Models == nil {
-		request.Models = p.Models
+		request.Models = models
 	}
+	request.NoReserve = request.NoReserve || barred
 	if request.Limits == nil {
 		request.Limits = p.Limits
 	}
-	return request, backup.Rights(cluster.Person{Role: cluster.UserRole(request.Role), Models: request.Models, Limits: request.Limits})
+	models = cluster.JoinBar(request.Models, request.NoReserve)
+	return request, backup.Rights(cluster.Person{Role: cluster.UserRole(request.Role), Models: models, Limits: request.Limits})
 }

@@ -92,7 +92,9 @@ func (c *Control) invite(r *http.Request) (int, any, error) {
 		}
 	}
 	secret := cluster.NewSecret()
-	rights, restored := c.withRestoredRights(api.KeyRequest{User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits})
+	rights := api.KeyRequest{User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits}
+	rights.NoReserve = request.NoReserve || cluster.CallerOf(r.Context()).NoReserve
+	rights, restored := c.withRestoredRights(rights)
 	k, err := newKey(rights, cluster.Invitation, cluster.HashSecret(secret))
 	if err != nil {
 		return 0, nil, err
@@ -154,6 +156,7 @@ func (c *Control) createKey(r *http.Request) (int, any, error) {
 		}
 		hash = cluster.HashSecret(string(public.Marshal()))
 	}
+	request.NoReserve = request.NoReserve || cluster.CallerOf(r.Context()).NoReserve
 	request, restored := c.withRestoredRights(request)
 	k, err := newKey(request, kind, hash)
 	if err != nil {
@@ -200,11 +203,12 @@ func newKey(request api.KeyRequest, kind cluster.KeyKind, hash []byte) (cluster.
 		return cluster.Key{}, badRequest(err.Error(), "")
 	}
 	for _, pattern := range request.Models {
-		if !cluster.ValidPattern(pattern) {
+		if !cluster.ValidPattern(pattern) || pattern == cluster.BarPattern {
 			return cluster.Key{}, badRequest(fmt.Sprintf("%q is not a valid pattern for model names", pattern), "write it like llama* or qwen3:8b")
 		}
 	}
-	return cluster.Key{User: strings.ToLower(user), Role: role, Kind: kind, Hash: hash, Models: request.Models, Limits: request.Limits}, nil
+	models := cluster.JoinBar(request.Models, request.NoReserve)
+	return cluster.Key{User: strings.ToLower(user), Role: role, Kind: kind, Hash: hash, Models: models, Limits: request.Limits}, nil
 }
 
 func badRequest(message, hint string) error {
@@ -212,7 +216,11 @@ func badRequest(message, hint string) error {
 }
 
 func keyForAPI(k cluster.Key) api.Key {
-	key := api.Key{ID: k.ID, User: k.User, Role: k.Role, Kind: k.Kind, Models: append([]string{}, k.Models...), Limits: append([]cluster.Limit{}, k.Limits...), CreatedAt: k.CreatedAt.UTC()}
+	models, barred := cluster.SplitBar(k.Models)
+	key := api.Key{
+		ID: k.ID, User: k.User, Role: k.Role, Kind: k.Kind, CreatedAt: k.CreatedAt.UTC(),
+		Models: append([]string{}, models...), Limits: append([]cluster.Limit{}, k.Limits...), NoReserve: barred,
+	}
 	if !k.ExpiresAt.IsZero() {
 		expires := k.ExpiresAt.UTC()
 		key.ExpiresAt = &expires

@@ -21,7 +21,7 @@ import (
 type line struct{ user, key, model string }
 
 type totals struct {
-	requests int64
+	requests, toReserve int64
 	cluster.Spent
 }
 
@@ -46,14 +46,15 @@ func (l *Ledger) open(date string) *day {
 	if d == nil {
 		d = &day{lines: map[line]*totals{}}
 		for _, u := range l.read(date) {
-			d.lines[line{u.User, u.Key, u.Model}] = &totals{u.Requests, cluster.Spent{PromptTokens: u.PromptTokens, OutputTokens: u.OutputTokens, Took: time.Duration(u.Took)}}
+			spent := cluster.Spent{PromptTokens: u.PromptTokens, OutputTokens: u.OutputTokens, Took: time.Duration(u.Took)}
+			d.lines[line{u.User, u.Key, u.Model}] = &totals{u.Requests, u.ToReserve, spent}
 		}
 		l.days[date] = d
 	}
 	return d
 }
 
-// addUsage counts one prompt on which an engine has worked.
+// addUsage counts one prompt on which an engine has worked, or which was sent to a reserve.
 func (l *Ledger) addUsage(c cluster.Caller, model string, spent cluster.Spent, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -67,6 +68,9 @@ func (l *Ledger) addUsage(c cluster.Caller, model string, spent cluster.Spent, n
 		d.lines[at] = t
 	}
 	t.requests++
+	if spent.Left {
+		t.toReserve++
+	}
 	t.PromptTokens += spent.PromptTokens
 	t.OutputTokens += spent.OutputTokens
 	t.Took += spent.Took
@@ -77,7 +81,7 @@ func (d *day) list(date string) []api.Usage {
 	all := make([]api.Usage, 0, len(d.lines))
 	for of, t := range d.lines {
 		all = append(all, api.Usage{Day: date, User: of.user, Key: of.key, Model: of.model, Requests: t.requests,
-			PromptTokens: t.PromptTokens, OutputTokens: t.OutputTokens, Took: api.Duration(t.Took)})
+			PromptTokens: t.PromptTokens, OutputTokens: t.OutputTokens, Took: api.Duration(t.Took), ToReserve: t.toReserve})
 	}
 	return all
 }
@@ -173,6 +177,7 @@ func Sum(all []api.Usage) []api.Usage {
 		k := key{u.Day, line{u.User, u.Key, u.Model}}
 		if sum := by[k]; sum != nil {
 			sum.Requests += u.Requests
+			sum.ToReserve += u.ToReserve
 			sum.PromptTokens += u.PromptTokens
 			sum.OutputTokens += u.OutputTokens
 			sum.Took += u.Took

@@ -52,6 +52,7 @@ func Of(s *cluster.State, now time.Time, confirmed bool) api.Backup {
 }
 
 // people returns each user with the rights of one valid key: the newest of those with the highest role. An invitation counts only for a user without a key.
+// If any of a user's keys is barred from reserves, the user is.
 func people(s *cluster.State, now time.Time) map[string]cluster.Person {
 	rank := func(k cluster.Key) int {
 		if k.Kind == cluster.Invitation {
@@ -64,7 +65,11 @@ func people(s *cluster.State, now time.Time) map[string]cluster.Person {
 		return cmp.Or(cmp.Compare(rank(a), rank(b)), a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.ID, b.ID))
 	}) {
 		if _, err := s.Key(k.ID, now); err == nil {
-			all[k.User] = k.Person()
+			p := k.Person()
+			_, wasBarred := cluster.SplitBar(all[k.User].Models)
+			models, barred := cluster.SplitBar(p.Models)
+			p.Models = cluster.JoinBar(models, barred || wasBarred)
+			all[k.User] = p
 		}
 	}
 	return all

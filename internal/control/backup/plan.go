@@ -94,8 +94,12 @@ func CheckCluster(b api.Backup, s *cluster.State, now time.Time) error {
 // Rights describes what a person may do, such as "role user, models llama*, limit 600/m".
 func Rights(p cluster.Person) string {
 	text := "role " + string(p.Role)
-	if len(p.Models) > 0 {
-		text += ", models " + strings.Join(p.Models, " ")
+	models, barred := cluster.SplitBar(p.Models)
+	if len(models) > 0 {
+		text += ", models " + strings.Join(models, " ")
+	}
+	if barred {
+		text += ", no reserve"
 	}
 	for _, l := range p.Limits {
 		text += ", limit " + l.String()

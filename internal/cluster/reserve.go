@@ -1,0 +1,76 @@
+package cluster
+
+import (
+	"fmt"
+	"net/http"
+	"time"
+)
+
+// Reserve describes an engine outside the house: another cluster, or a service. It gets a request only if no own engine can take it
+// in time. Its models are no Holders, so they are never counted, placed or chosen for a name. See View.InReserves.
+type Reserve struct {
+	// DailyTokens is the limit for prompts and answers together, and UsedTokens is today's count. A day begins at midnight UTC.
+	DailyTokens int64 `json:"daily_tokens"`
+	UsedTokens  int64 `json:"used_tokens"`
+	// MaxWaitSeconds is how long a request waits for an own slot before it may go to the reserve.
+	MaxWaitSeconds float64 `json:"max_wait_seconds"`
+	// TimeoutSeconds is the silence after which a request to the reserve is given up.
+	TimeoutSeconds float64 `json:"timeout_seconds"`
+	// Cause and Why say what went wrong with the last request; "" if nothing did. Closed says that the reserve gets no request now.
+	Cause  Cause  `json:"cause,omitempty"`
+	Why    string `json:"why,omitempty"`
+	Closed bool   `json:"closed,omitempty"`
+	// LeftOut is the number of models that the reserve lists beyond the limit. They cannot be used.
+	LeftOut int `json:"left_out,omitempty"`
+}
+
+// The causes of a Reserve. CauseHangs and CauseOther occur too.
+const (
+	CauseUsedUp     Cause = "used_up"     // today's tokens
+	CauseKeyRefused Cause = "key_refused" // it answers 401 or 403
+	CauseThrottled  Cause = "throttled"   // it answers 429
+	CauseFalseUsage Cause = "false_usage" // it reports numbers of tokens that cannot be true
+)
+
+// MaxWait returns MaxWaitSeconds.
+func (r *Reserve) MaxWait() time.Duration { return boundedDuration(r.MaxWaitSeconds) }
+
+// Timeout returns TimeoutSeconds.
+func (r *Reserve) Timeout() time.Duration { return boundedDuration(r.TimeoutSeconds) }
+
+// boundedDuration converts seconds that another node has told.
+func boundedDuration(seconds float64) time.Duration {
+	return time.Duration(min(max(seconds, 0), PerDay.Seconds()) * float64(time.Second))
+}
+
+// UntilTomorrow returns the time until daily limits begin anew.
+func UntilTomorrow(now time.Time) time.Duration { return now.Truncate(PerDay).Add(PerDay).Sub(now) }
+
+// Leaving says when a request may go to a reserve.
+type Leaving int8
+
+// The values of Leaving. Each allows all that the one before it allows.
+const (
+	Stays         Leaving = iota // never
+	LeavesIfBusy                 // if the wait for an own slot would pass the limit
+	LeavesIfAlone                // also if no own engine has the model, or all that have it are down
+	LeavesIfTried                // the own engines that were tried count as down: they could not be reached
+)
+
+// BarHeader with the value "no" keeps a request from all reserves, and their models from a list. Each request to a reserve has it.
+// So a request crosses at most once, and two clusters do not list each other's reserves.
+const BarHeader = "X-Reserve"
+
+// DigestHeader tells another cluster which model a request that has crossed needs.
+const DigestHeader = "X-Reserve-Digest"
+
+// Barring reads BarHeader.
+func Barring(h http.Header) (barred bool, err error) {
+	for _, value := range h[BarHeader] {
+		if value != "no" && value != "yes" {
+			return true, fmt.Errorf("%s is %.40q: write no to keep the request from all reserves, or yes", BarHeader, value)
+		}
+		barred = barred || value == "no"
+	}
+	return barred, nil
+}
