@@ -1,0 +1,185 @@
+package dialect
+
+import (
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
+
+// This file reads and writes the requests of /v1/chat/completions.
+
+func (r *reading) chatCompletionsRequest(body rawjson.Value) {
+	for name, v := range r.fields(body) {
+		switch name {
+		case "messages":
+			for message := range r.list(v) {
+				r.openAIMessage(message)
+			}
+		case "tools":
+			r.functions(v)
+		case "tool_choice":
+			r.openAIChoice(v)
+		case "parallel_tool_calls":
+			r.parallelCalls(v)
+		case "response_format":
+			r.schemaFormat(v)
+		case "reasoning_effort":
+			r.effort(v)
+		case "reasoning":
+			r.reasoning(v)
+		case "chat_template_kwargs":
+			r.templateArguments(v)
+		case "thinking_budget_tokens":
+			r.thinking.budget = v
+		case "logprobs", "top_logprobs":
+			r.logprobs(name, v)
+		case "continue_final_message":
+			r.continues = r.bool(v)
+		case "add_generation_prompt":
+			if r.bool(v) == body.Get("continue_final_message").IsTrue() {
+				r.refuse("must be the opposite of continue_final_message")
+			}
+		case "verbosity":
+			r.dropField(name) // a hint that only OpenAI's own models know
+		default:
+			r.openAIMember(name, v)
+		}
+	}
+	r.continues = r.continues && r.endsWithAssistant()
+}
+
+func (r *reading) parallelCalls(v rawjson.Value) {
+	if !r.bool(v) {
+		r.serial = r.field()
+	}
+}
+
+// templateArguments reads the switch for thinking of llama-server and vLLM. Its name depends on the model.
+func (r *reading) templateArguments(v rawjson.Value) {
+	for name, v := range r.fields(v) {
+		if name == "enable_thinking" || name == "thinking" {
+			r.think(v)
+		} else {
+			r.refuse("cannot be translated")
+		}
+	}
+}
+
+func (r *reading) openAIMessage(message rawjson.Value) {
+	var t turn
+	for name, v := range r.fields(message) {
+		switch name {
+		case "role":
+			t.role = r.role(v)
+		case "content":
+			t.content = r.openAIContent(v)
+		case "reasoning", "reasoning_content":
+			t.thinking = appendPiece(nil, r.string(v))
+		case "tool_calls":
+			r.functionCalls(&t, v)
+		case "tool_call_id":
+			t.callID = r.name(v)
+		case "name":
+			if t.toolName = r.name(v); !message.Get("role").Inside().Is(toolRole) {
+				r.other(name, v)
+			}
+		case "parsed": // OpenAI's client repeats the content there
+		default:
+			r.other(name, v)
+		}
+	}
+	r.addTurn(t)
+}
+
+func (r *reading) openAIContent(v rawjson.Value) (content []piece) {
+	if v.IsString() {
+		return appendPiece(nil, v.Inside())
+	}
+	for part := range r.list(v) {
+		switch kind := r.typeOf(part); kind {
+		case "text", "refusal":
+			content = r.textPart(content, part, kind)
+		case "image_url":
+			r.only(part, kind, func(picture rawjson.Value) {
+				if picture.IsString() {
+					content = append(content, r.pictureAt(picture))
+					return
+				}
+				r.only(picture, "url", func(url rawjson.Value) { content = append(content, r.pictureAt(url)) })
+			})
+		case "input_audio":
+			r.only(part, kind, func(audio rawjson.Value) {
+				content = append(content, r.embedded("audio/"+r.name(audio.Get("format")), r.string(audio.Get("data"))))
+			})
+		default:
+			r.unknownType(kind)
+		}
+	}
+	return content
+}
+
+func (p *prompt) chatCompletionsRequest() tree {
+	messages := []tree{}
+	for _, t := range p.conversation() {
+		messages = append(messages, openAIMessage(t))
+	}
+	request := tree{"messages": messages, "tools": p.functionList(), "thinking_budget_tokens": p.thinking.budget}
+	p.writeOpenAIChoice(request)
+	p.writeOpenAISettings(request)
+	if p.continues { // else vLLM ends the last message and begins another
+		request["continue_final_message"], request["add_generation_prompt"] = true, false
+	}
+	if p.format.schema != nil {
+		request["response_format"] = tree{"type": "json_schema", "json_schema": p.format.openAI()}
+	} else if p.format.field != "" {
+		request["response_format"] = tree{"type": "json_object"}
+	}
+	// Some engines read the effort, and others only the arguments of the model's template.
+	switch wish := p.thinking; {
+	case wish.off:
+		request["reasoning_effort"] = "none"
+		request["chat_template_kwargs"] = tree{"enable_thinking": false, "thinking": false}
+	case wish.effort != "":
+		request["reasoning_effort"] = wish.effort
+	case wish.on:
+		request["chat_template_kwargs"] = tree{"enable_thinking": true, "thinking": true}
+	}
+	return request
+}
+
+func openAIMessage(t turn) tree {
+	message := tree{"role": t.role, "content": textOf(t.told())}
+	if hasMedia(t.content) {
+		message["content"] = openAIParts(t.told())
+	}
+	if t.thinking != nil { // llama-server reads the first, newer vLLMs the second
+		message["reasoning_content"], message["reasoning"] = textOf(t.thinking), textOf(t.thinking)
+	}
+	var calls []tree
+	for _, c := range t.calls {
+		calls = append(calls, tree{"id": c.id, "type": "function", "function": tree{"name": c.name, "arguments": c.argumentsText()}})
+	}
+	message["tool_calls"] = calls
+	if t.role == toolRole {
+		message["tool_call_id"] = t.callID
+	}
+	if t.role == toolRole && t.toolName != "" { // some templates name the tool in its result
+		message["name"] = t.toolName
+	}
+	return message
+}
+
+func openAIParts(content []piece) (parts []tree) {
+	for _, piece := range content {
+		switch m := piece.media; {
+		case m == nil:
+			parts = append(parts, tree{"type": "text", "text": joined{piece.text}})
+		case m.isAudio():
+			audio := tree{"data": joined{m.data}, "format": strings.TrimPrefix(m.kind, "audio/")}
+			parts = append(parts, tree{"type": "input_audio", "input_audio": audio})
+		default:
+			parts = append(parts, tree{"type": "image_url", "image_url": tree{"url": m.asURL()}})
+		}
+	}
+	return parts
+}

@@ -1,0 +1,82 @@
+package dialect
+
+import "github.com/ollamamax/ollamamax/internal/rawjson"
+
+// This file reads and writes the requests of /v1/completions.
+
+func (r *reading) completionsRequest(body rawjson.Value) {
+	r.completes = true
+	for name, v := range r.fields(body) {
+		switch name {
+		case "prompt":
+			r.text = r.onlyPrompt(v)
+		case "suffix":
+			if len(r.string(v)) > 0 {
+				r.suffix = v
+			}
+		case "logprobs":
+			r.set("logprobs", rawjson.Value("true"))
+			r.logprobs("top_logprobs", v)
+		case "echo":
+			r.onlyFalse(v)
+		default:
+			r.openAIMember(name, v)
+		}
+	}
+	if len(r.text) == 0 { // an Ollama would only load the model
+		r.refuseField("prompt", "must not be empty")
+	}
+}
+
+// onlyPrompt reads a text, which may be the only element of a list.
+func (r *reading) onlyPrompt(v rawjson.Value) (text rawjson.Escaped) {
+	if !v.IsArray() {
+		return r.string(v)
+	}
+	for element := range r.list(v) {
+		if text != nil {
+			r.refuse("cannot be translated: send one prompt in each request")
+		}
+		text = r.string(element)
+	}
+	return text
+}
+
+// openAIMember reads a member that completions and chat completions both have.
+func (r *reading) openAIMember(name string, v rawjson.Value) {
+	switch name {
+	case "model":
+	case "stream":
+		r.stream = r.bool(v)
+	case "stream_options":
+		r.streamOptions(v)
+	case "n", "best_of":
+		if r.number(v) != 1 {
+			r.refuse("cannot be translated: ask for one answer in each request")
+		}
+	default:
+		r.setting(name, v)
+	}
+}
+
+func (p *prompt) completionsRequest() tree {
+	if !p.completes {
+		p.refuseField("prompt", "needs the model's template: send it with raw")
+	}
+	p.cannotSay(p.format.field)
+	if p.thinking.off {
+		p.dropField(p.thinking.field) // only a template could tell the model
+	} else {
+		p.cannotSay(p.thinking.field)
+	}
+	// Without max_tokens, vLLM ends the answer after 16 tokens.
+	request := tree{"prompt": joined{p.text}, "suffix": p.suffix, "max_tokens": rawjson.Value("null")}
+	if alternatives := p.take("top_logprobs"); p.take("logprobs") != nil {
+		request["logprobs"] = 1 // llama-server takes 0 for none
+		if alternatives != nil {
+			request["logprobs"] = alternatives
+		}
+	}
+	p.writeOpenAISettings(request)
+	return request
+}

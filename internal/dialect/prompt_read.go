@@ -1,0 +1,284 @@
+package dialect
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
+
+// The limits of a request that is translated.
+const (
+	maxPromptItems = 100_000 // elements of all its lists: messages, their parts, calls and tools
+	maxPromptName  = 512     // bytes in a name or an id
+	// itemMemory is about the most memory that an item takes until its translation is sent.
+	itemMemory = 2 << 10
+	// freeMemory is the memory that a translation takes before it reserves any.
+	freeMemory = 64 << 10
+)
+
+// reading fills a prompt from a client's body. After the first error its loops end, and its other methods do no harm.
+type reading struct {
+	prompt
+	system []piece    // from a field of its own; it comes before all turns
+	path   []pathStep // to the value that is being read
+	items  int
+	hold   func(int64) error
+	unheld int // bytes of memory that are not reserved yet
+}
+
+// pathStep leads to a member, or to an element if it has no name.
+type pathStep struct {
+	name  string
+	index int
+}
+
+// readPrompt reads a request. The caller must look at the prompt's error.
+func readPrompt(form Form, body rawjson.Value, hold func(int64) error) *prompt {
+	r := &reading{hold: hold}
+	promptCodecs[form].read(r, body)
+	if len(r.system) > 0 {
+		r.turns = slices.Insert(r.turns, 0, turn{role: systemRole, content: r.system})
+	}
+	if r.err == nil {
+		r.joinSystemTurns()
+		r.pairCalls()
+		r.applyChoice()
+	}
+	return &r.prompt
+}
+
+// fields yields the members of an object that are not null, with their names in lower case.
+func (r *reading) fields(v rawjson.Value) iter.Seq2[string, rawjson.Value] {
+	return func(yield func(string, rawjson.Value) bool) {
+		if !v.IsObject() {
+			r.refuse("must be an object")
+		}
+		var seen []string
+		for key, value := range v.Members {
+			if value.IsNull() {
+				continue
+			}
+			if len(key) > maxPromptName || len(seen) == maxObjectFields {
+				r.refuse("has too many fields, or one whose name is too long")
+			}
+			if r.err != nil {
+				return
+			}
+			name := key.Name()
+			r.path = append(r.path, pathStep{name: name})
+			if slices.Contains(seen, name) {
+				r.refuse("is there twice")
+			}
+			seen = append(seen, name)
+			more := yield(name, value)
+			if r.path = r.path[:len(r.path)-1]; !more {
+				return
+			}
+		}
+	}
+}
+
+const maxObjectFields = 100
+
+// list yields the elements of an array.
+func (r *reading) list(v rawjson.Value) iter.Seq[rawjson.Value] {
+	return func(yield func(rawjson.Value) bool) {
+		if !v.IsArray() {
+			r.refuse("must be a list")
+		}
+		index := 0
+		for element := range v.Elements {
+			if r.items++; r.items > maxPromptItems {
+				r.refuse(fmt.Sprintf("is beyond the limit of %d messages, parts and tools in one request", maxPromptItems))
+			}
+			if r.reserve(itemMemory); r.err != nil {
+				return
+			}
+			r.path = append(r.path, pathStep{index: index})
+			more := yield(element)
+			if r.path = r.path[:len(r.path)-1]; !more {
+				return
+			}
+			index++
+		}
+	}
+}
+
+// reserve counts memory that the translation will take.
+func (r *reading) reserve(bytes int) {
+	if r.unheld += bytes; r.unheld > freeMemory && r.hold != nil && r.err == nil {
+		r.err, r.unheld = r.hold(int64(r.unheld)), 0
+	}
+}
+
+// field returns the name of the value that is being read, such as messages[2].content.
+func (r *reading) field() string {
+	var name strings.Builder
+	for i, step := range r.path {
+		switch {
+		case step.name == "":
+			name.WriteString("[" + strconv.Itoa(step.index) + "]")
+		case i > 0:
+			name.WriteString("." + step.name)
+		default:
+			name.WriteString(step.name)
+		}
+	}
+	return name.String()
+}
+
+// refuse fails for the value that is being read.
+func (r *reading) refuse(why string) {
+	if r.err == nil {
+		r.refuseField(r.field(), why)
+	}
+}
+
+// unknownValue refuses a field for its value, such as the type of a part.
+func (r *reading) unknownValue(value string) {
+	r.refuse(fmt.Sprintf("is %.60q, which cannot be translated", value))
+}
+
+// other handles a member that no form translates. It leaves out advice, and refuses all else that has a value.
+func (r *reading) other(name string, v rawjson.Value) {
+	switch {
+	case v.IsEmpty() && !v.IsFalse():
+	case advice[name]:
+		r.dropField(name)
+	default:
+		r.refuse("cannot be translated")
+	}
+}
+
+// onlyFalse handles a switch that no form translates.
+func (r *reading) onlyFalse(v rawjson.Value) {
+	if !v.IsFalse() {
+		r.refuse("cannot be translated")
+	}
+}
+
+// advice has the fields that tell an engine how to run, cache, store or bill, and nothing about the answer.
+var advice = nameSet(`
+	keep_alive truncate shift num_ctx num_keep num_batch num_gpu main_gpu num_thread draft_num_predict use_mmap use_mlock numa
+	low_vram f16_kv vocab_only logits_all
+
+	user metadata client_metadata safety_identifier store service_tier prompt_cache_key prompt_cache_retention prompt_cache_options
+	prediction truncation include_obfuscation detail cache_prompt
+
+	cache_control context_management speed inference_geo defer_loading eager_input_streaming`)
+
+func nameSet(names string) map[string]bool {
+	set := map[string]bool{}
+	for name := range strings.FieldsSeq(names) {
+		set[name] = true
+	}
+	return set
+}
+
+func (r *reading) string(v rawjson.Value) rawjson.Escaped {
+	if !v.IsString() {
+		r.refuse("must be a text")
+	}
+	return v.Inside()
+}
+
+// name reads a short text.
+func (r *reading) name(v rawjson.Value) string {
+	text := r.string(v)
+	if len(text) > maxPromptName {
+		r.refuse(fmt.Sprintf("is longer than %d bytes", maxPromptName))
+		return ""
+	}
+	return text.String()
+}
+
+func (r *reading) bool(v rawjson.Value) bool {
+	if !v.IsTrue() && !v.IsFalse() {
+		r.refuse("must be true or false")
+	}
+	return v.IsTrue()
+}
+
+func (r *reading) number(v rawjson.Value) float64 {
+	n, is := v.Number()
+	if !is {
+		r.refuse("must be a number")
+	}
+	return n
+}
+
+func (r *reading) schema(v rawjson.Value) rawjson.Value {
+	if !v.IsObject() {
+		r.refuse("must be a JSON schema")
+	}
+	return v
+}
+
+// role reads the role of a message.
+func (r *reading) role(v rawjson.Value) string {
+	switch role := strings.ToLower(r.name(v)); role {
+	case systemRole, userRole, assistantRole, toolRole:
+		return role
+	case "developer":
+		return systemRole
+	default:
+		r.unknownValue(role)
+		return ""
+	}
+}
+
+// addTurn adds a message to the conversation.
+func (r *reading) addTurn(t turn) {
+	switch {
+	case t.role == "":
+		r.refuse("has no role")
+	case t.role != assistantRole && len(t.calls)+len(t.thinking) > 0:
+		r.refuse("has calls or thinking, but is not the assistant's")
+	}
+	r.turns = append(r.turns, t)
+}
+
+// typeOf returns the member "type" of an object, "" if it has none.
+func (r *reading) typeOf(v rawjson.Value) string {
+	if kind := v.Get("type"); kind.IsString() {
+		return r.name(kind)
+	}
+	return ""
+}
+
+// unknownType refuses an object for its member "type".
+func (r *reading) unknownType(kind string) {
+	r.refuse(fmt.Sprintf("has the type %.60q, which cannot be translated", kind))
+}
+
+// only reads the one member that an object must have beside its type.
+func (r *reading) only(v rawjson.Value, wanted string, read func(rawjson.Value)) {
+	found := false
+	for name, v := range r.fields(v) {
+		switch name {
+		case wanted:
+			found = true
+			read(v)
+		case "type":
+		case "annotations", "logprobs", "citations", "signature", "parsed", "parsed_output": // an earlier answer had them beside its text
+			if !v.IsEmpty() {
+				r.dropField(name)
+			}
+		default:
+			r.other(name, v)
+		}
+	}
+	if !found {
+		r.refuse(fmt.Sprintf("lacks %q", wanted))
+	}
+}
+
+// textPart appends the text of an object such as {"type":"text","text":"..."}.
+func (r *reading) textPart(to []piece, v rawjson.Value, name string) []piece {
+	r.only(v, name, func(text rawjson.Value) { to = appendPiece(to, r.string(text)) })
+	return to
+}

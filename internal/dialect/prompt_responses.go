@@ -1,0 +1,380 @@
+package dialect
+
+import (
+	"cmp"
+	"strconv"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
+
+// This file reads and writes the requests of /v1/responses.
+
+func (r *reading) responsesRequest(body rawjson.Value) {
+	for name, v := range r.fields(body) {
+		switch name {
+		case "model":
+		case "stream":
+			r.stream = r.bool(v)
+		case "stream_options":
+			r.streamOptions(v)
+		case "instructions":
+			r.system = appendPiece(nil, r.string(v))
+		case "input":
+			r.responsesInput(v)
+		case "tools":
+			r.responsesTools(v, "")
+		case "tool_choice":
+			r.openAIChoice(v)
+		case "parallel_tool_calls":
+			r.parallelCalls(v)
+		case "reasoning":
+			r.reasoning(v)
+		case "think": // Ollama's addition
+			r.think(v)
+		case "text":
+			r.responsesText(v)
+		case "include":
+			r.responsesInclude(v)
+		case "background":
+			r.onlyFalse(v)
+		case "previous_response_id", "conversation":
+			if !v.IsEmpty() {
+				r.refuse("needs an engine that stores responses: send the whole conversation in input")
+			}
+		default:
+			r.setting(name, v)
+		}
+	}
+	r.continues = r.continues && r.endsWithAssistant()
+}
+
+func (r *reading) responsesText(v rawjson.Value) {
+	for name, v := range r.fields(v) {
+		switch name {
+		case "format":
+			r.schemaFormat(v)
+		case "verbosity": // a hint that only OpenAI's own models know
+			r.dropField(r.field())
+		default:
+			r.other(name, v)
+		}
+	}
+}
+
+// responsesInclude reads which extras the answer is to have. It always has the thinking, and no results of OpenAI's own tools.
+func (r *reading) responsesInclude(list rawjson.Value) {
+	for v := range r.list(list) {
+		if extra := r.name(v); strings.HasSuffix(extra, ".logprobs") {
+			r.unknownValue(extra)
+		}
+		r.dropField("include")
+	}
+}
+
+func (r *reading) responsesInput(v rawjson.Value) {
+	if v.IsString() {
+		r.addTurn(turn{role: userRole, content: appendPiece(nil, v.Inside())})
+		return
+	}
+	for item := range r.list(v) {
+		r.continues = false
+		switch kind := r.typeOf(item); kind {
+		case "message", "":
+			r.messageItem(item)
+		case "reasoning":
+			r.reasoningItem(item)
+		case "function_call", "custom_tool_call":
+			r.callItem(item)
+		case "function_call_output", "custom_tool_call_output":
+			r.outputItem(item)
+		default:
+			r.unknownType(kind)
+		}
+	}
+}
+
+// itemMember handles a member that says nothing to the model, or is unknown.
+func (r *reading) itemMember(name string, v rawjson.Value) {
+	switch name {
+	case "type", "id", "status", "phase", "parsed_arguments":
+	default:
+		r.other(name, v)
+	}
+}
+
+// assistantTurn returns the turn to which the assistant's next item belongs. The items of one answer make one turn.
+func (r *reading) assistantTurn() *turn {
+	if len(r.turns) == 0 || r.turns[len(r.turns)-1].role != assistantRole {
+		r.addTurn(turn{role: assistantRole})
+	}
+	return &r.turns[len(r.turns)-1]
+}
+
+func (r *reading) messageItem(item rawjson.Value) {
+	var t turn
+	for name, v := range r.fields(item) {
+		switch name {
+		case "role":
+			t.role = r.role(v)
+		case "content":
+			t.content = r.responsesContent(v)
+		case "status": // vLLM goes on in such a message
+			r.continues = v.Inside().Is("incomplete") || v.Inside().Is("in_progress")
+		default:
+			r.itemMember(name, v)
+		}
+	}
+	if t.role != assistantRole {
+		r.addTurn(t)
+		return
+	}
+	answer := r.assistantTurn()
+	answer.content = append(answer.content, t.content...)
+}
+
+func (r *reading) responsesContent(v rawjson.Value) (content []piece) {
+	if v.IsString() {
+		return appendPiece(nil, v.Inside())
+	}
+	for part := range r.list(v) {
+		switch kind := r.typeOf(part); kind {
+		case "input_text", "output_text", "text", "reasoning_text", "summary_text":
+			content = r.textPart(content, part, "text")
+		case "refusal":
+			content = r.textPart(content, part, kind)
+		case "input_image":
+			r.only(part, "image_url", func(url rawjson.Value) { content = append(content, r.pictureAt(url)) })
+		default:
+			r.unknownType(kind)
+		}
+	}
+	return content
+}
+
+// reasoningItem reads earlier thinking. llama-server and vLLM put it into the content. Ollama and this gateway put it into the
+// summary, and repeat it in encrypted_content.
+func (r *reading) reasoningItem(item rawjson.Value) {
+	var content, summary []piece
+	encrypted := false
+	for name, v := range r.fields(item) {
+		switch name {
+		case "content":
+			content = r.responsesContent(v)
+		case "summary":
+			summary = r.responsesContent(v)
+		case "encrypted_content":
+			encrypted = !v.IsEmpty()
+		default:
+			r.itemMember(name, v)
+		}
+	}
+	if len(content) == 0 {
+		content = summary
+	}
+	switch {
+	case hasMedia(content):
+		r.refuse("must have only text")
+	case len(content) > 0:
+		answer := r.assistantTurn()
+		answer.thinking = append(answer.thinking, content...)
+	case encrypted:
+		r.dropField("encrypted_content") // only its maker can read it
+	}
+}
+
+func (r *reading) callItem(item rawjson.Value) {
+	var c toolCall
+	namespace := ""
+	for name, v := range r.fields(item) {
+		switch name {
+		case "call_id":
+			c.id = r.name(v)
+		case "name":
+			c.name = r.name(v)
+		case "namespace":
+			namespace = r.name(v)
+		case "arguments":
+			r.arguments(&c, v)
+		case "input": // of a custom tool
+			r.string(v)
+			if r.reserve(len(v)); r.err == nil {
+				r.arguments(&c, tree{"input": v}.encode().Bytes())
+			}
+		default:
+			r.itemMember(name, v)
+		}
+	}
+	c.name = flatName(namespace, c.name)
+	r.addCall(r.assistantTurn(), c)
+}
+
+func (r *reading) outputItem(item rawjson.Value) {
+	t := turn{role: toolRole}
+	for name, v := range r.fields(item) {
+		switch name {
+		case "call_id":
+			t.callID = r.name(v)
+		case "name":
+			t.toolName = r.name(v)
+		case "namespace": // the call has it too
+		case "output":
+			t.content = r.responsesContent(v)
+		default:
+			r.itemMember(name, v)
+		}
+	}
+	r.addTurn(t)
+}
+
+// flatName returns one name for a tool in a namespace. Other forms have no namespaces.
+func flatName(namespace, name string) string {
+	if namespace == "" || name == "" || strings.HasSuffix(namespace, "_") {
+		return namespace + name
+	}
+	return namespace + "__" + name
+}
+
+func (r *reading) responsesTools(list rawjson.Value, namespace string) {
+	for declared := range r.list(list) {
+		switch kind := r.typeOf(declared); {
+		case kind == "function" || kind == "custom":
+			r.responsesTool(declared, namespace, kind == "custom")
+		case kind == "namespace" && namespace == "":
+			r.namespace(declared)
+		case kind == "web_search" && declared.Get("external_web_access").IsFalse():
+			r.dropField(kind) // Codex offers OpenAI's own index of the web unasked, to every engine
+		default:
+			r.unknownType(kind)
+		}
+	}
+}
+
+func (r *reading) namespace(declared rawjson.Value) {
+	namespace := r.name(declared.Get("name"))
+	if namespace == "" {
+		r.refuse("has no name")
+	}
+	for name, v := range r.fields(declared) {
+		switch name {
+		case "type", "name":
+		case "description":
+			r.dropField("namespace.description") // each of its tools has its own
+		case "tools":
+			r.responsesTools(v, namespace)
+		default:
+			r.other(name, v)
+		}
+	}
+}
+
+// responsesTool reads a function, or a custom tool. A custom tool takes free text, and becomes a function with one parameter.
+func (r *reading) responsesTool(declared rawjson.Value, namespace string, custom bool) {
+	var t toolSpec
+	input := tree{"type": "string"}
+	for name, v := range r.fields(declared) {
+		switch {
+		case name == "type":
+		case name == "format" && custom:
+			if grammar := v.Get("definition"); grammar.IsString() {
+				r.reserve(2 * len(grammar))
+				input["description"] = joined{rawjson.Escaped(`A text that follows this grammar:\n`), grammar.Inside()}
+			}
+		default:
+			r.toolMember(&t, name, v)
+		}
+	}
+	if custom && r.err == nil {
+		t.schema = tree{"type": "object", "properties": tree{"input": input}, "required": rawjson.Value(`["input"]`)}.encode().Bytes()
+	}
+	client := ToolName{Namespace: namespace, Name: t.name}
+	t.name = flatName(namespace, t.name)
+	if namespace != "" || custom {
+		if r.clientTools == nil {
+			r.clientTools = map[string]ToolName{}
+		}
+		r.clientTools[t.name] = client
+	}
+	r.addTool(t)
+}
+
+func (p *prompt) responsesRequest() tree {
+	request := tree{"max_output_tokens": p.take("max_tokens"), "store": false}
+	p.move(request, "temperature", "top_p")
+	p.refuseSettings()
+	items := []tree{}
+	for i, t := range p.conversation() {
+		items = append(items, p.responsesItems(t, i)...)
+	}
+	request["input"] = items
+	var tools []tree
+	for _, t := range p.tools {
+		declared := t.members("parameters")
+		declared["type"], declared["strict"] = "function", t.strict != "" // only here a function is strict by default
+		tools = append(tools, declared)
+	}
+	request["tools"] = tools
+	p.writeOpenAIChoice(request)
+	if p.format.schema != nil {
+		format := p.format.openAI()
+		format["type"] = "json_schema"
+		request["text"] = tree{"format": format}
+	} else if p.format.field != "" {
+		request["text"] = tree{"format": tree{"type": "json_object"}}
+	}
+	if wish := p.thinking; wish.off {
+		request["reasoning"] = tree{"effort": "none"}
+	} else if wish.on || wish.effort != "" {
+		request["reasoning"] = tree{"effort": cmp.Or(wish.effort, "medium")}
+	}
+	p.dropBudget()
+	return request
+}
+
+// responsesItems returns the items of the turn with an index.
+func (p *prompt) responsesItems(t turn, index int) (items []tree) {
+	switch t.role {
+	case toolRole:
+		output := tree{"type": "function_call_output", "call_id": t.callID, "output": textOf(t.told())}
+		if hasMedia(t.content) {
+			output["output"] = p.responsesParts(t.told(), "input_text")
+		}
+		return []tree{output}
+	case systemRole, userRole:
+		return []tree{{"type": "message", "role": t.role, "content": p.responsesParts(t.content, "input_text")}}
+	}
+	id := strconv.Itoa(index) // vLLM demands ids for the assistant's items
+	if t.thinking != nil {
+		thought := []tree{{"type": "reasoning_text", "text": textOf(t.thinking)}}
+		items = append(items, tree{"type": "reasoning", "id": "rs_" + id, "summary": []tree{}, "content": thought})
+	}
+	if len(t.content) > 0 || len(t.calls) == 0 {
+		message := tree{"type": "message", "id": "msg_" + id, "role": t.role, "status": "completed"}
+		message["content"] = p.responsesParts(t.content, "output_text")
+		if p.continues && index == len(p.turns)-1 {
+			message["status"] = "incomplete"
+		}
+		items = append(items, message)
+	}
+	for _, c := range t.calls {
+		items = append(items, tree{"type": "function_call", "call_id": c.id, "name": c.name, "arguments": c.argumentsText()})
+	}
+	return items
+}
+
+func (p *prompt) responsesParts(content []piece, textType string) []tree {
+	parts := []tree{}
+	for _, piece := range content {
+		switch m := piece.media; {
+		case m == nil && textType == "output_text":
+			parts = append(parts, tree{"type": textType, "text": joined{piece.text}, "annotations": []tree{}})
+		case m == nil:
+			parts = append(parts, tree{"type": textType, "text": joined{piece.text}})
+		case m.isAudio():
+			p.cannotSay(m.field)
+		default:
+			parts = append(parts, tree{"type": "input_image", "image_url": m.asURL(), "detail": "auto"})
+		}
+	}
+	return parts
+}

@@ -1,0 +1,207 @@
+package dialect
+
+import (
+	"slices"
+	"strconv"
+
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
+
+// setting is an option of the sampler, or a limit.
+type setting struct {
+	name  string // as chat completions call it
+	field string // as the client has called it
+	value rawjson.Value
+}
+
+// samplers are the options whose value is a number. Ollama's options and chat completions call them the same.
+var samplers = nameSet(`temperature top_p top_k min_p typical_p frequency_penalty presence_penalty repeat_penalty repeat_last_n
+	mirostat mirostat_tau mirostat_eta`)
+
+// turnedOff has the values with which samplers do nothing. A form without such a sampler need not refuse them.
+var turnedOff = map[string]float64{
+	"frequency_penalty": 0, "presence_penalty": 0, "repeat_penalty": 1, "min_p": 0, "typical_p": 1, "mirostat": 0, "top_k": 0,
+}
+
+// set records a setting. It replaces one that the client has given under another name.
+func (r *reading) set(name string, value rawjson.Value) {
+	r.settings = slices.DeleteFunc(r.settings, func(s setting) bool { return s.name == name })
+	r.settings = append(r.settings, setting{name, r.field(), value})
+}
+
+// setting reads a member that may be a setting in any form, and handles all others as unknown.
+func (r *reading) setting(name string, v rawjson.Value) {
+	switch name {
+	case "max_tokens", "max_completion_tokens", "max_output_tokens", "num_predict":
+		if limit := r.number(v); limit >= 1 { // Ollama's clients write 0, -1 or -2 for no limit
+			r.set("max_tokens", strconv.AppendInt(nil, int64(min(limit, 1<<30)), 10))
+		}
+	case "seed":
+		if r.number(v) != -1 { // Ollama's and llama-server's word for a random seed
+			r.set(name, v)
+		}
+	case "stop", "stop_sequences":
+		r.stop(v)
+	case "repetition_penalty":
+		r.number(v)
+		r.set("repeat_penalty", v)
+	default:
+		if !samplers[name] {
+			r.other(name, v)
+			return
+		}
+		r.number(v)
+		r.set(name, v)
+	}
+}
+
+// stop reads a text or a list of texts at which the answer ends.
+func (r *reading) stop(v rawjson.Value) {
+	switch {
+	case v.IsEmpty():
+	case v.IsString():
+		r.reserve(len(v))
+		r.set("stop", slices.Concat([]byte("["), []byte(v), []byte("]")))
+	default:
+		for text := range r.list(v) {
+			r.string(text)
+		}
+		r.set("stop", v)
+	}
+}
+
+// logprobs reads the members with which /api and chat completions ask for the probabilities of tokens.
+func (r *reading) logprobs(name string, v rawjson.Value) {
+	if name == "logprobs" && r.bool(v) || name == "top_logprobs" && r.number(v) > 0 {
+		r.set(name, v)
+	}
+}
+
+// take removes a setting and returns its value, nil if the client has not given it.
+func (p *prompt) take(name string) rawjson.Value {
+	at := slices.IndexFunc(p.settings, func(s setting) bool { return s.name == name })
+	if at < 0 {
+		return nil
+	}
+	value := p.settings[at].value
+	p.settings = slices.Delete(p.settings, at, at+1)
+	return value
+}
+
+// move takes settings, and adds them to an object under their own names.
+func (p *prompt) move(to tree, names ...string) {
+	for _, name := range names {
+		to[name] = p.take(name)
+	}
+}
+
+// refuseSettings refuses the settings that a form has not taken.
+func (p *prompt) refuseSettings() {
+	for _, s := range p.settings {
+		value, _ := s.value.Number()
+		if off, has := turnedOff[s.name]; has && value == off || s.name == "seed" && p.seeded {
+			continue
+		}
+		p.cannotSay(s.field)
+	}
+}
+
+// writeOpenAISettings adds all settings to a request for completions or chat completions. OpenAI itself has only some of them, and
+// refuses the others by name. llama-server and vLLM have different names for one.
+func (p *prompt) writeOpenAISettings(request tree) {
+	for _, s := range p.settings {
+		request[s.name] = s.value
+		if s.name == "repeat_penalty" {
+			request["repetition_penalty"] = s.value
+		}
+	}
+	if p.stream {
+		request["stream_options"] = tree{"include_usage": true}
+	}
+}
+
+// effort reads how hard the model is to think, in OpenAI's words.
+func (r *reading) effort(v rawjson.Value) {
+	r.thinking.field = r.field()
+	if effort := r.name(v); effort == "none" {
+		r.thinking.off = true
+	} else {
+		r.thinking.effort = effort
+	}
+}
+
+// think reads Ollama's switch for thinking: true, false or an effort.
+func (r *reading) think(v rawjson.Value) {
+	if v.IsString() {
+		r.effort(v)
+		return
+	}
+	r.thinking.field, r.thinking.on, r.thinking.off = r.field(), r.bool(v), v.IsFalse()
+}
+
+// reasoning reads OpenAI's object of that name.
+func (r *reading) reasoning(v rawjson.Value) {
+	for name, v := range r.fields(v) {
+		switch name {
+		case "effort":
+			r.effort(v)
+		case "summary", "generate_summary", "context": // the client gets the thinking itself, and sends back what it wants to keep
+			r.dropField(r.field())
+		default:
+			r.other(name, v)
+		}
+	}
+}
+
+// streamOptions reads OpenAI's object of that name.
+func (r *reading) streamOptions(v rawjson.Value) {
+	for name, v := range r.fields(v) {
+		if name == "include_usage" {
+			r.usage = r.bool(v)
+		} else {
+			r.other(name, v)
+		}
+	}
+}
+
+// schemaFormat reads the format of an answer, as OpenAI and Anthropic describe it.
+func (r *reading) schemaFormat(v rawjson.Value) {
+	kind := r.typeOf(v)
+	switch kind {
+	case "text":
+		return
+	case "json_object", "json_schema":
+	default:
+		r.unknownType(kind)
+	}
+	r.format.field = r.field()
+	for name, v := range r.fields(v) {
+		if name != "json_schema" {
+			r.formatMember(name, v)
+			continue
+		}
+		r.format.field = r.field()
+		for name, v := range r.fields(v) {
+			r.formatMember(name, v)
+		}
+	}
+	if kind == "json_schema" && r.format.schema == nil {
+		r.refuse(`lacks "schema"`)
+	}
+}
+
+func (r *reading) formatMember(name string, v rawjson.Value) {
+	switch name {
+	case "type":
+	case "schema":
+		r.format.schema = r.schema(v)
+	case "name":
+		r.format.name = v
+	case "strict":
+		r.format.strict = v
+	case "description":
+		r.format.description = v
+	default:
+		r.other(name, v)
+	}
+}

@@ -1,0 +1,275 @@
+package dialect
+
+import (
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
+
+// toolSpec declares a function that the model may call.
+type toolSpec struct {
+	name        string
+	description rawjson.Value
+	schema      rawjson.Value
+	strict      string // the field that demands arguments which follow the schema; "" if none does
+}
+
+// members returns the declaration, with the name that a form has for the schema.
+func (t toolSpec) members(schema string) tree {
+	declared := tree{"name": t.name, "description": t.description, schema: t.schema}
+	if t.schema == nil {
+		declared[schema] = rawjson.Value(`{"type":"object","properties":{}}`)
+	}
+	if t.strict != "" {
+		declared["strict"] = true
+	}
+	return declared
+}
+
+// toolChoice says whether the model must call a tool. The zero value leaves that to the model.
+type toolChoice struct {
+	field string
+	mode  string // "", noCall or mustCall
+	name  string // of the only tool that it may call
+}
+
+// The modes of a toolChoice, in OpenAI's words.
+const (
+	noCall   = "none"
+	mustCall = "required"
+)
+
+// applyChoice keeps only the tool that the model must call. llama-server ignores a choice by name, and every engine understands this.
+func (p *prompt) applyChoice() {
+	if name := p.choice.name; name != "" {
+		p.tools = slices.DeleteFunc(p.tools, func(t toolSpec) bool { return t.name != name })
+	}
+	if len(p.tools) > 0 {
+		return
+	}
+	if p.choice.mode == mustCall {
+		p.refuseField(p.choice.field, "demands a tool that the request does not declare")
+	}
+	p.choice, p.serial = toolChoice{}, "" // OpenAI refuses these fields without tools
+}
+
+// toolCall is a call in an earlier answer. Its arguments are either a JSON object, or a JSON string with the text of one.
+type toolCall struct {
+	id, name  string
+	arguments rawjson.Value
+	field     string // of the arguments
+}
+
+// argumentsText returns the arguments as a JSON string.
+func (c toolCall) argumentsText() rawjson.Value {
+	if c.arguments.IsEmpty() {
+		return rawjson.Value(`"{}"`)
+	}
+	if c.arguments.IsString() {
+		return c.arguments
+	}
+	text := append(make([]byte, 0, len(c.arguments)*9/8+2), '"')
+	for _, b := range c.arguments {
+		switch b {
+		case '"', '\\':
+			text = append(text, '\\', b)
+		case '\n', '\r', '\t': // valid JSON has them only between its values
+		default:
+			text = append(text, b)
+		}
+	}
+	return append(text, '"')
+}
+
+// argumentsObject returns a call's arguments as a JSON object.
+func (p *prompt) argumentsObject(c toolCall) rawjson.Value {
+	if c.arguments.IsEmpty() {
+		return rawjson.Value("{}")
+	}
+	if c.arguments.IsObject() {
+		return c.arguments
+	}
+	arguments, rest, err := rawjson.First([]byte(c.arguments.Inside().String()))
+	if err != nil || !arguments.IsObject() || space(rest, 0) < len(rest) {
+		p.refuseField(c.field, "must be the text of a whole JSON object")
+	}
+	return arguments
+}
+
+// pairCalls gives each call an id, and each result the id and the name of its call. Ollama's clients send no ids: there a result
+// belongs to the first unanswered call of its tool.
+func (p *prompt) pairCalls() {
+	made := 0
+	var open []toolCall
+	for i := range p.turns {
+		t := &p.turns[i]
+		for j := range t.calls {
+			if t.calls[j].id == "" {
+				made++
+				t.calls[j].id = newCallID(made)
+			}
+		}
+		if t.role == assistantRole {
+			open = slices.Clone(t.calls)
+		}
+		if t.role != toolRole {
+			continue
+		}
+		if at := slices.IndexFunc(open, t.answers); at >= 0 {
+			t.callID, t.toolName = open[at].id, open[at].name
+			open = slices.Delete(open, at, at+1)
+		} else if t.callID == "" {
+			made++
+			t.callID = newCallID(made)
+		}
+	}
+}
+
+// answers tells whether a tool's turn may be the result of a call.
+func (t *turn) answers(c toolCall) bool {
+	if t.callID != "" {
+		return t.callID == c.id
+	}
+	return t.toolName == "" || t.toolName == c.name
+}
+
+// maxTurnCalls bounds the calls of one turn, since each result searches them.
+const maxTurnCalls = 1000
+
+// addCall adds a call to an assistant's turn.
+func (r *reading) addCall(t *turn, c toolCall) {
+	switch {
+	case c.name == "":
+		r.refuse("has a call without a name")
+	case len(t.calls) == maxTurnCalls:
+		r.refuse("is beyond the limit of 1000 calls in one message")
+	}
+	t.calls = append(t.calls, c)
+}
+
+// arguments reads the arguments of a call. Writing them in the other way copies them.
+func (r *reading) arguments(c *toolCall, v rawjson.Value) {
+	if !v.IsObject() && !v.IsString() {
+		r.refuse("must be an object or a text")
+	}
+	r.reserve(2 * len(v))
+	c.arguments, c.field = v, r.field()
+}
+
+// addTool declares a tool.
+func (r *reading) addTool(t toolSpec) {
+	if t.name == "" {
+		r.refuse("has no name")
+	}
+	r.tools = append(r.tools, t)
+}
+
+// toolMember reads a member of a function's declaration that all forms have.
+func (r *reading) toolMember(t *toolSpec, name string, v rawjson.Value) {
+	switch name {
+	case "name":
+		t.name = r.name(v)
+	case "description":
+		r.string(v)
+		t.description = v
+	case "parameters", "input_schema":
+		t.schema = r.schema(v)
+	case "strict":
+		if r.bool(v) {
+			t.strict = r.field()
+		}
+	default:
+		r.other(name, v)
+	}
+}
+
+// functions reads the tools of /api/chat and of chat completions.
+func (r *reading) functions(list rawjson.Value) {
+	for declared := range r.list(list) {
+		var t toolSpec
+		r.function(declared, func(name string, v rawjson.Value) { r.toolMember(&t, name, v) })
+		r.addTool(t)
+	}
+}
+
+// functionCalls reads the calls in a message of /api/chat or of chat completions.
+func (r *reading) functionCalls(t *turn, list rawjson.Value) {
+	for call := range r.list(list) {
+		var c toolCall
+		r.function(call, func(name string, v rawjson.Value) {
+			switch name {
+			case "id":
+				c.id = r.name(v)
+			case "name":
+				c.name = r.name(v)
+			case "arguments":
+				r.arguments(&c, v)
+			case "index", "parsed_arguments": // these only repeat something
+			default:
+				r.other(name, v)
+			}
+		})
+		r.addCall(t, c)
+	}
+}
+
+// function reads an object of the type "function". It gives read the members of the object and those of its member "function".
+func (r *reading) function(v rawjson.Value, read func(name string, v rawjson.Value)) {
+	member := func(name string, v rawjson.Value) {
+		if name != "type" {
+			read(name, v)
+		} else if kind := r.name(v); kind != "function" && kind != "" {
+			r.unknownValue(kind)
+		}
+	}
+	for name, v := range r.fields(v) {
+		if name != "function" {
+			member(name, v)
+			continue
+		}
+		for name, v := range r.fields(v) {
+			member(name, v)
+		}
+	}
+}
+
+// openAIChoice reads the tool_choice of both of OpenAI's forms.
+func (r *reading) openAIChoice(v rawjson.Value) {
+	r.choice.field = r.field()
+	if v.IsObject() {
+		r.choice.mode = mustCall
+		r.function(v, func(name string, v rawjson.Value) {
+			if name == "name" {
+				r.choice.name = r.name(v)
+			} else {
+				r.other(name, v)
+			}
+		})
+		return
+	}
+	switch mode := r.name(v); mode {
+	case "auto":
+	case noCall, mustCall:
+		r.choice.mode = mode
+	default:
+		r.unknownValue(mode)
+	}
+}
+
+// writeOpenAIChoice adds the choice of tools to a request in one of OpenAI's forms.
+func (p *prompt) writeOpenAIChoice(request tree) {
+	if p.choice.mode != "" {
+		request["tool_choice"] = p.choice.mode
+	}
+	if p.serial != "" {
+		request["parallel_tool_calls"] = false
+	}
+}
+
+// functionList returns the tools as /api/chat and chat completions declare them.
+func (p *prompt) functionList() (list []tree) {
+	for _, t := range p.tools {
+		list = append(list, tree{"type": "function", "function": t.members("parameters")})
+	}
+	return list
+}
