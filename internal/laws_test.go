@@ -34,7 +34,7 @@ var mayImport = map[string][]string{
 	// The wire forms of answers, and how the rest of one is asked for: values only.
 	"internal/rawjson":        {},
 	"internal/dialect":        {"internal/rawjson"},
-	"internal/gateway/resume": {"internal/cluster", "internal/rawjson"},
+	"internal/gateway/resume": {"internal/cluster", "internal/dialect", "internal/rawjson"},
 	// Backups, and what a restore changes: values only.
 	"internal/control/backup": {"internal/cluster", "internal/api"},
 	// Whether the owner lets the cluster have this machine, which is asked of the machine.

@@ -34,6 +34,7 @@ type answer struct {
 	loading      time.Duration // that the engine took to load the model before it got the prompt
 	cut          bool          // the engine cuts the prompt
 	leastTokens  int           // of the prompt, if that was needed
+	dropped      []string      // the fields that the request's translation has left out
 
 	form     dialect.Form
 	isStream bool // the response is a stream of records of this form

@@ -113,6 +113,9 @@ func (a *answer) usable() bool {
 
 // sendLeased sends the request to the node of an attempt, which may refuse it if it has no slot.
 func (g *Gateway) sendLeased(ctx context.Context, x *exchange, req *request, a *answer) (*http.Response, error) {
+	if route := req.translatesFor(a.target.Engine); route != "" {
+		return g.sendTranslated(ctx, x, req, a, route)
+	}
 	out := g.outgoing(ctx, x, g.asCalled(a.target, req))
 	if a.lease.Returns && a.target.Node.ID != g.deps.View().Self {
 		asks := slotTry

@@ -21,6 +21,9 @@ const (
 	shedPause = 10 * time.Millisecond
 )
 
+var errNoMemory = &refusal{status: http.StatusServiceUnavailable, elsewhere: true,
+	message: "this node has no memory left for request bodies: try again later, or raise gateway.body_budget_bytes on it"}
+
 // reserve counts the bytes that have arrived of an exchange's body, until release.
 func (b *bodies) reserve(x *exchange, received int64, caller string) error {
 	more := received - freeBody - x.reserved
@@ -29,8 +32,7 @@ func (b *bodies) reserve(x *exchange, received int64, caller string) error {
 	}
 	if b.held.Add(more) > b.max && (x.local || !b.makeRoom(caller, x.reserved+more)) { // nobody makes room for another node's request
 		b.held.Add(-more)
-		return &refusal{status: http.StatusServiceUnavailable, elsewhere: true,
-			message: "this node has no memory left for request bodies: try again later, or raise gateway.body_budget_bytes on it"}
+		return errNoMemory
 	}
 	x.reserved += more
 	return nil
@@ -55,3 +57,21 @@ func (b *bodies) release(x *exchange) {
 		b.held.Add(-x.reserved)
 	}
 }
+
+// loan is memory from the bodies' budget for one translation. An exchange may have several at the same time.
+type loan struct {
+	of    *bodies
+	bytes atomic.Int64
+}
+
+func (l *loan) take(more int64) error {
+	if l.of.held.Add(more) > l.of.max {
+		l.of.held.Add(-more)
+		return errNoMemory
+	}
+	l.bytes.Add(more)
+	return nil
+}
+
+// giveBack may be called twice.
+func (l *loan) giveBack() { l.of.held.Add(-l.bytes.Swap(0)) }

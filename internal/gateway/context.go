@@ -127,7 +127,7 @@ var errNotShown = errors.New("the engine has not shown its context")
 // findContext has an Ollama load the model as the request would, and returns the context that it then lists; 0 if it lists none.
 // It also returns whether the engine keeps the model loaded.
 func (g *Gateway) findContext(ctx context.Context, x *exchange, req *request, a *answer) (int, bool, error) {
-	path, fields := "/api/generate", []rawjson.Field(nil)
+	path, fields := dialect.GenerateRoute, []rawjson.Field(nil)
 	if req.embeds() {
 		path = "/api/embed"
 	}

@@ -30,10 +30,11 @@ func (s *stream) continueOn(ctx context.Context, lease *cluster.Lease, hedged bo
 	if err != nil {
 		return nil, err
 	}
-	before := resume.Answer{Path: s.req.Path, Body: s.req.text, Pieces: s.pieces, ToolDone: s.toolDone,
-		Text: dialect.Unescape(s.text), Thinking: dialect.Unescape(s.thinking)}
-	if s.req.renamed {
-		before.Model = s.req.Model
+	memory := loan{of: &s.g.bodies}
+	defer memory.giveBack()
+	before, err := s.answerFor(lease.Engine, &memory)
+	if err != nil {
+		return nil, err
 	}
 	method, why := resume.Decide(before, facts)
 	switch {
@@ -83,6 +84,28 @@ func (s *stream) continueOn(ctx context.Context, lease *cluster.Lease, hedged bo
 	return &rest{answer: a, method: method, count: count}, nil
 }
 
+// answerFor returns the client's part of the answer, with the request in the form that an engine reads.
+func (s *stream) answerFor(e *cluster.Engine, memory *loan) (resume.Answer, error) {
+	a := resume.Answer{Path: s.req.Path, Body: s.req.text, Pieces: s.pieces, ToolDone: s.toolDone,
+		Text: dialect.Unescape(s.text), Thinking: dialect.Unescape(s.thinking)}
+	if s.req.renamed {
+		a.Model = s.req.Model
+	}
+	route := s.req.translatesFor(e)
+	if route == "" {
+		return a, nil
+	}
+	t, err := s.req.translate(route, s.req.Model, memory)
+	if err == nil {
+		err = memory.take(int64(t.Body.Len()))
+	}
+	if err != nil {
+		return a, fmt.Errorf("translate the request to %s: %w", route, err)
+	}
+	a.Path, a.Body = route, t.Body.Bytes()
+	return a, nil
+}
+
 // rejectedError is an engine's response that refuses to go on with an answer.
 type rejectedError struct {
 	status int
@@ -105,7 +128,7 @@ func (s *stream) continuation(
 		if err != nil {
 			return nil, tokenCount{}, err
 		}
-		req := s.derived(s.req.Path, nil)
+		req := s.derived(before.Path, nil)
 		req.replace(body) // asCalled needs the text
 		return req, tokenCount{}, nil
 	}
@@ -123,7 +146,7 @@ func (s *stream) continuation(
 	if err != nil {
 		return nil, tokenCount{}, err
 	}
-	return s.derived("/api/generate", body), count, nil
+	return s.derived(dialect.GenerateRoute, body), count, nil
 }
 
 var errLimitReached = errors.New("the client's text has as many tokens as its limit allows")
@@ -171,7 +194,7 @@ func (s *stream) sameRequest() *request {
 // derived returns a request of the gateway's own.
 func (s *stream) derived(path string, body rawjson.Pieces) *request {
 	req := *s.req
-	req.Path, req.body, req.text = path, body, nil
+	req.Path, req.Instead, req.body, req.text = path, nil, body, nil
 	req.stream, req.derived, req.folded, req.compressed = true, true, false, false
 	return &req
 }

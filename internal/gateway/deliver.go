@@ -38,6 +38,7 @@ func (g *Gateway) deliver(x *exchange, req *request, a *answer) {
 	}
 	header["X-Request-Id"] = []string{x.id}
 	x.noteCut(req, a)
+	x.nameDropped(a.dropped)
 	if a.isStream {
 		delete(header, "Content-Length") // another node may write the rest
 	} else {

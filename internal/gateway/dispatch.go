@@ -36,6 +36,9 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 	if err := g.mustBeListed(x, req); err != nil {
 		return err
 	}
+	if err := g.tryTranslations(req); err != nil {
+		return err
+	}
 	g.budget.earn()
 	lease, err := g.chooseWithinLimits(x, req)
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // explain returns the facts on which the choice of a node for a request rests. Its body is the client's request. ?path=
@@ -13,7 +14,7 @@ import (
 func (g *Gateway) explain(x *exchange) {
 	path := x.r.URL.Query().Get("path")
 	if path == "" {
-		path = "/api/chat"
+		path = dialect.ChatRoute
 	}
 	for _, rt := range routes() {
 		if rt.path != path || !rt.infers || rt.multipart {
@@ -33,6 +34,7 @@ func (g *Gateway) explain(x *exchange) {
 		if chain := g.deps.Resolve(req.Model); chain != nil {
 			req = req.forModel(chain[0])
 		}
+		_ = g.tryTranslations(req) // if no holder is left, the explanation shows that
 		body, err := json.Marshal(g.deps.Explain(&req.Request).For(cluster.CallerOf(x.r.Context())))
 		if err != nil {
 			g.fail(x, err)

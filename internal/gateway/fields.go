@@ -47,7 +47,8 @@ func (req *request) readFields(text []byte) error {
 		req.saysMore = req.saysMore || !value.IsEmpty() && !unloadFields.has(name)
 	}
 	req.Model = cmp.Or(req.Model, req.oldName)
-	req.prompt = req.hasPrompt && req.route.engineRoute() != "/api/chat" || req.hasMessages && req.route.engineRoute() != "/api/generate"
+	path := req.route.engineRoute()
+	req.prompt = req.hasPrompt && path != dialect.ChatRoute || req.hasMessages && path != dialect.GenerateRoute
 	return nil
 }
 
@@ -91,16 +92,18 @@ func (req *request) readSetting(name string, value rawjson.Value) {
 	case "stream":
 		if value.IsTrue() || value.IsFalse() {
 			req.stream = value.IsTrue()
-		} else if value.IsNull() && (req.route.streams || req.route.path == "/v1/responses") { // there the field is a pointer
+		} else if value.IsNull() && (req.route.streams || req.route.path == dialect.ResponsesRoute) { // there the field is a pointer
 			req.stream = req.route.streams
 		}
 	case "stream_options":
 		req.usage = value.Get("include_usage").IsTrue()
 	case "keep_alive":
-		known := dialect.DialectOf(req.Path) == dialect.OllamaDialect || req.Path == "/v1/chat/completions"
+		known := dialect.DialectOf(req.Path) == dialect.OllamaDialect || req.Path == dialect.ChatCompletionsRoute
 		req.unload = known && isNoTime(value)
 	case "options":
 		req.readOptions(value)
+	case "raw", "suffix":
+		req.raw = req.raw || !value.IsEmpty()
 	case "runner":
 		req.OneVariant = !value.IsEmpty()
 	case "truncate":

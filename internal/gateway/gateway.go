@@ -15,6 +15,7 @@
 //   - rewrite.go: the body is changed where it must be.
 //   - dispatch.go: a node is chosen, and the next one if it fails.
 //   - attempt.go, judge.go: one node is asked, and its response judged.
+//   - translate.go: an engine that lacks the client's route gets the request in another form.
 //   - context.go, cut.go: a long prompt stays whole, or the client hears that it was cut.
 //   - watch.go, hedge.go: a second node is asked while the first is silent.
 //   - deliver.go, stream.go: the response goes to the client.

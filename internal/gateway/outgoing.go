@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // outgoing builds the HTTP request for one attempt.
@@ -26,6 +27,13 @@ func (g *Gateway) outgoing(ctx context.Context, x *exchange, req *request) *http
 	copyHeader(out.Header, x.r.Header)
 	out.Header["X-Request-Id"] = []string{x.id}
 	g.passTrace(x, out)
+	if req.derived && req.Path != x.r.URL.Path { // the gateway has written the body, for another route than the client's
+		out.Header["Content-Type"] = []string{"application/json"}
+		delete(out.Header, "Accept")
+		if req.Path == dialect.MessagesRoute {
+			out.Header["Anthropic-Version"] = []string{"2023-06-01"}
+		}
+	}
 	if !req.compressed && req.upload == nil { // the engine must read the same text as the gateway
 		delete(out.Header, "Content-Encoding")
 	}

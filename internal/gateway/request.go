@@ -31,6 +31,7 @@ type request struct {
 	tools    bool // the model may call tools
 	format   bool // the answer follows a grammar
 	usage    bool // the client wants token counts in its stream (stream_options.include_usage)
+	raw      bool // the prompt of /api/generate is a text to complete: it is raw, or has a suffix
 
 	setsContext bool // the options have num_ctx, with any value
 	wantsCut    bool // the client itself asks to cut a prompt that is too long
@@ -42,6 +43,7 @@ type request struct {
 
 	compressed bool   // body has the client's compression
 	renamed    bool   // body names another model than text
+	seeded     bool   // the seed in the body is the gateway's
 	folded     bool   // the engine streams, and the client gets one body
 	derived    bool   // the gateway's own request to an engine, to serve a client's
 	made       string // the model that the engine is to create
@@ -72,6 +74,7 @@ func (g *Gateway) read(x *exchange) *request {
 		req.Measurable = generates && !req.Refusable && req.Images == 0
 		req.Loads = generates && !req.prompt && dialect.DialectOf(req.Path) == dialect.OllamaDialect
 		req.Unloads = req.unload
+		req.Instead = dialect.Instead(req.Path, req.raw)
 		req.Caller, req.Since = g.caller(x.r), x.began
 		req.Deadline, _ = x.ctx.Deadline()
 		req.Prefix = g.prefix(req)
@@ -127,7 +130,7 @@ func (req *request) readJSON(r *http.Request, body []byte, hold func(int64) erro
 
 // embeds tells whether the request asks for embeddings.
 func (req *request) embeds() bool {
-	return req.Path == "/api/embed" || req.Path == "/api/embeddings" || req.Path == "/v1/embeddings"
+	return req.Path == dialect.EmbedRoute || req.Path == dialect.OldEmbeddingsRoute || req.Path == dialect.EmbeddingsRoute
 }
 
 // isUnload tells whether the request asks to unload its model, and has no prompt.

@@ -68,7 +68,7 @@ func routes() []*route {
 
 		{path: "/api/v1/schedule/explain", methods: post, serve: (*Gateway).explain},
 
-		{path: "/api/show", methods: post, serve: (*Gateway).forward, named: true, missing: modelRequired},
+		{path: "/api/show", methods: post, serve: (*Gateway).show, named: true, missing: modelRequired},
 		{path: "/v1/models/{model}", methods: get, serve: (*Gateway).forwardModel},
 
 		{path: "/api/pull", methods: post, serve: (*Gateway).pull, named: true, streams: true, changes: true, missing: invalidModelName},

@@ -89,7 +89,7 @@ func (s *stream) hear(a *answer, e dialect.Event) {
 // it is complete. After its thinking, an Ollama starts the answer again if that follows a grammar.
 func (s *stream) pauses(a *answer) bool {
 	switch can := a.target.Engine.Can(); {
-	case can.StreamsTools:
+	case can.StreamsTools && s.req.translatesFor(a.target.Engine) == "": // a translation may hold a call back
 		return false
 	case can.Continues == cluster.ByRendering:
 		return s.req.tools || s.req.format && len(s.thinking) > 0 && !a.spoke

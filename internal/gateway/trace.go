@@ -13,6 +13,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // The trace of a prompt has these spans:
@@ -142,9 +143,9 @@ func operation(path string) string {
 	switch {
 	case strings.Contains(path, "/embed"):
 		return "embeddings"
-	case strings.HasSuffix(path, "/generate"), path == "/v1/completions":
+	case strings.HasSuffix(path, "/generate"), path == dialect.CompletionsRoute:
 		return "text_completion"
-	case strings.Contains(path, "/chat"), path == "/v1/messages", path == "/v1/responses":
+	case strings.Contains(path, "/chat"), path == dialect.MessagesRoute, path == dialect.ResponsesRoute:
 		return "chat"
 	}
 	return "generate_content"

@@ -39,6 +39,9 @@ func (g *Gateway) version(x *exchange) {
 			version = n.Engine.Version
 		}
 	}
+	if version == "" && len(v.Models("/v1/models")) > 0 {
+		version = translatedVersion
+	}
 	if version == "" {
 		g.fail(x, errNoEngine)
 		return
@@ -51,6 +54,9 @@ func (g *Gateway) version(x *exchange) {
 	x.w.Header().Set("X-Ollamamax-Node", g.selfName(v)) // tells a node whose engine address is a gateway's
 	x.answer(http.StatusOK, jsonType, body)
 }
+
+// translatedVersion is the version of a cluster that has only other engines than Ollama: that of the API which the gateway translates.
+const translatedVersion = "0.33.0"
 
 func (g *Gateway) selfName(v *cluster.View) string {
 	if self := v.SelfNode(); self != nil {
@@ -77,13 +83,22 @@ func compareVersions(a, b string) int {
 	return 0
 }
 
-// tags lists the cluster's models as an Ollama does: the newest first, each name once.
+// tags lists the cluster's models as an Ollama does: the newest first, each name once. The models of other engines follow.
 func (g *Gateway) tags(x *exchange) {
 	var records []json.RawMessage
-	who := cluster.CallerOf(x.r.Context())
-	for _, m := range g.deps.View().Models("/api/tags") {
-		if m.Tags != nil && who.MayUse(m.Name) {
-			records = append(records, m.Tags)
+	v, who := g.deps.View(), cluster.CallerOf(x.r.Context())
+	listed := map[string]bool{}
+	for _, m := range slices.Concat(v.Models("/api/tags"), v.Models("/v1/models")) {
+		key := cluster.CanonicalModel(m.Name)
+		if listed[key] || !who.MayUse(m.Name) {
+			continue
+		}
+		record := m.Tags
+		if r, found := describer(slices.Values(v.Holders(key))); record == nil && found {
+			record = tagsRecord(r)
+		}
+		if record != nil {
+			records, listed[key] = append(records, record), true
 		}
 	}
 	x.answer(http.StatusOK, jsonType, list(`{"models":[`, records, `]}`))
@@ -108,10 +123,15 @@ func (g *Gateway) ps(x *exchange) {
 	var records []json.RawMessage
 	seen := map[string]bool{}
 	for _, n := range ownFirst(v) {
-		for _, l := range n.Loaded {
-			if key := cluster.CanonicalModel(l.Name) + "@" + l.Digest; !seen[key] && l.PS != nil && who.MayUse(l.Name) {
-				seen[key] = true
-				records = append(records, l.PS)
+		for t := range n.Targets() {
+			for _, l := range t.Loaded {
+				key := cluster.CanonicalModel(l.Name) + "@" + l.Digest
+				if seen[key] || !who.MayUse(l.Name) {
+					continue
+				}
+				if record := psRecord(t, l); record != nil {
+					records, seen[key] = append(records, record), true
+				}
 			}
 		}
 	}

@@ -1,6 +1,7 @@
 package resume
 
 import (
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
@@ -9,7 +10,7 @@ import (
 // stream, or if the engine must refuse the request.
 func AsStream(path string, body []byte) ([]byte, bool) {
 	path = canonical(path)
-	v1 := path != pathChat && path != pathGenerate
+	v1 := path != dialect.ChatRoute && path != dialect.GenerateRoute
 	object, err := firstObject(body)
 	if err != nil {
 		return nil, false
@@ -36,7 +37,7 @@ func AsStream(path string, body []byte) ([]byte, bool) {
 		return nil, false
 	}
 	fields := []rawjson.Field{field("stream", "true")}
-	if path == pathChatCompletions || path == pathCompletions { // streams of these routes have token counts only on request
+	if path == dialect.ChatCompletionsRoute || path == dialect.CompletionsRoute { // streams of these routes have token counts only on request
 		counted := rawjson.With(options, field("include_usage", "true"))
 		fields = append(fields, rawjson.Field{Name: "stream_options", Value: counted})
 	}
@@ -51,11 +52,11 @@ func streams(path, name string, value rawjson.Value) bool {
 	case "prompt": // several prompts
 		return !value.IsArray()
 	case "logprobs": // in completions they have offsets into the text; some engines take 0 for a request too
-		return path != pathCompletions || value.IsNull() || value.IsFalse()
+		return path != dialect.CompletionsRoute || value.IsNull() || value.IsFalse()
 	case "tools": // the engine runs some tools itself, or lists them differently
 		for tool := range value.Elements {
 			kind := tool.Get("type").Inside()
-			if _, web := kind.CutPrefix("web_"); path == pathResponses && !kind.Is("function") || path == pathMessages && web {
+			if _, web := kind.CutPrefix("web_"); path == dialect.ResponsesRoute && !kind.Is("function") || path == dialect.MessagesRoute && web {
 				return false
 			}
 		}

@@ -23,6 +23,7 @@ import (
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // Answer is a client's request, and the part of the answer that the client has.
@@ -134,15 +135,15 @@ func (r *request) decideOllama(a Answer, f Facts) (Method, string) {
 func (r *request) decideOther(a Answer, f Facts) (Method, string) {
 	llama := f.Continues == cluster.ByPrefill
 	switch {
-	case r.path == pathCompletions && !r.appendable:
+	case r.path == dialect.CompletionsRoute && !r.appendable:
 		return Replay, "the prompt is not one text that can be lengthened"
-	case r.path == pathCompletions:
+	case r.path == dialect.CompletionsRoute:
 		return Prefill, ""
 	case a.Thinking != "":
 		return Replay, "the model has thought before the text"
 	case !llama && f.Continues != cluster.ByFlag:
 		return Replay, "the engine is not known to go on in a message"
-	case !llama && r.path != pathChatCompletions:
+	case !llama && r.path != dialect.ChatCompletionsRoute:
 		return Replay, "the engine is not known to go on in a message on this route"
 	case !r.appendable:
 		return Replay, "the last message is not a text that can be lengthened"
@@ -156,16 +157,6 @@ func (r *request) decideOther(a Answer, f Facts) (Method, string) {
 func Count(pieces, promptEval, eval int) (prompt, output int) {
 	return max(promptEval-pieces, 0), pieces + eval
 }
-
-// The routes that generate, as Ollama calls them.
-const (
-	pathChat            = "/api/chat"
-	pathGenerate        = "/api/generate"
-	pathChatCompletions = "/v1/chat/completions"
-	pathCompletions     = "/v1/completions"
-	pathMessages        = "/v1/messages"
-	pathResponses       = "/v1/responses"
-)
 
 // canonical returns Ollama's name of a route. /api/v1/chat is another name of /api/chat.
 func canonical(path string) string {

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
@@ -32,7 +33,7 @@ func FuzzAnOutlineIsConvertedAsTheWholeRequest(f *testing.F) {
 		if err != nil || !convertible(object) {
 			return
 		}
-		for _, path := range []string{pathChat, pathGenerate, pathChatCompletions, pathCompletions, pathMessages, pathResponses} {
+		for _, path := range []string{dialect.ChatRoute, dialect.GenerateRoute, dialect.ChatCompletionsRoute, dialect.CompletionsRoute, dialect.MessagesRoute, dialect.ResponsesRoute} {
 			whole, err := decode(path, object, plain)
 			if err != nil {
 				continue // the first engine would have refused the request
@@ -68,9 +69,9 @@ func FuzzAnOutlineIsConvertedAsTheWholeRequest(f *testing.F) {
 // again reads and writes a request with Ollama's types, since one image has several spellings.
 func again(t *testing.T, request []byte, generate bool) []byte {
 	t.Helper()
-	path := pathChat
+	path := dialect.ChatRoute
 	if generate {
-		path = pathGenerate
+		path = dialect.GenerateRoute
 	}
 	n, err := decode(path, request, plain)
 	if err != nil {
@@ -87,15 +88,15 @@ func TestLongTextsDoNotKeepAnAnswerFromGoingOn(t *testing.T) {
 	message := `{"role":"user","content":"` + strings.Repeat("word ", 30) + `"}`
 	for messages, want := range map[int]Method{16_000: Raw, 17_000: Replay} {
 		body := []byte(`{"model":"m","messages":[` + strings.Repeat(message+",", messages-1) + message + `]}`)
-		got, why := Decide(Answer{Path: pathChatCompletions, Body: body, Text: "Once", Pieces: 1}, plain)
-		if seeded := NeedsSeed(pathChatCompletions, body, plain); got != want || seeded != (want == Replay) {
+		got, why := Decide(Answer{Path: dialect.ChatCompletionsRoute, Body: body, Text: "Once", Pieces: 1}, plain)
+		if seeded := NeedsSeed(dialect.ChatCompletionsRoute, body, plain); got != want || seeded != (want == Replay) {
 			t.Errorf("%d messages: %s (%s), seed %v; want %s", messages, got, why, seeded, want)
 		}
 	}
 }
 
 func TestTheRestIsAskedOfTheModelBehindAnAlias(t *testing.T) {
-	a := Answer{Path: pathChatCompletions, Body: []byte(`{"model":"alias",` + hello + `}`), Model: "m", Text: "Once", Pieces: 1}
+	a := Answer{Path: dialect.ChatCompletionsRoute, Body: []byte(`{"model":"alias",` + hello + `}`), Model: "m", Text: "Once", Pieces: 1}
 	_, render, err1 := Render(a, plain)
 	_, whole, err2 := RenderWhole(a, plain)
 	raw, err3 := RawBody(a, rendered("x", 0), plain)
@@ -118,12 +119,12 @@ func TestWhatAgentsAndLongChatsBringCanBeConverted(t *testing.T) {
 		path, fields string
 		within       bool
 	}{
-		"a context of 250,000 tokens": {pathGenerate, `"prompt":"x","context":[` + strings.Repeat("12345,", 250_000) + `1]`, true},
-		"5,000 messages":              {pathChat, `"messages":[` + strings.Repeat(`{"role":"user","content":"hello"},`, 5000) + `{}]`, true},
-		"tools that wrote much code":  {pathChatCompletions, `"messages":[` + strings.Repeat(code+",", 11) + code + `]`, true},
-		"quotes as .NET writes them":  {pathChatCompletions, `"messages":[` + strings.Repeat(strings.ReplaceAll(code, `\"`, `\u0022`)+",", 11) + code + `]`, true},
-		"too many values in a call":   {pathChatCompletions, `"messages":[` + call(numbers) + `]`, false},
-		"the same with hidden commas": {pathChatCompletions, `"messages":[` + strings.ReplaceAll(call(numbers), "1,", `1\u002c`) + `]`, false},
+		"a context of 250,000 tokens": {dialect.GenerateRoute, `"prompt":"x","context":[` + strings.Repeat("12345,", 250_000) + `1]`, true},
+		"5,000 messages":              {dialect.ChatRoute, `"messages":[` + strings.Repeat(`{"role":"user","content":"hello"},`, 5000) + `{}]`, true},
+		"tools that wrote much code":  {dialect.ChatCompletionsRoute, `"messages":[` + strings.Repeat(code+",", 11) + code + `]`, true},
+		"quotes as .NET writes them":  {dialect.ChatCompletionsRoute, `"messages":[` + strings.Repeat(strings.ReplaceAll(code, `\"`, `\u0022`)+",", 11) + code + `]`, true},
+		"too many values in a call":   {dialect.ChatCompletionsRoute, `"messages":[` + call(numbers) + `]`, false},
+		"the same with hidden commas": {dialect.ChatCompletionsRoute, `"messages":[` + strings.ReplaceAll(call(numbers), "1,", `1\u002c`) + `]`, false},
 	} {
 		_, err := convert(tc.path, rawjson.Value(`{"model":"m",`+tc.fields+`}`), plain)
 		if tc.within && err != nil || !tc.within && !errors.Is(err, errTooDetailed) {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
@@ -20,14 +21,14 @@ func PrefillBody(a Answer, f Facts) ([]byte, error) {
 	}
 	var fields []rawjson.Field
 	switch r.path {
-	case pathCompletions:
+	case dialect.CompletionsRoute:
 		fields = append(fields, rawjson.Field{Name: "prompt", Value: lengthened(r.firstPrompt().Inside(), a.Text)})
-	case pathResponses:
+	case dialect.ResponsesRoute:
 		fields = append(fields, rawjson.Field{Name: "input", Value: lengthenedInput(r.fields["input"], a.Text)})
 	default:
 		fields = append(fields, rawjson.Field{Name: "messages", Value: r.lengthenedMessages(a.Text, f)})
 	}
-	if r.path != pathCompletions {
+	if r.path != dialect.CompletionsRoute {
 		fields = append(fields, field("continue_final_message", "true"), field("add_generation_prompt", "false"))
 	}
 	if limit := r.limit(f); limit >= 0 {

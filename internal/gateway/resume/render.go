@@ -8,6 +8,7 @@ import (
 
 	"github.com/ollama/ollama/api"
 
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
@@ -27,7 +28,7 @@ type Rendering struct {
 // Render returns the request that asks an Ollama for the prompt of a client's request. It loads the model, with the client's
 // options, and generates nothing.
 func Render(a Answer, f Facts) (path string, body rawjson.Pieces, err error) {
-	if path = canonical(a.Path); path == pathChat || path == pathGenerate { // keeps fields that only a newer Ollama knows
+	if path = canonical(a.Path); path == dialect.ChatRoute || path == dialect.GenerateRoute { // keeps fields that only a newer Ollama knows
 		object, err := firstObject(a.Body)
 		if err != nil {
 			return "", nil, err
@@ -40,10 +41,10 @@ func Render(a Answer, f Facts) (path string, body rawjson.Pieces, err error) {
 	}
 	if n.chat != nil {
 		body, err = n.write(n.chat, a.onlyRendered()...)
-		return pathChat, body, err
+		return dialect.ChatRoute, body, err
 	}
 	body, err = n.write(n.generate, a.onlyRendered()...)
-	return pathGenerate, body, err
+	return dialect.GenerateRoute, body, err
 }
 
 // onlyRendered returns the fields with which a request asks for the prompt alone.
@@ -73,7 +74,7 @@ func RenderWhole(a Answer, f Facts) (path string, body rawjson.Pieces, err error
 	}
 	chat.Messages = append(chat.Messages, begun)
 	body, err = n.write(chat, a.onlyRendered()...)
-	return pathChat, body, err
+	return dialect.ChatRoute, body, err
 }
 
 // ReadRendering reads the response to a request of Render or RenderWhole. The result is a part of the response.

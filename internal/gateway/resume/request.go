@@ -9,6 +9,7 @@ import (
 	"github.com/ollama/ollama/openai"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
@@ -44,11 +45,11 @@ func read(path string, body []byte, f Facts) (*request, error) {
 func readFields(path string, body []byte, f Facts) (*request, error) {
 	path = canonical(path)
 	switch path {
-	case pathChat, pathGenerate:
+	case dialect.ChatRoute, dialect.GenerateRoute:
 		if !f.renders() {
 			return nil, fmt.Errorf("the engine has no %s", path)
 		}
-	case pathChatCompletions, pathCompletions, pathMessages, pathResponses:
+	case dialect.ChatCompletionsRoute, dialect.CompletionsRoute, dialect.MessagesRoute, dialect.ResponsesRoute:
 	default:
 		return nil, fmt.Errorf("%s generates no text", path)
 	}
@@ -74,7 +75,7 @@ func (r *request) readOther(f Facts) {
 	}
 	r.choices = max(1, count(r.fields["n"]), count(r.fields["best_of"]))
 	switch r.path {
-	case pathCompletions:
+	case dialect.CompletionsRoute:
 		texts := 0
 		for element := range r.fields["prompt"].Elements {
 			if element.IsString() || element.IsArray() {
@@ -83,7 +84,7 @@ func (r *request) readOther(f Facts) {
 		}
 		r.choices = max(r.choices, texts)
 		r.appendable = r.firstPrompt().IsString() && !r.fields["echo"].IsTrue() && r.fields["suffix"].IsEmpty()
-	case pathResponses:
+	case dialect.ResponsesRoute:
 		input := r.fields["input"]
 		r.appendable = input.IsString() || input.IsArray() && !fromAssistant(input)
 	default:
@@ -140,7 +141,7 @@ func (r *request) limit(f Facts) int {
 
 // limits returns the names of the fields that limit an answer. The first one that is set counts.
 func (r *request) limits() []string {
-	if r.path == pathResponses {
+	if r.path == dialect.ResponsesRoute {
 		return []string{"n_predict", "max_output_tokens"}
 	}
 	return []string{"n_predict", "max_completion_tokens", "max_tokens"}
@@ -186,7 +187,7 @@ func nativeGenerate(r api.GenerateRequest, err error) (*native, error) {
 
 // convert turns a client's request into what Ollama's middleware would make of it.
 func convert(path string, body rawjson.Value, f Facts) (*native, error) {
-	if path == pathGenerate && body.Get("context").HasElements() { // it has a number for each token, and only its presence matters here
+	if path == dialect.GenerateRoute && body.Get("context").HasElements() { // it has a number for each token, and only its presence matters here
 		body = rawjson.With(body, field("context", "[0]")).Bytes()
 	}
 	o, short, err := newOutline(body)
@@ -204,17 +205,17 @@ func convert(path string, body rawjson.Value, f Facts) (*native, error) {
 // decode reads a request with Ollama's types and converters.
 func decode(path string, body []byte, f Facts) (*native, error) {
 	switch path {
-	case pathChat:
+	case dialect.ChatRoute:
 		return decoded(body, func(r api.ChatRequest) (*native, error) { return nativeChat(&r, nil) })
-	case pathGenerate:
+	case dialect.GenerateRoute:
 		return decoded(body, func(r api.GenerateRequest) (*native, error) { return nativeGenerate(r, nil) })
-	case pathChatCompletions:
+	case dialect.ChatCompletionsRoute:
 		return decoded(body, func(r openai.ChatCompletionRequest) (*native, error) { return nativeChat(openai.FromChatRequest(r)) })
-	case pathCompletions:
+	case dialect.CompletionsRoute:
 		return decoded(body, func(r openai.CompletionRequest) (*native, error) {
 			return nativeGenerate(openai.FromCompleteRequest(r))
 		})
-	case pathResponses:
+	case dialect.ResponsesRoute:
 		return decoded(body, func(r openai.ResponsesRequest) (*native, error) { return nativeChat(openai.FromResponsesRequest(r)) })
 	}
 	return decoded(body, func(r anthropic.MessagesRequest) (*native, error) {

@@ -5,13 +5,14 @@ import (
 	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
 // NeedsSeed tells whether an answer may have to be repeated and would come out different, because the engine samples and the
 // request has no seed. It is false for routes without a seed. Every prompt passes here, so it decodes nothing.
 func NeedsSeed(path string, body []byte, f Facts) bool {
-	if path = canonical(path); path == pathMessages || path == pathResponses {
+	if path = canonical(path); path == dialect.MessagesRoute || path == dialect.ResponsesRoute {
 		return false
 	}
 	plainModel := f.Continues == cluster.ByRendering && !f.Thinks && f.Parser == ""
@@ -26,7 +27,7 @@ func NeedsSeed(path string, body []byte, f Facts) bool {
 	if !f.renders() {
 		r.readOther(f)
 		// The model of a chat may think. After thinking, the whole answer must be repeated.
-		return r.path == pathChatCompletions || r.tools || r.format || f.Thinks || !r.appendable
+		return r.path == dialect.ChatCompletionsRoute || r.tools || r.format || f.Thinks || !r.appendable
 	}
 	if messages := r.fields["messages"]; !messages.IsNull() && !messages.IsArray() {
 		return false // the engine will refuse the request
@@ -39,7 +40,7 @@ func NeedsSeed(path string, body []byte, f Facts) bool {
 
 // setting returns an option of the sampler. On Ollama's own routes it is in the options, which add up if they are repeated.
 func (r *request) setting(name string) (value rawjson.Value) {
-	if r.path != pathChat && r.path != pathGenerate {
+	if r.path != dialect.ChatRoute && r.path != dialect.GenerateRoute {
 		return r.fields[name]
 	}
 	for key, options := range r.body.Members {
@@ -60,14 +61,14 @@ func (r *request) setting(name string) (value rawjson.Value) {
 
 // forbidsThinking tells whether the request turns an Ollama's thinking off.
 func (r *request) forbidsThinking() bool {
-	if r.path == pathChat || r.path == pathGenerate {
+	if r.path == dialect.ChatRoute || r.path == dialect.GenerateRoute {
 		return r.fields["think"].IsFalse()
 	}
 	effort := r.fields["reasoning_effort"]
 	if reasoning := r.fields["reasoning"]; !reasoning.IsNull() {
 		effort = reasoning.Get("effort")
 	}
-	return r.path == pathChatCompletions && effort.Inside().Is("none")
+	return r.path == dialect.ChatCompletionsRoute && effort.Inside().Is("none")
 }
 
 // hasFormat tells whether an Ollama's answer follows a grammar.
@@ -105,9 +106,9 @@ func WithSeed(path string, body []byte, seed int) []byte {
 		return body // the engine answers with the error
 	}
 	switch canonical(path) {
-	case pathChatCompletions, pathCompletions:
+	case dialect.ChatCompletionsRoute, dialect.CompletionsRoute:
 		return rawjson.Set(body, numberField("seed", seed))
-	case pathChat, pathGenerate:
+	case dialect.ChatRoute, dialect.GenerateRoute:
 		name, options := "options", rawjson.Value(nil)
 		for key, value := range object.Members {
 			if key.Matches("options") {

@@ -1,0 +1,141 @@
+package gateway
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
+)
+
+// An engine that lacks the client's route gets the request in another form. The asked gateway translates, right around the call that
+// sends the request. So all other code sees only the client's form, and older nodes need not know of it.
+
+// translatesFor returns the route into which the request must be translated for an engine, "" if there is none or no need.
+func (req *request) translatesFor(e *cluster.Engine) string {
+	if len(req.Instead) == 0 || e.Has(req.Path) {
+		return ""
+	}
+	return e.RouteFor(&req.Request)
+}
+
+// tryTranslations removes from req.Instead the routes that the model's holders need, but into which the request cannot be
+// translated. So no request waits for an engine that could not read it. It returns an error if that leaves no holder.
+func (g *Gateway) tryTranslations(req *request) error {
+	if len(req.Instead) == 0 {
+		return nil
+	}
+	var refused error
+	var tried []string // and found good
+	left := false
+	for _, holder := range g.deps.View().Holders(req.Key()) {
+		for {
+			route := req.translatesFor(holder.Engine)
+			if route == "" || slices.Contains(tried, route) {
+				break
+			}
+			memory := loan{of: &g.bodies}
+			_, err := req.translate(route, req.Model, &memory)
+			memory.giveBack()
+			if err == nil {
+				tried = append(tried, route)
+				break
+			}
+			if refused == nil {
+				refused = untranslatable(req, holder.Target, route, err)
+			}
+			req.Instead = slices.DeleteFunc(slices.Clone(req.Instead), func(r string) bool { return r == route })
+		}
+		left = left || holder.Engine.RouteFor(&req.Request) != ""
+	}
+	if left {
+		return nil
+	}
+	return refused
+}
+
+// untranslatable returns the client's error for a translation that has failed.
+func untranslatable(req *request, to cluster.Target, route string, err error) error {
+	var field *dialect.FieldError
+	if !errors.As(err, &field) {
+		return err
+	}
+	return badRequest(fmt.Sprintf("model '%s' is on %s, whose engine has no %s, so the request must be translated to %s; but %v. "+
+		"Change that field, or use %[4]s", req.Model, to.Name(), req.Path, route, field))
+}
+
+// translate returns the request in the form of a route, for an engine that has a name for the model.
+func (req *request) translate(route, called string, memory *loan) (*dialect.Translation, error) {
+	source := dialect.Source{Route: req.Path, Body: req.text, Model: req.Model, Called: called, Seeded: req.seeded, Hold: memory.take}
+	return dialect.Translate(source, route)
+}
+
+// calledBy returns the model's name for an engine. Only an own engine gets another name than the client's: see asCalled.
+func (g *Gateway) calledBy(t cluster.Target, req *request) string {
+	m, held := t.Model(req.Key())
+	if !held || t.Node.ID != g.deps.View().Self || t.Engine.Can().Stores {
+		return req.Model
+	}
+	return cmp.Or(m.Called, m.Name)
+}
+
+// sendTranslated is sendLeased for an engine that lacks the client's route. It returns the response in the client's form.
+func (g *Gateway) sendTranslated(ctx context.Context, x *exchange, req *request, a *answer, route string) (*http.Response, error) {
+	memory := &loan{of: &g.bodies}
+	t, err := req.translate(route, g.calledBy(a.target, req), memory)
+	if err != nil { // the memory is short, or the holder is new
+		memory.giveBack()
+		return nil, refusedError(untranslatable(req, a.target, route, err).Error())
+	}
+	if t.Body == nil { // such an engine loads and unloads its models by itself
+		body := dialect.Loaded(req.Path, req.Model, req.unload, time.Now())
+		return &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Content-Type": {jsonType}},
+			ContentLength: int64(len(body)), Body: io.NopCloser(bytes.NewReader(body))}, nil
+	}
+	a.dropped = t.Dropped
+	other := *req
+	other.Path, other.Instead, other.body, other.text = route, nil, t.Body, nil
+	other.derived, other.compressed = true, false
+	resp, err := g.sendLeased(ctx, x, &other, a)
+	if err != nil {
+		memory.giveBack()
+		return nil, err
+	}
+	resp.Body = &loanedBody{resp.Body, memory}
+	if err := t.Answer(resp, a.sent); err != nil {
+		_ = resp.Body.Close() // only read from
+		if errors.Is(err, errNoMemory) {
+			return nil, refusedError(err.Error()) // the engine is not to blame
+		}
+		return nil, err
+	}
+	return resp, nil
+}
+
+// loanedBody is a response's body that gives memory back when it is closed.
+type loanedBody struct {
+	io.ReadCloser
+	memory *loan
+}
+
+func (b *loanedBody) Close() error {
+	b.memory.giveBack()
+	return b.ReadCloser.Close()
+}
+
+// nameDropped tells the client which fields of its request the engine did not get.
+func (x *exchange) nameDropped(fields []string) {
+	if len(fields) == 0 {
+		return
+	}
+	names := strings.Join(slices.Concat(x.w.Header()[droppedHeader], fields), ", ")
+	x.w.Header().Set(droppedHeader, shown(names, 400))
+}
