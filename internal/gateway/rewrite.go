@@ -23,6 +23,7 @@ func (g *Gateway) prepareBody(req *request) {
 	}
 	if g.cfg().Resume.Seed && g.needsSeed(req) {
 		req.replace(resume.WithSeed(req.Path, req.text, int(rand.Int32())))
+		req.seeded = true
 	}
 	if req.stream {
 		return
@@ -101,17 +102,26 @@ func (req *request) forModel(model string) *request {
 // asCalled returns the request with the name by which the own engine knows the model. An engine that is no Ollama knows only one
 // spelling, or the name of a file. Other nodes get the name that the client wrote.
 func (g *Gateway) asCalled(t cluster.Target, req *request) *request {
-	if t.Node.ID != g.deps.View().Self || t.Engine == nil || t.Engine.Can().Stores {
-		return req
-	}
-	m, held := t.Model(req.Key())
-	name := cmp.Or(m.Called, m.Name)
-	if !held || name == req.Model && !req.oddModel {
+	name, differs := g.calledBy(t, req)
+	if !differs {
 		return req
 	}
 	other := req.forModel(name)
 	other.Request = req.Request
 	return other
+}
+
+// calledBy returns the name that an engine is to get, and whether the body must change for that.
+func (g *Gateway) calledBy(t cluster.Target, req *request) (string, bool) {
+	if t.Node.ID != g.deps.View().Self || t.Engine == nil || t.Engine.Can().Stores {
+		return req.Model, false
+	}
+	m, held := t.Model(req.Key())
+	if !held {
+		return req.Model, false
+	}
+	name := cmp.Or(m.Called, m.Name)
+	return name, name != req.Model || req.oddModel
 }
 
 // replace sets another body.

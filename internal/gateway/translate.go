@@ -2,7 +2,6 @@ package gateway
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -78,19 +77,11 @@ func (req *request) translate(route, called string, memory *loan) (*dialect.Tran
 	return dialect.Translate(source, route)
 }
 
-// calledBy returns the model's name for an engine. Only an own engine gets another name than the client's: see asCalled.
-func (g *Gateway) calledBy(t cluster.Target, req *request) string {
-	m, held := t.Model(req.Key())
-	if !held || t.Node.ID != g.deps.View().Self || t.Engine.Can().Stores {
-		return req.Model
-	}
-	return cmp.Or(m.Called, m.Name)
-}
-
 // sendTranslated is sendLeased for an engine that lacks the client's route. It returns the response in the client's form.
 func (g *Gateway) sendTranslated(ctx context.Context, x *exchange, req *request, a *answer, route string) (*http.Response, error) {
 	memory := &loan{of: &g.bodies}
-	t, err := req.translate(route, g.calledBy(a.target, req), memory)
+	called, _ := g.calledBy(a.target, req)
+	t, err := req.translate(route, called, memory)
 	if err != nil { // the memory is short, or the holder is new
 		memory.giveBack()
 		return nil, refusedError(untranslatable(req, a.target, route, err).Error())
