@@ -20,6 +20,10 @@ type Abilities struct {
 	StreamsTools bool `json:"streams_tools,omitempty"`
 	// Charset says that the engine names the charset in the Content-Type of a whole answer on /v1.
 	Charset bool `json:"charset,omitempty"`
+	// CheapSeed says that a request with a seed is as fast as one without. A vLLM samples it more slowly, and mlx_lm serves it alone.
+	CheapSeed bool `json:"cheap_seed,omitempty"`
+	// Queues says that the engine serves one request at a time unless its owner says otherwise, and queues the rest.
+	Queues bool `json:"queues,omitempty"`
 	// Continues is how the engine goes on behind a given beginning of its answer.
 	Continues Continuation `json:"continues,omitempty"`
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 )
@@ -18,7 +19,7 @@ const (
 	EngineSilent EngineCondition = "silent"
 )
 
-// EngineKind names a kind of inference server.
+// EngineKind names a kind of inference server. Older nodes and programs read it, so there will be no new ones: see Engine.Product.
 type EngineKind string
 
 // The kinds of engine. Only Ollama serves the /api routes.
@@ -37,10 +38,16 @@ type Engine struct {
 	Condition EngineCondition `json:"condition"`
 	Why       string          `json:"why,omitempty"` // why the engine is not ready, for a person
 	Cause     Cause           `json:"cause,omitempty"`
-	// Routes are the /v1 routes for a model that the engine reports. An Ollama has none here.
+	// Product is the name of the program, such as "vLLM", if the Kind is openai and the node has recognized it. It is for people.
+	Product string `json:"product,omitempty"`
+	// Routes are the routes for a model that the engine has. An Ollama has only those of ModelRoutes here that are Extra.
 	Routes []string `json:"routes,omitempty"`
 	// Abilities is nil for an older node. Read it with Can.
 	Abilities *Abilities `json:"abilities,omitempty"`
+	// LeftOut says which of the engine's models the node does not use, and why. It is for a person.
+	LeftOut string `json:"left_out,omitempty"`
+	// Reserve is set for an engine outside the house.
+	Reserve *Reserve `json:"reserve,omitempty"`
 	// Ours says that the node has started the engine, and can restart it.
 	Ours bool `json:"ours,omitempty"`
 	// Folder says that the node can put models into the engine's folder. The engine is a llama-server that the node
@@ -67,13 +74,16 @@ const (
 	CauseNeedsPort80 Cause = "needs_port_80" // the engine can only use a registry at port 80
 )
 
-// Has reports whether the engine serves a client's route. An Ollama serves all routes. Other engines serve their Routes
-// and the lists of models. A nil Engine serves none.
+// Called returns what people call the engine's program, such as "ollama" or "vLLM".
+func (e *Engine) Called() string { return cmp.Or(e.Product, string(e.Kind), "engine") }
+
+// Has reports whether the engine serves a client's route. Every engine serves its Routes and the lists of models. An Ollama may also
+// serve any route that is not known as Extra, because it may be newer than this program. A nil Engine serves none.
 func (e *Engine) Has(path string) bool {
 	switch {
 	case e == nil:
 		return false
-	case e.Can().AnyRoute, path == "/v1/models", strings.HasPrefix(path, "/v1/models/"):
+	case e.Can().AnyRoute && !ModelRouteAt(path).Extra, path == "/v1/models", strings.HasPrefix(path, "/v1/models/"):
 		return true
 	}
 	return slices.Contains(e.Routes, path)

@@ -15,6 +15,9 @@ func TestAnEngineHasItsRoutes(t *testing.T) {
 	}{
 		{"an Ollama has Ollama's", &Engine{Kind: Ollama}, "/api/chat", true},
 		{"an Ollama has OpenAI's", &Engine{Kind: Ollama}, "/v1/embeddings", true},
+		{"an Ollama may have a route that is newer than this program", &Engine{Kind: Ollama}, "/api/new", true},
+		{"an Ollama lacks the routes of other engines", &Engine{Kind: Ollama}, "/v1/rerank", false},
+		{"an Ollama has such a route if it says so", &Engine{Kind: Ollama, Routes: []string{"/v1/audio/speech"}}, "/v1/audio/speech", true},
 		{"an OpenAI server has what it says", vllm, "/v1/responses", true},
 		{"an OpenAI server lacks what it does not say", vllm, "/v1/embeddings", false},
 		{"an OpenAI server has no route of Ollama's", vllm, "/api/chat", false},

@@ -20,6 +20,13 @@ type Model struct {
 	Called string `json:"called,omitempty"`
 	Size   int64  `json:"size"`             // bytes; 0 when unknown
 	Thinks bool   `json:"thinks,omitempty"` // thinks before it answers, unless the request turns that off
+	// Tools, Vision and Embeds are what an engine without Tags tells of the model: it calls tools, reads pictures, makes embeddings.
+	// False may mean that the engine does not tell, so it is no reason to refuse a request.
+	Tools  bool `json:"tools,omitempty"`
+	Vision bool `json:"vision,omitempty"`
+	Embeds bool `json:"embeds,omitempty"`
+	// Slots is the number of requests that the engine serves at once with this model, if it tells that for each model; else 0.
+	Slots int `json:"slots,omitempty"`
 	// Runner is what runs this variant of the model in an Ollama, such as "mlx" or "llamacpp"; "" if the engine does not tell.
 	Runner string `json:"runner,omitempty"`
 	// Context is the number of tokens that the engine gives a request which names no number; 0 when unknown.

@@ -113,7 +113,7 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 		shown.Room = &cluster.Room{All: r.All, Fast: r.Fast}
 	}
 	if e := n.Engine; e != nil {
-		shown.Engine = &cluster.Engine{Kind: e.Kind, Version: e.Version, Condition: e.Condition, Cause: e.Cause, Why: instead(e.Why, askWhy)}
+		shown.Engine = &cluster.Engine{Kind: e.Kind, Product: e.Product, Version: e.Version, Condition: e.Condition, Cause: e.Cause, Why: instead(e.Why, askWhy)}
 	}
 	if l := n.Lends; l != nil {
 		shown.Lends = &cluster.Lends{Total: l.Total, Free: l.Free, Version: l.Version, Cards: l.Cards, CardMemory: l.CardMemory}
@@ -122,6 +122,7 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 		return cluster.Model{
 			Name: m.Name, Digest: m.Digest, Weights: m.Weights, Size: m.Size, Thinks: m.Thinks, Context: m.Context, ModifiedAt: m.ModifiedAt,
 			Damaged: m.Damaged, Placed: m.Placed, Spread: safeSpread(m.Spread, m.CannotRun), CannotRun: m.CannotRun,
+			Tools: m.Tools, Vision: m.Vision, Embeds: m.Embeds, Slots: m.Slots,
 		}
 	})
 	shown.Loaded = each(allowed(who, n.Loaded, func(l cluster.Loaded) string { return l.Name }), func(l cluster.Loaded) cluster.Loaded {

@@ -1,0 +1,46 @@
+package cluster
+
+import "slices"
+
+// ModelRoute is a route outside Ollama's /api whose POST requests name a model.
+type ModelRoute struct {
+	Path      string
+	Slot      bool // the model works on the request, which takes a slot
+	Multipart bool // the body is a form, not JSON
+	// Extra says that not every Ollama has the route. An Ollama that has it names it in Engine.Routes.
+	Extra bool
+}
+
+// ModelRoutes are the routes for which a node asks its engines. Do not change the list while the program runs.
+var ModelRoutes = []ModelRoute{
+	{Path: "/v1/chat/completions", Slot: true},
+	{Path: "/v1/completions", Slot: true},
+	{Path: "/v1/embeddings", Slot: true},
+	{Path: "/v1/responses", Slot: true},
+	{Path: "/v1/messages", Slot: true},
+	{Path: "/v1/audio/transcriptions", Slot: true, Multipart: true},
+
+	{Path: "/v1/audio/translations", Extra: true, Slot: true, Multipart: true},
+	{Path: "/v1/audio/speech", Extra: true, Slot: true},
+	{Path: "/v1/images/generations", Extra: true, Slot: true},
+	{Path: "/v1/images/edits", Extra: true, Slot: true, Multipart: true},
+	{Path: "/v1/rerank", Extra: true, Slot: true},
+	{Path: "/v2/rerank", Extra: true, Slot: true},
+	{Path: "/rerank", Extra: true, Slot: true},
+	{Path: "/v1/score", Extra: true, Slot: true},
+	{Path: "/infill", Extra: true, Slot: true},
+
+	{Path: "/v1/messages/count_tokens", Extra: true},
+	{Path: "/v1/responses/input_tokens", Extra: true},
+	{Path: "/tokenize", Extra: true},
+	{Path: "/detokenize", Extra: true},
+	{Path: "/apply-template", Extra: true},
+}
+
+// ModelRouteAt returns the element of ModelRoutes with that path, or the zero value.
+func ModelRouteAt(path string) ModelRoute {
+	if i := slices.IndexFunc(ModelRoutes, func(r ModelRoute) bool { return r.Path == path }); i >= 0 {
+		return ModelRoutes[i]
+	}
+	return ModelRoute{}
+}
