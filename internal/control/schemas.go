@@ -87,6 +87,13 @@ func (s *schemas) infer(t reflect.Type) *jsonschema.Schema {
 		}
 	}
 	visit(t)
+	if t.Kind() == reflect.Struct {
+		for _, f := range reflect.VisibleFields(t) {
+			if f.Anonymous { // another field may have this type too, but the library takes no reference for an embedded struct
+				delete(parts, f.Type)
+			}
+		}
+	}
 	schema, err := jsonschema.ForType(t, &jsonschema.ForOptions{TypeSchemas: parts})
 	s.err = errors.Join(s.err, err)
 	loosen(schema)
