@@ -38,6 +38,7 @@ type callPiece struct {
 	begins              bool
 	arguments           []byte // the next piece, escaped
 	object              []byte // in the last piece only: all arguments, a valid JSON object
+	custom              bool   // the call is of a tool that takes free text, and comes in one piece
 }
 
 // add collects a piece.
@@ -109,13 +110,19 @@ func (c *pendingCall) add(piece Call, text []byte) {
 	c.closed = c.brackets.piece(text) || c.closed
 }
 
-// object returns the arguments if they are a JSON object, else nil.
-func (c *pendingCall) object() []byte {
+// isOpen tells whether the call has its name, and the beginning of an object.
+func (c *pendingCall) isOpen() bool { return len(c.name) > 0 && c.first == '{' && !c.closed }
+
+func (q *callQueue) tool(c *pendingCall) ToolName { return q.names[Unescape(c.name)] }
+
+// object returns the arguments of a call if they are whole and valid, else nil.
+func (q *callQueue) object(c *pendingCall) []byte {
 	if c.invalid || !c.closed || c.first != '{' || len(c.name) == 0 {
 		return nil
 	}
 	object := unescape(nil, c.text)
-	if c.invalid = !json.Valid(object); c.invalid {
+	c.invalid = !json.Valid(object) || q.tool(c).Custom && inside(member(object, "input")) == nil
+	if c.invalid {
 		return nil
 	}
 	return object
@@ -125,13 +132,13 @@ func (c *pendingCall) object() []byte {
 func (q *callQueue) release(movedOn bool, write func(callPiece)) {
 	for ; q.next < len(q.calls); q.next++ {
 		c := q.calls[q.next]
-		if !c.closed && q.inPieces && c.first == '{' && len(c.name) > 0 && c.sent < len(c.text) {
+		if q.inPieces && c.isOpen() && c.sent < len(c.text) && !q.tool(c).Custom {
 			write(q.piece(nil))
 		}
 		if !movedOn && !c.last && q.next == len(q.calls)-1 {
 			return // something may still follow the closing bracket
 		}
-		object := c.object()
+		object := q.object(c)
 		if object == nil {
 			return
 		}
@@ -152,7 +159,7 @@ func (q *callQueue) finish(cut bool, write func(callPiece)) *fault {
 		if mayLackArguments && (c.first == 0 || strings.TrimSpace(Unescape(c.text)) == "null") {
 			c.text, c.first, c.closed = []byte("{}"), '{', true
 		}
-		switch object := c.object(); {
+		switch object := q.object(c); {
 		case object != nil:
 			write(q.piece(object))
 		case cut:
@@ -168,15 +175,15 @@ func (c *pendingCall) fault() *fault {
 	if len(c.name) == 0 {
 		return badAnswer("the engine sent a tool call without a name: try again, or use another model")
 	}
-	return badAnswer("the engine sent a call of the tool %.80q whose arguments are no whole JSON object: try again, or use another model",
-		Unescape(c.name))
+	return badAnswer("the engine called the tool %.80q with incomplete or invalid arguments: try again, or use another model", Unescape(c.name))
 }
 
 // piece returns the part of the current call that the client lacks. With an object, it is the last piece.
 func (q *callQueue) piece(object []byte) callPiece {
 	c := q.calls[q.next]
 	p := callPiece{number: q.next, id: q.clientID(c), name: c.name, begins: c.sent == 0, arguments: c.text[c.sent:], object: object}
-	if tool, renamed := q.names[Unescape(c.name)]; renamed {
+	if tool := q.tool(c); tool.Name != "" {
+		p.custom = tool.Custom
 		p.name, p.namespace = inside(appendString(nil, tool.Name)), inside(appendString(nil, tool.Namespace))
 	}
 	c.sent = len(c.text)

@@ -90,6 +90,9 @@ func (t *translation) check(ev Event, data []byte) *fault {
 
 // write writes what an Event adds to the answer.
 func (t *translation) write(ev Event) *fault {
+	if len(ev.Refusal) > 0 {
+		ev.Text = append(bytes.Clone(ev.Text), ev.Refusal...)
+	}
 	t.count(ev)
 	if !t.opened {
 		t.opened = true
@@ -97,9 +100,6 @@ func (t *translation) write(ev Event) *fault {
 		t.asked.Request = nil
 	}
 	said := Event{Text: ev.Text, Thinking: ev.Thinking, Logprobs: logprobList(ev.Logprobs)}
-	if len(ev.Refusal) > 0 {
-		said.Text = append(bytes.Clone(ev.Text), ev.Refusal...)
-	}
 	if t.asked.Form.lines() {
 		said.CreatedAt = timestamp()
 	}

@@ -49,7 +49,9 @@ func read(t *testing.T, f Form, stream []byte) (a answer, ids map[string]bool) {
 				r.terminal = true
 				continue
 			}
-			r.event = event
+			if r.event = event; strings.HasPrefix(rec, ":") {
+				continue
+			}
 		}
 		var v map[string]any
 		if err := json.Unmarshal([]byte(data), &v); err != nil {
@@ -251,7 +253,7 @@ func (r *reader) response(v map[string]any) {
 	case "response.output_item.done":
 		r.done[id] = true
 		r.output(item)
-	case "response.completed":
+	case "response.completed", "response.incomplete":
 		r.terminal = true
 		whole := obj(v["response"])
 		r.ids[str(whole["id"])] = true

@@ -8,9 +8,12 @@ type Asked struct {
 	Usage  bool // the client wants counts in a stream of chunks (stream_options.include_usage)
 	// Request is the client's body. Only Responses needs it, whose answer repeats the tools and settings.
 	Request []byte
-	// Tools has the client's names of the tools that the engine knows by another name. Only Responses has such tools.
+	// Tools has the tools that the engine knows otherwise than the client, by the engine's name. Only Responses has such tools.
 	Tools map[string]ToolName
 }
 
-// ToolName is the name of a tool in a namespace.
-type ToolName struct{ Namespace, Name string }
+// ToolName is a tool as a client of Responses has declared it.
+type ToolName struct {
+	Namespace, Name string
+	Custom          bool // it takes free text. The engine knows it as a function with the one parameter "input".
+}

@@ -28,7 +28,8 @@ func (f *lineFold) appendBody(b []byte) []byte {
 		return b
 	}
 	figure := func(key []byte) bool { // in Chat, these follow the log probabilities
-		return f.form == Chat && (bytes.HasSuffix(key, []byte("_duration")) || bytes.HasSuffix(key, []byte("_count")))
+		isFigure := bytes.HasSuffix(key, []byte("_duration")) || bytes.HasSuffix(key, []byte("_count")) || string(key) == estimatedKey
+		return f.form == Chat && isFigure
 	}
 	b = f.appendMembers(append(b, '{'), f.last, func(key []byte) bool { return !figure(key) })
 	if f.form == Generate && member(f.last, "tool_calls") == nil {

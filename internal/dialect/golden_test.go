@@ -68,7 +68,13 @@ func factsOf(c capture, recs [][]byte) (f facts) {
 // TestBrokenAnswersEndAsIfTheyHadNotBroken cuts each capture at every record, and writes the rest
 // from raw pieces, and from a replay with other ids and other cuts.
 func TestBrokenAnswersEndAsIfTheyHadNotBroken(t *testing.T) {
-	for _, c := range captures(t) {
+	all := captures(t)
+	llama := realReplies(t)["chatcompletions-llama-tool.stream"]
+	for _, to := range []Form{Chat, Responses, Messages} { // the gateway repairs translated streams too
+		asked := Asked{Form: to, Stream: true, Request: []byte(`{"tools":[{"name":"get_weather"}]}`)}
+		all = append(all, capture{"translated to " + to.Route(), to, true, llama.through(asked, bytes.NewReader(llama.body)).body})
+	}
+	for _, c := range all {
 		t.Run(c.name, func(t *testing.T) {
 			recs := split(t, c.form, c.stream)
 			want, ids := read(t, c.form, c.stream)

@@ -227,7 +227,7 @@ func (t *responses) addItem(e *responseEvent, ev *Event) {
 		ev.Foreign = inside(member(e.item, "type"))
 	}
 	t.items = append(t.items, it)
-	t.parts = len(t.items)
+	t.parts, t.finished = len(t.items), false
 }
 
 // itemCall reads an item that calls a function. It returns false for other items.

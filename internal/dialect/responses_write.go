@@ -72,37 +72,50 @@ func (t *responses) closeItems(b []byte, sequence *int) []byte {
 	return b
 }
 
+// callWords are the words in which an item calls a function, or a tool that takes free text.
+type callWords struct{ item, events, member string }
+
+var (
+	functionWords = callWords{"function_call", "response.function_call_arguments", "arguments"}
+	customWords   = callWords{"custom_tool_call", "response.custom_tool_call_input", "input"}
+)
+
 func (t *responses) appendCall(b []byte, c callPiece) []byte {
-	sequence := t.sequence
+	sequence, words := t.sequence, functionWords
+	all := appendString(nil, string(c.object))
+	if c.custom {
+		words, all = customWords, member(c.object, "input")
+		c.arguments = inside(all)
+	}
 	it := t.newItem(otherItem, len(t.items))
 	if c.begins {
-		b = t.ofItem(t.openEvent(t.closeItems(b, &sequence), "response.output_item.added", &sequence), &it, false)
-		b = closeSSE(append(appendCallItem(b, &it, c, "in_progress", `""`), '}'))
+		b = t.closeItems(b, &sequence)
+		b = t.ofItem(t.openEvent(b, "response.output_item.added", &sequence), &it, false)
+		b = closeSSE(append(appendMember(openCallItem(b, &it, c, words, "in_progress"), words.member, []byte(`""`)), "}}"...))
 	} else {
 		it = t.items[slices.IndexFunc(t.items, item.isOpenCall)]
 	}
-	b = t.ofItem(t.openEvent(b, "response.function_call_arguments.delta", &sequence), &it, true)
+	b = t.ofItem(t.openEvent(b, words.events+".delta", &sequence), &it, true)
 	b = closeSSE(append(appendRaw(append(b, `,"delta":`...), c.arguments), '}'))
 	if c.object == nil {
 		return b
 	}
-	all := string(appendString(nil, string(c.object)))
-	b = t.ofItem(t.openEvent(b, "response.function_call_arguments.done", &sequence), &it, true)
-	b = closeSSE(append(appendMember(appendRaw(append(b, `,"name":`...), c.name), "arguments", []byte(all)), '}'))
+	b = t.ofItem(t.openEvent(b, words.events+".done", &sequence), &it, true)
+	b = closeSSE(append(appendMember(appendRaw(append(b, `,"name":`...), c.name), words.member, all), '}'))
 	b = t.ofItem(t.openEvent(b, "response.output_item.done", &sequence), &it, false)
-	return closeSSE(append(appendCallItem(b, &it, c, "completed", all), '}'))
+	return closeSSE(append(appendMember(openCallItem(b, &it, c, words, "completed"), words.member, all), "}}"...))
 }
 
-// appendCallItem appends the member with the item of a call. arguments is a JSON string.
-func appendCallItem(b []byte, it *item, c callPiece, status, arguments string) []byte {
+// openCallItem appends the member with the item of a call, up to its arguments.
+func openCallItem(b []byte, it *item, c callPiece, words callWords, status string) []byte {
 	b = appendRaw(append(b, `,"item":{"id":`...), it.id)
-	b = appendString(append(b, `,"type":"function_call","status":`...), status)
+	b = appendString(append(b, `,"type":`...), words.item)
+	b = appendString(append(b, `,"status":`...), status)
 	b = appendRaw(append(b, `,"call_id":`...), c.id)
 	if len(c.namespace) > 0 {
 		b = appendRaw(append(b, `,"namespace":`...), c.namespace)
 	}
-	b = appendRaw(append(b, `,"name":`...), c.name)
-	return append(append(append(b, `,"arguments":`...), arguments...), '}')
+	return appendRaw(append(b, `,"name":`...), c.name)
 }
 
 func deltaKind(it *item) string {
