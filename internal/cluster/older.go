@@ -18,6 +18,9 @@ func (n *Node) UnmarshalJSON(data []byte) error {
 		findCause(&e.Cause, e.Why, phrase{"starting again", CauseOther}, phrase{"refused", CauseRefused}, phrase{"hangs", CauseHangs},
 			phrase{"not yet reached", CauseNotAsked}, phrase{"starting", CauseStarting})
 	}
+	if e := n.Engine; e != nil && e.Abilities == nil && e.Kind == OpenAI && ReadsContinueFlag(n.Models) {
+		e.Abilities = &Abilities{Continues: ByFlag}
+	}
 	for i, s := range n.Symptoms {
 		if s.Class == ModelFails {
 			findCause(&n.Symptoms[i].Cause, s.Text, phrase{"memory", CauseLacksMemory})
@@ -37,6 +40,14 @@ func (n *Node) UnmarshalJSON(data []byte) error {
 		}
 	}
 	return nil
+}
+
+// ReadsContinueFlag reports whether these are the models of a vLLM or an SGLang, which read continue_final_message.
+func ReadsContinueFlag(models []Model) bool {
+	var listed struct {
+		Owner string `json:"owned_by"`
+	}
+	return len(models) > 0 && json.Unmarshal(models[0].V1, &listed) == nil && (listed.Owner == "vllm" || listed.Owner == "sglang")
 }
 
 // phrase is a part of a sentence, and the cause that it stands for.

@@ -34,3 +34,15 @@ func TestASentenceBesideACauseIsNotRead(t *testing.T) {
 		t.Errorf("the engine's cause is %q, the node's %q", n.Engine.Cause, n.Cause)
 	}
 }
+
+func TestAnOlderNodesEngineThatContinuesIsKnownByTheOwnerOfItsModels(t *testing.T) {
+	for v1, want := range map[string]Continuation{
+		`{"owned_by":"vllm"}`: ByFlag, `{"owned_by":"sglang"}`: ByFlag, `{"id":"vllm","owned_by":"organization_owner"}`: ByRepeating, `7`: ByRepeating,
+	} {
+		var n Node
+		err := json.Unmarshal([]byte(`{"engine":{"kind":"openai"},"models":[{"v1":`+v1+`}]}`), &n)
+		if got := n.Engine.Can().Continues; err != nil || got != want {
+			t.Errorf("%s: %s, want %s; %v", v1, got, want, err)
+		}
+	}
+}

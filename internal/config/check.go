@@ -105,7 +105,7 @@ func (c Config) checkListeners(f *findings) {
 	if _, port, err := net.SplitHostPort(c.Models.RegistryListen); err == nil {
 		f.add(!isPort(port), "models.registry_listen has port %s: give 1 to 65535", port)
 	}
-	if u, err := url.Parse(cmp.Or(c.Engine.URL, engine.DefaultURL)); err == nil && c.Engine.Command == "" && c.Engine.Kind != cluster.NoEngine {
+	if u, err := url.Parse(cmp.Or(c.Engine.URL, engine.DefaultURL)); err == nil && c.Engine.Command == "" && c.Engine.HasEngine() {
 		here := u.Hostname() == "localhost" || u.Hostname() == "127.0.0.1"
 		f.add(u.Host == c.API.Listen || here && u.Port() == port && overlap(host, "127.0.0.1"),
 			"api.listen and engine.url both have port %s: give OllamaMax and its engine different ports", port)
@@ -187,7 +187,7 @@ func (c Config) checkAmounts(f *findings) {
 // warnOfEnginePath warns of the base addresses that clients of an Ollama use. They are no error, because a proxy may have such a path.
 func (c *Config) warnOfEnginePath() {
 	address := strings.TrimSuffix(c.Engine.URL, "/")
-	if cmp.Or(c.Engine.Kind, cluster.Ollama) == cluster.Ollama && (strings.HasSuffix(address, "/v1") || strings.HasSuffix(address, "/api")) {
+	if c.Engine.Can().AnyRoute && (strings.HasSuffix(address, "/v1") || strings.HasSuffix(address, "/api")) {
 		c.Warnings = append(c.Warnings, c.Sources["engine.url"]+": engine.url ends in /api or /v1: remove that, unless a proxy adds it to Ollama's address")
 	}
 }

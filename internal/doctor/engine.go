@@ -65,7 +65,7 @@ func DescribeEngine(n *cluster.Node) EngineWords {
 		return EngineWords{Short: "hangs", What: e.Why}
 	case e.Condition == cluster.EngineSilent:
 		return EngineWords{Short: "slow", What: kind + " has not answered for some seconds. It may be busy or stuck; other machines are asked first"}
-	case e.Cause == cluster.CauseRefused && e.Kind == cluster.Ollama && e.Version != "": // it has answered at this address
+	case e.Cause == cluster.CauseRefused && e.Can().Stores && e.Version != "": // it has answered at this address
 		return EngineWords{"not running", "ollama is not running", n.HowToRestartEngine()}
 	case e.Cause == cluster.CauseRefused, e.Cause == cluster.CauseNotAsked:
 		return EngineWords{"not running", kind + " is not running, or has another address", "start it, or set its address with --engine-url or engine.url"}

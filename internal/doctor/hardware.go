@@ -27,7 +27,7 @@ func diagnoseHardware(n *cluster.Node, faults []cluster.Incident, add addFunc) {
 		add(n.Name, plaintext.Line(room.Why), "")
 		return // nobody knows where its models lie
 	}
-	if n.Engine.Kind == cluster.Ollama && (n.Accelerated() || hasIdleNVIDIA(n)) { // other engines do not tell
+	if n.Engine.Can().TellsSizes && (n.Accelerated() || hasIdleNVIDIA(n)) { // other engines do not tell
 		diagnoseLoaded(n, reported, add)
 	}
 }

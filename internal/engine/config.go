@@ -12,12 +12,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// DefaultURL is the default address of an Ollama.
-const DefaultURL = "http://127.0.0.1:11434"
-
-// llamaServerURL is the default address of a llama-server.
-const llamaServerURL = "http://127.0.0.1:8080"
-
 // minLend is the least memory that is worth lending. A smaller number is a mistake.
 const minLend = 100e6
 
@@ -50,14 +44,6 @@ type Config struct {
 	Lend cluster.Size `yaml:"lend"`
 }
 
-func (c Config) withDefaults() Config {
-	c.Kind = cmp.Or(c.Kind, cluster.Ollama)
-	if c.Command == "" {
-		c.URL = cmp.Or(c.URL, map[cluster.EngineKind]string{cluster.Ollama: DefaultURL, cluster.LlamaServer: llamaServerURL}[c.Kind])
-	}
-	return c
-}
-
 // APIKey is a secret. Printing or marshalling it gives a mask.
 type APIKey string
 
@@ -77,21 +63,18 @@ func (k APIKey) MarshalText() ([]byte, error) { return []byte(k.String()), nil }
 
 // Validate returns an error for the operator if the configuration is invalid.
 func (c Config) Validate() error {
-	switch c.Kind {
-	case "", cluster.Ollama, cluster.LlamaServer:
-	case cluster.NoEngine:
+	switch k := c.kind(); {
+	case k == nil:
+		return fmt.Errorf("engine.kind is %q: use ollama, llama-server, openai or none", c.Kind)
+	case !c.HasEngine():
 		if c.URL != "" || c.Command != "" {
 			return errors.New("engine.kind is none, and engine.url or engine.command names an engine: leave one of them out")
 		}
-	case cluster.OpenAI:
-		if c.Command != "" {
-			return errors.New("engine.kind is openai, and engine.command works only with ollama and llama-server: run the server yourself and give its address with --engine-url")
-		}
-		if c.URL == "" {
-			return errors.New("engine.kind is openai, which has no default address: give the address with --engine-url")
-		}
-	default:
-		return fmt.Errorf("engine.kind is %q: use ollama, llama-server, openai or none", c.Kind)
+	case c.Command != "" && k.start == nil:
+		return fmt.Errorf("engine.kind is %s, and engine.command works only with ollama and llama-server: "+
+			"run the server yourself and give its address with --engine-url", c.Kind)
+	case c.URL == "" && k.defaultURL == "":
+		return fmt.Errorf("engine.kind is %s, which has no default address: give the address with --engine-url", c.Kind)
 	}
 	if c.URL != "" && c.Command != "" {
 		return errors.New("engine.url and engine.command are both set: attach to a running engine with the one, or supervise one with the other")

@@ -47,7 +47,7 @@ func newContexts(held []cluster.Model) *contexts {
 // sendAndLearn is send, and notes what the request does to the context of its model.
 func (e *Engine) sendAndLearn(r *http.Request) (*http.Response, error) {
 	prompt := cluster.RequestOf(r.Context())
-	if prompt == nil || e.cfg.Kind != cluster.Ollama || !takesSlot(r.URL.Path) {
+	if prompt == nil || !e.kind().can.Cuts || !takesSlot(r.URL.Path) {
 		return e.send(r)
 	}
 	c := e.contexts
@@ -114,7 +114,7 @@ func (c *contexts) learn(status *Status, shown map[string]int) *Status {
 			m = &modelContext{digest: held.Digest}
 		}
 		begun, isShown := shown[name]
-		isDefault := status.Engine.Kind != cluster.Ollama || isShown && begun == m.othersBegun // other engines let no client choose
+		isDefault := !status.Engine.Can().Cuts || isShown && begun == m.othersBegun // other engines let no client choose
 		if isDefault && loaded[name] > 0 {
 			m.tokens = loaded[name]
 		}

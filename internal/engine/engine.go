@@ -3,7 +3,7 @@
 //
 // The package never changes the body of a request or a response, keeps no queue and chooses no node.
 //
-// Start reading at Engine, then probeOllama, probeV1 and supervise.
+// Start reading at Engine, then kind, probeV1 and supervise.
 package engine
 
 import (
@@ -12,7 +12,6 @@ import (
 	"errors"
 	"log/slog"
 	"net"
-	"net/http"
 	"net/url"
 	"path/filepath"
 	"reflect"
@@ -25,7 +24,6 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/plaintext"
-	"github.com/ollamamax/ollamamax/internal/roundtrip"
 	"github.com/ollamamax/ollamamax/internal/socket"
 )
 
@@ -69,12 +67,12 @@ type Status struct {
 
 // Engine is the inference server beside this node.
 type Engine struct {
-	cfg       Config
-	deps      Deps
-	transport *http.Transport         // for streamed request bodies and for HTTPS
-	client    *roundtrip.Client       // for all other requests
-	base      atomic.Pointer[url.URL] // the engine's address; nil while it is not running
-	status    atomic.Pointer[Status]
+	cfg  Config
+	deps Deps
+	connections
+	is     atomic.Pointer[kind]    // read it with kind
+	base   atomic.Pointer[url.URL] // the engine's address; nil while it is not running
+	status atomic.Pointer[Status]
 
 	probing     chan struct{} // a lock whose wait a context can end
 	lastAnswers answers       // guarded by probing
@@ -111,7 +109,10 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	cfg = cfg.withDefaults()
+	k := cfg.kind()
+	if cfg.Command == "" {
+		cfg.URL = cmp.Or(cfg.URL, k.defaultURL)
+	}
 	if deps.Hidden == nil {
 		deps.Hidden = func(string) bool { return false }
 	}
@@ -124,15 +125,16 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 		restart:   make(chan struct{}, 1),
 		reloading: make(chan struct{}, 1),
 	}
-	e.transport, e.client = newTransports(cfg)
+	e.is.Store(k)
+	e.connections = e.newConnections()
 	condition := cluster.EngineDown
 	why := cluster.Reason{Cause: cluster.CauseNotAsked, Text: "not yet reached"}
 	if cfg.Command != "" {
 		condition, why = cluster.EngineStarting, cluster.Reason{Cause: cluster.CauseStarting, Text: "starting"}
-	} else if cfg.Kind != cluster.NoEngine {
+	} else if cfg.HasEngine() {
 		text, _, _ := strings.Cut(cfg.URL, "?") // requests have their own queries
 		text = strings.TrimSuffix(text, "/")
-		if cfg.Kind != cluster.Ollama {
+		if !k.can.AnyRoute {
 			text = strings.TrimSuffix(text, "/v1") // people often include it in the address
 		}
 		u, err := url.Parse(text)
@@ -142,7 +144,7 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 		e.base.Store(u)
 	}
 	e.status.Store(&Status{
-		Engine: cluster.Engine{Kind: cfg.Kind, Condition: condition, Why: why.Text, Cause: why.Cause, Folder: e.Folder() != ""},
+		Engine: cluster.Engine{Kind: k.id, Abilities: &k.can, Condition: condition, Why: why.Text, Cause: why.Cause, Folder: e.Folder() != ""},
 		Models: append([]cluster.Model{}, deps.Held...), Loaded: []cluster.Loaded{},
 	})
 	return e, nil
@@ -151,7 +153,7 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 // Run keeps Status up to date until ctx ends. With engine.command it also keeps the engine running. It returns after a
 // supervised engine and all its child processes have ended.
 func (e *Engine) Run(ctx context.Context) error {
-	if e.cfg.Kind == cluster.NoEngine {
+	if !e.cfg.HasEngine() {
 		<-ctx.Done()
 		return nil
 	}
@@ -176,13 +178,15 @@ func (e *Engine) Run(ctx context.Context) error {
 		}
 	})
 	err := group.Wait()
-	e.transport.CloseIdleConnections()
-	e.client.CloseIdleConnections()
+	e.closeIdle()
 	return err
 }
 
 // Status returns the engine's current status, never nil.
 func (e *Engine) Status() *Status { return e.status.Load() }
+
+// kind returns what the engine is.
+func (e *Engine) kind() *kind { return e.is.Load() }
 
 // Slots returns the number of requests that the engine serves at once: the configured number, or the engine's own
 // report. 0 means unknown.
@@ -190,7 +194,7 @@ func (e *Engine) Slots() int { return cmp.Or(e.cfg.Slots, e.Status().Slots) }
 
 // Where returns the engine's URL or command, for a person. It has no secret.
 func (e *Engine) Where() string {
-	if e.cfg.Kind == cluster.NoEngine {
+	if !e.cfg.HasEngine() {
 		return "none: all requests go to the other nodes"
 	}
 	if e.cfg.Command != "" {
@@ -202,7 +206,7 @@ func (e *Engine) Where() string {
 // Refresh updates Status. Call it after a request that changes the engine's models. For other changes, Run checks the
 // loaded models every second, and everything every five seconds.
 func (e *Engine) Refresh(ctx context.Context) {
-	if e.cfg.Kind == cluster.NoEngine {
+	if !e.cfg.HasEngine() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
@@ -220,7 +224,7 @@ func (e *Engine) update(ctx context.Context, full bool) {
 		return
 	}
 	shown := e.contexts.shown()
-	next, err := e.probe(ctx, full)
+	next, err := e.kind().probe(e, ctx, full)
 	if at, limited := ctx.Deadline(); ctx.Err() != nil || limited && !time.Now().Before(at) { // a dial may time out just before the context does
 		return // the caller has left, or the node is stopping; this says nothing about the engine
 	}

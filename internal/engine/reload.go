@@ -28,7 +28,7 @@ var errRestart = errors.New("restart to reload the models")
 // Folder returns the model folder of a supervised llama-server, or "" for other engines. The llama-server lists each
 // file under its name without .gguf. Call Reload after every change in the folder.
 func (e *Engine) Folder() string {
-	if e.cfg.Kind != cluster.LlamaServer || e.cfg.Command == "" {
+	if !e.kind().servesFiles || e.cfg.Command == "" {
 		return ""
 	}
 	return e.ModelsDir()

@@ -2,37 +2,13 @@ package engine
 
 import (
 	"io"
-	"net"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/roundtrip"
 )
-
-// newTransports returns the Engine's transport and client.
-func newTransports(cfg Config) (*http.Transport, *roundtrip.Client) {
-	transport := &http.Transport{
-		DialContext:        (&net.Dialer{Timeout: dialTimeout}).DialContext,
-		DisableCompression: true, // to pass the bytes on unchanged
-		// Most requests on this transport cannot be repeated if a kept connection breaks, and a late response on such a
-		// connection could reach the next request. So only connections with TLS are kept, because their handshake is
-		// expensive. A llama-server also announces that it keeps a connection, and closes it after each stream.
-		DisableKeepAlives:   cfg.Kind != cluster.Ollama || !strings.HasPrefix(cfg.URL, "https:"),
-		MaxIdleConns:        1024,
-		MaxIdleConnsPerHost: 1024,
-		IdleConnTimeout:     90 * time.Second,
-		TLSHandshakeTimeout: 5 * time.Second,
-	}
-	connect := roundtrip.Config{MaxIdle: 1024, IdleTimeout: 90 * time.Second, Dial: dialOllama}
-	if cfg.Kind != cluster.Ollama {
-		connect.MaxIdle, connect.Dial = 0, dial // for the same reason
-	}
-	return transport, roundtrip.New(connect)
-}
 
 // Own returns a transport for the node's own requests to the engine. They are not counted as clients' requests.
 func (e *Engine) Own() http.RoundTripper { return own{e} }
@@ -126,36 +102,4 @@ func (b *countedBody) Read(p []byte) (int, error) {
 func (b *countedBody) Close() error {
 	b.done()
 	return b.ReadCloser.Close()
-}
-
-// send sends a request with the engine's own Host and without an Origin. An Ollama on loopback answers 403 to others.
-func (e *Engine) send(r *http.Request) (*http.Response, error) {
-	base := e.base.Load()
-	if base == nil {
-		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: ErrDown}
-	}
-	r.URL.Scheme, r.URL.Host, r.Host = base.Scheme, base.Host, base.Host
-	r.URL.Path = base.Path + r.URL.Path
-	if r.URL.RawPath != "" {
-		r.URL.RawPath = base.EscapedPath() + r.URL.RawPath
-	}
-	r.Header.Del("Origin")
-	if e.cfg.APIKey != "" {
-		r.Header.Set("Authorization", "Bearer "+string(e.cfg.APIKey))
-	} else if base.User != nil {
-		password, _ := base.User.Password()
-		r.SetBasicAuth(base.User.Username(), password)
-	}
-	if base.Scheme == "http" && (r.Body == nil || r.Body == http.NoBody || r.GetBody != nil) {
-		return e.client.RoundTrip(r)
-	}
-	return e.transport.RoundTrip(r)
-}
-
-// withPort adds HTTP's default port to a host without a port.
-func withPort(host string) string {
-	if _, _, err := net.SplitHostPort(host); err != nil {
-		return net.JoinHostPort(strings.Trim(host, "[]"), "80")
-	}
-	return host
 }

@@ -5,16 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/process"
 )
 
@@ -113,44 +110,17 @@ func (e *Engine) command(addr string) (*exec.Cmd, error) {
 	if err := os.MkdirAll(models, 0o755); err != nil {
 		return nil, fmt.Errorf("make model folder: %w", err)
 	}
-	args, env, err := e.commandLine(addr, models)
+	args, env, err := e.kind().start(e, addr, models)
 	e.starts.Add(1)
 	if err != nil {
 		return nil, err
 	}
-	e.multiModel.Store(e.cfg.Kind == cluster.LlamaServer && slices.Contains(args, "--models-dir"))
 	cmd := exec.Command(e.cfg.Command, args...)
 	cmd.Env = append(append([]string{}, e.deps.Environ...), env...)
 	for k, v := range e.cfg.Env {
 		cmd.Env = append(cmd.Env, k+"="+v)
 	}
 	return cmd, nil
-}
-
-// commandLine returns the arguments and environment variables for the engine's address and models.
-func (e *Engine) commandLine(addr, models string) (args, env []string, err error) {
-	if e.cfg.Kind == cluster.Ollama {
-		return []string{"serve"}, []string{"OLLAMA_HOST=" + addr, "OLLAMA_MODELS=" + models}, nil
-	}
-	host, port, err := net.SplitHostPort(addr)
-	if err != nil {
-		return nil, nil, err
-	}
-	args = []string{"--host", host, "--port", port}
-	if e.cfg.APIKey != "" {
-		env = []string{"LLAMA_API_KEY=" + string(e.cfg.APIKey)}
-	}
-	files, err := modelFiles(models)
-	switch {
-	case err != nil:
-		return nil, nil, fmt.Errorf("list models: %w", err)
-	case len(files) == 0:
-		return nil, nil, fmt.Errorf("%w in %s: put a model there, or name its folder in engine.models_dir", errNoModels, models)
-	case len(files) == 1:
-		name := strings.TrimSuffix(files[0], modelSuffix) // without an alias, the model's name would be the whole path
-		return append(args, "--model", filepath.Join(models, files[0]), "--alias", name), env, nil
-	}
-	return append(args, "--models-dir", models), env, nil
 }
 
 // EndOrphan ends the engine that a crashed node left behind.

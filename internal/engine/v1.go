@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -12,11 +11,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
-
-// errLoading: a llama-server accepts no requests until it has loaded its model.
-var errLoading = errors.New("loading its model")
 
 // v1Routes are the /v1 routes whose requests name a model and need a slot.
 var v1Routes = []string{"/v1/chat/completions", "/v1/completions", "/v1/embeddings", "/v1/responses", "/v1/messages", "/v1/audio/transcriptions"}
@@ -32,17 +27,12 @@ type listedModel struct {
 
 // probeV1 asks a llama-server or another OpenAI-compatible server for its models. If they have changed, it also asks for the routes.
 func (e *Engine) probeV1(ctx context.Context) (*Status, error) {
-	if e.cfg.Kind == cluster.LlamaServer {
-		if err := e.checkLoading(ctx); err != nil {
-			return nil, err
-		}
-	}
 	list, err := e.get(ctx, "/v1/models")
 	if err != nil {
 		return nil, err
 	}
 	if !gjson.GetBytes(list, "data").IsArray() {
-		return nil, fmt.Errorf("read engine's /v1/models: no %s at %s", e.kindName(), e.Where())
+		return nil, fmt.Errorf("read engine's /v1/models: no %s at %s", e.kind().name, e.Where())
 	}
 	entries := gjson.GetBytes(list, "data").Array()
 	now := make([]listedModel, 0, len(entries))
@@ -52,25 +42,24 @@ func (e *Engine) probeV1(ctx context.Context) (*Status, error) {
 	if e.lastAnswers.listed != nil && slices.Equal(now, e.lastAnswers.listed) {
 		return nil, nil
 	}
-	next := &Status{Engine: cluster.Engine{Kind: e.cfg.Kind, Condition: cluster.EngineReady, Folder: e.Folder() != ""}}
+	k := e.kind()
+	next := &Status{Engine: k.ready()}
+	next.Engine.Folder = e.Folder() != ""
 	if next.Engine.Routes, err = e.routes(ctx); err != nil {
 		return nil, err
 	}
-	var props gjson.Result
-	if e.cfg.Kind == cluster.LlamaServer {
-		body, err := e.get(ctx, "/props")
-		if err != nil {
-			return nil, err
-		}
-		props = gjson.ParseBytes(body)
-	}
-	next.Engine.Version = plaintext.Cut(props.Get("build_info").String(), maxVersion)
-	next.Slots = int(props.Get("total_slots").Int())
 	for i, m := range now {
 		next.Models = append(next.Models, cluster.Model{Name: m.id, Size: m.size, V1: json.RawMessage(entries[i].Raw)})
 		if m.loaded {
-			length := cmp.Or(m.context, int(props.Get("default_generation_settings.n_ctx").Int()))
-			next.Loaded = append(next.Loaded, cluster.Loaded{Name: m.id, ContextLength: length})
+			next.Loaded = append(next.Loaded, cluster.Loaded{Name: m.id, ContextLength: m.context})
+		}
+	}
+	if k.can.Continues == cluster.ByRepeating && cluster.ReadsContinueFlag(next.Models) {
+		next.Engine.Abilities = &cluster.Abilities{Continues: cluster.ByFlag}
+	}
+	if k.describe != nil {
+		if err := k.describe(e, ctx, next); err != nil {
+			return nil, err
 		}
 	}
 	e.lastAnswers = answers{listed: now}
@@ -85,20 +74,6 @@ func readListedModel(m gjson.Result) listedModel {
 		id: m.Get("id").String(), size: m.Get("meta.size").Int(), loaded: status == "" || status == "loaded",
 		context: int(cmp.Or(m.Get("meta.n_ctx").Int(), m.Get("max_model_len").Int())), // llama-server's, vLLM's
 	}
-}
-
-// checkLoading returns errLoading while a llama-server is loading its model.
-func (e *Engine) checkLoading(ctx context.Context) error {
-	status, err := e.statusOf(ctx, http.MethodGet, "/health")
-	switch {
-	case err != nil:
-		return err
-	case status == http.StatusServiceUnavailable:
-		return errLoading
-	case status != http.StatusOK:
-		return fmt.Errorf("ask engine for /health: status %d, no %s at %s", status, e.kindName(), e.Where())
-	}
-	return nil
 }
 
 // routes returns the v1Routes that the engine serves. They depend on its version, its flags and its model. routes sends an

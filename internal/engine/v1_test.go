@@ -79,7 +79,7 @@ func TestProbeOfALlamaServer(t *testing.T) {
 	e.Refresh(t.Context())
 	got := e.Status()
 	want := &Status{
-		Engine: cluster.Engine{Kind: cluster.LlamaServer, Version: "b11669-Debian", Condition: cluster.EngineReady,
+		Engine: cluster.Engine{Kind: cluster.LlamaServer, Version: "b11669-Debian", Condition: cluster.EngineReady, Abilities: &llamaServerKind.can,
 			Routes: []string{"/v1/chat/completions", "/v1/messages"}},
 		Models: []cluster.Model{{Name: "noise", Size: 11021312, Context: 1024}, {Name: "big"}},
 		Loaded: []cluster.Loaded{{Name: "noise", ContextLength: 1024}},
@@ -183,7 +183,7 @@ func TestCommandLineOfALlamaServer(t *testing.T) {
 				}
 			}
 			e := newEngine(t, Config{Kind: cluster.LlamaServer, Command: "llama-server", APIKey: "secret"})
-			args, env, err := e.commandLine("127.0.0.1:1234", dir)
+			args, env, err := e.startLlamaServer("127.0.0.1:1234", dir)
 			got := strings.Join(args, " ")
 			if err != nil {
 				got = err.Error()

@@ -247,19 +247,10 @@ const loadTimeout = 10 * time.Minute
 // maxShown bounds the response of /api/show. A model's vocabulary takes some megabytes.
 const maxShown = 64 << 20
 
-// continuationOf returns how an engine goes on behind a given beginning of an answer of the model.
-func continuationOf(e *cluster.Engine, model cluster.Model) cluster.Continuation {
-	way := e.Can().Continues
-	if way == cluster.ByRepeating && resume.Continues(model.V1) {
-		return cluster.ByFlag
-	}
-	return way
-}
-
 // facts returns what resume must know about a node's model. An Ollama is asked once for each digest.
 func (s *stream) facts(ctx context.Context, lease *cluster.Lease) (resume.Facts, error) {
 	model, _ := lease.Model(s.req.Key())
-	if way := continuationOf(lease.Engine, model); way != cluster.ByRendering {
+	if way := lease.Engine.Can().Continues; way != cluster.ByRendering {
 		return resume.Facts{Continues: way}, nil
 	}
 	if known, ok := s.g.shown.Load(model.Digest); ok && model.Digest != "" {

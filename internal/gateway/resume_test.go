@@ -67,12 +67,15 @@ func newHouse(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Co
 				Engine: &cluster.Engine{Kind: kind, Condition: cluster.EngineReady, Version: "0.33.0",
 					Routes: []string{"/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/messages"}},
 			}}
+		if kind == cluster.OpenAI { // the fake is like a vLLM
+			node.Engine.Abilities = &cluster.Abilities{Continues: cluster.ByFlag}
+		}
 		for _, m := range houseModels {
 			digest := m.Name
 			if kind != cluster.Ollama {
 				digest = ""
 			}
-			node.Models = append(node.Models, cluster.Model{Name: m.Name, Digest: digest, Thinks: m.Thinking, V1: []byte(`{"owned_by":"vllm"}`)})
+			node.Models = append(node.Models, cluster.Model{Name: m.Name, Digest: digest, Thinks: m.Thinking})
 			node.Loaded = append(node.Loaded, cluster.Loaded{Name: m.Name, ContextLength: 4096})
 		}
 		nodes = append(nodes, node)

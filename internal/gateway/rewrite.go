@@ -43,7 +43,7 @@ func (g *Gateway) canFold(model string, form dialect.Form) bool {
 		return true
 	}
 	for r := range g.replicasFor(model) {
-		switch way := continuationOf(r.Engine, r.Model); {
+		switch way := r.Engine.Can().Continues; {
 		case r.Engine == nil || way == cluster.ByRendering:
 		case form == dialect.Messages || form == dialect.Responses,
 			way == cluster.ByRepeating: // an unknown engine may stream in its own way

@@ -108,7 +108,7 @@ func (n *Node) newServer(handler http.Handler) *http.Server {
 
 // notOurselves refuses an engine URL that is this very node, whose requests would go round for ever.
 func (n *Node) notOurselves() error {
-	if n.cfg.Engine.Command != "" || n.cfg.Engine.Kind == cluster.NoEngine {
+	if n.cfg.Engine.Command != "" || !n.cfg.Engine.HasEngine() {
 		return nil
 	}
 	where := cmp.Or(n.cfg.Engine.URL, engine.DefaultURL)

@@ -54,7 +54,7 @@ func (n *Node) self() *cluster.Node {
 		},
 		Symptoms: n.symptoms(), Paces: n.signals.Paces(), Forecasts: n.forecasts.Forecasts(), Unusual: n.forecasts.Unusual(), Lends: n.lender.Lends(),
 	}
-	if n.cfg.Engine.Kind == cluster.NoEngine {
+	if !n.cfg.Engine.HasEngine() {
 		self.Engine = nil
 	}
 	if n.front != nil { // the first View is older than the gateway

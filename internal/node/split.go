@@ -53,7 +53,7 @@ func (n *Node) busy() int { return n.engine.Busy() + n.split.Busy() }
 // splitEngine returns an engine for a split model. It reads the models of the usual engine.
 func (n *Node) splitEngine(ctx context.Context, folder, loans string, environment split.Environment, observers engine.Deps) (split.Engine, error) {
 	cfg := n.cfg.Engine
-	if cfg.Kind != "" && cfg.Kind != cluster.Ollama {
+	if !cfg.Can().Stores {
 		return nil, errors.New("only an Ollama can lead a model that is spread over machines")
 	}
 	dir := n.models.EngineFolder()
@@ -75,7 +75,7 @@ func (n *Node) splitEngine(ctx context.Context, folder, loans string, environmen
 			env[key] = value
 		}
 	}
-	return engine.New(engine.Config{Kind: cluster.Ollama, Command: command, ModelsDir: dir, Env: env}, engine.Deps{
+	return engine.New(engine.Config{Command: command, ModelsDir: dir, Env: env}, engine.Deps{
 		Log: n.log, DataDir: own, Environ: os.Environ(), Changed: n.touch, Hidden: passing, Answered: observers.Answered, Elsewhere: observers.Elsewhere,
 	})
 }

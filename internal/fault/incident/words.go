@@ -71,6 +71,14 @@ func newFinding(class cluster.FaultClass, model string, machines []cluster.Affec
 	return f
 }
 
+// inSentence returns what a sentence calls an engine.
+func inSentence(kind cluster.EngineKind) string {
+	if kind == cluster.Ollama {
+		return "Ollama"
+	}
+	return "the engine"
+}
+
 // write puts the finding into words.
 func (f *finding) write(facts Facts) {
 	w, self := vocabulary[f.Class], facts.View.SelfNode()
@@ -80,7 +88,7 @@ func (f *finding) write(facts Facts) {
 		n := facts.View.Node(m.ID)
 		if n.Engine != nil {
 			absent, back = n.Engine.Version == "", n.Engine.Condition == cluster.EngineReady || n.Engine.Condition == cluster.EngineSilent
-			if n.Engine.Kind != cluster.Ollama {
+			if !n.Engine.Can().Stores {
 				engine = "The engine"
 			}
 		}

@@ -113,17 +113,6 @@ func TestReadShowKnowsTheModel(t *testing.T) {
 	}
 }
 
-func TestEnginesThatGoOnAreKnownByTheirOwner(t *testing.T) {
-	t.Parallel()
-	for v1, want := range map[string]bool{
-		`{"id":"m","owned_by":"vllm"}`: true, `{"id":"m","owned_by":"sglang"}`: true, `{"id":"vllm","owned_by":"organization_owner"}`: false, `{}`: false, ``: false,
-	} {
-		if got := Continues([]byte(v1)); got != want {
-			t.Errorf("%s: %t", v1, got)
-		}
-	}
-}
-
 // FuzzNothingPanics also holds WithSeed to its promise, and every body that is made to be JSON.
 func FuzzNothingPanics(f *testing.F) {
 	for _, body := range []string{
@@ -160,6 +149,5 @@ func FuzzNothingPanics(f *testing.F) {
 		}
 		_, _ = ReadRendering([]byte(body))
 		_, _, _ = ReadShow([]byte(body))
-		Continues([]byte(body))
 	})
 }

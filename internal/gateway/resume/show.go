@@ -75,9 +75,3 @@ func commandsOf(modelfile string) map[string]string {
 	}
 	return commands
 }
-
-// Continues tells whether an engine reads continue_final_message, by its description of a model in /v1/models.
-func Continues(v1 []byte) bool {
-	owner := gjson.GetBytes(v1, "owned_by").Str
-	return owner == "vllm" || owner == "sglang"
-}

@@ -1,0 +1,91 @@
+package engine
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/roundtrip"
+)
+
+// reuse says which connections to a server are kept for the next request.
+type reuse int
+
+const (
+	reuseNone reuse = iota
+	reuseAll
+)
+
+// connections are the ways to an engine.
+type connections struct {
+	transport *http.Transport   // for streamed request bodies and for HTTPS
+	client    *roundtrip.Client // for all other requests
+	closing   *roundtrip.Client // instead of client, if connections are not kept
+}
+
+func (e *Engine) newConnections() connections {
+	dialKind := func(ctx context.Context, host string) (net.Conn, error) {
+		if e.kind().politely {
+			return dialOllama(ctx, host)
+		}
+		return dial(ctx, host)
+	}
+	return connections{
+		transport: &http.Transport{
+			DialContext:        (&net.Dialer{Timeout: dialTimeout}).DialContext,
+			DisableCompression: true, // to pass the bytes on unchanged
+			// Most requests on this transport cannot be repeated if a kept connection breaks, and a late response on such a
+			// connection could reach the next request. So only connections with TLS are kept, because their handshake is expensive.
+			DisableKeepAlives:   !strings.HasPrefix(e.cfg.URL, "https:"),
+			MaxIdleConns:        1024,
+			MaxIdleConnsPerHost: 1024,
+			IdleConnTimeout:     90 * time.Second,
+			TLSHandshakeTimeout: 5 * time.Second,
+		},
+		client:  roundtrip.New(roundtrip.Config{MaxIdle: 1024, IdleTimeout: 90 * time.Second, Dial: dialKind}),
+		closing: roundtrip.New(roundtrip.Config{Dial: dialKind}),
+	}
+}
+
+func (c connections) closeIdle() {
+	c.transport.CloseIdleConnections()
+	c.client.CloseIdleConnections()
+}
+
+// send sends a request with the engine's own Host and without an Origin. An Ollama on loopback answers 403 to others.
+func (e *Engine) send(r *http.Request) (*http.Response, error) {
+	base := e.base.Load()
+	if base == nil {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: ErrDown}
+	}
+	r.URL.Scheme, r.URL.Host, r.Host = base.Scheme, base.Host, base.Host
+	r.URL.Path = base.Path + r.URL.Path
+	if r.URL.RawPath != "" {
+		r.URL.RawPath = base.EscapedPath() + r.URL.RawPath
+	}
+	r.Header.Del("Origin")
+	if e.cfg.APIKey != "" {
+		r.Header.Set("Authorization", "Bearer "+string(e.cfg.APIKey))
+	} else if base.User != nil {
+		password, _ := base.User.Password()
+		r.SetBasicAuth(base.User.Username(), password)
+	}
+	switch reuse := e.kind().reuse; {
+	case base.Scheme != "http", r.Body != nil && r.Body != http.NoBody && r.GetBody == nil:
+		r.Close = reuse == reuseNone
+		return e.transport.RoundTrip(r)
+	case reuse == reuseAll:
+		return e.client.RoundTrip(r)
+	}
+	return e.closing.RoundTrip(r)
+}
+
+// withPort adds HTTP's default port to a host without a port.
+func withPort(host string) string {
+	if _, _, err := net.SplitHostPort(host); err != nil {
+		return net.JoinHostPort(strings.Trim(host, "[]"), "80")
+	}
+	return host
+}

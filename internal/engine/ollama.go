@@ -1,0 +1,129 @@
+package engine
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
+)
+
+// DefaultURL is the default address of an Ollama.
+const DefaultURL = "http://127.0.0.1:11434"
+
+var ollamaKind = &kind{
+	id: cluster.Ollama, name: "Ollama", defaultURL: DefaultURL, reuse: reuseAll, politely: true,
+	can: cluster.Abilities{
+		AnyRoute: true, Stores: true, Cloud: true, TellsSizes: true, Cuts: true, CheapSeed: true, Queues: true, Continues: cluster.ByRendering,
+	},
+	probe: (*Engine).probeOllama,
+	start: func(_ *Engine, addr, models string) (args, env []string, err error) {
+		return []string{"serve"}, []string{"OLLAMA_HOST=" + addr, "OLLAMA_MODELS=" + models}, nil
+	},
+}
+
+// probeOllama asks an Ollama for its version, its models and the loaded ones.
+func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
+	var now answers
+	var err error
+	if now.ps, err = e.get(ctx, "/api/ps"); err != nil {
+		if timedOut(err) && e.answersAtOnce(ctx) {
+			return nil, nil // an Ollama does not answer /api/ps while it loads a model with MLX
+		}
+		return nil, err
+	}
+	if !full && bytes.Equal(now.ps, e.lastAnswers.ps) {
+		return nil, nil
+	}
+	if now.version, err = e.get(ctx, "/api/version"); err != nil {
+		return nil, err
+	}
+	version := plaintext.Cut(gjson.GetBytes(now.version, "version").String(), maxVersion)
+	if version == "" {
+		return nil, fmt.Errorf("read engine version: no Ollama at %s", e.Where())
+	}
+	if now.tags, err = e.get(ctx, "/api/tags"); err != nil {
+		return nil, err
+	}
+	if bytes.Equal(now.version, e.lastAnswers.version) && bytes.Equal(now.tags, e.lastAnswers.tags) && bytes.Equal(now.ps, e.lastAnswers.ps) {
+		return nil, nil
+	}
+	list, err := e.get(ctx, "/v1/models")
+	if err != nil {
+		return nil, err
+	}
+	next := &Status{Engine: e.kind().ready(), Models: e.ollamaModels(now.tags, list), Loaded: e.ollamaLoaded(now.ps)}
+	next.Engine.Version = version
+	e.lastAnswers = now
+	return next, nil
+}
+
+// ollamaModels reads /api/tags and /v1/models. The result is not nil, so that JSON has [] and not null.
+func (e *Engine) ollamaModels(tags, list []byte) []cluster.Model {
+	v1 := map[string]json.RawMessage{}
+	for _, m := range gjson.GetBytes(list, "data").Array() {
+		v1[m.Get("id").String()] = json.RawMessage(m.Raw)
+	}
+	models := []cluster.Model{}
+	for _, m := range gjson.GetBytes(tags, "models").Array() {
+		name := m.Get("name").String()
+		if e.deps.Hidden(name) {
+			continue
+		}
+		models = append(models, cluster.Model{
+			Name: name, Thinks: hasWord(m.Get("capabilities"), "thinking"), Digest: digestField(m), Size: m.Get("size").Int(), ModifiedAt: timeField(m, "modified_at"),
+			Runner: cluster.RunnerOf(json.RawMessage(m.Raw)), Tags: json.RawMessage(m.Raw), V1: v1[name],
+		})
+	}
+	return models
+}
+
+// ollamaLoaded reads /api/ps, whose order is random. The result is not nil.
+func (e *Engine) ollamaLoaded(ps []byte) []cluster.Loaded {
+	loaded := []cluster.Loaded{}
+	for _, m := range gjson.GetBytes(ps, "models").Array() {
+		name := m.Get("name").String()
+		if e.deps.Hidden(name) {
+			continue
+		}
+		loaded = append(loaded, cluster.Loaded{
+			Name: name, Digest: digestField(m), ContextLength: int(m.Get("context_length").Int()),
+			Size: m.Get("size").Int(), VRAM: m.Get("size_vram").Int(), ExpiresAt: timeField(m, "expires_at"), PS: json.RawMessage(m.Raw),
+		})
+	}
+	slices.SortFunc(loaded, func(a, b cluster.Loaded) int { return strings.Compare(a.Name, b.Name) })
+	return loaded
+}
+
+// answersAtOnce reports whether an Ollama answers a request that does not need its scheduler.
+func (e *Engine) answersAtOnce(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	_, err := e.get(ctx, "/api/version")
+	return err == nil
+}
+
+// hasWord reports whether a JSON list contains a word.
+func hasWord(list gjson.Result, word string) bool {
+	return slices.ContainsFunc(list.Array(), func(w gjson.Result) bool { return w.Str == word })
+}
+
+func digestField(m gjson.Result) string {
+	return strings.TrimPrefix(m.Get("digest").String(), "sha256:")
+}
+
+// timeField returns a time in a JSON object, or the zero time if the field is missing or invalid.
+func timeField(m gjson.Result, field string) time.Time {
+	at, err := time.Parse(time.RFC3339Nano, m.Get(field).String())
+	if year := at.UTC().Year(); err != nil || year < 1 || year > 9999 { // such a time cannot be marshalled to JSON
+		return time.Time{}
+	}
+	return at.UTC()
+}
