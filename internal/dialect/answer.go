@@ -104,7 +104,7 @@ func (t *translation) readBody(in io.Reader) error {
 	body, err := bounded.ReadAll(in, maxKept)
 	switch {
 	case errors.Is(err, bounded.ErrLimit):
-		t.fail(badAnswer("the engine sent an answer of more than %d bytes: ask for it as a stream, or limit it", maxKept))
+		t.fail(tooLarge())
 	case err != nil:
 		return err
 	case SaysError(body):

@@ -195,3 +195,14 @@ func TestAResponseThatThinksAgainIsNotFinished(t *testing.T) {
 		t.Error("the gateway would end the broken answer as a whole one")
 	}
 }
+
+func TestEmptyLogProbabilitiesDoNotGrowWithoutLimit(t *testing.T) {
+	t.Parallel()
+	many := strings.Repeat("{},", 1000) + "{}"
+	for _, raw := range []string{`[` + many + `]`, `[{"top_logprobs":[` + many + `]}]`, `{"tokens":[` + many + `],"token_logprobs":[` + many + `]}`,
+		`{"tokens":["a"],"token_logprobs":[1],"top_logprobs":[{` + strings.Repeat(`"":1,`, 1000) + `"":1}]}`} {
+		if list, fits := logprobList([]byte(raw), 10_000); fits || list != nil {
+			t.Errorf("%d bytes of %.40s", len(list), raw)
+		}
+	}
+}

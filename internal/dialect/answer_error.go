@@ -21,6 +21,10 @@ func badAnswer(format string, args ...any) *fault {
 	return &fault{http.StatusBadGateway, fmt.Sprintf(format, args...)}
 }
 
+func tooLarge() *fault {
+	return badAnswer("the engine sent an answer of more than %d bytes: limit its tokens", maxKept)
+}
+
 func invalidAnswer(data []byte) *fault {
 	return badAnswer("the engine sent something that is no answer of its API: %.200q", bytes.TrimSpace(data))
 }

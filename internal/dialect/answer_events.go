@@ -80,8 +80,8 @@ func (t *translation) check(ev Event, data []byte) *fault {
 		return badAnswer("the engine's answer has %.80q, which this API cannot carry: use the engine's own API", ev.Foreign)
 	case len(ev.Calls) > 0 && t.asked.Form == Completions:
 		return badAnswer("the engine's answer has a tool call, which /v1/completions cannot carry: use /v1/chat/completions")
-	case t.kept > maxKept:
-		return badAnswer("the engine sends an answer of more than %d bytes: limit it", maxKept)
+	case t.kept+len(t.out) > maxKept:
+		return tooLarge()
 	case t.to.parts > maxParts:
 		return badAnswer("the engine changes between thinking, text and calls more than %d times", maxParts)
 	}
@@ -93,13 +93,17 @@ func (t *translation) write(ev Event) *fault {
 	if len(ev.Refusal) > 0 {
 		ev.Text = append(bytes.Clone(ev.Text), ev.Refusal...)
 	}
+	logprobs, fits := logprobList(ev.Logprobs, maxKept-t.kept)
+	if !fits {
+		return tooLarge()
+	}
 	t.count(ev)
 	if !t.opened {
 		t.opened = true
 		t.out = t.to.appendStart(t.out, start{Asked: t.asked, at: time.Now(), counts: t.usage})
 		t.asked.Request = nil
 	}
-	said := Event{Text: ev.Text, Thinking: ev.Thinking, Logprobs: logprobList(ev.Logprobs)}
+	said := Event{Text: ev.Text, Thinking: ev.Thinking, Logprobs: logprobs}
 	if t.asked.Form.lines() {
 		said.CreatedAt = timestamp()
 	}

@@ -1,15 +1,15 @@
 package dialect
 
 import (
-	"slices"
+	"iter"
 	"strconv"
 )
 
 // logprobList returns log probabilities as the list that Ollama's forms, chat completions and responses have in common. It returns
-// nil if there are none.
-func logprobList(raw []byte) []byte {
+// nil if there are none, and false if the list would be longer than limit: an entry may grow twenty times.
+func logprobList(raw []byte, limit int) (_ []byte, fits bool) {
 	if len(raw) == 0 {
-		return nil
+		return nil, true
 	}
 	list := raw
 	if raw[0] == '{' {
@@ -17,39 +17,50 @@ func logprobList(raw []byte) []byte {
 	}
 	b := []byte{'['}
 	if filled(list) {
-		for entry := range elements(list) {
-			b = append(openEntry(separated(b), entry), `,"top_logprobs":[`...)
-			for top := range elements(member(entry, "top_logprobs")) {
-				b = append(openEntry(separated(b), top), '}')
-			}
-			b = append(b, "]}"...)
-		}
+		b = appendEntries(b, list, limit)
 	} else {
-		b = appendColumns(b, raw)
+		b = appendColumns(b, raw, limit)
 	}
-	if len(b) == 1 {
-		return nil
+	if len(b) == 1 || len(b) > limit {
+		return nil, len(b) == 1
 	}
-	return append(b, ']')
+	return append(b, ']'), true
 }
 
-// appendColumns appends the log probabilities of a completion, which has one list for each member.
-func appendColumns(b, raw []byte) []byte {
-	logprobs := slices.Collect(elements(member(raw, "token_logprobs")))
-	tops := slices.Collect(elements(member(raw, "top_logprobs")))
-	i := 0
-	for token := range elements(member(raw, "tokens")) {
-		if i == len(logprobs) {
-			break
-		}
-		b = append(openLogprob(separated(b), inside(token), logprobs[i], nil), `,"top_logprobs":[`...)
-		if i < len(tops) {
-			for token, logprob := range members(tops[i]) {
-				b = append(openLogprob(separated(b), token, logprob, nil), '}')
+// appendEntries appends a list of log probabilities. It stops when b is longer than limit.
+func appendEntries(b, list []byte, limit int) []byte {
+	for entry := range elements(list) {
+		b = append(openEntry(separated(b), entry), `,"top_logprobs":[`...)
+		for top := range elements(member(entry, "top_logprobs")) {
+			if b = append(openEntry(separated(b), top), '}'); len(b) > limit {
+				return b
 			}
 		}
-		b = append(b, "]}"...)
-		i++
+		if b = append(b, "]}"...); len(b) > limit {
+			return b
+		}
+	}
+	return b
+}
+
+// appendColumns is appendEntries for a completion, which has one list for each member.
+func appendColumns(b, raw []byte, limit int) []byte {
+	nextLogprob, stopLogprobs := iter.Pull(elements(member(raw, "token_logprobs")))
+	defer stopLogprobs()
+	nextTops, stopTops := iter.Pull(elements(member(raw, "top_logprobs")))
+	defer stopTops()
+	for token := range elements(member(raw, "tokens")) {
+		logprob, _ := nextLogprob()
+		tops, _ := nextTops()
+		b = append(openLogprob(separated(b), inside(token), logprob, nil), `,"top_logprobs":[`...)
+		for token, logprob := range members(tops) {
+			if b = append(openLogprob(separated(b), token, logprob, nil), '}'); len(b) > limit {
+				return b
+			}
+		}
+		if b = append(b, "]}"...); len(b) > limit {
+			return b
+		}
 	}
 	return b
 }

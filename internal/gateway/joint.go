@@ -68,17 +68,8 @@ func (j *continued) add(_ []byte, e dialect.Event) {
 	}
 	r.count.addTo(&r.outcome)
 	s.used = r.count.usage(j.before, r.outcome)
-	end := dialect.End{Reason: ollamaReason(j.reason), Usage: s.used, CreatedAt: bytes.Clone(e.CreatedAt), Text: s.text, Thinking: s.thinking}
+	end := dialect.End{Reason: dialect.OllamaReason(j.reason), Usage: s.used, CreatedAt: bytes.Clone(e.CreatedAt), Text: s.text, Thinking: s.thinking}
 	s.emit(func(b []byte) []byte { return s.tracker.AppendEnd(b, end) })
-}
-
-// ollamaReason returns why an answer ended, in Ollama's word.
-func ollamaReason(reason string) string {
-	switch reason {
-	case "length", "max_tokens", "incomplete", "max_output_tokens":
-		return "length"
-	}
-	return "stop"
 }
 
 // replayed is the joint for an answer that an engine writes again from the beginning. Only the new part goes to the client.
