@@ -159,6 +159,7 @@ func TestAResponseHasTheClientsToolsAndSettings(t *testing.T) {
 			Tools:   map[string]ToolName{"f": {Namespace: "files", Name: "find"}, "patch": {Name: "patch", Custom: true}},
 		}, bytes.NewReader(engine.body))
 		for _, want := range []string{`"temperature":0.5`, `"tools":[{"type":"custom","name":"patch"}]`, `"namespace":"files","name":"find"`,
+			`"cache_write_tokens":0`,
 			`"type":"custom_tool_call","status":"completed","call_id":"b","name":"patch","input":"*** a\nb"}`} {
 			if !bytes.Contains(got.body, []byte(want)) || bytes.Contains(got.body, []byte("secret")) {
 				t.Errorf("%s lacks %s", got.body, want)

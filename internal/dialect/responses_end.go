@@ -98,8 +98,11 @@ func (t *responses) appendResponse(b []byte, status string, output func([]byte) 
 		values["error"] = append(appendString([]byte(`{"code":"server_error","message":`), fault), '}')
 	} else {
 		usage := appendCount([]byte{'{'}, "input_tokens", int64(end.Prompt))
-		usage = append(appendCount(append(usage, `,"input_tokens_details":{`...), "cached_tokens", int64(end.Cached)), '}')
-		usage = appendCount(usage, "output_tokens", int64(end.Output))
+		usage = appendCount(append(usage, `,"input_tokens_details":{`...), "cached_tokens", int64(end.Cached))
+		if t.author { // OpenAI's newer types require it
+			usage = append(usage, `,"cache_write_tokens":0`...)
+		}
+		usage = appendCount(append(usage, '}'), "output_tokens", int64(end.Output))
 		usage = appendCount(append(usage, `,"output_tokens_details":{"reasoning_tokens":0}`...), "total_tokens", int64(end.Prompt+end.Output))
 		values["usage"] = append(usage, '}')
 	}
