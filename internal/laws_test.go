@@ -25,7 +25,7 @@ var mayImport = map[string][]string{
 	"internal/api":        {"internal/cluster"},
 	"internal/access":     {"internal/cluster", "internal/input", "internal/api", "internal/atomicfile"},
 	"internal/split":      {"internal/cluster", "internal/engine", "internal/rawjson"}, // a split model has an engine of its own
-	"internal/engine":     {"internal/cluster", "internal/process", "internal/roundtrip", "internal/socket"},
+	"internal/engine":     {"internal/cluster", "internal/atomicfile", "internal/process", "internal/roundtrip", "internal/socket"},
 	"internal/localname":  {}, // mDNS only
 	"internal/ledger":     {"internal/cluster", "internal/api", "internal/atomicfile"},
 	"internal/gateway":    {"internal/cluster", "internal/api", "internal/rawjson", "internal/dialect", "internal/gateway/resume"},
@@ -82,7 +82,7 @@ var mayImport = map[string][]string{
 		"internal/admission", "internal/consensus", "internal/join", "internal/mesh", "internal/view"},
 	"internal/gauges":        {"internal/cluster", "internal/api", "internal/fault/incident"}, // values only
 	"internal/survey":        {"internal/cluster", "internal/api", "internal/peercall", "internal/mesh", "internal/mesh/links"},
-	"internal/datadir":       {"internal/atomicfile", "internal/consensus", "internal/lend", "internal/member"}, // for the names of their files
+	"internal/datadir":       {"internal/engine", "internal/atomicfile", "internal/consensus", "internal/lend", "internal/member"}, // for the names of their files
 	"internal/split/planner": {"internal/cluster", "internal/api", "internal/peercall", "internal/split"},
 	// The leader's work. Placement knows what is agreed and told, no files.
 	"internal/plan":           {"internal/cluster", "internal/peercall", "internal/progress", "internal/plan/placement"},

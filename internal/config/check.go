@@ -36,6 +36,7 @@ func (c Config) Check() error {
 	c.checkAddresses(&f)
 	c.checkSecrets(&f)
 	c.checkAmounts(&f)
+	c.checkEngines(&f)
 	return errors.Join(f.placed(c.Sources)...)
 }
 
@@ -158,8 +159,7 @@ func (c Config) checkSecrets(f *findings) {
 		"engine.env": slices.Collect(maps.Values(c.Engine.Env)), "telemetry.traces.endpoint": {c.Telemetry.Traces.Endpoint},
 		"telemetry.traces.headers": slices.Collect(maps.Values(c.Telemetry.Traces.Headers)),
 	} {
-		masked := func(v string) bool { return strings.Contains(v, engine.Mask) || v == engine.APIKey("any").String() }
-		f.add(slices.ContainsFunc(values, masked), "%s has the mask that `config show` prints for a secret: write the real value", setting)
+		f.add(slices.ContainsFunc(values, isMask), "%s has the mask that `config show` prints for a secret: write the real value", setting)
 	}
 }
 

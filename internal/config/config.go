@@ -28,11 +28,15 @@ import (
 
 // Config is the configuration of one node.
 type Config struct {
-	Node      Node             `yaml:"node"`
-	API       API              `yaml:"api"`
-	P2P       P2P              `yaml:"p2p"`
-	Cluster   Cluster          `yaml:"cluster"`
-	Engine    engine.Config    `yaml:"engine"`
+	Node    Node          `yaml:"node"`
+	API     API           `yaml:"api"`
+	P2P     P2P           `yaml:"p2p"`
+	Cluster Cluster       `yaml:"cluster"`
+	Engine  engine.Config `yaml:"engine"`
+	// Engines are more engines of this node, on this machine or on another box: [{name: vllm, url: "http://127.0.0.1:8000"}].
+	// An entry may also have api_key, kind and slots, or command, models_dir and env, as in engine. The kind is found out if it is missing.
+	// The cluster sends them requests, and never changes their models. `ollamamax engine add` adds one without this file.
+	Engines   []engine.Other   `yaml:"engines"`
 	Gateway   Gateway          `yaml:"gateway"`
 	Schedule  Schedule         `yaml:"schedule"`
 	Sleep     wake.Config      `yaml:"sleep"`

@@ -177,6 +177,11 @@ engine:
   # 12GB. It needs ggml-rpc-server, a program of llama.cpp. The node keeps its part of such a model on its disk for a day. Default 0: none. Takes effect at once.
   lend: 0
 
+# engines are more engines of this node, on this machine or on another box: [{name: vllm, url: "http://127.0.0.1:8000"}].
+# An entry may also have api_key, kind and slots, or command, models_dir and env, as in engine. The kind is found out if it is missing.
+# The cluster sends them requests, and never changes their models. `ollamamax engine add` adds one without this file. Takes effect at once.
+engines: []
+
 gateway:
 
   # max_body_bytes bounds a request's body in memory. Blobs are not kept in memory and have no limit. Default 128 MiB. Takes effect at once.

@@ -50,7 +50,8 @@ func equal(a, b reflect.Value) bool {
 
 // live has the settings and sections that take effect at once. All others need a restart.
 var live = []string{
-	"node.labels", "api.cors", "engine.lend", "engine.memory", "gateway.max_body_bytes", "gateway.resume", "gateway.stall", "gateway.queue", "schedule", "sleep",
+	"node.labels", "api.cors", "engine.lend", "engine.memory", "engines",
+	"gateway.max_body_bytes", "gateway.resume", "gateway.stall", "gateway.queue", "schedule", "sleep",
 	"models.replicas", "models.repair_after", "models.preload", "models.disk_reserve_bytes", "models.check_rate", "models.check_every",
 	"access.limits", "fault", "telemetry.log_level",
 }
@@ -64,7 +65,7 @@ func Live(path string) bool {
 func settingsOf(section reflect.Value) map[string]reflect.Value {
 	all := map[string]reflect.Value{}
 	for _, f := range reflect.VisibleFields(section.Type()) {
-		if name := f.Tag.Get("yaml"); !f.Anonymous && name != "-" {
+		if name, _, _ := strings.Cut(f.Tag.Get("yaml"), ","); !f.Anonymous && name != "-" {
 			all[name] = section.FieldByIndex(f.Index)
 		}
 	}

@@ -37,6 +37,7 @@ func (c Config) Masked() Config {
 		c.Sleep.Command[0] = hideArguments(c.Sleep.Command[0])
 	}
 	c.Engine.Command = hideArguments(c.Engine.Command)
+	c.Engines = maskedEngines(c.Engines)
 	hideMisplaced(reflect.ValueOf(&c).Elem())
 	return c
 }

@@ -48,6 +48,7 @@ func (c *Config) Tidy() {
 	if hostAndPort.MatchString(c.Engine.URL) { // as in OLLAMA_HOST
 		c.Engine.URL = "http://" + c.Engine.URL
 	}
+	c.tidyEngines()
 	c.API.Listen = ListenAddress(c.API.Listen)
 	if addr, err := netip.ParseAddr(c.P2P.DNSServer); err == nil {
 		c.P2P.DNSServer = netip.AddrPortFrom(addr, 53).String()

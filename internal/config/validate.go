@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/engine"
 )
 
 const maxVoters = 15
@@ -67,6 +68,7 @@ func (c Config) mistakes() []error {
 	f.join(c.API.TLS.Validate(), c.P2P.Config.Validate(), c.P2P.Discovery.Validate(), c.Engine.Validate(), c.Gateway.Validate(),
 		c.Gateway.Queue.Validate(), c.Schedule.Validate(), c.Access.Limits.Validate(), c.Schedule.Availability.Validate(), c.Sleep.Validate(),
 		c.Telemetry.Validate())
+	f.join(engine.ValidateOthers(c.Engine, c.Engines))
 	if strings.Contains(c.Models.Mirror, "@") || c.Models.Mirror != "" && !isURL(c.Models.Mirror) { // the error of Models would repeat a password
 		f.add(true, "models.mirror is no URL without a user and a password: write it like https://registry.ollama.ai")
 		c.Models.Mirror = ""

@@ -21,6 +21,9 @@ func (r *reader) value(path string, node ast.Node, into reflect.Value) error {
 	if node == nil {
 		return err
 	}
+	if path == "engines" {
+		return r.engines(node)
+	}
 	switch into.Kind() {
 	case reflect.Slice:
 		return r.list(path, node, into)

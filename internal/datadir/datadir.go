@@ -17,16 +17,16 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/lend"
 	"github.com/ollamamax/ollamamax/internal/member"
 )
 
-// Files and folders of a data directory. Package member names its own.
+// Files and folders of a data directory. Packages member and engine name their own.
 const (
 	Peers     = "peers"                // what each of them told last
 	Ledger    = "ledger"               // who used and changed what
 	Split     = "split"                // for the engines of split models
-	Held      = "held.json"            // the models that the own engine held last
 	Lent      = "lent.json"            // how much memory the owner has lent on the page
 	Faults    = "faults.json"          // the incidents
 	Versions  = "engine-versions.json" // the versions that the engines had
@@ -77,8 +77,8 @@ func NextBoot(dir string, now time.Time) (uint64, error) {
 
 // lasting are the files and folders of a data directory that a node cannot make again.
 var lasting = []string{
-	member.IdentityFile, member.RaftFolder, member.RaftFolder + "-old", "boot", Ledger, Peers, Held, Lent, Faults, Versions, Forecasts,
-	"tls.crt", "tls.key",
+	member.IdentityFile, member.RaftFolder, member.RaftFolder + "-old", "boot", Ledger, Peers, Lent, Faults, Versions, Forecasts,
+	engine.HeldFile, engine.OthersFolder, "tls.crt", "tls.key",
 }
 
 // Files returns the names of a node's files and folders in its data directory, without its models.

@@ -2,7 +2,6 @@ package node
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -48,13 +47,13 @@ func (n *Node) openAPI() error {
 	}
 	registry := telemetry.NewRegistry(n.version)
 	n.registerMetrics(registry)
-	if n.scheduler, err = schedule.New(n.cfg.Schedule.Config, n.cfg.Gateway.Queue, schedule.Deps{View: n.View, Busy: func(string) int { return n.busy() }, Link: n.linkMeter.Link, Wake: n.waker.Wake, Freed: func() { n.heartbeats.Notify() }}); err != nil {
+	if n.scheduler, err = schedule.New(n.cfg.Schedule.Config, n.cfg.Gateway.Queue, schedule.Deps{View: n.View, Busy: n.engines.Busy, Link: n.linkMeter.Link, Wake: n.waker.Wake, Freed: func() { n.heartbeats.Notify() }}); err != nil {
 		return err
 	}
 	n.front, err = gateway.New(n.cfg.Gateway.Config, gateway.Deps{
-		Log: n.log, Registry: registry, View: n.View, Engines: n.split, Peers: n.toPeers, WasPunched: n.host.WasPunched,
+		Log: n.log, Registry: registry, View: n.View, Engines: n.engines, Peers: n.toPeers, WasPunched: n.host.WasPunched,
 		Scheduler: n.scheduler, Waiting: n.scheduler.Waiting, Tracer: n.tracer, Cut: n.signals.Cut,
-		Refresh: func(ctx context.Context, t cluster.Target) { n.refreshNode(ctx, t.Node) }, Models: clientModels{n}, Ledger: n.ledger, Stopping: n.stopping.Load, LogRequests: n.cfg.Telemetry.LogRequests,
+		Refresh: n.refresh, Models: clientModels{n}, Ledger: n.ledger, Stopping: n.stopping.Load, LogRequests: n.cfg.Telemetry.LogRequests,
 	})
 	if err != nil {
 		return err

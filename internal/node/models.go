@@ -58,7 +58,7 @@ func (n *Node) openModels() (err error) {
 		RefreshNode: refreshNode,
 		Changed:     n.touch,
 		Peers:       n.peers, Mesh: n.host, Links: n.linkMeter,
-		Busy:     func() bool { return n.busy() > 0 },
+		Busy:     func() bool { return n.engines.AllBusy() > 0 },
 		Upstream: upstreamTransport(),
 	})
 	return err

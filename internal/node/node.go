@@ -72,11 +72,12 @@ type Node struct {
 	id          cluster.NodeID
 	boot        uint64 // the number of this start
 
-	engine       *engine.Engine
-	split        *split.Runner // of models that are larger than a machine
-	lender       *lend.Lender  // of memory for them
-	lent         atomic.Int64  // bytes that the owner has lent on the page
-	meter        *split.Meter  // of the machines that may run them
+	engines      *engine.Set
+	engine       *engine.Engine // the main one
+	split        *split.Runner  // of models that are larger than a machine
+	lender       *lend.Lender   // of memory for them
+	lent         atomic.Int64   // bytes that the owner has lent on the page
+	meter        *split.Meter   // of the machines that may run them
 	splitPlanner *planner.Planner
 	models       *models.Models
 	plan         *plan.Planner
@@ -162,14 +163,16 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	if n.boot, err = datadir.NextBoot(cfg.Node.DataDir, time.Now()); err != nil && !atomicfile.DiskFull(err) { // then the clock alone numbers the starts
 		return nil, err
 	}
-	n.engine, err = engine.New(cfg.Engine, engine.Deps{
-		Log: n.log, Held: n.loadHeld(), DataDir: cfg.Node.DataDir, Environ: os.Environ(), Changed: n.engineChanged, Hidden: passing,
+	n.engines, err = engine.OpenSet(cfg.Engine, cfg.Engines, engine.Deps{
+		Log: n.log, DataDir: cfg.Node.DataDir, Environ: os.Environ(), Changed: n.engineChanged, Hidden: passing,
 		Answered: func(a engine.Answer) { n.signals.Answered(signals.Answer(a)) },
 	})
 	if err != nil {
 		return nil, err
 	}
+	n.engine = n.engines.Main()
 	n.split = n.newSplit()
+	n.engines.AddSplit(n.split)
 	n.worker = n.newWorker()
 	if err := n.openMesh(); err != nil {
 		return nil, err
@@ -198,9 +201,7 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 		n.log.Warn("cannot remove what a crash has left", "err", err)
 	}
 	// An engine counts as down until it is checked, and the first clients would get a 503. Prompts wait for an engine that Run starts.
-	if cfg.Engine.Command == "" {
-		n.engine.Refresh(ctx)
-	}
+	n.engines.RefreshAttached(ctx)
 	n.rebuild()
 	return n, nil
 }
@@ -275,7 +276,7 @@ func (n *Node) Run(ctx context.Context) error {
 // start starts everything but the API.
 func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 	for _, run := range []func(context.Context) error{
-		n.engine.Run, n.models.Run, n.lender.Run, n.meter.Run, n.linkMeter.Run,
+		n.engines.Run, n.models.Run, n.lender.Run, n.meter.Run, n.linkMeter.Run,
 		n.host.Run, n.finder.Run, n.heartbeats.Run, n.member.Run, n.member.ServeNewcomers,
 	} {
 		group.Go(func() error { return run(ctx) })
@@ -283,7 +284,7 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 	for _, run := range []func(context.Context){
 		n.waker.Run, n.sleeper.Run,
 		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.front.Run, n.runSplit,
-		n.keepAvailable, n.keepHeld, n.keepName, n.keepSpeed, n.watchSettings, n.webhook.Run,
+		n.keepAvailable, n.keepName, n.keepSpeed, n.watchSettings, n.webhook.Run,
 	} {
 		group.Go(func() error { run(ctx); return nil })
 	}
@@ -317,7 +318,7 @@ func serve(s *http.Server, l net.Listener) error {
 
 // endAnswers takes no new requests and waits for the running answers. After StopGrace, or Hurry, it cuts them.
 func (n *Node) endAnswers(ctx context.Context) {
-	if running := max(len(n.front.Requests(false)), n.busy()); running > 0 {
+	if running := max(len(n.front.Requests(false)), n.engines.AllBusy()); running > 0 {
 		n.log.Info("stopping when the running answers have ended; a second Ctrl-C cuts them", "answers", running, "grace", StopGrace)
 	} else {
 		n.log.Info("stopping")

@@ -22,6 +22,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/datadir"
+	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 	"github.com/ollamamax/ollamamax/internal/mesh"
 )
@@ -148,7 +149,10 @@ func TestAModelIsNotMissingBecauseItsEngineStartsAfterItsNode(t *testing.T) {
 	dir := t.TempDir()
 	a, stop := openIn(t, dir, "a", "")
 	until(t, "the model", func() bool { return len(a.View().Replicas("a")) == 1 })
-	until(t, "that it is written down", func() bool { return len(a.loadHeld()) == 1 })
+	until(t, "that it is written down", func() bool {
+		_, err := os.Stat(filepath.Join(dir, engine.HeldFile))
+		return err == nil
+	})
 	stop()
 	cfg := settings(dir, "a", "")
 	cfg.Engine.URL = "http://127.0.0.1:9" // nothing is there yet

@@ -59,10 +59,14 @@ func (n *Node) serveEntry(w http.ResponseWriter, _ *http.Request) {
 	peercall.Answer(w, entryNow{n.boot, version, entry}, nil)
 }
 
-// refreshNode reads anew what a node's engine holds, before a client that changed it goes on.
-func (n *Node) refreshNode(ctx context.Context, node *cluster.Node) {
+// refreshNode reads anew what a node's main engine holds.
+func (n *Node) refreshNode(ctx context.Context, node *cluster.Node) { n.refresh(ctx, node.Main()) }
+
+// refresh reads anew what an engine holds, before a client that changed it goes on.
+func (n *Node) refresh(ctx context.Context, t cluster.Target) {
+	node := t.Node
 	if node.ID == n.id {
-		n.engine.Refresh(ctx)
+		n.engines.Refresh(ctx, t.ID().Name)
 		n.rebuild()
 		return
 	}

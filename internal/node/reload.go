@@ -55,6 +55,7 @@ func (n *Node) waiting(now config.Config) []string {
 func (n *Node) configure(next config.Config) {
 	n.front.Configure(next.Gateway.Config)
 	n.scheduler.Configure(next.Schedule.Config, next.Gateway.Queue)
+	n.engines.Configure(next.Engines)
 	n.models.Configure(next.Models)
 	n.ledger.Configure(next.Access.Limits)
 	n.openDoor(next)

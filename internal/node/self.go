@@ -3,10 +3,8 @@ package node
 import (
 	"context"
 	"path/filepath"
-	"slices"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/datadir"
@@ -52,7 +50,8 @@ func (n *Node) self() *cluster.Node {
 			Models: status.Models,
 			Loaded: append(n.machine.Believed(status.Loaded), n.split.Loaded()...),
 		},
-		Symptoms: n.symptoms(), Paces: n.signals.Paces(), Forecasts: n.forecasts.Forecasts(), Unusual: n.forecasts.Unusual(), Lends: n.lender.Lends(),
+		OtherEngines: n.engines.Others(),
+		Symptoms:     n.symptoms(), Paces: n.signals.Paces(), Forecasts: n.forecasts.Forecasts(), Unusual: n.forecasts.Unusual(), Lends: n.lender.Lends(),
 	}
 	if !n.cfg.Engine.HasEngine() {
 		self.Engine = nil
@@ -78,8 +77,8 @@ func (n *Node) self() *cluster.Node {
 // load is how busy this node is.
 func (n *Node) load() view.Load {
 	return view.Load{
-		Slots: cluster.Slots{Busy: n.busy(), Total: n.engine.Slots()}, Queue: n.scheduler.Length(),
-		Leaving: n.stopping.Load(), Idle: n.engine.Idle() && n.split.Idle(),
+		Slots: cluster.Slots{Busy: n.engines.Busy(""), Total: n.engine.Slots()}, Others: n.engines.OthersBusy(), Queue: n.scheduler.Length(),
+		Leaving: n.stopping.Load(), Idle: n.engines.Idle(),
 	}
 }
 
@@ -99,7 +98,7 @@ func (n *Node) keepAvailable(ctx context.Context) {
 		}
 		once, cancel := context.WithTimeout(ctx, availableTimeout)
 		defer cancel()
-		why := watch.Look(once, time.Now(), n.busy() > 0 || !n.lender.Idle())
+		why := watch.Look(once, time.Now(), n.engines.AllBusy() > 0 || !n.lender.Idle())
 		if why != last {
 			last = why
 			n.unavailable.Store(&why)
@@ -109,35 +108,4 @@ func (n *Node) keepAvailable(ctx context.Context) {
 	}
 	look()
 	every(ctx, availableEvery, look)
-}
-
-const keepHeldEvery = time.Second
-
-// loadHeld reads which models the own engine held when this node was stopped. They count as held until the engine answers.
-// Without the file it begins with none.
-func (n *Node) loadHeld() (held []cluster.Model) {
-	if err := atomicfile.ReadJSON(filepath.Join(n.cfg.Node.DataDir, datadir.Held), &held); err != nil {
-		n.log.Warn("cannot read which models the engine held", "err", err)
-	}
-	return held
-}
-
-// keepHeld writes down which models the own engine holds whenever they have changed, until ctx ends.
-func (n *Node) keepHeld(ctx context.Context) {
-	held := n.loadHeld()
-	keep := func() {
-		status := n.engine.Status()
-		same := slices.EqualFunc(held, status.Models, func(a, b cluster.Model) bool {
-			return a.Name == b.Name && a.Digest == b.Digest && a.ModifiedAt.Equal(b.ModifiedAt) && a.Context == b.Context
-		})
-		if same || status.Engine.Condition != cluster.EngineReady {
-			return
-		}
-		held = status.Models
-		if err := atomicfile.WriteJSON(filepath.Join(n.cfg.Node.DataDir, datadir.Held), held); err != nil {
-			n.log.Warn("cannot keep which models the engine holds", "err", err)
-		}
-	}
-	every(ctx, keepHeldEvery, keep)
-	keep()
 }

@@ -47,9 +47,6 @@ func (n *Node) newSplitPlanner() *planner.Planner {
 	})
 }
 
-// busy returns the number of requests that the engines of this node serve now.
-func (n *Node) busy() int { return n.engine.Busy() + n.split.Busy() }
-
 // splitEngine returns an engine for a split model. It reads the models of the usual engine.
 func (n *Node) splitEngine(ctx context.Context, folder, loans string, environment split.Environment, observers engine.Deps) (split.Engine, error) {
 	cfg := n.cfg.Engine

@@ -70,17 +70,17 @@ func (n *Node) watchWork() func() bool {
 	var loaded []cluster.Loaded
 	return func() bool {
 		countBefore, loadedBefore := count, loaded
-		count, loaded = n.engine.Served()+n.guard.Posts(), n.engine.Status().Loaded
+		count, loaded = n.engines.Served()+n.guard.Posts(), n.engine.Status().Loaded
 		renewed := wake.Renewed(loadedBefore, loaded)
-		return count != countBefore || renewed || !n.engine.Idle() || n.engine.Working() || len(n.front.Requests(false)) > 0 ||
-			!n.split.Idle() || len(n.split.Loaded()) > 0 || !n.lender.Idle() || wake.Copies(n.View()) || n.stopping.Load()
+		return count != countBefore || renewed || !n.engines.Idle() || n.engine.Working() || len(n.front.Requests(false)) > 0 ||
+			len(n.split.Loaded()) > 0 || !n.lender.Idle() || wake.Copies(n.View()) || n.stopping.Load()
 	}
 }
 
 // answering reports whether this machine writes an answer, passes one on, or lends memory for one. A model that is only loaded does not count.
 func (n *Node) answering() bool {
 	forModel := func(r api.Request) bool { return r.Model != "" } // programs ask for the list of models all day
-	return n.busy() > 0 || slices.ContainsFunc(n.front.Requests(false), forModel) || !n.lender.Idle() && wake.LeadAnswers(n.View())
+	return n.engines.AllBusy() > 0 || slices.ContainsFunc(n.front.Requests(false), forModel) || !n.lender.Idle() && wake.LeadAnswers(n.View())
 }
 
 // describeSleep adds to the description of this machine whether, when and how it may be woken.

@@ -1,7 +1,6 @@
 package view
 
 import (
-	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/bounded"
@@ -50,7 +49,7 @@ func (b *Builder) Stamps() map[cluster.NodeID]Stamp {
 func (b *Builder) Heard(id cluster.NodeID, load Load) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if p := b.peer(id); p.load != load {
+	if p := b.peer(id); !p.load.equal(load) {
 		p.load = load
 		b.Touch()
 	}
@@ -63,25 +62,20 @@ func (b *Builder) Told(id cluster.NodeID, boot, version uint64, data []byte) (to
 		return told, false
 	}
 	told.Boot = boot
-	told.Models = told.Models[:min(len(told.Models), maxModels)]
-	told.Loaded = told.Loaded[:min(len(told.Loaded), maxModels)]
+	boundEngines(&told)
 	told.Blobs = told.Blobs[:min(len(told.Blobs), maxModels)]
 	told.Fetches = told.Fetches[:min(len(told.Fetches), maxModels)]
 	told.Preload = told.Preload[:min(len(told.Preload), maxModels)]
 	told.Demand = told.Demand[:min(len(told.Demand), maxModels)]
 	told.P2PAddrs = told.P2PAddrs[:min(len(told.P2PAddrs), MaxAddrs)]
 	told.Machine = told.Machine.Bounded()
-	for i := range told.Loaded {
-		l := &told.Loaded[i]
-		l.Size, l.VRAM = min(max(l.Size, 0), cluster.MaxMemory), min(max(l.VRAM, 0), cluster.MaxMemory)
-	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := b.peer(id)
 	if !(Stamp{boot, version}).After(p.stamp()) {
 		return told, false
 	}
-	if told.ID != p.told.ID || told.Version != p.told.Version || !sameModels(p.told.Models, told.Models) || (told.Sleep == nil) != (p.told.Sleep == nil) {
+	if told.ID != p.told.ID || told.Version != p.told.Version || !sameHoldings(&p.told, &told) || (told.Sleep == nil) != (p.told.Sleep == nil) {
 		b.save(id)
 	} else if boot != p.told.Boot {
 		b.restarted[id] = true
@@ -89,13 +83,6 @@ func (b *Builder) Told(id cluster.NodeID, boot, version uint64, data []byte) (to
 	p.told, p.version = told, version
 	b.Touch()
 	return told, true
-}
-
-// sameModels tells whether two lists have the same models under the same names.
-func sameModels(a, b []cluster.Model) bool {
-	return slices.EqualFunc(a, b, func(a, b cluster.Model) bool {
-		return a.Name == b.Name && a.Of() == b.Of() && a.Placed == b.Placed
-	})
 }
 
 // Forget drops what a removed node has told. It returns whether there was anything.
@@ -123,6 +110,7 @@ func (b *Builder) describePeer(m cluster.Member) *cluster.Node {
 	}
 	node.ID, node.Name = m.ID, m.Name
 	node.Slots, node.Queue = p.load.Slots, p.load.Queue
+	node.OtherEngines = withBusy(node.OtherEngines, p.load.Others)
 	node.Leaving = leaving && !m.Draining
 	switch {
 	case leaving:
@@ -147,6 +135,7 @@ func (b *Builder) peer(id cluster.NodeID) *peer {
 	}
 	last := b.read(id)
 	last.Node.Boot = 0
+	boundEngines(&last.Node)
 	p = &peer{told: last.Node, lastSeen: last.At}
 	b.peers[id] = p
 	return p

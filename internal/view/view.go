@@ -11,6 +11,7 @@ import (
 	"context"
 	"encoding/json"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -33,10 +34,15 @@ type Agreement struct {
 
 // Load is what changes all the time on a node.
 type Load struct {
-	Slots   cluster.Slots
-	Queue   int  // requests that wait at the node's gateway
-	Leaving bool // the node is about to stop
-	Idle    bool // the engine serves no request at all. Other nodes tell this with their state instead.
+	Slots   cluster.Slots  // of the main engine
+	Others  map[string]int // the busy slots of the other engines, by name
+	Queue   int            // requests that wait at the node's gateway
+	Leaving bool           // the node is about to stop
+	Idle    bool           // no engine serves any request. Other nodes tell this with their state instead.
+}
+
+func (l Load) equal(to Load) bool {
+	return l.Slots == to.Slots && l.Queue == to.Queue && l.Leaving == to.Leaving && l.Idle == to.Idle && maps.Equal(l.Others, to.Others)
 }
 
 // Deps is what a Builder needs.
@@ -123,7 +129,7 @@ func (b *Builder) Run(ctx context.Context) {
 		case <-ticker.C:
 			b.mu.Lock()
 			b.saveRestarted()
-			same := b.load == b.deps.Load() && b.reached.waiting == 0
+			same := b.load.equal(b.deps.Load()) && b.reached.waiting == 0
 			b.mu.Unlock()
 			if !same {
 				b.Publish()
@@ -180,6 +186,7 @@ func (b *Builder) publish() (before, now *cluster.View, newEntry bool) {
 	}
 	self.PeerAddrs = b.reached.update(nodes[1:], time.Now())
 	newEntry = b.tell(*self)
+	self.OtherEngines = withBusy(self.OtherEngines, b.load.Others)
 	for _, node := range nodes {
 		node.Leader = node.ID == agreement.Leader
 		node.Role = cluster.Observer

@@ -1,0 +1,93 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/goccy/go-yaml/ast"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/engine"
+	"github.com/ollamamax/ollamamax/internal/input"
+)
+
+// engines reads the list of engines beside the main one.
+func (r *reader) engines(node ast.Node) error {
+	list, is := node.(*ast.SequenceNode)
+	if !is {
+		return errors.New("write a list, such as [{name: vllm, url: \"http://127.0.0.1:8000\"}]; the main engine is called engine")
+	}
+	for i, item := range list.Values {
+		entry, err := r.engine(item)
+		if err != nil {
+			r.config.Engines = nil
+			return fmt.Errorf("entry %d: %w", i+1, err)
+		}
+		r.config.Engines = append(r.config.Engines, entry)
+	}
+	return nil
+}
+
+func (r *reader) engine(node ast.Node) (other engine.Other, err error) {
+	entries, err := r.entries(node)
+	if errors.Is(err, errNoMapping) {
+		return other, errors.New("write its settings with their names, such as {name: vllm, url: \"http://127.0.0.1:8000\"}")
+	}
+	fields := settingsOf(reflect.ValueOf(&other).Elem())
+	for _, e := range entries {
+		field, known := fields[e.name]
+		if !known {
+			names := strings.Join(slices.Sorted(maps.Keys(fields)), ", ")
+			return other, fmt.Errorf("there is no setting %.40s: use %s", notName.ReplaceAllString(e.name, "..."), names)
+		}
+		if err := r.value("engine."+e.name, e.value, field); err != nil {
+			return other, fmt.Errorf("%s: %w", e.name, err)
+		}
+	}
+	return other, err
+}
+
+// tidyEngines gives the entries of engines their clean form. An entry with a URL and without a name is called by its host and port.
+func (c *Config) tidyEngines() {
+	for i := range c.Engines {
+		e := &c.Engines[i]
+		e.URL, e.APIKey = engine.TidyURL(e.URL), engine.APIKey(strings.TrimSpace(string(e.APIKey)))
+		e.Kind = cluster.EngineKind(strings.ToLower(strings.TrimSpace(string(e.Kind))))
+		e.Command, e.ModelsDir = input.Path(e.Command), input.Path(e.ModelsDir)
+		if e.Name = strings.TrimSpace(e.Name); e.Name == "" && e.URL != "" {
+			e.Name = engine.DefaultName("", e.URL)
+		}
+	}
+}
+
+// maskedEngines returns a copy of the entries without their secrets. A key masks itself.
+func maskedEngines(entries []engine.Other) []engine.Other {
+	entries = slices.Clone(entries)
+	for i := range entries {
+		e := &entries[i]
+		e.URL, e.Command, e.Env = engine.HideSecrets(e.URL), hideArguments(e.Command), maps.Clone(e.Env)
+		for name := range e.Env {
+			e.Env[name] = engine.Mask
+		}
+		hideMisplaced(reflect.ValueOf(e).Elem())
+	}
+	return entries
+}
+
+// checkEngines finds the entries of engines that cannot work on this machine now.
+func (c Config) checkEngines(f *findings) {
+	for i, e := range c.Engines {
+		at := fmt.Sprintf("engines: entry %d: ", i+1)
+		f.join(checkProgram(at+"command", e.Command), checkFolder(at+"models_dir", e.ModelsDir))
+		masked := slices.ContainsFunc(append(slices.Collect(maps.Values(e.Env)), e.URL, string(e.APIKey)), isMask)
+		f.add(masked, "%sit has the mask that `config show` prints for a secret: write the real value", at)
+	}
+}
+
+func isMask(v string) bool {
+	return strings.Contains(v, engine.Mask) || v == engine.APIKey("any").String()
+}

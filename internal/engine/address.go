@@ -1,0 +1,71 @@
+package engine
+
+import (
+	"cmp"
+	"net"
+	"net/netip"
+	"net/url"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// TidyURL completes the address of an engine as people write it: without http://, with a slash or with /v1 at its end.
+func TidyURL(text string) string {
+	text = strings.TrimSpace(text)
+	if text == "" {
+		return ""
+	}
+	if strings.HasPrefix(text, ":") { // only a port
+		text = "127.0.0.1" + text
+	}
+	if !strings.Contains(text, "://") {
+		text = "http://" + text
+	}
+	scheme, rest, _ := strings.Cut(text, "://")
+	rest = strings.TrimRight(rest, "/")
+	for _, route := range []string{"/v1/chat/completions", "/v1/models", "/v1"} {
+		rest = strings.TrimSuffix(rest, route)
+	}
+	return strings.ToLower(scheme) + "://" + rest
+}
+
+// address returns the URL of the running engine that the settings name, or "" if they name none.
+func (c Config) address() string {
+	if k := c.kind(); k != nil && c.Command == "" {
+		return cmp.Or(c.URL, k.defaultURL)
+	}
+	return ""
+}
+
+// addressOf returns a text that is the same for all spellings of a URL; "" if it is no URL. It asks no name server.
+func addressOf(text string) string {
+	u, err := url.Parse(TidyURL(text))
+	if err != nil || u.Host == "" {
+		return ""
+	}
+	host := strings.TrimSuffix(strings.ToLower(u.Hostname()), ".")
+	if ip, err := netip.ParseAddr(host); err == nil && (ip.IsUnspecified() || ip == netip.IPv6Loopback()) || host == "localhost" {
+		host = "127.0.0.1"
+	}
+	return net.JoinHostPort(host, portOf(u)) + u.Path
+}
+
+func portOf(u *url.URL) string {
+	if u.Scheme == "https" {
+		return cmp.Or(u.Port(), "443")
+	}
+	return cmp.Or(u.Port(), "80")
+}
+
+// DefaultName returns a name for the engine at a URL, such as vllm-8000. Without a product, the host stands for it.
+func DefaultName(product, address string) string {
+	u, err := url.Parse(address)
+	if err != nil {
+		return "engine"
+	}
+	port := "-" + portOf(u)
+	name := cluster.CleanName(strings.ToLower(cmp.Or(strings.ReplaceAll(product, " ", ""), u.Hostname())))
+	name = strings.Trim(name[:min(len(name), max(0, cluster.MaxEngineName-len(port)))], "-._")
+	return cmp.Or(name, "engine") + port
+}

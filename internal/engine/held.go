@@ -1,0 +1,54 @@
+package engine
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// HeldFile has the models that an engine held last. See Deps.Held. It is in the engine's Deps.DataDir.
+const HeldFile = "held.json"
+
+const keepHeldEvery = time.Second
+
+// readHeld returns the models that an engine held when its node was stopped. Without the file there are none.
+func readHeld(dir string, log *slog.Logger) (held []cluster.Model) {
+	if err := atomicfile.ReadJSON(filepath.Join(dir, HeldFile), &held); err != nil {
+		log.Warn("cannot read which models the engine held", "err", err)
+	}
+	return held
+}
+
+// keepHeld writes down the engine's models whenever they have changed, until ctx ends.
+func (e *Engine) keepHeld(ctx context.Context) {
+	ticker := time.NewTicker(keepHeldEvery)
+	defer ticker.Stop()
+	for held := e.deps.Held; ctx.Err() == nil; {
+		select {
+		case <-ctx.Done():
+		case <-ticker.C:
+		}
+		status := e.Status()
+		if status.Engine.Condition != cluster.EngineReady || slices.EqualFunc(held, status.Models, sameHeld) {
+			continue
+		}
+		held = status.Models
+		err := os.MkdirAll(e.deps.DataDir, 0o700)
+		if err == nil {
+			err = atomicfile.WriteJSON(filepath.Join(e.deps.DataDir, HeldFile), held)
+		}
+		if err != nil {
+			e.deps.Log.Warn("cannot keep which models the engine holds", "err", err)
+		}
+	}
+}
+
+func sameHeld(a, b cluster.Model) bool {
+	return a.Name == b.Name && a.Digest == b.Digest && a.ModifiedAt.Equal(b.ModifiedAt) && a.Context == b.Context
+}

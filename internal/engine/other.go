@@ -1,0 +1,96 @@
+package engine
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// Other describes an engine beside the main one: an entry of the settings' engines, or one that a person has added with a command.
+// The fields that Config has too mean the same.
+type Other struct {
+	Name      string             `yaml:"name"`
+	URL       string             `yaml:"url,omitempty"`
+	APIKey    APIKey             `yaml:"api_key,omitempty"`
+	Kind      cluster.EngineKind `yaml:"kind,omitempty"` // "": it is found out
+	Slots     int                `yaml:"slots,omitempty"`
+	Command   string             `yaml:"command,omitempty"`
+	ModelsDir string             `yaml:"models_dir,omitempty"` // "": that of the main engine
+	Env       map[string]string  `yaml:"env,omitempty"`
+}
+
+// config returns the engine's Config. mainFolder has the main engine's models.
+func (o Other) config(mainFolder string) Config {
+	cfg := Config{Kind: o.Kind, URL: o.URL, APIKey: o.APIKey, Slots: o.Slots, Command: o.Command, ModelsDir: o.ModelsDir}
+	if o.Command == "" {
+		return cfg
+	}
+	if cfg.ModelsDir == "" {
+		cfg.ModelsDir = mainFolder
+	}
+	cfg.Env = map[string]string{"OLLAMA_NOPRUNE": "1"} // at its start it would delete what another Ollama is pulling into the folder
+	maps.Copy(cfg.Env, o.Env)
+	cfg.Kind = cmp.Or(cfg.Kind, cluster.Ollama)
+	return cfg
+}
+
+// Validate returns an error for the operator if the entry is invalid. The error has no secret.
+func (o Other) Validate() error {
+	if err := cluster.CheckEngineName(o.Name); err != nil {
+		return err
+	}
+	switch {
+	case o.URL == "" && o.Command == "":
+		return errors.New("url is missing: give the address of the engine, such as " + DefaultURL)
+	case o.Kind == cluster.NoEngine:
+		return errors.New("kind is none: leave the kind out, or remove the entry")
+	case o.Command == "" && (o.ModelsDir != "" || len(o.Env) > 0):
+		return errors.New("models_dir and env are for an engine that the node starts: remove them, or give command instead of url")
+	}
+	if err := o.config("").Validate(); err != nil {
+		return errors.New(strings.NewReplacer("engine.", "", "--engine-url", "url").Replace(err.Error()))
+	}
+	return nil
+}
+
+// ValidateOthers returns the mistakes in the settings' engines, beside this main engine.
+func ValidateOthers(main Config, others []Other) error {
+	if len(others) > cluster.MaxOtherEngines {
+		return fmt.Errorf("engines has %d entries: a node takes at most %d", len(others), cluster.MaxOtherEngines)
+	}
+	var mistakes []error
+	for i, o := range others {
+		err := o.Validate()
+		if err == nil {
+			err = o.conflict(main, others[:i])
+		}
+		if err == nil && o.Command != "" && o.ModelsDir == "" && main.Command == "" && main.ModelsDir == "" {
+			err = errors.New("models_dir is missing: name the folder that has the models, such as ~/.ollama/models")
+		}
+		if err != nil {
+			mistakes = append(mistakes, fmt.Errorf("engines: entry %d: %w", i+1, err))
+		}
+	}
+	return errors.Join(mistakes...)
+}
+
+// conflict returns an error if the node has an engine of this name or address already.
+func (o Other) conflict(main Config, others []Other) error {
+	address := addressOf(o.URL)
+	if address != "" && address == addressOf(main.address()) {
+		return fmt.Errorf("%s is this node's main engine already", HideSecrets(o.URL))
+	}
+	for _, had := range others {
+		if address != "" && address == addressOf(had.URL) {
+			return fmt.Errorf("%s is this node's engine %s already", HideSecrets(o.URL), had.Name)
+		}
+		if strings.EqualFold(had.Name, o.Name) {
+			return fmt.Errorf("this node has an engine called %s already: choose another name", had.Name)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,183 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// Set is this node's engines by name. The main engine has the name "". The others come and go while the node runs.
+// A Set is safe for concurrent use, and a request takes no lock.
+type Set struct {
+	main    *Engine
+	split   Split // nil: there is none
+	deps    Deps
+	members atomic.Pointer[members]
+	changed chan struct{} // has a value when Run must start members
+
+	mu sync.Mutex // is held to replace members
+}
+
+// Split runs those models of the main engine that are spread over several machines. To other nodes they are the main engine's.
+type Split interface {
+	http.RoundTripper
+	Loaded() []cluster.Loaded
+	Busy() int
+	Idle() bool
+}
+
+// ErrUnknown is the error for a name that no engine of this node has.
+var ErrUnknown = errors.New("this node has no such engine")
+
+// OpenSet returns the engines of the settings. Run must be called to connect to them. Only the main engine calls deps.Answered.
+func OpenSet(main Config, listed []Other, deps Deps) (*Set, error) {
+	if err := ValidateOthers(main, listed); err != nil {
+		return nil, err
+	}
+	s := &Set{deps: deps, changed: make(chan struct{}, 1)}
+	deps.Held = readHeld(deps.DataDir, deps.Log)
+	var err error
+	if s.main, err = New(main, deps); err != nil {
+		return nil, err
+	}
+	s.members.Store(&members{})
+	s.replace(listed)
+	return s, nil
+}
+
+// AddSplit makes the runner of split models a part of the Set. It comes before any other use.
+func (s *Set) AddSplit(split Split) { s.split = split }
+
+// Configure puts the settings' engines into effect. ValidateOthers must have accepted them. An engine whose entry has
+// changed or gone ends its running answers.
+func (s *Set) Configure(listed []Other) {
+	s.mu.Lock()
+	s.replace(listed)
+	s.mu.Unlock()
+	s.deps.Changed()
+}
+
+// Main returns the main engine, never nil. On a node without one it answers nothing.
+func (s *Set) Main() *Engine { return s.main }
+
+// find returns the engine of that name, or nil.
+func (s *Set) find(name string) *Engine {
+	if name == "" {
+		return s.main
+	}
+	for _, m := range s.members.Load().serving {
+		if m.entry.Name == name {
+			return m.Engine
+		}
+	}
+	return nil
+}
+
+// RoundTrip sends a client's request to the engine whose name is the host of its URL. See Engine.RoundTrip.
+func (s *Set) RoundTrip(r *http.Request) (*http.Response, error) {
+	e := s.find(r.URL.Host)
+	if e == nil { // it has just been removed
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: ErrUnknown}
+	}
+	if e == s.main && s.split != nil {
+		return s.split.RoundTrip(r)
+	}
+	return e.RoundTrip(r)
+}
+
+// Busy returns the number of requests that need a slot of the engine now.
+func (s *Set) Busy(name string) int {
+	e := s.find(name)
+	switch {
+	case e == nil:
+		return 0
+	case e == s.main && s.split != nil:
+		return e.Busy() + s.split.Busy()
+	}
+	return e.Busy()
+}
+
+// AllBusy returns the number of requests that need a slot of any engine now, also of a removed one.
+func (s *Set) AllBusy() int {
+	busy := s.Busy("")
+	for _, m := range s.members.Load().all {
+		busy += m.Busy()
+	}
+	return busy
+}
+
+// Idle reports whether no engine serves a client's request. An engine on another box counts too: its answers pass through this node.
+func (s *Set) Idle() bool {
+	serves := func(m *member) bool { return !m.Idle() }
+	return s.main.Idle() && (s.split == nil || s.split.Idle()) && !slices.ContainsFunc(s.members.Load().all, serves)
+}
+
+// Served returns a number that changes with each request of a client to any engine.
+func (s *Set) Served() int64 {
+	served := s.main.Served()
+	for _, m := range s.members.Load().all {
+		served += m.Served()
+	}
+	return served
+}
+
+// Refresh updates the status of an engine. See Engine.Refresh.
+func (s *Set) Refresh(ctx context.Context, name string) {
+	if e := s.find(name); e != nil {
+		e.Refresh(ctx)
+	}
+}
+
+// RefreshAttached updates the status of all engines that the node does not start itself. They count as down until they are asked.
+func (s *Set) RefreshAttached(ctx context.Context) {
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	if s.main.cfg.Command == "" {
+		asking.Go(func() { s.main.Refresh(ctx) })
+	}
+	for _, m := range s.members.Load().serving {
+		if m.entry.Command == "" {
+			asking.Go(func() { m.Refresh(ctx) })
+		}
+	}
+}
+
+// Others returns the states of the engines beside the main one, sorted by name. Their busy slots are 0: see OthersBusy.
+func (s *Set) Others() []cluster.EngineState {
+	var states []cluster.EngineState
+	for _, m := range s.members.Load().serving {
+		state := m.state()
+		state.Engine.Name = m.entry.Name
+		state.Engine.Folder = false // the cluster puts models only into the main engine
+		states = append(states, state)
+	}
+	return states
+}
+
+// OthersBusy returns the busy slots of the engines beside the main one, by name. Engines without any are missing.
+func (s *Set) OthersBusy() map[string]int {
+	var all map[string]int
+	for _, m := range s.members.Load().serving {
+		if busy := m.Busy(); busy > 0 {
+			if all == nil {
+				all = map[string]int{}
+			}
+			all[m.entry.Name] = busy
+		}
+	}
+	return all
+}
+
+// state describes the engine for the cluster.
+func (e *Engine) state() cluster.EngineState {
+	status := e.Status()
+	told := status.Engine
+	told.Ours = e.cfg.Command != ""
+	return cluster.EngineState{Engine: &told, Models: status.Models, Loaded: status.Loaded, Slots: cluster.Slots{Total: e.Slots()}}
+}

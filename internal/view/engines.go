@@ -1,0 +1,71 @@
+package view
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// boundEngines cuts what a node tells of its engines to the limits. It drops other engines without a description or a valid name,
+// and all but the first of one name. All other engines together have as many models as the main one may have.
+func boundEngines(told *cluster.Node) {
+	boundEngine(&told.EngineState, maxModels)
+	if told.Engine != nil {
+		told.Engine.Name = ""
+	}
+	var others []cluster.EngineState
+	room := maxModels
+	for _, e := range told.OtherEngines {
+		if len(others) == cluster.MaxOtherEngines {
+			break
+		}
+		if e.Engine == nil || cluster.CheckEngineName(e.Engine.Name) != nil {
+			continue
+		}
+		if slices.ContainsFunc(others, func(had cluster.EngineState) bool { return had.Engine.Name == e.Engine.Name }) {
+			continue
+		}
+		boundEngine(&e, room)
+		room -= max(len(e.Models), len(e.Loaded))
+		e.Slots = cluster.Slots{Total: max(e.Slots.Total, 0)}
+		others = append(others, e)
+	}
+	slices.SortFunc(others, func(a, b cluster.EngineState) int { return strings.Compare(a.Engine.Name, b.Engine.Name) })
+	told.OtherEngines = others
+}
+
+func boundEngine(e *cluster.EngineState, models int) {
+	e.Models = e.Models[:min(len(e.Models), models)]
+	e.Loaded = e.Loaded[:min(len(e.Loaded), models)]
+	for i := range e.Loaded {
+		l := &e.Loaded[i]
+		l.Size, l.VRAM = min(max(l.Size, 0), cluster.MaxMemory), min(max(l.VRAM, 0), cluster.MaxMemory)
+	}
+}
+
+// sameHoldings reports whether a node has the same engines with the same models in two entries.
+func sameHoldings(a, b *cluster.Node) bool {
+	return sameModels(a.Models, b.Models) && slices.EqualFunc(a.OtherEngines, b.OtherEngines, func(a, b cluster.EngineState) bool {
+		return a.Engine.Name == b.Engine.Name && sameModels(a.Models, b.Models)
+	})
+}
+
+// sameModels reports whether two lists have the same models under the same names.
+func sameModels(a, b []cluster.Model) bool {
+	return slices.EqualFunc(a, b, func(a, b cluster.Model) bool {
+		return a.Name == b.Name && a.Of() == b.Of() && a.Placed == b.Placed
+	})
+}
+
+// withBusy returns other engines with their busy slots. It does not change the given slice.
+func withBusy(engines []cluster.EngineState, busy map[string]int) []cluster.EngineState {
+	if len(busy) == 0 {
+		return engines
+	}
+	engines = slices.Clone(engines)
+	for i := range engines {
+		engines[i].Slots.Busy = busy[engines[i].Engine.Name]
+	}
+	return engines
+}
