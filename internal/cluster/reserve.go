@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"time"
@@ -20,8 +21,6 @@ type Reserve struct {
 	Cause  Cause  `json:"cause,omitempty"`
 	Why    string `json:"why,omitempty"`
 	Closed bool   `json:"closed,omitempty"`
-	// LeftOut is the number of models that the reserve lists beyond the limit. They cannot be used.
-	LeftOut int `json:"left_out,omitempty"`
 }
 
 // The causes of a Reserve. CauseHangs and CauseOther occur too.
@@ -74,3 +73,21 @@ func Barring(h http.Header) (barred bool, err error) {
 	}
 	return barred, nil
 }
+
+// LeaveHeader marks a request that the asked gateway has allowed to go to a reserve. It stays in the cluster. Its value is the digest
+// of the model in the reserve, or AnyDigest.
+const (
+	LeaveHeader = "X-Ollamamax-Leave"
+	AnyDigest   = "any"
+)
+
+// The errors for a request that was not sent to a reserve.
+var (
+	// ErrKeptHome: the request may not leave, or the reserve is closed.
+	ErrKeptHome = errors.New("kept from the reserve")
+	// ErrReserveFull: the request may leave when another one has ended.
+	ErrReserveFull = errors.New("the reserve has enough requests")
+)
+
+// ReserveSlots is how many requests a reserve gets at a time, unless its settings name a number.
+const ReserveSlots = 32
