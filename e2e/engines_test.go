@@ -42,13 +42,13 @@ func TestAnOpenAIEngineServesV1RoutesInACluster(t *testing.T) {
 				{"chat", "POST", "/v1/chat/completions", fmt.Sprintf(chat, "Org/Model-7B", ""), 200, "vllm", `"object":"chat.completion"`},
 				{"streamed chat", "POST", "/v1/chat/completions", fmt.Sprintf(chat, "Org/Model-7B", `,"stream":true`), 200, "vllm", "data: [DONE]"},
 				{"completion", "POST", "/v1/completions", `{"model":"Org/Model-7B","prompt":"x","max_tokens":2}`, 200, "vllm", `"object":"text_completion"`},
-				{"Ollama's chat", "POST", "/api/chat", fmt.Sprintf(chat, "Org/Model-7B", ""), 501, "",
-					`{"error":"model 'Org/Model-7B' is held only by engines that have no /api/chat (openai on node vllm): use /v1/chat/completions"}`},
-				{"Ollama's generate", "POST", "/api/generate", `{"model":"Org/Model-7B","prompt":"x"}`, 501, "", `use /v1/completions"}`},
-				{"its other name", "POST", "/api/v1/generate", `{"model":"Org/Model-7B","prompt":"x"}`, 501, "", `use /v1/completions"}`},
-				{"to unload", "POST", "/api/generate", `{"model":"Org/Model-7B","keep_alive":0}`, 501, "", `{"error":`},
-				{"Ollama's embed", "POST", "/api/embed", `{"model":"Org/Model-7B","input":"x"}`, 501, "", `use /v1/embeddings"}`},
-				{"show", "POST", "/api/show", `{"model":"Org/Model-7B"}`, 501, "", `use /v1/models"}`},
+				{"Ollama's chat", "POST", "/api/chat", fmt.Sprintf(chat, "Org/Model-7B", ""), 200, "vllm", `"done":true`},
+				{"Ollama's generate", "POST", "/api/generate", `{"model":"Org/Model-7B","prompt":"x"}`, 200, "vllm", `"response":"`},
+				{"its other name", "POST", "/api/v1/generate", `{"model":"Org/Model-7B","prompt":"x"}`, 200, "vllm", `"response":"`},
+				{"a template", "POST", "/api/generate", `{"model":"Org/Model-7B","prompt":"x","template":"t"}`, 400, "", `\"template\" cannot be`},
+				{"to unload", "POST", "/api/generate", `{"model":"Org/Model-7B","keep_alive":0}`, 200, "vllm", `"done_reason":"unload"`},
+				{"Ollama's embed", "POST", "/api/embed", `{"model":"Org/Model-7B","input":"x"}`, 200, "vllm", `"embeddings":[[`},
+				{"show", "POST", "/api/show", `{"model":"Org/Model-7B"}`, 200, "vllm", `"capabilities":["completion"`},
 				{"delete", "DELETE", "/api/delete", `{"model":"Org/Model-7B"}`, 501, "", `: they have /v1/chat/completions, /v1/completions, `},
 				{"audio", "POST", "/v1/audio/transcriptions", "--b\r\nContent-Disposition: form-data; name=\"model\"\r\n\r\nOrg/Model-7B\r\n--b--\r\n", 501, "", `{"error":{"message":"model 'Org/Model-7B' is held only`},
 				{"one model", "GET", "/v1/models/Org%2FModel-7B", "", 200, "", `{"id":"Org/Model-7B","object":"model"`},
@@ -70,7 +70,7 @@ func TestAnOpenAIEngineServesV1RoutesInACluster(t *testing.T) {
 				})
 			}
 			for path, want := range map[string]map[string]int{
-				"/api/tags":  {"both": 1, "at-ollama": 1, "Org/Model-7B": 0},
+				"/api/tags":  {"both": 1, "at-ollama": 1, "Org/Model-7B": 1},
 				"/v1/models": {"both": 1, "at-ollama": 1, "Org/Model-7B": 1},
 			} {
 				_, text := ask(t, "GET", m.url+path, "")
@@ -98,9 +98,9 @@ func TestAnOpenAIEngineServesV1RoutesInACluster(t *testing.T) {
 	if status, text := ask(t, "DELETE", c[0].url+"/api/delete", `{"model":"both"}`); status != 200 {
 		t.Fatalf("delete: %d %s", status, text)
 	}
-	eventually(t, 10*time.Second, "no engine with Ollama's route has it any more", func() bool {
-		status, _ := ask(t, "POST", c[1].url+"/api/chat", fmt.Sprintf(chat, "both", ""))
-		return status == http.StatusNotImplemented
+	eventually(t, 10*time.Second, "the other engine answers on Ollama's route", func() bool {
+		status, header, _ := askHeader(t, "POST", c[0].url+"/api/chat", fmt.Sprintf(chat, "both", ""))
+		return status == 200 && header.Get("X-Ollamamax-Node") == "vllm"
 	})
 	eventually(t, 30*time.Second, "the third node hears whose the name is now", func() bool {
 		status, _ := ask(t, "POST", c[2].url+"/v1/chat/completions", fmt.Sprintf(chat, "both", ""))

@@ -74,8 +74,14 @@ func (r *reading) ollamaMember(name string, v rawjson.Value) {
 				r.setting(name, v)
 			}
 		}
+	case "max_tokens", "seed", "stop", "stream_options", "system": // clients put these here by mistake, and an Ollama ignores them
+		r.dropField(name)
 	default:
-		r.other(name, v)
+		if samplers[name] { // as above
+			r.dropField(name)
+		} else {
+			r.other(name, v)
+		}
 	}
 }
 

@@ -287,7 +287,7 @@ func (r *reading) responsesTool(declared rawjson.Value, namespace string, custom
 	if custom && r.err == nil {
 		t.schema = tree{"type": "object", "properties": tree{"input": input}, "required": rawjson.Value(`["input"]`)}.encode().Bytes()
 	}
-	client := ToolName{Namespace: namespace, Name: t.name}
+	client := ToolName{Namespace: namespace, Name: t.name, Custom: custom}
 	t.name = flatName(namespace, t.name)
 	if namespace != "" || custom {
 		if r.clientTools == nil {

@@ -116,23 +116,29 @@ func showBody(r cluster.Replica) []byte {
 		"capabilities": capabilities(r), "modified_at": r.Model.ModifiedAt})
 }
 
-// capabilities returns what the model can do, in Ollama's words. If the engine does not tell, a model that chats counts as able to
-// call tools: a client would not even try otherwise, and the engine can still refuse.
+// capabilities returns what the model can do, in Ollama's words. A model that chats counts as able to call tools, which few
+// engines tell: a client would not even try otherwise, and the engine can still refuse.
 func capabilities(r cluster.Replica) []string {
 	serves := func(route string) bool {
 		return r.Engine.RouteFor(&cluster.Request{Path: route, Instead: dialect.Instead(route, false)}) != ""
 	}
-	switch chats := serves(dialect.ChatRoute); {
-	case chats && r.Model.Thinks:
-		return []string{"completion", "tools", "thinking"}
-	case chats:
-		return []string{"completion", "tools"}
-	case serves(dialect.EmbedRoute):
+	chats := serves(dialect.ChatRoute)
+	switch {
+	case serves(dialect.EmbedRoute) && (r.Model.Embeds || !chats):
 		return []string{"embedding"}
-	case serves(dialect.CompletionsRoute):
+	case !chats && serves(dialect.CompletionsRoute):
 		return []string{"completion"}
+	case !chats:
+		return nil
 	}
-	return []string{}
+	can := []string{"completion", "tools"}
+	if r.Model.Thinks {
+		can = append(can, "thinking")
+	}
+	if r.Model.Vision {
+		can = append(can, "vision")
+	}
+	return can
 }
 
 // marshal returns the JSON of a value that always has one. A time beyond the year 9999 cannot have come through JSON.
