@@ -37,7 +37,7 @@ func TestTheOllamaCommandUsesAClusterWithoutAnyOllama(t *testing.T) {
 		}{
 			{"list", []string{"noise:latest", "embed:latest"}},
 			{"show noise", []string{"completion", "context length"}},
-			{"show embed", []string{"embedding"}},
+			{"show embed", []string{"embedding length"}},
 			{"run noise --nowordwrap Hello", []string{answer}},
 			{"ps", []string{"noise:latest", "Forever"}},
 			{"stop noise", nil},

@@ -145,6 +145,23 @@ func (p *prompt) joinSystemTurns() {
 	}
 }
 
+// joinUserTurns gives the system's later turns to the user, and makes one turn of the user's turns in a row. Claude Code and Codex
+// write both, and many templates refuse them. The texts stay in their places, so an engine can use its cache.
+func (p *prompt) joinUserTurns() {
+	kept := p.turns[:0]
+	for i, t := range p.turns {
+		if i > 0 && t.role == systemRole {
+			t.role = userRole
+		}
+		if last := len(kept) - 1; i > 0 && t.role == userRole && kept[last].role == userRole {
+			kept[last].content = append(kept[last].content, t.content...)
+		} else {
+			kept = append(kept, t)
+		}
+	}
+	p.turns = kept
+}
+
 // answerFormat asks for an answer in JSON. The zero value means free text.
 type answerFormat struct {
 	field        string

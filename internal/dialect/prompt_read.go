@@ -45,6 +45,9 @@ func readPrompt(form Form, body rawjson.Value, hold func(int64) error) *prompt {
 	}
 	if r.err == nil {
 		r.joinSystemTurns()
+		if form == Messages || form == Responses {
+			r.joinUserTurns()
+		}
 		r.pairCalls()
 		r.applyChoice()
 	}

@@ -319,6 +319,23 @@ func TestATranslatedRequestMayBeCompressedAndUseAnyNameOfItsModel(t *testing.T) 
 	}
 }
 
+func TestAKeyForSomeModelsUsesThemByTranslation(t *testing.T) {
+	h := newMixedHouse(t, enginetest.KindOpenAI, chatOnly)
+	withKey := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h.ServeHTTP(w, r.WithContext(cluster.WithCaller(r.Context(), cluster.Caller{User: "u", Models: []string{"m"}})))
+	})
+	got := do(withKey, "POST", dialect.ChatRoute, bodyFor(dialect.ChatRoute, "m", "hi", `"novelty":1,"keep_alive":"1h"`))
+	if dropped := got.Header().Get(droppedHeader); got.Code != 200 || dropped != "novelty, keep_alive" {
+		t.Errorf("%d, dropped %q: %s", got.Code, dropped, got.Body)
+	}
+	if names := gjson.Get(do(withKey, "GET", "/api/tags", "").Body.String(), "models.#.name").Raw; names != `["m:latest"]` {
+		t.Errorf("tags has %s", names)
+	}
+	if got := do(withKey, "POST", "/api/show", `{"model":"thinks"}`); got.Code != http.StatusForbidden {
+		t.Errorf("show of another model: %d %s", got.Code, got.Body)
+	}
+}
+
 func TestATranslationStaysWithinTheBudgetForBodies(t *testing.T) {
 	h := newMixedHouse(t, enginetest.KindOpenAI, chatOnly)
 	body := `{"model":"m","messages":[` + strings.Repeat(`{"role":"user"},`, 1000) + `{"role":"user"}]}`
