@@ -51,7 +51,8 @@ func TestTheOllamaCommandUsesAClusterWithoutAnyOllama(t *testing.T) {
 		}
 	}
 	_, direct = ask(t, "POST", c[1].engine+"/v1/embeddings", `{"input":"Hello"}`)
-	want, got := gjson.Get(direct, "data.0.embedding").Array(), gjson.Parse(ollama(t, c[0].url, "run", "embed", "Hello")).Array()
+	_, translated := ask(t, "POST", c[0].url+"/api/embed", `{"model":"embed","input":"Hello"}`)
+	want, got := gjson.Get(direct, "data.0.embedding").Array(), gjson.Get(translated, "embeddings.0").Array()
 	if len(want) == 0 || len(got) != len(want) {
 		t.Fatalf("a vector of %d numbers, want %d", len(got), len(want))
 	}
