@@ -26,6 +26,7 @@ var mayImport = map[string][]string{
 	"internal/access":     {"internal/cluster", "internal/input", "internal/api", "internal/atomicfile"},
 	"internal/split":      {"internal/cluster", "internal/engine", "internal/rawjson"}, // a split model has an engine of its own
 	"internal/engine":     {"internal/cluster", "internal/atomicfile", "internal/process", "internal/roundtrip", "internal/socket"},
+	"internal/reserve":    {"internal/cluster", "internal/atomicfile", "internal/dialect", "internal/rawjson"},
 	"internal/localname":  {}, // mDNS only
 	"internal/ledger":     {"internal/cluster", "internal/api", "internal/atomicfile"},
 	"internal/gateway":    {"internal/cluster", "internal/api", "internal/rawjson", "internal/dialect", "internal/gateway/resume"},

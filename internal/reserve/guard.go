@@ -1,0 +1,195 @@
+// Package reserve guards the way out of the house. Every request to a reserve passes the Guard of the node that has the reserve. So the
+// daily limit of tokens holds for the whole cluster, without agreement.
+//
+// The package does not decide which requests leave: schedule does. It does not probe the reserve or know its key: engine does.
+//
+// Invariants: only a request that a gateway has marked leaves. No header of a client leaves, except those that describe the body. A day's
+// count passes its limit by a bounded amount. A reserve's word for its usage is believed only as far as it can be true.
+//
+// Start reading at Guard.RoundTrip.
+package reserve
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// Deps is what a Guard needs of its node.
+type Deps struct {
+	Log *slog.Logger
+	// File keeps today's counts.
+	File string
+	// Engines carries requests to this node's engines. The URL's host is the engine's name.
+	Engines http.RoundTripper
+	// Engine describes one of them, with its number of slots; nil if there is none of that name.
+	Engine func(name string) (e *cluster.Engine, slots int)
+	// Changed is called when Describe would tell something new. It must not block.
+	Changed func()
+}
+
+// Guard stands before a node's engines, and checks the requests to those that are reserves.
+type Guard struct {
+	deps Deps
+	news chan struct{} // wakes Run
+
+	mu       sync.Mutex
+	accounts map[string]*account // by the reserve's name
+
+	saving sync.Mutex
+	saved  map[string]count
+}
+
+// count is the form of an account in the file.
+type count struct {
+	Day    string `json:"day"`
+	Tokens int64  `json:"tokens"`
+}
+
+// Open returns a Guard with the counts of its file.
+func Open(deps Deps) *Guard {
+	g := &Guard{deps: deps, news: make(chan struct{}, 1), accounts: map[string]*account{}}
+	if err := atomicfile.ReadJSON(deps.File, &g.saved); err != nil {
+		deps.Log.Warn("cannot read how many tokens the reserves have got today: they count from 0", "file", deps.File, "err", err)
+	}
+	for name, c := range g.saved {
+		g.accounts[name] = &account{day: c.Day, used: max(c.Tokens, 0)}
+	}
+	return g
+}
+
+const (
+	// lookEvery is how often running answers are saved. A crash forgets at most this much.
+	lookEvery = time.Second
+	// tellEvery is the least time between two reports. All other nodes fetch each one.
+	tellEvery = 200 * time.Millisecond
+)
+
+// Run saves the counts and reports changes, until ctx ends.
+func (g *Guard) Run(ctx context.Context) {
+	defer g.save()
+	ticker := time.NewTicker(lookEvery)
+	defer ticker.Stop()
+	var told map[string]report
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		case <-g.news:
+		}
+		if now := g.reports(); !maps.Equal(now, told) {
+			told = now
+			g.deps.Changed()
+		}
+		g.save()
+		select {
+		case <-ctx.Done():
+		case <-time.After(tellEvery):
+		}
+	}
+}
+
+func (g *Guard) wake() {
+	select {
+	case g.news <- struct{}{}:
+	default:
+	}
+}
+
+func (g *Guard) reports() map[string]report {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	all, now := map[string]report{}, time.Now()
+	for name := range g.accounts {
+		all[name] = g.account(name, now).report(now)
+	}
+	return all
+}
+
+// save writes the counts if they have changed. They include the answers that still run.
+func (g *Guard) save() {
+	g.saving.Lock()
+	defer g.saving.Unlock()
+	all, now := map[string]count{}, time.Now()
+	g.mu.Lock()
+	for name := range g.accounts {
+		if a := g.account(name, now); a.spent() > 0 {
+			all[name] = count{a.day, a.spent()}
+		}
+	}
+	g.mu.Unlock()
+	if maps.Equal(all, g.saved) {
+		return
+	}
+	g.saved = all // also after an error, so that a full disk does not fill the log
+	if err := atomicfile.WriteJSON(g.deps.File, all); err != nil {
+		g.deps.Log.Warn("cannot save how many tokens the reserves have got; a restart now would forget it", "err", err)
+	}
+}
+
+// Describe adds today's state to the reserves among all of a node's other engines. It replaces their Engine, and changes nothing
+// that this pointed to. The troubles of a reserve that is gone are forgotten, and its tokens are not.
+func (g *Guard) Describe(engines []cluster.EngineState) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	present, now := map[string]bool{}, time.Now()
+	for i, state := range engines {
+		if state.Engine.Reserve == nil {
+			continue
+		}
+		e, r := *state.Engine, *state.Engine.Reserve
+		a := g.account(e.Name, now)
+		told := a.report(now)
+		r.UsedTokens, r.Cause, r.Why, r.Closed = told.used, told.trouble.Cause, told.trouble.Text, told.paused
+		if told.used >= r.DailyTokens {
+			r.Cause, r.Why, r.Closed = cluster.CauseUsedUp, usedUp(r.DailyTokens), true
+		}
+		e.Reserve, present[e.Name] = &r, true
+		engines[i].Engine = &e
+	}
+	for name, a := range g.accounts {
+		if !present[name] {
+			a.recover()
+		}
+	}
+}
+
+// account returns today's account of a reserve. The caller holds g.mu.
+func (g *Guard) account(name string, now time.Time) *account {
+	a := g.accounts[name]
+	if a == nil {
+		a = &account{}
+		g.accounts[name] = a
+	}
+	if today := now.UTC().Format(time.DateOnly); a.day != today {
+		a.day, a.used = today, 0
+	}
+	return a
+}
+
+// RoundTrip sends a request to one of the node's engines. If a reserve has got nothing of it, the error is cluster.ErrReserveFull, wraps
+// cluster.ErrKeptHome, or is that of a dial.
+func (g *Guard) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.URL.Host == "" { // the main engine
+		return g.deps.Engines.RoundTrip(r)
+	}
+	e, slots := g.deps.Engine(r.URL.Host)
+	if e == nil || e.Reserve == nil {
+		return g.deps.Engines.RoundTrip(r)
+	}
+	c := &call{guard: g, name: e.Name, settings: *e.Reserve, meter: newMeter(r)}
+	if err := c.admit(r, e, slots); err != nil {
+		if r.Body != nil {
+			_ = r.Body.Close() // only read from
+		}
+		return nil, err
+	}
+	return c.send(r)
+}

@@ -1,0 +1,322 @@
+package reserve
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"net"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// house is a Guard with the reserve "office", for which answer speaks.
+type house struct {
+	*Guard
+	t      *testing.T
+	engine cluster.Engine
+	answer func(*http.Request) (*http.Response, error)
+	sent   int
+}
+
+func (h *house) RoundTrip(r *http.Request) (*http.Response, error) {
+	h.sent++
+	return h.answer(r)
+}
+
+func newHouse(t *testing.T, file string, limit int64) *house {
+	h := &house{t: t, engine: cluster.Engine{Name: "office", Condition: cluster.EngineReady, Routes: []string{"/v1/chat/completions"},
+		Reserve: &cluster.Reserve{DailyTokens: limit, TimeoutSeconds: 120}}}
+	h.Guard = Open(Deps{Log: slog.New(slog.DiscardHandler), File: file, Engines: h, Changed: func() {},
+		Engine: func(string) (*cluster.Engine, int) { return &h.engine, 0 }})
+	return h
+}
+
+func tempFile(t *testing.T) string { return filepath.Join(t.TempDir(), "reserves.json") }
+
+// prompt returns a request of 100 tokens that may leave.
+func (h *house) prompt(maxTokens int) *http.Request {
+	ctx := cluster.WithRequest(h.t.Context(), &cluster.Request{PromptBytes: 400, MaxTokens: maxTokens})
+	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://office/v1/chat/completions", strings.NewReader(strings.Repeat("x", 450)))
+	r.Header.Set(cluster.LeaveHeader, cluster.AnyDigest)
+	return r
+}
+
+// ask sends a request and reads the whole response.
+func (h *house) ask(r *http.Request) (*http.Response, string, error) {
+	resp, err := h.Guard.RoundTrip(r)
+	if err != nil {
+		return nil, "", err
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	return resp, string(text), err
+}
+
+func (h *house) state() cluster.Reserve {
+	states := []cluster.EngineState{{Engine: &h.engine}}
+	h.Describe(states)
+	return *states[0].Engine.Reserve
+}
+
+func responds(status int, body string, header ...string) func(*http.Request) (*http.Response, error) {
+	return func(*http.Request) (*http.Response, error) {
+		resp := &http.Response{StatusCode: status, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(body))}
+		if strings.HasPrefix(body, "data:") {
+			resp.Header.Set("Content-Type", "text/event-stream")
+		}
+		for pair := range slices.Chunk(header, 2) {
+			resp.Header.Set(pair[0], pair[1])
+		}
+		return resp, nil
+	}
+}
+
+const (
+	token = `data: {"model":"m","choices":[{"index":0,"delta":{"content":" word"}}]}` + "\n\n"
+	done  = "data: [DONE]\n\n"
+)
+
+func usage(prompt, output int) string {
+	return fmt.Sprintf(`data: {"model":"m","choices":[],"usage":{"prompt_tokens":%d,"completion_tokens":%d}}`+"\n\n", prompt, output)
+}
+
+// dripping is a stream that has a record after each pause, for ever.
+type dripping struct {
+	ctx    context.Context
+	record string
+	pause  time.Duration
+}
+
+func (d dripping) Read(p []byte) (int, error) {
+	select {
+	case <-time.After(d.pause):
+		return copy(p, d.record), nil
+	case <-d.ctx.Done():
+		return 0, d.ctx.Err()
+	}
+}
+
+func drips(record string, pause time.Duration) func(*http.Request) (*http.Response, error) {
+	return func(r *http.Request) (*http.Response, error) {
+		return &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Content-Type": {"text/event-stream"}},
+			Body: io.NopCloser(dripping{r.Context(), record, pause})}, nil
+	}
+}
+
+func TestNothingOfTheClientLeavesButItsBody(t *testing.T) {
+	h := newHouse(t, tempFile(t), 1e6)
+	var got *http.Request
+	h.answer = func(r *http.Request) (*http.Response, error) {
+		got = r
+		return responds(200, token+done, "Set-Cookie", "a=b", "X-Ratelimit-Remaining", "0", "X-Ollamamax-Refused", "no")(r)
+	}
+	r := h.prompt(0)
+	r.URL.RawQuery = "key=secret"
+	for _, name := range strings.Fields("Authorization X-Api-Key Cookie User-Agent X-Forwarded-For X-Request-Id Traceparent Referer Content-Type") {
+		r.Header.Set(name, "of ann")
+	}
+	r.Header.Set(cluster.BarHeader, "yes")
+	r.Header.Set(cluster.LeaveHeader, "abc")
+	resp, _, err := h.ask(r)
+	want := http.Header{"Content-Type": {"of ann"}, "User-Agent": {"ollamamax"}, cluster.BarHeader: {"no"}, cluster.DigestHeader: {"abc"}}
+	if err != nil || !maps.EqualFunc(got.Header, want, slices.Equal) || got.URL.RawQuery != "" {
+		t.Errorf("the reserve got %v %v: %v", got.URL, got.Header, err)
+	}
+	if len(resp.Header) != 1 {
+		t.Errorf("the client would get %v", resp.Header)
+	}
+}
+
+func TestOnlyMarkedPromptsLeave(t *testing.T) {
+	h := newHouse(t, tempFile(t), 1e6)
+	unmarked, pull := h.prompt(0), h.prompt(0)
+	unmarked.Header.Del(cluster.LeaveHeader)
+	pull.URL.Path = "/api/pull"
+	for _, r := range []*http.Request{unmarked, pull} {
+		if _, _, err := h.ask(r); !errors.Is(err, cluster.ErrKeptHome) || h.sent > 0 {
+			t.Errorf("%s: %v", r.URL.Path, err)
+		}
+	}
+}
+
+func TestWhatAnAnswerCounts(t *testing.T) {
+	forty := strings.Repeat(token, 40)
+	whole := `{"choices":[{"message":{"content":"` + strings.Repeat("abc ", 40) + `"}}]`
+	for _, tc := range []struct {
+		name   string
+		answer func(*http.Request) (*http.Response, error)
+		tokens int64
+		cause  cluster.Cause
+	}{
+		{"its usage", responds(200, forty+usage(120, 300)+done), 420, ""},
+		{"a stream without usage", responds(200, forty+done), 140, ""},
+		{"a stream that breaks", responds(200, forty), 140, ""},
+		{"a whole body", responds(200, whole+`,"usage":{"prompt_tokens":90,"completion_tokens":41}}`), 131, ""},
+		{"a whole body without usage", responds(200, whole+"}"), 140, ""},
+		{"too little", responds(200, forty+usage(1, 1)+done), 140, cluster.CauseFalseUsage},
+		{"too much", responds(200, forty+usage(2e9, 2e9)+done), 140, cluster.CauseFalseUsage},
+		{"less than nothing", responds(200, forty+usage(-500, -500)+done), 140, ""},
+		{"an error", responds(400, `{"error":"no"}`), 0, ""},
+		{"no response", func(*http.Request) (*http.Response, error) { return nil, io.ErrUnexpectedEOF }, 100, ""},
+		{"no connection", func(*http.Request) (*http.Response, error) { return nil, &net.OpError{Op: "dial", Err: io.EOF} }, 0, ""},
+	} {
+		h := newHouse(t, tempFile(t), 1e6)
+		h.answer = tc.answer
+		_, _, _ = h.ask(h.prompt(0))
+		if got := h.state(); got.UsedTokens != tc.tokens || got.Cause != tc.cause || got.Closed {
+			t.Errorf("%s: %+v, want %d tokens", tc.name, got, tc.tokens)
+		}
+	}
+}
+
+func TestTheLimitSurvivesACrashAndEndsAtMidnight(t *testing.T) {
+	file := tempFile(t)
+	synctest.Test(t, func(t *testing.T) {
+		h := newHouse(t, file, 150)
+		go h.Run(t.Context())
+		h.answer = drips(token, time.Millisecond)
+		resp, err := h.Guard.RoundTrip(h.prompt(0))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range 60 {
+			_, _ = resp.Body.Read(make([]byte, 200))
+		}
+		time.Sleep(2 * lookEvery)
+		after := newHouse(t, file, 150) // the answer has not ended
+		after.answer = responds(200, token+done)
+		if _, _, err := after.ask(after.prompt(0)); !errors.Is(err, cluster.ErrKeptHome) || !strings.Contains(err.Error(), "150 tokens a day") {
+			t.Errorf("after a crash: %v", err)
+		}
+		_ = resp.Body.Close()
+		if got := h.state(); got.UsedTokens != 160 || got.Cause != cluster.CauseUsedUp || !got.Closed {
+			t.Errorf("after the client has left: %+v", got)
+		}
+		time.Sleep(cluster.UntilTomorrow(time.Now()))
+		if _, _, err := after.ask(after.prompt(0)); err != nil || h.state().Closed {
+			t.Errorf("on the next day: %v, %+v", err, h.state())
+		}
+	})
+}
+
+func TestManyEndlessAnswersOverrunTheLimitByLittle(t *testing.T) {
+	file := tempFile(t)
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 2000
+		h := newHouse(t, file, limit)
+		h.answer = drips(token, time.Millisecond)
+		ended, running := make(chan error), 0
+		for range 500 {
+			resp, err := h.Guard.RoundTrip(h.prompt(100))
+			if errors.Is(err, cluster.ErrReserveFull) {
+				continue
+			}
+			running++
+			go func() {
+				defer resp.Body.Close()
+				_, err := io.Copy(io.Discard, resp.Body)
+				ended <- err
+			}()
+		}
+		for range running {
+			if err := <-ended; err == nil || !strings.Contains(err.Error(), "used up") {
+				t.Errorf("an answer ends with %v", err)
+			}
+		}
+		if used := h.state().UsedTokens; running != 10 || used > limit+leastGrace+int64(running) {
+			t.Errorf("%d answers ran, and used %d tokens", running, used)
+		}
+	})
+}
+
+func TestAHugePromptDoesNotOverrunTheLimit(t *testing.T) {
+	h := newHouse(t, tempFile(t), 1000)
+	r := h.prompt(0)
+	cluster.RequestOf(r.Context()).PromptBytes = 1 << 20
+	if _, _, err := h.ask(r); !errors.Is(err, cluster.ErrKeptHome) || !strings.Contains(err.Error(), "1000 tokens left") {
+		t.Error(err)
+	}
+}
+
+func TestAReserveThatRefusesIsNamedAndLeftAloneForAWhile(t *testing.T) {
+	for _, tc := range []struct {
+		code, status int
+		cause        cluster.Cause
+		pause        time.Duration
+	}{
+		{401, 502, cluster.CauseKeyRefused, 20 * time.Second},
+		{403, 502, cluster.CauseKeyRefused, 20 * time.Second},
+		{429, 429, cluster.CauseThrottled, 20 * time.Second},
+		{307, 502, cluster.CauseOther, 20 * time.Second},
+	} {
+		file := tempFile(t)
+		synctest.Test(t, func(t *testing.T) {
+			h := newHouse(t, file, 1e6)
+			h.answer = responds(tc.code, `{"error":"wrong key sk-123"}`, "Retry-After", "20", "WWW-Authenticate", "Bearer")
+			resp, text, _ := h.ask(h.prompt(0))
+			if resp.StatusCode != tc.status || !strings.Contains(text, "the reserve office") || strings.Contains(text, "sk-123") {
+				t.Errorf("%d becomes %d %s", tc.code, resp.StatusCode, text)
+			}
+			h.answer = responds(200, token+done)
+			if _, _, err := h.ask(h.prompt(0)); !errors.Is(err, cluster.ErrKeptHome) || h.state().Cause != tc.cause || !h.state().Closed {
+				t.Errorf("after %d: %v, %+v", tc.code, err, h.state())
+			}
+			time.Sleep(tc.pause)
+			if _, _, err := h.ask(h.prompt(0)); err != nil || h.state().Cause != "" {
+				t.Errorf("long after %d: %v, %+v", tc.code, err, h.state())
+			}
+		})
+	}
+}
+
+func TestOnlySilenceEndsARequest(t *testing.T) {
+	mute := func(r *http.Request) (*http.Response, error) { <-r.Context().Done(); return nil, r.Context().Err() }
+	for _, tc := range []struct {
+		name      string
+		answer    func(*http.Request) (*http.Response, error)
+		condition cluster.EngineCondition
+		after     time.Duration
+	}{
+		{"before the answer", mute, cluster.EngineReady, 2 * time.Minute},
+		{"in the answer", drips(token, time.Hour), cluster.EngineReady, 2 * time.Minute},
+		{"with comments", drips(": wait\n\n", time.Second), cluster.EngineReady, 2 * time.Minute},
+		{"also for probes", mute, cluster.EngineSilent, deafTimeout},
+	} {
+		file := tempFile(t)
+		synctest.Test(t, func(t *testing.T) {
+			h, began := newHouse(t, file, 1e6), time.Now()
+			h.answer, h.engine.Condition = tc.answer, tc.condition
+			_, _, err := h.ask(h.prompt(0))
+			took := time.Since(began)
+			if err == nil || !strings.Contains(err.Error(), "office hangs") || took < tc.after || took > tc.after+time.Second {
+				t.Errorf("%s: %v after %v", tc.name, err, took)
+			}
+			if h.state().Cause != cluster.CauseHangs {
+				t.Errorf("%s: %+v", tc.name, h.state())
+			}
+		})
+	}
+	file := tempFile(t)
+	synctest.Test(t, func(t *testing.T) {
+		h := newHouse(t, file, 1e6)
+		h.answer = drips(token, 119*time.Second)
+		resp, _ := h.Guard.RoundTrip(h.prompt(0))
+		defer resp.Body.Close()
+		for range 5 {
+			if _, err := resp.Body.Read(make([]byte, 200)); err != nil {
+				t.Fatalf("a slow reserve with a slow client: %v", err)
+			}
+			time.Sleep(10 * time.Minute)
+		}
+	})
+}
