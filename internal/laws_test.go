@@ -29,13 +29,13 @@ var mayImport = map[string][]string{
 	"internal/reserve":    {"internal/cluster", "internal/atomicfile", "internal/dialect", "internal/rawjson"},
 	"internal/localname":  {}, // mDNS only
 	"internal/ledger":     {"internal/cluster", "internal/api", "internal/atomicfile"},
-	"internal/gateway":    {"internal/cluster", "internal/api", "internal/rawjson", "internal/dialect", "internal/gateway/resume"},
+	"internal/gateway":    {"internal/cluster", "internal/api", "internal/rawjson", "internal/gateway/resume"},
 	"internal/control":    {"internal/cluster", "internal/api", "internal/control/backup"},
 	"internal/schedule":   {"internal/cluster"},
 	// The wire forms of answers, and how the rest of one is asked for: values only.
 	"internal/rawjson":        {},
 	"internal/dialect":        {"internal/rawjson"},
-	"internal/gateway/resume": {"internal/cluster", "internal/dialect", "internal/rawjson"},
+	"internal/gateway/resume": {"internal/cluster", "internal/rawjson"},
 	// Backups, and what a restore changes: values only.
 	"internal/control/backup": {"internal/cluster", "internal/api"},
 	// Whether the owner lets the cluster have this machine, which is asked of the machine.
@@ -108,8 +108,8 @@ var mayImport = map[string][]string{
 	"internal/engine/enginetest/fakeengine": {"internal/engine/enginetest"},
 }
 
-// anybodyMayImport are the tools for input from outside.
-var anybodyMayImport = []string{"internal/bounded", "internal/plaintext"}
+// anybodyMayImport are the tools for input from outside, and the names of the APIs' routes.
+var anybodyMayImport = []string{"internal/bounded", "internal/plaintext", "internal/dialect"}
 
 func TestRoomsImportOnlyWhatTheyMay(t *testing.T) {
 	seen := map[string]bool{}

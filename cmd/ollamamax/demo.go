@@ -21,6 +21,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/datadir"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/node"
 	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
@@ -239,7 +240,7 @@ func (d *demo) install(ctx context.Context, files []string) error {
 // greet sends one prompt to the first model.
 func (d *demo) greet(ctx context.Context) error {
 	body := fmt.Sprintf(`{"model":%q,"prompt":"Hello","options":{"num_predict":1}}`, modelName(d.models[0]))
-	return post(ctx, d.members[0].url()+"/api/generate", strings.NewReader(body))
+	return post(ctx, d.members[0].url()+dialect.GenerateRoute, strings.NewReader(body))
 }
 
 // printInstructions says how to send prompts to the nodes, and how to kill a node.

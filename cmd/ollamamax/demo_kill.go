@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
@@ -107,7 +108,7 @@ func (d *demo) ask(ctx context.Context, asked *demoNode, model string, limit int
 		prompt = trainedQuestion
 	}
 	body := fmt.Sprintf(`{"model":%q,"prompt":%q,"options":{"num_predict":%d,"temperature":0}}`, model, prompt, limit)
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, asked.url()+"/api/generate", strings.NewReader(body))
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, asked.url()+dialect.GenerateRoute, strings.NewReader(body))
 	if err != nil {
 		cancel()
 		return nil, err

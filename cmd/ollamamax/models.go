@@ -16,6 +16,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // modelCommands returns the commands about models and their copies.
@@ -34,7 +35,7 @@ func modelCommands() []*cobra.Command {
 			return done, err
 		}),
 		actionCommand("stop MODEL", "Unload a model from the memory of all machines", 1, "one MODEL", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-			_, err := c.Do(ctx, http.MethodPost, "/api/generate", map[string]any{"model": args[0], "keep_alive": 0})
+			_, err := c.Do(ctx, http.MethodPost, dialect.GenerateRoute, map[string]any{"model": args[0], "keep_alive": 0})
 			return "stopped " + args[0], err
 		}),
 		transfersCommand(),

@@ -1,6 +1,10 @@
 package cluster
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/dialect"
+)
 
 // ModelRoute is a route outside Ollama's /api whose POST requests name a model.
 type ModelRoute struct {
@@ -13,11 +17,11 @@ type ModelRoute struct {
 
 // ModelRoutes are the routes for which a node asks its engines. Do not change the list while the program runs.
 var ModelRoutes = []ModelRoute{
-	{Path: "/v1/chat/completions", Slot: true},
-	{Path: "/v1/completions", Slot: true},
+	{Path: dialect.ChatCompletionsRoute, Slot: true},
+	{Path: dialect.CompletionsRoute, Slot: true},
 	{Path: "/v1/embeddings", Slot: true},
-	{Path: "/v1/responses", Slot: true},
-	{Path: "/v1/messages", Slot: true},
+	{Path: dialect.ResponsesRoute, Slot: true},
+	{Path: dialect.MessagesRoute, Slot: true},
 	{Path: "/v1/audio/transcriptions", Slot: true, Multipart: true},
 
 	{Path: "/v1/audio/translations", Extra: true, Slot: true, Multipart: true},

@@ -130,10 +130,10 @@ func noCandidate(v *cluster.View, req *request) error {
 // counterpart returns the route of OpenAI's API that does the same as another route, "" if there is none.
 func counterpart(path string) string {
 	switch path {
-	case "/api/chat", "/v1/messages", "/v1/responses":
-		return "/v1/chat/completions"
-	case "/api/generate":
-		return "/v1/completions"
+	case dialect.ChatRoute, dialect.MessagesRoute, dialect.ResponsesRoute:
+		return dialect.ChatCompletionsRoute
+	case dialect.GenerateRoute:
+		return dialect.CompletionsRoute
 	case "/api/embed", "/api/embeddings":
 		return "/v1/embeddings"
 	case "/api/show":

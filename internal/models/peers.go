@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/supply"
 	"github.com/ollamamax/ollamamax/internal/peercall"
@@ -117,7 +118,7 @@ func (m *Models) load(ctx context.Context, id cluster.NodeID, name string, keep 
 	// A split model has an engine of its own.
 	ctx = cluster.WithRequest(ctx, &cluster.Request{Model: name, DefaultContext: request["options"] == nil})
 	request["model"], request["keep_alive"] = name, keep
-	err := m.tellEngine(ctx, id, "/api/generate", request)
+	err := m.tellEngine(ctx, id, dialect.GenerateRoute, request)
 	if err != nil && ctx.Err() == nil { // a model for embeddings does not generate
 		request["input"] = []string{}
 		err = m.tellEngine(ctx, id, "/api/embed", request)

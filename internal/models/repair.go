@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
@@ -310,7 +311,7 @@ func (m *Models) replace(ctx context.Context, r repair, all []manifest.Blob) err
 func (m *Models) unload(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
-	return m.install.Do(ctx, "/api/generate", map[string]any{"model": name, "keep_alive": 0})
+	return m.install.Do(ctx, dialect.GenerateRoute, map[string]any{"model": name, "keep_alive": 0})
 }
 
 // planRepair finds everything that goes with a damaged blob.

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/bounded"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
@@ -55,7 +56,7 @@ func adviseContext(resp *http.Response) (*http.Response, error) {
 
 // unloads reports whether a request only wants the model out of the memory, as `ollama stop` does.
 func unloads(r *http.Request) bool {
-	if r.URL.Path != "/api/generate" && r.URL.Path != "/api/chat" { // the other routes load the model first
+	if r.URL.Path != dialect.GenerateRoute && r.URL.Path != dialect.ChatRoute { // the other routes load the model first
 		return false
 	}
 	body, err := readBody(r)
