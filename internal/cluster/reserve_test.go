@@ -3,6 +3,7 @@ package cluster
 import (
 	"slices"
 	"testing"
+	"time"
 )
 
 func TestTheBarFromReservesIsStoredAmongThePatterns(t *testing.T) {
@@ -20,6 +21,40 @@ func TestTheBarFromReservesIsStoredAmongThePatterns(t *testing.T) {
 					t.Errorf("the bar in %q changes the right to %s", stored, name)
 				}
 			}
+		}
+	}
+}
+
+func TestTheModelsOfAReserveAreNoHolders(t *testing.T) {
+	ready := func(name string, reserve *Reserve, models ...Model) EngineState {
+		return EngineState{Engine: &Engine{Name: name, Kind: Ollama, Condition: EngineReady, Reserve: reserve}, Models: models}
+	}
+	n := &Node{ID: "a", Condition: Alive, State: Active, EngineState: ready("", nil, Model{Name: "m", Digest: "1"}, Model{Name: "e", Digest: "5"})}
+	n.OtherEngines = []EngineState{
+		ready("office", &Reserve{}, Model{Name: "m", Digest: "2"}, Model{Name: "e", Digest: "5"}, Model{Name: "far"}, Model{Name: "x:cloud"}),
+		ready("service", &Reserve{}, Model{Name: "e"}, Model{Name: "far"}),
+	}
+	v := NewView("a", time.Time{}, []*Node{n})
+	if len(v.Holders("m")) != 1 || len(v.Holders("far")) != 0 || len(v.Models("/v1/models")) != 2 || len(v.ReserveModels()) != 3 {
+		t.Errorf("own models %v, in reserves %v", v.Models("/v1/models"), v.ReserveModels())
+	}
+	for _, tc := range []struct {
+		r    Request
+		want []bool // for each reserve with the model
+	}{
+		{Request{Path: "/api/chat", Model: "m"}, []bool{true}},
+		{Request{Path: "/api/chat", Model: "m", Pinned: true, Digest: "1"}, []bool{false}},
+		{Request{Path: "/api/chat", Model: "far", Pinned: true}, []bool{false, false}},
+		{Request{Path: "/api/embed", Model: "m"}, []bool{false}},
+		{Request{Path: "/v1/embeddings", Model: "e"}, []bool{true, false}},
+		{Request{Path: "/api/embed", Model: "far"}, []bool{true, false}},
+	} {
+		var got []bool
+		for _, replica := range v.InReserves(tc.r.Key()) {
+			got = append(got, v.WhyNotReserve(replica, &tc.r) == "")
+		}
+		if !slices.Equal(got, tc.want) {
+			t.Errorf("%s of %s, pinned %v: reserves that may answer: %v", tc.r.Path, tc.r.Model, tc.r.Pinned, got)
 		}
 	}
 }

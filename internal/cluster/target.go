@@ -95,7 +95,8 @@ func (t Target) Name() string {
 // uses them only if there is no other. A removed node appears only in its own View, and serves its own clients.
 func (t Target) Serves() bool {
 	n := t.Node
-	return n.Condition != Dead && n.Unavailable == "" && (n.State == Active || n.State == Removed) && t.Engine != nil &&
+	lent := n.Unavailable == "" || t.IsReserve() // a reserve costs the machine's owner nothing
+	return n.Condition != Dead && lent && (n.State == Active || n.State == Removed) && t.Engine != nil &&
 		(t.Engine.Condition == EngineReady || t.Engine.Condition == EngineSilent)
 }
 

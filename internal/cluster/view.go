@@ -25,6 +25,7 @@ type View struct {
 
 	byID     map[NodeID]*Node
 	replicas map[string][]Replica
+	reserves reserveIndex
 }
 
 // Replica is a model in one engine.
@@ -49,7 +50,11 @@ func NewView(self NodeID, at time.Time, nodes []*Node) *View {
 		v.byID[n.ID] = n
 		v.index(n.Main())
 		for i := range n.OtherEngines {
-			v.index(Target{n, &n.OtherEngines[i]})
+			if t := (Target{n, &n.OtherEngines[i]}); t.IsReserve() {
+				v.reserves.add(t)
+			} else {
+				v.index(t)
+			}
 		}
 	}
 	for _, replicas := range v.replicas {

@@ -1,0 +1,66 @@
+package cluster
+
+import (
+	"maps"
+	"slices"
+	"strings"
+)
+
+// Reserves returns the cluster's reserves, in the order of Nodes. The slice belongs to the View.
+func (v *View) Reserves() []Target { return v.reserves.all }
+
+// InReserves returns the replicas of a CanonicalModel in the reserves, in their order. The slice belongs to the View.
+func (v *View) InReserves(canonical string) []Replica { return v.reserves.replicas[canonical] }
+
+// ReserveModels returns one replica of each model that a reserve which answers has, sorted by name.
+func (v *View) ReserveModels() (all []Replica) {
+	for _, key := range slices.Sorted(maps.Keys(v.reserves.replicas)) {
+		if i := slices.IndexFunc(v.reserves.replicas[key], func(r Replica) bool { return r.Serves() }); i >= 0 {
+			all = append(all, v.reserves.replicas[key][i])
+		}
+	}
+	return all
+}
+
+// WhyClosed returns why a reserve gets no requests now, or "". The text goes on behind "the reserve NAME".
+func (t Target) WhyClosed() string {
+	switch n, e := t.Node, t.Engine; {
+	case n.Condition == Dead:
+		return "is known only to " + n.Name + ", which is not reachable"
+	case !t.Serves() && e.Condition == EngineReady:
+		return "is known only to " + n.Name + ", which gets no new work"
+	case e.Cause == CauseKeyRefused:
+		return "refuses the key that this cluster has for it"
+	case e.Condition != EngineReady:
+		return "is " + string(e.Condition)
+	case e.Reserve.Closed && e.Reserve.Why != "":
+		return e.Reserve.Why
+	case e.Reserve.Closed:
+		return "is closed"
+	}
+	return ""
+}
+
+// WhyNotReserve returns why a reserve's replica cannot serve a request now, or "". The text is as that of WhyClosed.
+func (v *View) WhyNotReserve(reserve Replica, r *Request) string {
+	switch {
+	case reserve.Engine.RouteFor(r) == "":
+		return "has no route for this request"
+	case r.Pinned && (reserve.Model.Digest == "" || reserve.Model.Digest != r.Digest):
+		return "is not known to have the very same model"
+	case strings.Contains(r.Path, "/embed") && !v.embedsAlike(reserve, r.Key()):
+		return "is not known to have the very same model, and embeddings of two models cannot be compared"
+	}
+	return reserve.WhyClosed()
+}
+
+// embedsAlike reports whether a reserve has the same model as all own engines with that name. If none has it, the first reserve decides.
+func (v *View) embedsAlike(reserve Replica, canonical string) bool {
+	others := v.Holders(canonical)
+	if len(others) == 0 {
+		others = v.reserves.replicas[canonical][:1]
+	}
+	return !slices.ContainsFunc(others, func(o Replica) bool {
+		return o.Target != reserve.Target && (o.Model.Digest == "" || o.Model.Digest != reserve.Model.Digest)
+	})
+}
