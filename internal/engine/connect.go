@@ -15,6 +15,7 @@ type reuse int
 
 const (
 	reuseNone reuse = iota
+	reuseTLS        // whose handshake is expensive
 	reuseAll
 )
 
@@ -34,6 +35,7 @@ func (e *Engine) newConnections() connections {
 	}
 	return connections{
 		transport: &http.Transport{
+			Proxy:              e.proxy(),
 			DialContext:        (&net.Dialer{Timeout: dialTimeout}).DialContext,
 			DisableCompression: true, // to pass the bytes on unchanged
 			// Most requests on this transport cannot be repeated if a kept connection breaks, and a late response on such a
@@ -61,6 +63,9 @@ func (e *Engine) send(r *http.Request) (*http.Response, error) {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: ErrDown}
 	}
 	r.URL.Scheme, r.URL.Host, r.Host = base.Scheme, base.Host, base.Host
+	if strings.HasPrefix(r.URL.Path, "/v1/") && e.withoutV1.Load() {
+		r.URL.Path, r.URL.RawPath = strings.TrimPrefix(r.URL.Path, "/v1"), strings.TrimPrefix(r.URL.RawPath, "/v1")
+	}
 	r.URL.Path = base.Path + r.URL.Path
 	if r.URL.RawPath != "" {
 		r.URL.RawPath = base.EscapedPath() + r.URL.RawPath

@@ -47,7 +47,12 @@ func newContexts(held []cluster.Model) *contexts {
 // sendAndLearn is send, and notes what the request does to the context of its model.
 func (e *Engine) sendAndLearn(r *http.Request) (*http.Response, error) {
 	prompt := cluster.RequestOf(r.Context())
-	if prompt == nil || !e.kind().can.Cuts || !takesSlot(r.URL.Path) {
+	switch k := e.kind(); {
+	case prompt == nil || !takesSlot(r.URL.Path):
+		return e.send(r)
+	case k.loadsLast:
+		return e.sendAndNoteModel(r, prompt.Key())
+	case !k.can.Cuts:
 		return e.send(r)
 	}
 	c := e.contexts
@@ -72,12 +77,27 @@ func (e *Engine) sendAndLearn(r *http.Request) (*http.Response, error) {
 		m.othersOpen--
 	} else if err == nil && resp.StatusCode == http.StatusOK && alone && !m.settled {
 		m.shownAt = time.Now()
-		select {
-		case c.look <- struct{}{}:
-		default: // a look is due already
+		c.askForLook()
+	}
+	return resp, err
+}
+
+// sendAndNoteModel is send, and remembers the model if the engine answers.
+func (e *Engine) sendAndNoteModel(r *http.Request, model string) (*http.Response, error) {
+	resp, err := e.send(r)
+	if err == nil && resp.StatusCode == http.StatusOK {
+		if last := e.lastModel.Swap(&model); last == nil || *last != model {
+			e.contexts.askForLook()
 		}
 	}
 	return resp, err
+}
+
+func (c *contexts) askForLook() {
+	select {
+	case c.look <- struct{}{}:
+	default: // a look is due already
+	}
 }
 
 // shown returns the models whose default a look that begins now shows, with their othersBegun.

@@ -12,6 +12,8 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"net/http"
+	"net/netip"
 	"net/url"
 	"path/filepath"
 	"reflect"
@@ -29,7 +31,8 @@ import (
 
 const (
 	probeInterval  = time.Second
-	fullProbeEvery = 5 // probes
+	fullProbeEvery = 5  // probes
+	farProbeEvery  = 60 // probes; the list of a hosted service is large
 	// silentAfter is the time without any response after which an engine is silent. It is also the timeout of a probe.
 	silentAfter    = 7 * time.Second
 	refreshTimeout = 3 * time.Second // short, because a client waits for Refresh
@@ -39,6 +42,11 @@ const (
 // Deps are the values and functions that an Engine needs from its node.
 type Deps struct {
 	Log *slog.Logger
+	// Name is "" for the node's main engine. An engine with a name and without Config.Kind finds out its kind whenever it comes up.
+	Name string
+	// OtherCluster lets the engine be an OllamaMax; nil forbids that. It gets the header of each response of an OllamaMax to a probe, and
+	// returns an error if that one must not be used.
+	OtherCluster func(http.Header) error
 	// DataDir contains the record of a supervised engine and, by default, its models.
 	DataDir string
 	// Environ is the base of a supervised engine's environment, in the form of os.Environ.
@@ -74,8 +82,16 @@ type Engine struct {
 	base   atomic.Pointer[url.URL] // the engine's address; nil while it is not running
 	status atomic.Pointer[Status]
 
+	named     *kind       // by the settings
+	possible  []*kind     // what the engine may turn out to be
+	withoutV1 atomic.Bool // its address stands for /v1
+	far       atomic.Bool // see locate
+	lookUp    func(ctx context.Context, network, host string) ([]netip.Addr, error)
+	lastModel atomic.Pointer[string] // of its last answer, if the kind has loadsLast
+
 	probing     chan struct{} // a lock whose wait a context can end
 	lastAnswers answers       // guarded by probing
+	recognized  bool          // the kind was found out since the last failure; guarded by probing
 
 	contexts *contexts
 
@@ -110,6 +126,9 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 		return nil, err
 	}
 	k := cfg.kind()
+	if deps.Name != "" && cfg.Kind == "" && cfg.URL != "" {
+		k = unknownKind
+	}
 	if cfg.Command == "" {
 		cfg.URL = cmp.Or(cfg.URL, k.defaultURL)
 	}
@@ -119,6 +138,9 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 	e := &Engine{
 		cfg:       cfg,
 		deps:      deps,
+		named:     k,
+		possible:  possibleKinds(k),
+		lookUp:    net.DefaultResolver.LookupNetIP,
 		created:   time.Now(),
 		contexts:  newContexts(deps.Held),
 		probing:   make(chan struct{}, 1),
@@ -172,14 +194,27 @@ func (e *Engine) Run(ctx context.Context) error {
 			case <-e.contexts.look:
 				e.update(ctx, false)
 			case <-ticker.C:
-				ticks++
-				e.update(ctx, ticks%fullProbeEvery == 0)
+				if ticks++; ticks%e.probeEvery() == 0 {
+					e.update(ctx, ticks%fullProbeEvery == 0)
+				}
 			}
 		}
 	})
 	err := group.Wait()
 	e.closeIdle()
 	return err
+}
+
+// probeEvery returns the number of probeIntervals from one probe to the next.
+func (e *Engine) probeEvery() int {
+	ready, far := e.Status().Engine.Condition == cluster.EngineReady, e.far.Load()
+	switch {
+	case e.kind().often, !ready && !far:
+		return 1
+	case ready && far:
+		return farProbeEvery
+	}
+	return fullProbeEvery
 }
 
 // Status returns the engine's current status, never nil.
@@ -224,8 +259,11 @@ func (e *Engine) update(ctx context.Context, full bool) {
 		return
 	}
 	shown := e.contexts.shown()
-	next, err := e.kind().probe(e, ctx, full)
+	next, err := e.probe(ctx, full)
 	if at, limited := ctx.Deadline(); ctx.Err() != nil || limited && !time.Now().Before(at) { // a dial may time out just before the context does
+		if next != nil {
+			e.forget() // or the next probe would find no change
+		}
 		return // the caller has left, or the node is stopping; this says nothing about the engine
 	}
 	previous := e.Status()
@@ -251,16 +289,19 @@ func (e *Engine) setStatus(previous, next *Status) {
 	if !e.status.CompareAndSwap(previous, next) {
 		return
 	}
-	if a, b := next.Engine, previous.Engine; a.Condition != b.Condition || a.Version != b.Version || a.Why != b.Why {
+	if a, b := next.Engine, previous.Engine; a.Condition != b.Condition || a.Called()+a.Version != b.Called()+b.Version || a.Why != b.Why {
 		log := e.deps.Log.Info
 		if a.Condition == cluster.EngineDown {
 			log = e.deps.Log.Warn
 		}
 		if a.Cause == cluster.CauseRefused {
-			log("no " + string(a.Kind) + " at " + e.Where() + ": start it, or give --engine-url")
+			log("no " + a.Called() + " at " + e.Where() + ": start it, or " + e.either("give --engine-url", "run `ollamamax engine remove "+e.deps.Name+"`"))
 		} else {
-			log("engine changed", "where", e.Where(), "condition", a.Condition, "version", a.Version, "why", a.Why)
+			log("engine changed", "where", e.Where(), "condition", a.Condition, "kind", a.Called(), "version", a.Version, "why", a.Why)
 		}
+	}
+	if leftOut := next.Engine.LeftOut; leftOut != "" && leftOut != previous.Engine.LeftOut {
+		e.deps.Log.Warn("some models of the engine are left out", "where", e.Where(), "why", leftOut)
 	}
 	e.deps.Changed()
 }
@@ -286,9 +327,11 @@ func (e *Engine) statusAfterFailure(previous *Status, err error) *Status {
 		}
 	case socket.Refused(err):
 		next.Engine.Cause = cluster.CauseRefused
+	case errors.Is(err, ErrKeyRefused):
+		next.Engine.Cause = cluster.CauseKeyRefused
 	}
 	if next.Engine.Condition != cluster.EngineSilent {
-		e.lastAnswers = answers{} // the next response may come from another engine
+		e.forget()
 	}
 	if dir := e.Folder(); dir != "" {
 		next.Models = slices.DeleteFunc(slices.Clone(next.Models), func(m cluster.Model) bool { return !hasModel(dir, m.Name) })

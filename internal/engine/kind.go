@@ -10,18 +10,36 @@ import (
 
 // kind is what this package knows of one inference server. To add one, write a file with its kind, and add that to kinds.
 type kind struct {
-	id         cluster.EngineKind
-	name       string // for people
-	defaultURL string // "" if the settings must give an address
-	can        cluster.Abilities
+	id      cluster.EngineKind // cluster.OpenAI for every new kind, because older nodes and programs know no other
+	product string             // tells those kinds apart; see cluster.Engine.Product
+	name    string             // for errors, if the settings can name the kind
+	can     cluster.Abilities
+
+	// usualURL is where the server listens by default; "" if there is no such place.
+	usualURL string
+	// defaultURL is the address if the settings give none; "" if they must.
+	defaultURL string
 	reuse      reuse
 	// politely says that the server can hang if a client disconnects at the wrong moment. See politeConn.
 	politely bool
+	// isCluster says that the server is another OllamaMax.
+	isCluster bool
 
-	// probe asks the server for its status, and returns nil if nothing has changed. Unless full is set, it may ask for less.
+	// recognize reports whether the server that gave the list is of this kind. Like all probes, it must start no work and load no model.
+	recognize func(e *Engine, ctx context.Context, list listing) (bool, error)
+	// probe asks the server for its status, and returns nil if nothing has changed. Unless full is set, it may ask for less. nil means probeV1.
 	probe func(e *Engine, ctx context.Context, full bool) (*Status, error)
-	// describe adds what the server tells beside /v1/models, after that list has changed. It is for probeV1, and may be nil.
+	// often says that the server is asked every second. Other servers may belong to somebody else.
+	often bool
+
+	// These are for probeV1, and may be nil.
+	routes []string // for a server that does not show its routes when it is asked
+	// amend corrects what /v1/models says, at each probe.
+	amend func(e *Engine, ctx context.Context, models []listedModel) error
+	// describe adds what else the server tells, after the list has changed.
 	describe func(e *Engine, ctx context.Context, s *Status) error
+	// loadsLast says that the server keeps the model of its last answer loaded, and does not tell which one that is.
+	loadsLast bool
 
 	// start returns the arguments and the environment variables for an address and a model folder. If it is nil, a node cannot start the server.
 	start func(e *Engine, addr, models string) (args, env []string, err error)
@@ -29,8 +47,12 @@ type kind struct {
 	servesFiles bool
 }
 
-// kinds are all servers that this package knows.
-var kinds = []*kind{ollamaKind, llamaServerKind, openAIKind}
+// kinds are all servers that this package knows. The first one that recognizes a server counts. Many servers imitate some routes of Ollama
+// or llama-server, so those two come late.
+var kinds = []*kind{ollamaMaxKind, llamaSwapKind, vLLMKind, sgLangKind, ollamaKind, llamaServerKind, lmStudioKind, mlxKind, openAIKind}
+
+// unknownKind stands for a server that has not answered yet, and whose settings name no kind.
+var unknownKind = &kind{name: "engine", can: openAIKind.can}
 
 // noKind stands for the engine of a node that has none. Nothing asks it.
 var noKind = &kind{id: cluster.NoEngine}
@@ -38,13 +60,18 @@ var noKind = &kind{id: cluster.NoEngine}
 // kind returns the kind that the settings name, or nil if there is none of that name.
 func (c Config) kind() *kind {
 	id := cmp.Or(c.Kind, cluster.Ollama)
-	if i := slices.IndexFunc(kinds, func(k *kind) bool { return k.id == id }); i >= 0 {
+	if i := slices.IndexFunc(kinds, func(k *kind) bool { return k.id == id && k.product == "" }); i >= 0 {
 		return kinds[i]
 	}
 	if id == noKind.id {
 		return noKind
 	}
 	return nil
+}
+
+// possibleKinds returns what a server may turn out to be if its settings name k.
+func possibleKinds(k *kind) []*kind {
+	return slices.DeleteFunc(slices.Clone(kinds), func(other *kind) bool { return k != unknownKind && other.id != k.id })
 }
 
 // HasEngine reports whether the settings name an engine. Without one, a node only forwards requests.
@@ -55,5 +82,5 @@ func (c Config) Can() cluster.Abilities { return cmp.Or(c.kind(), noKind).can }
 
 // ready returns the description of a server of this kind that answers.
 func (k *kind) ready() cluster.Engine {
-	return cluster.Engine{Kind: k.id, Abilities: &k.can, Condition: cluster.EngineReady}
+	return cluster.Engine{Kind: k.id, Product: k.product, Abilities: &k.can, Condition: cluster.EngineReady}
 }

@@ -7,25 +7,45 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/url"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/plaintext"
+)
+
+const (
+	llamaServerURL = "http://127.0.0.1:8080"
+	// maxAskedModels is the number of a router's loaded models for whose properties the node asks.
+	maxAskedModels = 32
 )
 
 var llamaServerKind = &kind{
-	id: cluster.LlamaServer, name: "llama-server", defaultURL: "http://127.0.0.1:8080",
-	reuse: reuseNone, // it announces that it keeps a connection, and closes it after each stream
-	can:   cluster.Abilities{TellsContext: true, StreamsTools: true, Charset: true, CheapSeed: true, Continues: cluster.ByPrefill},
-	probe: (*Engine).probeLlamaServer, describe: (*Engine).describeLlamaServer,
+	id: cluster.LlamaServer, name: "llama-server", usualURL: llamaServerURL, defaultURL: llamaServerURL,
+	reuse:     reuseNone, // it announces that it keeps a connection, and closes it after each stream
+	can:       cluster.Abilities{TellsContext: true, StreamsTools: true, Charset: true, CheapSeed: true, Continues: cluster.ByPrefill},
+	recognize: (*Engine).isLlamaServer, probe: (*Engine).probeLlamaServer, often: true, describe: (*Engine).describeLlamaServer,
 	start: (*Engine).startLlamaServer, servesFiles: true,
 }
 
 // errLoading: a llama-server accepts no requests until it has loaded its model.
 var errLoading = errors.New("loading its model")
+
+// saysLoading reports whether a response is that of a llama-server which loads its model.
+func saysLoading(status int, body []byte) bool {
+	return status == http.StatusServiceUnavailable && gjson.GetBytes(body, "error.message").Str == "Loading model"
+}
+
+func (e *Engine) isLlamaServer(ctx context.Context, list listing) (bool, error) {
+	if is := list.ownedBy("llamacpp"); is || e.far.Load() {
+		return is, nil
+	}
+	props, err := e.look(ctx, "/props") // a router without models has no other sign
+	return props.Get("build_info").Exists(), err
+}
 
 func (e *Engine) probeLlamaServer(ctx context.Context, _ bool) (*Status, error) {
 	if err := e.checkLoading(ctx); err != nil {
@@ -43,7 +63,7 @@ func (e *Engine) checkLoading(ctx context.Context) error {
 	case status == http.StatusServiceUnavailable:
 		return errLoading
 	case status != http.StatusOK:
-		return fmt.Errorf("ask engine for /health: status %d, no %s at %s", status, e.kind().name, e.Where())
+		return wrongAnswer(ErrNoEngine, "ask engine for /health: status %d, no %s at %s", status, e.kind().name, e.Where())
 	}
 	return nil
 }
@@ -53,13 +73,40 @@ func (e *Engine) describeLlamaServer(ctx context.Context, s *Status) error {
 	if err != nil {
 		return err
 	}
-	props := gjson.ParseBytes(body)
-	s.Engine.Version = plaintext.Cut(props.Get("build_info").String(), maxVersion)
-	s.Slots = int(props.Get("total_slots").Int())
-	for i, l := range s.Loaded {
-		s.Loaded[i].ContextLength = cmp.Or(l.ContextLength, int(props.Get("default_generation_settings.n_ctx").Int()))
+	server := gjson.ParseBytes(body)
+	s.Engine.Version, s.Slots = server.Get("build_info").String(), int(server.Get("total_slots").Int())
+	for i := range s.Models {
+		m, props := &s.Models[i], server
+		at := slices.IndexFunc(s.Loaded, func(l cluster.Loaded) bool { return l.Name == m.Name })
+		if status := gjson.GetBytes(m.V1, "status"); status.Exists() { // it is a router, with a server for each loaded model
+			args := status.Get("args")
+			m.Slots, m.Embeds, props = numberAfter(args, "--parallel"), hasWord(args, "--embeddings"), gjson.Result{}
+			if at >= 0 && at < maxAskedModels {
+				props, _ = e.look(ctx, "/props?autoload=false&model="+url.QueryEscape(m.Name)) // it may have been unloaded just now
+				m.Slots = cmp.Or(int(props.Get("total_slots").Int()), m.Slots)
+			}
+		} else {
+			m.Embeds = slices.Contains(s.Engine.Routes, embeddingsRoute)
+		}
+		template := props.Get("chat_template").Str
+		m.Thinks = strings.Contains(template, "<think>") || strings.Contains(template, "enable_thinking")
+		m.Tools = props.Get("chat_template_caps.supports_tool_calls").Bool()
+		m.Vision = m.Vision || props.Get("modalities.vision").Bool()
+		if at >= 0 {
+			l := &s.Loaded[at]
+			l.ContextLength = cmp.Or(l.ContextLength, int(props.Get("default_generation_settings.n_ctx").Int()))
+		}
 	}
 	return nil
+}
+
+// numberAfter returns the number that follows a flag in a JSON list of arguments, or 0.
+func numberAfter(args gjson.Result, flag string) int {
+	all := args.Array()
+	if i := slices.IndexFunc(all, func(a gjson.Result) bool { return a.Str == flag }); i >= 0 && i+1 < len(all) {
+		return int(all[i+1].Int())
+	}
+	return 0
 }
 
 func (e *Engine) startLlamaServer(addr, models string) (args, env []string, err error) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -19,15 +20,31 @@ import (
 const DefaultURL = "http://127.0.0.1:11434"
 
 var ollamaKind = &kind{
-	id: cluster.Ollama, name: "Ollama", defaultURL: DefaultURL, reuse: reuseAll, politely: true,
+	id: cluster.Ollama, name: "Ollama", usualURL: DefaultURL, defaultURL: DefaultURL, reuse: reuseAll, politely: true,
 	can: cluster.Abilities{
 		AnyRoute: true, Stores: true, Cloud: true, TellsSizes: true, Cuts: true, CheapSeed: true, Queues: true, Continues: cluster.ByRendering,
 	},
-	probe: (*Engine).probeOllama,
+	recognize: (*Engine).isOllama, probe: (*Engine).probeOllama, often: true,
 	start: func(_ *Engine, addr, models string) (args, env []string, err error) {
 		return []string{"serve"}, []string{"OLLAMA_HOST=" + addr, "OLLAMA_MODELS=" + models}, nil
 	},
 }
+
+// isOllama asks for two routes that only an Ollama has both of, among the servers whose models all have a tag.
+func (e *Engine) isOllama(ctx context.Context, list listing) (bool, error) {
+	if !list.all(hasTag) {
+		return false, nil
+	}
+	version, err := e.look(ctx, "/api/version")
+	if version.Get("version").Str == "" {
+		return false, err
+	}
+	ps, err := e.look(ctx, "/api/ps")
+	return ps.Get("models").Exists(), err
+}
+
+// hasTag reports whether an element of /v1/models has a name with a tag.
+func hasTag(model gjson.Result) bool { return strings.Contains(model.Get("id").Str, ":") }
 
 // probeOllama asks an Ollama for its version, its models and the loaded ones.
 func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
@@ -47,7 +64,7 @@ func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
 	}
 	version := plaintext.Cut(gjson.GetBytes(now.version, "version").String(), maxVersion)
 	if version == "" {
-		return nil, fmt.Errorf("read engine version: no Ollama at %s", e.Where())
+		return nil, wrongAnswer(ErrNoEngine, "read engine version: no Ollama at %s", e.Where())
 	}
 	if now.tags, err = e.get(ctx, "/api/tags"); err != nil {
 		return nil, err
@@ -59,10 +76,34 @@ func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
 	if err != nil {
 		return nil, err
 	}
+	now.routes, now.allRoutes = e.lastAnswers.routes, e.lastAnswers.allRoutes
+	if !now.allRoutes || !bytes.Equal(now.version, e.lastAnswers.version) {
+		now.routes, now.allRoutes = e.extraRoutes(ctx, version)
+	}
 	next := &Status{Engine: e.kind().ready(), Models: e.ollamaModels(now.tags, list), Loaded: e.ollamaLoaded(now.ps)}
-	next.Engine.Version = version
+	next.Engine.Version, next.Engine.Routes = version, now.routes
 	e.lastAnswers = now
 	return next, nil
+}
+
+// extraRoutes returns the routes that this Ollama has and others lack. An Ollama answers 405 to a GET on a route that it has. The result
+// is incomplete if it answers slowly, because its prompts must not wait for this.
+func (e *Engine) extraRoutes(ctx context.Context, version string) (have []string, complete bool) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	numbers := make([]int, 3)
+	_, _ = fmt.Sscanf(version, "%d.%d.%d", &numbers[0], &numbers[1], &numbers[2]) // the rest stays 0
+	speaks := slices.Compare(numbers, []int{0, 40, 8}) >= 0
+	for _, r := range cluster.ModelRoutes {
+		if !r.Extra {
+			continue
+		}
+		status, _ := e.statusOf(ctx, http.MethodGet, r.Path) // a proxy may drop the request
+		if status == http.StatusMethodNotAllowed || speaks && r.Path == "/v1/audio/speech" {
+			have = append(have, r.Path)
+		}
+	}
+	return have, ctx.Err() == nil
 }
 
 // ollamaModels reads /api/tags and /v1/models. The result is not nil, so that JSON has [] and not null.

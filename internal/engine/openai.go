@@ -6,16 +6,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// openAIKind is any other server with OpenAI's routes.
+// openAIKind is any other server with OpenAI's routes, and any hosted service.
 var openAIKind = &kind{
-	id: cluster.OpenAI, name: "OpenAI-compatible server",
-	can:   cluster.Abilities{Continues: cluster.ByRepeating},
-	probe: (*Engine).probeOpenAI,
-}
-
-func (e *Engine) probeOpenAI(ctx context.Context, full bool) (*Status, error) {
-	if !full && e.lastAnswers.listed != nil {
-		return nil, nil // the server may belong to somebody else, so do not ask every second
-	}
-	return e.probeV1(ctx)
+	id: cluster.OpenAI, name: "OpenAI-compatible server", reuse: reuseTLS,
+	can:       cluster.Abilities{Continues: cluster.ByRepeating},
+	recognize: func(*Engine, context.Context, listing) (bool, error) { return true, nil },
 }

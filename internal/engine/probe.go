@@ -1,15 +1,20 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/bounded"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
 // The limits of a response to a probe.
@@ -21,41 +26,162 @@ const (
 	maxProbeNesting = bounded.Nesting / 2
 )
 
+// What a probe can find instead of an engine. The errors of Find wrap them.
+var (
+	ErrNotListening = errors.New("nothing listens at the address")
+	ErrKeyRefused   = errors.New("the server wants a key, or another one")
+	ErrNoEngine     = errors.New("the server is no engine")
+	ErrOllamaMax    = errors.New("the server is an OllamaMax node")
+)
+
+// probeError is one of the errors above, with a text of its own.
+type probeError struct {
+	is     error
+	text   string
+	status int  // of the response; 0 if it does not matter
+	api    bool // the response was an error in JSON, as an engine writes it
+}
+
+func (p *probeError) Error() string { return p.text }
+func (p *probeError) Unwrap() error { return p.is }
+
+func wrongAnswer(is error, format string, args ...any) *probeError {
+	return &probeError{is: is, text: fmt.Sprintf(format, args...)}
+}
+
 // answers are the engine's responses to the last probe. While they stay the same, Status does too.
 type answers struct {
 	version, tags, ps []byte
-	listed            []listedModel // instead of them, by an engine that is no Ollama; nil: not known
+	listed            []listedModel // instead of them, by an engine that is no Ollama; sorted; nil: not known
+	routes            []string
+	allRoutes         bool // an Ollama was asked for all of them
 }
 
-// get returns the body of a route that must answer 200 with JSON. Each request has its own timeout, because a slow disk
-// makes all of them slow.
+// probe asks the engine for its status. It returns nil if nothing has changed.
+func (e *Engine) probe(ctx context.Context, full bool) (*Status, error) {
+	if e.Status().Engine.Condition != cluster.EngineReady {
+		e.locate(ctx)
+	}
+	known := e.recognized
+	next, err := e.probeKind(ctx, full)
+	if errors.Is(err, errChanged) || known && errors.Is(err, ErrNoEngine) {
+		e.forget()
+		next, err = e.probeKind(ctx, true)
+	}
+	if next != nil {
+		e.bound(next)
+	}
+	return next, err
+}
+
+func (e *Engine) probeKind(ctx context.Context, full bool) (*Status, error) {
+	if len(e.possible) > 1 && !e.recognized {
+		if err := e.recognize(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if probe := e.kind().probe; probe != nil {
+		return probe(e, ctx, full)
+	}
+	return e.probeV1(ctx)
+}
+
+// forget makes the next probe ask for everything, because another server may answer it.
+func (e *Engine) forget() { e.lastAnswers, e.recognized = answers{}, false }
+
+// get returns the body of a route that must answer 200 with JSON.
 func (e *Engine) get(ctx context.Context, path string) ([]byte, error) {
+	body, _, err := e.fetch(ctx, path)
+	return body, err
+}
+
+// look is get for a route that the server may lack. Then the result is empty. It returns an error only if another try may give a result.
+func (e *Engine) look(ctx context.Context, path string) (gjson.Result, error) {
+	body, err := e.get(ctx, path)
+	var wrong *probeError
+	proxyFails := errors.As(err, &wrong) && wrong.status >= http.StatusBadGateway
+	if proxyFails || timedOut(err) || neverSent(err) {
+		return gjson.Result{}, err
+	}
+	return gjson.ParseBytes(body), nil
+}
+
+// fetch is get with the header. Each request has its own timeout, because a slow disk makes all of them slow.
+func (e *Engine) fetch(ctx context.Context, path string) ([]byte, http.Header, error) {
 	ctx, cancel := context.WithTimeout(ctx, silentAfter)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://engine"+path, nil)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
+	}
+	if e.deps.OtherCluster != nil {
+		r.Header.Set(cluster.BarHeader, "no") // the other cluster must not list the models of its own reserves
 	}
 	resp, err := e.send(r)
 	if err != nil {
-		return nil, fmt.Errorf("ask engine for %s: %w", path, err)
+		return nil, nil, fmt.Errorf("ask engine for %s: %w", path, err)
 	}
 	defer resp.Body.Close()
 	body, err := readProbeBody(resp.Body)
 	if err != nil {
-		return nil, fmt.Errorf("read engine's %s: %w", path, err)
+		return nil, nil, fmt.Errorf("read engine's %s: %w", path, err)
 	}
-	if resp.Header.Get("X-Ollamamax-Node") != "" {
-		return nil, fmt.Errorf("ask engine for %s: %s is an OllamaMax node, not an engine: set --engine-url to the engine itself", path, e.Where())
+	if err := e.checkNode(resp.Header); err != nil {
+		return nil, nil, fmt.Errorf("ask engine for %s: %w", path, err)
 	}
-	if resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden {
-		return nil, fmt.Errorf("ask engine for %s: status %d: give engine.api_key the key that %s asks for", path, resp.StatusCode, e.Where())
-	}
-	if resp.StatusCode != http.StatusOK || !json.Valid(body) {
-		return nil, fmt.Errorf("ask engine for %s: status %d, no %s at %s", path, resp.StatusCode, e.kind().name, e.Where())
+	if err := e.checkAnswer(resp.StatusCode, body); errors.Is(err, errLoading) {
+		return nil, nil, err
+	} else if err != nil {
+		return nil, nil, fmt.Errorf("ask engine for %s: %w", path, err)
 	}
 	e.noteAnswer()
-	return body, nil
+	return body, resp.Header, nil
+}
+
+// checkAnswer returns an error unless the response to a probe has the status 200, and JSON that is no error.
+func (e *Engine) checkAnswer(status int, body []byte) error {
+	valid, said := json.Valid(body), gjson.GetBytes(body, "error")
+	isError := valid && said.Type != gjson.Null && said.Type != gjson.False && said.String() != ""
+	var wrong *probeError
+	switch {
+	case status == http.StatusUnauthorized, status == http.StatusForbidden:
+		setting := e.either("engine.api_key", "--api-key or api_key")
+		wrong = wrongAnswer(ErrKeyRefused, "status %d: give %s the key that %s asks for", status, setting, e.Where())
+	case saysLoading(status, body):
+		return errLoading
+	case status != http.StatusOK, !valid:
+		wrong = wrongAnswer(ErrNoEngine, "status %d, no %s at %s", status, e.named.name, e.Where())
+	case isError:
+		text := e.withoutSecrets(cmp.Or(said.Get("message").Str, said.String()))
+		wrong = wrongAnswer(ErrNoEngine, "%s answers with the status 200 and an error: %s", e.Where(), plaintext.Line(plaintext.Cut(text, 300)))
+	default:
+		return nil
+	}
+	wrong.status, wrong.api = status, isError
+	return wrong
+}
+
+// either returns the first text for a node's main engine, and the second one for an added engine, which has other settings.
+func (e *Engine) either(main, added string) string {
+	if e.deps.Name == "" {
+		return main
+	}
+	return added
+}
+
+// withoutSecrets returns a text of the engine without the secrets of its settings, which it may quote.
+func (e *Engine) withoutSecrets(text string) string {
+	secrets := []string{string(e.cfg.APIKey)}
+	if base := e.base.Load(); base != nil {
+		password, _ := base.User.Password()
+		secrets = append(secrets, password, base.Path)
+	}
+	for _, secret := range secrets {
+		if secret != "" {
+			text = strings.ReplaceAll(text, secret, Mask)
+		}
+	}
+	return text
 }
 
 // readProbeBody reads a response to a probe, unless it is past a limit.

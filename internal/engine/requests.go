@@ -3,7 +3,6 @@ package engine
 import (
 	"io"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 
@@ -43,7 +42,7 @@ func takesSlot(path string) bool {
 	case "/api/generate", "/api/chat", "/api/embed", "/api/embeddings":
 		return true
 	}
-	return slices.Contains(v1Routes, path)
+	return cluster.ModelRouteAt(path).Slot
 }
 
 // RoundTrip sends a client's request to the engine. Of the request's URL it uses only the path and the query. The request counts

@@ -4,106 +4,86 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
-	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// v1Routes are the /v1 routes whose requests name a model and need a slot.
-var v1Routes = []string{"/v1/chat/completions", "/v1/completions", "/v1/embeddings", "/v1/responses", "/v1/messages", "/v1/audio/transcriptions"}
-
 // listedModel has the relevant fields of an element of /v1/models. Others, such as "created" and vLLM's permission ids,
-// differ in each response.
+// differ in each response. Zero means unknown.
 type listedModel struct {
-	id      string
-	size    int64 // bytes; 0 means unknown
-	context int   // greatest length of a request in tokens; 0 means unknown
-	loaded  bool
+	id, owner string
+	size      int64 // bytes
+	context   int   // greatest length of a request in tokens
+	slots     int
+	loaded    bool
+
+	thinks, tools, vision, embeds bool
 }
 
-// probeV1 asks a llama-server or another OpenAI-compatible server for its models. If they have changed, it also asks for the routes.
+// probeV1 asks a server with OpenAI's routes for its models. If they have changed, it also asks for what else the server tells.
 func (e *Engine) probeV1(ctx context.Context) (*Status, error) {
-	list, err := e.get(ctx, "/v1/models")
+	k := e.kind()
+	list, err := e.list(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if !gjson.GetBytes(list, "data").IsArray() {
-		return nil, fmt.Errorf("read engine's /v1/models: no %s at %s", e.kind().name, e.Where())
+	models := make([]listedModel, 0, len(list.models))
+	for _, m := range list.models {
+		models = append(models, readListedModel(m))
 	}
-	entries := gjson.GetBytes(list, "data").Array()
-	now := make([]listedModel, 0, len(entries))
-	for _, m := range entries {
-		now = append(now, readListedModel(m))
+	if k.amend != nil {
+		if err := k.amend(e, ctx, models); err != nil {
+			return nil, err
+		}
 	}
-	if e.lastAnswers.listed != nil && slices.Equal(now, e.lastAnswers.listed) {
+	now := answers{listed: slices.Clone(models), routes: e.lastAnswers.routes}
+	slices.SortFunc(now.listed, func(a, b listedModel) int { return strings.Compare(a.id, b.id) })
+	switch last := e.lastAnswers.listed; {
+	case last == nil:
+		if now.routes, err = e.routes(ctx); err != nil {
+			return nil, err
+		}
+	case slices.Equal(now.listed, last):
 		return nil, nil
+	case !slices.EqualFunc(now.listed, last, func(a, b listedModel) bool { return a.id == b.id && a.owner == b.owner }):
+		return nil, errChanged
 	}
-	k := e.kind()
 	next := &Status{Engine: k.ready()}
-	next.Engine.Folder = e.Folder() != ""
-	if next.Engine.Routes, err = e.routes(ctx); err != nil {
-		return nil, err
-	}
-	for i, m := range now {
-		next.Models = append(next.Models, cluster.Model{Name: m.id, Size: m.size, V1: json.RawMessage(entries[i].Raw)})
+	next.Engine.Folder, next.Engine.Routes = e.Folder() != "", now.routes
+	for i, m := range models {
+		next.Models = append(next.Models, cluster.Model{
+			Name: m.id, Size: m.size, Slots: m.slots, Thinks: m.thinks, Tools: m.tools, Vision: m.vision, Embeds: m.embeds,
+			V1: json.RawMessage(list.models[i].Raw),
+		})
 		if m.loaded {
 			next.Loaded = append(next.Loaded, cluster.Loaded{Name: m.id, ContextLength: m.context})
 		}
-	}
-	if k.can.Continues == cluster.ByRepeating && cluster.ReadsContinueFlag(next.Models) {
-		next.Engine.Abilities = &cluster.Abilities{Continues: cluster.ByFlag}
 	}
 	if k.describe != nil {
 		if err := k.describe(e, ctx, next); err != nil {
 			return nil, err
 		}
 	}
-	e.lastAnswers = answers{listed: now}
+	e.lastAnswers = now
 	return next, nil
 }
 
-// readListedModel reads an element of /v1/models. A llama-server with several models says for each whether it is
-// loaded. All other servers list only loaded models.
+// readListedModel reads an element of /v1/models. Servers have added fields to OpenAI's, and have taken them from each other.
+// A model counts as loaded unless it has a status.
 func readListedModel(m gjson.Result) listedModel {
-	status := m.Get("status.value").String()
-	return listedModel{
-		id: m.Get("id").String(), size: m.Get("meta.size").Int(), loaded: status == "" || status == "loaded",
-		context: int(cmp.Or(m.Get("meta.n_ctx").Int(), m.Get("max_model_len").Int())), // llama-server's, vLLM's
+	status, parameters := m.Get("status.value").String(), m.Get("supported_parameters")
+	listed := listedModel{
+		id: m.Get("id").String(), owner: m.Get("owned_by").Str, size: m.Get("meta.size").Int(), loaded: status == "" || status == "loaded",
+		context: int(cmp.Or(m.Get("meta.n_ctx").Int(), m.Get("max_model_len").Int())),
+		thinks:  hasWord(parameters, "reasoning"), tools: hasWord(parameters, "tools"),
+		vision: hasWord(m.Get("architecture.input_modalities"), "image"),
 	}
-}
-
-// routes returns the v1Routes that the engine serves. They depend on its version, its flags and its model. routes sends an
-// empty request to each of them. That starts no work: an engine that has the route answers that the request is malformed.
-func (e *Engine) routes(ctx context.Context) ([]string, error) {
-	var have []string
-	for _, path := range v1Routes {
-		status, err := e.statusOf(ctx, http.MethodPost, path)
-		if err != nil {
-			return nil, err
-		}
-		if status != http.StatusNotFound && status != http.StatusMethodNotAllowed && status != http.StatusNotImplemented {
-			have = append(have, path)
-		}
+	if status == "" { // else it is the context with which the model was trained
+		listed.context = cmp.Or(listed.context, int(m.Get("context_length").Int()))
 	}
-	return have, nil
-}
-
-// statusOf returns the status of the engine's response to a request without a body.
-func (e *Engine) statusOf(ctx context.Context, method, path string) (int, error) {
-	r, err := http.NewRequestWithContext(ctx, method, "http://engine"+path, nil)
-	if err != nil {
-		return 0, err
-	}
-	if method == http.MethodPost {
-		r.Header.Set("Content-Type", "application/json")
-	}
-	resp, err := e.send(r)
-	if err != nil {
-		return 0, fmt.Errorf("ask engine for %s: %w", path, err)
-	}
-	return resp.StatusCode, resp.Body.Close()
+	return listed
 }

@@ -1,0 +1,55 @@
+package engine
+
+import (
+	"context"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+
+	"golang.org/x/net/http/httpproxy"
+)
+
+// localSuffixes end the names that only a local network knows.
+var localSuffixes = []string{".local", ".localhost", ".lan", ".internal", ".home.arpa"}
+
+// sharedAddresses are those of carriers' NATs, which VPNs such as Tailscale use too.
+var sharedAddresses = netip.MustParsePrefix("100.64.0.0/10")
+
+// locate finds out whether the engine is far: it has an https address outside the own network. A far engine is reached through the
+// environment's proxy, and is asked seldom.
+func (e *Engine) locate(ctx context.Context) {
+	if base := e.base.Load(); base != nil && base.Scheme == "https" {
+		e.far.Store(!e.isLocal(ctx, strings.ToLower(base.Hostname())))
+	}
+}
+
+func (e *Engine) isLocal(ctx context.Context, host string) bool {
+	if addr, err := netip.ParseAddr(host); err == nil {
+		return isLocalAddr(addr)
+	}
+	if !strings.Contains(host, ".") || slices.ContainsFunc(localSuffixes, func(end string) bool { return strings.HasSuffix(host, end) }) {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	addrs, _ := e.lookUp(ctx, "ip", host) // behind a proxy, only the proxy may know the name
+	return slices.ContainsFunc(addrs, isLocalAddr)
+}
+
+func isLocalAddr(addr netip.Addr) bool {
+	addr = addr.Unmap()
+	return !addr.IsGlobalUnicast() || addr.IsPrivate() || sharedAddresses.Contains(addr)
+}
+
+// proxy returns the Proxy of the engine's http.Transport.
+func (e *Engine) proxy() func(*http.Request) (*url.URL, error) {
+	fromEnvironment := httpproxy.FromEnvironment().ProxyFunc()
+	return func(r *http.Request) (*url.URL, error) {
+		if !e.far.Load() {
+			return nil, nil
+		}
+		return fromEnvironment(r.URL)
+	}
+}

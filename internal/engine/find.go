@@ -1,0 +1,80 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/socket"
+)
+
+// Find asks once what is at cfg.URL, as a node does for an added engine. It starts no work there, and loads no model. Of deps it needs
+// no field. A server that loads its model gives a Status with EngineStarting, and may have no Kind yet.
+//
+// The errors are for a person and have no secret. They may wrap ErrNotListening, ErrKeyRefused, ErrNoEngine or ErrOllamaMax.
+func Find(ctx context.Context, cfg Config, deps Deps) (*Status, error) {
+	if cfg.URL == "" {
+		return nil, fmt.Errorf("give the engine's address, such as %s", DefaultURL)
+	}
+	deps.Name, deps.Log, deps.Changed = cmp.Or(deps.Name, "new"), slog.New(slog.DiscardHandler), func() {}
+	e, err := New(cfg, deps)
+	if err != nil {
+		return nil, err
+	}
+	defer e.closeIdle()
+	status, err := e.probe(ctx, true)
+	switch {
+	case errors.Is(err, errLoading):
+		status = &Status{Engine: e.kind().ready()}
+		status.Engine.Condition, status.Engine.Cause, status.Engine.Why = cluster.EngineStarting, cluster.CauseOther, errLoading.Error()
+	case socket.Refused(err):
+		return nil, wrongAnswer(ErrNotListening, "nothing listens at %s: start the engine, or check its address", e.Where())
+	case timedOut(err):
+		return nil, fmt.Errorf("%s does not answer in time: check its address and the firewall", e.Where())
+	case err != nil:
+		return nil, err
+	}
+	return status, nil
+}
+
+// Found is an engine that FindAt has found.
+type Found struct {
+	URL    string
+	Status *Status // nil if the engine wants a key
+}
+
+// UsualURLs returns the addresses on this machine at which engines listen by default.
+func UsualURLs() []string {
+	var urls []string
+	for _, k := range kinds {
+		if k.usualURL != "" {
+			urls = append(urls, k.usualURL)
+		}
+	}
+	slices.Sort(urls)
+	return slices.Compact(urls)
+}
+
+// FindAt returns the engines at these addresses, in their order. It leaves out OllamaMax nodes and other servers, and takes 3 s at most.
+func FindAt(ctx context.Context, urls []string) []Found {
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	found := make([]Found, len(urls))
+	var all sync.WaitGroup
+	for i, address := range urls {
+		all.Go(func() {
+			status, err := Find(ctx, Config{URL: address}, Deps{})
+			var wrong *probeError
+			if err == nil || errors.As(err, &wrong) && wrong.is == ErrKeyRefused && wrong.api {
+				found[i] = Found{address, status}
+			}
+		})
+	}
+	all.Wait()
+	return slices.DeleteFunc(found, func(f Found) bool { return f.URL == "" })
+}

@@ -1,0 +1,17 @@
+package engine
+
+import (
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// llamaSwapKind starts a server for the model that a request names. So it answers 404 to an empty request, and a request that names a model
+// would load it. It does not tell its limit of requests, and answers 429 beyond it.
+var llamaSwapKind = &kind{
+	id: cluster.OpenAI, product: "llama-swap", usualURL: "http://127.0.0.1:8080", reuse: reuseAll,
+	can:       cluster.Abilities{Continues: cluster.ByRepeating},
+	recognize: byOwner("llama-swap"),
+	routes: []string{
+		chatRoute, completionsRoute, embeddingsRoute, "/v1/responses", "/v1/messages", "/v1/audio/transcriptions", "/v1/audio/speech",
+		"/v1/images/generations", "/v1/images/edits", "/v1/rerank", "/rerank", "/infill", "/v1/messages/count_tokens",
+	},
+}

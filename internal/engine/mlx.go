@@ -1,0 +1,31 @@
+package engine
+
+import (
+	"context"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// mlxKind is mlx_lm.server. It lists every model in its cache, and loads one at a time.
+var mlxKind = &kind{
+	id: cluster.OpenAI, product: "mlx_lm", usualURL: "http://127.0.0.1:8080",
+	can:       cluster.Abilities{Continues: cluster.ByRepeating},
+	recognize: isMLX,
+	loadsLast: true,
+	amend: func(e *Engine, _ context.Context, models []listedModel) error {
+		last := e.lastModel.Load()
+		for i, m := range models {
+			models[i].loaded = len(models) == 1 || last != nil && *last == cluster.CanonicalModel(m.id)
+		}
+		return nil
+	},
+}
+
+// isMLX goes by the web server of Python's standard library, and by a list that has exactly mlx_lm's fields.
+func isMLX(_ *Engine, _ context.Context, list listing) (bool, error) {
+	hasItsFields := func(m gjson.Result) bool { return m.Get("@keys").Raw == `["id","object","created"]` }
+	return strings.HasPrefix(list.header.Get("Server"), "BaseHTTP/") && len(list.models) > 0 && list.all(hasItsFields), nil
+}

@@ -1,0 +1,19 @@
+package engine
+
+import (
+	"context"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// vLLMKind does not tell its slots, nor what its model can do.
+var vLLMKind = &kind{
+	id: cluster.OpenAI, product: "vLLM", usualURL: "http://127.0.0.1:8000", reuse: reuseAll,
+	can:       cluster.Abilities{Continues: cluster.ByFlag},
+	recognize: byOwner("vllm"),
+	describe: func(e *Engine, ctx context.Context, s *Status) error {
+		version, _ := e.look(ctx, "/version") // prompts work without it
+		s.Engine.Version = version.Get("version").Str
+		return nil
+	},
+}
