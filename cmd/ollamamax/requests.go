@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"text/tabwriter"
 	"time"
 
@@ -58,10 +59,18 @@ func explainCommand() *cobra.Command {
 		}
 		return c.Do(ctx, http.MethodPost, "/api/v1/schedule/explain", map[string]any{"model": args[0], "messages": []map[string]string{{"role": "user", "content": "Hello"}}})
 	}, func(w *tabwriter.Writer, e cluster.Explanation) {
-		if e.Chosen == "" || len(e.Candidates) == 0 {
+		leaves := slices.ContainsFunc(e.Reserves, func(r cluster.ReserveVerdict) bool { return r.Used })
+		if e.Chosen == "" || len(e.Candidates) == 0 && !leaves {
 			fmt.Fprintf(w, "%s: %s\n", e.Model, e.Reason)
 		} else {
 			fmt.Fprintf(w, "%s would answer %s now: %s\n", e.Chosen, e.Model, e.Reason)
+		}
+		for _, r := range e.Reserves {
+			if r.Used {
+				fmt.Fprintf(w, "%s is a reserve: the prompt would leave this cluster\n", r.Name)
+			} else {
+				fmt.Fprintf(w, "The reserve %s is not used: %s\n", r.Name, r.Why)
+			}
 		}
 		if len(e.Candidates) == 0 {
 			return

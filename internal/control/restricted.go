@@ -170,7 +170,7 @@ func requestsFor(who cluster.Caller, list []api.Request) []api.Request {
 	return each(allowed(who, list, func(r api.Request) string { return r.Model }), func(r api.Request) api.Request {
 		return api.Request{
 			ID: r.ID, Path: r.Path, Model: r.Model, Caller: r.Caller, Asked: r.Asked, State: r.State, Place: r.Place, Node: r.Node, Engine: r.Engine,
-			Cut:      r.Cut,
+			Cut: r.Cut, Reserve: r.Reserve,
 			Why:      r.Why, // from cluster.Choice, which knows no models
 			Priority: r.Priority, Since: r.Since, Deadline: r.Deadline, Pieces: r.Pieces, Resumes: r.Resumes, Resumed: r.Resumed,
 			Broke: r.Broke, Waited: r.Waited, First: r.First, Took: r.Took, Status: r.Status,
@@ -235,7 +235,7 @@ func safeFault(who cluster.Caller, f cluster.Incident) cluster.Incident {
 func safeUsage(u api.Usage) api.Usage {
 	return api.Usage{
 		Day: u.Day, User: u.User, Key: u.Key, Model: u.Model,
-		Requests: u.Requests, PromptTokens: u.PromptTokens, OutputTokens: u.OutputTokens, Took: u.Took,
+		Requests: u.Requests, PromptTokens: u.PromptTokens, OutputTokens: u.OutputTokens, Took: u.Took, ToReserve: u.ToReserve,
 	}
 }
 

@@ -107,7 +107,7 @@ func (g *Gateway) copy(x *exchange, req *request, a *answer) {
 // refresh reads the engine's lists again if the request has changed them. It does so before the client sees the end of the
 // answer, so that the client's next request finds the model created, deleted, loaded or unloaded.
 func (g *Gateway) refresh(ctx context.Context, req *request, target cluster.Target) {
-	if req.route.unknown {
+	if req.route.unknown || target.IsReserve() {
 		return
 	}
 	_, loaded := target.LoadedModel(req.Key())
@@ -139,6 +139,7 @@ func (x *exchange) answer(status int, contentType string, body []byte) {
 
 // start sends the status and headers.
 func (x *exchange) start(status int) {
+	x.tellLeaving()
 	x.status, x.first = status, time.Now()
 	x.w.WriteHeader(status)
 }

@@ -69,6 +69,9 @@ func (g *Gateway) handler(rt *route) http.Handler {
 			x.priority, err = priority(r)
 		}
 		x.ctx, x.cancel = withDeadline(r.Context(), at)
+		if err == nil {
+			err = g.issuePass(x)
+		}
 		g.traceExchange(x)
 		defer x.running.Wait()
 		defer x.cancel(nil)
@@ -86,6 +89,7 @@ func (g *Gateway) handler(rt *route) http.Handler {
 // finish counts an exchange and logs it in one line.
 func (g *Gateway) finish(x *exchange) {
 	took := time.Since(x.began)
+	x.tellLeaving()
 	g.requests.remove(x)
 	g.endExchangeSpan(x)
 	g.bodies.release(x)

@@ -140,11 +140,11 @@ func (g *Gateway) book(x *exchange) {
 		return
 	}
 	x.counted = false
-	model := ""
-	if x.spent.worked.Load() {
+	model, spent := "", x.believable(x.spent.total(time.Since(x.began)))
+	if x.spent.worked.Load() || spent.Left {
 		model = cluster.CanonicalModel(x.model)
 	}
-	g.deps.Ledger.End(cluster.CallerOf(x.r.Context()), machine(x.r), model, x.spent.total(time.Since(x.began)))
+	g.deps.Ledger.End(cluster.CallerOf(x.r.Context()), machine(x.r), model, spent)
 }
 
 func tellQuota(h http.Header, q cluster.Quota) {

@@ -20,6 +20,7 @@ type metrics struct {
 	pause                       prometheus.Histogram
 	cut                         prometheus.Counter
 	peers                       prometheus.Counter
+	left                        prometheus.Counter
 	prompts                     *promptMetrics
 }
 
@@ -43,11 +44,13 @@ func newMetrics(r prometheus.Registerer) *metrics {
 			Name: "ollamamax_answers_cut_total", Help: "Answers that broke off after their first byte."}),
 		peers: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "ollamamax_peer_requests_total", Help: "Requests that this node's engine served for other nodes' gateways."}),
+		left: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "ollamamax_reserve_prompts_total", Help: "Finished requests whose prompt was sent to a reserve, also in vain."}),
 	}
 	attempts := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "ollamamax_attempts_total", Help: "Attempts to have a request served, by result: answered, failed or abandoned."}, []string{"result"})
 	m.answered, m.failed, m.abandoned = attempts.WithLabelValues("answered"), attempts.WithLabelValues("failed"), attempts.WithLabelValues("abandoned")
-	r.MustRegister(m.inFlight, m.requests, m.duration, m.first, attempts, m.resumes, m.pause, m.cut, m.peers)
+	r.MustRegister(m.inFlight, m.requests, m.duration, m.first, attempts, m.resumes, m.pause, m.cut, m.peers, m.left)
 	return m
 }
 
@@ -81,6 +84,9 @@ func (m *metrics) observe(x *exchange, took time.Duration) {
 	}
 	if x.truncated {
 		m.cut.Inc()
+	}
+	if x.progress.leftFor() != "" {
+		m.left.Inc()
 	}
 	if x.route.infers {
 		m.prompts.observe(x, took)
@@ -128,7 +134,7 @@ func (m *promptMetrics) observe(x *exchange, took time.Duration) {
 	default:
 		m.answered.Inc()
 	}
-	spent := x.spent.total(took)
+	spent := x.believable(x.spent.total(took))
 	m.input.Add(float64(spent.PromptTokens))
 	m.output.Add(float64(spent.OutputTokens))
 	m.waited.Observe(time.Duration(x.progress.waited.Load()).Seconds())

@@ -79,8 +79,16 @@ func copyHeader(to, from http.Header) {
 	}
 }
 
-// send sends a request to an own engine, or through the mesh to the node of another one.
+// send sends a request to an engine. Every request of the gateway goes through it.
 func (g *Gateway) send(to cluster.Target, r *http.Request) (*http.Response, error) {
+	if to.IsReserve() {
+		return g.sendOut(to, r)
+	}
+	return g.carry(to, r)
+}
+
+// carry takes a request to an engine of this node, or through the mesh to the node of another one.
+func (g *Gateway) carry(to cluster.Target, r *http.Request) (*http.Response, error) {
 	id := to.ID()
 	if id.Node == g.deps.View().Self {
 		r.URL.Host = id.Name

@@ -51,6 +51,10 @@ type request struct {
 
 	only  *cluster.Target    // the only engine that may serve the request; nil: the scheduler chooses
 	tried []cluster.EngineID // the engines that had the request
+
+	reached    bool  // an own engine has responded, if only with an error
+	unreached  bool  // one has not
+	reserveErr error // of the last reserve that had the request
 }
 
 // read reads and parses the body. If that fails, read answers with the error and returns nil.
@@ -68,6 +72,7 @@ func (g *Gateway) read(x *exchange) *request {
 	if err == nil {
 		err = g.restrict(x, req)
 	}
+	req.Leaving = req.leaving(x)
 	req.DefaultContext = req.Infers && !req.setsContext && !req.isUnload()
 	if err == nil && req.Infers && !req.local {
 		req.Refusable = dialect.DialectOf(req.Path) == dialect.OllamaDialect

@@ -113,6 +113,8 @@ type progress struct {
 	first   atomic.Int64                            // nanoseconds from the request's arrival to the first token; 0 before it
 	reading atomic.Pointer[http.ResponseController] // of the client's connection, while its body is read
 	broke   atomic.Pointer[string]                  // how the stream broke before the last resume
+	left    atomic.Int32                            // how often the prompt was sent to a reserve
+	reserve atomic.Pointer[string]                  // the name of the last one
 }
 
 // at notes the engine that has the request now.
@@ -145,6 +147,9 @@ func (x *exchange) listed() api.Request {
 	}
 	if r.Cut = int(p.cut.Load()); r.Cut > 0 {
 		r.Why = strings.TrimSuffix(fmt.Sprintf("prompt cut for a context of %d tokens; %s", r.Cut, r.Why), "; ")
+	}
+	if r.Reserve = p.leftFor(); r.Reserve != "" {
+		r.Why = strings.TrimSuffix("sent to the reserve "+r.Reserve+"; "+r.Why, "; ")
 	}
 	if at, ok := x.ctx.Deadline(); ok {
 		at = at.UTC()

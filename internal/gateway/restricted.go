@@ -132,7 +132,7 @@ func (g *Gateway) mustBeListed(x *exchange, req *request) error {
 	if !cluster.CallerOf(x.r.Context()).Restricted() || req.Model == "" || req.route.changes {
 		return nil
 	}
-	if cluster.CloudModel(req.Model) || len(g.deps.View().Holders(req.Key())) > 0 {
+	if cluster.CloudModel(req.Model) || len(holdersFor(g.deps.View(), req)) > 0 {
 		return nil
 	}
 	return &refusal{status: http.StatusNotFound, message: "model '" + req.Model + "' not found", fromAPI: true}

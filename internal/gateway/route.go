@@ -216,6 +216,10 @@ func (g *Gateway) forwardModel(x *exchange) {
 		x.answer(http.StatusOK, "application/json", append(slices.Clip(m.V1), '\n'))
 		return
 	}
+	if r, ok := g.onlyInReserve(x, x.r.PathValue("model")); ok && r.Model.V1 != nil {
+		x.answer(http.StatusOK, "application/json", append(slices.Clip(r.Model.V1), '\n'))
+		return
+	}
 	g.dispatch(x, &request{
 		Request: cluster.Request{Path: x.r.URL.Path, Model: x.r.PathValue("model")},
 		route:   x.route,

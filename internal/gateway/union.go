@@ -39,7 +39,7 @@ func (g *Gateway) version(x *exchange) {
 			version = n.Engine.Version
 		}
 	}
-	if version == "" && len(v.Models("/v1/models")) > 0 {
+	if version == "" && len(v.Models("/v1/models"))+len(v.Reserves()) > 0 {
 		version = translatedVersion
 	}
 	if version == "" {
@@ -101,6 +101,13 @@ func (g *Gateway) tags(x *exchange) {
 			records, listed[key] = append(records, record), true
 		}
 	}
+	for _, r := range g.reserveModels(x, listed) {
+		record := r.Model.Tags
+		if record == nil {
+			record = tagsRecord(r)
+		}
+		records = append(records, record)
+	}
 	x.answer(http.StatusOK, jsonType, list(`{"models":[`, records, `]}`))
 }
 
@@ -108,9 +115,15 @@ func (g *Gateway) tags(x *exchange) {
 func (g *Gateway) v1Models(x *exchange) {
 	var records []json.RawMessage
 	v, who := g.deps.View(), cluster.CallerOf(x.r.Context())
+	listed := map[string]bool{}
 	for _, m := range v.Models("/v1/models") {
 		if m.V1 != nil && who.MayUse(m.Name) {
-			records = append(records, m.V1)
+			records, listed[cluster.CanonicalModel(m.Name)] = append(records, m.V1), true
+		}
+	}
+	for _, r := range g.reserveModels(x, listed) {
+		if r.Model.V1 != nil {
+			records = append(records, r.Model.V1)
 		}
 	}
 	x.w.Header().Set("X-Ollamamax-Node", g.selfName(v)) // tells a node whose engine address is a gateway's

@@ -1,0 +1,293 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
+
+// The scheduler decides when a request goes to a reserve. This file decides which requests may, and tells who has left the house. There are
+// three locks on the way out: Request.Leaving for the scheduler, the pass that sendOut asks for, and the mark that the reserve's node asks for.
+
+// reserveHeader names the reserve to which the prompt was sent, also in vain. It is a trailer if that happened after the header was sent.
+const reserveHeader = "X-Ollamamax-Reserve"
+
+// passKey is the key of the exchange in a context whose requests may go to a reserve.
+type passKey struct{}
+
+// issuePass allows the requests of an exchange to go to a reserve, unless its key or its header bars that.
+func (g *Gateway) issuePass(x *exchange) error {
+	barred, err := cluster.Barring(x.r.Header)
+	if err != nil {
+		return badRequest(err.Error())
+	}
+	if x.local {
+		barred = barred || x.r.Header.Get(cluster.LeaveHeader) == ""
+	}
+	if len(g.deps.View().Reserves()) > 0 && !barred && !cluster.CallerOf(x.ctx).NoReserve {
+		x.ctx = context.WithValue(x.ctx, passKey{}, x)
+	}
+	return nil
+}
+
+func (x *exchange) hasPass() bool { return x.ctx.Value(passKey{}) != nil }
+
+// leaving returns when a request may go to a reserve. A reserve has no labels, and gets nothing that would change it.
+func (req *request) leaving(x *exchange) cluster.Leaving {
+	if req.route.changes || req.route.noModel || req.isUnload() || len(x.r.Header["X-Require-Label"]) > 0 || !x.hasPass() {
+		return cluster.Stays
+	}
+	return cluster.LeavesIfAlone
+}
+
+// holdersFor returns the own holders of a request's model. If there are none, it returns the reserves that the request may use.
+func holdersFor(v *cluster.View, req *request) []cluster.Replica {
+	if own := v.Holders(req.Key()); len(own) > 0 || req.Leaving == cluster.Stays {
+		return own
+	}
+	return v.InReserves(req.Key())
+}
+
+// reserveModels returns the models of reserves that a list may show, beside those that it has. An alias keeps its meaning.
+func (g *Gateway) reserveModels(x *exchange, listed map[string]bool) []cluster.Replica {
+	if !x.hasPass() {
+		return nil
+	}
+	who := cluster.CallerOf(x.ctx)
+	return slices.DeleteFunc(g.deps.View().ReserveModels(), func(r cluster.Replica) bool {
+		return listed[cluster.CanonicalModel(r.Model.Name)] || !who.MayUse(r.Model.Name) || g.deps.Resolve(r.Model.Name) != nil
+	})
+}
+
+// onlyInReserve returns a reserve's replica of a model, or of an alias's models, if no own engine with it is up.
+func (g *Gateway) onlyInReserve(x *exchange, name string) (cluster.Replica, bool) {
+	if !x.hasPass() {
+		return cluster.Replica{}, false
+	}
+	for r := range g.replicasFor(name) {
+		if r.Serves() || r.Node.Wakeable() {
+			return cluster.Replica{}, false
+		}
+	}
+	models := g.deps.Resolve(name)
+	if models == nil {
+		models = []string{name}
+	}
+	for _, model := range models {
+		if replicas := g.deps.View().InReserves(cluster.CanonicalModel(model)); len(replicas) > 0 {
+			return replicas[0], true
+		}
+	}
+	return cluster.Replica{}, false
+}
+
+// aliasRequests returns a request for each model of an alias, in the order to try them. No request leaves for lack of a machine before
+// all models of the alias were tried at home.
+func (g *Gateway) aliasRequests(req *request, models []string) (all []*request) {
+	v := g.deps.View()
+	var outside []*request
+	for _, model := range models {
+		one := req.forModel(model)
+		inReserve := len(v.InReserves(one.Key())) > 0
+		if inReserve && req.Leaving != cluster.Stays {
+			outside = append(outside, req.forModel(model))
+		}
+		if !inReserve || len(v.Holders(one.Key())) > 0 {
+			one.Leaving = min(one.Leaving, cluster.LeavesIfBusy)
+			all = append(all, one)
+		}
+	}
+	if all = append(all, outside...); len(all) == 0 {
+		return []*request{req.forModel(models[len(models)-1])} // the client learns that this model is missing
+	}
+	return all
+}
+
+// serveOrLeave is serve with a last resort. If the own engines could not be reached, they are down, although the View may not say so yet.
+func (g *Gateway) serveOrLeave(x *exchange, req *request) error {
+	if err := g.requireDigest(x, req); err != nil {
+		return err
+	}
+	err := g.serve(x, req)
+	var refused *refusal
+	if !errors.As(err, &refused) || req.Leaving < cluster.LeavesIfAlone || len(g.deps.View().InReserves(req.Key())) == 0 {
+		return err
+	}
+	if req.unreached && !req.reached && x.ctx.Err() == nil {
+		req.Leaving = cluster.LeavesIfTried
+		if again := g.serve(x, req); !errors.As(again, new(*refusal)) {
+			return again
+		}
+	}
+	return g.withReserves(x, req, refused)
+}
+
+// judgeLeaving corrects the verdict on an attempt. Whatever a reserve refuses, an own engine may still answer.
+func (req *request) judgeLeaving(to cluster.Target, a *answer, err error, v verdict, why error) (verdict, error) {
+	req.Leaving = min(req.Leaving, cluster.LeavesIfAlone)
+	if !to.IsReserve() {
+		down := a == nil && !errors.As(err, new(engineError)) && !errors.As(err, new(runnerError))
+		req.unreached, req.reached = req.unreached || down, req.reached || !down
+		return v, why
+	}
+	if err == nil && a.resp.StatusCode == http.StatusOK {
+		return v, why
+	}
+	if req.reserveErr = err; err == nil {
+		req.reserveErr = fmt.Errorf("answered %d", a.resp.StatusCode)
+		a.watch.stop()
+		a.returnSlot()
+	}
+	return tryAnother, req.reserveErr
+}
+
+// withReserves adds to an error why no reserve has answered either.
+func (g *Gateway) withReserves(x *exchange, req *request, home *refusal) error {
+	v := g.deps.View()
+	var reasons []string
+	usedUp := true
+	for _, r := range v.InReserves(req.Key()) {
+		switch why := v.WhyNotReserve(r, &req.Request); {
+		case why != "":
+			reasons = append(reasons, "the reserve "+r.Engine.Name+" "+why)
+		case req.reserveErr != nil && slices.Contains(req.tried, r.ID()):
+			reasons = append(reasons, fmt.Sprintf("asking the reserve %s failed: %v", r.Engine.Name, req.reserveErr))
+		}
+		usedUp = usedUp && r.Engine.Reserve.Cause == cluster.CauseUsedUp
+	}
+	if len(reasons) == 0 || home.status == http.StatusBadRequest {
+		return home
+	}
+	both := *home
+	both.message += "; " + strings.Join(reasons, "; ")
+	if len(v.Holders(req.Key())) > 0 {
+		return &both
+	}
+	both = refusal{status: http.StatusServiceUnavailable,
+		message: fmt.Sprintf("no own machine has the model '%s', and %s", shown(req.Model, 200), strings.Join(reasons, "; "))}
+	if usedUp {
+		both.status = http.StatusTooManyRequests
+		x.w.Header().Set("Retry-After", strconv.FormatInt(inSeconds(cluster.UntilTomorrow(time.Now())), 10))
+		x.w.Header().Set("X-Should-Retry", "false") // as for a key's limit
+	}
+	return &both
+}
+
+// requireDigest keeps a request of another cluster to the model that was listed there. Its answer may continue one of that cluster.
+func (g *Gateway) requireDigest(x *exchange, req *request) error {
+	digest := x.r.Header.Get(cluster.DigestHeader)
+	if digest == "" || !req.Infers {
+		return nil
+	}
+	holders := g.deps.View().Holders(req.Key())
+	switch {
+	case slices.ContainsFunc(holders, func(r cluster.Replica) bool { return r.Model.Digest == digest }):
+		req.Pinned, req.Digest = true, digest
+	case !slices.ContainsFunc(holders, func(r cluster.Replica) bool { return r.Model.Tags == nil && describe(r.Model).Digest == digest }):
+		return refuse(http.StatusNotFound, fmt.Sprintf("model '%s' not found with the digest %s", shown(req.Model, 200), shown(digest, 12)))
+	}
+	return nil
+}
+
+// sendOut sends a request to a reserve, through the node that has it.
+func (g *Gateway) sendOut(to cluster.Target, r *http.Request) (*http.Response, error) {
+	x, _ := r.Context().Value(passKey{}).(*exchange)
+	if x == nil {
+		return nil, refusedError("the request may not go to the reserve " + to.Engine.Name)
+	}
+	r.Header.Set(cluster.LeaveHeader, x.leaveMark(to))
+	asked := cluster.RequestOf(r.Context())
+	if asked != nil && asked.Unloads {
+		keepLoaded(r)
+	}
+	hasPrompt := !x.local && r.URL.Path != "/api/show" && (asked == nil || !asked.Loads)
+	if hasPrompt { // before it is sent: another answer may reach the client meanwhile
+		x.progress.reserve.Store(&to.Engine.Name)
+		x.progress.left.Add(1)
+	}
+	resp, err := g.carry(to, r)
+	switch {
+	case errors.Is(err, cluster.ErrReserveFull):
+		err = fullError{}
+	case errors.Is(err, cluster.ErrKeptHome):
+		err = refusedError(err.Error())
+	case err == nil && resp.Header.Get(refusedHeader)+resp.Header.Get(fullHeader) == "", err != nil && !neverSent(err):
+		return resp, err
+	}
+	if hasPrompt {
+		x.progress.left.Add(-1)
+	}
+	return resp, err
+}
+
+// leaveMark returns the value of cluster.LeaveHeader.
+func (x *exchange) leaveMark(to cluster.Target) string {
+	if x.local {
+		return x.r.Header.Get(cluster.LeaveHeader)
+	}
+	if name := x.progress.model.Load(); name != nil {
+		if m, _ := to.Model(cluster.CanonicalModel(*name)); m.Digest != "" {
+			return m.Digest
+		}
+	}
+	return cluster.AnyDigest
+}
+
+// keepLoaded takes from a prompt the wish to unload the model afterwards. The reserve's memory is its owner's business.
+func keepLoaded(r *http.Request) {
+	if r.GetBody == nil {
+		return
+	}
+	body, _ := r.GetBody()      // it is in memory
+	text, _ := io.ReadAll(body) // for the same reason
+	object, _, _ := rawjson.First(text)
+	if !object.IsObject() {
+		return
+	}
+	rawjson.Blank(object, func(key rawjson.Escaped) bool { return key.Is("keep_alive") })
+	r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(rawjson.Pieces{text}.Reader()), nil }
+	r.Body, _ = r.GetBody()
+}
+
+// leftFor returns the reserve to which the prompt was sent, "" if it has stayed at home.
+func (p *progress) leftFor() string {
+	if p.left.Load() == 0 {
+		return ""
+	}
+	return *p.reserve.Load()
+}
+
+// tellLeaving sets reserveHeader if the prompt has left: before the response begins, and else as a trailer.
+func (x *exchange) tellLeaving() {
+	switch name, header := x.progress.leftFor(), x.w.Header(); {
+	case name == "" || header.Get(reserveHeader) != "":
+	case x.status == 0:
+		header.Set(reserveHeader, name)
+	default:
+		header.Set(http.TrailerPrefix+reserveHeader, name)
+	}
+}
+
+// believable bounds the cost of a prompt that has left, for the limits of its key. A reserve may report any number.
+func (x *exchange) believable(s cluster.Spent) cluster.Spent {
+	const unseen = 1 << 16 // tokens of a template, of pictures, or of hidden reasoning
+	if s.Left = x.progress.leftFor() != ""; !s.Left {
+		return s
+	}
+	if bytes := x.spent.bytes.Load(); s.PromptTokens > bytes+unseen {
+		s.PromptTokens = bytes / bytesPerToken
+	}
+	if s.OutputTokens > x.bytes+unseen {
+		s.OutputTokens = x.progress.pieces.Load()
+	}
+	return s
+}
