@@ -276,6 +276,17 @@ func TestAFieldThatCannotBeTranslatedGoesToAHolderOfTheClientsFormOrIsRefused(t 
 	}
 }
 
+func TestATranslatedChatGetsASeedAsAnUntranslatedOneDoes(t *testing.T) {
+	h := newMixedHouse(t, enginetest.KindOpenAI, chatOnly)
+	h.nodes[0].Engine.Abilities.CheapSeed = true
+	for _, route := range []string{dialect.ChatCompletionsRoute, dialect.ChatRoute, dialect.GenerateRoute} {
+		do(h, "POST", route, bodyFor(route, "m", "hi", `"stream":true`))
+		if sent := h.takeSent(); len(sent) != 1 || !strings.Contains(sent[0], `"seed":`) {
+			t.Errorf("%s: the engine got %q", route, sent)
+		}
+	}
+}
+
 func TestAdviceIsLeftOutAndNamed(t *testing.T) {
 	h := newMixedHouse(t, enginetest.KindOpenAI, chatOnly)
 	got := do(h, "POST", dialect.ChatRoute, bodyFor(dialect.ChatRoute, "m", "hi", `"keep_alive":"1h","options":{"num_ctx":9,"num_predict":2}`))

@@ -20,9 +20,12 @@ func NeedsSeed(path string, body []byte, f Facts) bool {
 	if plainModel && len(body) < 2*maxValues && !slices.ContainsFunc([]string{`"tools"`, `format"`, `"image`, `"input_audio"`}, has) {
 		return false
 	}
-	r, err := readFields(path, body, f)
+	r, err := readFields(path, body, Facts{})
 	if err != nil || !r.setting("seed").IsNull() || isZero(r.setting("temperature")) {
 		return false
+	}
+	if !f.renders() && dialect.DialectOf(path) == dialect.OllamaDialect { // the request is translated, to a chat unless it is raw
+		return !r.fields["raw"].IsTrue()
 	}
 	if !f.renders() {
 		r.readOther(f)
