@@ -131,7 +131,7 @@ type Lease struct {
 	Target
 	Why     Choice
 	Context LeaseContext
-	// Try marks a request beyond the known number of slots. It tests whether the engine serves one more at a time, and
+	// Try marks a request beyond the known number of slots. It tests whether the engine serves more at a time, and
 	// may have to wait in the engine.
 	Try bool
 	// Returns says that the node may refuse the request if it has no slot. The request then goes back to its place in
@@ -142,6 +142,9 @@ type Lease struct {
 	// Slow reports that the client reads so slowly that the engine has stopped writing. The slot counts as free then.
 	// Slow may be nil.
 	Slow func()
+	// Crowded reports that the engine has refused the request for lack of a slot; Done must follow. It returns how many other
+	// requests fill the engine. If there are any, the request should wait for their end. Crowded may be nil.
+	Crowded func(retryAfter time.Duration) (others int)
 	// Done returns the slot and reports the outcome. Call it exactly once.
 	Done func(Outcome)
 }

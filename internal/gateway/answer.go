@@ -196,7 +196,7 @@ func (a *answer) readFirst(stream bool) {
 
 // readUsage reads token counts and durations from a whole response, for the scheduler.
 func (a *answer) readUsage(req *request) {
-	if !req.Infers || req.local || a.err != io.EOF || a.resp.StatusCode != http.StatusOK {
+	if !req.Infers || a.err != io.EOF || a.resp.StatusCode != http.StatusOK {
 		return
 	}
 	body := (*a.buf)[:a.n]

@@ -116,7 +116,7 @@ func (g *Gateway) sendLeased(ctx context.Context, x *exchange, req *request, a *
 	if route := req.translatesFor(a.target.Engine); route != "" {
 		return g.sendTranslated(ctx, x, req, a, route)
 	}
-	out := g.outgoing(ctx, x, g.asCalled(a.target, req))
+	out := g.outgoing(ctx, x, g.asCalled(a.target, req).withoutSlowSeed(a.target.Engine))
 	if a.lease.Returns && a.target.Node.ID != g.deps.View().Self {
 		asks := slotTry
 		if !a.lease.Try {
@@ -159,7 +159,7 @@ func (g *Gateway) begin(ctx context.Context, x *exchange, req *request, a *answe
 		}
 	default:
 		a.readFirst(req.stream)
-		if req.stream && a.n > 0 && a.lease.Began != nil {
+		if req.stream && a.n > 0 && a.resp.StatusCode == http.StatusOK && a.lease.Began != nil {
 			a.lease.Began()
 		}
 	}
@@ -168,6 +168,9 @@ func (g *Gateway) begin(ctx context.Context, x *exchange, req *request, a *answe
 	}
 	if err != nil {
 		return fmt.Errorf("read answer: %w", err)
+	}
+	if a.saysFull() {
+		return a.noteFull()
 	}
 	status := a.resp.StatusCode
 	if !a.isStream && status == http.StatusOK {

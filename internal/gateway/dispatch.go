@@ -66,7 +66,7 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 			req.Exceeds, req.Again = max(req.Exceeds, less.exceeds), true
 			req.Measurable = req.Measurable && !less.measured
 		}
-		if errors.As(err, new(fullError)) || errors.As(err, &less) { // back to the request's old place in the queue
+		if hadNoSlot(err) || errors.As(err, &less) { // back to the request's old place in the queue
 			x.attempts--
 			req.tried = before
 			if lease, err = g.chooseWithinLimits(x, req); err != nil {

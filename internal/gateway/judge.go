@@ -45,6 +45,8 @@ func judge(req *request, a *answer, err error) (verdict, error) {
 		if _, held := a.target.Model(req.Key()); held {
 			return tryAnother, errors.New("does not hold the model any more")
 		}
+	case a.saysFull() && repeatable:
+		return tryAnother, errors.New("is full")
 	case serverError(a) && repeatable:
 		return tryIfFree, fmt.Errorf("answered %d", a.resp.StatusCode)
 	}

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -65,22 +66,29 @@ func (g *Gateway) local(x *exchange) {
 		req.Since = x.began.Add(-time.Duration(waited) * time.Millisecond)
 		var slots cluster.Slots
 		if lease, slots = g.deps.Admit(&req.Request, own, asks == slotTry); lease == nil {
-			x.w.Header().Set(fullHeader, fmt.Sprintf("%d/%d", slots.Busy, slots.Total))
-			x.answer(http.StatusServiceUnavailable, textType, []byte("all slots are taken\n"))
+			refuseAsFull(x, slots)
 			return
 		}
 	}
-	a, err := g.attempt(x.ctx, x, req, lease, false)
-	if err != nil {
-		if neverSent(err) {
-			refusePeer(x, err.Error())
-			return
-		}
+	a, err := g.attemptOwn(x, req, lease)
+	var full fullError
+	switch {
+	case err == nil:
+		g.deliver(x, req, a)
+	case errors.As(err, &full):
+		refuseAsFull(x, cluster.Slots(full))
+	case neverSent(err), errors.As(err, new(refusedError)):
+		refusePeer(x, err.Error())
+	default:
 		x.w.Header().Set(brokeHeader, strings.Map(printable, err.Error()))
 		x.answer(http.StatusBadGateway, textType, []byte(err.Error()+"\n"))
-		return
 	}
-	g.deliver(x, req, a)
+}
+
+// refuseAsFull tells the asking gateway that the engine has no free slot.
+func refuseAsFull(x *exchange, slots cluster.Slots) {
+	x.w.Header().Set(fullHeader, fmt.Sprintf("%d/%d", slots.Busy, slots.Total))
+	x.answer(http.StatusServiceUnavailable, textType, []byte("all slots are taken\n"))
 }
 
 // printable replaces characters that a header cannot hold.

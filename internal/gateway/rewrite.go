@@ -3,7 +3,6 @@ package gateway
 import (
 	"cmp"
 	"iter"
-	"math/rand/v2"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
@@ -21,10 +20,7 @@ func (g *Gateway) prepareBody(req *request) {
 	if !req.stream && (req.MaxTokens > 0 && req.MaxTokens <= minFolded || !req.prompt && !req.hasInput || !g.canFold(req.Model, form)) {
 		return // if its node breaks, the next one simply starts from the beginning
 	}
-	if g.cfg().Resume.Seed && g.needsSeed(req) {
-		req.replace(resume.WithSeed(req.Path, req.text, int(rand.Int32())))
-		req.seeded = true
-	}
+	g.addSeed(req)
 	if req.stream {
 		return
 	}
@@ -51,24 +47,6 @@ func (g *Gateway) canFold(model string, form dialect.Form) bool {
 		}
 	}
 	return true
-}
-
-// needsSeed tells whether the answer may have to be repeated and could come out different.
-func (g *Gateway) needsSeed(req *request) bool {
-	facts := resume.Facts{Continues: cluster.ByRendering} // also for a model that no node holds
-	if resume.NeedsSeed(req.Path, req.text, facts) {
-		return true
-	}
-	for r := range g.replicasFor(req.Model) {
-		before := facts
-		if r.Engine != nil {
-			facts = resume.Facts{Continues: r.Engine.Can().Continues, Thinks: r.Model.Thinks}
-		}
-		if facts != before && resume.NeedsSeed(req.Path, req.text, facts) {
-			return true
-		}
-	}
-	return false
 }
 
 // replicasFor yields the replicas of a model, or of all models of an alias.

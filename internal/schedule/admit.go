@@ -1,9 +1,7 @@
 package schedule
 
 import (
-	"hash/fnv"
-	"maps"
-	"math"
+	"cmp"
 	"slices"
 	"time"
 
@@ -44,7 +42,14 @@ func (s *Scheduler) Admit(r *cluster.Request, engine cluster.Target, try bool) (
 		return s.startAttempt(round, &o, r, true), cluster.Slots{}
 	}
 	o.state.refusedAt = now
-	return nil, cluster.Slots{Busy: o.busy, Total: o.limit}
+	return nil, cluster.Slots{Busy: max(o.busy, o.Slots.Total, o.model.Slots), Total: o.limit} // a gateway must not see a free one among told slots
+}
+
+// announceMoreSlots calls Deps.Freed if an engine of this node takes more requests than before, and has some of other gateways.
+func (s *Scheduler) announceMoreSlots(n *engineState) {
+	if s.deps.Freed != nil && slices.ContainsFunc(n.running, func(a *attempt) bool { return a.foreign }) {
+		s.deps.Freed()
+	}
 }
 
 // announceFreeSlot calls Deps.Freed if the attempt has left a free slot in an engine of this node and another node may wait for it.
@@ -52,7 +57,7 @@ func (s *Scheduler) announceFreeSlot(a *attempt) {
 	if s.deps.Freed == nil || a.engine.id.Node != s.view.Self {
 		return
 	}
-	busy, limit := a.pair.busy, a.pair.limit
+	busy, limit := a.pair.busy, cmp.Or(a.pair.told, a.pair.limit+a.pair.extra)
 	if own, ok := s.view.Target(a.engine.id); ok && own.Slots.Total > 0 { // all models share the slots
 		busy, limit = len(a.engine.running), own.Slots.Total
 	}
@@ -65,80 +70,21 @@ func (s *Scheduler) announceFreeSlot(a *attempt) {
 	}
 }
 
-// nodeWasFull handles a request that the node refused because it had no free slot.
-func (s *Scheduler) nodeWasFull(a *attempt, has cluster.Slots, now time.Time) {
+// nodeWasFull learns from a request that the node refused because it had no free slot.
+func (a *attempt) nodeWasFull(has cluster.Slots) {
 	p := a.pair
+	p.setReportedSlots(has.Busy+1, has.Total) // the refused request still counts as this gateway's
+	a.refused, p.full, p.quick = true, true, 0
+	a.engine.foreign = max(a.engine.foreign, has.Busy-len(a.engine.running)+1)
+}
+
+// takeBack ends an attempt for which there was no slot. That is nobody's failure, and the request keeps its place in the queue.
+func (s *Scheduler) takeBack(a *attempt, now time.Time) {
 	a.endLoad(now, 0)
-	a.returnSlot(now, cluster.Abandoned)
-	p.breaker.ended(now, cluster.Outcome{})
-	p.setReportedSlots(has.Busy, has.Total)
-	p.full = true
-	a.engine.foreign = max(a.engine.foreign, has.Busy-len(a.engine.running))
+	if !a.slotReturned {
+		a.returnSlot(now)
+	}
+	a.pair.breaker.ended(now, cluster.Outcome{})
 	a.r.Returns = true
 	s.dispatch(now)
-}
-
-// setReportedSlots takes a node's own report about a model: the requests at its engine, and the number that the engine
-// serves at a time.
-func (p *pair) setReportedSlots(busy, limit int) {
-	p.reported, p.limit, p.others, p.probeDue = true, max(limit, 1), max(0, busy-p.busy), false
-}
-
-// maxReportedModels bounds the length of Slots.
-const maxReportedModels = 27
-
-// probeDueBit says in Slots that the node wants a probe.
-const probeDueBit = 1 << 7
-
-// Slots returns this node's report for the other nodes. It has 6 bytes for each loaded model: 4 for a digest of
-// the name, 1 for the number of requests, and 1 for the number that the engine serves at a time, with probeDueBit.
-func (s *Scheduler) Slots() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	v, now := s.deps.View(), time.Now()
-	report := s.engineState(cluster.EngineID{Node: v.Self}).appendSlots(nil, now)
-	if self := v.SelfNode(); self != nil {
-		for _, other := range self.OtherEngines {
-			report = s.engineState(cluster.EngineID{Node: v.Self, Name: other.Engine.Name}).appendSlots(report, now)
-		}
-	}
-	return string(report)
-}
-
-func (n *engineState) appendSlots(report []byte, now time.Time) []byte {
-	for _, name := range slices.Sorted(maps.Keys(n.pairs)) {
-		if p := n.pairs[name]; p.isLoaded(now) && len(report) < 6*maxReportedModels {
-			report = append(report, nameDigest(n.id.Name, name)...)
-			limit := byte(min(p.limit, probeDueBit-1))
-			if n.mayProbe(p, now) {
-				limit |= probeDueBit
-			}
-			report = append(report, byte(min(p.busy+n.foreign, math.MaxUint8)), limit)
-		}
-	}
-	return report
-}
-
-// reportSlots takes another node's Slots.
-func (n *engineState) reportSlots(slots string) {
-	for name, p := range n.pairs {
-		p.reported = false
-		for at := 0; at+6 <= len(slots); at += 6 {
-			if slots[at:at+4] == nameDigest(n.id.Name, name) {
-				p.setReportedSlots(int(slots[at+4]), int(slots[at+5]&^probeDueBit))
-				p.probeDue = slots[at+5]&probeDueBit != 0
-			}
-		}
-		p.full = p.full && p.reported && p.busy+p.others >= p.limit
-	}
-}
-
-// nameDigest stands for a model in an engine. For a main engine, it is the digest of the model's name alone, as in older versions.
-func nameDigest(engine, model string) string {
-	if engine != "" {
-		model = engine + "\n" + model
-	}
-	h := fnv.New32a()
-	_, _ = h.Write([]byte(model)) // never fails
-	return string(h.Sum(nil))
 }

@@ -17,21 +17,23 @@ type attempt struct {
 	sentAt          time.Time
 	nodeRequests    int     // requests at the node, including this one
 	modelRequests   int     // requests for the model, including this one
-	ahead           int     // requests for the model that surely reached the engine before this one
 	onlyOwn         bool    // the node had no requests of other gateways
 	expectedPrefill float64 // seconds to read the prompt on an otherwise idle node
 	uncached        bool    // the engine has nothing of the prompt cached
-	probe           bool    // see pair.probing
+	freshBytes      int     // of the prompt and its images, without the cached part
+	probe           bool    // see slots.go
 	cold            bool    // the request makes the engine load the model
+	loading         bool    // the request waits for a load of the model, its own or another request's
 	foreign         bool    // another gateway sent the request to this node, and learns speeds from it
 	assumedPairs    []*pair // the models that this load brings or evicts; nil after the load
 
-	beganAt              time.Time // first token; the zero time if there was none yet, or the answer is not a stream
-	secondsAtBegin       float64   // the node's requestSeconds at that time
-	firstEndAt           time.Time // the first end of another request at the node, after this one was sent
-	concurrentAtFirstEnd int       // number of other answers of the model that the engine was surely writing until then
-	slotReturned         bool
-	done                 bool
+	beganAt        time.Time // first token; the zero time if there was none yet, or the answer is not a stream
+	secondsAtBegin float64   // the node's requestSeconds at that time
+	firstEndAt     time.Time // the first end of another request at the node, after this one was sent
+	servedFrom     time.Time // since when the request surely has a slot; the zero time before the first sign of its answer
+	refused        bool      // the engine or its node had no slot for the request
+	slotReturned   bool
+	done           bool
 }
 
 // start records that the request is sent.
@@ -44,11 +46,6 @@ func (a *attempt) start(now time.Time) {
 		return
 	}
 	n.addRequestSeconds(now)
-	for _, o := range n.running {
-		if o.pair == p && now.Sub(o.sentAt) > reorderTime {
-			a.ahead++
-		}
-	}
 	n.running = append(n.running, a)
 	p.busy++
 	a.nodeRequests, a.modelRequests, a.onlyOwn = n.requests(), p.busy+n.foreign, n.foreign == 0
@@ -61,38 +58,24 @@ func (a *attempt) start(now time.Time) {
 }
 
 // returnSlot records that the engine no longer works on the request.
-func (a *attempt) returnSlot(now time.Time, result cluster.Result) {
+func (a *attempt) returnSlot(now time.Time) {
 	n, p := a.engine, a.pair
 	p.usedAt = now
 	if a.r.Loads {
 		return
 	}
 	n.addRequestSeconds(now)
-	concurrent := 0
-	if result == cluster.Answered {
-		since := a.sentAt
-		if !a.beganAt.IsZero() {
-			since = a.beganAt
-		}
-		concurrent = n.concurrent(p, now, max(reorderTime, now.Sub(since)/4), a)
-		p.raiseLimit(concurrent, now)
-	}
 	n.running = slices.DeleteFunc(n.running, func(o *attempt) bool { return o == a })
 	p.busy--
 	n.freedAt = now
-	for _, o := range n.running {
-		if !o.firstEndAt.IsZero() {
-			continue
+	for _, o := range slices.Backward(n.running) {
+		if a.refused || !o.firstEndAt.IsZero() {
+			break
 		}
 		o.firstEndAt = now
-		if o.pair == p {
-			o.concurrentAtFirstEnd = concurrent
-			if a.sentAt.Sub(o.sentAt) > reorderTime { // then concurrent includes o
-				o.concurrentAtFirstEnd--
-			}
-		}
 	}
-	if a.probe && a.beganAt.IsZero() { // the probe has shown nothing
-		p.probing, p.probeAt = false, now.Add(time.Second)
+	if a.probe && a.servedFrom.IsZero() {
+		p.probing = false
+		p.pauseProbes(now)
 	}
 }

@@ -120,7 +120,7 @@ func (s *Scheduler) choose(round *round, r *cluster.Request, since time.Time, of
 		return ready
 	case r.Urgent && ready != nil:
 		return ready
-	case r.Urgent, r.Loads, best.free:
+	case r.Urgent, r.Loads, best.free, best == free:
 		return best
 	case free != nil && free.total() < best.total()+2*best.wait: // waiting counts more, because it also delays the requests behind
 		if round.now.Sub(since) < slotGrace || round.now.Sub(free.state.freedAt) >= slotGrace {
@@ -189,17 +189,27 @@ func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Request, for
 	lease := &cluster.Lease{Target: o.Target}
 	a := &attempt{r: r, engine: o.state, pair: o.pair, foreign: foreign, probe: o.probe && !o.free,
 		expectedPrefill: o.idlePrefill, uncached: o.cachedBytes == 0, cold: !o.warm}
+	a.freshBytes = max(r.PromptBytes-o.cachedBytes, 0) + r.ImageBytes
+	a.loading = a.cold || !o.pair.loadingSince.IsZero()
 	lease.Try = a.probe
 	a.start(round.now)
 	o.pair.addSaved(round.now, o.saved)
 	if a.cold {
 		a.assumeLoad(round.now, o)
 	}
+	if a.probe {
+		s.planRush(round, o)
+	}
+	lease.Crowded = func(retryAfter time.Duration) int {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return a.engineWasFull(retryAfter, time.Now())
+	}
 	lease.Began = func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		now := time.Now()
-		a.firstToken(now)
+		s.firstToken(a, now)
 		a.endLoad(now, viewLag)
 		s.dispatch(now)
 	}
@@ -208,7 +218,7 @@ func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Request, for
 		defer s.mu.Unlock()
 		if now := time.Now(); !a.done && !a.slotReturned {
 			a.slotReturned = true
-			a.returnSlot(now, cluster.Abandoned)
+			a.returnSlot(now)
 			s.dispatch(now)
 		}
 	}
@@ -228,7 +238,10 @@ func (s *Scheduler) finishAttempt(a *attempt, o cluster.Outcome) {
 	a.done = true
 	now := time.Now()
 	if o.Result == cluster.Full {
-		s.nodeWasFull(a, o.Slots, now)
+		a.nodeWasFull(o.Slots)
+	}
+	if a.refused {
+		s.takeBack(a, now)
 		return
 	}
 	switch o.Result {
@@ -236,8 +249,13 @@ func (s *Scheduler) finishAttempt(a *attempt, o cluster.Outcome) {
 		a.endLoad(now, viewLag)
 		a.pair.forgetPrompt(a.r.Prefix)
 	case cluster.Answered:
-		if !a.foreign {
+		worked := o.First > 0 // otherwise the engine refused the request for a reason in the request
+		if worked && !a.foreign {
 			s.learn(a, o, now)
+		}
+		if worked && !a.r.Loads && !a.slotReturned {
+			a.pair.servedAt = now
+			s.learnSlots(a, o, now)
 		}
 		a.endLoad(now, viewLag)
 	case cluster.Abandoned:
@@ -245,7 +263,7 @@ func (s *Scheduler) finishAttempt(a *attempt, o cluster.Outcome) {
 	}
 	a.endLoad(now, 0)
 	if !a.slotReturned {
-		a.returnSlot(now, o.Result)
+		a.returnSlot(now)
 	}
 	a.pair.breaker.ended(now, o)
 	s.queue.correctCost(a.r, o)

@@ -37,11 +37,12 @@ type offer struct {
 	ejectedFor time.Duration // how long the circuit breaker stays open
 	window     window        // the context that the request would have
 
-	warm  bool // the model is loaded with the options that the request needs
-	free  bool // the node has a free slot
-	probe bool // the request may be sent as a probe; see pair.probing
-	busy  int
-	limit int
+	warm    bool // the model is loaded with the options that the request needs
+	free    bool // the node has a free slot
+	probe   bool // the request may be sent as a probe; see slots.go
+	crowded bool // the engine would refuse the request; see crowded.go
+	busy    int
+	limit   int
 
 	// The parts of total.
 	wait     float64 // for a slot
@@ -126,6 +127,9 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Request, typical
 	if round.now.Sub(p.gaveUpAt) < forgivesAfter {
 		o.penalty += p.gaveUpAfter
 	}
+	if round.now.Before(p.avoidUntil) {
+		o.penalty += avoidPenalty
+	}
 	bytesPerToken := cmp.Or(m.bytesPerToken, guessBytes)
 	o.promptTokens = int(float64(r.PromptBytes) / bytesPerToken)
 	if s.settings.Load().Affinity && o.warm {
@@ -193,28 +197,37 @@ func (s *Scheduler) networkTime(id cluster.NodeID, r *cluster.Request) float64 {
 // answer on an otherwise idle node. findSlot returns how many times as long as there the request would take; see speeds.go.
 func (o *offer) findSlot(round *round, r *cluster.Request, answer float64) (slowdown float64) {
 	p, n := o.pair, o.state
-	if p.busy > p.limit { // learn from long answers before their end
-		p.raiseLimit(n.concurrent(p, round.now, time.Second, nil), round.now)
-	}
-	o.limit, o.busy = p.limit, p.busy+n.foreign // foreign requests may be for other models, but nobody reports that
+	o.limit, o.busy = p.slots(round.now), p.busy+n.foreign // foreign requests may be for other models, but nobody reports that
 	if p.reported {
 		o.busy = p.busy + p.others
 	}
-	if o.Slots.Total > 0 {
+	p.told = o.model.Slots
+	told := o.Slots.Total > 0 || p.told > 0
+	if o.Slots.Total > 0 { // all models share them
 		o.limit, o.busy = o.Slots.Total, n.requests()
+	} else if told {
+		o.limit = p.told
 	}
+	accepts := p.accepts(round.now)
+	if o.crowded = p.busy >= accepts; o.crowded {
+		round.recheckIn = min(round.recheckIn, p.relaxEvery)
+	}
+	o.limit = min(o.limit, max(accepts, 1))
 	busy := o.busy + round.reserved[p]
-	if o.free = busy < o.limit; o.free {
+	if o.free = busy < o.limit && !o.crowded; o.free {
 		return math.Sqrt(float64(n.requests() + 1))
 	}
 	slowdown = math.Sqrt(float64(max(n.requests(), 1)))
-	o.wait = answer * slowdown * float64(busy-o.limit+1) / float64(o.limit)
+	o.wait = answer * slowdown * float64(max(busy-o.limit, 0)+1) / float64(o.limit)
 	o.wait = max(o.wait, n.newestAnswerAge(p, round.now)) // an answer that has taken long will probably go on for as long again
+	if o.crowded {
+		return slowdown
+	}
 	// Each gateway may always have one request on a node, because the engine's own queue is fair between gateways.
 	// Heartbeats can be a second old. If the node is still full, it refuses the request, and reports its next free slot.
 	o.free = len(n.running) == 0 && round.reserved[p] == 0 && (!p.full || round.now.Sub(r.Since) >= refusableFor)
 	// A request that unloads its model waits inside the engine. Otherwise the next request would have to load the model again.
 	o.free = o.free || r.Unloads && busy == o.limit
-	o.probe = !o.free && o.Slots.Total == 0 && o.busy == o.limit && n.mayProbe(p, round.now)
+	o.probe = !o.free && !told && o.busy >= o.limit && o.busy < p.window() && n.mayProbe(p, round.now)
 	return slowdown
 }

@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -10,7 +11,7 @@ import (
 // engineState is what this gateway knows of an engine in addition to the View.
 type engineState struct {
 	id           cluster.EngineID
-	running      []*attempt // this gateway's requests there
+	running      []*attempt // this gateway's requests there, the oldest first
 	foreign      int        // requests of other gateways there, according to the last heartbeat
 	foreignSince time.Time  // when foreign was last 0
 	freedAt      time.Time  // when this gateway's last request there ended
@@ -37,16 +38,12 @@ type pair struct {
 	gaveUpAfter float64
 	gaveUpAt    time.Time
 
-	busy       int // this gateway's requests for the model there
-	limit      int // number of requests that the engine serves at a time
-	lateInARow int // consecutive requests within the limit that still waited inside the engine
-	// A probe is one request more than limit. It shows whether the engine serves it at the same time.
-	probing      bool
-	probeAt      time.Time // earliest time for the next probe
-	probedAt     time.Time // last probe
-	probeBackoff time.Duration
+	busy int // this gateway's requests for the model there
+	capacity
+	overlaps
+	crowding
 
-	// Another node knows its own engine best, and reports limit itself if reported is true.
+	// Another node knows its own engine best, and reports limit and extra itself if reported is true.
 	reported bool
 	full     bool // the node refused a request and has not reported a free slot since
 	others   int  // other gateways' requests for the model, if reported
@@ -93,7 +90,8 @@ func (s *Scheduler) engineState(id cluster.EngineID) *engineState {
 func (n *engineState) pair(model string) *pair {
 	p := n.pairs[model]
 	if p == nil {
-		p = &pair{name: model, limit: 1, probeBackoff: firstBackoff}
+		p = &pair{name: model, capacity: capacity{limit: 1, probeBackoff: firstBackoff}}
+		p.fastest = map[sizeClass]sample{}
 		n.pairs[model] = p
 	}
 	return p
@@ -149,9 +147,10 @@ func (n *engineState) newestAnswerAge(p *pair, now time.Time) float64 {
 	if n.foreign > 0 {
 		least = now.Sub(n.foreignSince)
 	}
-	for _, a := range n.running {
+	for _, a := range slices.Backward(n.running) {
 		if a.pair == p {
 			least = min(least, now.Sub(a.sentAt))
+			break
 		}
 	}
 	if least == math.MaxInt64 {

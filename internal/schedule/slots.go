@@ -7,106 +7,221 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Most engines do not report how many requests they serve at a time. This file learns it: pair.limit rises when the
-// engine has surely served more at a time, and falls when requests within the limit waited inside the engine. From time
-// to time a probe tests one request more.
+// Most engines do not tell how many requests they serve at a time. This file decides how many they get. A request beyond the
+// number that an engine has surely served at a time (see overlap.go) is a probe.
+//
+//  1. At first there is one probe. So there is after a probe has waited inside the engine, with growing pauses.
+//  2. If the engine has served more at a time than was known, it may get twice that number.
+//  3. With long prompts or whole answers, such a proof takes long. If there is little to lose, the number doubles without it: see rush.
+//  4. An engine that answers within milliseconds gets more as long as it stays so quick: see learnQuick.
+//  5. If requests within the known number wait inside the engine, the number falls.
 
 const (
 	firstBackoff = 5 * time.Second // until the next probe, after one that waited
 	maxBackoff   = 5 * time.Minute
-	// reorderTime is the greatest difference between the sending times of two requests that may arrive in the other order.
-	reorderTime = 20 * time.Millisecond
 	// lateAfter is how much later than expected, in seconds, a first token must come to show that the request waited.
 	lateAfter = 0.25
-	// minOverlap is how long another request must go on after a new one was sent, to be sure that the engine had both at a time.
-	minOverlap = 500 * time.Millisecond
+
+	rushEvery = 250 * time.Millisecond
+	// maxRush is the greatest number of requests that an engine gets without proof.
+	maxRush = 256
+	// maxRushFactor bounds that number for an engine that usually has few slots, as a multiple of the proven number.
+	maxRushFactor = 32
+
+	quickAnswer = 20 * time.Millisecond  // nobody minds to wait so long inside an engine
+	quickLasts  = 100 * time.Millisecond // after the last such answer; the next requests may be long ones
 )
 
-// learnSlots learns from a whole answer how many requests the engine served at a time.
-func (a *attempt) learnSlots(o cluster.Outcome, tokens, took float64, now time.Time) {
-	p, timed := a.pair, o.Total > 0 && o.Eval > 0
-	waited := boundedSeconds(o.Total - o.Load - o.Prefill - o.Eval)
-	if timed && a.onlyOwn && waited < lateAfter/5 && (a.firstEndAt.IsZero() || a.firstEndAt.Sub(a.sentAt) > minOverlap) {
-		p.raiseLimit(a.ahead+1, now) // it did not wait for the requests ahead of it
+// capacity is what is known about the number of requests for one model that an engine takes.
+type capacity struct {
+	limit      int // number of requests that the engine serves at a time
+	extra      int // number of probes that may be inside at any time; with 0, there is one from time to time
+	told       int // number of slots for the model, if the engine tells it
+	lateInARow int // consecutive requests within the limit that still waited inside the engine
+
+	probing      bool      // a probe has shown nothing yet
+	probeAt      time.Time // earliest time for the next single probe
+	probedAt     time.Time // last probe
+	probeBackoff time.Duration
+	waitedAt     time.Time // when a probe last turned out to have waited
+
+	rushPlanned bool
+	silence     time.Duration // until the first sign of the last answer that has not waited
+
+	quick   int // number of requests at a time that the engine has just answered quickly
+	quickAt time.Time
+}
+
+// slots returns the number of requests that the engine takes without a noticeable wait.
+func (c *capacity) slots(now time.Time) int {
+	if now.Sub(c.quickAt) < quickLasts {
+		return max(c.limit, c.quick)
 	}
-	if !a.beganAt.IsZero() {
+	return c.limit
+}
+
+// window returns the greatest number of requests inside the engine, probes included.
+func (c *capacity) window() int { return c.limit + max(c.extra, 1) }
+
+// mayProbe reports whether probes may now fill the window.
+func (n *engineState) mayProbe(p *pair, now time.Time) bool {
+	if p.reported {
+		return p.probeDue || p.extra > 0
+	}
+	return n.foreign == 0 && (p.extra > 0 || !p.probing && !now.Before(p.probeAt))
+}
+
+// raiseLimit takes a number of requests that the engine has surely served at a time.
+func (s *Scheduler) raiseLimit(n *engineState, p *pair, served int, now time.Time) {
+	if served <= p.limit || p.reported {
 		return
 	}
-	// The answer was not a stream, so firstToken was not called.
-	if timed {
-		a.learnLimit(now, waited > lateAfter)
+	p.extra = max(served, p.limit+p.extra-served)
+	p.limit, p.lateInARow, p.probeBackoff, p.probeAt = served, 0, firstBackoff, now
+	s.announceMoreSlots(n)
+}
+
+// planRush lets the window double soon after a probe, if there is little to lose. Requests that wait inside an engine
+// cannot go to another one, and are not in a fair order. Most engines are built for many requests. An Ollama must have shown that
+// it serves more than one, and be the only holder of the model.
+func (s *Scheduler) planRush(round *round, o *offer) {
+	n, p := o.state, o.pair
+	if p.rushPlanned || p.reported || !p.waitedAt.IsZero() {
+		return
 	}
-	wrote := o.Eval
-	if o.Total == 0 && o.OutputTokens >= 5 { // The engine reports no times. It wrote for at least as long as the fastest answer would take.
-		wrote = time.Duration(min(took, tokens*p.fastestGap) * float64(time.Second))
+	only, most := len(round.view.Holders(p.name)) == 1, 0
+	queues := o.Engine.Can().Queues
+	switch {
+	case queues && only && p.limit > 1:
+		most = min(maxRush, maxRushFactor*p.limit)
+	case !queues && (only || p.loaded != nil):
+		most = maxRush
 	}
-	if a.firstEndAt.Sub(now.Add(-wrote)) > max(reorderTime, wrote/4) {
-		p.raiseLimit(a.concurrentAtFirstEnd+1, now) // the engine was writing it before another answer ended
+	if p.window() >= most {
+		return
+	}
+	p.rushPlanned = true
+	s.after(rushEvery, func(now time.Time) {
+		p.rushPlanned = false
+		if provesSoon := p.silence > 0 && p.silence < rushEvery; !queues || !provesSoon {
+			s.rush(n, p, most, now)
+		}
+	})
+}
+
+// rush doubles the window up to most, if it is in use and no request seems to wait inside the engine.
+func (s *Scheduler) rush(n *engineState, p *pair, most int, now time.Time) {
+	used := p.busy > max(p.limit, p.window()*3/4)
+	if !used || p.reported || !p.waitedAt.IsZero() || n.probeIsOverdue(p, now) {
+		return
+	}
+	p.extra = max(p.extra, min(2*p.window(), most)-p.limit)
+	s.announceMoreSlots(n)
+}
+
+// probeIsOverdue reports whether a probe has been silent for clearly longer than the requests that have a slot.
+func (n *engineState) probeIsOverdue(p *pair, now time.Time) bool {
+	const slack = 100 * time.Millisecond
+	usual, longest := p.silence, time.Duration(0)
+	for _, a := range n.running {
+		switch {
+		case a.pair != p || !a.beganAt.IsZero():
+		case a.modelRequests > p.limit:
+			longest = max(longest, now.Sub(a.sentAt))
+		default:
+			usual = max(usual, now.Sub(a.sentAt))
+		}
+	}
+	return longest > usual*5/4+slack
+}
+
+// after calls f later, with the lock held. Then it sends the requests that can go.
+func (s *Scheduler) after(d time.Duration, f func(now time.Time)) {
+	time.AfterFunc(d, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		now := time.Now()
+		f(now)
+		s.dispatch(now)
+	})
+}
+
+// learnQuick takes the time of a whole answer. An engine that needs almost no time cannot show its slots. One request at a time
+// would leave it idle while requests and answers are on their way.
+func (a *attempt) learnQuick(now time.Time) {
+	p := a.pair
+	if now.Sub(a.sentAt) >= quickAnswer {
+		p.quick = max(p.quick-1, 0)
+		return
+	}
+	p.quick, p.quickAt = p.slots(now), now
+	if p.quick < 2*a.modelRequests {
+		p.quick++
 	}
 }
 
 // firstToken notes the time of the first token. If it came late, and soon after another answer ended, the request
 // waited for that answer's slot.
-func (a *attempt) firstToken(now time.Time) {
+func (s *Scheduler) firstToken(a *attempt, now time.Time) {
 	a.engine.addRequestSeconds(now)
 	a.beganAt, a.secondsAtBegin = now, a.engine.requestSeconds
 	a.pair.breaker.began(now)
-	late := now.Sub(a.sentAt).Seconds() > 2*a.expectedPrefill*math.Sqrt(float64(a.modelRequests))+lateAfter
-	a.learnLimit(now, late && !a.firstEndAt.IsZero() && now.Sub(a.firstEndAt).Seconds() >= 0.8*a.expectedPrefill)
+	usual := a.learnSilence(0, now)
+	afterAnEnd := !a.firstEndAt.IsZero() && now.Sub(a.firstEndAt).Seconds() >= 0.8*a.expectedPrefill
+	a.learnLimit(now, afterAnEnd && a.isLate(max(a.expectedPrefill, usual.Seconds()), now))
+	s.planCount(a.engine, a.pair, a.pair.confirmTime())
 }
 
-// concurrent returns how many answers of a model the engine has surely been writing at the same time, for at least the given time.
-// A younger answer proves nothing: the one before it may have ended without this gateway's knowledge. For an answer that is not a
-// stream the beginning is unknown. It counts if it was sent before the attempt that ends now, since the engine's queue is fair.
-func (n *engineState) concurrent(p *pair, now time.Time, lasting time.Duration, ends *attempt) (count int) {
-	for _, o := range n.running {
-		if o.pair == p && (o == ends || !o.beganAt.IsZero() && now.Sub(o.beganAt) > lasting || ends != nil && ends.sentAt.Sub(o.sentAt) > reorderTime) {
-			count++
-		}
-	}
-	return count
+// isLate reports whether the first sign of an answer took much longer than the given seconds, even for an engine that serves all
+// its requests at a time.
+func (a *attempt) isLate(alone float64, now time.Time) bool {
+	return now.Sub(a.sentAt).Seconds() > 2*alone*math.Sqrt(float64(a.modelRequests))+lateAfter
 }
 
-// raiseLimit takes a number of requests that the engine has surely served at a time.
-func (p *pair) raiseLimit(served int, now time.Time) {
-	if served > p.limit && !p.reported {
-		p.limit, p.lateInARow, p.probeBackoff, p.probeAt = served, 0, firstBackoff, now
+// learnSlots learns from a complete answer how many requests the engine takes.
+func (s *Scheduler) learnSlots(a *attempt, o cluster.Outcome, now time.Time) {
+	p, timed := a.pair, o.Total > 0 && o.Eval > 0
+	waited := timed && boundedSeconds(o.Total-o.Load-o.Prefill-o.Eval) > lateAfter
+	if a.beganAt.IsZero() { // not a stream, so firstToken was not called
+		usual := a.learnSilence(o.OutputTokens, now)
+		a.learnLimit(now, waited || !timed && usual > 0 && a.isLate(usual.Seconds(), now))
+	} else if waited && a.probe && p.extra > 0 {
+		a.learnLimit(now, true)
 	}
-}
-
-// mayProbe reports whether one more request than limit may now be sent as a probe.
-func (n *engineState) mayProbe(p *pair, now time.Time) bool {
-	if p.reported {
-		return p.probeDue
-	}
-	return p.busy == n.requests() && !p.probing && !now.Before(p.probeAt)
+	a.learnQuick(now)
+	s.learnOverlap(a, o, now)
 }
 
 // learnLimit takes whether the request waited inside the engine. It ends a probe, and lowers the limit after three late
 // requests in a row.
 func (a *attempt) learnLimit(now time.Time, late bool) {
 	p := a.pair
-	if p.reported { // the node learns its limit itself
-		p.probing = p.probing && !a.probe
-		return
-	}
+	p.probing = p.probing && !a.probe
 	switch {
+	case p.reported: // the node learns its limit itself
 	case a.probe && late && a.onlyOwn: // with foreign requests, it is unknown for which one it waited
-		p.probeAt = now.Add(p.probeBackoff)
-		p.probeBackoff = min(2*p.probeBackoff, maxBackoff)
+		if !a.sentAt.Before(p.waitedAt) { // probes that waited together count once
+			p.probeAt = now.Add(p.probeBackoff)
+			p.probeBackoff = min(2*p.probeBackoff, maxBackoff)
+		}
+		p.extra, p.waitedAt = 0, now
 	case a.probe:
-		p.probeAt = now.Add(time.Second)
-	case !a.onlyOwn || a.cold || a.modelRequests < 2 || a.modelRequests > p.limit || !p.probedAt.Before(a.sentAt):
+		p.pauseProbes(now)
+	case !a.onlyOwn || a.loading || a.modelRequests < 2 || a.modelRequests > p.limit || !p.probedAt.Before(a.sentAt):
 		// There may be another reason for the delay, such as a probe that overtook this request.
 	case !late:
 		p.lateInARow = 0
 	case p.lateInARow < 2: // a machine may stand still for a moment
 		p.lateInARow++
 	default:
-		p.limit, p.lateInARow = a.modelRequests-1, 0
-		p.probeAt = now.Add(p.probeBackoff)
+		p.limit = a.modelRequests - max(1, a.modelRequests/4)
+		p.extra, p.lateInARow, p.waitedAt, p.probeAt = 0, 0, now, now.Add(p.probeBackoff)
 	}
-	if a.probe {
-		p.probing = false
+}
+
+// pauseProbes follows a single probe that has shown nothing.
+func (c *capacity) pauseProbes(now time.Time) {
+	if next := now.Add(time.Second); next.After(c.probeAt) {
+		c.probeAt = next
 	}
 }

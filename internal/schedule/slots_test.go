@@ -26,7 +26,7 @@ func TestTheNumberOfSlotsIsLearnedUpAndDown(t *testing.T) {
 			if rate, best := float64(len(took))/120, float64(slots)/1.2; rate < 0.9*best {
 				t.Errorf("%d slots: %.2f answers a second of %.2f", slots, rate, best)
 			}
-			if e.most > slots+1 {
+			if e.most > 2*slots {
 				t.Errorf("%d slots: %d were inside at a time", slots, e.most)
 			}
 			if slots < 3 {
@@ -85,7 +85,10 @@ func TestSlotsAreLearnedFromAnswersThatBeginTogether(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := scheduler(t, Default(), loaded(ready("a", "m"), "m", 0))
 				p := s.engineState(cluster.EngineID{Node: "a"}).pair("m:latest")
-				p.limit, p.gap, p.fastestGap = 2, 0.01, 0.01
+				alone := s.Try(prompt(1), nil)
+				time.Sleep(answer)
+				alone.Done(cluster.Outcome{Result: cluster.Answered, First: answer, OutputTokens: 20})
+				p.limit = 2
 				stream, whole, probe := s.Try(prompt(1), nil), s.Try(prompt(1), nil), s.Try(prompt(1), nil)
 				if probe == nil || s.Try(prompt(1), nil) != nil {
 					t.Fatal("there must be exactly one probe")

@@ -18,11 +18,8 @@ const (
 	forgivesAfter = 5 * time.Minute
 )
 
-// learn updates speeds, lengths and slots from an answer.
+// learn updates speeds and lengths from an answer.
 func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
-	if o.First == 0 {
-		return // the engine refused the request for a reason in the request
-	}
 	p, m := a.pair, s.model(a.r.Key())
 	m.learnLength(a.r, o)
 	if a.cold {
@@ -40,7 +37,6 @@ func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 	}
 	p.answeredAt, p.gaveUpAfter = now, 0
 	tokens, took := a.writing(o, now)
-	a.learnSlots(o, tokens, took, now)
 	if took > 0 && tokens > 0 {
 		p.learnGap(took / tokens / math.Sqrt(a.meanRequests(now)))
 		m.answers = min(m.answers+1, 100)

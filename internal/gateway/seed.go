@@ -1,0 +1,57 @@
+package gateway
+
+import (
+	"math/rand/v2"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/resume"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
+
+// With a seed, another engine can repeat a broken answer. But a seed slows some engines: mlx_lm.server then serves the request alone, and
+// vLLM takes a slower sampler. So only engines with cluster.Abilities.CheapSeed get a seed that the client has not sent.
+
+// addSeed adds a seed to the body if the answer of such an engine may have to be repeated and could come out different.
+func (g *Gateway) addSeed(req *request) {
+	if g.cfg().Resume.Seed && g.needsSeed(req) {
+		req.replace(resume.WithSeed(req.Path, req.text, int(rand.Int32())))
+		req.seeded = true
+	}
+}
+
+func (g *Gateway) needsSeed(req *request) bool {
+	var checked resume.Facts
+	held := false
+	for r := range g.replicasFor(req.Model) {
+		held = true
+		can := r.Engine.Can()
+		facts := resume.Facts{Continues: can.Continues, Thinks: r.Model.Thinks}
+		if !can.CheapSeed || facts == checked {
+			continue
+		}
+		if checked = facts; resume.NeedsSeed(req.Path, req.text, facts) {
+			return true
+		}
+	}
+	return !held && resume.NeedsSeed(req.Path, req.text, resume.Facts{Continues: cluster.ByRendering})
+}
+
+// withoutSlowSeed returns the request without the gateway's seed, if that may slow the engine.
+func (req *request) withoutSlowSeed(e *cluster.Engine) *request {
+	if !req.seeded || e.Can().CheapSeed {
+		return req
+	}
+	text := req.body.Bytes() // a copy
+	body, _, err := rawjson.First(text)
+	if err != nil || !body.IsObject() {
+		return req
+	}
+	isSeed := func(key rawjson.Escaped) bool { return key.Is("seed") }
+	if options := body.Get("options"); options.IsObject() {
+		rawjson.Blank(options, isSeed)
+	}
+	rawjson.Blank(body, isSeed)
+	other := *req
+	other.body = rawjson.Pieces{text}
+	return &other
+}

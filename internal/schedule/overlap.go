@@ -1,0 +1,210 @@
+package schedule
+
+import (
+	"math/bits"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// This file finds out how many requests an engine has surely served at a time. A gateway does not see when a request gets a slot. It
+// sees the first sign of an answer: the first token of a stream, or the end of a whole answer. It also learns of each end a little late,
+// so an overlap of two answers proves something only if it lasts.
+
+const (
+	// reorderTime is the greatest difference between the sending times of two requests that may arrive in the other order.
+	reorderTime = 20 * time.Millisecond
+	// maxJitter is the most by which the times of two equal answers may differ, if neither has waited.
+	maxJitter = 50 * time.Millisecond
+	// trustedSamples is the number of similar answers after which the fastest one counts as the least possible time.
+	trustedSamples = 4
+	// suspectTime is the time of a first answer from which it may include a load that the View has not shown.
+	suspectTime = 10 * time.Second
+	// maxSpans bounds the number of ended answers that are kept.
+	maxSpans = 2048
+)
+
+// overlaps is what is kept to count the answers that an engine serves at a time.
+type overlaps struct {
+	ended        []span    // the oldest end first
+	beyondAt     time.Time // when an answer last ended while more requests than the limit were inside
+	countPlanned bool
+	fastest      map[sizeClass]sample
+}
+
+// span is a time in which a request surely had a slot.
+type span struct {
+	from, until time.Time // the zero time if that is unknown, or has not happened
+	sentAt      time.Time
+	inOrder     bool // the engine has put the request into its queue when it arrived
+	bytes       int  // of the prompt and its images
+}
+
+// sizeClass is equal for requests whose prompts and answers have lengths within a factor of two. tokens is 0 for a stream.
+type sizeClass struct {
+	stream        bool
+	bytes, tokens int
+}
+
+// sample is the shortest time to the first sign of an answer in a sizeClass.
+type sample struct {
+	took          time.Duration
+	bytes, tokens int
+	among         int // number of answers
+}
+
+// confirmTime returns how long streams must run side by side to count. A mistake matters most for an engine with one slot.
+func (c *capacity) confirmTime() time.Duration {
+	return max(400*time.Millisecond/time.Duration(c.limit), recountAfter)
+}
+
+const recountAfter = 50 * time.Millisecond
+
+// planCount counts the running streams after a while, so that long ones prove something before their end.
+func (s *Scheduler) planCount(n *engineState, p *pair, wait time.Duration) {
+	if p.countPlanned || p.reported || p.busy <= p.limit {
+		return
+	}
+	p.countPlanned = true
+	s.after(wait, func(now time.Time) {
+		p.countPlanned = false
+		begun, confirmed := 0, 0
+		for _, a := range n.running {
+			if a.pair != p || a.beganAt.IsZero() {
+				continue
+			}
+			if begun++; now.Sub(a.beganAt) >= p.confirmTime() {
+				confirmed++
+			}
+		}
+		s.raiseLimit(n, p, confirmed, now)
+		if begun > p.limit {
+			s.planCount(n, p, recountAfter)
+		}
+	})
+}
+
+// learnSilence takes the first sign of an answer. tokens is the length of a whole answer. It returns how long the fastest similar answer took,
+// 0 if there was none. It also notes since when the request has had its slot, as far as that shows.
+func (a *attempt) learnSilence(tokens int, now time.Time) (usual time.Duration) {
+	p, took := a.pair, now.Sub(a.sentAt)
+	if a.servedFrom = now; a.loading {
+		return 0
+	}
+	tokens = min(max(tokens, 0), maxTokens)
+	class := sizeClass{!a.beganAt.IsZero(), bits.Len(uint(a.freshBytes)), bits.Len(uint(tokens))}
+	best := p.fastest[class]
+	if best.among > 0 {
+		share := min(1, float64(a.freshBytes+1)/float64(best.bytes+1), float64(tokens+1)/float64(best.tokens+1))
+		least := time.Duration(share * float64(best.took))
+		// One sample may be too long: a stream may have waited for a probe whose end was not known yet, and any answer for a load.
+		sure := best.among > 1 || !class.stream && least < suspectTime
+		asFast := sure && (took-least).Abs() <= min(maxJitter, least/2)
+		if asFast || p.limit > 1 && best.among >= trustedSamples && took > least {
+			a.servedFrom = now.Add(-min(least, took))
+		}
+	}
+	usual = best.took
+	if a.mayHaveWaited() {
+		return usual
+	}
+	if best.among == 0 || took < best.took {
+		best.took, best.bytes, best.tokens = took, a.freshBytes, tokens
+	}
+	best.among++
+	p.fastest[class], p.silence = best, took
+	return usual
+}
+
+// mayHaveWaited reports whether the request may have waited for a slot before the first sign of its answer.
+func (a *attempt) mayHaveWaited() bool {
+	p := a.pair
+	switch withinLimit := a.modelRequests <= p.limit; {
+	case withinLimit && p.probedAt.Before(a.sentAt): // no probe can have overtaken it
+		return false
+	case !a.firstEndAt.IsZero():
+		return true
+	default: // the first token of a stream may come before the end of the answer for which it has waited
+		return !withinLimit && p.limit == 1 && !a.beganAt.IsZero()
+	}
+}
+
+// learnOverlap counts the requests that had a slot when a complete answer got its own.
+func (s *Scheduler) learnOverlap(a *attempt, o cluster.Outcome, now time.Time) {
+	n, p := a.engine, a.pair
+	if p.busy > p.limit {
+		p.beyondAt = now
+	}
+	if p.reported || p.beyondAt.Before(a.sentAt) || now.Sub(a.sentAt) < reorderTime {
+		return
+	}
+	own := a.span()
+	own.until = now
+	if from := a.reportedStart(o, now); from.Before(own.from) {
+		own.from = from
+	}
+	// With many slots, answers end often. So the margin shrinks, and costs at most a quarter of a slot.
+	at := own.from.Add(max(reorderTime, now.Sub(own.from)/4) / time.Duration(p.limit))
+	if at.After(now) && p.limit == 1 { // the end of another answer may be on its way
+		s.after(at.Sub(now), func(now time.Time) { s.raiseLimit(n, p, 1+n.servedBeside(a, own, at), now) })
+	} else {
+		s.raiseLimit(n, p, 1+n.servedBeside(a, own, at), now)
+	}
+	for len(p.ended) >= maxSpans || len(p.ended) > 0 && p.ended[0].until.Before(n.running[0].sentAt) {
+		p.ended = p.ended[1:]
+	}
+	ended := own
+	if a.beganAt.IsZero() && !a.loading && a.firstEndAt.IsZero() { // no slot has become free for it
+		ended.from = a.sentAt
+	}
+	p.ended = append(p.ended, ended)
+}
+
+// servedBeside counts the other requests that had a slot from the beginning of an attempt's span until the given time.
+func (n *engineState) servedBeside(a *attempt, own span, until time.Time) (count int) {
+	for _, other := range n.running {
+		if other != a && other.pair == a.pair && other.span().startsBefore(own) {
+			count++
+		}
+	}
+	for _, other := range slices.Backward(a.pair.ended) {
+		if !other.until.After(until) {
+			break
+		}
+		if other.startsBefore(own) {
+			count++
+		}
+	}
+	return count
+}
+
+func (a *attempt) span() span {
+	// Requests that wait for a load get the slot in any order.
+	return span{from: a.servedFrom, sentAt: a.sentAt, inOrder: !a.loading, bytes: a.r.PromptBytes + a.r.ImageBytes}
+}
+
+// reportedStart returns when the request got its slot according to the engine's times. Without them, it returns now.
+func (a *attempt) reportedStart(o cluster.Outcome, now time.Time) time.Time {
+	if o.Total <= 0 || o.Eval <= 0 || o.Prefill < 0 {
+		return now
+	}
+	start := a.beganAt.Add(-o.Prefill)
+	if a.beganAt.IsZero() {
+		start = now.Add(-o.Prefill).Add(-o.Eval)
+	}
+	if start.Before(a.sentAt) {
+		return a.sentAt
+	}
+	return start
+}
+
+// startsBefore reports whether a request surely got its slot no later than another one. An engine's queue is fair, but a much
+// larger prompt takes longer to get there.
+func (s span) startsBefore(other span) bool {
+	const smallPrompt = 4 << 10
+	if !s.from.IsZero() && !s.from.After(other.from) {
+		return true
+	}
+	return s.inOrder && other.sentAt.Sub(s.sentAt) > reorderTime && s.bytes <= 2*other.bytes+smallPrompt
+}
