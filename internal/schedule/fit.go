@@ -23,7 +23,7 @@ const (
 func (s *Scheduler) whyUnfit(replica cluster.Replica, r *cluster.Request, tried []cluster.EngineID, digest string) string {
 	n := replica.Node
 	switch {
-	case replica.Engine != nil && replica.Engine.RouteFor(r) == "":
+	case replica.Engine != nil && !replica.Engine.Has(r.Path) && replica.Engine.RouteFor(r) == "":
 		return noRoute
 	case slices.Contains(tried, replica.ID()):
 		return wasTried
