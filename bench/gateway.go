@@ -144,7 +144,7 @@ func (s *stage) start(ctx context.Context, name string, w workload) (*gateway, e
 	switch name {
 	case direct:
 	case ollamamax, second:
-		err = s.cluster(g, engines, !w.choice)
+		err = s.cluster(g, engines, w.name == slowStreams)
 	default:
 		g.addr = freeAddr()
 		var id int
@@ -163,7 +163,8 @@ func (s *stage) start(ctx context.Context, name string, w workload) (*gateway, e
 	return g, nil
 }
 
-// cluster starts a node for each engine. Set unlimited if the engines take any number of requests at once.
+// cluster starts a node for each engine. The nodes have default settings. With unlimited they are told of many slots, because more clients
+// arrive at once than the default queue holds.
 func (s *stage) cluster(g *gateway, engines []string, unlimited bool) error {
 	for i, engine := range engines {
 		addr := freeAddr()

@@ -90,9 +90,20 @@ func appendEntry(report []byte, engine, name string, value int) []byte {
 	return binary.BigEndian.AppendUint16(append(report, nameDigest(engine, name)...), uint16(min(value, math.MaxUint16)))
 }
 
-// ReportedBusy returns the number of requests at an engine other than the main one, from its node's Slots.
-func ReportedBusy(report, engine string) int {
-	busy, _ := findEntry(report, engine, busySuffix)
+// OthersBusy returns the number of requests at each of a node's other engines, from its Slots. Idle engines are left out.
+func (s *Scheduler) OthersBusy(id cluster.NodeID, report string) (busy map[string]int) {
+	n := s.deps.View().Node(id)
+	if n == nil {
+		return nil
+	}
+	for _, other := range n.OtherEngines {
+		if requests, found := findEntry(report, other.Engine.Name, busySuffix); found {
+			if busy == nil {
+				busy = map[string]int{}
+			}
+			busy[other.Engine.Name] = requests
+		}
+	}
 	return busy
 }
 
