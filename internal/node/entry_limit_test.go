@@ -2,20 +2,46 @@ package node
 
 import (
 	"bytes"
+	"encoding/json"
 	"log/slog"
 	"strings"
 	"testing"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/mesh"
 )
 
-func TestANodeSaysOnceThatItsEntryIsTooLarge(t *testing.T) {
+func TestAnEngineWithTooManyModelsDoesNotSilenceItsNode(t *testing.T) {
+	engine := func(name string, size int) cluster.EngineState {
+		return cluster.EngineState{
+			Engine: &cluster.Engine{Name: name, Condition: cluster.EngineReady}, Models: []cluster.Model{{Name: strings.Repeat("m", size)}},
+		}
+	}
 	var log bytes.Buffer
-	var data []byte
-	entry := reportingLargeEntry(slog.New(slog.NewTextHandler(&log, nil)), func() (uint64, []byte) { return 1, data })
-	for _, step := range []struct{ over, reports int }{{0, 0}, {1, 1}, {2, 1}, {0, 1}, {1, 2}} {
-		data = make([]byte, mesh.MaxEntry+step.over)
-		if _, got := entry(); len(got) != len(data) || strings.Count(log.String(), "limit of 4 MiB") != step.reports {
+	var version uint64
+	var whole []byte
+	entry := reportingLargeEntry(slog.New(slog.NewTextHandler(&log, nil)), func() (uint64, []byte) { return version, whole })
+	for _, step := range []struct {
+		main, other int
+		down        string // the engine's name for people
+		reports     int
+	}{
+		{1, 1, "", 0}, {1, mesh.MaxEntry, "pc/box", 1}, {2, mesh.MaxEntry, "pc/box", 1}, {1, 1, "", 1}, {mesh.MaxEntry, 1, "pc", 2},
+	} {
+		version++
+		whole, _ = json.Marshal(cluster.Node{Name: "pc", EngineState: engine("", step.main), OtherEngines: []cluster.EngineState{engine("box", step.other)}})
+		var told cluster.Node
+		gotVersion, data := entry()
+		if err := json.Unmarshal(data, &told); err != nil || len(data) > mesh.MaxEntry || gotVersion != version {
+			t.Fatalf("%+v: %d bytes of version %d, %v", step, len(data), gotVersion, err)
+		}
+		for e := range told.Targets() {
+			isDown := e.Engine.Condition == cluster.EngineDown && strings.Contains(e.Engine.Why, "limit of 4 MiB")
+			if isDown != (e.Name() == step.down) || isDown != (len(e.Models) == 0) {
+				t.Errorf("%+v: %s has %d models, and is %+v", step, e.Name(), len(e.Models), e.Engine)
+			}
+		}
+		if strings.Count(log.String(), "limit of 4 MiB") != step.reports {
 			t.Fatalf("%+v: %s", step, &log)
 		}
 	}
