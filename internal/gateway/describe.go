@@ -157,6 +157,9 @@ func (g *Gateway) show(x *exchange) {
 	for r := range g.replicasFor(req.Model) {
 		found = found && !(r.Engine.Has(req.Path) && r.Serves())
 	}
+	if r, ok := g.onlyInReserve(x, req.Model); ok && !found {
+		other, found = r, !r.Engine.Has(req.Path)
+	}
 	if !found {
 		g.dispatch(x, req)
 		return

@@ -35,7 +35,7 @@ func (g *Gateway) tryTranslations(req *request) error {
 	var refused error
 	var tried []string // and found good
 	left := false
-	for _, holder := range g.deps.View().Holders(req.Key()) {
+	for _, holder := range holdersFor(g.deps.View(), req) {
 		for {
 			route := req.translatesFor(holder.Engine)
 			if route == "" || slices.Contains(tried, route) {
