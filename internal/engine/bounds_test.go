@@ -15,7 +15,8 @@ func TestAnOllamaThatAnswers200WithAnErrorKeepsItsModels(t *testing.T) {
 	defer e.closeIdle()
 	probedStatus(t, e)
 	at.run(anOllama.with("/api/tags", `{"error":"the disk is gone"}`))
-	if got := probedStatus(t, e); got.Engine.Condition != cluster.EngineDown || !strings.Contains(got.Engine.Why, "the disk is gone") || len(got.Models) != 1 {
+	got := probedStatus(t, e)
+	if got.Engine.Condition != cluster.EngineDown || !strings.Contains(got.Engine.Why, "the disk is gone") || len(got.Models) != 1 {
 		t.Errorf("%+v", got)
 	}
 }

@@ -80,7 +80,8 @@ func (e *Engine) send(r *http.Request) (*http.Response, error) {
 	switch reuse := e.kind().reuse; {
 	case base.Scheme != "http", r.Body != nil && r.Body != http.NoBody && r.GetBody == nil:
 		r.Close = reuse == reuseNone
-		return e.transport.RoundTrip(r)
+		resp, err := e.transport.RoundTrip(r)
+		return resp, blameProxy(err)
 	case reuse == reuseAll:
 		return e.client.RoundTrip(r)
 	}

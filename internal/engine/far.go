@@ -2,6 +2,8 @@ package engine
 
 import (
 	"context"
+	"errors"
+	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -52,4 +54,12 @@ func (e *Engine) proxy() func(*http.Request) (*url.URL, error) {
 		}
 		return fromEnvironment(r.URL)
 	}
+}
+
+// blameProxy makes a failed connection to the proxy a dial error that says nothing about the engine. It returns other errors as they are.
+func blameProxy(err error) error {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "proxyconnect" {
+		return &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("cannot reach the proxy that HTTPS_PROXY names: " + op.Err.Error())}
+	}
+	return err
 }

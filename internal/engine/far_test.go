@@ -41,7 +41,8 @@ func tunnelTo(addr string) http.HandlerFunc {
 
 func TestAHostedServiceIsReachedAtItsPathThroughTheProxy(t *testing.T) {
 	for _, path := range []string{"/api/v1", "/v1beta/openai"} {
-		service := httptest.NewTLSServer(product{gets: map[string]string{path + "/models": listOf(`{"id":"m"}`)}, posts: []string{path + "/chat/completions"}})
+		list := map[string]string{path + "/models": listOf(`{"id":"m"}`)}
+		service := httptest.NewTLSServer(product{gets: list, posts: []string{path + "/chat/completions"}})
 		defer service.Close()
 		proxy := newBox(t, tunnelTo(service.Listener.Addr().String()))
 		for name, value := range map[string]string{"HTTPS_PROXY": proxy.URL, "https_proxy": proxy.URL, "NO_PROXY": "", "no_proxy": ""} {
@@ -68,6 +69,10 @@ func TestAHostedServiceIsReachedAtItsPathThroughTheProxy(t *testing.T) {
 			t.Errorf("%s: a prompt gets %d; the service is asked every %d s", path, resp.StatusCode, e.probeEvery())
 		}
 		e.closeIdle()
+		proxy.Close()
+		if got := probedStatus(t, e).Engine; got.Cause != cluster.CauseOther || !strings.Contains(got.Why, "HTTPS_PROXY") {
+			t.Errorf("without the proxy: %+v", got)
+		}
 	}
 }
 

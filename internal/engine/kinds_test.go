@@ -76,7 +76,9 @@ var (
 		posts: []string{chatRoute, "/v1/messages/count_tokens", "/infill"},
 	}
 	anMLX = product{
-		gets:   map[string]string{"/v1/models": listOf(`{"id": "a/m", "object": "model", "created": 1}`, `{"id": "a/n", "object": "model", "created": 1}`)},
+		gets: map[string]string{
+			"/v1/models": listOf(`{"id": "a/m", "object": "model", "created": 1}`, `{"id": "a/n", "object": "model", "created": 1}`),
+		},
 		posts:  []string{chatRoute, completionsRoute},
 		header: map[string]string{"Server": "BaseHTTP/0.6 Python/3.12.1"},
 	}
@@ -241,6 +243,11 @@ func TestEachKindIsFoundOutWithoutAnyWork(t *testing.T) {
 			name: "another server that looks for the model before the route", way: cluster.ByRepeating,
 			server: product{gets: map[string]string{"/v1/models": listOf(`{"id":"m"}`)}},
 			want:   Status{Engine: cluster.Engine{Kind: cluster.OpenAI, Routes: basic}, Models: models{{Name: "m"}}, Loaded: loaded{{Name: "m"}}},
+		},
+		{
+			name: "a service that limits the rate", way: cluster.ByRepeating, never: "/v1/responses",
+			server: product{gets: map[string]string{"/v1/models": listOf()}, unknown: http.StatusTooManyRequests},
+			want:   Status{Engine: cluster.Engine{Kind: cluster.OpenAI, Routes: basic}},
 		},
 		{
 			name: "another server that refuses all empty requests alike", way: cluster.ByRepeating,

@@ -119,7 +119,8 @@ func (e *Engine) ollamaModels(tags, list []byte) []cluster.Model {
 			continue
 		}
 		models = append(models, cluster.Model{
-			Name: name, Thinks: hasWord(m.Get("capabilities"), "thinking"), Digest: digestField(m), Size: m.Get("size").Int(), ModifiedAt: timeField(m, "modified_at"),
+			Name: name, Thinks: hasWord(m.Get("capabilities"), "thinking"),
+			Digest: digestField(m), Size: m.Get("size").Int(), ModifiedAt: timeField(m, "modified_at"),
 			Runner: cluster.RunnerOf(json.RawMessage(m.Raw)), Tags: json.RawMessage(m.Raw), V1: v1[name],
 		})
 	}

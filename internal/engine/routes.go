@@ -32,8 +32,8 @@ func (e *Engine) routes(ctx context.Context) ([]string, error) {
 		if err != nil && !r.Extra {
 			return nil, err
 		}
-		if timedOut(err) {
-			break // a proxy may drop requests for routes that it does not know
+		if timedOut(err) || status == http.StatusTooManyRequests {
+			break // a proxy may drop requests for routes that it does not know, and a service may take only a few requests
 		}
 		statuses[r.Path] = status
 	}
@@ -41,13 +41,17 @@ func (e *Engine) routes(ctx context.Context) ([]string, error) {
 }
 
 // routesBy decides which routes a server has, by the statuses of its responses to empty requests. 0 means no response.
+// Of the routes that were not asked for, only the usual ones count.
 func routesBy(statuses map[string]int) (have []string) {
+	usual := []string{chatRoute, completionsRoute, embeddingsRoute}
 	unknown := statuses[unknownRoute] // 200 for LM Studio
 	tellsApart := unknown != statuses[chatRoute] || lacksRoute(unknown)
 	for _, r := range cluster.ModelRoutes {
-		status := statuses[r.Path]
+		status, asked := statuses[r.Path]
 		turnedAway := status/100 == 3 || status == http.StatusUnauthorized || status == http.StatusForbidden
 		switch {
+		case !asked && slices.Contains(usual, r.Path):
+			have = append(have, r.Path)
 		case lacksRoute(status), tellsApart && status == unknown:
 		case r.Extra && (turnedAway || !tellsApart):
 		default:
@@ -55,7 +59,7 @@ func routesBy(statuses map[string]int) (have []string) {
 		}
 	}
 	if have == nil { // the server looks for the model before it looks at the route
-		return []string{chatRoute, completionsRoute, embeddingsRoute}
+		return usual
 	}
 	return have
 }

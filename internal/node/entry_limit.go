@@ -51,7 +51,8 @@ func withoutLargestLists(entry []byte) (shortened []byte, engines []string) {
 			break
 		}
 		t.Engine.Condition, t.Engine.Cause = cluster.EngineDown, cluster.CauseOther
-		t.Engine.Why = fmt.Sprintf("the node cannot send the list of its %d models: %v: delete some models", len(t.Models), bounded.TooLarge(mesh.MaxEntry))
+		t.Engine.Why = fmt.Sprintf("the node cannot send the list of its %d models: %v: delete some models",
+			len(t.Models), bounded.TooLarge(mesh.MaxEntry))
 		t.Models, t.Loaded, engines = []cluster.Model{}, []cluster.Loaded{}, append(engines, t.Name())
 		if t.IsMain() {
 			self.Blobs = nil
