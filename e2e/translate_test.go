@@ -50,9 +50,17 @@ func TestTheOllamaCommandUsesAClusterWithoutAnyOllama(t *testing.T) {
 			}
 		}
 	}
+	// What a llama-server does otherwise than an Ollama must not show.
+	const begun = `{"model":"noise","stream":false,"options":{"num_predict":4},
+		"messages":[{"role":"user","content":"Hello"},{"role":"assistant","content":"BEGUN"}]}`
+	if status, text := ask(t, "POST", c[1].url+"/api/chat", begun); status != 200 || strings.Contains(text, "BEGUN") {
+		t.Errorf("an answer that the client has begun: %d %s", status, text)
+	}
+	if status, text := ask(t, "POST", c[1].url+"/api/generate", `{"model":"noise","prompt":"a","suffix":"c"}`); status != 400 {
+		t.Errorf("a suffix: %d %s", status, text)
+	}
 	_, direct = ask(t, "POST", c[1].engine+"/v1/embeddings", `{"input":"Hello"}`)
-	_, translated := ask(t, "POST", c[0].url+"/api/embed", `{"model":"embed","input":"Hello"}`)
-	want, got := gjson.Get(direct, "data.0.embedding").Array(), gjson.Get(translated, "embeddings.0").Array()
+	want, got := gjson.Get(direct, "data.0.embedding").Array(), gjson.Parse(ollama(t, c[0].url, "run", "embed", "Hello")).Array()
 	if len(want) == 0 || len(got) != len(want) {
 		t.Fatalf("a vector of %d numbers, want %d", len(got), len(want))
 	}

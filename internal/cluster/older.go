@@ -76,7 +76,7 @@ func olderAbilities(kind EngineKind) Abilities {
 	case Ollama:
 		return Abilities{AnyRoute: true, Stores: true, Cloud: true, TellsSizes: true, Cuts: true, CheapSeed: true, Queues: true, Continues: ByRendering}
 	case LlamaServer:
-		return Abilities{TellsContext: true, StreamsTools: true, Charset: true, CheapSeed: true, Continues: ByPrefill}
+		return Abilities{TellsContext: true, StreamsTools: true, IgnoresSuffix: true, Charset: true, CheapSeed: true, Continues: ByPrefill}
 	}
 	return Abilities{Continues: ByRepeating}
 }

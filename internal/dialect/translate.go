@@ -18,6 +18,8 @@ type Source struct {
 	Called string
 	// Seeded says that the seed in Body is not the client's. It is left out where a form has none.
 	Seeded bool
+	// NoSuffix says that the engine would silently ignore a suffix, although its form has one.
+	NoSuffix bool
 	// Hold reserves so many more bytes of memory, or returns why it cannot. It may be nil.
 	Hold func(bytes int64) error
 }
@@ -81,16 +83,20 @@ func Translate(s Source, route string) (*Translation, error) {
 		return nil, p.err
 	}
 	to, _ := FormOf(route)
+	asked := Asked{Form: from, Model: s.Model, Stream: p.stream, Usage: p.usage, Tools: p.clientTools}
+	if from == Responses {
+		asked.Request = body
+	}
+	if s.NoSuffix && p.suffix != nil {
+		p.cannotSay("suffix")
+	}
 	p.seeded = s.Seeded
+	p.stream = p.stream || p.continues // in a whole answer, a llama-server repeats the beginning that it was given
 	request := promptCodecs[to].write(p)
 	if p.err != nil {
 		return nil, p.err
 	}
 	request["model"], request["stream"] = s.Called, p.stream
-	asked := Asked{Form: from, Model: s.Model, Stream: p.stream, Usage: p.usage, Tools: p.clientTools}
-	if from == Responses {
-		asked.Request = body
-	}
 	answer := func(resp *http.Response, sent time.Time) error { return asked.Answer(resp, to, sent) }
 	return &Translation{Body: request.encode(), Dropped: p.dropped, Answer: answer}, nil
 }

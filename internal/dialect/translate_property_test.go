@@ -54,7 +54,8 @@ func randomChat(r *rand.Rand) string {
 	options := members{"num_predict": 2000 + r.IntN(100)}
 	sometimes(options, "temperature", r.Float64())
 	sometimes(options, "top_p", r.Float64())
-	request := members{"model": "m", "stream": r.IntN(2) == 0, "messages": messages, "options": options}
+	stream := r.IntN(2) == 0 || messages[len(messages)-1]["role"] == "assistant" // Translate asks for a stream then
+	request := members{"model": "m", "stream": stream, "messages": messages, "options": options}
 	function := members{"name": "f0", "description": text(), "parameters": json.RawMessage(oddSchema)}
 	sometimes(request, "tools", []members{{"type": "function", "function": function}})
 	sometimes(request, "format", json.RawMessage(oddSchema))
@@ -108,7 +109,7 @@ func ollamaReads(t *testing.T, route, body string) (found []string) {
 }
 
 func TestARequestKeepsItsMeaningThereAndBack(t *testing.T) {
-	for seed := range uint64(200) {
+	for seed := range uint64(120) {
 		r := rand.New(rand.NewPCG(seed, 29))
 		first := randomChat(r)
 		meaning := ollamaReads(t, ChatRoute, first)

@@ -25,8 +25,9 @@ const (
 
 var llamaServerKind = &kind{
 	id: cluster.LlamaServer, name: "llama-server", usualURL: llamaServerURL, defaultURL: llamaServerURL,
-	reuse:     reuseNone, // it announces that it keeps a connection, and closes it after each stream
-	can:       cluster.Abilities{TellsContext: true, StreamsTools: true, Charset: true, CheapSeed: true, Continues: cluster.ByPrefill},
+	reuse: reuseNone, // it announces that it keeps a connection, and closes it after each stream
+	can: cluster.Abilities{TellsContext: true, StreamsTools: true, IgnoresSuffix: true, Charset: true, CheapSeed: true,
+		Continues: cluster.ByPrefill},
 	recognize: (*Engine).isLlamaServer, probe: (*Engine).probeLlamaServer, often: true, describe: (*Engine).describeLlamaServer,
 	start: (*Engine).startLlamaServer, servesFiles: true,
 }

@@ -95,7 +95,7 @@ func (s *stream) answerFor(e *cluster.Engine, memory *loan) (resume.Answer, erro
 	if route == "" {
 		return a, nil
 	}
-	t, err := s.req.translate(route, s.req.Model, memory)
+	t, err := s.req.translate(e, s.req.Model, memory)
 	if err == nil {
 		err = memory.take(int64(t.Body.Len()))
 	}

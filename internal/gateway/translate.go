@@ -33,19 +33,20 @@ func (g *Gateway) tryTranslations(req *request) error {
 		return nil
 	}
 	var refused error
-	var tried []string // and found good
-	left := false
-	for _, holder := range holdersFor(g.deps.View(), req) {
+	var tried []translationWay // and found good
+	holders := holdersFor(g.deps.View(), req)
+	for _, holder := range holders {
 		for {
 			route := req.translatesFor(holder.Engine)
-			if route == "" || slices.Contains(tried, route) {
+			way := translationWay{route, holder.Engine.Can().IgnoresSuffix}
+			if route == "" || slices.Contains(tried, way) {
 				break
 			}
 			memory := loan{of: &g.bodies}
-			_, err := req.translate(route, req.Model, &memory)
+			_, err := req.translate(holder.Engine, req.Model, &memory)
 			memory.giveBack()
 			if err == nil {
-				tried = append(tried, route)
+				tried = append(tried, way)
 				break
 			}
 			if refused == nil {
@@ -53,12 +54,17 @@ func (g *Gateway) tryTranslations(req *request) error {
 			}
 			req.Instead = slices.DeleteFunc(slices.Clone(req.Instead), func(r string) bool { return r == route })
 		}
-		left = left || holder.Engine.RouteFor(&req.Request) != ""
 	}
-	if left {
+	if refused == nil || slices.ContainsFunc(holders, func(r cluster.Replica) bool { return r.Engine.RouteFor(&req.Request) != "" }) {
 		return nil
 	}
 	return refused
+}
+
+// translationWay is all that a translation's success depends on, beside the request.
+type translationWay struct {
+	route    string
+	noSuffix bool
 }
 
 // untranslatable returns the client's error for a translation that has failed.
@@ -71,17 +77,18 @@ func untranslatable(req *request, to cluster.Target, route string, err error) er
 		"Change that field, or use %[4]s", req.Model, to.Name(), req.Path, route, field))
 }
 
-// translate returns the request in the form of a route, for an engine that has a name for the model.
-func (req *request) translate(route, called string, memory *loan) (*dialect.Translation, error) {
-	source := dialect.Source{Route: req.Path, Body: req.text, Model: req.Model, Called: called, Seeded: req.seeded, Hold: memory.take}
-	return dialect.Translate(source, route)
+// translate returns the request in the form that an engine reads. called is the engine's name for the model.
+func (req *request) translate(e *cluster.Engine, called string, memory *loan) (*dialect.Translation, error) {
+	source := dialect.Source{Route: req.Path, Body: req.text, Model: req.Model, Called: called,
+		Seeded: req.seeded, NoSuffix: e.Can().IgnoresSuffix, Hold: memory.take}
+	return dialect.Translate(source, req.translatesFor(e))
 }
 
 // sendTranslated is sendLeased for an engine that lacks the client's route. It returns the response in the client's form.
 func (g *Gateway) sendTranslated(ctx context.Context, x *exchange, req *request, a *answer, route string) (*http.Response, error) {
 	memory := &loan{of: &g.bodies}
 	called, _ := g.calledBy(a.target, req)
-	t, err := req.translate(route, called, memory)
+	t, err := req.translate(a.target.Engine, called, memory)
 	if err != nil { // the memory is short, or the holder is new
 		memory.giveBack()
 		return nil, refusedError(untranslatable(req, a.target, route, err).Error())

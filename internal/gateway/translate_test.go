@@ -276,6 +276,19 @@ func TestAFieldThatCannotBeTranslatedGoesToAHolderOfTheClientsFormOrIsRefused(t 
 	}
 }
 
+func TestASuffixIsRefusedIfTheEngineWouldIgnoreIt(t *testing.T) {
+	h := newMixedHouse(t, enginetest.KindOpenAI, []string{dialect.ChatCompletionsRoute, dialect.CompletionsRoute})
+	const body = `{"model":"m","prompt":"a","suffix":"c"}`
+	got, sent := do(h, "POST", dialect.GenerateRoute, body), h.takeSent()
+	if got.Code != 200 || len(sent) != 1 || !strings.Contains(sent[0], `"suffix":"c"`) {
+		t.Errorf("%d %s; the engine got %q", got.Code, got.Body, sent)
+	}
+	h.nodes[0].Engine.Abilities.IgnoresSuffix = true
+	if got := do(h, "POST", dialect.GenerateRoute, body); got.Code != 400 || !strings.Contains(got.Body.String(), "suffix") {
+		t.Errorf("%d %s", got.Code, got.Body)
+	}
+}
+
 func TestATranslatedChatGetsASeedAsAnUntranslatedOneDoes(t *testing.T) {
 	h := newMixedHouse(t, enginetest.KindOpenAI, chatOnly)
 	h.nodes[0].Engine.Abilities.CheapSeed = true
