@@ -91,3 +91,25 @@ var (
 
 // ReserveSlots is how many requests a reserve gets at a time, unless its settings name a number.
 const ReserveSlots = 32
+
+// The defaults of a reserve's settings.
+const (
+	DefaultDailyTokens Tokens = 1_000_000
+	DefaultMaxWait            = 30 * time.Second
+	DefaultTimeout            = 2 * time.Minute
+)
+
+// Tokens is a number of tokens in the settings or in a flag.
+type Tokens int64
+
+// ParseTokens reads a number such as 50000, 200k or 1.5M.
+func ParseTokens(text string) (Tokens, error) {
+	limit, err := ParseLimit(text + " tokens/d")
+	if err != nil {
+		return 0, fmt.Errorf("%.40q is no number of tokens: write it like 50000, 200k or 1.5M", text)
+	}
+	return Tokens(limit.Count), nil
+}
+
+// IDHeader has the cluster's id in the list of models for a request with BarHeader. So a cluster notices that a reserve is itself.
+const IDHeader = "X-Ollamamax-Cluster"
