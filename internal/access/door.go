@@ -40,6 +40,7 @@ const allowedHeaders = "Authorization,Content-Type,User-Agent,Accept,X-Requested
 	"Anthropic-Version,Anthropic-Beta,Anthropic-Dangerous-Direct-Browser-Access"
 
 const exposedHeaders = "X-Ollamamax-Node,X-Request-Id,Retry-After,X-RateLimit-Limit,X-RateLimit-Remaining,X-RateLimit-Reset,X-Ollamamax-Dropped,X-Ollamamax-Cut," +
+	"X-Ollamamax-Other-Version," +
 	"X-Ollamamax-Reserve"
 
 // Door returns a handler that protects next from web pages. It refuses pages of foreign origins. If the listener is on loopback only, it also

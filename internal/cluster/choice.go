@@ -6,83 +6,102 @@ import (
 	"strings"
 )
 
-// choose decides which model a name means on a route, if nodes hold different models under that name. It considers only
-// nodes whose engines serve the route. It prefers, in this order:
+// candidate is one of the different models of a name. Each number is greater for the better one.
+type candidate struct {
+	model    Model
+	native   int // 1 if an engine with it needs no translation
+	personal int // 1 if a person put it into the viewer's main engine
+	agreed   int // 2 if its digest is agreed, 1 if that of its variant is
+	own      int // 2 if the viewer's main engine holds it, 1 if another of its engines does
+	alive    int // 1 if a living node holds it
+	main     int // 1 if a main engine holds it
+	count    int // engines on living nodes that hold it
+}
+
+// rank returns the different models of a name whose engines can serve a request, the chosen one first. It prefers, in this order:
 //
-//  1. the model that a person put on the viewer's machine
-//  2. the agreed digest, or else its variant, if a living node holds it
-//  3. the model that the viewer holds
-//  4. a model that a living node holds
-//  5. the model that most living nodes hold
-//  6. the newest model
-func (v *View) choose(replicas []Replica, path string) (Model, bool) {
-	type candidate struct {
-		model    Model
-		personal int // 1 if a person put it on the viewer's machine
-		agreed   int // 2 if its digest is agreed, 1 if that of its variant is
-		own      int // 1 if the viewer holds it
-		alive    int // 1 if a living node holds it
-		count    int // living nodes that hold it
-	}
-	var candidates []*candidate
-	for _, r := range replicas {
-		n, m := r.Node, r.Model
-		if !r.Engine.Has(path) {
+//  1. a model in an engine that has the client's own route
+//  2. the model that a person put into the viewer's main engine
+//  3. the agreed digest, or else its variant, if a living node holds it
+//  4. the model that the viewer holds
+//  5. a model that a living node holds
+//  6. a model in a main engine, so that an added engine changes nothing
+//  7. the model that most living nodes hold
+//  8. the newest model
+//
+// For ExactModel all nodes count as living. Otherwise the name would mean another model while a machine is off.
+func (v *View) rank(replicas []Replica, r *Request) []candidate {
+	var ranked []candidate
+	exact := r.Accepts == ExactModel
+	for _, replica := range replicas {
+		m, route := replica.Model, replica.Engine.RouteFor(r)
+		if route == "" && !replica.Engine.Has(r.Path) {
 			continue
 		}
-		i := slices.IndexFunc(candidates, func(c *candidate) bool { return c.model.Of() == m.Of() })
+		i := slices.IndexFunc(ranked, func(c candidate) bool {
+			return c.model.Of() == m.Of() && (!exact || m.Of() != "" || m.IsKin(c.model.Kin()))
+		})
 		if i < 0 {
-			i = len(candidates)
-			candidates = append(candidates, &candidate{model: m})
-			if agreed := v.Wanted[CanonicalModel(m.Name)]; agreed != "" && agreed == m.Of() {
-				candidates[i].agreed = 2
-			} else if slices.Contains(r.VariantOf, agreed) {
-				candidates[i].agreed = 1
-			}
+			i, ranked = len(ranked), append(ranked, candidate{model: m, agreed: v.agreed(replica)})
 		}
-		c := candidates[i]
-		if c.model.Digest == "" && m.Digest != "" {
-			c.model = m // a whole replica instead of one with only the weights
+		c := &ranked[i]
+		if c.model.Digest == "" && (m.Digest != "" || c.model.Size == 0 && m.Size > 0) {
+			c.model = m // more is known of this replica
 		}
-		if n.ID == v.Self {
-			c.model, c.own = m, 1
-			if !m.Placed {
-				c.personal = 1
-			}
+		if route == r.Path {
+			c.native = 1
 		}
-		if n.Condition != Dead {
+		if replica.IsMain() {
+			c.main = 1
+		}
+		if replica.Node.ID == v.Self {
+			c.holdHere(replica)
+		}
+		if exact || replica.Node.Condition != Dead {
 			c.alive = 1
 			c.count++
 		}
 	}
-	if len(candidates) == 0 {
-		return Model{}, false
-	}
-	return slices.MaxFunc(candidates, func(a, b *candidate) int {
-		return cmp.Or(cmp.Compare(a.personal, b.personal), cmp.Compare(a.agreed*a.alive, b.agreed*b.alive), cmp.Compare(a.own, b.own),
-			cmp.Compare(a.alive, b.alive), cmp.Compare(a.count, b.count), a.model.ModifiedAt.Compare(b.model.ModifiedAt), cmp.Compare(a.model.Of(), b.model.Of()))
-	}).model, true
+	slices.SortFunc(ranked, func(b, a candidate) int {
+		return cmp.Or(a.native-b.native, a.personal-b.personal, a.agreed*a.alive-b.agreed*b.alive, a.own-b.own, a.alive-b.alive,
+			a.main-b.main, a.count-b.count, a.model.ModifiedAt.Compare(b.model.ModifiedAt), cmp.Compare(a.model.Of(), b.model.Of()),
+			cmp.Compare(a.model.Size, b.model.Size))
+	})
+	return ranked
 }
 
-// ChosenDigest returns the Of of the Chosen model. It is faster if all nodes hold the same model, which is nearly
-// always so.
-func (v *View) ChosenDigest(model, path string) string {
-	replicas := v.Holders(model)
-	first, same := -1, true
-	for i, r := range replicas {
-		if !r.Engine.Has(path) {
-			continue
-		}
-		if first < 0 {
-			first = i
-		}
-		same = same && r.Model.Of() == replicas[first].Model.Of()
+// agreed returns candidate.agreed for a replica.
+func (v *View) agreed(r Replica) int {
+	switch agreed := v.Wanted[CanonicalModel(r.Model.Name)]; {
+	case agreed == "":
+		return 0
+	case agreed == r.Model.Of():
+		return 2
+	case r.Is(agreed):
+		return 1
 	}
-	if first >= 0 && same {
-		return replicas[first].Model.Of()
+	return 0
+}
+
+// holdHere notes that an engine of the viewer holds the model.
+func (c *candidate) holdHere(r Replica) {
+	if !r.IsMain() {
+		c.own = max(c.own, 1)
+		return
 	}
-	m, _ := v.choose(replicas, path)
-	return m.Of()
+	c.model, c.own = r.Model, 2
+	if !r.Model.Placed {
+		c.personal = 1
+	}
+}
+
+// choose returns the chosen one of a name's replicas on a route.
+func (v *View) choose(replicas []Replica, path string) (Model, bool) {
+	ranked := v.rank(replicas, &Request{Path: path})
+	if len(ranked) == 0 {
+		return Model{}, false
+	}
+	return ranked[0].model, true
 }
 
 // Models returns the models that a client can use on a route, newest first. For /api/tags these are the Ollamas'
@@ -100,7 +119,8 @@ func (v *View) Models(path string) []Model {
 	return models
 }
 
-// Away explains to a client that only dead nodes hold the model, such as "noise is only on laptop, off since 09:48". Times are in this machine's time zone. Away returns "" if a living node holds the model, or none does.
+// Away explains to a client that only dead nodes hold the model, such as "noise is only on laptop, off since 09:48".
+// Times are in this machine's time zone. Away returns "" if a living node holds the model, or none does.
 func (v *View) Away(model string) string {
 	var nodes []string
 	for _, r := range v.Holders(model) {
@@ -118,8 +138,7 @@ func (v *View) Away(model string) string {
 	return strings.TrimSuffix(model, ":latest") + " is only on " + strings.Join(nodes, ", and on ")
 }
 
-// Chosen returns the model that the name means on a client's route. Requests for the name go only to nodes that hold
-// this model or its variant: see Replica.Answers.
+// Chosen returns the model that the name means on a client's route. Meaning says which other holders may answer.
 func (v *View) Chosen(model, path string) (Model, bool) {
 	return v.choose(v.Holders(model), path)
 }

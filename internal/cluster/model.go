@@ -8,9 +8,14 @@ const DefaultRegistry = "registry.ollama.ai"
 // newDefaultRegistry is the host that Ollama uses for the same registry since 0.40.
 const newDefaultRegistry = "ollama.com"
 
+// defaultTag ends a name that has no other tag.
+const defaultTag = ":latest"
+
 // CanonicalModel returns the same text for all spellings of a model's name: lower case, without the default registry
 // and namespace, with a tag. For "m", "M", "m:latest", "library/m", "registry.ollama.ai/library/m" and
 // "ollama.com/library/m" it is "m:latest".
+//
+// The agreed State has its models under these texts, so all releases must compute the same ones. View.Lookup knows further spellings.
 func CanonicalModel(name string) string {
 	name = strings.ToLower(strings.TrimSpace(name))
 	if _, rest, ok := strings.Cut(name, "://"); ok {
@@ -23,7 +28,7 @@ func CanonicalModel(name string) string {
 	}
 	// A colon before the last slash belongs to a registry's port.
 	if !strings.Contains(name[strings.LastIndexByte(name, '/')+1:], ":") {
-		name += ":latest"
+		name += defaultTag
 	}
 	return name
 }

@@ -11,6 +11,7 @@ type ModelRoute struct {
 	Path      string
 	Slot      bool // the model works on the request, which takes a slot
 	Multipart bool // the body is a form, not JSON
+	Exact     bool // people store the results or compare them: see ExactModel
 	// Extra says that not every Ollama has the route. An Ollama that has it names it in Engine.Routes.
 	Extra bool
 }
@@ -19,7 +20,7 @@ type ModelRoute struct {
 var ModelRoutes = []ModelRoute{
 	{Path: dialect.ChatCompletionsRoute, Slot: true},
 	{Path: dialect.CompletionsRoute, Slot: true},
-	{Path: "/v1/embeddings", Slot: true},
+	{Path: "/v1/embeddings", Slot: true, Exact: true},
 	{Path: dialect.ResponsesRoute, Slot: true},
 	{Path: dialect.MessagesRoute, Slot: true},
 	{Path: "/v1/audio/transcriptions", Slot: true, Multipart: true},
@@ -28,17 +29,22 @@ var ModelRoutes = []ModelRoute{
 	{Path: "/v1/audio/speech", Extra: true, Slot: true},
 	{Path: "/v1/images/generations", Extra: true, Slot: true},
 	{Path: "/v1/images/edits", Extra: true, Slot: true, Multipart: true},
-	{Path: "/v1/rerank", Extra: true, Slot: true},
-	{Path: "/v2/rerank", Extra: true, Slot: true},
-	{Path: "/rerank", Extra: true, Slot: true},
-	{Path: "/v1/score", Extra: true, Slot: true},
+	{Path: "/v1/rerank", Extra: true, Slot: true, Exact: true},
+	{Path: "/v2/rerank", Extra: true, Slot: true, Exact: true},
+	{Path: "/rerank", Extra: true, Slot: true, Exact: true},
+	{Path: "/v1/score", Extra: true, Slot: true, Exact: true},
+	{Path: "/score", Extra: true, Slot: true, Exact: true},
+	{Path: "/classify", Extra: true, Slot: true, Exact: true},
+	{Path: "/pooling", Extra: true, Slot: true, Exact: true},
+	{Path: "/embedding", Extra: true, Slot: true, Exact: true},
+	{Path: "/completion", Extra: true, Slot: true},
 	{Path: "/infill", Extra: true, Slot: true},
 
 	{Path: "/v1/messages/count_tokens", Extra: true},
 	{Path: "/v1/responses/input_tokens", Extra: true},
-	{Path: "/tokenize", Extra: true},
-	{Path: "/detokenize", Extra: true},
-	{Path: "/apply-template", Extra: true},
+	{Path: "/tokenize", Extra: true, Exact: true},
+	{Path: "/detokenize", Extra: true, Exact: true},
+	{Path: "/apply-template", Extra: true, Exact: true},
 }
 
 // ModelRouteAt returns the element of ModelRoutes with that path, or the zero value.

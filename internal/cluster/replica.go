@@ -57,15 +57,6 @@ type Model struct {
 // Of returns the digest of the model that the replica holds, whole or only its weights; "" if unknown.
 func (m Model) Of() string { return cmp.Or(m.Digest, m.Weights) }
 
-// Kin returns an equal text for replicas that can continue each other's answers. Those replicas have the same digest,
-// or only the weights of the same model.
-func (m Model) Kin() string {
-	if m.Digest == "" && m.Weights != "" {
-		return "weights of " + m.Weights
-	}
-	return m.Digest
-}
-
 // CannotRunNow is the beginning of Model.Spread while no machines can run the model.
 const CannotRunNow = "cannot run now: "
 

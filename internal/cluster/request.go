@@ -47,9 +47,10 @@ type Request struct {
 	// begin with the same bytes.
 	Prefix []Prefix
 
+	Accepts    Accepts           // which holders of the name
 	Labels     map[string]string // only nodes with all these labels
-	Pinned     bool              // only replicas whose Kin is Digest; otherwise replicas of the View's chosen digest
-	Digest     string            // "" is the Kin of models without a digest
+	Pinned     bool              // only replicas that are kin of Digest, whatever Accepts says
+	Digest     string            // a Model.Kin
 	OneVariant bool              // only replicas of the chosen digest, because the request names a runner
 	MinContext int               // only nodes that have loaded the model with at least this context length, or would; 0 means any
 	Caller     string            // the fair queue's name for the sender; never logged

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"slices"
 	"strings"
+
+	"github.com/tidwall/gjson"
 )
 
 // One name in a registry may have variants: a Mac pulls the one for MLX, and a PC the GGUF. They have different digests, and are the same
@@ -22,7 +24,6 @@ type description struct {
 	Runner  string
 	Details struct {
 		Runner, Format, Family string
-		Parent                 string `json:"parent_model"`
 	}
 }
 
@@ -43,8 +44,8 @@ func RunnerOf(tags json.RawMessage) string {
 
 // derived reports whether somebody made the model from another one, with FROM in a Modelfile. A registry's model has no parent, or
 // the file from which it was published.
-func (d description) derived() bool {
-	parent := d.Details.Parent
+func (m Model) derived() bool {
+	parent := gjson.GetBytes(m.Tags, "details.parent_model").Str
 	return parent != "" && !strings.Contains(parent, "sha256-") && !strings.HasSuffix(parent, ".gguf")
 }
 
@@ -106,8 +107,8 @@ func pulledModels(replicas []Replica, made string) (pulled []pulledModel) {
 			continue
 		}
 		skip[m.Digest] = true
-		if d := describe(m.Tags); !d.derived() {
-			pulled = append(pulled, pulledModel{m, d})
+		if !m.derived() {
+			pulled = append(pulled, pulledModel{m, describe(m.Tags)})
 		}
 	}
 	return pulled
@@ -116,12 +117,6 @@ func pulledModels(replicas []Replica, made string) (pulled []pulledModel) {
 // Is reports whether the replica holds the model with that digest, or its variant for another runner.
 func (r Replica) Is(digest string) bool {
 	return r.Model.Of() == digest || slices.Contains(r.VariantOf, digest)
-}
-
-// Answers reports whether the replica may answer a request for the model with that digest. Any variant may write an answer. But the
-// embeddings of two variants differ, and people compare them with those that they have stored.
-func (r Replica) Answers(req *Request, digest string) bool {
-	return r.Model.Of() == digest || r.Is(digest) && !strings.Contains(req.Path, "/embed")
 }
 
 // SameModel reports whether two digests of a name are equal, or variants of one model.

@@ -97,11 +97,11 @@ func TestTheVariantStandsInForTheAgreedModel(t *testing.T) {
 	pc := holder(t, "pc", "b", ggufDetails, 1)
 	v := viewOf(holder(t, "mac", "a", mlxDetails, 1), pc, holder(t, "other", "c", `{"parent_model":"x"}`, 5))
 	v.SetWanted(map[string]cluster.Wanted{"q:latest": {Digest: "b"}})
-	if got := v.ChosenDigest("q", "/api/chat"); got != "b" {
+	if got := v.Meaning(&cluster.Request{Model: "q", Path: "/api/chat"}).Digest; got != "b" {
 		t.Errorf("the name means %s", got)
 	}
 	pc.Condition = cluster.Dead
-	if got := v.ChosenDigest("q", "/api/chat"); got != "a" {
+	if got := v.Meaning(&cluster.Request{Model: "q", Path: "/api/chat"}).Digest; got != "a" {
 		t.Errorf("without the PC, the name means %s", got)
 	}
 }

@@ -193,7 +193,7 @@ func TestAPersonsLocalModelGoesBeforeTheAgreedOne(t *testing.T) {
 		self.Models[0].Placed = !tc.own
 		v := NewView("a", start, []*Node{self, node("b", Alive, "old"), node("c", tc.condition, "new")})
 		v.Wanted = map[string]string{"m:latest": tc.wanted}
-		if got := v.ChosenDigest("m", "/api/chat"); got != tc.digest {
+		if got := v.Meaning(&Request{Model: "m", Path: "/api/chat"}).Digest; got != tc.digest {
 			t.Errorf("%s: the name means %s", what, got)
 		}
 	}

@@ -19,9 +19,14 @@ const (
 // DialectOf returns the dialect of a client's route.
 func DialectOf(path string) Dialect {
 	switch {
-	case path == MessagesRoute:
+	case strings.HasPrefix(path, MessagesRoute):
 		return AnthropicDialect
 	case strings.HasPrefix(path, "/v1/"):
+		return OpenAIDialect
+	}
+	switch path { // of llama-server and vLLM
+	case "/v2/rerank", "/rerank", "/score", "/classify", "/pooling", "/embedding", "/completion", "/infill", "/tokenize", "/detokenize",
+		"/apply-template":
 		return OpenAIDialect
 	}
 	return OllamaDialect

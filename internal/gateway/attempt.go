@@ -150,16 +150,18 @@ func (g *Gateway) begin(ctx context.Context, x *exchange, req *request, a *answe
 	a.form = form
 	a.isStream = generates && !req.local && a.resp.StatusCode == http.StatusOK && streamed(a.resp.Header)
 	a.buf = getBuffer(a.isStream)
+	inPieces := !generates && req.Infers && flows(a.resp)
 	switch {
 	case a.isStream:
 		err = a.readUntil(func(dialect.Event) (bool, error) { return true, nil })
-	case req.Infers && !req.local:
+	case req.Infers && !req.local && !inPieces:
 		if err = a.readWhole(g.cfg().Resume.MaxBytes, generates); err == nil {
 			err = a.runnerError()
 		}
 	default:
-		a.readFirst(req.stream)
-		if req.stream && a.n > 0 && a.resp.StatusCode == http.StatusOK && a.lease.Began != nil {
+		inPieces = inPieces || req.stream
+		a.readFirst(inPieces)
+		if inPieces && a.n > 0 && a.resp.StatusCode == http.StatusOK && a.lease.Began != nil {
 			a.lease.Began()
 		}
 	}

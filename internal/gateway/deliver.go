@@ -37,6 +37,7 @@ func (g *Gateway) deliver(x *exchange, req *request, a *answer) {
 		header[engineHeader] = []string{a.target.Engine.Name}
 	}
 	header["X-Request-Id"] = []string{x.id}
+	g.noteVersion(header, req, a.target)
 	x.noteCut(req, a)
 	x.nameDropped(a.dropped)
 	if a.isStream {

@@ -31,6 +31,7 @@ func (g *Gateway) Run(ctx context.Context) {
 	for {
 		now := time.Now()
 		g.measureDemand(now)
+		g.noteOutages(now)
 		var over []cluster.NodeID
 		for _, n := range g.deps.View().Nodes {
 			if n.State != cluster.Draining && n.State != cluster.Drained {

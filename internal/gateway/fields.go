@@ -120,6 +120,13 @@ func (req *request) readSetting(name string, value rawjson.Value) {
 		req.format = !value.IsNull() && string(value) != `""`
 	case "text":
 		req.format = req.format || value.Get("format") != nil
+	case "grammar", "json_schema", "guided_json", "guided_regex", "guided_choice", "guided_grammar", "structured_outputs",
+		"chat_template_kwargs", "continue_final_message", "lora", "id_slot", "previous_response_id", "conversation":
+		req.oneKind = req.oneKind || !value.IsEmpty()
+	case "n":
+		req.oneKind = req.oneKind || tokens(value) > 1
+	case "tool_choice":
+		req.oneKind = req.oneKind || !value.IsEmpty() && string(value) != `"auto"` && string(value.Get("type")) != `"auto"`
 	case "files", "adapters", "draft_files":
 		req.hasFiles = req.hasFiles || !value.IsNull()
 	}
@@ -185,6 +192,10 @@ func (req *request) readPrompt(name string, value rawjson.Value) {
 		return
 	case "suffix", "template", "context":
 		if value.IsEmpty() { // Ollama's own client always sends them
+			return
+		}
+	case "query", "documents", "texts", "text_1", "text_2", "queries", "content", "input_prefix", "input_suffix", "input_extra":
+		if !req.route.extra {
 			return
 		}
 	default:

@@ -9,11 +9,11 @@
 //
 // A request goes through these files:
 //
-//   - route.go: the routes, and who serves each.
+//   - route.go, model_routes.go: the routes, and who serves each.
 //   - request.go, body.go, fields.go, form.go: the body is read, as the engine will read it.
 //   - restricted.go, limits.go: the caller's key must allow the request, and its cost is counted.
-//   - rewrite.go: the body is changed where it must be.
-//   - dispatch.go: a node is chosen, and the next one if it fails.
+//   - names.go, rewrite.go: the body is changed where it must be.
+//   - dispatch.go: a node is chosen, and the next one if it fails. nobody.go says why there is none.
 //   - attempt.go, judge.go: one node is asked, and its response judged.
 //   - translate.go: an engine that lacks the client's route gets the request in another form.
 //   - context.go, cut.go: a long prompt stays whole, or the client hears that it was cut.
@@ -169,6 +169,7 @@ type Gateway struct {
 	bodies   bodies
 	requests *requests
 	drains   drains
+	outages  atomic.Pointer[outages]
 	shown    sync.Map     // resume.Facts by a model's digest
 	seed     maphash.Seed // for hashes that stay in this process
 }

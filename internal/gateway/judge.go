@@ -7,6 +7,8 @@ import (
 	"net"
 	"net/http"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 // verdict is what follows an attempt.
@@ -41,6 +43,10 @@ func judge(req *request, a *answer, err error) (verdict, error) {
 		if repeatable || neverSent(err) || errors.As(err, new(refusedError)) {
 			return tryAnother, err
 		}
+	case repeatable && req.listed && refusesCloud(req, a):
+		return tryAnother, errors.New("cannot use a model of Ollama's cloud that another engine lists")
+	case repeatable && a.resp.StatusCode == http.StatusNotImplemented && !a.target.Engine.Can().Stores:
+		return tryAnother, errors.New("does not serve the route with this model") // that depends on the engine's flags
 	case a.resp.StatusCode == http.StatusNotFound && repeatable && req.Model != "":
 		if _, held := a.target.Model(req.Key()); held {
 			return tryAnother, errors.New("does not hold the model any more")
@@ -51,6 +57,12 @@ func judge(req *request, a *answer, err error) (verdict, error) {
 		return tryIfFree, fmt.Errorf("answered %d", a.resp.StatusCode)
 	}
 	return accept, err
+}
+
+// refusesCloud tells whether an Ollama has refused a model of its cloud, as it does if it is signed out or the cloud is turned off.
+func refusesCloud(req *request, a *answer) bool {
+	status := a.resp.StatusCode
+	return (status == http.StatusUnauthorized || status == http.StatusForbidden) && cluster.CloudModel(req.Key())
 }
 
 // serverError tells whether an engine answered with a status that another engine might not give.

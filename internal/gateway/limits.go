@@ -50,10 +50,10 @@ func (f *countFinder) read(piece []byte) {
 }
 
 func (f *countFinder) search(part []byte) {
-	if n := lastNumber(part, "prompt_eval_count", "prompt_tokens", "input_tokens"); n > 0 {
+	if n := lastNumber(part, "prompt_eval_count", "prompt_tokens", "input_tokens", "tokens_evaluated"); n > 0 {
 		f.spent.prompt.Store(int64(n))
 	}
-	if n := lastNumber(part, "eval_count", "completion_tokens", "output_tokens"); n > 0 {
+	if n := lastNumber(part, "eval_count", "completion_tokens", "output_tokens", "tokens_predicted"); n > 0 {
 		f.spent.output.Store(int64(n))
 	}
 }

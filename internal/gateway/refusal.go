@@ -92,56 +92,6 @@ func (g *Gateway) whyNoLease(x *exchange, req *request, err error) error {
 	return context.Cause(x.ctx)
 }
 
-var errNoEngine = &refusal{status: http.StatusServiceUnavailable,
-	message: "no node can serve this: no engine that could is running; see `ollamamax status`"}
-
-// noCandidate tells why no node can serve a request: no engine runs, or the engines with the model lack the route.
-// The gateway translates nothing between the APIs.
-func noCandidate(v *cluster.View, req *request) error {
-	if away := v.Away(req.Model); away != "" {
-		return refuse(http.StatusServiceUnavailable, away)
-	}
-	var engines []string
-	var last *cluster.Engine
-	for _, replica := range v.Holders(req.Model) {
-		n := replica.Node
-		if replica.Engine.Has(req.Path) && n.Condition != cluster.Dead && !n.Leaving && (n.State == cluster.Draining || n.State == cluster.Drained) {
-			return refuse(http.StatusServiceUnavailable, fmt.Sprintf("'%s' is on %s, which gets no new work: `ollamamax undrain %s` changes that", req.Model, n.Name, n.Name))
-		}
-		if replica.Engine.Has(req.Path) {
-			return errNoEngine
-		}
-		if replica.Engine != nil {
-			last = replica.Engine
-			engines = append(engines, fmt.Sprintf("%s on node %s", last.Kind, replica.Name()))
-		}
-	}
-	if last == nil {
-		return errNoEngine
-	}
-	instead := "they have " + strings.Join(last.Routes, ", ")
-	if use := counterpart(req.Path); last.Has(use) {
-		instead = "use " + use
-	}
-	return refuse(http.StatusNotImplemented, fmt.Sprintf("model '%s' is held only by engines that have no %s (%s): %s",
-		req.Model, req.Path, strings.Join(engines, ", "), instead))
-}
-
-// counterpart returns the route of OpenAI's API that does the same as another route, "" if there is none.
-func counterpart(path string) string {
-	switch path {
-	case dialect.ChatRoute, dialect.MessagesRoute, dialect.ResponsesRoute:
-		return dialect.ChatCompletionsRoute
-	case dialect.GenerateRoute:
-		return dialect.CompletionsRoute
-	case "/api/embed", "/api/embeddings":
-		return "/v1/embeddings"
-	case "/api/show":
-		return "/v1/models"
-	}
-	return ""
-}
-
 // allFailed tells that the last candidate has failed, and why.
 func (g *Gateway) allFailed(req *request, err error, last cluster.Target) error {
 	if why := runnerError(""); errors.As(err, &why) {
@@ -150,13 +100,15 @@ func (g *Gateway) allFailed(req *request, err error, last cluster.Target) error 
 	if said := engineError(""); streamRefusesLength(err) && errors.As(err, &said) {
 		return badRequest(string(said))
 	}
-	if away := g.deps.View().Away(req.Model); away != "" {
+	v := g.deps.View()
+	if away := v.Away(req.Model); away != "" {
 		return refuse(http.StatusServiceUnavailable, away)
 	}
+	why := err.Error() + sortHolders(v, req).versions()
 	if len(req.tried) <= 1 {
-		return refuse(http.StatusBadGateway, fmt.Sprintf("node %s failed, and no other can serve this: %v", last.Name(), err))
+		return refuse(http.StatusBadGateway, fmt.Sprintf("node %s failed, and no other can serve this: %s", last.Name(), why))
 	}
-	return refuse(http.StatusBadGateway, fmt.Sprintf("all %d nodes that can serve this failed; the last, %s: %v", len(req.tried), last.Name(), err))
+	return refuse(http.StatusBadGateway, fmt.Sprintf("all %d nodes that can serve this failed; the last, %s: %s", len(req.tried), last.Name(), why))
 }
 
 // errorBody returns an error as Ollama writes it on a route: in Ollama's, OpenAI's or Anthropic's form.

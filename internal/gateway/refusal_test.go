@@ -13,7 +13,7 @@ func TestAnErrorNamesTheDrainedNodeThatHasTheModel(t *testing.T) {
 		Models: []cluster.Model{{Name: "house:latest", Digest: "1"}},
 		Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady},
 	}}
-	err := noCandidate(cluster.NewView("t", time.Now(), []*cluster.Node{n}), &request{Request: cluster.Request{Model: "house", Path: "/api/chat"}})
+	err := noCandidate(cluster.NewView("t", time.Now(), []*cluster.Node{n}), &request{route: &route{}, Request: cluster.Request{Model: "house", Path: "/api/chat"}})
 	if err == nil || !strings.Contains(err.Error(), "'house' is on tower") || !strings.Contains(err.Error(), "ollamamax undrain tower") {
 		t.Errorf("the error is %v", err)
 	}

@@ -15,6 +15,7 @@ type request struct {
 	route           *route
 	body            rawjson.Pieces // for the engine
 	text            []byte         // the body without compression; it keeps the client's name of the model
+	form            *form          // nil if the body is no form
 	upload          *upload        // a body that is passed on while it arrives; nil for a body in memory
 
 	names       []string // of all models in the body, also of those in repeated fields
@@ -24,7 +25,9 @@ type request struct {
 	hasFiles    bool     // /api/create uses blobs
 	oddModel    bool     // the field "model" is repeated or spelled otherwise, so engines differ in how they read it
 	malformed   bool     // the body is JSON but no object, or a name is no text: the engine answers with the error
+	listed      bool     // some engine lists the model
 
+	oneKind  bool // a field asks for something that other kinds of engine would ignore
 	stream   bool // the client wants a stream
 	unload   bool // the engine is to unload the model afterwards
 	saysMore bool // a field that is not one of unloadFields has a value
@@ -70,6 +73,7 @@ func (g *Gateway) read(x *exchange) *request {
 		err = req.parse(x.r, body, func(more int64) error { return g.bodies.reserve(x, int64(len(body))+more, g.caller(x.r)) })
 	}
 	if err == nil {
+		req.lookUp(g.deps.View())
 		err = g.restrict(x, req)
 	}
 	req.Leaving = req.leaving(x)
@@ -86,6 +90,7 @@ func (g *Gateway) read(x *exchange) *request {
 		req.Labels, err = requiredLabels(x.r)
 		g.prepareBody(req)
 	}
+	req.Accepts = req.accepts()
 	clear(req.parts[:])
 	if err != nil {
 		g.fail(x, err)
@@ -103,7 +108,7 @@ func (req *request) parse(r *http.Request, body []byte, hold func(int64) error) 
 	rt := req.route
 	req.body, req.stream = rawjson.Pieces{body}, rt.streams
 	var err error
-	if rt.multipart {
+	if rt.multipart && !(rt.extra && strings.HasPrefix(r.Header.Get("Content-Type"), "application/json")) {
 		err = req.readForm(r, body)
 	} else {
 		err = req.readJSON(r, body, hold)
@@ -111,7 +116,6 @@ func (req *request) parse(r *http.Request, body []byte, hold func(int64) error) 
 	if err != nil {
 		return err
 	}
-	req.Canonical = cluster.CanonicalModel(req.Model)
 	if req.Model == "" && rt.missing != nil && !req.malformed {
 		return rt.missing(req)
 	}

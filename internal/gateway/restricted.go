@@ -3,7 +3,6 @@ package gateway
 import (
 	"fmt"
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -46,6 +45,15 @@ var promptFields = words(`
 	use_beam_search prompt_logprobs return_tokens return_token_ids mm_processor_kwargs thinking_budget_tokens t_max_predict_ms
 	embd_normalize post_sampling_probs min_keep n_indent n_discard`)
 
+// extraFields are the further safe fields of the routes that only some engines have.
+var extraFields = words(`
+	voice speed stream_format language file timestamp_granularities to_language
+	image mask size quality style output_format output_compression partial_images input_fidelity moderation negative_prompt
+	num_inference_steps guidance_scale
+	query queries texts top_n text_1 text_2 return_documents return_text max_tokens_per_doc normalize use_activation
+	input_prefix input_suffix input_extra t_max_prompt_ms response_fields
+	content tokens add_special parse_special with_pieces return_token_strs`)
+
 // droppedHeader tells the client which fields were removed from its request.
 const droppedHeader = "X-Ollamamax-Dropped"
 
@@ -57,15 +65,15 @@ func (g *Gateway) restrict(x *exchange, req *request) error {
 	}
 	// Engines differ in which of several names they use, and some read the address.
 	for _, name := range slices.Concat(req.names, x.r.URL.Query()["model"]) {
-		if err := mayUse(x.r, name); err != nil {
+		if err := req.mayName(x.r, name); err != nil {
 			return err
 		}
 	}
 	if req.Model == "" || req.malformed { // some engines would use the model that they have
 		return badRequest("model is required, as a text")
 	}
-	if req.route.multipart {
-		return nil
+	if req.form != nil {
+		return restrictForm(req)
 	}
 	object, _, _ := rawjson.First(req.text) // readFields has found it
 	if req.route.changes {
@@ -74,7 +82,7 @@ func (g *Gateway) restrict(x *exchange, req *request) error {
 	var dropped []string
 	rawjson.Blank(object, func(key rawjson.Escaped) bool {
 		name := key.Name()
-		unknown := !promptFields.has(name) && (name != "name" || !req.route.named)
+		unknown := !req.isSafe(name) && (name != "name" || !req.route.named)
 		if unknown {
 			dropped = append(dropped, name)
 		}
@@ -83,6 +91,22 @@ func (g *Gateway) restrict(x *exchange, req *request) error {
 	if len(dropped) > 0 {
 		req.replace(req.text)
 		x.w.Header().Set(droppedHeader, shown(strings.Join(dropped, ", "), 200))
+	}
+	return nil
+}
+
+// isSafe tells whether a field of a prompt is known to reach no other model.
+func (req *request) isSafe(field string) bool {
+	return promptFields.has(field) || req.route.extra && extraFields.has(field)
+}
+
+// restrictForm refuses a form with an unknown field. Forms for transcriptions have always passed whole.
+func restrictForm(req *request) error {
+	for _, field := range req.form.fields {
+		if req.route.extra && !req.isSafe(strings.TrimSuffix(field, "[]")) {
+			return refuse(http.StatusForbidden, fmt.Sprintf(
+				"a key for some models can send only known fields: leave out %q, or use a key for all models", shown(field, 100)))
+		}
 	}
 	return nil
 }
@@ -114,13 +138,19 @@ func mayPull(c cluster.Caller, model string) error {
 	return nil
 }
 
-// digestName matches the names that Ollama 0.40 takes for the digest of any model's manifest.
-var digestName = regexp.MustCompile(`^(sha256[-:])?[0-9a-f]{12,64}(:latest|:local)*$`)
+// mayName is mayUse for a name in a request. The key may also allow the name under which engines hold the request's model.
+func (req *request) mayName(r *http.Request, name string) error {
+	err := mayUse(r, name)
+	if err != nil && name == req.Model && req.listed && !req.Pinned && mayUse(r, req.Key()) == nil {
+		return nil
+	}
+	return err
+}
 
 // mayUse returns an error if the caller's key does not allow the model.
 func mayUse(r *http.Request, model string) error {
 	c := cluster.CallerOf(r.Context())
-	if model == "" || !c.Restricted() || c.MayUse(model) && !digestName.MatchString(cluster.CanonicalModel(model)) {
+	if model == "" || !c.Restricted() || c.MayUse(model) && !cluster.DigestName(model) {
 		return nil
 	}
 	return refuse(http.StatusForbidden, "the key of "+c.User+" is for the models "+strings.Join(c.Models, ", ")+" only, not for "+shown(model, 200))
@@ -135,7 +165,7 @@ func (g *Gateway) mustBeListed(x *exchange, req *request) error {
 	if cluster.CloudModel(req.Model) || len(holdersFor(g.deps.View(), req)) > 0 {
 		return nil
 	}
-	return &refusal{status: http.StatusNotFound, message: "model '" + req.Model + "' not found", fromAPI: true}
+	return modelNotFound(req.Model)
 }
 
 // wordSet is a set of names.

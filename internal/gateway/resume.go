@@ -86,10 +86,19 @@ func (s *stream) resume(a *answer, broken *breakError) {
 				return
 			}
 			tried.fail(failed.ID(), 0)
+			others, kin := s.othersLeft(tried, digest)
+			if others && !kin {
+				s.serveAnew(broken, failed, tried)
+				return
+			}
 			var err error
 			if next, err = s.findSuccessor(failed.ID(), attempt, tried, digest, window); err != nil {
 				s.traceResume(began, broken, failed, nil)
-				s.giveUp(broken, failed, err)
+				if others {
+					s.serveAnew(broken, failed, tried)
+				} else {
+					s.giveUp(broken, failed, err)
+				}
 				return
 			}
 		}
@@ -201,7 +210,7 @@ func (s *stream) findSuccessor(failed cluster.EngineID, attempt int, tried backo
 func (s *stream) anyLeft(tried backoffs, digest string) bool {
 	late := time.Now().Add(s.g.cfg().Resume.Wait)
 	return slices.ContainsFunc(s.g.deps.View().Holders(s.req.Key()), func(r cluster.Replica) bool {
-		return r.Model.Kin() == digest && tried[r.ID()].until.Before(late)
+		return r.Model.IsKin(digest) && tried[r.ID()].until.Before(late)
 	})
 }
 

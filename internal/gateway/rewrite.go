@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"cmp"
 	"iter"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -57,49 +56,14 @@ func (g *Gateway) replicasFor(model string) iter.Seq[cluster.Replica] {
 			models = []string{model}
 		}
 		for _, name := range models {
-			for _, r := range view.Holders(name) {
+			key, _ := view.Lookup(name)
+			for _, r := range view.Holders(key) {
 				if !yield(r) {
 					return
 				}
 			}
 		}
 	}
-}
-
-// forModel returns the request with another model's name, and every other byte as it was.
-func (req *request) forModel(model string) *request {
-	other := *req
-	other.Model, other.Canonical = model, cluster.CanonicalModel(model)
-	if len(req.text) > 0 && !req.malformed {
-		other.body = rawjson.With(req.text, rawjson.Field{Name: "model", Value: rawjson.Pieces{rawjson.Quote(model)}})
-		other.compressed, other.renamed = false, true
-	}
-	return &other
-}
-
-// asCalled returns the request with the name by which the own engine knows the model. An engine that is no Ollama knows only one
-// spelling, or the name of a file. Other nodes get the name that the client wrote.
-func (g *Gateway) asCalled(t cluster.Target, req *request) *request {
-	name, differs := g.calledBy(t, req)
-	if !differs {
-		return req
-	}
-	other := req.forModel(name)
-	other.Request = req.Request
-	return other
-}
-
-// calledBy returns the name that an engine is to get, and whether the body must change for that.
-func (g *Gateway) calledBy(t cluster.Target, req *request) (string, bool) {
-	if t.Node.ID != g.deps.View().Self || t.Engine == nil || t.Engine.Can().Stores {
-		return req.Model, false
-	}
-	m, held := t.Model(req.Key())
-	if !held {
-		return req.Model, false
-	}
-	name := cmp.Or(m.Called, m.Name)
-	return name, name != req.Model || req.oddModel
 }
 
 // replace sets another body.

@@ -26,6 +26,7 @@ type route struct {
 	noModel   bool // the request concerns no model
 	counted   bool // counts against the caller's limits, as prompts do
 	unknown   bool // a route of a newer Ollama; the engine's lists are not read afterwards
+	extra     bool // only some engines have the route: see cluster.ModelRoute
 	servedAs  string
 	// missing returns Ollama's error for a body without a model. If it is nil, the engine answers.
 	missing func(*request) error
@@ -40,8 +41,8 @@ var (
 	post    = []string{http.MethodPost}
 )
 
-// routes returns the routes of Ollama 0.33, those of 0.40 that use a model, and three other names of such routes under
-// /api/v1.
+// routes returns the routes of Ollama 0.33, those of 0.40 that use a model, three other names of such routes under /api/v1, and the
+// routes of other engines that name a model.
 func routes() []*route {
 	return []*route{
 		{path: "/{$}", methods: getHead, serve: (*Gateway).root},
@@ -127,7 +128,7 @@ func modelRequired(*request) error {
 }
 
 func emptyModelNotFound(*request) error {
-	return &refusal{status: http.StatusNotFound, message: "model '' not found", fromAPI: true}
+	return modelNotFound("")
 }
 
 func invalidModelName(*request) error { return badRequest("invalid model name") }
@@ -203,27 +204,6 @@ func (g *Gateway) changeAccount(x *exchange) {
 		return
 	}
 	g.forwardOwn(x)
-}
-
-// forwardModel serves a request whose path names a model. Other engines than Ollama often list their models but have no
-// route for a single one, so the gateway answers from their list.
-func (g *Gateway) forwardModel(x *exchange) {
-	if err := mayUse(x.r, x.r.PathValue("model")); err != nil {
-		g.fail(x, err)
-		return
-	}
-	if m, ok := g.deps.View().Chosen(x.r.PathValue("model"), x.r.URL.Path); ok && m.Tags == nil && m.V1 != nil {
-		x.answer(http.StatusOK, "application/json", append(slices.Clip(m.V1), '\n'))
-		return
-	}
-	if r, ok := g.onlyInReserve(x, x.r.PathValue("model")); ok && r.Model.V1 != nil {
-		x.answer(http.StatusOK, "application/json", append(slices.Clip(r.Model.V1), '\n'))
-		return
-	}
-	g.dispatch(x, &request{
-		Request: cluster.Request{Path: x.r.URL.Path, Model: x.r.PathValue("model")},
-		route:   x.route,
-	})
 }
 
 // blob passes a blob of any size to the engine while it arrives. If the engine has the blob, nothing is sent. An Ollama

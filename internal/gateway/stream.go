@@ -43,6 +43,8 @@ type stream struct {
 
 	half halfRecord // waits for the next record
 	gaps gaps
+
+	startedOver bool // another answer has taken the place of this one
 }
 
 // halfRecord is a record that ends in the middle of a character. It is not sent alone: if the stream breaks there, the
@@ -250,6 +252,9 @@ func (s *stream) countUsage(o *cluster.Outcome, e dialect.Event) {
 
 // countTokens records the cost of the answer. If no engine told it, as in an answer that was left, the records are counted.
 func (s *stream) countTokens() {
+	if s.startedOver { // the new answer has counted its own
+		return
+	}
 	output := s.used.Output
 	if output == 0 || output < s.pieces {
 		output = s.pieces + s.toolTokens

@@ -87,18 +87,18 @@ func compareVersions(a, b string) int {
 func (g *Gateway) tags(x *exchange) {
 	var records []json.RawMessage
 	v, who := g.deps.View(), cluster.CallerOf(x.r.Context())
-	listed := map[string]bool{}
-	for _, m := range slices.Concat(v.Models("/api/tags"), v.Models("/v1/models")) {
+	listed, twins := map[string]bool{}, v.Twins()
+	for _, m := range slices.Concat(g.listedModels(v, "/api/tags"), g.listedModels(v, "/v1/models")) {
 		key := cluster.CanonicalModel(m.Name)
 		if listed[key] || !who.MayUse(m.Name) {
 			continue
 		}
-		record := m.Tags
+		name, record := m.Name, m.Tags
 		if r, found := describer(slices.Values(v.Holders(key))); record == nil && found {
-			record = tagsRecord(r)
+			name, record = inTags(r)
 		}
 		if record != nil {
-			records, listed[key] = append(records, record), true
+			records, listed[key] = append(records, withTwins(name, record, twins[key], inTags)...), true
 		}
 	}
 	for _, r := range g.reserveModels(x, listed) {
@@ -115,10 +115,10 @@ func (g *Gateway) tags(x *exchange) {
 func (g *Gateway) v1Models(x *exchange) {
 	var records []json.RawMessage
 	v, who := g.deps.View(), cluster.CallerOf(x.r.Context())
-	listed := map[string]bool{}
-	for _, m := range v.Models("/v1/models") {
-		if m.V1 != nil && who.MayUse(m.Name) {
-			records, listed[cluster.CanonicalModel(m.Name)] = append(records, m.V1), true
+	listed, twins := map[string]bool{}, v.Twins()
+	for _, m := range g.listedModels(v, "/v1/models") {
+		if key := cluster.CanonicalModel(m.Name); m.V1 != nil && who.MayUse(m.Name) {
+			records, listed[key] = append(records, withTwins(m.Name, m.V1, twins[key], inV1)...), true
 		}
 	}
 	for _, r := range g.reserveModels(x, listed) {
@@ -139,7 +139,7 @@ func (g *Gateway) ps(x *exchange) {
 		for t := range n.Targets() {
 			for _, l := range t.Loaded {
 				key := cluster.CanonicalModel(l.Name) + "@" + l.Digest
-				if seen[key] || !who.MayUse(l.Name) {
+				if seen[key] || !who.MayUse(l.Name) || t.Engine.Condition == cluster.EngineDown {
 					continue
 				}
 				if record := psRecord(t, l); record != nil {

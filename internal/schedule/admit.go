@@ -28,8 +28,9 @@ func (s *Scheduler) Admit(r *cluster.Request, engine cluster.Target, try bool) (
 	if own < 0 {
 		return &cluster.Lease{Target: engine, Done: func(cluster.Outcome) {}}, cluster.Slots{} // the engine returns the right error
 	}
+	meant := cluster.MeaningOf(replicas[own])
 	elsewhere := slices.ContainsFunc(replicas, func(o cluster.Replica) bool {
-		return o.ID() != engine.ID() && s.whyUnfit(o, r, nil, replicas[own].Model.Of()) == ""
+		return o.ID() != engine.ID() && meant.Fit(o, r) == cluster.Shares && s.whyUnfit(o, r, nil, meant) == ""
 	})
 	o := s.newOffer(round, replicas[own], r)
 	typical, holders := typicalSpeeds([]offer{o})

@@ -72,32 +72,13 @@ func (s *Scheduler) offers(round *round, r *cluster.Request, tried []cluster.Eng
 	v, all := round.view, s.offerBuffer[:0]
 	defer func() { s.offerBuffer = all[:0] }()
 	round.sleepers = round.sleepers[:0]
-	replicas := v.Holders(r.Key())
-	if cloud := cluster.CloudModel(r.Key()); len(replicas) == 0 || cloud {
-		if n := engineFor(v, r, tried, cloud); n != nil {
-			all = append(all, offer{Target: n.Main(), free: true})
+	if cloud := inCloud(v, r); cloud || len(v.Holders(r.Key())) == 0 {
+		if t, found := engineFor(v, r, tried, cloud); found {
+			all = append(all, offer{Target: t, free: true})
 		}
 		return all, false
 	}
-	digest := r.Digest
-	if !r.Pinned {
-		digest = v.ChosenDigest(r.Key(), r.Path)
-	}
-	for _, replica := range replicas {
-		switch s.whyUnfit(replica, r, tried, digest) {
-		case "":
-			o := s.newOffer(round, replica, r)
-			if len(tried) > 0 && saysItFails(replica.Target, r.Key()) { // only first attempts find out whether the model works there again
-				o.rank -= 8
-			}
-			all = append(all, o)
-		case notServing:
-			later = later || servesSoon(replica.Target)
-			if n := replica.Node; n.Sleep != nil && n.Condition == cluster.Dead && n.State == cluster.Active {
-				round.sleepers = append(round.sleepers, replica)
-			}
-		}
-	}
+	all, later = s.holderOffers(all, round, r, tried)
 	fit := s.roomiest(round, bestRank(all), r)
 	if !r.Infers && !r.Loads {
 		return fit, later

@@ -35,15 +35,17 @@ func (s *Scheduler) Explain(r *cluster.Request) cluster.Explanation {
 		e.Reason = whyNone(round, r, offers)
 	}
 	round.reserved = nil
-	digest := round.view.ChosenDigest(r.Key(), r.Path)
+	meant := round.view.Meaning(r)
 	for _, replica := range round.view.Holders(r.Key()) {
 		o := s.newOffer(round, replica, r)
-		why := s.whyUnfit(replica, r, nil, digest)
+		why := s.whyUnfit(replica, r, nil, meant)
 		fits := s.model(r.Key()).fits(&o, r, cmp.Or(o.window.tokens, o.pair.defaultCtx, usualContext))
 		switch {
 		case why == notServing:
 			why = whyNotServing(o.Target)
 		case why != "" || o.Name() == e.Chosen:
+		case meant.Fit(replica, r) == cluster.StandsIn:
+			why = standsIn
 		case o.Engine.Condition == cluster.EngineSilent:
 			why = "its engine is silent: used only if no other can answer"
 		case o.Node.Condition != cluster.Alive:
@@ -106,7 +108,7 @@ func reasonsFor(round *round, taken *offer, r *cluster.Request) cluster.Choice {
 // whyNone returns the reason why choose has taken no offer, or one without reasons.
 func whyNone(round *round, r *cluster.Request, offers []offer) string {
 	switch {
-	case cluster.CloudModel(r.Key()):
+	case inCloud(round.view, r):
 		return "it is a model of Ollama's cloud"
 	case len(round.view.Holders(r.Key())) == 0:
 		return "no machine has the model"

@@ -13,23 +13,62 @@ const (
 	noRoute     = "its engine has no such route"
 	wasTried    = "tried already"
 	otherDigest = "holds another digest of the model"
+	standsIn    = otherDigest + ": used only if no other can answer"
 	damaged     = "its files of the model are damaged, and another node's are good"
 	otherLabels = "lacks a required label"
 	lessContext = "has less context for the model"
 	noWeight    = "its weight is 0"
 )
 
-// whyUnfit returns the reason why a replica cannot serve the request, or "". digest is the digest that the model's name means.
-func (s *Scheduler) whyUnfit(replica cluster.Replica, r *cluster.Request, tried []cluster.EngineID, digest string) string {
+// holderOffers appends an offer without times for each holder that can serve the request now, and sets round.sleepers. later says that
+// another holder may be able to soon. Other versions of the model make offers only if the chosen one cannot answer.
+func (s *Scheduler) holderOffers(all []offer, round *round, r *cluster.Request, tried []cluster.EngineID) (_ []offer, later bool) {
+	meant, coming := round.view.Meaning(r), false
+	for _, wanted := range [...]cluster.Fit{cluster.Shares, cluster.StandsIn} {
+		for _, replica := range round.view.Holders(r.Key()) {
+			if meant.Fit(replica, r) != wanted {
+				continue
+			}
+			switch s.whyUnfit(replica, r, tried, meant) {
+			case "":
+				o := s.newOffer(round, replica, r)
+				if len(tried) > 0 && saysItFails(replica.Target, r.Key()) { // only first attempts find out whether the model works there again
+					o.rank -= 8
+				}
+				all = append(all, o)
+			case notServing:
+				later, coming = later || servesSoon(replica.Target), coming || isComing(replica.Target)
+				if n := replica.Node; n.Sleep != nil && n.Condition == cluster.Dead && n.State == cluster.Active {
+					round.sleepers = append(round.sleepers, replica)
+				}
+			}
+		}
+		// A Warm request is a second attempt beside one that may only be slow.
+		if len(all) > 0 || r.Warm || coming && r.Infers && !r.Urgent {
+			break
+		}
+	}
+	return all, later
+}
+
+// isComing reports whether an engine that does not serve is on its way, and nothing is wrong with it: its machine can be woken, or it
+// starts and has not crashed.
+func isComing(t cluster.Target) bool {
+	if t.Node.State != cluster.Active {
+		return false
+	}
+	return t.Node.Wakeable() || servesSoon(t) && (t.Engine.Cause == cluster.CauseStarting || t.Engine.Cause == cluster.CauseNotAsked)
+}
+
+// whyUnfit returns the reason why a replica cannot serve the request, or "". A replica that only stands in is fit.
+func (s *Scheduler) whyUnfit(replica cluster.Replica, r *cluster.Request, tried []cluster.EngineID, meant cluster.Meaning) string {
 	n := replica.Node
 	switch {
 	case replica.Engine != nil && !replica.Engine.Has(r.Path) && replica.Engine.RouteFor(r) == "":
 		return noRoute
 	case slices.Contains(tried, replica.ID()):
 		return wasTried
-	case r.Pinned && replica.Model.Kin() != r.Digest, !r.Pinned && !replica.Answers(r, digest):
-		return otherDigest
-	case !r.Pinned && r.OneVariant && replica.Model.Of() != digest:
+	case meant.Fit(replica, r) == cluster.Unfit:
 		return otherDigest
 	case replica.Spared:
 		return damaged
@@ -64,28 +103,6 @@ func labelled(n *cluster.Node, labels map[string]string) bool {
 // servesSoon reports whether the engine is starting.
 func servesSoon(t cluster.Target) bool {
 	return t.Node.Condition != cluster.Dead && t.Engine != nil && t.Engine.Condition == cluster.EngineStarting
-}
-
-// engineFor returns the node for a model that no node holds: this node if possible, otherwise the first one. Its engine
-// returns the right error, or uses Ollama's cloud.
-func engineFor(v *cluster.View, r *cluster.Request, tried []cluster.EngineID, cloud bool) *cluster.Node {
-	able := func(n *cluster.Node) bool {
-		return n.Serves() && n.Engine.Has(r.Path) && (!cloud || n.Engine.Can().Cloud) && !slices.Contains(tried, n.Main().ID())
-	}
-	self := v.SelfNode()
-	if self != nil && able(self) {
-		return self
-	}
-	if r.Model == "" && self != nil && self.Engine.Has(r.Path) && self.Engine.Condition == cluster.EngineStarting {
-		return nil // a request without a model, such as an upload, is for this engine: wait for its start
-	}
-	// Always the same node, so that uploaded blobs and the create request that uses them reach the same engine.
-	for _, n := range v.Nodes {
-		if able(n) {
-			return n
-		}
-	}
-	return nil
 }
 
 // sameRunner reports whether the loaded model can serve the request as it is. context is its context length, and defaultContext the

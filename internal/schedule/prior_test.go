@@ -118,7 +118,7 @@ func TestVariantsAnswerButNeitherContinueNorEmbedForEachOther(t *testing.T) {
 	mac := with(digest(ready("mac", "m"), "a"), func(n *cluster.Node) { n.Models[0].Runner = cluster.MLX })
 	s, notSelf := scheduler(t, Default(), mac, digest(ready("self", "m"), "b")), mains("self")
 	rest, embed := prompt(40), prompt(40)
-	rest.Pinned, rest.Digest, embed.Path = true, "b", "/v1/embeddings"
+	rest.Pinned, rest.Digest, embed.Accepts = true, "b", cluster.ExactModel
 	if s.Try(rest, notSelf) != nil || s.Try(embed, notSelf) != nil {
 		t.Error("the Mac continues the PC's answer, or embeds for it")
 	}

@@ -20,7 +20,8 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.R
 		context = o.pair.loaded.ContextLength
 	}
 	defaultContext, _ := o.pair.defaultContext(o.model)
-	o.warm = o.pair.isLoaded(round.now) && o.pair.sameRunner(context, defaultContext, r)
+	reloads := o.Engine.Can().Stores && !o.pair.sameRunner(context, defaultContext, r) // other engines get no such options
+	o.warm = o.pair.isLoaded(round.now) && !reloads
 	o.ejectedFor = o.pair.breaker.ejectedFor(round.now)
 	// The rank counts more than any time: first whether the engine answers its node, then whether this node has ever
 	// heard the other one.

@@ -18,8 +18,7 @@ const (
 // The request is not bound to that machine: it takes the first good slot.
 func (s *Scheduler) wakeFor(round *round, r *cluster.Request, since time.Time, offers []offer) bool {
 	nobody := len(offers) == 0 && (!r.Infers || len(round.notLoadable) == 0)
-	needsModel := r.Loads || r.Path == "/api/show" // `ollama run` begins with these two
-	if len(round.sleepers) == 0 || !r.Infers && !(nobody && needsModel) {
+	if len(round.sleepers) == 0 || !r.Infers && !(nobody && needsModel(r)) {
 		return false
 	}
 	typical, _ := typicalSpeeds(offers)
@@ -44,6 +43,12 @@ func (s *Scheduler) wakeFor(round *round, r *cluster.Request, since time.Time, o
 	}
 	s.deps.Wake(best)
 	return true
+}
+
+// needsModel reports whether a request that takes no slot is worth waking a machine. `ollama run` begins with a description and a load,
+// and agents count tokens before they send a prompt.
+func needsModel(r *cluster.Request) bool {
+	return r.Loads || r.Path == "/api/show" || cluster.ModelRouteAt(r.Path).Extra
 }
 
 // afterWaking estimates the seconds until a sleeping node would have completed the answer.

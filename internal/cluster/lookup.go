@@ -1,0 +1,111 @@
+package cluster
+
+import (
+	"cmp"
+	"regexp"
+	"strings"
+)
+
+// Lookup returns the CanonicalModel under which engines hold the model that a client names. Beside the spellings of CanonicalModel, it
+// knows those that Ollama resolves before it looks for a model:
+//
+//   - "m:local" is "m";
+//   - "m:120b:cloud" is listed as "m:120b-cloud";
+//   - since 0.40, a manifest's digest is a name, and so are its first 12 digits or more. Lookup then also returns the whole digest.
+//
+// If no engine holds the model, the key is the CanonicalModel of the name.
+func (v *View) Lookup(name string) (key, digest string) {
+	key = CanonicalModel(name)
+	if base := WithoutLocal(name); base != name {
+		if held, digest := v.Lookup(base); len(v.Holders(held)) > 0 {
+			return held, digest
+		}
+	}
+	if len(v.Holders(key)) > 0 { // nearly always
+		return key, ""
+	}
+	if base, cloud := strings.CutSuffix(key, ":cloud"); cloud && CanonicalModel(base) == base && len(v.Holders(base+"-cloud")) > 0 {
+		return base + "-cloud", ""
+	}
+	// A client may add the tag to a name such as C:\m.gguf, which seems to have one already.
+	if base := strings.TrimSuffix(key, defaultTag); len(v.Holders(base)) > 0 {
+		return base, ""
+	}
+	if digits := digestName.FindStringSubmatch(key); digits != nil {
+		if held, digest := v.withDigest(digits[2]); digest != "" {
+			return held, digest
+		}
+	}
+	return key, ""
+}
+
+// withDigest returns a name and the digest of the one model whose digest has a beginning. The digest is "" if there is none, or several.
+func (v *View) withDigest(beginning string) (key, digest string) {
+	for t := range v.ownEngines {
+		for _, m := range t.Models {
+			if !strings.HasPrefix(m.Digest, beginning) {
+				continue
+			}
+			if digest != "" && digest != m.Digest {
+				return "", ""
+			}
+			if digest == "" || t.Node.ID == v.Self {
+				key, digest = CanonicalModel(m.Name), m.Digest
+			}
+		}
+	}
+	return key, digest
+}
+
+var digestName = regexp.MustCompile(`^(sha256[-:])?([0-9a-f]{12,64})(:latest|:local)*$`)
+
+// DigestName reports whether Ollama 0.40 may take a name for the digest of any model's manifest.
+func DigestName(name string) bool { return digestName.MatchString(CanonicalModel(name)) }
+
+// WithoutLocal returns a name without the suffix ":local", which tells an Ollama not to use its cloud. An Ollama refuses a name with two
+// such suffixes, so that name stays as it is.
+func WithoutLocal(name string) string {
+	base, local := cutLocal(name)
+	if !local {
+		return name
+	}
+	if _, twice := cutLocal(base); twice || CloudModel(base) {
+		return name
+	}
+	return base
+}
+
+func cutLocal(name string) (base string, found bool) {
+	i := strings.LastIndexByte(name, ':')
+	if i <= 0 || !strings.EqualFold(strings.TrimSpace(name[i+1:]), "local") {
+		return name, false
+	}
+	return name[:i], true
+}
+
+// OnlyModel returns the name of the one model that engines hold for a route. several says that they hold more than one.
+func (v *View) OnlyModel(path string) (name string, several bool) {
+	for t := range v.ownEngines {
+		if !t.Engine.Has(path) {
+			continue
+		}
+		for _, m := range t.Models {
+			if name != "" && CanonicalModel(name) != CanonicalModel(m.Name) {
+				return "", true
+			}
+			name = cmp.Or(name, m.Name)
+		}
+	}
+	return name, false
+}
+
+// ownEngines yields all engines but the reserves.
+func (v *View) ownEngines(yield func(Target) bool) {
+	for _, n := range v.Nodes {
+		for t := range n.Targets() {
+			if !t.IsReserve() && !yield(t) {
+				return
+			}
+		}
+	}
+}

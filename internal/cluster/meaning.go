@@ -1,0 +1,114 @@
+package cluster
+
+import (
+	"slices"
+)
+
+// Engines may hold different models under one name: other versions from a registry, a model that a person made, or the same weights in
+// another program. A name means one of them, the chosen model. This file says which of the others may answer too.
+
+// Accepts says which holders of a name may answer a request.
+type Accepts int8
+
+// What a request accepts.
+const (
+	// ChosenModel accepts the chosen model and its variants for other runners.
+	ChosenModel Accepts = iota
+	// ExactModel accepts not even a variant. People store the result or compare it with earlier ones, as with embeddings.
+	ExactModel
+	// ChosenFirst is ChosenModel, but any other holder answers if the chosen model cannot.
+	ChosenFirst
+	// AnyEngine is ChosenFirst, and an Ollama shares the load with engines whose models have no digest.
+	AnyEngine
+)
+
+// Fit says whether a replica may answer a request.
+type Fit int8
+
+// The fits.
+const (
+	Unfit    Fit = iota
+	StandsIn     // only if no replica that Shares can answer
+	Shares       // shares the load with the chosen model
+)
+
+// Meaning is what a model's name means for one request.
+type Meaning struct {
+	Digest string // the Of of the chosen model; "" if it has none
+
+	kin string // of a chosen model without a digest, if the request needs the exact model
+	// partner is the one digest whose holders share the load with models that have none; "" if there is no such digest.
+	partner  string
+	spelling string // see twinSpelling
+}
+
+// MeaningOf returns the Meaning of a name for which a replica is the chosen one. No other kind of engine shares its load.
+func MeaningOf(r Replica) Meaning { return Meaning{Digest: r.Model.Of()} }
+
+// Meaning returns what the request's name of a model means.
+func (v *View) Meaning(r *Request) Meaning {
+	replicas := v.Holders(r.Key())
+	if len(replicas) == 0 {
+		return Meaning{}
+	}
+	m, same := MeaningOf(replicas[0]), true
+	for i := range replicas {
+		same = same && replicas[i].Model.Of() == m.Digest
+	}
+	m.spelling = twinSpelling(replicas, r.Model)
+	mayDiffer := m.Digest == "" && r.Accepts == ExactModel && len(replicas) > 1
+	if r.Pinned || same && !mayDiffer { // nearly always
+		return m
+	}
+	ranked := v.rank(replicas, r)
+	if len(ranked) == 0 {
+		return m
+	}
+	if m.Digest = ranked[0].model.Of(); m.Digest == "" && r.Accepts == ExactModel {
+		m.kin = ranked[0].model.Kin()
+	}
+	if r.Accepts == AnyEngine {
+		m.partner = partner(ranked)
+	}
+	return m
+}
+
+// partner returns the best digest, if its holders may share the load with models that have no digest. A model that a person made from
+// another one may not: it has that person's system prompt or template.
+func partner(ranked []candidate) string {
+	hasDigest := func(c candidate) bool { return c.model.Of() != "" }
+	i := slices.IndexFunc(ranked, hasDigest)
+	if i < 0 || ranked[i].model.derived() {
+		return ""
+	}
+	return ranked[i].model.Of()
+}
+
+// Fit says whether a holder of the name may answer the request for which m was found.
+func (m Meaning) Fit(replica Replica, r *Request) Fit {
+	of := replica.Model.Of()
+	switch {
+	case m.spelling != "" && replica.Model.Digest == "" && replica.Spelled(m.spelling).Name != m.spelling:
+		return Unfit
+	case r.Pinned:
+		return sharesIf(replica.Model.IsKin(r.Digest))
+	case of == m.Digest:
+		return sharesIf(m.kin == "" || replica.Model.IsKin(m.kin))
+	case r.Accepts == ExactModel, r.OneVariant:
+		return Unfit
+	case replica.Is(m.Digest):
+		return Shares
+	case r.Accepts == ChosenModel:
+		return Unfit
+	case m.partner != "" && (of == "" || replica.Is(m.partner)):
+		return Shares
+	}
+	return StandsIn
+}
+
+func sharesIf(equal bool) Fit {
+	if equal {
+		return Shares
+	}
+	return Unfit
+}

@@ -1,0 +1,76 @@
+package gateway
+
+import (
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// listedFor is how long a model stays in the lists after its last engine has stopped serving. A restart must not look like a deletion.
+const listedFor = 20 * time.Second
+
+// outages has the time since which each engine is out: see isOut. A stored map never changes.
+type outages map[cluster.EngineID]time.Time
+
+// isOut tells whether a request for an engine would fail. A request waits for an engine that starts, and wakes a machine.
+func isOut(t cluster.Target) bool {
+	starts := t.Node.Condition != cluster.Dead && t.Engine != nil && t.Engine.Condition == cluster.EngineStarting
+	return !t.Serves() && !(t.Node.State == cluster.Active && (starts || t.Node.Wakeable()))
+}
+
+// noteOutages looks at all engines. Only Run calls it.
+func (g *Gateway) noteOutages(now time.Time) {
+	before, out := g.outagesNow(), outages{}
+	for _, n := range g.deps.View().Nodes {
+		for t := range n.Targets() {
+			if !isOut(t) {
+				continue
+			}
+			if out[t.ID()] = before[t.ID()]; before[t.ID()].IsZero() {
+				out[t.ID()] = now
+			}
+		}
+	}
+	g.outages.Store(&out)
+}
+
+func (g *Gateway) outagesNow() outages {
+	if out := g.outages.Load(); out != nil {
+		return *out
+	}
+	return nil
+}
+
+// listedModels returns the models of View.Models that can be served, or could be a moment ago.
+func (g *Gateway) listedModels(v *cluster.View, path string) []cluster.Model {
+	out := g.outagesNow()
+	counts := func(r cluster.Replica) bool {
+		since, noted := out[r.ID()]
+		return !noted || !isOut(r.Target) || time.Since(since) < listedFor
+	}
+	return slices.DeleteFunc(v.Models(path), func(m cluster.Model) bool {
+		holders := v.Holders(m.Name)
+		return len(holders) > 0 && !slices.ContainsFunc(holders, counts)
+	})
+}
+
+// withTwins returns a listed model's record, and those of its twins that have another name in the list. See cluster.View.Twins.
+func withTwins(name string, record json.RawMessage, twins []cluster.Replica, as describeFunc) []json.RawMessage {
+	names, records := []string{name}, []json.RawMessage{record}
+	for _, twin := range twins {
+		if name, record := as(twin); record != nil && !slices.Contains(names, name) {
+			names, records = append(names, name), append(records, record)
+		}
+	}
+	return records
+}
+
+// describeFunc returns a model's name and its element in a list.
+type describeFunc func(cluster.Replica) (string, json.RawMessage)
+
+func inV1(r cluster.Replica) (string, json.RawMessage) { return r.Model.Name, r.Model.V1 }
+func inTags(r cluster.Replica) (string, json.RawMessage) {
+	return describe(r.Model).Name, tagsRecord(r)
+}

@@ -1,0 +1,109 @@
+package gateway
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
+)
+
+// extraRoutes returns the routes that name a model, and that only some engines have.
+func extraRoutes() (all []*route) {
+	for _, r := range cluster.ModelRoutes {
+		if r.Extra {
+			all = append(all, &route{path: r.Path, methods: post, serve: (*Gateway).forwardExtra, infers: r.Slot, multipart: r.Multipart, extra: true})
+		}
+	}
+	return all
+}
+
+// forwardExtra sends a request to an engine that has both its model and its route. A request that takes no slot counts as one without tokens.
+func (g *Gateway) forwardExtra(x *exchange) {
+	req := g.read(x)
+	if req == nil {
+		return
+	}
+	if req.Model == "" && !req.malformed {
+		name, err := impliedModel(g.deps.View(), req)
+		if err != nil {
+			g.fail(x, err)
+			return
+		}
+		req = req.forModel(name)
+	}
+	if g.countRequest(x) {
+		g.dispatch(x, req)
+	}
+}
+
+// impliedModel returns the model for a request that names none, as clients of a llama-server send it: the own engine's only model, or
+// else the cluster's.
+func impliedModel(v *cluster.View, req *request) (string, error) {
+	if self := v.SelfNode(); self != nil && self.Engine.Has(req.Path) && len(self.Models) == 1 {
+		return self.Models[0].Name, nil
+	}
+	switch name, several := v.OnlyModel(req.Path); {
+	case several:
+		return "", badRequest(fmt.Sprintf("model is required: engines have several models for %s; /v1/models lists them", req.Path))
+	case name != "":
+		return name, nil
+	}
+	return "", whyUnheld(v, req)
+}
+
+// accepts returns which holders of the model's name may answer the request.
+func (req *request) accepts() cluster.Accepts {
+	_, generates := dialect.FormOf(req.Path)
+	switch {
+	case req.route.changes:
+		return cluster.ChosenModel
+	case !generates && (req.embeds() || cluster.ModelRouteAt(req.Path).Exact):
+		return cluster.ExactModel
+	case generates && !req.oneKind && !req.setsContext && req.Runner == 0 && !req.Loads:
+		return cluster.AnyEngine
+	}
+	return cluster.ChosenFirst
+}
+
+// flows tells whether the answer of a route that does not generate must pass while it arrives: sound, or events.
+func flows(resp *http.Response) bool {
+	kind := resp.Header.Get("Content-Type")
+	sound := strings.HasPrefix(kind, "audio/") || strings.HasPrefix(kind, "application/octet-stream")
+	return resp.StatusCode == http.StatusOK && (sound || streamed(resp.Header))
+}
+
+// forwardModel serves a request whose path names a model. Other engines than Ollama often have no route for a single model, and Ollama's
+// takes no name with a slash. So the gateway answers for these from their list.
+func (g *Gateway) forwardModel(x *exchange) {
+	v, name := g.deps.View(), strings.TrimPrefix(x.r.URL.Path, "/v1/models/")
+	if len(v.Holders(name)) == 0 && len(v.Holders("/"+name)) > 0 { // a double slash in a path is redirected to a single one
+		name = "/" + name
+	}
+	req := &request{Request: cluster.Request{Path: x.r.URL.Path, Model: name, Accepts: cluster.ChosenFirst}, route: x.route}
+	req.lookUp(v)
+	if err := req.mayName(x.r, name); err != nil {
+		g.fail(x, err)
+		return
+	}
+	m, held := v.Chosen(req.Key(), req.Path)
+	if r, found := g.onlyInReserve(x, name); found {
+		m, held = cluster.Model{V1: r.Model.V1}, true
+	}
+	slash := strings.Contains(name, "/")
+	switch {
+	case held && m.V1 != nil && (m.Tags == nil || slash):
+		for _, twin := range v.Twins()[req.Key()] {
+			if twin.Model.Name == name {
+				m = twin.Model
+			}
+		}
+		x.answer(http.StatusOK, "application/json", append(slices.Clip(m.V1), '\n'))
+	case slash:
+		g.fail(x, modelNotFound(name))
+	default:
+		g.dispatch(x, req)
+	}
+}

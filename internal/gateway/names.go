@@ -1,0 +1,103 @@
+package gateway
+
+import (
+	"cmp"
+	"net/http"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
+
+// lookUp finds the model that the client's name means in Ollama.
+func (req *request) lookUp(v *cluster.View) {
+	if req.route.changes { // the engine reads the name itself, and only it knows what a digest would delete
+		if path := req.route.path; path == "/api/pull" || path == "/api/delete" {
+			req.Model = cluster.WithoutLocal(req.Model)
+		}
+		req.Canonical, req.from = cluster.CanonicalModel(req.Model), cluster.WithoutLocal(req.from)
+		return
+	}
+	req.Canonical, req.Digest = v.Lookup(req.Model)
+	req.Pinned = req.Digest != ""
+	req.listed = len(v.Holders(req.Canonical)) > 0
+}
+
+// forModel returns the request with another model's name, and every other byte as it was.
+func (req *request) forModel(model string) *request {
+	other := *req
+	other.Model, other.Canonical = model, cluster.CanonicalModel(model)
+	switch {
+	case req.form != nil:
+		other.body = req.form.withModel(model)
+	case len(req.text) > 0 && !req.malformed:
+		other.body = rawjson.With(req.text, rawjson.Field{Name: "model", Value: rawjson.Pieces{rawjson.Quote(model)}})
+		other.compressed, other.renamed = false, true
+	}
+	return &other
+}
+
+// asCalled returns the request with the name by which an engine knows the model.
+func (g *Gateway) asCalled(t cluster.Target, req *request) *request {
+	name, differs := g.calledBy(t, req)
+	if !differs {
+		return req
+	}
+	other := req.forModel(name)
+	other.Request = req.Request
+	return other
+}
+
+// calledBy returns the name that an engine is to get, and whether the body must change for that. An engine that is no Ollama knows only
+// one spelling, or the name of a file. Its own node gives it that name. But an older node changes no form, and knows fewer spellings.
+func (g *Gateway) calledBy(t cluster.Target, req *request) (string, bool) {
+	if t.Engine == nil || t.Engine.Can().Stores {
+		return req.Model, false
+	}
+	v := g.deps.View()
+	own := t.Node.ID == v.Self
+	if !own && req.form == nil && cluster.CanonicalModel(req.Model) == req.Key() {
+		return req.Model, false
+	}
+	holder, held := replicaIn(v, t, req.Key())
+	if !held {
+		return req.Model, false
+	}
+	m := holder.Spelled(req.Model)
+	name := m.Name
+	if own {
+		name = cmp.Or(m.Called, name)
+	}
+	return name, name != req.Model || req.oddModel
+}
+
+// replicaIn returns an engine's replica of a model. The Target may be of an earlier View.
+func replicaIn(v *cluster.View, t cluster.Target, key string) (cluster.Replica, bool) {
+	for _, holder := range v.Holders(key) {
+		if holder.ID() == t.ID() {
+			return holder, true
+		}
+	}
+	m, held := t.Model(key)
+	return cluster.Replica{Target: t, Model: m}, held
+}
+
+// otherVersionHeader tells the client that the model which its name usually means could not answer, and which one did.
+const otherVersionHeader = "X-Ollamamax-Other-Version"
+
+// noteVersion sets otherVersionHeader if the engine that answers stands in for the chosen model.
+func (g *Gateway) noteVersion(h http.Header, req *request, t cluster.Target) {
+	v := g.deps.View()
+	if req.local || req.Accepts < cluster.ChosenFirst || len(v.Holders(req.Key())) < 2 || cluster.CloudModel(req.Key()) {
+		return
+	}
+	meant := v.Meaning(&req.Request)
+	if holder, held := replicaIn(v, t, req.Key()); held && meant.Fit(holder, &req.Request) == cluster.StandsIn {
+		h.Set(otherVersionHeader, insteadOf(holder, meant))
+	}
+}
+
+// insteadOf names the versions of a replica and of the chosen model, as `ollama list` does.
+func insteadOf(other cluster.Replica, meant cluster.Meaning) string {
+	short := func(digest string) string { return shown(cmp.Or(digest[:min(len(digest), 12)], "unknown"), 12) }
+	return short(other.Model.Of()) + " instead of " + short(meant.Digest)
+}

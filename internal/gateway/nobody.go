@@ -1,0 +1,150 @@
+package gateway
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// This file tells a client why no engine can serve its request. A caller may have a key for some models, so no text quotes an engine
+// or a machine's owner.
+
+var errNoEngine = &refusal{status: http.StatusServiceUnavailable,
+	message: "no node can serve this: no engine that could is running; see `ollamamax status`"}
+
+// modelNotFound returns Ollama's error.
+func modelNotFound(name string) error {
+	return &refusal{status: http.StatusNotFound, message: "model '" + name + "' not found", fromAPI: true}
+}
+
+// sortedHolders are the holders of a request's model.
+type sortedHolders struct {
+	meant   cluster.Meaning
+	fit     []cluster.Replica // they would answer if they could
+	other   []cluster.Replica // they have a version that the request does not accept
+	noRoute []cluster.Replica
+}
+
+func sortHolders(v *cluster.View, req *request) sortedHolders {
+	h := sortedHolders{meant: v.Meaning(&req.Request)}
+	for _, r := range v.Holders(req.Key()) {
+		switch {
+		case r.Engine != nil && r.Engine.RouteFor(&req.Request) == "":
+			h.noRoute = append(h.noRoute, r)
+		case h.meant.Fit(r, &req.Request) == cluster.Unfit:
+			h.other = append(h.other, r)
+		default:
+			h.fit = append(h.fit, r)
+		}
+	}
+	return h
+}
+
+// noCandidate tells why no engine can serve a request.
+func noCandidate(v *cluster.View, req *request) error {
+	if away := v.Away(req.Model); away != "" {
+		return refuse(http.StatusServiceUnavailable, away)
+	}
+	h := sortHolders(v, req)
+	switch {
+	case len(h.fit) > 0:
+		var places []string
+		for _, r := range h.fit {
+			places = append(places, r.Name()+", "+whyOut(v, r.Target, req))
+		}
+		return refuse(http.StatusServiceUnavailable, fmt.Sprintf("'%s' is on %s%s", req.Model, strings.Join(places, ", and on "), h.versions()))
+	case len(h.noRoute) > 0:
+		return lacksRoute(req, h.noRoute)
+	}
+	return whyUnheld(v, req)
+}
+
+// whyOut says why an engine with the model and the route gets no request. The text follows the engine's name.
+func whyOut(v *cluster.View, t cluster.Target, req *request) string {
+	switch n := t.Node; {
+	case n.Condition == cluster.Dead:
+		return n.Unreachable(v.At)
+	case n.Leaving:
+		return "which is stopping"
+	case n.State == cluster.Draining || n.State == cluster.Drained:
+		return fmt.Sprintf("which gets no new work: `ollamamax undrain %s` changes that", n.Name)
+	case n.Unavailable != "":
+		return "whose owner keeps it from the cluster now"
+	case t.Engine == nil:
+		return "which has no engine"
+	case !t.Serves():
+		return "whose engine is " + string(t.Engine.Condition)
+	case len(req.Labels) > 0:
+		return "which does not fit the request: see X-Require-Label, and `ollamamax explain`"
+	}
+	return "which does not fit the request: `ollamamax explain` says why"
+}
+
+// versions ends an error with the engines that could answer with another version of the model; "" if there are none.
+func (h sortedHolders) versions() string {
+	var has []string
+	for _, r := range h.other {
+		if !r.Serves() {
+			continue
+		}
+		text := r.Name() + " has another version"
+		if r.Model.Of() != h.meant.Digest {
+			text += " (" + insteadOf(r, h.meant) + ")"
+		}
+		has = append(has, text)
+	}
+	if has == nil {
+		return ""
+	}
+	return "; " + strings.Join(has, ", and ") + ", whose results would differ. Ask that machine itself, or give all machines the same version"
+}
+
+// lacksRoute returns the error for a model whose engines lack the route.
+func lacksRoute(req *request, holders []cluster.Replica) error {
+	var engines []string
+	for _, r := range holders {
+		engines = append(engines, fmt.Sprintf("%s on node %s", r.Engine.Called(), r.Name()))
+	}
+	instead := "add an engine that has both, or update OllamaMax where such an engine runs"
+	if last := holders[len(holders)-1].Engine; !req.route.extra && !last.Can().AnyRoute {
+		instead = "they have " + strings.Join(last.Routes, ", ")
+	}
+	return refuse(noRouteStatus(req), fmt.Sprintf("model '%s' is held only by engines that have no %s (%s): %s",
+		req.Model, req.Path, strings.Join(engines, ", "), instead))
+}
+
+// noRouteStatus returns the status for a route that no engine has. For an extra route it is an engine's own: clients then do without the
+// route, such as counting tokens, and would repeat the request after a 5xx.
+func noRouteStatus(req *request) int {
+	if req.route.extra {
+		return http.StatusNotFound
+	}
+	return http.StatusNotImplemented
+}
+
+// whyUnheld tells why no engine can serve a request for which none holds a model.
+func whyUnheld(v *cluster.View, req *request) error {
+	var engines []cluster.Target
+	for _, n := range v.Nodes {
+		engines = slices.AppendSeq(engines, n.Targets())
+	}
+	// An engine that starts may turn out to have the model or the route.
+	starts := func(t cluster.Target) bool {
+		return t.Node.Condition != cluster.Dead && t.Engine.Condition == cluster.EngineStarting
+	}
+	hasRoute := func(t cluster.Target) bool { return t.IsMain() && t.Engine.Has(req.Path) }
+	switch {
+	case !slices.ContainsFunc(engines, cluster.Target.Serves) || slices.ContainsFunc(engines, starts):
+		return errNoEngine
+	case cluster.CloudModel(req.Model):
+		return refuse(http.StatusServiceUnavailable, fmt.Sprintf("'%s' is a model of Ollama's cloud, and no Ollama can pass the request on", req.Model))
+	case req.Model != "" && !req.route.changes:
+		return modelNotFound(req.Model)
+	case slices.ContainsFunc(engines, hasRoute):
+		return errNoEngine
+	}
+	return refuse(noRouteStatus(req), "no engine of this cluster has "+req.Path)
+}
