@@ -73,7 +73,7 @@ var mayImport = map[string][]string{
 	"internal/page":                {}, // files only
 	"internal/service":             {"internal/cluster"},
 	"internal/doctor":              {"internal/cluster", "internal/api"}, // values only
-	"cmd/ollamamax":                {"internal/node", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly"},
+	"cmd/ollamamax":                {"internal/node", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly"},
 
 	// How the components of different nodes call each other.
 	"internal/peercall": {"internal/cluster", "internal/roundtrip"},

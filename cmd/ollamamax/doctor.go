@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/doctor"
+	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/node"
 )
 
@@ -20,7 +22,8 @@ func doctorCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "doctor",
 		Short: "Find out what is wrong with the machines, and what to do",
-		Long: "Checks the settings, engines, graphics cards, disks and clocks of all machines, and whether all machines reach each other. It changes nothing.\n" +
+		Long: "Checks the settings, engines, graphics cards, disks and clocks of all machines, and whether all machines reach each other.\n" +
+			"It also names engines that run on this machine and are not added. It changes nothing.\n" +
 			"The exit status is 1 if there is something to fix.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -44,6 +47,8 @@ func doctorCommand() *cobra.Command {
 			findings := doctor.Diagnose(status, network, faults.Faults)
 			if err != nil {
 				findings = []doctor.Finding{examineStopped(err).Diagnose()}
+			} else {
+				findings = append(findings, examineEngines(cmd.Context(), c, status, f.onThisMachine())...)
 			}
 			if wrong := report(cmd.OutOrStdout(), findings); wrong > 0 {
 				return fmt.Errorf("problems to fix: %d", wrong)
@@ -53,6 +58,25 @@ func doctorCommand() *cobra.Command {
 	}
 	f.add(cmd)
 	return cmd
+}
+
+// examineEngines finds the engines that the asked node does not use. Only on its own machine can the command look at the usual ports.
+func examineEngines(ctx context.Context, c *api.Client, status api.Status, here bool) []doctor.Finding {
+	var list api.Engines
+	if c.Get(ctx, enginesPath, &list) != nil {
+		return nil // an older node cannot add engines
+	}
+	var running []doctor.Running
+	if here {
+		for _, found := range engine.FindAt(ctx, engine.UsualURLs()) {
+			r := doctor.Running{URL: found.URL, Called: "an engine", WantsKey: found.Status == nil}
+			if found.Status != nil {
+				r.Called = found.Status.Engine.Called()
+			}
+			running = append(running, r)
+		}
+	}
+	return doctor.DiagnoseAdded(status, running, list.Problems)
 }
 
 // report prints the findings and returns the number of problems.

@@ -342,7 +342,7 @@ func printNextSteps(ctx context.Context, cmd *cobra.Command, s service.Service, 
 		return err
 	}
 	for _, n := range status.Nodes {
-		if note := doctor.DescribeEngine(n).Note(); n.ID == status.Self && note != "" {
+		if note := doctor.DescribeTarget(n.Main()).Note(); n.ID == status.Self && note != "" {
 			fmt.Fprintf(out, "\n%s.\n", note)
 		}
 		if _, open := n.OnNetwork(); n.ID == status.Self && !open {

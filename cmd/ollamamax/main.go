@@ -64,7 +64,7 @@ func root() *cobra.Command {
 	cmd.AddCommand(inviteCommand(), keyCommand(), userCommand(), usageCommand(), auditCommand())
 	cmd.AddCommand(memberCommands()...)
 	cmd.AddCommand(modelCommands()...)
-	cmd.AddCommand(backupCommand(), restoreCommand())
+	cmd.AddCommand(engineCommand(), backupCommand(), restoreCommand())
 	cmd.SuggestionsMinimumDistance = 2 // letters
 	cmd.CompletionOptions.HiddenDefaultCmd = true
 	return cmd

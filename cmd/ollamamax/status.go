@@ -85,7 +85,7 @@ func printNodes(w *tabwriter.Writer, nodes []*cluster.Node) {
 	var notes []string
 	fmt.Fprintln(w, "NAME\tSTATE\tENGINE\tMODELS\tDISK FREE\tVERSION\tADDRESS")
 	for _, n := range nodes {
-		described := doctor.DescribeEngine(n)
+		described := doctor.DescribeTarget(n.Main())
 		engine, note := described.Short, described.Note()
 		if note != "" {
 			notes = append(notes, n.Name+": "+note)

@@ -193,7 +193,7 @@ func printed[T any](print func(*tabwriter.Writer, T), value T) []string {
 func printLoad(w *tabwriter.Writer, nodes []*cluster.Node) {
 	fmt.Fprintln(w, "NAME\tSTATE\tENGINE\tBUSY\tWAITING\tMEMORY FREE\tLOADED")
 	for _, n := range nodes {
-		engine := doctor.DescribeEngine(n).Short
+		engine := doctor.DescribeTarget(n.Main()).Short
 		fmt.Fprintf(w, "%s\t%s\t%s\t", n.Name, doctor.StateText(n, time.Now()), engine)
 		if n.Condition == cluster.Dead {
 			fmt.Fprintln(w, "-\t-\t-\t-")

@@ -35,6 +35,7 @@ var Permissions = map[string]cluster.UserRole{
 	"GET /api/v1/cluster/leader":      cluster.Viewer,
 	"GET /api/v1/nodes":               cluster.Viewer,
 	"GET /api/v1/nodes/{node}":        cluster.Viewer,
+	"GET /api/v1/engines":             cluster.Viewer,
 	"GET /api/v1/models":              cluster.Viewer,
 	"GET /api/v1/models/{model}":      cluster.Viewer,
 	"GET /api/v1/transfers":           cluster.Viewer,
@@ -90,6 +91,9 @@ var Permissions = map[string]cluster.UserRole{
 	"GET /api/v1/network":                  cluster.Operator,
 	"POST /api/v1/nodes/{node}/drain":      cluster.Operator,
 	"POST /api/v1/nodes/{node}/undrain":    cluster.Operator,
+
+	"POST /api/v1/engines":            cluster.Administrator,
+	"DELETE /api/v1/engines/{engine}": cluster.Administrator,
 
 	"PUT /api/v1/lend":            cluster.Administrator, // and only the person who runs the machine
 	"GET /api/v1/config":          cluster.Administrator,

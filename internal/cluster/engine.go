@@ -48,6 +48,8 @@ type Engine struct {
 	LeftOut string `json:"left_out,omitempty"`
 	// Reserve is set for an engine outside the house.
 	Reserve *Reserve `json:"reserve,omitempty"`
+	// Site is nil for an older node, and while an engine that the node starts does not run.
+	Site *Site `json:"site,omitempty"`
 	// Ours says that the node has started the engine, and can restart it.
 	Ours bool `json:"ours,omitempty"`
 	// Folder says that the node can put models into the engine's folder. The engine is a llama-server that the node

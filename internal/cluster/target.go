@@ -8,6 +8,10 @@ type EngineState struct {
 	Models []Model  `json:"models"`
 	Loaded []Loaded `json:"loaded"`
 	Slots  Slots    `json:"slots"`
+	// SameAs is the Target.Name of an engine that is the same server as this one. Standby says that only that one gets requests now.
+	// Each viewer finds both out: see MarkTwins.
+	SameAs  string `json:"same_as,omitempty"`
+	Standby bool   `json:"standby,omitempty"`
 }
 
 // Model returns the engine's replica of a model, by its CanonicalModel.
@@ -96,7 +100,7 @@ func (t Target) Name() string {
 func (t Target) Serves() bool {
 	n := t.Node
 	lent := n.Unavailable == "" || t.IsReserve() // a reserve costs the machine's owner nothing
-	return n.Condition != Dead && lent && (n.State == Active || n.State == Removed) && t.Engine != nil &&
+	return n.Condition != Dead && lent && (n.State == Active || n.State == Removed) && t.Engine != nil && !t.Standby &&
 		(t.Engine.Condition == EngineReady || t.Engine.Condition == EngineSilent)
 }
 

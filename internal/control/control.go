@@ -74,6 +74,8 @@ type Deps struct {
 	// Settings returns the node's settings, and Reload reads its configuration file again.
 	Settings func() (api.Settings, error)
 	Reload   func() (api.Reloaded, error)
+	// Engines adds and removes engines of this node.
+	Engines Engines
 	// Lend sets how much memory this machine lends.
 	Lend func(context.Context, api.Lend) error
 	// Cancel ends the requests with this id in this node's gateway. It returns false if there are none.
@@ -169,6 +171,7 @@ func (c *Control) Register(to Routes) {
 		return http.StatusNoContent, nil, c.deps.Lend(r.Context(), lend)
 	}))
 	c.registerMembers(routes)
+	c.registerEngines(routes)
 	c.registerModels(routes)
 	c.registerTransfers(routes)
 	c.registerPeople(routes)

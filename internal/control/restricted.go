@@ -104,7 +104,7 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 		Role: n.Role, Leader: n.Leader, Condition: n.Condition, State: n.State, Leaving: n.Leaving, LastSeen: n.LastSeen, Boot: n.Boot,
 		Cause: n.Cause, Why: n.Why, // about the connection or the membership
 		Asleep: n.Asleep, NoWake: instead(n.NoWake, askWhy), Unavailable: instead(n.Unavailable, askWhy),
-		EngineState: cluster.EngineState{Slots: cluster.Slots{Busy: n.Slots.Busy, Total: n.Slots.Total}}, Queue: n.Queue, Risk: n.Risk,
+		EngineState: engineFor(who, n.EngineState), Queue: n.Queue, Risk: n.Risk,
 		Machine: cluster.Machine{
 			Memory: n.Memory, DiskFree: n.DiskFree, ModelsDiskFree: n.ModelsDiskFree, Load: n.Load, GPUs: n.GPUs, Portable: n.Portable,
 		},
@@ -112,24 +112,34 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 	if r := n.Room; r != nil {
 		shown.Room = &cluster.Room{All: r.All, Fast: r.Fast}
 	}
-	if e := n.Engine; e != nil {
-		shown.Engine = &cluster.Engine{Kind: e.Kind, Product: e.Product, Version: e.Version, Condition: e.Condition, Cause: e.Cause, Why: instead(e.Why, askWhy)}
-	}
 	if l := n.Lends; l != nil {
 		shown.Lends = &cluster.Lends{Total: l.Total, Free: l.Free, Version: l.Version, Cards: l.Cards, CardMemory: l.CardMemory}
 	}
-	shown.Models = each(allowed(who, n.Models, func(m cluster.Model) string { return m.Name }), func(m cluster.Model) cluster.Model {
+	if n.OtherEngines != nil {
+		shown.OtherEngines = each(n.OtherEngines, func(e cluster.EngineState) cluster.EngineState { return engineFor(who, e) })
+	}
+	shown.Demand = each(allowed(who, n.Demand, func(d cluster.Demand) string { return d.Name }), func(d cluster.Demand) cluster.Demand {
+		return cluster.Demand{Name: d.Name, Busy: d.Busy}
+	})
+	return shown
+}
+
+func engineFor(who cluster.Caller, state cluster.EngineState) cluster.EngineState {
+	shown := cluster.EngineState{Slots: cluster.Slots{Busy: state.Slots.Busy, Total: state.Slots.Total}, Standby: state.Standby}
+	if e := state.Engine; e != nil {
+		shown.Engine = &cluster.Engine{
+			Name: e.Name, Kind: e.Kind, Product: e.Product, Version: e.Version, Condition: e.Condition, Cause: e.Cause, Why: instead(e.Why, askWhy),
+		}
+	}
+	shown.Models = each(allowed(who, state.Models, func(m cluster.Model) string { return m.Name }), func(m cluster.Model) cluster.Model {
 		return cluster.Model{
 			Name: m.Name, Digest: m.Digest, Weights: m.Weights, Size: m.Size, Thinks: m.Thinks, Context: m.Context, ModifiedAt: m.ModifiedAt,
 			Damaged: m.Damaged, Placed: m.Placed, Spread: safeSpread(m.Spread, m.CannotRun), CannotRun: m.CannotRun,
 			Tools: m.Tools, Vision: m.Vision, Embeds: m.Embeds, Slots: m.Slots,
 		}
 	})
-	shown.Loaded = each(allowed(who, n.Loaded, func(l cluster.Loaded) string { return l.Name }), func(l cluster.Loaded) cluster.Loaded {
+	shown.Loaded = each(allowed(who, state.Loaded, func(l cluster.Loaded) string { return l.Name }), func(l cluster.Loaded) cluster.Loaded {
 		return cluster.Loaded{Name: l.Name, Digest: l.Digest, ContextLength: l.ContextLength, Size: l.Size, VRAM: l.VRAM, ExpiresAt: l.ExpiresAt}
-	})
-	shown.Demand = each(allowed(who, n.Demand, func(d cluster.Demand) string { return d.Name }), func(d cluster.Demand) cluster.Demand {
-		return cluster.Demand{Name: d.Name, Busy: d.Busy}
 	})
 	return shown
 }

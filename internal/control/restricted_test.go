@@ -26,7 +26,7 @@ var ann = cluster.Caller{User: "ann", Key: "k", Role: cluster.Administrator, Mod
 // harmless has the fields that cannot name another model than that of their own record.
 var harmless = strings.Fields(`
 	Node.ID Node.Name Node.Version Node.APIAddr Node.Labels Node.P2PAddrs Node.Role Node.Condition Node.State Node.Why Node.Cause Machine.GPUs
-	Request.Engine Candidate.Engine Engine.Kind Engine.Product Engine.Version Engine.Condition Engine.Cause Lends.Version Model.Digest Model.Weights Loaded.Digest
+	Request.Engine Candidate.Engine Engine.Name Replica.Engine Engine.Kind Engine.Product Engine.Version Engine.Condition Engine.Cause Lends.Version Model.Digest Model.Weights Loaded.Digest
 	Request.ID Request.Path Request.Caller Request.Asked Request.State Request.Node Request.Why Request.Priority Request.Broke Request.Reserve
 	Transfer.ID Transfer.Node Transfer.Digest Transfer.State Transfer.ETA TransferSource.Node LeftOut.Node
 	Incident.Class Incident.Severity Affected.ID Affected.Name Usage.Day Usage.User Usage.Key Link.From Link.To Link.Path Link.Relay
@@ -97,6 +97,12 @@ func (n *talkative) change(what string) error {
 	return n.err
 }
 
+func (n *talkative) Add(context.Context, api.NewEngine) (string, error) {
+	return "x", n.change("add engine")
+}
+func (n *talkative) Remove(context.Context, string) error { return n.change("remove engine") }
+func (n *talkative) Problems() []string                   { return []string{hidden} }
+
 func newTalkative() *talkative {
 	n, nodes, state := &talkative{ServeMux: http.NewServeMux()}, both[*cluster.Node](), cluster.NewState()
 	nodes[1].ID, nodes[1].Name = "y", "y"
@@ -108,7 +114,7 @@ func newTalkative() *talkative {
 	n.control = New(Deps{
 		Gatherer: prometheus.NewRegistry(), Now: func() time.Time { return noon }, Stopping: func() bool { return false },
 		View: func() *cluster.View { return view }, State: func() *cluster.State { return state },
-		Strangers: both[api.Stranger], Faults: both[cluster.Incident], Lessons: both[api.Lesson],
+		Engines: n, Strangers: both[api.Stranger], Faults: both[cluster.Incident], Lessons: both[api.Lesson],
 		Predictions: func() api.Predictions { return filled[api.Predictions](hidden) },
 		Requests: func(ctx, bool, bool) ([]api.Request, []string) {
 			list := both[api.Request]()

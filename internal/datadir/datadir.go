@@ -78,7 +78,7 @@ func NextBoot(dir string, now time.Time) (uint64, error) {
 // lasting are the files and folders of a data directory that a node cannot make again.
 var lasting = []string{
 	member.IdentityFile, member.RaftFolder, member.RaftFolder + "-old", "boot", Ledger, Peers, Lent, Faults, Versions, Forecasts,
-	engine.HeldFile, engine.OthersFolder, "tls.crt", "tls.key",
+	engine.HeldFile, engine.AddedFile, engine.AddedFile + ".damaged", engine.OthersFolder, "tls.crt", "tls.key",
 }
 
 // Files returns the names of a node's files and folders in its data directory, without its models.

@@ -10,6 +10,7 @@ import (
 	"runtime"
 
 	"github.com/ollamamax/ollamamax/internal/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/member"
 )
 
@@ -56,7 +57,7 @@ func protect(dir string) error {
 // hears of it.
 func secretFiles() []string {
 	if runtime.GOOS == "windows" {
-		return []string{member.File, member.IdentityFile}
+		return []string{member.File, engine.AddedFile, member.IdentityFile}
 	}
-	return []string{member.File}
+	return []string{member.File, engine.AddedFile}
 }

@@ -53,7 +53,9 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 			continue
 		}
 		diagnoseService(n, add)
-		diagnoseEngine(n, add)
+		for t := range n.Targets() {
+			diagnoseEngine(t, add)
+		}
 		diagnoseHardware(n, faults, add)
 		diagnoseLending(n, add)
 		diagnoseSplitModels(n, add)

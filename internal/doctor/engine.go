@@ -2,33 +2,84 @@ package doctor
 
 import (
 	"cmp"
+	"fmt"
+	"net/url"
+	"slices"
 	"strings"
 
+	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
-// diagnoseEngine checks a node's engine.
-func diagnoseEngine(n *cluster.Node, add addFunc) {
-	engine := DescribeEngine(n)
+// diagnoseEngine checks an engine.
+func diagnoseEngine(t cluster.Target, add addFunc) {
+	engine, where := DescribeTarget(t), t.Name()
 	switch {
-	case n.Engine == nil:
-		return
-	case n.Engine.Condition == cluster.EngineSilent:
-		add(n.Name, engine.What, "")
+	case t.Engine.Condition == cluster.EngineSilent, t.Standby && t.Engine.Condition == cluster.EngineReady:
+		add(where, engine.What, "")
 		return
 	case engine.What != "":
-		add(n.Name, engine.What, plaintext.Capital(cmp.Or(engine.Remedy, "read the log of the engine on that machine")))
+		add(where, engine.What, plaintext.Capital(cmp.Or(engine.Remedy, "read the log of the engine on that machine")))
 		return
 	}
-	if n.Engine.Contained {
-		add(n.Name, engine.Short+" answers, in a container", "")
+	if t.Engine.Contained {
+		add(where, engine.Short+" answers, in a container", "")
 	} else {
-		add(n.Name, engine.Short+" answers", "")
+		add(where, engine.Short+" answers", "")
 	}
-	if o := n.Engine.NoCopies; o != nil {
-		add(n.Name, "it gets and gives no copies of models: "+plaintext.Line(o.Why), plaintext.Capital(plaintext.Line(cmp.Or(o.Remedy, "read its log"))))
+	if t.Engine.LeftOut != "" {
+		add(where, plaintext.Line(t.Engine.LeftOut), "")
 	}
+	if o := t.Engine.NoCopies; o != nil {
+		add(where, "it gets and gives no copies of models: "+plaintext.Line(o.Why), plaintext.Capital(plaintext.Line(cmp.Or(o.Remedy, "read its log"))))
+	}
+}
+
+// Running is an engine that answers on this machine.
+type Running struct {
+	URL, Called string
+	WantsKey    bool
+}
+
+// DiagnoseAdded names the engines on this machine that its node does not use: those that nobody has added, and added ones with a problem.
+func DiagnoseAdded(s api.Status, running []Running, problems []string) (findings []Finding) {
+	i := slices.IndexFunc(s.Nodes, func(n *cluster.Node) bool { return n.ID == s.Self })
+	if i < 0 {
+		return nil
+	}
+	self := s.Nodes[i]
+	for _, r := range running {
+		if u, err := url.Parse(r.URL); err != nil || strings.HasSuffix(self.APIAddr, ":"+u.Port()) || usesPort(s.Nodes, self, u.Port()) {
+			continue
+		}
+		line := "ollamamax engine add " + r.URL
+		if r.WantsKey {
+			line += " --api-key KEY"
+		}
+		what := fmt.Sprintf("%s answers at %s, and the cluster does not use it. To add it, type `%s`", r.Called, r.URL, line)
+		findings = append(findings, Finding{Where: self.Name, What: what})
+	}
+	for _, problem := range problems {
+		findings = append(findings, Finding{self.Name, plaintext.Line(problem), "Add it again with `ollamamax engine add`, or use `ollamamax engine remove`"})
+	}
+	return findings
+}
+
+// usesPort reports whether the cluster has an engine at a port of a node's machine.
+func usesPort(nodes []*cluster.Node, self *cluster.Node, port string) bool {
+	for _, n := range nodes {
+		for t := range n.Targets() {
+			site := t.Engine.Site
+			if site == nil && n == self && t.IsMain() && !t.Engine.Ours { // an older node: it may be any port
+				return true
+			}
+			if site != nil && site.Port == port && (n == self && site.Machine != "" || self.ListensAt(site.IP)) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // EngineWords is the state of a machine's engine in words.
@@ -45,16 +96,18 @@ func (s EngineWords) Note() string {
 	return s.What + ": " + s.Remedy
 }
 
-// DescribeEngine describes the engine of a machine.
-func DescribeEngine(n *cluster.Node) EngineWords {
-	e := n.Engine
+// DescribeTarget describes an engine.
+func DescribeTarget(t cluster.Target) EngineWords {
+	n, e := t.Node, t.Engine
 	if e == nil {
 		return EngineWords{Short: "none"}
 	}
-	kind := string(e.Kind)
+	kind := e.Called()
 	switch {
 	case n.Condition == cluster.Dead:
 		return EngineWords{Short: "-"}
+	case e.Condition == cluster.EngineReady && t.Standby:
+		return EngineWords{Short: "standby", What: "it is the same engine as " + t.SameAs + ", and gets requests only while that one gets none"}
 	case e.Condition == cluster.EngineReady:
 		return EngineWords{Short: strings.TrimSpace(kind + " " + e.Version)}
 	case e.Condition == cluster.EngineStarting && (e.Why == "" || e.Cause == cluster.CauseStarting):
@@ -65,6 +118,8 @@ func DescribeEngine(n *cluster.Node) EngineWords {
 		return EngineWords{Short: "hangs", What: e.Why}
 	case e.Condition == cluster.EngineSilent:
 		return EngineWords{Short: "slow", What: kind + " has not answered for some seconds. It may be busy or stuck; other machines are asked first"}
+	case !t.IsMain() && (e.Cause == cluster.CauseRefused || e.Cause == cluster.CauseNotAsked):
+		return EngineWords{"not running", kind + " is not running at " + e.Site.Address(), t.HowToMend()}
 	case e.Cause == cluster.CauseRefused && e.Can().Stores && e.Version != "": // it has answered at this address
 		return EngineWords{"not running", "ollama is not running", n.HowToRestartEngine()}
 	case e.Cause == cluster.CauseRefused, e.Cause == cluster.CauseNotAsked:

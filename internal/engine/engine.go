@@ -78,9 +78,10 @@ type Engine struct {
 	cfg  Config
 	deps Deps
 	connections
-	is     atomic.Pointer[kind]    // read it with kind
-	base   atomic.Pointer[url.URL] // the engine's address; nil while it is not running
-	status atomic.Pointer[Status]
+	is      atomic.Pointer[kind]    // read it with kind
+	base    atomic.Pointer[url.URL] // the engine's address; nil while it is not running
+	status  atomic.Pointer[Status]
+	located atomic.Pointer[cluster.Site] // see findSite; nil until then
 
 	named     *kind       // by the settings
 	possible  []*kind     // what the engine may turn out to be

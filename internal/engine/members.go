@@ -95,6 +95,7 @@ func (s *Set) Run(ctx context.Context) error {
 	defer running.Wait()
 	defer cancel()
 	running.Go(func() { s.main.keepHeld(ctx) })
+	running.Go(func() { s.main.keepLocated(ctx) })
 	running.Go(func() { s.runMembers(ctx) })
 	return s.main.Run(ctx)
 }
@@ -132,6 +133,7 @@ func (s *Set) runMember(ctx context.Context, m *member) {
 	needed, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() { m.keepHeld(needed) })
+	running.Go(func() { m.keepLocated(needed) })
 	running.Go(func() {
 		if err := m.Run(needed); err != nil {
 			m.deps.Log.Error("cannot run an engine", "err", err)

@@ -6,21 +6,24 @@ import (
 	"fmt"
 	"maps"
 	"strings"
+	"unicode"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
+const maxURL = 2048 // bytes
+
 // Other describes an engine beside the main one: an entry of the settings' engines, or one that a person has added with a command.
-// The fields that Config has too mean the same.
+// The fields that Config has too mean the same. Only the settings can name a command: AddedFile has only the fields with a name in JSON.
 type Other struct {
-	Name      string             `yaml:"name"`
-	URL       string             `yaml:"url,omitempty"`
-	APIKey    APIKey             `yaml:"api_key,omitempty"`
-	Kind      cluster.EngineKind `yaml:"kind,omitempty"` // "": it is found out
-	Slots     int                `yaml:"slots,omitempty"`
-	Command   string             `yaml:"command,omitempty"`
-	ModelsDir string             `yaml:"models_dir,omitempty"` // "": that of the main engine
-	Env       map[string]string  `yaml:"env,omitempty"`
+	Name      string             `yaml:"name" json:"name"`
+	URL       string             `yaml:"url,omitempty" json:"url"`
+	APIKey    APIKey             `yaml:"api_key,omitempty" json:"-"`
+	Kind      cluster.EngineKind `yaml:"kind,omitempty" json:"-"` // "": it is found out
+	Slots     int                `yaml:"slots,omitempty" json:"slots,omitempty"`
+	Command   string             `yaml:"command,omitempty" json:"-"`
+	ModelsDir string             `yaml:"models_dir,omitempty" json:"-"` // "": that of the main engine
+	Env       map[string]string  `yaml:"env,omitempty" json:"-"`
 }
 
 // config returns the engine's Config. mainFolder has the main engine's models.
@@ -46,6 +49,10 @@ func (o Other) Validate() error {
 	switch {
 	case o.URL == "" && o.Command == "":
 		return errors.New("url is missing: give the address of the engine, such as " + DefaultURL)
+	case strings.ContainsFunc(string(o.APIKey), unicode.IsControl):
+		return errors.New("api_key has a line break in it: write the key on one line")
+	case len(o.URL) > maxURL:
+		return fmt.Errorf("url is longer than %d bytes", maxURL)
 	case o.Kind == cluster.NoEngine:
 		return errors.New("kind is none: leave the kind out, or remove the entry")
 	case o.Command == "" && (o.ModelsDir != "" || len(o.Env) > 0):

@@ -21,7 +21,10 @@ type Set struct {
 	members atomic.Pointer[members]
 	changed chan struct{} // has a value when Run must start members
 
-	mu sync.Mutex // is held to replace members
+	mu            sync.Mutex // guards the following, and is held to replace members
+	listed, added []Other    // by the settings, and by commands
+	unreadable    string     // why AddedFile is not used; "" if it is
+	problems      []string   // see Problems
 }
 
 // Split runs those models of the main engine that are spread over several machines. To other nodes they are the main engine's.
@@ -35,7 +38,7 @@ type Split interface {
 // ErrUnknown is the error for a name that no engine of this node has.
 var ErrUnknown = errors.New("this node has no such engine")
 
-// OpenSet returns the engines of the settings. Run must be called to connect to them. Only the main engine calls deps.Answered.
+// OpenSet returns the engines of the settings, and those that people have added. Run must be called to connect to them. Only the main engine calls deps.Answered.
 func OpenSet(main Config, listed []Other, deps Deps) (*Set, error) {
 	if err := ValidateOthers(main, listed); err != nil {
 		return nil, err
@@ -47,7 +50,9 @@ func OpenSet(main Config, listed []Other, deps Deps) (*Set, error) {
 		return nil, err
 	}
 	s.members.Store(&members{})
-	s.replace(listed)
+	s.listed = listed
+	s.readAdded()
+	s.apply()
 	return s, nil
 }
 
@@ -58,7 +63,8 @@ func (s *Set) AddSplit(split Split) { s.split = split }
 // changed or gone ends its running answers.
 func (s *Set) Configure(listed []Other) {
 	s.mu.Lock()
-	s.replace(listed)
+	s.listed = listed
+	s.apply()
 	s.mu.Unlock()
 	s.deps.Changed()
 }
@@ -112,6 +118,23 @@ func (s *Set) AllBusy() int {
 	return busy
 }
 
+// BusyHere reports whether an engine on this machine generates or embeds now, or may do so.
+func (s *Set) BusyHere() bool {
+	works := func(m *member) bool { return m.Busy() > 0 && !m.elsewhere() }
+	return s.Busy("") > 0 || slices.ContainsFunc(s.members.Load().all, works)
+}
+
+// UsedDirectly reports whether another program than this node is connected to an engine on this machine.
+func (s *Set) UsedDirectly(ctx context.Context) (bool, error) {
+	used, err := s.main.UsedDirectly(ctx)
+	for _, m := range s.members.Load().serving {
+		if !used && err == nil && !m.elsewhere() {
+			used, err = m.UsedDirectly(ctx)
+		}
+	}
+	return used, err
+}
+
 // Idle reports whether no engine serves a client's request. An engine on another box counts too: its answers pass through this node.
 func (s *Set) Idle() bool {
 	serves := func(m *member) bool { return !m.Idle() }
@@ -148,6 +171,15 @@ func (s *Set) RefreshAttached(ctx context.Context) {
 	}
 }
 
+// MainState returns the state of the main engine, whose Engine is nil if the node has none. Its busy slots are 0: see Busy.
+func (s *Set) MainState() cluster.EngineState {
+	state := s.main.state()
+	if !s.main.cfg.HasEngine() {
+		state.Engine = nil
+	}
+	return state
+}
+
 // Others returns the states of the engines beside the main one, sorted by name. Their busy slots are 0: see OthersBusy.
 func (s *Set) Others() []cluster.EngineState {
 	var states []cluster.EngineState
@@ -178,6 +210,6 @@ func (s *Set) OthersBusy() map[string]int {
 func (e *Engine) state() cluster.EngineState {
 	status := e.Status()
 	told := status.Engine
-	told.Ours = e.cfg.Command != ""
+	told.Ours, told.Site = e.cfg.Command != "", e.site()
 	return cluster.EngineState{Engine: &told, Models: status.Models, Loaded: status.Loaded, Slots: cluster.Slots{Total: e.Slots()}}
 }

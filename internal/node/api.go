@@ -64,7 +64,8 @@ func (n *Node) openAPI() error {
 		Apply: n.applyForPerson, Transfer: n.transferForPerson, Join: n.joinForPerson, Leave: n.member.Leave, Evacuate: n.evacuate, Addrs: n.member.TokenAddrs, Call: n.callNewcomer, Strangers: n.member.Strangers,
 		Requests: n.requests, Cancel: n.front.Cancel, Network: n.survey.Network, Settings: n.showSettings, Reload: n.Reload, Speed: n.speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
 		Links: n.survey.Measured, MeasureLinks: n.survey.Measure,
-		Lend: n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.transfers, CancelTransfer: n.cancelTransfer,
+		Engines: peoplesEngines{n},
+		Lend:    n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.transfers, CancelTransfer: n.cancelTransfer,
 		InRegistry: n.models.InRegistry,
 		Session:    n.session, Reachable: n.reachable, Usage: n.usage, Audit: n.audit, Faults: n.faults, Predictions: n.predictions, Lessons: func() []api.Lesson { return heal.Learn(n.View(), n.incidents.Incidents()) }, Plans: n.plans, Approve: n.plan.Approve, CancelPlan: n.plan.Cancel,
 	})

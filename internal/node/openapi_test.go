@@ -136,6 +136,8 @@ func TestRealRequestsAndAnswersFitTheOpenAPISchemas(t *testing.T) {
 		}
 		return gjson.Parse(text)
 	}
+	try(409, "POST /api/v1/engines", "", `{"url":"`+a.cfg.Engine.URL+`"}`)
+	try(404, "DELETE /api/v1/engines/{engine}", "none", "")
 	try(204, "PUT /api/v1/lend", "", `{"bytes":0}`)
 	key = try(201, "POST /api/v1/keys", "", `{"user":"alice","role":"administrator","limits":["600/m"],"expires":"1d"}`).Get("key").Str
 	try(204, "DELETE /api/v1/keys/{id}", try(201, "POST /api/v1/keys", "", `{"user":"bob"}`).Get("id").Str, "")

@@ -39,23 +39,14 @@ func (n *Node) rebuild() { n.view.Publish() }
 
 // self describes this machine for the View.
 func (n *Node) self() *cluster.Node {
-	status := n.engine.Status()
-	engineNow := status.Engine
-	engineNow.Ours = n.cfg.Engine.Command != ""
 	self := &cluster.Node{
 		ID: n.id, Name: n.cfg.Node.Name, Version: n.version, APIAddr: n.apiAddr(), APITLS: n.cfg.API.TLS.On(),
 		StateFormat: cluster.StateFormat, Incarnation: n.member.Incarnation(), P2PAddrs: n.member.Addrs(),
-		Boot: n.boot, Labels: n.now.Load().Node.Labels, Machine: n.counted(n.machine.Latest()), EngineState: cluster.EngineState{
-			Engine: &engineNow,
-			Models: status.Models,
-			Loaded: append(n.machine.Believed(status.Loaded), n.split.Loaded()...),
-		},
-		OtherEngines: n.engines.Others(),
-		Symptoms:     n.symptoms(), Paces: n.signals.Paces(), Forecasts: n.forecasts.Forecasts(), Unusual: n.forecasts.Unusual(), Lends: n.lender.Lends(),
+		Boot: n.boot, Labels: n.now.Load().Node.Labels, Machine: n.counted(n.machine.Latest()),
+		EngineState: n.engines.MainState(), OtherEngines: n.engines.Others(),
+		Symptoms: n.symptoms(), Paces: n.signals.Paces(), Forecasts: n.forecasts.Forecasts(), Unusual: n.forecasts.Unusual(), Lends: n.lender.Lends(),
 	}
-	if !n.cfg.Engine.HasEngine() {
-		self.Engine = nil
-	}
+	self.Loaded = append(n.machine.Believed(self.Loaded), n.split.Loaded()...)
 	if n.front != nil { // the first View is older than the gateway
 		self.Demand = n.front.Demand()
 	}
@@ -98,7 +89,7 @@ func (n *Node) keepAvailable(ctx context.Context) {
 		}
 		once, cancel := context.WithTimeout(ctx, availableTimeout)
 		defer cancel()
-		why := watch.Look(once, time.Now(), n.engines.AllBusy() > 0 || !n.lender.Idle())
+		why := watch.Look(once, time.Now(), n.engines.BusyHere() || !n.lender.Idle())
 		if why != last {
 			last = why
 			n.unavailable.Store(&why)

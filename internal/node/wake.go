@@ -54,7 +54,7 @@ func (n *Node) newSleeper() *wake.Sleeper {
 		Worked: n.watchWork(), Answers: n.answering,
 		Cards: wake.Cards, Near: wake.Near, Suspend: wake.Suspend, HoldAwake: wake.HoldAwake,
 		InUse: func(ctx context.Context) string {
-			if used, err := n.engine.UsedDirectly(ctx); err != nil {
+			if used, err := n.engines.UsedDirectly(ctx); err != nil {
 				return "it cannot tell whether a program uses its engine: " + err.Error()
 			} else if used {
 				return "a program is connected to its engine"

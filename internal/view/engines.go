@@ -36,6 +36,10 @@ func boundEngines(told *cluster.Node) {
 }
 
 func boundEngine(e *cluster.EngineState, models int) {
+	e.SameAs, e.Standby = "", false
+	if e.Engine != nil && e.Engine.Site != nil && !e.Engine.Site.Plausible() {
+		e.Engine.Site = nil
+	}
 	e.Models = e.Models[:min(len(e.Models), models)]
 	e.Loaded = e.Loaded[:min(len(e.Loaded), models)]
 	for i := range e.Loaded {

@@ -1,0 +1,148 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/doctor"
+	"github.com/ollamamax/ollamamax/internal/input"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
+)
+
+const (
+	enginesPath  = "/api/v1/engines"
+	maxEngineKey = 16 << 10 // bytes of a file with a key
+)
+
+func engineCommand() *cobra.Command {
+	remove := func(ctx context.Context, c *api.Client, args []string) (string, error) {
+		_, err := c.Do(ctx, http.MethodDelete, enginesPath+"/"+url.PathEscape(args[0]), nil)
+		return "removed " + args[0] + "; its running answers go on to their ends", err
+	}
+	return groupCommand("engine", "Add, list and remove engines: Ollama, llama-server, vLLM, LM Studio and others",
+		engineAddCommand(),
+		listCommand("list", "List the engines of all machines", enginesPath, printEngines),
+		actionCommand("remove NAME", "Remove an added engine from this machine", 1, "one NAME, as `ollamamax engine list` shows it", remove),
+	)
+}
+
+func engineAddCommand() *cobra.Command {
+	var wish api.NewEngine
+	var keyFile string
+	add := func(ctx context.Context, f *clientFlags, args []string) ([]byte, error) {
+		c, err := f.client()
+		if err != nil {
+			return nil, err
+		}
+		wish.URL = input.Unquote(args[0])
+		if wish.APIKey, err = engineKey(wish.APIKey, keyFile); err != nil {
+			return nil, err
+		}
+		return c.Do(ctx, http.MethodPost, enginesPath, wish)
+	}
+	const short = "Let the cluster use an engine that runs on this machine or on another box"
+	cmd := showCommand("add URL", short, exactArgs(1, "one URL, such as localhost:8000"), add, printAdded)
+	cmd.Long = short + ".\n" +
+		"The engine must be running. Its kind is found out. It stays after a restart, and the cluster never changes its models."
+	cmd.Example = "  ollamamax engine add localhost:8000\n  ollamamax engine add http://192.168.1.20:1234/v1 --name mac --api-key-file key.txt"
+	cmd.Flags().StringVar(&wish.Name, "name", "", "the engine's `NAME` (default: its program and port, such as vllm-8000)")
+	cmd.Flags().StringVar(&wish.APIKey, "api-key", "", "the `KEY` that the engine asks for (default: $OLLAMAMAX_ENGINE_KEY)")
+	cmd.Flags().StringVar(&keyFile, "api-key-file", "", "read that key from a `FILE`, so that other users and the shell's history do not see it")
+	cmd.Flags().IntVar(&wish.Slots, "slots", 0, "how many requests the engine serves at once, as a `NUMBER` (default: it is found out)")
+	return cmd
+}
+
+// engineKey returns the key of a flag, of a file, or else of the environment.
+func engineKey(flag, file string) (string, error) {
+	if file == "" {
+		return pastedKey(cmp.Or(flag, os.Getenv("OLLAMAMAX_ENGINE_KEY"))), nil
+	}
+	if flag != "" {
+		return "", usageError{errors.New("give --api-key or --api-key-file, not both")}
+	}
+	text, err := input.ReadFile(input.Path(file), maxEngineKey)
+	if err != nil {
+		return "", fmt.Errorf("read the engine's key: %w", err)
+	}
+	key := pastedKey(string(text))
+	if key == "" {
+		return "", fmt.Errorf("read the engine's key: %s is empty", file)
+	}
+	return key, nil
+}
+
+// targetOf returns an engine of the list in the form that package doctor describes.
+func targetOf(e api.Engine) cluster.Target {
+	n := &cluster.Node{Name: e.Node, Condition: e.NodeCondition}
+	state := cluster.EngineState{Engine: &e.Engine, SameAs: e.SameAs, Standby: e.Standby}
+	if e.Engine.Name == "" {
+		n.EngineState = state
+		return n.Main()
+	}
+	return cluster.Target{Node: n, EngineState: &state}
+}
+
+func printAdded(w *tabwriter.Writer, e api.Engine) {
+	t := targetOf(e)
+	described := doctor.DescribeTarget(t)
+	fmt.Fprintf(w, "added %s: %s at %s, with %s\n", t.Name(), e.Engine.Called(), e.Address, someModels(e.Models))
+	printEngineNotes(w, t, described)
+}
+
+func printEngines(w *tabwriter.Writer, list api.Engines) {
+	fmt.Fprintln(w, "MACHINE\tNAME\tENGINE\tADDRESS\tBUSY\tMODELS")
+	var notes strings.Builder
+	for _, e := range list.Engines {
+		t := targetOf(e)
+		described := doctor.DescribeTarget(t)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", e.Node, e.Name, described.Short, cmp.Or(e.Address, "-"), slotsText(e.Slots), someModels(e.Models))
+		printEngineNotes(&notes, t, described)
+	}
+	for _, problem := range list.Problems {
+		fmt.Fprintln(&notes, plaintext.Capital(problem))
+	}
+	if notes.Len() > 0 {
+		fmt.Fprint(w, "\n", notes.String())
+	}
+}
+
+// printEngineNotes prints what a table has no room for.
+func printEngineNotes(w io.Writer, t cluster.Target, described doctor.EngineWords) {
+	for _, note := range []string{described.Note(), t.Engine.LeftOut} {
+		if note != "" {
+			fmt.Fprintf(w, "%s: %s\n", t.Name(), note)
+		}
+	}
+}
+
+// slotsText returns a text such as "1 of 4".
+func slotsText(s cluster.Slots) string {
+	if s.Total == 0 {
+		return fmt.Sprint(s.Busy)
+	}
+	return fmt.Sprintf("%d of %d", s.Busy, s.Total)
+}
+
+// someModels names the first models of a list.
+func someModels(names []string) string {
+	const shown = 3
+	switch {
+	case len(names) == 0:
+		return "no models"
+	case len(names) > shown:
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
+	}
+	return strings.Join(names, ", ")
+}

@@ -1,0 +1,118 @@
+package cluster
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// Site says where an engine listens, so that nodes can notice that they have the same one. It has no secret.
+type Site struct {
+	Host string `json:"host"` // as in the engine's URL
+	Port string `json:"port"`
+	Path string `json:"path,omitempty"` // a short hash of the URL's path
+	IP   string `json:"ip,omitempty"`   // of Host; "" while unknown
+	// Machine is set if the engine is on its node's machine. Nodes that mean the same by localhost have the same text here.
+	Machine string `json:"machine,omitempty"`
+}
+
+// Address returns the host and the port, for a person. It is "" for a nil Site.
+func (s *Site) Address() string {
+	if s == nil {
+		return ""
+	}
+	return net.JoinHostPort(s.Host, s.Port)
+}
+
+// Plausible reports whether the texts that another node tells are as short and plain as those of an address.
+func (s *Site) Plausible() bool {
+	const most = 400 // bytes
+	all := s.Host + s.Port + s.Path + s.IP + s.Machine
+	return len(all) <= most && !strings.ContainsFunc(all, func(r rune) bool { return r <= ' ' || r == '`' || r > '~' })
+}
+
+// MarkTwins sets SameAs and Standby of each engine that a main engine or an earlier one in the cluster stands for already. It never marks a main
+// engine. Call it when the nodes' conditions are known. It replaces the OtherEngines that it changes.
+func MarkTwins(nodes []*Node) {
+	if !slices.ContainsFunc(nodes, func(n *Node) bool { return len(n.OtherEngines) > 0 }) {
+		return
+	}
+	nodes = slices.SortedFunc(slices.Values(nodes), func(a, b *Node) int { return strings.Compare(string(a.ID), string(b.ID)) })
+	earlier := map[string][]Target{} // by port
+	for _, n := range nodes {
+		if n.Engine != nil && n.Engine.Site != nil {
+			earlier[n.Engine.Site.Port] = append(earlier[n.Engine.Site.Port], n.Main())
+		}
+	}
+	for _, n := range nodes {
+		n.OtherEngines = slices.Clone(n.OtherEngines)
+		for i := range n.OtherEngines {
+			t := Target{n, &n.OtherEngines[i]}
+			if site := t.Engine.Site; site != nil && t.Engine.Reserve == nil {
+				t.markTwin(earlier[site.Port])
+				earlier[site.Port] = append(earlier[site.Port], t)
+			}
+		}
+	}
+}
+
+func (t Target) markTwin(earlier []Target) {
+	t.SameAs, t.Standby = "", false
+	for _, first := range earlier {
+		if !sameSite(first, t) || !sameModels(first.Models, t.Models) {
+			continue
+		}
+		works := first.Node.Condition == Alive && first.Serves()
+		if t.SameAs == "" || works {
+			t.SameAs, t.Standby = first.Name(), works
+		}
+		if works {
+			return
+		}
+	}
+}
+
+// sameSite reports whether two engines with the same port have the same address.
+func sameSite(a, b Target) bool {
+	x, y := a.Engine.Site, b.Engine.Site
+	switch {
+	case x.Path != y.Path || x.IP == "" || y.IP == "":
+		return false
+	case x.Machine != "" && y.Machine != "":
+		return x.Machine == y.Machine && (x.IP == y.IP || isLoopback(x.IP) != isLoopback(y.IP))
+	case x.Machine != "":
+		return a.Node.ListensAt(y.IP)
+	case y.Machine != "":
+		return b.Node.ListensAt(x.IP)
+	}
+	return x.IP == y.IP
+}
+
+// sameModels is the second proof: two houses may have the same addresses, and a proxy may stand for several engines.
+func sameModels(a, b []Model) bool {
+	return slices.EqualFunc(a, b, func(a, b Model) bool {
+		return a.Name == b.Name && a.Digest == b.Digest && a.ModifiedAt.Equal(b.ModifiedAt)
+	})
+}
+
+func isLoopback(ip string) bool {
+	addr, err := netip.ParseAddr(ip)
+	return err == nil && (addr.IsLoopback() || addr.IsUnspecified())
+}
+
+// HowToMend says what a person can do about an engine beside the main one that does not run.
+func (t Target) HowToMend() string {
+	if t.Engine.Ours {
+		return "read the log of OllamaMax on " + t.Node.Name + ", which starts it"
+	}
+	return "start it, or type `ollamamax engine remove " + t.Engine.Name + "` on " + t.Node.Name
+}
+
+// ListensAt reports whether the node tells an IP address as its own.
+func (n *Node) ListensAt(ip string) bool {
+	return slices.ContainsFunc(n.P2PAddrs, func(addr string) bool {
+		parts := strings.Split(addr, "/")
+		return len(parts) > 2 && parts[2] == ip && !slices.Contains(parts, "p2p-circuit")
+	})
+}

@@ -1,0 +1,192 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
+)
+
+// AddedFile has the engines that people have added with a command, and their keys. It is in the data directory.
+const AddedFile = "added-engines.json"
+
+// findTimeout is how long Add waits for an engine. A command waits a little longer for its node.
+const findTimeout = 20 * time.Second
+
+// The kinds of errors of Add and Remove, beside ErrUnknown and those of Find.
+var (
+	ErrInvalid  = errors.New("the engine's description is not valid")
+	ErrConflict = errors.New("the engine does not go with the node's other engines")
+)
+
+// stored is an element of AddedFile.
+type stored struct {
+	Other
+	Key string `json:"api_key,omitempty"` // an APIKey would be written as its mask
+}
+
+// readAdded reads AddedFile. If the file is damaged, the node runs without these engines, and the file stays until the next change.
+func (s *Set) readAdded() {
+	var list []stored
+	if err := atomicfile.ReadJSON(s.addedPath(), &list); err != nil {
+		why := "it is damaged" // a parser's error may repeat a part of a key
+		if pathErr := new(*fs.PathError); errors.As(err, pathErr) {
+			why = (*pathErr).Err.Error()
+		}
+		s.unreadable = fmt.Sprintf("the added engines are not used, because %s cannot be read: %s", s.addedPath(), why)
+		return
+	}
+	for _, e := range list {
+		e.APIKey = APIKey(e.Key)
+		s.added = append(s.added, e.Other)
+	}
+}
+
+func (s *Set) addedPath() string { return filepath.Join(s.deps.DataDir, AddedFile) }
+
+// saveAdded writes the added engines, and then puts them into effect. The caller holds the lock.
+func (s *Set) saveAdded(added []Other) error {
+	if s.unreadable != "" { // a person may still get something out of it
+		if err := os.Rename(s.addedPath(), s.addedPath()+".damaged"); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("put the damaged list of engines aside: %w", err)
+		}
+	}
+	list := make([]stored, len(added))
+	for i, o := range added {
+		list[i] = stored{o, string(o.APIKey)}
+	}
+	if err := atomicfile.WriteJSON(s.addedPath(), list); err != nil {
+		return fmt.Errorf("keep the list of engines: %w", err)
+	}
+	s.added, s.unreadable = added, ""
+	s.apply()
+	return nil
+}
+
+// apply puts the settings' engines and the added ones into effect. An added engine that does not go with the others is kept, and not used.
+// The caller holds the lock.
+func (s *Set) apply() {
+	entries := slices.Clone(s.listed)
+	var problems []string
+	if s.unreadable != "" {
+		problems = append(problems, s.unreadable)
+	}
+	for _, o := range s.added {
+		if err := s.admits(o, entries); err == nil {
+			entries = append(entries, o)
+		} else if len(problems) < cluster.MaxOtherEngines {
+			problems = append(problems, fmt.Sprintf("the added engine %s is not used: %v", plaintext.Cut(o.Name, cluster.MaxEngineName), err))
+		}
+	}
+	for _, problem := range problems {
+		if !slices.Contains(s.problems, problem) {
+			s.deps.Log.Error(problem)
+		}
+	}
+	s.problems = problems
+	s.replace(entries)
+}
+
+// admits returns an error if an engine cannot be added to the others.
+func (s *Set) admits(o Other, others []Other) error {
+	if err := o.Validate(); err != nil {
+		return cluster.Explained(ErrInvalid, err.Error())
+	}
+	if err := o.conflict(s.main.cfg, others); err != nil {
+		return cluster.Explained(ErrConflict, err.Error())
+	}
+	if len(others) >= cluster.MaxOtherEngines {
+		return cluster.Explained(ErrConflict, fmt.Sprintf("this node has %d engines beside its main one, which is the most", len(others)))
+	}
+	return nil
+}
+
+// Problems says why added engines are not used, for a person.
+func (s *Set) Problems() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.problems
+}
+
+// Add adds the engine that runs at o.URL, also for later starts, and returns its name. Without a name it gets a default one. The engine must
+// answer now: otherwise nobody would notice a mistake in its address or key. When Add returns, the engine's status is known.
+func (s *Set) Add(ctx context.Context, o Other) (name string, err error) {
+	o.URL = TidyURL(o.URL)
+	named := o.Name != ""
+	s.mu.Lock()
+	if !named {
+		o.Name = s.freeName("", o.URL)
+	}
+	err = s.admits(o, slices.Concat(s.listed, s.added))
+	s.mu.Unlock()
+	if err != nil {
+		return "", err
+	}
+	asking, cancel := context.WithTimeout(ctx, findTimeout)
+	defer cancel()
+	found, err := Find(asking, o.config(""), Deps{Name: o.Name})
+	if err != nil {
+		return "", cluster.Explained(errors.Join(ErrInvalid, err), err.Error())
+	}
+
+	s.mu.Lock()
+	if !named {
+		o.Name = s.freeName(found.Engine.Called(), o.URL)
+	}
+	if err = s.admits(o, slices.Concat(s.listed, s.added)); err == nil { // somebody may have added another meanwhile
+		err = s.saveAdded(append(slices.Clone(s.added), o))
+	}
+	s.mu.Unlock()
+	if err != nil {
+		return "", err
+	}
+	if e := s.find(o.Name); e != nil {
+		e.findSite(asking)
+		e.update(asking, true)
+	}
+	s.deps.Changed()
+	return o.Name, nil
+}
+
+// freeName returns a default name that no engine has. The caller holds the lock.
+func (s *Set) freeName(product, address string) string {
+	taken := func(name string) bool {
+		return slices.ContainsFunc(slices.Concat(s.listed, s.added), func(o Other) bool { return strings.EqualFold(o.Name, name) })
+	}
+	name := DefaultName(product, address)
+	if u, err := url.Parse(address); err == nil && taken(name) { // the same program on another box
+		name = DefaultName(cmp.Or(product, "engine")+"-"+u.Hostname(), address)
+	}
+	for i := 2; taken(name); i++ {
+		name = DefaultName(fmt.Sprint(product, i), address)
+	}
+	return name
+}
+
+// Remove removes an added engine. Its running answers go on to their ends.
+func (s *Set) Remove(name string) error {
+	s.mu.Lock()
+	defer s.deps.Changed()
+	defer s.mu.Unlock()
+	called := func(o Other) bool { return strings.EqualFold(o.Name, name) }
+	switch {
+	case slices.ContainsFunc(s.added, called):
+		return s.saveAdded(slices.DeleteFunc(slices.Clone(s.added), called))
+	case slices.ContainsFunc(s.listed, called):
+		return cluster.Explained(ErrConflict, "the engine "+name+" is in the settings file: remove it from the list engines there")
+	case strings.EqualFold(name, cluster.MainEngine):
+		return cluster.Explained(ErrConflict, "the main engine is in the settings: to run without one, start the node with --engine none")
+	}
+	return ErrUnknown
+}

@@ -1,0 +1,116 @@
+package engine
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const (
+	locateEvery   = time.Minute
+	locateTimeout = 2 * time.Second
+)
+
+// dockerBridge has the same addresses on every machine with Docker.
+var dockerBridge = netip.MustParsePrefix("172.17.0.0/16")
+
+// site returns where the engine listens, or nil if it does not run.
+func (e *Engine) site() *cluster.Site {
+	base := e.base.Load()
+	if base == nil {
+		return nil
+	}
+	site := &cluster.Site{Host: strings.ToLower(base.Hostname()), Port: portOf(base)}
+	if base.Path != "" {
+		site.Path = shortHash(base.Path)[:4] // the path may have a token
+	}
+	if found := e.located.Load(); found != nil {
+		site.IP, site.Machine = found.IP, found.Machine
+	} else if e.cfg.Command != "" {
+		site.IP, site.Machine = site.Host, thisMachine()
+	}
+	return site
+}
+
+// elsewhere reports whether the engine is known to run on another box.
+func (e *Engine) elsewhere() bool {
+	found := e.located.Load()
+	return found != nil && found.Machine == ""
+}
+
+// keepLocated follows the address of the engine's host, until ctx ends.
+func (e *Engine) keepLocated(ctx context.Context) {
+	for {
+		e.findSite(ctx)
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(locateEvery):
+		}
+	}
+}
+
+// findSite finds out whether the engine runs on this machine. If the name of its host cannot be resolved, the last result stays.
+func (e *Engine) findSite(ctx context.Context) {
+	base := e.base.Load()
+	if base == nil || e.cfg.Command != "" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
+	defer cancel()
+	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", base.Hostname())
+	if err != nil || len(ips) == 0 {
+		return
+	}
+	for i := range ips {
+		ips[i] = ips[i].Unmap()
+	}
+	ip := slices.MinFunc(ips, netip.Addr.Compare) // an IPv4 address if there is one
+	found := cluster.Site{IP: ip.String()}
+	ofContainer := dockerBridge.Contains(ip) || strings.HasPrefix(base.Hostname(), "host.") && strings.HasSuffix(base.Hostname(), ".internal")
+	if ip.IsLoopback() || ip.IsUnspecified() || ofContainer || isOwn(ip) {
+		found.Machine = thisMachine()
+	}
+	if before := e.located.Swap(&found); before == nil || *before != found {
+		e.deps.Changed()
+	}
+}
+
+// isOwn reports whether a network card of this machine has the address.
+func isOwn(ip netip.Addr) bool {
+	own, _ := net.InterfaceAddrs() // without them, the engine counts as on another box
+	return slices.ContainsFunc(own, func(a net.Addr) bool {
+		prefix, err := netip.ParsePrefix(a.String())
+		return err == nil && prefix.Addr() == ip
+	})
+}
+
+// thisMachine returns a text that is the same for all programs that mean the same by localhost.
+var thisMachine = sync.OnceValue(func() string {
+	host, _ := os.Hostname() // each part may be missing
+	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	network, _ := os.Readlink("/proc/self/ns/net")
+	text := host + string(boot) + network
+	if len(boot) == 0 {
+		cards, _ := net.Interfaces()
+		for _, card := range cards {
+			text += fmt.Sprint(card.HardwareAddr)
+		}
+	}
+	return shortHash(text)
+})
+
+func shortHash(text string) string {
+	sum := sha256.Sum256([]byte(text))
+	return hex.EncodeToString(sum[:8])
+}

@@ -1,0 +1,47 @@
+package node
+
+import (
+	"context"
+	"errors"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/engine"
+)
+
+// peoplesEngines is what the operators' API needs of the engines.
+type peoplesEngines struct{ n *Node }
+
+// Add adds an engine, and returns when all nodes can use it.
+func (p peoplesEngines) Add(ctx context.Context, wish api.NewEngine) (string, error) {
+	name, err := p.n.engines.Add(ctx, engine.Other{Name: wish.Name, URL: wish.URL, APIKey: engine.APIKey(wish.APIKey), Slots: wish.Slots})
+	return name, p.n.member.SpreadAfter(ctx, engineError(err))
+}
+
+// Remove removes an engine, and returns when no node sends it requests any more.
+func (p peoplesEngines) Remove(ctx context.Context, name string) error {
+	return p.n.member.SpreadAfter(ctx, engineError(p.n.engines.Remove(name)))
+}
+
+// Problems says why added engines are not used.
+func (p peoplesEngines) Problems() []string { return p.n.engines.Problems() }
+
+// engineError gives an error of the engines its code and its hint.
+func engineError(err error) error {
+	const list = "`ollamamax engine list` shows the engines"
+	for _, known := range []struct {
+		is         error
+		code, hint string
+	}{
+		{engine.ErrNotListening, api.CodeBadRequest, "start the engine, then add it. An engine on another box must listen on the network"},
+		{engine.ErrKeyRefused, api.CodeBadRequest, "give its key with --api-key-file or $OLLAMAMAX_ENGINE_KEY"},
+		{engine.ErrOllamaMax, api.CodeBadRequest, "the machines of one cluster use each other's engines already. For another cluster, add --reserve"},
+		{engine.ErrInvalid, api.CodeBadRequest, ""},
+		{engine.ErrConflict, api.CodeConflict, list},
+		{engine.ErrUnknown, api.CodeNotFound, list},
+	} {
+		if errors.Is(err, known.is) {
+			return &api.Error{Code: known.code, Message: err.Error(), Hint: known.hint}
+		}
+	}
+	return err
+}
