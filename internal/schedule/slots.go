@@ -28,8 +28,11 @@ const (
 	// maxRushFactor bounds that number for an engine that usually has few slots, as a multiple of the proven number.
 	maxRushFactor = 32
 
-	quickAnswer = 20 * time.Millisecond  // nobody minds to wait so long inside an engine
-	quickLasts  = 100 * time.Millisecond // after the last such answer; the next requests may be long ones
+	quickAnswer = 20 * time.Millisecond // nobody minds to wait so long inside an engine
+	// If an engine has just needed no more than instantAnswer, longer times come from busy processors. Then up to busyAnswer is quick.
+	instantAnswer = 5 * time.Millisecond
+	busyAnswer    = 100 * time.Millisecond
+	quickLasts    = 250 * time.Millisecond // after the last quick answer; the next requests may be long ones
 )
 
 // capacity is what is known about the number of requests for one model that an engine takes.
@@ -50,6 +53,7 @@ type capacity struct {
 
 	quick   int // number of requests at a time that the engine has just answered quickly
 	quickAt time.Time
+	instant bool // one of these answers took no more than instantAnswer
 }
 
 // slots returns the number of requests that the engine takes without a noticeable wait.
@@ -149,8 +153,9 @@ func (s *Scheduler) after(d time.Duration, f func(now time.Time)) {
 // learnQuick takes the time of a whole answer. An engine that needs almost no time cannot show its slots. One request at a time
 // would leave it idle while requests and answers are on their way.
 func (a *attempt) learnQuick(now time.Time) {
-	p := a.pair
-	if now.Sub(a.sentAt) >= quickAnswer {
+	p, took := a.pair, now.Sub(a.sentAt)
+	p.instant = took <= instantAnswer || p.instant && now.Sub(p.quickAt) < quickLasts
+	if took >= busyAnswer || took >= quickAnswer && !p.instant {
 		p.quick = max(p.quick-1, 0)
 		return
 	}
