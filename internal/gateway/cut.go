@@ -78,6 +78,10 @@ func (g *Gateway) exceeds(ctx context.Context, x *exchange, req *request, a *ans
 	if req.embeds() || a.leastTokens > 2*a.context { // such a model would do the work twice; or there is no doubt
 		return a.leastTokens > a.context
 	}
+	usual, in := usualTokens(texts...), roomOf(req, a)
+	if usual*5/4 < a.context && g.fitted.has(in, usual) { // after a mistake, the count in the answer may still show the cut
+		return false
+	}
 	input := rawjson.Literal(`"`)
 	for _, text := range texts {
 		input = append(input, text, []byte(`\n`))
@@ -85,6 +89,9 @@ func (g *Gateway) exceeds(ctx context.Context, x *exchange, req *request, a *ans
 	status, text, err := g.measure(ctx, x, req, a, append(input, []byte(`"`)))
 	if err == nil && status >= http.StatusBadRequest && cluster.SaysTooLong(string(text)) {
 		return true
+	}
+	if err == nil && status == http.StatusNotImplemented {
+		g.fitted.add(in, usual)
 	}
 	return status != http.StatusNotImplemented && a.leastTokens > a.context
 }
@@ -96,8 +103,16 @@ func (g *Gateway) surelyFits(ctx context.Context, x *exchange, req *request, a *
 	if spare+len(req.text)/mostBytesPerToken >= a.context {
 		return false
 	}
+	usual, in := usualTokens(req.text), roomOf(req, a)
+	if 2*usual+spare < a.context && g.fitted.has(in, usual) { // another node has room, so a mistake would cut the prompt needlessly
+		return true
+	}
 	status, _, err := g.measure(ctx, x, req, a, rawjson.Pieces{rawjson.Quote(string(req.text) + strings.Repeat(" a", spare))})
-	return err == nil && status == http.StatusNotImplemented
+	fits := err == nil && status == http.StatusNotImplemented
+	if fits {
+		g.fitted.add(in, usual)
+	}
+	return fits
 }
 
 // measure asks an Ollama to embed a JSON string, and not to cut it. If the text fits, a model that does not embed gives status 501.

@@ -169,6 +169,7 @@ type Gateway struct {
 	bodies   bodies
 	requests *requests
 	drains   drains
+	fitted   fitted
 	outages  atomic.Pointer[outages]
 	shown    sync.Map     // resume.Facts by a model's digest
 	seed     maphash.Seed // for hashes that stay in this process

@@ -1,0 +1,176 @@
+package gateway
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/schedule"
+)
+
+// scheduled returns the gateway of the node a with a real scheduler, and without a budget for retries.
+func scheduled(t *testing.T, nodes []*cluster.Node, serve func(string, *http.Request) (*http.Response, error)) *Gateway {
+	t.Helper()
+	v := cluster.NewView("a", time.Time{}, nodes)
+	s, err := schedule.New(schedule.Default(), schedule.DefaultQueue(), schedule.Deps{View: func() *cluster.View { return v }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	g := newGateway(t, s, nodes, serve)
+	g.budget = newBudget(Retry{})
+	return g
+}
+
+func scheduledGateway(t *testing.T, nodes []*cluster.Node, serve func(string, *http.Request) (*http.Response, error)) http.Handler {
+	mux := http.NewServeMux()
+	scheduled(t, nodes, serve).Register(mux)
+	return mux
+}
+
+var refusals = map[string]func() *http.Response{
+	"llama-swap":   func() *http.Response { return respond(429, "Too many requests") },
+	"llama-server": func() *http.Response { return respond(503, `{"error":{"message":"no slot available"}}`) },
+	"Ollama": func() *http.Response {
+		return respond(503, `{"error":"server busy, please try again.  maximum pending requests exceeded"}`)
+	},
+}
+
+// strict is an engine without a queue. An answer takes a second.
+type strict struct {
+	slots   chan struct{}
+	refusal func() *http.Response
+	refused atomic.Int64
+}
+
+func (e *strict) serve(string, *http.Request) (*http.Response, error) {
+	select {
+	case e.slots <- struct{}{}:
+	default:
+		e.refused.Add(1)
+		return e.refusal(), nil
+	}
+	time.Sleep(time.Second)
+	<-e.slots
+	return respond(200, "{}"), nil
+}
+
+const shortChat = `{"model":"m","stream":false,"messages":[{}],"options":{"num_predict":1}}`
+
+// atOnce sends requests at the same time, and counts the responses by their status.
+func atOnce(h http.Handler, requests int, header ...string) map[int]int {
+	var all sync.WaitGroup
+	var mu sync.Mutex
+	statuses := map[int]int{}
+	for range requests {
+		all.Go(func() {
+			status := do(h, "POST", "/api/chat", shortChat, header...).Code
+			mu.Lock()
+			defer mu.Unlock()
+			statuses[status]++
+		})
+	}
+	all.Wait()
+	return statuses
+}
+
+func TestRequestsThatAFullEngineRefusesWaitForItsSlots(t *testing.T) {
+	for name, refusal := range refusals {
+		for _, told := range []int{0, 32} {
+			synctest.Test(t, func(t *testing.T) {
+				e, nodes, began := &strict{slots: make(chan struct{}, 3), refusal: refusal}, testNodes("a"), time.Now()
+				nodes[0].Slots.Total = told
+				statuses := atOnce(scheduledGateway(t, nodes, e.serve), 30)
+				if took := time.Since(began); statuses[200] != 30 || took > 12*time.Second || e.refused.Load() > 45 {
+					t.Errorf("%s, %d slots told: %v in %v, %d refusals", name, told, statuses, took, e.refused.Load())
+				}
+			})
+		}
+	}
+}
+
+func TestAnEngineThatRefusesEverythingIsAvoidedButNotEjected(t *testing.T) {
+	for name, refusal := range refusals {
+		synctest.Test(t, func(t *testing.T) {
+			var asked atomic.Int64
+			g := scheduled(t, testNodes("a", "b"), func(node string, _ *http.Request) (*http.Response, error) {
+				if node == "a" {
+					asked.Add(1)
+					return refusal(), nil
+				}
+				time.Sleep(100 * time.Millisecond)
+				return respond(200, "{}"), nil
+			})
+			mux := http.NewServeMux()
+			g.Register(mux)
+			for range 50 {
+				if w := do(mux, "POST", "/api/chat", shortChat); w.Code != 200 {
+					t.Fatalf("%s: %d %s", name, w.Code, w.Body)
+				}
+			}
+			if asked.Load() == 0 || asked.Load() > 6 {
+				t.Errorf("%s was asked %d times in 5 s", name, asked.Load())
+			}
+			for _, c := range g.deps.Explain(&cluster.Request{Model: "m", Path: "/api/chat", Infers: true}).Candidates {
+				if c.Ejected != "0s" {
+					t.Errorf("%s: %s is ejected for %s", name, c.Node, c.Ejected)
+				}
+			}
+		})
+	}
+}
+
+func TestWithoutAnotherEngineTheClientGetsARefusalThatWaitingCannotEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var asked atomic.Int64
+		nodes, began := testNodes("a"), time.Now()
+		nodes[0].Slots.Total = 8
+		h := scheduledGateway(t, nodes, func(string, *http.Request) (*http.Response, error) {
+			asked.Add(1)
+			time.Sleep(time.Millisecond)
+			return respond(429, "quota exceeded", "Retry-After", "3600"), nil
+		})
+		if statuses := atOnce(h, 20); statuses[429] != 20 || asked.Load() > 40 || time.Since(began) > time.Second {
+			t.Errorf("%v after %d attempts and %v", statuses, asked.Load(), time.Since(began))
+		}
+	})
+}
+
+func TestAnotherGatewaysRequestReturnsFromAFullEngineOrWaitsAtItsNode(t *testing.T) {
+	for waited, want := range map[string]map[int]int{"0": {200: 1, 503: 2}, "6000": {200: 3}} {
+		synctest.Test(t, func(t *testing.T) {
+			e := &strict{slots: make(chan struct{}, 1), refusal: refusals["llama-swap"]}
+			mux := http.NewServeMux()
+			scheduled(t, testNodes("a"), e.serve).RegisterLocal(mux)
+			if got := atOnce(mux, 3, slotHeader, waited); got[200] != want[200] || got[503] != want[503] || e.refused.Load() > 5 {
+				t.Errorf("after %s ms: %v, %d refusals", waited, got, e.refused.Load())
+			}
+		})
+	}
+}
+
+func TestOnlyAnEngineThatIsNotSlowedGetsTheGatewaysSeed(t *testing.T) {
+	const tools = `"tools":[{"type":"function","function":{"name":"f"}}],"messages":[{"role":"user","content":"hi"}]`
+	for _, tc := range []struct {
+		path, fields string
+		other        bool // whether the other engine gets a seed
+	}{{"/v1/chat/completions", "", false}, {"/api/chat", "", false}, {"/v1/chat/completions", `"seed":7,`, true}} {
+		nodes := testNodes("a", "b", "c")
+		nodes[1].Engine = &cluster.Engine{Kind: cluster.OpenAI, Condition: cluster.EngineReady, Routes: []string{"/v1/chat/completions"}}
+		seeded := map[string]bool{}
+		h := gatewayOf(t, inOrder(nodes), nodes, func(node string, r *http.Request) (*http.Response, error) {
+			body, _ := io.ReadAll(r.Body)
+			seeded[node] = strings.Contains(string(body), `"seed"`)
+			return refusedDial(r)
+		})
+		do(h, "POST", tc.path, `{"model":"m","stream":true,`+tc.fields+tools+`}`)
+		if len(seeded) != 3 || !seeded["a"] || seeded["b"] != tc.other || !seeded["c"] {
+			t.Errorf("%+v: seeds went to %v", tc, seeded)
+		}
+	}
+}
