@@ -10,7 +10,7 @@ import (
 const everybody cluster.UserRole = ""
 
 // Permissions has every route of a node, with the lowest role that may use it. It never changes.
-var Permissions = map[string]cluster.UserRole{
+var Permissions = withModelRoutes(cluster.User, map[string]cluster.UserRole{
 	// Health checks, and the pages with which people without a key get one.
 	"/{$}":                            everybody,
 	"GET /healthz":                    everybody,
@@ -28,6 +28,7 @@ var Permissions = map[string]cluster.UserRole{
 	"/api/status":                     cluster.Viewer,
 	"/v1/models":                      cluster.Viewer,
 	"/v1/models/{model}":              cluster.Viewer,
+	"/v1/models/{owner}/{model...}":   cluster.Viewer,
 	"GET /metrics":                    cluster.Viewer,
 	"GET /api/v1/metrics":             cluster.Viewer,
 	"GET /api/v1/openapi.json":        cluster.Viewer,
@@ -115,18 +116,19 @@ var Permissions = map[string]cluster.UserRole{
 	"POST /api/v1/invitations":    cluster.Administrator,
 	"GET /api/v1/users":           cluster.Administrator,
 	"DELETE /api/v1/users/{user}": cluster.Administrator,
-}
+})
 
 // forRestrictedKeys has the routes that a key for some models may use, if its role allows them. Add a route only if it shows and changes
 // nothing of other models, and gives the caller no wider rights.
-var forRestrictedKeys = map[string]bool{
-	"/api/version":       true,
-	"/api/tags":          true,
-	"/api/ps":            true,
-	"/api/show":          true,
-	"/api/status":        true,
-	"/v1/models":         true,
-	"/v1/models/{model}": true,
+var forRestrictedKeys = withModelRoutes(true, map[string]bool{
+	"/api/version":                  true,
+	"/api/tags":                     true,
+	"/api/ps":                       true,
+	"/api/show":                     true,
+	"/api/status":                   true,
+	"/v1/models":                    true,
+	"/v1/models/{model}":            true,
+	"/v1/models/{owner}/{model...}": true,
 
 	"/api/generate":                           true,
 	"/api/chat":                               true,
@@ -176,6 +178,16 @@ var forRestrictedKeys = map[string]bool{
 	"DELETE /api/v1/models/{model}":        true,
 	"DELETE /api/v1/transfers/{id}":        true,
 	"DELETE /api/v1/requests/{id}":         true,
+})
+
+// withModelRoutes adds the routes that only use the model which they name: speech, rerank, tokenize and the like.
+func withModelRoutes[T any](value T, routes map[string]T) map[string]T {
+	for _, route := range cluster.ModelRoutes {
+		if route.Extra {
+			routes[route.Path] = value
+		}
+	}
+	return routes
 }
 
 // ownRoute reports whether a path belongs to OllamaMax and not to Ollama's API.

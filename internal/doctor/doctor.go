@@ -62,6 +62,7 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 		diagnoseDisk(n, add)
 	}
 	diagnoseContexts(s.Nodes, add)
+	diagnoseEditions(s.Nodes, add)
 	diagnoseVersions(s, add)
 	diagnoseDiscovery(s, network, add)
 	diagnoseClocks(network, add)

@@ -191,6 +191,8 @@ func TestWhoAnswersWhenTheChosenModelCannot(t *testing.T) {
 		{"no embeddings after a failure", nodes{m("a", "1"), m("b", "2")}, "a", "/v1/embeddings", 502, "aa", "", "b has another version"},
 		{"no embeddings after a death", nodes{withoutEngine("a"), nodeDead(m("b", "2")), m("c", "1")}, "", "/v1/embeddings", 503, "", "",
 			"'m' is on b, not reachable; c has another version (1 instead of 2)"},
+		{"no tokens", nodes{engineDown(serverWith("a", "llamacpp", 7, "m")), serverWith("b", "llamacpp", 8, "m")}, "", "/tokenize", 503, "", "",
+			"b has another version"},
 		{"no push", nodes{engineDown(m("a", "1")), m("b", "2")}, "", "/api/push", 503, "", "", "b has another version"},
 		{"nobody", nodes{ollamaWith("a", "n", "3"), engineDown(m("b", "1")), nodeDead(m("c", "1"))}, "", v1Chat, 503, "", "",
 			"'m' is on b, whose engine is down, and on c, not reachable"},

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"bytes"
+	"fmt"
 	"mime/multipart"
 	"strings"
 	"testing"
@@ -75,5 +76,20 @@ func TestAFormGetsTheEnginesSpellingAndKeepsAllOtherBytes(t *testing.T) {
 		if w := do(h, "POST", "/v1/audio/transcriptions", sent, "Content-Type", contentType); w.Code != 200 || h.bodies[0] != want {
 			t.Errorf("%s got %q: %d %s", id, h.bodies, w.Code, w.Body)
 		}
+	}
+}
+
+func TestOneModelIsDescribedAlsoIfItsNameHasSlashes(t *testing.T) {
+	h := newHolders(t, ollamaWith("a", "hf.co/org/repo:q4", "1"), serverWith("b", "vllm", 0, "Qwen/Qwen3-8B", "/models/x.gguf"))
+	for path, id := range map[string]string{
+		"hf.co/org/repo:q4": "hf.co/org/repo:q4", "hf.co%2Forg%2Frepo:q4": "hf.co/org/repo:q4", "qwen/qwen3-8b": "Qwen/Qwen3-8B",
+		"%2Fmodels%2Fx.gguf": "/models/x.gguf", "models/x.gguf": "/models/x.gguf", // after the redirect that removes a double slash
+	} {
+		if w := do(h, "GET", "/v1/models/"+path, ""); w.Code != 200 || !strings.HasPrefix(w.Body.String(), fmt.Sprintf(`{"id":%q`, id)) {
+			t.Errorf("%s: %d %s", path, w.Code, w.Body)
+		}
+	}
+	if w := do(h, "GET", "/v1/models/no/such", ""); w.Code != 404 || !strings.HasPrefix(w.Body.String(), `{"error":{"message":"model 'no/such'`) {
+		t.Errorf("an unknown model: %d %s", w.Code, w.Body)
 	}
 }

@@ -44,7 +44,7 @@ var (
 // routes returns the routes of Ollama 0.33, those of 0.40 that use a model, three other names of such routes under /api/v1, and the
 // routes of other engines that name a model.
 func routes() []*route {
-	return []*route{
+	return append(extraRoutes(), []*route{
 		{path: "/{$}", methods: getHead, serve: (*Gateway).root},
 		{path: "/api/version", methods: getHead, serve: (*Gateway).version},
 		{path: "/api/tags", methods: getHead, serve: (*Gateway).tags},
@@ -71,6 +71,7 @@ func routes() []*route {
 
 		{path: "/api/show", methods: post, serve: (*Gateway).show, named: true, missing: modelRequired},
 		{path: "/v1/models/{model}", methods: get, serve: (*Gateway).forwardModel},
+		{path: "/v1/models/{owner}/{model...}", methods: get, serve: (*Gateway).forwardModel},
 
 		{path: "/api/pull", methods: post, serve: (*Gateway).pull, named: true, streams: true, changes: true, missing: invalidModelName},
 		{path: "/api/create", methods: post, serve: (*Gateway).create, named: true, streams: true, changes: true},
@@ -87,7 +88,7 @@ func routes() []*route {
 		{path: "/api/experimental/web_search", methods: post, serve: (*Gateway).forwardOwn, noModel: true, counted: true},
 		{path: "/api/experimental/web_fetch", methods: post, serve: (*Gateway).forwardOwn, noModel: true, counted: true},
 		{path: "/api/experimental/model-recommendations", methods: get, serve: (*Gateway).forwardOwn},
-	}
+	}...)
 }
 
 // unknown matches all other paths. They may be routes of a newer Ollama.

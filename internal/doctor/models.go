@@ -1,0 +1,50 @@
+package doctor
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// diagnoseEditions names the models of which machines hold different versions. That need not be a mistake: people may want their own.
+func diagnoseEditions(nodes []*cluster.Node, add addFunc) {
+	v, names := cluster.NewView("", time.Time{}, slices.Clone(nodes)), map[string]bool{}
+	for _, n := range nodes {
+		for t := range n.Targets() {
+			for _, m := range t.Models {
+				names[cluster.CanonicalModel(m.Name)] = true
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		if editions := editionsOf(v.Holders(name)); len(editions) > 1 && !cluster.CloudModel(name) {
+			add("cluster", "the versions of "+name+" differ: "+strings.Join(editions, "; ")+
+				". Their answers may differ, and embeddings never come from another version. "+
+				"To have one version, pull it again on each machine, or give the others their own names", "")
+		}
+	}
+}
+
+// editionsOf returns a text for each version of a model, such as "1a2b3c4d5e6f on pc, tower". Variants for other runners are one version.
+func editionsOf(holders []cluster.Replica) (editions []string) {
+	var firsts []cluster.Replica
+	for _, r := range holders {
+		digest := r.Model.Of()
+		i := slices.IndexFunc(firsts, func(first cluster.Replica) bool {
+			return r.Model.IsKin(first.Model.Kin()) || digest != "" && (first.Is(digest) || r.Is(first.Model.Of()))
+		})
+		if i >= 0 {
+			editions[i] += ", " + r.Name()
+			continue
+		}
+		edition := digest[:min(len(digest), 12)]
+		if digest == "" && r.Engine != nil {
+			edition = "that of " + r.Engine.Called()
+		}
+		firsts, editions = append(firsts, r), append(editions, edition+" on "+r.Name())
+	}
+	return editions
+}

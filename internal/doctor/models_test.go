@@ -1,0 +1,33 @@
+package doctor
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestTheDoctorNamesAModelThatDiffersBetweenMachines(t *testing.T) {
+	holder := func(name string, kind cluster.EngineKind, models ...cluster.Model) *cluster.Node {
+		engine := &cluster.Engine{Kind: kind, Condition: cluster.EngineReady}
+		return &cluster.Node{ID: cluster.NodeID(name), Name: name, Condition: cluster.Alive, State: cluster.Active,
+			EngineState: cluster.EngineState{Engine: engine, Models: models}}
+	}
+	same := cluster.Model{Name: "same", Digest: "9"}
+	var said []string
+	for _, f := range Diagnose(api.Status{Nodes: []*cluster.Node{
+		holder("a", cluster.Ollama, same, cluster.Model{Name: "m", Digest: "1"}, cluster.Model{Name: "q", Digest: "3"}),
+		holder("b", cluster.Ollama, same, cluster.Model{Name: "M:latest", Digest: "2"}, cluster.Model{Name: "q", Digest: "4", Runner: cluster.MLX}),
+		holder("c", cluster.Ollama, cluster.Model{Name: "m", Digest: "1"}),
+		holder("d", cluster.LlamaServer, cluster.Model{Name: "m", Size: 7}),
+	}}, api.Network{}, nil) {
+		if strings.HasPrefix(f.What, "the versions of") && !f.Problem() {
+			said = append(said, f.What)
+		}
+	}
+	const want = "the versions of m:latest differ: 1 on a, c; 2 on b; that of llama-server on d."
+	if len(said) != 1 || !strings.HasPrefix(said[0], want) {
+		t.Errorf("the doctor says %q", said)
+	}
+}
