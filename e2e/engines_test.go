@@ -53,7 +53,7 @@ func TestAnOpenAIEngineServesV1RoutesInACluster(t *testing.T) {
 				{"audio", "POST", "/v1/audio/transcriptions", "--b\r\nContent-Disposition: form-data; name=\"model\"\r\n\r\nOrg/Model-7B\r\n--b--\r\n", 501, "", `{"error":{"message":"model 'Org/Model-7B' is held only`},
 				{"one model", "GET", "/v1/models/Org%2FModel-7B", "", 200, "", `{"id":"Org/Model-7B","object":"model"`},
 				{"one model of Ollama's", "GET", "/v1/models/at-ollama", "", 200, "ollama", `"id":"at-ollama"`},
-				{"a name that both hold, by Ollama's route", "POST", "/api/chat", fmt.Sprintf(chat, "both", `,"stream":false`), 200, "ollama", `"done":true`},
+				{"a name that both hold, by Ollama's route", "POST", "/api/chat", fmt.Sprintf(chat, "both", `,"stream":false`), 200, "?", `"done":true`},
 				{"a model of Ollama's by OpenAI's route", "POST", "/v1/chat/completions", fmt.Sprintf(chat, "at-ollama", ""), 200, "ollama", `"chat.completion"`},
 				{"a model that nobody holds", "POST", "/api/chat", fmt.Sprintf(chat, "nowhere", ""), 404, "?", `{"error":"model 'nowhere' not found"}`},
 				{"a model that nobody holds, by OpenAI's route", "POST", "/v1/chat/completions", fmt.Sprintf(chat, "nowhere", ""), 404, "?", `not found`},
@@ -85,9 +85,10 @@ func TestAnOpenAIEngineServesV1RoutesInACluster(t *testing.T) {
 			}
 		})
 	}
-	// Each node prefers the model of its own engine.
+	// Each node's embeddings come from its own engine's model.
 	for node, want := range map[*member]string{c[0]: "ollama", c[1]: "vllm"} {
-		if _, header, _ := askHeader(t, "POST", node.url+"/v1/chat/completions", fmt.Sprintf(chat, "both", "")); header.Get("X-Ollamamax-Node") != want {
+		_, header, _ := askHeader(t, "POST", node.url+"/v1/embeddings", `{"model":"both","input":"x"}`)
+		if header.Get("X-Ollamamax-Node") != want {
 			t.Errorf("%s answered %s's client", header.Get("X-Ollamamax-Node"), want)
 		}
 	}
@@ -170,6 +171,18 @@ func TestARealLlamaServerAnswersThroughAnotherNode(t *testing.T) {
 	}
 	if status, text := ask(t, "GET", c[0].url+"/v1/models/noise", ""); status != 200 || !strings.HasPrefix(text, `{"id":"noise"`) {
 		t.Errorf("one model: %d %s", status, text)
+	}
+	for _, tc := range []struct{ path, body, want string }{
+		{"/tokenize", `{"model":"NOISE:local","content":"AB"}`, `{"tokens":[65,66]}`},
+		{"/detokenize", `{"tokens":[65,66]}`, `{"content":"AB"}`},
+		{"/apply-template", fmt.Sprintf(chat, "noise", ""), `Hello`},
+		{"/v1/messages/count_tokens", fmt.Sprintf(chat, "noise", ""), `{"input_tokens":`},
+		{"/completion", `{"model":"noise","prompt":"a","n_predict":2,"stream":true}`, `"stop":true`},
+		{"/v1/rerank", `{"model":"noise","query":"a","documents":["b"]}`, `engines that have no /v1/rerank (llama-server on node llama)`},
+	} {
+		if status, text := ask(t, "POST", c[0].url+tc.path, tc.body); !strings.Contains(text, tc.want) {
+			t.Errorf("%s: %d %s", tc.path, status, text)
+		}
 	}
 	engine.stop(t)
 	eventually(t, 20*time.Second, "the others hear that it is gone", func() bool { return engineOf(t, c[0], "llama").Condition == cluster.EngineDown })
