@@ -57,13 +57,15 @@ func printModels(w *tabwriter.Writer, m api.Models) {
 		}
 		if len(m.Replicas) > 0 {
 			bytes, digest = cluster.FormatSize(m.Replicas[0].Size), shortDigest(m.Replicas[0].Of())
+		} else if others := m.InOtherEngines; len(others) > 0 && others[0].Digest != "" {
+			bytes, digest = cluster.FormatSize(others[0].Size), shortDigest(others[0].Digest)
 		}
 		if m.Conflict {
 			digest = "conflict"
 		}
-		for _, r := range m.Replicas {
-			at := r.Node
-			if m.Conflict {
+		for _, r := range slices.Concat(m.Replicas, m.InOtherEngines) {
+			at := engineText(r.Node, r.Engine)
+			if m.Conflict && r.Of() != "" {
 				at += "=" + shortDigest(r.Of())
 			}
 			if r.Loaded {
@@ -74,7 +76,7 @@ func printModels(w *tabwriter.Writer, m api.Models) {
 			}
 			if r.Asleep {
 				at += "(asleep)"
-			} else if r.Condition == cluster.Dead {
+			} else if r.Condition == cluster.Dead || r.Down {
 				at += "(off)"
 			} else if r.Damaged {
 				at += "(damaged)"
@@ -89,6 +91,14 @@ func printModels(w *tabwriter.Writer, m api.Models) {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", m.Name, bytes, digest, wantedText(m.Wanted), strings.Join(on, " "))
 	}
+}
+
+// engineText returns "pc" for the main engine of that machine, and "pc/vllm" for another one.
+func engineText(node, engine string) string {
+	if engine == "" {
+		return node
+	}
+	return node + "/" + engine
 }
 
 // wantedText describes where a model should be, such as "2 on alpha,beta disk=ssd pinned".

@@ -114,6 +114,16 @@ func printNodes(w *tabwriter.Writer, nodes []*cluster.Node) {
 			disk = cluster.FormatSize(free)
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\n", n.Name, doctor.StateText(n, time.Now()), engine, len(n.Models), disk, cmp.Or(n.Version, "-"), cmp.Or(cluster.HostOf(n.P2PAddrs), n.APIAddr, "-"))
+		for t := range n.Targets() {
+			if t.IsMain() {
+				continue
+			}
+			described := doctor.DescribeTarget(t)
+			fmt.Fprintf(w, "%s\t\t%s\t%d\t\t\t%s\n", t.Name(), described.Short, len(t.Models), cmp.Or(t.Engine.Site.Address(), "-"))
+			if note := described.Note(); note != "" {
+				notes = append(notes, t.Name()+": "+note)
+			}
+		}
 	}
 	if len(notes) > 0 {
 		fmt.Fprintln(w, "\n"+strings.Join(notes, "\n"))

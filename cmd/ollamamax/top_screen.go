@@ -199,20 +199,27 @@ func printLoad(w *tabwriter.Writer, nodes []*cluster.Node) {
 			fmt.Fprintln(w, "-\t-\t-\t-")
 			continue
 		}
-		busy, memory, loaded := fmt.Sprint(n.Slots.Busy), "-", []string{}
-		if n.Slots.Total > 0 {
-			busy += fmt.Sprintf(" of %d", n.Slots.Total)
-		}
+		memory := "-"
 		if room := n.ForModels(); room.Fast.Total > 0 {
 			memory = cluster.FormatSize(room.All.Free) + ", " + cluster.FormatSize(room.Fast.Free) + " fast"
 		} else if total := cmp.Or(room.All, n.Memory); total.Total > 0 {
 			memory = cluster.FormatSize(total.Free)
 		}
-		for _, l := range n.Loaded {
-			loaded = append(loaded, l.Name)
+		fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", slotsText(n.Slots), n.Queue, memory, loadedText(n.Loaded))
+		for t := range n.Targets() {
+			if !t.IsMain() {
+				fmt.Fprintf(w, "%s\t\t%s\t%s\t\t\t%s\n", t.Name(), doctor.DescribeTarget(t).Short, slotsText(t.Slots), loadedText(t.Loaded))
+			}
 		}
-		fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", busy, n.Queue, memory, cmp.Or(strings.Join(loaded, " "), "-"))
 	}
+}
+
+func loadedText(loaded []cluster.Loaded) string {
+	names := make([]string, len(loaded))
+	for i, l := range loaded {
+		names[i] = l.Name
+	}
+	return cmp.Or(strings.Join(names, " "), "-")
 }
 
 // printOpenFaults prints one line for each open incident and for each forecast.

@@ -9,8 +9,10 @@ import (
 
 // Replica is a model on one node.
 type Replica struct {
-	Node      string            `json:"node"`      // name
-	Condition cluster.Condition `json:"condition"` // of the node
+	Node      string            `json:"node"`             // name
+	Engine    string            `json:"engine,omitempty"` // "" for the node's main engine
+	Down      bool              `json:"down,omitempty"`   // the named engine does not run
+	Condition cluster.Condition `json:"condition"`        // of the node
 	Asleep    bool              `json:"asleep,omitempty"`
 	Digest    string            `json:"digest"`
 	// Weights is set instead of Digest if the engine is a llama-server that got only the weights of a model. It is that model's digest.
@@ -47,6 +49,8 @@ type Model struct {
 	Conflict bool      `json:"conflict"` // the replicas have different digests, and are no variants of one model
 	Wanted   *Wanted   `json:"wanted"`   // null if nobody placed the model
 	Replicas []Replica `json:"replicas"` // empty if the model is wanted, but no node has it yet
+	// InOtherEngines has the name in engines beside the main ones. They answer prompts, and are no copies of the cluster.
+	InOtherEngines []Replica `json:"in_other_engines,omitempty"`
 }
 
 // Models is the response of GET /api/v1/models.

@@ -21,6 +21,8 @@ const (
 	Failing       FaultClass = "failing"      // the machine will probably be too hot or out of memory within minutes
 	PromptCut     FaultClass = "prompt_cut"   // a client's prompt was longer than the context of every machine
 
+	AddedEngineDown FaultClass = "added_engine_down" // an engine beside a node's main one does not work
+
 	NodeDead       FaultClass = "node_dead"
 	Partition      FaultClass = "partition"       // several machines cannot be reached from here at once
 	ReplicaMissing FaultClass = "replica_missing" // a model has fewer copies than wanted

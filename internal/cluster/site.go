@@ -106,7 +106,12 @@ func (t Target) HowToMend() string {
 	if t.Engine.Ours {
 		return "read the log of OllamaMax on " + t.Node.Name + ", which starts it"
 	}
-	return "start it, or type `ollamamax engine remove " + t.Engine.Name + "` on " + t.Node.Name
+	return "start it, or " + t.HowToRemove()
+}
+
+// HowToRemove says how a person removes an added engine.
+func (t Target) HowToRemove() string {
+	return "type `ollamamax engine remove " + t.Engine.Name + "` on " + t.Node.Name
 }
 
 // ListensAt reports whether the node tells an IP address as its own.

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -232,6 +233,10 @@ func pageStatus(deps Deps) api.Status {
 			}
 			l.PS, l.ExpiresAt = nil, time.Time{}
 			shown.Loaded[j] = l
+		}
+		shown.OtherEngines = slices.Clone(n.OtherEngines)
+		for j := range shown.OtherEngines {
+			shown.OtherEngines[j].Models, shown.OtherEngines[j].Loaded = nil, nil // the list of models has them
 		}
 		s.Nodes[i] = &shown
 	}

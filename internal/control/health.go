@@ -2,6 +2,7 @@ package control
 
 import (
 	"net/http"
+	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -58,6 +59,9 @@ func (c *Control) health(w http.ResponseWriter, _ *http.Request) {
 		}
 		h.Status = api.Degraded
 	}
+	if h.Services["engine"] == api.OK && slices.ContainsFunc(v.SelfNode().OtherEngines, isDown) {
+		h.Services["engine"], h.Status = api.Degraded, api.Degraded
+	}
 	if c.deps.Stopping() {
 		h.Services["gateway"] = api.Down
 		h.Status = api.Unhealthy
@@ -73,12 +77,18 @@ func (c *Control) health(w http.ResponseWriter, _ *http.Request) {
 	reply(w, status, h)
 }
 
+func isDown(e cluster.EngineState) bool {
+	return e.Engine.Condition == cluster.EngineDown && e.Engine.Reserve == nil
+}
+
 // engines counts the engines that take work, if need be after their machine is woken.
 func engines(v *cluster.View) (n int) {
 	for _, node := range v.Nodes {
 		heard := node.ID == v.Self || node.Boot != 0 || node.Condition == cluster.Alive // else its engine is only remembered from before this node's start
-		if heard && node.Serves() || node.Wakeable() && node.Engine != nil && node.State == cluster.Active {
-			n++
+		for t := range node.Targets() {
+			if heard && t.Serves() || node.Wakeable() && node.State == cluster.Active {
+				n++
+			}
 		}
 	}
 	return n

@@ -124,6 +124,19 @@ func models(v *cluster.View, s *cluster.State) []api.Model {
 			m.Replicas = append(m.Replicas, api.Replica{Node: n.Name, Condition: n.Condition, Asleep: n.Asleep, Digest: held.Digest, Weights: held.Weights, Size: held.Size, Loaded: loaded, Damaged: held.Damaged,
 				Runner: held.Runner, Spread: held.Spread, CannotRun: held.CannotRun})
 		}
+		for t := range n.Targets() {
+			if t.IsMain() || t.IsReserve() {
+				continue
+			}
+			for _, held := range t.Models {
+				m := model(cluster.CanonicalModel(held.Name))
+				_, loaded := t.LoadedModel(m.Name)
+				m.InOtherEngines = append(m.InOtherEngines, api.Replica{
+					Node: n.Name, Engine: t.Engine.Name, Condition: n.Condition, Asleep: n.Asleep,
+					Down: t.Engine.Condition == cluster.EngineDown, Digest: held.Digest, Size: held.Size, Loaded: loaded,
+				})
+			}
+		}
 	}
 	for name, w := range s.Models {
 		if w.Deleted == nil {

@@ -167,12 +167,13 @@ func safeModel(m api.Model) api.Model {
 			Pin: w.Pin, Preload: w.Preload, Split: w.Split, Version: w.Version,
 		}
 	}
-	shown.Replicas = each(m.Replicas, func(r api.Replica) api.Replica {
+	safe := func(r api.Replica) api.Replica {
 		return api.Replica{
-			Node: r.Node, Condition: r.Condition, Asleep: r.Asleep, Digest: r.Digest, Weights: r.Weights, Size: r.Size,
+			Node: r.Node, Engine: r.Engine, Down: r.Down, Condition: r.Condition, Asleep: r.Asleep, Digest: r.Digest, Weights: r.Weights, Size: r.Size,
 			Loaded: r.Loaded, Damaged: r.Damaged, Spread: safeSpread(r.Spread, r.CannotRun), CannotRun: r.CannotRun,
 		}
-	})
+	}
+	shown.Replicas, shown.InOtherEngines = each(m.Replicas, safe), each(m.InOtherEngines, safe)
 	return shown
 }
 

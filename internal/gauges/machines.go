@@ -50,6 +50,7 @@ func registerMachines(r prometheus.Registerer, view func() *cluster.View, faults
 	size("ollamamax_machine_fast_memory_bytes", "The part of the memory for models in which an accelerator computes.",
 		func(m *cluster.Node) int64 { return m.ForModels().Fast.Total })
 	registerAccelerators(r, view)
+	registerEngines(r, view)
 	size("ollamamax_machine_disk_free_bytes", "Free space on the disk with the machine's models.", func(m *cluster.Node) int64 { return cmp.Or(m.ModelsDiskFree, m.DiskFree) })
 	gauge("ollamamax_machine_info", "1, with the version of OllamaMax on the machine.", []string{"machine", "version"}, func(set setGauge) {
 		for _, m := range view().Nodes {

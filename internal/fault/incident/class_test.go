@@ -42,6 +42,7 @@ var faults = map[cluster.FaultClass]func(w *world, r *rand.Rand, victims []*clus
 			symptom(v[0], cluster.ModelFails, "shared")
 		}
 	},
+	cluster.AddedEngineDown: func(w *world, r *rand.Rand, v []*cluster.Node) { addEngine(v[0], cluster.EngineDown) },
 	cluster.EngineFrozen: func(w *world, r *rand.Rand, v []*cluster.Node) {
 		v[0].Engine.Condition = cluster.EngineSilent
 		symptom(v[0], cluster.EngineFrozen, "")

@@ -49,6 +49,7 @@ type finding struct {
 	stale bool
 	// explains are more machines whose incidents are consequences of this one.
 	explains []cluster.Affected
+	engine   *cluster.Target // of an AddedEngineDown
 }
 
 // maxFound bounds the work of merge.
@@ -63,7 +64,7 @@ func find(f Facts) []*finding {
 	found := slices.Concat(away, f.copies(away), f.quorum(away), f.overload(away), f.slow())
 	for _, n := range f.View.Nodes {
 		if n.Condition != cluster.Dead && len(found) < maxFound {
-			found = append(found, f.symptoms(n)...)
+			found = slices.Concat(found, f.symptoms(n), f.addedEngines(n))
 		}
 	}
 	found = merge(join(found))

@@ -29,6 +29,8 @@ var vocabulary = map[cluster.FaultClass]words{
 		"Prompts go to other machines that have the models", ""},
 	cluster.EngineFrozen: {cluster.Critical, "{engine} on {machine} answers nothing any more", "It hangs, often because of the driver of a graphics card",
 		"Prompts go to other machines that have the models, and to {machine} only if there are none", ""},
+	cluster.AddedEngineDown: {cluster.Warning, "An added engine is not running", "It crashed, or somebody stopped it",
+		"Prompts go to other engines that have the models", ""},
 	cluster.GPULost: {cluster.Warning, "A graphics card of {machine} is missing or hangs", "Its driver has failed, or the card itself",
 		goesElsewhere, ""},
 	cluster.OffGPU: {cluster.Warning, "{model} runs on the processor of {machine} instead of its graphics card",
@@ -83,7 +85,8 @@ func inSentence(kind cluster.EngineKind) string {
 func (f *finding) write(facts Facts) {
 	w, self := vocabulary[f.Class], facts.View.SelfNode()
 	engine, absent, back := "Ollama", false, false
-	var only []string // models that nobody can use now
+	var only []string                                                    // models that nobody can use now
+	whole := f.Class == cluster.NodeDead || f.Class == cluster.Partition // else only their main engines have the fault
 	for _, m := range f.Machines {
 		n := facts.View.Node(m.ID)
 		if n.Engine != nil {
@@ -93,8 +96,13 @@ func (f *finding) write(facts Facts) {
 			}
 		}
 		for _, model := range n.Models {
-			if name := cleanModel(model.Name); f.stops(name) && !servedElsewhere(facts.View, name, f.Machines) {
+			if name := cleanModel(model.Name); f.stops(name) && !servedElsewhere(facts.View, name, f.Machines, !whole) {
 				only = append(only, name)
+			}
+		}
+		for t := range n.Targets() {
+			if whole && len(f.explains) == 0 && !t.IsMain() && !t.IsReserve() {
+				only = append(only, onlyIn(facts.View, t, f.Machines)...)
 			}
 		}
 	}
@@ -102,6 +110,8 @@ func (f *finding) write(facts Facts) {
 		w.advise(f.Class, facts.View.Node(f.Machines[0].ID))
 	}
 	switch {
+	case f.engine != nil:
+		w.ofEngine(facts.View, *f.engine)
 	case f.Class == cluster.Partition && len(f.explains) > 0:
 		w.what, w.cause = "{self} has lost the other machines", "Its network has failed, or the other machines have no power"
 		w.cluster, w.person = "{self} still answers with its own models", "Check the network cable or the Wi-Fi of {self}, and the power of the other machines"
@@ -138,7 +148,7 @@ func (f *finding) write(facts Facts) {
 		slices.Sort(only)
 		w.cluster = "Nobody can use " + list(slices.Compact(only), short) + " now, because no other machine that works has a copy"
 	}
-	if (f.Class == cluster.NodeDead || f.Class == cluster.Partition) && !facts.View.Quorum {
+	if whole && !facts.View.Quorum {
 		w.cluster += "; changes to the cluster must wait until most machines are back"
 	}
 	first := ""
@@ -193,10 +203,12 @@ func (f *finding) stops(model string) bool {
 	return f.Class == cluster.ModelFails && slices.Contains(f.Models, model)
 }
 
-// servedElsewhere reports whether a machine that is not affected can serve the model.
-func servedElsewhere(v *cluster.View, model string, affected []cluster.Affected) bool {
-	return slices.ContainsFunc(v.Replicas(model), func(r cluster.Replica) bool {
-		return r.Node.Serves() && !r.Model.Damaged && !slices.ContainsFunc(affected, func(m cluster.Affected) bool { return m.ID == r.Node.ID })
+// servedElsewhere reports whether an engine that is not affected can serve the model. With onlyMain, the added engines of the affected
+// machines are well.
+func servedElsewhere(v *cluster.View, model string, affected []cluster.Affected, onlyMain bool) bool {
+	return slices.ContainsFunc(v.Holders(model), func(r cluster.Replica) bool {
+		hit := slices.ContainsFunc(affected, func(m cluster.Affected) bool { return m.ID == r.Node.ID })
+		return r.Serves() && !r.Model.Damaged && (!hit || onlyMain && !r.IsMain())
 	})
 }
 

@@ -2,6 +2,7 @@
 // fails, the page sends the text so far to another machine, which continues.
 import { h, num, tag, span, morphKids } from './parts.js';
 import { now, me, call, connected, untilGone } from './feed.js';
+import { holders } from './engines.js';
 import { markdown } from './markdown.js';
 
 // said is the conversation, in the form that models get. sessionStorage keeps it, because phones reload pages by themselves.
@@ -25,7 +26,7 @@ export function chat() { chatChanged(); return [h('h1', { class: 'hide' }, 'Chat
 
 // chatChanged updates the chat after new data: the list of models, and marks where another machine continued.
 export function chatChanged() {
-  const names = now.models.filter(m => m.replicas.some(r => r.condition !== 'dead' || r.asleep)).map(m => tag(m.name));
+  const names = now.models.filter(m => holders(m).some(r => !r.down && (r.condition !== 'dead' || r.asleep))).map(m => tag(m.name));
   if (!names.length) input.placeholder = 'There is no model yet: get one under Models';
   else input.placeholder = 'Ask something';
   chosen ||= tag(now.nodes.nodes.flatMap(n => n.loaded || [])[0]?.name || names[0] || '');

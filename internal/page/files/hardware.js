@@ -7,7 +7,8 @@ import { h, sum, tag, table, meter } from './parts.js';
  * @typedef {{name: string, size?: number, vram: number}} Loaded
  * @typedef {{maker: string, name: string, memory: Memory, unified?: boolean, use: string, busy?: number, heat?: number, asleep?: boolean,
  *   why?: string}} Accelerator
- * @typedef {{condition: string, engine?: {kind: string}, memory?: Memory, room?: {all: Memory, fast: Memory}, gpus?: string[],
+ * @typedef {{condition: string, engine?: {kind: string, abilities?: {tells_sizes?: boolean}},
+ *   memory?: Memory, room?: {all: Memory, fast: Memory}, gpus?: string[],
  *   accelerators?: Accelerator[], loaded?: Loaded[], models?: {name: string, size: number, spread?: string}[]}} Machine
  */
 
@@ -33,7 +34,7 @@ export const used = n => sum(n.loaded || [], (/** @type {Loaded} */ m) => takes(
  * @returns {string}
  */
 export function lies(n, m) {
-  const hasCard = n.engine?.kind === 'ollama' && n.accelerators?.some(a => a.use !== 'unused');
+  const hasCard = (n.engine?.abilities?.tells_sizes ?? n.engine?.kind === 'ollama') && n.accelerators?.some(a => a.use !== 'unused');
   if (!m || !hasCard || held(n, m)?.spread) return '';
   if (!m.vram) return ' (on the processor)';
   return m.size && m.vram < m.size ? ` (${Math.max(1, Math.floor(100 * m.vram / m.size))} % on the card)` : '';

@@ -3,6 +3,7 @@ import { h, sign, num, gb, GB, sum, when, chart, command, tag } from './parts.js
 import { now, me, may, self, call } from './feed.js';
 import { kind, steps, troubles } from './problems.js';
 import { room as memory, used, takes, lies } from './hardware.js';
+import { enginesOf, holders, where } from './engines.js';
 
 export const nodes = () => now.nodes.nodes;
 export const dead = n => n.condition === 'dead';
@@ -24,9 +25,11 @@ export function how(n) {
   if (n.leaving) return ['rest', 'Stopping'];
   if (n.state !== 'active') return ['rest', 'Paused'];
   if (n.unavailable) return ['rest', 'Kept by its owner'];
-  if (!n.engine) return ['fine', 'Only asks others'];
+  const added = n.other_engines || [], addedOff = added.some(e => e.engine.condition === 'down' && !e.engine.reserve);
+  if (!n.engine) return addedOff ? ['look', 'An engine is off'] : ['fine', added.length ? 'Fine' : 'Only asks others'];
   if (n.engine.condition === 'starting') return ['rest', 'Starting'];
   if (n.engine.condition === 'down') return ['look', 'Ollama is off'];
+  if (addedOff) return ['look', 'An engine is off'];
   const trouble = troubles().find(f => f.machines.some(m => m.id === n.id));
   if (trouble) return [kind(trouble), 'Has a problem'];
   return ['fine', n.engine.condition === 'silent' ? 'Busy' : 'Fine'];
@@ -46,7 +49,7 @@ function shelf() {
     const gone = dead(n), size = memory(n) || longest / 4, scale = Math.max(1, used(n) / size);
     const tank = h('div', { class: 'tank' + (gone ? ' gone' : ''), css: { width: size / longest * 100 + '%' } },
       !gone && (n.loaded || []).map(m => {
-        const answers = answersOn(n.name, m.name);
+        const answers = answersOn(n.name, m.name).filter(r => !r.engine);
         return h('a', { class: 'model' + (answers.length ? ' busy' : ''), href: '#/models', css: { width: takes(n, m) / size / scale * 100 + '%' }, 'data-name': tag(m.name), 'data-key': m.name,
           title: `${tag(m.name)}, ${gb(takes(n, m))}${lies(n, m)}` + (answers.length ? `, ${answers.length} answering` : ', ready') },
         h('span', { class: 'what' }, tag(m.name)), answers.map(r => h('i', { class: 'flow', 'data-key': r.id, css: { '--pace': Math.round(2400 / Math.max(2, Math.round(r.rate / 10) * 10)) + 'ms' } })));
@@ -91,7 +94,7 @@ export function fitNames() {
 }
 
 const person = r => h('tr', { 'data-key': r.id }, h('th', { scope: 'row' }, who(r)), h('td', { class: 'dim' }, tag(r.model)),
-  r.state === 'running' ? h('td', {}, r.node, r.resumes > 0 && h('span', { class: 'moved', title: 'Another machine began this answer and stopped.' }, ' went on')) : h('td', {}, r.place === 1 ? 'next' : 'waiting'),
+  r.state === 'running' ? h('td', {}, where(r), r.resumes > 0 && h('span', { class: 'moved', title: 'Another machine began this answer and stopped.' }, ' went on')) : h('td', {}, r.place === 1 ? 'next' : 'waiting'),
   h('td', { class: 'num' }, r.state === 'running' && num(Math.round(r.rate)) + ' tok/s'));
 
 function nowList() {
@@ -112,7 +115,7 @@ function speedNow() {
 export function overview() {
   const all = nodes(), mine = self(), gone = all.filter(n => dead(n) && !n.asleep && !n.leaving && !n.portable), parts = [], link = n => h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, n.name);
   if (now.lost) parts.push(h('p', { class: 'banner', role: 'alert' }, sign('look'), h('span', {}, h('b', {}, 'No machine answers this page.'), ' What you see is from ', when(now.at), '. It tries again every second.')));
-  const engines = all.filter(n => (!dead(n) || n.asleep) && n.engine && ['ready', 'silent', 'starting'].includes(n.engine.condition));
+  const engines = all.filter(n => (!dead(n) || n.asleep) && enginesOf(n).some(e => ['ready', 'silent', 'starting'].includes(e.condition)));
   if (!engines.length && mine?.state !== 'removed') return [...parts, noEngine(mine)];
   if (mine?.state === 'removed') parts.push(verdict('look', `${mine.name} is no longer in a cluster.`, 'It answers with its own models only.'));
   else if (now.nodes.apart) parts.push(verdict('look', `${mine.name} answers, but takes no part in changes.`, now.nodes.apart + '.', true));
@@ -124,7 +127,7 @@ export function overview() {
     h('p', { class: 'advice' }, 'Other machines continued its answers, if they have the models. ', ended(gone[0]) ? 'OllamaMax has ended there, but the machine is on: start OllamaMax again. ' : 'Check its power and its network. ', may('administrator') && ['If it is gone for good, ', h('a', { href: '#/nodes/' + encodeURIComponent(gone[0].name) }, 'remove it'), '.']));
   else if (troubles().length) parts.push(verdict(kind(troubles()[0]), troubles()[0].what + '.', troubles().length > 1 && h('a', { href: '#/faults' }, `And ${troubles().length - 1} more.`)), steps(troubles()[0]));
   else if (!now.nodes.quorum && !all.some(n => n.asleep && !n.no_wake && n.role === 'voter')) parts.push(verdict('look', 'Changes wait until more machines are back.', 'Questions are answered.'));
-  else if (!now.models.some(m => m.replicas.length)) parts.push(verdict('fine', `${mine.name} is ready.`, 'It has no models yet.'), h('p', { class: 'advice' }, h('a', { href: '#/models' }, 'Get one'), ' to begin with. Others can follow any time.'));
+  else if (!now.models.some(m => holders(m).length)) parts.push(verdict('fine', `${mine.name} is ready.`, 'It has no models yet.'), h('p', { class: 'advice' }, h('a', { href: '#/models' }, 'Get one'), ' to begin with. Others can follow any time.'));
   else parts.push(verdict('fine', 'Everything is fine.', `${all.length === 1 ? 'One machine' : all.length + ' machines'}, ${now.models.length === 1 ? 'one model' : now.models.length + ' models'}, nothing waits for you.`));
   return [...parts, looking(), shelf(), h('div', { class: 'two' }, nowList(), speedNow())];
 }
@@ -133,4 +136,5 @@ const noEngine = mine => h('div', { class: 'lone' }, verdict('look', `There is n
   h('ol', { class: 'ways' },
     h('li', {}, h('h2', {}, 'It is installed'), h('p', {}, 'Start it. This page continues by itself as soon as Ollama answers.'), command('ollama serve')),
     h('li', {}, h('h2', {}, 'It is not installed'), h('p', {}, 'Get it from ', h('a', { href: 'https://ollama.com/download' }, 'ollama.com'), ', then come back here.')),
-    h('li', {}, h('h2', {}, 'It runs at another address'), h('p', {}, 'Write the address into the settings of OllamaMax, as engine.url.'), command('ollamamax config example'))));
+    h('li', {}, h('h2', {}, 'It runs at another address'), h('p', {}, 'Write the address into the settings of OllamaMax, as engine.url.'), command('ollamamax config example')),
+    h('li', {}, h('h2', {}, 'You use another engine'), h('p', {}, 'Add vLLM, LM Studio or llama-server by its address.'), command('ollamamax engine add localhost:8000'))));

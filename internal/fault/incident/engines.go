@@ -1,0 +1,65 @@
+package incident
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
+)
+
+// engineDownFor is how long an added engine must be down. A restart by hand takes less.
+const engineDownFor = 10 * time.Second
+
+// addedEngines returns a finding for each engine beside a node's main one that does not work. The finding names no machine: the machine
+// is well, gets no remedy, and does not count as ill.
+func (f Facts) addedEngines(n *cluster.Node) (found []*finding) {
+	for t := range n.Targets() {
+		if t.IsMain() || t.IsReserve() || !f.troubled(t) {
+			continue
+		}
+		down := newFinding(cluster.AddedEngineDown, "", nil, string(n.ID), t.Engine.Name)
+		down.engine, down.after = &t, engineDownFor
+		if f.Open[down.ID] == nil && t.Engine.Why != "" {
+			down.evidence = []string{t.Name() + ": " + Clean(t.Engine.Why)}
+		}
+		if paused(n) {
+			down.Severity = cluster.Notice // somebody may be working there
+		}
+		found = append(found, down)
+	}
+	return found
+}
+
+// troubled reports whether an added engine has a fault that no other finding shows. A silent engine may only be slow.
+func (f Facts) troubled(t cluster.Target) bool {
+	if t.Engine.Condition != cluster.EngineDown || t.Engine.Cause == cluster.CauseNotAsked || t.SameAs != "" {
+		return false
+	}
+	site := t.Engine.Site
+	itsDeadHost := func(n *cluster.Node) bool { return n.Condition == cluster.Dead && n.ListensAt(site.IP) }
+	return site == nil || site.Machine != "" || !slices.ContainsFunc(f.View.Nodes, itsDeadHost)
+}
+
+// ofEngine fills in the words for an added engine.
+func (w *words) ofEngine(v *cluster.View, t cluster.Target) {
+	w.what, w.person = "The engine "+t.Name()+" is not running", plaintext.Capital(t.HowToMend())
+	if t.Engine.Cause != cluster.CauseRefused {
+		w.what, w.cause = "The engine "+t.Name()+" cannot be used", plaintext.Capital(Clean(t.Engine.Why))
+		w.person = "Mend that, or " + t.HowToRemove()
+	}
+	if only := onlyIn(v, t, nil); len(only) > 0 {
+		w.cluster = "Nobody can use " + list(only, short) + " now, because no other engine that works has a copy"
+	}
+}
+
+// onlyIn returns the models of an engine that no engine outside the affected machines can serve now, sorted.
+func onlyIn(v *cluster.View, t cluster.Target, affected []cluster.Affected) (only []string) {
+	for _, model := range t.Models {
+		if name := cleanModel(model.Name); name != "" && !cluster.CloudModel(name) && !servedElsewhere(v, name, affected, false) {
+			only = append(only, name)
+		}
+	}
+	slices.Sort(only)
+	return slices.Compact(only)
+}
