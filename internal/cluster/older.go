@@ -18,7 +18,7 @@ func (n *Node) UnmarshalJSON(data []byte) error {
 		findCause(&e.Cause, e.Why, phrase{"starting again", CauseOther}, phrase{"refused", CauseRefused}, phrase{"hangs", CauseHangs},
 			phrase{"not yet reached", CauseNotAsked}, phrase{"starting", CauseStarting})
 	}
-	if e := n.Engine; e != nil && e.Abilities == nil && e.Kind == OpenAI && ReadsContinueFlag(n.Models) {
+	if e := n.Engine; e != nil && e.Abilities == nil && e.Kind == OpenAI && readsContinueFlag(n.Models) {
 		e.Abilities = &Abilities{Continues: ByFlag}
 	}
 	for i, s := range n.Symptoms {
@@ -42,8 +42,8 @@ func (n *Node) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// ReadsContinueFlag reports whether these are the models of a vLLM or an SGLang, which read continue_final_message.
-func ReadsContinueFlag(models []Model) bool {
+// readsContinueFlag reports whether these are the models of a vLLM or an SGLang, which read continue_final_message.
+func readsContinueFlag(models []Model) bool {
 	var listed struct {
 		Owner string `json:"owned_by"`
 	}
