@@ -59,6 +59,7 @@ type Request struct {
 	Deadline   time.Time // the zero time means none
 	// Leaving says when the request may go to a reserve.
 	Leaving Leaving
+	Queued  time.Time // when the request first entered the queue; the scheduler sets it
 	// Again says that the request was sent to a node that then failed. It goes before requests that have not been sent
 	// yet.
 	Again bool
@@ -146,6 +147,10 @@ type Lease struct {
 	// Crowded reports that the engine has refused the request for lack of a slot; Done must follow. It returns how many other
 	// requests fill the engine. If there are any, the request should wait for their end. Crowded may be nil.
 	Crowded func(retryAfter time.Duration) (others int)
+	// Overflow is set if the request may have to wait inside the engine, and may go to a reserve. It leases one that is not in tried, if
+	// that wait still lasts after OverflowAfter. Otherwise it returns nil.
+	Overflow      func(tried []EngineID) *Lease
+	OverflowAfter time.Duration
 	// Done returns the slot and reports the outcome. Call it exactly once.
 	Done func(Outcome)
 }

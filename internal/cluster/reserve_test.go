@@ -45,9 +45,9 @@ func TestTheModelsOfAReserveAreNoHolders(t *testing.T) {
 		{Request{Path: "/api/chat", Model: "m"}, []bool{true}},
 		{Request{Path: "/api/chat", Model: "m", Pinned: true, Digest: "1"}, []bool{false}},
 		{Request{Path: "/api/chat", Model: "far", Pinned: true}, []bool{false, false}},
-		{Request{Path: "/api/embed", Model: "m"}, []bool{false}},
-		{Request{Path: "/v1/embeddings", Model: "e"}, []bool{true, false}},
-		{Request{Path: "/api/embed", Model: "far"}, []bool{true, false}},
+		{Request{Path: "/api/embed", Model: "m", Accepts: ExactModel}, []bool{false}},
+		{Request{Path: "/v1/embeddings", Model: "e", Accepts: ExactModel}, []bool{true, false}},
+		{Request{Path: "/api/embed", Model: "far", Accepts: ExactModel}, []bool{true, false}},
 	} {
 		var got []bool
 		for _, replica := range v.InReserves(tc.r.Key()) {

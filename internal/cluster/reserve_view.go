@@ -3,7 +3,6 @@ package cluster
 import (
 	"maps"
 	"slices"
-	"strings"
 )
 
 // Reserves returns the cluster's reserves, in the order of Nodes. The slice belongs to the View.
@@ -48,14 +47,14 @@ func (v *View) WhyNotReserve(reserve Replica, r *Request) string {
 		return "has no route for this request"
 	case r.Pinned && (reserve.Model.Digest == "" || reserve.Model.Digest != r.Digest):
 		return "is not known to have the very same model"
-	case strings.Contains(r.Path, "/embed") && !v.embedsAlike(reserve, r.Key()):
-		return "is not known to have the very same model, and embeddings of two models cannot be compared"
+	case (r.Accepts == ExactModel || r.OneVariant) && !v.hasSameModel(reserve, r.Key()):
+		return "is not known to have the very same model, and its results could not be compared with earlier ones"
 	}
 	return reserve.WhyClosed()
 }
 
-// embedsAlike reports whether a reserve has the same model as all own engines with that name. If none has it, the first reserve decides.
-func (v *View) embedsAlike(reserve Replica, canonical string) bool {
+// hasSameModel reports whether a reserve has the same model as all own engines with that name. If none has it, the first reserve decides.
+func (v *View) hasSameModel(reserve Replica, canonical string) bool {
 	others := v.Holders(canonical)
 	if len(others) == 0 {
 		others = v.reserves.replicas[canonical][:1]

@@ -12,14 +12,14 @@ import (
 func (g *Gateway) dispatch(x *exchange, req *request) {
 	models := g.deps.Resolve(req.Model)
 	if len(models) == 0 || req.route.changes { // nobody deletes or pushes a model by its alias
-		if err := g.serve(x, req); err != nil {
+		if err := g.serveOrLeave(x, req); err != nil {
 			g.fail(x, err)
 		}
 		return
 	}
 	var err error
-	for _, model := range models {
-		err = g.serve(x, req.forModel(model))
+	for _, one := range g.aliasRequests(req, models) {
+		err = g.serveOrLeave(x, one)
 		if err == nil || x.ctx.Err() != nil || errors.As(err, new(*cluster.LimitError)) {
 			break
 		}
@@ -75,11 +75,12 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 			continue
 		}
 		if a != nil && a.target != target { // the hedge has answered first
-			x.progress.why.Store(&cluster.Choice{Silent: target.Name()})
+			x.progress.why.Store(&cluster.Choice{Silent: target.Name(), Left: a.lease.Why.Left})
 			target = a.target
 			x.progress.at(target)
 		}
 		verdict, why := judge(req, a, err)
+		verdict, why = req.judgeLeaving(target, a, err, verdict, why)
 		if verdict == tryLarger {
 			lease = g.leaseLarger(x, req, a, lease)
 		} else {

@@ -20,12 +20,15 @@ type hedge func(ctx context.Context) (*rest, error)
 
 // hedgeRequest returns a hedge for a request that no node has begun to answer, nil if no node is free. Nodes whose hedge
 // failed are in failed. They are asked again only if the silent engine responds no more.
-func (g *Gateway) hedgeRequest(x *exchange, req *request, silent cluster.Target, failed *[]cluster.EngineID, yield func()) hedge {
-	tried := req.tried
+func (g *Gateway) hedgeRequest(x *exchange, req *request, first *cluster.Lease, failed *[]cluster.EngineID, yield func()) hedge {
+	silent, tried := first.Target, req.tried
 	if !g.unresponsive(silent) { // otherwise any node must do
 		tried = slices.Concat(tried, *failed)
 	}
 	lease := g.leaseForHedge(req.Request, silent, tried, yield)
+	if lease == nil && first.Overflow != nil {
+		lease = first.Overflow(slices.Concat(req.tried, *failed))
+	}
 	if lease == nil {
 		return nil
 	}
@@ -104,7 +107,8 @@ func (s *stream) takeOver(ctx context.Context, lease *cluster.Lease) (*rest, err
 // stuck, an idle node with room for the model will do too. Only if the engine does not even answer its own node, the request
 // goes to the best other node, in its turn.
 func (g *Gateway) leaseForHedge(r cluster.Request, silent cluster.Target, tried []cluster.EngineID, yield func()) *cluster.Lease {
-	r.Measurable = false // a hedge cannot go back to the queue
+	r.Leaving = min(r.Leaving, cluster.LeavesIfAlone) // the silent engine is not down
+	r.Measurable = false                              // a hedge cannot go back to the queue
 	if r.Urgent = g.unresponsive(silent); !r.Urgent {
 		r.Warm, r.Idle, r.Yield = true, g.streamsStuck(silent), yield
 		// A long prompt is read in silence. A node that cuts it would always begin first.

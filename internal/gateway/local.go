@@ -21,6 +21,7 @@ func (g *Gateway) RegisterLocal(mux *http.ServeMux) {
 		mux.HandleFunc(rt.path, func(w http.ResponseWriter, r *http.Request) {
 			x := &exchange{w: w, r: r, route: rt, id: requestID(r), began: time.Now(), ctx: r.Context(), local: true, writeTimeout: g.cfg().Timeouts.Write}
 			defer g.bodies.release(x)
+			_ = g.issuePass(x) // the asked gateway has checked the header
 			g.traceExchange(x)
 			defer g.endExchangeSpan(x)
 			g.local(x)

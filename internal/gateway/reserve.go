@@ -41,9 +41,12 @@ func (g *Gateway) issuePass(x *exchange) error {
 
 func (x *exchange) hasPass() bool { return x.ctx.Value(passKey{}) != nil }
 
-// leaving returns when a request may go to a reserve. A reserve has no labels, and gets nothing that would change it.
+// leaving returns when a request may go to a reserve. A reserve gets nothing that would change it.
 func (req *request) leaving(x *exchange) cluster.Leaving {
-	if req.route.changes || req.route.noModel || req.isUnload() || len(x.r.Header["X-Require-Label"]) > 0 || !x.hasPass() {
+	switch {
+	case !x.hasPass(), req.route.changes, req.route.noModel, req.isUnload():
+		return cluster.Stays
+	case len(x.r.Header["X-Require-Label"]) > 0, cluster.WithoutLocal(req.Model) != req.Model: // the client wants certain machines
 		return cluster.Stays
 	}
 	return cluster.LeavesIfAlone
@@ -133,13 +136,16 @@ func (g *Gateway) serveOrLeave(x *exchange, req *request) error {
 
 // judgeLeaving corrects the verdict on an attempt. Whatever a reserve refuses, an own engine may still answer.
 func (req *request) judgeLeaving(to cluster.Target, a *answer, err error, v verdict, why error) (verdict, error) {
-	req.Leaving = min(req.Leaving, cluster.LeavesIfAlone)
+	good := err == nil && a.resp.StatusCode == http.StatusOK
+	if req.Leaving == cluster.LeavesIfTried || req.Leaving == cluster.LeavesIfBusy && good { // from now on no other model of an alias can help
+		req.Leaving = cluster.LeavesIfAlone
+	}
 	if !to.IsReserve() {
 		down := a == nil && !errors.As(err, new(engineError)) && !errors.As(err, new(runnerError))
 		req.unreached, req.reached = req.unreached || down, req.reached || !down
 		return v, why
 	}
-	if err == nil && a.resp.StatusCode == http.StatusOK {
+	if good {
 		return v, why
 	}
 	if req.reserveErr = err; err == nil {
@@ -148,6 +154,14 @@ func (req *request) judgeLeaving(to cluster.Target, a *answer, err error, v verd
 		a.returnSlot()
 	}
 	return tryAnother, req.reserveErr
+}
+
+// mayStartOverOutside tells whether a reserve could write a broken answer anew. The scheduler decides whether it does.
+func (s *stream) mayStartOverOutside() bool {
+	v := s.g.deps.View()
+	return s.req.Leaving != cluster.Stays && slices.ContainsFunc(v.InReserves(s.req.Key()), func(r cluster.Replica) bool {
+		return !slices.Contains(s.req.tried, r.ID()) && v.WhyNotReserve(r, &s.req.Request) == ""
+	})
 }
 
 // withReserves adds to an error why no reserve has answered either.

@@ -30,6 +30,9 @@ func (s Stall) Validate() error {
 // watchSilence lets another engine answer when this one is silent. find leases that engine.
 func (g *Gateway) watchSilence(a *answer, find func(yield func()) hedge) {
 	stall := g.cfg().Stall
+	if a.lease.Overflow != nil {
+		stall.Ceiling = min(stall.Ceiling, a.lease.OverflowAfter)
+	}
 	a.watch.start(watched{
 		x: a.x, floor: stall.Floor, findHedge: find, slow: a.lease.Slow, cancel: a.cancel,
 		responds: func() bool { return !g.unresponsive(a.target) },

@@ -24,6 +24,9 @@ func (s *stream) othersLeft(failed backoffs, kin string) (others, equal bool) {
 			others = true
 		}
 	}
+	if !others && s.mayStartOverOutside() { // but first an own engine may come back
+		return true, true
+	}
 	return others, equal
 }
 
@@ -38,7 +41,7 @@ func (s *stream) serveAnew(broken *breakError, last cluster.Target, failed backo
 	s.req.Again, s.startedOver = true, true
 	s.x.w.Header().Del(engineHeader)
 	s.x.w.Header().Del(otherVersionHeader)
-	if err := s.g.serve(s.x, s.req); err != nil {
+	if err := s.g.serveOrLeave(s.x, s.req); err != nil {
 		s.g.fail(s.x, err)
 	}
 }

@@ -127,6 +127,9 @@ func (g *Gateway) v1Models(x *exchange) {
 		}
 	}
 	x.w.Header().Set("X-Ollamamax-Node", g.selfName(v)) // tells a node whose engine address is a gateway's
+	if x.r.Header[cluster.BarHeader] != nil {           // another cluster may ask, or this one
+		x.w.Header().Set(cluster.IDHeader, v.ClusterID)
+	}
 	x.answer(http.StatusOK, "application/json", list(`{"object":"list","data":[`, records, "]}\n"))
 }
 

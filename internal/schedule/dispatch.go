@@ -53,12 +53,16 @@ func (s *Scheduler) sendNext(round *round) bool {
 			break
 		}
 		offers, later := s.offers(round, w.r, w.tried)
+		out, offers, later := s.leaveIfAlone(round, w.r, w.tried, offers, later)
+		if out != nil {
+			return s.leave(w, out)
+		}
 		if waking := s.wakeFor(round, w.r, w.since, offers); len(offers) == 0 && !later && !waking {
 			if w.nobodySince.IsZero() {
 				w.nobodySince = round.now
 			}
 			unwoken := len(round.sleepers) > 0 && round.sleepers[0].Node.Lost() && round.sleepers[0].Node.NoWake != "" && len(round.sleepers) == len(round.view.Holders(w.r.Key()))
-			if unwoken || round.now.Sub(w.nobodySince) >= noNodePatience {
+			if unwoken || onlyOutside(round.view, w.r) || round.now.Sub(w.nobodySince) >= noNodePatience {
 				s.queue.drop(w)
 				w.granted <- grant{err: cluster.ErrNobody}
 				return true
@@ -70,6 +74,9 @@ func (s *Scheduler) sendNext(round *round) bool {
 			s.queue.serve(w)
 			w.granted <- grant{lease: s.newLease(round, o, w.r)}
 			return true
+		}
+		if out := s.leaveIfBusy(round, w.r, w.tried, 0); out != nil {
+			return s.leave(w, out)
 		}
 		for i := range offers {
 			offers[i].state.reclaimSlots()
@@ -181,6 +188,7 @@ func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Request) *cluste
 	lease := s.startAttempt(round, o, r, false)
 	lease.Why, lease.Context = why, s.leaseContext(o, r)
 	lease.Returns = !r.Loads && !r.Unloads && !r.Urgent && !r.Warm
+	s.allowOverflow(round, lease, o, r)
 	return lease
 }
 

@@ -68,6 +68,7 @@ func (s *Scheduler) Explain(r *cluster.Request) cluster.Explanation {
 			Learned: cluster.Learned{Load: durationText(o.pair.loadTime), Prefill: perSecond(o.pair.prefill), Gap: durationText(o.pair.gap), Output: s.model(r.Key()).answerTokens},
 		})
 	}
+	s.explainReserves(&e, r, now)
 	return e
 }
 

@@ -81,12 +81,14 @@ type grant struct {
 // kind is equal for requests that the same nodes can serve.
 type kind struct {
 	model, path, digest string
-	length              int    // grows as the prompt doubles: long prompts wait for other nodes than short ones
+	length              int // grows as the prompt doubles: long prompts wait for other nodes than short ones
+	leaving             cluster.Leaving
 	rest                string // labels and tried nodes
 }
 
 func kindOf(r *cluster.Request, tried []cluster.EngineID) kind {
 	k := kind{model: r.Key(), path: r.Path, digest: r.Digest, length: bits.Len(uint(r.Tokens(1) / usualContext))}
+	k.leaving = r.Leaving
 	if len(r.Labels)+len(tried) > 0 {
 		k.rest = fmt.Sprint(r.Labels, tried)
 	}
@@ -112,7 +114,7 @@ func (q *queue) add(w *waiter) {
 	default:
 		a.paidUntil = start + cost/share
 	}
-	w.r.Turn = w.tag
+	w.r.Turn, w.r.Queued = w.tag, cmp.Or(w.r.Queued, w.since)
 	a.waiting++
 	i, _ := slices.BinarySearchFunc(q.waiters, w, compareTurns)
 	q.waiters = slices.Insert(q.waiters, i, w)

@@ -9,6 +9,7 @@
 //   - memory.go: a model stays loaded unless another one saves more time.
 //   - speeds.go, slots.go, promptcache.go: the measurements come from earlier answers.
 //   - wake.go: a sleeping node is woken if no other one has the model, or if it would be much quicker.
+//   - reserve.go: a request leaves the house only if no own engine can take it in time.
 //   - queue.go: the queue is fair between callers.
 //   - admit.go: each node can refuse requests of other gateways while its own engine is busy.
 //
@@ -100,6 +101,7 @@ type Scheduler struct {
 	engines     map[cluster.EngineID]*engineState
 	models      map[string]*model
 	queue       queue
+	outside     outside
 	loadPerByte float64     // mean seconds to load a byte of a model, on all nodes
 	recheck     *time.Timer // calls Notify if nothing else happens
 	offerBuffer []offer     // reused by offers
@@ -137,6 +139,7 @@ func (s *Scheduler) Configure(cfg Config, limits Queue) {
 
 // Resolve returns the available models of an alias, or nil if the name is not an alias. If none is available, Resolve returns
 // the last one, so that the client learns that this model is missing. An existing model goes before an alias of the same name.
+// The models that only reserves have come last.
 func (s *Scheduler) Resolve(model string) []string {
 	aliases := s.settings.Load().aliases
 	if len(aliases) == 0 {
@@ -148,6 +151,11 @@ func (s *Scheduler) Resolve(model string) []string {
 		return nil
 	}
 	available := slices.DeleteFunc(slices.Clone(chain), func(m string) bool { return len(v.Holders(m)) == 0 && !cluster.CloudModel(m) })
+	for _, m := range chain {
+		if len(v.Holders(m)) == 0 && len(v.InReserves(cluster.CanonicalModel(m))) > 0 {
+			available = append(available, m)
+		}
+	}
 	if len(available) == 0 {
 		return chain[len(chain)-1:]
 	}
@@ -193,6 +201,10 @@ func (s *Scheduler) acquireOrQueue(r *cluster.Request, tried []cluster.EngineID)
 	defer s.mu.Unlock()
 	now := time.Now()
 	round, offers, later := s.evaluate(r, tried, now)
+	out, offers, later := s.leaveIfAlone(round, r, tried, offers, later)
+	if out != nil {
+		return out, nil, nil
+	}
 	waking := s.wakeFor(round, r, now, offers)
 	if len(s.queue.waiters) == 0 || !r.Infers || r.Loads || r.Urgent {
 		if o := s.choose(round, r, now, offers); o != nil {
@@ -207,6 +219,9 @@ func (s *Scheduler) acquireOrQueue(r *cluster.Request, tried []cluster.EngineID)
 	s.dispatch(now)
 	if len(w.granted) > 0 {
 		return nil, w, nil
+	}
+	if out := s.leaveByEstimate(round, w); out != nil {
+		return out, nil, nil
 	}
 	if !r.Deadline.IsZero() {
 		left, takes := r.Deadline.Sub(now), s.expectedTime(w, now)
@@ -238,6 +253,10 @@ func (s *Scheduler) Try(r *cluster.Request, tried []cluster.EngineID) *cluster.L
 	round, offers, _ := s.evaluate(r, tried, now)
 	if r.Urgent && len(offers) == 0 { // for the next try
 		s.wakeFor(round, r, now, nil)
+	}
+	out, offers, _ := s.leaveIfAlone(round, r, tried, offers, false)
+	if out != nil {
+		return out
 	}
 	if o := s.choose(round, r, now, offers); o != nil {
 		return s.newLease(round, o, r)
@@ -296,6 +315,7 @@ func (s *Scheduler) Notify() {
 	defer s.mu.Unlock()
 	s.wakeAwaited()
 	s.doubtContexts()
+	s.noteSilentEngines(time.Now())
 	s.dispatch(time.Now())
 }
 

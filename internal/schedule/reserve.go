@@ -1,0 +1,319 @@
+package schedule
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// A reserve makes no offer, however quick it may be. A request goes there in two cases only: no own engine can serve it (leaveIfAlone), or
+// its wait for an own slot passes the reserve's limit (leaveIfBusy).
+
+// outside is what this gateway knows for the use of reserves.
+type outside struct {
+	reserves    map[cluster.EngineID]*reserveState
+	silentSince map[cluster.EngineID]time.Time // of own engines
+}
+
+// reserveState is this gateway's use of one reserve. The reserve's node refuses requests when it has enough: see cluster.ErrReserveFull.
+type reserveState struct {
+	running  int
+	admitted int // how many ran at the last such refusal, and one more for each answer since; 0 if there was none
+	fullTill time.Time
+}
+
+// fullPause is the time between two tries of a reserve that other gateways have filled.
+const fullPause = 250 * time.Millisecond
+
+func (s *Scheduler) reserveState(id cluster.EngineID) *reserveState {
+	if s.outside.reserves == nil {
+		s.outside.reserves = map[cluster.EngineID]*reserveState{}
+	}
+	if s.outside.reserves[id] == nil {
+		s.outside.reserves[id] = &reserveState{}
+	}
+	return s.outside.reserves[id]
+}
+
+// hasRoom reports whether a reserve may take one more request.
+func (s *Scheduler) hasRoom(round *round, t cluster.Target) bool {
+	state := s.reserveState(t.ID())
+	if round.now.Before(state.fullTill) {
+		round.recheckIn = min(round.recheckIn, state.fullTill.Sub(round.now))
+		return false
+	}
+	return state.running < min(cmp.Or(t.Slots.Total, cluster.ReserveSlots), cmp.Or(state.admitted, math.MaxInt))
+}
+
+// leaveBy returns a lease of the first reserve for which why gives a reason. full says that there is such a reserve, but it has no room.
+func (s *Scheduler) leaveBy(
+	round *round, r *cluster.Request, tried []cluster.EngineID, why func(*cluster.Reserve) string,
+) (lease *cluster.Lease, full bool) {
+	for _, replica := range round.view.InReserves(r.Key()) {
+		if slices.Contains(tried, replica.ID()) || round.view.WhyNotReserve(replica, r) != "" {
+			continue
+		}
+		switch reason := why(replica.Engine.Reserve); {
+		case reason == "":
+		case !r.Infers || s.hasRoom(round, replica.Target):
+			return s.leaseReserve(replica.Target, reason), false
+		default:
+			full = true
+		}
+	}
+	return nil, full
+}
+
+func (s *Scheduler) leaseReserve(t cluster.Target, why string) *cluster.Lease {
+	state := s.reserveState(t.ID())
+	state.running++
+	return &cluster.Lease{Target: t, Why: cluster.Choice{Left: why}, Done: func(o cluster.Outcome) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		now := time.Now()
+		state.running--
+		switch {
+		case o.Result == cluster.Full:
+			state.admitted, state.fullTill = max(state.running, 1), now.Add(fullPause)
+		case o.Result == cluster.Answered && state.admitted > 0:
+			state.admitted, state.fullTill = min(state.admitted+1, math.MaxInt32), time.Time{}
+		}
+		s.dispatch(now)
+	}}
+}
+
+// leave ends a wait with the lease of a reserve. It returns true.
+func (s *Scheduler) leave(w *waiter, lease *cluster.Lease) bool {
+	s.queue.drop(w)
+	w.granted <- grant{lease: lease}
+	return true
+}
+
+// leaveIfAlone returns a lease of a reserve if no own engine can serve the request. Otherwise it returns the results of Scheduler.offers,
+// corrected: a request may wait for room in a reserve, and a model that only reserves have is asked of no own engine.
+func (s *Scheduler) leaveIfAlone(
+	round *round, r *cluster.Request, tried []cluster.EngineID, offers []offer, later bool,
+) (*cluster.Lease, []offer, bool) {
+	if r.Leaving < cluster.LeavesIfAlone || len(round.view.InReserves(r.Key())) == 0 {
+		return nil, offers, later
+	}
+	if onlyOutside(round.view, r) {
+		offers = nil
+	}
+	if r.Warm {
+		return nil, offers, later
+	}
+	lease, full := s.leaveBy(round, r, tried, func(reserve *cluster.Reserve) string { return s.whyAlone(round, r, tried, reserve) })
+	return lease, offers, later || full
+}
+
+// onlyOutside reports whether the request is for a model that only reserves have.
+func onlyOutside(v *cluster.View, r *cluster.Request) bool {
+	return r.Leaving >= cluster.LeavesIfAlone && len(v.InReserves(r.Key())) > 0 && len(v.Holders(r.Key())) == 0
+}
+
+// whyAlone returns why no own engine can serve the request, or "" if one can or soon may.
+func (s *Scheduler) whyAlone(round *round, r *cluster.Request, tried []cluster.EngineID, reserve *cluster.Reserve) string {
+	why := "no own machine has the model"
+	for _, replica := range round.view.Holders(r.Key()) {
+		if r.Pinned && replica.Model.Kin() != r.Digest {
+			continue
+		}
+		if !s.isDown(round, replica, r, slices.Contains(tried, replica.ID()), reserve) {
+			return ""
+		}
+		why = "all own machines with the model are down"
+	}
+	return why
+}
+
+// isDown reports whether a request cannot count on an own replica. failed says that the request has been there.
+func (s *Scheduler) isDown(round *round, replica cluster.Replica, r *cluster.Request, failed bool, reserve *cluster.Reserve) bool {
+	n := replica.Node
+	switch {
+	case failed && r.Leaving == cluster.LeavesIfTried, replica.Model.CannotRun:
+		return true
+	case n.Wakeable() && n.State == cluster.Active, servesSoon(replica.Target):
+		return failed && r.Urgent // an answer that a client reads cannot wait for the start
+	case !replica.Serves():
+		return true
+	}
+	since, silent := s.outside.silentSince[replica.ID()]
+	return silent && round.now.Sub(since) >= reserve.MaxWait()
+}
+
+// noteSilentEngines records since when own engines have not even answered their nodes. They may only be slow, but not beyond the limit.
+func (s *Scheduler) noteSilentEngines(now time.Time) {
+	v, before := s.deps.View(), s.outside.silentSince
+	if s.outside.silentSince = nil; len(v.Reserves()) == 0 {
+		return
+	}
+	s.outside.silentSince = map[cluster.EngineID]time.Time{}
+	for _, n := range v.Nodes {
+		for t := range n.Targets() {
+			if t.Engine.Condition == cluster.EngineSilent {
+				s.outside.silentSince[t.ID()] = cmp.Or(before[t.ID()], now)
+			}
+		}
+	}
+}
+
+// maxWait returns how long a request waits at home before it may go to the reserve. It leaves before the queue would refuse it.
+func (s *Scheduler) maxWait(reserve *cluster.Reserve) time.Duration {
+	if queue := s.settings.Load().queue.Wait; queue > 0 {
+		return min(reserve.MaxWait(), queue-queue/10)
+	}
+	return reserve.MaxWait()
+}
+
+// leaveIfBusy returns a lease of a reserve for a request that gets no own slot now, if its wait passes the limit. expected is the rest of
+// the wait; 0 if that is unknown.
+func (s *Scheduler) leaveIfBusy(round *round, r *cluster.Request, tried []cluster.EngineID, expected time.Duration) *cluster.Lease {
+	if r.Leaving == cluster.Stays || len(round.view.Holders(r.Key())) == 0 {
+		return nil
+	}
+	waited := round.now.Sub(r.Queued)
+	lease, _ := s.leaveBy(round, r, tried, func(reserve *cluster.Reserve) string {
+		limit := s.maxWait(reserve)
+		if waited < limit {
+			round.recheckIn = min(round.recheckIn, limit-waited)
+		}
+		return whyBusy(waited, expected, limit)
+	})
+	return lease
+}
+
+func whyBusy(waited, expected, limit time.Duration) string {
+	switch {
+	case waited >= limit:
+		return fmt.Sprintf("no own machine had a free slot within %v", limit)
+	case waited+expected > limit:
+		return fmt.Sprintf("the wait for an own machine would be about %v, and the limit is %v", (waited + expected).Round(time.Second/10), limit)
+	}
+	return ""
+}
+
+// leastWait estimates how long a request that gets no slot now will wait at least. w is its place in the queue; nil stands for the end.
+// A guess sends nobody out: the result is 0 unless the speeds of all own engines are measured, and no other one may come soon.
+func (s *Scheduler) leastWait(r *cluster.Request, tried []cluster.EngineID, w *waiter, now time.Time) time.Duration {
+	round, offers, later := s.evaluate(r, tried, now)
+	if len(offers) == 0 || later || slices.ContainsFunc(round.sleepers, func(r cluster.Replica) bool { return r.Node.Wakeable() }) {
+		return 0
+	}
+	m := s.model(r.Key())
+	rate, firstFree := 0.0, math.Inf(1) // tokens a second; seconds
+	for i := range offers {
+		o := &offers[i]
+		if o.state == nil || !o.warm || o.pair.gap == 0 || m.answerTokens == 0 {
+			return 0
+		}
+		rate += float64(max(o.limit, 1)) / o.pair.gap
+		own := 0
+		for _, a := range o.state.running {
+			if a.pair == o.pair {
+				own++
+				firstFree = min(firstFree, m.expectedTokens(a.r)*o.pair.gap-now.Sub(a.sentAt).Seconds())
+			}
+		}
+		if own < o.limit { // other gateways' requests may end at any moment
+			firstFree = 0
+		}
+	}
+	tokens := 0.0
+	for _, ahead := range s.queue.waiters {
+		if ahead == w {
+			break
+		}
+		if ahead.r.Key() == r.Key() {
+			tokens += m.expectedTokens(ahead.r)
+		}
+	}
+	return time.Duration(min(max(firstFree, 0)+tokens/rate, cluster.PerDay.Seconds()) * float64(time.Second))
+}
+
+// leaveByEstimate sends a request that has just entered the queue to a reserve, if its wait will pass the limit.
+func (s *Scheduler) leaveByEstimate(round *round, w *waiter) *cluster.Lease {
+	if w.r.Leaving == cluster.Stays || len(round.view.InReserves(w.r.Key())) == 0 {
+		return nil
+	}
+	lease := s.leaveIfBusy(round, w.r, w.tried, s.leastWait(w.r, w.tried, w, round.now))
+	if lease != nil {
+		s.queue.drop(w)
+	}
+	return lease
+}
+
+// allowOverflow completes the lease of a request that is sent to an engine whose slots are all taken. Its wait goes on inside the engine.
+func (s *Scheduler) allowOverflow(round *round, lease *cluster.Lease, o *offer, r *cluster.Request) {
+	reserves := round.view.InReserves(r.Key())
+	if len(reserves) == 0 || r.Leaving == cluster.Stays || o.busy < o.limit || r.Loads || r.Urgent || r.Warm {
+		return
+	}
+	state, p, slots, sentAt, asked := o.state, o.pair, o.limit, round.now, *r
+	asked.Queued = cmp.Or(r.Queued, sentAt)
+	limit := cluster.PerDay
+	for _, replica := range reserves {
+		limit = min(limit, s.maxWait(replica.Engine.Reserve))
+	}
+	lease.OverflowAfter = limit - sentAt.Sub(asked.Queued)
+	lease.Overflow = func(tried []cluster.EngineID) *cluster.Lease {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if state.freedAt.After(sentAt) || max(state.requests(), p.busy+p.others) <= slots { // it has a slot by now, and is only slow
+			return nil
+		}
+		return s.leaveIfBusy(s.newRound(time.Now()), &asked, tried, 0)
+	}
+}
+
+func (s *Scheduler) newRound(now time.Time) *round { return &round{view: s.refreshView(now), now: now} }
+
+// explainReserves adds to an explanation why each reserve would get the request, or would not.
+func (s *Scheduler) explainReserves(e *cluster.Explanation, r *cluster.Request, now time.Time) {
+	round, left := s.newRound(now), false
+	if onlyOutside(round.view, r) {
+		e.Chosen, e.Reason = "", "no own machine has the model, and no reserve can answer now"
+	}
+	for _, t := range round.view.Reserves() {
+		why, used := s.explainReserve(round, t, r, e.Chosen != "")
+		switch {
+		case used && left:
+			why, used = "another reserve comes first", false
+		case used:
+			e.Chosen, e.Reason, left = t.Name(), why, true
+		}
+		e.Reserves = append(e.Reserves, cluster.ReserveVerdict{Name: t.Name(), Used: used, Why: why})
+	}
+}
+
+// explainReserve returns why a reserve would get the request, or would not. free says that an own engine would take it now.
+func (s *Scheduler) explainReserve(round *round, t cluster.Target, r *cluster.Request, free bool) (why string, used bool) {
+	replicas := round.view.InReserves(r.Key())
+	i := slices.IndexFunc(replicas, func(replica cluster.Replica) bool { return replica.Target == t })
+	switch {
+	case r.Leaving == cluster.Stays:
+		return "this request stays at home: its key or a header keeps it there", false
+	case i < 0 && t.WhyClosed() != "":
+		return "it " + t.WhyClosed(), false
+	case i < 0:
+		return "it does not have the model", false
+	}
+	if why := round.view.WhyNotReserve(replicas[i], r); why != "" {
+		return "it " + why, false
+	}
+	limit := s.maxWait(t.Engine.Reserve)
+	if why = s.whyAlone(round, r, nil, t.Engine.Reserve); why == "" && free {
+		return "an own machine can answer now", false
+	}
+	if why = cmp.Or(why, whyBusy(0, s.leastWait(r, nil, nil, round.now), limit)); why == "" {
+		return fmt.Sprintf("the request first waits up to %v for an own machine", limit), false
+	}
+	if !s.hasRoom(round, t) {
+		return why + ", but the reserve has enough requests", false
+	}
+	return why, true
+}
