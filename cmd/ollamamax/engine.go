@@ -56,11 +56,13 @@ func engineAddCommand() *cobra.Command {
 	cmd := showCommand("add URL", short, exactArgs(1, "one URL, such as localhost:8000"), add, printAdded)
 	cmd.Long = short + ".\n" +
 		"The engine must be running. Its kind is found out. It stays after a restart, and the cluster never changes its models."
-	cmd.Example = "  ollamamax engine add localhost:8000\n  ollamamax engine add http://192.168.1.20:1234/v1 --name mac --api-key-file key.txt"
+	cmd.Example = "  ollamamax engine add localhost:8000\n  ollamamax engine add http://192.168.1.20:1234/v1 --name mac --api-key-file key.txt" +
+		"\n  ollamamax engine add https://office.example:11435 --reserve --name office --api-key-file key.txt"
 	cmd.Flags().StringVar(&wish.Name, "name", "", "the engine's `NAME` (default: its program and port, such as vllm-8000)")
 	cmd.Flags().StringVar(&wish.APIKey, "api-key", "", "the `KEY` that the engine asks for (default: $OLLAMAMAX_ENGINE_KEY)")
 	cmd.Flags().StringVar(&keyFile, "api-key-file", "", "read that key from a `FILE`, so that other users and the shell's history do not see it")
 	cmd.Flags().IntVar(&wish.Slots, "slots", 0, "how many requests the engine serves at once, as a `NUMBER` (default: it is found out)")
+	reserveFlags(cmd, &wish)
 	return cmd
 }
 
@@ -98,6 +100,9 @@ func printAdded(w *tabwriter.Writer, e api.Engine) {
 	t := targetOf(e)
 	described := doctor.DescribeTarget(t)
 	fmt.Fprintf(w, "added %s: %s at %s, with %s\n", t.Name(), e.Engine.Called(), e.Address, someModels(e.Models))
+	if t.IsReserve() {
+		printReserveRules(w, e.Engine.Reserve)
+	}
 	printEngineNotes(w, t, described)
 }
 
@@ -108,6 +113,9 @@ func printEngines(w *tabwriter.Writer, list api.Engines) {
 		t := targetOf(e)
 		described := doctor.DescribeTarget(t)
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", e.Node, e.Name, described.Short, cmp.Or(e.Address, "-"), slotsText(e.Slots), someModels(e.Models))
+		if t.IsReserve() {
+			printReserveUse(&notes, t)
+		}
 		printEngineNotes(&notes, t, described)
 	}
 	for _, problem := range list.Problems {

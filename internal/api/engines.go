@@ -31,4 +31,10 @@ type NewEngine struct {
 	Name   string `json:"name,omitempty"`    // default: the engine's program and port
 	APIKey string `json:"api_key,omitempty"` // the engine gets it as a bearer token
 	Slots  int    `json:"slots,omitempty"`   // requests that the engine serves at once; 0: it is found out
+
+	// Reserve says that the engine is another cluster or a service. The other three are as in cluster.Reserve; 0 means the default.
+	Reserve     bool     `json:"reserve,omitempty"`
+	DailyTokens int64    `json:"daily_tokens,omitempty"`
+	MaxWait     Duration `json:"max_wait,omitempty"`
+	Timeout     Duration `json:"timeout,omitempty"`
 }

@@ -31,6 +31,8 @@ func parseValue(path, text string, setting reflect.Value) (any, error) {
 		return min(d, longest), err
 	case cluster.Size:
 		return cluster.ParseSize(text)
+	case cluster.Tokens:
+		return cluster.ParseTokens(text)
 	case cluster.Replicas:
 		return cluster.ParseReplicas(strings.ToLower(text))
 	case bool:

@@ -16,7 +16,7 @@ import (
 func diagnoseEngine(t cluster.Target, add addFunc) {
 	engine, where := DescribeTarget(t), t.Name()
 	switch {
-	case t.Engine.Condition == cluster.EngineSilent, t.Standby && t.Engine.Condition == cluster.EngineReady:
+	case t.Engine.Condition == cluster.EngineSilent && !t.IsReserve(), t.Standby && t.Engine.Condition == cluster.EngineReady:
 		add(where, engine.What, "")
 		return
 	case engine.What != "":
@@ -106,6 +106,8 @@ func DescribeTarget(t cluster.Target) EngineWords {
 	switch {
 	case n.Condition == cluster.Dead:
 		return EngineWords{Short: "-"}
+	case t.IsReserve():
+		return describeReserve(t)
 	case e.Condition == cluster.EngineReady && t.Standby:
 		return EngineWords{Short: "standby", What: "it is the same engine as " + t.SameAs + ", and gets requests only while that one gets none"}
 	case e.Condition == cluster.EngineReady:

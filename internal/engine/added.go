@@ -135,7 +135,7 @@ func (s *Set) Add(ctx context.Context, o Other) (name string, err error) {
 	}
 	asking, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
-	found, err := Find(asking, o.config(""), Deps{Name: o.Name})
+	found, err := Find(asking, o.config(""), Deps{Name: o.Name, OtherCluster: s.otherCluster(o)})
 	if err != nil {
 		return "", cluster.Explained(errors.Join(ErrInvalid, err), err.Error())
 	}

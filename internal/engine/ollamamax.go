@@ -1,8 +1,13 @@
 package engine
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"net/http"
+	"slices"
+
+	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/plaintext"
@@ -14,15 +19,50 @@ const nodeHeader = "X-Ollamamax-Node"
 // ollamaMaxKind is another cluster. It is not asked for its routes, because each request counts against the limits of the key.
 var ollamaMaxKind = &kind{
 	id: cluster.OpenAI, product: "OllamaMax", reuse: reuseAll, isCluster: true,
-	can: cluster.Abilities{Continues: cluster.ByRepeating},
+	can: cluster.Abilities{Stores: true, CheapSeed: true, Continues: cluster.ByRendering},
 	recognize: func(_ *Engine, _ context.Context, l listing) (bool, error) {
 		return l.header.Get(nodeHeader) != "", nil
 	},
-	routes: routesOfACluster(),
+	probe: (*Engine).probeCluster,
+}
+
+// probeCluster asks another cluster for its models, with their digests.
+func (e *Engine) probeCluster(ctx context.Context, _ bool) (*Status, error) {
+	list, header, err := e.fetch(ctx, "/v1/models")
+	if err != nil {
+		return nil, err
+	}
+	if header.Get(nodeHeader) == "" {
+		return nil, errChanged
+	}
+	tags, err := e.get(ctx, "/api/tags")
+	if err != nil {
+		return nil, err
+	}
+	now := answers{tags: slices.Concat(tags, list)}
+	if bytes.Equal(now.tags, e.lastAnswers.tags) {
+		return nil, nil
+	}
+	next := &Status{Engine: e.kind().ready(), Models: e.ollamaModels(tags, list), Loaded: []cluster.Loaded{}}
+	next.Engine.Routes = routesOfACluster()
+	at := map[string]int{}
+	for i, m := range next.Models {
+		at[cluster.CanonicalModel(m.Name)] = i
+	}
+	for _, m := range gjson.GetBytes(list, "data").Array() { // the models of other engines than Ollama may lack their tag here
+		name := m.Get("id").String()
+		if i, listed := at[cluster.CanonicalModel(name)]; !listed {
+			next.Models = append(next.Models, cluster.Model{Name: name, V1: json.RawMessage(m.Raw)})
+		} else if next.Models[i].V1 == nil {
+			next.Models[i].V1 = json.RawMessage(m.Raw)
+		}
+	}
+	e.lastAnswers = now
+	return next, nil
 }
 
 func routesOfACluster() []string {
-	routes := []string{"/api/generate", "/api/chat", "/api/embed", "/api/embeddings"}
+	routes := []string{"/api/generate", "/api/chat", "/api/embed", "/api/embeddings", "/api/show"}
 	for _, r := range cluster.ModelRoutes {
 		routes = append(routes, r.Path)
 	}

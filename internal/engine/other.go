@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -24,6 +25,12 @@ type Other struct {
 	Command   string             `yaml:"command,omitempty" json:"-"`
 	ModelsDir string             `yaml:"models_dir,omitempty" json:"-"` // "": that of the main engine
 	Env       map[string]string  `yaml:"env,omitempty" json:"-"`
+
+	// Reserve says that the engine is outside the house. The other three are as in cluster.Reserve; 0 means the default.
+	Reserve     bool           `yaml:"reserve,omitempty" json:"reserve,omitempty"`
+	DailyTokens cluster.Tokens `yaml:"daily_tokens,omitempty" json:"daily_tokens,omitempty"`
+	MaxWait     time.Duration  `yaml:"max_wait,omitempty" json:"max_wait,omitempty"`
+	Timeout     time.Duration  `yaml:"timeout,omitempty" json:"timeout,omitempty"`
 }
 
 // config returns the engine's Config. mainFolder has the main engine's models.
@@ -61,7 +68,7 @@ func (o Other) Validate() error {
 	if err := o.config("").Validate(); err != nil {
 		return errors.New(strings.NewReplacer("engine.", "", "--engine-url", "url").Replace(err.Error()))
 	}
-	return nil
+	return o.validateReserve()
 }
 
 // ValidateOthers returns the mistakes in the settings' engines, beside this main engine.

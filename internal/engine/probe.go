@@ -64,6 +64,9 @@ func (e *Engine) probe(ctx context.Context, full bool) (*Status, error) {
 	}
 	known := e.recognized
 	next, err := e.probeKind(ctx, full)
+	if e.throttled(err) {
+		return nil, nil
+	}
 	if errors.Is(err, errChanged) || known && errors.Is(err, ErrNoEngine) {
 		e.forget()
 		next, err = e.probeKind(ctx, true)

@@ -38,13 +38,14 @@ type Split interface {
 // ErrUnknown is the error for a name that no engine of this node has.
 var ErrUnknown = errors.New("this node has no such engine")
 
-// OpenSet returns the engines of the settings, and those that people have added. Run must be called to connect to them. Only the main engine calls deps.Answered.
+// OpenSet returns the engines of the settings, and those that people have added. Run must be called to connect to them.
+// Only the main engine calls deps.Answered, and only reserves call deps.OtherCluster.
 func OpenSet(main Config, listed []Other, deps Deps) (*Set, error) {
 	if err := ValidateOthers(main, listed); err != nil {
 		return nil, err
 	}
 	s := &Set{deps: deps, changed: make(chan struct{}, 1)}
-	deps.Held = readHeld(deps.DataDir, deps.Log)
+	deps.Held, deps.OtherCluster = readHeld(deps.DataDir, deps.Log), nil
 	var err error
 	if s.main, err = New(main, deps); err != nil {
 		return nil, err
@@ -184,12 +185,20 @@ func (s *Set) MainState() cluster.EngineState {
 func (s *Set) Others() []cluster.EngineState {
 	var states []cluster.EngineState
 	for _, m := range s.members.Load().serving {
-		state := m.state()
-		state.Engine.Name = m.entry.Name
-		state.Engine.Folder = false // the cluster puts models only into the main engine
-		states = append(states, state)
+		states = append(states, m.told())
 	}
 	return states
+}
+
+// told describes an engine beside the main one for the cluster.
+func (m *member) told() cluster.EngineState {
+	state := m.state()
+	state.Engine.Name = m.entry.Name
+	state.Engine.Folder = false // the cluster puts models only into the main engine
+	if m.entry.Reserve {
+		m.entry.asReserve(&state)
+	}
+	return state
 }
 
 // OthersBusy returns the busy slots of the engines beside the main one, by name. Engines without any are missing.

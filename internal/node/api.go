@@ -51,7 +51,7 @@ func (n *Node) openAPI() error {
 		return err
 	}
 	n.front, err = gateway.New(n.cfg.Gateway.Config, gateway.Deps{
-		Log: n.log, Registry: registry, View: n.View, Engines: n.engines, Peers: n.toPeers, WasPunched: n.host.WasPunched,
+		Log: n.log, Registry: registry, View: n.View, Engines: n.reserves, Peers: n.toPeers, WasPunched: n.host.WasPunched,
 		Scheduler: n.scheduler, Waiting: n.scheduler.Waiting, Tracer: n.tracer, Cut: n.signals.Cut,
 		Refresh: n.refresh, Models: clientModels{n}, Ledger: n.ledger, Stopping: n.stopping.Load, LogRequests: n.cfg.Telemetry.LogRequests,
 	})

@@ -45,6 +45,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models"
 	"github.com/ollamamax/ollamamax/internal/peercall"
 	"github.com/ollamamax/ollamamax/internal/plan"
+	"github.com/ollamamax/ollamamax/internal/reserve"
 	"github.com/ollamamax/ollamamax/internal/schedule"
 	"github.com/ollamamax/ollamamax/internal/split"
 	"github.com/ollamamax/ollamamax/internal/split/planner"
@@ -108,6 +109,7 @@ type Node struct {
 	secret   string // makes the commands on this machine an administrator's
 	front    *gateway.Gateway
 	ledger   *ledger.Ledger
+	reserves *reserve.Guard
 
 	tracer     trace.Tracer // nil if traces are off
 	stopTracer func()
@@ -165,12 +167,17 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	}
 	n.engines, err = engine.OpenSet(cfg.Engine, cfg.Engines, engine.Deps{
 		Log: n.log, DataDir: cfg.Node.DataDir, Environ: os.Environ(), Changed: n.engineChanged, Hidden: passing,
-		Answered: func(a engine.Answer) { n.signals.Answered(signals.Answer(a)) },
+		Answered:     func(a engine.Answer) { n.signals.Answered(signals.Answer(a)) },
+		OtherCluster: func(h http.Header) error { return reserve.CheckOther(n.View(), h) },
 	})
 	if err != nil {
 		return nil, err
 	}
 	n.engine = n.engines.Main()
+	n.reserves = reserve.Open(reserve.Deps{
+		Log: n.log, File: filepath.Join(cfg.Node.DataDir, datadir.Ledger, "reserves.json"),
+		Engines: n.engines, Reserve: n.engines.Reserve, Changed: n.touch,
+	})
 	n.split = n.newSplit()
 	n.engines.AddSplit(n.split)
 	n.worker = n.newWorker()
@@ -282,7 +289,7 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 		group.Go(func() error { return run(ctx) })
 	}
 	for _, run := range []func(context.Context){
-		n.waker.Run, n.sleeper.Run,
+		n.waker.Run, n.sleeper.Run, n.reserves.Run,
 		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.front.Run, n.runSplit,
 		n.keepAvailable, n.keepName, n.keepSpeed, n.watchSettings, n.webhook.Run,
 	} {

@@ -109,7 +109,7 @@ func (c *call) send(r *http.Request) (*http.Response, error) {
 
 // answersProbes reports whether the reserve still answers its node's questions.
 func (c *call) answersProbes() bool {
-	e, _ := c.guard.deps.Engine(c.name)
+	e, _ := c.guard.deps.Reserve(c.name)
 	return e != nil && e.Condition == cluster.EngineReady
 }
 

@@ -28,8 +28,8 @@ type Deps struct {
 	File string
 	// Engines carries requests to this node's engines. The URL's host is the engine's name.
 	Engines http.RoundTripper
-	// Engine describes one of them, with its number of slots; nil if there is none of that name.
-	Engine func(name string) (e *cluster.Engine, slots int)
+	// Reserve describes one of them, with its number of slots; nil if it is no reserve.
+	Reserve func(name string) (e *cluster.Engine, slots int)
 	// Changed is called when Describe would tell something new. It must not block.
 	Changed func()
 }
@@ -177,11 +177,8 @@ func (g *Guard) account(name string, now time.Time) *account {
 // RoundTrip sends a request to one of the node's engines. If a reserve has got nothing of it, the error is cluster.ErrReserveFull, wraps
 // cluster.ErrKeptHome, or is that of a dial.
 func (g *Guard) RoundTrip(r *http.Request) (*http.Response, error) {
-	if r.URL.Host == "" { // the main engine
-		return g.deps.Engines.RoundTrip(r)
-	}
-	e, slots := g.deps.Engine(r.URL.Host)
-	if e == nil || e.Reserve == nil {
+	e, slots := g.deps.Reserve(r.URL.Host)
+	if e == nil {
 		return g.deps.Engines.RoundTrip(r)
 	}
 	c := &call{guard: g, name: e.Name, settings: *e.Reserve, meter: newMeter(r)}

@@ -37,7 +37,7 @@ func newHouse(t *testing.T, file string, limit int64) *house {
 	h := &house{t: t, engine: cluster.Engine{Name: "office", Condition: cluster.EngineReady, Routes: []string{"/v1/chat/completions"},
 		Reserve: &cluster.Reserve{DailyTokens: limit, TimeoutSeconds: 120}}}
 	h.Guard = Open(Deps{Log: slog.New(slog.DiscardHandler), File: file, Engines: h, Changed: func() {},
-		Engine: func(string) (*cluster.Engine, int) { return &h.engine, 0 }})
+		Reserve: func(string) (*cluster.Engine, int) { return &h.engine, 0 }})
 	return h
 }
 

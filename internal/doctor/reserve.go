@@ -1,0 +1,15 @@
+package doctor
+
+import (
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
+)
+
+// describeReserve is DescribeTarget for a reserve.
+func describeReserve(t cluster.Target) EngineWords {
+	words := EngineWords{Short: t.Engine.Called() + " in reserve"}
+	if what, remedy := t.ReserveTrouble(); what != "" {
+		words.What, words.Remedy = "the reserve "+plaintext.Line(what), remedy
+	}
+	return words
+}

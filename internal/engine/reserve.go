@@ -1,0 +1,78 @@
+package engine
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// A reserve is probed as any other engine. Only what the node tells of it differs. Package reserve guards the requests to it.
+
+// validateReserve returns the mistake in an entry's settings for a reserve.
+func (o Other) validateReserve() error {
+	switch {
+	case !o.Reserve && (o.DailyTokens != 0 || o.MaxWait != 0 || o.Timeout != 0):
+		return errors.New("daily_tokens, max_wait and timeout are for a reserve: remove them, or make the engine a reserve")
+	case o.Reserve && o.Command != "":
+		return errors.New("a reserve is outside this machine: give its url instead of a command")
+	case o.DailyTokens < 0:
+		return fmt.Errorf("daily_tokens is %d: give a number such as 200k", o.DailyTokens)
+	case o.MaxWait < 0 || o.MaxWait > cluster.PerDay:
+		return fmt.Errorf("max_wait is %v: give at most a day, such as %v", o.MaxWait, cluster.DefaultMaxWait)
+	case o.Timeout != 0 && (o.Timeout < time.Second || o.Timeout > cluster.PerDay):
+		return fmt.Errorf("timeout is %v: give between a second and a day, such as %v", o.Timeout, cluster.DefaultTimeout)
+	}
+	return nil
+}
+
+// otherCluster returns the Deps.OtherCluster for an entry. Only a reserve may be an OllamaMax.
+func (s *Set) otherCluster(o Other) func(http.Header) error {
+	if !o.Reserve {
+		return nil
+	}
+	return s.deps.OtherCluster
+}
+
+// Reserve returns the description of a reserve, and its number of slots; nil if no reserve has that name.
+func (s *Set) Reserve(name string) (*cluster.Engine, int) {
+	for _, m := range s.members.Load().serving {
+		if m.entry.Reserve && m.entry.Name == name {
+			state := m.told()
+			return state.Engine, state.Slots.Total
+		}
+	}
+	return nil, 0
+}
+
+// asReserve changes an engine's state into that of a reserve. A reserve has only the routes that use a model, whatever its kind: nothing
+// changes it, and the gateway asks it nothing about contexts. What it has loaded is its owner's business.
+func (o Other) asReserve(state *cluster.EngineState) {
+	e := state.Engine
+	e.Reserve = &cluster.Reserve{
+		DailyTokens:    int64(cmp.Or(o.DailyTokens, cluster.DefaultDailyTokens)),
+		MaxWaitSeconds: cmp.Or(o.MaxWait, cluster.DefaultMaxWait).Seconds(),
+		TimeoutSeconds: cmp.Or(o.Timeout, cluster.DefaultTimeout).Seconds(),
+	}
+	can := e.Can()
+	if can.AnyRoute {
+		e.Routes = slices.DeleteFunc(routesOfACluster(), func(path string) bool { return !e.Has(path) })
+	}
+	can.AnyRoute, can.Cloud, can.Cuts, can.TellsContext, can.TellsSizes = false, false, false, false, false
+	e.Abilities, state.Loaded = &can, []cluster.Loaded{}
+}
+
+// throttled reports whether a reserve has refused a probe because it gets too many. That is no news: an OllamaMax also says it after
+// many wrong keys.
+func (e *Engine) throttled(err error) bool {
+	var wrong *probeError
+	if e.deps.OtherCluster == nil || !errors.As(err, &wrong) || wrong.status != http.StatusTooManyRequests {
+		return false
+	}
+	now := e.Status().Engine
+	return now.Condition == cluster.EngineReady || now.Cause == cluster.CauseKeyRefused
+}
