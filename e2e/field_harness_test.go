@@ -18,7 +18,7 @@ import (
 // fieldServer is an Ollama or a node, as a client knows it. It has the models chat, tools and embed.
 type fieldServer struct {
 	url, key string
-	remote   string // the name of a model that the server can pull
+	remote   string // the name of a model that the server can pull; "" if its engines are no Ollamas
 }
 
 // outcomes is what a client saw in the checks that passed, by the name of the check.
@@ -114,7 +114,11 @@ func runChecks(t *testing.T, packages, script string, at fieldServer) outcomes {
 		}
 		passed[result.Check] = result.Outcome
 	}
-	if checks := bytes.Count(source, []byte("\n@check\n")); len(passed) != checks || checks == 0 {
+	checks := bytes.Count(source, []byte("\n@check\n"))
+	if at.remote != "" {
+		checks += bytes.Count(source, []byte("\n@ollama_check\n"))
+	}
+	if len(passed) != checks || checks == 0 {
 		t.Errorf("%d of the %d checks in %s passed", len(passed), checks, script)
 	}
 	return passed

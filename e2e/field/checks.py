@@ -14,7 +14,7 @@ from pydantic import BaseModel
 
 URL = os.environ["FIELD_URL"]
 KEY = os.environ["FIELD_KEY"]
-REMOTE = os.environ["FIELD_REMOTE"]  # a model in a registry without TLS
+REMOTE = os.environ["FIELD_REMOTE"]  # a model in a registry without TLS; "" if the engines are no Ollamas
 REMOTE_SAYS = "A cluster is a small village"
 MODELS = ["chat:latest", "embed:latest", "tools:latest"]
 
@@ -40,6 +40,12 @@ def check(function: Callable[[], object]) -> None:
     except Exception:
         result = {"error": traceback.format_exc()}
     print(json.dumps({"check": function.__name__, **result}), flush=True)
+
+
+def ollama_check(function: Callable[[], object]) -> None:
+    """Run a check of what only an Ollama does, if the server has one."""
+    if REMOTE:
+        check(function)
 
 
 def comparable(value: object) -> object:

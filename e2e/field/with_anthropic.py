@@ -2,7 +2,7 @@
 
 import anthropic
 
-from checks import CITY, KEY, MODELS, QUESTION, TOKENS, URL, WEATHER, WEATHER_QUESTION, check, refusal
+from checks import CITY, KEY, MODELS, QUESTION, TOKENS, URL, WEATHER, WEATHER_QUESTION, check, ollama_check, refusal
 
 GREEDY = {"temperature": 0}
 TOOLS = [{"name": WEATHER["name"], "description": WEATHER["description"], "input_schema": CITY}]
@@ -54,10 +54,16 @@ def tool_call_and_result() -> object:
 
 
 @check
-def errors() -> object:
+def unknown_model() -> object:
     return [
         refusal(anthropic.NotFoundError, 404, lambda: client.messages.create(model="nope", messages=QUESTION, max_tokens=1)),
         refusal(anthropic.NotFoundError, 404, lambda: client.messages.create(model="nope", messages=QUESTION, max_tokens=1, stream=True)),
+    ]
+
+
+@ollama_check
+def errors() -> object:
+    return [
         refusal(anthropic.NotFoundError, 404, lambda: client.messages.count_tokens(model="chat", messages=QUESTION)),
         refusal(anthropic.BadRequestError, 400, lambda: client.messages.create(model="chat", messages=[], max_tokens=1)),
         refusal(anthropic.BadRequestError, 400, lambda: client.messages.create(model="chat", messages=QUESTION, max_tokens=0)),

@@ -18,6 +18,7 @@ from checks import (
     City,
     assert_meanings,
     check,
+    ollama_check,
     refusal,
     wait_until,
 )
@@ -111,13 +112,19 @@ def embed() -> object:
 
 
 @check
-def errors() -> object:
+def unknown_model() -> object:
     return [
         refusal(ollama.ResponseError, 404, lambda: client.chat("nope", QUESTION)),
         refusal(ollama.ResponseError, 404, lambda: list(client.generate("nope", "Hello", stream=True))),
         refusal(ollama.ResponseError, 404, lambda: client.embed("nope", "Hello")),
         refusal(ollama.ResponseError, 404, lambda: client.show("nope")),
         refusal(ollama.ResponseError, 404, lambda: client.delete("nope")),
+    ]
+
+
+@ollama_check
+def errors() -> object:
+    return [
         refusal(ollama.ResponseError, 400, lambda: client.chat("embed", QUESTION)),
         refusal(ollama.ResponseError, 400, lambda: client.embed("embed", "word " * 600, truncate=False)),
         refusal(ollama.ResponseError, 400, lambda: client.chat("chat", QUESTION, think=True)),
@@ -125,7 +132,7 @@ def errors() -> object:
     ]
 
 
-@check
+@ollama_check
 def pull_copy_and_delete() -> object:
     *_, last = client.pull(REMOTE, insecure=True, stream=True)
     assert last.status == "success" and REMOTE in names(), (last, names())
@@ -137,7 +144,7 @@ def pull_copy_and_delete() -> object:
     return copied, answer, deleted
 
 
-@check
+@ollama_check
 def create_from_a_model() -> object:
     created = client.create("brief", from_="chat", system="Be brief.", parameters=OPTIONS)
     answer = client.chat("brief", QUESTION)
@@ -147,7 +154,7 @@ def create_from_a_model() -> object:
     return created, answer, sorted(shown.parameters.splitlines()), shown.details
 
 
-@check
+@ollama_check
 def unload_and_load() -> object:
     def loaded() -> list[ollama.ProcessResponse.Model]:
         return [model for model in client.ps().models if model.model == "chat:latest"]
@@ -159,7 +166,7 @@ def unload_and_load() -> object:
     return unloading, loading, loaded()
 
 
-@check
+@ollama_check
 def pull_an_unknown_model() -> object:
     unknown = REMOTE.replace(":v1", ":v2")
     return [

@@ -4,7 +4,7 @@ import json
 
 import openai
 
-from checks import KEY, MODELS, QUESTION, TEXTS, TOKENS, URL, WEATHER, WEATHER_QUESTION, City, assert_meanings, check, refusal
+from checks import KEY, MODELS, QUESTION, TEXTS, TOKENS, URL, WEATHER, WEATHER_QUESTION, City, assert_meanings, check, ollama_check, refusal
 
 client = openai.OpenAI(base_url=f"{URL}/v1", api_key=KEY, max_retries=0)
 
@@ -43,7 +43,7 @@ def chat_streamed() -> object:
     return chunks, last
 
 
-@check
+@ollama_check
 def completion() -> object:
     answer = client.completions.create(model="chat", prompt=QUESTION[0]["content"], temperature=0, max_tokens=4096, stop=["."])
     assert "Paris" in answer.choices[0].text, answer
@@ -98,13 +98,19 @@ def embeddings() -> object:
 
 
 @check
-def errors() -> object:
+def unknown_model() -> object:
     return [
         refusal(openai.NotFoundError, 404, lambda: client.chat.completions.create(model="nope", messages=QUESTION)),
         refusal(openai.NotFoundError, 404, lambda: client.chat.completions.create(model="nope", messages=QUESTION, stream=True)),
         refusal(openai.NotFoundError, 404, lambda: client.responses.create(model="nope", input="Hello")),
         refusal(openai.NotFoundError, 404, lambda: client.embeddings.create(model="nope", input="Hello")),
         refusal(openai.NotFoundError, 404, lambda: client.models.retrieve("nope")),
+    ]
+
+
+@ollama_check
+def errors() -> object:
+    return [
         refusal(openai.BadRequestError, 400, lambda: client.chat.completions.create(model="chat", messages=[])),
         refusal(openai.BadRequestError, 400, lambda: client.chat.completions.create(model="embed", messages=QUESTION)),
     ]

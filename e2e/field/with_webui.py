@@ -4,7 +4,7 @@ import json
 
 import httpx
 
-from checks import MODELS, QUESTION, REMOTE, REMOTE_SAYS, TOKENS, URL, check, wait_until
+from checks import MODELS, QUESTION, REMOTE, REMOTE_SAYS, TOKENS, URL, check, ollama_check, wait_until
 
 DOCUMENT = """The kitchen is on the second floor. Please wash your own cups after lunch.
 
@@ -59,7 +59,7 @@ def chat() -> object:
     return chunks
 
 
-@check
+@ollama_check
 def pull_chat_and_delete() -> object:
     records = [json.loads(line) for line in call("POST", "/ollama/api/pull/0", json={"name": REMOTE}).text.splitlines()]
     assert records[-1] == {"status": "success"} and REMOTE in models(), (records, models())
@@ -86,7 +86,7 @@ def chat_about_a_document() -> object:
     return source["distances"], chunks
 
 
-@check
+@ollama_check
 def unload() -> object:
     answer = call("POST", "/ollama/api/unload", json={"model": "chat:latest"}).json()
     wait_until(lambda: not models()["chat:latest"]["loaded"])
