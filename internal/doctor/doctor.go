@@ -75,7 +75,10 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 // diagnoseFaults adds what the cluster has noticed by itself, as `ollamamax faults` shows it. The doctor looks for some faults itself, and sees them
 // earlier.
 func diagnoseFaults(faults []cluster.Incident, add addFunc) {
-	own := []cluster.FaultClass{cluster.NodeDead, cluster.Partition, cluster.EngineCrashed, cluster.DiskFull, cluster.QuorumAtRisk}
+	own := []cluster.FaultClass{
+		cluster.NodeDead, cluster.Partition, cluster.EngineCrashed, cluster.AddedEngineDown,
+		cluster.DiskFull, cluster.QuorumAtRisk,
+	}
 	for _, f := range faults {
 		if f.Ended != nil || f.Severity == cluster.Notice || slices.Contains(own, f.Class) {
 			continue
