@@ -62,7 +62,9 @@ func clusterOfEngines(t *testing.T, engines map[string]string) *member {
 	asked := &member{name: "asked", dataDir: filepath.Join(t.TempDir(), "asked"), args: []string{"--engine", "none"}}
 	holder := &member{name: "holder", dataDir: filepath.Join(t.TempDir(), "holder")}
 	holder.args = []string{"--engine", "llama-server", "--engine-url", engines["chat"]}
-	form(t, holder, asked)
+	form(t, holder)
+	asked.start(t, "--join", newToken(t, holder))
+	asked.up(t)
 	for _, name := range []string{"tools", "embed"} {
 		if text, code := run(t, "engine", "add", engines[name], "--name", name, "--api", holder.url); code != 0 {
 			t.Fatalf("engine add: %s", text)
