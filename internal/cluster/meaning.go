@@ -46,7 +46,21 @@ type Meaning struct {
 func MeaningOf(r Replica) Meaning { return Meaning{Digest: r.Model.Of()} }
 
 // Meaning returns what the request's name of a model means.
-func (v *View) Meaning(r *Request) Meaning {
+func (v *View) Meaning(r *Request) Meaning { return v.meaning(r, r) }
+
+// UsualMeaning returns the Meaning as it would be if no node were dead.
+func (v *View) UsualMeaning(r *Request) Meaning {
+	holders := v.Holders(r.Key())
+	for i := range holders {
+		if holders[i].Node.Condition == Dead {
+			return v.meaning(r, &Request{Path: r.Path, Instead: r.Instead, Accepts: ExactModel})
+		}
+	}
+	return v.Meaning(r)
+}
+
+// meaning returns the Meaning for r, with the models ranked as for another request.
+func (v *View) meaning(r, rankedFor *Request) Meaning {
 	replicas := v.Holders(r.Key())
 	if len(replicas) == 0 {
 		return Meaning{}
@@ -60,7 +74,7 @@ func (v *View) Meaning(r *Request) Meaning {
 	if r.Pinned || same && !mayDiffer { // nearly always
 		return m
 	}
-	ranked := v.rank(replicas, r)
+	ranked := v.rank(replicas, rankedFor)
 	if len(ranked) == 0 {
 		return m
 	}

@@ -181,6 +181,7 @@ func TestWhoAnswersWhenTheChosenModelCannot(t *testing.T) {
 		{"the same digest", nodes{engineDown(m("a", "1")), m("b", "2"), m("c", "1")}, "", v1Chat, 200, "c", "", ""},
 		{"an engine that is down", nodes{engineDown(m("a", "1")), m("b", "2")}, "", v1Chat, 200, "b", "2 instead of 1", ""},
 		{"a drained node", nodes{nodeDrained(m("a", "1")), m("b", "2")}, "", v1Chat, 200, "b", "2 instead of 1", ""},
+		{"a dead node", nodes{withoutEngine("a"), nodeDead(m("b", "2")), m("c", "1")}, "", v1Chat, 200, "c", "1 instead of 2", ""},
 		{"a failed attempt", nodes{m("a", "1"), m("b", "2")}, "a", v1Chat, 200, "ab", "2 instead of 1", ""},
 		{"another kind", nodes{engineDown(m("a", "1")), serverWith("b", "vllm", 0, "m")}, "", v1Chat, 200, "b", "", ""},
 		{"for a person's model", nodes{engineDown(madeFromAnother(m("a", "1"))), serverWith("b", "vllm", 0, "m")}, "", v1Chat,
@@ -210,6 +211,35 @@ func TestWhoAnswersWhenTheChosenModelCannot(t *testing.T) {
 				other := w.Header().Get("X-Ollamamax-Other-Version")
 				if w.Code != tc.status || h.who() != tc.asked || other != tc.other || !strings.Contains(w.Body.String(), tc.says) {
 					t.Errorf("asked %q, other version %q: %d %s", h.who(), other, w.Code, w.Body)
+				}
+			})
+		})
+	}
+}
+
+func TestWhatOnlyAnotherKindOfEngineRefusesGoesToTheChosenModel(t *testing.T) {
+	for _, tc := range []struct {
+		name, says string
+		other, own int // the statuses of the engines
+	}{
+		{"no tools", `"auto" tool choice requires a flag`, 400, 200},
+		{"a prompt that an Ollama would cut", "maximum context length", 400, 200},
+		{"no pictures", "image input is not supported", 500, 200},
+		{"a client's mistake", "bad", 400, 400},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				own := ollamaWith("a", "m", "1")
+				own.Loaded = nil // so that b is asked first
+				h := newHolders(t, own, serverWith("b", "vllm", 0, "m"))
+				h.answer = func(node string, _ *http.Request) (*http.Response, error) {
+					if node == "b" {
+						return respond(tc.other, fmt.Sprintf(`{"error":{"message":%q}}`, tc.says)), nil
+					}
+					return respond(tc.own, "{}"), nil
+				}
+				if w := do(h, "POST", v1Chat, askFor("m", "")); w.Code != tc.own || h.who() != "ba" {
+					t.Errorf("asked %q: %d %s", h.who(), w.Code, w.Body)
 				}
 			})
 		})

@@ -30,6 +30,8 @@ func judge(req *request, a *answer, err error) (verdict, error) {
 	}
 	repeatable := !req.route.changes && req.upload == nil
 	switch {
+	case repeatable && anotherMayAccept(req, a):
+		return tryAnother, fmt.Errorf("answered %d, and another engine may do better", a.resp.StatusCode)
 	case req.Infers && (a.refusesLength() || streamRefusesLength(err)):
 		if req.NumCtx > 0 { // the client has chosen the context
 			return accept, err
@@ -43,10 +45,6 @@ func judge(req *request, a *answer, err error) (verdict, error) {
 		if repeatable || neverSent(err) || errors.As(err, new(refusedError)) {
 			return tryAnother, err
 		}
-	case repeatable && req.listed && refusesCloud(req, a):
-		return tryAnother, errors.New("cannot use a model of Ollama's cloud that another engine lists")
-	case repeatable && a.resp.StatusCode == http.StatusNotImplemented && !a.target.Engine.Can().Stores:
-		return tryAnother, errors.New("does not serve the route with this model") // that depends on the engine's flags
 	case a.resp.StatusCode == http.StatusNotFound && repeatable && req.Model != "":
 		if _, held := a.target.Model(req.Key()); held {
 			return tryAnother, errors.New("does not hold the model any more")
@@ -59,10 +57,23 @@ func judge(req *request, a *answer, err error) (verdict, error) {
 	return accept, err
 }
 
-// refusesCloud tells whether an Ollama has refused a model of its cloud, as it does if it is signed out or the cloud is turned off.
-func refusesCloud(req *request, a *answer) bool {
-	status := a.resp.StatusCode
-	return (status == http.StatusUnauthorized || status == http.StatusForbidden) && cluster.CloudModel(req.Key())
+// anotherMayAccept tells whether an engine's error says more about that engine than about the request.
+func anotherMayAccept(req *request, a *answer) bool {
+	if a == nil || a.resp.StatusCode < http.StatusBadRequest || req.view == nil || a.target.IsReserve() {
+		return false
+	}
+	switch status := a.resp.StatusCode; {
+	case cluster.CloudModel(req.Key()): // an Ollama may be signed out, or have its cloud turned off
+		return (status == http.StatusUnauthorized || status == http.StatusForbidden) && len(req.view.Holders(req.Key())) > 0
+	case status == http.StatusNotImplemented && !a.target.Engine.Can().Stores: // that depends on the engine's flags
+		return true
+	case req.Accepts != cluster.AnyEngine || req.Pinned:
+		return false
+	}
+	// An engine that only shares the load may lack what the chosen one has, such as tools or pictures. Or it refuses a prompt that an
+	// Ollama would cut. Sharing must not break what works without it.
+	holder, held := replicaIn(req.view, a.target, req.Key())
+	return held && !holder.Is(req.view.Meaning(&req.Request).Digest)
 }
 
 // serverError tells whether an engine answered with a status that another engine might not give.

@@ -14,7 +14,8 @@ import (
 func extraRoutes() (all []*route) {
 	for _, r := range cluster.ModelRoutes {
 		if r.Extra {
-			all = append(all, &route{path: r.Path, methods: post, serve: (*Gateway).forwardExtra, infers: r.Slot, multipart: r.Multipart, extra: true})
+			rt := &route{path: r.Path, methods: post, serve: (*Gateway).forwardExtra, extra: true, infers: r.Slot, multipart: r.Multipart}
+			all = append(all, rt)
 		}
 	}
 	return all

@@ -18,8 +18,7 @@ func (req *request) lookUp(v *cluster.View) {
 		return
 	}
 	req.Canonical, req.Digest = v.Lookup(req.Model)
-	req.Pinned = req.Digest != ""
-	req.listed = len(v.Holders(req.Canonical)) > 0
+	req.Pinned, req.view = req.Digest != "", v
 }
 
 // forModel returns the request with another model's name, and every other byte as it was.
@@ -86,11 +85,14 @@ const otherVersionHeader = "X-Ollamamax-Other-Version"
 
 // noteVersion sets otherVersionHeader if the engine that answers stands in for the chosen model.
 func (g *Gateway) noteVersion(h http.Header, req *request, t cluster.Target) {
-	v := g.deps.View()
-	if req.local || req.Accepts < cluster.ChosenFirst || len(v.Holders(req.Key())) < 2 || cluster.CloudModel(req.Key()) {
+	if req.local || req.Accepts < cluster.ChosenFirst || t.IsReserve() {
 		return
 	}
-	meant := v.Meaning(&req.Request)
+	v := g.deps.View()
+	if len(v.Holders(req.Key())) < 2 || cluster.CloudModel(req.Key()) {
+		return
+	}
+	meant := v.UsualMeaning(&req.Request)
 	if holder, held := replicaIn(v, t, req.Key()); held && meant.Fit(holder, &req.Request) == cluster.StandsIn {
 		h.Set(otherVersionHeader, insteadOf(holder, meant))
 	}

@@ -55,7 +55,7 @@ func noCandidate(v *cluster.View, req *request) error {
 		for _, r := range h.fit {
 			places = append(places, r.Name()+", "+whyOut(v, r.Target, req))
 		}
-		return refuse(http.StatusServiceUnavailable, fmt.Sprintf("'%s' is on %s%s", req.Model, strings.Join(places, ", and on "), h.versions()))
+		return refuse(http.StatusServiceUnavailable, "'"+req.Model+"' is on "+strings.Join(places, ", and on ")+h.versions())
 	case len(h.noRoute) > 0:
 		return lacksRoute(req, h.noRoute)
 	}
@@ -140,7 +140,7 @@ func whyUnheld(v *cluster.View, req *request) error {
 	case !slices.ContainsFunc(engines, cluster.Target.Serves) || slices.ContainsFunc(engines, starts):
 		return errNoEngine
 	case cluster.CloudModel(req.Model):
-		return refuse(http.StatusServiceUnavailable, fmt.Sprintf("'%s' is a model of Ollama's cloud, and no Ollama can pass the request on", req.Model))
+		return refuse(http.StatusServiceUnavailable, "'"+req.Model+"' is a model of Ollama's cloud, and no Ollama can pass it on")
 	case req.Model != "" && !req.route.changes:
 		return modelNotFound(req.Model)
 	case slices.ContainsFunc(engines, hasRoute):

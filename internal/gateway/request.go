@@ -25,7 +25,6 @@ type request struct {
 	hasFiles    bool     // /api/create uses blobs
 	oddModel    bool     // the field "model" is repeated or spelled otherwise, so engines differ in how they read it
 	malformed   bool     // the body is JSON but no object, or a name is no text: the engine answers with the error
-	listed      bool     // some engine lists the model
 
 	oneKind  bool // a field asks for something that other kinds of engine would ignore
 	stream   bool // the client wants a stream
@@ -52,6 +51,7 @@ type request struct {
 	made       string // the model that the engine is to create
 	local      bool   // from another node's gateway, which follows the answer itself
 
+	view  *cluster.View      // in which the name was looked up; nil if it was not
 	only  *cluster.Target    // the only engine that may serve the request; nil: the scheduler chooses
 	tried []cluster.EngineID // the engines that had the request
 

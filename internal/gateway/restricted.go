@@ -141,7 +141,7 @@ func mayPull(c cluster.Caller, model string) error {
 // mayName is mayUse for a name in a request. The key may also allow the name under which engines hold the request's model.
 func (req *request) mayName(r *http.Request, name string) error {
 	err := mayUse(r, name)
-	if err != nil && name == req.Model && req.listed && !req.Pinned && mayUse(r, req.Key()) == nil {
+	if err != nil && name == req.Model && !req.Pinned && mayUse(r, req.Key()) == nil {
 		return nil
 	}
 	return err
