@@ -173,7 +173,8 @@ func (s *Scheduler) firstToken(a *attempt, now time.Time) {
 	a.pair.breaker.began(now)
 	usual := a.learnSilence(0, now)
 	afterAnEnd := !a.firstEndAt.IsZero() && now.Sub(a.firstEndAt).Seconds() >= 0.8*a.expectedPrefill
-	a.learnLimit(now, afterAnEnd && a.isLate(max(a.expectedPrefill, usual.Seconds()), now))
+	known := usual > 0 || a.pair.limit == 1 // otherwise the engine may just read slowly
+	a.learnLimit(now, afterAnEnd && known && a.isLate(max(a.expectedPrefill, usual.Seconds()), now))
 	s.planCount(a.engine, a.pair, a.pair.confirmTime())
 }
 
@@ -210,6 +211,7 @@ func (a *attempt) learnLimit(now time.Time, late bool) {
 			p.probeBackoff = min(2*p.probeBackoff, maxBackoff)
 		}
 		p.extra, p.waitedAt = 0, now
+	case a.probe && a.loading: // the next probe can show more
 	case a.probe:
 		p.pauseProbes(now)
 	case !a.onlyOwn || a.loading || a.modelRequests < 2 || a.modelRequests > p.limit || !p.probedAt.Before(a.sentAt):
