@@ -25,9 +25,10 @@ type heartbeatPeer struct {
 	accepted, dialed net.Conn      // the open streams, or nil
 	backoff          time.Duration // before the next dial
 	last             beat          // the newest one
+	wanted           stamp         // of the entry of the newest heartbeat that was read with its changes
 	pulling          bool          // the entry
 	hasEntry         bool          // since the peer connected
-	entry            stamp         // of the entry that was pulled last
+	entry            stamp         // of the newest entry that has come
 }
 
 func newHeartbeatPeer(h *Heartbeats, id cluster.NodeID) *heartbeatPeer {
@@ -145,98 +146,34 @@ func (p *heartbeatPeer) end(ctx context.Context, conn net.Conn, err error) {
 	}
 }
 
-// exchange sends and receives heartbeats on a stream until either fails or ctx ends.
-func (p *heartbeatPeer) exchange(ctx context.Context, conn net.Conn) {
-	open, stop := context.WithCancelCause(ctx)
-	readEnded := make(chan struct{})
-	p.h.work.Go(func() {
-		stop(p.write(open, conn))
-		if ctx.Err() != nil && p.h.deps.Pulse().Leaving {
-			p.sayGoodbye(conn, readEnded)
-		}
-		conn.Close()
-	})
-	stop(p.read(ctx, conn))
-	close(readEnded)
-	p.end(ctx, conn, blameRelay(conn, context.Cause(open))) // the first error
-	conn.Close()
-}
-
-// write sends a heartbeat at once, then each interval and at each change. A peer that does not read
-// delays no other peer.
-func (p *heartbeatPeer) write(ctx context.Context, conn net.Conn) error {
-	interval := p.h.config.Interval
-	ticker := time.NewTicker(interval)
-	defer ticker.Stop()
-	for {
-		p.h.mu.Lock()
-		changed := p.h.changed
-		p.h.mu.Unlock()
-		if err := p.h.send(conn, 2*interval); err != nil {
-			pause(ctx, interval) // read may find out why: a refusal, for example
-			return err
-		}
-		pause(ctx, interval/20) // so that many changes make few heartbeats
-		select {
-		case <-ticker.C:
-		case <-changed:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-}
-
-// sayGoodbye sends the last heartbeat, and waits until the peer has read it and closed the stream. The connection ends next, and with it all
-// bytes that the peer has not read. The peer would then take the stop for a crash.
-func (p *heartbeatPeer) sayGoodbye(conn net.Conn, readEnded <-chan struct{}) {
-	interval := p.h.config.Interval
-	half, ok := conn.(interface{ CloseWrite() error })
-	if p.h.send(conn, interval/2) != nil || !ok || half.CloseWrite() != nil {
-		return
-	}
-	select {
-	case <-readEnded:
-	case <-time.After(2 * interval):
-	}
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-}
-
-func (p *heartbeatPeer) read(ctx context.Context, conn net.Conn) error {
-	for {
-		conn.SetReadDeadline(time.Now().Add(10 * p.h.config.Interval))
-		b, err := readBeat(conn)
-		if IsTimeout(err) {
-			p.h.transport.Reconnect(p.id)
-		}
-		if err != nil {
-			return err
-		}
-		p.hear(ctx, b, time.Now())
-	}
-}
-
-func (p *heartbeatPeer) hear(ctx context.Context, b beat, at time.Time) {
+// hear takes a heartbeat. It returns false if a later one has come already.
+func (p *heartbeatPeer) hear(b beat, at time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !(stamp{b.boot, b.seq}).newer(stamp{p.last.boot, p.last.seq}) {
 		p.h.stale.Add(1)
-		return
+		return false
 	}
 	p.last = b
 	p.backoff = p.h.config.Interval / 4
 	p.h.deps.Heard(p.id, b.pulse, at)
+	return true
+}
+
+// catchUp gets the entry of a heartbeat's version: by the changes that came with it, if any, or else by a pull.
+func (p *heartbeatPeer) catchUp(ctx context.Context, b beat, c changes) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.wanted = stamp{b.boot, b.version}
+	if b.hasChanges && p.hasEntry && p.wanted.newer(p.entry) && p.h.deps.ChangesReceived(p.id, b.boot, c.since, b.version, c.data) {
+		p.entry = p.wanted
+	}
 	p.pullNewer(ctx)
 }
 
 // pullNewer pulls the peer's entry if the last heartbeat told of a newer one. The caller holds mu.
 func (p *heartbeatPeer) pullNewer(ctx context.Context) {
-	if p.pulling || p.hasEntry && !(stamp{p.last.boot, p.last.version}).newer(p.entry) {
+	if p.pulling || p.hasEntry && !p.wanted.newer(p.entry) {
 		return
 	}
 	p.pulling = true

@@ -27,6 +27,9 @@ type beat struct {
 	seq     uint64 // increases with each heartbeat of a boot
 	version uint64 // of the sender's entry
 	pulse   Pulse
+
+	takesChanges bool // the sender can read changes. A node of 466aa22 cannot, and ignores the flag.
+	hasChanges   bool // changes follow on the stream
 }
 
 const (
@@ -34,6 +37,9 @@ const (
 	maxBeat      = 199 // without the length byte
 	flagDraining = 1 << 0
 	flagLeaving  = 1 << 1
+
+	flagTakesChanges = 1 << 2
+	flagHasChanges   = 1 << 3
 )
 
 func (b beat) append(to []byte) []byte {
@@ -51,6 +57,12 @@ func (b beat) append(to []byte) []byte {
 	}
 	if b.pulse.Leaving {
 		flags |= flagLeaving
+	}
+	if b.takesChanges {
+		flags |= flagTakesChanges
+	}
+	if b.hasChanges {
+		flags |= flagHasChanges
 	}
 	return append(append(to, flags), slots...)
 }
@@ -77,5 +89,36 @@ func readBeat(r io.Reader) (beat, error) {
 			Draining: buf[36]&flagDraining != 0, Leaving: buf[36]&flagLeaving != 0,
 			Slots: string(buf[beatSize:size]),
 		},
+		takesChanges: buf[36]&flagTakesChanges != 0, hasChanges: buf[36]&flagHasChanges != 0,
 	}, nil
+}
+
+// changes lead from an earlier version of an entry to the version of the heartbeat before them. On the wire they are since (8 bytes),
+// length (2 bytes) and data.
+type changes struct {
+	since uint64
+	data  []byte
+}
+
+// maxChanges is the most bytes of changes. More could delay the next heartbeat on a slow link, so the peer pulls the entry instead.
+const maxChanges = 32 << 10
+
+func (c changes) append(to []byte) []byte {
+	to = binary.BigEndian.AppendUint64(to, c.since)
+	to = binary.BigEndian.AppendUint16(to, uint16(len(c.data)))
+	return append(to, c.data...)
+}
+
+func readChanges(r io.Reader) (changes, error) {
+	var head [10]byte
+	if _, err := io.ReadFull(r, head[:]); err != nil {
+		return changes{}, err
+	}
+	size := binary.BigEndian.Uint16(head[8:])
+	if size > maxChanges {
+		return changes{}, fmt.Errorf("read changes: %d bytes, at most %d", size, maxChanges)
+	}
+	c := changes{since: binary.BigEndian.Uint64(head[:]), data: make([]byte, size)}
+	_, err := io.ReadFull(r, c.data)
+	return c, err
 }

@@ -15,7 +15,7 @@ import (
 
 // Heartbeats tells every member that this node is alive, each interval and at once on a change. It hears the
 // same from each member, over one long-lived stream a pair. A heartbeat carries the version of the sender's
-// entry; the receiver pulls an entry that is newer than the one it has.
+// entry, and what has changed in it. If that is not enough, the receiver pulls the whole entry.
 type Heartbeats struct {
 	config    HeartbeatConfig
 	transport Transport
@@ -24,12 +24,12 @@ type Heartbeats struct {
 	seq         atomic.Uint64
 	stale       atomic.Uint64 // heartbeats that were ignored because a later one had come
 	failedPulls atomic.Uint64 // failed attempts to pull or serve an entry
-	notified    chan struct{}
+	newMembers  chan struct{}
 	work        sync.WaitGroup
 
 	mu      sync.Mutex
-	changed chan struct{} // closed, and replaced, when every peer is to get a heartbeat now
 	peers   map[cluster.NodeID]*heartbeatPeer
+	streams map[*heartbeatStream]cluster.NodeID
 }
 
 // HeartbeatConfig is given by the node, not by the operator.
@@ -46,11 +46,11 @@ type HeartbeatConfig struct {
 	Interval time.Duration
 }
 
-// HeartbeatDeps are the functions that Heartbeats calls. Heard, EntryReceived and Closed are called one after
+// HeartbeatDeps are the functions that Heartbeats calls. Heard, EntryReceived, ChangesReceived and Closed are called one after
 // the other for each peer, and at the same time for different peers. They must not block, and may call
-// no method of Heartbeats but Notify.
+// no methods of Heartbeats but Notify and NotifyPeer.
 type HeartbeatDeps struct {
-	// Members returns the nodes to dial; the own id is skipped. It is called at Notify and every five
+	// Members returns the nodes to dial; the own id is skipped. It is called at MembersChanged and every five
 	// intervals. Other nodes that the gate admits are heard and answered, but not dialed.
 	Members func() []cluster.NodeID
 
@@ -60,11 +60,18 @@ type HeartbeatDeps struct {
 	Pulse func() Pulse
 	Entry func() (version uint64, data []byte)
 
+	// Changes returns the present version of the entry, and what a node with the version since needs to get to it. data is never
+	// modified. If it is nil, the peer pulls the entry.
+	Changes func(since uint64) (version uint64, data []byte)
+
 	// Heard reports a heartbeat and the time when it came.
 	Heard func(id cluster.NodeID, pulse Pulse, at time.Time)
 
-	// EntryReceived reports a peer's entry: after connecting, and when the entry has changed.
+	// EntryReceived reports a peer's entry: after connecting, and when the entry has changed in another way than ChangesReceived tells.
 	EntryReceived func(id cluster.NodeID, boot, version uint64, data []byte)
+
+	// ChangesReceived reports a result of the peer's Changes. If it returns false, the whole entry is pulled.
+	ChangesReceived func(id cluster.NodeID, boot, since, version uint64, data []byte) bool
 
 	// Closed reports that the last stream with a peer has ended, or that a dial has failed while there
 	// was no stream. Every failed attempt is reported. The error says why:
@@ -86,13 +93,33 @@ func NewHeartbeats(config HeartbeatConfig, transport Transport, deps HeartbeatDe
 	}
 	config.Interval = cmp.Or(config.Interval, time.Second)
 	return &Heartbeats{
-		config: config, transport: transport, deps: deps, notified: make(chan struct{}, 1),
-		changed: make(chan struct{}), peers: make(map[cluster.NodeID]*heartbeatPeer),
+		config: config, transport: transport, deps: deps, newMembers: make(chan struct{}, 1),
+		peers: make(map[cluster.NodeID]*heartbeatPeer), streams: make(map[*heartbeatStream]cluster.NodeID),
 	}, nil
 }
 
-// Notify says that Members, Pulse or Entry have changed. It never blocks.
-func (h *Heartbeats) Notify() { signal(h.notified) }
+// MembersChanged says that Members has changed. It never blocks.
+func (h *Heartbeats) MembersChanged() { signal(h.newMembers) }
+
+// Notify sends every peer a heartbeat now, because Pulse or Entry have changed. It never blocks.
+func (h *Heartbeats) Notify() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for s := range h.streams {
+		signal(s.due)
+	}
+}
+
+// NotifyPeer is Notify for a change that only one peer waits for.
+func (h *Heartbeats) NotifyPeer(id cluster.NodeID) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for s, peer := range h.streams {
+		if peer == id {
+			signal(s.due)
+		}
+	}
+}
 
 // Run sends and receives heartbeats until ctx ends. If Pulse then says Leaving, every peer gets a last
 // heartbeat that says so. Run may be called once.
@@ -115,19 +142,32 @@ func (h *Heartbeats) Run(ctx context.Context) (err error) {
 	dialed := make(map[cluster.NodeID]context.CancelFunc)
 	ticker := time.NewTicker(5 * h.config.Interval)
 	defer ticker.Stop()
+	round := time.NewTimer(untilNextRound(time.Now(), h.config.Interval))
+	defer round.Stop()
+	h.followMembers(ctx, dialed)
 	for {
-		h.followMembers(ctx, dialed)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-ticker.C:
-		case <-h.notified:
-			h.mu.Lock()
-			close(h.changed)
-			h.changed = make(chan struct{})
-			h.mu.Unlock()
+			h.followMembers(ctx, dialed)
+		case <-h.newMembers:
+			h.followMembers(ctx, dialed)
+		case <-round.C:
+			round.Reset(untilNextRound(time.Now(), h.config.Interval))
+			h.Notify()
 		}
 	}
+}
+
+// untilNextRound returns the time until the clock shows a whole interval. Nodes whose clocks agree then send and hear all heartbeats
+// together, and wake up once for them. Nothing else depends on the clocks.
+func untilNextRound(now time.Time, interval time.Duration) time.Duration {
+	wait := now.Truncate(interval).Add(interval).Sub(now)
+	if wait < interval/100 { // the timer was a little ahead of the clock
+		wait += interval
+	}
+	return wait
 }
 
 // followMembers starts to dial new members, and stops for nodes that are no members any more.
@@ -189,15 +229,6 @@ func (h *Heartbeats) connected(id cluster.NodeID) {
 	if p := h.peers[id]; p != nil {
 		signal(p.reachable)
 	}
-}
-
-// send writes a heartbeat with this node's present state.
-func (h *Heartbeats) send(conn net.Conn, timeout time.Duration) error {
-	version, _ := h.deps.Entry()
-	b := beat{boot: h.config.Boot, seq: h.seq.Add(1), version: version, pulse: h.deps.Pulse()}
-	conn.SetWriteDeadline(time.Now().Add(timeout))
-	_, err := conn.Write(b.append(nil))
-	return err
 }
 
 func signal(c chan struct{}) {

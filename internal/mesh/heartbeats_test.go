@@ -27,6 +27,8 @@ type beater struct {
 	pulse   Pulse
 	version uint64
 	entry   []byte
+	changes []byte // nil: the others must pull
+	refuses bool   // to take changes
 
 	pulses  map[cluster.NodeID]Pulse
 	beats   map[cluster.NodeID]int
@@ -49,6 +51,15 @@ func newBeater(t *testing.T, transport Transport, boot uint64, members ...cluste
 		Members: func() (m []cluster.NodeID) { locked(func() { m = b.members }); return m },
 		Pulse:   func() (p Pulse) { locked(func() { p = b.pulse }); return p },
 		Entry:   func() (v uint64, e []byte) { locked(func() { v, e = b.version, b.entry }); return v, e },
+		Changes: func(uint64) (v uint64, c []byte) { locked(func() { v, c = b.version, b.changes }); return v, c },
+		ChangesReceived: func(id cluster.NodeID, boot, since, version uint64, data []byte) (ok bool) {
+			locked(func() {
+				if ok = !b.refuses; ok {
+					b.entries[id] = fmt.Sprintf("%d %d-%d %s", boot, since, version, data)
+				}
+			})
+			return ok
+		},
 		Heard: func(id cluster.NodeID, p Pulse, at time.Time) {
 			locked(func() { b.pulses[id] = p; b.beats[id]++; b.at[id] = at })
 		},
@@ -79,6 +90,7 @@ func (b *beater) set(fn func()) {
 	b.mu.Lock()
 	fn()
 	b.mu.Unlock()
+	b.hb.MembersChanged()
 	b.hb.Notify()
 }
 

@@ -25,7 +25,7 @@ func TestAMemberThatLeavesAndReturnsWhileItIsDialedIsHeard(t *testing.T) {
 			hb, err := NewHeartbeats(HeartbeatConfig{Boot: 1}, na, HeartbeatDeps{
 				Members: func() []cluster.NodeID {
 					if phase.CompareAndSwap(1, 2) {
-						hb.Notify()
+						hb.MembersChanged()
 						return nil
 					}
 					return []cluster.NodeID{"b"}
@@ -43,7 +43,7 @@ func TestAMemberThatLeavesAndReturnsWhileItIsDialedIsHeard(t *testing.T) {
 			go func() { done <- hb.Run(ctx) }()
 			settle(2 * time.Second) // a is dialing b
 			phase.Store(1)
-			hb.Notify()
+			hb.MembersChanged()
 			settle(time.Second)
 			m.Heal("a", "b")
 			settle(2 * time.Minute)

@@ -20,14 +20,18 @@ func (n *Node) heartbeatDeps() mesh.HeartbeatDeps {
 			now := n.load()
 			return mesh.Pulse{Busy: now.Slots.Busy, Total: now.Slots.Total, Queue: now.Queue, Leaving: now.Leaving, Slots: n.scheduler.Slots()}
 		},
-		Entry: reportingLargeEntry(n.log, n.view.Entry),
+		Entry: reportingLargeEntry(n.log, n.view.Entry), Changes: n.view.Changes,
 		Heard: func(id cluster.NodeID, pulse mesh.Pulse, at time.Time) {
 			n.scheduler.Heard(id, pulse.Busy, pulse.Slots)
 			n.health.Heard(id, pulse.Leaving, at)
-			n.view.Heard(id, view.Load{Slots: cluster.Slots{Busy: pulse.Busy, Total: pulse.Total}, Queue: pulse.Queue, Leaving: pulse.Leaving})
+			n.view.Heard(id, view.Load{
+				Slots: cluster.Slots{Busy: pulse.Busy, Total: pulse.Total}, Others: n.scheduler.OthersBusy(id, pulse.Slots),
+				Queue: pulse.Queue, Leaving: pulse.Leaving,
+			})
 		},
-		EntryReceived: n.entryReceived,
-		Closed:        n.connectionLost,
+		EntryReceived:   n.entryReceived,
+		ChangesReceived: n.changesReceived,
+		Closed:          n.connectionLost,
 	}
 }
 
@@ -41,9 +45,22 @@ func (n *Node) newHealth() *health.Detector {
 func (n *Node) entryReceived(id cluster.NodeID, boot, version uint64, data []byte) {
 	n.linkMeter.Heard(id)
 	if told, newer := n.view.Told(id, boot, version, data); newer {
-		n.member.KeepAddrs(id, told.P2PAddrs)
-		n.finder.Told(id, told.PeerAddrs)
+		n.takeAddrs(id, &told)
 	}
+}
+
+// changesReceived is entryReceived for a part of the entry. It returns false if the whole entry is needed.
+func (n *Node) changesReceived(id cluster.NodeID, boot, since, version uint64, data []byte) bool {
+	told, ok := n.view.ToldChanges(id, boot, since, version, data)
+	if ok {
+		n.takeAddrs(id, &told)
+	}
+	return ok
+}
+
+func (n *Node) takeAddrs(id cluster.NodeID, told *cluster.Node) {
+	n.member.KeepAddrs(id, told.P2PAddrs)
+	n.finder.Told(id, told.PeerAddrs)
 }
 
 // connectionLost hears that a peer cannot be reached, and why.

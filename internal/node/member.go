@@ -25,7 +25,7 @@ func (n *Node) openMember(ctx context.Context) (*member.Member, error) {
 		},
 		MembersChanged: func() {
 			n.finder.Notify()
-			n.heartbeats.Notify() // sends every member a heartbeat
+			n.heartbeats.MembersChanged()
 		},
 		Forget: func(id cluster.NodeID) bool {
 			known := n.view.Forget(id)

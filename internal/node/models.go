@@ -108,7 +108,7 @@ func upstreamTransport() http.RoundTripper {
 func (n *Node) engineChanged() {
 	n.touch()
 	if n.models != nil {
-		n.models.Look()
+		n.models.EngineChanged()
 	}
 }
 

@@ -49,19 +49,66 @@ func (b *Builder) Stamps() map[cluster.NodeID]Stamp {
 func (b *Builder) Heard(id cluster.NodeID, load Load) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if p := b.peer(id); !p.load.equal(load) {
-		p.load = load
+	p := b.peer(id)
+	if p.load.equal(load) {
+		return
+	}
+	if p.load.Leaving != load.Leaving || p.load.Slots.Total != load.Slots.Total || p.load.Queue == 0 && load.Queue > 0 {
 		b.Touch()
 	}
+	p.load, b.figures = load, true
 }
 
 // Told takes the entry of another node. It returns false if the entry is not newer than the one that is known.
 func (b *Builder) Told(id cluster.NodeID, boot, version uint64, data []byte) (told cluster.Node, newer bool) {
-	if err := bounded.Unmarshal(data, &told); err != nil {
+	stamp := Stamp{boot, version}
+	if !b.isNewer(id, stamp) {
+		return told, false
+	}
+	told, ok := b.parse(id, data)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !ok || !stamp.After(b.peer(id).stamp()) {
+		return told, false
+	}
+	return b.take(id, stamp, told), true
+}
+
+// ToldChanges takes a result of another node's Changes, and returns that node's entry. It returns false if the changes cannot be read, or
+// the known entry is too old for them.
+func (b *Builder) ToldChanges(id cluster.NodeID, boot, since, version uint64, data []byte) (told cluster.Node, ok bool) {
+	changed, ok := b.parse(id, data)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	p, stamp := b.peer(id), Stamp{boot, version}
+	switch {
+	case !stamp.After(p.stamp()):
+		return p.told, true
+	case !ok || p.told.Boot != boot || p.version < since:
+		return told, false
+	}
+	if told, ok = withChanges(p.told, changed, data); !ok {
+		return cluster.Node{}, false
+	}
+	return b.take(id, stamp, told), true
+}
+
+func (b *Builder) isNewer(id cluster.NodeID, stamp Stamp) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return stamp.After(b.peer(id).stamp())
+}
+
+// parse reads an entry, or some of its fields, and cuts each field to its limits.
+func (b *Builder) parse(id cluster.NodeID, data []byte) (told cluster.Node, ok bool) {
+	err := bounded.CheckJSON(data, bounded.Nesting)
+	if err == nil {
+		err = told.UnmarshalJSON(data) // json.Unmarshal would read the text twice more
+	}
+	if err != nil {
 		b.deps.Log.Warn("cannot read what a peer tells; is it of another version?", "peer", id, "err", err)
 		return told, false
 	}
-	told.Boot = boot
 	boundEngines(&told)
 	told.Blobs = told.Blobs[:min(len(told.Blobs), maxModels)]
 	told.Fetches = told.Fetches[:min(len(told.Fetches), maxModels)]
@@ -69,20 +116,23 @@ func (b *Builder) Told(id cluster.NodeID, boot, version uint64, data []byte) (to
 	told.Demand = told.Demand[:min(len(told.Demand), maxModels)]
 	told.P2PAddrs = told.P2PAddrs[:min(len(told.P2PAddrs), MaxAddrs)]
 	told.Machine = told.Machine.Bounded()
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	return told, true
+}
+
+// take replaces a node's entry, and returns the new one. The caller holds the lock.
+func (b *Builder) take(id cluster.NodeID, stamp Stamp, told cluster.Node) cluster.Node {
 	p := b.peer(id)
-	if !(Stamp{boot, version}).After(p.stamp()) {
-		return told, false
-	}
+	told.Boot = stamp.Boot
 	if told.ID != p.told.ID || told.Version != p.told.Version || !sameHoldings(&p.told, &told) || (told.Sleep == nil) != (p.told.Sleep == nil) {
 		b.save(id)
-	} else if boot != p.told.Boot {
+	} else if told.Boot != p.told.Boot {
 		b.restarted[id] = true
 	}
-	p.told, p.version = told, version
-	b.Touch()
-	return told, true
+	if isUrgent(&p.told, &told) {
+		b.Touch()
+	}
+	p.told, p.version, b.figures = told, stamp.Version, true
+	return told
 }
 
 // Forget drops what a removed node has told. It returns whether there was anything.

@@ -7,9 +7,7 @@
 package view
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"log/slog"
 	"maps"
 	"slices"
@@ -20,7 +18,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// loadEvery is how often this machine's load is compared with the View.
+// loadEvery is how often this machine's load is compared with the View. The other nodes' figures get into the View that often, too.
 const loadEvery = 200 * time.Millisecond
 
 // Agreement is what this node knows of the agreement.
@@ -61,8 +59,8 @@ type Deps struct {
 	Risk func(*cluster.Node) float64
 	// Mark decides which of the nodes sleep. The first node is this one. It may be nil.
 	Mark func([]*cluster.Node)
-	// Published is called after each new View. With newEntry the other nodes have to hear of a change.
-	Published func(newEntry bool)
+	// Published is called after each new View. With urgent the other nodes have to hear of a change before the next heartbeat.
+	Published func(urgent bool)
 }
 
 // Builder builds a new View after each change. It is safe for concurrent use.
@@ -77,9 +75,9 @@ type Builder struct {
 	unsaved   map[cluster.NodeID]bool
 	restarted map[cluster.NodeID]bool // nodes whose files can wait: see saveRestarted
 	reached   reached
-	load      Load   // of this machine, as published
-	entry     []byte // what this node tells of itself
-	version   uint64 // of entry
+	load      Load // of this machine, as published
+	entry     ownEntry
+	figures   bool // another node has told figures that the View lacks
 }
 
 // New returns a Builder with an empty View.
@@ -87,6 +85,7 @@ func New(deps Deps) *Builder {
 	b := &Builder{
 		deps: deps, changed: make(chan struct{}, 1), saving: make(chan struct{}, 1),
 		peers: map[cluster.NodeID]*peer{}, unsaved: map[cluster.NodeID]bool{}, restarted: map[cluster.NodeID]bool{},
+		entry: ownEntry{fields: fields{}},
 	}
 	b.view.Store(cluster.NewView("", time.Time{}, nil))
 	return b
@@ -99,7 +98,14 @@ func (b *Builder) View() *cluster.View { return b.view.Load() }
 func (b *Builder) Entry() (version uint64, data []byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.version, b.entry
+	return b.entry.version, b.entry.data
+}
+
+// Changes returns the version of the entry, and what has changed in it after the version since. See ToldChanges.
+func (b *Builder) Changes(since uint64) (version uint64, data []byte) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.entry.version, b.entry.fields.changes(since)
 }
 
 // Touch asks for a new View. It never blocks.
@@ -112,7 +118,7 @@ func signal(c chan struct{}) {
 	}
 }
 
-// Run publishes a new View after each Touch, and when the load of this machine has changed, until ctx ends.
+// Run publishes a new View after each Touch, and when a load or other figures have changed, until ctx ends.
 func (b *Builder) Run(ctx context.Context) {
 	var saving sync.WaitGroup
 	defer saving.Wait()
@@ -129,7 +135,7 @@ func (b *Builder) Run(ctx context.Context) {
 		case <-ticker.C:
 			b.mu.Lock()
 			b.saveRestarted()
-			same := b.load.equal(b.deps.Load()) && b.reached.waiting == 0
+			same := b.load.equal(b.deps.Load()) && b.reached.waiting == 0 && !b.figures
 			b.mu.Unlock()
 			if !same {
 				b.Publish()
@@ -140,8 +146,8 @@ func (b *Builder) Run(ctx context.Context) {
 
 // Publish builds the View of this moment.
 func (b *Builder) Publish() {
-	before, now, newEntry := b.publish()
-	b.deps.Published(newEntry)
+	before, now, urgent := b.publish()
+	b.deps.Published(urgent)
 	for _, node := range now.Nodes {
 		was := before.Node(node.ID)
 		if node.ID == now.Self || was == nil && node.Condition != cluster.Dead || was != nil && was.Condition == node.Condition {
@@ -164,13 +170,14 @@ func (b *Builder) Publish() {
 	}
 }
 
-func (b *Builder) publish() (before, now *cluster.View, newEntry bool) {
+func (b *Builder) publish() (before, now *cluster.View, urgent bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	select {
 	case <-b.changed: // this View has that change, too
 	default:
 	}
+	b.figures = false
 	state, agreement := b.deps.Agreed()
 	self := b.describeSelf(state)
 	nodes := []*cluster.Node{self}
@@ -185,7 +192,7 @@ func (b *Builder) publish() (before, now *cluster.View, newEntry bool) {
 		b.deps.Mark(nodes)
 	}
 	self.PeerAddrs = b.reached.update(nodes[1:], time.Now())
-	newEntry = b.tell(*self)
+	urgent = b.entry.update(*self)
 	self.OtherEngines = withBusy(self.OtherEngines, b.load.Others)
 	for _, node := range nodes {
 		node.Leader = node.ID == agreement.Leader
@@ -199,7 +206,7 @@ func (b *Builder) publish() (before, now *cluster.View, newEntry bool) {
 	now.ClusterID, now.Leader, now.Term, now.Quorum, now.Voters = state.ClusterID, agreement.Leader, agreement.Term, agreement.Quorum, len(agreement.Voters)
 	now.Apart = agreement.Apart
 	now.SetWanted(state.Models)
-	return b.view.Swap(now), now, newEntry
+	return b.view.Swap(now), now, urgent
 }
 
 // describeSelf adds to the description of this machine what is agreed about it, and its load.
@@ -222,19 +229,4 @@ func (b *Builder) describeSelf(state *cluster.State) *cluster.Node {
 		self.State = cluster.Draining
 	}
 	return self
-}
-
-// tell makes the entry anew, without what changes all the time and what only the other nodes can say. It returns whether the entry has changed.
-func (b *Builder) tell(self cluster.Node) bool {
-	self.Slots, self.Queue, self.LastSeen, self.Condition = cluster.Slots{}, 0, time.Time{}, ""
-	data, err := json.Marshal(self)
-	if err != nil {
-		panic(err) // our own types always marshal
-	}
-	if bytes.Equal(data, b.entry) {
-		return false
-	}
-	b.entry = data
-	b.version++
-	return true
 }
