@@ -192,11 +192,12 @@ type Models struct {
 	way      *way               // from the engine to the registry
 	pushes   singleflight.Group // of blobs that the engine pushes
 
-	nudge     chan struct{} // asks for a look at the engine
-	clean     chan struct{} // closed when nothing is left over of an earlier run
-	slots     chan struct{} // fetches that are under way
-	filing    chan struct{} // a change of the folder of Files that is under way
-	admitting sync.Mutex    // a fetch that looks for disk space: no two may count on the same
+	nudge     chan struct{}           // asks for a look at the engine
+	listed    atomic.Pointer[listing] // see EngineChanged
+	clean     chan struct{}           // closed when nothing is left over of an earlier run
+	slots     chan struct{}           // fetches that are under way
+	filing    chan struct{}           // a change of the folder of Files that is under way
+	admitting sync.Mutex              // a fetch that looks for disk space: no two may count on the same
 
 	mu        sync.Mutex
 	numbered  int // fetches so far

@@ -17,7 +17,7 @@ import (
 
 const (
 	lookEvery  = 30 * time.Second // without being told of a change
-	lookAgain  = 2 * time.Second  // after a failure
+	lookAgain  = 2 * time.Second  // after the first failure; it doubles up to lookEvery
 	keepUnused = 10 * time.Minute // a blob in the spool that nobody needs
 )
 
@@ -50,9 +50,28 @@ func (m *Models) Look() {
 	}
 }
 
+// listing is a result of Deps.EngineModels.
+type listing struct {
+	models []cluster.Model
+	ready  bool
+}
+
+// EngineChanged calls Look if the engine lists other models than before. Most changes come from requests, and are no reason to read
+// the engine's folder. It never blocks.
+func (m *Models) EngineChanged() {
+	var now listing
+	now.models, now.ready = m.deps.EngineModels()
+	same := func(a, b cluster.Model) bool {
+		return a.Name == b.Name && a.Digest == b.Digest && a.ModifiedAt.Equal(b.ModifiedAt)
+	}
+	if before := m.listed.Swap(&now); before == nil || before.ready != now.ready || !slices.EqualFunc(before.models, now.models, same) {
+		m.Look()
+	}
+}
+
 // watch keeps Told current, and the spool small, until ctx ends.
 func (m *Models) watch(ctx context.Context) {
-	cleaned := false
+	cleaned, retry := false, lookAgain
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -60,6 +79,7 @@ func (m *Models) watch(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-m.nudge:
+			retry = lookAgain
 		case <-timer.C:
 		}
 		again := lookEvery
@@ -72,8 +92,10 @@ func (m *Models) watch(ctx context.Context) {
 				cleaned = true
 				close(m.clean)
 			}
-			if !m.stock.Look(ctx) {
-				again = lookAgain
+			if m.stock.Look(ctx) {
+				retry = lookAgain
+			} else { // each try may have the engine push all its models
+				again, retry = min(again, retry), min(2*retry, lookEvery)
 			}
 		}
 		m.sweep(time.Now())
