@@ -107,8 +107,8 @@ func (v *View) choose(replicas []Replica, path string) (Model, bool) {
 // Models returns the models that a client can use on a route, newest first. For /api/tags these are the Ollamas'
 // models, for /v1/models all.
 func (v *View) Models(path string) []Model {
-	models := make([]Model, 0, len(v.replicas))
-	for _, replicas := range v.replicas {
+	models := make([]Model, 0, len(v.holders))
+	for replicas := range v.allHolders {
 		if m, ok := v.choose(replicas, path); ok {
 			models = append(models, m)
 		}

@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"slices"
+	"sync/atomic"
 	"time"
 )
 
@@ -24,7 +25,10 @@ type View struct {
 	Wanted map[string]string
 
 	byID     map[NodeID]*Node
-	replicas map[string][]Replica
+	engines  []Target                    // all but the reserves, in the order of Nodes
+	catalog  *catalog                    // of engines
+	holders  []atomic.Pointer[[]Replica] // by the catalog's numbers; see holdersOf
+	made     map[string]string           // the wanted digests that people have made, by CanonicalModel
 	reserves reserveIndex
 }
 
@@ -41,50 +45,44 @@ type Replica struct {
 
 // NewView indexes the nodes, which belong to the View from then on. The caller may set the other fields before it
 // publishes the View.
-func NewView(self NodeID, at time.Time, nodes []*Node) *View {
-	v := &View{Self: self, At: at, Nodes: nodes, byID: make(map[NodeID]*Node, len(nodes)), replicas: map[string][]Replica{}}
+func NewView(self NodeID, at time.Time, nodes []*Node) *View { return newView(self, at, nodes, nil) }
+
+// Next is NewView for the View that follows this one. It is much quicker if the engines still list the same models.
+func (v *View) Next(self NodeID, at time.Time, nodes []*Node) *View {
+	return newView(self, at, nodes, v.catalog)
+}
+
+func newView(self NodeID, at time.Time, nodes []*Node, earlier *catalog) *View {
+	v := &View{Self: self, At: at, Nodes: nodes, byID: make(map[NodeID]*Node, len(nodes)), catalog: earlier}
 	slices.SortFunc(nodes, func(a, b *Node) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 	})
 	for _, n := range nodes {
 		v.byID[n.ID] = n
-		v.index(n.Main())
+		v.engines = append(v.engines, n.Main())
 		for i := range n.OtherEngines {
 			if t := (Target{n, &n.OtherEngines[i]}); t.IsReserve() {
 				v.reserves.add(t)
 			} else {
-				v.index(t)
+				v.engines = append(v.engines, t)
 			}
 		}
 	}
-	for _, replicas := range v.replicas {
-		markSpared(replicas)
-		markVariants(replicas, "")
+	if !v.catalog.fits(v.engines) {
+		v.catalog = newCatalog(v.engines)
 	}
+	v.holders = make([]atomic.Pointer[[]Replica], len(v.catalog.places))
 	return v
-}
-
-// index adds the replicas of an engine.
-func (v *View) index(t Target) {
-	loaded := make(map[string]*Loaded, len(t.Loaded))
-	for i := range t.Loaded {
-		loaded[CanonicalModel(t.Loaded[i].Name)] = &t.Loaded[i]
-	}
-	for _, m := range t.Models {
-		key := CanonicalModel(m.Name)
-		if held := v.replicas[key]; len(held) == 0 || held[len(held)-1].Target != t { // an engine may list two spellings of one name
-			v.replicas[key] = append(held, Replica{Target: t, Model: m, Loaded: loaded[key]})
-		}
-	}
 }
 
 // SetWanted gives the View the agreed models, by CanonicalModel. Call it before the View is published.
 func (v *View) SetWanted(models map[string]Wanted) {
-	v.Wanted = make(map[string]string, len(models))
+	v.Wanted, v.made = make(map[string]string, len(models)), map[string]string{}
+	clear(v.holders) // their variants may be others now
 	for key, w := range models {
 		v.Wanted[key] = w.Digest
 		if w.Made {
-			markVariants(v.replicas[key], w.Digest)
+			v.made[key] = w.Digest
 		}
 	}
 }
@@ -136,10 +134,11 @@ func (v *View) Replicas(model string) []Replica {
 // Holders returns the replicas of the model in all engines, in the order of Nodes. It includes those on dead nodes. The slice belongs
 // to the View.
 func (v *View) Holders(model string) []Replica {
-	if replicas, ok := v.replicas[model]; ok { // the name is canonical already, as nearly always
+	if replicas, ok := v.holdersOf(model); ok { // the name is canonical already, as nearly always
 		return replicas
 	}
-	return v.replicas[CanonicalModel(model)]
+	replicas, _ := v.holdersOf(CanonicalModel(model))
+	return replicas
 }
 
 // Holds reports whether a node has the model of this digest under the name, or its variant.

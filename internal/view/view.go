@@ -194,6 +194,7 @@ func (b *Builder) publish() (before, now *cluster.View, urgent bool) {
 	self.PeerAddrs = b.reached.update(nodes[1:], time.Now())
 	urgent = b.entry.update(*self)
 	self.OtherEngines = withBusy(self.OtherEngines, b.load.Others)
+	cluster.MarkTwins(nodes)
 	for _, node := range nodes {
 		node.Leader = node.ID == agreement.Leader
 		node.Role = cluster.Observer
@@ -202,7 +203,7 @@ func (b *Builder) publish() (before, now *cluster.View, urgent bool) {
 			node.Role = cluster.Voter
 		}
 	}
-	now = cluster.NewView(self.ID, time.Now(), nodes)
+	now = b.View().Next(self.ID, time.Now(), nodes)
 	now.ClusterID, now.Leader, now.Term, now.Quorum, now.Voters = state.ClusterID, agreement.Leader, agreement.Term, agreement.Quorum, len(agreement.Voters)
 	now.Apart = agreement.Apart
 	now.SetWanted(state.Models)

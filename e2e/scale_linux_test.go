@@ -1,0 +1,230 @@
+package e2e
+
+import (
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tidwall/gjson"
+)
+
+const (
+	scaleModels  = 20 // on each node
+	scaleSamples = 3  // of each figure
+	scaleWindow  = 2 * time.Second
+)
+
+// scaleLoad is a way to send requests. Each request goes to a random node, and is for a random model.
+type scaleLoad struct {
+	name            string
+	clients, tokens int
+}
+
+var scaleLoads = []scaleLoad{
+	{"a short request, one after another", 1, 1},
+	{"a short request, 4 at a time", 4, 1},
+	{"a stream of 0.3 s, 8 at a time", 8, 30},
+}
+
+// cost is processor time of the nodes, in milliseconds. It has nothing of the engines or the clients.
+type cost struct {
+	whole float64
+	net   float64 // without the time that the same nodes would have used at rest
+}
+
+// costs are the medians for one size of cluster.
+type costs struct {
+	idle     float64 // of a second, for all nodes
+	join     cost    // for each node
+	requests []cost  // by scaleLoads, for all nodes
+}
+
+// The gate is for the net cost. Ten times the nodes use at least ten times as much at rest, so the whole cost of a request can be made
+// as large as one likes by sending few requests. For a join, which is divided by the number of nodes, the whole cost must pass, too.
+func TestFiguresOfTenTimesTheSize(t *testing.T) {
+	figures(t)
+	var small, large costs
+	if !t.Run("3", func(t *testing.T) { small = measureCosts(t, 3) }) || !t.Run("30", func(t *testing.T) { large = measureCosts(t, 30) }) {
+		return
+	}
+	compare := func(what string, small, large float64, gate bool) {
+		t.Logf("%-58s %7.2f ms at 3 nodes, %7.2f ms at 30: %4.1f times", what, small, large, large/small)
+		if gate && large > 2*small {
+			t.Errorf("%s costs more than twice as much", what)
+		}
+	}
+	compare("a second at rest, for each node", small.idle/3, large.idle/30, false)
+	compare("a join, for each node, with the cost at rest", small.join.whole, large.join.whole, true)
+	compare("a join, for each node, without it", small.join.net, large.join.net, true)
+	for i, load := range scaleLoads {
+		compare(load.name+", with the cost at rest", small.requests[i].whole, large.requests[i].whole, false)
+		compare(load.name+", without it", small.requests[i].net, large.requests[i].net, true)
+	}
+}
+
+func measureCosts(t *testing.T, size int) (found costs) {
+	c := form(t, scaleMember(t, 0))
+	token := scaleToken(t, c[0])
+	for len(c) < size-1 {
+		m := scaleMember(t, len(c))
+		m.start(t, "--join", token)
+		m.up(t)
+		c = append(c, m)
+	}
+	c.settled(t)
+	time.Sleep(3 * scaleWindow) // new links are pinged more often
+
+	var joins []cost
+	for i := range scaleSamples {
+		m := scaleMember(t, size+i)
+		joins = append(joins, costOfJoin(t, c, m, token))
+		if i == scaleSamples-1 {
+			c = append(c, m)
+			break
+		}
+		if text, code := run(t, "remove", m.name, "--api", c[0].url); code != 0 {
+			t.Fatalf("remove %s: %s", m.name, text)
+		}
+		m.stop(t)
+		c.settled(t)
+		time.Sleep(time.Second)
+	}
+	found.join = medianCost(joins)
+
+	for model := range scaleModels { // loading a model is not what is measured
+		generate(t, c[model%size], fmt.Sprint("model-", model), "load")
+	}
+	time.Sleep(scaleWindow)
+	var idle []cost
+	for range scaleSamples {
+		idle = append(idle, cost{whole: costAtRest(t, c)})
+	}
+	found.idle = medianCost(idle).whole
+	for _, load := range scaleLoads {
+		var samples []cost
+		for range scaleSamples {
+			samples = append(samples, costOfRequest(t, c, load, found.idle))
+		}
+		found.requests = append(found.requests, medianCost(samples))
+	}
+	return found
+}
+
+func scaleMember(t *testing.T, number int) *member {
+	m := &member{name: fmt.Sprint("node-", number), dataDir: filepath.Join(t.TempDir(), "data")}
+	addr := freeAddr(t)
+	args := []string{"-listen", addr, "-slots", "64", "-token-gap", "10ms"}
+	for model := range scaleModels {
+		args = append(args, "-model", fmt.Sprint("model-", model))
+	}
+	m.fake, m.engine = start(t, nil, fakeBinary, args...), "http://"+addr
+	m.args = []string{"--engine-url", m.engine, "--log-level", "info"}
+	eventually(t, 20*time.Second, "the fake engine answers", func() bool { return answers(m.engine + "/api/version") })
+	return m
+}
+
+func scaleToken(t *testing.T, m *member) string {
+	code, text := ask(t, "POST", m.url+"/api/v1/tokens", `{"uses":40}`)
+	token := gjson.Get(text, "token").String()
+	if token == "" {
+		t.Fatalf("create a token: %d %q", code, text)
+	}
+	return token
+}
+
+// costOfJoin measures from the start of the newcomer's process until the cluster is quiet again. It returns the cost for each node.
+func costOfJoin(t *testing.T, c testCluster, newcomer *member, token string) cost {
+	idle := costAtRest(t, c)
+	before, began := processorTime(t, c), time.Now()
+	newcomer.start(t, "--join", token)
+	newcomer.up(t)
+	all := append(slices.Clone(c), newcomer)
+	size := float64(len(all))
+	idle *= size / float64(len(c))
+	for range 5 { // on a busy machine, no window may look quiet
+		if costAtRest(t, all) < 1.3*idle {
+			break
+		}
+	}
+	whole := processorTime(t, all) - before
+	net := whole - idle*time.Since(began).Seconds()
+	all.settled(t)
+	return cost{whole / size, net / size}
+}
+
+// costAtRest returns the milliseconds that all nodes use in a second.
+func costAtRest(t *testing.T, c testCluster) float64 {
+	before, began := processorTime(t, c), time.Now()
+	time.Sleep(scaleWindow)
+	return (processorTime(t, c) - before) / time.Since(began).Seconds()
+}
+
+func costOfRequest(t *testing.T, c testCluster, load scaleLoad, idle float64) cost {
+	var answered atomic.Int64
+	var clients sync.WaitGroup
+	before, began := processorTime(t, c), time.Now()
+	for range load.clients {
+		clients.Go(func() {
+			for time.Since(began) < scaleWindow {
+				if err := streamFrom(c[rand.N(len(c))], rand.N(scaleModels), load.tokens); err != nil {
+					t.Error(err)
+					return
+				}
+				answered.Add(1)
+			}
+		})
+	}
+	clients.Wait()
+	whole, count := processorTime(t, c)-before, float64(answered.Load())
+	return cost{whole / count, (whole - idle*time.Since(began).Seconds()) / count}
+}
+
+func streamFrom(m *member, model, tokens int) error {
+	body := fmt.Sprintf(`{"model":"model-%d","prompt":"%d","options":{"num_predict":%d}}`, model, rand.Int(), tokens)
+	resp, err := client.Post(m.url+"/api/generate", "application/json", strings.NewReader(body))
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if err == nil && (resp.StatusCode != http.StatusOK || !strings.Contains(string(text), `"done":true`)) {
+		return fmt.Errorf("%s answered %s: %s", m.name, resp.Status, text)
+	}
+	return err
+}
+
+// processorTime returns the milliseconds that the nodes have used. The figures in /proc/PID/stat are too coarse: they count in steps of 10 ms.
+func processorTime(t *testing.T, c testCluster) (ms float64) {
+	for _, m := range c {
+		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", m.Process.Pid))
+		if len(threads) == 0 {
+			t.Fatalf("/proc has no schedstat for %s", m.name)
+		}
+		for _, file := range threads {
+			var nanoseconds float64
+			text, _ := os.ReadFile(file) // a thread may have ended
+			_, _ = fmt.Sscan(string(text), &nanoseconds)
+			ms += nanoseconds / 1e6
+		}
+	}
+	return ms
+}
+
+func medianCost(samples []cost) cost {
+	var whole, net []float64
+	for _, c := range samples {
+		whole, net = append(whole, c.whole), append(net, c.net)
+	}
+	slices.Sort(whole)
+	slices.Sort(net)
+	return cost{whole[len(whole)/2], net[len(net)/2]}
+}
