@@ -16,7 +16,7 @@ import (
 // A Set is safe for concurrent use, and a request takes no lock.
 type Set struct {
 	main    *Engine
-	split   Split // nil: there is none
+	split   Split
 	deps    Deps
 	members atomic.Pointer[members]
 	changed chan struct{} // has a value when Run must start members
@@ -25,14 +25,6 @@ type Set struct {
 	listed, added []Other    // by the settings, and by commands
 	unreadable    string     // why AddedFile is not used; "" if it is
 	problems      []string   // see Problems
-}
-
-// Split runs those models of the main engine that are spread over several machines. To other nodes they are the main engine's.
-type Split interface {
-	http.RoundTripper
-	Loaded() []cluster.Loaded
-	Busy() int
-	Idle() bool
 }
 
 // ErrUnknown is the error for a name that no engine of this node has.
@@ -44,7 +36,7 @@ func OpenSet(main Config, listed []Other, deps Deps) (*Set, error) {
 	if err := ValidateOthers(main, listed); err != nil {
 		return nil, err
 	}
-	s := &Set{deps: deps, changed: make(chan struct{}, 1)}
+	s := &Set{split: noSplit{}, deps: deps, changed: make(chan struct{}, 1)}
 	deps.Held, deps.OtherCluster = readHeld(deps.DataDir, deps.Log), nil
 	var err error
 	if s.main, err = New(main, deps); err != nil {
@@ -56,9 +48,6 @@ func OpenSet(main Config, listed []Other, deps Deps) (*Set, error) {
 	s.apply()
 	return s, nil
 }
-
-// AddSplit makes the runner of split models a part of the Set. It comes before any other use.
-func (s *Set) AddSplit(split Split) { s.split = split }
 
 // Configure puts the settings' engines into effect. ValidateOthers must have accepted them. An engine whose entry has
 // changed or gone ends its running answers.
@@ -92,8 +81,9 @@ func (s *Set) RoundTrip(r *http.Request) (*http.Response, error) {
 	if e == nil { // it has just been removed
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: ErrUnknown}
 	}
-	if e == s.main && s.split != nil {
-		return s.split.RoundTrip(r)
+	if e == s.main {
+		s.split.Prepare(r)
+		return s.splitOr(e, r)
 	}
 	return e.RoundTrip(r)
 }
@@ -104,7 +94,7 @@ func (s *Set) Busy(name string) int {
 	switch {
 	case e == nil:
 		return 0
-	case e == s.main && s.split != nil:
+	case e == s.main:
 		return e.Busy() + s.split.Busy()
 	}
 	return e.Busy()
@@ -139,7 +129,7 @@ func (s *Set) UsedDirectly(ctx context.Context) (bool, error) {
 // Idle reports whether no engine serves a client's request. An engine on another box counts too: its answers pass through this node.
 func (s *Set) Idle() bool {
 	serves := func(m *member) bool { return !m.Idle() }
-	return s.main.Idle() && (s.split == nil || s.split.Idle()) && !slices.ContainsFunc(s.members.Load().all, serves)
+	return s.main.Idle() && s.split.Idle() && !slices.ContainsFunc(s.members.Load().all, serves)
 }
 
 // Served returns a number that changes with each request of a client to any engine.

@@ -48,7 +48,7 @@ func (n *Node) openModels() (err error) {
 		RemoveOn: func(ctx context.Context, id cluster.NodeID, name string) error {
 			return n.plan.Do(ctx, plan.Step{Action: placement.Action{Kind: placement.Remove, Node: id, Name: name}}, nil)
 		},
-		Engine: n.split.Own(n.engine.Own()), ModelsDir: n.engine.ModelsDir(), OwnFolder: n.cfg.Engine.Command != "", Files: n.engineFiles(),
+		Engine: n.engines.Own(), ModelsDir: n.engine.ModelsDir(), OwnFolder: n.cfg.Engine.Command != "", Files: n.engineFiles(),
 		EngineHost: engineHost(n.cfg.Engine.URL),
 		EngineModels: func() ([]cluster.Model, bool) {
 			s := n.engine.Status()

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/engine"
 )
 
 const (
@@ -292,13 +293,12 @@ func (g *group) folder() string {
 }
 
 // roundTrip sends a request to the engine as soon as there is one.
-func (g *group) roundTrip(r *http.Request, usual http.RoundTripper) (*http.Response, error) {
+func (g *group) roundTrip(r *http.Request) (*http.Response, error) {
 	g.expect(1)
-	done := sync.OnceFunc(func() { g.expect(-1) })
-	defer done()
+	defer g.expect(-1)
 	refuse := func(why string) (*http.Response, error) {
-		if done(); g.orWhole() {
-			return usual.RoundTrip(r)
+		if g.orWhole() {
+			return nil, engine.ErrNotSplit
 		}
 		return refusal(r, why), nil
 	}
@@ -307,8 +307,7 @@ func (g *group) roundTrip(r *http.Request, usual http.RoundTripper) (*http.Respo
 		now, changed := g.state()
 		switch {
 		case now.whole:
-			done()
-			return usual.RoundTrip(r)
+			return nil, engine.ErrNotSplit
 		case now.err != nil && now.at.Before(woken) && g.ctx.Err() == nil: // wait for a plan with them
 		case now.err != nil && (time.Since(now.at) <= failureFresh || g.ctx.Err() != nil):
 			if !woken.IsZero() || g.ctx.Err() != nil || g.deps.WakeLenders == nil || !g.deps.WakeLenders(r.Context()) {

@@ -42,7 +42,7 @@ type Deps struct {
 	WakeLenders func(context.Context) bool
 	// Spread makes this node the lead of a model that a client asks for and that fits nowhere whole, if there is a good plan.
 	Spread func(ctx context.Context, model string)
-	// Usual carries the requests for all other models.
+	// Usual is the main engine. It must unload a model that is about to be spread.
 	Usual http.RoundTripper
 	// Changed is called when Loaded or Busy may have changed. It must not block.
 	Changed func()
@@ -200,42 +200,33 @@ func (r *Runner) Idle() bool {
 	return !slices.ContainsFunc(r.all(), func(g *group) bool { e := g.engine(); return e != nil && !e.Idle() })
 }
 
-// RoundTrip sends a request to the engine of its model, which its context names (cluster.RequestOf). For a split model, it waits while that engine is being
-// started. If the model cannot run now, the response is an error that says what is missing.
-func (r *Runner) RoundTrip(req *http.Request) (*http.Response, error) {
-	if p := cluster.RequestOf(req.Context()); p != nil && Needed(r.deps.View(), r.deps.State(), p.Key()) && req.URL.Path != "/api/show" && !unloads(req) {
-		r.deps.Spread(req.Context(), p.Key())
+// Prepare spreads the model of a client's request if it fits on no machine whole. The request's context names the model (cluster.RequestOf).
+func (r *Runner) Prepare(req *http.Request) {
+	prompt := cluster.RequestOf(req.Context())
+	if prompt != nil && Needed(r.deps.View(), r.deps.State(), prompt.Key()) && req.URL.Path != "/api/show" && !unloads(req) {
+		r.deps.Spread(req.Context(), prompt.Key())
 	}
-	return r.roundTrip(req, r.deps.Usual)
 }
 
-// Own returns a transport for the node's own requests. It differs from the Runner only in what carries those for all other models.
-func (r *Runner) Own(usual http.RoundTripper) http.RoundTripper { return own{r, usual} }
-
-type own struct {
-	*Runner
-	usual http.RoundTripper
-}
-
-func (o own) RoundTrip(req *http.Request) (*http.Response, error) { return o.roundTrip(req, o.usual) }
-
-func (r *Runner) roundTrip(req *http.Request, usual http.RoundTripper) (*http.Response, error) {
+// Serve sends a request for a split model to its engine, and waits while that engine is being started. If the model cannot run now, the
+// response is an error that says what is missing. For all other requests Serve returns engine.ErrNotSplit.
+func (r *Runner) Serve(req *http.Request) (*http.Response, error) {
 	prompt := cluster.RequestOf(req.Context())
 	if prompt == nil || req.URL.Path == "/api/show" {
-		return usual.RoundTrip(req)
+		return nil, engine.ErrNotSplit
 	}
 	for {
 		r.mu.Lock()
 		g := r.groups[prompt.Key()]
 		r.mu.Unlock()
-		if g != nil && g.engine() == nil && unloads(req) { // the usual engine answers it without loading the model
-			return usual.RoundTrip(req)
+		if g != nil && g.engine() == nil && unloads(req) { // the main engine answers it without loading the model
+			return nil, engine.ErrNotSplit
 		}
 		if g != nil {
-			return g.roundTrip(req, usual)
+			return g.roundTrip(req)
 		}
 		if _, leads := r.leads(prompt.Key()); !leads {
-			return usual.RoundTrip(req)
+			return nil, engine.ErrNotSplit
 		}
 		select { // until Run has noticed
 		case <-req.Context().Done():

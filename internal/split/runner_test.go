@@ -107,6 +107,19 @@ type lead struct {
 	loads   time.Duration            // how long an engine needs
 }
 
+// RoundTrip sends a client's request as an engine.Set does.
+func (l *lead) RoundTrip(r *http.Request) (*http.Response, error) {
+	l.Prepare(r)
+	return l.serve(r)
+}
+
+func (l *lead) serve(r *http.Request) (*http.Response, error) {
+	if resp, err := l.Serve(r); !errors.Is(err, engine.ErrNotSplit) {
+		return resp, err
+	}
+	return usual{}.RoundTrip(r)
+}
+
 func newLead(t *testing.T) *lead {
 	l := &lead{t: t, nodes: map[cluster.NodeID]cluster.Node{}, lost: map[cluster.NodeID]chan struct{}{}, refuses: map[cluster.NodeID]bool{}}
 	for _, id := range []cluster.NodeID{"lead", "a", "b", "c"} {
@@ -503,7 +516,7 @@ func TestTheNodesOwnRequestsForASplitModelDoNotLoadItWhole(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		resp, err := l.Own(usual{}).RoundTrip(r)
+		resp, err := l.serve(r)
 		if err != nil {
 			t.Fatal(err)
 		}

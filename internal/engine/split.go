@@ -1,0 +1,48 @@
+package engine
+
+import (
+	"errors"
+	"net/http"
+)
+
+// Split is the member of a Set that runs the models which are spread over several machines. It reads the main engine's files, so other
+// nodes see its models as the main engine's.
+type Split interface {
+	// Prepare hears of a client's request before Serve does. It may spread the request's model.
+	Prepare(*http.Request)
+	// Serve is like Engine.RoundTrip. It returns ErrNotSplit, and leaves the request usable, if the main engine must answer.
+	Serve(*http.Request) (*http.Response, error)
+	Busy() int
+	Idle() bool
+}
+
+// ErrNotSplit says that a request is not for a model that runs on several machines now.
+var ErrNotSplit = errors.New("the model is not spread over machines")
+
+// AddSplit makes the runner of split models a member of the Set. It comes before any other use.
+func (s *Set) AddSplit(split Split) { s.split = split }
+
+// Own returns a transport for the node's own requests about the main engine's models. See Engine.Own.
+func (s *Set) Own() http.RoundTripper { return ownOfSet{s} }
+
+type ownOfSet struct{ set *Set }
+
+func (o ownOfSet) RoundTrip(r *http.Request) (*http.Response, error) {
+	return o.set.splitOr(o.set.main.Own(), r)
+}
+
+// splitOr sends a request to the engine of a split model, or else to the main one.
+func (s *Set) splitOr(main http.RoundTripper, r *http.Request) (*http.Response, error) {
+	if resp, err := s.split.Serve(r); !errors.Is(err, ErrNotSplit) {
+		return resp, err
+	}
+	return main.RoundTrip(r)
+}
+
+// noSplit is the Split of a Set that has none.
+type noSplit struct{}
+
+func (noSplit) Prepare(*http.Request)                       {}
+func (noSplit) Serve(*http.Request) (*http.Response, error) { return nil, ErrNotSplit }
+func (noSplit) Busy() int                                   { return 0 }
+func (noSplit) Idle() bool                                  { return true }
