@@ -2,6 +2,7 @@ package engine
 
 import (
 	"cmp"
+	"fmt"
 	"net"
 	"net/netip"
 	"net/url"
@@ -36,6 +37,23 @@ func (c Config) address() string {
 		return cmp.Or(c.URL, k.defaultURL)
 	}
 	return ""
+}
+
+// Host returns the host of the engine. Without a URL, the engine is on this machine.
+func (c Config) Host() string {
+	if u, err := url.Parse(c.URL); err == nil && u.Hostname() != "" {
+		return u.Hostname()
+	}
+	return "127.0.0.1"
+}
+
+// CheckNotAt returns an error if the engine's URL names the node's own API at HOST:PORT. Requests would go round for ever.
+func (c Config) CheckNotAt(api string) error {
+	u, err := url.Parse(c.address())
+	if err != nil || strings.Replace(u.Host, "localhost:", "127.0.0.1:", 1) != api {
+		return nil
+	}
+	return fmt.Errorf("engine.url is %s, which is this node itself: name the Ollama beside it, or listen elsewhere", HideSecrets(c.address()))
 }
 
 // addressOf returns a text that is the same for all spellings of a URL; "" if it is no URL. It asks no name server.

@@ -1,13 +1,11 @@
 package node
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
-	"net/url"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -20,7 +18,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/connections"
 	"github.com/ollamamax/ollamamax/internal/control"
 	"github.com/ollamamax/ollamamax/internal/datadir"
-	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/fault/heal"
 	"github.com/ollamamax/ollamamax/internal/gateway"
 	"github.com/ollamamax/ollamamax/internal/ledger"
@@ -39,7 +36,7 @@ func (n *Node) openAPI() error {
 	if n.clients, err = n.secured(socket.Listen(n.listener)); err != nil {
 		return err
 	}
-	if err := n.notOurselves(); err != nil {
+	if err := n.cfg.Engine.CheckNotAt(n.Addr()); err != nil {
 		return err
 	}
 	if n.ledger, err = ledger.Open(n.cfg.Access.Limits, filepath.Join(n.cfg.Node.DataDir, datadir.Ledger), n.cfg.Node.Name, n.log); err != nil {
@@ -104,19 +101,6 @@ func (n *Node) newServer(handler http.Handler) *http.Server {
 		MaxHeaderBytes:    64 << 10,
 		ErrorLog:          slog.NewLogLogger(n.log.Handler(), slog.LevelWarn), // handlers that panicked, above all
 	}
-}
-
-// notOurselves refuses an engine URL that is this very node, whose requests would go round for ever.
-func (n *Node) notOurselves() error {
-	if n.cfg.Engine.Command != "" || !n.cfg.Engine.HasEngine() {
-		return nil
-	}
-	where := cmp.Or(n.cfg.Engine.URL, engine.DefaultURL)
-	u, err := url.Parse(where)
-	if err != nil || strings.Replace(u.Host, "localhost:", "127.0.0.1:", 1) != n.Addr() {
-		return nil
-	}
-	return fmt.Errorf("engine.url is %s, which is this node itself: name the Ollama beside it, or listen elsewhere", engine.HideSecrets(where))
 }
 
 // listenError says what an operator can do about a port.

@@ -43,8 +43,7 @@ func (n *Node) newWorker() *heal.Worker {
 			return nil
 		},
 		Restart: func(ctx context.Context, frozen bool) error {
-			answers := n.engine.Status().Engine.Condition == cluster.EngineReady // also a frozen one, since the leader looked
-			if frozen && answers || !frozen && n.engine.Working() {
+			if n.engine.RestartHarms(frozen) {
 				return heal.ErrBusy
 			}
 			return n.engine.Restart(ctx, frozen)

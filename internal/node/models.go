@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/control"
+	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/models"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/peercall"
@@ -49,11 +49,7 @@ func (n *Node) openModels() (err error) {
 			return n.plan.Do(ctx, plan.Step{Action: placement.Action{Kind: placement.Remove, Node: id, Name: name}}, nil)
 		},
 		Engine: n.engines.Own(), ModelsDir: n.engine.ModelsDir(), OwnFolder: n.cfg.Engine.Command != "", Files: n.engineFiles(),
-		EngineHost: engineHost(n.cfg.Engine.URL),
-		EngineModels: func() ([]cluster.Model, bool) {
-			s := n.engine.Status()
-			return s.Models, s.Engine.Can().Stores && s.Engine.Condition == cluster.EngineReady
-		},
+		EngineHost: n.cfg.Engine.Host(), EngineModels: n.engine.Stored,
 		Refresh:     func(ctx context.Context) { n.engine.Refresh(ctx); n.rebuild() },
 		RefreshNode: refreshNode,
 		Changed:     n.touch,
@@ -62,14 +58,6 @@ func (n *Node) openModels() (err error) {
 		Upstream: upstreamTransport(),
 	})
 	return err
-}
-
-// engineHost returns the host of engine.url. Without one, the engine is on this machine.
-func engineHost(address string) string {
-	if u, err := url.Parse(address); err == nil && u.Hostname() != "" {
-		return u.Hostname()
-	}
-	return "127.0.0.1"
 }
 
 // nameOf returns a node's name, or its id if this node does not know it.
@@ -100,6 +88,14 @@ func (n *Node) carryOut(ctx context.Context, s plan.Step, to func(record []byte)
 	}
 }
 
+// engineFiles returns the folder of the main engine, if models can be put there as files; else nil.
+func (n *Node) engineFiles() *models.Files {
+	if n.engine.Folder() == "" {
+		return nil
+	}
+	return &models.Files{Dir: n.engine.Folder(), Reload: n.engine.Reload, Ended: n.engine.Ended, Lists: n.engine.Listed}
+}
+
 // upstreamTransport carries requests to registries, through the proxy that the environment names.
 func upstreamTransport() http.RoundTripper {
 	return &http.Transport{Proxy: http.ProxyFromEnvironment, TLSHandshakeTimeout: 10 * time.Second, MaxIdleConns: 16, IdleConnTimeout: 30 * time.Second}
@@ -120,7 +116,7 @@ func (n *Node) describeModels(self *cluster.Node) {
 		self.Engine.Contained, self.Engine.NoCopies = told.Contained, told.NoCopies
 	}
 	if len(told.Files) > 0 {
-		nameFiles(self, told.Files)
+		engine.NameFiles(&self.EngineState, told.Files)
 	}
 	self.Models = slices.Clone(self.Models)
 	for i := range self.Models {

@@ -13,10 +13,7 @@ import (
 
 func (n *Node) newSignals() *signals.Watch {
 	return signals.New(signals.Deps{
-		Engine: func() signals.Engine {
-			now := n.engine.Status()
-			return signals.Engine{Engine: now.Engine, Loaded: now.Loaded, Busy: !n.engine.Idle() && !n.engine.Hangs(), Crashes: n.engine.Crashes(), Ended: n.engine.Ended()}
-		},
+		Engine:  func() signals.Engine { return signals.Engine(n.engine.Vitals()) },
 		Machine: func() cluster.Machine { return n.machine.Latest() }, Root: os.DirFS("/"),
 		Temperatures: sensors.TemperaturesWithContext, Changed: n.touch,
 		OpenForWriting: func() error {

@@ -1,4 +1,4 @@
-package node
+package engine
 
 import (
 	"encoding/json"
@@ -16,7 +16,7 @@ func TestOurFilesAreToldByTheirModelsNames(t *testing.T) {
 			Loaded: []cluster.Loaded{{Name: "m_latest", ContextLength: 7}, {Name: "going_latest"}},
 		},
 	}
-	nameFiles(self, map[string]cluster.Model{"m_latest": {Name: "M:latest", Weights: "1", Size: 7}, "going_latest": {}, "not_listed": {Name: "x"}})
+	NameFiles(&self.EngineState, map[string]cluster.Model{"m_latest": {Name: "M:latest", Weights: "1", Size: 7}, "going_latest": {}, "not_listed": {Name: "x"}})
 	want := &cluster.Node{
 		EngineState: cluster.EngineState{
 			Models: []cluster.Model{{Name: "own", V1: json.RawMessage(`{"id":"own"}`)}, {Name: "M:latest", Weights: "1", Size: 7, Called: "m_latest", V1: json.RawMessage(`{"object":"model","id":"M:latest","n":1}`)}},

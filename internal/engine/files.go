@@ -1,0 +1,49 @@
+package engine
+
+import (
+	"encoding/json"
+	"slices"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// NameFiles gives the models that the node has put into an engine's Folder their names in the cluster. The engine calls them by their files.
+// A model without a name is still on its way, and is not told.
+func NameFiles(state *cluster.EngineState, files map[string]cluster.Model) {
+	var held []cluster.Model
+	for _, m := range state.Models {
+		of, ours := files[m.Name]
+		switch {
+		case ours && of.Name == "":
+			continue
+		case ours:
+			of.Called, of.V1 = m.Name, withID(m.V1, of.Name)
+			m = of
+		}
+		held = append(held, m)
+	}
+	var loaded []cluster.Loaded
+	for _, l := range state.Loaded {
+		of, ours := files[l.Name]
+		switch {
+		case ours && of.Name == "":
+			continue
+		case ours:
+			l.Name = of.Name
+		}
+		loaded = append(loaded, l)
+	}
+	state.Models, state.Loaded = slices.Clip(held), slices.Clip(loaded)
+}
+
+// withID returns an element of /v1/models with another id.
+func withID(element json.RawMessage, id string) json.RawMessage {
+	had := gjson.GetBytes(element, "id")
+	name, err := json.Marshal(id)
+	if err != nil || had.Index == 0 {
+		return element
+	}
+	return slices.Concat(element[:had.Index], name, element[had.Index+len(had.Raw):])
+}

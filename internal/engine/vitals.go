@@ -1,0 +1,40 @@
+package engine
+
+import "github.com/ollamamax/ollamamax/internal/cluster"
+
+// Vitals is what a node needs to notice faults of an engine.
+type Vitals struct {
+	cluster.Engine
+	Busy    bool   // it works for a client
+	Crashes int64  // see Engine.Crashes
+	Ended   string // see Engine.Ended
+	Loaded  []cluster.Loaded
+}
+
+// Vitals returns the engine's vitals now.
+func (e *Engine) Vitals() Vitals {
+	now := e.Status()
+	return Vitals{Engine: now.Engine, Busy: !e.Idle() && !e.Hangs(), Crashes: e.Crashes(), Ended: e.Ended(), Loaded: now.Loaded}
+}
+
+// RestartHarms reports whether a Restart would lose work now: a frozen engine answers again, or another one works for its node.
+func (e *Engine) RestartHarms(frozen bool) bool {
+	if frozen {
+		return e.Status().Engine.Condition == cluster.EngineReady
+	}
+	return e.Working()
+}
+
+// Listed returns the engine's models, or nil unless the engine is ready.
+func (e *Engine) Listed() []cluster.Model {
+	if now := e.Status(); now.Engine.Condition == cluster.EngineReady {
+		return now.Models
+	}
+	return nil
+}
+
+// Stored returns the engine's models. They are only sure if the engine is ready, and keeps models by name and digest.
+func (e *Engine) Stored() (models []cluster.Model, sure bool) {
+	now := e.Status()
+	return now.Models, now.Engine.Can().Stores && now.Engine.Condition == cluster.EngineReady
+}
