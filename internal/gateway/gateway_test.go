@@ -94,8 +94,10 @@ func (o inOrder) Acquire(_ context.Context, r *cluster.Request, tried []cluster.
 
 func (o inOrder) Try(_ *cluster.Request, tried []cluster.EngineID) *cluster.Lease {
 	for _, n := range o {
-		if !slices.Contains(tried, n.Main().ID()) {
-			return &cluster.Lease{Target: n.Main(), Done: func(cluster.Outcome) {}}
+		for t := range n.Targets() {
+			if !slices.Contains(tried, t.ID()) {
+				return &cluster.Lease{Target: t, Done: func(cluster.Outcome) {}}
+			}
 		}
 	}
 	return nil

@@ -24,7 +24,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
-// house is a gateway whose nodes are fake engines with the same models, asked in order.
+// house is a gateway with fake engines that have the same models, asked in order.
 type house struct {
 	url     string
 	engines []*enginetest.Server
@@ -36,13 +36,48 @@ type house struct {
 // models of the house: plain ones, some that think, one whose template closes what the assistant said.
 var houseModels = []enginetest.Model{{Name: "m"}, {Name: "thinks", Thinking: true}, {Name: "tools", Tools: true}, {Name: "bos", BOS: true}}
 
+// layout says which nodes have the engines of a house. The gateway's node is "a".
+type layout string
+
+const (
+	nodeForEach    layout = "a node for each engine"
+	allOnOwnNode   layout = "all on the own node"
+	allOnOtherNode layout = "all on another node"
+)
+
+// place returns the id of a house's engine. The first one of a node is its main engine.
+func (l layout) place(i int) cluster.EngineID {
+	if l == nodeForEach {
+		return cluster.EngineID{Node: cluster.NodeID(rune('a' + i))}
+	}
+	id := cluster.EngineID{Node: "a"}
+	if l == allOnOtherNode {
+		id.Node = "b"
+	}
+	if i > 0 {
+		id.Name = fmt.Sprint("card", i)
+	}
+	return id
+}
+
+func inEveryLayout(t *testing.T, test func(*testing.T, layout)) {
+	for _, l := range []layout{nodeForEach, allOnOwnNode, allOnOtherNode} {
+		t.Run(string(l), func(t *testing.T) { test(t, l) })
+	}
+}
+
 func newHouse(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Config)) *house {
+	t.Helper()
+	return nodeForEach.newHouse(t, n, cfg, engine)
+}
+
+func (l layout) newHouse(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Config)) *house {
 	t.Helper()
 	h := &house{leases: new(atomic.Int64)}
 	transport := &http.Transport{}
 	t.Cleanup(transport.CloseIdleConnections)
-	addrs := map[string]*url.URL{}
-	var nodes []*cluster.Node
+	addrs := map[cluster.EngineID]*url.URL{}
+	nodes := []*cluster.Node{{ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active}}
 	for i := range n {
 		config := enginetest.Config{Models: houseModels, Slots: 64}
 		if engine != nil {
@@ -51,7 +86,7 @@ func newHouse(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Co
 		e := enginetest.New(config)
 		server := httptest.NewServer(e)
 		t.Cleanup(server.Close)
-		id := string(rune('a' + i))
+		id := l.place(i)
 		u, err := url.Parse(server.URL)
 		if err != nil {
 			t.Fatal(err)
@@ -62,23 +97,29 @@ func newHouse(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Co
 		if kind == "" {
 			kind = cluster.Ollama
 		}
-		node := &cluster.Node{ID: cluster.NodeID(id), Name: id, Condition: cluster.Alive, State: cluster.Active,
-			EngineState: cluster.EngineState{
-				Engine: &cluster.Engine{Kind: kind, Condition: cluster.EngineReady, Version: "0.33.0",
-					Routes: []string{"/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/messages"}},
-			}}
+		state := cluster.EngineState{
+			Engine: &cluster.Engine{Name: id.Name, Kind: kind, Condition: cluster.EngineReady, Version: "0.33.0",
+				Routes: []string{"/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/messages"}},
+		}
 		if kind == cluster.OpenAI { // the fake is like a vLLM
-			node.Engine.Abilities = &cluster.Abilities{Continues: cluster.ByFlag}
+			state.Engine.Abilities = &cluster.Abilities{Continues: cluster.ByFlag}
 		}
 		for _, m := range houseModels {
 			digest := m.Name
 			if kind != cluster.Ollama {
 				digest = ""
 			}
-			node.Models = append(node.Models, cluster.Model{Name: m.Name, Digest: digest, Thinks: m.Thinking})
-			node.Loaded = append(node.Loaded, cluster.Loaded{Name: m.Name, ContextLength: 4096})
+			state.Models = append(state.Models, cluster.Model{Name: m.Name, Digest: digest, Thinks: m.Thinking})
+			state.Loaded = append(state.Loaded, cluster.Loaded{Name: m.Name, ContextLength: 4096})
 		}
-		nodes = append(nodes, node)
+		if nodes[len(nodes)-1].ID != id.Node {
+			nodes = append(nodes, &cluster.Node{ID: id.Node, Name: string(id.Node), Condition: cluster.Alive, State: cluster.Active})
+		}
+		if node := nodes[len(nodes)-1]; id.Name == "" {
+			node.EngineState = state
+		} else {
+			node.OtherEngines = append(node.OtherEngines, state)
+		}
 	}
 	v := cluster.NewView("a", time.Time{}, nodes)
 	config := Default()
@@ -87,11 +128,11 @@ func newHouse(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Co
 	if cfg != nil {
 		cfg(&config)
 	}
-	send := transportTo(transport, addrs)
+	own, peers := transportsTo(transport, addrs)
 	g, err := New(config, Deps{
 		Log: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry(), View: func() *cluster.View { return v },
 		Scheduler: counted{inOrder(nodes), h}, Waiting: func() map[string]int { return nil },
-		Engines: send, Peers: send, Refresh: func(context.Context, cluster.Target) {}, Stopping: func() bool { return false },
+		Engines: own, Peers: peers, Refresh: func(context.Context, cluster.Target) {}, Stopping: func() bool { return false },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -110,16 +151,19 @@ func newHouse(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Co
 	return h
 }
 
-// transportTo sends to the engine of the node that is the URL's host; "node" is the own one.
-func transportTo(to *http.Transport, addrs map[string]*url.URL) transport {
-	return func(r *http.Request) (*http.Response, error) {
-		id := r.URL.Host
-		if id == "" {
-			id = "a"
-		}
+// transportsTo returns the Engines and the Peers of node "a".
+func transportsTo(to *http.Transport, addrs map[cluster.EngineID]*url.URL) (own, peers transport) {
+	send := func(id cluster.EngineID, r *http.Request) (*http.Response, error) {
 		r.URL.Host, r.Host = addrs[id].Host, addrs[id].Host
 		return to.RoundTrip(r)
 	}
+	own = func(r *http.Request) (*http.Response, error) {
+		return send(cluster.EngineID{Node: "a", Name: r.URL.Host}, r)
+	}
+	peers = func(r *http.Request) (*http.Response, error) {
+		return send(cluster.EngineID{Node: cluster.NodeID(r.URL.Host), Name: r.Header.Get(engineHeader)}, r)
+	}
+	return own, peers
 }
 
 // counted counts the slots that are lent.
@@ -233,7 +277,15 @@ func bodyFor(path, model, prompt, more string) string {
 var generating = []string{"/api/generate", "/api/chat", "/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/messages"}
 
 func TestABrokenStreamGoesOnElsewhereWithoutALostOrDoubledCharacter(t *testing.T) {
-	h := newHouse(t, 3, nil, func(c *enginetest.Config) { c.Length = 40 })
+	inEveryLayout(t, aBrokenStreamGoesOnElsewhereWithoutALostOrDoubledCharacter)
+}
+
+func aBrokenStreamGoesOnElsewhereWithoutALostOrDoubledCharacter(t *testing.T, l layout) {
+	h := l.newHouse(t, 3, nil, func(c *enginetest.Config) { c.Length = 40 })
+	afters := []int{1, 2, 17, 39, 40}
+	if l != nodeForEach { // the place of the cut has nothing to do with the layout, and each freeze takes time
+		afters = []int{17}
+	}
 	for _, path := range generating {
 		body := bodyFor(path, "m", "tell me", `"stream":true`)
 		_, text := h.ask(t, path, body)
@@ -242,7 +294,7 @@ func TestABrokenStreamGoesOnElsewhereWithoutALostOrDoubledCharacter(t *testing.T
 			t.Fatalf("%s: the whole answer: %+v", path, want)
 		}
 		for _, kind := range []enginetest.FaultKind{enginetest.FaultReset, enginetest.FaultTruncate, enginetest.FaultError500, enginetest.FaultGarbage, enginetest.FaultFreeze} {
-			for _, after := range []int{1, 2, 17, 39, 40} {
+			for _, after := range afters {
 				t.Run(fmt.Sprint(path, " ", kind, " after ", after), func(t *testing.T) {
 					h.engines[0].SetFault(enginetest.Fault{Kind: kind, After: after})
 					defer h.engines[0].SetFault(enginetest.Fault{})
@@ -264,7 +316,11 @@ func TestABrokenStreamGoesOnElsewhereWithoutALostOrDoubledCharacter(t *testing.T
 }
 
 func TestAnAnswerThatIsWantedWholeIsMadeWhole(t *testing.T) {
-	h := newHouse(t, 3, nil, func(c *enginetest.Config) { c.Length = 60 })
+	inEveryLayout(t, anAnswerThatIsWantedWholeIsMadeWhole)
+}
+
+func anAnswerThatIsWantedWholeIsMadeWhole(t *testing.T, l layout) {
+	h := l.newHouse(t, 3, nil, func(c *enginetest.Config) { c.Length = 60 })
 	normal := regexp.MustCompile(`("created_at":)"[^"]*"|("(?:total|load|prompt_eval|eval)_duration":)\d+|"id":"[^"]*"|"created(?:_at)?":\d+|"completed_at":\d+`)
 	for _, path := range generating {
 		body := bodyFor(path, "m", "tell me", `"stream":false`)
@@ -309,6 +365,10 @@ func engineURL(t *testing.T, h *house, path string) string {
 }
 
 func TestThinkingToolsFormatsAndTokenizersGoOn(t *testing.T) {
+	inEveryLayout(t, thinkingToolsFormatsAndTokenizersGoOn)
+}
+
+func thinkingToolsFormatsAndTokenizersGoOn(t *testing.T, l layout) {
 	const tools = `"tools":[{"type":"function","function":{"name":"weather","parameters":{"type":"object"}}}]`
 	for _, tc := range []struct {
 		name, path, model, prompt, more string
@@ -336,7 +396,7 @@ func TestThinkingToolsFormatsAndTokenizersGoOn(t *testing.T) {
 		{"counts in the stream", "/v1/chat/completions", "m", "tell", `"stream_options":{"include_usage":true}`, false, []int{5, 40}},
 		{"counts in the stream of completions", "/v1/completions", "m", "tell", `"stream_options":{"include_usage":true}`, false, []int{5}},
 	} {
-		h := newHouse(t, 2, nil, func(c *enginetest.Config) { c.Length = 40; c.ClosesAssistant = tc.closes })
+		h := l.newHouse(t, 2, nil, func(c *enginetest.Config) { c.Length = 40; c.ClosesAssistant = tc.closes })
 		more := `"stream":true`
 		if tc.more != "" {
 			more += "," + tc.more
@@ -424,7 +484,11 @@ func TestAfterAWholeToolCallTheClientIsToldTheError(t *testing.T) {
 }
 
 func TestAStreamGoesOnThreeTimesAndThenSaysWhyNot(t *testing.T) {
-	h := newHouse(t, 5, nil, func(c *enginetest.Config) { c.Length = 60 })
+	inEveryLayout(t, aStreamGoesOnThreeTimesAndThenSaysWhyNot)
+}
+
+func aStreamGoesOnThreeTimesAndThenSaysWhyNot(t *testing.T, l layout) {
+	h := l.newHouse(t, 5, nil, func(c *enginetest.Config) { c.Length = 60 })
 	body := bodyFor("/api/chat", "m", "tell me", "")
 	_, text := h.ask(t, "/api/chat", body)
 	want := listen(t, "/api/chat", text)
@@ -477,8 +541,12 @@ func TestATerminalRecordReachesTheClientOnce(t *testing.T) {
 }
 
 func TestEnginesOfOpenAIsRoutesGoOn(t *testing.T) {
+	inEveryLayout(t, enginesOfOpenAIsRoutesGoOn)
+}
+
+func enginesOfOpenAIsRoutesGoOn(t *testing.T, l layout) {
 	for _, kind := range []enginetest.Kind{enginetest.KindLlamaServer, enginetest.KindOpenAI} {
-		h := newHouse(t, 2, nil, func(c *enginetest.Config) { c.Kind = kind; c.Length = 40 })
+		h := l.newHouse(t, 2, nil, func(c *enginetest.Config) { c.Kind = kind; c.Length = 40 })
 		for _, path := range []string{"/v1/chat/completions", "/v1/completions"} {
 			body := bodyFor(path, "m", "tell me", `"stream":true,"temperature":0,"max_tokens":40`)
 			_, text := h.ask(t, path, body)
