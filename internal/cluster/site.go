@@ -60,7 +60,7 @@ func MarkTwins(nodes []*Node) {
 func (t Target) markTwin(earlier []Target) {
 	t.SameAs, t.Standby = "", false
 	for _, first := range earlier {
-		if !sameSite(first, t) || !sameModels(first.Models, t.Models) {
+		if !first.IsSameServer(t) {
 			continue
 		}
 		works := first.Node.Condition == Alive && first.Serves()
@@ -73,11 +73,16 @@ func (t Target) markTwin(earlier []Target) {
 	}
 }
 
-// sameSite reports whether two engines with the same port have the same address.
+// IsSameServer reports whether two engines are known to be one server.
+func (t Target) IsSameServer(other Target) bool {
+	return t.Engine != nil && other.Engine != nil && sameSite(t, other) && sameModels(t.Models, other.Models)
+}
+
+// sameSite reports whether two engines have the same address.
 func sameSite(a, b Target) bool {
 	x, y := a.Engine.Site, b.Engine.Site
 	switch {
-	case x.Path != y.Path || x.IP == "" || y.IP == "":
+	case x == nil || y == nil || x.Port != y.Port || x.Path != y.Path || x.IP == "" || y.IP == "":
 		return false
 	case x.Machine != "" && y.Machine != "":
 		return x.Machine == y.Machine && (x.IP == y.IP || isLoopback(x.IP) != isLoopback(y.IP))

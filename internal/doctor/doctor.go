@@ -61,6 +61,7 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 		diagnoseSplitModels(n, add)
 		diagnoseDisk(n, add)
 	}
+	diagnoseSharedEngines(s.Nodes, add)
 	diagnoseContexts(s.Nodes, add)
 	diagnoseEditions(s.Nodes, add)
 	diagnoseVersions(s, add)

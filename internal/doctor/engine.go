@@ -36,6 +36,20 @@ func diagnoseEngine(t cluster.Target, add addFunc) {
 	}
 }
 
+// diagnoseSharedEngines names machines whose main engine is that of another one. The cluster counts its slots and its copies twice.
+func diagnoseSharedEngines(nodes []*cluster.Node, add addFunc) {
+	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool { return n.Condition == cluster.Dead })
+	for i, n := range nodes {
+		first := slices.IndexFunc(nodes[:i], func(other *cluster.Node) bool { return other.Main().IsSameServer(n.Main()) })
+		if first < 0 {
+			continue
+		}
+		address := n.Engine.Site.Address()
+		add(n.Name, fmt.Sprintf("its engine at %s is also that of %s, so the cluster counts each of its models as two copies", address, nodes[first].Name),
+			"Give one of them an engine of its own, or start it with --engine none")
+	}
+}
+
 // Running is an engine that answers on this machine.
 type Running struct {
 	URL, Called string

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -20,6 +21,26 @@ func TestOnlyEnginesThatNobodyHasAddedAreOffered(t *testing.T) {
 	}
 	found := DiagnoseAdded(api.Status{Self: "a", Nodes: []*cluster.Node{self}}, running, nil)
 	if len(found) != 1 || found[0].Problem() || !strings.Contains(found[0].What, "`ollamamax engine add http://127.0.0.1:8000`") {
+		t.Errorf("%q", found)
+	}
+}
+
+func TestTwoMachinesWithOneMainEngineAreNamed(t *testing.T) {
+	with := func(name string, site *cluster.Site) *cluster.Node {
+		state := cluster.EngineState{Engine: &cluster.Engine{Condition: cluster.EngineReady, Site: site}}
+		return &cluster.Node{ID: cluster.NodeID(name), Name: name, Condition: cluster.Alive, State: cluster.Active, EngineState: state}
+	}
+	box := &cluster.Site{Host: "box", Port: "11434", IP: "192.0.2.9"}
+	nodes := []*cluster.Node{
+		with("a", box), with("older", nil), with("b", box), {Name: "door"},
+		with("c", &cluster.Site{Port: "11434", IP: "127.0.0.1", Machine: "c"}),
+		with("d", &cluster.Site{Port: "11434", IP: "127.0.0.1", Machine: "d"}),
+		with("e", &cluster.Site{Port: "11435", IP: box.IP}),
+	}
+	found := slices.DeleteFunc(Diagnose(api.Status{Nodes: nodes}, api.Network{}, nil), func(f Finding) bool {
+		return !strings.Contains(f.What, "two copies")
+	})
+	if len(found) != 1 || found[0].Where != "b" || !found[0].Problem() || !strings.Contains(found[0].What, "box:11434 is also that of a,") {
 		t.Errorf("%q", found)
 	}
 }
