@@ -126,6 +126,14 @@ func (p *prompt) endsWithAssistant() bool {
 	return last.role == assistantRole && len(last.calls) == 0
 }
 
+// dropEmptyBeginning removes an empty beginning of the answer, which some clients send as a placeholder. For such a turn, a llama-server
+// does not write that the assistant speaks next.
+func (p *prompt) dropEmptyBeginning() {
+	if last := len(p.turns) - 1; p.continues && last > 0 && len(p.turns[last].content)+len(p.turns[last].thinking) == 0 {
+		p.turns, p.continues = p.turns[:last], false
+	}
+}
+
 // conversation returns the turns, for a form that cannot complete a text.
 func (p *prompt) conversation() []turn {
 	switch {

@@ -44,6 +44,7 @@ func readPrompt(form Form, body rawjson.Value, hold func(int64) error) *prompt {
 		r.turns = slices.Insert(r.turns, 0, turn{role: systemRole, content: r.system})
 	}
 	if r.err == nil {
+		r.dropEmptyBeginning()
 		r.joinSystemTurns()
 		if form == Messages || form == Responses {
 			r.joinUserTurns()
