@@ -64,6 +64,21 @@ func (a *answer) runnerError() error {
 	return runnerError(cmp.Or(gjson.GetBytes(body, "error.message").Str, gjson.GetBytes(body, "error").Str))
 }
 
+// correctStatus gives an error that came with status 200 the status of an error. So another engine is asked, and the client's library
+// does not take it for an answer. A failed response of /v1/responses has status 200 by right.
+func (a *answer) correctStatus() {
+	body := (*a.buf)[:a.n]
+	if a.resp.StatusCode != http.StatusOK || a.err != io.EOF || a.n > maxErrorBody || !dialect.SaysError(body) {
+		return
+	}
+	if gjson.GetBytes(body, "object").Str != "response" {
+		a.resp.StatusCode, _ = dialect.OpenAIDialect.Reword(http.StatusOK, body)
+	}
+}
+
+// maxErrorBody is the size in bytes up to which a response with status 200 is searched for an error.
+const maxErrorBody = 64 << 10
+
 // refusedError is why a node refused a request.
 type refusedError string
 
@@ -156,6 +171,7 @@ func (g *Gateway) begin(ctx context.Context, x *exchange, req *request, a *answe
 		err = a.readUntil(func(dialect.Event) (bool, error) { return true, nil })
 	case req.Infers && !req.local && !inPieces:
 		if err = a.readWhole(g.cfg().Resume.MaxBytes, generates); err == nil {
+			a.correctStatus()
 			err = a.runnerError()
 		}
 	default:

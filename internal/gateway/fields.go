@@ -31,7 +31,7 @@ func (req *request) readFields(text []byte) error {
 		req.replace(text[:len(text)-len(rest)])
 	}
 	req.malformed = !object.IsObject()
-	fields := 0
+	fields, promptOnV1 := 0, req.Infers && dialect.DialectOf(req.Path) != dialect.OllamaDialect
 	for key, value := range object.Members {
 		if fields++; fields > maxFields || len(key) > maxName {
 			return badRequest(fmt.Sprintf("request body has more than %d fields, or a field's name is longer than %d bytes", maxFields, maxName))
@@ -43,6 +43,9 @@ func (req *request) readFields(text []byte) error {
 		req.readSetting(name, value)
 		if req.Infers {
 			req.readPrompt(name, value)
+		}
+		if promptOnV1 {
+			req.readForHolders(name, value)
 		}
 		req.saysMore = req.saysMore || !value.IsEmpty() && !unloadFields.has(name)
 	}
@@ -120,13 +123,6 @@ func (req *request) readSetting(name string, value rawjson.Value) {
 		req.format = !value.IsNull() && string(value) != `""`
 	case "text":
 		req.format = req.format || value.Get("format") != nil
-	case "grammar", "json_schema", "guided_json", "guided_regex", "guided_choice", "guided_grammar", "structured_outputs",
-		"chat_template_kwargs", "continue_final_message", "lora", "id_slot", "previous_response_id", "conversation":
-		req.oneKind = req.oneKind || !value.IsEmpty()
-	case "n":
-		req.oneKind = req.oneKind || tokens(value) > 1
-	case "tool_choice":
-		req.oneKind = req.oneKind || !value.IsEmpty() && string(value) != `"auto"` && string(value.Get("type")) != `"auto"`
 	case "files", "adapters", "draft_files":
 		req.hasFiles = req.hasFiles || !value.IsNull()
 	}

@@ -67,6 +67,8 @@ func anotherMayAccept(req *request, a *answer) bool {
 		return (status == http.StatusUnauthorized || status == http.StatusForbidden) && len(req.view.Holders(req.Key())) > 0
 	case status == http.StatusNotImplemented && !a.target.Engine.Can().Stores: // that depends on the engine's flags
 		return true
+	case req.followsUp: // another engine may have stored the earlier response
+		return status == http.StatusBadRequest || status == http.StatusNotFound
 	case req.Accepts != cluster.AnyEngine || req.Pinned:
 		return false
 	}

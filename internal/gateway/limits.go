@@ -142,7 +142,7 @@ func (g *Gateway) book(x *exchange) {
 	x.counted = false
 	model, spent := "", x.believable(x.spent.total(time.Since(x.began)))
 	if x.spent.worked.Load() || spent.Left {
-		model = cluster.CanonicalModel(x.model)
+		model, _ = g.deps.View().Lookup(x.model)
 	}
 	g.deps.Ledger.End(cluster.CallerOf(x.r.Context()), machine(x.r), model, spent)
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // extraRoutes returns the routes that name a model, and that only some engines have.
@@ -53,20 +52,6 @@ func impliedModel(v *cluster.View, req *request) (string, error) {
 		return name, nil
 	}
 	return "", whyUnheld(v, req)
-}
-
-// accepts returns which holders of the model's name may answer the request.
-func (req *request) accepts() cluster.Accepts {
-	_, generates := dialect.FormOf(req.Path)
-	switch {
-	case req.route.changes:
-		return cluster.ChosenModel
-	case !generates && (req.embeds() || cluster.ModelRouteAt(req.Path).Exact):
-		return cluster.ExactModel
-	case generates && !req.oneKind && !req.setsContext && req.Runner == 0 && !req.Loads:
-		return cluster.AnyEngine
-	}
-	return cluster.ChosenFirst
 }
 
 // flows tells whether the answer of a route that does not generate must pass while it arrives: sound, or events.

@@ -26,7 +26,10 @@ type request struct {
 	oddModel    bool     // the field "model" is repeated or spelled otherwise, so engines differ in how they read it
 	malformed   bool     // the body is JSON but no object, or a name is no text: the engine answers with the error
 
-	oneKind  bool // a field asks for something that other kinds of engine would ignore
+	oneKind   bool // a field asks for something that other kinds of engine may ignore
+	unstored  bool // the client of /v1/responses says that no engine need store the response
+	followsUp bool // the request needs a response that an engine has stored
+
 	stream   bool // the client wants a stream
 	unload   bool // the engine is to unload the model afterwards
 	saysMore bool // a field that is not one of unloadFields has a value
