@@ -15,7 +15,7 @@ const engineDownFor = 10 * time.Second
 // is well, gets no remedy, and does not count as ill.
 func (f Facts) addedEngines(n *cluster.Node) (found []*finding) {
 	for t := range n.Targets() {
-		if t.IsMain() || t.IsReserve() || !f.troubled(t) {
+		if t.IsMain() || !f.troubled(t) {
 			continue
 		}
 		down := newFinding(cluster.AddedEngineDown, "", nil, string(n.ID), t.Engine.Name)
@@ -33,6 +33,9 @@ func (f Facts) addedEngines(n *cluster.Node) (found []*finding) {
 
 // troubled reports whether an added engine has a fault that no other finding shows. A silent engine may only be slow.
 func (f Facts) troubled(t cluster.Target) bool {
+	if r := t.Engine.Reserve; r != nil && (r.Cause == cluster.CauseKeyRefused || r.Cause == cluster.CauseHangs) {
+		return true
+	}
 	if t.Engine.Condition != cluster.EngineDown || t.Engine.Cause == cluster.CauseNotAsked || t.SameAs != "" {
 		return false
 	}
@@ -43,6 +46,12 @@ func (f Facts) troubled(t cluster.Target) bool {
 
 // ofEngine fills in the words for an added engine.
 func (w *words) ofEngine(v *cluster.View, t cluster.Target) {
+	if t.IsReserve() {
+		what, remedy := t.ReserveTrouble()
+		w.what, w.cause = "The reserve "+t.Name()+" "+Clean(what), "The cause is outside this cluster"
+		w.cluster, w.person = "Prompts that it does not answer wait for an own machine, or fail if none has the model", plaintext.Capital(remedy)
+		return
+	}
 	w.what, w.person = "The engine "+t.Name()+" is not running", plaintext.Capital(t.HowToMend())
 	if t.Engine.Cause != cluster.CauseRefused {
 		w.what, w.cause = "The engine "+t.Name()+" cannot be used", plaintext.Capital(Clean(t.Engine.Why))

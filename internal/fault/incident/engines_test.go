@@ -42,3 +42,25 @@ func TestAMachineWithSeveralEnginesFailsOnce(t *testing.T) {
 		t.Errorf("%+v", all)
 	}
 }
+
+func TestAReserveIsNamedIfSomebodyMustAct(t *testing.T) {
+	for cause, want := range map[cluster.Cause]string{
+		cluster.CauseKeyRefused: "The reserve b/vllm refuses the key that this cluster has for it",
+		cluster.CauseHangs:      "The reserve b/vllm hangs",
+		cluster.CauseThrottled:  "",
+		cluster.CauseUsedUp:     "",
+	} {
+		w := newWorld("self", "b", "c")
+		addEngine(w.node("b"), cluster.EngineReady)
+		e := w.node("b").OtherEngines[0].Engine
+		e.Cause, e.Reserve = "", &cluster.Reserve{Cause: cause, Why: "hangs"}
+		w.pass(time.Minute)
+		got := ""
+		for _, incident := range w.book.list() {
+			got += incident.What
+		}
+		if got != want {
+			t.Errorf("%s: %q", cause, got)
+		}
+	}
+}
