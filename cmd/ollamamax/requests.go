@@ -47,7 +47,7 @@ func printRequests(w *tabwriter.Writer, requests []api.Request) {
 			total = time.Since(r.Since)
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", r.Since.Local().Format(time.TimeOnly), r.Caller, r.Asked, r.Model,
-			progressText(r), cmp.Or(engineName(r.Node, r.Engine), "-"), seconds(time.Duration(r.Waited)), seconds(time.Duration(r.First)), seconds(total), r.Why)
+			progressText(r), cmp.Or(engineText(r.Node, r.Engine), "-"), seconds(time.Duration(r.Waited)), seconds(time.Duration(r.First)), seconds(total), r.Why)
 	}
 }
 
@@ -84,17 +84,9 @@ func explainCommand() *cobra.Command {
 			if d, err := time.ParseDuration(c.Score); err == nil && c.Why == "" {
 				takes = seconds(d)
 			}
-			fmt.Fprintf(w, "%s\t%s\t%d of %d\t%s\t%s\n", engineName(c.Node, c.Engine), model, c.Busy, c.Slots, takes, c.Why)
+			fmt.Fprintf(w, "%s\t%s\t%d of %d\t%s\t%s\n", engineText(c.Node, c.Engine), model, c.Busy, c.Slots, takes, c.Why)
 		}
 	})
-}
-
-// engineName returns the same as cluster.Target.Name.
-func engineName(node, engine string) string {
-	if engine == "" {
-		return node
-	}
-	return node + "/" + engine
 }
 
 // progressText describes a request's state, such as "waiting, place 2" or "failed (503)".
