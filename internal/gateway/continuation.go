@@ -272,7 +272,9 @@ func (s *stream) facts(ctx context.Context, lease *cluster.Lease) (resume.Facts,
 			return resume.Facts{}, err
 		}
 		if !more || verbose {
-			s.g.shown.Store(model.Digest, facts)
+			if !lease.IsReserve() { // its word must not count for own engines
+				s.g.shown.Store(model.Digest, facts)
+			}
 			return facts, nil
 		}
 	}

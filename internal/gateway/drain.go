@@ -104,6 +104,7 @@ func (s *stream) move(from cluster.Target) (*rest, error) {
 	ctx, cancel := context.WithCancelCause(s.x.ctx) // the rest lives as long as the request
 	late := time.AfterFunc(s.g.cfg().Resume.Wait, func() { cancel(errLate) })
 	r := s.restRequest(modelDigest(from, s.req.Key()), s.window(from))
+	r.Leaving = cluster.Stays // the drained machine still works
 	tried := []cluster.EngineID{from.ID()}
 	var last error
 	for ctx.Err() == nil && !s.unmovable {

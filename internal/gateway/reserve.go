@@ -168,7 +168,7 @@ func (s *stream) mayStartOverOutside() bool {
 func (g *Gateway) withReserves(x *exchange, req *request, home *refusal) error {
 	v := g.deps.View()
 	var reasons []string
-	usedUp := true
+	usedUp, limited, noRoute := true, true, true // of all reserves
 	for _, r := range v.InReserves(req.Key()) {
 		switch why := v.WhyNotReserve(r, &req.Request); {
 		case why != "":
@@ -176,7 +176,10 @@ func (g *Gateway) withReserves(x *exchange, req *request, home *refusal) error {
 		case req.reserveErr != nil && slices.Contains(req.tried, r.ID()):
 			reasons = append(reasons, fmt.Sprintf("asking the reserve %s failed: %v", r.Engine.Name, req.reserveErr))
 		}
-		usedUp = usedUp && r.Engine.Reserve.Cause == cluster.CauseUsedUp
+		state := r.Engine.Reserve
+		usedUp = usedUp && state.Cause == cluster.CauseUsedUp
+		limited = limited && state.Closed && (state.Cause == cluster.CauseUsedUp || state.Cause == cluster.CauseThrottled)
+		noRoute = noRoute && r.Engine.RouteFor(&req.Request) == ""
 	}
 	if len(reasons) == 0 || home.status == http.StatusBadRequest {
 		return home
@@ -188,10 +191,15 @@ func (g *Gateway) withReserves(x *exchange, req *request, home *refusal) error {
 	}
 	both = refusal{status: http.StatusServiceUnavailable,
 		message: fmt.Sprintf("no own machine has the model '%s', and %s", shown(req.Model, 200), strings.Join(reasons, "; "))}
-	if usedUp {
+	switch {
+	case noRoute:
+		both.status = noRouteStatus(req)
+	case usedUp:
 		both.status = http.StatusTooManyRequests
 		x.w.Header().Set("Retry-After", strconv.FormatInt(inSeconds(cluster.UntilTomorrow(time.Now())), 10))
 		x.w.Header().Set("X-Should-Retry", "false") // as for a key's limit
+	case limited:
+		both.status = http.StatusTooManyRequests
 	}
 	return &both
 }

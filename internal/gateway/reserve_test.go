@@ -274,6 +274,10 @@ func TestASlowButHealthyClusterSendsNothingOut(t *testing.T) {
 		"starting": func(a, _ *cluster.Node) { a.Engine.Condition = cluster.EngineStarting },
 		"silent":   func(a, _ *cluster.Node) { a.Engine.Condition = cluster.EngineSilent },
 		"suspect":  func(a, _ *cluster.Node) { a.Condition, a.LastSeen = cluster.Suspect, time.Now() },
+		"starting, before its first list": func(a, _ *cluster.Node) {
+			a.Engine.Condition, a.Models, a.Loaded = cluster.EngineStarting, nil, nil
+		},
+		"slow with its first list": slowWithFirstList,
 		"asleep": func(a, _ *cluster.Node) {
 			a.Condition, a.Asleep, a.Sleep = cluster.Dead, true, &cluster.Sleep{WakeSeconds: 60}
 		},
@@ -292,6 +296,36 @@ func TestASlowButHealthyClusterSendsNothingOut(t *testing.T) {
 			})
 		})
 	}
+}
+
+func slowWithFirstList(a, _ *cluster.Node) {
+	a.Engine.Condition, a.Engine.Cause, a.Models, a.Loaded = cluster.EngineDown, cluster.CauseNotAsked, nil, nil
+}
+
+func TestAnEngineThatNeverListsItsModelsDelaysOnlyTheFirstRequests(t *testing.T) {
+	inHousehold(t, func(t *testing.T, h *household) {
+		h.set(slowWithFirstList)
+		h.expect(h.begin(errand{model: "far"}), answered{"office", homeLimit, "office"})
+		h.expect(h.begin(errand{model: "far"}), answered{"office", 0, "office"})
+	})
+}
+
+// Clients repeat a request after a 503, and slow down after a 429.
+func TestTheStatusTellsWhyAReserveCannotAnswer(t *testing.T) {
+	inHousehold(t, func(t *testing.T, h *household) {
+		for path, want := range map[string]int{"/v1/messages/count_tokens": 404, "/v1/audio/speech": 404} {
+			if w := h.ask(errand{path: path, model: "far"}); w.Code != want || !strings.Contains(w.Body.String(), "office has no route") {
+				t.Errorf("%s: %d %s", path, w.Code, w.Body)
+			}
+		}
+		h.office = func(*http.Request) (*http.Response, error) { return respond(429, "no", "Retry-After", "60"), nil }
+		for i := range 2 { // the second is not sent
+			if w := h.ask(errand{model: "far"}); w.Code != http.StatusTooManyRequests || len(h.outside) != 1 {
+				t.Errorf("request %d: %d %s", i, w.Code, w.Body)
+			}
+			h.set(h.change)
+		}
+	})
 }
 
 func TestAWaitBeyondTheLimitEndsAtTheReserve(t *testing.T) {
@@ -510,8 +544,37 @@ func TestAnAnswerThatMovesToTheReserveSaysSoInATrailer(t *testing.T) {
 			if resp.Header.Get(reserveHeader) != "" || resp.Trailer.Get(reserveHeader) != want || strings.Contains(w.Body.String(), `"ice"`) != (want != "") {
 				t.Errorf("digest %s: %v, trailer %v: %s", digest, resp.Header, resp.Trailer, w.Body)
 			}
+			if _, kept := h.a.shown.Load("1"); kept {
+				t.Error("the reserve's description of a model counts for the own engines")
+			}
 		})
 	}
+}
+
+func TestAnAnswerOnADrainedMachineEndsAtHome(t *testing.T) {
+	inHousehold(t, func(t *testing.T, h *household) {
+		go h.a.Run(t.Context())
+		h.home = func(*http.Request) (*http.Response, error) {
+			h.set(func(a, _ *cluster.Node) { a.State = cluster.Draining })
+			resp := writtenBy("home", time.Second)
+			last := resp.Body
+			body, engine := io.Pipe()
+			resp.Body, resp.ContentLength = body, -1
+			go func() {
+				defer engine.Close()
+				for range 2 * h.a.cfg().Resume.DrainGrace / time.Second {
+					fmt.Fprintln(engine, `{"model":"m","response":"word ","done":false}`)
+					time.Sleep(time.Second)
+				}
+				_, _ = io.Copy(engine, last)
+			}()
+			return resp, nil
+		}
+		if w := h.ask(errand{}); !strings.Contains(w.Body.String(), "home") {
+			t.Errorf("%d %s", w.Code, w.Body)
+		}
+		h.expectNothingLeft()
+	})
 }
 
 func TestAWholeAnswerThatBreaksAtHomeStartsOverAtTheReserve(t *testing.T) {

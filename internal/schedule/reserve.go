@@ -17,6 +17,8 @@ import (
 type outside struct {
 	reserves    map[cluster.EngineID]*reserveState
 	silentSince map[cluster.EngineID]time.Time // of own engines
+	// unlistedSince is the latest time at which an own engine was newly found without its first list of models; zero if none is.
+	unlistedSince time.Time
 }
 
 // reserveState is this gateway's use of one reserve. The reserve's node refuses requests when it has enough: see cluster.ErrReserveFull.
@@ -107,7 +109,10 @@ func (s *Scheduler) leaveIfAlone(
 	if r.Warm {
 		return nil, offers, later
 	}
-	lease, full := s.leaveBy(round, r, tried, func(reserve *cluster.Reserve) string { return s.whyAlone(round, r, tried, reserve) })
+	lease, full := s.leaveBy(round, r, tried, func(reserve *cluster.Reserve) string {
+		later = later || s.awaitsList(round, r, reserve)
+		return s.whyAlone(round, r, tried, reserve)
+	})
 	return lease, offers, later || full
 }
 
@@ -118,6 +123,9 @@ func onlyOutside(v *cluster.View, r *cluster.Request) bool {
 
 // whyAlone returns why no own engine can serve the request, or "" if one can or soon may.
 func (s *Scheduler) whyAlone(round *round, r *cluster.Request, tried []cluster.EngineID, reserve *cluster.Reserve) string {
+	if s.awaitsList(round, r, reserve) {
+		return ""
+	}
 	why := "no own machine has the model"
 	for _, replica := range round.view.Holders(r.Key()) {
 		if r.Pinned && replica.Model.Kin() != r.Digest {
@@ -129,6 +137,27 @@ func (s *Scheduler) whyAlone(round *round, r *cluster.Request, tried []cluster.E
 		why = "all own machines with the model are down"
 	}
 	return why
+}
+
+// awaitsList reports whether a prompt stays because an own engine has not told its models yet. That engine may have the model. It gets
+// the reserve's limit once, not for each request: it may never answer.
+func (s *Scheduler) awaitsList(round *round, r *cluster.Request, reserve *cluster.Reserve) bool {
+	if s.outside.unlistedSince.IsZero() || r.Urgent || !r.Infers && !cluster.ModelRouteAt(r.Path).Extra {
+		return false
+	}
+	rest := s.maxWait(reserve) - round.now.Sub(s.outside.unlistedSince)
+	if rest > 0 {
+		round.recheckIn = min(round.recheckIn, rest)
+	}
+	return rest > 0
+}
+
+// isUnlisted reports whether an own engine that may be healthy has not told its models yet, as after the start of its node.
+func isUnlisted(t cluster.Target) bool {
+	if len(t.Models) > 0 || t.IsReserve() || t.Node.Condition == cluster.Dead || t.Node.State != cluster.Active {
+		return false
+	}
+	return t.Engine.Cause == cluster.CauseNotAsked || servesSoon(t) || t.Engine.Condition == cluster.EngineSilent
 }
 
 // isDown reports whether a request cannot count on an own replica. failed says that the request has been there.
@@ -149,14 +178,21 @@ func (s *Scheduler) isDown(round *round, replica cluster.Replica, r *cluster.Req
 // noteSilentEngines records since when own engines have not even answered their nodes. They may only be slow, but not beyond the limit.
 func (s *Scheduler) noteSilentEngines(now time.Time) {
 	v, before := s.deps.View(), s.outside.silentSince
-	if s.outside.silentSince = nil; len(v.Reserves()) == 0 {
+	s.outside.silentSince, s.outside.unlistedSince = nil, time.Time{}
+	if len(v.Reserves()) == 0 {
 		return
 	}
 	s.outside.silentSince = map[cluster.EngineID]time.Time{}
 	for _, n := range v.Nodes {
 		for t := range n.Targets() {
-			if t.Engine.Condition == cluster.EngineSilent {
-				s.outside.silentSince[t.ID()] = cmp.Or(before[t.ID()], now)
+			unlisted := isUnlisted(t)
+			if !unlisted && t.Engine.Condition != cluster.EngineSilent {
+				continue
+			}
+			since := cmp.Or(before[t.ID()], now)
+			s.outside.silentSince[t.ID()] = since
+			if unlisted && since.After(s.outside.unlistedSince) {
+				s.outside.unlistedSince = since
 			}
 		}
 	}
