@@ -99,7 +99,7 @@ func (h *household) set(change func(a, b *cluster.Node)) {
 		return cluster.Model{Name: name, Digest: digest, Context: 4096,
 			Tags: fmt.Appendf(nil, `{"name":%q}`, name), V1: fmt.Appendf(nil, `{"id":%q}`, name)}
 	}
-	for id, view := range h.views {
+	for _, id := range []cluster.NodeID{"a", "b"} { // a knows its own engine first, as a real node does
 		nodes := testNodes("a", "b")
 		a, b := nodes[0], nodes[1]
 		a.Models, a.Loaded, a.Slots.Total = []cluster.Model{model("m", "1")}, []cluster.Loaded{{Name: "m", ContextLength: 4096}}, 1
@@ -113,7 +113,7 @@ func (h *household) set(change func(a, b *cluster.Node)) {
 		}}
 		change(a, b)
 		h.guard.Describe(b.OtherEngines)
-		view.Store(cluster.NewView(id, time.Now(), nodes))
+		h.views[id].Store(cluster.NewView(id, time.Now(), nodes))
 	}
 	h.change = change
 	for _, s := range h.plans {
@@ -278,6 +278,9 @@ func TestASlowButHealthyClusterSendsNothingOut(t *testing.T) {
 			a.Engine.Condition, a.Models, a.Loaded = cluster.EngineStarting, nil, nil
 		},
 		"slow with its first list": slowWithFirstList,
+		"not asked yet, with the models that its node remembers": func(a, _ *cluster.Node) {
+			a.Engine.Condition, a.Engine.Cause = cluster.EngineDown, cluster.CauseNotAsked
+		},
 		"asleep": func(a, _ *cluster.Node) {
 			a.Condition, a.Asleep, a.Sleep = cluster.Dead, true, &cluster.Sleep{WakeSeconds: 60}
 		},

@@ -154,10 +154,13 @@ func (s *Scheduler) awaitsList(round *round, r *cluster.Request, reserve *cluste
 
 // isUnlisted reports whether an own engine that may be healthy has not told its models yet, as after the start of its node.
 func isUnlisted(t cluster.Target) bool {
-	if len(t.Models) > 0 || t.IsReserve() || t.Node.Condition == cluster.Dead || t.Node.State != cluster.Active {
+	if t.IsReserve() || t.Node.Condition == cluster.Dead || t.Node.State != cluster.Active {
 		return false
 	}
-	return t.Engine.Cause == cluster.CauseNotAsked || servesSoon(t) || t.Engine.Condition == cluster.EngineSilent
+	if t.Engine.Cause == cluster.CauseNotAsked { // it counts as down, and its node may remember models
+		return true
+	}
+	return len(t.Models) == 0 && (servesSoon(t) || t.Engine.Condition == cluster.EngineSilent)
 }
 
 // isDown reports whether a request cannot count on an own replica. failed says that the request has been there.

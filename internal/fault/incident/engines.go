@@ -48,7 +48,7 @@ func (f Facts) troubled(t cluster.Target) bool {
 func (w *words) ofEngine(v *cluster.View, t cluster.Target) {
 	if t.IsReserve() {
 		what, remedy := t.ReserveTrouble()
-		w.what, w.cause = "The reserve "+t.Name()+" "+Clean(what), "The cause is outside this cluster"
+		w.what, w.cause = "The reserve "+t.Name()+" "+Clean(what), "Its owner has changed something, or the way to it has failed"
 		w.cluster, w.person = "Prompts that it does not answer wait for an own machine, or fail if none has the model", plaintext.Capital(remedy)
 		return
 	}
