@@ -11,31 +11,49 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh"
 )
 
-// reportingLargeEntry returns entry, and keeps it within its limit. The heartbeats do not send a larger entry, so the other nodes would hear
-// nothing new of this one. It logs when the entry grows past the limit.
-func reportingLargeEntry(log *slog.Logger, entry func() (uint64, []byte)) func() (uint64, []byte) {
-	var mu sync.Mutex
-	var shortened []byte // nil while the entry fits
-	var shortenedVersion uint64
-	return func() (uint64, []byte) {
-		mu.Lock()
-		defer mu.Unlock()
-		version, data := entry()
-		if len(data) <= mesh.MaxEntry {
-			shortened = nil
-			return version, data
-		}
-		if first := shortened == nil; first || version != shortenedVersion {
-			var engines []string
-			shortened, engines = withoutLargestLists(data)
-			shortenedVersion = version
-			if first {
-				log.Error("cannot send the list of an engine's models to the others: delete some models", "engines", engines,
-					"err", bounded.TooLarge(mesh.MaxEntry))
-			}
-		}
-		return version, shortened
+// entryLimit keeps this node's entry within its limit. The heartbeats do not send a larger entry, so the other nodes would hear nothing
+// new of this one.
+type entryLimit struct {
+	log     *slog.Logger
+	entry   func() (version uint64, data []byte)
+	changes func(since uint64) (version uint64, data []byte)
+
+	mu               sync.Mutex
+	shortened        []byte // nil while the entry fits
+	shortenedVersion uint64 // the last version that did not fit
+}
+
+// Entry returns the entry, or a shorter one. It logs when the entry grows past the limit.
+func (l *entryLimit) Entry() (uint64, []byte) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	version, data := l.entry()
+	if len(data) <= mesh.MaxEntry {
+		l.shortened = nil
+		return version, data
 	}
+	if first := l.shortened == nil; first || version != l.shortenedVersion {
+		var engines []string
+		l.shortened, engines = withoutLargestLists(data)
+		l.shortenedVersion = version
+		if first {
+			l.log.Error("cannot send the list of an engine's models to the others: delete some models", "engines", engines,
+				"err", bounded.TooLarge(mesh.MaxEntry))
+		}
+	}
+	return version, l.shortened
+}
+
+// Changes returns the changes after a version. They are changes of the whole entry, so it returns none if an entry since then was shortened.
+func (l *entryLimit) Changes(since uint64) (uint64, []byte) {
+	version, data := l.changes(since)
+	l.Entry() // notes whether the newest entry fits
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.shortenedVersion >= since {
+		return version, nil
+	}
+	return version, data
 }
 
 // withoutLargestLists takes the models of engines out of an entry until it fits, the largest list first. For other nodes these engines are

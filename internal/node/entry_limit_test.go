@@ -20,21 +20,31 @@ func TestAnEngineWithTooManyModelsDoesNotSilenceItsNode(t *testing.T) {
 	var log bytes.Buffer
 	var version uint64
 	var whole []byte
-	entry := reportingLargeEntry(slog.New(slog.NewTextHandler(&log, nil)), func() (uint64, []byte) { return version, whole })
+	limit := entryLimit{
+		log:     slog.New(slog.NewTextHandler(&log, nil)),
+		entry:   func() (uint64, []byte) { return version, whole },
+		changes: func(uint64) (uint64, []byte) { return version, []byte("{}") },
+	}
+	fitted := false
 	for _, step := range []struct {
 		main, other int
 		down        string // the engine's name for people
 		reports     int
 	}{
-		{1, 1, "", 0}, {1, mesh.MaxEntry, "pc/box", 1}, {2, mesh.MaxEntry, "pc/box", 1}, {1, 1, "", 1}, {mesh.MaxEntry, 1, "pc", 2},
+		{1, 1, "", 0}, {1, mesh.MaxEntry, "pc/box", 1}, {2, mesh.MaxEntry, "pc/box", 1}, {1, 1, "", 1}, {2, 1, "", 1},
+		{mesh.MaxEntry, 1, "pc", 2},
 	} {
 		version++
 		whole, _ = json.Marshal(cluster.Node{Name: "pc", EngineState: engine("", step.main), OtherEngines: []cluster.EngineState{engine("box", step.other)}})
 		var told cluster.Node
-		gotVersion, data := entry()
+		gotVersion, data := limit.Entry()
 		if err := json.Unmarshal(data, &told); err != nil || len(data) > mesh.MaxEntry || gotVersion != version {
 			t.Fatalf("%+v: %d bytes of version %d, %v", step, len(data), gotVersion, err)
 		}
+		if _, changes := limit.Changes(version - 1); (changes != nil) != (fitted && step.down == "") {
+			t.Errorf("%+v: the changes are %q", step, changes)
+		}
+		fitted = step.down == ""
 		for e := range told.Targets() {
 			isDown := e.Engine.Condition == cluster.EngineDown && strings.Contains(e.Engine.Why, "limit of 4 MiB")
 			if isDown != (e.Name() == step.down) || isDown != (len(e.Models) == 0) {

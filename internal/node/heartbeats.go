@@ -14,13 +14,14 @@ import (
 
 // heartbeatDeps joins the heartbeats to the rooms that tell something with them, and to those that hear them.
 func (n *Node) heartbeatDeps() mesh.HeartbeatDeps {
+	limit := &entryLimit{log: n.log, entry: n.view.Entry, changes: n.view.Changes}
 	return mesh.HeartbeatDeps{
 		Members: n.member.Members,
 		Pulse: func() mesh.Pulse {
 			now := n.load()
 			return mesh.Pulse{Busy: now.Slots.Busy, Total: now.Slots.Total, Queue: now.Queue, Leaving: now.Leaving, Slots: n.scheduler.Slots()}
 		},
-		Entry: reportingLargeEntry(n.log, n.view.Entry), Changes: n.view.Changes,
+		Entry: limit.Entry, Changes: limit.Changes,
 		Heard: func(id cluster.NodeID, pulse mesh.Pulse, at time.Time) {
 			n.scheduler.Heard(id, pulse.Busy, pulse.Slots)
 			n.health.Heard(id, pulse.Leaving, at)
