@@ -1,39 +1,26 @@
 package cluster
 
-import "slices"
+import (
+	"slices"
+	"sync/atomic"
+)
 
 // catalog says which engines have which models. It depends only on the names in their lists, which change seldom. So one catalog
 // serves many Views, and is never modified.
 type catalog struct {
-	engines []listing
 	numbers map[string]int // of the models, by CanonicalModel
 	places  [][]place      // by the model's number, in the order of the engines
 }
 
-// listing has the names of an engine's Models and Loaded.
-type listing struct{ models, loaded []string }
-
-// place is where a replica is: indexes into the engines, and into that engine's Models and Loaded.
-type place struct {
-	engine, model int
-	loaded        int // -1 if the model is only stored
-}
+// place is where a replica is: indexes into the engines, and into that engine's Models.
+type place struct{ engine, model int }
 
 func newCatalog(engines []Target) *catalog {
-	c := &catalog{engines: make([]listing, len(engines)), numbers: map[string]int{}}
+	c := &catalog{numbers: map[string]int{}}
 	for engine, t := range engines {
-		names := listing{make([]string, len(t.Models)), make([]string, len(t.Loaded))}
 		for i := range t.Models {
-			names.models[i] = t.Models[i].Name
-			c.add(CanonicalModel(names.models[i]), place{engine, i, -1})
+			c.add(CanonicalModel(t.Models[i].Name), place{engine, i})
 		}
-		for i := range t.Loaded {
-			names.loaded[i] = t.Loaded[i].Name
-			if number, ok := c.numbers[CanonicalModel(names.loaded[i])]; ok && c.last(number).engine == engine {
-				c.last(number).loaded = i
-			}
-		}
-		c.engines[engine] = names
 	}
 	return c
 }
@@ -43,22 +30,37 @@ func (c *catalog) add(model string, at place) {
 	if !known {
 		c.numbers[model] = len(c.places)
 		c.places = append(c.places, []place{at})
-	} else if c.last(number).engine != at.engine { // an engine may list two spellings of one name
-		c.places[number] = append(c.places[number], at)
+	} else if places := c.places[number]; places[len(places)-1].engine != at.engine { // an engine may list two spellings of one name
+		c.places[number] = append(places, at)
 	}
 }
 
-func (c *catalog) last(number int) *place { return &c.places[number][len(c.places[number])-1] }
-
-// fits reports whether the engines list the same names as those for which the catalog was made. A nil catalog fits none.
-func (c *catalog) fits(engines []Target) bool {
-	return c != nil && slices.EqualFunc(c.engines, engines, listing.fits)
+// index makes the catalog and the maps of the loaded models. It takes what still fits from the earlier View.
+func (v *View) index(earlier *View) {
+	v.catalog = earlier.catalog
+	if v.catalog == nil || !slices.EqualFunc(earlier.engines, v.engines, listSameNames) {
+		v.catalog = newCatalog(v.engines)
+	}
+	v.holders = make([]atomic.Pointer[[]Replica], len(v.catalog.places))
+	v.loaded = make([]map[string]*Loaded, len(v.engines))
+	for i, t := range v.engines {
+		if i < len(earlier.engines) && SameList(earlier.engines[i].Loaded, t.Loaded) {
+			v.loaded[i] = earlier.loaded[i]
+			continue
+		}
+		v.loaded[i] = make(map[string]*Loaded, len(t.Loaded))
+		for k := range t.Loaded {
+			v.loaded[i][CanonicalModel(t.Loaded[k].Name)] = &t.Loaded[k]
+		}
+	}
 }
 
-func (l listing) fits(t Target) bool {
-	return slices.EqualFunc(l.models, t.Models, func(name string, m Model) bool { return name == m.Name }) &&
-		slices.EqualFunc(l.loaded, t.Loaded, func(name string, m Loaded) bool { return name == m.Name })
+func listSameNames(a, b Target) bool {
+	return SameList(a.Models, b.Models) || slices.EqualFunc(a.Models, b.Models, func(a, b Model) bool { return a.Name == b.Name })
 }
+
+// SameList reports whether two lists are the same memory. Nobody modifies the lists of a View, so such a list has not changed.
+func SameList[T any](a, b []T) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
 
 // holdersOf returns the replicas of a model, by its CanonicalModel. A View is mostly asked for few of its models, so it lists the
 // replicas of each at the first question.
@@ -81,10 +83,7 @@ func (v *View) listHolders(model string, number int) []Replica {
 	replicas := make([]Replica, len(places))
 	for i, at := range places {
 		t := v.engines[at.engine]
-		replicas[i] = Replica{Target: t, Model: t.Models[at.model]}
-		if at.loaded >= 0 {
-			replicas[i].Loaded = &t.Loaded[at.loaded]
-		}
+		replicas[i] = Replica{Target: t, Model: t.Models[at.model], Loaded: v.loaded[at.engine][model]}
 	}
 	markSpared(replicas)
 	markVariants(replicas, v.made[model])

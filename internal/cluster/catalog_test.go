@@ -24,8 +24,12 @@ func TestTheNextViewKeepsTheCatalogOnlyForTheSameNames(t *testing.T) {
 	if same.holders[same.catalog.numbers["x:latest"]].Load() != nil {
 		t.Error("replicas were listed for which nobody has asked")
 	}
-	if v := same.Next("a", time.Time{}, nodes(2, "x", "x")); v.Holders("m")[1].Loaded != nil || v.Holders("x")[0].Loaded == nil {
+	other := same.Next("a", time.Time{}, nodes(2, "x", "x"))
+	if other.Holders("m")[1].Loaded != nil || other.Holders("x")[0].Loaded == nil {
 		t.Error("another loaded model was missed")
+	}
+	if other.catalog != first.catalog {
+		t.Error("another loaded model made a new catalog") // an Ollama reorders them with each request
 	}
 	if v := same.Next("a", time.Time{}, nodes(2, "y", "M:latest")); len(v.Holders("x")) != 0 || len(v.Holders("y")) != 1 {
 		t.Error("another stored model was missed")

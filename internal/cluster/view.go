@@ -27,6 +27,7 @@ type View struct {
 	byID     map[NodeID]*Node
 	engines  []Target                    // all but the reserves, in the order of Nodes
 	catalog  *catalog                    // of engines
+	loaded   []map[string]*Loaded        // for each of engines, by CanonicalModel
 	holders  []atomic.Pointer[[]Replica] // by the catalog's numbers; see holdersOf
 	made     map[string]string           // the wanted digests that people have made, by CanonicalModel
 	reserves reserveIndex
@@ -45,15 +46,17 @@ type Replica struct {
 
 // NewView indexes the nodes, which belong to the View from then on. The caller may set the other fields before it
 // publishes the View.
-func NewView(self NodeID, at time.Time, nodes []*Node) *View { return newView(self, at, nodes, nil) }
+func NewView(self NodeID, at time.Time, nodes []*Node) *View {
+	return newView(self, at, nodes, &View{})
+}
 
 // Next is NewView for the View that follows this one. It is much quicker if the engines still list the same models.
 func (v *View) Next(self NodeID, at time.Time, nodes []*Node) *View {
-	return newView(self, at, nodes, v.catalog)
+	return newView(self, at, nodes, v)
 }
 
-func newView(self NodeID, at time.Time, nodes []*Node, earlier *catalog) *View {
-	v := &View{Self: self, At: at, Nodes: nodes, byID: make(map[NodeID]*Node, len(nodes)), catalog: earlier}
+func newView(self NodeID, at time.Time, nodes []*Node, earlier *View) *View {
+	v := &View{Self: self, At: at, Nodes: nodes, byID: make(map[NodeID]*Node, len(nodes))}
 	slices.SortFunc(nodes, func(a, b *Node) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 	})
@@ -68,10 +71,7 @@ func newView(self NodeID, at time.Time, nodes []*Node, earlier *catalog) *View {
 			}
 		}
 	}
-	if !v.catalog.fits(v.engines) {
-		v.catalog = newCatalog(v.engines)
-	}
-	v.holders = make([]atomic.Pointer[[]Replica], len(v.catalog.places))
+	v.index(earlier)
 	return v
 }
 
