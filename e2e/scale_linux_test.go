@@ -23,16 +23,18 @@ const (
 	scaleWindow  = 2 * time.Second
 )
 
-// scaleLoad is a way to send requests. Each request goes to a random node, and is for a random model.
+// scaleLoad is a way to send requests.
 type scaleLoad struct {
-	name            string
-	clients, tokens int
+	name    string
+	clients int
+	spread  bool // each request goes to a random node, for a random model; else all go to one node, for one model
 }
 
 var scaleLoads = []scaleLoad{
-	{"a short request, one after another", 1, 1},
-	{"a short request, 4 at a time", 4, 1},
-	{"a stream of 0.3 s, 8 at a time", 8, 30},
+	{"one node and model, one after another", 1, false},
+	{"one node and model, 4 at a time", 4, false},
+	{"all nodes and models, one after another", 1, true},
+	{"all nodes and models, 4 at a time", 4, true},
 }
 
 // cost is processor time of the nodes, in milliseconds. It has nothing of the engines or the clients.
@@ -57,7 +59,7 @@ func TestFiguresOfTenTimesTheSize(t *testing.T) {
 		return
 	}
 	compare := func(what string, small, large float64, gate bool) {
-		t.Logf("%-58s %7.2f ms at 3 nodes, %7.2f ms at 30: %4.1f times", what, small, large, large/small)
+		t.Logf("%-64s %7.2f ms at 3 nodes, %7.2f ms at 30: %4.1f times", what, small, large, large/small)
 		if gate && large > 2*small {
 			t.Errorf("%s costs more than twice as much", what)
 		}
@@ -77,8 +79,10 @@ func measureCosts(t *testing.T, size int) (found costs) {
 	for len(c) < size-1 {
 		m := scaleMember(t, len(c))
 		m.start(t, "--join", token)
-		m.up(t)
 		c = append(c, m)
+	}
+	for _, m := range c[1:] {
+		m.up(t)
 	}
 	c.settled(t)
 	time.Sleep(3 * scaleWindow) // new links are pinged more often
@@ -103,6 +107,7 @@ func measureCosts(t *testing.T, size int) (found costs) {
 	for model := range scaleModels { // loading a model is not what is measured
 		generate(t, c[model%size], fmt.Sprint("model-", model), "load")
 	}
+	costOfRequest(t, c, scaleLoads[len(scaleLoads)-1], 0) // nor are the first requests of each node
 	time.Sleep(scaleWindow)
 	var idle []cost
 	for range scaleSamples {
@@ -122,7 +127,8 @@ func measureCosts(t *testing.T, size int) (found costs) {
 func scaleMember(t *testing.T, number int) *member {
 	m := &member{name: fmt.Sprint("node-", number), dataDir: filepath.Join(t.TempDir(), "data")}
 	addr := freeAddr(t)
-	args := []string{"-listen", addr, "-slots", "64", "-token-gap", "10ms"}
+	// Without a time to load, models would go on spreading to more nodes during the measurement.
+	args := []string{"-listen", addr, "-slots", "4", "-load-time", "300ms"}
 	for model := range scaleModels {
 		args = append(args, "-model", fmt.Sprint("model-", model))
 	}
@@ -175,7 +181,11 @@ func costOfRequest(t *testing.T, c testCluster, load scaleLoad, idle float64) co
 	for range load.clients {
 		clients.Go(func() {
 			for time.Since(began) < scaleWindow {
-				if err := streamFrom(c[rand.N(len(c))], rand.N(scaleModels), load.tokens); err != nil {
+				gateway, model := c[1], 0
+				if load.spread {
+					gateway, model = c[rand.N(len(c))], rand.N(scaleModels)
+				}
+				if err := streamFrom(gateway, model); err != nil {
 					t.Error(err)
 					return
 				}
@@ -188,8 +198,8 @@ func costOfRequest(t *testing.T, c testCluster, load scaleLoad, idle float64) co
 	return cost{whole / count, (whole - idle*time.Since(began).Seconds()) / count}
 }
 
-func streamFrom(m *member, model, tokens int) error {
-	body := fmt.Sprintf(`{"model":"model-%d","prompt":"%d","options":{"num_predict":%d}}`, model, rand.Int(), tokens)
+func streamFrom(m *member, model int) error {
+	body := fmt.Sprintf(`{"model":"model-%d","prompt":"%d","options":{"num_predict":8}}`, model, rand.Int())
 	resp, err := client.Post(m.url+"/api/generate", "application/json", strings.NewReader(body))
 	if err != nil {
 		return err
