@@ -54,6 +54,7 @@ type Request struct {
 	OneVariant bool              // only replicas of the chosen digest, because the request names a runner
 	MinContext int               // only nodes that have loaded the model with at least this context length, or would; 0 means any
 	Caller     string            // the fair queue's name for the sender; never logged
+	Gateway    NodeID            // the node that has sent the request to this one; "" for a request of an own client
 	Since      time.Time         // arrival; the zero time means long ago
 	Priority   Priority
 	Deadline   time.Time // the zero time means none

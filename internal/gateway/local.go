@@ -64,6 +64,7 @@ func (g *Gateway) local(x *exchange) {
 	lease := &cluster.Lease{Target: own, Done: func(cluster.Outcome) {}}
 	if asks := x.r.Header.Get(slotHeader); asks != "" && req.Infers {
 		waited, _ := strconv.ParseInt(asks, 10, 32) // 0 for a try
+		req.Gateway = cluster.NodeID(x.r.RemoteAddr)
 		req.Since = x.began.Add(-time.Duration(waited) * time.Millisecond)
 		var slots cluster.Slots
 		if lease, slots = g.deps.Admit(&req.Request, own, asks == slotTry); lease == nil {

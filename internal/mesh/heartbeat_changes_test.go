@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 func TestChangesComeWithTheHeartbeatOrElseTheEntryIsPulled(t *testing.T) {
@@ -69,7 +71,7 @@ func TestOnlyWhoIsToHearOfSomethingGetsAnEarlyHeartbeat(t *testing.T) {
 		settle(100 * time.Millisecond)
 		b, c := nodes["b"].beatsOf("a"), nodes["c"].beatsOf("a")
 		nodes["a"].hb.MembersChanged()
-		nodes["a"].hb.NotifyPeer("b")
+		nodes["a"].hb.NotifyPeers([]cluster.NodeID{"b"})
 		synctest.Wait()
 		if b, c = nodes["b"].beatsOf("a")-b, nodes["c"].beatsOf("a")-c; b != 1 || c != 0 {
 			t.Errorf("b got %d heartbeats and c got %d, want 1 and 0", b, c)

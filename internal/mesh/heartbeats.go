@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -48,7 +49,7 @@ type HeartbeatConfig struct {
 
 // HeartbeatDeps are the functions that Heartbeats calls. Heard, EntryReceived, ChangesReceived and Closed are called one after
 // the other for each peer, and at the same time for different peers. They must not block, and may call
-// no methods of Heartbeats but Notify and NotifyPeer.
+// no methods of Heartbeats but Notify and NotifyPeers.
 type HeartbeatDeps struct {
 	// Members returns the nodes to dial; the own id is skipped. It is called at MembersChanged and every five
 	// intervals. Other nodes that the gate admits are heard and answered, but not dialed.
@@ -110,12 +111,12 @@ func (h *Heartbeats) Notify() {
 	}
 }
 
-// NotifyPeer is Notify for a change that only one peer waits for.
-func (h *Heartbeats) NotifyPeer(id cluster.NodeID) {
+// NotifyPeers is Notify for a change that only some peers wait for.
+func (h *Heartbeats) NotifyPeers(ids []cluster.NodeID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for s, peer := range h.streams {
-		if peer == id {
+		if slices.Contains(ids, peer) {
 			signal(s.due)
 		}
 	}

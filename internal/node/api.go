@@ -44,7 +44,7 @@ func (n *Node) openAPI() error {
 	}
 	registry := telemetry.NewRegistry(n.version)
 	n.registerMetrics(registry)
-	if n.scheduler, err = schedule.New(n.cfg.Schedule.Config, n.cfg.Gateway.Queue, schedule.Deps{View: n.View, Busy: n.engines.Busy, Link: n.linkMeter.Link, Wake: n.waker.Wake, Freed: func() { n.heartbeats.Notify() }}); err != nil {
+	if n.scheduler, err = schedule.New(n.cfg.Schedule.Config, n.cfg.Gateway.Queue, schedule.Deps{View: n.View, Busy: n.engines.Busy, Link: n.linkMeter.Link, Wake: n.waker.Wake, Freed: func(to []cluster.NodeID) { n.heartbeats.NotifyPeers(to) }}); err != nil {
 		return err
 	}
 	n.front, err = gateway.New(n.cfg.Gateway.Config, gateway.Deps{

@@ -19,8 +19,8 @@ func (n *Node) newView() *view.Builder {
 			now := n.member.Agreed()
 			return n.member.State(), view.Agreement{Leader: now.Leader, Term: now.Term, Quorum: now.Quorum, Voters: now.Voters, Apart: now.Apart}
 		},
-		Published: func(newEntry bool) {
-			if newEntry {
+		Published: func(urgent bool) {
+			if urgent {
 				n.heartbeats.Notify()
 			}
 			n.scheduler.Notify() // a request that waited for a node may find it now

@@ -180,7 +180,7 @@ func (m *machine) keepView(ctx context.Context) {
 }
 
 // announceSlots reports this machine's slots to the others at once.
-func (m *machine) announceSlots() {
+func (m *machine) announceSlots([]cluster.NodeID) {
 	time.AfterFunc(time.Millisecond, func() {
 		for _, other := range m.all {
 			if other != m && !m.cutOff(other) {

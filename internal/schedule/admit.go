@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -10,7 +11,7 @@ import (
 
 // Several gateways send requests to one engine. The engine's own node knows best whether there is a free slot. Without
 // one, the node refuses another gateway's request if a third node could serve it. The request goes back to its
-// gateway's queue. When a slot gets free, the node tells the others at once.
+// gateway's queue. When a slot gets free, the node tells those that wait for one at once.
 
 // refusableFor is the age up to which a request may be refused. An older one waits inside the engine, whose queue is
 // fair. Otherwise a busy gateway could starve the others.
@@ -42,14 +43,17 @@ func (s *Scheduler) Admit(r *cluster.Request, engine cluster.Target, try bool) (
 	if !elsewhere || now.Sub(r.Since) >= refusableFor {
 		return s.startAttempt(round, &o, r, true), cluster.Slots{}
 	}
-	o.state.refusedAt = now
+	if o.state.refusedAt == nil {
+		o.state.refusedAt = map[cluster.NodeID]time.Time{}
+	}
+	o.state.refusedAt[r.Gateway] = now
 	return nil, cluster.Slots{Busy: max(o.busy, o.Slots.Total, o.model.Slots), Total: o.limit} // a gateway must not see a free one among told slots
 }
 
 // announceMoreSlots calls Deps.Freed if an engine of this node takes more requests than before, and has some of other gateways.
 func (s *Scheduler) announceMoreSlots(n *engineState) {
 	if s.deps.Freed != nil && slices.ContainsFunc(n.running, func(a *attempt) bool { return a.foreign }) {
-		s.deps.Freed()
+		s.deps.Freed(s.askers(n))
 	}
 }
 
@@ -65,10 +69,35 @@ func (s *Scheduler) announceFreeSlot(a *attempt) {
 	if busy >= limit {
 		return
 	}
-	othersWait := func(n *cluster.Node) bool { return n.Queue > 0 && n.ID != s.view.Self }
-	if time.Since(a.engine.refusedAt) < refusableFor || slices.ContainsFunc(s.view.Nodes, othersWait) {
-		s.deps.Freed()
+	if refused := a.engine.refusedLately(); len(refused) > 0 || slices.ContainsFunc(s.view.Nodes, s.hasQueue) {
+		s.deps.Freed(s.askers(a.engine, a))
 	}
+}
+
+func (s *Scheduler) hasQueue(n *cluster.Node) bool { return n.Queue > 0 && n.ID != s.view.Self }
+
+// refusedLately returns the gateways whose refused requests may still wait, and forgets the others.
+func (n *engineState) refusedLately() []cluster.NodeID {
+	maps.DeleteFunc(n.refusedAt, func(_ cluster.NodeID, at time.Time) bool { return time.Since(at) >= refusableFor })
+	return slices.Collect(maps.Keys(n.refusedAt))
+}
+
+// askers returns the gateways that may wait for a slot of an own engine: those that it has refused, those with a queue, and those with
+// a request there, whose queue may be too new to be known. All others can wait for the next heartbeat.
+func (s *Scheduler) askers(n *engineState, ended ...*attempt) []cluster.NodeID {
+	gateways := n.refusedLately()
+	for _, node := range s.view.Nodes {
+		if s.hasQueue(node) {
+			gateways = append(gateways, node.ID)
+		}
+	}
+	for _, a := range slices.Concat(n.running, ended) {
+		if a.foreign {
+			gateways = append(gateways, a.r.Gateway)
+		}
+	}
+	slices.Sort(gateways)
+	return slices.Compact(gateways)
 }
 
 // nodeWasFull learns from a request that the node refused because it had no free slot.

@@ -15,10 +15,12 @@ type engineState struct {
 	foreign      int        // requests of other gateways there, according to the last heartbeat
 	foreignSince time.Time  // when foreign was last 0
 	freedAt      time.Time  // when this gateway's last request there ended
-	refusedAt    time.Time  // when the node last refused another gateway's request; only for this gateway's own node
 	memoryLimit  int64      // bytes for models, estimated from the smallest total that evicted a model; 0 means unknown
 	boot         uint64     // see doubtContexts
+	applied      applied
 	pairs        map[string]*pair
+
+	refusedAt map[cluster.NodeID]time.Time // when each gateway's request was last refused; only for this gateway's own node
 
 	requestSeconds float64 // the sum of requests × seconds, to compute the mean number of requests
 	countedAt      time.Time

@@ -96,7 +96,25 @@ func (s *Scheduler) refreshView(now time.Time) *cluster.View {
 	return v
 }
 
+// applied is what applyView has last read of an engine. In a large cluster, most Views differ only in other engines.
+type applied struct {
+	loaded []cluster.Loaded
+	models []cluster.Model
+	room   *cluster.Room
+	at     time.Time
+}
+
+// isRecent reports whether the same was read within a second. Some conclusions depend on the time, too.
+func (a *applied) isRecent(shown cluster.Target, now time.Time) bool {
+	same := cluster.SameList(a.loaded, shown.Loaded) && cluster.SameList(a.models, shown.Models) && a.room == shown.Machine().Room
+	return same && now.Sub(a.at) < time.Second
+}
+
 func (n *engineState) applyView(v *cluster.View, shown cluster.Target, now time.Time) {
+	if n.applied.isRecent(shown, now) {
+		return
+	}
+	n.applied = applied{shown.Loaded, shown.Models, shown.Machine().Room, now}
 	was := map[*pair]*cluster.Loaded{} // the loaded models of the last View
 	for _, p := range n.pairs {
 		if p.loaded != nil {

@@ -50,7 +50,7 @@ func newPool(t *testing.T, ctx context.Context, kind cluster.EngineKind, slots i
 	e.other = scheduling(t, Default(), DefaultQueue(), func() *cluster.View { return there })
 	e.own = scheduling(t, Default(), DefaultQueue(), func() *cluster.View { return here })
 	freed := make(chan struct{}, 1)
-	e.own.deps.Freed = func() {
+	e.own.deps.Freed = func([]cluster.NodeID) {
 		select {
 		case freed <- struct{}{}:
 		default:

@@ -85,8 +85,8 @@ type Deps struct {
 	Busy func(engine string) int
 	// Link returns the link to another node. It may be nil.
 	Link func(cluster.NodeID) cluster.Link
-	// Freed tells the other nodes that this node's engine has a free slot. It must not block. It may be nil.
-	Freed func()
+	// Freed tells some other nodes that this node's engine has a free slot. It must not block. It may be nil.
+	Freed func(to []cluster.NodeID)
 	// Wake begins to wake a node, if its owner allows that. It must not block. It is only called for nodes with cluster.Node.Sleep.
 	Wake func(*cluster.Node)
 }

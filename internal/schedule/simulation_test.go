@@ -243,8 +243,11 @@ func (w *workload) schedulers(t *testing.T, ctx context.Context, engines []*olla
 			view.Store(cluster.NewView(engines[i].id, time.Now(), nodes))
 		}
 		looks[i]()
-		freed := func() {
+		freed := func(askers []cluster.NodeID) {
 			for to := range all {
+				if !slices.Contains(askers, engines[to].id) {
+					continue
+				}
 				time.AfterFunc(time.Duration(rand.IntN(50))*ms, func() { tell(i, to) }) // a heartbeat may follow another after 50 ms
 			}
 		}
@@ -281,6 +284,7 @@ func (w *workload) schedulers(t *testing.T, ctx context.Context, engines []*olla
 			if i != gateway {
 				time.Sleep(ms)
 				other := *r
+				other.Gateway = engines[gateway].id
 				other.Prefix = nil // no other process knows these digests
 				var slots cluster.Slots
 				if theirs, slots = admit(all[i], &other, lease.Try); theirs == nil {

@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -296,7 +297,7 @@ func TestARequestGoesToANodeThatWasFullAtItsLastHeartbeat(t *testing.T) {
 
 func TestAFreeSlotIsAnnouncedIfTheEngineReportsItsSlots(t *testing.T) {
 	freed, v := 0, cluster.NewView("self", time.Time{}, []*cluster.Node{slots(loaded(ready("self", "m"), "m", 0), 2), ready("b", "m")})
-	s, err := New(Default(), DefaultQueue(), Deps{View: func() *cluster.View { return v }, Freed: func() { freed++ }})
+	s, err := New(Default(), DefaultQueue(), Deps{View: func() *cluster.View { return v }, Freed: func([]cluster.NodeID) { freed++ }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -311,6 +312,37 @@ func TestAFreeSlotIsAnnouncedIfTheEngineReportsItsSlots(t *testing.T) {
 		t.Errorf("announced %d times", freed)
 	}
 	second.Done(cluster.Outcome{Result: cluster.Answered})
+}
+
+func TestAFreeSlotIsAnnouncedOnlyToGatewaysThatMayWaitForIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		queuing := ready("queuing")
+		queuing.Queue = 1
+		nodes := []*cluster.Node{slots(loaded(ready("self", "m"), "m", 0), 2), ready("idle", "m"), queuing}
+		v := cluster.NewView("self", time.Time{}, nodes)
+		var told []cluster.NodeID
+		s, err := New(Default(), DefaultQueue(), Deps{View: func() *cluster.View { return v }, Freed: func(to []cluster.NodeID) { told = to }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		from := func(gateway cluster.NodeID) *cluster.Lease {
+			r := prompt(1)
+			r.Since, r.Gateway = time.Now(), gateway
+			lease, _ := admit(s, r, false)
+			return lease
+		}
+		first, second := from("first"), from("second")
+		from("refused")
+		first.Done(cluster.Outcome{Result: cluster.Answered})
+		if want := []cluster.NodeID{"first", "queuing", "refused", "second"}; !slices.Equal(told, want) {
+			t.Errorf("told %v, want %v", told, want)
+		}
+		time.Sleep(refusableFor)
+		second.Done(cluster.Outcome{Result: cluster.Answered})
+		if want := []cluster.NodeID{"queuing", "second"}; !slices.Equal(told, want) {
+			t.Errorf("later told %v, want %v", told, want)
+		}
+	})
 }
 
 func TestOnlyRequestsThatCanWaitMayBeRefused(t *testing.T) {
