@@ -167,7 +167,8 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 		e.base.Store(u)
 	}
 	e.status.Store(&Status{
-		Engine: cluster.Engine{Kind: k.id, Abilities: &k.can, Condition: condition, Why: why.Text, Cause: why.Cause, Folder: e.Folder() != ""},
+		Engine: cluster.Engine{Kind: k.id, Abilities: &k.can, Condition: condition, Why: why.Text, Cause: why.Cause, Folder: e.Folder() != "",
+			Routes: presumedRoutes(k, deps.Held)},
 		Models: append([]cluster.Model{}, deps.Held...), Loaded: []cluster.Loaded{},
 	})
 	return e, nil

@@ -25,6 +25,18 @@ func readHeld(dir string, log *slog.Logger) (held []cluster.Model) {
 	return held
 }
 
+// presumedRoutes returns the routes of an engine that has not answered yet. Its models count on every route, so that their names do not
+// mean another machine's models meanwhile.
+func presumedRoutes(k *kind, held []cluster.Model) (routes []string) {
+	if k.can.AnyRoute || len(held) == 0 {
+		return nil
+	}
+	for _, r := range cluster.ModelRoutes {
+		routes = append(routes, r.Path)
+	}
+	return routes
+}
+
 // keepHeld writes down the engine's models whenever they have changed, until ctx ends.
 func (e *Engine) keepHeld(ctx context.Context) {
 	ticker := time.NewTicker(keepHeldEvery)
