@@ -12,6 +12,7 @@ type ModelRoute struct {
 	Slot      bool // the model works on the request, which takes a slot
 	Multipart bool // the body is a form, not JSON
 	Exact     bool // people store the results or compare them: see ExactModel
+	Completes bool // the model writes text, and the response has the form of llama-server's own API
 	// Extra says that not every Ollama has the route. An Ollama that has it names it in Engine.Routes.
 	Extra bool
 }
@@ -37,8 +38,8 @@ var ModelRoutes = []ModelRoute{
 	{Path: "/classify", Extra: true, Slot: true, Exact: true},
 	{Path: "/pooling", Extra: true, Slot: true, Exact: true},
 	{Path: "/embedding", Extra: true, Slot: true, Exact: true},
-	{Path: "/completion", Extra: true, Slot: true},
-	{Path: "/infill", Extra: true, Slot: true},
+	{Path: "/completion", Extra: true, Slot: true, Completes: true},
+	{Path: "/infill", Extra: true, Slot: true, Completes: true},
 
 	{Path: "/v1/messages/count_tokens", Extra: true},
 	{Path: "/v1/responses/input_tokens", Extra: true},

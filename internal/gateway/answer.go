@@ -200,6 +200,10 @@ func (a *answer) readUsage(req *request) {
 		return
 	}
 	body := (*a.buf)[:a.n]
+	if req.route.extra && cluster.ModelRouteAt(req.Path).Completes {
+		a.outcome.PromptTokens, a.outcome.OutputTokens = completionTokens(body)
+		return
+	}
 	form, generates := dialect.FormOf(req.Path)
 	if !generates {
 		a.outcome.PromptTokens = lastNumber(body, "prompt_eval_count", "prompt_tokens")

@@ -34,6 +34,9 @@ func (s *spent) set(prompt, output int) {
 type countFinder struct {
 	spent *spent
 	seam  []byte // the end of the pieces so far, because a count may lie in two of them
+	// records counts those of a stream of /completion or /infill. Each but the last has a token. The counts in them are only for one of
+	// the request's prompts.
+	records int64
 }
 
 // seamLength is longer than any count with its name.
@@ -47,6 +50,9 @@ func (f *countFinder) read(piece []byte) {
 		f.seam = append(f.seam[:0], piece[len(piece)-seamLength:]...)
 	}
 	f.seam = f.seam[max(0, len(f.seam)-seamLength):]
+	if f.records += int64(bytes.Count(piece, []byte(`"tokens_predicted":`))); f.records-1 > f.spent.output.Load() {
+		f.spent.output.Store(f.records - 1)
+	}
 }
 
 func (f *countFinder) search(part []byte) {

@@ -1,12 +1,14 @@
 package gateway
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
 // extraRoutes returns the routes that name a model, and that only some engines have.
@@ -59,6 +61,23 @@ func flows(resp *http.Response) bool {
 	kind := resp.Header.Get("Content-Type")
 	sound := strings.HasPrefix(kind, "audio/") || strings.HasPrefix(kind, "application/octet-stream")
 	return resp.StatusCode == http.StatusOK && (sound || streamed(resp.Header))
+}
+
+// completionTokens returns the token counts of a whole response of /completion or /infill. It has one result for each prompt. With
+// "response_fields" a client can leave the counts out; then the text's length stands for them.
+func completionTokens(body []byte) (prompt, output int) {
+	add := func(result rawjson.Value) {
+		prompt += tokens(result.Get("tokens_evaluated"))
+		output += cmp.Or(tokens(result.Get("tokens_predicted")), len(result.Get("content"))/bytesPerToken)
+	}
+	results, _, _ := rawjson.First(body) // nil for a stream, whose records have the counts
+	if results.IsObject() {
+		add(results)
+	}
+	for result := range results.Elements {
+		add(result)
+	}
+	return prompt, output
 }
 
 // forwardModel serves a request whose path names a model. Other engines than Ollama often have no route for a single model, and Ollama's

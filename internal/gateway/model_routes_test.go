@@ -152,12 +152,20 @@ func TestTheTokensOfExtraRoutesAreCounted(t *testing.T) {
 		prompt, output     int64
 	}{
 		{"/infill", `"input_prefix":"a"`, `{"content":"x","tokens_predicted":5,"tokens_evaluated":9}`, 9, 5},
+		{"/completion", `"prompt":"123456","response_fields":["content"]`, `{"content":"123456789012"}`, 2, 3}, // both estimated
+		{"/completion", `"prompt":["a","b"]`, `[{"tokens_predicted":5,"tokens_evaluated":9},{"tokens_predicted":1,"tokens_evaluated":2}]`, 11, 6},
+		{"/completion", `"prompt":["a","b"],"stream":true`, strings.Repeat(`data: {"tokens_predicted":1,"tokens_evaluated":1}`+"\n\n", 4), 1, 3},
 		{"/v1/rerank", `"query":"123456","documents":["1234"]`, `{"results":[]}`, 4, 0}, // estimated from 16 bytes
 		{"/tokenize", `"content":"123456"`, `{"tokens":[1]}`, 0, 0},
 	} {
 		h, ledger := newHolders(t, serverWith("a", "llamacpp", 7, "m")), &spending{}
 		h.g.deps.Ledger = ledger
-		h.answer = func(string, *http.Request) (*http.Response, error) { return respond(200, tc.answer), nil }
+		h.answer = func(string, *http.Request) (*http.Response, error) {
+			if strings.HasPrefix(tc.answer, "data:") {
+				return respond(200, tc.answer, "Content-Type", "text/event-stream"), nil
+			}
+			return respond(200, tc.answer), nil
+		}
 		do(h, "POST", tc.path, `{"model":"m",`+tc.body+`}`)
 		if ledger.prompt.Load() != tc.prompt || ledger.output.Load() != tc.output {
 			t.Errorf("%s: counted %d and %d tokens", tc.path, ledger.prompt.Load(), ledger.output.Load())
