@@ -24,7 +24,8 @@ func reserveFlags(cmd *cobra.Command, wish *api.NewEngine) {
 	})
 	flags.Func("max-wait", "the `duration` that a request waits for an own slot before it goes to the reserve (default: 30s)",
 		positiveDuration(&wish.MaxWait))
-	flags.Func("timeout", "the `duration` of silence after which a request to the reserve is given up (default: 2m)",
+	flags.Func("timeout",
+		"the `duration` of silence after which a request to the reserve is given up (default: 2m; 10m for a cluster or an Ollama)",
 		positiveDuration(&wish.Timeout))
 }
 

@@ -97,6 +97,8 @@ const (
 	DefaultDailyTokens Tokens = 1_000_000
 	DefaultMaxWait            = 30 * time.Second
 	DefaultTimeout            = 2 * time.Minute
+	// DefaultSlowTimeout is for another cluster or an Ollama. Such a machine queues, loads a model and reads a long prompt in silence.
+	DefaultSlowTimeout = 10 * time.Minute
 )
 
 // Tokens is a number of tokens in the settings or in a flag.

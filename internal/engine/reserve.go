@@ -52,11 +52,14 @@ func (s *Set) Reserve(name string) (*cluster.Engine, int) {
 // asReserve changes an engine's state into that of a reserve. A reserve has only the routes that use a model, whatever its kind: nothing
 // changes it, and the gateway asks it nothing about contexts. What it has loaded is its owner's business.
 func (o Other) asReserve(state *cluster.EngineState) {
-	e := state.Engine
+	e, timeout := state.Engine, cluster.DefaultTimeout
+	if e.Can().Stores {
+		timeout = cluster.DefaultSlowTimeout
+	}
 	e.Reserve = &cluster.Reserve{
 		DailyTokens:    int64(cmp.Or(o.DailyTokens, cluster.DefaultDailyTokens)),
 		MaxWaitSeconds: cmp.Or(o.MaxWait, cluster.DefaultMaxWait).Seconds(),
-		TimeoutSeconds: cmp.Or(o.Timeout, cluster.DefaultTimeout).Seconds(),
+		TimeoutSeconds: cmp.Or(o.Timeout, timeout).Seconds(),
 	}
 	can := e.Can()
 	if can.AnyRoute {
