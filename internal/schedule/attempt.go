@@ -31,6 +31,7 @@ type attempt struct {
 	secondsAtBegin float64   // the node's requestSeconds at that time
 	firstEndAt     time.Time // the first end of another request at the node, after this one was sent
 	servedFrom     time.Time // since when the request surely has a slot; the zero time before the first sign of its answer
+	undecided      bool      // the probe began late, with no answer to compare. The next probe waits for its end, so that one comes.
 	refused        bool      // the engine or its node had no slot for the request
 	slotReturned   bool
 	done           bool
@@ -74,6 +75,7 @@ func (a *attempt) returnSlot(now time.Time) {
 		}
 		o.firstEndAt = now
 	}
+	p.probing = p.probing && !a.undecided
 	if a.probe && a.servedFrom.IsZero() {
 		p.probing = false
 		p.pauseProbes(now)

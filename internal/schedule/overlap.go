@@ -90,6 +90,7 @@ func (s *Scheduler) planCount(n *engineState, p *pair, wait time.Duration) {
 func (a *attempt) learnSilence(tokens int, now time.Time) (usual time.Duration) {
 	p, took := a.pair, now.Sub(a.sentAt)
 	if a.servedFrom = now; a.loading {
+		p.loadSilence = took
 		return 0
 	}
 	tokens = min(max(tokens, 0), maxTokens)

@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"cmp"
 	"math"
 	"time"
 
@@ -21,12 +22,16 @@ const (
 	maxBackoff   = 5 * time.Minute
 	// lateAfter is how much later than expected, in seconds, a first token must come to show that the request waited.
 	lateAfter = 0.25
+	// loadEndsWithin is how far apart equal answers end that have waited for the same load.
+	loadEndsWithin = 300 * time.Millisecond
 
 	rushEvery = 250 * time.Millisecond
 	// maxRush is the greatest number of requests that an engine gets without proof.
 	maxRush = 256
-	// maxRushFactor bounds that number for an engine that usually has few slots, as a multiple of the proven number.
+	// maxRushFactor bounds that number for an engine that may have few slots, as a multiple of the proven number.
 	maxRushFactor = 32
+	// maxRushWait bounds the work that such an engine gets without proof, for all holders of a model together.
+	maxRushWait = 2 * time.Minute
 
 	quickAnswer = 20 * time.Millisecond // nobody minds to wait so long inside an engine
 	// If an engine has just needed no more than instantAnswer, longer times come from busy processors. Then up to busyAnswer is quick.
@@ -47,9 +52,11 @@ type capacity struct {
 	probedAt     time.Time // last probe
 	probeBackoff time.Duration
 	waitedAt     time.Time // when a probe last turned out to have waited
+	waitedAmong  int       // the greatest number of requests with which one has waited
 
 	rushPlanned bool
 	silence     time.Duration // until the first sign of the last answer that has not waited
+	loadSilence time.Duration // the same for an answer that may have waited for a load
 
 	quick   int // number of requests at a time that the engine has just answered quickly
 	quickAt time.Time
@@ -72,7 +79,10 @@ func (n *engineState) mayProbe(p *pair, now time.Time) bool {
 	if p.reported {
 		return p.probeDue || p.extra > 0
 	}
-	return n.foreign == 0 && (p.extra > 0 || !p.probing && !now.Before(p.probeAt))
+	// The request that has caused a load may be about to end. The next one would then be alone, and show nothing as a probe.
+	loadEnds := !p.loadingSince.IsZero() && now.Sub(p.servedAt) < loadEndsWithin
+	due := !p.probing && !now.Before(p.probeAt) && !loadEnds
+	return n.foreign == 0 && (p.extra > 0 || due)
 }
 
 // raiseLimit takes a number of requests that the engine has surely served at a time.
@@ -82,24 +92,27 @@ func (s *Scheduler) raiseLimit(n *engineState, p *pair, served int, now time.Tim
 	}
 	p.extra = max(served, p.limit+p.extra-served)
 	p.limit, p.lateInARow, p.probeBackoff, p.probeAt = served, 0, firstBackoff, now
+	if served >= p.waitedAmong { // the engine was only slow then, or has more slots now
+		p.waitedAt, p.waitedAmong = time.Time{}, 0
+	}
 	s.announceMoreSlots(n)
 }
 
 // planRush lets the window double soon after a probe, if there is little to lose. Requests that wait inside an engine
-// cannot go to another one, and are not in a fair order. Most engines are built for many requests. An Ollama must have shown that
-// it serves more than one, and be the only holder of the model.
+// cannot go to another one, and are not in a fair order. Most engines are built for many requests. But an Ollama, and an engine whose
+// requests could go elsewhere, must first show that it serves more than one. An Ollama must also be the only holder of the model.
 func (s *Scheduler) planRush(round *round, o *offer) {
 	n, p := o.state, o.pair
 	if p.rushPlanned || p.reported || !p.waitedAt.IsZero() {
 		return
 	}
-	only, most := len(round.view.Holders(p.name)) == 1, 0
+	holders, most := len(round.view.Holders(p.name)), 0
 	queues := o.Engine.Can().Queues
 	switch {
-	case queues && only && p.limit > 1:
-		most = min(maxRush, maxRushFactor*p.limit)
-	case !queues && (only || p.loaded != nil):
+	case holders == 1 && !queues:
 		most = maxRush
+	case p.limit > 1 && (holders == 1 || !queues):
+		most = min(maxRush, p.limit*p.rushFactor(maxRushWait/time.Duration(max(holders, 1))))
 	}
 	if p.window() >= most {
 		return
@@ -111,6 +124,11 @@ func (s *Scheduler) planRush(round *round, o *offer) {
 			s.rush(n, p, most, now)
 		}
 	})
+}
+
+// rushFactor returns how many times its limit an engine may get. If it has no more slots, the last request waits about that long.
+func (c *capacity) rushFactor(wait time.Duration) int {
+	return int(min(maxRushFactor, wait/max(cmp.Or(c.silence, c.loadSilence), 1)))
 }
 
 // rush doubles the window up to most, if it is in use and no request seems to wait inside the engine.
@@ -173,8 +191,12 @@ func (s *Scheduler) firstToken(a *attempt, now time.Time) {
 	a.pair.breaker.began(now)
 	usual := a.learnSilence(0, now)
 	afterAnEnd := !a.firstEndAt.IsZero() && now.Sub(a.firstEndAt).Seconds() >= 0.8*a.expectedPrefill
-	known := usual > 0 || a.pair.limit == 1 // otherwise the engine may just read slowly
-	a.learnLimit(now, afterAnEnd && known && a.isLate(max(a.expectedPrefill, usual.Seconds()), now))
+	late := afterAnEnd && a.isLate(max(a.expectedPrefill, usual.Seconds()), now)
+	if late && usual == 0 && a.probe { // the engine may just read slowly
+		a.undecided = true
+	} else {
+		a.learnLimit(now, late && usual > 0)
+	}
 	s.planCount(a.engine, a.pair, a.pair.confirmTime())
 }
 
@@ -191,7 +213,7 @@ func (s *Scheduler) learnSlots(a *attempt, o cluster.Outcome, now time.Time) {
 	if a.beganAt.IsZero() { // not a stream, so firstToken was not called
 		usual := a.learnSilence(o.OutputTokens, now)
 		a.learnLimit(now, waited || !timed && usual > 0 && a.isLate(usual.Seconds(), now))
-	} else if waited && a.probe && p.extra > 0 {
+	} else if waited && a.probe && (p.extra > 0 || a.undecided) {
 		a.learnLimit(now, true)
 	}
 	a.learnQuick(now)
@@ -210,7 +232,7 @@ func (a *attempt) learnLimit(now time.Time, late bool) {
 			p.probeAt = now.Add(p.probeBackoff)
 			p.probeBackoff = min(2*p.probeBackoff, maxBackoff)
 		}
-		p.extra, p.waitedAt = 0, now
+		p.extra, p.waitedAt, p.waitedAmong = 0, now, max(p.waitedAmong, a.modelRequests)
 	case a.probe && a.loading: // the next probe can show more
 	case a.probe:
 		p.pauseProbes(now)
@@ -223,6 +245,7 @@ func (a *attempt) learnLimit(now time.Time, late bool) {
 	default:
 		p.limit = a.modelRequests - max(1, a.modelRequests/4)
 		p.extra, p.lateInARow, p.waitedAt, p.probeAt = 0, 0, now, now.Add(p.probeBackoff)
+		p.waitedAmong = math.MaxInt // proofs have been wrong, so none lets the window rush again
 	}
 }
 

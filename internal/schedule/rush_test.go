@@ -1,0 +1,116 @@
+package schedule
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestAnEngineWithOneSlotIsNotFloodedBesideAnother(t *testing.T) {
+	for _, a := range kindsOfAnswers {
+		t.Run(a.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				studio := loaded(ready("a", "m"), "m", 0)
+				studio.Engine.Kind, studio.Engine.Routes = cluster.OpenAI, []string{"/api/chat"}
+				s := scheduler(t, Default(), studio, loaded(ready("b", "m"), "m", 0))
+				engines := map[cluster.NodeID]*pool{}
+				for _, id := range []cluster.NodeID{"a", "b"} {
+					engines[id] = &pool{answers: a, slots: make(chan struct{}, 1)}
+				}
+				var all sync.WaitGroup
+				for range 20 {
+					all.Go(func() {
+						lease, err := s.Acquire(t.Context(), prompt(100), nil)
+						if err != nil {
+							t.Error(err)
+							return
+						}
+						engines[lease.Node.ID].serve(lease)
+					})
+				}
+				all.Wait()
+				if most := engines["a"].most.Load(); most > 2 {
+					t.Errorf("%d of 20 requests were inside one engine, where the other one could not take them", most)
+				}
+			})
+		})
+	}
+}
+
+// Inside an engine, a request with a high priority or of another caller cannot overtake.
+func TestASlowOllamaWithTwoSlotsGetsNoLongQueue(t *testing.T) {
+	slow := []answers{
+		{name: "long prompts", read: time.Minute, write: 5 * time.Second, timed: true},
+		{name: "whole answers", read: time.Minute, write: 5 * time.Second, timed: true, whole: true},
+	}
+	inPool(t, onlyOllama, 2, slow, func(t *testing.T, e *pool, gateway *Scheduler) {
+		if e.run(gateway, 40, 5*time.Minute); e.most.Load() > 6 {
+			t.Errorf("%d requests were inside", e.most.Load())
+		}
+	})
+}
+
+func TestTwoEnginesWithManySlotsAreBothFilledSoon(t *testing.T) {
+	for _, a := range kindsOfAnswers {
+		t.Run(a.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var nodes []*cluster.Node
+				for i := range 2 {
+					n := loaded(ready(cluster.NodeID(fmt.Sprint(i)), "m"), "m", 0)
+					n.Engine.Kind, n.Engine.Routes = cluster.OpenAI, []string{"/api/chat"}
+					nodes = append(nodes, n)
+				}
+				s := scheduler(t, Default(), nodes...)
+				both := &pool{answers: a, slots: make(chan struct{}, 128), own: s}
+				first, after := both.run(s, 128, 15*time.Second), both.run(s, 128, 3*(a.read+a.write))
+				if minute := (first + 3*after) / 4; minute < 0.9 {
+					t.Errorf("%.2f of the engines' time is used at first, and then %.2f", first, after)
+				}
+			})
+		})
+	}
+}
+
+func TestASlowFirstTokenIsNotTakenForAWait(t *testing.T) {
+	slowReader := []answers{{name: "long prompts", read: 3 * time.Second, write: 200 * ms}}
+	inPool(t, onlyOllama, 64, slowReader, func(t *testing.T, e *pool, gateway *Scheduler) {
+		var first sync.WaitGroup
+		first.Go(func() {
+			lease, _ := e.own.Acquire(t.Context(), prompt(100), nil)
+			time.Sleep(300 * ms)
+			lease.Done(cluster.Outcome{Result: cluster.Answered})
+		})
+		time.Sleep(100 * ms) // so the first probe has an end before it, and no earlier answer to compare with
+		e.run(gateway, 64, 12*time.Second)
+		first.Wait()
+		if e.most.Load() < 64 {
+			t.Errorf("at most %d requests were inside in four rounds", e.most.Load())
+		}
+	})
+}
+
+func TestTheAnswersAfterALoadRunSideBySide(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := scheduler(t, Default(), ready("a", "m"))
+		answered := cluster.Outcome{Result: cluster.Answered, First: time.Second}
+		cold, probe := s.Try(prompt(100), nil), s.Try(prompt(100), nil)
+		time.Sleep(time.Second)
+		probe.Done(answered)
+		early := s.Try(prompt(100), nil)
+		time.Sleep(30 * ms)
+		cold.Done(answered)
+		inside := 0
+		for _, lease := range []*cluster.Lease{early, s.Try(prompt(100), nil), s.Try(prompt(100), nil)} {
+			if lease != nil {
+				inside++
+			}
+		}
+		if inside != 2 {
+			t.Errorf("%d requests are inside, want one and a probe", inside)
+		}
+	})
+}
