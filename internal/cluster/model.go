@@ -36,6 +36,9 @@ func CanonicalModel(name string) string {
 // CloudModel reports whether the name is of a model in Ollama's cloud: its tag is "cloud" or ends with "-cloud". Every
 // Ollama can use these models without a copy.
 func CloudModel(name string) bool {
+	if name = strings.TrimSpace(name); !strings.HasSuffix(name, "d") && !strings.HasSuffix(name, "D") { // each request asks several times
+		return false
+	}
 	canonical := CanonicalModel(name)
 	tag := canonical[strings.LastIndexByte(canonical, ':')+1:]
 	return canonical != "" && (tag == "cloud" || strings.HasSuffix(tag, "-cloud"))

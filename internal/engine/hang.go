@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"math"
@@ -100,6 +101,9 @@ func (e *Engine) Hangs() bool { return e.hangs.Load() }
 // answeredElsewhere reports whether an Ollama passes prompts for the model on to another server.
 func (e *Engine) answeredElsewhere(model string) bool {
 	for _, m := range e.Status().Models {
+		if !bytes.Contains(m.Tags, []byte(`"remote_host"`)) { // much cheaper than the rest, and each request comes here
+			continue
+		}
 		if cluster.CanonicalModel(m.Name) == model && gjson.GetBytes(m.Tags, "remote_host").Exists() {
 			return true
 		}

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -17,14 +18,23 @@ type own struct{ *Engine }
 // RoundTrip sends a request to the engine.
 func (o own) RoundTrip(r *http.Request) (*http.Response, error) {
 	o.ownRequests.Add(1)
-	done := sync.OnceFunc(func() { o.ownRequests.Add(-1) })
 	resp, err := o.sendAndLearn(r)
 	if err != nil {
-		done()
+		o.ownRequests.Add(-1)
 		return nil, err
 	}
-	resp.Body = &countedBody{ReadCloser: resp.Body, heard: func() {}, done: done, awaited: func(int64) {}}
+	resp.Body = &ownBody{ReadCloser: resp.Body, done: sync.OnceFunc(func() { o.ownRequests.Add(-1) })}
 	return resp, nil
+}
+
+type ownBody struct {
+	io.ReadCloser
+	done func()
+}
+
+func (b *ownBody) Close() error {
+	b.done()
+	return b.ReadCloser.Close()
 }
 
 // Working reports whether the engine does something for the node itself, such as pulling a model. Its end would be lost work.
@@ -59,12 +69,12 @@ func (e *Engine) RoundTrip(r *http.Request) (*http.Response, error) {
 	e.openRequests.Add(1)
 	e.served.Add(1)
 	e.busy.Add(slots)
-	done := sync.OnceFunc(func() { e.busy.Add(-slots); e.openRequests.Add(-1) })
+	body := &countedBody{engine: e, slots: slots, awaits: awaits}
 	e.awaited.Add(awaits)
 	resp, err := e.sendAndLearn(r)
 	e.awaited.Add(-awaits)
 	if err != nil {
-		done()
+		body.uncount()
 		return nil, err
 	}
 	if slots > 0 && prompt != nil {
@@ -77,28 +87,39 @@ func (e *Engine) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 	}
 	e.noteAnswer()
-	heard := func() { e.pieces.Add(1); e.noteAnswer() }
-	resp.Body = &countedBody{ReadCloser: resp.Body, heard: heard, done: done, awaited: func(by int64) { e.awaited.Add(by * awaits) }}
+	body.ReadCloser, resp.Body = resp.Body, body
 	return resp, nil
 }
 
+// countedBody is the body of the response to a client's request.
 type countedBody struct {
 	io.ReadCloser
-	heard, done func()
-	awaited     func(by int64) // changes how many wait for the engine's next bytes
+	engine        *Engine
+	slots, awaits int64 // what the request adds to the engine's busy, and to awaited while it waits for bytes
+	closed        atomic.Bool
 }
 
 func (b *countedBody) Read(p []byte) (int, error) {
-	b.awaited(1)
+	e := b.engine
+	e.awaited.Add(b.awaits)
 	n, err := b.ReadCloser.Read(p)
-	b.awaited(-1)
+	e.awaited.Add(-b.awaits)
 	if n > 0 {
-		b.heard()
+		e.pieces.Add(1)
+		e.noteAnswer()
 	}
 	return n, err
 }
 
 func (b *countedBody) Close() error {
-	b.done()
+	b.uncount()
 	return b.ReadCloser.Close()
+}
+
+// uncount ends the request. It may be called twice.
+func (b *countedBody) uncount() {
+	if !b.closed.Swap(true) {
+		b.engine.busy.Add(-b.slots)
+		b.engine.openRequests.Add(-1)
+	}
 }

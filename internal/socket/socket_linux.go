@@ -1,7 +1,6 @@
 package socket
 
 import (
-	"errors"
 	"io"
 	"net"
 	"os"
@@ -106,13 +105,11 @@ func (c *direct) Write(p []byte) (int, error) {
 
 // netError returns the same error as package net.
 func (c *direct) netError(op string, err error) error {
-	var errno syscall.Errno
-	var raw *net.OpError
-	switch {
-	case errors.As(err, &raw):
-		err = raw.Err
-	case errors.As(err, &errno):
-		err = os.NewSyscallError(op, errno)
+	switch cause := err.(type) { // transfer does not wrap errors; a server ends one read of each request with a deadline
+	case *net.OpError:
+		err = cause.Err
+	case syscall.Errno:
+		err = os.NewSyscallError(op, cause)
 	}
 	return &net.OpError{Op: op, Net: "tcp", Source: c.LocalAddr(), Addr: c.RemoteAddr(), Err: err}
 }
