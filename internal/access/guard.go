@@ -169,7 +169,7 @@ func (g *Guard) refuseStranger(w http.ResponseWriter, r *http.Request, refuse Re
 		status = http.StatusForbidden // on a 401 the ollama command asks the user to sign in at ollama.com, and hides our message
 		hint = "set OLLAMA_AUTH=1, so that the ollama command sends your key"
 	} else {
-		w.Header().Set("WWW-Authenticate", "Bearer")
+		w.Header().Set("WWW-Authenticate", cluster.KeyChallenge)
 	}
 	hint += otherWay
 	var known *identityError

@@ -7,6 +7,9 @@ import (
 	"strings"
 )
 
+// KeyChallenge is the header WWW-Authenticate of a node that wants a key. So another node does not take it for an engine that wants one.
+const KeyChallenge = `Bearer realm="OllamaMax"`
+
 // Site says where an engine listens, so that nodes can notice that they have the same one. It has no secret.
 type Site struct {
 	Host string `json:"host"` // as in the engine's URL

@@ -19,6 +19,8 @@ func answering(status int, body string) http.Handler {
 	})
 }
 
+var aLockedCluster = product{unknown: http.StatusUnauthorized, header: map[string]string{"WWW-Authenticate": cluster.KeyChallenge}}
+
 // closedURL returns an address at which nothing listens.
 func closedURL(t *testing.T) string {
 	at := newBox(t, anOllama)
@@ -37,6 +39,7 @@ func TestFindSaysWhatIsWrong(t *testing.T) {
 		{"another API", newBox(t, answering(200, `{"hello":1}`)).URL, ErrNoEngine, "no engine at"},
 		{"an error with 200", newBox(t, answering(200, `{"error":{"message":"no credit\u001b for sesame"}}`)).URL, ErrNoEngine, `no credit\x1b for`},
 		{"a node", newBox(t, aCluster).URL, ErrOllamaMax, "--reserve"},
+		{"a node that wants a key", newBox(t, aLockedCluster).URL, ErrOllamaMax, "--reserve"},
 		{"nothing", closedURL(t), ErrNotListening, "nothing listens at"},
 	} {
 		_, err := Find(t.Context(), Config{URL: tc.url, APIKey: "sesame"}, Deps{})
@@ -56,6 +59,7 @@ func TestFindAcceptsALlamaServerThatLoads(t *testing.T) {
 func TestFindAtNamesOnlyEngines(t *testing.T) {
 	locked, vllm := newBox(t, answering(401, `{"error":"Unauthorized"}`)).URL, newBox(t, aVLLM).URL
 	found := FindAt(t.Context(), []string{
+		newBox(t, aLockedCluster).URL,
 		newBox(t, aCluster).URL, locked, newBox(t, answering(401, "log in")).URL, newBox(t, answering(200, "<html>")).URL, vllm, closedURL(t),
 	})
 	if len(found) != 2 || found[0] != (Found{URL: locked}) || found[1].URL != vllm || found[1].Status.Engine.Called() != "vLLM" {

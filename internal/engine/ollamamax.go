@@ -72,6 +72,9 @@ func routesOfACluster() []string {
 // checkNode returns an error if a response comes from an OllamaMax node that must not be the engine. Requests could go round for ever.
 func (e *Engine) checkNode(header http.Header) error {
 	name := header.Get(nodeHeader)
+	if name == "" && e.deps.OtherCluster == nil && header.Get("WWW-Authenticate") == cluster.KeyChallenge {
+		name = "it wants a key"
+	}
 	switch {
 	case name == "":
 		return nil

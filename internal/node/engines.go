@@ -37,9 +37,9 @@ func engineError(err error) error {
 		is         error
 		code, hint string
 	}{
-		{engine.ErrNotListening, api.CodeBadRequest, "start the engine, then add it. An engine on another box must listen on the network"},
-		{engine.ErrKeyRefused, api.CodeBadRequest, "give its key with --api-key-file or $OLLAMAMAX_ENGINE_KEY"},
-		{engine.ErrOllamaMax, api.CodeBadRequest, "the machines of one cluster use each other's engines already. For another cluster, add --reserve"},
+		{engine.ErrNotListening, api.CodeBadRequest, "an engine on another box must listen on the network, not only on localhost"},
+		{engine.ErrKeyRefused, api.CodeBadRequest, "--api-key-file and $OLLAMAMAX_ENGINE_KEY keep it out of the shell's history"},
+		{engine.ErrOllamaMax, api.CodeBadRequest, "the machines of one cluster use each other's engines already"},
 		{engine.ErrInvalid, api.CodeBadRequest, ""},
 		{engine.ErrConflict, api.CodeConflict, list},
 		{engine.ErrUnknown, api.CodeNotFound, list},
