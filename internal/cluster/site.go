@@ -66,7 +66,8 @@ func (t Target) markTwin(earlier []Target) {
 		if !first.IsSameServer(t) {
 			continue
 		}
-		works := first.Node.Condition == Alive && first.Serves()
+		cutOff := first.Engine.Condition != EngineReady && t.Engine.Condition == EngineReady // only this node reaches it
+		works := first.Node.Condition == Alive && first.Serves() && !cutOff
 		if t.SameAs == "" || works {
 			t.SameAs, t.Standby = first.Name(), works
 		}

@@ -8,6 +8,7 @@ func TestTheSameEngineGetsRequestsThroughOneNode(t *testing.T) {
 	state := func(name string, site Site, model string) EngineState {
 		return EngineState{Engine: &Engine{Name: name, Condition: EngineReady, Site: &site}, Models: []Model{{Name: model}}}
 	}
+	silent := func(e EngineState) EngineState { e.Engine.Condition = EngineSilent; return e }
 	for _, tc := range []struct {
 		name      string
 		first     EngineState // of node a
@@ -18,6 +19,8 @@ func TestTheSameEngineGetsRequestsThroughOneNode(t *testing.T) {
 	}{
 		{"one box, added by two nodes", state("x", box, "m"), Alive, state("y", box, "m"), "a/x", false},
 		{"the first node is suspect", state("x", box, "m"), Suspect, state("y", box, "m"), "a/x", true},
+		{"only the second node reaches it", silent(state("x", box, "m")), Alive, state("y", box, "m"), "a/x", true},
+		{"it is slow for both", silent(state("x", box, "m")), Alive, silent(state("y", box, "m")), "a/x", false},
 		{"another node's main engine", state("", local("a"), "m"), Alive, state("y", atA, "m"), "a", false},
 		{"localhost on one machine", state("", local("a"), "m"), Alive, state("y", local("a"), "m"), "a", false},
 		{"localhost on two machines", state("x", local("a"), "m"), Alive, state("y", local("b"), "m"), "", true},
