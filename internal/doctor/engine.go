@@ -140,6 +140,8 @@ func DescribeTarget(t cluster.Target) EngineWords {
 		return EngineWords{"not running", "ollama is not running", n.HowToRestartEngine()}
 	case e.Cause == cluster.CauseRefused, e.Cause == cluster.CauseNotAsked:
 		return EngineWords{"not running", kind + " is not running, or has another address", "start it, or set its address with --engine-url or engine.url"}
+	case !t.IsMain():
+		return EngineWords{"not usable", kind + " cannot be used: " + e.Why, "mend that, or " + t.HowToRemove()}
 	}
 	return EngineWords{"not usable", kind + " cannot be used", e.Why}
 }

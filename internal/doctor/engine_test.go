@@ -44,3 +44,11 @@ func TestTwoMachinesWithOneMainEngineAreNamed(t *testing.T) {
 		t.Errorf("%q", found)
 	}
 }
+
+func TestAnAddedEngineThatCannotBeUsedHasARemedy(t *testing.T) {
+	e := &cluster.Engine{Name: "mac", Condition: cluster.EngineDown, Cause: cluster.CauseOther, Why: "no route to host"}
+	got := DescribeTarget(cluster.Target{Node: &cluster.Node{Name: "a"}, EngineState: &cluster.EngineState{Engine: e}})
+	if !strings.Contains(got.What, e.Why) || !strings.Contains(got.Remedy, "`ollamamax engine remove mac` on a") {
+		t.Errorf("%q", got)
+	}
+}
