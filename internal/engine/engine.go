@@ -35,6 +35,7 @@ const (
 	farProbeEvery  = 60 // probes; the list of a hosted service is large
 	// silentAfter is the time without any response after which an engine is silent. It is also the timeout of a probe.
 	silentAfter    = 7 * time.Second
+	goneAfter      = 20 * time.Second
 	refreshTimeout = 3 * time.Second // short, because a client waits for Refresh
 	dialTimeout    = 2 * time.Second
 )
@@ -315,8 +316,10 @@ func (e *Engine) statusAfterFailure(previous *Status, err error) *Status {
 	switch ended := e.whyEnded.Load(); {
 	case errors.Is(err, errHangs):
 		next.Engine.Condition, next.Engine.Cause = cluster.EngineSilent, cluster.CauseHangs
+	case e.isGone(err):
+		next.Engine.Why = e.Where() + " takes no connections: its machine may be off or asleep, or a firewall is in the way"
 	case timedOut(err): // the engine may only be slow
-		if previous.Engine.Condition == cluster.EngineStarting || time.Since(e.created)-time.Duration(e.answeredAt.Load()) < silentAfter {
+		if previous.Engine.Condition == cluster.EngineStarting || e.silentFor() < silentAfter {
 			return nil
 		}
 		next.Engine.Condition, next.Engine.Why = cluster.EngineSilent, "it answers nothing: it may be overloaded or stuck"
@@ -342,6 +345,17 @@ func (e *Engine) statusAfterFailure(previous *Status, err error) *Status {
 		return nil
 	}
 	return &next
+}
+
+// isGone reports whether a probe's error shows that the box of an added engine is away. Such a box does not even refuse a connection.
+// A server that works on one request at a time may look the same, so the engine must have none.
+func (e *Engine) isGone(err error) bool {
+	return e.deps.Name != "" && e.elsewhere() && neverSent(err) && timedOut(err) && e.Idle() && e.silentFor() >= goneAfter
+}
+
+// silentFor returns the time since the engine last sent something.
+func (e *Engine) silentFor() time.Duration {
+	return time.Since(e.created) - time.Duration(e.answeredAt.Load())
 }
 
 // noteAnswer records that the engine has sent something. A silent engine becomes ready again.

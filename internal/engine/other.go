@@ -60,6 +60,8 @@ func (o Other) Validate() error {
 		return errors.New("api_key has a line break in it: write the key on one line")
 	case len(o.URL) > maxURL:
 		return fmt.Errorf("url is longer than %d bytes", maxURL)
+	case o.Slots > maxSlots:
+		return fmt.Errorf("slots is %d: give at most %d", o.Slots, maxSlots)
 	case o.Kind == cluster.NoEngine:
 		return errors.New("kind is none: leave the kind out, or remove the entry")
 	case o.Command == "" && (o.ModelsDir != "" || len(o.Env) > 0):

@@ -141,11 +141,32 @@ func (s *Set) Served() int64 {
 	return served
 }
 
-// Refresh updates the status of an engine. See Engine.Refresh.
+// Refresh updates the status of an engine. See Engine.Refresh. With the main engine, it updates those that read its folder.
 func (s *Set) Refresh(ctx context.Context, name string) {
 	if e := s.find(name); e != nil {
 		e.Refresh(ctx)
 	}
+	if name != "" {
+		return
+	}
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	for _, m := range s.members.Load().serving {
+		if m.lagsBehind(s.main) {
+			asking.Go(func() { m.Refresh(ctx) })
+		}
+	}
+}
+
+// lagsBehind reports whether the engine reads the main engine's folder, and lists other models than that one.
+func (m *member) lagsBehind(main *Engine) bool {
+	if m.ModelsDir() == "" || m.ModelsDir() != main.ModelsDir() {
+		return false
+	}
+	own, sure := m.Stored()
+	stored, mainSure := main.Stored()
+	same := func(a, b cluster.Model) bool { return a.Name == b.Name && a.Digest == b.Digest }
+	return sure && mainSure && !slices.EqualFunc(own, stored, same)
 }
 
 // RefreshAttached updates the status of all engines that the node does not start itself. They count as down until they are asked.

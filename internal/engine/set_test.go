@@ -6,14 +6,17 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -96,6 +99,7 @@ func TestAnEngineThatCannotBeAddedChangesNothing(t *testing.T) {
 		"no address":                      {Other{}, ErrInvalid},
 		"another scheme":                  {Other{URL: "ftp://ann:sesame@127.0.0.1:1"}, ErrInvalid},
 		"a key of two lines":              {Other{URL: other, APIKey: "sesame\nx"}, ErrInvalid},
+		"too many slots":                  {Other{URL: other, Slots: maxSlots + 1}, ErrInvalid},
 		"a wrong key":                     {Other{URL: openAIServer(t, "other"), APIKey: "sesame"}, ErrKeyRefused},
 		"an engine that is down":          {Other{URL: gone.URL}, ErrNotListening},
 	} {
@@ -183,5 +187,79 @@ func TestTheSettingsWinOverAnAddedEngine(t *testing.T) {
 	s.Configure(nil)
 	if !slices.Equal(namesOf(s), []string{"added"}) || s.Problems() != nil {
 		t.Errorf("without the entry the engines are %q: %q", namesOf(s), s.Problems())
+	}
+}
+
+func TestAnEngineThatReadsTheMainEnginesFolderLearnsOfAChangeAtOnce(t *testing.T) {
+	main, card, own := newBox(t, anOllama), newBox(t, anOllama), newBox(t, anOllama)
+	others := []Other{{Name: "card", Command: "ollama"}, {Name: "own", Command: "ollama", ModelsDir: t.TempDir()}}
+	s, err := OpenSet(Config{URL: main.URL, ModelsDir: t.TempDir()}, others, Deps{Log: slog.New(slog.DiscardHandler), Changed: func() {}, DataDir: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, at := range map[string]*box{"card": card, "own": own} { // as if they had been started
+		s.find(name).base.Store(&url.URL{Scheme: "http", Host: at.Listener.Addr().String()})
+		s.Refresh(t.Context(), name)
+		at.requests()
+	}
+	s.Refresh(t.Context(), "")
+	if asked, _ := card.requests(); len(asked) > 0 {
+		t.Errorf("nothing has changed, and the main engine waits for %q", asked)
+	}
+	for _, at := range []*box{main, card} {
+		at.run(anOllama.with("/api/tags", `{"models":[]}`))
+	}
+	s.Refresh(t.Context(), "")
+	if asked, _ := own.requests(); len(s.Others()[0].Models) > 0 || len(asked) > 0 {
+		t.Errorf("after a deletion it has %+v, and the engine with another folder was asked %q", s.Others()[0].Models, asked)
+	}
+}
+
+func TestEndOrphansFindsTheRecordsOfAllEngines(t *testing.T) {
+	dir := t.TempDir()
+	records := []string{recordPath(dir), recordPath(filepath.Join(dir, OthersFolder, "card"))}
+	for _, record := range records {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(record), 0o700), os.WriteFile(record, nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	err := EndOrphans(dir, slog.New(slog.DiscardHandler))
+	for _, record := range records {
+		if _, missing := os.Stat(record); err != nil || missing == nil {
+			t.Errorf("%s is left: %v", record, err)
+		}
+	}
+}
+
+func TestABoxThatTakesNoConnectionIsDownAndASlowOneIsNot(t *testing.T) {
+	dialing, reading := &net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}, &net.OpError{Op: "read", Err: os.ErrDeadlineExceeded}
+	for name, tc := range map[string]struct {
+		err     error
+		silence time.Duration
+		machine string
+		busy    bool
+		want    cluster.EngineCondition
+	}{
+		"switched off":                {dialing, time.Hour, "", false, cluster.EngineDown},
+		"for a moment":                {dialing, silentAfter, "", false, cluster.EngineSilent},
+		"it only answers late":        {reading, time.Hour, "", false, cluster.EngineSilent},
+		"it works on a long prompt":   {dialing, time.Hour, "", true, cluster.EngineSilent},
+		"this machine is switched on": {dialing, time.Hour, "here", false, cluster.EngineSilent},
+	} {
+		e := added(t, Config{URL: openAIServer(t, "")}, Deps{})
+		e.Refresh(t.Context())
+		if tc.busy {
+			r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://x/v1/chat/completions?long", nil)
+			resp, err := e.RoundTrip(r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer resp.Body.Close()
+		}
+		e.located.Store(&cluster.Site{Machine: tc.machine})
+		e.answeredAt.Add(-int64(tc.silence))
+		if got := e.statusAfterFailure(e.Status(), tc.err); got == nil || got.Engine.Condition != tc.want {
+			t.Errorf("%s: %+v", name, got)
+		}
 	}
 }

@@ -128,6 +128,18 @@ func EndOrphan(dataDir string, log *slog.Logger) error {
 	return process.EndOrphan(recordPath(dataDir), log)
 }
 
+// EndOrphans is EndOrphan for all engines of a Set.
+func EndOrphans(dataDir string, log *slog.Logger) error {
+	err := EndOrphan(dataDir, log)
+	folders, _ := os.ReadDir(filepath.Join(dataDir, OthersFolder)) // there may be none
+	for _, folder := range folders {
+		if folder.IsDir() {
+			err = errors.Join(err, EndOrphan(filepath.Join(dataDir, OthersFolder, folder.Name()), log))
+		}
+	}
+	return err
+}
+
 // logLine logs a line of the engine's output: warnings and errors at their own levels, the rest at debug level.
 func logLine(ctx context.Context, log *slog.Logger, text string, cut bool) {
 	level := slog.LevelDebug

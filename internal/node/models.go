@@ -50,7 +50,7 @@ func (n *Node) openModels() (err error) {
 		},
 		Engine: n.engines.Own(), ModelsDir: n.engine.ModelsDir(), OwnFolder: n.cfg.Engine.Command != "", Files: n.engineFiles(),
 		EngineHost: n.cfg.Engine.Host(), EngineModels: n.engine.Stored,
-		Refresh:     func(ctx context.Context) { n.engine.Refresh(ctx); n.rebuild() },
+		Refresh:     func(ctx context.Context) { n.engines.Refresh(ctx, ""); n.rebuild() },
 		RefreshNode: refreshNode,
 		Changed:     n.touch,
 		Peers:       n.peers, Mesh: n.host, Links: n.linkMeter,

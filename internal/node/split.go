@@ -110,8 +110,8 @@ func (n *Node) borrow(ctx context.Context, lender cluster.NodeID, model string, 
 	return split.Loan{Addr: l.Addr, Layers: l.Layers, Lost: l.Lost, Why: l.Err, Release: l.Release, Work: l.Work, Waited: l.Waited}, nil
 }
 
-// EndOrphan ends the engine that a killed node of a data directory has left behind, for one that is
+// EndOrphan ends the engines that a killed node of a data directory has left behind, for one that is
 // not started again.
 func EndOrphan(dataDir string, log *slog.Logger) error {
-	return errors.Join(engine.EndOrphan(dataDir, log), lend.EndOrphans(dataDir, log), endSplitOrphans(dataDir, log))
+	return errors.Join(engine.EndOrphans(dataDir, log), lend.EndOrphans(dataDir, log), endSplitOrphans(dataDir, log))
 }
