@@ -317,7 +317,7 @@ func (e *Engine) statusAfterFailure(previous *Status, err error) *Status {
 	case errors.Is(err, errHangs):
 		next.Engine.Condition, next.Engine.Cause = cluster.EngineSilent, cluster.CauseHangs
 	case e.isGone(err):
-		next.Engine.Why = e.Where() + " takes no connections: its machine may be off or asleep, or a firewall is in the way"
+		next.Engine.Why = "cannot connect to " + e.Where() + ": its machine may be off, asleep or behind a firewall"
 	case timedOut(err): // the engine may only be slow
 		if previous.Engine.Condition == cluster.EngineStarting || e.silentFor() < silentAfter {
 			return nil
