@@ -37,10 +37,11 @@ function row(n, e, models) {
   const [kind, word] = n.condition === 'dead' ? ['rest', 'Out of reach'] : e.standby ? ['rest', 'Standby'] : conditions[e.engine.condition] || ['look', '–'];
   const names = models.filter(m => m.in_other_engines?.some(r => r.node === n.name && r.engine === name)).map(m => tag(m.name));
   const shown = 8;
+  const none = reserve ? h('small', {}, 'see ', h('code', {}, 'ollamamax engine list')) : '–'; // the page is not told a reserve's models
   return h('tr', { 'data-key': name },
     h('th', { scope: 'row' }, name, h('small', {}, reserve ? 'reserve' : called(e.engine), site && ` at ${site.host}:${site.port}`)),
     h('td', {}, h('span', { class: 'state ' + kind }, sign(kind), word), h('small', {}, e.same_as ? `the same as ${e.same_as}` : why)),
-    h('td', {}, names.slice(0, shown).join(', ') || '–', names.length > shown && ` and ${names.length - shown} more`),
+    h('td', {}, names.slice(0, shown).join(', ') || none, names.length > shown && ` and ${names.length - shown} more`),
     h('td', { class: 'num opt' }, e.slots.busy, e.slots.total > 0 && ` of ${e.slots.total}`));
 }
 
