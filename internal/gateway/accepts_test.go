@@ -78,6 +78,29 @@ func TestAFollowUpFindsTheEngineThatHasStoredItsResponse(t *testing.T) {
 	}
 }
 
+func TestTwoRefusedRequestsDoNotWaitForEachOthersSlot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHolders(t, serverWith("a", "x", 0, "m"), serverWith("b", "x", 0, "m"))
+		h.answer = func(string, *http.Request) (*http.Response, error) {
+			<-time.After(time.Second)
+			return respond(http.StatusNotFound, `{"error":{"message":"no such response"}}`), nil
+		}
+		var clients sync.WaitGroup
+		for range 2 {
+			clients.Go(func() {
+				w := do(h, "POST", "/v1/responses", `{"model":"m","input":"x","previous_response_id":"r"}`, "X-Deadline", "2500ms")
+				if w.Code != http.StatusNotFound {
+					t.Errorf("%d %s", w.Code, w.Body)
+				}
+			})
+		}
+		clients.Wait()
+		if len(h.asked) != 4 {
+			t.Errorf("before the deadline, only %q were asked", h.who())
+		}
+	})
+}
+
 // bookedModels is a Ledger that notes the models.
 type bookedModels struct {
 	spending

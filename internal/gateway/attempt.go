@@ -202,6 +202,8 @@ func (g *Gateway) begin(ctx context.Context, x *exchange, req *request, a *answe
 		if status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout {
 			a.outcome.Result = cluster.Overloaded
 		}
+	} else if status >= http.StatusBadRequest && a.err == io.EOF {
+		a.returnSlot() // the request may go on to another engine, and two requests might wait for each other's slot
 	}
 	return nil
 }
