@@ -67,7 +67,9 @@ func (a *attempt) returnSlot(now time.Time) {
 	}
 	n.addRequestSeconds(now)
 	n.running = slices.DeleteFunc(n.running, func(o *attempt) bool { return o == a })
-	p.busy--
+	if p.busy--; p.busy == 0 {
+		p.stopTimers()
+	}
 	n.freedAt = now
 	for _, o := range slices.Backward(n.running) {
 		if a.refused || !o.firstEndAt.IsZero() {

@@ -67,7 +67,7 @@ func (s *Scheduler) planCount(n *engineState, p *pair, wait time.Duration) {
 		return
 	}
 	p.countPlanned = true
-	s.after(wait, func(now time.Time) {
+	s.after(p, wait, func(now time.Time) {
 		p.countPlanned = false
 		begun, confirmed := 0, 0
 		for _, a := range n.running {
@@ -148,7 +148,7 @@ func (s *Scheduler) learnOverlap(a *attempt, o cluster.Outcome, now time.Time) {
 	// With many slots, answers end often. So the margin shrinks, and costs at most a quarter of a slot.
 	at := own.from.Add(max(reorderTime, now.Sub(own.from)/4) / time.Duration(p.limit))
 	if at.After(now) && p.limit == 1 { // the end of another answer may be on its way
-		s.after(at.Sub(now), func(now time.Time) { s.raiseLimit(n, p, 1+n.servedBeside(a, own, at), now) })
+		s.after(p, at.Sub(now), func(now time.Time) { s.raiseLimit(n, p, 1+n.servedBeside(a, own, at), now) })
 	} else {
 		s.raiseLimit(n, p, 1+n.servedBeside(a, own, at), now)
 	}

@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -111,6 +112,25 @@ func TestTheAnswersAfterALoadRunSideBySide(t *testing.T) {
 		}
 		if inside != 2 {
 			t.Errorf("%d requests are inside, want one and a probe", inside)
+		}
+	})
+}
+
+func TestNoTimerOutlivesTheLastRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := scheduler(t, Default(), with(loaded(ready("a", "m"), "m", 0), func(n *cluster.Node) {
+			n.Engine.Kind, n.Engine.Routes = cluster.OpenAI, []string{"/api/chat"}
+		}))
+		first, probe := s.Try(prompt(100), nil), s.Try(prompt(100), nil)
+		first.Began()
+		timers := slices.Clone(s.engineState(first.ID()).pair("m:latest").timers)
+		if len(timers) != 2 {
+			t.Fatalf("%d timers run, want one to rush and one to count", len(timers))
+		}
+		first.Done(cluster.Outcome{})
+		probe.Done(cluster.Outcome{})
+		if slices.ContainsFunc(timers, (*time.Timer).Stop) {
+			t.Error("a timer still ran")
 		}
 	})
 }

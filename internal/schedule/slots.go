@@ -3,6 +3,7 @@ package schedule
 import (
 	"cmp"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -54,6 +55,7 @@ type capacity struct {
 	waitedAt     time.Time // when a probe last turned out to have waited
 	waitedAmong  int       // the greatest number of requests with which one has waited
 
+	timers      []*time.Timer // see after
 	rushPlanned bool
 	silence     time.Duration // until the first sign of the last answer that has not waited
 	loadSilence time.Duration // the same for an answer that may have waited for a load
@@ -118,7 +120,7 @@ func (s *Scheduler) planRush(round *round, o *offer) {
 		return
 	}
 	p.rushPlanned = true
-	s.after(rushEvery, func(now time.Time) {
+	s.after(p, rushEvery, func(now time.Time) {
 		p.rushPlanned = false
 		if provesSoon := p.silence > 0 && p.silence < rushEvery; !queues || !provesSoon {
 			s.rush(n, p, most, now)
@@ -157,15 +159,30 @@ func (n *engineState) probeIsOverdue(p *pair, now time.Time) bool {
 	return longest > usual*5/4+slack
 }
 
-// after calls f later, with the lock held. Then it sends the requests that can go.
-func (s *Scheduler) after(d time.Duration, f func(now time.Time)) {
-	time.AfterFunc(d, func() {
+// after calls f later, with the lock held. Then it sends the requests that can go. The end of the pair's last request cancels the call.
+func (s *Scheduler) after(p *pair, d time.Duration, f func(now time.Time)) {
+	var timer *time.Timer
+	timer = time.AfterFunc(d, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
+		i := slices.Index(p.timers, timer)
+		if i < 0 {
+			return
+		}
+		p.timers = slices.Delete(p.timers, i, i+1)
 		now := time.Now()
 		f(now)
 		s.dispatch(now)
 	})
+	p.timers = append(p.timers, timer)
+}
+
+// stopTimers cancels the calls of after. They can learn nothing without requests, and must not outlive their node.
+func (p *pair) stopTimers() {
+	for _, timer := range p.timers {
+		timer.Stop()
+	}
+	p.timers, p.rushPlanned, p.countPlanned = nil, false, false
 }
 
 // learnQuick takes the time of a whole answer. An engine that needs almost no time cannot show its slots. One request at a time
