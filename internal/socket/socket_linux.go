@@ -4,6 +4,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"runtime"
 	"sync"
 	"syscall"
 )
@@ -18,7 +19,7 @@ func Direct(c net.Conn) net.Conn {
 	if err != nil {
 		return c // the connection is closed; its next use returns an error
 	}
-	d := &direct{TCPConn: tcp, raw: raw}
+	d := &direct{TCPConn: tcp, raw: raw, yields: runtime.GOMAXPROCS(0) == 1}
 	d.in.call, d.out.call = d.in.read, d.out.write
 	return d
 }
@@ -27,6 +28,9 @@ type direct struct {
 	*net.TCPConn
 	raw     syscall.RawConn
 	in, out direction
+	// yields lets the other goroutines go first, so that the writes of many requests come in a row. Each write wakes another
+	// process, which takes the core and its caches. With several threads, yielding would only wake one of them.
+	yields bool
 }
 
 // direction is the reading or the writing side of a connection.
@@ -91,6 +95,9 @@ func (c *direct) Write(p []byte) (int, error) {
 	defer c.out.mu.Unlock()
 	if len(p) > maxDirect {
 		return c.TCPConn.Write(p)
+	}
+	if c.yields {
+		runtime.Gosched()
 	}
 	for done := 0; ; {
 		n, err := c.out.transfer(p[done:], c.raw.Write)
