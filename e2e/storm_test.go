@@ -14,13 +14,12 @@ import (
 
 // storm is an overload of three nodes, and a calm after it.
 type storm struct {
-	name, retry string // gateway.retry
-	flags       []string
-	over, calm  time.Duration
-	capacity    float64 // requests a second that the engines serve
-	believed    string  // engine.slots
-	drizzle     float64 // share of the capacity that is asked for in the calm
-	enough      float64 // share answered in three seconds of the calm, at which it is over; 0: it lasts
+	flags      []string
+	over, calm time.Duration
+	capacity   float64 // requests a second that the engines serve
+	believed   string  // engine.slots
+	drizzle    float64 // share of the capacity that is asked for in the calm
+	enough     float64 // share answered in three seconds of the calm, at which it is over; 0: it lasts
 }
 
 // weather is the result of a storm.
@@ -37,7 +36,7 @@ type weather struct {
 
 func (s storm) run(t *testing.T) (w weather) {
 	t.Helper()
-	config := "engine: {slots: " + s.believed + "}\ngateway: {retry: " + s.retry + "}\n"
+	config := "engine: {slots: " + s.believed + "}\n"
 	var members []*member
 	for _, name := range []string{"a", "b", "c"} {
 		members = append(members, tuned(t, name, config, append([]string{"-model", "m"}, s.flags...)...))
@@ -108,8 +107,8 @@ func (s storm) run(t *testing.T) (w weather) {
 	for _, share := range w.whole {
 		shares = append(shares, fmt.Sprintf("%.0f", 100*share))
 	}
-	t.Logf("%s: %d sent, %d seen by engines (%.2f), statuses %v; whole of those sent in each second, %%: %s; answers a second %v; recovered %v after the overload",
-		s.name, w.sent, w.seen, w.amplified, w.statuses, strings.Join(shares, " "), w.good, w.recovered)
+	t.Logf("%d sent, %d seen by engines (%.2f), statuses %v; whole of those sent in each second, %%: %s; answers a second %v; recovered %v after the overload",
+		w.sent, w.seen, w.amplified, w.statuses, strings.Join(shares, " "), w.good, w.recovered)
 	return w
 }
 
@@ -148,49 +147,33 @@ func impatient(ctx context.Context, url string, i int) int {
 
 // stormy is a storm on three nodes whose engines serve the given number of requests at once, each in 0.4 s. The flags say what an engine does
 // with more requests. The nodes believe that the engines have four times as many slots.
-func stormy(name, retry string, slots int, flags ...string) storm {
-	return storm{name: name, retry: retry, over: 10 * time.Second, calm: 12 * time.Second, drizzle: 0.65, capacity: float64(3*slots) / 0.4, believed: fmt.Sprint(4 * slots),
+func stormy(slots int, flags ...string) storm {
+	return storm{over: 10 * time.Second, calm: 12 * time.Second, drizzle: 0.65, capacity: float64(3*slots) / 0.4, believed: fmt.Sprint(4 * slots),
 		flags: append([]string{"-slots", fmt.Sprint(slots), "-first-token", "320ms", "-token-gap", "9ms"}, flags...)}
 }
 
-const noBudget = "{budget: 1, floor: 1000}"
-
 func TestFiguresOfARetryStorm(t *testing.T) {
 	figures(t)
-	// The engines refuse requests when they are full, so no answer is lost. Without a budget for retries they only get more requests.
-	refuse := []string{"-queue", "2"}
-	ours, control := blow(t, stormy("refuse", "{}", 8, refuse...), stormy("refuse, no budget", noBudget, 8, refuse...))
-	if control.amplified < ours.amplified*1.1 {
-		t.Errorf("without a budget amplified only %.2f: this measures nothing", control.amplified)
+	// The engines refuse requests when they are full. These go back to the queue, and the nodes send fewer.
+	w := stormy(8, "-queue", "2").run(t)
+	if w.recovered < 0 || w.recovered > 10*time.Second || w.amplified > 1.3 {
+		t.Errorf("recovered after %v, amplified %.2f", w.recovered, w.amplified)
 	}
-	if ours.recovered < 0 || ours.recovered > 10*time.Second || ours.amplified > 1.3 {
-		t.Errorf("recovered after %v, amplified %.2f", ours.recovered, ours.amplified)
-	}
-}
-
-// blow runs two storms at the same time.
-func blow(t *testing.T, a, b storm) (x, y weather) {
-	t.Helper()
-	t.Run("at once", func(t *testing.T) {
-		t.Run(a.name, func(t *testing.T) { t.Parallel(); x = a.run(t) })
-		t.Run(b.name, func(t *testing.T) { t.Parallel(); y = b.run(t) })
-	})
-	return x, y
 }
 
 func TestAnOverloadIsNotMadeWorseByRetries(t *testing.T) {
 	t.Parallel()
-	s := stormy("refuse", "{}", 2, "-queue", "2")
+	s := stormy(2, "-queue", "2")
 	s.over, s.calm, s.enough = 3*time.Second, 20*time.Second, 0.75 // the figures ask for more, on a machine that does nothing else
 	if !quiet {
 		s.drizzle = 0.4
 	}
 	w := s.run(t)
-	// Each gateway may retry 10 times, once more for every five requests, and once more each second.
+	// A full engine is asked again only now and then. That may cost no more than the budget for retries allows after failures.
 	if most := float64(w.sent)*1.2 + 3*10 + 3*w.lasted.Seconds(); float64(w.seen) > most {
 		t.Errorf("%d requests became %d on the engines, at most %.0f may", w.sent, w.seen, most)
 	}
-	if w.seen <= w.sent || w.statuses[503] == 0 {
+	if w.statuses[http.StatusOK] == w.sent {
 		t.Errorf("%d requests became %d, statuses %v: there was no overload", w.sent, w.seen, w.statuses)
 	}
 	if !w.calmed {
