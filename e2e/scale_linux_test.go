@@ -55,7 +55,9 @@ type costs struct {
 func TestFiguresOfTenTimesTheSize(t *testing.T) {
 	figures(t)
 	var small, large costs
-	if !t.Run("3", func(t *testing.T) { small = measureCosts(t, 3) }) || !t.Run("30", func(t *testing.T) { large = measureCosts(t, 30) }) {
+	t.Run("3", func(t *testing.T) { small = measureCosts(t, 3) })
+	t.Run("30", func(t *testing.T) { large = measureCosts(t, 30) })
+	if t.Failed() || small.requests == nil || large.requests == nil { // -run may have chosen one size
 		return
 	}
 	compare := func(what string, small, large float64, gate bool) {
