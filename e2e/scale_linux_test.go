@@ -158,7 +158,7 @@ func costOfJoin(t *testing.T, c testCluster, newcomer *member, token string) cos
 	all := append(slices.Clone(c), newcomer)
 	size := float64(len(all))
 	idle *= size / float64(len(c))
-	for range 5 { // on a busy machine, no window may look quiet
+	for range 3 { // on a busy machine, no window may look quiet
 		if costAtRest(t, all) < 1.3*idle {
 			break
 		}

@@ -59,6 +59,10 @@ func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
 	if !full && bytes.Equal(now.ps, e.lastAnswers.ps) {
 		return nil, nil
 	}
+	if next := e.withNewExpiries(now.ps); next != nil && !full {
+		e.lastAnswers.ps = now.ps
+		return next, nil
+	}
 	if now.version, err = e.get(ctx, "/api/version"); err != nil {
 		return nil, err
 	}
@@ -104,6 +108,18 @@ func (e *Engine) extraRoutes(ctx context.Context, version string) (have []string
 		}
 	}
 	return have, ctx.Err() == nil
+}
+
+// withNewExpiries returns the Status with a new /api/ps, if the same models are loaded as before; else nil. Each answer moves an expiry,
+// and that is no reason to read all lists again.
+func (e *Engine) withNewExpiries(ps []byte) *Status {
+	next, loaded := *e.Status(), e.ollamaLoaded(ps)
+	same := slices.EqualFunc(next.Loaded, loaded, func(a, b cluster.Loaded) bool { return a.Name == b.Name && a.Digest == b.Digest })
+	if !same || e.lastAnswers.ps == nil || next.Engine.Condition != cluster.EngineReady {
+		return nil
+	}
+	next.Loaded = loaded
+	return &next
 }
 
 // ollamaModels reads /api/tags and /v1/models. The result is not nil, so that JSON has [] and not null.

@@ -21,15 +21,17 @@ func (g *Gateway) addSeed(req *request) {
 
 func (g *Gateway) needsSeed(req *request) bool {
 	var checked resume.Facts
-	held := false
+	held, digest := false, ""
 	for r := range g.replicasFor(req.Model) {
-		held = true
+		if held = true; digest != "" && r.Model.Digest == digest { // a copy of a model that needs none
+			continue
+		}
 		can := r.Engine.Can()
 		facts := resume.Facts{Continues: can.Continues, Thinks: r.Model.Thinks}
 		if !can.CheapSeed || facts == checked {
 			continue
 		}
-		if checked = facts; resume.NeedsSeed(req.Path, req.text, facts) {
+		if checked, digest = facts, r.Model.Digest; resume.NeedsSeed(req.Path, req.text, facts) {
 			return true
 		}
 	}

@@ -19,6 +19,7 @@ type engineState struct {
 	boot         uint64     // see doubtContexts
 	applied      applied
 	pairs        map[string]*pair
+	everLoaded   []*pair // of pairs, those that may be in memory; each request looks at them in each engine that would have to load
 
 	refusedAt map[cluster.NodeID]time.Time // when each gateway's request was last refused; only for this gateway's own node
 

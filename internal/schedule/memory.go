@@ -15,6 +15,8 @@ type memory struct {
 	size   int64           // bytes that the model takes when loaded
 	usedAt time.Time       // last use by this gateway
 
+	everLoaded bool // see engineState
+
 	share   float64 // how much of the model was on the card while its speeds were learned; see followCard
 	shareOf int64   // bytes of the whole model when it was last loaded; 0 if share is unknown
 
@@ -53,6 +55,14 @@ func (a *attempt) assumeLoad(now time.Time, o *offer) {
 		p.assumedLoaded, p.assumedUntil = p == a.pair, now.Add(longestLoad)
 	}
 	a.pair.loadingSince = now
+	a.engine.noteLoaded(a.pair)
+}
+
+// noteLoaded adds a model to everLoaded.
+func (n *engineState) noteLoaded(p *pair) {
+	if !p.everLoaded {
+		p.everLoaded, n.everLoaded = true, append(n.everLoaded, p)
+	}
 }
 
 // endLoad records that the load is over. lag is the time until the View shows it.
@@ -127,6 +137,7 @@ func (n *engineState) applyView(v *cluster.View, shown cluster.Target, now time.
 		key := cluster.CanonicalModel(l.Name)
 		p := n.pair(key)
 		p.loaded = l
+		n.noteLoaded(p)
 		if p.size = l.VRAM; p.size == 0 { // an Ollama without a GPU
 			for _, r := range v.Holders(key) {
 				if r.Target == shown {
@@ -178,7 +189,7 @@ func (n *engineState) victims(p *pair, machine *cluster.Machine, now time.Time) 
 	// An Ollama loads a second model if it takes at most four fifths of the card's free memory.
 	free := cmp.Or(n.memoryLimit, machine.ForModels().Fast.Total/5*4) - p.size
 	var loaded []*pair
-	for _, other := range n.pairs {
+	for _, other := range n.everLoaded {
 		if other.isLoaded(now) && other.size > 0 {
 			loaded = append(loaded, other)
 			free -= other.size

@@ -11,36 +11,48 @@ import (
 )
 
 // Every node reads each change of each entry. So a node sends only what has changed, and the changes that ordinary requests
-// cause wait for the next heartbeat.
+// cause wait for the next heartbeat. In a large cluster they wait longer: see restFactor.
+
+// restFactor is how many times as seldom figures move on in a cluster of so many nodes. Their cost grows with the square of that number,
+// because each busy node's figures go to all others. The scheduler does not wait for them: it gets the slots with each heartbeat.
+func restFactor(nodes int) time.Duration { return time.Duration(min(max(nodes/5, 1), 10)) }
+
+// figuresRest returns how long figures alone do not change an entry: not at all below 10 nodes, and 10 s at 30.
+func figuresRest(nodes int) time.Duration { return (restFactor(nodes) - 1) * 2 * time.Second }
 
 // ownEntry is what this node tells of itself.
 type ownEntry struct {
-	node    cluster.Node
-	data    []byte // node as JSON
-	version uint64
-	fields  fields // of data
+	node      cluster.Node
+	data      []byte // node as JSON
+	version   uint64
+	fields    fields // of data
+	changedAt time.Time
+	heldBack  bool // newer figures wait for the end of their rest
 }
 
 // update makes the entry anew, without what changes all the time and what only the other nodes can say. It reports whether
 // the other nodes should hear of it at once.
-func (e *ownEntry) update(self cluster.Node) (urgent bool) {
+func (e *ownEntry) update(self cluster.Node, rest time.Duration) (urgent bool) {
 	self.Slots, self.Queue, self.LastSeen, self.Condition = cluster.Slots{}, 0, time.Time{}, ""
-	if e.data != nil && reflect.DeepEqual(&self, &e.node) {
+	if e.heldBack = false; e.data != nil && reflect.DeepEqual(&self, &e.node) {
+		return false
+	}
+	urgent = isUrgent(&e.node, &self)
+	if e.heldBack = !urgent && time.Since(e.changedAt) < rest; e.heldBack {
 		return false
 	}
 	data, err := json.Marshal(self)
 	if err != nil {
 		panic(err) // our own types always marshal
 	}
-	before := e.node
 	e.node = self
 	if slices.Equal(data, e.data) {
 		return false
 	}
-	e.data = data
+	e.data, e.changedAt = data, time.Now()
 	e.version++
 	e.fields.update(data, e.version)
-	return isUrgent(&before, &self)
+	return urgent
 }
 
 // isUrgent reports whether two entries differ in more than the figures that ordinary requests move.

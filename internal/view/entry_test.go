@@ -143,3 +143,34 @@ func TestTheFiguresOfOtherNodesMakeFewViews(t *testing.T) {
 		}
 	})
 }
+
+func TestInALargeClusterFiguresRestAndNewsDoesNot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld()
+		for i := range 28 {
+			id := cluster.NodeID(fmt.Sprint("n", i))
+			w.state.Members[id] = cluster.Member{ID: id, Name: string(id)}
+		}
+		b := w.builder(t.TempDir())
+		version := func() uint64 { v, _ := b.Entry(); return v }
+		w.self.Loaded = loadedUntil(0, "m")
+		b.Publish()
+		first := version()
+		for second := range int64(9) {
+			time.Sleep(time.Second)
+			w.self.Loaded = loadedUntil(second+1, "m")
+			b.Publish()
+		}
+		if version() != first || b.tick() {
+			t.Fatalf("moving expiries made %d entries in 9 s", version()-first)
+		}
+		if time.Sleep(time.Second); !b.tick() {
+			t.Fatal("the last expiry is never told")
+		}
+		b.Publish()
+		w.self.Loaded = loadedUntil(9, "m", "n")
+		if b.Publish(); version() != first+2 {
+			t.Errorf("%d entries after the rest and a load, want one for each", version()-first)
+		}
+	})
+}

@@ -19,6 +19,7 @@ import (
 )
 
 // loadEvery is how often this machine's load is compared with the View. The other nodes' figures get into the View that often, too.
+// A large cluster does both less often.
 const loadEvery = 200 * time.Millisecond
 
 // Agreement is what this node knows of the agreement.
@@ -133,15 +134,26 @@ func (b *Builder) Run(ctx context.Context) {
 		case <-b.changed:
 			b.Publish()
 		case <-ticker.C:
-			b.mu.Lock()
-			b.saveRestarted()
-			same := b.load.equal(b.deps.Load()) && b.reached.waiting == 0 && !b.figures
-			b.mu.Unlock()
-			if !same {
+			if b.tick() {
 				b.Publish()
 			}
 		}
 	}
+}
+
+// tick does the regular work, and reports whether a new View is due.
+func (b *Builder) tick() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.saveRestarted()
+	v := b.View()
+	switch nodes := len(v.Nodes); {
+	case b.reached.waiting > 0, b.entry.heldBack && time.Since(b.entry.changedAt) >= figuresRest(nodes):
+		return true
+	case time.Since(v.At) < (restFactor(nodes)-1)*2*loadEvery:
+		return false
+	}
+	return b.figures || !b.load.equal(b.deps.Load())
 }
 
 // Publish builds the View of this moment.
@@ -192,7 +204,7 @@ func (b *Builder) publish() (before, now *cluster.View, urgent bool) {
 		b.deps.Mark(nodes)
 	}
 	self.PeerAddrs = b.reached.update(nodes[1:], time.Now())
-	urgent = b.entry.update(*self)
+	urgent = b.entry.update(*self, figuresRest(len(nodes)))
 	self.OtherEngines = withBusy(self.OtherEngines, b.load.Others)
 	cluster.MarkTwins(nodes)
 	for _, node := range nodes {
