@@ -24,6 +24,7 @@ type round struct {
 	able        []offer             // for the last request: the nodes that can serve it
 	notLoadable []offer             // for the last request: the nodes that may not load its model now
 	sleepers    []cluster.Replica   // for the last request: on silent nodes that could serve it if they woke
+	onlyLoaded  bool                // see leaseIfQuick
 	recheckIn   time.Duration       // time until the next round, if nothing happens before
 }
 

@@ -26,7 +26,7 @@ func (s *Scheduler) holderOffers(all []offer, round *round, r *cluster.Request, 
 	meant, coming := round.view.Meaning(r), false
 	for _, wanted := range [...]cluster.Fit{cluster.Shares, cluster.StandsIn} {
 		for _, replica := range round.view.Holders(r.Key()) {
-			if meant.Fit(replica, r) != wanted {
+			if round.onlyLoaded && replica.Loaded == nil || meant.Fit(replica, r) != wanted {
 				continue
 			}
 			switch s.whyUnfit(replica, r, tried, meant) {
@@ -44,7 +44,7 @@ func (s *Scheduler) holderOffers(all []offer, round *round, r *cluster.Request, 
 			}
 		}
 		// A Warm request is a second attempt beside one that may only be slow.
-		if len(all) > 0 || r.Warm || coming && r.Infers && !r.Urgent {
+		if len(all) > 0 || round.onlyLoaded || r.Warm || coming && r.Infers && !r.Urgent {
 			break
 		}
 	}

@@ -68,6 +68,7 @@ type pair struct {
 type model struct {
 	answerTokens  float64 // mean length of an answer
 	answers       float64 // number of answers in that mean
+	leastLoad     float64 // seconds of the quickest load in any engine
 	bytesPerToken float64 // of a prompt
 	ownTokens     int     // that the model adds to each prompt, such as a long system prompt, as far as they have shown
 }

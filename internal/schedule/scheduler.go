@@ -200,6 +200,9 @@ func (s *Scheduler) acquireOrQueue(r *cluster.Request, tried []cluster.EngineID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
+	if lease := s.leaseIfQuick(r, tried, now); lease != nil {
+		return lease, nil, nil
+	}
 	round, offers, later := s.evaluate(r, tried, now)
 	out, offers, later := s.leaveIfAlone(round, r, tried, offers, later)
 	if out != nil {

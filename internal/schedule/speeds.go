@@ -28,6 +28,7 @@ func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 			load = boundedSeconds(o.First)
 		}
 		updateMean(&p.loadTime, load, 0.5)
+		m.leastLoad = min(cmp.Or(m.leastLoad, load), load)
 		if p.size > 0 {
 			updateMean(&s.loadPerByte, load/float64(p.size), 0.2)
 		}
