@@ -12,8 +12,6 @@ import (
 const (
 	// releaseLag is how long after the end of an answer an engine may still count its slot as taken.
 	releaseLag = 100 * time.Millisecond
-	// avoidPenalty is added to the time of an engine that refuses requests although it has none from here, in seconds.
-	avoidPenalty = 60
 )
 
 // crowding is what an engine's refusals have shown.
@@ -50,6 +48,7 @@ func (a *attempt) engineWasFull(retryAfter time.Duration, now time.Time) (others
 		return p.inside
 	case a.modelRequests > 1 || a.sentAt.Sub(p.servedAt) < releaseLag: // the others have just ended
 		p.crowdedAt, p.inside, p.relaxEvery = now, 0, releaseLag/2
+		p.avoidUntil = now.Add(min(retryAfter, longestRetryAfter))
 		return 1
 	}
 	// No end of a request from here will make room. The engine may be used directly, or limit its callers' rate.

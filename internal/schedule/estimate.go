@@ -109,9 +109,6 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Request, typical
 	if round.now.Sub(p.gaveUpAt) < forgivesAfter {
 		o.penalty += p.gaveUpAfter
 	}
-	if round.now.Before(p.avoidUntil) {
-		o.penalty += avoidPenalty
-	}
 	bytesPerToken := cmp.Or(m.bytesPerToken, guessBytes)
 	o.promptTokens = int(float64(r.PromptBytes) / bytesPerToken)
 	if s.settings.Load().Affinity && o.warm {

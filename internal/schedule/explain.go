@@ -51,7 +51,7 @@ func (s *Scheduler) Explain(r *cluster.Request) cluster.Explanation {
 		case o.Node.Condition != cluster.Alive:
 			why = "not heard from lately"
 		case o.ejectedFor > 0:
-			why = "its last answers failed: left alone for " + o.ejectedFor.Round(time.Second).String()
+			why = "it has failed or refused lately: left alone for " + o.ejectedFor.Round(time.Second).String()
 		case !s.model(r.Key()).mayFit(&o, r):
 			why = "its context may be too small for the prompt"
 		}

@@ -145,8 +145,8 @@ func (s *Scheduler) learnOverlap(a *attempt, o cluster.Outcome, now time.Time) {
 	if from := a.reportedStart(o, now); from.Before(own.from) {
 		own.from = from
 	}
-	// With many slots, answers end often. So the margin shrinks, and costs at most a quarter of a slot.
-	at := own.from.Add(max(reorderTime, now.Sub(own.from)/4) / time.Duration(p.limit))
+	// With many slots, answers end often. So the margin shrinks, and costs at most one slot.
+	at := own.from.Add(max(reorderTime, now.Sub(own.from)/4) / time.Duration(max(p.limit/4, 1)))
 	if at.After(now) && p.limit == 1 { // the end of another answer may be on its way
 		s.after(p, at.Sub(now), func(now time.Time) { s.raiseLimit(n, p, 1+n.servedBeside(a, own, at), now) })
 	} else {

@@ -25,7 +25,7 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.R
 	defaultContext, _ := o.pair.defaultContext(o.model)
 	reloads := o.Engine.Can().Stores && !o.pair.sameRunner(context, defaultContext, r) // other engines get no such options
 	o.warm = o.pair.isLoaded(round.now) && !reloads
-	o.ejectedFor = o.pair.breaker.ejectedFor(round.now)
+	o.ejectedFor = max(o.pair.breaker.ejectedFor(round.now), o.pair.avoidUntil.Sub(round.now), 0)
 	// The rank counts more than any time: first whether the engine answers its node, then whether this node has ever
 	// heard the other one.
 	if o.Engine != nil && o.Engine.Condition != cluster.EngineSilent {

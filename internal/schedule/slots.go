@@ -48,6 +48,7 @@ type capacity struct {
 	told       int // number of slots for the model, if the engine tells it
 	lateInARow int // consecutive requests within the limit that still waited inside the engine
 
+	inVain       int       // such streams as in endVainProbes, since the limit last rose
 	probing      bool      // a probe has shown nothing yet
 	probeAt      time.Time // earliest time for the next single probe
 	probedAt     time.Time // last probe
@@ -92,7 +93,7 @@ func (s *Scheduler) raiseLimit(n *engineState, p *pair, served int, now time.Tim
 	if served <= p.limit || p.reported {
 		return
 	}
-	p.extra = max(served, p.limit+p.extra-served)
+	p.extra, p.inVain = max(served, p.limit+p.extra-served), 0
 	p.limit, p.lateInARow, p.probeBackoff, p.probeAt = served, 0, firstBackoff, now
 	if served >= p.waitedAmong { // the engine was only slow then, or has more slots now
 		p.waitedAt, p.waitedAmong = time.Time{}, 0
@@ -235,6 +236,20 @@ func (s *Scheduler) learnSlots(a *attempt, o cluster.Outcome, now time.Time) {
 	}
 	a.learnQuick(now)
 	s.learnOverlap(a, o, now)
+	if a.undecided {
+		p.endVainProbes(now)
+	}
+}
+
+// endVainProbes follows a stream of which nobody can say whether it came late. If many such streams show no more slots, they have
+// waited inside the engine.
+func (p *pair) endVainProbes(now time.Time) {
+	if p.reported || p.extra == 0 || p.busy <= p.limit+p.limit/4+1 {
+		return
+	}
+	if p.inVain++; p.inVain > p.busy {
+		p.extra, p.inVain, p.waitedAt, p.waitedAmong = 0, 0, now, max(p.waitedAmong, p.limit+1)
+	}
 }
 
 // learnLimit takes whether the request waited inside the engine. It ends a probe, and lowers the limit after three late
