@@ -118,7 +118,7 @@ func (e *Engine) withNewExpiries(ps []byte) *Status {
 	if !same || e.lastAnswers.ps == nil || next.Engine.Condition != cluster.EngineReady {
 		return nil
 	}
-	next.Loaded = loaded
+	next.Models, next.Loaded = slices.Clone(next.Models), loaded // probe changes the lists of a new Status
 	return &next
 }
 
