@@ -63,8 +63,9 @@ def unknown_model() -> object:
 
 @ollama_check
 def errors() -> object:
+    # Only the status is the same: a cluster also says which engines lack the route.
+    refusal(anthropic.NotFoundError, 404, lambda: client.messages.count_tokens(model="chat", messages=QUESTION))
     return [
-        refusal(anthropic.NotFoundError, 404, lambda: client.messages.count_tokens(model="chat", messages=QUESTION)),
         refusal(anthropic.BadRequestError, 400, lambda: client.messages.create(model="chat", messages=[], max_tokens=1)),
         refusal(anthropic.BadRequestError, 400, lambda: client.messages.create(model="chat", messages=QUESTION, max_tokens=0)),
     ]
