@@ -91,7 +91,7 @@ func serveCommand() *cobra.Command {
 	f.StringVar(&flags.API.Listen, "listen", "", "`HOST:PORT` of the API; :11435 lets the network in, with keys (default: 127.0.0.1:11435)")
 	f.Var((*listFlag)(&flags.P2P.Listen), "p2p-listen", "`MULTIADDR` where other machines connect; may be repeated (default: port 11436, TCP and QUIC)")
 	f.StringVar(&flags.Cluster.Join, "join", "", "`TOKEN` of the cluster to join, from 'ollamamax token create' on one of its machines")
-	f.StringVar((*string)(&flags.Engine.Kind), "engine", "", "`KIND` of engine: ollama; llama-server or openai, for /v1 only; or none, if this machine only uses the others (default: ollama)")
+	f.StringVar((*string)(&flags.Engine.Kind), "engine", "", "`KIND` of engine: ollama, llama-server or openai; or none, if this machine only uses the others (default: ollama)")
 	f.StringVar(&flags.Engine.URL, "engine-url", "", "`URL` of a running engine (default: http://127.0.0.1:11434; llama-server: http://127.0.0.1:8080)")
 	f.StringVar(&flags.Engine.Command, "engine-command", "", "`PATH` of an ollama or llama-server program that OllamaMax starts and stops itself")
 	f.StringVar(&flags.Telemetry.LogLevel, "log-level", "", "how much to log: `LEVEL` is debug, info, warn or error")

@@ -159,7 +159,7 @@ type Request struct {
 	Resumed  int64      `json:"resumed_after,omitempty"` // Pieces when the answer was last resumed
 	Broke    string     `json:"broke,omitempty"`         // why the answer was last resumed: reset, error, truncated, frozen, garbage or drained
 	Cut      int        `json:"cut,omitempty"`           // the context in tokens for which the engine has cut the prompt
-	Reserve  string     `json:"reserve,omitempty"`       // the reserve to which the prompt was sent, also in vain
+	Reserve  string     `json:"reserve,omitempty"`       // the reserve to which the prompt was sent, even if no answer came
 	Waited   Duration   `json:"waited,omitempty"`        // time in the queue
 	First    Duration   `json:"first,omitempty"`         // from the request's arrival to the answer's first token
 	Took     Duration   `json:"took,omitempty"`          // from the request's arrival to its end; only for finished requests

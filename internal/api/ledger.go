@@ -12,7 +12,7 @@ type Usage struct {
 	PromptTokens int64    `json:"prompt_tokens"`
 	OutputTokens int64    `json:"output_tokens"`
 	Took         Duration `json:"took"` // the sum over all requests, each from arrival to end
-	// ToReserve is the number of requests whose prompt was sent to a reserve, also in vain.
+	// ToReserve is the number of requests whose prompt was sent to a reserve, even if no answer came.
 	ToReserve int64 `json:"to_reserve,omitempty"`
 }
 

@@ -22,7 +22,7 @@ const (
 // EngineKind names a kind of inference server. Older nodes and programs read it, so there will be no new ones: see Engine.Product.
 type EngineKind string
 
-// The kinds of engine. Only Ollama serves the /api routes.
+// The kinds of engine. Only Ollama has the /api routes itself; for the others, the gateway translates.
 const (
 	Ollama      EngineKind = "ollama"
 	LlamaServer EngineKind = "llama-server"
@@ -46,7 +46,7 @@ type Engine struct {
 	Abilities *Abilities `json:"abilities,omitempty"`
 	// LeftOut says which of the engine's models the node does not use, and why. It is for a person.
 	LeftOut string `json:"left_out,omitempty"`
-	// Reserve is set for an engine outside the house.
+	// Reserve is set for an engine outside this cluster.
 	Reserve *Reserve `json:"reserve,omitempty"`
 	// Site is nil for an older node, and while an engine that the node starts does not run.
 	Site *Site `json:"site,omitempty"`

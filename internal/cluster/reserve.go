@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Reserve describes an engine outside the house: another cluster, or a service. It gets a request only if no own engine can take it
+// Reserve describes an engine outside this cluster: another cluster, or a service. It gets a request only if no own engine can take it
 // in time. Its models are no Holders, so they are never counted, placed or chosen for a name. See View.InReserves.
 type Reserve struct {
 	// DailyTokens is the limit for prompts and answers together, and UsedTokens is today's count. A day begins at midnight UTC.
@@ -42,7 +42,7 @@ func boundedDuration(seconds float64) time.Duration {
 	return time.Duration(min(max(seconds, 0), PerDay.Seconds()) * float64(time.Second))
 }
 
-// UntilTomorrow returns the time until daily limits begin anew.
+// UntilTomorrow returns the time until midnight UTC, when daily limits are reset.
 func UntilTomorrow(now time.Time) time.Duration { return now.Truncate(PerDay).Add(PerDay).Sub(now) }
 
 // Leaving says when a request may go to a reserve.

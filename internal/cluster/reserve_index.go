@@ -1,6 +1,6 @@
 package cluster
 
-// IsReserve reports whether the engine is outside the house.
+// IsReserve reports whether the engine is outside this cluster.
 func (t Target) IsReserve() bool { return t.Engine != nil && t.Engine.Reserve != nil }
 
 // reserveIndex has the reserves of a View, apart from the own engines.

@@ -144,7 +144,7 @@ cluster:
 engine:
 
   # kind is ollama (the default), llama-server, openai or none. openai means any other server with OpenAI's /v1 routes.
-  # llama-server and openai serve only /v1 routes. With none, the node forwards all requests to other nodes, and never votes.
+  # The node translates requests that its engine has no route for. With none, the node forwards all requests to other nodes, and never votes.
   kind: ""
 
   # url is the address of a running engine. The default is http://127.0.0.1:11434 for ollama and

@@ -126,8 +126,8 @@ func (p *prompt) endsWithAssistant() bool {
 	return last.role == assistantRole && len(last.calls) == 0
 }
 
-// dropEmptyBeginning removes an empty beginning of the answer, which some clients send as a placeholder. For such a turn, a llama-server
-// does not write that the assistant speaks next.
+// dropEmptyBeginning removes the last message if it is the assistant's and is empty. Some clients send one. If it stayed, a
+// llama-server would not tell the model that the assistant speaks next.
 func (p *prompt) dropEmptyBeginning() {
 	if last := len(p.turns) - 1; p.continues && last > 0 && len(p.turns[last].content)+len(p.turns[last].thinking) == 0 {
 		p.turns, p.continues = p.turns[:last], false

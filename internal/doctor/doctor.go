@@ -63,7 +63,7 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 	}
 	diagnoseSharedEngines(s.Nodes, add)
 	diagnoseContexts(s.Nodes, add)
-	diagnoseEditions(s.Nodes, add)
+	diagnoseModelVersions(s.Nodes, add)
 	diagnoseVersions(s, add)
 	diagnoseDiscovery(s, network, add)
 	diagnoseClocks(network, add)

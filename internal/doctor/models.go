@@ -9,8 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// diagnoseEditions names the models of which machines hold different versions. That need not be a mistake: people may want their own.
-func diagnoseEditions(nodes []*cluster.Node, add addFunc) {
+// diagnoseModelVersions reports each model that has different versions on different machines. People may want that, so it is no error.
+func diagnoseModelVersions(nodes []*cluster.Node, add addFunc) {
 	v, names := cluster.NewView("", time.Time{}, slices.Clone(nodes)), map[string]bool{}
 	for _, n := range nodes {
 		for t := range n.Targets() {
@@ -20,16 +20,16 @@ func diagnoseEditions(nodes []*cluster.Node, add addFunc) {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		if editions := editionsOf(v.Holders(name)); len(editions) > 1 && !cluster.CloudModel(name) {
-			add("cluster", "the versions of "+name+" differ: "+strings.Join(editions, "; ")+
+		if versions := versionsOf(v.Holders(name)); len(versions) > 1 && !cluster.CloudModel(name) {
+			add("cluster", "the versions of "+name+" differ: "+strings.Join(versions, "; ")+
 				". Their answers may differ, and embeddings never come from another version. "+
 				"To have one version, pull it again on each machine, or give the others their own names", "")
 		}
 	}
 }
 
-// editionsOf returns a text for each version of a model, such as "1a2b3c4d5e6f on pc, tower". Variants for other runners are one version.
-func editionsOf(holders []cluster.Replica) (editions []string) {
+// versionsOf returns a text for each version of a model, such as "1a2b3c4d5e6f on pc, tower". Variants for other runners are one version.
+func versionsOf(holders []cluster.Replica) (versions []string) {
 	var firsts []cluster.Replica
 	for _, r := range holders {
 		digest := r.Model.Of()
@@ -37,14 +37,14 @@ func editionsOf(holders []cluster.Replica) (editions []string) {
 			return r.Model.IsKin(first.Model.Kin()) || digest != "" && (first.Is(digest) || r.Is(first.Model.Of()))
 		})
 		if i >= 0 {
-			editions[i] += ", " + r.Name()
+			versions[i] += ", " + r.Name()
 			continue
 		}
-		edition := digest[:min(len(digest), 12)]
+		version := digest[:min(len(digest), 12)]
 		if digest == "" && r.Engine != nil {
-			edition = "that of " + r.Engine.Called()
+			version = "that of " + r.Engine.Called()
 		}
-		firsts, editions = append(firsts, r), append(editions, edition+" on "+r.Name())
+		firsts, versions = append(firsts, r), append(versions, version+" on "+r.Name())
 	}
-	return editions
+	return versions
 }

@@ -18,7 +18,7 @@ const minLend = 100e6
 // Config describes the node's engine. A change of any field needs a restart.
 type Config struct {
 	// Kind is ollama (the default), llama-server, openai or none. openai means any other server with OpenAI's /v1 routes.
-	// llama-server and openai serve only /v1 routes. With none, the node forwards all requests to other nodes, and never votes.
+	// The node translates requests that its engine has no route for. With none, the node forwards all requests to other nodes, and never votes.
 	Kind cluster.EngineKind `yaml:"kind"`
 	// URL is the address of a running engine. The default is http://127.0.0.1:11434 for ollama and
 	// http://127.0.0.1:8080 for llama-server. openai has no default.

@@ -26,7 +26,7 @@ type Other struct {
 	ModelsDir string             `yaml:"models_dir,omitempty" json:"-"` // "": that of the main engine
 	Env       map[string]string  `yaml:"env,omitempty" json:"-"`
 
-	// Reserve says that the engine is outside the house. The other three are as in cluster.Reserve; 0 means the default.
+	// Reserve says that the engine is outside this cluster. The other three are as in cluster.Reserve; 0 means the default.
 	Reserve     bool           `yaml:"reserve,omitempty" json:"reserve,omitempty"`
 	DailyTokens cluster.Tokens `yaml:"daily_tokens,omitempty" json:"daily_tokens,omitempty"`
 	MaxWait     time.Duration  `yaml:"max_wait,omitempty" json:"max_wait,omitempty"`

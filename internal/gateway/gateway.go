@@ -1,8 +1,8 @@
-// Package gateway serves the clients of the cluster. It has every route of Ollama, OpenAI and Anthropic that an Ollama has, and
-// passes the engine's bytes on unchanged.
+// Package gateway serves the clients of the cluster. It has every route of Ollama, OpenAI and Anthropic that an Ollama has. If
+// the engine has the client's route, its bytes are passed on unchanged. If not, request and answer are translated.
 //
 // The gateway does not declare the engine's types. It reads the few fields of a body that routing needs, and sends the body on as it
-// came. The few changes to a body are in rewrite.go and context.go. Deps.Scheduler chooses the node, and Deps.Peers reaches it.
+// came. The few changes to a body are in rewrite.go and context.go. Deps.Scheduler chooses the engine, and Deps.Peers reaches its node.
 //
 // Invariants: a client gets one answer, even if several nodes write it. A request that changes an engine (pull, push, create, copy,
 // delete) is never sent twice. Every answer ends once, and a broken answer never looks complete.

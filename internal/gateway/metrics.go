@@ -45,7 +45,7 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		peers: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "ollamamax_peer_requests_total", Help: "Requests that this node's engine served for other nodes' gateways."}),
 		left: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "ollamamax_reserve_prompts_total", Help: "Finished requests whose prompt was sent to a reserve, also in vain."}),
+			Name: "ollamamax_reserve_prompts_total", Help: "Finished requests whose prompt was sent to a reserve, even if no answer came."}),
 	}
 	attempts := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "ollamamax_attempts_total", Help: "Attempts to have a request served, by result: answered, failed or abandoned."}, []string{"result"})

@@ -15,10 +15,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
-// The scheduler decides when a request goes to a reserve. This file decides which requests may, and tells who has left the house. There are
-// three locks on the way out: Request.Leaving for the scheduler, the pass that sendOut asks for, and the mark that the reserve's node asks for.
+// The scheduler decides when a request goes to a reserve. This file decides which requests may, and reports which ones went.
+// Three checks stand before a reserve: the scheduler reads Request.Leaving, sendOut asks for a pass, and the reserve's node asks for a mark.
 
-// reserveHeader names the reserve to which the prompt was sent, also in vain. It is a trailer if that happened after the header was sent.
+// reserveHeader names the reserve to which the prompt was sent, even if no answer came. It is a trailer if the header was already sent.
 const reserveHeader = "X-Ollamamax-Reserve"
 
 // passKey is the key of the exchange in a context whose requests may go to a reserve.
@@ -156,7 +156,7 @@ func (req *request) judgeLeaving(to cluster.Target, a *answer, err error, v verd
 	return tryAnother, req.reserveErr
 }
 
-// mayStartOverOutside tells whether a reserve could write a broken answer anew. The scheduler decides whether it does.
+// mayStartOverOutside reports whether a reserve could answer again from the start, after the answer broke. The scheduler has the last word.
 func (s *stream) mayStartOverOutside() bool {
 	v := s.g.deps.View()
 	return s.req.Leaving != cluster.Stays && slices.ContainsFunc(v.InReserves(s.req.Key()), func(r cluster.Replica) bool {

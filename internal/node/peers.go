@@ -59,10 +59,10 @@ func (n *Node) serveEntry(w http.ResponseWriter, _ *http.Request) {
 	peercall.Answer(w, entryNow{n.boot, version, entry}, nil)
 }
 
-// refreshNode reads anew what a node's main engine holds.
+// refreshNode is refresh for a node's main engine.
 func (n *Node) refreshNode(ctx context.Context, node *cluster.Node) { n.refresh(ctx, node.Main()) }
 
-// refresh reads anew what an engine holds, before a client that changed it goes on.
+// refresh updates an engine's list of models, so that a client sees its own change in its next request.
 func (n *Node) refresh(ctx context.Context, t cluster.Target) {
 	node := t.Node
 	if node.ID == n.id {
@@ -70,7 +70,7 @@ func (n *Node) refresh(ctx context.Context, t cluster.Target) {
 		n.rebuild()
 		return
 	}
-	// The peer has read its engine anew before it ended its answer; only its entry may not be here yet.
+	// The peer updated its list before it ended its answer. But its new entry may not be here yet.
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	_ = n.fetchEntry(ctx, node.ID) // after an error the next heartbeat brings it

@@ -1,4 +1,4 @@
-// Package reserve guards the way out of the house. Every request to a reserve passes the Guard of the node that has the reserve. So the
+// Package reserve checks what leaves the cluster. Every request to a reserve passes the Guard of the node that has the reserve. So the
 // daily limit of tokens holds for the whole cluster, without agreement.
 //
 // The package does not decide which requests leave: schedule does. It does not probe the reserve or know its key: engine does.

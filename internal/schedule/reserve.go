@@ -51,7 +51,8 @@ func (s *Scheduler) hasRoom(round *round, t cluster.Target) bool {
 	return state.running < min(cmp.Or(t.Slots.Total, cluster.ReserveSlots), cmp.Or(state.admitted, math.MaxInt))
 }
 
-// leaveBy returns a lease of the first reserve for which why gives a reason. full says that there is such a reserve, but it has no room.
+// leaveBy leases the first reserve that may take the request and has room. why returns the reason to use a reserve, or "" to skip it.
+// full is true if a reserve could have taken the request, but had no room.
 func (s *Scheduler) leaveBy(
 	round *round, r *cluster.Request, tried []cluster.EngineID, why func(*cluster.Reserve) string,
 ) (lease *cluster.Lease, full bool) {

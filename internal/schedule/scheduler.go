@@ -9,7 +9,7 @@
 //   - memory.go: a model stays loaded unless another one saves more time.
 //   - speeds.go, slots.go, promptcache.go: the measurements come from earlier answers.
 //   - wake.go: a sleeping node is woken if no other one has the model, or if it would be much quicker.
-//   - reserve.go: a request leaves the house only if no own engine can take it in time.
+//   - reserve.go: a request goes to a reserve only if no own engine can take it in time.
 //   - queue.go: the queue is fair between callers.
 //   - admit.go: each node can refuse requests of other gateways while its own engine is busy.
 //

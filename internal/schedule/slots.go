@@ -48,7 +48,7 @@ type capacity struct {
 	told       int // number of slots for the model, if the engine tells it
 	lateInARow int // consecutive requests within the limit that still waited inside the engine
 
-	inVain       int       // such streams as in endVainProbes, since the limit last rose
+	unclear      int       // probes that showed nothing since the limit last rose
 	probing      bool      // a probe has shown nothing yet
 	probeAt      time.Time // earliest time for the next single probe
 	probedAt     time.Time // last probe
@@ -93,7 +93,7 @@ func (s *Scheduler) raiseLimit(n *engineState, p *pair, served int, now time.Tim
 	if served <= p.limit || p.reported {
 		return
 	}
-	p.extra, p.inVain = max(served, p.limit+p.extra-served), 0
+	p.extra, p.unclear = max(served, p.limit+p.extra-served), 0
 	p.limit, p.lateInARow, p.probeBackoff, p.probeAt = served, 0, firstBackoff, now
 	if served >= p.waitedAmong { // the engine was only slow then, or has more slots now
 		p.waitedAt, p.waitedAmong = time.Time{}, 0
@@ -237,18 +237,18 @@ func (s *Scheduler) learnSlots(a *attempt, o cluster.Outcome, now time.Time) {
 	a.learnQuick(now)
 	s.learnOverlap(a, o, now)
 	if a.undecided {
-		p.endVainProbes(now)
+		p.countUndecidedProbe(now)
 	}
 }
 
-// endVainProbes follows a stream of which nobody can say whether it came late. If many such streams show no more slots, they have
-// waited inside the engine.
-func (p *pair) endVainProbes(now time.Time) {
+// countUndecidedProbe counts a probe that did not show whether the engine has more slots. After many of them, it assumes that they
+// waited inside the engine, and stops the extra probes.
+func (p *pair) countUndecidedProbe(now time.Time) {
 	if p.reported || p.extra == 0 || p.busy <= p.limit+p.limit/4+1 {
 		return
 	}
-	if p.inVain++; p.inVain > p.busy {
-		p.extra, p.inVain, p.waitedAt, p.waitedAmong = 0, 0, now, max(p.waitedAmong, p.limit+1)
+	if p.unclear++; p.unclear > p.busy {
+		p.extra, p.unclear, p.waitedAt, p.waitedAmong = 0, 0, now, max(p.waitedAmong, p.limit+1)
 	}
 }
 

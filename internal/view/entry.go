@@ -30,8 +30,8 @@ type ownEntry struct {
 	heldBack  bool // newer figures wait for the end of their rest
 }
 
-// update makes the entry anew, without what changes all the time and what only the other nodes can say. It reports whether
-// the other nodes should hear of it at once.
+// update rebuilds the entry from self. It leaves out Slots and Queue, which change all the time, and LastSeen and Condition, which
+// other nodes set. It reports whether the other nodes should get the new entry at once.
 func (e *ownEntry) update(self cluster.Node, rest time.Duration) (urgent bool) {
 	self.Slots, self.Queue, self.LastSeen, self.Condition = cluster.Slots{}, 0, time.Time{}, ""
 	if e.heldBack = false; e.data != nil && reflect.DeepEqual(&self, &e.node) {
