@@ -8,7 +8,7 @@ PACKAGE_VERSION := $(shell echo $(VERSION) | sed -E 's/^v([0-9])/\1/; t; s/^/0.0
 COMPUTING := PlainProxy|OrdinaryDay|AsIfTheyHadNotBroken|EightNodesCopy|LowOwnRateLimit|AreForeseen|CostsAtMost
 # The flags of the packages. Tests and linters that use them need not compile everything again.
 PLAIN := CGO_ENABLED=0 GOFLAGS='-trimpath $(GOFLAGS)'
-# Where the tests from outside find what they run.
+# Where the tests find what they run.
 PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.cache/clients OLLAMAMAX_DEBIAN=$(CURDIR)/.cache/debian/root \
   OLLAMAMAX_BROWSER=$(CURDIR)/.cache/chromium/chromium
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
@@ -26,8 +26,8 @@ test:                         ## every test and linter
 # The linters use the time that the tests from outside wait. If they find something, they run again, to say it last.
 	nice -n 19 $(MAKE) lint >/dev/null 2>&1 & lint=$$!; $(MAKE) outside && { wait $$lint || $(MAKE) lint; }
 
-inside:                       # the tests of the packages; those of internal/node wait most, so they begin first
-	$(GO) test -race -p 3 -parallel 6 -timeout 20m -skip '$(COMPUTING)' ./internal/node ./cmd/... ./internal/...
+inside: clients               # the tests of the packages; those of internal/node wait most, so they begin first
+	$(PARTS) $(GO) test -race -p 3 -parallel 6 -timeout 20m -skip '$(COMPUTING)' ./internal/node ./cmd/... ./internal/...
 	$(PLAIN) $(GO) test -run '$(COMPUTING)' ./internal/schedule ./internal/ordinary ./internal/gateway ./internal/dialect ./internal/models/exchange ./internal/fault/predict
 	$(GO) test -C tools ./...
 
