@@ -22,13 +22,16 @@ var mayImport = map[string][]string{
 	"internal/input":      {}, // text only
 	"internal/bounded":    {},
 	"internal/plaintext":  {},
+	"internal/periodic":   {},
+	"internal/hostaddr":   {},
+	"internal/settings":   {"internal/api", "internal/config"},
 	"internal/api":        {"internal/cluster"},
 	"internal/access":     {"internal/cluster", "internal/input", "internal/api", "internal/atomicfile"},
 	"internal/split":      {"internal/cluster", "internal/engine", "internal/rawjson"}, // a split model has an engine of its own
 	"internal/engine":     {"internal/cluster", "internal/atomicfile", "internal/process", "internal/roundtrip", "internal/socket"},
 	"internal/reserve":    {"internal/cluster", "internal/atomicfile", "internal/dialect", "internal/rawjson"},
 	"internal/localname":  {}, // mDNS only
-	"internal/ledger":     {"internal/cluster", "internal/api", "internal/atomicfile"},
+	"internal/ledger":     {"internal/cluster", "internal/peercall", "internal/api", "internal/atomicfile"},
 	"internal/gateway":    {"internal/cluster", "internal/api", "internal/rawjson", "internal/gateway/resume"},
 	"internal/control":    {"internal/cluster", "internal/api", "internal/control/backup"},
 	"internal/schedule":   {"internal/cluster"},
@@ -65,7 +68,7 @@ var mayImport = map[string][]string{
 	"internal/admission":           {"internal/cluster"},
 	"internal/connections":         {}, // of net/http only
 	"internal/join":                {"internal/cluster"},
-	"internal/lend":                {"internal/cluster", "internal/machine", "internal/peercall", "internal/process", "internal/socket"},
+	"internal/lend":                {"internal/cluster", "internal/api", "internal/atomicfile", "internal/machine", "internal/peercall", "internal/process", "internal/socket"},
 	"internal/wake":                {"internal/cluster"},
 	"internal/view":                {"internal/cluster", "internal/atomicfile"},
 	"internal/config":              {"internal/cluster", "internal/input", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/schedule", "internal/schedule/availability", "internal/telemetry", "internal/wake"},
@@ -73,7 +76,7 @@ var mayImport = map[string][]string{
 	"internal/page":                {}, // files only
 	"internal/service":             {"internal/cluster"},
 	"internal/doctor":              {"internal/cluster", "internal/api"}, // values only
-	"cmd/ollamamax":                {"internal/node", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly"},
+	"cmd/ollamamax":                {"internal/node", "internal/settings", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly"},
 
 	// How the components of different nodes call each other.
 	"internal/peercall": {"internal/cluster", "internal/roundtrip"},
@@ -86,11 +89,11 @@ var mayImport = map[string][]string{
 	"internal/datadir":       {"internal/engine", "internal/atomicfile", "internal/consensus", "internal/lend", "internal/member"}, // for the names of their files
 	"internal/split/planner": {"internal/cluster", "internal/api", "internal/peercall", "internal/split"},
 	// The leader's work. Placement knows what is agreed and told, no files.
-	"internal/plan":           {"internal/cluster", "internal/peercall", "internal/progress", "internal/plan/placement"},
+	"internal/plan":           {"internal/cluster", "internal/api", "internal/peercall", "internal/progress", "internal/plan/placement"},
 	"internal/plan/placement": {"internal/cluster"},
 
 	// Of models: manifest has the nouns, and models joins the others.
-	"internal/models": {"internal/cluster", "internal/atomicfile", "internal/peercall", "internal/progress", "internal/models/blob", "internal/models/check", "internal/models/exchange", "internal/models/install",
+	"internal/models": {"internal/cluster", "internal/api", "internal/atomicfile", "internal/peercall", "internal/progress", "internal/models/blob", "internal/models/check", "internal/models/exchange", "internal/models/install",
 		"internal/models/gguf", "internal/models/manifest", "internal/models/owner", "internal/models/registry", "internal/models/stock", "internal/models/supply", "internal/models/upstream"},
 	"internal/models/manifest":     {"internal/cluster"},
 	"internal/models/registry":     {"internal/models/manifest"},
@@ -108,8 +111,8 @@ var mayImport = map[string][]string{
 	"internal/engine/enginetest/fakeengine": {"internal/engine/enginetest"},
 }
 
-// anybodyMayImport are the tools for input from outside, and the names of the APIs' routes.
-var anybodyMayImport = []string{"internal/bounded", "internal/plaintext", "internal/dialect"}
+// anybodyMayImport are the tools for input from outside and for repeated work, and the names of the APIs' routes.
+var anybodyMayImport = []string{"internal/bounded", "internal/plaintext", "internal/periodic", "internal/dialect"}
 
 func TestRoomsImportOnlyWhatTheyMay(t *testing.T) {
 	seen := map[string]bool{}

@@ -14,7 +14,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/engine"
-	"github.com/ollamamax/ollamamax/internal/node"
 )
 
 func doctorCommand() *cobra.Command {
@@ -102,7 +101,7 @@ func examineStopped(asking error) doctor.Stopped {
 		}
 	}
 	if found.Settings == nil {
-		found.Ports = node.PortsFree(cfg)
+		found.Ports = cfg.PortsFree()
 	}
 	return found
 }

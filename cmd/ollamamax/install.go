@@ -27,7 +27,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/input"
 	"github.com/ollamamax/ollamamax/internal/member"
-	"github.com/ollamamax/ollamamax/internal/node"
 	"github.com/ollamamax/ollamamax/internal/service"
 )
 
@@ -174,7 +173,7 @@ func portsFree(s service.Service, cfg config.Config) error {
 		}
 		cfg.P2P.Listen = nil
 	}
-	return node.PortsFree(cfg)
+	return cfg.PortsFree()
 }
 
 func port(cfg config.Config) string {

@@ -17,6 +17,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/input"
 	"github.com/ollamamax/ollamamax/internal/node"
+	"github.com/ollamamax/ollamamax/internal/settings"
 	"github.com/ollamamax/ollamamax/internal/telemetry"
 )
 
@@ -71,7 +72,7 @@ func serveCommand() *cobra.Command {
 				if err := cfg.Check(); err != nil {
 					log.Warn("a setting cannot work", "err", err)
 				}
-				n.Follow(node.Settings{Source: config.Source{File: file, Load: load}, Level: level})
+				n.Follow(settings.File{Source: config.Source{File: file, Load: load}, Level: level})
 				defer hurryOnSecondSignal(n)()
 				defer reloadOnHangUp(n, log)()
 				return n.Run(ctx)

@@ -168,3 +168,11 @@ func (v *View) OnlyOn(id NodeID) (only []Model) {
 	}
 	return only
 }
+
+// NameOrID returns a node's name, or its id if this node does not know it.
+func (v *View) NameOrID(id NodeID) string {
+	if node := v.Node(id); node != nil {
+		return node.Name
+	}
+	return string(id)
+}

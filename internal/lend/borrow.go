@@ -29,6 +29,22 @@ type Loan struct {
 	traffic
 }
 
+// agreementLag is how long all nodes may need to hear of a change.
+const agreementLag = 3 * time.Second
+
+// BorrowAsNewLead is Borrow with retries: a lender may hear a moment late that this node leads the group.
+func BorrowAsNewLead(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string, wish cluster.LoanWish) (*Loan, error) {
+	l, err := Borrow(ctx, mesh, lender, group, wish)
+	for began := time.Now(); errors.Is(err, cluster.ErrNotAllowed) && time.Since(began) < agreementLag; {
+		select {
+		case <-ctx.Done():
+		case <-time.After(100 * time.Millisecond):
+		}
+		l, err = Borrow(ctx, mesh, lender, group, wish)
+	}
+	return l, err
+}
+
 // Borrow has another node start a server with so much memory for a group that this node leads. It ends the group's earlier loan from that node. Ctx
 // limits only the wait for the server.
 func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string, wish cluster.LoanWish) (*Loan, error) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/mesh"
+	"github.com/ollamamax/ollamamax/internal/periodic"
 	"github.com/ollamamax/ollamamax/internal/view"
 )
 
@@ -52,7 +53,7 @@ func (m *Member) keepSavingAddrs(ctx context.Context) {
 		}
 		failing = err != nil
 	}
-	every(ctx, saveAddrsEvery, save)
+	periodic.Every(ctx, saveAddrsEvery, save)
 	save()
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/consensus"
+	"github.com/ollamamax/ollamamax/internal/periodic"
 )
 
 // State is what is agreed, as far as this node has heard; never nil.
@@ -212,7 +213,7 @@ func (m *Member) replaceConsensus() error {
 func (m *Member) runMember(ctx context.Context, c *consensus.Consensus) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return c.Run(ctx) })
-	group.Go(func() error { every(ctx, time.Second, func() { m.findRecovered(ctx, c) }); return nil })
+	group.Go(func() error { periodic.Every(ctx, time.Second, func() { m.findRecovered(ctx, c) }); return nil })
 	group.Go(func() error {
 		if err := c.WhileLeader(ctx, m.deps.Lead); err != nil {
 			m.log.Error("cannot lead", "err", err)

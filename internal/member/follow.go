@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/periodic"
 )
 
 // follow acts on a new State.
@@ -92,7 +93,7 @@ const (
 func (m *Member) waitForMembers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, announceWait)
 	defer cancel()
-	every(ctx, announceWait/10, func() {
+	periodic.Every(ctx, announceWait/10, func() {
 		if !slices.ContainsFunc(m.deps.View().Nodes, func(node *cluster.Node) bool { return node.Condition != cluster.Alive }) {
 			cancel()
 		}

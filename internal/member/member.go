@@ -16,7 +16,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -171,17 +170,3 @@ func (m *Member) Members() []cluster.NodeID {
 }
 
 func (m *Member) raftDir() string { return filepath.Join(m.cfg.DataDir, RaftFolder) }
-
-// every calls do again and again until ctx ends, the first time after an interval.
-func every(ctx context.Context, interval time.Duration, do func()) {
-	ticker := time.NewTicker(interval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-			do()
-		}
-	}
-}

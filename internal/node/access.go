@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/http"
 	"runtime"
-	"strings"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/crypto"
@@ -14,6 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/hostaddr"
 	"github.com/ollamamax/ollamamax/internal/mesh"
 )
 
@@ -42,19 +42,8 @@ func (n *Node) newGuard() *access.Guard {
 		if r.URL.Path == "/api/v1/invitations/accept" && status == http.StatusCreated {
 			who.Key = "invitation" // counts as a change by a key, so that the audit log always keeps it
 		}
-		n.ledger.Record(api.AuditEntry{User: who.User, Key: who.Key, From: from, Action: action(r), What: what, Status: status, Refused: refused})
+		n.ledger.Record(api.AuditEntry{User: who.User, Key: who.Key, From: from, Action: access.Action(r), What: what, Status: status, Refused: refused})
 	})
-}
-
-// action returns the method and path of a request, without a key or a join token that somebody has typed into the path.
-func action(r *http.Request) string {
-	path := r.URL.EscapedPath()
-	for _, prefix := range []string{cluster.KeyPrefix, cluster.TokenPrefix} {
-		if before, _, secret := strings.Cut(path, prefix); secret {
-			path = before + prefix + "…"
-		}
-	}
-	return r.Method + " " + path[:min(len(path), 300)]
 }
 
 func (n *Node) session(c cluster.Caller, cookieSecret string) (api.Session, error) {
@@ -72,7 +61,7 @@ func (n *Node) logAccess() {
 	case n.cfg.Access.Mode == config.AccessTrusted:
 		n.log.Warn("access.mode is trusted: every program that reaches this address can change the cluster without a key", "address", n.Addr())
 	case n.cfg.LoopbackOnly() && n.cfg.Access.Mode != config.AccessRequired:
-		n.log.Info("use it: " + cluster.OllamaAt(runtime.GOOS, n.scheme()+n.localAddr(), "run MODEL"))
+		n.log.Info("use it: " + cluster.OllamaAt(runtime.GOOS, n.scheme()+hostaddr.Local(n.Addr()), "run MODEL"))
 	case n.cfg.Access.Mode == config.AccessOpen:
 		n.log.Warn("access.mode is open: whoever reaches this address can use, pull and delete models without a key", "address", n.Addr())
 	case administered || !state.Founded(): // a node that has just joined does not know the keys yet

@@ -26,7 +26,7 @@ import (
 // closed starts a node that asks everybody for a key.
 func closed(t *testing.T, name, token string) *Node {
 	t.Helper()
-	cfg := settings(t.TempDir(), name, token)
+	cfg := testConfig(t.TempDir(), name, token)
 	cfg.Access.Mode = config.AccessRequired
 	n, _ := openWith(t, cfg, slog.DiscardHandler)
 	return n
@@ -65,7 +65,7 @@ func call(t *testing.T, n *Node, method, path, key string, body any) (int, strin
 // Routes without a permission cannot be registered; here none is left over.
 func TestEveryRouteWithAPermissionExistsAndIsClosed(t *testing.T) {
 	defer http.DefaultClient.CloseIdleConnections()
-	cfg := settings(t.TempDir(), "a", "")
+	cfg := testConfig(t.TempDir(), "a", "")
 	cfg.API.Listen = "0.0.0.0:0" // on loopback there is a route for all unknown ones
 	n, _ := openWith(t, cfg, slog.DiscardHandler)
 	for pattern, need := range access.Permissions {
@@ -217,7 +217,7 @@ func TestWhoseClusterHasUsersDoesNotJoinAnother(t *testing.T) {
 }
 
 func TestTheAPISpeaksHTTPS(t *testing.T) {
-	cfg := settings(t.TempDir(), "a", "")
+	cfg := testConfig(t.TempDir(), "a", "")
 	cfg.API.TLS.SelfSigned = true
 	n, _ := openWith(t, cfg, slog.DiscardHandler)
 	until(t, "the address", func() bool { return datadir.LocalAPI(cfg.Node.DataDir) == "https://"+n.Addr() })
@@ -252,7 +252,7 @@ func TestTheAPISpeaksHTTPS(t *testing.T) {
 
 func TestAStrangerCannotKeepAMachineAwake(t *testing.T) {
 	defer http.DefaultClient.CloseIdleConnections()
-	cfg := settings(t.TempDir(), "a", "")
+	cfg := testConfig(t.TempDir(), "a", "")
 	cfg.Access.Mode, cfg.Engine.Kind = config.AccessRequired, cluster.NoEngine // the first questions to an engine are work, too
 	n, _ := openWith(t, cfg, slog.DiscardHandler)
 	worked := n.watchWork()

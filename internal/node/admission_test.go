@@ -52,7 +52,7 @@ func answersItself(t *testing.T, n *Node) {
 // pinned opens a node whose settings keep its peers' port, so that the others find it when it is opened again.
 func pinned(t *testing.T, name, token string) (*Node, func(), config.Config) {
 	t.Helper()
-	cfg := settings(t.TempDir(), name, token)
+	cfg := testConfig(t.TempDir(), name, token)
 	n, stop := openWith(t, cfg, slog.DiscardHandler)
 	addr, _, _ := strings.Cut(n.host.Addrs()[0], "/p2p/")
 	cfg.P2P.Listen, cfg.Cluster.Join = []string{addr}, ""

@@ -1,14 +1,10 @@
 package node
 
 import (
-	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 	"path/filepath"
-	"strings"
-	"syscall"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/access"
@@ -31,7 +27,7 @@ import (
 func (n *Node) openAPI() error {
 	var err error
 	if n.listener, err = net.Listen("tcp", n.cfg.API.Listen); err != nil {
-		return listenError(n.cfg.API.Listen, err)
+		return config.ListenError(n.cfg.API.Listen, err)
 	}
 	if n.clients, err = n.secured(socket.Listen(n.listener)); err != nil {
 		return err
@@ -42,6 +38,7 @@ func (n *Node) openAPI() error {
 	if n.ledger, err = ledger.Open(n.cfg.Access.Limits, filepath.Join(n.cfg.Node.DataDir, datadir.Ledger), n.cfg.Node.Name, n.log); err != nil {
 		return err
 	}
+	n.ledgers = ledger.Cluster{Log: n.log, Own: n.ledger, Self: n.id, View: n.View, Peers: n.peers}
 	registry := telemetry.NewRegistry(n.version)
 	n.registerMetrics(registry)
 	if n.scheduler, err = schedule.New(n.cfg.Schedule.Config, n.cfg.Gateway.Queue, schedule.Deps{View: n.View, Busy: n.engines.Busy, Link: n.linkMeter.Link, Wake: n.waker.Wake, Freed: func(to []cluster.NodeID) { n.heartbeats.NotifyPeers(to) }}); err != nil {
@@ -59,12 +56,12 @@ func (n *Node) openAPI() error {
 		Log: n.log, Gatherer: registry, Roles: access.Permissions, View: n.View, State: n.member.State, Stopping: n.stopping.Load, Now: time.Now,
 		CatchUp: n.member.CatchUp, WakeVoters: n.wakeVoters, Supported: n.member.Supported,
 		Apply: n.applyForPerson, Transfer: n.transferForPerson, Join: n.joinForPerson, Leave: n.member.Leave, Evacuate: n.evacuate, Addrs: n.member.TokenAddrs, Call: n.callNewcomer, Strangers: n.member.Strangers,
-		Requests: n.requests, Cancel: n.front.Cancel, Network: n.survey.Network, Settings: n.showSettings, Reload: n.Reload, Speed: n.speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
+		Requests: n.survey.Requests, Cancel: n.front.Cancel, Network: n.survey.Network, Settings: n.settings.Show, Reload: n.Reload, Speed: n.survey.Speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
 		Links: n.survey.Measured, MeasureLinks: n.survey.Measure,
 		Engines: peoplesEngines{n},
-		Lend:    n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.transfers, CancelTransfer: n.cancelTransfer,
+		Lend:    n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.models.AllTransfers, CancelTransfer: n.cancelTransfer,
 		InRegistry: n.models.InRegistry,
-		Session:    n.session, Reachable: n.reachable, Usage: n.usage, Audit: n.audit, Faults: n.faults, Predictions: n.predictions, Lessons: func() []api.Lesson { return heal.Learn(n.View(), n.incidents.Incidents()) }, Plans: n.plans, Approve: n.plan.Approve, CancelPlan: n.plan.Cancel,
+		Session:    n.session, Reachable: n.reachable, Usage: n.ledgers.Usage, Audit: n.ledgers.Audit, Faults: n.faults, Predictions: n.predictions, Lessons: func() []api.Lesson { return heal.Learn(n.View(), n.incidents.Incidents()) }, Plans: n.plan.Described, Approve: n.plan.Approve, CancelPlan: n.plan.Cancel,
 	})
 	guard := n.newGuard()
 	n.front.Register(guard.Routes(n.front.Refuse))
@@ -101,31 +98,4 @@ func (n *Node) newServer(handler http.Handler) *http.Server {
 		MaxHeaderBytes:    64 << 10,
 		ErrorLog:          slog.NewLogLogger(n.log.Handler(), slog.LevelWarn), // handlers that panicked, above all
 	}
-}
-
-// listenError says what an operator can do about a port.
-func listenError(addr string, err error) error {
-	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("listen on %s: the port is in use: end the program that has it (another ollamamax?), or choose another with --listen", addr)
-	}
-	return fmt.Errorf("listen on %s: %w: choose another address with --listen", addr, err)
-}
-
-// PortsFree returns an error if another program has a port of a configuration.
-func PortsFree(cfg config.Config) error {
-	l, err := net.Listen("tcp", cfg.API.Listen)
-	if err != nil {
-		return listenError(cfg.API.Listen, err)
-	}
-	_ = l.Close() // its only error: closed already
-	for _, addr := range cfg.P2P.Listen {
-		if parts := strings.Split(addr, "/"); len(parts) == 5 && parts[3] == "tcp" {
-			l, err := net.Listen("tcp", net.JoinHostPort(parts[2], parts[4]))
-			if err != nil {
-				return fmt.Errorf("listen for other machines: %w: end the program that has this port (another ollamamax?), or choose another with p2p.listen", err)
-			}
-			_ = l.Close()
-		}
-	}
-	return nil
 }

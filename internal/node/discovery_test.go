@@ -41,7 +41,7 @@ func TestWholeNodesFindEachOtherByEachStrategy(t *testing.T) {
 	var stops []func()
 	token := ""
 	for i := range nodes {
-		configs[i] = settings(t.TempDir(), fmt.Sprint("n", i), token)
+		configs[i] = testConfig(t.TempDir(), fmt.Sprint("n", i), token)
 		configs[i].Engine.Kind = cluster.NoEngine
 		n, stop := openWith(t, configs[i], slog.DiscardHandler)
 		if nodes[i], stops = n, append(stops, stop); i == 0 {

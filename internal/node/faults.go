@@ -22,9 +22,9 @@ func (n *Node) newIncidents() *incident.Watcher {
 	var uncopied []string
 	var looked time.Time
 	facts := func() incident.Facts {
-		f := incident.Facts{View: n.View(), Wanted: n.member.State().Models, RepairAfter: n.now.Load().Models.RepairAfter, Relays: n.host.LastRelays()}
+		f := incident.Facts{View: n.View(), Wanted: n.member.State().Models, RepairAfter: n.settings.Now().Models.RepairAfter, Relays: n.host.LastRelays()}
 		if now := time.Now(); now.Sub(looked) >= uncopiedEvery {
-			uncopied, looked = n.uncopied(f.View), now
+			uncopied, looked = placement.Uncopied(n.placementConfig(), placement.Input{View: f.View, State: n.member.State(), Now: now}), now
 		}
 		f.Uncopied = uncopied
 		f.Waiting, f.Answer = n.waitingRequests()
@@ -39,36 +39,13 @@ func (n *Node) newIncidents() *incident.Watcher {
 func (n *Node) newWebhook() *webhook.Caller {
 	return webhook.New(webhook.Deps{
 		Log: n.log, View: n.View, Transport: upstreamTransport(), NeedsApproval: n.needsApproval,
-		URL: func() string { return n.now.Load().Fault.Webhook },
+		URL: func() string { return n.settings.Now().Fault.Webhook },
 	})
 }
 
 // needsApproval reports whether a person must approve the repair of such a fault.
 func (n *Node) needsApproval(class cluster.FaultClass) bool {
-	return n.now.Load().Fault.Healing == config.HealingPropose && heal.Treats(class)
-}
-
-// faults returns the incidents. Those that the cluster would repair, and does not, say why.
-func (n *Node) faults() []cluster.Incident {
-	all, view := n.incidents.Incidents(), n.View()
-	shown := slices.Clone(all)
-	for k := range shown {
-		if n.now.Load().Fault.Healing != config.HealingOff && heal.Suspended(view, all, &all[k]) {
-			shown[k].Cluster += "; it repairs nothing now, because several machines had a fault at about the same time: then the network is the usual cause"
-		}
-	}
-	return shown
-}
-
-// uncopied returns the models that need another copy, although the leader makes none. Usually there are none.
-func (n *Node) uncopied(v *cluster.View) (models []string) {
-	cfg := n.now.Load().Models
-	for _, a := range placement.Plan(placement.Config{Reserve: cfg.DiskReserveBytes, RepairAfter: cfg.RepairAfter}, placement.Input{View: v, State: n.member.State(), Now: time.Now()}) {
-		if a.Kind == placement.Fetch && !slices.Contains(models, a.Name) {
-			models = append(models, a.Name)
-		}
-	}
-	return models
+	return n.settings.Now().Fault.Healing == config.HealingPropose && heal.Treats(class)
 }
 
 // waitingRequests returns the requests that wait at this node's gateway, and the median time that an answer takes.
@@ -89,4 +66,12 @@ func (n *Node) waitingRequests() (waiting []incident.Waiting, answer time.Durati
 		answer = answers[len(answers)/2]
 	}
 	return waiting, answer
+}
+
+// faults returns the incidents for people.
+func (n *Node) faults() []cluster.Incident {
+	if n.settings.Now().Fault.Healing == config.HealingOff {
+		return slices.Clone(n.incidents.Incidents())
+	}
+	return heal.Explained(n.View(), n.incidents.Incidents())
 }

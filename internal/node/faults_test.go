@@ -9,6 +9,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/settings"
 )
 
 // openIncidents returns the open incidents of a node.
@@ -29,7 +30,7 @@ func TestAKilledNodeIsOneIncidentUntilItIsBack(t *testing.T) {
 	dir := t.TempDir()
 	// run starts node c without an engine, and returns what kills it: the others hear no goodbye.
 	run := func(token string) (*Node, func()) {
-		cfg := settings(dir, "c", token)
+		cfg := testConfig(dir, "c", token)
 		cfg.Engine.URL = "http://127.0.0.1:9"
 		c, err := Open(t.Context(), cfg, "test", slog.New(slog.DiscardHandler))
 		if err != nil {
@@ -69,7 +70,7 @@ func TestAKilledNodeIsOneIncidentUntilItIsBack(t *testing.T) {
 func TestOnlyAProposedRepairNeedsAnApproval(t *testing.T) {
 	n := &Node{}
 	for healing, want := range map[string]bool{config.HealingAct: false, config.HealingPropose: true} {
-		n.now.Store(&config.Config{Fault: config.Fault{Healing: healing}})
+		n.settings = settings.New(config.Config{Fault: config.Fault{Healing: healing}}, settings.Deps{})
 		if n.needsApproval(cluster.EngineFrozen) != want || n.needsApproval(cluster.NodeDead) { // which has no remedy
 			t.Errorf("wrong with fault.healing: %s", healing)
 		}

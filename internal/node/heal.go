@@ -58,7 +58,7 @@ func (n *Node) newWorker() *heal.Worker {
 
 // remedies returns the remedies that the leader should have carried out now. See plan.Deps.
 func (n *Node) remedies(treated, resting []cluster.NodeID) (due []plan.Step, ask bool) {
-	mode := n.now.Load().Fault.Healing
+	mode := n.settings.Now().Fault.Healing
 	if mode == config.HealingOff {
 		return nil, false
 	}
@@ -91,7 +91,7 @@ func (n *Node) serveHeal(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case n.View().Leader != cluster.NodeID(r.RemoteAddr):
 		err = cluster.ErrNotLeader
-	case n.now.Load().Fault.Healing == config.HealingOff:
+	case n.settings.Now().Fault.Healing == config.HealingOff:
 		err = cluster.Explained(cluster.ErrNotAllowed, "the owner of this machine wants no remedies (fault.healing)")
 	default:
 		err = n.worker.Do(r.Context(), remedy)

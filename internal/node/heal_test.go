@@ -56,13 +56,13 @@ func TestAPersonApprovesWhatTheClusterProposesAndTheWebhookHearsOfFaults(t *test
 	a, stop := openIn(t, dir, "a", "")
 	stop()
 	rememberFault(t, dir, a)
-	cfg := settings(dir, "a", "")
+	cfg := testConfig(dir, "a", "")
 	cfg.Fault = config.Fault{Healing: config.HealingPropose, Webhook: hook.URL}
 	a, _ = openWith(t, cfg, slog.DiscardHandler)
 	var proposed api.Plan
 	until(t, "a proposal", func() bool {
 		a.signals.Answered(signals.Answer{Model: "m:latest", Error: "cuda error: out of memory"}) // it still fails
-		list, err := a.plans(t.Context())
+		list, err := a.plan.Described(t.Context())
 		if err != nil || len(list) == 0 {
 			return false
 		}

@@ -14,7 +14,7 @@ import (
 
 // heartbeatDeps joins the heartbeats to the rooms that tell something with them, and to those that hear them.
 func (n *Node) heartbeatDeps() mesh.HeartbeatDeps {
-	limit := &entryLimit{log: n.log, entry: n.view.Entry, changes: n.view.Changes}
+	limit := n.view.Limited(mesh.MaxEntry)
 	return mesh.HeartbeatDeps{
 		Members: n.member.Members,
 		Pulse: func() mesh.Pulse {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/access"
 	"github.com/ollamamax/ollamamax/internal/api"
-	"github.com/ollamamax/ollamamax/internal/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/lend"
@@ -19,17 +18,13 @@ import (
 
 // newLender returns what lends this machine's memory to the nodes that lead split models.
 func (n *Node) newLender() *lend.Lender {
-	var kept api.Lend
-	if err := atomicfile.ReadJSON(filepath.Join(n.cfg.Node.DataDir, datadir.Lent), &kept); err != nil {
-		n.log.Warn("cannot read how much memory this machine lends", "err", err)
-	}
-	n.lent.Store(max(kept.Bytes, 0))
+	n.offer = lend.OpenOffer(filepath.Join(n.cfg.Node.DataDir, datadir.Lent), n.log)
 	return lend.New(lend.Deps{
 		Log: n.log, Mesh: n.host, DataDir: n.cfg.Node.DataDir, Environ: os.Environ(), Changed: n.touch, Leads: n.leads, Closed: n.lendsNothing,
 		Program: func() string { return lend.Find(cmp.Or(n.cfg.Engine.Command, "ollama")) },
-		Memory:  func() int64 { return cmp.Or(int64(n.now.Load().Engine.Lend), n.lent.Load()) },
+		Memory:  func() int64 { return cmp.Or(int64(n.settings.Now().Engine.Lend), n.offer.Bytes()) },
 		Room: func(bytes int64) bool {
-			return n.machine.Latest().DiskFree-n.now.Load().Models.DiskReserveBytes > bytes
+			return n.machine.Latest().DiskFree-n.settings.Now().Models.DiskReserveBytes > bytes
 		},
 		Free:       machine.ThisSystem().OwnFreeMemory, // the machine's report may be half a minute old
 		CardMemory: func() cluster.Memory { return n.machine.Latest().CardMemory() },
@@ -63,27 +58,17 @@ func (n *Node) lendsNothing() string {
 
 // setLent changes how much memory this machine lends. Only its owner may: a borrower commands a program here that its authors call insecure.
 func (n *Node) setLent(ctx context.Context, to api.Lend) error {
-	n.reloading.Lock()
-	defer n.reloading.Unlock()
-	cfg := n.now.Load().Engine
-	now := n.machine.Latest()
-	known := now.ForModels().All.Total > 0 // else a card has an unknown size
-	switch total := now.Memory.Total + now.CardMemory().Total; {
-	case !access.RunsThisMachine(cluster.CallerOf(ctx)):
-		return &api.Error{Code: api.CodeForbidden, Message: "only the person who runs this machine can lend its memory", Hint: "open the page with `ollamamax ui` on that machine"}
-	case cfg.Lend != 0:
-		return &api.Error{Code: api.CodeConflict, Message: "the settings of this machine say how much it lends", Hint: "change or remove engine.lend there"}
-	case known && to.Bytes > total:
-		return &api.Error{Code: api.CodeBadRequest, Message: "this machine has only " + cluster.FormatSize(total) + " of memory", Hint: "lend less"}
+	cfg := n.settings.Now().Engine
+	if err := lend.CheckOffer(to, access.RunsThisMachine(cluster.CallerOf(ctx)), cfg.Lend, n.machine.Latest()); err != nil {
+		return err
 	}
 	cfg.Lend = cluster.Size(to.Bytes)
 	if err := cfg.Validate(); err != nil {
 		return &api.Error{Code: api.CodeBadRequest, Message: err.Error()}
 	}
-	if err := atomicfile.WriteJSON(filepath.Join(n.cfg.Node.DataDir, datadir.Lent), to); err != nil {
+	if err := n.offer.Set(to); err != nil {
 		return err
 	}
-	n.lent.Store(to.Bytes)
 	cluster.Note(ctx, "lends "+cfg.Lend.String()+" of memory")
 	n.rebuild()
 	return nil

@@ -27,7 +27,7 @@ func TestRecoverGoesOnFromTheSnapshotIfTheLogIsLost(t *testing.T) {
 	if err := os.Truncate(filepath.Join(a.raftDir(), "raft.db"), 0); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(t.Context(), settings(a.cfg.Node.DataDir, "a", ""), "test", log); err == nil || !strings.Contains(err.Error(), "ollamamax recover") {
+	if _, err := Open(t.Context(), testConfig(a.cfg.Node.DataDir, "a", ""), "test", log); err == nil || !strings.Contains(err.Error(), "ollamamax recover") {
 		t.Fatalf("a start without the log: %v", err)
 	}
 	if err := Recover(t.Context(), a.cfg.Node.DataDir, log); err != nil {

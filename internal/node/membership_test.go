@@ -78,7 +78,7 @@ func TestAClusterOfOneStaysAsItWasWhenItCannotJoin(t *testing.T) {
 		"expired":     {expired, "`ollamamax token create`"},
 		"unreachable": {unreachable, "start ollamamax there"},
 	} {
-		n, err := Open(t.Context(), settings(dir, "b", c.token.Text()), "test", slog.New(slog.DiscardHandler))
+		n, err := Open(t.Context(), testConfig(dir, "b", c.token.Text()), "test", slog.New(slog.DiscardHandler))
 		if err == nil {
 			t.Fatalf("%s: it joined cluster %s", name, n.member.State().ClusterID)
 		}
@@ -120,7 +120,7 @@ func TestAMachineGetsTheNameOfOneThatWasRemoved(t *testing.T) {
 		until(t, name, func() bool { return n.View().SelfNode().Name == name && a.View().Node(n.id).Name == name })
 	}
 	called(first, "mini")
-	second, stopSecond := openWith(t, settings(dir, "mini", token), slog.NewTextHandler(said, nil))
+	second, stopSecond := openWith(t, testConfig(dir, "mini", token), slog.NewTextHandler(said, nil))
 	called(second, "mini-2")
 	until(t, "how to get the name", func() bool { return said.says("another one is called mini.") && said.says("ollamamax remove mini") })
 	untilAllVote(t, a, first, second)

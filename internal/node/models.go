@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
@@ -15,7 +14,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/models"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
-	"github.com/ollamamax/ollamamax/internal/peercall"
 	"github.com/ollamamax/ollamamax/internal/plan"
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
@@ -35,10 +33,7 @@ func (n *Node) openModels() (err error) {
 	}
 	n.plan = plan.New(plan.Deps{
 		Log: n.log, Self: n.id, View: n.View, State: n.member.State, Apply: n.member.Apply, Refresh: refreshNode, Peers: n.peers, Do: n.carryOut, Remedies: n.remedies,
-		Config: func() placement.Config {
-			cfg := n.now.Load().Models
-			return placement.Config{Reserve: cfg.DiskReserveBytes, RepairAfter: cfg.RepairAfter}
-		},
+		Config: n.placementConfig,
 	})
 	n.models, err = models.Open(n.cfg.Models, models.Deps{
 		Log: n.log, DataDir: n.cfg.Node.DataDir, Self: n.id, View: n.View, State: n.member.State, Apply: n.member.Apply, Place: n.plan.Place,
@@ -58,14 +53,6 @@ func (n *Node) openModels() (err error) {
 		Upstream: upstreamTransport(),
 	})
 	return err
-}
-
-// nameOf returns a node's name, or its id if this node does not know it.
-func (n *Node) nameOf(id cluster.NodeID) string {
-	if node := n.View().Node(id); node != nil {
-		return node.Name
-	}
-	return string(id)
 }
 
 // lead does the work of the leader until ctx ends.
@@ -238,55 +225,17 @@ func (n *Node) evacuate(ctx context.Context, from cluster.NodeID, held []cluster
 	return n.models.Evacuate(ctx, from, held, progress)
 }
 
-// transfers lists the models that are on their way, and the nodes that did not answer.
-func (n *Node) transfers(ctx context.Context) (all []api.Transfer, missing []string) {
-	up := slices.DeleteFunc(slices.Clone(n.View().Nodes), func(node *cluster.Node) bool { return node.Condition == cluster.Dead })
-	all, missing = peercall.Gather(ctx, up, func(ctx context.Context, node *cluster.Node) (list []api.Transfer, err error) {
-		transfers, err := n.models.TransfersOf(ctx, node.ID)
-		for _, t := range transfers {
-			list = append(list, n.wireTransfer(node, t))
-		}
-		return list, err
-	})
-	slices.SortFunc(all, func(a, b api.Transfer) int { return strings.Compare(a.ID, b.ID) })
-	return all, missing
-}
+func (n *Node) nameOf(id cluster.NodeID) string { return n.View().NameOrID(id) }
 
-// wireTransfer is a transfer as operators see it: its id names the node too.
-func (n *Node) wireTransfer(node *cluster.Node, t models.Transfer) api.Transfer {
-	wire := api.Transfer{
-		ID: node.Name + "-" + t.ID, Node: node.Name, Model: t.Model, Digest: t.Digest, State: api.TransferRunning,
-		Size: t.Size, Have: t.Have, Rate: int64(t.Rate), Upstream: t.Upstream, Since: t.Since, Sources: []api.TransferSource{},
-	}
-	if t.Waiting {
-		wire.State = api.TransferWaiting
-	}
-	if t.ETA > 0 {
-		wire.ETA = t.ETA.Round(100 * time.Millisecond).String()
-	}
-	for _, s := range t.Sources {
-		name := string(s.Node)
-		if from := n.View().Node(s.Node); from != nil {
-			name = from.Name
-		}
-		wire.Sources = append(wire.Sources, api.TransferSource{Node: name, Bytes: s.Bytes, Rate: int64(s.Rate), Connected: s.Connected, Failure: s.Failure, Banned: s.Banned})
-	}
-	return wire
-}
-
-// cancelTransfer ends a transfer, and what is wanted of its model is what is held then.
 func (n *Node) cancelTransfer(ctx context.Context, id string) error {
-	for _, node := range n.View().Nodes {
-		if local, ok := strings.CutPrefix(id, node.Name+"-"); ok {
-			err := n.models.CancelOn(ctx, node.ID, local)
-			if errors.Is(err, models.ErrNoTransfer) {
-				continue // another node's name may begin the same
-			}
-			if errors.Is(err, models.ErrRepair) {
-				return &api.Error{Code: api.CodeConflict, Message: err.Error(), Hint: "`ollamamax rm` deletes the model if it is not wanted any more"}
-			}
-			return err
-		}
+	err := n.models.CancelTransfer(ctx, id)
+	if errors.Is(err, models.ErrNoTransfer) {
+		return control.ErrUnknownTransfer
 	}
-	return control.ErrUnknownTransfer
+	return err
+}
+
+func (n *Node) placementConfig() placement.Config {
+	cfg := n.settings.Now().Models
+	return placement.Config{Reserve: cfg.DiskReserveBytes, RepairAfter: cfg.RepairAfter}
 }

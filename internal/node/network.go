@@ -1,6 +1,7 @@
 package node
 
 import (
+	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/mesh/links"
 	"github.com/ollamamax/ollamamax/internal/survey"
@@ -19,5 +20,8 @@ func (n *Node) newSurvey() *survey.Survey {
 	return survey.New(survey.Deps{
 		Log: n.log, Self: n.id, Name: n.cfg.Node.Name, View: n.View, State: n.member.State, Addrs: n.member.Addrs,
 		Host: n.host, Finder: n.finder, Meter: n.linkMeter, Peers: n.peers,
+		// The gateway is made later.
+		Requests: func(recent bool) []api.Request { return n.front.Requests(recent) },
+		Tokens:   func() int64 { return n.front.Tokens() },
 	})
 }

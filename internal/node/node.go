@@ -36,6 +36,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/fault/signals"
 	"github.com/ollamamax/ollamamax/internal/fault/webhook"
 	"github.com/ollamamax/ollamamax/internal/gateway"
+	"github.com/ollamamax/ollamamax/internal/hostaddr"
 	"github.com/ollamamax/ollamamax/internal/ledger"
 	"github.com/ollamamax/ollamamax/internal/lend"
 	"github.com/ollamamax/ollamamax/internal/machine"
@@ -47,6 +48,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/plan"
 	"github.com/ollamamax/ollamamax/internal/reserve"
 	"github.com/ollamamax/ollamamax/internal/schedule"
+	"github.com/ollamamax/ollamamax/internal/settings"
 	"github.com/ollamamax/ollamamax/internal/split"
 	"github.com/ollamamax/ollamamax/internal/split/planner"
 	"github.com/ollamamax/ollamamax/internal/survey"
@@ -63,22 +65,19 @@ const (
 
 // Node is one OllamaMax node.
 type Node struct {
-	log         *slog.Logger
-	version     string
-	cfg         config.Config                 // at the start
-	now         atomic.Pointer[config.Config] // with what has changed since
-	settings    Settings
-	reloading   sync.Mutex
-	badSettings atomic.Pointer[string] // see checkSettings; nil or "": the file is fine
-	id          cluster.NodeID
-	boot        uint64 // the number of this start
+	log      *slog.Logger
+	version  string
+	cfg      config.Config      // at the start
+	settings *settings.Settings // with what has changed since
+	id       cluster.NodeID
+	boot     uint64 // the number of this start
 
 	engines      *engine.Set
 	engine       *engine.Engine // the main one
 	split        *split.Runner  // of models that are larger than a machine
 	lender       *lend.Lender   // of memory for them
-	lent         atomic.Int64   // bytes that the owner has lent on the page
-	meter        *split.Meter   // of the machines that may run them
+	offer        *lend.Offer
+	meter        *split.Meter // of the machines that may run them
 	splitPlanner *planner.Planner
 	models       *models.Models
 	plan         *plan.Planner
@@ -91,7 +90,6 @@ type Node struct {
 	forecasts    *predict.Watch
 	worker       *heal.Worker
 	signals      *signals.Watch
-	speeds       atomic.Pointer[[]float64]      // see keepSpeed
 	unavailable  atomic.Pointer[cluster.Reason] // why the owner keeps the engine from the cluster; nil: nothing does
 
 	// Sleep.
@@ -109,6 +107,7 @@ type Node struct {
 	secret   string // makes the commands on this machine an administrator's
 	front    *gateway.Gateway
 	ledger   *ledger.Ledger
+	ledgers  ledger.Cluster
 	reserves *reserve.Guard
 
 	tracer     trace.Tracer // nil if traces are off
@@ -153,7 +152,7 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	if n.cfg.Node.Labels == nil {
 		n.cfg.Node.Labels = map[string]string{} // a list, also on the wire
 	}
-	n.now.Store(&n.cfg)
+	n.settings = n.newSettings()
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, n.close())
@@ -242,7 +241,7 @@ func (n *Node) openMesh() error {
 }
 
 // Follow has the node read its configuration again when it changes, and when somebody asks for that. It comes before Run.
-func (n *Node) Follow(s Settings) { n.settings = s }
+func (n *Node) Follow(f settings.File) { n.settings.Follow(f) }
 
 // Hurry makes a node that is being stopped cut the answers that still run, instead of waiting for them.
 func (n *Node) Hurry() { n.hurry() }
@@ -260,7 +259,7 @@ func (n *Node) Run(ctx context.Context) error {
 	if n.newMember {
 		n.member.Introduce(groupCtx) // so that all nodes know this one when its API answers
 	}
-	commands := datadir.Commands{Log: n.log, DataDir: n.cfg.Node.DataDir, RunDir: n.cfg.Node.RunDir, Scheme: n.scheme(), Addr: n.localAddr()}
+	commands := datadir.Commands{Log: n.log, DataDir: n.cfg.Node.DataDir, RunDir: n.cfg.Node.RunDir, Scheme: n.scheme(), Addr: hostaddr.Local(n.Addr())}
 	forgetSecret := commands.WriteSecret(n.secret)
 	forgetAddress := commands.WriteAddress()                     // after the secret: who finds the address needs it
 	group.Go(func() error { return serve(n.server, n.clients) }) // last: a command that waited for the API reads both files at once
@@ -291,29 +290,15 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 	for _, run := range []func(context.Context){
 		n.waker.Run, n.sleeper.Run, n.reserves.Run,
 		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.front.Run, n.runSplit,
-		n.keepAvailable, n.keepName, n.keepSpeed, n.watchSettings, n.webhook.Run,
+		n.keepAvailable, n.keepName, n.tellDemand, n.survey.Run, n.settings.Run, n.webhook.Run,
 	} {
 		group.Go(func() error { run(ctx); return nil })
 	}
 	group.Go(func() error {
-		n.ledger.Run(ctx, func(used map[string]ledger.Counts) { n.tellUsed(ctx, used) })
+		n.ledger.Run(ctx, func(used map[string]ledger.Counts) { n.ledgers.Tell(ctx, used) })
 		return nil
 	})
 	group.Go(func() error { return serve(n.inner, n.peering) })
-}
-
-// every calls do again and again until ctx ends, the first time after an interval.
-func every(ctx context.Context, interval time.Duration, do func()) {
-	ticker := time.NewTicker(interval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-			do()
-		}
-	}
 }
 
 func serve(s *http.Server, l net.Listener) error {

@@ -25,6 +25,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 	"github.com/ollamamax/ollamamax/internal/mesh"
+	"github.com/ollamamax/ollamamax/internal/settings"
 )
 
 func TestMain(m *testing.M) {
@@ -50,11 +51,11 @@ func open(t *testing.T, name, token string) *Node {
 // openIn starts a node with a data directory, and returns what stops it.
 func openIn(t *testing.T, dir, name, token string) (*Node, func()) {
 	t.Helper()
-	return openWith(t, settings(dir, name, token), slog.DiscardHandler)
+	return openWith(t, testConfig(dir, name, token), slog.DiscardHandler)
 }
 
 // openWith starts a node with a fake engine, unless it is to have none, and returns what stops it.
-func openWith(t *testing.T, cfg config.Config, logs slog.Handler, follow ...Settings) (*Node, func()) {
+func openWith(t *testing.T, cfg config.Config, logs slog.Handler, follow ...settings.File) (*Node, func()) {
 	t.Helper()
 	name := cfg.Node.Name
 	fake := httptest.NewServer(enginetest.New(enginetest.Config{Models: []enginetest.Model{{Name: name}}}))
@@ -85,8 +86,8 @@ func openWith(t *testing.T, cfg config.Config, logs slog.Handler, follow ...Sett
 // hosts counts the loopback addresses of the nodes.
 var hosts atomic.Uint32
 
-// settings are those of a node of this process. The node has a loopback address of its own: until it starts again, no other test takes its port.
-func settings(dir, name, token string) config.Config {
+// testConfig are those of a node of this process. The node has a loopback address of its own: until it starts again, no other test takes its port.
+func testConfig(dir, name, token string) config.Config {
 	host := "127.0.0.1"
 	if runtime.GOOS != "darwin" { // which has only this one
 		i := hosts.Add(1)
@@ -154,7 +155,7 @@ func TestAModelIsNotMissingBecauseItsEngineStartsAfterItsNode(t *testing.T) {
 		return err == nil
 	})
 	stop()
-	cfg := settings(dir, "a", "")
+	cfg := testConfig(dir, "a", "")
 	cfg.Engine.URL = "http://127.0.0.1:9" // nothing is there yet
 	n, err := Open(t.Context(), cfg, "test", slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -176,18 +177,18 @@ func TestRequestsAreListedOfAllNodesAndThoseThatAreAwayAreNamed(t *testing.T) {
 	}
 	resp.Body.Close()
 	until(t, "the request that b was asked", func() bool {
-		list, missing := a.requests(t.Context(), true, true)
+		list, missing := a.survey.Requests(t.Context(), true, true)
 		return len(missing) == 0 && len(list) == 1 && list[0].Asked == "b" && list[0].Node == "a" && list[0].Why == "only machine with the model"
 	})
-	if list, _ := a.requests(t.Context(), true, false); len(list) != 0 {
+	if list, _ := a.survey.Requests(t.Context(), true, false); len(list) != 0 {
 		t.Errorf("a lists %+v as its own", list)
 	}
-	if list, _ := a.requests(t.Context(), false, true); len(list) != 0 {
+	if list, _ := a.survey.Requests(t.Context(), false, true); len(list) != 0 {
 		t.Errorf("what has ended is listed as under way: %+v", list)
 	}
 	stop()
 	until(t, "that b is away", func() bool { return a.View().Node(b.id).Condition == cluster.Dead })
-	if _, missing := a.requests(t.Context(), true, true); len(missing) != 1 || missing[0] != "b" {
+	if _, missing := a.survey.Requests(t.Context(), true, true); len(missing) != 1 || missing[0] != "b" {
 		t.Errorf("missing are %v, want b", missing)
 	}
 	http.DefaultClient.CloseIdleConnections()
@@ -258,7 +259,7 @@ func TestCommandsOfTheMachineAreToldTheAddress(t *testing.T) {
 func TestANodeWithoutAnEnginePassesRequestsOnAndNeverVotes(t *testing.T) {
 	door := func(token string) *Node {
 		t.Helper()
-		cfg := settings(t.TempDir(), "door", token)
+		cfg := testConfig(t.TempDir(), "door", token)
 		cfg.Engine.Kind = cluster.NoEngine
 		n, _ := openWith(t, cfg, slog.DiscardHandler)
 		return n
@@ -369,7 +370,7 @@ func TestAMembersNonsenseIsRefused(t *testing.T) {
 }
 
 func TestANodeThatCannotOpenHoldsNothing(t *testing.T) {
-	cfg := settings(t.TempDir(), "x", "omx1-nonsense")
+	cfg := testConfig(t.TempDir(), "x", "omx1-nonsense")
 	log := slog.New(slog.DiscardHandler)
 	if _, err := Open(t.Context(), cfg, "test", log); err == nil {
 		t.Fatal("a token that is none was taken")

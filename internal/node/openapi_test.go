@@ -98,7 +98,7 @@ func usedSchemas(schema, named string) string {
 func TestRealRequestsAndAnswersFitTheOpenAPISchemas(t *testing.T) {
 	defer http.DefaultClient.CloseIdleConnections()
 	a := open(t, "a", "")
-	cfg := settings(t.TempDir(), "b", newToken(t, a, time.Hour).Text())
+	cfg := testConfig(t.TempDir(), "b", newToken(t, a, time.Hour).Text())
 	cfg.Engine.Kind = cluster.NoEngine // some of its fields are null
 	openWith(t, cfg, slog.DiscardHandler)
 	until(t, "both", func() bool { return len(a.View().Nodes) == 2 && len(a.View().Replicas("a")) == 1 })

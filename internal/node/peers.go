@@ -6,21 +6,13 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/peercall"
 )
 
 // Between nodes, HTTP runs over the mesh: the clients' routes, served by the own engine or refused
-// (gateway.RegisterLocal), those of the components, and these.
-const (
-	entryPath    = "/internal/entry"    // GET what the node tells of itself, now
-	requestsPath = "/internal/requests" // GET what its gateway serves; ?recent also what it has served
-	speedPath    = "/internal/speed"    // GET how many tokens a second its clients got lately
-	usedPath     = "/internal/used"     // POST what those with limits have used of the sender
-	usagePath    = "/internal/usage"    // GET who used what through it; ?days=N
-	auditPath    = "/internal/audit"    // GET who changed what through it; ?refused who was refused
-)
+// (gateway.RegisterLocal), those of the components, and those of this package.
+const entryPath = "/internal/entry" // GET what the node tells of itself, now
 
 // peerServer serves other nodes. Membership is checked at each request, since a connection may
 // outlive it.
@@ -30,14 +22,8 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	n.splitPlanner.RegisterPeers(mux)
 	mux.HandleFunc("POST "+wakePath, n.serveWake)
 	mux.HandleFunc("GET "+entryPath, n.serveEntry)
-	mux.HandleFunc("GET "+requestsPath, func(w http.ResponseWriter, r *http.Request) {
-		peercall.Answer(w, api.Requests{Requests: n.front.Requests(r.URL.Query().Has("recent"))}, nil)
-	})
 	n.survey.RegisterPeers(mux)
-	mux.HandleFunc("GET "+speedPath, func(w http.ResponseWriter, _ *http.Request) {
-		peercall.Answer(w, [][]float64{n.ownSpeed()}, nil)
-	})
-	n.serveLedger(mux)
+	n.ledgers.RegisterPeers(mux)
 	return n.newServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := n.member.Admit(cluster.NodeID(r.RemoteAddr)); err != nil {
 			http.Error(w, err.Error(), http.StatusForbidden)

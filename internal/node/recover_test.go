@@ -25,7 +25,7 @@ func place(t *testing.T, n *Node, name string) string {
 
 // again starts a node that was stopped, at its old address.
 func again(t *testing.T, before *Node) (*Node, func()) {
-	cfg := settings(before.cfg.Node.DataDir, before.cfg.Node.Name, "")
+	cfg := testConfig(before.cfg.Node.DataDir, before.cfg.Node.Name, "")
 	cfg.P2P.Listen = []string{strings.TrimSuffix(before.View().SelfNode().P2PAddrs[0], "/p2p/"+string(before.id))}
 	return openWith(t, cfg, slog.DiscardHandler)
 }
@@ -118,7 +118,7 @@ func TestACopyOfARunningMachineDoesNotStart(t *testing.T) {
 	copyNodeDir(t, dir, copied)
 	a, stop = again(t, a)
 	for folder, says := range map[string]string{copied: "is a copy of", dir: "another ollamamax is using"} {
-		if _, err := Open(t.Context(), settings(folder, "a", ""), "test", slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), says) {
+		if _, err := Open(t.Context(), testConfig(folder, "a", ""), "test", slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("the second start with %s: %v", folder, err)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/settings"
 )
 
 // openFollowing starts a node that follows a configuration file, and returns what writes that file whole.
@@ -29,7 +30,7 @@ func openFollowing(t *testing.T) (n *Node, write func(text string)) {
 		}
 	}
 	write("telemetry: {log_level: info}\n")
-	own := settings(t.TempDir(), "a", "")
+	own := testConfig(t.TempDir(), "a", "")
 	load := func() (config.Config, error) {
 		cfg, err := config.Load(file)
 		cfg.Node.Name, cfg.Node.DataDir, cfg.API.Listen, cfg.P2P = own.Node.Name, own.Node.DataDir, own.API.Listen, own.P2P
@@ -42,7 +43,7 @@ func openFollowing(t *testing.T) (n *Node, write func(text string)) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, _ = openWith(t, cfg, slog.DiscardHandler, Settings{Source: config.Source{File: file, Load: load}, Level: new(slog.LevelVar)})
+	n, _ = openWith(t, cfg, slog.DiscardHandler, settings.File{Source: config.Source{File: file, Load: load}, Level: new(slog.LevelVar)})
 	return n, write
 }
 
@@ -99,7 +100,7 @@ func TestAThousandChangesOfTheSettingsAreWholeAndLoseNoRequest(t *testing.T) {
 		if !wrong {
 			in = i
 		}
-		if now := n.now.Load(); in > 0 && (now.Gateway.Queue.Max != in || now.Gateway.Resume.Attempts != in || int(now.Models.Replicas) != in || now.Node.Labels["n"] != fmt.Sprint(in)) {
+		if now := n.settings.Now(); in > 0 && (now.Gateway.Queue.Max != in || now.Gateway.Resume.Attempts != in || int(now.Models.Replicas) != in || now.Node.Labels["n"] != fmt.Sprint(in)) {
 			t.Fatalf("after change %d the settings are half of %d: %+v", i, in, now)
 		}
 	}
@@ -115,10 +116,10 @@ func TestAThousandChangesOfTheSettingsAreWholeAndLoseNoRequest(t *testing.T) {
 func TestAChangedFileCountsByItselfUnlessSomethingIsWrongWithIt(t *testing.T) {
 	n, write := openFollowing(t)
 	write("models: {replicas: 3}\n")
-	until(t, "the change is in effect", func() bool { return n.now.Load().Models.Replicas == 3 })
+	until(t, "the change is in effect", func() bool { return n.settings.Now().Models.Replicas == 3 })
 	for name, text := range map[string]string{"far too large": string(bytes.Repeat([]byte("# x\n"), 1<<19)), "wrong": "models: {replicas: -1}\n", "empty": "\n"} {
 		write(text)
-		if _, err := n.Reload(); err == nil || n.now.Load().Models.Replicas != 3 {
+		if _, err := n.Reload(); err == nil || n.settings.Now().Models.Replicas != 3 {
 			t.Errorf("a file that is %s: %v", name, err)
 		}
 	}
@@ -131,7 +132,7 @@ func TestSettingsThatNeedAStartAreNamedAndOthersCountAtOnce(t *testing.T) {
 	if err != nil || !slices.Equal(done.Changed, []string{"cluster.voters", "telemetry.log_level"}) || !slices.Equal(done.Waiting, []string{"cluster.voters"}) {
 		t.Errorf("%+v %v", done, err)
 	}
-	if level := n.settings.Level.Level(); level != slog.LevelDebug {
+	if level := n.settings.File().Level.Level(); level != slog.LevelDebug {
 		t.Errorf("the log's level is %v", level)
 	}
 }

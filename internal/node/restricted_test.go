@@ -64,7 +64,7 @@ func TestNoRouteShowsASecret(t *testing.T) {
 	const password = "hunter2"
 	broken := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	defer broken.Close()
-	cfg := settings(t.TempDir(), "a", "")
+	cfg := testConfig(t.TempDir(), "a", "")
 	cfg.Engine.URL = strings.Replace(broken.URL, "//", "//me:"+password+"@", 1)
 	cfg.Fault.Webhook = cfg.Engine.URL + "/" + password + "?key=" + password
 	n, err := Open(t.Context(), cfg, "test", slog.New(slog.DiscardHandler))
@@ -96,7 +96,7 @@ func TestNoRouteShowsASecret(t *testing.T) {
 func TestTheSettingThatARefusalNamesLetsAProgramIn(t *testing.T) {
 	defer http.DefaultClient.CloseIdleConnections()
 	for mode, want := range map[string]int{config.AccessAuto: http.StatusUnauthorized, config.AccessTrusted: http.StatusOK} {
-		cfg := settings(t.TempDir(), "a", "")
+		cfg := testConfig(t.TempDir(), "a", "")
 		cfg.Access.Mode = mode
 		n, _ := openWith(t, cfg, slog.DiscardHandler)
 		if status, text := call(t, n, "POST", "/api/v1/nodes/a/undrain", "", nil); status != http.StatusOK {

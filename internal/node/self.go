@@ -3,11 +3,14 @@ package node
 import (
 	"context"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/datadir"
+	"github.com/ollamamax/ollamamax/internal/hostaddr"
+	"github.com/ollamamax/ollamamax/internal/periodic"
 	"github.com/ollamamax/ollamamax/internal/schedule/availability"
 	"github.com/ollamamax/ollamamax/internal/view"
 )
@@ -40,9 +43,9 @@ func (n *Node) rebuild() { n.view.Publish() }
 // self describes this machine for the View.
 func (n *Node) self() *cluster.Node {
 	self := &cluster.Node{
-		ID: n.id, Name: n.cfg.Node.Name, Version: n.version, APIAddr: n.apiAddr(), APITLS: n.cfg.API.TLS.On(),
+		ID: n.id, Name: n.cfg.Node.Name, Version: n.version, APIAddr: hostaddr.OnNetwork(n.Addr()), APITLS: n.cfg.API.TLS.On(),
 		StateFormat: cluster.StateFormat, Incarnation: n.member.Incarnation(), P2PAddrs: n.member.Addrs(),
-		Boot: n.boot, Labels: n.now.Load().Node.Labels, Machine: n.counted(n.machine.Latest()),
+		Boot: n.boot, Labels: n.settings.Now().Node.Labels, Machine: n.counted(n.machine.Latest()),
 		EngineState: n.engines.MainState(), OtherEngines: n.engines.Others(),
 		Symptoms: n.symptoms(), Paces: n.signals.Paces(), Forecasts: n.forecasts.Forecasts(), Unusual: n.forecasts.Unusual(), Lends: n.lender.Lends(),
 	}
@@ -51,9 +54,9 @@ func (n *Node) self() *cluster.Node {
 	if n.front != nil { // the first View is older than the gateway
 		self.Demand = n.front.Demand()
 	}
-	self.Remedies, self.HandsOff = n.worker.Done(), n.now.Load().Fault.Healing == config.HealingOff
+	self.Remedies, self.HandsOff = n.worker.Done(), n.settings.Now().Fault.Healing == config.HealingOff
 	kept := cluster.Because(n.worker.Resting())
-	self.BadSettings = n.settingsMistake()
+	self.BadSettings = n.settings.Mistake()
 	n.describeModels(self)
 	n.describeSleep(self)
 	if out := n.unavailable.Load(); out != nil && out.Cause != "" {
@@ -85,7 +88,7 @@ func (n *Node) keepAvailable(ctx context.Context) {
 	var watched *config.Config
 	var last cluster.Reason
 	look := func() {
-		if now := n.now.Load(); now != watched {
+		if now := n.settings.Now(); now != watched {
 			watch, watched = availability.New(now.Schedule.Availability, n.machine), now
 		}
 		once, cancel := context.WithTimeout(ctx, availableTimeout)
@@ -99,5 +102,16 @@ func (n *Node) keepAvailable(ctx context.Context) {
 		}
 	}
 	look()
-	every(ctx, availableEvery, look)
+	periodic.Every(ctx, availableEvery, look)
+}
+
+// demandEvery is how often the node looks whether its clients want other models than it has told.
+const demandEvery = 10 * time.Second
+
+func (n *Node) tellDemand(ctx context.Context) {
+	periodic.Every(ctx, demandEvery, func() {
+		if self := n.View().SelfNode(); self != nil && !slices.Equal(self.Demand, n.front.Demand()) {
+			n.touch()
+		}
+	})
 }

@@ -14,7 +14,7 @@ func TestANodeTellsWhenItsSettingsWouldStopTheNextStart(t *testing.T) {
 	until(t, "the typo is told", func() bool { return strings.Contains(told(), "config.yaml:1:10: there is no setting models.replicsa") })
 	write("api: {tls: {cert_file: /no/such.crt, key_file: /no/such.key}}\n")
 	until(t, "the missing certificate is told", func() bool { return strings.Contains(told(), "/no/such.crt") })
-	if err := os.Remove(n.settings.File); err != nil {
+	if err := os.Remove(n.settings.File().File); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "the missing file is told", func() bool { return strings.Contains(told(), "read configuration") })

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/datadir"
@@ -17,8 +16,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/split"
 	"github.com/ollamamax/ollamamax/internal/split/planner"
 )
-
-const agreementLag = 3 * time.Second // until all nodes have heard of a change
 
 func (n *Node) newSplit() *split.Runner {
 	return split.New(split.Deps{
@@ -94,16 +91,9 @@ func endSplitOrphans(dataDir string, log *slog.Logger) error {
 	return err
 }
 
-// borrow has another node lend memory. A lender may hear a moment late that this node leads the model.
+// borrow has another node lend memory.
 func (n *Node) borrow(ctx context.Context, lender cluster.NodeID, model string, wish cluster.LoanWish) (split.Loan, error) {
-	l, err := lend.Borrow(ctx, n.host, lender, model, wish)
-	for began := time.Now(); errors.Is(err, cluster.ErrNotAllowed) && time.Since(began) < agreementLag; {
-		select {
-		case <-ctx.Done():
-		case <-time.After(100 * time.Millisecond):
-		}
-		l, err = lend.Borrow(ctx, n.host, lender, model, wish)
-	}
+	l, err := lend.BorrowAsNewLead(ctx, n.host, lender, model, wish)
 	if err != nil {
 		return split.Loan{}, err
 	}

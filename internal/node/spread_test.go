@@ -82,7 +82,7 @@ func TestNobodyIsSentToAskADeadMachine(t *testing.T) {
 func TestANodeKnowsItsEngineBeforeItsFirstClient(t *testing.T) {
 	fake := httptest.NewServer(enginetest.New(enginetest.Config{Models: []enginetest.Model{{Name: "m"}}}))
 	defer fake.Close()
-	cfg := settings(t.TempDir(), "a", "")
+	cfg := testConfig(t.TempDir(), "a", "")
 	cfg.Engine.URL = fake.URL
 	n, err := Open(t.Context(), cfg, "test", slog.New(slog.DiscardHandler))
 	if err != nil {

@@ -50,7 +50,7 @@ func (n *Node) sendWake(id cluster.NodeID) error {
 
 func (n *Node) newSleeper() *wake.Sleeper {
 	return wake.NewSleeper(wake.SleeperDeps{
-		Log: n.log, View: n.View, Changed: n.touch, Config: func() wake.Config { return n.now.Load().Sleep },
+		Log: n.log, View: n.View, Changed: n.touch, Config: func() wake.Config { return n.settings.Now().Sleep },
 		Worked: n.watchWork(), Answers: n.answering,
 		Cards: wake.Cards, Near: wake.Near, Suspend: wake.Suspend, HoldAwake: wake.HoldAwake,
 		InUse: func(ctx context.Context) string {
@@ -86,7 +86,7 @@ func (n *Node) answering() bool {
 // describeSleep adds to the description of this machine whether, when and how it may be woken.
 func (n *Node) describeSleep(self *cluster.Node) {
 	if n.sleeper.Describe(self); self.Sleep != nil {
-		self.Sleep.NotDuring = n.now.Load().Schedule.Availability.NotDuring
+		self.Sleep.NotDuring = n.settings.Now().Schedule.Availability.NotDuring
 		_, self.Sleep.UTCOffset = time.Now().Zone()
 	}
 }

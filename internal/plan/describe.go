@@ -1,8 +1,10 @@
 package plan
 
 import (
+	"context"
 	"strings"
 
+	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
@@ -23,4 +25,25 @@ func (s Step) Describe(on string) string {
 		}[s.Remedy.Kind]
 	}
 	return strings.NewReplacer("{models}", models, "{model}", s.Name, "{on}", on).Replace(text)
+}
+
+// Described lists what the leader does, in words for operators.
+func (p *Planner) Described(ctx context.Context) ([]api.Plan, error) {
+	entries, err := p.List(ctx)
+	v := p.deps.View()
+	list := make([]api.Plan, len(entries))
+	for i, e := range entries {
+		list[i] = api.Plan{
+			ID: e.ID, State: string(e.State), What: e.Step.Describe(v.NameOrID(e.Node)), Why: e.Why,
+			Node: v.NameOrID(e.Node), Model: e.Name, Fault: e.Remedy.Incident, Since: e.Since, Ended: e.Ended, Error: e.Error,
+		}
+		if on := v.Node(e.Node); on != nil && e.State == Running {
+			for _, f := range on.Fetches {
+				if f.Digest == e.Digest && f.Left != nil {
+					list[i].Size, list[i].Have = f.Size, f.Size-f.Left.Spool
+				}
+			}
+		}
+	}
+	return list, err
 }

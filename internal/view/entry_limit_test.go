@@ -1,4 +1,4 @@
-package node
+package view
 
 import (
 	"bytes"
@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/mesh"
 )
 
 func TestAnEngineWithTooManyModelsDoesNotSilenceItsNode(t *testing.T) {
@@ -20,7 +19,9 @@ func TestAnEngineWithTooManyModelsDoesNotSilenceItsNode(t *testing.T) {
 	var log bytes.Buffer
 	var version uint64
 	var whole []byte
-	limit := entryLimit{
+	const most = 4 << 20
+	limit := LimitedEntry{
+		most:    most,
 		log:     slog.New(slog.NewTextHandler(&log, nil)),
 		entry:   func() (uint64, []byte) { return version, whole },
 		changes: func(uint64) (uint64, []byte) { return version, []byte("{}") },
@@ -31,14 +32,14 @@ func TestAnEngineWithTooManyModelsDoesNotSilenceItsNode(t *testing.T) {
 		down        string // the engine's name for people
 		reports     int
 	}{
-		{1, 1, "", 0}, {1, mesh.MaxEntry, "pc/box", 1}, {2, mesh.MaxEntry, "pc/box", 1}, {1, 1, "", 1}, {2, 1, "", 1},
-		{mesh.MaxEntry, 1, "pc", 2},
+		{1, 1, "", 0}, {1, most, "pc/box", 1}, {2, most, "pc/box", 1}, {1, 1, "", 1}, {2, 1, "", 1},
+		{most, 1, "pc", 2},
 	} {
 		version++
 		whole, _ = json.Marshal(cluster.Node{Name: "pc", EngineState: engine("", step.main), OtherEngines: []cluster.EngineState{engine("box", step.other)}})
 		var told cluster.Node
 		gotVersion, data := limit.Entry()
-		if err := json.Unmarshal(data, &told); err != nil || len(data) > mesh.MaxEntry || gotVersion != version {
+		if err := json.Unmarshal(data, &told); err != nil || len(data) > most || gotVersion != version {
 			t.Fatalf("%+v: %d bytes of version %d, %v", step, len(data), gotVersion, err)
 		}
 		if _, changes := limit.Changes(version - 1); (changes != nil) != (fitted && step.down == "") {

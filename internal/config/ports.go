@@ -1,0 +1,36 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"syscall"
+)
+
+// ListenError says what an operator can do about a port.
+func ListenError(addr string, err error) error {
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return fmt.Errorf("listen on %s: the port is in use: end the program that has it (another ollamamax?), or choose another with --listen", addr)
+	}
+	return fmt.Errorf("listen on %s: %w: choose another address with --listen", addr, err)
+}
+
+// PortsFree returns an error if another program has a port of a configuration.
+func (c Config) PortsFree() error {
+	l, err := net.Listen("tcp", c.API.Listen)
+	if err != nil {
+		return ListenError(c.API.Listen, err)
+	}
+	_ = l.Close() // its only error: closed already
+	for _, addr := range c.P2P.Listen {
+		if parts := strings.Split(addr, "/"); len(parts) == 5 && parts[3] == "tcp" {
+			l, err := net.Listen("tcp", net.JoinHostPort(parts[2], parts[4]))
+			if err != nil {
+				return fmt.Errorf("listen for other machines: %w: end the program that has this port (another ollamamax?), or choose another with p2p.listen", err)
+			}
+			_ = l.Close()
+		}
+	}
+	return nil
+}

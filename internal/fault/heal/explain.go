@@ -1,0 +1,18 @@
+package heal
+
+import (
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// Explained returns a copy of the incidents. Those that the cluster would repair, and does not, say why.
+func Explained(v *cluster.View, all []cluster.Incident) []cluster.Incident {
+	shown := slices.Clone(all)
+	for i := range shown {
+		if Suspended(v, all, &all[i]) {
+			shown[i].Cluster += "; it repairs nothing now, because several machines had a fault at about the same time: then the network is the usual cause"
+		}
+	}
+	return shown
+}

@@ -1,0 +1,69 @@
+// Package hostaddr finds the addresses at which programs reach this machine.
+package hostaddr
+
+import (
+	"cmp"
+	"net"
+	"net/netip"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+)
+
+// Local returns where programs on this machine reach a listener, HOST:PORT.
+func Local(listen string) string {
+	if _, port, all := onAllAddresses(listen); all {
+		return net.JoinHostPort("127.0.0.1", port)
+	}
+	return listen
+}
+
+// OnNetwork returns where other machines reach a listener, HOST:PORT, if they can at all.
+func OnNetwork(listen string) string {
+	if host, port, all := onAllAddresses(listen); all {
+		return net.JoinHostPort(cmp.Or(Own(), host), port)
+	}
+	return listen
+}
+
+func onAllAddresses(listen string) (host, port string, all bool) {
+	host, port, _ = net.SplitHostPort(listen) // after an error, the host is no IP address
+	ip, err := netip.ParseAddr(host)
+	return host, port, err == nil && ip.IsUnspecified()
+}
+
+// Own returns the machine's address on the network that leads to others; "" if it has none.
+func Own() string {
+	conn, err := net.Dial("udp", "192.0.2.1:9") // sends nothing: it only looks up the way
+	if err != nil {
+		return ""
+	}
+	defer conn.Close()
+	addr, err := netip.ParseAddrPort(conn.LocalAddr().String())
+	if err != nil || addr.Addr().IsLoopback() {
+		return ""
+	}
+	return addr.Addr().String()
+}
+
+// IsOther tells whether a URL names another host. It asks no name server, so an alias of this machine counts as another host.
+func IsOther(rawURL string) bool {
+	u, err := url.Parse(rawURL)
+	if err != nil || u.Hostname() == "" {
+		return false
+	}
+	ip := net.ParseIP(u.Hostname())
+	if ip == nil {
+		own, _ := os.Hostname() // "": only localhost counts
+		first, _, _ := strings.Cut(u.Hostname(), ".")
+		own, _, _ = strings.Cut(own, ".")
+		return !strings.EqualFold(first, "localhost") && !strings.EqualFold(first, own)
+	}
+	addrs, _ := net.InterfaceAddrs() // nil: only loopback counts
+	isOwn := slices.ContainsFunc(addrs, func(a net.Addr) bool {
+		network, ok := a.(*net.IPNet)
+		return ok && network.IP.Equal(ip)
+	})
+	return !isOwn && !ip.IsLoopback() && !ip.IsUnspecified()
+}

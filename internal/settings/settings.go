@@ -1,0 +1,114 @@
+// Package settings keeps the configuration of a running node: what is in effect, what waits for a restart, and whether the next start
+// would work. Package config reads and checks the file.
+package settings
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/goccy/go-yaml"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/config"
+)
+
+// File is where a node reads its configuration again.
+type File struct {
+	config.Source
+	// Level is that of the node's logger.
+	Level *slog.LevelVar
+}
+
+// Deps is what Settings needs of its node.
+type Deps struct {
+	Log *slog.Logger
+	// Apply puts a valid configuration into effect. It cannot fail.
+	Apply func(config.Config)
+	// Addr returns the address that the API listens on.
+	Addr func() string
+	// Changed is called after Now or Mistake has changed.
+	Changed func()
+}
+
+// Settings is the configuration of a running node.
+type Settings struct {
+	deps    Deps
+	file    File
+	atStart config.Config
+
+	reloading sync.Mutex
+	now       atomic.Pointer[config.Config]
+	mistake   atomic.Pointer[string]
+}
+
+// New returns the settings of a node that starts with cfg.
+func New(cfg config.Config, deps Deps) *Settings {
+	s := &Settings{deps: deps, atStart: cfg}
+	s.now.Store(&s.atStart)
+	s.mistake.Store(new(string))
+	return s
+}
+
+// Follow names the file to read again. Call it before Run.
+func (s *Settings) Follow(f File) { s.file = f }
+
+// File returns what Follow was given.
+func (s *Settings) File() File { return s.file }
+
+// Now returns the newest valid configuration. Each change has a new pointer. Callers must not change the value.
+func (s *Settings) Now() *config.Config { return s.now.Load() }
+
+// Run reloads the configuration when its file has changed, until ctx ends.
+func (s *Settings) Run(ctx context.Context) {
+	s.file.Watch(ctx, s.deps.Log, s.check, func() error { _, err := s.Reload(); return err })
+}
+
+// Reload reads the configuration again and puts what has changed into effect. A mistake anywhere changes nothing. Running requests go on.
+func (s *Settings) Reload() (api.Reloaded, error) {
+	if s.file.File == "" {
+		return api.Reloaded{}, &api.Error{
+			Code: api.CodeConflict, Message: "this node was started without a configuration file", Hint: "start it with --config FILE",
+		}
+	}
+	s.reloading.Lock()
+	defer s.reloading.Unlock()
+	next, err := s.file.Reread()
+	if err != nil {
+		return api.Reloaded{}, &api.Error{Code: api.CodeBadRequest, Message: err.Error(), Hint: "the former settings stay in effect"}
+	}
+	done := api.Reloaded{Changed: config.Changes(*s.Now(), next), Waiting: s.waiting(next)}
+	if len(done.Changed) == 0 {
+		return done, nil
+	}
+	if !slices.Equal(next.Warnings, s.Now().Warnings) {
+		for _, warning := range next.Warnings {
+			s.deps.Log.Warn("check the configuration file", "warning", warning)
+		}
+	}
+	s.deps.Apply(next)
+	if s.file.Level != nil {
+		_ = s.file.Level.UnmarshalText([]byte(next.Telemetry.LogLevel)) // Validate has seen it
+	}
+	s.now.Store(&next)
+	s.deps.Changed()
+	s.deps.Log.Info("read the configuration again", "changed", done.Changed, "wait_for_restart", done.Waiting)
+	return done, nil
+}
+
+// Show returns the settings that are in effect, without secrets.
+func (s *Settings) Show() (api.Settings, error) {
+	now := s.Now()
+	text, err := yaml.Marshal(now.Masked())
+	if err == nil {
+		text, err = yaml.YAMLToJSON(text)
+	}
+	return api.Settings{Config: text, Sources: now.Sources, Waiting: s.waiting(*now)}, err
+}
+
+// waiting returns the settings that have changed since the node's start and need a restart.
+func (s *Settings) waiting(now config.Config) []string {
+	return slices.DeleteFunc(config.Changes(s.atStart, now), config.Live)
+}
