@@ -36,6 +36,8 @@ type workload struct {
 	window  time.Duration
 	// choice marks workloads that measure how well a gateway chooses the engine. Their engines only sleep, so all gateways are measured at the same time.
 	choice bool
+	// charted marks the workloads of the picture.
+	charted bool
 }
 
 var (
@@ -51,22 +53,28 @@ var (
 		{name: "stream, 32 clients", clients: 32, tokens: 64, stream: true, models: m, engines: fast, window: time.Second},
 		{name: "stream, 256 clients", clients: 256, tokens: 64, stream: true, models: m, engines: fast, window: time.Second},
 		{name: slowStreams, clients: 2000, tokens: 4, stream: true, models: m, engines: [][]string{{"-slots", "4096", "-token-gap", "1s"}}, window: 5 * time.Second},
-		{name: "three unequal machines", clients: 6, tokens: 50, stream: true, models: m, window: 30 * time.Second, choice: true, engines: [][]string{
+		{name: "three unequal machines", clients: 6, tokens: 50, stream: true, models: m, window: 30 * time.Second, choice: true, charted: true, engines: [][]string{
 			{"-slots", "1", "-first-token", "50ms", "-token-gap", "10ms"}, {"-slots", "1", "-first-token", "100ms", "-token-gap", "20ms"},
 			{"-slots", "2", "-first-token", "200ms", "-token-gap", "60ms"}}},
 		{name: "more models than memory", clients: 5, tokens: 30, stream: true, models: []string{"a", "b", "c"}, window: 30 * time.Second, choice: true,
-			engines: [][]string{small, small, small}},
+			charted: true, engines: [][]string{small, small, small}},
 		{name: "more models than machines", clients: 5, tokens: 30, stream: true, models: []string{"a", "b", "c", "d"}, window: 30 * time.Second,
 			choice: true, engines: [][]string{small, small, small}},
+		{name: codingAgents, clients: 6, models: m, choice: true, charted: true,
+			engines: [][]string{agentEngine("15000", "2ms"), agentEngine("4500", "6ms"), agentEngine("2000", "4ms")}},
 	}
 )
 
-const slowStreams = "2,000 slow streams"
+const (
+	slowStreams  = "2,000 slow streams"
+	codingAgents = "six coding agents"
+)
 
 // figures has the results of one gateway in one round.
 type figures struct {
 	perSecond         float64 // complete answers
 	mean, median, p99 float64 // seconds to a complete answer
+	longest           float64 // seconds; only of agents
 	cpu               float64 // seconds of processor time that the gateway uses for a request
 	memory            float64 // bytes that the gateway uses for a client
 }
@@ -113,7 +121,7 @@ func (w workload) measure(ctx context.Context, rounds int) (map[string][]figures
 	defer s.close()
 	var in []*gateway
 	for _, name := range gateways {
-		if w.choice && (name == direct || name == second) {
+		if !w.measures(name) {
 			continue
 		}
 		g, err := s.start(ctx, name, w)
@@ -129,7 +137,7 @@ func (w workload) measure(ctx context.Context, rounds int) (map[string][]figures
 		for i := range in {
 			g := in[(i+round)%len(in)]
 			one := func() {
-				f, failed := w.load(ctx, g)
+				f, failed := w.load(ctx, g, round)
 				mu.Lock()
 				defer mu.Unlock()
 				if failed != nil {
@@ -150,8 +158,22 @@ func (w workload) measure(ctx context.Context, rounds int) (map[string][]figures
 	return result, nil
 }
 
+// measures reports whether the workload runs with a gateway.
+func (w workload) measures(gateway string) bool {
+	switch gateway {
+	case direct, second:
+		return !w.choice
+	case nginxHash:
+		return w.name == codingAgents
+	}
+	return true
+}
+
 // load lets the clients send requests to a gateway for the workload's window.
-func (w workload) load(ctx context.Context, g *gateway) (figures, error) {
+func (w workload) load(ctx context.Context, g *gateway, round int) (figures, error) {
+	if w.name == codingAgents {
+		return w.converse(ctx, g, round)
+	}
 	var turn atomic.Int64
 	targets := func(t *vegeta.Target) error {
 		model := w.models[int(turn.Add(1))%len(w.models)]
@@ -179,8 +201,10 @@ func (w workload) load(ctx context.Context, g *gateway) (figures, error) {
 	if len(m.Errors) > 0 || ctx.Err() != nil {
 		return figures{}, errors.Join(ctx.Err(), fmt.Errorf("%d answers, and errors: %.500q", m.Requests, m.Errors))
 	}
-	return figures{m.Throughput, m.Latencies.Mean.Seconds(), m.Latencies.P50.Seconds(), m.Latencies.P99.Seconds(),
-		(after.cpu - before.cpu) / float64(m.Requests), (most.memory - g.first.memory) / float64(w.clients)}, nil
+	return figures{
+		perSecond: m.Throughput, mean: m.Latencies.Mean.Seconds(), median: m.Latencies.P50.Seconds(), p99: m.Latencies.P99.Seconds(),
+		cpu: (after.cpu - before.cpu) / float64(m.Requests), memory: (most.memory - g.first.memory) / float64(w.clients),
+	}, nil
 }
 
 // median returns the middle value, or the mean of the middle two.

@@ -25,8 +25,12 @@ var tables = []struct {
 	{"Memory for a stream", "KB that the gateway's processes use for each stream. Less is better.", func(f figures) float64 { return f.memory / 1024 },
 		func(w workload) bool { return w.name == slowStreams }, false},
 	{"Which machine answers", "Average seconds to a whole answer from three engines. The proxies send each request to the engine with the fewest connections. Less is better.\n\n" +
-		"![Seconds to a whole answer](choice.svg)", func(f figures) float64 { return f.mean }, func(w workload) bool { return w.choice }, true},
+		"![Seconds to a whole answer](choice.svg)", func(f figures) float64 { return f.mean }, func(w workload) bool { return w.choice && !agents(w) }, true},
+	{"A turn of an agent", "Average seconds. Less is better.\n\n" + agentsMethod, func(f figures) float64 { return f.mean }, agents, true},
+	{"The longest turn of an agent", "Seconds. Less is better.", func(f figures) float64 { return f.longest }, agents, true},
 }
+
+func agents(w workload) bool { return w.name == codingAgents }
 
 func busy(w workload) bool { return !w.choice && w.name != slowStreams }
 
@@ -85,12 +89,9 @@ func number(x float64) string {
 // chart returns an SVG with bars for the workloads about choosing an engine. It works on light and dark pages.
 func chart(all results) string {
 	var s strings.Builder
-	s.WriteString(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 640 260" font-family="system-ui,sans-serif" font-size="14">
-<style>text{fill:#1f2328}rect{fill:#9aa4af}.own{fill:#1a7f37}@media(prefers-color-scheme:dark){text{fill:#e6edf3}rect{fill:#6e7681}.own{fill:#3fb950}}</style>
-`)
 	y := 20
 	for _, w := range workloads {
-		if !w.choice {
+		if !w.charted {
 			continue
 		}
 		seconds, most := map[string]float64{}, 0.0
@@ -118,5 +119,10 @@ func chart(all results) string {
 		}
 		y += 36
 	}
-	return s.String() + "</svg>\n"
+	return fmt.Sprintf(chartFrame, y-24, &s)
 }
+
+const chartFrame = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 640 %d" font-family="system-ui,sans-serif" font-size="14">
+<style>text{fill:#1f2328}rect{fill:#9aa4af}.own{fill:#1a7f37}@media(prefers-color-scheme:dark){text{fill:#e6edf3}rect{fill:#6e7681}.own{fill:#3fb950}}</style>
+%s</svg>
+`

@@ -55,6 +55,9 @@ type Config struct {
 	// Prefill is how many tokens of a prompt are read a second; 0 means that reading takes no time. What the slot has
 	// in its cache is not read again.
 	Prefill float64
+	// Kept is how many tokens of prompts each slot keeps, as llama-server does in main memory; 0 means only the last prompt.
+	// With Kept, Ollama's streams report the cached tokens.
+	Kept int
 	// PerRecord is how many tokens of text a record holds, as when a character has several tokens; 0 means one.
 	PerRecord int
 	// FirstToken is the time between the prompt and the first token.

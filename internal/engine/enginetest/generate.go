@@ -1,7 +1,9 @@
 package enginetest
 
 import (
+	"bytes"
 	"errors"
+	"fmt"
 	"net/http"
 	"strings"
 	"time"
@@ -27,7 +29,11 @@ func (s *Server) infer(a *answer, m Model, req *request, text string, answer fun
 	}
 	defer s.memory.release(l, s.keepAlive(req))
 	reading := time.Now()
+	if s.cfg.Kept > 0 {
+		sl.recall(m.Digest, text, s.cfg.Kept)
+	}
 	prompt, fresh := tokens(text), sl.read(m.Digest, text)
+	sl.cached = prompt - fresh
 	s.count.promptTokens.Add(int64(prompt))
 	s.count.prefilledTokens.Add(int64(fresh))
 	if s.cfg.Prefill > 0 {
@@ -57,6 +63,15 @@ func (s *Server) finish(a *answer, err error) {
 	}
 }
 
+// withCached adds the count of cached tokens to the last record of Ollama's routes. The version of Ollama's types that we use lacks it.
+func (s *Server) withCached(record []byte, sl *slot) []byte {
+	const count = `"prompt_eval_count":`
+	if s.cfg.Kept == 0 {
+		return record
+	}
+	return bytes.Replace(record, []byte(count), fmt.Appendf(nil, `"prompt_eval_cached_count":%d,%s`, sl.cached, count), 1)
+}
+
 // generate answers with what the model says after the text.
 func (s *Server) generate(a *answer, m Model, req *request, text string) error {
 	return s.infer(a, m, req, text, func(sl *slot, took api.Metrics) error {
@@ -79,7 +94,7 @@ func (s *Server) generate(a *answer, m Model, req *request, text string) error {
 		if !streams {
 			return a.whole(a.form.body(resp))
 		}
-		last := a.form.record(resp)
+		last := s.withCached(a.form.record(resp), sl)
 		if err := a.record(last); err != nil {
 			return err
 		}

@@ -24,6 +24,9 @@ type slots struct {
 type slot struct {
 	model string // digest
 	text  []byte
+
+	earlier []slot // the newest first; see Config.Kept
+	cached  int    // tokens of the last prompt that were not read
 }
 
 type waiter struct {
@@ -117,4 +120,22 @@ func (sl *slot) read(model, text string) (fresh int) {
 	n := sl.common(model, text)
 	sl.model, sl.text = model, append(sl.text[:n], text[n:]...)
 	return max(tokens(text[n:]), 1)
+}
+
+// recall puts the slot's text among the earlier ones, and continues from the one that has most of a new text. The oldest texts go until all fit
+// into room tokens.
+func (sl *slot) recall(model, text string, room int) {
+	all := append([]slot{{model: sl.model, text: sl.text}}, sl.earlier...)
+	best := slices.MaxFunc(all, func(a, b slot) int { return a.common(model, text) - b.common(model, text) })
+	sl.model, sl.text, sl.earlier = best.model, slices.Clone(best.text), nil
+	room -= tokens(text)
+	for _, old := range all {
+		if old.common(model, text) == len(old.text) {
+			continue // the new text continues it
+		}
+		if room -= tokens(string(old.text)); room < 0 {
+			return
+		}
+		sl.earlier = append(sl.earlier, old)
+	}
 }

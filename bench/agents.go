@@ -1,0 +1,124 @@
+//go:build linux
+
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// The work of a coding agent. Engines and pauses are five times as fast as real ones.
+const (
+	agentTurns    = 15
+	systemTokens  = 12_000
+	betweenAgents = 2 * time.Second
+)
+
+// agentsMethod describes this workload in the report.
+const agentsMethod = `Six agents share a system prompt of 12,000 tokens. Each takes 15 turns: it adds 200 to 2,800 tokens, gets 200, and pauses for 0.1 to 0.9 s.
+The three engines have one slot, and keep 100,000 tokens of prompts. They read 15,000, 4,500 and 2,000 tokens a second, and write about 500, 170 and 250:
+five times as fast as real machines. "nginx hash" keeps each conversation on one engine, by a header that real agents do not send. The other proxies count connections.`
+
+// agentEngine returns the arguments of an engine for agents.
+func agentEngine(prefill, tokenGap string) []string {
+	return []string{"-slots", "1", "-context", "131072", "-kept", "100000", "-length", "200", "-prefill", prefill, "-token-gap", tokenGap}
+}
+
+type message struct {
+	Role    string `json:"role"`
+	Content string `json:"content"`
+}
+
+// converse lets each client hold one conversation. All gateways get the same conversations in a round, and other ones in the next.
+func (w workload) converse(ctx context.Context, g *gateway, round int) (figures, error) {
+	system := words(rand.New(rand.NewPCG(uint64(round), 0)), systemTokens)
+	turns, errs := make([][]float64, w.clients), make([]error, w.clients)
+	var running sync.WaitGroup
+	for i := range w.clients {
+		running.Go(func() {
+			time.Sleep(time.Duration(i) * betweenAgents)
+			turns[i], errs[i] = agent(ctx, g, system, rand.New(rand.NewPCG(uint64(round), uint64(i+1))))
+		})
+	}
+	running.Wait()
+	if err := errors.Join(errs...); err != nil {
+		return figures{}, err
+	}
+	all := slices.Concat(turns...)
+	f := figures{longest: slices.Max(all)}
+	for _, seconds := range all {
+		f.mean += seconds / float64(len(all))
+	}
+	return f, nil
+}
+
+// agent holds a conversation, and returns the seconds of each turn.
+func agent(ctx context.Context, g *gateway, system string, random *rand.Rand) (turns []float64, err error) {
+	id, messages := fmt.Sprint(random.Uint64()), []message{{"system", system}}
+	for range agentTurns {
+		messages = append(messages, message{"user", words(random, 200+random.IntN(2600))})
+		began := time.Now()
+		answer, err := g.chat(ctx, id, messages)
+		if err != nil {
+			return nil, err
+		}
+		turns = append(turns, time.Since(began).Seconds())
+		messages = append(messages, message{"assistant", answer})
+		time.Sleep(time.Duration(100+random.IntN(800)) * time.Millisecond) // a tool runs
+	}
+	return turns, nil
+}
+
+// chat returns the text of a streamed answer.
+func (g *gateway) chat(ctx context.Context, conversation string, messages []message) (string, error) {
+	body, _ := json.Marshal(map[string]any{"model": "m", "messages": messages}) // only strings
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+g.addr+"/api/chat", bytes.NewReader(body))
+	if err != nil {
+		return "", err
+	}
+	if g.name == nginxHash {
+		r.Header.Set("X-Conversation", conversation)
+	}
+	response, err := http.DefaultClient.Do(r)
+	if err != nil {
+		return "", err
+	}
+	defer response.Body.Close()
+	var text strings.Builder
+	for records := json.NewDecoder(response.Body); ; {
+		var record struct {
+			Message message
+			Done    bool
+			Error   string
+		}
+		if err := records.Decode(&record); err != nil || record.Error != "" {
+			return "", fmt.Errorf("an answer broke: %s: %v %s", response.Status, err, record.Error)
+		}
+		text.WriteString(record.Message.Content)
+		if record.Done {
+			_, err := io.Copy(io.Discard, response.Body)
+			return text.String(), err
+		}
+	}
+}
+
+// words returns a random text that the fake engine counts as so many tokens, of four bytes each.
+func words(random *rand.Rand, tokens int) string {
+	text := bytes.Repeat([]byte(" "), 4*tokens)
+	for i := range text {
+		if i%4 != 0 {
+			text[i] = 'a' + byte(random.IntN(26))
+		}
+	}
+	return string(text)
+}
