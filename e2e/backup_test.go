@@ -116,7 +116,7 @@ func TestABackupUnderWritesIsRestoredIntoANewCluster(t *testing.T) {
 	admin := strings.TrimSpace(m.expect(t, 0, "omx_", "key", "create", "--name", "zoe", "--role", "administrator"))
 	for says, text := range map[string]string{
 		"cut short": whole[:len(whole)/2], "altered": strings.Replace(whole, "operator", "administrator", 1),
-		"newer version": `{"ollamamax_backup":2,"more":1}`, "not a backup": "my thesis", "16 MiB": strings.Repeat(" ", 16<<20+1),
+		"newer version": `{"ollamamax_backup":99,"more":1}`, "not a backup": "my thesis", "16 MiB": strings.Repeat(" ", 16<<20+1),
 	} {
 		bad := backupFile(t, text)
 		m.expect(t, 1, says, "restore", bad)

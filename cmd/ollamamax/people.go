@@ -25,6 +25,7 @@ func inviteCommand() *cobra.Command {
 	cmd = actionCommand("invite NAME", "Create a link that gives a person access", 1, "one NAME", func(ctx context.Context, c *api.Client, args []string) (string, error) {
 		return invite(ctx, cmd, c, api.InvitationRequest{
 			User: args[0], Role: request.Role, Models: request.Models, Limits: request.Limits, NoReserve: request.NoReserve,
+			Priority: request.Priority,
 		})
 	})
 	keyFlags(cmd, &request)
@@ -61,6 +62,9 @@ func keyCommand() *cobra.Command {
 				if k.NoReserve {
 					limited = strings.TrimPrefix(limited+", no reserve", ", ")
 				}
+				if k.Priority != "" {
+					limited = strings.TrimPrefix(limited+", "+k.Priority+" priority", ", ")
+				}
 				made := k.CreatedAt.Format(time.RFC3339)
 				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", k.ID, k.User, k.Role, k.Kind, models, cmp.Or(limited, "-"), made, expires)
 			}
@@ -80,6 +84,7 @@ func keyFlags(cmd *cobra.Command, request *api.KeyRequest) {
 	cmd.Flags().Var((*patterns)(&request.Models), "models", "allow only models that match a `PATTERN`, such as 'llama*,qwen3'; may be repeated (default: all models)")
 	cmd.Flags().Var((*limits)(&request.Limits), "limit", "limit the use: a `LIMIT` such as 600/m, 5000/d, '100k tokens/m' or '4 streams'; may be repeated")
 	cmd.Flags().BoolVar(&request.NoReserve, "no-reserve", false, "never send this key's prompts to a reserve, outside this cluster")
+	cmd.Flags().StringVar(&request.Priority, "priority", "", "the place of this key's prompts in the queue: `PRIORITY` is high, normal or low (default: normal)")
 	cmd.Flags().StringVar(&request.Role, "role", "", "what the key allows: `ROLE` is viewer, user, operator or administrator (default: user; for a person from a backup, the earlier role)")
 }
 

@@ -44,7 +44,7 @@ const exposedHeaders = "X-Ollamamax-Node,X-Request-Id,Retry-After,X-RateLimit-Li
 	"X-Ollamamax-Reserve"
 
 // Door returns a handler that protects next from web pages. It refuses pages of foreign origins. If the listener is on loopback only, it also
-// refuses foreign Host headers, against DNS rebinding. It answers preflights, and removes internal headers from requests.
+// refuses foreign Host headers, against DNS rebinding. It answers preflights, removes internal headers from requests, and takes a key out of the path.
 //
 // Ollama's routes follow Ollama's rules. The node's own routes are stricter. A page must come from the node, or the configuration must name its
 // origin without "*". On a loopback listener, a browser's Host must be a loopback address. A browser's body must be application/json, which
@@ -59,6 +59,10 @@ func Door(cfg Config, loopback bool, members func() []string, next http.Handler)
 	anyOrigin := slices.Contains(cfg.AllowedOrigins, "*")
 	named := slices.DeleteFunc(slices.Clone(cfg.AllowedOrigins), func(origin string) bool { return strings.Contains(origin, "*") })
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if err := movePathKey(r); err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
 		ownAPI := ownRoute(r.URL.Path)
 		strict := ownAPI && fromBrowser(r)
 		if loopback && (!localHost(r.Host, hostname) || strict && !loopbackHost(r.Host)) {

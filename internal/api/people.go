@@ -9,7 +9,7 @@ import (
 // KeyRequest is the body of POST /api/v1/keys.
 type KeyRequest struct {
 	User string `json:"user"`
-	// Role defaults to user. For a person from a backup who has no key yet, Role, Models and Limits default to those in the backup.
+	// Role defaults to user. For a person from a backup who has no key yet, Role, Models, Limits and Priority default to those in the backup.
 	Role string `json:"role,omitempty"`
 	// Models has patterns such as "llama*"; empty: all models.
 	Models []string `json:"models,omitempty"`
@@ -17,6 +17,8 @@ type KeyRequest struct {
 	Limits []cluster.Limit `json:"limits,omitempty"`
 	// NoReserve bars the key from reserves. A key is also barred if a barred key creates it, or if its user was barred in the backup.
 	NoReserve bool `json:"no_reserve,omitempty"`
+	// Priority is high, normal or low: that of the key's requests without X-Priority. A key with a low priority cannot raise it.
+	Priority string `json:"priority,omitempty"`
 	// Expires is a duration such as 90d; "": the key does not expire.
 	Expires string `json:"expires,omitempty"`
 	// PublicKey is the line in an SSH .pub file. Without it, the response has a new secret.
@@ -35,6 +37,8 @@ type Key struct {
 	ExpiresAt *time.Time       `json:"expires_at,omitempty"`
 	// NoReserve says that no request with this key goes to a reserve.
 	NoReserve bool `json:"no_reserve,omitempty"`
+	// Priority is high or low; "": normal.
+	Priority string `json:"priority,omitempty"`
 	// OtherKeys is the number of the user's other keys.
 	OtherKeys int `json:"other_keys,omitempty"`
 	// Restored describes the rights of a new key whose user is from a backup.
@@ -78,10 +82,11 @@ type People struct {
 // InvitationRequest is the body of POST /api/v1/invitations.
 type InvitationRequest struct {
 	User string `json:"user"`
-	// Role, Models, Limits and NoReserve are for the key that the person gets, as in KeyRequest.
+	// Role, Models, Limits, Priority and NoReserve are for the key that the person gets, as in KeyRequest.
 	Role      string          `json:"role,omitempty"`
 	Models    []string        `json:"models,omitempty"`
 	Limits    []cluster.Limit `json:"limits,omitempty"`
+	Priority  string          `json:"priority,omitempty"`
 	NoReserve bool            `json:"no_reserve,omitempty"`
 }
 

@@ -161,6 +161,12 @@ func (c Command) kind() (kind string, n int) {
 // Format returns the StateFormat of the first version that knows the command. No node may propose it before all members
 // have that format or a newer one.
 func (c Command) Format() int {
+	if c.CreateKey != nil && c.CreateKey.Key.Priority != Normal {
+		return 9
+	}
+	if c.Restore != nil && HavePriorities(c.Restore.People) {
+		return 9
+	}
 	if c.Restore != nil {
 		return 8
 	}

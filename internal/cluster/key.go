@@ -65,7 +65,9 @@ type Key struct {
 	// Models are patterns of the models that the key may use, such as "llama*". None: all models. Read them with SplitBar.
 	Models []string `json:"models,omitempty"`
 	// Limits count the key's use on all nodes together.
-	Limits    []Limit   `json:"limits,omitempty"`
+	Limits []Limit `json:"limits,omitempty"`
+	// Priority is the priority of the key's requests. See Caller.PriorityFor.
+	Priority  Priority  `json:"priority,omitzero"`
 	CreatedAt time.Time `json:"created_at"`
 	// ExpiresAt is the zero time for a key that never expires.
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
@@ -75,8 +77,8 @@ type Key struct {
 type CreateKey struct {
 	// Key has no ID and no CreatedAt; Apply sets them.
 	Key Key `json:"key"`
-	// Invitation is the hash of the invitation that the key replaces. The key gets the invitation's user, role, models
-	// and limits.
+	// Invitation is the hash of the invitation that the key replaces. The key gets the invitation's user, role, models,
+	// limits and priority.
 	Invitation []byte `json:"invitation,omitempty"`
 }
 
@@ -160,7 +162,7 @@ func (c *CreateKey) malformed() string {
 
 // sameAs compares two keys, but not their CreatedAt.
 func (k Key) sameAs(other Key) bool {
-	return bytes.Equal(k.Hash, other.Hash) && k.User == other.User && k.Role == other.Role && k.Kind == other.Kind &&
+	return bytes.Equal(k.Hash, other.Hash) && k.User == other.User && k.Role == other.Role && k.Kind == other.Kind && k.Priority == other.Priority &&
 		k.ExpiresAt.Equal(other.ExpiresAt) && slices.Equal(k.Models, other.Models) && slices.Equal(k.Limits, other.Limits)
 }
 
@@ -183,6 +185,7 @@ func (s *State) createKey(c *CreateKey, at time.Time) (*State, error) {
 			return s, err
 		}
 		k.User, k.Role, k.Models, k.Limits = invitation.User, invitation.Role, invitation.Models, invitation.Limits
+		k.Priority = invitation.Priority
 	}
 	if exists {
 		if old.sameAs(k) {
@@ -228,11 +231,12 @@ func ValidPattern(pattern string) bool {
 
 // Caller is the person or program that sent a request.
 type Caller struct {
-	User   string // "" if the node does not ask for keys
-	Key    string // the id of the key
-	Role   UserRole
-	Models []string // as in Key, without the bar
-	Limits []Limit  // as in Key
+	User     string // "" if the node does not ask for keys
+	Key      string // the id of the key
+	Role     UserRole
+	Models   []string // as in Key, without the bar
+	Limits   []Limit  // as in Key
+	Priority Priority // as in Key
 	// NoReserve says that no request of the caller may go to a reserve.
 	NoReserve bool
 	// Trusted marks a program without a key that access.mode: trusted has let in. It may have been written before there were keys.

@@ -108,27 +108,6 @@ type Prefix struct {
 	Bytes  int
 }
 
-// Priority is the priority that a client gives its request.
-type Priority int8
-
-// The priorities.
-const (
-	Low    Priority = -1
-	Normal Priority = 0
-	High   Priority = 1
-)
-
-// String returns the word that clients use.
-func (p Priority) String() string {
-	switch {
-	case p < Normal:
-		return "low"
-	case p > Normal:
-		return "high"
-	}
-	return "normal"
-}
-
 // Lease gives one attempt a slot of an engine.
 type Lease struct {
 	Target

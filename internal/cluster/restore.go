@@ -10,14 +10,15 @@ import (
 
 // Person is a user with the rights that a Key gives, but without the key.
 type Person struct {
-	Name   string   `json:"name"`
-	Role   UserRole `json:"role"`
-	Models []string `json:"models,omitempty"`
-	Limits []Limit  `json:"limits,omitempty"`
+	Name     string   `json:"name"`
+	Role     UserRole `json:"role"`
+	Models   []string `json:"models,omitempty"`
+	Limits   []Limit  `json:"limits,omitempty"`
+	Priority Priority `json:"priority,omitzero"`
 }
 
 // Person returns the key's user and rights.
-func (k Key) Person() Person { return Person{k.User, k.Role, k.Models, k.Limits} }
+func (k Key) Person() Person { return Person{k.User, k.Role, k.Models, k.Limits, k.Priority} }
 
 // malformed returns what is malformed about the person, or "".
 func (p Person) malformed() string {

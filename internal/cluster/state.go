@@ -14,10 +14,11 @@ import (
 
 // StateFormat is the version of the JSON that Encode writes. DecodeState reads this version and all older ones.
 // It refuses a newer one, because it would lose the fields that it does not know.
-const StateFormat = 8
+const StateFormat = 9
 
 const (
-	splitFormat     = 7 // nothing of a restore is waiting
+	restoreFormat   = 8 // no key has a priority
+	splitFormat     = 7 // and nothing of a restore is waiting
 	wholeFormat     = 6 // and no model is split
 	anonymousFormat = 5 // no command had an id yet
 	keylessFormat   = 4 // and there are no keys
@@ -204,6 +205,9 @@ func (s *State) Encode() ([]byte, error) {
 		}
 	}
 	if len(s.Keyless) > 0 || s.Restoring != nil {
+		format = restoreFormat
+	}
+	if s.hasPriorities() {
 		format = StateFormat
 	}
 	b, err := json.Marshal(stateFile{Format: format, State: s})

@@ -64,7 +64,7 @@ func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 		return told, badRequest("read backup: "+err.Error(), backup.Advice(err))
 	}
 	c.deps.WakeVoters(r.Context())
-	if err := cmp.Or(c.deps.CatchUp(r.Context()), c.deps.Supported(cluster.Command{Restore: &cluster.Restore{}})); err != nil {
+	if err := cmp.Or(c.deps.CatchUp(r.Context()), c.deps.Supported(cluster.Command{Restore: &cluster.Restore{People: b.People}})); err != nil {
 		return told, err
 	}
 	state := c.deps.State()
@@ -127,6 +127,8 @@ func (c *Control) withRestoredRights(request api.KeyRequest) (api.KeyRequest, st
 	if request.Limits == nil {
 		request.Limits = p.Limits
 	}
-	models = cluster.JoinBar(request.Models, request.NoReserve)
-	return request, backup.Rights(cluster.Person{Role: cluster.UserRole(request.Role), Models: models, Limits: request.Limits})
+	request.Priority = cmp.Or(request.Priority, p.Priority.String())
+	p.Role, p.Models, p.Limits = cluster.UserRole(request.Role), cluster.JoinBar(request.Models, request.NoReserve), request.Limits
+	p.Priority, _ = cluster.ParsePriority(request.Priority) // newKey reports the error
+	return request, backup.Rights(p)
 }

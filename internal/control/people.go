@@ -92,7 +92,7 @@ func (c *Control) invite(r *http.Request) (int, any, error) {
 		}
 	}
 	secret := cluster.NewSecret()
-	rights := api.KeyRequest{User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits}
+	rights := api.KeyRequest{User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits, Priority: request.Priority}
 	rights.NoReserve = request.NoReserve || cluster.CallerOf(r.Context()).NoReserve
 	rights, restored := c.withRestoredRights(rights)
 	k, err := newKey(rights, cluster.Invitation, cluster.HashSecret(secret))
@@ -192,7 +192,7 @@ func (c *Control) otherKeys(k cluster.Key) (others int) {
 	return others
 }
 
-// newKey returns a key for a request, after checking the name, role, limits and models.
+// newKey returns a key for a request, after checking the name, role, limits, priority and models.
 func newKey(request api.KeyRequest, kind cluster.KeyKind, hash []byte) (cluster.Key, error) {
 	user := request.User
 	if user == "" || cluster.CleanName(user) != user {
@@ -202,13 +202,19 @@ func newKey(request api.KeyRequest, kind cluster.KeyKind, hash []byte) (cluster.
 	if err = cmp.Or(err, cluster.CheckLimits(request.Limits)); err != nil {
 		return cluster.Key{}, badRequest(err.Error(), "")
 	}
+	priority, err := cluster.ParsePriority(cmp.Or(request.Priority, cluster.Normal.String()))
+	if err != nil {
+		return cluster.Key{}, badRequest(err.Error(), "")
+	}
 	for _, pattern := range request.Models {
 		if !cluster.ValidPattern(pattern) || pattern == cluster.BarPattern {
 			return cluster.Key{}, badRequest(fmt.Sprintf("%q is not a valid pattern for model names", pattern), "write it like llama* or qwen3:8b")
 		}
 	}
 	models := cluster.JoinBar(request.Models, request.NoReserve)
-	return cluster.Key{User: strings.ToLower(user), Role: role, Kind: kind, Hash: hash, Models: models, Limits: request.Limits}, nil
+	return cluster.Key{
+		User: strings.ToLower(user), Role: role, Kind: kind, Hash: hash, Models: models, Limits: request.Limits, Priority: priority,
+	}, nil
 }
 
 func badRequest(message, hint string) error {
@@ -220,6 +226,9 @@ func keyForAPI(k cluster.Key) api.Key {
 	key := api.Key{
 		ID: k.ID, User: k.User, Role: k.Role, Kind: k.Kind, CreatedAt: k.CreatedAt.UTC(),
 		Models: append([]string{}, models...), Limits: append([]cluster.Limit{}, k.Limits...), NoReserve: barred,
+	}
+	if k.Priority != cluster.Normal {
+		key.Priority = k.Priority.String()
 	}
 	if !k.ExpiresAt.IsZero() {
 		expires := k.ExpiresAt.UTC()

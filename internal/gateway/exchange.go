@@ -160,18 +160,17 @@ func deadline(r *http.Request, now time.Time) (time.Time, error) {
 	return now.Add(d), nil
 }
 
-// priority reads X-Priority.
+// priority reads X-Priority. Without it, a request has the priority of its key.
 func priority(r *http.Request) (cluster.Priority, error) {
-	switch text := r.Header.Get("X-Priority"); text {
-	case "", "normal":
-		return cluster.Normal, nil
-	case "high":
-		return cluster.High, nil
-	case "low":
-		return cluster.Low, nil
-	default:
+	caller, text := cluster.CallerOf(r.Context()), r.Header.Get("X-Priority")
+	if text == "" {
+		return caller.Priority, nil
+	}
+	asked, err := cluster.ParsePriority(text)
+	if err != nil {
 		return cluster.Normal, badRequest(fmt.Sprintf("X-Priority is %q: write high, normal or low", text))
 	}
+	return caller.PriorityFor(asked), nil
 }
 
 // requiredLabels reads X-Require-Label, such as zone=cellar,gpu=big.

@@ -22,14 +22,15 @@ import (
 )
 
 const (
-	format  = 1        // raise it with each new field, also of cluster.Wanted and cluster.Person
-	maxSize = 16 << 20 // bytes
+	firstFormat = 1        // nobody has a priority; older versions read such a backup
+	format      = 2        // raise it with each new field, also of cluster.Wanted and cluster.Person
+	maxSize     = 16 << 20 // bytes
 )
 
 // Of returns the backup of a State. confirmed says that the State has all changes that the cluster agreed on.
 func Of(s *cluster.State, now time.Time, confirmed bool) api.Backup {
 	b := api.Backup{
-		Format: format, ClusterID: s.ClusterID, MadeAt: now.UTC().Truncate(time.Second), Incarnation: s.Incarnation, Version: s.Version, Unconfirmed: !confirmed,
+		Format: firstFormat, ClusterID: s.ClusterID, MadeAt: now.UTC().Truncate(time.Second), Incarnation: s.Incarnation, Version: s.Version, Unconfirmed: !confirmed,
 		Models: []cluster.Wanted{}, Machines: map[cluster.NodeID]string{}, People: []cluster.Person{},
 	}
 	for _, key := range slices.Sorted(maps.Keys(s.Models)) {
@@ -46,6 +47,9 @@ func Of(s *cluster.State, now time.Time, confirmed bool) api.Backup {
 	all := people(s, now)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		b.People = append(b.People, all[name])
+	}
+	if cluster.HavePriorities(b.People) {
+		b.Format = format
 	}
 	b.SHA256 = checksum(b)
 	return b

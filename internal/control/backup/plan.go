@@ -101,6 +101,9 @@ func Rights(p cluster.Person) string {
 	if barred {
 		text += ", no reserve"
 	}
+	if p.Priority != cluster.Normal {
+		text += ", " + p.Priority.String() + " priority"
+	}
 	for _, l := range p.Limits {
 		text += ", limit " + l.String()
 	}

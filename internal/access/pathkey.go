@@ -1,0 +1,35 @@
+package access
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// keyPath begins a path that carries a key. `ollama launch` gives its agents a fixed token, so their address is the only place for a key.
+const keyPath = "/key/"
+
+// movePathKey makes /key/KEY/REST a request for /REST with the key in Authorization. It runs before all other code, so no log, trace or other
+// machine sees the key. The errors never repeat the path.
+func movePathKey(r *http.Request) error {
+	rest, carries := strings.CutPrefix(r.URL.Path, keyPath)
+	if !carries {
+		return nil
+	}
+	key, route, _ := strings.Cut(rest, "/")
+	route = "/" + strings.TrimPrefix(route, "/") // programs join an address that ends with a slash to a route that begins with one
+	if err := cluster.CheckSecret(key); err != nil {
+		return errors.New("the address has no whole key after /key/: " + err.Error())
+	}
+	if ownRoute(route) { // a browser would keep the key in its history
+		return errors.New("a key in the address works only for the routes of Ollama, OpenAI and Anthropic: send it as Authorization: Bearer")
+	}
+	r.URL.Path, r.URL.RawPath = route, ""
+	r.RequestURI = r.URL.RequestURI()
+	r.Header.Set("Authorization", "Bearer "+key)
+	r.Header.Del("X-Api-Key")
+	r.Header.Del("Referer")
+	return nil
+}

@@ -1,0 +1,41 @@
+package access
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestAKeyInThePathGoesNoFurtherThanTheDoor(t *testing.T) {
+	key := cluster.NewSecret()
+	for _, tc := range []struct {
+		path, route string // route "": refused
+	}{
+		{"/key/" + key + "/v1/messages?beta=true", "/v1/messages?beta=true"},
+		{"/key/" + key + "//v1/messages", "/v1/messages"},
+		{"/key/" + key, "/"},
+		{"/key/" + key + "/", "/"},
+		{"/key/" + key + "/api/v1/keys", ""},
+		{"/key/" + key + "/metrics", ""},
+		{"/key/" + key[1:] + "/api/tags", ""},
+		{"/key/" + key + strings.Repeat("a", 100) + "/api/tags", ""},
+		{"/key/", ""},
+	} {
+		r := httptest.NewRequest(http.MethodPost, tc.path, nil)
+		r.Header = http.Header{"Authorization": {"Bearer ollama"}, "X-Api-Key": {"of another service"}, "Referer": {tc.path}}
+		route, w := "", httptest.NewRecorder()
+		Door(Config{}, false, nil, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			route = r.RequestURI
+			if got := fmt.Sprint(r.Header); got != "map[Authorization:[Bearer "+key+"]]" || r.URL.String() != route {
+				t.Errorf("%s goes on as %s with %s", tc.path, r.URL, got)
+			}
+		})).ServeHTTP(w, r)
+		if route != tc.route || (route == "") != (w.Code == http.StatusBadRequest) || strings.Contains(w.Body.String(), key[4:]) {
+			t.Errorf("%s: route %q, %d %s", tc.path, route, w.Code, w.Body)
+		}
+	}
+}

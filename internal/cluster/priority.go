@@ -1,0 +1,74 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+)
+
+// Priority is the priority of a request in the queue.
+type Priority int8
+
+// The priorities.
+const (
+	Low    Priority = -1
+	Normal Priority = 0
+	High   Priority = 1
+)
+
+// String returns the word that clients use.
+func (p Priority) String() string {
+	switch {
+	case p < Normal:
+		return "low"
+	case p > Normal:
+		return "high"
+	}
+	return "normal"
+}
+
+// ParsePriority is the reverse of String.
+func ParsePriority(text string) (Priority, error) {
+	for _, p := range []Priority{Low, Normal, High} {
+		if text == p.String() {
+			return p, nil
+		}
+	}
+	return Normal, fmt.Errorf("%.40q is no priority: write high, normal or low", text)
+}
+
+// MarshalText returns String.
+func (p Priority) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
+
+// UnmarshalText is ParsePriority.
+func (p *Priority) UnmarshalText(text []byte) (err error) {
+	*p, err = ParsePriority(string(text))
+	return err
+}
+
+// PriorityFor returns the priority of a request that asks for one. A key with a low priority cannot raise it.
+func (c Caller) PriorityFor(asked Priority) Priority {
+	if c.Priority == Low {
+		return Low
+	}
+	return asked
+}
+
+// hasPriorities reports whether a key or a person has a priority, which older versions cannot read.
+func (s *State) hasPriorities() bool {
+	for _, k := range s.Keys {
+		if k.Priority != Normal {
+			return true
+		}
+	}
+	for _, p := range s.Keyless {
+		if p.Priority != Normal {
+			return true
+		}
+	}
+	return s.Restoring != nil && HavePriorities(s.Restoring.People)
+}
+
+// HavePriorities reports whether one of the people has a priority.
+func HavePriorities(people []Person) bool {
+	return slices.ContainsFunc(people, func(p Person) bool { return p.Priority != Normal })
+}
