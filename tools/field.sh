@@ -2,10 +2,11 @@
 # Runs the tests with other people's software: the tests in e2e whose names begin with TestField.
 #
 #   tools/field.sh [FLAG...]   installs what is missing, and runs the tests; the flags go to `go test`, such as -run FieldClients/openai
-#   tools/field.sh --lock      writes the lock files again, after a change to an .in file in e2e/field/packages
+#   tools/field.sh --lock      writes the lock files again, after a change to an .in file in e2e/field/packages or to package.json
 #
-# Each lock file e2e/field/packages/NAME.txt becomes a Python environment .cache/field/NAME. The tests run with an empty environment, in a network
-# that has only loopback. The script needs Linux, Python 3.11 or 3.12, and a network only the first time. It does not need root.
+# Each lock file e2e/field/packages/NAME.txt becomes a Python environment .cache/field/NAME, and e2e/field/agents becomes
+# .cache/field/agents. The tests run with an empty environment, in a network that has only loopback.
+# The script needs Linux, Python 3.11 or 3.12, Node 20, and a network only the first time. It does not need root.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -13,6 +14,7 @@ target=field into=$PWD/.cache/field
 . tools/parts.sh
 
 packages=e2e/field/packages
+agents=e2e/field/agents
 uv_version=0.13.15
 python=${PYTHON:-python3}
 
@@ -22,6 +24,7 @@ isolate=(unshare --map-root-user --net --pid --fork --kill-child --mount-proc sh
 main() {
 	"$python" -c 'import sys, ensurepip; sys.exit(sys.version_info[:2] not in [(3, 11), (3, 12)])' 2>/dev/null ||
 		fail "Open WebUI needs Python 3.11 or 3.12 with venv (Debian: python3-venv): install one, and name it with PYTHON=python3.12"
+	command -v npm >/dev/null || fail "Codex and pi need Node 20 or later with npm on the PATH"
 	if [[ ${1-} == --lock ]]; then
 		lock
 		return
@@ -31,6 +34,7 @@ main() {
 	tools/engine.sh
 	tools/trained.sh
 	tools/systems.sh
+	make --silent clients
 	(install_all) # in a subshell, which holds the folder's lock
 	run_tests "$@"
 }
@@ -43,6 +47,7 @@ install_all() {
 		name=$(basename "$source" .in)
 		part "$name" install_packages "$name/bin/python" "$("$python" --version && echo "$into" && cat "$packages/$name.txt")"
 	done
+	part agents install_agents agents/node_modules/.bin/codex "$(cat "$agents/package-lock.json")"
 }
 
 install_uv() {
@@ -60,6 +65,16 @@ install_packages() {
 	version=$(paste -sd ' ' "$packages/$name.in")
 }
 
+# install_agents installs exactly the packages of npm's lock file. Its .npmrc keeps them from running code while they are installed.
+install_agents() {
+	say "installing $agents/package-lock.json"
+	cp -R "$agents" "$work/agents"
+	(cd "$work/agents" && npm ci --silent) || fail "the agents were not installed: run npm ci in a copy of $agents to see why"
+	rm -rf "$into/agents"
+	mv "$work/agents" "$into/agents"
+	version=$(node -p "Object.entries(require('./$agents/package.json').dependencies).flat().join(' ')")
+}
+
 lock() {
 	local source
 	begin_parts
@@ -67,6 +82,7 @@ lock() {
 	for source in "$packages"/*.in; do
 		uv pip compile "$source" --excludes "$packages/unused.txt" --python-version 3.11 --no-header --no-annotate -o "${source%.in}.txt"
 	done
+	(cd "$agents" && npm install --package-lock-only)
 }
 
 uv() {
@@ -78,7 +94,7 @@ run_tests() {
 	"${isolate[@]}" env -i PATH="$(go env GOROOT)/bin:$PATH" HOME="$into/home" TMPDIR="${TMPDIR:-/tmp}" \
 		GOCACHE="$(go env GOCACHE)" GOMODCACHE="$(go env GOMODCACHE)" GOFLAGS=-trimpath CGO_ENABLED=0 \
 		OLLAMAMAX_ENGINE="$PWD/.cache/engine" OLLAMAMAX_TRAINED="$PWD/.cache/trained" OLLAMAMAX_FIELD="$into" \
-		OLLAMAMAX_SYSTEMS="$PWD/.cache/systems" \
+		OLLAMAMAX_SYSTEMS="$PWD/.cache/systems" OLLAMAMAX_CLIENTS="$PWD/.cache/clients" \
 		OLLAMAMAX_BINARY="${OLLAMAMAX_BINARY-}" go test ./e2e -count=1 -v -timeout 1h -run '^TestField' "$@"
 }
 

@@ -63,6 +63,9 @@ const BarHeader = "X-Reserve"
 // DigestHeader tells another cluster which model a request that has crossed needs.
 const DigestHeader = "X-Reserve-Digest"
 
+// ReserveAgent is the User-Agent of each request to a reserve.
+const ReserveAgent = "ollamamax"
+
 // Barring reads BarHeader.
 func Barring(h http.Header) (barred bool, err error) {
 	for _, value := range h[BarHeader] {

@@ -61,11 +61,11 @@ func (g *Gateway) sendWhole(ctx context.Context, x *exchange, req *request, a *a
 		return g.sendLeased(ctx, x, req, a)
 	}
 	if req.Exceeds >= a.context { // the scheduler knows that
-		a.cut = true
+		a.expectCut(true)
 		return g.sendLeased(ctx, x, req, a)
 	}
 	if !req.Refusable {
-		if a.cut = g.exceeds(ctx, x, req, a); a.cut && !lease.Exceeded(a.context, req.tried) {
+		if a.expectCut(g.exceeds(ctx, x, req, a)); a.cut && !lease.Exceeded(a.context, req.tried) {
 			return nil, lessContextError{exceeds: a.context}
 		}
 		return g.sendLeased(ctx, x, req, a)
@@ -75,7 +75,7 @@ func (g *Gateway) sendWhole(ctx context.Context, x *exchange, req *request, a *a
 		return nil, err
 	}
 	// Any refusal may be for the field that the client did not send.
-	a.cut = resp.StatusCode >= http.StatusBadRequest && cluster.SaysTooLong(peek(resp))
+	a.expectCut(resp.StatusCode >= http.StatusBadRequest && cluster.SaysTooLong(peek(resp)))
 	if !a.cut && resp.StatusCode != http.StatusBadRequest {
 		a.outcome.MayBeCut = false
 		return resp, nil
@@ -85,6 +85,13 @@ func (g *Gateway) sendWhole(ctx context.Context, x *exchange, req *request, a *a
 		return nil, lessContextError{exceeds: a.context}
 	}
 	return g.send(a.target, g.outgoing(ctx, x, req)) // the node has admitted the request already
+}
+
+// expectCut notes whether the engine will cut the prompt. The client may get its headers while the engine still reads.
+func (a *answer) expectCut(cut bool) {
+	if a.cut = cut; cut {
+		a.x.progress.cutting.Store(int64(a.context))
+	}
 }
 
 // leastContext is assumed for an engine that does not tell its context, in tokens.

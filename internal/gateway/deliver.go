@@ -32,10 +32,7 @@ func (g *Gateway) deliver(x *exchange, req *request, a *answer) {
 	}
 	header := x.w.Header()
 	copyHeader(header, a.resp.Header)
-	header["X-Ollamamax-Node"] = []string{a.target.Node.Name}
-	if !a.target.IsMain() {
-		header[engineHeader] = []string{a.target.Engine.Name}
-	}
+	nameEngine(header, a.target)
 	header["X-Request-Id"] = []string{x.id}
 	g.noteVersion(header, req, a.target)
 	x.noteCut(req, a)
@@ -58,6 +55,14 @@ func (g *Gateway) deliver(x *exchange, req *request, a *answer) {
 		return
 	}
 	g.copy(x, req, a)
+}
+
+// nameEngine sets the headers that tell the client who answers.
+func nameEngine(header http.Header, t cluster.Target) {
+	header["X-Ollamamax-Node"] = []string{t.Node.Name}
+	if !t.IsMain() {
+		header[engineHeader] = []string{t.Engine.Name}
+	}
 }
 
 // wholeType returns the Content-Type with which the engine answers in one body.

@@ -108,6 +108,7 @@ type progress struct {
 	said    atomic.Int64 // when the last token came, in Unix nanoseconds; 0 before the first
 	resumes atomic.Int32
 	cut     atomic.Int64                            // the context for which the engine has cut the prompt; 0 if it has not
+	cutting atomic.Int64                            // the same for the present attempt, known before its answer
 	resumed atomic.Int64                            // pieces that the client had at the last resume
 	waited  atomic.Int64                            // for a slot, in nanoseconds
 	first   atomic.Int64                            // nanoseconds from the request's arrival to the first token; 0 before it
@@ -120,6 +121,7 @@ type progress struct {
 // at notes the engine that has the request now.
 func (p *progress) at(t cluster.Target) {
 	p.said.Store(0)
+	p.cutting.Store(0)
 	p.target.Store(&t)
 }
 

@@ -228,7 +228,10 @@ func (h *household) begin(e errand) <-chan answered {
 	go func() {
 		w := h.ask(e)
 		var answer struct{ Response string }
-		if _ = json.Unmarshal(w.Body.Bytes(), &answer); answer.Response == "" {
+		for line := range strings.Lines(w.Body.String()) { // signs of life may come first
+			_ = json.Unmarshal([]byte(line), &answer)
+		}
+		if answer.Response == "" {
 			answer.Response = fmt.Sprint(w.Code, " ", w.Body)
 		}
 		done <- answered{answer.Response, time.Since(began).Round(time.Second), w.Header().Get(reserveHeader)}

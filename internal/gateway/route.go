@@ -159,9 +159,12 @@ func (g *Gateway) forward(x *exchange) {
 	if req == nil {
 		return
 	}
+	alive := x.keepAlive(req)
+	defer alive.close()
 	if x.route.infers && !req.onlyUnloads() && !g.countRequest(x) {
 		return
 	}
+	alive.shareHeader() // the caller's quota
 	if req.isUnload() {
 		canonical := req.Key()
 		g.onEveryEngine(x, req, func(t cluster.Target) bool {

@@ -82,7 +82,7 @@ func (c *call) send(r *http.Request) (*http.Response, error) {
 	out := r.WithContext(ctx)
 	out.URL = &url.URL{Scheme: r.URL.Scheme, Host: r.URL.Host, Path: path} // a query may have a signature or a key
 	out.Header = only(requestHeaders, r.Header)
-	out.Header.Set("User-Agent", "ollamamax")
+	out.Header.Set("User-Agent", cluster.ReserveAgent)
 	out.Header.Set(cluster.BarHeader, "no")
 	if digest := r.Header.Get(cluster.LeaveHeader); digest != cluster.AnyDigest {
 		out.Header.Set(cluster.DigestHeader, digest)

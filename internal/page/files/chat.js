@@ -39,6 +39,7 @@ export function chatChanged() {
 // follow marks where another machine continued an answer.
 function follow(a, requests) {
   const r = requests.find(r => r.id === a.id);
+  if (r?.pieces && !r.resumes) a.node(r.node); // an answer that has waited long has no header with its machine
   if (r?.resumes > a.resumes) { a.resumes = r.resumes; a.seam(r.node, r.resumed_after ?? Infinity); }
 }
 
@@ -63,6 +64,7 @@ function answer(id) {
     note(t) { foot.textContent = t; },
     node(n) { name.textContent ||= n; soon(); },
     add(more, thought) {
+      if (!more && !thought) return; // a sign of life
       thoughts += thought || '';
       if (more) { first ||= performance.now(); starts.push(text.length); text += more; }
       foot.textContent = text ? `${num(Math.round(rate()))} tokens a second` : 'Thinking…';
@@ -118,7 +120,7 @@ async function stream(at, a, model, said) {
   if (!response.ok) throw Object.assign(new Error((await response.json().catch(() => ({}))).error || `The machine said ${response.status}.`), { final: response.status < 500, status: response.status });
   const node = response.headers.get('X-Ollamamax-Node') || '', reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   a.node(node);
-  if (text) a.seam(node, Infinity);
+  if (text) a.seam(node || 'Another machine', Infinity);
   for (let rest = ''; ;) {
     const { value, done } = await reader.read();
     if (done) return false;

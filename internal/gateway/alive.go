@@ -1,0 +1,190 @@
+package gateway
+
+import (
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
+)
+
+// quietLimit is the longest silence that the client of a stream hears. Proxies give up after 60 s, and Node after 300 s.
+const quietLimit = 30 * time.Second
+
+// reserveGrace delays the first sign for a request that may go to a reserve. By default it does so after 30 s too, and
+// the header should tell that.
+const reserveGrace = 5 * time.Second
+
+// aliveWriter is the ResponseWriter of a stream. It sends a sign of life whenever nothing was written for quietLimit.
+//
+// If the response has not begun by then, the writer begins it early, with status 200. The rest of the gateway does not
+// notice: it sets headers and a status as ever. The writer turns these headers into trailers, and an error into the
+// stream's last record. Each Write of a stream must end with a whole record.
+type aliveWriter struct {
+	x       *exchange
+	to      http.ResponseWriter
+	form    dialect.Form
+	model   string
+	pending http.Header // what the handler sees; only it uses this map
+
+	mu      sync.Mutex
+	timer   *time.Timer
+	wrote   time.Time
+	status  int    // that the handler has set; 0 before
+	early   bool   // the client had status 200 before that
+	ended   bool   // no more signs of life follow
+	failure []byte // the body of an error that came after the early status
+}
+
+// keepAlive gives the client of a stream signs of life from now on. It returns nil for other requests. The caller must
+// close the writer.
+func (x *exchange) keepAlive(req *request) *aliveWriter {
+	form, generates := dialect.FormOf(req.Path)
+	switch {
+	case !generates || !req.stream || req.folded:
+		return nil
+	case !form.TakesSigns(x.r.Header):
+		return nil
+	case req.Loads: // the answer is one body
+		return nil
+	case x.r.UserAgent() == cluster.ReserveAgent: // another cluster keeps its own client, and acts on the status
+		return nil
+	}
+	w := &aliveWriter{x: x, to: x.w, form: form, model: req.Model, pending: maps.Clone(x.w.Header()), wrote: time.Now()}
+	first := quietLimit
+	if req.Leaving != cluster.Stays {
+		first += reserveGrace
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	x.w, w.timer = w, time.AfterFunc(first, w.check)
+	return w
+}
+
+// shareHeader lets an early response have the headers that were set so far.
+func (w *aliveWriter) shareHeader() {
+	if w == nil {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.early {
+		maps.Copy(w.to.Header(), w.pending)
+	}
+}
+
+func (w *aliveWriter) Header() http.Header { return w.pending }
+
+func (w *aliveWriter) WriteHeader(status int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.status = status
+	w.ended = status != http.StatusOK || !streamed(w.pending) // a sign would be in the middle of a body
+	if !w.early {
+		maps.Copy(w.to.Header(), w.pending)
+		w.to.WriteHeader(status)
+	}
+}
+
+func (w *aliveWriter) Write(b []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.failedLate() {
+		w.failure = append(w.failure, b[:min(len(b), maxErrorBody-len(w.failure))]...)
+		return len(b), nil
+	}
+	n, err := w.to.Write(b)
+	w.wrote = time.Now()
+	return n, err
+}
+
+// FlushError is for http.ResponseController.
+func (w *aliveWriter) FlushError() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	err := http.NewResponseController(w.to).Flush()
+	w.wrote = time.Now()
+	return err
+}
+
+// SetWriteDeadline is for http.ResponseController.
+func (w *aliveWriter) SetWriteDeadline(at time.Time) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return http.NewResponseController(w.to).SetWriteDeadline(at)
+}
+
+func (w *aliveWriter) failedLate() bool { return w.early && w.status != 0 && w.status != http.StatusOK }
+
+// check sends a sign of life if one is due.
+func (w *aliveWriter) check() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.ended {
+		return
+	}
+	if time.Since(w.wrote) >= quietLimit {
+		if w.status == 0 && !w.early {
+			w.beginEarly()
+		}
+		w.send(w.form.SignOfLife(w.model, w.x.r.Header, time.Now()))
+	}
+	w.timer.Reset(quietLimit - time.Since(w.wrote))
+}
+
+// beginEarly sends status 200, and the headers that are known by now.
+func (w *aliveWriter) beginEarly() {
+	w.early = true
+	h, p := w.to.Header(), &w.x.progress
+	h.Set("Content-Type", w.form.StreamType())
+	h.Set("Cache-Control", "no-cache")
+	h.Set("X-Accel-Buffering", "no") // else nginx keeps the signs from its own client
+	if at := p.target.Load(); at != nil && !p.waiting.Load() {
+		nameEngine(h, *at)
+		if context := p.cutting.Load(); context > 0 {
+			h.Set(cutHeader, strconv.FormatInt(context, 10))
+		}
+	}
+	if name := p.leftFor(); name != "" {
+		h.Set(reserveHeader, name)
+	}
+	w.to.WriteHeader(http.StatusOK)
+}
+
+// send writes the writer's own bytes. It ignores errors, because net/http cancels the request of a client that is gone.
+func (w *aliveWriter) send(b []byte) {
+	control := http.NewResponseController(w.to)
+	// With HTTP/2 a deadline ends the response even if nobody writes, so it must reach beyond the next sign.
+	_ = control.SetWriteDeadline(time.Now().Add(quietLimit + w.x.writeTimeout))
+	_, _ = w.to.Write(b)
+	_ = control.Flush()
+	w.wrote = time.Now()
+}
+
+// close ends the signs of life, and sends what an early response still lacks.
+func (w *aliveWriter) close() {
+	if w == nil {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.ended, w.x.w = true, w.to
+	w.timer.Stop()
+	if !w.early {
+		return
+	}
+	if w.failedLate() {
+		w.send(w.form.LateError(w.status, w.failure, cluster.SaysTooLong(string(w.failure))))
+	}
+	sent := w.to.Header()
+	for key, values := range w.pending {
+		if strings.HasPrefix(key, "X-Ollamamax-") && !slices.Equal(values, sent[key]) {
+			sent[http.TrailerPrefix+key] = values
+		}
+	}
+}
