@@ -18,7 +18,7 @@
 //   - translate.go: an engine that lacks the client's route gets the request in another form.
 //   - context.go, cut.go: a long prompt stays whole, or the client hears that it was cut.
 //   - watch.go, hedge.go: a second node is asked while the first is silent.
-//   - deliver.go, stream.go: the response goes to the client.
+//   - deliver.go, stream.go: the response goes to the client. alive.go gives a silent stream signs of life.
 //   - resume.go, continuation.go, splice.go, joint.go: another node goes on with a broken stream.
 package gateway
 
