@@ -53,13 +53,13 @@ func (q *callQueue) add(piece Call) *fault {
 		return nil // the engine repeats a whole call
 	case c != nil && !c.endsBefore(piece, text):
 	case len(q.calls) == maxMembers:
-		return badAnswer("the engine's answer has more than %d tool calls", maxMembers)
+		return untranslatable("the engine's answer has more than %d tool calls", maxMembers)
 	default:
 		c = &pendingCall{index: piece.Index}
 		q.calls = append(q.calls, c)
 	}
 	if c.add(piece, text); len(c.id)+len(c.name)+len(c.text) > maxEngineRecord {
-		return badAnswer("the engine's answer has a tool call of more than %d bytes", maxEngineRecord)
+		return untranslatable("the engine's answer has a tool call of more than %d bytes", maxEngineRecord)
 	}
 	return nil
 }
@@ -173,9 +173,9 @@ func (q *callQueue) finish(cut bool, write func(callPiece)) *fault {
 
 func (c *pendingCall) fault() *fault {
 	if len(c.name) == 0 {
-		return badAnswer("the engine sent a tool call without a name: try again, or use another model")
+		return untranslatable("the engine sent a tool call without a name: try again, or use another model")
 	}
-	return badAnswer("the engine called the tool %.80q with incomplete or invalid arguments: try again, or use another model", Unescape(c.name))
+	return untranslatable("the engine called the tool %.80q with incomplete or invalid arguments: try again, or use another model", Unescape(c.name))
 }
 
 // piece returns the part of the current call that the client lacks. With an object, it is the last piece.

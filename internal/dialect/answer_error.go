@@ -15,10 +15,17 @@ import (
 type fault struct {
 	status  int
 	message string
+	final   bool // the engine works, but its model has written something that the client cannot get
 }
 
 func badAnswer(format string, args ...any) *fault {
-	return &fault{http.StatusBadGateway, fmt.Sprintf(format, args...)}
+	return &fault{status: http.StatusBadGateway, message: fmt.Sprintf(format, args...)}
+}
+
+func untranslatable(format string, args ...any) *fault {
+	f := badAnswer(format, args...)
+	f.final = true
+	return f
 }
 
 func tooLarge() *fault {
@@ -62,7 +69,7 @@ func readFault(status int, body []byte) *fault {
 	if !isErrorStatus(status) {
 		status = statusOfType(kind)
 	}
-	return &fault{status, message}
+	return &fault{status: status, message: message}
 }
 
 func stringMember(object []byte, name string) string { return Unescape(inside(member(object, name))) }

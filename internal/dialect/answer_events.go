@@ -77,9 +77,9 @@ func (t *translation) check(ev Event, data []byte) *fault {
 	case ev.Done && !t.opened && !t.from.begun:
 		return badAnswer("the engine ended its stream without an answer")
 	case ev.Foreign != nil:
-		return badAnswer("the engine's answer has %.80q, which this API cannot carry: use the engine's own API", ev.Foreign)
+		return untranslatable("the engine's answer has %.80q, which this API cannot carry: use the engine's own API", ev.Foreign)
 	case len(ev.Calls) > 0 && t.asked.Form == Completions:
-		return badAnswer("the engine's answer has a tool call, which /v1/completions cannot carry: use /v1/chat/completions")
+		return untranslatable("the engine's answer has a tool call, which /v1/completions cannot carry: use /v1/chat/completions")
 	case t.kept+len(t.out) > maxKept:
 		return tooLarge()
 	case t.to.parts > maxParts:
@@ -113,11 +113,7 @@ func (t *translation) write(ev Event) *fault {
 	if len(said.Text)+len(said.Thinking) > 0 {
 		t.calls.release(true, t.writeCall)
 	}
-	if len(said.Text) > 0 && len(said.Thinking) > 0 { // the writer must have followed the thinking to close it
-		t.out = t.to.AppendText(t.out, Event{Thinking: said.Thinking, CreatedAt: said.CreatedAt})
-		said.Thinking = nil
-	}
-	t.out = t.to.AppendText(t.out, said)
+	t.out = t.to.appendApart(t.out, said)
 	for _, c := range ev.Calls {
 		if f := t.calls.add(c); f != nil {
 			return f

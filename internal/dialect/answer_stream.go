@@ -32,6 +32,13 @@ func newAnswerStream(t *translation, in io.Reader, body io.Closer) *answerStream
 	return s
 }
 
+// Untranslatable tells whether a translated stream has ended with an error because of what the model wrote, such as a tool call with
+// invalid arguments. The engine has not failed, and another one would likely write the same.
+func Untranslatable(body io.Reader) bool {
+	s, translated := body.(*answerStream)
+	return translated && s.t.fault != nil && s.t.fault.final
+}
+
 func (s *answerStream) Read(p []byte) (int, error) {
 	if s.read == len(s.t.out) {
 		s.read, s.t.out = 0, s.t.out[:0]

@@ -19,6 +19,7 @@ type chunks struct {
 	roleSentBefore bool // roleSent before the last record with text
 	severalChoices bool // there are other choices than the first, which are not followed
 	arguments      arguments
+	callOpen       bool // the arguments of the last call are not whole
 	usageSent      bool // the client has the token counts
 }
 
@@ -89,6 +90,8 @@ func (t *chunks) forget(_, _ int) { t.roleSent = t.roleSentBefore }
 
 func (t *chunks) complete() bool { return !t.severalChoices }
 
+func (t *chunks) halfCall() bool { return t.callOpen && !t.finished }
+
 // followChoices reads the first choice, and tells whether it adds anything. If the client asked for several choices, no node
 // can go on.
 func (t *chunks) followChoices(choices []byte, ev *Event) (said bool) {
@@ -158,6 +161,7 @@ func (t *chunks) followDelta(delta []byte, ev *Event) {
 			if v[0] == '{' {
 				var c Call
 				c.readFunction(v)
+				t.callOpen = true // until the answer ends
 				t.addCall(ev, c)
 			}
 		default:
@@ -174,6 +178,9 @@ func (t *chunks) followCalls(calls []byte, ev *Event) {
 			t.arguments = arguments{}
 		}
 		ev.ToolDone = t.arguments.piece(c.Arguments)
+		if len(c.Name) > 0 || len(c.Arguments) > 0 {
+			t.callOpen = !ev.ToolDone
+		}
 		t.addCall(ev, c)
 	}
 }

@@ -181,8 +181,6 @@ func (t *chunks) part(_ *Replay, _ []byte, ev Event) part {
 	return sentOr(t.roleSent || t.begun && t.form == Completions, opening) // who speaks
 }
 
-func (t *chunks) thinkAgain([]byte) bool { return !t.finished }
-
 func (t *chunks) rewrite(b, data []byte, ev Event, _ *Tracker) []byte {
 	delta := func(b, key, v []byte) []byte {
 		switch string(key) {

@@ -19,6 +19,8 @@ type recordReader interface {
 	forget(text, thinking int)
 	// complete tells whether an answer that has told its end lacks only its closing records.
 	complete() bool
+	// halfCall tells whether a tool call has begun and is not whole.
+	halfCall() bool
 }
 
 // recordWriter turns Events into records. The Tracker follows what was written, so that only appendStart changes any state.
@@ -43,8 +45,6 @@ type recordJoiner interface {
 	part(r *Replay, data []byte, ev Event) part
 	// rewrite appends the JSON of such a record with this answer's ids, and with ev's text.
 	rewrite(b, data []byte, ev Event, other *Tracker) []byte
-	// thinkAgain lets the thinking begin again behind the old one. It returns false if the answer can take no more.
-	thinkAgain(old []byte) bool
 }
 
 // folder collects the records of one family of forms into one body. It embeds the Fold that it serves.

@@ -71,6 +71,8 @@ func (*lines) forget(_, _ int) {}
 
 func (*lines) complete() bool { return true }
 
+func (*lines) halfCall() bool { return false }
+
 func (t *lines) followChatMessage(message []byte, ev *Event) (calls []byte) {
 	for key, v := range members(message) {
 		switch string(key) {

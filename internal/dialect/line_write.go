@@ -91,8 +91,6 @@ func (*lines) appendError(b []byte, status int, message string) []byte {
 
 func (*lines) part(*Replay, []byte, Event) part { return plain }
 
-func (*lines) thinkAgain([]byte) bool { return true }
-
 func (t *lines) rewrite(b, rec []byte, ev Event, _ *Tracker) []byte {
 	message := func(b, key, v []byte) []byte {
 		switch string(key) {

@@ -2,6 +2,7 @@ package dialect
 
 import (
 	"encoding/json"
+	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
@@ -139,6 +140,10 @@ func (t *messages) followBody(body []byte, yield func(Event)) {
 func (*messages) forget(_, _ int) {}
 
 func (*messages) complete() bool { return true }
+
+func (t *messages) halfCall() bool {
+	return slices.Contains(t.blocks, block{kind: toolBlock, open: true})
+}
 
 func (t *messages) startBlock(index int, content []byte, ev *Event) {
 	if index >= maxBlocks {

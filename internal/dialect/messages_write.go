@@ -153,11 +153,6 @@ func (t *messages) part(r *Replay, data []byte, _ Event) part {
 	return sentOr(!mine.open || early, closing)
 }
 
-func (t *messages) thinkAgain([]byte) bool {
-	n := len(t.blocks)
-	return n > 0 && t.blocks[n-1].kind == thinkingBlock && t.blocks[n-1].open
-}
-
 // rewrite changes no id. Only message_start has one, and the client has that event already.
 func (t *messages) rewrite(b, data []byte, ev Event, _ *Tracker) []byte {
 	say := func(b, key, v []byte) []byte {

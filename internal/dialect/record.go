@@ -7,7 +7,7 @@
 // A Tracker follows the records of an answer, and remembers the ids, the open blocks and whatever else the rest needs. When the
 // stream breaks, another node goes on in one of two ways:
 //
-//   - It continues the text. Tracker.AppendText writes the new text in the client's form.
+//   - It continues the text. A Rest writes the new text and tool calls in the client's form.
 //   - It writes the same answer from the beginning. A Replay drops the part that the client has, and rewrites the rest.
 //
 // Tracker.AppendEnd ends an answer, and Tracker.AppendError breaks it off. A Tracker also follows what it writes, so an answer may
@@ -92,6 +92,8 @@ type Event struct {
 	Usage
 	Logprobs  []byte // raw JSON
 	CreatedAt []byte // of the /api forms, as it is written
+
+	item []byte // of Responses: an item that the record finishes, raw, if it is neither text nor thinking
 }
 
 // Says tells whether a record has a part of the answer, or its end. Other records, such as comments or progress reports,

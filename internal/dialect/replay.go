@@ -1,5 +1,10 @@
 package dialect
 
+import (
+	"slices"
+	"strings"
+)
+
 // Replay joins another node's answer to the same request, from its beginning, to what the client has. It drops the part that
 // the client has, and passes the rest on with the first answer's ids. Only the text counts: the other node may cut records
 // and escape characters differently.
@@ -7,9 +12,11 @@ type Replay struct {
 	to, other   *Tracker
 	text        match
 	thinking    match
-	hadThinking []byte // the thinking that the client has
-	foundBefore int    // how much of it had come before the last record
-	noText      bool   // the client has no text
+	hadText     []byte // the text that the client had at the beginning
+	hadThinking []byte // likewise
+	foundBefore int    // how much of that thinking had come before the last record
+	spoke       bool   // text or a tool call was delivered
+	anew        *Rest  // writes the other answer after a Restart
 	calledTool  bool   // the client has a tool call
 	diverged    bool
 	usage       Usage // from the other node
@@ -31,7 +38,7 @@ func NewReplay(t *Tracker, text, thinking []byte) *Replay {
 	return &Replay{
 		to: t, other: NewTracker(t.form, t.usage),
 		text: match{want: text}, thinking: match{want: thinking},
-		hadThinking: thinking, noText: len(text) == 0, calledTool: t.calledTool,
+		hadText: text, hadThinking: thinking, calledTool: t.calledTool,
 	}
 }
 
@@ -55,6 +62,9 @@ func (r *Replay) deliver(b, rec []byte, ev Event) ([]byte, Event, Verdict) {
 	if ev.Prompt+ev.Output > 0 {
 		r.usage = ev.Usage
 	}
+	if r.anew != nil {
+		return r.deliverAnew(b, rec, ev)
+	}
 	if !r.to.begun { // the client has nothing
 		return r.to.AppendRecord(b, rec, ev, r.other), ev, Delivered
 	}
@@ -76,6 +86,7 @@ func (r *Replay) deliver(b, rec []byte, ev Event) ([]byte, Event, Verdict) {
 	case ev.Done && !r.to.form.lines() && r.to.form != Responses: // AppendEnd also closes what is still open
 		return r.to.AppendEnd(b, End{Usage: r.usage}), fresh, Delivered
 	}
+	r.spoke = r.spoke || len(fresh.Text) > 0 || fresh.Tool
 	return r.to.AppendRecord(b, rec, fresh, r.other), fresh, Delivered
 }
 
@@ -107,19 +118,51 @@ func (r *Replay) decide(rec []byte, ev, fresh *Event) Verdict {
 	return Delivered
 }
 
-// Restart goes on after a divergence within the thinking, if the client has no text yet. It appends the other node's
-// thinking from the beginning, including rec, the record that diverged. The Event's Thinking is all that was appended.
-// Restart returns false, and appends nothing, if that is not possible.
+// Restart goes on after a divergence, if the client has only thinking. After an empty line, it appends the other node's answer from
+// the beginning, up to rec, the record that diverged. The Event's Thinking is all that was appended. Restart returns false if that is
+// not possible.
 func (r *Replay) Restart(b, rec []byte, ev Event) ([]byte, Event, bool) {
-	if !r.diverged || !r.noText || r.calledTool || !r.to.codec.thinkAgain(r.hadThinking) {
+	if !r.diverged || r.anew != nil || r.to.finished {
 		return b, ev, false
 	}
-	again := append([]byte{}, r.hadThinking[:r.foundBefore]...)
-	r.diverged, r.text, r.thinking = false, match{}, match{}
-	b = r.to.AppendText(b, Event{Thinking: again, CreatedAt: ev.CreatedAt})
-	b, fresh, verdict := r.deliver(b, rec, ev)
-	fresh.Thinking = append(again, fresh.Thinking...)
-	return b, fresh, verdict != Diverged
+	if r.spoke || r.calledTool || strings.TrimSpace(Unescape(r.hadText)) != "" {
+		return b, ev, false
+	}
+	r.diverged, r.anew = false, NewRest(r.to, r.hadText, r.hadThinking, r.to.form, nil)
+	if again := r.hadThinking[:r.foundBefore]; len(r.hadThinking) > 0 && len(again)+len(ev.Thinking) > 0 {
+		ev.Thinking = slices.Concat([]byte(`\n\n`), again, ev.Thinking)
+	}
+	b, ev, verdict := r.deliverAnew(b, rec, ev)
+	return b, ev, verdict != Diverged
+}
+
+// deliverAnew appends a record after a Restart. The two answers may now differ in their blocks and items, so only the Event counts.
+func (r *Replay) deliverAnew(b, rec []byte, ev Event) ([]byte, Event, Verdict) {
+	if r.to.form.lines() { // lines have no such structure
+		if len(ev.Thinking) > 0 {
+			b = r.to.AppendText(b, Event{Thinking: ev.Thinking, CreatedAt: ev.CreatedAt, Logprobs: ev.Logprobs})
+		}
+		return r.appendWithoutThinking(b, rec, ev), ev, Delivered
+	}
+	b, err := r.anew.Append(b, ev)
+	if r.diverged = err != nil; r.diverged {
+		return b, ev, Diverged
+	}
+	if ev.Done {
+		b = r.to.AppendEnd(b, End{Reason: r.anew.Reason(), Usage: r.usage})
+	}
+	return b, ev, Delivered
+}
+
+// appendWithoutThinking appends what else a line has than thinking.
+func (r *Replay) appendWithoutThinking(b, rec []byte, ev Event) []byte {
+	if len(ev.Thinking) > 0 {
+		ev.Thinking, ev.Logprobs = nil, nil
+	}
+	if !ev.Says() {
+		return b
+	}
+	return r.to.AppendRecord(b, rec, ev, r.other)
 }
 
 // part is a record's place in the structure of an answer.

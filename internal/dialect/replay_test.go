@@ -141,7 +141,7 @@ func TestThinkingBeginsAgain(t *testing.T) {
 					continue
 				}
 				got, gotIDs := read(t, c.form, b.sent)
-				want.Thinking = first + strings.Replace(whole, word, instead, 1)
+				want.Thinking = first + "\n\n" + strings.Replace(whole, word, instead, 1)
 				if c.form == Messages {
 					want.Prompt, got.Prompt = 0, 0
 				}

@@ -8,14 +8,14 @@ import (
 // responses is the codec of OpenAI's newer form.
 type responses struct {
 	Tracker
-	object      []byte // the response in the first event, raw
-	events      int    // how many opening events the client has (created, in_progress, queued)
-	sequence    int    // the next sequence_number
-	numbered    bool   // the events have a sequence_number
-	indexed     bool   // the events have an output_index
-	items       []item
-	room        [2]item // for the first items
-	oldThinking []byte  // thinking before a Restart, which the other node's closing events lack
+	object   []byte // the response in the first event, raw
+	events   int    // how many opening events the client has (created, in_progress, queued)
+	sequence int    // the next sequence_number
+	numbered bool   // the events have a sequence_number
+	indexed  bool   // the events have an output_index
+	items    []item
+	room     [2]item // for the first items
+	keeps    bool    // the items keep their text, as those of an author do
 }
 
 // item is an item of the response's output.
@@ -28,7 +28,7 @@ type item struct {
 	plain bool   // its thinking is reasoning_text, not a summary
 	raw   []byte // the whole item, if it is neither text nor thinking
 
-	said, logprobs []byte // its escaped text, and raw elements; only the author of an answer keeps them
+	said, logprobs []byte // its escaped text, and raw elements; only an author and a Rest keep them
 }
 
 // isOpenCall tells whether the item is a tool call that is not complete.
@@ -188,7 +188,7 @@ func (t *responses) follow(data []byte) (ev Event) {
 // grow adds text to an item.
 func (t *responses) grow(it *item, text, logprobs []byte) {
 	it.text += len(text)
-	if t.author {
+	if t.author || t.keeps {
 		it.said, it.logprobs = append(it.said, text...), concat(it.logprobs, logprobs)
 	}
 }
@@ -206,9 +206,9 @@ func (t *responses) forget(text, thinking int) {
 }
 
 // complete is false while a tool call is not.
-func (t *responses) complete() bool {
-	return !slices.ContainsFunc(t.items, item.isOpenCall)
-}
+func (t *responses) complete() bool { return !t.halfCall() }
+
+func (t *responses) halfCall() bool { return slices.ContainsFunc(t.items, item.isOpenCall) }
 
 func (t *responses) addItem(e *responseEvent, ev *Event) {
 	if len(t.items) == maxBlocks {
@@ -281,7 +281,8 @@ func (t *responses) itemEvent(e *responseEvent, which itemEvents, ev *Event) {
 	switch {
 	case it.kind == otherItem && which == itemDone:
 		it.raw = bytes.Clone(e.item)
-		ev.Tool, ev.ToolDone = true, true
+		ev.Tool, ev.item = true, e.item
+		ev.ToolDone = member(e.item, "call_id") != nil // the engine runs other tools itself, and goes on
 		if c, isCall := itemCall(e.item, it.index); isCall {
 			if it.text > 0 { // the arguments came in pieces
 				c.Arguments, c.Object = nil, nil

@@ -1,7 +1,6 @@
 package dialect
 
 import (
-	"bytes"
 	"strconv"
 )
 
@@ -33,14 +32,6 @@ func (t *responses) part(r *Replay, data []byte, _ Event) part {
 	}
 	early := !r.CaughtUp() && mine.kind == reasoningItem && r.thinking.all()
 	return sentOr(mine.sent&(which|itemDone) != 0 || early, closing)
-}
-
-func (t *responses) thinkAgain(old []byte) bool {
-	if openItem(t.items, reasoningItem) == nil {
-		return false
-	}
-	t.oldThinking = bytes.Clone(old)
-	return true
 }
 
 // counterpart returns this answer's item for an item of another answer: the one of the same kind and place, nil if there is
@@ -100,14 +91,6 @@ func (t *responses) rewrite(b, data []byte, ev Event, of *Tracker) []byte {
 			return appendRaw(b, t.idFor(other, inside(v)))
 		case "item":
 			return rewriteItem(b, v)
-		case "text":
-			if mine != nil && mine.kind == reasoningItem {
-				return appendRaw(b, t.allThinking(inside(v)))
-			}
-		case "part":
-			if mine != nil && mine.kind == reasoningItem && v[0] == '{' && e.once() == partDone {
-				return rewrite(b, v, t.thinkingText)
-			}
 		case "delta":
 			switch {
 			case ev.Text != nil:
@@ -159,35 +142,12 @@ func (t *responses) rewriteItem(b, item []byte, other *responses) []byte {
 	if item[0] != '{' {
 		return append(b, item...)
 	}
-	kind, _ := itemOf(item)
 	return rewrite(b, item, func(b, key, v []byte) []byte {
-		switch string(key) {
-		case "id":
+		if string(key) == "id" {
 			return appendRaw(b, t.idFor(other, inside(v)))
-		case "summary", "content":
-			if kind == reasoningItem && v[0] == '[' {
-				return rewriteFirst(b, v, t.thinkingText)
-			}
-		case "encrypted_content": // Ollama puts the thinking there
-			if kind == reasoningItem && len(inside(v)) > 0 {
-				return appendRaw(b, t.allThinking(inside(v)))
-			}
 		}
 		return append(b, v...)
 	})
-}
-
-// thinkingText is for rewrite. It replaces the text by all of the thinking.
-func (t *responses) thinkingText(b, key, v []byte) []byte {
-	if string(key) == "text" {
-		return appendRaw(b, t.allThinking(inside(v)))
-	}
-	return append(b, v...)
-}
-
-// allThinking returns the thinking before a Restart, followed by the other answer's.
-func (t *responses) allThinking(theirs []byte) []byte {
-	return append(t.oldThinking[:len(t.oldThinking):len(t.oldThinking)], theirs...)
 }
 
 // rewriteResponse appends another answer's response as this answer's.

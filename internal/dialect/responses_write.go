@@ -63,13 +63,55 @@ func (t *responses) appendText(b []byte, ev Event) []byte {
 	return b
 }
 
-// closeItems appends the end of the text and thinking before a new item. Agents keep items in the order of their ends. Only the
-// author of an answer has the text for that; otherwise all items end with the answer.
+// closeItems appends the end of the text and thinking before a new item. Agents keep items in the order of their ends. That takes the
+// items' text; without it, all items end with the answer.
 func (t *responses) closeItems(b []byte, sequence *int) []byte {
-	if n := len(t.items); t.author && n > 0 && t.items[n-1].kind != otherItem {
-		return t.doneEvents(b, &t.items[n-1], t.items[n-1].said, sequence)
+	if !t.author && !t.keeps {
+		return b
+	}
+	for i := range t.items {
+		if it := &t.items[i]; it.kind != otherItem {
+			b = t.doneEvents(b, it, it.said, sequence)
+		}
 	}
 	return b
+}
+
+// keepTexts gives the items their parts of the answer so far. From now on they keep their text.
+func (t *responses) keepTexts(sofar End) {
+	for i, text := range texts(t.items, sofar) {
+		t.items[i].said = bytes.Clone(text)
+	}
+	t.keeps = true
+}
+
+// appendWholeItem appends the events of another answer's finished item that is neither text nor thinking.
+func (t *responses) appendWholeItem(b, raw []byte) []byte {
+	sequence := t.sequence
+	it := item{index: t.nextIndex()}
+	_, it.id = itemOf(raw)
+	b = t.closeItems(b, &sequence)
+	c, isCall := itemCall(raw, it.index)
+	b = appendMember(t.ofItem(t.openEvent(b, "response.output_item.added", &sequence), &it, false), "item", nil)
+	b = rewrite(b, raw, func(b, key, v []byte) []byte {
+		switch {
+		case string(key) == "status":
+			return append(b, `"in_progress"`...)
+		case string(key) == "arguments" && isCall:
+			return append(b, `""`...)
+		}
+		return appendCompact(b, v)
+	})
+	b = closeSSE(append(b, '}'))
+	if isCall {
+		b = t.ofItem(t.openEvent(b, functionWords.events+".delta", &sequence), &it, true)
+		b = closeSSE(append(appendRaw(append(b, `,"delta":`...), c.Arguments), '}'))
+		b = t.ofItem(t.openEvent(b, functionWords.events+".done", &sequence), &it, true)
+		b = appendRaw(append(b, `,"name":`...), c.Name)
+		b = closeSSE(append(appendRaw(append(b, `,"arguments":`...), c.Arguments), '}'))
+	}
+	b = t.ofItem(t.openEvent(b, "response.output_item.done", &sequence), &it, false)
+	return closeSSE(append(appendCompact(append(b, `,"item":`...), raw), '}'))
 }
 
 // callWords are the words in which an item calls a function, or a tool that takes free text.

@@ -13,6 +13,7 @@ type Tracker struct {
 	finished   bool
 	done       bool
 	calledTool bool   // the answer has a tool call
+	wholeCall  bool   // one is complete
 	calls      []Call // the memory of Event.Calls
 	parts      int    // how many blocks or items the answer has
 }
@@ -27,7 +28,7 @@ func (t *Tracker) Follow(rec []byte) (ev Event) {
 	}
 	ev.Half = half(ev.Text) || half(ev.Thinking)
 	t.done = t.done || ev.Done
-	t.calledTool = t.calledTool || ev.Tool
+	t.calledTool, t.wholeCall = t.calledTool || ev.Tool, t.wholeCall || ev.ToolDone
 	return ev
 }
 
@@ -37,10 +38,25 @@ func (t *Tracker) Forget(text, thinking int) { t.codec.forget(text, thinking) }
 // Finished tells whether the client has the whole answer, but perhaps not its closing records. AppendEnd can write these.
 func (t *Tracker) Finished() bool { return t.done || t.finished && t.codec.complete() }
 
+// HasCall tells whether the answer has a whole call of a tool that the client runs.
+func (t *Tracker) HasCall() bool { return t.wholeCall }
+
+// HalfCall tells whether a tool call has begun and is not whole. Such an answer must not get a proper end.
+func (t *Tracker) HalfCall() bool { return t.codec.halfCall() }
+
 // AppendText appends a record with the Event's text, thinking and log probabilities, and follows it. The Event may come from
 // another form, since /api/generate can write the rest of any answer. Without text, nothing is appended.
 func (t *Tracker) AppendText(b []byte, ev Event) []byte {
 	return t.following(len(b), t.codec.appendText(b, ev))
+}
+
+// appendApart is AppendText with the thinking in a record of its own. The writer must have followed the thinking to close it.
+func (t *Tracker) appendApart(b []byte, ev Event) []byte {
+	if len(ev.Text) > 0 && len(ev.Thinking) > 0 {
+		b = t.AppendText(b, Event{Thinking: ev.Thinking, CreatedAt: ev.CreatedAt})
+		ev.Thinking = nil
+	}
+	return t.AppendText(b, ev)
 }
 
 func (t *Tracker) appendStart(b []byte, s start) []byte {

@@ -31,6 +31,8 @@ type Translation struct {
 	Body rawjson.Pieces
 	// Dropped names the fields that were left out, because they only advise an engine.
 	Dropped []string
+	// Tools is as in Asked.
+	Tools map[string]ToolName
 	// Answer changes the engine's response into the one that the client expects. sent is when the request left. After an error
 	// the response is of no use, but must be closed.
 	Answer func(resp *http.Response, sent time.Time) error
@@ -98,7 +100,7 @@ func Translate(s Source, route string) (*Translation, error) {
 	}
 	request["model"], request["stream"] = s.Called, p.stream
 	answer := func(resp *http.Response, sent time.Time) error { return asked.Answer(resp, to, sent) }
-	return &Translation{Body: request.encode(), Dropped: p.dropped, Answer: answer}, nil
+	return &Translation{Body: request.encode(), Dropped: p.dropped, Tools: p.clientTools, Answer: answer}, nil
 }
 
 // Loaded returns Ollama's answer to a request without a prompt on one of its routes.

@@ -32,78 +32,111 @@ func (s *stream) continueOn(ctx context.Context, lease *cluster.Lease, hedged bo
 	}
 	memory := loan{of: &s.g.bodies}
 	defer memory.giveBack()
-	before, err := s.answerFor(lease.Engine, &memory)
+	before, tools, err := s.answerFor(lease.Engine, &memory)
 	if err != nil {
 		return nil, err
 	}
-	method, why := resume.Decide(before, facts)
-	switch {
-	case method == resume.None && s.fold != nil: // the client has nothing yet, so the answer may start over
-		method = resume.Replay
-	case method == resume.None:
-		return nil, &cannotResumeError{why}
-	case method == resume.Finish:
-		return &rest{method: method}, nil
-	}
-	if s.replayOnly {
-		method = resume.Replay
-	}
-	req, count, err := s.continuation(ctx, lease, method, before, facts)
-	if err != nil && ctx.Err() != nil { // nobody waits for the rest any more
-		return nil, context.Cause(ctx)
-	}
-	if errors.Is(err, errLimitReached) {
-		return &rest{method: resume.Finish, count: count}, nil
-	}
+	next := &rest{tools: tools}
+	req, err := s.descend(ctx, lease, next, before, facts)
 	if err != nil {
-		s.g.deps.Log.Debug("cannot go on after the text; asking for the whole answer again", "id", s.x.id, "node", lease.Name(), "why", err)
-		method, req = resume.Replay, s.sameRequest()
+		return nil, err
+	}
+	if next.method == resume.Finish {
+		return next, nil
 	}
 	answered = true // the attempt gives the slot back
 	req.tried = []cluster.EngineID{lease.ID()}
 	req.Pinned, req.Digest = true, modelDigest(lease.Target, s.req.Key()) // for a hedge
-	a, err := s.g.attempt(ctx, s.x, req, lease, hedged)
-	if err != nil {
+	if next.answer, err = s.g.attempt(ctx, s.x, req, lease, hedged); err != nil {
 		return nil, err
 	}
-	if !a.isStream {
-		no := rejectedError{status: a.resp.StatusCode, text: string((*a.buf)[:min(a.n, 200)]), after: retryAfter(a.resp.Header)} // copied, since close gives the buffer away
-		why := gjson.GetBytes((*a.buf)[:a.n], "error").String()
-		a.close()
-		switch {
-		case no.status == http.StatusInsufficientStorage: // the machines of a split model have too little memory without the lost one
-			no.final, no.text = true, why
-		case no.status >= http.StatusInternalServerError || no.status == http.StatusTooManyRequests:
-		case method != resume.Replay:
-			s.replayOnly = true // the engine may still answer the client's own request
-		default:
-			no.final = no.status >= http.StatusBadRequest && no.status != http.StatusNotFound && no.status != http.StatusRequestTimeout
-		}
-		return nil, no
+	if !next.isStream {
+		return nil, s.rejected(next)
 	}
-	return &rest{answer: a, method: method, count: count}, nil
+	if next.method == resume.Replay {
+		return next, nil
+	}
+	if err = s.vet(next, before, facts); err == nil {
+		return next, nil
+	}
+	if errors.As(err, new(unfitError)) || errors.As(err, new(engineError)) {
+		s.refused.Or(uint32(next.method.Set()))
+	}
+	next.drop()
+	return nil, err
 }
 
-// answerFor returns the client's part of the answer, with the request in the form that an engine reads.
-func (s *stream) answerFor(e *cluster.Engine, memory *loan) (resume.Answer, error) {
-	a := resume.Answer{Path: s.req.Path, Body: s.req.text, Pieces: s.pieces, ToolDone: s.toolDone,
-		Text: dialect.Unescape(s.text), Thinking: dialect.Unescape(s.thinking)}
+// descend goes down the ladder of methods until it can make the request for one. It notes the method in next. Finish has no request.
+func (s *stream) descend(ctx context.Context, lease *cluster.Lease, next *rest, before resume.Answer, facts resume.Facts) (*request, error) {
+	for {
+		method, why := resume.Decide(before, facts)
+		if method == resume.None && s.fold == nil {
+			return nil, &cannotResumeError{why}
+		}
+		*next = rest{method: method, tools: next.tools}
+		var req *request
+		var err error
+		switch method {
+		case resume.Finish:
+		case resume.None, resume.Replay: // with None the client has nothing yet, so the answer may start over
+			next.method, req = resume.Replay, s.sameRequest()
+		case resume.Prefill:
+			req, err = s.prefilled(ctx, lease, next, before, facts)
+		default:
+			req, err = s.raw(ctx, lease, next, before, facts)
+		}
+		if err == nil {
+			return req, nil
+		}
+		if ctx.Err() != nil { // nobody waits for the rest any more
+			return nil, context.Cause(ctx)
+		}
+		s.g.deps.Log.Debug("cannot go on by this method; trying the next", "id", s.x.id, "node", lease.Name(), "method", method, "why", err)
+		before.Refused |= method.Set()
+	}
+}
+
+// rejected closes a response that is no stream, and returns it as an error.
+func (s *stream) rejected(r *rest) error {
+	body := (*r.buf)[:r.n]
+	no := rejectedError{status: r.resp.StatusCode, text: string(body[:min(r.n, 200)]), after: retryAfter(r.resp.Header)}
+	why := gjson.GetBytes(body, "error").String()
+	r.close()
+	switch {
+	case no.status == http.StatusInsufficientStorage: // the machines of a split model have too little memory without the lost one
+		no.final, no.text = true, why
+	case no.status >= http.StatusInternalServerError || no.status == http.StatusTooManyRequests:
+	case r.method != resume.Replay:
+		s.refused.Or(uint32(r.method.Set()))
+	default:
+		no.final = no.status >= http.StatusBadRequest && no.status != http.StatusNotFound && no.status != http.StatusRequestTimeout
+	}
+	return no
+}
+
+// answerFor returns the client's part of the answer, with the request in the form that an engine reads, and the tools that have
+// another name in that form.
+func (s *stream) answerFor(e *cluster.Engine, memory *loan) (resume.Answer, map[string]dialect.ToolName, error) {
+	a := resume.Answer{
+		Path: s.req.Path, Body: s.req.text, Text: dialect.Unescape(s.text), Thinking: dialect.Unescape(s.thinking), Pieces: s.pieces,
+		Called: s.toolDone || s.halfCall, Foreign: s.foreign, Refused: resume.Methods(s.refused.Load()),
+	}
 	if s.req.renamed {
 		a.Model = s.req.Model
 	}
 	route := s.req.translatesFor(e)
 	if route == "" {
-		return a, nil
+		return a, nil, nil
 	}
 	t, err := s.req.translate(e, s.req.Model, memory)
 	if err == nil {
 		err = memory.take(int64(t.Body.Len()))
 	}
 	if err != nil {
-		return a, fmt.Errorf("translate the request to %s: %w", route, err)
+		return a, nil, fmt.Errorf("translate the request to %s: %w", route, err)
 	}
 	a.Path, a.Body = route, t.Body.Bytes()
-	return a, nil
+	return a, t.Tools, nil
 }
 
 // rejectedError is an engine's response that refuses to go on with an answer.
@@ -116,40 +149,53 @@ type rejectedError struct {
 
 func (e rejectedError) Error() string { return fmt.Sprintf("answered %d: %s", e.status, e.text) }
 
-// continuation makes the request for the rest of an answer.
-func (s *stream) continuation(
-	ctx context.Context, lease *cluster.Lease, method resume.Method, before resume.Answer, facts resume.Facts,
-) (*request, tokenCount, error) {
-	switch method {
-	case resume.Replay:
-		return s.sameRequest(), tokenCount{}, nil
-	case resume.Prefill:
-		body, err := resume.PrefillBody(before, facts)
+// prefilled makes the request for the method Prefill.
+func (s *stream) prefilled(ctx context.Context, lease *cluster.Lease, next *rest, before resume.Answer, facts resume.Facts) (*request, error) {
+	if facts.Continues == cluster.ByRendering {
+		body, err := resume.Trial(before, facts)
 		if err != nil {
-			return nil, tokenCount{}, err
+			return nil, err
 		}
-		req := s.derived(before.Path, nil)
-		req.replace(body) // asCalled needs the text
-		return req, tokenCount{}, nil
+		trial, err := s.render(ctx, lease, dialect.ChatRoute, body)
+		if err != nil {
+			return nil, err
+		}
+		if next.seam, err = resume.ReadTrial(before, trial); err != nil {
+			return nil, err
+		}
 	}
-	prompt, err := s.rawPrompt(ctx, lease, method, before, facts)
+	body, err := resume.PrefillBody(before, facts)
 	if err != nil {
-		return nil, tokenCount{}, err
+		return nil, err
+	}
+	req := s.derived(before.Path, nil)
+	req.replace(body) // asCalled needs the text
+	return req, nil
+}
+
+// raw makes the request for the methods Raw and Probe. If the client's text has as many tokens as its limit allows, the method
+// becomes Finish.
+func (s *stream) raw(ctx context.Context, lease *cluster.Lease, next *rest, before resume.Answer, facts resume.Facts) (*request, error) {
+	prompt, err := s.rawPrompt(ctx, lease, next.method, before, facts)
+	if err == nil {
+		_, err = prompt.continued(before) // before the engine reads the prompt to count it
+	}
+	if err != nil {
+		return nil, err
 	}
 	limit := resume.Limit(before, facts)
-	count := s.recount(ctx, lease, prompt, before, limit >= 0)
-	before.Pieces = max(before.Pieces, count.answer)
+	next.count = s.recount(ctx, lease, prompt, before, limit >= 0)
+	before.Pieces = max(before.Pieces, next.count.answer)
 	if limit >= 0 && before.Pieces >= limit {
-		return nil, count, errLimitReached
+		next.method = resume.Finish
+		return nil, nil
 	}
 	body, err := prompt.continued(before)
 	if err != nil {
-		return nil, tokenCount{}, err
+		return nil, err
 	}
-	return s.derived(dialect.GenerateRoute, body), count, nil
+	return s.derived(dialect.GenerateRoute, body), nil
 }
-
-var errLimitReached = errors.New("the client's text has as many tokens as its limit allows")
 
 // rawPrompt is the client's prompt, as the engine that goes on has rendered it.
 type rawPrompt struct {

@@ -112,7 +112,7 @@ func (s *stream) move(from cluster.Target) (*rest, error) {
 		if lease == nil {
 			break
 		}
-		again := s.replayOnly
+		refused := s.refused.Load()
 		next, err := s.takeOver(ctx, lease)
 		if err == nil && next.answer == nil {
 			err = errNothingLeft
@@ -126,7 +126,7 @@ func (s *stream) move(from cluster.Target) (*rest, error) {
 		}
 		last = fmt.Errorf("node %s: %w", lease.Name(), err)
 		s.unmovable = errors.As(err, new(*cannotResumeError)) || errors.Is(err, errDiverged) || errors.Is(err, errNothingLeft) || ctx.Err() != nil
-		if again == s.replayOnly { // otherwise the node may still answer the client's own request
+		if refused == s.refused.Load() { // otherwise the node may still go on by another method
 			tried = append(tried, lease.ID())
 		}
 	}

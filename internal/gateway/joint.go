@@ -28,7 +28,7 @@ func (j unchanged) read(rec []byte) (dialect.Event, bool) {
 	return e, false
 }
 
-func (j unchanged) add(rec []byte, e dialect.Event) {
+func (j unchanged) add(rec []byte, e dialect.Event) error {
 	s, before := j.s, j.s.pieces
 	if e.Tool {
 		s.estimateTool(rec)
@@ -41,6 +41,7 @@ func (j unchanged) add(rec []byte, e dialect.Event) {
 	if s.fold != nil {
 		s.fold.Add(rec, e)
 	}
+	return nil
 }
 
 // continued is the joint for a rest that begins where the client's text ends. The rest may have another form than the client's.
@@ -48,28 +49,31 @@ type continued struct {
 	s      *stream
 	rest   *rest
 	of     *dialect.Tracker // follows the rest
-	before int              // pieces that the client had
-	reason string           // why the generation ended
+	to     *dialect.Rest
+	before int // pieces that the client had
 }
 
 func (j *continued) read(rec []byte) (dialect.Event, bool) { return j.of.Follow(rec), false }
 
-func (j *continued) add(_ []byte, e dialect.Event) {
+func (j *continued) add(rec []byte, e dialect.Event) (err error) {
 	s, r := j.s, j.rest
-	if e.Reason != "" {
-		j.reason = e.Reason
+	e.Text = r.seam.Join(e.Text)
+	s.emit(func(b []byte) []byte {
+		b, err = j.to.Append(b, e)
+		return b
+	})
+	if e.Tool {
+		s.estimateTool(rec)
 	}
-	if len(e.Text) > 0 || len(e.Thinking) > 0 {
-		s.emit(func(b []byte) []byte { return s.tracker.AppendText(b, e) })
-		s.remember(e, j.before)
-	}
-	if !e.Done {
-		return
+	s.remember(e, j.before)
+	if err != nil || !e.Done {
+		return err
 	}
 	r.count.addTo(&r.outcome)
 	s.used = r.count.usage(j.before, r.outcome)
-	end := dialect.End{Reason: dialect.OllamaReason(j.reason), Usage: s.used, CreatedAt: bytes.Clone(e.CreatedAt), Text: s.text, Thinking: s.thinking}
+	end := dialect.End{Reason: j.to.Reason(), Usage: s.used, CreatedAt: bytes.Clone(e.CreatedAt)}
 	s.emit(func(b []byte) []byte { return s.tracker.AppendEnd(b, end) })
+	return nil
 }
 
 // replayed is the joint for an answer that an engine writes again from the beginning. Only the new part goes to the client.
@@ -95,16 +99,18 @@ func (j *replayed) read(rec []byte) (e dialect.Event, over bool) {
 	if j.verdict != dialect.Diverged || e.Failed || e.Garbage {
 		return e, false
 	}
-	s.fail(fmt.Sprintf("node %s gives another answer to the same request, so it cannot go on after the first %d tokens", j.rest.target.Name(), s.pieces))
+	s.failForRetry(fmt.Sprintf("node %s gives another answer to the same request, so it cannot go on after the first %d tokens",
+		j.rest.target.Name(), s.pieces))
 	return e, true
 }
 
-func (j *replayed) add(rec []byte, e dialect.Event) {
+func (j *replayed) add(rec []byte, e dialect.Event) error {
 	if j.verdict != dialect.Delivered {
-		return
+		return nil
 	}
 	j.s.remember(e, 0)
 	if e.Tool {
 		j.s.estimateTool(rec)
 	}
+	return nil
 }

@@ -69,6 +69,9 @@ func (s *stream) resume(a *answer, broken *breakError) {
 		case broken.repetitive:
 			s.fail(broken.Error())
 			return
+		case broken.final:
+			s.failForRetry(broken.Error())
+			return
 		}
 		failed, began, next := a.target, time.Now(), broken.next
 		if next != nil { // another node goes on already: only failures count as attempts
@@ -136,7 +139,8 @@ func (s *stream) giveUp(broken *breakError, failed cluster.Target, err error) {
 		return
 	}
 	s.g.metrics.resumes.WithLabelValues(broken.kind, "failed").Inc()
-	s.fail(fmt.Sprintf("node %s failed in the middle of the answer (%v), and no other could go on with it: %v", failed.Name(), broken, err))
+	s.failForRetry(fmt.Sprintf("node %s failed in the middle of the answer (%v), and no other could go on with it: %v",
+		failed.Name(), broken, err))
 }
 
 // findSuccessor asks nodes for the rest of the answer, until one begins to send it. Nodes that have failed are asked last.
@@ -147,10 +151,16 @@ func (s *stream) findSuccessor(failed cluster.EngineID, attempt int, tried backo
 		return &rest{method: resume.Finish}, nil
 	case limit.Attempts == 0:
 		return nil, errors.New("gateway.resume.attempts is 0")
-	case attempt > limit.Attempts:
-		return nil, fmt.Errorf("it has gone on %d times already", attempt-1)
-	case s.tooLong && s.fold == nil:
+	case s.fold != nil: // the client has nothing yet, so the answer can start over
+	case s.tooLong:
 		return nil, fmt.Errorf("the answer is longer than %d bytes", limit.MaxBytes)
+	case s.halfCall:
+		return nil, errors.New("a part of a tool call went out")
+	case s.toolDone: // the client can use this turn, and the model makes its other calls in the next one
+		return &rest{method: resume.Finish}, nil
+	}
+	if attempt > limit.Attempts {
+		return nil, fmt.Errorf("it has gone on %d times already", attempt-1)
 	}
 	wait := limit.Wait
 	if punched := s.g.deps.WasPunched; punched != nil && punched(failed.Node) {
@@ -170,10 +180,11 @@ func (s *stream) findSuccessor(failed cluster.EngineID, attempt int, tried backo
 		}
 	}
 	r := s.restRequest(digest, window)
-	replayOnly := s.replayOnly
 	last := errors.New("no other healthy node has the same model")
-	for asked := false; !asked || ctx.Err() == nil; asked = true {
+	for due := true; due || ctx.Err() == nil; {
+		due = false
 		if lease := s.g.deps.Try(&r, tried.blocked(time.Now())); lease != nil {
+			refused := s.refused.Load()
 			next, err := s.continueOn(s.x.ctx, lease, true)
 			if err == nil {
 				return next, nil
@@ -182,8 +193,8 @@ func (s *stream) findSuccessor(failed cluster.EngineID, attempt int, tried backo
 				return nil, err
 			}
 			last = fmt.Errorf("node %s: %w", lease.Name(), err)
-			if s.replayOnly != replayOnly { // the same node may still answer the client's own request
-				replayOnly = s.replayOnly
+			if s.refused.Load() != refused { // the same node may still go on by another method, however long this one took
+				due = true
 				continue
 			}
 			var rejected rejectedError

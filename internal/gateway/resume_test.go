@@ -423,7 +423,8 @@ func thinkingToolsFormatsAndTokenizersGoOn(t *testing.T, l layout) {
 
 func TestAStreamThatIsSampledIsRepeatable(t *testing.T) {
 	const tools = `"tools":[{"type":"function","function":{"name":"weather","parameters":{"type":"object"}}}],"options":{"temperature":0.8}`
-	h := newHouse(t, 2, nil, func(c *enginetest.Config) { c.Length = 40; c.Sampling = true })
+	closing := func(c *enginetest.Config) { c.Length, c.Sampling, c.ClosesAssistant = 40, true, true } // so only a replay is left
+	h := newHouse(t, 2, nil, closing)
 	for i := range 5 {
 		h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 1 + i%3})
 		_, text := h.ask(t, "/api/chat", bodyFor("/api/chat", "tools", "CALL it", tools))
@@ -432,7 +433,7 @@ func TestAStreamThatIsSampledIsRepeatable(t *testing.T) {
 		}
 	}
 	// The control: without a seed the second node answers otherwise, which is said and never joined.
-	h = newHouse(t, 2, func(c *Config) { c.Resume.Seed = false }, func(c *enginetest.Config) { c.Length = 40; c.Sampling = true })
+	h = newHouse(t, 2, func(c *Config) { c.Resume.Seed = false }, closing)
 	h.engines[1].SetFault(enginetest.Fault{})
 	differed := 0
 	for i := range 5 {
@@ -471,14 +472,14 @@ func TestThinkingThatDivergesBeginsAnewOrIsAnError(t *testing.T) {
 	}
 }
 
-func TestAfterAWholeToolCallTheClientIsToldTheError(t *testing.T) {
+func TestAfterAWholeToolCallTheTurnEndsProperly(t *testing.T) {
 	const tools = `"tools":[{"type":"function","function":{"name":"weather","parameters":{"type":"object"}}}]`
 	h := newHouse(t, 2, nil, func(c *enginetest.Config) { c.Length = 40 })
 	_, text := h.ask(t, "/api/chat", bodyFor("/api/chat", "tools", "CALL it", tools))
 	pieces := strings.Count(text, "\n") - 1
 	h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: pieces})
 	_, text = h.ask(t, "/api/chat", bodyFor("/api/chat", "tools", "CALL it", tools))
-	if got := listen(t, "/api/chat", text); got.failures != 1 || got.ends != 0 || !strings.Contains(text, "tool call") {
+	if got := listen(t, "/api/chat", text); got.failures != 0 || got.ends != 1 || got.tools != "call " || got.reason != "stop" {
 		t.Errorf("%+v\n%s", got, text)
 	}
 }

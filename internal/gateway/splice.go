@@ -13,6 +13,8 @@ type rest struct {
 	*answer // nil if only the closing records are missing; the method is Finish then
 	method  resume.Method
 	count   tokenCount
+	seam    resume.Seam
+	tools   map[string]dialect.ToolName // that a translation has renamed
 }
 
 // drop ends a rest that nobody needs.
@@ -30,7 +32,8 @@ func (s *stream) splice(r *rest) *breakError {
 		s.written = make([]byte, 0, smallBuffer)
 	}
 	if r.method != resume.Replay {
-		return s.pass(r.answer, &continued{s: s, rest: r, of: dialect.NewTracker(r.form, false), before: s.pieces})
+		to := dialect.NewRest(s.tracker, s.text, s.thinking, r.form, r.tools)
+		return s.pass(r.answer, &continued{s: s, rest: r, to: to, of: dialect.NewTracker(r.form, false), before: s.pieces})
 	}
 	if s.fold != nil { // the client has nothing yet
 		s.startOver()
@@ -45,5 +48,7 @@ func (s *stream) startOver() {
 	s.fold = newFold(s.form)
 	s.text, s.thinking, s.lastPiece = nil, nil, nil
 	s.used, s.toolTokens = dialect.Usage{}, 0
-	s.pieces, s.repeats, s.toolDone, s.replayOnly, s.tooLong, s.unmovable = 0, 0, false, false, false, false
+	s.pieces, s.repeats, s.tooLong, s.unmovable = 0, 0, false, false
+	s.toolDone, s.halfCall, s.foreign = false, false, false
+	s.refused.Store(0)
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -28,11 +29,13 @@ type stream struct {
 	text, thinking []byte // that the client has, escaped as in a JSON string
 	pieces         int    // about how many tokens these are
 	toolDone       bool   // the client has a complete tool call
+	halfCall       bool   // it has the beginning of one
+	foreign        bool   // it has a part that is neither text, thinking nor a function's call
 	repeats        int    // how many times in a row lastPiece has come
 	lastPiece      []byte
-	replayOnly     bool // an engine has refused to go on after the text
-	tooLong        bool // the text is not kept, so no other node can go on
-	split          bool // several machines run the model together; only their lead can go on
+	refused        *atomic.Uint32 // the resume.Methods that have not worked; hedges share it
+	tooLong        bool           // the text is not kept, so no other node can go on
+	split          bool           // several machines run the model together; only their lead can go on
 
 	unmovable   bool      // the answer cannot leave a drained node
 	nextMove    time.Time // when to try next to move the answer to another node
@@ -42,6 +45,7 @@ type stream struct {
 	toolTokens int           // about how many tokens the tool calls have
 
 	half halfRecord // waits for the next record
+	held heldCall
 	gaps gaps
 
 	startedOver bool // another answer has taken the place of this one
@@ -53,7 +57,7 @@ type halfRecord struct{ bytes, text, thinking, pieces int }
 
 // follow passes a stream on to the client until its end, even if nodes break.
 func (g *Gateway) follow(x *exchange, req *request, a *answer) {
-	s := &stream{g: g, x: x, req: req, form: a.form, tracker: dialect.NewTracker(a.form, req.usage),
+	s := &stream{g: g, x: x, req: req, form: a.form, tracker: dialect.NewTracker(a.form, req.usage), refused: new(atomic.Uint32),
 		client: client{x: x, control: http.NewResponseController(x.w), timeout: g.cfg().Timeouts.Write}}
 	if req.folded {
 		s.fold = newFold(a.form)
@@ -73,6 +77,7 @@ type breakError struct {
 	since time.Time // when that node was asked
 
 	repetitive bool // the model repeats itself: another engine would stop too
+	final      bool // the model has written what cannot be translated: another engine would likely too
 }
 
 func (e *breakError) Error() string { return e.err.Error() }
@@ -81,13 +86,14 @@ func (e *breakError) Error() string { return e.err.Error() }
 type joint interface {
 	// read returns the content of a record. over says that the joint has ended the answer instead.
 	read(rec []byte) (e dialect.Event, over bool)
-	// add adds a good record to the client's answer.
-	add(rec []byte, e dialect.Event)
+	// add adds a good record to the client's answer. After an error the answer cannot go on.
+	add(rec []byte, e dialect.Event) error
 }
 
 // pass sends an engine's records to the client. It returns nil if the answer has ended or the client has left. Otherwise it returns how
 // the stream broke, and the client has all whole records before the break.
 func (s *stream) pass(a *answer, j joint) *breakError {
+	s.held = heldCall{}
 	for {
 		rec, broken := s.next(a)
 		if rec == nil {
@@ -100,9 +106,16 @@ func (s *stream) pass(a *answer, j joint) *breakError {
 		case e.Failed, e.Garbage:
 			return s.breakAt(a, e)
 		}
-		s.hear(a, e)
+		if s.held.bytes > 0 { // it was heard when it came
+			s.held.bytes -= len(rec)
+		} else {
+			s.hear(a, e)
+		}
 		s.countUsage(&a.outcome, e)
-		j.add(rec, e)
+		if err := j.add(rec, e); err != nil {
+			s.failForRetry(fmt.Sprintf("node %s cannot go on with the answer: %v", a.target.Name(), err))
+			return nil
+		}
 		a.followed += len(rec)
 		if e.Done {
 			s.end(a)
@@ -120,7 +133,10 @@ func (s *stream) next(a *answer) ([]byte, *breakError) {
 		return nil, nil
 	}
 	for {
-		rest := (*a.buf)[a.followed:a.n]
+		var rest []byte
+		if !s.holdsBack(a) {
+			rest = (*a.buf)[a.followed:a.n]
+		}
 		if n := a.form.Split(rest); n > 0 {
 			return rest[:n], nil
 		}
@@ -181,6 +197,9 @@ func (s *stream) breakAt(a *answer, e dialect.Event) *breakError {
 	if s.isRepeating(e.Message) {
 		return &breakError{kind: "error", err: errors.New(e.Message), repetitive: true}
 	}
+	if dialect.Untranslatable(a.resp.Body) {
+		return &breakError{kind: "error", err: errors.New(e.Message), final: true}
+	}
 	return &breakError{kind: "error", err: fmt.Errorf("engine said: %s", e.Message)}
 }
 
@@ -209,7 +228,10 @@ func trimmed(inside []byte) []byte {
 // remember keeps what a record has added to the client's answer. before is the number of pieces when the record's node
 // began.
 func (s *stream) remember(e dialect.Event, before int) {
-	s.toolDone = s.toolDone || e.ToolDone
+	if s.req.tools || e.Tool { // a call that a dialect.Rest has queued goes out with a later record
+		s.halfCall, s.toolDone = s.tracker.HalfCall(), s.tracker.HasCall()
+	}
+	s.foreign = s.foreign || e.Foreign != nil
 	s.unmovable = s.unmovable || e.Tool // no other node can finish half a tool call
 	s.pieces += e.Tokens()
 	if len(e.Text) == 0 && len(e.Thinking) == 0 {

@@ -68,16 +68,24 @@ func (s *stream) fail(message string) {
 		return
 	}
 	s.x.truncated = true
-	_ = s.client.write(s.tracker.AppendError(nil, http.StatusBadGateway, message), true) // the client may be gone
+	_ = s.client.write(s.tracker.AppendError(s.written, http.StatusBadGateway, message), true) // the client may be gone
 }
 
-// missingEnd returns the end of an answer whose text is complete.
+// failForRetry is fail for an answer that a new request may well get. A stream has sent its status already, so agents decide by
+// the words of an error whether they ask again.
+func (s *stream) failForRetry(message string) { s.fail("502 server error: " + message) }
+
+// missingEnd returns the end of an answer that needs no more tokens.
 func (s *stream) missingEnd(count tokenCount) dialect.End {
-	end := dialect.End{Usage: dialect.Usage{Prompt: count.prompt, Output: max(s.pieces, count.answer)}}
+	end := dialect.End{Usage: dialect.Usage{Prompt: count.prompt, Output: max(s.pieces+s.toolTokens, count.answer)}}
 	if count.prompt > 0 {
 		s.used = end.Usage
 	}
-	if !s.tracker.Finished() {
+	switch {
+	case s.tracker.Finished():
+	case s.toolDone: // each form has its own word for an end after a call
+		end.Reason = "stop"
+	default:
 		end.Reason = "length"
 	}
 	return end

@@ -64,6 +64,7 @@ type speech struct {
 	reason   string // why the answer ends there
 	thoughts int    // tokens at the beginning that are thinking
 	tool     string // to be called; "" for none
+	callAt   int    // tokens of text before the call
 	object   bool   // the answer is a JSON object
 	same     string // the only token of a model that repeats itself
 }
@@ -92,9 +93,13 @@ func (s *Server) newSpeech(m Model, req *request, text string) *speech {
 	if m.Thinking && !req.Raw && begun == "" && (req.Think == nil || req.Think.Bool()) {
 		sp.thoughts = thinkLength
 	}
-	if n := len(req.Messages); m.Tools && n > 0 && len(req.Tools) > 0 {
+	n, said := len(req.Messages), ""
+	if n > 0 && begun != "" {
+		n, said = n-1, req.Messages[n-1].Content
+	}
+	if m.Tools && n > 0 && len(req.Tools) > 0 {
 		if last := req.Messages[n-1]; last.Role == "user" && strings.Contains(last.Content, "CALL") {
-			sp.tool = req.Tools[0].Function.Name
+			sp.tool, sp.callAt = req.Tools[0].Function.Name, callAfter-strings.Count(said, " ")
 		}
 	}
 	if strings.Contains(text, "REPEAT") {
@@ -119,7 +124,7 @@ func (sp *speech) next() (said api.Message, text string) {
 	switch n := sp.spoken - sp.thoughts; {
 	case n < 0:
 		said.Thinking = word
-	case sp.tool != "" && n == callAfter:
+	case sp.tool != "" && n == sp.callAt:
 		call := api.ToolCall{ID: fmt.Sprintf("call_%08x", rand.Uint32()), Function: api.ToolCallFunction{Name: sp.tool, Arguments: api.NewToolCallFunctionArguments()}}
 		call.Function.Arguments.Set("word", word)
 		said.ToolCalls = []api.ToolCall{call}

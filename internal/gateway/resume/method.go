@@ -1,21 +1,23 @@
 // Package resume decides how another engine gives the rest of a broken answer. It makes the requests' bodies and reads small
 // responses. It sends nothing, and has no clock.
 //
-// Decide returns the Method. Only Raw and Probe take more than one request:
+// Decide returns the best Method that is not refused. So the methods form a ladder, which the gateway descends until one works:
 //
 //   - Raw: ask the engine for the prompt that it would make of the client's request (Render, ReadRendering). Then let it go on
 //     after that prompt and the client's text (RawBody).
 //   - Probe: as Raw, with a second rendering (RenderWhole). It shows what the model's template writes before the text, such as
 //     the thinking (ProbedBody).
-//   - Prefill: send the client's request with the text at its end (PrefillBody).
+//   - Prefill: send the client's request with the thinking and the text at its end (PrefillBody). Only so the engine parses tool
+//     calls. An Ollama must first show that its template leaves such a message open (Trial, ReadTrial).
 //   - Replay: send the client's request again. The gateway drops the part that the client has. NeedsSeed and WithSeed make
 //     requests repeatable before they are first sent.
 //
-// Before Raw and Probe, the engine counts the tokens of the prompt and of the client's text (ToCount, ReadCount).
+// Before Raw and Probe, the engine counts the tokens of the prompt and of the client's text (ToCount, ReadCount). The rest of an
+// answer in JSON counts only if the whole is valid (FormatOf).
 //
 // Invariants: the second engine gets the same request as the first, with the same defaults. Defaults differ between APIs, so
 // Ollama's own code converts /v1 requests. A limit of tokens holds for the whole answer. If the parts cannot be joined exactly,
-// the result is an error, never another answer. If Raw, Probe or Prefill fails, Replay is left. The long texts of a request are
+// the result is an error, never another answer. Replay is always left. The long texts of a request are
 // never decoded: see outline.
 package resume
 
@@ -38,8 +40,12 @@ type Answer struct {
 	// record has log probabilities. A record may hold more tokens (one character of several, or a stop sequence
 	// that was not completed), so Pieces is rather too low than too high.
 	Pieces int
-	// ToolDone tells that the client has a complete tool call.
-	ToolDone bool
+	// Called tells that the client has a tool call, or a part of one.
+	Called bool
+	// Foreign tells that the client has a part that is neither thinking nor text, such as the result of a search.
+	Foreign bool
+	// Refused has the methods that have not worked for this answer.
+	Refused Methods
 
 	onlyRead bool // the request counts tokens; see ToCount
 }
@@ -72,6 +78,12 @@ const (
 	Replay                // the client's request again, from the beginning
 )
 
+// Methods is a set of methods.
+type Methods uint32
+
+// Set returns the set that has only this method.
+func (m Method) Set() Methods { return 1 << m }
+
 func (m Method) String() string {
 	return [...]string{"none", "finish", "raw", "probe", "prefill", "replay"}[m]
 }
@@ -83,7 +95,7 @@ func Decide(a Answer, f Facts) (Method, string) {
 	switch {
 	case err != nil:
 		return None, err.Error()
-	case a.ToolDone:
+	case a.Called:
 		return None, "a tool call went out"
 	case r.choices > 1:
 		return None, "the client asked for several answers at once"
@@ -96,21 +108,35 @@ func Decide(a Answer, f Facts) (Method, string) {
 		return Replay, "nothing was delivered"
 	case a.Text == "":
 		return Replay, "it broke off while thinking"
-	case r.tools:
-		return Replay, "the request has tools"
-	case r.format:
+	case a.Foreign:
+		return Replay, "the answer has a part that no prompt can repeat"
+	case r.format && !r.continuesFormat(f):
 		return Replay, "the request has a format, and a grammar cannot begin in the middle"
 	}
 	if f.Continues == cluster.ByRendering {
-		return r.decideOllama(a, f)
+		if method, why := r.decideRaw(a, f); method != Replay && a.Refused&method.Set() == 0 {
+			return method, why
+		}
 	}
-	return r.decideOther(a, f)
+	if why := r.whyNoPrefill(a, f); why != "" {
+		return Replay, why
+	}
+	return Prefill, ""
 }
 
-// decideOllama chooses between Raw and Probe. If the model thinks, or Ollama parses its answers, the model may have written
-// more before the text than the client has seen.
-func (r *request) decideOllama(a Answer, f Facts) (Method, string) {
+// continuesFormat tells whether an engine may go on in the middle of the request's JSON. An Ollama does so without the grammar, a
+// llama-server within it.
+func (r *request) continuesFormat(f Facts) bool {
+	able := f.Continues == cluster.ByRendering
+	return able && !r.tools && newFormat(r.schema) != nil
+}
+
+// decideRaw chooses between Raw and Probe, or returns Replay if neither is possible. If the model thinks, or Ollama parses its
+// answers, the model may have written more before the text than the client has seen.
+func (r *request) decideRaw(a Answer, f Facts) (Method, string) {
 	switch n := r.native; {
+	case r.tools:
+		return Replay, "a raw answer is not parsed for tool calls"
 	case n == nil:
 		return Replay, "Ollama's converters do not read this request"
 	case a.Thinking != "" && !n.chatLike():
@@ -131,24 +157,28 @@ func (r *request) decideOllama(a Answer, f Facts) (Method, string) {
 	return Raw, ""
 }
 
-// decideOther decides for engines that have only /v1 routes.
-func (r *request) decideOther(a Answer, f Facts) (Method, string) {
-	llama := f.Continues == cluster.ByPrefill
+// whyNoPrefill returns why the engine cannot go on after a text at the end of the client's request, "" if it may.
+func (r *request) whyNoPrefill(a Answer, f Facts) string {
+	ollama := f.Continues == cluster.ByRendering
 	switch {
-	case r.path == dialect.CompletionsRoute && !r.appendable:
-		return Replay, "the prompt is not one text that can be lengthened"
-	case r.path == dialect.CompletionsRoute:
-		return Prefill, ""
-	case a.Thinking != "":
-		return Replay, "the model has thought before the text"
-	case !llama && f.Continues != cluster.ByFlag:
-		return Replay, "the engine is not known to go on in a message"
-	case !llama && r.path != dialect.ChatCompletionsRoute:
-		return Replay, "the engine is not known to go on in a message on this route"
+	case a.Refused&Prefill.Set() != 0:
+		return "the engine does not go on after the text"
 	case !r.appendable:
-		return Replay, "the last message is not a text that can be lengthened"
+		return "the prompt does not end in a text that can be lengthened"
+	case r.path == dialect.CompletionsRoute:
+		return ""
+	case strings.TrimSpace(a.Text) == "": // a template would end the thinking, and the parser would not know
+		return "the text has not begun"
+	case ollama && r.format:
+		return "the engine's grammar would begin again"
+	case ollama, f.Continues == cluster.ByPrefill:
+		return ""
+	case f.Continues != cluster.ByFlag || r.path != dialect.ChatCompletionsRoute:
+		return "the engine is not known to go on in a message on this route"
+	case a.Thinking != "":
+		return "the engine is not known to go on after thinking"
 	}
-	return Prefill, ""
+	return ""
 }
 
 // Count returns the token counts for the client. pieces is what the client had before the last engine went on; the others

@@ -8,8 +8,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
-// PrefillBody returns the client's request as a stream, with the client's text at the end of the prompt. A llama-server goes
-// on with a last message of the assistant by itself. Newer ones also read continue_final_message, even if they were started
+// PrefillBody returns the client's request as a stream, with the client's thinking and text at the end of the prompt. An Ollama and a
+// llama-server go on with a last message of the assistant by themselves. Newer llama-servers also read continue_final_message, even if they were started
 // with another setting. vLLM and SGLang need that field.
 func PrefillBody(a Answer, f Facts) ([]byte, error) {
 	r, err := read(a.Path, a.Body, f)
@@ -24,11 +24,11 @@ func PrefillBody(a Answer, f Facts) ([]byte, error) {
 	case dialect.CompletionsRoute:
 		fields = append(fields, rawjson.Field{Name: "prompt", Value: lengthened(r.firstPrompt().Inside(), a.Text)})
 	case dialect.ResponsesRoute:
-		fields = append(fields, rawjson.Field{Name: "input", Value: lengthenedInput(r.fields["input"], a.Text)})
+		fields = append(fields, rawjson.Field{Name: "input", Value: lengthenedInput(r.fields["input"], a)})
 	default:
-		fields = append(fields, rawjson.Field{Name: "messages", Value: r.lengthenedMessages(a.Text, f)})
+		fields = append(fields, rawjson.Field{Name: "messages", Value: r.lengthenedMessages(a, f)})
 	}
-	if r.path != dialect.CompletionsRoute {
+	if r.path != dialect.CompletionsRoute && !f.renders() {
 		fields = append(fields, field("continue_final_message", "true"), field("add_generation_prompt", "false"))
 	}
 	if limit := r.limit(f); limit >= 0 {
@@ -36,30 +36,66 @@ func PrefillBody(a Answer, f Facts) ([]byte, error) {
 		if rest <= 0 {
 			return nil, errors.New("lengthen a prompt: nothing is left of the limit of tokens")
 		}
-		for _, name := range r.limits() {
-			if isNumber(r.fields[name]) {
-				fields = append(fields, numberField(name, rest))
-			}
-		}
+		fields = append(fields, r.limitedTo(rest, f)...)
 	}
 	return rawjson.With(r.body, a.naming(append(fields, field("stream", "true"))...)...).Bytes(), nil
 }
 
+// limitedTo returns the fields that limit the answer to so many tokens.
+func (r *request) limitedTo(tokens int, f Facts) (fields []rawjson.Field) {
+	if !f.renders() {
+		for _, name := range r.limits() {
+			if isNumber(r.fields[name]) {
+				fields = append(fields, numberField(name, tokens))
+			}
+		}
+		return fields
+	}
+	limit := numberField(r.ollamaLimit(), tokens)
+	if r.path != dialect.ChatRoute {
+		return append(fields, limit)
+	}
+	if options, ok := withOption(r.body, limit); ok {
+		fields = append(fields, options)
+	}
+	return fields
+}
+
+// begunMessage returns a message of the assistant for a route. Engines read the thinking of chat completions under two names.
+func begunMessage(path, text, thinking string) string {
+	said, thought := string(rawjson.Quote(text)), string(rawjson.Quote(thinking))
+	switch {
+	case thinking == "":
+	case path == dialect.ChatRoute:
+		said += `,"thinking":` + thought
+	case path == dialect.MessagesRoute:
+		said = `[{"type":"thinking","thinking":` + thought + `,"signature":""},{"type":"text","text":` + said + `}]`
+	default:
+		said += `,"reasoning":` + thought + `,"reasoning_content":` + thought
+	}
+	return `{"role":"assistant","content":` + said + `}`
+}
+
 // lengthenedMessages returns the messages with the text in a new last message. If the client's own last message begins the
 // answer, the text comes at its end.
-func (r *request) lengthenedMessages(text string, f Facts) rawjson.Pieces {
+func (r *request) lengthenedMessages(a Answer, f Facts) rawjson.Pieces {
 	list := r.fields["messages"]
 	if !fromAssistant(list) || !r.continued(f) {
-		return withElement(list, `{"role":"assistant","content":`+string(rawjson.Quote(text))+`}`)
+		return withElement(list, begunMessage(r.path, a.Text, a.Thinking))
 	}
 	begun := lastOf(list)
-	longer := rawjson.With(begun, rawjson.Field{Name: "content", Value: lengthened(begun.Get("content").Inside(), text)})
+	longer := rawjson.With(begun, rawjson.Field{Name: "content", Value: lengthened(begun.Get("content").Inside(), a.Text)})
 	return slices.Concat(rawjson.Pieces{list[:rawjson.Offset(list, begun)]}, longer, rawjson.Literal("]"))
 }
 
 // lengthenedInput is lengthenedMessages for /v1/responses, where a single text may stand for the user's message.
-func lengthenedInput(input rawjson.Value, text string) rawjson.Pieces {
-	begun := `{"type":"message","role":"assistant","content":[{"type":"output_text","text":` + string(rawjson.Quote(text)) + `}]}`
+func lengthenedInput(input rawjson.Value, a Answer) rawjson.Pieces {
+	begun := `{"type":"message","role":"assistant","content":[{"type":"output_text","text":` + string(rawjson.Quote(a.Text)) + `}]}`
+	if a.Thinking != "" { // an Ollama reads encrypted_content, a llama-server content
+		thought := string(rawjson.Quote(a.Thinking))
+		begun = `{"type":"reasoning","summary":[],"content":[{"type":"reasoning_text","text":` + thought + `}],` +
+			`"encrypted_content":` + thought + `},` + begun
+	}
 	if input.IsString() {
 		return rawjson.Pieces{[]byte(`[{"type":"message","role":"user","content":`), input, []byte("}," + begun + "]")}
 	}

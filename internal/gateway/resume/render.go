@@ -110,6 +110,12 @@ func ProbedBody(a Answer, plain, whole Rendering, f Facts) (rawjson.Pieces, erro
 		return nil, err
 	}
 	added, ok := bytes.CutPrefix(whole.Text, plain.Text) // one engine has escaped both in the same way
+	if !ok && a.Thinking == "" && !(f.Thinks && n.thinks()) {
+		// Some templates turn thinking off with an empty block at the prompt's end, and leave that out before a begun answer.
+		if before, _, found := bytes.Cut(whole.Text, []byte(sentinel)); found && bytes.HasPrefix(plain.Text, before) {
+			return n.raw(a, plain, nil, f)
+		}
+	}
 	if !ok {
 		return nil, errors.New("go on after a prompt: an answer that has begun changes the prompt")
 	}

@@ -2,6 +2,7 @@ package resume
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 
 	"github.com/ollama/ollama/anthropic"
@@ -19,10 +20,11 @@ type request struct {
 	body       rawjson.Value            // the object that the body begins with
 	fields     map[string]rawjson.Value // by their names in lower case; of equal names the last one
 	native     *native
-	tools      bool // the model may call tools
-	format     bool // the answer follows a grammar
-	choices    int  // how many answers the client wants at once
-	appendable bool // PrefillBody can add text at the end of the prompt
+	tools      bool   // the model may call tools
+	format     bool   // the answer follows a grammar
+	schema     []byte // of that grammar; nil if it is no JSON schema
+	choices    int    // how many answers the client wants at once
+	appendable bool   // PrefillBody can add text at the end of the prompt
 }
 
 // read reads a request for an engine. For an Ollama it uses Ollama's own types, so that the request means the same. native
@@ -32,11 +34,22 @@ func read(path string, body []byte, f Facts) (*request, error) {
 	if err != nil {
 		return nil, err
 	}
+	r.readOther(f)
 	if !f.renders() {
-		r.readOther(f)
-	} else if n, err := convert(r.path, r.body, f); err == nil {
+		return r, nil
+	}
+	r.choices, r.format = 1, r.format || bound(r.fields["format"])
+	r.appendable = r.appendable && r.path != dialect.CompletionsRoute && r.path != dialect.GenerateRoute
+	n, err := convert(r.path, r.body, f)
+	if errors.Is(err, errTooDetailed) {
+		r.appendable = false
+	}
+	if err == nil {
 		r.native = n
-		r.tools, r.format = len(n.tools) > 0, bound(n.format)
+		r.tools, r.format, r.schema = len(n.tools) > 0, bound(n.format), n.format
+		if string(n.format) == `"json"` {
+			r.schema = []byte(anyObject)
+		}
 	}
 	return r, nil
 }
@@ -67,11 +80,18 @@ func readFields(path string, body []byte, f Facts) (*request, error) {
 // readOther reads the request as other engines do.
 func (r *request) readOther(f Facts) {
 	r.tools = r.fields["tools"].HasElements() || r.fields["functions"].HasElements()
-	for _, kind := range []rawjson.Value{r.fields["response_format"].Get("type"), r.fields["text"].Get("format").Get("type")} {
-		r.format = r.format || kind != nil && !kind.Inside().Is("text")
+	for _, format := range []rawjson.Value{r.fields["response_format"], r.fields["text"].Get("format"), r.fields["output_config"].Get("format")} {
+		if kind := format.Get("type"); kind != nil && !kind.Inside().Is("text") {
+			r.format, r.schema = true, schemaIn(format)
+		}
 	}
 	for _, name := range []string{"json_schema", "grammar", "structured_outputs", "guided_json", "guided_regex", "guided_choice", "guided_grammar"} {
-		r.format = r.format || bound(r.fields[name])
+		if bound(r.fields[name]) {
+			r.format, r.schema = true, nil
+		}
+	}
+	if r.tools && r.forcesCall() {
+		r.format, r.schema = true, nil
 	}
 	r.choices = max(1, count(r.fields["n"]), count(r.fields["best_of"]))
 	switch r.path {
@@ -90,8 +110,21 @@ func (r *request) readOther(f Facts) {
 	default:
 		messages := r.fields["messages"]
 		r.appendable = messages.IsArray() &&
-			(!fromAssistant(messages) || !r.continued(f) || lastOf(messages).Get("content").IsString())
+			(!fromAssistant(messages) || !r.continued(f) || isPlainText(lastOf(messages)))
 	}
+}
+
+func isPlainText(message rawjson.Value) bool {
+	return message.Get("content").IsString() && !message.Get("tool_calls").HasElements()
+}
+
+// forcesCall tells whether the model must call a tool. Engines other than Ollama see to that with a grammar.
+func (r *request) forcesCall() bool {
+	choice := r.fields["tool_choice"]
+	if choice.IsObject() {
+		choice = choice.Get("type")
+	}
+	return choice.IsString() && !choice.Inside().Is("auto") && !choice.Inside().Is("none")
 }
 
 // firstPrompt returns the prompt of a completion, or the first of a list.
@@ -104,7 +137,7 @@ func (r *request) firstPrompt() rawjson.Value {
 
 // continued tells whether the engine takes a last message of the assistant for the beginning of its answer.
 func (r *request) continued(f Facts) bool {
-	return f.Continues == cluster.ByPrefill || r.fields["continue_final_message"].IsTrue()
+	return f.Continues == cluster.ByPrefill || f.renders() || r.fields["continue_final_message"].IsTrue()
 }
 
 func lastOf(list rawjson.Value) (last rawjson.Value) {
@@ -119,10 +152,7 @@ func fromAssistant(list rawjson.Value) bool { return lastOf(list).Get("role").In
 // limit returns how many tokens the answer may have, -1 for no limit. Ollama ignores a limit of 0.
 func (r *request) limit(f Facts) int {
 	if f.renders() {
-		if r.native == nil {
-			return -1
-		}
-		limit, given := integer(r.native.options["num_predict"])
+		limit, given := r.numPredict()
 		if !given {
 			limit = f.NumPredict
 		}
@@ -137,6 +167,26 @@ func (r *request) limit(f Facts) int {
 		}
 	}
 	return -1
+}
+
+// numPredict returns the limit of tokens that an Ollama reads in the request.
+func (r *request) numPredict() (limit int, given bool) {
+	if r.native != nil {
+		return integer(r.native.options["num_predict"])
+	}
+	value := r.setting(r.ollamaLimit())
+	return count(value), isNumber(value)
+}
+
+// ollamaLimit returns the name of the setting by which an Ollama limits an answer.
+func (r *request) ollamaLimit() string {
+	switch r.path {
+	case dialect.ChatRoute, dialect.GenerateRoute:
+		return "num_predict"
+	case dialect.ResponsesRoute:
+		return "max_output_tokens"
+	}
+	return "max_tokens"
 }
 
 // limits returns the names of the fields that limit an answer. The first one that is set counts.

@@ -67,11 +67,14 @@ func (r *request) forbidsThinking() bool {
 	if r.path == dialect.ChatRoute || r.path == dialect.GenerateRoute {
 		return r.fields["think"].IsFalse()
 	}
+	if r.path == dialect.MessagesRoute {
+		return r.fields["thinking"].Get("type").Inside().Is("disabled")
+	}
 	effort := r.fields["reasoning_effort"]
 	if reasoning := r.fields["reasoning"]; !reasoning.IsNull() {
 		effort = reasoning.Get("effort")
 	}
-	return r.path == dialect.ChatCompletionsRoute && effort.Inside().Is("none")
+	return r.path != dialect.CompletionsRoute && effort.Inside().Is("none")
 }
 
 // hasFormat tells whether an Ollama's answer follows a grammar.
@@ -112,18 +115,26 @@ func WithSeed(path string, body []byte, seed int) []byte {
 	case dialect.ChatCompletionsRoute, dialect.CompletionsRoute:
 		return rawjson.Set(body, numberField("seed", seed))
 	case dialect.ChatRoute, dialect.GenerateRoute:
-		name, options := "options", rawjson.Value(nil)
-		for key, value := range object.Members {
-			if key.Matches("options") {
-				name, options = key.String(), value
-			}
-		}
-		if options.IsNull() {
-			options = rawjson.Value("{}")
-		}
-		if options.IsObject() {
-			return rawjson.Set(body, rawjson.Field{Name: name, Value: rawjson.With(options, numberField("seed", seed))})
+		if options, ok := withOption(object, numberField("seed", seed)); ok {
+			return rawjson.Set(body, options)
 		}
 	}
 	return body
+}
+
+// withOption returns the options of a request for one of Ollama's own routes, with one more. It returns false if they are no object.
+func withOption(request rawjson.Value, option rawjson.Field) (rawjson.Field, bool) {
+	name, options := "options", rawjson.Value(nil)
+	for key, value := range request.Members {
+		if key.Matches("options") {
+			name, options = key.String(), value
+		}
+	}
+	if options.IsNull() {
+		options = rawjson.Value("{}")
+	}
+	if !options.IsObject() {
+		return rawjson.Field{}, false
+	}
+	return rawjson.Field{Name: name, Value: rawjson.With(options, option)}, true
 }

@@ -1,0 +1,81 @@
+package dialect
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+)
+
+// Rest writes the Events of another engine's answer behind what the client has. That answer may have another form. The client must have
+// no tool call yet, and gets each call only when it is whole.
+type Rest struct {
+	to       *Tracker
+	calls    callQueue
+	rawItems bool   // both answers are Responses, so calls pass as they are, also kinds that only this form has
+	reason   string // why the other answer ends, in its own word
+}
+
+// NewRest returns a Rest into the answer that t follows. text and thinking are what the client has, escaped. tools is as in Asked.
+func NewRest(t *Tracker, text, thinking []byte, from Form, tools map[string]ToolName) *Rest {
+	if r, ok := t.codec.(*responses); ok {
+		r.keepTexts(End{Text: text, Thinking: thinking})
+	}
+	return &Rest{to: t, calls: callQueue{names: tools}, rawItems: from == Responses && t.form == Responses}
+}
+
+// Append appends the records for an Event. After the last Event the caller ends the answer, with Reason. After an error the answer
+// cannot go on.
+func (r *Rest) Append(b []byte, ev Event) ([]byte, error) {
+	write := func(c callPiece) { b = r.to.appendCall(b, c) }
+	if ev.Reason != "" {
+		r.reason = ev.Reason
+	}
+	if len(ev.Text)+len(ev.Thinking) > 0 {
+		r.calls.release(true, write)
+		b = r.to.appendApart(b, ev)
+	}
+	if r.rawItems {
+		return r.appendItem(b, ev.item)
+	}
+	if ev.Foreign != nil {
+		return b, errors.New("its answer has a part that is neither text nor a tool call")
+	}
+	for _, c := range ev.Calls {
+		if f := r.calls.add(c); f != nil {
+			return b, errors.New(f.message)
+		}
+	}
+	r.calls.release(r.reason != "", write)
+	if !ev.Done {
+		return b, nil
+	}
+	if f := r.calls.finish(r.Reason() != "stop", write); f != nil {
+		return b, errors.New(f.message)
+	}
+	return b, nil
+}
+
+// Reason returns why the answer has ended, in Ollama's word.
+func (r *Rest) Reason() string { return OllamaReason(r.reason) }
+
+// appendItem appends a finished item of Responses that is neither text nor thinking. It may be nil.
+func (r *Rest) appendItem(b, item []byte) ([]byte, error) {
+	if item == nil {
+		return b, nil
+	}
+	if c, isCall := itemCall(item, 0); isCall && len(c.Arguments) > 0 && !json.Valid(unescape(nil, c.Arguments)) {
+		return b, errors.New("its tool call has incomplete or invalid arguments")
+	}
+	return r.to.following(len(b), r.to.codec.(*responses).appendWholeItem(b, item)), nil
+}
+
+// MayBeginCall tells cheaply whether a record may be the first of several that make one tool call.
+func (f Form) MayBeginCall(rec []byte) bool {
+	switch f {
+	case ChatCompletions, Responses:
+		return bytes.Contains(rec, []byte(`_call`))
+	case Messages:
+		return bytes.Contains(rec, []byte(`"tool_use"`))
+	}
+	return false
+}

@@ -1,0 +1,44 @@
+package gateway
+
+import (
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/gateway/resume"
+)
+
+// unfitError says that a rest does not continue the client's text. The engine works, and may still give the rest by another method.
+type unfitError string
+
+func (e unfitError) Error() string { return string(e) }
+
+// vet reads a rest until it is known to continue the client's text. The records stay in the buffer. The rest of an answer in JSON
+// is read to its end, because no grammar may have guided it.
+func (s *stream) vet(r *rest, before resume.Answer, facts resume.Facts) error {
+	format := resume.FormatOf(before, facts)
+	if format == nil && r.method != resume.Prefill {
+		return nil
+	}
+	cancel := r.cancel
+	silent := time.AfterFunc(loadTimeout, func() { cancel(errors.New("the engine has fallen silent")) })
+	defer silent.Stop()
+	whole := []byte(before.Text)
+	return r.readUntil(func(e dialect.Event) (bool, error) {
+		if strings.TrimSpace(dialect.Unescape(e.Thinking)) != "" {
+			return false, unfitError("it thinks again, or takes the rest for thinking")
+		}
+		if format == nil {
+			return e.Says() && len(e.Thinking) == 0, nil
+		}
+		if e.Says() {
+			silent.Reset(max(s.g.cfg().Resume.Wait, s.g.cfg().Stall.Ceiling))
+		}
+		whole = append(whole, dialect.Unescape(e.Text)...)
+		if !format.Allows(whole, e.Done) {
+			return false, unfitError("its rest does not make the JSON that the request asks for")
+		}
+		return e.Done, nil
+	})
+}
