@@ -86,7 +86,7 @@ func openWith(t *testing.T, cfg config.Config, logs slog.Handler, follow ...sett
 // hosts counts the loopback addresses of the nodes.
 var hosts atomic.Uint32
 
-// testConfig are those of a node of this process. The node has a loopback address of its own: until it starts again, no other test takes its port.
+// testConfig returns the settings of a node of this process. The node has a loopback address of its own: until it starts again, no other test takes its port.
 func testConfig(dir, name, token string) config.Config {
 	host := "127.0.0.1"
 	if runtime.GOOS != "darwin" { // which has only this one
