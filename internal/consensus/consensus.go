@@ -129,6 +129,12 @@ func (c *Consensus) openState() (known *cluster.State, err error) {
 		if !known.Founded() && (c.cfg.Known == nil || !c.cfg.Known.Founded()) {
 			c.cfg.Known = stateSetAside(c.cfg, c.deps.Self, c.log)
 		}
+		if !state.Founded() && c.cfg.Incarnation > 0 {
+			if err := c.store.dropFirstLog(); err != nil {
+				_ = c.store.close()
+				return nil, fmt.Errorf("drop the log from before a recovery: %w", err)
+			}
+		}
 		if !state.Founded() || state.Incarnation >= c.cfg.Incarnation {
 			return known, nil
 		}

@@ -131,6 +131,19 @@ func stateSetAside(cfg Config, self cluster.NodeID, log *slog.Logger) *cluster.S
 	return state
 }
 
+// dropFirstLog deletes a log that follows no snapshot. A recovered cluster begins with a snapshot, so such a log is older. Its entries would
+// match the leader's terms, and the leader would then not send the recovered State.
+func (s *store) dropFirstLog() error {
+	if list, err := s.snapshots.List(); err != nil || len(list) > 0 {
+		return err
+	}
+	last, err := s.LastIndex()
+	if err != nil || last == 0 {
+		return err
+	}
+	return s.LogStore.DeleteRange(1, last)
+}
+
 // begin writes the first entry of an empty log. Raft recovers no other one.
 func (s *store) begin() error {
 	last, err := s.LastIndex()
