@@ -86,7 +86,17 @@ func explainCommand() *cobra.Command {
 			}
 			fmt.Fprintf(w, "%s\t%s\t%d of %d\t%s\t%s\n", engineText(c.Node, c.Engine), model, c.Busy, c.Slots, takes, c.Why)
 		}
+		printConversations(w, e.Conversations)
 	})
+}
+
+func printConversations(w *tabwriter.Writer, conversations []cluster.Conversation) {
+	if len(conversations) > 0 {
+		fmt.Fprintln(w, "\nCONVERSATION ON\tTURNS\tTOKENS\tWHY")
+	}
+	for _, c := range conversations {
+		fmt.Fprintf(w, "%s\t%d\t%d\t%s\n", engineText(c.Node, c.Engine), c.Turns, c.Tokens, c.Why)
+	}
 }
 
 // progressText describes a request's state, such as "waiting, place 2" or "failed (503)".

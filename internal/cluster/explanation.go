@@ -13,6 +13,7 @@ type Choice struct {
 	Busy    bool    // the node was writing other answers
 	Faster  float64 // the node's expected speed divided by the best free node's; 0 if no other node was free
 	Silent  string  // the node that got the request first and sent nothing
+	Home    string  // why the request's conversation stays or moves; "" if the request continues none
 	Left    string  // why the request goes to a reserve; "" if it does not
 }
 
@@ -29,6 +30,8 @@ func (c *Choice) Text(node string, waited time.Duration) string {
 		return ""
 	case c.Holders == 1:
 		why = "only machine with the model"
+	case c.Home != "":
+		why = c.Home
 	case c.Able == 1:
 		why = "only machine with the model that could answer"
 	case waited >= shortestWait && c.Faster > 1:
@@ -60,6 +63,17 @@ type Explanation struct {
 	Candidates []Candidate `json:"candidates"`
 	// Reserves has each reserve of the cluster.
 	Reserves []ReserveVerdict `json:"reserves,omitempty"`
+	// Conversations has the model's conversations of the last minutes.
+	Conversations []Conversation `json:"conversations,omitempty"`
+}
+
+// Conversation says where a series of growing prompts lives.
+type Conversation struct {
+	Node   string `json:"node"`
+	Engine string `json:"engine,omitempty"` // "" for the node's main engine
+	Turns  int    `json:"turns"`
+	Tokens int    `json:"tokens"` // of its last prompt
+	Why    string `json:"why"`    // its last prompt went there
 }
 
 // ReserveVerdict says whether a reserve would get the request now, and why.
@@ -114,6 +128,9 @@ type Candidate struct {
 	Write   string `json:"write"`   // writing the answer
 	Network string `json:"network"` // the way there and back; 0 on the local network
 
+	// Later is what a conversation costs there beyond the score: its next turns, and the delay for the other conversations.
+	Later string `json:"later,omitempty"`
+
 	Link string  `json:"link"` // the measured round trip to the node; 0 for the asked node, and if it is unknown
 	Risk float64 `json:"risk"` // the share by which doubts about the node raise the sum of the parts
 
@@ -125,7 +142,8 @@ type Candidate struct {
 // Learned holds figures of a model on a node, measured from earlier answers. Zero means unknown.
 type Learned struct {
 	Load    string  `json:"load"`
-	Prefill float64 `json:"prefill"` // tokens a second
-	Gap     string  `json:"gap"`     // time between two tokens on an otherwise idle node
-	Output  float64 `json:"output"`  // tokens in an answer
+	Prefill float64 `json:"prefill"`         // tokens a second
+	Gap     string  `json:"gap"`             // time between two tokens on an otherwise idle node
+	Output  float64 `json:"output"`          // tokens in an answer
+	Keeps   int     `json:"keeps,omitempty"` // tokens of prompts that the engine's cache holds
 }

@@ -46,6 +46,8 @@ type Request struct {
 	// Prefix holds digests of ever longer beginnings of the prompt, the longest last. Two prompts with an equal digest
 	// begin with the same bytes.
 	Prefix []Prefix
+	// Conversation names the conversation of which the request is a turn; 0 means none. The scheduler sets it.
+	Conversation uint32
 
 	Accepts    Accepts           // which holders of the name
 	Labels     map[string]string // only nodes with all these labels
@@ -106,6 +108,7 @@ func RequestOf(ctx context.Context) *Request {
 type Prefix struct {
 	Digest uint64
 	Bytes  int
+	Inside bool // these bytes end inside a message
 }
 
 // Lease gives one attempt a slot of an engine.
@@ -119,6 +122,8 @@ type Lease struct {
 	// Returns says that the node may refuse the request if it has no slot. The request then goes back to its place in
 	// the queue.
 	Returns bool
+	// Stays says that the node should not refuse the request, because its conversation lives there. It waits inside the engine.
+	Stays bool
 	// Began reports the answer's first piece. It may be nil. Call it at most once.
 	Began func()
 	// Slow reports that the client reads so slowly that the engine has stopped writing. The slot counts as free then.

@@ -33,6 +33,8 @@ const (
 	// request has waited, or slotTry if the request tests whether the engine takes one more. Older gateways do not send it.
 	slotHeader = "X-Ollamamax-Slot"
 	slotTry    = "try"
+	// slotStay is so long a wait that no node refuses the request.
+	slotStay = "3600000"
 )
 
 // fullHeader comes with such a refusal. Its value is the number of used slots and of all slots, such as 4/4.
@@ -133,8 +135,13 @@ func (g *Gateway) sendLeased(ctx context.Context, x *exchange, req *request, a *
 	}
 	out := g.outgoing(ctx, x, g.asCalled(a.target, req).withoutSlowSeed(a.target.Engine))
 	if a.lease.Returns && a.target.Node.ID != g.deps.View().Self {
-		asks := slotTry
-		if !a.lease.Try {
+		var asks string
+		switch {
+		case a.lease.Try:
+			asks = slotTry
+		case a.lease.Stays:
+			asks = slotStay
+		default:
 			asks = strconv.FormatInt(time.Since(x.began).Milliseconds(), 10)
 		}
 		out.Header[slotHeader] = []string{asks}

@@ -30,7 +30,6 @@ func (g *Gateway) explain(x *exchange) {
 			return
 		}
 		x.setModel(req.Model)
-		req.Prefix = nil // a cached prefix would show what others wrote
 		if chain := g.deps.Resolve(req.Model); chain != nil {
 			req = req.forModel(chain[0])
 		}

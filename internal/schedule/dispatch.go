@@ -99,6 +99,9 @@ func (s *Scheduler) choose(round *round, r *cluster.Request, since time.Time, of
 	if s.settings.Load().Policy == Weighted && !r.Loads && !r.Urgent && !r.Warm {
 		return s.drawByWeight(offers)
 	}
+	if o, decided := s.chooseHome(round, r, offers); decided {
+		return o
+	}
 	// These are the quickest offers: of all, with a free slot, for a probe, and with a free slot and the model loaded.
 	var best, free, probe, ready *offer
 	quicker := func(o, than *offer) bool { return than == nil || o.total() < than.total() }
@@ -135,10 +138,7 @@ func (s *Scheduler) choose(round *round, r *cluster.Request, since time.Time, of
 		}
 		round.recheckIn = min(round.recheckIn, slotGrace-round.now.Sub(free.state.freedAt))
 	}
-	if round.reserved == nil {
-		round.reserved = map[*pair]int{}
-	}
-	round.reserved[best.pair]++
+	round.reserve(best.pair)
 	return nil
 }
 
@@ -177,7 +177,7 @@ func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Request) *cluste
 	if o.state == nil || !r.Infers && !r.Loads {
 		return &cluster.Lease{Target: o.Target, Done: func(cluster.Outcome) {}}
 	}
-	why := reasonsFor(round, o, r)
+	why := s.reasonsFor(round, o, r)
 	for i := range round.notLoadable {
 		c := &round.notLoadable[i]
 		c.pair.addMissed(round.now, max(0, o.total()-c.wait-c.prefill-c.write-c.network))
@@ -186,6 +186,7 @@ func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Request) *cluste
 		o.pair.missed = 0
 	}
 	lease := s.startAttempt(round, o, r, false)
+	lease.Stays = o.settles
 	lease.Why, lease.Context = why, s.leaseContext(o, r)
 	lease.Returns = !r.Loads && !r.Unloads && !r.Urgent && !r.Warm
 	s.allowOverflow(round, lease, o, r)
@@ -196,11 +197,12 @@ func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Request) *cluste
 func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Request, foreign bool) *cluster.Lease {
 	lease := &cluster.Lease{Target: o.Target}
 	a := &attempt{r: r, engine: o.state, pair: o.pair, foreign: foreign, probe: o.probe && !o.free,
-		expectedPrefill: o.idlePrefill, uncached: o.cachedBytes == 0, cold: !o.warm}
+		expectedPrefill: o.idlePrefill, uncached: o.cachedBytes == 0, cold: !o.warm, expected: o.speed}
 	a.freshBytes = max(r.PromptBytes-o.cachedBytes, 0) + r.ImageBytes
 	a.loading = a.cold || !o.pair.loadingSince.IsZero()
 	lease.Try = a.probe
 	a.start(round.now)
+	s.settle(round, a, o)
 	o.pair.addSaved(round.now, o.saved)
 	if a.cold {
 		a.assumeLoad(round.now, o)
@@ -249,6 +251,7 @@ func (s *Scheduler) finishAttempt(a *attempt, o cluster.Outcome) {
 		a.nodeWasFull(o.Slots)
 	}
 	if a.refused {
+		s.endTurn(a, cluster.Outcome{}, now)
 		s.takeBack(a, now)
 		return
 	}
@@ -269,6 +272,7 @@ func (s *Scheduler) finishAttempt(a *attempt, o cluster.Outcome) {
 	case cluster.Abandoned:
 		a.learnFromAbandoned(o, now)
 	}
+	s.endTurn(a, o, now)
 	a.endLoad(now, 0)
 	if !a.slotReturned {
 		a.returnSlot(now)

@@ -24,8 +24,17 @@ type round struct {
 	able        []offer             // for the last request: the nodes that can serve it
 	notLoadable []offer             // for the last request: the nodes that may not load its model now
 	sleepers    []cluster.Replica   // for the last request: on silent nodes that could serve it if they woke
+	supposed    *conversation       // of the request that Explain was asked about
 	onlyLoaded  bool                // see leaseIfQuick
 	recheckIn   time.Duration       // time until the next round, if nothing happens before
+}
+
+// reserve keeps a slot for a request that waits for it.
+func (round *round) reserve(p *pair) {
+	if round.reserved == nil {
+		round.reserved = map[*pair]int{}
+	}
+	round.reserved[p]++
 }
 
 // offer estimates how an engine would serve a request. Times are in seconds.
@@ -60,6 +69,8 @@ type offer struct {
 	answerTokens float64
 	idlePrefill  float64 // prefill on an otherwise idle node
 	saved        float64 // time that the request saves because the model is loaded here
+	speed        speed
+	stay
 }
 
 // total is the expected time until the answer is complete.
@@ -102,23 +113,32 @@ func (s *Scheduler) offers(round *round, r *cluster.Request, tried []cluster.Eng
 // the number of nodes that have the model loaded. only says that no other node can serve the request.
 func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Request, typical *speeds, holders int, only bool) bool {
 	p, n, m := o.pair, o.state, s.model(r.Key())
-	writes, reads := typical.slowness(o)
-	gap, prefill := cmp.Or(p.expectedGap(round.now), typical.gap*writes), cmp.Or(p.prefill, typical.prefill*reads)
+	o.speed = o.expectedSpeed(typical, round.now)
+	gap, prefill, c := o.speed.gap, o.speed.prefill, s.conversationOf(round, r)
 	o.answerTokens = m.expectedTokens(r)
-	slowdown := o.findSlot(round, r, cmp.Or(m.answerTokens, o.answerTokens)*gap)
+	bytesPerToken, takes := cmp.Or(m.bytesPerToken, guessBytes), cmp.Or(m.answerTokens, o.answerTokens)*gap
+	if c != nil { // the requests before it are probably turns too
+		takes += c.growth / bytesPerToken * prefill
+	}
+	slowdown := o.findSlot(round, r, takes)
 	if round.now.Sub(p.gaveUpAt) < forgivesAfter {
 		o.penalty += p.gaveUpAfter
 	}
-	bytesPerToken := cmp.Or(m.bytesPerToken, guessBytes)
 	o.promptTokens = int(float64(r.PromptBytes) / bytesPerToken)
 	if s.settings.Load().Affinity && o.warm {
 		o.cachedBytes = p.cachedBytes(r, max(o.limit, minKeptPrompts))
+		if c != nil {
+			o.findCached(c, round.now)
+		}
 	}
 	o.idlePrefill = float64(max(r.PromptBytes-o.cachedBytes, 0)) / bytesPerToken * prefill
 	o.prefill = o.idlePrefill * slowdown
 	o.write = o.answerTokens * gap * slowdown
 	o.penalty += riskCosts * o.Node.Risk * (o.prefill + o.write)
 	o.network = s.networkTime(o.Node.ID, r)
+	if c != nil {
+		s.estimateStay(round, o, c, pace{read: prefill / bytesPerToken, answer: o.answerTokens * gap, slots: o.limit})
+	}
 	o.saved = o.write
 	load := s.expectedLoad(p, typical, o.model.Size)
 	if holders == 0 || holders == 1 && o.warm { // no other node has the model loaded

@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -14,7 +15,9 @@ func (s *Scheduler) Explain(r *cluster.Request) cluster.Explanation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	round, offers, _ := s.evaluate(r, nil, now)
+	round := s.newRound(now)
+	r, round.supposed = s.suppose(r, now)
+	offers, _ := s.offers(round, r, nil)
 	var typical speeds
 	holders := 0
 	if len(offers) > 0 && offers[0].state != nil {
@@ -22,7 +25,7 @@ func (s *Scheduler) Explain(r *cluster.Request) cluster.Explanation {
 	}
 	e := cluster.Explanation{Model: r.Model, Policy: string(s.settings.Load().Policy), Candidates: []cluster.Candidate{}, Waiting: len(s.queue.waiters)}
 	if o := s.choose(round, r, now, offers); o != nil {
-		why := reasonsFor(round, o, r)
+		why := s.reasonsFor(round, o, r)
 		e.Chosen, e.Reason = o.Name(), why.Text(o.Name(), 0)
 		if m, _ := o.Model(r.Key()); m.Spread != "" {
 			e.Reason = m.Spread
@@ -67,6 +70,7 @@ func (s *Scheduler) Explain(r *cluster.Request) cluster.Explanation {
 			PromptTokens: o.promptTokens, CachedTokens: int(float64(o.cachedBytes) / float64(max(r.PromptBytes, 1)) * float64(o.promptTokens)),
 			Learned: cluster.Learned{Load: durationText(o.pair.loadTime), Prefill: perSecond(o.pair.prefill), Gap: durationText(o.pair.gap), Output: s.model(r.Key()).answerTokens},
 		})
+		s.explainHome(&e, &o, r, now)
 	}
 	s.explainReserves(&e, r, now)
 	return e
@@ -89,10 +93,13 @@ func (o *offer) risk() float64 {
 }
 
 // reasonsFor returns the reasons why choose has taken an offer.
-func reasonsFor(round *round, taken *offer, r *cluster.Request) cluster.Choice {
+func (s *Scheduler) reasonsFor(round *round, taken *offer, r *cluster.Request) cluster.Choice {
 	c := cluster.Choice{Holders: len(round.view.Holders(r.Key())), Able: len(round.able), Loaded: taken.warm, Busy: taken.busy > 0}
 	if taken.state == nil {
 		c.Holders = 0 // the request needs no holder of the model
+	}
+	if talk := s.conversationOf(round, r); talk != nil && taken.state != nil {
+		c.Home = whyHome(round, talk, taken)
 	}
 	var free *offer
 	for i := range round.able {
@@ -117,7 +124,12 @@ func whyNone(round *round, r *cluster.Request, offers []offer) string {
 		return "no machine with the model can answer now"
 	}
 	best := slices.MinFunc(offers, func(a, b offer) int { return cmp.Compare(a.total(), b.total()) })
-	return "it would wait for " + best.Name() + ", about " + time.Duration(best.wait*float64(time.Second)).Round(100*time.Millisecond).String()
+	because := ""
+	if c := round.supposed; c != nil {
+		best = *cheapest(offers)
+		because = ": " + whyHome(round, c, &best)
+	}
+	return fmt.Sprintf("it would wait for %s, about %v%s", best.Name(), roughly(best.wait), because)
 }
 
 // whyNotServing returns the reason for Target.Serves being false.
@@ -137,6 +149,11 @@ func whyNotServing(t cluster.Target) string {
 		return "its engine is " + string(t.Engine.Condition) + ": " + t.Engine.Why
 	}
 	return "its engine is " + string(t.Engine.Condition)
+}
+
+// roughly returns a time for people.
+func roughly(seconds float64) time.Duration {
+	return time.Duration(min(seconds, 1e9) * float64(time.Second)).Round(100 * time.Millisecond)
 }
 
 func durationText(seconds float64) string {

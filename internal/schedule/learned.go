@@ -32,11 +32,12 @@ type pair struct {
 	name string // of the model
 
 	// These three are the speeds of an otherwise idle node.
-	gap        float64   // time for a token of an answer
-	fastestGap float64   // the least recent gap
-	prefill    float64   // time for a token of a prompt
-	loadTime   float64   // time to load the model
-	answeredAt time.Time // last answer
+	gap            float64   // time for a token of an answer
+	fastestGap     float64   // the least recent gap
+	prefill        float64   // time for a token of a prompt
+	loadTime       float64   // time to load the model
+	answeredAt     time.Time // last answer
+	slowestPrefill float64   // a bound of prefill, from a time that included a load
 	// A client that waited for the first token and left is a sign of a slow node.
 	gaveUpAfter float64
 	gaveUpAt    time.Time
@@ -53,6 +54,7 @@ type pair struct {
 	probeDue bool // the node wants a probe
 
 	prompts [][]cluster.Prefix // the last prompts, the newest first
+	home    *home              // nil until the first offer
 	// The options of the last request that this gateway sent. An Ollama reloads the model for other ones.
 	runnerKnown bool
 	runner      uint64

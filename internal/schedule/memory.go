@@ -160,7 +160,8 @@ func (n *engineState) applyView(v *cluster.View, shown cluster.Target, now time.
 			added += p.size
 		}
 		if old != nil && !p.isLoaded(now) {
-			p.prompts, p.runnerKnown, p.runner, p.numCtx = nil, false, 0, 0
+			p.runnerKnown, p.runner, p.numCtx = false, 0, 0
+			p.forgetPrompts()
 			evicted = evicted || p.loaded == nil && old.ExpiresAt.After(now)
 		}
 	}

@@ -27,6 +27,10 @@ type ollama struct {
 	read       time.Duration // additional time for each uncached token of the prompt
 	slows      float64       // n concurrent answers take n^slows times as long
 	terse      bool          // half of the answers are not streams, and there are no times in them
+	keeps      int           // tokens of prompts that its cache holds; 0: eight prompts of any size
+	// tells changes the figures of an answer, as a route or a faulty engine does. It may be nil.
+	tells  func(*cluster.Outcome)
+	silent bool // answers are tool calls, which come whole
 
 	door    chan struct{} // a mutex for acquireRunner, so that requests enter in order
 	mu      sync.Mutex
@@ -121,14 +125,14 @@ func (e *ollama) serve(lease *cluster.Lease, r *cluster.Request, tokens int) clu
 	run.slots <- struct{}{}
 	e.mu.Lock()
 	e.addWriting(1)
-	fresh := r.PromptBytes - run.cache.cachedBytes(r, max(e.slots, minKeptPrompts))
-	run.cache.rememberPrompt(r.Prefix)
+	cached := e.readPrompt(&run.cache, r)
+	fresh := r.PromptBytes - cached
 	e.mu.Unlock()
 	vary := 0.95 + 0.1*rand.Float64()
 	began := time.Now()
 	e.work(time.Duration(vary * float64(e.first+time.Duration(fresh/4)*e.read)))
 	o := cluster.Outcome{Result: cluster.Answered, First: time.Since(sent), Load: loaded, Prefill: time.Since(began), PromptTokens: r.PromptBytes / 4, OutputTokens: tokens}
-	whole := e.terse && rand.IntN(2) == 0
+	whole := e.silent || e.terse && rand.IntN(2) == 0
 	if !whole {
 		lease.Began()
 	}
@@ -142,6 +146,10 @@ func (e *ollama) serve(lease *cluster.Lease, r *cluster.Request, tokens int) clu
 	if whole {
 		o.First, o.MeanGap = time.Since(sent), 0
 	}
+	if e.tells != nil {
+		o.CachedTokens = cached / 4
+		e.tells(&o)
+	}
 	<-run.slots
 	e.mu.Lock()
 	run.users--
@@ -151,6 +159,25 @@ func (e *ollama) serve(lease *cluster.Lease, r *cluster.Request, tokens int) clu
 	e.mu.Unlock()
 	lease.Done(o)
 	return o
+}
+
+// readPrompt puts a prompt into a cache, and returns how many of its bytes were there.
+func (e *ollama) readPrompt(cache *pair, r *cluster.Request) (cached int) {
+	if e.keeps == 0 {
+		defer cache.rememberPrompt(r.Prefix)
+		return cache.cachedBytes(r, max(e.slots, minKeptPrompts))
+	}
+	cached = cache.cachedBytes(r, len(cache.prompts))
+	continued := func(old []cluster.Prefix) bool { return commonPrefix(r.Prefix, old) >= max(len(old)-1, 2) }
+	cache.prompts = slices.Insert(slices.DeleteFunc(cache.prompts, continued), 0, r.Prefix)
+	tokens := 0
+	for i, old := range cache.prompts {
+		if tokens += old[len(old)-1].Bytes / 4; tokens > e.keeps && i >= e.slots {
+			cache.prompts = cache.prompts[:i]
+			break
+		}
+	}
+	return cached
 }
 
 // node returns the engine's node, as a View shows it.

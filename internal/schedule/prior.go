@@ -120,7 +120,7 @@ func (p *pair) followCard(n *cluster.Machine, now time.Time) {
 	}
 	moved := p.shareOf > 0 && math.Abs(share-p.share) >= smallestSlip
 	if moved {
-		p.gap, p.fastestGap, p.prefill = 0, 0, 0
+		p.gap, p.fastestGap, p.prefill, p.slowestPrefill = 0, 0, 0, 0
 	}
 	if moved || p.shareOf == 0 {
 		p.share = share

@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"slices"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -37,6 +38,33 @@ func (p *pair) cachedBytes(r *cluster.Request, keeps int) (bytes int) {
 		}
 	}
 	return bytes
+}
+
+// findCached corrects the cached bytes of an offer by what is known of the conversation and of the size of the cache.
+func (o *offer) findCached(c *conversation, now time.Time) {
+	h := o.pair.home
+	if c.home == h {
+		o.cachedBytes = max(o.cachedBytes, c.cached)
+	}
+	hasHead := func(other *conversation) bool { return other.head == c.head && other.id != c.id }
+	if c.headBytes > o.cachedBytes && slices.ContainsFunc(h.residents, hasHead) {
+		o.cachedBytes = c.headBytes
+	}
+	if size := h.size(now); size > 0 && c.turns > 1 && float64(h.bytesSince(c.id)) > size {
+		o.lostBytes = max(o.cachedBytes-c.shared, 0)
+		o.cachedBytes -= o.lostBytes
+	}
+}
+
+// forgetPrompts records that the engine has unloaded the model.
+func (p *pair) forgetPrompts() {
+	if p.prompts = nil; p.home == nil {
+		return
+	}
+	p.home.uses = nil
+	for _, c := range p.home.residents {
+		c.cached = 0
+	}
 }
 
 // commonPrefix returns the number of equal digests at the beginning of two prompts.

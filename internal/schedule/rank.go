@@ -15,6 +15,7 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.R
 	n := replica.Node
 	o := offer{Target: replica.Target, model: replica.Model, state: s.engineState(replica.ID())}
 	o.pair = o.state.pair(r.Key())
+	s.conversations.giveHome(o.state, o.pair)
 	if n.ID == round.view.Self && s.deps.Busy != nil {
 		o.state.reportBusy(s.deps.Busy(o.state.id.Name), round.now)
 	}

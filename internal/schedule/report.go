@@ -62,7 +62,7 @@ func (s *Scheduler) Slots() string {
 	for _, m := range loaded {
 		report = m.appendModel(report, m.pair, now)
 	}
-	return string(report[:min(len(report), entrySize*maxEntries)])
+	return string(s.conversations.appendNotes(report[:min(len(report), entrySize*maxEntries)], now))
 }
 
 func (n *engineState) appendModel(report []byte, p *pair, now time.Time) []byte {

@@ -5,9 +5,11 @@
 //   - estimate.go: a request goes to the node that should complete the answer first. The estimate adds the times for
 //     waiting, loading the model, reading the uncached part of the prompt, and writing the answer.
 //   - dispatch.go: a request waits for a fast node if that is quicker than a free slow one.
+//   - conversation.go, home.go: a conversation stays with one engine, unless a move saves time for all conversations.
+//     notes.go tells the other gateways of it.
 //   - context.go: a prompt goes only to nodes whose context has room for it.
 //   - memory.go: a model stays loaded unless another one saves more time.
-//   - speeds.go, slots.go, promptcache.go: the measurements come from earlier answers.
+//   - speeds.go, reading.go, slots.go, promptcache.go, keeping.go: the measurements come from earlier answers.
 //   - wake.go: a sleeping node is woken if no other one has the model, or if it would be much quicker.
 //   - reserve.go: a request goes to a reserve only if no own engine can take it in time.
 //   - queue.go: the queue is fair between callers.
@@ -105,6 +107,9 @@ type Scheduler struct {
 	loadPerByte float64     // mean seconds to load a byte of a model, on all nodes
 	recheck     *time.Timer // calls Notify if nothing else happens
 	offerBuffer []offer     // reused by offers
+
+	conversations conversations
+	tenantBuffer  []tenant // reused by estimateStay
 }
 
 // New returns a Scheduler. It returns an error if cfg or limits are invalid.
@@ -113,7 +118,7 @@ func New(cfg Config, limits Queue, deps Deps) (*Scheduler, error) {
 		return nil, err
 	}
 	s := &Scheduler{deps: deps, engines: map[cluster.EngineID]*engineState{}, models: map[string]*model{},
-		queue: queue{accounts: map[account]*served{}}}
+		queue: queue{accounts: map[account]*served{}}, conversations: newConversations()}
 	s.Configure(cfg, limits)
 	return s, nil
 }
@@ -165,6 +170,9 @@ func (s *Scheduler) Resolve(model string) []string {
 // Acquire returns a lease of the engine that should serve the request. It never chooses one in tried. If no slot is free, Acquire
 // waits until ctx ends. The error is cluster.ErrNobody, the context's error, or a *cluster.NoRoomError if waiting is hopeless.
 func (s *Scheduler) Acquire(ctx context.Context, r *cluster.Request, tried []cluster.EngineID) (*cluster.Lease, error) {
+	if c := s.beginTurn(r); c != nil {
+		defer s.endWait(c)
+	}
 	lease, w, err := s.acquireOrQueue(r, tried)
 	if w == nil {
 		return lease, err
@@ -301,6 +309,8 @@ func (s *Scheduler) Heard(id cluster.NodeID, busy int, slots string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
+	slots, notes := splitReport(slots)
+	s.conversations.hear(id, notes, now)
 	main := s.engineState(cluster.EngineID{Node: id})
 	main.reportBusy(busy, now)
 	main.reportSlots(slots)

@@ -285,7 +285,10 @@ func (w *workload) schedulers(t *testing.T, ctx context.Context, engines []*olla
 				time.Sleep(ms)
 				other := *r
 				other.Gateway = engines[gateway].id
-				other.Prefix = nil // no other process knows these digests
+				other.Prefix, other.Conversation = nil, 0 // only the asked gateway has them
+				if lease.Stays && !lease.Try {
+					other.Since = time.Time{}
+				}
 				var slots cluster.Slots
 				if theirs, slots = admit(all[i], &other, lease.Try); theirs == nil {
 					w.refused.Add(1)

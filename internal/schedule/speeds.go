@@ -18,6 +18,25 @@ const (
 	forgivesAfter = 5 * time.Minute
 )
 
+// speed is the seconds that an otherwise idle engine needs for a token of an answer, and of a prompt.
+type speed struct{ gap, prefill float64 }
+
+// expectedSpeed returns what this gateway has measured, or else another one, or else a guess.
+func (o *offer) expectedSpeed(typical *speeds, now time.Time) speed {
+	p := o.pair
+	known := speed{p.expectedGap(now), p.prefill}
+	if known.gap > 0 && known.prefill > 0 {
+		return known
+	}
+	told := p.home.told(now)
+	writes, reads := typical.slowness(o)
+	guess := typical.prefill * reads
+	if p.slowestPrefill > 0 {
+		guess = min(guess, p.slowestPrefill)
+	}
+	return speed{cmp.Or(known.gap, told.gap, typical.gap*writes), cmp.Or(known.prefill, told.prefill, guess)}
+}
+
 // learn updates speeds and lengths from an answer.
 func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 	p, m := a.pair, s.model(a.r.Key())
@@ -39,11 +58,13 @@ func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 	p.answeredAt, p.gaveUpAfter = now, 0
 	tokens, took := a.writing(o, now)
 	if took > 0 && tokens > 0 {
-		p.learnGap(took / tokens / math.Sqrt(a.meanRequests(now)))
+		if !a.showsOnlySum(o) {
+			p.learnGap(took / tokens / a.slowdown(a.meanRequests(now)))
+		}
 		m.answers = min(m.answers+1, 100)
 		m.answerTokens += (tokens - m.answerTokens) / m.answers
 	}
-	a.learnPrefill(o)
+	s.learnReading(a, o, now)
 }
 
 // writing returns the length of the answer and the seconds that the engine needed to write it.
@@ -63,20 +84,6 @@ func (a *attempt) writing(o cluster.Outcome, now time.Time) (tokens, took float6
 		return max(tokens, 1), now.Sub(a.sentAt).Seconds()
 	}
 	return tokens, 0
-}
-
-// learnPrefill measures only prompts of which nothing was cached. An engine's token count includes cached tokens, its
-// times do not, and not every engine reports how many were cached.
-func (a *attempt) learnPrefill(o cluster.Outcome) {
-	if !a.uncached {
-		return
-	}
-	alone := math.Sqrt(float64(a.nodeRequests))
-	if read := o.PromptTokens - o.CachedTokens; read >= 16 && o.Prefill > 0 {
-		updateMean(&a.pair.prefill, boundedSeconds(o.Prefill)/float64(read)/alone, 0.2)
-	} else if o.PromptTokens >= 16 && o.Total == 0 && o.MeanGap > 0 && !a.cold && a.firstEndAt.IsZero() {
-		updateMean(&a.pair.prefill, boundedSeconds(o.First)/float64(o.PromptTokens)/alone, 0.2)
-	}
 }
 
 // learnFromAbandoned learns from a client that left before the end. If it left because the node is slow, its next

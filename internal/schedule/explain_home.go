@@ -1,0 +1,89 @@
+package schedule
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// maxExplained is the number of conversations of each engine that an explanation lists.
+const maxExplained = 16
+
+// suppose returns the request that Explain was asked about, and a copy of its conversation after this turn. Only what the caller has sent
+// before counts as cached. Otherwise an explanation would show what others wrote.
+func (s *Scheduler) suppose(asked *cluster.Request, now time.Time) (*cluster.Request, *conversation) {
+	r := *asked
+	r.Prefix = nil
+	if !s.isLong(asked) {
+		return &r, nil
+	}
+	p := chainOf(asked)
+	c, common := s.conversations.find(p, now)
+	if c == nil || c.home == nil || !c.own || c.caller != r.Caller {
+		return &r, nil
+	}
+	for _, piece := range asked.Prefix {
+		if piece.Bytes <= common {
+			r.Prefix = append(r.Prefix, piece)
+		}
+	}
+	next := *c
+	next.advance(asked, p, common, now)
+	return &r, &next
+}
+
+// explainHome adds to an explanation which conversations live in the engine of its last candidate.
+func (s *Scheduler) explainHome(e *cluster.Explanation, o *offer, r *cluster.Request, now time.Time) {
+	h, perToken := o.pair.home, cmp.Or(s.model(r.Key()).bytesPerToken, guessBytes)
+	candidate, listed := &e.Candidates[len(e.Candidates)-1], 0
+	candidate.Learned.Keeps = int(h.size(now) / perToken)
+	if o.later != 0 {
+		candidate.Later = durationText(o.later)
+	}
+	for _, c := range slices.Backward(h.residents) {
+		if now.Sub(c.idleSince) > forgivesAfter && !c.isBusy(now) || c.turns == 1 && !c.isBusy(now) {
+			continue
+		}
+		if listed++; listed > maxExplained {
+			break
+		}
+		why := cmp.Or(c.why, "its first prompt went there")
+		if !c.own {
+			why = "another machine has got its last prompt, and knows why"
+		}
+		e.Conversations = append(e.Conversations, cluster.Conversation{
+			Node: candidate.Node, Engine: candidate.Engine, Turns: c.turns, Tokens: int(float64(c.bytes) / perToken), Why: why,
+		})
+	}
+}
+
+// whyHome says why a conversation stays or moves if it takes an offer.
+func whyHome(round *round, c *conversation, taken *offer) string {
+	if c.home == nil {
+		return ""
+	}
+	var left *offer
+	for i := range round.able {
+		if round.able[i].isHome {
+			left = &round.able[i]
+		}
+	}
+	switch {
+	case taken.isHome && taken.lostBytes > 0:
+		return "the conversation stays: its prompt is no longer cached, but another machine would cost more"
+	case taken.isHome:
+		return fmt.Sprintf("the conversation stays: %d %% of its prompt is cached there", 100*taken.cachedBytes/c.bytes)
+	case left == nil:
+		return "the conversation moves: " + cmp.Or(c.home.name, "its machine") + " cannot take it now"
+	case left.overfull && !taken.overfull:
+		return "the conversation moves: " + left.Name() + " cannot keep the prompts of all its conversations"
+	}
+	saved := roughly(left.cost() - taken.cost())
+	if saved <= 0 {
+		return "the conversation moves: " + left.Name() + " is busy"
+	}
+	return fmt.Sprintf("the conversation moves from %s: that saves about %v in the next turns of all conversations", left.Name(), saved)
+}

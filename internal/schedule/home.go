@@ -1,0 +1,232 @@
+package schedule
+
+import (
+	"math"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// A turn of a conversation does not go where its own answer would come first. That engine may have to read the whole prompt, keep
+// others waiting meanwhile, and push their prompts out of its cache. So an offer also counts what the conversation costs all of
+// the engine's conversations in their next turns.
+
+const (
+	// horizon is the number of turns for which a conversation is expected to go on.
+	horizon = 8
+	// ahead is the number of turns by which prompts will have grown, on average, while a decision counts.
+	ahead = 2
+	// blur is the share by which the size of a cache may differ from the learned one.
+	blur = 0.15
+	// maxBehind is the number of turns that may wait for one engine while another one is free.
+	maxBehind = 8
+	// swampedAbove is the length of the queue above which conversations are not placed.
+	swampedAbove = 64
+)
+
+// home is a model in an engine, as the place of conversations.
+type home struct {
+	place     uint32
+	residents []*conversation
+	keeping
+
+	// The speeds as in pair: own, and as another gateway has told them.
+	pair      *pair
+	toldSpeed speed
+	toldAt    time.Time
+	name      string // of the engine; "" until this gateway sends a turn there
+}
+
+// placeOf returns the number by which gateways name a home to each other.
+func placeOf(id cluster.EngineID, model string) uint32 {
+	return wireOrder.Uint32([]byte(nameDigest(string(id.Node)+"\n"+id.Name, model)))
+}
+
+// giveHome joins a pair with its home.
+func (all *conversations) giveHome(n *engineState, p *pair) {
+	if p.home == nil {
+		p.home = all.homeAt(placeOf(n.id, p.name))
+		p.home.pair = p
+	}
+}
+
+// told returns the speeds that another gateway has measured, zeros if there are none.
+func (h *home) told(now time.Time) speed {
+	if h.toldAt.IsZero() || now.Sub(h.toldAt) > forgetAfter {
+		return speed{}
+	}
+	return h.toldSpeed
+}
+
+func (all *conversations) homeAt(place uint32) *home {
+	h := all.homes[place]
+	if h == nil {
+		h = &home{place: place}
+		all.homes[place] = h
+	}
+	return h
+}
+
+// tenant is a conversation in the estimate for one engine.
+type tenant struct {
+	*conversation
+	weight float64 // see presence
+	work   float64 // seconds that the engine needs for one turn
+	inside float64 // the share of the time for which a turn waits or runs
+}
+
+// pace is how fast an otherwise idle engine serves turns.
+type pace struct {
+	read   float64 // seconds for a byte of a prompt
+	answer float64 // seconds to write a mean answer
+	slots  int
+	keeps  float64 // bytes; 0 means unknown
+}
+
+// stay is the part of an offer that only turns of conversations have.
+type stay struct {
+	isHome    bool
+	settles   bool    // chooseHome has taken the offer
+	lostBytes int     // of the prompt, which the engine has read, but probably dropped
+	company   float64 // number of other conversations there
+	overfull  bool    // the engine cannot keep the prompts of all of them and this one
+	later     float64 // seconds that the next turns of all of them take longer, and this one's next turns
+}
+
+// cost is the time that an offer costs everybody.
+func (o *offer) cost() float64 { return o.total() + o.later }
+
+// estimateStay adds to an offer what it costs if the conversation lives there.
+func (s *Scheduler) estimateStay(round *round, o *offer, c *conversation, at pace) {
+	all, h := &s.conversations, o.pair.home
+	if o.isHome = c.home == h; s.isSwamped() {
+		return
+	}
+	at.keeps = h.size(round.now)
+	tenants := s.tenantBuffer[:0]
+	for _, other := range h.residents {
+		if weight := all.presence(other, round.now); other.id != c.id && weight > 0.02 {
+			tenants = append(tenants, tenant{conversation: other, weight: weight})
+			o.company += weight
+		}
+	}
+	without, _ := at.turnTimes(tenants)
+	tenants = append(tenants, tenant{conversation: c, weight: 1})
+	with, misses := at.turnTimes(tenants)
+	s.tenantBuffer = tenants[:0]
+
+	turns := horizon * all.chance(c, round.now) * min(1, longPause/max(c.pause, 1))
+	o.overfull = misses > 0.5
+	o.later = turns*(with-without) + o.idlePrefill*o.company*all.chance(c, round.now)
+}
+
+// turnTimes returns the sum of the seconds that one turn of each tenant takes, with the waits for each other. misses is the share of
+// turns that find their prompt gone from the cache. The method is mean value analysis (Schweitzer, 1979).
+func (at pace) turnTimes(tenants []tenant) (sum, misses float64) {
+	bytes := 0.0
+	for _, t := range tenants {
+		bytes += t.weight * (float64(t.bytes) + ahead*t.growth)
+	}
+	if at.keeps > 0 {
+		misses = min(1, max(0, (bytes/at.keeps-1+blur)/(2*blur)))
+	}
+	for i := range tenants {
+		t := &tenants[i]
+		t.work = at.answer + at.read*(t.growth+misses*float64(max(t.bytes-t.shared, 0)))
+		t.inside = t.work / (t.work + t.pause)
+	}
+	for range 3 {
+		var work, count float64
+		for _, t := range tenants {
+			work, count = work+t.weight*t.inside*t.work, count+t.weight*t.inside
+		}
+		sum = 0
+		for i := range tenants {
+			t := &tenants[i]
+			own := t.weight * t.inside
+			together := min(1+count-own, float64(at.slots))
+			took := (t.work + work - own*t.work) / math.Sqrt(together) // see speeds.go
+			t.inside = took / (took + t.pause)
+			sum += t.weight * took
+		}
+	}
+	return sum, misses
+}
+
+// chooseHome returns the offer that a turn of a conversation should take now, or nil if it should wait. decided is false if the turn
+// should go as a single request does.
+func (s *Scheduler) chooseHome(round *round, r *cluster.Request, offers []offer) (taken *offer, decided bool) {
+	c := s.conversationOf(round, r)
+	if c == nil || s.isSwamped() || len(offers) == 0 || r.Urgent || r.Warm || s.conversations.chance(c, round.now) < 0.25 {
+		return nil, false
+	}
+	best := cheapest(offers)
+	if best.free || best.probe || best.mayQueue(round) {
+		best.settles = true
+		return best, true
+	}
+	if round.reserved[best.pair] >= maxBehind { // no engine may stay idle beside so long a queue
+		return nil, false
+	}
+	round.reserve(best.pair)
+	return nil, true
+}
+
+// isSwamped reports whether so many requests wait that no cache keeps a prompt until its next turn.
+func (s *Scheduler) isSwamped() bool { return len(s.queue.waiters) > swampedAbove }
+
+// mayQueue reports whether a turn should wait inside an engine that other gateways use too. Each gateway may have one such turn there.
+// Otherwise the gateway that hears of a free slot first would always get it.
+func (o *offer) mayQueue(round *round) bool {
+	shared := o.state.foreign > 0
+	for _, a := range o.state.running {
+		if !a.foreign && a.beganAt.IsZero() {
+			return false
+		}
+		shared = shared || a.foreign
+	}
+	return shared && o.warm && !o.crowded && round.reserved[o.pair] == 0
+}
+
+func cheapest(offers []offer) *offer {
+	best := &offers[0]
+	for i := range offers {
+		if offers[i].cost() < best.cost() {
+			best = &offers[i]
+		}
+	}
+	return best
+}
+
+// conversationOf returns the conversation of which a request is a turn, or nil.
+func (s *Scheduler) conversationOf(round *round, r *cluster.Request) *conversation {
+	if r.Conversation == 0 {
+		return round.supposed
+	}
+	return s.conversations.byID[r.Conversation]
+}
+
+// settle makes the engine of an attempt the home of its conversation.
+func (s *Scheduler) settle(round *round, a *attempt, o *offer) {
+	c := s.conversations.byID[a.r.Conversation]
+	if c == nil {
+		return
+	}
+	h := o.pair.home
+	a.turn = turn{conversation: c, number: c.turns, readBytes: o.cachedBytes, pushedBy: h.bytesSince(c.id), lostBytes: o.lostBytes}
+	c.requests++
+	if a.r.Warm { // the first attempt may still win
+		return
+	}
+	if c.turns == 1 {
+		for i := range round.able { // such as the prompt from which this one forks
+			c.shared = max(c.shared, round.able[i].cachedBytes)
+		}
+	}
+	c.why, h.name = whyHome(round, c, o), o.Name()
+	c.cached = o.cachedBytes
+	c.moveTo(h)
+	h.use(c)
+	s.conversations.noteChange(c, round.now)
+	s.announceTurn(round.now)
+}

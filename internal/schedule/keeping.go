@@ -1,0 +1,76 @@
+package schedule
+
+import (
+	"slices"
+	"time"
+)
+
+// No engine tells how many prompts its cache keeps. This file learns that from turns that return to their home. It assumes that the
+// engine drops the prompt that it has not used for the longest time.
+
+const (
+	// maxUses is the number of conversations whose order is known for each home.
+	maxUses = 64
+	// regrowsIn is the time in which the size of a cache is assumed to double, because a miss may have had another cause.
+	regrowsIn = 30 * time.Minute
+)
+
+// keeping is what is known of the size of an engine's cache for one model, in bytes of prompts.
+type keeping struct {
+	uses    []use   // the last one first
+	held    float64 // the most that the cache has lately been seen to hold
+	keeps   float64 // 0 until the engine has lost a prompt
+	keepsAt time.Time
+	doubts  int // grows with each count of cached tokens that cannot be right
+}
+
+// use is the last prompt of a conversation in an engine.
+type use struct {
+	id    uint32
+	bytes int
+}
+
+func (k *keeping) use(c *conversation) {
+	k.uses = slices.DeleteFunc(k.uses, func(u use) bool { return u.id == c.id })
+	k.uses = slices.Insert(k.uses[:min(len(k.uses), maxUses-1)], 0, use{c.id, c.bytes})
+}
+
+// bytesSince returns how much the cache must hold to have a conversation's last prompt: that prompt, and all later ones.
+func (k *keeping) bytesSince(id uint32) (bytes int) {
+	for _, u := range k.uses {
+		if bytes += u.bytes; u.id == id {
+			break
+		}
+	}
+	return bytes
+}
+
+// size returns how many bytes the cache probably keeps, 0 if no bound is known.
+func (k *keeping) size(now time.Time) float64 {
+	if k.keeps == 0 {
+		return 0
+	}
+	return k.keeps * (1 + now.Sub(k.keepsAt).Seconds()/regrowsIn.Seconds())
+}
+
+// learnHit takes a number of bytes that the cache has held. It reports whether that changes the size.
+func (k *keeping) learnHit(bytes float64, now time.Time) bool {
+	k.held = max(k.held, bytes)
+	if k.keeps == 0 || bytes <= k.size(now) {
+		return false
+	}
+	k.keeps, k.keepsAt = bytes*1.05, now
+	return true
+}
+
+// learnMiss takes a number of bytes that the cache has not held. It reports whether that changes the size.
+func (k *keeping) learnMiss(bytes float64, now time.Time) bool {
+	if k.keeps > 0 && bytes > k.size(now)*1.1 {
+		return false
+	}
+	if k.held > bytes { // one miss does not undo what was seen
+		k.held = (k.held + bytes) / 2 * 0.95
+	}
+	k.keeps, k.keepsAt = max((k.held+bytes)/2, 0.8*bytes), now
+	return true
+}

@@ -1,0 +1,217 @@
+package schedule
+
+import (
+	"encoding/binary"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// A gateway tells the others of its conversations in notes, at the end of its report on slots (report.go). A note has digests and sizes,
+// and no text. It takes no more heartbeats than turns, and no room while no conversation runs. A lost note only makes estimates worse.
+//
+// First come the speeds of four homes: 4 bytes for the place, 1 for prefill and 1 for gap. Each note then has, at these offsets:
+//
+//	 0  place of the home    16  bytes of the prompt    22  turns, with busyBit
+//	 4  id                   18  shared bytes           23  size of the home's cache, if this turn has changed it
+//	 8  tip                  20  growth
+//	12  stem                 21  pause
+
+const (
+	// notesBegin is the entry after which all bytes are notes. Older versions find no name that they know in them.
+	notesBegin = "\xffturns"
+	noteSize   = 4 * entrySize
+	speedsSize = 4 * entrySize
+	busyBit    = 1 << 7
+	maxTurns   = busyBit - 1 // in a note; the count then goes on with firstLap
+	firstLap   = 64
+
+	// toldFor is how long heartbeats repeat the end of a turn.
+	toldFor = 2500 * time.Millisecond
+	// busyFor is how long a turn counts as running after the last note that says so.
+	busyFor = 10 * time.Second
+	// maxFresh is the number of changed conversations that wait for room in a heartbeat.
+	maxFresh = 32
+	// maxHomes bounds the homes that are only known from notes.
+	maxHomes = 4096
+	// tellsFor is how long a gateway that has told of a conversation hears of each turn at once.
+	tellsFor = 5 * time.Minute
+)
+
+var wireOrder = binary.BigEndian
+
+// scale packs a positive number into one byte, in steps of 9 %. Its value is the number that 1 stands for. 0 stands for 0.
+type scale float64
+
+const (
+	secondsScale scale = 1e-6
+	bytesScale   scale = 16
+)
+
+func (least scale) pack(value float64) byte {
+	if value <= 0 {
+		return 0
+	}
+	return byte(min(max(math.Round(8*math.Log2(value/float64(least)))+1, 1), math.MaxUint8))
+}
+
+func (least scale) unpack(b byte) float64 {
+	if b == 0 {
+		return 0
+	}
+	return float64(least) * math.Exp2(float64(b-1)/8)
+}
+
+// promptUnit is the unit of a prompt's size in a note, in bytes.
+const promptUnit = 128
+
+// noteChange has the next heartbeats tell of an own conversation.
+func (all *conversations) noteChange(c *conversation, now time.Time) {
+	c.changedAt = now
+	all.fresh = slices.DeleteFunc(all.fresh, func(other *conversation) bool { return other == c })
+	all.fresh = slices.Insert(all.fresh[:min(len(all.fresh), maxFresh-1)], 0, c)
+}
+
+// announceTurn sends a heartbeat to the gateways that have conversations too. The others can wait for the next one.
+func (s *Scheduler) announceTurn(now time.Time) {
+	tellers := s.conversations.tellers
+	maps.DeleteFunc(tellers, func(_ cluster.NodeID, at time.Time) bool { return now.Sub(at) > tellsFor })
+	if s.deps.Freed != nil && len(tellers) > 0 {
+		s.deps.Freed(slices.Collect(maps.Keys(tellers)))
+	}
+}
+
+// appendNotes fills the rest of a report with notes.
+func (all *conversations) appendNotes(report []byte, now time.Time) []byte {
+	all.fresh = slices.DeleteFunc(all.fresh, func(c *conversation) bool {
+		return !c.own || c.home == nil || c.requests == 0 && now.Sub(c.changedAt) > toldFor
+	})
+	room := (maxEntries*entrySize - len(report) - len(notesBegin) - speedsSize) / noteSize
+	if len(all.fresh) == 0 || room <= 0 {
+		return report
+	}
+	report = all.appendSpeeds(append(report, notesBegin...), now)
+	for _, c := range all.fresh[:min(room, len(all.fresh))] {
+		report = c.appendNote(report)
+	}
+	return report
+}
+
+// appendSpeeds appends the speeds that this gateway has measured. If it knows many homes, they take turns.
+func (all *conversations) appendSpeeds(b []byte, now time.Time) []byte {
+	const count = speedsSize / entrySize
+	for i := range count {
+		if len(all.measured) == 0 {
+			return append(b, make([]byte, speedsSize)...)
+		}
+		h := all.measured[(now.Unix()*count+int64(i))%int64(len(all.measured))]
+		b = append(wireOrder.AppendUint32(b, h.place), secondsScale.pack(h.pair.prefill), secondsScale.pack(h.pair.expectedGap(now)))
+	}
+	return b
+}
+
+func (c *conversation) appendNote(b []byte) []byte {
+	h := c.home
+	for _, n := range [...]uint32{h.place, c.id, c.tip, c.stem} {
+		b = wireOrder.AppendUint32(b, n)
+	}
+	for _, bytes := range [...]int{c.bytes, c.shared} {
+		b = wireOrder.AppendUint16(b, uint16(min(bytes/promptUnit, math.MaxUint16)))
+	}
+	state := byte(c.turns)
+	if c.turns > maxTurns {
+		state = byte(firstLap + c.turns%firstLap)
+	}
+	if c.requests > 0 {
+		state |= busyBit
+	}
+	keeps := 0.0
+	if c.learned {
+		keeps = h.keeps
+	}
+	return append(b, bytesScale.pack(c.growth), secondsScale.pack(c.pause), state, bytesScale.pack(keeps))
+}
+
+// splitReport returns the two parts of a report.
+func splitReport(report string) (slots, notes string) {
+	for i := 0; i < len(report); i += entrySize {
+		if notes, found := strings.CutPrefix(report[i:], notesBegin); found {
+			return report[:i], notes
+		}
+	}
+	return report, ""
+}
+
+// hear takes the notes of another gateway.
+func (all *conversations) hear(from cluster.NodeID, notes string, now time.Time) {
+	if len(notes) < speedsSize {
+		return
+	}
+	all.tellers[from] = now
+	b := []byte(notes)
+	for entry := range slices.Chunk(b[:speedsSize], entrySize) {
+		if h := all.toldHome(entry); h != nil {
+			h.toldSpeed, h.toldAt = speed{prefill: secondsScale.unpack(entry[4]), gap: secondsScale.unpack(entry[5])}, now
+		}
+	}
+	b = b[speedsSize:]
+	for end := len(b) / noteSize * noteSize; end > 0; end -= noteSize { // the oldest first
+		all.hearNote(b[end-noteSize:end], now)
+	}
+}
+
+// toldHome returns the home whose place b begins with. It returns nil if there is none, or the gateway knows too many.
+func (all *conversations) toldHome(b []byte) *home {
+	place := wireOrder.Uint32(b)
+	if place == 0 || all.homes[place] == nil && len(all.homes) >= maxHomes {
+		return nil
+	}
+	return all.homeAt(place)
+}
+
+func (all *conversations) hearNote(note []byte, now time.Time) {
+	h, id, turns := all.toldHome(note), wireOrder.Uint32(note[4:]), int(note[22]&^busyBit)
+	if h == nil || id == 0 || turns == 0 {
+		return
+	}
+	c := all.byID[id]
+	if c == nil {
+		if c = all.add(id, now); c == nil {
+			return
+		}
+	}
+	if c.turns >= firstLap && turns >= firstLap { // the nearest number that gives this note
+		turns = c.turns + (turns-c.turns%firstLap+firstLap/2)%firstLap - firstLap/2
+	}
+	if turns < c.turns || turns == c.turns && c.own {
+		return
+	}
+	isNew := turns > c.turns
+	if isNew || c.home != h {
+		c.marks = marks{tip: wireOrder.Uint32(note[8:]), stem: wireOrder.Uint32(note[12:])}
+		c.bytes, c.growth = int(wireOrder.Uint16(note[16:]))*promptUnit, bytesScale.unpack(note[20])
+		c.shared = max(c.shared, int(wireOrder.Uint16(note[18:]))*promptUnit)
+		c.turns, c.cached, c.pause = turns, c.bytes, secondsScale.unpack(note[21])
+		c.own, c.caller, c.why = false, "", ""
+		c.moveTo(h)
+		h.use(c)
+	}
+	if isNew {
+		all.count(turns, now)
+	}
+	if turns == 1 {
+		c.head = c.stem
+	}
+	if busy := note[22]&busyBit != 0; busy {
+		c.busyUntil, c.idleSince = now.Add(busyFor), now.Add(busyFor)
+	} else if isNew || c.isBusy(now) {
+		c.busyUntil, c.idleSince = time.Time{}, now
+	}
+	if keeps := bytesScale.unpack(note[23]); keeps > 0 {
+		h.keeps, h.keepsAt = keeps, now
+	}
+}
