@@ -78,6 +78,10 @@ type Request struct {
 	Warm bool
 	// Idle lets a Warm request also use an idle node, if loading the model there evicts no other model.
 	Idle bool
+	// Piece marks a part of a large batch of embeddings. It is short, and evicts no model if another engine has its own loaded.
+	Piece bool
+	// Besides has the engines that a Piece does not want. Unlike tried ones, they count when the best context is looked for.
+	Besides []EngineID
 	// Yield cancels a Warm request when another request needs its slot. It must return at once. If it is nil, the
 	// request keeps the slot.
 	Yield func()
@@ -116,6 +120,8 @@ type Lease struct {
 	Target
 	Why     Choice
 	Context LeaseContext
+	// Reading is how long the engine should take to read the whole prompt.
+	Reading time.Duration
 	// Try marks a request beyond the known number of slots. It tests whether the engine serves more at a time, and
 	// may have to wait in the engine.
 	Try bool

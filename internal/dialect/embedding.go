@@ -167,23 +167,17 @@ func (e *embedding) vectorsOf(body rawjson.Value) ([]rawjson.Value, error) {
 	if e.Route == EmbeddingsRoute {
 		list = body.Get("embeddings")
 	}
-	vectors, found := make([]rawjson.Value, e.texts), 0
-	for vector := range list.Elements {
-		at := found
-		if vector.IsObject() {
-			if index := vector.Get("index"); index != nil {
-				at = whole(index)
-			}
-			vector = vector.Get("embedding")
-		}
-		if at >= len(vectors) || vectors[at] != nil || !vector.HasElements() {
-			return nil, fmt.Errorf("vector %d is empty, or belongs to no text", found)
-		}
-		vectors[at] = vector
-		found++
+	vectors, err := inOrder(list, e.texts)
+	if err != nil {
+		return nil, err
 	}
-	if found < e.texts {
-		return nil, fmt.Errorf("%d vectors for %d texts", found, e.texts)
+	for i := range vectors {
+		if vectors[i].IsObject() {
+			vectors[i] = vectors[i].Get("embedding")
+		}
+		if !vectors[i].HasElements() {
+			return nil, fmt.Errorf("vector %d is empty, or no list", i)
+		}
 	}
 	return vectors, nil
 }

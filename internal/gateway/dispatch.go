@@ -40,6 +40,9 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 		return err
 	}
 	g.budget.earn()
+	if err := g.serveInPieces(x, req); !errors.Is(err, errWhole) {
+		return err
+	}
 	lease, err := g.chooseWithinLimits(x, req)
 	if err != nil {
 		return err

@@ -17,6 +17,7 @@
 //   - attempt.go, judge.go: one node is asked, and its response judged.
 //   - translate.go: an engine that lacks the client's route gets the request in another form.
 //   - context.go, cut.go: a long prompt stays whole, or the client hears that it was cut.
+//   - batch.go: a large batch of embeddings goes to all engines with its model, in pieces.
 //   - watch.go, hedge.go: a second node is asked while the first is silent.
 //   - deliver.go, stream.go: the response goes to the client. alive.go gives a silent stream signs of life.
 //   - resume.go, continuation.go, splice.go, joint.go: another node goes on with a broken stream.
@@ -142,6 +143,8 @@ type Deps struct {
 	// Cut is told of each prompt that an engine has cut because no machine had room for it: its CanonicalModel, about how many tokens
 	// it has, and the context. It may be nil.
 	Cut func(model string, tokens, context int)
+	// Scratch is a folder for files that last as long as a request.
+	Scratch string
 	// Stopping tells whether the node is shutting down and takes no new requests.
 	Stopping func() bool
 	// LogRequests logs each prompt at level info instead of debug.
@@ -170,6 +173,8 @@ type Gateway struct {
 	requests *requests
 	drains   drains
 	fitted   fitted
+	paces    paces
+	filed    atomic.Int64 // bytes of vectors in files
 	outages  atomic.Pointer[outages]
 	shown    sync.Map     // resume.Facts by a model's digest
 	seed     maphash.Seed // for hashes that stay in this process

@@ -55,7 +55,7 @@ func (g *Gateway) local(x *exchange) {
 			return
 		}
 	}
-	req.local = true
+	req.local, req.Piece = true, x.r.Header.Get(pieceHeader) != ""
 	if why := whyProtected(own, req); why != "" {
 		refusePeer(x, why)
 		return

@@ -95,6 +95,9 @@ func (g *Gateway) carry(to cluster.Target, r *http.Request) (*http.Response, err
 		return g.deps.Engines.RoundTrip(r)
 	}
 	r.URL.Host = string(id.Node)
+	if of := cluster.RequestOf(r.Context()); of != nil && of.Piece {
+		r.Header[pieceHeader] = []string{"1"}
+	}
 	if id.Name != "" {
 		r.Header[engineHeader] = []string{id.Name}
 	}

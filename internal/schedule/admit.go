@@ -36,7 +36,7 @@ func (s *Scheduler) Admit(r *cluster.Request, engine cluster.Target, try bool) (
 	o := s.newOffer(round, replicas[own], r)
 	typical, holders := typicalSpeeds([]offer{o})
 	s.estimate(round, &o, r, &typical, holders, true)
-	if o.free || try && o.probe {
+	if o.free || try && o.probe || o.waitsOnlyForPieces(r) {
 		return s.startAttempt(round, &o, r, true), cluster.Slots{}
 	}
 	o.state.reclaimSlots()

@@ -96,6 +96,9 @@ func (s *Scheduler) choose(round *round, r *cluster.Request, since time.Time, of
 		}
 		return &offers[0]
 	}
+	if r.Piece && (r.Warm || len(r.Besides) > 0) {
+		return choosePiece(offers, r)
+	}
 	if s.settings.Load().Policy == Weighted && !r.Loads && !r.Urgent && !r.Warm {
 		return s.drawByWeight(offers)
 	}
@@ -188,7 +191,8 @@ func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Request) *cluste
 	lease := s.startAttempt(round, o, r, false)
 	lease.Stays = o.settles
 	lease.Why, lease.Context = why, s.leaseContext(o, r)
-	lease.Returns = !r.Loads && !r.Unloads && !r.Urgent && !r.Warm
+	lease.Reading = o.reading(r, round.now)
+	lease.Returns = r.Piece || !r.Loads && !r.Unloads && !r.Urgent && !r.Warm
 	s.allowOverflow(round, lease, o, r)
 	return lease
 }
@@ -260,7 +264,7 @@ func (s *Scheduler) finishAttempt(a *attempt, o cluster.Outcome) {
 		a.endLoad(now, viewLag)
 		a.pair.forgetPrompt(a.r.Prefix)
 	case cluster.Answered:
-		worked := o.First > 0 // otherwise the engine refused the request for a reason in the request
+		worked := o.First > 0 && !a.r.Piece // without a first token, the engine refused the request for a reason in the request
 		if worked && !a.foreign {
 			s.learn(a, o, now)
 		}

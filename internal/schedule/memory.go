@@ -254,6 +254,8 @@ func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Request, loadedEl
 		inUse = inUse || running || wanted > 0
 	}
 	switch waited := waitedBy[own]; {
+	case r.Piece && loadedElsewhere:
+		return false
 	case r.Loads, r.Urgent, !sure:
 		return true
 	case only: // no other node can serve the request: models take turns

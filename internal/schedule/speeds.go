@@ -91,7 +91,7 @@ func (a *attempt) writing(o cluster.Outcome, now time.Time) (tokens, took float6
 func (a *attempt) learnFromAbandoned(o cluster.Outcome, now time.Time) {
 	p := a.pair
 	switch {
-	case a.r.Loads || a.foreign:
+	case a.r.Loads || a.foreign || a.r.Piece:
 	case o.MeanGap > 0 && o.OutputTokens >= 5:
 		p.learnGap(boundedSeconds(o.MeanGap) / math.Sqrt(a.meanRequests(now)))
 		p.answeredAt, p.gaveUpAfter = now, 0

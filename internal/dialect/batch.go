@@ -1,0 +1,212 @@
+package dialect
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
+
+const (
+	// maxBatchTexts is the greatest number of texts in a Batch.
+	maxBatchTexts = 1 << 20
+	// maxBesideTexts bounds the bytes of a request beside its texts, and of a response beside its vectors.
+	maxBesideTexts = 64 << 10
+)
+
+// Batch is a request for the embeddings of several texts, each of which an engine embeds by itself. Batch cuts the request into
+// pieces, and joins their responses into the one that a single engine would have given. It never decodes a text or a vector.
+type Batch struct {
+	list  string        // the name of the response's list of vectors
+	frame []byte        // the request without its texts
+	input rawjson.Value // the texts, in the request's memory
+	ends  []int32       // where each text ends in input
+
+	answer []byte         // the first response, without its vectors
+	counts map[string]int // of tokens, by their names
+	load   time.Duration  // the longest load_duration
+}
+
+// ReadBatch returns nil for a request that must stay whole.
+func ReadBatch(route string, text []byte) *Batch {
+	b := &Batch{list: "embeddings", counts: map[string]int{}}
+	if route == EmbeddingsRoute {
+		b.list = "data"
+	} else if route != EmbedRoute {
+		return nil
+	}
+	body, _, _ := rawjson.First(text) // nil if it is no JSON
+	for key, value := range body.Members {
+		switch {
+		case key.Is("input") && b.input == nil:
+			b.input = value
+		case key.Matches("input"): // engines differ in which one they read
+			return nil
+		case value.HasElements(): // an unknown list may have an entry for each text
+			return nil
+		case key.Matches("encoding_format") && !isJSONEncoding(value):
+			return nil
+		}
+	}
+	if len(text)-len(b.input) > maxBesideTexts || !b.findTexts() {
+		return nil
+	}
+	b.frame = rawjson.With(text, rawjson.Field{Name: "input", Value: rawjson.Literal("[]")}).Bytes()
+	return b
+}
+
+func isJSONEncoding(format rawjson.Value) bool {
+	return format.IsEmpty() || format.Inside().Matches("float") || format.Inside().Matches("base64")
+}
+
+// findTexts reports whether the input is a list of strings, or of lists of tokens. A list with a number in it is one text.
+func (b *Batch) findTexts() bool {
+	var kind byte
+	texts := 0
+	for text := range b.input.Elements {
+		if texts++; kind == 0 {
+			kind = text[0]
+		}
+		if text[0] != kind || !text.IsString() && !text.IsArray() {
+			return false
+		}
+	}
+	if texts < 2 || texts > maxBatchTexts || len(b.input) > math.MaxInt32 {
+		return false
+	}
+	b.ends = make([]int32, 0, texts)
+	for text := range b.input.Elements {
+		b.ends = append(b.ends, int32(rawjson.Offset(b.input, text)+len(text)))
+	}
+	return true
+}
+
+// Len returns the number of texts.
+func (b *Batch) Len() int { return len(b.ends) }
+
+// Bytes returns about the length of the texts from one index up to, but without, another.
+func (b *Batch) Bytes(from, to int) int { return b.start(to) - b.start(from) }
+
+// start returns the place behind the text before the given one.
+func (b *Batch) start(text int) int {
+	if text == 0 {
+		return 0
+	}
+	return int(b.ends[text-1])
+}
+
+// Piece returns the request for the texts from one index up to, but without, another.
+func (b *Batch) Piece(from, to int) []byte {
+	texts := b.input[b.start(from):b.start(to)]
+	texts = texts[rawjson.Space(texts, 0)+1:] // behind the bracket or comma
+	return rawjson.With(b.frame, rawjson.Field{Name: "input", Value: rawjson.Pieces{[]byte("["), texts, []byte("]")}}).Bytes()
+}
+
+// Embedded is the response to a piece.
+type Embedded struct {
+	// Vectors has the entries of the joined response's list, in the order of the texts. A comma precedes each but the batch's first.
+	Vectors []byte
+	frame   []byte // the response without its vectors
+}
+
+// ReadPiece reads the response to a piece, and keeps nothing of its memory. It may be called beside any other method.
+func (b *Batch) ReadPiece(text []byte, from, to int) (Embedded, error) {
+	body, _, err := rawjson.First(text)
+	if err != nil {
+		return Embedded{}, err
+	}
+	list := body.Get(b.list)
+	if len(body)-len(list) > maxBesideTexts {
+		return Embedded{}, errors.New("the response has much more than vectors")
+	}
+	entries, err := inOrder(list, to-from)
+	if err != nil {
+		return Embedded{}, err
+	}
+	vectors := make([]byte, 0, len(list)+len(entries)*len(strconv.Itoa(maxBatchTexts)))
+	for i, entry := range entries {
+		if from+i > 0 {
+			vectors = append(vectors, ',')
+		}
+		if !entry.IsObject() {
+			vectors = append(vectors, entry...)
+			continue
+		}
+		for _, part := range rawjson.With(entry, numberField("index", int64(from+i))) {
+			vectors = append(vectors, part...)
+		}
+	}
+	at := rawjson.Offset(body, list)
+	return Embedded{Vectors: vectors, frame: slices.Concat(body[:at], []byte("[]"), body[at+len(list):])}, nil
+}
+
+// inOrder returns one entry of a response's list for each text, in the order of the texts.
+func inOrder(list rawjson.Value, texts int) ([]rawjson.Value, error) {
+	entries, found := make([]rawjson.Value, texts), 0
+	for entry := range list.Elements {
+		at := found
+		if index := entry.Get("index"); index != nil {
+			at = whole(index)
+		}
+		if at >= texts || entries[at] != nil || entry.IsEmpty() {
+			return nil, fmt.Errorf("vector %d is empty, or belongs to no text", found)
+		}
+		entries[at] = entry
+		found++
+	}
+	if found < texts {
+		return nil, fmt.Errorf("%d vectors for %d texts", found, texts)
+	}
+	return entries, nil
+}
+
+// Add counts the tokens of a piece. Each text must be counted once.
+func (b *Batch) Add(e Embedded) {
+	if b.answer == nil {
+		b.answer = e.frame
+	}
+	body, _, _ := rawjson.First(e.frame) // it was read before
+	load, _ := body.Get("load_duration").Number()
+	b.load = max(b.load, time.Duration(min(load, float64(24*time.Hour))))
+	b.counts["prompt_eval_count"] += whole(body.Get("prompt_eval_count"))
+	for _, name := range usageCounts {
+		b.counts[name] += whole(body.Get("usage").Get(name))
+	}
+}
+
+var usageCounts = []string{"prompt_tokens", "total_tokens"}
+
+// Tokens returns the number of tokens in the added pieces, 0 if the engines do not tell it.
+func (b *Batch) Tokens() int { return max(b.counts["prompt_eval_count"], b.counts["prompt_tokens"]) }
+
+// Around returns the joined response before and behind the vectors of all pieces. took is the time of the whole batch.
+func (b *Batch) Around(took time.Duration) (before, behind []byte) {
+	body, _, _ := rawjson.First(b.answer) // it was read before
+	var fields, usage []rawjson.Field
+	set := func(fields *[]rawjson.Field, in rawjson.Value, name string, n int64) {
+		if in.Get(name) != nil {
+			*fields = append(*fields, numberField(name, n))
+		}
+	}
+	set(&fields, body, "total_duration", int64(took))
+	set(&fields, body, "load_duration", int64(b.load))
+	set(&fields, body, "prompt_eval_count", int64(b.counts["prompt_eval_count"]))
+	for _, name := range usageCounts {
+		set(&usage, body.Get("usage"), name, int64(b.counts[name]))
+	}
+	if usage != nil {
+		fields = append(fields, rawjson.Field{Name: "usage", Value: rawjson.With(body.Get("usage"), usage...)})
+	}
+	text := rawjson.With(b.answer, fields...).Bytes()
+	body, _, _ = rawjson.First(text)
+	at := rawjson.Offset(text, body.Get(b.list)) + len("[")
+	return text[:at], text[at:]
+}
+
+func numberField(name string, n int64) rawjson.Field {
+	return rawjson.Field{Name: name, Value: rawjson.Literal(strconv.FormatInt(n, 10))}
+}

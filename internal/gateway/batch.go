@@ -1,0 +1,267 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"math"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
+)
+
+// A large batch of embeddings is cut into pieces. Each engine with the same model gets one piece at a time, and each piece has its own
+// lease. So a search query waits for one piece, and not for the batch.
+//
+//   - batch.go: the loop that gives out pieces and takes their results.
+//   - batch_lease.go: how a piece gets an engine.
+//   - batch_plan.go, batch_pace.go: which texts an engine gets, by its measured pace.
+//   - batch_piece.go: one piece at one engine.
+//   - batch_vectors.go: the vectors wait until all are there, because the last piece may still turn the response into an error.
+
+const (
+	// leastBatch is the weight below which a request stays whole: 16 KiB of text, or 64 very short texts.
+	leastBatch = 16 << 10
+	// batchTick is the time between two looks for a free engine, and for a piece that is late.
+	batchTick = 25 * time.Millisecond
+	// awayAfterFailure is how long an engine gets no piece of a batch after it has failed with one.
+	awayAfterFailure = 30 * time.Second
+	// maxPieceErrors is how many engines may answer a text with a server error. The text may be the cause.
+	maxPieceErrors = 2
+	// maxPieceLosses is how often a text may be lost in another way, before the request is served whole.
+	maxPieceLosses = 8
+)
+
+// batch is a request for embeddings that is served in pieces. Only the goroutine of its exchange uses it.
+type batch struct {
+	g     *Gateway
+	x     *exchange
+	req   *request
+	ctx   context.Context // ends with the batch
+	texts *dialect.Batch
+
+	needs   cluster.Request // what each piece asks of the scheduler
+	began   time.Time       // when the first piece was sent
+	open    []span          // the texts that no engine has, those to send first at the end
+	running []*piece
+	ended   chan *piece
+	waiter  *waiter                        // nil if the batch is not in the scheduler's queue
+	away    map[cluster.EngineID]time.Time // until when engines get no piece
+	refusal *answer                        // the last failure, if it was an engine's response
+
+	vectors  vectors
+	header   http.Header              // of the first good response
+	embedded map[cluster.EngineID]int // number of texts
+	most     cluster.Target           // the engine that has embedded most
+}
+
+// errWhole says that a request is to be served whole. The client has received nothing.
+var errWhole = errors.New("the request is not served in pieces")
+
+// serveInPieces is serve for a large batch. It returns errWhole for other requests, and if pieces do not work.
+func (g *Gateway) serveInPieces(x *exchange, req *request) error {
+	if !req.mayBeBatch() || len(g.deps.View().Holders(req.Key())) == 0 {
+		return errWhole
+	}
+	texts := dialect.ReadBatch(req.Path, req.text)
+	if texts == nil {
+		return errWhole
+	}
+	ctx, cancel := context.WithCancel(x.ctx)
+	defer cancel()
+	b := &batch{
+		g: g, x: x, req: req, ctx: ctx, texts: texts, needs: req.Request, open: []span{{to: texts.Len()}}, ended: make(chan *piece),
+		away: map[cluster.EngineID]time.Time{}, embedded: map[cluster.EngineID]int{}, vectors: vectors{g: g, memory: loan{of: &g.bodies}},
+	}
+	if b.weight(b.open[0]) < leastBatch || b.plan().isBetterWhole() {
+		return errWhole
+	}
+	b.needs.Piece, b.needs.Prefix, b.needs.Leaving = true, nil, cluster.Stays
+	b.needs.PromptBytes = min(req.PromptBytes, leastBatch) // a piece is cut only when its engine is known
+	defer b.vectors.close()
+	defer func() { b.refusal.close() }()
+	err := b.run()
+	b.stop()
+	return b.respond(err)
+}
+
+// mayBeBatch tells whether a request is worth a closer look. With keep_alive 0, each piece would load the model again.
+func (req *request) mayBeBatch() bool {
+	if !req.embeds() || req.malformed || req.unload || req.only != nil {
+		return false
+	}
+	several := req.PromptBytes > req.LongestInput+len("[ ]")
+	return several && req.Leaving != cluster.LeavesIfTried && !cluster.CloudModel(req.Key())
+}
+
+// errRefused says that the client is to get the response in batch.refusal.
+var errRefused = errors.New("an engine has refused a piece")
+
+// run returns nil when each text has its vector.
+func (b *batch) run() error {
+	tick := time.NewTicker(batchTick)
+	defer tick.Stop()
+	for b.vectors.texts < b.texts.Len() {
+		err := b.findEngines()
+		if err != nil {
+			return err
+		}
+		select {
+		case p := <-b.ended:
+			err = b.take(p)
+		case lease := <-b.waiter.granted():
+			b.useGranted(lease)
+		case <-tick.C:
+		case <-b.ctx.Done():
+			err = context.Cause(b.ctx)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// take ends a piece. It returns an error if that ends the batch.
+func (b *batch) take(p *piece) error {
+	b.running = slices.DeleteFunc(b.running, func(other *piece) bool { return other == p })
+	if p.overtaken || b.ctx.Err() != nil {
+		p.close()
+		b.g.metrics.abandoned.Inc()
+		return context.Cause(b.ctx)
+	}
+	if p.err != nil || p.answer.resp.StatusCode != http.StatusOK {
+		return b.takeFailure(p)
+	}
+	defer p.close()
+	b.g.metrics.answered.Inc()
+	b.g.paces.learn(p.lease.ID(), b.req.Key(), p.measured())
+	if twin := p.twin; twin != nil {
+		twin.overtaken = true
+		twin.cancel()
+		b.g.paces.learnAtLeast(twin.lease.ID(), b.req.Key(), measurement{twin.weight, time.Since(twin.sent), twin.cold()})
+	}
+	b.noteAnswer(p)
+	b.texts.Add(p.embedded)
+	if err := b.vectors.add(p.span, p.embedded.Vectors); err != nil {
+		b.g.deps.Log.Warn("a batch is sent again as a whole", "id", b.x.id, "why", err)
+		return errWhole
+	}
+	return nil
+}
+
+// noteAnswer keeps what the client's headers say of a good response.
+func (b *batch) noteAnswer(p *piece) {
+	id := p.lease.ID()
+	if b.header == nil {
+		b.header, b.most = p.answer.resp.Header, p.lease.Target
+		b.x.nameDropped(p.answer.dropped)
+	}
+	if b.embedded[id] += p.to - p.from; b.embedded[id] > b.embedded[b.most.ID()] {
+		b.most = p.lease.Target
+	}
+	b.x.noteCut(b.req, p.answer)
+}
+
+// takeFailure puts the texts of a piece back, unless no other engine would do better.
+func (b *batch) takeFailure(p *piece) (err error) {
+	b.refusal.close()
+	b.refusal = nil
+	var less lessContextError
+	switch {
+	case errors.Is(p.err, errWhole):
+		err = errWhole
+	case errors.As(p.err, &less):
+		b.needs.Exceeds = max(b.needs.Exceeds, less.exceeds)
+	case hadNoSlot(p.err):
+	default:
+		err = b.blame(p)
+	}
+	if b.refusal == nil {
+		p.close()
+	}
+	if p.twin != nil {
+		p.twin.twin = nil
+	} else {
+		b.open = append(b.open, p.span)
+	}
+	return err
+}
+
+// blame keeps an engine away that has failed with a piece. It returns an error if no other engine is to try.
+func (b *batch) blame(p *piece) error {
+	verdict, why := judge(p.req, p.answer, p.err)
+	if p.err == nil {
+		b.refusal = p.answer
+	}
+	away := awayAfterFailure
+	switch {
+	case verdict == tryLarger:
+		away = math.MaxInt64
+		if p.answer != nil && p.answer.context > 0 {
+			b.needs.Exceeds = max(b.needs.Exceeds, p.answer.context)
+			b.needs.MinContext = max(b.needs.MinContext, p.answer.context+1)
+		}
+	case verdict == tryIfFree || errors.As(p.err, new(runnerError)):
+		p.errors++
+	case verdict == tryAnother:
+		p.losses++
+	}
+	if p.err == nil && (verdict == accept || p.errors >= maxPieceErrors) {
+		return errRefused
+	}
+	b.away[p.lease.ID()] = time.Now().Add(away)
+	b.g.metrics.failed.Inc()
+	b.g.deps.Log.Info("a piece of a batch has failed", "id", b.x.id, "failed", p.lease.Name(), "texts", p.to-p.from, "why", why)
+	switch {
+	case p.errors >= maxPieceErrors:
+		return b.g.allFailed(p.req, p.err, p.lease.Target)
+	case p.losses >= maxPieceLosses:
+		return errWhole
+	}
+	return nil
+}
+
+// stop ends the pieces that still run.
+func (b *batch) stop() {
+	b.leaveQueue()
+	for _, p := range b.running {
+		p.cancel()
+	}
+	for range b.running {
+		(<-b.ended).close()
+		b.g.metrics.abandoned.Inc()
+	}
+}
+
+// respond answers the client after run has returned an error or nil. If it returns an error, the client has received nothing.
+func (b *batch) respond(err error) error {
+	x := b.x
+	switch over := contextError(x.ctx); {
+	case over != nil:
+		x.spent.worked.Store(!b.began.IsZero())
+		return over
+	case errors.Is(err, errRefused):
+		b.g.metrics.answered.Inc()
+		b.g.deliver(x, b.req, b.refusal)
+		return nil
+	case err != nil:
+		x.w.Header().Del(droppedHeader)
+		return err
+	}
+	x.spent.worked.Store(true)
+	x.spent.set(b.texts.Tokens(), 0)
+	b.g.book(x)
+	x.progress.at(b.most)
+	x.progress.first.Store(int64(time.Since(x.began)))
+	x.node = b.most.Name()
+	header := x.w.Header()
+	copyHeader(header, b.header)
+	nameEngine(header, b.most)
+	header["X-Request-Id"] = []string{x.id}
+	before, behind := b.texts.Around(time.Since(b.began))
+	b.vectors.send(x, before, behind)
+	return nil
+}

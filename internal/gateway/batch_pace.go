@@ -1,0 +1,137 @@
+package gateway
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const (
+	// A piece takes about pieceTime, which is how long a search query may wait for it. The last pieces of a batch take less, down to
+	// leastPieceTime. Both are in seconds.
+	pieceTime      = 0.5
+	leastPieceTime = 0.05
+	// overheads is how many times its overhead a piece takes at least. Each request may cost a far link's round trip, or a load of the model.
+	// An engine that works alone gains no speed from pieces, and must lose little.
+	overheads, overheadsAlone = 10, 30
+	// firstPiece is the weight of a piece for an engine of unknown pace. No later one has more than pieceGrowth times the largest so far.
+	firstPiece  = 2 << 10
+	pieceGrowth = 8
+	// paceLasts is how long a pace counts without a measurement. An engine that seems slow gets no short batches, and could not correct that.
+	paceLasts = 5 * time.Minute
+)
+
+// measurement is the time that an engine took for a piece.
+type measurement struct {
+	weight float64
+	took   time.Duration
+	cold   bool // the engine had to load the model first
+}
+
+// pace says how fast an engine embeds with a model: a piece takes an overhead, and a time that grows with its weight. The zero value is unknown.
+type pace struct {
+	quickest     measurement
+	largest      float64 // weight
+	overhead     float64 // seconds
+	weight, work float64 // sums over the last pieces, in which the newer ones count more; work is in seconds, without the overhead
+	wasCold      bool
+	unproven     bool // the engine has not ended a piece yet, and may be much slower
+	at           time.Time
+}
+
+func (p pace) known() bool { return p.work > 0 }
+
+// rate returns the weight that the engine embeds in a second.
+func (p pace) rate() float64 { return p.weight / p.work }
+
+// seconds returns the expected time for a piece, 0 if the pace is unknown.
+func (p pace) seconds(weight float64) float64 {
+	if !p.known() {
+		return 0
+	}
+	return p.overhead + weight/p.rate()
+}
+
+// size returns the weight of the engine's next piece. share is its part of the texts that are left.
+func (p pace) size(share float64, alone bool) float64 {
+	if !p.known() {
+		return firstPiece
+	}
+	least := max(leastPieceTime, overheads*p.overhead) * p.rate()
+	if alone {
+		least = max(least, overheadsAlone*p.overhead*p.rate())
+	}
+	most := pieceTime * p.rate()
+	if p.largest < 2*p.quickest.weight { // only pieces of different sizes show the overhead
+		most = max(most, 3*p.quickest.weight)
+	}
+	return min(max(min(share, most), least), pieceGrowth*p.largest)
+}
+
+// learn ignores a first load, but not an engine that loads the model for each piece.
+func (p *pace) learn(m measurement) {
+	firstLoad := m.cold && !p.wasCold
+	if p.wasCold = m.cold; firstLoad {
+		return
+	}
+	m.took, p.unproven = max(m.took, time.Microsecond), false
+	if !p.known() || m.took < p.quickest.took {
+		p.quickest = m
+	}
+	least, took := p.quickest.took.Seconds(), m.took.Seconds()
+	if m.weight >= 2*p.quickest.weight {
+		perWeight := (took - least) / (m.weight - p.quickest.weight)
+		p.overhead = max(0, least-perWeight*p.quickest.weight)
+	}
+	p.overhead, p.largest = min(p.overhead, least), max(p.largest, m.weight)
+	p.weight, p.work = p.weight/2+m.weight, p.work/2+max(took-p.overhead, took/overheads)
+}
+
+// paces has the pace of each engine with each model, from the batches of this gateway.
+type paces struct {
+	mu  sync.Mutex
+	all map[paceKey]pace
+}
+
+type paceKey struct {
+	engine cluster.EngineID
+	model  string
+}
+
+func (s *paces) of(engine cluster.EngineID, model string) pace {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if p := s.all[paceKey{engine, model}]; time.Since(p.at) < paceLasts {
+		return p
+	}
+	return pace{}
+}
+
+func (s *paces) learn(engine cluster.EngineID, model string, m measurement) {
+	s.update(paceKey{engine, model}, func(p *pace) { p.learn(m) })
+}
+
+// learnAtLeast takes a piece that would have taken even longer.
+func (s *paces) learnAtLeast(engine cluster.EngineID, model string, m measurement) {
+	s.update(paceKey{engine, model}, func(p *pace) {
+		if unproven := p.unproven || !p.known(); !m.cold && m.took.Seconds() > p.seconds(m.weight) {
+			p.learn(m)
+			p.unproven = unproven
+		}
+	})
+}
+
+func (s *paces) update(key paceKey, change func(*pace)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.all == nil {
+		s.all = map[paceKey]pace{}
+	}
+	maps.DeleteFunc(s.all, func(_ paceKey, p pace) bool { return time.Since(p.at) >= paceLasts })
+	p := s.all[key]
+	change(&p)
+	p.at = time.Now()
+	s.all[key] = p
+}
