@@ -245,7 +245,8 @@ gateway:
     # floor is the shortest silence between two tokens that counts, however regular the stream was. Default 1.5s.
     floor: 1.5s
 
-    # ceiling is the silence that always counts, also before the first token. Default 10s.
+    # ceiling is the silence that counts, also before the first token. An engine gets more time to read a long prompt, and three
+    # times as much where it may be writing a tool call. Default 10s.
     ceiling: 10s
 
   # queue limits the requests that wait for an engine. Takes effect at once.

@@ -94,8 +94,7 @@ func (g *Gateway) attempt(ctx context.Context, x *exchange, req *request, lease 
 	a.watch.waitBegins()
 	ctx = g.traceAttempt(ctx, req, a)
 	if hedged && req.mayHedge() {
-		var failed []cluster.EngineID
-		g.watchSilence(a, func(yield func()) hedge { return g.hedgeRequest(x, req, lease, &failed, yield) })
+		g.watchRequest(req, a)
 	}
 	err := g.begin(ctx, x, req, a)
 	if a.watch.overtaken() || err != nil || !a.usable() {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -53,8 +54,8 @@ func (g *Gateway) hedgeRequest(x *exchange, req *request, first *cluster.Lease, 
 
 // hedgeStream returns a hedge for a stream whose engine is silent in the middle. The hedge works on a copy of the stream,
 // since the first engine may go on meanwhile.
-func (s *stream) hedgeStream(a *answer, yield func()) hedge {
-	if s.g.cfg().Resume.Attempts == 0 || s.tooLong || s.pauses(a) && !s.g.unresponsive(a.target) {
+func (s *stream) hedgeStream(a *answer, silent time.Duration, yield func()) hedge {
+	if s.g.cfg().Resume.Attempts == 0 || s.tooLong {
 		return nil
 	}
 	if s.tracker.Finished() {
@@ -67,7 +68,55 @@ func (s *stream) hedgeStream(a *answer, yield func()) hedge {
 	if lease == nil {
 		return nil
 	}
+	if s.pauses(a) && !s.g.unresponsive(a.target) {
+		mayEnd := silent >= s.longestPause()
+		return func(ctx context.Context) (*rest, error) { return t.outrun(ctx, lease, mayEnd) }
+	}
 	return func(ctx context.Context) (*rest, error) { return t.takeOver(ctx, lease) }
+}
+
+// errOnlyEnds says that a hedge would end an answer at the very place where its engine pauses.
+var errOnlyEnds = errors.New("it has nothing to add, and the first engine may be writing a tool call")
+
+// outrun is takeOver beside an engine that may be working in silence. A token of the other node proves nothing then. So outrun returns
+// when that node has got through the pause itself. Only with mayEnd is it enough to end the answer.
+func (s *stream) outrun(ctx context.Context, lease *cluster.Lease, mayEnd bool) (*rest, error) {
+	next, err := s.continueOn(ctx, lease, false)
+	if err != nil {
+		return nil, err
+	}
+	adds := false
+	if next.method != resume.Finish {
+		adds, err = s.readThroughPause(next)
+	}
+	if err == nil && !adds && !mayEnd {
+		err = errOnlyEnds
+	}
+	if err != nil {
+		next.drop()
+		return nil, err
+	}
+	return next, nil
+}
+
+// readThroughPause reads a rest up to the end of its pause, or until its buffer is half full. It reports whether the rest has more for the
+// client than an end.
+func (s *stream) readThroughPause(next *rest) (adds bool, err error) {
+	caughtUp, repeat := next.method != resume.Replay || s.fold != nil, dialect.NewRepeat(s.text, s.thinking)
+	err = next.readUntil(func(e dialect.Event) (bool, error) {
+		if !caughtUp {
+			more, same := repeat.Follow(e)
+			if !same {
+				return false, errDiverged
+			}
+			if caughtUp = more; !more {
+				return false, nil
+			}
+		}
+		adds = adds || e.Tool || len(e.Text)+len(e.Thinking) > 0
+		return s.endsPause(e) || next.n > maxRecord/2, nil
+	})
+	return adds, err
 }
 
 // takeOver lets a node go on with an answer that another node still writes. It returns when the node has sent something that

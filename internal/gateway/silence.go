@@ -13,7 +13,8 @@ import (
 type Stall struct {
 	// Floor is the shortest silence between two tokens that counts, however regular the stream was. Default 1.5s.
 	Floor time.Duration `yaml:"floor"`
-	// Ceiling is the silence that always counts, also before the first token. Default 10s.
+	// Ceiling is the silence that counts, also before the first token. An engine gets more time to read a long prompt, and three
+	// times as much where it may be writing a tool call. Default 10s.
 	Ceiling time.Duration `yaml:"ceiling"`
 }
 
@@ -27,14 +28,14 @@ func (s Stall) Validate() error {
 	return nil
 }
 
-// watchSilence lets another engine answer when this one is silent. find leases that engine.
-func (g *Gateway) watchSilence(a *answer, find func(yield func()) hedge) {
+// watchSilence lets another engine answer when this one is silent.
+func (g *Gateway) watchSilence(a *answer, second secondEngine) {
 	stall := g.cfg().Stall
 	if a.lease.Overflow != nil {
 		stall.Ceiling = min(stall.Ceiling, a.lease.OverflowAfter)
 	}
 	a.watch.start(watched{
-		x: a.x, floor: stall.Floor, findHedge: find, slow: a.lease.Slow, cancel: a.cancel,
+		x: a.x, floor: stall.Floor, secondEngine: second, slow: a.lease.Slow, cancel: a.cancel,
 		responds: func() bool { return !g.unresponsive(a.target) },
 		failed: func(err error) {
 			g.deps.Log.Debug("another node does not go on with a silent answer", "id", a.x.id, "silent", a.target.Name(), "why", err)
@@ -44,7 +45,61 @@ func (g *Gateway) watchSilence(a *answer, find func(yield func()) hedge) {
 
 // watchSilence lets another engine go on with the stream when this one is silent.
 func (s *stream) watchSilence(a *answer) {
-	s.g.watchSilence(a, func(yield func()) hedge { return s.hedgeStream(a, yield) })
+	s.g.watchSilence(a, secondEngine{
+		findHedge: func(silent time.Duration, yield func()) hedge { return s.hedgeStream(a, silent, yield) },
+		working:   func() time.Duration { return s.working(a) },
+	})
+}
+
+// watchRequest lets another engine answer a request when this one does not begin.
+func (g *Gateway) watchRequest(req *request, a *answer) {
+	var failed []cluster.EngineID
+	g.watchSilence(a, secondEngine{
+		findHedge: func(_ time.Duration, yield func()) hedge { return g.hedgeRequest(a.x, req, a.lease, &failed, yield) },
+		working:   func() time.Duration { return g.beforeFirstToken(req, a) },
+	})
+}
+
+const (
+	// readingMargin allows for an engine that reads a long prompt more slowly than the short ones from which its speed is known.
+	readingMargin = 3
+	// pauseMargin is how many times Stall.Ceiling an engine may pause before another one is asked.
+	pauseMargin = 3
+)
+
+// beforeFirstToken returns how long a healthy engine may need for the first token. The answer may begin with a tool call.
+func (g *Gateway) beforeFirstToken(req *request, a *answer) time.Duration {
+	if a.lease.Overflow != nil { // the request may be waiting inside the engine, and the reserve has its own time
+		return 0
+	}
+	reading := readingMargin * a.lease.Reading
+	if req.tools && req.holdsCallsOn(a.target.Engine) {
+		return reading + pauseMargin*g.cfg().Stall.Ceiling
+	}
+	return reading
+}
+
+// working returns how long a healthy engine may be silent at this place of the stream, 0 if it writes token by token.
+func (s *stream) working(a *answer) time.Duration {
+	switch {
+	case a.outcome.First == 0:
+		return s.g.beforeFirstToken(s.req, a)
+	case !s.pauses(a) || s.tracker.Finished():
+		return 0
+	case s.toolDone && s.fold == nil: // another engine could only end the turn, without the call that this one may be writing
+		return s.longestPause()
+	}
+	return pauseMargin * s.g.cfg().Stall.Ceiling
+}
+
+// longestPause returns the silence after which an answer may end without the tool call that its engine might still be writing.
+func (s *stream) longestPause() time.Duration {
+	const least, longestCall = 10 * time.Minute, 16 << 10 // tokens
+	gap := 100 * time.Millisecond                         // of a slow engine
+	if s.gaps.n >= minGaps {
+		gap = s.gaps.mean()
+	}
+	return max(least, longestCall*gap)
 }
 
 // gaps are the silences between the tokens of a stream.
@@ -82,20 +137,29 @@ func (p *gaps) limit(s Stall) time.Duration {
 func (s *stream) hear(a *answer, e dialect.Event) {
 	pauses := s.pauses(a)
 	gap := a.hear(e)
-	if gap == 0 || pauses && (e.Tool || e.Done || s.req.format && len(e.Text) > 0) {
+	if gap == 0 || pauses && s.endsPause(e) {
 		return
 	}
 	s.gaps.add(gap)
 }
 
-// pauses tells whether the engine may be silent while it generates. All engines but llama-server send a tool call only when
-// it is complete. After its thinking, an Ollama starts the answer again if that follows a grammar.
+// pauses tells whether the engine may be silent while it generates. It may be writing a tool call. And after its thinking, an Ollama
+// starts the answer again if that follows a grammar.
 func (s *stream) pauses(a *answer) bool {
-	switch can := a.target.Engine.Can(); {
-	case can.StreamsTools && s.req.translatesFor(a.target.Engine) == "": // a translation may hold a call back
-		return false
-	case can.Continues == cluster.ByRendering:
-		return s.req.tools || s.req.format && len(s.thinking) > 0 && !a.spoke
+	if s.req.tools && s.req.holdsCallsOn(a.target.Engine) {
+		return true
 	}
-	return s.req.tools
+	onlyThought := len(s.thinking) > 0 && !a.spoke
+	return s.req.format && onlyThought && a.target.Engine.Can().Continues == cluster.ByRendering
+}
+
+// endsPause tells whether a record has what an engine writes during a pause.
+func (s *stream) endsPause(e dialect.Event) bool {
+	return e.Tool || e.Done || s.req.format && len(e.Text) > 0
+}
+
+// holdsCallsOn tells whether a tool call of an engine arrives only when it is complete. Only llama-server streams its calls, and a
+// translation may hold these back too.
+func (req *request) holdsCallsOn(e *cluster.Engine) bool {
+	return !e.Can().StreamsTools || req.translatesFor(e) != ""
 }

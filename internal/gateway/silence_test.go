@@ -270,10 +270,10 @@ func TestASilenceInWhichAnOllamaWritesIsWaitedFor(t *testing.T) {
 		pieces           []timed
 		another          bool
 	}{
-		{"a call", tools, "", []timed{{3 * time.Minute, call}, {0, end}}, false},
-		{"a call with the end", tools, "", []timed{{3 * time.Minute, call + end}}, false},
-		{"what became no call", tools, "", []timed{{3 * time.Minute, end}}, false},
-		{"a grammar behind the thinking", chat + `"format":"json"}`, "", []timed{{time.Minute, text}, {20 * time.Millisecond, text}, {20 * time.Millisecond, end}}, false},
+		{"a call", tools, "", []timed{{25 * time.Second, call}, {0, end}}, false},
+		{"a call with the end", tools, "", []timed{{25 * time.Second, call + end}}, false},
+		{"what became no call", tools, "", []timed{{25 * time.Second, end}}, false},
+		{"a grammar behind the thinking", chat + `"format":"json"}`, "", []timed{{25 * time.Second, text}, {20 * time.Millisecond, text}, {20 * time.Millisecond, end}}, false},
 		{"an engine that answers nothing", tools, "a", []timed{{time.Minute, end}}, true},
 		{"without tools", chat + `"tools":[]}`, "", []timed{{time.Minute, text}, {0, end}}, true},
 		{"in the grammar", chat + `"format":"json"}`, "", []timed{{20 * time.Millisecond, text}, {time.Minute, text}, {0, end}}, true},

@@ -20,7 +20,8 @@ type watch struct {
 	ended   bool
 	since   time.Time     // when the reader last began or stopped to wait
 	waited  time.Duration // before that, since the last token
-	limit   time.Duration // above this silence another engine is asked; earlier if this one does not respond
+	limit   time.Duration // above this silence another engine is asked, but see patience; earlier if this one does not respond
+	askedAt time.Duration // the silence at which the last hedge began; 0 after a token
 
 	watched
 	timer      *time.Timer   // nil if no other engine may be asked
@@ -34,13 +35,19 @@ type watch struct {
 
 // watched is what a watch needs to know of its answer.
 type watched struct {
-	x         *exchange
-	floor     time.Duration            // below this silence nothing is checked
-	findHedge func(yield func()) hedge // leases another engine; returns nil if none is free
-	responds  func() bool              // tells whether the engine and its node answer
-	slow      func()                   // reports that the client reads slowly; may be nil
-	cancel    context.CancelCauseFunc  // ends the exchange with the engine
-	failed    func(error)              // reports a hedge that has failed
+	secondEngine
+	x        *exchange
+	floor    time.Duration           // below this silence nothing is checked
+	responds func() bool             // tells whether the engine and its node answer
+	slow     func()                  // reports that the client reads slowly; may be nil
+	cancel   context.CancelCauseFunc // ends the exchange with the engine
+	failed   func(error)             // reports a hedge that has failed
+}
+
+// secondEngine says when and how another engine is asked. The watch calls both functions only while the reader waits for the engine.
+type secondEngine struct {
+	findHedge func(silent time.Duration, yield func()) hedge // leases another engine; returns nil if none is free
+	working   func() time.Duration                           // returns the silence that the first engine's work explains
 }
 
 // errOvertaken ends an attempt whose hedge has answered first.
@@ -54,7 +61,7 @@ func (w *watch) start(of watched, limit time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.timer != nil {
-		w.findHedge = of.findHedge
+		w.secondEngine = of.secondEngine
 		return
 	}
 	w.changed.L, w.watched, w.limit = &w.mu, of, limit
@@ -89,7 +96,7 @@ func (w *watch) waitEnds() (overtaken bool) {
 func (w *watch) heard() (silent time.Duration, at time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	silent, w.waited = w.waited, 0
+	silent, w.waited, w.askedAt = w.waited, 0, 0
 	if w.cancelHedge != nil {
 		w.cancelHedge()
 	}
@@ -174,16 +181,17 @@ func (w *watch) beginHedge(settled *atomic.Bool) (context.Context, hedge) {
 		return nil, nil
 	}
 	w.busyChecks = 0
-	switch silent := w.waited + time.Since(w.since); {
+	silent, patience := w.waited+time.Since(w.since), w.patience()
+	switch {
 	case silent < w.floor:
 		w.timer.Reset(w.floor - silent)
 		return nil, nil
-	case silent < w.limit && w.responds():
-		w.timer.Reset(min(w.limit-silent, hedgePause))
+	case silent < patience && w.responds():
+		w.timer.Reset(min(patience-silent, hedgePause))
 		return nil, nil
 	}
 	ctx, cancel := context.WithCancel(w.x.ctx) // if the hedge wins, it lives as long as the request
-	ask := w.findHedge(func() {
+	ask := w.findHedge(silent, func() {
 		if settled.CompareAndSwap(false, true) {
 			cancel()
 		}
@@ -193,9 +201,18 @@ func (w *watch) beginHedge(settled *atomic.Bool) (context.Context, hedge) {
 		w.timer.Reset(hedgePause / 2) // many may wait for this slot
 		return nil, nil
 	}
-	w.cancelHedge, w.hedgeDone = cancel, make(chan struct{})
+	w.cancelHedge, w.hedgeDone, w.askedAt = cancel, make(chan struct{}), silent
 	w.x.running.Add(1)
 	return ctx, ask
+}
+
+// patience returns the silence after which another engine is asked, as long as this one responds. A hedge beside an engine that may be
+// working costs much and seldom wins. So each further one waits until the silence has doubled.
+func (w *watch) patience() time.Duration {
+	if working := w.working(); working > w.limit {
+		return max(working, 2*w.askedAt)
+	}
+	return w.limit
 }
 
 // endHedge lets the hedge's answer win, unless the first engine has sent a token meanwhile. next is nil if the hedge has failed.

@@ -18,8 +18,9 @@ func TestAHedgeWinsOnlyIfTheFirstEngineHasAddedNothing(t *testing.T) {
 			ask := func(context.Context) (*rest, error) { <-answered; return &rest{}, nil }
 			w.waitBegins()
 			w.start(watched{
-				x: &exchange{ctx: t.Context()}, floor: time.Second, findHedge: func(func()) hedge { return ask },
-				responds: func() bool { return true }, cancel: func(error) { cancelled.Store(true) },
+				x: &exchange{ctx: t.Context()}, floor: time.Second,
+				secondEngine: secondEngine{func(time.Duration, func()) hedge { return ask }, func() time.Duration { return 0 }},
+				responds:     func() bool { return true }, cancel: func(error) { cancelled.Store(true) },
 			}, time.Second)
 			defer w.stop()
 			time.Sleep(2 * time.Second)
