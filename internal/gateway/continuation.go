@@ -59,10 +59,13 @@ func (s *stream) continueOn(ctx context.Context, lease *cluster.Lease, hedged bo
 	if err = s.vet(next, before, facts); err == nil {
 		return next, nil
 	}
-	if errors.As(err, new(unfitError)) || errors.As(err, new(engineError)) {
+	next.outcome.Result = cluster.Abandoned
+	if errors.As(err, new(unfitError)) || next.n >= maxRecord {
 		s.refused.Or(uint32(next.method.Set()))
+	} else if ctx.Err() == nil {
+		next.outcome.Result = cluster.Failed
 	}
-	next.drop()
+	next.close()
 	return nil, err
 }
 

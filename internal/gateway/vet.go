@@ -30,7 +30,7 @@ func (s *stream) vet(r *rest, before resume.Answer, facts resume.Facts) error {
 			return false, unfitError("it thinks again, or takes the rest for thinking")
 		}
 		if format == nil {
-			return e.Says() && len(e.Thinking) == 0, nil
+			return len(e.Text) > 0 || e.Tool || e.Done, nil
 		}
 		if e.Says() {
 			silent.Reset(max(s.g.cfg().Resume.Wait, s.g.cfg().Stall.Ceiling))

@@ -127,7 +127,7 @@ func Decide(a Answer, f Facts) (Method, string) {
 // continuesFormat tells whether an engine may go on in the middle of the request's JSON. An Ollama does so without the grammar, a
 // llama-server within it.
 func (r *request) continuesFormat(f Facts) bool {
-	able := f.Continues == cluster.ByRendering
+	able := f.Continues == cluster.ByRendering || f.Continues == cluster.ByPrefill && r.path != dialect.CompletionsRoute
 	return able && !r.tools && newFormat(r.schema) != nil
 }
 
@@ -151,6 +151,8 @@ func (r *request) decideRaw(a Answer, f Facts) (Method, string) {
 		return Replay, "the model thinks, and this prompt is not made of messages"
 	case f.Thinks && n.thinks():
 		return Probe, "the model thinks"
+	case r.format: // the grammar has let the model write nothing before the text
+		return Raw, ""
 	case f.Parser != "" && n.chatLike():
 		return Probe, "Ollama parses the model's answers"
 	}

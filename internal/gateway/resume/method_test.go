@@ -70,6 +70,14 @@ func TestDecideKnowsEveryCase(t *testing.T) {
 		{"format text", "/v1/chat/completions", hello + `,"response_format":{"type":"text"}`, text, plain, Raw},
 		{"format of responses", "/v1/responses", `"input":"Hello","text":{"format":{"type":"json_schema","schema":{"type":"object"}}}`, text, plain, Raw},
 
+		{"a format and tools", "/api/chat", hello + `,"format":"json",` + tool, text, plain, Replay},
+		{"a format that cannot go on raw", "/api/chat", hello + `,"format":"json"`, Answer{Text: "{", Refused: Raw.Set()}, plain, Replay},
+		{"the next method", "/api/chat", hello, Answer{Text: "Once", Refused: Raw.Set()}, plain, Prefill},
+		{"the last method", "/api/chat", hello, Answer{Text: "Once", Refused: Raw.Set() | Prefill.Set()}, plain, Replay},
+		{"tools, only white space after the thinking", "/api/chat", hello + "," + tool, Answer{Thinking: "Hm", Text: "\n"}, thinking, Replay},
+		{"the result of a search", "/v1/responses", `"input":"Hello"`, Answer{Text: "Once", Foreign: true}, plain, Replay},
+		{"a call that a grammar forces", "/v1/chat/completions", hello + `,"tool_choice":"required",` + tool, text, llama, Replay},
+
 		{"nothing left of the limit", "/api/chat", hello + `,"options":{"num_predict":2}`, thought, thinking, Finish},
 		{"nothing left of the model's own limit", "/api/chat", hello, text, Facts{Continues: cluster.ByRendering, NumPredict: 1}, Finish},
 		{"something left of the limit", "/v1/messages", hello + `,"max_tokens":2`, text, plain, Raw},

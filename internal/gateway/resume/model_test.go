@@ -133,8 +133,12 @@ func FuzzNothingPanics(f *testing.F) {
 				raw, err3 := RawBody(a, rendered(body, 0), facts)
 				probed, err4 := ProbedBody(a, rendered(body, 0), rendered(body+thought+sentinel, 0), facts)
 				prefill, err5 := PrefillBody(a, facts)
-				made := [][]byte{render.Bytes(), whole.Bytes(), raw.Bytes(), probed.Bytes(), prefill}
-				for i, err := range []error{err1, err2, err3, err4, err5} {
+				trial, err6 := Trial(a, facts)
+				if format := newFormat(a.Body); format != nil {
+					format.Allows([]byte(text), true)
+				}
+				made := [][]byte{render.Bytes(), whole.Bytes(), raw.Bytes(), probed.Bytes(), prefill, trial.Bytes()}
+				for i, err := range []error{err1, err2, err3, err4, err5, err6} {
 					if err == nil && !json.Valid(made[i]) {
 						t.Errorf("%s %+v: body %d of %q is no JSON: %q", path, facts, i, body, made[i])
 					}

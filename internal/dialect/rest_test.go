@@ -1,0 +1,99 @@
+package dialect
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// toolCaptures returns the real answers that end with a tool call.
+func toolCaptures(t *testing.T) (all []capture) {
+	for _, c := range captures(t) {
+		if strings.Contains(c.name, "tool") {
+			all = append(all, c)
+		}
+	}
+	return all
+}
+
+// hasTheCall tells whether an answer has the call of those captures, once and whole. The forms spell its arguments differently.
+func hasTheCall(calls string) bool {
+	once := func(part string) bool { return strings.Count(calls, part) == 1 }
+	return once("get_weather") && once("Köln") && once("unit")
+}
+
+func TestARestWithACallJoinsAnAnswerOfAnyForm(t *testing.T) {
+	t.Parallel()
+	seconds := toolCaptures(t)
+	for _, first := range captures(t) {
+		if first.form == Generate || first.form == Completions || !strings.Contains(first.name, "think") {
+			continue
+		}
+		recs := split(t, first.form, first.stream)
+		for _, second := range seconds {
+			rest, _ := read(t, second.form, second.stream)
+			for _, n := range []int{5, len(recs) * 3 / 4} { // in the thinking, and in the text
+				t.Run(fmt.Sprint(first.name, " ", n, " ", second.name), func(t *testing.T) {
+					b, of := breakAfter(first, recs[:n]), NewTracker(second.form, false)
+					r := NewRest(b.Tracker, b.text, b.thinking, second.form, nil)
+					for _, rec := range split(t, second.form, second.stream) {
+						var err error
+						if b.sent, err = r.Append(b.sent, of.Follow(rec)); err != nil || b.HalfCall() {
+							t.Fatalf("%v after %s", err, rec)
+						}
+					}
+					got, _ := read(t, first.form, b.AppendEnd(b.sent, End{Reason: r.Reason()}))
+					if got.Text != Unescape(b.text)+rest.Text || !hasTheCall(got.Calls) || !b.HasCall() {
+						t.Errorf("%+v\nthe rest was %+v", got, rest)
+					}
+				})
+			}
+		}
+	}
+}
+
+func TestAnAnswerEndsProperlyAfterAWholeCallAndKnowsHalfOfOne(t *testing.T) {
+	t.Parallel()
+	for _, c := range toolCaptures(t) {
+		recs := split(t, c.form, c.stream)
+		want, _ := read(t, c.form, c.stream)
+		ended := 0
+		for n := 1; n < len(recs); n++ {
+			b := breakAfter(c, recs[:n])
+			if b.tool != (b.HalfCall() || b.HasCall()) {
+				t.Errorf("%s after %d: half %t, whole %t", c.name, n, b.HalfCall(), b.HasCall())
+			}
+			if !b.HasCall() || b.HalfCall() {
+				continue
+			}
+			ended++
+			got, _ := read(t, c.form, b.AppendEnd(b.sent, End{Reason: "stop", Text: b.text, Thinking: b.thinking}))
+			if got.Calls == "" || !strings.HasPrefix(want.Calls, got.Calls) || got.Reason != want.Reason {
+				t.Errorf("%s after %d: %+v\nwant %+v", c.name, n, got, want)
+			}
+		}
+		if ended == 0 {
+			t.Errorf("%s never has a whole call", c.name)
+		}
+	}
+}
+
+func TestARestNeverEndsWithHalfACall(t *testing.T) {
+	t.Parallel()
+	for form, rec := range map[Form]string{
+		ChatCompletions: `data: {"choices":[{"delta":{"tool_calls":[{"id":"1","function":{"name":"f","arguments":"{\"a\":"}}]}}]}` + "\n\ndata: [DONE]\n\n",
+		Responses: `data: {"type":"response.output_item.added","item":{"id":"i","type":"function_call","name":"f"}}` + "\n\n" +
+			`data: {"type":"response.output_item.done","item":{"id":"i","type":"function_call","name":"f","arguments":"{\"a\":"}}` + "\n\n",
+	} {
+		r, of := NewRest(NewTracker(form, false), nil, nil, form, nil), NewTracker(form, false)
+		var out []byte
+		var err error
+		for _, rec := range split(t, form, []byte(rec)) {
+			out, err = r.Append(out, of.Follow(rec))
+		}
+		if err == nil || bytes.Contains(out, []byte(`"f"`)) {
+			t.Errorf("%s: %v: %s", form.Route(), err, out)
+		}
+	}
+}
