@@ -153,6 +153,12 @@ func survive(t *testing.T, ollama string, f family) {
 			t.Errorf("%s on %s (-want +got):\n%s\nthe second machine's prompt ends with %q", a.name, paths[i], diff, ending(second.prompts[i]))
 		}
 	}
+	for i, a := range all {
+		continued := a.thinks && !f.closes && !a.schema && strings.HasPrefix(a.seen, "w")
+		if continued && !strings.Contains(second.prompts[i], "t4b") {
+			t.Errorf("%s on %s goes on without its thinking, after %q", a.name, paths[i], ending(second.prompts[i]))
+		}
+	}
 	by, _ := resumes(t, second.member)
 	t.Logf("%d answers; ended in the error to retry: %v; resumes: %v", len(all), retried, by)
 }
@@ -171,7 +177,7 @@ func (f family) writes(a accident) bool {
 // mayLose tells whether the answer may end in the error that agents retry.
 func (f family) mayLose(a accident) bool {
 	switch {
-	case a.strays, a.schema && a.thinks:
+	case a.strays:
 		return true
 	case !strings.HasPrefix(a.seen, "w"): // the client has no text, or a whole call
 		return false

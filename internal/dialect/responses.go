@@ -188,7 +188,7 @@ func (t *responses) follow(data []byte) (ev Event) {
 // grow adds text to an item.
 func (t *responses) grow(it *item, text, logprobs []byte) {
 	it.text += len(text)
-	if t.author || t.keeps {
+	if t.author || t.keeps && it.text <= maxKept {
 		it.said, it.logprobs = append(it.said, text...), concat(it.logprobs, logprobs)
 	}
 }
