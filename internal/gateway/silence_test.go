@@ -294,7 +294,7 @@ func TestASilenceInWhichAnOllamaWritesIsWaitedFor(t *testing.T) {
 }
 
 func TestABrokenStreamAsksNobodyTooOften(t *testing.T) {
-	const again = `{"model":"m","messages":[{"role":"user","content":"x"}],"stream":true,"temperature":0,"response_format":{"type":"json_object"}}`
+	const again = `{"model":"m","messages":[{"role":"user","content":"x"}],"stream":true,"temperature":0,"grammar":"root ::= [a]+"}`
 	for name, tc := range map[string]struct {
 		body string
 		b    func(*http.Request) (*http.Response, error)
