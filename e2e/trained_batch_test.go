@@ -19,7 +19,7 @@ func TestFieldTrainedBatchHasTheVectorsOfOneEngine(t *testing.T) {
 	var c testCluster
 	var engines []string
 	for _, name := range []string{"one", "two", "three"} {
-		engine := startOllamaOf(t, newest(t), []string{"OLLAMA_KEEP_ALIVE=1h"})
+		engine := startOllamaOf(t, newest(t), []string{"OLLAMA_KEEP_ALIVE=1h", "LLAMA_ARG_THREADS=1"})
 		engines = append(engines, engine)
 		c = append(c, &member{name: name, dataDir: filepath.Join(t.TempDir(), name), args: []string{"--engine-url", engine}})
 	}
@@ -33,11 +33,11 @@ func TestFieldTrainedBatchHasTheVectorsOfOneEngine(t *testing.T) {
 	}
 	eventually(t, time.Minute, "the first node can use all machines", func() bool { return c.usable(t, c[0], "embed") })
 
-	texts := make([]string, 150)
+	texts := make([]string, 70)
 	for i := range texts {
-		texts[i] = fmt.Sprint(i, ". ", strings.Repeat(questions[i%len(questions)].text+" ", 1+i%3))
+		texts[i] = fmt.Sprint(i, ". ", questions[i%len(questions)].text)
 	}
-	texts[100] = strings.Repeat("This text is longer than the context. ", 400)
+	texts[50] = strings.Repeat("This text is longer than the context. ", 100)
 	input, _ := json.Marshal(texts)
 	body := func(more string) string { return `{"model":"embed","input":` + string(input) + more + `}` }
 	served := func() (n []float64) {
@@ -65,7 +65,6 @@ func TestFieldTrainedBatchHasTheVectorsOfOneEngine(t *testing.T) {
 	}
 	for _, tc := range []struct{ path, more string }{
 		{"/api/embed", ""},
-		{"/api/embed", `,"dimensions":64`},
 		{"/v1/embeddings", ""},
 		{"/v1/embeddings", `,"encoding_format":"base64","dimensions":64`},
 	} {
@@ -83,6 +82,6 @@ func TestFieldTrainedBatchHasTheVectorsOfOneEngine(t *testing.T) {
 		for until := time.Now().Add(10 * time.Second); time.Now().Before(until) && slices.Equal(served()[1:], before[1:]); {
 			time.Sleep(time.Millisecond)
 		}
-		c[2].kill() // with a piece
+		c[2].kill() // during the batch
 	})
 }

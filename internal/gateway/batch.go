@@ -137,11 +137,11 @@ func (b *batch) take(p *piece) error {
 	}
 	defer p.close()
 	b.g.metrics.answered.Inc()
-	b.g.paces.learn(p.lease.ID(), b.req.Key(), p.measured())
+	b.g.paces.learn(b.paceKey(p.lease.ID()), p.measured())
 	if twin := p.twin; twin != nil {
 		twin.overtaken = true
 		twin.cancel()
-		b.g.paces.learnAtLeast(twin.lease.ID(), b.req.Key(), measurement{twin.weight, time.Since(twin.sent), twin.cold()})
+		b.g.paces.learnAtLeast(b.paceKey(twin.lease.ID()), measurement{twin.weight, time.Since(twin.sent), twin.cold()})
 	}
 	b.noteAnswer(p)
 	b.texts.Add(p.embedded)

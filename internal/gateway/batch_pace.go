@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"maps"
+	"math/bits"
 	"sync"
 	"time"
 
@@ -16,9 +17,10 @@ const (
 	// overheads is how many times its overhead a piece takes at least. Each request may cost a far link's round trip, or a load of the model.
 	// An engine that works alone gains no speed from pieces, and must lose little.
 	overheads, overheadsAlone = 10, 30
-	// firstPiece is the weight of a piece for an engine of unknown pace. No later one has more than pieceGrowth times the largest so far.
-	firstPiece  = 2 << 10
+	// An engine of unknown pace gets one text. No later piece has more than pieceGrowth times the weight of the largest so far.
 	pieceGrowth = 8
+	// Only a piece that is larger than the quickest shows the overhead. At most smallPieces others come before the next such piece.
+	smallPieces = 8
 	// paceLasts is how long a pace counts without a measurement. An engine that seems slow gets no short batches, and could not correct that.
 	paceLasts = 5 * time.Minute
 )
@@ -36,6 +38,7 @@ type pace struct {
 	largest      float64 // weight
 	overhead     float64 // seconds
 	weight, work float64 // sums over the last pieces, in which the newer ones count more; work is in seconds, without the overhead
+	smallLeft    int     // see smallPieces
 	wasCold      bool
 	unproven     bool // the engine has not ended a piece yet, and may be much slower
 	at           time.Time
@@ -57,14 +60,14 @@ func (p pace) seconds(weight float64) float64 {
 // size returns the weight of the engine's next piece. share is its part of the texts that are left.
 func (p pace) size(share float64, alone bool) float64 {
 	if !p.known() {
-		return firstPiece
+		return 0
 	}
 	least := max(leastPieceTime, overheads*p.overhead) * p.rate()
 	if alone {
 		least = max(least, overheadsAlone*p.overhead*p.rate())
 	}
 	most := pieceTime * p.rate()
-	if p.largest < 2*p.quickest.weight { // only pieces of different sizes show the overhead
+	if p.smallLeft <= 0 {
 		most = max(most, 3*p.quickest.weight)
 	}
 	return min(max(min(share, most), least), pieceGrowth*p.largest)
@@ -81,12 +84,21 @@ func (p *pace) learn(m measurement) {
 		p.quickest = m
 	}
 	least, took := p.quickest.took.Seconds(), m.took.Seconds()
-	if m.weight >= 2*p.quickest.weight {
-		perWeight := (took - least) / (m.weight - p.quickest.weight)
-		p.overhead = max(0, least-perWeight*p.quickest.weight)
+	if p.smallLeft--; m.weight >= 2*p.quickest.weight {
+		p.overhead, p.smallLeft = overheadOf(p.quickest, m), smallPieces
 	}
 	p.overhead, p.largest = min(p.overhead, least), max(p.largest, m.weight)
 	p.weight, p.work = p.weight/2+m.weight, p.work/2+max(took-p.overhead, took/overheads)
+}
+
+// overheadOf returns the seconds that both pieces would have taken without any text. Times vary, and a mistake makes pieces long. So an
+// overhead counts only if it is most of the small piece's time.
+func overheadOf(small, large measurement) float64 {
+	work := (large.took - small.took).Seconds() / (large.weight - small.weight) * small.weight
+	if work > small.took.Seconds()/4 {
+		return 0
+	}
+	return small.took.Seconds() - work
 }
 
 // paces has the pace of each engine with each model, from the batches of this gateway.
@@ -98,24 +110,30 @@ type paces struct {
 type paceKey struct {
 	engine cluster.EngineID
 	model  string
+	length int // equal for texts whose mean lengths are within a factor of four: single words say little about pages
 }
 
-func (s *paces) of(engine cluster.EngineID, model string) pace {
+func (b *batch) paceKey(engine cluster.EngineID) paceKey {
+	mean := b.texts.Bytes(0, b.texts.Len()) / b.texts.Len()
+	return paceKey{engine, b.req.Key(), bits.Len(uint(mean)) / 2}
+}
+
+func (s *paces) of(key paceKey) pace {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if p := s.all[paceKey{engine, model}]; time.Since(p.at) < paceLasts {
+	if p := s.all[key]; time.Since(p.at) < paceLasts {
 		return p
 	}
 	return pace{}
 }
 
-func (s *paces) learn(engine cluster.EngineID, model string, m measurement) {
-	s.update(paceKey{engine, model}, func(p *pace) { p.learn(m) })
+func (s *paces) learn(key paceKey, m measurement) {
+	s.update(key, func(p *pace) { p.learn(m) })
 }
 
 // learnAtLeast takes a piece that would have taken even longer.
-func (s *paces) learnAtLeast(engine cluster.EngineID, model string, m measurement) {
-	s.update(paceKey{engine, model}, func(p *pace) {
+func (s *paces) learnAtLeast(key paceKey, m measurement) {
+	s.update(key, func(p *pace) {
 		if unproven := p.unproven || !p.known(); !m.cold && m.took.Seconds() > p.seconds(m.weight) {
 			p.learn(m)
 			p.unproven = unproven

@@ -42,7 +42,7 @@ type piece struct {
 func (b *batch) start(lease *cluster.Lease, texts span, twin *piece) {
 	ctx, cancel := context.WithCancel(b.ctx)
 	p := &piece{span: texts, req: b.request(texts), lease: lease, weight: b.weight(texts), sent: time.Now(), cancel: cancel, twin: twin}
-	p.expected, p.memory.of = b.g.paces.of(lease.ID(), b.req.Key()).seconds(p.weight), &b.g.bodies
+	p.expected, p.memory.of = b.g.paces.of(b.paceKey(lease.ID())).seconds(p.weight), &b.g.bodies
 	p.req.tried = append(b.failed(), lease.ID())
 	if twin != nil {
 		twin.twin = p

@@ -67,7 +67,7 @@ func (b *batch) plan() plan {
 		if !holder.Serves() || meant.Fit(holder, &b.needs) != cluster.Shares || slices.Contains(failed, id) {
 			continue
 		}
-		e := teamEngine{id: id, pace: b.g.paces.of(id, b.req.Key()), busy: b.runsOn(id)}
+		e := teamEngine{id: id, pace: b.g.paces.of(b.paceKey(id)), busy: b.runsOn(id)}
 		switch e.loaded = holder.Loaded != nil || e.busy || b.embedded[id] > 0; {
 		case e.loaded && e.pace.known():
 			p.rate += e.pace.rate()
@@ -161,7 +161,7 @@ func (p plan) latePiece(second pace) *piece {
 
 // textsFor returns the texts for an engine. twin is the running piece that has them already, or nil.
 func (p plan) textsFor(id cluster.EngineID) (texts span, twin *piece, needed bool) {
-	own := p.g.paces.of(id, p.req.Key())
+	own := p.g.paces.of(p.paceKey(id))
 	switch {
 	case p.runsOn(id):
 		return span{}, nil, false

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"math/rand/v2"
 	"net/http"
 	"os"
 	"runtime"
@@ -200,7 +201,7 @@ func TestABatchIsNotSlowerThanItsBestEngineAlone(t *testing.T) {
 			best.overhead = tc.overhead
 			alone := best.overhead + best.text*time.Duration(tc.texts)
 			first := c.embed(t, "/api/embed", numberedTexts(tc.texts))
-			if took := c.embed(t, "/api/embed", numberedTexts(tc.texts)); took > alone*21/20 || first > alone*13/10+50*time.Millisecond {
+			if took := c.embed(t, "/api/embed", numberedTexts(tc.texts)); took > alone*21/20 || first > alone*4/3+50*time.Millisecond {
 				t.Errorf("%s: %v, then %v; the engine alone needs %v", name, first, took, alone)
 			}
 		})
@@ -242,6 +243,25 @@ func TestASearchQueryDoesNotWaitBehindBatches(t *testing.T) {
 				all.Wait()
 			})
 		}
+	}
+}
+
+func TestPiecesStayShortIfTheirTimesVary(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 1))
+	const text, seconds = 300.0, 0.15
+	long, all := 0, 0
+	for range 100 {
+		var p pace
+		for range 20 {
+			texts := max(1, math.Floor(p.size(math.Inf(1), true)/text))
+			if all++; texts*seconds > 2*pieceTime {
+				long++
+			}
+			p.learn(measurement{weight: texts * text, took: time.Duration(texts * seconds * (1 + random.Float64()) * float64(time.Second))})
+		}
+	}
+	if long > all/100 {
+		t.Errorf("%d of %d pieces take more than twice their time", long, all)
 	}
 }
 

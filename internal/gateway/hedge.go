@@ -58,7 +58,7 @@ func (s *stream) hedgeStream(a *answer, silent time.Duration, yield func()) hedg
 	if s.g.cfg().Resume.Attempts == 0 || s.tooLong {
 		return nil
 	}
-	if s.tracker.Finished() {
+	if s.tracker.Finished() || s.mayEndTurn(a, silent) {
 		return func(context.Context) (*rest, error) { return &rest{method: resume.Finish}, nil }
 	}
 	t := *s
@@ -73,6 +73,17 @@ func (s *stream) hedgeStream(a *answer, silent time.Duration, yield func()) hedg
 		return func(ctx context.Context) (*rest, error) { return t.outrun(ctx, lease, mayEnd) }
 	}
 	return func(ctx context.Context) (*rest, error) { return t.takeOver(ctx, lease) }
+}
+
+// mayEndTurn tells whether an answer with a complete tool call ends there. Its engine may be writing a further call.
+func (s *stream) mayEndTurn(a *answer, silent time.Duration) bool {
+	if !s.toolDone || s.halfCall || s.fold != nil {
+		return false
+	}
+	if s.g.unresponsive(a.target) {
+		return silent >= s.g.cfg().Stall.Ceiling
+	}
+	return silent >= s.longestPause()
 }
 
 // errOnlyEnds says that a hedge would end an answer at the very place where its engine pauses.
@@ -99,24 +110,42 @@ func (s *stream) outrun(ctx context.Context, lease *cluster.Lease, mayEnd bool) 
 	return next, nil
 }
 
-// readThroughPause reads a rest up to the end of its pause, or until its buffer is half full. It reports whether the rest has more for the
-// client than an end.
+
+// readThroughPause reads a rest up to the end of its pause, or until its buffer is half full. It reports whether the rest has text or a
+// call that the client lacks.
 func (s *stream) readThroughPause(next *rest) (adds bool, err error) {
-	caughtUp, repeat := next.method != resume.Replay || s.fold != nil, dialect.NewRepeat(s.text, s.thinking)
+	isNew := func(dialect.Event) (bool, error) { return true, nil }
+	if next.method == resume.Replay && s.fold == nil {
+		isNew = s.followReplay()
+	}
 	err = next.readUntil(func(e dialect.Event) (bool, error) {
-		if !caughtUp {
-			more, same := repeat.Follow(e)
-			if !same {
-				return false, errDiverged
-			}
-			if caughtUp = more; !more {
-				return false, nil
-			}
+		if more, err := isNew(e); !more {
+			return false, err
 		}
-		adds = adds || e.Tool || len(e.Text)+len(e.Thinking) > 0
+		adds = adds || e.Tool || len(trimmed(e.Text)) > 0
+		if s.fold != nil && s.toolDone { // the rest starts over, and its first call is nothing new
+			return e.Done || next.n > maxRecord/2, nil
+		}
 		return s.endsPause(e) || next.n > maxRecord/2, nil
 	})
 	return adds, err
+}
+
+// followReplay returns a function that takes the records of an answer that is written again. It returns true from the first one that the
+// client can use. Other thinking than the client's counts only when it has ended: the first engine may just be slow.
+func (s *stream) followReplay() func(dialect.Event) (bool, error) {
+	repeat, more, same := dialect.NewRepeat(s.text, s.thinking), false, true
+	mayThinkAgain := s.g.cfg().Resume.Thinking == thinkingRestart && len(trimmed(s.text)) == 0
+	return func(e dialect.Event) (bool, error) {
+		if same && !more {
+			more, same = repeat.Follow(e)
+		}
+		if !same && !mayThinkAgain {
+			return false, errDiverged
+		}
+		more = more || !same && (e.Tool || e.Done || len(e.Text) > 0)
+		return more, nil
+	}
 }
 
 // takeOver lets a node go on with an answer that another node still writes. It returns when the node has sent something that
@@ -135,14 +164,7 @@ func (s *stream) takeOver(ctx context.Context, lease *cluster.Lease) (*rest, err
 			return pieces >= s.pieces || e.Done, nil
 		})
 	default:
-		repeat := dialect.NewRepeat(s.text, s.thinking)
-		err = next.readUntil(func(e dialect.Event) (bool, error) {
-			more, same := repeat.Follow(e)
-			if !same {
-				return false, errDiverged
-			}
-			return more, nil
-		})
+		err = next.readUntil(s.followReplay())
 	}
 	if err != nil {
 		next.drop()

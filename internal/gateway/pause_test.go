@@ -60,6 +60,9 @@ func scriptedOllamas(t *testing.T, first, later []timed) (h *holders, prompts *a
 func TestASilenceWithToolsCutsNoAnswerAndAFrozenRunnerIsNoticed(t *testing.T) {
 	frozen, end, ten := []timed{{0, ""}}, []timed{{0, chatEnd + "}\n"}}, wordsFrom(0, 10)
 	const long = 5 * time.Minute
+	thinks := func(word string) []timed {
+		return times(10, timed{wordTime, `{"model":"m","created_at":"T","message":{"role":"assistant","content":"","thinking":"` + word + `"},"done":false}` + "\n"})
+	}
 	for name, tc := range map[string]struct {
 		first, later []timed
 		words        int
@@ -79,6 +82,12 @@ func TestASilenceWithToolsCutsNoAnswerAndAFrozenRunnerIsNoticed(t *testing.T) {
 			10, "1", long, 5},
 		"a long second call": {slices.Concat(ten, silentCall(0, "1"), silentCall(long, "1"), end), slices.Concat(ten, silentCall(0, "2"), end),
 			10, "11", long, 1},
+		"frozen behind a whole call": {slices.Concat(ten, silentCall(0, "1"), frozen), slices.Concat(ten, silentCall(0, "2"), end),
+			10, "1", 10 * time.Minute, 1},
+		"a long call after thinking, which the other machine does again": {slices.Concat(thinks("a"), silentCall(long, "1"), end),
+			slices.Concat(thinks("b"), silentCall(long, "2"), end), 0, "1", long, 2},
+		"frozen while thinking": {slices.Concat(thinks("a"), frozen), slices.Concat(thinks("b"), silentCall(0, "2"), end),
+			0, "2", 30 * time.Second, 2},
 		"frozen behind the last word": {slices.Concat(ten, frozen), slices.Concat(ten, end), 10, "", 16 * time.Minute, 7},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -125,6 +134,22 @@ func TestTheReadingOfALongPromptIsNoSilence(t *testing.T) {
 			got, took := listen(t, "/api/chat", do(h, "POST", "/api/chat", body).Body.String()), time.Since(began)
 			if got.text != " w0" || got.ends != 1 || prompts.Load() != tc.prompts || took < tc.after || took > tc.after+2*time.Second {
 				t.Errorf("%s: %+v after %v and %d prompts", name, got, took, prompts.Load())
+			}
+		})
+	}
+}
+
+func TestAnAnswerInOneBodyStartsOverOnlyBesideAFrozenRunner(t *testing.T) {
+	end, begun := []timed{{0, chatEnd + "}\n"}}, slices.Concat(wordsFrom(0, 10), silentCall(0, "1"))
+	for want, first := range map[string][]timed{
+		`["1","1"]`: slices.Concat(begun, silentCall(5*time.Minute, "1"), end),
+		`["2","2"]`: slices.Concat(begun, []timed{{0, ""}}),
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			h, _ := scriptedOllamas(t, first, slices.Concat(wordsFrom(0, 10), silentCall(0, "2"), silentCall(5*time.Minute, "2"), end))
+			w := do(h, "POST", "/api/chat", `{"model":"m","stream":false,`+oneTool+`"messages":[{"role":"user","content":"x"}]}`, "X-Deadline", "1h")
+			if got := gjson.Get(w.Body.String(), "message.tool_calls.#.function.arguments.by").Raw; got != want {
+				t.Errorf("%d, calls by %s, want %s", w.Code, got, want)
 			}
 		})
 	}
