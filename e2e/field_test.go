@@ -98,8 +98,12 @@ func pythonClient(script string) func(*testing.T, fieldServer) outcomes {
 	return func(t *testing.T, at fieldServer) outcomes { return runChecks(t, "clients", script, at) }
 }
 
-// useOpenWebUI starts a new Open WebUI that uses the server for chats and for embeddings, and runs its checks.
 func useOpenWebUI(t *testing.T, at fieldServer) outcomes {
+	return runChecks(t, "webui", "with_webui.py", startOpenWebUI(t, at))
+}
+
+// startOpenWebUI starts a new Open WebUI that uses the server for chats and for embeddings. It returns at with the URL of Open WebUI.
+func startOpenWebUI(t *testing.T, at fieldServer) fieldServer {
 	connection, err := json.Marshal(map[string]any{"0": map[string]string{"key": at.key}})
 	if err != nil {
 		t.Fatal(err)
@@ -124,5 +128,5 @@ func useOpenWebUI(t *testing.T, at fieldServer) outcomes {
 		}
 		return answers(at.url + "/health")
 	})
-	return runChecks(t, "webui", "with_webui.py", at)
+	return at
 }
