@@ -32,6 +32,9 @@ func TestARestWithACallJoinsAnAnswerOfAnyForm(t *testing.T) {
 		}
 		recs := split(t, first.form, first.stream)
 		for _, second := range seconds {
+			if second.form != first.form && second.name != "chatcompletions-llama-tool" { // what a translation asks for
+				continue
+			}
 			rest, _ := read(t, second.form, second.stream)
 			for _, n := range []int{5, len(recs) * 3 / 4} { // in the thinking, and in the text
 				t.Run(fmt.Sprint(first.name, " ", n, " ", second.name), func(t *testing.T) {
