@@ -110,7 +110,6 @@ func (s *stream) outrun(ctx context.Context, lease *cluster.Lease, mayEnd bool) 
 	return next, nil
 }
 
-
 // readThroughPause reads a rest up to the end of its pause, or until its buffer is half full. It reports whether the rest has text or a
 // call that the client lacks.
 func (s *stream) readThroughPause(next *rest) (adds bool, err error) {
