@@ -14,8 +14,10 @@ import (
 const (
 	// horizon is the number of turns for which a conversation is expected to go on.
 	horizon = 8
-	// ahead is the number of turns by which prompts will have grown, on average, while a decision counts.
-	ahead = 2
+	// ahead is the number of turns by which prompts will have grown, on average, within the horizon.
+	ahead = horizon / 2
+	// patience is the number of answers that a reading may take until its time counts double. A long wait is worse than several short ones.
+	patience = 12
 	// blur is the share by which the size of a cache may differ from the learned one.
 	blur = 0.15
 	// maxBehind is the number of turns that may wait for one engine while another one is free.
@@ -117,7 +119,11 @@ func (s *Scheduler) estimateStay(round *round, o *offer, c *conversation, at pac
 
 	turns := horizon * all.chance(c, round.now) * min(1, longPause/max(c.pause, 1))
 	o.overfull = misses > 0.5
-	o.later = turns*(with-without) + o.idlePrefill*o.company*all.chance(c, round.now)
+	delay := o.idlePrefill * o.company // the others wait while the engine reads
+	if c.turns > 1 {
+		delay += o.idlePrefill * o.idlePrefill / (patience * max(at.answer, 1e-3))
+	}
+	o.later = turns*(with-without) + delay*all.chance(c, round.now)
 }
 
 // turnTimes returns the sum of the seconds that one turn of each tenant takes, with the waits for each other. misses is the share of

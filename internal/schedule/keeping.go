@@ -21,7 +21,7 @@ type keeping struct {
 	held    float64 // the most that the cache has lately been seen to hold
 	keeps   float64 // 0 until the engine has lost a prompt
 	keepsAt time.Time
-	doubts  int // grows with each count of cached tokens that cannot be right
+	doubts  int // grows with each count of cached tokens that cannot be right; -1 after right ones
 }
 
 // use is the last prompt of a conversation in an engine.
@@ -51,6 +51,16 @@ func (k *keeping) size(now time.Time) float64 {
 		return 0
 	}
 	return k.keeps * (1 + now.Sub(k.keepsAt).Seconds()/regrowsIn.Seconds())
+}
+
+// believes takes whether a count of cached tokens can be right. It returns true if that count and most earlier ones can.
+func (k *keeping) believes(plausible bool) bool {
+	if plausible {
+		k.doubts = max(k.doubts-1, -1)
+	} else {
+		k.doubts = min(max(k.doubts, 0)+2, 4*maxDoubts)
+	}
+	return plausible && k.doubts <= maxDoubts
 }
 
 // learnHit takes a number of bytes that the cache has held. It reports whether that changes the size.

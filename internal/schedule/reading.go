@@ -32,40 +32,56 @@ type turn struct {
 
 // learnReading learns from a complete answer.
 func (s *Scheduler) learnReading(a *attempt, o cluster.Outcome, now time.Time) {
-	p, perToken := a.pair, cmp.Or(s.model(a.r.Key()).bytesPerToken, guessBytes)
-	whole := float64(a.r.PromptBytes) / perToken
-	if o.PromptTokens > 0 {
-		whole = float64(o.PromptTokens)
+	p, whole := a.pair, float64(o.PromptTokens)
+	if whole <= 0 {
+		whole = float64(a.r.PromptBytes) / cmp.Or(s.model(a.r.Key()).bytesPerToken, guessBytes)
 	}
-	if whole < leastRead || a.r.PromptBytes == 0 && o.PromptTokens == 0 {
+	if whole < leastRead {
 		return
 	}
 	took, clean := a.readingTime(o, now)
-	read := whole * float64(a.freshBytes-a.r.ImageBytes) / float64(max(a.r.PromptBytes, 1))
-	if a.uncached {
-		read = whole
-	}
-	told, tells := whole-float64(o.CachedTokens), o.CachedTokens > 0
-	switch {
-	case a.turn.conversation != nil && a.turn.number > 1:
+	var read float64
+	if a.turn.number > 1 {
 		read = s.learnCache(a, o, whole, took, now)
-	case !tells || p.home.doubts > maxDoubts:
-	case told < read/2 && (told < leastReadBeside || p.home.doubts >= 0): // nothing shows that the engine counts right
-		return
-	default:
-		read = told
+	} else {
+		read = a.tokensRead(o, whole, took, now)
 	}
 	switch {
 	case a.showsOnlySum(o):
 		if !a.loading && a.hadSlot() {
 			a.learnFromSum(read, float64(min(max(o.OutputTokens, 1), maxTokens)), now)
 		}
-	case took == 0 || read < leastRead || !a.uncached && read < leastReadBeside:
+	case took == 0 || !clean || read < min(whole, leastReadBeside):
 	case a.cold && o.Prefill == 0: // the time includes the load
 		p.slowestPrefill = took / read
-	case clean:
+	default:
 		updateMean(&p.prefill, took/read, 0.2)
 	}
+}
+
+// tokensRead returns how many tokens an engine has read of a prompt that continues no conversation, 0 if that is unknown.
+func (a *attempt) tokensRead(o cluster.Outcome, whole, took float64, now time.Time) float64 {
+	h, expected := a.pair.home, whole
+	if !a.uncached {
+		expected *= float64(a.freshBytes-a.r.ImageBytes) / float64(a.r.PromptBytes)
+	}
+	told := whole - float64(o.CachedTokens)
+	switch {
+	case o.CachedTokens <= 0 || h.doubts > maxDoubts:
+		return a.likeliest(took, now, expected, whole)
+	case told < expected/2 && h.doubts >= 0: // nothing has shown yet that the engine counts right
+		return 0
+	}
+	return told
+}
+
+// likeliest returns the number of tokens that fits best with the time of reading. Without a time or a speed, it returns the first one.
+func (a *attempt) likeliest(took float64, now time.Time, tokens ...float64) float64 {
+	speed := cmp.Or(a.pair.prefill, a.pair.home.told(now).prefill)
+	if took == 0 || speed == 0 {
+		return tokens[0]
+	}
+	return slices.MinFunc(tokens, func(x, y float64) int { return cmp.Compare(math.Abs(x*speed-took), math.Abs(y*speed-took)) })
 }
 
 // readingTime returns the seconds in which an otherwise idle engine would have read the prompt, 0 if that is unknown. clean is false
@@ -106,34 +122,22 @@ func (s *Scheduler) learnCache(a *attempt, o cluster.Outcome, whole, took float6
 	tokens := func(bytes int) float64 { return whole * float64(bytes) / float64(a.r.PromptBytes) }
 	had := t.readBytes + t.lostBytes
 	onHit, onMiss := whole-tokens(had), whole-tokens(min(t.shared, had))
-	middle := (onHit + onMiss) / 2
 
-	told, tells := whole-float64(o.CachedTokens), o.CachedTokens > 0
-	if tells {
-		likeHit := told >= (onHit-tokens(t.answer))/2 && told <= onHit*1.2+leastReadBeside
-		if tells = likeHit || math.Abs(told-onMiss) < 0.1*whole || told > 0.95*whole; tells {
-			h.doubts = max(h.doubts-1, -1)
-		} else {
-			h.doubts = min(max(h.doubts, 0)+2, 4*maxDoubts)
+	read = whole - float64(o.CachedTokens)
+	likeHit := read >= (onHit-tokens(t.answer))/2 && read <= onHit*1.2+leastReadBeside // the engine has kept its own answer too
+	likeMiss := math.Abs(read-onMiss) < 0.1*whole || read > 0.95*whole
+	timeAgrees := took > 0 && read >= 0 && a.likeliest(took, now, onHit, onMiss, read) == read && read < onHit // an older prompt went on so too
+	if o.CachedTokens <= 0 || !h.believes(likeHit || likeMiss || timeAgrees) {
+		expected := whole - tokens(t.readBytes)
+		if read = a.likeliest(took, now, expected, onHit, onMiss, whole); took == 0 {
+			return read
 		}
 	}
-	speed := cmp.Or(a.pair.prefill, h.told(now).prefill)
 	switch {
-	case tells && h.doubts <= maxDoubts:
-		read = told
-	case took == 0 || speed == 0:
-		return whole - tokens(t.readBytes)
-	case took/speed > middle:
-		read = onMiss
-	default:
-		read = onHit
-	}
-	if a.loading || onMiss < 2*onHit+leastReadBeside { // there is no cache yet, or a miss would hardly show
-		return read
-	}
-	if read < middle {
+	case a.loading || onMiss < 2*onHit+leastReadBeside: // there was no cache, or a miss would hardly show
+	case read < (onHit+onMiss)/2:
 		t.learned = h.learnHit(float64(t.pushedBy), now)
-	} else {
+	default:
 		t.learned = h.learnMiss(max(float64(t.pushedBy), s.conversations.presentBytes(h, now)), now)
 	}
 	return read
