@@ -39,6 +39,7 @@ outside: parts
 figures: parts                ## what measures, on a quiet machine: prints what it finds
 	OLLAMAMAX_FIGURES=1 $(PARTS) $(GO) test -count=1 -v -timeout 1h -run 'Figures|KillingABackup|Losing|AllNodes|ThePage|APhone' ./e2e
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -timeout 5m -run 'KillNine|EightNodes' ./internal/models/exchange/...
+	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -timeout 20m -run FiguresOfAgents ./internal/schedule
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -p 1 -run FindEachOtherBy ./internal/mesh ./internal/node
 
 # SEED=7 repeats the faults of an earlier run, FAULT='engine' chooses some, and OLLAMAMAX_BINARY tests another build.

@@ -48,6 +48,15 @@ func TestRequestsShowWhyAnAnswerWasSlow(t *testing.T) {
 	}
 }
 
+func TestExplainListsConversations(t *testing.T) {
+	n := startFakeNode(t, 200, `{"model":"qwen3","chosen":"studio","reason":"model loaded, free","candidates":[{"node":"studio"}],
+		"conversations":[{"node":"attic","turns":7,"tokens":21000,"why":"the conversation stays"}]}`)
+	out, _, err := n.run(t, "explain", "qwen3")
+	if err != nil || !slices.Equal(cells(out, "attic"), []string{"attic", "7", "21000", "the conversation stays"}) {
+		t.Errorf("%s%v", out, err)
+	}
+}
+
 func TestExplainShowsTheChosenMachineAndWhyNotTheOthers(t *testing.T) {
 	n := startFakeNode(t, 200, `{"model":"qwen3","chosen":"studio","reason":"model loaded, free","candidates":[
 		{"node":"studio","loaded":true,"busy":0,"slots":2,"score":"2.1s"},{"node":"attic","why":"not reachable","slots":1,"score":"9s"}]}`)

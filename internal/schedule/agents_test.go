@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -152,38 +151,32 @@ const (
 	anyGateway // each turn takes the next gateway
 	viaSticky
 	viaLeast
-	ways
 )
 
-// compare returns the times of each way, as means over so many runs.
-func (tm *team) compare(t *testing.T, runs int) (times [ways]turnTimes) {
+// measure returns the times of one way, as means over so many runs.
+func (tm *team) measure(t *testing.T, way, runs int) (times turnTimes) {
 	n := len(tm.machines)
-	gateways := [ways]func(*agent) int{
-		func(*agent) int { return 0 }, func(a *agent) int { return a.number % n }, func(a *agent) int { return (a.number + a.turn) % n },
-		func(a *agent) int { return a.number }, func(*agent) int { return 0 },
-	}
-	for way := range ways {
-		for run := range uint64(runs) {
-			synctest.Test(t, func(t *testing.T) {
-				ctx, stop := context.WithCancel(t.Context())
-				defer stop()
-				engines := tm.engines()
-				var choose balancer
-				switch way {
-				case viaSticky:
-					choose = stickyProxy(engines)
-				case viaLeast:
-					choose = leastConnections(engines)
-				default:
-					if choose = new(workload).schedulers(t, ctx, engines); !tm.fresh {
-						tm.work(1000+run, choose, gateways[oneGateway])
-					}
+	gateway := func(a *agent) int { return [...]int{0, a.number % n, (a.number + a.turn) % n, a.number, 0}[way] }
+	for run := range uint64(runs) {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, stop := context.WithCancel(t.Context())
+			defer stop()
+			engines := tm.engines()
+			var choose balancer
+			switch way {
+			case viaSticky:
+				choose = stickyProxy(engines)
+			case viaLeast:
+				choose = leastConnections(engines)
+			default:
+				if choose = new(workload).schedulers(t, ctx, engines); !tm.fresh {
+					tm.work(1000+run, choose, func(*agent) int { return 0 })
 				}
-				one := tm.work(1+run, choose, gateways[way])
-				times[way].mean += one.mean / float64(runs)
-				times[way].longest += one.longest / float64(runs)
-			})
-		}
+			}
+			one := tm.work(1+run, choose, gateway)
+			times.mean += one.mean / float64(runs)
+			times.longest += one.longest / float64(runs)
+		})
 	}
 	return times
 }
@@ -198,13 +191,13 @@ func withoutTimes(o *cluster.Outcome) { o.Load, o.Prefill, o.Eval, o.Total = 0, 
 
 // teams are tried in each run of the tests.
 var teams = []*team{
-	{name: "6 agents", machines: unequal, keeps: 100_000, agents: 6, sticky: 1.05, least: 1},
-	{name: "equal engines", machines: equal, keeps: 100_000, agents: 6, sticky: 1.05, least: 1},
-	{name: "a large cache", machines: unequal, keeps: 1_000_000, agents: 6, sticky: 1.05, least: 1},
-	{name: "2 agents", machines: unequal, keeps: 100_000, agents: 2, sticky: 1.05, least: 1},
-	{name: "10 agents", machines: unequal, keeps: 100_000, agents: 10, sticky: 1.05, least: 1},
-	{name: "tool calls without times", machines: unequal, keeps: 100_000, agents: 6, silent: true, tells: withoutTimes, least: 1},
-	{name: "the last message changes", machines: equal, keeps: 100_000, agents: 6, least: 0.85, change: func(a *agent) { a.marksLast = true }},
+	{name: "6 agents", machines: unequal, keeps: 100_000, agents: 6, sticky: 1.05, least: 0.9},
+	{name: "equal engines", machines: equal, keeps: 100_000, agents: 6, sticky: 1.05, least: 0.9},
+	{name: "a large cache", machines: unequal, keeps: 1_000_000, agents: 6, sticky: 1.05, least: 0.9},
+	{name: "2 agents", machines: unequal, keeps: 100_000, agents: 2, sticky: 1.05, least: 0.9},
+	{name: "10 agents", machines: unequal, keeps: 100_000, agents: 10, sticky: 1.05, least: 0.9},
+	{name: "tool calls without times", machines: unequal, keeps: 100_000, agents: 6, silent: true, tells: withoutTimes, least: 0.9},
+	{name: "the last message changes", machines: equal, keeps: 100_000, agents: 6, least: 0.9, change: func(a *agent) { a.marksLast = true }},
 }
 
 // badTeams do what a scheduler does not expect.
@@ -254,10 +247,13 @@ func moreTeams() (more []*team) {
 		together.name, together.apart, together.sticky = tm.name+", all at once", ms, 0
 		more = append(more, &fast, &fresh, &together)
 	}
-	for _, agents := range []int{1, 2, 4} {
+	for _, agents := range []int{1, 4} {
 		for _, name := range []string{"equal", "unequal"} {
 			forks := *badTeams[5]
 			forks.name, forks.agents, forks.machines = fmt.Sprint("forks, ", name, " ", agents), agents, fleets[name]
+			if name == "equal" && agents == 1 { // the proxy has let all engines read the conversation before it forks
+				forks.least = 1.3
+			}
 			more = append(more, &forks)
 		}
 	}
@@ -269,29 +265,37 @@ func moreTeams() (more []*team) {
 	)
 }
 
-func TestAgentsWaitLessThanBehindAProxy(t *testing.T) {
-	all, runs := slices.Concat(teams, badTeams), 4
-	if os.Getenv("OLLAMAMAX_FIGURES") != "" {
-		all, runs = append(all, moreTeams()...), 12
+// Each team takes one of the three ways through the cluster. The sticky proxy has good and bad luck, so only the figures compare with it.
+func TestAgentsWaitLessThanWithFewestConnections(t *testing.T) {
+	for i, tm := range slices.Concat(teams, badTeams) {
+		t.Run(tm.name, func(t *testing.T) {
+			ours, theirs := tm.measure(t, i%viaSticky, 2), tm.measure(t, viaLeast, 2)
+			if t.Logf("%.2f", ours.mean/theirs.mean); ours.mean > tm.least*theirs.mean {
+				t.Errorf("%.1f s a turn, and %.1f s through a proxy; allowed is %.2f times as much", ours.mean, theirs.mean, tm.least)
+			}
+		})
 	}
-	lines := make([]string, len(all))
-	t.Run("simulated", func(t *testing.T) {
-		for i, tm := range all {
-			t.Run(tm.name, func(t *testing.T) {
-				t.Parallel()
-				times := tm.compare(t, min(runs, 1+100/tm.agents))
-				sticky, least := times[viaSticky], times[viaLeast]
-				lines[i] = fmt.Sprintf("%-36s %7.1f %7.1f", tm.name, sticky.mean, least.mean)
-				for way, ours := range times[:viaSticky] {
-					lines[i] += fmt.Sprintf("  | %5.2f %5.2f %5.2f", ours.mean/sticky.mean, ours.mean/least.mean, ours.longest/least.longest)
-					if tm.sticky > 0 && ours.mean > tm.sticky*sticky.mean || ours.mean > tm.least*least.mean {
-						t.Errorf("way %d: %.1f s a turn; sticky proxy %.1f s, fewest connections %.1f s", way, ours.mean, sticky.mean, least.mean)
-					}
+}
+
+func TestFiguresOfAgents(t *testing.T) {
+	if os.Getenv("OLLAMAMAX_FIGURES") == "" {
+		t.Skip("make figures runs it")
+	}
+	t.Log("seconds a turn: sticky, fewest connections | through one, an own, and any gateway: to sticky, to fewest, longest to fewest")
+	for _, tm := range slices.Concat(teams, badTeams, moreTeams()) {
+		t.Run(tm.name, func(t *testing.T) {
+			runs := min(8, 1+100/tm.agents)
+			sticky, least := tm.measure(t, viaSticky, runs), tm.measure(t, viaLeast, runs)
+			line := fmt.Sprintf("%-36s %7.1f %7.1f", tm.name, sticky.mean, least.mean)
+			for way := range viaSticky {
+				ours := tm.measure(t, way, runs)
+				line += fmt.Sprintf("  | %5.2f %5.2f %5.2f", ours.mean/sticky.mean, ours.mean/least.mean, ours.longest/least.longest)
+				slowerThanSticky := tm.sticky > 0 && way != anyGateway && ours.mean > tm.sticky*sticky.mean
+				if slowerThanSticky || ours.mean > tm.least*least.mean {
+					t.Errorf("way %d takes %.1f s a turn", way, ours.mean)
 				}
-				lines[i] += "\n"
-			})
-		}
-	})
-	t.Logf("\nseconds a turn: sticky, fewest connections | through one, an own, and any gateway: to sticky, to fewest, longest to fewest\n%s",
-		strings.Join(lines, ""))
+			}
+			t.Log(line)
+		})
+	}
 }

@@ -19,7 +19,7 @@ type attempt struct {
 	modelRequests   int     // requests for the model, including this one
 	onlyOwn         bool    // the node had no requests of other gateways
 	expectedPrefill float64 // seconds to read the prompt on an otherwise idle node
-	expected        speed
+	expected        speed   // by which the engine was chosen
 	turn            turn
 	uncached        bool    // the engine has nothing of the prompt cached
 	freshBytes      int     // of the prompt and its images, without the cached part

@@ -53,7 +53,6 @@ type conversation struct {
 	// These are only known if this gateway has got the newest prompt.
 	own       bool
 	caller    string
-	model     string
 	answer    int    // bytes of the last answer
 	why       string // the last decision, for people
 	changedAt time.Time
@@ -147,7 +146,10 @@ func (p chain) continues(c *conversation, now time.Time) (bytes int) {
 func (all *conversations) find(p chain, now time.Time) (found *conversation, common int) {
 	for _, c := range all.byID {
 		bytes := p.continues(c, now)
-		if bytes > common || bytes > 0 && bytes == common && c.idleSince.Before(found.idleSince) {
+		if bytes == 0 || bytes < common {
+			continue
+		}
+		if bytes > common || c.idleSince.Before(found.idleSince) {
 			found, common = c, bytes
 		}
 	}
@@ -156,7 +158,11 @@ func (all *conversations) find(p chain, now time.Time) (found *conversation, com
 
 // isLong reports whether a request may be a turn of a conversation.
 func (s *Scheduler) isLong(r *cluster.Request) bool {
-	return r.PromptBytes >= longPrompt && len(r.Prefix) > 0 && r.Infers && s.settings.Load().Affinity
+	if r.PromptBytes < longPrompt || len(r.Prefix) == 0 {
+		return false
+	}
+	embeds := r.LongestInput > 0 || r.Piece
+	return !embeds && s.settings.Load().Affinity
 }
 
 // beginTurn finds or begins the conversation of a request that asks for a slot. It returns nil if the request has none.
@@ -229,7 +235,7 @@ func (c *conversation) advance(r *cluster.Request, p chain, common int, now time
 	c.marks = marks{tip: p.mark(len(p.pieces) - 1), stem: p.without(min(c.turns, 2))}
 	c.bytes, c.cached = r.PromptBytes, min(c.cached, common, r.PromptBytes)
 	c.shared = min(c.shared, common)
-	c.own, c.caller, c.model, c.learned, c.busyUntil = true, r.Caller, r.Key(), false, time.Time{}
+	c.own, c.caller, c.learned, c.busyUntil = true, r.Caller, false, time.Time{}
 }
 
 // count takes a new turn of a conversation with so many turns.

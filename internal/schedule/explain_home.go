@@ -44,7 +44,7 @@ func (s *Scheduler) explainHome(e *cluster.Explanation, o *offer, r *cluster.Req
 		candidate.Later = durationText(o.later)
 	}
 	for _, c := range slices.Backward(h.residents) {
-		if now.Sub(c.idleSince) > forgivesAfter && !c.isBusy(now) || c.turns == 1 && !c.isBusy(now) {
+		if ended := c.turns == 1 || now.Sub(c.idleSince) > forgivesAfter; ended && !c.isBusy(now) {
 			continue
 		}
 		if listed++; listed > maxExplained {
@@ -75,7 +75,7 @@ func whyHome(round *round, c *conversation, taken *offer) string {
 	case taken.isHome && taken.lostBytes > 0:
 		return "the conversation stays: its prompt is no longer cached, but another machine would cost more"
 	case taken.isHome:
-		return fmt.Sprintf("the conversation stays: %d %% of its prompt is cached there", 100*taken.cachedBytes/c.bytes)
+		return fmt.Sprintf("the conversation stays: %d %% of its prompt is cached there", 100*taken.cachedBytes/max(c.bytes, 1))
 	case left == nil:
 		return "the conversation moves: " + cmp.Or(c.home.name, "its machine") + " cannot take it now"
 	case left.overfull && !taken.overfull:

@@ -20,6 +20,10 @@ const (
 	patience = 12
 	// blur is the share by which the size of a cache may differ from the learned one.
 	blur = 0.15
+	// leastChance is how likely a first prompt must be to go on. Otherwise it is a single request.
+	leastChance = 0.25
+	// leastPresence is the presence below which a conversation does not count.
+	leastPresence = 0.02
 	// maxBehind is the number of turns that may wait for one engine while another one is free.
 	maxBehind = 8
 	// swampedAbove is the length of the queue above which conversations are not placed.
@@ -107,7 +111,7 @@ func (s *Scheduler) estimateStay(round *round, o *offer, c *conversation, at pac
 	at.keeps = h.size(round.now)
 	tenants := s.tenantBuffer[:0]
 	for _, other := range h.residents {
-		if weight := all.presence(other, round.now); other.id != c.id && weight > 0.02 {
+		if weight := all.presence(other, round.now); other.id != c.id && weight > leastPresence {
 			tenants = append(tenants, tenant{conversation: other, weight: weight})
 			o.company += weight
 		}
@@ -163,7 +167,10 @@ func (at pace) turnTimes(tenants []tenant) (sum, misses float64) {
 // should go as a single request does.
 func (s *Scheduler) chooseHome(round *round, r *cluster.Request, offers []offer) (taken *offer, decided bool) {
 	c := s.conversationOf(round, r)
-	if c == nil || s.isSwamped() || len(offers) == 0 || r.Urgent || r.Warm || s.conversations.chance(c, round.now) < 0.25 {
+	switch {
+	case c == nil, len(offers) == 0, r.Urgent, r.Warm:
+		return nil, false
+	case s.isSwamped(), s.conversations.chance(c, round.now) < leastChance:
 		return nil, false
 	}
 	best := cheapest(offers)
@@ -219,7 +226,8 @@ func (s *Scheduler) settle(round *round, a *attempt, o *offer) {
 		return
 	}
 	h := o.pair.home
-	a.turn = turn{conversation: c, number: c.turns, readBytes: o.cachedBytes, pushedBy: h.bytesSince(c.id), lostBytes: o.lostBytes}
+	a.turn = turn{conversation: c, number: c.turns, slots: o.limit,
+		readBytes: o.cachedBytes, lostBytes: o.lostBytes, pushedBy: h.bytesSince(c.id)}
 	c.requests++
 	if a.r.Warm { // the first attempt may still win
 		return

@@ -28,6 +28,7 @@ type turn struct {
 	readBytes     int // of the prompt, which the engine should have cached
 	lostBytes     int // which it has read too, but should have dropped
 	pushedBy      int // see keeping.bytesSince
+	slots         int // of the engine
 }
 
 // learnReading learns from a complete answer.
@@ -49,7 +50,7 @@ func (s *Scheduler) learnReading(a *attempt, o cluster.Outcome, now time.Time) {
 	switch {
 	case a.showsOnlySum(o):
 		if !a.loading && a.hadSlot() {
-			a.learnFromSum(read, float64(min(max(o.OutputTokens, 1), maxTokens)), now)
+			a.learnFromSum(read, float64(min(o.OutputTokens, maxTokens)), now)
 		}
 	case took == 0 || !clean || read < min(whole, leastReadBeside):
 	case a.cold && o.Prefill == 0: // the time includes the load
@@ -102,7 +103,7 @@ func (a *attempt) readingTime(o cluster.Outcome, now time.Time) (seconds float64
 // hadSlot reports whether the request got its slot at once.
 func (a *attempt) hadSlot() bool {
 	if a.turn.conversation != nil {
-		return a.modelRequests <= cmp.Or(a.pair.told, a.pair.limit)
+		return a.modelRequests <= max(a.turn.slots, a.pair.limit)
 	}
 	return a.firstEndAt.IsZero()
 }
@@ -110,7 +111,7 @@ func (a *attempt) hadSlot() bool {
 // slowdown returns how many times as long a request took because the node had so many; see speeds.go.
 func (a *attempt) slowdown(requests float64) float64 {
 	if a.turn.conversation != nil { // turns often wait inside their home, and slow nobody meanwhile
-		requests = min(requests, float64(cmp.Or(a.pair.told, a.pair.limit)))
+		requests = min(requests, float64(max(a.turn.slots, a.pair.limit)))
 	}
 	return math.Sqrt(requests)
 }
@@ -153,10 +154,12 @@ func (all *conversations) presentBytes(h *home, now time.Time) (bytes float64) {
 
 // showsOnlySum reports whether the answer to a long prompt did not show where reading ended and writing began, as a tool call does not.
 func (a *attempt) showsOnlySum(o cluster.Outcome) bool {
-	return a.turn.conversation != nil && o.Prefill == 0 && o.Eval == 0 && o.MeanGap == 0
+	timed := o.Prefill > 0 || o.Eval > 0 || o.MeanGap > 0
+	return a.turn.conversation != nil && o.OutputTokens > 0 && !timed
 }
 
-// learnFromSum takes the time of such an answer. Both speeds change, each by its share of the expected time. They come apart because prompts and answers vary.
+// learnFromSum takes the time of such an answer. Both speeds change, each by its share of the expected time. They come apart because
+// prompts and answers vary.
 func (a *attempt) learnFromSum(read, written float64, now time.Time) {
 	p := a.pair
 	p.prefill = cmp.Or(p.prefill, a.expected.prefill)
@@ -177,7 +180,8 @@ func (s *Scheduler) endTurn(a *attempt, o cluster.Outcome, now time.Time) {
 		return
 	}
 	known := s.conversations.byID[c.id] == c
-	if known && c.turns == a.turn.number && (o.Result == cluster.Answered && o.First > 0 || !a.beganAt.IsZero()) {
+	wasRead := o.Result == cluster.Answered && o.First > 0 || !a.beganAt.IsZero()
+	if known && wasRead && c.turns == a.turn.number {
 		c.moveTo(a.pair.home)
 		if !slices.Contains(s.conversations.measured, c.home) {
 			s.conversations.measured = append(s.conversations.measured, c.home)

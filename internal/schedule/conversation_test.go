@@ -1,0 +1,149 @@
+package schedule
+
+import (
+	"math"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// talk returns a prompt with a message of 4,000 bytes for each digest.
+func talk(digests ...uint64) *cluster.Request {
+	r := prompt(4000 * len(digests))
+	r.Prefix, r.Caller = prefixes(digests...), "ann"
+	return r
+}
+
+// takeTurn answers a prompt within a second, and waits another one.
+func takeTurn(t *testing.T, s *Scheduler, r *cluster.Request, cached int, not ...cluster.NodeID) *cluster.Lease {
+	t.Helper()
+	lease, err := s.Acquire(t.Context(), r, mains(not...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	reading := time.Duration(r.PromptBytes/4-cached) * ms
+	time.Sleep(reading)
+	lease.Began()
+	time.Sleep(time.Second)
+	lease.Done(cluster.Outcome{Result: cluster.Answered, First: reading, MeanGap: 10 * ms,
+		PromptTokens: r.PromptBytes / 4, CachedTokens: cached, OutputTokens: 100})
+	time.Sleep(time.Second)
+	return lease
+}
+
+func twoHomes(t *testing.T) *Scheduler {
+	return scheduler(t, Default(), slots(loaded(ready("a", "m"), "m", 1<<17), 1), slots(loaded(ready("b", "m"), "m", 1<<17), 1))
+}
+
+func TestWhichPromptContinuesAConversation(t *testing.T) {
+	for name, tc := range map[string]struct {
+		next []uint64
+		same bool
+	}{
+		"it grows":                     {[]uint64{1, 2, 3, 4, 5, 6, 7}, true},
+		"it comes again":               {[]uint64{1, 2, 3, 4, 5}, true},
+		"its last two messages change": {[]uint64{1, 2, 3, 14, 15, 16, 17}, true},
+		"it forks":                     {[]uint64{1, 2, 3, 4, 15}, false},
+		"it shrinks":                   {[]uint64{1, 2, 13}, false},
+		"its first lines change":       {[]uint64{11, 12, 13, 14, 15, 16, 17}, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s, second, next := twoHomes(t), talk(1, 2, 3, 4, 5), talk(tc.next...)
+			takeTurn(t, s, talk(1, 2, 3), 0)
+			takeTurn(t, s, second, 3000)
+			if takeTurn(t, s, next, 0); next.Conversation == 0 || next.Conversation == second.Conversation != tc.same {
+				t.Errorf("%s: conversation %d after %d", name, next.Conversation, second.Conversation)
+			}
+		})
+	}
+}
+
+func TestAnotherGatewayFindsTheHomeAndItsSpeed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first, second := twoHomes(t), twoHomes(t)
+		quiet := first.Slots()
+		takeTurn(t, first, talk(1, 2, 3), 0, "a")
+		report := first.Slots()
+		second.Heard("a", 0, report)
+		if len(report) > maxEntries*entrySize || len(report)%entrySize != 0 {
+			t.Errorf("an older node cannot read a report of %d bytes", len(report))
+		}
+		if speed := second.conversations.homeAt(placeOf(mains("b")[0], "m:latest")).told(time.Now()); math.Abs(speed.prefill/0.001-1) > 0.05 {
+			t.Errorf("it has heard %v s a token, want 0.001", speed.prefill)
+		}
+		if lease := takeTurn(t, second, talk(1, 2, 3, 4, 5), 3000); lease.Node.ID != "b" || !lease.Stays {
+			t.Errorf("the second turn went to %s: %s", lease.Node.ID, lease.Why.Home)
+		}
+		if later, _ := splitReport(first.Slots()); later != first.Slots() || len(later) > len(quiet)+entrySize {
+			t.Errorf("heartbeats still have notes: %q", first.Slots())
+		}
+	})
+}
+
+func TestTheSizeOfACacheIsLearnedWithAndWithoutCounts(t *testing.T) {
+	for name, tells := range map[string]func(*cluster.Outcome){"counts": withoutTimes, "times": withoutCount} {
+		synctest.Test(t, func(t *testing.T) {
+			tm := &team{machines: equal[:1], keeps: 100_000, agents: 4, tells: tells}
+			engines := tm.engines()
+			c := gateway(t, t.Context(), []string{"0"}, engines...)
+			tm.work(1, func(_ int, r *cluster.Request) (*ollama, *cluster.Lease) {
+				lease, _ := c.Acquire(t.Context(), r, nil)
+				return engines[0], lease
+			}, func(*agent) int { return 0 })
+			learned := c.Explain(&cluster.Request{Model: "0", Path: "/api/chat", Infers: true}).Candidates[0].Learned
+			if learned.Keeps < 75_000 || learned.Keeps > 125_000 || learned.Prefill < 1200 || learned.Prefill > 1800 {
+				t.Errorf("from %s: %+v, want 100,000 tokens and 1,500 a second", name, learned)
+			}
+		})
+	}
+}
+
+func TestExplainSaysWhyAConversationStaysOrMoves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := twoHomes(t)
+		takeTurn(t, s, talk(1, 2, 3), 0, "a")
+		next := talk(1, 2, 3, 4)
+		if e := s.Explain(next); e.Chosen != "b" || e.Reason != "the conversation stays: 75 % of its prompt is cached there" {
+			t.Errorf("%s: %s", e.Chosen, e.Reason)
+		}
+		stranger := *next
+		stranger.Caller = "bob"
+		if e := s.Explain(&stranger); strings.Contains(e.Reason, "conversation") || e.Candidates[1].CachedTokens > 0 {
+			t.Errorf("another caller learns what was sent: %+v", e)
+		}
+		takeTurn(t, s, next, 0, "b")
+		want := cluster.Conversation{Node: "a", Turns: 2, Tokens: 4000, Why: "the conversation moves: b cannot take it now"}
+		e := s.Explain(prompt(10))
+		if len(e.Conversations) != 1 || e.Conversations[0] != want {
+			t.Errorf("%+v", e.Conversations)
+		}
+	})
+}
+
+func TestConversationsAndNotesTakeBoundedMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, random := twoHomes(t), rand.NewChaCha8([32]byte{})
+		for i := range uint64(maxConversations + 20) {
+			takeTurn(t, s, talk(1, 2, 3+i), 0)
+		}
+		for range maxHomes / 8 {
+			notes := make([]byte, maxEntries*entrySize-len(notesBegin))
+			_, _ = random.Read(notes) // never fails
+			s.Heard("b", 0, notesBegin+string(notes))
+		}
+		all, residents := &s.conversations, 0
+		for _, h := range all.homes {
+			if residents += len(h.residents); len(h.uses) > maxUses {
+				t.Errorf("%d uses", len(h.uses))
+			}
+		}
+		if len(all.byID) > maxConversations || residents > len(all.byID) || len(all.homes) > maxHomes {
+			t.Errorf("%d conversations, %d residents, %d homes", len(all.byID), residents, len(all.homes))
+		}
+		takeTurn(t, s, talk(1, 2, 3), 0)
+	})
+}
