@@ -76,13 +76,15 @@ type conversations struct {
 
 	// Decaying counts of first and second turns. Many long prompts are never continued.
 	opened, continued float64
+	pause             float64 // the guess for a new conversation
 	continuedAt       time.Time
 
 	tellers map[cluster.NodeID]time.Time // when each other gateway last told of a conversation
 }
 
 func newConversations() conversations {
-	return conversations{byID: map[uint32]*conversation{}, homes: map[uint32]*home{}, tellers: map[cluster.NodeID]time.Time{}}
+	return conversations{pause: guessPause,
+		byID: map[uint32]*conversation{}, homes: map[uint32]*home{}, tellers: map[cluster.NodeID]time.Time{}}
 }
 
 // chain is the Prefix of a request, in the form of marks.
@@ -186,7 +188,7 @@ func (s *Scheduler) beginTurn(r *cluster.Request) *conversation {
 		}
 		c.advance(r, p, common, now)
 		all.findShared(c, p)
-		all.count(c.turns, now)
+		all.count(c, now)
 		all.noteChange(c, now)
 		r.Conversation = c.id
 	}
@@ -238,10 +240,10 @@ func (c *conversation) advance(r *cluster.Request, p chain, common int, now time
 	c.own, c.caller, c.learned, c.busyUntil = true, r.Caller, false, time.Time{}
 }
 
-// count takes a new turn of a conversation with so many turns.
-func (all *conversations) count(turns int, now time.Time) {
+// count takes a new turn of a conversation.
+func (all *conversations) count(c *conversation, now time.Time) {
 	const decay = 0.95
-	switch turns {
+	switch c.turns {
 	case 1:
 		all.opened, all.continued = all.opened*decay+1, all.continued*decay
 		return
@@ -249,6 +251,7 @@ func (all *conversations) count(turns int, now time.Time) {
 		all.continued++
 	}
 	all.continuedAt = now
+	updateMean(&all.pause, min(c.pause, longPause), 0.2)
 }
 
 // chance returns how likely a conversation is to go on.
@@ -289,7 +292,7 @@ func (all *conversations) add(id uint32, now time.Time) *conversation {
 		}
 		all.forget(oldest)
 	}
-	c := &conversation{id: id, pause: guessPause, growth: guessGrowth, idleSince: now}
+	c := &conversation{id: id, pause: all.pause, growth: guessGrowth, idleSince: now}
 	all.byID[id] = c
 	return c
 }

@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"math"
 	"slices"
 	"time"
 )
@@ -11,6 +12,8 @@ import (
 const (
 	// maxUses is the number of conversations whose order is known for each home.
 	maxUses = 64
+	// keepsStep is the factor by which one turn may raise the size of a cache.
+	keepsStep = 1.1
 	// regrowsIn is the time in which the size of a cache is assumed to double, because a miss may have had another cause.
 	regrowsIn = 30 * time.Minute
 )
@@ -18,7 +21,7 @@ const (
 // keeping is what is known of the size of an engine's cache for one model, in bytes of prompts.
 type keeping struct {
 	uses    []use   // the last one first
-	held    float64 // the most that the cache has lately been seen to hold
+	held    float64 // the most that the cache has been seen to hold
 	keeps   float64 // 0 until the engine has lost a prompt
 	keepsAt time.Time
 	doubts  int // grows with each count of cached tokens that cannot be right; -1 after right ones
@@ -63,24 +66,27 @@ func (k *keeping) believes(plausible bool) bool {
 	return plausible && k.doubts <= maxDoubts
 }
 
-// learnHit takes a number of bytes that the cache has held. It reports whether that changes the size.
+// learnHit takes a number of bytes that the cache has held. It reports whether that changes the size. The order of prompts inside an
+// engine is not sure, so one turn changes a known size only by a step.
 func (k *keeping) learnHit(bytes float64, now time.Time) bool {
 	k.held = max(k.held, bytes)
 	if k.keeps == 0 || bytes <= k.size(now) {
 		return false
 	}
-	k.keeps, k.keepsAt = bytes*1.05, now
+	k.keeps, k.keepsAt = min(bytes, k.size(now)*keepsStep), now
 	return true
 }
 
 // learnMiss takes a number of bytes that the cache has not held. It reports whether that changes the size.
 func (k *keeping) learnMiss(bytes float64, now time.Time) bool {
-	if k.keeps > 0 && bytes > k.size(now)*1.1 {
+	switch size := k.size(now); {
+	case size == 0:
+		k.keeps = max(bytes, k.held) / keepsStep
+	case bytes < size*keepsStep:
+		k.keeps = max(min(size, bytes/math.Sqrt(keepsStep)), size/keepsStep/keepsStep)
+	default:
 		return false
 	}
-	if k.held > bytes { // one miss does not undo what was seen
-		k.held = (k.held + bytes) / 2 * 0.95
-	}
-	k.keeps, k.keepsAt = max((k.held+bytes)/2, 0.8*bytes), now
+	k.keepsAt = now
 	return true
 }

@@ -201,7 +201,7 @@ func (all *conversations) hearNote(note []byte, now time.Time) {
 		h.use(c)
 	}
 	if isNew {
-		all.count(turns, now)
+		all.count(c, now)
 	}
 	if turns == 1 {
 		c.head = c.stem

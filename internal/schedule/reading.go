@@ -49,8 +49,8 @@ func (s *Scheduler) learnReading(a *attempt, o cluster.Outcome, now time.Time) {
 	}
 	switch {
 	case a.showsOnlySum(o):
-		if !a.loading && a.hadSlot() {
-			a.learnFromSum(read, float64(min(o.OutputTokens, maxTokens)), now)
+		if waited, known := a.waitedInside(now); known && !a.loading {
+			a.learnFromSum(read, float64(min(o.OutputTokens, maxTokens)), now.Sub(a.sentAt)-waited)
 		}
 	case took == 0 || !clean || read < min(whole, leastReadBeside):
 	case a.cold && o.Prefill == 0: // the time includes the load
@@ -89,23 +89,34 @@ func (a *attempt) likeliest(took float64, now time.Time, tokens ...float64) floa
 // if they are only what remains after a guess for the writing.
 func (a *attempt) readingTime(o cluster.Outcome, now time.Time) (seconds float64, clean bool) {
 	slowdown := a.slowdown(float64(a.nodeRequests))
+	waited, known := a.waitedInside(now)
 	switch {
 	case o.Prefill > 0:
 		return boundedSeconds(o.Prefill) / slowdown, true
-	case o.Total > 0 || a.loading && !a.cold || !a.hadSlot():
+	case o.Total > 0, a.loading && !a.cold, !known:
 		return 0, false
 	case o.MeanGap > 0:
-		return boundedSeconds(o.First) / slowdown, true
+		return boundedSeconds(o.First-waited) / slowdown, true
 	}
-	return max(0, now.Sub(a.sentAt).Seconds()/slowdown-float64(min(o.OutputTokens, maxTokens))*a.pair.gap), false
+	writing := float64(min(o.OutputTokens, maxTokens)) * a.pair.gap
+	return max(0, (now.Sub(a.sentAt)-waited).Seconds()/slowdown-writing), false
 }
 
-// hadSlot reports whether the request got its slot at once.
-func (a *attempt) hadSlot() bool {
-	if a.turn.conversation != nil {
-		return a.modelRequests <= max(a.turn.slots, a.pair.limit)
+// waitedInside returns how long the request has waited in the engine for a slot, if that is known.
+func (a *attempt) waitedInside(now time.Time) (waited time.Duration, known bool) {
+	if a.turn.conversation == nil {
+		return 0, a.firstEndAt.IsZero()
 	}
-	return a.firstEndAt.IsZero()
+	slots := max(a.turn.slots, a.pair.limit)
+	followsAnEnd := !a.firstEndAt.IsZero() && a.firstEndAt.Before(cmp.Or(a.beganAt, now))
+	overtaken := followsAnEnd && !a.pair.probedAt.Before(a.sentAt)
+	switch {
+	case a.modelRequests <= slots && !overtaken:
+		return 0, true
+	case slots > 1, a.modelRequests > 2, !a.onlyOwn:
+		return 0, false
+	}
+	return a.firstEndAt.Sub(a.sentAt), followsAnEnd // it got the only slot when the other request ended
 }
 
 // slowdown returns how many times as long a request took because the node had so many; see speeds.go.
@@ -160,11 +171,11 @@ func (a *attempt) showsOnlySum(o cluster.Outcome) bool {
 
 // learnFromSum takes the time of such an answer. Both speeds change, each by its share of the expected time. They come apart because
 // prompts and answers vary.
-func (a *attempt) learnFromSum(read, written float64, now time.Time) {
+func (a *attempt) learnFromSum(read, written float64, took time.Duration) {
 	p := a.pair
 	p.prefill = cmp.Or(p.prefill, a.expected.prefill)
 	reading, writing := read*p.prefill, written*cmp.Or(p.gap, a.expected.gap)
-	factor := now.Sub(a.sentAt).Seconds() / a.slowdown(float64(a.nodeRequests)) / (reading + writing)
+	factor := took.Seconds() / a.slowdown(float64(a.nodeRequests)) / (reading + writing)
 	factor = max(factor, 0.01)
 	share := reading / (reading + writing)
 	step := 0.5 / (share*share + (1-share)*(1-share))
