@@ -56,7 +56,6 @@ type conversation struct {
 	answer    int    // bytes of the last answer
 	why       string // the last decision, for people
 	changedAt time.Time
-	learned   bool // the last answer has changed what is known of the home's cache
 }
 
 // marks recognize the prompt that continues another one. 0 stands for no mark.
@@ -237,7 +236,7 @@ func (c *conversation) advance(r *cluster.Request, p chain, common int, now time
 	c.marks = marks{tip: p.mark(len(p.pieces) - 1), stem: p.without(min(c.turns, 2))}
 	c.bytes, c.cached = r.PromptBytes, min(c.cached, common, r.PromptBytes)
 	c.shared = min(c.shared, common)
-	c.own, c.caller, c.learned, c.busyUntil = true, r.Caller, false, time.Time{}
+	c.own, c.caller, c.busyUntil = true, r.Caller, time.Time{}
 }
 
 // count takes a new turn of a conversation.

@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -62,6 +63,12 @@ func (h *home) told(now time.Time) speed {
 		return speed{}
 	}
 	return h.toldSpeed
+}
+
+// variesInReading reports whether the time until an answer begins says nothing about a wait, because the prompt may have been cached or not.
+func (h *home) variesInReading(r *cluster.Request, now time.Time) bool {
+	goesOn := func(c *conversation) bool { return c.turns > 1 && now.Sub(c.idleSince) < forgetAfter }
+	return r.PromptBytes >= longPrompt && slices.ContainsFunc(h.residents, goesOn)
 }
 
 func (all *conversations) homeAt(place uint32) *home {
@@ -226,8 +233,7 @@ func (s *Scheduler) settle(round *round, a *attempt, o *offer) {
 		return
 	}
 	h := o.pair.home
-	a.turn = turn{conversation: c, number: c.turns, slots: o.limit,
-		readBytes: o.cachedBytes, lostBytes: o.lostBytes, pushedBy: h.bytesSince(c.id)}
+	a.turn = turn{conversation: c, number: c.turns, slots: o.limit, readBytes: o.cachedBytes, lostBytes: o.lostBytes}
 	c.requests++
 	if a.r.Warm { // the first attempt may still win
 		return
@@ -240,7 +246,6 @@ func (s *Scheduler) settle(round *round, a *attempt, o *offer) {
 	c.why, h.name = whyHome(round, c, o), o.Name()
 	c.cached = o.cachedBytes
 	c.moveTo(h)
-	h.use(c)
 	s.conversations.noteChange(c, round.now)
 	s.announceTurn(round.now)
 }

@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"time"
@@ -20,7 +21,8 @@ const (
 
 // keeping is what is known of the size of an engine's cache for one model, in bytes of prompts.
 type keeping struct {
-	uses    []use   // the last one first
+	uses    []use // by the ends of their answers, the last one first
+	usedAt  time.Time
 	held    float64 // the most that the cache has been seen to hold
 	keeps   float64 // 0 until the engine has lost a prompt
 	keepsAt time.Time
@@ -33,7 +35,9 @@ type use struct {
 	bytes int
 }
 
-func (k *keeping) use(c *conversation) {
+// use takes the end of a turn.
+func (k *keeping) use(c *conversation, now time.Time) {
+	k.usedAt = now
 	k.uses = slices.DeleteFunc(k.uses, func(u use) bool { return u.id == c.id })
 	k.uses = slices.Insert(k.uses[:min(len(k.uses), maxUses-1)], 0, use{c.id, c.bytes})
 }
@@ -66,27 +70,31 @@ func (k *keeping) believes(plausible bool) bool {
 	return plausible && k.doubts <= maxDoubts
 }
 
-// learnHit takes a number of bytes that the cache has held. It reports whether that changes the size. The order of prompts inside an
+// learnHit takes a number of bytes that the cache has held. The order of prompts inside an
 // engine is not sure, so one turn changes a known size only by a step.
-func (k *keeping) learnHit(bytes float64, now time.Time) bool {
+func (k *keeping) learnHit(bytes float64, now time.Time) {
 	k.held = max(k.held, bytes)
-	if k.keeps == 0 || bytes <= k.size(now) {
-		return false
+	if size := k.size(now); size > 0 && bytes > size {
+		k.keeps, k.keepsAt = min(bytes, size*keepsStep), now
 	}
-	k.keeps, k.keepsAt = min(bytes, k.size(now)*keepsStep), now
-	return true
 }
 
-// learnMiss takes a number of bytes that the cache has not held. It reports whether that changes the size.
-func (k *keeping) learnMiss(bytes float64, now time.Time) bool {
+// learnMiss takes a number of bytes that the cache has not held.
+func (k *keeping) learnMiss(bytes float64, now time.Time) {
 	switch size := k.size(now); {
 	case size == 0:
 		k.keeps = max(bytes, k.held) / keepsStep
 	case bytes < size*keepsStep:
 		k.keeps = max(min(size, bytes/math.Sqrt(keepsStep)), size/keepsStep/keepsStep)
 	default:
-		return false
+		return
 	}
 	k.keepsAt = now
-	return true
+}
+
+// hearSize takes the size that another gateway has learned, 0 if it knows none. Each gateway sees only its own turns, so they meet halfway.
+func (k *keeping) hearSize(bytes float64, now time.Time) {
+	if bytes > 0 {
+		k.keeps, k.keepsAt = math.Sqrt(bytes*cmp.Or(k.size(now), bytes)), now
+	}
 }

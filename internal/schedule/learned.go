@@ -151,7 +151,7 @@ func (n *engineState) reclaimSlots() {
 func (n *engineState) newestAnswerAge(p *pair, now time.Time) float64 {
 	least := time.Duration(math.MaxInt64)
 	if n.foreign > 0 {
-		least = now.Sub(n.foreignSince)
+		least = min(now.Sub(n.foreignSince), now.Sub(p.home.usedAt)) // notes tell when other gateways' turns end
 	}
 	for _, a := range slices.Backward(n.running) {
 		if a.pair == p {

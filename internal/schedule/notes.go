@@ -17,7 +17,7 @@ import (
 // First come the speeds of four homes: 4 bytes for the place, 1 for prefill and 1 for gap. Each note then has, at these offsets:
 //
 //	 0  place of the home    16  bytes of the prompt    22  turns, with busyBit
-//	 4  id                   18  shared bytes           23  size of the home's cache, if this turn has changed it
+//	 4  id                   18  shared bytes           23  size of the home's cache
 //	 8  tip                  20  growth
 //	12  stem                 21  pause
 
@@ -96,7 +96,7 @@ func (all *conversations) appendNotes(report []byte, now time.Time) []byte {
 	}
 	report = all.appendSpeeds(append(report, notesBegin...), now)
 	for _, c := range all.fresh[:min(room, len(all.fresh))] {
-		report = c.appendNote(report)
+		report = c.appendNote(report, now)
 	}
 	return report
 }
@@ -114,7 +114,7 @@ func (all *conversations) appendSpeeds(b []byte, now time.Time) []byte {
 	return b
 }
 
-func (c *conversation) appendNote(b []byte) []byte {
+func (c *conversation) appendNote(b []byte, now time.Time) []byte {
 	h := c.home
 	for _, n := range [...]uint32{h.place, c.id, c.tip, c.stem} {
 		b = wireOrder.AppendUint32(b, n)
@@ -129,11 +129,7 @@ func (c *conversation) appendNote(b []byte) []byte {
 	if c.requests > 0 {
 		state |= busyBit
 	}
-	keeps := 0.0
-	if c.learned {
-		keeps = h.keeps
-	}
-	return append(b, bytesScale.pack(c.growth), secondsScale.pack(c.pause), state, bytesScale.pack(keeps))
+	return append(b, bytesScale.pack(c.growth), secondsScale.pack(c.pause), state, bytesScale.pack(h.size(now)))
 }
 
 // splitReport returns the two parts of a report.
@@ -191,6 +187,9 @@ func (all *conversations) hearNote(note []byte, now time.Time) {
 		return
 	}
 	isNew := turns > c.turns
+	if isNew && c.home != nil && c.isBusy(now) { // no note has told the end of the last turn
+		c.home.use(c, now)
+	}
 	if isNew || c.home != h {
 		c.marks = marks{tip: wireOrder.Uint32(note[8:]), stem: wireOrder.Uint32(note[12:])}
 		c.bytes, c.growth = int(wireOrder.Uint16(note[16:]))*promptUnit, bytesScale.unpack(note[20])
@@ -198,7 +197,6 @@ func (all *conversations) hearNote(note []byte, now time.Time) {
 		c.turns, c.cached, c.pause = turns, c.bytes, secondsScale.unpack(note[21])
 		c.own, c.caller, c.why = false, "", ""
 		c.moveTo(h)
-		h.use(c)
 	}
 	if isNew {
 		all.count(c, now)
@@ -210,8 +208,7 @@ func (all *conversations) hearNote(note []byte, now time.Time) {
 		c.busyUntil, c.idleSince = now.Add(busyFor), now.Add(busyFor)
 	} else if isNew || c.isBusy(now) {
 		c.busyUntil, c.idleSince = time.Time{}, now
-	}
-	if keeps := bytesScale.unpack(note[23]); keeps > 0 {
-		h.keeps, h.keepsAt = keeps, now
+		h.use(c, now)
+		h.hearSize(bytesScale.unpack(note[23]), now)
 	}
 }

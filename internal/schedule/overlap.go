@@ -96,7 +96,7 @@ func (a *attempt) learnSilence(tokens int, now time.Time) (usual time.Duration) 
 	tokens = min(max(tokens, 0), maxTokens)
 	class := sizeClass{!a.beganAt.IsZero(), bits.Len(uint(a.freshBytes)), bits.Len(uint(tokens))}
 	best := p.fastest[class]
-	if best.among > 0 {
+	if best.among > 0 && !p.home.variesInReading(a.r, now) {
 		share := min(1, float64(a.freshBytes+1)/float64(best.bytes+1), float64(tokens+1)/float64(best.tokens+1))
 		least := time.Duration(share * float64(best.took))
 		// One sample may be too long: a stream may have waited for a probe whose end was not known yet, and any answer for a load.

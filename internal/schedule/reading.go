@@ -27,7 +27,6 @@ type turn struct {
 	number        int // of the turn
 	readBytes     int // of the prompt, which the engine should have cached
 	lostBytes     int // which it has read too, but should have dropped
-	pushedBy      int // see keeping.bytesSince
 	slots         int // of the engine
 }
 
@@ -148,9 +147,9 @@ func (s *Scheduler) learnCache(a *attempt, o cluster.Outcome, whole, took float6
 	switch {
 	case a.loading || onMiss < 2*onHit+leastReadBeside: // there was no cache, or a miss would hardly show
 	case read < (onHit+onMiss)/2:
-		t.learned = h.learnHit(float64(t.pushedBy), now)
+		h.learnHit(float64(h.bytesSince(t.id)), now)
 	default:
-		t.learned = h.learnMiss(max(float64(t.pushedBy), s.conversations.presentBytes(h, now)), now)
+		h.learnMiss(max(float64(h.bytesSince(t.id)), s.conversations.presentBytes(h, now)), now)
 	}
 	return read
 }
@@ -194,6 +193,7 @@ func (s *Scheduler) endTurn(a *attempt, o cluster.Outcome, now time.Time) {
 	wasRead := o.Result == cluster.Answered && o.First > 0 || !a.beganAt.IsZero()
 	if known && wasRead && c.turns == a.turn.number {
 		c.moveTo(a.pair.home)
+		c.home.use(c, now)
 		if !slices.Contains(s.conversations.measured, c.home) {
 			s.conversations.measured = append(s.conversations.measured, c.home)
 		}
