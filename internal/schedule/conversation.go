@@ -39,6 +39,7 @@ type conversation struct {
 	headBytes int    // 0 if unknown
 
 	bytes  int     // of the newest prompt
+	common int     // bytes that it has in common with the one before
 	growth float64 // mean bytes that a turn adds
 	shared int     // bytes at the beginning that other conversations have too
 	pause  float64 // mean seconds between an answer and the next prompt
@@ -145,13 +146,23 @@ func (p chain) continues(c *conversation, now time.Time) (bytes int) {
 
 // find returns the conversation that the prompt continues, and their common bytes.
 func (all *conversations) find(p chain, now time.Time) (found *conversation, common int) {
+	foundWhole := false
 	for _, c := range all.byID {
 		bytes := p.continues(c, now)
-		if bytes == 0 || bytes < common {
-			continue
+		whole, better := bytes == c.bytes, false
+		switch {
+		case bytes == 0:
+		case found == nil:
+			better = true
+		case whole != foundWhole:
+			better = whole
+		case whole: // a client may repeat an earlier conversation
+			better = c.idleSince.After(found.idleSince)
+		default:
+			better = bytes > common || bytes == common && c.idleSince.Before(found.idleSince)
 		}
-		if bytes > common || c.idleSince.Before(found.idleSince) {
-			found, common = c, bytes
+		if better {
+			found, common, foundWhole = c, bytes, whole
 		}
 	}
 	return found, common
@@ -235,7 +246,7 @@ func (c *conversation) advance(r *cluster.Request, p chain, common int, now time
 	}
 	c.marks = marks{tip: p.mark(len(p.pieces) - 1), stem: p.without(min(c.turns, 2))}
 	c.bytes, c.cached = r.PromptBytes, min(c.cached, common, r.PromptBytes)
-	c.shared = min(c.shared, common)
+	c.common, c.shared = common, min(c.shared, common)
 	c.own, c.caller, c.busyUntil = true, r.Caller, time.Time{}
 }
 

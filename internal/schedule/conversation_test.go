@@ -102,6 +102,24 @@ func TestTheSizeOfACacheIsLearnedWithAndWithoutCounts(t *testing.T) {
 	}
 }
 
+// The gateway takes the whole prompts for cached, and the engine has dropped them.
+func TestARepeatedConversationIsANewOneAndShrinksNoCache(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, digests := twoHomes(t), []uint64{1, 2, 3, 4, 5, 6, 7, 8, 9}
+		for range 2 {
+			ids, cached := map[uint32]bool{}, 0
+			for n := 3; n <= len(digests); n += 2 {
+				r := talk(digests[:n]...)
+				takeTurn(t, s, r, cached, "a")
+				ids[r.Conversation], cached = true, 1000*n
+			}
+			if keeps := s.Explain(prompt(10)).Candidates[1].Learned.Keeps; len(ids) != 1 || keeps != 0 {
+				t.Errorf("%d conversations, and a cache of %d tokens", len(ids), keeps)
+			}
+		}
+	})
+}
+
 func TestExplainSaysWhyAConversationStaysOrMoves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := twoHomes(t)

@@ -131,7 +131,7 @@ func (a *attempt) slowdown(requests float64) float64 {
 func (s *Scheduler) learnCache(a *attempt, o cluster.Outcome, whole, took float64, now time.Time) (read float64) {
 	t, h := a.turn, a.pair.home
 	tokens := func(bytes int) float64 { return whole * float64(bytes) / float64(a.r.PromptBytes) }
-	had := t.readBytes + t.lostBytes
+	had := min(t.readBytes+t.lostBytes, t.common) // nothing is known of the age of other prompts that begin so
 	onHit, onMiss := whole-tokens(had), whole-tokens(min(t.shared, had))
 
 	read = whole - float64(o.CachedTokens)
