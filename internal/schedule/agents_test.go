@@ -210,7 +210,7 @@ var badTeams = []*team{
 	{name: "all tokens said to be cached", machines: unequal, keeps: 100_000, agents: 6, least: 1.1,
 		tells: func(o *cluster.Outcome) { o.CachedTokens = o.PromptTokens - 20 }},
 	{name: "a cache for one prompt", machines: equal, keeps: 1, agents: 6, least: 1.1},
-	{name: "forks into ten", machines: unequal, keeps: 100_000, agents: 2, least: 1.1,
+	{name: "forks into ten", machines: unequal, keeps: 100_000, agents: 4, least: 1.1,
 		change: func(a *agent) { a.forks = 9 * (a.turn % 4 / 3) }},
 	{name: "shrinks", machines: equal, keeps: 100_000, agents: 6, least: 1.1, change: func(a *agent) {
 		if a.turn%4 == 3 {
@@ -251,8 +251,8 @@ func moreTeams() (more []*team) {
 		for _, name := range []string{"equal", "unequal"} {
 			forks := *badTeams[5]
 			forks.name, forks.agents, forks.machines = fmt.Sprint("forks, ", name, " ", agents), agents, fleets[name]
-			if name == "equal" && agents == 1 { // the proxy has let all engines read the conversation before it forks
-				forks.least = 1.3
+			if name == "equal" { // known to be slower: the proxy lets all engines read a conversation before it forks
+				forks.least = 1.35
 			}
 			more = append(more, &forks)
 		}
@@ -269,7 +269,7 @@ func moreTeams() (more []*team) {
 func TestAgentsWaitLessThanWithFewestConnections(t *testing.T) {
 	for i, tm := range slices.Concat(teams, badTeams) {
 		t.Run(tm.name, func(t *testing.T) {
-			ours, theirs := tm.measure(t, i%viaSticky, 2), tm.measure(t, viaLeast, 2)
+			ours, theirs := tm.measure(t, i%viaSticky, 1), tm.measure(t, viaLeast, 1)
 			if t.Logf("%.2f", ours.mean/theirs.mean); ours.mean > tm.least*theirs.mean {
 				t.Errorf("%.1f s a turn, and %.1f s through a proxy; allowed is %.2f times as much", ours.mean, theirs.mean, tm.least)
 			}

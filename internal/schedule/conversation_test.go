@@ -145,7 +145,7 @@ func TestExplainSaysWhyAConversationStaysOrMoves(t *testing.T) {
 func TestConversationsAndNotesTakeBoundedMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, random := twoHomes(t), rand.NewChaCha8([32]byte{})
-		for i := range uint64(maxConversations + 20) {
+		for i := range uint64(2 * maxUses) {
 			takeTurn(t, s, talk(1, 2, 3+i), 0)
 		}
 		for range maxHomes / 8 {
