@@ -19,8 +19,9 @@ type chunks struct {
 	roleSentBefore bool // roleSent before the last record with text
 	severalChoices bool // there are other choices than the first, which are not followed
 	arguments      arguments
-	callOpen       bool // the arguments of the last call are not whole
-	usageSent      bool // the client has the token counts
+	callID         []byte // of the last call
+	callOpen       bool   // the arguments of the last call are not whole
+	usageSent      bool   // the client has the token counts
 }
 
 func (t *chunks) follow(data []byte) (ev Event) {
@@ -174,8 +175,8 @@ func (t *chunks) followDelta(delta []byte, ev *Event) {
 func (t *chunks) followCalls(calls []byte, ev *Event) {
 	for raw := range elements(calls) {
 		c := readCall(raw, len(ev.Calls))
-		if len(c.ID) > 0 {
-			t.arguments = arguments{}
+		if len(c.ID) > 0 && !bytes.Equal(c.ID, t.callID) { // some engines repeat it in each piece
+			t.arguments, t.callID = arguments{}, append(t.callID[:0], c.ID...)
 		}
 		ev.ToolDone = t.arguments.piece(c.Arguments)
 		if len(c.Name) > 0 || len(c.Arguments) > 0 {

@@ -45,7 +45,7 @@ func (r *Rest) Append(b []byte, ev Event) ([]byte, error) {
 			return b, errors.New(f.message)
 		}
 	}
-	r.calls.release(r.reason != "", write)
+	r.calls.release(ev.ToolDone || r.reason != "", write) // the next call may take minutes
 	if !ev.Done {
 		return b, nil
 	}

@@ -39,6 +39,7 @@ type answer struct {
 	form     dialect.Form
 	isStream bool // the response is a stream of records of this form
 	spoke    bool // a record had text
+	calling  bool // the last token is a part of a tool call that is not whole
 	buf      *[]byte
 	n        int   // bytes in buf
 	followed int   // how far records were parsed
@@ -122,6 +123,7 @@ func (a *answer) hear(e dialect.Event) time.Duration {
 	gap, at := a.watch.heard()
 	a.x.progress.said.Store(at.UnixNano())
 	a.spoke = a.spoke || len(e.Text) > 0
+	a.calling = e.Tool && !e.ToolDone
 	if a.outcome.First > 0 {
 		return gap
 	}

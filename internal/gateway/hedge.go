@@ -68,7 +68,7 @@ func (s *stream) hedgeStream(a *answer, silent time.Duration, yield func()) hedg
 	if lease == nil {
 		return nil
 	}
-	if s.pauses(a) && !s.g.unresponsive(a.target) {
+	if (s.pauses(a) || a.calling) && !s.g.unresponsive(a.target) {
 		mayEnd := silent >= s.longestPause()
 		return func(ctx context.Context) (*rest, error) { return t.outrun(ctx, lease, mayEnd) }
 	}
@@ -125,7 +125,8 @@ func (s *stream) readThroughPause(next *rest) (adds bool, err error) {
 		if s.fold != nil && s.toolDone { // the rest starts over, and its first call is nothing new
 			return e.Done || next.n > maxRecord/2, nil
 		}
-		return s.endsPause(e) || next.n > maxRecord/2, nil
+		through := s.endsPause(e) && !next.calling // some engines send a call's name at once, and pause behind it
+		return through || e.Done || next.n > maxRecord/2, nil
 	})
 	return adds, err
 }
