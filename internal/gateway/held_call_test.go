@@ -195,6 +195,8 @@ func TestTheRestOfJSONCountsOnlyIfTheWholeIsValid(t *testing.T) {
 	onEveryWay(t, "schema", func(t *testing.T, ask func(...[]timed) agentsAnswer, _, _ string) {
 		begun := []timed{textChunk(`{"city":`), textChunk(`"R`)}
 		ask(begun, []timed{textChunk(`ome`), textChunk(`"}`), {0, chatStop}}).endsWith(t, `{"city":"Rome"}`, "", 2)
+		slow := timed{time.Minute, textChunk(`"}`).text}
+		ask(begun, []timed{textChunk(`ome`), slow, {0, chatStop}}).endsWith(t, `{"city":"Rome"}`, "", 2)
 		for _, wrong := range []string{`{"city":"Oslo"}`, `"}`, `ome","land":"I"}`, `ome"} Enjoy!`, `ome`} {
 			got := ask(begun, []timed{textChunk(wrong), {0, chatStop}})
 			if got.isRetried(t, 3); got.text != `{"city":"R` {

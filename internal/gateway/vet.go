@@ -33,7 +33,7 @@ func (s *stream) vet(r *rest, before resume.Answer, facts resume.Facts) error {
 			return len(e.Text) > 0 || e.Tool || e.Done, nil
 		}
 		if e.Says() {
-			silent.Reset(max(s.g.cfg().Resume.Wait, s.g.cfg().Stall.Ceiling))
+			silent.Reset(loadTimeout) // an engine may pause while it reads somebody else's prompt
 		}
 		whole = append(whole, dialect.Unescape(e.Text)...)
 		if !format.Allows(whole, e.Done) {
