@@ -62,7 +62,8 @@ var errWhole = errors.New("the request is not served in pieces")
 
 // serveInPieces is serve for a large batch. It returns errWhole for other requests, and if pieces do not work.
 func (g *Gateway) serveInPieces(x *exchange, req *request) error {
-	if !req.mayBeBatch() || len(g.deps.View().Holders(req.Key())) == 0 {
+	v := g.deps.View()
+	if !req.mayBeBatch() || len(v.Holders(req.Key())) == 0 || req.mayNeedReserve(v) {
 		return errWhole
 	}
 	texts := dialect.ReadBatch(req.Path, req.text)
@@ -94,6 +95,16 @@ func (req *request) mayBeBatch() bool {
 	}
 	several := req.PromptBytes > req.LongestInput+len("[ ]")
 	return several && req.Leaving != cluster.LeavesIfTried && !cluster.CloudModel(req.Key())
+}
+
+// mayNeedReserve tells whether a reserve could take the request, and no own engine is ready for it. Pieces never go to a reserve.
+func (req *request) mayNeedReserve(v *cluster.View) bool {
+	if req.Leaving == cluster.Stays || len(v.InReserves(req.Key())) == 0 {
+		return false
+	}
+	return !slices.ContainsFunc(v.Holders(req.Key()), func(holder cluster.Replica) bool {
+		return holder.Serves() && holder.Engine.Condition == cluster.EngineReady
+	})
 }
 
 // errRefused says that the client is to get the response in batch.refusal.
