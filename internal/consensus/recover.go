@@ -144,16 +144,18 @@ func (s *store) dropFirstLog() error {
 	return s.LogStore.DeleteRange(1, last)
 }
 
-// begin writes the first entry of an empty log. Raft recovers no other one.
+// begin gives a log without a snapshot at least two entries. Raft recovers no empty log. After a single entry, joinSnapshot would make the log
+// look complete, and the leader would send it to the others instead of the recovered State.
 func (s *store) begin() error {
 	last, err := s.LastIndex()
-	if err != nil || last > 0 {
+	if err != nil || last > 1 {
 		return err
 	}
 	if list, err := s.snapshots.List(); err != nil || len(list) > 0 {
 		return err
 	}
-	return s.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogNoop})
+	entries := []*raft.Log{{Index: 1, Term: 1, Type: raft.LogNoop}, {Index: 2, Term: 1, Type: raft.LogNoop}}
+	return s.StoreLogs(entries[last:])
 }
 
 func oldFolder(dir string) string { return dir + "-old" }

@@ -2,7 +2,10 @@ package consensus
 
 import (
 	"log/slog"
+	"os"
+	"reflect"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/raft"
 )
@@ -30,4 +33,29 @@ func TestUnappliedEntriesFromBeforeARecoveryAreDropped(t *testing.T) {
 		}
 		c.store.close()
 	}
+}
+
+// A node without a log recovers from the State that it knows. Its snapshot then stands at the very beginning of the log.
+func TestAStateThatIsRecoveredWithoutALogReachesTheOthers(t *testing.T) {
+	dirs := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		tc := newTestCluster(t, Config{})
+		tc.dirs = dirs
+		known := tc.grow("a", "b")[0].State()
+		tc.kill("a")
+		tc.kill("b")
+		err := os.RemoveAll(dirs + "/a")
+		if err == nil {
+			tc.cfg.Incarnation, err = Recover(Config{Dir: dirs + "/a", Known: known}, "a", nil, slog.New(slog.DiscardHandler))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		a, b := tc.open("a"), tc.open("b")
+		tc.leader(a)
+		if err := tc.drain(a, "b", true); err != nil {
+			t.Fatal(err)
+		}
+		tc.eventually("b has the recovered State", func() bool { return reflect.DeepEqual(a.State(), b.State()) })
+	})
 }
