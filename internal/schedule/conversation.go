@@ -145,13 +145,14 @@ func (p chain) continues(c *conversation, now time.Time) (bytes int) {
 }
 
 // find returns the conversation that the prompt continues, and their common bytes.
-func (all *conversations) find(p chain, now time.Time) (found *conversation, common int) {
+// If counts is not nil, it chooses the conversations that are searched.
+func (all *conversations) find(p chain, now time.Time, counts func(*conversation) bool) (found *conversation, common int) {
 	foundWhole := false
 	for _, c := range all.byID {
 		bytes := p.continues(c, now)
 		whole, better := bytes == c.bytes, false
 		switch {
-		case bytes == 0:
+		case bytes == 0, counts != nil && !counts(c):
 		case found == nil:
 			better = true
 		case whole != foundWhole:
@@ -190,7 +191,7 @@ func (s *Scheduler) beginTurn(r *cluster.Request) *conversation {
 	if c == nil {
 		p := chainOf(r)
 		var common int
-		if c, common = all.find(p, now); c == nil {
+		if c, common = all.find(p, now, nil); c == nil {
 			c = all.add(rand.Uint32()|1, now)
 		}
 		if c == nil {

@@ -21,8 +21,8 @@ func (s *Scheduler) suppose(asked *cluster.Request, now time.Time) (*cluster.Req
 		return &r, nil
 	}
 	p := chainOf(asked)
-	c, common := s.conversations.find(p, now)
-	if c == nil || c.home == nil || !c.own || c.caller != r.Caller {
+	c, common := s.conversations.find(p, now, func(c *conversation) bool { return c.own && c.caller == r.Caller })
+	if c == nil || c.home == nil {
 		return &r, nil
 	}
 	for _, piece := range asked.Prefix {

@@ -1,0 +1,44 @@
+package schedule
+
+import (
+	"reflect"
+	"testing"
+	"testing/synctest"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// turnOf returns a long prompt with one message for each digest.
+func turnOf(caller string, digests ...uint64) *cluster.Request {
+	r := prompt(len(digests) * longPrompt)
+	r.Caller = caller
+	for i, digest := range digests {
+		r.Prefix = append(r.Prefix, cluster.Prefix{Digest: digest, Bytes: (i + 1) * longPrompt})
+	}
+	return r
+}
+
+func TestAnExplanationConfirmsNoGuessOfAnotherPersonsPrompt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := scheduler(t, Default(), ready("a", "m"), ready("b", "m"))
+		send := func(r *cluster.Request) {
+			lease, err := s.Acquire(t.Context(), r, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			lease.Done(cluster.Outcome{})
+		}
+		const system, secret, wrong = 11, 22, 33
+		send(turnOf("ann", system, secret))
+		send(turnOf("bob", system))
+		for _, caller := range []string{"bob", "eve"} {
+			hit, miss := s.Explain(turnOf(caller, system, secret)), s.Explain(turnOf(caller, system, wrong))
+			if !reflect.DeepEqual(hit.Candidates, miss.Candidates) {
+				t.Errorf("%s guesses right:\n%+v\nand wrong:\n%+v", caller, hit.Candidates, miss.Candidates)
+			}
+		}
+		if own := s.Explain(turnOf("ann", system, secret, wrong)).Candidates; own[0].Later == "" {
+			t.Errorf("ann's own conversation is not recognized: %+v", own)
+		}
+	})
+}
