@@ -32,6 +32,7 @@ type team struct {
 	silent        bool
 	change        func(*agent) // before each turn; it may be nil
 
+	runs          int     // in the tests, if luck matters; 0 means 1
 	sticky, least float64 // limits of the mean time of a turn, as multiples of those of the two proxies; 0 means none
 }
 
@@ -210,7 +211,7 @@ var badTeams = []*team{
 	{name: "all tokens said to be cached", machines: unequal, keeps: 100_000, agents: 6, least: 1.1,
 		tells: func(o *cluster.Outcome) { o.CachedTokens = o.PromptTokens - 20 }},
 	{name: "a cache for one prompt", machines: equal, keeps: 1, agents: 6, least: 1.1},
-	{name: "forks into ten", machines: unequal, keeps: 100_000, agents: 4, least: 1.1,
+	{name: "forks into ten", machines: unequal, keeps: 100_000, agents: 4, least: 1.1, runs: 4,
 		change: func(a *agent) { a.forks = 9 * (a.turn % 4 / 3) }},
 	{name: "shrinks", machines: equal, keeps: 100_000, agents: 6, least: 1.1, change: func(a *agent) {
 		if a.turn%4 == 3 {
@@ -269,7 +270,7 @@ func moreTeams() (more []*team) {
 func TestAgentsWaitLessThanWithFewestConnections(t *testing.T) {
 	for i, tm := range slices.Concat(teams, badTeams) {
 		t.Run(tm.name, func(t *testing.T) {
-			ours, theirs := tm.measure(t, i%viaSticky, 1), tm.measure(t, viaLeast, 1)
+			ours, theirs := tm.measure(t, i%viaSticky, max(tm.runs, 1)), tm.measure(t, viaLeast, max(tm.runs, 1))
 			if t.Logf("%.2f", ours.mean/theirs.mean); ours.mean > tm.least*theirs.mean {
 				t.Errorf("%.1f s a turn, and %.1f s through a proxy; allowed is %.2f times as much", ours.mean, theirs.mean, tm.least)
 			}
