@@ -126,7 +126,7 @@ func whyNone(round *round, r *cluster.Request, offers []offer) string {
 	best := slices.MinFunc(offers, func(a, b offer) int { return cmp.Compare(a.total(), b.total()) })
 	because := ""
 	if c := round.supposed; c != nil {
-		best = *cheapest(offers)
+		best = *cheapest(offers, round.now)
 		because = ": " + whyHome(round, c, &best)
 	}
 	return fmt.Sprintf("it would wait for %s, about %v%s", best.Name(), roughly(best.wait), because)

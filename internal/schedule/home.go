@@ -180,7 +180,7 @@ func (s *Scheduler) chooseHome(round *round, r *cluster.Request, offers []offer)
 	case s.isSwamped(), s.conversations.chance(c, round.now) < leastChance:
 		return nil, false
 	}
-	best := cheapest(offers)
+	best := cheapest(offers, round.now)
 	if best.free || best.probe || best.mayQueue(round) {
 		best.settles = true
 		return best, true
@@ -208,14 +208,24 @@ func (o *offer) mayQueue(round *round) bool {
 	return shared && o.warm && !o.crowded && round.reserved[o.pair] == 0
 }
 
-func cheapest(offers []offer) *offer {
-	best := &offers[0]
+// cheapest returns the offer that costs everybody least. A conversation that can stay at home does not move to an engine on trial.
+func cheapest(offers []offer, now time.Time) (best *offer) {
+	mayStay := slices.ContainsFunc(offers, func(o offer) bool { return o.isHome })
 	for i := range offers {
-		if offers[i].cost() < best.cost() {
-			best = &offers[i]
+		o := &offers[i]
+		if mayStay && !o.isHome && o.isOnTrial(now) {
+			continue
+		}
+		if best == nil || o.cost() < best.cost() {
+			best = o
 		}
 	}
 	return best
+}
+
+// isOnTrial reports whether an engine is busy, and no gateway knows yet how fast it reads. It may need minutes for a prompt.
+func (o *offer) isOnTrial(now time.Time) bool {
+	return o.busy > 0 && o.pair.prefill == 0 && o.pair.home.told(now).prefill == 0
 }
 
 // conversationOf returns the conversation of which a request is a turn, or nil.
