@@ -37,7 +37,7 @@ type home struct {
 	residents []*conversation
 	keeping
 
-	// The speeds as in pair: own, and as another gateway has told them.
+	// pair has the speeds that this gateway has measured, toldSpeed those that another one has.
 	pair      *pair
 	toldSpeed speed
 	toldAt    time.Time
@@ -99,11 +99,11 @@ type pace struct {
 // stay is the part of an offer that only turns of conversations have.
 type stay struct {
 	isHome    bool
-	settles   bool    // chooseHome has taken the offer
+	settles   bool    // chosen as a home, so the node must not refuse the request for want of a slot
 	lostBytes int     // of the prompt, which the engine has read, but probably dropped
 	company   float64 // number of other conversations there
 	overfull  bool    // the engine cannot keep the prompts of all of them and this one
-	later     float64 // seconds that the next turns of all of them take longer, and this one's next turns
+	later     float64 // seconds that this stay adds to the next turns of all of them, this one included
 }
 
 // cost is the time that an offer costs everybody.
@@ -243,7 +243,7 @@ func (s *Scheduler) settle(round *round, a *attempt, o *offer) {
 		return
 	}
 	h := o.pair.home
-	a.turn = turn{conversation: c, number: c.turns, slots: o.limit, readBytes: o.cachedBytes, lostBytes: o.lostBytes}
+	a.turn = turn{conversation: c, number: c.turns, slots: o.limit, cachedBytes: o.cachedBytes, lostBytes: o.lostBytes}
 	c.requests++
 	if a.r.Warm { // the first attempt may still win
 		return

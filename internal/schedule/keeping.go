@@ -35,7 +35,7 @@ type use struct {
 	bytes int
 }
 
-// use takes the end of a turn.
+// use records that a turn has ended: its prompt is now the newest one in the cache.
 func (k *keeping) use(c *conversation, now time.Time) {
 	k.usedAt = now
 	k.uses = slices.DeleteFunc(k.uses, func(u use) bool { return u.id == c.id })

@@ -12,7 +12,7 @@ import (
 )
 
 // A gateway tells the others of its conversations in notes, at the end of its report on slots (report.go). A note has digests and sizes,
-// and no text. It takes no more heartbeats than turns, and no room while no conversation runs. A lost note only makes estimates worse.
+// and no text. While no conversation runs, a report has no notes. A lost note only makes estimates worse.
 //
 // First come the speeds of four homes: 4 bytes for the place, 1 for prefill and 1 for gap. Each note then has, at these offsets:
 //

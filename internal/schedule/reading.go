@@ -25,8 +25,8 @@ const (
 type turn struct {
 	*conversation     // nil for a single request
 	number        int // of the turn
-	readBytes     int // of the prompt, which the engine should have cached
-	lostBytes     int // which it has read too, but should have dropped
+	cachedBytes   int // of the prompt, which the engine should have cached
+	lostBytes     int // of the prompt, which the engine has read before, but probably dropped
 	slots         int // of the engine
 }
 
@@ -131,7 +131,7 @@ func (a *attempt) slowdown(requests float64) float64 {
 func (s *Scheduler) learnCache(a *attempt, o cluster.Outcome, whole, took float64, now time.Time) (read float64) {
 	t, h := a.turn, a.pair.home
 	tokens := func(bytes int) float64 { return whole * float64(bytes) / float64(a.r.PromptBytes) }
-	had := min(t.readBytes+t.lostBytes, t.common) // nothing is known of the age of other prompts that begin so
+	had := min(t.cachedBytes+t.lostBytes, t.common) // nothing is known of the age of other prompts that begin so
 	onHit, onMiss := whole-tokens(had), whole-tokens(min(t.shared, had))
 
 	read = whole - float64(o.CachedTokens)
@@ -139,7 +139,7 @@ func (s *Scheduler) learnCache(a *attempt, o cluster.Outcome, whole, took float6
 	likeMiss := math.Abs(read-onMiss) < 0.1*whole || read > 0.95*whole
 	timeAgrees := took > 0 && read >= 0 && a.likeliest(took, now, onHit, onMiss, read) == read && read < onHit // an older prompt went on so too
 	if o.CachedTokens <= 0 || !h.believes(likeHit || likeMiss || timeAgrees) {
-		expected := whole - tokens(t.readBytes)
+		expected := whole - tokens(t.cachedBytes)
 		if read = a.likeliest(took, now, expected, onHit, onMiss, whole); took == 0 {
 			return read
 		}
