@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"slices"
 	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
@@ -38,6 +40,9 @@ func (g *Gateway) hedgeRequest(x *exchange, req *request, first *cluster.Lease, 
 		a, err := g.attempt(ctx, x, req, lease, false)
 		switch {
 		case err != nil:
+		case a.isStream && req.tools && req.holdsCallsOn(silent.Engine) && !g.unresponsive(silent):
+			// The silent engine may be writing a call. A first word does not show that this engine is faster.
+			err = a.readUntil(func(e dialect.Event) (bool, error) { return e.ToolDone || e.Done || a.n > maxRecord/2, nil })
 		case a.isStream:
 			err = a.readUntil(func(e dialect.Event) (bool, error) { return e.Says(), nil })
 		case a.resp.StatusCode != http.StatusOK:
@@ -86,8 +91,8 @@ func (s *stream) mayEndTurn(a *answer, silent time.Duration) bool {
 	return silent >= s.longestPause()
 }
 
-// errOnlyEnds says that a hedge would end an answer at the very place where its engine pauses.
-var errOnlyEnds = errors.New("it has nothing to add, and the first engine may be writing a tool call")
+// errOnlyEnds says that a hedge would end an answer without the call that the first engine may be writing.
+var errOnlyEnds = errors.New("it makes no tool call, and the first engine may be writing a tool call")
 
 // outrun is takeOver beside an engine that may be working in silence. A token of the other node proves nothing then. So outrun returns
 // when that node has got through the pause itself. Only with mayEnd is it enough to end the answer.
@@ -110,18 +115,19 @@ func (s *stream) outrun(ctx context.Context, lease *cluster.Lease, mayEnd bool) 
 	return next, nil
 }
 
-// readThroughPause reads a rest up to the end of its pause, or until its buffer is half full. It reports whether the rest has text or a
-// call that the client lacks.
+// readThroughPause reads a rest up to the end of its pause, or until its buffer is half full. It reports whether the rest is worth
+// more than the call that the first engine may be writing.
 func (s *stream) readThroughPause(next *rest) (adds bool, err error) {
 	isNew := func(dialect.Event) (bool, error) { return true, nil }
 	if next.method == resume.Replay && s.fold == nil {
 		isNew = s.followReplay()
 	}
+	textCounts := !s.req.tools || !s.mayBeginCall()
 	err = next.readUntil(func(e dialect.Event) (bool, error) {
 		if more, err := isNew(e); !more {
 			return false, err
 		}
-		adds = adds || e.Tool || len(trimmed(e.Text)) > 0
+		adds = adds || e.Tool || textCounts && len(trimmed(e.Text)) > 0
 		if s.fold != nil && s.toolDone { // the rest starts over, and its first call is nothing new
 			return e.Done || next.n > maxRecord/2, nil
 		}
@@ -129,6 +135,16 @@ func (s *stream) readThroughPause(next *rest) (adds bool, err error) {
 		return through || e.Done || next.n > maxRecord/2, nil
 	})
 	return adds, err
+}
+
+// mayBeginCall reports whether the answer has stopped at a punctuation mark. Models seldom begin a tool call in the middle of a sentence.
+func (s *stream) mayBeginCall() bool {
+	said := trimmed(s.text)
+	if len(said) == 0 {
+		said = trimmed(s.thinking)
+	}
+	last, size := utf8.DecodeLastRune(said)
+	return size > 0 && last != ',' && !unicode.IsLetter(last) && !unicode.IsDigit(last)
 }
 
 // followReplay returns a function that takes the records of an answer that is written again. It returns true from the first one that the

@@ -60,6 +60,7 @@ func scriptedOllamas(t *testing.T, first, later []timed) (h *holders, prompts *a
 func TestASilenceWithToolsCutsNoAnswerAndAFrozenRunnerIsNoticed(t *testing.T) {
 	frozen, end, ten := []timed{{0, ""}}, []timed{{0, chatEnd + "}\n"}}, wordsFrom(0, 10)
 	const long = 5 * time.Minute
+	fullStop := []timed{{0, strings.Replace(ten[0].text, " w0", ".", 1)}}
 	thinks := func(word string) []timed {
 		return times(10, timed{wordTime, `{"model":"m","created_at":"T","message":{"role":"assistant","content":"","thinking":"` + word + `"},"done":false}` + "\n"})
 	}
@@ -80,6 +81,10 @@ func TestASilenceWithToolsCutsNoAnswerAndAFrozenRunnerIsNoticed(t *testing.T) {
 			slices.Concat(wordsFrom(0, 20), silentCall(long, "2"), end), 10, "1", long, 2},
 		"a long call, and the other machine would make none": {slices.Concat(ten, silentCall(long, "1"), end), slices.Concat(ten, end),
 			10, "1", long, 5},
+		"a long call after a sentence, and the other machine would only say more": {
+			slices.Concat(ten, fullStop, silentCall(time.Minute, "1"), end), slices.Concat(wordsFrom(0, 20), end), 10, "1", time.Minute, 3},
+		"a long call at once, and a slower machine that speaks first": {
+			slices.Concat(silentCall(2*time.Minute, "1"), end), slices.Concat(ten, silentCall(long, "2"), end), 0, "1", 2 * time.Minute, 2},
 		"a long second call": {slices.Concat(ten, silentCall(0, "1"), silentCall(long, "1"), end), slices.Concat(ten, silentCall(0, "2"), end),
 			10, "11", long, 1},
 		"frozen behind a whole call": {slices.Concat(ten, silentCall(0, "1"), frozen), slices.Concat(ten, silentCall(0, "2"), end),
@@ -102,7 +107,7 @@ func TestASilenceWithToolsCutsNoAnswerAndAFrozenRunnerIsNoticed(t *testing.T) {
 				for i := range tc.words {
 					want += fmt.Sprint(" w", i)
 				}
-				if got.text != want || calls != tc.calls || got.ends != 1 || got.failures != 0 {
+				if strings.TrimSuffix(got.text, ".") != want || calls != tc.calls || got.ends != 1 || got.failures != 0 {
 					t.Errorf("%+v, calls by %q", got, calls)
 				}
 				if took < tc.after || took > tc.after+2*time.Second || prompts.Load() > tc.prompts {
