@@ -12,6 +12,15 @@ import (
 // itself, or with Command.Again a State that only remembers the command. If the command is refused, Apply returns s and
 // an error that wraps one of the package's sentinel errors.
 func (s *State) Apply(c Command) (*State, error) {
+	next, err := s.applyOnce(c)
+	if next != s && c.Format() > restoreFormat {
+		next.LeastFormat = max(next.LeastFormat, c.Format())
+	}
+	return next, err
+}
+
+// applyOnce makes a change, unless the State remembers the command.
+func (s *State) applyOnce(c Command) (*State, error) {
 	if err := c.check(); err != nil {
 		return s, err
 	}

@@ -53,21 +53,6 @@ func (c Caller) PriorityFor(asked Priority) Priority {
 	return asked
 }
 
-// hasPriorities reports whether a key or a person has a priority, which older versions cannot read.
-func (s *State) hasPriorities() bool {
-	for _, k := range s.Keys {
-		if k.Priority != Normal {
-			return true
-		}
-	}
-	for _, p := range s.Keyless {
-		if p.Priority != Normal {
-			return true
-		}
-	}
-	return s.Restoring != nil && HavePriorities(s.Restoring.People)
-}
-
 // HavePriorities reports whether one of the people has a priority.
 func HavePriorities(people []Person) bool {
 	return slices.ContainsFunc(people, func(p Person) bool { return p.Priority != Normal })

@@ -61,6 +61,8 @@ type State struct {
 	Keyless map[string]Person `json:"keyless,omitempty"`
 	// Restoring holds the first parts of a Restore, which have no effect yet. If the last part never comes, the next Restore drops them.
 	Restoring *Restore `json:"restoring,omitempty"`
+	// LeastFormat is the newest Command.Format of all changes, or 0 if that is at most 8. It never falls, because the log keeps old commands.
+	LeastFormat int `json:"least_format,omitempty"`
 }
 
 // Member is a node that belongs to the cluster.
@@ -207,9 +209,7 @@ func (s *State) Encode() ([]byte, error) {
 	if len(s.Keyless) > 0 || s.Restoring != nil {
 		format = restoreFormat
 	}
-	if s.hasPriorities() {
-		format = StateFormat
-	}
+	format = max(format, s.LeastFormat)
 	b, err := json.Marshal(stateFile{Format: format, State: s})
 	if err != nil {
 		return nil, fmt.Errorf("encode cluster state: %w", err)

@@ -35,6 +35,8 @@ type Request struct {
 	Secret  []byte   `json:"secret"`
 	Name    string   `json:"name"`
 	Addrs   []string `json:"addrs"`
+	// StateFormat is the newest format that the newcomer reads. Versions up to format 8 do not send it.
+	StateFormat int `json:"state_format,omitempty"`
 }
 
 // Answer is what a member sends to a machine that it let in.
@@ -157,7 +159,8 @@ func (n Newcomer) askMember(ctx context.Context, id cluster.NodeID, token cluste
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = conn.SetDeadline(deadline) // a stream that is gone fails at the write below
 	}
-	if err := json.NewEncoder(conn).Encode(Request{TokenID: token.ID, Secret: token.Secret, Name: n.Name, Addrs: n.Addrs}); err != nil {
+	r := Request{TokenID: token.ID, Secret: token.Secret, Name: n.Name, Addrs: n.Addrs, StateFormat: cluster.StateFormat}
+	if err := json.NewEncoder(conn).Encode(r); err != nil {
 		return a, fmt.Errorf("ask member %s: %w", id, err)
 	}
 	if err := json.NewDecoder(bounded.Reader(conn, maxAnswer)).Decode(&a); err != nil {

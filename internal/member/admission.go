@@ -112,6 +112,9 @@ func (m *Member) answerJoin(ctx context.Context, id cluster.NodeID, r join.Reque
 			return a, err
 		}
 	}
+	if r.StateFormat < m.State().LeastFormat { // it would not even hear of a revoked key
+		return a, cluster.Explained(cluster.ErrNotAllowed, "this cluster uses a feature of a newer version of ollamamax: update this machine first")
+	}
 	err = m.Apply(ctx, cluster.Command{At: now, Join: &cluster.Join{ID: id, Name: name, Addrs: r.Addrs, TokenID: token.ID, SecretHash: token.Hash()}})
 	if err != nil {
 		return a, err

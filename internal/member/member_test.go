@@ -114,6 +114,25 @@ func wants(m *Member, name string) bool {
 	return ok
 }
 
+func TestAnOlderVersionCannotJoinOnceAKeyHasHadAPriority(t *testing.T) {
+	m, _ := start(t, t.TempDir(), "")
+	joins := func(id cluster.NodeID, format int) error {
+		token, err := cluster.ParseToken(newToken(t, m))
+		must(t, err)
+		_, err = m.answerJoin(t.Context(), id, join.Request{TokenID: token.ID, Secret: token.Secret, Name: string(id), StateFormat: format})
+		return err
+	}
+	must(t, joins("before", 0))
+	m, _ = start(t, t.TempDir(), "")
+	key := cluster.Key{User: "night", Role: cluster.User, Kind: cluster.SecretKey, Hash: cluster.HashSecret("x"), Priority: cluster.Low}
+	must(t, m.Apply(t.Context(), cluster.Command{At: time.Now(), CreateKey: &cluster.CreateKey{Key: key}}))
+	must(t, m.Apply(t.Context(), cluster.Command{At: time.Now(), RevokeKeys: &cluster.RevokeKeys{User: "night"}})) // the log keeps it
+	if err := joins("old", 0); !errors.Is(err, cluster.ErrNotAllowed) {
+		t.Errorf("an older version would miss all later changes, and its join gives %v", err)
+	}
+	must(t, joins("new", cluster.StateFormat))
+}
+
 func TestANewcomersNonsenseIsRefused(t *testing.T) {
 	m, _ := start(t, t.TempDir(), "")
 	before := m.State().Version
