@@ -36,6 +36,7 @@ func (g *Gateway) hedgeRequest(x *exchange, req *request, first *cluster.Lease, 
 		return nil
 	}
 	x.attempts++
+	req = new(*req) // a hedge that has lost may still run while the request changes
 	return func(ctx context.Context) (*rest, error) {
 		a, err := g.attempt(ctx, x, req, lease, false)
 		switch {
