@@ -27,8 +27,10 @@ test:                         ## every test and linter
 	nice -n 19 $(MAKE) lint >/dev/null 2>&1 & lint=$$!; $(MAKE) outside && { wait $$lint || $(MAKE) lint; }
 
 inside: clients               # the tests of the packages; those of internal/node wait most, so they begin first
-	$(PARTS) $(GO) test -race -p 3 -parallel 6 -timeout 20m -skip '$(COMPUTING)' ./internal/node ./cmd/... ./internal/...
-	$(PLAIN) $(GO) test -run '$(COMPUTING)' ./internal/schedule ./internal/ordinary ./internal/gateway ./internal/dialect ./internal/models/exchange ./internal/fault/predict
+	$(PARTS) $(GO) test -race -p 3 -parallel 6 -timeout 20m -skip '$(COMPUTING)' ./internal/node $$($(GO) list ./cmd/... ./internal/... | grep -vE '/(dialect|placement)$$')
+# These two packages compute for long, and start no goroutines.
+	$(PARTS) $(PLAIN) $(GO) test ./internal/dialect ./internal/plan/placement
+	$(PLAIN) $(GO) test -run '$(COMPUTING)' ./internal/schedule ./internal/ordinary ./internal/gateway ./internal/models/exchange ./internal/fault/predict
 	$(GO) test -C tools ./...
 
 # Tests the built program from outside.
