@@ -30,6 +30,7 @@ type team struct {
 	fresh         bool          // the cluster has answered nothing before
 	tells         func(*cluster.Outcome)
 	silent        bool
+	branches      int          // the number of conversations into which each one forks after a third of its turns; 0 means none
 	change        func(*agent) // before each turn; it may be nil
 
 	runs          int     // in the tests, if luck matters; 0 means 1
@@ -94,29 +95,40 @@ func (tm *team) work(seed uint64, choose balancer, gateway func(*agent) int) (ti
 		defer mu.Unlock()
 		turns, times.mean, times.longest = turns+1, times.mean+took, max(times.longest, took)
 	}
+	var converse func(*agent)
+	converse = func(a *agent) {
+		for ; a.turn < cmp.Or(tm.turns, 15); a.turn++ {
+			if a.turn == cmp.Or(tm.turns, 15)/3 && a.number < tm.agents {
+				for i := 1; i < tm.branches; i++ {
+					branch := *a
+					branch.number, branch.Rand = a.number+i*tm.agents, rand.New(rand.NewPCG(a.Uint64(), 0))
+					all.Go(func() { converse(&branch) })
+				}
+			}
+			if tm.change != nil {
+				tm.change(a)
+			}
+			var forks sync.WaitGroup
+			for range a.forks {
+				fork := *a
+				fork.say(200 + a.IntN(2600))
+				r, tokens := fork.request(), 60+a.IntN(280)
+				forks.Go(func() { ask(a, r, tokens) })
+			}
+			a.say(200 + a.IntN(2600))
+			tokens := 60 + a.IntN(280)
+			ask(a, a.request(), tokens)
+			forks.Wait()
+			a.say(tokens)
+			time.Sleep(tm.scaled(time.Duration((1 + 8*a.Float64()) / 9 * float64(cmp.Or(tm.pause, 4500*ms)))))
+		}
+	}
 	for i := range tm.agents {
 		all.Go(func() {
 			time.Sleep(time.Duration(i) * tm.scaled(cmp.Or(tm.apart, 10*time.Second)))
 			a := &agent{Rand: rand.New(rand.NewPCG(seed, uint64(i))), number: i}
 			a.talk = []cluster.Prefix{{Digest: seed, Bytes: 4 * cmp.Or(tm.system, 12_000)}}
-			for ; a.turn < cmp.Or(tm.turns, 15); a.turn++ {
-				if tm.change != nil {
-					tm.change(a)
-				}
-				var forks sync.WaitGroup
-				for range a.forks {
-					fork := *a
-					fork.say(200 + a.IntN(2600))
-					r, tokens := fork.request(), 60+a.IntN(280)
-					forks.Go(func() { ask(a, r, tokens) })
-				}
-				a.say(200 + a.IntN(2600))
-				tokens := 60 + a.IntN(280)
-				ask(a, a.request(), tokens)
-				forks.Wait()
-				a.say(tokens)
-				time.Sleep(tm.scaled(time.Duration((1 + 8*a.Float64()) / 9 * float64(cmp.Or(tm.pause, 4500*ms)))))
-			}
+			converse(a)
 		})
 	}
 	all.Wait()
@@ -259,6 +271,9 @@ func moreTeams() (more []*team) {
 		}
 	}
 	return append(more,
+		&team{name: "forks that go on, equal", machines: equal, keeps: 100_000, agents: 1, branches: 10, least: 1.1},
+		// Known to be slower, by up to a quarter.
+		&team{name: "forks that go on, unequal", machines: unequal, keeps: 100_000, agents: 1, branches: 10, least: 1.35},
 		&team{name: "people who think", machines: unequal, keeps: 100_000, agents: 20, system: 3000, turns: 8, pause: 2 * time.Minute, least: 1},
 		&team{name: "single long prompts", machines: unequal, keeps: 100_000, agents: 100, system: 3000, turns: 1, apart: 3 * time.Second, least: 1},
 		&team{name: "500 at once", machines: unequal, keeps: 100_000, agents: 500, turns: 3, apart: ms, fresh: true, least: 1.1},
