@@ -427,6 +427,17 @@ func TestOneTextThatNoEngineTakesGivesItsErrorInBoundedMemory(t *testing.T) {
 	})
 }
 
+func TestVectorsDoNotFillASmallDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newEmbedders(t, func(nodes []*cluster.Node) { nodes[0].DiskFree = 1000 }, 20, 20)
+		c.engines[0].numbers, c.engines[1].numbers, c.g.bodies.max = 30, 30, 50_000
+		c.embed(t, "/v1/embeddings", numberedTexts(500))
+		if all := c.engines[0].texts + c.engines[1].texts; all == 500 {
+			t.Error("the vectors have waited in a file")
+		}
+	})
+}
+
 func TestVectorsWaitInAFileOrTheBatchGoesWhole(t *testing.T) {
 	for _, disk := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {

@@ -53,8 +53,12 @@ func (v *vectors) add(texts span, list []byte) error {
 
 func (v *vectors) write(list []byte) (err error) {
 	v.filed += int64(len(list))
-	if v.g.filed.Add(int64(len(list))) > maxVectorFiles {
-		return fmt.Errorf("all batches together have more than %d bytes", int64(maxVectorFiles))
+	most := int64(maxVectorFiles)
+	if self := v.g.deps.View().SelfNode(); self != nil && self.DiskFree > 0 {
+		most = min(most, self.DiskFree/2) // the agreed state needs this disk too
+	}
+	if v.g.filed.Add(int64(len(list))) > most {
+		return fmt.Errorf("all batches together have more than %d bytes", most)
 	}
 	if v.file == nil {
 		if v.file, err = createVanishing(v.g.deps.Scratch); err != nil {
