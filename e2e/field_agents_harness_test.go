@@ -32,7 +32,8 @@ wire_api = "responses"
 env_key = "OLLAMAMAX_KEY"
 `,
 	arguments: func(string) []string {
-		return []string{"exec", "--skip-git-repo-check", "--sandbox", "workspace-write"}
+		// The sandbox may leave an empty .git in each folder that it opens. One in /tmp would break go build for everything below.
+		return []string{"exec", "--skip-git-repo-check", "--sandbox", "workspace-write", "-c", "sandbox_workspace_write.exclude_slash_tmp=true"}
 	},
 }
 
