@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -32,7 +31,7 @@ type aliveWriter struct {
 	model   string
 	pending http.Header // what the handler sees; only it uses this map
 
-	mu      sync.Mutex
+	mu      writeLock
 	timer   *time.Timer
 	wrote   time.Time
 	status  int    // that the handler has set; 0 before
@@ -40,6 +39,12 @@ type aliveWriter struct {
 	ended   bool   // no more signs of life follow
 	failure []byte // the body of an error that came after the early status
 }
+
+// writeLock is a mutex that may be held while a slow client reads. A wait for a sync.Mutex would stop the clock of testing/synctest.
+type writeLock chan struct{}
+
+func (l writeLock) Lock()   { l <- struct{}{} }
+func (l writeLock) Unlock() { <-l }
 
 // keepAlive gives the client of a stream signs of life from now on. It returns nil for other requests. The caller must
 // close the writer.
@@ -56,6 +61,7 @@ func (x *exchange) keepAlive(req *request) *aliveWriter {
 		return nil
 	}
 	w := &aliveWriter{x: x, to: x.w, form: form, model: req.Model, pending: maps.Clone(x.w.Header()), wrote: time.Now()}
+	w.mu = make(writeLock, 1)
 	first := quietLimit
 	if req.Leaving != cluster.Stays {
 		first += reserveGrace
