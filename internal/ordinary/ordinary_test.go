@@ -292,9 +292,14 @@ func compare(t *testing.T, alone, through outcome, machines int) {
 	}
 }
 
-// comparable removes the parts of an answer that differ each time. It also removes the length of the prompt, which the
+// signsOfLife matches the records that keep a silent stream open.
+var signsOfLife = regexp.MustCompile(`(?m)^(: keep-alive\n\n|event: ping\ndata: \{"type":"ping"\}\n\n|` +
+	`\{"model":"[^"]*","created_at":"[^"]*",("message":\{"role":"assistant","content":""\}|"response":""),"done":false\}\n)`)
+
+// comparable removes signs of life, and the parts of an answer that differ each time. It also removes the length of the prompt, which the
 // gateway does not know when it writes the last record itself. It sorts the members of a JSON object.
 func comparable(body string) string {
+	body = signsOfLife.ReplaceAllString(body, "")
 	var whole any
 	if json.Unmarshal([]byte(body), &whole) == nil {
 		if sorted, err := json.Marshal(whole); err == nil {
