@@ -46,7 +46,7 @@ type Request struct {
 	// Prefix holds digests of ever longer beginnings of the prompt, the longest last. Two prompts with an equal digest
 	// begin with the same bytes.
 	Prefix []Prefix
-	// Conversation names the conversation of which the request is a turn; 0 means none. The scheduler sets it.
+	// Conversation is the id of the request's conversation; 0 means none. The scheduler sets it.
 	Conversation uint32
 
 	Accepts    Accepts           // which holders of the name

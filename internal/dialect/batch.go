@@ -18,7 +18,7 @@ const (
 	maxBesideTexts = 64 << 10
 )
 
-// Batch is a request for the embeddings of several texts, each of which an engine embeds by itself. Batch cuts the request into
+// Batch is a request for the embeddings of several texts. An engine embeds each text by itself. Batch cuts the request into
 // pieces, and joins their responses into the one that a single engine would have given. It never decodes a text or a vector.
 type Batch struct {
 	list  string        // the name of the response's list of vectors

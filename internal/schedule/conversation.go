@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// A conversation is a series of long prompts of which each one continues the last. Clients do not name their conversations, so
+// A conversation is a series of long prompts. Each prompt continues the last one. Clients do not name their conversations, so
 // this file recognizes them by the digests of their prompts. A mistake costs time at worst: it never changes an answer.
 
 const (

@@ -228,7 +228,7 @@ func (o *offer) isOnTrial(now time.Time) bool {
 	return o.busy > 0 && o.pair.prefill == 0 && o.pair.home.told(now).prefill == 0
 }
 
-// conversationOf returns the conversation of which a request is a turn, or nil.
+// conversationOf returns the request's conversation, or nil.
 func (s *Scheduler) conversationOf(round *round, r *cluster.Request) *conversation {
 	if r.Conversation == 0 {
 		return round.supposed

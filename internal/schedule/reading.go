@@ -15,7 +15,7 @@ import (
 const (
 	// leastRead is the number of tokens from which the time to read them says something.
 	leastRead = 16
-	// leastReadBeside is that number for a prompt of which a part was cached, and may have to be fetched first.
+	// leastReadBeside is leastRead for a partly cached prompt. It is larger, because fetching the cached part takes time too.
 	leastReadBeside = 256
 	// maxDoubts is the number of doubts above which an engine's count of cached tokens is ignored.
 	maxDoubts = 2
