@@ -41,7 +41,10 @@ const (
 const fullHeader = "X-Ollamamax-Full"
 
 // fullError says that a node refused a request because it had no free slot.
-type fullError cluster.Slots
+type fullError struct {
+	cluster.Slots
+	retryAfter time.Duration // if the node's engine has asked for a pause
+}
 
 func (e fullError) Error() string { return fmt.Sprintf("all %d slots are taken", e.Total) }
 
@@ -113,7 +116,7 @@ func (g *Gateway) attempt(ctx context.Context, x *exchange, req *request, lease 
 	} else if a.outcome.Result = cluster.Failed; errors.As(err, new(refusedError)) {
 		a.outcome.Result = cluster.Abandoned // the node's heartbeat tells why: no failure to count
 	} else if full := (fullError{}); errors.As(err, &full) {
-		a.outcome.Result, a.outcome.Slots = cluster.Full, cluster.Slots(full)
+		a.outcome.Result, a.outcome.Slots, a.outcome.RetryAfter = cluster.Full, full.Slots, full.retryAfter
 	} else if errors.As(err, new(lessContextError)) || streamRefusesLength(err) {
 		a.outcome.Result = cluster.TooLong
 	}
@@ -161,6 +164,7 @@ func (g *Gateway) begin(ctx context.Context, x *exchange, req *request, a *answe
 		}
 		var full fullError
 		if n, _ := fmt.Sscanf(a.resp.Header.Get(fullHeader), "%d/%d", &full.Busy, &full.Total); n == 2 {
+			full.retryAfter = retryAfter(a.resp.Header)
 			return full
 		}
 		if why := a.resp.Header.Get(brokeHeader); why != "" {

@@ -18,10 +18,13 @@ import (
 var fullSigns = []string{"no slot available", "server busy", "queue is full"}
 
 // crowdedError says that an engine refused a request because so many others fill it.
-type crowdedError int
+type crowdedError struct {
+	others     int
+	retryAfter time.Duration
+}
 
 func (e crowdedError) Error() string {
-	return fmt.Sprintf("the engine is full with %d requests", int(e))
+	return fmt.Sprintf("the engine is full with %d requests", e.others)
 }
 
 // saysFull tells whether the response of an engine with a lease of a slot refuses the request for lack of one.
@@ -38,10 +41,11 @@ func (a *answer) saysFull() bool {
 
 // noteFull tells the scheduler of such a response. It returns a crowdedError if the request should wait for a slot.
 func (a *answer) noteFull() error {
-	others := a.lease.Crowded(retryAfter(a.resp.Header))
+	pause := retryAfter(a.resp.Header)
+	others := a.lease.Crowded(pause)
 	a.returnSlot() // two requests might wait for each other's
 	if others > 0 {
-		return crowdedError(others)
+		return crowdedError{others: others, retryAfter: pause}
 	}
 	return nil
 }
@@ -65,8 +69,8 @@ func (g *Gateway) attemptOwn(x *exchange, req *request, lease *cluster.Lease) (*
 		}
 		if time.Since(req.Since) < returnableFor {
 			held, _ := own.Model(req.Key())
-			busy := max(int(crowded), own.Slots.Total, held.Slots) // the gateway must not see a free one among told slots
-			return nil, fullError{Busy: busy, Total: int(crowded)}
+			busy := max(crowded.others, own.Slots.Total, held.Slots) // the gateway must not see a free one among told slots
+			return nil, fullError{Slots: cluster.Slots{Busy: busy, Total: crowded.others}, retryAfter: crowded.retryAfter}
 		}
 		if lease, err = g.awaitOwn(x, req, own); err != nil {
 			return nil, refusedError("node's engine is full: " + err.Error())

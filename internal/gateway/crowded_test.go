@@ -1,8 +1,10 @@
 package gateway
 
 import (
+	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -152,6 +154,55 @@ func TestAnotherGatewaysRequestReturnsFromAFullEngineOrWaitsAtItsNode(t *testing
 			}
 		})
 	}
+}
+
+// An engine may refuse while it writes an answer, just after one, or long after one. The gateway that asked may be on another node.
+func TestAnEngineThatAsksToBeLeftAloneIsAskedLast(t *testing.T) {
+	for _, after := range []time.Duration{500 * time.Millisecond, 1050 * time.Millisecond, 2 * time.Second} {
+		for _, remote := range []bool{false, true} {
+			t.Run(fmt.Sprintf("after %v, remote %v", after, remote), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { refuseTheSecondRequest(t, after, remote) })
+			})
+		}
+	}
+}
+
+func refuseTheSecondRequest(t *testing.T, after time.Duration, remote bool) {
+	var asked atomic.Int64
+	nodes := testNodes("a")
+	nodes[0].Slots.Total = 8
+	g := scheduled(t, nodes, func(string, *http.Request) (*http.Response, error) {
+		if asked.Add(1) == 2 {
+			return respond(503, `{"error":"server busy"}`, "Retry-After", "20"), nil
+		}
+		time.Sleep(time.Second)
+		return respond(200, "{}"), nil
+	})
+	if remote {
+		g = scheduledThrough(t, g)
+	}
+	mux := http.NewServeMux()
+	g.Register(mux)
+	go do(mux, "POST", "/api/chat", shortChat)
+	time.Sleep(after)
+	do(mux, "POST", "/api/chat", shortChat)
+	time.Sleep(5 * time.Second)
+	if c := g.deps.Explain(&cluster.Request{Model: "m", Path: "/api/chat", Infers: true}).Candidates[0]; c.Ejected == "0s" {
+		t.Error("the engine is not left alone")
+	}
+}
+
+// scheduledThrough returns a gateway without an engine, whose requests go to the node of another one.
+func scheduledThrough(t *testing.T, holder *Gateway) *Gateway {
+	mux := http.NewServeMux()
+	holder.RegisterLocal(mux)
+	nodes := testNodes("b")
+	nodes[0].Slots.Total = 8
+	return scheduled(t, nodes, func(_ string, r *http.Request) (*http.Response, error) {
+		w := httptest.NewRecorder()
+		mux.ServeHTTP(w, r)
+		return w.Result(), nil
+	})
 }
 
 func TestOnlyAnEngineThatIsNotSlowedGetsTheGatewaysSeed(t *testing.T) {

@@ -68,7 +68,7 @@ func (g *Gateway) local(x *exchange) {
 		req.Since = x.began.Add(-time.Duration(waited) * time.Millisecond)
 		var slots cluster.Slots
 		if lease, slots = g.deps.Admit(&req.Request, own, asks == slotTry); lease == nil {
-			refuseAsFull(x, slots)
+			refuseAsFull(x, fullError{Slots: slots})
 			return
 		}
 	}
@@ -78,7 +78,7 @@ func (g *Gateway) local(x *exchange) {
 	case err == nil:
 		g.deliver(x, req, a)
 	case errors.As(err, &full):
-		refuseAsFull(x, cluster.Slots(full))
+		refuseAsFull(x, full)
 	case neverSent(err), errors.As(err, new(refusedError)):
 		refusePeer(x, err.Error())
 	default:
@@ -88,8 +88,11 @@ func (g *Gateway) local(x *exchange) {
 }
 
 // refuseAsFull tells the asking gateway that the engine has no free slot.
-func refuseAsFull(x *exchange, slots cluster.Slots) {
-	x.w.Header().Set(fullHeader, fmt.Sprintf("%d/%d", slots.Busy, slots.Total))
+func refuseAsFull(x *exchange, full fullError) {
+	x.w.Header().Set(fullHeader, fmt.Sprintf("%d/%d", full.Busy, full.Total))
+	if full.retryAfter > 0 {
+		x.w.Header().Set("Retry-After", strconv.FormatInt(inSeconds(full.retryAfter), 10))
+	}
 	x.answer(http.StatusServiceUnavailable, textType, []byte("all slots are taken\n"))
 }
 

@@ -36,10 +36,18 @@ func (c *crowding) accepts(now time.Time) int {
 	return c.inside + 1<<steps - 1
 }
 
+// avoid lets other engines go first for a time.
+func (c *crowding) avoid(pause time.Duration, now time.Time) {
+	if pause > 0 {
+		c.avoidUntil = now.Add(min(pause, longestRetryAfter))
+	}
+}
+
 // engineWasFull implements cluster.Lease.Crowded.
 func (a *attempt) engineWasFull(retryAfter time.Duration, now time.Time) (others int) {
 	p, pause := a.pair, min(max(retryAfter, time.Second), longestRetryAfter)
 	a.refused = true
+	p.avoid(retryAfter, now)
 	switch {
 	case a.r.Loads || a.slotReturned: // it cannot wait for a slot
 		return 0
@@ -48,10 +56,9 @@ func (a *attempt) engineWasFull(retryAfter time.Duration, now time.Time) (others
 		return p.inside
 	case a.modelRequests > 1 || a.sentAt.Sub(p.servedAt) < releaseLag: // the others have just ended
 		p.crowdedAt, p.inside, p.relaxEvery = now, 0, releaseLag/2
-		p.avoidUntil = now.Add(min(retryAfter, longestRetryAfter))
 		return 1
 	}
 	// No end of a request from here will make room. The engine may be used directly, or limit its callers' rate.
-	p.avoidUntil = now.Add(pause)
+	p.avoid(pause, now)
 	return 0
 }
