@@ -33,7 +33,7 @@ type team struct {
 	branches      int          // the number of conversations into which each one forks after a third of its turns; 0 means none
 	change        func(*agent) // before each turn; it may be nil
 
-	runs          int     // in the tests, if luck matters; 0 means 1
+	runs          int     // the least number, if luck matters; 0 means 1
 	sticky, least float64 // limits of the mean time of a turn, as multiples of those of the two proxies; 0 means none
 }
 
@@ -219,7 +219,9 @@ var badTeams = []*team{
 	{name: "no figures at all", machines: unequal, keeps: 100_000, agents: 6, least: 1.1,
 		tells: func(o *cluster.Outcome) { withoutTimes(o); o.CachedTokens, o.PromptTokens = 0, 0 }},
 	{name: "random cached tokens", machines: unequal, keeps: 100_000, agents: 6, least: 1.1,
-		tells: func(o *cluster.Outcome) { o.CachedTokens = rand.IntN(2 * o.PromptTokens) }},
+		tells: func(o *cluster.Outcome) {
+			o.CachedTokens = rand.New(rand.NewPCG(uint64(o.PromptTokens), 0)).IntN(2 * o.PromptTokens)
+		}},
 	{name: "all tokens said to be cached", machines: unequal, keeps: 100_000, agents: 6, least: 1.1,
 		tells: func(o *cluster.Outcome) { o.CachedTokens = o.PromptTokens - 20 }},
 	{name: "a cache for one prompt", machines: equal, keeps: 1, agents: 6, least: 1.1},
@@ -264,16 +266,13 @@ func moreTeams() (more []*team) {
 		for _, name := range []string{"equal", "unequal"} {
 			forks := *badTeams[5]
 			forks.name, forks.agents, forks.machines = fmt.Sprint("forks, ", name, " ", agents), agents, fleets[name]
-			if name == "equal" { // known to be slower: the proxy lets all engines read a conversation before it forks
-				forks.least = 1.35
-			}
+			forks.runs = 32 // the ratio is near its limit, and single runs vary much
 			more = append(more, &forks)
 		}
 	}
 	return append(more,
 		&team{name: "forks that go on, equal", machines: equal, keeps: 100_000, agents: 1, branches: 10, least: 1.1},
-		// Known to be slower, by up to a quarter.
-		&team{name: "forks that go on, unequal", machines: unequal, keeps: 100_000, agents: 1, branches: 10, least: 1.35},
+		&team{name: "forks that go on, unequal", machines: unequal, keeps: 100_000, agents: 1, branches: 10, least: 1.1},
 		&team{name: "people who think", machines: unequal, keeps: 100_000, agents: 20, system: 3000, turns: 8, pause: 2 * time.Minute, least: 1},
 		&team{name: "single long prompts", machines: unequal, keeps: 100_000, agents: 100, system: 3000, turns: 1, apart: 3 * time.Second, least: 1},
 		&team{name: "500 at once", machines: unequal, keeps: 100_000, agents: 500, turns: 3, apart: ms, fresh: true, least: 1.1},
@@ -300,7 +299,7 @@ func TestFiguresOfAgents(t *testing.T) {
 	t.Log("seconds a turn: sticky, fewest connections | through one, an own, and any gateway: to sticky, to fewest, longest to fewest")
 	for _, tm := range slices.Concat(teams, badTeams, moreTeams()) {
 		t.Run(tm.name, func(t *testing.T) {
-			runs := min(8, 1+100/tm.agents)
+			runs := max(min(8, 1+100/tm.agents), tm.runs)
 			sticky, least := tm.measure(t, viaSticky, runs), tm.measure(t, viaLeast, runs)
 			line := fmt.Sprintf("%-36s %7.1f %7.1f", tm.name, sticky.mean, least.mean)
 			for way := range viaSticky {

@@ -31,9 +31,10 @@ const (
 
 // conversation is what a gateway knows of one conversation, from its own requests or from another gateway.
 type conversation struct {
-	id    uint32
-	turns int
-	forks bool // its first prompt was a variant of another conversation's last one
+	id     uint32
+	turns  int
+	forks  bool    // its first prompt was a variant of another conversation's last one
+	family *family // see fork.go; usually nil
 	marks
 	head      uint32 // the mark of the first prompt without its last message; other conversations often begin so too
 	headBytes int    // 0 if unknown
@@ -147,8 +148,11 @@ func (p chain) continues(c *conversation, now time.Time) (bytes int) {
 // find returns the conversation that the prompt continues, and their common bytes.
 // If counts is not nil, it chooses the conversations that are searched.
 func (all *conversations) find(p chain, now time.Time, counts func(*conversation) bool) (found *conversation, common int) {
-	foundWhole := false
+	foundWhole, longestStem := false, 0
 	for _, c := range all.byID {
+		if i, has := p.index[c.stem]; has && c.turns > 1 {
+			longestStem = max(longestStem, p.pieces[i].Bytes)
+		}
 		bytes := p.continues(c, now)
 		whole, better := bytes == c.bytes, false
 		switch {
@@ -165,6 +169,9 @@ func (all *conversations) find(p chain, now time.Time, counts func(*conversation
 		if better {
 			found, common, foundWhole = c, bytes, whole
 		}
+	}
+	if !foundWhole && longestStem > common { // it forks from a later prompt than the one that it seems to continue
+		return nil, 0
 	}
 	return found, common
 }
@@ -198,7 +205,7 @@ func (s *Scheduler) beginTurn(r *cluster.Request) *conversation {
 			return nil
 		}
 		c.advance(r, p, common, now)
-		all.findShared(c, p)
+		all.findShared(c, p, now)
 		all.count(c, now)
 		all.noteChange(c, now)
 		r.Conversation = c.id
@@ -215,22 +222,29 @@ func (s *Scheduler) endWait(c *conversation) {
 }
 
 // findShared notes which beginning a conversation has in common with others: their head, or all before the fork.
-func (all *conversations) findShared(c *conversation, p chain) {
+func (all *conversations) findShared(c *conversation, p chain, now time.Time) {
 	if i, found := p.index[c.head]; found {
 		c.headBytes = p.pieces[i].Bytes
 	} else {
 		c.head, c.headBytes = 0, 0
 	}
+	var parent *conversation
 	for _, other := range all.byID {
 		common := 0
 		if i, found := p.index[other.stem]; found && c.turns == 1 && other.turns > 1 {
 			common, c.forks = p.pieces[i].Bytes, true
+			if parent == nil || other.bytes > parent.bytes {
+				parent = other
+			}
 		} else if other.head == c.head {
 			common = c.headBytes
 		}
 		if other != c {
 			c.shared, other.shared = max(c.shared, common), max(other.shared, common)
 		}
+	}
+	if parent != nil && parent.isBusy(now) {
+		c.forkFrom(parent, now)
 	}
 }
 

@@ -78,6 +78,8 @@ func whyHome(round *round, c *conversation, taken *offer) string {
 		return fmt.Sprintf("the conversation stays: %d %% of its prompt is cached there", 100*taken.cachedBytes/max(c.bytes, 1))
 	case left == nil:
 		return "the conversation moves: " + cmp.Or(c.home.name, "its machine") + " cannot take it now"
+	case c.fansOut(round.now) && left.free:
+		return "the conversation moves: it forks, so each idle machine keeps up with it"
 	case left.overfull && !taken.overfull:
 		return "the conversation moves: " + left.Name() + " cannot keep the prompts of all its conversations"
 	}

@@ -181,6 +181,9 @@ func (s *Scheduler) chooseHome(round *round, r *cluster.Request, offers []offer)
 		return nil, false
 	}
 	best := cheapest(offers, round.now)
+	if c.fansOut(round.now) {
+		best = furthestBehind(offers, best, c)
+	}
 	if best.free || best.probe || best.mayQueue(round) {
 		best.settles = true
 		return best, true

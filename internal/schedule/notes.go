@@ -16,7 +16,7 @@ import (
 //
 // First come the speeds of four homes: 4 bytes for the place, 1 for prefill and 1 for gap. Each note then has, at these offsets:
 //
-//	 0  place of the home    16  bytes of the prompt    22  turns, with busyBit
+//	 0  place of the home    16  bytes of the prompt    22  turns, with busyBit and forksBit
 //	 4  id                   18  shared bytes           23  size of the home's cache
 //	 8  tip                  20  growth
 //	12  stem                 21  pause
@@ -27,8 +27,9 @@ const (
 	noteSize   = 4 * entrySize
 	speedsSize = 4 * entrySize
 	busyBit    = 1 << 7
-	maxTurns   = busyBit - 1 // in a note; the count then goes on with firstLap
-	firstLap   = 64
+	forksBit   = 1 << 6       // the gateway has seen the conversation fork; see fork.go
+	maxTurns   = forksBit - 1 // in a note; the count then goes on with firstLap
+	firstLap   = 32
 
 	// toldFor is how long heartbeats repeat the end of a turn.
 	toldFor = 2500 * time.Millisecond
@@ -129,6 +130,9 @@ func (c *conversation) appendNote(b []byte, now time.Time) []byte {
 	if c.requests > 0 {
 		state |= busyBit
 	}
+	if c.fansOut(now) && !c.family.heard {
+		state |= forksBit
+	}
 	return append(b, bytesScale.pack(c.growth), secondsScale.pack(c.pause), state, bytesScale.pack(h.size(now)))
 }
 
@@ -170,7 +174,7 @@ func (all *conversations) toldHome(b []byte) *home {
 }
 
 func (all *conversations) hearNote(note []byte, now time.Time) {
-	h, id, turns := all.toldHome(note), wireOrder.Uint32(note[4:]), int(note[22]&^busyBit)
+	h, id, turns := all.toldHome(note), wireOrder.Uint32(note[4:]), int(note[22]&maxTurns)
 	if h == nil || id == 0 || turns == 0 {
 		return
 	}
@@ -200,6 +204,9 @@ func (all *conversations) hearNote(note []byte, now time.Time) {
 	}
 	if isNew {
 		all.count(c, now)
+	}
+	if note[22]&forksBit != 0 {
+		c.family = &family{forks: leastForks, forkedAt: now, heard: true}
 	}
 	if turns == 1 {
 		c.head = c.stem

@@ -3,6 +3,7 @@ package schedule
 import (
 	"context"
 	"fmt"
+	"hash/crc32"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -32,6 +33,7 @@ type ollama struct {
 	tells  func(*cluster.Outcome)
 	silent bool // answers are tool calls, which come whole
 
+	noise   *rand.Rand    // guarded by mu
 	door    chan struct{} // a mutex for acquireRunner, so that requests enter in order
 	mu      sync.Mutex
 	runners map[string]*runner
@@ -50,7 +52,8 @@ type runner struct {
 }
 
 func newOllama(id cluster.NodeID, slots int, first, gap time.Duration) *ollama {
-	return &ollama{id: id, slots: slots, first: first, gap: gap, door: make(chan struct{}, 1), runners: map[string]*runner{}, changed: make(chan struct{})}
+	return &ollama{id: id, slots: slots, first: first, gap: gap, noise: rand.New(rand.NewPCG(uint64(crc32.ChecksumIEEE([]byte(id))), 0)),
+		door: make(chan struct{}, 1), runners: map[string]*runner{}, changed: make(chan struct{})}
 }
 
 // acquireRunner loads the model if necessary.
@@ -127,12 +130,11 @@ func (e *ollama) serve(lease *cluster.Lease, r *cluster.Request, tokens int) clu
 	e.addWriting(1)
 	cached := e.readPrompt(&run.cache, r)
 	fresh := r.PromptBytes - cached
+	vary, whole := 0.95+0.1*e.noise.Float64(), e.silent || e.terse && e.noise.IntN(2) == 0
 	e.mu.Unlock()
-	vary := 0.95 + 0.1*rand.Float64()
 	began := time.Now()
 	e.work(time.Duration(vary * float64(e.first+time.Duration(fresh/4)*e.read)))
 	o := cluster.Outcome{Result: cluster.Answered, First: time.Since(sent), Load: loaded, Prefill: time.Since(began), PromptTokens: r.PromptBytes / 4, OutputTokens: tokens}
-	whole := e.silent || e.terse && rand.IntN(2) == 0
 	if !whole {
 		lease.Began()
 	}

@@ -243,12 +243,13 @@ func (w *workload) schedulers(t *testing.T, ctx context.Context, engines []*olla
 			view.Store(cluster.NewView(engines[i].id, time.Now(), nodes))
 		}
 		looks[i]()
+		noise := rand.New(rand.NewPCG(uint64(i), 0)) // the scheduler calls freed under its lock
 		freed := func(askers []cluster.NodeID) {
 			for to := range all {
 				if !slices.Contains(askers, engines[to].id) {
 					continue
 				}
-				time.AfterFunc(time.Duration(rand.IntN(50))*ms, func() { tell(i, to) }) // a heartbeat may follow another after 50 ms
+				time.AfterFunc(time.Duration(noise.IntN(50))*ms, func() { tell(i, to) }) // a heartbeat may follow another after 50 ms
 			}
 		}
 		var err error

@@ -1,0 +1,51 @@
+package schedule
+
+import "time"
+
+// Some clients send many variants of a prompt at once, and do so again every few turns. All engines share the work then, and each must
+// first read what the conversation has added since its last turn there. So the single turns of such a conversation take the engines in turn.
+
+const (
+	// leastForks is the number of forks from which a conversation is expected to fork again. One or two may only ask for a title or a summary.
+	leastForks = 3
+	// forksAgainWithin is how long that is expected.
+	forksAgainWithin = 10 * time.Minute
+	// aboutEqual is how many times as long an engine may need for an answer, and still take its turn.
+	aboutEqual = 1.25
+)
+
+// family is common to a conversation and the forks that were asked for while it was busy. Any of them may be the one that goes on.
+type family struct {
+	forks    int
+	forkedAt time.Time
+	heard    bool // from another gateway. It is not told again, or it would never be forgotten.
+}
+
+func (c *conversation) forkFrom(parent *conversation, now time.Time) {
+	if parent.family == nil || now.Sub(parent.family.forkedAt) > forksAgainWithin {
+		parent.family = new(family)
+	}
+	c.family = parent.family
+	c.family.forks++
+	c.family.forkedAt, c.family.heard = now, false
+}
+
+// fansOut reports whether a conversation will probably soon need several engines at once.
+func (c *conversation) fansOut(now time.Time) bool {
+	return c.family != nil && c.family.forks >= leastForks && now.Sub(c.family.forkedAt) <= forksAgainWithin
+}
+
+// furthestBehind returns the idle engine that lacks most of a conversation. It leaves out engines that are slower than the best one, that
+// lack more than half, or that are the home of others.
+func furthestBehind(offers []offer, best *offer, c *conversation) *offer {
+	taken := best
+	for i := range offers {
+		o := &offers[i]
+		idle := o.free && o.busy == 0 && o.company < 0.5
+		suits := o.write < aboutEqual*best.write && o.cachedBytes >= c.bytes/2
+		if idle && suits && o.cachedBytes < taken.cachedBytes {
+			taken = o
+		}
+	}
+	return taken
+}
