@@ -41,7 +41,7 @@ func (c *Config) Tidy() {
 		}
 		s.SetString(word)
 	}
-	for _, path := range []string{"engine.url", "engine.api_key", "fault.webhook", "models.mirror", "telemetry.traces.endpoint"} {
+	for _, path := range []string{"cluster.secret", "engine.url", "engine.api_key", "fault.webhook", "models.mirror", "telemetry.traces.endpoint"} {
 		s := c.setting(path)
 		s.SetString(strings.TrimSpace(s.String()))
 	}

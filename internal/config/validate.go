@@ -63,6 +63,7 @@ func (c Config) mistakes() []error {
 	f.add(!slices.Contains(healings, c.Fault.Healing), "fault.healing is %q: use act, propose or off", c.Fault.Healing)
 	f.add(c.Fault.Webhook != "" && !isURL(c.Fault.Webhook), "fault.webhook is no URL that begins with http:// or https://")
 	f.add(c.Cluster.Voters < 1 || c.Cluster.Voters > maxVoters, "cluster.voters is %d: give 1 to %d, best 3 or 5", c.Cluster.Voters, maxVoters)
+	c.validateCluster(&f)
 	c.validateListeners(&f)
 	c.validateRanges(&f)
 	f.join(c.API.TLS.Validate(), c.P2P.Config.Validate(), c.P2P.Discovery.Validate(), c.Engine.Validate(), c.Gateway.Validate(),

@@ -1,4 +1,4 @@
-// Package join is the protocol by which a machine with a token becomes a member: one JSON value each way, over a stream that strangers may open.
+// Package join is the protocol by which a machine with a token or a Secret becomes a member: one JSON value each way, over a stream that strangers may open.
 // It does not decide who is let in.
 //
 // Start reading at Newcomer.Redeem.
@@ -37,6 +37,8 @@ type Request struct {
 	Addrs   []string `json:"addrs"`
 	// StateFormat is the newest format that the newcomer reads. Versions up to format 8 do not send it.
 	StateFormat int `json:"state_format,omitempty"`
+	// Proof of a Secret stands in for the token.
+	Proof []byte `json:"proof,omitempty"`
 }
 
 // Answer is what a member sends to a machine that it let in.
@@ -44,6 +46,11 @@ type Answer struct {
 	ClusterID   string                      `json:"cluster_id"`
 	Incarnation uint64                      `json:"incarnation,omitempty"` // of the agreed State
 	Addrs       map[cluster.NodeID][]string `json:"addrs"`                 // of all members
+
+	// Only for a newcomer that has proved the Secret.
+	Name    string `json:"name,omitempty"` // of the machine that answers
+	Proof   []byte `json:"proof,omitempty"`
+	Waiting bool   `json:"waiting,omitempty"` // that machine has no cluster either, and has let nobody in
 }
 
 // reply is an Answer or a refusal.
@@ -112,7 +119,7 @@ func (n Newcomer) Ask(ctx context.Context, token cluster.JoinToken) (Answer, err
 	}
 	var refused, lost error
 	for _, id := range reached {
-		a, err := n.askMember(ctx, id, token)
+		a, err := n.askMember(ctx, id, Request{TokenID: token.ID, Secret: token.Secret})
 		if errors.Is(err, cluster.ErrOldRelease) {
 			refused = fmt.Errorf("ask the machine that the token names: %w", cluster.ErrOldRelease)
 			continue
@@ -128,13 +135,18 @@ func (n Newcomer) Ask(ctx context.Context, token cluster.JoinToken) (Answer, err
 		if a.ClusterID != token.ClusterID {
 			return Answer{}, fmt.Errorf("join: member %s answers for cluster %s instead of %s", id, a.ClusterID, token.ClusterID)
 		}
-		for peer, addrs := range a.Addrs {
-			n.Mesh.AddAddrs(peer, addrs)
-		}
-		n.Log.Info("joined", "cluster", a.ClusterID, "through", id)
+		n.arrive(a.Answer, id)
 		return a.Answer, nil
 	}
 	return Answer{}, fmt.Errorf("join: %w", why(refused, lost))
+}
+
+// arrive takes the members' addresses from the answer that has let the newcomer in.
+func (n Newcomer) arrive(a Answer, through cluster.NodeID) {
+	for peer, addrs := range a.Addrs {
+		n.Mesh.AddAddrs(peer, addrs)
+	}
+	n.Log.Info("joined", "cluster", a.ClusterID, "through", through)
 }
 
 // why is the reason that no member let the newcomer in. A refusal says more than a lost answer. But a member that lags, or is cut off, does not
@@ -150,7 +162,8 @@ func why(refused, lost error) error {
 	}
 }
 
-func (n Newcomer) askMember(ctx context.Context, id cluster.NodeID, token cluster.JoinToken) (a reply, err error) {
+// askMember sends a request that has a token or a proof, and adds who the newcomer is.
+func (n Newcomer) askMember(ctx context.Context, id cluster.NodeID, r Request) (a reply, err error) {
 	conn, err := n.Mesh.Dial(ctx, id, Protocol)
 	if err != nil {
 		return a, err
@@ -159,7 +172,7 @@ func (n Newcomer) askMember(ctx context.Context, id cluster.NodeID, token cluste
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = conn.SetDeadline(deadline) // a stream that is gone fails at the write below
 	}
-	r := Request{TokenID: token.ID, Secret: token.Secret, Name: n.Name, Addrs: n.Addrs, StateFormat: cluster.StateFormat}
+	r.Name, r.Addrs, r.StateFormat = n.Name, n.Addrs, cluster.StateFormat
 	if err := json.NewEncoder(conn).Encode(r); err != nil {
 		return a, fmt.Errorf("ask member %s: %w", id, err)
 	}

@@ -93,10 +93,18 @@ func (m *Member) newcomer() join.Newcomer {
 	return join.Newcomer{Mesh: m.host, Log: m.log, Name: m.cfg.Name, Addrs: m.Addrs()}
 }
 
-// answerJoin lets a newcomer in whose token is good.
-func (m *Member) answerJoin(ctx context.Context, id cluster.NodeID, r join.Request) (a join.Answer, err error) {
+// answerJoin answers a newcomer.
+func (m *Member) answerJoin(ctx context.Context, id cluster.NodeID, r join.Request) (join.Answer, error) {
 	m.admitting.RLock()
 	defer m.admitting.RUnlock()
+	if r.Proof != nil {
+		return m.answerBySecret(ctx, id, r)
+	}
+	return m.answerByToken(ctx, id, r)
+}
+
+// answerByToken lets a newcomer in whose token is good.
+func (m *Member) answerByToken(ctx context.Context, id cluster.NodeID, r join.Request) (a join.Answer, err error) {
 	name := cluster.CleanName(r.Name)
 	defer func() {
 		if err != nil {
@@ -112,8 +120,8 @@ func (m *Member) answerJoin(ctx context.Context, id cluster.NodeID, r join.Reque
 			return a, err
 		}
 	}
-	if r.StateFormat < m.State().LeastFormat { // it would not even hear of a revoked key
-		return a, cluster.Explained(cluster.ErrNotAllowed, "this cluster uses a feature of a newer version of ollamamax: update this machine first")
+	if err := m.checkFormat(r); err != nil {
+		return a, err
 	}
 	err = m.Apply(ctx, cluster.Command{At: now, Join: &cluster.Join{ID: id, Name: name, Addrs: r.Addrs, TokenID: token.ID, SecretHash: token.Hash()}})
 	if err != nil {
@@ -129,6 +137,14 @@ func (m *Member) answerJoin(ctx context.Context, id cluster.NodeID, r join.Reque
 	}
 	m.log.Info("admitted a newcomer", "peer", id, "name", state.Members[id].Name)
 	return a, nil
+}
+
+// checkFormat refuses a newcomer that cannot read the State. It would not even hear of a revoked key.
+func (m *Member) checkFormat(r join.Request) error {
+	if r.StateFormat < m.State().LeastFormat {
+		return cluster.Explained(cluster.ErrNotAllowed, "this cluster uses a feature of a newer version of ollamamax: update this machine first")
+	}
+	return nil
 }
 
 // unreachable says what to do if no member of a token answers.

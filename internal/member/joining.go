@@ -14,7 +14,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh"
 )
 
-// takePart takes this node's part in a cluster: the one that its data directory knows, else the one that a token invites to, else a new one.
+// takePart takes this node's part in a cluster: the one that its data directory knows, else the one that a token invites to,
+// else that of the machines with its secret, else a new one.
 func (m *Member) takePart(ctx context.Context) error {
 	known, text := m.kept.read(), m.cfg.Token
 	if known.Removed != "" {
@@ -32,7 +33,9 @@ func (m *Member) takePart(ctx context.Context) error {
 	case known.ClusterID != "":
 		return m.comeBack(ctx, known.ClusterID, token)
 	case text != "":
-		return m.joinFirst(ctx, token)
+		return m.enterFirst(func() (*membership, error) { return redeem(ctx, m.newcomer(), token) })
+	case m.cfg.Secret != "":
+		return m.findBySecret(ctx)
 	default:
 		return m.foundCluster(ctx)
 	}
@@ -120,12 +123,12 @@ func (m *Member) joinFromAlone(ctx context.Context, token cluster.JoinToken) err
 	return nil
 }
 
-// joinFirst joins a cluster with a data directory that knows none.
-func (m *Member) joinFirst(ctx context.Context, token cluster.JoinToken) error {
+// enterFirst joins the cluster that ask returns, with a data directory that knows none.
+func (m *Member) enterFirst(ask func() (*membership, error)) error {
 	if err := consensus.SetAside(m.raftDir()); err != nil { // of a cluster that was founded only by half, or whose membership.json is lost
 		return fmt.Errorf("join: %w", err)
 	}
-	next, err := redeem(ctx, m.newcomer(), token)
+	next, err := ask()
 	if err != nil {
 		return err
 	}

@@ -36,6 +36,9 @@ type Config struct {
 	Name    string // of this machine
 	Token   string // the join token that the node was started with; may be ""
 	Voters  int    // at most
+
+	Secret   join.Secret // lets machines in without a token; may be ""
+	Founders []string    // the names of the machines that begin such a cluster
 }
 
 // Deps is what a Member needs of the rest of its node. Open uses only Log.
@@ -48,6 +51,8 @@ type Deps struct {
 	Stamps func() map[cluster.NodeID]view.Stamp
 	// Meet puts the newest entry of another node into the View.
 	Meet func(context.Context, cluster.NodeID) error
+	// Around connects to the nodes that DNS names, members or not.
+	Around func(context.Context) ([]cluster.NodeID, error)
 	// Healthy and Habits are those of consensus.Deps.
 	Healthy func(cluster.NodeID) bool
 	Habits  func(cluster.NodeID) (sleeps, staysOn bool)

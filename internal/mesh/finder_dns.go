@@ -16,6 +16,8 @@ import (
 
 	ma "github.com/multiformats/go-multiaddr"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 const (
@@ -36,6 +38,45 @@ func (f *Finder) askDNS(ctx context.Context, s source) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.hintsOf(s).addrs[anybody] = addrs
+}
+
+// Around connects to the other nodes at the addresses of Discovery.DNS, members or not, and returns them in the order of their ids. It needs
+// no Run. The error names an entry that has no addresses; silent addresses are no error.
+func (f *Finder) Around(ctx context.Context) (reached []cluster.NodeID, err error) {
+	var mu sync.Mutex
+	var work errgroup.Group
+	work.SetLimit(maxProbes)
+	for _, name := range f.config.DNS {
+		lookup, cancel := context.WithTimeout(ctx, dnsTimeout)
+		addrs, failed := f.resolve(lookup, name)
+		cancel()
+		if failed != nil {
+			err = fmt.Errorf("look up %s of p2p.dns: %w", name, failed)
+		}
+		for _, addr := range addrs {
+			work.Go(func() error {
+				ids := f.host.connectAt(ctx, addr)
+				mu.Lock()
+				defer mu.Unlock()
+				reached = append(reached, ids...)
+				return nil
+			})
+		}
+	}
+	_ = work.Wait() // none fails
+	slices.Sort(reached)
+	return slices.Compact(reached), err
+}
+
+// connectAt connects to whichever other node is at a multiaddr of resolve. It returns that node, or none.
+func (h *Host) connectAt(ctx context.Context, addr string) []cluster.NodeID {
+	id, err := h.probe(ctx, ma.StringCast(addr))
+	if err != nil {
+		return nil
+	}
+	h.ClearBackoff(id)
+	reached, _ := h.Connect(ctx, []string{addr + "/p2p/" + string(id)}) // it has just gone
+	return reached
 }
 
 // resolve returns the multiaddrs of an entry of Discovery.DNS, in random order. It fails only if there is none.

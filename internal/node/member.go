@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/join"
 	"github.com/ollamamax/ollamamax/internal/member"
 	"github.com/ollamamax/ollamamax/internal/models"
 	"github.com/ollamamax/ollamamax/internal/peercall"
@@ -14,9 +15,13 @@ import (
 
 // openMember reads which cluster this node belongs to. The components that its Deps use are made later.
 func (n *Node) openMember(ctx context.Context) (*member.Member, error) {
-	cfg := member.Config{DataDir: n.cfg.Node.DataDir, Name: n.cfg.Node.Name, Token: n.cfg.Cluster.Join, Voters: n.cfg.Cluster.Voters}
+	cfg := member.Config{
+		DataDir: n.cfg.Node.DataDir, Name: n.cfg.Node.Name, Token: n.cfg.Cluster.Join, Voters: n.cfg.Cluster.Voters,
+		Secret: join.Secret(n.cfg.Cluster.Secret), Founders: n.cfg.Cluster.Founders,
+	}
 	return member.Open(ctx, cfg, member.Deps{
 		Log: n.log, View: n.View, Changed: n.touch, Publish: n.rebuild, Meet: n.meet, Healthy: n.awake, Habits: n.habits, Lead: n.lead,
+		Around: func(ctx context.Context) ([]cluster.NodeID, error) { return n.finder.Around(ctx) },
 		Stamps: func() map[cluster.NodeID]view.Stamp {
 			version, _ := n.view.Entry()
 			stamps := n.view.Stamps()

@@ -1,0 +1,50 @@
+package config
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// The limits of cluster.secret. Whoever answers at an address of p2p.dns gets a proof of it, and can then guess without limit.
+const (
+	minSecret      = 32   // bytes
+	maxSecret      = 1024 // bytes
+	minSecretSigns = 8    // different ones
+)
+
+var placeholder = regexp.MustCompile(`(?i)replace|change|example|secret|password`)
+
+func (c Config) validateCluster(f *findings) {
+	if c.Cluster.Secret != "" {
+		why := weakness(c.Cluster.Secret)
+		f.add(why != "", "cluster.secret %s: give all machines the same random text, such as one that `openssl rand -hex 32` prints", why)
+		f.add(len(c.P2P.DNS) == 0, "cluster.secret needs p2p.dns: give a name that leads to the other machines")
+	}
+	founders := c.Cluster.Founders
+	f.add(len(founders) > 0 && c.Cluster.Secret == "", "cluster.secret is empty, and cluster.founders needs it: give all machines the same random text")
+	f.add(len(founders) > maxVoters, "cluster.founders has %d names: give at most %d, best 3", len(founders), maxVoters)
+	for i, name := range founders[:min(len(founders), maxVoters)] {
+		f.add(name != cluster.CleanName(name), "cluster.founders has %.100q: give the names of machines, as in their node.name", name)
+		f.add(slices.Contains(founders[:i], name), "cluster.founders has %.100q twice", name)
+	}
+}
+
+// weakness says why a secret will not do, or returns "". It finds slips, and cannot tell whether a text is random.
+func weakness(secret string) string {
+	signs := []byte(secret)
+	slices.Sort(signs)
+	switch {
+	case placeholder.MatchString(secret):
+		return "is a placeholder"
+	case len(secret) < minSecret:
+		return "has fewer than 32 characters"
+	case len(secret) > maxSecret:
+		return "has more than 1024 bytes"
+	case len(slices.Compact(signs)) < minSecretSigns, strings.Contains(secret[1:], secret[:minSecretSigns]):
+		return "repeats itself"
+	}
+	return ""
+}

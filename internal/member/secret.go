@@ -1,0 +1,176 @@
+package member
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/join"
+)
+
+// Machines that share a secret form a cluster without a person. A new one joins whichever of them has a cluster. Only the first of
+// Config.Founders founds one, and only after all other founders have said that they have none. A majority would not do: the silent one
+// may be the last with the cluster's State.
+
+const (
+	askBySecretEvery = time.Second      // strangers may not ask more often: p2p.limits.open_per_peer
+	ownTokenLife     = 10 * time.Minute // only this node's clock counts, but it may be set meanwhile
+)
+
+// findBySecret joins or founds a cluster, with a data directory that knows none. It waits as long as neither is safe.
+func (m *Member) findBySecret(ctx context.Context) error {
+	stop := m.sayWaiting(ctx)
+	next, err := m.awaitCluster(ctx)
+	if err := errors.Join(err, stop()); err != nil {
+		return err
+	}
+	if next == nil {
+		return m.foundCluster(ctx)
+	}
+	return m.enterFirst(func() (*membership, error) { return next, nil })
+}
+
+// sayWaiting tells machines with the secret that this one has no cluster. After stop, ServeNewcomers can begin.
+func (m *Member) sayWaiting(ctx context.Context) (stop func() error) {
+	ctx, cancel := context.WithCancel(ctx)
+	served := make(chan error, 1)
+	go func() {
+		served <- join.Serve(ctx, m.newcomers, func(_ context.Context, id cluster.NodeID, r join.Request) (join.Answer, error) {
+			if err := m.cfg.Secret.Check(r, id, m.id); err != nil {
+				return join.Answer{}, cluster.ErrNotFounded
+			}
+			return m.cfg.Secret.Sign(join.Answer{Waiting: true}, id, m.id, m.cfg.Name), nil
+		})
+	}()
+	return func() (err error) {
+		cancel()
+		if err = errors.Join(<-served, m.newcomers.Close()); err == nil {
+			m.newcomers, err = m.host.ListenOpen(join.Protocol)
+		}
+		return err
+	}
+}
+
+// awaitCluster returns when a member has let this node in, or with nil when this node is to found the cluster.
+func (m *Member) awaitCluster(ctx context.Context) (*membership, error) {
+	for said := ""; ; {
+		next, heard := m.askAround(ctx)
+		why := heard.whyWait(m.cfg.Name, m.cfg.Founders)
+		if next != nil || why == "" {
+			return next, nil
+		}
+		if why != said && ctx.Err() == nil {
+			said = why
+			m.log.Warn("waiting for a cluster", "why", why)
+		}
+		select {
+		case <-ctx.Done():
+			return nil, errors.New("stopped while waiting for a cluster")
+		case <-time.After(askBySecretEvery):
+		}
+	}
+}
+
+// round is what the other machines have answered, if none has let this node in.
+type round struct {
+	waiting   []string // the names of those that have no cluster
+	strangers int      // how many have another secret
+	hindrance error    // why a cluster may exist that this node cannot join now
+}
+
+// askAround asks the machines that DNS names, until one lets this node in.
+func (m *Member) askAround(ctx context.Context) (next *membership, heard round) {
+	ids, err := m.deps.Around(ctx)
+	heard.hindrance = err
+	for _, id := range ids {
+		a, err := m.newcomer().AskBySecret(ctx, m.cfg.Secret, m.id, id)
+		switch {
+		case errors.Is(err, join.ErrOtherSecret):
+			heard.strangers++
+		case err != nil:
+			heard.hindrance = fmt.Errorf("%s cannot let this machine in now: %w", cmp.Or(a.Name, string(id)), err)
+		case a.Waiting:
+			heard.waiting = append(heard.waiting, a.Name)
+		default:
+			return &membership{ClusterID: a.ClusterID, Incarnation: a.Incarnation, Addrs: a.Addrs, Token: bySecret}, heard
+		}
+	}
+	return nil, heard
+}
+
+// bySecret stands for the token in the membership of a node that had none. No token has such an id.
+const bySecret = "(secret)"
+
+// whyWait returns why the node with this name may not found a cluster now, or "" if it may.
+func (r round) whyWait(name string, founders []string) (why string) {
+	silent := slices.DeleteFunc(slices.Clone(founders), func(f string) bool { return f == name || slices.Contains(r.waiting, f) })
+	switch {
+	case r.hindrance != nil:
+		return r.hindrance.Error()
+	case len(founders) == 0:
+		why = "no machine that p2p.dns names has a cluster, and cluster.founders is empty"
+	case len(silent) > 0:
+		why = "no answer from " + strings.Join(silent, ", ") + ": a cluster is only founded when all of cluster.founders say that they have none"
+	case founders[0] != name:
+		why = founders[0] + " is to found it"
+	default:
+		return ""
+	}
+	if r.strangers > 0 {
+		why += fmt.Sprintf(". Machines with another cluster.secret, or none: %d", r.strangers)
+	}
+	return why
+}
+
+// answerBySecret lets a newcomer in that proves the secret. It uses a token that never leaves this node, so the State needs nothing new.
+func (m *Member) answerBySecret(ctx context.Context, id cluster.NodeID, r join.Request) (a join.Answer, err error) {
+	if err := m.cfg.Secret.Check(r, id, m.id); err != nil {
+		m.log.Warn("refused a newcomer", "peer", id, "name", cluster.CleanName(r.Name), "why", err)
+		return a, cluster.ErrNotAllowed
+	}
+	defer func() { a = m.cfg.Secret.Sign(a, id, m.id, m.cfg.Name) }()
+	if err := m.State().Admit(id); errors.Is(err, cluster.ErrBarred) {
+		return a, err
+	}
+	if err := errors.Join(m.checkFormat(r), m.Check()); err != nil {
+		return a, err
+	}
+	if err := m.removeNamesake(ctx, id, r.Name); err != nil {
+		return a, err
+	}
+	token, create, err := cluster.NewToken(time.Now(), ownTokenLife, 1, m.State().ClusterID, m.Addrs())
+	if err == nil {
+		err = m.Apply(ctx, create)
+	}
+	if err != nil {
+		return a, err
+	}
+	r.TokenID, r.Secret = token.ID, token.Secret
+	a, err = m.answerByToken(ctx, id, r)
+	_ = m.Apply(ctx, cluster.Command{At: time.Now(), RevokeToken: &cluster.RevokeToken{ID: token.ID}}) // else it expires
+	return a, err
+}
+
+// removeNamesake removes the dead member that has a newcomer's name: the newcomer is that machine without its data. While that member may
+// be alive, the newcomer has to wait.
+func (m *Member) removeNamesake(ctx context.Context, id cluster.NodeID, name string) error {
+	state := m.State()
+	if _, member := state.Members[id]; member { // its answer was lost
+		return nil
+	}
+	for _, old := range state.Members {
+		if !strings.EqualFold(old.Name, name) {
+			continue
+		}
+		if node := m.deps.View().Node(old.ID); node == nil || node.Condition != cluster.Dead {
+			return cluster.Explained(cluster.ErrNotAllowed, "another machine is called "+old.Name+": it is replaced when it is gone")
+		}
+		return m.Apply(ctx, cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: old.ID, Why: "replaced by a new machine of the same name"}})
+	}
+	return nil
+}
