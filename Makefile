@@ -95,6 +95,7 @@ lint: node .cache/bin/staticcheck
 	@test -z "$$(gofmt -l cmd internal e2e tools bench)" || { gofmt -l cmd internal e2e tools bench; echo 'gofmt -w these files'; exit 1; }
 	$(PLAIN) $(GO) vet ./...
 	$(GO) vet -C tools ./...
+	$(PLAIN) $(GO) vet -C tools/image .
 	$(GO) vet -C bench ./...
 	tools/ruff.sh
 	tools/javascript.sh
@@ -119,6 +120,7 @@ package: .cache/bin/nfpm      ## what a release has, for every platform, in dist
 	  done; \
 	done
 	cp deploy/install.sh dist
+	$(PLAIN) $(GO) run -C tools/image . -root ../.. -version $(VERSION) $(PLATFORMS) && cp deploy/compose.yaml deploy/kubernetes.yaml dist
 	cd dist && sha256sum * >checksums.txt
 
 .cache/bin/nfpm: tools/nfpm/go.mod

@@ -34,6 +34,7 @@ main() {
 	tools/engine.sh
 	tools/trained.sh
 	tools/systems.sh
+	tools/containers.sh
 	make --silent clients
 	(install_all) # in a subshell, which holds the folder's lock
 	run_tests "$@"

@@ -1,0 +1,139 @@
+# OllamaMax on Kubernetes 1.29 or later: pods with an Ollama each, which form one cluster. docs/containers.md says how to use it.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: ollamamax
+stringData:
+  secret: "REPLACE-ME" # by the output of `openssl rand -hex 32`; whoever knows it can become a member
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: ollamamax
+data:
+  config.yaml: |
+    api:
+      listen: ":11435"
+    p2p:
+      dns: [ollamamax-pods]
+      mdns: false
+    cluster:
+      secret: "${CLUSTER_SECRET}"
+      # The first start needs all of these. Keep the list when you add pods.
+      founders: [ollamamax-0, ollamamax-1, ollamamax-2]
+---
+# The pods find each other by this name, before they are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: ollamamax-pods
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: ollamamax}
+  ports:
+    - {name: p2p, port: 11436, targetPort: p2p}
+---
+# Clients use http://ollamamax:11435, with a key.
+apiVersion: v1
+kind: Service
+metadata:
+  name: ollamamax
+spec:
+  selector: {app.kubernetes.io/name: ollamamax}
+  ports:
+    - {name: api, port: 11435, targetPort: api}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: ollamamax
+spec:
+  replicas: 3
+  serviceName: ollamamax-pods
+  podManagementPolicy: Parallel # the founders wait for each other
+  minReadySeconds: 10 # during an update, the votes move before the next pod stops
+  selector:
+    matchLabels: {app.kubernetes.io/name: ollamamax}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: ollamamax}
+      annotations: {kubectl.kubernetes.io/default-container: ollamamax}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 45 # running answers get 30 s
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: ollamamax}
+      initContainers:
+        - name: ollama
+          image: ollama/ollama:0.40.4
+          restartPolicy: Always # a sidecar: it runs all the time, and stops after OllamaMax
+          args: [serve]
+          env:
+            - {name: OLLAMA_HOST, value: "127.0.0.1:11434"} # other pods reach it only through OllamaMax
+            - {name: HOME, value: /data/ollama}
+          # For a graphics card:
+          # resources: {limits: {nvidia.com/gpu: 1}}
+          volumeMounts:
+            - {name: data, mountPath: /data/ollama, subPath: ollama}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+      containers:
+        - name: ollamamax
+          image: localhost/ollamamax:latest # or its name in your registry
+          imagePullPolicy: IfNotPresent
+          args: [serve, --config, /etc/ollamamax/config.yaml]
+          env:
+            - name: CLUSTER_SECRET
+              valueFrom:
+                secretKeyRef: {name: ollamamax, key: secret}
+          ports:
+            - {name: api, containerPort: 11435}
+            - {name: p2p, containerPort: 11436}
+            - {name: quic, containerPort: 11436, protocol: UDP}
+          resources:
+            requests: {cpu: 100m, memory: 256Mi}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: config, mountPath: /etc/ollamamax, readOnly: true}
+          # The API answers when the pod has a cluster. The other founders may need an hour to get their images.
+          startupProbe:
+            httpGet: {path: /healthz, port: api}
+            periodSeconds: 5
+            failureThreshold: 720
+          livenessProbe:
+            httpGet: {path: /healthz, port: api}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: api}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+      volumes:
+        - name: config
+          configMap: {name: ollamamax}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 100Gi} # for the models, and room for the largest one a second time
