@@ -16,7 +16,6 @@ var Permissions = withModelRoutes(cluster.User, map[string]cluster.UserRole{
 	"GET /healthz":                    everybody,
 	"GET /readyz":                     everybody,
 	"GET /api/v1/health":              everybody,
-	"GET /ui/invite":                  everybody,
 	"GET /ui/":                        everybody, // the page itself contains only the addresses of the machines
 	"POST /api/v1/auth/logout":        everybody,
 	"POST /api/v1/invitations/accept": everybody,
@@ -48,6 +47,7 @@ var Permissions = withModelRoutes(cluster.User, map[string]cluster.UserRole{
 	"GET /api/v1/plans":               cluster.Viewer,
 	"GET /api/v1/plans/{id}":          cluster.Viewer,
 	"GET /api/v1/ws":                  cluster.Viewer,
+	"GET /api/v1/me":                  cluster.Viewer,
 	"/api/v1/schedule/explain":        cluster.Viewer,
 	"POST /api/v1/auth/refresh":       cluster.Viewer,
 	"POST /api/v1/auth/login":         cluster.Viewer,
@@ -116,6 +116,10 @@ var Permissions = withModelRoutes(cluster.User, map[string]cluster.UserRole{
 	"POST /api/v1/invitations":    cluster.Administrator,
 	"GET /api/v1/users":           cluster.Administrator,
 	"DELETE /api/v1/users/{user}": cluster.Administrator,
+	"PATCH /api/v1/users/{user}":  cluster.Administrator,
+	"PATCH /api/v1/keys/{id}":     cluster.Administrator,
+
+	"GET /api/v1/nodes/{node}/config": cluster.Administrator,
 })
 
 // forRestrictedKeys has the routes that a key for some models may use, if its role allows them. Add a route only if it shows and changes
@@ -169,6 +173,7 @@ var forRestrictedKeys = withModelRoutes(true, map[string]bool{
 	"GET /api/v1/faults":                   true,
 	"GET /api/v1/faults/{id}":              true,
 	"GET /api/v1/usage":                    true,
+	"GET /api/v1/me":                       true,
 	"GET /api/v1/ws":                       true,
 	"POST /api/v1/auth/login":              true,
 	"POST /api/v1/auth/refresh":            true,

@@ -88,6 +88,8 @@ type InvitationRequest struct {
 	Limits    []cluster.Limit `json:"limits,omitempty"`
 	Priority  string          `json:"priority,omitempty"`
 	NoReserve bool            `json:"no_reserve,omitempty"`
+	// Address is the URL with which the link begins, such as that of a proxy. Default: the address of a machine.
+	Address string `json:"address,omitempty"`
 }
 
 // Invitation is a link that gives one person a key.
@@ -97,6 +99,8 @@ type Invitation struct {
 	Restored  string    `json:"restored,omitempty"`   // as in Key
 	Link      string    `json:"link"`
 	ExpiresAt time.Time `json:"expires_at"`
+	// QR has the rows of the link's QR code, with "1" for each black square and "0" for each white one.
+	QR []string `json:"qr,omitempty"`
 }
 
 // AcceptRequest is the body of POST /api/v1/invitations/accept. The client chooses its own random key, so it can repeat the request if the

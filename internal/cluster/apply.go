@@ -78,6 +78,8 @@ func (s *State) change(c Command) (*State, error) {
 		return s.createKey(c.CreateKey, at)
 	case c.RevokeKeys != nil:
 		return s.revokeKeys(c.RevokeKeys)
+	case c.ChangeRights != nil:
+		return s.changeRights(c.ChangeRights, at)
 	case c.Restore != nil:
 		return s.restore(*c.Restore)
 	default:

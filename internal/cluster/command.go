@@ -46,6 +46,8 @@ type Command struct {
 	CreateKey   *CreateKey   `json:"create_key,omitempty"`
 	RevokeKeys  *RevokeKeys  `json:"revoke_keys,omitempty"`
 	Restore     *Restore     `json:"restore,omitempty"`
+
+	ChangeRights *ChangeRights `json:"change_rights,omitempty"`
 }
 
 // Found begins a cluster with its first member.
@@ -150,6 +152,7 @@ func (c Command) kind() (kind string, n int) {
 		{"revoke token", c.RevokeToken != nil}, {"update", c.Update != nil},
 		{"place", c.Place != nil}, {"forget", c.Forget != nil}, {"set root", c.SetRoot != nil},
 		{"create key", c.CreateKey != nil}, {"revoke keys", c.RevokeKeys != nil}, {"restore", c.Restore != nil},
+		{"change rights", c.ChangeRights != nil},
 	} {
 		if k.set {
 			kind, n = k.name, n+1
@@ -161,6 +164,9 @@ func (c Command) kind() (kind string, n int) {
 // Format returns the StateFormat of the first version that knows the command. No node may propose it before all members
 // have that format or a newer one.
 func (c Command) Format() int {
+	if c.ChangeRights != nil {
+		return 10
+	}
 	if c.CreateKey != nil && c.CreateKey.Key.Priority != Normal {
 		return 9
 	}
@@ -264,6 +270,8 @@ func (c Command) malformed() string {
 		return c.Place.malformed()
 	case c.CreateKey != nil:
 		return c.CreateKey.malformed()
+	case c.ChangeRights != nil:
+		return c.ChangeRights.malformed()
 	case c.Restore != nil:
 		return c.Restore.Malformed()
 	}

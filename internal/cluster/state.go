@@ -14,7 +14,7 @@ import (
 
 // StateFormat is the version of the JSON that Encode writes. DecodeState reads this version and all older ones.
 // It refuses a newer one, because it would lose the fields that it does not know.
-const StateFormat = 9
+const StateFormat = 10
 
 const (
 	restoreFormat   = 8 // no key has a priority

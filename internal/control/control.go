@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -35,6 +36,8 @@ type Deps struct {
 	State func() *cluster.State
 	// Apply sends a command to the leader, and returns when the cluster has agreed on it.
 	Apply func(context.Context, cluster.Command) error
+	// ApplyBoth is Apply for two commands. It repeats the second one until the cluster has decided on it.
+	ApplyBoth func(ctx context.Context, first, second cluster.Command) error
 	// Supported returns an error if the version of some member does not know a command.
 	Supported func(cluster.Command) error
 	// WakeVoters wakes the sleeping voters that a majority needs, and waits for them. Apply does that by itself.
@@ -74,6 +77,8 @@ type Deps struct {
 	// Settings returns the node's settings, and Reload reads its configuration file again.
 	Settings func() (api.Settings, error)
 	Reload   func() (api.Reloaded, error)
+	// SettingsOf returns the settings of any node.
+	SettingsOf func(context.Context, *cluster.Node) (api.Settings, error)
 	// Engines adds and removes engines of this node.
 	Engines Engines
 	// Lend sets how much memory this machine lends.
@@ -125,10 +130,12 @@ type Deps struct {
 type Control struct {
 	deps Deps
 	feed *feed
+
+	replacing sync.Mutex // see replaceKeys
 }
 
 // New returns the operators' API.
-func New(deps Deps) *Control { return &Control{deps, newFeed(deps)} }
+func New(deps Deps) *Control { return &Control{deps: deps, feed: newFeed(deps)} }
 
 // Routes registers handlers for patterns of http.ServeMux.
 type Routes interface {
@@ -160,6 +167,7 @@ func (c *Control) Register(to Routes) {
 		query("recent", "boolean", "Add the last finished prompts.").query("all", "boolean", "Add the requests of the other nodes."), c.handle(c.requests))
 	routes.add("GET /api/v1/config", does("Get this node's settings").gives(200, api.Settings{}),
 		c.handle(func(*http.Request) (int, any, error) { s, err := c.deps.Settings(); return http.StatusOK, s, err }))
+	routes.add("GET /api/v1/nodes/{node}/config", does("Get a node's settings").gives(200, api.Settings{}), c.handle(c.settingsOf))
 	routes.add("POST /api/v1/config/reload", does("Read the configuration file again").gives(200, api.Reloaded{}),
 		c.handle(func(*http.Request) (int, any, error) { r, err := c.deps.Reload(); return http.StatusOK, r, err }))
 	routes.add("DELETE /api/v1/requests/{id}", does("Cancel a request").gives(204, nil), c.cancel)
@@ -175,6 +183,7 @@ func (c *Control) Register(to Routes) {
 	c.registerModels(routes)
 	c.registerTransfers(routes)
 	c.registerPeople(routes)
+	c.registerRights(routes)
 	c.registerBackup(routes)
 	c.registerFaults(routes)
 	c.registerPlans(routes)
@@ -208,6 +217,15 @@ func (c *Control) node(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	c.show(w, r, http.StatusOK, n)
+}
+
+func (c *Control) settingsOf(r *http.Request) (int, any, error) {
+	n := c.deps.View().Find(r.PathValue("node"))
+	if n == nil {
+		return 0, nil, cluster.ErrUnknownNode
+	}
+	settings, err := c.deps.SettingsOf(r.Context(), n)
+	return http.StatusOK, settings, err
 }
 
 // network reports the links between the nodes. With ?measure=true it first measures those of this node.

@@ -176,8 +176,9 @@ func (f *feed) serve(w http.ResponseWriter, r *http.Request) {
 			return // the page then connects to another machine
 		}
 		if who.User != "" {
-			if _, err := f.deps.State().Key(who.Key, time.Now()); err != nil {
-				return // the key was revoked
+			k, err := f.deps.State().Key(who.Key, time.Now())
+			if err != nil || !who.SameRights(k) {
+				return // the key was revoked, or the page must connect again with its new rights
 			}
 		}
 		for _, t := range f.topics {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,7 +23,6 @@ const (
 
 // registerPeople adds the routes about people and their keys.
 func (c *Control) registerPeople(routes *catalog) {
-	routes.HandleFunc("GET /ui/invite", invitePage)
 	routes.add("POST /api/v1/invitations", does("Invite a person").takes(api.InvitationRequest{}).gives(201, api.Invitation{}), c.handle(c.invite))
 	routes.add("POST /api/v1/invitations/accept", does("Exchange an invitation for a key").takes(api.AcceptRequest{}).gives(201, api.Key{}).gives(200, api.Key{}), c.handle(c.accept))
 	routes.add("GET /api/v1/keys", does("List the keys").gives(200, api.Keys{}), c.handle(c.keys))
@@ -83,13 +81,9 @@ func (c *Control) invite(r *http.Request) (int, any, error) {
 	if err := decode(r, &request); err != nil {
 		return 0, nil, err
 	}
-	at := c.deps.Reachable()
-	if len(at) == 0 {
-		install := cluster.AsAdministrator(runtime.GOOS, "ollamamax install --listen :11435")
-		return 0, nil, &api.Error{
-			Code: api.CodeConflict, Message: "only this machine itself can reach its API, so the link would not open on another machine",
-			Hint: "let the network in with " + install + " or `ollamamax serve --listen :11435`",
-		}
+	at, err := c.inviteAt(request.Address)
+	if err != nil {
+		return 0, nil, err
 	}
 	secret := cluster.NewSecret()
 	rights := api.KeyRequest{User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits, Priority: request.Priority}
@@ -104,7 +98,10 @@ func (c *Control) invite(r *http.Request) (int, any, error) {
 		return 0, nil, err
 	}
 	cluster.Note(r.Context(), "invited "+k.User+" as "+string(k.Role))
-	return http.StatusCreated, api.Invitation{User: k.User, OtherKeys: c.otherKeys(k), Restored: restored, Link: at[0] + "/ui/invite#" + secret, ExpiresAt: k.ExpiresAt.UTC()}, nil
+	link := at + "/ui/invite#" + secret
+	return http.StatusCreated, api.Invitation{
+		User: k.User, OtherKeys: c.otherKeys(k), Restored: restored, Link: link, QR: qrRows(link), ExpiresAt: k.ExpiresAt.UTC(),
+	}, nil
 }
 
 // accept exchanges an invitation for a key that the client has chosen. The client may repeat the request if the response was lost.
@@ -206,15 +203,22 @@ func newKey(request api.KeyRequest, kind cluster.KeyKind, hash []byte) (cluster.
 	if err != nil {
 		return cluster.Key{}, badRequest(err.Error(), "")
 	}
-	for _, pattern := range request.Models {
-		if !cluster.ValidPattern(pattern) || pattern == cluster.BarPattern {
-			return cluster.Key{}, badRequest(fmt.Sprintf("%q is not a valid pattern for model names", pattern), "write it like llama* or qwen3:8b")
-		}
+	if err := checkPatterns(request.Models); err != nil {
+		return cluster.Key{}, err
 	}
 	models := cluster.JoinBar(request.Models, request.NoReserve)
 	return cluster.Key{
 		User: strings.ToLower(user), Role: role, Kind: kind, Hash: hash, Models: models, Limits: request.Limits, Priority: priority,
 	}, nil
+}
+
+func checkPatterns(models []string) error {
+	for _, pattern := range models {
+		if !cluster.ValidPattern(pattern) || pattern == cluster.BarPattern {
+			return badRequest(fmt.Sprintf("%q is not a valid pattern for model names", pattern), "write it like llama* or qwen3:8b")
+		}
+	}
+	return nil
 }
 
 func badRequest(message, hint string) error {

@@ -62,6 +62,9 @@ func shownTo(who cluster.Caller, v any) (any, bool) {
 	case api.Faults:
 		none := api.Predictions{Predictions: []cluster.Prediction{}}
 		return api.Faults{Faults: faultsFor(who, v.Faults), Remedies: []api.Plan{}, Learned: []api.Lesson{}, Coming: none}, true
+	case api.Me: // the key is the caller's own
+		usage := allowed(who, v.Usage, func(u api.Usage) string { return u.Model })
+		return api.Me{Key: v.Key, Usage: each(usage, safeUsage), Missing: v.Missing}, true
 	case api.UsageList:
 		usage := allowed(who, v.Usage, func(u api.Usage) string { return u.Model })
 		return api.UsageList{Usage: each(usage, safeUsage), Missing: v.Missing}, true

@@ -133,6 +133,9 @@ func newTalkative() *talkative {
 		Speed:    func(ctx) []float64 { return []float64{1} },
 		Network:  func(ctx) api.Network { return filled[api.Network](hidden) },
 		Settings: func() (api.Settings, error) { return filled[api.Settings](hidden), nil },
+		SettingsOf: func(ctx, *cluster.Node) (api.Settings, error) {
+			return filled[api.Settings](hidden), nil
+		},
 		Pull: func(_ ctx, model string, _ api.Download, progress func([]byte) error) error {
 			if progress != nil {
 				_ = progress([]byte(`{"status":"waiting for ` + hidden + `","more":"` + hidden + `"}`)) // a recorder takes everything

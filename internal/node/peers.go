@@ -22,6 +22,7 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	n.splitPlanner.RegisterPeers(mux)
 	mux.HandleFunc("POST "+wakePath, n.serveWake)
 	mux.HandleFunc("GET "+entryPath, n.serveEntry)
+	mux.HandleFunc("GET "+settingsPath, n.serveSettings)
 	n.survey.RegisterPeers(mux)
 	n.ledgers.RegisterPeers(mux)
 	return n.newServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

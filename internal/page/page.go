@@ -26,8 +26,11 @@ const Root = "/ui/"
 func Handler(machines func() []string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name := strings.TrimPrefix(r.URL.Path, Root)
-		if name == "" {
+		switch name {
+		case "":
 			name = "index.html"
+		case "invite":
+			name = "invite.html"
 		}
 		data, err := fs.ReadFile(files, path.Join("files", name))
 		if err != nil {

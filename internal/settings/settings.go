@@ -105,7 +105,7 @@ func (s *Settings) Show() (api.Settings, error) {
 	if err == nil {
 		text, err = yaml.YAMLToJSON(text)
 	}
-	return api.Settings{Config: text, Sources: now.Sources, Waiting: s.waiting(*now)}, err
+	return api.Settings{Config: text, Sources: now.Sources, Waiting: s.waiting(*now), File: s.file.File}, err
 }
 
 // waiting returns the settings that have changed since the node's start and need a restart.

@@ -5,15 +5,21 @@ import { overview, fitNames } from './overview.js';
 import { machines, models, requests } from './views.js';
 import { problems, troubles } from './problems.js';
 import { chat, chatChanged } from './chat.js';
+import { lazy } from './lazy.js';
 
-const routes = [['', 'Overview', overview], ['nodes', 'Machines', machines], ['models', 'Models', models], ['requests', 'Requests', requests], ['faults', 'Problems', problems], ['chat', 'Chat', chat]];
+const routes = [['', 'Overview', overview], ['nodes', 'Machines', machines], ['models', 'Models', models], ['requests', 'Requests', requests], ['faults', 'Problems', problems], ['chat', 'Chat', chat],
+  ['access', 'Access', lazy('Access', async () => (await import('./access.js')).access, 'access.css')],
+  ['settings', 'Settings', lazy('Settings', async () => (await import('./settings.js')).settings, 'access.css')]];
+const onPhone = 6; // routes in the bar of a phone; More opens the others
+let more = false;
 const main = document.getElementById('main');
 let shown;
 
 function draw() {
   const [, at, rest] = location.hash.match(/^#?\/?([^/]*)\/?(.*)$/), [route, title, view] = routes.find(r => r[0] === at) || routes[0];
   const link = ([k, t]) => h('a', { href: '#/' + k, 'aria-current': k === route && 'page' }, t, k === 'faults' && troubles().length > 0 && h('span', { class: 'count num', 'aria-label': troubles().length + ' now' }, troubles().length));
-  morphKids(document.getElementById('nav'), routes.map(link));
+  const opener = h('button', { type: 'button', class: 'more', 'aria-expanded': String(more), onclick: () => { more = !more; draw(); } }, 'More');
+  morphKids(document.getElementById('nav'), [...routes.slice(0, onPhone).map(link), opener, h('div', { class: 'others' }, routes.slice(onPhone).map(link))]);
   morphKids(document.getElementById('served'), me.out || !self() ? [] : [h('span', {}, 'seen from ' + self().name), me.token && [me.user && h('b', {}, me.user), h('button', { type: 'button', class: 'plain', onclick: () => signOut().catch(problem => tell(problem.message)) }, 'Sign out')]].flat().filter(Boolean));
   document.body.classList.toggle('out', me.out);
   document.body.classList.toggle('stale', now.lost);
@@ -40,7 +46,7 @@ const door = () => h('form', { class: 'door', onsubmit: async event => {
 // soon draws the page again. Drawing takes at most a tenth of the time, even with many machines.
 let waiting = 0, rest = 0;
 const soon = () => { waiting ||= setTimeout(() => requestAnimationFrame(at => { draw(); waiting = 0; rest = performance.now() + 9 * (performance.now() - at); }), Math.max(0, rest - performance.now())); };
-addEventListener('hashchange', () => { draw(); main.focus({ preventScroll: true }); scrollTo(0, 0); });
+addEventListener('hashchange', () => { more = false; draw(); main.focus({ preventScroll: true }); scrollTo(0, 0); });
 document.querySelector('.skip').onclick = event => { event.preventDefault(); main.focus(); }; // the router would take #main for a view
 addEventListener('resize', fitNames);
 setInterval(() => { if (!document.hidden) soon(); }, 1000); // updates the times on the page

@@ -1,0 +1,55 @@
+package control
+
+import (
+	"fmt"
+	"net/url"
+	"runtime"
+	"strings"
+
+	"rsc.io/qr"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// maxAddress is the most bytes of the address in an invitation's link.
+const maxAddress = 500
+
+// inviteAt returns the address with which an invitation's link begins: the given one, or else that of a machine.
+func (c *Control) inviteAt(given string) (string, error) {
+	if given != "" {
+		u, err := url.Parse(given)
+		web := err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != ""
+		if !web || len(given) > maxAddress || strings.ContainsAny(given, "@?#") {
+			return "", badRequest(fmt.Sprintf("the address is %.80q", given),
+				fmt.Sprintf("give one like https://example.org/ai, with at most %d bytes", maxAddress))
+		}
+		return strings.TrimRight(u.String(), "/"), nil
+	}
+	if at := c.deps.Reachable(); len(at) > 0 {
+		return at[0], nil
+	}
+	install := cluster.AsAdministrator(runtime.GOOS, "ollamamax install --listen :11435")
+	return "", &api.Error{
+		Code: api.CodeConflict, Message: "only this machine itself can reach its API, so the link would not open on another machine",
+		Hint: "let the network in with " + install + " or `ollamamax serve --listen :11435`",
+	}
+}
+
+// qrRows returns the QR code of a link, with "1" for each black square. It returns nil if the link is too long for one.
+func qrRows(link string) (rows []string) {
+	code, err := qr.Encode(link, qr.L)
+	if err != nil {
+		return nil
+	}
+	for y := range code.Size {
+		row := []byte(strings.Repeat("0", code.Size))
+		for x := range row {
+			if code.Black(x, y) {
+				row[x] = '1'
+			}
+		}
+		rows = append(rows, string(row))
+	}
+	return rows
+}

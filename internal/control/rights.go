@@ -1,0 +1,158 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// ownDays is how many days of usage /api/v1/me shows.
+const ownDays = 14
+
+// registerRights adds the routes that show and change what a key allows.
+func (c *Control) registerRights(routes *catalog) {
+	changes := func(summary string) *operation { return does(summary).takes(api.Rights{}).gives(200, api.Keys{}) }
+	routes.add("GET /api/v1/me", does("Get the caller's own rights and usage").gives(200, api.Me{}), c.handle(c.me))
+	routes.add("PATCH /api/v1/keys/{id}", changes("Change the role and limits of a key"), c.handle(c.changeRights))
+	routes.add("PATCH /api/v1/users/{user}", changes("Change the role and limits of all keys of a person"), c.handle(c.changeRights))
+}
+
+func (c *Control) me(r *http.Request) (int, any, error) {
+	k, err := c.deps.State().Key(cluster.CallerOf(r.Context()).Key, c.deps.Now())
+	if err != nil { // the person who runs the machine, or a caller who needs no key
+		return http.StatusOK, api.Me{Usage: []api.Usage{}, Missing: []string{}}, nil
+	}
+	key := keyForAPI(k)
+	usage, missing := c.deps.Usage(r.Context(), ownDays)
+	usage = slices.DeleteFunc(usage, func(u api.Usage) bool { return u.User != k.User })
+	return http.StatusOK, api.Me{Key: &key, Usage: usage, Missing: missing}, nil
+}
+
+// changeRights responds with the keys that it has changed.
+func (c *Control) changeRights(r *http.Request) (int, any, error) {
+	change, err := readChange(r)
+	if err != nil {
+		return 0, nil, err
+	}
+	command := cluster.Command{At: c.deps.Now(), ChangeRights: change}
+	// A node that has told nothing yet may be an older one too.
+	if slices.ContainsFunc(c.deps.View().Nodes, func(n *cluster.Node) bool { return n.StateFormat < command.Format() }) {
+		err = c.replaceKeys(r.Context(), command)
+	} else {
+		err = c.apply(r, command)
+	}
+	if err != nil {
+		return 0, nil, err
+	}
+	cluster.Note(r.Context(), "changed "+cmp.Or(change.User, "key "+change.ID)+": "+change.String())
+	list := api.Keys{Keys: []api.Key{}}
+	for _, k := range keysOf(c.deps.State(), change) {
+		list.Keys = append(list.Keys, keyForAPI(k))
+	}
+	return http.StatusOK, list, nil
+}
+
+// readChange reads and checks a request to change rights.
+func readChange(r *http.Request) (*cluster.ChangeRights, error) {
+	var wish api.Rights
+	if err := decode(r, &wish); err != nil {
+		return nil, err
+	}
+	who := cluster.CallerOf(r.Context())
+	switch {
+	case wish == api.Rights{}:
+		return nil, badRequest("the request changes nothing", "give role, limits, models, priority or no_reserve")
+	case who.NoReserve && wish.NoReserve != nil && !*wish.NoReserve:
+		return nil, &api.Error{
+			Code: api.CodeForbidden, Message: "a key that is barred from reserves cannot allow them", Hint: "ask another administrator",
+		}
+	}
+	change := &cluster.ChangeRights{
+		ID: r.PathValue("id"), User: strings.ToLower(r.PathValue("user")),
+		Models: wish.Models, Limits: wish.Limits, NoReserve: wish.NoReserve,
+		KeepAdministrator: who.User != "", // the person who runs the machine needs no key to get in again
+	}
+	if strings.HasPrefix(change.ID, cluster.KeyPrefix) { // an error must not repeat a key
+		return nil, badRequest("this is a key, not the id of one", "`ollamamax key list` shows the ids")
+	}
+	if wish.Role != nil {
+		role, err := cluster.ParseRole(*wish.Role)
+		if err != nil {
+			return nil, badRequest(err.Error(), "")
+		}
+		change.Role = &role
+	}
+	if wish.Priority != nil {
+		priority, err := cluster.ParsePriority(*wish.Priority)
+		if err != nil {
+			return nil, badRequest(err.Error(), "")
+		}
+		change.Priority = &priority
+	}
+	if wish.Limits != nil {
+		if err := cluster.CheckLimits(*wish.Limits); err != nil {
+			return nil, badRequest(err.Error(), "")
+		}
+	}
+	if wish.Models != nil {
+		return change, checkPatterns(*wish.Models)
+	}
+	return change, nil
+}
+
+// keysOf returns the keys that a change is for, sorted by id.
+func keysOf(s *cluster.State, change *cluster.ChangeRights) []cluster.Key {
+	keys := slices.DeleteFunc(slices.Collect(maps.Values(s.Keys)), func(k cluster.Key) bool { return !change.Concerns(k) })
+	slices.SortFunc(keys, func(a, b cluster.Key) int { return cmp.Compare(a.ID, b.ID) })
+	return keys
+}
+
+// replaceKeys changes rights with the commands that older nodes know: it revokes each key, and creates it again with the same hash.
+// So the key is refused for a moment, and is lost if this node dies between the two commands.
+func (c *Control) replaceKeys(ctx context.Context, command cluster.Command) error {
+	c.replacing.Lock()
+	defer c.replacing.Unlock()
+	c.deps.WakeVoters(ctx)
+	if err := c.deps.CatchUp(ctx); err != nil {
+		return err
+	}
+	before := c.deps.State()
+	after, err := before.Apply(command)
+	if err != nil {
+		return err
+	}
+	if _, waits := before.Keyless[command.ChangeRights.User]; waits {
+		return &api.Error{
+			Code: api.CodeConflict, Message: command.ChangeRights.User + " has no key yet, and a machine is away or runs an older version",
+			Hint: "give the new rights with the invitation or the key",
+		}
+	}
+	var pairs [][2]cluster.Command
+	for _, k := range keysOf(after, command.ChangeRights) {
+		if _, err := after.Key(k.ID, command.At); err != nil { // an expired key cannot be created
+			continue
+		}
+		revoke := cluster.Command{At: command.At, RevokeKeys: &cluster.RevokeKeys{ID: k.ID}}
+		created := k.CreatedAt // the key gets the time of its command
+		k.ID, k.CreatedAt = "", time.Time{}
+		create := cluster.Command{At: created, CreateKey: &cluster.CreateKey{Key: k}}
+		if err := c.deps.Supported(create); err != nil {
+			return err
+		}
+		pairs = append(pairs, [2]cluster.Command{revoke, create})
+	}
+	for _, pair := range pairs {
+		if err := c.deps.ApplyBoth(ctx, pair[0], pair[1]); err != nil {
+			return fmt.Errorf("replace key %s (if it is gone now, create a new one): %w", pair[0].RevokeKeys.ID, err)
+		}
+	}
+	return nil
+}

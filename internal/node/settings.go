@@ -1,0 +1,39 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/peercall"
+)
+
+const settingsPath = "/internal/settings" // GET the node's settings, without secrets
+
+func (n *Node) serveSettings(w http.ResponseWriter, _ *http.Request) {
+	shown, err := n.settings.Show()
+	peercall.Answer(w, shown, err)
+}
+
+// settingsOf returns the settings of any member.
+func (n *Node) settingsOf(ctx context.Context, node *cluster.Node) (shown api.Settings, err error) {
+	if node.ID == n.id {
+		return n.settings.Show()
+	}
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	err = peercall.ErrNoAnswer
+	if node.Condition != cluster.Dead {
+		err = n.peers.Call(ctx, node.ID, http.MethodGet, settingsPath, nil, &shown)
+	}
+	if err == nil {
+		return shown, nil
+	}
+	why := node.Name + " does not tell its settings, and may run an older version"
+	if errors.Is(err, peercall.ErrNoAnswer) {
+		why = node.Name + " does not answer"
+	}
+	return shown, &api.Error{Code: api.CodeConflict, Message: why, Hint: "run `ollamamax config show` on that machine"}
+}

@@ -1,0 +1,54 @@
+// @ts-check
+// Saves and restores a backup, in the view Settings.
+import { h, tell } from './parts.js';
+import { call } from './feed.js';
+import { button, fillIn } from './forms.js';
+
+/** @typedef {{name: string, action: string, note?: string}} Item */
+
+const maxSize = 16 << 20; // bytes, as in the node
+const shown = 100; // lines of a plan
+
+/** @type {(work: Promise<void>) => void} */
+const telling = work => { work.catch(problem => tell(problem.message)); };
+
+async function save() {
+  const backup = await call('POST', '/api/v1/backup');
+  const href = URL.createObjectURL(new Blob([JSON.stringify(backup, null, 2) + '\n'], { type: 'application/json' }));
+  h('a', { href, download: `ollamamax-backup-${backup.made_at.slice(0, 10)}.json` }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60000);
+  tell(backup.unconfirmed ? 'Saved. Too few machines answer, so it may lack the newest changes.' : 'The backup is in your downloads.');
+}
+
+/** @type {(file: File) => Promise<unknown>} */
+async function read(file) {
+  const advice = 'Choose an unchanged backup of OllamaMax.';
+  if (file.size > maxSize) throw new Error(`This file is larger than the limit of 16 MiB. ${advice}`);
+  try { return JSON.parse(await file.text()); } catch { throw new Error(`This file is no backup. ${advice}`); }
+}
+
+/** Shows what a restore would do, and asks. @type {(file: File) => Promise<void>} */
+async function restore(file) {
+  const backup = await read(file);
+  const plan = await call('POST', '/api/v1/restore?dry_run=true', backup);
+  /** @type {Item[]} */
+  const items = [...plan.models || [], ...plan.people || []].filter(item => item.action !== 'keep');
+  if (items.length === 0) return tell('The cluster has everything that is in this backup.');
+  const line = (/** @type {Item} */ item) => h('li', {},
+    h('b', {}, item.name), item.action === 'add' ? ' comes back' : ' does not come back', h('small', {}, item.note));
+  fillIn({
+    title: 'Restore this backup?', yes: 'Restore it', same: 'ollamamax restore FILE',
+    text: ['A restore only adds. People come back without keys, and get these rights with their next one.'],
+    fields: [h('ul', { class: 'plan' }, items.slice(0, shown).map(line)), items.length > shown && h('p', {}, `And ${items.length - shown} more.`)],
+    run: async () => { await call('POST', '/api/v1/restore?plan=' + encodeURIComponent(plan.plan), backup); return 'The backup is restored.'; },
+  });
+}
+
+function choose() {
+  const input = h('input', { type: 'file', onchange: () => input.files[0] && telling(restore(input.files[0])) });
+  input.click();
+}
+
+export const backups = () => h('section', { class: 'set', 'data-key': 'backup' }, h('h2', {}, 'Backup'), h('div', {},
+  h('p', {}, 'One file for the whole cluster: which models it keeps, and what each person may do. It has no keys and no files of models.'),
+  h('div', { class: 'row' }, button('Save a backup', () => telling(save())), button('Restore…', choose))));

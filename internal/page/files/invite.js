@@ -1,0 +1,83 @@
+// @ts-check
+// The page of an invitation. Only its button uses the invitation up, because messengers open links to show a preview.
+import { h, command } from './parts.js';
+import { call, signIn } from './feed.js';
+import { programs } from './programs.js';
+
+/** @typedef {{invitation: string, key: string, user?: string, role?: string}} Progress */
+
+const main = /** @type {HTMLElement} */ (document.getElementById('main'));
+const letters = 'abcdefghijklmnopqrstuvwxyz234567';
+
+/**
+ * The page chooses the key itself, so that it can repeat the request if the response is lost.
+ * The tab keeps the key until the person goes on, because phones reload pages by themselves.
+ * @returns {Progress}
+ */
+function begin() {
+  const invitation = location.hash.slice(1);
+  try {
+    const kept = JSON.parse(sessionStorage.invitation);
+    if (kept.invitation === invitation) return kept;
+  } catch { /* nothing is kept, or the browser forbids storage */ }
+  const random = crypto.getRandomValues(new Uint8Array(26));
+  return keep({ invitation, key: 'omx_' + Array.from(random, b => letters[b % 32]).join('') });
+}
+
+/** @type {(next: Progress) => Progress} */
+function keep(next) {
+  try { sessionStorage.invitation = JSON.stringify(next); } catch { /* then a reload loses the key */ }
+  return next;
+}
+
+/**
+ * The main button, with a place for its error.
+ * @param {string} label
+ * @param {() => Promise<void>} run
+ * @returns {HTMLElement}
+ */
+function step(label, run) {
+  const problem = h('p', { class: 'problem', role: 'alert' });
+  const button = h('button', { type: 'button', class: 'main', onclick: async () => {
+    button.disabled = true;
+    problem.textContent = '';
+    try { await run(); } catch (error) { problem.textContent = /** @type {Error} */ (error).message; }
+    button.disabled = false;
+  } }, label);
+  return h('div', {}, button, problem);
+}
+
+/** @param {Progress} progress */
+function offer(progress) {
+  const accept = async () => {
+    const { user, role } = await call('POST', '/api/v1/invitations/accept', { invitation: progress.invitation, key: progress.key });
+    welcome(keep({ ...progress, user, role }));
+    main.focus();
+  };
+  main.replaceChildren(
+    h('div', {}, h('h1', {}, 'You are invited'),
+      h('p', { class: 'dim' }, 'Somebody shares the language models of their machines with you. This invitation works once.')),
+    step('Get my key', accept));
+}
+
+/** @param {Progress} progress */
+function welcome({ key, user, role }) {
+  const open = async () => {
+    await signIn(key); // sets the cookie with which the page signs in
+    try { sessionStorage.removeItem('invitation'); } catch { /* nothing was kept */ }
+    location.replace(role === 'user' ? './#/chat' : './');
+  };
+  const line = command(key, { said: 'Copied.' });
+  line.querySelector('code').id = 'key';
+  main.replaceChildren(
+    h('h1', {}, `Welcome, ${user}`),
+    h('section', { class: 'made' }, h('h2', {}, 'Your key'),
+      h('p', {}, 'Save it now: it is not shown again. It signs you in on other devices and in programs. '
+        + 'Whoever has it can use the models in your name.'), line),
+    step('Open OllamaMax', open),
+    programs(key));
+}
+
+const progress = begin();
+if (progress.user) welcome(progress); else offer(progress);
+addEventListener('hashchange', () => location.reload()); // another link was opened in this tab

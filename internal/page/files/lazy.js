@@ -1,0 +1,31 @@
+// @ts-check
+// Views that the page loads when somebody first opens them.
+import { h } from './parts.js';
+import { redraw } from './feed.js';
+
+/** @typedef {(rest: string) => unknown} View */
+
+/** @type {(href: string) => Promise<unknown>} */
+const styles = href => new Promise((onload, onerror) => document.head.append(h('link', { rel: 'stylesheet', href, onload, onerror })));
+
+/**
+ * Returns a view that shows only its title until its files are there.
+ * @param {string} title
+ * @param {() => Promise<View>} load
+ * @param {string} css
+ * @returns {View}
+ */
+export function lazy(title, load, css) {
+  /** @type {View | undefined} */
+  let view;
+  const failed = () => [h('h1', {}, title),
+    h('p', {}, 'The machine that served this page does not answer, so this part cannot be loaded. Reload the page, or open it at another machine.')];
+  const waiting = () => h('h1', {}, title);
+  return rest => {
+    if (!view) {
+      view = waiting;
+      Promise.all([load(), styles(css)]).then(([loaded]) => { view = loaded; }, () => { view = failed; }).then(redraw);
+    }
+    return view(rest);
+  };
+}

@@ -1,0 +1,42 @@
+// @ts-check
+// What a person enters in a program, so that it uses the cluster.
+import { h, command } from './parts.js';
+
+/** The address at which this browser reaches the cluster, with the sub-path of a proxy. */
+export const address = new URL('..', location.href).href.replace(/\/$/, '');
+
+const powerShell = navigator.userAgent.includes('Windows');
+
+/** @type {(name: string, value: string) => string} */
+function set(name, value) {
+  if (powerShell) return `$env:${name} = '${value.replaceAll("'", "''")}'`;
+  return `export ${name}=${/^[\w.:/%-]+$/.test(value) ? value : `'${value.replaceAll("'", "'\\''")}'`}`;
+}
+
+// The versions of PowerShell pass an empty argument in different ways, so cmd does it.
+const keygen = powerShell
+  ? 'mkdir -Force $HOME\\.ollama; cd $HOME\\.ollama; cmd --% /c ssh-keygen -t ed25519 -N "" -f id_ed25519'
+  : "mkdir -p ~/.ollama; ssh-keygen -t ed25519 -N '' -f ~/.ollama/id_ed25519";
+
+/** @type {(title: string, lines: string[], ...more: (HTMLElement | false)[]) => HTMLElement} */
+const program = (title, lines, ...more) => h('details', {}, h('summary', {}, title), command(lines.join('\n')), more);
+
+/**
+ * The section with the address and the lines for each kind of program.
+ * @param {string} [key] only while it is new; else the lines have a placeholder
+ * @returns {HTMLElement}
+ */
+export function programs(key) {
+  const secret = key || 'YOUR_KEY';
+  const atHome = /^(10|172\.(1[6-9]|2\d|3[01])|192\.168)(\.\d+)+$/.test(location.hostname) && address === location.origin;
+  const anyMachine = address.replace(location.hostname, 'ollamamax.local');
+  return h('section', { class: 'programs' }, h('h2', {}, 'One address for every program'),
+    command(address, { said: 'Copied.', note: 'Works wherever Ollama, OpenAI or Anthropic can be chosen.' }),
+    atHome && h('p', { class: 'dim' }, 'In most home networks, ', h('code', {}, anyMachine), ' works as long as one of the machines is on.'),
+    program('Programs that speak OpenAI’s API', [set('OPENAI_BASE_URL', address + '/v1'), set('OPENAI_API_KEY', secret)]),
+    program('Claude Code and others that speak Anthropic’s API', [set('ANTHROPIC_BASE_URL', address), set('ANTHROPIC_API_KEY', secret)]),
+    program('The ollama command', [set('OLLAMA_HOST', address), set('OLLAMA_AUTH', '1'), 'ollama list'],
+      h('p', { class: 'dim' }, 'The first time, it prints a line that an administrator has to type. If it misses a file id_ed25519, type this first:'),
+      command(keygen)),
+    !key && h('p', { class: 'dim' }, 'Put your key in the place of YOUR_KEY. If you have lost it, an administrator can make a new one.'));
+}

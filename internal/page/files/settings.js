@@ -1,0 +1,93 @@
+// @ts-check
+// The view Settings: the colours of this page, each machine's settings and engines, and backups.
+import { h, code, head, sign } from './parts.js';
+import { may, me, now, self } from './feed.js';
+import { backups } from './backup.js';
+import { gaps, loaded } from './loaded.js';
+import { enginesAndReserves } from './reserves.js';
+import { groups, inWords } from './settingwords.js';
+import { chooseTheme, theme } from './theme.js';
+
+/**
+ * @typedef {{id: string, name: string, bad_settings?: string}} Machine
+ * @typedef {{config: object, sources: Record<string, string> | null, waiting: string[] | null, file?: string}} Settings
+ */
+
+const themes = [['', 'As the system'], ['light', 'Light'], ['dark', 'Dark']];
+
+const colours = () => h('section', { class: 'set', 'data-key': 'colours' }, h('h2', {}, 'This page'),
+  h('fieldset', { class: 'themes' }, h('legend', { class: 'hide' }, 'Colours'), themes.map(([value, text]) => h('label', { class: 'tick' },
+    h('input', { type: 'radio', name: 'theme', checked: value === theme(), onchange: () => chooseTheme(value) }), text))));
+
+/**
+ * @param {string} name the machine in the address; '' is the one that serves the page
+ * @returns {unknown[]}
+ */
+export function settings(name) {
+  const own = me.user ? loaded('/api/v1/me', 60000) : undefined;
+  if (own && !own.value) return [head('Settings', ''), colours(), gaps(own)];
+  if (own?.value.key?.models.length) return [head('Settings', 'A key for some models sees no settings of the machines.'), colours()];
+  const machines = /** @type {{nodes: Machine[]} | null} */ (now.nodes)?.nodes || [];
+  /** @type {Machine | undefined} */
+  const machine = name ? machines.find(n => n.name === name) : self();
+  const manages = may('administrator'), here = machine === self();
+  if (!machine) return [head('Settings', `No machine is called ${name}.`), chooser(machines)];
+  const entry = manages && loaded(here ? '/api/v1/config' : `/api/v1/nodes/${machine.id}/config`);
+  const text = manages ? `They are in a file on each machine. These are those of ${machine.name}.` : 'Only an administrator sees the settings of the machines.';
+  return [
+    head('Settings', text),
+    machines.length > 1 && chooser(machines, machine),
+    entry && notices(machine, entry.value),
+    colours(),
+    enginesAndReserves(machine.name, manages, here),
+    entry && [gaps(entry), entry.value && inEffect(entry.value)],
+    manages && backups(),
+  ];
+}
+
+/** @type {(machines: Machine[], chosen?: Machine) => HTMLElement} */
+const chooser = (machines, chosen) => h('nav', { class: 'row which', 'aria-label': 'Machines' }, machines.map(n =>
+  h('a', { href: '#/settings/' + encodeURIComponent(n.name), 'aria-current': n === chosen && 'true' }, n.name)));
+
+/** @type {(machine: Machine, s?: Settings) => unknown} */
+function notices({ name, bad_settings: mistake }, s) {
+  const notice = (/** @type {string} */ title, /** @type {string} */ text) =>
+    h('section', { class: 'made notice' }, h('h2', {}, sign('look'), ' ', title), h('p', {}, code(text)));
+  return [
+    mistake && notice(`The file has a mistake, so the next start of ${name} would fail`, mistake),
+    !!s?.waiting?.length && notice(`Restart OllamaMax on ${name}`, `These have changed, and are not in use yet: \`${s.waiting.join('`, `')}\``),
+  ];
+}
+
+/**
+ * All values in a tree, by their paths.
+ * @type {(tree: object, before?: string) => [string, unknown][]}
+ */
+const flat = (tree, before = '') => Object.entries(tree).flatMap(([name, value]) =>
+  value?.constructor === Object && !maps.includes(before + name) ? flat(value, `${before}${name}.`) : [[before + name, value]]);
+
+// These settings are maps of names that a person has chosen, and no sections.
+const maps = ['node.labels', 'engine.env', 'schedule.weights', 'schedule.aliases', 'telemetry.traces.headers'];
+
+/** @type {(s: Settings) => unknown[]} */
+function inEffect(s) {
+  const values = new Map(flat(s.config)), sources = s.sources || {};
+  /** @type {(path: string, label?: string, say?: import('./settingwords.js').Say) => HTMLElement} */
+  const row = (path, label, say) => h('div', { 'data-key': path },
+    h('dt', {}, label, h('code', {}, path)),
+    h('dd', {}, h(sources[path] ? 'b' : 'span', {}, inWords(values.get(path), say)), s.waiting?.includes(path) && ', after a restart',
+      sources[path] && h('small', {}, 'set by ' + sources[path])));
+  const named = new Set(['engines', ...groups.flatMap(([, list]) => list.map(([path]) => path))]);
+  const others = [...values.keys()].filter(path => !named.has(path)), changed = others.filter(path => sources[path]);
+  const section = (/** @type {string} */ title, /** @type {unknown} */ content) =>
+    h('section', { class: 'set', 'data-key': title }, h('h2', {}, title), content);
+  const file = s.file ? `They are in \`${s.file}\`. The machine reads changes within seconds.`
+    : 'This machine was started without a file. Give it one with `--config FILE`.';
+  return [
+    groups.map(([title, list]) => section(title, h('dl', {}, list.filter(([path]) => values.has(path)).map(one => row(...one))))),
+    section('The rest', h('div', {}, changed.length > 0 && h('dl', {}, changed.map(path => row(path))),
+      h('details', { 'data-key': 'defaults' }, h('summary', {}, `${others.length - changed.length} more have their defaults`),
+        h('dl', {}, others.filter(path => !sources[path]).map(path => row(path)))))),
+    section('To change them', h('p', {}, code(file + ' `ollamamax config example` explains each setting.'))),
+  ];
+}
