@@ -321,12 +321,14 @@ func TestForeignPagesAndHostsAreRefused(t *testing.T) {
 		{"foreign host, a route that only the engine may know", "/api/new", []string{"Host", "evil.example"}, 403},
 		{"null origin", "/api/tags", []string{"Origin", "null"}, 403},
 		{"foreign host", "/api/tags", []string{"Host", "evil.example"}, 403},
-		{"foreign host, operators' API", "/api/v1/nodes", []string{"Host", "evil.example:11435"}, 403},
+		{"foreign host, operators' API", "/api/v1/nodes", []string{"Host", "evil.example:11435", "Authorization", ""}, 403},
+		{"foreign host, operators' API, with a key", "/api/v1/nodes", []string{"Host", "ai.example"}, 200},
 		{"local origin", "/api/tags", []string{"Origin", "http://localhost:3000"}, 200},
 		{"desktop program", "/api/tags", []string{"Origin", "app://obsidian.md"}, 200},
 		{"local name", "/api/tags", []string{"Host", "box.local"}, 200},
 		{"local name, operators' API, with a key", "/api/v1/nodes", []string{"Host", "box.local"}, 200},
-		{"local name, operators' API, in a browser", "/api/v1/nodes", []string{"Host", "box.local", "User-Agent", "Mozilla/5.0"}, 403},
+		{"local name, operators' API, in a browser", "/api/v1/nodes", []string{"Host", "box.local", "User-Agent", "Mozilla/5.0", "Authorization", ""}, 403},
+		{"local name, operators' API, in a browser with a key", "/api/v1/nodes", []string{"Host", "box.local", "User-Agent", "Mozilla/5.0"}, 200},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			if status, text := ask(t, "GET", node+tc.path, "", tc.header...); status != tc.want {

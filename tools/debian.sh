@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Fills .cache/debian/root with a small Debian that systemd can start, for the tests of the service. It has only the packages that systemd, logind and a
-# person at a terminal need. .cache/debian/programs/run gets Prometheus and the programs of a router. parts.sh says when they are built again.
+# person at a terminal need. .cache/debian/programs/run gets Prometheus and the programs of a router, and .cache/debian/proxy/run nginx.
+# parts.sh says when they are built again.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -39,6 +40,16 @@ make_programs() {
 	version="Prometheus and the programs of a router"
 }
 
+make_proxy() {
+	local root=$work/proxy
+	rm -rf "$into/proxy"
+	unpack_packages "$root" $suite "run the tests on a machine with Debian's packages" nginx
+	mkdir -p "$root/run"
+	wrap "$root" usr/sbin/nginx "$root/run/nginx" usr/lib/x86_64-linux-gnu
+	mv "$root" "$into/proxy"
+	version="nginx"
+}
+
 if ! command -v apt-get >/dev/null; then
 	say "this machine has no apt-get: the tests of the service, of NAT and of the alerts will be skipped"
 	exit
@@ -46,3 +57,4 @@ fi
 begin_parts
 part debian make_root root "$suite $packages $(cat tools/apt.sh)"
 part programs make_programs programs "$suite $(cat tools/apt.sh)"
+part proxy make_proxy proxy "$suite $(cat tools/apt.sh)"

@@ -43,11 +43,12 @@ const exposedHeaders = "X-Ollamamax-Node,X-Request-Id,Retry-After,X-RateLimit-Li
 	"X-Ollamamax-Other-Version," +
 	"X-Ollamamax-Reserve"
 
-// Door returns a handler that protects next from web pages. It refuses pages of foreign origins. If the listener is on loopback only, it also
-// refuses foreign Host headers, against DNS rebinding. It answers preflights, removes internal headers from requests, and takes a key out of the path.
+// Door returns a handler that protects next from web pages. It refuses pages of foreign origins. If the listener is on loopback only, a foreign
+// Host header needs a key, against DNS rebinding: see names.go. It answers preflights, removes internal headers from requests, and takes a key
+// out of the path.
 //
 // Ollama's routes follow Ollama's rules. The node's own routes are stricter. A page must come from the node, or the configuration must name its
-// origin without "*". On a loopback listener, a browser's Host must be a loopback address. A browser's body must be application/json, which
+// origin without "*". On a loopback listener, a browser needs a loopback Host or a key. A browser's body must be application/json, which
 // pages can send to other origins only after a preflight.
 //
 // members returns the APIs of the members as HOST:PORT. If the network can reach this node, pages of other members may call it too: a page
@@ -66,8 +67,11 @@ func Door(cfg Config, loopback bool, members func() []string, next http.Handler)
 		ownAPI := ownRoute(r.URL.Path)
 		strict := ownAPI && fromBrowser(r)
 		if loopback && (!localHost(r.Host, hostname) || strict && !loopbackHost(r.Host)) {
-			http.Error(w, "this Host is not served here: use 127.0.0.1 or localhost", http.StatusForbidden)
-			return
+			if !mayHaveKey(r) && !beforeSignIn(r) && !isPreflight(r) {
+				http.Error(w, foreignHost, http.StatusForbidden)
+				return
+			}
+			r = markForeign(r, foreignHost)
 		}
 		if ownAPI {
 			w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -76,30 +80,22 @@ func Door(cfg Config, loopback bool, members func() []string, next http.Handler)
 			http.Error(w, "this route takes JSON: send the header Content-Type: application/json", http.StatusUnsupportedMediaType)
 			return
 		}
-		if origin := r.Header.Get("Origin"); origin != "" && !sameOrigin(origin, r.Host) {
-			allowed := origins
-			if ownAPI {
-				allowed = named
-			}
-			if !slices.ContainsFunc(allowed, func(pattern string) bool { return matches(pattern, origin) }) && (loopback || !membersPage(origin, members())) {
-				http.Error(w, "pages of this origin may not call this API: add it to api.cors.allowed_origins", http.StatusForbidden)
-				return
-			}
-			h := w.Header()
-			if anyOrigin {
-				h.Set("Access-Control-Allow-Origin", "*")
-			} else {
-				h.Set("Access-Control-Allow-Origin", origin)
-				h.Add("Vary", "Origin")
-			}
-			h.Set("Access-Control-Expose-Headers", exposedHeaders)
-			if r.Method == http.MethodOptions {
-				h.Set("Access-Control-Allow-Methods", "GET,POST,PUT,PATCH,DELETE,HEAD,OPTIONS")
-				h.Set("Access-Control-Allow-Headers", allowedHeaders)
-				h.Set("Access-Control-Max-Age", "43200")
+		allowed, origin := origins, r.Header.Get("Origin")
+		if ownAPI {
+			allowed = named
+		}
+		switch {
+		case origin == "" || sameOrigin(origin, r.Host):
+		case slices.ContainsFunc(allowed, func(pattern string) bool { return matches(pattern, origin) }), !loopback && membersPage(origin, members()):
+			if allowOrigin(w, r, anyOrigin); r.Method == http.MethodOptions {
 				w.WriteHeader(http.StatusNoContent)
 				return
 			}
+		case mayBeOwnPage(r):
+			r = markForeign(r, foreignOrigin)
+		default:
+			http.Error(w, foreignOrigin, http.StatusForbidden)
+			return
 		}
 		for key := range r.Header {
 			if strings.HasPrefix(key, "X-Ollamamax-") {
@@ -108,6 +104,29 @@ func Door(cfg Config, loopback bool, members func() []string, next http.Handler)
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// allowOrigin sets the headers with which a browser lets a page of another origin read the response, or send the request of a preflight.
+func allowOrigin(w http.ResponseWriter, r *http.Request, anyOrigin bool) {
+	h := w.Header()
+	if anyOrigin {
+		h.Set("Access-Control-Allow-Origin", "*")
+	} else {
+		h.Set("Access-Control-Allow-Origin", r.Header.Get("Origin"))
+		h.Add("Vary", "Origin")
+	}
+	h.Set("Access-Control-Expose-Headers", exposedHeaders)
+	if r.Method == http.MethodOptions {
+		h.Set("Access-Control-Allow-Methods", "GET,POST,PUT,PATCH,DELETE,HEAD,OPTIONS")
+		h.Set("Access-Control-Allow-Headers", allowedHeaders)
+		h.Set("Access-Control-Max-Age", "43200")
+	}
+}
+
+// isPreflight reports whether a browser asks if a page of another origin may send a request. A preflight never has the request's key.
+func isPreflight(r *http.Request) bool {
+	origin := r.Header.Get("Origin")
+	return r.Method == http.MethodOptions && origin != "" && !sameOrigin(origin, r.Host)
 }
 
 func hasJSON(r *http.Request) bool {

@@ -86,20 +86,20 @@ func (rs Routes) Handle(pattern string, next http.Handler) {
 		next = g.recordChanges(need, next)
 	}
 	if need == everybody {
-		g.mux.Handle(pattern, next)
+		g.mux.Handle(pattern, g.keyedIfForeign(next))
 		return
 	}
 	own := ownRoute(pattern[strings.IndexByte(pattern, '/'):]) && need != cluster.User // prompts under /api/v1 count as Ollama's routes
 	g.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 		caller, err := g.identify(r)
-		keyless := errors.Is(err, errRefused)
+		keyless, foreign := errors.Is(err, errRefused), foreignRefusal(r)
 		if !keyless {
 			for _, header := range credentialHeaders {
 				delete(r.Header, header) // engines must not see our keys
 			}
 		}
 		// A wrong or weak key does no harm on Ollama's routes and for reading. Everywhere else, a caller who sends a key gets only its rights.
-		free := (keyless || !own || need == cluster.Viewer) && g.cfg.roleWithoutKey(r, own).Includes(need)
+		free := foreign == "" && (keyless || !own || need == cluster.Viewer) && g.cfg.roleWithoutKey(r, own).Includes(need)
 		allowed := err == nil && caller.Role.Includes(need)
 		barred := caller.NoReserve || err != nil && !keyless // a key that has expired, or is not known yet, may have been barred
 		switch {
@@ -122,6 +122,8 @@ func (rs Routes) Handle(pattern string, next http.Handler) {
 		case err == nil:
 			message := "this needs the role " + string(need) + ", but " + nameOf(caller) + " has the role " + string(caller.Role)
 			rs.refuse(w, r, http.StatusForbidden, message, hintFor(pattern))
+		case keyless && foreign != "":
+			http.Error(w, foreign, http.StatusForbidden)
 		default:
 			g.refuseStranger(w, r, rs.refuse, err, g.cfg.otherWay(r, own, need))
 		}
@@ -218,7 +220,7 @@ func (g *Guard) identify(r *http.Request) (cluster.Caller, error) {
 	err := errRefused
 	half := ""
 	if r.Header["Authorization"] == nil { // browsers cannot set this header for WebSockets, and pages have no token after a reload
-		if _, session, is := strings.Cut(r.Header.Get("Sec-Websocket-Protocol"), "bearer."); is {
+		if session := socketSession(r); session != "" {
 			r.Header["Authorization"] = []string{session}
 		} else if cookie, err := r.Cookie(api.SessionCookie); err == nil && r.URL.Path == api.RefreshPath {
 			r.Header["Authorization"], half = []string{cookie.Value}, cmp.Or(r.Header.Get(api.HalfHeader), "none")

@@ -34,9 +34,12 @@ func (n *Node) openDoor(cfg config.Config) {
 	n.door.Store(&door)
 }
 
+// throughDoor serves a request to the API. It sends browsers from / to the page; programs hear what an Ollama says there.
 func (n *Node) throughDoor(w http.ResponseWriter, r *http.Request) {
-	if r.URL.Path == "/" && r.Method == http.MethodGet && strings.Contains(r.Header.Get("Accept"), "text/html") {
-		http.Redirect(w, r, page.Root, http.StatusFound) // a browser; programs hear what an Ollama says there
+	toPage := r.URL.Path+"/" == page.Root || r.URL.Path == "/" && strings.Contains(r.Header.Get("Accept"), "text/html")
+	if toPage && r.Method == http.MethodGet {
+		w.Header().Set("Location", "."+page.Root) // relative, because a proxy may serve the node under a path
+		w.WriteHeader(http.StatusFound)
 		return
 	}
 	(*n.door.Load()).ServeHTTP(w, r)

@@ -7,19 +7,21 @@ export const me = { token: '', user: '', role: '', out: false };
 const ranks = ['viewer', 'user', 'operator', 'administrator'];
 export const may = role => ranks.indexOf(me.role) >= ranks.indexOf(role);
 
-let base = location.origin, changed = () => {};
+// home is the URL of the API that serves this page. Behind a proxy it may have a path.
+export const home = new URL('..', import.meta.url).href.slice(0, -1);
+let base = home, changed = () => {};
 export const redraw = () => changed(); // for views that change without new data
 export const self = () => now.nodes?.nodes.find(n => n.id === now.nodes.self);
 const scheme = n => n.api_tls ? 'https://' : 'http://';
 const open = n => n.api_addr && !/^(127\.|localhost|\[::)/.test(n.api_addr);
 // machines returns the URLs of the machines' APIs, beginning with the current one.
-export const machines = () => [...new Set([base, location.origin, ...(now.nodes?.nodes || []).filter(n => open(n) && n.condition !== 'dead').map(n => scheme(n) + n.api_addr)])];
+export const machines = () => [...new Set([base, home, ...(now.nodes?.nodes || []).filter(n => open(n) && n.condition !== 'dead').map(n => scheme(n) + n.api_addr)])];
 export const urlOf = name => { const n = now.nodes?.nodes.find(x => x.name === name); return n && n.id !== now.nodes.self && open(n) ? scheme(n) + n.api_addr : base; };
 
 // call sends a request to the operators' API. Its errors say what to do.
 export async function call(method, path, body, at = base, token = me.token, patience = 30000) {
   const headers = {};
-  if (path.startsWith('/api/v1/auth/')) headers['X-Page-Half'] = half();
+  if (at === home && path.startsWith('/api/v1/auth/')) headers['X-Page-Half'] = half();
   if (token) headers.Authorization = 'Bearer ' + token;
   if (body !== undefined) headers['Content-Type'] = 'application/json';
   let answer;
@@ -28,7 +30,7 @@ export async function call(method, path, body, at = base, token = me.token, pati
   let value;
   try { value = text ? JSON.parse(text) : null; } catch { value = null; }
   if (answer.ok) return value;
-  const e = value?.error, problem = new Error(e?.message ? e.message + (e.hint ? ': ' + e.hint : '') : `The machine said ${answer.status}.`);
+  const e = value?.error, problem = new Error(typeof e === 'string' ? e : e?.message ? e.message + (e.hint ? ': ' + e.hint : '') : `The machine said ${answer.status}.`);
   throw Object.assign(problem, { status: answer.status, code: e?.code });
 }
 
@@ -40,11 +42,11 @@ function half() {
 // signIn uses a key, or the code with which `ollamamax ui` opened the page. Without either, it renews the session.
 export async function signIn(key) {
   const refresh = '/api/v1/auth/refresh'; // try the cookie first: it lasts longer than a session, but only the page's own machine gets it
-  const session = key ? await call('POST', '/api/v1/auth/login', {}, base, key) : await call('POST', refresh, {}, location.origin, '', 5000).catch(() => call('POST', refresh, {}));
+  const session = key ? await call('POST', '/api/v1/auth/login', {}, base, key) : await call('POST', refresh, {}, home, '', 5000).catch(() => call('POST', refresh, {}));
   Object.assign(me, { token: session.token, user: session.user, role: session.role, out: false });
 }
 export async function signOut() {
-  await call('POST', '/api/v1/auth/logout', {}, location.origin); // only this machine can delete the cookie
+  await call('POST', '/api/v1/auth/logout', {}, home); // only this machine can delete the cookie
   location.reload();
 }
 
@@ -53,9 +55,10 @@ export async function watch(callback) {
   changed = callback;
   const code = location.hash.match(/^#(omx_once_\w+)$/)?.[1];
   if (code) history.replaceState(null, '', location.pathname + '#/');
-  try { await signIn(code); } catch { /* a page on the machine itself can read without a session */ }
+  // A page on the machine itself can read without a session. Behind a proxy it may seem to be there, but then this request is refused.
+  try { await signIn(code); } catch (problem) { me.out = [401, 403].includes(problem.status); }
   setInterval(() => { if (me.token) signIn().catch(() => {}); }, 10 * 60 * 1000);
-  connect();
+  if (me.out) changed(); else connect();
 }
 
 // connected resolves with the URL of the machine that the page uses, once it is connected.
@@ -73,7 +76,7 @@ let tries = 0, renewed = false;
 async function connect() {
   const all = machines(), at = all[tries % all.length];
   try { await call('GET', '/api/v1/cluster/leader', undefined, at, me.token, 2000); } catch (problem) {
-    if (![401, 403].includes(problem.status) || !me.user && at !== location.origin) return again(); // the person who runs this machine has no rights on other machines
+    if (![401, 403].includes(problem.status) || !me.user && at !== home) return again(); // the person who runs this machine has no rights on other machines
     if (!me.token || renewed) { me.out = true; return changed(); }
     // The session may have expired while the computer slept. A restart of the node ends the session of the person who runs the machine; the page then reads without one.
     try { await signIn(); renewed = true; } catch (p) { if (p.status) { renewed = true; if (!me.user) me.token = me.role = ''; } }
