@@ -1,9 +1,10 @@
 #!/bin/sh
 # Installs OllamaMax as a service, beside the Ollama of this machine:
 #
-#   curl -fsSL https://github.com/ollamamax/ollamamax/releases/latest/download/install.sh | sh -s -- [--join TOKEN] [--listen :11435]
+#   sh dist/install.sh [--join TOKEN] [--listen :11435]
 #
-# The options after "--" go to `ollamamax install`. Better give the token in OLLAMAMAX_JOIN: other users of this machine cannot read it there.
+# It takes the archive from its own folder, or from the URL in OLLAMAMAX_RELEASE, where you have put the files of `make package`.
+# The options go to `ollamamax install`. Better give the token in OLLAMAMAX_JOIN: other users of this machine cannot read it there.
 set -eu
 
 fail() {
@@ -12,11 +13,11 @@ fail() {
 }
 
 main() {
-	from=${OLLAMAMAX_RELEASE:-https://github.com/ollamamax/ollamamax/releases/latest/download}
+	from=${OLLAMAMAX_RELEASE:-$(cd "$(dirname "$0")" && pwd)}
 	case $(uname -s) in
 	Linux) system=linux ;;
 	Darwin) system=darwin ;;
-	*) fail "this script does not support $(uname -s). On Windows, unpack the .zip of the release and type: ollamamax install" ;;
+	*) fail "this script does not support $(uname -s). On Windows, unpack the .zip of the release and type: .\\ollamamax.exe install" ;;
 	esac
 	case $(uname -m) in
 	x86_64 | amd64) processor=amd64 ;;
@@ -35,10 +36,14 @@ main() {
 	folder=$(mktemp -d "$HOME/.ollamamax-install.XXXXXX") # some systems allow no programs in /tmp
 	trap 'rm -rf "$folder"' EXIT
 	cd "$folder"
-	echo "This downloads OllamaMax from $from, checks it, and installs it as a service that starts with this machine."
+	echo "This gets OllamaMax from $from, checks it, and installs it as a service that starts with this machine."
 	echo "Ollama and its models stay as they are. To undo it: sudo ollamamax uninstall"
-	curl -fsSLO "$from/$archive"
-	curl -fsSLO "$from/checksums.txt"
+	for file in "$archive" checksums.txt; do
+		case $from in
+		*://*) curl -fsSLO "$from/$file" ;;
+		*) cp "$from/$file" . ;;
+		esac || fail "cannot get $file: put it beside this script, or set OLLAMAMAX_RELEASE to the URL of its folder"
+	done
 	grep " $archive\$" checksums.txt | $sum -c - >/dev/null || fail "the download of $archive is damaged: try again later"
 	tar -xzf "$archive"
 	if [ -n "${OLLAMAMAX_JOIN-}" ]; then

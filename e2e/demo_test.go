@@ -19,17 +19,18 @@ import (
 func startDemo(t *testing.T, trained string, env ...string) *program {
 	t.Helper()
 	project := t.TempDir()
-	for name, file := range map[string]string{
-		"engine/sentence.gguf": filepath.Join(engineDir(t), "sentence.gguf"),
-		"engine/noise.gguf":    filepath.Join(engineDir(t), "noise.gguf"),
-		"trained/chat.gguf":    trained,
-	} {
-		link := filepath.Join(project, ".cache", name)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(file, link)); err != nil {
-			t.Fatal(err)
-		}
+	link := filepath.Join(project, ".cache", "trained", "chat.gguf")
+	if err := errors.Join(os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(trained, link)); err != nil {
+		t.Fatal(err)
 	}
 	p := start(t, env, "sh", "-c", `cd "$0" && exec "$@"`, project, binary, "demo", "--engine-command", newest(t))
+	waitForDemo(t, p)
+	return p
+}
+
+// waitForDemo waits until a demo has shown its answer.
+func waitForDemo(t *testing.T, p *program) {
+	t.Helper()
 	eventually(t, 10*time.Minute, "the demo invites", func() bool {
 		select {
 		case <-p.exited:
@@ -38,7 +39,6 @@ func startDemo(t *testing.T, trained string, env ...string) *program {
 		}
 		return strings.Contains(p.output.String(), "Ctrl-C")
 	})
-	return p
 }
 
 func TestFieldTheDemoAsksTheTrainedModel(t *testing.T) {

@@ -70,6 +70,11 @@ func TestMain(m *testing.M) {
 			fmt.Fprintln(os.Stderr, err)
 			return 1
 		}
+		// Commands print their whole path in advice, unless the PATH has them.
+		if err := os.Setenv("PATH", dir+":"+os.Getenv("PATH")); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			return 1
+		}
 		// The threads of a llama-server wait for each other in busy loops. Two of these servers on two cores take thirty times as long as one.
 		if err := os.Setenv("LLAMA_ARG_THREADS", "1"); err != nil {
 			fmt.Fprintln(os.Stderr, err)

@@ -57,7 +57,7 @@ func surfaceOf(t *testing.T) surface {
 }
 
 var (
-	helpCommands = regexp.MustCompile(`(?s)Available Commands:\n(.*?)\n\n`)
+	helpCommands = regexp.MustCompile(`(?m)^[A-Z][\w ]+:\n((?:  [a-z]+ +[A-Z].*\n)+)`) // a title, and a line for each command
 	helpFlag     = regexp.MustCompile(`(?m)^  (?:(-\w), |    )(--[\w-]+)( \S+)?  `)
 )
 
@@ -84,7 +84,7 @@ func (s surface) addCommands(t *testing.T, command ...string) {
 			s.addJSONOutput(t, name, command, help)
 		}
 	}
-	if list := helpCommands.FindStringSubmatch(help); list != nil {
+	for _, list := range helpCommands.FindAllStringSubmatch(help, -1) {
 		for line := range strings.Lines(list[1]) {
 			s.addCommands(t, append(slices.Clip(command), strings.Fields(line)[0])...)
 		}

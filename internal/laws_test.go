@@ -76,7 +76,7 @@ var mayImport = map[string][]string{
 	"internal/page":                {}, // files only
 	"internal/service":             {"internal/cluster"},
 	"internal/doctor":              {"internal/cluster", "internal/api"}, // values only
-	"cmd/ollamamax":                {"internal/node", "internal/settings", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly"},
+	"cmd/ollamamax":                {"internal/node", "internal/settings", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly", "internal/hostaddr", "internal/tinymodel"},
 
 	// How the components of different nodes call each other.
 	"internal/peercall": {"internal/cluster", "internal/roundtrip"},
@@ -107,6 +107,8 @@ var mayImport = map[string][]string{
 	"internal/models/stock":        {"internal/cluster", "internal/atomicfile", "internal/models/blob", "internal/models/check", "internal/models/folder", "internal/models/gguf", "internal/models/manifest"},
 	"internal/models/supply":       {"internal/cluster", "internal/peercall", "internal/models/blob", "internal/models/exchange", "internal/models/manifest", "internal/models/upstream"},
 
+	"internal/tinymodel":                    {},
+	"internal/tinymodel/testmodels":         {"internal/tinymodel"},
 	"internal/engine/enginetest":            {},
 	"internal/engine/enginetest/fakeengine": {"internal/engine/enginetest"},
 }

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"sync"
@@ -22,17 +23,17 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/input"
 	"github.com/ollamamax/ollamamax/internal/node"
 	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
 const (
-	demoFirstPort    = 11435 // the search for free ports begins here
-	demoEngine       = ".cache/engine/bin/ollama"
-	demoModels       = ".cache/engine/*.gguf"
-	demoTrained      = ".cache/trained/chat.gguf"
-	demoStartLimit   = 2 * time.Minute  // for an engine to start, or a model to be created
-	demoStopGrace    = 45 * time.Second // a stopping node itself waits 30 s for running answers
+	demoFirstPort    = 11435                      // the search for free ports begins here
+	demoEngine       = ".cache/engine/bin/ollama" // in a checkout, after `make engine`
+	demoTrained      = ".cache/trained/chat.gguf" // in a checkout, after `make trained`
+	demoStartLimit   = 2 * time.Minute            // for an engine to start, or a model to be created
+	demoStopGrace    = 45 * time.Second           // a stopping node itself waits 30 s for running answers
 	demoRestartPause = 2 * time.Second
 	demoMaxNodes     = 32
 )
@@ -59,7 +60,9 @@ func demoCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "demo",
 		Short: "Try a cluster of several Ollamas on this machine alone",
-		Args:  noArgs,
+		Long: "Runs a cluster on this machine, and kills one of its machines in the middle of an answer. It needs Ollama " + demoOldest + " or later.\n" +
+			"It starts that program several times, each with a temporary folder and tiny models. Your own Ollama and its models stay as they are.",
+		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			d.out = cmd.OutOrStdout()
 			return d.run(cmd.Context())
@@ -67,8 +70,8 @@ func demoCommand() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.IntVar(&d.nodes, "nodes", 3, "how many machines to run: `N`")
-	f.StringVar(&d.engine, "engine-command", "", "`PATH` of the ollama program (default: the one on the PATH, else "+demoEngine+")")
-	f.StringArrayVar(&d.models, "model", nil, "`FILE.gguf` to use as a model; may be repeated (default: "+demoTrained+" and "+demoModels+")")
+	f.StringVar(&d.engine, "engine-command", "", "`PATH` of the ollama program (default: the installed one)")
+	f.StringArrayVar(&d.models, "model", nil, "`FILE.gguf` to use as a model; may be repeated (default: the demo's own tiny models)")
 	f.BoolVar(&d.keep, "keep", false, "keep the demo's files, and print their folder")
 	return cmd
 }
@@ -78,8 +81,8 @@ func (d *demo) run(ctx context.Context) (err error) {
 	if d.nodes < 1 || d.nodes > demoMaxNodes {
 		return usageError{fmt.Errorf("--nodes is %d: give 1 to %d", d.nodes, demoMaxNodes)}
 	}
-	if err := d.findEngineAndModels(); err != nil {
-		return err
+	if d.program, err = os.Executable(); err != nil {
+		return fmt.Errorf("find own program: %w", err)
 	}
 	if d.dir, err = os.MkdirTemp("", "ollamamax-demo-"); err != nil {
 		return fmt.Errorf("make a folder for the nodes: %w", err)
@@ -91,6 +94,13 @@ func (d *demo) run(ctx context.Context) (err error) {
 		}
 		err = errors.Join(err, os.RemoveAll(d.dir))
 	}()
+	if d.engine, err = findOllama(ctx, input.Path(d.engine), d.dir); err != nil {
+		return err
+	}
+	if err := d.findModels(); err != nil {
+		return err
+	}
+	defer makeSecretDir()()
 	if err := d.makeNodes(); err != nil {
 		return err
 	}
@@ -212,7 +222,7 @@ func (d *demo) prepare(ctx context.Context) error {
 		if ctx.Err() != nil || len(d.models) == 1 {
 			return err
 		}
-		d.say("The trained model %s does not work (%s), %s", demoTrained, plaintext.Line(err.Error()), ownModelInstead)
+		d.say("The trained model %s does not work (%s). %s", demoTrained, plaintext.Line(err.Error()), ownModelInstead)
 		d.models, d.trained = d.models[1:], false
 	}
 	if err := d.install(ctx, d.models); err != nil {
@@ -254,11 +264,13 @@ func (d *demo) printInstructions(ctx context.Context) {
 	for _, n := range d.members {
 		addrs = append(addrs, n.name+" "+n.url())
 	}
-	send := "curl %s/api/generate -d '%s'"
+	send := "curl %s/api/generate -d %s"
 	if runtime.GOOS == "windows" {
-		send = "Invoke-RestMethod %s/api/generate -Method Post -Body '%s'"
+		send = "Invoke-RestMethod %s/api/generate -Method Post -Body %s"
 	}
-	prompt := fmt.Sprintf(send, first.url(), `{"model":"`+modelName(d.models[0])+`","prompt":"Hello","stream":false}`)
+	body := fmt.Sprintf(`{"model":%q,"prompt":"Hello","stream":false}`, modelName(d.models[0]))
+	prompt := fmt.Sprintf(send, first.url(), cluster.Quote(runtime.GOOS, body))
+	list := cluster.WithOllamaHost(runtime.GOOS, first.url(), typedName(d.engine)+" list")
 	d.say(`
 OllamaMax is ready at %s
 
@@ -266,7 +278,19 @@ OllamaMax is ready at %s
 
 Every client of Ollama, OpenAI or Anthropic works with it: %s
 Each machine answers every prompt: %s
-%sSee the cluster: %s status --api %s
+%sSee the cluster: %[6]s status --api %[1]s
+Open its page: %[6]s ui --api %[1]s
 Ctrl-C stops everything.
-`, first.url(), prompt, cluster.OllamaAt(runtime.GOOS, first.url(), "list"), strings.Join(addrs, ", "), killText, d.program, first.url())
+`, first.url(), prompt, list, strings.Join(addrs, ", "), killText, typedName(d.program))
+}
+
+// typedName returns what a person types to run the program at a path: its name if the PATH leads to it, or else the path.
+func typedName(path string) string {
+	name := strings.TrimSuffix(filepath.Base(path), ".exe")
+	found, _ := exec.LookPath(name) // "" is no file
+	one, err := os.Stat(found)
+	if other, _ := os.Stat(path); err == nil && os.SameFile(one, other) {
+		path = name
+	}
+	return cluster.QuoteProgram(runtime.GOOS, path)
 }

@@ -8,12 +8,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
@@ -267,11 +269,12 @@ func (d *demo) killCommands(ctx context.Context) string {
 		return ""
 	}
 	a.close()
+	body := fmt.Sprintf(`{"model":%q,"prompt":%q,"options":{"num_predict":100000}}`, model, storyPrompt)
 	return fmt.Sprintf(`
 Kill a machine yourself. Start a long answer. Then, in another terminal, kill the machine that writes it:
 
-  curl -sN %s/api/generate -d '{"model":"%s","prompt":"Tell me a long story.","options":{"num_predict":100000}}'
+  curl -sN %s/api/generate -d %s
   kill -9 $(cat %s/$(curl -s %s/api/v1/requests | sed 's/.*"node":"\([^"]*\).*/\1/')/pid)
 
-`, a.asked.url(), model, d.dir, a.asked.url())
+`, a.asked.url(), cluster.Quote(runtime.GOOS, body), cluster.Quote(runtime.GOOS, d.dir), a.asked.url())
 }

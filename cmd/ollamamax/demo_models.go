@@ -12,51 +12,26 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/input"
+	"github.com/ollamamax/ollamamax/internal/tinymodel"
 )
 
-// findEngineAndModels finds the ollama program and the model files.
-func (d *demo) findEngineAndModels() error {
-	var err error
-	if d.program, err = os.Executable(); err != nil {
-		return fmt.Errorf("find own program: %w", err)
-	}
-	d.engine = input.Path(d.engine)
-	given := d.engine
-	if given == "" {
-		if d.engine, err = exec.LookPath("ollama"); err != nil || !newEnough(d.engine) {
-			d.engine = demoEngine
-		}
-	}
-	if d.engine, err = exec.LookPath(d.engine); err != nil && given != "" {
-		return fmt.Errorf("--engine-command %s: %w", given, errors.Unwrap(err))
-	} else if err != nil {
-		return fmt.Errorf("no ollama on the PATH and none at %s: run `make engine`, or name one with --engine-command", demoEngine)
-	}
-	if d.engine, err = filepath.Abs(d.engine); err != nil {
-		return fmt.Errorf("find engine: %w", err)
-	}
-	return d.findModels()
-}
+// ownModelInstead is said if the demo has no trained model.
+const ownModelInstead = "The demo uses its own small model, which recites one story, whatever you ask. With --model FILE.gguf it uses yours.\n"
 
-// ownModelInstead ends a sentence that says why the demo has no trained model.
-const ownModelInstead = "so the demo uses its own small model. That model recites one story, whatever you ask.\n"
-
-// findModels checks the models that the user has named. Without any, it takes the trained model and the project's own ones.
+// findModels checks the models that the user has named. Without any, it writes its own small ones, and takes the trained
+// model of a checkout too.
 func (d *demo) findModels() error {
-	d.small = len(d.models) == 0
-	if d.models = modelFiles(d.models); d.small {
-		d.models, _ = filepath.Glob(demoModels) // fails only for a malformed pattern
+	if d.small = len(d.models) == 0; d.small {
+		return d.writeModels()
 	}
+	d.models = modelFiles(d.models)
 	for _, file := range d.models {
 		if _, err := os.Stat(file); err != nil {
 			return fmt.Errorf("find model: %w", err)
@@ -64,16 +39,21 @@ func (d *demo) findModels() error {
 	}
 	// Users see the answer of the first model, so the one that writes sentences comes before noise.
 	slices.SortStableFunc(d.models, func(a, b string) int { return strings.Compare(modelName(b), modelName(a)) })
-	if !d.small {
-		return nil
+	return nil
+}
+
+func (d *demo) writeModels() error {
+	if _, err := os.Stat(demoTrained); err == nil {
+		d.models, d.trained = []string{demoTrained}, true
+	} else {
+		d.say("%s", ownModelInstead)
 	}
-	switch _, err := os.Stat(demoTrained); {
-	case err == nil:
-		d.models, d.trained = slices.Insert(d.models, 0, demoTrained), true
-	case len(d.models) == 0:
-		return fmt.Errorf("no model at %s: run `make engine`, or name one with --model FILE.gguf", demoModels)
-	default:
-		d.say("The trained model has not been downloaded (`make trained` does that), %s", ownModelInstead)
+	for _, name := range tinymodel.Names() {
+		file := filepath.Join(d.dir, name+".gguf")
+		if err := tinymodel.Write(file, tinymodel.Spec{Name: name}); err != nil {
+			return err
+		}
+		d.models = append(d.models, file)
 	}
 	return nil
 }
@@ -90,22 +70,6 @@ func modelFiles(values []string) (files []string) {
 		}
 	}
 	return files
-}
-
-// newEnough reports whether an ollama program has version 0.30 or later. These run llama-server as a child process.
-func newEnough(ollama string) bool {
-	text, err := exec.Command(ollama, "--version").CombinedOutput()
-	if err != nil {
-		return false
-	}
-	found := regexp.MustCompile(`version is (\d+)\.(\d+)`).FindAllSubmatch(text, -1)
-	if len(found) == 0 {
-		return false
-	}
-	last := found[len(found)-1] // the program's own version; a running server's version comes before it
-	major, _ := strconv.Atoi(string(last[1]))
-	minor, _ := strconv.Atoi(string(last[2]))
-	return major > 0 || minor >= 30
 }
 
 func modelName(file string) string {

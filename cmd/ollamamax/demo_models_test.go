@@ -9,14 +9,14 @@ import (
 )
 
 func TestTheDemoTakesTheTrainedModelOrSaysThatItHasNone(t *testing.T) {
-	noise, sentence := filepath.FromSlash(".cache/engine/noise.gguf"), filepath.FromSlash(".cache/engine/sentence.gguf")
+	noise, sentence := "noise.gguf", "sentence.gguf"
 	for _, tc := range []struct {
 		name               string
 		files, named, want []string
 		trained, saysSo    bool
 	}{
-		{name: "downloaded", files: []string{noise, sentence, demoTrained}, want: []string{demoTrained, sentence, noise}, trained: true},
-		{name: "not downloaded", files: []string{noise, sentence}, want: []string{sentence, noise}, saysSo: true},
+		{name: "downloaded", files: []string{demoTrained}, want: []string{demoTrained, sentence, noise, "embed.gguf"}, trained: true},
+		{name: "not downloaded", want: []string{sentence, noise, "embed.gguf"}, saysSo: true},
 		{name: "named by the user", files: []string{noise, sentence, demoTrained}, named: []string{noise}, want: []string{noise}},
 		{name: "a list", files: []string{noise, sentence}, named: []string{noise + "," + sentence}, want: []string{sentence, noise}},
 		{name: "a comma in a name", files: []string{"a,b.gguf"}, named: []string{"a,b.gguf"}, want: []string{"a,b.gguf"}},
@@ -32,7 +32,7 @@ func TestTheDemoTakesTheTrainedModelOrSaysThatItHasNone(t *testing.T) {
 				}
 			}
 			var said strings.Builder
-			d := demo{models: tc.named, out: &said}
+			d := demo{models: tc.named, out: &said, dir: "."}
 			if err := d.findModels(); err != nil {
 				t.Fatal(err)
 			}

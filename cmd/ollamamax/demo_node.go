@@ -39,6 +39,8 @@ func (n *demoNode) url() string { return "http://" + n.addr() }
 
 func (n *demoNode) dataDir() string { return filepath.Join(n.dir, "data") }
 
+func (n *demoNode) home() string { return filepath.Join(n.dir, "home") }
+
 func (n *demoNode) pidFile() string { return filepath.Join(n.dir, "pid") }
 
 func (n *demoNode) config() string { return filepath.Join(n.dir, "config.yaml") }
@@ -56,7 +58,7 @@ func (d *demo) makeNodes() error {
 		}
 		n.port = port
 		port += 10
-		for _, dir := range []string{n.dataDir(), filepath.Join(n.dir, "home")} {
+		for _, dir := range []string{n.dataDir(), n.home()} {
 			if err := os.MkdirAll(dir, 0o700); err != nil {
 				return fmt.Errorf("make folder of %s: %w", n.name, err)
 			}
@@ -64,11 +66,12 @@ func (d *demo) makeNodes() error {
 		// Commands look for the nodes' secrets in the user's home, but each node has its own home. So link the two. Errors are
 		// ignored: without the link, the node refuses commands that change the cluster, and says why.
 		if run := datadir.SecretDir(); run != "" {
-			_ = os.MkdirAll(run, 0o700)
-			_ = os.MkdirAll(filepath.Join(n.dir, "home", ".ollamamax"), 0o700)
-			_ = os.Symlink(run, filepath.Join(n.dir, "home", ".ollamamax", "run"))
+			_ = os.MkdirAll(filepath.Join(n.home(), ".ollamamax"), 0o700)
+			_ = os.Symlink(run, filepath.Join(n.home(), ".ollamamax", "run"))
 		}
-		if err := os.WriteFile(n.config(), []byte("p2p: {mdns: false}\n"), 0o600); err != nil {
+		// Windows finds the home by other variables, and lets few users make links. So there only the engine has its own home.
+		settings := fmt.Sprintf("p2p: {mdns: false}\nengine: {env: {USERPROFILE: %q, LOCALAPPDATA: %[1]q}}\n", n.home())
+		if err := os.WriteFile(n.config(), []byte(settings), 0o600); err != nil {
 			return fmt.Errorf("write configuration of %s: %w", n.name, err)
 		}
 		var err error
@@ -78,6 +81,24 @@ func (d *demo) makeNodes() error {
 		d.members = append(d.members, n)
 	}
 	return nil
+}
+
+// makeSecretDir makes the folder in the user's home where nodes leave the secrets for commands. The returned function removes
+// the folders that it has made, unless another node uses them by then.
+func makeSecretDir() (remove func()) {
+	var made []string
+	if run := datadir.SecretDir(); run != "" {
+		for _, dir := range []string{filepath.Dir(run), run} {
+			if os.Mkdir(dir, 0o700) == nil {
+				made = append(made, dir)
+			}
+		}
+	}
+	return func() {
+		for _, dir := range slices.Backward(made) {
+			_ = os.Remove(dir) // fails if it is not empty
+		}
+	}
 }
 
 // free reports whether no program listens on a port. It also tries to connect, because some systems let a second program listen on
@@ -103,7 +124,7 @@ func (d *demo) start(n *demoNode, token string) (*exec.Cmd, error) {
 	if token != "" {
 		cmd.Args = append(cmd.Args, "--join", token)
 	}
-	cmd.Env = append(environWithoutOllama(), "HOME="+filepath.Join(n.dir, "home"), "OLLAMA_NO_CLOUD=1")
+	cmd.Env = append(environWithoutOllama(), "HOME="+n.home(), "OLLAMA_NO_CLOUD=1")
 	if d.small {
 		// One thread writes faster than people read. Several wait for each other in busy loops, and are much slower on a busy machine.
 		cmd.Env = append(cmd.Env, "LLAMA_ARG_THREADS=1")
@@ -155,7 +176,9 @@ func runUntil(ctx context.Context, cmd *exec.Cmd) error {
 	case err := <-exited:
 		return err
 	case <-ctx.Done():
-		_ = cmd.Process.Signal(os.Interrupt) // fails only if the process has ended
+		if cmd.Process.Signal(os.Interrupt) != nil { // Windows has no such signal
+			_ = cmd.Process.Kill() // fails only if the process has ended
+		}
 	}
 	select {
 	case err := <-exited:

@@ -27,7 +27,7 @@ func TestTheReferenceMatchesTheCommands(t *testing.T) {
 	fmt.Fprintf(&text, "```text\n%s```\n", client.Flags().FlagUsages())
 	var describe func(*cobra.Command)
 	describe = func(parent *cobra.Command) {
-		for _, cmd := range parent.Commands() {
+		for _, cmd := range documentedBelow(parent) {
 			if cmd.Hidden {
 				continue
 			}

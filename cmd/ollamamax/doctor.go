@@ -46,8 +46,14 @@ func doctorCommand() *cobra.Command {
 			findings := doctor.Diagnose(status, network, faults.Faults)
 			if err != nil {
 				findings = []doctor.Finding{examineStopped(err).Diagnose()}
+				if note := readOllamaHost().notAsked(); note != "" {
+					findings[0].Remedy += ". " + note
+				}
 			} else {
 				findings = append(findings, examineEngines(cmd.Context(), c, status, f.onThisMachine())...)
+				if f.onThisMachine() {
+					findings = append(readOllamaHost().diagnose(status, f.api), findings...)
+				}
 			}
 			if wrong := report(cmd.OutOrStdout(), findings); wrong > 0 {
 				return fmt.Errorf("problems to fix: %d", wrong)
@@ -101,7 +107,7 @@ func examineStopped(asking error) doctor.Stopped {
 		}
 	}
 	if found.Settings == nil {
-		found.Ports = cfg.PortsFree()
+		found.Ports = withOllamaHost(cfg.PortsFree(), cfg)
 	}
 	return found
 }

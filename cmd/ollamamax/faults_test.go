@@ -45,7 +45,7 @@ func TestALongErrorLeavesTheTableOfPlansReadable(t *testing.T) {
 		{"id":"b2","state":"failed","what":"copy m to mini","why":"copies: 1, wanted: 2","since":"2025-06-01T12:00:00Z","error":"node a: not here\nnode b: no such host"}]}`
 	out, _, err := startFakeNode(t, 200, body).run(t, "plans")
 	lines := strings.Split(out, "\n")
-	if err != nil || len(lines) != 9 || len(lines[0]) > 100 || lines[4] != "b2: node a: not here node b: no such host" || !strings.Contains(lines[5], "tries failed copies again") || !strings.Contains(lines[7], "plans approve ID") {
+	if err != nil || len(lines) != 9 || len(lines[0]) > 100 || lines[4] != "b2: node a: not here node b: no such host" || !strings.Contains(lines[5], "tries failed copies again") || !strings.Contains(lines[7], "plans approve a1") {
 		t.Errorf("%v, %d lines\n%s", err, len(lines), out)
 	}
 }

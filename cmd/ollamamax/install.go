@@ -1,17 +1,14 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -20,11 +17,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ollamamax/ollamamax/internal/api"
-	"github.com/ollamamax/ollamamax/internal/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/datadir"
-	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/input"
 	"github.com/ollamamax/ollamamax/internal/member"
 	"github.com/ollamamax/ollamamax/internal/service"
@@ -48,23 +43,29 @@ func thisService() service.Service {
 func asAdministrator(command string) string { return cluster.AsAdministrator(runtime.GOOS, command) }
 
 func installCommand() *cobra.Command {
-	var token, listen string
+	var token string
+	var flags config.Config
 	cmd := &cobra.Command{
 		Use:   "install",
 		Short: "Run OllamaMax as a service that starts with this machine",
 		Long: "Installs OllamaMax as a service that starts with this machine. Ollama stays as it is. Run this again to upgrade the service to this\n" +
-			"program, to join a cluster, or to change the address. `ollamamax uninstall` undoes it.",
+			"program, to join a cluster, or to change the address or the engine. The settings file keeps both. `ollamamax uninstall` undoes it.",
 		Args: noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return install(cmd, token, config.ListenAddress(listen)) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return install(cmd, token, flags) },
 	}
 	cmd.Flags().StringVar(&token, "join", "", "`TOKEN` of the cluster to join, from 'ollamamax token create' on one of its machines; - reads the token from standard input")
-	cmd.Flags().StringVar(&listen, "listen", "", "`HOST:PORT` of the API; :11435 lets the network in, with keys (default: 127.0.0.1:11435)")
+	cmd.Flags().StringVar(&flags.API.Listen, "listen", "", "`HOST:PORT` of the API; :11435 lets the network in, with keys (default: 127.0.0.1:11435)")
+	engineFlags(cmd, &flags)
 	return cmd
 }
 
-func install(cmd *cobra.Command, token, listen string) error {
+func install(cmd *cobra.Command, token string, flags config.Config) error {
 	ctx := cmd.Context()
 	token, err := readToken(cmd.InOrStdin(), token)
+	if err != nil {
+		return err
+	}
+	wanted, err := wantedSettings(flags)
 	if err != nil {
 		return err
 	}
@@ -76,7 +77,7 @@ func install(cmd *cobra.Command, token, listen string) error {
 	if err := s.Able(); err != nil {
 		return err
 	}
-	settings, cfg, err := serviceSettings(s, listen)
+	settings, cfg, err := serviceSettings(s, wanted)
 	if err != nil {
 		return err
 	}
@@ -90,10 +91,10 @@ func install(cmd *cobra.Command, token, listen string) error {
 	if s.Installed() {
 		err = waitUntilIdle(ctx, cmd.ErrOrStderr(), s)
 	} else if at := datadir.LocalAPI(own); at != "" && answers(ctx, at) {
-		err = fmt.Errorf("`ollamamax serve` is running on this machine, at %s: stop it, and run this command again. The service then takes its place in the cluster", at)
+		err = fmt.Errorf("\"ollamamax serve\" is running on this machine, at %s: stop it, and run this command again. The service then takes its place in the cluster", at)
 	}
 	if err == nil {
-		err = portsFree(s, cfg)
+		err = withOllamaHost(portsFree(s, cfg), cfg)
 	}
 	if err != nil {
 		return err
@@ -119,7 +120,15 @@ func install(cmd *cobra.Command, token, listen string) error {
 			return fmt.Errorf("OllamaMax is installed and running, but could not join that cluster: %w", err)
 		}
 	}
-	return printNextSteps(ctx, cmd, s, c, at, who, token == "" && !cfg.LoopbackOnly()) // a cluster that one joins has users already
+	var status api.Status
+	if err := c.Get(ctx, "/api/v1/cluster/status", &status); err != nil {
+		return err
+	}
+	printNextSteps(cmd, s, cfg, status, at, who)
+	if token != "" || cfg.LoopbackOnly() || !isTerminal(cmd.OutOrStdout()) { // a cluster that one joins has users already
+		return nil
+	}
+	return inviteInstaller(cmd, c, who)
 }
 
 // readToken checks the value of --join, which is "" without the flag. For "-" it reads the token from in.
@@ -147,8 +156,8 @@ func takeOver(out io.Writer, own string, s service.Service) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "The service replaces your `ollamamax serve`, in the same cluster. The old data folder is now %s.\n"+
-		"If you gave `ollamamax serve` options, write them into %s.\n", kept, s.Config)
+	fmt.Fprintf(out, "The service replaces your \"ollamamax serve\", in the same cluster. The old data folder is now %s.\n"+
+		"If you gave that command options, write them into %s.\n", kept, s.Config)
 	if models, err := os.ReadDir(filepath.Join(kept, "models")); err == nil && len(models) > 0 {
 		fmt.Fprintf(out, "It contains models. To use them, move its folder \"models\" to %s.\n", s.Data)
 	}
@@ -179,65 +188,6 @@ func portsFree(s service.Service, cfg config.Config) error {
 func port(cfg config.Config) string {
 	_, port, _ := net.SplitHostPort(cfg.API.Listen) // Validate has checked it
 	return port
-}
-
-// listenLine matches the setting api.listen in a file that firstSettings made, even if people have added other settings.
-var listenLine = regexp.MustCompile(`(?m)^(api:\n(?:[ \t#].*\n)*?  listen: ).*$`)
-
-// serviceSettings returns the text of the service's configuration file. If listen is given, it replaces the address.
-func serviceSettings(s service.Service, listen string) ([]byte, config.Config, error) {
-	text, err := os.ReadFile(s.Config)
-	if errors.Is(err, fs.ErrNotExist) {
-		text = firstSettings(s)
-	} else if err != nil {
-		return nil, config.Config{}, fmt.Errorf("read settings: %w", err)
-	}
-	if listen != "" {
-		text = listenLine.ReplaceAll(input.Text(text), []byte("${1}"+`"`+strings.ReplaceAll(listen, "$", "$$")+`"`))
-	}
-	cfg, err := config.Parse(s.Config, text)
-	if err == nil {
-		err = cfg.Validate()
-	}
-	if err == nil && listen != "" && cfg.API.Listen != listen {
-		err = fmt.Errorf("%s sets api.listen in a way that this command cannot change: write %s there yourself, then type `%s`", s.Config, listen, s.Restart)
-	}
-	return text, cfg, err
-}
-
-func firstSettings(s service.Service) []byte {
-	return []byte(`# Settings of OllamaMax. "ollamamax config example" lists them all.
-# Most changes take effect at once. "ollamamax config reload" says which need a restart: ` + s.Restart + `
-api:
-  listen: "127.0.0.1:11435"
-`)
-}
-
-// writeSettings replaces the configuration file if its text has changed. Service.Install then lets the service read it.
-func writeSettings(file string, text []byte) error {
-	if now, err := os.ReadFile(file); err == nil && bytes.Equal(now, text) {
-		return nil
-	}
-	if target, err := filepath.EvalSymlinks(file); err == nil { // keep a symbolic link
-		file = target
-	}
-	dir := filepath.Dir(file)
-	_, err := os.Stat(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		if err = os.MkdirAll(dir, 0o755); err == nil {
-			err = os.Chmod(dir, 0o755) // whatever the umask is
-		}
-	}
-	if err == nil {
-		err = atomicfile.Write(file, text)
-	}
-	if err == nil {
-		err = os.Chmod(file, 0o640)
-	}
-	if err != nil {
-		return fmt.Errorf("write settings: %w", err)
-	}
-	return nil
 }
 
 // waitUntilIdle waits until the service has no running answers, because a restart would cut them.
@@ -315,51 +265,5 @@ func join(ctx context.Context, c *api.Client, token string) error {
 		return nil
 	}
 	_, err = c.Do(ctx, http.MethodPost, "/api/v1/cluster/join", api.JoinRequest{Token: token})
-	return err
-}
-
-// printNextSteps says what the user can do next. If inviteFirst is set and nobody has a key yet, the user at the terminal gets an invitation.
-func printNextSteps(ctx context.Context, cmd *cobra.Command, s service.Service, c *api.Client, at string, who service.Person, inviteFirst bool) error {
-	out := cmd.OutOrStdout()
-	fmt.Fprintf(out, `OllamaMax is running, and starts with this machine.
-
-  Ask a model     %s
-  See machines    ollamamax status
-  Add a machine   ollamamax token create
-  Find faults     ollamamax doctor
-  Settings        %s
-  Log             %s
-`, cluster.OllamaAt(runtime.GOOS, at, "run MODEL"), s.Config, s.Log)
-	if runtime.GOOS == "windows" {
-		fmt.Fprintln(out, "\nOpen a new PowerShell for these commands.")
-	}
-	if limits := s.Limits(who); limits != "" {
-		fmt.Fprint(out, "\n"+limits)
-	}
-	var status api.Status
-	if err := c.Get(ctx, "/api/v1/cluster/status", &status); err != nil {
-		return err
-	}
-	for _, n := range status.Nodes {
-		if note := doctor.DescribeTarget(n.Main()).Note(); n.ID == status.Self && note != "" {
-			fmt.Fprintf(out, "\n%s.\n", note)
-		}
-		if _, open := n.OnNetwork(); n.ID == status.Self && !open {
-			fmt.Fprintf(out, "\nOnly programs on this machine can use it. To let in phones and other machines, with keys, type %s.\n",
-				asAdministrator("ollamamax install --listen :11435"))
-		}
-	}
-	if !inviteFirst || !isTerminal(out) {
-		return nil
-	}
-	var people api.People
-	if err := c.Get(ctx, "/api/v1/users", &people); err != nil || slices.ContainsFunc(people.Users, func(p api.Person) bool { return p.Keys > 0 || p.Invited }) {
-		return err
-	}
-	fmt.Fprintln(out, "\nThe whole network can reach it, and everybody there needs a key. This link gives you yours. `ollamamax invite NAME` makes links for others.")
-	link, err := invite(ctx, cmd, c, api.InvitationRequest{User: cluster.CleanName(who.Name), Role: string(cluster.Administrator)})
-	if err == nil {
-		fmt.Fprintln(out, link)
-	}
 	return err
 }

@@ -6,8 +6,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -15,8 +17,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
-// version is set by the linker.
-var version = "dev"
+const unknownVersion = "dev"
+
+// version is set by the linker, or else by main.
+var version = unknownVersion
 
 const ( // exit statuses
 	failed     = 1
@@ -27,6 +31,9 @@ const ( // exit statuses
 type usageError struct{ error }
 
 func main() {
+	if build, ok := debug.ReadBuildInfo(); ok && version == unknownVersion {
+		version = versionOf(build.Main.Version)
+	}
 	endSignals := []os.Signal{os.Interrupt, syscall.SIGTERM}
 	if isTerminal(os.Stdin) { // closing the terminal's window sends SIGHUP; for a service SIGHUP means reload
 		endSignals = append(endSignals, syscall.SIGHUP)
@@ -36,8 +43,10 @@ func main() {
 		<-ctx.Done()
 		stop() // a second signal ends the program at once, unless the command handles it
 	}()
-	if err := root().ExecuteContext(ctx); err != nil {
-		fmt.Fprintln(os.Stderr, "ollamamax:", plaintext.Message(err.Error()))
+	program := root()
+	program.PersistentPreRun = completeOutput
+	if cmd, err := program.ExecuteContextC(ctx); err != nil {
+		fmt.Fprintln(os.Stderr, "ollamamax:", errorText(cmd, err))
 		if errors.As(err, new(usageError)) {
 			os.Exit(wrongUsage)
 		}
@@ -45,10 +54,24 @@ func main() {
 	}
 }
 
+// errorText returns the error of a command as the person gets it.
+func errorText(cmd *cobra.Command, err error) string {
+	a, text := newAdviser(cmd), err.Error()
+	if address := cmd.Flags().Lookup("api"); address != nil && errors.As(err, new(*net.OpError)) {
+		delete(a.flags, "api") // nothing answers there
+		if note := readOllamaHost().notAsked(); note != "" && !address.Changed && address.DefValue == "" {
+			text += "\n" + note
+		}
+	}
+	return a.complete(plaintext.Message(text))
+}
+
 func root() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:           "ollamamax",
-		Short:         "One fault-tolerant cluster of all your Ollamas",
+		Use:   "ollamamax",
+		Short: "One fault-tolerant cluster of all your Ollamas",
+		Long: "OllamaMax runs beside the Ollama on each of your machines, and joins them into one fault-tolerant cluster.\n" +
+			"Programs then ask any machine for any model, on port 11435. To see that on this machine alone, begin with the command demo.",
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Version:       version,
@@ -59,15 +82,30 @@ func root() *cobra.Command {
 	cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return usageError{fmt.Errorf("%w: see `%s --help`", err, cmd.CommandPath())}
 	})
-	cmd.AddCommand(serveCommand(), demoCommand(), installCommand(), uninstallCommand(), configCommand(), recoverCommand(), versionCommand())
-	cmd.AddCommand(statusCommand(), topCommand(), nodesCommand(), requestsCommand(), faultsCommand(), plansCommand(), explainCommand(), networkCommand(), doctorCommand(), uiCommand(), dnsCommand())
-	cmd.AddCommand(inviteCommand(), keyCommand(), userCommand(), usageCommand(), auditCommand())
-	cmd.AddCommand(memberCommands()...)
-	cmd.AddCommand(modelCommands()...)
-	cmd.AddCommand(engineCommand(), backupCommand(), restoreCommand())
+	addGroup(cmd, "Run it", demoCommand(), serveCommand(), installCommand(), uninstallCommand(), configCommand())
+	addGroup(cmd, "Watch the cluster", statusCommand(), uiCommand(), topCommand(), requestsCommand(), explainCommand(), networkCommand())
+	addGroup(cmd, "Machines and engines", append(memberCommands(), nodesCommand(), engineCommand(), dnsCommand())...)
+	addGroup(cmd, "Models", modelCommands()...)
+	addGroup(cmd, "People and keys", inviteCommand(), keyCommand(), userCommand(), usageCommand(), auditCommand())
+	addGroup(cmd, "Find faults and repair",
+		doctorCommand(), faultsCommand(), plansCommand(), backupCommand(), restoreCommand(), recoverCommand())
+	const help = "This program"
+	addGroup(cmd, help, versionCommand(), manCommand())
+	addCompletion(cmd)
+	cmd.SetHelpCommandGroupID(help)
+	cmd.SetCompletionCommandGroupID(help)
+	cmd.InitDefaultCompletionCmd()
 	cmd.SuggestionsMinimumDistance = 2 // letters
-	cmd.CompletionOptions.HiddenDefaultCmd = true
 	return cmd
+}
+
+// addGroup adds commands that the help lists under one title.
+func addGroup(parent *cobra.Command, title string, commands ...*cobra.Command) {
+	parent.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+	for _, cmd := range commands {
+		cmd.GroupID = title
+	}
+	parent.AddCommand(commands...)
 }
 
 // groupCommand returns a command that only has other commands below it.

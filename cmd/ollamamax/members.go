@@ -28,7 +28,7 @@ func memberCommands() []*cobra.Command {
 			return args[0] + " takes work", err
 		}),
 		removalCommand("remove MACHINE", "Take a machine out of the cluster", 1, "one MACHINE", func(args []string) (string, string, string) {
-			return http.MethodDelete, node(args[0], ""), "removed " + args[0] + "; to join again, it needs `ollamamax serve --join TOKEN` with a new token"
+			return http.MethodDelete, node(args[0], ""), "removed " + args[0] + "; to let it join again, type `ollamamax doctor` there"
 		}),
 		removalCommand("leave", "Take this machine out of the cluster", 0, "no arguments", func([]string) (string, string, string) {
 			return http.MethodPost, "/api/v1/cluster/leave", "left the cluster"

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -53,7 +52,11 @@ func printPlans(w *tabwriter.Writer, l api.Plans) {
 	if retried {
 		fmt.Fprintln(w, "The cluster tries failed copies again by itself.")
 	}
-	if slices.ContainsFunc(l.Plans, func(p api.Plan) bool { return p.State == "proposed" }) {
-		fmt.Fprintln(w, "\nTo let the cluster do what it proposes, type `ollamamax plans approve ID`.")
+	gap := "\n"
+	for _, p := range l.Plans {
+		if p.State == "proposed" {
+			fmt.Fprintf(w, "%sTo let the cluster %s, type `ollamamax plans approve %s`.\n", gap, p.What, p.ID)
+			gap = ""
+		}
 	}
 }

@@ -34,6 +34,9 @@ func newProgress(out io.Writer) *progress {
 
 // isTerminal reports whether an input or output of the program is a terminal.
 func isTerminal(stream any) bool {
+	if w, ok := stream.(adviceWriter); ok {
+		stream = w.out
+	}
 	f, ok := stream.(*os.File)
 	return ok && isatty.IsTerminal(f.Fd())
 }

@@ -38,7 +38,7 @@ func recoverCommand() *cobra.Command {
 			if err := node.Recover(cmd.Context(), cfg.Node.DataDir, log); err != nil {
 				return err
 			}
-			fmt.Fprintln(cmd.OutOrStdout(), "recovered: this machine decides alone now. Start OllamaMax, then remove the lost machines with `ollamamax remove`")
+			fmt.Fprintln(cmd.OutOrStdout(), "recovered: this machine decides alone now. Start OllamaMax, then remove each lost machine with `ollamamax remove MACHINE`")
 			return nil
 		},
 	}

@@ -42,8 +42,8 @@ func positiveDuration(into *api.Duration) func(string) error {
 // printReserveRules says what adding a reserve means.
 func printReserveRules(w io.Writer, r *cluster.Reserve) {
 	fmt.Fprintf(w, "Prompts leave for this reserve if no own machine has the model, all are down, or the wait would pass %v.\n", r.MaxWait())
-	fmt.Fprintf(w, "It gets at most %d tokens a day (--daily-tokens). `ollamamax key create --no-reserve` makes a key whose prompts stay here.\n",
-		r.DailyTokens)
+	fmt.Fprintf(w, "It gets at most %d tokens a day (--daily-tokens). "+
+		"`ollamamax key create --name NAME --no-reserve` makes a key whose prompts stay here.\n", r.DailyTokens)
 }
 
 // printReserveUse prints a reserve's line below the list of engines.

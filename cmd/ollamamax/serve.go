@@ -14,7 +14,9 @@ import (
 	"github.com/libp2p/go-libp2p/gologshim"
 	"github.com/spf13/cobra"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/hostaddr"
 	"github.com/ollamamax/ollamamax/internal/input"
 	"github.com/ollamamax/ollamamax/internal/node"
 	"github.com/ollamamax/ollamamax/internal/settings"
@@ -30,8 +32,8 @@ func serveCommand() *cobra.Command {
 		Short: "Run OllamaMax on this machine, beside its Ollama",
 		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if flags.Engine.URL != "" && flags.Engine.Command != "" {
-				return usageError{errors.New("give --engine-url or --engine-command, not both: the first uses a running engine, the second starts one")}
+			if err := oneEngine(flags); err != nil {
+				return err
 			}
 			svc, output := thisService(), io.Writer(os.Stderr)
 			if asService {
@@ -59,15 +61,21 @@ func serveCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
+				if !asService {
+					log = slog.New(adviceHandler{log.Handler(), logAdviser(cmd, cfg)})
+				}
 				gologshim.SetDefaultHandler(telemetry.Demoted(log.Handler())) // else libp2p logs to stderr
 				for _, warning := range cfg.Warnings {
 					log.Warn("check the configuration file", "warning", warning)
+				}
+				if note := readOllamaHost().besideEngine(cfg); note != "" {
+					log.Warn(note)
 				}
 				useHalfTheCores()
 				defer runtime.KeepAlive(heapBallast())
 				n, err := node.Open(ctx, cfg, version, log)
 				if err != nil {
-					return err
+					return withOllamaHost(err, cfg)
 				}
 				if err := cfg.Check(); err != nil {
 					log.Warn("a setting cannot work", "err", err)
@@ -92,11 +100,36 @@ func serveCommand() *cobra.Command {
 	f.StringVar(&flags.API.Listen, "listen", "", "`HOST:PORT` of the API; :11435 lets the network in, with keys (default: 127.0.0.1:11435)")
 	f.Var((*listFlag)(&flags.P2P.Listen), "p2p-listen", "`MULTIADDR` where other machines connect; may be repeated (default: port 11436, TCP and QUIC)")
 	f.StringVar(&flags.Cluster.Join, "join", "", "`TOKEN` of the cluster to join, from 'ollamamax token create' on one of its machines")
+	engineFlags(cmd, &flags)
+	f.StringVar(&flags.Telemetry.LogLevel, "log-level", "", "how much to log: `LEVEL` is debug, info, warn or error")
+	return cmd
+}
+
+// engineFlags adds the flags that name the machine's main engine.
+func engineFlags(cmd *cobra.Command, flags *config.Config) {
+	f := cmd.Flags()
 	f.StringVar((*string)(&flags.Engine.Kind), "engine", "", "`KIND` of engine: ollama, llama-server or openai; or none, if this machine only uses the others (default: ollama)")
 	f.StringVar(&flags.Engine.URL, "engine-url", "", "`URL` of a running engine (default: http://127.0.0.1:11434; llama-server: http://127.0.0.1:8080)")
 	f.StringVar(&flags.Engine.Command, "engine-command", "", "`PATH` of an ollama or llama-server program that OllamaMax starts and stops itself")
-	f.StringVar(&flags.Telemetry.LogLevel, "log-level", "", "how much to log: `LEVEL` is debug, info, warn or error")
-	return cmd
+}
+
+// oneEngine refuses flags that name two engines.
+func oneEngine(flags config.Config) error {
+	if flags.Engine.URL != "" && flags.Engine.Command != "" {
+		return usageError{errors.New("give --engine-url or --engine-command, not both: the first uses a running engine, the second starts one")}
+	}
+	return nil
+}
+
+// logAdviser returns the adviser for the log of a node. Commands find a node by themselves only if it has the default data
+// directory or the default address.
+func logAdviser(cmd *cobra.Command, cfg config.Config) adviser {
+	a, usual := newAdviser(cmd), config.Default()
+	at := cluster.Scheme(cfg.API.TLS.On()) + hostaddr.Local(cfg.API.Listen)
+	if cfg.Node.DataDir != usual.Node.DataDir && at != "http://"+usual.API.Listen && port(cfg) != "0" {
+		a.flags["api"] = at
+	}
+	return a
 }
 
 // setFlags writes the flags that the user gave into cfg, over the configuration file.

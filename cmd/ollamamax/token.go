@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -91,13 +90,13 @@ func waitForMachines(ctx context.Context, out io.Writer, c *api.Client, t api.To
 	for _, n := range before.Nodes {
 		known[n.ID] = true
 	}
-	if !strings.HasPrefix(t.Command, "curl ") {
-		fmt.Fprintln(out, "First copy this program to the other machine. `make package` builds it for other systems.")
-	}
+	fmt.Fprintln(out, "First put OllamaMax on the other machine: the package for its system, or a copy of this program.")
 	fmt.Fprintf(out, "Paste this line there before %s. On Linux and macOS:\n\n%s\n\n", t.ExpiresAt.Local().Format("15:04 on Jan 2"), t.Command)
 	if t.WindowsCommand != "" { // an older node has none
 		fmt.Fprintf(out, "On Windows, unpack the .zip, and open PowerShell in its folder as administrator:\n\n%s\n\n", t.WindowsCommand)
 	}
+	fmt.Fprintf(out, "To try it without installing, on Linux and macOS (on Windows, begin with .\\ollamamax.exe):\n\n%s\n\n",
+		api.ServeCommand(t.Token))
 	fmt.Fprint(out, "Give this line only to people you trust: whoever runs a machine of the cluster can administer the whole cluster.\nWaiting for the machine. Ctrl-C ends only the waiting.\n")
 
 	hint, heard, joined := time.Now().Add(hintAfter), time.Now(), 0

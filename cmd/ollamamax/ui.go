@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"os"
 	"os/exec"
 	"runtime"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -30,13 +32,33 @@ func uiCommand() *cobra.Command {
 			if err := c.Call(cmd.Context(), http.MethodPost, "/api/v1/auth/code", nil, &code); err != nil {
 				return err
 			}
-			link := f.api + "/ui/#" + code.Code
-			fmt.Fprintf(cmd.OutOrStdout(), "%s\nThis link signs you in once, within a minute.\n", link)
+			at, _ := api.Base(f.api) // the client has read it
+			note := ""
+			if f.onThisMachine() && os.Getenv("SSH_CONNECTION") != "" {
+				note = reachOverSSH(cmd.Context(), c, at)
+			}
+			link := strings.TrimSuffix(at.String(), "/") + "/ui/#" + code.Code
+			fmt.Fprintf(cmd.OutOrStdout(), "%s\nThis link signs you in once, within a minute.\n%s", link, note)
 			return openBrowser(cmd.Context(), link)
 		},
 	}
 	f.add(cmd)
 	return cmd
+}
+
+// reachOverSSH is for a person whose browser is on another machine. It gives the URL the node's address on the network. If
+// the node has none, it returns a text that says what to do.
+func reachOverSSH(ctx context.Context, c *api.Client, at *url.URL) (note string) {
+	var status api.Status
+	_ = c.Get(ctx, "/api/v1/cluster/status", &status) // without it, a tunnel still works
+	for _, n := range status.Nodes {
+		if addr, open := n.OnNetwork(); open && n.ID == status.Self {
+			at.Host = addr.String()
+			return ""
+		}
+	}
+	return fmt.Sprintf("It opens only on this machine. For your own browser, add -L %s:%s to your ssh command, and ask for a new link.\n",
+		at.Port(), at.Host)
 }
 
 // openBrowser opens a link in the browser. It passes the link in a file that only this user can read, because all users of a machine

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"net/http"
@@ -63,14 +62,14 @@ func uninstall(cmd *cobra.Command, copies, force bool) error {
 	case err != nil && !force:
 		return fmt.Errorf("nothing was changed: %w. With --force, uninstall continues anyway", err)
 	case err != nil:
-		fmt.Fprintf(out, "This machine did not leave its cluster: %v.\nOn another machine of the cluster, type `ollamamax remove` with this machine's name.\n", err)
+		fmt.Fprintf(out, "This machine did not leave its cluster: %v.\nType `ollamamax remove MACHINE` on another machine of the cluster, with this machine's name.\n", err)
 	}
 	settings, readable := os.ReadFile(s.Config)
 	stays, err := s.Uninstall(ctx, files)
 	if err != nil {
 		return fmt.Errorf("uninstall: %w", err)
 	}
-	if readable == nil && bytes.Equal(listenLine.ReplaceAll(settings, []byte("${1}")), listenLine.ReplaceAll(firstSettings(s), []byte("${1}"))) {
+	if readable == nil && isFirstSettings(s, settings) {
 		err = os.Remove(s.Config)
 		_ = os.Remove(filepath.Dir(s.Config)) // if nothing else is there
 	} else if readable == nil {

@@ -13,18 +13,10 @@ import (
 func TestTheJoinCommandsOpenTheNewMachineIfTheAskedOneIsOpen(t *testing.T) {
 	const copied = `echo T | sudo "$(command -v ollamamax || echo ./ollamamax)" install --join -`
 	open, closed := &cluster.Node{APIAddr: "192.0.2.1:11435"}, &cluster.Node{APIAddr: "127.0.0.1:11435"}
-	for _, tc := range []struct {
-		version      string
-		asked        *cluster.Node
-		unix, listen string
-	}{
-		{"f00-dirty", closed, copied, ""},
-		{"v1.2.0-3-gf00", nil, copied, ""},
-		{"v1.2.0", open, "curl -fsSL " + installScript + " | OLLAMAMAX_JOIN=T sh -s --", " --listen :11435"},
-	} {
-		unix, windows := JoinCommands(tc.version, "T", tc.asked)
-		if unix != tc.unix+tc.listen || windows != `echo T | .\ollamamax.exe install --join -`+tc.listen {
-			t.Errorf("%s:\n%s\n%s", tc.version, unix, windows)
+	for asked, listen := range map[*cluster.Node]string{closed: "", nil: "", open: " --listen :11435"} {
+		unix, windows := JoinCommands("T", asked)
+		if unix != copied+listen || windows != `echo T | .\ollamamax.exe install --join -`+listen {
+			t.Errorf("%v:\n%s\n%s", asked, unix, windows)
 		}
 	}
 }
@@ -33,7 +25,7 @@ func TestTheJoinCommandFindsAProgramThatIsInstalledOrOnlyUnpacked(t *testing.T) 
 	if runtime.GOOS == "windows" {
 		t.Skip("needs sh")
 	}
-	line, _ := JoinCommands("dev", "T", nil)
+	line, _ := JoinCommands("T", nil)
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "ollamamax"), []byte("#!/bin/sh\nread -r token; echo $token $*"), 0o755); err != nil {
 		t.Fatal(err)

@@ -1,8 +1,37 @@
 package cluster
 
-import "strings"
+import (
+	"regexp"
+	"strings"
+)
 
 // The functions here write commands for the shell of a system: PowerShell on "windows", and sh on all others.
+
+// plainWord matches the words that no shell changes. PowerShell also leaves backslashes alone.
+var plainWord = regexp.MustCompile(`^[\w./:=+-]+$`)
+
+// Quote returns a text as one word of a command.
+func Quote(system, text string) string {
+	if system == "windows" {
+		if plainWord.MatchString(strings.ReplaceAll(text, `\`, "/")) {
+			return text
+		}
+		return "'" + strings.NewReplacer("'", "''", "‘", "‘‘", "’", "’’").Replace(text) + "'"
+	}
+	if plainWord.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+// QuoteProgram returns the path of a program as the beginning of a command.
+func QuoteProgram(system, path string) string {
+	word := Quote(system, path)
+	if system == "windows" && word != path {
+		return "& " + word // else PowerShell only prints the text
+	}
+	return word
+}
 
 // AsAdministrator says how to type a command with all rights. The result follows "type" or "with" in a sentence.
 func AsAdministrator(system, command string) string {
@@ -14,11 +43,16 @@ func AsAdministrator(system, command string) string {
 
 // OllamaAt returns a line that runs `ollama` with these arguments against the API at a URL.
 func OllamaAt(system, url, arguments string) string {
+	return WithOllamaHost(system, url, "ollama "+arguments)
+}
+
+// WithOllamaHost returns a line that runs a command with OLLAMA_HOST set to a URL.
+func WithOllamaHost(system, url, command string) string {
 	host := strings.TrimPrefix(url, "http://")
 	if system == "windows" {
-		return "$env:OLLAMA_HOST = '" + host + "'; ollama " + arguments
+		return "$env:OLLAMA_HOST = '" + host + "'; " + command
 	}
-	return "OLLAMA_HOST=" + host + " ollama " + arguments
+	return "OLLAMA_HOST=" + host + " " + command
 }
 
 // RestartService returns the command that restarts the service of OllamaMax. On Windows it needs an administrator's PowerShell. Any other

@@ -75,7 +75,7 @@ func explain(err error) (int, *api.Error) {
 	case is(cluster.ErrKeyExpired):
 		status, e.Hint = http.StatusForbidden, "ask an administrator for a new one"
 	case is(cluster.ErrTheirs):
-		status, e.Hint = http.StatusConflict, "run `ollamamax rm` on that machine"
+		status, e.Hint = http.StatusConflict, "run `ollamamax rm MODEL` on that machine"
 	case is(cluster.ErrContradiction):
 		status, e.Hint = http.StatusConflict, "name more machines, or ask for fewer copies; --nodes '' allows all machines"
 	case is(cluster.ErrChanged):

@@ -225,6 +225,6 @@ func (c *Control) createToken(r *http.Request) (int, any, error) {
 	token.ClusterID = c.deps.State().ClusterID // a node that has just joined had no State before Apply
 	call(token)
 	created := api.Token{ID: token.ID, Token: token.Text(), ExpiresAt: command.CreateToken.ExpiresAt.UTC(), Uses: command.CreateToken.Uses}
-	created.Command, created.WindowsCommand = api.JoinCommands(c.deps.Version, created.Token, neighbour)
+	created.Command, created.WindowsCommand = api.JoinCommands(created.Token, neighbour)
 	return http.StatusCreated, created, nil
 }

@@ -118,7 +118,7 @@ func (c *Control) openAPI(operations map[string]*operation) (object, error) {
 		"servers": []object{{"url": "/"}},
 		"paths":   paths,
 		"components": object{"schemas": types.named, "securitySchemes": object{
-			"key": object{"type": "http", "scheme": "bearer", "description": "A key from `ollamamax key create`, or a session."}}},
+			"key": object{"type": "http", "scheme": "bearer", "description": "A key from `ollamamax key create --name NAME`, or a session."}}},
 	}, types.err
 }
 

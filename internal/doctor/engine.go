@@ -75,7 +75,8 @@ func DiagnoseAdded(s api.Status, running []Running, problems []string) (findings
 		findings = append(findings, Finding{Where: self.Name, What: what})
 	}
 	for _, problem := range problems {
-		findings = append(findings, Finding{self.Name, plaintext.Line(problem), "Add it again with `ollamamax engine add`, or use `ollamamax engine remove`"})
+		const remedy = "Add it again with `ollamamax engine add URL`, or use `ollamamax engine remove NAME`"
+		findings = append(findings, Finding{self.Name, plaintext.Line(problem), remedy})
 	}
 	return findings
 }

@@ -79,7 +79,7 @@ func diagnoseService(n *cluster.Node, add addFunc) {
 	}
 	if n.BadSettings != "" {
 		add(n.Name, "its settings have a mistake: "+n.BadSettings,
-			"Correct the file there, or OllamaMax may not start again. `ollamamax config check FILE` names the mistakes")
+			"Correct the file there, or OllamaMax may not start again. `ollamamax config check FILE` there names the mistakes")
 	}
 }
 
@@ -93,6 +93,6 @@ func diagnoseDisk(n *cluster.Node, add addFunc) {
 	case n.DataDiskIsFuller():
 		add(n.Name, "the disk with the data of OllamaMax is almost full: "+size+" free", "Delete files on it. The models are on another disk")
 	default:
-		add(n.Name, "its disk is almost full: "+size+" free", "Delete models with `ollamamax rm`, or other files")
+		add(n.Name, "its disk is almost full: "+size+" free", "Delete models with `ollamamax rm MODEL`, or other files")
 	}
 }

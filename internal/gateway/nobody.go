@@ -64,6 +64,7 @@ func noCandidate(v *cluster.View, req *request) error {
 
 // whyOut says why an engine with the model and the route gets no request. The text follows the engine's name.
 func whyOut(v *cluster.View, t cluster.Target, req *request) string {
+	explain := "`ollamamax explain " + cluster.Quote("", req.Model) + "`"
 	switch n := t.Node; {
 	case n.Condition == cluster.Dead:
 		return n.Unreachable(v.At)
@@ -78,9 +79,9 @@ func whyOut(v *cluster.View, t cluster.Target, req *request) string {
 	case !t.Serves():
 		return "whose engine is " + string(t.Engine.Condition)
 	case len(req.Labels) > 0:
-		return "which does not fit the request: see X-Require-Label, and `ollamamax explain`"
+		return "which does not fit the request: see X-Require-Label, and " + explain
 	}
-	return "which does not fit the request: `ollamamax explain` says why"
+	return "which does not fit the request: " + explain + " says why"
 }
 
 // versions ends an error with the engines that could answer with another version of the model; "" if there are none.

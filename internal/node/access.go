@@ -61,7 +61,7 @@ func (n *Node) logAccess() {
 	case n.cfg.Access.Mode == config.AccessTrusted:
 		n.log.Warn("access.mode is trusted: every program that reaches this address can change the cluster without a key", "address", n.Addr())
 	case n.cfg.LoopbackOnly() && n.cfg.Access.Mode != config.AccessRequired:
-		n.log.Info("use it: " + cluster.OllamaAt(runtime.GOOS, n.scheme()+hostaddr.Local(n.Addr()), "run MODEL"))
+		n.log.Info("use it: " + cluster.OllamaAt(runtime.GOOS, n.scheme()+hostaddr.Local(n.Addr()), "list"))
 	case n.cfg.Access.Mode == config.AccessOpen:
 		n.log.Warn("access.mode is open: whoever reaches this address can use, pull and delete models without a key", "address", n.Addr())
 	case administered || !state.Founded(): // a node that has just joined does not know the keys yet

@@ -18,7 +18,7 @@ func launchdService(home string) Service {
 	data := filepath.Join(home, ".ollamamax")
 	return Service{
 		Program: "/usr/local/bin/ollamamax", Config: "/usr/local/etc/ollamamax/config.yaml", Data: data, RunDir: filepath.Join(data, "run"),
-		Log: "tail -n 100 " + launchdLog(home), Restart: cluster.RestartService("darwin"),
+		Log: "tail -n 100 " + cluster.Quote("darwin", launchdLog(home)), Restart: cluster.RestartService("darwin"),
 		manager: launchd{"/Library/LaunchDaemons/" + Name + ".plist"},
 	}
 }

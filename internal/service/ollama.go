@@ -17,15 +17,21 @@ type ollama struct {
 	models   string
 }
 
+// OllamaApplication returns the paths at which the Ollama application of a person on Windows or macOS has its program.
+func OllamaApplication(system, home string) []string {
+	const inApp = "Applications/Ollama.app/Contents/Resources/ollama"
+	switch system {
+	case "windows":
+		return []string{filepath.Join(home, "AppData", "Local", "Programs", "Ollama", "ollama.exe")}
+	case "darwin":
+		return []string{"/" + inApp, filepath.Join(home, inApp)}
+	}
+	return nil
+}
+
 // findOllama looks for a person's Ollama as that person's terminal does, and where the application usually is.
 func findOllama(system, home string) ollama {
-	candidates := []string{"ollama", "llama-server", "ggml-rpc-server"}
-	if system == "windows" {
-		candidates = append(candidates, filepath.Join(home, "AppData", "Local", "Programs", "Ollama", "ollama.exe"))
-	} else {
-		const inApp = "Applications/Ollama.app/Contents/Resources/ollama"
-		candidates = append(candidates, "/"+inApp, filepath.Join(home, inApp))
-	}
+	candidates := append([]string{"ollama", "llama-server", "ggml-rpc-server"}, OllamaApplication(system, home)...)
 	o := ollama{models: cmp.Or(strings.Trim(os.Getenv("OLLAMA_MODELS"), `"' `), filepath.Join(home, ".ollama", "models"))}
 	for _, candidate := range candidates {
 		if path, err := exec.LookPath(candidate); err == nil && !slices.Contains(o.programs, filepath.Dir(path)) {

@@ -170,5 +170,5 @@ func Advice(err error) string {
 	if errors.Is(err, ErrNewer) {
 		return "update all machines first"
 	}
-	return "give an unchanged file that `ollamamax backup` wrote"
+	return "give an unchanged file that `ollamamax backup FILE` wrote"
 }

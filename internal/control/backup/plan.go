@@ -124,6 +124,7 @@ func (p planner) model(w *cluster.Wanted) (action, note string) {
 	also, alsoMissing := p.machines(w.Also)
 	w.Nodes, w.Also = nodes, also
 	now, wanted := p.state.WantedModel(w.Name)
+	pull := "use `ollamamax pull " + w.Name + "`"
 	switch {
 	case wanted && now.Digest != w.Digest:
 		return api.RestoreKeep, "the cluster has another model of this name now"
@@ -132,7 +133,7 @@ func (p planner) model(w *cluster.Wanted) (action, note string) {
 	case wanted:
 		return api.RestoreKeep, ""
 	case len(nodes) == 0 && len(missing) > 0: // it may be private, or too large for the others
-		return api.RestoreSkip, "may only be on " + strings.Join(missing, ", ") + ": add a machine of that name and restore again, or use `ollamamax pull`"
+		return api.RestoreSkip, "may only be on " + strings.Join(missing, ", ") + ": add a machine of that name and restore again, or " + pull
 	}
 	downloadable := p.inRegistry[cluster.CanonicalModel(w.Name)]
 	placed := false
@@ -143,8 +144,7 @@ func (p planner) model(w *cluster.Wanted) (action, note string) {
 		placed = placed || r.Model.Placed
 	}
 	if w.Made && !p.held[w.Digest] && !downloadable { // Made also marks a model that an Ollama had pulled before it joined
-		return api.RestoreSkip, "no machine has its files, and no registry gives this version: add a machine that has it and restore again, " +
-			"or use `ollamamax pull`"
+		return api.RestoreSkip, "no machine has its files, and no registry gives this version: add a machine that has it and restore again, or " + pull
 	}
 	w.Version = now.Version
 	if len(nodes) > 0 && w.Replicas != cluster.EveryNode {
@@ -162,7 +162,7 @@ func (p planner) model(w *cluster.Wanted) (action, note string) {
 	if downloadable {
 		note += "; will be downloaded"
 	} else if !p.held[w.Digest] {
-		note += "; will be downloaded when the registry gives this version, which it does not now: if it is private or has changed, use `ollamamax pull`"
+		note += "; will be downloaded when the registry gives this version, which it does not now: if it is private or has changed, " + pull
 	}
 	return api.RestoreAdd, note
 }

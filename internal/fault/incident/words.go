@@ -153,7 +153,7 @@ func (f *finding) write(facts Facts) {
 	}
 	first := ""
 	if len(f.Models) > 0 {
-		first = short(f.Models[0])
+		first = cluster.Quote("", short(f.Models[0])) // for a command
 	}
 	fill := strings.NewReplacer("{first}", first, "{machine}", list(f.Machines, func(m cluster.Affected) string { return m.Name }), "{engine}", engine, "{model}", list(f.Models, short),
 		"{self}", self.Name, "{repair}", plain(facts.RepairAfter))

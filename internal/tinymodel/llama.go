@@ -1,4 +1,4 @@
-package main
+package tinymodel
 
 import (
 	"bufio"
@@ -8,7 +8,6 @@ import (
 	"math"
 
 	"github.com/ollama/ollama/fs/ggml"
-	"github.com/x448/float16"
 )
 
 const (
@@ -116,7 +115,7 @@ func (e elements) WriteTo(w io.Writer) (int64, error) {
 			n, value := 4, at(row, column)
 			if e.kind == ggml.TensorTypeF16 {
 				n = 2
-				binary.LittleEndian.PutUint16(b[:], float16.Fromfloat32(value).Bits())
+				binary.LittleEndian.PutUint16(b[:], half(value))
 			} else {
 				binary.LittleEndian.PutUint32(b[:], math.Float32bits(value))
 			}
@@ -127,4 +126,12 @@ func (e elements) WriteTo(w io.Writer) (int64, error) {
 		}
 	}
 	return written, out.Flush()
+}
+
+// half returns the nearest number of IEEE 754 with 16 bits. The value must be less than 65520, as all weights are.
+func half(value float32) uint16 {
+	sign := uint16(math.Float32bits(value)>>16) & 0x8000
+	size := math.Abs(float64(value))
+	_, exponent := math.Frexp(max(size, 0x1p-14)) // smaller numbers have the least exponent
+	return sign | uint16((exponent+13)<<10+int(math.RoundToEven(math.Ldexp(size, 11-exponent))))
 }

@@ -1,57 +1,37 @@
-// Testmodels writes the small GGUF models for the tests and the demo: sentence, noise and embed. It calculates the weights, without training or downloads. The
-// same flags give the same bytes on every machine.
+// Package tinymodel writes small GGUF models for the demo and the tests. It calculates the weights, without training or
+// downloads. The same Spec gives the same bytes on every machine.
 //
 // Start reading in llama.go, which defines the tensors of a llama model. noise.go and sentence.go fill them.
-package main
+package tinymodel
 
 import (
-	"flag"
+	"cmp"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 
 	"github.com/ollama/ollama/fs/ggml"
 )
 
-func main() {
-	if err := run(os.Args[1:], os.Stderr); err != nil {
-		fmt.Fprintln(os.Stderr, "testmodels:", err)
-		os.Exit(1)
-	}
+// Spec describes a model. Only Name is required.
+type Spec struct {
+	Name   string // sentence recites one story, noise writes nonsense without an end, and embed makes embeddings
+	Layers int    // default 4; 1 for sentence
+	Width  int    // embedding length of noise and embed, a multiple of 64; default 256
+	Type   string // of the weights: f32 (the default) or f16
 }
 
-// run writes all models into a folder, or one model into a file, as args say.
-func run(args []string, stderr io.Writer) error {
-	flags := flag.NewFlagSet("testmodels", flag.ContinueOnError)
-	flags.SetOutput(stderr)
-	out := flags.String("out", "", "write sentence.gguf, noise.gguf and embed.gguf into this `folder`")
-	name := flags.String("model", "", "write one model: sentence, noise or embed")
-	file := flags.String("o", "", "with -model, the `file` to write")
-	layers := flags.Int("layers", 0, "layers (default 4; 1 for sentence)")
-	width := flags.Int("width", 256, "embedding length of noise and embed, a multiple of 64; 10 * layers * width^2 weights")
-	kind := flags.String("type", "f32", "how weights are stored: f32 or f16")
-	if err := flags.Parse(args); err != nil {
+// Names returns the names of all models, the one that people can read first.
+func Names() []string { return []string{"sentence", "noise", "embed"} }
+
+// Write writes a model into a file.
+func Write(path string, s Spec) error {
+	m, err := newModel(s.Name, s.Layers, cmp.Or(s.Width, 256), cmp.Or(s.Type, "f32"))
+	if err != nil {
 		return err
 	}
-	if flags.NArg() > 0 || (*out == "") == (*name == "") || (*name == "") != (*file == "") {
-		return fmt.Errorf("give either -out FOLDER, or -model NAME and -o FILE")
-	}
-
-	names, path := []string{*name}, func(string) string { return *file }
-	if *out != "" {
-		names, path = []string{"sentence", "noise", "embed"}, func(name string) string {
-			return filepath.Join(*out, name+".gguf")
-		}
-	}
-	for _, name := range names {
-		m, err := newModel(name, *layers, *width, *kind)
-		if err != nil {
-			return err
-		}
-		if err := write(path(name), m); err != nil {
-			return fmt.Errorf("write %s: %w", name, err)
-		}
+	if err := write(path, m); err != nil {
+		return fmt.Errorf("write model %s: %w", s.Name, err)
 	}
 	return nil
 }

@@ -1,0 +1,66 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/bounded"
+	"github.com/ollamamax/ollamamax/internal/service"
+)
+
+// demoOldest is the oldest Ollama that runs llama-server as a child process. The demo's models are made for that.
+const demoOldest = "0.30"
+
+// findOllama returns the absolute path of the ollama program that the user has given, or else of an installed one.
+// scratch is a folder that the program may take for its home.
+func findOllama(ctx context.Context, given, scratch string) (string, error) {
+	if given != "" {
+		path, err := exec.LookPath(given)
+		if err != nil {
+			return "", fmt.Errorf("--engine-command %s: %w", given, errors.Unwrap(err))
+		}
+		return filepath.Abs(path)
+	}
+	const advice = "from https://ollama.com/download, or name another ollama program with --engine-command PATH"
+	problem := errors.New("the demo needs Ollama, and finds none on this machine: install it " + advice)
+	home, _ := os.UserHomeDir() // without one, the application is not found there
+	for _, name := range slices.Concat([]string{"ollama"}, service.OllamaApplication(runtime.GOOS, home), []string{demoEngine}) {
+		path, err := exec.LookPath(name)
+		if err != nil {
+			continue
+		}
+		has := ollamaVersion(ctx, path, scratch)
+		if slices.Compare(versionNumbers(has), versionNumbers(demoOldest)) >= 0 {
+			return filepath.Abs(path)
+		}
+		problem = fmt.Errorf("the demo needs Ollama %s or later, and the version of %s is %s: update it %s", demoOldest, path, has, advice)
+	}
+	return "", problem
+}
+
+// ollamaVersion returns the version of an ollama program, or "unknown". The program asks no running Ollama.
+func ollamaVersion(ctx context.Context, program, home string) string {
+	ctx, cancel := context.WithTimeout(ctx, demoStartLimit)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, program, "--version")
+	cmd.Env = append(environWithoutOllama(), "OLLAMA_HOST=127.0.0.1:0", "HOME="+home, "USERPROFILE="+home) // nobody listens on port 0
+	text, _ := bounded.CombinedOutput(cmd)                                                                 // after an error it has no version
+	if found := regexp.MustCompile(`version is (\d+\.\d[\d.]*)`).FindSubmatch(text); found != nil {
+		return string(found[1])
+	}
+	return "unknown"
+}
+
+// versionNumbers returns the first two numbers of a version.
+func versionNumbers(version string) []int {
+	numbers := make([]int, 2)
+	_, _ = fmt.Sscanf(version, "%d.%d", &numbers[0], &numbers[1]) // the rest stays 0
+	return numbers
+}

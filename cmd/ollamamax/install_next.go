@@ -1,0 +1,78 @@
+package main
+
+import (
+	"fmt"
+	"runtime"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/doctor"
+	"github.com/ollamamax/ollamamax/internal/service"
+)
+
+// printNextSteps says what the user can do next, with the service that answers at a URL.
+func printNextSteps(cmd *cobra.Command, s service.Service, cfg config.Config, status api.Status, at string, who service.Person) {
+	out := cmd.OutOrStdout()
+	fmt.Fprintf(out, `OllamaMax is running, and starts with this machine.
+
+  Use it          %s
+  Open its page   ollamamax ui
+  See machines    ollamamax status
+  Add a machine   ollamamax token create
+  Find faults     ollamamax doctor
+  Settings        %s
+  Log             %s
+`, firstLine(runtime.GOOS, at, cfg), s.Config, s.Log)
+	if runtime.GOOS == "windows" {
+		fmt.Fprintln(out, "\nOpen a new PowerShell for these commands.")
+	}
+	if limits := s.Limits(who); limits != "" {
+		fmt.Fprint(out, "\n"+limits)
+	}
+	if note := readOllamaHost().besideEngine(cfg); note != "" {
+		fmt.Fprintf(out, "\n%s.\n", note)
+	}
+	for _, n := range status.Nodes {
+		if note := doctor.DescribeTarget(n.Main()).Note(); n.ID == status.Self && note != "" {
+			fmt.Fprintf(out, "\n%s.\n", note)
+		}
+		if _, open := n.OnNetwork(); n.ID == status.Self && !open {
+			fmt.Fprintf(out, "\nOnly programs on this machine can use it. To let in phones and other machines, with keys, type %s.\n",
+				asAdministrator("ollamamax install --listen :11435"))
+		}
+	}
+}
+
+// firstLine returns a line that points the terminal's ollama command at the service, and lists the models. If the service
+// asks for a key, the line creates one.
+func firstLine(system, at string, cfg config.Config) string {
+	mode := cfg.Access.Mode
+	if mode == config.AccessRequired || mode == config.AccessAuto && !cfg.LoopbackOnly() {
+		at += "/key/$(ollamamax key create --name ollama)"
+	}
+	if system == "windows" {
+		return `$env:OLLAMA_HOST = "` + at + `"; ollama list`
+	}
+	return `export OLLAMA_HOST="` + at + `"; ollama list`
+}
+
+// inviteInstaller gives the user at the terminal an invitation, if nobody has a key yet.
+func inviteInstaller(cmd *cobra.Command, c *api.Client, who service.Person) error {
+	ctx, out := cmd.Context(), cmd.OutOrStdout()
+	var people api.People
+	err := c.Get(ctx, "/api/v1/users", &people)
+	if err != nil || slices.ContainsFunc(people.Users, func(p api.Person) bool { return p.Keys > 0 || p.Invited }) {
+		return err
+	}
+	fmt.Fprintln(out, "\nThe whole network can reach it, and everybody there needs a key. This link gives you yours. "+
+		"`ollamamax invite NAME` makes links for others.")
+	link, err := invite(ctx, cmd, c, api.InvitationRequest{User: cluster.CleanName(who.Name), Role: string(cluster.Administrator)})
+	if err == nil {
+		fmt.Fprintln(out, link)
+	}
+	return err
+}

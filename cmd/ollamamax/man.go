@@ -1,0 +1,125 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"runtime/debug"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+func manCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "man",
+		Short: "Print the manual page, for man -l",
+		Args:  noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			_, err := io.WriteString(cmd.OutOrStdout(), manPage(cmd.Root()))
+			return err
+		},
+	}
+}
+
+// manPage returns one page with all commands, in roff. Its texts are those of --help.
+func manPage(root *cobra.Command) string {
+	var page strings.Builder
+	fmt.Fprintf(&page, ".TH OLLAMAMAX 1 %q \"ollamamax %s\" \"User Commands\"\n.nh\n.ad l\n", commitDay(), roff(version))
+	fmt.Fprintf(&page, ".SH NAME\nollamamax \\- %s\n", roff(root.Short))
+	page.WriteString(".SH SYNOPSIS\n.B ollamamax\n.I COMMAND\n.RI [ ARGUMENT \"...] [\" FLAG ...]\n")
+	fmt.Fprintf(&page, ".SH DESCRIPTION\n%s\n.PP\nCommands that ask a running machine also take these flags:\n", roff(root.Long))
+	var client cobra.Command
+	new(clientFlags).add(&client)
+	client.Flags().VisitAll(func(f *pflag.Flag) { manFlag(&page, f) })
+	for _, group := range root.Groups() {
+		fmt.Fprintf(&page, ".SH %s\n", strings.ToUpper(strings.TrimSuffix(group.Title, ":")))
+		for _, cmd := range root.Commands() {
+			if cmd.GroupID == group.ID {
+				manSection(&page, cmd, client.Flags())
+			}
+		}
+	}
+	page.WriteString(manEnd)
+	return page.String()
+}
+
+// manSection describes a command and the commands below it, without the flags that the page has described already.
+func manSection(page io.Writer, cmd *cobra.Command, described *pflag.FlagSet) {
+	fmt.Fprintf(page, ".SS %s\n%s\n", roff(cmd.Parent().CommandPath()+" "+cmd.Use), roff(cmp.Or(cmd.Long, cmd.Short+".")))
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden && f.Name != "help" && described.Lookup(f.Name) == nil {
+			manFlag(page, f)
+		}
+	})
+	if cmd.Example != "" {
+		fmt.Fprintf(page, ".PP\nExamples:\n.br\n%s\n", roff(cmd.Example))
+	}
+	for _, below := range documentedBelow(cmd) {
+		manSection(page, below, described)
+	}
+}
+
+// documentedBelow returns the commands below a command that get a section of their own. The shells of completion need none.
+func documentedBelow(cmd *cobra.Command) []*cobra.Command {
+	if cmd.Name() == "completion" {
+		return nil
+	}
+	return cmd.Commands()
+}
+
+func manFlag(page io.Writer, f *pflag.Flag) {
+	value, usage := pflag.UnquoteUsage(f)
+	if kind := f.Value.Type(); kind != "bool" && kind != "string" && f.DefValue != "" && f.DefValue != "0" {
+		usage += " (default: " + f.DefValue + ")"
+	}
+	fmt.Fprintf(page, ".TP\n\\fB%s\\fR \\fI%s\\fR\n%s\n", roff("--"+f.Name), roff(value), roff(usage))
+}
+
+// roff returns a text with its line breaks, in which roff changes no character. So people can copy commands from the page.
+func roff(text string) string {
+	escaped := strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "`", `\(ga`, `"`, `\(dq`, "~", `\(ti`, "^", `\(ha`, "\n", "\n.br\n\\&")
+	return `\&` + escaped.Replace(text)
+}
+
+// commitDay returns the day of the program's commit, or "" if the build has not recorded it.
+func commitDay() string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, s := range info.Settings {
+			if at, err := time.Parse(time.RFC3339, s.Value); err == nil && s.Key == "vcs.time" {
+				return at.Format(time.DateOnly)
+			}
+		}
+	}
+	return ""
+}
+
+const manEnd = `.SH ENVIRONMENT
+.TP
+.B OLLAMAMAX_API
+The default of \-\-api.
+.TP
+.B OLLAMAMAX_TOKEN
+The default of \-\-token.
+.TP
+.B OLLAMAMAX_ENGINE_KEY
+The default of \-\-api\-key.
+.TP
+.B OLLAMA_HOST
+Set it to 127.0.0.1:11435 in your terminal, so that the ollama command uses the cluster.
+It chooses neither the engine of OllamaMax (\-\-engine\-url does) nor the machine that a command asks (\-\-api does).
+.SH FILES
+.TP
+.I /etc/ollamamax/config.yaml
+The settings of the service on Linux. On macOS they are in /usr/local/etc/ollamamax/config.yaml.
+.TP
+.I /var/lib/ollamamax
+The data of the service on Linux.
+.TP
+.I \(ti/.ollamamax
+The data of ollamamax serve, and of the service on macOS.
+.SH EXIT STATUS
+0 for success, 1 for a failure, and 2 for wrong usage.
+`

@@ -1,0 +1,131 @@
+package main
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/ollama/ollama/envconfig"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/doctor"
+	"github.com/ollamamax/ollamamax/internal/engine"
+)
+
+const usualPort = "11435"
+
+// ollamaHost is the value of OLLAMA_HOST, without its path, which may have a key. Its methods return "" if the variable is
+// not set, or misleads nobody.
+//
+// The variable says both where an Ollama listens and whom the ollama command asks. So it cannot choose the engine or the
+// asked node, and commands only name it. They send nothing to that address.
+type ollamaHost struct{ *url.URL }
+
+func readOllamaHost() ollamaHost {
+	if envconfig.Var("OLLAMA_HOST") == "" {
+		return ollamaHost{}
+	}
+	u := envconfig.ConnectableHost()
+	return ollamaHost{&url.URL{Scheme: u.Scheme, Host: u.Host[strings.LastIndex(u.Host, "@")+1:]}}
+}
+
+// is reports whether the variable names this host and port. All names of loopback are the same.
+func (h ollamaHost) is(address string) bool {
+	host, port, _ := net.SplitHostPort(address) // else nothing is equal
+	return port == h.Port() && (strings.EqualFold(host, h.Hostname()) || isLocal(host) && isLocal(h.Hostname()))
+}
+
+func isLocal(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	return host == "" || strings.EqualFold(host, "localhost") || err == nil && (ip.IsLoopback() || ip.IsUnspecified())
+}
+
+func (h ollamaHost) flag(name string) string {
+	return name + " " + cluster.Quote(runtime.GOOS, h.String())
+}
+
+// besideEngine is for a node that starts with these settings. If they name no engine, the node uses Ollama's default address.
+func (h ollamaHost) besideEngine(cfg config.Config) string {
+	e := cfg.Engine
+	named := e.URL != "" || e.Command != "" || !e.Can().Stores
+	if h.URL == nil || named {
+		return ""
+	}
+	isCluster := h.Port() == usualPort || h.Port() == port(cfg)
+	if isCluster || h.is(strings.TrimPrefix(engine.DefaultURL, "http://")) {
+		return ""
+	}
+	return fmt.Sprintf("OLLAMA_HOST points to %s, but OllamaMax uses the Ollama at %s. To use the other one, give %s",
+		h.Host, engine.DefaultURL, h.flag("--engine-url"))
+}
+
+// onOwnPort is for a node that cannot start because a port is in use.
+func (h ollamaHost) onOwnPort(cfg config.Config) string {
+	if h.URL == nil || !h.is(cfg.API.Listen) {
+		return ""
+	}
+	return fmt.Sprintf("OLLAMA_HOST points to %s, the address of OllamaMax. An Ollama that starts with this variable takes that port: "+
+		"start Ollama without it, and set it only for the programs that send prompts", h.Host)
+}
+
+// withOllamaHost adds a line to the error of a start, if the variable may be why a port is in use.
+func withOllamaHost(err error, cfg config.Config) error {
+	if note := readOllamaHost().onOwnPort(cfg); err != nil && note != "" && cfg.PortsFree() != nil {
+		return fmt.Errorf("%w\n%s", err, note)
+	}
+	return err
+}
+
+// notAsked is for a command that found no node on this machine.
+func (h ollamaHost) notAsked() string {
+	if h.URL == nil || isLocal(h.Hostname()) && h.Port() == usualPort || h.Port() == "11434" {
+		return ""
+	}
+	return fmt.Sprintf("OLLAMA_HOST points to %s, but this command does not use that variable. To ask an OllamaMax there, add %s",
+		h.Host, h.flag("--api"))
+}
+
+// diagnose is for the doctor on the machine of a running node. Its findings are no problems: the person may want it so.
+func (h ollamaHost) diagnose(s api.Status, at string) []doctor.Finding {
+	i := slices.IndexFunc(s.Nodes, func(n *cluster.Node) bool { return n.ID == s.Self })
+	own, err := api.Base(at)
+	if h.URL == nil || i < 0 || err != nil {
+		return nil
+	}
+	self, what := s.Nodes[i], ""
+	var engine string // the address of the node's main engine
+	if self.Engine != nil && !self.Engine.Ours {
+		engine = self.Engine.Site.Address()
+	}
+	bypasses := ", so `ollama` in this terminal does not use the cluster. For that, set it to " + own.Host
+	switch {
+	case h.is(own.Host) && engine != "" && self.Engine.Cause == cluster.CauseRefused:
+		what = "the cluster. Start Ollama without this variable, or it tries to listen there too"
+	case h.is(own.Host) || slices.ContainsFunc(s.Nodes, h.isNode):
+		what = "the cluster"
+	case h.is(engine):
+		what = "this machine's engine" + bypasses
+	case engine != "" && self.Engine.Cause == cluster.CauseRefused:
+		what = "but OllamaMax looks for its engine at " + engine + ". To use the other one, repeat its install or serve with " +
+			h.flag("--engine-url")
+	case engine != "":
+		what = "which is neither the cluster nor the engine that it uses here, at " + engine + ". If an Ollama runs there, " +
+			"`ollamamax engine add " + cluster.Quote(runtime.GOOS, h.String()) + "` adds it"
+	default:
+		what = "which is no machine of the cluster" + bypasses
+	}
+	return []doctor.Finding{{Where: self.Name, What: "OLLAMA_HOST points to " + h.Host + ", " + what}}
+}
+
+// isNode reports whether the variable names the API of a node that the network can reach.
+func (h ollamaHost) isNode(n *cluster.Node) bool {
+	addr, open := n.OnNetwork()
+	names := []string{addr.Addr().String(), n.Name, n.Name + ".local", "ollamamax.local"}
+	return open && slices.ContainsFunc(names, func(name string) bool { return h.is(net.JoinHostPort(name, fmt.Sprint(addr.Port()))) })
+}
