@@ -19,9 +19,20 @@ var secretFolders = []string{member.RaftFolder, member.RaftFolder + "-old", Ledg
 
 // protectSecrets keeps other users of this machine from the secrets in a data directory, or warns that it cannot.
 func protectSecrets(dir string, log *slog.Logger) {
-	if err := protect(dir); err != nil {
+	if err := errors.Join(protect(dir), closeIdentity(dir, log)); err != nil {
 		log.Warn("other users of this machine may read or replace this node's keys", "data_dir", dir, "why", err)
 	}
+}
+
+// closeIdentity undoes what Kubernetes may do at each start of a pod: it lets the pod's group read and write all files of a volume.
+// Otherwise the node would refuse its key, in an image that has no chmod.
+func closeIdentity(dir string, log *slog.Logger) error {
+	file := filepath.Join(dir, member.IdentityFile)
+	if info, err := os.Lstat(file); err != nil || info.Mode() != 0o660 {
+		return nil
+	}
+	log.Warn("the group could read and write this node's key; from now on only its owner can", "file", file)
+	return atomicfile.Restrict(file)
 }
 
 // protect closes a data directory that has only a node's files. In a directory with a person's files, it closes only the node's secrets.
