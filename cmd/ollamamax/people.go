@@ -21,14 +21,16 @@ import (
 
 func inviteCommand() *cobra.Command {
 	var request api.KeyRequest
+	var address string
 	var cmd *cobra.Command
 	cmd = actionCommand("invite NAME", "Create a link that gives a person access", 1, "one NAME", func(ctx context.Context, c *api.Client, args []string) (string, error) {
 		return invite(ctx, cmd, c, api.InvitationRequest{
 			User: args[0], Role: request.Role, Models: request.Models, Limits: request.Limits, NoReserve: request.NoReserve,
-			Priority: request.Priority,
+			Priority: request.Priority, Address: address,
 		})
 	})
 	keyFlags(cmd, &request)
+	cmd.Flags().StringVar(&address, "address", "", "begin the link with this `URL`, such as that of a proxy (default: a machine's address)")
 	return cmd
 }
 
@@ -50,33 +52,32 @@ func invite(ctx context.Context, cmd *cobra.Command, c *api.Client, request api.
 }
 
 func keyCommand() *cobra.Command {
-	return groupCommand("key", "Create, list and revoke the keys of people and programs", createKeyCommand(), addKeyCommand(),
-		listCommand("list", "List the keys", "/api/v1/keys", func(w *tabwriter.Writer, l api.Keys) {
-			fmt.Fprintln(w, "ID\tUSER\tROLE\tKIND\tMODELS\tLIMITS\tMADE\tEXPIRES")
-			for _, k := range l.Keys {
-				expires := "never"
-				if k.ExpiresAt != nil {
-					expires = k.ExpiresAt.Format(time.RFC3339)
-				}
-				models, limited := cmp.Or(strings.Join(k.Models, ", "), "all"), (*limits)(&k.Limits).String()
-				if k.NoReserve {
-					limited = strings.TrimPrefix(limited+", no reserve", ", ")
-				}
-				if k.Priority != "" {
-					limited = strings.TrimPrefix(limited+", "+k.Priority+" priority", ", ")
-				}
-				made := k.CreatedAt.Format(time.RFC3339)
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", k.ID, k.User, k.Role, k.Kind, models, cmp.Or(limited, "-"), made, expires)
-			}
-		}),
+	return groupCommand("key", "Create, list, change and revoke the keys of people and programs", createKeyCommand(), addKeyCommand(),
+		listCommand("list", "List the keys", "/api/v1/keys", printKeys), changeKeyCommand(),
 		actionCommand("revoke ID", "Revoke a key or an invitation, given its id or the key itself", 1, "one ID", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-			id := pastedKey(args[0])
-			if strings.HasPrefix(id, cluster.KeyPrefix) { // the key itself must not be sent or logged
-				id = cluster.KeyID(cluster.HashSecret(id))
-			}
+			id := keyID(args[0])
 			_, err := c.Do(ctx, http.MethodDelete, "/api/v1/keys/"+url.PathEscape(id), nil)
 			return "revoked " + id, err
 		}))
+}
+
+func printKeys(w *tabwriter.Writer, l api.Keys) {
+	fmt.Fprintln(w, "ID\tUSER\tROLE\tKIND\tMODELS\tLIMITS\tMADE\tEXPIRES")
+	for _, k := range l.Keys {
+		expires := "never"
+		if k.ExpiresAt != nil {
+			expires = k.ExpiresAt.Format(time.RFC3339)
+		}
+		models, limited := cmp.Or(strings.Join(k.Models, ", "), "all"), (*limits)(&k.Limits).String()
+		if k.NoReserve {
+			limited = strings.TrimPrefix(limited+", no reserve", ", ")
+		}
+		if k.Priority != "" {
+			limited = strings.TrimPrefix(limited+", "+k.Priority+" priority", ", ")
+		}
+		made := k.CreatedAt.Format(time.RFC3339)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", k.ID, k.User, k.Role, k.Kind, models, cmp.Or(limited, "-"), made, expires)
+	}
 }
 
 // keyFlags adds the flags that all commands for new keys have.
@@ -176,7 +177,7 @@ func addKeyCommand() *cobra.Command {
 }
 
 func userCommand() *cobra.Command {
-	return groupCommand("user", "List and remove the people and programs that have keys",
+	return groupCommand("user", "List, change and remove the people and programs that have keys", changeUserCommand(),
 		listCommand("list", "List the people and programs that have keys", "/api/v1/users", func(w *tabwriter.Writer, l api.People) {
 			if len(l.Users) == 0 {
 				fmt.Fprintln(w, "Nobody has a key. `ollamamax invite NAME` invites a person, `ollamamax key create --name NAME` creates a key for a program")

@@ -91,6 +91,7 @@ async function connect() {
     if (over) return;
     const m = JSON.parse(event.data);
     now.at = Date.now();
+    if (!heard && now.nodes && me.user) signIn().then(changed, () => {}); // a machine ends the connection when the role changes
     if (!heard) { heard = true; tries = 0; renewed = false; base = at; now.lost = false; found(at); }
     if (m.type === 'time') return;
     if (m.type === 'requests') m.data = rates(m.data.requests);

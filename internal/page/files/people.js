@@ -1,10 +1,9 @@
 // @ts-check
 // What an administrator does with people and keys. Each function opens a dialog.
 import { ask, exact, tell } from './parts.js';
-import { call, me, now, signIn } from './feed.js';
+import { call, home, me, now, signIn } from './feed.js';
 import { choice, field, fillIn } from './forms.js';
 import { reload } from './loaded.js';
-import { address } from './programs.js';
 import { changedRights, rightsFields, usual } from './rights.js';
 import { showOnce } from './secret.js';
 
@@ -34,7 +33,7 @@ function publicAddress() {
   const { host, hostname, origin } = location;
   const machines = /** @type {{nodes: {api_addr: string}[]} | null} */ (now.nodes)?.nodes || [];
   const direct = /^(localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\]|ollamamax\.local)$/.test(hostname) || machines.some(n => n.api_addr === host);
-  return direct && address === origin ? undefined : address;
+  return direct && home === origin ? undefined : home;
 }
 
 /** @type {(name?: string) => void} */

@@ -1,9 +1,7 @@
 // @ts-check
 // What a person enters in a program, so that it uses the cluster.
 import { h, command } from './parts.js';
-
-/** The address at which this browser reaches the cluster, with the sub-path of a proxy. */
-export const address = new URL('..', location.href).href.replace(/\/$/, '');
+import { home } from './feed.js';
 
 const powerShell = navigator.userAgent.includes('Windows');
 
@@ -28,14 +26,14 @@ const program = (title, lines, ...more) => h('details', {}, h('summary', {}, tit
  */
 export function programs(key) {
   const secret = key || 'YOUR_KEY';
-  const atHome = /^(10|172\.(1[6-9]|2\d|3[01])|192\.168)(\.\d+)+$/.test(location.hostname) && address === location.origin;
-  const anyMachine = address.replace(location.hostname, 'ollamamax.local');
+  const atHome = /^(10|172\.(1[6-9]|2\d|3[01])|192\.168)(\.\d+)+$/.test(location.hostname) && home === location.origin;
+  const anyMachine = home.replace(location.hostname, 'ollamamax.local');
   return h('section', { class: 'programs' }, h('h2', {}, 'One address for every program'),
-    command(address, { said: 'Copied.', note: 'Works wherever Ollama, OpenAI or Anthropic can be chosen.' }),
+    command(home, { said: 'Copied.', note: 'Works wherever Ollama, OpenAI or Anthropic can be chosen.' }),
     atHome && h('p', { class: 'dim' }, 'In most home networks, ', h('code', {}, anyMachine), ' works as long as one of the machines is on.'),
-    program('Programs that speak OpenAI’s API', [set('OPENAI_BASE_URL', address + '/v1'), set('OPENAI_API_KEY', secret)]),
-    program('Claude Code and others that speak Anthropic’s API', [set('ANTHROPIC_BASE_URL', address), set('ANTHROPIC_API_KEY', secret)]),
-    program('The ollama command', [set('OLLAMA_HOST', address), set('OLLAMA_AUTH', '1'), 'ollama list'],
+    program('Programs that speak OpenAI’s API', [set('OPENAI_BASE_URL', home + '/v1'), set('OPENAI_API_KEY', secret)]),
+    program('Claude Code and others that speak Anthropic’s API', [set('ANTHROPIC_BASE_URL', home), set('ANTHROPIC_API_KEY', secret)]),
+    program('The ollama command', [set('OLLAMA_HOST', home), set('OLLAMA_AUTH', '1'), 'ollama list'],
       h('p', { class: 'dim' }, 'The first time, it prints a line that an administrator has to type. If it misses a file id_ed25519, type this first:'),
       command(keygen)),
     !key && h('p', { class: 'dim' }, 'Put your key in the place of YOUR_KEY. If you have lost it, an administrator can make a new one.'));
