@@ -2,8 +2,12 @@
 GO      ?= go
 VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X main.version=$(VERSION)
-# Packages need a version that begins with a number.
-PACKAGE_VERSION := $(shell echo $(VERSION) | sed -E 's/^v([0-9])/\1/; t; s/^/0.0.0+/')
+# Packages need a version that begins with a number, and that rises from commit to commit.
+COMMITTED := $(shell TZ=UTC git log -1 --format=%cd --date=format-local:%Y%m%d%H%M%S 2>/dev/null)
+PACKAGE_VERSION := $(shell echo $(VERSION) | sed -E -e 's/^v([0-9].*)-([0-9]+)-g/v\1+\2.g/' -e '/^v[0-9]/!s/^/v0.0.0+$(COMMITTED)./' -e 's/^v//')
+# The man page and the completion of three shells, as /usr/local has them.
+SHARE := share/man/man1/ollamamax.1 share/bash-completion/completions/ollamamax share/zsh/site-functions/_ollamamax \
+  share/fish/vendor_completions.d/ollamamax.fish
 # Tests that only compute, and would take minutes under the race detector.
 COMPUTING := PlainProxy|OrdinaryDay|AsIfTheyHadNotBroken|EightNodesCopy|LowOwnRateLimit|AreForeseen|CostsAtMost
 # The flags of the packages. Tests and linters that use them need not compile everything again.
@@ -13,7 +17,7 @@ PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.c
   OLLAMAMAX_BROWSER=$(CURDIR)/.cache/chromium/chromium
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
-.PHONY: demo test inside outside figures chaos fuzz field bench build parts chromium trained engine clients debian node lint package clean
+.PHONY: demo test inside outside figures chaos fuzz field bench build parts chromium trained engine clients debian node lint share package clean
 
 demo: build engine            ## a real cluster on this machine
 # Without the download, the demo uses its own small model and says so.
@@ -27,9 +31,9 @@ test:                         ## every test and linter
 	nice -n 19 $(MAKE) lint >/dev/null 2>&1 & lint=$$!; $(MAKE) outside && { wait $$lint || $(MAKE) lint; }
 
 inside: clients               # the tests of the packages; those of internal/node wait most, so they begin first
-	$(PARTS) $(GO) test -race -p 3 -parallel 6 -timeout 20m -skip '$(COMPUTING)' ./internal/node $$($(GO) list ./cmd/... ./internal/... | grep -vE '/(dialect|placement)$$')
-# These two packages compute for long, and start no goroutines.
-	$(PARTS) $(PLAIN) $(GO) test ./internal/dialect ./internal/plan/placement
+	$(PARTS) $(GO) test -race -p 3 -parallel 6 -timeout 20m -skip '$(COMPUTING)' ./internal/node $$($(GO) list ./cmd/... ./internal/... | grep -vE '/(dialect|placement|testmodels)$$')
+# These packages compute for long, and start no goroutines.
+	$(PARTS) $(PLAIN) $(GO) test ./internal/dialect ./internal/plan/placement ./internal/tinymodel/testmodels
 	$(PLAIN) $(GO) test -run '$(COMPUTING)' ./internal/schedule ./internal/ordinary ./internal/gateway ./internal/models/exchange ./internal/fault/predict
 	$(GO) test -C tools ./...
 
@@ -106,15 +110,25 @@ lint: node .cache/bin/staticcheck
 	$(GO) build -C tools -o ../$@ honnef.co/go/tools/cmd/staticcheck
 	touch $@
 
-package: .cache/bin/nfpm      ## what a release has, for every platform, in dist/
+share: build
+	cd bin && mkdir -p $(dir $(SHARE))
+	bin/ollamamax man >bin/$(word 1,$(SHARE))
+	bin/ollamamax completion bash >bin/$(word 2,$(SHARE))
+	bin/ollamamax completion zsh >bin/$(word 3,$(SHARE))
+	bin/ollamamax completion fish >bin/$(word 4,$(SHARE))
+	bin/ollamamax completion powershell >bin/completion.ps1
+	gzip -9n <bin/$(word 1,$(SHARE)) >bin/ollamamax.1.gz
+
+package: .cache/bin/nfpm share  ## what a release has, for every platform, in dist/
 	rm -rf dist && mkdir dist
 	@for p in $(PLATFORMS); do \
 	  os=$${p%/*}; arch=$${p#*/}; name=ollamamax-$$os-$$arch; ext=; [ $$os = windows ] && ext=.exe; \
 	  echo "build $$p"; \
 	  GOOS=$$os GOARCH=$$arch CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/$$name ./cmd/ollamamax || exit 1; \
 	  mkdir -p bin/$$p && ln -f bin/$$name bin/$$p/ollamamax$$ext || exit 1; \
-	  kind=tar.gz; [ $$os = windows ] && kind=zip; \
-	  git archive --format=$$kind --add-file=bin/$$p/ollamamax$$ext -o dist/$$name.$$kind HEAD README.md LICENSE || exit 1; \
+	  kind=tar.gz; more='$(foreach file,$(SHARE),--prefix=$(dir $(file)) --add-file=bin/$(file)) --prefix='; \
+	  [ $$os != windows ] || { kind=zip; more=--add-file=bin/completion.ps1; }; \
+	  git archive --format=$$kind --add-file=bin/$$p/ollamamax$$ext $$more -o dist/$$name.$$kind HEAD README.md LICENSE || exit 1; \
 	  [ $$os != linux ] || for kind in deb rpm; do \
 	    ARCH=$$arch PACKAGE_VERSION=$(PACKAGE_VERSION) .cache/bin/nfpm package -f deploy/nfpm.yaml -p $$kind -t dist/$$name.$$kind || exit 1; \
 	  done; \

@@ -6,7 +6,6 @@ maintainer: The OllamaMax authors <packages@ollamamax.invalid>
 description: |
   All your Ollamas, one address.
   One program beside each Ollama turns them into one fault-tolerant cluster.
-homepage: https://github.com/ollamamax/ollamamax
 license: MIT
 section: net
 contents:
@@ -16,6 +15,23 @@ contents:
     file_info: {mode: 0755}
   - src: LICENSE
     dst: /usr/share/doc/ollamamax/copyright
+  - src: bin/ollamamax.1.gz
+    dst: /usr/share/man/man1/ollamamax.1.gz
+    file_info: {mode: 0644}
+  - src: bin/share/bash-completion/completions/ollamamax
+    dst: /usr/share/bash-completion/completions/ollamamax
+    file_info: {mode: 0644}
+  - src: bin/share/zsh/site-functions/_ollamamax
+    dst: /usr/share/zsh/vendor-completions/_ollamamax
+    packager: deb
+    file_info: {mode: 0644}
+  - src: bin/share/zsh/site-functions/_ollamamax
+    dst: /usr/share/zsh/site-functions/_ollamamax
+    packager: rpm
+    file_info: {mode: 0644}
+  - src: bin/share/fish/vendor_completions.d/ollamamax.fish
+    dst: /usr/share/fish/vendor_completions.d/ollamamax.fish
+    file_info: {mode: 0644}
 scripts:
   postinstall: deploy/postinstall.sh
   preremove: deploy/preremove.sh

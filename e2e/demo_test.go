@@ -8,12 +8,21 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/tidwall/gjson"
 )
+
+// usualPorts is held by the test that uses the ports from 11435 on, as each demo does.
+var usualPorts sync.Mutex
+
+func takeUsualPorts(t *testing.T) {
+	usualPorts.Lock()
+	t.Cleanup(usualPorts.Unlock)
+}
 
 // startDemo runs the demo in a folder like the project's, with this file as the trained model. It waits until the demo has shown its answer.
 func startDemo(t *testing.T, trained string, env ...string) *program {
@@ -53,6 +62,7 @@ func TestFieldTheDemoAsksTheTrainedModel(t *testing.T) {
 func TestDemoShowsHowAnAnswerSurvivesItsMachineAndLeavesNothingBehind(t *testing.T) {
 	t.Parallel()
 	engineDir(t)
+	takeUsualPorts(t)
 	// The user's own node already uses the default ports.
 	const own = "http://127.0.0.1:11435"
 	if !answers(own + "/healthz") {

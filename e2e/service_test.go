@@ -176,7 +176,7 @@ func TestTwoBareMachinesAndAPhoneInThreeCommands(t *testing.T) {
 	before := tower.files()
 
 	began := time.Now()
-	installed := studio.root(terminal("sh /dist/install.sh --listen :11435")) // curl … | sh
+	installed := studio.root(terminal("env -u OLLAMAMAX_RELEASE sh /dist/install.sh --listen :11435"))
 	link := regexp.MustCompile(`http://\S+/ui/invite#\S+`).FindString(installed)
 	if link == "" {
 		t.Fatalf("the first machine gave no link for a phone:\n%s", installed)
@@ -198,6 +198,12 @@ func TestTwoBareMachinesAndAPhoneInThreeCommands(t *testing.T) {
 		return gjson.Get(answer, "done").Bool()
 	})
 	t.Logf("from two bare machines to an answer on a phone: %.1f s", time.Since(began).Seconds())
+
+	// The first line that install has printed works, although the machine asks for keys. It has no ollama command.
+	useIt := regexp.MustCompile(`Use it +(.*)ollama list`).FindStringSubmatch(installed)
+	if useIt == nil || !strings.Contains(studio.alice(useIt[1]+`curl -fsS "$OLLAMA_HOST/api/tags"`), "llama3.2") {
+		t.Errorf("the line for the first use does not list the models:\n%s", installed)
+	}
 
 	if text, err := studio.run("alice", "ollamamax doctor"); err != nil {
 		t.Errorf("the doctor finds fault with machines that are well: %v\n%s", err, text)
@@ -250,7 +256,10 @@ func TestThePackageInstallsUpgradesAndGoesAsDebiansDo(t *testing.T) {
 	c.root("pkill -u alice -x ollamamax")
 	<-serve.exited
 
-	t.Log(c.root("umask 077; ollamamax install"))
+	t.Log(c.root("umask 077; ollamamax install --engine-url localhost:11434"))
+	if text := c.alice("ollamamax config show"); !strings.Contains(text, "url: http://localhost:11434 # /etc/ollamamax/config.yaml") {
+		t.Errorf("the service does not use the engine that install has named:\n%s", text)
+	}
 	if now := id(); now != was {
 		t.Errorf("the service is another machine than the one before: %s and not %s", now, was)
 	}

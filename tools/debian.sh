@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Fills .cache/debian/root with a small Debian that systemd can start, for the tests of the service. It has only the packages that systemd, logind and a
 # person at a terminal need. .cache/debian/programs/run gets Prometheus and the programs of a router, and .cache/debian/proxy/run nginx.
-# parts.sh says when they are built again.
+# .cache/debian/shells is a Debian with three shells and man. parts.sh says when they are built again.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -50,6 +50,15 @@ make_proxy() {
 	version="nginx"
 }
 
+make_shells() {
+	rm -rf "$into/shells"
+	unpack_packages "$work/shells" $suite "run the tests on a machine with Debian's packages" \
+		base-files bash bash-completion coreutils dash fish grep gzip man-db ncurses-base sed zsh
+	rm -rf "$work/shells"/usr/share/{doc,info,locale,man/*} # each test copies the tree
+	mv "$work/shells" "$into/shells"
+	version="bash, zsh, fish and man"
+}
+
 if ! command -v apt-get >/dev/null; then
 	say "this machine has no apt-get: the tests of the service, of NAT and of the alerts will be skipped"
 	exit
@@ -58,3 +67,4 @@ begin_parts
 part debian make_root root "$suite $packages $(cat tools/apt.sh)"
 part programs make_programs programs "$suite $(cat tools/apt.sh)"
 part proxy make_proxy proxy "$suite $(cat tools/apt.sh)"
+part shells make_shells shells "$suite $(cat tools/apt.sh)"
