@@ -72,7 +72,20 @@ func TestThePackagesWorkOutsideTheCheckout(t *testing.T) {
 	succeeds(t, nil, "cp", "-a", filepath.Join(debianTree(t), "../shells"), shells)
 	const name = "../dist/ollamamax-linux-amd64"
 	unpacked := filepath.Join(t.TempDir(), "my downloads")
-	succeeds(t, nil, "sh", "-c", `mkdir "$0" && tar -xzf "$1.tar.gz" -C "$0" && dpkg-deb -x "$1.deb" "$2"`, unpacked, name, shells)
+	succeeds(t, nil, "sh", "-c", `mkdir "$0" && cp "$1.tar.gz" "$0" && dpkg-deb -x "$1.deb" "$2"`, unpacked, name, shells)
+	person := reader{t: t, types: func(s step) (string, error) {
+		if s.command == "./ollamamax demo" {
+			worksOutsideTheCheckout(t, filepath.Join(unpacked, "ollamamax"), func(node string) { tryTheShells(t, shells, node) })
+			return "", nil
+		}
+		return succeeds(t, []string{"HOME=" + unpacked, "PATH=/usr/bin:/bin"}, "sh", "-c", "cd; "+s.command), nil
+	}}
+	person.follow(steps(t, "install.md"))
+	for _, file := range []string{"share/bash-completion/completions/ollamamax", "share/man/man1/ollamamax.1"} {
+		if !bytes.Equal(contentOf(t, unpacked, ".local", file), contentOf(t, unpacked, file)) {
+			t.Errorf("the program prints another %s than its archive has", file)
+		}
+	}
 
 	// The three packages have the same files. So one demo and one set of shells stand for all of them.
 	rpm := rpmPayload(t, contentOf(t, name+".rpm"))
@@ -91,8 +104,6 @@ func TestThePackagesWorkOutsideTheCheckout(t *testing.T) {
 	if succeeds(t, nil, "gzip", "-dc", page) != string(contentOf(t, unpacked, "share/man/man1/ollamamax.1")) || !bytes.Contains(rpm, contentOf(t, page)) {
 		t.Error("the packages differ in the man page")
 	}
-
-	worksOutsideTheCheckout(t, filepath.Join(unpacked, "ollamamax"), func(node string) { tryTheShells(t, shells, node) })
 }
 
 // worksOutsideTheCheckout runs the demo of a program, which is not on the PATH, for a person who has an Ollama with a model.
@@ -104,7 +115,7 @@ func worksOutsideTheCheckout(t *testing.T, ollamamax string, meanwhile func(node
 	succeeds(t, nil, "mkdir", tmp)
 	env := []string{"HOME=" + home, "TMPDIR=" + tmp, "OLLAMA_HOST=" + addr, "OLLAMA_MODELS=" + home + "/models", "OLLAMA_NO_CLOUD=1"}
 	demo := func(path string) *program {
-		args := append(append([]string{"-i", "-C", home, "PATH=" + path}, env...), ollamamax, "demo", "--nodes", "2")
+		args := append(append([]string{"-i", "-C", home, "PATH=" + path}, env...), ollamamax, "demo")
 		return start(t, nil, "env", args...)
 	}
 
@@ -118,7 +129,7 @@ func worksOutsideTheCheckout(t *testing.T, ollamamax string, meanwhile func(node
 	eventually(t, 2*time.Minute, "the person's Ollama answers", func() bool { return answers("http://" + addr + "/api/version") })
 	create(t, "http://"+addr, "sentence", filepath.Join(engineDir(t), "noise.gguf")) // the demo has another model of this name
 	eventually(t, time.Minute, "its log has the last request", func() bool { return strings.Contains(theirs.output.String(), `"/api/create"`) })
-	requests, before := strings.Count(theirs.output.String(), "[GIN]"), filesIn(t, home)
+	requests, before := strings.Count(theirs.output.String(), "[GIN]"), stateOf(t, home)
 	if before["/.ollama/id_ed25519"] == "" || len(before) < 10 {
 		t.Fatalf("the person has no key or no model: %v", before)
 	}
@@ -137,11 +148,10 @@ func worksOutsideTheCheckout(t *testing.T, ollamamax string, meanwhile func(node
 	}
 	types := func(line string) string { t.Helper(); return succeeds(t, append(env, "PATH="+path), "sh", "-c", line) }
 	said := p.output.String()
-	found(`(?s)A cluster is a small village.*(⟨node-\d died; node-\d goes on⟩).*enjoy\s+the\s+calm`, said)
 	found(`(A cluster is a small village)`, types(found(`(?m)^  (curl .*"stream":false.*)$`, said)))
 	found(`(noise):latest`, types(found(`works with it: (.*)`, said)))
 	status := found(`See the cluster: (.*)`, said)
-	found(`(2 machines)`, types(status))
+	found(`(3 machines)`, types(status))
 	// The advice of a command has the program's path and the node's address too.
 	advice := types(strings.Replace(status, " status ", " user list ", 1))
 	found(`(omx_)`, types(found("`([^`]* key create [^`]* --api [^`]*)`", advice)))
@@ -153,10 +163,10 @@ func worksOutsideTheCheckout(t *testing.T, ollamamax string, meanwhile func(node
 	if <-p.exited; p.err != nil {
 		t.Errorf("the demo ended with %v", p.err)
 	}
-	if diff := cmp.Diff(before, filesIn(t, home)); diff != "" {
+	if diff := cmp.Diff(before, stateOf(t, home)); diff != "" {
 		t.Errorf("the demo has changed the person's files:\n%s", diff)
 	}
-	if left := filesIn(t, tmp); len(left) > 0 {
+	if left := stateOf(t, tmp); len(left) > 0 {
 		t.Errorf("the demo has left %v behind", left)
 	}
 	if strings.Count(theirs.output.String(), "[GIN]") != requests || !answers("http://"+addr+"/api/version") {
@@ -164,8 +174,8 @@ func worksOutsideTheCheckout(t *testing.T, ollamamax string, meanwhile func(node
 	}
 }
 
-// filesIn describes all that a folder contains, by path.
-func filesIn(t *testing.T, folder string) map[string]string {
+// stateOf describes all that a folder contains, by path.
+func stateOf(t *testing.T, folder string) map[string]string {
 	t.Helper()
 	files := map[string]string{}
 	err := filepath.Walk(folder, func(path string, info fs.FileInfo, err error) error {

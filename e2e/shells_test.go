@@ -11,18 +11,20 @@ import (
 	"time"
 )
 
-// tryTheShells uses the completion and the man page in a Debian tree that has the .deb. node is the URL of a demo of two machines.
+// tryTheShells uses the completion and the man page in a Debian tree that has the .deb. node is the URL of the demo.
 func tryTheShells(t *testing.T, tree, node string) {
 	t.Helper()
-	succeeds(t, nil, "sh", "-c", `cd "$0" && mkdir -p dev tmp && : >dev/null`, tree)
-	inTree := "env -i PATH=/usr/bin:/usr/sbin HOME=/tmp TERM=dumb OLLAMAMAX_API=" + node + " chroot " + tree + " "
+	succeeds(t, nil, "sh", "-c", `cd "$0" && mkdir -p dev proc tmp && touch dev/null && ln -s /proc/self/fd dev/fd`, tree)
+	const enter = `mount -t proc proc "$0/proc" && mount --bind /dev/null "$0/dev/null" && exec chroot "$0" "$@"`
+	inTree := launcher(t, "env", "-i", "PATH=/usr/bin:/usr/sbin:/bin", "HOME=/tmp", "TERM=dumb", "OLLAMAMAX_API="+node,
+		"unshare", "--mount", "sh", "-c", enter, tree) + " "
 	completed := map[string]string{
-		"undr":                      "undrain",
-		"explain noi":               "explain noise:latest",
-		"explain noise:l":           "explain noise:latest",
-		"place m --nodes node-1,n":  "place m --nodes node-1,node-2",
-		"invite a --role oper":      "invite a --role operator",
-		"drain --api 127.0.0.1:0 n": "drain --api 127.0.0.1:0 n", // nobody answers there
+		"undr":                           "undrain",
+		"explain noi":                    "explain noise:latest",
+		"explain noise:l":                "explain noise:latest",
+		"pull m --nodes node-1,node-3,n": "pull m --nodes node-1,node-3,node-2",
+		"invite a --role oper":           "invite a --role operator",
+		"drain --api 127.0.0.1:0 n":      "drain --api 127.0.0.1:0 n", // nobody answers there
 	}
 	for shell, setUp := range map[string]string{
 		"bash --norc -i": ". /usr/share/bash-completion/bash_completion",
@@ -35,7 +37,7 @@ func tryTheShells(t *testing.T, tree, node string) {
 		}
 	}
 	eventually(t, 2*time.Minute, "fish offers the machines", func() bool {
-		return strings.HasSuffix(succeeds(t, nil, "sh", "-c", inTree+`fish -c 'complete -C "ollamamax drain "'`), "node-1\nnode-2\n")
+		return strings.HasSuffix(succeeds(t, nil, "sh", "-c", inTree+`fish -c 'complete -C "ollamamax drain "'`), "node-1\nnode-2\nnode-3\n")
 	})
 
 	page := succeeds(t, nil, "sh", "-c", inTree+"env MANWIDTH=200 man --warnings ollamamax")
