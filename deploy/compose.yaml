@@ -18,6 +18,7 @@ services:
   ollamamax:
     image: localhost/ollamamax:latest
     pull_policy: never # it comes from `docker load`
+    command: [serve, --listen, ":11435", "--join=${JOIN:-}"] # JOIN is a token of the cluster to join; it is needed only once
     network_mode: host # other machines and invitations need this machine's own address
     volumes:
       - data:/data

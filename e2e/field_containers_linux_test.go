@@ -50,10 +50,16 @@ func (c *containerTools) background(words ...string) {
 func TestFieldComposeReadsTheFile(t *testing.T) {
 	c := newContainerTools(t)
 	// Also with the line for graphics cards, which is a comment.
-	text := c.must(`sed 's/# deploy:/deploy:/' compose.yaml >cards.yaml && docker-compose -f compose.yaml config --quiet && docker-compose -f cards.yaml config --format json`)
-	services := gjson.Get(text, "services")
-	if !gjson.Valid(text) || services.Get("ollamamax.volumes.#").Int() != 2 || services.Get("ollama.deploy.resources.reservations.devices.#").Int() != 1 {
-		t.Errorf("Compose says:\n%s", text)
+	cards := c.must(`sed 's/# deploy:/deploy:/' compose.yaml >cards.yaml && JOIN=omx1-abc docker-compose -f cards.yaml config --format json`)
+	plain := c.must("docker-compose config --format json")
+	for _, check := range []struct{ text, path, want string }{
+		{plain, "ollamamax.command.3", "--join="},
+		{cards, "ollamamax.command.3", "--join=omx1-abc"},
+		{cards, "ollama.deploy.resources.reservations.devices.0.driver", "nvidia"},
+	} {
+		if !gjson.Valid(check.text) || gjson.Get(check.text, "services."+check.path).Str != check.want { // a warning is no JSON
+			t.Errorf("%s is not %s:\n%s", check.path, check.want, check.text)
+		}
 	}
 }
 

@@ -188,14 +188,14 @@ func yamlFile(t *testing.T, file string) (documents []gjson.Result) {
 	return documents
 }
 
-// containerGuide returns the lines of docs/containers.md that one machine types.
-func containerGuide(t *testing.T, machine string) []step {
+// containerGuide returns the lines of docs/containers.md that these machines type.
+func containerGuide(t *testing.T, machines ...string) []step {
 	t.Helper()
 	all := steps(t, "containers.md")
 	for i := range all {
 		all[i].command = strings.ReplaceAll(all[i].command, "amd64", runtime.GOARCH)
 	}
-	return slices.DeleteFunc(all, func(s step) bool { return s.machine != machine })
+	return slices.DeleteFunc(all, func(s step) bool { return !slices.Contains(machines, s.machine) })
 }
 
 // inFolder runs a line in a shell.

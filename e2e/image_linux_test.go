@@ -18,9 +18,9 @@ import (
 // TestTheImageWithTheComposeFile follows the first part of docs/containers.md.
 func TestTheImageWithTheComposeFile(t *testing.T) {
 	t.Parallel()
-	dir, h := released(t), newHome(t, "studio")
+	dir, h := released(t), newHome(t, "studio", "tower")
 	var ours unpacked
-	running := map[string]*container{}
+	running := map[string]map[string]*container{} // by machine and service
 	r := &reader{t: t, types: func(s step) (string, error) {
 		if file, is := strings.CutPrefix(s.command, "docker load -i "); is {
 			ours = unpackImage(t, filepath.Join(dir, file))
@@ -28,17 +28,18 @@ func TestTheImageWithTheComposeFile(t *testing.T) {
 		}
 		if rest, is := strings.CutPrefix(s.command, "docker compose exec "); is {
 			service, command, _ := strings.Cut(rest, " ")
-			return running[service].exec(command)
+			return running[s.machine][service].exec(command)
 		}
-		if s.command != "docker compose up -d --wait" {
+		variable, is := strings.CutSuffix(s.command, "docker compose up -d --wait")
+		if !is {
 			return "", errors.New("the test cannot play this line")
 		}
-		running = h.compose(h.machines["studio"], filepath.Join(dir, "compose.yaml"), ours)
-		running["ollamamax"].must(strings.Join(ours.healthCheck[1:], " "))
+		running[s.machine] = h.compose(h.machines[s.machine], filepath.Join(dir, "compose.yaml"), ours, strings.TrimSpace(variable))
+		running[s.machine]["ollamamax"].must(strings.Join(ours.healthCheck[1:], " "))
 		return "", nil
 	}}
-	r.follow(containerGuide(t, "studio"))
-	node, ollama := running["ollamamax"], running["ollama"]
+	r.follow(containerGuide(t, "studio", "tower"))
+	node, ollama := running["studio"]["ollamamax"], running["studio"]["ollama"]
 
 	if status := outputOf(t, "cat", fmt.Sprintf("/proc/%d/status", node.Process.Pid)); !strings.Contains(status, "Uid:\t65532\t65532") {
 		t.Errorf("the program does not run as the image's user:\n%s", status)
@@ -48,11 +49,13 @@ func TestTheImageWithTheComposeFile(t *testing.T) {
 		t.Errorf("the image has %d certificates: %v", n, err)
 	}
 
-	// A model that the person makes with Ollama answers through the machine's address, and only with a key.
+	// A model that the person makes with Ollama is copied, and answers through the machine's address, and only with a key.
 	if err := os.WriteFile(ollama.root+"/tmp/Modelfile", []byte("FROM "+engineDir(t)+"/sentence.gguf\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	ollama.must(newest(t) + " create mine -f /tmp/Modelfile")
+	node.must("ollamamax place mine --replicas 2")
+	running["tower"]["ollama"].must(newest(t) + " show mine")
 	key := strings.TrimSpace(node.must("ollamamax key create --name test"))
 	prompt := `curl http://10.11.43.1:11435/api/generate -d '{"model":"mine","prompt":"Hello","stream":false}' -w ' %{http_code}'`
 	patiently(t, "the model answers", func() bool {
@@ -74,10 +77,16 @@ func TestTheImageWithTheComposeFile(t *testing.T) {
 	}
 }
 
-// compose starts the two services of a compose file in a machine's own network.
-func (h *home) compose(m *machine, file string, ours unpacked) map[string]*container {
+// compose starts the two services of a compose file in a machine's own network. variable is NAME=VALUE, or "".
+func (h *home) compose(m *machine, file string, ours unpacked, variable string) map[string]*container {
 	h.t.Helper()
 	services, volumes, running := yamlFile(h.t, file)[0].Get("services"), map[string]string{}, map[string]*container{}
+	lookUp := func(name string) string {
+		if value, is := strings.CutPrefix(variable, strings.TrimSuffix(name, ":-")+"="); is {
+			return value
+		}
+		return ""
+	}
 	if wanted := services.Get("ollamamax.image").Str; wanted != ours.tag {
 		h.t.Fatalf("the compose file names %s, and the image is called %s", wanted, ours.tag)
 	}
@@ -86,8 +95,11 @@ func (h *home) compose(m *machine, file string, ours unpacked) map[string]*conta
 		if service.Get("network_mode").Str != "host" {
 			h.t.Fatal("the test plays only the host's network")
 		}
-		for variable, value := range service.Get("environment").Map() {
-			i.env = append(i.env, variable+"="+value.Str)
+		for key, value := range service.Get("environment").Map() {
+			i.env = append(i.env, key+"="+value.Str)
+		}
+		if command := service.Get("command"); command.Exists() {
+			i.commands = textsOf(gjson.Parse(os.Expand(command.Raw, lookUp)))
 		}
 		var mounts []mount
 		var targets []string
@@ -189,7 +201,7 @@ func (k *kubernetes) logs(name, text string) {
 	patiently(k.t, name+" logs "+text, func() bool { return strings.Contains(k.pods[name].output.String(), text) })
 }
 
-// formed waits until these pods pass their probes and are all members of one cluster, with three voters. It returns the cluster's id, which must be
+// formed waits until these pods pass their probes and are all members of one cluster, with engines and three voters. It returns the cluster's id, which must be
 // id unless that is "".
 func (k *kubernetes) formed(id string, names ...string) string {
 	k.t.Helper()
@@ -205,7 +217,7 @@ func (k *kubernetes) formed(id string, names ...string) string {
 		var status gjson.Result
 		patiently(k.t, fmt.Sprint(name, " is in a cluster of ", names), func() bool {
 			status = gjson.Parse(k.pods[name].must("ollamamax status --json"))
-			alive := textsOf(status.Get(`nodes.#(condition=="alive")#.name`))
+			alive := textsOf(status.Get(`nodes.#(condition=="alive")#|#(engine.condition=="ready")#.name`))
 			slices.Sort(alive)
 			voters := len(status.Get(`nodes.#(role=="voter")#`).Array())
 			return slices.Equal(alive, names) && len(status.Get("nodes").Array()) == len(names) && voters == 3
