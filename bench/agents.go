@@ -25,9 +25,12 @@ const (
 )
 
 // agentsMethod describes this workload in the report.
-const agentsMethod = `Six agents share a system prompt of 12,000 tokens. Each takes 15 turns: it adds 200 to 2,800 tokens, gets 200, and pauses for 0.1 to 0.9 s.
-The three engines have one slot, and keep 100,000 tokens of prompts. They read 15,000, 4,500 and 2,000 tokens a second, and write about 500, 170 and 250:
-five times as fast as real machines. "nginx hash" keeps each conversation on one engine, by a header that real agents do not send. The other proxies count connections.`
+const agentsMethod = `Six agents share a system prompt of 12,000 tokens. Each takes 15 turns. In a turn it adds 200 to 2,800 tokens, gets 200, and
+pauses for 0.1 to 0.9 s.
+
+The three engines have one slot each, and keep 100,000 tokens of prompts. They read 15,000, 4,500 and 2,000 tokens a second,
+and write about 500, 170 and 250. That is five times as fast as real machines. "nginx hash" keeps each conversation on one
+engine, by a header that real agents do not send.`
 
 // agentEngine returns the arguments of an engine for agents.
 func agentEngine(prefill, tokenGap string) []string {

@@ -103,7 +103,7 @@ func main() {
 		all[w.name] = byGateway
 	}
 	text := report(all, *rounds)
-	fmt.Print(text)
+	fmt.Print(text, render(all, detailTables))
 	if *only != "" {
 		return
 	}

@@ -11,42 +11,85 @@ import (
 	"time"
 )
 
-// tables describes the tables of the report. Each shows one kind of figure.
-var tables = []struct {
+// table shows one kind of figure.
+type table struct {
 	title, text string
 	of          func(figures) float64
 	in          func(workload) bool
 	compared    bool // with OllamaMax's figure
-}{
-	{"Whole answers a second", "More is better.", func(f figures) float64 { return f.perSecond }, busy, true},
-	{"Processor time for a request", "Microseconds of the gateway's processes. Less is better.", func(f figures) float64 { return f.cpu * 1e6 }, busy, true},
-	{"Milliseconds to a whole answer, median", "Less is better.", func(f figures) float64 { return f.median * 1e3 }, busy, false},
-	{"Milliseconds to a whole answer, 99th percentile", "Less is better.", func(f figures) float64 { return f.p99 * 1e3 }, busy, false},
-	{"Memory for a stream", "KB that the gateway's processes use for each stream. Less is better.", func(f figures) float64 { return f.memory / 1024 },
-		func(w workload) bool { return w.name == slowStreams }, false},
-	{"Which machine answers", "Average seconds to a whole answer from three engines. The proxies send each request to the engine with the fewest connections. Less is better.\n\n" +
-		"![Seconds to a whole answer](choice.svg)", func(f figures) float64 { return f.mean }, func(w workload) bool { return w.choice && !agents(w) }, true},
-	{"A turn of an agent", "Average seconds. Less is better.\n\n" + agentsMethod, func(f figures) float64 { return f.mean }, agents, true},
-	{"The longest turn of an agent", "Seconds. Less is better.", func(f figures) float64 { return f.longest }, agents, true},
 }
+
+// manualTables have the figures that help a person choose. docs/benchmarks.md has only these.
+var manualTables = []table{
+	{"Which machine answers", choiceMethod, mean, func(w workload) bool { return w.choice && !agents(w) }, true},
+	{"A turn of an agent", "Average seconds. Less is better.\n\n" + agentsMethod, mean, agents, true},
+	{"The longest turn of an agent", "Seconds. Less is better.", func(f figures) float64 { return f.longest }, agents, true},
+	{"What a gateway adds to a request", delayMethod, medianMillis, busyWith(1), false},
+	{"Whole answers a second", "The same engine, with more clients. More is better.", perSecond, busyWith(32), true},
+	{"Memory for a stream", memoryMethod, func(f figures) float64 { return f.memory / 1024 }, slow, false},
+}
+
+// detailTables are for people who work on the gateway. They are only printed.
+var detailTables = []table{
+	{"Whole answers a second, for all numbers of clients", "More is better.", perSecond, busy, true},
+	{"Microseconds of processor time for a request", "Less is better.", func(f figures) float64 { return f.cpu * 1e6 }, busy, true},
+	{"Milliseconds to a whole answer, median", "Less is better.", medianMillis, busy, false},
+	{"Milliseconds to a whole answer, 99th percentile", "Less is better.", func(f figures) float64 { return f.p99 * 1e3 }, busy, false},
+}
+
+const (
+	introduction = `# Benchmarks
+
+<!-- Written by make bench: change bench/report.go. -->
+
+This page compares OllamaMax with three proxies. All stand before the same mock engines, which run no model.
+
+%[1]smake bench%[1]s measured it on %[2]s, on %[3]d cores with Linux %[4]s. Gateways, engines and clients share these cores. So
+**compare the gateways with each other**: the figures alone say little.
+
+Each figure is the median of %[5]d rounds, with the lowest and the highest in brackets. × is OllamaMax's figure divided by
+that gateway's, within each round. The proxies send each request to the engine with the fewest connections.
+
+![Seconds to a whole answer](choice.svg)
+`
+	choiceMethod = `Average seconds to a whole answer from three engines. Less is better. Each client asks again as soon as it has its answer.
+
+- *Three unequal machines*: six clients ask one model for 50 tokens. The engines take 10, 20 and 60 ms for a token. The
+  slowest has two slots, and the others have one.
+- *More models than memory*: five clients ask three models in turn, for 30 tokens of 10 ms. Each engine has two slots and
+  memory for one model. It takes 2 s to load another.
+- *More models than machines*: the same, with four models.`
+	delayMethod = `Milliseconds to a whole answer, median. Less is better. The engine answers at once: 16 tokens in one body, or 64 in a stream.
+With "a second OllamaMax", the asked machine lacks the model, and passes each request on.`
+	memoryMethod = "KB that the gateway's processes use for each stream. Less is better. The engine writes one token a second."
+)
+
+func mean(f figures) float64 { return f.mean }
+
+func medianMillis(f figures) float64 { return f.median * 1e3 }
+
+func perSecond(f figures) float64 { return f.perSecond }
 
 func agents(w workload) bool { return w.name == codingAgents }
 
-func busy(w workload) bool { return !w.choice && w.name != slowStreams }
+func slow(w workload) bool { return w.name == slowStreams }
+
+func busy(w workload) bool { return !w.choice && !slow(w) }
+
+func busyWith(clients int) func(workload) bool {
+	return func(w workload) bool { return busy(w) && w.clients == clients }
+}
 
 // report returns the text of docs/benchmarks.md.
 func report(all results, rounds int) string {
 	kernel, _ := exec.Command("uname", "-r").Output() // the report works without it
+	today := time.Now().Format(time.DateOnly)
+	return fmt.Sprintf(introduction, "`", today, runtime.NumCPU(), strings.TrimSpace(string(kernel)), rounds) + render(all, manualTables)
+}
+
+// render returns the tables that have results, in Markdown.
+func render(all results, tables []table) string {
 	var s strings.Builder
-	fmt.Fprintf(&s, `# Benchmarks
-
-    make bench                                     # writes this file
-    make bench BENCH='-rounds 1 -only "32 clients"'  # a quick look
-
-Measured on %s on %d cores, Linux %s. Gateways, fake engines and clients share these cores. So **compare the gateways with each other**: the
-figures alone say little. Each figure is the median of %d rounds, with the lowest and highest in brackets. × is OllamaMax's figure divided by that gateway's,
-within each round.
-`, time.Now().Format(time.DateOnly), runtime.NumCPU(), strings.TrimSpace(string(kernel)), rounds)
 	for _, t := range tables {
 		var rows strings.Builder
 		columns := slices.Clone(gateways)
