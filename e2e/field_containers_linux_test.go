@@ -107,6 +107,7 @@ func TestFieldKubernetesAcceptsTheManifest(t *testing.T) {
 		return text, err
 	}}
 	r.follow(guide[:applies+1])
+	leftToAnotherTest(guide[applies+1:]...) // they need running pods
 	const want = "pod/ollamamax-0 pod/ollamamax-1 pod/ollamamax-2 " +
 		"persistentvolumeclaim/data-ollamamax-0 persistentvolumeclaim/data-ollamamax-1 persistentvolumeclaim/data-ollamamax-2"
 	patiently(t, "Kubernetes makes three pods at once, with their claims", func() bool {

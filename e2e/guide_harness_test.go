@@ -1,9 +1,11 @@
 package e2e
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -15,47 +17,98 @@ type step struct {
 	machine, command string // settings have no command
 	shows            []string
 	given            string // a comment before the step, which says what happens to the machines
+	followed         *bool  // nil if the step is not from a guide
 }
 
-// steps reads a guide in docs/. A typed line begins with a machine's name and a $, and its output follows. Settings begin with "# on" and a machine's name.
-func steps(t *testing.T, name string) (all []step) {
+// stepLine matches a typed line, or the first line of settings.
+var stepLine = regexp.MustCompile(`^(?:(\w+)\$ (.*?)(?:  +#.*)?|# on (\w+).*)$`)
+
+// steps reads a guide in docs/. A typed line begins with a machine's name and a $, and its output follows. Settings begin
+// with "# on" and a machine's name. The test fails if it ends without having followed each step.
+func steps(t *testing.T, name string) []step {
 	t.Helper()
 	guide, err := os.ReadFile("../docs/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	begins, within, given := regexp.MustCompile(`^(?:(\w+)\$ (.*?)(?:  +#.*)?|# on (\w+).*)$`), false, ""
+	var all []step
+	inBlock, inStep, given := false, false, ""
 	for i, line := range strings.Split(string(guide), "\n") {
-		found := begins.FindStringSubmatch(line)
+		found := stepLine.FindStringSubmatch(line)
 		switch {
 		case strings.HasPrefix(line, "<!-- "):
 			given = strings.Trim(line, "<!-> ")
 		case strings.HasPrefix(line, "```"):
-			within = !within
-		case within && found != nil:
-			all = append(all, step{place: fmt.Sprintf("%s:%d", name, i+1), machine: found[1] + found[3], command: found[2], given: given})
-			given = ""
-		case within && len(all) > 0: // a picture may come first
+			inBlock, inStep = !inBlock, false
+		case inBlock && found != nil:
+			place := fmt.Sprintf("%s:%d", name, i+1)
+			all = append(all, step{place: place, machine: found[1] + found[3], command: found[2], given: given, followed: new(bool)})
+			inStep, given = true, ""
+		case inStep:
 			all[len(all)-1].shows = append(all[len(all)-1].shows, line)
 		}
 	}
 	if len(all) == 0 {
 		t.Fatalf("%s has no commands", name)
 	}
-	return all
+	t.Cleanup(func() {
+		for _, s := range all {
+			if !*s.followed && !t.Failed() && !t.Skipped() {
+				t.Errorf("%s: the test has not followed this step; if another test does, say so with leftToAnotherTest", s.place)
+			}
+		}
+	})
+	return slices.Clone(all) // the caller may change the list
 }
 
-var number = regexp.MustCompile(`\d+(\\\.\d+)*( [kMG]B)?`)
-
-// isIn tells whether the output has the lines that the guide shows, in their order. A … stands for anything, a number for any
-// number or size, and one space for several.
-func (s step) isIn(output string) bool {
-	var lines []string
-	for _, line := range s.shows {
-		words := strings.Fields(number.ReplaceAllLiteralString(regexp.QuoteMeta(line), `[\d.]+(\s[kMG]B)?`))
-		lines = append(lines, `(?m:^)\s*`+strings.ReplaceAll(strings.Join(words, `\s+`), "…", ".*")+`\s*(?m:$)`)
+// leftToAnotherTest excuses this test from steps that another test follows.
+func leftToAnotherTest(guide ...step) {
+	for _, s := range guide {
+		*s.followed = true
 	}
-	return regexp.MustCompile(strings.Join(lines, `(?s:.*)`)).MatchString(output)
+}
+
+// Both patterns match in a text that regexp.QuoteMeta has quoted.
+var (
+	anyNumber    = regexp.MustCompile(`\d+(\\\.\d+)*( [kMGT]B)?`)
+	dottedNumber = regexp.MustCompile(`\d+(\\\.\d+)+( [kMGT]B)?`) // a size, a version or an address
+)
+
+// isIn tells whether the output has the lines that the guide shows, in their order. A number stands for any number or size.
+func (s step) isIn(output string) bool { return s.matches(output, anyNumber, anyLines) }
+
+// isAll tells whether the guide shows all of the output. Only sizes, versions and addresses may differ.
+func (s step) isAll(output string) bool { return s.matches(output, dottedNumber, "") }
+
+const anyLines = `(?:.*\n)*`
+
+// matches compares an output with what the guide shows. A … stands for any text, and alone in its line for any lines. Empty
+// lines and the width of columns do not count. between is the pattern of what may stand around each line.
+func (s step) matches(output string, varying *regexp.Regexp, between string) bool {
+	pattern := between
+	for _, line := range narrowLines(strings.Join(s.shows, "\n")) {
+		if line == "…" {
+			pattern += anyLines
+			continue
+		}
+		line = varying.ReplaceAllLiteralString(regexp.QuoteMeta(line), `[\d.]+( [kMGT]B)?`)
+		pattern += strings.ReplaceAll(line, "…", ".*") + `\n` + between
+	}
+	var printed strings.Builder
+	for _, line := range narrowLines(output) {
+		printed.WriteString(line + "\n")
+	}
+	return regexp.MustCompile(`^` + pattern + `$`).MatchString(printed.String())
+}
+
+// narrowLines returns the lines of a text that are not empty, with one space between two words.
+func narrowLines(text string) (lines []string) {
+	for line := range strings.Lines(text) {
+		if words := strings.Fields(line); len(words) > 0 {
+			lines = append(lines, strings.Join(words, " "))
+		}
+	}
+	return lines
 }
 
 // reader is a person who does what guides say.
@@ -63,32 +116,62 @@ type reader struct {
 	t          *testing.T
 	types      func(step) (output string, err error)
 	sets       func(machine, settings string)
+	strict     bool   // the guide must show all that a command prints
 	token, key string // the last ones that a command printed
 }
+
+var (
+	printedToken = regexp.MustCompile(`omx1-[\w-]+`)
+	printedKey   = regexp.MustCompile(`(?m)^omx_\w+$`)
+)
 
 func (r *reader) follow(guide []step) {
 	r.t.Helper()
 	for _, s := range guide {
+		if s.followed != nil {
+			*s.followed = true
+		}
 		if s.command == "" {
 			r.sets(s.machine, strings.Join(s.shows, "\n")+"\n")
 			continue
 		}
 		s.command = strings.NewReplacer("omx1-…", r.token, "omx_…", r.key).Replace(s.command)
+		shown := s.isIn
+		if r.strict {
+			shown = s.isAll
+		}
 		began := time.Now()
 		text, err := r.types(s)
-		for s.given = ""; (err != nil && len(s.shows) > 0 || !s.isIn(text)) && time.Since(began) < time.Minute; { // a person looks again
+		for s.given = ""; (err != nil && len(s.shows) > 0 || !shown(text)) && time.Since(began) < time.Minute; { // a person looks again
 			time.Sleep(500 * time.Millisecond)
 			text, err = r.types(s)
 		}
-		if err != nil || !s.isIn(text) {
-			r.t.Fatalf("%s: %s: %v\n%s", s.place, s.command, err, text)
+		if err != nil || !shown(text) {
+			r.t.Fatalf("%s: %s: %v\n%s\nThe guide shows:\n%s", s.place, s.command, err, text, strings.Join(s.shows, "\n"))
 		}
-		switch first, _, _ := strings.Cut(text, "\n"); {
-		case strings.HasPrefix(first, "omx1-"):
-			r.token = first
-		case strings.HasPrefix(first, "omx_"):
-			r.key = first
+		r.token = cmp.Or(printedToken.FindString(text), r.token)
+		r.key = cmp.Or(printedKey.FindString(text), r.key)
+		r.t.Logf("%s$ %.100s  (%.1f s)\n%.1500s", s.machine, s.command, time.Since(began).Seconds(), text)
+	}
+}
+
+func TestAGuideMustShowWhatACommandPrints(t *testing.T) {
+	const output = "3 machines, 3 up\n\nNAME  DISK\nmini  1.5 TB\n"
+	for _, c := range []struct {
+		shows   string
+		in, all bool
+	}{
+		{"3 machines, 3 up\nNAME DISK\nmini 61.2 GB", true, true},
+		{"3 machines, …\n…", true, true},
+		{"3 machines, 2 up\n…", true, false},
+		{"NAME DISK", true, false},
+		{"", true, false},
+		{"NAME\n…", false, false},
+		{"mini …\nNAME DISK", false, false},
+	} {
+		s := step{shows: strings.Split(c.shows, "\n")}
+		if in, all := s.isIn(output), s.isAll(output); in != c.in || all != c.all {
+			t.Errorf("%q: is in the output: %v, is all of it: %v", c.shows, in, all)
 		}
-		r.t.Logf("%s$ %.100s  (%.1f s)\n%.600s", s.machine, s.command, time.Since(began).Seconds(), text)
 	}
 }

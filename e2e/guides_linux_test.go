@@ -45,7 +45,7 @@ func newOffice(t *testing.T) *office {
 		c.startOllama()
 		c.root("mkdir /etc/ollamamax; echo 10.11.43.2 studio >>/etc/hosts")
 		o.sets(name, officeSettings)
-		c.alice("echo silent >.curlrc; mkdir .ollama; echo ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB" + strings.Repeat("x", 42) + " >.ollama/id_ed25519.pub")
+		c.alice("echo silent >.curlrc; echo ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB" + strings.Repeat("x", 42) + " >carol.pub")
 	}
 	return o
 }
@@ -149,9 +149,14 @@ func TestTheGuides(t *testing.T) {
 	o.upgrade("mini", "tower")
 	o.follow([]step{{machine: "studio", command: "ollamamax stop llama3.2"}}) // the guide shows a model that is not loaded
 	o.follow(tasks[pull:])
-	for _, guide := range []string{"monitor.md", "backup.md", "sleep.md", "trouble.md"} {
-		o.follow(steps(t, guide))
-	}
+	o.follow(steps(t, "settings.md"))
+	o.follow(steps(t, "models.md"))
+	o.follow(steps(t, "api.md"))
+	o.follow(steps(t, "choice.md"))
+	o.follow(steps(t, "monitor.md"))
+	o.follow(steps(t, "backup.md"))
+	o.follow(steps(t, "sleep.md"))
+	o.follow(steps(t, "trouble.md"))
 }
 
 func TestTheGuideForMachinesInOtherPlaces(t *testing.T) {

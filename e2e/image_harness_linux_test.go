@@ -194,6 +194,12 @@ func containerGuide(t *testing.T, machines ...string) []step {
 	all := steps(t, "containers.md")
 	for i := range all {
 		all[i].command = strings.ReplaceAll(all[i].command, "amd64", runtime.GOARCH)
+		switch other := all[i].machine; {
+		case other != "studio" && other != "laptop":
+			t.Errorf("%s: no test follows the lines of %s", all[i].place, other)
+		case other != machine:
+			leftToAnotherTest(all[i])
+		}
 	}
 	return slices.DeleteFunc(all, func(s step) bool { return !slices.Contains(machines, s.machine) })
 }

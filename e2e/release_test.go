@@ -101,7 +101,7 @@ func toRecord(t *testing.T) string {
 	t.Helper()
 	name := os.Getenv("OLLAMAMAX_RECORD")
 	if name == "" {
-		t.Skip("adds a release to " + releases + ": see docs/upgrade.md")
+		t.Skip("adds a release to " + releases + ": see CONTRIBUTING.md")
 	}
 	return name
 }

@@ -147,36 +147,6 @@ func testModel(t *testing.T, flags ...string) string {
 	return file
 }
 
-// TestTheFirstHour does what docs/start.md says, line by line.
-func TestTheFirstHour(t *testing.T) {
-	t.Parallel()
-	h := newHome(t, "studio", "tower", "mini", "phone")
-	story := storyModel(t)
-	for name, model := range map[string]string{"studio": "llama3.2", "tower": "house", "mini": ""} {
-		m := h.machines[name]
-		h.ownOllama(m, model, "FROM "+story+"\nPARAMETER temperature 0\nPARAMETER num_predict 100\nSYSTEM I am "+model+"\n")
-	}
-
-	r := &reader{t: t}
-	r.sets = func(machine, settings string) {
-		if err := os.WriteFile(filepath.Join(h.machines[machine].home, "settings.yaml"), []byte(settings), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	r.types = func(s step) (string, error) {
-		if s.given != "" {
-			h.losesTheWriter(h.machines[s.machine], s.command)
-			return "", nil
-		}
-		text, err := h.types(h.machines[s.machine], s.command)
-		if strings.Contains(text, "/ui/invite#") {
-			r.key = h.accepts(h.machines["phone"], strings.TrimSpace(text))
-		}
-		return text, err
-	}
-	r.follow(steps(t, "start.md"))
-}
-
 // accepts accepts an invitation on a machine as its page does, and returns the new key.
 func (h *home) accepts(m *machine, link string) string {
 	h.t.Helper()
@@ -200,8 +170,8 @@ func (h *home) acceptsInBrowser(m *machine, link string) string {
 	return strings.TrimSpace(text)
 }
 
-// losesTheWriter runs a command with a long answer, and unplugs the machine that writes the answer.
-func (h *home) losesTheWriter(m *machine, command string) {
+// losesTheWriter runs a command with a long answer, and unplugs the machine that writes the answer. It returns the output.
+func (h *home) losesTheWriter(m *machine, command string) string {
 	h.t.Helper()
 	entry := h.machines["mini"]
 	whole, err := h.types(m, command)
@@ -234,6 +204,7 @@ func (h *home) losesTheWriter(m *machine, command string) {
 		return gjson.Get(text, `nodes.#(name=="`+writer+`").condition`).String() == "alive"
 	})
 	h.t.Logf("%s is back after %.1f s", writer, time.Since(at).Seconds())
+	return answer.output.String()
 }
 
 // said returns the text of a streamed answer of /api/generate.

@@ -1,0 +1,88 @@
+package e2e
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+)
+
+// tourist follows the guides that need no service, at the terminals of a home.
+type tourist struct {
+	reader
+	home    *home
+	waiting *program // `token create`, which waits for the new machines
+}
+
+// TestTheFirstHour does what docs/start.md says, line by line, and compares all that the terminals print. Two more guides go on
+// with the same machines.
+func TestTheFirstHour(t *testing.T) {
+	t.Parallel()
+	h := newHome(t, "studio", "tower", "mini", "phone")
+	h.machines["laptop"] = h.machines["phone"]
+	story := storyModel(t)
+	for name, model := range map[string]string{"studio": "llama3.2", "tower": "house", "mini": ""} {
+		h.ownOllama(h.machines[name], model, "FROM "+story+"\nPARAMETER temperature 0\nPARAMETER num_predict 100\nSYSTEM I am "+model+"\n")
+	}
+	p := &tourist{home: h}
+	p.reader = reader{t: t, types: p.run, sets: p.writeSettings, strict: true}
+	p.follow(steps(t, "start.md"))
+	for _, said := range []string{"tower has arrived.", "mini has arrived."} {
+		eventually(t, time.Minute, "token create prints "+said, func() bool { return strings.Contains(p.waiting.output.String(), said) })
+	}
+	p.strict = false
+	p.follow(steps(t, "agents.md"))
+	p.follow(steps(t, "split.md"))
+}
+
+func (p *tourist) writeSettings(machine, settings string) {
+	if err := os.WriteFile(filepath.Join(p.home.machines[machine].home, "settings.yaml"), []byte(settings), 0o644); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+var invitationLink = regexp.MustCompile(`http://\S+/ui/invite#\S+`)
+
+// run types a step, and returns what the terminal shows.
+func (p *tourist) run(s step) (string, error) {
+	h, m := p.home, p.home.machines[s.machine]
+	switch {
+	case s.given != "":
+		return h.losesTheWriter(m, s.command), nil
+	case strings.HasPrefix(s.command, "export "):
+		return h.types(m, s.command)
+	case strings.HasPrefix(s.command, "ollamamax serve"): // its log is the same with and without a terminal
+		_, err := h.types(m, s.command)
+		return p.awaits(s, m.serves), err
+	case strings.HasPrefix(s.command, "ollamamax token create"):
+		p.waiting = h.background(m, atATerminal(s.command))
+		return p.awaits(s, p.waiting), nil
+	}
+	text, err := h.types(m, atATerminal(s.command))
+	if link := invitationLink.FindString(text); link != "" {
+		p.key = h.accepts(h.machines["phone"], link)
+	}
+	return onScreen(text), err
+}
+
+// awaits returns the output of a command that goes on running, as soon as that is what the guide shows.
+func (p *tourist) awaits(s step, running *program) string {
+	for end := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
+		text := onScreen(running.output.String())
+		if !p.strict || s.isAll(text) || time.Now().After(end) {
+			return text
+		}
+	}
+}
+
+// atATerminal returns a command of sh that runs another one, which may have quotes, at a terminal.
+func atATerminal(command string) string {
+	return terminal(strings.ReplaceAll(command, "'", `'\''`))
+}
+
+var terminalControls = regexp.MustCompile(`\x1b\[[ -?]*[@-~]|\r`)
+
+// onScreen returns a program's output without the characters that only control the terminal.
+func onScreen(output string) string { return terminalControls.ReplaceAllString(output, "") }

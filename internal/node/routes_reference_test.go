@@ -1,0 +1,93 @@
+package node
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/access"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const routesIntroduction = "# Routes\n\n" +
+	"<!-- Generated from the code by `go test ./internal/node -run Reference -update`. -->\n\n" +
+	"Each machine serves these routes on port 11435. The role is the lowest one that may use the route:\n" +
+	"see [Security](../security.md#who-gets-in). [The API](../api.md) has the headers and errors.\n"
+
+// The sections of the reference. Each is a heading, a sentence, and the head of a table.
+const (
+	ollamaRoutes = "Ollama's routes\n\nMethods, requests and answers are Ollama's.\n\n| Role | Routes |\n|---|---|"
+	openAIRoutes = "OpenAI's and Anthropic's routes\n\nThey are those that Ollama offers.\n\n| Role | Routes |\n|---|---|"
+	extraRoutes  = "Routes of some engines\n\nThey take POST, and go to [an engine that has the route](../engines.md#more-routes)." +
+		" They obey limits, and work with\nkeys for some models.\n\n| Role | Routes |\n|---|---|"
+	pageRoutes = "The page\n\nIts files hold no data of the cluster but the machines' addresses.\n\n| Role | Routes |\n|---|---|"
+	ownRoutes  = "The operators' API, health and metrics\n\n`/api/v1/openapi.json` describes their requests and answers.\n\n" +
+		"| Route | Role | What it does |\n|---|---|---|"
+)
+
+// sectionOf returns the section of a route that the OpenAPI document does not describe, or "" if the route only catches unknown paths.
+func sectionOf(path string) string {
+	switch {
+	case path == "/", strings.HasPrefix(path, "/api/v1/"):
+		return ""
+	case cluster.ModelRouteAt(path).Extra:
+		return extraRoutes
+	case strings.HasPrefix(path, "/v1/"):
+		return openAIRoutes
+	case strings.HasPrefix(path, "/ui"):
+		return pageRoutes
+	}
+	return ollamaRoutes
+}
+
+func pathOfPattern(pattern string) string { return pattern[strings.Index(pattern, "/"):] }
+
+func TestRoutesAreThoseOfTheReference(t *testing.T) {
+	defer http.DefaultClient.CloseIdleConnections()
+	const file, noKey = "docs/reference/routes.md", "no key"
+	operations, _ := openAPIOf(t, open(t, "a", ""))
+	rows := map[string]string{}                // by section
+	byRole := map[string]map[string][]string{} // by section and role
+	for _, pattern := range slices.SortedFunc(maps.Keys(access.Permissions), func(a, b string) int {
+		return cmp.Or(strings.Compare(pathOfPattern(a), pathOfPattern(b)), strings.Compare(a, b))
+	}) {
+		path, role := pathOfPattern(pattern), cmp.Or(string(access.Permissions[pattern]), noKey)
+		if pattern == path { // the gateway's routes name no method. Those that the document describes take POST.
+			pattern = "POST " + path
+		}
+		if o, described := operations[pattern]; described {
+			rows[ownRoutes] += fmt.Sprintf("| `%s` | %s | %s |\n", pattern, role, o.Get("summary").Str)
+		} else if section := sectionOf(path); section != "" {
+			if byRole[section] == nil {
+				byRole[section] = map[string][]string{}
+			}
+			name := "`" + strings.TrimSuffix(path, "{$}") + "`"
+			if section == extraRoutes && !cluster.ModelRouteAt(path).Slot {
+				name += " (needs no slot)"
+			}
+			byRole[section][role] = append(byRole[section][role], name)
+		}
+	}
+	text := routesIntroduction
+	for _, section := range []string{ollamaRoutes, openAIRoutes, extraRoutes, ownRoutes, pageRoutes} {
+		text += "\n## " + section + "\n" + rows[section]
+		for _, role := range []cluster.UserRole{noKey, cluster.Viewer, cluster.User, cluster.Operator, cluster.Administrator} {
+			if paths := byRole[section][string(role)]; paths != nil {
+				text += fmt.Sprintf("| %s | %s |\n", role, strings.Join(paths, ", "))
+			}
+		}
+	}
+	if *update {
+		if err := os.WriteFile("../../"+file, []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if repositoryFile(t, file) != text {
+		t.Errorf("%s is old: run `go test ./internal/node -run Reference -update`", file)
+	}
+}
