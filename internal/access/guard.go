@@ -50,6 +50,7 @@ func (g *Guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+	escapeSlashes(r)
 	g.mux.ServeHTTP(w, r)
 }
 

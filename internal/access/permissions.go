@@ -81,6 +81,7 @@ var Permissions = withModelRoutes(cluster.User, map[string]cluster.UserRole{
 	"/api/signout":                         cluster.Operator,
 	"/api/user/keys/{key}":                 cluster.Operator,
 	"/":                                    cluster.Operator, // routes of a newer Ollama; registered on loopback only
+	"GET /api/v1/models/{model}/fit":       cluster.Operator, // it may ask a registry
 	"POST /api/v1/models/{model}/download": cluster.Operator,
 	"PUT /api/v1/models/{model}/placement": cluster.Operator,
 	"DELETE /api/v1/models/{model}":        cluster.Operator,
@@ -178,6 +179,7 @@ var forRestrictedKeys = withModelRoutes(true, map[string]bool{
 	"POST /api/v1/auth/login":              true,
 	"POST /api/v1/auth/refresh":            true,
 	"POST /api/v1/auth/code":               true,
+	"GET /api/v1/models/{model}/fit":       true,
 	"POST /api/v1/models/{model}/download": true,
 	"PUT /api/v1/models/{model}/placement": true,
 	"DELETE /api/v1/models/{model}":        true,

@@ -51,6 +51,8 @@ type Model struct {
 	Replicas []Replica `json:"replicas"` // empty if the model is wanted, but no node has it yet
 	// InOtherEngines has the name in engines beside the main ones. They answer prompts, and are no copies of the cluster.
 	InOtherEngines []Replica `json:"in_other_engines,omitempty"`
+	// OnlyCopy says that one node alone has the model, that nobody has chosen so, and that another node could take a copy.
+	OnlyCopy bool `json:"only_copy,omitempty"`
 }
 
 // Models is the response of GET /api/v1/models.

@@ -61,7 +61,7 @@ type Person struct {
 	Invited bool `json:"invited"`
 }
 
-// SessionCookie keeps a page signed in when it is loaded again. Browsers send the cookie to RefreshPath only.
+// SessionCookie keeps a page signed in when it is loaded again. It counts at RefreshPath only.
 const (
 	SessionCookie = "ollamamax"
 	RefreshPath   = "/api/v1/auth/refresh"

@@ -91,6 +91,8 @@ type Deps struct {
 	// progress with records, one at a time: api.Progress as JSON, the last with the status api.Success. If progress returns an error,
 	// Pull returns. The cluster's download continues then, but not one that this machine's Ollama does by itself.
 	Pull func(ctx context.Context, model string, wish api.Download, progress func(record []byte) error) error
+	// Room knows where models fit. If it is nil, no model counts as an only copy.
+	Room Room
 	// InRegistry returns nil if the registry still has this version of a model. If it is nil, no registry is asked.
 	InRegistry func(context.Context, cluster.Wanted) error
 	// Place changes where the cluster keeps a model. Nodes in the placement are ids. If every node should have the model, Place returns

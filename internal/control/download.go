@@ -19,11 +19,7 @@ const writeTimeout = time.Minute
 func (c *Control) download(w http.ResponseWriter, r *http.Request) {
 	var wish api.Download
 	r.Body = http.MaxBytesReader(w, r.Body, maxBody)
-	name, err := modelOf(r)
-	if err == nil && cluster.CallerOf(r.Context()).ClosedRegistry(name) != "" {
-		err = &api.Error{Code: api.CodeForbidden, Message: "a key for some models can pull only from public registries, and from those that it names",
-			Hint: "ask an administrator for a key for 'REGISTRY/*'"}
-	}
+	name, err := modelToPull(r)
 	if err == nil {
 		err = decode(r, &wish)
 	}

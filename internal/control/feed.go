@@ -48,7 +48,7 @@ type topic struct {
 func newFeed(deps Deps) *feed {
 	return &feed{deps: deps, open: map[string]int{}, topics: []*topic{
 		{name: "nodes", every: feedEvery, get: func(context.Context) any { return pageStatus(deps) }},
-		{name: "models", every: time.Second, get: func(context.Context) any { return models(deps.View(), deps.State()) }},
+		{name: "models", every: time.Second, get: func(context.Context) any { return listModels(deps) }},
 		{name: "requests", every: time.Second, get: func(ctx context.Context) any {
 			list, missing := deps.Requests(ctx, false, true)
 			return api.Requests{Requests: list, Missing: missing}

@@ -12,7 +12,7 @@ import (
 // registerModels adds the routes about models.
 func (c *Control) registerModels(routes *catalog) {
 	routes.add("GET /api/v1/models", does("List the models").gives(200, api.Models{}), func(w http.ResponseWriter, r *http.Request) {
-		c.show(w, r, http.StatusOK, api.Models{Models: models(c.deps.View(), c.deps.State())})
+		c.show(w, r, http.StatusOK, api.Models{Models: listModels(c.deps)})
 	})
 	routes.add("GET /api/v1/models/{model}", does("Get a model").gives(200, api.Model{}), c.handle(func(r *http.Request) (int, any, error) {
 		m, ok := c.find(r.PathValue("model"))
@@ -22,6 +22,7 @@ func (c *Control) registerModels(routes *catalog) {
 		}
 		return http.StatusOK, m, nil
 	}))
+	routes.add("GET /api/v1/models/{model}/fit", does("Say which nodes could hold a model, before a download").gives(200, api.Fit{}), c.handle(c.fit))
 	routes.add("POST /api/v1/models/{model}/download", does("Download a model").takes(api.Download{}).gives(202, api.Downloading{}).givesAs(200, linesType, api.Progress{}), c.download)
 	routes.add("PUT /api/v1/models/{model}/placement", does("Change where the cluster keeps a model").takes(api.Placement{}).gives(200, api.Placed{}), c.handle(c.place))
 	routes.add("DELETE /api/v1/models/{model}", does("Delete a model").gives(204, nil).gives(200, api.Deleted{}), c.handle(func(r *http.Request) (int, any, error) {
@@ -47,6 +48,16 @@ func modelOf(r *http.Request) (string, error) {
 		return "", &api.Error{Code: api.CodeForbidden, Message: "the key of " + who.User + " does not allow the model " + name, Hint: "ask an administrator for a key that does"}
 	}
 	return name, nil
+}
+
+// modelToPull is modelOf for a route that may ask the model's registry.
+func modelToPull(r *http.Request) (string, error) {
+	name, err := modelOf(r)
+	if err == nil && cluster.CallerOf(r.Context()).ClosedRegistry(name) != "" {
+		err = &api.Error{Code: api.CodeForbidden, Message: "a key for some models can pull only from public registries, and from those that it names",
+			Hint: "ask an administrator for a key for 'REGISTRY/*'"}
+	}
+	return name, err
 }
 
 func (c *Control) place(r *http.Request) (int, any, error) {
@@ -96,7 +107,7 @@ func (c *Control) ids(nodes []string) ([]string, error) {
 // find returns a model by its name, in any spelling. If there is none, it returns false and a model without replicas.
 func (c *Control) find(name string) (api.Model, bool) {
 	name = cluster.CanonicalModel(name)
-	for _, m := range models(c.deps.View(), c.deps.State()) {
+	for _, m := range listModels(c.deps) {
 		if m.Name == name {
 			return m, true
 		}

@@ -39,7 +39,7 @@ func (c *Control) registerPeople(routes *catalog) {
 	routes.add("POST /api/v1/auth/login", does("Exchange a key for a session").gives(200, api.Session{}), c.login)
 	routes.add("POST /api/v1/auth/refresh", does("Renew a session").gives(200, api.Session{}), c.login) // with a session, or the cookie of an earlier one
 	routes.add("POST /api/v1/auth/logout", does("Delete the session cookie").gives(204, nil), func(w http.ResponseWriter, _ *http.Request) {
-		http.SetCookie(w, cookie("", -1))
+		setCookie(w, "", -1)
 		w.WriteHeader(http.StatusNoContent)
 	})
 	routes.add("POST /api/v1/auth/code", does("Create a code with which a page signs in once").gives(201, api.Code{}), c.handle(func(r *http.Request) (int, any, error) {
@@ -66,14 +66,16 @@ func (c *Control) login(w http.ResponseWriter, r *http.Request) {
 			c.failWith(w, r, err)
 			return
 		}
-		http.SetCookie(w, cookie(keep.Token, int(time.Until(keep.ExpiresAt).Seconds())))
+		setCookie(w, keep.Token, int(time.Until(keep.ExpiresAt).Seconds()))
 	}
 	c.show(w, r, http.StatusOK, session)
 }
 
-// cookie returns the session cookie. Browsers send it only to the route that reads it, never from pages of other sites, and hide it from scripts.
-func cookie(text string, seconds int) *http.Cookie {
-	return &http.Cookie{Name: api.SessionCookie, Value: text, MaxAge: seconds, Path: api.RefreshPath, HttpOnly: true, SameSite: http.SameSiteStrictMode}
+// setCookie sets the session cookie. Browsers never send it from pages of other sites, and hide it from scripts. It names no path, so
+// browsers take the folder of the route, /api/v1/auth, with whatever a proxy puts before it.
+func setCookie(w http.ResponseWriter, text string, seconds int) {
+	http.SetCookie(w, &http.Cookie{Name: api.SessionCookie, Value: text, MaxAge: seconds, HttpOnly: true, SameSite: http.SameSiteStrictMode})
+	http.SetCookie(w, &http.Cookie{Name: api.SessionCookie, MaxAge: -1, Path: api.RefreshPath}) // that of an earlier release would hide ours
 }
 
 func (c *Control) invite(r *http.Request) (int, any, error) {

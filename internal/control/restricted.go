@@ -47,6 +47,11 @@ func shownTo(who cluster.Caller, v any) (any, bool) {
 	case api.Placed:
 		left := each(v.LeftOut, func(l api.LeftOut) api.LeftOut { return api.LeftOut{Node: l.Node, Why: askWhy} })
 		return api.Placed{Model: safeModel(v.Model), LeftOut: left}, who.MayUse(v.Name)
+	case api.Fit:
+		nodes := each(v.Nodes, func(n api.NodeFit) api.NodeFit {
+			return api.NodeFit{Node: n.Node, Holds: n.Holds, Why: instead(n.Why, askWhy), OnCard: n.OnCard}
+		})
+		return api.Fit{Model: v.Model, Size: v.Size, Memory: v.Memory, Nodes: nodes, Split: v.Split}, who.MayUse(v.Model)
 	case api.Deleted:
 		return api.Deleted{Kept: v.Kept}, true
 	case api.Requests:
@@ -163,7 +168,7 @@ func modelsFor(who cluster.Caller, list []api.Model) []api.Model {
 }
 
 func safeModel(m api.Model) api.Model {
-	shown := api.Model{Name: m.Name, Conflict: m.Conflict}
+	shown := api.Model{Name: m.Name, Conflict: m.Conflict, OnlyCopy: m.OnlyCopy}
 	if w := m.Wanted; w != nil {
 		shown.Wanted = &api.Wanted{
 			Digest: w.Digest, Replicas: w.Replicas, Nodes: w.Nodes, Also: w.Also, Labels: w.Labels,

@@ -28,13 +28,13 @@ var harmless = strings.Fields(`
 	Node.ID Node.Name Node.Version Node.APIAddr Node.Labels Node.P2PAddrs Node.Role Node.Condition Node.State Node.Why Node.Cause Machine.GPUs
 	Request.Engine Candidate.Engine Engine.Name Replica.Engine Engine.Kind Engine.Product Engine.Version Engine.Condition Engine.Cause Lends.Version Model.Digest Model.Weights Loaded.Digest
 	Request.ID Request.Path Request.Caller Request.Asked Request.State Request.Node Request.Why Request.Priority Request.Broke Request.Reserve
-	Transfer.ID Transfer.Node Transfer.Digest Transfer.State Transfer.ETA TransferSource.Node LeftOut.Node
+	Transfer.ID Transfer.Node Transfer.Digest Transfer.State Transfer.ETA TransferSource.Node LeftOut.Node NodeFit.Node
 	Incident.Class Incident.Severity Affected.ID Affected.Name Usage.Day Usage.User Usage.Key Link.From Link.To Link.Path Link.Relay
 	Explanation.Policy Explanation.Chosen Candidate.Node Candidate.Ejected Candidate.Score Candidate.Wait Candidate.Load Candidate.Evicts
 	Candidate.Prefill Candidate.Write Candidate.Network Candidate.Link Learned.Load Learned.Gap`)
 
 // namesModel has the fields that say which model a record is about.
-var namesModel = strings.Fields(`Model.Name Loaded.Name Demand.Name Request.Model Transfer.Model Incident.Models Usage.Model Explanation.Model`)
+var namesModel = strings.Fields(`Model.Name Loaded.Name Demand.Name Request.Model Transfer.Model Incident.Models Usage.Model Explanation.Model Fit.Model`)
 
 // filled returns a record about a model. Every text that is not known to be harmless names the hidden model, also in fields that are added later.
 func filled[T any](model string) (record T) {
@@ -103,6 +103,11 @@ func (n *talkative) Add(context.Context, api.NewEngine) (string, error) {
 func (n *talkative) Remove(context.Context, string) error { return n.change("remove engine") }
 func (n *talkative) Problems() []string                   { return []string{hidden} }
 
+func (n *talkative) Fit(_ context.Context, model string) (api.Fit, error) {
+	return filled[api.Fit](model), n.err
+}
+func (n *talkative) OnlyCopies() []string { return []string{hidden + ":latest"} }
+
 func newTalkative() *talkative {
 	n, nodes, state := &talkative{ServeMux: http.NewServeMux()}, both[*cluster.Node](), cluster.NewState()
 	nodes[1].ID, nodes[1].Name = "y", "y"
@@ -114,7 +119,7 @@ func newTalkative() *talkative {
 	n.control = New(Deps{
 		Gatherer: prometheus.NewRegistry(), Now: func() time.Time { return noon }, Stopping: func() bool { return false },
 		View: func() *cluster.View { return view }, State: func() *cluster.State { return state },
-		Engines: n, Strangers: both[api.Stranger], Faults: both[cluster.Incident], Lessons: both[api.Lesson],
+		Engines: n, Room: n, Strangers: both[api.Stranger], Faults: both[cluster.Incident], Lessons: both[api.Lesson],
 		Predictions: func() api.Predictions { return filled[api.Predictions](hidden) },
 		Requests: func(ctx, bool, bool) ([]api.Request, []string) {
 			list := both[api.Request]()

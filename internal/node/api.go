@@ -62,13 +62,13 @@ func (n *Node) openAPI() error {
 		Links: n.survey.Measured, MeasureLinks: n.survey.Measure,
 		Engines: peoplesEngines{n},
 		Lend:    n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.models.AllTransfers, CancelTransfer: n.cancelTransfer,
-		InRegistry: n.models.InRegistry,
-		Session:    n.session, Reachable: n.reachable, Usage: n.ledgers.Usage, Audit: n.ledgers.Audit, Faults: n.faults, Predictions: n.predictions, Lessons: func() []api.Lesson { return heal.Learn(n.View(), n.incidents.Incidents()) }, Plans: n.plan.Described, Approve: n.plan.Approve, CancelPlan: n.plan.Cancel,
+		InRegistry: n.models.InRegistry, Room: modelRoom{n},
+		Session: n.session, Reachable: n.reachable, Usage: n.ledgers.Usage, Audit: n.ledgers.Audit, Faults: n.faults, Predictions: n.predictions, Lessons: func() []api.Lesson { return heal.Learn(n.View(), n.incidents.Incidents()) }, Plans: n.plan.Described, Approve: n.plan.Approve, CancelPlan: n.plan.Cancel,
 	})
 	guard := n.newGuard()
 	n.front.Register(guard.Routes(n.front.Refuse))
 	operators.Register(guard.Routes(operators.Refuse))
-	guard.Routes(operators.Refuse).Handle("GET "+page.Root, page.Handler(n.memberAPIs))
+	guard.Routes(operators.Refuse).HandleFunc("GET "+page.Root, n.servePage)
 	if n.cfg.LoopbackOnly() {
 		n.front.RegisterUnknown(guard.Routes(n.front.Refuse))
 	}

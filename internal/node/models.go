@@ -157,8 +157,8 @@ func (n *Node) pullModel(ctx context.Context, name string, wish api.Download, pr
 	if err := n.member.Check(); err != nil {
 		return err
 	}
-	if !(clientModels{n}).Valid(name) {
-		return &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("%q is no model's name", name), Hint: "write it like llama3.2:1b, USER/MODEL:TAG or HOST/USER/MODEL:TAG"}
+	if err := n.checkModelName(name); err != nil {
+		return err
 	}
 	req := models.Request{Name: name, Insecure: wish.Insecure, Replicas: wish.Replicas, Detach: !wish.Stream}
 	req.Here = wish.Replicas == nil && len(wish.Nodes) == 0 && len(wish.Labels) == 0 // as `ollama pull`
@@ -171,6 +171,14 @@ func (n *Node) pullModel(ctx context.Context, name string, wish api.Download, pr
 	}
 	n.wakeVoters(ctx)
 	return n.member.SpreadAfter(ctx, n.models.Pull(ctx, req, progress))
+}
+
+// checkModelName returns an error for an operator unless a model can be pulled by this name.
+func (n *Node) checkModelName(name string) error {
+	if !(clientModels{n}).Valid(name) {
+		return &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("%q is no model's name", name), Hint: "write it like llama3.2:1b, USER/MODEL:TAG or HOST/USER/MODEL:TAG"}
+	}
+	return nil
 }
 
 func nodeIDs(texts []string) []cluster.NodeID {

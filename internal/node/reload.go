@@ -44,3 +44,12 @@ func (n *Node) throughDoor(w http.ResponseWriter, r *http.Request) {
 	}
 	(*n.door.Load()).ServeHTTP(w, r)
 }
+
+// servePage serves the files of the page. Their headers name the machines, but not to a page that may be hostile.
+func (n *Node) servePage(w http.ResponseWriter, r *http.Request) {
+	machines := n.memberAPIs
+	if access.UnderForeignName(r) {
+		machines = func() []string { return nil }
+	}
+	page.Handler(machines).ServeHTTP(w, r)
+}

@@ -2,11 +2,14 @@
 import { h, morphKids, tell } from './parts.js';
 import { now, me, watch, self, signIn, signOut, back } from './feed.js';
 import { overview, fitNames } from './overview.js';
-import { machines, models, requests } from './views.js';
+import { machines } from './views.js';
 import { problems, troubles } from './problems.js';
 import { chat, chatChanged } from './chat.js';
 import { lazy } from './lazy.js';
 
+const models = lazy('Models', async () => (await import('./models.js')).models, 'models.css');
+const requests = lazy('Requests', async () => (await import('./requests.js')).requests, 'requests.css');
+setTimeout(() => { models.get(); requests.get(); }, 3000); // people need these views most when the page's own machine has failed
 const routes = [['', 'Overview', overview], ['nodes', 'Machines', machines], ['models', 'Models', models], ['requests', 'Requests', requests], ['faults', 'Problems', problems], ['chat', 'Chat', chat],
   ['access', 'Access', lazy('Access', async () => (await import('./access.js')).access, 'access.css')],
   ['settings', 'Settings', lazy('Settings', async () => (await import('./settings.js')).settings, 'access.css')]];
@@ -30,14 +33,14 @@ function draw() {
   const kids = [me.out ? door() : view(decodeURIComponent(rest))].flat(Infinity).filter(Boolean);
   main.className = 'v-' + name;
   if (other) main.replaceChildren(...kids); else morphKids(main, kids);
-  document.title = (rest && route === 'nodes' ? decodeURIComponent(rest) : title) + ' · OllamaMax';
+  document.title = (rest && ['nodes', 'models'].includes(route) ? decodeURIComponent(rest) : title) + ' · OllamaMax';
   fitNames();
 }
 
 // door returns the form to sign in with a key. Invitations have their own page.
 const door = () => h('form', { class: 'door', onsubmit: async event => {
   event.preventDefault();
-  try { await signIn(event.target.elements.key.value.trim()); back(); } catch (problem) { tell(problem.status < 403 ? 'No machine knows this key.' : problem.message); }
+  try { await signIn(event.target.elements.key.value.trim()); back(); } catch (problem) { tell(problem.status <= 403 ? 'No machine knows this key.' : problem.message); }
 } }, h('h1', {}, 'Sign in'),
   h('label', {}, 'Your key', h('input', { type: 'password', name: 'key', autocomplete: 'current-password', required: true, placeholder: 'omx_…' })),
   h('button', { class: 'main' }, 'Sign in'),

@@ -9,11 +9,11 @@ import { redraw } from './feed.js';
 const styles = href => new Promise((onload, onerror) => document.head.append(h('link', { rel: 'stylesheet', href, onload, onerror })));
 
 /**
- * Returns a view that shows only its title until its files are there.
+ * Returns a view that shows only its title until its files are there. Its method get begins to load them earlier.
  * @param {string} title
  * @param {() => Promise<View>} load
  * @param {string} css
- * @returns {View}
+ * @returns {View & {get: () => View}}
  */
 export function lazy(title, load, css) {
   /** @type {View | undefined} */
@@ -21,11 +21,12 @@ export function lazy(title, load, css) {
   const failed = () => [h('h1', {}, title),
     h('p', {}, 'The machine that served this page does not answer, so this part cannot be loaded. Reload the page, or open it at another machine.')];
   const waiting = () => h('h1', {}, title);
-  return rest => {
+  const get = () => {
     if (!view) {
       view = waiting;
       Promise.all([load(), styles(css)]).then(([loaded]) => { view = loaded; }, () => { view = failed; }).then(redraw);
     }
-    return view(rest);
+    return view;
   };
+  return Object.assign((/** @type {string} */ rest) => get()(rest), { get });
 }

@@ -112,6 +112,12 @@ function speedNow() {
     chart({ points, label: 'Tokens a second over the last 15 minutes', axis: [[0, '15 min ago'], [33.3, '10'], [66.7, '5'], [100, 'now']] }));
 }
 
+// single warns of the models that only one machine has.
+function single() {
+  const count = now.models.filter(m => m.only_copy).length;
+  return count > 0 && h('p', { class: 'advice' }, sign('look'), count === 1 ? ' One model has only one copy. ' : ` ${count} models have only one copy. `, h('a', { href: '#/models' }, 'See Models'), '.');
+}
+
 export function overview() {
   const all = nodes(), mine = self(), gone = all.filter(n => dead(n) && !n.asleep && !n.leaving && !n.portable), parts = [], link = n => h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, n.name);
   if (now.lost) parts.push(h('p', { class: 'banner', role: 'alert' }, sign('look'), h('span', {}, h('b', {}, 'No machine answers this page.'), ' What you see is from ', when(now.at), '. It tries again every second.')));
@@ -128,7 +134,7 @@ export function overview() {
   else if (troubles().length) parts.push(verdict(kind(troubles()[0]), troubles()[0].what + '.', troubles().length > 1 && h('a', { href: '#/faults' }, `And ${troubles().length - 1} more.`)), steps(troubles()[0]));
   else if (!now.nodes.quorum && !all.some(n => n.asleep && !n.no_wake && n.role === 'voter')) parts.push(verdict('look', 'Changes wait until more machines are back.', 'Questions are answered.'));
   else if (!now.models.some(m => holders(m).length)) parts.push(verdict('fine', `${mine.name} is ready.`, 'It has no models yet.'), h('p', { class: 'advice' }, h('a', { href: '#/models' }, 'Get one'), ' to begin with. Others can follow any time.'));
-  else parts.push(verdict('fine', 'Everything is fine.', `${all.length === 1 ? 'One machine' : all.length + ' machines'}, ${now.models.length === 1 ? 'one model' : now.models.length + ' models'}, nothing waits for you.`));
+  else parts.push(verdict('fine', 'Everything is fine.', `${all.length === 1 ? 'One machine' : all.length + ' machines'}, ${now.models.length === 1 ? 'one model' : now.models.length + ' models'}${single() ? '.' : ', nothing waits for you.'}`), single());
   return [...parts, looking(), shelf(), h('div', { class: 'two' }, nowList(), speedNow())];
 }
 

@@ -109,6 +109,7 @@ let quiet;
 export function tell(text) { const el = document.getElementById('say'); el.textContent = text; el.classList.add('on'); clearTimeout(quiet); quiet = setTimeout(() => el.classList.remove('on'), 5000); }
 
 // ask opens a dialog before a change that affects other people. It says what will happen, and which command does the same.
+/** @param {{title: string, text?: unknown, yes: string, same?: string, run: () => unknown, danger?: boolean}} question */
 export function ask({ title, text = [], yes, same, run, danger }) {
   const box = document.getElementById('ask');
   const go = async () => { box.close(); try { const said = await run(); if (said) tell(said); } catch (problem) { tell(problem.message); } };

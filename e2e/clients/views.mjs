@@ -1,0 +1,190 @@
+// Uses Models and Requests in a real browser, behind a proxy that serves the page under another name and a path.
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { chromium } from 'playwright-core'
+
+const { BROWSER: executablePath, PROXY: proxy, STUDIO: studio, CLOSET: closet, OLLAMA: ollama, MARKUP: markup } = process.env
+const keys = JSON.parse(process.env.KEYS), shots = process.env.OLLAMAMAX_SHOTS
+const site = 'http://ai.example:' + proxy.split(':')[1], odd = markup + 'x'.repeat(100) // odd is a model of an added engine
+const axe = readFileSync('node_modules/axe-core/axe.min.js', 'utf8')
+const args = ['--no-sandbox', '--no-proxy-server', '--host-resolver-rules=MAP ai.example 127.0.0.1']
+const browser = await chromium.launch({ executablePath, args })
+const page = await browser.newPage({ viewport: { width: 1440, height: 900 } }), problems = []
+let root = '' // of the page that is open
+
+page.setDefaultTimeout(120000)
+page.on('pageerror', (error) => problems.push(error.stack))
+page.on('dialog', (dialog) => { problems.push('a dialog'); dialog.dismiss() })
+const inside = (url) => url.replace(/^ws/, 'http').startsWith(root) || problems.push('outside of the path: ' + url)
+page.on('request', (request) => inside(request.url()))
+page.on('websocket', (socket) => inside(socket.url()))
+
+const button = (name, within = page) => within.getByRole('button', { name, exact: typeof name === 'string' })
+const link = (name) => page.getByRole('link', { name, exact: true }).click()
+const text = (what, within = page) => within.getByText(what).first().waitFor()
+const row = (hasText, within = 'main') => page.locator(within).locator('tr', { hasText })
+const generate = (at, model, more) =>
+  fetch(at + '/api/generate', { method: 'POST', body: JSON.stringify({ model, prompt: 'Hello', keep_alive: '1h' }), ...more })
+const inOllama = async () => (await (await fetch(ollama + '/api/ps')).json()).models.map((m) => m.name)
+
+async function signIn(key) {
+  await page.getByLabel('Your key').fill(key)
+  await button('Sign in').click()
+}
+
+async function signOut() {
+  await button('Sign out').click()
+  await page.getByLabel('Your key').waitFor()
+}
+
+/** Checks what the page shows now: wide in light colours, and on a phone in dark ones. */
+async function check(name) {
+  for (const [colorScheme, width] of [['dark', 390], ['light', 1440]]) {
+    await page.emulateMedia({ colorScheme })
+    await page.setViewportSize({ width, height: 900 })
+    if (shots) await page.screenshot({ path: `${shots}/${name}-${width}.png`, fullPage: true })
+    if (!await page.evaluate('!!window.axe')) await page.evaluate(axe)
+    const found = await page.evaluate(async () => {
+      const { violations } = await window.axe.run(document, { runOnly: ['wcag2a', 'wcag2aa', 'wcag21aa', 'wcag22aa', 'best-practice'] })
+      const wide = [document.scrollingElement, ...document.querySelectorAll('.scroll')].some((e) => e.scrollWidth > e.clientWidth)
+      return { violations: violations.map((v) => `${v.id}: ${v.nodes[0].html}`), wide, images: document.querySelectorAll('main img').length }
+    })
+    assert.deepEqual(found, { violations: [], wide: false, images: 0 }, `${name} at ${width}`)
+  }
+}
+
+/** The page asks for a key, whatever the proxy does with the Host header. The session outlasts a reload, but not signing out. */
+async function proxies() {
+  for (const path of ['/no/port/', '/no/host/', '/ai/']) {
+    await page.goto('about:blank')
+    await page.goto(root = site + path)
+    await signIn('guessed')
+    await text('No machine knows this key.')
+    await signIn(keys.operator)
+    await text('seen from studio')
+    await page.goto(root + 'ui')
+    await signOut()
+  }
+  const told = await page.evaluate(() => Promise.all(['../api/tags', '../api/v1/nodes', '../healthz', './'].map(async (path) => {
+    const answer = await fetch(path)
+    return `${answer.status} ${/\d/.test(answer.headers.get('Content-Security-Policy') || '')}`
+  })))
+  assert.deepEqual(told, ['403 false', '403 false', '403 false', '200 false'], 'without a key: the status, and whether headers name a machine')
+}
+
+/** A viewer is warned, and can change nothing. A key for one model sees no other. */
+async function roles() {
+  for (const model of ['sentence', markup]) await (await generate(closet, model, { headers: { 'User-Agent': markup } })).text()
+  await signIn(keys.viewer)
+  await text('2 models have only one copy.')
+  await link('See Models')
+  await text('They cannot answer while their machine is off.')
+  assert.equal(await page.locator('main button').count(), 0, 'buttons of a viewer in Models')
+  await link('sentence')
+  await text('Family')
+  assert.equal(await page.locator('main button').count(), 0, "buttons of a viewer on a model's page")
+  await signOut()
+
+  await signIn(keys.restricted)
+  await text('Only studio has embed.')
+  assert.doesNotMatch(await page.locator('main').innerText(), /sentence|<img|Copy it/)
+  await link('Requests')
+  await text('None since the machines started.')
+  await signOut()
+}
+
+async function requests() {
+  await signIn(keys.operator)
+  const done = row('sentence', '.finished'), failed = row('Failed', '.finished')
+  await text('only machine with the model', done)
+  await button('Why studio?', done).click()
+  await text(/studio: .*only machine with the model/, page.locator('.why'))
+  await text(/Sent to\s*closet/, page.locator('.why'))
+  await button('Why?', failed).click()
+  await text('The request was not valid. (status 400)')
+
+  const long = generate(studio, odd, { headers: { 'User-Agent': markup, 'X-Request-Id': markup } }).then((answer) => answer.text())
+  await button('Why studio?', row('tok/s')).click()
+  await text('writing', page.locator('main > .scroll .why'))
+  await check('requests')
+  await button('Stop').click()
+  await button('Stop it').click()
+  await text('Stopped.')
+  await long
+  await row('studio/other', '.finished').first().waitFor()
+
+  for (let i = 0; i < 20; i++) await (await generate(studio, 'missing')).text()
+  await button('Show earlier ones').click()
+  await done.first().waitFor()
+}
+
+async function fit() {
+  const ask = async (name) => { await page.getByLabel('Get a model').fill(name); await button('Where does it fit?').click() }
+  await link('Models')
+  await ask('ann/small')
+  await text('ann/small fits on 2 of 2 machines.')
+  await ask('absent')
+  await text('the registry has no model absent')
+  await ask(markup)
+  await text("is no model's name")
+  await ask('giant')
+  await text('giant fits on no machine.')
+  await text('needs 9000.0 GB of memory', row('closet', '.fit'))
+  await check('models')
+
+  // No machine here has a graphics card or such a name.
+  const nodes = [{ node: odd, why: '', on_card: 100 }, { node: 'b', why: '', on_card: 40 }, { node: 'c', why: odd, on_card: null }]
+  await page.route('**/fit', (route) => route.fulfill({ json: { model: odd, size: 2e10, memory: 2e10, nodes } }), { times: 1 })
+  await ask('invented')
+  await text('40 % on the graphics card')
+  await check('fit')
+}
+
+async function loadAndUnload() {
+  await link('embed')
+  await button('Load').click()
+  await text('Ready', row('studio'))
+  assert((await inOllama()).includes('embed:latest'), 'Ollama has loaded it')
+  await link('All models')
+  await link('sentence')
+  await page.getByText('System prompt').click()
+  await page.getByText('Licence').click()
+  await text(markup + 'xxx', page.locator('pre'))
+  await text(/Family\s*llama/)
+  await check('model')
+  await button('Unload…').click() // the first request has loaded it
+  await button('Unload it').click()
+  await text('On disk', row('studio'))
+  assert(!(await inOllama()).includes('sentence:latest'), 'Ollama has unloaded it')
+  await button('Load').click()
+  await text('Ready', row('studio'))
+  assert((await inOllama()).includes('sentence:latest'), 'Ollama has loaded it')
+}
+
+async function copy() {
+  await link('All models')
+  const here = async () => (await (await fetch(closet + '/api/v1/nodes/closet')).json()).models?.map((m) => m.name).sort() || []
+  assert.deepEqual(await here(), [], 'nothing is copied by itself')
+  await button('Copy them').click()
+  for (const name of ['sentence', 'embed']) await text('2 of 2', row(name, '.matrix'))
+  assert.deepEqual(await here(), ['embed:latest', 'sentence:latest'])
+  assert.equal(await page.locator('.only').count(), 0, 'the warning is gone')
+}
+
+async function chat() {
+  await link('Chat')
+  await page.getByLabel('Model').selectOption('sentence')
+  await page.getByLabel('Your question').fill('Hello')
+  await page.keyboard.press('Enter')
+  await text('first word after')
+}
+
+try {
+  for (const step of [proxies, roles, requests, fit, loadAndUnload, copy, chat]) await step()
+  assert.deepEqual(problems, [])
+} catch (problem) {
+  console.log(problems, await page.locator('body').innerText())
+  throw problem
+} finally {
+  await browser.close()
+}

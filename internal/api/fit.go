@@ -1,0 +1,21 @@
+package api
+
+// Fit is the response of GET /api/v1/models/{model}/fit. It says which nodes could hold a model.
+type Fit struct {
+	Model string `json:"model"` // canonical, with the tag
+	Size  int64  `json:"size"`  // bytes of its files
+	// Memory is the bytes that the loaded model needs at least. Before a download, it is the Size: a long context needs more.
+	Memory int64     `json:"memory"`
+	Nodes  []NodeFit `json:"nodes"`
+	// Split says that no node can hold the model, and that several would run it together.
+	Split bool `json:"split"`
+}
+
+// NodeFit says whether a node could hold a model, and where it would compute.
+type NodeFit struct {
+	Node  string `json:"node"` // name
+	Holds bool   `json:"holds"`
+	Why   string `json:"why"` // why it cannot hold the model; "" if it can
+	// OnCard is the percentage of the model that fits into the memory of the node's accelerators; null if that is unknown.
+	OnCard *int `json:"on_card"`
+}

@@ -1,0 +1,41 @@
+package control
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+)
+
+// Room knows where there is room for models.
+type Room interface {
+	// Fit says which nodes could hold a model. If no node has the model, it asks the registry for its size.
+	Fit(ctx context.Context, model string) (api.Fit, error)
+	// OnlyCopies returns the canonical names of the models with api.Model.OnlyCopy.
+	OnlyCopies() []string
+}
+
+func (c *Control) fit(r *http.Request) (int, any, error) {
+	name, err := modelToPull(r)
+	if err != nil {
+		return 0, nil, err
+	}
+	fit, err := c.deps.Room.Fit(r.Context(), name)
+	return http.StatusOK, fit, err
+}
+
+// listModels returns the cluster's models, and marks those that should get a second copy.
+func listModels(deps Deps) []api.Model {
+	list := models(deps.View(), deps.State())
+	if deps.Room == nil {
+		return list
+	}
+	only := map[string]bool{}
+	for _, name := range deps.Room.OnlyCopies() {
+		only[name] = true
+	}
+	for i, m := range list {
+		list[i].OnlyCopy = only[m.Name] && len(m.Replicas) == 1 // the View may have changed in between
+	}
+	return list
+}

@@ -1,0 +1,37 @@
+package models
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
+	"github.com/ollamamax/ollamamax/internal/models/upstream"
+)
+
+// Preview returns a model's digest and what is known of its size, and downloads none of its files. It asks the registry only if no
+// Ollama of the cluster has the name. The error is cluster.ErrUnknownModel if the registry does not know the name either.
+func (m *Models) Preview(ctx context.Context, text string) (cluster.Model, error) {
+	key := cluster.CanonicalModel(text)
+	if held, _ := m.deps.View().Chosen(key, "/api/tags"); held.Digest != "" {
+		held, _ = portable(m.deps.View(), held)
+		return held, nil
+	}
+	name, err := manifest.ParseName(text)
+	if err != nil {
+		return cluster.Model{}, err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, nodeWaits, fmt.Errorf("no manifest within %v", nodeWaits))
+	defer cancel()
+	p := &pull{m: m, req: Request{Name: text}, name: name, key: key}
+	model, err := p.resolve(ctx)
+	if errors.Is(err, upstream.ErrNoModel) {
+		return cluster.Model{}, cluster.Explained(cluster.ErrUnknownModel, "the registry has no model "+text)
+	}
+	if err != nil {
+		return cluster.Model{}, fmt.Errorf("ask the registry for %s: %w", text, err)
+	}
+	footprint := m.footprintForPull(ctx, name, model.Manifest)
+	return cluster.Model{Name: text, Digest: model.Model, Size: model.Size(), Runner: p.runnerOf(model), Footprint: footprint}, nil
+}

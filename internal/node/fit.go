@@ -1,0 +1,50 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plan/placement"
+)
+
+// modelRoom tells operators where there is room for models, by the rules with which the leader places them.
+type modelRoom struct{ n *Node }
+
+// Fit says which machines could hold a model.
+func (r modelRoom) Fit(ctx context.Context, name string) (api.Fit, error) {
+	if err := r.n.checkModelName(name); err != nil {
+		return api.Fit{}, err
+	}
+	m, err := r.n.models.Preview(ctx, name)
+	if errors.Is(err, cluster.ErrUnknownModel) {
+		return api.Fit{}, &api.Error{Code: api.CodeNotFound, Message: err.Error(), Hint: "check its name and its tag"}
+	}
+	if err != nil {
+		return api.Fit{}, err
+	}
+	cfg, in := r.n.placementConfig(), placement.Input{View: r.n.View(), Runner: m.Runner}
+	wanted := cluster.Wanted{Name: name, Digest: m.Digest}
+	memory, verdicts := placement.Fit(cfg, in, wanted, m.Size, m.Footprint)
+	fit := api.Fit{Model: cluster.CanonicalModel(name), Size: m.Size, Memory: memory, Nodes: []api.NodeFit{}}
+	for _, v := range verdicts {
+		one := api.NodeFit{Node: v.Node.Name, Holds: v.Holds, Why: v.Why}
+		if share, known := v.Node.FastShare(memory); known {
+			one.OnCard = new(int(100 * share))
+		}
+		fit.Nodes = append(fit.Nodes, one)
+	}
+	if !slices.ContainsFunc(verdicts, func(v placement.Verdict) bool { return v.Why == "" }) {
+		_, impossible := placement.Lead(cfg, in, wanted, m.Size, m.Footprint)
+		fit.Split = impossible == nil
+	}
+	return fit, nil
+}
+
+// OnlyCopies returns the models that should get a second copy. A name that Ollama cannot pull cannot be copied.
+func (r modelRoom) OnlyCopies() []string {
+	names := placement.OnlyCopies(r.n.placementConfig(), placement.Input{View: r.n.View(), State: r.n.member.State()})
+	return slices.DeleteFunc(names, func(name string) bool { return !(clientModels{r.n}).Valid(name) })
+}

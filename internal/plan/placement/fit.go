@@ -1,0 +1,46 @@
+package placement
+
+import (
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// Verdict says whether a node could hold a model.
+type Verdict struct {
+	Node  *cluster.Node
+	Holds bool   // it has the model already
+	Why   string // why it cannot hold the model; "" if it can
+}
+
+// Fit returns the memory that a model needs, and a verdict for each node of the View. The arguments are as for Choose.
+func Fit(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cluster.Footprint) (memory int64, verdicts []Verdict) {
+	p := plannerFor(cfg, in, wanted.Digest, size, footprint)
+	for _, c := range p.candidates(cluster.CanonicalModel(wanted.Name), wanted) {
+		verdicts = append(verdicts, Verdict{Node: c.node, Holds: c.holding == holdsModel, Why: c.refusal})
+	}
+	return p.memoryNeeded(wanted.Digest), verdicts
+}
+
+// OnlyCopies returns the canonical names of the models that one machine alone has, although another one could take a copy now. It leaves
+// out the models that the cluster manages: somebody has chosen their number of copies. It needs View and State in the Input.
+func OnlyCopies(cfg Config, in Input) (names []string) {
+	p := newPlanner(cfg, in)
+	couldTake := func(c *candidate) bool { return c.refusal == "" && c.holding != holdsModel }
+	for _, n := range in.View.Nodes {
+		if !isReady(n) || !isOllama(n) {
+			continue
+		}
+		for _, m := range n.Models {
+			key := cluster.CanonicalModel(m.Name)
+			_, managed := in.State.WantedModel(key)
+			if managed || m.Damaged || cluster.CloudModel(key) || len(in.View.Holders(key)) > 1 {
+				continue
+			}
+			if slices.ContainsFunc(p.candidates(key, cluster.Wanted{Name: m.Name, Digest: m.Digest}), couldTake) {
+				names = append(names, key)
+			}
+		}
+	}
+	return names
+}
