@@ -29,13 +29,17 @@ var notTyped = []string{"yaml", "toml", "json", "nginx", "mermaid", "text"}
 
 // typedLines finds the commands in the code blocks of a page. What follows a prompted line in its block is output.
 func typedLines(page string) (all []typedLine) {
-	var fenced, isFile, inOutput bool
+	var fenced, isFile, inOutput, continued bool
 	for i, line := range strings.Split(page, "\n") {
 		text := strings.TrimSpace(line)
 		if language, is := strings.CutPrefix(text, "```"); is {
 			fenced, inOutput = !fenced, false
 			isFile = fenced && slices.Contains(notTyped, language)
 			continue
+		}
+		follows := continued
+		if continued = strings.HasSuffix(text, ` \`); follows {
+			continue // only the first line of a command counts
 		}
 		indented := strings.HasPrefix(line, "    ") || strings.HasPrefix(line, "\t")
 		prompted := fenced && promptOfAMachine.MatchString(line)
@@ -51,8 +55,8 @@ func typedLines(page string) (all []typedLine) {
 }
 
 func TestTypedLinesAreFoundInEachKindOfBlock(t *testing.T) {
-	page := "text\n\n    make x\n\n```\na$ ./ollamamax y  # why\noutput\n```\n```yaml\nk: v\n```\n```sh\n# comment\nz\n```\n"
-	want := []typedLine{{3, "make x", false}, {6, "ollamamax y", true}, {14, "z", false}}
+	page := "text\n\n    make x\n\n```\na$ ./ollamamax y  # why\noutput\n```\n```yaml\nk: v\n```\n```sh\n# comment\nz \\\nz2\n```\n"
+	want := []typedLine{{3, "make x", false}, {6, "ollamamax y", true}, {14, `z \`, false}}
 	if diff := cmp.Diff(want, typedLines(page)); diff != "" {
 		t.Error(diff)
 	}
@@ -88,7 +92,7 @@ func followedPages(t *testing.T) map[string]bool {
 
 // excusedLines returns the beginnings of the lines that docs/tested.md lists with a reason.
 func excusedLines(tested string) (beginnings []string) {
-	_, section, _ := strings.Cut(tested, "\n## Lines that no test types\n")
+	_, section, _ := strings.Cut(tested, "\n## Lines that `make test` does not type\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	for _, row := range regexp.MustCompile(`(?m)^\| ([^|]+) \| [^|]+ \|`).FindAllStringSubmatch(section, -1) {
 		for _, m := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(row[1], -1) {
