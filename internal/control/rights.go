@@ -14,8 +14,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// ownDays is how many days of usage /api/v1/me shows.
-const ownDays = 14
+const (
+	ownDays     = 14 // of usage in /api/v1/me
+	maxPatterns = 99 // in a change; a key has room for one more, which the bar from reserves takes
+)
 
 // registerRights adds the routes that show and change what a key allows.
 func (c *Control) registerRights(routes *catalog) {
@@ -70,6 +72,8 @@ func readChange(r *http.Request) (*cluster.ChangeRights, error) {
 	switch {
 	case wish == api.Rights{}:
 		return nil, badRequest("the request changes nothing", "give role, limits, models, priority or no_reserve")
+	case wish.Models != nil && len(*wish.Models) > maxPatterns:
+		return nil, badRequest(fmt.Sprintf("there are more than %d patterns of models", maxPatterns), "give fewer, such as llama*")
 	case who.NoReserve && wish.NoReserve != nil && !*wish.NoReserve:
 		return nil, &api.Error{
 			Code: api.CodeForbidden, Message: "a key that is barred from reserves cannot allow them", Hint: "ask another administrator",

@@ -142,6 +142,9 @@ func TestRealRequestsAndAnswersFitTheOpenAPISchemas(t *testing.T) {
 	key = try(201, "POST /api/v1/keys", "", `{"user":"alice","role":"administrator","limits":["600/m"],"expires":"1d"}`).Get("key").Str
 	try(204, "DELETE /api/v1/keys/{id}", try(201, "POST /api/v1/keys", "", `{"user":"bob"}`).Get("id").Str, "")
 	try(204, "DELETE /api/v1/tokens/{id}", try(201, "POST /api/v1/tokens", "", `{}`).Get("id").Str, "")
+	try(200, "PATCH /api/v1/users/{user}", "alice", `{"limits":[],"priority":"high"}`)
+	try(404, "PATCH /api/v1/keys/{id}", "none", `{"role":"user","models":["a"],"no_reserve":true}`)
+	try(201, "POST /api/v1/invitations", "", `{"user":"cy","address":"https://example.org/ai"}`)
 	try(400, "POST /api/v1/tokens", "", `{"uses":"two"}`)
 	try(400, "POST /api/v1/keys", "", `{}`)
 	try(200, "POST /api/v1/invitations/accept", "", `{"invitation":"used","key":"`+key+`"}`)

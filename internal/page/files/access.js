@@ -31,7 +31,7 @@ const top = (text, ...actions) => h('div', { class: 'head' },
  */
 export function access(rest) {
   if (!me.token) return [top('You are not signed in. On this machine, `ollamamax ui` opens this page for its owner.'), programs()];
-  const own = me.user ? loaded('/api/v1/me') : undefined;
+  const own = me.user ? loaded('/api/v1/me', may('administrator') ? 30000 : 5000) : undefined;
   if (own && !own.value) return [top(''), gaps(own)];
   /** @type {Key | undefined} */
   const key = own?.value.key;
@@ -117,6 +117,6 @@ function keysTable(all, used) {
       h('td', { class: 'num today' }, today(use, dailyTokens(k))),
       h('td', { class: 'acts' }, !expired(k) && button('Change', () => changeKey(k), about), button('Revoke…', () => revokeKey(k, all), about)));
   };
-  const columns = [['Of'], ['Role'], ['Last used', 'opt'], ['Tokens today', 'num'], ['Actions', 'mute']];
+  const columns = [['Of'], ['Role'], ['Last prompt', 'opt'], ['Tokens today', 'num'], ['Actions', 'mute']];
   return [table('cards keys', columns, found.slice(0, rows).map(row)), more(found)];
 }

@@ -36,9 +36,10 @@ async function restore(file) {
   if (items.length === 0) return tell('The cluster has everything that is in this backup.');
   const line = (/** @type {Item} */ item) => h('li', {},
     h('b', {}, item.name), item.action === 'add' ? ' comes back' : ' does not come back', h('small', {}, item.note));
+  const adds = items.some(item => item.action === 'add');
   fillIn({
-    title: 'Restore this backup?', yes: 'Restore it', same: 'ollamamax restore FILE',
-    text: ['A restore only adds. People come back without keys, and get these rights with their next one.'],
+    title: adds ? 'Restore this backup?' : 'Nothing would come back', yes: adds && 'Restore it', same: 'ollamamax restore FILE',
+    text: [adds && 'A restore only adds. People come back without keys, and get these rights with their next one.'],
     fields: [h('ul', { class: 'plan' }, items.slice(0, shown).map(line)), items.length > shown && h('p', {}, `And ${items.length - shown} more.`)],
     run: async () => { await call('POST', '/api/v1/restore?plan=' + encodeURIComponent(plan.plan), backup); return 'The backup is restored.'; },
   });

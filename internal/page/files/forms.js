@@ -33,7 +33,7 @@ export const button = (label, onclick, about) => h('button', { type: 'button', o
  * @param {string} form.title
  * @param {(string | false)[]} [form.text]
  * @param {unknown[]} form.fields
- * @param {string} form.yes
+ * @param {string | false} form.yes false if there is nothing to do
  * @param {string} form.same the command that does the same
  * @param {(values: Values) => Promise<string | void>} form.run returns what to tell the person
  */
@@ -57,7 +57,7 @@ export function fillIn({ title, text = [], fields, yes, same, run }) {
   };
   const form = h('form', { class: 'fields', onsubmit }, fields, problem,
     h('p', { class: 'same' }, 'In a terminal: ', h('code', {}, same)),
-    h('div', { class: 'row end' }, button('Cancel', () => box.close()), submit));
+    h('div', { class: 'row end' }, button(yes ? 'Cancel' : 'Close', () => box.close()), yes && submit));
   form.addEventListener('invalid', (/** @type {any} */ event) => event.target.closest('details')?.setAttribute('open', ''), true);
   box.replaceChildren(h('h2', { id: 'ask-title' }, title), ...text.filter(Boolean).map(t => h('p', {}, t)), form);
   box.addEventListener('close', function forget() { // the form may have an engine's key in it

@@ -10,7 +10,7 @@ import { choice, count, field, tick } from './forms.js';
 
 /** @type {Record<string, string>} */
 export const roles = {
-  viewer: 'Looks on', user: 'Uses the models', operator: 'Looks after the models', administrator: 'Looks after everything',
+  viewer: 'Only looks', user: 'Uses the models', operator: 'Looks after the models', administrator: 'Looks after everything',
 };
 
 // Each kind of limit: its field, the end of its text in the API, and its words.
@@ -31,10 +31,13 @@ export function short(n) {
   return (n / unit).toLocaleString('en', { maximumFractionDigits: n / unit < 10 ? 1 : 0 }) + sign;
 }
 
+/** @type {(n: number | undefined, words: string) => string | false} */
+const counted = (n, words) => !!n && `${n.toLocaleString('en')} ${n === 1 ? words.replace('s ', ' ') : words}`;
+
 /** Everything that narrows a role, or ''. @type {(r: Rights) => string} */
 export const restrictions = r => [
   r.models.length > 0 && 'only ' + r.models.join(', '),
-  ...kinds.map(([, end, words]) => limit(r, end) && `${limit(r, end)?.toLocaleString('en')} ${words}`),
+  ...kinds.map(([, end, words]) => counted(limit(r, end), words)),
   r.priority && r.priority + ' priority',
   r.no_reserve && 'no reserve',
 ].filter(Boolean).join('; ');

@@ -33,9 +33,9 @@ export function settings(name) {
   const manages = may('administrator'), here = machine === self();
   if (!machine) return [head('Settings', `No machine is called ${name}.`), chooser(machines)];
   const entry = manages && loaded(here ? '/api/v1/config' : `/api/v1/nodes/${machine.id}/config`);
-  const text = manages ? `They are in a file on each machine. These are those of ${machine.name}.` : 'Only an administrator sees the settings of the machines.';
+  const text = entry ? whereFrom(machine.name, entry.value) : 'Only an administrator sees the settings of the machines.';
   return [
-    head('Settings', text),
+    head('Settings', code(text)),
     machines.length > 1 && chooser(machines, machine),
     entry && notices(machine, entry.value),
     colours(),
@@ -69,6 +69,19 @@ const flat = (tree, before = '') => Object.entries(tree).flatMap(([name, value])
 // These settings are maps of names that a person has chosen, and no sections.
 const maps = ['node.labels', 'engine.env', 'schedule.weights', 'schedule.aliases', 'telemetry.traces.headers'];
 
+/** Words for FILE:LINE:COLUMN or a flag. @type {(source: string) => string} */
+function origin(source) {
+  const line = source.match(/:(\d+):\d+$/)?.[1];
+  return line ? `line ${line} of the file` : 'set by ' + source;
+}
+
+/** @type {(name: string, s?: Settings) => string} */
+function whereFrom(name, s) {
+  if (!s) return `Each machine has its own. These are those of ${name}.`;
+  const file = s.file ? `are in \`${s.file}\`, and it reads changes there within seconds` : 'are in no file yet: start it with `--config FILE`';
+  return `Each machine has its own. Those of ${name} ${file}.`;
+}
+
 /** @type {(s: Settings) => unknown[]} */
 function inEffect(s) {
   const values = new Map(flat(s.config)), sources = s.sources || {};
@@ -76,18 +89,16 @@ function inEffect(s) {
   const row = (path, label, say) => h('div', { 'data-key': path },
     h('dt', {}, label, h('code', {}, path)),
     h('dd', {}, h(sources[path] ? 'b' : 'span', {}, inWords(values.get(path), say)), s.waiting?.includes(path) && ', after a restart',
-      sources[path] && h('small', {}, 'set by ' + sources[path])));
+      sources[path] && h('small', {}, origin(sources[path]))));
   const named = new Set(['engines', ...groups.flatMap(([, list]) => list.map(([path]) => path))]);
   const others = [...values.keys()].filter(path => !named.has(path)), changed = others.filter(path => sources[path]);
   const section = (/** @type {string} */ title, /** @type {unknown} */ content) =>
     h('section', { class: 'set', 'data-key': title }, h('h2', {}, title), content);
-  const file = s.file ? `They are in \`${s.file}\`. The machine reads changes within seconds.`
-    : 'This machine was started without a file. Give it one with `--config FILE`.';
   return [
     groups.map(([title, list]) => section(title, h('dl', {}, list.filter(([path]) => values.has(path)).map(one => row(...one))))),
     section('The rest', h('div', {}, changed.length > 0 && h('dl', {}, changed.map(path => row(path))),
       h('details', { 'data-key': 'defaults' }, h('summary', {}, `${others.length - changed.length} more have their defaults`),
-        h('dl', {}, others.filter(path => !sources[path]).map(path => row(path)))))),
-    section('To change them', h('p', {}, code(file + ' `ollamamax config example` explains each setting.'))),
+        h('dl', {}, others.filter(path => !sources[path]).map(path => row(path)))),
+      h('p', { class: 'dim' }, code('`ollamamax config example` explains each setting.')))),
   ];
 }
