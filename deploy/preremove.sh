@@ -8,5 +8,5 @@ if grep -qs '^ExecStart=/usr/bin/ollamamax ' $unit; then
 	rule=/etc/polkit-1/rules.d/60-ollamamax.rules
 	if grep -qs '^// Made by "ollamamax install"' $rule; then rm -f $rule; fi
 	systemctl daemon-reload || true
-	echo 'This machine is still a member of its cluster; its data is in /var/lib/ollamamax. To remove it, type "ollamamax remove" with its name on another machine.'
+	echo 'This machine is still a member of its cluster; its data is in /var/lib/ollamamax. To remove it, type "ollamamax remove MACHINE" on another machine, with the name of this one.'
 fi

@@ -132,7 +132,7 @@ func TestWithoutAQuorumPromptsAreAnsweredAndWritesSayWhy(t *testing.T) {
 	var asking sync.WaitGroup
 	asking.Go(func() {
 		text, code := run(t, "remove", "b", "--api", c[0].url)
-		if code != 1 || !strings.Contains(text, "this needs 2 of a, b, c to be up; start another: see `ollamamax status`") {
+		if code != 1 || !strings.Contains(text, "this needs 2 of a, b, c to be up; start another: see `ollamamax status --api http") {
 			t.Errorf("a write without a quorum: %d %s", code, text)
 		}
 	})

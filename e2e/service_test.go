@@ -256,8 +256,8 @@ func TestThePackageInstallsUpgradesAndGoesAsDebiansDo(t *testing.T) {
 	c.root("pkill -u alice -x ollamamax")
 	<-serve.exited
 
-	t.Log(c.root("umask 077; ollamamax install --engine-url localhost:11434"))
-	if text := c.alice("ollamamax config show"); !strings.Contains(text, "url: http://localhost:11434 # /etc/ollamamax/config.yaml") {
+	t.Log(c.root("umask 077; ollamamax install --engine-url 127.0.0.1:11434"))
+	if text := c.alice("ollamamax config show"); !strings.Contains(text, "url: http://127.0.0.1:11434 # /etc/ollamamax/config.yaml") {
 		t.Errorf("the service does not use the engine that install has named:\n%s", text)
 	}
 	if now := id(); now != was {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -63,12 +64,11 @@ func serviceSettings(s service.Service, wanted map[string]string) ([]byte, confi
 		if err == nil && flagSettings(cfg)[path] == wanted[path] {
 			continue
 		}
-		wasGood := err == nil
 		text = setSetting(input.Text(text), path, wanted[path])
-		cfg, err = config.Parse(s.Config, text)
-		if wasGood && err != nil || err == nil && flagSettings(cfg)[path] != wanted[path] {
-			return nil, cfg, fmt.Errorf("%s sets %s in a way that this command cannot change: change it there yourself, then type `%s`",
-				s.Config, path, s.Restart)
+		before := err // the new line may mend a mistake of the file
+		if cfg, err = config.Parse(s.Config, text); err != nil || flagSettings(cfg)[path] != wanted[path] {
+			const cannot = "%s sets %s in a way that this command cannot change: change it there yourself, then type `%s`"
+			return nil, cfg, cmp.Or(before, fmt.Errorf(cannot, s.Config, path, s.Restart))
 		}
 	}
 	if err == nil {

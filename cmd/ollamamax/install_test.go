@@ -22,6 +22,7 @@ func TestInstallWithAnotherAddressChangesOnlyThatSetting(t *testing.T) {
 		"with a comment":  {"# mine\napi:\n  # where\n  listen: 127.0.0.1:1 # here\n  max_connections: 9\n", "max_connections: 9", ""},
 		"in another form": {"api: {listen: '127.0.0.1:1'}\n", "", "cannot change"},
 		"without one":     {"node: {name: x}", "node: {name: x}\napi:\n", ""},
+		"with both":       {"api: {lissten: y}\n", "", "lissten"},
 		"with a mistake":  {"api:\n  listen: x\n  lissten: y\n", "", "lissten"},
 	} {
 		t.Run(name, func(t *testing.T) {
