@@ -192,6 +192,38 @@ func refuseTheSecondRequest(t *testing.T, after time.Duration, remote bool) {
 	}
 }
 
+// The engine a writes three answers in a second, b one in three seconds. Together they need 36 s for these requests.
+func TestAFullEngineThatAsksForAPauseGetsWhatWouldWaitForOthers(t *testing.T) {
+	for _, pause := range []string{"1", "5", "20"} {
+		synctest.Test(t, func(t *testing.T) {
+			refusal := func() *http.Response { return respond(429, "Too many requests", "Retry-After", pause) }
+			e, nodes, began := &strict{slots: make(chan struct{}, 3), refusal: refusal}, testNodes("a", "b"), time.Now()
+			nodes[0].Slots.Total, nodes[1].Slots.Total = 8, 1
+			h := scheduledGateway(t, nodes, func(node string, r *http.Request) (*http.Response, error) {
+				if node == "a" {
+					return e.serve(node, r)
+				}
+				time.Sleep(3 * time.Second)
+				return respond(200, "{}"), nil
+			})
+			var clients sync.WaitGroup
+			for range 8 {
+				clients.Go(func() {
+					for range 15 {
+						if w := do(h, "POST", "/api/chat", shortChat); w.Code != 200 {
+							t.Errorf("%d %s", w.Code, w.Body)
+						}
+					}
+				})
+				time.Sleep(130 * time.Millisecond)
+			}
+			if clients.Wait(); time.Since(began) > 45*time.Second {
+				t.Errorf("with Retry-After %s they took %v", pause, time.Since(began))
+			}
+		})
+	}
+}
+
 // scheduledThrough returns a gateway without an engine, whose requests go to the node of another one.
 func scheduledThrough(t *testing.T, holder *Gateway) *Gateway {
 	mux := http.NewServeMux()

@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"math"
+	"slices"
 	"time"
 )
 
@@ -21,6 +22,7 @@ type crowding struct {
 	relaxEvery time.Duration
 	servedAt   time.Time // end of the last answer
 	avoidUntil time.Time // other engines go first until then
+	yieldUntil time.Time // the same, but only those with a free slot: requests from the cluster had filled this one
 }
 
 // accepts returns how many requests the engine may get. After a refusal that number grows by 1, 3, 7 and so on.
@@ -36,29 +38,41 @@ func (c *crowding) accepts(now time.Time) int {
 	return c.inside + 1<<steps - 1
 }
 
-// avoid lets other engines go first for a time.
-func (c *crowding) avoid(pause time.Duration, now time.Time) {
-	if pause > 0 {
-		c.avoidUntil = now.Add(min(pause, longestRetryAfter))
+// prolong lets a pause last for at least the time that an engine has asked for.
+func prolong(until *time.Time, asked time.Duration, now time.Time) {
+	if end := now.Add(min(asked, longestRetryAfter)); end.After(*until) {
+		*until = end
 	}
+}
+
+// withoutYielding leaves out the engines that have asked for a pause while they were full, if another one can answer at once. A request
+// does not wait for others, and a conversation does not leave its home: the end of each answer there makes room.
+func withoutYielding(offers []offer, now time.Time) []offer {
+	yields := func(o offer) bool { return o.pair.yieldUntil.After(now) && !o.isHome }
+	if slices.ContainsFunc(offers, func(o offer) bool { return o.free && o.warm && !yields(o) }) {
+		return slices.DeleteFunc(offers, yields)
+	}
+	return offers
 }
 
 // engineWasFull implements cluster.Lease.Crowded.
 func (a *attempt) engineWasFull(retryAfter time.Duration, now time.Time) (others int) {
 	p, pause := a.pair, min(max(retryAfter, time.Second), longestRetryAfter)
 	a.refused = true
-	p.avoid(retryAfter, now)
 	switch {
 	case a.r.Loads || a.slotReturned: // it cannot wait for a slot
+		prolong(&p.avoidUntil, retryAfter, now)
 		return 0
 	case p.busy > 1:
 		p.crowdedAt, p.inside, p.relaxEvery = now, p.busy-1, pause
+		prolong(&p.yieldUntil, retryAfter, now)
 		return p.inside
 	case a.modelRequests > 1 || a.sentAt.Sub(p.servedAt) < releaseLag: // the others have just ended
 		p.crowdedAt, p.inside, p.relaxEvery = now, 0, releaseLag/2
+		prolong(&p.avoidUntil, retryAfter, now)
 		return 1
 	}
 	// No end of a request from here will make room. The engine may be used directly, or limit its callers' rate.
-	p.avoid(pause, now)
+	prolong(&p.avoidUntil, pause, now)
 	return 0
 }

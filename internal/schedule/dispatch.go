@@ -253,7 +253,7 @@ func (s *Scheduler) finishAttempt(a *attempt, o cluster.Outcome) {
 	now := time.Now()
 	if o.Result == cluster.Full {
 		a.nodeWasFull(o.Slots)
-		a.pair.avoid(o.RetryAfter, now)
+		prolong(&a.pair.yieldUntil, o.RetryAfter, now)
 	}
 	if a.refused {
 		s.endTurn(a, cluster.Outcome{}, now)

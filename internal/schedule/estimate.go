@@ -105,6 +105,7 @@ func (s *Scheduler) offers(round *round, r *cluster.Request, tried []cluster.Eng
 			round.notLoadable = append(round.notLoadable, fit[i])
 		}
 	}
+	kept = withoutYielding(kept, round.now)
 	round.able = kept
 	return kept, later || len(kept) < len(fit)
 }

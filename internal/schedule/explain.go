@@ -41,6 +41,7 @@ func (s *Scheduler) Explain(r *cluster.Request) cluster.Explanation {
 	meant := round.view.Meaning(r)
 	for _, replica := range round.view.Holders(r.Key()) {
 		o := s.newOffer(round, replica, r)
+		o.ejectedFor = max(o.ejectedFor, o.pair.yieldUntil.Sub(now))
 		why := s.whyUnfit(replica, r, nil, meant)
 		fits := s.model(r.Key()).fits(&o, r, cmp.Or(o.window.tokens, o.pair.defaultCtx, usualContext))
 		switch {
