@@ -150,13 +150,16 @@ func (p chain) continues(c *conversation, now time.Time) (bytes int) {
 func (all *conversations) find(p chain, now time.Time, counts func(*conversation) bool) (found *conversation, common int) {
 	foundWhole, longestStem := false, 0
 	for _, c := range all.byID {
+		if counts != nil && !counts(c) {
+			continue
+		}
 		if i, has := p.index[c.stem]; has && c.turns > 1 {
 			longestStem = max(longestStem, p.pieces[i].Bytes)
 		}
 		bytes := p.continues(c, now)
 		whole, better := bytes == c.bytes, false
 		switch {
-		case bytes == 0, counts != nil && !counts(c):
+		case bytes == 0:
 		case found == nil:
 			better = true
 		case whole != foundWhole:
@@ -205,6 +208,9 @@ func (s *Scheduler) beginTurn(r *cluster.Request) *conversation {
 			return nil
 		}
 		c.advance(r, p, common, now)
+		if c.family != nil {
+			c.family.turns++
+		}
 		all.findShared(c, p, now)
 		all.count(c, now)
 		all.noteChange(c, now)

@@ -84,6 +84,21 @@ func TestAnotherGatewayFindsTheHomeAndItsSpeed(t *testing.T) {
 	})
 }
 
+func TestNotesCountMoreTurnsThanTheirBitsHold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		gateways, digests := []*Scheduler{twoHomes(t), twoHomes(t)}, []uint64{1, 2}
+		for turn := 1; turn <= 3*maxTurns; turn++ {
+			digests = append(digests, uint64(2+turn))
+			r, teller, hearer := talk(digests...), gateways[turn/5%2], gateways[1-turn/5%2]
+			takeTurn(t, teller, r, 1000*(len(digests)-1))
+			hearer.Heard("a", 0, teller.Slots())
+			if c := hearer.conversations.byID[r.Conversation]; c == nil || c.turns != turn || c.family != nil {
+				t.Fatalf("after turn %d the other gateway knows %+v", turn, c)
+			}
+		}
+	})
+}
+
 func TestTheSizeOfACacheIsLearnedWithAndWithoutCounts(t *testing.T) {
 	for name, tells := range map[string]func(*cluster.Outcome){"counts": withoutTimes, "times": withoutCount} {
 		synctest.Test(t, func(t *testing.T) {

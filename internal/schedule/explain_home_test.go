@@ -42,3 +42,17 @@ func TestAnExplanationConfirmsNoGuessOfAnotherPersonsPrompt(t *testing.T) {
 		}
 	})
 }
+
+func TestAnExplanationShowsNoForkFromAnotherPersonsConversation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const system, secret, wrong = 11, 22, 33
+		s := twoHomes(t)
+		takeTurn(t, s, turnOf("ann", system, secret), 0)
+		takeTurn(t, s, turnOf("ann", system, secret, 1, 2), 0)
+		takeTurn(t, s, turnOf("bob", system, 3), 0)
+		hit, miss := s.Explain(turnOf("bob", system, secret, 4)), s.Explain(turnOf("bob", system, wrong, 4))
+		if !reflect.DeepEqual(hit, miss) {
+			t.Errorf("bob guesses right:\n%+v\nand wrong:\n%+v", hit, miss)
+		}
+	})
+}

@@ -8,7 +8,7 @@ import "time"
 const (
 	// leastForks is the number of forks from which a conversation is expected to fork again. One or two may only ask for a title or a summary.
 	leastForks = 3
-	// forksAgainWithin is how long that is expected.
+	// forksAgainWithin is how long that is expected, for at most horizon turns.
 	forksAgainWithin = 10 * time.Minute
 	// aboutEqual is how many times as long an engine may need for an answer, and still take its turn.
 	aboutEqual = 1.25
@@ -18,6 +18,7 @@ const (
 type family struct {
 	forks    int
 	forkedAt time.Time
+	turns    int  // since then
 	heard    bool // from another gateway. It is not told again, or it would never be forgotten.
 }
 
@@ -27,12 +28,13 @@ func (c *conversation) forkFrom(parent *conversation, now time.Time) {
 	}
 	c.family = parent.family
 	c.family.forks++
-	c.family.forkedAt, c.family.heard = now, false
+	c.family.forkedAt, c.family.turns, c.family.heard = now, 0, false
 }
 
 // fansOut reports whether a conversation will probably soon need several engines at once.
 func (c *conversation) fansOut(now time.Time) bool {
-	return c.family != nil && c.family.forks >= leastForks && now.Sub(c.family.forkedAt) <= forksAgainWithin
+	f := c.family
+	return f != nil && f.forks >= leastForks && f.turns <= horizon && now.Sub(f.forkedAt) <= forksAgainWithin
 }
 
 // furthestBehind returns the idle engine that lacks most of a conversation. It leaves out engines that are slower than the best one, that
