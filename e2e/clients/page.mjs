@@ -4,7 +4,7 @@ import { spawn } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { chromium } from 'playwright-core'
 
-const { LINK: link, BROWSER: executablePath, PICTURES: pictures, QUIET: quiet } = process.env // quiet: nothing else runs on the machine
+const { LINK: link, BROWSER: executablePath, QUIET: quiet } = process.env // quiet: nothing else runs on the machine
 const nodes = JSON.parse(process.env.NODES) // name: process id
 const fourth = JSON.parse(process.env.FOURTH) // command and arguments of one more node, to which --join TOKEN is added
 const axe = readFileSync('node_modules/axe-core/axe.min.js', 'utf8')
@@ -38,7 +38,6 @@ try {
   await view('nodes')
   await page.locator('.links td', { hasText: /\d ms.*direct/ }).nth(5).waitFor({ timeout: 30000 })
   await page.locator('.links td', { hasText: /\d [kM]B\/s/ }).nth(3).waitFor({ timeout: 30000 })
-  if (pictures) await page.screenshot({ path: `${pictures}/machines.png` })
 
   // Every view, wide in light colours and on a phone in dark ones.
   for (const [colorScheme, width] of [['light', 1440], ['dark', 390]]) {
@@ -107,10 +106,6 @@ try {
   // It is on the first screen within two seconds; here measured from another page that was open.
   await view('')
   await text('stopped answering')
-  if (pictures) {
-    await page.locator('#say.on').waitFor({ state: 'detached' })
-    await page.screenshot({ path: `${pictures}/overview.png` })
-  }
   await view('faults')
   await page.locator('.incident', { hasText: writer + ' stopped answering' }).getByText('Your part').waitFor({ timeout: 10000 })
   await check('faults')
