@@ -103,11 +103,11 @@ async function requests() {
   await button('Why?', failed).click()
   await text('The request was not valid. (status 400)')
 
-  const long = generate(studio, odd, { headers: { 'User-Agent': markup, 'X-Request-Id': markup } }).then((answer) => answer.text())
+  const long = generate(closet, odd, { headers: { 'User-Agent': markup, 'X-Request-Id': markup } }).then((answer) => answer.text())
   await button('Why studio?', row('tok/s')).click()
   await text('writing', page.locator('main > .scroll .why'))
   await check('requests')
-  await button('Stop').click()
+  await button('Stop').click() // the page cannot reach closet
   await button('Stop it').click()
   await text('Stopped.')
   await long
@@ -145,6 +145,11 @@ async function loadAndUnload() {
   await button('Load').click()
   await text('Ready', row('studio'))
   assert((await inOllama()).includes('embed:latest'), 'Ollama has loaded it')
+  await link('All models')
+  await row(markup).getByRole('link').click()
+  await button('Unload…').click()
+  await text('ollamamax stop MODEL')
+  await button('Cancel').click()
   await link('All models')
   await link('sentence')
   await page.getByText('System prompt').click()

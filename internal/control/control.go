@@ -85,6 +85,8 @@ type Deps struct {
 	Lend func(context.Context, api.Lend) error
 	// Cancel ends the requests with this id in this node's gateway. It returns false if there are none.
 	Cancel func(id string) bool
+	// CancelAt does the same in the gateway of another node.
+	CancelAt func(ctx context.Context, node *cluster.Node, id string) (bool, error)
 
 	// Pull makes the cluster download a model. The name is as the operator wrote it; nodes in the wish are ids. Without wish.Stream,
 	// Pull returns once the download has begun. Otherwise Pull returns when the replicas are there. Until then it calls
@@ -172,7 +174,8 @@ func (c *Control) Register(to Routes) {
 	routes.add("GET /api/v1/nodes/{node}/config", does("Get a node's settings").gives(200, api.Settings{}), c.handle(c.settingsOf))
 	routes.add("POST /api/v1/config/reload", does("Read the configuration file again").gives(200, api.Reloaded{}),
 		c.handle(func(*http.Request) (int, any, error) { r, err := c.deps.Reload(); return http.StatusOK, r, err }))
-	routes.add("DELETE /api/v1/requests/{id}", does("Cancel a request").gives(204, nil), c.cancel)
+	routes.add("DELETE /api/v1/requests/{id}", does("Cancel a request").gives(204, nil).
+		query("node", "string", "The node that the client asked. Default: this one."), c.handle(c.cancel))
 	routes.add("PUT /api/v1/lend", does("Set how much memory this machine lends; only for the person who runs it").takes(api.Lend{}).gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
 		var lend api.Lend
 		if err := decode(r, &lend); err != nil {
@@ -266,24 +269,33 @@ func switches(query url.Values, known ...string) (asked map[string]bool, err err
 	return asked, nil
 }
 
-func (c *Control) cancel(w http.ResponseWriter, r *http.Request) {
-	id := r.PathValue("id")
-	if !c.mayCancelRequest(r, id) || !c.deps.Cancel(id) {
-		c.fail(w, http.StatusNotFound, &api.Error{Code: api.CodeNotFound, Message: "no request " + id,
-			Hint: "ask the node that the client asked; `ollamamax requests` lists its requests"})
-		return
+// cancel ends the requests with an id, at this node or at ?node.
+func (c *Control) cancel(r *http.Request) (status int, _ any, err error) {
+	id, name, view := r.PathValue("id"), r.URL.Query().Get("node"), c.deps.View()
+	node, found := view.Find(name), false
+	switch {
+	case name != "" && node == nil:
+		return 0, nil, &api.Error{Code: api.CodeNotFound, Message: "no node " + name, Hint: "`ollamamax nodes` lists the names and ids"}
+	case name == "" || node.ID == view.Self:
+		found = c.mayCancelRequest(r, id, "") && c.deps.Cancel(id)
+	case c.mayCancelRequest(r, id, node.Name):
+		found, err = c.deps.CancelAt(r.Context(), node, id)
 	}
-	w.WriteHeader(http.StatusNoContent)
+	if !found && err == nil {
+		err = &api.Error{Code: api.CodeNotFound, Message: "no request " + id,
+			Hint: "ask the node that the client asked; `ollamamax requests` lists its requests"}
+	}
+	return http.StatusNoContent, nil, err
 }
 
-// mayCancelRequest reports whether the caller's key allows the models of all requests with this id.
-func (c *Control) mayCancelRequest(r *http.Request, id string) bool {
+// mayCancelRequest reports whether the caller's key allows the models of all requests with this id at a node; "" means this node.
+func (c *Control) mayCancelRequest(r *http.Request, id, node string) bool {
 	who := cluster.CallerOf(r.Context())
 	if !who.Restricted() {
 		return true
 	}
-	list, _ := c.deps.Requests(r.Context(), false, false)
-	list = slices.DeleteFunc(list, func(q api.Request) bool { return q.ID != id })
+	list, _ := c.deps.Requests(r.Context(), false, node != "")
+	list = slices.DeleteFunc(list, func(q api.Request) bool { return q.ID != id || node != "" && q.Asked != node })
 	return len(list) > 0 && len(requestsFor(who, list)) == len(list)
 }
 

@@ -23,6 +23,7 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	mux.HandleFunc("POST "+wakePath, n.serveWake)
 	mux.HandleFunc("GET "+entryPath, n.serveEntry)
 	mux.HandleFunc("GET "+settingsPath, n.serveSettings)
+	mux.HandleFunc("POST "+cancelPath, n.serveCancel)
 	n.survey.RegisterPeers(mux)
 	n.ledgers.RegisterPeers(mux)
 	return n.newServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -25,16 +25,19 @@ export const sizeOf = m => Math.max(0, ...holders(m).map(r => r.size));
 /** Models for embeddings may have far less than a gigabyte. @type {(bytes: number) => string} */
 export const size = bytes => bytes >= 1e8 ? gb(bytes) : num(Math.ceil(bytes / 1e6)) + ' MB';
 
+/** A model's name for a command. An engine may list any text. @type {(m: Model) => string} */
+const typed = m => /^\w[\w.:/-]*$/.test(m.name) ? tag(m.name) : 'MODEL';
+
 /** @type {(m: Model, n: Machine) => void} */
 export const keep = (m, n) => ask({
-  title: `Keep ${tag(m.name)} on ${n.name} too?`, yes: 'Keep it there', same: `ollamamax place ${tag(m.name)} --also ${n.name}`,
+  title: `Keep ${tag(m.name)} on ${n.name} too?`, yes: 'Keep it there', same: `ollamamax place ${typed(m)} --also ${n.name}`,
   text: [`It takes ${size(sizeOf(m))} of its disk and comes from a machine that has it, not from the internet.`],
   run: async () => { await call('PUT', path(m.name) + '/placement', { also: [n.name] }); return `${tag(m.name)} is on its way to ${n.name}.`; },
 });
 
 /** @type {(m: Model) => void} */
 export const forget = m => ask({
-  title: `Delete ${tag(m.name)}?`, yes: 'Delete it', same: 'ollamamax rm ' + tag(m.name), danger: true,
+  title: `Delete ${tag(m.name)}?`, yes: 'Delete it', same: 'ollamamax rm ' + typed(m), danger: true,
   text: [`This deletes it from ${self().name}, and the copies that the cluster made. Copies that people put on other machines stay.`,
     m.replicas.length === 1 && 'This is the only copy.'],
   run: async () => {
@@ -78,7 +81,7 @@ async function load(m) {
 
 /** @type {(m: Model) => void} */
 const unload = m => ask({
-  title: `Unload ${tag(m.name)}?`, yes: 'Unload it', same: 'ollamamax stop ' + tag(m.name),
+  title: `Unload ${tag(m.name)}?`, yes: 'Unload it', same: 'ollamamax stop ' + typed(m),
   text: ['It leaves the memory of all machines when its running answers have ended. The next question loads it again.',
     m.wanted?.preload && 'This model is set to stay loaded, so the cluster loads it again soon.'],
   run: async () => { await call('POST', '/api/generate', { model: m.name, keep_alive: 0 }); return `${tag(m.name)} is being unloaded.`; },

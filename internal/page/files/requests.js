@@ -109,7 +109,14 @@ function rows(r, cells, action) {
 /** @type {(r: Request) => void} */
 const stop = r => ask({
   title: `Stop the answer for ${who(r)}?`, danger: true, text: ['It ends where it is now. They can ask again.'], yes: 'Stop it',
-  run: async () => { await call('DELETE', '/api/v1/requests/' + encodeURIComponent(r.id), undefined, urlOf(r.asked)); return 'Stopped.'; },
+  run: async () => {
+    const path = `/api/v1/requests/${encodeURIComponent(r.id)}?node=${encodeURIComponent(r.asked)}`;
+    await call('DELETE', path).catch(problem => {
+      if (![404, 409].includes(problem.status)) throw problem;
+      return call('DELETE', path, undefined, urlOf(r.asked)); // an older node passes nothing on, and takes it only from the page itself
+    });
+    return 'Stopped.';
+  },
 });
 
 /** @type {(r: Request) => (HTMLElement | false)[]} */
