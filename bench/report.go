@@ -44,8 +44,8 @@ const (
 
 This page compares OllamaMax with three proxies. All stand before the same mock engines, which run no model.
 
-%[1]smake bench%[1]s measured it on %[2]s, on %[3]d cores with Linux %[4]s. Gateways, engines and clients share these cores. So
-**compare the gateways with each other**: the figures alone say little.
+%[1]smake bench%[1]s measured it on %[2]s, on %[3]d cores with Linux %[4]s. Gateways, engines and clients
+share these cores. So **compare the gateways with each other**: the figures alone say little.
 
 Each figure is the median of %[5]d rounds, with the lowest and the highest in brackets. × is OllamaMax's figure divided by
 that gateway's, within each round. The proxies send each request to the engine with the fewest connections.
