@@ -7,10 +7,25 @@ import { gaps, loaded } from './loaded.js';
 
 const shown = 200;
 
+// Words for the changes that a node records only by their routes.
+/** @type {[RegExp, string][]} */
+const actions = [
+  [/^DELETE \/api\/v1\/users\/(.+)/, 'removed $1'], [/^DELETE \/api\/v1\/keys\/(.+)/, 'revoked key $1'],
+  [/^DELETE \/api\/v1\/engines\/(.+)/, 'removed engine $1'], [/^DELETE \/api\/v1\/nodes\/(.+)/, 'removed machine $1'],
+  [/^POST \/api\/v1\/nodes\/(.+)\/drain$/, 'paused $1'], [/^POST \/api\/v1\/nodes\/(.+)\/undrain$/, 'resumed $1'],
+  [/^POST \/api\/v1\/tokens$/, 'made a join token'], [/^POST \/api\/v1\/auth\/code$/, 'made a link that signs in'],
+];
+
+/** @type {(e: Entry) => string | HTMLElement} */
+function what(e) {
+  const known = e.status < 400 && actions.find(([route]) => route.test(e.action));
+  return e.what || (known ? e.action.replace(...known).replaceAll('%2F', '/') : h('code', {}, e.action));
+}
+
 /** @type {(e: Entry) => HTMLElement} */
 const row = e => h('tr', {},
   h('th', { scope: 'row' }, e.key === 'machine' ? `the owner of ${e.node}` : e.user || 'without a key', h('small', {}, `from ${e.from} at ${e.node}`)),
-  h('td', {}, e.what || h('code', {}, e.action), e.status >= 400 && h('small', {}, `did not happen (status ${e.status})`)),
+  h('td', {}, what(e), e.status >= 400 && h('small', {}, `${e.status < 500 ? 'refused' : 'failed'} with status ${e.status}`)),
   h('td', { class: 'num' }, when(e.at)));
 
 /**

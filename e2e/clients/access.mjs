@@ -1,0 +1,387 @@
+// Uses Access, Settings and the invitation as people do, in a real browser. The cluster is behind a proxy with a path and another name.
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { appendFileSync, readFileSync, writeFileSync } from 'node:fs'
+import { chromium } from 'playwright-core'
+
+/** @typedef {import('playwright-core').Page} Page */
+
+const { BROWSER: executablePath, OLLAMAMAX_SHOTS: shots } = process.env
+const { node, proxy, admin, hostile, engine, reserve, deskFile, deskProcess, fresh, program, home } = JSON.parse(process.env.GIVEN)
+const site = proxy.replace('127.0.0.1', 'ai.example') + '/ai'
+const axe = readFileSync('node_modules/axe-core/axe.min.js', 'utf8')
+const args = ['--no-sandbox', '--no-proxy-server', '--host-resolver-rules=MAP ai.example 127.0.0.1']
+const browser = await chromium.launch({ executablePath, args })
+const wide = { width: 1280, height: 900 }, narrow = { width: 390, height: 844 }
+/** @type {string[]} */
+const problems = []
+
+/** Opens a browser without a session. @type {(viewport: typeof wide, colorScheme: 'light' | 'dark') => Promise<Page>} */
+async function device(viewport, colorScheme) {
+  const page = await browser.newPage({ viewport, colorScheme })
+  page.setDefaultTimeout(90000)
+  page.on('pageerror', (error) => problems.push(error.stack))
+  page.on('dialog', () => problems.push('a name was run as a script'))
+  page.on('console', (m) => m.text().includes('Content Security Policy') && problems.push(m.text()))
+  return page
+}
+
+/** @type {(page: Page, name: string) => Promise<void>} */
+const click = (page, name) => page.getByRole('button', { name, exact: true }).click()
+/** Clicks in the open dialog. @type {(page: Page, name: string) => Promise<void>} */
+const answer = (page, name) => page.getByRole('dialog').getByRole('button', { name, exact: true }).click()
+/** @type {(page: Page, label: string, text: string) => Promise<void>} */
+const fill = (page, label, text) => page.getByLabel(label, { exact: true }).fill(text)
+/** @type {(page: Page, text: string | RegExp, within?: string) => Promise<void>} */
+const sees = (page, text, within = 'body') => page.locator(within).getByText(text).locator('visible=true').first().waitFor()
+/** @type {(page: Page) => Promise<string[]>} */
+const actions = async (page) => (await page.locator('main button').allTextContents()).filter((text) => text !== 'Copy')
+
+/** Checks accessibility, the width, and that no text became an element. @type {(page: Page, what: string) => Promise<void>} */
+async function check(page, what) {
+  if (!await page.evaluate('!!window.axe')) await page.evaluate(axe)
+  const found = await page.evaluate(async () => {
+    const { violations } = await window.axe.run(document, { runOnly: ['wcag2a', 'wcag2aa', 'wcag21aa', 'wcag22aa', 'best-practice'] })
+    const boxes = [document.scrollingElement, ...document.querySelectorAll('dialog, .scroll, #nav')]
+    return [
+      ...violations.map((v) => `${v.id}: ${v.nodes.map((n) => n.target).slice(0, 3)}`),
+      ...boxes.filter((box) => box.scrollWidth > box.clientWidth).map((box) => 'too wide: ' + box.outerHTML.slice(0, 60)),
+      ...[...document.querySelectorAll('main img, dialog img')].map((img) => img.outerHTML),
+    ]
+  })
+  if (shots) await page.screenshot({ path: `${shots}/${what}.png`, fullPage: !await page.getByRole('dialog').count() })
+  assert.deepEqual(found, [], what)
+}
+
+/** Checks a view wide and light, and on a dark phone. @type {(page: Page, what: string) => Promise<void>} */
+async function checkBoth(page, what) {
+  await page.setViewportSize(narrow)
+  await page.emulateMedia({ colorScheme: 'dark' })
+  await check(page, what + '-phone')
+  await page.setViewportSize(wide)
+  await page.emulateMedia({ colorScheme: 'light' })
+  await check(page, what)
+}
+
+/** @type {(page: Page, name: string) => Promise<void>} */
+async function go(page, name) {
+  if (page.viewportSize().width < 760) await click(page, 'More')
+  await page.locator('#nav').getByRole('link', { name }).click()
+}
+
+/** @type {(page: Page, secret: string) => Promise<void>} */
+async function isGone(page, secret) {
+  const kept = await page.evaluate(() => JSON.stringify([
+    location.href, localStorage, sessionStorage, document.body.outerHTML, [...document.querySelectorAll('input')].map((i) => i.value)]))
+  assert(!kept.includes(secret), 'the page still has a secret')
+}
+
+/** @type {(key: string, method: string, path: string, body?: object) => Promise<Response>} */
+const api = (key, method, path, body) => fetch(node + path, { method, headers: { Authorization: 'Bearer ' + key }, body: JSON.stringify(body) })
+/** @type {(key: string, model: string) => Promise<number>} */
+async function prompt(key, model) {
+  const response = await api(key, 'POST', '/api/generate', { model, prompt: 'Hello', stream: false })
+  await response.text()
+  return response.status
+}
+
+/** Returns the link. @type {(page: Page) => Promise<string>} */
+async function invite(page) {
+  await click(page, 'Invite a person')
+  await fill(page, 'Name', hostile)
+  await fill(page, 'Tokens a day', '500000')
+  await answer(page, 'Invite')
+  await sees(page, `the name is "${hostile}"`, 'dialog')
+  await fill(page, 'Name', 'ines')
+  await answer(page, 'Invite')
+  await page.getByRole('img', { name: 'The link as a QR code' }).waitFor()
+  await sees(page, 'invited', '.people')
+  await checkBoth(page, 'invited')
+  const link = await page.locator('.made code').textContent()
+  assert(link.startsWith(site + '/ui/invite#omx_'), link)
+  await click(page, 'Done')
+  await page.locator('.made').waitFor({ state: 'detached' })
+  await isGone(page, link.split('#')[1])
+  return link
+}
+
+/** Accepts on a phone, chats, and returns the key. @type {(phone: Page, link: string) => Promise<string>} */
+async function accept(phone, link) {
+  await phone.goto(link)
+  await sees(phone, 'works once')
+  await check(phone, 'invitation')
+  await click(phone, 'Get my key')
+  const key = await phone.locator('#key').textContent()
+  await phone.getByText('Programs that speak OpenAI').click()
+  await sees(phone, `export OPENAI_BASE_URL=${site}/v1\nexport OPENAI_API_KEY=${key}`)
+  await check(phone, 'welcome')
+  await click(phone, 'Open OllamaMax')
+  await phone.getByLabel('Model').selectOption('story')
+  assert.equal(phone.url(), site + '/ui/#/chat')
+  await phone.getByLabel('Your question').fill('Tell me a story.')
+  await phone.keyboard.press('Enter')
+  await sees(phone, 'first word after')
+  await isGone(phone, key)
+  return key
+}
+
+/** Makes a key for some models, and returns it. @type {(page: Page, name: string) => Promise<string>} */
+async function makeKey(page, name) {
+  await click(page, 'Make a key')
+  await fill(page, 'Name', name)
+  await page.getByText('More limits').click()
+  await fill(page, 'Models', hostile)
+  await fill(page, 'Prompts a day', '1')
+  await page.getByLabel('Valid').selectOption('90d')
+  await checkBoth(page, 'new-key')
+  await answer(page, 'Make it')
+  const key = await page.locator('.made code').textContent()
+  await page.locator('.made').getByRole('button', { name: 'Copy' }).click()
+  await click(page, 'Make a key')
+  await page.getByLabel('Name', { exact: true }).press('Control+V')
+  assert.equal(await page.getByLabel('Name', { exact: true }).inputValue(), key)
+  await answer(page, 'Cancel')
+  await page.getByRole('link', { name: 'Who changed what' }).click()
+  await sees(page, 'invited ines as user')
+  await page.goBack()
+  await sees(page, `only ${hostile}; 1 prompt a day`, '.keys')
+  await isGone(page, key)
+  return key
+}
+
+/** @type {(page: Page, name: string, role: string) => Promise<void>} */
+async function giveRole(page, name, role) {
+  await click(page, 'Change ' + name)
+  await page.getByLabel('Role').selectOption(role)
+  await answer(page, 'Change it')
+}
+
+/** The phone of ines is open while her role changes. @type {(page: Page, phone: Page, key: string, other: string) => Promise<void>} */
+async function lesserRoles(page, phone, key, other) {
+  await go(phone, 'Access')
+  await sees(phone, 'story', '.usage')
+  await sees(phone, '500,000 tokens a day')
+  await check(phone, 'access-user')
+  assert.deepEqual(await actions(phone), [])
+  assert(!(await (await api(key, 'GET', '/api/v1/me')).text()).includes(other), 'a user gets the usage of others')
+  const closed = ['GET usage', 'GET keys', 'GET users', 'GET audit', 'GET nodes/desk/config', 'PATCH users/ines', 'PATCH keys/x', 'POST backup']
+  for (const route of closed) {
+    const [method, path] = route.split(' ')
+    assert.equal((await api(key, method, '/api/v1/' + path)).status, 403, route)
+  }
+
+  await giveRole(page, 'ines', 'operator')
+  await sees(phone, other, '.usage') // without a reload
+  await sees(phone, '500,000 tokens a day')
+  assert.deepEqual(await actions(phone), [])
+
+  await giveRole(page, 'ines', 'viewer')
+  await phone.getByText('Everybody’s use').waitFor({ state: 'detached' })
+  await go(phone, 'Settings')
+  await sees(phone, 'main', '.cards')
+  await sees(phone, 'Only an administrator sees the settings')
+  assert.deepEqual(await actions(phone), [])
+
+  assert.equal((await api(admin, 'PATCH', '/api/v1/users/ines', { role: 'administrator', models: ['story'] })).status, 200)
+  await sees(phone, 'A key for some models sees no settings')
+  await go(phone, 'Access')
+  await sees(phone, 'Everybody’s use')
+  await sees(phone, 'ines', '.usage')
+  assert.deepEqual(await actions(phone), [])
+  assert(!(await phone.locator('main').textContent()).includes(hostile), 'a key for some models sees another one')
+}
+
+/** @type {(page: Page, name: string, key: string) => Promise<void>} */
+async function changeAndRevoke(page, name, key) {
+  const row = page.locator('.keys tr', { hasText: name })
+  assert.equal(await prompt(key, hostile), 429)
+  await row.getByRole('button', { name: 'Change' }).click()
+  await fill(page, 'Prompts a day', '')
+  await answer(page, 'Change it')
+  await page.getByRole('dialog').waitFor({ state: 'hidden' })
+  assert.deepEqual([await prompt(key, hostile), await prompt(key, 'story')], [200, 403])
+  await row.getByRole('button', { name: 'Revoke' }).click()
+  await page.keyboard.press('Enter') // Cancel has the focus
+  assert.equal((await api(key, 'GET', '/api/v1/keys')).status, 403, 'the key is still known')
+  await row.getByRole('button', { name: 'Revoke' }).click()
+  await answer(page, 'Revoke it')
+  await row.waitFor({ state: 'detached' })
+  assert.equal((await api(key, 'GET', '/api/v1/keys')).status, 401)
+}
+
+/** @type {(page: Page) => Promise<void>} */
+async function lastAdministrator(page) {
+  await giveRole(page, 'maya', 'user')
+  await sees(page, 'no administrator would be left', 'dialog')
+  await answer(page, 'Cancel')
+  await click(page, 'Remove… maya')
+  await sees(page, 'No administrator would be left.', '#say')
+}
+
+/** @type {(page: Page) => Promise<void>} */
+async function engines(page) {
+  await click(page, 'Add an engine')
+  await fill(page, 'Address', engine)
+  await fill(page, 'Name', hostile)
+  await fill(page, 'Its key', 'hunter2')
+  await answer(page, 'Add it')
+  await sees(page, 'the name is not valid', 'dialog')
+  await fill(page, 'Name', 'box')
+  await answer(page, 'Add it')
+  await sees(page, hostile + '2', '.cards')
+  await click(page, 'Add a reserve')
+  await fill(page, 'Address', reserve)
+  await fill(page, 'Name', 'office')
+  await fill(page, 'Its key', 'hunter2')
+  await fill(page, 'Tokens a day', '200000')
+  await fill(page, 'Seconds to wait first', '5')
+  await answer(page, 'Add it')
+  await sees(page, '0 of 200 k tokens today; after a wait of 5 s')
+  await isGone(page, 'hunter2')
+  await checkBoth(page, 'settings')
+  await click(page, 'Remove… box')
+  await answer(page, 'Remove it')
+  await page.getByRole('rowheader', { name: /^box/ }).waitFor({ state: 'detached' })
+}
+
+/** @type {(page: Page) => Promise<void>} */
+async function otherMachine(page) {
+  await page.getByRole('link', { name: 'desk' }).click()
+  await sees(page, 'place: ' + hostile)
+  await sees(page, /^3$/, '[data-key="models.replicas"]')
+  await sees(page, 'line 5 of the file', '[data-key="models.replicas"]')
+  await sees(page, 'yes; the address is a secret')
+  await isGone(page, 'hunter2')
+  appendFileSync(deskFile, 'access: {mode: required}\n')
+  await sees(page, 'Restart OllamaMax on desk')
+  await sees(page, 'everybody, always')
+  appendFileSync(deskFile, `"${hostile}": 1\n`)
+  await sees(page, 'The file has a mistake')
+  await checkBoth(page, 'settings-desk')
+}
+
+/** @type {(page: Page, file: string) => Promise<void>} */
+async function restore(page, file) {
+  const [chooser] = await Promise.all([page.waitForEvent('filechooser'), click(page, 'Restore…')])
+  await chooser.setFiles(file)
+}
+
+/** @type {(page: Page, phone: Page) => Promise<void>} */
+async function saveAndRemove(page, phone) {
+  const [download] = await Promise.all([page.waitForEvent('download'), click(page, 'Save a backup')])
+  await download.saveAs('backup.json')
+  await go(page, 'Access')
+  await click(page, 'Remove… ines')
+  await answer(page, 'Remove')
+  await phone.getByLabel('Your key').waitFor()
+  await go(page, 'Settings')
+  await restore(page, 'backup.json')
+  await sees(page, 'ines does not come back', 'dialog')
+  await answer(page, 'Close')
+}
+
+/** The owner of a new machine, who has no key, restores the backup. @type {(page: Page) => Promise<void>} */
+async function newCluster(page) {
+  await page.goto(fresh + '/ui/#/access')
+  await sees(page, 'You are not signed in')
+  await page.goto('about:blank')
+  await page.goto(execFileSync(program, ['ui', '--api', fresh], { env: { HOME: home }, encoding: 'utf8' }).split('\n')[0])
+  await go(page, 'Settings')
+  writeFileSync('wrong.json', hostile)
+  await restore(page, 'wrong.json')
+  await sees(page, 'This file is no backup.')
+  await restore(page, 'backup.json')
+  await sees(page, 'models ' + hostile, 'dialog')
+  await check(page, 'restore')
+  await answer(page, 'Restore it')
+  await sees(page, 'The backup is restored.')
+  await go(page, 'Access')
+  await click(page, 'Invite ines')
+  await answer(page, 'Invite')
+  await sees(page, 'only this machine itself can reach its API', 'dialog')
+  await answer(page, 'Cancel')
+  await click(page, 'Make a key')
+  await fill(page, 'Name', 'ines')
+  await answer(page, 'Make it')
+  await sees(page, 'ines is from a backup, and gets these rights: role administrator')
+}
+
+/** @type {(page: Page) => Promise<void>} */
+async function audit(page) {
+  await go(page, 'Access')
+  await page.getByRole('link', { name: 'Who was refused' }).click()
+  await sees(page, 'PATCH /api/v1/users/ines')
+  await page.goBack()
+  await page.getByRole('link', { name: 'Who changed what' }).click()
+  await sees(page, 'changed ines: role operator')
+  await sees(page, 'removed engine studio/box')
+  await sees(page, 'models ' + hostile)
+  await page.setViewportSize(narrow)
+  await check(page, 'audit-phone')
+}
+
+/** @type {(page: Page) => Promise<void>} */
+async function deadMachine(page) {
+  process.kill(Number(deskProcess), 'SIGKILL')
+  await go(page, 'Settings')
+  await page.getByRole('link', { name: 'desk' }).click()
+  await sees(page, 'desk does not answer')
+  await go(page, 'Access')
+  await sees(page, 'Without the part of desk')
+}
+
+/** A node refuses such names, so the browser gets invented lists. @type {(page: Page) => Promise<void>} */
+async function crowd(page) {
+  const names = Array.from({ length: 2000 }, (_, i) => hostile + i)
+  const keys = names.map((user, i) => ({ id: 'k' + i, user, role: 'user', kind: 'key', models: [], limits: [] }))
+  await page.route('**/api/v1/users', (route) => route.fulfill({ json: { users: names.map((name) => ({ name, role: 'user', keys: 1 })) } }))
+  await page.route('**/api/v1/keys', (route) => route.fulfill({ json: { keys } }))
+  await page.reload()
+  await sees(page, 'And 1950 more')
+  await page.getByRole('searchbox').pressSequentially('>1999')
+  await page.getByText('And 1950 more').first().waitFor({ state: 'detached' })
+  await click(page, `Remove… ${hostile}1999`)
+  await sees(page, `Remove ${hostile}1999?`, 'dialog')
+  await check(page, 'crowd')
+}
+
+try {
+  const page = await device(wide, 'light'), phone = await device(narrow, 'dark')
+  await page.goto(site + '/ui/')
+  await page.getByLabel('Your key').fill(admin)
+  await click(page, 'Sign in')
+  await go(page, 'Access')
+
+  const key = await accept(phone, await invite(page))
+  const long = 'a-program-with-the-longest-name-'.padEnd(63, 'w'), programKey = await makeKey(page, long)
+  assert.equal(await prompt(programKey, hostile), 200)
+  await lesserRoles(page, phone, key, long)
+  await sees(page, hostile, '.usage')
+  await page.getByRole('img', { name: /^\d+ \w+: 1,200 tokens; \d+ \w+: 300 tokens; / }).waitFor() // the earlier days, from desk
+  await checkBoth(page, 'access')
+  await changeAndRevoke(page, long, programKey)
+  await lastAdministrator(page)
+
+  await go(page, 'Settings')
+  await engines(page)
+  await otherMachine(page)
+  await page.getByLabel('Dark').check()
+  await page.reload()
+  await page.getByRole('radio', { name: 'Dark', checked: true }).waitFor()
+  assert.equal(await page.evaluate(() => getComputedStyle(document.body).backgroundColor), 'rgb(16, 23, 25)')
+  assert.equal((await api(admin, 'PATCH', '/api/v1/users/ines', { models: [hostile] })).status, 200)
+  await saveAndRemove(page, phone)
+  await audit(page)
+  await deadMachine(page)
+  await newCluster(page)
+  await crowd(page)
+  assert.deepEqual(problems, [])
+} catch (error) {
+  for (const page of browser.contexts().flatMap((context) => context.pages())) {
+    console.log(page.url(), (await page.locator('body').innerText()).replace(/\s+/g, ' '))
+  }
+  console.log(problems)
+  throw error
+} finally {
+  await browser.close()
+}
