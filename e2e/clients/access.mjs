@@ -7,7 +7,8 @@ import { chromium } from 'playwright-core'
 /** @typedef {import('playwright-core').Page} Page */
 
 const { BROWSER: executablePath, OLLAMAMAX_SHOTS: shots } = process.env
-const { node, proxy, admin, hostile, engine, reserve, deskFile, deskProcess, fresh, program, home } = JSON.parse(process.env.GIVEN)
+const given = JSON.parse(process.env.GIVEN)
+const { node, proxy, admin, hostile, engine, reserve, deskFile, deskProcess, fresh, program, home } = given
 const site = proxy.replace('127.0.0.1', 'ai.example') + '/ai'
 const axe = readFileSync('node_modules/axe-core/axe.min.js', 'utf8')
 const args = ['--no-sandbox', '--no-proxy-server', '--host-resolver-rules=MAP ai.example 127.0.0.1']
@@ -16,7 +17,10 @@ const wide = { width: 1280, height: 900 }, narrow = { width: 390, height: 844 }
 /** @type {string[]} */
 const problems = []
 
-/** Opens a browser without a session. @type {(viewport: typeof wide, colorScheme: 'light' | 'dark') => Promise<Page>} */
+/**
+ * Opens a browser without a session.
+ * @type {(viewport: typeof wide, colorScheme: 'light' | 'dark') => Promise<Page>}
+ */
 async function device(viewport, colorScheme) {
   const page = await browser.newPage({ viewport, colorScheme })
   page.setDefaultTimeout(90000)
@@ -33,19 +37,25 @@ const answer = (page, name) => page.getByRole('dialog').getByRole('button', { na
 /** @type {(page: Page, label: string, text: string) => Promise<void>} */
 const fill = (page, label, text) => page.getByLabel(label, { exact: true }).fill(text)
 /** @type {(page: Page, text: string | RegExp, within?: string) => Promise<void>} */
-const sees = (page, text, within = 'body') => page.locator(within).getByText(text).locator('visible=true').first().waitFor()
+const sees = (page, text, within = 'body') =>
+  page.locator(within).getByText(text).locator('visible=true').first().waitFor()
 /** @type {(page: Page) => Promise<string[]>} */
 const actions = async (page) => (await page.locator('main button').allTextContents()).filter((text) => text !== 'Copy')
 
-/** Checks accessibility, the width, and that no text became an element. @type {(page: Page, what: string) => Promise<void>} */
+/**
+ * Checks accessibility, the width, and that no text became an element.
+ * @type {(page: Page, what: string) => Promise<void>}
+ */
 async function check(page, what) {
   if (!await page.evaluate('!!window.axe')) await page.evaluate(axe)
   const found = await page.evaluate(async () => {
-    const { violations } = await window.axe.run(document, { runOnly: ['wcag2a', 'wcag2aa', 'wcag21aa', 'wcag22aa', 'best-practice'] })
+    const { violations } = await window.axe.run(document,
+      { runOnly: ['wcag2a', 'wcag2aa', 'wcag21aa', 'wcag22aa', 'best-practice'] })
     const boxes = [document.scrollingElement, ...document.querySelectorAll('dialog, .scroll, #nav')]
     return [
       ...violations.map((v) => `${v.id}: ${v.nodes.map((n) => n.target).slice(0, 3)}`),
-      ...boxes.filter((box) => box.scrollWidth > box.clientWidth).map((box) => 'too wide: ' + box.outerHTML.slice(0, 60)),
+      ...boxes.filter((box) => box.scrollWidth > box.clientWidth).map((box) =>
+        'too wide: ' + box.outerHTML.slice(0, 60)),
       ...[...document.querySelectorAll('main img, dialog img')].map((img) => img.outerHTML),
     ]
   })
@@ -72,12 +82,14 @@ async function go(page, name) {
 /** @type {(page: Page, secret: string) => Promise<void>} */
 async function isGone(page, secret) {
   const kept = await page.evaluate(() => JSON.stringify([
-    location.href, localStorage, sessionStorage, document.body.outerHTML, [...document.querySelectorAll('input')].map((i) => i.value)]))
+    location.href, localStorage, sessionStorage, document.body.outerHTML,
+      [...document.querySelectorAll('input')].map((i) => i.value)]))
   assert(!kept.includes(secret), 'the page still has a secret')
 }
 
 /** @type {(key: string, method: string, path: string, body?: object) => Promise<Response>} */
-const api = (key, method, path, body) => fetch(node + path, { method, headers: { Authorization: 'Bearer ' + key }, body: JSON.stringify(body) })
+const api = (key, method, path, body) =>
+  fetch(node + path, { method, headers: { Authorization: 'Bearer ' + key }, body: JSON.stringify(body) })
 /** @type {(key: string, model: string) => Promise<number>} */
 async function prompt(key, model) {
   const response = await api(key, 'POST', '/api/generate', { model, prompt: 'Hello', stream: false })
@@ -156,7 +168,10 @@ async function giveRole(page, name, role) {
   await answer(page, 'Change it')
 }
 
-/** The phone of ines is open while her role changes. @type {(page: Page, phone: Page, key: string, other: string) => Promise<void>} */
+/**
+ * The phone of ines is open while her role changes.
+ * @type {(page: Page, phone: Page, key: string, other: string) => Promise<void>}
+ */
 async function lesserRoles(page, phone, key, other) {
   await go(phone, 'Access')
   await sees(phone, 'story', '.usage')
@@ -164,7 +179,8 @@ async function lesserRoles(page, phone, key, other) {
   await check(phone, 'access-user')
   assert.deepEqual(await actions(phone), [])
   assert(!(await (await api(key, 'GET', '/api/v1/me')).text()).includes(other), 'a user gets the usage of others')
-  const closed = ['GET usage', 'GET keys', 'GET users', 'GET audit', 'GET nodes/desk/config', 'PATCH users/ines', 'PATCH keys/x', 'POST backup']
+  const closed = ['GET usage', 'GET keys', 'GET users', 'GET audit', 'GET nodes/desk/config', 'PATCH users/ines',
+    'PATCH keys/x', 'POST backup']
   for (const route of closed) {
     const [method, path] = route.split(' ')
     assert.equal((await api(key, method, '/api/v1/' + path)).status, 403, route)
@@ -182,7 +198,8 @@ async function lesserRoles(page, phone, key, other) {
   await sees(phone, 'Only an administrator sees the settings')
   assert.deepEqual(await actions(phone), [])
 
-  assert.equal((await api(admin, 'PATCH', '/api/v1/users/ines', { role: 'administrator', models: ['story'] })).status, 200)
+  assert.equal((await api(admin, 'PATCH', '/api/v1/users/ines',
+    { role: 'administrator', models: ['story'] })).status, 200)
   await sees(phone, 'A key for some models sees no settings')
   await go(phone, 'Access')
   await sees(phone, 'Everybody’s use')
@@ -285,7 +302,8 @@ async function newCluster(page) {
   await page.goto(fresh + '/ui/#/access')
   await sees(page, 'You are not signed in')
   await page.goto('about:blank')
-  await page.goto(execFileSync(program, ['ui', '--api', fresh], { env: { HOME: home }, encoding: 'utf8' }).split('\n')[0])
+  await page.goto(execFileSync(program, ['ui', '--api', fresh],
+    { env: { HOME: home }, encoding: 'utf8' }).split('\n')[0])
   await go(page, 'Settings')
   writeFileSync('wrong.json', hostile)
   await restore(page, 'wrong.json')
@@ -334,7 +352,8 @@ async function deadMachine(page) {
 async function crowd(page) {
   const names = Array.from({ length: 2000 }, (_, i) => hostile + i)
   const keys = names.map((user, i) => ({ id: 'k' + i, user, role: 'user', kind: 'key', models: [], limits: [] }))
-  await page.route('**/api/v1/users', (route) => route.fulfill({ json: { users: names.map((name) => ({ name, role: 'user', keys: 1 })) } }))
+  await page.route('**/api/v1/users',
+    (route) => route.fulfill({ json: { users: names.map((name) => ({ name, role: 'user', keys: 1 })) } }))
   await page.route('**/api/v1/keys', (route) => route.fulfill({ json: { keys } }))
   await page.reload()
   await sees(page, 'And 1950 more')

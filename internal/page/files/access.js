@@ -23,7 +23,8 @@ addEventListener('hashchange', () => { search = ''; });
 
 /** @type {(text: string, ...actions: HTMLElement[]) => HTMLElement} */
 const top = (text, ...actions) => h('div', { class: 'head' },
-  h('div', {}, h('h1', {}, 'Access'), h('p', {}, code(text))), actions.length > 0 && h('div', { class: 'row' }, actions));
+  h('div', {}, h('h1', {}, 'Access'), h('p', {}, code(text))),
+  actions.length > 0 && h('div', { class: 'row' }, actions));
 
 /**
  * @param {string} rest the part of the address behind #/access/
@@ -35,7 +36,9 @@ export function access(rest) {
   if (own && !own.value) return [top(''), gaps(own)];
   /** @type {Key | undefined} */
   const key = own?.value.key;
-  if (may('administrator') && !key?.models.length) return rest === 'changes' || rest === 'refused' ? audit(rest === 'refused') : everybody();
+  if (may('administrator') && !key?.models.length) {
+    return ['changes', 'refused'].includes(rest) ? audit(rest === 'refused') : everybody();
+  }
   return [
     top('What you may do, and how much you have used.'),
     own && key && [yours(key, own.value.usage), usage('Your use', own)],
@@ -47,7 +50,8 @@ export function access(rest) {
 /** @type {(key: Key, used: Use[]) => HTMLElement} */
 function yours(key, used) {
   const facts = [
-    ['Name', key.user], ['Role', `${roles[key.role]} (${key.role})`], ['Limits of your key', restrictions(key) || 'none'],
+    ['Name', key.user], ['Role', `${roles[key.role]} (${key.role})`],
+    ['Limits of your key', restrictions(key) || 'none'],
     ['Its tokens today', today(used.filter(u => u.key === key.id), dailyTokens(key))],
   ];
   if (key.expires_at) facts.push(['Valid until', new Date(key.expires_at).toLocaleString('en-GB')]);
@@ -63,32 +67,40 @@ function everybody() {
   const find = (/** @type {any} */ event) => { search = event.target.value.trim().toLowerCase(); redraw(); };
   return [
     top('Who may use the cluster, and how much of it.',
-      button('Make a key', makeKey), h('button', { type: 'button', class: 'main', onclick: () => invite() }, 'Invite a person')),
+      button('Make a key', makeKey),
+      h('button', { type: 'button', class: 'main', onclick: () => invite() }, 'Invite a person')),
     newSecret(),
-    (search || Math.max(all.length, people.value?.users.length) > rows) && h('div', { class: 'pull', 'data-key': 'search' },
-      h('label', {}, 'Find a name or a key’s id', h('input', { type: 'search', oninput: find }))),
+    (search || Math.max(all.length, people.value?.users.length) > rows)
+      && h('div', { class: 'pull', 'data-key': 'search' },
+        h('label', {}, 'Find a name or a key’s id', h('input', { type: 'search', oninput: find }))),
     h('section', { 'data-key': 'people' }, h('h2', {}, 'People and programs'),
       gaps(people), people.value && keys.value && peopleTable(people.value.users, all, used)),
-    (all.length > 0 || keys.problem) && h('section', { 'data-key': 'keys' }, h('h2', {}, 'Keys and invitations'), gaps(keys), keysTable(all, used)),
+    (all.length > 0 || keys.problem)
+      && h('section', { 'data-key': 'keys' }, h('h2', {}, 'Keys and invitations'), gaps(keys), keysTable(all, used)),
     usage('Use', use, true),
     programs(),
     h('section', {}, h('h2', {}, 'Audit'), h('p', { class: 'row audits' },
-      h('a', { href: '#/access/changes' }, 'Who changed what'), h('a', { href: '#/access/refused' }, 'Who was refused'))),
+      h('a', { href: '#/access/changes' }, 'Who changed what'),
+      h('a', { href: '#/access/refused' }, 'Who was refused'))),
   ];
 }
 
 /** @type {(found: unknown[]) => HTMLElement | false} */
-const more = found => found.length > rows && h('p', { class: 'dim' }, `And ${found.length - rows} more, which the search finds.`);
+const more = found => found.length > rows
+  && h('p', { class: 'dim' }, `And ${found.length - rows} more, which the search finds.`);
 
 /** @type {(people: Person[], all: Key[], used: Use[]) => unknown} */
 function peopleTable(people, all, used) {
-  if (people.length === 0) return h('p', { class: 'dim' }, 'Nobody has a key yet. Invite a person, or make a key for a program.');
+  if (people.length === 0) return h('p', { class: 'dim' },
+    'Nobody has a key yet. Invite a person, or make a key for a program.');
   const found = people.filter(p => p.name.includes(search)), shown = found.slice(0, rows);
   const keysOf = grouped(all.filter(k => !expired(k)), k => k.user), useOf = grouped(used, u => u.user);
   const bars = smallCharts(shown.map(p => useOf.get(p.name) || []));
   const row = (/** @type {Person} */ p) => {
-    const own = (keysOf.get(p.name) || []).filter(k => p.invited || k.kind !== 'invitation'), use = useOf.get(p.name) || [];
-    const strongest = own.find(k => k.role === p.role), alike = new Set(own.map(k => k.role + restrictions(k))).size === 1;
+    const own = (keysOf.get(p.name) || []).filter(k => p.invited || k.kind !== 'invitation');
+    const use = useOf.get(p.name) || [];
+    const strongest = own.find(k => k.role === p.role);
+    const alike = new Set(own.map(k => k.role + restrictions(k))).size === 1;
     const state = p.invited ? 'invited' : ['no key yet', '1 key'][p.keys] || `${p.keys} keys`;
     return h('tr', { 'data-key': p.name },
       h('th', { scope: 'row' }, p.name, h('small', {}, p.name === me.user && 'you, ', state)),
@@ -96,7 +108,8 @@ function peopleTable(people, all, used) {
       h('td', { class: 'opt' }, bars(use)),
       h('td', { class: 'num today' }, today(use, own.length === 1 ? dailyTokens(own[0]) : undefined)),
       h('td', { class: 'acts' },
-        strongest ? button('Change', () => changePerson(p, strongest), p.name) : button('Invite', () => invite(p.name), p.name),
+        strongest ? button('Change', () => changePerson(p, strongest), p.name)
+          : button('Invite', () => invite(p.name), p.name),
         button('Remove…', () => removePerson(p, all), p.name)));
   };
   const columns = [['Name'], ['Role'], [`Last ${days} days`, 'opt'], ['Tokens today', 'num'], ['Actions', 'mute']];
@@ -108,14 +121,17 @@ function keysTable(all, used) {
   const found = all.filter(k => k.user.includes(search) || k.id.startsWith(search)), useOf = grouped(used, u => u.key);
   const row = (/** @type {Key} */ k) => {
     const use = useOf.get(k.id) || [], about = `${noun(k)} ${k.id} of ${k.user}`;
-    const end = k.expires_at && `${expired(k) ? 'expired' : 'until'} ${new Date(k.expires_at).toLocaleDateString('en-GB', { dateStyle: 'medium' })}`;
+    const day = k.expires_at && new Date(k.expires_at).toLocaleDateString('en-GB', { dateStyle: 'medium' });
+    const end = day && `${expired(k) ? 'expired' : 'until'} ${day}`;
     const kind = { invitation: 'invitation', ssh: 'for the ollama command' }[k.kind];
     return h('tr', { 'data-key': k.id },
-      h('th', { scope: 'row' }, k.user, h('small', {}, h('code', {}, k.id)), h('small', {}, [kind, end].filter(Boolean).join(', '))),
+      h('th', { scope: 'row' }, k.user, h('small', {}, h('code', {}, k.id)),
+        h('small', {}, [kind, end].filter(Boolean).join(', '))),
       h('td', {}, roles[k.role], h('small', {}, restrictions(k))),
       h('td', { class: 'opt' }, k.kind === 'invitation' ? '–' : lastUsed(use)),
       h('td', { class: 'num today' }, today(use, dailyTokens(k))),
-      h('td', { class: 'acts' }, !expired(k) && button('Change', () => changeKey(k), about), button('Revoke…', () => revokeKey(k, all), about)));
+      h('td', { class: 'acts' }, !expired(k) && button('Change', () => changeKey(k), about),
+        button('Revoke…', () => revokeKey(k, all), about)));
   };
   const columns = [['Of'], ['Role'], ['Last prompt', 'opt'], ['Tokens today', 'num'], ['Actions', 'mute']];
   return [table('cards keys', columns, found.slice(0, rows).map(row)), more(found)];

@@ -24,8 +24,10 @@ function what(e) {
 
 /** @type {(e: Entry) => HTMLElement} */
 const row = e => h('tr', {},
-  h('th', { scope: 'row' }, e.key === 'machine' ? `the owner of ${e.node}` : e.user || 'without a key', h('small', {}, `from ${e.from} at ${e.node}`)),
-  h('td', {}, what(e), e.status >= 400 && h('small', {}, `${e.status < 500 ? 'refused' : 'failed'} with status ${e.status}`)),
+  h('th', { scope: 'row' }, e.key === 'machine' ? `the owner of ${e.node}` : e.user || 'without a key',
+    h('small', {}, `from ${e.from} at ${e.node}`)),
+  h('td', {}, what(e), e.status >= 400
+    && h('small', {}, `${e.status < 500 ? 'refused' : 'failed'} with status ${e.status}`)),
   h('td', { class: 'num' }, when(e.at)));
 
 /**
@@ -39,9 +41,11 @@ export function audit(refused) {
   const same = h('code', {}, refused ? 'ollamamax audit --refused' : 'ollamamax audit');
   return [
     h('div', { class: 'head' }, h('div', {}, h('p', { class: 'crumb' }, h('a', { href: '#/access' }, 'Access')),
-      h('h1', {}, refused ? 'Who was refused' : 'Who changed what'), h('p', {}, 'The newest first, from all machines.'))),
+      h('h1', {}, refused ? 'Who was refused' : 'Who changed what'),
+      h('p', {}, 'The newest first, from all machines.'))),
     h('section', {}, gaps(entry),
-      entry.value && all.length === 0 && h('p', { class: 'dim' }, refused ? 'Nobody was refused.' : 'Nothing was changed.'),
+      entry.value && all.length === 0
+        && h('p', { class: 'dim' }, refused ? 'Nobody was refused.' : 'Nothing was changed.'),
       all.length > 0 && table('audit', [['Who'], ['What'], ['When', 'num']], all.slice(-shown).reverse().map(row)),
       all.length > shown && h('p', { class: 'dim' }, `These are the last ${shown}. `, same, ' shows more.')),
   ];

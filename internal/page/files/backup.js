@@ -17,7 +17,8 @@ async function save() {
   const href = URL.createObjectURL(new Blob([JSON.stringify(backup, null, 2) + '\n'], { type: 'application/json' }));
   h('a', { href, download: `ollamamax-backup-${backup.made_at.slice(0, 10)}.json` }).click();
   setTimeout(() => URL.revokeObjectURL(href), 60000);
-  tell(backup.unconfirmed ? 'Saved. Too few machines answer, so it may lack the newest changes.' : 'The backup is in your downloads.');
+  tell(backup.unconfirmed ? 'Saved. Too few machines answer, so it may lack the newest changes.'
+    : 'The backup is in your downloads.');
 }
 
 /** @type {(file: File) => Promise<unknown>} */
@@ -38,10 +39,15 @@ async function restore(file) {
     h('b', {}, item.name), item.action === 'add' ? ' comes back' : ' does not come back', h('small', {}, item.note));
   const adds = items.some(item => item.action === 'add');
   fillIn({
-    title: adds ? 'Restore this backup?' : 'Nothing would come back', yes: adds && 'Restore it', same: 'ollamamax restore FILE',
+    title: adds ? 'Restore this backup?' : 'Nothing would come back', yes: adds && 'Restore it',
+    same: 'ollamamax restore FILE',
     text: [adds && 'A restore only adds. People come back without keys, and get these rights with their next one.'],
-    fields: [h('ul', { class: 'plan' }, items.slice(0, shown).map(line)), items.length > shown && h('p', {}, `And ${items.length - shown} more.`)],
-    run: async () => { await call('POST', '/api/v1/restore?plan=' + encodeURIComponent(plan.plan), backup); return 'The backup is restored.'; },
+    fields: [h('ul', { class: 'plan' }, items.slice(0, shown).map(line)),
+      items.length > shown && h('p', {}, `And ${items.length - shown} more.`)],
+    run: async () => {
+      await call('POST', '/api/v1/restore?plan=' + encodeURIComponent(plan.plan), backup);
+      return 'The backup is restored.';
+    },
   });
 }
 

@@ -8,7 +8,8 @@ import { reload } from './loaded.js';
 /** @type {(label: string, name: string, props?: object, note?: string) => HTMLElement} */
 export const field = (label, name, props, note) => h('div', { class: 'field' },
   h('label', {}, label, h('input', {
-    name, autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false', 'aria-describedby': note && 'note-' + name, ...props,
+    name, autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false',
+    'aria-describedby': note && 'note-' + name, ...props,
   })),
   note && h('small', { id: 'note-' + name }, note));
 
@@ -19,13 +20,16 @@ export const count = (label, name, value, placeholder = 'no limit') =>
 /** @type {(label: string, name: string, options: string[][], chosen?: string) => HTMLElement} */
 export const choice = (label, name, options, chosen) => h('div', { class: 'field' },
   h('label', { for: 'choice-' + name }, label),
-  h('select', { name, id: 'choice-' + name }, options.map(([value, text]) => h('option', { value, selected: value === chosen }, text))));
+  h('select', { name, id: 'choice-' + name },
+    options.map(([value, text]) => h('option', { value, selected: value === chosen }, text))));
 
 /** @type {(label: string, name: string, checked?: boolean) => HTMLElement} */
-export const tick = (label, name, checked) => h('label', { class: 'tick' }, h('input', { type: 'checkbox', name, checked }), label);
+export const tick = (label, name, checked) =>
+  h('label', { class: 'tick' }, h('input', { type: 'checkbox', name, checked }), label);
 
 /** @type {(label: string, onclick: () => void, about?: string) => HTMLElement} */
-export const button = (label, onclick, about) => h('button', { type: 'button', onclick, 'aria-label': about && `${label} ${about}` }, label);
+export const button = (label, onclick, about) =>
+  h('button', { type: 'button', onclick, 'aria-label': about && `${label} ${about}` }, label);
 
 /**
  * Opens a dialog. If run fails, the dialog stays open with the error and with what the person has typed.
@@ -45,7 +49,8 @@ export function fillIn({ title, text = [], fields, yes, same, run }) {
     submit.disabled = true;
     problem.replaceChildren();
     try {
-      const said = await run(Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value).trim()])));
+      const said = await run(Object.fromEntries([...new FormData(form)].map(([name, value]) =>
+        [name, String(value).trim()])));
       if (form.isConnected) box.close();
       if (said) tell(said);
     } catch (error) {
@@ -58,7 +63,8 @@ export function fillIn({ title, text = [], fields, yes, same, run }) {
   const form = h('form', { class: 'fields', onsubmit }, fields, problem,
     h('p', { class: 'same' }, 'In a terminal: ', h('code', {}, same)),
     h('div', { class: 'row end' }, button(yes ? 'Cancel' : 'Close', () => box.close()), yes && submit));
-  form.addEventListener('invalid', (/** @type {any} */ event) => event.target.closest('details')?.setAttribute('open', ''), true);
+  form.addEventListener('invalid', (/** @type {any} */ event) =>
+    event.target.closest('details')?.setAttribute('open', ''), true);
   box.replaceChildren(h('h2', { id: 'ask-title' }, title), ...text.filter(Boolean).map(t => h('p', {}, t)), form);
   box.addEventListener('close', function forget() { // the form may have an engine's key in it
     if (box.open && form.isConnected) return; // the event is from the dialog before this one

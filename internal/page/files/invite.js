@@ -50,7 +50,8 @@ function step(label, run) {
 /** @param {Progress} progress */
 function offer(progress) {
   const accept = async () => {
-    const { user, role } = await call('POST', '/api/v1/invitations/accept', { invitation: progress.invitation, key: progress.key });
+    const { user, role } = await call('POST', '/api/v1/invitations/accept',
+      { invitation: progress.invitation, key: progress.key });
     welcome(keep({ ...progress, user, role }));
     main.focus();
   };

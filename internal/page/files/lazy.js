@@ -6,7 +6,8 @@ import { redraw } from './feed.js';
 /** @typedef {(rest: string) => unknown} View */
 
 /** @type {(href: string) => Promise<unknown>} */
-const styles = href => new Promise((onload, onerror) => document.head.append(h('link', { rel: 'stylesheet', href, onload, onerror })));
+const styles = href => new Promise((onload, onerror) =>
+  document.head.append(h('link', { rel: 'stylesheet', href, onload, onerror })));
 
 /**
  * Returns a view that shows only its title until its files are there. Its method get begins to load them earlier.
@@ -19,7 +20,8 @@ export function lazy(title, load, css) {
   /** @type {View | undefined} */
   let view;
   const failed = () => [h('h1', {}, title),
-    h('p', {}, 'The machine that served this page does not answer, so this part cannot be loaded. Reload the page, or open it at another machine.')];
+    h('p', {}, 'The machine that served this page does not answer, so this part cannot be loaded. ',
+      'Reload the page, or open it at another machine.')];
   const waiting = () => h('h1', {}, title);
   const get = () => {
     if (!view) {

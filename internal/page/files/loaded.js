@@ -43,7 +43,8 @@ export function reload() {
 export function gaps({ value, problem }) {
   if (problem) return h('p', { class: 'problem' }, problem);
   if (!value) return h('p', { class: 'dim' }, 'Asking the machines…');
-  return value.missing?.length > 0 && h('p', { class: 'dim' }, `Without the part of ${value.missing.join(', ')}: no answer from there.`);
+  return value.missing?.length > 0 && h('p', { class: 'dim' },
+    `Without the part of ${value.missing.join(', ')}: no answer from there.`);
 }
 
 addEventListener('hashchange', () => { entries.clear(); redraw(); });

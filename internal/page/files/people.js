@@ -20,7 +20,8 @@ export const expired = k => !!k.expires_at && new Date(k.expires_at) <= new Date
 export const noun = k => k.kind === 'invitation' ? 'invitation' : 'key';
 
 /** @type {(note: string, value?: string) => HTMLElement} */
-const nameField = (note, value) => field('Name', 'user', { required: true, maxlength: 63, value }, note + ' Letters, digits, dots and dashes.');
+const nameField = (note, value) => field('Name', 'user', { required: true, maxlength: 63, value },
+  note + ' Letters, digits, dots and dashes.');
 
 /** @type {(m: Made) => (string | false)[]} */
 const notes = m => [
@@ -32,7 +33,8 @@ const notes = m => [
 function publicAddress() {
   const { host, hostname, origin } = location;
   const machines = /** @type {{nodes: {api_addr: string}[]} | null} */ (now.nodes)?.nodes || [];
-  const direct = /^(localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\]|ollamamax\.local)$/.test(hostname) || machines.some(n => n.api_addr === host);
+  const direct = /^(localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\]|ollamamax\.local)$/.test(hostname)
+    || machines.some(n => n.api_addr === host);
   return direct && home === origin ? undefined : home;
 }
 
@@ -42,20 +44,26 @@ export const invite = name => fillIn({
   text: [name ? 'What you leave as it is comes from the backup.' : 'You get a link that gives one person a key.'],
   fields: [nameField('Such as alice.', name), rightsFields(usual)],
   run: async values => {
-    const made = await call('POST', '/api/v1/invitations', { user: values.user, address: publicAddress(), ...changedRights(usual, values) });
+    const made = await call('POST', '/api/v1/invitations',
+      { user: values.user, address: publicAddress(), ...changedRights(usual, values) });
     const text = `Send this link to ${made.user}, or let them scan the code. It works once, until ${exact(new Date(made.expires_at))}.`;
-    showOnce({ title: `The invitation for ${made.user}`, text: [text, 'It is not shown again.', ...notes(made)], secret: made.link, qr: made.qr });
+    showOnce({ title: `The invitation for ${made.user}`, text: [text, 'It is not shown again.', ...notes(made)],
+      secret: made.link, qr: made.qr });
   },
 });
 
-const lifetimes = [['', 'Until it is revoked'], ['1d', 'For a day'], ['30d', 'For 30 days'], ['90d', 'For 90 days'], ['365d', 'For a year']];
+const lifetimes = [['', 'Until it is revoked'], ['1d', 'For a day'], ['30d', 'For 30 days'], ['90d', 'For 90 days'],
+  ['365d', 'For a year']];
 
 export const makeKey = () => fillIn({
   title: 'Make a key for a program', yes: 'Make it', same: 'ollamamax key create --name NAME',
-  fields: [nameField('The program, such as open-webui, or the person who uses it.'), rightsFields(usual, choice('Valid', 'expires', lifetimes))],
+  fields: [nameField('The program, such as open-webui, or the person who uses it.'),
+    rightsFields(usual, choice('Valid', 'expires', lifetimes))],
   run: async values => {
-    const made = await call('POST', '/api/v1/keys', { user: values.user, expires: values.expires, ...changedRights(usual, values) });
-    showOnce({ title: `The key for ${made.user}`, text: ['Copy it now. It is shown this once and kept nowhere.', ...notes(made)], secret: made.key });
+    const made = await call('POST', '/api/v1/keys',
+      { user: values.user, expires: values.expires, ...changedRights(usual, values) });
+    showOnce({ title: `The key for ${made.user}`,
+      text: ['Copy it now. It is shown this once and kept nowhere.', ...notes(made)], secret: made.key });
   },
 });
 
@@ -83,7 +91,8 @@ export const changePerson = (p, strongest) => change({
 
 /** @type {(k: Key) => void} */
 export const changeKey = k => change({
-  title: `What this ${noun(k)} of ${k.user} may do`, text: false, path: '/api/v1/keys/' + k.id, same: `ollamamax key change ${k.id} --role ROLE`,
+  title: `What this ${noun(k)} of ${k.user} may do`, text: false, path: '/api/v1/keys/' + k.id,
+  same: `ollamamax key change ${k.id} --role ROLE`,
 }, k);
 
 /**
@@ -92,7 +101,8 @@ export const changeKey = k => change({
  * @param {Key[]} left the keys that stay
  */
 function revoke({ title, text, yes, path, same, done }, left) {
-  const manages = (/** @type {Key} */ k) => k.role === 'administrator' && k.kind === 'key' && k.models.length === 0 && !expired(k);
+  const manages = (/** @type {Key} */ k) =>
+    k.role === 'administrator' && k.kind === 'key' && k.models.length === 0 && !expired(k);
   if (me.user && !left.some(manages)) return tell('No administrator would be left. First make somebody else an administrator.');
   const run = async () => { await call('DELETE', path); reload(); return done; };
   ask({ title, text: /** @type {any} */ ([text, 'This cannot be undone.']), yes, same, run, danger: true });
@@ -101,7 +111,8 @@ function revoke({ title, text, yes, path, same, done }, left) {
 /** @type {(p: Person, all: Key[]) => void} */
 export const removePerson = (p, all) => revoke({
   title: `Remove ${p.name}?`, yes: 'Remove', done: `${p.name} is removed.`,
-  text: p.name === me.user ? 'This is you: all your keys end, and you are signed out.' : `All keys and invitations of ${p.name} end at once.`,
+  text: p.name === me.user ? 'This is you: all your keys end, and you are signed out.'
+    : `All keys and invitations of ${p.name} end at once.`,
   path: '/api/v1/users/' + p.name, same: 'ollamamax user remove ' + p.name,
 }, all.filter(k => k.user !== p.name));
 

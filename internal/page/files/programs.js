@@ -30,11 +30,14 @@ export function programs(key) {
   const anyMachine = home.replace(location.hostname, 'ollamamax.local');
   return h('section', { class: 'programs' }, h('h2', {}, 'One address for every program'),
     command(home, { said: 'Copied.', note: 'Works wherever Ollama, OpenAI or Anthropic can be chosen.' }),
-    atHome && h('p', { class: 'dim' }, 'In most home networks, ', h('code', {}, anyMachine), ' works as long as one of the machines is on.'),
+    atHome && h('p', { class: 'dim' }, 'In most home networks, ', h('code', {}, anyMachine),
+      ' works as long as one of the machines is on.'),
     program('Programs that speak OpenAI’s API', [set('OPENAI_BASE_URL', home + '/v1'), set('OPENAI_API_KEY', secret)]),
-    program('Claude Code and others that speak Anthropic’s API', [set('ANTHROPIC_BASE_URL', home), set('ANTHROPIC_API_KEY', secret)]),
+    program('Claude Code and others that speak Anthropic’s API',
+      [set('ANTHROPIC_BASE_URL', home), set('ANTHROPIC_API_KEY', secret)]),
     program('The ollama command', [set('OLLAMA_HOST', home), set('OLLAMA_AUTH', '1'), 'ollama list'],
       h('p', { class: 'dim' }, 'The first time, it prints a line that an administrator has to type. If it misses a file id_ed25519, type this first:'),
       command(keygen)),
-    !key && h('p', { class: 'dim' }, 'Put your key in the place of YOUR_KEY. If you have lost it, an administrator can make a new one.'));
+    !key && h('p', { class: 'dim' },
+      'Put your key in the place of YOUR_KEY. If you have lost it, an administrator can make a new one.'));
 }

@@ -10,13 +10,15 @@ import { choice, count, field, tick } from './forms.js';
 
 /** @type {Record<string, string>} */
 export const roles = {
-  viewer: 'Only looks', user: 'Uses the models', operator: 'Looks after the models', administrator: 'Looks after everything',
+  viewer: 'Only looks', user: 'Uses the models', operator: 'Looks after the models',
+  administrator: 'Looks after everything',
 };
 
 // Each kind of limit: its field, the end of its text in the API, and its words.
 const kinds = [
   ['tokensADay', ' tokens/d', 'tokens a day'], ['tokensAMinute', ' tokens/m', 'tokens a minute'],
-  ['promptsADay', '/d', 'prompts a day'], ['promptsAMinute', '/m', 'prompts a minute'], ['streams', ' streams', 'answers at once'],
+  ['promptsADay', '/d', 'prompts a day'], ['promptsAMinute', '/m', 'prompts a minute'],
+  ['streams', ' streams', 'answers at once'],
 ];
 
 /** @type {(r: Rights, end: string) => number | undefined} */
@@ -51,15 +53,18 @@ export const usual = { role: 'user', models: [], limits: [] };
  * @returns {HTMLElement[]}
  */
 export function rightsFields(r, ...more) {
-  const [daily, ...others] = kinds.map(([name, end, words]) => count(words[0].toUpperCase() + words.slice(1), name, limit(r, end)));
+  const [daily, ...others] = kinds.map(([name, end, words]) =>
+    count(words[0].toUpperCase() + words.slice(1), name, limit(r, end)));
   const open = restrictions({ ...r, limits: r.limits.filter(text => !text.endsWith(' tokens/d')) }) !== '';
   return [
     choice('Role', 'role', Object.entries(roles).map(([role, words]) => [role, `${words} (${role})`]), r.role),
     daily,
     h('details', { open }, h('summary', {}, 'More limits'), h('div', { class: 'fields' },
-      field('Models', 'models', { value: r.models.join(', '), placeholder: 'all' }, 'Names or patterns, such as llama*, qwen3:8b'),
+      field('Models', 'models', { value: r.models.join(', '), placeholder: 'all' },
+        'Names or patterns, such as llama*, qwen3:8b'),
       h('div', { class: 'pairs' }, others),
-      choice('Place in the queue', 'priority', [['high', 'Goes first'], ['normal', 'Normal'], ['low', 'Lets others go first']], r.priority || 'normal'),
+      choice('Place in the queue', 'priority',
+        [['high', 'Goes first'], ['normal', 'Normal'], ['low', 'Lets others go first']], r.priority || 'normal'),
       more,
       tick('Never send prompts to a reserve', 'no_reserve', r.no_reserve))),
   ];
@@ -79,5 +84,6 @@ export function changedRights(before, values) {
     limits: kinds.filter(([name]) => values[name]).map(([name, end]) => Number(values[name]) + end),
   };
   const text = (/** @type {unknown} */ value) => [value].flat().sort().join();
-  return Object.fromEntries(Object.entries(next).filter(([name, value]) => text(value) !== text(old[/** @type {keyof Rights} */ (name)])));
+  return Object.fromEntries(Object.entries(next).filter(([name, value]) =>
+    text(value) !== text(old[/** @type {keyof Rights} */ (name)])));
 }

@@ -13,12 +13,14 @@ let serial = 0;
 /** @type {(rows: string[]) => HTMLElement} */
 function qrCode(rows) {
   const margin = 4, size = rows.length + 2 * margin;
-  const canvas = h('canvas', { class: 'qr', width: size, height: size, role: 'img', 'aria-label': 'The link as a QR code' });
+  const canvas = h('canvas', { class: 'qr', width: size, height: size, role: 'img',
+    'aria-label': 'The link as a QR code' });
   const pen = canvas.getContext('2d');
   pen.fillStyle = 'white';
   pen.fillRect(0, 0, size, size);
   pen.fillStyle = 'black';
-  rows.forEach((row, y) => [...row].forEach((square, x) => square === '1' && pen.fillRect(x + margin, y + margin, 1, 1)));
+  rows.forEach((row, y) => [...row].forEach((square, x) =>
+    square === '1' && pen.fillRect(x + margin, y + margin, 1, 1)));
   return canvas;
 }
 

@@ -16,8 +16,10 @@ import { chooseTheme, theme } from './theme.js';
 const themes = [['', 'As the system'], ['light', 'Light'], ['dark', 'Dark']];
 
 const colours = () => h('section', { class: 'set', 'data-key': 'colours' }, h('h2', {}, 'This page'),
-  h('fieldset', { class: 'themes' }, h('legend', { class: 'hide' }, 'Colours'), themes.map(([value, text]) => h('label', { class: 'tick' },
-    h('input', { type: 'radio', name: 'theme', checked: value === theme(), onchange: () => chooseTheme(value) }), text))));
+  h('fieldset', { class: 'themes' }, h('legend', { class: 'hide' }, 'Colours'),
+    themes.map(([value, text]) => h('label', { class: 'tick' },
+      h('input', { type: 'radio', name: 'theme', checked: value === theme(), onchange: () => chooseTheme(value) }),
+      text))));
 
 /**
  * @param {string} name the machine in the address; '' is the one that serves the page
@@ -26,14 +28,17 @@ const colours = () => h('section', { class: 'set', 'data-key': 'colours' }, h('h
 export function settings(name) {
   const own = me.user ? loaded('/api/v1/me', 60000) : undefined;
   if (own && !own.value) return [head('Settings', ''), colours(), gaps(own)];
-  if (own?.value.key?.models.length) return [head('Settings', 'A key for some models sees no settings of the machines.'), colours()];
+  if (own?.value.key?.models.length) {
+    return [head('Settings', 'A key for some models sees no settings of the machines.'), colours()];
+  }
   const machines = /** @type {{nodes: Machine[]} | null} */ (now.nodes)?.nodes || [];
   /** @type {Machine | undefined} */
   const machine = name ? machines.find(n => n.name === name) : self();
   const manages = may('administrator'), here = machine === self();
   if (!machine) return [head('Settings', `No machine is called ${name}.`), chooser(machines)];
   const entry = manages && loaded(here ? '/api/v1/config' : `/api/v1/nodes/${machine.id}/config`);
-  const text = entry ? whereFrom(machine.name, entry.value) : 'Only an administrator sees the settings of the machines.';
+  const text = entry ? whereFrom(machine.name, entry.value)
+    : 'Only an administrator sees the settings of the machines.';
   return [
     head('Settings', code(text)),
     machines.length > 1 && chooser(machines, machine),
@@ -55,7 +60,8 @@ function notices({ name, bad_settings: mistake }, s) {
     h('section', { class: 'made notice' }, h('h2', {}, sign('look'), ' ', title), h('p', {}, code(text)));
   return [
     mistake && notice(`The file has a mistake, so the next start of ${name} would fail`, mistake),
-    !!s?.waiting?.length && notice(`Restart OllamaMax on ${name}`, `These have changed, and are not in use yet: \`${s.waiting.join('`, `')}\``),
+    !!s?.waiting?.length && notice(`Restart OllamaMax on ${name}`,
+      `These have changed, and are not in use yet: \`${s.waiting.join('`, `')}\``),
   ];
 }
 
@@ -64,7 +70,8 @@ function notices({ name, bad_settings: mistake }, s) {
  * @type {(tree: object, before?: string) => [string, unknown][]}
  */
 const flat = (tree, before = '') => Object.entries(tree).flatMap(([name, value]) =>
-  value?.constructor === Object && !maps.includes(before + name) ? flat(value, `${before}${name}.`) : [[before + name, value]]);
+  value?.constructor === Object && !maps.includes(before + name)
+    ? flat(value, `${before}${name}.`) : [[before + name, value]]);
 
 // These settings are maps of names that a person has chosen, and no sections.
 const maps = ['node.labels', 'engine.env', 'schedule.weights', 'schedule.aliases', 'telemetry.traces.headers'];
@@ -78,7 +85,8 @@ function origin(source) {
 /** @type {(name: string, s?: Settings) => string} */
 function whereFrom(name, s) {
   if (!s) return `Each machine has its own. These are those of ${name}.`;
-  const file = s.file ? `are in \`${s.file}\`, and it reads changes there within seconds` : 'are in no file yet: start it with `--config FILE`';
+  const file = s.file ? `are in \`${s.file}\`, and it reads changes there within seconds`
+    : 'are in no file yet: start it with `--config FILE`';
   return `Each machine has its own. Those of ${name} ${file}.`;
 }
 
@@ -88,16 +96,19 @@ function inEffect(s) {
   /** @type {(path: string, label?: string, say?: import('./settingwords.js').Say) => HTMLElement} */
   const row = (path, label, say) => h('div', { 'data-key': path },
     h('dt', {}, label, h('code', {}, path)),
-    h('dd', {}, h(sources[path] ? 'b' : 'span', {}, inWords(values.get(path), say)), s.waiting?.includes(path) && ', after a restart',
+    h('dd', {}, h(sources[path] ? 'b' : 'span', {}, inWords(values.get(path), say)),
+      s.waiting?.includes(path) && ', after a restart',
       sources[path] && h('small', {}, origin(sources[path]))));
   const named = new Set(['engines', ...groups.flatMap(([, list]) => list.map(([path]) => path))]);
   const others = [...values.keys()].filter(path => !named.has(path)), changed = others.filter(path => sources[path]);
   const section = (/** @type {string} */ title, /** @type {unknown} */ content) =>
     h('section', { class: 'set', 'data-key': title }, h('h2', {}, title), content);
   return [
-    groups.map(([title, list]) => section(title, h('dl', {}, list.filter(([path]) => values.has(path)).map(one => row(...one))))),
+    groups.map(([title, list]) => section(title,
+      h('dl', {}, list.filter(([path]) => values.has(path)).map(one => row(...one))))),
     section('The rest', h('div', {}, changed.length > 0 && h('dl', {}, changed.map(path => row(path))),
-      h('details', { 'data-key': 'defaults' }, h('summary', {}, `${others.length - changed.length} more have their defaults`),
+      h('details', { 'data-key': 'defaults' },
+        h('summary', {}, `${others.length - changed.length} more have their defaults`),
         h('dl', {}, others.filter(path => !sources[path]).map(path => row(path)))),
       h('p', { class: 'dim' }, code('`ollamamax config example` explains each setting.')))),
   ];

@@ -7,7 +7,8 @@
 const oneOf = words => value => Object.hasOwn(words, value) ? words[value] : undefined;
 
 /** @type {(words: string, otherwise?: Say) => Say} */
-const unset = (words, otherwise) => value => isEmpty(value) || value === 0 || value === '0s' ? words : otherwise?.(value);
+const unset = (words, otherwise) => value =>
+  isEmpty(value) || value === 0 || value === '0s' ? words : otherwise?.(value);
 
 /** @type {(value: unknown) => boolean} */
 const isEmpty = value => value === null || value === '' || typeof value === 'object' && Object.keys(value).length === 0;
@@ -41,7 +42,8 @@ export const groups = [
       auto: 'everybody from another machine', required: 'everybody, always',
       open: 'nobody, to use, pull and delete models', trusted: 'browsers, but no program',
     })],
-    ['api.listen', 'Where it listens', value => `${value} (${/^(127\.|localhost:|\[::1\])/.test(value) ? 'this machine only' : 'the network can reach it'})`],
+    ['api.listen', 'Where it listens', value =>
+      `${value} (${/^(127\.|localhost:|\[::1\])/.test(value) ? 'this machine only' : 'the network can reach it'})`],
     ['api.tls.cert_file', 'Certificate for HTTPS'],
     ['api.tls.self_signed', 'HTTPS with a certificate of its own'],
     ['api.cors.allowed_origins', 'Other web pages that may use it'],
@@ -62,18 +64,22 @@ export const groups = [
     ['engine.lend', 'Memory that this file lends to large models', unset('none', size)],
     ['schedule.availability.not_during', 'Hours without prompts'],
     ['schedule.availability.not_on_battery', 'Takes no prompts on battery'],
-    ['schedule.availability.not_above_gpu_percent', 'Leaves its card to other programs', unset('never', n => `when they use ${n} % of it`)],
+    ['schedule.availability.not_above_gpu_percent', 'Leaves its card to other programs',
+      unset('never', n => `when they use ${n} % of it`)],
     ['sleep.wake', 'The cluster may wake it'],
     ['sleep.after', 'Goes to sleep when unused', unset('as its system decides', value => 'after ' + time(value))],
   ]],
   ['When something breaks', [
-    ['fault.healing', 'What OllamaMax does by itself', oneOf({ act: 'it mends what it can', propose: 'it asks first', off: 'nothing' })],
-    ['gateway.resume.attempts', 'A broken answer goes on elsewhere', unset('never', n => n === 1 ? 'once' : `up to ${n} times`)],
+    ['fault.healing', 'What OllamaMax does by itself',
+      oneOf({ act: 'it mends what it can', propose: 'it asks first', off: 'nothing' })],
+    ['gateway.resume.attempts', 'A broken answer goes on elsewhere',
+      unset('never', n => n === 1 ? 'once' : `up to ${n} times`)],
     ['fault.webhook', 'Tells a web address', unset('no', () => 'yes; the address is a secret')],
   ]],
   ['Network', [
     ['p2p.mdns', 'Finds the others in the local network'],
-    ['p2p.relay', 'Relays for machines in other places', oneOf({ auto: 'when that is needed', on: 'always', off: 'never' })],
+    ['p2p.relay', 'Relays for machines in other places',
+      oneOf({ auto: 'when that is needed', on: 'always', off: 'never' })],
     ['p2p.port_mapping', 'Opens its port on the router'],
   ]],
 ];

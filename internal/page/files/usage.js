@@ -10,7 +10,8 @@ export const days = 14;
 export const usagePath = '/api/v1/usage?days=' + days;
 
 /** The dates of the last days in UTC, as the cluster counts them. Today is the last. */
-const dates = () => Array.from({ length: days }, (_, i) => new Date(Date.now() - (days - 1 - i) * 864e5).toISOString().slice(0, 10));
+const dates = () => Array.from({ length: days },
+  (_, i) => new Date(Date.now() - (days - 1 - i) * 864e5).toISOString().slice(0, 10));
 
 /** @type {(list: Use[]) => number} */
 const tokens = list => sum(list, (/** @type {Use} */ u) => u.prompt_tokens + u.output_tokens);
@@ -40,26 +41,33 @@ export function today(list, limit) {
   if (!limit) return h('span', {}, short(used));
   const near = used >= limit * 0.9;
   return h('span', { class: near ? 'meter near' : 'meter' },
-    h('span', {}, near && sign('look', used >= limit ? 'used up' : 'nearly used up'), short(used), h('span', { class: 'dim' }, ` of ${short(limit)}`)),
+    h('span', {}, near && sign('look', used >= limit ? 'used up' : 'nearly used up'), short(used),
+      h('span', { class: 'dim' }, ` of ${short(limit)}`)),
     h('i', {}, h('i', { css: { width: Math.min(100, used / limit * 100) + '%' } })));
 }
 
-/** Returns a function that draws small charts for parts of a list, all to one scale. @type {(parts: Use[][]) => (list: Use[]) => HTMLElement} */
+/**
+ * Returns a function that draws small charts for parts of a list, all to one scale.
+ * @type {(parts: Use[][]) => (list: Use[]) => HTMLElement}
+ */
 export function smallCharts(parts) {
   const top = parts.reduce((most, part) => Math.max(most, ...byDay(part)), 1);
-  return list => h('span', { class: 'bars', role: 'img', 'aria-label': `${short(tokens(list))} tokens in ${days} days` },
+  return list => h('span', { class: 'bars', role: 'img',
+    'aria-label': `${short(tokens(list))} tokens in ${days} days` },
     byDay(list).map(n => h('i', { class: !n && 'none', css: { height: n / top * 100 + '%' } })));
 }
 
 /** @type {(list: Use[]) => HTMLElement} */
 function chart(list) {
   const values = byDay(list), top = Math.max(1, ...values);
-  const names = dates().map(day => new Date(day).toLocaleDateString('en-GB', { day: 'numeric', month: 'short', timeZone: 'UTC' }));
+  const names = dates().map(day => new Date(day).toLocaleDateString('en-GB',
+    { day: 'numeric', month: 'short', timeZone: 'UTC' }));
   const words = values.map((n, i) => `${names[i]}: ${n.toLocaleString('en')} tokens`);
   const labelled = [values.lastIndexOf(top), days - 1];
   return h('figure', { class: 'days', role: 'img', 'aria-label': words.filter((_, i) => values[i]).join('; ') },
-    h('div', { class: 'columns' }, values.map((n, i) => h('i', { title: words[i], css: { height: n / top * 100 + '%' } },
-      labelled.includes(i) && n > 0 && h('span', { class: 'num' }, short(n))))),
+    h('div', { class: 'columns' }, values.map((n, i) =>
+      h('i', { title: words[i], css: { height: n / top * 100 + '%' } },
+        labelled.includes(i) && n > 0 && h('span', { class: 'num' }, short(n))))),
     h('div', { class: 'dayaxis' }, h('span', {}, names[0]), h('span', {}, 'today (UTC)')));
 }
 
@@ -70,7 +78,8 @@ function ranking(title, groups) {
   if (rest.length > 0) ranked.push([`${rest.length} others`, rest.flatMap(([, list]) => list)]);
   return table('ranking', [[title], ['Prompts', 'num'], ['Tokens', 'num']], ranked.map(([name, list]) => h('tr', {},
     h('th', { scope: 'row' }, name),
-    h('td', { class: 'num' }, short(sum(list, (/** @type {Use} */ u) => u.requests))), h('td', { class: 'num' }, short(tokens(list))))));
+    h('td', { class: 'num' }, short(sum(list, (/** @type {Use} */ u) => u.requests))),
+    h('td', { class: 'num' }, short(tokens(list))))));
 }
 
 /**
@@ -84,9 +93,11 @@ export function usage(title, entry, byPerson) {
   const list = entry.value?.usage || [];
   const who = (/** @type {Use} */ u) => u.user || (u.key ? 'the owner of a machine' : 'without a key');
   return h('section', { class: 'usage', 'data-key': title },
-    h('h2', {}, title, ' ', list.length > 0 && h('span', { class: 'num' }, h('b', {}, short(tokens(list))), ` tokens in ${days} days`)),
+    h('h2', {}, title, ' ', list.length > 0
+      && h('span', { class: 'num' }, h('b', {}, short(tokens(list))), ` tokens in ${days} days`)),
     gaps(entry),
     entry.value && list.length === 0 && h('p', { class: 'dim' }, `No prompt in the last ${days} days.`),
     list.length > 0 && h('div', { class: 'two' }, chart(list),
-      h('div', {}, ranking('Model', grouped(list, u => tag(u.model))), byPerson && ranking('Who', grouped(list, who)))));
+      h('div', {}, ranking('Model', grouped(list, u => tag(u.model))),
+        byPerson && ranking('Who', grouped(list, who)))));
 }
