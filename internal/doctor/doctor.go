@@ -66,6 +66,7 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 	diagnoseModelVersions(s.Nodes, add)
 	diagnoseVersions(s, add)
 	diagnoseDiscovery(s, network, add)
+	diagnosePage(s.Nodes, add)
 	diagnoseClocks(network, add)
 	diagnoseReachability(network, add)
 	diagnoseLinks(s, network, add)
