@@ -116,7 +116,7 @@ func TestASentenceGoesOnWhenTheMachineThatServesThePageLosesItsPower(t *testing.
 		}
 		token = " --join " + strings.TrimSpace(text)
 	}
-	link, err := h.types(h.machines["mini"], "ollamamax invite phone")
+	link, err := h.types(h.machines["mini"], "ollamamax invite phone --role user --models story") // the fewest rights that can chat
 	if err != nil {
 		t.Fatalf("%v\n%s", err, link)
 	}

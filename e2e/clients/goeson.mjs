@@ -6,7 +6,7 @@ import { chromium } from 'playwright-core'
 const { LINK: link, BROWSER: executablePath, PICTURES: pictures } = process.env
 const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
 try {
-  const page = await browser.newPage({ viewport: { width: 390, height: 600 } }), problems = []
+  const context = await browser.newContext({ viewport: { width: 390, height: 600 } }), page = await context.newPage(), problems = []
   page.on('pageerror', (error) => problems.push(error.stack))
   page.on('console', (m) => m.type() === 'error' && m.text().includes('Content Security Policy') && problems.push(m.text()))
   await page.goto(link)
@@ -26,6 +26,18 @@ try {
   console.log('away')
   await ended.waitFor({ timeout: 60000 })
   assert.equal(await answer.locator('.seam').count(), 0, 'nothing stopped, and the page says that something did')
+
+  // Plain http has no clipboard API, and Copy works.
+  assert.equal(await page.evaluate(() => navigator.clipboard), undefined)
+  await page.getByRole('button', { name: 'Copy', exact: true }).click()
+  await page.getByLabel('Your question').press('Control+V')
+  const pasted = await page.getByLabel('Your question').inputValue()
+  assert.equal(pasted.replace(/[\W_]/g, '').slice(0, 40), (await text()).replace(/[\W_]/g, '').slice(0, 40))
+
+  // Another tab shows the overview, and has not opened the chat when its machine fails.
+  const tab = await context.newPage()
+  await tab.goto(page.url().replace(/#.*/, '#/'))
+  await tab.waitForFunction(() => performance.getEntriesByType('resource').some((e) => e.name.includes('marked')), null, { timeout: 120000 })
   await page.getByRole('button', { name: 'New chat' }).click()
   await ask()
   const server = async () => (await page.locator('.served span').textContent()).replace('seen from ', '')
@@ -41,6 +53,11 @@ try {
   const whole = await text(), letters = (s) => s.replace(/[\W_]/g, '') // Markdown's signs appear and vanish as the text grows
   assert(letters(whole).startsWith(letters(had.slice(0, 60))) && whole.length > had.length + 50, `before: ${had}\nafter: ${whole}`)
   await page.waitForFunction((served) => !document.querySelector('.served').textContent.includes(served), served)
+  await tab.getByRole('link', { name: 'Chat' }).click()
+  await tab.getByLabel('Model').selectOption('story')
+  await tab.getByLabel('Your question').fill('And then?')
+  await tab.keyboard.press('Enter')
+  await tab.locator('.a .text p').first().waitFor({ timeout: 120000 })
   assert.deepEqual(problems, [])
   console.log(`it went on after ${went} ms; ${served} served the page, then ${await server()}`)
 } finally {

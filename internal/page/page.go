@@ -24,6 +24,7 @@ const Root = "/ui/"
 
 // Handler serves the page. machines returns the addresses of the cluster's APIs as HOST:PORT. If the page's own machine fails, the page uses another one.
 func Handler(machines func() []string) http.Handler {
+	var p packer
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name := strings.TrimPrefix(r.URL.Path, Root)
 		switch name {
@@ -37,9 +38,10 @@ func Handler(machines func() []string) http.Handler {
 			http.NotFound(w, r)
 			return
 		}
+		h := w.Header()
+		data = p.pack(h, r, name, data)
 		sum := sha256.Sum256(data)
 		tag := `"` + base64.RawURLEncoding.EncodeToString(sum[:12]) + `"`
-		h := w.Header()
 		h.Set("Content-Security-Policy", policy(machines()))
 		h.Set("Referrer-Policy", "no-referrer")
 		h.Set("X-Content-Type-Options", "nosniff")
@@ -55,5 +57,5 @@ func policy(machines []string) string {
 	for _, m := range machines {
 		connect += " http://" + m + " https://" + m + " ws://" + m + " wss://" + m
 	}
-	return "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; " + connect + "; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+	return "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; font-src 'self'; " + connect + "; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 }

@@ -85,6 +85,8 @@ type Model struct {
 	Embedding bool
 	// Thinking models think before they answer, unless the request says no.
 	Thinking bool
+	// Vision models are listed as such.
+	Vision bool
 	// Tools models call the request's first tool if the last message is the user's and has the word CALL.
 	Tools bool
 	// BOS models begin a prompt with a token that both template and tokenizer add. An Ollama sees to it that a prompt

@@ -123,6 +123,9 @@ func (m Model) capabilities() []model.Capability {
 	if m.Thinking {
 		can = append(can, model.CapabilityThinking)
 	}
+	if m.Vision {
+		can = append(can, model.CapabilityVision)
+	}
 	return can
 }
 

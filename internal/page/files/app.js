@@ -4,12 +4,12 @@ import { now, me, watch, self, signIn, signOut, back } from './feed.js';
 import { overview, fitNames } from './overview.js';
 import { machines } from './views.js';
 import { problems, troubles } from './problems.js';
-import { chat, chatChanged } from './chat.js';
 import { lazy } from './lazy.js';
 
 const models = lazy('Models', async () => (await import('./models.js')).models, 'models.css');
 const requests = lazy('Requests', async () => (await import('./requests.js')).requests, 'requests.css');
 setTimeout(() => { models.get(); requests.get(); }, 3000); // people need these views most when the page's own machine has failed
+const chat = lazy('Chat', async () => (await import('./chat.js')).chat, 'chat.css');
 const routes = [['', 'Overview', overview], ['nodes', 'Machines', machines], ['models', 'Models', models], ['requests', 'Requests', requests], ['faults', 'Problems', problems], ['chat', 'Chat', chat],
   ['access', 'Access', lazy('Access', async () => (await import('./access.js')).access, 'access.css')],
   ['settings', 'Settings', lazy('Settings', async () => (await import('./settings.js')).settings, 'access.css')]];
@@ -28,8 +28,8 @@ function draw() {
   document.body.classList.toggle('stale', now.lost);
   if (!me.out && !now.nodes) return;
   const name = me.out ? 'door' : route || 'overview', other = name !== shown;
+  if (!shown) setTimeout(chat.get, 1000); // loads it now, so that a person can chat after this machine has failed
   shown = name;
-  if (name === 'chat' && !other) return chatChanged(); // the chat updates its own elements
   const kids = [me.out ? door() : view(decodeURIComponent(rest))].flat(Infinity).filter(Boolean);
   main.className = 'v-' + name;
   if (other) main.replaceChildren(...kids); else morphKids(main, kids);

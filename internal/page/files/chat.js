@@ -1,136 +1,250 @@
-// The chat. If another machine continues an answer, the text gets a small mark, and the margin shows the machine's name. If the machine that serves this page
-// fails, the page sends the text so far to another machine, which continues.
-import { h, num, tag, span, morphKids } from './parts.js';
-import { now, me, call, connected, untilGone } from './feed.js';
-import { holders } from './engines.js';
-import { markdown } from './markdown.js';
+// @ts-check
+// The chat: a place to try models. This file has the form and the open chat; chat-stream.js gets an answer, and chat-turn.js shows it.
+import { h, num, tag, tell } from './parts.js';
+import { now, me } from './feed.js';
+import { chatModels, forgetModels } from './chat-models.js';
+import { newID, readChat, saveChat } from './chat-store.js';
+import { maxPictures, readPicture, thumbnail } from './chat-pictures.js';
+import { Writing, whyLost } from './chat-stream.js';
+import { turnView, loadMarkdown, setText } from './chat-turn.js';
+import { dialog, button, closeDialog, earlierChats, systemPrompt } from './chat-dialogs.js';
 
-// said is the conversation, in the form that models get. sessionStorage keeps it, because phones reload pages by themselves.
-let said = [];
-try { said = JSON.parse(sessionStorage.chat || '[]'); } catch { /* the browser may forbid storage */ }
-const remember = () => { try { sessionStorage.chat = JSON.stringify(said); } catch { /* too long, or storage is forbidden */ } };
+/**
+ * @typedef {import('./chat-store.js').Chat} Chat
+ * @typedef {import('./chat-store.js').Turn} Turn
+ */
 
+const maxQuestion = 200_000;
+
+/** @type {(owner: string, model?: string, system?: string) => Chat} */
+const emptyChat = (owner, model = '', system = '') => ({ id: newID(), owner, model, system, turns: [], saved: 0 });
+
+let open = emptyChat('');
+/** The answer that is being written. @type {{writing: Writing, draw: () => void} | undefined} */
+let current;
+/** The pictures for the next question. @type {string[]} */
+let pictures = [];
+/** Chats that must not be saved again when their answer ends. @type {WeakSet<Chat>} */
+const deleted = new WeakSet();
+
+const system = h('p', { class: 'system dim' });
 const log = h('div', { class: 'log', role: 'log', 'aria-label': 'Conversation' });
-const pick = h('select', { 'aria-label': 'Model', onchange: () => { chosen = pick.value; } });
-const input = h('textarea', { rows: 1, placeholder: 'Ask something', 'aria-label': 'Your question' });
+const trouble = h('p', { class: 'trouble', role: 'status' });
+const chosenPictures = h('div', { class: 'pictures' });
+const input = h('textarea', { rows: 1, 'aria-label': 'Your question', dir: 'auto' });
+const pick = h('select', { 'aria-label': 'Model', onchange: () => { open.model = pick.value; chatChanged(); } });
+const files = h('input', { type: 'file', accept: 'image/*', multiple: true, hidden: true });
+const addPicture = button('Add a picture', () => files.click());
 const go = h('button', { class: 'main' }, 'Ask');
-const fresh = h('button', { type: 'button', class: 'plain', onclick: () => { current?.stop.abort(); said = []; remember(); log.replaceChildren(); input.focus(); } }, 'New chat');
-const form = h('form', { class: 'say-it', onsubmit: event => { event.preventDefault(); if (current) current.stop.abort(); else send(); } }, input, h('div', { class: 'row' }, pick, fresh, go));
-input.onkeydown = event => { if (event.key === 'Enter' && !event.shiftKey && !event.isComposing) { event.preventDefault(); if (!current) send(); } };
-let current; // the answer that is being written
-let chosen = ''; // the model; it stays chosen while its machine restarts
+const form = h('form', { class: 'say-it' }, trouble, chosenPictures, input, h('div', { class: 'row' }, pick, files, addPicture, go));
+const bar = h('div', { class: 'bar' },
+  button('New chat', () => { show(emptyChat(open.owner, open.model, open.system)); input.focus(); }),
+  button('Earlier chats', () => earlierChats(open.owner, reopen, deleting)),
+  button('System prompt', () => systemPrompt(open.system, text => { open.system = text; save(open); chatChanged(); })));
+const root = h('div', { class: 'chat', 'data-own': '1' }, bar, system, log, form, dialog); // the chat updates its own elements
 
-for (const m of said) if (m.role === 'user') log.append(h('p', { class: 'q' }, m.content)); else log.append(h('div', { class: 'a' }, markdown(m.content)));
+form.onsubmit = (/** @type {Event} */ event) => {
+  event.preventDefault();
+  if (current) current.writing.stop(); else send();
+};
+input.onkeydown = (/** @type {KeyboardEvent} */ event) => {
+  if (event.key !== 'Enter' || event.shiftKey || event.isComposing) return;
+  event.preventDefault();
+  if (!current) send();
+};
+input.onpaste = (/** @type {ClipboardEvent} */ { clipboardData: data }) => {
+  if (data && !data.types.includes('text/plain')) addPictures([...data.files]);
+};
+files.onchange = () => { addPictures([...files.files]); files.value = ''; };
+// Phones end hidden pages without a word.
+document.addEventListener('visibilitychange', () => { if (current && document.hidden) save(open); });
+// An answer goes on while the person looks at another view, or signs in again.
+setInterval(() => { if (current) chatChanged(); }, 1000);
 
-export function chat() { chatChanged(); return [h('h1', { class: 'hide' }, 'Chat'), log, form]; }
+// The largest file comes after the page is drawn.
+setTimeout(loadMarkdown, 500);
 
-// chatChanged updates the chat after new data: the list of models, and marks where another machine continued.
-export function chatChanged() {
-  const names = now.models.filter(m => holders(m).some(r => !r.down && (r.condition !== 'dead' || r.asleep))).map(m => tag(m.name));
-  if (!names.length) input.placeholder = 'There is no model yet: get one under Models';
-  else input.placeholder = 'Ask something';
-  chosen ||= tag(now.nodes.nodes.flatMap(n => n.loaded || [])[0]?.name || names[0] || '');
-  const there = names.includes(chosen) || !chosen, all = there ? names : [chosen, ...names], label = n => there || n !== chosen ? n : n + ' (not there now)';
-  if (all.map(label).join() !== [...pick.options].map(o => o.text).join()) pick.replaceChildren(...all.map(n => h('option', { value: n, selected: n === chosen }, label(n))));
-  if (current?.waits && now.lost) current.note('No machine answers now. It tries again every second.');
-  if (current) follow(current, now.requests);
+export function chat() {
+  if (!root.isConnected) dialog.close();
+  chatChanged();
+  return [h('h1', { class: 'hide' }, 'Chat'), root];
 }
 
-// follow marks where another machine continued an answer.
-function follow(a, requests) {
-  const r = requests.find(r => r.id === a.id);
-  if (r?.pieces && !r.resumes) a.node(r.node); // an answer that has waited long has no header with its machine
-  if (r?.resumes > a.resumes) { a.resumes = r.resumes; a.seam(r.node, r.resumed_after ?? Infinity); }
+/** Updates the chat after new data. */
+function chatChanged() {
+  const owner = JSON.stringify([/** @type {any} */ (now).nodes.cluster_id, me.user || '']);
+  if (owner !== open.owner) changePerson(owner);
+  offerModels();
+  setText(system, open.system && 'System prompt: ' + open.system);
+  setText(trouble, now.lost ? whyLost() : '');
+  setText(go, current ? 'Stop' : 'Ask');
+  current?.writing.check();
+  current?.draw();
 }
 
-// answer shows an answer while it is being written.
-function answer(id) {
-  const name = h('b', {}), body = h('div', { class: 'a on' }), foot = h('p', { class: 'foot num' }), began = performance.now(), starts = [], seams = [];
-  let text = '', thoughts = '', first = 0, drawn = 0;
-  log.append(body, foot);
-  const rate = () => starts.length > 1 ? (starts.length - 1) / (performance.now() - first) * 1000 : 0;
-  const seam = node => h('span', { class: 'seam', tabindex: 0, role: 'note', 'aria-label': `Another machine stopped here. ${node} went on.` }, h('span', { class: 'margin' }, h('b', {}, node), 'went on'));
-  // In the text, the private character U+E000 stands for each mark until draw replaces it.
-  const marked = part => part.split('\uE000').flatMap((run, i) => i ? [seam(seams[drawn++]?.node), run] : [run]);
-  const draw = () => {
-    drawn = 0;
-    const whole = seams.reduceRight((all, s) => all.slice(0, s.at) + '\uE000' + all.slice(s.at), text);
-    morphKids(body, [h('span', { class: 'margin' }, h('b', {}, name.textContent)), thoughts && h('details', { class: 'thoughts' }, h('summary', {}, text ? 'Thoughts' : 'Thinking…'), h('p', {}, thoughts)), ...markdown(whole.trimStart(), marked)].filter(Boolean));
-    if (innerHeight + scrollY > document.body.scrollHeight - 200) scrollTo(0, document.body.scrollHeight);
-  };
-  let waiting = 0;
-  const soon = () => { waiting ||= requestAnimationFrame(() => { waiting = 0; draw(); }); };
-  return { id, resumes: 0, waits: false, stop: new AbortController(), text: () => text,
-    note(t) { foot.textContent = t; },
-    node(n) { name.textContent ||= n; soon(); },
-    add(more, thought) {
-      if (!more && !thought) return; // a sign of life
-      thoughts += thought || '';
-      if (more) { first ||= performance.now(); starts.push(text.length); text += more; }
-      foot.textContent = text ? `${num(Math.round(rate()))} tokens a second` : 'Thinking…';
-      soon();
-    },
-    seam(node, after) { seams.push({ node, at: starts[after] ?? text.length }); seams.sort((a, b) => a.at - b.at); soon(); },
-    end(problem) {
-      cancelAnimationFrame(waiting); draw();
-      body.classList.remove('on');
-      foot.textContent = problem || `${num(starts.length)} tokens, ${num(Math.round(rate()))} a second, first word after ${span((first || performance.now()) - began)}`;
-    } };
-}
-
-async function send() {
-  const question = input.value.trim(), model = pick.value;
-  if (!question || !model) return input.focus();
+/** Leaves nothing of the person before on the page, and opens the chat that this tab had. @param {string} owner */
+function changePerson(owner) {
   input.value = '';
-  log.append(h('p', { class: 'q' }, question));
-  said.push({ role: 'user', content: question });
-  const a = current = answer(crypto.getRandomValues(new Uint32Array(4)).join('-')), mine = said;
-  const stopped = new Promise((_, no) => a.stop.signal.addEventListener('abort', no));
-  stopped.catch(() => {});
-  go.textContent = 'Stop';
-  let problem = '', last = '';
-  for (let left = 8; ;) {
-    try {
-      a.waits = true;
-      const at = await Promise.race([stopped, connected]);
-      a.waits = false;
-      if (await stream(at, a, model, mine)) break;
-    } catch (e) {
-      if (a.stop.signal.aborted) { problem = 'Stopped.'; break; }
-      if (e.final) { problem = e.message; break; }
-      last = e.status ? e.message : '';
-    }
-    if (--left === 0) { problem = last || 'No machine answers now. Ask again in a moment.'; break; }
-    await new Promise(r => setTimeout(r, 300));
-  }
-  if (a.text()) mine.push({ role: 'assistant', content: a.text() }); else mine.pop();
-  remember();
-  a.end(problem);
-  call('GET', '/api/v1/requests?recent').then(last => follow(a, last.requests), () => {}); // the last machine may have finished before the feed reported the change
-  current = undefined;
-  go.textContent = 'Ask';
+  setPictures([]);
+  closeDialog();
+  forgetModels();
+  let last = '';
+  try { last = sessionStorage.openChat || ''; } catch { /* the browser may forbid storage */ }
+  const empty = emptyChat(owner);
+  show(empty);
+  readChat(owner, last).then(kept => { if (kept && open === empty && !empty.turns.length) show(kept); }, () => {});
 }
 
-// stream gets the answer from one machine, and returns whether it is complete. An error is final if other machines would return the same.
-async function stream(at, a, model, said) {
-  const headers = { 'Content-Type': 'application/json', 'X-Request-Id': a.id }, text = a.text();
-  if (me.token) headers.Authorization = 'Bearer ' + me.token;
-  const messages = text ? [...said, { role: 'assistant', content: text }] : said;
-  const response = await fetch(at + '/api/chat', { method: 'POST', headers, body: JSON.stringify({ model, messages }), signal: AbortSignal.any([a.stop.signal, untilGone()]) });
-  if (!response.ok) throw Object.assign(new Error((await response.json().catch(() => ({}))).error || `The machine said ${response.status}.`), { final: response.status < 500, status: response.status });
-  const node = response.headers.get('X-Ollamamax-Node') || '', reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-  a.node(node);
-  if (text) a.seam(node || 'Another machine', Infinity);
-  for (let rest = ''; ;) {
-    const { value, done } = await reader.read();
-    if (done) return false;
-    const lines = (rest + value).split('\n');
-    rest = lines.pop();
-    for (const line of lines.filter(Boolean)) {
-      const record = JSON.parse(line);
-      if (record.error) throw Object.assign(new Error(record.error), { status: 500 });
-      a.add(record.message?.content, record.message?.thinking);
-      if (record.done) return true;
-    }
+/** The model stays chosen while its machine restarts. */
+function offerModels() {
+  const offers = chatModels(), names = offers?.map(m => m.name) ?? [];
+  /** @type {{loaded?: {name: string}[]}[]} */
+  const machines = /** @type {any} */ (now).nodes.nodes;
+  open.model ||= machines.flatMap(n => n.loaded || []).map(l => tag(l.name)).find(name => names.includes(name)) || names[0] || '';
+  const options = names.map(name => [name, name]);
+  if (open.model && !names.includes(open.model)) options.unshift([open.model, offers ? open.model + ' (not there now)' : open.model]);
+  if (options.join() !== [...pick.options].map(o => [o.value, o.textContent]).join()) {
+    pick.replaceChildren(...options.map(([value, label]) => h('option', { value }, label)));
   }
+  if (pick.value !== open.model) pick.value = open.model;
+  input.placeholder = offers?.length === 0 ? 'There is no model that can chat: get one under Models' : 'Ask something';
+  addPicture.hidden = !sees();
+}
+
+const sees = () => Boolean(chatModels()?.find(m => m.name === open.model)?.sees);
+
+/** @param {Chat} next */
+function show(next) {
+  current?.writing.stop();
+  [open, current] = [next, undefined];
+  remember();
+  log.replaceChildren();
+  for (const turn of open.turns) addTurn(turn).draw();
+  if (open.turns.length) loadMarkdown().then(() => { if (root.isConnected) scrollTo(0, document.body.scrollHeight); });
+  chatChanged();
+}
+
+/** @param {string} id */
+async function reopen(id) {
+  if (id === open.id) return;
+  const { owner } = open, kept = await readChat(owner, id).catch(() => undefined);
+  if (kept && owner === open.owner) show(kept); else tell('This chat is no longer there.');
+}
+
+/** @param {string[]} ids */
+function deleting(ids) {
+  if (!ids.includes(open.id)) return;
+  deleted.add(open);
+  show(emptyChat(open.owner, open.model));
+}
+
+/** Notes which chat this tab has, because phones reload pages by themselves. */
+function remember() {
+  try { sessionStorage.openChat = open.id; } catch { /* the browser may forbid storage */ }
+}
+
+/** @param {Chat} chat */
+async function save(chat) {
+  if (!chat.turns.length || deleted.has(chat)) return;
+  try { await saveChat(chat); } catch (problem) {
+    tell(problem instanceof RangeError ? problem.message : 'This browser cannot keep the chat. Copy what you need before you close the page.');
+  }
+  remember();
+}
+
+/** @param {string[]} list */
+function setPictures(list) {
+  pictures = list;
+  /** @param {number} i */
+  const remove = i => { setPictures(pictures.filter((_, other) => other !== i)); input.focus(); };
+  chosenPictures.replaceChildren(...list.map((picture, i) =>
+    h('div', {}, thumbnail(picture, i), button('Remove', () => remove(i), { class: 'plain', 'aria-label': `Remove picture ${i + 1}` }))));
+}
+
+const blind = () => tell(`${open.model} cannot see pictures. Choose another model, or ask without them.`);
+
+/** @param {File[]} list */
+async function addPictures(list) {
+  const { owner } = open;
+  for (const file of list) {
+    if (!sees()) return blind();
+    try {
+      const picture = await readPicture(file);
+      if (pictures.length >= maxPictures) return tell(`A question may have ${maxPictures} pictures. Send the others with the next one.`);
+      if (owner === open.owner) setPictures([...pictures, picture]);
+    } catch (problem) { tell(/** @type {Error} */ (problem).message); }
+  }
+}
+
+function send() {
+  const question = input.value.trim();
+  if (!question && !pictures.length || !open.model) return input.focus();
+  if (question.length > maxQuestion) return tell(`A question may have ${num(maxQuestion)} characters. Shorten it.`);
+  if (pictures.length && !sees()) return blind();
+  ask(question, pictures);
+  input.value = '';
+  setPictures([]);
+}
+
+/** Asks the last question again, with the model that is chosen now. */
+function retry() {
+  const last = open.turns.at(-1);
+  if (current || !last) return;
+  if (last.pictures.length && !sees()) return blind();
+  open.turns.pop();
+  log.lastChild.remove();
+  ask(last.question, last.pictures);
+  go.focus({ preventScroll: true });
+}
+
+/** @param {Turn} turn */
+function addTurn(turn) {
+  const view = turnView(turn, retry);
+  log.append(view.el);
+  return view;
+}
+
+/** Returns the chat as models get it, without earlier questions that got no answer. */
+function messages() {
+  const withPictures = sees(), turns = open.turns.filter(t => t.answer.text || t === open.turns.at(-1));
+  return [{ role: 'system', content: open.system }].filter(m => m.content).concat(turns.flatMap(t => [
+    { role: 'user', content: t.question, ...withPictures && t.pictures.length > 0 && { images: t.pictures } },
+    ...t.answer.text ? [{ role: 'assistant', content: t.answer.text }] : [],
+  ]));
+}
+
+/** @type {(question: string, pictures: string[]) => Promise<void>} */
+async function ask(question, pictures) {
+  const chat = open, answer = { text: '', thoughts: '', node: '', seams: [], foot: 'The page was closed before this answer ended.' };
+  const turn = { question, pictures, answer };
+  chat.turns.push(turn);
+  const view = addTurn(turn), writing = new Writing(answer, chat.model, messages(), () => draw());
+  let ended = false, planned = false, notBefore = 0;
+
+  // Drawing takes at most a fifth of the time, even if one block is very long. The page follows the text, unless the person has scrolled away.
+  const drawNow = () => {
+    const began = performance.now(), follows = log.isConnected && innerHeight + scrollY > document.body.scrollHeight - 120;
+    view.draw(ended ? undefined : writing.status());
+    if (follows) scrollTo(0, document.body.scrollHeight);
+    [planned, notBefore] = [false, performance.now() + 4 * (performance.now() - began)];
+  };
+  const draw = () => {
+    if (!planned) setTimeout(() => requestAnimationFrame(drawNow), Math.min(2000, notBefore - performance.now()));
+    planned = true;
+  };
+
+  current = { writing, draw };
+  drawNow();
+  scrollTo(0, document.body.scrollHeight);
+  chatChanged();
+  save(chat);
+  await writing.run();
+  await save(chat);
+  ended = true;
+  if (current?.writing === writing) current = undefined;
+  drawNow();
+  chatChanged();
+  const seams = answer.seams.length;
+  await writing.lookBack();
+  if (answer.seams.length > seams) save(chat);
 }

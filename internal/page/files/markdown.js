@@ -1,44 +1,191 @@
-// Turns the Markdown of answers into elements, never into HTML text. It supports only what is common in answers.
-import { h, tell } from './parts.js';
+// @ts-check
+// Shows the Markdown of an answer while it grows. It builds elements, never HTML text, and fetches nothing that the answer names.
+import { h, morphKids } from './parts.js';
+import { lex } from './markdown-lexer.js';
+import { copy } from './copy.js';
+import { grammarOf, highlight } from './highlight.js';
+import { loadMath } from './math.js';
 
-const inline = text => {
-  const out = [], pattern = /`([^`\n]+)`|\*\*([^*\n]+)\*\*|\*([^*\s][^*\n]*)\*|\[([^\]\n]+)\]\((https?:[^)\s]+)\)/g;
-  let at = 0;
-  for (const m of text.matchAll(pattern)) {
-    out.push(text.slice(at, m.index), m[1] ? h('code', {}, m[1]) : m[2] ? h('b', {}, m[2]) : m[3] ? h('em', {}, m[3]) : h('a', { href: m[5], rel: 'noreferrer', target: '_blank' }, m[4]));
-    at = m.index + m[0].length;
+/**
+ * @typedef {import('./markdown-lexer.js').Token} Token
+ * @typedef {Node | string} Kid
+ * @typedef {object} Context
+ * @property {number} depth How many tokens enclose this one.
+ * @property {(n: number) => Kid} mark Returns what stands for a mark.
+ * @property {<T>(key: string, get: () => Promise<T>) => T | undefined} later Returns a value that takes time. Until it is there, it returns
+ *   undefined; then the block is drawn again.
+ */
+
+// A mark is one of the 32 characters that Unicode keeps for a program's own use.
+const firstMark = 0xFDD0, marks = /[\uFDD0-\uFDEF]/g, maxMarks = 32;
+const maxDepth = 12;
+
+/**
+ * Returns the text with marks, and how many have found a place. A mark moves to the end of the next word, where it changes no Markdown.
+ * @param {string} text
+ * @param {number[]} places in ascending order
+ * @returns {[string, number]}
+ */
+function withMarks(text, places) {
+  const endOfWord = /(?<=\p{L}[.,!?]?)(?= )|(?<=\p{Lo})(?=\p{Lo})/gu;
+  let marked = '', from = 0, count = 0;
+  for (const place of places.slice(0, maxMarks)) {
+    endOfWord.lastIndex = place;
+    const at = endOfWord.exec(text)?.index;
+    if (at === undefined) break;
+    marked += text.slice(from, at).replace(marks, '') + String.fromCharCode(firstMark + count++);
+    from = at;
   }
-  return [...out, text.slice(at)];
-};
-const cells = line => line.trim().replace(/^\||\|$/g, '').split('|').map(c => c.trim());
-
-async function copy(event) {
-  const code = event.target.previousSibling;
-  getSelection().selectAllChildren(code);
-  try { await navigator.clipboard.writeText(code.textContent); } catch { document.execCommand('copy'); }
-  tell('Copied.');
+  return [marked + text.slice(from).replace(marks, ''), count];
 }
 
-// markdown returns the elements for a text. It calls inline for each piece of plain text; the chat adds its marks there.
-export function markdown(text, mark = inline => inline) {
-  const out = [], lines = text.split('\n'), runs = line => inline(line).map(part => typeof part === 'string' ? mark(part) : part);
-  for (let i = 0; i < lines.length;) {
-    const line = lines[i], item = /^\s*(?:[-*+]|(\d+)[.)])\s+/, head = line.match(/^(#{1,6})\s+(.*)/);
-    const take = test => { const from = i; while (i < lines.length && test(lines[i])) i++; return lines.slice(from, i); };
-    if (/^\s*```/.test(line)) {
-      i++;
-      const code = take(l => !/^\s*```/.test(l));
-      i++;
-      out.push(h('pre', {}, h('code', { tabindex: 0 }, mark(code.join('\n'))), h('button', { type: 'button', onclick: copy }, 'Copy')));
-    } else if (head) { out.push(h('p', { class: 'title' }, runs(head[2]))); i++; }
-    else if (item.test(line)) {
-      const ordered = line.match(item)[1], list = take(l => item.test(l) || /^\s{2,}\S/.test(l));
-      out.push(h(ordered ? 'ol' : 'ul', { start: ordered }, list.map(l => h('li', {}, runs(l.replace(item, ''))))));
-    } else if (line.includes('|') && /^[\s|:-]+$/.test(lines[i + 1] || '') && lines[i + 1].includes('-')) {
-      const [first, , ...rest] = take(l => l.includes('|'));
-      out.push(h('div', { class: 'scroll' }, h('table', {}, h('thead', {}, h('tr', {}, cells(first).map(c => h('th', { scope: 'col' }, runs(c))))), h('tbody', {}, rest.map(r => h('tr', {}, cells(r).map(c => h('td', {}, runs(c)))))))));
-    } else if (line.trim()) out.push(h('p', {}, runs(take(l => l.trim() && !/^\s*```|^#{1,6}\s/.test(l) && !item.test(l)).join('\n') || (i++, line))));
-    else i++;
+/** @type {(text: string) => string} */
+const unmarked = text => text.replace(marks, '');
+
+/** @type {(text: string, c: Context) => Kid[]} */
+const marksOf = (text, c) => (text.match(marks) || []).map(m => c.mark(m.charCodeAt(0) - firstMark));
+
+/** @type {(text: string, c: Context) => Kid[]} */
+const run = (text, c) => text.split(/([\uFDD0-\uFDEF])/).flatMap((part, i) => i % 2 ? marksOf(part, c) : [part]);
+
+/** The named characters that models write. marked leaves them to the browser. @type {Record<string, string>} */
+const named = {
+  amp: '&', lt: '<', gt: '>', quot: '"', apos: "'", nbsp: '\u00A0', ensp: '\u2002', emsp: '\u2003', ndash: '–', mdash: '—', hellip: '…',
+  copy: '©', reg: '®', trade: '™', deg: '°', times: '×', euro: '€', larr: '←', rarr: '→', le: '≤', ge: '≥', ne: '≠',
+};
+
+/** @type {(text: string) => string} */
+const decoded = text => text.replace(/&(\w{2,6});/g, (all, name) => Object.hasOwn(named, name) ? named[name] : all);
+
+/** @type {(tokens: Token[] | undefined, c: Context) => Kid[]} */
+const kids = (tokens = [], c) => tokens.flatMap(t => element(t, { ...c, depth: c.depth + 1 }));
+
+/** @type {(t: Token, c: Context) => Kid[]} */
+function element(t, c) {
+  if (c.depth > maxDepth) return run(t.raw, c);
+  switch (t.type) {
+    case 'space': case 'def': return marksOf(t.raw, c);
+    case 'text': return t.tokens ? kids(t.tokens, c) : run(decoded(t.text), c);
+    case 'escape': return [t.text];
+    case 'paragraph': return [h('p', { dir: 'auto' }, kids(t.tokens, c))];
+    case 'heading': return t.text ? [h('h2', { class: 'level' + t.depth, dir: 'auto' }, kids(t.tokens, c))] : [];
+    case 'strong': case 'em': case 'del': case 'blockquote': return [h(t.type, {}, kids(t.tokens, c))];
+    case 'br': case 'hr': return [h(t.type, {})];
+    case 'codespan': return [h('code', {}, unmarked(t.text)), ...marksOf(t.text, c)];
+    case 'list': return [h(t.ordered ? 'ol' : 'ul', { start: t.ordered && t.start }, t.items.map(item => h('li', {}, kids(item.tokens, c))))];
+    case 'checkbox': return [h('span', { class: 'task', role: 'img', 'aria-label': t.checked ? 'Done' : 'Not done' }, t.checked && '✓')];
+    case 'link': return link(t.href, kids(t.tokens, c));
+    case 'image': return link(t.href, run(t.text ? `Picture: ${decoded(t.text)}` : 'Picture', c));
+    case 'table': return [table(t, c)];
+    case 'code': return [codeBlock(t, c), ...marksOf(t.raw, c)];
+    case 'math': return [math(t, c), ...marksOf(t.raw, c)];
+    default: return run(t.raw, c);
   }
-  return out;
+}
+
+/**
+ * Only addresses of the web and of mail become links. An address without a scheme would lead to this cluster's own routes.
+ * @type {(address: string, label: Kid[]) => Kid[]}
+ */
+function link(address, label) {
+  const href = unmarked(address).replaceAll('&amp;', '&');
+  if (!/^(https?:\/\/|mailto:)/i.test(href)) return label;
+  return [h('a', { href, title: href, rel: 'noreferrer', target: '_blank' }, label.length ? label : href)];
+}
+
+/** @type {(t: Token, c: Context) => HTMLElement} */
+function table(t, c) {
+  /** @type {(tag: string, cell: import('./markdown-lexer.js').Cell) => HTMLElement} */
+  const cell = (tag, { tokens, align }) => h(tag, { scope: tag === 'th' && 'col', class: align && 'to-' + align }, kids(tokens, c));
+  return h('div', { class: 'scroll', tabindex: 0 }, h('table', {},
+    h('thead', {}, h('tr', {}, t.header.map(one => cell(one.tokens.length ? 'th' : 'td', one)))),
+    h('tbody', {}, t.rows.map(row => h('tr', {}, row.map(one => cell('td', one)))))));
+}
+
+/** @type {(t: Token, c: Context) => HTMLElement} */
+function codeBlock(t, c) {
+  const text = unmarked(t.text), language = /^[\w+#.-]{0,20}/.exec(t.lang || '')?.[0] || '', grammar = grammarOf(language);
+  const whole = /\n\s*(```|~~~)[`~]*$/.test(t.raw.slice(-200).trimEnd());
+  const pieces = whole && grammar ? c.later(`${grammar} ${text}`, () => highlight(text, grammar)) : undefined;
+  const code = pieces?.map(([piece, kind]) => kind ? h('span', { class: 'is-' + kind }, piece) : piece) ?? text;
+  return h('div', { class: 'code' },
+    h('div', { class: 'row' }, h('span', {}, language), h('button', { type: 'button', class: 'plain', onclick: () => copy(text) }, 'Copy code')),
+    h('pre', { tabindex: 0 }, h('code', {}, code)));
+}
+
+/** A formula that cannot be set shows as it was written. @type {(t: Token, c: Context) => HTMLElement} */
+function math(t, c) {
+  const formula = c.later('math', loadMath)?.(unmarked(t.text), Boolean(t.display));
+  return h('span', { class: t.display ? 'math block' : 'math', tabindex: t.display && 0 }, formula ?? unmarked(t.raw));
+}
+
+/** A text that marked cannot read, such as thousands of quotes in each other, is one plain paragraph. @type {(text: string) => Token[]} */
+function blocksOf(text) {
+  try { return lex(text); } catch { return [/** @type {Token} */ ({ type: 'plain', raw: text })]; }
+}
+
+/**
+ * Returns the element for one answer, and a function that shows the text so far in it. Only the last two blocks can still change, so
+ * only they are read again. places are where marks belong in the text.
+ * @param {(n: number) => Kid} mark returns what stands for a mark
+ * @returns {{el: HTMLElement, show: (text: string, places: number[], ended: boolean) => void}}
+ */
+export function markdown(mark) {
+  /** @typedef {{el: HTMLElement, token: Token}} Block */
+  const last = h('div', {}), el = h('div', { class: 'text' }, last);
+  /** @type {Block[]} */
+  const blocks = [];
+  /** @type {Map<string, {value?: any, waiting?: Set<Block>}>} */
+  const values = new Map();
+  /** @type {Set<Block>} */
+  const stale = new Set();
+  let settled = '', count = 0; // the text of the blocks that cannot change, and their number
+
+  /** @param {Block} block */
+  function drawSoon(block) {
+    if (!stale.size) requestAnimationFrame(() => { stale.forEach(draw); stale.clear(); });
+    stale.add(block);
+  }
+
+  /** @param {Block} block */
+  function draw(block) {
+    /** @type {Context['later']} */
+    const later = (key, get) => {
+      const entry = values.get(key) ?? { waiting: new Set() };
+      if (!values.has(key)) {
+        values.set(key, entry);
+        get().then(value => { entry.value = value; entry.waiting?.forEach(drawSoon); }, () => {}); // without it, the text stays plain
+      }
+      if (!entry.value) entry.waiting?.add(block);
+      return entry.value;
+    };
+    morphKids(block.el, [...h('div', {}, element(block.token, { depth: 0, mark, later })).childNodes]);
+  }
+
+  /** @type {(text: string, places: number[], ended: boolean) => void} */
+  function show(text, places, ended) {
+    const [marked, placed] = withMarks(text, places);
+    let source = marked.replaceAll('\r', '');
+    // A last line of signs alone, such as "-" or "``", does not yet show what it will be.
+    const lastLine = source.lastIndexOf('\n') + 1;
+    if (!ended && !/[^\s\-=`*|:#>]/.test(source.slice(lastLine))) source = source.slice(0, lastLine);
+    // At the end, all is read once more: a link may be defined far from its use.
+    if (ended || !source.startsWith(settled)) [settled, count] = ['', 0];
+
+    const tokens = blocksOf(source.slice(settled.length)), first = count;
+    tokens.forEach((token, i) => {
+      const block = blocks[first + i] ??= { el: el.insertBefore(h('div', {}), last), token };
+      const same = block.token !== token && block.token.raw === token.raw && block.token.type === token.type;
+      block.token = token;
+      if (ended || !same) draw(block);
+    });
+    for (const gone of blocks.splice(first + tokens.length)) gone.el.remove();
+    morphKids(last, [...h('div', {}, places.slice(placed).map((_, i) => mark(placed + i))).childNodes]);
+
+    const open = tokens.flatMap((t, i) => t.type === 'space' ? [] : [i]).at(-2) ?? 0;
+    const done = tokens.slice(0, open).map(t => t.raw).join('');
+    if (source.startsWith(done, settled.length)) [settled, count] = [settled + done, count + open];
+  }
+
+  return { el, show };
 }

@@ -1,0 +1,337 @@
+// Uses the chat as a person does. This script is also the engine behind the node: it writes each answer when it wants.
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import { json } from 'node:stream/consumers'
+import { chromium } from 'playwright-core'
+import * as answers from './chat-answers.mjs'
+
+const { NODE_URL: url, BROWSER: executablePath, SHOTS: shots } = process.env
+const keys = JSON.parse(process.env.KEYS), again = JSON.parse(process.env.AGAIN), pid = Number(process.env.PID)
+const axe = readFileSync('node_modules/axe-core/axe.min.js', 'utf8')
+const engine = createServer().listen(Number(process.env.ENGINE.split(':')[1]), '127.0.0.1')
+const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+const context = await browser.newContext({ viewport: { width: 390, height: 800 }, permissions: ['clipboard-read', 'clipboard-write'] })
+context.setDefaultTimeout(90_000)
+const page = await context.newPage(), problems = [], fetched = []
+page.on('pageerror', (error) => problems.push(error.stack))
+page.on('dialog', () => problems.push('a dialog of the browser'))
+page.on('console', (m) => m.text().includes('Content Security Policy') && problems.push(m.text()))
+page.on('request', (request) => fetched.push(request.url()))
+const answer = page.locator('.a').last(), foot = page.locator('.foot').last(), question = page.getByLabel('Your question')
+let restarted
+
+/** @param {string} name */
+const press = (name) => page.getByRole('button', { name, exact: true }).last().click()
+/** @param {string | RegExp} text */
+const see = (text) => page.getByText(text).last().waitFor()
+/** @param {string} selector */
+const texts = (selector) => answer.locator(selector).allTextContents()
+const clipboard = () => page.evaluate(() => navigator.clipboard.readText())
+const models = () => page.getByLabel('Model').locator('option').allTextContents()
+
+/** Returns the engine's side of the next request. */
+async function request() {
+  const [incoming, response] = await once(engine, 'request', { signal: AbortSignal.timeout(120_000) })
+  const { model, messages } = await json(incoming)
+  /** @param {object} record */
+  const write = (record) => response.write(JSON.stringify({ model, created_at: new Date(), done: false, ...record }) + '\n')
+  response.setHeader('Content-Type', 'application/x-ndjson')
+  return {
+    model, messages, response,
+    /** @type {(content: string, thinking?: string) => void} */
+    say: (content, thinking) => write({ message: { role: 'assistant', content, thinking } }),
+    async end() {
+      write({ message: { role: 'assistant', content: '' }, done: true, done_reason: 'stop' })
+      response.end()
+      await foot.getByText('first word after').waitFor()
+    },
+  }
+}
+
+/** @param {string} text */
+async function ask(text) {
+  await question.fill(text)
+  const [reply] = await Promise.all([request(), question.press('Enter')])
+  return reply
+}
+
+/** @type {(text: string, whole: string) => Promise<object[]>} */
+async function exchange(text, whole) {
+  const reply = await ask(text)
+  reply.say(whole)
+  await reply.end()
+  return reply.messages
+}
+
+/** @param {string} name */
+async function signIn(name) {
+  await page.getByLabel('Your key').fill(keys[name])
+  await press('Sign in')
+  await page.getByLabel('Model').selectOption('talks')
+}
+
+/** Runs axe, and checks that nothing is wider than the screen. @param {string} what */
+async function check(what) {
+  if (!await page.evaluate(() => 'axe' in window)) await page.evaluate(axe)
+  const found = await page.evaluate(async () => {
+    const { violations } = await window.axe.run({ runOnly: ['wcag2a', 'wcag2aa', 'wcag21aa', 'wcag22aa', 'best-practice'], resultTypes: ['violations'] })
+    return violations.map((v) => `${v.id}: ${v.nodes.map((n) => n.target + ' ' + n.failureSummary).slice(0, 3).join(' | ')}`)
+  })
+  const wide = await page.evaluate(() => document.scrollingElement.scrollWidth - innerWidth)
+  if (shots) await page.screenshot({ path: `${shots}/chat ${what}.png` })
+  assert.deepEqual({ found, wide: Math.max(0, wide) }, { found: [], wide: 0 }, what)
+}
+
+/** Runs check on a screen that shows the whole chat: axe cannot judge what lies under the form. @type {(what: string, width?: number) => Promise<void>} */
+async function checkWhole(what, width = 390) {
+  await page.setViewportSize({ width, height: 800 })
+  await page.setViewportSize({ width, height: await page.evaluate(() => document.scrollingElement.scrollHeight) })
+  await check(what)
+  await page.setViewportSize({ width: 390, height: 800 })
+}
+
+async function firstPaint() {
+  await page.addInitScript(() => new MutationObserver(() => {
+    if (document.querySelector('.say-it')) window.drawn ??= performance.now()
+  }).observe(document, { childList: true, subtree: true }))
+  await page.goto(url + '/ui/#/chat')
+  await signIn('ann')
+  const session = await context.newCDPSession(page)
+  await session.send('Network.clearBrowserCache')
+  await page.reload()
+  await question.waitFor()
+  const [sent, unpacked] = await page.evaluate(() => {
+    const files = [...performance.getEntriesByType('navigation'), ...performance.getEntriesByType('resource')].filter((e) => e.startTime <= window.drawn)
+    return ['encodedBodySize', 'decodedBodySize'].map((size) => files.reduce((sum, e) => sum + e[size], 0))
+  })
+  assert(sent > 10_000 && sent < 150_000, `${sent} bytes before the chat was drawn`)
+  console.log(`the chat's first paint: ${Math.round(sent / 1000)} kB, unpacked ${Math.round(unpacked / 1000)} kB`)
+  await page.getByLabel('Model').selectOption('talks')
+  assert.deepEqual((await models()).map((name) => name.replace(/x+$/, '')).sort(), [answers.tag, 'sees', 'talks'])
+}
+
+async function markdown() {
+  await exchange('Hello', 'Hello, **Ann**.')
+  await answer.locator('strong').waitFor()
+  assert.deepEqual(fetched.filter((address) => /temml|highlight-worker/.test(address)), [], 'libraries that no answer needs')
+
+  const reply = await ask('How do I install it?'), cut = answers.steps.indexOf('- not a step')
+  reply.say(answers.steps.slice(0, cut))
+  await answer.locator('ol > li pre', { hasText: 'greets' }).waitFor() // half a block of code is code
+  reply.say(answers.steps.slice(cut))
+  await reply.end()
+  assert.equal(await answer.locator('.text > div > ol > li').count(), 4)
+  assert.deepEqual(await texts('ol ul li'), ['On Linux, take the deb.', 'On a Mac, take the archive.'])
+  assert.deepEqual(await texts('ol ol li'), ['first this', 'then that'])
+  assert.deepEqual(await texts('.text > div > ol > li:last-child'), ['Done, for $5 and $10, or $5-$10, in $HOME/$USER.'])
+  assert.deepEqual(await answer.locator('tbody td').allInnerTexts(), ['a | b', '1\n2', 'AT&T'])
+  assert.equal(await answer.getByRole('img', { name: 'Done', exact: true }).count() + await answer.getByRole('img', { name: 'Not done' }).count(), 2)
+  assert.equal(await answer.locator('blockquote a').getAttribute('href'), 'https://example.com/manual?a=1&b=2')
+  await answer.locator('.is-cmnt', { hasText: 'greets' }).waitFor()
+  await press('Copy code')
+  await see('Copied.')
+  assert.equal(await clipboard(), 'all:\n\techo "hello" # greets\n\n- not a step')
+  await press('Copy')
+  assert.equal(await clipboard(), answers.steps)
+  assert(!fetched.some((address) => address.includes('temml')), 'prices were taken for mathematics')
+
+  await exchange('And the formulas?', answers.formulas)
+  await answer.locator('.math.block mfrac msqrt').waitFor()
+  assert.deepEqual([await answer.locator('math').count(), await answer.locator('h2, li').count()], [4, 0])
+  await see('This is none: $\\frac{1$.')
+  await checkWhole('markdown light phone')
+  await page.emulateMedia({ colorScheme: 'dark' })
+  await checkWhole('markdown dark wide', 1280)
+}
+
+// However an answer is cut into pieces, and wherever another machine goes on, it looks the same. A long one is not read again and again.
+async function growing() {
+  const found = await page.evaluate(async (text) => {
+    const { markdown } = await import('./markdown.js'), { Lexer } = await import('./lib/marked/marked.esm.js')
+    const shown = (whole, places = []) => {
+      const view = markdown(() => '')
+      view.show(whole, places, false)
+      return view.el.innerHTML
+    }
+    const differs = [], pieces = markdown(() => ''), whole = shown(text)
+    for (let i = 1; i <= text.length; i++) {
+      pieces.show(text.slice(0, i), [], false)
+      if (pieces.el.innerHTML !== shown(text.slice(0, i))) differs.push(`cut at ${i}`)
+      if (i % 3 === 0 && shown(text, [i]) !== whole) differs.push(`mark at ${i}`)
+    }
+    const long = markdown(() => ''), part = 'Some *words* here.\n\n1. one\n2. two\n\n```\ncode\n```\n\n', { lex } = Lexer.prototype
+    let read = 0
+    Lexer.prototype.lex = function (source) { read += source.length; return lex.call(this, source) }
+    for (let i = 1; i <= 300; i++) long.show(part.repeat(i), [], i === 300)
+    Lexer.prototype.lex = lex
+    const deep = markdown(() => '')
+    deep.show('>'.repeat(20_000) + ' deep', [], true)
+    return { differs, times: read / (300 * part.length), deep: deep.el.textContent.slice(-4) }
+  }, answers.steps.slice(0, answers.steps.indexOf('> Read')))
+  assert.deepEqual([found.differs, found.deep], [[], 'deep'])
+  assert(found.times > 1 && found.times < 5, `a long answer was read ${found.times} times`)
+}
+
+async function hostileText() {
+  await press('New chat')
+  await page.getByLabel('Model').selectOption((await models()).find((name) => name.startsWith('<')))
+  await press('System prompt')
+  await page.getByRole('textbox', { name: 'System prompt' }).fill('x'.repeat(20_001))
+  await press('Save')
+  await see('A system prompt may have 20,000 characters')
+  await page.getByRole('textbox', { name: 'System prompt' }).fill(answers.tag.repeat(9))
+  await check('system prompt')
+  await press('Save')
+  const reply = await ask(answers.tag + 'q'.repeat(200))
+  assert.deepEqual(reply.messages[0], { role: 'system', content: answers.tag.repeat(9) })
+  reply.say('', answers.tag)
+  reply.say(answers.hostile)
+  await reply.end()
+  await answer.getByText('Thoughts').click()
+  await answer.locator('.thoughts p', { hasText: answers.tag }).waitFor()
+  await answer.locator('.math.block math').waitFor()
+  assert((await answer.innerText()).includes('<script>alert(1)</script>'))
+  assert.deepEqual(await texts('strong'), ['bold'])
+  assert.deepEqual(await answer.locator('[href]').evaluateAll((all) => all.map((a) => a.href)), ['mailto:ann@example.com', 'https://example.com/cat.png'])
+  assert.equal(await page.locator('main :is(img, script, iframe, .seam), .a [id]').count(), 0)
+  assert.deepEqual(fetched.filter((address) => !address.startsWith(url) || address.includes('secret')), [])
+  await checkWhole('hostile')
+  await press('Earlier chats')
+  await page.getByRole('dialog').getByText(answers.tag).first().waitFor()
+  await check('earlier chats')
+  await press('Close')
+
+  await exchange('More', answers.endless)
+  await see('Still here.')
+  await page.reload() // ends the highlighter
+}
+
+async function earlierChatsAndRetry() {
+  await see('Still here.')
+  await press('Earlier chats')
+  await press('Delete ' + (answers.tag + 'q'.repeat(200)).slice(0, 100))
+  await press('Delete')
+  await page.locator('.earlier li').nth(1).waitFor({ state: 'detached' })
+  assert.equal(await page.locator('.turn').count(), 0, 'the deleted chat is still open')
+  await page.getByRole('button', { name: /^Hello/ }).click()
+  await answer.locator('mfrac').waitFor()
+
+  const [refused] = await Promise.all([request(), press('Retry')])
+  refused.response.writeHead(400).end(JSON.stringify({ error: answers.tag }))
+  await foot.getByText(answers.tag).waitFor()
+  await page.getByLabel('Model').selectOption('sees')
+  const [reply] = await Promise.all([request(), press('Retry')])
+  assert.equal(reply.model, 'sees')
+  assert.deepEqual(reply.messages.map((m) => m.content), ['Hello', 'Hello, **Ann**.', 'How do I install it?', answers.steps, 'And the formulas?'])
+  reply.say('Another answer')
+  await see('Another answer')
+  await Promise.all([once(reply.response, 'close'), press('Stop')])
+  await foot.getByText('Stopped.').waitFor()
+  assert.equal(await page.locator('.turn').count(), 3)
+}
+
+async function pictures() {
+  await press('New chat')
+  const png = await page.evaluate(() => Object.assign(document.createElement('canvas'), { width: 3200, height: 200 }).toDataURL().split(',')[1])
+  const photo = { name: 'photo.png', mimeType: 'image/png', buffer: Buffer.from(png, 'base64') }
+  const choose = async (...files) => (await Promise.all([page.waitForEvent('filechooser'), press('Add a picture')]))[0].setFiles(files)
+  await choose({ ...photo, name: answers.tag, buffer: Buffer.from('no picture') })
+  await see(`cannot read ${answers.tag} as a picture`)
+  await choose(photo, photo, photo, photo, photo)
+  await see('A question may have 4 pictures')
+  await press('Remove picture 4')
+  await page.getByLabel('Model').selectOption('talks')
+  assert.equal(await page.getByRole('button', { name: 'Add a picture' }).count(), 0)
+  await press('Ask')
+  await see('talks cannot see pictures')
+  await page.getByLabel('Model').selectOption('sees')
+  await checkWhole('pictures')
+  const [{ images }] = await exchange('What is this?', 'Nothing.')
+  const size = await page.evaluate(async (jpeg) => {
+    const { width, height } = await createImageBitmap(new Blob([Uint8Array.from(atob(jpeg), (c) => c.charCodeAt(0))]))
+    return [width, height]
+  }, images[0])
+  assert.deepEqual([images.length, images[0].slice(0, 4), size], [3, '/9j/', [1600, 100]])
+  await page.reload()
+  await page.locator('.turn').getByRole('img', { name: 'Your picture 3' }).waitFor()
+  await page.getByLabel('Model').selectOption('talks')
+  assert.equal((await exchange('And now?', 'I see nothing.'))[0].images, undefined)
+}
+
+async function theNextPerson() {
+  // As an older Ollama, which does not list what its models can do.
+  await page.route('**/api/tags', async (route) => {
+    const listed = await (await route.fetch()).json()
+    await route.fulfill({ json: { models: listed.models.map((m) => ({ ...m, capabilities: undefined })) } })
+  })
+  await press('Sign out')
+  await signIn('bob')
+  assert.deepEqual((await models()).filter((name) => !name.startsWith('<')).sort(), ['sees', 'talks'])
+  await page.unrouteAll({ behavior: 'wait' })
+  await press('Earlier chats')
+  await see('There are none yet.')
+  await press('Close')
+  assert.equal(await page.locator('.turn').count(), 0)
+
+  await exchange('Of Bob', 'Yes.')
+  await page.evaluate(async () => {
+    const { readChat, saveChat } = await import('./chat-store.js'), { now } = await import('./feed.js')
+    const chat = await readChat(JSON.stringify([now.nodes.cluster_id, 'bob']), sessionStorage.openChat)
+    for (let i = 1; i <= 50; i++) await saveChat({ ...chat, id: `copy ${i}`, turns: [{ ...chat.turns[0], question: `Number ${i}` }] })
+  })
+  await press('Earlier chats')
+  await see('Number 50')
+  assert.deepEqual([await page.locator('.earlier li').count(), await page.locator('.earlier').getByText('Of Bob').count()], [50, 0])
+  await press('Delete all')
+  await press('Delete')
+  await see('There are none yet.')
+  await press('Close')
+  await press('Sign out')
+  await signIn('ann')
+  await press('Earlier chats')
+  await see('What is this?')
+  await page.locator('.earlier li').nth(1).waitFor()
+  await press('Close')
+}
+
+async function theMachineFails() {
+  const lost = page.getByRole('status').filter({ hasText: /studio stopped answering.*only to machines that listen on the network, and no other does/ })
+  const reply = await ask('Tell me a story.')
+  reply.say('Once upon')
+  await see('Once upon')
+  process.kill(pid, 'SIGSTOP') // as without power: no connection is closed
+  await lost.waitFor()
+  await foot.getByText(/No word for \d+ s/).waitFor()
+  await checkWhole('lost')
+
+  const continued = request()
+  process.kill(pid, 'SIGKILL')
+  restarted = spawn(again[0], again.slice(1), { stdio: 'ignore' })
+  const rest = await continued
+  assert.deepEqual(rest.messages.at(-1), { role: 'assistant', content: 'Once upon' })
+  rest.say(' a time')
+  await answer.locator('.seam').waitFor()
+  await see('a time')
+  await lost.waitFor({ state: 'detached' })
+
+  restarted.kill('SIGKILL')
+  await lost.waitFor()
+  await foot.getByText(/No word for \d+ s/).waitFor()
+  await press('Stop')
+  await foot.getByText('Stopped.').waitFor()
+}
+
+try {
+  for (const step of [firstPaint, markdown, growing, hostileText, earlierChatsAndRetry, pictures, theNextPerson, theMachineFails]) await step()
+  assert.deepEqual(problems, [])
+} catch (problem) {
+  console.log(problems, (await page.locator('body').innerText()).slice(-1500))
+  throw problem
+} finally {
+  restarted?.kill('SIGKILL')
+  engine.close().closeAllConnections()
+  await browser.close()
+}

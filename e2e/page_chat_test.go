@@ -1,0 +1,59 @@
+package e2e
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+)
+
+// TestTheChat uses the chat in a real browser, beside two real nodes that do not listen on the network. The script writes the answers
+// of the engine itself, so it decides when each word comes.
+func TestTheChat(t *testing.T) {
+	besideOthers(t)
+	chromium, npm := browser(t), newNPMClients(t)
+	const hostile = "<img src=x onerror=alert(1)>"
+	script := freeAddr(t)
+	engine := http.NewServeMux()
+	engine.Handle("/api/chat", httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: script}))
+	engine.Handle("/", enginetest.New(enginetest.Config{Models: []enginetest.Model{
+		{Name: "talks"}, {Name: "sees", Vision: true}, {Name: "embeds", Embedding: true}, {Name: hostile + strings.Repeat("x", 50)},
+	}}))
+	server := httptest.NewServer(engine)
+	t.Cleanup(server.Close)
+
+	config := configured(t, "access: {mode: required}\nmodels: {"+quietModels+"}\n")
+	studio := &member{name: "studio", dataDir: filepath.Join(t.TempDir(), "studio"), args: []string{"--engine-url", server.URL, "--config", config}}
+	studio.start(t)
+	studio.up(t)
+	closet := fakeMember(t, "closet")
+	closet.start(t, "--join", newToken(t, studio))
+	closet.up(t)
+	keys := map[string]string{}
+	for _, name := range []string{"ann", "bob"} {
+		keys[name] = strings.TrimSpace(studio.expect(t, 0, "omx_", "key", "create", "--name", name))
+	}
+	eventually(t, time.Minute, "the doctor says that the page cannot move", func() bool {
+		text, _ := run(t, "doctor", "--api", studio.url)
+		return strings.Contains(text, "the page moves only between machines that listen on the network: none does")
+	})
+
+	cmd := exec.CommandContext(t.Context(), "node", "chat.mjs")
+	cmd.Dir = npm.dir
+	cmd.Env = append(os.Environ(), "NODE_URL="+studio.url, "ENGINE="+script, "KEYS="+asJSON(t, keys), "BROWSER="+chromium, "HOME="+homeDir(t),
+		"PID="+strconv.Itoa(studio.Process.Pid), "AGAIN="+asJSON(t, studio.Args), "SHOTS="+os.Getenv("OLLAMAMAX_SHOTS"))
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	t.Logf("%s", out)
+}

@@ -1,0 +1,53 @@
+// @ts-check
+// Finds out which models can chat, and which of them see. It asks as every client of Ollama does, so a key for some models gets only those.
+import { tag } from './parts.js';
+import { now, me, call, redraw } from './feed.js';
+import { holders } from './engines.js';
+
+/**
+ * @typedef {{name: string, sees: boolean}} Offer
+ * @typedef {{name: string, digest: string, capabilities?: string[]}} Listed
+ */
+
+/** @type {Offer[] | undefined} */
+let offers;
+/** What /api/show has said, by digest. @type {Map<string, string[]>} */
+const shown = new Map();
+let askedFor = '', asking = false, notBefore = 0;
+
+/** An older Ollama does not list what its models can do. A model that nobody describes may be tried. @param {Listed} m */
+async function capabilities(m) {
+  const can = m.capabilities ?? shown.get(m.digest) ?? (await call('POST', '/api/show', { model: m.name }).catch(() => null))?.capabilities;
+  if (can) shown.set(m.digest, can);
+  return can ?? ['completion'];
+}
+
+async function ask() {
+  /** @type {Offer[]} */
+  const found = [];
+  for (const m of (await call('GET', '/api/tags')).models) {
+    const can = await capabilities(m);
+    if (can.includes('completion')) found.push({ name: tag(m.name), sees: can.includes('vision') });
+  }
+  return found;
+}
+
+/** @type {(r: import('./engines.js').Replica & {down?: boolean}) => boolean} */
+const answers = r => !r.down && (r.condition !== 'dead' || Boolean(r.asleep));
+
+/** Returns the models that can chat, or undefined until they are known. It asks again when the cluster's models have changed. */
+export function chatModels() {
+  const models = /** @type {import('./engines.js').Model[]} */ (now.models);
+  const state = JSON.stringify([me.user, models.map(m => [m.name, holders(m).map(r => ({ ...r, loaded: undefined }))])]);
+  if (state !== askedFor && !asking && !now.lost && Date.now() >= notBefore) {
+    asking = true;
+    ask().then(found => { [offers, askedFor] = [found, state]; }, () => { notBefore = Date.now() + 2000; })
+      .finally(() => { asking = false; redraw(); });
+  }
+  // The list of the API keeps a model for a while after its last machine has failed.
+  const gone = models.filter(m => holders(m).length > 0 && !holders(m).some(answers)).map(m => tag(m.name));
+  return offers?.filter(m => !gone.includes(m.name.toLowerCase()));
+}
+
+/** Forgets the models of the person who was signed in before. */
+export function forgetModels() { [offers, askedFor] = [undefined, '']; }

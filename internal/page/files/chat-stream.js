@@ -1,0 +1,188 @@
+// @ts-check
+// Gets one answer. If the machine that serves this page fails, it sends the text so far to another machine, which continues.
+import { num, span } from './parts.js';
+import { now, me, call, connected, untilGone, self, urlOf } from './feed.js';
+import { newID } from './chat-store.js';
+
+/**
+ * @typedef {{role: string, content: string, images?: string[]}} Message
+ * @typedef {{id: string, name: string, condition: string, boot?: unknown}} Machine
+ * @typedef {{id: string, node: string, pieces?: number, resumes?: number, resumed_after?: number}} Request
+ */
+
+const maxTries = 8;
+const maxLength = 500_000; // characters of an answer with its thoughts; a small model may never end
+const pause = 3000; // after so long without a word, the speed is no longer true
+const maxSilence = 45_000; // a machine sends a sign of life every 30 s
+
+/** @returns {Machine[]} */
+const machines = () => /** @type {any} */ (now).nodes.nodes;
+
+/** Says why the page reaches no machine, and what will happen. */
+export function whyLost() {
+  const { name } = self(), others = machines().filter(n => n.name !== name && n.condition !== 'dead');
+  let why = 'No other machine answers either.';
+  if (!others.length) why = 'No other machine is on.';
+  else if (others.every(n => urlOf(n.name) === urlOf(name))) why = 'This page moves only to machines that listen on the network, and no other does.';
+  else if (!me.user) why = 'This page moves to another machine only if you have signed in with a key.';
+  return `${name} stopped answering, or this device has lost its network. ${why} The chat goes on when ${name} is back.`;
+}
+
+/** Writing fills an answer, and calls changed after each change. */
+export class Writing {
+  #id = newID();
+  #stop = new AbortController();
+  #began = performance.now();
+  #first = 0; // when the first word came
+  #last = this.#began; // when the last word came
+  #heard = this.#began; // when the last byte came
+  /** Where each token begins in the text. @type {number[]} */
+  #starts = [];
+  #tokens = 0; // with those of thoughts
+  #before = 0; // the number of tokens before the newest request
+  #resumes = 0;
+  #cut = false;
+  /** The newest request. @type {{machine?: Machine, link: unknown, dead: AbortController} | undefined} */
+  #asked;
+
+  /**
+   * @param {import('./chat-store.js').Answer} answer
+   * @param {string} model
+   * @param {Message[]} messages
+   * @param {() => void} changed
+   */
+  constructor(answer, model, messages, changed) {
+    this.answer = answer;
+    this.model = model;
+    this.messages = messages;
+    this.changed = changed;
+  }
+
+  stop(why = 'Stopped.') { this.#stop.abort(why); }
+
+  /** Says how the answer is doing now. */
+  status() {
+    const silent = performance.now() - this.#last, writer = this.answer.seams.at(-1)?.node || this.answer.node;
+    if (silent < pause) return this.#tokens ? this.answer.text ? `${this.#rate()} tokens a second` : 'Thinking…' : 'Waiting for the first word…';
+    const gone = machines().some(n => n.name === writer && n.condition !== 'alive');
+    return `${gone ? writer + ' stopped answering. ' : ''}No word for ${span(Math.floor(silent / 1000) * 1000)}. Waiting…`;
+  }
+
+  /** Takes in the news of the cluster. */
+  check() {
+    this.#follow(now.requests);
+    if (!this.#asked || now.lost) return;
+    // A machine that lost its power has closed no connection. The request is lost if that machine has started again, or if the page
+    // has connected anew and the request is still silent.
+    const { machine, link, dead } = this.#asked;
+    const restarted = machines().some(n => n.id === machine?.id && n.boot !== machine.boot);
+    if (restarted || link !== connected && performance.now() - this.#heard > maxSilence) dead.abort();
+  }
+
+  /** Resolves when the answer has ended in any way. Its foot then says how. */
+  async run() {
+    const problem = await this.#write();
+    const count = this.#tokens === 1 ? '1 token' : `${num(this.#tokens)} tokens, ${this.#rate()} a second`;
+    const figures = `${count}, first word after ${span(this.#first - this.#began)}`;
+    const end = this.#cut ? '. It reached its limit of length.' : '';
+    this.answer.foot = problem || `${this.model}: ${this.#tokens ? figures : 'an empty answer'}${end}`;
+  }
+
+  /** The last machine may have finished before the feed has reported the change. */
+  async lookBack() {
+    try { this.#follow((await call('GET', '/api/v1/requests?recent')).requests); } catch { /* only a mark is missing */ }
+  }
+
+  #rate() { return num(this.#last > this.#first && this.#first ? Math.round((this.#tokens - 1) / (this.#last - this.#first) * 1000) : 0); }
+
+  /** Returns what went wrong, or ''. @returns {Promise<string>} */
+  async #write() {
+    const { signal } = this.#stop, stopped = new Promise(resolve => signal.addEventListener('abort', resolve));
+    const { user } = me;
+    let problem = '';
+    for (let tries = 0; tries < maxTries; tries++) {
+      const at = await Promise.race([stopped, connected]);
+      if (me.user !== user) this.stop(); // somebody else has signed in
+      if (signal.aborted) return signal.reason;
+      try {
+        if (await this.#stream(at)) return '';
+      } catch (e) {
+        const { status, message } = /** @type {Error & {status?: number}} */ (e);
+        if (signal.aborted) return signal.reason;
+        if (status && status < 500) return message; // other machines would say the same
+        problem = status ? message : '';
+      }
+      this.#asked = undefined;
+      await Promise.race([stopped, new Promise(resolve => setTimeout(resolve, 300 * (tries + 1)))]);
+    }
+    return problem || 'The connection broke again and again. Retry in a moment.';
+  }
+
+  /** Gets the answer from one machine, and returns whether it is complete. @param {string} at */
+  async #stream(at) {
+    const { answer, model } = this, dead = new AbortController(), continued = answer.text !== '';
+    const messages = continued ? [...this.messages, { role: 'assistant', content: answer.text }] : this.messages;
+    this.#id = newID();
+    this.#asked = { machine: self(), link: connected, dead };
+    [this.#heard, this.#before, this.#resumes] = [performance.now(), this.#starts.length, 0];
+    const response = await fetch(at + '/api/chat', {
+      method: 'POST',
+      headers: { 'Content-Type': 'application/json', 'X-Request-Id': this.#id, ...me.token && { Authorization: 'Bearer ' + me.token } },
+      body: JSON.stringify({ model, messages }),
+      signal: AbortSignal.any([this.#stop.signal, dead.signal, untilGone()]),
+    });
+    if (!response.ok || !response.body) {
+      const { error } = await response.json().catch(() => ({}));
+      throw Object.assign(new Error(error?.message || error || `The machine said ${response.status}.`), { status: response.status });
+    }
+    const node = response.headers.get('X-Ollamamax-Node') || '';
+    if (continued) this.#seam(node || 'Another machine', answer.text.length);
+    else Object.assign(answer, { node, thoughts: '' }); // it thinks anew
+
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+    for (let rest = ''; ;) {
+      const { value, done } = await reader.read();
+      if (done) return false;
+      this.#heard = performance.now();
+      const lines = (rest + value).split('\n');
+      rest = lines.pop() ?? '';
+      for (const line of lines.filter(Boolean)) {
+        const record = JSON.parse(line);
+        if (record.error) throw Object.assign(new Error(record.error), { status: 500 });
+        this.#add(record.message?.content || '', record.message?.thinking || '');
+        this.#cut = record.done_reason === 'length';
+        this.#stop.signal.throwIfAborted();
+        if (record.done) return true;
+      }
+    }
+  }
+
+  /** @type {(text: string, thoughts: string) => void} */
+  #add(text, thoughts) {
+    if (!text && !thoughts) return; // a sign of life
+    const { answer } = this;
+    this.#last = performance.now();
+    this.#first ||= this.#last;
+    this.#tokens++;
+    if (text) this.#starts.push(answer.text.length);
+    answer.text += text;
+    answer.thoughts += thoughts;
+    if (answer.text.length + answer.thoughts.length > maxLength) this.stop(`Stopped after ${num(maxLength)} characters.`);
+    this.changed();
+  }
+
+  /** Marks where the cluster has let another machine continue. @param {Request[]} requests */
+  #follow(requests) {
+    const r = requests.find(r => r.id === this.#id);
+    if (r?.pieces && !r.resumes) this.answer.node ||= r.node; // an answer that has waited long has no header with its machine
+    if (!r?.resumes || r.resumes <= this.#resumes) return;
+    this.#resumes = r.resumes;
+    this.#seam(r.node, this.#starts[this.#before + (r.resumed_after ?? Infinity)] ?? this.answer.text.length);
+  }
+
+  /** @type {(node: string, at: number) => void} */
+  #seam(node, at) {
+    this.answer.seams = [...this.answer.seams, { node, at }].sort((a, b) => a.at - b.at);
+    this.changed();
+  }
+}

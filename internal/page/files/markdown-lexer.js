@@ -1,0 +1,79 @@
+// @ts-check
+// Reads the Markdown of answers with marked's lexer. It adds mathematics, and takes HTML as plain text.
+import { Lexer, Tokenizer } from './lib/marked/marked.esm.js';
+
+/**
+ * A token of marked, or one of the type math.
+ * @typedef {{type: string, raw: string, text: string, tokens?: Token[], display?: boolean, href: string, lang?: string, depth: number,
+ *   ordered: boolean, start: number | '', items: Token[], checked: boolean, header: Cell[], rows: Cell[][]}} Token
+ * @typedef {{tokens: Token[], align: string | null}} Cell
+ */
+
+const mathBlock = /^ {0,3}(?:\$\$((?:(?!\$\$)[^]){1,5000})\$\$|\\\[((?:(?!\\\])[^]){1,5000})\\\])[ \t]*(?=\n|$)/;
+const mathLine = /\n {0,3}(?:\$\$|\\\[)/;
+const signOfTeX = /[\\^_=]/;
+
+/**
+ * Returns the formula that fills the first lines of a text.
+ * @param {string} text
+ */
+function formulaBlock(text) {
+  const found = mathBlock.exec(text), tex = found?.[1] ?? found?.[2] ?? '';
+  return found && !/\n\s*\n/.test(tex) ? { type: 'math', raw: found[0], text: tex, display: true } : undefined;
+}
+
+/**
+ * Returns the formula with which a text begins. Prices and shell variables are none: "$5 and $10", "$5-$10", "$HOME/$USER".
+ * @param {string} text
+ */
+function formula(text) {
+  /** @type {(found: string[], display: boolean) => object} */
+  const token = (found, display) => ({ type: 'math', raw: found[0], text: found[1], display });
+  let found;
+  if ((found = /^\$\$([^$`]{1,5000})\$\$(?!\w)/.exec(text)) && !/^ [\p{L} ,]{2,} $/u.test(found[1])) return token(found, true);
+  if ((found = /^\\\(([^]{1,1000}?)\\\)/.exec(text))) return token(found, false);
+  if ((found = /^\\\[([^]{1,5000}?)\\\]/.exec(text)) && signOfTeX.test(found[1])) return token(found, true);
+  if (!(found = /^\$((?:\\.|[^$`\n\\]){1,1000})\$(?![\w{(])/.exec(text))) return undefined;
+  const tex = found[1], tight = !/^\s|\s$/.test(tex);
+  const spaced = /^ .* $/.test(tex) && (signOfTeX.test(tex) || /^ \p{L} $/u.test(tex));
+  const price = /^[\d.,]+\s+\p{L}{2}/u.test(tex) && !signOfTeX.test(tex);
+  return (tight || spaced) && !price ? token(found, false) : undefined;
+}
+
+/**
+ * Tables have no other way to break a line, so models write this one tag.
+ * @param {string} text
+ */
+function lineBreak(text) {
+  const found = /^<br ?\/?>/i.exec(text);
+  return found ? { type: 'br', raw: found[0] } : undefined;
+}
+
+class WithoutHTML extends Tokenizer {
+  /** @returns {undefined} */
+  tag() { return undefined; }
+
+  /**
+   * Reads a block of mathematics where marked would read one of HTML. As an extension, it would cost code in lists its tabs.
+   * @param {string} text
+   * @returns {any}
+   */
+  html(text) {
+    const block = formulaBlock(text);
+    if (block || !this.lexer.state.top) return block;
+    // A formula ends the paragraph before it. Else its lines could become a list, or underline a heading.
+    const end = text.indexOf('\n\n'), at = (end < 0 ? text : text.slice(0, end)).search(mathLine) + 1;
+    if (!at || !formulaBlock(text.slice(at))) return undefined;
+    return this.table(text.slice(0, at)) ?? this.paragraph(text.slice(0, at));
+  }
+}
+
+/**
+ * Returns the blocks of a text.
+ * @param {string} text
+ * @returns {Token[]}
+ */
+export function lex(text) {
+  const extensions = { inline: [formula, lineBreak], startInline: [(/** @type {string} */ rest) => rest.indexOf('$')] };
+  return new Lexer({ gfm: true, breaks: true, tokenizer: new WithoutHTML(), extensions }).lex(text);
+}

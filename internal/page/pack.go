@@ -1,0 +1,38 @@
+package page
+
+import (
+	"bytes"
+	"compress/gzip"
+	"net/http"
+	"path"
+	"strings"
+	"sync"
+)
+
+// packer compresses each file once, when a browser first asks for it.
+type packer struct {
+	packed sync.Map // from a file's name to its bytes
+}
+
+// pack returns the bytes to send for a file, and sets the headers that describe them.
+func (p *packer) pack(h http.Header, r *http.Request, name string, data []byte) []byte {
+	// Other types are small, or compressed already. Without a known ending, the type is guessed from the bytes.
+	if ext := path.Ext(name); ext != ".js" && ext != ".css" {
+		return data
+	}
+	h.Add("Vary", "Accept-Encoding")
+	if accepted := r.Header.Get("Accept-Encoding"); !strings.Contains(accepted, "gzip") || strings.Contains(accepted, "gzip;") {
+		return data
+	}
+	h.Set("Content-Encoding", "gzip")
+	name = path.Clean("/" + name)
+	if packed, ok := p.packed.Load(name); ok {
+		return packed.([]byte)
+	}
+	var packed bytes.Buffer
+	w := gzip.NewWriter(&packed)
+	_, _ = w.Write(data) // a buffer takes all
+	_ = w.Close()
+	p.packed.Store(name, packed.Bytes())
+	return packed.Bytes()
+}
