@@ -98,6 +98,33 @@ func registryWithAGiant(t *testing.T) (registry *registrytest.Registry, url stri
 	return registry, server.URL
 }
 
+// typeTheDoctorsCommandForOneModel has the doctor warn of three only copies, and gives "third" another one with the command that it prints.
+func typeTheDoctorsCommandForOneModel(t *testing.T, m *member) {
+	t.Helper()
+	warns := func(of string) (out string) {
+		eventually(t, time.Minute, "the doctor warns of "+of, func() bool {
+			var code int
+			out, code = run(t, "doctor", "--api", m.url)
+			if (code == 0) == strings.Contains(out, "FIX ") { // the test's disk may be almost full
+				t.Fatalf("exit status %d:\n%s", code, out)
+			}
+			return strings.Contains(out, "WARN  cluster: "+of+" have only one copy")
+		})
+		return out
+	}
+	out := warns("3 models")
+	t.Log(out)
+	command := regexp.MustCompile(" (place third[^`]*)`").FindStringSubmatch(out)
+	if command == nil {
+		t.Fatal("there is no command for third")
+	}
+	if out, code := run(t, strings.Fields(command[1])...); code != 0 {
+		t.Fatal(out)
+	}
+	warns("2 models")
+	eventually(t, 2*time.Minute, "the copy is there", func() bool { return len(nodeOf(t, m, m.name).Models) == 1 })
+}
+
 // TestModelsAndRequestsOnAPageBehindAProxy uses the page under another name and a path, in a real browser behind a real nginx. One of its
 // two machines had models before it had OllamaMax. With OLLAMAMAX_SHOTS=DIR it saves what the browser shows.
 func TestModelsAndRequestsOnAPageBehindAProxy(t *testing.T) {
@@ -109,6 +136,9 @@ func TestModelsAndRequestsOnAPageBehindAProxy(t *testing.T) {
 	if code, text := ask(t, "POST", own+"/api/create", asJSON(t, again)); code != http.StatusOK {
 		t.Fatal(code, text)
 	}
+	if code, text := ask(t, "POST", own+"/api/copy", `{"source":"embed","destination":"third"}`); code != http.StatusOK {
+		t.Fatal(code, text)
+	}
 	studio := &member{name: "studio", dataDir: filepath.Join(t.TempDir(), "studio"), args: []string{"--engine-url", own}}
 	closet := realMember(t, "closet")
 	studio.models = `mirror: "` + mirror + `"`
@@ -118,6 +148,8 @@ func TestModelsAndRequestsOnAPageBehindAProxy(t *testing.T) {
 	if out, code := run(t, "engine", "add", other, "--name", "other", "--api", studio.url); code != 0 {
 		t.Fatal(out)
 	}
+
+	typeTheDoctorsCommandForOneModel(t, closet)
 
 	keys := map[string]string{
 		"viewer":     studio.newKeyFor(t, "vera", "--role", "viewer"),

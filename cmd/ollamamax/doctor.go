@@ -22,8 +22,8 @@ func doctorCommand() *cobra.Command {
 		Use:   "doctor",
 		Short: "Find out what is wrong with the machines, and what to do",
 		Long: "Checks the settings, engines, graphics cards, disks and clocks of all machines, and whether all machines reach each other.\n" +
-			"It also names engines that run on this machine and are not added. It changes nothing.\n" +
-			"The exit status is 1 if there is something to fix.",
+			"It also names engines that run on this machine and are not added, and warns of models with only one copy.\n" +
+			"It changes nothing. The exit status is 1 if there is something to fix; a warning does not change it.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var status api.Status
@@ -55,7 +55,12 @@ func doctorCommand() *cobra.Command {
 					findings = append(readOllamaHost().diagnose(status, f.api), findings...)
 				}
 			}
-			if wrong := report(cmd.OutOrStdout(), findings); wrong > 0 {
+			wrong := report(cmd.OutOrStdout(), findings)
+			var list api.Models
+			if err == nil && c.Get(cmd.Context(), "/api/v1/models", &list) == nil { // a warning is not worth an error
+				fmt.Fprint(cmd.OutOrStdout(), doctor.WarnOfOnlyCopies(list.Models))
+			}
+			if wrong > 0 {
 				return fmt.Errorf("problems to fix: %d", wrong)
 			}
 			return nil

@@ -169,10 +169,10 @@ async function loadAndUnload() {
 async function copy() {
   await link('All models')
   const here = async () => (await (await fetch(closet + '/api/v1/nodes/closet')).json()).models?.map((m) => m.name).sort() || []
-  assert.deepEqual(await here(), [], 'nothing is copied by itself')
+  assert.deepEqual(await here(), ['third:latest'], 'nothing is copied by itself')
   await button('Copy them').click()
   for (const name of ['sentence', 'embed']) await text('2 of 2', row(name, '.matrix'))
-  assert.deepEqual(await here(), ['embed:latest', 'sentence:latest'])
+  assert.deepEqual(await here(), ['embed:latest', 'sentence:latest', 'third:latest'])
   assert.equal(await page.locator('.only').count(), 0, 'the warning is gone')
 }
 
