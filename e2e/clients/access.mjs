@@ -176,7 +176,9 @@ async function lesserRoles(page, phone, key, other) {
   await go(phone, 'Access')
   await sees(phone, 'story', '.usage')
   await sees(phone, '500,000 tokens a day')
+  await click(phone, 'More')
   await check(phone, 'access-user')
+  await click(phone, 'More')
   assert.deepEqual(await actions(phone), [])
   assert(!(await (await api(key, 'GET', '/api/v1/me')).text()).includes(other), 'a user gets the usage of others')
   const closed = ['GET usage', 'GET keys', 'GET users', 'GET audit', 'GET nodes/desk/config', 'PATCH users/ines',
