@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs the tests with other people's software: the tests in e2e whose names begin with TestField.
+# Runs the tests with other people's software: the tests in e2e whose names begin with TestField. Then it runs TestTheShow, which
+# needs root, and is skipped without.
 #
 #   tools/field.sh [FLAG...]   installs what is missing, and runs the tests; the flags go to `go test`, such as -run FieldClients/openai
 #   tools/field.sh --lock      writes the lock files again, after a change to an .in file in e2e/field/packages or to package.json
@@ -35,9 +36,12 @@ main() {
 	tools/trained.sh
 	tools/systems.sh
 	tools/containers.sh
-	make --silent clients
+	make --silent clients debian chromium package PLATFORMS="linux/$(go env GOARCH)"
 	(install_all) # in a subshell, which holds the folder's lock
-	run_tests "$@"
+	local failed=0
+	run_tests "$@" || failed=1
+	if [[ $* != *-run* || $* == *Show* ]]; then run_show "$@" || failed=1; fi
+	return $failed
 }
 
 install_all() {
@@ -97,6 +101,15 @@ run_tests() {
 		OLLAMAMAX_ENGINE="$PWD/.cache/engine" OLLAMAMAX_TRAINED="$PWD/.cache/trained" OLLAMAMAX_FIELD="$into" \
 		OLLAMAMAX_SYSTEMS="$PWD/.cache/systems" OLLAMAMAX_CLIENTS="$PWD/.cache/clients" \
 		OLLAMAMAX_BINARY="${OLLAMAMAX_BINARY-}" go test ./e2e -count=1 -v -timeout 1h -run '^TestField' "$@"
+}
+
+# The machines of the show have systemd, and more users than a namespace for users has.
+run_show() {
+	((EUID == 0)) || { say "TestTheShow needs root, and is skipped"; return; }
+	unshare --net env -i PATH="$(go env GOROOT)/bin:$PATH" HOME="$into/home" TMPDIR="${TMPDIR:-/tmp}" \
+		GOCACHE="$(go env GOCACHE)" GOMODCACHE="$(go env GOMODCACHE)" GOFLAGS=-trimpath CGO_ENABLED=0 \
+		OLLAMAMAX_ENGINE="$PWD/.cache/engine" OLLAMAMAX_CLIENTS="$PWD/.cache/clients" OLLAMAMAX_DEBIAN="$PWD/.cache/debian/root" \
+		OLLAMAMAX_BROWSER="$PWD/.cache/chromium/chromium" OLLAMAMAX_SHOW=1 go test ./e2e -count=1 -v -timeout 1h "$@" -run '^TestTheShow$'
 }
 
 main "$@"
