@@ -39,7 +39,7 @@ func readableStory(t *testing.T) string {
 	return testModel(t, "-model", "sentence", "-layers", "60")
 }
 
-// TestThePage uses the page of three real nodes in a real browser. With OLLAMAMAX_PICTURES=DIR it makes the README's pictures.
+// TestThePage uses the page of three real nodes in a real browser.
 func TestThePage(t *testing.T) {
 	besideOthers(t)
 	chromium, npm := browser(t), newNPMClients(t)
@@ -71,7 +71,7 @@ func TestThePage(t *testing.T) {
 		"--p2p-listen", "/ip4/127.0.0.1/tcp/0"}
 	cmd := exec.CommandContext(t.Context(), "node", "page.mjs")
 	cmd.Dir = npm.dir
-	cmd.Env = append(os.Environ(), "LINK="+strings.Fields(link)[0], "BROWSER="+chromium, "NODES="+asJSON(t, pids), "FOURTH="+asJSON(t, fourth), "PICTURES="+os.Getenv("OLLAMAMAX_PICTURES"), "QUIET="+os.Getenv("OLLAMAMAX_FIGURES"), "HOME="+homeDir(t))
+	cmd.Env = append(os.Environ(), "LINK="+strings.Fields(link)[0], "BROWSER="+chromium, "NODES="+asJSON(t, pids), "FOURTH="+asJSON(t, fourth), "QUIET="+os.Getenv("OLLAMAMAX_FIGURES"), "HOME="+homeDir(t))
 	began := time.Now()
 	out, err := cmd.CombinedOutput()
 	if err != nil {
