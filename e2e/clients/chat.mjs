@@ -307,7 +307,9 @@ async function theMachineFails() {
   await foot.getByText(/No word for \d+ s/).waitFor()
   await checkWhole('lost')
 
+  // It starts again, and at first does not know the model.
   const continued = request()
+  await page.route('**/api/chat', (route) => route.fulfill({ status: 404, json: { error: 'model not found' } }), { times: 1 })
   process.kill(pid, 'SIGKILL')
   restarted = spawn(again[0], again.slice(1), { stdio: 'ignore' })
   const rest = await continued

@@ -10,7 +10,8 @@ import { newID } from './chat-store.js';
  * @typedef {{id: string, node: string, pieces?: number, resumes?: number, resumed_after?: number}} Request
  */
 
-const maxTries = 8;
+const maxTries = 3;
+const maxTriesAfterBreak = 30; // about a minute: a machine that has started again answers before its engine does
 const maxLength = 500_000; // characters of an answer with its thoughts; a small model may never end
 const pause = 3000; // after so long without a word, the speed is no longer true
 const maxSilence = 45_000; // a machine sends a sign of life every 30 s
@@ -99,8 +100,8 @@ export class Writing {
   async #write() {
     const { signal } = this.#stop, stopped = new Promise(resolve => signal.addEventListener('abort', resolve));
     const { user } = me;
-    let problem = '';
-    for (let tries = 0; tries < maxTries; tries++) {
+    let problem = '', broke = false;
+    for (let tries = 1; tries <= (broke ? maxTriesAfterBreak : maxTries); tries++) {
       const at = await Promise.race([stopped, connected]);
       if (me.user !== user) this.stop(); // somebody else has signed in
       if (signal.aborted) return signal.reason;
@@ -109,11 +110,12 @@ export class Writing {
       } catch (e) {
         const { status, message } = /** @type {Error & {status?: number}} */ (e);
         if (signal.aborted) return signal.reason;
-        if (status && status < 500) return message; // other machines would say the same
+        if (status && status < 500 && !(broke && status === 404)) return message; // other machines would say the same
+        broke ||= !status;
         problem = status ? message : '';
       }
       this.#asked = undefined;
-      await Promise.race([stopped, new Promise(resolve => setTimeout(resolve, 300 * (tries + 1)))]);
+      await Promise.race([stopped, new Promise(resolve => setTimeout(resolve, Math.min(300 * tries, 2000)))]);
     }
     return problem || 'The connection broke again and again. Retry in a moment.';
   }
