@@ -36,7 +36,7 @@ main() {
 	tools/trained.sh
 	tools/systems.sh
 	tools/containers.sh
-	make --silent clients debian chromium package PLATFORMS="linux/$(go env GOARCH)"
+	make --silent clients debian chromium package PLATFORMS="linux/$(go env GOARCH) windows/amd64"
 	(install_all) # in a subshell, which holds the folder's lock
 	local failed=0
 	run_tests "$@" || failed=1

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"time"
 
@@ -72,7 +73,7 @@ func documentedBelow(cmd *cobra.Command) []*cobra.Command {
 
 func manFlag(page io.Writer, f *pflag.Flag) {
 	value, usage := pflag.UnquoteUsage(f)
-	if kind := f.Value.Type(); kind != "bool" && kind != "string" && f.DefValue != "" && f.DefValue != "0" {
+	if !strings.Contains(usage, "(default") && !slices.Contains([]string{"", "0", "false", "[]"}, f.DefValue) {
 		usage += " (default: " + f.DefValue + ")"
 	}
 	fmt.Fprintf(page, ".TP\n\\fB%s\\fR \\fI%s\\fR\n%s\n", roff("--"+f.Name), roff(value), roff(usage))
