@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -25,14 +26,15 @@ var advised = regexp.MustCompile("(there )?`(sudo )?ollamamax ([^`\n]+)`( there|
 // adviser completes the commands that a text advises, so that they work in this terminal. Nodes write most of these texts,
 // and do not know how the person has started this program.
 type adviser struct {
-	root   *cobra.Command
-	flags  map[string]string // say which node the person means, by their names
-	remote bool              // that node is on another machine
+	finding *sync.Mutex // guards root: a search changes its commands, and many goroutines write the log
+	root    *cobra.Command
+	flags   map[string]string // say which node the person means, by their names
+	remote  bool              // that node is on another machine
 }
 
 // newAdviser returns the adviser for the command that the person has typed.
 func newAdviser(typed *cobra.Command) adviser {
-	a := adviser{root: typed.Root(), flags: map[string]string{}}
+	a := adviser{finding: new(sync.Mutex), root: typed.Root(), flags: map[string]string{}}
 	for _, name := range nodeFlags() {
 		if f := typed.Flags().Lookup(name); f != nil && f.Changed {
 			a.flags[name] = f.Value.String()
@@ -52,6 +54,8 @@ func (a adviser) complete(text string) string {
 		part := advised.FindStringSubmatch(match)
 		elsewhere, sudo, arguments := part[1]+part[4] != "", part[2], part[3]
 		words := strings.Fields(arguments)
+		a.finding.Lock()
+		defer a.finding.Unlock()
 		cmd, _, err := a.root.Find(words)
 		if err != nil || elsewhere {
 			return match
