@@ -16,6 +16,7 @@ var Permissions = withModelRoutes(cluster.User, map[string]cluster.UserRole{
 	"GET /healthz":                    everybody,
 	"GET /readyz":                     everybody,
 	"GET /api/v1/health":              everybody,
+	"GET /ui/invite":                  everybody,
 	"GET /ui/":                        everybody, // the page itself contains only the addresses of the machines
 	"POST /api/v1/auth/logout":        everybody,
 	"POST /api/v1/invitations/accept": everybody,

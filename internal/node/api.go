@@ -68,7 +68,9 @@ func (n *Node) openAPI() error {
 	guard := n.newGuard()
 	n.front.Register(guard.Routes(n.front.Refuse))
 	operators.Register(guard.Routes(operators.Refuse))
-	guard.Routes(operators.Refuse).HandleFunc("GET "+page.Root, n.servePage)
+	for _, path := range []string{page.Root, page.Root + "invite"} {
+		guard.Routes(operators.Refuse).HandleFunc("GET "+path, n.servePage)
+	}
 	if n.cfg.LoopbackOnly() {
 		n.front.RegisterUnknown(guard.Routes(n.front.Refuse))
 	}
