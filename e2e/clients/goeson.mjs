@@ -39,13 +39,14 @@ try {
   await tab.goto(page.url().replace(/#.*/, '#/'))
   await tab.waitForFunction(() => performance.getEntriesByType('resource').some((e) => e.name.includes('marked')), null, { timeout: 120000 })
   await page.getByRole('button', { name: 'New chat' }).click()
+  if (pictures) await page.locator('#say.on').waitFor({ state: 'detached' })
   await ask()
   const server = async () => (await page.locator('.served span').textContent()).replace('seen from ', '')
   const had = await text(), served = await server(), at = Date.now()
   console.log(`now ${served}.`)
   let went = 0, frame = 0
   for (let done = false; !done; await page.waitForTimeout(300)) {
-    if (pictures && frame < 50) await page.screenshot({ path: `${pictures}/frame-${String(frame++).padStart(2, '0')}.png` })
+    if (pictures && frame < 50 && await page.evaluate(() => scrollY) < 10) await page.screenshot({ path: `${pictures}/frame-${String(frame++).padStart(2, '0')}.png` })
     if (!went && await answer.locator('.seam').count()) went = Date.now() - at
     done = await ended.count() > 0
     assert(Date.now() - at < 180000, `not at its end after 180 s: ${await text()}`)
