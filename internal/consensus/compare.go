@@ -66,6 +66,9 @@ func (c *Consensus) compare(ctx context.Context) {
 	for {
 		changed := c.Changed()
 		now := c.Status()
+		if now.Leader == "" { // a leader that comes back from a backup may lead in the same term again
+			with = Status{}
+		}
 		due := now.Leader != with.Leader || now.Term != with.Term || time.Since(at) >= compareEvery
 		own := c.State()
 		waits := own == c.cfg.Known // the leader's State is on its way

@@ -103,6 +103,7 @@ func TestALeaderFromABackupUndoesNothing(t *testing.T) {
 		want := a.State()
 		b := nodes[1]
 		tc.eventually("b has heard all", func() bool { return b.State().Version == want.Version })
+		time.Sleep(5 * time.Second) // b compares its State with the leader's, in the term that the backup will have too
 		if b.Fork() != nil {
 			t.Error("a healthy leader is taken for one from a backup")
 		}
@@ -110,6 +111,7 @@ func TestALeaderFromABackupUndoesNothing(t *testing.T) {
 		if err := errors.Join(os.RemoveAll(dirs+"/a"), os.Rename(dirs+"/backup", dirs+"/a")); err != nil {
 			t.Fatal(err)
 		}
+		tc.eventually("b misses its leader", func() bool { return b.Status().Leader == "" })
 		tc.open("a")
 		tc.eventually("b notices it", func() bool { return b.Fork() != nil })
 		if !reflect.DeepEqual(b.State(), want) {
