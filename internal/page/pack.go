@@ -9,13 +9,11 @@ import (
 	"sync"
 )
 
-// packer compresses each file once, when a browser first asks for it.
-type packer struct {
-	packed sync.Map // from a file's name to its bytes
-}
+// packedFiles maps a file's name to its compressed bytes. Each file is compressed once, when a browser first asks for it.
+var packedFiles sync.Map
 
 // pack returns the bytes to send for a file, and sets the headers that describe them.
-func (p *packer) pack(h http.Header, r *http.Request, name string, data []byte) []byte {
+func pack(h http.Header, r *http.Request, name string, data []byte) []byte {
 	// Other types are small, or compressed already. Without a known ending, the type is guessed from the bytes.
 	if ext := path.Ext(name); ext != ".js" && ext != ".css" {
 		return data
@@ -26,13 +24,13 @@ func (p *packer) pack(h http.Header, r *http.Request, name string, data []byte) 
 	}
 	h.Set("Content-Encoding", "gzip")
 	name = path.Clean("/" + name)
-	if packed, ok := p.packed.Load(name); ok {
+	if packed, ok := packedFiles.Load(name); ok {
 		return packed.([]byte)
 	}
 	var packed bytes.Buffer
 	w := gzip.NewWriter(&packed)
 	_, _ = w.Write(data) // a buffer takes all
 	_ = w.Close()
-	p.packed.Store(name, packed.Bytes())
+	packedFiles.Store(name, packed.Bytes())
 	return packed.Bytes()
 }

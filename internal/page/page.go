@@ -24,7 +24,6 @@ const Root = "/ui/"
 
 // Handler serves the page. machines returns the addresses of the cluster's APIs as HOST:PORT. If the page's own machine fails, the page uses another one.
 func Handler(machines func() []string) http.Handler {
-	var p packer
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name := strings.TrimPrefix(r.URL.Path, Root)
 		switch name {
@@ -39,7 +38,7 @@ func Handler(machines func() []string) http.Handler {
 			return
 		}
 		h := w.Header()
-		data = p.pack(h, r, name, data)
+		data = pack(h, r, name, data)
 		sum := sha256.Sum256(data)
 		tag := `"` + base64.RawURLEncoding.EncodeToString(sum[:12]) + `"`
 		h.Set("Content-Security-Policy", policy(machines()))
