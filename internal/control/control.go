@@ -135,7 +135,7 @@ type Control struct {
 	deps Deps
 	feed *feed
 
-	replacing sync.Mutex // see replaceKeys
+	replacing sync.RWMutex // see replaceKeys
 }
 
 // New returns the operators' API.

@@ -28,11 +28,11 @@ func (c *Control) registerPeople(routes *catalog) {
 	routes.add("GET /api/v1/keys", does("List the keys").gives(200, api.Keys{}), c.handle(c.keys))
 	routes.add("POST /api/v1/keys", does("Create a key").takes(api.KeyRequest{}).gives(201, api.Key{}), c.handle(c.createKey))
 	routes.add("DELETE /api/v1/keys/{id}", does("Revoke a key").gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
-		return http.StatusNoContent, nil, c.apply(r, cluster.Command{RevokeKeys: &cluster.RevokeKeys{ID: r.PathValue("id")}})
+		return http.StatusNoContent, nil, c.revoke(r, cluster.RevokeKeys{ID: r.PathValue("id")})
 	}))
 	routes.add("GET /api/v1/users", does("List the people").gives(200, api.People{}), c.handle(c.people))
 	routes.add("DELETE /api/v1/users/{user}", does("Revoke all keys of a person").gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
-		return http.StatusNoContent, nil, c.apply(r, cluster.Command{RevokeKeys: &cluster.RevokeKeys{User: strings.ToLower(r.PathValue("user"))}})
+		return http.StatusNoContent, nil, c.revoke(r, cluster.RevokeKeys{User: strings.ToLower(r.PathValue("user"))})
 	}))
 	routes.add("GET /api/v1/usage", does("List who used which model").gives(200, api.UsageList{}).query("days", "integer", "How many days to list. Default 7."), c.handle(c.usage))
 	routes.add("GET /api/v1/audit", does("List the last changes").gives(200, api.Audit{}).query("refused", "string", "With any value: list the refused requests instead."), c.handle(c.audit))

@@ -119,6 +119,15 @@ func keysOf(s *cluster.State, change *cluster.ChangeRights) []cluster.Key {
 	return keys
 }
 
+// revoke revokes keys, unless replaceKeys is at work on this node and could bring one of them back.
+func (c *Control) revoke(r *http.Request, keys cluster.RevokeKeys) error {
+	if !c.replacing.TryRLock() {
+		return &api.Error{Code: api.CodeConflict, Message: "the rights of a key are being changed", Hint: "try again in a moment"}
+	}
+	defer c.replacing.RUnlock()
+	return c.apply(r, cluster.Command{RevokeKeys: &keys})
+}
+
 // replaceKeys changes rights with the commands that older nodes know: it revokes each key, and creates it again with the same hash.
 // So the key is refused for a moment, and is lost if this node dies between the two commands.
 func (c *Control) replaceKeys(ctx context.Context, command cluster.Command) error {

@@ -20,12 +20,14 @@ import (
 type keyring struct {
 	mux   *http.ServeMux
 	state *cluster.State
+	// between runs while a key is revoked and not yet created again.
+	between func()
 }
 
 // newKeyring gives ann three keys, whose secrets are their descriptions, and bob one.
 func newKeyring(t *testing.T, format int) *keyring {
 	t.Helper()
-	k := &keyring{http.NewServeMux(), cluster.NewState()}
+	k := &keyring{http.NewServeMux(), cluster.NewState(), func() {}}
 	k.state.ClusterID = "c"
 	apply := func(_ context.Context, c cluster.Command) (err error) {
 		k.state, err = k.state.Apply(c)
@@ -53,6 +55,7 @@ func newKeyring(t *testing.T, format int) *keyring {
 			if err := apply(ctx, first); err != nil {
 				return err
 			}
+			k.between()
 			return apply(ctx, second)
 		},
 		Usage: func(context.Context, int) ([]api.Usage, []string) {
@@ -93,6 +96,22 @@ func TestRightsChangeAlikeBesideAnOlderNode(t *testing.T) {
 		if diff := cmp.Diff(want, got.Keys); diff != "" {
 			t.Errorf("format %d: %s", format, diff)
 		}
+	}
+}
+
+func TestAChangeOfRightsBringsBackNoRemovedPerson(t *testing.T) {
+	k := newKeyring(t, 8)
+	remove := func() (int, string) { return k.ask(t, cluster.Caller{}, "DELETE /api/v1/users/ann", "") }
+	k.between = func() {
+		if status, text := remove(); status != http.StatusConflict {
+			t.Errorf("ann is removed while one of her keys is on its way back: %d %s", status, text)
+		}
+	}
+	if status, text := k.ask(t, cluster.Caller{}, "PATCH /api/v1/users/ann", `{"role":"operator"}`); status != http.StatusOK {
+		t.Errorf("the change: %d %s", status, text)
+	}
+	if status, text := remove(); status != http.StatusNoContent || len(k.state.Keys) != 1 {
+		t.Errorf("afterwards: %d %s, and the keys are %v", status, text, k.state.Keys)
 	}
 }
 
