@@ -20,7 +20,7 @@ const result = request => new Promise((resolve, reject) => {
 });
 
 function openDatabase() {
-  const request = indexedDB.open('chats', 1);
+  const request = indexedDB.open('ollamamax-chats', 1); // under a path, other programs' pages share the databases
   request.onupgradeneeded = () => {
     request.result.createObjectStore('entries', { keyPath: 'id' }).createIndex('owner', 'owner');
     request.result.createObjectStore('chats', { keyPath: 'id' });
