@@ -70,5 +70,19 @@ ${'y'.repeat(300)}
 
 ${'- '.repeat(40)}deep`
 
+// Each of these would keep a library, and so the page, busy for minutes, or make some 100,000 elements. The last formula is harmless.
+export const costly = String.raw`${'|a'.repeat(1000)}|
+${'|-'.repeat(1000)}|
+${'a\n'.repeat(500)}
+$\begin{alignedat}{999999999}a&b\end{alignedat}$
+
+$$\def\a{${'x'.repeat(1000)}}${'\\a'.repeat(300)}$$
+
+$$\begin{matrix}${'&'.repeat(2000)}${'\\\\'.repeat(1200)}\end{matrix}$$
+
+$$\begin{alignedat}{2} a &= \begin{pmatrix} 1 & 2 \\ 3 & 4 \end{pmatrix} \end{alignedat}$$`
+
+export const stairs = Array.from({ length: 40 }, (_, i) => '>'.repeat(40 - i) + ' step ' + i).join('\n')
+
 // A pattern of the highlighter never ends with this code.
 export const endless = '```html\n<a b="' + '\\'.repeat(200) + '\n```\n\nStill here.'

@@ -204,6 +204,12 @@ async function hostileText() {
   await check('earlier chats')
   await press('Close')
 
+  await exchange('Much', answers.costly)
+  await answer.locator('math').waitFor()
+  assert.deepEqual([await answer.locator('math').count(), await answer.locator('table').count()], [1, 0])
+  await exchange('Deep', answers.stairs)
+  await see('> step 39')
+
   await exchange('More', answers.endless)
   await see('Still here.')
   await page.reload() // ends the highlighter

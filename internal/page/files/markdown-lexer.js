@@ -54,6 +54,17 @@ class WithoutHTML extends Tokenizer {
   tag() { return undefined; }
 
   /**
+   * marked fills short rows with empty cells, so a few lines could make millions. A table with more cells than characters is text.
+   * @param {string} text
+   * @returns {any}
+   */
+  table(text) {
+    const found = this.rules.block.table.exec(text);
+    const cells = found ? (found[2].match(/-+/g)?.length ?? 0) * found[0].split('\n').length : 0;
+    return cells > (found?.[0].length ?? 0) ? undefined : super.table(text);
+  }
+
+  /**
    * Reads a block of mathematics where marked would read one of HTML. As an extension, it would cost code in lists its tabs.
    * @param {string} text
    * @returns {any}
@@ -68,6 +79,17 @@ class WithoutHTML extends Tokenizer {
   }
 }
 
+/** marked reads some quotes in quotes twice, on each level. This lexer throws when it has read its allowance of characters. */
+class ThriftyLexer extends Lexer {
+  allowance = 0;
+
+  /** @type {(text: string, ...rest: any[]) => any} */
+  blockTokens(text, ...rest) {
+    if ((this.allowance -= text.length) < 0) throw new RangeError('the text is nested too deeply');
+    return super.blockTokens(text, ...rest);
+  }
+}
+
 /**
  * Returns the blocks of a text.
  * @param {string} text
@@ -75,5 +97,7 @@ class WithoutHTML extends Tokenizer {
  */
 export function lex(text) {
   const extensions = { inline: [formula, lineBreak], startInline: [(/** @type {string} */ rest) => rest.indexOf('$')] };
-  return new Lexer({ gfm: true, breaks: true, tokenizer: new WithoutHTML(), extensions }).lex(text);
+  const lexer = new ThriftyLexer({ gfm: true, breaks: true, tokenizer: new WithoutHTML(), extensions });
+  lexer.allowance = 10_000 + 30 * text.length;
+  return lexer.lex(text);
 }

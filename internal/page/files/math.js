@@ -10,8 +10,23 @@ const load = (tag, attributes) => new Promise((onload, onerror) => document.head
 /** @type {(file: string) => string} */
 const address = file => new URL('lib/temml/' + file, import.meta.url).href;
 
-/** Returns undefined if the text is no formula. @type {SetMath} */
+const definesMacro = /\\([egx]?def|(future)?let|(new|renew|provide)command)(?![a-z])/;
+const oddEnvironment = /\\begin(?![a-z])(?!\s*\{(align(ed)?at\*?\}\s*\{\d\d?|(?!align(ed)?at)[a-zA-Z]+\*?)\})/;
+const maxCells = 20_000;
+
+/**
+ * Reports whether a short formula could keep Temml, and so the page, busy for minutes: by its own macros, a huge number of columns, or
+ * short rows that get filled up.
+ * @param {string} tex
+ */
+function costly(tex) {
+  const cells = tex.split('&').length * tex.split(/\\\\|\\cr|\\newline/).length;
+  return definesMacro.test(tex) || oddEnvironment.test(tex) || cells > maxCells;
+}
+
+/** Returns undefined if the text is no formula, or a costly one. @type {SetMath} */
 function setMath(tex, display) {
+  if (costly(tex)) return undefined;
   const box = h('span', {});
   const options = { displayMode: display, throwOnError: true, maxSize: [10, 100], wrap: display ? 'none' : 'tex' };
   try { Reflect.get(window, 'temml').render(tex, box, options); } catch { return undefined; }
