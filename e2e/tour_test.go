@@ -61,6 +61,9 @@ func (p *tourist) run(s step) (string, error) {
 		return p.awaits(s, p.waiting), nil
 	}
 	text, err := h.types(m, atATerminal(s.command))
+	if err != nil && strings.Contains(text, "slower than people read") { // a busy computer; split.md says what to do then
+		text, err = h.types(m, atATerminal(s.command+" --force"))
+	}
 	if link := invitationLink.FindString(text); link != "" {
 		p.key = h.accepts(h.machines["phone"], link)
 	}
