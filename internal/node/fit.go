@@ -46,5 +46,5 @@ func (r modelRoom) Fit(ctx context.Context, name string) (api.Fit, error) {
 // OnlyCopies returns the models that should get a second copy. A name that Ollama cannot pull cannot be copied.
 func (r modelRoom) OnlyCopies() []string {
 	names := placement.OnlyCopies(r.n.placementConfig(), placement.Input{View: r.n.View(), State: r.n.member.State()})
-	return slices.DeleteFunc(names, func(name string) bool { return !(clientModels{r.n}).Valid(name) })
+	return slices.DeleteFunc(names, func(name string) bool { return !clientModels(r).Valid(name) })
 }
