@@ -20,11 +20,26 @@ const faults = Array.from({ length: 100 }, (_, i) => ({ id: `f${i}`, class: 'slo
 const predictions = { scored: 20, came_true: 17, predictions: Array.from({ length: 20 }, (_, i) => ({ machine: { id: `n${i}`, name: evil }, class: 'slow', what: evil, evidence: evil, cluster: evil, person: evil,
   since: '2026-01-01T00:00:00Z', latest: '2026-01-02T00:00:00Z', ...(i % 2 && { earliest: '2026-01-01T01:00:00Z', likely: '2026-01-01T02:00:00Z' }) })) }
 
+/** Runs in the page. @returns {string[]} */
+function flawsOnAPhone() {
+  const shown = (/** @type {string} */ selector) => [...document.querySelectorAll(selector)].filter((e) => e.checkVisibility())
+  const labels = shown('#nav > *').map((e) => {
+    const text = new Range()
+    text.selectNodeContents(e)
+    return { name: e.textContent, box: text.getBoundingClientRect() }
+  })
+  return [
+    ...labels.slice(1).filter((label, i) => label.box.left - labels[i].box.right < 12).map((label) => 'too close: ' + label.name),
+    ...shown('.top *, .list button').filter((e) => e.getBoundingClientRect().right > innerWidth).map((e) => 'cut off: ' + e.textContent),
+    ...shown('input, select, textarea').filter((e) => parseFloat(getComputedStyle(e).fontSize) < 16).map((e) => 'iPhones zoom: ' + e.tagName),
+  ]
+}
+
 try {
   const context = await browser.newContext({ viewport: { width: 1440, height: 900 } }), page = await context.newPage(), problems = []
   page.on('pageerror', (error) => problems.push(error.stack))
   page.on('dialog', () => problems.push('a dialog'))
-  let count = 100, socket, more
+  let count = 100, socket, more, invent = status
   await page.routeWebSocket(/\/api\/v1\/ws/, (ws) => {
     socket = ws
     let step = 0
@@ -32,7 +47,7 @@ try {
     send('models', models)
     send('faults', faults)
     send('predictions', predictions)
-    more = () => { step++; send('nodes', status(count, step)); send('requests', requests(count, step)) }
+    more = () => { step++; send('nodes', invent(count, step)); send('requests', requests(count, step)) }
     more()
     const timer = setInterval(more, 500)
     ws.onClose(() => clearInterval(timer))
@@ -76,6 +91,22 @@ try {
       }
     }
   }
+
+  // A small phone, and machines with the names that their systems gave them. One is off.
+  const named = [{ name: 'MacBook-Pro-2' }, { name: 'DESKTOP-4F7K2QA', condition: 'dead' }, { name: 'ollamamax-0' }]
+  invent = (_, step) => ({ ...status(0, step), nodes: named.map((own, i) => ({ ...machine(i, step), ...own })) })
+  more()
+  await page.setViewportSize({ width: 360, height: 740 })
+  for (const [view, text] of [['nodes', 'Remove…'], ['models', 'Get it'], ['chat', 'Ask']]) {
+    await page.evaluate((view) => { location.hash = '#/' + view }, view)
+    await page.getByRole('button', { name: text, exact: true }).waitFor()
+    assert.deepEqual(await page.evaluate(flawsOnAPhone), [], view)
+  }
+
+  // Safari reports the Enter that chooses a Chinese or Japanese word only by this code.
+  await page.getByLabel('Your question').fill('你好')
+  const enter = (field) => field.dispatchEvent(new KeyboardEvent('keydown', { key: 'Enter', keyCode: 229, cancelable: true }))
+  assert(await page.getByLabel('Your question').evaluate(enter), 'choosing a word sends the question')
 
   // The session ends while somebody types: what was typed stays, and the page says what to do.
   await page.getByLabel('Your question').fill('half a question')

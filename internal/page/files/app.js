@@ -13,15 +13,18 @@ const chat = lazy('Chat', async () => (await import('./chat.js')).chat, 'chat.cs
 const routes = [['', 'Overview', overview], ['nodes', 'Machines', machines], ['models', 'Models', models], ['requests', 'Requests', requests], ['faults', 'Problems', problems], ['chat', 'Chat', chat],
   ['access', 'Access', lazy('Access', async () => (await import('./access.js')).access, 'access.css')],
   ['settings', 'Settings', lazy('Settings', async () => (await import('./settings.js')).settings, 'access.css')]];
-const rare = ['requests', 'access', 'settings']; // a phone shows these behind More
+const rare = ['requests', 'faults', 'access', 'settings']; // a phone shows these behind More
 let more = false;
 const main = document.getElementById('main');
 let shown;
 
 function draw() {
   const [, at, rest] = location.hash.match(/^#?\/?([^/]*)\/?(.*)$/), [route, title, view] = routes.find(r => r[0] === at) || routes[0];
-  const link = ([k, t]) => h('a', { href: '#/' + k, class: rare.includes(k) && 'rare', 'aria-current': k === route && 'page' }, t, k === 'faults' && troubles().length > 0 && h('span', { class: 'count num', 'aria-label': troubles().length + ' now' }, troubles().length));
-  const opener = h('button', { type: 'button', class: 'more', 'aria-expanded': String(more), onclick: () => { more = !more; draw(); } }, 'More');
+  const open = troubles().length, count = () => open > 0 && h('span', { class: 'count num', 'aria-label': open + ' now' }, open);
+  const link = ([k, t]) => h('a', { href: '#/' + k, class: rare.includes(k) && 'rare', 'aria-current': k === route && 'page' }, t, k === 'faults' && count());
+  const toggle = () => { more = !more; draw(); };
+  const opener = h('button', { type: 'button', class: 'more', 'aria-expanded': String(more), onclick: toggle,
+    'aria-label': 'More', title: open > 0 && 'Problems: ' + open }, 'More', !more && count());
   morphKids(document.getElementById('nav'), [...routes.map(link), opener]);
   morphKids(document.getElementById('served'), me.out || !self() ? [] : [h('span', {}, 'seen from ' + self().name), me.token && [me.user && h('b', {}, me.user), h('button', { type: 'button', class: 'plain', onclick: () => signOut().catch(problem => tell(problem.message)) }, 'Sign out')]].flat().filter(Boolean));
   document.body.classList.toggle('out', me.out);

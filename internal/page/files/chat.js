@@ -48,7 +48,8 @@ form.onsubmit = (/** @type {Event} */ event) => {
   if (current) current.writing.stop(); else send();
 };
 input.onkeydown = (/** @type {KeyboardEvent} */ event) => {
-  if (event.key !== 'Enter' || event.shiftKey || event.isComposing) return;
+  const choosesWord = event.isComposing || event.keyCode === 229; // Safari tells that only by the code
+  if (event.key !== 'Enter' || event.shiftKey || choosesWord) return;
   event.preventDefault();
   if (!current) send();
 };

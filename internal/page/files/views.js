@@ -36,9 +36,9 @@ export function machines(name) {
   const near = now.nodes.pending || [];
   return [
     head('Machines', 'Each machine answers for all of them. Pause one before you work on it.'), looking(),
-    table('list', [['Machine'], ['Memory', 'num'], ['Free disk', 'num opt'], ['Answering', 'num'], ['Actions', 'mute']], nodes().map(n => h('tr', { 'data-key': n.id },
+    table('list', [['Machine'], ['Memory', 'num'], ['Free disk', 'num opt'], ['Answering', 'num opt'], ['Actions', 'mute']], nodes().map(n => h('tr', { 'data-key': n.id },
       h('th', { scope: 'row' }, h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, n.name), state(n)),
-      h('td', { class: 'num' }, memory(n)), h('td', { class: 'num opt' }, disk(n) < Infinity ? gb(disk(n)) : '–'), h('td', { class: 'num' }, answersOn(n.name).length || '–'), h('td', { class: 'num' }, acts(n))))),
+      h('td', { class: 'num' }, memory(n)), h('td', { class: 'num opt' }, disk(n) < Infinity ? gb(disk(n)) : '–'), h('td', { class: 'num opt' }, answersOn(n.name).length || '–'), h('td', { class: 'num' }, acts(n))))),
     links(),
     may('administrator') && h('section', {}, h('h2', {}, near.length ? 'Seen on your network' : 'Add a machine'),
       near.length > 0 && h('p', { class: 'near' }, h('b', {}, near.map(p => p.name || 'a machine without a name').join(', ')), near.length > 1 ? ' run' : ' runs', ' OllamaMax and belongs to another cluster, or to none.'), joinCommand()),
