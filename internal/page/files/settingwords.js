@@ -39,7 +39,7 @@ export function inWords(value, say) {
 export const groups = [
   ['Who gets in', [
     ['access.mode', 'Who needs a key', oneOf({
-      auto: 'everybody from another machine', required: 'everybody, always',
+      auto: 'everybody, if the network can reach it', required: 'everybody, always',
       open: 'nobody, to use, pull and delete models', trusted: 'browsers, but no program',
     })],
     ['api.listen', 'Where it listens', value =>
