@@ -263,7 +263,8 @@ func (n *Node) Run(ctx context.Context) error {
 	forgetSecret := commands.WriteSecret(n.secret)
 	forgetAddress := commands.WriteAddress()                     // after the secret: who finds the address needs it
 	group.Go(func() error { return serve(n.server, n.clients) }) // last: a command that waited for the API reads both files at once
-	n.log.Info("serving", "api", n.scheme()+n.Addr(), "engine", n.engine.Where(), "data_dir", n.cfg.Node.DataDir, "id", n.id, "version", n.version)
+	n.log.Info("serving", "api", n.scheme()+hostaddr.Local(n.Addr()), "listen", n.Addr(), "engine", n.engine.Where(),
+		"data_dir", n.cfg.Node.DataDir, "id", n.id, "version", n.version)
 	n.logAccess()
 
 	<-groupCtx.Done()

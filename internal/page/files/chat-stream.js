@@ -94,7 +94,7 @@ export class Writing {
     try { this.#follow((await call('GET', '/api/v1/requests?recent')).requests); } catch { /* only a mark is missing */ }
   }
 
-  #rate() { return num(this.#last > this.#first && this.#first ? Math.round((this.#tokens - 1) / (this.#last - this.#first) * 1000) : 0); }
+  #rate() { return num(this.#last > this.#first && this.#first ? (this.#tokens - 1) / (this.#last - this.#first) * 1000 : 0); }
 
   /** Returns what went wrong, or ''. @returns {Promise<string>} */
   async #write() {
