@@ -113,6 +113,7 @@ spec:
           startupProbe:
             httpGet: {path: /healthz, port: api}
             periodSeconds: 5
+            timeoutSeconds: 5
             failureThreshold: 720
           livenessProbe:
             httpGet: {path: /healthz, port: api}

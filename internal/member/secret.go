@@ -167,10 +167,18 @@ func (m *Member) removeNamesake(ctx context.Context, id cluster.NodeID, name str
 		if !strings.EqualFold(old.Name, name) {
 			continue
 		}
-		if node := m.deps.View().Node(old.ID); node == nil || node.Condition != cluster.Dead {
-			return cluster.Explained(cluster.ErrNotAllowed, "another machine is called "+old.Name+": it is replaced when it is gone")
+		if !gone(m.deps.View(), old.ID, time.Now()) {
+			why := fmt.Sprintf("another machine is called %s: it is replaced when nobody has heard it for %v, unless it sleeps", old.Name, lostFor)
+			return cluster.Explained(cluster.ErrNotAllowed, why)
 		}
 		return m.Apply(ctx, cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: old.ID, Why: "replaced by a new machine of the same name"}})
 	}
 	return nil
+}
+
+// gone reports whether a member is more than slow, asleep, or cut off from this node alone.
+func gone(v *cluster.View, id cluster.NodeID, now time.Time) bool {
+	reaches := func(other *cluster.Node) bool { return other.Condition == cluster.Alive && other.PeerAddrs[id] != nil }
+	node := v.Node(id)
+	return node != nil && node.Lost() && now.Sub(node.LastSeen) >= lostFor && !slices.ContainsFunc(v.Nodes, reaches)
 }

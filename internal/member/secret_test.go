@@ -3,6 +3,7 @@ package member
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -28,6 +29,28 @@ func TestOnlyTheFirstFounderFoundsAndOnlyIfNobodyMayHaveACluster(t *testing.T) {
 	} {
 		if why := c.heard.whyWait(c.self, c.founders); !strings.Contains(why, c.why) || (why == "") != (c.why == "") {
 			t.Errorf("%s: %q, want %q", name, why, c.why)
+		}
+	}
+}
+
+func TestANewcomerTakesTheNameOnlyOfAMemberThatIsGone(t *testing.T) {
+	now := time.Now()
+	before, reaches := now.Add(-lostFor), map[cluster.NodeID][]string{"old": {"address"}}
+	for name, c := range map[string]struct {
+		old, other cluster.Node
+		want       bool
+	}{
+		"silent for long":       {cluster.Node{Condition: cluster.Dead, LastSeen: before}, cluster.Node{Condition: cluster.Alive}, true},
+		"never heard":           {cluster.Node{Condition: cluster.Dead}, cluster.Node{Condition: cluster.Alive}, true},
+		"a dead one reached it": {cluster.Node{Condition: cluster.Dead}, cluster.Node{Condition: cluster.Dead, PeerAddrs: reaches}, true},
+		"another reaches it":    {cluster.Node{Condition: cluster.Dead}, cluster.Node{Condition: cluster.Alive, PeerAddrs: reaches}, false},
+		"silent for a moment":   {cluster.Node{Condition: cluster.Dead, LastSeen: before.Add(time.Second)}, cluster.Node{}, false},
+		"asleep":                {cluster.Node{Condition: cluster.Dead, Asleep: true}, cluster.Node{}, false},
+		"suspect":               {cluster.Node{Condition: cluster.Suspect}, cluster.Node{}, false},
+	} {
+		c.old.ID, c.other.ID = "old", "other"
+		if got := gone(cluster.NewView("other", now, []*cluster.Node{&c.old, &c.other}), "old", now); got != c.want {
+			t.Errorf("%s: gone is %v", name, got)
 		}
 	}
 }

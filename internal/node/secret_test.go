@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/mesh/dnstest"
 )
@@ -36,14 +37,10 @@ func TestASecretLetsInNeitherAStrangerNorASecondMachineOfOneName(t *testing.T) {
 	dns.Add("_pods._tcp.test.", "/ip4/127.0.0.1/tcp/9") // nobody is there
 	a, _ := openWith(t, first, slog.DiscardHandler)
 	dns.Add("_pods._tcp.test.", a.member.Addrs()[0])
-	b, _ := openWith(t, settings("b", secret), slog.DiscardHandler)
-	until(t, "that a hears b", func() bool { return a.View().Node(b.id) != nil })
+	b, stopB := openWith(t, settings("b", secret), slog.DiscardHandler)
+	until(t, "that a hears b", func() bool { n := a.View().Node(b.id); return n != nil && !n.LastSeen.IsZero() })
 
-	for why, cfg := range map[string]config.Config{
-		"another cluster.secret, or none: 1": settings("c", "0"+secret),
-		"another machine is called b":        settings("b", secret),
-		"another machine is called a":        settings("A", secret),
-	} {
+	waits := func(cfg config.Config, why string) {
 		ctx, stop := context.WithCancel(t.Context())
 		n, err := Open(ctx, cfg, "test", slog.New(slog.NewTextHandler(hears{why, stop}, nil)))
 		if stop(); err == nil {
@@ -51,6 +48,13 @@ func TestASecretLetsInNeitherAStrangerNorASecondMachineOfOneName(t *testing.T) {
 			_ = n.close()
 		}
 	}
+	waits(settings("c", "0"+secret), "another cluster.secret, or none: 1")
+	waits(settings("b", secret), "another machine is called b")
+	waits(settings("A", secret), "another machine is called a")
+
+	stopB() // as for a restart
+	until(t, "that a misses b", func() bool { return a.View().Node(b.id).Condition == cluster.Dead })
+	waits(settings("b", secret), "another machine is called b")
 	if state := a.member.State(); len(state.Members) != 2 || state.Admit(b.id) != nil || len(state.Tokens) != 0 {
 		t.Errorf("the members are %v, and the tokens %v", state.Members, state.Tokens)
 	}
