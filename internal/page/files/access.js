@@ -1,6 +1,6 @@
 // @ts-check
 // The view Access: people, keys and usage. Each role gets only the parts that the API gives it.
-import { h, code, table } from './parts.js';
+import { h, code, factList, table } from './parts.js';
 import { may, me, redraw } from './feed.js';
 import { audit } from './audit.js';
 import { button } from './forms.js';
@@ -55,7 +55,7 @@ function yours(key, used) {
     ['Its tokens today', today(used.filter(u => u.key === key.id), dailyTokens(key))],
   ];
   if (key.expires_at) facts.push(['Valid until', new Date(key.expires_at).toLocaleString('en-GB')]);
-  return h('dl', { class: 'facts' }, facts.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, value))));
+  return factList(facts);
 }
 
 function everybody() {

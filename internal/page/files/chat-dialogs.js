@@ -35,7 +35,7 @@ export async function earlierChats(owner, open, deleting) {
   if (!entries) return tell('This browser lets the page keep nothing, so there are no earlier chats.');
 
   /** @type {(some: Entry[], title: string, text: string) => void} */
-  const remove = (some, title, text) => ask({ title, text: /** @type {any} */ (text), yes: 'Delete', danger: true, same: '', run: async () => {
+  const remove = (some, title, text) => ask({ title, text, yes: 'Delete', danger: true, run: async () => {
     const ids = some.map(e => e.id);
     deleting(ids);
     await deleteChats(ids);

@@ -1,6 +1,6 @@
 // @ts-check
 // One model: its details, its copies, and what people can do with it.
-import { h, sign, num, gb, table, ask, tell, tag } from './parts.js';
+import { h, sign, num, gb, factList, table, ask, tell, tag } from './parts.js';
 import { may, self, call, redraw } from './feed.js';
 import { nodes, looking } from './overview.js';
 import { holders, where } from './engines.js';
@@ -124,7 +124,7 @@ function facts(m, { details, model_info: info, capabilities }) {
     ['Can', Array.isArray(capabilities) && capabilities.map(c => abilities.get(c) || c).join(', ')],
     ['Copies wanted', m.wanted?.replicas],
   ];
-  return h('dl', { class: 'facts' }, all.filter(([, value]) => value).map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, String(value)))));
+  return factList(all.filter(([, value]) => value));
 }
 
 /** @type {(m: Model, r: Replica) => HTMLElement} */

@@ -105,7 +105,7 @@ function revoke({ title, text, yes, path, same, done }, left) {
     k.role === 'administrator' && k.kind === 'key' && k.models.length === 0 && !expired(k);
   if (me.user && !left.some(manages)) return tell('No administrator would be left. First make somebody else an administrator.');
   const run = async () => { await call('DELETE', path); reload(); return done; };
-  ask({ title, text: /** @type {any} */ ([text, 'This cannot be undone.']), yes, same, run, danger: true });
+  ask({ title, text: [text, 'This cannot be undone.'], yes, same, run, danger: true });
 }
 
 /** @type {(p: Person, all: Key[]) => void} */

@@ -1,6 +1,6 @@
 // @ts-check
 // The view Requests: who gets an answer, who waits, what has finished, and why each request went where it did.
-import { h, sign, num, span, when, head, table, ask, tag } from './parts.js';
+import { h, sign, num, span, when, head, factList, table, ask, tag } from './parts.js';
 import { may, call, urlOf, redraw } from './feed.js';
 import { who, running, waiting } from './overview.js';
 import { where } from './engines.js';
@@ -81,8 +81,7 @@ function times(r) {
 function reason(r) {
   const title = r.state === 'waiting' ? 'It waits until a machine with the model is free.' : r.node && r.why ? `${where(r)}: ${r.why}.` : r.why;
   const facts = [['Sent by', r.caller], ['Sent to', r.asked], ['Route', r.path], ['Request id', r.id]];
-  return h('div', { class: 'why' }, h('p', {}, title && h('b', {}, title), ' ', ending(r)), times(r),
-    h('dl', { class: 'facts' }, facts.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, value)))));
+  return h('div', { class: 'why' }, h('p', {}, title && h('b', {}, title), ' ', ending(r)), times(r), factList(facts));
 }
 
 /**

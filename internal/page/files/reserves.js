@@ -44,7 +44,7 @@ const add = (machine, reserve) => fillIn({
 /** @type {(e: Engine) => void} */
 const remove = e => ask({
   title: `Remove ${e.name} from ${e.node}?`, yes: 'Remove it', danger: true, same: 'ollamamax engine remove ' + e.name,
-  text: /** @type {any} */ ('It gets no new prompts, and its key is deleted. Its running answers go on to their ends.'),
+  text: 'It gets no new prompts, and its key is deleted. Its running answers go on to their ends.',
   run: async () => {
     await call('DELETE', path + '/' + encodeURIComponent(`${e.node}/${e.name}`));
     reload();
