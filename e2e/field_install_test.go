@@ -17,13 +17,13 @@ func TestFieldGoInstallFromAGitURL(t *testing.T) {
 		t.Fatal("docs/install.md does not say how to use go install")
 	}
 	repository, goPath := filepath.Join(t.TempDir(), "ollamamax.git"), t.TempDir()
-	succeeds(t, nil, "git", "init", "--quiet", "--bare", "--initial-branch=main", repository)
-	succeeds(t, nil, "git", "push", "--quiet", repository, "HEAD:refs/heads/main")
+	outputOf(t, "git", "init", "--quiet", "--bare", "--initial-branch=main", repository)
+	outputOf(t, "git", "push", "--quiet", repository, "HEAD:refs/heads/main")
 	// The other modules come from this machine's cache of modules, which stays as it is.
-	modules := "file://" + strings.TrimSpace(succeeds(t, nil, "go", "env", "GOMODCACHE")) + "/cache/download"
+	modules := "file://" + strings.TrimSpace(outputOf(t, "go", "env", "GOMODCACHE")) + "/cache/download"
 	env := append(os.Environ(), "URL=file://"+repository, "GOPATH="+goPath, "GOMODCACHE="+goPath+"/modules", "GOBIN=",
 		"GOPROXY="+modules, "GOSUMDB=off", "GOFLAGS=-trimpath -modcacherw")
-	succeeds(t, env, "sh", "-c", string(lines))
+	outputWith(t, env, "sh", "-c", string(lines))
 	worksOutsideTheCheckout(t, filepath.Join(goPath, "bin", "ollamamax"), func(string) {})
 }
 
@@ -31,7 +31,7 @@ func TestFieldGoInstallFromAGitURL(t *testing.T) {
 func TestFieldTheZipWorksUnderWine(t *testing.T) {
 	systemsDir(t)
 	w := startWine(t)
-	succeeds(t, nil, "python3", "-m", "zipfile", "-e", "../dist/ollamamax-windows-amd64.zip", filepath.Join(w.drive, "my programs"))
+	outputOf(t, "python3", "-m", "zipfile", "-e", "../dist/ollamamax-windows-amd64.zip", filepath.Join(w.drive, "my programs"))
 	const program = `C:\my programs\ollamamax.exe`
 	says := func(want string, args ...string) string {
 		t.Helper()
@@ -44,6 +44,6 @@ func TestFieldTheZipWorksUnderWine(t *testing.T) {
 	says("install it from https://ollama.com/download", "demo")
 
 	application := filepath.Join(w.drive, "users", strings.TrimSpace(w.types(t, "echo %USERNAME%")), "AppData/Local/Programs/Ollama")
-	succeeds(t, nil, "install", "-D", filepath.Join(w.folder, "fakeengine.exe"), filepath.Join(application, "ollama.exe"))
+	outputOf(t, "install", "-D", filepath.Join(w.folder, "fakeengine.exe"), filepath.Join(application, "ollama.exe"))
 	says("is unknown: update it", "demo")
 }

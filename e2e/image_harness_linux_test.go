@@ -50,16 +50,6 @@ func released(t *testing.T) string {
 	return dir
 }
 
-// outputOf runs a program that must succeed.
-func outputOf(t *testing.T, name string, args ...string) string {
-	t.Helper()
-	text, err := exec.Command(name, args...).CombinedOutput()
-	if err != nil {
-		t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, text)
-	}
-	return string(text)
-}
-
 // openFolder returns an empty folder that every user may read.
 func openFolder(t *testing.T) string {
 	t.Helper()

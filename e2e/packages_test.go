@@ -19,8 +19,14 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// succeeds runs a program that must succeed, and returns its output. A nil env means the test's own environment.
-func succeeds(t *testing.T, env []string, name string, args ...string) string {
+// outputOf runs a program that must succeed.
+func outputOf(t *testing.T, name string, args ...string) string {
+	t.Helper()
+	return outputWith(t, nil, name, args...)
+}
+
+// outputWith is outputOf with another environment than the test's own.
+func outputWith(t *testing.T, env []string, name string, args ...string) string {
 	t.Helper()
 	cmd := exec.Command(name, args...)
 	cmd.Env = env
@@ -60,7 +66,7 @@ func rpmPayload(t *testing.T, rpm []byte) []byte {
 // knowsItsVersion checks the output of `ollamamax version` against the checkout's commit.
 func knowsItsVersion(t *testing.T, said string) {
 	t.Helper()
-	commit := strings.TrimSpace(succeeds(t, nil, "git", "describe", "--tags", "--always"))
+	commit := strings.TrimSpace(outputOf(t, "git", "describe", "--tags", "--always"))
 	if !strings.Contains(said, "ollamamax "+commit) {
 		t.Errorf("the program of %s says %q", commit, said)
 	}
@@ -69,16 +75,16 @@ func knowsItsVersion(t *testing.T, said string) {
 func TestThePackagesWorkOutsideTheCheckout(t *testing.T) {
 	t.Parallel()
 	shells := filepath.Join(t.TempDir(), "shells")
-	succeeds(t, nil, "cp", "-a", filepath.Join(debianTree(t), "../shells"), shells)
+	outputOf(t, "cp", "-a", filepath.Join(debianTree(t), "../shells"), shells)
 	const name = "../dist/ollamamax-linux-amd64"
 	unpacked := filepath.Join(t.TempDir(), "my downloads")
-	succeeds(t, nil, "sh", "-c", `mkdir "$0" && cp "$1.tar.gz" "$0" && dpkg-deb -x "$1.deb" "$2"`, unpacked, name, shells)
+	outputOf(t, "sh", "-c", `mkdir "$0" && cp "$1.tar.gz" "$0" && dpkg-deb -x "$1.deb" "$2"`, unpacked, name, shells)
 	person := reader{t: t, types: func(s step) (string, error) {
 		if s.command == "./ollamamax demo" {
 			worksOutsideTheCheckout(t, filepath.Join(unpacked, "ollamamax"), func(node string) { tryTheShells(t, shells, node) })
 			return "", nil
 		}
-		return succeeds(t, []string{"HOME=" + unpacked, "PATH=/usr/bin:/bin"}, "sh", "-c", "cd; "+s.command), nil
+		return outputWith(t, []string{"HOME=" + unpacked, "PATH=/usr/bin:/bin"}, "sh", "-c", "cd; "+s.command), nil
 	}}
 	person.follow(steps(t, "install.md"))
 	for _, file := range []string{"share/bash-completion/completions/ollamamax", "share/man/man1/ollamamax.1"} {
@@ -101,7 +107,7 @@ func TestThePackagesWorkOutsideTheCheckout(t *testing.T) {
 		}
 	}
 	page := filepath.Join(shells, "usr/share/man/man1/ollamamax.1.gz")
-	if succeeds(t, nil, "gzip", "-dc", page) != string(contentOf(t, unpacked, "share/man/man1/ollamamax.1")) || !bytes.Contains(rpm, contentOf(t, page)) {
+	if outputOf(t, "gzip", "-dc", page) != string(contentOf(t, unpacked, "share/man/man1/ollamamax.1")) || !bytes.Contains(rpm, contentOf(t, page)) {
 		t.Error("the packages differ in the man page")
 	}
 }
@@ -110,9 +116,9 @@ func TestThePackagesWorkOutsideTheCheckout(t *testing.T) {
 // It calls meanwhile with the URL of a node.
 func worksOutsideTheCheckout(t *testing.T, ollamamax string, meanwhile func(node string)) {
 	t.Helper()
-	knowsItsVersion(t, succeeds(t, nil, ollamamax, "version"))
+	knowsItsVersion(t, outputOf(t, ollamamax, "version"))
 	home, addr, tmp := t.TempDir(), freeAddr(t), filepath.Join(t.TempDir(), "it's temporary")
-	succeeds(t, nil, "mkdir", tmp)
+	outputOf(t, "mkdir", tmp)
 	env := []string{"HOME=" + home, "TMPDIR=" + tmp, "OLLAMA_HOST=" + addr, "OLLAMA_MODELS=" + home + "/models", "OLLAMA_NO_CLOUD=1"}
 	demo := func(path string) *program {
 		args := append(append([]string{"-i", "-C", home, "PATH=" + path}, env...), ollamamax, "demo")
@@ -146,7 +152,10 @@ func worksOutsideTheCheckout(t *testing.T, ollamamax string, meanwhile func(node
 		}
 		return match[1]
 	}
-	types := func(line string) string { t.Helper(); return succeeds(t, append(env, "PATH="+path), "sh", "-c", line) }
+	types := func(line string) string {
+		t.Helper()
+		return outputWith(t, append(env, "PATH="+path), "sh", "-c", line)
+	}
 	said := p.output.String()
 	found(`(A cluster is a small village)`, types(found(`(?m)^  (curl .*"stream":false.*)$`, said)))
 	found(`(noise):latest`, types(found(`works with it: (.*)`, said)))

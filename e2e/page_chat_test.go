@@ -24,7 +24,7 @@ func TestTheChat(t *testing.T) {
 	const hostile = "<img src=x onerror=alert(1)>"
 	script := freeAddr(t)
 	engine := http.NewServeMux()
-	engine.Handle("/api/chat", httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: script}))
+	engine.Handle("/api/chat", readFirst(httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: script})))
 	engine.Handle("/", enginetest.New(enginetest.Config{Models: []enginetest.Model{
 		{Name: "talks"}, {Name: "sees", Vision: true}, {Name: "embeds", Embedding: true}, {Name: hostile + strings.Repeat("x", 50)},
 	}}))

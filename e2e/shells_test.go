@@ -14,7 +14,7 @@ import (
 // tryTheShells uses the completion and the man page in a Debian tree that has the .deb. node is the URL of the demo.
 func tryTheShells(t *testing.T, tree, node string) {
 	t.Helper()
-	succeeds(t, nil, "sh", "-c", `cd "$0" && mkdir -p dev proc tmp && touch dev/null && ln -s /proc/self/fd dev/fd`, tree)
+	outputOf(t, "sh", "-c", `cd "$0" && mkdir -p dev proc tmp && touch dev/null && ln -s /proc/self/fd dev/fd`, tree)
 	const enter = `mount -t proc proc "$0/proc" && mount --bind /dev/null "$0/dev/null" && exec chroot "$0" "$@"`
 	inTree := launcher(t, "env", "-i", "PATH=/usr/bin:/usr/sbin:/bin", "HOME=/tmp", "TERM=dumb", "OLLAMAMAX_API="+node,
 		"unshare", "--mount", "sh", "-c", enter, tree) + " "
@@ -37,10 +37,10 @@ func tryTheShells(t *testing.T, tree, node string) {
 		}
 	}
 	eventually(t, 2*time.Minute, "fish offers the machines", func() bool {
-		return strings.HasSuffix(succeeds(t, nil, "sh", "-c", inTree+`fish -c 'complete -C "ollamamax drain "'`), "node-1\nnode-2\nnode-3\n")
+		return strings.HasSuffix(outputOf(t, "sh", "-c", inTree+`fish -c 'complete -C "ollamamax drain "'`), "node-1\nnode-2\nnode-3\n")
 	})
 
-	page := succeeds(t, nil, "sh", "-c", inTree+"env MANWIDTH=200 man --warnings ollamamax")
+	page := outputOf(t, "sh", "-c", inTree+"env MANWIDTH=200 man --warnings ollamamax")
 	for _, want := range []string{"PEOPLE AND KEYS", "ollamamax key add NAME FILE.pub", "--engine-url URL", "-N '' -f ~/.ollama", `\OllamaMax\data`} {
 		if !strings.Contains(page, want) || strings.Contains(page, "warning:") {
 			t.Fatalf("the man page has a warning, or lacks %q:\n%s", want, page)

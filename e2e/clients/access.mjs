@@ -1,8 +1,9 @@
 // Uses Access, Settings and the invitation as people do, in a real browser. The cluster is behind a proxy with a path and another name.
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { appendFileSync, readFileSync, writeFileSync } from 'node:fs'
+import { appendFileSync, writeFileSync } from 'node:fs'
 import { chromium } from 'playwright-core'
+import { flaws, watch } from './checks.mjs'
 
 /** @typedef {import('playwright-core').Page} Page */
 
@@ -10,7 +11,6 @@ const { BROWSER: executablePath, OLLAMAMAX_SHOTS: shots } = process.env
 const given = JSON.parse(process.env.GIVEN)
 const { node, proxy, admin, hostile, engine, reserve, deskFile, deskProcess, fresh, program, home } = given
 const site = proxy.replace('127.0.0.1', 'ai.example') + '/ai'
-const axe = readFileSync('node_modules/axe-core/axe.min.js', 'utf8')
 const args = ['--no-sandbox', '--no-proxy-server', '--host-resolver-rules=MAP ai.example 127.0.0.1']
 const browser = await chromium.launch({ executablePath, args })
 const wide = { width: 1280, height: 900 }, narrow = { width: 390, height: 844 }
@@ -24,9 +24,7 @@ const problems = []
 async function device(viewport, colorScheme) {
   const page = await browser.newPage({ viewport, colorScheme })
   page.setDefaultTimeout(90000)
-  page.on('pageerror', (error) => problems.push(error.stack))
-  page.on('dialog', () => problems.push('a name was run as a script'))
-  page.on('console', (m) => m.text().includes('Content Security Policy') && problems.push(m.text()))
+  watch(page, problems)
   return page
 }
 
@@ -47,18 +45,7 @@ const actions = async (page) => (await page.locator('main button').allTextConten
  * @type {(page: Page, what: string) => Promise<void>}
  */
 async function check(page, what) {
-  if (!await page.evaluate('!!window.axe')) await page.evaluate(axe)
-  const found = await page.evaluate(async () => {
-    const { violations } = await window.axe.run(document,
-      { runOnly: ['wcag2a', 'wcag2aa', 'wcag21aa', 'wcag22aa', 'best-practice'] })
-    const boxes = [document.scrollingElement, ...document.querySelectorAll('dialog, .scroll, #nav')]
-    return [
-      ...violations.map((v) => `${v.id}: ${v.nodes.map((n) => n.target).slice(0, 3)}`),
-      ...boxes.filter((box) => box.scrollWidth > box.clientWidth).map((box) =>
-        'too wide: ' + box.outerHTML.slice(0, 60)),
-      ...[...document.querySelectorAll('main img, dialog img')].map((img) => img.outerHTML),
-    ]
-  })
+  const found = await flaws(page, 'dialog, .scroll, #nav')
   if (shots) await page.screenshot({ path: `${shots}/${what}.png`, fullPage: !await page.getByRole('dialog').count() })
   assert.deepEqual(found, [], what)
 }
@@ -256,6 +243,7 @@ async function engines(page) {
   await fill(page, 'Seconds to wait first', '5')
   await answer(page, 'Add it')
   await sees(page, '0 of 200 k tokens today; after a wait of 5 s')
+  await page.locator('dialog form').waitFor({ state: 'detached' }) // the list may show the reserve before the dialog has its answer
   await isGone(page, 'hunter2')
   await checkBoth(page, 'settings')
   await click(page, 'Remove… box')

@@ -2,23 +2,22 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { json } from 'node:stream/consumers'
+import { setTimeout as pause } from 'node:timers/promises'
 import { chromium } from 'playwright-core'
 import * as answers from './chat-answers.mjs'
+import { flaws, watch } from './checks.mjs'
 
 const { NODE_URL: url, BROWSER: executablePath, SHOTS: shots } = process.env
 const keys = JSON.parse(process.env.KEYS), again = JSON.parse(process.env.AGAIN), pid = Number(process.env.PID)
-const axe = readFileSync('node_modules/axe-core/axe.min.js', 'utf8')
 const engine = createServer().listen(Number(process.env.ENGINE.split(':')[1]), '127.0.0.1')
+engine.keepAliveTimeout = 0 // else it may close a connection just as a request comes
 const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
 const context = await browser.newContext({ viewport: { width: 390, height: 800 }, permissions: ['clipboard-read', 'clipboard-write'] })
 context.setDefaultTimeout(90_000)
 const page = await context.newPage(), problems = [], fetched = []
-page.on('pageerror', (error) => problems.push(error.stack))
-page.on('dialog', () => problems.push('a dialog of the browser'))
-page.on('console', (m) => m.text().includes('Content Security Policy') && problems.push(m.text()))
+watch(page, problems)
 page.on('request', (request) => fetched.push(request.url()))
 const answer = page.locator('.a').last(), foot = page.locator('.foot').last(), question = page.getByLabel('Your question')
 let restarted
@@ -29,7 +28,12 @@ const press = (name) => page.getByRole('button', { name, exact: true }).last().c
 const see = (text) => page.getByText(text).last().waitFor()
 /** @param {string} selector */
 const texts = (selector) => answer.locator(selector).allTextContents()
-const clipboard = () => page.evaluate(() => navigator.clipboard.readText())
+/** Waits until the clipboard has a text. @param {string} text */
+async function copied(text) {
+  const read = () => page.evaluate(() => navigator.clipboard.readText())
+  for (const end = Date.now() + 90_000; await read() !== text && Date.now() < end;) await pause(50)
+  assert.equal(await read(), text)
+}
 const models = () => page.getByLabel('Model').locator('option').allTextContents()
 
 /** Returns the engine's side of the next request. */
@@ -75,14 +79,9 @@ async function signIn(name) {
 
 /** Runs axe, and checks that nothing is wider than the screen. @param {string} what */
 async function check(what) {
-  if (!await page.evaluate(() => 'axe' in window)) await page.evaluate(axe)
-  const found = await page.evaluate(async () => {
-    const { violations } = await window.axe.run({ runOnly: ['wcag2a', 'wcag2aa', 'wcag21aa', 'wcag22aa', 'best-practice'], resultTypes: ['violations'] })
-    return violations.map((v) => `${v.id}: ${v.nodes.map((n) => n.target + ' ' + n.failureSummary).slice(0, 3).join(' | ')}`)
-  })
-  const wide = await page.evaluate(() => document.scrollingElement.scrollWidth - innerWidth)
+  const found = await flaws(page)
   if (shots) await page.screenshot({ path: `${shots}/chat ${what}.png` })
-  assert.deepEqual({ found, wide: Math.max(0, wide) }, { found: [], wide: 0 }, what)
+  assert.deepEqual(found, [], what)
 }
 
 /** Runs check on a screen that shows the whole chat: axe cannot judge what lies under the form. @type {(what: string, width?: number) => Promise<void>} */
@@ -133,9 +132,9 @@ async function markdown() {
   await answer.locator('.is-cmnt', { hasText: 'greets' }).waitFor()
   await press('Copy code')
   await see('Copied.')
-  assert.equal(await clipboard(), 'all:\n\techo "hello" # greets\n\n- not a step')
+  await copied('all:\n\techo "hello" # greets\n\n- not a step')
   await press('Copy')
-  assert.equal(await clipboard(), answers.steps)
+  await copied(answers.steps)
   assert(!fetched.some((address) => address.includes('temml')), 'prices were taken for mathematics')
 
   await exchange('And the formulas?', answers.formulas)
@@ -267,6 +266,33 @@ async function pictures() {
   assert.equal((await exchange('And now?', 'I see nothing.'))[0].images, undefined)
 }
 
+// Those of docs/limits.md that no other step reaches.
+async function limits() {
+  await question.evaluate((field) => { field.value = 'q'.repeat(200_001); field.form.requestSubmit(); field.value = '' })
+  await see('A question may have 200,000 characters')
+  const reply = await ask('Think for ever.'), closed = once(reply.response, 'close')
+  for (let i = 0; i < 10; i++) reply.say('', 't'.repeat(50_000))
+  reply.say('!')
+  await foot.getByText('Stopped after 500,000 characters.').waitFor()
+  await closed
+
+  const found = await page.evaluate(async () => {
+    const { readPicture } = await import('./chat-pictures.js'), { highlight } = await import('./highlight.js')
+    const { listChats, saveChat } = await import('./chat-store.js')
+    const save = (id, size) => saveChat({ id, owner: 'large', saved: 0, turns: [{ question: id, pictures: ['p'.repeat(size)] }] })
+    const kept = async () => (await listChats('large')).map((entry) => entry.id).join()
+    await save('old', 25e6)
+    await save('small', 1)
+    const within = await kept(), refused = await save('huge', 50e6).catch((problem) => problem.message)
+    await save('new', 25e6)
+    const picture = await readPicture(new File([new ArrayBuffer(20e6 + 1)], 'big.png')).catch((problem) => problem.message)
+    return { within, refused, beyond: await kept(), picture, pieces: (await highlight('if '.repeat(16_667), 'js')).length }
+  })
+  assert.deepEqual([found.within, found.beyond, found.pieces], ['small,old', 'new,small', 1])
+  assert.match(found.refused, /This chat is larger than 50 MB/)
+  assert.match(found.picture, /big.png is larger than 20 MB/)
+}
+
 async function theNextPerson() {
   // As an older Ollama, which does not list what its models can do.
   await page.route('**/api/tags', async (route) => {
@@ -303,6 +329,11 @@ async function theNextPerson() {
   await press('Close')
 }
 
+/** @param {number} id of a process */
+function exists(id) {
+  try { return process.kill(id, 0) } catch { return false }
+}
+
 async function theMachineFails() {
   const lost = page.getByRole('status').filter({ hasText: /studio stopped answering.*only to machines that listen on the network, and no other does/ })
   const reply = await ask('Tell me a story.')
@@ -317,6 +348,7 @@ async function theMachineFails() {
   const continued = request()
   await page.route('**/api/chat', (route) => route.fulfill({ status: 404, json: { error: 'model not found' } }), { times: 1 })
   process.kill(pid, 'SIGKILL')
+  while (exists(pid)) await pause(20) // it still has its ports and its data directory
   restarted = spawn(again[0], again.slice(1), { stdio: 'ignore' })
   const rest = await continued
   assert.deepEqual(rest.messages.at(-1), { role: 'assistant', content: 'Once upon' })
@@ -333,7 +365,7 @@ async function theMachineFails() {
 }
 
 try {
-  for (const step of [firstPaint, markdown, growing, hostileText, earlierChatsAndRetry, pictures, theNextPerson, theMachineFails]) await step()
+  for (const step of [firstPaint, markdown, growing, hostileText, earlierChatsAndRetry, pictures, limits, theNextPerson, theMachineFails]) await step()
   assert.deepEqual(problems, [])
 } catch (problem) {
   console.log(problems, (await page.locator('body').innerText()).slice(-1500))

@@ -1,32 +1,40 @@
 // Uses Models and Requests in a real browser, behind a proxy that serves the page under another name and a path.
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
 import { chromium } from 'playwright-core'
+import { flaws, watch } from './checks.mjs'
+
+/** @typedef {import('playwright-core').Locator} Locator */
 
 const { BROWSER: executablePath, PROXY: proxy, STUDIO: studio, CLOSET: closet, OLLAMA: ollama, MARKUP: markup } = process.env
 const keys = JSON.parse(process.env.KEYS), shots = process.env.OLLAMAMAX_SHOTS
 const site = 'http://ai.example:' + proxy.split(':')[1], odd = markup + 'x'.repeat(100) // odd is a model of an added engine
-const axe = readFileSync('node_modules/axe-core/axe.min.js', 'utf8')
 const args = ['--no-sandbox', '--no-proxy-server', '--host-resolver-rules=MAP ai.example 127.0.0.1']
 const browser = await chromium.launch({ executablePath, args })
 const page = await browser.newPage({ viewport: { width: 1440, height: 900 } }), problems = []
 let root = '' // of the page that is open
 
 page.setDefaultTimeout(120000)
-page.on('pageerror', (error) => problems.push(error.stack))
-page.on('dialog', (dialog) => { problems.push('a dialog'); dialog.dismiss() })
+watch(page, problems)
+/** @param {string} url */
 const inside = (url) => url.replace(/^ws/, 'http').startsWith(root) || problems.push('outside of the path: ' + url)
 page.on('request', (request) => inside(request.url()))
 page.on('websocket', (socket) => inside(socket.url()))
 
+/** @type {(name: string | RegExp, within?: Locator) => Locator} */
 const button = (name, within = page) => within.getByRole('button', { name, exact: typeof name === 'string' })
+/** @param {string} name */
 const link = (name) => page.getByRole('link', { name, exact: true }).click()
+/** @type {(what: string | RegExp, within?: Locator) => Promise<void>} */
 const text = (what, within = page) => within.getByText(what).first().waitFor()
+/** @type {(hasText: string, within?: string) => Locator} */
 const row = (hasText, within = 'main') => page.locator(within).locator('tr', { hasText })
+/** @type {(at: string, model: string, more?: RequestInit) => Promise<Response>} */
 const generate = (at, model, more) =>
   fetch(at + '/api/generate', { method: 'POST', body: JSON.stringify({ model, prompt: 'Hello', keep_alive: '1h' }), ...more })
+/** @type {() => Promise<string[]>} */
 const inOllama = async () => (await (await fetch(ollama + '/api/ps')).json()).models.map((m) => m.name)
 
+/** @param {string} key */
 async function signIn(key) {
   await page.getByLabel('Your key').fill(key)
   await button('Sign in').click()
@@ -37,19 +45,13 @@ async function signOut() {
   await page.getByLabel('Your key').waitFor()
 }
 
-/** Checks what the page shows now: wide in light colours, and on a phone in dark ones. */
+/** Checks what the page shows now: wide in light colours, and on a phone in dark ones. @param {string} name */
 async function check(name) {
   for (const [colorScheme, width] of [['dark', 390], ['light', 1440]]) {
     await page.emulateMedia({ colorScheme })
     await page.setViewportSize({ width, height: 900 })
     if (shots) await page.screenshot({ path: `${shots}/${name}-${width}.png`, fullPage: true })
-    if (!await page.evaluate('!!window.axe')) await page.evaluate(axe)
-    const found = await page.evaluate(async () => {
-      const { violations } = await window.axe.run(document, { runOnly: ['wcag2a', 'wcag2aa', 'wcag21aa', 'wcag22aa', 'best-practice'] })
-      const wide = [document.scrollingElement, ...document.querySelectorAll('.scroll')].some((e) => e.scrollWidth > e.clientWidth)
-      return { violations: violations.map((v) => `${v.id}: ${v.nodes[0].html}`), wide, images: document.querySelectorAll('main img').length }
-    })
-    assert.deepEqual(found, { violations: [], wide: false, images: 0 }, `${name} at ${width}`)
+    assert.deepEqual(await flaws(page, '.scroll'), [], `${name} at ${width}`)
   }
 }
 

@@ -1,0 +1,34 @@
+// What the scripts for the chat, for Access and for Models check on every page.
+import { readFileSync } from 'node:fs'
+
+/** @typedef {import('playwright-core').Page} Page */
+
+const axe = readFileSync('node_modules/axe-core/axe.min.js', 'utf8')
+
+/**
+ * Adds to problems whatever shows that a page's script has failed, or that a text was run as one.
+ * @type {(page: Page, problems: string[]) => void}
+ */
+export function watch(page, problems) {
+  page.on('pageerror', (error) => problems.push(error.stack))
+  page.on('dialog', (dialog) => { problems.push('a text was run as a script'); dialog.dismiss() })
+  page.on('console', (m) => m.text().includes('Content Security Policy') && problems.push(m.text()))
+}
+
+/**
+ * Returns what axe finds, the images that a text has become, and what is too wide of the page and of the elements of a selector.
+ * @type {(page: Page, selector?: string) => Promise<string[]>}
+ */
+export async function flaws(page, selector = 'html') {
+  if (!await page.evaluate('!!window.axe')) await page.evaluate(axe)
+  return page.evaluate(async (selector) => {
+    const runOnly = ['wcag2a', 'wcag2aa', 'wcag21aa', 'wcag22aa', 'best-practice']
+    const { violations } = await window.axe.run(document, { runOnly, resultTypes: ['violations'] })
+    const boxes = [document.scrollingElement, ...document.querySelectorAll(selector)]
+    return [
+      ...violations.map((v) => `${v.id}: ${v.nodes.slice(0, 3).map((n) => `${n.target} ${n.failureSummary}`)}`),
+      ...[...document.querySelectorAll('main img, dialog img')].map((img) => img.outerHTML),
+      ...boxes.filter((box) => box.scrollWidth > box.clientWidth).map((box) => 'too wide: ' + box.outerHTML.slice(0, 60)),
+    ]
+  }, selector)
+}
