@@ -139,8 +139,9 @@ cluster:
   join: ""
 
   # secret lets machines form a cluster without tokens, as the pods of Kubernetes do. A machine that has no cluster yet asks those that
-  # p2p.dns names, and joins one with the same secret. It replaces a dead member of its own name. Give at least 32 random characters,
-  # best as "${NAME}". Whoever knows the secret can become a member. Default none.
+  # p2p.dns names, and joins one with the same secret. It replaces a member of its own name that is silent for 30 s, so give
+  # each machine another name. Give at least 32 random characters, best as "${NAME}". Whoever knows the secret can become a member.
+  # Default none.
   secret: ""
 
   # founders are the names of the machines that begin a cluster with a secret. The first one founds it, when all others have said that
