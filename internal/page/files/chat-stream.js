@@ -64,7 +64,7 @@ export class Writing {
   /** Says how the answer is doing now. */
   status() {
     const silent = performance.now() - this.#last, writer = this.answer.seams.at(-1)?.node || this.answer.node;
-    if (silent < pause) return this.#tokens ? this.answer.text ? `${this.#rate()} tokens a second` : 'Thinking…' : 'Waiting for the first word…';
+    if (silent < pause) return this.#progress();
     const gone = machines().some(n => n.name === writer && n.condition !== 'alive');
     return `${gone ? writer + ' stopped answering. ' : ''}No word for ${span(Math.floor(silent / 1000) * 1000)}. Waiting…`;
   }
@@ -92,6 +92,15 @@ export class Writing {
   /** The last machine may have finished before the feed has reported the change. */
   async lookBack() {
     try { this.#follow((await call('GET', '/api/v1/requests?recent')).requests); } catch { /* only a mark is missing */ }
+  }
+
+  /** @returns {string} */
+  #progress() {
+    if (!this.#tokens) return 'Waiting for the first word…';
+    if (!this.answer.text) return 'Thinking…';
+    const rate = this.#rate();
+    if (rate === '0') return 'Writing…';
+    return `${rate} ${rate === '1' ? 'token' : 'tokens'} a second`;
   }
 
   #rate() { return num(this.#last > this.#first && this.#first ? (this.#tokens - 1) / (this.#last - this.#first) * 1000 : 0); }
