@@ -179,8 +179,10 @@ func (p *program) stop(t *testing.T) {
 	case <-p.exited:
 	case <-time.After(45 * time.Second):
 		t.Errorf("%s did not end 45 s after SIGTERM", p.Path)
-		_ = p.Process.Kill()
+		_ = p.Process.Signal(syscall.SIGQUIT) // a Go program prints where it hangs
+		kill := time.AfterFunc(5*time.Second, func() { _ = p.Process.Kill() })
 		<-p.exited
+		kill.Stop()
 	}
 }
 

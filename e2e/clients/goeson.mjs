@@ -46,10 +46,17 @@ try {
   console.log(`now ${served}.`)
   let went = 0, frame = 0
   for (let done = false; !done; await page.waitForTimeout(300)) {
-    if (pictures && frame < 50 && await page.evaluate(() => scrollY) < 10) await page.screenshot({ path: `${pictures}/frame-${String(frame++).padStart(2, '0')}.png` })
+    if (pictures && frame < 50) {
+      await page.evaluate(() => scrollTo(0, 0)) // the picture shows the seam, not the end
+      await page.screenshot({ path: `${pictures}/frame-${String(frame++).padStart(2, '0')}.png` })
+    }
     if (!went && await answer.locator('.seam').count()) went = Date.now() - at
     done = await ended.count() > 0
     assert(Date.now() - at < 180000, `not at its end after 180 s: ${await text()}`)
+  }
+  if (pictures) {
+    await page.evaluate(() => scrollTo(0, 0))
+    await page.screenshot({ path: `${pictures}/frame-99.png` })
   }
   const whole = await text(), letters = (s) => s.replace(/[\W_]/g, '') // Markdown's signs appear and vanish as the text grows
   assert(letters(whole).startsWith(letters(had.slice(0, 60))) && whole.length > had.length + 50, `before: ${had}\nafter: ${whole}`)

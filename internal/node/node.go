@@ -322,6 +322,7 @@ func (n *Node) endAnswers(ctx context.Context) {
 	patience, end := context.WithTimeout(ctx, StopGrace-lastWords) // whoever still waits then gets a status, not a broken connection
 	defer end()
 	defer context.AfterFunc(patience, func() { n.scheduler.RefuseAll("this machine is being stopped") })()
+	defer context.AfterFunc(ctx, n.disconnectSilent)()
 	var ending sync.WaitGroup
 	defer ending.Wait()
 	for _, s := range []*http.Server{n.server, n.inner} {
@@ -331,6 +332,16 @@ func (n *Node) endAnswers(ctx context.Context) {
 				_ = s.Close() // its only error is that of closing sockets that are gone
 			}
 		})
+	}
+}
+
+// disconnectSilent ends the connections to silent nodes. An answer fills the buffers of such a connection, and closing any of its
+// streams would then wait for minutes.
+func (n *Node) disconnectSilent() {
+	for _, other := range n.View().Nodes {
+		if other.Condition != cluster.Alive {
+			n.host.Disconnect(other.ID)
+		}
 	}
 }
 
