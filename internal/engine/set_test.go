@@ -85,8 +85,7 @@ func TestAnAddedEngineAndItsKeySurviveARestart(t *testing.T) {
 
 func TestAnEngineThatCannotBeAddedChangesNothing(t *testing.T) {
 	dir, first, other := t.TempDir(), openAIServer(t, ""), openAIServer(t, "")
-	gone := httptest.NewServer(nil)
-	gone.Close()
+	const gone = "http://127.0.0.1:1" // the port of a closed server may go to the next one
 	s, _ := openSet(t, dir, Other{Name: "first", URL: first})
 	for name, tc := range map[string]struct {
 		wish Other
@@ -101,7 +100,7 @@ func TestAnEngineThatCannotBeAddedChangesNothing(t *testing.T) {
 		"a key of two lines":              {Other{URL: other, APIKey: "sesame\nx"}, ErrInvalid},
 		"too many slots":                  {Other{URL: other, Slots: maxSlots + 1}, ErrInvalid},
 		"a wrong key":                     {Other{URL: openAIServer(t, "other"), APIKey: "sesame"}, ErrKeyRefused},
-		"an engine that is down":          {Other{URL: gone.URL}, ErrNotListening},
+		"an engine that is down":          {Other{URL: gone}, ErrNotListening},
 	} {
 		if _, err := s.Add(t.Context(), tc.wish); !errors.Is(err, tc.want) || strings.Contains(err.Error(), "sesame") {
 			t.Errorf("%s: %v", name, err)
