@@ -110,9 +110,8 @@ func TestConfigShowDoesNotPassTheDefaultsOffAsTheSettingsOfANodeThatRefuses(t *t
 }
 
 func TestConfigShowWithoutANodePrintsAFileThatPassesTheCheck(t *testing.T) {
-	gone := httptest.NewServer(nil)
-	gone.Close()
-	t.Setenv("OLLAMAMAX_API", gone.URL)
+	const gone = "http://127.0.0.1:1" // the port of a closed server may go to the next one
+	t.Setenv("OLLAMAMAX_API", gone)
 	if thisService().Installed() {
 		t.Skip("this machine has the service, whose settings would be shown")
 	}
@@ -140,7 +139,7 @@ func TestConfigShowWithoutANodePrintsAFileThatPassesTheCheck(t *testing.T) {
 	if _, parseErr := config.Parse(file, []byte(again)); err != nil || parseErr != nil || !strings.Contains(again, "announce: [] # "+file) {
 		t.Errorf("%v, %v\n%s", err, parseErr, again)
 	}
-	if _, _, err := run("config", "show", "--api", gone.URL); err == nil {
+	if _, _, err := run("config", "show", "--api", gone); err == nil {
 		t.Error("the defaults are shown for a machine that --api names")
 	}
 }
