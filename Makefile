@@ -9,7 +9,7 @@ PACKAGE_VERSION := $(shell echo $(VERSION) | sed -E -e 's/^v([0-9].*)-([0-9]+)-g
 SHARE := share/man/man1/ollamamax.1 share/bash-completion/completions/ollamamax share/zsh/site-functions/_ollamamax \
   share/fish/vendor_completions.d/ollamamax.fish
 # Tests that only compute, and would take minutes under the race detector.
-COMPUTING := PlainProxy|OrdinaryDay|AsIfTheyHadNotBroken|EightNodesCopy|LowOwnRateLimit|AreForeseen|CostsAtMost
+COMPUTING := PlainProxy|WaitLessThanWithFewest|OrdinaryDay|AsIfTheyHadNotBroken|EightNodesCopy|LowOwnRateLimit|AreForeseen|CostsAtMost
 # The flags of the packages. Tests and linters that use them need not compile everything again.
 PLAIN := CGO_ENABLED=0 GOFLAGS='-trimpath $(GOFLAGS)'
 # Where the tests find what they run.
