@@ -22,7 +22,7 @@ type crowding struct {
 	relaxEvery time.Duration
 	servedAt   time.Time // end of the last answer
 	avoidUntil time.Time // other engines go first until then
-	yieldUntil time.Time // the same, but only those with a free slot: requests from the cluster had filled this one
+	yieldUntil time.Time // until then, other engines go first if they have a free slot; see withoutYielding
 }
 
 // accepts returns how many requests the engine may get. After a refusal that number grows by 1, 3, 7 and so on.

@@ -18,8 +18,8 @@ const (
 type family struct {
 	forks    int
 	forkedAt time.Time
-	turns    int  // since then
-	heard    bool // from another gateway. It is not told again, or it would never be forgotten.
+	turns    int  // since forkedAt
+	heard    bool // from another gateway. Passing it on would keep it alive for ever.
 }
 
 func (c *conversation) forkFrom(parent *conversation, now time.Time) {
@@ -37,8 +37,8 @@ func (c *conversation) fansOut(now time.Time) bool {
 	return f != nil && f.forks >= leastForks && f.turns <= horizon && now.Sub(f.forkedAt) <= forksAgainWithin
 }
 
-// furthestBehind returns the idle engine that lacks most of a conversation. It leaves out engines that are slower than the best one, that
-// lack more than half, or that are the home of others.
+// furthestBehind returns the idle engine that lacks most of a conversation. It leaves out engines that write slower than the best one, that
+// lack more than half, or that are the home of others. It does not compare how fast they read.
 func furthestBehind(offers []offer, best *offer, c *conversation) *offer {
 	taken := best
 	for i := range offers {
