@@ -238,6 +238,7 @@ var badTeams = []*team{
 			a.talk[i].Digest = a.Uint64()
 		}
 	}},
+	{name: "more forks than the cache keeps", machines: unequal[:1], keeps: 100_000, agents: 1, branches: 6, least: 0.96, runs: 8},
 }
 
 // moreTeams are only tried for the figures.
@@ -272,7 +273,6 @@ func moreTeams() (more []*team) {
 	}
 	return append(more,
 		&team{name: "forks that go on, equal", machines: equal, keeps: 100_000, agents: 1, branches: 10, least: 1.1, runs: 32},
-		// Through one gateway this misses its limit in about every second run.
 		&team{name: "forks that go on, unequal", machines: unequal, keeps: 100_000, agents: 1, branches: 10, least: 1.1, runs: 32},
 		&team{name: "people who think", machines: unequal, keeps: 100_000, agents: 20, system: 3000, turns: 8, pause: 2 * time.Minute, least: 1},
 		&team{name: "single long prompts", machines: unequal, keeps: 100_000, agents: 100, system: 3000, turns: 1, apart: 3 * time.Second, least: 1},

@@ -1,6 +1,9 @@
 package schedule
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Some clients send many variants of a prompt at once, and do so again every few turns. All engines share the work then, and each must
 // first read what the conversation has added since its last turn there. So the single turns of such a conversation take the engines in turn.
@@ -12,6 +15,8 @@ const (
 	forksAgainWithin = 10 * time.Minute
 	// aboutEqual is how many times as long an engine may need for an answer, and still take its turn.
 	aboutEqual = 1.25
+	// yieldsFor is the number of answers after which a fork lets no other one pass.
+	yieldsFor = 32
 )
 
 // family is common to a conversation and the forks that were asked for while it was busy. Any of them may be the one that goes on.
@@ -50,4 +55,19 @@ func furthestBehind(offers []offer, best *offer, c *conversation) *offer {
 		}
 	}
 	return taken
+}
+
+// letsForkPass reports whether a fork should go on waiting for an engine that has dropped its prompt, because the engine still has the
+// prompt of another waiting fork. If more forks take turns than the cache keeps, each pushes out the prompt of the next one. Only forks of
+// one conversation pass each other, so no other caller waits longer.
+func (s *Scheduler) letsForkPass(c *conversation, o *offer, now time.Time) bool {
+	if c.family == nil || o.lostBytes == 0 || now.Sub(c.changedAt).Seconds() > yieldsFor*o.write {
+		return false
+	}
+	h := o.pair.home
+	return slices.ContainsFunc(s.queue.waiters, func(w *waiter) bool {
+		other := s.conversations.byID[w.r.Conversation]
+		isSibling := other != nil && other != c && other.family == c.family && other.turns > 1
+		return isSibling && other.home == h && float64(h.bytesSince(other.id)) <= h.size(now)
+	})
 }

@@ -184,6 +184,9 @@ func (s *Scheduler) chooseHome(round *round, r *cluster.Request, offers []offer)
 	if c.fansOut(round.now) {
 		best = furthestBehind(offers, best, c)
 	}
+	if best.free && s.letsForkPass(c, best, round.now) {
+		return nil, true
+	}
 	if best.free || best.probe || best.mayQueue(round) {
 		best.settles = true
 		return best, true
