@@ -151,7 +151,10 @@ func (r *reader) follow(guide []step) {
 		}
 		r.token = cmp.Or(printedToken.FindString(text), r.token)
 		r.key = cmp.Or(printedKey.FindString(text), r.key)
-		r.t.Logf("%s$ %.100s  (%.1f s)\n%.1500s", s.machine, s.command, time.Since(began).Seconds(), text)
+		r.t.Logf("%s$ %.100s  (%.1f s)", s.machine, s.command, time.Since(began).Seconds())
+		if testing.Verbose() { // otherwise it would bury a failure
+			r.t.Logf("%.1500s", text)
+		}
 	}
 }
 

@@ -119,7 +119,7 @@ func (h *home) types(m *machine, command string) (string, error) {
 // ownOllama runs a real Ollama on a machine and makes a model, unless the name is "".
 func (h *home) ownOllama(m *machine, model, modelfile string) {
 	h.t.Helper()
-	h.background(m, "ollama serve")
+	h.background(m, "env OLLAMA_FLASH_ATTENTION=0 LLAMA_ARG_FLASH_ATTN=off ollama serve") // see exact
 	eventually(h.t, 30*time.Second, "the Ollama of "+m.name+" answers", func() bool { _, err := h.types(m, "ollama list"); return err == nil })
 	if model == "" {
 		return
