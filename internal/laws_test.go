@@ -19,6 +19,7 @@ const ours = "github.com/ollamamax/ollamamax/"
 var mayImport = map[string][]string{
 	"internal/cluster":    {},
 	"internal/atomicfile": {}, // files only
+	"internal/slotfolder": {"internal/atomicfile"},
 	"internal/input":      {}, // text only
 	"internal/bounded":    {},
 	"internal/plaintext":  {},
@@ -76,7 +77,7 @@ var mayImport = map[string][]string{
 	"internal/page":                {}, // files only
 	"internal/service":             {"internal/cluster"},
 	"internal/doctor":              {"internal/cluster", "internal/api"}, // values only
-	"cmd/ollamamax":                {"internal/node", "internal/settings", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly", "internal/hostaddr", "internal/tinymodel"},
+	"cmd/ollamamax":                {"internal/node", "internal/settings", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/telemetry", "internal/service", "internal/atomicfile", "internal/fault/anomaly", "internal/hostaddr", "internal/tinymodel", "internal/slotfolder"},
 
 	// How the components of different nodes call each other.
 	"internal/peercall": {"internal/cluster", "internal/roundtrip"},
@@ -86,7 +87,7 @@ var mayImport = map[string][]string{
 		"internal/admission", "internal/consensus", "internal/join", "internal/mesh", "internal/view"},
 	"internal/gauges":        {"internal/cluster", "internal/api", "internal/fault/incident"}, // values only
 	"internal/survey":        {"internal/cluster", "internal/api", "internal/peercall", "internal/mesh", "internal/mesh/links"},
-	"internal/datadir":       {"internal/engine", "internal/atomicfile", "internal/consensus", "internal/lend", "internal/member"}, // for the names of their files
+	"internal/datadir":       {"internal/engine", "internal/atomicfile", "internal/consensus", "internal/lend", "internal/member", "internal/slotfolder"}, // for the names of their files
 	"internal/split/planner": {"internal/cluster", "internal/api", "internal/peercall", "internal/split"},
 	// The leader's work. Placement knows what is agreed and told, no files.
 	"internal/plan":           {"internal/cluster", "internal/api", "internal/peercall", "internal/progress", "internal/plan/placement"},

@@ -20,6 +20,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/lend"
 	"github.com/ollamamax/ollamamax/internal/member"
+	"github.com/ollamamax/ollamamax/internal/slotfolder"
 )
 
 // Files and folders of a data directory. Packages member and engine name their own.
@@ -83,7 +84,7 @@ var lasting = []string{
 
 // Files returns the names of a node's files and folders in its data directory, without its models.
 func Files() []string {
-	return append([]string{member.File, addressFile, "run", "secret", "engine.json", "spool", Split, lend.Folder, Remedies, member.IdentityFile + ".next"}, lasting...)
+	return append([]string{member.File, addressFile, "run", "secret", "engine.json", "spool", Split, lend.Folder, slotfolder.Name, Remedies, member.IdentityFile + ".next"}, lasting...)
 }
 
 // Foreign returns the name of something in a folder that no node makes; "" if there is nothing such.

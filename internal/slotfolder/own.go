@@ -1,0 +1,170 @@
+// Package slotfolder tells llama.cpp in which folder it may save the cache of a slot. It saves nothing itself.
+//
+// A llama-server reads the setting slot-save-path from a config.ini when it starts, also under an Ollama. It exits if that
+// folder is missing, or if it sees a config.ini that it cannot read. Ollama can then load no model. So two rules hold:
+//
+//   - The config.ini that names a folder lies in that folder. Whoever deletes the folder deletes the setting too.
+//   - Whoever can enter the folder can read its config.ini. For all others, llama.cpp finds no such file.
+//
+// Prepare serves the engines that the node starts. Shared serves a person's own Ollama. Start reading at Prepare.
+package slotfolder
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/user"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/atomicfile"
+)
+
+const (
+	// Name is the name of the folder in a data directory.
+	Name = "prompts"
+	// Prefix begins the names of the node's files in a folder.
+	Prefix = "omx-"
+	// Tag is the file that keeps backup programs out of a folder.
+	Tag = "CACHEDIR.TAG"
+
+	// homePrefix begins the names of the folders that stand in for a person's folder of settings.
+	homePrefix = "config-"
+)
+
+// Own returns the folder for the engines that the node starts. Prepare makes it.
+func Own(dataDir string) string {
+	if whole, err := filepath.Abs(dataDir); err == nil { // else Prepare refuses the folder
+		dataDir = whole
+	}
+	return filepath.Join(dataDir, Name)
+}
+
+// Prepare makes the folder Own(dataDir), and returns the variables that make an engine save there. environ is the
+// engine's environment without these variables. After an error, start the engine without them.
+//
+// The engine gets a copy of the person's config.ini, which each call renews. A call writes only what has changed.
+func Prepare(dataDir string, environ []string) (env []string, err error) {
+	folder := Own(dataDir)
+	if err := checkPath(runtime.GOOS, folder); err != nil {
+		return nil, err
+	}
+	if lookup(environ, variable) != "" {
+		return nil, fmt.Errorf("the engine's environment has %s already", variable)
+	}
+	theirs := configHome(environ)
+	if theirs != "" && (!filepath.IsAbs(theirs) || filepath.Dir(theirs) == folder) {
+		return nil, fmt.Errorf("the engine's settings are in an unusual place, %q", theirs)
+	}
+	if _, err := personsConfig(systemConfig(environ)); err != nil {
+		return nil, err
+	}
+	settings, err := personsConfig(configIn(theirs))
+	if err != nil {
+		return nil, err
+	}
+	// Engines may have different homes, so each home gets its own stand-in.
+	sum := sha256.Sum256([]byte(theirs))
+	home := filepath.Join(folder, fmt.Sprintf("%s%x", homePrefix, sum[:4]))
+	if err := makeOwn(folder); err != nil {
+		return nil, fmt.Errorf("make the folder for prompts: %w", err)
+	}
+	if err := standIn(home, theirs, append(configFor(folder), settings...)); err != nil {
+		return nil, fmt.Errorf("write the settings of llama.cpp: %w", err)
+	}
+	return []string{homeVariable() + "=" + home}, nil
+}
+
+// makeOwn makes a folder that only this user can enter.
+func makeOwn(folder string) error {
+	if !atomicfile.KeepsRights(filepath.Dir(folder)) {
+		return fmt.Errorf("the file system of %s keeps nobody out", folder)
+	}
+	entries, _ := os.ReadDir(folder) // none: there is no folder yet
+	if len(entries) > 0 && !slices.ContainsFunc(entries, madeByNode) {
+		return fmt.Errorf("%s has somebody else's files: move them", folder)
+	}
+	if err := os.MkdirAll(folder, 0o700); err != nil {
+		return err
+	}
+	return atomicfile.Restrict(folder)
+}
+
+func madeByNode(e fs.DirEntry) bool {
+	return e.Name() == Tag || strings.HasPrefix(e.Name(), Prefix) || strings.HasPrefix(e.Name(), homePrefix)
+}
+
+// standIn makes home a folder of settings that equals theirs, except for the config.ini of llama.cpp.
+func standIn(home, theirs string, config []byte) error {
+	file := configIn(home)
+	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+		return err
+	}
+	if runtime.GOOS != "windows" { // there a link needs an administrator, and drivers are found by the registry
+		if err := linkAll(home, theirs); err != nil {
+			return err
+		}
+	}
+	if old, _ := readConfig(file); bytes.Equal(old, config) {
+		return nil
+	}
+	return atomicfile.Write(file, config)
+}
+
+// linkAll puts a link into home for each entry of theirs, such as the list of Vulkan's drivers.
+func linkAll(home, theirs string) error {
+	if _, err := os.Stat(theirs + "/."); err != nil || theirs == "" { // missing or closed, so the engine misses nothing
+		return nil
+	}
+	entries, err := os.ReadDir(theirs)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		err := os.Symlink(filepath.Join(theirs, e.Name()), filepath.Join(home, e.Name()))
+		if err != nil && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+// homeVariable returns the variable that names a person's folder of settings.
+func homeVariable() string {
+	if runtime.GOOS == "windows" {
+		return "APPDATA"
+	}
+	return "XDG_CONFIG_HOME"
+}
+
+// configHome returns the folder of settings that llama.cpp uses in an environment, or "" if it uses none.
+func configHome(environ []string) string {
+	if named := lookup(environ, homeVariable()); named != "" || runtime.GOOS == "windows" {
+		return named
+	}
+	home := lookup(environ, "HOME")
+	if me, err := user.Current(); err == nil {
+		home = cmp.Or(home, me.HomeDir)
+	}
+	if home == "" {
+		return ""
+	}
+	return filepath.Join(home, ".config")
+}
+
+// lookup returns the value of a variable. The last one of a name counts, as in os/exec.
+func lookup(environ []string, name string) string {
+	for _, entry := range slices.Backward(environ) {
+		key, value, _ := strings.Cut(entry, "=")
+		if key == name || runtime.GOOS == "windows" && strings.EqualFold(key, name) {
+			return value
+		}
+	}
+	return ""
+}
