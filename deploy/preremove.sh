@@ -10,3 +10,5 @@ if grep -qs '^ExecStart=/usr/bin/ollamamax ' $unit; then
 	systemctl daemon-reload || true
 	echo 'This machine is still a member of its cluster; its data is in /var/lib/ollamamax. To remove it, type "ollamamax remove MACHINE" on another machine, with the name of this one.'
 fi
+# A service with another copy of the program still uses the saved prompts.
+[ -e $unit ] || /usr/bin/ollamamax cache off >/dev/null || true

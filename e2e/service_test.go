@@ -236,7 +236,7 @@ func TestThePackageInstallsUpgradesAndGoesAsDebiansDo(t *testing.T) {
 	t.Parallel()
 	debianTree(t)
 	c := newHome(t).newComputer("mini", 1)
-	c.startOllama("llama3.2")
+	c.installOllama()
 	const deb = "dpkg -i /dist/ollamamax-linux-amd64.deb"
 	if text := c.root(deb); !strings.Contains(text, "sudo ollamamax install") {
 		t.Errorf("the package does not say how to go on:\n%s", text)
@@ -250,6 +250,7 @@ func TestThePackageInstallsUpgradesAndGoesAsDebiansDo(t *testing.T) {
 	eventually(t, 20*time.Second, "the node of the person answers", func() bool { return id() != "" })
 	was := id()
 	c.alice("ollamamax key create --name open-webui")
+	c.refuses("alice", "ollamamax cache on", "with sudo")
 	if text, err := c.run("root", "ollamamax install"); err == nil || !strings.Contains(text, "stop it") {
 		t.Errorf("a service beside a running node: %v\n%s", err, text)
 	}
@@ -289,10 +290,15 @@ func TestThePackageInstallsUpgradesAndGoesAsDebiansDo(t *testing.T) {
 		t.Error("an upgrade leaves the old program running")
 	}
 
+	c.turnsTheCacheOnAndOff()
+	c.root("ollamamax cache on")
 	t.Log(c.root("dpkg -r ollamamax"))
+	c.hasNoCache("the package's removal")
 	if text, _ := c.run("root", "systemctl is-active ollamamax; ls /var/lib/ollamamax"); strings.HasPrefix(text, "active") || !strings.Contains(text, "identity.key") {
 		t.Errorf("after the package's removal:\n%s", text)
 	}
+	c.root(deb + " && ollamamax install")
+	c.loadsWhateverIsDeleted()
 }
 
 // files lists the computer's files, without those that systemd and Debian write by themselves.

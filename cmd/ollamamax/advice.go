@@ -93,6 +93,7 @@ func programName(withSudo bool) string {
 func completeOutput(cmd *cobra.Command, _ []string) {
 	asJSON, _ := cmd.Flags().GetBool("json") // not every command has it
 	advises := cmd.Flags().Lookup("api") != nil || slices.Contains([]string{"install", "uninstall", "recover"}, cmd.Name())
+	advises = advises || strings.HasPrefix(cmd.CommandPath(), "ollamamax cache")
 	a := newAdviser(cmd)
 	if advises && !asJSON && cmd.Name() != "top" && cmd.CommandPath() != "ollamamax config show" {
 		cmd.SetOut(adviceWriter{cmd.OutOrStdout(), a})

@@ -84,7 +84,7 @@ func root() *cobra.Command {
 	})
 	addGroup(cmd, "Run it", demoCommand(), serveCommand(), installCommand(), uninstallCommand(), configCommand())
 	addGroup(cmd, "Watch the cluster", statusCommand(), uiCommand(), topCommand(), requestsCommand(), explainCommand(), networkCommand())
-	addGroup(cmd, "Machines and engines", append(memberCommands(), nodesCommand(), engineCommand(), dnsCommand())...)
+	addGroup(cmd, "Machines and engines", append(memberCommands(), nodesCommand(), engineCommand(), cacheCommand(), dnsCommand())...)
 	addGroup(cmd, "Models", modelCommands()...)
 	addGroup(cmd, "People and keys", inviteCommand(), keyCommand(), userCommand(), usageCommand(), auditCommand())
 	addGroup(cmd, "Find faults and repair",

@@ -46,6 +46,9 @@ func uninstall(cmd *cobra.Command, copies, force bool) error {
 	}
 	_, configured := os.Stat(s.Config)
 	if !s.Installed() && configured != nil && !member.IsMember(s.Data) {
+		if places := existingPlaces(); len(places) > 0 { // for `ollamamax serve`
+			return turnOff(out, places)
+		}
 		return errors.New("OllamaMax is not installed on this machine: there is nothing to remove")
 	}
 	err = nil
@@ -67,6 +70,9 @@ func uninstall(cmd *cobra.Command, copies, force bool) error {
 	settings, readable := os.ReadFile(s.Config)
 	stays, err := s.Uninstall(ctx, files)
 	if err != nil {
+		return fmt.Errorf("uninstall: %w", err)
+	}
+	if err := turnOff(out, existingPlaces()); err != nil {
 		return fmt.Errorf("uninstall: %w", err)
 	}
 	if readable == nil && isFirstSettings(s, settings) {

@@ -102,6 +102,22 @@ func (s Service) Installed() bool { return s.manager.installed() }
 // Able returns an error if this person cannot install the service on this machine. The error says what to do.
 func (s Service) Able() error { return s.manager.able() }
 
+// RunsAs returns the user of the installed service. who is the person who installed it.
+func (s Service) RunsAs(who Person) (Person, error) {
+	switch s.manager.(type) {
+	case launchd:
+		return who, nil
+	case scm:
+		return Person{Name: account}, nil
+	}
+	u, err := user.Lookup(Name)
+	if err != nil {
+		return Person{}, fmt.Errorf("find the service's user: %w: type `sudo ollamamax install` again", err)
+	}
+	uid, err := strconv.Atoi(u.Uid)
+	return Person{Name: Name, Home: u.HomeDir, UID: uid}, err
+}
+
 // Install creates or changes the service, and restarts it. The configuration file must exist.
 func (s Service) Install(ctx context.Context, who Person) error {
 	if err := s.copyProgram(); err != nil {

@@ -1,7 +1,7 @@
 package slotfolder
 
 import (
-	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -19,18 +19,23 @@ const (
 	// setting and variable are the two names by which llama.cpp takes the folder.
 	setting  = "slot-save-path"
 	variable = "LLAMA_ARG_SLOT_SAVE_PATH"
-	// head begins each config.ini of ours.
-	head = "# Made by OllamaMax, which replaces this file.\n"
+	// head stands before our setting in a config.ini.
+	head = "# OllamaMax wrote this line and the next one."
 	// maxConfig is the size of the largest config.ini that is read.
 	maxConfig = 1 << 20
 )
 
+var errNamed = errors.New("has a " + setting + " already")
+
 // namesFolder matches a config.ini that has the setting.
 var namesFolder = regexp.MustCompile(`(^|[\r\n])[ \t]*(` + setting + `|` + variable + `)[ \t]*=`)
 
+// ourLines matches what configFor returns, also after an editor has changed the ends of the lines.
+var ourLines = regexp.MustCompile(regexp.QuoteMeta(head) + `\r?\n` + setting + ` = ([^\r\n]*)\r?\n?`)
+
 // configFor returns a config.ini that names a folder. The setting stands before any section, so a person's sections
 // can follow it: llama.cpp keeps only the last of two sections with one name.
-func configFor(folder string) []byte { return []byte(head + setting + " = " + folder + "\n") }
+func configFor(folder string) []byte { return []byte(head + "\n" + setting + " = " + folder + "\n") }
 
 // checkPath returns an error if a config.ini cannot name a folder. The format has no quotes.
 func checkPath(system, folder string) error {
@@ -64,17 +69,14 @@ func systemConfig(environ []string) string {
 	return configIn("/etc")
 }
 
-// personsConfig returns the text of a config.ini that a person wrote, or nil if llama.cpp finds none there or ours.
-// It returns an error if the file names a folder.
+// personsConfig returns the lines of a config.ini that a person wrote. It returns an error if they name a folder.
 func personsConfig(path string) ([]byte, error) {
 	text, err := readConfig(path)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, fmt.Errorf("read the settings of llama.cpp: %w", err)
-	case bytes.HasPrefix(text, []byte(head)):
-		return nil, nil
-	case namesFolder.Match(text):
-		return nil, fmt.Errorf("%s has a %s already", path, setting)
+	}
+	if text = ourLines.ReplaceAll(text, nil); namesFolder.Match(text) {
+		return nil, fmt.Errorf("%s %w", path, errNamed)
 	}
 	return text, nil
 }

@@ -1,12 +1,13 @@
 // Package slotfolder tells llama.cpp in which folder it may save the cache of a slot. It saves nothing itself.
 //
 // A llama-server reads the setting slot-save-path from a config.ini when it starts, also under an Ollama. It exits if that
-// folder is missing, or if it sees a config.ini that it cannot read. Ollama can then load no model. So two rules hold:
+// folder is missing, or if it finds a config.ini that it cannot read. Ollama can then load no model. So these rules hold:
 //
-//   - The config.ini that names a folder lies in that folder. Whoever deletes the folder deletes the setting too.
-//   - Whoever can enter the folder can read its config.ini. For all others, llama.cpp finds no such file.
+//   - The path to a config.ini leads through the folder that it names. Whoever deletes the folder removes the setting too.
+//   - Whoever finds the config.ini can read it.
+//   - A saved slot cannot replace the config.ini, whatever name a client gives it.
 //
-// Prepare serves the engines that the node starts. Shared serves a person's own Ollama. Start reading at Prepare.
+// Prepare serves the engines that the node starts. A Place serves a person's own Ollama. Start reading at these two.
 package slotfolder
 
 import (
@@ -97,7 +98,7 @@ func makeOwn(folder string) error {
 }
 
 func madeByNode(e fs.DirEntry) bool {
-	return e.Name() == Tag || strings.HasPrefix(e.Name(), Prefix) || strings.HasPrefix(e.Name(), homePrefix)
+	return savedByNode(e) || strings.HasPrefix(e.Name(), homePrefix)
 }
 
 // standIn makes home a folder of settings that equals theirs, except for the config.ini of llama.cpp.
@@ -148,14 +149,19 @@ func configHome(environ []string) string {
 	if named := lookup(environ, homeVariable()); named != "" || runtime.GOOS == "windows" {
 		return named
 	}
+	if home := homeOf(environ); home != "" {
+		return filepath.Join(home, ".config")
+	}
+	return ""
+}
+
+// homeOf returns the home directory of this user in an environment, or "".
+func homeOf(environ []string) string {
 	home := lookup(environ, "HOME")
 	if me, err := user.Current(); err == nil {
-		home = cmp.Or(home, me.HomeDir)
+		return cmp.Or(home, me.HomeDir)
 	}
-	if home == "" {
-		return ""
-	}
-	return filepath.Join(home, ".config")
+	return home
 }
 
 // lookup returns the value of a variable. The last one of a name counts, as in os/exec.

@@ -1,0 +1,176 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/service"
+	"github.com/ollamamax/ollamamax/internal/slotfolder"
+)
+
+func cacheOnCommand() *cobra.Command {
+	var user string
+	var dryRun bool
+	cmd := &cobra.Command{
+		Use:   "on",
+		Short: "Let your own Ollama or llama-server on this machine save long conversations",
+		Long: "Makes a private folder for saved prompts, and a setting that tells llama.cpp to use it. Your Ollama must be running.\n" +
+			"Engines that OllamaMax starts do not need this. `ollamamax cache off` undoes it.",
+		Args: noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return cacheOn(cmd.Context(), cmd.OutOrStdout(), user, dryRun)
+		},
+	}
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only list the changes")
+	cmd.Flags().StringVar(&user, "user", "", "the `NAME` of the engine's user, if several users run engines on this machine")
+	return cmd
+}
+
+func cacheOffCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "off",
+		Short: "Undo `ollamamax cache on`, and delete the prompts that your own Ollama or llama-server has saved",
+		Args:  noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			places := existingPlaces()
+			if len(places) == 0 {
+				fmt.Fprintln(cmd.OutOrStdout(), "Your own engines on this machine save no prompts. Nothing was changed.")
+			}
+			return turnOff(cmd.OutOrStdout(), places)
+		},
+	}
+}
+
+func cacheOn(ctx context.Context, out io.Writer, user string, dryRun bool) error {
+	node, err := nodeAccount()
+	if err != nil {
+		return err
+	}
+	engines, supervised, err := slotfolder.Engines(ctx)
+	if err != nil {
+		return err
+	}
+	if len(engines) == 0 && supervised {
+		fmt.Fprintln(out, "OllamaMax starts the engines that run here, and they save prompts without this command. Nothing was changed.")
+		return nil
+	}
+	if engines, err = enginesOf(user, engines); err != nil {
+		return err
+	}
+	choice, err := slotfolder.Choose(ctx, cachePlaces(), node, engines)
+	if err != nil {
+		return withRightsAdvice(err)
+	}
+	// llama.cpp prefers a person's own place to that of the machine.
+	replaced := slices.DeleteFunc(existingPlaces(), func(p slotfolder.Place) bool { return p.NeedsRoot || p == choice.Place })
+	printCachePlan(out, choice, node, replaced)
+	if dryRun {
+		fmt.Fprintln(out, "Nothing was changed (--dry-run).")
+		return nil
+	}
+	if err := choice.On(node, choice.Engine.User); err != nil {
+		return withRightsAdvice(err)
+	}
+	if err := turnOff(out, replaced); err != nil {
+		return err
+	}
+	from, undo := "the next load of a model", "`ollamamax cache off`"
+	if choice.Engine.Program != "ollama" {
+		from = "the next start of " + choice.Engine.Program
+	}
+	if choice.NeedsRoot {
+		undo = asAdministrator("ollamamax cache off")
+	}
+	fmt.Fprintf(out, "Done. It applies from %s. %s undoes it.\n", from, undo)
+	return nil
+}
+
+// nodeAccount returns the user of this machine's node: that of the service, or else the person who types.
+func nodeAccount() (slotfolder.Account, error) {
+	who, err := service.Installer()
+	if s := service.Here(who.Home); err == nil && s.Installed() {
+		who, err = s.RunsAs(who)
+	}
+	return slotfolder.Account{Name: who.Name, UID: who.UID}, err
+}
+
+// enginesOf returns the engines of a user, or all for "". It returns an error if there is none.
+func enginesOf(user string, engines []slotfolder.Engine) ([]slotfolder.Engine, error) {
+	if len(engines) == 0 {
+		return nil, errors.New("no Ollama and no llama-server was found on this machine: start yours, and type this command again. " +
+			"An Ollama in a container or on another machine cannot save prompts for this one")
+	}
+	example := engines[0].User.Name
+	engines = slices.DeleteFunc(engines, func(e slotfolder.Engine) bool { return user != "" && !strings.EqualFold(e.User.Name, user) })
+	if len(engines) == 0 {
+		return nil, fmt.Errorf("no engine runs as %q: one runs as %s", user, example)
+	}
+	return engines, nil
+}
+
+func printCachePlan(out io.Writer, c slotfolder.Choice, node slotfolder.Account, replaced []slotfolder.Place) {
+	users := node.Name
+	if c.Engine.User != node {
+		users = c.Engine.User.Name + " and " + node.Name
+	}
+	fmt.Fprintf(out, "Your %s runs as %s, and OllamaMax as %s. This command makes:\n\n", c.Engine.Program, c.Engine.User.Name, node.Name)
+	fmt.Fprintf(out, "  %s\n    a folder for saved prompts, which only %s can read\n", c.Folder, users)
+	fmt.Fprintf(out, "  %s\n    the setting that tells llama.cpp to save there; it ends if the folder is deleted\n\n", c.Setting)
+	for _, p := range replaced {
+		fmt.Fprintf(out, "They replace %s, whose prompts are deleted.\n", p.Folder)
+	}
+	for _, note := range c.Notes {
+		fmt.Fprintln(out, note)
+	}
+}
+
+// cachePlaces returns the places for the engines of the person who types, also with sudo.
+func cachePlaces() []slotfolder.Place {
+	home, _ := os.UserHomeDir() // without one, there is only the machine's place
+	if who, err := service.Installer(); err == nil && who.UID != os.Geteuid() {
+		home = who.Home
+	}
+	return slotfolder.Places(home, os.Environ())
+}
+
+func existingPlaces() []slotfolder.Place {
+	return slices.DeleteFunc(cachePlaces(), func(p slotfolder.Place) bool { return !p.Exists() })
+}
+
+// turnOff undoes `ollamamax cache on` for some places, and says what it did.
+func turnOff(out io.Writer, places []slotfolder.Place) error {
+	for _, p := range places {
+		if p.NeedsRoot && os.Geteuid() != 0 {
+			return withRightsAdvice(slotfolder.ErrNeedsRoot)
+		}
+		stay, err := p.Off()
+		if err != nil {
+			return withRightsAdvice(err)
+		}
+		fmt.Fprintf(out, "The saved prompts in %s are deleted, and llama.cpp no longer saves there.\n", p.Folder)
+		for _, path := range stay {
+			fmt.Fprintf(out, "%s stays, with what OllamaMax has not written.\n", path)
+		}
+	}
+	return nil
+}
+
+// withRightsAdvice says how to get the rights that an error misses.
+func withRightsAdvice(err error) error {
+	switch {
+	case !errors.Is(err, slotfolder.ErrNeedsRoot) && !errors.Is(err, fs.ErrPermission), os.Geteuid() == 0:
+		return err
+	case runtime.GOOS == "windows":
+		return fmt.Errorf("%w: repeat the command in an administrator's PowerShell", err)
+	}
+	return fmt.Errorf("%w: repeat the command with sudo", err)
+}

@@ -1,0 +1,138 @@
+package e2e
+
+import (
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+)
+
+// This file has the steps by which TestThePackageInstallsUpgradesAndGoesAsDebiansDo tries `ollamamax cache on` and `off`.
+
+const sharedPrompts = "/var/cache/ollamamax/prompts"
+
+// ownOllamaGuide is what the manual shows.
+var ownOllamaGuide = []step{
+	{machine: "mini", command: "sudo ollamamax cache on", shows: []string{
+		"Your ollama runs as ollama, and OllamaMax as ollamamax. This command makes:",
+		sharedPrompts,
+		"a folder for saved prompts, which only ollama and ollamamax can read",
+		"/etc/llama.cpp/config.ini",
+		"the setting that tells llama.cpp to save there; it ends if the folder is deleted",
+		"Done. It applies from the next load of a model. `sudo ollamamax cache off` undoes it.",
+	}},
+	{machine: "mini", command: "sudo ollamamax cache off"},
+}
+
+// installOllama runs a real Ollama as its installer does: as a service of the user ollama, whose group has alice too.
+func (c *computer) installOllama() {
+	c.t.Helper()
+	from, to := engineDir(c.t), filepath.Join(c.tree, "opt/ollama")
+	const script = `mkdir -p "$1/bin" && cp -L "$0/bin/ollama" "$1/bin" && cp -a "$0/lib" "$0/sentence.gguf" "$1" && chmod -R a+rX "$1"`
+	c.must(exec.Command("sh", "-c", script, from, to))
+	c.root("useradd -r -U -m -d /usr/share/ollama ollama && usermod -aG ollama alice")
+	c.root("systemd-run -u ollama --uid ollama -p UMask=077 -E OLLAMA_NO_CLOUD=1 /opt/ollama/bin/ollama serve")
+	eventually(c.t, time.Minute, "the Ollama answers", func() bool {
+		_, err := c.run("alice", "/opt/ollama/bin/ollama list")
+		return err == nil
+	})
+	c.alice("echo FROM /opt/ollama/sentence.gguf >Modelfile && /opt/ollama/bin/ollama create llama3.2")
+}
+
+// refuses expects a command to fail with some words.
+func (c *computer) refuses(user, command, words string) {
+	c.t.Helper()
+	if text, err := c.run(user, command); err == nil || !strings.Contains(text, words) {
+		c.t.Errorf("%s: %v, want an error with %q:\n%s", command, err, words, text)
+	}
+}
+
+// loadsAnew makes the Ollama start a new llama-server, which must answer.
+func (c *computer) loadsAnew(when string) {
+	c.t.Helper()
+	const generate = `curl -s 127.0.0.1:11434/api/generate -d '{"model":"llama3.2","stream":false,`
+	eventually(c.t, time.Minute, "the model is unloaded", func() bool {
+		_, err := c.run("alice", generate+`"keep_alive":0}' && ! pgrep -u ollama -f llama-server`)
+		return err == nil
+	})
+	if text := c.alice(generate + `"prompt":"Hello","options":{"num_predict":2}}'`); !strings.Contains(text, `"done":true`) {
+		c.t.Errorf("%s, Ollama cannot load its model: %s", when, text)
+	}
+}
+
+// asNode runs a command as the service's user, in the service's sandbox.
+func (c *computer) asNode(command string) string {
+	c.t.Helper()
+	return c.root("nsenter -m -t $(systemctl show -P MainPID ollamamax) setpriv --reuid=ollamamax --regid=ollamamax --init-groups " +
+		"sh -c '" + command + "'")
+}
+
+// askRunner finds the Ollama's llama-server as the node does, and has it save or restore its slot.
+func (c *computer) askRunner(action, file string) string {
+	c.t.Helper()
+	port := regexp.MustCompile(`--port (\d+)`).FindStringSubmatch(c.asNode("pgrep -a -u ollama"))
+	if port == nil {
+		c.t.Fatal("the service's user sees no llama-server")
+	}
+	return c.root(`curl -s '127.0.0.1:` + port[1] + `/slots/0?action=` + action + `' -d '{"filename":"` + file + `"}'`)
+}
+
+func (c *computer) hasNoCache(after string) {
+	c.t.Helper()
+	if text := c.root("find /etc /var/cache -name llama.cpp -o -path '/var/cache/ollamamax*'"); text != "" {
+		c.t.Errorf("after %s, this is left:\n%s", after, text)
+	}
+}
+
+func (c *computer) turnsTheCacheOnAndOff() {
+	c.t.Helper()
+	person := reader{t: c.t, strict: true, types: func(s step) (string, error) {
+		return c.run("root", "umask 077; "+strings.TrimPrefix(s.command, "sudo "))
+	}}
+	c.root("mkdir /etc/llama.cpp; echo threads = 1 >/etc/llama.cpp/config.ini")
+	c.refuses("root", "ollamamax cache on", "/usr/share/ollama/.config/llama.cpp/config.ini")
+	c.root("ollamamax cache off && grep -qx 'threads = 1' /etc/llama.cpp/config.ini && rm -r /etc/llama.cpp")
+	c.root("ollamamax cache on --dry-run")
+	c.hasNoCache("a dry run")
+
+	person.follow(ownOllamaGuide[:1])
+	c.loadsAnew("with the cache on")
+	if text := c.askRunner("save", "omx-new"); !strings.Contains(text, "n_saved") {
+		c.t.Fatalf("the slot is not saved: %s", text)
+	}
+	c.root("ollamamax cache on") // keeps the file
+	c.asNode("umask 077; cd " + sharedPrompts + " && mv omx-new omx-kept && cat omx-kept >omx-copy")
+	if text := c.askRunner("restore", "omx-copy"); !strings.Contains(text, "n_restored") {
+		c.t.Errorf("the engine cannot read the node's file: %s", text)
+	}
+	c.refuses("root", "setpriv --reuid=alice --regid=alice --init-groups cat "+sharedPrompts+"/omx-kept", "Permission denied")
+	c.asNode("! test -w /etc/llama.cpp/config.ini")          // root's programs read it too
+	c.alice("/opt/ollama/lib/ollama/llama-server --version") // the closed folder does not stop another user's llama.cpp
+
+	c.refuses("alice", "ollamamax cache off", "with sudo")
+	person.strict = false
+	person.follow(ownOllamaGuide[1:])
+	c.hasNoCache("`ollamamax cache off`")
+	c.loadsAnew("with the cache off")
+	if text := c.askRunner("save", "omx-new"); strings.Contains(text, "n_saved") {
+		c.t.Errorf("with the cache off, the slot is saved: %s", text)
+	}
+}
+
+// loadsWhateverIsDeleted takes the service and its files away without asking OllamaMax, and then uninstalls the rest.
+func (c *computer) loadsWhateverIsDeleted() {
+	c.t.Helper()
+	for _, deleted := range []string{sharedPrompts, "/var/cache/ollamamax/*.ini", "/var/cache/ollamamax"} {
+		c.root("ollamamax cache on && rm -r " + deleted)
+		c.loadsAnew("without " + deleted)
+	}
+	c.root("ollamamax cache on && systemctl stop ollamamax && userdel ollamamax && mv /usr/bin/ollamamax /tmp")
+	c.root("rm -r /var/lib/ollamamax && find " + sharedPrompts + " -mindepth 1 -delete")
+	c.loadsAnew("without OllamaMax, its user and its files")
+
+	c.root("mv /tmp/ollamamax /usr/bin && ollamamax install && ollamamax cache on")
+	c.asNode("echo a prompt >" + sharedPrompts + "/omx-kept")
+	c.root("ollamamax uninstall")
+	c.hasNoCache("`ollamamax uninstall`")
+}
