@@ -35,7 +35,7 @@ func Choose(ctx context.Context, places []Place, node Account, engines []Engine)
 		if len(readers) == 0 {
 			continue
 		}
-		if err := checkUsers(node, readers); err != nil {
+		if err := checkUsers(runtime.GOOS, node, readers); err != nil {
 			return Choice{}, err
 		}
 		if err := checkEngines(readers, places); err != nil {
@@ -79,14 +79,16 @@ func (e Engine) config() string {
 }
 
 // checkUsers returns an error unless the engines have one user, whose programs the node can see.
-func checkUsers(node Account, engines []Engine) error {
+func checkUsers(system string, node Account, engines []Engine) error {
 	e := engines[0]
 	if i := slices.IndexFunc(engines, func(other Engine) bool { return other.User != e.User }); i >= 0 {
 		return fmt.Errorf("engines run as %s and as %s: add --user with the one that OllamaMax uses",
 			e.User.Name, engines[i].User.Name)
 	}
-	if runtime.GOOS == "darwin" && e.User.UID != node.UID {
-		return fmt.Errorf("%s runs as %s, and macOS hides its programs from %s: run both as one user",
+	// The node needs the command line of a llama-server: it has the port, and says whether a saved cache fits.
+	if system != "linux" && !strings.EqualFold(e.User.Name, node.Name) {
+		return fmt.Errorf("%s runs as %s, and this system hides its command lines from %s, so OllamaMax cannot save its prompts: "+
+			"run `ollamamax serve` as %[2]s instead of the service, or let OllamaMax start the engine with --engine-command",
 			e.Program, e.User.Name, node.Name)
 	}
 	return nil

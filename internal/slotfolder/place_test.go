@@ -154,3 +154,20 @@ func TestWindowsGetsOnlyPathsThatAnyCodePageCanRead(t *testing.T) {
 		t.Error("only Windows must refuse a letter outside ASCII")
 	}
 }
+
+func TestOnlyLinuxLetsTheNodeUseAnotherUsersEngine(t *testing.T) {
+	engines := []Engine{{User: Account{Name: `PC\alice`}}}
+	for _, c := range []struct {
+		system, node string
+		works        bool
+	}{
+		{"linux", "ollamamax", true},
+		{"darwin", "bob", false},
+		{"windows", `NT SERVICE\ollamamax`, false},
+		{"windows", `pc\Alice`, true},
+	} {
+		if err := checkUsers(c.system, Account{Name: c.node}, engines); (err == nil) != c.works {
+			t.Errorf("%s on %s: %v", c.node, c.system, err)
+		}
+	}
+}

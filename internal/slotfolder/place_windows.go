@@ -30,11 +30,8 @@ const (
 	deleteFile        = "(A;;SD;;;%s)"
 )
 
-func (p Place) make(node, engine Account) error {
-	nodeID, _, _, err := windows.LookupSID("", node.Name)
-	if err != nil {
-		return fmt.Errorf("find the user %s: %w", node.Name, err)
-	}
+// make lets one user in. Outside Linux, Choose refuses a node and an engine of two users.
+func (p Place) make(_, engine Account) error {
 	engineID, _, _, err := windows.LookupSID("", engine.Name)
 	if err != nil {
 		return fmt.Errorf("find the user %s: %w", engine.Name, err)
@@ -47,8 +44,7 @@ func (p Place) make(node, engine Account) error {
 	if foreign && !p.hasSetting(p.config) || !trusted(p.Folder, engineID) {
 		return fmt.Errorf("%s is somebody else's: move it away", p.Folder)
 	}
-	rights := forAdministrators + seeFolder + fmt.Sprintf(modify, engineID) + fmt.Sprintf(modify, nodeID)
-	if err := setRights(p.Folder, rights); err != nil {
+	if err := setRights(p.Folder, forAdministrators+seeFolder+fmt.Sprintf(modify, engineID)); err != nil {
 		return err
 	}
 	if !p.hasSetting(p.config) {
