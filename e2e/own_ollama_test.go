@@ -98,24 +98,26 @@ func (c *computer) turnsTheCacheOnAndOff() {
 
 	person.follow(ownOllamaGuide[:1])
 	c.loadsAnew("with the cache on")
-	if text := c.askRunner("save", "omx-new"); !strings.Contains(text, "n_saved") {
+	// These files lack the node's prefix, so that the running node leaves them alone.
+	if text := c.askRunner("save", "saved"); !strings.Contains(text, "n_saved") {
 		c.t.Fatalf("the slot is not saved: %s", text)
 	}
 	c.root("ollamamax cache on") // keeps the file
-	c.asNode("umask 077; cd " + sharedPrompts + " && mv omx-new omx-kept && cat omx-kept >omx-copy")
-	if text := c.askRunner("restore", "omx-copy"); !strings.Contains(text, "n_restored") {
+	c.asNode("umask 077; cd " + sharedPrompts + " && mv saved renamed && cat renamed >copied")
+	if text := c.askRunner("restore", "copied"); !strings.Contains(text, "n_restored") {
 		c.t.Errorf("the engine cannot read the node's file: %s", text)
 	}
-	c.refuses("root", "setpriv --reuid=alice --regid=alice --init-groups cat "+sharedPrompts+"/omx-kept", "Permission denied")
+	c.refuses("root", "setpriv --reuid=alice --regid=alice --init-groups cat "+sharedPrompts+"/renamed", "Permission denied")
 	c.asNode("! test -w /etc/llama.cpp/config.ini")          // root's programs read it too
 	c.alice("/opt/ollama/lib/ollama/llama-server --version") // the closed folder does not stop another user's llama.cpp
 
+	c.asNode("cd " + sharedPrompts + " && mv renamed omx-1 && mv copied omx-2")
 	c.refuses("alice", "ollamamax cache off", "with sudo")
 	person.strict = false
 	person.follow(ownOllamaGuide[1:])
 	c.hasNoCache("`ollamamax cache off`")
 	c.loadsAnew("with the cache off")
-	if text := c.askRunner("save", "omx-new"); strings.Contains(text, "n_saved") {
+	if text := c.askRunner("save", "saved"); strings.Contains(text, "n_saved") {
 		c.t.Errorf("with the cache off, the slot is saved: %s", text)
 	}
 }
@@ -124,7 +126,7 @@ func (c *computer) turnsTheCacheOnAndOff() {
 func (c *computer) loadsWhateverIsDeleted() {
 	c.t.Helper()
 	for _, deleted := range []string{sharedPrompts, "/var/cache/ollamamax/*.ini", "/var/cache/ollamamax"} {
-		c.root("ollamamax cache on && rm -r " + deleted)
+		c.root("ollamamax cache on && (rm -r " + deleted + " || rm -r " + deleted + ")") // the node may just write there
 		c.loadsAnew("without " + deleted)
 	}
 	c.root("ollamamax cache on && systemctl stop ollamamax && userdel ollamamax && mv /usr/bin/ollamamax /tmp")
@@ -132,7 +134,7 @@ func (c *computer) loadsWhateverIsDeleted() {
 	c.loadsAnew("without OllamaMax, its user and its files")
 
 	c.root("mv /tmp/ollamamax /usr/bin && ollamamax install && ollamamax cache on")
-	c.asNode("echo a prompt >" + sharedPrompts + "/omx-kept")
+	c.asNode("echo a prompt >" + sharedPrompts + "/omx-1")
 	c.root("ollamamax uninstall")
 	c.hasNoCache("`ollamamax uninstall`")
 }

@@ -94,16 +94,29 @@ func (p Place) Off() (stay []string, err error) {
 	if kept {
 		stay = append(stay, p.Setting)
 	}
+	for range 2 { // a running node may finish one more file
+		if err := p.removeFolder(); err != nil {
+			return stay, fmt.Errorf("delete the saved prompts: %w", err)
+		}
+	}
+	if _, err := os.Lstat(p.Folder); err == nil {
+		stay = append(stay, p.Folder)
+	}
+	return stay, nil
+}
+
+// removeFolder deletes the node's files, and those folders of the place that are then empty.
+func (p Place) removeFolder() error {
 	entries, err := os.ReadDir(p.Folder)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return stay, fmt.Errorf("delete the saved prompts: %w", err)
+		return err
 	}
 	for _, e := range entries {
 		if !savedByNode(e) {
 			continue
 		}
 		if err := os.RemoveAll(filepath.Join(p.Folder, e.Name())); err != nil {
-			return stay, fmt.Errorf("delete the saved prompts: %w", err)
+			return err
 		}
 	}
 	for _, folder := range []string{p.Folder, filepath.Dir(p.config), filepath.Dir(p.Setting)} {
@@ -111,10 +124,7 @@ func (p Place) Off() (stay []string, err error) {
 			_ = os.Remove(folder) // fails if it has other files
 		}
 	}
-	if _, err := os.Lstat(p.Folder); err == nil {
-		stay = append(stay, p.Folder)
-	}
-	return stay, nil
+	return nil
 }
 
 // removeSetting reports whether a person has added lines. These stay at the path where llama.cpp looks.
