@@ -17,25 +17,28 @@ const ours = "github.com/ollamamax/ollamamax/"
 // mayImport is who may import which of our packages. Components know the nouns only; what they
 // need of each other, node introduces.
 var mayImport = map[string][]string{
-	"internal/cluster":    {},
-	"internal/atomicfile": {}, // files only
-	"internal/slotfolder": {"internal/atomicfile"},
-	"internal/input":      {}, // text only
-	"internal/bounded":    {},
-	"internal/plaintext":  {},
-	"internal/periodic":   {},
-	"internal/hostaddr":   {},
-	"internal/settings":   {"internal/api", "internal/config"},
-	"internal/api":        {"internal/cluster"},
-	"internal/access":     {"internal/cluster", "internal/input", "internal/api", "internal/atomicfile"},
-	"internal/split":      {"internal/cluster", "internal/engine", "internal/rawjson"}, // a split model has an engine of its own
-	"internal/engine":     {"internal/cluster", "internal/atomicfile", "internal/process", "internal/roundtrip", "internal/socket"},
-	"internal/reserve":    {"internal/cluster", "internal/atomicfile", "internal/dialect", "internal/rawjson"},
-	"internal/localname":  {}, // mDNS only
-	"internal/ledger":     {"internal/cluster", "internal/peercall", "internal/api", "internal/atomicfile"},
-	"internal/gateway":    {"internal/cluster", "internal/api", "internal/rawjson", "internal/gateway/resume"},
-	"internal/control":    {"internal/cluster", "internal/api", "internal/control/backup"},
-	"internal/schedule":   {"internal/cluster"},
+	"internal/cluster":           {},
+	"internal/atomicfile":        {}, // files only
+	"internal/slotfolder":        {"internal/atomicfile"},
+	"internal/input":             {}, // text only
+	"internal/bounded":           {},
+	"internal/plaintext":         {},
+	"internal/periodic":          {},
+	"internal/hostaddr":          {},
+	"internal/settings":          {"internal/api", "internal/config"},
+	"internal/api":               {"internal/cluster"},
+	"internal/access":            {"internal/cluster", "internal/input", "internal/api", "internal/atomicfile"},
+	"internal/split":             {"internal/cluster", "internal/engine", "internal/rawjson"}, // a split model has an engine of its own
+	"internal/runner":            {},
+	"internal/promptcache/delta": {},
+	"internal/promptcache":       {"internal/cluster", "internal/atomicfile", "internal/peercall", "internal/promptcache/delta", "internal/runner", "internal/slotfolder"},
+	"internal/engine":            {"internal/cluster", "internal/runner", "internal/slotfolder", "internal/atomicfile", "internal/process", "internal/roundtrip", "internal/socket"},
+	"internal/reserve":           {"internal/cluster", "internal/atomicfile", "internal/dialect", "internal/rawjson"},
+	"internal/localname":         {}, // mDNS only
+	"internal/ledger":            {"internal/cluster", "internal/peercall", "internal/api", "internal/atomicfile"},
+	"internal/gateway":           {"internal/cluster", "internal/api", "internal/rawjson", "internal/gateway/resume"},
+	"internal/control":           {"internal/cluster", "internal/api", "internal/control/backup"},
+	"internal/schedule":          {"internal/cluster"},
 	// The wire forms of answers, and how the rest of one is asked for: values only.
 	"internal/rawjson":        {},
 	"internal/dialect":        {"internal/rawjson"},
@@ -72,7 +75,7 @@ var mayImport = map[string][]string{
 	"internal/lend":                {"internal/cluster", "internal/api", "internal/atomicfile", "internal/machine", "internal/peercall", "internal/process", "internal/socket"},
 	"internal/wake":                {"internal/cluster"},
 	"internal/view":                {"internal/cluster", "internal/atomicfile"},
-	"internal/config":              {"internal/cluster", "internal/input", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/schedule", "internal/schedule/availability", "internal/telemetry", "internal/wake"},
+	"internal/config":              {"internal/cluster", "internal/input", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/promptcache", "internal/schedule", "internal/schedule/availability", "internal/telemetry", "internal/wake"},
 	"internal/node":                {"*"},
 	"internal/page":                {}, // files only
 	"internal/service":             {"internal/cluster"},

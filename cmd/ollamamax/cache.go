@@ -1,8 +1,39 @@
 package main
 
-import "github.com/spf13/cobra"
+import (
+	"cmp"
+	"fmt"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
 
 func cacheCommand() *cobra.Command {
-	return groupCommand("cache", "Keep long conversations on the disk, so that no engine reads them twice",
-		cacheOnCommand(), cacheOffCommand())
+	cmd := listCommand("cache", "Show which machines keep long conversations on their disks", "/api/v1/nodes", printCaches)
+	cmd.AddCommand(cacheOnCommand(), cacheOffCommand())
+	return cmd
+}
+
+func printCaches(w *tabwriter.Writer, l api.Nodes) {
+	fmt.Fprintln(w, "MACHINE\tSAVED\tSIZE\tSTATE")
+	advice := ""
+	for _, n := range l.Nodes {
+		switch c := n.PromptCache; {
+		case c != nil:
+			state := "on"
+			if c.Standby {
+				state = "on, with standby copies"
+			}
+			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", n.Name, c.Files, cluster.FormatSize(c.Bytes), cmp.Or(c.Trouble, state))
+		case n.Engine != nil:
+			fmt.Fprintf(w, "%s\t-\t-\toff\n", n.Name)
+			if !n.Engine.Ours && n.Engine.Can().Stores {
+				advice = "\nTo turn it on for your own Ollama, type `ollamamax cache on` on its machine.\n"
+			}
+		}
+	}
+	fmt.Fprint(w, advice)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -95,7 +96,7 @@ func printConversations(w *tabwriter.Writer, conversations []cluster.Conversatio
 		fmt.Fprintln(w, "\nCONVERSATION ON\tTURNS\tTOKENS\tWHY")
 	}
 	for _, c := range conversations {
-		fmt.Fprintf(w, "%s\t%d\t%d\t%s\n", engineText(c.Node, c.Engine), c.Turns, c.Tokens, c.Why)
+		fmt.Fprintf(w, "%s\t%d\t%d\t%s\n", engineText(c.Node, c.Engine), c.Turns, c.Tokens, strings.TrimSuffix(c.Why+"; "+c.Restored, "; "))
 	}
 }
 

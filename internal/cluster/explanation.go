@@ -74,6 +74,8 @@ type Conversation struct {
 	Turns  int    `json:"turns"`
 	Tokens int    `json:"tokens"` // of its last prompt
 	Why    string `json:"why"`    // its last prompt went there
+	// Restored says what the engine last got from a file instead of reading it, and how much time that saved.
+	Restored string `json:"restored,omitempty"`
 }
 
 // ReserveVerdict says whether a reserve would get the request now, and why.
@@ -128,6 +130,8 @@ type Candidate struct {
 	Write   string `json:"write"`   // writing the answer
 	Network string `json:"network"` // the way there and back; 0 on the local network
 
+	// Restores says from where the engine would get the prompt's beginning instead of reading it. Prefill includes the time for that.
+	Restores string `json:"restores,omitempty"`
 	// Later is what a conversation costs there beyond the score: its next turns, and the delay for the other conversations.
 	Later string `json:"later,omitempty"`
 

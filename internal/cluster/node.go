@@ -172,6 +172,8 @@ type Node struct {
 	HandsOff bool     `json:"hands_off,omitempty"`
 	// Lends is the memory that the node lends for models that run on several machines; nil if it lends none.
 	Lends *Lends `json:"lends,omitempty"`
+	// PromptCache is nil unless the node saves the caches of long prompts.
+	PromptCache *PromptCache `json:"prompt_cache,omitempty"`
 	Machine
 }
 

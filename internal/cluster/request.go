@@ -46,6 +46,8 @@ type Request struct {
 	// Prefix holds digests of ever longer beginnings of the prompt, the longest last. Two prompts with an equal digest
 	// begin with the same bytes.
 	Prefix []Prefix
+	// Saved has the ways in which engines can get the prompt's beginning from a file.
+	Saved []Saved
 	// Conversation is the id of the request's conversation; 0 means none. The scheduler sets it.
 	Conversation uint32
 
@@ -187,6 +189,8 @@ type Outcome struct {
 	PromptTokens, OutputTokens int
 	CachedTokens               int // part of PromptTokens that came from the engine's cache
 	Load, Prefill, Eval, Total time.Duration
+	// Restored is set if the engine has got a part of the prompt from a file. Its times then say nothing about loading and reading.
+	Restored *Restored
 	// MayBeCut says that PromptTokens may count only a part of the prompt.
 	MayBeCut bool
 }

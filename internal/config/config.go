@@ -20,6 +20,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/ledger"
 	"github.com/ollamamax/ollamamax/internal/mesh"
 	"github.com/ollamamax/ollamamax/internal/models"
+	"github.com/ollamamax/ollamamax/internal/promptcache"
 	"github.com/ollamamax/ollamamax/internal/schedule"
 	"github.com/ollamamax/ollamamax/internal/schedule/availability"
 	"github.com/ollamamax/ollamamax/internal/telemetry"
@@ -36,14 +37,15 @@ type Config struct {
 	// Engines are more engines of this node, on this machine or on another box: [{name: vllm, url: "http://127.0.0.1:8000"}].
 	// An entry may also have api_key, kind and slots, or command, models_dir and env, as in engine. The kind is found out if it is missing.
 	// The cluster sends them requests, and never changes their models. `ollamamax engine add` adds one without this file.
-	Engines   []engine.Other   `yaml:"engines"`
-	Gateway   Gateway          `yaml:"gateway"`
-	Schedule  Schedule         `yaml:"schedule"`
-	Sleep     wake.Config      `yaml:"sleep"`
-	Models    models.Config    `yaml:"models"`
-	Access    Access           `yaml:"access"`
-	Fault     Fault            `yaml:"fault"`
-	Telemetry telemetry.Config `yaml:"telemetry"`
+	Engines     []engine.Other     `yaml:"engines"`
+	Gateway     Gateway            `yaml:"gateway"`
+	Schedule    Schedule           `yaml:"schedule"`
+	PromptCache promptcache.Config `yaml:"prompt_cache"`
+	Sleep       wake.Config        `yaml:"sleep"`
+	Models      models.Config      `yaml:"models"`
+	Access      Access             `yaml:"access"`
+	Fault       Fault              `yaml:"fault"`
+	Telemetry   telemetry.Config   `yaml:"telemetry"`
 
 	// Sources says where each setting comes from.
 	Sources Sources `yaml:"-"`
@@ -149,17 +151,18 @@ type Fault struct {
 // Default returns the defaults. They contain the machine's host name and the user's home directory.
 func Default() Config {
 	c := Config{
-		Sources:   Sources{},
-		API:       API{Listen: "127.0.0.1:11435", MaxConnections: 16384},
-		P2P:       P2P{Config: mesh.DefaultConfig(), Discovery: mesh.Discovery{Rendezvous: true}},
-		Cluster:   Cluster{Voters: 5},
-		Gateway:   Gateway{Config: gateway.Default(), Queue: schedule.DefaultQueue()},
-		Schedule:  Schedule{Config: schedule.Default()},
-		Sleep:     wake.Default(),
-		Models:    models.Default(),
-		Access:    Access{Mode: AccessAuto},
-		Fault:     Fault{Healing: HealingAct},
-		Telemetry: telemetry.Default(),
+		Sources:     Sources{},
+		API:         API{Listen: "127.0.0.1:11435", MaxConnections: 16384},
+		P2P:         P2P{Config: mesh.DefaultConfig(), Discovery: mesh.Discovery{Rendezvous: true}},
+		Cluster:     Cluster{Voters: 5},
+		Gateway:     Gateway{Config: gateway.Default(), Queue: schedule.DefaultQueue()},
+		Schedule:    Schedule{Config: schedule.Default()},
+		PromptCache: promptcache.Default(),
+		Sleep:       wake.Default(),
+		Models:      models.Default(),
+		Access:      Access{Mode: AccessAuto},
+		Fault:       Fault{Healing: HealingAct},
+		Telemetry:   telemetry.Default(),
 	}
 	if name, err := os.Hostname(); err == nil {
 		c.Node.Name = cluster.CleanName(name)

@@ -298,6 +298,28 @@ schedule:
     # much. 0 ignores the GPU.
     not_above_gpu_percent: 0
 
+prompt_cache:
+
+  # enabled saves the cache of a long conversation, and restores it instead of reading the prompt again. It works by itself for engines
+  # that the node starts. For your own Ollama, type `ollamamax cache on`. With false, the node deletes its files. Default true.
+  enabled: true
+
+  # folder is for your own llama-server, if you start it with --slot-save-path: give the same folder. Other users must not be able to
+  # enter it. Default none.
+  folder: ""
+
+  # size bounds all files together. They also take at most a quarter of the disk's free space. Default 20GB. Takes effect at once.
+  size: 20GB
+
+  # age is the time after which a file is deleted. Default 72h. Takes effect at once.
+  age: 72h0m0s
+
+  # daily_writes bounds the bytes that are written in a day, to spare the disk. Default 100GB. Takes effect at once.
+  daily_writes: 100GB
+
+  # standby copies each file to a second machine with the model. If this machine dies, only the last turn is read again. Default false. Takes effect at once.
+  standby: false
+
 # Takes effect at once.
 sleep:
 

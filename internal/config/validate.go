@@ -68,6 +68,7 @@ func (c Config) mistakes() []error {
 	c.validateRanges(&f)
 	f.join(c.API.TLS.Validate(), c.P2P.Config.Validate(), c.P2P.Discovery.Validate(), c.Engine.Validate(), c.Gateway.Validate(),
 		c.Gateway.Queue.Validate(), c.Schedule.Validate(), c.Access.Limits.Validate(), c.Schedule.Availability.Validate(), c.Sleep.Validate(),
+		c.PromptCache.Validate(),
 		c.Telemetry.Validate())
 	f.join(engine.ValidateOthers(c.Engine, c.Engines))
 	if strings.Contains(c.Models.Mirror, "@") || c.Models.Mirror != "" && !isURL(c.Models.Mirror) { // the error of Models would repeat a password

@@ -26,6 +26,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/plaintext"
+	"github.com/ollamamax/ollamamax/internal/runner"
 	"github.com/ollamamax/ollamamax/internal/socket"
 )
 
@@ -52,6 +53,8 @@ type Deps struct {
 	DataDir string
 	// Environ is the base of a supervised engine's environment, in the form of os.Environ.
 	Environ []string
+	// SavesIn is the node's data directory if a supervised engine may save the caches of prompts there; else "".
+	SavesIn string
 	// Changed is called after every change of Status. It must not block.
 	Changed func()
 	// Held are the engine's models at the last stop of this node. They count until the engine answers. Otherwise
@@ -96,6 +99,7 @@ type Engine struct {
 	recognized  bool          // the kind was found out since the last failure; guarded by probing
 
 	contexts *contexts
+	digests  runner.Digests // of a llama-server's files
 
 	created      time.Time
 	answeredAt   atomic.Int64 // last time when the engine sent anything, in nanoseconds since created
@@ -108,15 +112,16 @@ type Engine struct {
 	writers      writers
 
 	// For a supervised engine.
-	pid        atomic.Int64           // 0: it does not run
-	runners    runners                // guarded by probing
-	hangs      atomic.Bool            // see Hangs
-	whyEnded   atomic.Pointer[string] // why it ended by itself; nil if it did not
-	crashes    atomic.Int64           // how often it ended by itself
-	restart    chan struct{}          // a value restarts it
-	reloading  chan struct{}          // a lock like probing
-	starts     atomic.Int64           // number of starts, including failed ones
-	multiModel atomic.Bool            // it is a llama-server with several models
+	pid        atomic.Int64               // 0: it does not run
+	runners    runners                    // guarded by probing
+	hangs      atomic.Bool                // see Hangs
+	whyEnded   atomic.Pointer[string]     // why it ended by itself; nil if it did not
+	crashes    atomic.Int64               // how often it ended by itself
+	restart    chan struct{}              // a value restarts it
+	reloading  chan struct{}              // a lock like probing
+	starts     atomic.Int64               // number of starts, including failed ones
+	slotFolder atomic.Pointer[slotFolder] // nil before the first start
+	multiModel atomic.Bool                // it is a llama-server with several models
 }
 
 // ErrDown is the error for a request while the engine is not running.

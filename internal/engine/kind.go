@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/runner"
 )
 
 // kind is what this package knows of one inference server. To add one, write a file with its kind, and add that to kinds.
@@ -43,6 +44,8 @@ type kind struct {
 
 	// start returns the arguments and the environment variables for an address and a model folder. If it is nil, a node cannot start the server.
 	start func(e *Engine, addr, models string) (args, env []string, err error)
+	// runnerOf describes the llama-server that runs a model. It is nil if the kind cannot save the cache of a prompt. See Set.Runner.
+	runnerOf func(e *Engine, ctx context.Context, m cluster.Model, load bool) (runner.Wanted, error)
 	// servesFiles says that a server which the node has started serves the files in its model folder.
 	servesFiles bool
 }

@@ -29,7 +29,7 @@ var llamaServerKind = &kind{
 	can: cluster.Abilities{TellsContext: true, StreamsTools: true, IgnoresSuffix: true, Charset: true, CheapSeed: true,
 		Continues: cluster.ByPrefill},
 	recognize: (*Engine).isLlamaServer, probe: (*Engine).probeLlamaServer, often: true, describe: (*Engine).describeLlamaServer,
-	start: (*Engine).startLlamaServer, servesFiles: true,
+	start: (*Engine).startLlamaServer, servesFiles: true, runnerOf: (*Engine).runnerOfLlamaServer,
 }
 
 // errLoading: a llama-server accepts no requests until it has loaded its model.

@@ -24,7 +24,7 @@ var ollamaKind = &kind{
 	can: cluster.Abilities{
 		AnyRoute: true, Stores: true, Cloud: true, TellsSizes: true, Cuts: true, CheapSeed: true, Queues: true, Continues: cluster.ByRendering,
 	},
-	recognize: (*Engine).isOllama, probe: (*Engine).probeOllama, often: true,
+	recognize: (*Engine).isOllama, probe: (*Engine).probeOllama, often: true, runnerOf: (*Engine).runnerOfOllama,
 	start: func(_ *Engine, addr, models string) (args, env []string, err error) {
 		return []string{"serve"}, []string{"OLLAMA_HOST=" + addr, "OLLAMA_MODELS=" + models}, nil
 	},

@@ -120,6 +120,7 @@ func (e *Engine) command(addr string) (*exec.Cmd, error) {
 	for k, v := range e.cfg.Env {
 		cmd.Env = append(cmd.Env, k+"="+v)
 	}
+	cmd.Env = e.withSlotFolder(cmd.Env)
 	return cmd, nil
 }
 

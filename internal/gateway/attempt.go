@@ -148,11 +148,12 @@ func (g *Gateway) sendLeased(ctx context.Context, x *exchange, req *request, a *
 		}
 		out.Header[slotHeader] = []string{asks}
 	}
-	return g.send(a.target, out)
+	return g.sendTurn(x, req, a.target, out, &a.outcome)
 }
 
 // begin sends the request and reads the first piece of the answer.
 func (g *Gateway) begin(ctx context.Context, x *exchange, req *request, a *answer) (err error) {
+	g.makeWay(ctx, req, a.target)
 	a.resp, err = g.sendWhole(ctx, x, req, a)
 	a.watch.waitEnds()
 	if err != nil {

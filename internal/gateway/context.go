@@ -84,7 +84,7 @@ func (g *Gateway) sendWhole(ctx context.Context, x *exchange, req *request, a *a
 	if a.cut && !lease.Exceeded(a.context, req.tried) {
 		return nil, lessContextError{exceeds: a.context}
 	}
-	return g.send(a.target, g.outgoing(ctx, x, req)) // the node has admitted the request already
+	return g.sendTurn(x, req, a.target, g.outgoing(ctx, x, req), &a.outcome) // the node has admitted the request already
 }
 
 // expectCut notes whether the engine will cut the prompt. The client may get its headers while the engine still reads.
@@ -134,20 +134,8 @@ var errNotShown = errors.New("the engine has not shown its context")
 // findContext has an Ollama load the model as the request would, and returns the context that it then lists; 0 if it lists none.
 // It also returns whether the engine keeps the model loaded.
 func (g *Gateway) findContext(ctx context.Context, x *exchange, req *request, a *answer) (int, bool, error) {
-	path, fields := dialect.GenerateRoute, []rawjson.Field(nil)
-	if req.embeds() {
-		path = "/api/embed"
-	}
-	if dialect.DialectOf(req.Path) == dialect.OllamaDialect {
-		body, _, _ := rawjson.First(req.text)                         // it was read before
-		for _, name := range []string{"options", "shift", "runner"} { // an Ollama loads the model again if these differ
-			if value := body.Get(name); value != nil {
-				fields = append(fields, rawjson.Field{Name: name, Value: rawjson.Pieces{value}})
-			}
-		}
-	}
 	began := time.Now()
-	status, _, err := g.askEngine(ctx, x, a.target, req.about(path, fields...), maxRefusal)
+	status, _, err := g.askEngine(ctx, x, a.target, req.loading(), maxRefusal)
 	if a.loading = time.Since(began); err != nil {
 		return 0, false, fmt.Errorf("load the model: %w", err)
 	}
@@ -168,6 +156,27 @@ func (g *Gateway) findContext(ctx context.Context, x *exchange, req *request, a 
 		}
 	}
 	return 0, false, nil
+}
+
+// loading returns a request that has an Ollama load the model as this one would.
+func (req *request) loading() *request {
+	path, fields := dialect.GenerateRoute, []rawjson.Field(nil)
+	if req.embeds() {
+		path = "/api/embed"
+	}
+	if dialect.DialectOf(req.Path) == dialect.OllamaDialect {
+		text := req.text
+		if text == nil { // the gateway has written the body
+			text = req.body.Bytes()
+		}
+		body, _, _ := rawjson.First(text)                             // it was read before
+		for _, name := range []string{"options", "shift", "runner"} { // an Ollama loads the model again if these differ
+			if value := body.Get(name); value != nil {
+				fields = append(fields, rawjson.Field{Name: name, Value: rawjson.Pieces{value}})
+			}
+		}
+	}
+	return req.about(path, fields...)
 }
 
 // about returns a request of the gateway's own about the same model.

@@ -251,7 +251,7 @@ func (s *stream) derived(path string, body rawjson.Pieces) *request {
 // render asks an engine for the prompt that it would make of a request.
 func (s *stream) render(ctx context.Context, lease *cluster.Lease, path string, body rawjson.Pieces) (resume.Rendering, error) {
 	most := int64(len(s.req.text))*5/4 + renderingMargin
-	text, err := s.callEngine(ctx, lease, path, body, most, most)
+	text, err := s.callEngine(ctx, lease, s.derived(path, body).withoutTurn(), most, most)
 	if err != nil {
 		return resume.Rendering{}, err
 	}
@@ -264,14 +264,14 @@ const renderingMargin = 1 << 20
 
 // callEngine sends a request of the gateway's own and returns the response's body. It takes no slot, but may wait until the
 // model is loaded. The response may have most bytes; expected is as in readAll.
-func (s *stream) callEngine(ctx context.Context, lease *cluster.Lease, path string, body rawjson.Pieces, most, expected int64) ([]byte, error) {
-	within := loadTimeout
+func (s *stream) callEngine(ctx context.Context, lease *cluster.Lease, req *request, most, expected int64) ([]byte, error) {
+	path, within := req.Path, loadTimeout
 	if _, loaded := lease.LoadedModel(s.req.Key()); loaded {
 		within = s.g.cfg().Resume.Wait
 	}
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	resp, err := s.g.send(lease.Target, s.g.outgoing(ctx, s.x, s.derived(path, body)))
+	resp, err := s.g.sendTurn(s.x, req, lease.Target, s.g.outgoing(ctx, s.x, req), new(cluster.Outcome))
 	if err != nil {
 		return nil, err
 	}
@@ -312,7 +312,7 @@ func (s *stream) facts(ctx context.Context, lease *cluster.Lease) (resume.Facts,
 		if err != nil {
 			return resume.Facts{}, err
 		}
-		text, err := s.callEngine(ctx, lease, "/api/show", rawjson.Pieces{body}, maxShown, -1)
+		text, err := s.callEngine(ctx, lease, s.derived("/api/show", rawjson.Pieces{body}).withoutTurn(), maxShown, -1)
 		if err != nil {
 			return resume.Facts{}, err
 		}

@@ -39,6 +39,7 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 	if err := g.tryTranslations(req); err != nil {
 		return err
 	}
+	g.findSaved(x, req)
 	g.budget.earn()
 	if err := g.serveInPieces(x, req); !errors.Is(err, errWhole) {
 		return err

@@ -34,6 +34,7 @@ func (g *Gateway) explain(x *exchange) {
 			req = req.forModel(chain[0])
 		}
 		_ = g.tryTranslations(req) // if no holder is left, the explanation shows that
+		g.findSaved(x, req)
 		body, err := json.Marshal(g.deps.Explain(&req.Request).For(cluster.CallerOf(x.r.Context())))
 		if err != nil {
 			g.fail(x, err)

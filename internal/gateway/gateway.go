@@ -17,6 +17,7 @@
 //   - attempt.go, judge.go: one node is asked, and its response judged.
 //   - translate.go: an engine that lacks the client's route gets the request in another form.
 //   - context.go, cut.go: a long prompt stays whole, or the client hears that it was cut.
+//   - saved.go: the engine's node may restore the beginning of a long prompt from a file.
 //   - batch.go: a large batch of embeddings goes to all engines with its model, in pieces.
 //   - watch.go, hedge.go: a second node is asked while the first is silent.
 //   - deliver.go, stream.go: the response goes to the client. alive.go gives a silent stream signs of life.
@@ -136,6 +137,8 @@ type Deps struct {
 	Refresh func(context.Context, cluster.Target)
 	// Models manages the cluster's models. If it is nil, each engine manages its own.
 	Models Models
+	// Prompts saves and restores the caches of long prompts. It may be nil.
+	Prompts Prompts
 	// Ledger counts prompts. It may be nil.
 	Ledger Ledger
 	// Tracer records the spans of prompts: see trace.go. It is nil if traces are off.

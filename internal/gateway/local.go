@@ -56,6 +56,7 @@ func (g *Gateway) local(x *exchange) {
 		}
 	}
 	req.local, req.Piece = true, x.r.Header.Get(pieceHeader) != ""
+	req.turn = readTurn(x.r.Header.Get(turnHeader))
 	if why := whyProtected(own, req); why != "" {
 		refusePeer(x, why)
 		return

@@ -30,7 +30,7 @@ func (s *stream) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt,
 	read := func(body rawjson.Pieces, err error) (c resume.Counted) {
 		var reply []byte
 		if err == nil {
-			reply, err = s.callEngine(ctx, lease, dialect.GenerateRoute, body, maxCountReply, -1)
+			reply, err = s.callEngine(ctx, lease, s.derived(dialect.GenerateRoute, body), maxCountReply, -1)
 		}
 		if err == nil {
 			c, err = resume.ReadCount(reply)

@@ -54,6 +54,7 @@ type request struct {
 	made       string // the model that the engine is to create
 	local      bool   // from another node's gateway, which follows the answer itself
 
+	turn  *cluster.Turn      // nil unless the cache of the prompt may be saved
 	view  *cluster.View      // in which the name was looked up; nil if it was not
 	only  *cluster.Target    // the only engine that may serve the request; nil: the scheduler chooses
 	tried []cluster.EngineID // the engines that had the request

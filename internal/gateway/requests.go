@@ -100,22 +100,23 @@ func (r *requests) each(f func(*exchange)) {
 
 // progress is the part of an exchange that others read while it runs.
 type progress struct {
-	model   atomic.Pointer[string]
-	target  atomic.Pointer[cluster.Target]
-	why     atomic.Pointer[cluster.Choice] // why the scheduler chose that node
-	waiting atomic.Bool
-	pieces  atomic.Int64
-	said    atomic.Int64 // when the last token came, in Unix nanoseconds; 0 before the first
-	resumes atomic.Int32
-	cut     atomic.Int64                            // the context for which the engine has cut the prompt; 0 if it has not
-	cutting atomic.Int64                            // the same for the present attempt, known before its answer
-	resumed atomic.Int64                            // pieces that the client had at the last resume
-	waited  atomic.Int64                            // for a slot, in nanoseconds
-	first   atomic.Int64                            // nanoseconds from the request's arrival to the first token; 0 before it
-	reading atomic.Pointer[http.ResponseController] // of the client's connection, while its body is read
-	broke   atomic.Pointer[string]                  // how the stream broke before the last resume
-	left    atomic.Int32                            // how often the prompt was sent to a reserve
-	reserve atomic.Pointer[string]                  // the name of the last one
+	model    atomic.Pointer[string]
+	target   atomic.Pointer[cluster.Target]
+	why      atomic.Pointer[cluster.Choice] // why the scheduler chose that node
+	waiting  atomic.Bool
+	pieces   atomic.Int64
+	said     atomic.Int64 // when the last token came, in Unix nanoseconds; 0 before the first
+	resumes  atomic.Int32
+	cut      atomic.Int64                            // the context for which the engine has cut the prompt; 0 if it has not
+	cutting  atomic.Int64                            // the same for the present attempt, known before its answer
+	resumed  atomic.Int64                            // pieces that the client had at the last resume
+	waited   atomic.Int64                            // for a slot, in nanoseconds
+	first    atomic.Int64                            // nanoseconds from the request's arrival to the first token; 0 before it
+	reading  atomic.Pointer[http.ResponseController] // of the client's connection, while its body is read
+	broke    atomic.Pointer[string]                  // how the stream broke before the last resume
+	restored atomic.Pointer[cluster.Restored]        // the last time that an engine got the prompt from a file
+	left     atomic.Int32                            // how often the prompt was sent to a reserve
+	reserve  atomic.Pointer[string]                  // the name of the last one
 }
 
 // at notes the engine that has the request now.
@@ -146,6 +147,10 @@ func (x *exchange) listed() api.Request {
 	if broke := p.broke.Load(); broke != nil {
 		r.Broke = *broke
 		r.Why = "went on when another machine's answer broke (" + r.Broke + ")"
+	}
+	if got := p.restored.Load(); got != nil {
+		r.Restored = &api.RestoredPrompt{Tokens: got.Tokens, From: got.From, Took: api.Duration(got.Took), Saved: api.Duration(got.Saved)}
+		r.Why = strings.TrimPrefix(r.Why+"; "+got.Text(), "; ")
 	}
 	if r.Cut = int(p.cut.Load()); r.Cut > 0 {
 		r.Why = strings.TrimSuffix(fmt.Sprintf("prompt cut for a context of %d tokens; %s", r.Cut, r.Why), "; ")

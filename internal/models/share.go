@@ -181,3 +181,8 @@ func (m *Models) isComing(wish cluster.Wish, placed cluster.Placed) bool {
 			slices.ContainsFunc(n.Fetches, func(f cluster.Fetch) bool { return cluster.CanonicalModel(f.Name) == key })
 	})
 }
+
+// Throttle waits until models.bandwidth lets this node send so many more bytes.
+func (m *Models) Throttle(ctx context.Context, bytes int) error {
+	return m.exchange.Throttle(ctx, bytes)
+}

@@ -46,6 +46,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models"
 	"github.com/ollamamax/ollamamax/internal/peercall"
 	"github.com/ollamamax/ollamamax/internal/plan"
+	"github.com/ollamamax/ollamamax/internal/promptcache"
 	"github.com/ollamamax/ollamamax/internal/reserve"
 	"github.com/ollamamax/ollamamax/internal/schedule"
 	"github.com/ollamamax/ollamamax/internal/settings"
@@ -81,6 +82,7 @@ type Node struct {
 	splitPlanner *planner.Planner
 	models       *models.Models
 	plan         *plan.Planner
+	prompts      *promptcache.Keeper
 	scheduler    *schedule.Scheduler
 	machine      *machine.Meter
 	view         *view.Builder
@@ -165,7 +167,7 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 		return nil, err
 	}
 	n.engines, err = engine.OpenSet(cfg.Engine, cfg.Engines, engine.Deps{
-		Log: n.log, DataDir: cfg.Node.DataDir, Environ: os.Environ(), Changed: n.engineChanged, Hidden: passing,
+		Log: n.log, DataDir: cfg.Node.DataDir, Environ: os.Environ(), Changed: n.engineChanged, Hidden: passing, SavesIn: n.savesIn(),
 		Answered:     func(a engine.Answer) { n.signals.Answered(signals.Answer(a)) },
 		OtherCluster: func(h http.Header) error { return reserve.CheckOther(n.View(), h) },
 	})
@@ -189,6 +191,7 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 	if err := n.openModels(); err != nil {
 		return nil, err
 	}
+	n.prompts = n.newPrompts()
 	n.machine = n.newMachine(ctx)
 	n.splitPlanner = n.newSplitPlanner()
 	n.openTracer(ctx)
@@ -248,7 +251,7 @@ func (n *Node) Hurry() { n.hurry() }
 
 // Run serves until ctx ends. Then it stops in an order that harms nobody:
 //  1. The other nodes hear that this one is about to go, and send nothing new here.
-//  2. The running answers end, within StopGrace.
+//  2. The running answers end, within StopGrace. The caches of their prompts are saved.
 //  3. The leadership is handed over, which needs the other nodes.
 //  4. The node falls silent, and the engine stops, which the answers needed.
 func (n *Node) Run(ctx context.Context) error {
@@ -273,6 +276,7 @@ func (n *Node) Run(ctx context.Context) error {
 	forgetAddress() // before the port is free: commands would tell whoever takes it their secret
 	forgetSecret()
 	n.endAnswers(base)
+	n.savePrompts(base)
 	n.member.HandOver(base)
 	stopBase()
 	err := group.Wait()
@@ -283,7 +287,7 @@ func (n *Node) Run(ctx context.Context) error {
 // start starts everything but the API.
 func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 	for _, run := range []func(context.Context) error{
-		n.engines.Run, n.models.Run, n.lender.Run, n.meter.Run, n.linkMeter.Run,
+		n.engines.Run, n.models.Run, n.lender.Run, n.meter.Run, n.linkMeter.Run, n.prompts.Run,
 		n.host.Run, n.finder.Run, n.heartbeats.Run, n.member.Run, n.member.ServeNewcomers,
 	} {
 		group.Go(func() error { return run(ctx) })

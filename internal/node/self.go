@@ -26,6 +26,7 @@ func (n *Node) newView() *view.Builder {
 			if urgent {
 				n.heartbeats.Notify()
 			}
+			n.prompts.Notify()
 			n.scheduler.Notify() // a request that waited for a node may find it now
 		},
 	})
@@ -57,6 +58,7 @@ func (n *Node) self() *cluster.Node {
 	self.Remedies, self.HandsOff = n.worker.Done(), n.settings.Now().Fault.Healing == config.HealingOff
 	kept := cluster.Because(n.worker.Resting())
 	self.BadSettings = n.settings.Mistake()
+	self.PromptCache = n.prompts.Describe()
 	n.describeModels(self)
 	n.describeSleep(self)
 	if out := n.unavailable.Load(); out != nil && out.Cause != "" {
@@ -73,7 +75,7 @@ func (n *Node) self() *cluster.Node {
 func (n *Node) load() view.Load {
 	return view.Load{
 		Slots: cluster.Slots{Busy: n.engines.Busy(""), Total: n.engine.Slots()}, Others: n.engines.OthersBusy(), Queue: n.scheduler.Length(),
-		Leaving: n.stopping.Load(), Idle: n.engines.Idle(),
+		Leaving: n.stopping.Load(), Idle: n.engines.Idle() && !n.prompts.HandsOver(),
 	}
 }
 

@@ -55,8 +55,9 @@ type conversation struct {
 	// These are only known if this gateway has got the newest prompt.
 	own       bool
 	caller    string
-	answer    int    // bytes of the last answer
-	why       string // the last decision, for people
+	answer    int               // bytes of the last answer
+	why       string            // the last decision, for people
+	restored  *cluster.Restored // the last time that an engine got the prompt from a file
 	changedAt time.Time
 }
 

@@ -63,8 +63,9 @@ type offer struct {
 	network  float64 // the way to a far node and back
 	penalty  float64 // for a node that may be dead or too slow
 
-	victims      []*pair // the models that the load evicts
-	cachedBytes  int     // of the prompt
+	victims      []*pair        // the models that the load evicts
+	cachedBytes  int            // of the prompt
+	restores     *cluster.Saved // nil if the engine would read all that it has not cached
 	promptTokens int
 	answerTokens float64
 	idlePrefill  float64 // prefill on an otherwise idle node
@@ -116,6 +117,9 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Request, typical
 	p, n, m := o.pair, o.state, s.model(r.Key())
 	o.speed = o.expectedSpeed(typical, round.now)
 	gap, prefill, c := o.speed.gap, o.speed.prefill, s.conversationOf(round, r)
+	if len(r.Saved) > 0 { // a new gateway knows no speed, and should prefer a file all the same
+		prefill = cmp.Or(prefill, guessReading)
+	}
 	o.answerTokens = m.expectedTokens(r)
 	bytesPerToken, takes := cmp.Or(m.bytesPerToken, guessBytes), cmp.Or(m.answerTokens, o.answerTokens)*gap
 	if c != nil { // the requests before it are probably turns too
@@ -133,6 +137,7 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Request, typical
 		}
 	}
 	o.idlePrefill = float64(max(r.PromptBytes-o.cachedBytes, 0)) / bytesPerToken * prefill
+	o.takeSaved(r, prefill/bytesPerToken)
 	o.prefill = o.idlePrefill * slowdown
 	o.write = o.answerTokens * gap * slowdown
 	o.penalty += riskCosts * o.Node.Risk * (o.prefill + o.write)

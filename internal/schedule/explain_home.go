@@ -43,6 +43,10 @@ func (s *Scheduler) explainHome(e *cluster.Explanation, o *offer, r *cluster.Req
 	if o.later != 0 {
 		candidate.Later = durationText(o.later)
 	}
+	if saved := o.restores; saved != nil {
+		candidate.Restores = fmt.Sprintf("about %d tokens from the disk of %s, in %v",
+			int(float64(saved.Bytes)/perToken), s.view.NameOrID(saved.From), saved.Takes.Round(time.Millisecond))
+	}
 	for _, c := range slices.Backward(h.residents) {
 		if ended := c.turns == 1 || now.Sub(c.idleSince) > forgivesAfter; ended && !c.isBusy(now) {
 			continue
@@ -54,9 +58,11 @@ func (s *Scheduler) explainHome(e *cluster.Explanation, o *offer, r *cluster.Req
 		if !c.own {
 			why = "another machine has got its last prompt, and knows why"
 		}
-		e.Conversations = append(e.Conversations, cluster.Conversation{
-			Node: candidate.Node, Engine: candidate.Engine, Turns: c.turns, Tokens: int(float64(c.bytes) / perToken), Why: why,
-		})
+		shown := cluster.Conversation{Node: candidate.Node, Engine: candidate.Engine, Turns: c.turns, Tokens: int(float64(c.bytes) / perToken), Why: why}
+		if c.restored != nil {
+			shown.Restored = c.restored.Text()
+		}
+		e.Conversations = append(e.Conversations, shown)
 	}
 }
 
@@ -72,6 +78,8 @@ func whyHome(round *round, c *conversation, taken *offer) string {
 		}
 	}
 	switch {
+	case taken.isHome && taken.restores != nil:
+		return "the conversation stays: its prompt is saved"
 	case taken.isHome && taken.lostBytes > 0:
 		return "the conversation stays: its prompt is no longer cached, but another machine would cost more"
 	case taken.isHome:

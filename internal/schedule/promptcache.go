@@ -56,6 +56,16 @@ func (o *offer) findCached(c *conversation, now time.Time) {
 	}
 }
 
+// takeSaved lowers the time of reading to that with the best file. The engine's node decides by itself in the same way.
+func (o *offer) takeSaved(r *cluster.Request, secondsPerByte float64) {
+	for i, saved := range r.Saved {
+		takes := saved.Takes.Seconds() + float64(max(r.PromptBytes-saved.Bytes, 0))*secondsPerByte
+		if saved.For == o.state.id && takes < o.idlePrefill {
+			o.idlePrefill, o.restores = takes, &r.Saved[i]
+		}
+	}
+}
+
 // forgetPrompts records that the engine has unloaded the model.
 func (p *pair) forgetPrompts() {
 	if p.prompts = nil; p.home == nil {

@@ -194,6 +194,7 @@ func (s *Scheduler) endTurn(a *attempt, o cluster.Outcome, now time.Time) {
 	if known && wasRead && c.turns == a.turn.number {
 		c.moveTo(a.pair.home)
 		c.home.use(c, now)
+		c.restored = cmp.Or(o.Restored, c.restored)
 		if !slices.Contains(s.conversations.measured, c.home) {
 			s.conversations.measured = append(s.conversations.measured, c.home)
 		}

@@ -41,7 +41,7 @@ func (o *offer) expectedSpeed(typical *speeds, now time.Time) speed {
 func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 	p, m := a.pair, s.model(a.r.Key())
 	m.learnLength(a.r, o)
-	if a.cold {
+	if a.cold && o.Restored == nil {
 		load := boundedSeconds(o.Load)
 		if o.Total == 0 { // the engine reports no times
 			load = boundedSeconds(o.First)
@@ -64,7 +64,9 @@ func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 		m.answers = min(m.answers+1, 100)
 		m.answerTokens += (tokens - m.answerTokens) / m.answers
 	}
-	s.learnReading(a, o, now)
+	if o.Restored == nil {
+		s.learnReading(a, o, now)
+	}
 }
 
 // writing returns the length of the answer and the seconds that the engine needed to write it.

@@ -153,6 +153,14 @@ func (x *Exchange) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	http.ServeContent(w, r, "", time.Time{}, body)
 }
 
+// Throttle waits until so many more bytes may be sent. Other files than blobs share the rate limit with it.
+func (x *Exchange) Throttle(ctx context.Context, bytes int) (err error) {
+	for ; bytes > 0 && err == nil; bytes -= chunkSize {
+		err = x.out.wait(ctx, min(bytes, chunkSize))
+	}
+	return err
+}
+
 // admit counts a request until done is called. It returns false if there are too many.
 func (x *Exchange) admit(peer string) (done func(), ok bool) {
 	x.mu.Lock()

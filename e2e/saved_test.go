@@ -1,0 +1,63 @@
+package e2e
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// TestALongConversationIsNotReadTwice follows one conversation through an unload, a death and a damaged file, until its person is removed.
+func TestALongConversationIsNotReadTwice(t *testing.T) {
+	t.Parallel()
+	a, b := saver(t, "a", "prompt_cache: {standby: true}\n"), saver(t, "b", "")
+	c := form(t, b, a) // b leads, so a may die
+	c.share(t, filepath.Join(engineDir(t), "noise.gguf"))
+	key, code := run(t, "key", "create", "--name", "ann", "--api", b.url)
+	if code != 0 {
+		t.Fatal(key)
+	}
+	chat := newLongChat(t, 1, 2800)
+	chat.header = []string{"Authorization", "Bearer " + printedKey.FindString(key)}
+	first := chat.turn(b, "a")
+	file := awaitSaved(t, b, a, first.tokens)
+	for name, mode := range map[string]os.FileMode{file: 0o600, filepath.Dir(file): 0o700} {
+		if info, err := os.Stat(name); err != nil || info.Mode().Perm() != mode {
+			t.Errorf("%s is open to others: %v %v", name, info.Mode(), err)
+		}
+	}
+	awaitSaved(t, b, b, first.tokens)
+	want := chat.ask(b, "a")
+	if want.listed.Restored != nil || want.cached < first.tokens {
+		t.Errorf("the engine has the prompt, and needs no file: %+v", want)
+	}
+
+	c.unload(t)
+	if got := chat.ask(b, "a"); !got.wasRestored() || got.text != want.text {
+		t.Errorf("after an unload: %+v, want %q", got, want.text)
+	}
+	a.crash(t)
+	if got := chat.ask(b, ""); !got.wasRestored() || got.text != want.text || got.listed.Restored.From != "b" {
+		t.Errorf("after a death: %+v, want %q", got, want.text)
+	}
+	for _, command := range [][]string{{"requests", "--recent"}, {"cache"}} {
+		if text, _ := run(t, append(command, "--api", b.url)...); !strings.Contains(text, "restored 2") && !strings.Contains(text, " MB") {
+			t.Errorf("%s shows no file:\n%s", command[0], text)
+		}
+	}
+
+	c[:1].unload(t)
+	for _, file := range savedFiles(t, b) {
+		spoil(t, file, withHole)
+	}
+	if got := chat.ask(b, ""); got.listed.Restored != nil || got.text != want.text {
+		t.Errorf("with a damaged file: %+v, want %q", got, want.text)
+	}
+
+	awaitSaved(t, b, b, want.tokens)
+	if text, code := run(t, "user", "remove", "ann", "--api", b.url); code != 0 {
+		t.Fatal(text)
+	}
+	eventually(t, time.Minute, "the files of a removed person are gone", func() bool { return len(savedFiles(t, b)) == 0 })
+}

@@ -1,0 +1,63 @@
+package cluster
+
+import (
+	"fmt"
+	"net/http"
+	"time"
+)
+
+// LeastSaved is the size in bytes from which the cache of a prompt may be saved.
+const LeastSaved = 2 << 10
+
+// PromptCache describes the prompts whose caches a node has on its disk. It says nothing about their content.
+type PromptCache struct {
+	Files int   `json:"files"`
+	Bytes int64 `json:"bytes"`
+	// Standby says that the node copies each file to a second machine.
+	Standby bool `json:"standby,omitempty"`
+	// Trouble says why the node saves nothing now, or nothing of a model. It is for a person.
+	Trouble string `json:"trouble,omitempty"`
+	// Version changes whenever other nodes should ask for the list of files again.
+	Version uint64 `json:"version"`
+}
+
+// Turn is a long prompt, as the node of its engine knows it. It has no text.
+type Turn struct {
+	Owner  string // the id of the caller's key; "" without a key
+	Model  string // as CanonicalModel returns it
+	Bytes  int    // see Request.PromptBytes
+	Prefix []Prefix
+}
+
+// Sending is a Turn on its way into an engine.
+type Sending struct {
+	Turn *Turn
+	// Options differs for requests for which an Ollama loads the model again.
+	Options uint64
+	// Load has the engine load the model as the prompt would. Prompt sends the prompt.
+	Load   func() error
+	Prompt func() (*http.Response, error)
+}
+
+// Saved is a way for an engine to get the beginning of a prompt without reading it.
+type Saved struct {
+	For   EngineID
+	From  NodeID        // has the file
+	Bytes int           // of the prompt
+	Takes time.Duration // to fetch, check and restore the file
+}
+
+// Restored says what an engine has got from a file.
+type Restored struct {
+	Tokens int
+	From   string // the name of the node that had the file
+	Took   time.Duration
+	// Saved is how much later the answer would have begun otherwise. It is an estimate from the engine's speed of reading.
+	Saved time.Duration
+}
+
+// Text returns a short sentence for people.
+func (r *Restored) Text() string {
+	saved := r.Saved.Round(100 * time.Millisecond)
+	return fmt.Sprintf("restored %d tokens from the disk of %s, which saved about %v", r.Tokens, r.From, saved)
+}

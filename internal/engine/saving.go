@@ -1,0 +1,141 @@
+package engine
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/bounded"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/runner"
+	"github.com/ollamamax/ollamamax/internal/slotfolder"
+)
+
+// An Ollama and a llama-server can save the cache of a prompt, if they know a folder for that. This file tells them one, and finds their runners.
+
+// slotFolder is how a supervised engine was told where to save.
+type slotFolder struct {
+	environ []string // of the engine, without what tells it
+	err     error    // why it was not told
+}
+
+// withSlotFolder returns the environment with which the engine saves into the node's folder, or else the one that it got.
+func (e *Engine) withSlotFolder(environ []string) []string {
+	if e.deps.SavesIn == "" {
+		return environ
+	}
+	more, err := slotfolder.Prepare(e.deps.SavesIn, environ)
+	if before := e.slotFolder.Swap(&slotFolder{environ, err}); err != nil && before == nil {
+		e.deps.Log.Info("the engine will not save long prompts", "why", err)
+	}
+	return append(environ[:len(environ):len(environ)], more...)
+}
+
+// Saving returns the engines that may save prompts. If the node has started some, it returns only those, with their folder. It makes that
+// folder again if somebody has deleted it, and renews the copy of a person's settings there. An error says why a started engine has no folder.
+func (s *Set) Saving() (engines []string, folder string, err error) {
+	all := []*Engine{s.main}
+	for _, m := range s.members.Load().serving {
+		all = append(all, m.Engine)
+	}
+	var attached []string
+	for _, e := range all {
+		switch told := e.slotFolder.Load(); {
+		case e.kind().runnerOf == nil:
+		case e.cfg.Command == "" && !e.elsewhere():
+			attached = append(attached, e.deps.Name)
+		case told == nil:
+		case told.err != nil:
+			err = told.err
+		default:
+			engines, folder = append(engines, e.deps.Name), slotfolder.Own(e.deps.SavesIn)
+			_, _ = slotfolder.Prepare(e.deps.SavesIn, told.environ) // after an error, the engine keeps its earlier settings
+		}
+	}
+	if folder == "" {
+		return attached, "", err
+	}
+	return engines, folder, nil
+}
+
+// Runner finds the program that runs a model in an engine. With load, an engine that takes no request to load a model does so first.
+func (s *Set) Runner(ctx context.Context, engine string, m cluster.Model, load bool) (*runner.Server, error) {
+	e := s.find(engine)
+	if e == nil || e.kind().runnerOf == nil {
+		return nil, runner.ErrNotFound
+	}
+	wanted, err := e.kind().runnerOf(e, ctx, m, load)
+	if err != nil {
+		return nil, err
+	}
+	wanted.Parent, wanted.Transport = int(e.pid.Load()), toRunners
+	return runner.Find(ctx, wanted)
+}
+
+// toRunners keeps no connection and uses no proxy.
+var toRunners = &http.Transport{DisableKeepAlives: true}
+
+// maxShown bounds the response of /api/show, in bytes.
+const maxShown = 16 << 20
+
+var fromLine = regexp.MustCompile(`(?m)^FROM (.+?)\r?$`)
+
+func (e *Engine) runnerOfOllama(ctx context.Context, m cluster.Model, _ bool) (runner.Wanted, error) {
+	body, _ := json.Marshal(map[string]string{"model": m.Name}) // texts always marshal
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://engine/api/show", bytes.NewReader(body))
+	if err != nil {
+		return runner.Wanted{}, err
+	}
+	resp, err := e.send(r)
+	if err != nil {
+		return runner.Wanted{}, fmt.Errorf("ask engine for /api/show: %w", err)
+	}
+	defer resp.Body.Close()
+	shown, err := bounded.ReadAll(resp.Body, maxShown)
+	if err != nil {
+		return runner.Wanted{}, fmt.Errorf("read engine's /api/show: %w", err)
+	}
+	from := fromLine.FindStringSubmatch(gjson.GetBytes(shown, "modelfile").Str)
+	if from == nil || !strings.HasPrefix(filepath.Base(from[1]), "sha256-") {
+		return runner.Wanted{}, fmt.Errorf("%w: the engine names no file of the model", runner.ErrNotFound)
+	}
+	info := gjson.GetBytes(shown, "model_info")
+	return runner.Wanted{
+		Path: from[1], AnyContext: info.Exists() && !strings.Contains(info.Raw, "original_context_length"),
+		Weights: func(time.Time) (string, error) { return m.Digest + " " + filepath.Base(from[1]), nil },
+	}, nil
+}
+
+func (e *Engine) runnerOfLlamaServer(ctx context.Context, m cluster.Model, load bool) (runner.Wanted, error) {
+	wanted, path := runner.Wanted{Key: string(e.cfg.APIKey)}, "/props"
+	if isRouter := gjson.GetBytes(m.V1, "status").Exists(); isRouter {
+		path = fmt.Sprintf("/props?autoload=%t&model=%s", load, url.QueryEscape(cmp.Or(m.Called, m.Name)))
+	} else if base := e.base.Load(); base != nil {
+		wanted.Port = portOf(base)
+	}
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://engine"+path, nil)
+	if err != nil {
+		return wanted, err
+	}
+	resp, err := e.send(r) // without a timeout, because it may load the model
+	if err != nil {
+		return wanted, fmt.Errorf("ask engine for /props: %w", err)
+	}
+	defer resp.Body.Close()
+	props, err := readProbeBody(resp.Body)
+	if wanted.Path = gjson.GetBytes(props, "model_path").Str; err != nil || wanted.Path == "" {
+		return wanted, fmt.Errorf("%w: the engine names no file of the model", runner.ErrNotFound)
+	}
+	wanted.Weights = func(started time.Time) (string, error) { return e.digests.Of(wanted.Path, started) }
+	return wanted, nil
+}

@@ -1,0 +1,25 @@
+package gateway
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestATurnReachesTheEnginesNodeWhole(t *testing.T) {
+	for _, owner := range []string{"", "k1"} {
+		turn := &cluster.Turn{Owner: owner, Model: "mö \"del\"\n:latest", Bytes: 5000,
+			Prefix: []cluster.Prefix{{Digest: 1 << 63, Bytes: 256, Inside: true}, {Digest: 2, Bytes: 4990}}}
+		text := turnText(turn)
+		if got := readTurn(text); !reflect.DeepEqual(got, turn) || strings.Map(printable, text) != text {
+			t.Errorf("%q gives %+v", text, got)
+		}
+	}
+	for _, text := range []string{"x", `"" "m" 5000 AAAA`, `"" "m" -1 AAAAAAAAAAAAAAAA`, `"" "m" 5000 ` + strings.Repeat("A", 5000)} {
+		if got := readTurn(text); got != nil {
+			t.Errorf("%.40q gives a turn", text)
+		}
+	}
+}

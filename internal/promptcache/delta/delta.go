@@ -1,0 +1,123 @@
+// Package delta sends a file to somebody who has an older version of it. Only the blocks that have changed travel.
+//
+// A cache's file has the tokens layer by layer, so new tokens move all later layers. Blocks therefore end where the content says,
+// and not at fixed places. The receiver names its blocks by their sums. The sender answers with a series of steps. A step is a
+// number of 4 bytes: the number of such a block with reuseBit, or the length of the bytes that follow.
+package delta
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+
+	chunkers "github.com/PlakarKorp/go-cdc-chunkers"
+	_ "github.com/PlakarKorp/go-cdc-chunkers/chunkers/fastcdc" // registers the algorithm
+	"github.com/zeebo/xxh3"
+)
+
+const (
+	// MaxBlocks bounds an Index. The rest of a file is not reused. That is from about 16 GB on.
+	MaxBlocks = 1 << 19
+	// SumSize is the number of bytes of a block's sum.
+	SumSize = 16
+
+	minBlock, usualBlock, maxBlock = 8 << 10, 32 << 10, 256 << 10
+	reuseBit                       = 1 << 31
+)
+
+// Index has the blocks of an older version. The zero value stands for no such version.
+type Index struct {
+	// Sums are for the sender.
+	Sums []byte
+	ends []int64
+	file io.ReaderAt
+}
+
+// NewIndex reads an older version, which must stay open while the Index is used.
+func NewIndex(ctx context.Context, file io.ReaderAt, size int64) (Index, error) {
+	index, end := Index{file: file}, int64(0)
+	err := split(io.NewSectionReader(file, 0, size), func(block []byte) error {
+		if end += int64(len(block)); len(index.ends) < MaxBlocks {
+			sum := xxh3.Hash128(block).Bytes()
+			index.Sums, index.ends = append(index.Sums, sum[:]...), append(index.ends, end)
+		}
+		return ctx.Err()
+	})
+	return index, err
+}
+
+func split(file io.Reader, each func(block []byte) error) error {
+	c, err := chunkers.NewChunker("fastcdc-v1.0.0", file, &chunkers.ChunkerOpts{MinSize: minBlock, NormalSize: usualBlock, MaxSize: maxBlock})
+	if err != nil {
+		return err
+	}
+	return c.Split(func(_, _ uint, block []byte) error {
+		if len(block) == 0 {
+			return nil
+		}
+		return each(block)
+	})
+}
+
+// Send writes the steps that make the file, for a receiver with these Index.Sums.
+func Send(to io.Writer, file io.Reader, sums []byte) error {
+	has := make(map[[SumSize]byte]uint32, len(sums)/SumSize)
+	for i := range len(sums) / SumSize {
+		has[[SumSize]byte(sums[i*SumSize:])] = uint32(i)
+	}
+	var step []byte
+	return split(file, func(block []byte) error {
+		if number, reused := has[xxh3.Hash128(block).Bytes()]; reused {
+			step = binary.BigEndian.AppendUint32(step[:0], number|reuseBit)
+		} else {
+			step = append(binary.BigEndian.AppendUint32(step[:0], uint32(len(block))), block...)
+		}
+		_, err := to.Write(step)
+		return err
+	})
+}
+
+// Receive follows the steps of Send until it has written size bytes. The caller must check them.
+func (index Index) Receive(to io.Writer, steps io.Reader, size int64) error {
+	from, buffer := bufio.NewReader(steps), make([]byte, maxBlock)
+	for size > 0 {
+		var step uint32
+		if err := binary.Read(from, binary.BigEndian, &step); err != nil {
+			return fmt.Errorf("%d bytes are missing: %w", size, err)
+		}
+		block, length, err := index.source(step, from)
+		if err != nil {
+			return err
+		}
+		if length == 0 || length > min(size, maxBlock) {
+			return errors.New("a block has an impossible length")
+		}
+		written, err := io.CopyBuffer(to, io.LimitReader(block, length), buffer)
+		if err != nil {
+			return err
+		}
+		if size -= written; written < length {
+			return io.ErrUnexpectedEOF
+		}
+	}
+	return nil
+}
+
+// source returns where the bytes of a step are.
+func (index Index) source(step uint32, steps io.Reader) (block io.Reader, length int64, err error) {
+	if step&reuseBit == 0 {
+		return steps, int64(step), nil
+	}
+	number, begin := int(step&^reuseBit), int64(0)
+	if number >= len(index.ends) {
+		return nil, 0, errors.New("a step names a block that was not offered")
+	}
+	if number > 0 {
+		begin = index.ends[number-1]
+	}
+	length = index.ends[number] - begin
+	return io.NewSectionReader(index.file, begin, length), length, nil
+}

@@ -1,0 +1,212 @@
+package promptcache
+
+import (
+	"context"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/peercall"
+)
+
+// The digests of prompts are not in a node's entry, which the API shows. The entry only has a version, and members ask for the list.
+
+const (
+	listPath    = "/internal/prompts"
+	listTimeout = 10 * time.Second
+
+	// Guesses in bytes a second: a disk that is read twice, a link in the local network, and the upload of an ordinary home.
+	guessDisk, guessNear, guessFar = 500e6, 50e6, 2.5e6
+)
+
+// list is what a node tells members of its files, and of what it can use. It is immutable.
+type list struct {
+	Files   []*File  `json:"files"`
+	Engines []string `json:"engines"` // that save and restore
+	// Bindings has the File.Binding of each model that has been loaded, by its origin. Closed has the origins that gain nothing now.
+	Bindings map[string]string `json:"bindings"`
+	Closed   []string          `json:"closed"`
+	// Rates are the bytes a second at which files have come from other nodes, and from the node's own disk.
+	Rates map[cluster.NodeID]float64 `json:"rates"`
+	Full  bool                       `json:"full"` // it takes no more files now
+}
+
+// peerList is the last list of another node.
+type peerList struct {
+	*list         // nil before the first one
+	boot, version uint64
+	asking        bool
+	failedAt      time.Time
+}
+
+// RegisterPeers adds the routes for other nodes.
+func (k *Keeper) RegisterPeers(mux *http.ServeMux) {
+	mux.HandleFunc("GET "+listPath, func(w http.ResponseWriter, _ *http.Request) { peercall.Answer(w, k.ownList(), nil) })
+	mux.HandleFunc("POST "+takePath, k.serveTake)
+}
+
+func (k *Keeper) ownList() *list {
+	l := &list{
+		Files: k.store.all(), Engines: k.place.Load().Engines, Full: k.store.usedToday() >= 1,
+		Bindings: map[string]string{}, Rates: map[cluster.NodeID]float64{},
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, s := range k.seats {
+		if l.Bindings[s.origin] = s.binding; s.isPaused() || s.unable != nil {
+			l.Closed = append(l.Closed, s.origin)
+		}
+	}
+	for from, r := range k.rates {
+		if time.Now().Before(r.until) {
+			l.Rates[from] = r.bytes
+		}
+	}
+	return l
+}
+
+// askForLists asks the nodes whose lists have changed.
+func (k *Keeper) askForLists() {
+	v := k.deps.View()
+	var due []*cluster.Node
+	k.mu.Lock()
+	maps.DeleteFunc(k.lists, func(id cluster.NodeID, _ *peerList) bool { return v.Node(id) == nil || v.Node(id).PromptCache == nil })
+	for _, n := range v.Nodes {
+		if n.ID == k.deps.Self || n.PromptCache == nil || n.Condition != cluster.Alive {
+			continue
+		}
+		if k.lists[n.ID] == nil {
+			k.lists[n.ID] = &peerList{}
+		}
+		l := k.lists[n.ID]
+		known := l.list != nil && l.boot == n.Boot && l.version == n.PromptCache.Version
+		if !known && !l.asking && time.Since(l.failedAt) > time.Second {
+			l.asking, due = true, append(due, n)
+		}
+	}
+	k.mu.Unlock()
+	for _, n := range due {
+		k.spawn(func(ctx context.Context) { k.askForList(ctx, n) })
+	}
+}
+
+func (k *Keeper) askForList(ctx context.Context, n *cluster.Node) {
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	var got list
+	err := k.deps.Peers.Call(ctx, n.ID, http.MethodGet, listPath, nil, &got)
+	got.Files = slices.DeleteFunc(got.Files[:min(len(got.Files), maxFiles)], func(f *File) bool { return !f.valid() })
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	switch l := k.lists[n.ID]; {
+	case l == nil:
+	case err != nil:
+		l.asking, l.failedAt = false, time.Now()
+	default:
+		*l = peerList{list: &got, boot: n.Boot, version: n.PromptCache.Version}
+		k.Notify() // it may have changed again
+	}
+}
+
+// listOf returns the list of a node that answers, or nil.
+func (k *Keeper) listOf(n *cluster.Node) *list {
+	if n == nil || n.PromptCache == nil || n.Condition != cluster.Alive {
+		return nil
+	}
+	if n.ID == k.deps.Self {
+		return k.ownList()
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if l := k.lists[n.ID]; l != nil {
+		return l.list
+	}
+	return nil
+}
+
+// serves reports whether a replica on the list's node could use a file.
+func (l *list) serves(replica cluster.Replica, origin string) bool {
+	return l != nil && slices.Contains(l.Engines, replica.ID().Name) && !slices.Contains(l.Closed, origin) && replica.Model.Spread == ""
+}
+
+// way is a file for a turn, and how long it takes to bring that into an engine.
+type way struct {
+	file  *File
+	from  cluster.NodeID
+	takes time.Duration
+}
+
+// waysFor returns the best file of each node for a turn on the node with the list. binding may be "" if it is not known.
+func (k *Keeper) waysFor(a asked, l *list, at cluster.NodeID, origin, binding string) (ways []way) {
+	disk, had := rateIn(l, at, guessDisk), 0
+	usable := func(f *File) bool { return f != nil && a.common(f.Prompt) > max(had, a.Bytes/leastShare) }
+	own := a.best(l.Files, origin, binding)
+	if usable(own) {
+		ways, had = append(ways, way{own, at, duration(float64(own.Size) / disk)}), a.common(own.Prompt)
+	}
+	for _, n := range k.deps.View().Nodes {
+		if n.ID == at || l.Full || n.PromptCache == nil || n.PromptCache.Files == 0 {
+			continue
+		}
+		other := k.listOf(n)
+		if other == nil {
+			continue
+		}
+		if f := a.best(other.Files, origin, binding); usable(f) {
+			missing := float64(f.Size) * max(1-float64(had)/float64(f.Prompt.Bytes), 0)
+			ways = append(ways, way{f, n.ID, duration(missing/rateIn(l, n.ID, k.guessRate(at, n.ID)) + float64(f.Size)/disk)})
+		}
+	}
+	return ways
+}
+
+// leastShare says that a file must have an eighth of a prompt. Below a tenth, llama.cpp takes another slot.
+const leastShare = 8
+
+func rateIn(l *list, from cluster.NodeID, guess float64) float64 {
+	if measured := l.Rates[from]; measured >= 1 {
+		return measured
+	}
+	return guess
+}
+
+// guessRate returns the bytes a second between two nodes, from this node's links to them.
+func (k *Keeper) guessRate(a, b cluster.NodeID) float64 {
+	rate := 0.0
+	for _, id := range []cluster.NodeID{a, b} {
+		if id == k.deps.Self {
+			continue
+		}
+		link := k.deps.Links.Link(id)
+		if link.Bandwidth == 0 {
+			if link.Bandwidth = guessNear; link.Far {
+				link.Bandwidth = guessFar
+			}
+		}
+		if rate == 0 || link.Bandwidth < rate {
+			rate = link.Bandwidth
+		}
+	}
+	return rate
+}
+
+// Saved returns the ways in which the holders of a turn's model can get its beginning without reading it.
+func (k *Keeper) Saved(turn *cluster.Turn) (all []cluster.Saved) {
+	v := k.deps.View()
+	if !slices.ContainsFunc(v.Nodes, func(n *cluster.Node) bool { return n.PromptCache != nil && n.PromptCache.Files > 0 }) {
+		return nil
+	}
+	a := askedOf(turn)
+	for _, replica := range v.Holders(turn.Model) {
+		l, origin := k.listOf(replica.Node), originOf(replica.Target, replica.Model)
+		if !l.serves(replica, origin) {
+			continue
+		}
+		for _, w := range k.waysFor(a, l, replica.Node.ID, origin, l.Bindings[origin]) {
+			all = append(all, cluster.Saved{For: replica.ID(), From: w.from, Bytes: a.common(w.file.Prompt), Takes: w.takes})
+		}
+	}
+	return all
+}

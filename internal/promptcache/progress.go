@@ -1,0 +1,138 @@
+package promptcache
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const (
+	// measuredFor is how long a measured rate counts, and slowFor one that made a request give up. The cause may soon be gone.
+	measuredFor, slowFor = time.Hour, 10 * time.Minute
+	// leastTrial is the shortest time after which a speed says something.
+	leastTrial = 100 * time.Millisecond
+	// writingRate stands for the rate of saves in Keeper.rates.
+	writingRate cluster.NodeID = "writing"
+)
+
+// rate is a measured number of bytes a second.
+type rate struct {
+	bytes float64
+	until time.Time
+}
+
+// rateOf returns a measured rate, or else a guess.
+func (k *Keeper) rateOf(from cluster.NodeID, guess float64) float64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if r := k.rates[from]; time.Now().Before(r.until) {
+		return r.bytes
+	}
+	return guess
+}
+
+func (k *Keeper) measured(from cluster.NodeID, bytes int64, took, counts time.Duration) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.rates[from] = rate{max(float64(bytes)/max(took, time.Millisecond).Seconds(), 1), time.Now().Add(counts)}
+	if from != writingRate {
+		k.changed()
+	}
+}
+
+// progress is a file that is being checked or fetched in the background. It counts the bytes that are written to it.
+type progress struct {
+	size  int64
+	done  atomic.Int64
+	began atomic.Pointer[time.Time] // nil until the speed can show
+
+	cancelled chan error
+	ended     chan struct{}
+	err       error // valid once ended is closed
+}
+
+var errTooSlow = errors.New("reading the prompt is sooner")
+
+// start does some work on a file in the background, and then calls after, which may be nil.
+func (k *Keeper) start(p *progress, work func(context.Context) error, after func()) {
+	end := func(err error) {
+		if p.err = err; after != nil {
+			after()
+		}
+		close(p.ended)
+	}
+	started := k.spawn(func(life context.Context) {
+		ctx, cancel := context.WithCancelCause(life)
+		defer cancel(nil)
+		go func() {
+			select {
+			case why := <-p.cancelled:
+				cancel(why)
+			case <-ctx.Done():
+			}
+		}()
+		err := work(ctx)
+		if err != nil && ctx.Err() != nil {
+			err = context.Cause(ctx)
+		}
+		end(err)
+	})
+	if !started {
+		end(context.Canceled)
+	}
+}
+
+// cancel stops the work.
+func (p *progress) cancel(why error) {
+	select {
+	case p.cancelled <- why:
+	default:
+	}
+}
+
+func newProgress(size int64) *progress {
+	return &progress{size: size, cancelled: make(chan error, 1), ended: make(chan struct{})}
+}
+
+func (p *progress) begin() { p.began.Store(new(time.Now())) }
+
+func (p *progress) Write(b []byte) (int, error) {
+	p.done.Add(int64(len(b)))
+	return len(b), nil
+}
+
+// await waits for the work's end. It returns errTooSlow as soon as the rest should take longer than limit, but not before the work has
+// had a trial. It never waits longer than limit.
+func (p *progress) await(ctx context.Context, limit, trial time.Duration) error {
+	trial = max(trial, leastTrial)
+	ticker := time.NewTicker(trial / 4)
+	defer ticker.Stop()
+	for end := time.Now().Add(limit); ; {
+		select {
+		case <-p.ended:
+			return p.err
+		default:
+		}
+		if left := time.Until(end); left <= 0 || p.rest(trial) > limit {
+			return errTooSlow
+		}
+		select {
+		case <-p.ended:
+		case <-ticker.C:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// rest returns how long the work should still take at its speed so far, or 0 during the trial.
+func (p *progress) rest(trial time.Duration) time.Duration {
+	began, done := p.began.Load(), p.done.Load()
+	if began == nil || time.Since(*began) < trial {
+		return 0
+	}
+	return duration(time.Since(*began).Seconds() * float64(p.size-done) / float64(max(done, 1)))
+}

@@ -1,0 +1,304 @@
+// Package promptcache keeps the caches of long prompts on the disk, so that an engine need not read a conversation twice.
+//
+// The engine's own node does the work, around the request that it sends to the engine. A mistake may cost time, and never changes an
+// answer: llama.cpp compares the restored tokens with the prompt, so only a damaged file or one of another model could. A file is
+// therefore bound to its runner's kind, and checked before each restore. After any error, the engine reads the prompt.
+//
+//   - turn.go: what happens around a long prompt.
+//   - seat.go: which conversations a runner holds.
+//   - save.go, restore.go: when that pays, and how it is done.
+//   - file.go, store.go: the files, and their limits.
+//   - lists.go: which files the other nodes have, and what it costs to use them.
+//   - fetch.go, handover.go: files between nodes. progress.go gives up what turns out too slow.
+//
+// Start reading at Keeper.Around.
+package promptcache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/peercall"
+	"github.com/ollamamax/ollamamax/internal/runner"
+)
+
+// Config says how the caches of long prompts are kept on the disk.
+type Config struct {
+	// Enabled saves the cache of a long conversation, and restores it instead of reading the prompt again. It works by itself for engines
+	// that the node starts. For your own Ollama, type `ollamamax cache on`. With false, the node deletes its files. Default true.
+	Enabled bool `yaml:"enabled"`
+	// Folder is for your own llama-server, if you start it with --slot-save-path: give the same folder. Other users must not be able to
+	// enter it. Default none.
+	Folder string `yaml:"folder"`
+	// Size bounds all files together. They also take at most a quarter of the disk's free space. Default 20GB.
+	Size cluster.Size `yaml:"size"`
+	// Age is the time after which a file is deleted. Default 72h.
+	Age time.Duration `yaml:"age"`
+	// DailyWrites bounds the bytes that are written in a day, to spare the disk. Default 100GB.
+	DailyWrites cluster.Size `yaml:"daily_writes"`
+	// Standby copies each file to a second machine with the model. If this machine dies, only the last turn is read again. Default false.
+	Standby bool `yaml:"standby"`
+}
+
+// Default returns the defaults.
+func Default() Config {
+	return Config{Enabled: true, Size: 20e9, Age: 72 * time.Hour, DailyWrites: 100e9}
+}
+
+// Validate returns an error for the operator if the configuration is invalid.
+func (c Config) Validate() error {
+	const off = "or turn it off with prompt_cache.enabled: false"
+	switch {
+	case c.Size <= 0:
+		return errors.New("prompt_cache.size is 0: give a size such as 20GB, " + off)
+	case c.DailyWrites <= 0:
+		return errors.New("prompt_cache.daily_writes is 0: give a size such as 100GB, " + off)
+	case c.Age <= 0:
+		return fmt.Errorf("prompt_cache.age is %v: give a duration such as 72h, %s", c.Age, off)
+	case c.Folder != "" && !filepath.IsAbs(c.Folder):
+		return fmt.Errorf("prompt_cache.folder is %q: give the whole path", c.Folder)
+	}
+	return nil
+}
+
+// Runner is the program that runs a model. See runner.Server.
+type Runner interface {
+	Facts() runner.Facts
+	Awake(ctx context.Context) bool
+	Slots(ctx context.Context) ([]runner.Slot, error)
+	Save(ctx context.Context, slot int, name string) (tokens int, size int64, err error)
+	Restore(ctx context.Context, slot int, name string) (tokens int, err error)
+	Vacate(ctx context.Context) (slot int, err error)
+}
+
+// Place says where the engines of this node save.
+type Place struct {
+	Folder  string // "" if they do not
+	Engines []string
+	// Attached says that a person has started the engines. Foreign says that the folder may have a person's files too.
+	Attached, Foreign bool
+	Why               string // there is no folder although there should be one
+}
+
+// Mesh carries files between nodes.
+type Mesh interface {
+	Listen(protocol string) (net.Listener, error)
+	Dial(ctx context.Context, id cluster.NodeID, protocol string) (net.Conn, error)
+}
+
+// Links knows the links to other nodes, as links.Meter does.
+type Links interface {
+	Link(id cluster.NodeID) cluster.Link
+	Yield(ctx context.Context, l net.Listener) net.Listener
+}
+
+// Deps are what a Keeper needs of its node.
+type Deps struct {
+	Log   *slog.Logger
+	Self  cluster.NodeID
+	View  func() *cluster.View
+	State func() *cluster.State
+	// Changed is called when the result of Describe or HandsOver may have changed. It must not block.
+	Changed func()
+
+	Place func() Place
+	// Free returns the free bytes on the disk of a folder.
+	Free func(ctx context.Context, folder string) (int64, error)
+	// Runner finds the runner of a model. See engine.Set.Runner.
+	Runner func(ctx context.Context, engine string, m cluster.Model, load bool) (Runner, error)
+	// Busy returns the number of requests that an engine serves.
+	Busy func(engine string) int
+	// Reading returns the measured seconds in which an engine reads a token, or 0.
+	Reading func(engine cluster.EngineID, model string) float64
+
+	Peers peercall.Caller
+	Mesh  Mesh
+	Links Links
+	// Throttle waits until copies may send so many more bytes.
+	Throttle func(ctx context.Context, bytes int) error
+}
+
+// Keeper saves and restores the caches of this node's engines. It is safe for concurrent use.
+type Keeper struct {
+	deps    Deps
+	config  atomic.Pointer[Config]
+	place   atomic.Pointer[Place]
+	store   *store
+	paced   peercall.Caller // carries files
+	news    chan struct{}   // has a value when the View or the State may have changed
+	toCopy  chan struct{}   // has a value when a file may need a copy
+	version atomic.Uint64
+
+	mu       sync.Mutex
+	life     context.Context // nil unless Run runs
+	work     sync.WaitGroup
+	seats    map[seatKey]*seat
+	lists    map[cluster.NodeID]*peerList
+	fetches  map[string]*progress    // by the id of the file
+	rates    map[cluster.NodeID]rate // at which files come from a node; this node's own is that of its disk
+	handover handover
+}
+
+// New returns a Keeper. It does nothing until Run is called. cfg must be valid.
+func New(cfg Config, deps Deps) *Keeper {
+	k := &Keeper{
+		deps: deps, news: make(chan struct{}, 1), toCopy: make(chan struct{}, 1), seats: map[seatKey]*seat{},
+		lists: map[cluster.NodeID]*peerList{}, fetches: map[string]*progress{}, rates: map[cluster.NodeID]rate{},
+	}
+	k.config.Store(&cfg)
+	k.place.Store(&Place{})
+	k.store = newStore(deps.Self, k.config.Load, deps.Free, k.changed)
+	k.paced = k.newPacedCaller()
+	return k
+}
+
+// Configure puts new limits into effect. Enabled and Folder do not change.
+func (k *Keeper) Configure(cfg Config) {
+	old := k.config.Load()
+	cfg.Enabled, cfg.Folder = old.Enabled, old.Folder
+	if k.config.Store(&cfg); cfg != *old {
+		k.changed()
+	}
+}
+
+// Notify says that the View or the State has changed. It never blocks.
+func (k *Keeper) Notify() { signal(k.news) }
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// changed has the other nodes ask for this one's list again.
+func (k *Keeper) changed() {
+	k.version.Add(1)
+	k.deps.Changed()
+}
+
+// tidyEvery is the time between two looks at the folder.
+const tidyEvery = 10 * time.Second
+
+// Run keeps the folder in order, and serves other nodes, until ctx ends.
+func (k *Keeper) Run(ctx context.Context) error {
+	l, err := k.deps.Mesh.Listen(protocol)
+	if err != nil {
+		return fmt.Errorf("serve saved prompts: %w", err)
+	}
+	k.mu.Lock()
+	k.life = ctx
+	k.mu.Unlock()
+	defer func() {
+		k.mu.Lock()
+		k.life = nil
+		k.mu.Unlock()
+		k.work.Wait()
+	}()
+	k.spawn(func(ctx context.Context) { k.serveFiles(ctx, l) })
+	k.spawn(k.copyToOthers)
+	ticker := time.NewTicker(tidyEvery)
+	defer ticker.Stop()
+	k.tidy(ctx)
+	for engines := k.readyEngines(); ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-ticker.C:
+			k.tidy(ctx)
+		case <-k.news:
+			if now := k.readyEngines(); now != engines {
+				engines = now
+				k.tidy(ctx)
+			}
+			k.dropUnwanted()
+			k.askForLists()
+			k.noteDrain()
+		}
+	}
+}
+
+// spawn runs a function in the background until Run ends. It returns false if Run does not run. The caller must not hold mu.
+func (k *Keeper) spawn(do func(context.Context)) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	life := k.life
+	if life != nil {
+		k.work.Go(func() { do(life) })
+	}
+	return life != nil
+}
+
+// readyEngines returns the number of this node's engines that answer.
+func (k *Keeper) readyEngines() (ready int) {
+	if self := k.deps.View().SelfNode(); self != nil {
+		for t := range self.Targets() {
+			if t.Engine.Condition == cluster.EngineReady {
+				ready++
+			}
+		}
+	}
+	return ready
+}
+
+// tidy follows the engines' folder, and deletes what must not stay there.
+func (k *Keeper) tidy(ctx context.Context) {
+	place, before := k.deps.Place(), k.place.Load()
+	err := k.store.use(place)
+	if !k.config.Load().Enabled {
+		k.store.clear()
+		return
+	}
+	if err != nil {
+		place = Place{Why: err.Error()}
+	}
+	k.place.Store(&place)
+	if place.Folder != before.Folder || place.Why != before.Why || !slices.Equal(place.Engines, before.Engines) {
+		k.changed()
+	}
+	k.dropUnwanted()
+	k.store.tidy(ctx)
+	k.tidySeats()
+}
+
+// dropUnwanted deletes the files that are too old, and those of keys that are gone.
+func (k *Keeper) dropUnwanted() {
+	age := k.config.Load().Age
+	for _, f := range k.store.all() {
+		if time.Since(f.SavedAt).Abs() > age || k.ownerIsGone(f) {
+			k.store.remove(f)
+		}
+	}
+}
+
+// ownerIsGone reports whether the key of a file has been revoked, or has expired. After a start, the State may be older than the file.
+func (k *Keeper) ownerIsGone(f *File) bool {
+	state := k.deps.State()
+	_, err := state.Key(f.Owner, time.Now())
+	return f.Owner != "" && err != nil && state.Version >= f.StateVersion
+}
+
+// Describe returns what the node tells of its files, or nil if it has no part in this.
+func (k *Keeper) Describe() *cluster.PromptCache {
+	place := k.place.Load()
+	if place.Folder == "" && place.Why == "" {
+		return nil
+	}
+	c := &cluster.PromptCache{Standby: k.config.Load().Standby, Trouble: place.Why, Version: k.version.Load()}
+	for _, f := range k.store.all() {
+		c.Files, c.Bytes = c.Files+1, c.Bytes+f.Size
+	}
+	if c.Trouble == "" {
+		c.Trouble = k.trouble()
+	}
+	return c
+}

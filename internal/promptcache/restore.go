@@ -1,0 +1,246 @@
+package promptcache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/runner"
+)
+
+const (
+	// leastSpared is the least time for which a file is restored.
+	leastSpared = 200 * time.Millisecond
+	// A link or a disk may turn out too slow. That may cost this share of the reading: blindTrial for a link of unknown speed.
+	blindTrial, knownTrial = 0.015, 0.25
+	// leastBlind is the least reading for which a link of unknown speed is tried. leastTrial is then a small part of it.
+	leastBlind = 40 * leastTrial
+	// lookEvery is the time between two looks at the slots, while a request waits for that.
+	lookEvery = 20 * time.Millisecond
+)
+
+var errDamaged = errors.New("the file does not match its checksum")
+
+// plan is a file that is worth restoring.
+type plan struct {
+	way
+	tokens   int           // that the engine need not read
+	perToken float64       // seconds of reading
+	gain     time.Duration // to read these tokens
+}
+
+// planFor returns the way that spares most time, or nil if reading is soonest. cached are the bytes that the runner holds.
+func (k *Keeper) planFor(s *seat, a asked, binding string, cached int) (best *plan) {
+	for _, w := range k.waysFor(a, k.ownList(), k.deps.Self, s.origin, binding) {
+		p := &plan{way: w, perToken: k.secondsPerToken(s, w.file.Reading)}
+		p.tokens = a.tokensIn(w.file) - int(float64(cached)*float64(w.file.Tokens)/float64(w.file.Prompt.Bytes))
+		p.gain = duration(float64(p.tokens) * p.perToken)
+		blind := w.from != k.deps.Self && k.rateOf(w.from, 0) == 0
+		if p.gain-p.takes < max(leastSpared, p.gain/10) || blind && p.gain < leastBlind {
+			continue
+		}
+		if best == nil || p.gain-p.takes > best.gain-best.takes {
+			best = p
+		}
+	}
+	return best
+}
+
+// restore puts the beginning of a turn into a slot, if that is sooner than reading it. It returns nil if it has not.
+func (k *Keeper) restore(ctx context.Context, s *seat, a asked, send cluster.Sending) *restored {
+	k.mu.Lock()
+	binding := s.binding
+	k.mu.Unlock()
+	p := k.planFor(s, a, binding, 0)
+	if p == nil {
+		return nil
+	}
+	if k.lastRunner(ctx, s) != nil {
+		k.mu.Lock()
+		held, cached := s.holds(a)
+		sameOptions := held != nil && held.options == send.Options
+		unable := s.unable != nil
+		k.mu.Unlock()
+		if sameOptions {
+			p = k.planFor(s, a, binding, cached)
+		}
+		if p == nil || unable {
+			return nil
+		}
+	}
+	r, err := k.carryOut(ctx, s, a, p, send)
+	if err != nil && ctx.Err() == nil {
+		k.deps.Log.Info("a saved prompt is not restored, and is read", "model", s.model.Name, "from", k.deps.View().NameOrID(p.from), "why", err)
+	}
+	return r
+}
+
+// carryOut gets the file while the engine loads the model, and then restores it. It returns nil without an error if there is no need.
+func (k *Keeper) carryOut(ctx context.Context, s *seat, a asked, p *plan, send cluster.Sending) (*restored, error) {
+	trial := knownTrial
+	var getting *progress
+	var own bool // nobody else waits for it
+	if p.from == k.deps.Self {
+		getting, own = k.check(p.file), true
+	} else {
+		if k.rateOf(p.from, 0) == 0 {
+			trial = blindTrial
+		}
+		getting, own = k.fetch(p.from, p.file, a)
+	}
+	stop := func(why error) {
+		if own {
+			getting.cancel(why)
+		}
+	}
+	if err := send.Load(); err != nil {
+		stop(err)
+		return nil, fmt.Errorf("load the model: %w", err)
+	}
+	loaded := time.Now()
+	r, err := k.runnerFor(ctx, s, a, p)
+	if r == nil {
+		stop(context.Canceled)
+		return nil, err
+	}
+	if err := getting.await(ctx, p.gain, duration(trial*p.gain.Seconds())); err != nil {
+		if ctx.Err() == nil || p.from == k.deps.Self { // a client that has left may ask again
+			stop(err)
+		}
+		return nil, err
+	}
+	placing, cancel := context.WithTimeout(ctx, p.gain)
+	defer cancel()
+	slot, waited, err := k.fill(placing, s, r, p.file)
+	if err != nil {
+		k.noteRefusal(placing, s, p, err)
+		return nil, err
+	}
+	return k.watch(ctx, s, r, slot, &restored{plan: p, expected: a.tokensIn(p.file), took: time.Since(loaded) - waited}), nil
+}
+
+// runnerFor returns the runner of the loaded model, if the plan's file fits it and is still needed.
+func (k *Keeper) runnerFor(ctx context.Context, s *seat, a asked, p *plan) (Runner, error) {
+	waiting, cancel := context.WithTimeout(ctx, p.gain/10)
+	defer cancel()
+	if err := s.lock(waiting); err != nil {
+		return nil, errInUse
+	}
+	defer s.unlock()
+	r, err := k.findRunner(ctx, s, true)
+	if err != nil {
+		if r == nil && ctx.Err() == nil { // each try would load the model in vain
+			k.giveUp(s, err)
+		}
+		return nil, err
+	}
+	if facts := r.Facts(); short(facts.Binding) != p.file.Binding || p.file.Tokens > facts.Context {
+		return nil, errors.New("the model runs with another build, context or type of cache")
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if _, cached := s.holds(a); cached >= a.common(p.file.Prompt) {
+		return nil, nil
+	}
+	return r, nil
+}
+
+// check compares a file of the own disk with its checksum, and deletes it if it is damaged.
+func (k *Keeper) check(f *File) *progress {
+	p := newProgress(f.Size)
+	k.start(p, func(ctx context.Context) error {
+		p.begin()
+		began := time.Now()
+		err := k.verify(ctx, f, p)
+		switch {
+		case err == nil: // the runner reads the file once more
+			k.measured(k.deps.Self, f.Size, 2*time.Since(began), measuredFor)
+		case errors.Is(context.Cause(ctx), errTooSlow) && p.done.Load() >= leastMeasured: // else the disk may only have slept
+			k.measured(k.deps.Self, p.done.Load(), time.Since(began), slowFor)
+		case ctx.Err() == nil:
+			k.store.remove(f)
+		}
+		return err
+	}, nil)
+	return p
+}
+
+func (k *Keeper) verify(ctx context.Context, f *File, count io.Writer) error {
+	file, err := os.Open(k.store.path(f.ID))
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	sum := newSum(f)
+	size, err := io.CopyBuffer(io.MultiWriter(untilEnd{ctx}, sum, count), io.LimitReader(file, f.Size+1), make([]byte, 1<<20))
+	if err == nil && (size != f.Size || sum.String() != f.Sum) {
+		err = errDamaged
+	}
+	return err
+}
+
+// untilEnd is a writer that fails when its context has ended.
+type untilEnd struct{ ctx context.Context }
+
+func (u untilEnd) Write(b []byte) (int, error) { return len(b), u.ctx.Err() }
+
+// fill restores a checked file into a free slot. It also returns how long it has waited for one, as the request would have.
+func (k *Keeper) fill(ctx context.Context, s *seat, r Runner, f *File) (slot int, waited time.Duration, err error) {
+	began := time.Now()
+	if err := k.awaitSlot(ctx, s, r); err != nil {
+		return 0, 0, err
+	}
+	waited = time.Since(began)
+	if err := s.lock(ctx); err != nil {
+		return 0, 0, err
+	}
+	defer s.unlock()
+	if slot, err = r.Vacate(ctx); err != nil {
+		return 0, 0, err
+	}
+	tokens, err := r.Restore(ctx, slot, k.store.name(f.ID))
+	if err == nil && tokens != f.Tokens {
+		err = fmt.Errorf("%w: it has restored %d tokens of %d", runner.ErrRefused, tokens, f.Tokens)
+	}
+	return slot, waited, err
+}
+
+// awaitSlot returns when a slot is free. An Ollama may have further requests in its queue, which take a slot at once.
+func (k *Keeper) awaitSlot(ctx context.Context, s *seat, r Runner) error {
+	for wasFree := false; ; {
+		slots, err := r.Slots(ctx)
+		if err != nil {
+			return err
+		}
+		free := slices.ContainsFunc(slots, func(slot runner.Slot) bool { return !slot.Busy })
+		if free && (wasFree || k.deps.Busy(s.engine) == 0) {
+			return nil
+		}
+		if wasFree = free; !sleep(ctx, lookEvery) {
+			return errInUse
+		}
+	}
+}
+
+// noteRefusal sees to it that the next turn does not fail in the same way.
+func (k *Keeper) noteRefusal(ctx context.Context, s *seat, p *plan, err error) {
+	switch {
+	case ctx.Err() != nil:
+	case errors.Is(err, runner.ErrNoFolder):
+		k.cannot(s, err)
+	case errors.Is(err, runner.ErrRefused):
+		if f := k.store.find(p.file.ID); f != nil {
+			k.store.remove(f)
+		}
+		if p.from != k.deps.Self { // its cards may lay a cache out in another way
+			k.measured(p.from, 0, time.Second, measuredFor)
+		}
+	default: // the runner may have died of the file
+		k.giveUp(s, err)
+	}
+}

@@ -1,0 +1,343 @@
+package promptcache
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/slotfolder"
+)
+
+const (
+	maxFiles = 64
+	// leftFree is the space that the files always leave on their disk, in bytes.
+	leftFree = 2e9
+
+	cacheSuffix, noteSuffix, writesName = ".cache", ".json", "writes"
+	// tagText is the standard's sign of a folder that backup programs skip.
+	tagText = "Signature: 8a477f597d28d172789f06886806bc55\n"
+)
+
+var (
+	errNoRoom     = errors.New("there is no room for the cache of a prompt: free some of the disk, or raise prompt_cache.size")
+	errDailyLimit = errors.New("today's writes have reached prompt_cache.daily_writes")
+)
+
+// store has this node's files. Their names begin with its prefix. It touches no others, because nodes and people may share the folder.
+type store struct {
+	prefix  string
+	config  func() *Config
+	free    func(ctx context.Context, folder string) (int64, error)
+	changed func()
+	shown   atomic.Pointer[shown]
+
+	mu      sync.Mutex       // is held while the disk works
+	folder  string           // "" if there is none
+	mode    fs.FileMode      // of files
+	files   []*File          // the newest first; replaced, never changed
+	writing map[string]int64 // the expected sizes of the files that are being written, by id
+	writes  writes
+	refusal error // the last one of begin; nil if a file has been begun since
+}
+
+// shown is the state of a store for readers. Requests and heartbeats must not wait for the disk.
+type shown struct {
+	folder  string
+	files   []*File
+	writes  writes
+	refusal error
+}
+
+// publish must follow each change.
+func (s *store) publish() {
+	s.shown.Store(&shown{s.folder, s.files, s.writes, s.refusal})
+	s.changed()
+}
+
+// writes counts the bytes of a day.
+type writes struct {
+	Since time.Time `json:"since"`
+	Bytes int64     `json:"bytes"`
+}
+
+func newStore(self cluster.NodeID, config func() *Config, free func(context.Context, string) (int64, error), changed func()) *store {
+	prefix := slotfolder.Prefix + short(string(self))[:8] + "-"
+	s := &store{prefix: prefix, config: config, free: free, changed: changed, writing: map[string]int64{}}
+	s.shown.Store(&shown{})
+	return s
+}
+
+// name returns the name of a file for the engine.
+func (s *store) name(id string) string { return s.prefix + id + cacheSuffix }
+
+// path returns where a file is.
+func (s *store) path(id string) string { return filepath.Join(s.shown.Load().folder, s.name(id)) }
+
+func (s *store) notePath(name string) string {
+	return filepath.Join(s.folder, s.prefix+name+noteSuffix)
+}
+
+// all returns the files. The caller must not change the list.
+func (s *store) all() []*File { return s.shown.Load().files }
+
+func (s *store) find(id string) *File {
+	all := s.all()
+	if i := slices.IndexFunc(all, func(f *File) bool { return f.ID == id }); i >= 0 {
+		return all[i]
+	}
+	return nil
+}
+
+// use makes a folder the store's, or none for "". It deletes its files in the former one.
+func (s *store) use(place Place) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	folder, err := place.Folder, checkFolder(place)
+	if err != nil {
+		folder = ""
+	}
+	if s.mode = 0o600; place.Attached {
+		s.mode = 0o644 // the engine may be another user, and the folder keeps all others out
+	}
+	if folder != s.folder {
+		s.files = nil
+		s.removeStrays()
+		s.folder = folder
+		s.read()
+		s.publish()
+	}
+	return err
+}
+
+// checkFolder refuses a folder that all users may enter. It marks a folder of our own for backup programs.
+func checkFolder(place Place) error {
+	if place.Folder == "" {
+		return nil
+	}
+	info, err := os.Stat(place.Folder)
+	if err != nil {
+		return fmt.Errorf("use the folder for prompts: %w", err)
+	}
+	if runtime.GOOS != "windows" && info.Mode()&0o007 != 0 {
+		return fmt.Errorf("other users may enter %s: close it with `chmod o-rwx`", place.Folder)
+	}
+	tag := filepath.Join(place.Folder, slotfolder.Tag)
+	if _, err := os.Stat(tag); err != nil && !place.Foreign {
+		_ = os.WriteFile(tag, []byte(tagText), 0o644) // the next look tries again
+	}
+	return nil
+}
+
+// read finds the files of an earlier run. tidy deletes what it cannot read.
+func (s *store) read() {
+	if s.folder == "" {
+		return
+	}
+	var before writes
+	if atomicfile.ReadJSON(s.notePath(writesName), &before) == nil && before.Bytes > s.writes.Bytes {
+		s.writes = before
+	}
+	entries, _ := os.ReadDir(s.folder) // none, if it is gone
+	for _, e := range entries {
+		id, ours := s.idOf(e.Name())
+		var f *File
+		if ours && e.Name() == s.name(id) && atomicfile.ReadJSON(s.notePath(id), &f) == nil && f.valid() && f.ID == id {
+			s.files = append(s.files, f)
+		}
+	}
+	slices.SortFunc(s.files, func(a, b *File) int { return b.SavedAt.Compare(a.SavedAt) })
+}
+
+// idOf returns the id in the name of one of the store's files or notes.
+func (s *store) idOf(name string) (id string, ours bool) {
+	rest, ours := strings.CutPrefix(name, s.prefix)
+	id, _, _ = strings.Cut(rest, ".")
+	return id, ours && validID.MatchString(id)
+}
+
+// tidy forgets the files that somebody has deleted, keeps the limits, and deletes what failed writes have left.
+func (s *store) tidy(ctx context.Context) {
+	for _, f := range s.all() {
+		if info, err := os.Stat(s.path(f.ID)); err != nil || info.Size() != f.Size {
+			s.remove(f)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.files) > 0 {
+		_ = s.makeRoom(ctx, 0, 0) // it deletes what is too much
+	}
+	s.removeStrays()
+}
+
+// removeStrays deletes the store's files that it does not list. On Windows, a file cannot be deleted while it is being sent.
+func (s *store) removeStrays() {
+	if s.folder == "" {
+		return
+	}
+	entries, _ := os.ReadDir(s.folder) // none, if it is gone
+	for _, e := range entries {
+		id, ours := s.idOf(e.Name())
+		_, writing := s.writing[id]
+		if ours && !writing && !slices.ContainsFunc(s.files, func(f *File) bool { return f.ID == id }) {
+			_ = os.Remove(filepath.Join(s.folder, e.Name())) // the next look tries again
+		}
+	}
+}
+
+// clear deletes all files.
+func (s *store) clear() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.files = nil
+	s.removeStrays()
+	s.shown.Store(&shown{})
+}
+
+func (s *store) remove(f *File) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.drop(f)
+}
+
+func (s *store) drop(f *File) {
+	if slices.Contains(s.files, f) {
+		s.files = slices.DeleteFunc(slices.Clone(s.files), func(other *File) bool { return other == f })
+		s.unlink(f.ID)
+		s.publish()
+	}
+}
+
+// unlink leaves a file that it cannot delete to removeStrays.
+func (s *store) unlink(id string) {
+	_ = os.Remove(s.notePath(id))
+	_ = os.Remove(filepath.Join(s.folder, s.name(id)))
+}
+
+// usedToday returns the share of the daily limit that is used.
+func (s *store) usedToday() float64 {
+	return float64(s.shown.Load().writes.today().Bytes) / float64(s.config().DailyWrites)
+}
+
+// today returns the count of the present day. A day begins with its first write.
+func (w writes) today() writes {
+	switch age := time.Since(w.Since); {
+	case age >= cluster.PerDay:
+		return writes{Since: time.Now()}
+	case age < 0: // the clock was set back
+		w.Since = time.Now()
+	}
+	return w
+}
+
+// trouble returns why the last file of today could not be begun, or nil.
+func (s *store) trouble() error {
+	if now := s.shown.Load(); time.Since(now.writes.Since) < cluster.PerDay {
+		return now.refusal
+	}
+	return nil
+}
+
+// begin makes room for a file of about this size. Call end afterwards.
+func (s *store) begin(ctx context.Context, id string, size int64) (err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch s.writes = s.writes.today(); {
+	case s.folder == "":
+		return errors.New("there is no folder for prompts")
+	case s.writes.Bytes+size > int64(s.config().DailyWrites):
+		err = errDailyLimit
+	default:
+		err = s.makeRoom(ctx, size, 1)
+	}
+	if err == nil {
+		s.writing[id] = size
+		s.writes.Bytes += size
+	}
+	if err != s.refusal {
+		s.refusal = err
+		s.publish()
+	}
+	return err
+}
+
+// makeRoom deletes the oldest files until so many more fit. If they can never fit, it deletes none for them.
+func (s *store) makeRoom(ctx context.Context, bytes int64, files int) error {
+	free, err := s.free(ctx, s.folder)
+	if err != nil {
+		return errNoRoom
+	}
+	var used int64
+	for _, f := range s.files {
+		used += f.Size
+	}
+	room := min(int64(s.config().Size), (free+used)/4, free+used-leftFree)
+	for _, size := range s.writing {
+		room -= size
+	}
+	if files > 0 && bytes > room {
+		return errNoRoom
+	}
+	for len(s.files) > 0 && (used+bytes > room || len(s.files)+files > maxFiles) {
+		oldest := s.files[len(s.files)-1]
+		used -= oldest.Size
+		s.drop(oldest)
+	}
+	return nil
+}
+
+// create opens a file that has been begun.
+func (s *store) create(id string) (*os.File, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return os.OpenFile(filepath.Join(s.folder, s.name(id)), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+}
+
+// end counts the bytes that were written. It lists the file and deletes those that it replaces, or deletes the file if f is nil.
+// Nothing is synced to the disk, because the checksum shows what a crash has broken.
+func (s *store) end(id string, written int64, f *File, replaces func(*File) bool) (err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer s.publish()
+	s.writes.Bytes = max(s.writes.Bytes+written-s.writing[id], 0)
+	delete(s.writing, id)
+	if s.folder == "" {
+		return errors.New("the folder for prompts is gone")
+	}
+	_ = s.writeNote(writesName, s.writes) // then the count is lost at a restart
+	if f != nil {
+		err = s.writeNote(id, f)
+	}
+	if f == nil || err != nil {
+		s.unlink(id)
+		return err
+	}
+	_ = os.Chmod(filepath.Join(s.folder, s.name(id)), s.mode) // the folder guards a file that belongs to the engine's user
+	for _, old := range s.files {
+		if old.Owner == f.Owner && old.Origin == f.Origin && replaces(old) {
+			s.drop(old)
+		}
+	}
+	s.files = append([]*File{f}, s.files...)
+	return nil
+}
+
+func (s *store) writeNote(name string, value any) error {
+	data, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(s.notePath(name), data, 0o600)
+}

@@ -1,0 +1,211 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/shirou/gopsutil/v4/process"
+)
+
+var (
+	// ErrNotFound says that no process runs the model, as far as this user can see.
+	ErrNotFound = errors.New("the program that runs the model was not found among this machine's processes")
+	// ErrUnsafe says that a restored cache could give another answer than reading the prompt.
+	ErrUnsafe = errors.New("a saved cache may not fit")
+)
+
+// Wanted describes the runner to find.
+type Wanted struct {
+	// Path is that of the model's file, as the engine tells it.
+	Path string
+	// Port is set if the engine itself is the runner. Otherwise the engine has started it, with Path in its command line.
+	Port string
+	// Parent is the id of the engine's process, 0 if that is unknown.
+	Parent int
+	// Weights returns a text that differs for different models. It gets the time at which the runner has started.
+	Weights func(started time.Time) (string, error)
+	// AnyContext says that the model's cache does not depend on the size of the context. It does for some ways to stretch a context.
+	AnyContext bool
+
+	Key       string // for a server that wants one
+	Transport http.RoundTripper
+}
+
+// Find returns the runner of a loaded model.
+func Find(ctx context.Context, w Wanted) (*Server, error) {
+	p, args, err := findProcess(ctx, w)
+	if err != nil {
+		return nil, err
+	}
+	environ, _ := p.EnvironWithContext(ctx) // another user's is closed. llama.cpp itself refuses a cache of another type.
+	given := settings{args, environ}
+	if err := given.check(); err != nil {
+		return nil, err
+	}
+	address := net.JoinHostPort(given.host(), given.port())
+	s := &Server{url: "http://" + address, key: w.Key, transport: w.Transport}
+	props, err := s.call(ctx, "/props", nil)
+	if err != nil {
+		return nil, err
+	}
+	s.marker, s.path = props.Get("media_marker").Str, props.Get("model_path").Str
+	build := props.Get("build_info").Str
+	if s.path != w.Path || build == "" {
+		return nil, fmt.Errorf("%w: another one answers at %s", ErrNotFound, address)
+	}
+	started, err := p.CreateTimeWithContext(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrNotFound, err)
+	}
+	weights, err := w.Weights(time.UnixMilli(started))
+	if err != nil {
+		return nil, err
+	}
+	s.facts = Facts{
+		ID:      fmt.Sprint(p.Pid, " ", address, " ", s.marker),
+		Context: int(props.Get("default_generation_settings.n_ctx").Int()), Memory: given.cacheMemory(),
+	}
+	binding := append([]string{weights, build}, given.ofCache()...)
+	if !w.AnyContext {
+		binding = append(binding, strconv.Itoa(s.facts.Context))
+	}
+	s.facts.Binding = strings.Join(binding, "\n")
+	return s, nil
+}
+
+// findProcess returns the only llama-server that fits.
+func findProcess(ctx context.Context, w Wanted) (found *process.Process, foundArgs []string, err error) {
+	pids, err := process.PidsWithContext(ctx)
+	if err != nil {
+		return nil, nil, fmt.Errorf("%w: %w", ErrNotFound, err)
+	}
+	for _, pid := range pids {
+		p := &process.Process{Pid: pid}
+		args, err := p.CmdlineSliceWithContext(ctx)
+		if err != nil || !w.fits(args) || !w.isOwn(ctx, p) {
+			continue
+		}
+		if found != nil {
+			if parent, _ := p.PpidWithContext(ctx); parent != found.Pid { // else found is only a script that starts it
+				return nil, nil, fmt.Errorf("%w: several run the same file", ErrNotFound)
+			}
+		}
+		found, foundArgs = p, args
+	}
+	if found == nil {
+		return nil, nil, ErrNotFound
+	}
+	return found, foundArgs, nil
+}
+
+// fits reports whether a command line is that of the wanted runner. Some packages start the program through a loader.
+func (w Wanted) fits(args []string) bool {
+	for i := range args {
+		args[i] = strings.Trim(args[i], `"`)
+	}
+	if !slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(filepath.Base(arg), "llama-server") }) {
+		return false
+	}
+	if w.Port != "" {
+		return settings{args: args}.port() == w.Port
+	}
+	return slices.Contains(args, "--port") && strings.Contains(strings.Join(args, " "), w.Path) // Windows splits a path at its spaces
+}
+
+// isOwn reports whether a process is the engine or stems from it, or whether that is unknown.
+func (w Wanted) isOwn(ctx context.Context, p *process.Process) bool {
+	const generations = 5
+	if w.Parent == 0 {
+		return true
+	}
+	for range generations {
+		if int(p.Pid) == w.Parent {
+			return true
+		}
+		parent, err := p.PpidWithContext(ctx)
+		if err != nil {
+			return false
+		}
+		p = &process.Process{Pid: parent}
+	}
+	return false
+}
+
+// settings are the command line and the environment of a llama-server.
+type settings struct{ args, environ []string }
+
+// value returns the last value of one of the flags, or else that of the variable.
+func (s settings) value(variable string, flags ...string) (value string) {
+	for _, entry := range s.environ {
+		if rest, is := strings.CutPrefix(entry, variable+"="); is {
+			value = rest
+		}
+	}
+	for i := 1; i < len(s.args); i++ {
+		if slices.Contains(flags, s.args[i-1]) {
+			value = s.args[i]
+		}
+	}
+	return value
+}
+
+func (s settings) port() string { return cmp.Or(s.value("LLAMA_ARG_PORT", "--port"), "8080") }
+
+func (s settings) host() string {
+	if ip := net.ParseIP(s.value("LLAMA_ARG_HOST", "--host")); ip != nil && !ip.IsUnspecified() {
+		return ip.String()
+	}
+	return "127.0.0.1"
+}
+
+func (s settings) cacheMemory() int64 {
+	const usual = 8192
+	mebibytes, err := strconv.ParseInt(s.value("LLAMA_ARG_CACHE_RAM", "--cache-ram", "-cram"), 10, 32)
+	switch {
+	case err != nil:
+		return usual << 20
+	case mebibytes < 0:
+		return math.MaxInt64
+	}
+	return mebibytes << 20
+}
+
+// check refuses a runner whose state is not all in a slot's file: the cache of a draft model, or adapters that can change while it runs.
+func (s settings) check() error {
+	for _, flag := range []string{"--spec-type", "--spec-draft-model", "--model-draft", "-md", "--lora", "--lora-scaled", "--control-vector",
+		"--control-vector-scaled"} {
+		if slices.Contains(s.args, flag) {
+			return fmt.Errorf("%w: the model runs with %s", ErrUnsafe, flag)
+		}
+	}
+	return nil
+}
+
+// ofCache returns the settings that change the numbers in a cache, or their type.
+func (s settings) ofCache() []string {
+	all := []string{
+		cmp.Or(s.value("LLAMA_ARG_CACHE_TYPE_K", "--cache-type-k", "-ctk"), "f16"),
+		cmp.Or(s.value("LLAMA_ARG_CACHE_TYPE_V", "--cache-type-v", "-ctv"), "f16"),
+	}
+	for _, entry := range slices.Sorted(slices.Values(s.environ)) {
+		if strings.HasPrefix(entry, "LLAMA_ARG_ROPE") || strings.HasPrefix(entry, "LLAMA_ARG_YARN") {
+			all = append(all, entry)
+		}
+	}
+	for i := 1; i < len(s.args); i++ {
+		if flag := s.args[i-1]; strings.HasPrefix(flag, "--rope") || strings.HasPrefix(flag, "--yarn") || flag == "--override-kv" {
+			all = append(all, flag+"="+s.args[i])
+		}
+	}
+	return all
+}

@@ -1,0 +1,70 @@
+package runner
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestWhichCommandLineIsTheRunner(t *testing.T) {
+	child, itself := Wanted{Path: `C:\Users\Ann Lee\blobs\sha256-1`}, Wanted{Path: "/m.gguf", Port: "8080"}
+	for _, c := range []struct {
+		wanted Wanted
+		line   string
+		fits   bool
+	}{
+		{child, `llama-server.exe --model "C:\Users\Ann Lee\blobs\sha256-1" --port 5`, true},
+		{child, `/lib/ld.so /usr/bin/llama-server --port 5 --model C:\Users\Ann Lee\blobs\sha256-1`, true},
+		{child, `llama-server --model C:\Users\Ann Lee\blobs\sha256-2 --port 5`, false},
+		{child, `less --port C:\Users\Ann Lee\blobs\sha256-1`, false},
+		{itself, `./llama-server -hf some/model`, true},
+		{itself, `./llama-server -m /m.gguf --port 8081`, false},
+	} {
+		if c.wanted.fits(strings.Fields(c.line)) != c.fits {
+			t.Errorf("%s: want %v", c.line, c.fits)
+		}
+	}
+}
+
+func TestWhatChangesACacheIsBound(t *testing.T) {
+	of := func(line, variable string) settings { return settings{strings.Fields(line), []string{variable}} }
+	plain := of("llama-server --port 1 -t 4 --cache-type-k f16", "HOME=/a").ofCache()
+	if same := of("llama-server --port 2", "LLAMA_ARG_THREADS=1"); !slices.Equal(same.ofCache(), plain) || same.check() != nil {
+		t.Error("a port or threads change the binding")
+	}
+	for _, other := range []settings{
+		of("x -ctv q8_0", ""), of("x", "LLAMA_ARG_CACHE_TYPE_K=q4_0"), of("x --rope-scale 2", ""), of("x", "LLAMA_ARG_YARN_ORIG_CTX=9"),
+	} {
+		if slices.Equal(other.ofCache(), plain) {
+			t.Errorf("%v has the same binding", other)
+		}
+	}
+	for _, line := range []string{"x --lora a.gguf", "x --spec-type draft-mtp"} {
+		if err := of(line, "").check(); !errors.Is(err, ErrUnsafe) {
+			t.Errorf("%s: %v", line, err)
+		}
+	}
+}
+
+func TestADigestCoversAllPartsOfTheLoadedModel(t *testing.T) {
+	dir, digests := t.TempDir(), new(Digests)
+	first, second := filepath.Join(dir, "m-00001-of-00002.gguf"), filepath.Join(dir, "m-00002-of-00002.gguf")
+	var all []string
+	for _, content := range []string{"one", "other"} {
+		if err := errors.Join(os.WriteFile(first, nil, 0o600), os.WriteFile(second, []byte(content), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		digest, err := digests.Of(first, time.Now())
+		if err != nil || slices.Contains(all, digest) {
+			t.Errorf("%q, %v", digest, err)
+		}
+		all = append(all, digest)
+	}
+	if _, err := digests.Of(first, time.Now().Add(-time.Minute)); !errors.Is(err, ErrUnsafe) {
+		t.Errorf("a file that is newer than its runner: %v", err)
+	}
+}
