@@ -23,7 +23,8 @@ type savingHome struct {
 }
 
 func newSavingHome(t *testing.T, settings string) *savingHome {
-	h := &savingHome{chaos: &chaos{home: newHome(t, "door", "studio", "tower")}, studio: saver(t, "studio", settings), tower: saver(t, "tower", settings)}
+	h := &savingHome{chaos: &chaos{home: newHome(t, "tower", "studio", "door")}}
+	h.studio, h.tower = saver(t, "studio", settings), saver(t, "tower", settings)
 	h.door = &member{name: "door", dataDir: filepath.Join(t.TempDir(), "door"), args: []string{"--engine", "none"}}
 	for i, m := range []*member{h.tower, h.studio, h.door} {
 		m.env = []string{"OLLAMA_CONTEXT_LENGTH=8192", "OLLAMA_KEEP_ALIVE=1h"}

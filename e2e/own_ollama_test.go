@@ -12,19 +12,6 @@ import (
 
 const sharedPrompts = "/var/cache/ollamamax/prompts"
 
-// ownOllamaGuide is what the manual shows.
-var ownOllamaGuide = []step{
-	{machine: "mini", command: "sudo ollamamax cache on", shows: []string{
-		"Your ollama runs as ollama, and OllamaMax as ollamamax. This command makes:",
-		sharedPrompts,
-		"a folder for saved prompts, which only ollama and ollamamax can read",
-		"/etc/llama.cpp/config.ini",
-		"the setting that tells llama.cpp to save there; it ends if the folder is deleted",
-		"Done. It applies from the next load of a model. `sudo ollamamax cache off` undoes it.",
-	}},
-	{machine: "mini", command: "sudo ollamamax cache off"},
-}
-
 // installOllama runs a real Ollama as its installer does: as a service of the user ollama, whose group has alice too.
 func (c *computer) installOllama() {
 	c.t.Helper()
@@ -96,7 +83,8 @@ func (c *computer) turnsTheCacheOnAndOff() {
 	c.root("ollamamax cache on --dry-run")
 	c.hasNoCache("a dry run")
 
-	person.follow(ownOllamaGuide[:1])
+	guide := steps(c.t, "prompt-cache.md")
+	person.follow(guide[:1])
 	c.loadsAnew("with the cache on")
 	// These files lack the node's prefix, so that the running node leaves them alone.
 	if text := c.askRunner("save", "saved"); !strings.Contains(text, "n_saved") {
@@ -114,7 +102,7 @@ func (c *computer) turnsTheCacheOnAndOff() {
 	c.asNode("cd " + sharedPrompts + " && mv renamed omx-1 && mv copied omx-2")
 	c.refuses("alice", "ollamamax cache off", "with sudo")
 	person.strict = false
-	person.follow(ownOllamaGuide[1:])
+	person.follow(guide[1:])
 	c.hasNoCache("`ollamamax cache off`")
 	c.loadsAnew("with the cache off")
 	if text := c.askRunner("save", "saved"); strings.Contains(text, "n_saved") {
