@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -35,12 +34,6 @@ func newSavingHome(t *testing.T, settings string) *savingHome {
 	h.door.up(t)
 	h.chat = newLongChat(t, 1, 10_000)
 	return h
-}
-
-// command runs a command of ollamamax at the door.
-func (h *savingHome) command(words string) {
-	h.t.Helper()
-	h.within(h.door.machine, fmt.Sprintf("HOME=%s %s %s --api %s", homeDir(h.t), binary, words, h.door.url))
 }
 
 // begin has studio answer the next turn, and waits until it is saved. tower has the model loaded, and nothing of the conversation.
@@ -95,8 +88,8 @@ var savedRows = []struct {
 	}},
 	{name: "after a drain", restores: true, gate: 0.3, measure: func(h *savingHome) longReply {
 		h.begin(false)
-		h.command("drain studio")
-		defer h.command("undrain studio")
+		h.door.command(h.t, "drain studio")
+		defer h.door.command(h.t, "undrain studio")
 		eventually(h.t, time.Minute, "studio is drained", func() bool { return nodeOf(h.t, h.door, "studio").State == cluster.Drained })
 		h.within(h.network, "ip link set studio down") // so tower must have the file
 		defer h.within(h.network, "ip link set studio up")

@@ -27,15 +27,23 @@ func saver(t *testing.T, name, settings string) *member {
 	return m
 }
 
+// command runs a command of ollamamax on the member's machine.
+func (m *member) command(t *testing.T, words string) {
+	t.Helper()
+	line := slices.Concat([]string{"HOME=" + homeDir(t), binary}, strings.Fields(words), []string{"--api", m.url})
+	if m.machine != "" {
+		line = slices.Insert(line, 1, "nsenter", "-t", m.machine, "-n")
+	}
+	outputOf(t, "env", line...)
+}
+
 // share makes the model m of a file, and waits until all members have it.
 func (c testCluster) share(t *testing.T, file string) {
 	t.Helper()
 	create(t, c[0].url, "m", file)
-	if text, code := run(t, "place", "m", "--replicas", "all", "--api", c[0].url); code != 0 {
-		t.Fatalf("place: %d %s", code, text)
-	}
+	c[0].command(t, "place m --replicas all")
 	for _, m := range c {
-		eventually(t, 2*time.Minute, m.name+" knows that all have the model, and save prompts or not", func() bool {
+		eventually(t, 2*time.Minute, m.name+" knows that all have the model", func() bool {
 			return !slices.ContainsFunc(c, func(other *member) bool { return len(nodeOf(t, m, other.name).Models) == 0 })
 		})
 	}
