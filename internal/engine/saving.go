@@ -136,6 +136,6 @@ func (e *Engine) runnerOfLlamaServer(ctx context.Context, m cluster.Model, load 
 	if wanted.Path = gjson.GetBytes(props, "model_path").Str; err != nil || wanted.Path == "" {
 		return wanted, fmt.Errorf("%w: the engine names no file of the model", runner.ErrNotFound)
 	}
-	wanted.Weights = func(started time.Time) (string, error) { return e.digests.Of(wanted.Path, started) }
+	wanted.Weights = func(started time.Time) (string, error) { return e.digests.Of(ctx, wanted.Path, started) }
 	return wanted, nil
 }

@@ -53,7 +53,7 @@ func Find(ctx context.Context, w Wanted) (*Server, error) {
 		return nil, err
 	}
 	address := net.JoinHostPort(given.host(), given.port())
-	s := &Server{url: "http://" + address, key: w.Key, transport: w.Transport}
+	s := &Server{pid: p.Pid, url: "http://" + address, key: w.Key, transport: w.Transport}
 	props, err := s.call(ctx, "/props", nil)
 	if err != nil {
 		return nil, err

@@ -15,6 +15,7 @@ import (
 	"io"
 	"net/http"
 
+	"github.com/shirou/gopsutil/v4/process"
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/bounded"
@@ -58,6 +59,7 @@ type Slot struct {
 // Server is a running llama-server with one model.
 type Server struct {
 	facts     Facts
+	pid       int32
 	marker    string // random for each start, in newer builds
 	path      string // of the model
 	url, key  string
@@ -70,6 +72,9 @@ func (s *Server) Facts() Facts { return s.facts }
 // Awake reports whether the server still runs, and has not unloaded its model to sleep. It does not wait for the server's work.
 func (s *Server) Awake(ctx context.Context) bool {
 	props, err := s.call(ctx, "/props", nil)
+	if runs, err := process.PidExistsWithContext(ctx, s.pid); err == nil && !runs { // another one may have its port, path and marker
+		return false
+	}
 	same := props.Get("media_marker").Str == s.marker && props.Get("model_path").Str == s.path
 	return err == nil && same && !props.Get("is_sleeping").Bool()
 }

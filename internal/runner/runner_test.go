@@ -2,8 +2,13 @@ package runner
 
 import (
 	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -58,13 +63,42 @@ func TestADigestCoversAllPartsOfTheLoadedModel(t *testing.T) {
 		if err := errors.Join(os.WriteFile(first, nil, 0o600), os.WriteFile(second, []byte(content), 0o600)); err != nil {
 			t.Fatal(err)
 		}
-		digest, err := digests.Of(first, time.Now())
+		digest, err := digests.Of(t.Context(), first, time.Now())
 		if err != nil || slices.Contains(all, digest) {
 			t.Errorf("%q, %v", digest, err)
 		}
 		all = append(all, digest)
 	}
-	if _, err := digests.Of(first, time.Now().Add(-time.Minute)); !errors.Is(err, ErrUnsafe) {
+	if _, err := digests.Of(t.Context(), first, time.Now().Add(-time.Minute)); !errors.Is(err, ErrUnsafe) {
 		t.Errorf("a file that is newer than its runner: %v", err)
+	}
+}
+
+func TestAModelThatIsMovedOverTheLoadedOneHasNoDigest(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("a loaded model cannot be replaced")
+	}
+	file, old := filepath.Join(t.TempDir(), "m.gguf"), time.Now().Add(-time.Hour)
+	if err := errors.Join(os.WriteFile(file, nil, 0o600), os.Chtimes(file, old, old)); err != nil { // as mv, wget and rsync leave it
+		t.Fatal(err)
+	}
+	if _, err := new(Digests).Of(t.Context(), file, old.Add(time.Minute)); !errors.Is(err, ErrUnsafe) {
+		t.Errorf("it passes for the loaded one: %v", err)
+	}
+}
+
+// Older builds have no marker that differs for each start.
+func TestAServerThatWasStartedAgainIsAnotherRunner(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"model_path":"/m.gguf"}`) }))
+	defer server.Close()
+	ended := exec.Command(os.Args[0], "-test.run=^$")
+	if err := ended.Run(); err != nil {
+		t.Fatal(err)
+	}
+	for pid, awake := range map[int]bool{os.Getpid(): true, ended.Process.Pid: false} {
+		s := &Server{pid: int32(pid), path: "/m.gguf", url: server.URL, transport: server.Client().Transport}
+		if s.Awake(t.Context()) != awake {
+			t.Errorf("want awake: %v", awake)
+		}
 	}
 }

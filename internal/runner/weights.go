@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -18,20 +19,32 @@ type Digests struct {
 	known sync.Map // of func() (string, error), by a file's path, size and time
 }
 
-// Of returns the digest of a model that a runner has loaded. It reads each file once.
-func (d *Digests) Of(path string, loaded time.Time) (digest string, err error) {
+// Of returns the digest of a model that a runner has loaded. It reads each file once, and goes on with that if ctx ends.
+func (d *Digests) Of(ctx context.Context, path string, loaded time.Time) (digest string, err error) {
 	const blur = 2 * time.Second // of the time at which a process has started
 	for _, part := range partsOf(path) {
 		info, err := os.Stat(part)
 		if err != nil || !filepath.IsAbs(part) || !info.Mode().IsRegular() {
 			return "", fmt.Errorf("%w: the node cannot read the model's file %.200q", ErrUnsafe, part)
 		}
-		if info.ModTime().After(loaded.Add(blur)) {
+		changed := changedAt(part, info)
+		if changed.After(loaded.Add(blur)) {
 			return "", fmt.Errorf("%w: the model's file has changed since it was loaded", ErrUnsafe)
 		}
-		key := fmt.Sprint(part, " ", info.Size(), " ", info.ModTime().UnixNano())
+		key := fmt.Sprint(part, " ", info.Size(), " ", changed.UnixNano())
 		once, _ := d.known.LoadOrStore(key, sync.OnceValues(func() (string, error) { return digestOf(part) }))
-		sum, err := once.(func() (string, error))()
+		var sum string
+		read := make(chan error, 1)
+		go func() {
+			var err error
+			sum, err = once.(func() (string, error))()
+			read <- err
+		}()
+		select {
+		case err = <-read:
+		case <-ctx.Done(): // a large model takes minutes, and the node may have to stop
+			return "", context.Cause(ctx)
+		}
 		if err != nil {
 			d.known.Delete(key)
 			return "", fmt.Errorf("%w: %w", ErrUnsafe, err)
