@@ -15,6 +15,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/member"
 	"github.com/ollamamax/ollamamax/internal/service"
+	"github.com/ollamamax/ollamamax/internal/slotfolder"
 )
 
 func uninstallCommand() *cobra.Command {
@@ -36,10 +37,10 @@ func uninstall(cmd *cobra.Command, copies, force bool) error {
 	if err := s.Able(); err != nil {
 		return err
 	}
-	files := datadir.Files()
+	files := datadir.Deletable(s.Data)
 	cfg, err := config.Load(s.Config)
 	if dir := dataDir(s, cfg); err == nil && dir != s.Data {
-		s.Data = dir
+		s.Data, files = dir, datadir.Deletable(dir)
 		if datadir.Foreign(dir) != "" { // files with these names may belong to another program
 			files = nil
 		}
@@ -72,7 +73,8 @@ func uninstall(cmd *cobra.Command, copies, force bool) error {
 	if err != nil {
 		return fmt.Errorf("uninstall: %w", err)
 	}
-	if err := turnOff(out, existingPlaces()); err != nil {
+	err = errors.Join(slotfolder.Clear(slotfolder.Own(s.Data)), slotfolder.Clear(cfg.PromptCache.Folder), turnOff(out, existingPlaces()))
+	if err != nil {
 		return fmt.Errorf("uninstall: %w", err)
 	}
 	if readable == nil && isFirstSettings(s, settings) {

@@ -289,8 +289,7 @@ func (g *Guard) bearer(text string) (cluster.Caller, error) {
 	return callerOf(k), nil
 }
 
-// machineKey takes the place of a key's id for the person who runs this machine.
-const machineKey = "machine"
+const machineKey = cluster.MachineKey
 
 // machine is the person who runs this machine.
 var machine = cluster.Caller{Key: machineKey, Role: cluster.Administrator}

@@ -243,6 +243,9 @@ type Caller struct {
 	Trusted bool
 }
 
+// MachineKey takes the place of a key's id for the person who runs a machine. The State has no such key.
+const MachineKey = "machine"
+
 // Restricted reports whether the caller's key is for some models only.
 func (c Caller) Restricted() bool { return len(c.Models) > 0 }
 

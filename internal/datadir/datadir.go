@@ -87,12 +87,19 @@ func Files() []string {
 	return append([]string{member.File, addressFile, "run", "secret", "engine.json", "spool", Split, lend.Folder, slotfolder.Name, Remedies, member.IdentityFile + ".next"}, lasting...)
 }
 
+// Deletable returns those of Files that have nothing of a person in this data directory.
+func Deletable(dir string) []string {
+	return slices.DeleteFunc(Files(), func(name string) bool {
+		return name == slotfolder.Name && slotfolder.HasOthers(slotfolder.Own(dir))
+	})
+}
+
 // Foreign returns the name of something in a folder that no node makes; "" if there is nothing such.
 func Foreign(folder string) string {
 	entries, _ := os.ReadDir(folder)                 // none: there is no folder yet
 	known := append(Files(), "models", "lost+found") // the engine's, and a disk's
 	for _, e := range entries {
-		if !slices.Contains(known, e.Name()) {
+		if !slices.Contains(known, e.Name()) || e.Name() == slotfolder.Name && slotfolder.Taken(slotfolder.Own(folder)) {
 			return e.Name()
 		}
 	}

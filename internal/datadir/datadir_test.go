@@ -3,11 +3,13 @@ package datadir
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/member"
+	"github.com/ollamamax/ollamamax/internal/slotfolder"
 )
 
 func TestAPlaceInAnotherClusterIsNotOverwritten(t *testing.T) {
@@ -37,5 +39,24 @@ func TestEachStartHasAGreaterNumber(t *testing.T) {
 	}
 	if second, err := NextBoot(dir, now.Add(-time.Hour)); err != nil || second <= first {
 		t.Errorf("boot %d after %d: %v", second, first, err)
+	}
+}
+
+func TestAPersonsPromptsAreNotTheNodes(t *testing.T) {
+	dir := t.TempDir()
+	folder := slotfolder.Own(dir)
+	saved, theirs := filepath.Join(folder, "omx-12345678-"+strings.Repeat("a", 26)+".cache"), filepath.Join(folder, "config-writer.md")
+	os.Mkdir(folder, 0o700)
+	os.WriteFile(saved, nil, 0o600)
+	if Foreign(dir) != "" || !slices.Contains(Deletable(dir), "prompts") {
+		t.Error("the node's own folder is foreign")
+	}
+	os.WriteFile(theirs, nil, 0o600)
+	if slices.Contains(Deletable(dir), "prompts") {
+		t.Error("a person's file would be deleted")
+	}
+	err := slotfolder.Clear(folder)
+	if left, _ := filepath.Glob(filepath.Join(folder, "*")); err != nil || !slices.Equal(left, []string{theirs}) || Foreign(dir) != "prompts" {
+		t.Errorf("%v is left, and %q is foreign: %v", left, Foreign(dir), err)
 	}
 }

@@ -38,12 +38,9 @@ func (n *Node) savesIn() string {
 func (n *Node) promptsPlace() promptcache.Place {
 	engines, own, err := n.engines.Saving()
 	named := n.cfg.PromptCache.Folder
-	place := promptcache.Place{Folder: own, Engines: engines}
+	place := promptcache.Place{Folder: own, Engines: engines, Former: slotfolder.Own(n.cfg.Node.DataDir)}
 	if own == "" && len(engines) > 0 {
 		place.Folder, place.Attached, place.Foreign = cmp.Or(named, slotfolder.Shared()), true, named != ""
-	}
-	if !n.cfg.PromptCache.Enabled { // the files of earlier runs must go
-		place.Folder = cmp.Or(place.Folder, slotfolder.Own(n.cfg.Node.DataDir))
 	}
 	if place.Folder == "" && err != nil {
 		place.Why = err.Error()

@@ -205,10 +205,15 @@ func TestASaveWaitsForAnIdleEngineAndMustPay(t *testing.T) {
 			t.Error("a save does not spare twice its time")
 		}
 		a.send("ann", chat(1, 9)) // 18 s would spare 50 s
-		if time.Sleep(time.Minute); a.saves != 1 {
+		savesAfter := func(pause time.Duration) (saves int) {
+			time.Sleep(pause)
+			a.with(func() { saves = a.saves })
+			return saves
+		}
+		if savesAfter(time.Minute) != 1 {
 			t.Error("a dear save begins in a short pause")
 		}
-		if time.Sleep(time.Minute); a.saves != 2 {
+		if savesAfter(time.Minute) != 2 {
 			t.Error("a dear save does not begin in a long pause")
 		}
 	})

@@ -8,7 +8,6 @@ import (
 	"log"
 	"net"
 	"net/http"
-	"os"
 	"sync"
 	"time"
 
@@ -82,7 +81,7 @@ func (k *Keeper) serveFile(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the file is gone", http.StatusNotFound)
 		return
 	}
-	file, err := os.Open(k.store.path(asked.ID))
+	file, err := k.store.open(asked.ID)
 	if err != nil {
 		http.Error(w, "the file is gone", http.StatusNotFound)
 		return
@@ -133,14 +132,14 @@ func (k *Keeper) fetch(from cluster.NodeID, f *File, a asked) (_ *progress, begu
 
 // bring makes a checked copy of another node's file.
 func (k *Keeper) bring(ctx context.Context, from cluster.NodeID, f *File, a asked, p *progress) error {
-	if own := k.store.find(f.ID); own != nil {
-		return k.verify(ctx, own, p)
+	if k.store.find(f.ID) != nil {
+		return k.verify(ctx, f, p)
 	}
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	var older delta.Index
 	if base := a.best(k.store.all(), f.Origin, f.Binding); base != nil {
-		if file, err := os.Open(k.store.path(base.ID)); err == nil {
+		if file, err := k.store.open(base.ID); err == nil {
 			defer file.Close()
 			if older, err = delta.NewIndex(ctx, file, base.Size); err != nil {
 				older = delta.Index{}

@@ -29,6 +29,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/peercall"
 	"github.com/ollamamax/ollamamax/internal/runner"
+	"github.com/ollamamax/ollamamax/internal/slotfolder"
 )
 
 // Config says how the caches of long prompts are kept on the disk.
@@ -87,6 +88,7 @@ type Place struct {
 	// Attached says that a person has started the engines. Foreign says that the folder may have a person's files too.
 	Attached, Foreign bool
 	Why               string // there is no folder although there should be one
+	Former            string // a folder of this node alone, where earlier runs may have saved
 }
 
 // Mesh carries files between nodes.
@@ -254,8 +256,12 @@ func (k *Keeper) readyEngines() (ready int) {
 func (k *Keeper) tidy(ctx context.Context) {
 	place, before := k.deps.Place(), k.place.Load()
 	err := k.store.use(place)
+	for _, folder := range []string{place.Folder, place.Former} { // no list has the files of an earlier identity, or of another folder
+		slotfolder.DeleteOlder(folder, time.Now().Add(-k.config.Load().Age))
+	}
 	if !k.config.Load().Enabled {
 		k.store.clear()
+		slotfolder.DeleteOlder(place.Former, time.Now())
 		return
 	}
 	if err != nil {
@@ -274,17 +280,20 @@ func (k *Keeper) tidy(ctx context.Context) {
 func (k *Keeper) dropUnwanted() {
 	age := k.config.Load().Age
 	for _, f := range k.store.all() {
-		if time.Since(f.SavedAt).Abs() > age || k.ownerIsGone(f) {
+		if wallTime().Sub(f.SavedAt).Abs() > age || k.ownerIsGone(f) {
 			k.store.remove(f)
 		}
 	}
 }
 
+// wallTime returns a time whose differences include the hours in which the machine has slept.
+func wallTime() time.Time { return time.Now().Round(0) }
+
 // ownerIsGone reports whether the key of a file has been revoked, or has expired. After a start, the State may be older than the file.
 func (k *Keeper) ownerIsGone(f *File) bool {
 	state := k.deps.State()
 	_, err := state.Key(f.Owner, time.Now())
-	return f.Owner != "" && err != nil && state.Version >= f.StateVersion
+	return f.Owner != "" && f.Owner != cluster.MachineKey && err != nil && state.Version >= f.StateVersion
 }
 
 // Describe returns what the node tells of its files, or nil if it has no part in this.

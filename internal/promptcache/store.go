@@ -85,6 +85,11 @@ func (s *store) name(id string) string { return s.prefix + id + cacheSuffix }
 // path returns where a file is.
 func (s *store) path(id string) string { return filepath.Join(s.shown.Load().folder, s.name(id)) }
 
+// open opens a file for reading. It follows no link out of the folder.
+func (s *store) open(id string) (*os.File, error) {
+	return os.OpenInRoot(s.shown.Load().folder, s.name(id))
+}
+
 func (s *store) notePath(name string) string {
 	return filepath.Join(s.folder, s.prefix+name+noteSuffix)
 }
@@ -135,7 +140,7 @@ func checkFolder(place Place) error {
 	}
 	tag := filepath.Join(place.Folder, slotfolder.Tag)
 	if _, err := os.Stat(tag); err != nil && !place.Foreign {
-		_ = os.WriteFile(tag, []byte(tagText), 0o644) // the next look tries again
+		_ = writeAnew(tag, []byte(tagText), 0o644) // the next look tries again
 	}
 	return nil
 }
@@ -235,9 +240,9 @@ func (s *store) usedToday() float64 {
 func (w writes) today() writes {
 	switch age := time.Since(w.Since); {
 	case age >= cluster.PerDay:
-		return writes{Since: time.Now()}
+		return writes{Since: wallTime()}
 	case age < 0: // the clock was set back
-		w.Since = time.Now()
+		w.Since = wallTime()
 	}
 	return w
 }
@@ -324,7 +329,10 @@ func (s *store) end(id string, written int64, f *File, replaces func(*File) bool
 		s.unlink(id)
 		return err
 	}
-	_ = os.Chmod(filepath.Join(s.folder, s.name(id)), s.mode) // the folder guards a file that belongs to the engine's user
+	if file, err := s.open(id); err == nil {
+		_ = file.Chmod(s.mode) // the folder guards a file that belongs to the engine's user
+		file.Close()
+	}
 	for _, old := range s.files {
 		if old.Owner == f.Owner && old.Origin == f.Origin && replaces(old) {
 			s.drop(old)
@@ -339,5 +347,16 @@ func (s *store) writeNote(name string, value any) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(s.notePath(name), data, 0o600)
+	return writeAnew(s.notePath(name), data, 0o600)
+}
+
+// writeAnew is os.WriteFile that follows no link. The engine may be another user, who can put links into the folder.
+func writeAnew(path string, data []byte, mode fs.FileMode) error {
+	_ = os.Remove(path) // if it stays, the next step fails
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+	if err != nil {
+		return err
+	}
+	_, err = file.Write(data)
+	return errors.Join(err, file.Close())
 }

@@ -87,18 +87,13 @@ func makeOwn(folder string) error {
 	if !atomicfile.KeepsRights(filepath.Dir(folder)) {
 		return fmt.Errorf("the file system of %s keeps nobody out", folder)
 	}
-	entries, _ := os.ReadDir(folder) // none: there is no folder yet
-	if len(entries) > 0 && !slices.ContainsFunc(entries, madeByNode) {
+	if Taken(folder) {
 		return fmt.Errorf("%s has somebody else's files: move them", folder)
 	}
 	if err := os.MkdirAll(folder, 0o700); err != nil {
 		return err
 	}
 	return atomicfile.Restrict(folder)
-}
-
-func madeByNode(e fs.DirEntry) bool {
-	return savedByNode(e) || strings.HasPrefix(e.Name(), homePrefix)
 }
 
 // standIn makes home a folder of settings that equals theirs, except for the config.ini of llama.cpp.

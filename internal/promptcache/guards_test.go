@@ -1,0 +1,68 @@
+package promptcache
+
+import (
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestThePersonWhoRunsTheMachineHasFilesToo(t *testing.T) {
+	alone(t, Default(), func(a *machine) {
+		a.send("machine", chat(1, 4))
+		a.settle()
+		a.unload()
+		if got := a.send("machine", chat(1, 5)); got.read != 1 {
+			t.Errorf("%+v", got)
+		}
+	})
+}
+
+// A node has another identity after it has joined again.
+func TestFilesOfAnEarlierIdentityAgeToo(t *testing.T) {
+	alone(t, Default(), func(a *machine) {
+		left, theirs := filepath.Join(a.folder, "omx-12345678-"+strings.Repeat("a", 26)+cacheSuffix), filepath.Join(a.folder, "omx-notes")
+		for _, file := range []string{left, theirs} {
+			os.WriteFile(file, nil, 0o600)
+			os.Chtimes(file, time.Time{}, time.Now().Add(time.Minute-Default().Age))
+		}
+		if a.settle(); len(a.onDisk()) != 1 {
+			t.Error("a young file is deleted, which may be another node's")
+		}
+		time.Sleep(time.Minute)
+		if _, err := os.Stat(theirs); err != nil || len(a.onDisk()) > 0 {
+			t.Errorf("it keeps %v: %v", a.onDisk(), err)
+		}
+	})
+}
+
+// The engine's user can write into the folder, and may have fewer rights than the node's.
+func TestNoLinkLeadsOutOfTheFolder(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("a link needs an administrator")
+	}
+	alone(t, Default(), func(a *machine) {
+		secret, missing := filepath.Join(t.TempDir(), "identity"), filepath.Join(t.TempDir(), "new")
+		os.WriteFile(secret, []byte("secret"), 0o640)
+		link := func(to, name string) {
+			os.Remove(filepath.Join(a.folder, name))
+			if err := os.Symlink(to, filepath.Join(a.folder, name)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		before, _ := os.Stat(secret)
+		link(secret, a.store.prefix+writesName+noteSuffix)
+		link(missing, "CACHEDIR.TAG")
+		a.reads(4, chat(1, 4))
+		f := a.store.all()[0]
+		link(secret, a.store.name(f.ID))
+		a.store.end(f.ID, 0, f, func(*File) bool { return false })
+		text, _ := os.ReadFile(secret)
+		after, _ := os.Stat(secret)
+		if _, err := os.Stat(missing); err == nil || string(text) != "secret" || after.Mode() != before.Mode() {
+			t.Errorf("the secret is %.30q with %v, and the other file: %v", text, after.Mode(), err)
+		}
+	})
+}

@@ -1,0 +1,64 @@
+package slotfolder
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"time"
+)
+
+// People have folders with the name "prompts" too. So only a file's whole name shows that a node has made it.
+var (
+	promptName  = regexp.MustCompile(`^` + Prefix + `[0-9a-f]{8}-[a-z2-7]{26}\.(cache|json)$`)
+	countName   = regexp.MustCompile(`^` + Prefix + `[0-9a-f]{8}-writes\.json$`)
+	standInName = regexp.MustCompile(`^` + homePrefix + `[0-9a-f]{8}$`)
+)
+
+func madeByNode(e fs.DirEntry) bool {
+	return promptName.MatchString(e.Name()) || countName.MatchString(e.Name()) || standInName.MatchString(e.Name())
+}
+
+func madeByOthers(e fs.DirEntry) bool { return !madeByNode(e) && e.Name() != Tag }
+
+// Taken reports whether a person has something at the path of a folder for prompts, and no node has used it.
+func Taken(folder string) bool {
+	entries, _ := os.ReadDir(folder) // none: there is no folder yet
+	return HasOthers(folder) && !slices.ContainsFunc(entries, madeByNode)
+}
+
+// HasOthers reports whether the path of a folder for prompts has anything that no node has made.
+func HasOthers(folder string) bool {
+	if info, err := os.Stat(folder); err == nil && !info.IsDir() {
+		return true
+	}
+	entries, _ := os.ReadDir(folder) // none: there is no folder
+	return slices.ContainsFunc(entries, madeByOthers)
+}
+
+// DeleteOlder deletes the prompts that any node has saved in a folder before a time. Repeat it for those that are in use.
+func DeleteOlder(folder string, before time.Time) {
+	entries, _ := os.ReadDir(folder) // none: there is no folder
+	for _, e := range entries {
+		if !promptName.MatchString(e.Name()) {
+			continue
+		}
+		if info, err := e.Info(); err == nil && info.ModTime().Before(before) {
+			_ = os.Remove(filepath.Join(folder, e.Name()))
+		}
+	}
+}
+
+// Clear deletes what nodes have made in a folder, and leaves all else.
+func Clear(folder string) error {
+	var errs []error
+	entries, _ := os.ReadDir(folder) // none: there is no folder
+	for _, e := range entries {
+		if madeByNode(e) {
+			errs = append(errs, os.RemoveAll(filepath.Join(folder, e.Name())))
+		}
+	}
+	return errors.Join(errs...)
+}
