@@ -38,7 +38,7 @@ func TestAModelOverTwoCardsAndTheProcessorOfALenderSaysTheSameAsWhole(t *testing
 	}
 	a, b := realMember(t, "a"), fakeMember(t, "b")
 	a.args = append(a.args, "--config", configured(t, "engine: {memory: 76MB}\nmodels: {"+quietModels+"}\n"+unfrozen)) // no room for a layer
-	b.args = append(b.args, "--config", configured(t, smallMachine("500MB", quietModels)))
+	b.args = append(b.args, "--config", configured(t, smallMachine(300e6, 500e6, quietModels)))
 	b.env = append(b.env, "PATH="+dir+":/usr/bin:/bin")
 	c := &splitCluster{testCluster: testCluster{a, b}}
 	form(t, a, b)

@@ -26,8 +26,21 @@ type splitCluster struct {
 
 const splitPrompt = `{"model":"big","prompt":"The sea","options":{"num_predict":120,"temperature":0,"seed":1}}`
 
-// bigModel are the flags of a model whose 8 layers need 60 MB each.
-var bigModel = []string{"-model", "noise", "-layers", "8", "-width", "1024"}
+// bigModel are the flags of a model whose 8 layers need 19 MB each. A machine needs 79 MB besides.
+var bigModel = []string{"-model", "noise", "-layers", "8", "-width", "512"}
+
+// The memory for some layers of bigModel.
+const (
+	oneLayer    cluster.Size = 100e6
+	threeLayers cluster.Size = 140e6
+	fiveLayers  cluster.Size = 180e6
+	sevenLayers cluster.Size = 220e6
+	nineLayers  cluster.Size = 260e6
+)
+
+// smallBatches keeps rounding from deciding an answer that goes on after a late cut. A split model always has flash attention, which
+// rounds in another way if it reads 64 tokens or more at once.
+var smallBatches = map[string]any{"num_batch": 32}
 
 func needsLending(t *testing.T) {
 	t.Helper()
@@ -36,20 +49,26 @@ func needsLending(t *testing.T) {
 	}
 }
 
-// newSplitCluster gives the first machine the model. Each machine lends as much as lends says.
-func newSplitCluster(t *testing.T, model []string, lends ...string) *splitCluster {
+// newSplitCluster gives the first machine bigModel. Each machine has room for three layers, and lends room for seven.
+func newSplitCluster(t *testing.T, machines int) *splitCluster {
+	t.Helper()
+	return splitClusterOf(t, bigModel, smallBatches, machines, smallMachine(threeLayers, sevenLayers, quietModels))
+}
+
+// splitClusterOf is newSplitCluster with another model and other settings.
+func splitClusterOf(t *testing.T, model []string, parameters map[string]any, machines int, settings string) *splitCluster {
 	t.Helper()
 	needsLending(t)
 	file := testModel(t, model...)
 	c := &splitCluster{file: file}
-	for i, lent := range lends {
+	for i := range machines {
 		m := realMember(t, string(rune('a'+i)))
-		m.args = append(m.args, "--config", configured(t, smallMachine(lent, quietModels)))
+		m.args = append(m.args, "--config", configured(t, settings))
 		c.testCluster = append(c.testCluster, m)
 	}
 	form(t, c.testCluster...)
 	lead := c.testCluster[0]
-	create(t, lead.engineURL(), "big", file)
+	createWith(t, lead.engineURL(), "big", file, parameters)
 	c.readWhole(t, lead)
 	for _, m := range c.testCluster {
 		eventually(t, time.Minute, "all know the model and the lenders", func() bool {
@@ -84,15 +103,21 @@ func (c *splitCluster) split(t *testing.T) {
 	}
 }
 
-// smallMachine is the configuration of a machine that lends memory and has 300 MB for models.
-func smallMachine(lends, models string) string {
-	return fmt.Sprintf("engine: {memory: 300MB, lend: %s}\nmodels: {%s}\n", lends, models) + unfrozen
+// smallMachine is the configuration of a machine that has little memory for its own models, and lends some.
+func smallMachine(memory, lends cluster.Size, models string) string {
+	return fmt.Sprintf("engine: {memory: %v, lend: %v}\nmodels: {%s}\n", memory, lends, models) + unfrozen
 }
 
 // read sends the prompt and returns the text, its error, and the longest silence. After 20 tokens it calls meanwhile.
 func (c *splitCluster) read(t *testing.T, m *member, meanwhile func()) (text, problem string, silence time.Duration) {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, m.url+"/api/generate", strings.NewReader(splitPrompt))
+	return readSplit(t, m, splitPrompt, meanwhile)
+}
+
+// readSplit is read with any prompt.
+func readSplit(t *testing.T, m *member, prompt string, meanwhile func()) (text, problem string, silence time.Duration) {
+	t.Helper()
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, m.url+"/api/generate", strings.NewReader(prompt))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -140,7 +165,7 @@ func names(members []*member) (all string) {
 
 func TestAModelThatFitsOnNoMachineGoesOnWithoutALostPart(t *testing.T) {
 	t.Parallel()
-	c := newSplitCluster(t, bigModel, "500MB", "500MB", "500MB")
+	c := newSplitCluster(t, 3)
 	c.split(t)
 	text, problem, _ := c.read(t, c.testCluster[1], nil)
 	if text != c.whole || problem != "" {
@@ -162,7 +187,7 @@ func TestAModelThatFitsOnNoMachineGoesOnWithoutALostPart(t *testing.T) {
 
 func TestASplitAnswerThatCannotGoOnEndsWithAClearErrorAndTheNextOneWorks(t *testing.T) {
 	t.Parallel()
-	c := newSplitCluster(t, bigModel, "500MB", "500MB")
+	c := newSplitCluster(t, 2)
 	a, b := c.testCluster[0], c.testCluster[1]
 	for _, step := range []struct{ command, says string }{
 		{"drain b", ""}, {"place big --split", "no other machine lends any now"}, {"undrain b", ""},
@@ -173,6 +198,7 @@ func TestASplitAnswerThatCannotGoOnEndsWithAClearErrorAndTheNextOneWorks(t *test
 	}
 	eventually(t, time.Minute, "b lends again", func() bool { return nodeOf(t, a, "b").Lends.Free > 0 })
 	c.split(t)
+	long := strings.Replace(splitPrompt, ":120,", ":3000,", 1) // it must not end before its machine does
 	for _, tc := range []struct {
 		name         string
 		victim, door *member
@@ -182,10 +208,10 @@ func TestASplitAnswerThatCannotGoOnEndsWithAClearErrorAndTheNextOneWorks(t *test
 		{"the lead is gone", a, b, "node a failed in the middle of the answer"},
 	} {
 		var died time.Time
-		text, problem, _ := c.read(t, tc.door, func() { tc.victim.crash(t); died = time.Now() })
+		text, problem, _ := readSplit(t, tc.door, long, func() { tc.victim.crash(t); died = time.Now() })
 		took := time.Since(died)
 		t.Logf("%s: after %v: %s", tc.name, took.Round(10*time.Millisecond), problem)
-		if !strings.HasPrefix(c.whole, text) || !strings.Contains(problem, tc.says) || took > 10*time.Second {
+		if !strings.HasPrefix(c.whole, text[:min(len(text), len(c.whole))]) || !strings.Contains(problem, tc.says) || took > 10*time.Second {
 			t.Errorf("%s: after %v %q and the error %q", tc.name, took, text, problem)
 		}
 		tc.victim.start(t)
@@ -208,16 +234,19 @@ func TestAPulledModelThatFitsNowhereAnswersOverTwoThreeOrFourMachines(t *testing
 	if err != nil {
 		t.Fatal(err)
 	}
-	file, err := filepath.Rel(dir, testModel(t, bigModel...))
+	// With ten layers, even the file is larger than a machine's memory. A pull knows nothing else of a model.
+	file, err := filepath.Rel(dir, testModel(t, append(slices.Clone(bigModel), "-layers", "10")...))
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, mirror, _ := upstreamOf(t, "big", file)
 	c, files := &splitCluster{}, []string{}
-	configure := func(lends string) string { return smallMachine(lends, fmt.Sprintf("replicas: 2, mirror: %q", mirror)) }
+	configure := func(lends cluster.Size) string {
+		return smallMachine(oneLayer, lends, fmt.Sprintf("replicas: 2, mirror: %q", mirror))
+	}
 	for _, name := range []string{"a", "b", "c", "d"} {
 		m := realMember(t, name)
-		files = append(files, configured(t, configure("500MB")))
+		files = append(files, configured(t, configure(nineLayers)))
 		m.args = append(m.args, "--config", files[len(files)-1])
 		c.testCluster = append(c.testCluster, m)
 	}
@@ -234,9 +263,9 @@ func TestAPulledModelThatFitsNowhereAnswersOverTwoThreeOrFourMachines(t *testing
 			c.readWhole(t, m)
 		}
 	}
-	for i, lends := range []cluster.Size{500e6, 310e6, 250e6} {
+	for i, lends := range []cluster.Size{nineLayers, fiveLayers, threeLayers} {
 		for j, m := range c.testCluster {
-			if err := os.WriteFile(files[j], []byte("p2p: {mdns: false}\n"+configure(lends.String())), 0o600); err != nil {
+			if err := os.WriteFile(files[j], []byte("p2p: {mdns: false}\n"+configure(lends)), 0o600); err != nil {
 				t.Fatal(err)
 			}
 			eventually(t, 20*time.Second, "the machines lend less", func() bool {
@@ -266,7 +295,8 @@ func TestAPulledModelThatFitsNowhereAnswersOverTwoThreeOrFourMachines(t *testing
 // llama-server --rpc that has the same layers and context, and streams too.
 func TestFiguresOfASplitModel(t *testing.T) {
 	figures(t)
-	c := newSplitCluster(t, []string{"-model", "noise", "-layers", "10", "-width", "768"}, "500MB", "500MB")
+	model := []string{"-model", "noise", "-layers", "10", "-width", "768"}
+	c := splitClusterOf(t, model, nil, 2, smallMachine(300e6, 500e6, quietModels))
 	door := c.testCluster[0]
 	if text, problem, _ := c.read(t, door, nil); text != c.whole || len(c.parts(t)) != 1 {
 		t.Fatalf("over the lenders %q: %q %s", names(c.parts(t)), text, problem)

@@ -441,11 +441,11 @@ func TestFiguresOfWaking(t *testing.T) {
 
 func TestFiguresOfALenderThatStaysAwake(t *testing.T) {
 	figures(t)
-	c := newSplitCluster(t, bigModel, "500MB", "500MB")
+	c := newSplitCluster(t, 2)
 	a, b := c.testCluster[0], c.testCluster[1]
 	settings, holds := watchHold(t, b)
 	b.crash(t)
-	b.start(t, "--config", configured(t, smallMachine("500MB", quietModels+settings)))
+	b.start(t, "--config", configured(t, smallMachine(threeLayers, sevenLayers, quietModels+settings)))
 	b.up(t)
 	holds(false)
 	c.split(t)
