@@ -19,10 +19,12 @@ func faults(t *testing.T, m *member) (list api.Faults) {
 	return list
 }
 
-// TestAFrozenEngineIsRestartedWithoutAPerson only waits, for two minutes. Tests begin in the order of their files' names, and this one should
-// begin early.
+// TestAFrozenEngineIsRestartedWithoutAPerson only waits, for two minutes.
 func TestAFrozenEngineIsRestartedWithoutAPerson(t *testing.T) {
-	t.Parallel()
+	fromTheStart(t, aFrozenEngineIsRestarted)
+}
+
+func aFrozenEngineIsRestarted(t *testing.T) {
 	c := form(t, supervisedFake(t, "a"), fakeMember(t, "b", "m"))
 	pid := enginePID(t, c[0].dataDir)
 	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {

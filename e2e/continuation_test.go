@@ -31,7 +31,10 @@ func continuationModels(t *testing.T, url string) {
 
 // TestAnotherOllamaGoesOn asks one Ollama for answers, and another one for the rest of them.
 func TestAnotherOllamaGoesOn(t *testing.T) {
-	t.Parallel()
+	fromTheStart(t, anotherOllamaGoesOn)
+}
+
+func anotherOllamaGoesOn(t *testing.T) {
 	first, second := startOllama(t), startOllama(t)
 	continuationModels(t, first)
 	continuationModels(t, second)

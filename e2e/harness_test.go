@@ -38,6 +38,20 @@ func besideOthers(t *testing.T) {
 	}
 }
 
+// fromTheStart is t.Parallel for a long test that needs little of the processor. Parallel tests get their turns in no fixed order, and
+// this one must not be the last to begin.
+func fromTheStart(t *testing.T, test func(t *testing.T)) {
+	t.Helper()
+	if quiet {
+		test(t)
+		return
+	}
+	var running sync.WaitGroup
+	running.Go(func() { t.Run("from the start", test) })
+	t.Parallel()
+	running.Wait()
+}
+
 // atOnce runs subtests at the same time. Subtests with t.Parallel would wait until other tests have ended.
 func atOnce(t *testing.T, tests map[string]func(t *testing.T)) {
 	t.Helper()
@@ -232,13 +246,15 @@ func freeAddr(t *testing.T) string {
 // eventually waits until ok says so, and fails the test after limit.
 func eventually(t *testing.T, limit time.Duration, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(limit); ; time.Sleep(20 * time.Millisecond) {
-		if ok() {
-			return
-		}
-		if time.Now().After(end) {
+	for began := time.Now(); !ok(); {
+		waited, pause := time.Since(began), 20*time.Millisecond
+		if waited > limit {
 			t.Fatalf("not within %v: %s", limit, what)
 		}
+		if !quiet { // each question takes the processor from other tests, so a long wait asks less often
+			pause = min(max(pause, waited/20), 200*time.Millisecond)
+		}
+		time.Sleep(pause)
 	}
 }
 
