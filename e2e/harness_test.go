@@ -144,6 +144,22 @@ func older(t *testing.T) string {
 	return file
 }
 
+// copyProgram puts a program at a second place. No process may start meanwhile: it would have the file open for writing for a moment, and
+// Linux refuses to run such a file.
+func copyProgram(from, to string) error {
+	from, err := filepath.EvalSymlinks(from)
+	if err != nil || os.Link(from, to) == nil {
+		return err
+	}
+	data, err := os.ReadFile(from)
+	if err != nil {
+		return err
+	}
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	return os.WriteFile(to, data, 0o755)
+}
+
 // program is a process that a test started, with its output.
 type program struct {
 	*exec.Cmd

@@ -137,8 +137,7 @@ func slowOllama(t *testing.T) (program, marker string) {
 	program, marker = filepath.Join(dir, "bin", "ollama"), filepath.Join(dir, "slow")
 	lib := filepath.Join(dir, "lib", "ollama")
 	script := fmt.Sprintf("#!/bin/sh\ncase \"$*\" in *--model*) rm '%s' && sleep 18 ;; esac\nexec '%s' \"$@\"\n", marker, filepath.Join(engine, "lib", "ollama", "llama-server"))
-	data, err := os.ReadFile(filepath.Join(engine, "bin", "ollama"))
-	err = errors.Join(err, os.MkdirAll(lib, 0o700), os.MkdirAll(filepath.Dir(program), 0o700), os.WriteFile(program, data, 0o700),
+	err = errors.Join(os.MkdirAll(lib, 0o700), os.MkdirAll(filepath.Dir(program), 0o700), copyProgram(newest(t), program),
 		os.WriteFile(filepath.Join(lib, "llama-server"), []byte(script), 0o700), os.Symlink(filepath.Join(engine, "lib", "ollama", "llama-quantize"), filepath.Join(lib, "llama-quantize")))
 	if err != nil {
 		t.Fatal(err)

@@ -180,7 +180,15 @@ func (h *home) losesTheWriter(m *machine, command string) string {
 	}
 	answer := h.background(m, command)
 	writer := ""
-	eventually(h.t, 20*time.Second, "a part of the answer is there", func() bool {
+	eventually(h.t, 2*time.Minute, "a part of the answer is there", func() bool {
+		select {
+		case <-answer.exited: // it takes less than a second, and may have ended between two looks
+			if answer.err != nil {
+				h.t.Fatal(answer.output, answer.err)
+			}
+			answer = h.background(m, command)
+		default:
+		}
 		text, _ := h.types(entry, "ollamamax requests --json")
 		request := gjson.Get(text, "requests.0")
 		writer = request.Get("node").String()

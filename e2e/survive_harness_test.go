@@ -160,18 +160,12 @@ func scriptedOllama(t *testing.T, ollama string) string {
 	}
 	self, err := os.Executable()
 	must(err)
-	ollama, err = filepath.EvalSymlinks(ollama)
-	must(err)
 	helpers, copied := filepath.Join(dir, "lib", "ollama"), filepath.Join(dir, "bin", "ollama")
 	must(os.MkdirAll(helpers, 0o755))
 	must(os.Mkdir(filepath.Dir(copied), 0o755))
 	must(os.Symlink(self, filepath.Join(helpers, "llama-server")))
 	must(os.Symlink(filepath.Join(filepath.Dir(llamaServer(t)), "llama-quantize"), filepath.Join(helpers, "llama-quantize")))
-	if os.Link(ollama, copied) != nil { // Ollama would follow a symbolic link to its own helpers
-		data, err := os.ReadFile(ollama)
-		must(err)
-		must(os.WriteFile(copied, data, 0o755))
-	}
+	must(copyProgram(ollama, copied)) // Ollama would follow a symbolic link to its own helpers
 	return copied
 }
 
