@@ -8,8 +8,18 @@ PACKAGE_VERSION := $(shell echo $(VERSION) | sed -E -e 's/^v([0-9].*)-([0-9]+)-g
 # The man page and the completion of three shells, as /usr/local has them.
 SHARE := share/man/man1/ollamamax.1 share/bash-completion/completions/ollamamax share/zsh/site-functions/_ollamamax \
   share/fish/vendor_completions.d/ollamamax.fish
-# Tests that only compute, and would take minutes under the race detector.
-COMPUTING := PlainProxy|WaitLessThanWithFewest|OrdinaryDay|AsIfTheyHadNotBroken|EightNodesCopy|LowOwnRateLimit|AreForeseen|CostsAtMost
+# Tests that only compute, and would take minutes under the race detector. They have no clock, or a simulated one.
+COMPUTING := PlainProxy|WaitLessThanWithFewest|OrdinaryDay|NoPromptIsCutThatAMachine|EightNodesCopy|LowOwnRateLimit
+COMPUTING_IN := ./internal/schedule ./internal/ordinary ./internal/models/exchange
+# Packages that compute for long, and have no goroutines for the race detector to watch.
+SEQUENTIAL := ./internal $(addprefix ./internal/,config dialect fault/anomaly fault/incident fault/predict gateway/resume models/gguf \
+  plan/placement tinymodel/testmodels)
+# The gateway's tests that count bytes of memory.
+COUNTING := CostsAtMost|ItsErrorInBoundedMemory
+# The packages whose tests take longest begin first.
+LONGEST := $(addprefix ./internal/,node gateway models schedule mesh)
+# make lint runs go vet.
+TEST = $(GO) test -vet=off -timeout 30m
 # The flags of the packages. Tests and linters that use them need not compile everything again.
 PLAIN := CGO_ENABLED=0 GOFLAGS='-trimpath $(GOFLAGS)'
 # Where the tests find what they run.
@@ -17,7 +27,7 @@ PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.c
   OLLAMAMAX_BROWSER=$(CURDIR)/.cache/chromium/chromium
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
-.PHONY: demo test inside outside figures chaos fuzz field bench build parts chromium trained engine clients debian node lint share package clean
+.PHONY: demo test inside racing computing outside figures chaos fuzz field bench build parts chromium trained engine clients debian node lint share package clean
 
 demo: build engine            ## a real cluster on this machine
 # Without the download, the demo uses its own small model and says so.
@@ -26,21 +36,26 @@ demo: build engine            ## a real cluster on this machine
 
 test:                         ## every test and linter
 	$(MAKE) -j 4 parts
-	$(MAKE) inside
-# The linters use the time that the tests from outside wait. If they find something, they run again, to say it last.
-	nice -n 19 $(MAKE) lint >/dev/null 2>&1 & lint=$$!; $(MAKE) outside && { wait $$lint || $(MAKE) lint; }
+# What needs no real clock gets only the time that the other tests leave. It prints last.
+	log=$$(mktemp); nice -n 19 $(MAKE) computing lint >$$log 2>&1 & rest=$$!; trap 'kill $$rest 2>/dev/null; rm $$log' EXIT; \
+	  $(MAKE) racing && $(MAKE) outside && { wait $$rest; status=$$?; rest=; cat $$log; exit $$status; }
 
-inside: clients               # the tests of the packages; those of internal/node wait most, so they begin first
-	$(PARTS) $(GO) test -race -p 3 -parallel 6 -timeout 20m -skip '$(COMPUTING)' ./internal/node $$($(GO) list ./cmd/... ./internal/... | grep -vE '/(dialect|placement|testmodels)$$')
-# These packages compute for long, and start no goroutines.
-	$(PARTS) $(PLAIN) $(GO) test ./internal/dialect ./internal/plan/placement ./internal/tinymodel/testmodels
-	$(PLAIN) $(GO) test -run '$(COMPUTING)' ./internal/schedule ./internal/ordinary ./internal/gateway ./internal/models/exchange ./internal/fault/predict
+inside: racing computing      # the tests of the packages
+
+racing: clients
+	$(PARTS) $(TEST) -race -p 4 -parallel 6 -skip '$(COMPUTING)|$(COUNTING)' $(LONGEST) \
+	  $$($(GO) list ./cmd/... ./internal/... | grep -vxF "$$($(GO) list $(SEQUENTIAL))")
+	$(PLAIN) $(TEST) -run '$(COUNTING)' ./internal/gateway
+
+computing: clients
+	$(PARTS) $(PLAIN) $(TEST) $(SEQUENTIAL)
+	$(PLAIN) $(TEST) -run '$(COMPUTING)' $(COMPUTING_IN)
 	$(GO) test -C tools ./...
 
 # Tests the built program from outside.
 outside: parts
 	$(MAKE) package PLATFORMS=linux/amd64
-	$(PARTS) $(PLAIN) $(GO) test -parallel 8 -timeout 20m ./e2e
+	$(PARTS) $(PLAIN) $(TEST) -parallel 8 ./e2e
 
 figures: parts                ## what measures, on a quiet machine: prints what it finds
 	OLLAMAMAX_FIGURES=1 $(PARTS) $(GO) test -count=1 -v -timeout 1h -run 'Figures|KillingABackup|Losing|AllNodes|ThePage|APhone' ./e2e
