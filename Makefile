@@ -123,7 +123,7 @@ lint: node .cache/bin/staticcheck
 	$(PLAIN) GOOS=windows $(GO) vet ./cmd/... ./internal/...
 
 .cache/bin/staticcheck: tools/go.mod
-	$(GO) build -C tools -o ../$@ honnef.co/go/tools/cmd/staticcheck
+	$(GO) build -C tools -ldflags '-s -w' -o ../$@ honnef.co/go/tools/cmd/staticcheck
 	touch $@
 
 share: build
@@ -154,7 +154,7 @@ package: .cache/bin/nfpm share  ## what a release has, for every platform, in di
 	cd dist && sha256sum * >checksums.txt
 
 .cache/bin/nfpm: tools/nfpm/go.mod
-	$(GO) build -C tools/nfpm -o ../../$@ github.com/goreleaser/nfpm/v2/cmd/nfpm
+	$(GO) build -C tools/nfpm -ldflags '-s -w' -o ../../$@ github.com/goreleaser/nfpm/v2/cmd/nfpm
 	touch $@
 
 clean:

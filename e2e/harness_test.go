@@ -72,7 +72,8 @@ func TestMain(m *testing.M) {
 		defer os.RemoveAll(dir)
 		binary, fakeBinary = filepath.Join(dir, "ollamamax"), filepath.Join(dir, "fakeengine")
 		for out, pkg := range map[string]string{binary: "../cmd/ollamamax", fakeBinary: "../internal/engine/enginetest/fakeengine"} {
-			build := exec.Command("go", "build", "-trimpath", "-o", out, pkg) // as `make package`, whose packages are compiled already
+			// As `make package`, whose packages are compiled already.
+			build := exec.Command("go", "build", "-trimpath", "-ldflags", "-s -w", "-o", out, pkg)
 			if text, err := build.CombinedOutput(); err != nil {
 				fmt.Fprintf(os.Stderr, "build %s: %v\n%s", pkg, err, text)
 				return 1

@@ -16,12 +16,12 @@ needs_apt() {
 # unpack_packages ROOT SUITE ADVICE PACKAGE... unpacks the packages of a suite, and what they need,
 # into ROOT. ADVICE is what else a user can do.
 unpack_packages() {
-	local root=$1 suite=$2 advice=$3 apt=$work/apt log=$work/apt.log mirror reason package
+	local root=$1 suite=$2 advice=$3 apt=$work/apt-$2 log=$work/apt.log mirror reason package
 	shift 3
 	needs_apt "$advice"
 
 	mkdir -p "$apt"/lists/partial "$apt"/archives/partial "$root"
-	: >"$apt/status"
+	touch "$apt/status"
 	# The last lines undo what a machine may have set: hooks, languages, more indexes.
 	cat >"$apt/conf" <<-END
 		APT::Architecture "amd64";
@@ -51,6 +51,7 @@ unpack_packages() {
 	say "fetching $* from Debian's $suite"
 	: >"$log"
 	for mirror in $(mirrors); do
+		[[ ! -s $apt/sources ]] || break # an earlier call has fetched the lists of this suite
 		echo "deb $(signed_by) $mirror $suite main" >"$apt/sources"
 		apt-get -c "$apt/conf" -q --error-on=any update >>"$log" 2>&1 </dev/null && break
 		: >"$apt/sources"
@@ -64,7 +65,7 @@ unpack_packages() {
 	for package in "$apt"/archives/*.deb; do
 		dpkg-deb -x "$package" "$root"
 	done
-	rm -rf "$apt"
+	rm "$apt"/archives/*.deb
 }
 
 # wrap ROOT PROGRAM FILE LIBRARIES writes a script that runs ROOT's PROGRAM with ROOT's own loader and

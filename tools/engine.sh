@@ -76,7 +76,7 @@ build_ollama() {
 		fail "Ollama needs a C compiler to build: install gcc and libc6-dev, or Ollama $oldest or later"
 	number=$(go list -C "$module" -m -f '{{.Version}}' github.com/ollama/ollama)
 	say "building ollama $number (a minute or two)"
-	CGO_ENABLED=1 go build -C "$module" -ldflags "-X github.com/ollama/ollama/version.Version=${number#v}" \
+	CGO_ENABLED=1 go build -C "$module" -ldflags "-s -w -X github.com/ollama/ollama/version.Version=${number#v}" \
 		-o "$work/$program" github.com/ollama/ollama || fail "ollama $number did not build (above)"
 	mv "$work/$program" "$engine/bin/$program"
 	version="ollama ${number#v}, built"
