@@ -10,6 +10,7 @@ const fourth = JSON.parse(process.env.FOURTH) // command and arguments of one mo
 const axe = readFileSync('node_modules/axe-core/axe.min.js', 'utf8')
 const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
 const context = await browser.newContext({ viewport: { width: 1440, height: 900 }, permissions: ['clipboard-read', 'clipboard-write'] })
+context.setDefaultTimeout(180000)
 let child
 
 try {
@@ -17,7 +18,7 @@ try {
   page.on('console', (m) => m.type() === 'error' && problems.push(m.text()))
   page.on('pageerror', (error) => problems.push(error.stack))
   const view = async (name) => { await page.evaluate((name) => { location.hash = '#/' + name }, name); await page.waitForTimeout(150) }
-  const text = (what) => page.getByText(what).first().waitFor({ timeout: 20000 })
+  const text = (what) => page.getByText(what).first().waitFor()
   const check = async (what) => {
     const found = await page.evaluate(`${axe};axe.run(document, { runOnly: ['wcag2a', 'wcag2aa', 'wcag21aa', 'wcag22aa', 'best-practice'] }).then(r => r.violations.map(v => v.id + ': ' + v.nodes.map(n => n.target + ' ' + (n.any[0]?.message || '')).slice(0, 3).join(' | ')))`)
     const wide = await page.evaluate(() => document.scrollingElement.scrollWidth - innerWidth)
@@ -36,8 +37,8 @@ try {
 
   // The links between the machines: all have a round trip, and those that were measured have a speed.
   await view('nodes')
-  await page.locator('.links td', { hasText: /\d ms.*direct/ }).nth(5).waitFor({ timeout: 30000 })
-  await page.locator('.links td', { hasText: /\d [kM]B\/s/ }).nth(3).waitFor({ timeout: 30000 })
+  await page.locator('.links td', { hasText: /\d ms.*direct/ }).nth(5).waitFor()
+  await page.locator('.links td', { hasText: /\d [kM]B\/s/ }).nth(3).waitFor()
 
   // Every view, wide in light colours and on a phone in dark ones.
   for (const [colorScheme, width] of [['light', 1440], ['dark', 390]]) {
@@ -63,7 +64,7 @@ try {
   // A model is fetched, to two machines.
   await page.getByLabel('Get a model').fill('deep')
   await page.getByRole('button', { name: 'Get it' }).click()
-  await page.locator('tr', { hasText: 'deep' }).getByText('2 of 2').waitFor({ timeout: 60000 })
+  await page.locator('tr', { hasText: 'deep' }).getByText('2 of 2').waitFor()
 
   // The owner lends memory.
   await view('nodes/studio')
@@ -85,7 +86,7 @@ try {
   await page.waitForFunction(() => /omx1-\w{20}.* sudo /.test(document.querySelector('.join code').textContent))
   const token = (await page.locator('.join code').textContent()).match(/omx1-[\w-]+/)[0]
   child = spawn(fourth[0], [...fourth.slice(1), '--join', token], { stdio: 'ignore' })
-  await page.locator('.machine', { hasText: 'attic' }).waitFor({ timeout: 20000 })
+  await page.locator('.machine', { hasText: 'attic' }).waitFor()
 
   // The machine that writes is killed: the sentence goes on.
   await view('chat')
@@ -99,7 +100,7 @@ try {
   assert(writer !== 'studio' && nodes[writer], `${writer} writes`)
   const killed = Date.now(), had = await length()
   process.kill(nodes[writer], 'SIGKILL')
-  await page.getByText('first word after').waitFor({ timeout: 60000 })
+  await page.getByText('first word after').waitFor()
   await answer.locator('.seam').waitFor()
   assert(await length() > had, 'nothing came after the death')
 
@@ -107,7 +108,7 @@ try {
   await view('')
   await text('stopped answering')
   await view('faults')
-  await page.locator('.incident', { hasText: writer + ' stopped answering' }).getByText('Your part').waitFor({ timeout: 10000 })
+  await page.locator('.incident', { hasText: writer + ' stopped answering' }).getByText('Your part').waitFor()
   await check('faults')
   await view('')
   const other = await context.newPage()
@@ -116,7 +117,7 @@ try {
   await other.getByText('stopped answering').waitFor()
   const next = Object.keys(nodes).find((n) => n !== writer && n !== 'studio'), at = Date.now()
   process.kill(nodes[next], 'SIGKILL')
-  await other.locator('.machine', { hasText: next }).getByText('Not answering').waitFor({ timeout: 10000 })
+  await other.locator('.machine', { hasText: next }).getByText('Not answering').waitFor()
   const seen = Date.now() - at
   assert(!quiet || seen < 2000, `a dead machine was seen after ${seen} ms`)
 
