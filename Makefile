@@ -18,6 +18,8 @@ SEQUENTIAL := ./internal $(addprefix ./internal/,config dialect fault/anomaly fa
 COUNTING := CostsAtMost|ItsErrorInBoundedMemory
 # The packages whose tests take longest begin first.
 LONGEST := $(addprefix ./internal/,node gateway models schedule mesh)
+# What make test does in the time that its other tests leave. It needs no real clock.
+MEANWHILE := computing lint
 # make lint runs go vet.
 TEST = $(GO) test -vet=off -timeout 30m
 # The flags of the packages. Tests and linters that use them need not compile everything again.
@@ -36,8 +38,8 @@ demo: build engine            ## a real cluster on this machine
 
 test:                         ## every test and linter
 	$(MAKE) -j 4 parts
-# What needs no real clock gets only the time that the other tests leave. It prints last.
-	log=$$(mktemp); nice -n 19 $(MAKE) computing lint >$$log 2>&1 & rest=$$!; trap 'kill $$rest 2>/dev/null; rm $$log' EXIT; \
+# What runs meanwhile prints last.
+	log=$$(mktemp); nice -n 19 $(MAKE) $(MEANWHILE) >$$log 2>&1 & rest=$$!; trap 'kill $$rest 2>/dev/null; rm $$log' EXIT; \
 	  $(MAKE) racing && $(MAKE) outside && { wait $$rest; status=$$?; rest=; cat $$log; exit $$status; }
 
 inside: racing computing      # the tests of the packages
