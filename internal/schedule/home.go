@@ -216,10 +216,10 @@ func (o *offer) mayQueue(round *round) bool {
 
 // cheapest returns the offer that costs everybody least. A conversation that can stay at home does not move to an engine on trial.
 func cheapest(offers []offer, now time.Time) (best *offer) {
-	mayStay := slices.ContainsFunc(offers, func(o offer) bool { return o.isHome })
+	home := slices.IndexFunc(offers, func(o offer) bool { return o.isHome })
 	for i := range offers {
 		o := &offers[i]
-		if mayStay && !o.isHome && o.isOnTrial(now) {
+		if home >= 0 && !o.isHome && (o.isOnTrial(now) || o.isNeedlessMove(&offers[home])) {
 			continue
 		}
 		if best == nil || o.cost() < best.cost() {
@@ -227,6 +227,13 @@ func cheapest(offers []offer, now time.Time) (best *offer) {
 		}
 	}
 	return best
+}
+
+// isNeedlessMove reports whether an offer would fetch a file for a small gain, although the home could answer at once. A file makes a
+// move seem nearly free, and the measured speeds of equal machines always differ a little.
+func (o *offer) isNeedlessMove(home *offer) bool {
+	const leastGain = 0.25
+	return o.restores != nil && home.free && home.warm && o.cost() > (1-leastGain)*home.cost()
 }
 
 // isOnTrial reports whether an engine is busy, and no gateway knows yet how fast it reads. It may need minutes for a prompt.

@@ -56,7 +56,7 @@ func (o *offer) findCached(c *conversation, now time.Time) {
 	}
 }
 
-// takeSaved lowers the time of reading to that with the best file. The engine's node decides by itself in the same way.
+// takeSaved lowers the time of reading to that with the best file. The engine's node decides by itself whether it uses one.
 func (o *offer) takeSaved(r *cluster.Request, secondsPerByte float64) {
 	for i, saved := range r.Saved {
 		takes := saved.Takes.Seconds() + float64(max(r.PromptBytes-saved.Bytes, 0))*secondsPerByte

@@ -48,3 +48,47 @@ func TestARestoreTeachesNoSpeedAndIsExplained(t *testing.T) {
 		}
 	})
 }
+
+// An engine writes more slowly the longer a prompt is. So the machine that has just answered always seems the slower one.
+func TestAFileMovesAConversationOnlyToAClearlyFasterMachine(t *testing.T) {
+	for slower, wantMoves := range map[time.Duration]int{1: 0, 2: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			s, home, moves := twoHomes(t), cluster.NodeID("a"), 0
+			answer := func(r *cluster.Request, cached int, not ...cluster.NodeID) cluster.NodeID {
+				lease, err := s.Acquire(t.Context(), r, mains(not...))
+				if err != nil {
+					t.Fatal(err)
+				}
+				tokens := r.PromptBytes / 4
+				gap, reading := 40*ms+time.Duration(tokens)*ms/3000, time.Duration(tokens-cached)*4*ms
+				if lease.Node.ID == "a" {
+					gap *= slower
+				}
+				time.Sleep(reading)
+				lease.Began()
+				time.Sleep(400 * gap)
+				lease.Done(cluster.Outcome{Result: cluster.Answered, First: reading, MeanGap: gap,
+					PromptTokens: tokens, CachedTokens: cached, OutputTokens: 400})
+				return lease.Node.ID
+			}
+			answer(talk(91, 92, 93), 0, "a")
+			time.Sleep(forgivesAfter)
+			messages := []uint64{1, 2, 3}
+			answer(talk(messages...), 0, "b")
+			for next := uint64(4); next < 30; next++ {
+				saved := 4000 * len(messages)
+				messages = append(messages, next)
+				r := talk(messages...)
+				for _, id := range mains("a", "b") {
+					r.Saved = append(r.Saved, cluster.Saved{For: id, From: home, Bytes: saved, Takes: time.Second})
+				}
+				if id := answer(r, saved/4); id != home {
+					home, moves = id, moves+1
+				}
+			}
+			if moves != wantMoves {
+				t.Errorf("a is %d times as slow as b: %d moves, want %d", slower, moves, wantMoves)
+			}
+		})
+	}
+}
