@@ -31,7 +31,7 @@ func printCaches(w *tabwriter.Writer, l api.Nodes) {
 		case n.Engine != nil:
 			fmt.Fprintf(w, "%s\t-\t-\toff\n", n.Name)
 			if !n.Engine.Ours && n.Engine.Can().Stores {
-				advice = "\nTo turn it on for your own Ollama, type `ollamamax cache on` on its machine.\n"
+				advice = "\nTo turn it on for your own Ollama, type `ollamamax cache on` on its machine. It shows here within 10 s.\n"
 			}
 		}
 	}

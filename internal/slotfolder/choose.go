@@ -96,7 +96,8 @@ func checkUsers(system string, node Account, engines []Engine) error {
 
 // checkEngines returns an error if a person has given one of the engines a folder already.
 func checkEngines(engines []Engine, places []Place) error {
-	const advice = "OllamaMax does not save into a folder of yours. Remove that setting, and type this command again"
+	const advice = "give that folder as prompt_cache.folder in the settings of OllamaMax, and you do not need this command. " +
+		"Or remove that setting, and type this command again"
 	for _, e := range engines {
 		isFlag := func(arg string) bool { return strings.ReplaceAll(arg, "_", "-") == "--"+setting }
 		if slices.ContainsFunc(e.args, isFlag) || lookup(e.environ, variable) != "" {

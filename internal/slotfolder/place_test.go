@@ -121,9 +121,9 @@ func TestChooseRefusesWithAdvice(t *testing.T) {
 	}{
 		"a container":        {engine: Engine{contained: true}, want: "container"},
 		"two users":          {second: &Engine{User: other}, want: "--user"},
-		"a flag":             {engine: Engine{args: []string{"--slot-save-path", "/x"}}, want: "Remove that setting"},
-		"a variable":         {engine: Engine{environ: []string{variable + "=/x"}}, want: "Remove that setting"},
-		"a person's setting": {config: "slot-save-path = /x\n", want: "Remove that setting"},
+		"a flag":             {engine: Engine{args: []string{"--slot-save-path", "/x"}}, want: "prompt_cache.folder"},
+		"a variable":         {engine: Engine{environ: []string{variable + "=/x"}}, want: "prompt_cache.folder"},
+		"a person's setting": {config: "slot-save-path = /x\n", want: "prompt_cache.folder"},
 		"a person's file":    {config: "threads = 3\n", want: "stays as it is"},
 		"another node's":     {config: string(configFor("/x")), want: "ollamamax cache off"},
 	} {
