@@ -8,18 +8,16 @@ PACKAGE_VERSION := $(shell echo $(VERSION) | sed -E -e 's/^v([0-9].*)-([0-9]+)-g
 # The man page and the completion of three shells, as /usr/local has them.
 SHARE := share/man/man1/ollamamax.1 share/bash-completion/completions/ollamamax share/zsh/site-functions/_ollamamax \
   share/fish/vendor_completions.d/ollamamax.fish
-# Tests that only compute, and would take minutes under the race detector. They have no clock, or a simulated one.
-COMPUTING := PlainProxy|WaitLessThanWithFewest|OrdinaryDay|NoPromptIsCutThatAMachine|EightNodesCopy|LowOwnRateLimit
-COMPUTING_IN := ./internal/schedule ./internal/ordinary ./internal/models/exchange
+# Tests that only compute, and would take minutes under the race detector.
+COMPUTING := PlainProxy|WaitLessThanWithFewest|OrdinaryDay|NoPromptIsCutThatAMachine|EightNodesCopy|LowOwnRateLimit|CostsAtMost|ItsErrorInBoundedMemory
+COMPUTING_IN := $(addprefix ./internal/,schedule ordinary gateway models/exchange)
 # Packages that compute for long, and have no goroutines for the race detector to watch.
 SEQUENTIAL := ./internal $(addprefix ./internal/,config dialect fault/anomaly fault/incident fault/predict gateway/resume models/gguf \
   plan/placement tinymodel/testmodels)
-# The gateway's tests that count bytes of memory.
-COUNTING := CostsAtMost|ItsErrorInBoundedMemory
 # The packages whose tests take longest begin first.
 LONGEST := $(addprefix ./internal/,node gateway models schedule mesh)
-# What make test does in the time that its other tests leave. It needs no real clock.
-MEANWHILE := computing lint
+# What make test does in the time that its other tests leave. Neither a clock nor the order of goroutines may matter to it.
+MEANWHILE := sequential lint
 # make lint runs go vet.
 TEST = $(GO) test -vet=off -timeout 30m
 # The flags of the packages. Tests and linters that use them need not compile everything again.
@@ -29,7 +27,7 @@ PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.c
   OLLAMAMAX_BROWSER=$(CURDIR)/.cache/chromium/chromium
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
-.PHONY: demo test inside racing computing outside figures chaos fuzz field bench build parts chromium trained engine clients debian node lint share package clean
+.PHONY: demo test inside concurrent sequential outside figures chaos fuzz field bench build parts chromium trained engine clients debian node lint share package clean
 
 demo: build engine            ## a real cluster on this machine
 # Without the download, the demo uses its own small model and says so.
@@ -40,18 +38,17 @@ test:                         ## every test and linter
 	$(MAKE) -j 4 parts
 # What runs meanwhile prints last.
 	log=$$(mktemp); nice -n 19 $(MAKE) $(MEANWHILE) >$$log 2>&1 & rest=$$!; trap 'kill $$rest 2>/dev/null; rm $$log' EXIT; \
-	  $(MAKE) racing && $(MAKE) outside && { wait $$rest; status=$$?; rest=; cat $$log; exit $$status; }
+	  $(MAKE) concurrent && $(MAKE) outside && { wait $$rest; status=$$?; rest=; cat $$log; exit $$status; }
 
-inside: racing computing      # the tests of the packages
+inside: concurrent sequential # the tests of the packages
 
-racing: clients
-	$(PARTS) $(TEST) -race -p 4 -parallel 6 -skip '$(COMPUTING)|$(COUNTING)' $(LONGEST) \
+concurrent: clients
+	$(PARTS) $(TEST) -race -p 4 -parallel 6 -skip '$(COMPUTING)' $(LONGEST) \
 	  $$($(GO) list ./cmd/... ./internal/... | grep -vxF "$$($(GO) list $(SEQUENTIAL))")
-	$(PLAIN) $(TEST) -run '$(COUNTING)' ./internal/gateway
-
-computing: clients
-	$(PARTS) $(PLAIN) $(TEST) $(SEQUENTIAL)
 	$(PLAIN) $(TEST) -run '$(COMPUTING)' $(COMPUTING_IN)
+
+sequential: clients
+	$(PARTS) $(PLAIN) $(TEST) $(SEQUENTIAL)
 	$(GO) test -C tools ./...
 
 # Tests the built program from outside.
