@@ -158,8 +158,8 @@ func (g *Gateway) findContext(ctx context.Context, x *exchange, req *request, a 
 	return 0, false, nil
 }
 
-// loading returns a request that has an Ollama load the model as this one would.
-func (req *request) loading() *request {
+// loading returns a request that has an Ollama load the model as this one would. It also gets the fields named in more.
+func (req *request) loading(more ...string) *request {
 	path, fields := dialect.GenerateRoute, []rawjson.Field(nil)
 	if req.embeds() {
 		path = "/api/embed"
@@ -169,8 +169,8 @@ func (req *request) loading() *request {
 		if text == nil { // the gateway has written the body
 			text = req.body.Bytes()
 		}
-		body, _, _ := rawjson.First(text)                             // it was read before
-		for _, name := range []string{"options", "shift", "runner"} { // an Ollama loads the model again if these differ
+		body, _, _ := rawjson.First(text)                                 // it was read before
+		for _, name := range append(more, "options", "shift", "runner") { // an Ollama loads the model again if these differ
 			if value := body.Get(name); value != nil {
 				fields = append(fields, rawjson.Field{Name: name, Value: rawjson.Pieces{value}})
 			}

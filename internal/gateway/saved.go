@@ -97,7 +97,7 @@ func (g *Gateway) sending(x *exchange, req *request, to cluster.Target, out *htt
 			if !to.Engine.Can().Stores { // it takes no such request
 				return nil
 			}
-			load := req.loading()
+			load := req.loading(req.keptFields()...)
 			load.DefaultContext = req.DefaultContext
 			status, text, err := g.askEngine(out.Context(), x, to, load, maxRefusal)
 			if err == nil && status != http.StatusOK {
@@ -106,6 +106,14 @@ func (g *Gateway) sending(x *exchange, req *request, to cluster.Target, out *htt
 			return err
 		},
 	}
+}
+
+// keptFields names the field with which the load keeps the model for the prompt, even if OLLAMA_KEEP_ALIVE is 0.
+func (req *request) keptFields() []string {
+	if req.unload {
+		return nil
+	}
+	return []string{"keep_alive"}
 }
 
 func turnText(t *cluster.Turn) string {

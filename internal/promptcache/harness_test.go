@@ -80,9 +80,13 @@ func (l *llama) Slots(context.Context) ([]runner.Slot, error) {
 	defer l.mu.Unlock()
 	slot := runner.Slot{Busy: l.busy, Task: new(l.task), Tokens: len(l.slot) * messageTokens}
 	if l.busy {
-		slot.Cached, slot.Read = l.cached*messageTokens, 1
+		slot.Cached, slot.Read = max(l.cached*messageTokens, l.begins), 1
 	}
-	return []runner.Slot{slot}, nil
+	slots := []runner.Slot{slot}
+	for i := range l.emptySlots {
+		slots = append(slots, runner.Slot{ID: i + 1})
+	}
+	return slots, nil
 }
 
 func (l *llama) Save(_ context.Context, _ int, name string) (int, int64, error) {
@@ -160,6 +164,8 @@ type machine struct {
 	version, build         string
 	memory, free           int64
 	hybrid                 bool
+	begins                 int // tokens with which each prompt begins
+	emptySlots             int // that the runner shows beside its one
 	saveTakes              time.Duration
 	saveFails              error
 	loads, saves, restores int

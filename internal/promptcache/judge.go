@@ -2,7 +2,10 @@ package promptcache
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net/http"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -10,6 +13,10 @@ import (
 
 // A restore may succeed and gain nothing: some models cannot go back to an earlier token, and some templates change a prompt's beginning
 // in each turn. Not every route tells the cached tokens, so the node watches the slot while the engine begins with the prompt.
+
+// maxMisses is the number of restores in a row that may be in vain. The cause is often in one conversation only: its prompt is cut, or
+// the template has a new date.
+const maxMisses = 3
 
 // restored is a file in a slot, whose request is about to be sent.
 type restored struct {
@@ -53,28 +60,56 @@ func (k *Keeper) watch(ctx context.Context, s *seat, r Runner, slot int, res *re
 }
 
 // judge finds out whether a restore has helped, and gives up on the model if it has not. first is the time until the engine responded.
-func (k *Keeper) judge(ctx context.Context, s *seat, res *restored, first time.Duration) *cluster.Restored {
+func (k *Keeper) judge(ctx context.Context, s *seat, a asked, res *restored, first time.Duration) *cluster.Restored {
 	close(res.answered)
 	<-res.watched // it ends with ctx
 	tokens := min(res.cached, res.file.Tokens)
+	pays := duration(float64(tokens)*res.perToken) > max(res.takes, res.took)+leastSpared // a template may drop most of a file: the thinking
 	switch {
 	case ctx.Err() != nil:
 		return nil
-	case res.seen && res.cached < res.expected/4 && res.alone:
-		k.giveUp(s, fmt.Errorf("the engine has used %d of about %d restored tokens", res.cached, res.expected))
+	case res.seen && (pays || res.cached >= res.expected/4):
+	case res.seen && res.alone && res.cached == 0: // a model that can go back finds at least the template's first token
+		k.giveUp(s, fmt.Errorf("the engine has used none of about %d restored tokens", res.expected))
 		return nil
-	case res.seen && res.cached >= res.expected/4:
+	case res.seen && res.alone:
+		k.missed(s, a, res.file, fmt.Errorf("the engine has used %d of about %d restored tokens", res.cached, res.expected))
+		return nil
 	case first < res.gain/2: // the answer was over too soon to be seen, or took another slot
 		tokens = res.expected
 	case res.alone && !res.seen: // an answer of one token ends in the step in which its prompt is read
-		k.giveUp(s, fmt.Errorf("the answer took %v, about as long as without the file", first.Round(time.Millisecond)))
+		k.missed(s, a, res.file, fmt.Errorf("the answer took %v, about as long as without the file", first.Round(time.Millisecond)))
 		return nil
 	default:
 		return nil
 	}
 	k.mu.Lock()
-	s.pause = 0
+	s.pause, s.misses = 0, 0
 	k.mu.Unlock()
 	spared := duration(float64(tokens-res.expected+res.tokens) * res.perToken)
 	return &cluster.Restored{Tokens: tokens, From: k.deps.View().NameOrID(res.from), Took: res.took, Saved: max(spared-res.took, 0)}
+}
+
+// missed notes a restore in vain. The conversation's own file goes, so that its present prompt is worth a save.
+func (k *Keeper) missed(s *seat, a asked, f *File, why error) {
+	if own := k.store.find(f.ID); own != nil && a.continues(f.Prompt) {
+		k.store.remove(own)
+	}
+	k.mu.Lock()
+	s.misses++
+	misses := s.misses
+	k.mu.Unlock()
+	if misses >= maxMisses {
+		k.giveUp(s, why)
+	}
+}
+
+// unanswered notes that the runner has a file whose request has failed. The gateway or the client may send that again.
+func (k *Keeper) unanswered(s *seat, t *talk, f *File, resp *http.Response) {
+	k.mu.Lock()
+	s.held = slices.Insert(s.held[:min(len(s.held), maxHeld-1)], 0, &talk{prompt: f.Prompt, options: t.options, tokens: f.Tokens, number: 1})
+	k.mu.Unlock()
+	if resp != nil && resp.StatusCode == http.StatusBadRequest { // as for a prompt that must be cut
+		k.missed(s, t.asked, f, errors.New("the engine has refused the prompt"))
+	}
 }

@@ -72,12 +72,27 @@ func (k *Keeper) restore(ctx context.Context, s *seat, a asked, send cluster.Sen
 		if p == nil || unable {
 			return nil
 		}
+	} else {
+		defer k.keepLoaded(s)()
 	}
 	r, err := k.carryOut(ctx, s, a, p, send)
 	if err != nil && ctx.Err() == nil {
 		k.deps.Log.Info("a saved prompt is not restored, and is read", "model", s.model.Name, "from", k.deps.View().NameOrID(p.from), "why", err)
 	}
 	return r
+}
+
+// keepLoaded has MakeWay wait until a moment after done is called, by when the prompt is in the engine. Before that, no request uses the
+// model, and an Ollama would unload it for another one.
+func (k *Keeper) keepLoaded(s *seat) (done func()) {
+	const moment = 250 * time.Millisecond
+	add := func(n int) {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		s.arrives += n
+	}
+	add(1)
+	return func() { time.AfterFunc(moment, func() { add(-1) }) }
 }
 
 // carryOut gets the file while the engine loads the model, and then restores it. It returns nil without an error if there is no need.
@@ -134,7 +149,7 @@ func (k *Keeper) runnerFor(ctx context.Context, s *seat, a asked, p *plan) (Runn
 	defer s.unlock()
 	r, err := k.findRunner(ctx, s, true)
 	if err != nil {
-		if r == nil && ctx.Err() == nil { // each try would load the model in vain
+		if r == nil && ctx.Err() == nil && !k.mayBePushedOut(ctx, s) { // each try would load the model in vain
 			k.giveUp(s, err)
 		}
 		return nil, err
@@ -240,7 +255,13 @@ func (k *Keeper) noteRefusal(ctx context.Context, s *seat, p *plan, err error) {
 		if p.from != k.deps.Self { // its cards may lay a cache out in another way
 			k.measured(p.from, 0, time.Second, measuredFor)
 		}
+	case k.mayBePushedOut(ctx, s):
 	default: // the runner may have died of the file
 		k.giveUp(s, err)
 	}
+}
+
+// mayBePushedOut reports whether the runner is gone while the engine has a request, which may be for another model.
+func (k *Keeper) mayBePushedOut(ctx context.Context, s *seat) bool {
+	return k.deps.Busy(s.engine) > 0 && k.lastRunner(ctx, s) == nil
 }

@@ -87,11 +87,20 @@ func (k *Keeper) isUnsaved(t *talk) bool {
 }
 
 // MakeWay comes before a request that may push models out of an engine of this node: one that loads a model, or unloads it. It saves
-// the conversations that could be lost, if the request waits at most half as long as that should spare.
+// the conversations that could be lost, if the request waits at most half as long as that should spare. It also waits for a restore
+// for which a model has been loaded.
 func (k *Keeper) MakeWay(ctx context.Context, engine, model string, unloads bool) {
-	k.saveNow(ctx, 2, func(s *seat) bool {
+	mayGo := func(s *seat) bool {
 		return s.engine == engine && (cluster.CanonicalModel(s.model.Name) == model) == unloads
-	})
+	}
+	awaitsPrompt := func(s *seat) bool {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		return mayGo(s) && s.arrives > 0
+	}
+	for slices.ContainsFunc(k.allSeats(), awaitsPrompt) && sleep(ctx, lookEvery) {
+	}
+	k.saveNow(ctx, 2, mayGo)
 }
 
 // SaveAll saves the conversations of all idle engines, before these stop.
@@ -157,7 +166,7 @@ func (k *Keeper) save(ctx context.Context, s *seat, t *talk, w worth) {
 	k.mu.Unlock()
 	switch {
 	case err == nil:
-		k.measured(writingRate, f.Size, time.Since(began), measuredFor)
+		k.measured(writingRate, f.Size, time.Since(began), cluster.PerDay) // a wrong guess stops the engine
 		k.deps.Log.Debug("saved the cache of a prompt", "model", s.model.Name, "tokens", f.Tokens, "bytes", f.Size, "took", time.Since(began))
 		k.wantCopy(f)
 	case errors.Is(err, runner.ErrNoFolder):

@@ -42,11 +42,14 @@ type seat struct {
 	unable  error  // why this runner cannot save
 	held    []*talk
 	tasks   map[int]int // the last request of each slot, at the last look
+	filled  int         // slots that had a prompt then. Slots that share one cache are emptied when they are idle.
+	arrives int         // prompts for which the model is being loaded and restored
 	ending  int         // answers that have ended, and whose slots have not been looked for yet
 
 	perToken          float64 // bytes of a token in a file
 	reading           float64 // a bound of the seconds for reading a token; 0 if none is known
 	opened, continued float64 // decaying counts of first and second turns
+	misses            int     // restores in a row that were in vain
 	pause             time.Duration
 	pausedAt          time.Time
 }
@@ -216,7 +219,7 @@ func (k *Keeper) findRunner(ctx context.Context, s *seat, load bool) (Runner, er
 		s.binding = binding
 		k.changed()
 	}
-	s.runner, s.held, s.tasks = r, nil, nil
+	s.runner, s.held, s.tasks, s.filled = r, nil, nil, 0
 	for _, f := range files {
 		if f.Binding != s.binding {
 			continue
@@ -247,7 +250,7 @@ func (s *seat) holds(a asked) (best *talk, common int) {
 	}
 	room := float64(s.runner.Facts().Memory)
 	for i, t := range s.held {
-		if i >= max(len(s.tasks), 1) {
+		if i >= max(s.filled, 1) {
 			if room -= float64(t.tokens) * s.perToken; room < 0 {
 				break
 			}
@@ -295,7 +298,11 @@ func (s *seat) findSlot(t *talk, slots []runner.Slot) {
 	if s.tasks == nil {
 		s.tasks = map[int]int{}
 	}
+	s.filled = 0
 	for _, slot := range slots {
+		if slot.Tokens >= cluster.LeastSaved/mostBytesPerToken {
+			s.filled++
+		}
 		before, seen := s.tasks[slot.ID]
 		if !seen {
 			before, s.tasks[slot.ID] = -1, -1

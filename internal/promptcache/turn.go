@@ -30,6 +30,9 @@ func (k *Keeper) Around(ctx context.Context, to cluster.Target, send cluster.Sen
 	sent := time.Now()
 	resp, err := send.Prompt()
 	if err != nil || resp.StatusCode != http.StatusOK {
+		if restored != nil {
+			k.unanswered(s, t, restored.file, resp)
+		}
 		return resp, nil, err
 	}
 	var took time.Duration
@@ -37,7 +40,7 @@ func (k *Keeper) Around(ctx context.Context, to cluster.Target, send cluster.Sen
 	if restored == nil {
 		took = time.Since(sent)
 	} else {
-		result = k.judge(ctx, s, restored, time.Since(sent))
+		result = k.judge(ctx, s, a, restored, time.Since(sent))
 	}
 	resp.Body = &answerBody{resp.Body, sync.OnceFunc(func() { k.ended(s, t, took) })}
 	return resp, result, nil
