@@ -38,6 +38,18 @@ func TestFilesOfAnEarlierIdentityAgeToo(t *testing.T) {
 	})
 }
 
+func TestAnEngineThatRestartsDuringAFetchGetsNoFile(t *testing.T) {
+	inWorld(t, func(w *world, m ...*machine) {
+		a, b := m[0], m[1]
+		a.reads(8, chat(1, 8))
+		w.rate.Store(messageSize)
+		time.AfterFunc(4*time.Second, func() { b.with(func() { b.loaded, b.build = nil, "2" }) })
+		if b.reads(9, chat(1, 9)); b.restores > 0 || b.Describe().Trouble != "" {
+			t.Errorf("%d restores, and it tells %+v", b.restores, b.Describe())
+		}
+	}, Default(), Default())
+}
+
 // The engine's user can write into the folder, and may have fewer rights than the node's.
 func TestNoLinkLeadsOutOfTheFolder(t *testing.T) {
 	if runtime.GOOS == "windows" {
@@ -58,6 +70,9 @@ func TestNoLinkLeadsOutOfTheFolder(t *testing.T) {
 		a.reads(4, chat(1, 4))
 		f := a.store.all()[0]
 		link(secret, a.store.name(f.ID))
+		if err := a.verify(t.Context(), f, newProgress(0)); err == nil || err == errDamaged {
+			t.Errorf("the secret is read: %v", err)
+		}
 		a.store.end(f.ID, 0, f, func(*File) bool { return false })
 		text, _ := os.ReadFile(secret)
 		after, _ := os.Stat(secret)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"time"
 
@@ -24,7 +23,10 @@ const (
 	lookEvery = 20 * time.Millisecond
 )
 
-var errDamaged = errors.New("the file does not match its checksum")
+var (
+	errDamaged   = errors.New("the file does not match its checksum")
+	errRestarted = errors.New("the model has been unloaded or restarted meanwhile")
+)
 
 // plan is a file that is worth restoring.
 type plan struct {
@@ -186,7 +188,7 @@ func (k *Keeper) check(f *File) *progress {
 }
 
 func (k *Keeper) verify(ctx context.Context, f *File, count io.Writer) error {
-	file, err := os.Open(k.store.path(f.ID))
+	file, err := k.store.open(f.ID)
 	if err != nil {
 		return err
 	}
@@ -218,6 +220,9 @@ func (k *Keeper) fill(ctx context.Context, s *seat, r Runner, f *File) (slot int
 	if slot, err = r.Vacate(ctx); err != nil {
 		return 0, 0, err
 	}
+	if k.lastRunner(ctx, s) != r { // another one may have its port, and other weights
+		return 0, 0, errRestarted
+	}
 	tokens, err := r.Restore(ctx, slot, k.store.name(f.ID))
 	if err == nil && tokens != f.Tokens {
 		err = fmt.Errorf("%w: it has restored %d tokens of %d", runner.ErrRefused, tokens, f.Tokens)
@@ -245,7 +250,7 @@ func (k *Keeper) awaitSlot(ctx context.Context, s *seat, r Runner) error {
 // noteRefusal sees to it that the next turn does not fail in the same way.
 func (k *Keeper) noteRefusal(ctx context.Context, s *seat, p *plan, err error) {
 	switch {
-	case ctx.Err() != nil:
+	case ctx.Err() != nil, errors.Is(err, errRestarted):
 	case errors.Is(err, runner.ErrNoFolder):
 		k.cannot(s, err)
 	case errors.Is(err, runner.ErrRefused):

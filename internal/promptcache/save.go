@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -220,7 +219,7 @@ func (k *Keeper) seal(f *File, t *talk) error {
 	if f.Tokens != t.tokens || !f.valid() { // a request may have taken the slot before the save
 		return fmt.Errorf("the engine has saved %d tokens in %d bytes, and should have %d tokens", f.Tokens, f.Size, t.tokens)
 	}
-	file, err := os.Open(k.store.path(f.ID))
+	file, err := k.store.open(f.ID)
 	if err != nil {
 		return fmt.Errorf("%w into the node's folder", runner.ErrNoFolder)
 	}
