@@ -70,6 +70,9 @@ func cacheOn(ctx context.Context, out io.Writer, user string, dryRun bool) error
 	if err != nil {
 		return withRightsAdvice(err)
 	}
+	if supervised {
+		choice.Notes = append(choice.Notes, "OllamaMax starts another engine on this machine. As long as it does, yours saves nothing.")
+	}
 	// llama.cpp prefers a person's own place to that of the machine.
 	replaced := slices.DeleteFunc(existingPlaces(), func(p slotfolder.Place) bool { return p.NeedsRoot || p == choice.Place })
 	printCachePlan(out, choice, node, replaced)

@@ -41,35 +41,38 @@ func (e *Engine) withSlotFolder(environ []string) []string {
 	return append(environ[:len(environ):len(environ)], more...)
 }
 
-// Saving returns the engines that may save prompts. If the node has started some, it returns only those, with their folder. It makes that
-// folder again if somebody has deleted it, and renews the copy of a person's settings there. An error says why a started engine has no folder.
-func (s *Set) Saving() (engines []string, folder string, err error) {
+// Savers are the engines that could save prompts.
+type Savers struct {
+	Started  []string // by the node, which has told them its folder
+	Attached []string // a person has started them on this machine
+	Err      error    // why a started engine has no folder
+}
+
+// Savers returns the engines that could save prompts. It makes the folder of the started ones again if somebody has deleted it, and
+// renews the copy of a person's settings there.
+func (s *Set) Savers() (found Savers) {
 	all := []*Engine{s.main}
 	for _, m := range s.members.Load().serving {
 		all = append(all, m.Engine)
 	}
-	var attached []string
 	for _, e := range all {
 		switch told := e.slotFolder.Load(); {
 		case e.kind().runnerOf == nil:
 		case e.cfg.Command == "" && !e.elsewhere():
-			attached = append(attached, e.deps.Name)
+			found.Attached = append(found.Attached, e.deps.Name)
 		case told == nil:
 		case told.err != nil:
-			err = told.err
+			found.Err = told.err
 		default:
-			engines, folder = append(engines, e.deps.Name), slotfolder.Own(e.deps.SavesIn)
+			found.Started = append(found.Started, e.deps.Name)
 			_, _ = slotfolder.Prepare(e.deps.SavesIn, told.environ) // after an error, the engine keeps its earlier settings
 		}
 	}
-	if folder == "" {
-		return attached, "", err
-	}
-	return engines, folder, nil
+	return found
 }
 
 // Runner finds the program that runs a model in an engine. With load, an engine that takes no request to load a model does so first.
-func (s *Set) Runner(ctx context.Context, engine string, m cluster.Model, load bool) (*runner.Server, error) {
+func (s *Set) Runner(ctx context.Context, engine string, m cluster.Model, load bool, in runner.Folders) (*runner.Server, error) {
 	e := s.find(engine)
 	if e == nil || e.kind().runnerOf == nil {
 		return nil, runner.ErrNotFound
@@ -78,7 +81,7 @@ func (s *Set) Runner(ctx context.Context, engine string, m cluster.Model, load b
 	if err != nil {
 		return nil, err
 	}
-	wanted.Parent, wanted.Transport = int(e.pid.Load()), toRunners
+	wanted.Parent, wanted.Transport, wanted.Folders = int(e.pid.Load()), toRunners, in
 	return runner.Find(ctx, wanted)
 }
 

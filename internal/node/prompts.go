@@ -8,6 +8,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/promptcache"
+	"github.com/ollamamax/ollamamax/internal/runner"
 	"github.com/ollamamax/ollamamax/internal/slotfolder"
 )
 
@@ -17,10 +18,7 @@ const saveAtStop = 5 * time.Second
 func (n *Node) newPrompts() *promptcache.Keeper {
 	return promptcache.New(n.cfg.PromptCache, promptcache.Deps{
 		Log: n.log, Self: n.id, View: n.View, State: n.member.State, Changed: n.touch,
-		Place: n.promptsPlace, Free: blob.Free, Busy: n.engines.Busy,
-		Runner: func(ctx context.Context, engine string, m cluster.Model, load bool) (promptcache.Runner, error) {
-			return n.engines.Runner(ctx, engine, m, load)
-		},
+		Place: n.promptsPlace, Free: blob.Free, Busy: n.engines.Busy, Runner: n.findRunner,
 		Reading: func(engine cluster.EngineID, model string) float64 { return n.scheduler.Reading(engine, model) },
 		Peers:   n.peers, Mesh: n.host, Links: n.linkMeter, Throttle: n.models.Throttle,
 	})
@@ -36,16 +34,34 @@ func (n *Node) savesIn() string {
 
 // promptsPlace returns where the engines save: in the data directory if the node has started them, or else where a person has said.
 func (n *Node) promptsPlace() promptcache.Place {
-	engines, own, err := n.engines.Saving()
-	named := n.cfg.PromptCache.Folder
-	place := promptcache.Place{Folder: own, Engines: engines, Former: slotfolder.Own(n.cfg.Node.DataDir)}
-	if own == "" && len(engines) > 0 {
-		place.Folder, place.Attached, place.Foreign = cmp.Or(named, slotfolder.Shared()), true, named != ""
+	savers, own, named := n.engines.Savers(), slotfolder.Own(n.cfg.Node.DataDir), n.cfg.PromptCache.Folder
+	place, persons := promptcache.Place{Former: own}, ""
+	if len(savers.Attached) > 0 {
+		persons = cmp.Or(named, slotfolder.Shared())
 	}
-	if place.Folder == "" && err != nil {
-		place.Why = err.Error()
+	switch {
+	case len(savers.Started) > 0:
+		place.Folder, place.Engines = own, savers.Started
+		if persons != "" {
+			place.Why = "your own engines save nothing, because OllamaMax starts another one on this machine"
+		}
+	case persons != "":
+		place.Folder, place.Engines = persons, savers.Attached
+		place.Attached, place.Foreign = true, named != ""
+	case savers.Err != nil:
+		place.Why = savers.Err.Error()
 	}
 	return place
+}
+
+// findRunner returns promptcache.Deps.Runner.
+func (n *Node) findRunner(ctx context.Context, engine string, m cluster.Model, load bool) (promptcache.Runner, error) {
+	place := n.prompts.Place()
+	in := runner.Folders{Node: place.Folder}
+	if place.Attached {
+		in.Usual = slotfolder.Shared()
+	}
+	return n.engines.Runner(ctx, engine, m, load, in)
 }
 
 // savePrompts saves the conversations before the engines stop.

@@ -20,7 +20,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -31,45 +30,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/runner"
 	"github.com/ollamamax/ollamamax/internal/slotfolder"
 )
-
-// Config says how the caches of long prompts are kept on the disk.
-type Config struct {
-	// Enabled saves the cache of a long conversation, and restores it instead of reading the prompt again. It works by itself for engines
-	// that the node starts. For your own Ollama, type `ollamamax cache on`. With false, the node deletes its files. Default true.
-	Enabled bool `yaml:"enabled"`
-	// Folder is for your own llama-server, if you start it with --slot-save-path: give the same folder. Other users must not be able to
-	// enter it. Default none.
-	Folder string `yaml:"folder"`
-	// Size bounds all files together. They also take at most a quarter of the disk's free space. Default 20GB.
-	Size cluster.Size `yaml:"size"`
-	// Age is the time after which a file is deleted. Default 72h.
-	Age time.Duration `yaml:"age"`
-	// DailyWrites bounds the bytes that are written in a day, to spare the disk. Default 100GB.
-	DailyWrites cluster.Size `yaml:"daily_writes"`
-	// Standby copies each file to a second machine with the model. If this machine dies, only the last turn is read again. Default false.
-	Standby bool `yaml:"standby"`
-}
-
-// Default returns the defaults.
-func Default() Config {
-	return Config{Enabled: true, Size: 20e9, Age: 72 * time.Hour, DailyWrites: 100e9}
-}
-
-// Validate returns an error for the operator if the configuration is invalid.
-func (c Config) Validate() error {
-	const off = "or turn it off with prompt_cache.enabled: false"
-	switch {
-	case c.Size <= 0:
-		return errors.New("prompt_cache.size is 0: give a size such as 20GB, " + off)
-	case c.DailyWrites <= 0:
-		return errors.New("prompt_cache.daily_writes is 0: give a size such as 100GB, " + off)
-	case c.Age <= 0:
-		return fmt.Errorf("prompt_cache.age is %v: give a duration such as 72h, %s", c.Age, off)
-	case c.Folder != "" && !filepath.IsAbs(c.Folder):
-		return fmt.Errorf("prompt_cache.folder is %q: give the whole path", c.Folder)
-	}
-	return nil
-}
 
 // Runner is the program that runs a model. See runner.Server.
 type Runner interface {
@@ -87,7 +47,7 @@ type Place struct {
 	Engines []string
 	// Attached says that a person has started the engines. Foreign says that the folder may have a person's files too.
 	Attached, Foreign bool
-	Why               string // there is no folder although there should be one
+	Why               string // an engine has no folder although it should have one
 	Former            string // a folder of this node alone, where earlier runs may have saved
 }
 
@@ -171,6 +131,9 @@ func (k *Keeper) Configure(cfg Config) {
 		k.changed()
 	}
 }
+
+// Place returns where the engines save now.
+func (k *Keeper) Place() Place { return *k.place.Load() }
 
 // Notify says that the View or the State has changed. It never blocks.
 func (k *Keeper) Notify() { signal(k.news) }
@@ -274,6 +237,19 @@ func (k *Keeper) tidy(ctx context.Context) {
 	k.dropUnwanted()
 	k.store.tidy(ctx)
 	k.tidySeats()
+	k.forgetRefusals(ctx)
+}
+
+// forgetRefusals clears the trouble of runners that had no folder, and have ended. The next ones may have it.
+func (k *Keeper) forgetRefusals(ctx context.Context) {
+	for _, s := range k.allSeats() {
+		k.mu.Lock()
+		refuses := errors.Is(s.unable, runner.ErrNoFolder)
+		k.mu.Unlock()
+		if refuses && k.lastRunner(ctx, s) == nil {
+			k.cannot(s, nil)
+		}
+	}
 }
 
 // dropUnwanted deletes the files that are too old, and those of keys that are gone.

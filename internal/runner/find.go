@@ -1,11 +1,9 @@
 package runner
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"net"
 	"net/http"
 	"path/filepath"
@@ -36,9 +34,16 @@ type Wanted struct {
 	Weights func(started time.Time) (string, error)
 	// AnyContext says that the model's cache does not depend on the size of the context. It does for some ways to stretch a context.
 	AnyContext bool
+	Folders    Folders
 
 	Key       string // for a server that wants one
 	Transport http.RoundTripper
+}
+
+// Folders say where a runner may save.
+type Folders struct {
+	Node  string // the only one that it may use
+	Usual string // the one that it uses unless it was started with another; "" if there is none
 }
 
 // Find returns the runner of a loaded model.
@@ -54,6 +59,7 @@ func Find(ctx context.Context, w Wanted) (*Server, error) {
 	}
 	address := net.JoinHostPort(given.host(), given.port())
 	s := &Server{pid: p.Pid, url: "http://" + address, key: w.Key, transport: w.Transport}
+	s.misplaced = given.checkFolder(w.Folders)
 	props, err := s.call(ctx, "/props", nil)
 	if err != nil {
 		return nil, err
@@ -139,73 +145,4 @@ func (w Wanted) isOwn(ctx context.Context, p *process.Process) bool {
 		p = &process.Process{Pid: parent}
 	}
 	return false
-}
-
-// settings are the command line and the environment of a llama-server.
-type settings struct{ args, environ []string }
-
-// value returns the last value of one of the flags, or else that of the variable.
-func (s settings) value(variable string, flags ...string) (value string) {
-	for _, entry := range s.environ {
-		if rest, is := strings.CutPrefix(entry, variable+"="); is {
-			value = rest
-		}
-	}
-	for i := 1; i < len(s.args); i++ {
-		if slices.Contains(flags, s.args[i-1]) {
-			value = s.args[i]
-		}
-	}
-	return value
-}
-
-func (s settings) port() string { return cmp.Or(s.value("LLAMA_ARG_PORT", "--port"), "8080") }
-
-func (s settings) host() string {
-	if ip := net.ParseIP(s.value("LLAMA_ARG_HOST", "--host")); ip != nil && !ip.IsUnspecified() {
-		return ip.String()
-	}
-	return "127.0.0.1"
-}
-
-func (s settings) cacheMemory() int64 {
-	const usual = 8192
-	mebibytes, err := strconv.ParseInt(s.value("LLAMA_ARG_CACHE_RAM", "--cache-ram", "-cram"), 10, 32)
-	switch {
-	case err != nil:
-		return usual << 20
-	case mebibytes < 0:
-		return math.MaxInt64
-	}
-	return mebibytes << 20
-}
-
-// check refuses a runner whose state is not all in a slot's file: the cache of a draft model, or adapters that can change while it runs.
-func (s settings) check() error {
-	for _, flag := range []string{"--spec-type", "--spec-draft-model", "--model-draft", "-md", "--lora", "--lora-scaled", "--control-vector",
-		"--control-vector-scaled"} {
-		if slices.Contains(s.args, flag) {
-			return fmt.Errorf("%w: the model runs with %s", ErrUnsafe, flag)
-		}
-	}
-	return nil
-}
-
-// ofCache returns the settings that change the numbers in a cache, or their type.
-func (s settings) ofCache() []string {
-	all := []string{
-		cmp.Or(s.value("LLAMA_ARG_CACHE_TYPE_K", "--cache-type-k", "-ctk"), "f16"),
-		cmp.Or(s.value("LLAMA_ARG_CACHE_TYPE_V", "--cache-type-v", "-ctv"), "f16"),
-	}
-	for _, entry := range slices.Sorted(slices.Values(s.environ)) {
-		if strings.HasPrefix(entry, "LLAMA_ARG_ROPE") || strings.HasPrefix(entry, "LLAMA_ARG_YARN") {
-			all = append(all, entry)
-		}
-	}
-	for i := 1; i < len(s.args); i++ {
-		if flag := s.args[i-1]; strings.HasPrefix(flag, "--rope") || strings.HasPrefix(flag, "--yarn") || flag == "--override-kv" {
-			all = append(all, flag+"="+s.args[i])
-		}
-	}
-	return all
 }

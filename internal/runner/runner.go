@@ -25,8 +25,8 @@ import (
 const maxResponse = 4 << 20
 
 var (
-	// ErrNoFolder says that the server was started without a folder for slots, or cannot save those of its model.
-	ErrNoFolder = errors.New("llama.cpp saves no slots of this model")
+	// ErrNoFolder says that the server was started without the node's folder, or cannot save the slots of its model.
+	ErrNoFolder = errors.New("the engine saves no prompts of this model")
 	// ErrRefused says that the server has refused a file or a request, and goes on working.
 	ErrRefused = errors.New("llama.cpp refused")
 )
@@ -62,6 +62,7 @@ type Server struct {
 	pid       int32
 	marker    string // random for each start, in newer builds
 	path      string // of the model
+	misplaced error  // it saves into another folder than the node's
 	url, key  string
 	transport http.RoundTripper
 }
@@ -93,12 +94,18 @@ func (s *Server) Slots(ctx context.Context) (slots []Slot, err error) {
 
 // Save writes a slot into a file of the server's folder. The server does nothing else meanwhile.
 func (s *Server) Save(ctx context.Context, slot int, name string) (tokens int, size int64, err error) {
+	if s.misplaced != nil {
+		return 0, 0, s.misplaced
+	}
 	result, err := s.call(ctx, fmt.Sprintf("/slots/%d?action=save", slot), map[string]any{"filename": name})
 	return int(result.Get("n_saved").Int()), result.Get("n_written").Int(), err
 }
 
 // Restore reads a file of the server's folder into a slot. What the slot had is lost, also after an error: see Vacate.
 func (s *Server) Restore(ctx context.Context, slot int, name string) (tokens int, err error) {
+	if s.misplaced != nil { // a refusal would count against the file
+		return 0, s.misplaced
+	}
 	result, err := s.call(ctx, fmt.Sprintf("/slots/%d?action=restore", slot), map[string]any{"filename": name})
 	return int(result.Get("n_restored").Int()), err
 }
@@ -142,7 +149,7 @@ func (s *Server) call(ctx context.Context, path string, body map[string]any) (gj
 	case err != nil:
 		return gjson.Result{}, fmt.Errorf("read llama.cpp's %s: %w", path, err)
 	case resp.StatusCode == http.StatusNotImplemented:
-		return gjson.Result{}, ErrNoFolder
+		return gjson.Result{}, fmt.Errorf("%w; if it was loaded before `ollamamax cache on`, load it again", ErrNoFolder)
 	case resp.StatusCode != http.StatusOK:
 		return gjson.Result{}, fmt.Errorf("%w %s: status %d: %.200q", ErrRefused, path, resp.StatusCode, gjson.GetBytes(data, "error.message").Str)
 	}

@@ -1,0 +1,103 @@
+package e2e
+
+import (
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// ownChatBytes is the size of a first message that the trained model reads for several seconds.
+const ownChatBytes = 2800
+
+// awaitCacheSays waits until `ollamamax cache` prints some words.
+func awaitCacheSays(t *testing.T, m *member, words string) {
+	t.Helper()
+	eventually(t, 2*time.Minute, "`ollamamax cache` says "+words, func() bool {
+		text, _ := run(t, "cache", "--api", m.url)
+		return strings.Contains(strings.Join(strings.Fields(text), " ")+".", words)
+	})
+}
+
+// savesAndRestores has a conversation saved. After forget, its next turn must be restored, and get the same answer.
+func savesAndRestores(t *testing.T, m *member, forget func()) {
+	t.Helper()
+	chat := newLongChat(t, 1, ownChatBytes)
+	chat.turn(m, "")
+	awaitCacheSays(t, m, "MB on.")
+	want := chat.ask(m, "")
+	forget()
+	got := chat.ask(m, "")
+	if t.Log(got.first, got.listed.Why); got.listed.Restored == nil || got.text != want.text {
+		t.Errorf("%+v, want %q", got, want.text)
+	}
+}
+
+// TestFieldYourOwnOllamaRestores types `cache on` while the model is loaded, as one user who runs both programs.
+func TestFieldYourOwnOllamaRestores(t *testing.T) {
+	model, home := filepath.Join(trainedDir(t), "chat.gguf"), homeDir(t)
+	person := []string{"HOME=" + home, "XDG_CONFIG_HOME=", "SUDO_USER=", "SUDO_UID="}
+	ollama := startOllamaWith(t, person)
+	create(t, ollama, "m", model)
+	m := &member{name: "a", dataDir: filepath.Join(t.TempDir(), "a"), env: person}
+	m.args = []string{"--engine-url", ollama, "--config", configured(t, unfrozen)}
+	c := form(t, m)
+	newLongChat(t, 0, 20).ask(m, "")
+	awaitCacheSays(t, m, "ollamamax cache on")
+
+	for _, dryRun := range []string{"--dry-run", "--dry-run=false"} { // so root never changes the machine's own folders
+		on := exec.Command(binary, "cache", "on", dryRun)
+		on.Env = append(os.Environ(), person...)
+		if text, err := on.CombinedOutput(); err != nil || !strings.Contains(string(text), home) {
+			t.Fatalf("cache on %s: %v\n%s", dryRun, err, text)
+		}
+	}
+	awaitCacheSays(t, m, "0 B on.")
+	newLongChat(t, 2, ownChatBytes).ask(m, "")
+	awaitCacheSays(t, m, "load it again")
+	c.unload(t)
+	awaitCacheSays(t, m, "0 B on.")
+	savesAndRestores(t, m, func() { c.unload(t) })
+
+	m.stop(t)
+	m.start(t, "--config", configured(t, "engines: [{name: second, command: "+newest(t)+", models_dir: "+t.TempDir()+"}]\n"))
+	m.up(t)
+	awaitCacheSays(t, m, "your own engines save nothing")
+}
+
+// TestFieldYourOwnLlamaServerRestores starts a llama-server with another folder than prompt_cache.folder, and then with the same.
+func TestFieldYourOwnLlamaServerRestores(t *testing.T) {
+	model, addr := filepath.Join(trainedDir(t), "chat.gguf"), freeAddr(t)
+	host, port, _ := net.SplitHostPort(addr)
+	serve := func(folder string) *program {
+		p := start(t, nil, llamaServer(t), "--model", model, "--alias", "m", "--ctx-size", "4096",
+			"--host", host, "--port", port, "--slot-save-path", folder)
+		eventually(t, time.Minute, "llama-server answers", func() bool { return answers("http://" + addr + "/health") })
+		return p
+	}
+	named, other := t.TempDir(), t.TempDir()
+	if err := os.Chmod(named, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	server := serve(other)
+	m := &member{name: "a", dataDir: filepath.Join(t.TempDir(), "a")}
+	settings := configured(t, unfrozen+"prompt_cache: {folder: "+named+"}\n")
+	m.args = []string{"--engine", "llama-server", "--engine-url", "http://" + addr, "--config", settings}
+	form(t, m)
+	restart := func() {
+		server.stop(t)
+		server = serve(named)
+		m.up(t)
+	}
+
+	newLongChat(t, 2, ownChatBytes).ask(m, "")
+	awaitCacheSays(t, m, other)
+	if left := filesIn(t, other); len(left) > 0 {
+		t.Errorf("a folder that the node does not keep in order has %v", left)
+	}
+	restart()
+	savesAndRestores(t, m, restart)
+}
