@@ -13,7 +13,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
+	"time"
 
 	"github.com/shirou/gopsutil/v4/process"
 	"github.com/tidwall/gjson"
@@ -131,10 +133,13 @@ func (s *Server) call(ctx context.Context, path string, body map[string]any) (gj
 		}
 		method, content = http.MethodPost, bytes.NewReader(data)
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, method, s.url+path, content)
 	if err != nil {
 		return gjson.Result{}, err
 	}
+	go func() { awaitClosed(ctx, r.URL.Host); cancel() }()
 	r.Header.Set("Content-Type", "application/json")
 	if s.key != "" {
 		r.Header.Set("Authorization", "Bearer "+s.key)
@@ -154,4 +159,21 @@ func (s *Server) call(ctx context.Context, path string, body map[string]any) (gj
 		return gjson.Result{}, fmt.Errorf("%w %s: status %d: %.200q", ErrRefused, path, resp.StatusCode, gjson.GetBytes(data, "error.message").Str)
 	}
 	return gjson.ParseBytes(data), nil
+}
+
+// awaitClosed returns when a server has closed its port, or ctx has ended. A llama-server that is told to stop answers no waiting
+// request, and does not end before that request's client has left.
+func awaitClosed(ctx context.Context, address string) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(time.Second):
+		}
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+		if err != nil {
+			return
+		}
+		conn.Close()
+	}
 }

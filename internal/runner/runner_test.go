@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -100,5 +101,22 @@ func TestAServerThatWasStartedAgainIsAnotherRunner(t *testing.T) {
 		if s.Awake(t.Context()) != awake {
 			t.Errorf("want awake: %v", awake)
 		}
+	}
+}
+
+// A llama-server that is told to stop closes its port, answers no request about its slots, and ends when their clients have left.
+func TestAWaitingRequestLetsAServerEnd(t *testing.T) {
+	stopping := httptest.NewUnstartedServer(nil)
+	stopping.Config.Handler = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		stopping.Listener.Close()
+		<-r.Context().Done()
+	})
+	stopping.Start()
+	defer stopping.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	s := &Server{url: stopping.URL, transport: &http.Transport{}}
+	if _, err := s.Slots(ctx); err == nil || ctx.Err() != nil {
+		t.Errorf("the request waits until its own end: %v", err)
 	}
 }
