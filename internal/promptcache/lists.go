@@ -16,9 +16,6 @@ import (
 const (
 	listPath    = "/internal/prompts"
 	listTimeout = 10 * time.Second
-
-	// Guesses in bytes a second: a disk that is read twice, a link in the local network, and the upload of an ordinary home.
-	guessDisk, guessNear, guessFar = 500e6, 50e6, 2.5e6
 )
 
 // list is what a node tells members of its files, and of what it can use. It is immutable.
@@ -129,84 +126,4 @@ func (k *Keeper) listOf(n *cluster.Node) *list {
 // serves reports whether a replica on the list's node could use a file.
 func (l *list) serves(replica cluster.Replica, origin string) bool {
 	return l != nil && slices.Contains(l.Engines, replica.ID().Name) && !slices.Contains(l.Closed, origin) && replica.Model.Spread == ""
-}
-
-// way is a file for a turn, and how long it takes to bring that into an engine.
-type way struct {
-	file  *File
-	from  cluster.NodeID
-	takes time.Duration
-}
-
-// waysFor returns the best file of each node for a turn on the node with the list. binding may be "" if it is not known.
-func (k *Keeper) waysFor(a asked, l *list, at cluster.NodeID, origin, binding string) (ways []way) {
-	disk, had := rateIn(l, at, guessDisk), 0
-	usable := func(f *File) bool { return f != nil && a.common(f.Prompt) > max(had, a.Bytes/leastShare) }
-	own := a.best(l.Files, origin, binding)
-	if usable(own) {
-		ways, had = append(ways, way{own, at, duration(float64(own.Size) / disk)}), a.common(own.Prompt)
-	}
-	for _, n := range k.deps.View().Nodes {
-		if n.ID == at || l.Full || n.PromptCache == nil || n.PromptCache.Files == 0 {
-			continue
-		}
-		other := k.listOf(n)
-		if other == nil {
-			continue
-		}
-		if f := a.best(other.Files, origin, binding); usable(f) {
-			missing := float64(f.Size) * max(1-float64(had)/float64(f.Prompt.Bytes), 0)
-			ways = append(ways, way{f, n.ID, duration(missing/rateIn(l, n.ID, k.guessRate(at, n.ID)) + float64(f.Size)/disk)})
-		}
-	}
-	return ways
-}
-
-// leastShare says that a file must have an eighth of a prompt. Below a tenth, llama.cpp takes another slot.
-const leastShare = 8
-
-func rateIn(l *list, from cluster.NodeID, guess float64) float64 {
-	if measured := l.Rates[from]; measured >= 1 {
-		return measured
-	}
-	return guess
-}
-
-// guessRate returns the bytes a second between two nodes, from this node's links to them.
-func (k *Keeper) guessRate(a, b cluster.NodeID) float64 {
-	rate := 0.0
-	for _, id := range []cluster.NodeID{a, b} {
-		if id == k.deps.Self {
-			continue
-		}
-		link := k.deps.Links.Link(id)
-		if link.Bandwidth == 0 {
-			if link.Bandwidth = guessNear; link.Far {
-				link.Bandwidth = guessFar
-			}
-		}
-		if rate == 0 || link.Bandwidth < rate {
-			rate = link.Bandwidth
-		}
-	}
-	return rate
-}
-
-// Saved returns the ways in which the holders of a turn's model can get its beginning without reading it.
-func (k *Keeper) Saved(turn *cluster.Turn) (all []cluster.Saved) {
-	v := k.deps.View()
-	if !slices.ContainsFunc(v.Nodes, func(n *cluster.Node) bool { return n.PromptCache != nil && n.PromptCache.Files > 0 }) {
-		return nil
-	}
-	a := askedOf(turn)
-	for _, replica := range v.Holders(turn.Model) {
-		l, origin := k.listOf(replica.Node), originOf(replica.Target, replica.Model)
-		if !l.serves(replica, origin) {
-			continue
-		}
-		for _, w := range k.waysFor(a, l, replica.Node.ID, origin, l.Bindings[origin]) {
-			all = append(all, cluster.Saved{For: replica.ID(), From: w.from, Bytes: a.common(w.file.Prompt), Takes: w.takes})
-		}
-	}
-	return all
 }

@@ -5,43 +5,10 @@ import (
 	"errors"
 	"sync/atomic"
 	"time"
-
-	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-const (
-	// measuredFor is how long a measured rate counts, and slowFor one that made a request give up. The cause may soon be gone.
-	measuredFor, slowFor = time.Hour, 10 * time.Minute
-	// leastTrial is the shortest time after which a speed says something.
-	leastTrial = 100 * time.Millisecond
-	// writingRate stands for the rate of saves in Keeper.rates.
-	writingRate cluster.NodeID = "writing"
-)
-
-// rate is a measured number of bytes a second.
-type rate struct {
-	bytes float64
-	until time.Time
-}
-
-// rateOf returns a measured rate, or else a guess.
-func (k *Keeper) rateOf(from cluster.NodeID, guess float64) float64 {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if r := k.rates[from]; time.Now().Before(r.until) {
-		return r.bytes
-	}
-	return guess
-}
-
-func (k *Keeper) measured(from cluster.NodeID, bytes int64, took, counts time.Duration) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.rates[from] = rate{max(float64(bytes)/max(took, time.Millisecond).Seconds(), 1), time.Now().Add(counts)}
-	if from != writingRate {
-		k.changed()
-	}
-}
+// leastTrial is the shortest time after which a speed says something.
+const leastTrial = 100 * time.Millisecond
 
 // progress is a file that is being checked or fetched in the background. It counts the bytes that are written to it.
 type progress struct {

@@ -6,9 +6,9 @@
 //
 //   - turn.go: what happens around a long prompt.
 //   - seat.go: which conversations a runner holds.
-//   - save.go, restore.go: when that pays, and how it is done.
+//   - save.go, write.go, restore.go: when a save or a restore pays, and how it is done. judge.go finds out whether it has helped.
 //   - file.go, store.go: the files, and their limits.
-//   - lists.go: which files the other nodes have, and what it costs to use them.
+//   - lists.go: which files the other nodes have. ways.go, rates.go: what it costs to use them.
 //   - fetch.go, handover.go: files between nodes. progress.go gives up what turns out too slow.
 //
 // Start reading at Keeper.Around.

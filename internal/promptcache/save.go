@@ -2,16 +2,10 @@ package promptcache
 
 import (
 	"context"
-	"crypto/rand"
-	"errors"
-	"fmt"
-	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/runner"
 )
 
 // A runner does nothing else while it saves, and cannot be stopped. So no save begins that takes longer than the reading which it is
@@ -55,24 +49,32 @@ func (k *Keeper) worthOf(s *seat, t *talk) worth {
 	return worth{cost: size / writing, gain: s.chance(t) * float64(tokens) * perToken, size: int64(size)}
 }
 
+// idleNeeded returns how long the engine must have been idle before a save. pays is false if the save is not worth its time.
+func (w worth) idleNeeded(standby bool) (idle time.Duration, pays bool) {
+	switch {
+	case standby && w.cost <= w.gain:
+		return 0, true
+	case w.gain < leastGain, 2*w.cost > w.gain:
+		return 0, false
+	case w.cost > cheap*w.gain:
+		return duration(idleTimes * w.cost), true
+	}
+	return 0, true
+}
+
 // saveWhenIdle waits until a turn should be saved, or until it is clear that it will not be.
 func (k *Keeper) saveWhenIdle(ctx context.Context, s *seat, t *talk) {
-	for idleSince, step := time.Now(), settle; k.isUnsaved(t) && sleep(ctx, step) && time.Since(t.endedAt) < followFor; {
-		w, standby := k.worthOf(s, t), k.config.Load().Standby
-		wait := duration(k.store.usedToday() * k.store.usedToday() * sparingWait.Seconds())
+	idleSince, step := time.Now(), settle
+	for k.isUnsaved(t) && sleep(ctx, step) && time.Since(t.endedAt) < followFor {
+		w, used := k.worthOf(s, t), k.store.usedToday()
+		idle, pays := w.idleNeeded(k.config.Load().Standby)
+		idle += duration(used * used * sparingWait.Seconds())
 		switch {
-		case standby && w.cost <= w.gain:
-		case w.gain < leastGain || 2*w.cost > w.gain:
-			if time.Since(t.endedAt) > askTimeout { // until then, another node may tell how fast the engine reads
-				return
-			}
-			wait = followFor
-		case w.cost > cheap*w.gain:
-			wait += duration(idleTimes * w.cost)
-		}
-		if k.deps.Busy(s.engine) > 0 {
+		case !pays && time.Since(t.endedAt) > askTimeout: // until then, another node may tell how fast the engine reads
+			return
+		case k.deps.Busy(s.engine) > 0:
 			idleSince = time.Now()
-		} else if time.Since(idleSince) >= max(wait, settle) {
+		case pays && time.Since(idleSince) >= max(idle, settle):
 			k.save(ctx, s, t, w)
 		}
 		step = min(max(time.Since(t.endedAt)/4, settle), time.Second)
@@ -136,98 +138,4 @@ func (k *Keeper) unsavedOf(ctx context.Context, s *seat) []*talk {
 			return unsaved
 		}
 	}
-}
-
-// errInUse says that a runner works for somebody who does not use this node.
-var errInUse = errors.New("the engine is in use")
-
-// save writes a turn's cache into a new file. It tries once, unless the runner is in use.
-func (k *Keeper) save(ctx context.Context, s *seat, t *talk, w worth) {
-	ctx, cancel := context.WithTimeout(ctx, workTimeout)
-	defer cancel()
-	if s.lock(ctx) != nil {
-		return
-	}
-	defer s.unlock()
-	if !k.isUnsaved(t) {
-		return
-	}
-	began := time.Now()
-	f, err := k.write(ctx, s, t, w.size)
-	if errors.Is(err, errInUse) {
-		return
-	}
-	k.mu.Lock()
-	t.unsaved = false
-	if err == nil {
-		s.perToken = float64(f.Size) / float64(f.Tokens)
-	}
-	k.mu.Unlock()
-	switch {
-	case err == nil:
-		k.measured(writingRate, f.Size, time.Since(began), cluster.PerDay) // a wrong guess stops the engine
-		k.deps.Log.Debug("saved the cache of a prompt", "model", s.model.Name, "tokens", f.Tokens, "bytes", f.Size, "took", time.Since(began))
-		k.wantCopy(f)
-	case errors.Is(err, runner.ErrNoFolder):
-		k.cannot(s, err)
-	default:
-		k.deps.Log.Debug("the cache of a prompt is not saved", "model", s.model.Name, "why", err)
-	}
-}
-
-// write has the runner save a turn's slot, if that still holds the turn.
-func (k *Keeper) write(ctx context.Context, s *seat, t *talk, size int64) (*File, error) {
-	r := k.lastRunner(ctx, s)
-	if r == nil {
-		return nil, errors.New("the model is no longer loaded")
-	}
-	slots, err := r.Slots(ctx)
-	switch {
-	case err != nil:
-		return nil, err
-	case !slices.ContainsFunc(slots, t.isIn):
-		return nil, errors.New("its slot has another prompt")
-	case slices.ContainsFunc(slots, func(slot runner.Slot) bool { return slot.Busy }):
-		return nil, errInUse
-	}
-	f := &File{
-		ID: strings.ToLower(rand.Text()), Owner: t.Owner, Model: t.Model, Origin: s.origin, Binding: short(r.Facts().Binding),
-		Prompt: t.prompt, SavedAt: time.Now(), StateVersion: k.deps.State().Version,
-		Runner: r.Facts().ID, Reading: k.secondsPerToken(s, 0),
-	}
-	if k.ownerIsGone(f) {
-		return nil, errors.New("its key is gone")
-	}
-	if err := k.store.begin(ctx, f.ID, size); err != nil {
-		return nil, err
-	}
-	if f.Tokens, f.Size, err = r.Save(ctx, t.slot, k.store.name(f.ID)); err == nil {
-		err = k.seal(f, t)
-	}
-	if err != nil {
-		return nil, errors.Join(err, k.store.end(f.ID, f.Size, nil, nil))
-	}
-	return f, k.store.end(f.ID, f.Size, f, func(old *File) bool { return t.continues(old.Prompt) })
-}
-
-func (t *talk) isIn(slot runner.Slot) bool {
-	return slot.ID == t.slot && slot.Task != nil && *slot.Task == t.task && slot.Tokens == t.tokens
-}
-
-// seal gives a file that the runner has written its checksum.
-func (k *Keeper) seal(f *File, t *talk) error {
-	if f.Tokens != t.tokens || !f.valid() { // a request may have taken the slot before the save
-		return fmt.Errorf("the engine has saved %d tokens in %d bytes, and should have %d tokens", f.Tokens, f.Size, t.tokens)
-	}
-	file, err := k.store.open(f.ID)
-	if err != nil {
-		return fmt.Errorf("%w into the node's folder", runner.ErrNoFolder)
-	}
-	defer file.Close()
-	sum := newSum(f)
-	if size, err := io.Copy(sum, file); err != nil || size != f.Size {
-		return errors.Join(fmt.Errorf("the file has %d bytes, and should have %d", size, f.Size), err)
-	}
-	f.Sum = sum.String()
-	return nil
 }
