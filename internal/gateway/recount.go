@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -17,6 +18,8 @@ type tokenCount struct {
 	answer int           // tokens of the client's part of the answer
 	cached int           // tokens of the prompt that the engine had in its cache before
 	took   time.Duration // to read these texts
+
+	restored *cluster.Restored // for the count; nil if nothing was
 }
 
 // maxCountReply bounds a response with one token.
@@ -43,8 +46,12 @@ func (s *stream) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt,
 	begun := resume.ToCount(before)
 	unanswered := begun
 	unanswered.Text = ""
+	earlier := s.x.progress.restored.Load()
 	first := read(resume.RawBody(unanswered, p.plain, p.facts))
 	count := tokenCount{prompt: first.Tokens, cached: first.Cached, took: first.Took}
+	if restored := s.x.progress.restored.Load(); restored != earlier {
+		count.restored = restored
+	}
 	if limited && count.prompt > 0 {
 		second := read(p.continued(begun))
 		count.answer = max(second.Tokens-count.prompt, 0)
@@ -56,6 +63,7 @@ func (s *stream) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt,
 // addTo adds the reading to the outcome of the continuation, which found those tokens in the cache. Otherwise the scheduler would
 // learn that the node reads in no time.
 func (c tokenCount) addTo(o *cluster.Outcome) {
+	o.Restored = cmp.Or(o.Restored, c.restored)
 	if c.prompt > 0 {
 		o.CachedTokens, o.Prefill, o.Total = c.cached, o.Prefill+c.took, o.Total+c.took
 	}

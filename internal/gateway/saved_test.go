@@ -1,12 +1,15 @@
 package gateway
 
 import (
+	"net/http"
 	"net/http/httptest"
 	"reflect"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 	"github.com/tidwall/gjson"
 )
 
@@ -37,5 +40,31 @@ func TestTheLoadBeforeARestoreKeepsTheModelForThePrompt(t *testing.T) {
 		if load := req.loading(req.keptFields()...).body.Bytes(); gjson.GetBytes(load, "keep_alive").Raw != want {
 			t.Errorf("with keep_alive %s the load is %s", keepAlive, load)
 		}
+	}
+}
+
+// noFiles is the Prompts of a gateway without an engine.
+type noFiles struct{ Prompts }
+
+func (noFiles) Saved(*cluster.Turn) []cluster.Saved { return nil }
+
+// Otherwise the scheduler learns that the standby machine reads a whole prompt in no time.
+func TestTheSchedulerHearsOfARestoreForTheCountOfABrokenAnswer(t *testing.T) {
+	h := newHouse(t, 2, patient, nil)
+	deps := &h.gateway.deps
+	deps.View().Nodes[1].PromptCache = &cluster.PromptCache{}
+	var restored atomic.Bool
+	peers := deps.Peers
+	deps.Prompts, deps.Peers = noFiles{}, transport(func(r *http.Request) (*http.Response, error) {
+		resp, err := peers.RoundTrip(r)
+		if err == nil && len(r.Header[turnHeader]) > 0 && !restored.Swap(true) {
+			resp.Header.Set(restoredHeader, `500 "b" 1 1`)
+		}
+		return resp, err
+	})
+	h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 3})
+	h.ask(t, "/api/chat", bodyFor("/api/chat", "m", strings.Repeat("many words ", 200), `"stream":true`))
+	if o := h.outcome.Load(); !restored.Load() || o.Restored == nil {
+		t.Errorf("restored: %v, and the outcome is %+v", restored.Load(), o)
 	}
 }

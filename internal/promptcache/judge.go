@@ -2,9 +2,7 @@ package promptcache
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
@@ -21,6 +19,7 @@ const maxMisses = 3
 // restored is a file in a slot, whose request is about to be sent.
 type restored struct {
 	*plan
+	slot     int
 	expected int // tokens that the engine should find cached
 	took     time.Duration
 
@@ -34,6 +33,7 @@ type restored struct {
 // watch looks at a slot until the engine has begun to read a prompt there.
 func (k *Keeper) watch(ctx context.Context, s *seat, r Runner, slot int, res *restored) *restored {
 	ctx, res.stopWatching = context.WithCancel(ctx)
+	res.slot = slot
 	res.answered, res.watched, res.alone = make(chan struct{}), make(chan struct{}), true
 	go func() {
 		defer close(res.watched)
@@ -105,11 +105,21 @@ func (k *Keeper) missed(s *seat, a asked, f *File, why error) {
 }
 
 // unanswered notes that the runner has a file whose request has failed. The gateway or the client may send that again.
-func (k *Keeper) unanswered(s *seat, t *talk, f *File, resp *http.Response) {
+func (k *Keeper) unanswered(s *seat, res *restored, options uint64) {
 	k.mu.Lock()
-	s.held = slices.Insert(s.held[:min(len(s.held), maxHeld-1)], 0, &talk{prompt: f.Prompt, options: t.options, tokens: f.Tokens, number: 1})
-	k.mu.Unlock()
-	if resp != nil && resp.StatusCode == http.StatusBadRequest { // as for a prompt that must be cut
-		k.missed(s, t.asked, f, errors.New("the engine has refused the prompt"))
+	defer k.mu.Unlock()
+	t := &talk{prompt: res.file.Prompt, options: options, tokens: res.file.Tokens, number: 1, unjudged: res}
+	s.held = slices.Insert(s.held[:min(len(s.held), maxHeld-1)], 0, t)
+}
+
+// watchAgain has a turn judge such a restore. It returns nil if held is none.
+func (k *Keeper) watchAgain(ctx context.Context, s *seat, a asked, held *talk) *restored {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	res := held.unjudged
+	if res == nil || s.runner == nil || !a.mayUse(res.file, s.origin) {
+		return nil
 	}
+	held.unjudged = nil
+	return k.watch(ctx, s, s.runner, res.slot, &restored{plan: res.plan, expected: a.tokensIn(res.file), took: res.took})
 }

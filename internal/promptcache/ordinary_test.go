@@ -70,14 +70,17 @@ func TestOnlySeveralChangedBeginningsPauseAModel(t *testing.T) {
 	})
 }
 
-// The gateway sends a prompt again that an Ollama has refused as too long.
+// The gateway sends a prompt again that an Ollama has refused as too long, or whose count for a broken answer has taken too long.
 func TestARefusedPromptIsRestoredOnce(t *testing.T) {
 	alone(t, Default(), func(a *machine) {
 		a.reads(2, chat(1, 2))
 		a.unload()
 		a.sendWith(chat(1, 3), func() { a.load() }, func() int { return http.StatusBadRequest })
-		if a.reads(1, chat(1, 3)); a.restores != 1 {
-			t.Errorf("%d restores", a.restores)
+		if got := a.reads(1, chat(1, 3)).restored; a.restores != 1 || got == nil {
+			t.Errorf("%d restores, and it tells %+v", a.restores, got)
+		}
+		if got := a.reads(1, chat(1, 4)).restored; got != nil {
+			t.Errorf("the next turn tells %+v", got)
 		}
 	})
 }

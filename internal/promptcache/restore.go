@@ -68,11 +68,13 @@ func (k *Keeper) restore(ctx context.Context, s *seat, a asked, send cluster.Sen
 		sameOptions := held != nil && held.options == send.Options
 		unable := s.unable != nil
 		k.mu.Unlock()
-		if sameOptions {
-			p = k.planFor(s, a, binding, cached)
-		}
-		if p == nil || unable {
+		if unable {
 			return nil
+		}
+		if sameOptions {
+			if p = k.planFor(s, a, binding, cached); p == nil {
+				return k.watchAgain(ctx, s, a, held)
+			}
 		}
 	} else {
 		defer k.keepLoaded(s)()

@@ -62,6 +62,8 @@ type talk struct {
 	number  int    // of the turn
 	tokens  int
 	endedAt time.Time
+	// unjudged is set if this is a file that has been restored, and has had no answer yet.
+	unjudged *restored
 
 	unsaved    bool // and still in its slot, as far as known
 	slot, task int

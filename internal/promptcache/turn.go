@@ -31,7 +31,7 @@ func (k *Keeper) Around(ctx context.Context, to cluster.Target, send cluster.Sen
 	resp, err := send.Prompt()
 	if err != nil || resp.StatusCode != http.StatusOK {
 		if restored != nil {
-			k.unanswered(s, t, restored.file, resp)
+			k.unanswered(s, restored, send.Options)
 		}
 		return resp, nil, err
 	}
