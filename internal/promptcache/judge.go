@@ -59,35 +59,53 @@ func (k *Keeper) watch(ctx context.Context, s *seat, r Runner, slot int, res *re
 	return res
 }
 
-// judge finds out whether a restore has helped, and gives up on the model if it has not. first is the time until the engine responded.
+// judge returns what a restore has spared, or nil if it has not helped. first is the time until the engine responded.
 func (k *Keeper) judge(ctx context.Context, s *seat, a asked, res *restored, first time.Duration) *cluster.Restored {
 	close(res.answered)
 	<-res.watched // it ends with ctx
-	tokens := min(res.cached, res.file.Tokens)
-	pays := duration(float64(tokens)*res.perToken) > max(res.takes, res.took)+leastSpared // a template may drop most of a file: the thinking
-	switch {
-	case ctx.Err() != nil:
+	if ctx.Err() != nil {
 		return nil
-	case res.seen && (pays || res.cached >= res.expected/4):
-	case res.seen && res.alone && res.cached == 0: // a model that can go back finds at least the template's first token
-		k.giveUp(s, fmt.Errorf("the engine has used none of about %d restored tokens", res.expected))
-		return nil
-	case res.seen && res.alone:
-		k.missed(s, a, res.file, fmt.Errorf("the engine has used %d of about %d restored tokens", res.cached, res.expected))
-		return nil
-	case first < res.gain/2: // the answer was over too soon to be seen, or took another slot
-		tokens = res.expected
-	case res.alone && !res.seen: // an answer of one token ends in the step in which its prompt is read
-		k.missed(s, a, res.file, fmt.Errorf("the answer took %v, about as long as without the file", first.Round(time.Millisecond)))
-		return nil
-	default:
+	}
+	tokens, helped := res.usedTokens(first)
+	if !helped {
+		k.blame(s, a, res, first)
 		return nil
 	}
 	k.mu.Lock()
 	s.pause, s.misses = 0, 0
 	k.mu.Unlock()
-	spared := duration(float64(tokens-res.expected+res.tokens) * res.perToken)
-	return &cluster.Restored{Tokens: tokens, From: k.deps.View().NameOrID(res.from), Took: res.took, Saved: max(spared-res.took, 0)}
+	hadAnyway := res.expected - res.tokens
+	spared := duration(float64(tokens-hadAnyway) * res.perToken)
+	from := k.deps.View().NameOrID(res.from)
+	return &cluster.Restored{Tokens: tokens, From: from, Took: res.took, Saved: max(spared-res.took, 0)}
+}
+
+// usedTokens returns how many tokens of the file the engine has used, and whether these were worth the restore.
+func (res *restored) usedTokens(first time.Duration) (tokens int, helped bool) {
+	if res.seen {
+		tokens = min(res.cached, res.file.Tokens)
+		// A template may drop most of a file: the thinking.
+		pays := duration(float64(tokens)*res.perToken) > max(res.takes, res.took)+leastSpared
+		if helped = pays || res.cached >= res.expected/4; helped || res.alone {
+			return tokens, helped
+		}
+	}
+	// The answer was over too soon to be seen, or the slot has shown another request. So only the time tells.
+	return res.expected, first < res.gain/2
+}
+
+// blame counts a restore that has not helped against its file or its model.
+func (k *Keeper) blame(s *seat, a asked, res *restored, first time.Duration) {
+	switch {
+	case !res.alone: // another request may be the cause
+	case !res.seen: // an answer of one token ends in the step in which its prompt is read
+		first = first.Round(time.Millisecond)
+		k.missed(s, a, res.file, fmt.Errorf("the answer took %v, about as long as without the file", first))
+	case res.cached == 0: // a model that can go back finds at least the template's first token
+		k.giveUp(s, fmt.Errorf("the engine has used none of about %d restored tokens", res.expected))
+	default:
+		k.missed(s, a, res.file, fmt.Errorf("the engine has used %d of about %d restored tokens", res.cached, res.expected))
+	}
 }
 
 // missed notes a restore in vain. The conversation's own file goes, so that its present prompt is worth a save.

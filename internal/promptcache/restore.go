@@ -42,8 +42,7 @@ func (k *Keeper) planFor(s *seat, a asked, binding string, cached int) (best *pl
 		p := &plan{way: w, perToken: k.secondsPerToken(s, w.file.Reading)}
 		p.tokens = a.tokensIn(w.file) - int(float64(cached)*float64(w.file.Tokens)/float64(w.file.Prompt.Bytes))
 		p.gain = duration(float64(p.tokens) * p.perToken)
-		blind := w.from != k.deps.Self && k.rateOf(w.from, 0) == 0
-		if p.gain-p.takes < max(leastSpared, p.gain/10) || blind && p.gain < leastBlind {
+		if p.gain-p.takes < max(leastSpared, p.gain/10) || k.isBlind(w) && p.gain < leastBlind {
 			continue
 		}
 		if best == nil || p.gain-p.takes > best.gain-best.takes {
@@ -51,6 +50,17 @@ func (k *Keeper) planFor(s *seat, a asked, binding string, cached int) (best *pl
 		}
 	}
 	return best
+}
+
+// isBlind reports whether a way takes a link of unknown speed.
+func (k *Keeper) isBlind(w way) bool { return w.from != k.deps.Self && k.rateOf(w.from, 0) == 0 }
+
+// trialFor returns how long a plan's link or disk may take to show its speed.
+func (k *Keeper) trialFor(p *plan) time.Duration {
+	if k.isBlind(p.way) {
+		return duration(blindTrial * p.gain.Seconds())
+	}
+	return duration(knownTrial * p.gain.Seconds())
 }
 
 // restore puts the beginning of a turn into a slot, if that is sooner than reading it. It returns nil if it has not.
@@ -101,22 +111,8 @@ func (k *Keeper) keepLoaded(s *seat) (done func()) {
 
 // carryOut gets the file while the engine loads the model, and then restores it. It returns nil without an error if there is no need.
 func (k *Keeper) carryOut(ctx context.Context, s *seat, a asked, p *plan, send cluster.Sending) (*restored, error) {
-	trial := knownTrial
-	var getting *progress
-	var own bool // nobody else waits for it
-	if p.from == k.deps.Self {
-		getting, own = k.check(p.file), true
-	} else {
-		if k.rateOf(p.from, 0) == 0 {
-			trial = blindTrial
-		}
-		getting, own = k.fetch(p.from, p.file, a)
-	}
-	stop := func(why error) {
-		if own {
-			getting.cancel(why)
-		}
-	}
+	trial := k.trialFor(p)
+	getting, stop := k.get(p, a)
 	if err := send.Load(); err != nil {
 		stop(err)
 		return nil, fmt.Errorf("load the model: %w", err)
@@ -127,7 +123,7 @@ func (k *Keeper) carryOut(ctx context.Context, s *seat, a asked, p *plan, send c
 		stop(context.Canceled)
 		return nil, err
 	}
-	if err := getting.await(ctx, p.gain, duration(trial*p.gain.Seconds())); err != nil {
+	if err := getting.await(ctx, p.gain, trial); err != nil {
 		if ctx.Err() == nil || p.from == k.deps.Self { // a client that has left may ask again
 			stop(err)
 		}
@@ -141,6 +137,19 @@ func (k *Keeper) carryOut(ctx context.Context, s *seat, a asked, p *plan, send c
 		return nil, err
 	}
 	return k.watch(ctx, s, r, slot, &restored{plan: p, expected: a.tokensIn(p.file), took: time.Since(loaded) - waited}), nil
+}
+
+// get begins to check or to fetch a plan's file. stop ends that, unless somebody else has begun the fetch.
+func (k *Keeper) get(p *plan, a asked) (getting *progress, stop func(why error)) {
+	if p.from == k.deps.Self {
+		getting = k.check(p.file)
+		return getting, getting.cancel
+	}
+	getting, begun := k.fetch(p.from, p.file, a)
+	if !begun {
+		return getting, func(error) {}
+	}
+	return getting, getting.cancel
 }
 
 // runnerFor returns the runner of the loaded model, if the plan's file fits it and is still needed.
