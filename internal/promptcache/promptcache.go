@@ -5,9 +5,9 @@
 // therefore bound to its runner's kind, and checked before each restore. After any error, the engine reads the prompt.
 //
 //   - turn.go: what happens around a long prompt.
-//   - seat.go: which conversations a runner holds.
+//   - seat.go: what is known of a model in an engine. held.go: which conversations its runner holds.
 //   - save.go, write.go, restore.go: when a save or a restore pays, and how it is done. judge.go finds out whether it has helped.
-//   - file.go, store.go: the files, and their limits.
+//   - file.go, store.go, check.go: the files, their limits and their checksums.
 //   - lists.go: which files the other nodes have. ways.go, rates.go: what it costs to use them.
 //   - fetch.go, handover.go: files between nodes. progress.go gives up what turns out too slow.
 //

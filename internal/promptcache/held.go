@@ -1,0 +1,171 @@
+package promptcache
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/runner"
+)
+
+// talk is the last turn of a conversation that a runner has read. The runner keeps it in a slot, and later in its memory.
+type talk struct {
+	asked
+	prompt  prompt
+	options uint64 // see Sending
+	number  int    // of the turn
+	tokens  int
+	endedAt time.Time
+	// unjudged is set if this is a file that has been restored, and has had no answer yet.
+	unjudged *restored
+
+	unsaved    bool // and still in its slot, as far as known
+	slot, task int
+}
+
+// lastRunner returns the runner that was seen last, if it still has its caches. Otherwise it forgets them, and returns nil.
+func (k *Keeper) lastRunner(ctx context.Context, s *seat) Runner {
+	k.mu.Lock()
+	r := s.runner
+	k.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	if r == nil || r.Awake(ctx) || ctx.Err() != nil { // slow is not gone
+		return r
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if s.runner == r {
+		for _, t := range s.held {
+			t.unsaved = false
+		}
+		s.runner, s.held, s.tasks = nil, nil, nil
+	}
+	return nil
+}
+
+// findRunner returns the seat's runner. The caller holds the seat's lock.
+func (k *Keeper) findRunner(ctx context.Context, s *seat, load bool) (Runner, error) {
+	if r := k.lastRunner(ctx, s); r != nil {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		return r, s.unable
+	}
+	r, err := k.deps.Runner(ctx, s.engine, s.model, load)
+	if err == nil || errors.Is(err, runner.ErrUnsafe) || errors.Is(err, runner.ErrNotFound) && k.isLoaded(s) {
+		k.cannot(s, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	facts, files, awake := r.Facts(), k.store.all(), r.Awake(ctx)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if binding := short(facts.Binding); binding != s.binding {
+		s.binding = binding
+		k.changed()
+	}
+	s.runner, s.held, s.tasks, s.filled = r, nil, nil, 0
+	for _, f := range files {
+		if f.Binding != s.binding {
+			continue
+		}
+		s.perToken = float64(f.Size) / float64(f.Tokens)
+		if f.Runner == facts.ID && awake { // this node has been restarted, and the engine has not
+			s.held = append(s.held, &talk{prompt: f.Prompt, tokens: f.Tokens, number: 1})
+		}
+	}
+	return r, nil
+}
+
+// isLoaded reports whether the View shows the seat's model in memory, and not about to leave it.
+func (k *Keeper) isLoaded(s *seat) bool {
+	t, there := k.deps.View().SelfNode().Target(s.engine)
+	if !there {
+		return false
+	}
+	loaded, is := t.LoadedModel(cluster.CanonicalModel(s.model.Name))
+	return is && (loaded.ExpiresAt.IsZero() || time.Until(loaded.ExpiresAt) > askTimeout)
+}
+
+// holds returns the conversation in the runner that has most in common with a turn, and their common bytes. The runner drops the oldest
+// prompts when its memory is full. The caller holds Keeper.mu.
+func (s *seat) holds(a asked) (best *talk, common int) {
+	if s.runner == nil {
+		return nil, 0
+	}
+	room := float64(s.runner.Facts().Memory)
+	for i, t := range s.held {
+		if i >= max(s.filled, 1) {
+			if room -= float64(t.tokens) * s.perToken; room < 0 {
+				break
+			}
+		}
+		if bytes := a.common(t.prompt); bytes > common {
+			best, common = t, bytes
+		}
+	}
+	return best, common
+}
+
+// remember puts a turn first, instead of the one that it continues. The caller holds Keeper.mu.
+func (s *seat) remember(t *talk) {
+	s.held = slices.DeleteFunc(s.held, func(old *talk) bool {
+		if !t.continues(old.prompt) {
+			return false
+		}
+		t.number, old.unsaved = max(t.number, old.number+1), false
+		return true
+	})
+	s.held = slices.Insert(s.held[:min(len(s.held), maxHeld-1)], 0, t)
+	const decay = 0.95
+	switch t.number {
+	case 1:
+		s.opened, s.continued = s.opened*decay+1, s.continued*decay
+	case 2:
+		s.continued++
+	}
+}
+
+// chance returns how likely a conversation is to go on. Many long prompts, such as questions about documents, never do.
+func (s *seat) chance(t *talk) float64 {
+	const benefit = 4 // so many first turns count as continued from the start
+	if t.number > 1 {
+		return 1
+	}
+	return min(1, (s.continued+benefit)/s.opened)
+}
+
+// findSlot finds the slot of a turn that has just ended. A runner does not tell it. So it must be the only idle slot that has had a
+// request of such a length since the last look. Otherwise the turn is not saved: it might be another person's. The caller holds Keeper.mu.
+func (s *seat) findSlot(t *talk, slots []runner.Slot) {
+	const mostBytesPerToken = 16
+	var found []runner.Slot
+	if s.tasks == nil {
+		s.tasks = map[int]int{}
+	}
+	s.filled = 0
+	for _, slot := range slots {
+		if slot.Tokens >= cluster.LeastSaved/mostBytesPerToken {
+			s.filled++
+		}
+		before, seen := s.tasks[slot.ID]
+		if !seen {
+			before, s.tasks[slot.ID] = -1, -1
+		}
+		if slot.Busy || slot.Task == nil || *slot.Task == before {
+			continue
+		}
+		if s.tasks[slot.ID] = *slot.Task; slot.Tokens >= t.Bytes/mostBytesPerToken {
+			found = append(found, slot)
+		}
+	}
+	if len(found) == 1 && s.ending == 1 {
+		t.unsaved, t.slot, t.task, t.tokens = true, found[0].ID, *found[0].Task, found[0].Tokens
+	}
+	for _, other := range s.held {
+		other.unsaved = other.unsaved && s.tasks[other.slot] == other.task
+	}
+}
