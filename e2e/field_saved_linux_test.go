@@ -44,8 +44,9 @@ func (h *savingHome) begin(standby bool) {
 	if nodeOf(h.t, h.door, "studio").PromptCache == nil {
 		return
 	}
-	if awaitSaved(h.t, h.door, h.studio, r.tokens); standby {
-		awaitSaved(h.t, h.door, h.tower, r.tokens)
+	most := r.tokens * 85 / 100 // a short turn is not worth a save
+	if awaitSaved(h.t, h.door, h.studio, most); standby {
+		awaitSaved(h.t, h.door, h.tower, most)
 	}
 }
 
