@@ -262,3 +262,18 @@ func TestABoxThatTakesNoConnectionIsDownAndASlowOneIsNot(t *testing.T) {
 		}
 	}
 }
+
+func TestAStartedEngineWithItsOwnModelsHasAFolderForItsRecord(t *testing.T) {
+	deps := Deps{Log: slog.New(slog.DiscardHandler), Changed: func() {}, DataDir: t.TempDir()}
+	s, err := OpenSet(Config{}, []Other{{Name: "own", Command: "ollama", ModelsDir: t.TempDir()}}, deps)
+	if err != nil {
+		t.Fatal(err)
+	}
+	e := s.find("own")
+	if _, err := e.command("127.0.0.1:1"); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(recordPath(e.deps.DataDir), nil, 0o600); err != nil {
+		t.Error(err)
+	}
+}

@@ -110,6 +110,11 @@ func (e *Engine) command(addr string) (*exec.Cmd, error) {
 	if err := os.MkdirAll(models, 0o755); err != nil {
 		return nil, fmt.Errorf("make model folder: %w", err)
 	}
+	if e.deps.Name != "" { // for the record of its process
+		if err := os.MkdirAll(e.deps.DataDir, 0o700); err != nil {
+			return nil, fmt.Errorf("make the engine's folder: %w", err)
+		}
+	}
 	args, env, err := e.kind().start(e, addr, models)
 	e.starts.Add(1)
 	if err != nil {
