@@ -67,13 +67,6 @@ func newLongChat(t *testing.T, seed uint64, bytes int) *longChat {
 	return &longChat{t: t, messages: []map[string]string{{"role": "user", "content": text[:bytes] + ". What are these notes about?"}}}
 }
 
-// fork returns a conversation that goes on from here by itself.
-func (c *longChat) fork() *longChat {
-	other := *c
-	other.messages = slices.Clone(c.messages)
-	return &other
-}
-
 // longReply is an answer in a longChat.
 type longReply struct {
 	text, node     string

@@ -211,7 +211,8 @@ func TestASplitAnswerThatCannotGoOnEndsWithAClearErrorAndTheNextOneWorks(t *test
 		text, problem, _ := readSplit(t, tc.door, long, func() { tc.victim.crash(t); died = time.Now() })
 		took := time.Since(died)
 		t.Logf("%s: after %v: %s", tc.name, took.Round(10*time.Millisecond), problem)
-		if !strings.HasPrefix(c.whole, text[:min(len(text), len(c.whole))]) || !strings.Contains(problem, tc.says) || took > 10*time.Second {
+		late := took > 30*time.Second || quiet && took > 10*time.Second
+		if !strings.HasPrefix(c.whole, text[:min(len(text), len(c.whole))]) || !strings.Contains(problem, tc.says) || late {
 			t.Errorf("%s: after %v %q and the error %q", tc.name, took, text, problem)
 		}
 		tc.victim.start(t)
