@@ -90,7 +90,11 @@ var savedRows = []struct {
 	{name: "after a drain", restores: true, gate: 0.3, measure: func(h *savingHome) longReply {
 		h.begin(false)
 		h.door.command(h.t, "drain studio")
-		defer h.door.command(h.t, "undrain studio")
+		defer patiently(h.t, "studio gets work again", func() bool { // it may lead, and has just been plugged in again
+			ask(h.t, "POST", h.door.url+"/api/v1/nodes/studio/undrain", "")
+			n := nodeOf(h.t, h.door, "studio")
+			return n.Condition == cluster.Alive && n.Serves()
+		})
 		eventually(h.t, time.Minute, "studio is drained", func() bool { return nodeOf(h.t, h.door, "studio").State == cluster.Drained })
 		h.within(h.network, "ip link set studio down") // so tower must have the file
 		defer h.within(h.network, "ip link set studio up")
