@@ -1,4 +1,4 @@
-// Package periodic repeats work at an interval.
+// Package periodic repeats work at an interval, and waits until a context ends or a time is over.
 package periodic
 
 import (
@@ -17,5 +17,17 @@ func Every(ctx context.Context, interval time.Duration, do func()) {
 		case <-ticker.C:
 			do()
 		}
+	}
+}
+
+// Sleep waits, and returns false if ctx has ended.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return true
+	case <-ctx.Done():
+		return false
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/peercall"
+	"github.com/ollamamax/ollamamax/internal/periodic"
 )
 
 // A node gives a file to a second one ahead of need: each new file with prompt_cache.standby, and all recent files when it is drained.
@@ -109,7 +110,7 @@ func (k *Keeper) noteDrain() {
 // handOver waits for the last answers, and gives the recent files to other nodes, the newest first.
 func (k *Keeper) handOver(ctx context.Context) {
 	isBusy := func(engine string) bool { return k.deps.Busy(engine) > 0 }
-	for slices.ContainsFunc(k.place.Load().Engines, isBusy) && sleep(ctx, settle) {
+	for slices.ContainsFunc(k.place.Load().Engines, isBusy) && periodic.Sleep(ctx, settle) {
 	}
 	giving, cancel := context.WithTimeout(ctx, handOverWithin)
 	defer cancel()

@@ -24,6 +24,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/peercall"
+	"github.com/ollamamax/ollamamax/internal/periodic"
 	"github.com/ollamamax/ollamamax/internal/runner"
 )
 
@@ -229,7 +230,7 @@ func (m *machine) make(cfg Config) {
 		Peers:   peercall.Caller{Transport: m, Name: func(id cluster.NodeID) string { return string(id) }}, Mesh: m, Links: m,
 		Throttle: func(ctx context.Context, bytes int) error {
 			m.sent.Add(int64(bytes))
-			sleep(ctx, duration(float64(bytes)/float64(m.rate.Load())))
+			periodic.Sleep(ctx, duration(float64(bytes)/float64(m.rate.Load())))
 			return ctx.Err()
 		},
 	})

@@ -24,7 +24,7 @@ func (m *machine) sendWith(messages []uint64, load func(), prompt func() int) {
 	resp.Body.Close()
 }
 
-// sendAs sends a turn of which the engine's template makes another prompt.
+// sendAs sends messages through the node, but the engine reads rendered. A template can change a prompt like that.
 func (m *machine) sendAs(messages, rendered []uint64) {
 	m.sendWith(messages, func() { m.load() }, func() int { m.read(rendered); return http.StatusOK })
 	m.settle()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/periodic"
 	"github.com/ollamamax/ollamamax/internal/runner"
 )
 
@@ -212,7 +213,7 @@ func (k *Keeper) awaitSlot(ctx context.Context, s *seat, r Runner) error {
 		if free && (wasFree || k.deps.Busy(s.engine) == 0) {
 			return nil
 		}
-		if wasFree = free; !sleep(ctx, lookEvery) {
+		if wasFree = free; !periodic.Sleep(ctx, lookEvery) {
 			return errInUse
 		}
 	}

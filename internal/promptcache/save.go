@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/periodic"
 )
 
 // A runner does nothing else while it saves, and cannot be stopped. So no save begins that takes longer than the reading which it is
@@ -36,7 +37,7 @@ type worth struct {
 	size       int64
 }
 
-// worthOf compares the save of a turn with the best file that there is already.
+// worthOf estimates how long a save takes, and how much reading it spares. Tokens that are already in a file spare nothing.
 func (k *Keeper) worthOf(s *seat, t *talk) worth {
 	perToken, files, writing := k.secondsPerToken(s, 0), k.store.all(), k.rateOf(writingRate, guessWriting)
 	k.mu.Lock()
@@ -65,7 +66,7 @@ func (w worth) idleNeeded(standby bool) (idle time.Duration, pays bool) {
 // saveWhenIdle waits until a turn should be saved, or until it is clear that it will not be.
 func (k *Keeper) saveWhenIdle(ctx context.Context, s *seat, t *talk) {
 	idleSince, step := time.Now(), settle
-	for k.isUnsaved(t) && sleep(ctx, step) && time.Since(t.endedAt) < followFor {
+	for k.isUnsaved(t) && periodic.Sleep(ctx, step) && time.Since(t.endedAt) < followFor {
 		w, used := k.worthOf(s, t), k.store.usedToday()
 		idle, pays := w.idleNeeded(k.config.Load().Standby)
 		idle += duration(used * used * sparingWait.Seconds())
@@ -99,7 +100,7 @@ func (k *Keeper) MakeWay(ctx context.Context, engine, model string, unloads bool
 		defer k.mu.Unlock()
 		return mayGo(s) && s.arrives > 0
 	}
-	for slices.ContainsFunc(k.allSeats(), awaitsPrompt) && sleep(ctx, lookEvery) {
+	for slices.ContainsFunc(k.allSeats(), awaitsPrompt) && periodic.Sleep(ctx, lookEvery) {
 	}
 	k.saveNow(ctx, 2, mayGo)
 }
@@ -134,7 +135,7 @@ func (k *Keeper) unsavedOf(ctx context.Context, s *seat) []*talk {
 		k.mu.Lock()
 		ending, unsaved := s.ending, slices.DeleteFunc(slices.Clone(s.held), func(t *talk) bool { return !t.unsaved })
 		k.mu.Unlock()
-		if ending == 0 || time.Since(began) >= moment || !sleep(ctx, step) {
+		if ending == 0 || time.Since(began) >= moment || !periodic.Sleep(ctx, step) {
 			return unsaved
 		}
 	}

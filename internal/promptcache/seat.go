@@ -173,15 +173,3 @@ func (k *Keeper) secondsPerToken(s *seat, otherwise float64) float64 {
 func duration(seconds float64) time.Duration {
 	return time.Duration(min(max(seconds, 0), cluster.PerDay.Seconds()) * float64(time.Second))
 }
-
-// sleep waits, and returns false if ctx has ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
+	"github.com/ollamamax/ollamamax/internal/periodic"
 )
 
 // The pause before a failed source is read again. It doubles each time.
@@ -63,21 +64,9 @@ func retry[T any](ctx context.Context, patience time.Duration, get func(context.
 		if err == nil || errors.Is(err, ErrNotHeld) || time.Since(start) >= patience {
 			return got, err
 		}
-		if !sleep(ctx, pause) {
+		if !periodic.Sleep(ctx, pause) {
 			return got, context.Cause(ctx)
 		}
-	}
-}
-
-// sleep returns false if ctx ends before the pause.
-func sleep(ctx context.Context, pause time.Duration) bool {
-	timer := time.NewTimer(pause)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

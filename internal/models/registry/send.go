@@ -7,6 +7,8 @@ import (
 	"io"
 	"net/http"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/periodic"
 )
 
 // While a source is silent, the client gets one of the last reserveSize bytes every reserveEvery. Ollama restarts a part after 30 s of silence, or after
@@ -150,7 +152,7 @@ func (r *Registry) read(ctx context.Context, rest blobRange, to chan<- chunk) {
 			}
 			return
 		}
-		if !sleep(ctx, pause) {
+		if !periodic.Sleep(ctx, pause) {
 			return
 		}
 		pause = min(2*pause, maxPause)
