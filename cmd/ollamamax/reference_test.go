@@ -1,0 +1,47 @@
+package main
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+)
+
+var update = flag.Bool("update", false, "rewrite docs/reference/commands.md")
+
+func TestTheReferenceMatchesTheCommands(t *testing.T) {
+	t.Setenv("OLLAMAMAX_API", "") // the default of --api
+	const file = "../../docs/reference/commands.md"
+	var text strings.Builder
+	text.WriteString("# Commands\n\n<!-- Generated from the code by `go test ./cmd/ollamamax -update`. -->\n\n" +
+		"The exit status is 0 for success, 1 for a failure, and 2 for wrong usage. Commands that ask a running machine also take these flags:\n\n")
+	var client cobra.Command
+	new(clientFlags).add(&client)
+	fmt.Fprintf(&text, "```text\n%s```\n", client.Flags().FlagUsages())
+	var describe func(*cobra.Command)
+	describe = func(parent *cobra.Command) {
+		for _, cmd := range documentedBelow(parent) {
+			if cmd.Hidden {
+				continue
+			}
+			fmt.Fprintf(&text, "\n### %s %s\n\n%s.\n", parent.CommandPath(), cmd.Use, cmd.Short)
+			_, _ = cmd.Flags().MarkHidden("api"), cmd.Flags().MarkHidden("token") // not every command has them
+			if more := strings.Trim(cmd.Long+"\n\n"+cmd.Flags().FlagUsages(), "\n"); more != "" {
+				fmt.Fprintf(&text, "\n```text\n%s\n```\n", more)
+			}
+			describe(cmd)
+		}
+	}
+	describe(root())
+	if *update {
+		if err := os.WriteFile(file, []byte(text.String()), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if have, err := os.ReadFile(file); err != nil || string(have) != text.String() {
+		t.Errorf("commands.md is old: run `go test ./cmd/ollamamax -update` (%v)", err)
+	}
+}
