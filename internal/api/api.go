@@ -33,6 +33,7 @@ const (
 	CodeTooMany    = "too_many" // too many wrong keys or requests
 	CodeInternal   = "internal"
 	CodeConflict   = "conflict"
+	CodeStarting   = "starting"    // the node has not started yet
 	CodeLastCopy   = "last_copy"   // the node has the only copy of some models
 	CodeLastLender = "last_lender" // a split model needs the memory of the node; ?force=true goes on
 )
@@ -165,6 +166,12 @@ type Request struct {
 	First    Duration        `json:"first,omitempty"`         // from the request's arrival to the answer's first token
 	Took     Duration        `json:"took,omitempty"`          // from the request's arrival to its end; only for finished requests
 	Status   int             `json:"status,omitempty"`        // HTTP status; only for finished requests
+
+	// Error is the engine's or the gateway's error; only for failed requests. It ends where it may begin to quote the prompt, the
+	// response or an API key.
+	Error string `json:"error,omitempty"`
+	// FailedNode is the last node that failed before the response was resumed or the request was retried.
+	FailedNode string `json:"failed_node,omitempty"`
 }
 
 // RestoredPrompt says which part of a prompt an engine has got from a file instead of reading it.

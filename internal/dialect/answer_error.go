@@ -45,6 +45,9 @@ func (d Dialect) Reword(status int, body []byte) (int, []byte) {
 	return f.status, d.AppendError(nil, f.status, f.message, "")
 }
 
+// ErrorMessage returns the message of an engine's error in any API format.
+func ErrorMessage(status int, body []byte) string { return readFault(status, body).message }
+
 // readFault reads an error as any engine writes it: a text, or JSON with the message at one of several places.
 func readFault(status int, body []byte) *fault {
 	detail := body

@@ -225,6 +225,9 @@ func (b *batch) blame(p *piece) error {
 	}
 	b.away[p.lease.ID()] = time.Now().Add(away)
 	b.g.metrics.failed.Inc()
+	if verdict != tryLarger {
+		b.x.progress.failedAt(p.lease.Target)
+	}
 	b.g.deps.Log.Info("a piece of a batch has failed", "id", b.x.id, "failed", p.lease.Name(), "texts", p.to-p.from, "why", why)
 	switch {
 	case p.errors >= maxPieceErrors:

@@ -40,6 +40,7 @@ func (g *Gateway) deliver(x *exchange, req *request, a *answer) {
 	if a.isStream {
 		delete(header, "Content-Length") // another node may write the rest
 	} else {
+		x.noteFailure(a)
 		a.readUsage(req)
 		x.checkCount(a.outcome.PromptTokens)
 	}
@@ -100,6 +101,7 @@ func (g *Gateway) copy(x *exchange, req *request, a *answer) {
 			x.truncated = x.ctx.Err() == nil
 			if x.clientLeft = !x.truncated; x.truncated {
 				a.outcome.Result = cluster.Failed
+				x.failure = "the connection to node " + a.target.Name() + " broke in the middle of the response: " + a.err.Error()
 			}
 			panic(http.ErrAbortHandler)
 		}

@@ -106,6 +106,9 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 		if lease == nil {
 			return g.allFailed(req, err, target)
 		}
+		if verdict != tryLarger {
+			x.progress.failedAt(target)
+		}
 		g.deps.Log.Info("trying the next node", "id", x.id, "failed", target.Name(), "why", why, "next", lease.Name())
 	}
 }

@@ -47,15 +47,7 @@ func (g *Gateway) onEveryEngine(x *exchange, req *request, concerns func(cluster
 		}
 		return
 	}
-	var targets []cluster.Target
-	v := g.deps.View()
-	for _, n := range v.Nodes {
-		for t := range n.Targets() {
-			if concerns(t) {
-				targets = append(targets, t)
-			}
-		}
-	}
+	v, targets := g.deps.View(), g.targets(concerns)
 	if len(targets) == 0 {
 		g.dispatch(x, req)
 		return
@@ -104,8 +96,20 @@ func (g *Gateway) onEveryEngine(x *exchange, req *request, concerns func(cluster
 	x.node, x.model = outcomes[0].target.Name(), req.Model
 	copyHeader(x.w.Header(), first.resp.Header)
 	x.w.Header().Set("X-Ollamamax-Node", strings.Join(done, ","))
-	x.start(first.resp.StatusCode)
-	x.write((*first.buf)[:first.n])
+	x.noteFailure(first)
+	x.answer(first.resp.StatusCode, "", g.withStillLoaded(req, (*first.buf)[:first.n]))
+}
+
+// targets returns the engines of the cluster that meet a condition.
+func (g *Gateway) targets(meets func(cluster.Target) bool) (found []cluster.Target) {
+	for _, n := range g.deps.View().Nodes {
+		for t := range n.Targets() {
+			if meets(t) {
+				found = append(found, t)
+			}
+		}
+	}
+	return found
 }
 
 // makerOf returns the first node with a model that may make a new model of it under a name. The asked node always may.

@@ -34,6 +34,8 @@ type exchange struct {
 	reserved     int64  // bytes of the body that count towards bodies.max
 	node         string // the name of the node that answers
 	model        string
+	body         []byte // of the request, without compression
+	failure      string // the error that the client got
 	attempts     int
 	truncated    bool // the response broke off after its first byte
 	clientLeft   bool // before the end of the response
@@ -98,6 +100,8 @@ func (g *Gateway) finish(x *exchange) {
 	g.book(x)
 	if x.route.infers {
 		g.reportCut(x)
+	}
+	if x.route.infers && !x.progress.unlisted.Load() {
 		g.remember(x, took)
 	}
 	if x.route.changes {

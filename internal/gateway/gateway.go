@@ -21,6 +21,8 @@
 //   - batch.go: a large batch of embeddings goes to all engines with its model, in pieces.
 //   - watch.go, hedge.go: a second node is asked while the first is silent.
 //   - deliver.go, stream.go: the response goes to the client. alive.go gives a silent stream signs of life.
+//   - unload.go: a request to unload a model goes to every engine that can.
+//   - requests.go, failure.go: the request is listed for operators, with its error.
 //   - resume.go, continuation.go, splice.go, joint.go: another node goes on with a broken stream.
 package gateway
 

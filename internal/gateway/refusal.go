@@ -66,6 +66,7 @@ func (g *Gateway) fail(x *exchange, err error) {
 		}
 		x.w.Header().Set("Retry-After", strconv.FormatInt(inSeconds(after), 10))
 	}
+	x.failure = message
 	body, contentType := errorBody(x.r.URL.Path, status, message), jsonType
 	if fromAPI && dialect.DialectOf(x.r.URL.Path) != dialect.OllamaDialect {
 		body, contentType = append(body, '\n'), "application/json"

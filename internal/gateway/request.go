@@ -76,6 +76,10 @@ func (g *Gateway) read(x *exchange) *request {
 	if err == nil {
 		err = req.parse(x.r, body, func(more int64) error { return g.bodies.reserve(x, int64(len(body))+more, g.caller(x.r)) })
 	}
+	x.body = body
+	if req.compressed {
+		x.body = req.text
+	}
 	if err == nil {
 		req.lookUp(g.deps.View())
 		err = g.restrict(x, req)

@@ -114,6 +114,8 @@ type progress struct {
 	first    atomic.Int64                            // nanoseconds from the request's arrival to the first token; 0 before it
 	reading  atomic.Pointer[http.ResponseController] // of the client's connection, while its body is read
 	broke    atomic.Pointer[string]                  // how the stream broke before the last resume
+	failed   atomic.Pointer[string]                  // the last node that failed before a resume or retry
+	unlisted atomic.Bool                             // the request only unloads a model
 	restored atomic.Pointer[cluster.Restored]        // the last time that an engine got the prompt from a file
 	left     atomic.Int32                            // how often the prompt was sent to a reserve
 	reserve  atomic.Pointer[string]                  // the name of the last one
@@ -125,6 +127,9 @@ func (p *progress) at(t cluster.Target) {
 	p.cutting.Store(0)
 	p.target.Store(&t)
 }
+
+// failedAt notes an engine that has failed, when the request is resumed or retried.
+func (p *progress) failedAt(t cluster.Target) { p.failed.Store(&t.Node.Name) }
 
 // errCancelled ends a request that an operator cancelled.
 var errCancelled = errors.New("the request was cancelled by an operator")
@@ -143,6 +148,9 @@ func (x *exchange) listed() api.Request {
 	}
 	if why := p.why.Load(); why != nil {
 		r.Why = why.Text(r.Node, time.Duration(r.Waited))
+	}
+	if failed := p.failed.Load(); failed != nil {
+		r.FailedNode = *failed
 	}
 	if broke := p.broke.Load(); broke != nil {
 		r.Broke = *broke
@@ -198,7 +206,7 @@ func (g *Gateway) remember(x *exchange, took time.Duration) {
 	r.Took, r.Status = api.Duration(took), x.status
 	switch {
 	case x.truncated || x.status >= http.StatusBadRequest:
-		r.State = api.RequestFailed
+		r.State, r.Error = api.RequestFailed, x.listedError()
 	case x.clientLeft || x.status == 0:
 		r.State = api.RequestLeft
 	default:
@@ -215,6 +223,9 @@ func (g *Gateway) Requests(recent bool) []api.Request {
 		list = append(list, g.requests.recent.all()...)
 	}
 	g.requests.each(func(x *exchange) {
+		if x.progress.unlisted.Load() {
+			return
+		}
 		r := x.listed()
 		if x.progress.waiting.Load() {
 			r.State, r.Place, r.Waited = api.RequestWaiting, places[x.id], api.Duration(time.Since(x.began)) // so far

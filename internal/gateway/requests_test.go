@@ -66,7 +66,7 @@ func TestFinishedRequestsTellWhoAskedAndHowTheyWent(t *testing.T) {
 		t.Fatalf("listed are %+v, want the two prompts", list)
 	}
 	r := list[0]
-	if r.State != api.RequestDone || r.Status != 200 || r.Model != "m" || r.Node != "b" || r.Resumes != 1 || r.Resumed != 17 || r.Pieces != 40 ||
+	if r.State != api.RequestDone || r.Status != 200 || r.Model != "m" || r.Node != "b" || r.FailedNode != "a" || r.Resumes != 1 || r.Resumed != 17 || r.Pieces != 40 ||
 		r.Caller != "192.0.2.1" || r.First <= 0 || r.Took <= r.First || r.Why != "went on when another machine's answer broke (reset)" {
 		t.Errorf("listed as %+v", r)
 	}

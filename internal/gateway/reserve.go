@@ -127,6 +127,9 @@ func (g *Gateway) serveOrLeave(x *exchange, req *request) error {
 	}
 	if req.unreached && !req.reached && x.ctx.Err() == nil {
 		req.Leaving = cluster.LeavesIfTried
+		if last := x.progress.target.Load(); last != nil {
+			x.progress.failedAt(*last)
+		}
 		if again := g.serve(x, req); !errors.As(again, new(*refusal)) {
 			return again
 		}

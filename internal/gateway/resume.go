@@ -112,6 +112,9 @@ func (s *stream) resume(a *answer, broken *breakError) {
 			s.log(broken, failed, next.method, "", pause)
 			return
 		}
+		if broken.kind != "drained" {
+			s.x.progress.failedAt(failed)
+		}
 		s.x.progress.broke.Store(&broken.kind)
 		s.x.progress.at(next.target)
 		s.x.progress.resumed.Store(int64(s.pieces))

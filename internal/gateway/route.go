@@ -166,11 +166,7 @@ func (g *Gateway) forward(x *exchange) {
 	}
 	alive.shareHeader() // the caller's quota
 	if req.isUnload() {
-		canonical := req.Key()
-		g.onEveryEngine(x, req, func(t cluster.Target) bool {
-			_, loaded := t.LoadedModel(canonical)
-			return loaded && t.Serves() && t.Engine.Has(req.Path)
-		})
+		g.unload(x, req)
 		return
 	}
 	g.dispatch(x, req)

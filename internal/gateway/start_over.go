@@ -39,6 +39,7 @@ func (s *stream) serveAnew(broken *breakError, last cluster.Target, failed backo
 		}
 	}
 	s.req.Again, s.startedOver = true, true
+	s.x.progress.failedAt(last)
 	s.x.w.Header().Del(engineHeader)
 	s.x.w.Header().Del(otherVersionHeader)
 	if err := s.g.serveOrLeave(s.x, s.req); err != nil {

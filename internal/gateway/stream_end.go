@@ -67,7 +67,7 @@ func (s *stream) fail(message string) {
 		s.g.fail(s.x, refuse(http.StatusBadGateway, message))
 		return
 	}
-	s.x.truncated = true
+	s.x.truncated, s.x.failure = true, message
 	_ = s.client.write(s.tracker.AppendError(s.written, http.StatusBadGateway, message), true) // the client may be gone
 }
 

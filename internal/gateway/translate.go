@@ -94,7 +94,7 @@ func (g *Gateway) sendTranslated(ctx context.Context, x *exchange, req *request,
 		return nil, refusedError(untranslatable(req, a.target, route, err).Error())
 	}
 	if t.Body == nil { // such an engine loads and unloads its models by itself
-		body := dialect.Loaded(req.Path, req.Model, req.unload, time.Now())
+		body := g.withStillLoaded(req, dialect.Loaded(req.Path, req.Model, req.unload, time.Now()))
 		return &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Content-Type": {jsonType}},
 			ContentLength: int64(len(body)), Body: io.NopCloser(bytes.NewReader(body))}, nil
 	}

@@ -315,7 +315,7 @@ func TestARequestWithoutAPromptGetsOllamasAnswer(t *testing.T) {
 		{dialect.GenerateRoute, `"keep_alive":0`, `"done_reason":"unload"`},
 		{dialect.ChatRoute, `"messages":[]`, `"done_reason":"load","message":{"content":"","role":"assistant"}`},
 		{dialect.EmbedRoute, `"input":""`, `"embeddings":[]`},
-		{dialect.OldEmbeddingsRoute, `"keep_alive":0`, `{"embedding":[]}`},
+		{dialect.OldEmbeddingsRoute, `"keep_alive":0`, `{"embedding":[],"still_loaded":["a"]}`},
 	} {
 		got := do(h, "POST", tc.route, `{"model":"m",`+tc.members+`}`)
 		if got.Code != 200 || !strings.Contains(got.Body.String(), tc.want) || h.takeSent() != nil {

@@ -1,0 +1,99 @@
+package gateway
+
+import (
+	"net/http"
+	"regexp"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/plaintext"
+)
+
+// Every viewer can list the requests of every user, and engines quote the prompt, the response and even their API key in errors.
+// So the list shows an error only up to the point where such a quotation may begin. The client gets the whole error.
+
+const (
+	maxListedError = 500 // bytes
+	omitted        = "[…]"
+	// echoLength is how many bytes an error must share with the request to count as a quotation without quotation marks.
+	echoLength = 20
+)
+
+// noteFailure keeps the engine's error, if the response that goes to the client is one.
+func (x *exchange) noteFailure(a *answer) {
+	if status := a.resp.StatusCode; status >= http.StatusBadRequest {
+		x.failure = dialect.ErrorMessage(status, (*a.buf)[:min(a.n, maxErrorBody)])
+	}
+}
+
+// listedError returns the error of a failed request as the list of requests shows it.
+func (x *exchange) listedError() string {
+	switch x.status {
+	case http.StatusUnauthorized, http.StatusForbidden: // the message describes an API key: the user's or the engine's
+		return "access was denied: an API key was rejected, or does not allow this request"
+	case http.StatusTooManyRequests:
+		return "a rate limit or quota was exceeded"
+	}
+	whole := strings.TrimSpace(x.failure)
+	text := whole[:min(len(whole), maxListedError-len(" "+omitted))]
+	text = beforeDump(text)
+	text = beforeQuote(text, x.model)
+	text = beforeEcho(text, x.model, dialect.Unescape(x.body))
+	text = strings.ToValidUTF8(strings.TrimSpace(text), "")
+	switch {
+	case text == "":
+		text = "the error is not shown, because it is empty or may quote the request"
+	case len(text) < len(whole):
+		text += " " + omitted
+	}
+	return strings.Clone(plaintext.Cut(plaintext.Line(text), maxListedError))
+}
+
+// dumpStart matches where engines begin to print data: a second line, JSON, markup, a credential, or output that they could not parse.
+var dumpStart = regexp.MustCompile(`[\n{<]|\[["'(\[]|\b(?i:bearer |sk-|raw=|input_value=|at pos \d|api.?key( provided)?[:=])`)
+
+func beforeDump(text string) string {
+	if at := dumpStart.FindStringIndex(text); at != nil {
+		return text[:at[0]]
+	}
+	return text
+}
+
+// quotation matches a text in quotation marks, which may lack its end. An apostrophe inside a word begins none.
+var quotation = regexp.MustCompile(`"[^"]*"?|\B'[^']*'?`)
+
+// beforeQuote ends a text at its first quotation, unless that is the model's name, a field's name or the address of Ollama's runner.
+func beforeQuote(text, model string) string {
+	for _, at := range quotation.FindAllStringIndex(text, -1) {
+		quoted := strings.Trim(text[at[0]:at[1]], `"'`)
+		isField := promptFields.has(quoted) || extraFields.has(quoted)
+		if !isField && !namesModel(quoted, model) && !runnerURL.MatchString(quoted) {
+			return text[:at[0]]
+		}
+	}
+	return text
+}
+
+var runnerURL = regexp.MustCompile(`^http://127\.0\.0\.1:\d+/[\w/]*$`)
+
+// beforeEcho ends a text at the first word from which it repeats the request's body.
+func beforeEcho(text, model, body string) string {
+	at := 0
+	for word := range strings.SplitAfterSeq(text, " ") {
+		before, rest := text[:at], text[at:]
+		at += len(word)
+		if namesModel(strings.Trim(word, `"'.,:; `), model) {
+			continue
+		}
+		longEnough := len(rest) >= echoLength || strings.HasSuffix(before, ": ")
+		if longEnough && strings.Contains(body, rest[:min(len(rest), echoLength)]) {
+			return before
+		}
+	}
+	return text
+}
+
+func namesModel(name, model string) bool {
+	return cluster.CanonicalModel(name) == cluster.CanonicalModel(model)
+}

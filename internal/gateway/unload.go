@@ -1,0 +1,56 @@
+package gateway
+
+import (
+	"encoding/json"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
+)
+
+// Only an Ollama unloads a model on request. Ollama's clients send keep_alive 0 to tidy up and must not fail, so the response has
+// status 200 for other engines too. Its field "still_loaded" names the engines that keep the model in memory.
+
+// unload sends a request to unload a model to every engine that has it loaded and can unload it.
+func (g *Gateway) unload(x *exchange, req *request) {
+	x.progress.unlisted.Store(req.onlyUnloads())
+	unloads := func(t cluster.Target) bool {
+		_, loaded := t.LoadedModel(req.Key())
+		return loaded && t.Serves() && t.Engine.Has(req.Path)
+	}
+	if req.onlyUnloads() && len(g.stillLoaded(req)) > 0 && len(g.targets(unloads)) == 0 {
+		x.answer(http.StatusOK, jsonType, g.withStillLoaded(req, dialect.Loaded(req.Path, req.Model, true, time.Now())))
+		return
+	}
+	g.onEveryEngine(x, req, unloads)
+}
+
+// stillLoaded returns the names of the engines that have the request's model loaded and cannot unload it.
+func (g *Gateway) stillLoaded(req *request) (names []string) {
+	keeps := func(t cluster.Target) bool {
+		_, loaded := t.LoadedModel(req.Key())
+		return loaded && t.Node.Condition != cluster.Dead && !t.Standby && !t.IsReserve() && !t.Engine.Can().Stores
+	}
+	for _, t := range g.targets(keeps) {
+		names = append(names, t.Name())
+	}
+	slices.Sort(names)
+	return names
+}
+
+// withStillLoaded adds the field "still_loaded" to the response to an unload, if an engine keeps the model.
+func (g *Gateway) withStillLoaded(req *request, body []byte) []byte {
+	if !req.isUnload() {
+		return body
+	}
+	names := g.stillLoaded(req)
+	var fields map[string]json.RawMessage
+	if len(names) == 0 || json.Unmarshal(body, &fields) != nil || fields == nil {
+		return body
+	}
+	fields["still_loaded"], _ = json.Marshal(names) // strings always marshal
+	body, _ = json.Marshal(fields)                  // and so does what was just parsed
+	return body
+}
