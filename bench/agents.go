@@ -25,12 +25,12 @@ const (
 )
 
 // agentsMethod describes this workload in the report.
-const agentsMethod = `Six agents share a system prompt of 12,000 tokens. Each takes 15 turns. In a turn it adds 200 to 2,800 tokens, gets 200, and
-pauses for 0.1 to 0.9 s.
+const agentsMethod = `Six agents share a system prompt of 12,000 tokens and take 15 turns each. In every turn, an agent adds 200 to 2,800 tokens,
+receives 200, and pauses for 0.1 to 0.9 s.
 
-The three engines have one slot each, and keep 100,000 tokens of prompts. They read 15,000, 4,500 and 2,000 tokens a second,
-and write about 500, 170 and 250. That is five times as fast as real machines. "nginx hash" keeps each conversation on one
-engine, by a header that real agents do not send.`
+The three engines have one slot each and a prompt cache of 100,000 tokens. They process prompts at 15,000, 4,500 and 2,000
+tokens/s, and generate about 500, 170 and 250 tokens/s, which is five times as fast as real machines. "nginx hash" pins each
+conversation to one engine, using a header that real agents do not send.`
 
 // agentEngine returns the arguments of an engine for agents.
 func agentEngine(prefill, tokenGap string) []string {
@@ -105,7 +105,7 @@ func (g *gateway) chat(ctx context.Context, conversation string, messages []mess
 			Error   string
 		}
 		if err := records.Decode(&record); err != nil || record.Error != "" {
-			return "", fmt.Errorf("an answer broke: %s: %v %s", response.Status, err, record.Error)
+			return "", fmt.Errorf("the response was interrupted: %s: %v %s", response.Status, err, record.Error)
 		}
 		text.WriteString(record.Message.Content)
 		if record.Done {

@@ -23,8 +23,8 @@ import (
 const (
 	direct    = "no gateway"
 	ollamamax = "OllamaMax"
-	second    = "a second OllamaMax" // the asked node lacks the model, and forwards each request to another node
-	nginxHash = "nginx hash"         // keeps each conversation on one engine
+	second    = "OllamaMax, two nodes" // the entry node lacks the model, and forwards each request to another node
+	nginxHash = "nginx hash"           // keeps each conversation on one engine
 )
 
 var gateways = []string{direct, ollamamax, second, "nginx", nginxHash, "HAProxy", "Caddy"}
@@ -215,7 +215,7 @@ func (g *gateway) waitUntilReady(ctx context.Context, model string) error {
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
-	return fmt.Errorf("it does not answer for %s", model)
+	return fmt.Errorf("the gateway does not serve model %s", model)
 }
 
 // usage is the processor time in seconds and the memory in bytes that a gateway's processes have used.

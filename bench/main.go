@@ -1,7 +1,7 @@
 //go:build linux
 
-// Command bench compares OllamaMax with nginx, HAProxy and Caddy, all in front of the same fake engines, and writes docs/benchmarks.md.
-// `make bench` builds what it needs and runs it.
+// Command bench compares OllamaMax with nginx, HAProxy and Caddy, all in front of the same fake engines, and writes
+// docs/reference/benchmarks.md. `make bench` builds what it needs and runs it.
 //
 // Each round measures every gateway, in a rotating order, so that other load on the machine affects all of them alike. The library vegeta sends the
 // requests. Start reading at measure.
@@ -46,19 +46,19 @@ var (
 	m     = []string{"m"}
 
 	workloads = []workload{
-		{name: "one answer, 1 client", clients: 1, tokens: 16, models: m, engines: fast, window: time.Second},
-		{name: "one answer, 32 clients", clients: 32, tokens: 16, models: m, engines: fast, window: time.Second},
-		{name: "one answer, 256 clients", clients: 256, tokens: 16, models: m, engines: fast, window: time.Second},
-		{name: "stream, 1 client", clients: 1, tokens: 64, stream: true, models: m, engines: fast, window: time.Second},
-		{name: "stream, 32 clients", clients: 32, tokens: 64, stream: true, models: m, engines: fast, window: time.Second},
-		{name: "stream, 256 clients", clients: 256, tokens: 64, stream: true, models: m, engines: fast, window: time.Second},
+		{name: "non-streaming, 1 client", clients: 1, tokens: 16, models: m, engines: fast, window: time.Second},
+		{name: "non-streaming, 32 clients", clients: 32, tokens: 16, models: m, engines: fast, window: time.Second},
+		{name: "non-streaming, 256 clients", clients: 256, tokens: 16, models: m, engines: fast, window: time.Second},
+		{name: "streaming, 1 client", clients: 1, tokens: 64, stream: true, models: m, engines: fast, window: time.Second},
+		{name: "streaming, 32 clients", clients: 32, tokens: 64, stream: true, models: m, engines: fast, window: time.Second},
+		{name: "streaming, 256 clients", clients: 256, tokens: 64, stream: true, models: m, engines: fast, window: time.Second},
 		{name: slowStreams, clients: 2000, tokens: 4, stream: true, models: m, engines: [][]string{{"-slots", "4096", "-token-gap", "1s"}}, window: 5 * time.Second},
-		{name: "three unequal machines", clients: 6, tokens: 50, stream: true, models: m, window: 30 * time.Second, choice: true, charted: true, engines: [][]string{
+		{name: "three unequal nodes", clients: 6, tokens: 50, stream: true, models: m, window: 30 * time.Second, choice: true, charted: true, engines: [][]string{
 			{"-slots", "1", "-first-token", "50ms", "-token-gap", "10ms"}, {"-slots", "1", "-first-token", "100ms", "-token-gap", "20ms"},
 			{"-slots", "2", "-first-token", "200ms", "-token-gap", "60ms"}}},
 		{name: "more models than memory", clients: 5, tokens: 30, stream: true, models: []string{"a", "b", "c"}, window: 30 * time.Second, choice: true,
 			charted: true, engines: [][]string{small, small, small}},
-		{name: "more models than machines", clients: 5, tokens: 30, stream: true, models: []string{"a", "b", "c", "d"}, window: 30 * time.Second,
+		{name: "more models than nodes", clients: 5, tokens: 30, stream: true, models: []string{"a", "b", "c", "d"}, window: 30 * time.Second,
 			choice: true, engines: [][]string{small, small, small}},
 		{name: codingAgents, clients: 6, models: m, choice: true, charted: true,
 			engines: [][]string{agentEngine("15000", "2ms"), agentEngine("4500", "6ms"), agentEngine("2000", "4ms")}},
@@ -107,7 +107,10 @@ func main() {
 	if *only != "" {
 		return
 	}
-	if err := errors.Join(os.WriteFile("docs/benchmarks.md", []byte(text), 0o644), os.WriteFile("docs/choice.svg", []byte(chart(all)), 0o644)); err != nil {
+	if err := os.WriteFile("docs/reference/benchmarks.md", []byte(text), 0o644); err != nil {
+		log.Fatal(err)
+	}
+	if err := os.WriteFile("docs/images/routing.svg", []byte(chart(all)), 0o644); err != nil {
 		log.Fatal(err)
 	}
 }
@@ -199,7 +202,7 @@ func (w workload) load(ctx context.Context, g *gateway, round int) (figures, err
 	m.Close()
 	after := g.usage()
 	if len(m.Errors) > 0 || ctx.Err() != nil {
-		return figures{}, errors.Join(ctx.Err(), fmt.Errorf("%d answers, and errors: %.500q", m.Requests, m.Errors))
+		return figures{}, errors.Join(ctx.Err(), fmt.Errorf("%d requests were sent, with these errors: %.500q", m.Requests, m.Errors))
 	}
 	return figures{
 		perSecond: m.Throughput, mean: m.Latencies.Mean.Seconds(), median: m.Latencies.P50.Seconds(), p99: m.Latencies.P99.Seconds(),
