@@ -1,6 +1,6 @@
-# Alerts for OllamaMax. Most of them repeat what the cluster itself calls a fault; `ollamamax faults` has the cause and the remedy.
+# Alerts for OllamaMax. Most of them mirror the faults that the cluster detects itself; `ollamamax faults` shows the cause and what to do.
 #
-# These raise no alert: slow answers, a long queue, a drained machine, a machine that was stopped properly, and a laptop that is away.
+# No alert fires for slow responses, a long queue, a drained node, a node that was shut down cleanly, or a laptop that is away.
 groups:
   - name: ollamamax
     rules:
@@ -11,17 +11,17 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.machine }} stopped answering"
-          description: Check its power and its network. If it is gone for good, run `ollamamax remove {{ $labels.machine }}`.
+          summary: "{{ $labels.machine }} is unreachable"
+          description: Check its power and network. If it is permanently gone, run `ollamamax remove {{ $labels.machine }}`.
 
-      # Prometheus cannot tell why. Remove this rule if all machines that it asks may be off or asleep at the same time.
+      # Prometheus cannot tell why. Remove this rule if all the nodes that it scrapes may be offline or asleep at the same time.
       - alert: ClusterDown
         expr: max by (job) (up{job=~"ollamamax.*"}) == 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: Prometheus gets metrics from no machine
-          description: The machines are off or cannot be reached, or the key is not valid. Prometheus's list of targets has the error.
+          summary: Prometheus cannot scrape any node
+          description: The nodes are offline or unreachable, or the API key is not valid. The Targets page of Prometheus shows the error.
 
       - alert: NetworkSplit
         expr: |
@@ -31,8 +31,8 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.machine }} runs, but has lost other machines"
-          description: A link has failed, or all other machines went off at once. Run `ollamamax doctor` on {{ $labels.machine }}.
+          summary: "{{ $labels.machine }} is running, but cannot reach other nodes"
+          description: A network link has failed, or all other nodes went down at once. Run `ollamamax doctor` on {{ $labels.machine }}.
 
       - alert: NoQuorum
         expr: |
@@ -41,18 +41,18 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The cluster cannot agree on changes
-          description: It still answers prompts. Start the missing machines; `ollamamax status` names them.
+          summary: The cluster has no quorum
+          description: It still serves requests, but cannot make configuration changes. Start the missing nodes; `ollamamax status` lists them.
 
       - alert: EngineDown
         expr: max by (job, machine) (ollamamax_fault{class=~"engine_crashed|engine_frozen", severity!="notice"})
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: The engine on {{ $labels.machine }} does not answer
-          description: Run `ollamamax faults` for the cause and the remedy.
+          summary: The engine on {{ $labels.machine }} is not responding
+          description: Run `ollamamax faults` to see the cause and what to do.
 
-      # All other faults, such as a full disk, a lost graphics card, or a model without a good copy. The severity is the fault's own.
+      # All other faults, such as a full disk, a lost GPU, or a model without an intact replica. The severity is the fault's own.
       - alert: ClusterFault
         expr: |
           max by (job, machine, class, severity) (
@@ -61,7 +61,7 @@ groups:
         for: 5m
         annotations:
           summary: '{{ or $labels.machine "The cluster" }} has the fault {{ $labels.class }}'
-          description: Run `ollamamax faults` for the cause and the remedy.
+          description: Run `ollamamax faults` to see the cause and what to do.
 
       - alert: PromptsFail
         expr: |
@@ -70,5 +70,5 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: More than 5 % of the prompts fail
-          description: Run `ollamamax faults`. The log of the asked machine has a line for each failed prompt.
+          summary: More than 5 % of inference requests are failing
+          description: Run `ollamamax faults`. The entry node's log has a line for each failed request.

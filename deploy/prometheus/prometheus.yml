@@ -1,8 +1,8 @@
-# A Prometheus for an OllamaMax cluster. Put alerts.yml beside this file, and a key that can only read:
+# Prometheus configuration for an OllamaMax cluster. Put alerts.yml next to this file, along with a read-only API key:
 #
 #     ollamamax key create --name prometheus --role viewer >ollamamax.key
 #
-# Only Prometheus's user should be able to read that file. The key works on all machines.
+# Only Prometheus's user should be able to read that file. The key works on all nodes.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -17,5 +17,5 @@ scrape_configs:
       credentials_file: ollamamax.key
     # With api.tls, add `scheme: https`.
     static_configs:
-      # List the machines that listen on the network (--listen :11435). Each one reports the state of all machines, but only its own clients' requests.
+      # List the nodes that are exposed on the network (--listen :11435). Each reports the state of all nodes, but only its own clients' requests.
       - targets: ["192.168.1.10:11435", "192.168.1.11:11435", "192.168.1.12:11435"]

@@ -141,7 +141,7 @@ func (g *Gate) askWhoBelongs(ctx context.Context) {
 	}
 	g.named.Store(&named)
 	if len(named) == 0 {
-		g.deps.Log.Warn("a machine that this one does not know wants to be let in. It is refused until most of the machines that this one knows are up and name it. " +
-			"If they are gone for good, start this node with --join and a token of the cluster")
+		g.deps.Log.Warn("an unknown node is trying to connect. It is refused until a majority of the known nodes are online and confirm that it is a member. " +
+			"If they are permanently gone, start this node with --join and a join token of the cluster")
 	}
 }

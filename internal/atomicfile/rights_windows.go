@@ -44,7 +44,7 @@ func Restrict(path string) error {
 		err = windows.SetNamedSecurityInfo(path, windows.SE_FILE_OBJECT, what, nil, nil, list, nil)
 	}
 	if err != nil {
-		return &fs.PathError{Op: "set the rights of", Path: path, Err: err}
+		return &fs.PathError{Op: "set the permissions of", Path: path, Err: err}
 	}
 	return nil
 }

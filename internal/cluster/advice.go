@@ -7,13 +7,13 @@ import "slices"
 
 // HowToRestartOllamaMax says how to start or restart OllamaMax on the machine.
 func (n *Node) HowToRestartOllamaMax() string {
-	const byHand = ", or start it as you did before"
+	const byHand = ", or start it the way you usually do"
 	command := "`" + RestartService(n.OS) + "`"
 	switch n.OS {
 	case "linux", "darwin":
-		return "type " + command + " on " + n.Name + byHand
+		return "run " + command + " on " + n.Name + byHand
 	case "windows":
-		return "type " + command + " in an administrator's PowerShell on " + n.Name + byHand
+		return "run " + command + " in an administrator's PowerShell on " + n.Name + byHand
 	}
 	return "restart OllamaMax on " + n.Name + " (on Linux: " + command + ")"
 }
@@ -28,7 +28,7 @@ func (n *Node) HowToRestartEngine() string {
 	case e.Contained:
 		return "restart Ollama's container on " + n.Name + ", for example with `docker restart ollama`"
 	case n.OS == "linux":
-		return "type `sudo systemctl restart ollama` on " + n.Name + ", or start Ollama as you did before"
+		return "run `sudo systemctl restart ollama` on " + n.Name + ", or start Ollama the way you usually do"
 	case n.OS == "darwin":
 		return "open Ollama again on " + n.Name + "; quit it first if its icon is in the menu bar"
 	case n.OS == "windows":
@@ -47,24 +47,25 @@ func (n *Node) HowToFindTheCard() string {
 	nvidiaCard := n.OS == "linux" && slices.ContainsFunc(n.Accelerators, func(a Accelerator) bool { return a.Maker == NVIDIA && !a.Unified })
 	switch {
 	case !nvidiaCard:
-		return restart + "restart " + n.Name
+		return restart + "reboot " + n.Name
 	case n.Engine != nil && n.Engine.Contained:
-		return restart + "restart " + n.Name + ". If it happens again, add " +
+		return restart + "reboot " + n.Name + ". If it happens again, add " +
 			"`\"exec-opts\": [\"native.cgroupdriver=cgroupfs\"]` to /etc/docker/daemon.json there"
 	}
-	return restart + "as often after a suspend, stop the engine, type `sudo rmmod nvidia_uvm && sudo modprobe nvidia_uvm`, and start it again"
+	return restart + "stop the engine, reload the driver with `sudo rmmod nvidia_uvm && sudo modprobe nvidia_uvm`, " +
+		"and start the engine again (this is often needed after a suspend)"
 }
 
 // HowToMendTheCard says what helps against the Cause of one of the machine's accelerators.
 func (n *Node) HowToMendTheCard(a Accelerator) string {
-	restart := "restart " + n.Name
+	restart := "reboot " + n.Name
 	switch {
 	case a.Cause == CauseDriverUpdated:
-		return restart + ": the new driver works only then. A restart of the engine alone does not help"
+		return restart + " to load the new GPU driver. Restarting only the engine does not help"
 	case a.Cause == CauseNoDriver:
-		return "install the driver of the graphics card on " + n.Name + ", and restart the machine"
+		return "install the GPU driver on " + n.Name + ", and reboot the machine"
 	case a.BuiltIn || a.Unified || a.Maker == Apple: // it has no slot
-		return restart + "; if that does not help, update its system and drivers"
+		return restart + "; if that does not help, update its operating system and drivers"
 	}
 	lister := "the system"
 	switch {
@@ -75,7 +76,7 @@ func (n *Node) HowToMendTheCard(a Accelerator) string {
 	case n.OS == "windows":
 		lister = "the Device Manager"
 	}
-	return restart + "; if " + lister + " still does not list the card, check its driver, its power and its slot"
+	return restart + "; if " + lister + " still does not list the GPU, check its driver, power cables and PCIe slot"
 }
 
 // IllAccelerator returns an accelerator that the engine would use, and that is gone or has trouble with a driver which worked before.

@@ -111,14 +111,14 @@ func (s *State) CheckToken(id string, secretHash []byte, at time.Time) error {
 	switch {
 	case !ok:
 		return fmt.Errorf("check join token %s: it was revoked, has expired long ago, or belongs to another cluster; "+
-			"make a new one with `ollamamax token create`: %w", id, ErrTokenUnknown)
+			"create a new one with `ollamamax token create`: %w", id, ErrTokenUnknown)
 	case subtle.ConstantTimeCompare(t.Hash, secretHash) != 1:
-		return fmt.Errorf("check join token %s: it was altered; copy it again, or make a new one with `ollamamax token create`: %w", id, ErrTokenSecret)
+		return fmt.Errorf("check join token %s: it was altered; copy it again, or create a new one with `ollamamax token create`: %w", id, ErrTokenSecret)
 	case !at.Before(t.ExpiresAt):
-		return fmt.Errorf("check join token %s: it was valid until %s; make a new one with `ollamamax token create`: %w",
+		return fmt.Errorf("check join token %s: it expired at %s; create a new one with `ollamamax token create`: %w",
 			id, t.ExpiresAt.Format(time.RFC3339), ErrTokenExpired)
 	case t.Uses > 0 && t.Used >= t.Uses:
-		return fmt.Errorf("check join token %s: it has let in as many machines as it was made for (%d); make a new one with `ollamamax token create`: %w",
+		return fmt.Errorf("check join token %s: it has reached its maximum number of uses (%d); create a new one with `ollamamax token create`: %w",
 			id, t.Uses, ErrTokenUsed)
 	}
 	return nil
@@ -212,7 +212,7 @@ func (s *State) createToken(t *CreateToken, by NodeID, at time.Time) (*State, er
 	}
 	expires := t.ExpiresAt.Round(0).UTC()
 	if !expires.After(at) {
-		return s, fmt.Errorf("create join token %s: it would expire before it begins: %w", t.ID, ErrTokenExpired)
+		return s, fmt.Errorf("create join token %s: its expiry is in the past: %w", t.ID, ErrTokenExpired)
 	}
 	n := s.next()
 	n.Tokens = maps.Clone(s.Tokens)

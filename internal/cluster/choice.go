@@ -119,7 +119,7 @@ func (v *View) Models(path string) []Model {
 	return models
 }
 
-// Away explains to a client that only dead nodes hold the model, such as "noise is only on laptop, off since 09:48".
+// Away explains to a client that only dead nodes hold the model, such as "noise is only on laptop, offline since 09:48".
 // Times are in this machine's time zone. Away returns "" if a living node holds the model, or none does.
 func (v *View) Away(model string) string {
 	var nodes []string

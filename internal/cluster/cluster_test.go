@@ -400,10 +400,10 @@ func TestNoMajoritySaysWhichMachinesAreNeeded(t *testing.T) {
 		up     int
 		want   string
 	}{
-		{[]string{"tower", "studio", "attic"}, 1, "this needs 2 of attic, studio, tower to be up; start another"},
-		{[]string{"tower", "studio", "attic"}, 2, "the machines are choosing a leader; try again in a minute"},
-		{[]string{"tower"}, 0, "this needs tower to be up; start it"},
-		{nil, 0, "this machine has not reached its cluster yet; try again in a minute"},
+		{[]string{"tower", "studio", "attic"}, 1, "no quorum: configuration changes need 2 of the voters attic, studio, tower to be online; start another one"},
+		{[]string{"tower", "studio", "attic"}, 2, "the cluster is electing a leader; try again in a minute"},
+		{[]string{"tower"}, 0, "no quorum: configuration changes need tower, the only voter, to be online; start it"},
+		{nil, 0, "this node has not connected to its cluster yet; try again in a minute"},
 	} {
 		if err := NoMajority(tc.voters, tc.up); !errors.Is(err, ErrNoQuorum) || err.Error() != tc.want {
 			t.Errorf("%v, %d up: %v", tc.voters, tc.up, err)

@@ -32,7 +32,7 @@ func ParseDuration(text string) (time.Duration, error) {
 		return d, nil
 	}
 	wrong := func(why string) (time.Duration, error) {
-		return 0, fmt.Errorf("%.40q is no duration: %swrite it like 7d, 12h or 30m", text, why)
+		return 0, fmt.Errorf("%.40q is not a duration: %swrite it like 7d, 12h or 30m", text, why)
 	}
 	rest, negative := strings.CutPrefix(strings.TrimSpace(text), "-")
 	var sum float64

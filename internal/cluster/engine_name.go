@@ -24,7 +24,7 @@ func CheckEngineName(name string) error {
 			"with a letter or a digit at both ends", MaxEngineName)
 	}
 	if strings.EqualFold(name, MainEngine) {
-		return fmt.Errorf("the name %s stands for the engine of the setting engine: choose another", MainEngine)
+		return fmt.Errorf("the name %s is reserved for the node's main engine: choose another", MainEngine)
 	}
 	return nil
 }

@@ -25,13 +25,13 @@ var (
 	// ErrTokenUsed: the join token has admitted as many machines as it was made for.
 	ErrTokenUsed = errors.New("join token is used up")
 	// ErrTokenDamaged: the text is not a whole join token (cut short, altered, or something else).
-	ErrTokenDamaged = errors.New("not a whole join token")
+	ErrTokenDamaged = errors.New("invalid join token")
 	// ErrLastMember: the last member of a cluster cannot be removed.
-	ErrLastMember = errors.New("the last member cannot be removed")
+	ErrLastMember = errors.New("the last node of a cluster cannot be removed")
 	// ErrAlreadyFounded: the State belongs to a cluster already.
-	ErrAlreadyFounded = errors.New("cluster is founded already")
+	ErrAlreadyFounded = errors.New("cluster already exists")
 	// ErrNotFounded: the State belongs to no cluster yet.
-	ErrNotFounded = errors.New("cluster is not founded yet")
+	ErrNotFounded = errors.New("cluster does not exist yet")
 	// ErrBadCommand: the command is malformed, or of a kind that this version does not know.
 	ErrBadCommand = errors.New("malformed command")
 	// ErrNotMember: the node is not a member. The responding node may not know of a new member yet.
@@ -53,31 +53,31 @@ var (
 	// ErrUnknownPlan: no plan with this id is proposed or running.
 	ErrUnknownPlan = errors.New("no such plan is proposed or running")
 	// ErrTheirs: only other machines have the model, and people put it there. Only those people may change it.
-	ErrTheirs = errors.New("somebody else's model")
+	ErrTheirs = errors.New("model was added by a user on another node")
 	// ErrContradiction: the request contradicts itself.
 	ErrContradiction = errors.New("contradiction")
 	// ErrTooLarge: no machine has enough memory for the model, and the machines lend each other too little.
 	ErrTooLarge = errors.New("model is too large")
 	// ErrKeyUnknown: the cluster has no such key or invitation; it was revoked, was used, or belongs to another
 	// cluster.
-	ErrKeyUnknown = errors.New("unknown key")
+	ErrKeyUnknown = errors.New("unknown API key")
 	// ErrKeyExpired: the key or invitation was valid once.
-	ErrKeyExpired = errors.New("key has expired")
+	ErrKeyExpired = errors.New("API key has expired")
 	// ErrKeyTaken: the key exists already, for another user or with other rights.
-	ErrKeyTaken = errors.New("key exists already")
+	ErrKeyTaken = errors.New("API key already exists")
 	// ErrChanged: the data on which the caller based its request has changed.
-	ErrChanged = errors.New("changed meanwhile")
+	ErrChanged = errors.New("changed in the meantime")
 )
 
 // ErrNewer means that a newer version wrote the data, and this version cannot read it.
-var ErrNewer = errors.New("made by a newer version of ollamamax: update this machine")
+var ErrNewer = errors.New("written by a newer version of OllamaMax: upgrade this node")
 
 // Why a node cannot join another cluster. These errors never pass between nodes, and have no code.
 var (
 	// ErrNotAlone: its own cluster has, or had, other members.
 	ErrNotAlone = errors.New("this node's cluster has, or had, other members")
 	// ErrHasUsers: the users of its own cluster would lose their keys.
-	ErrHasUsers = errors.New("people have keys for this machine's cluster and would lose them")
+	ErrHasUsers = errors.New("this node's current cluster has users, who would lose their API keys")
 )
 
 type coded struct {
@@ -154,14 +154,14 @@ func Explained(err error, text string) error { return &explainedError{text: text
 func NoMajority(voters []string, up int) error {
 	slices.Sort(voters)
 	need := len(voters)/2 + 1
-	text := fmt.Sprintf("this needs %d of %s to be up; start another", need, strings.Join(voters, ", "))
+	text := fmt.Sprintf("no quorum: configuration changes need %d of the voters %s to be online; start another one", need, strings.Join(voters, ", "))
 	switch {
 	case len(voters) == 0:
-		text = "this machine has not reached its cluster yet; try again in a minute"
+		text = "this node has not connected to its cluster yet; try again in a minute"
 	case up >= need:
-		text = "the machines are choosing a leader; try again in a minute"
+		text = "the cluster is electing a leader; try again in a minute"
 	case len(voters) == 1:
-		text = "this needs " + voters[0] + " to be up; start it"
+		text = "no quorum: configuration changes need " + voters[0] + ", the only voter, to be online; start it"
 	}
 	return Explained(ErrNoQuorum, text)
 }

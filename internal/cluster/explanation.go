@@ -25,23 +25,23 @@ func (c *Choice) Text(node string, waited time.Duration) string {
 	case c.Left != "":
 		return c.Left
 	case c.Silent != "":
-		return c.Silent + " was silent"
+		return c.Silent + " did not respond"
 	case c.Holders == 0:
 		return ""
 	case c.Holders == 1:
-		why = "only machine with the model"
+		why = "only node with the model"
 	case c.Home != "":
 		why = c.Home
 	case c.Able == 1:
-		why = "only machine with the model that could answer"
+		why = "only available node with the model"
 	case waited >= shortestWait && c.Faster > 1:
-		why = fmt.Sprintf("it answers %.1f times as fast as the best free one", c.Faster)
+		why = fmt.Sprintf("it is %.1f times as fast as the best idle node", c.Faster)
 	case waited >= shortestWait:
-		why = "all were busy"
+		why = "all nodes were busy"
 	case !c.Loaded:
-		why = "has the model, and loads it first"
+		why = "has the model, but must load it first"
 	case !c.Busy:
-		why = "model loaded, free"
+		why = "model loaded, node idle"
 	}
 	if waited < shortestWait {
 		return why
@@ -91,14 +91,14 @@ func (e Explanation) For(who Caller) Explanation {
 		return e
 	}
 	shown := Explanation{Model: e.Model, Policy: e.Policy, Chosen: e.Chosen, Waiting: e.Waiting, Candidates: []Candidate{}}
-	shown.Reason = "it is the best machine now"
+	shown.Reason = "it is the best node right now"
 	if e.Chosen == "" {
-		shown.Reason = "no machine can answer at once"
+		shown.Reason = "no node can serve the request right now"
 	}
 	for _, c := range e.Candidates {
 		why := ""
 		if c.Why != "" {
-			why = "it cannot answer now, or only as a last resort"
+			why = "it cannot serve the request right now, or only as a last resort"
 		}
 		shown.Candidates = append(shown.Candidates, Candidate{
 			Node: c.Node, Engine: c.Engine, Why: why, Loaded: c.Loaded, Fits: c.Fits, Busy: c.Busy, Slots: c.Slots, Ejected: c.Ejected,

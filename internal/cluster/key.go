@@ -34,12 +34,15 @@ func (r UserRole) Includes(other UserRole) bool {
 	return slices.Index(UserRoles(), r) >= slices.Index(UserRoles(), other)
 }
 
-// ParseRole returns the role with that name.
+// ParseRole returns the role with that name. "admin" is short for "administrator".
 func ParseRole(text string) (UserRole, error) {
+	if strings.EqualFold(text, "admin") {
+		return Administrator, nil
+	}
 	if r := UserRole(strings.ToLower(text)); slices.Contains(UserRoles(), r) {
 		return r, nil
 	}
-	return "", fmt.Errorf("no role %q: choose viewer, user, operator or administrator", text)
+	return "", fmt.Errorf("unknown role %q: use viewer, user, operator or admin", text)
 }
 
 // KeyKind says how a client proves that it has a key.
@@ -98,7 +101,7 @@ func NewSecret() string { return KeyPrefix + strings.ToLower(rand.Text()) }
 func CheckSecret(text string) error {
 	rest, ok := strings.CutPrefix(text, KeyPrefix)
 	if !ok || len(rest) < 26 || len(rest) > 64 || !validID(rest) {
-		return errors.New("a key is " + KeyPrefix + " and 26 letters and digits")
+		return errors.New("an API key consists of " + KeyPrefix + " and 26 letters and digits")
 	}
 	return nil
 }
@@ -130,7 +133,7 @@ func (s *State) Key(id string, at time.Time) (Key, error) {
 	case !ok:
 		return Key{}, ErrKeyUnknown
 	case k.expired(at):
-		return Key{}, Explained(ErrKeyExpired, fmt.Sprintf("the %s of %s was valid until %s", k.noun(), k.User, k.ExpiresAt.Format(time.DateOnly)))
+		return Key{}, Explained(ErrKeyExpired, fmt.Sprintf("the %s of %s expired on %s", k.noun(), k.User, k.ExpiresAt.Format(time.DateOnly)))
 	}
 	return k, nil
 }
@@ -141,7 +144,7 @@ func (k Key) noun() string {
 	if k.Kind == Invitation {
 		return "invitation"
 	}
-	return "key"
+	return "API key"
 }
 
 // malformed returns what is malformed about the command, or "".
@@ -194,7 +197,7 @@ func (s *State) createKey(c *CreateKey, at time.Time) (*State, error) {
 		return s, Explained(ErrKeyTaken, fmt.Sprintf("%s has this key already: revoke key %s first", old.User, old.ID))
 	}
 	if k.expired(at) {
-		return s, Explained(ErrKeyExpired, "the key would expire before it begins")
+		return s, Explained(ErrKeyExpired, "the key's expiry is in the past")
 	}
 	n := s.next()
 	n.Keys = maps.Clone(s.Keys)
@@ -217,9 +220,9 @@ func (s *State) revokeKeys(r *RevokeKeys) (*State, error) {
 		return n, nil
 	}
 	if r.User != "" {
-		return s, Explained(ErrKeyUnknown, "nobody is called "+r.User)
+		return s, Explained(ErrKeyUnknown, "there is no user named "+r.User)
 	}
-	return s, Explained(ErrKeyUnknown, "no key has the id "+r.ID)
+	return s, Explained(ErrKeyUnknown, "there is no API key with the id "+r.ID)
 }
 
 // ValidPattern reports whether the text is a pattern for names of models. "*" matches any text and "?" matches one

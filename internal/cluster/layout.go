@@ -57,13 +57,13 @@ func FillCards(cards []Card, layers []int64) []int {
 }
 
 // ErrOllamaOnly says that a model cannot be spread, because llama.cpp cannot read it.
-var ErrOllamaOnly = errors.New("only Ollama's own runner reads this file")
+var ErrOllamaOnly = errors.New("only Ollama's own runner can read this file")
 
 // CannotSpread returns an ErrOllamaOnly for people if llama.cpp cannot read the model; nil if it can, or if nobody knows.
 func (f *Footprint) CannotSpread(model string) error {
 	if f == nil || f.OllamaOnly == "" {
 		return nil
 	}
-	return fmt.Errorf("%s cannot be spread over machines: %w (%.40q), and a split runs plain llama.cpp. "+
-		"A GGUF of the same model that was made for llama.cpp can be spread", model, ErrOllamaOnly, f.OllamaOnly)
+	return fmt.Errorf("%s cannot be split across nodes: %w (%.40q), and split models run on plain llama.cpp. "+
+		"Use a GGUF of the same model that was made for llama.cpp", model, ErrOllamaOnly, f.OllamaOnly)
 }

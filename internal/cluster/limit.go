@@ -49,7 +49,9 @@ var limitAcronyms = map[string][2]string{"rpm": {"req", "m"}, "rpd": {"req", "d"
 // ParseLimit reads the text of a limit, also in spellings such as "600/min", "1,000 requests per day" and "1.5M TPD". "k" stands for
 // thousand and "M" for million.
 func ParseLimit(text string) (Limit, error) {
-	wrong := func(advice string) (Limit, error) { return Limit{}, fmt.Errorf("%.40q is no limit: %s", text, advice) }
+	wrong := func(advice string) (Limit, error) {
+		return Limit{}, fmt.Errorf("%.40q is not a rate limit or quota: %s", text, advice)
+	}
 	const examples = "write it like 600/m, 5000/d, 100k tokens/m, 2M tokens/d or 4 streams"
 	parts := limitForm.FindStringSubmatch(strings.Join(strings.Fields(text), " "))
 	if parts == nil {
@@ -94,7 +96,7 @@ func ParseLimits(text string) (all []Limit, err error) {
 func CheckLimits(all []Limit) error {
 	for i, l := range all {
 		if slices.ContainsFunc(all[:i], func(o Limit) bool { return o.Of == l.Of && o.Per == l.Per }) {
-			return fmt.Errorf("there are two limits like %s: give one of them", l)
+			return fmt.Errorf("there are two limits of the same kind as %s: keep only one", l)
 		}
 	}
 	return nil
@@ -132,9 +134,13 @@ type LimitError struct {
 
 func (e *LimitError) Error() string {
 	if e.Limit.Of == LimitedStreams {
-		return fmt.Sprintf("%s has %s already, which is the limit", e.Who, e.Limit)
+		return fmt.Sprintf("%s has reached the concurrency limit of %s", e.Who, e.Limit)
 	}
-	return fmt.Sprintf("%s has reached the limit of %s; try again in %s", e.Who, e.Limit, max(time.Second, e.Reset.Round(time.Second)))
+	kind := "rate limit"
+	if e.Limit.Per == PerDay {
+		kind = "daily quota"
+	}
+	return fmt.Sprintf("%s has reached the %s of %s; try again in %s", e.Who, kind, e.Limit, max(time.Second, e.Reset.Round(time.Second)))
 }
 
 // Quota is the unused part of a limit.

@@ -180,12 +180,12 @@ type Node struct {
 // Serves reports whether the node's main engine may get new requests. See Target.Serves.
 func (n *Node) Serves() bool { return n.Main().Serves() }
 
-// Unreachable returns a text such as "not reachable since 09:48" for a dead node, or "off since 09:48" if somebody stopped it, or
+// Unreachable returns a text such as "unreachable since 09:48" for a dead node, or "offline since 09:48" if somebody stopped it, or
 // "asleep since 09:48". The time is in now's time zone.
 func (n *Node) Unreachable(now time.Time) string {
-	what := "not reachable"
+	what := "unreachable"
 	if n.Leaving {
-		what = "off"
+		what = "offline"
 	} else if n.Asleep {
 		what = "asleep"
 	}

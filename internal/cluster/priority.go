@@ -33,7 +33,7 @@ func ParsePriority(text string) (Priority, error) {
 			return p, nil
 		}
 	}
-	return Normal, fmt.Errorf("%.40q is no priority: write high, normal or low", text)
+	return Normal, fmt.Errorf("%.40q is not a priority: use high, normal or low", text)
 }
 
 // MarshalText returns String.

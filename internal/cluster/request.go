@@ -196,7 +196,7 @@ type Outcome struct {
 }
 
 // ErrNobody means that no node can serve the request, even after waiting.
-var ErrNobody = errors.New("no node can serve this")
+var ErrNobody = errors.New("no node can serve this request")
 
 // NoRoomError refuses a request that would wait for a slot in vain.
 type NoRoomError struct {

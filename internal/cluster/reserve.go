@@ -70,7 +70,7 @@ const ReserveAgent = "ollamamax"
 func Barring(h http.Header) (barred bool, err error) {
 	for _, value := range h[BarHeader] {
 		if value != "no" && value != "yes" {
-			return true, fmt.Errorf("%s is %.40q: write no to keep the request from all reserves, or yes", BarHeader, value)
+			return true, fmt.Errorf("%s is %.40q: use yes to allow fallback providers for this request, or no to forbid them", BarHeader, value)
 		}
 		barred = barred || value == "no"
 	}
@@ -87,9 +87,9 @@ const (
 // The errors for a request that was not sent to a reserve.
 var (
 	// ErrKeptHome: the request may not leave, or the reserve is closed.
-	ErrKeptHome = errors.New("kept from the reserve")
+	ErrKeptHome = errors.New("the request cannot be sent to a fallback provider")
 	// ErrReserveFull: the request may leave when another one has ended.
-	ErrReserveFull = errors.New("the reserve has enough requests")
+	ErrReserveFull = errors.New("the fallback provider is at its concurrency limit")
 )
 
 // ReserveSlots is how many requests a reserve gets at a time, unless its settings name a number.
@@ -111,7 +111,7 @@ type Tokens int64
 func ParseTokens(text string) (Tokens, error) {
 	limit, err := ParseLimit(text + " tokens/d")
 	if err != nil {
-		return 0, fmt.Errorf("%.40q is no number of tokens: write it like 50000, 200k or 1.5M", text)
+		return 0, fmt.Errorf("%.40q is not a number of tokens: write it like 50000, 200k or 1.5M", text)
 	}
 	return Tokens(limit.Count), nil
 }

@@ -21,21 +21,21 @@ func (v *View) ReserveModels() (all []Replica) {
 	return all
 }
 
-// WhyClosed returns why a reserve gets no requests now, or "". The text goes on behind "the reserve NAME".
+// WhyClosed returns why a reserve gets no requests now, or "". The text goes on behind "the fallback provider NAME".
 func (t Target) WhyClosed() string {
 	switch n, e := t.Node, t.Engine; {
 	case n.Condition == Dead:
-		return "is known only to " + n.Name + ", which is not reachable"
+		return "is configured only on " + n.Name + ", which is unreachable"
 	case !t.Serves() && e.Condition == EngineReady:
-		return "is known only to " + n.Name + ", which gets no new work"
+		return "is configured only on " + n.Name + ", which is not accepting new requests"
 	case e.Cause == CauseKeyRefused:
-		return "refuses the key that this cluster has for it"
+		return "rejects the configured API key"
 	case e.Condition != EngineReady:
 		return "is " + string(e.Condition)
 	case e.Reserve.Closed && e.Reserve.Why != "":
 		return e.Reserve.Why
 	case e.Reserve.Closed:
-		return "is closed"
+		return "is not accepting requests"
 	}
 	return ""
 }
@@ -44,11 +44,11 @@ func (t Target) WhyClosed() string {
 func (v *View) WhyNotReserve(reserve Replica, r *Request) string {
 	switch {
 	case reserve.Engine.RouteFor(r) == "":
-		return "has no route for this request"
+		return "does not support this API endpoint"
 	case r.Pinned && (reserve.Model.Digest == "" || reserve.Model.Digest != r.Digest):
-		return "is not known to have the very same model"
+		return "is not known to have exactly the same model"
 	case (r.Accepts == ExactModel || r.OneVariant) && !v.hasSameModel(reserve, r.Key()):
-		return "is not known to have the very same model, and its results could not be compared with earlier ones"
+		return "is not known to have exactly the same model, so its results might not be comparable with earlier ones"
 	}
 	return reserve.WhyClosed()
 }

@@ -28,11 +28,11 @@ func (p Person) malformed() string {
 	case !slices.Contains(UserRoles(), p.Role):
 		return "the role is unknown"
 	case len(p.Models) > 100 || slices.ContainsFunc(p.Models, func(p string) bool { return !ValidPattern(p) }):
-		return "a pattern of models is malformed"
+		return "a model pattern is malformed"
 	case slices.Contains(p.Limits, Limit{}):
 		return "a limit is empty"
 	case CheckLimits(p.Limits) != nil:
-		return "two limits are of one kind"
+		return "two limits are of the same kind"
 	}
 	return ""
 }
@@ -98,7 +98,7 @@ func (r Restore) Malformed() string {
 	}
 	for _, p := range r.People {
 		if why := p.malformed(); why != "" {
-			return fmt.Sprintf("person %.80q: %s", p.Name, why)
+			return fmt.Sprintf("user %.80q: %s", p.Name, why)
 		}
 	}
 	return ""
@@ -108,7 +108,7 @@ func (s *State) restore(r Restore) (*State, error) {
 	if r.Part != 0 {
 		earlier := s.Restoring
 		if earlier == nil || earlier.ID != r.ID || earlier.Part != r.Part-1 {
-			return s, Explained(ErrChanged, "another restore has begun meanwhile")
+			return s, Explained(ErrChanged, "another restore was started in the meantime")
 		}
 		r.Models, r.People = slices.Concat(earlier.Models, r.Models), slices.Concat(earlier.People, r.People)
 	}
@@ -119,7 +119,7 @@ func (s *State) restore(r Restore) (*State, error) {
 		}
 	}
 	if max(len(r.Models), len(s.Models)+added) > maxWanted || len(s.Keyless)+len(r.People) > maxKeys {
-		return s, Explained(ErrNotAllowed, fmt.Sprintf("the cluster would know more than %d models or %d people: restore into a new cluster", maxWanted, maxKeys))
+		return s, Explained(ErrNotAllowed, fmt.Sprintf("the cluster would have more than %d models or %d users: restore into a new cluster", maxWanted, maxKeys))
 	}
 	n := s.next()
 	if r.More {
@@ -130,7 +130,7 @@ func (s *State) restore(r Restore) (*State, error) {
 	for _, w := range r.Models {
 		key := CanonicalModel(w.Name)
 		if old, known := s.Models[key]; known && old.Deleted == nil || old.Version != w.Version {
-			return s, Explained(ErrChanged, "somebody has changed the model "+w.Name+" meanwhile")
+			return s, Explained(ErrChanged, "the model "+w.Name+" was changed in the meantime")
 		}
 		w.Nodes, w.Also, w.Version = mergeNodes(nil, w.Nodes), mergeNodes(nil, w.Also), n.Version
 		if err := s.checkWanted(w.Name, w); err != nil {
@@ -141,7 +141,7 @@ func (s *State) restore(r Restore) (*State, error) {
 	known := s.Users()
 	for _, p := range r.People {
 		if known[p.Name] {
-			return s, Explained(ErrChanged, "somebody has added "+p.Name+" meanwhile")
+			return s, Explained(ErrChanged, "the user "+p.Name+" was added in the meantime")
 		}
 		n.Keyless[p.Name] = p
 	}

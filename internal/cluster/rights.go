@@ -75,13 +75,13 @@ func (s *State) changeRights(c *ChangeRights, at time.Time) (*State, error) {
 	}
 	switch {
 	case len(changed) == 0 && c.User != "":
-		return s, Explained(ErrKeyUnknown, "nobody is called "+c.User)
+		return s, Explained(ErrKeyUnknown, "there is no user named "+c.User)
 	case len(changed) == 0:
-		return s, Explained(ErrKeyUnknown, "no key has the id "+c.ID)
+		return s, Explained(ErrKeyUnknown, "there is no API key with the id "+c.ID)
 	case slices.ContainsFunc(changed, func(p Person) bool { return p.malformed() != "" }): // the bar counts as a pattern
-		return s, Explained(ErrNotAllowed, "a key would have too many patterns of models: give fewer")
+		return s, Explained(ErrNotAllowed, "an API key would have too many model patterns: use fewer")
 	case c.KeepAdministrator && !n.hasAdministrator(at):
-		return s, Explained(ErrNotAllowed, "no administrator would be left: first make somebody else an administrator for all models")
+		return s, Explained(ErrNotAllowed, "no admin would be left: first give another user the admin role, with access to all models")
 	}
 	return n, nil
 }
@@ -123,7 +123,7 @@ func (c *ChangeRights) String() string {
 		parts = append(parts, c.Priority.String()+" priority")
 	}
 	if c.NoReserve != nil {
-		parts = append(parts, map[bool]string{true: "no reserve", false: "reserves allowed"}[*c.NoReserve])
+		parts = append(parts, map[bool]string{true: "no fallback", false: "fallback allowed"}[*c.NoReserve])
 	}
 	return strings.Join(parts, ", ")
 }

@@ -37,7 +37,7 @@ func (s *State) setRoot(r *SetRoot) (*State, error) {
 		return s, nil
 	}
 	if old.Hash != r.Instead {
-		return s, fmt.Errorf("agree on root of blob %s: another is agreed: %w", r.Blob, ErrChanged)
+		return s, fmt.Errorf("agree on root of blob %s: the cluster has already recorded a different one: %w", r.Blob, ErrChanged)
 	}
 	n := s.next()
 	n.Roots = maps.Clone(s.Roots)

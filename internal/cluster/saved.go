@@ -59,5 +59,5 @@ type Restored struct {
 // Text returns a short sentence for people.
 func (r *Restored) Text() string {
 	saved := r.Saved.Round(100 * time.Millisecond)
-	return fmt.Sprintf("restored %d tokens from the disk of %s, which saved about %v", r.Tokens, r.From, saved)
+	return fmt.Sprintf("restored %d tokens from the persistent KV cache on %s, which saved about %v", r.Tokens, r.From, saved)
 }

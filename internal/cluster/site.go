@@ -28,6 +28,9 @@ func (s *Site) Address() string {
 	return net.JoinHostPort(s.Host, s.Port)
 }
 
+// IsRemote reports whether the engine is known to run on another machine than its node. It is false for a nil Site.
+func (s *Site) IsRemote() bool { return s != nil && s.IP != "" && s.Machine == "" }
+
 // Plausible reports whether the texts that another node tells are as short and plain as those of an address.
 func (s *Site) Plausible() bool {
 	const most = 400 // bytes
@@ -113,14 +116,14 @@ func isLoopback(ip string) bool {
 // HowToMend says what a person can do about an engine beside the main one that does not run.
 func (t Target) HowToMend() string {
 	if t.Engine.Ours {
-		return "read the log of OllamaMax on " + t.Node.Name + ", which starts it"
+		return "check the OllamaMax log on " + t.Node.Name + ", the node that starts this engine"
 	}
 	return "start it, or " + t.HowToRemove()
 }
 
 // HowToRemove says how a person removes an added engine.
 func (t Target) HowToRemove() string {
-	return "type `ollamamax engine remove " + t.Engine.Name + "` on " + t.Node.Name
+	return "run `ollamamax engine remove " + t.Engine.Name + "` on " + t.Node.Name
 }
 
 // ListensAt reports whether the node tells an IP address as its own.

@@ -38,7 +38,7 @@ func ParseSize(text string) (Size, error) {
 		return 0, fmt.Errorf("%.40q has no unit: write it like 12GB", text)
 	}
 	if err != nil || !(n >= 0 && n < math.MaxInt64) { // NaN is neither
-		return 0, fmt.Errorf("%.40q is no size: write it like 12GB", text)
+		return 0, fmt.Errorf("%.40q is not a size: write it like 12GB", text)
 	}
 	return Size(n), nil
 }

@@ -77,4 +77,4 @@ func VotersToWake(nodes []*Node) []*Node {
 }
 
 // NoNeighbour explains that a machine has no Neighbours.
-const NoNeighbour = "no other machine in its local network is awake to wake it"
+const NoNeighbour = "no other node in its LAN is awake to send it a Wake-on-LAN packet"

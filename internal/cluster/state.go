@@ -167,9 +167,9 @@ func (s *State) Member(nameOrID string) (Member, error) {
 					nameOrID, b.At.Format(time.RFC3339), ErrUnknownNode)
 			}
 		}
-		return Member{}, Explained(ErrUnknownNode, fmt.Sprintf("no machine is called %q", nameOrID))
+		return Member{}, Explained(ErrUnknownNode, fmt.Sprintf("there is no node named %q", nameOrID))
 	default:
-		return Member{}, fmt.Errorf("find node %q: it fits %s and %s; give the name or the whole id: %w",
+		return Member{}, fmt.Errorf("find node %q: it matches both %s and %s; use the name or the full id: %w",
 			nameOrID, matches[0].Name, matches[1].Name, ErrAmbiguousNode)
 	}
 }

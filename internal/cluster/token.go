@@ -48,13 +48,13 @@ type tokenJSON struct {
 // text would exceed MaxToken, the last addresses are left out.
 func NewToken(at time.Time, ttl time.Duration, uses int, clusterID string, addrs []string) (JoinToken, Command, error) {
 	if len(addrs) == 0 || !validAddrs(addrs) {
-		return JoinToken{}, Command{}, fmt.Errorf("make join token: the node has no address that others could reach; set p2p.announce")
+		return JoinToken{}, Command{}, fmt.Errorf("create join token: this node has no address that other nodes can reach; set p2p.announce")
 	}
 	if ttl <= 0 {
-		return JoinToken{}, Command{}, fmt.Errorf("make join token: the ttl %s is not positive; give a positive one", ttl)
+		return JoinToken{}, Command{}, fmt.Errorf("create join token: the TTL must be positive, but is %s", ttl)
 	}
 	if uses < 1 || uses > MaxTokenUses {
-		return JoinToken{}, Command{}, fmt.Errorf("make join token: it cannot admit %d machines; choose a number from 1 to %d", uses, MaxTokenUses)
+		return JoinToken{}, Command{}, fmt.Errorf("create join token: a token cannot admit %d nodes; choose a number from 1 to %d", uses, MaxTokenUses)
 	}
 	t := JoinToken{ClusterID: clusterID, ID: randomID(5), Secret: make(Secret, secretSize), Addrs: slices.Clone(addrs)}
 	_, _ = rand.Read(t.Secret) // never fails: the runtime ends the process instead
@@ -97,20 +97,20 @@ func ParseToken(text string) (JoinToken, error) {
 	case len(text) > MaxToken:
 		return bad("the text is too long")
 	case strings.HasPrefix(text, KeyPrefix):
-		return bad("it is a person's key; a machine joins with the token that `ollamamax token create` prints on a machine of the cluster")
+		return bad("this is an API key, not a join token; run `ollamamax token create` on a node of the cluster to get one")
 	case !strings.HasPrefix(text, TokenPrefix):
 		if strings.HasPrefix(text, "omx") {
-			return bad("it has a form that this version does not know; upgrade ollamamax on this node")
+			return bad("its format is newer than this version; upgrade OllamaMax on this node")
 		}
 		return bad("it does not begin with " + TokenPrefix + "; copy what `ollamamax token create` printed")
 	}
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(text[len(TokenPrefix):])
 	if err != nil || len(raw) <= checksumSize {
-		return bad("it is cut short or altered; copy the whole line again")
+		return bad("it is incomplete or was altered; copy the whole line again")
 	}
 	body, sum := raw[:len(raw)-checksumSize], sha256.Sum256(raw[:len(raw)-checksumSize])
 	if string(raw[len(body):]) != string(sum[:checksumSize]) {
-		return bad("it is cut short or altered; copy the whole line again")
+		return bad("it is incomplete or was altered; copy the whole line again")
 	}
 	var j tokenJSON
 	if err := json.Unmarshal(body, &j); err != nil {

@@ -25,11 +25,11 @@ func TestAwayNamesTheDeadHoldersOfAModel(t *testing.T) {
 		stopped,
 	})
 	for model, want := range map[string]string{
-		"noise":        "noise is only on laptop, not reachable since 09:48",
-		"NOISE:latest": "NOISE is only on laptop, not reachable since 09:48",
-		"two:7b":       "two:7b is only on laptop, not reachable since 09:48, and on tower, not reachable since Dec 16",
-		"old":          "old is only on lost, not reachable",
-		"asleep":       "asleep is only on attic, off since 11:02",
+		"noise":        "noise is only on laptop, unreachable since 09:48",
+		"NOISE:latest": "NOISE is only on laptop, unreachable since 09:48",
+		"two:7b":       "two:7b is only on laptop, unreachable since 09:48, and on tower, unreachable since Dec 16",
+		"old":          "old is only on lost, unreachable",
+		"asleep":       "asleep is only on attic, offline since 11:02",
 		"mine":         "",
 		"both":         "",
 		"nothing":      "",

@@ -31,7 +31,7 @@ func ParseReplicas(text string) (Replicas, error) {
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 1 || n > maxReplicas {
-		return 0, fmt.Errorf("number of copies is %.20q: give a number from 1 to %d, or all", text, maxReplicas)
+		return 0, fmt.Errorf("invalid number of replicas %.20q: use a number from 1 to %d, or all", text, maxReplicas)
 	}
 	return Replicas(n), nil
 }
@@ -146,7 +146,7 @@ func (p *Place) malformed() string {
 	case p.Digest != nil && !validDigest(*p.Digest):
 		return "the model's digest is malformed"
 	case p.Replicas != nil && *p.Replicas != EveryNode && (*p.Replicas < 1 || *p.Replicas > maxReplicas):
-		return "the number of copies is out of range"
+		return "the number of replicas is out of range"
 	case p.Nodes != nil && !validIDs(*p.Nodes) || !validIDs(p.Also):
 		return "a node's id is malformed, or there are too many"
 	case p.Labels != nil && !validLabels(*p.Labels):
@@ -184,7 +184,7 @@ func (s *State) place(p *Place) (*State, error) {
 	w, known := s.Models[key]
 	var conflict error
 	if p.Seen != 0 && p.Seen != w.Version {
-		conflict = fmt.Errorf("place model %s: somebody else has changed its placement meanwhile; look again: %w", p.Model, ErrChanged)
+		conflict = fmt.Errorf("place model %s: its placement was changed in the meantime; check it and try again: %w", p.Model, ErrChanged)
 	}
 	if !known || w.Deleted != nil {
 		if conflict != nil {
@@ -210,7 +210,7 @@ func (s *State) place(p *Place) (*State, error) {
 	w.Version = n.Version
 	n.Models = maps.Clone(s.Models)
 	if !known && len(n.Models) >= maxWanted && !n.dropOldestDeleted() {
-		return s, fmt.Errorf("place model %s: %d models are placed already: %w", p.Model, maxWanted, ErrBadCommand)
+		return s, fmt.Errorf("place model %s: the limit of %d placed models is reached: %w", p.Model, maxWanted, ErrBadCommand)
 	}
 	n.Models[key] = w
 	return n, nil
@@ -224,10 +224,10 @@ func (s *State) checkWanted(name string, w Wanted) error {
 		}
 	}
 	if w.Nodes != nil && w.Replicas.Of(len(w.Nodes)) > len(w.Nodes) {
-		return Explained(ErrContradiction, fmt.Sprintf("copies of %s wanted: %d, machines named for them: %d", name, w.Replicas, len(w.Nodes)))
+		return Explained(ErrContradiction, fmt.Sprintf("%s cannot have %d replicas, because the placement's list of nodes has only %d", name, w.Replicas, len(w.Nodes)))
 	}
 	if w.Split && (w.Replicas != 1 || len(w.Nodes) != 1) {
-		return Explained(ErrContradiction, fmt.Sprintf("%s is to be spread over several machines: name the one that leads them, and no number of copies", name))
+		return Explained(ErrContradiction, fmt.Sprintf("to split %s across several nodes, name exactly one node as its head node and do not set a number of replicas", name))
 	}
 	return nil
 }
@@ -303,7 +303,7 @@ func (s *State) forget(f *Forget, at time.Time, anonymous bool) (*State, error) 
 		return s, nil
 	}
 	if f.Seen != 0 && f.Seen != w.Version {
-		return s, fmt.Errorf("forget model %s: somebody else has changed its placement meanwhile; look again: %w", f.Model, ErrChanged)
+		return s, fmt.Errorf("forget model %s: its placement was changed in the meantime; check it and try again: %w", f.Model, ErrChanged)
 	}
 	n := s.next()
 	n.Models = maps.Clone(s.Models)
@@ -312,7 +312,7 @@ func (s *State) forget(f *Forget, at time.Time, anonymous bool) (*State, error) 
 		return n, nil
 	}
 	if !known && len(n.Models) >= maxWanted && !n.dropOldestDeleted() {
-		return s, fmt.Errorf("forget model %s: %d models are placed: %w", f.Model, maxWanted, ErrBadCommand)
+		return s, fmt.Errorf("forget model %s: the limit of %d placed models is reached: %w", f.Model, maxWanted, ErrBadCommand)
 	}
 	n.Models[key] = Wanted{Name: f.Model, Digest: cmp.Or(w.Digest, f.Digest), Replicas: 1, Deleted: &at, Version: n.Version}
 	return n, nil

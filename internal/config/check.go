@@ -46,9 +46,9 @@ func (c Config) checkPaths(f *findings) {
 	before := len(*f)
 	for _, setting := range pathSettings {
 		path := c.setting(setting).String()
-		f.add(runtime.GOOS != "windows" && drive.MatchString(path), "%s is a path of Windows, and this machine runs %s", setting, runtime.GOOS)
+		f.add(runtime.GOOS != "windows" && drive.MatchString(path), "%s is a Windows path, but this machine runs %s", setting, runtime.GOOS)
 		f.add(strings.ContainsFunc(path, unicode.IsControl), `%s is %q: put a path with \ in single quotes`, setting, path)
-		f.add(strings.IndexAny(path, "~$%") == 0, "%s is %s: write the whole path, or a variable as ${NAME}", setting, path)
+		f.add(strings.IndexAny(path, "~$%") == 0, "%s is %s: write the full path, or write a variable as ${NAME}", setting, path)
 	}
 	if len(*f) > before {
 		return
@@ -70,7 +70,7 @@ func checkFolder(setting, dir string) error {
 		if info, err := os.Stat(dir); err == nil && info.IsDir() {
 			break
 		} else if err == nil {
-			return fmt.Errorf("%s: %s is a file: name a folder", setting, dir)
+			return fmt.Errorf("%s: %s is a file, but must be a folder", setting, dir)
 		}
 	}
 	return nil
@@ -84,7 +84,7 @@ func checkProgram(setting, program string) error {
 		return nil
 	}
 	name, _, _ := strings.Cut(program, " -") // arguments may have secrets
-	return fmt.Errorf("%s: there is no program %s on this machine: give its whole path, without arguments", setting, name)
+	return fmt.Errorf("%s: there is no program %s on this machine: give its full path, without arguments", setting, name)
 }
 
 // transport matches the multiaddrs that nodes can use.
@@ -92,14 +92,14 @@ var transport = regexp.MustCompile(`^/(ip[46]|dns[46]?)/([^/]+)/(?:tcp/[0-9]+|ud
 
 func (c Config) checkListeners(f *findings) {
 	host, port, _ := net.SplitHostPort(c.API.Listen) // Validate has seen it
-	f.add(!canListen(host), "api.listen has %s, which is no address of this machine: write :%s for all of its addresses", host, port)
+	f.add(!canListen(host), "api.listen has %s, which is not an address of this machine: write :%s for all of its addresses", host, port)
 	for i, addr := range c.P2P.Listen {
 		parts := transport.FindStringSubmatch(addr)
 		if parts == nil || strings.HasPrefix(parts[1], "dns") {
 			f.add(true, "p2p.listen has %s: write /ip4/ADDRESS/tcp/PORT or /ip4/ADDRESS/udp/PORT/quic-v1", addr)
 			continue
 		}
-		f.add(!canListen(parts[2]), "p2p.listen has %s, which is no address of this machine: write 0.0.0.0 for all of its addresses", parts[2])
+		f.add(!canListen(parts[2]), "p2p.listen has %s, which is not an address of this machine: write 0.0.0.0 for all of its addresses", parts[2])
 		f.add(slices.Contains(c.P2P.Listen[:i], addr) && !strings.Contains(addr, "p/0"), "p2p.listen has %s twice", addr)
 	}
 	f.add(c.Models.RegistryListen == c.API.Listen && port != "0", "models.registry_listen is the same as api.listen: choose another port")
@@ -129,7 +129,7 @@ func (c Config) checkAddresses(f *findings) {
 	for _, addr := range c.P2P.Announce {
 		parts := transport.FindStringSubmatch(addr)
 		f.add(parts == nil || net.ParseIP(parts[2]).IsUnspecified(),
-			"p2p.announce has %s, which nobody can dial: write it like /ip4/192.0.2.1/tcp/11436", addr)
+			"p2p.announce has %s, which other nodes cannot connect to: write it like /ip4/192.0.2.1/tcp/11436", addr)
 	}
 	for _, addr := range c.P2P.Bootstrap {
 		parts := transport.FindStringSubmatch(addr)
@@ -159,7 +159,7 @@ func (c Config) checkSecrets(f *findings) {
 		"engine.env": slices.Collect(maps.Values(c.Engine.Env)), "telemetry.traces.endpoint": {c.Telemetry.Traces.Endpoint},
 		"telemetry.traces.headers": slices.Collect(maps.Values(c.Telemetry.Traces.Headers)),
 	} {
-		f.add(slices.ContainsFunc(values, isMask), "%s has the mask that `config show` prints for a secret: write the real value", setting)
+		f.add(slices.ContainsFunc(values, isMask), "%s contains the mask that `config show` prints for a secret: replace it with the real value", setting)
 	}
 }
 
@@ -180,7 +180,7 @@ func (c Config) checkAmounts(f *findings) {
 		setting := c.setting(l.path)
 		limit, _ := parseValue(l.path, l.value, setting) // a test reads each one
 		n := number(setting.Interface())
-		f.add(n > 0 && n < number(limit), "%s is %v, too little for ordinary work: give at least %s", l.path, setting, l.value)
+		f.add(n > 0 && n < number(limit), "%s is %v, which is too low for normal use: use at least %s", l.path, setting, l.value)
 	}
 }
 

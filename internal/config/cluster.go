@@ -20,14 +20,14 @@ var placeholder = regexp.MustCompile(`(?i)replace|change|example|secret|password
 func (c Config) validateCluster(f *findings) {
 	if c.Cluster.Secret != "" {
 		why := weakness(c.Cluster.Secret)
-		f.add(why != "", "cluster.secret %s: give all machines the same random text, such as one that `openssl rand -hex 32` prints", why)
-		f.add(len(c.P2P.DNS) == 0, "cluster.secret needs p2p.dns: give a name that leads to the other machines")
+		f.add(why != "", "cluster.secret %s: use the same random string on all nodes, such as the output of `openssl rand -hex 32`", why)
+		f.add(len(c.P2P.DNS) == 0, "cluster.secret needs p2p.dns: set it to a DNS name that resolves to the other nodes")
 	}
 	founders := c.Cluster.Founders
-	f.add(len(founders) > 0 && c.Cluster.Secret == "", "cluster.secret is empty, and cluster.founders needs it: give all machines the same random text")
-	f.add(len(founders) > maxVoters, "cluster.founders has %d names: give at most %d, best 3", len(founders), maxVoters)
+	f.add(len(founders) > 0 && c.Cluster.Secret == "", "cluster.secret is empty, but cluster.founders needs it: use the same random string on all nodes")
+	f.add(len(founders) > maxVoters, "cluster.founders has %d names: use at most %d (3 is recommended)", len(founders), maxVoters)
 	for i, name := range founders[:min(len(founders), maxVoters)] {
-		f.add(name != cluster.CleanName(name), "cluster.founders has %.100q: give the names of machines, as in their node.name", name)
+		f.add(name != cluster.CleanName(name), "cluster.founders has %.100q: use the names of nodes, as in their node.name", name)
 		f.add(slices.Contains(founders[:i], name), "cluster.founders has %.100q twice", name)
 	}
 }
@@ -44,7 +44,7 @@ func weakness(secret string) string {
 	case len(secret) > maxSecret:
 		return "has more than 1024 bytes"
 	case len(slices.Compact(signs)) < minSecretSigns, strings.Contains(secret[1:], secret[:minSecretSigns]):
-		return "repeats itself"
+		return "is too repetitive"
 	}
 	return ""
 }

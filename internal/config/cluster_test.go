@@ -15,12 +15,12 @@ func TestAWeakSecretOrWrongFoundersAreRefused(t *testing.T) {
 		{"please-change-this-long-text-before-use", "a", "pods", "is a placeholder"},
 		{good[1:], "a", "pods", "fewer than 32"},
 		{good + strings.Repeat("x", maxSecret), "a", "pods", "more than 1024"},
-		{strings.Repeat("0123456789", 4), "a", "pods", "repeats itself"},
-		{"abababbbaaabbabaababbbbaaaabbaabb", "a", "pods", "repeats itself"},
+		{strings.Repeat("0123456789", 4), "a", "pods", "is too repetitive"},
+		{"abababbbaaabbabaababbbbaaaabbaabb", "a", "pods", "is too repetitive"},
 		{" ", "a", "pods", "cluster.secret is empty"},
 		{good, "a", "", "needs p2p.dns"},
 		{good, "a, b, a", "pods", `"a" twice`},
-		{good, "my box", "pods", "names of machines"},
+		{good, "my box", "pods", "names of nodes"},
 		{good, strings.Repeat("a, ", maxVoters) + "a", "pods", "at most 15"},
 	} {
 		cfg, err := checked(fmt.Sprintf("cluster: {secret: \"%s\", founders: [%s]}\np2p: {dns: [%s]}", c.secret, c.founders, c.dns))

@@ -34,9 +34,10 @@ type Config struct {
 	P2P     P2P           `yaml:"p2p"`
 	Cluster Cluster       `yaml:"cluster"`
 	Engine  engine.Config `yaml:"engine"`
-	// Engines are more engines of this node, on this machine or on another box: [{name: vllm, url: "http://127.0.0.1:8000"}].
-	// An entry may also have api_key, kind and slots, or command, models_dir and env, as in engine. The kind is found out if it is missing.
-	// The cluster sends them requests, and never changes their models. `ollamamax engine add` adds one without this file.
+	// Engines are this node's added engines, on this machine or another one: [{name: vllm, url: "http://127.0.0.1:8000"}].
+	// An entry may also have api_key, kind and slots, or command, models_dir and env, as in the engine section. The kind
+	// is detected if it is omitted. The cluster sends requests to added engines, but never changes their models.
+	// `ollamamax engine add` adds one without editing this file.
 	Engines     []engine.Other     `yaml:"engines"`
 	Gateway     Gateway            `yaml:"gateway"`
 	Schedule    Schedule           `yaml:"schedule"`
@@ -55,11 +56,11 @@ type Config struct {
 
 // Node has the node's name and folders.
 type Node struct {
-	// Name is the node's name for people. Default: the machine's host name.
+	// Name is the node's display name. Default: the machine's host name.
 	Name string `yaml:"name"`
-	// DataDir is the folder for everything that must survive a restart. Default: ~/.ollamamax.
+	// DataDir is the folder for all data that must survive a restart. Default: ~/.ollamamax.
 	DataDir string `yaml:"data_dir"`
-	// Labels describe the node for operators, such as {zone: cellar}. Default none.
+	// Labels describe the node, such as {zone: cellar}, and can be used to place models. Default none.
 	Labels map[string]string `yaml:"labels"`
 	// RunDir is the folder where a service leaves its address and a secret for the person who installed it. It is "" if a person runs the node.
 	RunDir string `yaml:"-"`
@@ -67,13 +68,14 @@ type Node struct {
 
 // API is the listener for clients and operators.
 type API struct {
-	// Listen is the address of the API, as HOST:PORT. ":11435" lets the network in. Default 127.0.0.1:11435.
+	// Listen is the address of the API and the web UI, as HOST:PORT. ":11435" exposes the node on the network.
+	// Default 127.0.0.1:11435.
 	Listen string `yaml:"listen"`
 	// TLS turns on HTTPS. Default: plain HTTP.
 	TLS access.TLS `yaml:"tls"`
-	// CORS says which web pages may use the API.
+	// CORS controls which web origins may call the API from a browser.
 	CORS access.Config `yaml:"cors"`
-	// MaxConnections is the most open connections at the same time. Default 16384.
+	// MaxConnections is the maximum number of open client connections. Default 16384.
 	MaxConnections int `yaml:"max_connections"`
 }
 
@@ -85,31 +87,32 @@ type P2P struct {
 
 // Cluster says which cluster the node belongs to.
 type Cluster struct {
-	// Join is the token of a cluster to join. The node must not have a cluster yet.
+	// Join is the join token of the cluster to join. The node must not belong to another cluster.
 	Join string `yaml:"join"`
-	// Secret lets machines form a cluster without tokens, as the pods of Kubernetes do. A machine that has no cluster yet asks those that
-	// p2p.dns names, and joins one with the same secret. It replaces a member of its own name that is silent for 30 s, so give
-	// each machine another name. Give at least 32 random characters, best as "${NAME}". Whoever knows the secret can become a member.
-	// Default none.
+	// Secret lets nodes form a cluster without join tokens, for example as Kubernetes pods. A node that has no cluster yet
+	// contacts the nodes in p2p.dns, and joins those with the same secret. It replaces a member with the same name that
+	// has been unreachable for 30 s, so give each node a unique name. Use at least 32 random characters, preferably as
+	// "${NAME}". Anyone who knows the secret can join the cluster. Default none.
 	Secret string `yaml:"secret"`
-	// Founders are the names of the machines that begin a cluster with a secret. The first one founds it, when all others have said that
-	// they have none. Until then, all machines wait. Default none: the machine only joins.
+	// Founders are the names of the nodes that bootstrap a cluster with a secret. The first one creates the cluster once
+	// all the others have confirmed that they have none. Until then, all nodes wait. Default none: the node only joins.
 	Founders []string `yaml:"founders"`
-	// Voters is the most nodes that vote on changes to the cluster. An even number means the odd number below it. Default 5.
+	// Voters is the maximum number of nodes that vote on configuration changes. An even number is rounded down to an odd
+	// one. Default 5.
 	Voters int `yaml:"voters"`
 }
 
 // Gateway has the settings for clients' requests.
 type Gateway struct {
 	gateway.Config `yaml:",inline"`
-	// Queue limits the requests that wait for an engine.
+	// Queue limits the requests that are waiting for a free slot.
 	Queue schedule.Queue `yaml:"queue"`
 }
 
 // Schedule says which node serves a request.
 type Schedule struct {
 	schedule.Config `yaml:",inline"`
-	// Availability says when the cluster may use this node's engine.
+	// Availability controls when the cluster may use this node's engine.
 	Availability availability.Config `yaml:"availability"`
 }
 
@@ -123,12 +126,16 @@ const (
 
 // Access says who needs a key.
 type Access struct {
-	// Mode says who needs a key. auto (the default): everybody. But if the API listens on loopback only, programs on this machine need one only
-	// for what an administrator does. required: everybody, always. open: everybody can use, pull and delete models without a key.
-	// trusted: as auto, but every program that reaches the API is an operator without a key, and an administrator if it connects from this
-	// machine, also through a proxy. Web pages get nothing more.
+	// Mode controls who needs an API key.
+	// auto (the default): everyone. But if the API listens only on loopback, programs on this machine need a key only for
+	// admin actions.
+	// required: everyone, always.
+	// open: anyone can use, pull and delete models without a key.
+	// trusted: like auto, but any program that can reach the API is an operator without a key, and an admin if it connects
+	// from this machine, even through a proxy. Web pages get no extra rights.
 	Mode string `yaml:"mode"`
-	// Limits apply to everybody. For the limits of one key, see `ollamamax key create --help`.
+	// Limits are rate limits and quotas that apply to everyone. For the limits of one API key, see
+	// `ollamamax key create --help`.
 	Limits ledger.Config `yaml:"limits"`
 }
 
@@ -141,10 +148,11 @@ const (
 
 // Fault says what happens when something is wrong with a machine or an engine.
 type Fault struct {
-	// Healing says what the cluster does about faults, if this node leads: act (the default), propose (a person approves each remedy with
-	// `ollamamax plans approve`), or off. With off, this machine is also left alone by the others. Answers always go on elsewhere.
+	// Healing controls self-healing while this node is the leader: act (the default), propose (each repair must be
+	// approved with `ollamamax plans approve`), or off. With off, the other nodes also make no repairs on this node.
+	// Failover always stays on.
 	Healing string `yaml:"healing"`
-	// Webhook is a URL that gets a POST with JSON when something is wrong, and when it is over. Default none.
+	// Webhook is a URL that receives a JSON POST when a fault begins and when it ends. Default none.
 	Webhook string `yaml:"webhook"`
 }
 

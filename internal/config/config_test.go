@@ -37,12 +37,12 @@ func TestMissingSettingsKeepTheirDefaults(t *testing.T) {
 
 func TestAMistakeIsReportedWithItsPlace(t *testing.T) {
 	for text, want := range map[string]string{
-		"node:\n  nmae: x\n":             `c.yaml:2:3: there is no setting node.nmae: use data_dir, labels, name`,
-		"cluster: {voters: many}\n":      "c.yaml:1:19: cluster.voters: \"many\" is no whole number",
+		"node:\n  nmae: x\n":             `c.yaml:2:3: unknown setting node.nmae: use data_dir, labels, name`,
+		"cluster: {voters: many}\n":      "c.yaml:1:19: cluster.voters: \"many\" is not a whole number",
 		"node: {name: ${OMX_NOT_SET}}\n": "OMX_NOT_SET is not set",
 		"api: [":                         "c.yaml:1:6: ",
-		"models: {check_every: often}\n": `"often" is no duration`,
-		"engine: {lend: 12 apples}\n":    `c.yaml:1:16: engine.lend: "12 apples" is no size: write it like 12GB`,
+		"models: {check_every: often}\n": `"often" is not a duration`,
+		"engine: {lend: 12 apples}\n":    `c.yaml:1:16: engine.lend: "12 apples" is not a size: write it like 12GB`,
 		"engine: {lend: 12}\n":           `write it like 12GB`,
 	} {
 		if _, err := Load(write(t, text)); err == nil || !strings.Contains(err.Error(), want) {

@@ -21,7 +21,7 @@ var retired = []string{"gateway.retry.hedge", "gateway.stall.first_floor", "gate
 // warnOfRetired adds one warning for all retired settings of the file.
 func (r *reader) warnOfRetired() {
 	if len(r.retired) > 0 {
-		warning := r.file + ": these settings have no effect any more, and you can remove them: " + strings.Join(r.retired, ", ")
+		warning := r.file + ": these settings no longer have any effect and can be removed: " + strings.Join(r.retired, ", ")
 		r.config.Warnings = append(r.config.Warnings, warning)
 	}
 }
@@ -34,7 +34,7 @@ const leastNanoseconds = 10_000_000
 func (r *reader) withUnit(path string, node ast.Node, text string) string {
 	text = strings.TrimSpace(text)
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil && n >= leastNanoseconds {
-		r.warn(node, fmt.Sprintf("%s is so large that it counts as nanoseconds: write %v", path, time.Duration(n)))
+		r.warn(node, fmt.Sprintf("%s is so large that it is read as nanoseconds: write %v", path, time.Duration(n)))
 		return text + "ns"
 	}
 	if n, err := parseNumber(text); err == nil && !strings.HasSuffix(text, "%") {
@@ -51,7 +51,7 @@ func (c *Config) keepEarlierValues() {
 		}
 	}
 	if c.Cluster.Voters > maxVoters {
-		c.Warnings = append(c.Warnings, fmt.Sprintf("%s: cluster.voters counts as %d, which is the most", c.Sources["cluster.voters"], maxVoters))
+		c.Warnings = append(c.Warnings, fmt.Sprintf("%s: cluster.voters is treated as %d, which is the maximum", c.Sources["cluster.voters"], maxVoters))
 		c.Cluster.Voters = maxVoters
 	}
 	if c.Models.CheckRate == 0 && c.Models.CheckEvery < time.Second { // there are no checks

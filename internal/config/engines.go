@@ -42,7 +42,7 @@ func (r *reader) engine(node ast.Node) (other engine.Other, err error) {
 		field, known := fields[e.name]
 		if !known {
 			names := strings.Join(slices.Sorted(maps.Keys(fields)), ", ")
-			return other, fmt.Errorf("there is no setting %.40s: use %s", notName.ReplaceAllString(e.name, "..."), names)
+			return other, fmt.Errorf("unknown setting %.40s: use %s", notName.ReplaceAllString(e.name, "..."), names)
 		}
 		if err := r.value("engine."+e.name, e.value, field); err != nil {
 			return other, fmt.Errorf("%s: %w", e.name, err)
@@ -84,7 +84,7 @@ func (c Config) checkEngines(f *findings) {
 		at := fmt.Sprintf("engines: entry %d: ", i+1)
 		f.join(checkProgram(at+"command", e.Command), checkFolder(at+"models_dir", e.ModelsDir))
 		masked := slices.ContainsFunc(append(slices.Collect(maps.Values(e.Env)), e.URL, string(e.APIKey)), isMask)
-		f.add(masked, "%sit has the mask that `config show` prints for a secret: write the real value", at)
+		f.add(masked, "%sit contains the mask that `config show` prints for a secret: replace it with the real value", at)
 	}
 }
 

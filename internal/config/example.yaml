@@ -1,22 +1,23 @@
 # All settings of OllamaMax with their defaults. Generated from the code by `go test ./internal/config -update`.
 # Your file needs only the settings that you change. ${NAME} is replaced by the environment variable NAME.
-# Write times like 30s, 10m or 7d; a number alone means seconds. Write sizes like 128MiB or 12GB. A path may begin with ~.
-# A change needs a restart of OllamaMax, unless the setting says "Takes effect at once".
+# Write durations like 30s, 10m or 7d; a plain number means seconds. Write sizes like 128MiB or 12GB. A path may begin with ~.
+# Changes need a restart of OllamaMax, unless the setting says "Takes effect at once".
 
 node:
 
-  # name is the node's name for people. Default: the machine's host name.
+  # name is the node's display name. Default: the machine's host name.
   # name: studio
 
-  # data_dir is the folder for everything that must survive a restart. Default: ~/.ollamamax.
+  # data_dir is the folder for all data that must survive a restart. Default: ~/.ollamamax.
   # data_dir: ~/.ollamamax
 
-  # labels describe the node for operators, such as {zone: cellar}. Default none. Takes effect at once.
+  # labels describe the node, such as {zone: cellar}, and can be used to place models. Default none. Takes effect at once.
   labels: {}
 
 api:
 
-  # listen is the address of the API, as HOST:PORT. ":11435" lets the network in. Default 127.0.0.1:11435.
+  # listen is the address of the API and the web UI, as HOST:PORT. ":11435" exposes the node on the network.
+  # Default 127.0.0.1:11435.
   listen: "127.0.0.1:11435"
 
   # tls turns on HTTPS. Default: plain HTTP.
@@ -29,126 +30,132 @@ api:
     # self_signed lets the node create its own certificate. The log has the fingerprint. Default false.
     self_signed: false
 
-  # cors says which web pages may use the API. Takes effect at once.
+  # cors controls which web origins may call the API from a browser. Takes effect at once.
   cors:
 
     # allowed_origins are allowed besides the origins of the machine itself. "*" in an origin matches any text, and "*" alone matches all
     # origins. Patterns with "*" do not open the operators' routes.
     allowed_origins: []
 
-  # max_connections is the most open connections at the same time. Default 16384.
+  # max_connections is the maximum number of open client connections. Default 16384.
   max_connections: 16384
 
 p2p:
 
-  # listen are the multiaddrs to listen on, TCP or QUIC. Every one must succeed.
+  # listen are the multiaddrs (TCP or QUIC) on which the node accepts connections from other nodes. All of them must be
+  # available.
   # Default /ip4/0.0.0.0/tcp/11436 and /ip4/0.0.0.0/udp/11436/quic-v1.
   listen: [/ip4/0.0.0.0/tcp/11436, /ip4/0.0.0.0/udp/11436/quic-v1]
 
-  # announce are the multiaddrs that other nodes are to dial, for a node behind a forwarded port. Default none:
+  # announce are the multiaddrs that other nodes should connect to, for a node behind a forwarded port. Default none:
   # they get the addresses of this machine's network interfaces.
   announce: []
 
-  # mdns finds members' addresses on the local network, and shows this node's. It makes nobody a member.
-  # Default true.
+  # mdns discovers the addresses of other nodes on the LAN, and advertises this node's. It never adds a node to the
+  # cluster. Default true.
   mdns: true
 
-  # relay connects members behind different NATs. Members that the internet can reach pass the encrypted bytes on, for members only, until
-  # hole punching has made a direct connection. With auto, nothing of this runs until a member is in another network or offers to relay.
-  # With on, this node relays even without a public address, for NATs inside a private network. With off, it neither relays nor uses
-  # relays. Default auto.
+  # relay connects nodes behind different NATs. Nodes with a public address forward encrypted traffic, for cluster
+  # members only, until hole punching has established a direct connection. With auto, none of this runs until a node is
+  # in another network or offers to relay. With on, this node relays even without a public address, for NATs inside a
+  # private network. With off, it neither relays nor uses relays. Default auto.
   relay: auto
 
-  # port_mapping asks the router, by UPnP or NAT-PMP, to open the ports of listen to the internet while the node runs. One such machine
-  # is enough for a cluster. The outside port is between 20000 and 29999, and stays the same.
-  # It never opens the port of the API. Default false.
+  # port_mapping asks the router, through UPnP or NAT-PMP, to forward the ports in listen from the internet while the
+  # node runs. One such node is enough for a cluster. The external port is between 20000 and 29999, and does not change.
+  # The API port is never forwarded. Default false.
   port_mapping: false
 
-  # stun_servers, as HOST or HOST:PORT, tell this node its public address before it knows a member in another network. Join tokens
-  # then have that address. Default none: only members are asked.
+  # stun_servers, as HOST or HOST:PORT, let this node learn its public address before it knows a node in another network.
+  # Join tokens then include that address. Default none: only other nodes are asked.
   stun_servers: []
   limits:
 
-    # connections is the most connections in all, members and strangers. Members' last addresses get a quarter more. Default 1024.
+    # connections is the maximum total number of connections, from members and non-members. The last known addresses of
+    # members may exceed it by a quarter. Default 1024.
     connections: 1024
 
-    # per_ip is the most connections with one IP address (IPv6: one /56), inbound and outbound. It is also the most
-    # new ones a second, with bursts of four times as many. Loopback is not counted.
-    # Raise it when many nodes share an address. Default 64.
+    # per_ip is the maximum number of connections with one IP address (IPv6: one /56), inbound and outbound. It also limits
+    # new connections per second, with bursts of four times as many. Loopback is exempt. Raise it if many nodes share an
+    # address. Default 64.
     per_ip: 64
 
-    # member_streams is the most streams with one member in each direction. Default 4096.
+    # member_streams is the maximum number of streams with one member, in each direction. Default 4096.
     member_streams: 4096
 
-    # relayed is the most connections that this node relays for one member. Their time and their bytes have no limit. Default 128.
+    # relayed is the maximum number of connections that this node relays for one member. Their duration and traffic are
+    # unlimited. Default 128.
     relayed: 128
 
-    # memory is the sum of all streams' receive windows, in bytes. A window begins with 256 KiB, and may grow to
-    # 16 MiB while less than half of memory is given away. A window takes real memory only while
-    # its reader is slower than the peer. Default 4 GiB.
+    # memory is the total size of all streams' receive windows, in bytes. A window starts at 256 KiB, and may grow to 16
+    # MiB while less than half of memory is allocated. A window uses RAM only while its reader is slower than the peer.
+    # Default 4 GiB.
     memory: 4294967296
 
-    # strangers is the most inbound connections of peers that are no members. A new one takes the place of an old
-    # one. Each stranger may have 2 connections and stranger_streams inbound streams. Its connections are
-    # closed after stranger_lifetime. Defaults 64, 16, 2 minutes.
+    # strangers is the maximum number of inbound connections from peers that are not members. A new connection evicts an
+    # old one. Each such peer may have 2 connections and stranger_streams inbound streams, and is disconnected after
+    # stranger_lifetime. Defaults 64, 16, 2 minutes.
     strangers: 64
     stranger_streams: 16
     stranger_lifetime: 2m0s
 
-    # pending is the most new streams of members that have not named their protocol yet. pending_strangers is the
-    # same for all strangers together. Further streams are reset. Defaults 1024, 64.
+    # pending is the maximum number of new streams from members that have not named their protocol yet. pending_strangers
+    # is the same limit for all non-members together. Further streams are reset. Defaults 1024, 64.
     pending: 1024
     pending_strangers: 64
 
     # preamble is how long a new stream may take to name its protocol, and then wait to be accepted. Default 5 s.
     preamble: 5s
 
-    # backlog is how many admitted streams can wait for each listener without a goroutine of their own. Default 128.
+    # backlog is the number of admitted streams that can queue for each listener without a goroutine of their own.
+    # Default 128.
     backlog: 128
 
-    # open_streams is the most streams at the same time on a listener that is open to strangers, such as the one for
-    # joining. open_per_second is the most new ones a second, with bursts of four times as many.
-    # open_per_peer is the same for one peer. Defaults 32, 10, 1.
+    # open_streams is the maximum number of concurrent streams on a listener that is open to non-members, such as the one
+    # for joining. open_per_second limits new streams per second, with bursts of four times as many. open_per_peer is the same
+    # rate limit for one peer. Defaults 32, 10, 1.
     open_streams: 32
     open_per_second: 10.0
     open_per_peer: 1.0
 
-  # bootstrap has addresses of members, as multiaddrs that end in /p2p/ID. The node needs them only if all addresses that it remembers may have
-  # changed.
+  # bootstrap lists addresses of other nodes, as multiaddrs that end in /p2p/ID. They are needed only if all the
+  # addresses that this node remembers may have changed.
   bootstrap: []
 
-  # dns has names that lead to members. The node looks them up only while it misses a member. A name that begins with "_" has SRV
-  # records: _ollamamax._tcp.example.org. Any other name has A or AAAA records, as a headless service of Kubernetes does. It may have a port:
-  # office.example.org:11436. Without one, this node's own port counts. A name makes nobody a member. Default none.
+  # dns lists host names that resolve to other nodes. They are looked up only while a node is missing. A name that
+  # begins with "_" is looked up as SRV records: _ollamamax._tcp.example.org. Any other name is looked up as A or AAAA
+  # records, as for a headless Kubernetes service, and may have a port: office.example.org:11436. Without a port, this
+  # node's own peer port is used. A name never adds a node to the cluster. Default none.
   dns: []
 
-  # dns_server is the IP:PORT of the server that knows these names. Default none: this machine's own servers.
+  # dns_server is the IP:PORT of the name server for these names. Default none: the system's resolvers.
   dns_server: ""
 
-  # rendezvous makes every member a meeting point: a node that reaches one member learns from it where the others are. It sends no
-  # messages of its own. Default true.
+  # rendezvous lets a node that reaches any one member learn the addresses of the others from it. This adds no messages.
+  # Default true.
   rendezvous: true
 
-  # dht asks a distributed hash table (Kademlia) for missing members. Only members can use the table, and only those with this setting
-  # take part. The node must reach one of them in another way. Default false.
+  # dht looks up missing nodes in a distributed hash table (Kademlia). Only members can use the table, and only those
+  # with this setting take part. The node must reach one of them in some other way. Default false.
   dht: false
 
 cluster:
 
-  # join is the token of a cluster to join. The node must not have a cluster yet.
+  # join is the join token of the cluster to join. The node must not belong to another cluster.
   join: ""
 
-  # secret lets machines form a cluster without tokens, as the pods of Kubernetes do. A machine that has no cluster yet asks those that
-  # p2p.dns names, and joins one with the same secret. It replaces a member of its own name that is silent for 30 s, so give
-  # each machine another name. Give at least 32 random characters, best as "${NAME}". Whoever knows the secret can become a member.
-  # Default none.
+  # secret lets nodes form a cluster without join tokens, for example as Kubernetes pods. A node that has no cluster yet
+  # contacts the nodes in p2p.dns, and joins those with the same secret. It replaces a member with the same name that
+  # has been unreachable for 30 s, so give each node a unique name. Use at least 32 random characters, preferably as
+  # "${NAME}". Anyone who knows the secret can join the cluster. Default none.
   secret: ""
 
-  # founders are the names of the machines that begin a cluster with a secret. The first one founds it, when all others have said that
-  # they have none. Until then, all machines wait. Default none: the machine only joins.
+  # founders are the names of the nodes that bootstrap a cluster with a secret. The first one creates the cluster once
+  # all the others have confirmed that they have none. Until then, all nodes wait. Default none: the node only joins.
   founders: []
 
-  # voters is the most nodes that vote on changes to the cluster. An even number means the odd number below it. Default 5.
+  # voters is the maximum number of nodes that vote on configuration changes. An even number is rounded down to an odd
+  # one. Default 5.
   voters: 5
 
 engine:
@@ -187,9 +194,10 @@ engine:
   # 12GB. It needs ggml-rpc-server, a program of llama.cpp. The node keeps its part of such a model on its disk for a day. Default 0: none. Takes effect at once.
   lend: 0
 
-# engines are more engines of this node, on this machine or on another box: [{name: vllm, url: "http://127.0.0.1:8000"}].
-# An entry may also have api_key, kind and slots, or command, models_dir and env, as in engine. The kind is found out if it is missing.
-# The cluster sends them requests, and never changes their models. `ollamamax engine add` adds one without this file. Takes effect at once.
+# engines are this node's added engines, on this machine or another one: [{name: vllm, url: "http://127.0.0.1:8000"}].
+# An entry may also have api_key, kind and slots, or command, models_dir and env, as in the engine section. The kind
+# is detected if it is omitted. The cluster sends requests to added engines, but never changes their models.
+# `ollamamax engine add` adds one without editing this file. Takes effect at once.
 engines: []
 
 gateway:
@@ -259,7 +267,7 @@ gateway:
     # times as much where it may be writing a tool call. Default 10s.
     ceiling: 10s
 
-  # queue limits the requests that wait for an engine. Takes effect at once.
+  # queue limits the requests that are waiting for a free slot. Takes effect at once.
   queue:
 
     # max is the greatest number of requests that wait at a gateway. If it is exceeded, the newest request of the
@@ -285,7 +293,7 @@ schedule:
   # aliases are additional names for models. Each has a list of models, of which the first available one is used.
   aliases: {}
 
-  # availability says when the cluster may use this node's engine.
+  # availability controls when the cluster may use this node's engine.
   availability:
 
     # not_during are hours in local time, such as "09:00-17:30" or "Mon-Fri 22:00-06:00". The days say when the hours begin.
@@ -323,19 +331,21 @@ prompt_cache:
 # Takes effect at once.
 sleep:
 
-  # wake lets the cluster wake this machine when it needs one of its models, except in the hours of schedule.availability.not_during. Turn on
-  # wake-on-LAN in the machine's firmware and system. Another member in its local network must be awake. Default false.
+  # wake lets the cluster wake this machine when a request needs one of its models, except during
+  # schedule.availability.not_during. Enable wake-on-LAN in the machine's firmware and operating system. Another node on
+  # its LAN must be awake. Default false.
   wake: false
 
-  # wake_timeout is how long this machine may take to wake. Then prompts get an error, and the machine counts as failed. Default 1m.
+  # wake_timeout is how long this machine may take to wake. Waiting requests then get an error, and the node counts as
+  # failed. Default 1m.
   wake_timeout: 1m0s
 
-  # after puts this machine to sleep when nobody has used it for so long, such as 30m. It needs wake, and Linux with systemd.
-  # Default 0: only the system's own power settings put the machine to sleep.
+  # after suspends this machine once it has been idle for this long, such as 30m. It needs wake, and Linux with systemd.
+  # Default 0: only the system's own power settings suspend the machine.
   after: 0s
 
-  # command is the program that puts this machine to sleep, with its arguments. The user that runs OllamaMax must be allowed to do that.
-  # Default [systemctl, suspend].
+  # command is the program that suspends this machine, with its arguments. The user that runs OllamaMax must be allowed
+  # to run it. Default [systemctl, suspend].
   command: []
 
 models:
@@ -376,13 +386,17 @@ models:
 
 access:
 
-  # mode says who needs a key. auto (the default): everybody. But if the API listens on loopback only, programs on this machine need one only
-  # for what an administrator does. required: everybody, always. open: everybody can use, pull and delete models without a key.
-  # trusted: as auto, but every program that reaches the API is an operator without a key, and an administrator if it connects from this
-  # machine, also through a proxy. Web pages get nothing more.
+  # mode controls who needs an API key.
+  # auto (the default): everyone. But if the API listens only on loopback, programs on this machine need a key only for
+  # admin actions.
+  # required: everyone, always.
+  # open: anyone can use, pull and delete models without a key.
+  # trusted: like auto, but any program that can reach the API is an operator without a key, and an admin if it connects
+  # from this machine, even through a proxy. Web pages get no extra rights.
   mode: auto
 
-  # limits apply to everybody. For the limits of one key, see `ollamamax key create --help`. Takes effect at once.
+  # limits are rate limits and quotas that apply to everyone. For the limits of one API key, see
+  # `ollamamax key create --help`. Takes effect at once.
   limits:
 
     # person limits each user, over all of the user's keys. Default none.
@@ -394,11 +408,12 @@ access:
 # Takes effect at once.
 fault:
 
-  # healing says what the cluster does about faults, if this node leads: act (the default), propose (a person approves each remedy with
-  # `ollamamax plans approve`), or off. With off, this machine is also left alone by the others. Answers always go on elsewhere.
+  # healing controls self-healing while this node is the leader: act (the default), propose (each repair must be
+  # approved with `ollamamax plans approve`), or off. With off, the other nodes also make no repairs on this node.
+  # Failover always stays on.
   healing: act
 
-  # webhook is a URL that gets a POST with JSON when something is wrong, and when it is over. Default none.
+  # webhook is a URL that receives a JSON POST when a fault begins and when it ends. Default none.
   webhook: ""
 
 telemetry:
@@ -409,20 +424,23 @@ telemetry:
   # log_format is text (the default) or json.
   log_format: text
 
-  # log_requests writes one line at level info for each finished prompt: the user, the model, the node that answered,
-  # and the time that the answer took. The line never has the prompt's text. Default false.
+  # log_requests logs one line at level info for each finished inference request, with the user, the model, the node that
+  # served it, and its duration. The prompt's text is never logged. Default false.
   log_requests: false
 
-  # traces sends an OpenTelemetry trace of each prompt to a collector: the wait in the queue, each machine that was asked, and each resume.
-  # Set it on every machine. traces never have the text of a prompt or an answer, a key, or the name of a user.
+  # traces sends an OpenTelemetry trace of each inference request to a collector, with the time in the queue, each node
+  # that was tried, and each failover. Set it on every node. A trace never contains the text of a prompt or response, an
+  # API key, or a user's name.
   traces:
 
-    # endpoint is the URL of a collector that takes OTLP over HTTP, such as http://localhost:4318. The node adds /v1/traces if the
-    # URL does not end with it. Prompts never wait for the collector: if it is away or too slow, spans are lost. Default none: no traces.
+    # endpoint is the URL of an OTLP/HTTP collector, such as http://localhost:4318. The node appends /v1/traces if the URL
+    # does not end with it. Requests never wait for the collector: if it is down or too slow, spans are dropped.
+    # Default none: no traces.
     endpoint: ""
 
-    # headers go to the collector with each request, such as {Authorization: "Bearer ${TRACES_KEY}"}. Default none.
+    # headers are sent to the collector with each request, such as {Authorization: "Bearer ${TRACES_KEY}"}. Default none.
     headers: {}
 
-    # sample is the share of prompts that are traced, from 0 to 1. If a prompt has a traceparent header, that header decides. Default 1.
+    # sample is the fraction of requests that are traced, from 0 to 1. A request's traceparent header takes precedence.
+    # Default 1.
     sample: 1.0

@@ -25,8 +25,8 @@ func TestTheExampleMatchesTheCode(t *testing.T) {
 	var text strings.Builder
 	text.WriteString("# All settings of OllamaMax with their defaults. Generated from the code by `go test ./internal/config -update`.\n" +
 		"# Your file needs only the settings that you change. ${NAME} is replaced by the environment variable NAME.\n" +
-		"# Write times like 30s, 10m or 7d; a number alone means seconds. Write sizes like 128MiB or 12GB. A path may begin with ~.\n" +
-		"# A change needs a restart of OllamaMax, unless the setting says \"Takes effect at once\".\n")
+		"# Write durations like 30s, 10m or 7d; a plain number means seconds. Write sizes like 128MiB or 12GB. A path may begin with ~.\n" +
+		"# Changes need a restart of OllamaMax, unless the setting says \"Takes effect at once\".\n")
 	describe(t, &text, 0, "", reflect.ValueOf(c))
 	if *update {
 		if err := os.WriteFile("example.yaml", []byte(text.String()), 0o644); err != nil {

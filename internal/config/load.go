@@ -99,7 +99,7 @@ func expand(data []byte) ([]byte, error) {
 		return nil, fmt.Errorf("environment variable %.200s is not set", strings.Join(missing, ", "))
 	}
 	if size > maxFile {
-		return nil, fmt.Errorf("with its variables it is larger than %d bytes: is it the right file?", maxFile)
+		return nil, fmt.Errorf("with its variables expanded, it is larger than %d bytes: is it the right file?", maxFile)
 	}
 	return expanded, nil
 }
@@ -116,7 +116,7 @@ func inOrder(file string, all []error) error {
 		return cmp.Or(cmp.Compare(la, lb), cmp.Compare(ca, cb))
 	})
 	if len(all) > maxMistakes {
-		all = append(all[:maxMistakes], fmt.Errorf("%s has %d more mistakes", file, len(all)-maxMistakes))
+		all = append(all[:maxMistakes], fmt.Errorf("%s has %d more errors", file, len(all)-maxMistakes))
 	}
 	return errors.Join(all...)
 }

@@ -11,7 +11,7 @@ import (
 // ListenError says what an operator can do about a port.
 func ListenError(addr string, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("listen on %s: the port is in use: end the program that has it (another ollamamax?), or choose another with --listen", addr)
+		return fmt.Errorf("listen on %s: the port is in use: stop the program that uses it (another ollamamax?), or choose another port with --listen", addr)
 	}
 	return fmt.Errorf("listen on %s: %w: choose another address with --listen", addr, err)
 }
@@ -27,7 +27,7 @@ func (c Config) PortsFree() error {
 		if parts := strings.Split(addr, "/"); len(parts) == 5 && parts[3] == "tcp" {
 			l, err := net.Listen("tcp", net.JoinHostPort(parts[2], parts[4]))
 			if err != nil {
-				return fmt.Errorf("listen for other machines: %w: end the program that has this port (another ollamamax?), or choose another with p2p.listen", err)
+				return fmt.Errorf("listen for other nodes: %w: stop the program that uses this port (another ollamamax?), or choose another port with p2p.listen", err)
 			}
 			_ = l.Close()
 		}

@@ -131,7 +131,7 @@ func (r *reader) section(path string, node ast.Node, into reflect.Value) {
 	entries, err := r.entries(node)
 	switch {
 	case errors.Is(err, errNoMapping) && path == "":
-		r.wrong(node, "this is no configuration file: `ollamamax config example` prints one")
+		r.wrong(node, "this is not a configuration file: run `ollamamax config example` to see one")
 	case errors.Is(err, errNoMapping):
 		r.wrong(node, path+" is a section: write its settings below it, indented, each as NAME: VALUE with a space after the colon")
 	case err != nil:
@@ -161,7 +161,7 @@ func (r *reader) setting(path string, e entry, section reflect.Value) {
 		r.section(at, e.value, field)
 	case !known || dotted:
 		shown := strings.TrimPrefix(fmt.Sprintf("%s.%.40s", path, notName.ReplaceAllString(e.name, "...")), ".")
-		r.wrong(e.key, fmt.Sprintf("there is no setting %s: use %s", shown, strings.Join(slices.Sorted(maps.Keys(fields)), ", ")))
+		r.wrong(e.key, fmt.Sprintf("unknown setting %s: use %s", shown, strings.Join(slices.Sorted(maps.Keys(fields)), ", ")))
 	case r.config.Sources[at] != "":
 		r.wrong(e.key, at+" is also set at "+r.config.Sources[at]+": remove one of them")
 	default:

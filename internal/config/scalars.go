@@ -78,7 +78,7 @@ func parseNumber(text string) (float64, error) {
 	}
 	n, err := strconv.ParseFloat(number, 64)
 	if err != nil || math.IsNaN(n) || math.IsInf(n, 0) {
-		return 0, fmt.Errorf("%.40q is no number: write it like 1000 or 0.5", text)
+		return 0, fmt.Errorf("%.40q is not a number: write it like 1000 or 0.5", text)
 	}
 	if percent {
 		n /= 100
@@ -93,11 +93,11 @@ func parseWhole(text string) (int64, error) {
 		}
 	}
 	if thousandsOrNot.MatchString(text) {
-		return 0, fmt.Errorf("%q may have a fraction or a mark for thousands: write only digits", text)
+		return 0, fmt.Errorf("%q could be a decimal or have a thousands separator: use only digits", text)
 	}
 	n, err := parseNumber(text)
 	if err != nil || n != math.Trunc(n) || math.Abs(n) >= 1<<63 || strings.HasSuffix(text, "%") {
-		return 0, fmt.Errorf("%.40q is no whole number", text)
+		return 0, fmt.Errorf("%.40q is not a whole number", text)
 	}
 	return int64(n), nil
 }

@@ -39,7 +39,7 @@ func (s Source) Piped() bool {
 	return err == nil && !info.Mode().IsRegular()
 }
 
-var errOnce = errors.New("the configuration came through a pipe, which can be read only at the start")
+var errOnce = errors.New("the configuration was read from a pipe, so it cannot be reloaded")
 
 // text reads the file after the start.
 func (s Source) text() ([]byte, error) {
@@ -76,7 +76,7 @@ func (s Source) Watch(ctx context.Context, log *slog.Logger, check func(), reloa
 			return
 		}
 		if err != nil && readable {
-			log.Error("the configuration file cannot be read: the settings stay as they are, and the next start will fail", "err", err)
+			log.Error("cannot read the configuration file: the current settings stay in effect, but the next start will fail", "err", err)
 		}
 		read := err == nil && settled(used, last, now)
 		back := err == nil && !readable
@@ -89,7 +89,7 @@ func (s Source) Watch(ctx context.Context, log *slog.Logger, check func(), reloa
 		}
 		used = now
 		if err := reload(); err != nil {
-			log.Error("the new settings have mistakes, and the former ones stay in effect", "err", err)
+			log.Error("the new configuration has errors, so the previous settings stay in effect", "err", err)
 		}
 	}
 }

@@ -18,7 +18,7 @@ import (
 func parseYAML(file string, data []byte) (documents []ast.Node, err error) {
 	text := string(data)
 	if strings.Contains(text, "\x00") {
-		return nil, fmt.Errorf("%s is no text, or it mixes the encodings UTF-8 and UTF-16: save it as UTF-8", file)
+		return nil, fmt.Errorf("%s is not a text file, or mixes UTF-8 and UTF-16: save it as UTF-8", file)
 	}
 	if countMarks(text) > maxMarks {
 		return nil, fmt.Errorf("%s has more than %d lines and punctuation marks: is it the right file?", file, maxMarks)
@@ -34,7 +34,7 @@ func parseYAML(file string, data []byte) (documents []ast.Node, err error) {
 	}
 	defer func() {
 		if recover() != nil { // a mistake in a file must not end a running node
-			documents, err = nil, fmt.Errorf("%s is no valid YAML", file)
+			documents, err = nil, fmt.Errorf("%s is not valid YAML", file)
 		}
 	}()
 	tokens := lexer.Tokenize(text)
@@ -122,7 +122,7 @@ var quoted = regexp.MustCompile(`:? "(?:[^"\\]|\\.)*"`)
 func syntaxError(file string, err error) error {
 	var e yaml.Error
 	if !errors.As(err, &e) || e.GetToken() == nil {
-		return fmt.Errorf("%s is no valid YAML", file)
+		return fmt.Errorf("%s is not valid YAML", file)
 	}
 	message := quoted.ReplaceAllString(e.GetMessage(), "")
 	advice := "check the indentation, write a space after each colon, and put a value with special characters in single quotes"

@@ -56,13 +56,13 @@ func (c Config) mistakes() []error {
 	clean := cluster.CleanName(c.Node.Name)
 	f.add(c.Node.Name != clean, "node.name is %q: give 1 to %d letters, digits, dots, dashes and underscores, such as %s, in node.name or with --name",
 		c.Node.Name, cluster.MaxName, clean)
-	f.add(c.Node.DataDir == "", "node.data_dir is empty: name a folder with --data-dir")
+	f.add(c.Node.DataDir == "", "node.data_dir is empty: choose a folder with --data-dir")
 	f.add(c.API.MaxConnections < 1, "api.max_connections is %d: give at least 1", c.API.MaxConnections)
 	modes, healings := []string{AccessAuto, AccessRequired, AccessOpen, AccessTrusted}, []string{HealingAct, HealingPropose, HealingOff}
 	f.add(!slices.Contains(modes, c.Access.Mode), "access.mode is %q: use auto, required, open or trusted", c.Access.Mode)
 	f.add(!slices.Contains(healings, c.Fault.Healing), "fault.healing is %q: use act, propose or off", c.Fault.Healing)
-	f.add(c.Fault.Webhook != "" && !isURL(c.Fault.Webhook), "fault.webhook is no URL that begins with http:// or https://")
-	f.add(c.Cluster.Voters < 1 || c.Cluster.Voters > maxVoters, "cluster.voters is %d: give 1 to %d, best 3 or 5", c.Cluster.Voters, maxVoters)
+	f.add(c.Fault.Webhook != "" && !isURL(c.Fault.Webhook), "fault.webhook must be a URL that begins with http:// or https://")
+	f.add(c.Cluster.Voters < 1 || c.Cluster.Voters > maxVoters, "cluster.voters is %d: use 1 to %d (3 or 5 is recommended)", c.Cluster.Voters, maxVoters)
 	c.validateCluster(&f)
 	c.validateListeners(&f)
 	c.validateRanges(&f)
@@ -72,7 +72,7 @@ func (c Config) mistakes() []error {
 		c.Telemetry.Validate())
 	f.join(engine.ValidateOthers(c.Engine, c.Engines))
 	if strings.Contains(c.Models.Mirror, "@") || c.Models.Mirror != "" && !isURL(c.Models.Mirror) { // the error of Models would repeat a password
-		f.add(true, "models.mirror is no URL without a user and a password: write it like https://registry.ollama.ai")
+		f.add(true, "models.mirror must be a URL without a user name or password, such as https://registry.ollama.ai")
 		c.Models.Mirror = ""
 	}
 	f.join(c.Models.Validate())
@@ -112,7 +112,7 @@ func (c Config) validateRanges(f *findings) {
 		"gateway.timeouts.header", "gateway.timeouts.read", "gateway.timeouts.write", "p2p.limits.preamble", "p2p.limits.stranger_lifetime",
 	} {
 		d := time.Duration(c.setting(path).Int())
-		f.add(d > 0 && d < shortest, "%s is %v: nothing can be done in that time; give at least 1s", path, d)
+		f.add(d > 0 && d < shortest, "%s is %v, which is too short: use at least 1s", path, d)
 	}
 	const mostBacklog = 1 << 20 // its memory is taken at the start
 	f.add(c.P2P.Limits.Backlog > mostBacklog, "p2p.limits.backlog is %d: give at most %d", c.P2P.Limits.Backlog, mostBacklog)

@@ -51,14 +51,14 @@ func (r *reader) text(node ast.Node) (string, error) {
 		return "", err
 	}
 	if _, is := node.(ast.ScalarNode); !is {
-		return "", errors.New("write a single value here; a text with a colon or a bracket needs quotes")
+		return "", errors.New("write a single value here; a string with a colon or a bracket needs quotes")
 	}
 	if b, is := node.(*ast.BoolNode); is { // True has always been the label true
 		return strconv.FormatBool(b.Value), nil
 	}
 	text := node.GetToken().Value
 	if strings.ContainsRune(text, utf8.RuneError) {
-		return "", errors.New("the value is in another encoding than UTF-8: save the file as UTF-8")
+		return "", errors.New("the value is not valid UTF-8: save the file as UTF-8")
 	}
 	if first, _ := utf8.DecodeRuneInString(text); strings.ContainsRune("“„‘", first) { // a word processor has replaced the quotes
 		text = input.Unquote(text)
@@ -104,7 +104,7 @@ func splitList(path, text string) ([]string, error) {
 	case strings.TrimSpace(text) == "":
 		return nil, nil
 	case path == "sleep.command" && strings.ContainsAny(text, `"'\|&;<>$`):
-		return nil, errors.New("no shell reads this command: write the program and its arguments as a list, such as [systemctl, suspend]")
+		return nil, errors.New("this command is not run by a shell: write the program and its arguments as a list, such as [systemctl, suspend]")
 	case path == "sleep.command":
 		return strings.Fields(text), nil
 	case path == "schedule.availability.not_during":

@@ -81,10 +81,10 @@ func (c *Consensus) ApplyAsLeader(ctx context.Context, command cluster.Command) 
 // cluster.ErrAlreadyFounded if the node already belongs to a cluster.
 func (c *Consensus) Found(ctx context.Context, command cluster.Command) error {
 	if command.Found == nil || command.Found.ID != c.deps.Self {
-		return fmt.Errorf("found cluster: the command is not for this node: %w", cluster.ErrBadCommand)
+		return fmt.Errorf("create cluster: the command is not for this node: %w", cluster.ErrBadCommand)
 	}
 	if c.State().Founded() {
-		return fmt.Errorf("found cluster: this node belongs to cluster %s: %w", c.State().ClusterID, cluster.ErrAlreadyFounded)
+		return fmt.Errorf("create cluster: this node belongs to cluster %s: %w", c.State().ClusterID, cluster.ErrAlreadyFounded)
 	}
 	id, addr := server(c.deps.Self)
 	alone := raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: id, Address: addr}}}
@@ -94,10 +94,10 @@ func (c *Consensus) Found(ctx context.Context, command cluster.Command) error {
 		// Either an earlier Found was interrupted here, or the log belongs to another cluster.
 		servers := c.raft.GetConfiguration().Configuration().Servers
 		if len(servers) != 1 || servers[0] != alone.Servers[0] {
-			return fmt.Errorf("found cluster: the data directory holds another cluster's log: %w", cluster.ErrAlreadyFounded)
+			return fmt.Errorf("create cluster: the data directory holds another cluster's log: %w", cluster.ErrAlreadyFounded)
 		}
 	case err != nil:
-		return fmt.Errorf("found cluster: %w", err)
+		return fmt.Errorf("create cluster: %w", err)
 	}
 	for began := time.Now(); ; { // no other machine is missing: a very busy one is only slow
 		if err = c.Apply(ctx, command); c.State().Founded() {
@@ -149,14 +149,14 @@ func (c *Consensus) waitForVersion(ctx context.Context, version uint64) error {
 			return nil
 		}
 		if !pause(ctx, changed, time.Hour) {
-			return fmt.Errorf("wait for this node to catch up: the change was agreed, but this node has not received it yet: %w", ctx.Err())
+			return fmt.Errorf("wait for this node to catch up: the change was committed, but this node has not received it yet: %w", ctx.Err())
 		}
 	}
 }
 
 func (c *Consensus) timeoutError(command cluster.Command, last error, uncertain bool) error {
 	if uncertain {
-		return fmt.Errorf("apply %s: the leader was lost meanwhile; check whether the change took effect before you repeat it: %w (last: %v)",
+		return fmt.Errorf("apply %s: the leader was lost in the meantime; check whether the change took effect before you repeat it: %w (last: %v)",
 			command.Kind(), cluster.ErrUncertain, last)
 	}
 	var names []string

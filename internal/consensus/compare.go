@@ -79,7 +79,7 @@ func (c *Consensus) compare(ctx context.Context) {
 			if err == nil {
 				with, at = now, time.Now()
 				if !answer.Follows && c.fork.Swap(&answer) == nil {
-					c.log.Error("the leader lacks changes that the cluster had agreed on: was it restored from a backup?", "leader", c.name(now.Leader),
+					c.log.Error("the leader is missing changes that the cluster had committed: was it restored from a backup?", "leader", c.name(now.Leader),
 						"its version", answer.Version, "own version", own.Version)
 					c.changed.notify()
 				}
@@ -89,7 +89,7 @@ func (c *Consensus) compare(ctx context.Context) {
 		if now.Leader != "" || waits {
 			led = time.Now()
 		} else if time.Since(led) > lostAfter && c.votersLost(ctx, now.Voters, own) && c.fork.Swap(&Comparison{}) == nil {
-			c.log.Error("most voters have lost what the cluster had agreed on: were they restored from a backup?", "own version", own.Version)
+			c.log.Error("most voters have lost changes that the cluster had committed: were they restored from a backup?", "own version", own.Version)
 			c.changed.notify()
 		}
 		if !pause(ctx, changed, time.Second) {

@@ -143,9 +143,9 @@ func (c *Consensus) openState() (known *cluster.State, err error) {
 			err = SetAside(c.cfg.Dir)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("set an older agreed state aside: %w", err)
+			return nil, fmt.Errorf("set an older cluster state aside: %w", err)
 		}
-		c.log.Warn("the cluster was recovered without this machine: it takes over what was agreed since then", "old", oldFolder(c.cfg.Dir))
+		c.log.Warn("the cluster was recovered without this node, which now adopts the recovered cluster state", "old", oldFolder(c.cfg.Dir))
 	}
 }
 
@@ -177,7 +177,7 @@ func (c *Consensus) Close() error {
 		}
 		c.trans.CloseStreams()
 		if err := c.store.close(); err != nil {
-			c.closeErr = errors.Join(c.closeErr, fmt.Errorf("close agreed state: %w", err))
+			c.closeErr = errors.Join(c.closeErr, fmt.Errorf("close cluster state: %w", err))
 		}
 		c.changed.notify()
 	})
@@ -226,7 +226,7 @@ func (c *Consensus) awaitPending() {
 	select {
 	case <-done:
 	case <-t.C:
-		c.log.Warn("Raft does not respond; stopping anyway")
+		c.log.Warn("Raft is not responding; stopping anyway")
 	}
 }
 
@@ -252,10 +252,10 @@ func (c *Consensus) raftConfig() *raft.Config {
 
 // startAgain is the advice for a node whose agreed state is lost.
 const startAgain = "delete identity.key, membership.json and raft in the data directory, and join the cluster again. " +
-	"If this is the only machine of its cluster, put back a backup of the whole data directory instead"
+	"If this is the only node of its cluster, restore a backup of the whole data directory instead"
 
 func unreadable(dir string, err error) error {
-	return fmt.Errorf("open agreed state in %s: %w; if this is not a matter of versions, %s", dir, err, startAgain)
+	return fmt.Errorf("open cluster state in %s: %w; unless a version mismatch is the cause, %s", dir, err, startAgain)
 }
 
 // server returns a node's id and address in Raft.

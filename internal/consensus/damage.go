@@ -26,8 +26,8 @@ func findLostLog(dir string, snapshots raft.SnapshotStore) error {
 	if err != nil || last == 0 {
 		return err
 	}
-	return fmt.Errorf("open agreed state: %s %w; %s. Without a backup, `ollamamax recover` goes on from an older state: "+
-		"then revoke again the keys that you have revoked lately", path, errLostLog, startAgain)
+	return fmt.Errorf("open cluster state: %s %w; %s. Without a backup, `ollamamax recover` continues from an older state; "+
+		"afterwards, revoke any recently revoked API keys again", path, errLostLog, startAgain)
 }
 
 // findLostSnapshot returns an error if the log begins later than the newest snapshot ends. Raft would panic.
@@ -40,7 +40,7 @@ func findLostSnapshot(dir string, snapshots raft.SnapshotStore, logs raft.LogSto
 	if err != nil || first <= last+1 {
 		return err
 	}
-	return fmt.Errorf("open agreed state: the newest snapshot in %s is missing or damaged; %s", filepath.Join(dir, "snapshots"), startAgain)
+	return fmt.Errorf("open cluster state: the newest snapshot in %s is missing or damaged; %s", filepath.Join(dir, "snapshots"), startAgain)
 }
 
 // lastInSnapshots returns the index of the last entry in the newest snapshot, or 0 if there is no snapshot.
@@ -123,7 +123,7 @@ func (w *pages) header() (root, freelist uint64, err error) {
 	case newest == 0:
 		return 0, 0, fmt.Errorf("it has no valid header")
 	case w.size < 1024 || w.n > uint64(len(w.b))/w.size:
-		return 0, 0, fmt.Errorf("it is cut short: %d bytes for %d pages", len(w.b), w.n)
+		return 0, 0, fmt.Errorf("it is truncated: %d bytes for %d pages", len(w.b), w.n)
 	}
 	return root, freelist, nil
 }

@@ -46,7 +46,7 @@ func TestOpenReportsALostHalfOfTheStore(t *testing.T) {
 					_ = opened.Close()
 					t.Fatal("opened half a store")
 				}
-				if !strings.Contains(err.Error(), filepath.Join(dir, c.file)) || !strings.Contains(err.Error(), "put back a backup") {
+				if !strings.Contains(err.Error(), filepath.Join(dir, c.file)) || !strings.Contains(err.Error(), "restore a backup") {
 					t.Errorf("says too little: %v", err)
 				}
 			}

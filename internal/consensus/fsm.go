@@ -76,7 +76,7 @@ func (f *fsm) apply(data []byte) error {
 // the others' for ever.
 func (f *fsm) stopApplying(err error) {
 	f.outdated.Store(true)
-	f.log.Error("the cluster agreed on a change that only newer versions know; this node answers prompts, but takes no part in agreements until you update it", "err", err)
+	f.log.Error("the cluster committed a change that needs a newer version; this node still serves requests, but takes no part in configuration changes until you upgrade it", "err", err)
 }
 
 // StoreConfiguration implements raft.ConfigurationStore. Raft calls it after a change of its configuration.

@@ -18,7 +18,7 @@ const transferTries = 3
 
 // errNotReady: the voter that should lead has not answered recently, or lacks agreed log entries. During a transfer to
 // such a voter, the cluster could agree on nothing.
-var errNotReady = errors.New("away or not up to date")
+var errNotReady = errors.New("unreachable or not up to date")
 
 // WhileLeader runs fn each time this node becomes the leader and its State is up to date. The context of fn ends with
 // the leadership. If fn returns an error before that, WhileLeader returns it. If fn returns nil, it runs again at the
@@ -81,7 +81,7 @@ func (c *Consensus) Transfer(ctx context.Context, to cluster.NodeID) error {
 	}
 	term, leads := c.leads()
 	if !leads {
-		return fmt.Errorf("hand leadership over: this node does not lead, %s does: %w", c.name(c.Status().Leader), cluster.ErrNotLeader)
+		return fmt.Errorf("transfer leadership: the leader is %s, not this node: %w", c.name(c.Status().Leader), cluster.ErrNotLeader)
 	}
 	began := time.Now()
 	next, err := c.successor(to, term)
@@ -102,7 +102,7 @@ func (c *Consensus) Transfer(ctx context.Context, to cluster.NodeID) error {
 		if now, leads := c.leads(); leads && now == term && try < transferTries && pause(ctx, changed, reconcileEvery/10) {
 			continue // Raft waits only for one election timeout
 		}
-		return fmt.Errorf("hand leadership to %s: the node did not take over; this node still leads: %w", c.name(to), err)
+		return fmt.Errorf("transfer leadership to %s: the node did not take over; this node is still the leader: %w", c.name(to), err)
 	}
 	for {
 		changed := c.Changed()
@@ -111,13 +111,13 @@ func (c *Consensus) Transfer(ctx context.Context, to cluster.NodeID) error {
 			return nil
 		}
 		if st.Leader != "" && st.Leader != c.deps.Self {
-			return fmt.Errorf("hand leadership to %s: %s was elected instead", c.name(to), c.name(st.Leader))
+			return fmt.Errorf("transfer leadership to %s: %s was elected instead", c.name(to), c.name(st.Leader))
 		}
 		if now, leads := c.leads(); leads && now != term {
-			return fmt.Errorf("hand leadership to %s: this node was elected again", c.name(to))
+			return fmt.Errorf("transfer leadership to %s: this node was elected again", c.name(to))
 		}
 		if !pause(ctx, changed, time.Hour) {
-			return fmt.Errorf("hand leadership to %s: no new leader yet: %w", c.name(to), ctx.Err())
+			return fmt.Errorf("transfer leadership to %s: no new leader yet: %w", c.name(to), ctx.Err())
 		}
 	}
 }
@@ -140,7 +140,7 @@ func (c *Consensus) HandOver(ctx context.Context) error {
 			return nil
 		}
 		if !pause(ctx, changed, reconcileEvery) {
-			return fmt.Errorf("hand over before stopping: the other nodes may be unable to change the cluster until this node is back: %w", ctx.Err())
+			return fmt.Errorf("transfer leadership before stopping: the other nodes may be unable to make configuration changes until this node is back: %w", ctx.Err())
 		}
 	}
 }
@@ -190,13 +190,13 @@ func (c *Consensus) successor(to cluster.NodeID, term uint64) (cluster.NodeID, e
 		case to == "" && ready && (best == "" || f.match > most):
 			best, most = id, f.match
 		case to == id && !ready:
-			return "", fmt.Errorf("hand leadership to %s: it is %w; choose another node", c.name(to), errNotReady)
+			return "", fmt.Errorf("transfer leadership to %s: it is %w; choose another node", c.name(to), errNotReady)
 		case to == id:
 			return to, nil
 		}
 	}
 	if to == "" && best == "" {
-		return "", fmt.Errorf("hand leadership over: all other voters are %w", errNotReady)
+		return "", fmt.Errorf("transfer leadership: all other voters are %w", errNotReady)
 	}
 	if to == "" {
 		return best, nil
@@ -206,8 +206,8 @@ func (c *Consensus) successor(to cluster.NodeID, term uint64) (cluster.NodeID, e
 		for _, id := range st.Voters {
 			voters = append(voters, c.name(id))
 		}
-		return "", cluster.Explained(cluster.ErrObserver, fmt.Sprintf("%s cannot lead now, only %s can. Of two machines one votes, of three all do",
+		return "", cluster.Explained(cluster.ErrObserver, fmt.Sprintf("%s is not a voter, so it cannot become the leader; only %s can. A cluster of two nodes has one voter, and a cluster of three has three",
 			c.name(to), strings.Join(voters, ", ")))
 	}
-	return "", fmt.Errorf("hand leadership to %s: Raft does not know this node yet: %w", c.name(to), cluster.ErrUnknownNode)
+	return "", fmt.Errorf("transfer leadership to %s: Raft does not know this node yet: %w", c.name(to), cluster.ErrUnknownNode)
 }

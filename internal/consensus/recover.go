@@ -24,7 +24,7 @@ import (
 func Recover(cfg Config, self cluster.NodeID, check func(*cluster.State) error, log *slog.Logger) (incarnation uint64, err error) {
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("recover agreed state in %s: %w", cfg.Dir, err)
+			err = fmt.Errorf("recover cluster state in %s: %w", cfg.Dir, err)
 		}
 	}()
 	s, err := openStore(cfg.Dir, log)
@@ -117,7 +117,7 @@ func stateSetAside(cfg Config, self cluster.NodeID, log *slog.Logger) *cluster.S
 	}
 	s, err := openStore(dir, log)
 	if err != nil {
-		log.Warn("cannot read the agreed state that was set aside", "err", err)
+		log.Warn("cannot read the cluster state that was set aside", "err", err)
 		return nil
 	}
 	defer s.close()

@@ -36,9 +36,9 @@ func (c *Consensus) Changed() <-chan struct{} { return c.changed.wait() }
 func (c *Consensus) apart() string {
 	switch {
 	case c.fsm.outdated.Load():
-		return "this machine runs an older version of ollamamax than the others: update it"
+		return "this node runs an older version of OllamaMax than the others: upgrade it"
 	case c.store.diskRefuses():
-		return "the disk of this machine's data directory cannot be written: is it full?"
+		return "this node cannot write to its data directory: check whether the disk is full"
 	}
 	return ""
 }

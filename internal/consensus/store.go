@@ -52,11 +52,11 @@ func openStore(dir string, log *slog.Logger) (_ *store, err error) {
 		}, nil
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("open agreed state: %w", err)
+		return nil, fmt.Errorf("open cluster state: %w", err)
 	}
 	snapshots, err := raft.NewFileSnapshotStoreWithLogger(dir, 2, raftLogger(log))
 	if err != nil {
-		return nil, fmt.Errorf("open agreed state in %s: %w", dir, err)
+		return nil, fmt.Errorf("open cluster state in %s: %w", dir, err)
 	}
 	if err := findLostLog(dir, snapshots); err != nil { // before bbolt makes a new file
 		return nil, err
@@ -108,7 +108,7 @@ func HasState(dir string) (bool, error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return false, nil
 	case err != nil:
-		return false, fmt.Errorf("look for agreed state: %w", err)
+		return false, fmt.Errorf("look for cluster state: %w", err)
 	case info.Size() == 0: // a process crashed while it created the file
 		return false, nil
 	}
@@ -119,7 +119,7 @@ func HasState(dir string) (bool, error) {
 	defer s.close()
 	has, err := raft.HasExistingState(s, s.stable, s.snapshots)
 	if err != nil {
-		return false, fmt.Errorf("look for agreed state in %s: %w", dir, err)
+		return false, fmt.Errorf("look for cluster state in %s: %w", dir, err)
 	}
 	return has, nil
 }
@@ -224,9 +224,9 @@ func (d *diskState) record(write func() error, log *slog.Logger) error {
 		d.failedAt.Store(time.Now().UnixNano())
 	}
 	if was := d.lastFailed.Swap(err != nil); err != nil && !was {
-		log.Error("cannot write the agreed state: this node answers prompts, but takes no part in agreements until its disk can be written", "err", err)
+		log.Error("cannot write the cluster state: this node still serves requests, but takes no part in configuration changes until its disk is writable", "err", err)
 	} else if err == nil && was {
-		log.Info("the disk can be written again: this node takes part in agreements again")
+		log.Info("the disk is writable again: this node takes part in configuration changes again")
 	}
 	return err
 }
@@ -255,7 +255,7 @@ func (s *store) replay() (*cluster.State, error) {
 		case errors.Is(err, raft.ErrLogNotFound):
 			return state, nil // a received snapshot is missing, so this State is older than it could be, but correct
 		case err != nil:
-			return nil, fmt.Errorf("read agreed log: %w", err)
+			return nil, fmt.Errorf("read Raft log: %w", err)
 		case l.Type != raft.LogCommand:
 			continue
 		}
@@ -307,7 +307,7 @@ func openBolt(dir string) (_ *raftboltdb.BoltStore, err error) {
 	path := filepath.Join(dir, "raft.db")
 	var bolt *raftboltdb.BoltStore
 	damaged := func(cause any) error {
-		return fmt.Errorf("open agreed state: %s is damaged (%v); %s", path, cause, startAgain)
+		return fmt.Errorf("open cluster state: %s is damaged (%v); %s", path, cause, startAgain)
 	}
 	err = findDamage(path)
 	for tries := 1; err != nil && tries < 3; tries++ { // another process may be writing
@@ -331,9 +331,9 @@ func openBolt(dir string) (_ *raftboltdb.BoltStore, err error) {
 	})
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout):
-		return nil, fmt.Errorf("open agreed state: another ollamamax is using %s; stop it, or give this one another --data-dir", dir)
+		return nil, fmt.Errorf("open cluster state: another ollamamax is using %s; stop it, or give this one another --data-dir", dir)
 	case errors.Is(err, fs.ErrPermission), errors.As(err, new(*fs.PathError)):
-		return nil, fmt.Errorf("open agreed state in %s: %w", dir, err)
+		return nil, fmt.Errorf("open cluster state in %s: %w", dir, err)
 	case err != nil:
 		return nil, damaged(err)
 	}

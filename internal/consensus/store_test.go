@@ -254,7 +254,7 @@ func TestOpenReportsADamagedOrUsedDirectory(t *testing.T) {
 			if err == nil {
 				t.Fatal("opened a damaged store")
 			}
-			if !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), "put back a backup") {
+			if !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), "restore a backup") {
 				t.Errorf("says too little: %v", err)
 			}
 			t.Log(err)

@@ -34,7 +34,7 @@ func LocalAPI(folders ...string) string { return newest(addressFile, folders) }
 func (c Commands) WriteAddress() (remove func()) {
 	file := filepath.Join(cmp.Or(c.RunDir, c.DataDir), addressFile)
 	if err := c.writeForCommands(file, []byte(c.Scheme+c.Addr+"\n")); err != nil {
-		c.Log.Warn("cannot write the API's address; commands on this machine need --api", "err", err)
+		c.Log.Warn("cannot write the API address file; CLI commands on this machine will need --api", "err", err)
 	}
 	return func() { _ = os.Remove(file) } // if the file stays, commands say that the node does not answer
 }
@@ -98,9 +98,9 @@ func (c Commands) WriteSecret(secret string) (remove func()) {
 	}
 	if err != nil {
 		file = filepath.Join(c.DataDir, "secret")
-		c.Log.Warn("commands on this machine need --token with the text of a file in the data directory", "file", file, "why", err)
+		c.Log.Warn("cannot store the local admin secret in its usual place; pass the contents of this file to CLI commands with --token", "file", file, "why", err)
 		if err := atomicfile.Write(file, text); err != nil {
-			c.Log.Warn("cannot write that file either", "err", err)
+			c.Log.Warn("cannot write the local admin secret to the data directory either", "err", err)
 		}
 	}
 	return func() {

@@ -44,18 +44,18 @@ func Prepare(dir string, log *slog.Logger) error {
 	if _, missing := os.Stat(filepath.Join(dir, member.IdentityFile)); missing != nil || !atomicfile.DiskFull(err) {
 		return err
 	}
-	log.Error("the disk of the data directory is full: prompts are answered, and nothing new can be kept until there is room", "data_dir", dir)
+	log.Error("the data directory's disk is full: requests are still served, but nothing can be saved until space is freed", "data_dir", dir)
 	return nil
 }
 
 // writable tries to write, so that a node fails at its start and not at the first thing that it has to keep.
 func writable(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("make data directory: %w: name another with --data-dir", err)
+		return fmt.Errorf("create data directory: %w: choose another with --data-dir", err)
 	}
 	f, err := os.CreateTemp(dir, ".writable-")
 	if err != nil {
-		return fmt.Errorf("write to data directory: %w: make it writable, or name another with --data-dir", err)
+		return fmt.Errorf("write to data directory: %w: make it writable, or choose another with --data-dir", err)
 	}
 	_, err = io.WriteString(f, "x")
 	err = errors.Join(err, f.Close(), os.Remove(f.Name()))

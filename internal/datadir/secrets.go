@@ -20,7 +20,7 @@ var secretFolders = []string{member.RaftFolder, member.RaftFolder + "-old", Ledg
 // protectSecrets keeps other users of this machine from the secrets in a data directory, or warns that it cannot.
 func protectSecrets(dir string, log *slog.Logger) {
 	if err := errors.Join(protect(dir), closeIdentity(dir, log)); err != nil {
-		log.Warn("other users of this machine may read or replace this node's keys", "data_dir", dir, "why", err)
+		log.Warn("other users of this machine may be able to read or replace this node's private key and secrets", "data_dir", dir, "why", err)
 	}
 }
 
@@ -31,14 +31,14 @@ func closeIdentity(dir string, log *slog.Logger) error {
 	if info, err := os.Lstat(file); err != nil || info.Mode() != 0o660 {
 		return nil
 	}
-	log.Warn("the group could read and write this node's key; from now on only its owner can", "file", file)
+	log.Warn("this node's private key was group-readable and group-writable; restricting it to its owner", "file", file)
 	return atomicfile.Restrict(file)
 }
 
 // protect closes a data directory that has only a node's files. In a directory with a person's files, it closes only the node's secrets.
 func protect(dir string) error {
 	if !atomicfile.KeepsRights(dir) {
-		return errors.New("its file system keeps nobody out: name a folder on the system's disk with --data-dir")
+		return errors.New("its file system does not support permissions: choose a folder on the system disk with --data-dir")
 	}
 	var errs []error
 	_, err := os.Lstat(filepath.Join(dir, "models"))
@@ -47,7 +47,7 @@ func protect(dir string) error {
 		errs = append(errs, atomicfile.Restrict(dir))
 	}
 	if atomicfile.Exposed(dir) {
-		errs = append(errs, errors.New("they have rights in this folder: name a folder for OllamaMax alone with --data-dir"))
+		errs = append(errs, errors.New("other users have access to this folder: choose a dedicated folder for OllamaMax with --data-dir"))
 		for _, name := range []string{member.RaftFolder, Ledger, Peers} { // on Windows they would inherit these rights later
 			errs = append(errs, os.MkdirAll(filepath.Join(dir, name), 0o700))
 		}

@@ -24,26 +24,26 @@ func registerAccelerators(r prometheus.Registerer, view func() *cluster.View) {
 			}
 		}})
 	}
-	gauge("ollamamax_accelerator_info", "1, with the maker and the name of a graphics card or of built-in graphics.", []string{"maker", "name"},
+	gauge("ollamamax_accelerator_info", "Always 1, with the vendor and name of a discrete or integrated GPU as labels.", []string{"maker", "name"},
 		func(a cluster.Accelerator, set setGauge) { set(1, incident.Clean(a.Maker), incident.Clean(a.Name)) })
-	gauge("ollamamax_accelerator_used", "1 if the engine has reported a model on the accelerator.", nil,
+	gauge("ollamamax_accelerator_used", "1 if the engine has loaded a model on the GPU.", nil,
 		func(a cluster.Accelerator, set setGauge) { set(Truth(a.Use == cluster.Used)) })
-	gauge("ollamamax_accelerator_memory_bytes", "The accelerator's memory.", nil, func(a cluster.Accelerator, set setGauge) {
+	gauge("ollamamax_accelerator_memory_bytes", "Total VRAM of the GPU.", nil, func(a cluster.Accelerator, set setGauge) {
 		if a.Memory.Total > 0 {
 			set(float64(a.Memory.Total))
 		}
 	})
-	gauge("ollamamax_accelerator_memory_free_bytes", "The accelerator's memory that no program uses.", nil, func(a cluster.Accelerator, set setGauge) {
+	gauge("ollamamax_accelerator_memory_free_bytes", "Free VRAM of the GPU.", nil, func(a cluster.Accelerator, set setGauge) {
 		if a.Memory.Total > 0 {
 			set(float64(a.Memory.Free))
 		}
 	})
-	gauge("ollamamax_accelerator_busy_ratio", "How busy the accelerator is, from 0 to 1.", nil, func(a cluster.Accelerator, set setGauge) {
+	gauge("ollamamax_accelerator_busy_ratio", "GPU utilization, from 0 to 1.", nil, func(a cluster.Accelerator, set setGauge) {
 		if a.Busy != nil {
 			set(float64(*a.Busy) / 100)
 		}
 	})
-	gauge("ollamamax_accelerator_temperature_celsius", "How hot the accelerator is.", nil, func(a cluster.Accelerator, set setGauge) {
+	gauge("ollamamax_accelerator_temperature_celsius", "GPU temperature.", nil, func(a cluster.Accelerator, set setGauge) {
 		if a.Heat != nil {
 			set(float64(*a.Heat))
 		}

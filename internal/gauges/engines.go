@@ -19,10 +19,10 @@ func registerEngines(r prometheus.Registerer, view func() *cluster.View) {
 			}
 		}})
 	}
-	each("ollamamax_added_engine_serving", "1 if an engine beside the machine's main one may get new requests.",
+	each("ollamamax_added_engine_serving", "1 if the added engine accepts new requests.",
 		func(t cluster.Target) float64 { return Truth(t.Serves()) })
-	each("ollamamax_added_engine_slots_busy", "Requests that an engine beside the machine's main one is serving.",
+	each("ollamamax_added_engine_slots_busy", "Number of requests in progress on the added engine.",
 		func(t cluster.Target) float64 { return float64(t.Slots.Busy) })
-	each("ollamamax_added_engine_models", "Models of an engine beside the machine's main one.",
+	each("ollamamax_added_engine_models", "Number of models on the added engine.",
 		func(t cluster.Target) float64 { return float64(len(t.Models)) })
 }

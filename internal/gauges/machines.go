@@ -36,30 +36,30 @@ func registerMachines(r prometheus.Registerer, view func() *cluster.View, faults
 	size := func(name, help string, value func(*cluster.Node) int64) { // 0 is unknown
 		each(name, help, func(m *cluster.Node) (float64, bool) { return float64(value(m)), up(m) && value(m) > 0 })
 	}
-	flag("ollamamax_machine_up", "1 if this node hears the machine. It is also 0 if somebody stopped the machine.", up)
-	flag("ollamamax_machine_serving", "1 if the machine's engine may get new requests.", (*cluster.Node).Serves)
-	flag("ollamamax_machine_drained", "1 if an operator has drained the machine.", func(m *cluster.Node) bool {
+	flag("ollamamax_machine_up", "1 if the node is reachable from the reporting node. A node that was shut down cleanly is also 0.", up)
+	flag("ollamamax_machine_serving", "1 if the node's main engine accepts new requests.", (*cluster.Node).Serves)
+	flag("ollamamax_machine_drained", "1 if an operator has drained the node.", func(m *cluster.Node) bool {
 		return !m.Leaving && (m.State == cluster.Draining || m.State == cluster.Drained)
 	})
-	count("ollamamax_machine_slots_busy", "Requests that the machine's engine is serving.", func(m *cluster.Node) int { return m.Slots.Busy })
-	count("ollamamax_machine_models_loaded", "Models in the memory of the machine's engine.", func(m *cluster.Node) int { return len(m.Loaded) })
-	size("ollamamax_machine_memory_bytes", "The machine's main memory.", func(m *cluster.Node) int64 { return m.Memory.Total })
-	size("ollamamax_machine_memory_free_bytes", "Main memory that programs can get without swapping.", func(m *cluster.Node) int64 { return m.Memory.Free })
-	size("ollamamax_machine_model_memory_bytes", "The memory that the machine's engine has for models, on graphics cards and in main memory.",
+	count("ollamamax_machine_slots_busy", "Number of requests in progress on the node's main engine.", func(m *cluster.Node) int { return m.Slots.Busy })
+	count("ollamamax_machine_models_loaded", "Number of models loaded in the node's main engine.", func(m *cluster.Node) int { return len(m.Loaded) })
+	size("ollamamax_machine_memory_bytes", "Total RAM of the node.", func(m *cluster.Node) int64 { return m.Memory.Total })
+	size("ollamamax_machine_memory_free_bytes", "RAM that is available on the node without swapping.", func(m *cluster.Node) int64 { return m.Memory.Free })
+	size("ollamamax_machine_model_memory_bytes", "Memory that the node's engine can use for models, VRAM and RAM together.",
 		func(m *cluster.Node) int64 { return m.ForModels().All.Total })
-	size("ollamamax_machine_fast_memory_bytes", "The part of the memory for models in which an accelerator computes.",
+	size("ollamamax_machine_fast_memory_bytes", "The part of the memory for models that a GPU can use (VRAM or unified memory).",
 		func(m *cluster.Node) int64 { return m.ForModels().Fast.Total })
 	registerAccelerators(r, view)
 	registerEngines(r, view)
-	size("ollamamax_machine_disk_free_bytes", "Free space on the disk with the machine's models.", func(m *cluster.Node) int64 { return cmp.Or(m.ModelsDiskFree, m.DiskFree) })
-	gauge("ollamamax_machine_info", "1, with the version of OllamaMax on the machine.", []string{"machine", "version"}, func(set setGauge) {
+	size("ollamamax_machine_disk_free_bytes", "Free space on the disk that holds the node's models.", func(m *cluster.Node) int64 { return cmp.Or(m.ModelsDiskFree, m.DiskFree) })
+	gauge("ollamamax_machine_info", "Always 1, with the node's OllamaMax version as a label.", []string{"machine", "version"}, func(set setGauge) {
 		for _, m := range view().Nodes {
 			if m.Version != "" {
 				set(1, m.Name, incident.Clean(m.Version))
 			}
 		}
 	})
-	gauge("ollamamax_fault", "1 while a fault lasts, as in `ollamamax faults`. The severity is notice, warning or critical. A fault of the whole cluster has no machine.",
+	gauge("ollamamax_fault", "1 while a fault is active, as in `ollamamax faults`. The severity is notice, warning or critical. The machine label is empty for a cluster-wide fault.",
 		[]string{"class", "severity", "machine"}, func(set setGauge) {
 			for _, f := range faults() {
 				if f.Ended != nil {
@@ -73,7 +73,7 @@ func registerMachines(r prometheus.Registerer, view func() *cluster.View, faults
 				}
 			}
 		})
-	gauge("ollamamax_fault_predicted", "1 while a fault will probably come.", []string{"class", "machine"}, func(set setGauge) {
+	gauge("ollamamax_fault_predicted", "1 while a fault is predicted.", []string{"class", "machine"}, func(set setGauge) {
 		for _, p := range coming().Predictions {
 			set(1, string(p.Class), p.Machine.Name)
 		}

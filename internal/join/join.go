@@ -79,7 +79,7 @@ var (
 	// ErrUnreachable means that nothing answers at the addresses of a token.
 	ErrUnreachable = errors.New("no member is reachable")
 
-	errLost = errors.New("no answer") // of a member that was reached
+	errLost = errors.New("no response") // of a member that was reached
 )
 
 // Redeem turns a token into a membership. If the members cannot agree now, or an answer is lost, they are asked again for 15 seconds: joining
@@ -121,7 +121,7 @@ func (n Newcomer) Ask(ctx context.Context, token cluster.JoinToken) (Answer, err
 	for _, id := range reached {
 		a, err := n.askMember(ctx, id, Request{TokenID: token.ID, Secret: token.Secret})
 		if errors.Is(err, cluster.ErrOldRelease) {
-			refused = fmt.Errorf("ask the machine that the token names: %w", cluster.ErrOldRelease)
+			refused = fmt.Errorf("contact the node named in the join token: %w", cluster.ErrOldRelease)
 			continue
 		}
 		if err != nil {
@@ -133,7 +133,7 @@ func (n Newcomer) Ask(ctx context.Context, token cluster.JoinToken) (Answer, err
 			continue
 		}
 		if a.ClusterID != token.ClusterID {
-			return Answer{}, fmt.Errorf("join: member %s answers for cluster %s instead of %s", id, a.ClusterID, token.ClusterID)
+			return Answer{}, fmt.Errorf("join: member %s belongs to cluster %s instead of %s", id, a.ClusterID, token.ClusterID)
 		}
 		n.arrive(a.Answer, id)
 		return a.Answer, nil
@@ -177,7 +177,7 @@ func (n Newcomer) askMember(ctx context.Context, id cluster.NodeID, r Request) (
 		return a, fmt.Errorf("ask member %s: %w", id, err)
 	}
 	if err := json.NewDecoder(bounded.Reader(conn, maxAnswer)).Decode(&a); err != nil {
-		return a, fmt.Errorf("read answer of member %s: %w", id, err)
+		return a, fmt.Errorf("read response of member %s: %w", id, err)
 	}
 	return a, nil
 }

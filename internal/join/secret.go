@@ -15,7 +15,7 @@ import (
 type Secret string
 
 // ErrOtherSecret means that the other side has another Secret, or none.
-var ErrOtherSecret = errors.New("it has another cluster.secret, or none")
+var ErrOtherSecret = errors.New("its cluster.secret is different or not set")
 
 // Check returns ErrOtherSecret unless the request that came from newcomer to member proves the secret.
 func (s Secret) Check(r Request, newcomer, member cluster.NodeID) error {

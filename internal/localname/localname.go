@@ -45,7 +45,7 @@ const (
 func Run(ctx context.Context, deps Deps) error {
 	udp, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(224, 0, 0, 0), Port: multicastAddr.Port}) // a multicast address, so that other programs can use the port too
 	if err != nil {
-		return fmt.Errorf("answer for %s: %w", Name, err)
+		return fmt.Errorf("announce %s over mDNS: %w", Name, err)
 	}
 	defer udp.Close()
 	conn := ipv4.NewPacketConn(udp)

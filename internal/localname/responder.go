@@ -67,7 +67,7 @@ func (r *responder) tick(now time.Time) (all []*dns.Msg) {
 		return append(all, probeQuery())
 	case r.phase == probing:
 		r.phase, r.warned = answering, false
-		r.deps.Log.Info("machines of this network reach the cluster as " + Name)
+		r.deps.Log.Info("clients in this network can reach the cluster as " + Name)
 	}
 	living := r.deps.Living()
 	gone := slices.DeleteFunc(slices.Clone(r.announced), func(a netip.Addr) bool { return slices.Contains(living, a) })
@@ -87,7 +87,7 @@ func (r *responder) checkStranger(now time.Time) []*dns.Msg {
 		r.stranger = netip.Addr{}
 	case since >= strangerTimeout:
 		if !r.warned {
-			r.deps.Log.Warn("another program answers for "+Name+", so this cluster does not", "address", r.stranger)
+			r.deps.Log.Warn("another program already uses the mDNS name "+Name+", so this cluster does not announce it", "address", r.stranger)
 		}
 		r.phase, r.next, r.warned, r.stranger = waiting, now.Add(probeAgainAfter), true, netip.Addr{}
 		if bye := r.withdraw(); bye != nil {

@@ -26,7 +26,7 @@ func (s System) cards(ctx context.Context, main cluster.Memory) []card {
 	return s.linuxCards(main)
 }
 
-var gone = cluster.Reason{Cause: cluster.CauseCardGone, Text: "the graphics card is gone"}
+var gone = cluster.Reason{Cause: cluster.CauseCardGone, Text: "the GPU is no longer detected"}
 
 // withMissing returns the cards of now, and the earlier cards that are missing, with the reason. A new card replaces a missing one of its maker.
 func withMissing(now, earlier []card, why cluster.Reason) []card {

@@ -47,7 +47,7 @@ func (ev *evidence) learn(e Engine, cards []card, exists int64) {
 	}
 	for _, l := range e.Loaded {
 		if l.VRAM < 0 || l.Size < 0 || l.VRAM > exists-ev.onCards || l.Size > maxCard {
-			ev.overstated = fmt.Sprintf("the engine reports %s of memory for a model, which this machine cannot have; the figure is not counted",
+			ev.overstated = fmt.Sprintf("the engine reports %s of memory for a model, which is more than this machine has; the figure is ignored",
 				cluster.FormatSize(max(l.VRAM, l.Size, 0)))
 			continue
 		}

@@ -28,7 +28,7 @@ const (
 var (
 	nvidiaBuiltInName = regexp.MustCompile(`\b(GB10|Orin|Thor|Xavier|Tegra)\b`)
 
-	hangs = cluster.Reason{Cause: cluster.CauseDriverHangs, Text: "the driver of the graphics card hangs: nvidia-smi does not answer"}
+	hangs = cluster.Reason{Cause: cluster.CauseDriverHangs, Text: "the GPU driver hangs: nvidia-smi is not responding"}
 )
 
 // nvidia runs NVIDIA's program, and keeps what it said. A program that hangs in the driver cannot be killed. So there is never a
@@ -159,15 +159,15 @@ func smiTrouble(text string, err error, listed int) cluster.Reason {
 	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
 		return cluster.Because("nvidia-smi is not installed")
 	case errors.As(err, &failed) && failed.ExitCode() == smiMismatch:
-		return cluster.Reason{Cause: cluster.CauseDriverUpdated, Text: "the driver of the graphics card was updated, and the old one still runs"}
+		return cluster.Reason{Cause: cluster.CauseDriverUpdated, Text: "the GPU driver was updated, but the old version is still loaded"}
 	case errors.As(err, &failed) && failed.ExitCode() > 0:
-		return cluster.Reason{Cause: cluster.CauseDriverFails, Text: "the driver of the graphics card says: " + cmp.Or(said, err.Error())}
+		return cluster.Reason{Cause: cluster.CauseDriverFails, Text: "the GPU driver reports: " + cmp.Or(said, err.Error())}
 	case err != nil:
 		return cluster.Reason{Cause: cluster.CauseUnreadable, Text: "cannot run nvidia-smi: " + err.Error()}
 	case said == "":
-		return cluster.Reason{Cause: cluster.CauseUnreadable, Text: "nvidia-smi prints nothing"}
+		return cluster.Reason{Cause: cluster.CauseUnreadable, Text: "nvidia-smi printed nothing"}
 	case listed <= strings.Count(strings.TrimSpace(text), "\n"): // a line that is not understood may be a card's
-		return cluster.Reason{Cause: cluster.CauseUnreadable, Text: "cannot understand what nvidia-smi prints: " + said}
+		return cluster.Reason{Cause: cluster.CauseUnreadable, Text: "cannot parse the output of nvidia-smi: " + said}
 	}
 	return cluster.Reason{}
 }
@@ -198,9 +198,9 @@ func parseSMI(text string) (cards []card) {
 		}
 		switch {
 		case strings.Contains(line, "[GPU requires reset]"), strings.Contains(line, "[GPU is lost]"):
-			c.fail(cluster.Reason{Cause: cluster.CauseDriverFails, Text: "the driver of the graphics card says that the card needs a reset"})
+			c.fail(cluster.Reason{Cause: cluster.CauseDriverFails, Text: "the GPU driver reports that the GPU needs a reset"})
 		case total < 0 && !strings.ContainsAny(figures[0], "[/"): // neither a size nor [N/A]
-			c.Cause, c.Why = cluster.CauseUnreadable, "nvidia-smi prints an impossible size of the card's memory"
+			c.Cause, c.Why = cluster.CauseUnreadable, "nvidia-smi reports an impossible VRAM size"
 		}
 		cards = append(cards, c)
 	}

@@ -37,7 +37,7 @@ func (s System) linuxCards(main cluster.Memory) (cards []card) {
 			c.Maker = cluster.NVIDIA
 			if event != "" && driver != "nvidia" {
 				c.Use = cluster.Unused
-				c.fail(cluster.Reason{Cause: cluster.CauseNoDriver, Text: "the graphics card does not have NVIDIA's driver"})
+				c.fail(cluster.Reason{Cause: cluster.CauseNoDriver, Text: "the NVIDIA driver is not loaded for this GPU"})
 			}
 		case "0x1002":
 			if amdDriven--; amdDriven >= 0 {

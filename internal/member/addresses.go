@@ -49,7 +49,7 @@ func (m *Member) keepSavingAddrs(ctx context.Context) {
 	save := func() {
 		err := m.kept.saveAddrs()
 		if err != nil && !failing {
-			m.log.Warn("cannot keep a peer's address", "err", err)
+			m.log.Warn("cannot save a peer's address", "err", err)
 		}
 		failing = err != nil
 	}

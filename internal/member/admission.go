@@ -108,7 +108,7 @@ func (m *Member) answerByToken(ctx context.Context, id cluster.NodeID, r join.Re
 	name := cluster.CleanName(r.Name)
 	defer func() {
 		if err != nil {
-			m.log.Warn("refused a newcomer", "peer", id, "name", name, "why", cluster.ErrorCode(err))
+			m.log.Warn("refused a node's request to join", "peer", id, "name", name, "why", cluster.ErrorCode(err))
 		}
 	}()
 	if m.Removed() != "" {
@@ -135,14 +135,14 @@ func (m *Member) answerByToken(ctx context.Context, id cluster.NodeID, r join.Re
 			a.Addrs[node.ID] = node.P2PAddrs
 		}
 	}
-	m.log.Info("admitted a newcomer", "peer", id, "name", state.Members[id].Name)
+	m.log.Info("a new node joined the cluster", "peer", id, "name", state.Members[id].Name)
 	return a, nil
 }
 
 // checkFormat refuses a newcomer that cannot read the State. It would not even hear of a revoked key.
 func (m *Member) checkFormat(r join.Request) error {
 	if r.StateFormat < m.State().LeastFormat {
-		return cluster.Explained(cluster.ErrNotAllowed, "this cluster uses a feature of a newer version of ollamamax: update this machine first")
+		return cluster.Explained(cluster.ErrNotAllowed, "this cluster uses a feature of a newer version of OllamaMax: upgrade this node first")
 	}
 	return nil
 }
@@ -150,10 +150,10 @@ func (m *Member) checkFormat(r join.Request) error {
 // unreachable says what to do if no member of a token answers.
 func unreachable(token cluster.JoinToken) error {
 	if slices.ContainsFunc(token.Addrs, func(a string) bool { return strings.HasPrefix(a, "/p2p/") }) {
-		return errors.New("join: the machine that made the token has not connected to this one: let the port for other machines (11436, TCP and UDP) " +
-			"through the firewall here, and try again. If the address after --at was wrong, or that machine has restarted, create another token")
+		return errors.New("join: the node that created the token has not connected to this one: open the peer port (11436, TCP and UDP) " +
+			"in this machine's firewall, and try again. If the --at address was wrong, or that node has restarted, create another token")
 	}
-	return fmt.Errorf("join: nothing answers at %s: start ollamamax there, and let that port through its firewall. "+
-		"If the cluster is in another network and this machine has a public address, type `ollamamax token create --at ADDRESS` there, with that address. "+
-		"If no machine has one, set p2p.port_mapping: true on a machine of the cluster, and create another token", strings.Join(cluster.ReachableAt(token.Addrs), " or "))
+	return fmt.Errorf("join: no response from %s: start OllamaMax there, and open that port in its firewall. "+
+		"If the cluster is in another network and this machine has a public address, run `ollamamax token create --at ADDRESS` there, with that address. "+
+		"If no machine has one, set p2p.port_mapping: true on a node of the cluster, and create another token", strings.Join(cluster.ReachableAt(token.Addrs), " or "))
 }

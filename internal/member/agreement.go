@@ -115,7 +115,7 @@ func (m *Member) Check() error {
 func (m *Member) agreement() (*consensus.Consensus, error) {
 	c := m.consensus.Load()
 	if c == nil || m.Removed() != "" {
-		return nil, cluster.Explained(cluster.ErrNotMember, "this machine has left its cluster")
+		return nil, cluster.Explained(cluster.ErrNotMember, "this node has left its cluster")
 	}
 	return c, nil
 }
@@ -131,11 +131,11 @@ func checkSupported(v *cluster.View, c cluster.Command) error {
 		if toldNothing || node.StateFormat >= c.Format() {
 			continue
 		}
-		remedy := ": update it first"
+		remedy := ": upgrade it first"
 		if node.Condition == cluster.Dead {
-			remedy = ", and is away: update it first, or remove it"
+			remedy = ", and is unreachable: upgrade it first, or remove it"
 		}
-		return cluster.Explained(cluster.ErrNotAllowed, node.Name+" runs an older version of ollamamax, which does not know this"+remedy)
+		return cluster.Explained(cluster.ErrNotAllowed, node.Name+" runs an older version of OllamaMax, which does not support this change"+remedy)
 	}
 	return nil
 }
@@ -201,10 +201,10 @@ func (m *Member) runUntilMove(ctx context.Context) error {
 // replaceConsensus forgets the agreement of the cluster of one, and takes the node's part in that of its new cluster.
 func (m *Member) replaceConsensus() error {
 	if err := m.Close(); err != nil {
-		return fmt.Errorf("leave the cluster of one: %w", err)
+		return fmt.Errorf("leave the single-node cluster: %w", err)
 	}
 	if err := consensus.SetAside(m.raftDir()); err != nil {
-		return fmt.Errorf("leave the cluster of one: %w", err)
+		return fmt.Errorf("leave the single-node cluster: %w", err)
 	}
 	return m.openConsensus()
 }
@@ -216,7 +216,7 @@ func (m *Member) runMember(ctx context.Context, c *consensus.Consensus) error {
 	group.Go(func() error { periodic.Every(ctx, time.Second, func() { m.findRecovered(ctx, c) }); return nil })
 	group.Go(func() error {
 		if err := c.WhileLeader(ctx, m.deps.Lead); err != nil {
-			m.log.Error("cannot lead", "err", err)
+			m.log.Error("cannot become the leader", "err", err)
 		}
 		return nil
 	})

@@ -49,7 +49,7 @@ func (m *Member) findRecovered(ctx context.Context, c *consensus.Consensus) {
 // heardIncarnation notes which incarnation the cluster has. If this node follows an older one, it changes soon.
 func (m *Member) heardIncarnation(heard uint64) {
 	if err := m.noteIncarnation(heard); err != nil {
-		m.log.Error("cannot keep the cluster's incarnation", "err", err)
+		m.log.Error("cannot save the cluster's incarnation", "err", err)
 	}
 	m.checkBranch()
 }
@@ -70,7 +70,7 @@ func (m *Member) checkBranch() {
 func (m *Member) changeBranch(ctx context.Context) {
 	old := m.consensus.Load()
 	if err := old.Close(); err != nil { // it can still be read
-		m.log.Warn("cannot close the agreed state", "err", err)
+		m.log.Warn("cannot close the cluster state", "err", err)
 	}
 	state, fork := old.State(), old.Fork()
 	var err error
@@ -79,18 +79,18 @@ func (m *Member) changeBranch(ctx context.Context) {
 	case state.Version > fork.Version:
 		var incarnation uint64
 		if incarnation, err = consensus.Recover(consensus.Config{Dir: m.raftDir(), Incarnation: m.Incarnation(), Known: state}, m.id, nil, m.log); err == nil {
-			m.log.Warn("the cluster goes on with what this machine knows as agreed")
+			m.log.Warn("the cluster state has diverged; continuing with this node's state, which is newer")
 			err = m.noteIncarnation(incarnation)
 		}
 	default:
-		m.log.Warn("this machine takes over what the leader knows as agreed")
+		m.log.Warn("the cluster state has diverged; this node adopts the leader's state")
 		err = consensus.SetAside(m.raftDir())
 	}
 	if err != nil {
-		m.log.Error("cannot end a fork of the agreed state", "err", err) // the new Consensus finds the fork again
+		m.log.Error("cannot resolve the diverged cluster state", "err", err) // the new Consensus finds the fork again
 	}
 	for err = m.openConsensus(); err != nil; err = m.openConsensus() {
-		m.log.Error("cannot open the agreed state: this machine answers prompts, but takes no part in agreements", "err", err)
+		m.log.Error("cannot open the cluster state: this node still serves requests, but takes no part in configuration changes", "err", err)
 		select {
 		case <-ctx.Done():
 			return

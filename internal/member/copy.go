@@ -61,8 +61,8 @@ func (m *Member) checkCopy(ctx context.Context) error {
 	if _, err := consensus.HasState(m.raftDir()); err != nil { // this folder itself is in use
 		return err
 	}
-	return fmt.Errorf("start: %s is a copy of the data of a machine that is running (%s), and two machines cannot be the same one. "+
-		"Delete identity.key, membership.json and raft in this copy. To make one cluster of both, then start with --join and a token of that machine",
+	return fmt.Errorf("start: %s is a copy of the data directory of a running node (%s), and two nodes cannot share one identity. "+
+		"Delete identity.key, membership.json and raft in this copy. To put both nodes in one cluster, then start with --join and a join token from that node",
 		m.cfg.DataDir, last.Place)
 }
 

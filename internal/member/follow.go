@@ -68,13 +68,13 @@ func (m *Member) announce(ctx context.Context, member cluster.Member) {
 	for {
 		err := m.Apply(ctx, cluster.Command{At: time.Now(), Update: &cluster.Update{ID: m.id, Name: &name, Addrs: &addrs}})
 		if called := m.State().Members[m.id].Name; err == nil && called != name {
-			m.log.Warn("this machine is called "+called+" in the cluster, since another one is called "+name+
-				". If that one is gone for good, type `ollamamax remove "+name+"`, and start this one again", "name", called)
+			m.log.Warn("this node is named "+called+" in the cluster, because another node is already named "+name+
+				". If that node is permanently gone, run `ollamamax remove "+name+"` and restart this one", "name", called)
 		}
 		if err == nil || ctx.Err() != nil || errors.Is(err, cluster.ErrNotMember) || errors.Is(err, cluster.ErrBarred) {
 			return
 		}
-		m.log.Debug("cannot tell the cluster the own addresses yet", "err", err)
+		m.log.Debug("cannot announce this node's addresses to the cluster yet", "err", err)
 		select {
 		case <-ctx.Done():
 			return

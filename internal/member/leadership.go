@@ -36,7 +36,7 @@ func (m *Member) notAdmitted(by cluster.NodeID, why error) {
 	member := m.State().Members[by]
 	// One member's word is not enough while a majority is heard: it may be the one that is apart.
 	if errors.Is(why, cluster.ErrBarred) && member.ID == by && !m.Agreed().Quorum {
-		m.noteRemoval("removed from the cluster, as its member " + member.Name + " says")
+		m.noteRemoval("removed from the cluster, according to " + member.Name)
 	}
 	if errors.Is(why, cluster.ErrNotMember) {
 		select {
@@ -61,9 +61,9 @@ func (m *Member) keepReachingAll(ctx context.Context) {
 		case <-ticker.C:
 			if v := m.deps.View(); v.Leader == m.id {
 				if next, lost := reachesMore(v, time.Now()); next != nil {
-					m.log.Info("letting another machine lead, since this one does not reach all", "leader", next.Name, "lost", lost.Name)
+					m.log.Info("transferring leadership, because this node cannot reach all other nodes", "leader", next.Name, "lost", lost.Name)
 					if err := m.Transfer(ctx, next.ID); err != nil {
-						m.log.Warn("cannot let another machine lead", "leader", next.Name, "err", err)
+						m.log.Warn("cannot transfer leadership", "leader", next.Name, "err", err)
 					}
 				}
 			}
@@ -76,8 +76,8 @@ func (m *Member) keepReachingAll(ctx context.Context) {
 					m.letKnownLead(ctx, id)
 				} else if m.askByToken(ctx) == nil && !advised {
 					advised = true
-					m.log.Error("another machine does not know this one any more: was it restored from an old backup? "+
-						"Type `ollamamax token create` there, and start this one with --join and that token. Then both know all again", "machine", m.State().Members[id].Name)
+					m.log.Error("another node no longer knows this one: was it restored from an old backup? "+
+						"To bring both back in sync, run `ollamamax token create` there, and start this node with --join and that token", "machine", m.State().Members[id].Name)
 				}
 			}
 		}
@@ -116,9 +116,9 @@ func (m *Member) letKnownLead(ctx context.Context, stranded cluster.NodeID) {
 			return // who joined before is away
 		}
 		if node := v.Node(other.ID); node != nil && node.Condition == cluster.Alive && node.Role == cluster.Voter {
-			m.log.Info("letting another machine lead, since one that was away does not know this one", "leader", other.Name, "away", state.Members[stranded].Name)
+			m.log.Info("transferring leadership, because a node that was offline does not know this one", "leader", other.Name, "away", state.Members[stranded].Name)
 			if err := m.Transfer(ctx, other.ID); err != nil {
-				m.log.Warn("cannot let another machine lead", "leader", other.Name, "err", err)
+				m.log.Warn("cannot transfer leadership", "leader", other.Name, "err", err)
 			}
 			return
 		}
@@ -183,10 +183,10 @@ func (m *Member) stepDown(ctx context.Context, agreement *consensus.Consensus) e
 	ctx, cancel := context.WithTimeout(ctx, handOverGrace)
 	defer cancel()
 	if err := agreement.HandOver(ctx); err != nil {
-		return fmt.Errorf("hand over before leaving: %w", err)
+		return fmt.Errorf("transfer leadership before leaving: %w", err)
 	}
 	if agreement.Status().Leader == m.id {
-		return fmt.Errorf("%w: no other node is up to lead the cluster without this one: start one, or remove those that are gone first", cluster.ErrNoQuorum)
+		return fmt.Errorf("%w: no other node is online to take over as the leader: start one, or first remove the nodes that are gone", cluster.ErrNoQuorum)
 	}
 	return nil
 }
@@ -200,7 +200,7 @@ func (m *Member) HandOver(ctx context.Context) {
 	defer cancel()
 	if c := m.consensus.Load(); c != nil {
 		if err := c.HandOver(ctx); err != nil {
-			m.log.Warn("cannot hand over; the others may be unable to agree until this node is back", "err", err)
+			m.log.Warn("cannot transfer leadership; the other nodes may have no quorum until this node is back", "err", err)
 		}
 	}
 }

@@ -21,12 +21,12 @@ func (m *Member) noteRemoval(why string) {
 	if m.Removed() != "" {
 		return
 	}
-	m.log.Warn("no member of the cluster any more; serving from the own engine alone. To join again, start it with --join and a new token", "why", why)
+	m.log.Warn("this node is no longer a member of the cluster and serves requests only from its own engine. To rejoin, start it with --join and a new token", "why", why)
 	if err := m.deps.Disown(); err != nil {
-		m.log.Error("cannot forget what the cluster placed here", "err", err)
+		m.log.Error("cannot release the replicas that the cluster managed on this node", "err", err)
 	}
 	if err := m.kept.change(func(k *membership) { k.Removed = why }); err != nil {
-		m.log.Error("cannot keep that this node was removed", "err", err)
+		m.log.Error("cannot record that this node was removed", "err", err)
 	}
 	m.deps.Changed()
 }

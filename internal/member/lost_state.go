@@ -3,16 +3,16 @@ package member
 import "github.com/ollamamax/ollamamax/internal/consensus"
 
 // stateLost is the Status.Apart of a member that started without an agreed state, until another member sends it.
-const stateLost = "it has no agreed state, because raft/raft.db in its data directory was empty or missing: " +
-	"start the other machines of its cluster, which send the state. If no other machine has it, put back a backup of the whole " +
-	"data directory. Without a backup, delete identity.key, membership.json and raft there; then a new cluster begins, without the keys"
+const stateLost = "it has no cluster state, because raft/raft.db in its data directory was empty or missing: " +
+	"start the other nodes of its cluster, and they will send it. If no other node has it, restore a backup of the whole " +
+	"data directory. Without a backup, delete identity.key, membership.json and raft there; the node then starts a new cluster, without the API keys"
 
 // noteLostState logs it if this member has just opened an empty agreed state. The node runs anyway: it can answer prompts, and usually
 // the leader sends the state in a moment.
 func (m *Member) noteLostState() {
 	if isEmpty(m.Agreed()) {
 		m.withoutState.Store(true)
-		m.log.Error("this machine answers prompts, but takes no part in changes to the cluster: "+stateLost, "data_dir", m.cfg.DataDir)
+		m.log.Error("this node serves requests, but takes no part in configuration changes: "+stateLost, "data_dir", m.cfg.DataDir)
 	}
 }
 

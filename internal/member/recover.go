@@ -25,10 +25,10 @@ func Recover(ctx context.Context, dataDir string, disown func(dataDir string) er
 		return err
 	}
 	if known.read().ClusterID == "" {
-		return fmt.Errorf("recover: %s belongs to no cluster: name the folder of a member with --data-dir", dataDir)
+		return fmt.Errorf("recover: %s does not belong to a cluster: pass a member's data directory with --data-dir", dataDir)
 	}
 	if removed := known.read().Removed; removed != "" {
-		return fmt.Errorf("recover: this node is no member any more (%s): recover on one that is", removed)
+		return fmt.Errorf("recover: this node is no longer a member (%s): run the recovery on a node that is", removed)
 	}
 	id, err := Identity(dataDir)
 	if err != nil {
@@ -73,10 +73,10 @@ func askOthers(ctx context.Context, dataDir string, members map[cluster.NodeID][
 			var p cluster.Position
 			err := peers.Call(ctx, id, http.MethodPost, comparePath, cluster.Position{}, &answer)
 			if err == nil || errors.Is(err, cluster.ErrNotLeader) { // it leads a majority, or follows a leader that this node may not know
-				return errors.New("the other machines can still agree on changes. Start OllamaMax here instead: it comes back to them")
+				return errors.New("the other nodes still have a quorum, so no recovery is needed. Start OllamaMax here instead, and it will reconnect to them")
 			}
 			if err := peers.Call(ctx, id, http.MethodGet, positionPath, nil, &p); err == nil && p.After(own.Position()) {
-				return fmt.Errorf("%s knows changes that this machine does not: recover there instead. To lose them, stop OllamaMax there first", own.Members[id].Name)
+				return fmt.Errorf("%s has configuration changes that this node is missing: run the recovery there instead. To discard them, stop OllamaMax there first", own.Members[id].Name)
 			}
 			return nil // it is away, or knows no more
 		})

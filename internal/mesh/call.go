@@ -51,7 +51,7 @@ func (c *Caller) Run(ctx context.Context, wanted func() bool) {
 		if c.h.bestConn(p) == nil {
 			var err error
 			if p, err = c.call(ctx); err != nil {
-				c.h.log.Debug("the new machine does not answer yet", "at", c.at, "err", err)
+				c.h.log.Debug("the new node is not responding yet", "at", c.at, "err", err)
 			}
 		}
 		pause(ctx, callEvery)

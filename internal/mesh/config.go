@@ -12,31 +12,32 @@ import (
 
 // Config is the part of the configuration tree under p2p. Every field needs a restart.
 type Config struct {
-	// Listen are the multiaddrs to listen on, TCP or QUIC. Every one must succeed.
+	// Listen are the multiaddrs (TCP or QUIC) on which the node accepts connections from other nodes. All of them must be
+	// available.
 	// Default /ip4/0.0.0.0/tcp/11436 and /ip4/0.0.0.0/udp/11436/quic-v1.
 	Listen []string `yaml:"listen"`
 
-	// Announce are the multiaddrs that other nodes are to dial, for a node behind a forwarded port. Default none:
+	// Announce are the multiaddrs that other nodes should connect to, for a node behind a forwarded port. Default none:
 	// they get the addresses of this machine's network interfaces.
 	Announce []string `yaml:"announce"`
 
-	// MDNS finds members' addresses on the local network, and shows this node's. It makes nobody a member.
-	// Default true.
+	// MDNS discovers the addresses of other nodes on the LAN, and advertises this node's. It never adds a node to the
+	// cluster. Default true.
 	MDNS bool `yaml:"mdns"`
 
-	// Relay connects members behind different NATs. Members that the internet can reach pass the encrypted bytes on, for members only, until
-	// hole punching has made a direct connection. With auto, nothing of this runs until a member is in another network or offers to relay.
-	// With on, this node relays even without a public address, for NATs inside a private network. With off, it neither relays nor uses
-	// relays. Default auto.
+	// Relay connects nodes behind different NATs. Nodes with a public address forward encrypted traffic, for cluster
+	// members only, until hole punching has established a direct connection. With auto, none of this runs until a node is
+	// in another network or offers to relay. With on, this node relays even without a public address, for NATs inside a
+	// private network. With off, it neither relays nor uses relays. Default auto.
 	Relay RelayMode `yaml:"relay"`
 
-	// PortMapping asks the router, by UPnP or NAT-PMP, to open the ports of Listen to the internet while the node runs. One such machine
-	// is enough for a cluster. The outside port is between 20000 and 29999, and stays the same.
-	// It never opens the port of the API. Default false.
+	// PortMapping asks the router, through UPnP or NAT-PMP, to forward the ports in Listen from the internet while the
+	// node runs. One such node is enough for a cluster. The external port is between 20000 and 29999, and does not change.
+	// The API port is never forwarded. Default false.
 	PortMapping bool `yaml:"port_mapping"`
 
-	// STUNServers, as HOST or HOST:PORT, tell this node its public address before it knows a member in another network. Join tokens
-	// then have that address. Default none: only members are asked.
+	// STUNServers, as HOST or HOST:PORT, let this node learn its public address before it knows a node in another network.
+	// Join tokens then include that address. Default none: only other nodes are asked.
 	STUNServers []string `yaml:"stun_servers"`
 
 	Limits Limits `yaml:"limits"`
@@ -44,46 +45,49 @@ type Config struct {
 
 // Limits bound what peers can use of this node. Zero means the default.
 type Limits struct {
-	// Connections is the most connections in all, members and strangers. Members' last addresses get a quarter more. Default 1024.
+	// Connections is the maximum total number of connections, from members and non-members. The last known addresses of
+	// members may exceed it by a quarter. Default 1024.
 	Connections int `yaml:"connections"`
 
-	// PerIP is the most connections with one IP address (IPv6: one /56), inbound and outbound. It is also the most
-	// new ones a second, with bursts of four times as many. Loopback is not counted.
-	// Raise it when many nodes share an address. Default 64.
+	// PerIP is the maximum number of connections with one IP address (IPv6: one /56), inbound and outbound. It also limits
+	// new connections per second, with bursts of four times as many. Loopback is exempt. Raise it if many nodes share an
+	// address. Default 64.
 	PerIP int `yaml:"per_ip"`
 
-	// MemberStreams is the most streams with one member in each direction. Default 4096.
+	// MemberStreams is the maximum number of streams with one member, in each direction. Default 4096.
 	MemberStreams int `yaml:"member_streams"`
 
-	// Relayed is the most connections that this node relays for one member. Their time and their bytes have no limit. Default 128.
+	// Relayed is the maximum number of connections that this node relays for one member. Their duration and traffic are
+	// unlimited. Default 128.
 	Relayed int `yaml:"relayed"`
 
-	// Memory is the sum of all streams' receive windows, in bytes. A window begins with 256 KiB, and may grow to
-	// 16 MiB while less than half of Memory is given away. A window takes real memory only while
-	// its reader is slower than the peer. Default 4 GiB.
+	// Memory is the total size of all streams' receive windows, in bytes. A window starts at 256 KiB, and may grow to 16
+	// MiB while less than half of Memory is allocated. A window uses RAM only while its reader is slower than the peer.
+	// Default 4 GiB.
 	Memory int64 `yaml:"memory"`
 
-	// Strangers is the most inbound connections of peers that are no members. A new one takes the place of an old
-	// one. Each stranger may have 2 connections and StrangerStreams inbound streams. Its connections are
-	// closed after StrangerLifetime. Defaults 64, 16, 2 minutes.
+	// Strangers is the maximum number of inbound connections from peers that are not members. A new connection evicts an
+	// old one. Each such peer may have 2 connections and StrangerStreams inbound streams, and is disconnected after
+	// StrangerLifetime. Defaults 64, 16, 2 minutes.
 	Strangers        int           `yaml:"strangers"`
 	StrangerStreams  int           `yaml:"stranger_streams"`
 	StrangerLifetime time.Duration `yaml:"stranger_lifetime"`
 
-	// Pending is the most new streams of members that have not named their protocol yet. PendingStrangers is the
-	// same for all strangers together. Further streams are reset. Defaults 1024, 64.
+	// Pending is the maximum number of new streams from members that have not named their protocol yet. PendingStrangers
+	// is the same limit for all non-members together. Further streams are reset. Defaults 1024, 64.
 	Pending          int `yaml:"pending"`
 	PendingStrangers int `yaml:"pending_strangers"`
 
 	// Preamble is how long a new stream may take to name its protocol, and then wait to be accepted. Default 5 s.
 	Preamble time.Duration `yaml:"preamble"`
 
-	// Backlog is how many admitted streams can wait for each listener without a goroutine of their own. Default 128.
+	// Backlog is the number of admitted streams that can queue for each listener without a goroutine of their own.
+	// Default 128.
 	Backlog int `yaml:"backlog"`
 
-	// OpenStreams is the most streams at the same time on a listener that is open to strangers, such as the one for
-	// joining. OpenPerSecond is the most new ones a second, with bursts of four times as many.
-	// OpenPerPeer is the same for one peer. Defaults 32, 10, 1.
+	// OpenStreams is the maximum number of concurrent streams on a listener that is open to non-members, such as the one
+	// for joining. OpenPerSecond limits new streams per second, with bursts of four times as many. OpenPerPeer is the same
+	// rate limit for one peer. Defaults 32, 10, 1.
 	OpenStreams   int     `yaml:"open_streams"`
 	OpenPerSecond float64 `yaml:"open_per_second"`
 	OpenPerPeer   float64 `yaml:"open_per_peer"`

@@ -18,24 +18,25 @@ import (
 
 // Discovery says how a node finds members whose addresses have changed. It is a part of the configuration tree under p2p.
 type Discovery struct {
-	// Bootstrap has addresses of members, as multiaddrs that end in /p2p/ID. The node needs them only if all addresses that it remembers may have
-	// changed.
+	// Bootstrap lists addresses of other nodes, as multiaddrs that end in /p2p/ID. They are needed only if all the
+	// addresses that this node remembers may have changed.
 	Bootstrap []string `yaml:"bootstrap"`
 
-	// DNS has names that lead to members. The node looks them up only while it misses a member. A name that begins with "_" has SRV
-	// records: _ollamamax._tcp.example.org. Any other name has A or AAAA records, as a headless service of Kubernetes does. It may have a port:
-	// office.example.org:11436. Without one, this node's own port counts. A name makes nobody a member. Default none.
+	// DNS lists host names that resolve to other nodes. They are looked up only while a node is missing. A name that
+	// begins with "_" is looked up as SRV records: _ollamamax._tcp.example.org. Any other name is looked up as A or AAAA
+	// records, as for a headless Kubernetes service, and may have a port: office.example.org:11436. Without a port, this
+	// node's own peer port is used. A name never adds a node to the cluster. Default none.
 	DNS []string `yaml:"dns"`
 
-	// DNSServer is the IP:PORT of the server that knows these names. Default none: this machine's own servers.
+	// DNSServer is the IP:PORT of the name server for these names. Default none: the system's resolvers.
 	DNSServer string `yaml:"dns_server"`
 
-	// Rendezvous makes every member a meeting point: a node that reaches one member learns from it where the others are. It sends no
-	// messages of its own. Default true.
+	// Rendezvous lets a node that reaches any one member learn the addresses of the others from it. This adds no messages.
+	// Default true.
 	Rendezvous bool `yaml:"rendezvous"`
 
-	// DHT asks a distributed hash table (Kademlia) for missing members. Only members can use the table, and only those with this setting
-	// take part. The node must reach one of them in another way. Default false.
+	// DHT looks up missing nodes in a distributed hash table (Kademlia). Only members can use the table, and only those
+	// with this setting take part. The node must reach one of them in some other way. Default false.
 	DHT bool `yaml:"dht"`
 }
 

@@ -32,7 +32,7 @@ func (f *Finder) askDNS(ctx context.Context, s source) {
 	defer cancel()
 	addrs, err := f.resolve(ctx, s.name)
 	if err != nil {
-		f.host.log.Debug("cannot look up a name of p2p.dns", "name", s.name, "err", err)
+		f.host.log.Debug("cannot resolve a name in p2p.dns", "name", s.name, "err", err)
 		return
 	}
 	f.mu.Lock()
@@ -51,7 +51,7 @@ func (f *Finder) Around(ctx context.Context) (reached []cluster.NodeID, err erro
 		addrs, failed := f.resolve(lookup, name)
 		cancel()
 		if failed != nil {
-			err = fmt.Errorf("look up %s of p2p.dns: %w", name, failed)
+			err = fmt.Errorf("resolve %s in p2p.dns: %w", name, failed)
 		}
 		for _, addr := range addrs {
 			work.Go(func() error {
@@ -128,7 +128,7 @@ func explainDNS(err error) error {
 	case err == nil:
 		return errors.New("the name has no address that can be dialed")
 	case IsTimeout(err):
-		return errors.New("the DNS server did not answer in time")
+		return errors.New("the DNS server did not respond in time")
 	case ok && cause.IsNotFound:
 		return fmt.Errorf("the DNS server does not know %s", strings.TrimSuffix(cause.Name, "."))
 	case ok:

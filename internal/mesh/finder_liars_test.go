@@ -87,7 +87,7 @@ func TestLiesAndASilentDNSPushOutNoAddress(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	if r := findingOf(ctx, f, byDNS); r.Err == nil || !strings.Contains(r.Err.Error(), "did not answer") {
+	if r := findingOf(ctx, f, byDNS); r.Err == nil || !strings.Contains(r.Err.Error(), "did not respond") {
 		t.Errorf("the silent name: %+v", r)
 	}
 }

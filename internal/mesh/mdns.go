@@ -28,7 +28,7 @@ func (h *Host) runMDNS(ctx context.Context) {
 		err := service.Start()
 		if err != nil && !logged {
 			logged = true
-			h.log.Warn("mDNS does not work yet; until it does, members are found only at addresses that are already known", "err", err)
+			h.log.Warn("mDNS is not working yet; until it does, nodes are found only at their known addresses", "err", err)
 		}
 		for same := true; same && ctx.Err() == nil; { // the service goes on showing the addresses of its start
 			select {

@@ -85,7 +85,7 @@ var ErrNoListener = errors.New("no listener for this protocol")
 
 // ErrForeign means that the peer does not speak this package's protocol. It is another version of OllamaMax, or
 // another program that uses libp2p.
-var ErrForeign = errors.New("it runs another version of ollamamax: install the same one on all machines")
+var ErrForeign = errors.New("it runs an incompatible version of OllamaMax: install the same version on all nodes")
 
 // RefusedError means that the peer did not admit us. It has ignored everything that was written.
 type RefusedError struct {

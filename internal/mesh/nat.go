@@ -143,7 +143,7 @@ func (t *traversal) run(ctx context.Context) {
 	defer ticker.Stop()
 	for {
 		if err := t.step(ctx); err != nil && ctx.Err() == nil {
-			t.h.log.Error("cannot connect machines across NATs; direct connections still work", "err", err)
+			t.h.log.Error("cannot start NAT traversal; direct connections still work", "err", err)
 			return
 		}
 		select {

@@ -17,15 +17,15 @@ import (
 const oldProtocol = "/ollamamax/mesh/1"
 
 // errUpgradeYourself is the refusal that a node of 56f18c2 gets. That node shows it in its log, and as the result of a join.
-var errUpgradeYourself = errors.New("this machine runs OllamaMax 56f18c2, and the other one a newer version: " +
-	"install the newer version here, see docs/upgrade.md")
+var errUpgradeYourself = errors.New("this node runs OllamaMax 0.1.0, which is not compatible with the other node's newer version: " +
+	"upgrade this node as described in docs/upgrade.md")
 
 // refuseOldRelease tells each node of 56f18c2 why its streams are refused. A refusal has the same form in both releases.
 func (h *Host) refuseOldRelease() {
 	logs := &rate.Sometimes{Interval: time.Minute} // strangers must not fill the log
 	h.p2p.SetStreamHandler(oldProtocol, func(s network.Stream) {
 		logs.Do(func() {
-			h.log.Warn("refused a machine", "peer", s.Conn().RemotePeer(), "from", s.Conn().RemoteMultiaddr(), "why", cluster.ErrOldRelease)
+			h.log.Warn("refused a connection from a node", "peer", s.Conn().RemotePeer(), "from", s.Conn().RemoteMultiaddr(), "why", cluster.ErrOldRelease)
 		})
 		s.SetDeadline(time.Now().Add(h.config.Limits.Preamble))
 		s.Write(refusal(errUpgradeYourself)) // a peer that does not get it sees the stream end

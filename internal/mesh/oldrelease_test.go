@@ -78,7 +78,7 @@ func TestTheOldReleaseIsToldWhyItIsRefused(t *testing.T) {
 	}
 	var refused *RefusedError
 	_, err = parseAnswer(greets, answer, h.ID())
-	if !errors.As(err, &refused) || !strings.Contains(refused.Reason, "56f18c2") || !strings.HasSuffix(refused.Reason, "docs/upgrade.md") {
+	if !errors.As(err, &refused) || !strings.Contains(refused.Reason, "0.1.0") || !strings.HasSuffix(refused.Reason, "docs/upgrade.md") {
 		t.Errorf("the answer %q means %v", answer, err)
 	}
 }

@@ -102,7 +102,7 @@ func (h *Host) markRelayed(s network.Stream, protocol string) network.Stream {
 	return relayedStream{s, h, protocol == heartbeatProtocol || strings.HasPrefix(protocol, "raft/")}
 }
 
-var errDirectNow = errors.New("there is a direct connection now: dial again")
+var errDirectNow = errors.New("a direct connection is available now: reconnect")
 
 func (s relayedStream) Read(b []byte) (int, error) {
 	if s.restarts && detour(s) {

@@ -78,7 +78,7 @@ func (t *traversal) openPorts(ctx context.Context, r router, opened map[forward]
 	defer cancel()
 	ip, err := r.publicIP(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("the router does not tell its address: %w", err)
+		return nil, fmt.Errorf("the router does not report its public address: %w", err)
 	}
 	if !ip.Is4() || !manet.IsPublicAddr(ma.StringCast("/ip4/"+ip.String())) {
 		return nil, fmt.Errorf("the router is behind another NAT itself: its address is %s", ip)
@@ -127,7 +127,7 @@ func findRouter(ctx context.Context) (router, error) {
 			}
 		}
 	}
-	return nil, fmt.Errorf("the router %s answers neither NAT-PMP nor UPnP", gateway)
+	return nil, fmt.Errorf("the router %s responds to neither NAT-PMP nor UPnP", gateway)
 }
 
 type pmpRouter struct{ *natpmp.Client }

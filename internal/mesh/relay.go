@@ -65,7 +65,7 @@ func (t *traversal) serveRelay() error {
 		return fmt.Errorf("start the relay: %w", err)
 	}
 	t.services = append(t.services, service)
-	t.h.log.Info("this machine relays for members that cannot reach each other; p2p.relay: off forbids that")
+	t.h.log.Info("this node acts as a relay for nodes that cannot reach each other; set p2p.relay: off to disable that")
 	return nil
 }
 
@@ -148,7 +148,7 @@ func (t *traversal) renew(ctx context.Context, r *reservation) {
 	}
 	t.mu.Unlock()
 	if err != nil {
-		t.h.log.Debug("a relay gives this machine no place", "relay", r.conn.RemotePeer(), "err", err)
+		t.h.log.Debug("cannot get a reservation on a relay", "relay", r.conn.RemotePeer(), "err", err)
 	}
 	if !first {
 		return

@@ -164,7 +164,7 @@ func (p *stunPort) ask(ctx context.Context, server string) (none netip.AddrPort,
 	for send := time.After(0); ; {
 		select {
 		case <-ctx.Done():
-			return none, errors.New("no answer")
+			return none, errors.New("no response")
 		case <-send:
 			if _, err := p.WriteTo(request.Raw, &net.UDPAddr{IP: ips[0], Port: int(port)}); err != nil {
 				return none, err
@@ -188,7 +188,7 @@ func splitHost(text string, usualPort uint16) (host string, port uint16, err err
 		}
 	}
 	if len(host) > 254 || net.ParseIP(host) == nil && !hostName.MatchString(host) {
-		return "", 0, fmt.Errorf("%q is no HOST or HOST:PORT", text)
+		return "", 0, fmt.Errorf("%q is not a valid HOST or HOST:PORT", text)
 	}
 	return host, port, nil
 }

@@ -13,7 +13,7 @@ func TestEveryNodeThatDoesNotAnswerIsMissing(t *testing.T) {
 	for range 100 {
 		nodes = append(nodes, &cluster.Node{Condition: cluster.Alive}, &cluster.Node{Condition: cluster.Dead})
 	}
-	all, missing := Gather(t.Context(), nodes, func(context.Context, *cluster.Node) ([]int, error) { return nil, errors.New("no answer") })
+	all, missing := Gather(t.Context(), nodes, func(context.Context, *cluster.Node) ([]int, error) { return nil, errors.New("no response") })
 	if len(all) != 0 || len(missing) != len(nodes) {
 		t.Errorf("%d of %d are missing", len(missing), len(nodes))
 	}

@@ -20,7 +20,7 @@ import (
 
 var (
 	// ErrNoAnswer is returned if the other node cannot be reached, or is lost before it has answered. Nobody knows whether the call took effect.
-	ErrNoAnswer = errors.New("no answer")
+	ErrNoAnswer = errors.New("no response")
 	// ErrStopping is the error of a node that is stopping. The caller gets it as an ErrNoAnswer.
 	ErrStopping = errors.New("node is stopping")
 )
@@ -110,7 +110,7 @@ func (c Caller) Call(ctx context.Context, id cluster.NodeID, method, path string
 	defer resp.Body.Close()
 	data, err := bounded.ReadAll(resp.Body, maxResponse)
 	if errors.Is(err, bounded.ErrLimit) {
-		return fmt.Errorf("read what node %s answers to %s: %w", c.Name(id), path, err)
+		return fmt.Errorf("read response of node %s to %s: %w", c.Name(id), path, err)
 	}
 	if err != nil {
 		return fmt.Errorf("ask node %s for %s: %w: %w", c.Name(id), path, ErrNoAnswer, err)
@@ -120,7 +120,7 @@ func (c Caller) Call(ctx context.Context, id cluster.NodeID, method, path string
 		return failure.Err()
 	}
 	if err := bounded.Unmarshal(data, result); err != nil {
-		return fmt.Errorf("read what node %s answers to %s: %w", c.Name(id), path, err)
+		return fmt.Errorf("read response of node %s to %s: %w", c.Name(id), path, err)
 	}
 	return nil
 }
@@ -169,7 +169,7 @@ func (c Caller) Stream(ctx context.Context, id cluster.NodeID, path string, body
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	return fmt.Errorf("node %s broke off: %w: %w", c.Name(id), ErrNoAnswer, cmp.Or(lines.Err(), io.ErrUnexpectedEOF))
+	return fmt.Errorf("node %s aborted its response: %w: %w", c.Name(id), ErrNoAnswer, cmp.Or(lines.Err(), io.ErrUnexpectedEOF))
 }
 
 // AnswerStream streams the records of some work to the caller, and then its error.

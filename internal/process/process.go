@@ -65,7 +65,7 @@ func Start(cmd *exec.Cmd, record string, log *slog.Logger, line func(text string
 	go func() {
 		defer close(ended)
 		if p.Err = cmd.Wait(); p.Err == nil {
-			p.Err = fmt.Errorf("%s ended by itself", filepath.Base(cmd.Path))
+			p.Err = fmt.Errorf("%s exited unexpectedly", filepath.Base(cmd.Path))
 		}
 	}()
 	return p, nil
@@ -144,7 +144,7 @@ func EndOrphan(path string, log *slog.Logger) error {
 	leaderIsOurs := err == nil && started-r.Started < 1000 && r.Started-started < 1000
 	leaderIsGone := err != nil
 	if leaderIsOurs || leaderIsGone && orphansOf(r.PID, r.Started) {
-		log.Warn("ending a process that an earlier run of this node left behind", "pid", r.PID, "record", filepath.Base(path))
+		log.Warn("stopping a process that an earlier run of this node left behind", "pid", r.PID, "record", filepath.Base(path))
 		killGroup(r.PID)
 	}
 	return os.Remove(path)

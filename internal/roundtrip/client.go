@@ -150,7 +150,7 @@ func (c *connection) roundTrip(r *http.Request) (*http.Response, error) {
 	}
 	resp, err := c.response(r)
 	if err != nil {
-		return nil, fail(fmt.Errorf("read answer: %w", unexpectedEOF(err)))
+		return nil, fail(fmt.Errorf("read response: %w", unexpectedEOF(err)))
 	}
 	c.headerLimit.N = math.MaxInt64
 	keep := written == nil && !resp.Close && c.client.cfg.MaxIdle > 0

@@ -58,7 +58,7 @@ func (launchd) stop(ctx context.Context) error {
 	for run(ctx, "launchctl", "print", "system/"+Name) == nil {
 		select {
 		case <-ctx.Done():
-			return errors.New("the service does not stop: read its log")
+			return errors.New("the service did not stop: check its log")
 		case <-time.After(time.Second / 4):
 		}
 	}

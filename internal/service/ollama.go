@@ -43,10 +43,10 @@ func findOllama(system, home string) ollama {
 
 // Limits returns a text that tells the installer what the service can and cannot do with his Ollama. It is "" on Linux.
 func (s Service) Limits(who Person) string {
-	const whileLoggedIn = "The Ollama application runs only while you are logged in. Without it, this machine still passes prompts to the others.\n"
+	const whileLoggedIn = "The Ollama app runs only while you are logged in. Without it, this node still forwards requests to the other nodes.\n"
 	switch s.manager.(type) {
 	case launchd:
-		return whileLoggedIn + "macOS may keep a service from models on an external disk. Then the service cannot check their files, or lead a split model.\n"
+		return whileLoggedIn + "macOS may deny the service access to models on an external disk. It then cannot verify their files or be the head node of a split model.\n"
 	case scm:
 		return whileLoggedIn + howToLetRead(findOllama("windows", who.Home))
 	}
@@ -55,10 +55,10 @@ func (s Service) Limits(who Person) string {
 
 // howToLetRead says how a person gives the service of Windows the right to read his Ollama. Install never changes the rights of a person's files.
 func howToLetRead(o ollama) string {
-	text := "The service sends prompts and models to your Ollama, but has its own account, which cannot read your private folders.\n" +
-		"So it may be unable to check the files of models, lend memory, or lead a split model. To allow that, type:\n\n"
+	text := "The service sends requests and models to your Ollama, but runs under its own account, which cannot read your private folders.\n" +
+		"It may therefore be unable to verify model files or take part in a split model. To give it read access, run:\n\n"
 	for _, folder := range append([]string{o.models}, o.programs...) {
 		text += fmt.Sprintf("  icacls '%s' /grant '%s:(OI)(CI)RX'\n", strings.ReplaceAll(filepath.Clean(folder), "'", "''"), account)
 	}
-	return text + "\nIf Ollama's settings name another folder for models, use that one.\n"
+	return text + "\nIf you have changed the model location in Ollama's settings, use that folder instead.\n"
 }

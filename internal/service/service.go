@@ -76,7 +76,7 @@ func Installer() (Person, error) {
 		u, err = user.Current()
 	}
 	if err != nil {
-		return Person{}, fmt.Errorf("find out who you are: %w", err)
+		return Person{}, fmt.Errorf("look up the current user: %w", err)
 	}
 	p := Person{Name: u.Username, Home: u.HomeDir}
 	p.UID, _ = strconv.Atoi(u.Uid) // Windows has no numeric ids
@@ -112,7 +112,7 @@ func (s Service) RunsAs(who Person) (Person, error) {
 	}
 	u, err := user.Lookup(Name)
 	if err != nil {
-		return Person{}, fmt.Errorf("find the service's user: %w: type `sudo ollamamax install` again", err)
+		return Person{}, fmt.Errorf("find the service's user: %w: run `sudo ollamamax install` again", err)
 	}
 	uid, err := strconv.Atoi(u.Uid)
 	return Person{Name: Name, Home: u.HomeDir, UID: uid}, err

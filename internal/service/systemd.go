@@ -40,7 +40,7 @@ func (systemd) able() error {
 		return err
 	}
 	if _, err := os.Stat("/run/systemd/system"); err != nil {
-		return errors.New("this machine has no systemd: let its own service manager run `ollamamax serve`")
+		return errors.New("this machine has no systemd: configure its service manager to run `ollamamax serve`")
 	}
 	if os.Geteuid() != 0 {
 		return errors.New("only root can do this: repeat the command with sudo")
@@ -49,7 +49,7 @@ func (systemd) able() error {
 		return fmt.Errorf("%s is a symbolic link, which systemd does not follow: remove the link, and set node.data_dir to the folder in %s", systemdService().Data, systemdService().Config)
 	}
 	if text, err := os.ReadFile(unitFile); err == nil && !strings.HasPrefix(string(text), unitHead) {
-		return fmt.Errorf("%s is not from `ollamamax install`: stop that service, and rename the file", unitFile)
+		return fmt.Errorf("%s was not created by `ollamamax install`: stop that service, and rename the file", unitFile)
 	}
 	return nil
 }
@@ -85,7 +85,7 @@ func (m systemd) install(ctx context.Context, s Service, who Person) error {
 		}
 	}
 	if err := allowSleep(ruleFile, s); err != nil {
-		return fmt.Errorf("set the service's rights for sleep: %w", err)
+		return fmt.Errorf("set the service's sleep permissions: %w", err)
 	}
 	text := filepath.Join(filepath.Dir(unitFile), "."+Name+".new") // systemd ignores this name
 	if err := os.WriteFile(text, []byte(unit(s, who)), 0o644); err != nil {
@@ -109,7 +109,7 @@ var installedBy = regexp.MustCompile(`(?m)^ExecStartPre=.* -o (\d+) `)
 func unit(s Service, who Person) string {
 	share := ""
 	if who.UID != 0 { // root can read everything
-		share = fmt.Sprintf("# Only this person can read the secret in this folder. Commands need it to change the cluster.\nExecStartPre=+/usr/bin/install -d -o %d -g %s -m 0570 %s\n", who.UID, Name, s.RunDir)
+		share = fmt.Sprintf("# Only the user who installed the service can read the secret in this folder. The CLI needs it for admin commands.\nExecStartPre=+/usr/bin/install -d -o %d -g %s -m 0570 %s\n", who.UID, Name, s.RunDir)
 	}
 	return unitHead + `which replaces this file. Settings are in ` + s.Config + `.
 [Unit]
@@ -126,7 +126,7 @@ StateDirectoryMode=0700
 RuntimeDirectory=` + Name + `
 Restart=always
 RestartSec=3
-# Gives running answers time to end.
+# Gives responses in progress time to finish.
 TimeoutStopSec=60
 KillMode=mixed
 LimitNOFILE=65536

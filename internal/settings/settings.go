@@ -77,7 +77,7 @@ func (s *Settings) Reload() (api.Reloaded, error) {
 	defer s.reloading.Unlock()
 	next, err := s.file.Reread()
 	if err != nil {
-		return api.Reloaded{}, &api.Error{Code: api.CodeBadRequest, Message: err.Error(), Hint: "the former settings stay in effect"}
+		return api.Reloaded{}, &api.Error{Code: api.CodeBadRequest, Message: err.Error(), Hint: "the previous settings stay in effect"}
 	}
 	done := api.Reloaded{Changed: config.Changes(*s.Now(), next), Waiting: s.waiting(next)}
 	if len(done.Changed) == 0 {
@@ -94,7 +94,7 @@ func (s *Settings) Reload() (api.Reloaded, error) {
 	}
 	s.now.Store(&next)
 	s.deps.Changed()
-	s.deps.Log.Info("read the configuration again", "changed", done.Changed, "wait_for_restart", done.Waiting)
+	s.deps.Log.Info("reloaded the configuration", "changed", done.Changed, "wait_for_restart", done.Waiting)
 	return done, nil
 }
 

@@ -44,7 +44,7 @@ func (c *collector) UploadTraces(ctx context.Context, spans []*otlp.ResourceSpan
 	if err != nil {
 		return fmt.Errorf("encode spans: %w", err)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, sendTimeout, fmt.Errorf("no answer within %v", sendTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, sendTimeout, fmt.Errorf("no response within %v", sendTimeout))
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, c.url, bytes.NewReader(body))
 	if err != nil {
@@ -67,7 +67,7 @@ func (c *collector) UploadTraces(ctx context.Context, spans []*otlp.ResourceSpan
 	case resp.StatusCode/100 != 2:
 		return fmt.Errorf("status %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
 	case strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html"):
-		return errors.New("the answer is a web page: OTLP over HTTP usually has port 4318")
+		return errors.New("the response is a web page: OTLP over HTTP usually uses port 4318")
 	}
 	return nil
 }

@@ -18,11 +18,12 @@ type Config struct {
 	LogLevel string `yaml:"log_level"`
 	// LogFormat is text (the default) or json.
 	LogFormat string `yaml:"log_format"`
-	// LogRequests writes one line at level info for each finished prompt: the user, the model, the node that answered,
-	// and the time that the answer took. The line never has the prompt's text. Default false.
+	// LogRequests logs one line at level info for each finished inference request, with the user, the model, the node that
+	// served it, and its duration. The prompt's text is never logged. Default false.
 	LogRequests bool `yaml:"log_requests"`
-	// Traces sends an OpenTelemetry trace of each prompt to a collector: the wait in the queue, each machine that was asked, and each resume.
-	// Set it on every machine. Traces never have the text of a prompt or an answer, a key, or the name of a user.
+	// Traces sends an OpenTelemetry trace of each inference request to a collector, with the time in the queue, each node
+	// that was tried, and each failover. Set it on every node. A trace never contains the text of a prompt or response, an
+	// API key, or a user's name.
 	Traces Traces `yaml:"traces"`
 }
 
@@ -59,7 +60,7 @@ func NewLogger(cfg Config, w io.Writer, level *slog.LevelVar) (*slog.Logger, err
 func NewRegistry(version string) *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	build := prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "ollamamax_build_info", Help: "1, with the version as a label.", ConstLabels: prometheus.Labels{"version": version}})
+		Name: "ollamamax_build_info", Help: "Always 1, with the OllamaMax version as a label.", ConstLabels: prometheus.Labels{"version": version}})
 	build.Set(1)
 	r.MustRegister(build, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return r

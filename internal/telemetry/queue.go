@@ -81,9 +81,9 @@ func (q *queue) report(err error) {
 	switch {
 	case err != nil && time.Since(q.warned) >= warnEvery:
 		q.warned, q.failing = time.Now(), true
-		q.log.Warn("cannot send traces, so they are lost; prompts are not affected. Check the collector and telemetry.traces", "err", err)
+		q.log.Warn("cannot send traces, so they are dropped; requests are not affected. Check the collector and telemetry.traces", "err", err)
 	case err == nil && q.failing:
 		q.failing = false
-		q.log.Info("the collector takes traces again")
+		q.log.Info("the collector accepts traces again")
 	}
 }

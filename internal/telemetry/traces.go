@@ -21,12 +21,14 @@ import (
 
 // Traces says where a node sends OpenTelemetry traces.
 type Traces struct {
-	// Endpoint is the URL of a collector that takes OTLP over HTTP, such as http://localhost:4318. The node adds /v1/traces if the
-	// URL does not end with it. Prompts never wait for the collector: if it is away or too slow, spans are lost. Default none: no traces.
+	// Endpoint is the URL of an OTLP/HTTP collector, such as http://localhost:4318. The node appends /v1/traces if the URL
+	// does not end with it. Requests never wait for the collector: if it is down or too slow, spans are dropped.
+	// Default none: no traces.
 	Endpoint string `yaml:"endpoint"`
-	// Headers go to the collector with each request, such as {Authorization: "Bearer ${TRACES_KEY}"}. Default none.
+	// Headers are sent to the collector with each request, such as {Authorization: "Bearer ${TRACES_KEY}"}. Default none.
 	Headers map[string]string `yaml:"headers"`
-	// Sample is the share of prompts that are traced, from 0 to 1. If a prompt has a traceparent header, that header decides. Default 1.
+	// Sample is the fraction of requests that are traced, from 0 to 1. A request's traceparent header takes precedence.
+	// Default 1.
 	Sample float64 `yaml:"sample"`
 }
 
@@ -35,7 +37,7 @@ func (t Traces) mistakes() (errs []error) {
 	switch u, err := url.Parse(t.Endpoint); {
 	case t.Endpoint == "":
 	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "":
-		errs = append(errs, errors.New("telemetry.traces.endpoint is no URL of OTLP over HTTP: write it like http://localhost:4318"))
+		errs = append(errs, errors.New("telemetry.traces.endpoint is not an OTLP/HTTP URL: write it like http://localhost:4318"))
 	case u.User != nil || strings.ContainsAny(t.Endpoint, "?#"):
 		errs = append(errs, errors.New("telemetry.traces.endpoint has more than a host and a path: put keys and passwords into telemetry.traces.headers"))
 	}
@@ -45,7 +47,7 @@ func (t Traces) mistakes() (errs []error) {
 		}
 	}
 	if !(t.Sample >= 0 && t.Sample <= 1) {
-		errs = append(errs, fmt.Errorf("telemetry.traces.sample is %v: give a share from 0 to 1, such as 0.1", t.Sample))
+		errs = append(errs, fmt.Errorf("telemetry.traces.sample is %v: use a fraction from 0 to 1, such as 0.1", t.Sample))
 	}
 	return errs
 }
@@ -75,7 +77,7 @@ func OpenTracer(ctx context.Context, cfg Traces, from Source, transport http.Rou
 	)
 	return provider.Tracer("ollamamax"), sync.OnceFunc(func() {
 		defer giveUp(nil)
-		late := time.AfterFunc(closeGrace, func() { giveUp(errors.New("no answer before the node stopped")) })
+		late := time.AfterFunc(closeGrace, func() { giveUp(errors.New("no response before the node stopped")) })
 		defer late.Stop()
 		close(stopping)
 		sending.Wait()

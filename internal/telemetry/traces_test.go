@@ -75,7 +75,7 @@ func TestACollectorThatHangsIsNamedOnceAndFewSpansWaitForIt(t *testing.T) {
 		if n := c.spans.Load(); n == 0 || n > maxSpans {
 			t.Errorf("%d spans have waited", n)
 		}
-		if log := c.log.String(); strings.Count(log, "no answer within 10s") != 1 || strings.Count(log, "takes traces again") != 1 {
+		if log := c.log.String(); strings.Count(log, "no response within 10s") != 1 || strings.Count(log, "accepts traces again") != 1 {
 			t.Error(log)
 		}
 	})

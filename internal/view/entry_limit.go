@@ -42,7 +42,7 @@ func (l *LimitedEntry) Entry() (uint64, []byte) {
 		l.shortened, engines = withoutLargestLists(data, l.most)
 		l.shortenedVersion = version
 		if first {
-			l.log.Error("cannot send the list of an engine's models to the others: delete some models", "engines", engines,
+			l.log.Error("cannot send an engine's model list to the other nodes: delete some models", "engines", engines,
 				"err", bounded.TooLarge(int64(l.most)))
 		}
 	}

@@ -106,7 +106,7 @@ func (b *Builder) parse(id cluster.NodeID, data []byte) (told cluster.Node, ok b
 		err = told.UnmarshalJSON(data) // json.Unmarshal would read the text twice more
 	}
 	if err != nil {
-		b.deps.Log.Warn("cannot read what a peer tells; is it of another version?", "peer", id, "err", err)
+		b.deps.Log.Warn("cannot parse a peer's status; it may run a different version", "peer", id, "err", err)
 		return told, false
 	}
 	boundEngines(&told)

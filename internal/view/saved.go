@@ -27,7 +27,7 @@ func (b *Builder) file(id cluster.NodeID) string {
 // read returns the zero value if the node has no file.
 func (b *Builder) read(id cluster.NodeID) (last saved) {
 	if err := atomicfile.ReadJSON(b.file(id), &last); err != nil {
-		b.deps.Log.Warn("cannot read what a peer held", "peer", id, "err", err)
+		b.deps.Log.Warn("cannot read a peer's saved model list", "peer", id, "err", err)
 		return saved{}
 	}
 	return last
@@ -68,7 +68,7 @@ func (b *Builder) keepSaving(ctx context.Context) {
 		b.mu.Unlock()
 		for id := range unsaved {
 			if err := b.write(id, stopping); err != nil {
-				b.deps.Log.Warn("cannot keep what a peer holds", "peer", id, "err", err)
+				b.deps.Log.Warn("cannot save a peer's model list", "peer", id, "err", err)
 			}
 		}
 	}

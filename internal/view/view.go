@@ -167,7 +167,7 @@ func (b *Builder) Publish() {
 		}
 		switch {
 		case node.Condition != cluster.Dead:
-			b.deps.Log.Info("node changed", "peer", node.Name, "condition", node.Condition, "why", node.Why)
+			b.deps.Log.Info("a node's condition changed", "peer", node.Name, "condition", node.Condition, "why", node.Why)
 			continue
 		case node.Asleep:
 			b.deps.Log.Info("node is asleep", "peer", node.Name)

@@ -17,16 +17,18 @@ import (
 
 // Config says whether this machine may be woken, and when it sleeps.
 type Config struct {
-	// Wake lets the cluster wake this machine when it needs one of its models, except in the hours of schedule.availability.not_during. Turn on
-	// wake-on-LAN in the machine's firmware and system. Another member in its local network must be awake. Default false.
+	// Wake lets the cluster wake this machine when a request needs one of its models, except during
+	// schedule.availability.not_during. Enable wake-on-LAN in the machine's firmware and operating system. Another node on
+	// its LAN must be awake. Default false.
 	Wake bool `yaml:"wake"`
-	// WakeTimeout is how long this machine may take to wake. Then prompts get an error, and the machine counts as failed. Default 1m.
+	// WakeTimeout is how long this machine may take to wake. Waiting requests then get an error, and the node counts as
+	// failed. Default 1m.
 	WakeTimeout time.Duration `yaml:"wake_timeout"`
-	// After puts this machine to sleep when nobody has used it for so long, such as 30m. It needs wake, and Linux with systemd.
-	// Default 0: only the system's own power settings put the machine to sleep.
+	// After suspends this machine once it has been idle for this long, such as 30m. It needs Wake, and Linux with systemd.
+	// Default 0: only the system's own power settings suspend the machine.
 	After time.Duration `yaml:"after"`
-	// Command is the program that puts this machine to sleep, with its arguments. The user that runs OllamaMax must be allowed to do that.
-	// Default [systemctl, suspend].
+	// Command is the program that suspends this machine, with its arguments. The user that runs OllamaMax must be allowed
+	// to run it. Default [systemctl, suspend].
 	Command []string `yaml:"command"`
 }
 
@@ -45,7 +47,7 @@ func (c Config) Validate() error {
 	case c.After < shortest:
 		return fmt.Errorf("sleep.after is %v: give at least %v, such as 30m, or 0 to leave it to the system", c.After, shortest)
 	case !c.Wake:
-		return errors.New("sleep.after is set, but nobody may wake this machine again: set sleep.wake to true")
+		return errors.New("sleep.after is set, but the cluster is not allowed to wake this machine again: set sleep.wake to true")
 	case runtime.GOOS != "linux":
 		return errors.New("sleep.after works only on Linux: remove it, and choose the time in the system's power settings")
 	}

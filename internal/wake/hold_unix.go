@@ -10,7 +10,7 @@ import (
 
 // HoldAwake keeps the system awake until ctx ends. On Linux, what names the locks of systemd-inhibit.
 func HoldAwake(ctx context.Context, what string) error {
-	command := []string{"systemd-inhibit", "--what=" + what, "--who=OllamaMax", "--why=It works for the cluster", "cat"}
+	command := []string{"systemd-inhibit", "--what=" + what, "--who=OllamaMax", "--why=Serving requests for the cluster", "cat"}
 	if runtime.GOOS == "darwin" {
 		command = []string{"caffeinate", "-i", "-s", "cat"} // -s: after wake-on-LAN, a Mac is only half awake
 	}

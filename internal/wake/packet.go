@@ -44,7 +44,7 @@ func Cards() (cards []cluster.NetworkCard) {
 
 // Send broadcasts the magic packet for each card that is in a network of this machine. It sends nothing into other networks.
 func Send(cards []cluster.NetworkCard) error {
-	own, sent, err := Cards(), false, errors.New("it is in none of this machine's networks")
+	own, sent, err := Cards(), false, errors.New("it is not in any of this machine's networks")
 	for _, c := range cards[:min(len(cards), maxCards)] {
 		if slices.ContainsFunc(own, func(o cluster.NetworkCard) bool { return o.LAN == c.LAN }) {
 			err = broadcast(c)
@@ -54,7 +54,7 @@ func Send(cards []cluster.NetworkCard) error {
 	if sent {
 		return nil
 	}
-	return fmt.Errorf("send wake-on-LAN: %w", err)
+	return fmt.Errorf("send Wake-on-LAN packet: %w", err)
 }
 
 // broadcast sends six bytes 0xff, and the card's address 16 times. The card's LAN must be one that Cards returned.

@@ -87,9 +87,9 @@ func (s *Sleeper) setRefusal(field *string, why string) {
 	}
 	if *field = why; why != "" {
 		if s.deps.Config().Wake {
-			s.deps.Log.Warn("the system refuses; see `ollamamax doctor`", "why", why)
+			s.deps.Log.Warn("the operating system refused a power management request; run `ollamamax doctor` for details", "why", why)
 		} else { // many such machines never sleep
-			s.deps.Log.Info("cannot keep this machine awake; that matters only if it sleeps by itself", "why", why)
+			s.deps.Log.Info("cannot keep this machine awake; this matters only if it suspends automatically", "why", why)
 		}
 	}
 	s.deps.Changed()
@@ -233,7 +233,7 @@ func wait(ctx context.Context, d time.Duration) (slept bool) {
 // holdAwake forbids sleep until ctx ends. Without that right, it only says that the machine is not idle, which a desktop may ignore.
 func (s *Sleeper) holdAwake(ctx context.Context) {
 	if err := s.deps.HoldAwake(ctx, "idle:sleep"); err != nil && ctx.Err() == nil {
-		s.setRefusal(&s.noHold, "it may fall asleep during work: "+err.Error())
+		s.setRefusal(&s.noHold, "it may suspend while it is serving requests: "+err.Error())
 		_ = s.deps.HoldAwake(ctx, "idle") // the first error says enough
 		return
 	}

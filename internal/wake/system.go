@@ -44,11 +44,11 @@ func InUse(ctx context.Context) string {
 	defer cancel()
 	logind, err := output(ctx, "loginctl", "show-session", "--property=IdleHint", "--property=BlockInhibited") // without a session: of the whole machine
 	if err != nil {
-		return "it cannot tell whether a person uses it: " + err.Error()
+		return "it cannot tell whether a user is active: " + err.Error()
 	}
 	loadavg, err := os.ReadFile("/proc/loadavg")
 	if err != nil {
-		return "it cannot tell whether a program works: " + err.Error()
+		return "it cannot tell whether another program is busy: " + err.Error()
 	}
 	return inUse(logind, string(loadavg))
 }
@@ -57,11 +57,11 @@ func inUse(logind, loadavg string) string {
 	var load float64
 	switch _, err := fmt.Sscan(loadavg, &load); {
 	case !strings.Contains(logind, "IdleHint=yes"):
-		return "a person uses it"
+		return "a user is active on it"
 	case strings.Contains(logind, "sleep"):
-		return "a program forbids sleep; see `systemd-inhibit --list`"
+		return "a program is inhibiting sleep; see `systemd-inhibit --list`"
 	case err != nil || load >= busyLoad:
-		return "another program works"
+		return "another program is busy"
 	}
 	return ""
 }

@@ -66,7 +66,7 @@ func (w *Waker) Mark(nodes []*cluster.Node) {
 			continue
 		}
 		if a := w.waking[n.ID]; a != nil && n.Condition != cluster.Dead {
-			w.deps.Log.Info("machine woke", "peer", n.Name, "after", time.Since(a.began).Round(time.Millisecond))
+			w.deps.Log.Info("node woke", "peer", n.Name, "after", time.Since(a.began).Round(time.Millisecond))
 		}
 		delete(w.waking, n.ID)
 		delete(w.failed, n.ID)
@@ -82,9 +82,9 @@ func (w *Waker) Mark(nodes []*cluster.Node) {
 		case !n.Asleep:
 		case slices.ContainsFunc(nodes, triedInVain):
 			n.Asleep, n.Why = false, fmt.Sprintf("it did not wake within %v", n.Sleep.Timeout())
-			n.NoWake = n.Why + ": check its power, its network, and that wake-on-LAN is on in its firmware and system"
+			n.NoWake = n.Why + ": check its power and network, and that Wake-on-LAN is enabled in its firmware and operating system"
 		case n.Unavailable != "":
-			n.NoWake = "its owner keeps it: " + n.Unavailable
+			n.NoWake = "it is reserved by its owner: " + n.Unavailable
 		case len(n.Neighbours(nodes)) == 0:
 			n.NoWake = cluster.NoNeighbour
 		}
@@ -159,11 +159,11 @@ func (w *Waker) round(ctx context.Context, sending *sync.WaitGroup, onlyNew bool
 			delete(w.waking, id)
 			continue
 		case a.rounds == 0:
-			w.deps.Log.Info("waking a machine", "peer", n.Name)
+			w.deps.Log.Info("waking a node", "peer", n.Name)
 		case onlyNew:
 			continue
 		case time.Duration(a.rounds)*sendEvery > n.Sleep.Timeout():
-			w.deps.Log.Warn("machine did not wake", "peer", n.Name, "within", n.Sleep.Timeout(), "err", a.err)
+			w.deps.Log.Warn("node did not wake", "peer", n.Name, "within", n.Sleep.Timeout(), "err", a.err)
 			delete(w.waking, id)
 			w.failed[id] = true
 			w.deps.Changed()

@@ -1,0 +1,38 @@
+package cluster
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestAdminIsShortForAdministrator(t *testing.T) {
+	if role, err := ParseRole("Admin"); role != Administrator || err != nil {
+		t.Errorf("got %q, %v", role, err)
+	}
+}
+
+func TestALimitErrorNamesItsKindOfLimit(t *testing.T) {
+	for want, limit := range map[string]Limit{
+		"rate limit of 5/m":              {Of: LimitedRequests, Count: 5, Per: time.Minute},
+		"daily quota of 5 tokens/d":      {Of: LimitedTokens, Count: 5, Per: PerDay},
+		"concurrency limit of 5 streams": {Of: LimitedStreams, Count: 5},
+	} {
+		err := &LimitError{Quota: Quota{Limit: limit}, Who: "alice"}
+		if !strings.Contains(err.Error(), want) {
+			t.Errorf("got %q, want %q", err, want)
+		}
+	}
+}
+
+func TestTheOldReleaseIsRecognizedByItsSentenceAlone(t *testing.T) {
+	data, err := json.Marshal(map[string]string{"why": ErrOldRelease.Error()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var n Node
+	if err := json.Unmarshal(data, &n); err != nil || !n.RunsOldRelease() {
+		t.Errorf("cause %q, %v", n.Cause, err)
+	}
+}
