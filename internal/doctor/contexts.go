@@ -42,7 +42,7 @@ func diagnoseContexts(nodes []*cluster.Node, add addFunc) {
 		models[text] = append(models[text], model)
 	}
 	for _, text := range slices.Sorted(maps.Keys(models)) {
-		add("cluster", "the contexts of "+strings.Join(models[text], ", ")+" differ: "+text+
-			". Long prompts go only where they fit. To raise a context, set OLLAMA_CONTEXT_LENGTH for an Ollama, or -c for a llama-server", "")
+		add("cluster", "the context length of "+strings.Join(models[text], ", ")+" differs between nodes: "+text+
+			". Long prompts are routed only to nodes where they fit. To raise it, set OLLAMA_CONTEXT_LENGTH for Ollama or -c for llama-server", "")
 	}
 }

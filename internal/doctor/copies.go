@@ -16,15 +16,15 @@ func WarnOfOnlyCopies(models []api.Model) string {
 	for _, m := range models {
 		if m.OnlyCopy && len(m.Replicas) > 0 {
 			name, node, size := plaintext.Line(m.Name), plaintext.Line(m.Replicas[0].Node), cluster.FormatSize(m.Replicas[0].Size)
-			lines = append(lines, fmt.Sprintf("      `ollamamax place %s --replicas 2` copies %s from %s.\n", name, size, node))
+			lines = append(lines, fmt.Sprintf("      `ollamamax place %s --replicas 2` adds a replica by copying %s from %s.\n", name, size, node))
 		}
 	}
-	what := fmt.Sprintf("%d models have only one copy, and cannot answer while their machine is off", len(lines))
+	what := fmt.Sprintf("%d models have only one replica each, and are unavailable while their node is offline", len(lines))
 	switch len(lines) {
 	case 0:
 		return ""
 	case 1:
-		what = "one model has only one copy, and cannot answer while its machine is off"
+		what = "one model has only one replica, and is unavailable while its node is offline"
 	}
-	return "WARN  cluster: " + what + ".\n" + strings.Join(lines, "") + "      With --replicas 1, a model keeps its one copy and gets no warning.\n"
+	return "WARN  cluster: " + what + ".\n" + strings.Join(lines, "") + "      To keep a single replica and silence this warning, use --replicas 1.\n"
 }

@@ -12,9 +12,9 @@ func TestTheWarningOfAnOnlyCopyHasItsCommand(t *testing.T) {
 	if got := WarnOfOnlyCopies([]api.Model{large}); got != "" {
 		t.Errorf("without an only copy: %s", got)
 	}
-	const want = "WARN  cluster: one model has only one copy, and cannot answer while its machine is off.\n" +
-		"      `ollamamax place llama3:8b --replicas 2` copies 4.9 GB from pc.\n" +
-		"      With --replicas 1, a model keeps its one copy and gets no warning.\n"
+	const want = "WARN  cluster: one model has only one replica, and is unavailable while its node is offline.\n" +
+		"      `ollamamax place llama3:8b --replicas 2` adds a replica by copying 4.9 GB from pc.\n" +
+		"      To keep a single replica and silence this warning, use --replicas 1.\n"
 	if got := WarnOfOnlyCopies([]api.Model{large, {Name: "llama3:8b", Replicas: on, OnlyCopy: true}}); got != want {
 		t.Errorf("the doctor says:\n%s", got)
 	}

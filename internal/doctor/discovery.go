@@ -44,33 +44,33 @@ func diagnoseDiscovery(s api.Status, network api.Network, add addFunc) {
 		}
 		switch {
 		case d.Error != "" && d.Strategy == "dns":
-			add(where, setting+" finds nobody: "+d.Error, "Check the name and the DNS server. In Kubernetes, the headless service needs publishNotReadyAddresses: true")
+			add(where, setting+" finds no nodes: "+d.Error, "Check the name and the DNS server. In Kubernetes, the headless service needs publishNotReadyAddresses: true")
 		case d.Error != "":
-			add(where, setting+" finds nobody: "+d.Error, "Correct the setting; `ollamamax nodes --json` shows the addresses as p2p_addrs")
+			add(where, setting+" finds no nodes: "+d.Error, "Correct the setting; `ollamamax nodes --json` shows the addresses as p2p_addrs")
 		case d.Name != "" && members == "" && alive < len(s.Nodes):
-			add(where, setting+" leads to no member now; it may be a machine that is off", "")
+			add(where, setting+" does not point to any node right now; that node may be offline", "")
 		case d.Name != "" && members == "":
-			add(where, setting+" leads to no member", "Let it point at a member's address and peer port (11436 by default), and open that port in the firewall")
+			add(where, setting+" does not point to any node", "Point it at a node's address and peer port (11436 by default), and open that port in the firewall")
 		case d.Name != "" && unanswered > 0:
-			add(where, fmt.Sprintf("%s leads to %s; no member answers at %d more of its addresses", setting, members, unanswered), "")
+			add(where, fmt.Sprintf("%s points to %s; no node responds at %d of its other addresses", setting, members, unanswered), "")
 		case d.Name != "":
-			add(where, setting+" leads to "+members, "")
+			add(where, setting+" points to "+members, "")
 		case d.Strategy == "dht" && members == "" && alive > 1 && alive == len(s.Nodes):
-			add(where, "no other machine takes part in the DHT", "Set `p2p: {dht: true}` on the other machines, too, and restart OllamaMax there")
+			add(where, "no other node takes part in the DHT", "Set `p2p: {dht: true}` on the other nodes too, and restart OllamaMax there")
 		}
 	}
 	if len(s.Nodes) < 2 || len(working) == 0 {
 		return
 	}
-	what := "the machines find each other by " + strings.Join(working, ", ")
+	what := "the nodes discover each other through " + strings.Join(working, ", ")
 	if len(silent) > 0 {
-		what += ". None of these reaches " + strings.Join(silent, ", ") + ". If addresses have changed, set `p2p: {dns: [\"HOST:PORT\"]}` there to a member that is on"
+		what += ". None of these reaches " + strings.Join(silent, ", ") + ". If addresses have changed, set `p2p: {dns: [\"HOST:PORT\"]}` there to the address of a node that is online"
 	}
 	add("cluster", what, "")
 }
 
 func strategyText(strategy string) string {
 	return cmp.Or(map[string]string{
-		"last-known": "their last known addresses", "mdns": "mDNS", "rendezvous": "rendezvous at a member", "dht": "the DHT", "bootstrap": "bootstrap addresses", "dns": "DNS",
+		"last-known": "their last known addresses", "mdns": "mDNS", "rendezvous": "rendezvous at another node", "dht": "the DHT", "bootstrap": "bootstrap addresses", "dns": "DNS",
 	}[strategy], strategy)
 }

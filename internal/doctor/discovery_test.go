@@ -16,10 +16,10 @@ func TestDoctorExplainsHowMachinesFindEachOther(t *testing.T) {
 		wrong int
 		want  string
 	}{
-		"a wrong address":          {[]api.Discovery{nobody}, false, 1, "p2p.dns x leads to no member"},
-		"the named machine is off": {[]api.Discovery{nobody}, true, 0, "a machine that is off"},
-		"the own public address":   {[]api.Discovery{nobody, {Node: "b", Strategy: "dns", Name: "x", Found: []string{"a"}}}, false, 0, "a, b: p2p.dns x leads to a\n"},
-		"false records":            {[]api.Discovery{{Node: "a", Strategy: "dns", Name: "x", Found: []string{"b"}, Unanswered: 9}}, false, 0, "at 9 more"},
+		"a wrong address":          {[]api.Discovery{nobody}, false, 1, "p2p.dns x does not point to any node"},
+		"the named machine is off": {[]api.Discovery{nobody}, true, 0, "that node may be offline"},
+		"the own public address":   {[]api.Discovery{nobody, {Node: "b", Strategy: "dns", Name: "x", Found: []string{"a"}}}, false, 0, "a, b: p2p.dns x points to a\n"},
+		"false records":            {[]api.Discovery{{Node: "a", Strategy: "dns", Name: "x", Found: []string{"b"}, Unanswered: 9}}, false, 0, "at 9 of its other"},
 		"alone in the DHT":         {[]api.Discovery{{Node: "a", Strategy: "dht"}}, false, 1, "dht: true"},
 		"a machine is lost":        {[]api.Discovery{{Node: "a", Strategy: "last-known", Found: []string{"b"}}, {Node: "a", Strategy: "mdns"}}, true, 0, "addresses. None of these reaches b"},
 	} {
@@ -28,7 +28,9 @@ func TestDoctorExplainsHowMachinesFindEachOther(t *testing.T) {
 			s.Nodes[1].Condition = cluster.Dead
 		}
 		var all []Finding
-		diagnoseDiscovery(s, api.Network{Discovery: tc.told}, func(where, what, remedy string) { all = append(all, Finding{where, what, remedy}) })
+		diagnoseDiscovery(s, api.Network{Discovery: tc.told}, func(where, what, remedy string) {
+			all = append(all, Finding{Where: where, What: what, Remedy: remedy})
+		})
 		var out strings.Builder
 		if wrong := report(&out, all); wrong != tc.wrong || !strings.Contains(out.String(), tc.want) {
 			t.Errorf("%s:\n%s", name, &out)

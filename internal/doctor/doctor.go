@@ -19,15 +19,22 @@ import (
 type Finding struct {
 	Where, What string
 	Remedy      string // "": all is well
+	Warning     bool   // the remedy is optional, and the command does not fail
 }
 
 // Problem reports whether there is something to fix.
-func (f Finding) Problem() bool { return f.Remedy != "" }
+func (f Finding) Problem() bool { return f.Remedy != "" && !f.Warning }
+
+// nextLine begins a further line of a finding.
+const nextLine = "\n      "
 
 // String returns the finding as the command prints it, without the last line break.
 func (f Finding) String() string {
+	if f.Warning {
+		return fmt.Sprintf("WARN  %s: %s.%s%s.", f.Where, plaintext.Message(f.What), nextLine, f.Remedy)
+	}
 	if f.Problem() {
-		return fmt.Sprintf("FIX   %s: %s.\n      %s.", f.Where, plaintext.Message(f.What), f.Remedy)
+		return fmt.Sprintf("FIX   %s: %s.%s%s.", f.Where, plaintext.Message(f.What), nextLine, f.Remedy)
 	}
 	return fmt.Sprintf("ok    %s: %s", f.Where, f.What)
 }
@@ -37,9 +44,12 @@ type addFunc func(where, what, remedy string)
 
 // Diagnose checks the machines of a running cluster. Problems come last, where people look first.
 func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Finding {
-	var well, problems []Finding
+	var well, warnings, problems []Finding
+	warn := func(where, what, remedy string) {
+		warnings = append(warnings, Finding{Where: where, What: what, Remedy: remedy, Warning: true})
+	}
 	add := func(where, what, remedy string) {
-		if f := (Finding{where, what, remedy}); f.Problem() {
+		if f := (Finding{Where: where, What: what, Remedy: remedy}); f.Problem() {
 			problems = append(problems, f)
 		} else {
 			well = append(well, f)
@@ -56,7 +66,8 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 		for t := range n.Targets() {
 			diagnoseEngine(t, add)
 		}
-		diagnoseHardware(n, faults, add)
+		diagnoseHardware(n, faults, add, warn)
+		diagnoseModelFolder(n, warn)
 		diagnoseLending(n, add)
 		diagnoseSplitModels(n, add)
 		diagnoseDisk(n, add)
@@ -72,7 +83,7 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 	diagnoseReachability(network, add)
 	diagnoseLinks(s, network, add)
 	diagnoseFaults(faults, add)
-	return append(well, problems...)
+	return slices.Concat(well, warnings, problems)
 }
 
 // diagnoseFaults adds what the cluster has noticed by itself, as `ollamamax faults` shows it. The doctor looks for some faults itself, and sees them

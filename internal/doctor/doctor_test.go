@@ -56,7 +56,7 @@ func TestTheDoctorFindsFaultsAndLeavesHealthyMachinesAlone(t *testing.T) {
 			s.Nodes[0].Engine.NoCopies = &cluster.Obstacle{Why: "Ollama cannot reach its node", Remedy: "add `--network host`"}
 		}, "Add `--network host`"},
 		"a quiet member": {func(_ *api.Status, n *api.Network) { n.Missing = []string{"c"} }, "Upgrade it"},
-		"no leader":      {func(s *api.Status, _ *api.Network) { s.Quorum = false }, "copy of this machine's data"},
+		"no leader":      {func(s *api.Status, _ *api.Network) { s.Quorum = false }, "copy of this node's data"},
 		"no majority": {func(s *api.Status, _ *api.Network) {
 			s.Quorum = false
 			for _, n := range s.Nodes[1:] {
@@ -120,12 +120,12 @@ func report(out io.Writer, findings []Finding) (wrong int) {
 func TestTheDoctorSaysWhyNoNodeAnswers(t *testing.T) {
 	silent, taken, typo := errors.New("timed out"), errors.New("the port is in use"), errors.New("line 3")
 	for want, s := range map[string]Stopped{
-		"is not running.\n      Start it with":              {},
-		"is not running, and cannot start: the port":        {Ports: taken},
-		"`sudo ollamamax doctor` finds the cause":           {Installed: true, Forbidden: true, Settings: fs.ErrPermission},
-		"its settings: line 3.\n      Correct c.yaml":       {Installed: true, Config: "c.yaml", Settings: typo},
-		"the service cannot start: the port":                {Installed: true, Ports: taken},
-		"`more` shows its log; `Restart-Service ollamamax`": {Installed: true, OS: "windows", Log: "more"},
+		"is not running.\n      Start it with":                  {},
+		"is not running, and cannot start: the port":            {Ports: taken},
+		"`sudo ollamamax doctor` finds the cause":               {Installed: true, Forbidden: true, Settings: fs.ErrPermission},
+		"its configuration file: line 3.\n      Correct c.yaml": {Installed: true, Config: "c.yaml", Settings: typo},
+		"the service cannot start: the port":                    {Installed: true, Ports: taken},
+		"`more` shows its log; `Restart-Service ollamamax`":     {Installed: true, OS: "windows", Log: "more"},
 	} {
 		s.Asking = silent
 		if f := s.Diagnose(); !f.Problem() || !strings.Contains(f.String(), want) {
@@ -137,14 +137,14 @@ func TestTheDoctorSaysWhyNoNodeAnswers(t *testing.T) {
 func TestTheStateOfAMachineIsInWords(t *testing.T) {
 	now := time.Date(2025, 6, 1, 12, 0, 0, 0, time.FixedZone("", 7200))
 	for want, n := range map[string]cluster.Node{
-		"up":                        {Condition: cluster.Alive, State: cluster.Active},
-		"stopping":                  {Condition: cluster.Alive, State: cluster.Draining, Leaving: true},
-		"draining":                  {Condition: cluster.Alive, State: cluster.Draining},
-		"does not answer":           {Condition: cluster.Suspect, State: cluster.Active, Why: "silent"},
-		"not reachable":             {Condition: cluster.Dead, State: cluster.Active},
-		"not reachable since 09:49": {Condition: cluster.Dead, State: cluster.Active, LastSeen: time.Date(2025, 6, 1, 7, 49, 0, 0, time.UTC)},
-		"kept by its owner":         {Condition: cluster.Alive, State: cluster.Active, Unavailable: "on battery"},
-		"not in the cluster":        {Condition: cluster.Alive, State: cluster.Removed},
+		"healthy":                 {Condition: cluster.Alive, State: cluster.Active},
+		"stopping":                {Condition: cluster.Alive, State: cluster.Draining, Leaving: true},
+		"draining":                {Condition: cluster.Alive, State: cluster.Draining},
+		"not responding":          {Condition: cluster.Suspect, State: cluster.Active, Why: "silent"},
+		"unreachable":             {Condition: cluster.Dead, State: cluster.Active},
+		"unreachable since 09:49": {Condition: cluster.Dead, State: cluster.Active, LastSeen: time.Date(2025, 6, 1, 7, 49, 0, 0, time.UTC)},
+		"reserved by its owner":   {Condition: cluster.Alive, State: cluster.Active, Unavailable: "on battery"},
+		"not in the cluster":      {Condition: cluster.Alive, State: cluster.Removed},
 	} {
 		if got := StateText(&n, now); got != want {
 			t.Errorf("%+v is %q, want %q", n, got, want)

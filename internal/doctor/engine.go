@@ -20,19 +20,19 @@ func diagnoseEngine(t cluster.Target, add addFunc) {
 		add(where, engine.What, "")
 		return
 	case engine.What != "":
-		add(where, engine.What, plaintext.Capital(cmp.Or(engine.Remedy, "read the log of the engine on that machine")))
+		add(where, engine.What, plaintext.Capital(cmp.Or(engine.Remedy, "check the engine's log on that node")))
 		return
 	}
 	if t.Engine.Contained {
-		add(where, engine.Short+" answers, in a container", "")
+		add(where, engine.Short+" is healthy (in a container)", "")
 	} else {
-		add(where, engine.Short+" answers", "")
+		add(where, engine.Short+" is healthy", "")
 	}
 	if t.Engine.LeftOut != "" {
 		add(where, plaintext.Line(t.Engine.LeftOut), "")
 	}
 	if o := t.Engine.NoCopies; o != nil {
-		add(where, "it gets and gives no copies of models: "+plaintext.Line(o.Why), plaintext.Capital(plaintext.Line(cmp.Or(o.Remedy, "read its log"))))
+		add(where, "models cannot be replicated to or from it: "+plaintext.Line(o.Why), plaintext.Capital(plaintext.Line(cmp.Or(o.Remedy, "check its log"))))
 	}
 }
 
@@ -45,7 +45,7 @@ func diagnoseSharedEngines(nodes []*cluster.Node, add addFunc) {
 			continue
 		}
 		address := n.Engine.Site.Address()
-		add(n.Name, fmt.Sprintf("its engine at %s is also that of %s, so the cluster counts each of its models as two copies", address, nodes[first].Name),
+		add(n.Name, fmt.Sprintf("it shares its engine at %s with %s, so the cluster counts each of its models as two replicas", address, nodes[first].Name),
 			"Give one of them an engine of its own, or start it with --engine none")
 	}
 }
@@ -71,12 +71,12 @@ func DiagnoseAdded(s api.Status, running []Running, problems []string) (findings
 		if r.WantsKey {
 			line += " --api-key KEY"
 		}
-		what := fmt.Sprintf("%s answers at %s, and the cluster does not use it. To add it, type `%s`", r.Called, r.URL, line)
+		what := fmt.Sprintf("%s is running at %s, but the cluster does not use it. To add it, run `%s`", r.Called, r.URL, line)
 		findings = append(findings, Finding{Where: self.Name, What: what})
 	}
 	for _, problem := range problems {
-		const remedy = "Add it again with `ollamamax engine add URL`, or use `ollamamax engine remove NAME`"
-		findings = append(findings, Finding{self.Name, plaintext.Line(problem), remedy})
+		const remedy = "Add it again with `ollamamax engine add URL`, or remove it with `ollamamax engine remove NAME`"
+		findings = append(findings, Finding{Where: self.Name, What: plaintext.Line(problem), Remedy: remedy})
 	}
 	return findings
 }
@@ -124,7 +124,7 @@ func DescribeTarget(t cluster.Target) EngineWords {
 	case t.IsReserve():
 		return describeReserve(t)
 	case e.Condition == cluster.EngineReady && t.Standby:
-		return EngineWords{Short: "standby", What: "it is the same engine as " + t.SameAs + ", and gets requests only while that one gets none"}
+		return EngineWords{Short: "standby", What: "it is the same engine as " + t.SameAs + ", and gets requests only while that one is unavailable"}
 	case e.Condition == cluster.EngineReady:
 		return EngineWords{Short: strings.TrimSpace(kind + " " + e.Version)}
 	case e.Condition == cluster.EngineStarting && (e.Why == "" || e.Cause == cluster.CauseStarting):
@@ -132,17 +132,17 @@ func DescribeTarget(t cluster.Target) EngineWords {
 	case e.Condition == cluster.EngineStarting:
 		return EngineWords{Short: "starting", What: kind + " is not ready yet: " + e.Why}
 	case e.Cause == cluster.CauseHangs:
-		return EngineWords{Short: "hangs", What: e.Why}
+		return EngineWords{Short: "not responding", What: e.Why}
 	case e.Condition == cluster.EngineSilent:
-		return EngineWords{Short: "slow", What: kind + " has not answered for some seconds. It may be busy or stuck; other machines are asked first"}
+		return EngineWords{Short: "slow", What: kind + " has not responded for several seconds. It may be busy or stuck, so other nodes are preferred"}
 	case !t.IsMain() && (e.Cause == cluster.CauseRefused || e.Cause == cluster.CauseNotAsked):
 		return EngineWords{"not running", kind + " is not running at " + e.Site.Address(), t.HowToMend()}
 	case e.Cause == cluster.CauseRefused && e.Can().Stores && e.Version != "": // it has answered at this address
 		return EngineWords{"not running", "ollama is not running", n.HowToRestartEngine()}
 	case e.Cause == cluster.CauseRefused, e.Cause == cluster.CauseNotAsked:
-		return EngineWords{"not running", kind + " is not running, or has another address", "start it, or set its address with --engine-url or engine.url"}
+		return EngineWords{"not running", kind + " is not running, or is listening on a different address", "start it, or set its address with --engine-url or engine.url"}
 	case !t.IsMain():
-		return EngineWords{"not usable", kind + " cannot be used: " + e.Why, "mend that, or " + t.HowToRemove()}
+		return EngineWords{"unusable", kind + " cannot be used: " + e.Why, "fix that, or " + t.HowToRemove()}
 	}
-	return EngineWords{"not usable", kind + " cannot be used", e.Why}
+	return EngineWords{"unusable", kind + " cannot be used", e.Why}
 }

@@ -38,9 +38,9 @@ func TestTwoMachinesWithOneMainEngineAreNamed(t *testing.T) {
 		with("e", &cluster.Site{Port: "11435", IP: box.IP}),
 	}
 	found := slices.DeleteFunc(Diagnose(api.Status{Nodes: nodes}, api.Network{}, nil), func(f Finding) bool {
-		return !strings.Contains(f.What, "two copies")
+		return !strings.Contains(f.What, "two replicas")
 	})
-	if len(found) != 1 || found[0].Where != "b" || !found[0].Problem() || !strings.Contains(found[0].What, "box:11434 is also that of a,") {
+	if len(found) != 1 || found[0].Where != "b" || !found[0].Problem() || !strings.Contains(found[0].What, "box:11434 with a,") {
 		t.Errorf("%q", found)
 	}
 }

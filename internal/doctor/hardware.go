@@ -7,8 +7,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
-// diagnoseHardware says what a machine has for models, and where its loaded models lie.
-func diagnoseHardware(n *cluster.Node, faults []cluster.Incident, add addFunc) {
+// diagnoseHardware reports a node's GPUs and memory, and whether its loaded models run on the GPU or the CPU.
+func diagnoseHardware(n *cluster.Node, faults []cluster.Incident, add, warn addFunc) {
 	if n.Engine == nil || n.Engine.Condition != cluster.EngineReady {
 		return
 	}
@@ -28,35 +28,66 @@ func diagnoseHardware(n *cluster.Node, faults []cluster.Incident, add addFunc) {
 		return // nobody knows where its models lie
 	}
 	if n.Engine.Can().TellsSizes && (n.Accelerated() || hasIdleNVIDIA(n)) { // other engines do not tell
-		diagnoseLoaded(n, reported, add)
+		diagnoseLoaded(n, reported, add, warn)
+	} else if why := whyGPUMayBeUnused(n); why != "" && !reported {
+		add(n.Name, why, "")
 	}
 }
 
+const howToFitIntoVRAM = "To fit it into VRAM, choose a smaller model or quantization, lower the context length (OLLAMA_CONTEXT_LENGTH or num_ctx) " +
+	"or OLLAMA_NUM_PARALLEL, or stop other programs that use the GPU. Also check that num_gpu does not limit the offloaded layers"
+
+// whyGPUMayBeUnused explains a node whose loaded models say nothing about its GPU, or returns "" if its GPU is unknown.
+func whyGPUMayBeUnused(n *cluster.Node) string {
+	onCPU := "models will probably run on the CPU"
+	if len(n.Loaded) > 0 && n.Engine.Can().TellsSizes {
+		onCPU = "models run on the CPU"
+	}
+	switch {
+	case n.Room == nil, n.Engine.Site.IsRemote():
+		return ""
+	case len(n.Accelerators) == 0 && len(n.GPUs) == 0:
+		return "no GPU was detected, so " + onCPU + ". If the machine has a GPU, install its driver, " +
+			"or pass it through to the container or VM"
+	case len(n.Accelerators) == 0: // hidden from a restricted API key
+		return ""
+	case !n.Engine.Can().TellsSizes:
+		return n.Engine.Called() + " does not report whether its models run on the GPU or the CPU. " +
+			"Its log shows how much is offloaded to VRAM"
+	}
+	return "the GPU is not used, so " + onCPU + ", with nothing offloaded to VRAM. Ollama's log says why. " +
+		"For an AMD or Intel GPU, see \"Hardware support\" in Ollama's documentation (ROCm, Vulkan)"
+}
+
 func roomText(room cluster.Room) string {
-	text := cluster.FormatSize(room.All.Total) + " for models"
+	text := cluster.FormatSize(room.All.Total) + " of memory for models"
 	if room.Fast.Total > 0 {
-		text += ", of which " + cluster.FormatSize(room.Fast.Total) + " are fast"
+		text += ", of which " + cluster.FormatSize(room.Fast.Total) + " is GPU memory (VRAM)"
 	}
 	if room.Container > 0 {
-		text += "; its container has a limit of " + cluster.FormatSize(room.Container)
+		text += "; its container has a memory limit of " + cluster.FormatSize(room.Container)
 	}
 	return text
 }
 
 // diagnoseLoaded says where each loaded model lies. A model on the processor is only a problem if the engine has never used the card: the model
 // may be too large, or somebody may want it there. The faults report a model that has slipped off. reported says that the card has a remedy already.
-func diagnoseLoaded(n *cluster.Node, reported bool, add addFunc) {
+func diagnoseLoaded(n *cluster.Node, reported bool, add, warn addFunc) {
 	used := slices.ContainsFunc(n.Accelerators, func(a cluster.Accelerator) bool { return a.Use == cluster.Used })
 	if len(n.Loaded) == 0 && !used && !reported {
-		add(n.Name, "no model is loaded, so nobody can see whether its graphics card is used", "")
+		add(n.Name, "no model is loaded, so it is not known yet whether the GPU is used. Load a model, and run `ollamamax doctor` again", "")
 	}
 	for _, l := range n.Loaded {
 		if held, _ := n.Model(cluster.CanonicalModel(l.Name)); held.Spread != "" {
 			continue
 		}
 		if hasIdleNVIDIA(n) && !reported {
-			add(n.Name, l.Name+" runs on the processor, although there is an NVIDIA graphics card", howToUseTheCard(n))
+			add(n.Name, l.Name+" runs on the CPU: the NVIDIA GPU is not used, and nothing is offloaded to its VRAM", howToUseTheCard(n))
 			return
+		}
+		if 0 < l.VRAM && l.VRAM < l.Size {
+			warn(n.Name, whereLoaded(l), howToFitIntoVRAM)
+			continue
 		}
 		add(n.Name, whereLoaded(l), "")
 	}
@@ -69,12 +100,12 @@ func needsMending(a cluster.Accelerator) bool {
 
 // howToUseTheCard says what helps if an Ollama has never used its machine's NVIDIA card.
 func howToUseTheCard(n *cluster.Node) string {
-	const log = ". Ollama's log says which cards it found"
+	const log = ". Ollama's log lists the GPUs that it found"
 	switch {
 	case n.Engine.Contained:
 		return "Install NVIDIA's Container Toolkit, and start Ollama's container with `--gpus=all`" + log
 	case n.Room == nil || slices.ContainsFunc(n.Accelerators, func(a cluster.Accelerator) bool { return a.Cause == cluster.CauseNoDriver }):
-		return "Install the card's driver and restart Ollama" + log
+		return "Install the NVIDIA driver and restart Ollama" + log
 	}
 	return plaintext.Capital(n.HowToFindTheCard()) + log
 }

@@ -37,22 +37,28 @@ func TestTheDoctorSaysWhereAModelLies(t *testing.T) {
 	overstated := pcWith(rtx(cluster.Expected), 0)
 	overstated.Room.Cause, overstated.Room.Why = cluster.CauseOverstated, "the engine reports more memory than exists"
 	builtIn := cluster.Accelerator{Maker: cluster.AMD, BuiltIn: true, Use: cluster.Unused}
+	noGPU, silent := pcWith(builtIn, 0), pcWith(rtx(cluster.Expected), 0)
+	noGPU.GPUs, noGPU.Accelerators = nil, nil
+	silent.Engine.Kind = cluster.LlamaServer
 	for name, tc := range map[string]struct {
 		node   *cluster.Node
 		faults []cluster.Incident
 		wrong  int
 		want   string
 	}{
-		"wholly":                      {pcWith(rtx(cluster.Used), 10e9), nil, 0, "m runs wholly on the graphics card"},
-		"a sliver":                    {pcWith(rtx(cluster.Used), 3e8), nil, 0, "m has only 3 % of its 10.0 GB on the graphics card"},
-		"on the processor on purpose": {pcWith(rtx(cluster.Used), 0), nil, 0, "ok    pc: m runs on the processor"},
-		"slipped":                     {pcWith(rtx(cluster.Used), 0), slipped, 1, "FIX   pc: m has slipped"},
-		"never on the card":           {pcWith(rtx(cluster.Unused), 0), nil, 1, "Ollama's log says which cards"},
-		"a driver was updated":        {twoUpdated, nil, 1, "the new driver works only then"},
-		"a container":                 {contained, nil, 0, "its container has a limit of 8.0 GB"},
-		"named by a fault already":    {pcWith(rtx(cluster.Expected), 0), slipped, 1, "FIX   pc: m has slipped"},
-		"too much memory":             {overstated, nil, 0, "pc: the engine reports more memory than exists"},
-		"built-in graphics":           {pcWith(builtIn, 0), nil, 0, "AMD graphics, not used by the engine"},
+		"wholly":                       {pcWith(rtx(cluster.Used), 10e9), nil, 0, "m is fully offloaded to the GPU"},
+		"a sliver":                     {pcWith(rtx(cluster.Used), 3e8), nil, 0, "WARN  pc: m is only partly offloaded to the GPU: 3 % of its 10.0 GB is in VRAM"},
+		"on the processor on purpose":  {pcWith(rtx(cluster.Used), 0), nil, 0, "ok    pc: m runs on the CPU, with nothing offloaded"},
+		"slipped":                      {pcWith(rtx(cluster.Used), 0), slipped, 1, "FIX   pc: m has slipped"},
+		"never on the card":            {pcWith(rtx(cluster.Unused), 0), nil, 1, "Ollama's log lists the GPUs"},
+		"a driver was updated":         {twoUpdated, nil, 1, "Reboot pc to load the new GPU driver"},
+		"a container":                  {contained, nil, 0, "its container has a memory limit of 8.0 GB"},
+		"named by a fault already":     {pcWith(rtx(cluster.Expected), 0), slipped, 1, "FIX   pc: m has slipped"},
+		"too much memory":              {overstated, nil, 0, "pc: the engine reports more memory than exists"},
+		"no GPU":                       {noGPU, nil, 0, "no GPU was detected, so models run on the CPU"},
+		"an unsupported GPU":           {pcWith(builtIn, 0), nil, 0, "the GPU is not used, so models run on the CPU"},
+		"an engine that does not tell": {silent, nil, 0, "llama-server does not report whether its models run on the GPU"},
+		"built-in graphics":            {pcWith(builtIn, 0), nil, 0, "AMD GPU, not used by the engine"},
 	} {
 		var out strings.Builder
 		wrong := report(&out, Diagnose(api.Status{Quorum: true, Nodes: []*cluster.Node{tc.node}}, api.Network{}, tc.faults))
@@ -73,7 +79,7 @@ func TestTheDoctorNamesMachinesWhoseContextsDiffer(t *testing.T) {
 	nodes := []*cluster.Node{holder("pc", 32768, 32768, 2048, 32768), holder("nas", 4096, 4096, 2048, 0)}
 	var out strings.Builder
 	wrong := report(&out, Diagnose(api.Status{Quorum: true, Nodes: nodes}, api.Network{}, nil))
-	want := "ok    cluster: the contexts of a:latest, b:latest differ: 4096 tokens on nas, 32768 tokens on pc. "
+	want := "ok    cluster: the context length of a:latest, b:latest differs between nodes: 4096 tokens on nas, 32768 tokens on pc. "
 	if wrong != 0 || !strings.HasPrefix(out.String(), want) || strings.Count(out.String(), "\n") != 1 {
 		t.Errorf("%d found:\n%s", wrong, out.String())
 	}

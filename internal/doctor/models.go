@@ -21,9 +21,9 @@ func diagnoseModelVersions(nodes []*cluster.Node, add addFunc) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		if versions := versionsOf(v.Holders(name)); len(versions) > 1 && !cluster.CloudModel(name) {
-			add("cluster", "the versions of "+name+" differ: "+strings.Join(versions, "; ")+
-				". Their answers may differ, and embeddings never come from another version. "+
-				"To have one version, pull it again on each machine, or give the others their own names", "")
+			add("cluster", "the nodes have different versions of "+name+": "+strings.Join(versions, "; ")+
+				". Their responses may differ, and embedding requests never fail over to a different version. "+
+				"To get the same version everywhere, pull it again on each node, or give the other versions their own names", "")
 		}
 	}
 }
@@ -42,7 +42,7 @@ func versionsOf(holders []cluster.Replica) (versions []string) {
 		}
 		version := digest[:min(len(digest), 12)]
 		if digest == "" && r.Engine != nil {
-			version = "that of " + r.Engine.Called()
+			version = r.Engine.Called() + "'s version"
 		}
 		firsts, versions = append(firsts, r), append(versions, version+" on "+r.Name())
 	}

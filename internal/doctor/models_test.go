@@ -22,11 +22,11 @@ func TestTheDoctorNamesAModelThatDiffersBetweenMachines(t *testing.T) {
 		holder("c", cluster.Ollama, cluster.Model{Name: "m", Digest: "1"}),
 		holder("d", cluster.LlamaServer, cluster.Model{Name: "m", Size: 7}),
 	}}, api.Network{}, nil) {
-		if strings.HasPrefix(f.What, "the versions of") && !f.Problem() {
+		if strings.HasPrefix(f.What, "the nodes have different versions of") && !f.Problem() {
 			said = append(said, f.What)
 		}
 	}
-	const want = "the versions of m:latest differ: 1 on a, c; 2 on b; that of llama-server on d."
+	const want = "the nodes have different versions of m:latest: 1 on a, c; 2 on b; llama-server's version on d."
 	if len(said) != 1 || !strings.HasPrefix(said[0], want) {
 		t.Errorf("the doctor says %q", said)
 	}

@@ -13,32 +13,32 @@ func diagnoseReachability(network api.Network, add addFunc) {
 	for _, r := range network.Reachability {
 		switch {
 		case r.State == cluster.ReachPublic && r.Relaying:
-			add(r.Node, "other networks can connect to it, and it relays for machines that need it", "")
+			add(r.Node, "it is reachable from other networks, and acts as a relay for nodes that need one", "")
 		case r.State == cluster.ReachPublic:
-			add(r.Node, "other networks can connect to it", "")
+			add(r.Node, "it is reachable from other networks", "")
 		case r.State == cluster.ReachPrivate:
 			add(r.Node, "it is behind a NAT or a firewall", "")
 		}
 		if r.MappingError != "" {
 			add(r.Node, "p2p.port_mapping does not work: "+r.MappingError, "Allow UPnP or NAT-PMP on the router that has the public address, or remove this setting")
 		} else if len(r.Mapped) > 0 {
-			add(r.Node, "its router has opened port "+cluster.PortOf(r.Mapped)+" of "+cluster.HostOf(r.Mapped)+" for it", "")
+			add(r.Node, "its router forwards port "+cluster.PortOf(r.Mapped)+" of "+cluster.HostOf(r.Mapped)+" to it", "")
 		}
 		if r.STUNError != "" {
-			add(r.Node, "no STUN server answers ("+r.STUNError+")", "Correct p2p.stun_servers, or let UDP out through its firewall")
+			add(r.Node, "no STUN server responds ("+r.STUNError+")", "Correct p2p.stun_servers, or allow outgoing UDP in its firewall")
 		} else if r.Outside != "" {
-			add(r.Node, "the internet sees it as "+r.Outside, "")
+			add(r.Node, "its public address is "+r.Outside, "")
 		}
 		var ways []string
 		for _, to := range r.Remote {
 			switch {
 			case to.Lost && answered(network, to.Node):
-				add(r.Node, "it has lost "+to.Node+", which is on", relayRemedy(r))
+				add(r.Node, "it cannot reach "+to.Node+", although that node is online", relayRemedy(r))
 			case to.Lost:
 			case to.Path == cluster.Relayed:
 				ways = append(ways, to.Node+" through the relay "+to.Relay)
 			case to.Path == cluster.Punched:
-				ways = append(ways, to.Node+" through a hole punched in the NAT")
+				ways = append(ways, to.Node+" through NAT hole punching")
 			default:
 				ways = append(ways, to.Node+" directly")
 			}
@@ -53,7 +53,7 @@ func diagnoseReachability(network api.Network, add addFunc) {
 // Otherwise it returns "".
 func cutOff(s api.Status, network api.Network, n *cluster.Node) (what, remedy string) {
 	if n.RunsOldRelease() {
-		return cluster.OldRelease, "Install this machine's version there. docs/upgrade.md has the steps"
+		return cluster.OldRelease, "Upgrade it to this node's version, as described in docs/upgrade.md"
 	}
 	self := slices.IndexFunc(s.Nodes, func(n *cluster.Node) bool { return n.ID == s.Self })
 	if n.Condition != cluster.Dead || self < 0 {
@@ -65,9 +65,10 @@ func cutOff(s api.Status, network api.Network, n *cluster.Node) (what, remedy st
 		_, reaches := other.PeerAddrs[n.ID]
 		switch {
 		case !n.Leaving && other.Name == last.Relay && other.Condition != cluster.Alive:
-			return "it may be well, but its relay " + other.Name + " is away", "Bring " + other.Name + " back. A second machine that other networks can connect to would take over"
+			return "it may be healthy, but its relay " + other.Name + " is unreachable",
+				"Bring " + other.Name + " back online. A second node that is reachable from other networks would take over as the relay"
 		case reaches && other.Condition == cluster.Alive && (last.Node != "" || remoteOf(reachabilityOf(network, other.Name), n.Name).Node != ""):
-			return "this machine does not reach it, but " + other.Name + " does", relayRemedy(own)
+			return "this node cannot reach it, but " + other.Name + " can", relayRemedy(own)
 		}
 	}
 	return "", ""
@@ -75,9 +76,10 @@ func cutOff(s api.Status, network api.Network, n *cluster.Node) (what, remedy st
 
 func relayRemedy(r cluster.Reachability) string {
 	if len(r.Relays) == 0 {
-		return "No machine relays for " + r.Node + ". Open the port of one machine to the internet, or set p2p.port_mapping: true there. p2p.relay must not be off"
+		return "No node acts as a relay for " + r.Node + ". Open one node's peer port to the internet, or set p2p.port_mapping: true there. " +
+			"p2p.relay must not be off"
 	}
-	return "Nothing gets through the relay " + strings.Join(r.Relays, " or ") + ": check its network, and restart OllamaMax there. " +
+	return "No traffic gets through the relay " + strings.Join(r.Relays, " or ") + ": check its network, and restart OllamaMax there. " +
 		"Both ends need this version, and p2p.relay must not be off"
 }
 

@@ -9,7 +9,7 @@ import (
 )
 
 func TestTheDoctorSaysWhyAMachineBehindANATIsNotHeard(t *testing.T) {
-	for want, relays := range map[string][]string{"Nothing gets through the relay rented": {"rented"}, "No machine relays for house": nil} {
+	for want, relays := range map[string][]string{"No traffic gets through the relay rented": {"rented"}, "No node acts as a relay for house": nil} {
 		status := api.Status{Self: "house", Quorum: true, Nodes: []*cluster.Node{
 			{ID: "house", Name: "house", Condition: cluster.Alive},
 			{ID: "rented", Name: "rented", Condition: cluster.Alive, PeerAddrs: map[cluster.NodeID][]string{"office": nil}},

@@ -14,7 +14,7 @@ const maxClockDiff = time.Minute
 
 // diagnoseClocks finds wrong clocks. Clocks are compared with the asked node's. If all of them differ, the asked node's clock is wrong.
 func diagnoseClocks(network api.Network, add addFunc) {
-	const remedy = "Let it set its clock from the internet; on Linux: sudo timedatectl set-ntp true"
+	const remedy = "Turn on time synchronization (NTP) for its clock; on Linux: sudo timedatectl set-ntp true"
 	var wrong []string
 	for name, ahead := range network.Clocks {
 		if time.Duration(ahead).Abs() > maxClockDiff {
@@ -25,12 +25,12 @@ func diagnoseClocks(network api.Network, add addFunc) {
 	switch {
 	case len(network.Clocks) == 0:
 	case len(wrong) == 0:
-		add("cluster", "the clocks agree", "")
+		add("cluster", "the clocks are in sync", "")
 	case len(wrong) == len(network.Clocks):
-		add("this machine", "its clock differs from the clock of "+strings.Join(wrong, ", ")+" by "+network.Clocks[wrong[0]].String(), remedy)
+		add("this node", "its clock differs from the clock of "+strings.Join(wrong, ", ")+" by "+network.Clocks[wrong[0]].String(), remedy)
 	default:
 		for _, name := range wrong {
-			add(name, "its clock is wrong by "+network.Clocks[name].String(), remedy)
+			add(name, "its clock is off by "+network.Clocks[name].String(), remedy)
 		}
 	}
 }
@@ -51,14 +51,14 @@ func diagnoseLinks(s api.Status, network api.Network, add addFunc) {
 			default:
 				reach = append(reach, l.From)
 				if l.VPN != "" {
-					add(l.From, "it reaches "+l.To+" through a VPN, "+l.VPN+": copies of models may be slow", "")
+					add(l.From, "it reaches "+l.To+" through a VPN, "+l.VPN+", so replicating models may be slow", "")
 				}
 			}
 		}
 		port := "TCP and UDP port " + cluster.PortOf(n.P2PAddrs)
 		switch {
 		case len(fail) == 0 && len(reach) > 0:
-			add(n.Name, "reached by "+strings.Join(reach, ", "), "")
+			add(n.Name, "reachable from "+strings.Join(reach, ", "), "")
 		case len(fail) > 0 && len(reach) == 0:
 			add(n.Name, fmt.Sprintf("%s cannot connect to it (%s)", strings.Join(fail, ", "), why), "Open "+port+" in the firewall of "+n.Name)
 		case len(fail) > 0:
@@ -68,7 +68,7 @@ func diagnoseLinks(s api.Status, network api.Network, add addFunc) {
 	}
 	for _, name := range network.Missing {
 		if n := slices.IndexFunc(s.Nodes, func(n *cluster.Node) bool { return n.Name == name && n.Condition == cluster.Alive }); n >= 0 {
-			add(name, "it did not say which machines it reaches", "Upgrade it if its version is older, or try again")
+			add(name, "it did not report which nodes it can reach", "Upgrade it if its version is older, or try again")
 		}
 	}
 }

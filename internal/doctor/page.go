@@ -19,16 +19,16 @@ func diagnosePage(nodes []*cluster.Node, add addFunc) {
 	if len(listen)+len(closed) < 2 {
 		return
 	}
-	what := "if its machine fails, the page moves only between machines that listen on the network: "
+	what := "the web UI can fail over only between nodes that are exposed on the network: "
 	switch {
 	case len(closed) == 0:
-		what += "all do"
+		what += "all nodes are"
 	case len(listen) == 0:
-		what += "none does"
+		what += "no node is"
 	case len(listen) == 1:
-		what += "only " + listen[0] + " does"
+		what += "only " + listen[0] + " is"
 	default:
-		what += strings.Join(listen, ", ") + " do"
+		what += strings.Join(listen, ", ") + " are"
 	}
 	if len(closed) > 0 {
 		what += ". To change that, install or start OllamaMax with --listen :11435 on " + strings.Join(closed, ", ")

@@ -18,10 +18,10 @@ func TestTheDoctorSaysBetweenWhichMachinesThePageMoves(t *testing.T) {
 	}{
 		"one machine":        {[]string{closed}, ""},
 		"one is never heard": {[]string{open, ""}, ""},
-		"all listen":         {[]string{open, open}, "all do"},
-		"none listens":       {[]string{closed, closed}, "none does" + change + "a, b"},
-		"one listens":        {[]string{closed, open, closed}, "only b does" + change + "a, c"},
-		"two listen":         {[]string{open, open, closed}, "a, b do" + change + "c"},
+		"all listen":         {[]string{open, open}, "all nodes are"},
+		"none listens":       {[]string{closed, closed}, "no node is" + change + "a, b"},
+		"one listens":        {[]string{closed, open, closed}, "only b is" + change + "a, c"},
+		"two listen":         {[]string{open, open, closed}, "a, b are" + change + "c"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var status api.Status
@@ -30,8 +30,8 @@ func TestTheDoctorSaysBetweenWhichMachinesThePageMoves(t *testing.T) {
 			}
 			got := ""
 			findings := Diagnose(status, api.Network{}, nil)
-			if i := slices.IndexFunc(findings, func(f Finding) bool { return strings.Contains(f.What, "the page") && !f.Problem() }); i >= 0 {
-				_, got, _ = strings.Cut(findings[i].What, "only between machines that listen on the network: ")
+			if i := slices.IndexFunc(findings, func(f Finding) bool { return strings.Contains(f.What, "the web UI") && !f.Problem() }); i >= 0 {
+				_, got, _ = strings.Cut(findings[i].What, "only between nodes that are exposed on the network: ")
 			}
 			if got != tc.want {
 				t.Errorf("got %q, want %q", got, tc.want)

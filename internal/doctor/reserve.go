@@ -7,9 +7,9 @@ import (
 
 // describeReserve is DescribeTarget for a reserve.
 func describeReserve(t cluster.Target) EngineWords {
-	words := EngineWords{Short: t.Engine.Called() + " in reserve"}
+	words := EngineWords{Short: t.Engine.Called() + " (fallback)"}
 	if what, remedy := t.ReserveTrouble(); what != "" {
-		words.What, words.Remedy = "the reserve "+plaintext.Line(what), remedy
+		words.What, words.Remedy = "the fallback provider "+plaintext.Line(what), remedy
 	}
 	return words
 }

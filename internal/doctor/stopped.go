@@ -17,7 +17,7 @@ type Stopped struct {
 
 // Diagnose finds out why no node answers.
 func (s Stopped) Diagnose() Finding {
-	const where = "this machine"
+	problem := func(what, remedy string) Finding { return Finding{Where: "this node", What: what, Remedy: remedy} }
 	restart := "`" + cluster.RestartService(s.OS) + "` restarts it"
 	switch {
 	case !s.Installed:
@@ -26,14 +26,14 @@ func (s Stopped) Diagnose() Finding {
 			what += ", and cannot start: " + s.Ports.Error()
 		}
 		install := cluster.AsAdministrator(s.OS, "ollamamax install")
-		return Finding{where, what, "Start it with `ollamamax serve`, or install it as a service with " + install}
+		return problem(what, "Start it with `ollamamax serve`, or install it as a service with "+install)
 	case s.Forbidden:
-		return Finding{where, "the service is not running", cluster.AsAdministrator(s.OS, "ollamamax doctor") + " finds the cause; " + restart}
+		return problem("the service is not running", cluster.AsAdministrator(s.OS, "ollamamax doctor")+" finds the cause; "+restart)
 	case s.Settings != nil:
-		return Finding{where, "the service cannot read its settings: " + s.Settings.Error(),
-			"Correct " + s.Config + "; the service then starts by itself"}
+		return problem("the service cannot read its configuration file: "+s.Settings.Error(),
+			"Correct "+s.Config+"; the service then starts automatically")
 	case s.Ports != nil:
-		return Finding{where, "the service cannot start: " + s.Ports.Error(), "The service starts by itself when the port is free"}
+		return problem("the service cannot start: "+s.Ports.Error(), "The service starts automatically once the port is free")
 	}
-	return Finding{where, "the service does not answer: " + s.Asking.Error(), "`" + s.Log + "` shows its log; " + restart}
+	return problem("the service is not responding: "+s.Asking.Error(), "`"+s.Log+"` shows its log; "+restart)
 }

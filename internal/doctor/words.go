@@ -13,9 +13,9 @@ import (
 // acceleratorName returns a name such as "NVIDIA GeForce RTX 4090".
 func acceleratorName(a cluster.Accelerator) string {
 	if a.Name == "" && a.Maker != "" {
-		return plaintext.Line(a.Maker) + " graphics"
+		return plaintext.Line(a.Maker) + " GPU"
 	}
-	return plaintext.Line(cmp.Or(a.Name, "a graphics card"))
+	return plaintext.Line(cmp.Or(a.Name, "unknown GPU"))
 }
 
 // AcceleratorText describes an accelerator in one line, with the figures that are known.
@@ -23,9 +23,9 @@ func AcceleratorText(a cluster.Accelerator) string {
 	parts := []string{acceleratorName(a)}
 	switch size := cluster.FormatSize(a.Memory.Total); {
 	case a.Memory.Total > 0 && a.Unified:
-		parts = append(parts, size+" of the main memory")
+		parts = append(parts, size+" of unified memory")
 	case a.Memory.Total > 0:
-		parts = append(parts, size)
+		parts = append(parts, size+" of VRAM")
 	}
 	if a.Asleep {
 		parts = append(parts, "asleep")
@@ -51,12 +51,13 @@ func AcceleratorText(a cluster.Accelerator) string {
 func whereLoaded(l cluster.Loaded) string {
 	switch {
 	case l.VRAM <= 0:
-		return l.Name + " runs on the processor"
+		return l.Name + " runs on the CPU, with nothing offloaded to the GPU. Either it did not fit into the free VRAM, " +
+			"or a client or its Modelfile has set num_gpu to 0"
 	case l.VRAM >= l.Size:
-		return l.Name + " runs wholly on the graphics card"
+		return l.Name + " is fully offloaded to the GPU"
 	}
 	percent := min(max(1, int(100*float64(l.VRAM)/float64(l.Size))), 99)
-	return fmt.Sprintf("%s has only %d %% of its %s on the graphics card; the processor computes the rest, which is slower",
+	return fmt.Sprintf("%s is only partly offloaded to the GPU: %d %% of its %s is in VRAM, and the rest runs on the CPU, which is slower",
 		l.Name, percent, cluster.FormatSize(l.Size))
 }
 
@@ -70,13 +71,13 @@ func StateText(n *cluster.Node, now time.Time) string {
 	case n.Condition == cluster.Dead:
 		return n.Unreachable(now)
 	case n.Condition == cluster.Suspect:
-		return "does not answer"
+		return "not responding"
 	case n.Leaving:
 		return "stopping"
 	case n.State == cluster.Draining, n.State == cluster.Drained:
 		return string(n.State)
 	case n.Unavailable != "":
-		return "kept by its owner"
+		return "reserved by its owner"
 	}
-	return "up"
+	return "healthy"
 }

@@ -1,0 +1,45 @@
+package doctor
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestTheDoctorWarnsIfNobodyVerifiesTheModels(t *testing.T) {
+	locked := func(n *cluster.Node) { n.Blobs[0].State = cluster.BlobLocked }
+	for name, tc := range map[string]struct {
+		change func(*cluster.Node)
+		want   string // a part of the next step; "": no warning
+	}{
+		"readable":               {func(*cluster.Node) {}, ""},
+		"unreadable or missing":  {locked, "`sudo chmod g+x ~ollama"},
+		"in a user's home":       {locked, "`setfacl -m u:ollamamax:x ~`"},
+		"unknown":                {func(n *cluster.Node) { n.Blobs = nil }, "engine.models_dir"},
+		"during a pull":          {func(n *cluster.Node) { n.Blobs = append(n.Blobs, cluster.Blob{State: cluster.BlobLocked}) }, "chmod"},
+		"on Windows":             {func(n *cluster.Node) { locked(n); n.OS = "windows" }, "icacls"},
+		"on macOS":               {func(n *cluster.Node) { locked(n); n.OS = "darwin" }, "Full Disk Access"},
+		"in a container":         {func(n *cluster.Node) { locked(n); n.Engine.Contained = true }, ":/root/.ollama`"},
+		"on another machine":     {func(n *cluster.Node) { locked(n); n.Engine.Site.Machine = "" }, "Run OllamaMax on Ollama's machine"},
+		"an older node":          {func(n *cluster.Node) { locked(n); n.Engine.Site = nil }, "chmod"},
+		"details are hidden":     {func(n *cluster.Node) { n.Blobs, n.Engine.Site = nil, nil }, ""},
+		"no models":              {func(n *cluster.Node) { n.Blobs, n.Models = nil, nil }, ""},
+		"only a cloud model":     {func(n *cluster.Node) { n.Blobs, n.Models[0].Name = nil, "m:cloud" }, ""},
+		"another kind of engine": {func(n *cluster.Node) { n.Blobs, n.Engine.Kind = nil, cluster.LlamaServer }, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := pcWith(rtx(cluster.Used), 10e9)
+			n.OS, n.Engine.Site = "linux", &cluster.Site{IP: "127.0.0.1", Machine: "pc"}
+			n.Models, n.Blobs = []cluster.Model{{Name: "m", Digest: "1"}}, []cluster.Blob{{State: cluster.BlobWhole}}
+			tc.change(n)
+			var out strings.Builder
+			wrong := report(&out, Diagnose(api.Status{Quorum: true, Nodes: []*cluster.Node{n}}, api.Network{}, nil))
+			_, warning, warned := strings.Cut(out.String(), "WARN  pc: ")
+			if wrong != 0 || warned != (tc.want != "") || !strings.Contains(warning, tc.want) {
+				t.Errorf("%d problems:\n%s", wrong, out.String())
+			}
+		})
+	}
+}
