@@ -12,22 +12,24 @@ services:
       - models:/models
       - ollama:/root/.ollama
     restart: unless-stopped
-    # For NVIDIA cards, with NVIDIA's container toolkit:
+    # For NVIDIA GPUs, with the NVIDIA Container Toolkit:
     # deploy: {resources: {reservations: {devices: [{driver: nvidia, count: all, capabilities: [gpu]}]}}}
+    # For AMD GPUs, change the image to ollama/ollama:0.40.4-rocm, and add:
+    # devices: [/dev/kfd, /dev/dri]
 
   ollamamax:
     image: localhost/ollamamax:latest
     pull_policy: never # it comes from `docker load`
-    command: [serve, --listen, ":11435", "--join=${JOIN:-}"] # JOIN is a token of the cluster to join; it is needed only once
-    network_mode: host # other machines and invitations need this machine's own address
+    command: [serve, --listen, ":11435", "--join=${JOIN:-}"] # JOIN is a join token, needed only for the first start
+    network_mode: host # other nodes and invitations need the host's own address
     volumes:
       - data:/data
-      - models:/models:ro # to give copies to other machines, and to check the files
+      - models:/models:ro # to replicate models to other nodes, and to verify their files
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
     depends_on: [ollama] # so Ollama stops last
-    stop_grace_period: 45s # running answers get 30 s
+    stop_grace_period: 45s # running responses get 30 s to finish
     restart: unless-stopped
 
 volumes:

@@ -4,7 +4,7 @@ kind: Secret
 metadata:
   name: ollamamax
 stringData:
-  secret: "REPLACE-ME" # by the output of `openssl rand -hex 32`; whoever knows it can become a member
+  secret: "REPLACE-ME" # with the output of `openssl rand -hex 32`; whoever knows it can join the cluster
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -34,7 +34,7 @@ spec:
   ports:
     - {name: p2p, port: 11436, targetPort: p2p}
 ---
-# Clients use http://ollamamax:11435, with a key.
+# Clients use http://ollamamax:11435, with an API key.
 apiVersion: v1
 kind: Service
 metadata:
@@ -52,7 +52,7 @@ spec:
   replicas: 3
   serviceName: ollamamax-pods
   podManagementPolicy: Parallel # the founders wait for each other
-  minReadySeconds: 10 # during an update, the votes move before the next pod stops
+  minReadySeconds: 10 # during an update, the quorum settles before the next pod stops
   selector:
     matchLabels: {app.kubernetes.io/name: ollamamax}
   template:
@@ -62,7 +62,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 45 # running answers get 30 s
+      terminationGracePeriodSeconds: 45 # running responses get 30 s to finish
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -84,8 +84,11 @@ spec:
           env:
             - {name: OLLAMA_HOST, value: "127.0.0.1:11434"} # other pods reach it only through OllamaMax
             - {name: HOME, value: /data/ollama}
-          # For a graphics card:
+          # For an NVIDIA GPU, with NVIDIA's device plugin:
           # resources: {limits: {nvidia.com/gpu: 1}}
+          # For an AMD GPU, change the image to ollama/ollama:0.40.4-rocm. AMD's device plugin provides /dev/kfd and /dev/dri.
+          # If only their group may open them, add its ID to supplementalGroups in the pod's securityContext.
+          # resources: {limits: {amd.com/gpu: 1}}
           volumeMounts:
             - {name: data, mountPath: /data/ollama, subPath: ollama}
           securityContext:
@@ -109,7 +112,7 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: config, mountPath: /etc/ollamamax, readOnly: true}
-          # The API answers when the pod has a cluster. The other founders may need an hour to get their images.
+          # A pod is healthy once it is in a cluster. The other founders may need an hour to pull their images.
           startupProbe:
             httpGet: {path: /healthz, port: api}
             periodSeconds: 5
@@ -137,4 +140,4 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources:
-          requests: {storage: 100Gi} # for the models, and room for the largest one a second time
+          requests: {storage: 100Gi} # for the models, plus space to stage the largest one

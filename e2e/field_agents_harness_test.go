@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// codingAgent is Codex or pi, connected as docs/agents.md says.
+// codingAgent is Codex or pi, connected as docs/clients.md says.
 type codingAgent struct {
 	name         string
 	settingsFile string // in its home folder

@@ -14,6 +14,7 @@ import (
 // step is a command in a guide with the output that the guide shows, or settings for a machine.
 type step struct {
 	place            string // file and line
+	section          string // the heading above it
 	machine, command string // settings have no command
 	shows            []string
 	given            string // a comment before the step, which says what happens to the machines
@@ -23,30 +24,19 @@ type step struct {
 // stepLine matches a typed line, or the first line of settings.
 var stepLine = regexp.MustCompile(`^(?:(\w+)\$ (.*?)(?:  +#.*)?|# on (\w+).*)$`)
 
-// steps reads a guide in docs/. A typed line begins with a machine's name and a $, and its output follows. Settings begin
-// with "# on" and a machine's name. The test fails if it ends without having followed each step.
-func steps(t *testing.T, name string) []step {
+// steps reads a guide in docs/, or only the sections with the given headings. The guide's title stands for the text above
+// its first section. A typed line begins with a machine's name and a $, and its output follows. Settings begin with "# on"
+// and a machine's name. The test fails if it ends without having followed each step.
+func steps(t *testing.T, name string, sections ...string) []step {
 	t.Helper()
-	guide, err := os.ReadFile("../docs/" + name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var all []step
-	inBlock, inStep, given := false, false, ""
-	for i, line := range strings.Split(string(guide), "\n") {
-		found := stepLine.FindStringSubmatch(line)
-		switch {
-		case strings.HasPrefix(line, "<!-- "):
-			given = strings.Trim(line, "<!-> ")
-		case strings.HasPrefix(line, "```"):
-			inBlock, inStep = !inBlock, false
-		case inBlock && found != nil:
-			place := fmt.Sprintf("%s:%d", name, i+1)
-			all = append(all, step{place: place, machine: found[1] + found[3], command: found[2], given: given, followed: new(bool)})
-			inStep, given = true, ""
-		case inStep:
-			all[len(all)-1].shows = append(all[len(all)-1].shows, line)
+	all := stepsOf(name, string(contentOf(t, "../docs", name)))
+	for _, heading := range sections {
+		if !slices.ContainsFunc(all, func(s step) bool { return s.section == heading }) {
+			t.Fatalf("%s has no commands under the heading %q", name, heading)
 		}
+	}
+	if len(sections) > 0 {
+		all = slices.DeleteFunc(all, func(s step) bool { return !slices.Contains(sections, s.section) })
 	}
 	if len(all) == 0 {
 		t.Fatalf("%s has no commands", name)
@@ -61,10 +51,42 @@ func steps(t *testing.T, name string) []step {
 	return slices.Clone(all) // the caller may change the list
 }
 
+// stepsOf returns all steps in the text of a guide.
+func stepsOf(name, guide string) (all []step) {
+	inBlock, inStep, given, section := false, false, "", ""
+	for i, line := range strings.Split(guide, "\n") {
+		found := stepLine.FindStringSubmatch(line)
+		switch {
+		case !inBlock && strings.HasPrefix(line, "#"):
+			section = strings.TrimLeft(line, "# ")
+		case strings.HasPrefix(line, "<!-- "):
+			given = strings.Trim(line, "<!-> ")
+		case strings.HasPrefix(line, "```"):
+			inBlock, inStep = !inBlock, false
+		case inBlock && found != nil:
+			place := fmt.Sprintf("%s:%d", name, i+1)
+			machine := found[1] + found[3]
+			all = append(all, step{place: place, section: section, machine: machine, command: found[2], given: given, followed: new(bool)})
+			inStep, given = true, ""
+		case inStep:
+			all[len(all)-1].shows = append(all[len(all)-1].shows, line)
+		}
+	}
+	return all
+}
+
 // leftToAnotherTest excuses this test from steps that another test follows.
 func leftToAnotherTest(guide ...step) {
 	for _, s := range guide {
 		*s.followed = true
+	}
+}
+
+// appendTo adds a guide's settings to a configuration file.
+func appendTo(t *testing.T, file, settings string) {
+	t.Helper()
+	if err := os.WriteFile(file, append(contentOf(t, file), settings...), 0o600); err != nil {
+		t.Fatal(err)
 	}
 }
 
@@ -159,14 +181,14 @@ func (r *reader) follow(guide []step) {
 }
 
 func TestAGuideMustShowWhatACommandPrints(t *testing.T) {
-	const output = "3 machines, 3 up\n\nNAME  DISK\nmini  1.5 TB\n"
+	const output = "3 nodes, 3 up\n\nNAME  DISK\nmini  1.5 TB\n"
 	for _, c := range []struct {
 		shows   string
 		in, all bool
 	}{
-		{"3 machines, 3 up\nNAME DISK\nmini 61.2 GB", true, true},
-		{"3 machines, …\n…", true, true},
-		{"3 machines, 2 up\n…", true, false},
+		{"3 nodes, 3 up\nNAME DISK\nmini 61.2 GB", true, true},
+		{"3 nodes, …\n…", true, true},
+		{"3 nodes, 2 up\n…", true, false},
 		{"NAME DISK", true, false},
 		{"", true, false},
 		{"NAME\n…", false, false},

@@ -86,6 +86,9 @@ func (o *office) run(s step) (string, error) {
 		}
 	}
 	c := o.computers[s.machine]
+	if strings.Contains(s.command, "| sudo tee ") { // the computers have no sudo
+		return c.run("root", strings.Replace(s.command, "sudo ", "", 1))
+	}
 	if command, is := strings.CutPrefix(s.command, "sudo "); is {
 		return c.run("root", "cd /home/alice; "+strings.Replace(command, "-u ollamamax ollamamax", "setpriv --reuid=ollamamax --regid=ollamamax --clear-groups ollamamax", 1))
 	}
@@ -97,7 +100,7 @@ func (o *office) upgrade(name, asked string) {
 	const prompts = `until [ -e stop ]; do echo "$(curl http://127.0.0.1:11435/api/generate -H "Authorization: Bearer %s" -d '{"model":"llama3.2","prompt":"Hello","stream":false}')"; sleep 0.1; done; rm stop`
 	asks := start(o.t, nil, "nsenter", o.computers[asked].command("alice", fmt.Sprintf(prompts, o.key)).Args[1:]...)
 	eventually(o.t, time.Minute, "the first answer is there", func() bool { return asks.output.String() != "" })
-	guide := steps(o.t, "upgrade.md")
+	guide := steps(o.t, "upgrade.md", "Rolling upgrade without downtime")
 	for i := range guide {
 		s := &guide[i]
 		s.machine, s.command = name, strings.ReplaceAll(s.command, "tower", name)
@@ -135,10 +138,12 @@ func TestTheGuides(t *testing.T) {
 		t.Fatal(err)
 	}
 	o.download(old)
-	tasks := steps(t, "tasks.md")
-	pull := slices.IndexFunc(tasks, func(s step) bool { return strings.HasPrefix(s.command, "ollamamax pull ") })
-	o.follow(tasks[:pull+1])
+	join := steps(t, "nodes.md", "Add a node")
+	status := len(join) - 1 // the old program prints it in other words
+	o.follow(join[:status])
 	o.follow([]step{
+		{machine: "studio", command: "ollamamax status", shows: []string{"3 …, 3 up, …"}},
+		{machine: "studio", command: "ollamamax pull llama3.2"},
 		{machine: "studio", command: "ollamamax place llama3.2 --replicas all"},
 		{machine: "studio", command: "ollamamax models", shows: []string{"llama3.2:latest … mini studio tower"}},
 		{machine: "studio", command: "ollamamax key create --name load"},
@@ -148,15 +153,18 @@ func TestTheGuides(t *testing.T) {
 	o.upgrade("studio", "mini")
 	o.upgrade("mini", "tower")
 	o.follow([]step{{machine: "studio", command: "ollamamax stop llama3.2"}}) // the guide shows a model that is not loaded
-	o.follow(tasks[pull:])
-	o.follow(steps(t, "settings.md"))
-	o.follow(steps(t, "models.md"))
-	o.follow(steps(t, "api.md"))
-	o.follow(steps(t, "choice.md"))
-	o.follow(steps(t, "monitor.md"))
-	o.follow(steps(t, "backup.md"))
-	o.follow(steps(t, "sleep.md"))
-	o.follow(steps(t, "trouble.md"))
+	o.follow(join[status:])
+	o.follow(steps(t, "models.md", "Pull a model once for all nodes", "Load, unload or preload a model"))
+	o.follow(steps(t, "api-keys.md"))
+	o.follow(steps(t, "network.md", "Give the cluster one name"))
+	o.follow(steps(t, "nodes.md", "Change the configuration"))
+	o.follow(steps(t, "models.md", "Give a model an alias"))
+	o.follow(steps(t, "clients.md", "Call the API with curl"))
+	o.follow(steps(t, "failover.md", "How are requests load balanced?", "Give batch jobs a low priority"))
+	o.follow(steps(t, "monitoring.md"))
+	o.follow(steps(t, "upgrade.md", "Back up and restore"))
+	o.follow(steps(t, "nodes.md", "Let a node sleep, with Wake-on-LAN"))
+	o.follow(steps(t, "troubleshooting.md"))
 }
 
 func TestTheGuideForMachinesInOtherPlaces(t *testing.T) {
@@ -173,5 +181,26 @@ func TestTheGuideForMachinesInOtherPlaces(t *testing.T) {
 		(&chaos{home: o.home}).moveOut(&member{name: s.name, machine: fmt.Sprint(c.ollama.Process.Pid)}, i+1, s.nat)
 	}
 	o.download(binary)
-	o.follow(steps(t, "anywhere.md"))
+	o.follow(steps(t, "network.md", "Connect nodes behind NAT without a VPN"))
+}
+
+// TestTheGuideForTakingOverOllamasPort begins with a service on the default ports, beside an Ollama that is a service too.
+func TestTheGuideForTakingOverOllamasPort(t *testing.T) {
+	t.Parallel()
+	debianTree(t)
+	c := newHome(t).newComputer("studio", 1)
+	o := &office{computers: map[string]*computer{"studio": c}}
+	o.reader = reader{t: t, types: o.run}
+	c.installOllama()
+	o.download(binary)
+	c.root("/home/alice/ollamamax install")
+	o.follow(steps(t, "clients.md", "Take over port 11434 so that no client changes"))
+	o.follow([]step{ // neither command needs to be told of the new port
+		{machine: "studio", command: "/opt/ollama/bin/ollama run llama3.2 Hello"},
+		{machine: "studio", command: "ollamamax requests --recent", shows: []string{"… ollama/… llama3.2 done …"}},
+	})
+
+	c.root("ollamamax uninstall --force && rm /etc/systemd/system/ollama.service.d/port.conf")
+	c.root("systemctl daemon-reload && systemctl restart ollama")
+	o.follow([]step{{machine: "studio", command: "/opt/ollama/bin/ollama list", shows: []string{"llama3.2:latest …"}}})
 }

@@ -16,8 +16,8 @@ type tourist struct {
 	waiting *program // `token create`, which waits for the new machines
 }
 
-// TestTheFirstHour does what docs/start.md says, line by line, and compares all that the terminals print. Two more guides go on
-// with the same machines.
+// TestTheFirstHour does what docs/start.md says, line by line, and compares all that the terminals print. Sections of two more
+// guides continue on the same machines.
 func TestTheFirstHour(t *testing.T) {
 	t.Parallel()
 	h := newHome(t, "studio", "tower", "mini", "phone")
@@ -29,12 +29,12 @@ func TestTheFirstHour(t *testing.T) {
 	p := &tourist{home: h}
 	p.reader = reader{t: t, types: p.run, sets: p.writeSettings, strict: true}
 	p.follow(steps(t, "start.md"))
-	for _, said := range []string{"tower has arrived.", "mini has arrived."} {
+	for _, said := range []string{"tower has joined the cluster.", "mini has joined the cluster."} {
 		eventually(t, time.Minute, "token create prints "+said, func() bool { return strings.Contains(p.waiting.output.String(), said) })
 	}
 	p.strict = false
-	p.follow(steps(t, "agents.md"))
-	p.follow(steps(t, "split.md"))
+	p.follow(steps(t, "clients.md", "Connect clients and coding agents", "Use the ollama command"))
+	p.follow(steps(t, "models.md", "Split a large model across machines"))
 }
 
 func (p *tourist) writeSettings(machine, settings string) {
@@ -61,7 +61,7 @@ func (p *tourist) run(s step) (string, error) {
 		return p.awaits(s, p.waiting), nil
 	}
 	text, err := h.types(m, atATerminal(s.command))
-	if err != nil && strings.Contains(text, "slower than people read") { // a busy computer; split.md says what to do then
+	if err != nil && strings.Contains(text, "slower than people read") { // a busy computer; models.md says what to do then
 		text, err = h.types(m, atATerminal(s.command+" --force"))
 	}
 	if link := invitationLink.FindString(text); link != "" {

@@ -14,7 +14,7 @@ import (
 )
 
 func TestTheSettingsThatWeAdviseCanBeRead(t *testing.T) {
-	guide, err := os.ReadFile("../../docs/anywhere.md")
+	guide, err := os.ReadFile("../../docs/reference/networking.md")
 	if err != nil {
 		t.Fatal(err)
 	}

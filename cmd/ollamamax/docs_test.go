@@ -1,26 +1,48 @@
 package main
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/config"
 )
 
-// inDocs calls found with each match of a pattern's group in the README and the guides.
-func inDocs(t *testing.T, pattern string, found func(file, match string)) {
+const repository = "../../"
+
+// textsOf returns the text of the files that match the patterns, by their paths in the repository.
+func textsOf(t *testing.T, patterns ...string) map[string]string {
 	t.Helper()
-	files, _ := filepath.Glob("../../docs/*.md") // the pattern is well-formed
-	matches := 0
-	for _, file := range append(files, "../../README.md") {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
+	texts := map[string]string{}
+	for _, pattern := range patterns {
+		files, _ := filepath.Glob(repository + pattern) // the patterns are well-formed
+		for _, file := range files {
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			texts[strings.TrimPrefix(filepath.ToSlash(file), repository)] = string(text)
 		}
-		for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(string(text), -1) {
+	}
+	return texts
+}
+
+// manual returns the README, the guides and the reference.
+func manual(t *testing.T) map[string]string {
+	t.Helper()
+	return textsOf(t, "README.md", "docs/*.md", "docs/reference/*.md")
+}
+
+// inPages calls found with each match of a pattern's group.
+func inPages(t *testing.T, pages map[string]string, pattern string, found func(file, match string)) {
+	t.Helper()
+	matches := 0
+	for _, file := range slices.Sorted(maps.Keys(pages)) {
+		for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(pages[file], -1) {
 			found(file, m[1])
 			matches++
 		}
@@ -30,7 +52,8 @@ func inDocs(t *testing.T, pattern string, found func(file, match string)) {
 	}
 }
 
-// The tests in e2e run every line of a guide that begins with a machine's name and a $. A sentence may only name a command that such a line has.
+// The tests in e2e run every line of a guide that begins with a machine's name and a $. A sentence in the README or a guide may
+// only name a command that such a line has. The reference may name any command that exists.
 func TestTheDocsNameOnlyCommandsThatATestRuns(t *testing.T) {
 	parse := func(file, line string) string {
 		cmd, rest, err := root().Find(strings.Fields(line))
@@ -46,10 +69,12 @@ func TestTheDocsNameOnlyCommandsThatATestRuns(t *testing.T) {
 		}
 		return cmd.CommandPath()
 	}
-	typed := map[string]bool{"ollamamax": true}
-	inDocs(t, `(?m)^\w+\$ (?:sudo (?:-u \w+ )?)?(?:\./)?ollamamax ([^|>#\n]+)`, func(file, line string) { typed[parse(file, line)] = true })
-	inDocs(t, "(?m)(?:`|^    (?:\\w+\\$ )?)(?:sudo )?ollamamax ([^`#\n]+)", func(file, line string) {
-		if !typed[parse(file, line)] {
+	pages, typed := manual(t), map[string]bool{"ollamamax": true}
+	inPages(t, pages, `(?m)^\w+\$ (?:sudo (?:-u \w+ )?)?(?:\./)?ollamamax ([^|>#\n]+)`, func(file, line string) {
+		typed[parse(file, line)] = true
+	})
+	inPages(t, pages, "(?m)(?:\\B`|^    (?:\\w+\\$ )?)(?:sudo )?ollamamax ([^\\d`#\n][^`#\n]*)", func(file, line string) {
+		if !typed[parse(file, line)] && !strings.HasPrefix(file, "docs/reference/") {
 			t.Errorf("%s names `ollamamax %s`, which no guide runs", file, line)
 		}
 	})
@@ -57,7 +82,10 @@ func TestTheDocsNameOnlyCommandsThatATestRuns(t *testing.T) {
 
 func TestTheSettingsInTheDocsExist(t *testing.T) {
 	for _, pattern := range []string{"(?s)```yaml\n(.*?)```", "`(\\w+: \\{.*?\\})`"} {
-		inDocs(t, pattern, func(file, settings string) {
+		inPages(t, manual(t), pattern, func(file, settings string) {
+			if strings.HasPrefix(settings, "# ~/") { // the file of another program
+				return
+			}
 			if _, err := config.Parse(file, []byte(settings)); err != nil {
 				t.Errorf("%v\n%s", err, settings)
 			}
@@ -65,16 +93,41 @@ func TestTheSettingsInTheDocsExist(t *testing.T) {
 	}
 }
 
+var (
+	codeBlock   = regexp.MustCompile("(?s)```.*?```")
+	headingLine = regexp.MustCompile(`(?m)^#+ (.*)$`)
+	notInAnchor = regexp.MustCompile(`[^\w -]`)
+)
+
+// anchorsOf returns the anchors that GitHub gives to the headings of a page.
+func anchorsOf(page string) (anchors []string) {
+	for _, m := range headingLine.FindAllStringSubmatch(codeBlock.ReplaceAllString(page, ""), -1) {
+		anchors = append(anchors, strings.ReplaceAll(notInAnchor.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-"))
+	}
+	return anchors
+}
+
 func TestTheLinksInTheDocsLeadSomewhere(t *testing.T) {
-	inDocs(t, `\]\(([^):]+)\)`, func(file, link string) {
-		path, heading, _ := strings.Cut(link, "#")
+	pages := manual(t)
+	maps.Copy(pages, textsOf(t, "*.md"))
+	inPages(t, pages, `(?:\]\(|\bsrc=")([^):"]+)[)"]`, func(file, link string) {
+		path, anchor, _ := strings.Cut(link, "#")
 		target := file
 		if path != "" {
 			target = filepath.Join(filepath.Dir(file), path)
 		}
-		text, err := os.ReadFile(target)
-		if err != nil || heading != "" && !regexp.MustCompile(`(?mi)^#+ `+strings.ReplaceAll(heading, "-", `\W+`)+`\W?$`).Match(text) {
+		text, err := os.ReadFile(repository + target)
+		if err != nil || anchor != "" && !slices.Contains(anchorsOf(string(text)), anchor) {
 			t.Errorf("%s: there is no %s", file, link)
 		}
 	})
+}
+
+func TestTheReadmeLeadsToEveryPage(t *testing.T) {
+	pages := manual(t)
+	for file := range pages {
+		if file != "README.md" && !strings.Contains(pages["README.md"], "("+file+")") {
+			t.Errorf("README.md has no link to %s", file)
+		}
+	}
 }
