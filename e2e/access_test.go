@@ -87,8 +87,14 @@ func TestUnmodifiedClientsSignIn(t *testing.T) {
 		_ = cmd.Run() // it says why it fails
 		return said.String() + problems.String()
 	}
-	if said := ollama(); !strings.Contains(said, "set OLLAMA_AUTH=1") {
-		t.Errorf("the ollama command without a signature: %s", said)
+	refusal := ollama()
+	advice := regexp.MustCompile("`ollamamax (key create [^`]+)`, and set (OLLAMA_HOST=\\S+/key/)KEY").FindStringSubmatch(refusal)
+	if advice == nil {
+		t.Fatalf("the ollama command without an API key: %s", refusal)
+	}
+	created, _ := run(t, append(strings.Fields(advice[1]), "--api", m.url)...)
+	if said := ollama(advice[2] + printedKey.FindString(created)); !strings.Contains(said, "A cluster is a small village") {
+		t.Errorf("the ollama command, after following %q: %s", refusal, said)
 	}
 	said := ollama("OLLAMA_AUTH=1")
 	line := regexp.MustCompile("`ollamamax key add NAME '(ssh-ed25519 [^']+)'`").FindStringSubmatch(said)

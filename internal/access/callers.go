@@ -47,7 +47,7 @@ func (c GuardConfig) otherWay(r *http.Request, own bool, need cluster.UserRole) 
 	if c.KeysRequired || !(GuardConfig{TrustPrograms: true}).roleWithoutKey(r, own).Includes(need) {
 		return ""
 	}
-	return ". Or, if you trust every program that can reach this port, set access.mode: trusted"
+	return ". Or, if you trust every client that can reach this port, set access.mode: trusted"
 }
 
 // fromBrowser reports whether a request may come from a web page. A page cannot hide all of these signs:
@@ -70,6 +70,9 @@ func fromBrowser(r *http.Request) bool {
 func fromThisMachine(r *http.Request) bool {
 	return overLoopback(r) && loopbackHost(r.Host) && !throughProxy(r)
 }
+
+// FromLocalProgram reports whether a request comes from a program on this machine, and not from a web page or through a proxy.
+func FromLocalProgram(r *http.Request) bool { return fromThisMachine(r) && !fromBrowser(r) }
 
 // overLoopback reports whether the connection of a request comes from a loopback address.
 func overLoopback(r *http.Request) bool {

@@ -129,7 +129,7 @@ func TestAKeyForSomeModelsGetsOnlyRoutesThatAreKnownToBeSafe(t *testing.T) {
 		for _, credential := range []string{key, session} {
 			v := visitor{here, "localhost", map[string]string{"Authorization": "Bearer " + credential}}
 			served, text := p.visit(v, true, pattern)
-			if served != (need == everybody || forRestrictedKeys[pattern]) || !served && !strings.Contains(text, "--models") {
+			if served != (need == everybody || forRestrictedKeys[pattern]) || !served && !strings.Contains(text, allModelsKeyHint) {
 				t.Errorf("%s: served %t: %s", pattern, served, text)
 			}
 			widens := need == cluster.Administrator && pattern != "POST /api/v1/auth/code" // a code has the rights of its maker

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -113,8 +112,8 @@ func (rs Routes) Handle(pattern string, next http.Handler) {
 		}
 		switch {
 		case allowed && caller.Restricted() && !forRestrictedKeys[pattern]:
-			rs.refuse(w, r, http.StatusForbidden, "the key of "+caller.User+" is for some models only, and this route concerns others too",
-				"ask an administrator for a key without --models")
+			rs.refuse(w, r, http.StatusForbidden, "the API key of "+caller.User+" is for some models only, and this route needs access to all",
+				allModelsKeyHint)
 		case allowed, free:
 			if r.Method == http.MethodPost {
 				g.posts.Add(1)
@@ -122,7 +121,7 @@ func (rs Routes) Handle(pattern string, next http.Handler) {
 			next.ServeHTTP(w, r)
 		case err == nil:
 			message := "this needs the role " + string(need) + ", but " + nameOf(caller) + " has the role " + string(caller.Role)
-			rs.refuse(w, r, http.StatusForbidden, message, hintFor(pattern))
+			rs.refuse(w, r, http.StatusForbidden, message, higherRoleHint(pattern, caller, need))
 		case keyless && foreign != "":
 			http.Error(w, foreign, http.StatusForbidden)
 		default:
@@ -159,45 +158,6 @@ func (w *statusWriter) WriteHeader(status int) {
 // Unwrap is for http.ResponseController.
 func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// refuseStranger refuses a request without a valid key. otherWay ends the hint for a request without any key.
-func (g *Guard) refuseStranger(w http.ResponseWriter, r *http.Request, refuse Refuse, err error, otherWay string) {
-	hasCredential := !errors.Is(err, errRefused) || len(r.Header["Authorization"])+len(r.Header["X-Api-Key"]) > 0
-	if hasCredential && g.wrong.tooMany(r.RemoteAddr, time.Now()) {
-		w.Header().Set("Retry-After", strconv.Itoa(int(wrongKeyEvery.Seconds())))
-		refuse(w, r, http.StatusTooManyRequests, "too many wrong keys came from this address", "use a valid key; it works at once")
-		return
-	}
-	status, hint := http.StatusUnauthorized, "an administrator creates a key with `ollamamax key create --name NAME`; send it as Authorization: Bearer"
-	if strings.HasPrefix(r.UserAgent(), "ollama/") {
-		status = http.StatusForbidden // on a 401 the ollama command asks the user to sign in at ollama.com, and hides our message
-		hint = "set OLLAMA_AUTH=1, so that the ollama command sends your key"
-	} else {
-		w.Header().Set("WWW-Authenticate", cluster.KeyChallenge)
-	}
-	hint += otherWay
-	var known *identityError
-	if errors.As(err, &known) {
-		hint = known.hint
-	}
-	refuse(w, r, status, err.Error(), hint)
-}
-
-// hintFor returns the hint for a caller whose role is too low. `ollama run` pulls a missing model by itself, so for pulls the hint names the
-// models that exist.
-func hintFor(pattern string) string {
-	if pattern == "/api/pull" {
-		return "`ollama list` shows the models that you can use; ask an operator for others"
-	}
-	return "ask an administrator"
-}
-
-func nameOf(c cluster.Caller) string {
-	if c.User == "" {
-		return "this key"
-	}
-	return c.User
-}
-
 // credentialHeaders are the headers with keys. Anthropic's clients use X-Api-Key, all others Authorization.
 var credentialHeaders = [...]string{"Authorization", "X-Api-Key"}
 
@@ -205,7 +165,7 @@ var credentialHeaders = [...]string{"Authorization", "X-Api-Key"}
 const maxCredential = 8 << 10
 
 // errRefused means that a request has no key of this cluster. Programs that insist on a key often send some other text; this counts as no key.
-var errRefused = errors.New("this request has no key of this cluster")
+var errRefused = errors.New("this request needs an API key of this cluster")
 
 // identityError says why a key is refused, and what to do.
 type identityError struct {
@@ -233,10 +193,10 @@ func (g *Guard) identify(r *http.Request) (cluster.Caller, error) {
 			continue
 		}
 		if len(values) > 1 {
-			return cluster.Caller{}, &identityError{errors.New("the request has more than one header " + header), "send one key"}
+			return cluster.Caller{}, &identityError{errors.New("the request has more than one " + header + " header"), "send only one API key"}
 		}
 		if len(values[0]) > maxCredential {
-			return cluster.Caller{}, &identityError{fmt.Errorf("the header %s is longer than %d bytes", header, maxCredential), "send one key"}
+			return cluster.Caller{}, &identityError{fmt.Errorf("the header %s is longer than %d bytes", header, maxCredential), "send only one API key"}
 		}
 		text := strings.TrimSpace(values[0])
 		if scheme, rest, ok := strings.Cut(text, " "); ok && strings.EqualFold(scheme, "Bearer") {
@@ -247,7 +207,7 @@ func (g *Guard) identify(r *http.Request) (cluster.Caller, error) {
 		case strings.HasPrefix(text, cluster.KeyPrefix):
 			caller, err = g.bearer(text)
 		case strings.HasPrefix(text, cluster.TokenPrefix):
-			return cluster.Caller{}, &identityError{errors.New("this is a join token, not a key"), "send a key; it begins with " + cluster.KeyPrefix}
+			return cluster.Caller{}, &identityError{errors.New("this is a join token, not an API key"), "an API key begins with " + cluster.KeyPrefix}
 		case strings.HasPrefix(text, sshPrefix):
 			caller, err = g.signer(r, text)
 		case strings.HasPrefix(text, sessionPrefix):
@@ -275,16 +235,16 @@ func (g *Guard) bearer(text string) (cluster.Caller, error) {
 	}
 	k, err := g.state().FindKey(hash, time.Now())
 	if err == nil && k.Kind == cluster.Invitation {
-		return cluster.Caller{}, &identityError{errors.New("this is an invitation, not a key"), "open its link in a browser, which exchanges it for a key"}
+		return cluster.Caller{}, &identityError{errors.New("this is an invitation, not an API key"), "open its link in a browser, which exchanges it for an API key"}
 	}
 	if err == nil && k.Kind != cluster.SecretKey {
 		err = cluster.ErrKeyUnknown
 	}
 	if errors.Is(err, cluster.ErrKeyUnknown) {
-		return cluster.Caller{}, &identityError{errors.New("this cluster does not know the key: it was revoked, or belongs to another cluster"), "ask an administrator for a new one"}
+		return cluster.Caller{}, &identityError{errors.New("invalid API key: it was revoked, or it belongs to another cluster"), newKeyHint}
 	}
 	if err != nil {
-		return cluster.Caller{}, &identityError{err, "ask an administrator for a new one"}
+		return cluster.Caller{}, &identityError{err, newKeyHint}
 	}
 	return callerOf(k), nil
 }

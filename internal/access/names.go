@@ -12,8 +12,8 @@ import (
 // rebinding). Only a key tells the two apart. So the Door marks such a request, and the Guard gives it no rights without a valid key.
 
 const (
-	foreignHost   = "this Host is not served here without a valid key: send one, or use 127.0.0.1 or localhost"
-	foreignOrigin = "pages of this origin may not call this API: add it to api.cors.allowed_origins, or have your proxy pass on the Host header"
+	foreignHost   = "this Host needs a valid API key: create one with `ollamamax key create --name NAME`, or use 127.0.0.1 or localhost"
+	foreignOrigin = "this origin is not allowed (CORS): add it to api.cors.allowed_origins, or have your proxy pass on the Host header"
 )
 
 type foreignKey struct{}

@@ -21,10 +21,10 @@ func movePathKey(r *http.Request) error {
 	key, route, _ := strings.Cut(rest, "/")
 	route = "/" + strings.TrimPrefix(route, "/") // programs join an address that ends with a slash to a route that begins with one
 	if err := cluster.CheckSecret(key); err != nil {
-		return errors.New("the address has no whole key after /key/: " + err.Error())
+		return errors.New("the URL has no complete API key after /key/: " + err.Error())
 	}
 	if ownRoute(route) { // a browser would keep the key in its history
-		return errors.New("a key in the address works only for the routes of Ollama, OpenAI and Anthropic: send it as Authorization: Bearer")
+		return errors.New("an API key in the URL works only for the Ollama, OpenAI and Anthropic APIs: send it as Authorization: Bearer")
 	}
 	r.URL.Path, r.URL.RawPath = route, ""
 	r.RequestURI = r.URL.RequestURI()

@@ -80,14 +80,14 @@ func (s *Sessions) caller(text, half string, state *cluster.State, now time.Time
 	case errors.Is(err, jwt.ErrTokenExpired) && !errors.Is(err, jwt.ErrTokenInvalidAudience):
 		return cluster.Caller{}, signInAgain("the session has expired")
 	case err != nil:
-		return cluster.Caller{}, fmt.Errorf("%w: the session is not of this cluster", errRefused)
+		return cluster.Caller{}, fmt.Errorf("%w: the session belongs to another cluster", errRefused)
 	}
 	if claims.Subject == machineKey && claims.Issuer == string(s.Self) && claims.ID == s.Boot { // the same person on another machine has no rights here
 		return machine, nil
 	}
 	k, err := state.Key(claims.Subject, now)
 	if err != nil {
-		return cluster.Caller{}, signInAgain("the key of this session was revoked or has expired")
+		return cluster.Caller{}, signInAgain("the API key of this session was revoked or has expired")
 	}
 	return callerOf(k), nil
 }

@@ -36,9 +36,9 @@ func (g *Guard) signer(r *http.Request, text string) (cluster.Caller, error) {
 		if err != nil {
 			return cluster.Caller{}, errRefused
 		}
-		return cluster.Caller{}, &identityError{errUnknownSigner, "an administrator adds your key with `ollamamax key add NAME '" + key.Type() + " " + public + "'`"}
+		return cluster.Caller{}, &identityError{errUnknownSigner, "an admin can add your key with `ollamamax key add NAME '" + key.Type() + " " + public + "'`"}
 	case err != nil:
-		return cluster.Caller{}, &identityError{err, "ask an administrator to add it again"}
+		return cluster.Caller{}, &identityError{err, "an admin can add it again with `ollamamax key add NAME FILE`"}
 	}
 	ts := r.URL.Query().Get("ts")
 	if r.URL.RawQuery != "ts="+ts {

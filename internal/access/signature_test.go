@@ -51,7 +51,7 @@ func TestTheOllamaCommandSignsIn(t *testing.T) {
 	}
 	r := httptest.NewRequest("POST", "/api/chat", nil)
 	r.Header.Set("User-Agent", "ollama/0.33.0")
-	if status, text := p.ask(r); status != http.StatusForbidden || !strings.Contains(text, "OLLAMA_AUTH=1") {
+	if status, text := p.ask(r); status != http.StatusForbidden || !strings.Contains(text, "set OLLAMA_HOST=http://"+r.Host+"/key/KEY") {
 		t.Errorf("without a signature: %d %s", status, text)
 	}
 	p.do(t, cluster.Command{CreateKey: &cluster.CreateKey{Key: cluster.Key{User: "alice", Role: cluster.User, Kind: cluster.SSHKey, Hash: cluster.HashSecret(string(laptop.PublicKey().Marshal()))}}})

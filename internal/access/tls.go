@@ -134,7 +134,7 @@ func (c TLS) ReadPair() (tls.Certificate, error) {
 		case err != nil:
 			return tls.Certificate{}, err
 		case !bytes.Contains(text, []byte("-----BEGIN ")):
-			return tls.Certificate{}, fmt.Errorf("%s is no PEM file: convert a DER or PFX file with openssl", file)
+			return tls.Certificate{}, fmt.Errorf("%s is not a PEM file: convert a DER or PFX file with openssl", file)
 		case i == 1 && encryptedKey.Match(text):
 			return tls.Certificate{}, fmt.Errorf("%s needs a password: remove it with `openssl pkey -in FILE -out NEW`", file)
 		}
@@ -162,7 +162,7 @@ func selfSign(c TLS, names []string, now time.Time) error {
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return fmt.Errorf("make certificate: %w", err)
+		return fmt.Errorf("create certificate: %w", err)
 	}
 	template := &x509.Certificate{
 		SerialNumber: new(big.Int).SetInt64(now.UnixNano()), Subject: pkix.Name{CommonName: "OllamaMax"},
@@ -188,11 +188,11 @@ func selfSign(c TLS, names []string, now time.Time) error {
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
-		return fmt.Errorf("make certificate: %w", err)
+		return fmt.Errorf("create certificate: %w", err)
 	}
 	private, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
-		return fmt.Errorf("make certificate: %w", err)
+		return fmt.Errorf("create certificate: %w", err)
 	}
 	return errors.Join(
 		atomicfile.Write(c.KeyFile, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})),

@@ -29,7 +29,7 @@ func TestACertificateIsReadAsEditorsSaveIt(t *testing.T) {
 		"byte order mark": {"\ufeff" + strings.ReplaceAll(key, "\n", "\r\n"), ""},
 		"UTF-16":          {wide, ""},
 		"indented":        {"  " + strings.ReplaceAll(key, "\n", "\n  "), ""},
-		"DER":             {"\x30\x82\x01", "no PEM file"},
+		"DER":             {"\x30\x82\x01", "not a PEM file"},
 		"encrypted":       {strings.ReplaceAll(key, "PRIVATE", "ENCRYPTED PRIVATE"), "needs a password"},
 	} {
 		if err := os.WriteFile(c.KeyFile, []byte(tc.text), 0o600); err != nil {

@@ -18,7 +18,7 @@ import (
 
 // registerBackup adds the routes that back up and restore the agreed state.
 func (c *Control) registerBackup(routes *catalog) {
-	routes.add("POST /api/v1/backup", does("Make a backup of the models' settings and the people").gives(200, api.Backup{}), c.handle(c.backup))
+	routes.add("POST /api/v1/backup", does("Create a backup of the model placements and the users").gives(200, api.Backup{}), c.handle(c.backup))
 	restores := does("Restore a backup").takes(api.Backup{}).gives(200, api.Restored{}).
 		query("dry_run", "boolean", "Only show the changes.").
 		query("force", "boolean", "Allow the backup of another cluster in a cluster that is in use.").
@@ -41,9 +41,8 @@ func (c *Control) backup(r *http.Request) (int, any, error) {
 	confirmed := c.deps.CatchUp(r.Context()) == nil
 	state := c.deps.State()
 	if !state.Founded() {
-		return 0, nil, &api.Error{Code: api.CodeConflict, Message: "this machine knows nothing of a cluster", Hint: "make the backup on another machine, or wait until this one has joined"}
+		return 0, nil, &api.Error{Code: api.CodeConflict, Message: "this node has no cluster state", Hint: "create the backup on another node, or wait until this one has joined"}
 	}
-	cluster.Note(r.Context(), "made a backup")
 	return http.StatusOK, backup.Of(state, c.deps.Now(), confirmed), nil
 }
 
@@ -52,7 +51,7 @@ func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 	shown := query["plan"]
 	for name := range query {
 		if name != "dry_run" && strings.HasPrefix(strings.ToLower(name), "dry") { // a misspelled dry_run must not restore
-			return told, badRequest("?"+name+" is not understood", "give ?dry_run=true")
+			return told, badRequest("?"+name+" is not valid", "give ?dry_run=true")
 		}
 	}
 	asked, err := switches(query, "dry_run", "force")
@@ -77,7 +76,7 @@ func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 		return told, cluster.Explained(cluster.ErrChanged, "the cluster has changed since the plan was shown")
 	}
 	if asked["dry_run"] || len(change.Models)+len(change.People) == 0 {
-		cluster.Note(r.Context(), "compared a backup with the cluster")
+		cluster.Note(r.Context(), "compare a backup with the cluster")
 		return told, nil
 	}
 	for _, part := range change.Parts() {
@@ -85,7 +84,7 @@ func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 			return told, err
 		}
 	}
-	cluster.Note(r.Context(), fmt.Sprintf("restored a backup (models: %d, people: %d)", len(change.Models), len(change.People)))
+	cluster.Note(r.Context(), fmt.Sprintf("restore a backup (models: %d, users: %d)", len(change.Models), len(change.People)))
 	return told, nil
 }
 

@@ -157,8 +157,8 @@ func (c *Control) Register(to Routes) {
 	}
 	routes.add("GET /metrics", does("Get the metrics for Prometheus").givesAs(200, "text/plain", ""), metricsWithDeadline)
 	routes.add("GET /api/v1/metrics", does("Get the metrics for Prometheus").givesAs(200, "text/plain", ""), metricsWithDeadline)
-	routes.add("GET /healthz", does("Check that the process lives").givesAs(200, "text/plain", ""), func(w http.ResponseWriter, _ *http.Request) { text(w, http.StatusOK, "ok\n") })
-	routes.add("GET /readyz", does("Check that clients can use this node").givesAs(200, "text/plain", "").givesAs(503, "text/plain", ""), c.ready)
+	routes.add("GET /healthz", does("Liveness check").givesAs(200, "text/plain", ""), func(w http.ResponseWriter, _ *http.Request) { text(w, http.StatusOK, "ok\n") })
+	routes.add("GET /readyz", does("Readiness check: whether clients can use this node").givesAs(200, "text/plain", "").givesAs(503, "text/plain", ""), c.ready)
 	routes.add("GET /api/v1/health", does("Get the health of this node's services").gives(200, api.Health{}).gives(503, api.Health{}), c.health)
 	routes.add("GET /api/v1/cluster/status", does("Get the state of the cluster").gives(200, api.Status{}), c.status)
 	routes.add("GET /api/v1/nodes", does("List the nodes").gives(200, api.Nodes{}), func(w http.ResponseWriter, r *http.Request) {
@@ -167,16 +167,16 @@ func (c *Control) Register(to Routes) {
 	routes.add("GET /api/v1/nodes/{node}", does("Get a node").gives(200, cluster.Node{}), c.node)
 	routes.add("GET /api/v1/network", does("Test the connections between all nodes").gives(200, api.Network{}).
 		query("measure", "boolean", "First measure the bandwidth from and to this node."), c.handle(c.network))
-	routes.add("GET /api/v1/requests", does("List the requests that run or wait").gives(200, api.Requests{}).
-		query("recent", "boolean", "Add the last finished prompts.").query("all", "boolean", "Add the requests of the other nodes."), c.handle(c.requests))
-	routes.add("GET /api/v1/config", does("Get this node's settings").gives(200, api.Settings{}),
+	routes.add("GET /api/v1/requests", does("List the running and queued requests").gives(200, api.Requests{}).
+		query("recent", "boolean", "Include recently finished requests.").query("all", "boolean", "Include the requests of the other nodes."), c.handle(c.requests))
+	routes.add("GET /api/v1/config", does("Get this node's configuration").gives(200, api.Settings{}),
 		c.handle(func(*http.Request) (int, any, error) { s, err := c.deps.Settings(); return http.StatusOK, s, err }))
-	routes.add("GET /api/v1/nodes/{node}/config", does("Get a node's settings").gives(200, api.Settings{}), c.handle(c.settingsOf))
-	routes.add("POST /api/v1/config/reload", does("Read the configuration file again").gives(200, api.Reloaded{}),
+	routes.add("GET /api/v1/nodes/{node}/config", does("Get a node's configuration").gives(200, api.Settings{}), c.handle(c.settingsOf))
+	routes.add("POST /api/v1/config/reload", does("Reload the configuration file").gives(200, api.Reloaded{}),
 		c.handle(func(*http.Request) (int, any, error) { r, err := c.deps.Reload(); return http.StatusOK, r, err }))
 	routes.add("DELETE /api/v1/requests/{id}", does("Cancel a request").gives(204, nil).
-		query("node", "string", "The node that the client asked. Default: this one."), c.handle(c.cancel))
-	routes.add("PUT /api/v1/lend", does("Set how much memory this machine lends; only for the person who runs it").takes(api.Lend{}).gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
+		query("node", "string", "The entry node of the request. Default: this node."), c.handle(c.cancel))
+	routes.add("PUT /api/v1/lend", does("Set how much memory this node offers to split models; only for the machine's owner").takes(api.Lend{}).gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
 		var lend api.Lend
 		if err := decode(r, &lend); err != nil {
 			return 0, nil, err
@@ -192,7 +192,7 @@ func (c *Control) Register(to Routes) {
 	c.registerBackup(routes)
 	c.registerFaults(routes)
 	c.registerPlans(routes)
-	routes.add("GET /api/v1/ws", does("Open a WebSocket that sends the changes of the cluster").gives(101, nil), c.feed.serve)
+	routes.add("GET /api/v1/ws", does("Open a WebSocket that streams changes of the cluster").gives(101, nil), c.feed.serve)
 	routes.HandleFunc("/api/v1/", func(w http.ResponseWriter, r *http.Request) {
 		c.fail(w, http.StatusNotFound, &api.Error{Code: api.CodeNotFound, Message: "no route " + r.Method + " " + r.URL.Path})
 	})
@@ -263,7 +263,7 @@ func switches(query url.Values, known ...string) (asked map[string]bool, err err
 			continue
 		}
 		if asked[key], err = strconv.ParseBool(cmp.Or(query.Get(key), "true")); err != nil {
-			return nil, badRequest("?"+key+"="+query.Get(key)+" is not understood", "give ?"+key+"=true or ?"+key+"=false")
+			return nil, badRequest("?"+key+"="+query.Get(key)+" is not valid", "give ?"+key+"=true or ?"+key+"=false")
 		}
 	}
 	return asked, nil
@@ -283,7 +283,7 @@ func (c *Control) cancel(r *http.Request) (status int, _ any, err error) {
 	}
 	if !found && err == nil {
 		err = &api.Error{Code: api.CodeNotFound, Message: "no request " + id,
-			Hint: "ask the node that the client asked; `ollamamax requests` lists its requests"}
+			Hint: "send this to the request's entry node; `ollamamax requests` lists its requests"}
 	}
 	return http.StatusNoContent, nil, err
 }
@@ -303,7 +303,7 @@ func (c *Control) mayCancelRequest(r *http.Request, id, node string) bool {
 func (c *Control) show(w http.ResponseWriter, r *http.Request, status int, v any) {
 	shown, ok := shownTo(cluster.CallerOf(r.Context()), v)
 	if !ok {
-		c.Refuse(w, r, http.StatusForbidden, "a key for some models may not see this", "ask an administrator for a key without --models")
+		c.Refuse(w, r, http.StatusForbidden, "an API key that is restricted to some models cannot see this", "an admin can create a key for all models with `ollamamax key create --name NAME`")
 		return
 	}
 	reply(w, status, shown)

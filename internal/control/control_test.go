@@ -193,7 +193,7 @@ func TestModelNamesKeepTheirSpelling(t *testing.T) {
 			}
 		}
 	}
-	h.refused(t, "POST", "/api/v1/models/%20/download", "", 400, api.CodeBadRequest, "no name")
+	h.refused(t, "POST", "/api/v1/models/%20/download", "", 400, api.CodeBadRequest, "name is missing")
 }
 
 func TestPlacementChangesOnlyGivenFields(t *testing.T) {
@@ -224,7 +224,7 @@ func TestTheLastCopyOfAModelIsProtected(t *testing.T) {
 		{"POST", "/api/v1/cluster/leave", "alpha", "leave"},
 	} {
 		h := newRoom(t)
-		h.refused(t, tc.method, tc.path, "", 409, api.CodeLastCopy, "only alpha can answer for m, remade: --copy")
+		h.refused(t, tc.method, tc.path, "", 409, api.CodeLastCopy, "only alpha can serve m, remade: use --copy")
 		if len(h.done) > 0 {
 			t.Errorf("%s: refused, and did %v", tc.path, h.done)
 		}
@@ -261,8 +261,8 @@ func TestErrorsOfModelsSayWhatToDo(t *testing.T) {
 		{cluster.ErrUnknownModel, 404, "unknown_model", "ollamamax models"},
 		{cluster.ErrUnknownNode, 404, "unknown_node", "ollamamax nodes"},
 		{cluster.ErrUnknownPlan, 404, "unknown_plan", "ollamamax plans"},
-		{cluster.ErrContradiction, 409, "contradiction", "name more machines"},
-		{cluster.ErrChanged, 409, "changed", "look again"},
+		{cluster.ErrContradiction, 409, "contradiction", "name more nodes"},
+		{cluster.ErrChanged, 409, "changed", "fetch it again"},
 		{cluster.ErrNoQuorum, 503, "no_quorum", "ollamamax status"},
 		{cluster.ErrUncertain, 503, "uncertain", "repeated"},
 		{cluster.ErrBadCommand, 400, "bad_command", "malformed"},
@@ -288,9 +288,9 @@ func TestWrongBodiesChangeNothing(t *testing.T) {
 			code, says string
 		}{
 			{`{"replica":3}`, 400, api.CodeBadRequest, `unknown field "replica"`},
-			{`{"replicas":0}`, 400, api.CodeBadRequest, "give a number from 1"},
-			{`{"replicas":"most"}`, 400, api.CodeBadRequest, "give a number from 1"},
-			{`{"replicas":1.5}`, 400, api.CodeBadRequest, "give a number from 1"},
+			{`{"replicas":0}`, 400, api.CodeBadRequest, "use a number from 1"},
+			{`{"replicas":"most"}`, 400, api.CodeBadRequest, "use a number from 1"},
+			{`{"replicas":1.5}`, 400, api.CodeBadRequest, "use a number from 1"},
 			{`{"nodes":"alpha"}`, 400, api.CodeBadRequest, "read body"},
 			{`{"nodes":["gamma"]}`, 404, "unknown_node", "ollamamax nodes"},
 			{`{"nodes":["alpha",""]}`, 404, "unknown_node", "ollamamax nodes"},
@@ -387,7 +387,7 @@ func TestALenderThatNobodyCanReplaceIsNotDrainedUnasked(t *testing.T) {
 	lead := lender("alpha")
 	lead.Memory.Total, lead.Models = 16e9, []cluster.Model{{Name: "big", Digest: digest, Size: 24e9, Spread: "about 6 tokens a second"}}
 	h.view = cluster.NewView("id-alpha", noon, []*cluster.Node{lead, lender("beta")})
-	h.refused(t, "POST", "/api/v1/nodes/beta/drain", "", 409, "last_lender", "big cannot run without the memory that beta lends")
+	h.refused(t, "POST", "/api/v1/nodes/beta/drain", "", 409, "last_lender", "big cannot run without the memory that beta provides")
 	h.ask(t, "POST", "/api/v1/nodes/beta/drain?force=true", "", nil)
 	h.view = cluster.NewView("id-alpha", noon, []*cluster.Node{lead, lender("beta"), lender("gamma")})
 	h.ask(t, "POST", "/api/v1/nodes/beta/drain", "", nil)

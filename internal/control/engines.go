@@ -64,7 +64,7 @@ func (c *Control) addEngine(r *http.Request) (int, any, error) {
 	if !found {
 		return 0, nil, &api.Error{Code: api.CodeConflict, Message: "the engine " + name + " was added, and somebody removed it at once"}
 	}
-	cluster.Note(r.Context(), "engine "+t.Name()+" at "+t.Engine.Site.Address())
+	cluster.Note(r.Context(), "add engine "+t.Name()+" at "+t.Engine.Site.Address())
 	return http.StatusCreated, describeEngine(t), nil
 }
 

@@ -51,7 +51,7 @@ func explain(err error) (int, *api.Error) {
 	case errors.As(err, new(*http.MaxBytesError)):
 		status, e.Code, e.Hint = http.StatusRequestEntityTooLarge, api.CodeBadRequest, fmt.Sprintf("send at most %d bytes", maxBody)
 	case errors.Is(err, cluster.ErrNotAlone):
-		status, e.Code, e.Hint = http.StatusConflict, api.CodeConflict, "leave that cluster with `ollamamax leave`. Then start this machine again with --join TOKEN"
+		status, e.Code, e.Hint = http.StatusConflict, api.CodeConflict, "leave that cluster with `ollamamax leave`. Then restart this node with --join TOKEN"
 	case errors.Is(err, ErrUnknownTransfer):
 		status, e.Code, e.Hint = http.StatusNotFound, api.CodeNotFound, "`ollamamax transfers` lists the running transfers"
 	case is(cluster.ErrNoQuorum, cluster.ErrNotLeader):
@@ -67,19 +67,19 @@ func explain(err error) (int, *api.Error) {
 	case is(cluster.ErrTokenUnknown):
 		status, e.Hint = http.StatusNotFound, "`ollamamax token list` lists the tokens; `ollamamax token create` creates one"
 	case is(cluster.ErrTokenExpired, cluster.ErrTokenSecret, cluster.ErrTokenDamaged, cluster.ErrTokenUsed):
-		status, e.Hint = http.StatusForbidden, "create a new token with `ollamamax token create` on a machine of the cluster"
+		status, e.Hint = http.StatusForbidden, "create a new token with `ollamamax token create` on a node of the cluster"
 	case errors.Is(err, cluster.ErrHasUsers):
-		status, e.Code, e.Hint = http.StatusConflict, api.CodeConflict, "`ollamamax user list` shows these people. To join anyway, run `ollamamax user remove NAME` for each"
+		status, e.Code, e.Hint = http.StatusConflict, api.CodeConflict, "`ollamamax user list` shows these users. To join anyway, run `ollamamax user remove NAME` for each"
 	case is(cluster.ErrKeyUnknown):
-		status, e.Hint = http.StatusNotFound, "`ollamamax key list` shows the keys and invitations"
+		status, e.Hint = http.StatusNotFound, "`ollamamax key list` shows the API keys and invitations"
 	case is(cluster.ErrKeyExpired):
-		status, e.Hint = http.StatusForbidden, "ask an administrator for a new one"
+		status, e.Hint = http.StatusForbidden, "an admin can create a new one with `ollamamax key create --name NAME` or `ollamamax invite NAME`"
 	case is(cluster.ErrTheirs):
-		status, e.Hint = http.StatusConflict, "run `ollamamax rm MODEL` on that machine"
+		status, e.Hint = http.StatusConflict, "run `ollamamax rm MODEL` on that node"
 	case is(cluster.ErrContradiction):
-		status, e.Hint = http.StatusConflict, "name more machines, or ask for fewer copies; --nodes '' allows all machines"
+		status, e.Hint = http.StatusConflict, "name more nodes, or ask for fewer replicas; --nodes '' allows all nodes"
 	case is(cluster.ErrChanged):
-		status, e.Hint = http.StatusConflict, "somebody else changed it meanwhile: look again, then repeat the change with the new version"
+		status, e.Hint = http.StatusConflict, "somebody else has changed it in the meantime: fetch it again, then repeat the change with the new version"
 	case is(cluster.ErrNotAllowed):
 		status = http.StatusForbidden
 	case is(cluster.ErrBadCommand):

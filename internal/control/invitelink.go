@@ -31,8 +31,8 @@ func (c *Control) inviteAt(given string) (string, error) {
 	}
 	install := cluster.AsAdministrator(runtime.GOOS, "ollamamax install --listen :11435")
 	return "", &api.Error{
-		Code: api.CodeConflict, Message: "only this machine itself can reach its API, so the link would not open on another machine",
-		Hint: "let the network in with " + install + " or `ollamamax serve --listen :11435`",
+		Code: api.CodeConflict, Message: "this node is not exposed on the network, so the link would not open on another machine",
+		Hint: "expose it with " + install + " or `ollamamax serve --listen :11435`",
 	}
 }
 

@@ -33,10 +33,10 @@ func (c *Control) registerMembers(routes *catalog) {
 	routes.add("DELETE /api/v1/nodes/{node}", does("Remove a node").gives(204, nil).guardsLastCopies(), c.guardLastCopies(c.onNode(func(id cluster.NodeID) cluster.Command {
 		return cluster.Command{Remove: &cluster.Remove{ID: id, Why: "removed by an operator"}}
 	})))
-	routes.add("POST /api/v1/nodes/{node}/drain", does("Give a node no new work").gives(200, cluster.Node{}).guardsLastCopies(), c.guardLastCopies(c.onNode(func(id cluster.NodeID) cluster.Command {
+	routes.add("POST /api/v1/nodes/{node}/drain", does("Drain a node: route no new requests to it").gives(200, cluster.Node{}).guardsLastCopies(), c.guardLastCopies(c.onNode(func(id cluster.NodeID) cluster.Command {
 		return cluster.Command{Drain: &cluster.Drain{ID: id, On: true}}
 	})))
-	routes.add("POST /api/v1/nodes/{node}/undrain", does("Give a node work again").gives(200, cluster.Node{}), c.handle(c.onNode(func(id cluster.NodeID) cluster.Command {
+	routes.add("POST /api/v1/nodes/{node}/undrain", does("Undrain a node").gives(200, cluster.Node{}), c.handle(c.onNode(func(id cluster.NodeID) cluster.Command {
 		return cluster.Command{Drain: &cluster.Drain{ID: id, On: false}}
 	})))
 }
@@ -61,8 +61,8 @@ func (c *Control) guardLastCopies(do func(*http.Request) (int, any, error)) http
 		force := query.Get("force") == "true" || who.Trusted && query.Get("copy") != "true"
 		switch stranded := needLender(v, state, id); {
 		case len(only) == 0 && len(stranded) > 0 && !force:
-			c.fail(w, http.StatusConflict, &api.Error{Code: api.CodeLastLender, Message: strings.Join(stranded, ", ") + " cannot run without the memory that " + nameOf(v, id) + " lends",
-				Hint: "let another machine lend memory first, or continue with --force"})
+			c.fail(w, http.StatusConflict, &api.Error{Code: api.CodeLastLender, Message: strings.Join(stranded, ", ") + " cannot run without the memory that " + nameOf(v, id) + " provides",
+				Hint: "set engine.lend on another node first, or continue with --force"})
 		case len(only) == 0 || force:
 			c.handle(do)(w, r)
 		case query.Get("copy") == "true":
@@ -80,14 +80,14 @@ func (c *Control) guardLastCopies(do func(*http.Request) (int, any, error)) http
 			for _, m := range only {
 				names = append(names, m.Name)
 			}
-			hint := "--copy copies them to other machines first, --force continues without them"
+			hint := "use --copy to replicate them to other nodes first, or --force to continue without them"
 			if n := v.Node(id); n != nil && n.Condition == cluster.Dead {
-				hint = "that machine is off: start it, or give these models up with --force"
+				hint = "that node is offline: start it, or use --force to continue without these models"
 			}
 			if who.Key == "" {
-				hint += ". Programs add ?copy=true or ?force=true; with access.mode: trusted, they are not asked"
+				hint += ". In the API, add ?copy=true or ?force=true; access.mode: trusted skips this check"
 			}
-			c.fail(w, http.StatusConflict, &api.Error{Code: api.CodeLastCopy, Message: "only " + nameOf(v, id) + " can answer for " + strings.Join(names, ", "), Hint: hint})
+			c.fail(w, http.StatusConflict, &api.Error{Code: api.CodeLastCopy, Message: "only " + nameOf(v, id) + " can serve " + strings.Join(names, ", "), Hint: hint})
 		}
 	}
 }
@@ -95,7 +95,7 @@ func (c *Control) guardLastCopies(do func(*http.Request) (int, any, error)) http
 // guardsLastCopies describes what guardLastCopies adds to a route.
 func (o *operation) guardsLastCopies() *operation {
 	return o.givesAs(200, linesType, api.Progress{}).
-		query("copy", "boolean", "First copy the models that only this node has, and stream the progress.").
+		query("copy", "boolean", "First replicate the models that only this node has, and stream the progress.").
 		query("force", "boolean", "Continue even if a model needs this node.")
 }
 
@@ -200,7 +200,7 @@ func (c *Control) createToken(r *http.Request) (int, any, error) {
 		ttl = d
 	}
 	if request.Uses < 0 || request.Uses > cluster.MaxTokenUses {
-		return 0, nil, &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("uses is %d", request.Uses), Hint: fmt.Sprintf("give a number of machines from 1 to %d", cluster.MaxTokenUses)}
+		return 0, nil, &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("uses is %d", request.Uses), Hint: fmt.Sprintf("give a number of nodes from 1 to %d", cluster.MaxTokenUses)}
 	}
 	if request.Uses == 0 && cluster.CallerOf(r.Context()).Trusted {
 		request.Uses = cluster.MaxTokenUses // before there were keys, a token had no such limit
@@ -210,7 +210,7 @@ func (c *Control) createToken(r *http.Request) (int, any, error) {
 	if request.At != "" {
 		addr, begin, err := c.deps.Call(r.Context(), request.At)
 		if err != nil {
-			return 0, nil, &api.Error{Code: api.CodeBadRequest, Message: "at: " + err.Error(), Hint: "give the public address of the new machine, such as 203.0.113.7"}
+			return 0, nil, &api.Error{Code: api.CodeBadRequest, Message: "at: " + err.Error(), Hint: "give the public address of the new node, such as 203.0.113.7"}
 		}
 		addrs, call = append([]string{addr}, addrs...), begin
 		neighbour = nil // the new machine must not copy --listen: its network is the internet

@@ -28,7 +28,7 @@ type catalog struct {
 // add registers and describes a route.
 func (c *catalog) add(pattern string, o *operation, serve http.HandlerFunc) {
 	c.operations[pattern] = o
-	c.HandleFunc(pattern, serve)
+	c.HandleFunc(pattern, audited(pattern, serve))
 }
 
 // operation describes a route. Only the types of its bodies matter, not their values.
@@ -79,10 +79,10 @@ func gatewayOperations() map[string]*operation {
 		return &operation{summary: summary, request: object{}, failure: object{}}
 	}
 	return map[string]*operation{
-		"POST /api/v1/generate":   ollama("Answer a prompt, as Ollama's /api/generate").gives(200, object{}).givesAs(200, linesType, object{}),
-		"POST /api/v1/chat":       ollama("Answer in a chat, as Ollama's /api/chat").gives(200, object{}).givesAs(200, linesType, object{}),
-		"POST /api/v1/embeddings": ollama("Compute embeddings, as Ollama's /api/embed").gives(200, object{}),
-		"POST /api/v1/schedule/explain": ollama("Explain which node would answer the request in the body").gives(200, cluster.Explanation{}).
+		"POST /api/v1/generate":   ollama("Generate a completion, like Ollama's /api/generate").gives(200, object{}).givesAs(200, linesType, object{}),
+		"POST /api/v1/chat":       ollama("Generate a chat response, like Ollama's /api/chat").gives(200, object{}).givesAs(200, linesType, object{}),
+		"POST /api/v1/embeddings": ollama("Generate embeddings, like Ollama's /api/embed").gives(200, object{}),
+		"POST /api/v1/schedule/explain": ollama("Explain which node would serve the request in the body").gives(200, cluster.Explanation{}).
 			query("path", "string", "The route of that request. Default /api/chat."),
 	}
 }
@@ -113,12 +113,12 @@ func (c *Control) openAPI(operations map[string]*operation) (object, error) {
 	return object{
 		"openapi": "3.1.0",
 		"info": object{"title": "OllamaMax", "version": c.deps.Version, "license": object{"name": "MIT", "identifier": "MIT"},
-			"description": "The operators' API. Each node also serves Ollama's own routes, which are not listed here. Sizes are in bytes, and durations are texts such as 1m30s. " +
+			"description": "The management API. Each node also serves Ollama's own routes, which are not listed here. Sizes are in bytes, and durations are strings such as 1m30s. " +
 				"The schema of " + linesType + " describes one line; the last line may be an error instead. Newer versions may add fields to responses."},
 		"servers": []object{{"url": "/"}},
 		"paths":   paths,
 		"components": object{"schemas": types.named, "securitySchemes": object{
-			"key": object{"type": "http", "scheme": "bearer", "description": "A key from `ollamamax key create --name NAME`, or a session."}}},
+			"key": object{"type": "http", "scheme": "bearer", "description": "An API key from `ollamamax key create --name NAME`, or a session."}}},
 	}, types.err
 }
 
@@ -146,7 +146,7 @@ func (o *operation) openAPI(method, path string, role cluster.UserRole, types *s
 		}
 		responses[strconv.Itoa(r.status)] = described
 	}
-	d := object{"operationId": operationID(method, path), "summary": o.summary, "description": "Needs no key.", "security": []object{},
+	d := object{"operationId": operationID(method, path), "summary": o.summary, "description": "Needs no API key.", "security": []object{},
 		"parameters": append(parameters, o.queries...), "responses": responses}
 	if role != "" {
 		d["description"], d["security"] = "Needs the role "+string(role)+".", []object{{"key": []cluster.UserRole{role}}}

@@ -23,26 +23,26 @@ const (
 
 // registerPeople adds the routes about people and their keys.
 func (c *Control) registerPeople(routes *catalog) {
-	routes.add("POST /api/v1/invitations", does("Invite a person").takes(api.InvitationRequest{}).gives(201, api.Invitation{}), c.handle(c.invite))
-	routes.add("POST /api/v1/invitations/accept", does("Exchange an invitation for a key").takes(api.AcceptRequest{}).gives(201, api.Key{}).gives(200, api.Key{}), c.handle(c.accept))
-	routes.add("GET /api/v1/keys", does("List the keys").gives(200, api.Keys{}), c.handle(c.keys))
-	routes.add("POST /api/v1/keys", does("Create a key").takes(api.KeyRequest{}).gives(201, api.Key{}), c.handle(c.createKey))
-	routes.add("DELETE /api/v1/keys/{id}", does("Revoke a key").gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
+	routes.add("POST /api/v1/invitations", does("Invite a user").takes(api.InvitationRequest{}).gives(201, api.Invitation{}), c.handle(c.invite))
+	routes.add("POST /api/v1/invitations/accept", does("Exchange an invitation for an API key").takes(api.AcceptRequest{}).gives(201, api.Key{}).gives(200, api.Key{}), c.handle(c.accept))
+	routes.add("GET /api/v1/keys", does("List the API keys").gives(200, api.Keys{}), c.handle(c.keys))
+	routes.add("POST /api/v1/keys", does("Create an API key").takes(api.KeyRequest{}).gives(201, api.Key{}), c.handle(c.createKey))
+	routes.add("DELETE /api/v1/keys/{id}", does("Revoke an API key").gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
 		return http.StatusNoContent, nil, c.revoke(r, cluster.RevokeKeys{ID: r.PathValue("id")})
 	}))
-	routes.add("GET /api/v1/users", does("List the people").gives(200, api.People{}), c.handle(c.people))
-	routes.add("DELETE /api/v1/users/{user}", does("Revoke all keys of a person").gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
+	routes.add("GET /api/v1/users", does("List the users").gives(200, api.People{}), c.handle(c.people))
+	routes.add("DELETE /api/v1/users/{user}", does("Revoke all API keys of a user").gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
 		return http.StatusNoContent, nil, c.revoke(r, cluster.RevokeKeys{User: strings.ToLower(r.PathValue("user"))})
 	}))
-	routes.add("GET /api/v1/usage", does("List who used which model").gives(200, api.UsageList{}).query("days", "integer", "How many days to list. Default 7."), c.handle(c.usage))
-	routes.add("GET /api/v1/audit", does("List the last changes").gives(200, api.Audit{}).query("refused", "string", "With any value: list the refused requests instead."), c.handle(c.audit))
-	routes.add("POST /api/v1/auth/login", does("Exchange a key for a session").gives(200, api.Session{}), c.login)
+	routes.add("GET /api/v1/usage", does("Get the usage by user and model").gives(200, api.UsageList{}).query("days", "integer", "How many days to list. Default 7."), c.handle(c.usage))
+	routes.add("GET /api/v1/audit", does("Get the audit log").gives(200, api.Audit{}).query("refused", "string", "With any value: list the refused requests instead."), c.handle(c.audit))
+	routes.add("POST /api/v1/auth/login", does("Exchange an API key for a session").gives(200, api.Session{}), c.login)
 	routes.add("POST /api/v1/auth/refresh", does("Renew a session").gives(200, api.Session{}), c.login) // with a session, or the cookie of an earlier one
 	routes.add("POST /api/v1/auth/logout", does("Delete the session cookie").gives(204, nil), func(w http.ResponseWriter, _ *http.Request) {
 		setCookie(w, "", -1)
 		w.WriteHeader(http.StatusNoContent)
 	})
-	routes.add("POST /api/v1/auth/code", does("Create a code with which a page signs in once").gives(201, api.Code{}), c.handle(func(r *http.Request) (int, any, error) {
+	routes.add("POST /api/v1/auth/code", does("Create a one-time sign-in code for the web UI").gives(201, api.Code{}), c.handle(func(r *http.Request) (int, any, error) {
 		return http.StatusCreated, api.Code{Code: c.deps.Code(cluster.CallerOf(r.Context()))}, nil
 	}))
 }
@@ -52,7 +52,7 @@ func (c *Control) registerPeople(routes *catalog) {
 func (c *Control) login(w http.ResponseWriter, r *http.Request) {
 	caller := cluster.CallerOf(r.Context())
 	if caller.Key == "" {
-		c.failWith(w, r, badRequest("the request has no key of a person", "send your key as Authorization: Bearer"))
+		c.failWith(w, r, badRequest("the request has no user's API key", "send your API key as Authorization: Bearer"))
 		return
 	}
 	session, err := c.deps.Session(caller, "")
@@ -99,7 +99,7 @@ func (c *Control) invite(r *http.Request) (int, any, error) {
 	if err := c.apply(r, cluster.Command{CreateKey: &cluster.CreateKey{Key: k}}); err != nil {
 		return 0, nil, err
 	}
-	cluster.Note(r.Context(), "invited "+k.User+" as "+string(k.Role))
+	cluster.Note(r.Context(), "invite "+k.User+" as "+string(k.Role))
 	link := at + "/ui/invite#" + secret
 	return http.StatusCreated, api.Invitation{
 		User: k.User, OtherKeys: c.otherKeys(k), Restored: restored, Link: link, QR: qrRows(link), ExpiresAt: k.ExpiresAt.UTC(),
@@ -125,7 +125,7 @@ func (c *Control) accept(r *http.Request) (int, any, error) {
 		err = c.apply(r, cluster.Command{CreateKey: &cluster.CreateKey{Key: cluster.Key{Kind: cluster.SecretKey, Hash: hash}, Invitation: invitation}})
 	}
 	if errors.Is(err, cluster.ErrKeyUnknown) {
-		err = &api.Error{Code: api.CodeNotFound, Message: "this link is not complete, or was used already", Hint: "open the whole link, or ask for another one"}
+		err = &api.Error{Code: api.CodeNotFound, Message: "this link is incomplete, or has already been used", Hint: "open the whole link, or ask for another one"}
 	}
 	if err != nil {
 		return 0, nil, err
@@ -134,7 +134,7 @@ func (c *Control) accept(r *http.Request) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	cluster.Note(r.Context(), k.User+" accepted an invitation")
+	cluster.Note(r.Context(), "accept the invitation for "+k.User)
 	return http.StatusCreated, keyForAPI(k), nil
 }
 
@@ -151,7 +151,7 @@ func (c *Control) createKey(r *http.Request) (int, any, error) {
 	} else {
 		public, _, _, _, err := ssh.ParseAuthorizedKey([]byte(request.PublicKey))
 		if err != nil {
-			return 0, nil, badRequest("this is not an SSH public key: "+err.Error(), "give the file ~/.ollama/id_ed25519.pub from the person's machine")
+			return 0, nil, badRequest("this is not an SSH public key: "+err.Error(), "give the file ~/.ollama/id_ed25519.pub from the user's machine")
 		}
 		hash = cluster.HashSecret(string(public.Marshal()))
 	}
@@ -175,7 +175,7 @@ func (c *Control) createKey(r *http.Request) (int, any, error) {
 		return 0, nil, err
 	}
 	k.ID, k.CreatedAt = cluster.KeyID(hash), c.deps.Now()
-	cluster.Note(r.Context(), "made key "+k.ID+" for "+k.User+" as "+string(k.Role))
+	cluster.Note(r.Context(), "create API key "+k.ID+" for "+k.User+" as "+string(k.Role))
 	key := keyForAPI(k)
 	key.Key, key.OtherKeys, key.Restored = secret, c.otherKeys(k), restored
 	return http.StatusCreated, key, nil

@@ -18,7 +18,7 @@ func remedies(ctx context.Context, deps Deps) []api.Plan {
 
 // registerPlans adds the routes about what the leader does on other machines.
 func (c *Control) registerPlans(routes *catalog) {
-	routes.add("GET /api/v1/plans", does("List the leader's plans").gives(200, api.Plans{}), c.handle(func(r *http.Request) (int, any, error) {
+	routes.add("GET /api/v1/plans", does("List the leader's repair plans").gives(200, api.Plans{}), c.handle(func(r *http.Request) (int, any, error) {
 		list, err := c.deps.Plans(r.Context())
 		return http.StatusOK, api.Plans{Plans: list}, err
 	}))

@@ -46,7 +46,8 @@ func shownTo(who cluster.Caller, v any) (any, bool) {
 		return safeModel(v), who.MayUse(v.Name)
 	case api.Placed:
 		left := each(v.LeftOut, func(l api.LeftOut) api.LeftOut { return api.LeftOut{Node: l.Node, Why: askWhy} })
-		return api.Placed{Model: safeModel(v.Model), LeftOut: left}, who.MayUse(v.Name)
+		kept := each(v.Kept, func(k api.Kept) api.Kept { return api.Kept{Node: k.Node, Why: askWhy, Removable: k.Removable} })
+		return api.Placed{Model: safeModel(v.Model), LeftOut: left, Kept: kept}, who.MayUse(v.Name)
 	case api.Fit:
 		nodes := each(v.Nodes, func(n api.NodeFit) api.NodeFit {
 			return api.NodeFit{Node: n.Node, Holds: n.Holds, Why: instead(n.Why, askWhy), OnCard: n.OnCard}
@@ -66,7 +67,7 @@ func shownTo(who cluster.Caller, v any) (any, bool) {
 		return safeFault(who, v), concerns(who, v)
 	case api.Faults:
 		none := api.Predictions{Predictions: []cluster.Prediction{}}
-		return api.Faults{Faults: faultsFor(who, v.Faults), Remedies: []api.Plan{}, Learned: []api.Lesson{}, Coming: none}, true
+		return api.Faults{Faults: faultsFor(who, v.Faults), Remedies: []api.Plan{}, Learned: []api.Lesson{}, Coming: none, Down: v.Down}, true
 	case api.Me: // the key is the caller's own
 		usage := allowed(who, v.Usage, func(u api.Usage) string { return u.Model })
 		return api.Me{Key: v.Key, Usage: each(usage, safeUsage), Missing: v.Missing}, true
@@ -78,7 +79,7 @@ func shownTo(who cluster.Caller, v any) (any, bool) {
 }
 
 // askWhy replaces a reason that may name other models.
-const askWhy = "a key for all models shows the reason"
+const askWhy = "the reason is hidden from API keys that are restricted to some models"
 
 // instead returns the replacement for a text, or "" if there is no text.
 func instead(text, replacement string) string {
@@ -156,7 +157,7 @@ func safeSpread(text string, cannotRun bool) string {
 	if cannotRun {
 		return cluster.CannotRunNow + askWhy
 	}
-	return instead(text, "runs on several machines")
+	return instead(text, "split across several nodes")
 }
 
 func safeLink(l api.Link) api.Link {
@@ -192,6 +193,7 @@ func requestsFor(who cluster.Caller, list []api.Request) []api.Request {
 			Cut: r.Cut, Reserve: r.Reserve,
 			Why:      r.Why, // from cluster.Choice, which knows no models
 			Priority: r.Priority, Since: r.Since, Deadline: r.Deadline, Pieces: r.Pieces, Resumes: r.Resumes, Resumed: r.Resumed,
+			FailedNode: r.FailedNode, Error: instead(r.Error, askWhy),
 			Broke: r.Broke, Waited: r.Waited, First: r.First, Took: r.Took, Status: r.Status,
 		}
 	})
@@ -244,9 +246,9 @@ func safeFault(who cluster.Caller, f cluster.Incident) cluster.Incident {
 	}
 	return cluster.Incident{
 		ID: id, Class: f.Class, Severity: f.Severity, Machines: machines, Models: allowed(who, f.Models, func(m string) string { return m }),
-		What:  "A problem of " + strings.Join(names, ", ") + ": " + strings.ReplaceAll(string(f.Class), "_", " "),
-		Cause: "only a key for all models shows it", Cluster: "Only a key for all models shows what the cluster does",
-		Person: "Tell somebody who looks after these machines",
+		What:  "A fault on " + strings.Join(names, ", ") + ": " + strings.ReplaceAll(string(f.Class), "_", " "),
+		Cause: "hidden from API keys that are restricted to some models", Cluster: "Repairs are hidden from API keys that are restricted to some models",
+		Person: "Tell an admin of this cluster",
 		Since:  f.Since, Noticed: f.Noticed, Ended: f.Ended, Timeline: []cluster.IncidentEvent{},
 	}
 }

@@ -27,6 +27,7 @@ var ann = cluster.Caller{User: "ann", Key: "k", Role: cluster.Administrator, Mod
 var harmless = strings.Fields(`
 	Node.ID Node.Name Node.Version Node.APIAddr Node.Labels Node.P2PAddrs Node.Role Node.Condition Node.State Node.Why Node.Cause Machine.GPUs
 	Request.Engine Candidate.Engine Engine.Name Replica.Engine Engine.Kind Engine.Product Engine.Version Engine.Condition Engine.Cause Lends.Version Model.Digest Model.Weights Loaded.Digest
+	Request.FailedNode
 	Request.ID Request.Path Request.Caller Request.Asked Request.State Request.Node Request.Why Request.Priority Request.Broke Request.Reserve
 	Transfer.ID Transfer.Node Transfer.Digest Transfer.State Transfer.ETA TransferSource.Node LeftOut.Node NodeFit.Node
 	Incident.Class Incident.Severity Affected.ID Affected.Name Usage.Day Usage.User Usage.Key Link.From Link.To Link.Path Link.Relay
@@ -106,7 +107,8 @@ func (n *talkative) Problems() []string                   { return []string{hidd
 func (n *talkative) Fit(_ context.Context, model string) (api.Fit, error) {
 	return filled[api.Fit](model), n.err
 }
-func (n *talkative) OnlyCopies() []string { return []string{hidden + ":latest"} }
+func (n *talkative) OnlyCopies() []string   { return []string{hidden + ":latest"} }
+func (n *talkative) Kept(string) []api.Kept { return []api.Kept{{Node: "y", Why: hidden}} }
 
 func newTalkative() *talkative {
 	n, nodes, state := &talkative{ServeMux: http.NewServeMux()}, both[*cluster.Node](), cluster.NewState()

@@ -22,9 +22,9 @@ const (
 // registerRights adds the routes that show and change what a key allows.
 func (c *Control) registerRights(routes *catalog) {
 	changes := func(summary string) *operation { return does(summary).takes(api.Rights{}).gives(200, api.Keys{}) }
-	routes.add("GET /api/v1/me", does("Get the caller's own rights and usage").gives(200, api.Me{}), c.handle(c.me))
-	routes.add("PATCH /api/v1/keys/{id}", changes("Change the role and limits of a key"), c.handle(c.changeRights))
-	routes.add("PATCH /api/v1/users/{user}", changes("Change the role and limits of all keys of a person"), c.handle(c.changeRights))
+	routes.add("GET /api/v1/me", does("Get the caller's own permissions and usage").gives(200, api.Me{}), c.handle(c.me))
+	routes.add("PATCH /api/v1/keys/{id}", changes("Change the role and limits of an API key"), c.handle(c.changeRights))
+	routes.add("PATCH /api/v1/users/{user}", changes("Change the role and limits of all API keys of a user"), c.handle(c.changeRights))
 }
 
 func (c *Control) me(r *http.Request) (int, any, error) {
@@ -54,7 +54,7 @@ func (c *Control) changeRights(r *http.Request) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	cluster.Note(r.Context(), "changed "+cmp.Or(change.User, "key "+change.ID)+": "+change.String())
+	cluster.Note(r.Context(), "change "+cmp.Or(change.User, "API key "+change.ID)+": "+change.String())
 	list := api.Keys{Keys: []api.Key{}}
 	for _, k := range keysOf(c.deps.State(), change) {
 		list.Keys = append(list.Keys, keyForAPI(k))
@@ -73,10 +73,10 @@ func readChange(r *http.Request) (*cluster.ChangeRights, error) {
 	case wish == api.Rights{}:
 		return nil, badRequest("the request changes nothing", "give role, limits, models, priority or no_reserve")
 	case wish.Models != nil && len(*wish.Models) > maxPatterns:
-		return nil, badRequest(fmt.Sprintf("there are more than %d patterns of models", maxPatterns), "give fewer, such as llama*")
+		return nil, badRequest(fmt.Sprintf("there are more than %d model patterns", maxPatterns), "give fewer, such as llama*")
 	case who.NoReserve && wish.NoReserve != nil && !*wish.NoReserve:
 		return nil, &api.Error{
-			Code: api.CodeForbidden, Message: "a key that is barred from reserves cannot allow them", Hint: "ask another administrator",
+			Code: api.CodeForbidden, Message: "an API key without access to fallback providers cannot grant that access", Hint: "ask another admin",
 		}
 	}
 	change := &cluster.ChangeRights{
@@ -85,7 +85,7 @@ func readChange(r *http.Request) (*cluster.ChangeRights, error) {
 		KeepAdministrator: who.User != "", // the person who runs the machine needs no key to get in again
 	}
 	if strings.HasPrefix(change.ID, cluster.KeyPrefix) { // an error must not repeat a key
-		return nil, badRequest("this is a key, not the id of one", "`ollamamax key list` shows the ids")
+		return nil, badRequest("this is an API key, not the id of one", "`ollamamax key list` shows the ids")
 	}
 	if wish.Role != nil {
 		role, err := cluster.ParseRole(*wish.Role)
@@ -122,7 +122,7 @@ func keysOf(s *cluster.State, change *cluster.ChangeRights) []cluster.Key {
 // revoke revokes keys, unless replaceKeys is at work on this node and could bring one of them back.
 func (c *Control) revoke(r *http.Request, keys cluster.RevokeKeys) error {
 	if !c.replacing.TryRLock() {
-		return &api.Error{Code: api.CodeConflict, Message: "the rights of a key are being changed", Hint: "try again in a moment"}
+		return &api.Error{Code: api.CodeConflict, Message: "the permissions of an API key are being changed", Hint: "try again in a moment"}
 	}
 	defer c.replacing.RUnlock()
 	return c.apply(r, cluster.Command{RevokeKeys: &keys})
@@ -144,8 +144,8 @@ func (c *Control) replaceKeys(ctx context.Context, command cluster.Command) erro
 	}
 	if _, waits := before.Keyless[command.ChangeRights.User]; waits {
 		return &api.Error{
-			Code: api.CodeConflict, Message: command.ChangeRights.User + " has no key yet, and a machine is away or runs an older version",
-			Hint: "give the new rights with the invitation or the key",
+			Code: api.CodeConflict, Message: command.ChangeRights.User + " has no key yet, and a node is offline or runs an older version",
+			Hint: "set the new permissions with the invitation or the key",
 		}
 	}
 	var pairs [][2]cluster.Command

@@ -124,14 +124,14 @@ func TestARefusedChangeOfRightsChangesNothing(t *testing.T) {
 			status           int
 		}{
 			{path: "users/ann", body: `{}`, status: 400, says: "changes nothing"},
-			{path: "users/ann", body: `{"role":""}`, status: 400, says: "choose viewer"},
-			{path: "users/ann", body: `{"priority":"top"}`, status: 400, says: "write high"},
+			{path: "users/ann", body: `{"role":""}`, status: 400, says: "use viewer"},
+			{path: "users/ann", body: `{"priority":"top"}`, status: 400, says: "use high"},
 			{path: "users/ann", body: `{"limits":["1/m","2/m"]}`, status: 400, says: "two limits"},
 			{path: "users/ann", body: `{"models":["!reserve"]}`, status: 400, says: "pattern"},
 			{path: "users/ann", body: `{"no_reserve":true,"models":[` + strings.Repeat(`"m",`, 99) + `"m"]}`, status: 400, says: "give fewer"},
-			{path: "users/eve", body: `{"role":"user"}`, status: 404, says: "nobody is called eve"},
+			{path: "users/eve", body: `{"role":"user"}`, status: 404, says: "no user named eve"},
 			{path: "keys/" + secret, body: `{"role":"user"}`, status: 400, says: "not the id"},
-			{who: cluster.Caller{NoReserve: true}, path: "users/ann", body: `{"no_reserve":false}`, status: 403, says: "barred"},
+			{who: cluster.Caller{NoReserve: true}, path: "users/ann", body: `{"no_reserve":false}`, status: 403, says: "without access to fallback providers"},
 		} {
 			k := newKeyring(t, format)
 			before := k.state

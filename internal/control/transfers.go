@@ -16,7 +16,7 @@ var ErrUnknownTransfer = errors.New("unknown transfer")
 
 // registerTransfers adds the routes about downloads and copies of models.
 func (c *Control) registerTransfers(routes *catalog) {
-	routes.add("GET /api/v1/transfers", does("List the downloads and copies of models").gives(200, api.Transfers{}), func(w http.ResponseWriter, r *http.Request) {
+	routes.add("GET /api/v1/transfers", does("List the running model transfers").gives(200, api.Transfers{}), func(w http.ResponseWriter, r *http.Request) {
 		c.show(w, r, http.StatusOK, c.transfers(r))
 	})
 	routes.add("GET /api/v1/transfers/{id}", does("Get a transfer").gives(200, api.Transfer{}), c.handle(func(r *http.Request) (int, any, error) {
@@ -26,7 +26,7 @@ func (c *Control) registerTransfers(routes *catalog) {
 		}
 		e := &api.Error{Code: api.CodeNotFound, Message: "no transfer " + id, Hint: "`ollamamax transfers` lists the running transfers"}
 		if len(list.Missing) > 0 {
-			e.Message += " is known; no answer from " + strings.Join(list.Missing, ", ")
+			e.Message += " is known; no response from " + strings.Join(list.Missing, ", ")
 		}
 		return 0, nil, e
 	}))

@@ -41,7 +41,7 @@ func (c Cluster) Tell(ctx context.Context, used map[string]Counts) {
 		return nil, c.Peers.Call(ctx, node.ID, http.MethodPost, usedPath, used, &struct{}{})
 	})
 	if len(missing) > 0 {
-		c.Log.Debug("cannot tell what was used here", "to", missing)
+		c.Log.Debug("cannot report this node's usage", "to", missing)
 	}
 }
 

@@ -41,7 +41,7 @@ func (l *Ledger) saveCounts(now time.Time) error {
 // loadCounts adds what load could not find in the usage. The usage has more if an older version has run meanwhile.
 func (l *Ledger) loadCounts(now time.Time) {
 	if err := atomicfile.ReadJSON(l.countsFile(), &l.saved); err != nil {
-		l.log.Warn("cannot read today's counts for limits: only the usage of keys counts", "file", l.countsFile(), "err", err)
+		l.log.Warn("cannot read today's quota counters; only the saved usage of API keys counts", "file", l.countsFile(), "err", err)
 		return
 	}
 	for name, d := range l.saved {

@@ -55,7 +55,7 @@ func Open(cfg Config, dir, self string, log *slog.Logger) (*Ledger, error) {
 	l := &Ledger{log: log, dir: dir, self: self, accounts: map[string]*account{}, days: map[string]*day{}, refusals: rate.NewLimiter(1, 100), strangers: rate.NewLimiter(1, 100)}
 	l.Configure(cfg)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make folder for usage: %w", err)
+		return nil, fmt.Errorf("create the usage folder: %w", err)
 	}
 	l.load(time.Now())
 	l.loadCounts(time.Now())
@@ -178,14 +178,14 @@ func (l *Ledger) Configure(cfg Config) { l.config.Store(&cfg) }
 func (l *Ledger) holders(c cluster.Caller, address string) (all []holder) {
 	cfg := l.config.Load()
 	if len(c.Limits) > 0 {
-		all = append(all, holder{"key " + c.Key, "this key of " + c.User, c.Limits})
+		all = append(all, holder{"key " + c.Key, "this API key of " + c.User, c.Limits})
 	}
 	if c.User != "" && len(cfg.Person) > 0 {
 		all = append(all, holder{"user " + c.User, c.User, cfg.Person})
 	}
 	if c.Key == "" && len(cfg.Address) > 0 {
 		address = cluster.Neighbours(address)
-		all = append(all, holder{"address " + address, "the machine " + address, cfg.Address})
+		all = append(all, holder{"address " + address, "the client at " + address, cfg.Address})
 	}
 	return all
 }

@@ -220,7 +220,7 @@ func TestStreamsTokensAndDaysAreLimitedToo(t *testing.T) {
 		begin(0, streams)
 		begin(1, streams)
 		time.Sleep(time.Minute) // long answers
-		if e := refused("a third stream", 2, streams); e.Error() != "this key of alice has 2 streams already, which is the limit" {
+		if e := refused("a third stream", 2, streams); e.Error() != "this API key of alice has reached the concurrency limit of 2 streams" {
 			t.Error(e)
 		}
 		all[0].End(streams, "", "m", cluster.Spent{})

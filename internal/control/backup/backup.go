@@ -105,9 +105,9 @@ func Read(r io.Reader) (b api.Backup, err error) {
 	}
 	switch err := json.Unmarshal(text, &head); {
 	case !bytes.Contains(text, []byte(`"ollamamax_backup"`)):
-		return b, errors.New("it is not a backup of OllamaMax")
+		return b, errors.New("it is not an OllamaMax backup")
 	case err != nil:
-		return b, fmt.Errorf("it is cut short or damaged (%w)", err)
+		return b, fmt.Errorf("it is truncated or damaged (%w)", err)
 	case head.Format > format:
 		return b, ErrNewer
 	case bytes.Count(text, []byte(",")) > maxSize/32: // each "{}," of a list would take a hundred bytes of memory
@@ -132,11 +132,11 @@ func malformed(b api.Backup) string {
 	}
 	for _, w := range b.Models {
 		if w.Split && (w.Replicas != 1 || len(w.Nodes) != 1) {
-			return "a model on several machines does not have exactly one lead"
+			return "a split model does not have exactly one head node"
 		}
 		for _, id := range slices.Concat(w.Nodes, w.Also) {
 			if name := b.Machines[id]; name != cluster.CleanName(name) {
-				return "a machine's name is malformed"
+				return "a node's name is malformed"
 			}
 		}
 	}
@@ -168,7 +168,7 @@ func Covers(b, earlier api.Backup) bool {
 // Advice says what to do about an error of Read.
 func Advice(err error) string {
 	if errors.Is(err, ErrNewer) {
-		return "update all machines first"
+		return "upgrade all nodes first"
 	}
 	return "give an unchanged file that `ollamamax backup FILE` wrote"
 }

@@ -101,15 +101,15 @@ func TestARestoreAdaptsModelsAndReplacesNone(t *testing.T) {
 		says  string
 		want  *W // nil: as before the restore
 	}{
-		"machines by name":  {saved: W{Replicas: 1, Nodes: ids{"old-attic"}, Split: true}, says: "add copies: 1, only on attic", want: &W{Replicas: 1, Nodes: ids{"new-attic"}, Split: true}},
+		"machines by name":  {saved: W{Replicas: 1, Nodes: ids{"old-attic"}, Split: true}, says: "add replicas: 1, only on attic", want: &W{Replicas: 1, Nodes: ids{"new-attic"}, Split: true}},
 		"one machine gone":  {saved: W{Replicas: 2, Nodes: ids{"old-attic", "old-shed"}, Also: ids{"old-shed"}}, says: "not in this cluster: shed;", want: &W{Replicas: 1, Nodes: ids{"new-attic"}}},
 		"all machines gone": {saved: W{Replicas: 1, Nodes: ids{"old-shed"}}, says: "skip may only be on shed"},
 		"pulled again":      {saved: W{Replicas: 1}, since: []cluster.Command{place("M", other)}, says: "keep the cluster has another model"},
 		"placed again":      {saved: W{Replicas: 2}, since: []cluster.Command{place("m", one)}, says: "keep has other settings"},
 		"deleted":           {saved: W{Replicas: 2}, since: []cluster.Command{forget("m")}, says: "was deleted on 2026-05-01; will be downloaded", want: &W{Replicas: 2}},
 		"a person's model":  {saved: W{Replicas: 1}, held: cluster.Model{Name: "m:latest", Digest: other}, says: "skip attic has another model"},
-		"forgotten copies":  {saved: W{Replicas: 1}, held: cluster.Model{Name: "m", Digest: one, Placed: true}, says: "gets pinned", want: &W{Replicas: 1, Pin: true}},
-		"made and lost":     {saved: W{Replicas: 1, Made: true}, says: "skip no machine has its files"},
+		"forgotten copies":  {saved: W{Replicas: 1}, held: cluster.Model{Name: "m", Digest: one, Placed: true}, says: "will be pinned", want: &W{Replicas: 1, Pin: true}},
+		"made and lost":     {saved: W{Replicas: 1, Made: true}, says: "skip no node has its files"},
 		"made and renamed":  {saved: W{Replicas: 1, Made: true}, held: cluster.Model{Name: "n", Digest: one}, says: "add", want: &W{Replicas: 1, Made: true}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -86,8 +86,8 @@ func CheckCluster(b api.Backup, s *cluster.State, now time.Time) error {
 	}
 	return &api.Error{
 		Code:    api.CodeConflict,
-		Message: "the backup is from another cluster, and this cluster has its own models or people, such as " + own[0],
-		Hint:    "check the file and the machine. To add the backup to this cluster anyway, give --force (in the API: ?force=true)",
+		Message: "the backup is from another cluster, and this cluster has its own models or users, such as " + own[0],
+		Hint:    "check the file and the node. To add the backup to this cluster anyway, give --force (in the API: ?force=true)",
 	}
 }
 
@@ -99,7 +99,7 @@ func Rights(p cluster.Person) string {
 		text += ", models " + strings.Join(models, " ")
 	}
 	if barred {
-		text += ", no reserve"
+		text += ", no fallback"
 	}
 	if p.Priority != cluster.Normal {
 		text += ", " + p.Priority.String() + " priority"
@@ -133,7 +133,7 @@ func (p planner) model(w *cluster.Wanted) (action, note string) {
 	case wanted:
 		return api.RestoreKeep, ""
 	case len(nodes) == 0 && len(missing) > 0: // it may be private, or too large for the others
-		return api.RestoreSkip, "may only be on " + strings.Join(missing, ", ") + ": add a machine of that name and restore again, or " + pull
+		return api.RestoreSkip, "may only be on " + strings.Join(missing, ", ") + ": add a node of that name and restore again, or " + pull
 	}
 	downloadable := p.inRegistry[cluster.CanonicalModel(w.Name)]
 	placed := false
@@ -144,7 +144,7 @@ func (p planner) model(w *cluster.Wanted) (action, note string) {
 		placed = placed || r.Model.Placed
 	}
 	if w.Made && !p.held[w.Digest] && !downloadable { // Made also marks a model that an Ollama had pulled before it joined
-		return api.RestoreSkip, "no machine has its files, and no registry gives this version: add a machine that has it and restore again, or " + pull
+		return api.RestoreSkip, "no node has its files, and no registry has this version: add a node that has it and restore again, or " + pull
 	}
 	w.Version = now.Version
 	if len(nodes) > 0 && w.Replicas != cluster.EveryNode {
@@ -157,12 +157,12 @@ func (p planner) model(w *cluster.Wanted) (action, note string) {
 	if now.Deleted != nil {
 		note += "; was deleted on " + now.Deleted.Format(time.DateOnly)
 	} else if placed && !w.Pin { // the cluster made copies and has forgotten why
-		w.Pin, note = true, note+"; gets pinned, so that all its copies stay"
+		w.Pin, note = true, note+"; will be pinned, so that all its replicas stay"
 	}
 	if downloadable {
 		note += "; will be downloaded"
 	} else if !p.held[w.Digest] {
-		note += "; will be downloaded when the registry gives this version, which it does not now: if it is private or has changed, " + pull
+		note += "; will be downloaded once the registry serves this version again: if it is private or has changed, " + pull
 	}
 	return api.RestoreAdd, note
 }
@@ -183,9 +183,9 @@ func (p planner) machines(ids []cluster.NodeID) (found []cluster.NodeID, missing
 	return slices.Compact(found), missing
 }
 
-// settings describes where a model should be, such as "copies: 2, only on attic studio, pinned".
+// settings describes where a model should be, such as "replicas: 2, only on attic studio, pinned".
 func (p planner) settings(w cluster.Wanted) string {
-	text := "copies: " + w.Replicas.String()
+	text := "replicas: " + w.Replicas.String()
 	add := func(is bool, words string, ids ...cluster.NodeID) {
 		if is {
 			text += ", " + words
@@ -201,6 +201,6 @@ func (p planner) settings(w cluster.Wanted) string {
 	}
 	add(w.Pin, "pinned")
 	add(w.Preload, "preloaded")
-	add(w.Split, "spread over several machines")
+	add(w.Split, "split across several nodes")
 	return text
 }

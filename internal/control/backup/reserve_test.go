@@ -12,7 +12,7 @@ func TestAPersonWithABarredKeyComesBackBarred(t *testing.T) {
 	b := Of(must(t, clusterOf("old"), barred, key("ann", cluster.Operator), key("bob", cluster.User)), now, true)
 	commands, _ := restore(b, clusterOf("new"))
 	after := must(t, clusterOf("new"), commands...)
-	for name, want := range map[string]string{"ann": "role operator, no reserve", "bob": "role user"} {
+	for name, want := range map[string]string{"ann": "role operator, no fallback", "bob": "role user"} {
 		if got := Rights(after.Keyless[name]); got != want {
 			t.Errorf("%s comes back with %q, want %q", name, got, want)
 		}

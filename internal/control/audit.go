@@ -1,0 +1,73 @@
+package control
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// auditTexts describe each change for the audit log. A word in braces stands for that part of the path. A handler that knows more
+// replaces the text with cluster.Note.
+var auditTexts = map[string]string{
+	"POST /api/v1/config/reload":                    "reload the configuration",
+	"DELETE /api/v1/requests/{id}":                  "cancel request {id}",
+	"PUT /api/v1/lend":                              "set the memory for split models",
+	"POST /api/v1/cluster/leader":                   "transfer the leadership",
+	"POST /api/v1/cluster/join":                     "join another cluster",
+	"POST /api/v1/cluster/leave":                    "leave the cluster",
+	"POST /api/v1/tokens":                           "create a join token",
+	"DELETE /api/v1/tokens/{id}":                    "revoke join token {id}",
+	"DELETE /api/v1/nodes/{node}":                   "remove node {node}",
+	"POST /api/v1/nodes/{node}/drain":               "drain {node}",
+	"POST /api/v1/nodes/{node}/undrain":             "undrain {node}",
+	"POST /api/v1/engines":                          "add an engine",
+	"DELETE /api/v1/engines/{engine}":               "remove engine {engine}",
+	"POST /api/v1/models/{model}/download":          "pull {model}",
+	"PUT /api/v1/models/{model}/placement":          "place {model}",
+	"DELETE /api/v1/models/{model}":                 "delete {model}",
+	"DELETE /api/v1/transfers/{id}":                 "cancel transfer {id}",
+	"POST /api/v1/invitations":                      "invite a user",
+	"POST /api/v1/invitations/accept":               "accept an invitation",
+	"POST /api/v1/keys":                             "create an API key",
+	"PATCH /api/v1/keys/{id}":                       "change API key {id}",
+	"DELETE /api/v1/keys/{id}":                      "revoke API key {id}",
+	"PATCH /api/v1/users/{user}":                    "change user {user}",
+	"DELETE /api/v1/users/{user}":                   "remove user {user}",
+	"POST /api/v1/auth/code":                        "create a sign-in link",
+	"POST /api/v1/auth/logout":                      "sign out",
+	"POST /api/v1/backup":                           "create a backup",
+	"POST /api/v1/restore":                          "restore a backup",
+	"POST /api/v1/plans/{id}/approve":               "approve repair {id}",
+	"POST /api/v1/plans/{id}/cancel":                "cancel repair {id}",
+}
+
+// maxAuditValue is the most bytes of a part of the path that the audit log repeats.
+const maxAuditValue = 200
+
+// audited returns a handler that describes its request for the audit log.
+func audited(pattern string, serve http.HandlerFunc) http.HandlerFunc {
+	text := auditTexts[pattern]
+	if text == "" {
+		return serve
+	}
+	return func(w http.ResponseWriter, r *http.Request) {
+		words := strings.Fields(text)
+		for i, word := range words {
+			if strings.HasPrefix(word, "{") {
+				words[i] = auditValue(r.PathValue(strings.Trim(word, "{}")))
+			}
+		}
+		cluster.Note(r.Context(), strings.Join(words, " "))
+		serve(w, r)
+	}
+}
+
+// auditValue returns a part of a path, unless it is too long or somebody has typed a secret there.
+func auditValue(value string) string {
+	secret := strings.Contains(value, cluster.KeyPrefix) || strings.Contains(value, cluster.TokenPrefix)
+	if secret || len(value) > maxAuditValue {
+		return "…"
+	}
+	return value
+}
