@@ -81,6 +81,8 @@ type Faults struct {
 	Learned []Lesson `json:"learned"`
 	// Coming is the response of GET /api/v1/predictions.
 	Coming Predictions `json:"coming"`
+	// Down has the nodes that are neither healthy nor asleep, and that no active fault names.
+	Down []DownNode `json:"down,omitempty"`
 }
 
 // Predictions is the response of GET /api/v1/predictions, the soonest first. Of the last Scored forecasts of all machines, CameTrue came true.

@@ -149,12 +149,15 @@ func (c *Client) send(ctx context.Context, client *http.Client, method, path str
 	if err != nil {
 		advice := "is OllamaMax running? `ollamamax doctor` finds the cause"
 		if host := r.URL.Hostname(); host != "localhost" && !net.ParseIP(host).IsLoopback() {
-			advice = "is the name right, and does OllamaMax run there with --listen :11435?"
+			advice = "is the name right, and is that node exposed with --listen :11435?"
+		}
+		if timeout := net.Error(nil); errors.As(err, &timeout) && timeout.Timeout() && !errors.As(err, new(*net.OpError)) {
+			advice = "the node may still be starting; `ollamamax status` tells" // it has accepted the connection
 		}
 		if errors.As(err, new(*tls.CertificateVerificationError)) {
 			return nil, fmt.Errorf("this machine does not trust the certificate of %s: copy tls.crt from the data directory there, and set SSL_CERT_FILE to it (%w)", c.base, errors.Unwrap(err))
 		}
-		return nil, fmt.Errorf("nothing answers at %s: %s (%w)", c.base, advice, errors.Unwrap(err))
+		return nil, fmt.Errorf("no response from %s: %s (%w)", c.base, advice, errors.Unwrap(err))
 	}
 	if resp.StatusCode < 400 {
 		return resp, nil
@@ -166,7 +169,7 @@ func (c *Client) send(ctx context.Context, client *http.Client, method, path str
 	}
 	if err := errorIn(answer); err != nil {
 		if apiError := (*Error)(nil); errors.As(err, &apiError) && apiError.Code == CodeNoKey && c.token == "" {
-			apiError.Message, apiError.Hint = c.base+" asks for a key", "give your key with --token or $OLLAMAMAX_TOKEN. On that machine itself you need no key if you run this with sudo (on Windows: as administrator), or as the user who installed OllamaMax"
+			apiError.Message, apiError.Hint = c.base+" needs an API key", noKeyHint
 		}
 		return nil, err
 	}
@@ -175,6 +178,9 @@ func (c *Client) send(ctx context.Context, client *http.Client, method, path str
 	}
 	return nil, fmt.Errorf("ask %s for %s: status %d: %.200s", c.base, path, resp.StatusCode, plaintext.Line(string(answer)))
 }
+
+const noKeyHint = "pass yours with --token or $OLLAMAMAX_TOKEN. On the node's own machine you need none if you run this with sudo " +
+	"(on Windows: as administrator), or as the user who installed OllamaMax"
 
 // errorIn returns the error that a body contains, or nil. It understands this API's form, and Ollama's, which the clients' routes use.
 func errorIn(body []byte) error {

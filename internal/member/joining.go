@@ -19,7 +19,7 @@ import (
 func (m *Member) takePart(ctx context.Context) error {
 	known, text := m.kept.read(), m.cfg.Token
 	if known.Removed != "" {
-		m.log.Warn("this machine left its cluster; it serves from its own engine alone", "why", known.Removed, "cluster", known.ClusterID)
+		m.log.Warn("this node has left its cluster and serves requests only from its own engine", "why", known.Removed, "cluster", known.ClusterID)
 		return nil
 	}
 	var token cluster.JoinToken
@@ -33,6 +33,7 @@ func (m *Member) takePart(ctx context.Context) error {
 	case known.ClusterID != "":
 		return m.comeBack(ctx, known.ClusterID, token)
 	case text != "":
+		m.deps.Waiting("it is contacting the nodes in its join token")
 		return m.enterFirst(func() (*membership, error) { return redeem(ctx, m.newcomer(), token) })
 	case m.cfg.Secret != "":
 		return m.findBySecret(ctx)
@@ -61,14 +62,14 @@ func (m *Member) joinAgain(ctx context.Context) error {
 	defer host.Close()
 	member, err := redeem(ctx, join.Newcomer{Mesh: host, Log: m.log, Name: m.cfg.Name}, token)
 	if err != nil {
-		m.log.Warn("cannot join again", "err", err)
+		m.log.Warn("cannot rejoin the cluster", "err", err)
 		return nil
 	}
 	if err := consensus.SetAside(m.raftDir()); err != nil {
-		return fmt.Errorf("join again: %w", err)
+		return fmt.Errorf("rejoin the cluster: %w", err)
 	}
 	if err := os.Rename(next, filepath.Join(m.cfg.DataDir, IdentityFile)); err != nil {
-		return fmt.Errorf("join again: %w", err)
+		return fmt.Errorf("rejoin the cluster: %w", err)
 	}
 	return m.kept.change(func(k *membership) { *k = *member })
 }
@@ -87,15 +88,15 @@ func (m *Member) comeBack(ctx context.Context, clusterID string, token cluster.J
 	switch {
 	case token.ClusterID == "":
 	case m.isMemberWith(token):
-		m.log.Info("--join is no longer needed: this node is a member", "cluster", clusterID)
+		m.log.Info("--join is no longer needed: this node is already a member", "cluster", clusterID)
 	default:
 		err := m.joinFromAlone(ctx, token)
 		if token.ClusterID != clusterID || err == nil {
 			return err
 		}
-		m.log.Warn("cannot come back to the others with the token", "err", err)
+		m.log.Warn("cannot rejoin the cluster with the join token", "err", err)
 	}
-	m.log.Info("coming back to the cluster", "cluster", clusterID)
+	m.log.Info("rejoining the cluster", "cluster", clusterID)
 	return nil
 }
 
@@ -114,11 +115,11 @@ func (m *Member) joinFromAlone(ctx context.Context, token cluster.JoinToken) err
 		err = m.changeCluster(next)
 	}
 	if errors.Is(err, cluster.ErrNotAlone) {
-		return fmt.Errorf("join: %s belongs to cluster %s and the token invites to %s. To join that one, first start without --join and type `ollamamax leave`",
+		return fmt.Errorf("join: %s belongs to cluster %s, but the token is for cluster %s. To switch clusters, first start without --join and run `ollamamax leave`",
 			m.cfg.DataDir, m.kept.read().ClusterID, token.ClusterID)
 	}
 	if err != nil {
-		return fmt.Errorf("%w. This machine is alone in its own cluster, as before: start without --join to go on so", err)
+		return fmt.Errorf("%w. This node is still a single-node cluster: start it without --join to keep using it that way", err)
 	}
 	return nil
 }
@@ -145,10 +146,10 @@ func (m *Member) foundCluster(ctx context.Context) error {
 	c := m.consensus.Load()
 	if !c.State().Founded() {
 		if err := c.Found(ctx, cluster.NewFound(time.Now(), m.id, m.cfg.Name, m.Addrs())); err != nil {
-			return fmt.Errorf("found a cluster: %w", err)
+			return fmt.Errorf("create a cluster: %w", err)
 		}
 	}
-	m.log.Info("founded a cluster of one; others join with a token of `ollamamax token create`", "cluster", c.State().ClusterID)
+	m.log.Info("created a single-node cluster; run `ollamamax token create` to add more nodes", "cluster", c.State().ClusterID)
 	return m.kept.change(func(k *membership) { k.ClusterID = c.State().ClusterID })
 }
 

@@ -53,6 +53,8 @@ type Deps struct {
 	Meet func(context.Context, cluster.NodeID) error
 	// Around connects to the nodes that DNS names, members or not.
 	Around func(context.Context) ([]cluster.NodeID, error)
+	// Waiting is told what FindCluster waits for, on the goroutine of that call.
+	Waiting func(reason string)
 	// Healthy and Habits are those of consensus.Deps.
 	Healthy func(cluster.NodeID) bool
 	Habits  func(cluster.NodeID) (sleeps, staysOn bool)

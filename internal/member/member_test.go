@@ -30,7 +30,8 @@ func start(t *testing.T, dir, token string, tells ...func(*cluster.Node)) (*Memb
 	var m *Member
 	nothing := func() {}
 	m, err := Open(t.Context(), Config{DataDir: dir, Name: "machine", Token: token, Voters: 3}, Deps{
-		Log: slog.New(slog.DiscardHandler), Changed: nothing, Publish: nothing, MembersChanged: nothing,
+		Waiting: func(string) {},
+		Log:     slog.New(slog.DiscardHandler), Changed: nothing, Publish: nothing, MembersChanged: nothing,
 		View: func() *cluster.View {
 			var nodes []*cluster.Node
 			for _, member := range m.State().Sorted() {

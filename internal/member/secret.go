@@ -66,6 +66,7 @@ func (m *Member) awaitCluster(ctx context.Context) (*membership, error) {
 		}
 		if why != said && ctx.Err() == nil {
 			said = why
+			m.deps.Waiting("it is waiting for a cluster: " + why)
 			m.log.Warn("waiting for a cluster", "why", why)
 		}
 		select {
@@ -93,7 +94,7 @@ func (m *Member) askAround(ctx context.Context) (next *membership, heard round) 
 		case errors.Is(err, join.ErrOtherSecret):
 			heard.strangers++
 		case err != nil:
-			heard.hindrance = fmt.Errorf("%s cannot let this machine in now: %w", cmp.Or(a.Name, string(id)), err)
+			heard.hindrance = fmt.Errorf("%s cannot admit this node right now: %w", cmp.Or(a.Name, string(id)), err)
 		case a.Waiting:
 			heard.waiting = append(heard.waiting, a.Name)
 		default:
@@ -113,16 +114,16 @@ func (r round) whyWait(name string, founders []string) (why string) {
 	case r.hindrance != nil:
 		return r.hindrance.Error()
 	case len(founders) == 0:
-		why = "no machine that p2p.dns names has a cluster, and cluster.founders is empty"
+		why = "no node found through p2p.dns belongs to a cluster, and cluster.founders is empty"
 	case len(silent) > 0:
-		why = "no answer from " + strings.Join(silent, ", ") + ": a cluster is only founded when all of cluster.founders say that they have none"
+		why = "no response from " + strings.Join(silent, ", ") + ": a new cluster is only created once every node in cluster.founders confirms that it has none"
 	case founders[0] != name:
-		why = founders[0] + " is to found it"
+		why = founders[0] + " is expected to create the cluster"
 	default:
 		return ""
 	}
 	if r.strangers > 0 {
-		why += fmt.Sprintf(". Machines with another cluster.secret, or none: %d", r.strangers)
+		why += fmt.Sprintf(". Nodes with a different or missing cluster.secret: %d", r.strangers)
 	}
 	return why
 }
@@ -130,7 +131,7 @@ func (r round) whyWait(name string, founders []string) (why string) {
 // answerBySecret lets a newcomer in that proves the secret. It uses a token that never leaves this node, so the State needs nothing new.
 func (m *Member) answerBySecret(ctx context.Context, id cluster.NodeID, r join.Request) (a join.Answer, err error) {
 	if err := m.cfg.Secret.Check(r, id, m.id); err != nil {
-		m.log.Warn("refused a newcomer", "peer", id, "name", cluster.CleanName(r.Name), "why", err)
+		m.log.Warn("refused a node's request to join", "peer", id, "name", cluster.CleanName(r.Name), "why", err)
 		return a, cluster.ErrNotAllowed
 	}
 	defer func() { a = m.cfg.Secret.Sign(a, id, m.id, m.cfg.Name) }()
@@ -168,10 +169,10 @@ func (m *Member) removeNamesake(ctx context.Context, id cluster.NodeID, name str
 			continue
 		}
 		if !gone(m.deps.View(), old.ID, time.Now()) {
-			why := fmt.Sprintf("another machine is called %s: it is replaced when nobody has heard it for %v, unless it sleeps", old.Name, lostFor)
+			why := fmt.Sprintf("another node is already named %s: it will be replaced once it has been unreachable for %v, unless it is asleep", old.Name, lostFor)
 			return cluster.Explained(cluster.ErrNotAllowed, why)
 		}
-		return m.Apply(ctx, cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: old.ID, Why: "replaced by a new machine of the same name"}})
+		return m.Apply(ctx, cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: old.ID, Why: "replaced by a new node with the same name"}})
 	}
 	return nil
 }

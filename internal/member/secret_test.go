@@ -19,12 +19,12 @@ func TestOnlyTheFirstFounderFoundsAndOnlyIfNobodyMayHaveACluster(t *testing.T) {
 		"all founders have none":  {"a", abc, round{waiting: []string{"c", "b"}}, ""},
 		"a stranger is no matter": {"a", abc, round{waiting: []string{"b", "c"}, strangers: 1}, ""},
 		"the only founder":        {"a", []string{"a"}, round{}, ""},
-		"the second founder":      {"b", abc, round{waiting: []string{"a", "c"}}, "a is to found it"},
-		"no founder":              {"d", abc, round{waiting: abc}, "a is to found it"},
+		"the second founder":      {"b", abc, round{waiting: []string{"a", "c"}}, "a is expected to create the cluster"},
+		"no founder":              {"d", abc, round{waiting: abc}, "a is expected to create the cluster"},
 		"nobody is a founder":     {"a", nil, round{waiting: []string{"b"}}, "cluster.founders is empty"},
-		"a majority is too few":   {"a", abc, round{waiting: []string{"b"}}, "no answer from c:"},
-		"others do not stand in":  {"a", abc, round{waiting: []string{"d", "e"}}, "no answer from b, c:"},
-		"another secret":          {"a", abc, round{strangers: 2}, "another cluster.secret, or none: 2"},
+		"a majority is too few":   {"a", abc, round{waiting: []string{"b"}}, "no response from c:"},
+		"others do not stand in":  {"a", abc, round{waiting: []string{"d", "e"}}, "no response from b, c:"},
+		"another secret":          {"a", abc, round{strangers: 2}, "different or missing cluster.secret: 2"},
 		"a member without quorum": {"a", abc, round{waiting: []string{"b", "c"}, hindrance: cluster.ErrNoQuorum}, "no quorum"},
 	} {
 		if why := c.heard.whyWait(c.self, c.founders); !strings.Contains(why, c.why) || (why == "") != (c.why == "") {

@@ -59,15 +59,15 @@ func (n *Node) logAccess() {
 	}
 	switch {
 	case n.cfg.Access.Mode == config.AccessTrusted:
-		n.log.Warn("access.mode is trusted: every program that reaches this address can change the cluster without a key", "address", n.Addr())
+		n.log.Warn("access.mode is trusted: every client that reaches this address can change the cluster without an API key", "address", n.Addr())
 	case n.cfg.LoopbackOnly() && n.cfg.Access.Mode != config.AccessRequired:
 		n.log.Info("use it: " + cluster.OllamaAt(runtime.GOOS, n.scheme()+hostaddr.Local(n.Addr()), "list"))
 	case n.cfg.Access.Mode == config.AccessOpen:
-		n.log.Warn("access.mode is open: whoever reaches this address can use, pull and delete models without a key", "address", n.Addr())
+		n.log.Warn("access.mode is open: whoever reaches this address can use, pull and delete models without an API key", "address", n.Addr())
 	case administered || !state.Founded(): // a node that has just joined does not know the keys yet
 	case n.cfg.LoopbackOnly():
-		n.log.Warn("everybody needs a key, and no administrator has one yet: run `ollamamax key create --name NAME --role administrator`")
+		n.log.Warn("every client needs an API key, and no admin has one yet: run `ollamamax key create --name NAME --role admin`")
 	default:
-		n.log.Warn("everybody needs a key, and no administrator has one yet: run `ollamamax invite NAME --role administrator`", "address", n.Addr())
+		n.log.Warn("every client needs an API key, and no admin has one yet: run `ollamamax invite NAME --role admin`", "address", n.Addr())
 	}
 }

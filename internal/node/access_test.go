@@ -118,7 +118,7 @@ func TestAPersonIsInvitedAndHerKeyCountsEverywhereAtOnce(t *testing.T) {
 	}
 	key := cluster.NewSecret()
 	until(t, "the invitation at b", func() bool { return len(b.member.State().Keys) == 1 })
-	if status, text := call(t, b, "GET", "/api/v1/keys", invitation, nil); status != 401 || !strings.Contains(text, "this is an invitation, not a key") {
+	if status, text := call(t, b, "GET", "/api/v1/keys", invitation, nil); status != 401 || !strings.Contains(text, "this is an invitation, not an API key") {
 		t.Errorf("an invitation as a key: %d %s", status, text)
 	}
 	for _, want := range []int{201, 200} { // the answer may be lost

@@ -16,6 +16,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/fault/heal"
 	"github.com/ollamamax/ollamamax/internal/gateway"
+	"github.com/ollamamax/ollamamax/internal/hostaddr"
 	"github.com/ollamamax/ollamamax/internal/ledger"
 	"github.com/ollamamax/ollamamax/internal/page"
 	"github.com/ollamamax/ollamamax/internal/schedule"
@@ -77,6 +78,8 @@ func (n *Node) openAPI() error {
 	n.guard = guard
 	n.openDoor(n.cfg)
 	n.server = n.newServer(http.HandlerFunc(n.throughDoor))
+	n.gate = newStartGate(n.server.Handler) // outermost: the time to read a body begins after the start
+	n.server.Handler = n.gate
 	n.server.ConnState = connections.New(n.cfg.API.MaxConnections).Changed
 	inner := http.NewServeMux()
 	n.front.RegisterLocal(inner)
@@ -85,6 +88,39 @@ func (n *Node) openAPI() error {
 	n.prompts.RegisterPeers(inner)
 	n.inner = n.peerServer(inner)
 	return nil
+}
+
+// serveClients starts the API's server. Its requests wait at n.gate until Run opens that.
+func (n *Node) serveClients() {
+	n.served = make(chan error, 1)
+	go func() { n.served <- serve(n.server, n.clients) }()
+}
+
+// waitingFor records what a starting node waits for, and lets the commands on this machine ask for it.
+func (n *Node) waitingFor(reason string) {
+	n.gate.waitingFor(reason)
+	n.announce()
+}
+
+// announce writes the API's address and secret where the commands on this machine find them, unless it has done so.
+func (n *Node) announce() {
+	if n.retracts != nil {
+		return
+	}
+	commands := datadir.Commands{
+		Log: n.log, DataDir: n.cfg.Node.DataDir, RunDir: n.cfg.Node.RunDir, Scheme: n.scheme(), Addr: hostaddr.Local(n.Addr()),
+	}
+	removeSecret := commands.WriteSecret(n.secret)
+	removeAddress := commands.WriteAddress() // after the secret: who finds the address needs it
+	n.retracts = []func(){removeAddress, removeSecret}
+}
+
+// retract undoes announce. It must come before the port is free, or commands would send the secret to whoever takes the port.
+func (n *Node) retract() {
+	for _, remove := range n.retracts {
+		remove()
+	}
+	n.retracts = nil
 }
 
 // newServer returns a server that waits for slow or silent clients only as long as the configuration says.

@@ -47,7 +47,7 @@ func (n *Node) keepName(ctx context.Context) {
 		Ours:   func(addr netip.Addr) bool { return n.View().HasAddr(addr) },
 	})
 	if err != nil {
-		n.log.Warn("machines of this network must know an address of the cluster", "err", err)
+		n.log.Warn("clients on this network have to use a node's own address", "err", err)
 	}
 }
 

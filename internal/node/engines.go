@@ -37,9 +37,9 @@ func engineError(err error) error {
 		is         error
 		code, hint string
 	}{
-		{engine.ErrNotListening, api.CodeBadRequest, "an engine on another box must listen on the network, not only on localhost"},
+		{engine.ErrNotListening, api.CodeBadRequest, "an engine on another machine must be exposed on the network, not only on localhost"},
 		{engine.ErrKeyRefused, api.CodeBadRequest, "--api-key-file and $OLLAMAMAX_ENGINE_KEY keep it out of the shell's history"},
-		{engine.ErrOllamaMax, api.CodeBadRequest, "the machines of one cluster use each other's engines already"},
+		{engine.ErrOllamaMax, api.CodeBadRequest, "the nodes of a cluster already use each other's engines"},
 		{engine.ErrInvalid, api.CodeBadRequest, ""},
 		{engine.ErrConflict, api.CodeConflict, list},
 		{engine.ErrUnknown, api.CodeNotFound, list},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -41,6 +42,18 @@ func (r modelRoom) Fit(ctx context.Context, name string) (api.Fit, error) {
 		fit.Split = impossible == nil
 	}
 	return fit, nil
+}
+
+// Kept returns the replicas of a model that stay although its placement excludes them.
+func (r modelRoom) Kept(name string) (kept []api.Kept) {
+	w, wanted := r.n.member.State().WantedModel(name)
+	if !wanted {
+		return nil
+	}
+	for _, k := range placement.Kept(r.n.placementConfig(), placement.Input{View: r.n.View(), Now: time.Now()}, w) {
+		kept = append(kept, api.Kept{Node: k.Node.Name, Why: k.Why, Removable: k.Removable})
+	}
+	return kept
 }
 
 // OnlyCopies returns the models that should get a second copy. A name that Ollama cannot pull cannot be copied.

@@ -92,7 +92,7 @@ func (n *Node) serveHeal(w http.ResponseWriter, r *http.Request) {
 	case n.View().Leader != cluster.NodeID(r.RemoteAddr):
 		err = cluster.ErrNotLeader
 	case n.settings.Now().Fault.Healing == config.HealingOff:
-		err = cluster.Explained(cluster.ErrNotAllowed, "the owner of this machine wants no remedies (fault.healing)")
+		err = cluster.Explained(cluster.ErrNotAllowed, "self-healing is turned off on this node (fault.healing)")
 	default:
 		err = n.worker.Do(r.Context(), remedy)
 	}

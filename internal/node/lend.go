@@ -39,7 +39,7 @@ func (n *Node) leads(id cluster.NodeID, model string) error {
 	if w, ok := n.member.State().WantedModel(model); ok && w.Split && slices.Equal(w.Nodes, []cluster.NodeID{id}) {
 		return nil
 	}
-	return cluster.Explained(cluster.ErrNotAllowed, fmt.Sprintf("%s does not lead %s", n.nameOf(id), model))
+	return cluster.Explained(cluster.ErrNotAllowed, fmt.Sprintf("%s is not the head node of %s", n.nameOf(id), model))
 }
 
 // lendsNothing returns why this node lends no more memory now, or "".
@@ -47,7 +47,7 @@ func (n *Node) lendsNothing() string {
 	self := n.View().SelfNode()
 	switch {
 	case n.stopping.Load():
-		return "it is being stopped"
+		return "it is shutting down"
 	case self == nil:
 		return "it is starting"
 	case self.State != cluster.Active:
@@ -69,7 +69,7 @@ func (n *Node) setLent(ctx context.Context, to api.Lend) error {
 	if err := n.offer.Set(to); err != nil {
 		return err
 	}
-	cluster.Note(ctx, "lends "+cfg.Lend.String()+" of memory")
+	cluster.Note(ctx, "offer "+cfg.Lend.String()+" of memory to split models")
 	n.rebuild()
 	return nil
 }

@@ -21,7 +21,8 @@ func (n *Node) openMember(ctx context.Context) (*member.Member, error) {
 	}
 	return member.Open(ctx, cfg, member.Deps{
 		Log: n.log, View: n.View, Changed: n.touch, Publish: n.rebuild, Meet: n.meet, Healthy: n.awake, Habits: n.habits, Lead: n.lead,
-		Around: func(ctx context.Context) ([]cluster.NodeID, error) { return n.finder.Around(ctx) },
+		Waiting: n.waitingFor,
+		Around:  func(ctx context.Context) ([]cluster.NodeID, error) { return n.finder.Around(ctx) },
 		Stamps: func() map[cluster.NodeID]view.Stamp {
 			version, _ := n.view.Entry()
 			stamps := n.view.Stamps()

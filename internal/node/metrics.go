@@ -16,19 +16,19 @@ type metrics struct {
 // registerMetrics registers the gauges about the cluster, and about the components of this node.
 func (n *Node) registerMetrics(r *prometheus.Registry) {
 	n.metrics = metrics{r, prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "ollamamax_access_refused_total", Help: "Requests that had no valid key, or a key whose role is too low."})}
+		Name: "ollamamax_access_refused_total", Help: "Requests that had no valid API key, or one whose role is too low."})}
 	r.MustRegister(n.metrics.refused)
 	gauges.Register(r, gauges.Deps{View: n.View, State: n.member.State, Faults: n.faults, Predictions: n.predictions})
 	gauge := func(name, help string, value func() float64) {
 		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value))
 	}
-	gauge("ollamamax_engine_ready", "1 when the engine beside this node answers.", func() float64 {
+	gauge("ollamamax_engine_ready", "1 if this node's engine responds.", func() float64 {
 		return gauges.Truth(n.engine.Status().Engine.Condition == cluster.EngineReady)
 	})
-	gauge("ollamamax_engine_busy", "Requests that the engine beside this node is serving.", func() float64 { return float64(n.engine.Busy()) })
-	gauge("ollamamax_requests_waiting", "Requests that wait at this gateway for a slot of an engine.", func() float64 { return float64(n.scheduler.Length()) })
+	gauge("ollamamax_engine_busy", "Requests that this node's engine is serving.", func() float64 { return float64(n.engine.Busy()) })
+	gauge("ollamamax_requests_waiting", "Requests queued at this node for an engine slot.", func() float64 { return float64(n.scheduler.Length()) })
 	gauge("ollamamax_fetches", "Models that this node is fetching for its engine.", func() float64 { return float64(len(n.models.Told().Fetches)) })
-	gauge("ollamamax_blobs_damaged", "Files of models in the engine beside this node whose bytes have changed.", func() (count float64) {
+	gauge("ollamamax_blobs_damaged", "Corrupt model files in this node's engine.", func() (count float64) {
 		for _, b := range n.models.Told().Blobs {
 			if b.State == cluster.BlobDamaged {
 				count++

@@ -86,11 +86,11 @@ func repositoryFile(t *testing.T, name string) string {
 func TestMetricsAreThoseOfTheReference(t *testing.T) {
 	const file = "docs/reference/metrics.md"
 	text := "# Metrics\n\n<!-- Generated from the code by `go test ./internal/node -run Reference -update`. -->\n\n" +
-		"Each node serves these at `/metrics`, with Go's usual `go_` and `process_` metrics. A key with the role `viewer` can read them.\n" +
+		"Each node serves these at `/metrics`, with Go's usual `go_` and `process_` metrics. An API key with the role `viewer` can read them.\n" +
 		"`deploy/` has a [configuration for Prometheus](../../deploy/prometheus/prometheus.yml), [alerts](../../deploy/prometheus/alerts.yml), and a [dashboard](../../deploy/grafana/dashboard.json) for Grafana.\n\n" +
-		"- A request counts on the node that the client asked. Use `sum` for the whole cluster.\n" +
-		"- Every node reports all machines and faults, as it sees them. Use `max by (machine)`.\n" +
-		"- No label has a text from a client. For figures by person and model, run `ollamamax usage`.\n\n" +
+		"- A request is counted on its entry node. Use `sum` for the whole cluster.\n" +
+		"- Every node reports all nodes and faults as it sees them. Use `max by (machine)`.\n" +
+		"- No label value comes from a client. For usage by user and model, run `ollamamax usage`.\n\n" +
 		"| name | type | labels | meaning |\n|---|---|---|---|\n"
 	all := declaredMetrics(t, open(t, "a", ""))
 	for _, name := range slices.Sorted(maps.Keys(all)) {

@@ -102,6 +102,9 @@ type Node struct {
 	listener net.Listener
 	clients  net.Listener // listener, with TLS if the API speaks HTTPS
 	server   *http.Server
+	served   chan error                   // gets the result of the server, once it has been started
+	gate     *startGate                   // before door
+	retracts []func()                     // remove the files that announce has written
 	door     atomic.Pointer[http.Handler] // before guard
 	guard    *access.Guard
 	metrics  metrics
@@ -202,12 +205,13 @@ func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logg
 		return nil, err
 	}
 	n.rebuild() // the agreement asks the View who is well
+	n.serveClients()
 	if n.newMember, err = n.member.FindCluster(ctx); err != nil {
 		return nil, err
 	}
 	dir := cfg.Node.DataDir // which is this process's alone by now
 	if err := atomicfile.Clean(dir, filepath.Join(dir, datadir.Peers), filepath.Join(dir, datadir.Ledger)); err != nil {
-		n.log.Warn("cannot remove what a crash has left", "err", err)
+		n.log.Warn("cannot remove temporary files left by a crash", "err", err)
 	}
 	// An engine counts as down until it is checked, and the first clients would get a 503. Prompts wait for an engine that Run starts.
 	n.engines.RefreshAttached(ctx)
@@ -262,10 +266,9 @@ func (n *Node) Run(ctx context.Context) error {
 	if n.newMember {
 		n.member.Introduce(groupCtx) // so that all nodes know this one when its API answers
 	}
-	commands := datadir.Commands{Log: n.log, DataDir: n.cfg.Node.DataDir, RunDir: n.cfg.Node.RunDir, Scheme: n.scheme(), Addr: hostaddr.Local(n.Addr())}
-	forgetSecret := commands.WriteSecret(n.secret)
-	forgetAddress := commands.WriteAddress()                     // after the secret: who finds the address needs it
-	group.Go(func() error { return serve(n.server, n.clients) }) // last: a command that waited for the API reads both files at once
+	n.announce()
+	n.gate.open() // last: a command that waited for the API reads the address and the secret at once
+	group.Go(func() error { return <-n.served })
 	n.log.Info("serving", "api", n.scheme()+hostaddr.Local(n.Addr()), "listen", n.Addr(), "engine", n.engine.Where(),
 		"data_dir", n.cfg.Node.DataDir, "id", n.id, "version", n.version)
 	n.logAccess()
@@ -273,8 +276,7 @@ func (n *Node) Run(ctx context.Context) error {
 	<-groupCtx.Done()
 	n.stopping.Store(true)
 	n.heartbeats.Notify()
-	forgetAddress() // before the port is free: commands would tell whoever takes it their secret
-	forgetSecret()
+	n.retract()
 	n.endAnswers(base)
 	n.savePrompts(base)
 	n.member.HandOver(base)
@@ -316,7 +318,7 @@ func serve(s *http.Server, l net.Listener) error {
 // endAnswers takes no new requests and waits for the running answers. After StopGrace, or Hurry, it cuts them.
 func (n *Node) endAnswers(ctx context.Context) {
 	if running := max(len(n.front.Requests(false)), n.engines.AllBusy()); running > 0 {
-		n.log.Info("stopping when the running answers have ended; a second Ctrl-C cuts them", "answers", running, "grace", StopGrace)
+		n.log.Info("stopping when the running requests have finished; a second Ctrl-C aborts them", "answers", running, "grace", StopGrace)
 	} else {
 		n.log.Info("stopping")
 	}
@@ -325,14 +327,14 @@ func (n *Node) endAnswers(ctx context.Context) {
 	defer context.AfterFunc(n.hurried, cancel)()
 	patience, end := context.WithTimeout(ctx, StopGrace-lastWords) // whoever still waits then gets a status, not a broken connection
 	defer end()
-	defer context.AfterFunc(patience, func() { n.scheduler.RefuseAll("this machine is being stopped") })()
+	defer context.AfterFunc(patience, func() { n.scheduler.RefuseAll("this node is shutting down") })()
 	defer context.AfterFunc(ctx, n.disconnectSilent)()
 	var ending sync.WaitGroup
 	defer ending.Wait()
 	for _, s := range []*http.Server{n.server, n.inner} {
 		ending.Go(func() {
 			if err := s.Shutdown(ctx); err != nil && ctx.Err() != nil {
-				n.log.Warn("answers were still running; they are cut")
+				n.log.Warn("aborted the requests that were still running")
 				_ = s.Close() // its only error is that of closing sockets that are gone
 			}
 		})
@@ -360,6 +362,10 @@ func (n *Node) close() error {
 	}
 	if n.toPeers != nil {
 		n.toPeers.CloseIdleConnections()
+	}
+	n.retract()
+	if n.server != nil {
+		_ = n.server.Close() // ends the requests that waited for a start that has failed; the listener's error follows
 	}
 	if n.listener != nil {
 		if err := n.listener.Close(); !errors.Is(err, net.ErrClosed) {

@@ -43,7 +43,7 @@ func (n *Node) promptsPlace() promptcache.Place {
 	case len(savers.Started) > 0:
 		place.Folder, place.Engines = own, savers.Started
 		if persons != "" {
-			place.Why = "your own engines save nothing, because OllamaMax starts another one on this machine"
+			place.Why = "the KV cache of your own engines is not saved, because OllamaMax starts another engine on this machine"
 		}
 	case persons != "":
 		place.Folder, place.Engines = persons, savers.Attached

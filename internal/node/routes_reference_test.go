@@ -16,17 +16,17 @@ import (
 
 const routesIntroduction = "# Routes\n\n" +
 	"<!-- Generated from the code by `go test ./internal/node -run Reference -update`. -->\n\n" +
-	"Each machine serves these routes on port 11435. The role is the lowest one that may use the route:\n" +
-	"see [Security](../security.md#who-gets-in). [The API](../api.md) has the headers and errors.\n"
+	"Each node serves these routes on port 11435. The role is the lowest one that may use the route:\n" +
+	"see [Security](security.md). The [API reference](api.md) has the headers and errors.\n"
 
 // The sections of the reference. Each is a heading, a sentence, and the head of a table.
 const (
-	ollamaRoutes = "Ollama's routes\n\nMethods, requests and answers are Ollama's.\n\n| Role | Routes |\n|---|---|"
-	openAIRoutes = "OpenAI's and Anthropic's routes\n\nThey are those that Ollama offers.\n\n| Role | Routes |\n|---|---|"
-	extraRoutes  = "Routes of some engines\n\nThey take POST, and go to [an engine that has the route](../engines.md#more-routes)." +
-		" They obey limits, and work with\nkeys for some models.\n\n| Role | Routes |\n|---|---|"
-	pageRoutes = "The page\n\nIts files hold no data of the cluster but the machines' addresses.\n\n| Role | Routes |\n|---|---|"
-	ownRoutes  = "The operators' API, health and metrics\n\n`/api/v1/openapi.json` describes their requests and answers.\n\n" +
+	ollamaRoutes = "Ollama's routes\n\nMethods, requests and responses are the same as Ollama's.\n\n| Role | Routes |\n|---|---|"
+	openAIRoutes = "OpenAI's and Anthropic's routes\n\nThese are the compatibility routes that Ollama offers.\n\n| Role | Routes |\n|---|---|"
+	extraRoutes  = "Routes of some engines\n\nThey take POST, and go to [an engine that has the route](engines.md#more-routes)." +
+		" Rate limits apply,\nand API keys that are restricted to some models can use them.\n\n| Role | Routes |\n|---|---|"
+	pageRoutes = "Web UI\n\nIts files contain no cluster data except the nodes' addresses.\n\n| Role | Routes |\n|---|---|"
+	ownRoutes  = "Management API, health and metrics\n\n`/api/v1/openapi.json` describes their requests and responses.\n\n" +
 		"| Route | Role | What it does |\n|---|---|---|"
 )
 

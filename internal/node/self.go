@@ -100,7 +100,7 @@ func (n *Node) keepAvailable(ctx context.Context) {
 			last = why
 			n.unavailable.Store(&why)
 			n.touch()
-			n.log.Info("availability of the engine for the cluster changed", "unavailable", why.Text)
+			n.log.Info("the engine's availability to the cluster has changed", "unavailable", why.Text)
 		}
 	}
 	look()

@@ -31,9 +31,9 @@ func (n *Node) settingsOf(ctx context.Context, node *cluster.Node) (shown api.Se
 	if err == nil {
 		return shown, nil
 	}
-	why := node.Name + " does not tell its settings, and may run an older version"
+	why := node.Name + " does not report its configuration, and may run an older version"
 	if errors.Is(err, peercall.ErrNoAnswer) {
-		why = node.Name + " does not answer"
+		why = node.Name + " is not responding"
 	}
-	return shown, &api.Error{Code: api.CodeConflict, Message: why, Hint: "run `ollamamax config show` on that machine"}
+	return shown, &api.Error{Code: api.CodeConflict, Message: why, Hint: "run `ollamamax config show` on that node"}
 }

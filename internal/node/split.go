@@ -48,11 +48,11 @@ func (n *Node) newSplitPlanner() *planner.Planner {
 func (n *Node) splitEngine(ctx context.Context, folder, loans string, environment split.Environment, observers engine.Deps) (split.Engine, error) {
 	cfg := n.cfg.Engine
 	if !cfg.Can().Stores {
-		return nil, errors.New("only an Ollama can lead a model that is spread over machines")
+		return nil, errors.New("the head node of a split model must run Ollama")
 	}
 	dir := n.models.EngineFolder()
 	if dir == "" {
-		return nil, errors.New("the folder of the Ollama's models is not known, or cannot be read: set engine.models_dir")
+		return nil, errors.New("Ollama's model folder is unknown or cannot be read: set engine.models_dir")
 	}
 	all := filepath.Join(n.cfg.Node.DataDir, datadir.Split)
 	command, cards, err := lend.Leader(ctx, cmp.Or(cfg.Command, "ollama"), all, loans)
@@ -77,7 +77,7 @@ func (n *Node) splitEngine(ctx context.Context, folder, loans string, environmen
 // runSplit runs the split models that this node leads, until ctx ends.
 func (n *Node) runSplit(ctx context.Context) {
 	if err := endSplitOrphans(n.cfg.Node.DataDir, n.log); err != nil {
-		n.log.Warn("cannot end the engine of a split model that an earlier run has left", "err", err)
+		n.log.Warn("cannot stop the engine of a split model that is left over from an earlier run", "err", err)
 	}
 	n.split.Run(ctx)
 }

@@ -43,7 +43,7 @@ func (n *Node) serveWake(w http.ResponseWriter, r *http.Request) {
 func (n *Node) sendWake(id cluster.NodeID) error {
 	node := n.View().Node(id)
 	if node == nil || node.Sleep == nil || node.Unavailable != "" {
-		return cluster.Explained(cluster.ErrNotAllowed, "its owner does not let the cluster wake it now")
+		return cluster.Explained(cluster.ErrNotAllowed, "its configuration does not allow Wake-on-LAN now")
 	}
 	return wake.Send(node.Sleep.Cards)
 }
@@ -55,9 +55,9 @@ func (n *Node) newSleeper() *wake.Sleeper {
 		Cards: wake.Cards, Near: wake.Near, Suspend: wake.Suspend, HoldAwake: wake.HoldAwake,
 		InUse: func(ctx context.Context) string {
 			if used, err := n.engines.UsedDirectly(ctx); err != nil {
-				return "it cannot tell whether a program uses its engine: " + err.Error()
+				return "it cannot tell whether a client uses its engine: " + err.Error()
 			} else if used {
-				return "a program is connected to its engine"
+				return "a client is connected to its engine"
 			}
 			return wake.InUse(ctx)
 		},
