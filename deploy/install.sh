@@ -4,7 +4,7 @@
 #   sh dist/install.sh [--join TOKEN] [--listen :11435]
 #
 # It takes the archive from its own folder, or from the URL in OLLAMAMAX_RELEASE, where you have put the files of `make package`.
-# The options go to `ollamamax install`. Better give the token in OLLAMAMAX_JOIN: other users of this machine cannot read it there.
+# The options go to `ollamamax install`. Prefer OLLAMAMAX_JOIN to --join: other users of this machine can read arguments.
 set -eu
 
 fail() {
@@ -17,12 +17,12 @@ main() {
 	case $(uname -s) in
 	Linux) system=linux ;;
 	Darwin) system=darwin ;;
-	*) fail "this script does not support $(uname -s). On Windows, unpack the .zip of the release and type: .\\ollamamax.exe install" ;;
+	*) fail "this script does not support $(uname -s). On Windows, unpack the .zip of the release and run: .\\ollamamax.exe install" ;;
 	esac
 	case $(uname -m) in
 	x86_64 | amd64) processor=amd64 ;;
 	aarch64 | arm64) processor=arm64 ;;
-	*) fail "there is no OllamaMax for this processor, $(uname -m)" ;;
+	*) fail "there is no OllamaMax build for this CPU architecture: $(uname -m)" ;;
 	esac
 	root=
 	if [ "$(id -u)" != 0 ]; then
@@ -30,14 +30,14 @@ main() {
 		root=sudo
 	fi
 	if command -v sha256sum >/dev/null; then sum=sha256sum; else sum="shasum -a 256"; fi
-	$sum </dev/null >/dev/null || fail "sha256sum is missing, which checks the download: install it, then repeat the command"
+	$sum </dev/null >/dev/null || fail "sha256sum is missing, and is needed to verify the download: install it, then run this again"
 
 	archive=ollamamax-$system-$processor.tar.gz
 	folder=$(mktemp -d "$HOME/.ollamamax-install.XXXXXX") # some systems allow no programs in /tmp
 	trap 'rm -rf "$folder"' EXIT
 	cd "$folder"
-	echo "This gets OllamaMax from $from, checks it, and installs it as a service that starts with this machine."
-	echo "Ollama and its models stay as they are. To undo it: sudo ollamamax uninstall"
+	echo "This gets OllamaMax from $from, verifies it, and installs it as a service that starts at boot."
+	echo "Ollama and its models are not changed. To undo it: sudo ollamamax uninstall"
 	for file in "$archive" checksums.txt; do
 		case $from in
 		*://*) curl -fsSLO "$from/$file" ;;

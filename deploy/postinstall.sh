@@ -2,9 +2,9 @@
 # Runs after the package is installed or upgraded. It restarts the service if the service uses the package's program.
 unit=/etc/systemd/system/ollamamax.service
 if grep -qs '^ExecStart=/usr/bin/ollamamax ' $unit; then
-	/usr/bin/ollamamax install >/dev/null || systemctl try-restart ollamamax || true # waits for running answers
+	/usr/bin/ollamamax install >/dev/null || systemctl try-restart ollamamax || true # waits for running requests
 elif [ -e $unit ]; then
-	echo 'The service uses another copy of OllamaMax. To switch it to this package, type: sudo /usr/bin/ollamamax install'
+	echo 'The service uses another copy of OllamaMax. To switch it to this package, run: sudo /usr/bin/ollamamax install'
 else
 	echo 'Next: sudo ollamamax install'
 fi

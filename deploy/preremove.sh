@@ -8,7 +8,7 @@ if grep -qs '^ExecStart=/usr/bin/ollamamax ' $unit; then
 	rule=/etc/polkit-1/rules.d/60-ollamamax.rules
 	if grep -qs '^// Made by "ollamamax install"' $rule; then rm -f $rule; fi
 	systemctl daemon-reload || true
-	echo 'This machine is still a member of its cluster; its data is in /var/lib/ollamamax. To remove it, type "ollamamax remove MACHINE" on another machine, with the name of this one.'
+	echo 'This node is still a member of its cluster; its data is in /var/lib/ollamamax. To remove it, run "ollamamax remove NODE" on another node, with the name of this one.'
 fi
-# A service with another copy of the program still uses the saved prompts.
+# A service with another copy of the program still uses the KV cache.
 [ -e $unit ] || /usr/bin/ollamamax cache off >/dev/null || true

@@ -24,21 +24,21 @@ import (
 
 func backupCommand() *cobra.Command {
 	var cmd *cobra.Command
-	cmd = actionCommand("backup FILE", "Save the cluster's list of models, their settings, and the people", 1, "one FILE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
+	cmd = actionCommand("backup FILE", "Back up the cluster's model list, placements and users", 1, "one FILE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
 		text, err := c.Exact().Do(ctx, http.MethodPost, "/api/v1/backup", nil)
 		if err != nil {
 			return "", explainNoBackups(err)
 		}
 		b, err := backup.Read(bytes.NewReader(text))
 		if err != nil {
-			return "", fmt.Errorf("check the new backup: %w: run the command on the machine that you asked", err)
+			return "", fmt.Errorf("check the new backup: %w: run this command on the node itself", err)
 		}
 		file := input.Path(args[0])
 		if target, err := filepath.EvalSymlinks(file); err == nil { // else there is no file yet, or checkReplace refuses it
 			file = target
 		}
 		if err := checkReplace(file, b); err != nil {
-			return "", fmt.Errorf("%s is not overwritten: %w: choose another name", args[0], err)
+			return "", fmt.Errorf("%s was not overwritten: %w: choose another file name", args[0], err)
 		}
 		if err := keepEarlier(cmd.OutOrStdout(), file, b); err != nil {
 			return "", fmt.Errorf("keep the earlier backup: %w", err)
@@ -47,13 +47,14 @@ func backupCommand() *cobra.Command {
 			return "", err
 		}
 		if b.Unconfirmed {
-			fmt.Fprintln(cmd.ErrOrStderr(), "This machine reaches no majority of the cluster, so the backup may lack the newest changes.")
+			fmt.Fprintln(cmd.ErrOrStderr(), "This node cannot reach a quorum, so the backup may be missing the latest changes.")
 		}
-		return fmt.Sprintf("saved %s (models: %d, people: %d). It has no keys, model files or configuration files", args[0], len(b.Models), len(b.People)), nil
+		return fmt.Sprintf("saved %s (models: %d, users: %d). It contains no API keys, model files or configuration files", args[0], len(b.Models), len(b.People)), nil
 	})
-	cmd.Long = cmd.Short + ", while the cluster runs.\n" +
-		"The list has the models that were pulled, created or placed through the cluster.\n" +
-		"A backup has no keys, model files or configuration files. It overwrites only an earlier backup of the same cluster."
+	cmd.Long = cmd.Short + ". The cluster keeps running.\n" +
+		"The model list covers the models that were pulled, created or placed through the cluster.\n" +
+		"A backup contains no API keys, model files or configuration files.\n" +
+		"An existing FILE is overwritten only if it is an earlier backup of the same cluster."
 	return cmd
 }
 
@@ -75,7 +76,7 @@ func checkReplace(file string, b api.Backup) error {
 	case old.ClusterID != b.ClusterID: // a nightly job on a machine that was set up again
 		return errors.New("it is the backup of another cluster")
 	case cluster.Position{Incarnation: old.Incarnation, Version: old.Version}.After(cluster.Position{Incarnation: b.Incarnation, Version: b.Version}):
-		return errors.New("it has changes that this machine does not know")
+		return errors.New("it contains changes that this node has not seen")
 	}
 	return nil
 }
@@ -97,7 +98,7 @@ func keepEarlier(out io.Writer, file string, b api.Backup) error {
 	if err := atomicfile.Write(kept, text); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "The earlier backup may have something that the cluster lacks now. It is kept as %s.\n", kept)
+	fmt.Fprintf(out, "The previous backup may contain something that is no longer in the cluster, so it was kept as %s.\n", kept)
 	return nil
 }
 
@@ -113,7 +114,7 @@ func readBackup(file string) (api.Backup, error) {
 // explainNoBackups explains the error of a node that lacks the routes.
 func explainNoBackups(err error) error {
 	if e := (*api.Error)(nil); errors.As(err, &e) && e.Code == api.CodeNotFound {
-		return errors.New(e.Origin + " runs an older version of ollamamax, which does not know backups: update it first")
+		return errors.New(e.Origin + " runs an older version of OllamaMax, which does not support backups: upgrade it first")
 	}
 	return err
 }
@@ -121,7 +122,7 @@ func explainNoBackups(err error) error {
 func restoreCommand() *cobra.Command {
 	var dryRun, force, yes bool
 	var cmd *cobra.Command
-	cmd = actionCommand("restore FILE", "Bring back the models, settings and people of a backup that the cluster lacks", 1, "one FILE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
+	cmd = actionCommand("restore FILE", "Restore missing models, placements and users from a backup", 1, "one FILE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
 		b, err := readBackup(input.Path(args[0]))
 		if err != nil {
 			return "", fmt.Errorf("read %s: %w: %s", args[0], err, backup.Advice(err))
@@ -132,8 +133,8 @@ func restoreCommand() *cobra.Command {
 			return "", explainNoBackups(err)
 		}
 		w := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
-		fmt.Fprintf(w, "The backup is from %s. A restore only adds: it deletes and replaces nothing.\n", b.MadeAt.Local().Format("2006-01-02 15:04"))
-		models, people := printRestored(w, "model", plan.Models), printRestored(w, "person", plan.People)
+		fmt.Fprintf(w, "The backup is from %s. Restoring only adds what is missing; nothing is deleted or replaced.\n", b.MadeAt.Local().Format("2006-01-02 15:04"))
+		models, people := printRestored(w, "model", plan.Models), printRestored(w, "user", plan.People)
 		switch err := w.Flush(); {
 		case err != nil:
 			return "", err
@@ -147,20 +148,22 @@ func restoreCommand() *cobra.Command {
 		if _, err := c.Do(ctx, http.MethodPost, path+"&plan="+plan.Plan, b); errors.As(err, new(*api.Error)) {
 			return "", err
 		} else if err != nil {
-			return "", fmt.Errorf("%w. Either all was restored or nothing: it is safe to restore again", err)
+			return "", fmt.Errorf("%w. Either everything was restored or nothing was, so it is safe to run the command again", err)
 		}
-		done := fmt.Sprintf("restored (models: %d, people: %d, skipped: %d)", models[api.RestoreAdd], people[api.RestoreAdd], models[api.RestoreSkip]+people[api.RestoreSkip])
+		done := fmt.Sprintf("restored (models: %d, users: %d, skipped: %d)", models[api.RestoreAdd], people[api.RestoreAdd], models[api.RestoreSkip]+people[api.RestoreSkip])
 		if people[api.RestoreAdd] > 0 {
-			done += "\nThese people have no keys yet. `ollamamax invite NAME` or `ollamamax key create --name NAME` gives one with the rights above"
+			done += "\nThese users have no API keys yet. " +
+				"`ollamamax invite NAME` or `ollamamax key create NAME` creates one with the permissions listed above"
 		}
 		return done, nil
 	})
 	cmd.Long = cmd.Short + ".\n" +
-		"It first lists the changes, and at a terminal it asks. It only adds: what the cluster has now stays as it is.\n" +
-		"Machines and keys do not come back. In a new cluster, first add the machines under their old names. Afterwards invite the people again."
+		"The command lists the changes first and, at a terminal, asks for confirmation. Nothing is deleted or replaced.\n" +
+		"Nodes and API keys are not restored. In a new cluster, first add the nodes under their old names,\n" +
+		"then restore the backup, and then invite the users again."
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only check the backup and list the changes")
-	cmd.Flags().BoolVar(&force, "force", false, "continue even if the backup is from another cluster, and this cluster has its own models or people")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask at a terminal")
+	cmd.Flags().BoolVar(&force, "force", false, "continue even if the backup is from another cluster, and this cluster already has models or users")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
 
@@ -182,6 +185,6 @@ func agreesToRestore(cmd *cobra.Command) bool {
 // sayRestoredRights tells which rights a person from a backup gets, since they are not the defaults.
 func sayRestoredRights(cmd *cobra.Command, user, rights string) {
 	if rights != "" {
-		fmt.Fprintf(cmd.ErrOrStderr(), "%s is from a backup, and gets the %s.\n", user, rights)
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s was restored from a backup and gets the %s.\n", user, rights)
 	}
 }

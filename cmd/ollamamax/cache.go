@@ -12,13 +12,13 @@ import (
 )
 
 func cacheCommand() *cobra.Command {
-	cmd := listCommand("cache", "Show which machines keep long conversations on their disks", "/api/v1/nodes", printCaches)
+	cmd := listCommand("cache", "Show, enable or disable the persistent KV cache (prompt cache)", "/api/v1/nodes", printCaches)
 	cmd.AddCommand(cacheOnCommand(), cacheOffCommand())
 	return cmd
 }
 
 func printCaches(w *tabwriter.Writer, l api.Nodes) {
-	fmt.Fprintln(w, "MACHINE\tSAVED\tSIZE\tSTATE")
+	fmt.Fprintln(w, "NODE\tENTRIES\tSIZE\tSTATE")
 	advice := ""
 	for _, n := range l.Nodes {
 		switch c := n.PromptCache; {
@@ -31,7 +31,7 @@ func printCaches(w *tabwriter.Writer, l api.Nodes) {
 		case n.Engine != nil:
 			fmt.Fprintf(w, "%s\t-\t-\toff\n", n.Name)
 			if !n.Engine.Ours && n.Engine.Can().Stores {
-				advice = "\nTo turn it on for your own Ollama, type `ollamamax cache on` on its machine. It shows here within 10 s.\n"
+				advice = "\nTo enable it for your own Ollama, run `ollamamax cache on` on its machine. This table updates within 10 s.\n"
 			}
 		}
 	}

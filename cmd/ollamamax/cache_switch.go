@@ -22,28 +22,28 @@ func cacheOnCommand() *cobra.Command {
 	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "on",
-		Short: "Let your own Ollama or llama-server on this machine save long conversations",
-		Long: "Makes a private folder for saved prompts, and a setting that tells llama.cpp to use it. Your Ollama must be running.\n" +
-			"Engines that OllamaMax starts do not need this. `ollamamax cache off` undoes it.",
+		Short: "Enable the persistent KV cache for your own Ollama or llama-server on this machine",
+		Long: "Creates a private folder for the KV cache, and a setting that tells llama.cpp to use it. Your Ollama must be running.\n" +
+			"Engines that OllamaMax starts itself do not need this. To undo it, run `ollamamax cache off`.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return cacheOn(cmd.Context(), cmd.OutOrStdout(), user, dryRun)
 		},
 	}
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only list the changes")
-	cmd.Flags().StringVar(&user, "user", "", "the `NAME` of the engine's user, if several users run engines on this machine")
+	cmd.Flags().StringVar(&user, "user", "", "`NAME` of the account that runs the engine, if several users run engines on this machine")
 	return cmd
 }
 
 func cacheOffCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "off",
-		Short: "Undo `ollamamax cache on`, and delete the prompts that your own Ollama or llama-server has saved",
+		Short: "Disable and delete the persistent KV cache of your own Ollama or llama-server",
 		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			places := existingPlaces()
 			if len(places) == 0 {
-				fmt.Fprintln(cmd.OutOrStdout(), "Your own engines on this machine save no prompts. Nothing was changed.")
+				fmt.Fprintln(cmd.OutOrStdout(), "The persistent KV cache is not enabled for your own engines on this machine. Nothing was changed.")
 			}
 			return turnOff(cmd.OutOrStdout(), places)
 		},
@@ -60,7 +60,7 @@ func cacheOn(ctx context.Context, out io.Writer, user string, dryRun bool) error
 		return err
 	}
 	if len(engines) == 0 && supervised {
-		fmt.Fprintln(out, "OllamaMax starts the engines that run here, and they save prompts without this command. Nothing was changed.")
+		fmt.Fprintln(out, "The engines on this machine are started by OllamaMax, so they do not need this command. Nothing was changed.")
 		return nil
 	}
 	if engines, err = enginesOf(user, engines); err != nil {
@@ -71,7 +71,7 @@ func cacheOn(ctx context.Context, out io.Writer, user string, dryRun bool) error
 		return withRightsAdvice(err)
 	}
 	if supervised {
-		choice.Notes = append(choice.Notes, "OllamaMax starts another engine on this machine. As long as it does, yours saves nothing.")
+		choice.Notes = append(choice.Notes, "OllamaMax also starts an engine of its own on this machine. While it does, yours will not save its KV cache.")
 	}
 	// llama.cpp prefers a person's own place to that of the machine.
 	replaced := slices.DeleteFunc(existingPlaces(), func(p slotfolder.Place) bool { return p.NeedsRoot || p == choice.Place })
@@ -86,14 +86,14 @@ func cacheOn(ctx context.Context, out io.Writer, user string, dryRun bool) error
 	if err := turnOff(out, replaced); err != nil {
 		return err
 	}
-	from, undo := "the next load of a model", "`ollamamax cache off`"
+	from, undo := "a model is loaded", "`ollamamax cache off`"
 	if choice.Engine.Program != "ollama" {
-		from = "the next start of " + choice.Engine.Program
+		from = choice.Engine.Program + " starts"
 	}
 	if choice.NeedsRoot {
 		undo = asAdministrator("ollamamax cache off")
 	}
-	fmt.Fprintf(out, "Done. It applies from %s. %s undoes it.\n", from, undo)
+	fmt.Fprintf(out, "Done. This takes effect the next time %s. To undo it, run %s.\n", from, undo)
 	return nil
 }
 
@@ -109,13 +109,13 @@ func nodeAccount() (slotfolder.Account, error) {
 // enginesOf returns the engines of a user, or all for "". It returns an error if there is none.
 func enginesOf(user string, engines []slotfolder.Engine) ([]slotfolder.Engine, error) {
 	if len(engines) == 0 {
-		return nil, errors.New("no Ollama and no llama-server was found on this machine: start yours, and type this command again. " +
-			"An Ollama in a container or on another machine cannot save prompts for this one")
+		return nil, errors.New("no running Ollama or llama-server was found on this machine: start yours, and run this command again. " +
+			"The persistent KV cache does not work with an Ollama in a container or on another machine")
 	}
 	example := engines[0].User.Name
 	engines = slices.DeleteFunc(engines, func(e slotfolder.Engine) bool { return user != "" && !strings.EqualFold(e.User.Name, user) })
 	if len(engines) == 0 {
-		return nil, fmt.Errorf("no engine runs as %q: one runs as %s", user, example)
+		return nil, fmt.Errorf("no engine runs as user %q, but one runs as %s", user, example)
 	}
 	return engines, nil
 }
@@ -125,11 +125,11 @@ func printCachePlan(out io.Writer, c slotfolder.Choice, node slotfolder.Account,
 	if c.Engine.User != node {
 		users = c.Engine.User.Name + " and " + node.Name
 	}
-	fmt.Fprintf(out, "Your %s runs as %s, and OllamaMax as %s. This command makes:\n\n", c.Engine.Program, c.Engine.User.Name, node.Name)
-	fmt.Fprintf(out, "  %s\n    a folder for saved prompts, which only %s can read\n", c.Folder, users)
-	fmt.Fprintf(out, "  %s\n    the setting that tells llama.cpp to save there; it ends if the folder is deleted\n\n", c.Setting)
+	fmt.Fprintf(out, "Your %s runs as %s, and OllamaMax as %s. This command creates:\n\n", c.Engine.Program, c.Engine.User.Name, node.Name)
+	fmt.Fprintf(out, "  %s\n    a folder for the KV cache, which only %s can read\n", c.Folder, users)
+	fmt.Fprintf(out, "  %s\n    the setting that tells llama.cpp to save there; it stops applying if the folder is deleted\n\n", c.Setting)
 	for _, p := range replaced {
-		fmt.Fprintf(out, "They replace %s, whose prompts are deleted.\n", p.Folder)
+		fmt.Fprintf(out, "They replace %s, whose KV cache will be deleted.\n", p.Folder)
 	}
 	for _, note := range c.Notes {
 		fmt.Fprintln(out, note)
@@ -159,9 +159,9 @@ func turnOff(out io.Writer, places []slotfolder.Place) error {
 		if err != nil {
 			return withRightsAdvice(err)
 		}
-		fmt.Fprintf(out, "The saved prompts in %s are deleted, and llama.cpp no longer saves there.\n", p.Folder)
+		fmt.Fprintf(out, "Deleted the KV cache in %s. llama.cpp no longer saves there.\n", p.Folder)
 		for _, path := range stay {
-			fmt.Fprintf(out, "%s stays, with what OllamaMax has not written.\n", path)
+			fmt.Fprintf(out, "%s was kept, because it has content that OllamaMax did not write.\n", path)
 		}
 	}
 	return nil
@@ -173,7 +173,7 @@ func withRightsAdvice(err error) error {
 	case !errors.Is(err, slotfolder.ErrNeedsRoot) && !errors.Is(err, fs.ErrPermission), os.Geteuid() == 0:
 		return err
 	case runtime.GOOS == "windows":
-		return fmt.Errorf("%w: repeat the command in an administrator's PowerShell", err)
+		return fmt.Errorf("%w: run the command again in an administrator's PowerShell", err)
 	}
-	return fmt.Errorf("%w: repeat the command with sudo", err)
+	return fmt.Errorf("%w: run the command again with sudo", err)
 }

@@ -31,8 +31,8 @@ type clientFlags struct {
 }
 
 func (f *clientFlags) add(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.api, "api", os.Getenv("OLLAMAMAX_API"), "`URL` of the machine to ask (default: this machine)")
-	cmd.Flags().StringVar(&f.token, "token", "", "your `KEY` (default: $OLLAMAMAX_TOKEN; on the machine itself you need none)")
+	cmd.Flags().StringVar(&f.api, "api", os.Getenv("OLLAMAMAX_API"), "`URL` of the node to connect to (default: the node on this machine)")
+	cmd.Flags().StringVar(&f.token, "token", "", "your API `KEY` (default: $OLLAMAMAX_TOKEN; not needed on the node's own machine)")
 }
 
 // client returns a client of the node that the flags name, or else of the node on this machine.
@@ -47,7 +47,7 @@ func (f *clientFlags) client() (*api.Client, error) {
 		// The user may read the folder of the service, but the service has written no address: it does not run. Do not try the
 		// default port: another user's program may listen there now.
 		if _, err := os.ReadDir(service.RunDir); !errors.Is(err, fs.ErrPermission) {
-			return nil, fmt.Errorf("the OllamaMax service is not running: `ollamamax doctor` finds the cause, `%s` shows its log", service.Log)
+			return nil, fmt.Errorf("the OllamaMax service is not running: run `ollamamax doctor` to find the cause, or `%s` to see its log", service.Log)
 		}
 	}
 	f.api = cmp.Or(f.api, "http://127.0.0.1:11435")
@@ -78,7 +78,7 @@ func (f *clientFlags) onThisMachine() bool {
 
 // listCommand returns a command that gets one path of the operators' API and prints the response as a table.
 func listCommand[T any](use, short, path string, print func(*tabwriter.Writer, T)) *cobra.Command {
-	return showCommand(use, short, noArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) { return f.get(ctx, path) }, print)
+	return showCommand(use, short, listArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) { return f.get(ctx, path) }, print)
 }
 
 // showCommand returns a command that prints one response of the operators' API: unchanged with --json, else through print, which
@@ -108,7 +108,7 @@ func showCommand[T any](use, short string, args cobra.PositionalArgs, ask func(c
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().BoolVar(&f.json, "json", false, "print the API's answer unchanged")
+	cmd.Flags().BoolVar(&f.json, "json", false, "print the API's JSON response")
 	return cmd
 }
 

@@ -49,7 +49,7 @@ func completeArgument(cmd *cobra.Command, args []string, typed string) ([]string
 	if len(args) >= len(words) {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	word := words[len(args)]
+	word := strings.Trim(words[len(args)], "[]")
 	if isPath(word) {
 		return nil, cobra.ShellCompDirectiveDefault
 	}
@@ -58,15 +58,15 @@ func completeArgument(cmd *cobra.Command, args []string, typed string) ([]string
 
 func argumentChoices(parent, word string) choices {
 	switch word {
-	case "MACHINE":
-		return machineNames
+	case "NODE":
+		return nodeNames
 	case "MODEL":
 		return modelNames
 	}
 	return map[string]choices{
 		"user NAME":   listed("/api/v1/users", "users.#.name"),
 		"key NAME":    listed("/api/v1/users", "users.#.name"),
-		"key ID":      listed("/api/v1/keys", "keys.#.id"),
+		"key KEY":     listed("/api/v1/keys", "[keys.#.user,keys.#.id]|@flatten"),
 		"token ID":    listed("/api/v1/tokens", "tokens.#.id"),
 		"plans ID":    listed("/api/v1/plans", "plans.#.id"),
 		"engine NAME": listed(enginesPath, `engines.#(name!="main")#.name`),
@@ -85,7 +85,7 @@ func completeFlag(f *pflag.Flag) cobra.CompletionFunc {
 
 func flagChoices(name string) choices {
 	return map[string]choices{
-		"nodes": machineNames, "also": machineNames, "models": modelNames,
+		"nodes": nodeNames, "also": nodeNames, "remove": nodeNames, "models": modelNames,
 		"role":      oneOf(cluster.UserRoles()...),
 		"priority":  oneOf("high", "normal", "low"),
 		"engine":    oneOf("ollama", "llama-server", "openai", "none"),
@@ -101,7 +101,7 @@ func offer(cmd *cobra.Command, all choices, earlier, typed string) (offered []st
 		return nil
 	}
 	for _, name := range all(cmd) {
-		isNew := !slices.Contains(strings.Split(earlier, ","), name)
+		isNew := !slices.Contains(strings.Split(earlier, ","), name) && !slices.Contains(offered, earlier+name)
 		if isNew && completable.MatchString(name) && strings.HasPrefix(earlier+name, typed) {
 			offered = append(offered, earlier+name)
 		}
@@ -118,7 +118,7 @@ func oneOf[T ~string](words ...T) choices {
 	}
 }
 
-func machineNames(cmd *cobra.Command) []string { return listed("/api/v1/nodes", "nodes.#.name")(cmd) }
+func nodeNames(cmd *cobra.Command) []string { return listed("/api/v1/nodes", "nodes.#.name")(cmd) }
 
 func modelNames(cmd *cobra.Command) []string { return listed("/api/v1/models", "models.#.name")(cmd) }
 

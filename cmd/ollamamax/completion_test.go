@@ -30,7 +30,7 @@ func TestCompletionOffersWhatTheNodeLists(t *testing.T) {
 		if r.URL.Path == "/api/v1/tokens" {
 			<-r.Context().Done() // a node that hangs
 		}
-		_, _ = io.WriteString(w, `{"nodes":[{"name":"mini"},{"name":"tower"}],"users":[{"name":"alice"}],"keys":[{"id":"k1"}],
+		_, _ = io.WriteString(w, `{"nodes":[{"name":"mini"},{"name":"tower"}],"users":[{"name":"alice"}],"keys":[{"id":"k1","user":"alice"},{"id":"k2","user":"alice"}],
 			"models":[{"name":"a/m:1b"},{"name":"$(reboot)"},{"name":"two\nlines"},{"name":"\u001b[2J"},{"name":"--force"}],
 			"engines":[{"name":"main"},{"name":"vllm"}],"plans":[{"id":"p1"}]}`)
 	}))
@@ -40,8 +40,8 @@ func TestCompletionOffersWhatTheNodeLists(t *testing.T) {
 		"drain ": "mini tower :4", "leader t": "tower :4", "drain mini ": nothing, "status ": nothing,
 		"rm ": "a/m:1b :4", "place m --nodes mini,": "mini,tower :4", "invite a --models ": "a/m:1b :4",
 		"invite a --role ": "viewer user operator administrator :4", "install --engine l": "llama-server :4",
-		"user remove ": "alice :4", "key revoke ": "k1 :4", "engine remove ": "vllm :4", "plans approve ": "p1 :4",
-		"restore ": files, "key add alice ": files, "serve --config ": files,
+		"user remove ": "alice :4", "key revoke ": "alice k1 k2 :4", "engine remove ": "vllm :4", "plans approve ": "p1 :4",
+		"place m --remove t": "tower :4", "config check ": files, "restore ": files, "key add alice ": files, "serve --config ": files,
 		"token revoke ": nothing, "drain --api 127.0.0.1:0 ": nothing, "drain --api %% ": nothing,
 	} {
 		if got := completions(t, line); got != want {

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net/http"
+	"os"
 	"regexp"
 	"strings"
 
@@ -19,32 +21,15 @@ import (
 )
 
 func configCommand() *cobra.Command {
-	return groupCommand("config", "Check, show or reload the settings", &cobra.Command{
-		Use:   "check FILE",
-		Short: "Find the mistakes in a configuration file",
-		Long:  "Finds the mistakes in a configuration file, and the settings that cannot work on this machine, such as a missing certificate.",
-		Args:  exactArgs(1, "one FILE"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			cfg, err := config.Load(args[0])
-			if err == nil {
-				printWarnings(cmd, cfg)
-				err = cfg.Check()
-			}
-			if err != nil {
-				return err
-			}
-			fmt.Fprintln(cmd.OutOrStdout(), "ok")
-			return nil
-		},
-	}, &cobra.Command{
+	return groupCommand("config", "Check, show or reload the configuration", checkConfigCommand(), &cobra.Command{
 		Use:   "example",
-		Short: "Print a configuration file that explains every setting, with its default",
+		Short: "Print an example configuration file that explains every setting and its default",
 		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, err := fmt.Fprint(cmd.OutOrStdout(), config.Example)
 			return err
 		},
-	}, showConfigCommand(), actionCommand("reload", "Read the configuration file again now, without a restart", 0, "no arguments", func(ctx context.Context, c *api.Client, _ []string) (string, error) {
+	}, showConfigCommand(), actionCommand("reload", "Reload the configuration file without a restart", 0, "no arguments", func(ctx context.Context, c *api.Client, _ []string) (string, error) {
 		var done api.Reloaded
 		if err := c.Call(ctx, http.MethodPost, "/api/v1/config/reload", nil, &done); err != nil {
 			return "", err
@@ -57,13 +42,58 @@ func configCommand() *cobra.Command {
 	}))
 }
 
+func checkConfigCommand() *cobra.Command {
+	var file string
+	cmd := &cobra.Command{
+		Use:   "check [FILE]",
+		Short: "Check a configuration file for errors",
+		Long: "Checks a configuration file for errors, and for settings that cannot work on this machine, such as a missing certificate.\n" +
+			"Without FILE, it checks the configuration file of the service.",
+		Args: optionalFile(&file),
+		RunE: func(cmd *cobra.Command, _ []string) error { return checkConfig(cmd, file, thisService().Config) },
+	}
+	cmd.Flags().StringVar(&file, "config", "", "the `FILE` to check, instead of the argument")
+	return cmd
+}
+
+// optionalFile lets a command take the file of --config as its argument.
+func optionalFile(file *string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) > 0 && *file == "" {
+			*file, args = args[0], args[1:]
+		}
+		return exactArgs(0, "at most one FILE")(cmd, args)
+	}
+}
+
+// checkConfig checks a configuration file, or the service's if file is "".
+func checkConfig(cmd *cobra.Command, file, ofService string) error {
+	if file == "" {
+		if _, err := os.Stat(ofService); errors.Is(err, fs.ErrNotExist) {
+			return usageError{fmt.Errorf("the service's configuration file %s does not exist: run `ollamamax config check FILE`", ofService)}
+		}
+		file = ofService
+		fmt.Fprintln(cmd.ErrOrStderr(), "Checking", file)
+	}
+	cfg, err := config.Load(file)
+	if err != nil {
+		return withRightsAdvice(err)
+	}
+	printWarnings(cmd, cfg)
+	if err := cfg.Check(); err != nil {
+		return err
+	}
+	fmt.Fprintln(cmd.OutOrStdout(), "ok")
+	return nil
+}
+
 func showConfigCommand() *cobra.Command {
 	var f clientFlags
 	var file string
 	cmd := &cobra.Command{
-		Use:   "show",
-		Short: "Show the settings of this machine or of a file, and where each one comes from",
-		Args:  noArgs,
+		Use:   "show [FILE]",
+		Short: "Show the configuration of a node or a file, and where each setting comes from",
+		Args:  optionalFile(&file),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file != "" {
 				return showFile(cmd, file)
@@ -85,7 +115,7 @@ func showConfigCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().StringVar(&file, "config", "", "show this configuration `FILE` (YAML) instead of the running settings")
+	cmd.Flags().StringVar(&file, "config", "", "show this configuration `FILE` (YAML) instead of the running configuration")
 	return cmd
 }
 
@@ -94,10 +124,10 @@ func showWithoutNode(cmd *cobra.Command, why error) error {
 	file, what := "", "the defaults"
 	if s := thisService(); s.Installed() {
 		if _, err := config.Read(s.Config); err == nil {
-			file, what = s.Config, "the settings of "+s.Config
+			file, what = s.Config, "the settings in "+s.Config
 		}
 	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "These are %s. The running settings are not known: %s\n", what, plaintext.Message(why.Error()))
+	fmt.Fprintf(cmd.ErrOrStderr(), "These are %s. The running configuration could not be read: %s\n", what, plaintext.Message(why.Error()))
 	return showFile(cmd, file)
 }
 

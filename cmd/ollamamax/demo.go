@@ -59,9 +59,9 @@ func demoCommand() *cobra.Command {
 	d := demo{}
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Try a cluster of several Ollamas on this machine alone",
-		Long: "Runs a cluster on this machine, and kills one of its machines in the middle of an answer. It needs Ollama " + demoOldest + " or later.\n" +
-			"It starts that program several times, each with a temporary folder and tiny models. Your own Ollama and its models stay as they are.",
+		Short: "Run a demo cluster on this machine and watch a mid-stream failover",
+		Long: "Runs a cluster on this machine, and kills one of its nodes in the middle of a response. It needs Ollama " + demoOldest + " or later.\n" +
+			"Each node starts a separate Ollama with a temporary folder and tiny models. Your own Ollama and its models are not touched.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			d.out = cmd.OutOrStdout()
@@ -69,7 +69,7 @@ func demoCommand() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.IntVar(&d.nodes, "nodes", 3, "how many machines to run: `N`")
+	f.IntVar(&d.nodes, "nodes", 3, "run `N` nodes")
 	f.StringVar(&d.engine, "engine-command", "", "`PATH` of the ollama program (default: the installed one)")
 	f.StringArrayVar(&d.models, "model", nil, "`FILE.gguf` to use as a model; may be repeated (default: the demo's own tiny models)")
 	f.BoolVar(&d.keep, "keep", false, "keep the demo's files, and print their folder")
@@ -134,7 +134,7 @@ func (d *demo) run(ctx context.Context) (err error) {
 	d.ready.Store(true)
 	if d.nodes > 1 {
 		if err := d.killDuringAnswer(ctx); err != nil && ctx.Err() == nil {
-			d.say("\nThe demo could not kill a machine in the middle of an answer: %s\n", plaintext.Line(err.Error()))
+			d.say("\nThe demo could not kill a node in the middle of a response: %s\n", plaintext.Line(err.Error()))
 		}
 	}
 	if ctx.Err() == nil {
@@ -164,10 +164,10 @@ func (d *demo) keepRunning(ctx context.Context, n *demoNode, cmd *exec.Cmd) erro
 			return nil
 		}
 		if !d.ready.Load() {
-			return fmt.Errorf("%s ended: %v", n.name, ended)
+			return fmt.Errorf("%s exited: %v", n.name, ended)
 		}
 		if !n.killedByDemo.Load() {
-			d.say("%s ended (%v) and is restarted\n", n.name, ended)
+			d.say("%s exited (%v) and will be restarted\n", n.name, ended)
 		}
 		select {
 		case <-ctx.Done():
@@ -276,11 +276,11 @@ OllamaMax is ready at %s
 
   %s
 
-Every client of Ollama, OpenAI or Anthropic works with it: %s
-Each machine answers every prompt: %s
+Any Ollama, OpenAI or Anthropic client works with it: %s
+You can send requests to any node: %s
 %sSee the cluster: %[6]s status --api %[1]s
-Open its page: %[6]s ui --api %[1]s
-Ctrl-C stops everything.
+Open the web UI: %[6]s ui --api %[1]s
+Press Ctrl-C to stop the demo.
 `, first.url(), prompt, list, strings.Join(addrs, ", "), killText, typedName(d.program))
 }
 

@@ -34,11 +34,11 @@ const (
 // killDuringAnswer kills the node that writes an answer, and prints the answer at reading speed. Small models write faster than people
 // read, so the node is killed after the first words, before the reader gets there.
 func (d *demo) killDuringAnswer(ctx context.Context) error {
-	d.say("\n%d machines are ready.", d.nodes)
+	d.say("\n%d nodes are ready.", d.nodes)
 	if d.trained {
-		d.say(" Each has the trained model SmolLM2 (135 million parameters). The question:\n\n  %s\n", trainedQuestion)
+		d.say(" Each has the trained model SmolLM2 (135 million parameters). The prompt is:\n\n  %s\n", trainedQuestion)
 	}
-	d.say("\nOne machine writes the answer, and is killed in the middle. You see the text at reading speed:\n")
+	d.say("\nThe node that generates the response is killed mid-stream. The text is slowed down to reading speed:\n")
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	// If anything hangs, the user still gets the nodes. A slow answer does not hang: each piece starts the time again.
@@ -56,7 +56,7 @@ func (d *demo) killDuringAnswer(ctx context.Context) error {
 		if err := d.print(ctx, a, func() { hangs.Reset(demoStartLimit) }); err != nil {
 			return err
 		}
-		d.say("\n\n%s was killed (SIGKILL) while it wrote. %s continued with the next word. ", a.writer.name, a.next)
+		d.say("\n\n%s was killed (SIGKILL) mid-stream. %s resumed the response at the next word. ", a.writer.name, a.next)
 		if err := a.writer.waitForEngine(ctx); err != nil {
 			return err
 		}
@@ -64,7 +64,7 @@ func (d *demo) killDuringAnswer(ctx context.Context) error {
 		d.say("%s has been restarted.\n", a.writer.name)
 		return nil
 	}
-	return errors.New("each answer was complete too soon")
+	return errors.New("every response finished before its node could be killed")
 }
 
 // demoAnswer is a streamed answer.
@@ -87,7 +87,7 @@ func (a *demoAnswer) read() error {
 			Done                      bool
 		}
 		if err := json.Unmarshal(a.records.Bytes(), &r); err != nil {
-			return fmt.Errorf("read answer: %w", err)
+			return fmt.Errorf("read response: %w", err)
 		}
 		switch {
 		case r.Error != "":
@@ -99,7 +99,7 @@ func (a *demoAnswer) read() error {
 			return nil
 		}
 	}
-	return fmt.Errorf("read answer: %w", errors.Join(a.records.Err(), io.ErrUnexpectedEOF))
+	return fmt.Errorf("read response: %w", errors.Join(a.records.Err(), io.ErrUnexpectedEOF))
 }
 
 // ask sends a prompt to a node. That node or another one writes the answer.
@@ -128,7 +128,7 @@ func (d *demo) ask(ctx context.Context, asked *demoNode, model string, limit int
 	if i < 0 {
 		defer a.close()
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // a part is enough for the message
-		return nil, fmt.Errorf("%s answered %d: %s", asked.name, resp.StatusCode, text)
+		return nil, fmt.Errorf("%s returned status %d: %s", asked.name, resp.StatusCode, text)
 	}
 	a.writer = d.members[i]
 	return a, nil
@@ -150,7 +150,7 @@ func (d *demo) askIndirectly(ctx context.Context, model string, limit int) (*dem
 		case <-time.After(500 * time.Millisecond):
 		}
 	}
-	return nil, errors.New("each machine answered its prompts itself")
+	return nil, errors.New("no node forwarded the request to another one")
 }
 
 // killWriter asks for an answer, and kills the node that writes it after the given number of pieces. It returns nil if the answer
@@ -238,7 +238,7 @@ func (d *demo) print(ctx context.Context, a *demoAnswer, progress func()) error 
 			if isTerminal(d.out) {
 				before, after = "\x1b[1;33m", "\x1b[0m"
 			}
-			put(fmt.Sprintf(" ⟨%s died; %s goes on⟩", a.writer.name, a.next), before, after)
+			put(fmt.Sprintf(" ⟨%s died; %s takes over⟩", a.writer.name, a.next), before, after)
 		}
 		if i == len(a.pieces) {
 			if err := a.read(); err == io.EOF {
@@ -271,7 +271,7 @@ func (d *demo) killCommands(ctx context.Context) string {
 	a.close()
 	body := fmt.Sprintf(`{"model":%q,"prompt":%q,"options":{"num_predict":100000}}`, model, storyPrompt)
 	return fmt.Sprintf(`
-Kill a machine yourself. Start a long answer. Then, in another terminal, kill the machine that writes it:
+To try a failover yourself, start a long response. Then, in another terminal, kill the node that generates it:
 
   curl -sN %s/api/generate -d %s
   kill -9 $(cat %s/$(curl -s %s/api/v1/requests | sed 's/.*"node":"\([^"]*\).*/\1/')/pid)

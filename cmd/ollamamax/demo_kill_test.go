@@ -18,7 +18,7 @@ func TestTheDemoPrintsAnAnswerWithItsSeamAndReportsEachPiece(t *testing.T) {
 		if err := d.print(t.Context(), a, func() { pieces++ }); err != nil {
 			t.Fatal(err)
 		}
-		if want := "\nOn a ⟨one died; two goes on⟩ visit\\x1b[2J"; said.String() != want || pieces != 3 {
+		if want := "\nOn a ⟨one died; two takes over⟩ visit\\x1b[2J"; said.String() != want || pieces != 3 {
 			t.Errorf("it prints %q in %d pieces, want %q in 3", &said, pieces, want)
 		}
 	})

@@ -23,7 +23,7 @@ import (
 )
 
 // ownModelInstead is said if the demo has no trained model.
-const ownModelInstead = "The demo uses its own small model, which recites one story, whatever you ask. With --model FILE.gguf it uses yours.\n"
+const ownModelInstead = "The demo uses its own small model, which recites one story, whatever you ask. To use your own, add --model FILE.gguf.\n"
 
 // findModels checks the models that the user has named. Without any, it writes its own small ones, and takes the trained
 // model of a checkout too.

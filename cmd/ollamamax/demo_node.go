@@ -53,7 +53,7 @@ func (d *demo) makeNodes() error {
 		n.dir = filepath.Join(d.dir, n.name)
 		for !free(port) || !free(port+1) {
 			if port += 10; port > 60_000 {
-				return errors.New("find free ports: there are none from 11435 on")
+				return errors.New("find free ports: all ports from 11435 upwards are in use")
 			}
 		}
 		n.port = port

@@ -29,7 +29,7 @@ func findOllama(ctx context.Context, given, scratch string) (string, error) {
 		return filepath.Abs(path)
 	}
 	const advice = "from https://ollama.com/download, or name another ollama program with --engine-command PATH"
-	problem := errors.New("the demo needs Ollama, and finds none on this machine: install it " + advice)
+	problem := errors.New("the demo needs Ollama, but found none on this machine: install it " + advice)
 	home, _ := os.UserHomeDir() // without one, the application is not found there
 	for _, name := range slices.Concat([]string{"ollama"}, service.OllamaApplication(runtime.GOOS, home), []string{demoEngine}) {
 		path, err := exec.LookPath(name)
@@ -40,7 +40,7 @@ func findOllama(ctx context.Context, given, scratch string) (string, error) {
 		if slices.Compare(versionNumbers(has), versionNumbers(demoOldest)) >= 0 {
 			return filepath.Abs(path)
 		}
-		problem = fmt.Errorf("the demo needs Ollama %s or later, and the version of %s is %s: update it %s", demoOldest, path, has, advice)
+		problem = fmt.Errorf("the demo needs Ollama %s or later, but the version of %s is %s: update it %s", demoOldest, path, has, advice)
 	}
 	return "", problem
 }

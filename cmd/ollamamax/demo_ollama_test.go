@@ -11,7 +11,7 @@ import (
 
 func TestTheDemoFindsAnOllamaOrSaysWhatToDo(t *testing.T) {
 	for version, want := range map[string]string{
-		"":        "finds none on this machine: install it from https://ollama.com/download",
+		"":        "found none on this machine: install it from https://ollama.com/download",
 		"0.9.6":   "is 0.9.6: update it from https://ollama.com/download",
 		"nothing": "is unknown: update it",
 		"0.30.0":  "",

@@ -20,10 +20,10 @@ func doctorCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Find out what is wrong with the machines, and what to do",
-		Long: "Checks the settings, engines, graphics cards, disks and clocks of all machines, and whether all machines reach each other.\n" +
-			"It also names engines that run on this machine and are not added, and warns of models with only one copy.\n" +
-			"It changes nothing. The exit status is 1 if there is something to fix; a warning does not change it.",
+		Short: "Diagnose problems on all nodes and suggest fixes",
+		Long: "Checks the configuration, engines, GPUs, disks and clock of every node, and whether all nodes can reach each other.\n" +
+			"It also lists engines that run on this machine but have not been added, and warns about models with only one replica.\n" +
+			"It changes nothing. The exit status is 1 if there is something to fix; warnings do not affect it.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var status api.Status

@@ -28,13 +28,17 @@ const (
 
 func engineCommand() *cobra.Command {
 	remove := func(ctx context.Context, c *api.Client, args []string) (string, error) {
-		_, err := c.Do(ctx, http.MethodDelete, enginesPath+"/"+url.PathEscape(args[0]), nil)
-		return "removed " + args[0] + "; its running answers go on to their ends", err
+		name, err := engineName(ctx, c, args[0])
+		if err != nil {
+			return "", err
+		}
+		_, err = c.Do(ctx, http.MethodDelete, enginesPath+"/"+url.PathEscape(name), nil)
+		return "removed " + args[0] + "; requests that are already running on it will finish", err
 	}
 	return groupCommand("engine", "Add, list and remove engines: Ollama, llama-server, vLLM, LM Studio and others",
 		engineAddCommand(),
-		listCommand("list", "List the engines of all machines", enginesPath, printEngines),
-		actionCommand("remove NAME", "Remove an added engine from this machine", 1, "one NAME, as `ollamamax engine list` shows it", remove),
+		listCommand("list", "List the engines of all nodes", enginesPath, printEngines),
+		actionCommand("remove NAME", "Remove an added engine from this node", 1, "one NAME from `ollamamax engine list`", remove),
 	)
 }
 
@@ -52,16 +56,17 @@ func engineAddCommand() *cobra.Command {
 		}
 		return c.Do(ctx, http.MethodPost, enginesPath, wish)
 	}
-	const short = "Let the cluster use an engine that runs on this machine or on another box"
+	const short = "Add an engine that runs on this or another machine, or a fallback provider"
 	cmd := showCommand("add URL", short, exactArgs(1, "one URL, such as localhost:8000"), add, printAdded)
 	cmd.Long = short + ".\n" +
-		"The engine must be running. Its kind is found out. It stays after a restart, and the cluster never changes its models."
+		"The engine must be running. Its type is detected automatically, and it stays added after a restart.\n" +
+		"The cluster never changes the models of an added engine."
 	cmd.Example = "  ollamamax engine add localhost:8000\n  ollamamax engine add http://192.168.1.20:1234/v1 --name mac --api-key-file key.txt" +
-		"\n  ollamamax engine add https://office.example:11435 --reserve --name office --api-key-file key.txt"
+		"\n  ollamamax engine add https://office.example:11435 --fallback --name office --api-key-file key.txt"
 	cmd.Flags().StringVar(&wish.Name, "name", "", "the engine's `NAME` (default: its program and port, such as vllm-8000)")
-	cmd.Flags().StringVar(&wish.APIKey, "api-key", "", "the `KEY` that the engine asks for (default: $OLLAMAMAX_ENGINE_KEY)")
-	cmd.Flags().StringVar(&keyFile, "api-key-file", "", "read that key from a `FILE`, so that other users and the shell's history do not see it")
-	cmd.Flags().IntVar(&wish.Slots, "slots", 0, "how many requests the engine serves at once, as a `NUMBER` (default: it is found out)")
+	cmd.Flags().StringVar(&wish.APIKey, "api-key", "", "the engine's API `KEY` (default: $OLLAMAMAX_ENGINE_KEY)")
+	cmd.Flags().StringVar(&keyFile, "api-key-file", "", "read the API key from a `FILE`, which keeps it out of the process list and the shell history")
+	cmd.Flags().IntVar(&wish.Slots, "slots", 0, "concurrency: the `NUMBER` of requests that the engine serves at once (default: detected)")
 	reserveFlags(cmd, &wish)
 	return cmd
 }
@@ -72,15 +77,15 @@ func engineKey(flag, file string) (string, error) {
 		return pastedKey(cmp.Or(flag, os.Getenv("OLLAMAMAX_ENGINE_KEY"))), nil
 	}
 	if flag != "" {
-		return "", usageError{errors.New("give --api-key or --api-key-file, not both")}
+		return "", usageError{errors.New("use either --api-key or --api-key-file, not both")}
 	}
 	text, err := input.ReadFile(input.Path(file), maxEngineKey)
 	if err != nil {
-		return "", fmt.Errorf("read the engine's key: %w", err)
+		return "", fmt.Errorf("read the engine's API key: %w", err)
 	}
 	key := pastedKey(string(text))
 	if key == "" {
-		return "", fmt.Errorf("read the engine's key: %s is empty", file)
+		return "", fmt.Errorf("read the engine's API key: %s is empty", file)
 	}
 	return key, nil
 }
@@ -98,16 +103,15 @@ func targetOf(e api.Engine) cluster.Target {
 
 func printAdded(w *tabwriter.Writer, e api.Engine) {
 	t := targetOf(e)
-	described := doctor.DescribeTarget(t)
 	fmt.Fprintf(w, "added %s: %s at %s, with %s\n", t.Name(), e.Engine.Called(), e.Address, someModels(e.Models))
 	if t.IsReserve() {
 		printReserveRules(w, e.Engine.Reserve)
 	}
-	printEngineNotes(w, t, described)
+	printEngineNotes(w, e)
 }
 
 func printEngines(w *tabwriter.Writer, list api.Engines) {
-	fmt.Fprintln(w, "MACHINE\tNAME\tENGINE\tADDRESS\tBUSY\tMODELS")
+	fmt.Fprintln(w, "NODE\tNAME\tENGINE\tADDRESS\tBUSY\tMODELS")
 	var notes strings.Builder
 	for _, e := range list.Engines {
 		t := targetOf(e)
@@ -116,7 +120,7 @@ func printEngines(w *tabwriter.Writer, list api.Engines) {
 		if t.IsReserve() {
 			printReserveUse(&notes, t)
 		}
-		printEngineNotes(&notes, t, described)
+		printEngineNotes(&notes, e)
 	}
 	for _, problem := range list.Problems {
 		fmt.Fprintln(&notes, plaintext.Capital(problem))
@@ -127,12 +131,23 @@ func printEngines(w *tabwriter.Writer, list api.Engines) {
 }
 
 // printEngineNotes prints what a table has no room for.
-func printEngineNotes(w io.Writer, t cluster.Target, described doctor.EngineWords) {
-	for _, note := range []string{described.Note(), t.Engine.LeftOut} {
+func printEngineNotes(w io.Writer, e api.Engine) {
+	t := targetOf(e)
+	for _, note := range []string{doctor.DescribeTarget(t).Note(), t.Engine.LeftOut, aliasNote(e)} {
 		if note != "" {
 			fmt.Fprintf(w, "%s: %s\n", t.Name(), note)
 		}
 	}
+}
+
+// aliasNote explains how to rename a llama-server's model that is named after its file. It returns "" for any other engine.
+func aliasNote(e api.Engine) string {
+	for _, name := range e.Models {
+		if e.Engine.Kind == cluster.LlamaServer && strings.Contains(strings.ToLower(name), ".gguf") {
+			return "the model " + name + " is named after its file. To give it a shorter name, start llama-server with --alias NAME"
+		}
+	}
+	return ""
 }
 
 // slotsText returns a text such as "1 of 4".

@@ -18,14 +18,14 @@ func TestFaultsSayWhatToDo(t *testing.T) {
 	if err != nil || n.path != "GET /api/v1/faults" {
 		t.Fatalf("asked %s: %v", n.path, err)
 	}
-	for _, want := range []string{"attic stopped answering (critical, since ", "cause: It has no power.", "cluster:    Other machines continue its answers.", "You:            Check its power.", "Seen:           no sign of life.",
-		"May it restart the engine of attic? If so, type `ollamamax plans approve a1`.", "43m0s  desk writes",
-		"A disk of attic will be full about Jun 6 ", "Evidence:       12 GB are free.", "Of the last 20 forecasts, 17 came true."} {
+	for _, want := range []string{"attic stopped answering (critical, since ", "cause: It has no power.", "Self-healing:   Other machines continue its answers.", "What to do:     Check its power.", "Evidence:       no sign of life.",
+		"To let the cluster restart the engine of attic, run `ollamamax plans approve a1`.", "43m0s     desk writes",
+		"A disk of attic will be full around Jun 6 ", "Evidence:       12 GB are free.", "Of the last 20 predictions, 17 came true."} {
 		if !strings.Contains(out, want) {
 			t.Errorf("%q is not in\n%s", want, out)
 		}
 	}
-	if strings.Contains(out, "unload models") || strings.Contains(out, "Seen:           over") {
+	if strings.Contains(out, "unload models") || strings.Contains(out, "Evidence:       over") {
 		t.Errorf("something else is shown with a fault:\n%s", out)
 	}
 	back := `{"faults":[{"what":"tower stopped answering","severity":"critical","since":"2025-06-01T12:00:00Z","ended":null,"timeline":[{"at":"2025-06-01T12:01:00Z","text":"over"},{"at":"2025-06-01T12:09:00Z","text":"again"}]}]}`
@@ -35,7 +35,7 @@ func TestFaultsSayWhatToDo(t *testing.T) {
 	if out, _, err := n.run(t, "faults", "--json"); err != nil || out != body {
 		t.Errorf("--json prints %q, %v", out, err)
 	}
-	if out, _, err := startFakeNode(t, 200, `{"faults":[]}`).run(t, "faults"); err != nil || !strings.HasPrefix(out, "Nothing is wrong now") || !strings.Contains(out, "doctor") {
+	if out, _, err := startFakeNode(t, 200, `{"faults":[]}`).run(t, "faults"); err != nil || !strings.HasPrefix(out, "No active faults") || !strings.Contains(out, "doctor") {
 		t.Errorf("%q, %v", out, err)
 	}
 }
@@ -45,7 +45,7 @@ func TestALongErrorLeavesTheTableOfPlansReadable(t *testing.T) {
 		{"id":"b2","state":"failed","what":"copy m to mini","why":"copies: 1, wanted: 2","since":"2025-06-01T12:00:00Z","error":"node a: not here\nnode b: no such host"}]}`
 	out, _, err := startFakeNode(t, 200, body).run(t, "plans")
 	lines := strings.Split(out, "\n")
-	if err != nil || len(lines) != 9 || len(lines[0]) > 100 || lines[4] != "b2: node a: not here node b: no such host" || !strings.Contains(lines[5], "tries failed copies again") || !strings.Contains(lines[7], "plans approve a1") {
+	if err != nil || len(lines) != 9 || len(lines[0]) > 100 || lines[4] != "b2: node a: not here node b: no such host" || !strings.Contains(lines[5], "retries failed replications") || !strings.Contains(lines[7], "plans approve a1") {
 		t.Errorf("%v, %d lines\n%s", err, len(lines), out)
 	}
 }

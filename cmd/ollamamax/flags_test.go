@@ -17,19 +17,22 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 )
 
-// sentBy runs a command, and returns the key and the body of its last request.
+// sentBy runs a command, and returns the key and the body of the request that changes something.
 func sentBy(t *testing.T, args ...string) (string, error) {
 	t.Helper()
 	sent := make(chan string, 1)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
-		sent <- r.Header.Get("Authorization") + " " + string(body)
+		if r.Method != http.MethodGet {
+			sent <- r.Header.Get("Authorization") + " " + string(body)
+		}
 		_, _ = io.WriteString(w, "{}")
 	}))
 	defer server.Close()
 	cmd := root()
 	cmd.SetArgs(append(args, "--api", server.URL))
 	cmd.SetOut(io.Discard)
+	cmd.SetErr(io.Discard)
 	if err := cmd.ExecuteContext(t.Context()); err != nil {
 		return "", err
 	}
@@ -132,7 +135,7 @@ func TestConfigShowWithoutANodePrintsAFileThatPassesTheCheck(t *testing.T) {
 	if err := os.WriteFile(file, []byte(shown+"schedule.ceiling: true\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out, note, err := run("config", "check", file); out != "ok\n" || !strings.Contains(note, "no effect any more") {
+	if out, note, err := run("config", "check", file); out != "ok\n" || !strings.Contains(note, "no longer have any effect") {
 		t.Errorf("%q %q %v", out, note, err)
 	}
 	again, _, err := run("config", "show", "--config", file) // now each line has a comment, also those with empty lists

@@ -47,14 +47,15 @@ func installCommand() *cobra.Command {
 	var flags config.Config
 	cmd := &cobra.Command{
 		Use:   "install",
-		Short: "Run OllamaMax as a service that starts with this machine",
-		Long: "Installs OllamaMax as a service that starts with this machine. Ollama stays as it is. Run this again to upgrade the service to this\n" +
-			"program, to join a cluster, or to change the address or the engine. The settings file keeps both. `ollamamax uninstall` undoes it.",
+		Short: "Install OllamaMax as a service that starts at boot",
+		Long: "Installs OllamaMax as a service that starts at boot. Ollama is not changed.\n" +
+			"Run it again to upgrade the service to this binary, to join a cluster, or to change the listen address or the engine,\n" +
+			"which are both saved in the configuration file. To undo it, run `ollamamax uninstall`.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return install(cmd, token, flags) },
 	}
-	cmd.Flags().StringVar(&token, "join", "", "`TOKEN` of the cluster to join, from 'ollamamax token create' on one of its machines; - reads the token from standard input")
-	cmd.Flags().StringVar(&flags.API.Listen, "listen", "", "`HOST:PORT` of the API; :11435 lets the network in, with keys (default: 127.0.0.1:11435)")
+	cmd.Flags().StringVar(&token, "join", "", "join a cluster with a `TOKEN` from 'ollamamax token create' on one of its nodes; - reads it from standard input")
+	cmd.Flags().StringVar(&flags.API.Listen, "listen", "", "`HOST:PORT` of the API; :11435 exposes it on the network and requires API keys (default: 127.0.0.1:11435)")
 	engineFlags(cmd, &flags)
 	return cmd
 }
@@ -83,7 +84,7 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 	}
 	if dir := dataDir(s, cfg); dir != s.Data {
 		if theirs := datadir.Foreign(dir); theirs != "" {
-			return fmt.Errorf("node.data_dir is %s, but %s there does not belong to OllamaMax: choose a folder of its own, such as %s", dir, theirs, filepath.Join(dir, "ollamamax"))
+			return fmt.Errorf("node.data_dir is %s, but %s there does not belong to OllamaMax: choose a dedicated folder, such as %s", dir, theirs, filepath.Join(dir, "ollamamax"))
 		}
 		s.Data = dir
 	}
@@ -115,14 +116,18 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 	if err != nil {
 		return err
 	}
+	var joined bool
 	if token != "" {
-		if err := join(ctx, c, token); err != nil {
+		if joined, err = join(ctx, c, token); err != nil {
 			return fmt.Errorf("OllamaMax is installed and running, but could not join that cluster: %w", err)
 		}
 	}
 	var status api.Status
 	if err := c.Get(ctx, "/api/v1/cluster/status", &status); err != nil {
 		return err
+	}
+	if token != "" {
+		printMembership(cmd.OutOrStdout(), status, joined)
 	}
 	printNextSteps(cmd, s, cfg, status, at, who)
 	if token != "" || cfg.LoopbackOnly() || !isTerminal(cmd.OutOrStdout()) { // a cluster that one joins has users already
@@ -157,7 +162,7 @@ func takeOver(out io.Writer, own string, s service.Service) error {
 		return err
 	}
 	fmt.Fprintf(out, "The service replaces your \"ollamamax serve\", in the same cluster. The old data folder is now %s.\n"+
-		"If you gave that command options, write them into %s.\n", kept, s.Config)
+		"If you passed flags to that command, add the same settings to %s.\n", kept, s.Config)
 	if models, err := os.ReadDir(filepath.Join(kept, "models")); err == nil && len(models) > 0 {
 		fmt.Fprintf(out, "It contains models. To use them, move its folder \"models\" to %s.\n", s.Data)
 	}
@@ -209,7 +214,7 @@ func waitUntilIdle(ctx context.Context, out io.Writer, s service.Service) error 
 			return nil
 		}
 		if !announced {
-			fmt.Fprintf(out, "Waiting up to %s for running answers to end. Ctrl-C cancels; nothing has changed yet.\n", idleTimeout)
+			fmt.Fprintf(out, "Waiting up to %s for running requests to finish. Nothing has changed yet; press Ctrl-C to cancel.\n", idleTimeout)
 			announced = true
 		}
 		select {
@@ -245,25 +250,25 @@ func serviceClient(ctx context.Context, s service.Service) (*api.Client, string,
 		case <-time.After(200 * time.Millisecond):
 		}
 	}
-	return nil, "", fmt.Errorf("the service is installed, but does not answer yet: `%s` shows its log", s.Log)
+	return nil, "", fmt.Errorf("the service is installed, but is not responding yet: run `%s` to see its log", s.Log)
 }
 
-// join makes the service join the token's cluster, unless it is a member already.
-func join(ctx context.Context, c *api.Client, token string) error {
+// join makes the service join the token's cluster, and returns false if it is a member already.
+func join(ctx context.Context, c *api.Client, token string) (joined bool, err error) {
 	t, err := cluster.ParseToken(token)
 	if err != nil {
-		return err
+		return false, err
 	}
 	var status api.Status
 	if err := c.Get(ctx, "/api/v1/cluster/status", &status); err != nil {
-		return err
+		return false, err
 	}
 	switch {
 	case status.Removed():
-		return fmt.Errorf("this machine was removed from a cluster: type %s, then this command again", asAdministrator("ollamamax uninstall"))
+		return false, fmt.Errorf("this node was removed from a cluster: run %s, and then this command again", asAdministrator("ollamamax uninstall"))
 	case status.ClusterID == t.ClusterID:
-		return nil
+		return false, nil
 	}
 	_, err = c.Do(ctx, http.MethodPost, "/api/v1/cluster/join", api.JoinRequest{Token: token})
-	return err
+	return err == nil, err
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"runtime"
 	"slices"
 
@@ -14,21 +15,35 @@ import (
 	"github.com/ollamamax/ollamamax/internal/service"
 )
 
+// printMembership reports the result of --join. The cluster may have given the node another name, if its own was taken.
+func printMembership(out io.Writer, status api.Status, joined bool) {
+	what := "has joined the cluster"
+	if !joined {
+		what = "was already a member of the cluster"
+	}
+	for _, n := range status.Nodes {
+		if n.ID == status.Self {
+			what += " as " + n.Name
+		}
+	}
+	fmt.Fprintf(out, "This node %s.\n", what)
+}
+
 // printNextSteps says what the user can do next, with the service that answers at a URL.
 func printNextSteps(cmd *cobra.Command, s service.Service, cfg config.Config, status api.Status, at string, who service.Person) {
 	out := cmd.OutOrStdout()
-	fmt.Fprintf(out, `OllamaMax is running, and starts with this machine.
+	fmt.Fprintf(out, `OllamaMax is running and will start at boot.
 
-  Use it          %s
-  Open its page   ollamamax ui
-  See machines    ollamamax status
-  Add a machine   ollamamax token create
-  Find faults     ollamamax doctor
-  Settings        %s
-  Log             %s
+  Use it            %s
+  Open the web UI   ollamamax ui
+  List the nodes    ollamamax status
+  Add a node        ollamamax token create
+  Troubleshoot      ollamamax doctor
+  Configuration     %s
+  Log               %s
 `, firstLine(runtime.GOOS, at, cfg), s.Config, s.Log)
 	if runtime.GOOS == "windows" {
-		fmt.Fprintln(out, "\nOpen a new PowerShell for these commands.")
+		fmt.Fprintln(out, "\nOpen a new PowerShell window to use these commands.")
 	}
 	if limits := s.Limits(who); limits != "" {
 		fmt.Fprint(out, "\n"+limits)
@@ -41,7 +56,7 @@ func printNextSteps(cmd *cobra.Command, s service.Service, cfg config.Config, st
 			fmt.Fprintf(out, "\n%s.\n", note)
 		}
 		if _, open := n.OnNetwork(); n.ID == status.Self && !open {
-			fmt.Fprintf(out, "\nOnly programs on this machine can use it. To let in phones and other machines, with keys, type %s.\n",
+			fmt.Fprintf(out, "\nOnly clients on this machine can connect. To expose it on the network, with API keys, run %s.\n",
 				asAdministrator("ollamamax install --listen :11435"))
 		}
 	}
@@ -68,9 +83,9 @@ func inviteInstaller(cmd *cobra.Command, c *api.Client, who service.Person) erro
 	if err != nil || slices.ContainsFunc(people.Users, func(p api.Person) bool { return p.Keys > 0 || p.Invited }) {
 		return err
 	}
-	fmt.Fprintln(out, "\nThe whole network can reach it, and everybody there needs a key. This link gives you yours. "+
-		"`ollamamax invite NAME` makes links for others.")
-	link, err := invite(ctx, cmd, c, api.InvitationRequest{User: cluster.CleanName(who.Name), Role: string(cluster.Administrator)})
+	fmt.Fprintln(out, "\nOllamaMax is exposed on the network, so clients need an API key. Open this link to get yours. "+
+		"To invite other users, run `ollamamax invite NAME`.")
+	link, err := invite(ctx, cmd, c, api.InvitationRequest{User: similarName(who.Name, "admin"), Role: string(cluster.Administrator)})
 	if err == nil {
 		fmt.Fprintln(out, link)
 	}

@@ -37,7 +37,7 @@ func wantedSettings(flags config.Config) (map[string]string, error) {
 	if command := flags.Engine.Command; command != "" { // the service has another PATH and another current folder
 		path, err := exec.LookPath(command)
 		if err != nil {
-			return nil, fmt.Errorf("--engine-command %s: %w: give the whole path of the program", command, errors.Unwrap(err))
+			return nil, fmt.Errorf("--engine-command %s: %w: use the full path of the program", command, errors.Unwrap(err))
 		}
 		if flags.Engine.Command, err = filepath.Abs(path); err != nil {
 			return nil, fmt.Errorf("find engine: %w", err)
@@ -67,7 +67,7 @@ func serviceSettings(s service.Service, wanted map[string]string) ([]byte, confi
 		text = setSetting(input.Text(text), path, wanted[path])
 		before := err // the new line may mend a mistake of the file
 		if cfg, err = config.Parse(s.Config, text); err != nil || flagSettings(cfg)[path] != wanted[path] {
-			const cannot = "%s sets %s in a way that this command cannot change: change it there yourself, then type `%s`"
+			const cannot = "%s sets %s in a way that this command cannot change: edit the file yourself, and then run `%s`"
 			return nil, cfg, cmp.Or(before, fmt.Errorf(cannot, s.Config, path, s.Restart))
 		}
 	}

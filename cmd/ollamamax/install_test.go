@@ -67,7 +67,7 @@ func TestInstallWritesTheEnginesFlagsIntoTheSettings(t *testing.T) {
 		"no flags":            {text: mine, want: engine.Config{Command: "/old", Slots: 2}},
 		"the example":         {text: config.Example, flags: engine.Config{URL: "box:1"}, want: engine.Config{URL: "http://box:1"}},
 		"both":                {flags: engine.Config{URL: "box:1", Command: program}, wrong: "not both"},
-		"no such program":     {flags: engine.Config{Command: "./missing"}, wrong: "give the whole path"},
+		"no such program":     {flags: engine.Config{Command: "./missing"}, wrong: "use the full path"},
 		"an unknown kind":     {flags: engine.Config{Kind: "vlm"}, wrong: "use ollama, llama-server"},
 		"a kind without URL":  {flags: engine.Config{Kind: "openai"}, wrong: "--engine-url"},
 		"itself":              {flags: engine.Config{URL: "localhost:11435"}, wrong: "this node itself"},

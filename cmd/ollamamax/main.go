@@ -17,11 +17,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
-const unknownVersion = "dev"
-
-// version is set by the linker, or else by main.
-var version = unknownVersion
-
 const ( // exit statuses
 	failed     = 1
 	wrongUsage = 2
@@ -31,9 +26,8 @@ const ( // exit statuses
 type usageError struct{ error }
 
 func main() {
-	if build, ok := debug.ReadBuildInfo(); ok && version == unknownVersion {
-		version = versionOf(build.Main.Version)
-	}
+	build, _ := debug.ReadBuildInfo() // nil if there is none
+	version = versionOf(commit, build)
 	endSignals := []os.Signal{os.Interrupt, syscall.SIGTERM}
 	if isTerminal(os.Stdin) { // closing the terminal's window sends SIGHUP; for a service SIGHUP means reload
 		endSignals = append(endSignals, syscall.SIGHUP)
@@ -69,9 +63,10 @@ func errorText(cmd *cobra.Command, err error) string {
 func root() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ollamamax",
-		Short: "One fault-tolerant cluster of all your Ollamas",
+		Short: "Turn the machines that run Ollama into one fault-tolerant cluster",
 		Long: "OllamaMax runs beside the Ollama on each of your machines, and joins them into one fault-tolerant cluster.\n" +
-			"Programs then ask any machine for any model, on port 11435. To see that on this machine alone, begin with the command demo.",
+			"Point any Ollama, OpenAI or Anthropic client at port 11435 of any node, and it can use every model in the cluster.\n" +
+			"To try it on a single machine, start with the demo command.",
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Version:       version,
@@ -80,17 +75,21 @@ func root() *cobra.Command {
 	}
 	cmd.SetVersionTemplate(versionText())
 	cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		if args := cmd.Flags().Args(); len(args) > 0 && hintFor(cmd, args[0]) != "" { // such as `logs -f`
+			return noArgs(cmd, args)
+		}
 		return usageError{fmt.Errorf("%w: see `%s --help`", err, cmd.CommandPath())}
 	})
-	addGroup(cmd, "Run it", demoCommand(), serveCommand(), installCommand(), uninstallCommand(), configCommand())
-	addGroup(cmd, "Watch the cluster", statusCommand(), uiCommand(), topCommand(), requestsCommand(), explainCommand(), networkCommand())
-	addGroup(cmd, "Machines and engines", append(memberCommands(), nodesCommand(), engineCommand(), cacheCommand(), dnsCommand())...)
+	addGroup(cmd, "Install and run", demoCommand(), serveCommand(), installCommand(), uninstallCommand(), configCommand())
+	addGroup(cmd, "Monitoring", statusCommand(), uiCommand(), topCommand(), requestsCommand(), explainCommand(), networkCommand())
+	addGroup(cmd, "Nodes and engines", append(memberCommands(), nodesCommand(), engineCommand(), cacheCommand(), dnsCommand())...)
 	addGroup(cmd, "Models", modelCommands()...)
-	addGroup(cmd, "People and keys", inviteCommand(), keyCommand(), userCommand(), usageCommand(), auditCommand())
-	addGroup(cmd, "Find faults and repair",
+	addGroup(cmd, "Users and API keys", inviteCommand(), keyCommand(), userCommand(), usageCommand(), auditCommand())
+	addGroup(cmd, "Troubleshooting and backup",
 		doctorCommand(), faultsCommand(), plansCommand(), backupCommand(), restoreCommand(), recoverCommand())
-	const help = "This program"
+	const help = "Help"
 	addGroup(cmd, help, versionCommand(), manCommand())
+	addAliases(cmd)
 	addCompletion(cmd)
 	cmd.SetHelpCommandGroupID(help)
 	cmd.SetCompletionCommandGroupID(help)
@@ -119,6 +118,9 @@ func groupCommand(use, short string, commands ...*cobra.Command) *cobra.Command 
 func noArgs(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		help := "see `" + cmd.CommandPath() + " --help`"
+		if hint := hintFor(cmd, args[0]); hint != "" {
+			return usageError{fmt.Errorf("unknown command %q: %s", args[0], hint)}
+		}
 		if like := cmd.SuggestionsFor(args[0]); len(like) > 0 {
 			help = "did you mean " + like[0] + "?"
 		}
@@ -131,7 +133,7 @@ func noArgs(cmd *cobra.Command, args []string) error {
 func exactArgs(n int, description string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) != n {
-			return usageError{fmt.Errorf("give %s: see `%s --help`", description, cmd.CommandPath())}
+			return usageError{fmt.Errorf("expected %s: see `%s --help`", description, cmd.CommandPath())}
 		}
 		return nil
 	}

@@ -16,7 +16,7 @@ import (
 func manCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "man",
-		Short: "Print the manual page, for man -l",
+		Short: "Print the man page (view it with man -l)",
 		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, err := io.WriteString(cmd.OutOrStdout(), manPage(cmd.Root()))
@@ -31,7 +31,7 @@ func manPage(root *cobra.Command) string {
 	fmt.Fprintf(&page, ".TH OLLAMAMAX 1 %q \"ollamamax %s\" \"User Commands\"\n.nh\n.ad l\n", commitDay(), roff(version))
 	fmt.Fprintf(&page, ".SH NAME\nollamamax \\- %s\n", roff(root.Short))
 	page.WriteString(".SH SYNOPSIS\n.B ollamamax\n.I COMMAND\n.RI [ ARGUMENT \"...] [\" FLAG ...]\n")
-	fmt.Fprintf(&page, ".SH DESCRIPTION\n%s\n.PP\nCommands that ask a running machine also take these flags:\n", roff(root.Long))
+	fmt.Fprintf(&page, ".SH DESCRIPTION\n%s\n.PP\nCommands that connect to a running node also accept these flags:\n", roff(root.Long))
 	var client cobra.Command
 	new(clientFlags).add(&client)
 	client.Flags().VisitAll(func(f *pflag.Flag) { manFlag(&page, f) })
@@ -50,6 +50,9 @@ func manPage(root *cobra.Command) string {
 // manSection describes a command and the commands below it, without the flags that the page has described already.
 func manSection(page io.Writer, cmd *cobra.Command, described *pflag.FlagSet) {
 	fmt.Fprintf(page, ".SS %s\n%s\n", roff(cmd.Parent().CommandPath()+" "+cmd.Use), roff(cmp.Or(cmd.Long, cmd.Short+".")))
+	if len(cmd.Aliases) > 0 {
+		fmt.Fprintf(page, ".br\nAliases: %s\n", roff(strings.Join(cmd.Aliases, ", ")))
+	}
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if !f.Hidden && f.Name != "help" && described.Lookup(f.Name) == nil {
 			manFlag(page, f)
@@ -100,27 +103,27 @@ func commitDay() string {
 const manEnd = `.SH ENVIRONMENT
 .TP
 .B OLLAMAMAX_API
-The default of \-\-api.
+The default value of \-\-api.
 .TP
 .B OLLAMAMAX_TOKEN
-The default of \-\-token.
+The default value of \-\-token.
 .TP
 .B OLLAMAMAX_ENGINE_KEY
-The default of \-\-api\-key.
+The default value of \-\-api\-key.
 .TP
 .B OLLAMA_HOST
 Set it to 127.0.0.1:11435 in your terminal, so that the ollama command uses the cluster.
-It chooses neither the engine of OllamaMax (\-\-engine\-url does) nor the machine that a command asks (\-\-api does).
+OllamaMax does not use it to find its engine (see \-\-engine\-url) or the node that a command connects to (see \-\-api).
 .SH FILES
 .TP
 .I /etc/ollamamax/config.yaml
-The settings of the service on Linux. On macOS they are in /usr/local/etc/ollamamax/config.yaml.
+The configuration file of the service on Linux. On macOS it is /usr/local/etc/ollamamax/config.yaml.
 .TP
 .I /var/lib/ollamamax
-The data of the service on Linux.
+The data directory of the service on Linux.
 .TP
 .I \(ti/.ollamamax
-The data of ollamamax serve, and of the service on macOS.
+The data directory of ollamamax serve, and of the service on macOS.
 .SH EXIT STATUS
-0 for success, 1 for a failure, and 2 for wrong usage.
+0 on success, 1 on failure, and 2 on a usage error.
 `

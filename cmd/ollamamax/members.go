@@ -9,10 +9,13 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/doctor"
 )
 
 // memberCommands returns the commands that change the cluster's members and its leader.
@@ -20,24 +23,37 @@ func memberCommands() []*cobra.Command {
 	node := func(name, tail string) string { return "/api/v1/nodes/" + url.PathEscape(name) + tail }
 	return []*cobra.Command{
 		tokenCommand(),
-		removalCommand("drain MACHINE", "Give a machine no new work; its running answers end there or move", 1, "one MACHINE", func(args []string) (string, string, string) {
-			return http.MethodPost, node(args[0], "/drain"), "draining " + args[0] + "; its models stay on it. `ollamamax undrain " + args[0] + "` gives it work again"
+		removalCommand("drain NODE", "Stop routing requests to a node; running responses finish or move to another node", 1, "one NODE", func(args []string) (string, string, string) {
+			return http.MethodPost, node(args[0], "/drain"), "draining " + args[0] + "; its models stay on its disk. To undo this, run `ollamamax undrain " + args[0] + "`"
 		}),
-		actionCommand("undrain MACHINE", "Give a drained machine work again", 1, "one MACHINE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-			_, err := c.Do(ctx, http.MethodPost, node(args[0], "/undrain"), nil)
-			return args[0] + " takes work", err
+		actionCommand("undrain NODE", "Route requests to a drained node again", 1, "one NODE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
+			var n cluster.Node
+			err := c.Call(ctx, http.MethodPost, node(args[0], "/undrain"), nil, &n)
+			return undrainedText(n), err
 		}),
-		removalCommand("remove MACHINE", "Take a machine out of the cluster", 1, "one MACHINE", func(args []string) (string, string, string) {
-			return http.MethodDelete, node(args[0], ""), "removed " + args[0] + "; to let it join again, type `ollamamax doctor` there"
+		removalCommand("remove NODE", "Remove a node from the cluster", 1, "one NODE", func(args []string) (string, string, string) {
+			return http.MethodDelete, node(args[0], ""), "removed " + args[0] + "; to see how it can rejoin, run `ollamamax doctor` there"
 		}),
-		removalCommand("leave", "Take this machine out of the cluster", 0, "no arguments", func([]string) (string, string, string) {
+		removalCommand("leave", "Remove this node from the cluster", 0, "no arguments", func([]string) (string, string, string) {
 			return http.MethodPost, "/api/v1/cluster/leave", "left the cluster"
 		}),
-		actionCommand("leader MACHINE", "Make another machine the leader", 1, "one MACHINE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
+		actionCommand("leader NODE", "Make another node the leader", 1, "one NODE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
 			_, err := c.Do(ctx, http.MethodPost, "/api/v1/cluster/leader", api.NodeName{Node: args[0]})
-			return args[0] + " leads", err
+			return args[0] + " is now the leader", err
 		}),
 	}
+}
+
+// undrainedText says whether a node that was undrained can serve requests.
+func undrainedText(n cluster.Node) string {
+	n.State = cluster.Active // the entry node's view may lag behind the change
+	if n.Condition != cluster.Alive || n.Unavailable != "" {
+		return n.Name + " is no longer drained, but it is " + doctor.StateText(&n, time.Now())
+	}
+	if n.Engine != nil && !n.Serves() {
+		return n.Name + " is no longer drained, but its engine is not serving: see `ollamamax doctor`"
+	}
+	return n.Name + " accepts requests again"
 }
 
 // removalCommand returns a command after which the cluster can no longer use a node's models. If the node has the only copy of a model,
@@ -50,7 +66,7 @@ func removalCommand(use, short string, args int, description string, request fun
 		method, path, done := request(args)
 		return done, requestRemoval(ctx, cmd, c, method, path, copies, force)
 	})
-	cmd.Flags().BoolVar(&copies, "copy", false, "first copy the models that no other machine has")
+	cmd.Flags().BoolVar(&copies, "copy", false, "first replicate the models that no other node has")
 	cmd.Flags().BoolVar(&force, "force", false, "continue even if models become unavailable to the cluster")
 	return cmd
 }
@@ -59,7 +75,7 @@ func removalCommand(use, short string, args int, description string, request fun
 // terminal decides.
 func requestRemoval(ctx context.Context, cmd *cobra.Command, c *api.Client, method, path string, copies, force bool) error {
 	if copies && force {
-		return usageError{errors.New("--copy copies models first, --force continues without them: give one of them")}
+		return usageError{errors.New("--copy replicates models first, and --force continues without them: use only one of the two")}
 	}
 	query := ""
 	if force {
@@ -79,9 +95,9 @@ func requestRemoval(ctx context.Context, cmd *cobra.Command, c *api.Client, meth
 		err = c.Stream(ctx, method, path+"?copy=true", nil, bar.record)
 		bar.end()
 		if ctx.Err() != nil {
-			err = errors.New("interrupted: `ollamamax status` shows whether the machine has left")
+			err = errors.New("interrupted: `ollamamax status` shows whether the node has left")
 		} else if err == nil && !bar.success {
-			err = errors.New("the connection ended too early: see `ollamamax status`, and repeat the command if the machine is still there")
+			err = errors.New("the connection closed too early: check `ollamamax status`, and repeat the command if the node is still listed")
 		}
 	case force:
 		_, err = c.Do(ctx, method, path+"?force=true", nil)
@@ -91,7 +107,7 @@ func requestRemoval(ctx context.Context, cmd *cobra.Command, c *api.Client, meth
 
 // askAboutCopies asks the user what to do about models that only one node has. Both results are false if the command is to stop.
 func askAboutCopies(ctx context.Context, in io.Reader, out io.Writer, why string) (copies, force bool) {
-	switch askPerson(ctx, in, out, why+".\nCopy these models to other machines first (c), go on without them (g), or stop (s)? ") {
+	switch askPerson(ctx, in, out, why+".\nCopy these models to other nodes first (c), go on without them (g), or stop (s)? ") {
 	case "c", "copy":
 		return true, false
 	case "g", "go":

@@ -13,7 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/input"
 )
 
-// The limits of a recorded metric. docs/limits.md lists them. The number of rows has no limit.
+// The limits of a recorded metric. docs/reference/limits.md lists them. The number of rows has no limit.
 const (
 	maxRow        = 64 << 10 // bytes
 	maxTitleLines = 20       // above the header
@@ -45,7 +45,7 @@ func openMetric(from io.Reader, waiting func()) (*metricFile, error) {
 	for ; m.above <= maxTitleLines; m.above++ {
 		line, err := lines.ReadString('\n')
 		if strings.Contains(line, "\x00") {
-			return nil, errors.New("it is no text in UTF-8 or UTF-16: export it as CSV in UTF-8")
+			return nil, errors.New("the file is not UTF-8 or UTF-16 text: export it as CSV in UTF-8")
 		}
 		if err != nil && !errors.Is(err, io.EOF) {
 			return nil, fmt.Errorf("line %d: %w", m.above+1, err)

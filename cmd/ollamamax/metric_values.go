@@ -60,7 +60,7 @@ func (mark decimalMark) parse(value string) (float64, string, error) {
 	case mark != "," && withPoint.MatchString(value):
 		clean = strings.ReplaceAll(value, ",", "")
 	case withPoint.MatchString(value) || withComma.MatchString(value):
-		return 0, "", fmt.Errorf("%.40q does not have the decimal mark %q of the other values: write all numbers in one way", value, mark)
+		return 0, "", fmt.Errorf("%.40q does not have the decimal mark %q of the other values: use the same format for all numbers", value, mark)
 	}
 	n, err := strconv.ParseFloat(clean, 64)
 	if err != nil && !errors.Is(err, strconv.ErrRange) { // a number out of range is an infinite value

@@ -16,7 +16,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// fakeNode gives every request the same response, and records the last request.
+// fakeNode gives every request the same response. It records the last request, except a GET that follows a change.
 type fakeNode struct {
 	*httptest.Server
 	path, query, body string
@@ -30,7 +30,9 @@ func startFakeNode(t *testing.T, status int, answer string) *fakeNode {
 		if err != nil {
 			t.Error(err)
 		}
-		n.path, n.query, n.body = r.Method+" "+r.URL.EscapedPath(), r.URL.RawQuery, string(body)
+		if r.Method != http.MethodGet || n.path == "" || strings.HasPrefix(n.path, "GET") {
+			n.path, n.query, n.body = r.Method+" "+r.URL.EscapedPath(), r.URL.RawQuery, string(body)
+		}
 		w.WriteHeader(status)
 		_, _ = io.WriteString(w, answer) // fails if the command has ended
 	}))
@@ -59,13 +61,13 @@ func TestCommandsSendTheirFlags(t *testing.T) {
 		{"pull User/M:Tag", `{"status":"success"}`, "POST /api/v1/models/User%2FM:Tag/download", `{"stream":true}`, "pulled User/M:Tag"},
 		{"pull m --replicas 3 --nodes a,b --insecure", `{"status":"success"}`, "POST /api/v1/models/m/download", `{"replicas":3,"nodes":["a","b"],"stream":true,"insecure":true}`, "pulled m"},
 		{"pull m --replicas all", `{"status":"success"}`, "POST /api/v1/models/m/download", `{"replicas":"all","stream":true}`, "pulled m"},
-		{"place m --replicas 2", `{"wanted":{"replicas":2,"nodes":[]}}`, "PUT /api/v1/models/m/placement", `{"replicas":2}`, "m is to be on 2 machines; see `ollamamax models`"},
-		{"place m --replicas all", `{"name":"m","wanted":{"replicas":"all"},"left_out":[{"node":"house","why":"needs 1.1 GB, has 0.9 GB"}]}`, "PUT /api/v1/models/m/placement", `{"replicas":"all"}`, "m is to be on all machines; see `ollamamax models`\nhouse gets no copy: needs 1.1 GB, has 0.9 GB"},
-		{"place m --also laptop", `{"wanted":{"replicas":2,"nodes":["laptop","studio"]}}`, "PUT /api/v1/models/m/placement", `{"also":["laptop"]}`, "m is to be on laptop, studio; see `ollamamax models`"},
-		{"place m --nodes=", `{"wanted":{"replicas":1,"nodes":[]}}`, "PUT /api/v1/models/m/placement", `{"nodes":[]}`, "m is to be on 1 machine; see `ollamamax models`"},
-		{"place m --nodes a,b --pin=false --preload", `{"wanted":{"replicas":1,"nodes":["a","b"]}}`, "PUT /api/v1/models/m/placement", `{"nodes":["a","b"],"pin":false,"preload":true}`, "m is to be on 1 of a, b; see `ollamamax models`"},
-		{"place m --label gpu=yes --label zone=a=b", `{"wanted":{"replicas":1,"nodes":[]}}`, "PUT /api/v1/models/m/placement", `{"labels":{"gpu":"yes","zone":"a=b"}}`, "m is to be on 1 machine; see `ollamamax models`"},
-		{"place m --label=", `{"wanted":{"replicas":1,"nodes":[]}}`, "PUT /api/v1/models/m/placement", `{"labels":{}}`, "m is to be on 1 machine; see `ollamamax models`"},
+		{"place m --replicas 2", `{"wanted":{"replicas":2,"nodes":[]}}`, "PUT /api/v1/models/m/placement", `{"replicas":2}`, "m will be placed on 2 nodes; see `ollamamax models`"},
+		{"place m --replicas all", `{"name":"m","wanted":{"replicas":"all"},"left_out":[{"node":"house","why":"needs 1.1 GB, has 0.9 GB"}]}`, "PUT /api/v1/models/m/placement", `{"replicas":"all"}`, "m will be placed on all nodes; see `ollamamax models`\nhouse gets no replica: needs 1.1 GB, has 0.9 GB"},
+		{"place m --also laptop", `{"wanted":{"replicas":2,"nodes":["laptop","studio"]}}`, "PUT /api/v1/models/m/placement", `{"also":["laptop"]}`, "m will be placed on laptop, studio; see `ollamamax models`"},
+		{"place m --nodes=", `{"wanted":{"replicas":1,"nodes":[]}}`, "PUT /api/v1/models/m/placement", `{"nodes":[]}`, "m will be placed on 1 node; see `ollamamax models`"},
+		{"place m --nodes a,b --pin=false --preload", `{"wanted":{"replicas":1,"nodes":["a","b"]}}`, "PUT /api/v1/models/m/placement", `{"nodes":["a","b"],"pin":false,"preload":true}`, "m will be placed on 1 of a, b; see `ollamamax models`"},
+		{"place m --label gpu=yes --label zone=a=b", `{"wanted":{"replicas":1,"nodes":[]}}`, "PUT /api/v1/models/m/placement", `{"labels":{"gpu":"yes","zone":"a=b"}}`, "m will be placed on 1 node; see `ollamamax models`"},
+		{"place m --label=", `{"wanted":{"replicas":1,"nodes":[]}}`, "PUT /api/v1/models/m/placement", `{"labels":{}}`, "m will be placed on 1 node; see `ollamamax models`"},
 		{"token create --ttl 7d", `{"token":"omx1-x"}`, "POST /api/v1/tokens", `{"ttl":"168h0m0s","uses":1}`, "omx1-x"},
 		{"key revoke omx_aaaa", "", "DELETE /api/v1/keys/" + cluster.KeyID(cluster.HashSecret("omx_aaaa")), "", "revoked " + cluster.KeyID(cluster.HashSecret("omx_aaaa"))},
 		{"rm hf.co/A/B", "", "DELETE /api/v1/models/hf.co%2FA%2FB", "", "removed hf.co/A/B"},
@@ -85,7 +87,7 @@ func TestOnlyThePersonGivesUpTheLastCopyOfAModel(t *testing.T) {
 		{"drain house --force", "POST /api/v1/nodes/house/drain?force=true", ""},
 		{"remove house --copy", "DELETE /api/v1/nodes/house DELETE /api/v1/nodes/house?copy=true", ""},
 		{"leave --copy", "POST /api/v1/cluster/leave POST /api/v1/cluster/leave?copy=true", ""},
-		{"leave --copy --force", "", "give one of them"},
+		{"leave --copy --force", "", "use only one of the two"},
 	} {
 		var requests []string
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -156,7 +158,8 @@ func TestWrongUsageSendsNoRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, args := range []string{
-		"pull", "pull m n", "pull m --replicas 0", "pull m --replicas=", "place m", "place m --replicas some", "place m --label gpu", "place m --label =yes", "token create --ttl 7", "token create --uses 0", "key create", "key create --name a --limit 600", "key add alice nofile.pub", "key add alice " + private, "rm", "stop", "transfers x",
+		"pull", "pull m n", "pull m --replicas 0", "pull m --replicas=", "place m", "place m --replicas some", "place m --label gpu", "place m --label =yes", "token create --ttl 7", "token create --uses 0", "key create", "key create --name a --limit 600", "key add alice nofile.pub", "key add alice " + private,
+		"place m --remove=", "place m --remove a,b", "place m --remove a --replicas 2", "key create a --name b", "invite", "load", "rm", "stop", "transfers x",
 	} {
 		n := startFakeNode(t, 200, `{"status":"success"}`)
 		if _, _, err := n.run(t, strings.Fields(args)...); !errors.As(err, new(usageError)) || n.path != "" {
@@ -185,8 +188,8 @@ func TestPullFailsWithItsStream(t *testing.T) {
 	}{
 		"refused":       {409, `{"error":{"code":"contradiction","message":"3 replicas","hint":"name more nodes"}}`, "3 replicas: name more nodes"},
 		"fails later":   {200, "{\"status\":\"a\"}\n{\"error\":{\"code\":\"internal\",\"message\":\"disk is full\",\"hint\":\"make room\"}}\n", "disk is full: make room"},
-		"ends early":    {200, "{\"status\":\"a\"}\n", "before the model was there"},
-		"says nothing":  {200, "", "before the model was there"},
+		"ends early":    {200, "{\"status\":\"a\"}\n", "before the pull finished"},
+		"says nothing":  {200, "", "before the pull finished"},
 		"another thing": {200, "<html>\n", "is it an OllamaMax node?"},
 	} {
 		out, _, err := startFakeNode(t, tc.status, tc.answer).run(t, "pull", "m")
@@ -255,8 +258,8 @@ func TestModelsShowsWantedAndExistingCopies(t *testing.T) {
 	n := startFakeNode(t, 200, answer)
 	out, _, err := n.run(t, "models")
 	want := []string{
-		"MODEL SIZE DIGEST WANTED MACHINES",
-		"m:latest 2.0 kB conflict 2 on alpha,beta gpu=yes zone=a pinned preloaded alpha=aaaaaaaaaaaa* beta=bbbbbbbbbbbb(off)",
+		"MODEL SIZE DIGEST DESIRED REPLICAS",
+		"m:latest 2.0 kB conflict 2 on alpha,beta gpu=yes zone=a pinned preloaded alpha=aaaaaaaaaaaa* beta=bbbbbbbbbbbb(offline)",
 		"new:latest - cccccccccccc all none",
 		"stray:latest 5 B dddddddddddd - beta(damaged)",
 	}
@@ -273,11 +276,11 @@ func TestTransfersShowsProgressAndSources(t *testing.T) {
 	n := startFakeNode(t, 200, answer)
 	out, _, err := n.run(t, "transfers")
 	want := []string{
-		"ID MODEL MACHINE DONE RATE ETA SOURCES",
+		"ID MODEL NODE DONE RATE ETA SOURCES",
 		"t1 m:latest alpha 1.0 kB/4.0 kB 25% 100 B/s 30s beta gamma(banned: sent wrong bytes) delta(reset) registry",
 		"t2 m:latest beta 0 B waiting - none",
 		"",
-		"No answer from: eps, zeta",
+		"No response from: eps, zeta",
 	}
 	if got := table(out); err != nil || n.path != "GET /api/v1/transfers" || strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("%v\n%s", err, strings.Join(got, "\n"))

@@ -14,16 +14,16 @@ import (
 
 func networkCommand() *cobra.Command {
 	var measure bool
-	cmd := showCommand("network", "Show the path, round trip, loss and bandwidth between the machines", noArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
+	cmd := showCommand("network", "Show the path, latency, packet loss and bandwidth between nodes", noArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
 		return f.get(ctx, fmt.Sprintf("/api/v1/network?measure=%t", measure))
 	}, printLinks)
-	cmd.Flags().BoolVar(&measure, "measure", false, "first measure the bandwidth between this machine and each other one; sends up to 1.1 MB each way")
+	cmd.Flags().BoolVar(&measure, "measure", false, "first measure the bandwidth between this node and every other node; sends up to 1.1 MB each way")
 	return cmd
 }
 
 func printLinks(w *tabwriter.Writer, n api.Network) {
 	if len(n.Links) == 0 {
-		fmt.Fprintln(w, "No links: this is the only machine")
+		fmt.Fprintln(w, "No links: this is the only node")
 		return
 	}
 	fmt.Fprintln(w, "FROM\tTO\tPATH\tROUND TRIP\tLOSS\tBANDWIDTH")
@@ -31,7 +31,7 @@ func printLinks(w *tabwriter.Writer, n api.Network) {
 	for _, l := range n.Links {
 		path, trip, loss, bandwidth := cmp.Or(string(l.Path), "-"), "-", "-", "-"
 		if l.Relay != "" {
-			path += " by " + l.Relay
+			path += " via " + l.Relay
 		} else if l.Path == "" && l.Error != "" {
 			path = "none"
 		}
@@ -44,7 +44,8 @@ func printLinks(w *tabwriter.Writer, n api.Network) {
 		if l.Bandwidth > 0 {
 			bandwidth = cluster.FormatSize(l.Bandwidth) + "/s"
 		} else if l.Path != "" {
-			note = "\nA bandwidth is known after a copy has filled the link, or after `ollamamax network --measure` on one of its two machines.\n"
+			note = "\nBandwidth is shown once a model transfer has saturated the link. " +
+				"To measure it now, run `ollamamax network --measure` on one of the link's two nodes.\n"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", l.From, l.To, path, trip, loss, bandwidth)
 	}

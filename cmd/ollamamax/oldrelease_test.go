@@ -23,8 +23,8 @@ func TestStatusAndDoctorNameTheOldReleaseAndNotTheNetwork(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, text := range []string{findings.String(), table.String()} {
-		names := strings.Contains(text, "tower: it runs OllamaMax 56f18c2") && strings.Contains(text, "docs/upgrade.md")
-		if !names || strings.Contains(text, "ollamamax recover") || strings.Contains(text, "network") || strings.Contains(text, "not reachable") {
+		names := strings.Contains(text, "tower: it runs OllamaMax ") && strings.Contains(text, "0.1.0") && strings.Contains(text, "docs/upgrade.md")
+		if !names || strings.Contains(text, "ollamamax recover") || strings.Contains(text, "network") || strings.Contains(text, "unreachable") {
 			t.Error(text)
 		}
 	}

@@ -61,7 +61,7 @@ func (h ollamaHost) besideEngine(cfg config.Config) string {
 	if isCluster || h.is(strings.TrimPrefix(engine.DefaultURL, "http://")) {
 		return ""
 	}
-	return fmt.Sprintf("OLLAMA_HOST points to %s, but OllamaMax uses the Ollama at %s. To use the other one, give %s",
+	return fmt.Sprintf("OLLAMA_HOST points to %s, but OllamaMax uses the Ollama at %s. To use the other one, add %s",
 		h.Host, engine.DefaultURL, h.flag("--engine-url"))
 }
 
@@ -70,8 +70,8 @@ func (h ollamaHost) onOwnPort(cfg config.Config) string {
 	if h.URL == nil || !h.is(cfg.API.Listen) {
 		return ""
 	}
-	return fmt.Sprintf("OLLAMA_HOST points to %s, the address of OllamaMax. An Ollama that starts with this variable takes that port: "+
-		"start Ollama without it, and set it only for the programs that send prompts", h.Host)
+	return fmt.Sprintf("OLLAMA_HOST points to %s, the address of OllamaMax. An Ollama that is started with this variable listens on that port: "+
+		"start Ollama without it, and set it only for clients", h.Host)
 }
 
 // withOllamaHost adds a line to the error of a start, if the variable may be why a port is in use.
@@ -87,7 +87,7 @@ func (h ollamaHost) notAsked() string {
 	if h.URL == nil || isLocal(h.Hostname()) && h.Port() == usualPort || h.Port() == "11434" {
 		return ""
 	}
-	return fmt.Sprintf("OLLAMA_HOST points to %s, but this command does not use that variable. To ask an OllamaMax there, add %s",
+	return fmt.Sprintf("OLLAMA_HOST points to %s, but this command does not use that variable. To connect to a node at that address, add %s",
 		h.Host, h.flag("--api"))
 }
 
@@ -103,22 +103,22 @@ func (h ollamaHost) diagnose(s api.Status, at string) []doctor.Finding {
 	if self.Engine != nil && !self.Engine.Ours {
 		engine = self.Engine.Site.Address()
 	}
-	bypasses := ", so `ollama` in this terminal does not use the cluster. For that, set it to " + own.Host
+	bypasses := ", so `ollama` in this terminal does not use the cluster. To use the cluster, set it to " + own.Host
 	switch {
 	case h.is(own.Host) && engine != "" && self.Engine.Cause == cluster.CauseRefused:
-		what = "the cluster. Start Ollama without this variable, or it tries to listen there too"
+		what = "the cluster. Start Ollama without this variable, or it will try to listen on the same port"
 	case h.is(own.Host) || slices.ContainsFunc(s.Nodes, h.isNode):
 		what = "the cluster"
 	case h.is(engine):
-		what = "this machine's engine" + bypasses
+		what = "this node's engine" + bypasses
 	case engine != "" && self.Engine.Cause == cluster.CauseRefused:
-		what = "but OllamaMax looks for its engine at " + engine + ". To use the other one, repeat its install or serve with " +
+		what = "but OllamaMax looks for its engine at " + engine + ". To use the other one, run install or serve again with " +
 			h.flag("--engine-url")
 	case engine != "":
 		what = "which is neither the cluster nor the engine that it uses here, at " + engine + ". If an Ollama runs there, " +
 			"`ollamamax engine add " + cluster.Quote(runtime.GOOS, h.String()) + "` adds it"
 	default:
-		what = "which is no machine of the cluster" + bypasses
+		what = "which is not a node of the cluster" + bypasses
 	}
 	return []doctor.Finding{{Where: self.Name, What: "OLLAMA_HOST points to " + h.Host + ", " + what}}
 }

@@ -21,10 +21,10 @@ func TestOllamaHostIsNamedWhenItMisleads(t *testing.T) {
 	}
 	for value, want := range map[string]struct{ start, portInUse, noNode, doctor, noEngine string }{
 		"":                {},
-		"0.0.0.0":         {doctor: "does not use the cluster", noEngine: "this machine's engine"},
+		"0.0.0.0":         {doctor: "does not use the cluster", noEngine: "this node's engine"},
 		"localhost:11435": {portInUse: "start Ollama without it", doctor: "the cluster", noEngine: "Start Ollama without this variable"},
 		"0.0.0.0:11500": {
-			start: "give --engine-url http://127.0.0.1:11500", noNode: "--api http://127.0.0.1:11500",
+			start: "add --engine-url http://127.0.0.1:11500", noNode: "--api http://127.0.0.1:11500",
 			doctor: "`ollamamax engine add http://127.0.0.1:11500`", noEngine: "--engine-url http://127.0.0.1:11500",
 		},
 		"http://mini:11435/key/omx_secret": {noNode: "add --api http://mini:11435", doctor: "11435, the cluster", noEngine: "the cluster"},

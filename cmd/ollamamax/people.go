@@ -3,10 +3,10 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -23,19 +23,23 @@ func inviteCommand() *cobra.Command {
 	var request api.KeyRequest
 	var address string
 	var cmd *cobra.Command
-	cmd = actionCommand("invite NAME", "Create a link that gives a person access", 1, "one NAME", func(ctx context.Context, c *api.Client, args []string) (string, error) {
+	cmd = actionCommand("invite NAME", "Invite a user with a one-time link that creates their API key", 1, "one NAME", func(ctx context.Context, c *api.Client, _ []string) (string, error) {
 		return invite(ctx, cmd, c, api.InvitationRequest{
-			User: args[0], Role: request.Role, Models: request.Models, Limits: request.Limits, NoReserve: request.NoReserve,
+			User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits, NoReserve: request.NoReserve,
 			Priority: request.Priority, Address: address,
 		})
 	})
+	takeUserName(cmd, &request.User)
 	keyFlags(cmd, &request)
-	cmd.Flags().StringVar(&address, "address", "", "begin the link with this `URL`, such as that of a proxy (default: a machine's address)")
+	cmd.Flags().StringVar(&address, "address", "", "base `URL` of the link, such as that of a reverse proxy (default: a node's address)")
 	return cmd
 }
 
 // invite creates an invitation and returns its link. At a terminal it also prints the link as a QR code.
 func invite(ctx context.Context, cmd *cobra.Command, c *api.Client, request api.InvitationRequest) (string, error) {
+	if err := checkUserName(request.User); err != nil {
+		return "", err
+	}
 	var i api.Invitation
 	if err := c.Call(ctx, http.MethodPost, "/api/v1/invitations", request, &i); err != nil {
 		return "", err
@@ -45,24 +49,32 @@ func invite(ctx context.Context, cmd *cobra.Command, c *api.Client, request api.
 		fmt.Fprintf(cmd.ErrOrStderr(), "Send this link to %s, or let them scan it. It works once, until %s.\n", i.User, i.ExpiresAt.Local().Format("Jan 2 15:04"))
 	}
 	sayRestoredRights(cmd, i.User, i.Restored)
+	warnOfUnmatched(ctx, cmd, c, request.Models)
 	if i.OtherKeys > 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "%s has %d keys already. If you meant somebody else, revoke this invitation and choose another name.\n", i.User, i.OtherKeys)
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s already has API keys (%d). If you meant somebody else, revoke this invitation and choose another name.\n", i.User, i.OtherKeys)
 	}
 	return i.Link, nil
 }
 
 func keyCommand() *cobra.Command {
-	return groupCommand("key", "Create, list, change and revoke the keys of people and programs", createKeyCommand(), addKeyCommand(),
-		listCommand("list", "List the keys", "/api/v1/keys", printKeys), changeKeyCommand(),
-		actionCommand("revoke ID", "Revoke a key or an invitation, given its id or the key itself", 1, "one ID", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-			id := keyID(args[0])
-			_, err := c.Do(ctx, http.MethodDelete, "/api/v1/keys/"+url.PathEscape(id), nil)
-			return "revoked " + id, err
-		}))
+	return groupCommand("key", "Create, list, change and revoke API keys", createKeyCommand(), addKeyCommand(),
+		listCommand("list", "List the API keys and invitations", "/api/v1/keys", printKeys), changeKeyCommand(),
+		actionCommand("revoke KEY", "Revoke an API key or an invitation, given its id, its user's name or the key itself", 1, oneKey, revokeKey))
+}
+
+const oneKey = "one KEY: its id, its user's name or the key itself"
+
+func revokeKey(ctx context.Context, c *api.Client, args []string) (string, error) {
+	id, err := keyID(ctx, c, args[0])
+	if err != nil {
+		return "", err
+	}
+	_, err = c.Do(ctx, http.MethodDelete, "/api/v1/keys/"+url.PathEscape(id), nil)
+	return "revoked " + id, err
 }
 
 func printKeys(w *tabwriter.Writer, l api.Keys) {
-	fmt.Fprintln(w, "ID\tUSER\tROLE\tKIND\tMODELS\tLIMITS\tMADE\tEXPIRES")
+	fmt.Fprintln(w, "ID\tUSER\tROLE\tKIND\tMODELS\tLIMITS\tCREATED\tEXPIRES")
 	for _, k := range l.Keys {
 		expires := "never"
 		if k.ExpiresAt != nil {
@@ -70,7 +82,7 @@ func printKeys(w *tabwriter.Writer, l api.Keys) {
 		}
 		models, limited := cmp.Or(strings.Join(k.Models, ", "), "all"), (*limits)(&k.Limits).String()
 		if k.NoReserve {
-			limited = strings.TrimPrefix(limited+", no reserve", ", ")
+			limited = strings.TrimPrefix(limited+", no fallback", ", ")
 		}
 		if k.Priority != "" {
 			limited = strings.TrimPrefix(limited+", "+k.Priority+" priority", ", ")
@@ -83,14 +95,45 @@ func printKeys(w *tabwriter.Writer, l api.Keys) {
 // keyFlags adds the flags that all commands for new keys have.
 func keyFlags(cmd *cobra.Command, request *api.KeyRequest) {
 	cmd.Flags().Var((*patterns)(&request.Models), "models", "allow only models that match a `PATTERN`, such as 'llama*,qwen3'; may be repeated (default: all models)")
-	cmd.Flags().Var((*limits)(&request.Limits), "limit", "limit the use: a `LIMIT` such as 600/m, 5000/d, '100k tokens/m' or '4 streams'; may be repeated")
-	cmd.Flags().BoolVar(&request.NoReserve, "no-reserve", false, "never send this key's prompts to a reserve, outside this cluster")
-	cmd.Flags().StringVar(&request.Priority, "priority", "", "the place of this key's prompts in the queue: `PRIORITY` is high, normal or low (default: normal)")
-	cmd.Flags().StringVar(&request.Role, "role", "", "what the key allows: `ROLE` is viewer, user, operator or administrator (default: user; for a person from a backup, the earlier role)")
+	cmd.Flags().Var((*limits)(&request.Limits), "limit", "set a rate `LIMIT` or a daily quota, such as 600/m, 5000/d, '100k tokens/m' or '4 streams'; may be repeated")
+	cmd.Flags().BoolVar(&request.NoReserve, "no-fallback", false, "never send this key's requests to a fallback provider outside the cluster")
+	cmd.Flags().BoolVar(&request.NoReserve, "no-reserve", false, "same as --no-fallback")
+	cmd.Flags().StringVar(&request.Priority, "priority", "", "queue `PRIORITY` of this key's requests: high, normal or low (default: normal)")
+	cmd.Flags().Var((*role)(&request.Role), "role", "the key's `ROLE`: viewer, user, operator or admin (default: user; a user restored from a backup keeps their role)")
 }
 
 func expiresFlag(cmd *cobra.Command, request *api.KeyRequest) {
 	cmd.Flags().StringVar(&request.Expires, "expires", "", "how long the key is valid: a `duration` such as 90d (default: until you revoke it)")
+}
+
+// role is the value of --role. It accepts admin for administrator, which older nodes do not.
+type role string
+
+func (r *role) Set(text string) error {
+	if strings.EqualFold(text, "admin") {
+		text = string(cluster.Administrator)
+	}
+	*r = role(text)
+	return nil
+}
+
+func (r *role) String() string { return string(*r) }
+
+func (r *role) Type() string { return "role" }
+
+// warnOfUnmatched warns about each pattern of --models that matches no model. That is no error: the model may be pulled later.
+func warnOfUnmatched(ctx context.Context, cmd *cobra.Command, c *api.Client, patterns []string) {
+	var l api.Models
+	if len(patterns) == 0 || c.Get(ctx, "/api/v1/models", &l) != nil { // a warning is not worth an error
+		return
+	}
+	for _, pattern := range patterns {
+		key := cluster.Caller{Models: []string{pattern}}
+		matches := slices.ContainsFunc(l.Models, func(m api.Model) bool { return key.MayUse(m.Name) })
+		if !matches && !cluster.CloudModel(pattern) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: --models %q matches no model that the cluster has now: see `ollamamax models`\n", pattern)
+		}
+	}
 }
 
 // patterns collects the values of --models.
@@ -131,56 +174,66 @@ func (l *limits) Type() string { return "limit" }
 func createKeyCommand() *cobra.Command {
 	var request api.KeyRequest
 	var cmd *cobra.Command
-	cmd = actionCommand("create --name NAME", "Create a key for a program, and print only the key", 0, "no arguments but --name NAME", func(ctx context.Context, c *api.Client, _ []string) (string, error) {
-		if request.User == "" {
-			return "", usageError{errors.New("name the program or person with --name, such as --name open-webui")}
-		}
-		var k api.Key
-		err := c.Call(ctx, http.MethodPost, "/api/v1/keys", request, &k)
+	create := func(ctx context.Context, c *api.Client, _ []string) (string, error) {
+		k, err := createKey(ctx, cmd, c, request)
 		if err == nil && isTerminal(cmd.OutOrStdout()) {
-			fmt.Fprintln(cmd.ErrOrStderr(), "Enter this key as the program's API key (Authorization: Bearer). It is not shown again.")
+			fmt.Fprintln(cmd.ErrOrStderr(), "Use this as the client's API key (Authorization: Bearer). It will not be shown again.")
 		}
-		sayRestoredRights(cmd, k.User, k.Restored)
 		return k.Key, err
-	})
-	cmd.Flags().StringVar(&request.User, "name", "", "`NAME` of the program or the person")
+	}
+	cmd = actionCommand("create NAME", "Create an API key for an application or a user, and print it", 1, "one NAME", create)
+	cmd.Example = "  ollamamax key create open-webui\n  ollamamax key create n8n --limit 60/m --limit '2M tokens/d' --models 'qwen3*'"
+	takeUserName(cmd, &request.User)
 	keyFlags(cmd, &request)
 	expiresFlag(cmd, &request)
 	return cmd
 }
 
+func createKey(ctx context.Context, cmd *cobra.Command, c *api.Client, request api.KeyRequest) (api.Key, error) {
+	var k api.Key
+	if err := checkUserName(request.User); err != nil {
+		return k, err
+	}
+	if err := c.Call(ctx, http.MethodPost, "/api/v1/keys", request, &k); err != nil {
+		return k, err
+	}
+	sayRestoredRights(cmd, k.User, k.Restored)
+	warnOfUnmatched(ctx, cmd, c, request.Models)
+	return k, nil
+}
+
 func addKeyCommand() *cobra.Command {
 	var request api.KeyRequest
 	var cmd *cobra.Command
-	cmd = actionCommand("add NAME FILE.pub", "Let a person's ollama command sign in with its key, ~/.ollama/id_ed25519.pub", 2, "a NAME and a public key", func(ctx context.Context, c *api.Client, args []string) (string, error) {
+	cmd = actionCommand("add NAME FILE.pub", "Let a user's ollama command sign in with its public key, ~/.ollama/id_ed25519.pub", 2, "a NAME and a public key", func(ctx context.Context, c *api.Client, args []string) (string, error) {
 		var err error
 		request.User = args[0]
 		if request.PublicKey, err = readPublicKey(args[1]); err != nil {
 			return "", err
 		}
-		var k api.Key
-		if err := c.Call(ctx, http.MethodPost, "/api/v1/keys", request, &k); err != nil {
+		k, err := createKey(ctx, cmd, c, request)
+		if err != nil {
 			return "", err
 		}
-		sayRestoredRights(cmd, k.User, k.Restored)
 		who := k.User + " can use the models now"
 		if k.OtherKeys > 0 {
 			who = fmt.Sprintf("%s has %d keys now", k.User, k.OtherKeys+1)
 		}
-		return who + ". On the machine with this key, set OLLAMA_AUTH=1", nil
+		return who + ". On the machine that has the private key, set OLLAMA_AUTH=1", nil
 	})
 	cmd.Long = cmd.Short + ".\nIf that machine has no such file: mkdir -p ~/.ollama; ssh-keygen -t ed25519 -N '' -f ~/.ollama/id_ed25519\n" +
-		"On Windows, Ollama makes the file when it first starts."
+		"On Windows, Ollama creates the file when it first starts."
 	keyFlags(cmd, &request)
 	expiresFlag(cmd, &request)
 	return cmd
 }
 
 func userCommand() *cobra.Command {
-	return groupCommand("user", "List, change and remove the people and programs that have keys", changeUserCommand(),
-		listCommand("list", "List the people and programs that have keys", "/api/v1/users", func(w *tabwriter.Writer, l api.People) {
+	return groupCommand("user", "List, change and remove users", changeUserCommand(),
+		listCommand("list", "List the users and applications that have API keys", "/api/v1/users", func(w *tabwriter.Writer, l api.People) {
 			if len(l.Users) == 0 {
-				fmt.Fprintln(w, "Nobody has a key. `ollamamax invite NAME` invites a person, `ollamamax key create --name NAME` creates a key for a program")
+				fmt.Fprintln(w, "There are no users yet. Invite one with `ollamamax invite NAME`, "+
+					"or create an API key for an application with `ollamamax key create NAME`.")
 				return
 			}
 			fmt.Fprintln(w, "NAME\tROLE\tKEYS")
@@ -194,8 +247,8 @@ func userCommand() *cobra.Command {
 				fmt.Fprintf(w, "%s\t%s\t%s\n", u.Name, u.Role, keys)
 			}
 		}),
-		actionCommand("remove NAME", "Revoke all keys and invitations of a person or a program", 1, "one NAME", func(ctx context.Context, c *api.Client, args []string) (string, error) {
+		actionCommand("remove NAME", "Remove a user, and revoke all their API keys and invitations", 1, "one NAME", func(ctx context.Context, c *api.Client, args []string) (string, error) {
 			_, err := c.Do(ctx, http.MethodDelete, "/api/v1/users/"+url.PathEscape(args[0]), nil)
-			return args[0] + " has no keys now", err
+			return "removed " + args[0] + ", and revoked all their API keys", err
 		}))
 }

@@ -15,26 +15,26 @@ import (
 )
 
 func plansCommand() *cobra.Command {
-	cmd := listCommand("plans", "Show what the cluster does, or proposes to do, on its machines", "/api/v1/plans", printPlans)
+	cmd := listCommand("plans", "Show the repairs and replica changes that the cluster runs or proposes", "/api/v1/plans", printPlans)
 	decide := func(use, short, verb, done string) *cobra.Command {
-		return actionCommand(use, short, 1, "one ID, as `ollamamax plans` shows it", func(ctx context.Context, c *api.Client, args []string) (string, error) {
+		return actionCommand(use, short, 1, "one ID from `ollamamax plans`", func(ctx context.Context, c *api.Client, args []string) (string, error) {
 			_, err := c.Do(ctx, http.MethodPost, "/api/v1/plans/"+url.PathEscape(args[0])+"/"+verb, nil)
 			return done, err
 		})
 	}
 	cmd.AddCommand(
-		decide("approve ID", "Let the cluster do what it proposes", "approve", "approved; `ollamamax plans` shows how it goes"),
-		decide("cancel ID", "Refuse a proposed plan, stop a copy, or end a machine's rest; a restart or reload that has begun is finished", "cancel", "cancelled; the cluster leaves it alone for an hour"),
+		decide("approve ID", "Approve a proposed plan", "approve", "approved; `ollamamax plans` shows its progress"),
+		decide("cancel ID", "Reject a proposed plan, stop a replication, or end a node's rest; a restart or reload in progress still completes", "cancel", "cancelled; the cluster will not try this again for an hour"),
 	)
 	return cmd
 }
 
 func printPlans(w *tabwriter.Writer, l api.Plans) {
 	if len(l.Plans) == 0 {
-		fmt.Fprintln(w, "Nothing to do")
+		fmt.Fprintln(w, "No plans: the cluster has nothing to do")
 		return
 	}
-	fmt.Fprintln(w, "ID\tSTATE\tWHAT\tWHY\tSINCE")
+	fmt.Fprintln(w, "ID\tSTATE\tACTION\tREASON\tSINCE")
 	notes, retried := "", false
 	for _, p := range l.Plans {
 		if p.Error != "" {
@@ -50,12 +50,12 @@ func printPlans(w *tabwriter.Writer, l api.Plans) {
 		fmt.Fprintln(w, notes)
 	}
 	if retried {
-		fmt.Fprintln(w, "The cluster tries failed copies again by itself.")
+		fmt.Fprintln(w, "The cluster retries failed replications automatically.")
 	}
 	gap := "\n"
 	for _, p := range l.Plans {
 		if p.State == "proposed" {
-			fmt.Fprintf(w, "%sTo let the cluster %s, type `ollamamax plans approve %s`.\n", gap, p.What, p.ID)
+			fmt.Fprintf(w, "%sTo let the cluster %s, run `ollamamax plans approve %s`.\n", gap, p.What, p.ID)
 			gap = ""
 		}
 	}

@@ -9,23 +9,30 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/doctor"
 )
 
-// printFaults prints the open incidents in full, and a line for each of the last closed ones.
-func printFaults(w *tabwriter.Writer, l api.Faults) {
+// printFaults prints the open incidents in full, and a line for each of the last closed ones. A node can be down without an incident,
+// on purpose or only for a moment, so the nodes are checked too.
+func printFaults(w *tabwriter.Writer, l api.Faults, nodes []*cluster.Node) {
 	open, over := 0, 0
 	for _, f := range l.Faults {
 		if f.Ended == nil {
 			open++
 			fmt.Fprintf(w, "%s (%s, %s)\n", f.What, f.Severity, since(f))
 			printEvidence(w, f)
-			fmt.Fprintf(w, "  Probable cause: %s.\n  The cluster:    %s.\n", f.Cause, f.Cluster)
+			fmt.Fprintf(w, "  Probable cause: %s.\n  Self-healing:   %s.\n", f.Cause, f.Cluster)
 			printRemedies(w, f, l.Remedies)
-			fmt.Fprintf(w, "  You:            %s.\n\n", f.Person)
+			fmt.Fprintf(w, "  What to do:     %s.\n\n", f.Person)
 		}
 	}
 	if open == 0 {
-		fmt.Fprintln(w, "Nothing is wrong now. If something does not work, type `ollamamax doctor`.")
+		if down := nodesNotUp(nodes); len(down) > 0 {
+			fmt.Fprintf(w, "Not all nodes are up, although no fault is reported:\n  %s\n", strings.Join(down, "\n  "))
+			fmt.Fprintln(w, "If you did not expect this, run `ollamamax doctor`.")
+		} else {
+			fmt.Fprintln(w, "No active faults. If something does not work, run `ollamamax doctor`.")
+		}
 		if len(l.Faults) > 0 || len(l.Coming.Predictions) > 0 {
 			fmt.Fprintln(w)
 		}
@@ -37,11 +44,21 @@ func printFaults(w *tabwriter.Writer, l api.Faults) {
 			continue
 		}
 		if over == 0 {
-			fmt.Fprintln(w, "OVER\tTOOK\tWHAT")
+			fmt.Fprintln(w, "RESOLVED\tDURATION\tFAULT")
 		}
 		over++
 		fmt.Fprintf(w, "%s\t%s\t%s\n", moment(*f.Ended), seconds(f.Ended.Sub(f.Began())), f.What)
 	}
+}
+
+// nodesNotUp returns a line for each node that `status` does not count as up.
+func nodesNotUp(nodes []*cluster.Node) (lines []string) {
+	for _, n := range nodes {
+		if n.Condition != cluster.Alive {
+			lines = append(lines, n.Name+": "+doctor.StateText(n, time.Now()))
+		}
+	}
+	return lines
 }
 
 // printEvidence prints the newest signs of a fault, such as the engine's own error.
@@ -49,7 +66,7 @@ func printEvidence(w *tabwriter.Writer, f cluster.Incident) {
 	const most = 3
 	signs := slices.DeleteFunc(slices.Clone(f.Timeline), func(e cluster.IncidentEvent) bool { return e.Text == cluster.FaultOver || e.Text == cluster.FaultAgain })
 	for _, sign := range signs[max(0, len(signs)-most):] {
-		fmt.Fprintf(w, "  Seen:           %s.\n", strings.TrimSuffix(sign.Text, "."))
+		fmt.Fprintf(w, "  Evidence:       %s.\n", strings.TrimSuffix(sign.Text, "."))
 	}
 }
 
@@ -59,14 +76,14 @@ func printRemedies(w *tabwriter.Writer, f cluster.Incident, plans []api.Plan) {
 		switch {
 		case p.Fault != f.ID:
 		case p.State == "proposed":
-			fmt.Fprintf(w, "  It asks you:    May it %s? If so, type `ollamamax plans approve %s`.\n", p.What, p.ID)
+			fmt.Fprintf(w, "  Needs approval: To let the cluster %s, run `ollamamax plans approve %s`.\n", p.What, p.ID)
 		case p.Since.Before(f.Began()): // it was for an earlier time
 		case p.State == "running":
-			fmt.Fprintf(w, "  Being tried:    %s.\n", p.What)
+			fmt.Fprintf(w, "  Repair running: %s.\n", p.What)
 		case p.State == "failed":
-			fmt.Fprintf(w, "  Did not work:   %s.\n", p.What)
+			fmt.Fprintf(w, "  Repair failed:  %s.\n", p.What)
 		case p.State == "done":
-			fmt.Fprintf(w, "  Tried:          %s.\n", p.What)
+			fmt.Fprintf(w, "  Repair tried:   %s.\n", p.What)
 		}
 	}
 }
@@ -76,16 +93,16 @@ func printPredictions(w *tabwriter.Writer, p api.Predictions) {
 	if len(p.Predictions) == 0 {
 		return
 	}
-	fmt.Fprintln(w, "Coming up:")
+	fmt.Fprintln(w, "Predictions:")
 	for _, f := range p.Predictions {
 		when := ""
 		if !f.Likely.IsZero() {
-			when = fmt.Sprintf(" about %s, between %s and %s", moment(f.Likely), moment(f.Earliest), moment(f.Latest))
+			when = fmt.Sprintf(" around %s (between %s and %s)", moment(f.Likely), moment(f.Earliest), moment(f.Latest))
 		}
-		fmt.Fprintf(w, "%s%s\n  Evidence:       %s.\n  The cluster:    %s.\n  You:            %s.\n\n", f.What, when, f.Evidence, f.Cluster, f.Person)
+		fmt.Fprintf(w, "%s%s\n  Evidence:       %s.\n  Self-healing:   %s.\n  What to do:     %s.\n\n", f.What, when, f.Evidence, f.Cluster, f.Person)
 	}
 	if p.Scored > 0 {
-		fmt.Fprintf(w, "Of the last %d forecasts, %d came true.\n\n", p.Scored, p.CameTrue)
+		fmt.Fprintf(w, "Of the last %d predictions, %d came true.\n\n", p.Scored, p.CameTrue)
 	}
 }
 

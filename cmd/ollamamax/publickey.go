@@ -42,7 +42,7 @@ func readPublicKey(arg string) (string, error) {
 		rest = []byte(strings.Join(words[n:], " "))
 	}
 	if err != nil {
-		return "", fmt.Errorf("%s is not an SSH public key: give the file ~/.ollama/id_ed25519.pub from the person's machine", name)
+		return "", fmt.Errorf("%s is not an SSH public key: give the file ~/.ollama/id_ed25519.pub from the user's machine", name)
 	}
 	if _, _, _, _, err := ssh.ParseAuthorizedKey(rest); err == nil {
 		return "", usageError{fmt.Errorf("%s has several keys: add them one by one", name)}

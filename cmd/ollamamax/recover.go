@@ -17,9 +17,9 @@ func recoverCommand() *cobra.Command {
 	var file, dir string
 	cmd := &cobra.Command{
 		Use:   "recover",
-		Short: "Make the cluster work again after most machines are lost for good",
-		Long: "Makes this machine the only one that decides about changes to the cluster. Stop OllamaMax here first.\n" +
-			"Use it only if the other machines are lost for good. If one comes back after all, it takes over what this machine knows.\n" +
+		Short: "Recover a cluster that has permanently lost its quorum",
+		Long: "Makes this node the only voter, so that the cluster accepts configuration changes again. Stop OllamaMax here first.\n" +
+			"Use it only if the other nodes are permanently lost. If one does come back, it adopts this node's state.\n" +
 			"For the service on Linux: sudo -u ollamamax ollamamax recover --data-dir /var/lib/ollamamax\n" +
 			`For the service on Windows, as administrator: ollamamax recover --data-dir $env:ProgramData\OllamaMax\data`,
 		Args: noArgs,
@@ -38,7 +38,7 @@ func recoverCommand() *cobra.Command {
 			if err := node.Recover(cmd.Context(), cfg.Node.DataDir, log); err != nil {
 				return err
 			}
-			fmt.Fprintln(cmd.OutOrStdout(), "recovered: this machine decides alone now. Start OllamaMax, then remove each lost machine with `ollamamax remove MACHINE`")
+			fmt.Fprintln(cmd.OutOrStdout(), "recovered: this node is now the only voter. Start OllamaMax, then remove each lost node with `ollamamax remove NODE`")
 			return nil
 		},
 	}

@@ -19,11 +19,11 @@ func replayCommand() *cobra.Command {
 	var decimal string
 	cmd := &cobra.Command{
 		Use:   "replay FILE.csv",
-		Short: "Score how unusual each value of a recorded metric is",
+		Short: "Run the anomaly detector on a recorded metric",
 		Long: "Reads a CSV file with the columns timestamp and value, and compares each value with the values before it.\n" +
-			"Prints timestamp,value,score,alert. The score is between 0 (usual) and 1. The alert is 1 if the score is " + fmt.Sprint(anomaly.Alert) + " or higher.\n" +
+			"Prints timestamp,value,score,alert. The score is between 0 (normal) and 1 (anomalous). The alert is 1 if the score is " + fmt.Sprint(anomaly.Alert) + " or higher.\n" +
 			"The file may come from a spreadsheet: with a title, semicolons or tabs, and decimal commas. A missing value gets the score 0.\n" +
-			"The timestamps are only copied. /dev/stdin reads from a pipe.",
+			"Timestamps are copied to the output unchanged. To read from a pipe, use /dev/stdin.",
 		Args: exactArgs(1, "one FILE.csv"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			mark, known := map[string]decimalMark{"": "", "point": ".", ".": ".", "comma": ",", ",": ","}[decimal]
@@ -41,7 +41,7 @@ func replayCommand() *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&decimal, "decimal", "", "`MARK` before the fraction of a number: point or comma (default: as the values show)")
+	cmd.Flags().StringVar(&decimal, "decimal", "", "decimal `MARK`: point or comma (default: detected from the values)")
 	return cmd
 }
 
@@ -84,7 +84,7 @@ func replay(from io.Reader, to io.Writer, mark decimalMark) error {
 	}
 	if len(waiting) > 0 {
 		const advice = "give --decimal point or --decimal comma"
-		return fmt.Errorf("line %d: %q may have a fraction or a mark for thousands: %s", waiting[0].line, waiting[0].value, advice)
+		return fmt.Errorf("line %d: %q could have a decimal mark or a thousands separator: %s", waiting[0].line, waiting[0].value, advice)
 	}
 	out.Flush()
 	return out.Error()

@@ -54,7 +54,7 @@ func TestReplayNamesTheLineOfAMalformedRow(t *testing.T) {
 		"time,cpu,memory\n1,2,3\n":                 "line 1: there are 3 columns",
 		"timestamp,value\n1,2\n2,two\n":            `line 3: "two" is not a number`,
 		"timestamp,value\n1,2\n\n2,3 GB\n":         `line 4: "3 GB" is not a number`,
-		"timestamp;value\n1;2\n2;1.234\n":          `line 3: "1.234" may have a fraction or a mark for thousands: give --decimal`,
+		"timestamp;value\n1;2\n2;1.234\n":          `line 3: "1.234" could have a decimal mark or a thousands separator: give --decimal`,
 		"title\n\ntimestamp;value\n1;2,5\n2;2.5\n": `line 5: "2.5" does not have the decimal mark ","`,
 		"timestamp,value\n1,2\n\"" + strings.Repeat("x\n", maxRow): "a row is longer than 65536 bytes",
 		"PK\x03\x04\x00":                      "export it as CSV",

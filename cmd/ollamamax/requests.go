@@ -18,7 +18,7 @@ import (
 
 func requestsCommand() *cobra.Command {
 	var recent, all bool
-	cmd := showCommand("requests", "List the prompts that this machine is serving or has waiting", noArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
+	cmd := showCommand("requests", "List the running and queued requests of this node", listArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
 		return f.get(ctx, fmt.Sprintf("/api/v1/requests?recent=%t&all=%t", recent, all))
 	}, func(w *tabwriter.Writer, l api.Requests) {
 		if len(l.Requests) == 0 {
@@ -27,7 +27,7 @@ func requestsCommand() *cobra.Command {
 				text += "; --recent lists finished ones"
 			}
 			if !all {
-				text += "; --all asks every machine"
+				text += "; --all includes all nodes"
 			}
 			fmt.Fprintln(w, text)
 		} else {
@@ -35,25 +35,36 @@ func requestsCommand() *cobra.Command {
 		}
 		printMissing(w, l.Missing)
 	})
-	cmd.Flags().BoolVar(&recent, "recent", false, "also list the prompts that ended last")
-	cmd.Flags().BoolVar(&all, "all", false, "list the prompts of all machines")
+	cmd.Flags().BoolVar(&recent, "recent", false, "also list recently finished requests")
+	cmd.Flags().BoolVar(&all, "all", false, "list the requests of all nodes")
 	return cmd
 }
 
 func printRequests(w *tabwriter.Writer, requests []api.Request) {
-	fmt.Fprintln(w, "BEGAN\tCALLER\tASKED\tMODEL\tSTATE\tMACHINE\tWAITED\tFIRST TOKEN\tTOTAL\tWHY THIS MACHINE")
+	fmt.Fprintln(w, "STARTED\tCLIENT\tENTRY NODE\tMODEL\tSTATE\tNODE\tQUEUED\tFIRST TOKEN\tTOTAL\tROUTING REASON")
 	for _, r := range requests {
-		total := time.Duration(r.Took)
-		if total == 0 {
-			total = time.Since(r.Since)
-		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", r.Since.Local().Format(time.TimeOnly), r.Caller, r.Asked, r.Model,
-			progressText(r), cmp.Or(engineText(r.Node, r.Engine), "-"), seconds(time.Duration(r.Waited)), seconds(time.Duration(r.First)), seconds(total), r.Why)
+			progressText(r), cmp.Or(engineText(r.Node, r.Engine), "-"), seconds(time.Duration(r.Waited)), seconds(time.Duration(r.First)), seconds(totalTime(r)), r.Why)
+	}
+	heading := "\nErrors:\n"
+	for _, r := range requests {
+		if r.Error != "" {
+			fmt.Fprintf(w, "%s%s %s: %s\n", heading, r.Since.Local().Format(time.TimeOnly), r.Model, r.Error)
+			heading = ""
+		}
 	}
 }
 
+// totalTime returns how long a request took, or has taken so far.
+func totalTime(r api.Request) time.Duration {
+	if r.Took == 0 {
+		return time.Since(r.Since)
+	}
+	return time.Duration(r.Took)
+}
+
 func explainCommand() *cobra.Command {
-	return showCommand("explain MODEL", "Show which machine would answer a prompt now, and why", exactArgs(1, "one MODEL"), func(ctx context.Context, f *clientFlags, args []string) ([]byte, error) {
+	return showCommand("explain MODEL", "Show which node a request would be routed to now, and why", exactArgs(1, "one MODEL"), func(ctx context.Context, f *clientFlags, args []string) ([]byte, error) {
 		c, err := f.client()
 		if err != nil {
 			return nil, err
@@ -64,19 +75,19 @@ func explainCommand() *cobra.Command {
 		if e.Chosen == "" || len(e.Candidates) == 0 && !leaves {
 			fmt.Fprintf(w, "%s: %s\n", e.Model, e.Reason)
 		} else {
-			fmt.Fprintf(w, "%s would answer %s now: %s\n", e.Chosen, e.Model, e.Reason)
+			fmt.Fprintf(w, "%s would serve %s now: %s\n", e.Chosen, e.Model, e.Reason)
 		}
 		for _, r := range e.Reserves {
 			if r.Used {
-				fmt.Fprintf(w, "%s is a reserve: the prompt would leave this cluster\n", r.Name)
+				fmt.Fprintf(w, "%s is a fallback provider: the prompt would leave this cluster\n", r.Name)
 			} else {
-				fmt.Fprintf(w, "The reserve %s is not used: %s\n", r.Name, r.Why)
+				fmt.Fprintf(w, "The fallback provider %s is not used: %s\n", r.Name, r.Why)
 			}
 		}
 		if len(e.Candidates) == 0 {
 			return
 		}
-		fmt.Fprintln(w, "\nMACHINE\tMODEL\tBUSY\tWHOLE ANSWER IN ABOUT\tWHY NOT")
+		fmt.Fprintln(w, "\nNODE\tMODEL\tBUSY\tESTIMATED TIME\tWHY NOT")
 		for _, c := range e.Candidates {
 			model, takes := "on disk", "-"
 			if c.Loaded {
@@ -93,24 +104,24 @@ func explainCommand() *cobra.Command {
 
 func printConversations(w *tabwriter.Writer, conversations []cluster.Conversation) {
 	if len(conversations) > 0 {
-		fmt.Fprintln(w, "\nCONVERSATION ON\tTURNS\tTOKENS\tWHY")
+		fmt.Fprintln(w, "\nSESSION ON\tTURNS\tTOKENS\tREASON")
 	}
 	for _, c := range conversations {
 		fmt.Fprintf(w, "%s\t%d\t%d\t%s\n", engineText(c.Node, c.Engine), c.Turns, c.Tokens, strings.TrimSuffix(c.Why+"; "+c.Restored, "; "))
 	}
 }
 
-// progressText describes a request's state, such as "waiting, place 2" or "failed (503)".
+// progressText describes a request's state, such as "waiting, position 2" or "failed (503)".
 func progressText(r api.Request) string {
 	state := r.State
 	switch r.State {
 	case api.RequestFailed:
 		state += fmt.Sprintf(" (%d)", r.Status)
 	case api.RequestLeft:
-		state = "client left"
+		state = "client disconnected"
 	}
 	if r.Place > 0 {
-		state += fmt.Sprintf(", place %d", r.Place)
+		state += fmt.Sprintf(", position %d", r.Place)
 	}
 	if r.Priority != "normal" {
 		state += ", " + r.Priority + " priority"
@@ -119,6 +130,9 @@ func progressText(r api.Request) string {
 		state += ", resumed once"
 	} else if r.Resumes > 1 {
 		state += fmt.Sprintf(", resumed %d times", r.Resumes)
+	}
+	if r.FailedNode != "" {
+		state += " (" + r.FailedNode + " failed)"
 	}
 	return state
 }

@@ -32,16 +32,16 @@ func TestRequestsShowWhyAnAnswerWasSlow(t *testing.T) {
 	}
 	head := strings.Split(out, "\n")[0]
 	line := strings.Split(out, "\n")[1]
-	for column, want := range map[string]string{"CALLER": "10.0.0.7 curl/8", "ASKED": "laptop", "STATE": "done, resumed once", "MACHINE": "studio", "WAITED": "3.1s", "FIRST TOKEN": "3.4s",
-		"TOTAL": "9.3s", "WHY THIS MACHINE": "waited 3.1s for studio: all were busy"} {
+	for column, want := range map[string]string{"CLIENT": "10.0.0.7 curl/8", "ENTRY NODE": "laptop", "STATE": "done, resumed once", "NODE    QUEUED": "studio", "QUEUED": "3.1s", "FIRST TOKEN": "3.4s",
+		"TOTAL": "9.3s", "ROUTING REASON": "waited 3.1s for studio: all were busy"} {
 		if at := strings.Index(head, column); at < 0 || !strings.HasPrefix(line[min(at, len(line)):], want) {
 			t.Errorf("%s is not %q in\n%s", column, want, out)
 		}
 	}
-	if !strings.Contains(out, "No answer from: attic") {
+	if !strings.Contains(out, "No response from: attic") {
 		t.Errorf("the machine that did not answer is not named in\n%s", out)
 	}
-	for args, want := range map[string]string{"requests": "No requests; --recent lists finished ones; --all asks every machine\n", "requests --recent --all": "No requests\n"} {
+	for args, want := range map[string]string{"requests": "No requests; --recent lists finished ones; --all includes all nodes\n", "requests --recent --all": "No requests\n"} {
 		if out, _, err := startFakeNode(t, 200, `{"requests":[]}`).run(t, strings.Fields(args)...); err != nil || out != want {
 			t.Errorf("%s: %q, %v", args, out, err)
 		}
@@ -64,7 +64,7 @@ func TestExplainShowsTheChosenMachineAndWhyNotTheOthers(t *testing.T) {
 	if err != nil || n.path != "POST /api/v1/schedule/explain" || !strings.Contains(n.body, `"model":"qwen3"`) {
 		t.Fatalf("asked %s with %s: %v", n.path, n.body, err)
 	}
-	if !strings.HasPrefix(out, "studio would answer qwen3 now: model loaded, free\n") ||
+	if !strings.HasPrefix(out, "studio would serve qwen3 now: model loaded, free\n") ||
 		!slices.Equal(cells(out, "studio"), []string{"studio", "loaded", "0 of 2", "2.1s"}) || !slices.Equal(cells(out, "attic"), []string{"attic", "on disk", "0 of 1", "-", "not reachable"}) {
 		t.Errorf("%s%q", out, cells(out, "attic"))
 	}

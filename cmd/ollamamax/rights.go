@@ -15,66 +15,72 @@ import (
 )
 
 func changeUserCommand() *cobra.Command {
-	const short = "Change the role, limits or models of all keys of a person or a program"
-	cmd := changeCommand("change NAME", short, func(name string) string { return "/api/v1/users/" + url.PathEscape(name) })
+	const short = "Change the role, rate limits or allowed models of all of a user's API keys"
+	cmd := changeCommand("change NAME", short, "one NAME", func(_ context.Context, _ *api.Client, name string) (string, error) {
+		return "/api/v1/users/" + url.PathEscape(name), nil
+	})
 	cmd.Example = "  ollamamax user change alice --role operator\n  ollamamax user change alice --limit '2M tokens/d' --all-models"
 	return cmd
 }
 
 func changeKeyCommand() *cobra.Command {
-	const short = "Change the role, limits or models of one key, given its id or the key itself"
-	return changeCommand("change ID", short, func(id string) string { return "/api/v1/keys/" + url.PathEscape(keyID(id)) })
+	const short = "Change the role, rate limits or allowed models of one API key, given its id, its user's name or the key itself"
+	cmd := changeCommand("change KEY", short, oneKey, func(ctx context.Context, c *api.Client, key string) (string, error) {
+		id, err := keyID(ctx, c, key)
+		return "/api/v1/keys/" + url.PathEscape(id), err
+	})
+	cmd.Example = "  ollamamax key change open-webui --limit 60/m"
+	return cmd
 }
 
-// keyID returns the id for a text that is an id or a key. The key itself must not be sent or logged.
-func keyID(text string) string {
-	id := pastedKey(text)
-	if strings.HasPrefix(id, cluster.KeyPrefix) {
-		return cluster.KeyID(cluster.HashSecret(id))
-	}
-	return id
-}
-
-// changeCommand returns a command that changes the rights at a path, and prints the changed keys.
-func changeCommand(use, short string, path func(arg string) string) *cobra.Command {
+// changeCommand returns a command that changes the rights at the path that pathOf returns for its argument, and prints the changed keys.
+func changeCommand(use, short, description string, pathOf func(context.Context, *api.Client, string) (string, error)) *cobra.Command {
 	var given api.KeyRequest
 	var noLimits, allModels bool
 	var cmd *cobra.Command
 	change := func(ctx context.Context, c *api.Client, args []string) (string, error) {
 		has := cmd.Flags().Changed
 		if noLimits && has("limit") || allModels && has("models") {
-			return "", usageError{errors.New("give either --limit or --no-limits, and either --models or --all-models")}
+			return "", usageError{errors.New("use either --limit or --no-limits, and either --models or --all-models")}
 		}
 		wish := api.Rights{
 			Role: onlyIf(has("role"), given.Role), Priority: onlyIf(has("priority"), given.Priority),
 			Limits:    onlyIf(noLimits || has("limit"), append([]cluster.Limit{}, given.Limits...)),
 			Models:    onlyIf(allModels || has("models"), append([]string{}, given.Models...)),
-			NoReserve: onlyIf(has("no-reserve"), given.NoReserve),
+			NoReserve: onlyIf(has("no-fallback") || has("no-reserve"), given.NoReserve),
 		}
 		if wish == (api.Rights{}) {
-			return "", usageError{errors.New("say what to change, such as --role operator or --limit '2M tokens/d'")}
+			return "", usageError{errors.New("nothing to change: add a flag such as --role operator or --limit '2M tokens/d'")}
+		}
+		path, err := pathOf(ctx, c, args[0])
+		if err != nil {
+			return "", err
 		}
 		var changed api.Keys
-		err := c.Call(ctx, http.MethodPatch, path(args[0]), wish, &changed)
-		if err == nil && len(changed.Keys) == 0 {
-			return "the next key of " + args[0] + " gets these rights", nil
+		if err := c.Call(ctx, http.MethodPatch, path, wish, &changed); err != nil {
+			return "", err
+		}
+		warnOfUnmatched(ctx, cmd, c, given.Models)
+		if len(changed.Keys) == 0 {
+			return args[0] + " has no API key yet; their next key will get these permissions", nil
 		}
 		var text strings.Builder
 		w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 		printKeys(w, changed)
 		_ = w.Flush() // a Builder never fails
-		return strings.TrimSpace(text.String()), err
+		return strings.TrimSpace(text.String()), nil
 	}
-	cmd = actionCommand(use, short, 1, "one "+strings.TrimPrefix(use, "change "), change)
-	cmd.Long = short + ".\nThe keys stay valid. What you do not name stays as it is."
+	cmd = actionCommand(use, short, 1, description, change)
+	cmd.Long = short + ".\nClients keep using the same key. Only the settings that you pass are changed."
 	flags := cmd.Flags()
-	flags.StringVar(&given.Role, "role", "", "the new `ROLE`: viewer, user, operator or administrator")
-	flags.Var((*limits)(&given.Limits), "limit", "replace all limits: a `LIMIT` such as 600/m or '2M tokens/d'; may be repeated")
-	flags.BoolVar(&noLimits, "no-limits", false, "remove all limits")
+	flags.Var((*role)(&given.Role), "role", "the new `ROLE`: viewer, user, operator or admin")
+	flags.Var((*limits)(&given.Limits), "limit", "replace all rate limits and quotas with a `LIMIT` such as 600/m or '2M tokens/d'; may be repeated")
+	flags.BoolVar(&noLimits, "no-limits", false, "remove all rate limits and quotas")
 	flags.Var((*patterns)(&given.Models), "models", "allow only models that match a `PATTERN`, such as 'llama*,qwen3'; may be repeated")
 	flags.BoolVar(&allModels, "all-models", false, "allow all models")
-	flags.StringVar(&given.Priority, "priority", "", "the place in the queue: `PRIORITY` is high, normal or low")
-	flags.BoolVar(&given.NoReserve, "no-reserve", false, "never send prompts to a reserve; --no-reserve=false allows it again")
+	flags.StringVar(&given.Priority, "priority", "", "queue `PRIORITY`: high, normal or low")
+	flags.BoolVar(&given.NoReserve, "no-fallback", false, "never send requests to a fallback provider; --no-fallback=false allows it again")
+	flags.BoolVar(&given.NoReserve, "no-reserve", false, "same as --no-fallback")
 	return cmd
 }
 

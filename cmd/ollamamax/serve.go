@@ -29,7 +29,7 @@ func serveCommand() *cobra.Command {
 	var flags config.Config
 	cmd := &cobra.Command{
 		Use:   "serve",
-		Short: "Run OllamaMax on this machine, beside its Ollama",
+		Short: "Run a node in the foreground, beside this machine's Ollama",
 		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := oneEngine(flags); err != nil {
@@ -61,7 +61,9 @@ func serveCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				if !asService {
+				if !asService && isTerminal(output) && wantsTerminalLog(cfg.Telemetry) {
+					log = slog.New(terminalLog{out: output, level: level, adviser: logAdviser(cmd, cfg)})
+				} else if !asService {
 					log = slog.New(adviceHandler{log.Handler(), logAdviser(cmd, cfg)})
 				}
 				gologshim.SetDefaultHandler(telemetry.Demoted(log.Handler())) // else libp2p logs to stderr
@@ -95,20 +97,20 @@ func serveCommand() *cobra.Command {
 	f.BoolVar(&asService, "service", false, "run as the service that `ollamamax install` made")
 	_ = f.MarkHidden("service") // fails only for an unknown flag
 	f.StringVar(&file, "config", "", "configuration `FILE` (YAML)")
-	f.StringVar(&flags.Node.Name, "name", "", "`NAME` of this machine in the cluster (default: the host name)")
+	f.StringVar(&flags.Node.Name, "name", "", "`NAME` of this node (default: the host name)")
 	f.StringVar(&flags.Node.DataDir, "data-dir", "", "`DIR` where OllamaMax keeps its data (default: ~/.ollamamax)")
-	f.StringVar(&flags.API.Listen, "listen", "", "`HOST:PORT` of the API; :11435 lets the network in, with keys (default: 127.0.0.1:11435)")
-	f.Var((*listFlag)(&flags.P2P.Listen), "p2p-listen", "`MULTIADDR` where other machines connect; may be repeated (default: port 11436, TCP and QUIC)")
-	f.StringVar(&flags.Cluster.Join, "join", "", "`TOKEN` of the cluster to join, from 'ollamamax token create' on one of its machines")
+	f.StringVar(&flags.API.Listen, "listen", "", "`HOST:PORT` of the API; :11435 exposes it on the network and requires API keys (default: 127.0.0.1:11435)")
+	f.Var((*listFlag)(&flags.P2P.Listen), "p2p-listen", "`MULTIADDR` on which to listen for other nodes; may be repeated (default: port 11436, TCP and QUIC)")
+	f.StringVar(&flags.Cluster.Join, "join", "", "join a cluster with a `TOKEN` from 'ollamamax token create' on one of its nodes")
 	engineFlags(cmd, &flags)
-	f.StringVar(&flags.Telemetry.LogLevel, "log-level", "", "how much to log: `LEVEL` is debug, info, warn or error")
+	f.StringVar(&flags.Telemetry.LogLevel, "log-level", "", "log `LEVEL`: debug, info, warn or error")
 	return cmd
 }
 
 // engineFlags adds the flags that name the machine's main engine.
 func engineFlags(cmd *cobra.Command, flags *config.Config) {
 	f := cmd.Flags()
-	f.StringVar((*string)(&flags.Engine.Kind), "engine", "", "`KIND` of engine: ollama, llama-server or openai; or none, if this machine only uses the others (default: ollama)")
+	f.StringVar((*string)(&flags.Engine.Kind), "engine", "", "`KIND` of engine: ollama, llama-server or openai; or none, for a node that only forwards requests (default: ollama)")
 	f.StringVar(&flags.Engine.URL, "engine-url", "", "`URL` of a running engine (default: http://127.0.0.1:11434; llama-server: http://127.0.0.1:8080)")
 	f.StringVar(&flags.Engine.Command, "engine-command", "", "`PATH` of an ollama or llama-server program that OllamaMax starts and stops itself")
 }
@@ -116,7 +118,7 @@ func engineFlags(cmd *cobra.Command, flags *config.Config) {
 // oneEngine refuses flags that name two engines.
 func oneEngine(flags config.Config) error {
 	if flags.Engine.URL != "" && flags.Engine.Command != "" {
-		return usageError{errors.New("give --engine-url or --engine-command, not both: the first uses a running engine, the second starts one")}
+		return usageError{errors.New("use either --engine-url or --engine-command, not both: the first uses a running engine, the second starts one")}
 	}
 	return nil
 }
@@ -187,7 +189,7 @@ func reloadOnHangUp(n *node.Node, log *slog.Logger) (stop func()) {
 	go func() {
 		for range signals {
 			if _, err := n.Reload(); err != nil {
-				log.Error("cannot reload the configuration: the old settings stay", "err", err)
+				log.Error("cannot reload the configuration: keeping the previous settings", "err", err)
 			}
 		}
 	}()

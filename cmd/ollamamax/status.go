@@ -17,11 +17,11 @@ import (
 )
 
 func statusCommand() *cobra.Command {
-	return listCommand("status", "Show the cluster and its machines", "/api/v1/cluster/status", printStatus)
+	return listCommand("status", "Show the status of the cluster and its nodes", "/api/v1/cluster/status", printStatus)
 }
 
 func nodesCommand() *cobra.Command {
-	return listCommand("nodes", "List the machines", "/api/v1/nodes", func(w *tabwriter.Writer, n api.Nodes) {
+	return listCommand("nodes", "List the nodes", "/api/v1/nodes", func(w *tabwriter.Writer, n api.Nodes) {
 		printNodes(w, n.Nodes)
 	})
 }
@@ -29,7 +29,7 @@ func nodesCommand() *cobra.Command {
 // printSummary prints how many machines are up, and whether the cluster can be changed.
 func printSummary(w *tabwriter.Writer, s api.Status) {
 	if s.Removed() { // such a machine lists only itself
-		fmt.Fprintln(w, "This machine is no longer in the cluster.")
+		fmt.Fprintln(w, "This node is no longer in the cluster.")
 		return
 	}
 	up, asleep := 0, 0
@@ -40,24 +40,24 @@ func printSummary(w *tabwriter.Writer, s api.Status) {
 			asleep++
 		}
 	}
-	machines := "1 machine"
+	nodes := "1 node"
 	if len(s.Nodes) != 1 {
-		machines = fmt.Sprintf("%d machines", len(s.Nodes))
+		nodes = fmt.Sprintf("%d nodes", len(s.Nodes))
 	}
-	fmt.Fprintf(w, "%s, %d up", machines, up)
+	fmt.Fprintf(w, "%s, %d up", nodes, up)
 	if asleep > 0 {
 		fmt.Fprintf(w, ", %d asleep", asleep)
 	}
 	if slices.ContainsFunc(s.Nodes, func(n *cluster.Node) bool { return n.Name == s.Leader }) { // false while the leader's name is not known yet
-		fmt.Fprintf(w, ", led by %s", s.Leader)
+		fmt.Fprintf(w, ", leader: %s", s.Leader)
 	}
 	fmt.Fprintln(w)
 	if s.Apart != "" {
-		fmt.Fprintf(w, "This machine answers prompts, but takes no part in changes to the cluster: %s.\n", s.Apart)
+		fmt.Fprintf(w, "This node serves requests, but cannot take part in configuration changes: %s.\n", s.Apart)
 	} else if cluster.VotersToWake(s.Nodes) != nil {
-		fmt.Fprintln(w, "The machines that vote are asleep. A change to the cluster wakes them.")
+		fmt.Fprintln(w, "The voters are asleep. A configuration change will wake them.")
 	} else if !s.Quorum {
-		fmt.Fprintln(w, "No leader now: prompts are answered; changes to the cluster must wait.")
+		fmt.Fprintln(w, "No quorum: requests are still served, but configuration changes must wait.")
 	}
 }
 
@@ -69,14 +69,14 @@ func printStatus(w *tabwriter.Writer, s api.Status) {
 		return
 	}
 	if s.Problems > 0 {
-		fmt.Fprintf(w, "\nProblems now: %d. `ollamamax faults` says what the cluster does, and what you can do.\n", s.Problems)
+		fmt.Fprintf(w, "\nActive faults: %d. Run `ollamamax faults` for details and what to do.\n", s.Problems)
 	}
 	if len(s.Pending) == 0 {
 		return
 	}
-	fmt.Fprintln(w, "\nOther machines on the local network. `ollamamax token create` lets them join:")
+	fmt.Fprintln(w, "\nThese nodes on the local network are not in the cluster. To add them, run `ollamamax token create`:")
 	for _, p := range s.Pending {
-		fmt.Fprintf(w, "%s\t%s\n", cmp.Or(p.Name, "a machine without a name"), cmp.Or(cluster.HostOf(p.Addrs), "on this machine"))
+		fmt.Fprintf(w, "%s\t%s\n", cmp.Or(p.Name, "(unnamed)"), cmp.Or(cluster.HostOf(p.Addrs), "on this machine"))
 	}
 }
 
@@ -99,7 +99,7 @@ func printNodes(w *tabwriter.Writer, nodes []*cluster.Node) {
 			notes = append(notes, n.Name+": "+n.Why)
 		}
 		if n.Unavailable != "" && n.Condition != cluster.Dead {
-			notes = append(notes, n.Name+": the cluster does not use its engine now: "+n.Unavailable)
+			notes = append(notes, n.Name+": its engine is currently unavailable to the cluster: "+n.Unavailable)
 		}
 		if n.NoWake != "" {
 			notes = append(notes, n.Name+": "+n.NoWake)
@@ -133,7 +133,7 @@ func printNodes(w *tabwriter.Writer, nodes []*cluster.Node) {
 // dnsCommand prints DNS records for networks with a DNS server of their own. On other networks, the nodes themselves answer for
 // ollamamax.local.
 func dnsCommand() *cobra.Command {
-	return listCommand("dns", "Print DNS records that give all machines one name", "/api/v1/nodes", func(w *tabwriter.Writer, l api.Nodes) {
+	return listCommand("dns", "Print DNS records that point one host name at all nodes", "/api/v1/nodes", func(w *tabwriter.Writer, l api.Nodes) {
 		found := false
 		for _, n := range l.Nodes {
 			addr, ok := n.OnNetwork()
@@ -148,7 +148,7 @@ func dnsCommand() *cobra.Command {
 			found = true
 		}
 		if !found {
-			fmt.Fprintln(w, "; the network cannot reach any machine: let it in with "+
+			fmt.Fprintln(w, "; no node is exposed on the network: expose one with "+
 				cluster.AsAdministrator(runtime.GOOS, "ollamamax install --listen :11435")+" or `ollamamax serve --listen :11435`")
 		}
 	})

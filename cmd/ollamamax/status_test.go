@@ -19,21 +19,21 @@ func TestStatusListsMachinesAndTheirProblems(t *testing.T) {
 	n := startFakeNode(t, 200, answer)
 	out, _, err := n.run(t, "status")
 	want := []string{
-		"4 machines, 3 up, led by house",
+		"4 nodes, 3 up, leader: house",
 		"",
 		"NAME STATE ENGINE MODELS DISK FREE VERSION ADDRESS",
-		"desktop-pc up not running 1 812.4 GB 0.9.1 192.168.178.101",
-		"house up slow 0 1 B 0.9.1 127.0.0.1:11445",
-		"laptop not reachable since Jun 1 - 0 - 0.9.1 -",
+		"desktop-pc healthy not running 1 812.4 GB 0.9.1 192.168.178.101",
+		"house healthy slow 0 1 B 0.9.1 127.0.0.1:11445",
+		"laptop unreachable since Jun 1 - 0 - 0.9.1 -",
 		"attic drained not running 0 - 0.9.1 -",
 		"",
 		"desktop-pc: ollama is not running: restart Ollama on desktop-pc (on Linux: `sudo systemctl restart ollama`)",
-		"house: ollama has not answered for some seconds. It may be busy or stuck; other machines are asked first",
-		"attic: ollama is not running, or has another address: start it, or set its address with --engine-url or engine.url",
+		"house: ollama has not responded for several seconds. It may be busy or stuck, so other nodes are preferred",
+		"attic: ollama is not running, or is listening on a different address: start it, or set its address with --engine-url or engine.url",
 		"",
-		"Problems now: 2. `ollamamax faults` says what the cluster does, and what you can do.",
+		"Active faults: 2. Run `ollamamax faults` for details and what to do.",
 		"",
-		"Other machines on the local network. `ollamamax token create` lets them join:",
+		"These nodes on the local network are not in the cluster. To add them, run `ollamamax token create`:",
 		"kitchen 192.168.178.7",
 	}
 	if got := table(out); err != nil || strings.Join(got, "\n") != strings.Join(want, "\n") {
@@ -51,10 +51,10 @@ func TestStatusListsMachinesAndTheirProblems(t *testing.T) {
 
 func TestStatusWithoutALeaderAndAfterLeaving(t *testing.T) {
 	for answer, want := range map[string]string{
-		`{"leader":"","quorum":false,"nodes":[{"name":"a","condition":"alive"},{"name":"b","condition":"suspect"}]}`:          "2 machines, 1 up\nNo leader now: prompts are answered; changes to the cluster must wait.\n\nNAME ",
-		`{"leader":"b","quorum":false,"nodes":[{"name":"a","condition":"alive","state":"removed"}],"pending":[{"name":"b"}]}`: "This machine is no longer in the cluster.\n\nNAME ",
+		`{"leader":"","quorum":false,"nodes":[{"name":"a","condition":"alive"},{"name":"b","condition":"suspect"}]}`:          "2 nodes, 1 up\nNo quorum: requests are still served, but configuration changes must wait.\n\nNAME ",
+		`{"leader":"b","quorum":false,"nodes":[{"name":"a","condition":"alive","state":"removed"}],"pending":[{"name":"b"}]}`: "This node is no longer in the cluster.\n\nNAME ",
 	} {
-		if out, _, err := startFakeNode(t, 200, answer).run(t, "status"); err != nil || !strings.HasPrefix(out, want) || strings.Contains(out, "Other machines") {
+		if out, _, err := startFakeNode(t, 200, answer).run(t, "status"); err != nil || !strings.HasPrefix(out, want) || strings.Contains(out, "on the local network") {
 			t.Errorf("%v\n%s", err, out)
 		}
 	}
@@ -65,7 +65,7 @@ func TestStatusNamesEachAccelerator(t *testing.T) {
 	n.Accelerators = []cluster.Accelerator{{Name: "RTX 4090", Memory: cluster.Memory{Total: 24e9}, Use: cluster.Used, Busy: new(40), Heat: new(60)}}
 	n.Accelerators = append(n.Accelerators, cluster.Accelerator{Name: "RTX\x1b[2J\n3060", Cause: cluster.CauseCardGone, Why: "it is gone"})
 	out := strings.Join(printed(printNodes, []*cluster.Node{n}), "\n")
-	if !strings.Contains(out, "\npc: RTX 4090, 24.0 GB, 40 % busy, 60 °C, used by the engine\n") || !strings.HasSuffix(out, "3060: it is gone") ||
+	if !strings.Contains(out, "\npc: RTX 4090, 24.0 GB of VRAM, 40 % busy, 60 °C, used by the engine\n") || !strings.HasSuffix(out, "3060: it is gone") ||
 		strings.Contains(out, "\x1b") || strings.Contains(out, "\n3060") {
 		t.Errorf("%q", out)
 	}

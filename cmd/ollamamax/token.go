@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -29,13 +30,13 @@ func tokenCommand() *cobra.Command {
 	var at string
 	create := &cobra.Command{
 		Use:   "create",
-		Short: "Create a token with which another machine can join the cluster",
-		Long: "Creates a token. At a terminal it prints the line to paste on the other machine, and waits until that machine has joined.\n" +
+		Short: "Create a join token for adding a node to the cluster",
+		Long: "Creates a join token. At a terminal it prints the command to paste on the new machine, and waits until that node has joined.\n" +
 			"In a script it prints only the token.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if uses < 1 {
-				return usageError{fmt.Errorf("--uses is %d: give the number of machines that may join", uses)}
+				return usageError{fmt.Errorf("--uses is %d: it must be the number of nodes that may join", uses)}
 			}
 			c, err := f.client()
 			if err != nil {
@@ -46,7 +47,7 @@ func tokenCommand() *cobra.Command {
 				return err
 			}
 			if isTerminal(cmd.OutOrStdout()) {
-				return waitForMachines(cmd.Context(), cmd.OutOrStdout(), c, t, at)
+				return waitForNodes(cmd.Context(), cmd.OutOrStdout(), c, t, at)
 			}
 			fmt.Fprintln(cmd.OutOrStdout(), t.Token)
 			return nil
@@ -54,27 +55,46 @@ func tokenCommand() *cobra.Command {
 	}
 	f.add(create)
 	create.Flags().TextVar(&ttl, "ttl", ttl, "how long the token is valid: a `duration` such as 90m or 7d")
-	create.Flags().IntVar(&uses, "uses", uses, "how many machines can join with the token")
-	create.Flags().StringVar(&at, "at", "", "public `HOST[:PORT]` of a new machine that cannot reach this network, such as a rented one: this machine connects to it")
-	return groupCommand("token", "Create, list and revoke tokens with which machines join the cluster", create,
-		listCommand("list", "List the tokens", "/api/v1/tokens", func(w *tabwriter.Writer, l api.Tokens) {
-			fmt.Fprintln(w, "ID\tEXPIRES\tMACHINES")
+	create.Flags().IntVar(&uses, "uses", uses, "how many nodes can join with the token")
+	create.Flags().StringVar(&at, "at", "", "public `HOST[:PORT]` of a new node that cannot reach this network, such as a cloud server; this node then connects to it")
+	return groupCommand("token", "Create, list and revoke join tokens", create,
+		listCommand("list", "List the join tokens", "/api/v1/tokens", func(w *tabwriter.Writer, l api.Tokens) {
+			fmt.Fprintln(w, "ID\tEXPIRES\tUSED")
 			for _, t := range l.Tokens {
 				joined := fmt.Sprintf("%d of %d", t.Used, t.Uses)
 				if t.Uses == 0 {
-					joined = "any number"
+					joined = "unlimited"
 				}
 				fmt.Fprintf(w, "%s\t%s\t%s\n", t.ID, t.ExpiresAt.Format(time.RFC3339), joined)
 			}
 		}),
-		actionCommand("revoke ID", "Revoke a token", 1, "one ID", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-			_, err := c.Do(ctx, http.MethodDelete, "/api/v1/tokens/"+url.PathEscape(args[0]), nil)
-			return "revoked " + args[0], err
+		actionCommand("revoke ID", "Revoke a join token, given its id or the token itself; nodes that have joined stay", 1, "one ID", func(ctx context.Context, c *api.Client, args []string) (string, error) {
+			id, err := tokenID(args[0])
+			if err != nil {
+				return "", err
+			}
+			_, err = c.Do(ctx, http.MethodDelete, "/api/v1/tokens/"+url.PathEscape(id), nil)
+			return "revoked " + id, err
 		}))
 }
 
-// waitForMachines prints the command to paste on a new machine, and waits until as many machines have joined as the token admits.
-func waitForMachines(ctx context.Context, out io.Writer, c *api.Client, t api.Token, at string) error {
+// printJoinCommands prints the commands for the new machine. Only the first has the token, which fills several lines of a terminal.
+func printJoinCommands(out io.Writer, t api.Token) {
+	const placeholder = "TOKEN"
+	fmt.Fprintln(out, "Put OllamaMax on the new machine: the package for its system, or a copy of this binary.")
+	fmt.Fprintf(out, "On Linux or macOS, paste this command there before %s:\n\n", t.ExpiresAt.Local().Format("15:04 on Jan 2"))
+	fmt.Fprintf(out, "%s\n\nThe long word is the join token. You can also use it as %s in these commands.\n", t.Command, placeholder)
+	fmt.Fprintf(out, "To try it without installing a service:\n  %s\n", api.ServeCommand(placeholder))
+	if t.WindowsCommand != "" { // an older node has none
+		windows := strings.Replace(t.WindowsCommand, t.Token, placeholder, 1)
+		fmt.Fprintf(out, "On Windows, in an administrator's PowerShell, in the folder of the unpacked .zip:\n  %s\n", windows)
+	}
+	fmt.Fprintln(out, "\nShare the token only with people you trust: whoever runs a node can administer the whole cluster.")
+	fmt.Fprintln(out, "Waiting for the node to join. Ctrl-C stops waiting, and the token stays valid.")
+}
+
+// waitForNodes prints the command to paste on a new machine, and waits until as many machines have joined as the token admits.
+func waitForNodes(ctx context.Context, out io.Writer, c *api.Client, t api.Token, at string) error {
 	token, err := cluster.ParseToken(t.Token)
 	if err != nil {
 		return err
@@ -90,14 +110,7 @@ func waitForMachines(ctx context.Context, out io.Writer, c *api.Client, t api.To
 	for _, n := range before.Nodes {
 		known[n.ID] = true
 	}
-	fmt.Fprintln(out, "First put OllamaMax on the other machine: the package for its system, or a copy of this program.")
-	fmt.Fprintf(out, "Paste this line there before %s. On Linux and macOS:\n\n%s\n\n", t.ExpiresAt.Local().Format("15:04 on Jan 2"), t.Command)
-	if t.WindowsCommand != "" { // an older node has none
-		fmt.Fprintf(out, "On Windows, unpack the .zip, and open PowerShell in its folder as administrator:\n\n%s\n\n", t.WindowsCommand)
-	}
-	fmt.Fprintf(out, "To try it without installing, on Linux and macOS (on Windows, begin with .\\ollamamax.exe):\n\n%s\n\n",
-		api.ServeCommand(t.Token))
-	fmt.Fprint(out, "Give this line only to people you trust: whoever runs a machine of the cluster can administer the whole cluster.\nWaiting for the machine. Ctrl-C ends only the waiting.\n")
+	printJoinCommands(out, t)
 
 	hint, heard, joined := time.Now().Add(hintAfter), time.Now(), 0
 	for joined < t.Uses {
@@ -121,7 +134,7 @@ func waitForMachines(ctx context.Context, out io.Writer, c *api.Client, t api.To
 			if !known[n.ID] {
 				known[n.ID] = true
 				joined++
-				fmt.Fprintf(out, "%s has arrived.\n", n.Name)
+				fmt.Fprintf(out, "%s has joined the cluster.\n", n.Name)
 			}
 		}
 		switch {
@@ -130,10 +143,10 @@ func waitForMachines(ctx context.Context, out io.Writer, c *api.Client, t api.To
 		case joined == 0 && !hint.IsZero() && time.Now().After(hint):
 			hint = time.Time{}
 			if at != "" {
-				fmt.Fprintf(out, "No machine has joined yet. This machine must reach %s over TCP, by default at port 11436: check the firewall there.\n", at)
+				fmt.Fprintf(out, "No node has joined yet. This node must be able to reach %s over TCP, by default at port 11436: check the firewall there.\n", at)
 				continue
 			}
-			fmt.Fprintf(out, "No machine has joined yet. It must reach %s over TCP or UDP: check the firewall of this machine.\n", net.JoinHostPort(cluster.HostOf(token.Addrs), cluster.PortOf(token.Addrs)))
+			fmt.Fprintf(out, "No node has joined yet. The new node must be able to reach %s over TCP or UDP: check the firewall of this machine.\n", net.JoinHostPort(cluster.HostOf(token.Addrs), cluster.PortOf(token.Addrs)))
 		}
 	}
 	return nil

@@ -24,10 +24,10 @@ func topCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
 		Use:   "top",
-		Short: "Watch machines, problems, requests and models live",
-		Long: "Shows the machines, problems, requests and models of the cluster, and renews them every second.\n" +
-			"Up and down choose a machine: d drains it, u undrains it. Both need the role operator.\n" +
-			"Tab shows the problems, the requests or the models in full. The arrow keys scroll, and q ends.\n" +
+		Short: "Watch nodes, faults, requests and models live",
+		Long: "Shows the nodes, faults, requests and models of the cluster, and refreshes them every second.\n" +
+			"Up and down select a node: d drains it, and u undrains it. Both need the operator role.\n" +
+			"Tab shows the faults, requests or models in full. The arrow keys scroll, and q quits.\n" +
 			"Without a terminal, it prints everything once.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -89,10 +89,12 @@ type top struct {
 
 // polled is the last response of one route. Each route is asked by itself, because some wait for machines that hang.
 type polled[T any] struct {
-	value  T
-	at     time.Time // when value came; zero before
-	asking bool
-	err    error // of the last request
+	value    T
+	at       time.Time // when value came; zero before
+	before   T         // the value of the poll before
+	beforeAt time.Time
+	asking   bool
+	err      error // of the last request
 }
 
 // The messages that top sends to itself.
@@ -117,6 +119,7 @@ func (p *polled[T]) ask(t *top, path string) tea.Cmd {
 		}
 		return topChange(func() {
 			if p.asking, p.err = false, err; err == nil {
+				p.before, p.beforeAt = p.value, p.at
 				p.value, p.at = value, time.Now()
 			}
 		})
@@ -182,12 +185,12 @@ func (t *top) press(key string) tea.Cmd {
 		}
 		n := t.status.value.Nodes[t.cursor()]
 		if key == "u" {
-			return t.change(n, "undrain", n.Name+" takes work")
+			return t.change(n, "undrain", undrainedText(*n))
 		}
-		t.confirm, t.notice = n, "Drain "+n.Name+"? (y/n) It gets no new work; its running answers end there or move."
+		t.confirm, t.notice = n, "Drain "+n.Name+"? (y/n) It will get no new requests; running ones finish or move."
 	case "y":
 		if confirm != nil {
-			return t.change(confirm, "drain", confirm.Name+" gets no new work; u gives it work again")
+			return t.change(confirm, "drain", confirm.Name+" gets no new requests; press u to undrain it")
 		}
 	}
 	return nil

@@ -12,8 +12,6 @@ import (
 	"github.com/charmbracelet/x/ansi"
 
 	"github.com/ollamamax/ollamamax/internal/api"
-	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
@@ -79,34 +77,35 @@ func (t *top) wrapped(text string) []string {
 // summary says how the cluster is, or that this is not known.
 func (t *top) summary() string {
 	s := t.status
-	old := "OLD DATA from " + s.at.Format(time.TimeOnly) + ", still trying: "
+	old := "STALE DATA from " + s.at.Format(time.TimeOnly) + ", retrying: "
 	switch {
 	case s.err != nil:
 		return old + s.err.Error()
 	case time.Since(s.at) > staleAfter && s.asking:
-		return old + t.address + " has not answered yet"
+		return old + t.address + " has not responded yet"
 	}
 	return s.at.Format(time.TimeOnly) + "  " + strings.Join(printed(printSummary, s.value), ". ")
 }
 
 // sections returns the lists in the order of the pages.
 func (t *top) sections() []section {
-	problems := section{title: "Problems" + t.faults.age()}
+	problems := section{title: "Faults" + t.faults.age()}
 	switch {
 	case t.faults.at.IsZero():
 	case t.page == 0:
-		problems.rows = printed(printOpenFaults, t.faults.value)
+		problems.rows = printed(t.printOpenFaults, t.faults.value)
 	default:
-		text := strings.Join(printed(printFaults, t.faults.value), "\n")
+		inFull := func(w *tabwriter.Writer, l api.Faults) { printFaults(w, l, t.status.value.Nodes) }
+		text := strings.Join(printed(inFull, t.faults.value), "\n")
 		problems.rows = strings.Split(ansi.Wrap(text, t.width-len(indent), ""), "\n")
 	}
-	requests := tableSection("Requests"+t.requests.age(), printed(printRequests, t.requests.value.Requests))
+	requests := tableSection("Requests"+t.requests.age(), printed(t.printRequests, t.requests.value.Requests))
 	if missing := t.requests.value.Missing; len(missing) > 0 {
-		requests.title += " (no answer from " + strings.Join(missing, ", ") + ")"
+		requests.title += " (no response from " + strings.Join(missing, ", ") + ")"
 	}
 	return []section{
-		tableSection("Machines", printed(printLoad, t.status.value.Nodes)), problems, requests,
-		tableSection("Models"+t.models.age(), printed(printModels, t.models.value)),
+		tableSection("Nodes", printed(t.printLoad, t.status.value.Nodes)), problems, requests,
+		tableSection("Models"+t.models.age(), printed(printReplicas, t.models.value)),
 	}
 }
 
@@ -116,9 +115,9 @@ func (p *polled[T]) age() string {
 	case p.at.IsZero() && p.err != nil:
 		return plaintext.Line(" (" + p.err.Error() + ")")
 	case p.at.IsZero():
-		return " (not known yet)"
+		return " (loading)"
 	case p.err != nil || time.Since(p.at) > staleAfter:
-		return " (old, from " + p.at.Format(time.TimeOnly) + ")"
+		return " (stale, from " + p.at.Format(time.TimeOnly) + ")"
 	}
 	return ""
 }
@@ -187,51 +186,4 @@ func printed[T any](print func(*tabwriter.Writer, T), value T) []string {
 	print(w, value)
 	_ = w.Flush() // a Builder has no errors
 	return strings.Split(strings.TrimRight(text.String(), "\n"), "\n")
-}
-
-// printLoad prints what each machine is doing.
-func printLoad(w *tabwriter.Writer, nodes []*cluster.Node) {
-	fmt.Fprintln(w, "NAME\tSTATE\tENGINE\tBUSY\tWAITING\tMEMORY FREE\tLOADED")
-	for _, n := range nodes {
-		engine := doctor.DescribeTarget(n.Main()).Short
-		fmt.Fprintf(w, "%s\t%s\t%s\t", n.Name, doctor.StateText(n, time.Now()), engine)
-		if n.Condition == cluster.Dead {
-			fmt.Fprintln(w, "-\t-\t-\t-")
-			continue
-		}
-		memory := "-"
-		if room := n.ForModels(); room.Fast.Total > 0 {
-			memory = cluster.FormatSize(room.All.Free) + ", " + cluster.FormatSize(room.Fast.Free) + " fast"
-		} else if total := cmp.Or(room.All, n.Memory); total.Total > 0 {
-			memory = cluster.FormatSize(total.Free)
-		}
-		fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", slotsText(n.Slots), n.Queue, memory, loadedText(n.Loaded))
-		for t := range n.Targets() {
-			if !t.IsMain() {
-				fmt.Fprintf(w, "%s\t\t%s\t%s\t\t\t%s\n", t.Name(), doctor.DescribeTarget(t).Short, slotsText(t.Slots), loadedText(t.Loaded))
-			}
-		}
-	}
-}
-
-func loadedText(loaded []cluster.Loaded) string {
-	names := make([]string, len(loaded))
-	for i, l := range loaded {
-		names[i] = l.Name
-	}
-	return cmp.Or(strings.Join(names, " "), "-")
-}
-
-// printOpenFaults prints one line for each open incident and for each forecast.
-func printOpenFaults(w *tabwriter.Writer, l api.Faults) {
-	var lines []string
-	for _, f := range l.Faults {
-		if f.Ended == nil {
-			lines = append(lines, fmt.Sprintf("%s (%s, %s)", f.What, f.Severity, since(f)))
-		}
-	}
-	for _, p := range l.Coming.Predictions {
-		lines = append(lines, "Coming up: "+p.What)
-	}
-	fmt.Fprintln(w, cmp.Or(strings.Join(lines, "\n"), "none"))
 }

@@ -57,10 +57,10 @@ func TestTopFitsEveryTerminal(t *testing.T) {
 
 func TestTopReachesEachOf31MachinesAndEachColumn(t *testing.T) {
 	s := crowdedTop()
-	wantOnScreen(t, s, "31 machines", "Machines 1-7 of 31", "n00 is slow", "ann", "模型")
+	wantOnScreen(t, s, "31 nodes", "Nodes 1-7 of 31", "n00 is slow", "ann", "模型")
 	s.width, s.height = 30, 5
 	for i := range 31 {
-		wantOnScreen(t, s, fmt.Sprintf("> n%02d", i), "Problems: n00 is slow")
+		wantOnScreen(t, s, fmt.Sprintf("> n%02d", i), "Faults: n00 is slow")
 		s.press("down")
 	}
 	s.height = 24
@@ -90,7 +90,7 @@ func TestTopWaitsForASlowNodeAndSaysThatItsDataIsOld(t *testing.T) {
 		if s.askStatus() != nil {
 			t.Error("requests pile up")
 		}
-		wantOnScreen(t, s, "OLD DATA", "> n00", "Models (old")
+		wantOnScreen(t, s, "STALE DATA", "> n00", "Models (stale")
 	})
 }
 
@@ -111,4 +111,28 @@ func TestTopDisarmsEscapeCodesInNames(t *testing.T) {
 	s := crowdedTop()
 	s.status.err, s.notice = &api.Error{Message: "\x1b[2Jerror"}, "\x1b[2Jnotice"
 	wantOnScreen(t, s, `\x1b[2Jerror`, `\x1b[2Jnotice`)
+}
+
+func TestTopShowsTheRateAndTheModelsIn80Columns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, now := &top{width: 80, height: 24}, time.Now()
+		s.status.at, s.faults.at, s.requests.at, s.models.at = now, now, now, now
+		pc := &cluster.Node{Name: "desktop-pc", Condition: cluster.Alive}
+		pc.Slots, pc.Loaded = cluster.Slots{Busy: 2, Total: 4}, []cluster.Loaded{{Name: "llama3.2:latest"}}
+		pc.Room = &cluster.Room{Fast: cluster.Memory{Total: 24e9, Free: 12e9}}
+		s.status.value.Nodes = []*cluster.Node{pc, {Name: "mini", Condition: cluster.Dead, LastSeen: now}}
+		old := api.Request{ID: "a", Node: pc.Name, State: api.RequestRunning, Priority: "normal", Model: "llama3.2", Caller: "ann"}
+		old.Since, old.Pieces = now.Add(-time.Minute), 100
+		s.requests.before.Requests, s.requests.beforeAt = []api.Request{old}, now.Add(-2*time.Second)
+		fresh := old
+		fresh.ID, fresh.Since, fresh.First, fresh.Pieces = "b", now.Add(-3*time.Second), api.Duration(time.Second), 24
+		old.Pieces += 60
+		s.requests.value.Requests = []api.Request{old, fresh}
+		screen := strings.Join(table(ansi.Strip(s.View().Content)), "\n")
+		for _, want := range []string{"2 of 4 0 42 12.0 GB VRAM llama3.2", "desktop-pc running 30 1m0s llama3.2 ann", "running 12 3s"} {
+			if !strings.Contains(screen, want) {
+				t.Errorf("no %q in\n%s", want, screen)
+			}
+		}
+	})
 }

@@ -21,7 +21,7 @@ func uiCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
 		Use:   "ui",
-		Short: "Open the web page in your browser, signed in",
+		Short: "Open the web UI in your browser, already signed in",
 		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := f.client()
@@ -38,7 +38,7 @@ func uiCommand() *cobra.Command {
 				note = reachOverSSH(cmd.Context(), c, at)
 			}
 			link := strings.TrimSuffix(at.String(), "/") + "/ui/#" + code.Code
-			fmt.Fprintf(cmd.OutOrStdout(), "%s\nThis link signs you in once, within a minute.\n%s", link, note)
+			fmt.Fprintf(cmd.OutOrStdout(), "%s\nThis link signs you in to the web UI. It works once, and expires in a minute.\n%s", link, note)
 			return openBrowser(cmd.Context(), link)
 		},
 	}
@@ -57,7 +57,7 @@ func reachOverSSH(ctx context.Context, c *api.Client, at *url.URL) (note string)
 			return ""
 		}
 	}
-	return fmt.Sprintf("It opens only on this machine. For your own browser, add -L %s:%s to your ssh command, and ask for a new link.\n",
+	return fmt.Sprintf("It works only on this machine. To open it in your own browser, add -L %s:%s to your ssh command, and run this again.\n",
 		at.Port(), at.Host)
 }
 

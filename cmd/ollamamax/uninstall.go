@@ -22,12 +22,12 @@ func uninstallCommand() *cobra.Command {
 	var copies, force bool
 	cmd := &cobra.Command{
 		Use:   "uninstall",
-		Short: "Remove the service. This machine leaves its cluster; its Ollama stays as it is",
+		Short: "Leave the cluster and remove the service; Ollama and its models are not changed",
 		Args:  noArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return uninstall(cmd, copies, force) },
 	}
-	cmd.Flags().BoolVar(&copies, "copy", false, "first copy the models that no other machine has")
-	cmd.Flags().BoolVar(&force, "force", false, "continue even if models become unavailable to the cluster, or if this machine cannot leave the cluster now")
+	cmd.Flags().BoolVar(&copies, "copy", false, "first replicate the models that no other node has")
+	cmd.Flags().BoolVar(&force, "force", false, "continue even if models become unavailable to the cluster, or if this node cannot leave the cluster now")
 	return cmd
 }
 
@@ -64,9 +64,9 @@ func uninstall(cmd *cobra.Command, copies, force bool) error {
 	case errors.As(err, new(usageError)):
 		return err
 	case err != nil && !force:
-		return fmt.Errorf("nothing was changed: %w. With --force, uninstall continues anyway", err)
+		return fmt.Errorf("nothing was changed: %w. To uninstall anyway, add --force", err)
 	case err != nil:
-		fmt.Fprintf(out, "This machine did not leave its cluster: %v.\nType `ollamamax remove MACHINE` on another machine of the cluster, with this machine's name.\n", err)
+		fmt.Fprintf(out, "This node did not leave its cluster: %v.\nRun `ollamamax remove NODE` on another node, with this node's name.\n", err)
 	}
 	settings, readable := os.ReadFile(s.Config)
 	stays, err := s.Uninstall(ctx, files)
@@ -81,12 +81,12 @@ func uninstall(cmd *cobra.Command, copies, force bool) error {
 		err = os.Remove(s.Config)
 		_ = os.Remove(filepath.Dir(s.Config)) // if nothing else is there
 	} else if readable == nil {
-		fmt.Fprintf(out, "Your settings stay in %s.\n", s.Config)
+		fmt.Fprintf(out, "Your configuration file %s was kept.\n", s.Config)
 	}
 	if stays {
-		fmt.Fprintf(out, "Other files in %s stay there.\n", s.Data)
+		fmt.Fprintf(out, "Other files in %s were kept.\n", s.Data)
 	}
-	fmt.Fprintln(out, "OllamaMax is uninstalled. Ollama and its models are as they were.")
+	fmt.Fprintln(out, "OllamaMax is uninstalled. Ollama and its models were not changed.")
 	return err
 }
 
@@ -111,7 +111,7 @@ func leaveCluster(cmd *cobra.Command, s service.Service, copies, force bool) err
 		var people api.People
 		err := c.Get(cmd.Context(), "/api/v1/users", &people)
 		if err == nil && !force && slices.ContainsFunc(people.Users, func(p api.Person) bool { return p.Keys > 0 }) {
-			err = errors.New("people have keys for this machine and would lose them: `ollamamax user list` shows these people")
+			err = errors.New("this is the only node, so its users would lose their API keys: `ollamamax user list` shows them")
 		}
 		return err
 	}

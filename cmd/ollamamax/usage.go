@@ -16,7 +16,7 @@ import (
 
 func usageCommand() *cobra.Command {
 	days := 7
-	cmd := showCommand("usage", "Show who used which model, and how much", noArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
+	cmd := showCommand("usage", "Show requests and tokens by day, user, API key and model", noArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
 		return f.get(ctx, fmt.Sprintf("/api/v1/usage?days=%d", days))
 	}, func(w *tabwriter.Writer, l api.UsageList) {
 		anyLeft := slices.ContainsFunc(l.Usage, func(u api.Usage) bool { return u.ToReserve > 0 })
@@ -26,8 +26,8 @@ func usageCommand() *cobra.Command {
 			}
 			fmt.Fprintln(w)
 		}
-		fmt.Fprint(w, "DAY\tUSER\tKEY\tMODEL\tREQUESTS\tPROMPT TOKENS\tANSWER TOKENS\tTIME")
-		endLine("SENT TO A RESERVE")
+		fmt.Fprint(w, "DAY\tUSER\tKEY\tMODEL\tREQUESTS\tPROMPT TOKENS\tOUTPUT TOKENS\tTIME")
+		endLine("SENT TO FALLBACK")
 		for _, u := range l.Usage {
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t", u.Day, cmp.Or(u.User, "-"), cmp.Or(u.Key, "-"), u.Model)
 			fmt.Fprintf(w, "%d\t%d\t%d\t%s", u.Requests, u.PromptTokens, u.OutputTokens, seconds(time.Duration(u.Took)))
@@ -41,14 +41,14 @@ func usageCommand() *cobra.Command {
 
 func auditCommand() *cobra.Command {
 	var refused bool
-	cmd := showCommand("audit", "Show who changed what, or who was refused", noArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
+	cmd := showCommand("audit", "Show the audit log: who changed what, or who was refused", noArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
 		path := "/api/v1/audit"
 		if refused {
 			path += "?refused"
 		}
 		return f.get(ctx, path)
 	}, func(w *tabwriter.Writer, l api.Audit) {
-		fmt.Fprintln(w, "TIME\tUSER\tFROM\tASKED\tWHAT\tSTATUS")
+		fmt.Fprintln(w, "TIME\tUSER\tFROM\tNODE\tACTION\tSTATUS")
 		for _, d := range l.Entries {
 			user := d.User
 			if d.Key == "machine" {
@@ -58,7 +58,7 @@ func auditCommand() *cobra.Command {
 		}
 		printMissing(w, l.Missing)
 	})
-	cmd.Flags().BoolVar(&refused, "refused", false, "show who was refused instead of who changed what")
+	cmd.Flags().BoolVar(&refused, "refused", false, "show refused requests instead of changes")
 	return cmd
 }
 
@@ -66,6 +66,6 @@ func auditCommand() *cobra.Command {
 func printMissing(w *tabwriter.Writer, missing []string) {
 	if len(missing) > 0 {
 		_ = w.Flush() // so that this line does not widen the table's columns
-		fmt.Fprintln(w, "\nNo answer from: "+strings.Join(missing, ", "))
+		fmt.Fprintln(w, "\nNo response from: "+strings.Join(missing, ", "))
 	}
 }

@@ -1,0 +1,76 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"runtime"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/datadir"
+	"github.com/ollamamax/ollamamax/internal/input"
+)
+
+// addAliases adds the names that users know from ollama, docker and kubectl.
+func addAliases(root *cobra.Command) {
+	top := map[string][]string{
+		"models": {"ls", "list", "model"}, "stop": {"unload"}, "nodes": {"node"}, "plans": {"plan"},
+		"engine": {"engines"}, "key": {"keys"}, "token": {"tokens"}, "user": {"users"},
+	}
+	inGroups := map[string][]string{"list": {"ls"}, "remove": {"rm"}, "revoke": {"rm", "remove"}}
+	for _, cmd := range root.Commands() {
+		cmd.Aliases = top[cmd.Name()]
+		for _, below := range cmd.Commands() {
+			below.Aliases = inGroups[below.Name()]
+		}
+	}
+}
+
+// listArgs is noArgs for a command that prints a list. It also accepts ls or list, as in `docker node ls`.
+func listArgs(cmd *cobra.Command, args []string) error {
+	if len(args) > 0 && (args[0] == "ls" || args[0] == "list") {
+		args = args[1:]
+	}
+	return noArgs(cmd, args)
+}
+
+// hintFor says what to run instead of a subcommand that other tools have and cmd does not. It returns "" for any other word.
+func hintFor(cmd *cobra.Command, word string) string {
+	switch strings.TrimPrefix(cmd.CommandPath()+" "+word, "ollamamax ") {
+	case "run", "show", "create", "push":
+		return useOllama(word + " MODEL")
+	case "cp":
+		return useOllama("cp SOURCE DESTINATION")
+	case "log", "logs":
+		return fmt.Sprintf("to see the service's log, run `%s`. `ollamamax serve` logs to its own terminal", thisService().Log)
+	case "restart":
+		return fmt.Sprintf("to restart the service, run `%s`", thisService().Restart)
+	case "join", "nodes add", "nodes join":
+		return "to join a cluster, run `ollamamax token create` on one of its nodes. Then run " +
+			asAdministrator("ollamamax install --join TOKEN") + " or `ollamamax serve --join TOKEN` on the new machine"
+	case "nodes rm", "nodes remove":
+		return "to remove a node, run `ollamamax remove NODE`"
+	case "models rm", "models remove":
+		return "to delete a model, run `ollamamax rm MODEL`"
+	case "plans rm", "plans remove":
+		return "to cancel a plan, run `ollamamax plans cancel ID`"
+	case "user add", "user create":
+		return "to add a user, run `ollamamax invite NAME` or `ollamamax key create NAME`"
+	}
+	return ""
+}
+
+// useOllama says how to run one of Ollama's own commands against the cluster.
+func useOllama(arguments string) string {
+	usual := config.Default()
+	at := cmp.Or(datadir.LocalAPI(usual.Node.DataDir, thisService().RunDir), usual.API.Listen)
+	if remote, err := api.Base(input.Unquote(os.Getenv("OLLAMAMAX_API"))); err == nil {
+		at = remote.String()
+	}
+	return "use Ollama's own command, which works with the cluster: `" + cluster.OllamaAt(runtime.GOOS, at, arguments) + "`"
+}

@@ -1,0 +1,76 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// The functions of this file describe the replicas that a command has left in place. Each line that they return begins with a line break.
+
+// keptText describes a replica that stays although the model's placement excludes it.
+func keptText(model string, k api.Kept) string {
+	text := fmt.Sprintf("\nThe replica on %s stays: %s.", k.Node, k.Why)
+	if k.Removable {
+		text += fmt.Sprintf(" To remove it, run `ollamamax place %s --remove %s`.", cluster.Quote(runtime.GOOS, model), k.Node)
+	}
+	return text
+}
+
+// keptByPull describes the replicas that users have added outside the nodes of `pull --nodes`.
+func keptByPull(ctx context.Context, c *api.Client, model string, nodes []string) (text string) {
+	for _, h := range holders(ctx, c, model) {
+		named := slices.ContainsFunc(nodes, func(name string) bool { return strings.EqualFold(name, h.Node.Name) || name == string(h.Node.ID) })
+		if h.IsMain() && !named && !h.replica.Placed {
+			text += keptText(model, api.Kept{Node: h.Node.Name, Why: "it was added by a user", Removable: h.Engine.Can().Stores})
+		}
+	}
+	return text
+}
+
+// keptByDelete describes where a model remains after `rm`. byUsers are the nodes that the response has named.
+func keptByDelete(ctx context.Context, c *api.Client, model string, byUsers []string) (text string) {
+	for _, node := range byUsers {
+		const line = "\nThe replica on %s stays: it was added by a user. To delete it, run `ollamamax rm %s` there."
+		text += fmt.Sprintf(line, node, cluster.Quote(runtime.GOOS, model))
+	}
+	for _, h := range holders(ctx, c, model) {
+		switch {
+		case !h.IsMain():
+			text += fmt.Sprintf("\nThe model is still available on %s: the cluster never changes the models of an added engine.", h.Name())
+		case slices.Contains(byUsers, h.Node.Name):
+		case !h.Engine.Can().Stores && h.replica.Weights == "":
+			text += fmt.Sprintf("\nThe replica on %s stays: its engine cannot delete models.", h.Name())
+		case h.Node.Condition == cluster.Dead:
+			text += fmt.Sprintf("\nThe replica on %s has not been deleted yet, because that node is offline.", h.Name())
+		}
+	}
+	return text
+}
+
+// holder is an engine that has a model.
+type holder struct {
+	cluster.Target
+	replica cluster.Model
+}
+
+// holders returns the engines that have a model. After an error it returns none, because the command itself has succeeded.
+func holders(ctx context.Context, c *api.Client, model string) (all []holder) {
+	var l api.Nodes
+	if c.Get(ctx, "/api/v1/nodes", &l) != nil {
+		return nil
+	}
+	for _, n := range l.Nodes {
+		for t := range n.Targets() {
+			if replica, has := t.Model(cluster.CanonicalModel(model)); has && !t.Standby {
+				all = append(all, holder{t, replica})
+			}
+		}
+	}
+	return all
+}

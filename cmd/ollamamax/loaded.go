@@ -1,0 +1,114 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
+)
+
+func psCommand() *cobra.Command {
+	return listCommand("ps", "List the loaded models on all nodes", "/api/v1/nodes", printLoaded)
+}
+
+func printLoaded(w *tabwriter.Writer, l api.Nodes) {
+	fmt.Fprintln(w, "MODEL\tNODE\tSIZE\tRUNS ON\tCONTEXT\tUNTIL")
+	var missing []string
+	for _, n := range l.Nodes {
+		if n.Condition == cluster.Dead { // its last report is out of date
+			missing = append(missing, n.Name)
+			continue
+		}
+		for t := range n.Targets() {
+			if t.Standby || t.IsReserve() {
+				continue
+			}
+			for _, m := range t.Loaded {
+				size, window := "-", "-"
+				if m.Size > 0 {
+					size = cluster.FormatSize(m.Size)
+				}
+				if m.ContextLength > 0 {
+					window = fmt.Sprint(m.ContextLength)
+				}
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", m.Name, t.Name(), size, offloadText(t, m), window, untilText(m.ExpiresAt))
+			}
+		}
+	}
+	printMissing(w, missing)
+}
+
+// offloadText says how much of a model is in VRAM, in the form of `ollama ps`.
+func offloadText(t cluster.Target, m cluster.Loaded) string {
+	switch {
+	case m.Size <= 0 || !t.Engine.Can().TellsSizes:
+		return "-"
+	case m.VRAM <= 0:
+		return "100% CPU"
+	case m.VRAM >= m.Size:
+		return "100% GPU"
+	}
+	gpu := int(100 * float64(m.VRAM) / float64(m.Size))
+	return fmt.Sprintf("%d%%/%d%% CPU/GPU", 100-gpu, gpu)
+}
+
+// untilText says when an idle model will be unloaded. For "never", Ollama reports a time that is centuries away.
+func untilText(expires time.Time) string {
+	const year = 365 * 24 * time.Hour
+	switch {
+	case expires.IsZero():
+		return "-"
+	case time.Until(expires) > year:
+		return "forever"
+	}
+	return moment(expires)
+}
+
+func loadCommand() *cobra.Command {
+	const short = "Load a model into memory on the node that would serve it"
+	cmd := actionCommand("load MODEL", short, 1, "one MODEL", loadModel)
+	cmd.Long = short + ".\n" +
+		"Ollama unloads it again when it has been idle for a while. To keep it loaded, run `ollamamax place MODEL --preload`."
+	return cmd
+}
+
+// loadModel sends a request without a prompt. It uses Stream, which has no time limit, because a large model can take minutes to load.
+func loadModel(ctx context.Context, c *api.Client, args []string) (string, error) {
+	request, done := map[string]any{"model": args[0]}, false
+	err := c.Stream(ctx, http.MethodPost, dialect.GenerateRoute, request, func(record []byte) error {
+		done = gjson.GetBytes(record, "done").Bool()
+		return nil
+	})
+	if err != nil && strings.Contains(err.Error(), "does not support generate") { // Ollama's error for an embedding model
+		err = c.Stream(ctx, http.MethodPost, "/api/embed", request, func([]byte) error { return nil })
+	} else if err == nil && !done {
+		err = errors.New("the connection closed before the model was loaded: check `ollamamax ps`")
+	}
+	return "loaded " + args[0] + "; see `ollamamax ps`", err
+}
+
+func stopCommand() *cobra.Command {
+	return actionCommand("stop MODEL", "Unload a model from memory on all nodes", 1, "one MODEL", unloadModel)
+}
+
+func unloadModel(ctx context.Context, c *api.Client, args []string) (string, error) {
+	var response struct {
+		StillLoaded []string `json:"still_loaded"`
+	}
+	err := c.Call(ctx, http.MethodPost, dialect.GenerateRoute, map[string]any{"model": args[0], "keep_alive": 0}, &response)
+	if len(response.StillLoaded) > 0 {
+		const text = "%s is still loaded on %s, because only Ollama can unload a model on request. To free that memory, stop the engine."
+		return fmt.Sprintf(text, args[0], strings.Join(response.StillLoaded, ", ")), err
+	}
+	return "stopped " + args[0], err
+}

@@ -1,0 +1,36 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestPsListsWhatIsLoadedWhere(t *testing.T) {
+	out, _, err := startFakeNode(t, 200, `{"nodes":[
+		{"name":"pc","condition":"alive","engine":{"kind":"ollama"},
+			"loaded":[{"name":"big","size":4000,"vram":3000,"context_length":8192,"expires_at":"2319-01-01T00:00:00Z"}],
+			"other_engines":[{"engine":{"kind":"openai","name":"vllm"},"loaded":[{"name":"m"}]}]},
+		{"name":"mini","condition":"dead","engine":{"kind":"ollama"},"loaded":[{"name":"old"}]}]}`).run(t, "ps")
+	want := []string{
+		"MODEL NODE SIZE RUNS ON CONTEXT UNTIL", "big pc 4.0 kB 25%/75% CPU/GPU 8192 forever", "m pc/vllm - - - -", "", "No response from: mini",
+	}
+	if err != nil || !slices.Equal(table(out), want) {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+func TestLoadUsesTheRouteThatTheModelSupports(t *testing.T) {
+	for _, tc := range []struct{ response, lastRoute, failure string }{
+		{`{"done":true}`, "POST /api/generate", ""},
+		{`{"error":"\"m\" does not support generate"}`, "POST /api/embed", ""},
+		{`{"error":"model 'm' not found"}`, "POST /api/generate", "not found"},
+		{`{"done":false}`, "POST /api/generate", "before the model was loaded"},
+	} {
+		n := startRoutes(t, map[string]string{"POST /api/generate": tc.response})
+		_, _, err := n.run(t, "load", "m")
+		if n.path != tc.lastRoute || (err == nil) != (tc.failure == "") || err != nil && !strings.Contains(err.Error(), tc.failure) {
+			t.Errorf("%s: sent %s: %v", tc.response, n.path, err)
+		}
+	}
+}

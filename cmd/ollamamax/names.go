@@ -1,0 +1,120 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"unicode"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/text/unicode/norm"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// takeUserName lets a command take a user's name as its only argument, or with --name.
+func takeUserName(cmd *cobra.Command, name *string) {
+	cmd.Flags().StringVar(name, "name", "", "`NAME` of the user or application, instead of the argument")
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if *name != "" {
+			args = append([]string{*name}, args...)
+		}
+		if len(args) != 1 || args[0] == "" {
+			return usageError{fmt.Errorf("expected one NAME, such as alice or open-webui: see `%s --help`", cmd.CommandPath())}
+		}
+		*name = args[0]
+		return nil
+	}
+}
+
+// checkUserName refuses a name that the node would refuse, and suggests a similar one.
+func checkUserName(name string) error {
+	if name == cluster.CleanName(name) {
+		return nil
+	}
+	const text = "%q is not a valid name: use up to %d letters (a to z), digits, dots, dashes and underscores, such as %s"
+	return fmt.Errorf(text, name, cluster.MaxName, similarName(name, "alice"))
+}
+
+// similarName returns a valid name for any text, such as jurgen-muller for "Jürgen Müller". If the text has no Latin letter and
+// no digit, it returns the fallback.
+func similarName(text, fallback string) string {
+	text = strings.NewReplacer("ß", "ss", "æ", "ae", "œ", "oe", "ø", "o", "ł", "l", "đ", "d", "ð", "d", "þ", "th", "ı", "i", "'", "", "’", "").
+		Replace(strings.ToLower(text))
+	var plain strings.Builder
+	for _, r := range norm.NFD.String(text) { // which separates letters from their accents
+		if !unicode.Is(unicode.Mn, r) {
+			plain.WriteRune(r)
+		}
+	}
+	if !strings.ContainsAny(plain.String(), "abcdefghijklmnopqrstuvwxyz0123456789") {
+		return fallback
+	}
+	return cluster.CleanName(plain.String())
+}
+
+// keyID returns the id of the API key that a text names: by its id, by the key itself, or by the name of a user who has only
+// that key. The key itself must not be sent or logged.
+func keyID(ctx context.Context, c *api.Client, text string) (string, error) {
+	text = pastedKey(text)
+	if strings.HasPrefix(text, cluster.KeyPrefix) {
+		return cluster.KeyID(cluster.HashSecret(text)), nil
+	}
+	var l api.Keys
+	if err := c.Get(ctx, "/api/v1/keys", &l); errors.As(err, new(*api.Error)) {
+		return text, nil // the change will be refused too, and that is what the audit log should show
+	} else if err != nil {
+		return "", err
+	}
+	var ids []string
+	for _, k := range l.Keys {
+		if k.ID == text {
+			return text, nil
+		}
+		if strings.EqualFold(k.User, text) {
+			ids = append(ids, k.ID)
+		}
+	}
+	switch len(ids) {
+	case 0:
+		return text, nil // the leader may know a key that this node has not seen yet
+	case 1:
+		return ids[0], nil
+	}
+	const several = "%s has several API keys or invitations: name one by its id (%s). " +
+		"`ollamamax user change %[1]s` and `ollamamax user remove %[1]s` apply to all of them"
+	return "", fmt.Errorf(several, text, strings.Join(ids, ", "))
+}
+
+// tokenID returns the id for a text that is a join token or its id. The token itself must not be sent or logged.
+func tokenID(text string) (string, error) {
+	if !strings.Contains(text, cluster.TokenPrefix) {
+		return text, nil
+	}
+	t, err := cluster.ParseToken(text)
+	return t.ID, err
+}
+
+// engineName returns the name of an added engine. It also accepts NODE/NAME, as `status` prints it, for the node that c connects to.
+func engineName(ctx context.Context, c *api.Client, text string) (string, error) {
+	node, name, hasNode := strings.Cut(text, "/")
+	if !hasNode {
+		return text, nil
+	}
+	var status api.Status
+	if err := c.Get(ctx, "/api/v1/cluster/status", &status); err != nil {
+		return "", err
+	}
+	for _, n := range status.Nodes {
+		switch {
+		case !strings.EqualFold(n.Name, node):
+		case n.ID == status.Self:
+			return name, nil
+		default:
+			return "", fmt.Errorf("%s belongs to another node: run `ollamamax engine remove %s` on %s", text, name, n.Name)
+		}
+	}
+	return text, nil // the node says that it has no such engine
+}

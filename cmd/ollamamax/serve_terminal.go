@@ -1,0 +1,75 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/plaintext"
+	"github.com/ollamamax/ollamamax/internal/telemetry"
+)
+
+// terminalLog is the log of `serve` for a user who watches it. It greets them when the node is up, and leaves out the ids that
+// only matter in a collected log.
+type terminalLog struct {
+	out   io.Writer // gets one Write for each record
+	level slog.Leveler
+	attrs []slog.Attr
+	adviser
+}
+
+// wantsTerminalLog reports whether a terminal gets terminalLog. Whoever asks for JSON or for debugging gets the full records.
+func wantsTerminalLog(cfg telemetry.Config) bool {
+	return strings.EqualFold(cfg.LogFormat, "text") && !strings.EqualFold(cfg.LogLevel, "debug")
+}
+
+func (h terminalLog) Enabled(_ context.Context, level slog.Level) bool {
+	return level >= h.level.Level()
+}
+
+func (h terminalLog) WithAttrs(attrs []slog.Attr) slog.Handler {
+	h.attrs = slices.Concat(h.attrs, attrs)
+	return h
+}
+
+func (h terminalLog) WithGroup(string) slog.Handler { return h }
+
+func (h terminalLog) Handle(_ context.Context, r slog.Record) error {
+	values, details := map[string]string{}, ""
+	add := func(a slog.Attr, shown bool) bool {
+		values[a.Key] = plaintext.Line(a.Value.Resolve().String())
+		if shown {
+			details += "  " + plaintext.Line(a.Key) + "=" + values[a.Key]
+		}
+		return true
+	}
+	for _, a := range h.attrs {
+		add(a, a.Key != "node") // this node's own name
+	}
+	r.Attrs(func(a slog.Attr) bool {
+		return add(a, r.Level >= slog.LevelWarn || !slices.Contains([]string{"id", "peer", "cluster"}, a.Key))
+	})
+	prefix := ""
+	if r.Level >= slog.LevelError {
+		prefix = "error: "
+	} else if r.Level >= slog.LevelWarn {
+		prefix = "warning: "
+	}
+	text := r.Time.Format(time.TimeOnly) + " " + prefix + h.complete(plaintext.Line(r.Message)) + details + "\n"
+	if values["api"] != "" && values["data_dir"] != "" { // the record with which a node starts serving
+		text = h.complete(greeting(values))
+	}
+	_, err := io.WriteString(h.out, text)
+	return err
+}
+
+func greeting(values map[string]string) string {
+	return fmt.Sprintf("\nOllamaMax %s is running as node %s. Press Ctrl-C to stop it.\n\n", values["version"], values["node"]) +
+		fmt.Sprintf("  API      %s\n  Engine   %s\n  Data     %s\n", values["api"], cmp.Or(values["engine"], "none"), values["data_dir"]) +
+		"  Web UI   run `ollamamax ui` in another terminal\n\n"
+}
