@@ -32,15 +32,15 @@ func TestErrorsOfEnginesGetAStatusAndTheClientsForm(t *testing.T) {
 		{"a long page", body(500, strings.Repeat("<p>", 1<<20)), 500, "<p>"},
 		{"LM Studio: 200", body(200, `{"error":"Unexpected endpoint or method. Returning 200 anyway"}`), 502, "Unexpected endpoint"},
 		{"200 with a code", body(200, `{"error":{"message":"slow down","code":429}}`), 429, "slow down"},
-		{"200 with a page", body(200, "<html>Sign in</html>"), 502, "no answer of its API"},
-		{"200 with another object", body(200, `{"status":"ok"}`), 502, "no answer of its API"},
-		{"200 without a choice", body(200, `{"choices":[]}`), 502, "no answer of its API"},
-		{"200 with half a body", body(200, `{"choices":[{"message":{"content":"a"}}]`), 502, "no answer of its API"},
+		{"200 with a page", body(200, "<html>Sign in</html>"), 502, "not valid in its API format"},
+		{"200 with another object", body(200, `{"status":"ok"}`), 502, "not valid in its API format"},
+		{"200 without a choice", body(200, `{"choices":[]}`), 502, "not valid in its API format"},
+		{"200 with half a body", body(200, `{"choices":[{"message":{"content":"a"}}]`), 502, "not valid in its API format"},
 		{"200 with a failed response", reply{form: Responses, body: []byte(`{"status":"failed","error":{"message":"no"},"output":[]}`)}, 502, "no"},
-		{"200 with a queued response", reply{form: Responses, body: []byte(`{"status":"queued","error":null,"output":[]}`)}, 502, "no answer of its API"},
+		{"200 with a queued response", reply{form: Responses, body: []byte(`{"status":"queued","error":null,"output":[]}`)}, 502, "not valid in its API format"},
 		{"vLLM: the first record", eventsOf(ChatCompletions, `data: {"error":{"message":"bad schema","code":400}}`, "data: [DONE]"), 400, "bad schema"},
 		{"Anthropic: the first record", eventsOf(Messages, `data: {"type":"error","error":{"type":"overloaded_error","message":"full"}}`), 503, "full"},
-		{"only an end", eventsOf(ChatCompletions, "data: [DONE]"), 502, "without an answer"},
+		{"only an end", eventsOf(ChatCompletions, "data: [DONE]"), 502, "without a response"},
 		{"given up", eventsOf(ChatCompletions, finishChunk("abort"), "data: [DONE]"), 502, "gave the answer up"},
 		{"audio", eventsOf(ChatCompletions, chunksOf(`{"audio":{"data":"AA"}}`)...), 502, `"audio"`},
 		{"a search", reply{form: Responses, body: []byte(`{"status":"completed","output":[{"type":"web_search_call"}]}`)}, 502, "web_search_call"},
@@ -156,8 +156,8 @@ func TestAnEngineThatNeverEndsIsStopped(t *testing.T) {
 		to                 Form
 		want               string
 	}{
-		{"a record", "data: ", long, Chat, "a record of more than"},
-		{"a body", "{", long, Chat, "an answer of more than"},
+		{"a record", "data: ", long, Chat, "a stream chunk of more than"},
+		{"a body", "{", long, Chat, "a response of more than"},
 		{"a call", events(`{"tool_calls":[` + halfF + `]}`), events(`{"tool_calls":[{"index":0,"function":{"arguments":"` + long + `"}}]}`), Chat, "a tool call of more than"},
 		{"calls", "", events(`{"tool_calls":[{"function":{"name":"f","arguments":"{}"}}]}`), Messages, "more than 256 tool calls"},
 		{"calls in one record", "", events(`{"tool_calls":[` + strings.Join(slices.Repeat([]string{`{"function":{"name":"f"}}`}, 999), ",") + `]}`), Chat, "more than 256"},
@@ -179,7 +179,7 @@ func TestWhatATranslationKeepsIsBounded(t *testing.T) {
 		for range 8 {
 			tr.take(Event{Text: []byte("a")}, nil)
 		}
-		if tr.fault == nil || !strings.Contains(tr.fault.message, "an answer of more than") {
+		if tr.fault == nil || !strings.Contains(tr.fault.message, "a response of more than") {
 			t.Errorf("%+v: %v", asked, tr.fault)
 		}
 	}

@@ -53,13 +53,13 @@ func (q *callQueue) add(piece Call) *fault {
 		return nil // the engine repeats a whole call
 	case c != nil && !c.endsBefore(piece, text):
 	case len(q.calls) == maxMembers:
-		return untranslatable("the engine's answer has more than %d tool calls", maxMembers)
+		return untranslatable("the engine's response has more than %d tool calls", maxMembers)
 	default:
 		c = &pendingCall{index: piece.Index}
 		q.calls = append(q.calls, c)
 	}
 	if c.add(piece, text); len(c.id)+len(c.name)+len(c.text) > maxEngineRecord {
-		return untranslatable("the engine's answer has a tool call of more than %d bytes", maxEngineRecord)
+		return untranslatable("the engine's response has a tool call of more than %d bytes", maxEngineRecord)
 	}
 	return nil
 }

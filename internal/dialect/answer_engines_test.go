@@ -250,17 +250,17 @@ func TestOllamasClientsGetDurationsThatTheSchedulerIgnores(t *testing.T) {
 func TestEachRecordLeavesWhenItHasCome(t *testing.T) {
 	for _, to := range []Form{Chat, ChatCompletions, Responses, Messages} {
 		synctest.Test(t, func(t *testing.T) {
-			records := append(chunksOf(`{"reasoning":"at1"}`, `{"content":"at2"}`, `{"content":"at3"}`,
-				`{"tool_calls":[{"id":"a","function":{"name":"f","arguments":"{\"at4\":"}}]}`, `{"tool_calls":[{"function":{"arguments":"\"at5\","}}]}`,
-				`{"tool_calls":[{"function":{"arguments":"\"at7\":1}"}}]}`), finishChunk("tool_calls"), usageChunk)
+			records := append(chunksOf(`{"reasoning":"at_1"}`, `{"content":"at_2"}`, `{"content":"at_3"}`,
+				`{"tool_calls":[{"id":"a","function":{"name":"f","arguments":"{\"at_4\":"}}]}`, `{"tool_calls":[{"function":{"arguments":"\"at_5\","}}]}`,
+				`{"tool_calls":[{"function":{"arguments":"\"at_7\":1}"}}]}`), finishChunk("tool_calls"), usageChunk)
 			began := time.Now()
 			resp := reply{form: ChatCompletions, stream: true}.response(&slowEngine{records})
 			if err := (Asked{Form: to, Stream: true}).Answer(resp, ChatCompletions, began); err != nil {
 				t.Fatal(err)
 			}
-			want := map[string]int{"at1": 1, "at2": 2, "at3": 3, "at4": 4, "at5": 5, "at7": 7}
+			want := map[string]int{"at_1": 1, "at_2": 2, "at_3": 3, "at_4": 4, "at_5": 5, "at_7": 7}
 			if to == Chat { // it takes only whole calls
-				want["at4"], want["at5"] = 7, 7
+				want["at_4"], want["at_5"] = 7, 7
 			}
 			buffer := make([]byte, 1<<16)
 			for n, err := resp.Body.Read(buffer); err == nil; n, err = resp.Body.Read(buffer) {

@@ -29,11 +29,11 @@ func untranslatable(format string, args ...any) *fault {
 }
 
 func tooLarge() *fault {
-	return badAnswer("the engine sent an answer of more than %d bytes: limit its tokens", maxKept)
+	return badAnswer("the engine sent a response of more than %d bytes: limit its length", maxKept)
 }
 
 func invalidAnswer(data []byte) *fault {
-	return badAnswer("the engine sent something that is no answer of its API: %.200q", bytes.TrimSpace(data))
+	return badAnswer("the engine sent a response that is not valid in its API format: %.200q", bytes.TrimSpace(data))
 }
 
 // Reword returns an engine's error in this dialect. If the status is none of an error, the error's own code replaces it, or 502.
@@ -58,7 +58,7 @@ func readFault(status int, body []byte) *fault {
 		detail = v
 	}
 	message := cmp.Or(Unescape(inside(detail)), stringMember(detail, "message"), stringMember(detail, "detail"),
-		string(bytes.TrimSpace(body)), fmt.Sprintf("the engine answered with status %d, and gave no reason", status))
+		string(bytes.TrimSpace(body)), fmt.Sprintf("the engine returned status %d without an error message", status))
 	message = plaintext.Message(message)
 	kind := stringMember(detail, "type")
 	for _, code := range []string{stringMember(detail, "code"), kind} {

@@ -71,19 +71,19 @@ func (t *translation) check(ev Event, data []byte) *fault {
 	case ev.Garbage:
 		return invalidAnswer(data)
 	case ev.Failed && ev.Message == "" && !SaysError(data), ev.Reason == "error", ev.Reason == "abort", ev.Reason == "cancelled":
-		return badAnswer("the engine gave the answer up: see its log")
+		return badAnswer("the engine aborted the response: see its log")
 	case ev.Failed:
 		return readFault(0, data)
 	case ev.Done && !t.opened && !t.from.begun:
-		return badAnswer("the engine ended its stream without an answer")
+		return badAnswer("the engine ended its stream without a response")
 	case ev.Foreign != nil:
-		return untranslatable("the engine's answer has %.80q, which this API cannot carry: use the engine's own API", ev.Foreign)
+		return untranslatable("the engine's response contains %.80q, which this API format cannot represent: use the engine's own API", ev.Foreign)
 	case len(ev.Calls) > 0 && t.asked.Form == Completions:
-		return untranslatable("the engine's answer has a tool call, which /v1/completions cannot carry: use /v1/chat/completions")
+		return untranslatable("the engine's response contains a tool call, which /v1/completions cannot represent: use /v1/chat/completions")
 	case t.kept+len(t.out) > maxKept:
 		return tooLarge()
 	case t.to.parts > maxParts:
-		return badAnswer("the engine changes between thinking, text and calls more than %d times", maxParts)
+		return badAnswer("the engine switched between thinking, text and tool calls more than %d times", maxParts)
 	}
 	return nil
 }

@@ -144,7 +144,7 @@ func checkTranslation(t *testing.T, want meaning, got reply, stream bool) {
 	t.Helper()
 	switch {
 	case got.form == Completions && len(want.Calls) > 0:
-		if m := got.understood(t); !strings.Contains(m.Error, "tool call, which /v1/completions cannot carry") {
+		if m := got.understood(t); !strings.Contains(m.Error, "tool call, which /v1/completions cannot represent") {
 			t.Errorf("a call is not refused by name: %s", got.body)
 		}
 		return

@@ -92,7 +92,7 @@ func (s *answerStream) translate(rec []byte) {
 func (s *answerStream) over(err error) {
 	switch {
 	case errors.Is(err, bufio.ErrTooLong):
-		s.t.fail(badAnswer("the engine sent a record of more than %d bytes", maxEngineRecord))
+		s.t.fail(badAnswer("the engine sent a stream chunk of more than %d bytes", maxEngineRecord))
 	case s.t.reason != "":
 		s.t.take(Event{Done: true}, nil)
 	}

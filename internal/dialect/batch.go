@@ -121,7 +121,7 @@ func (b *Batch) ReadPiece(text []byte, from, to int) (Embedded, error) {
 	}
 	list := body.Get(b.list)
 	if len(body)-len(list) > maxBesideTexts {
-		return Embedded{}, errors.New("the response has much more than vectors")
+		return Embedded{}, errors.New("the response contains too much data besides the vectors")
 	}
 	entries, err := inOrder(list, to-from)
 	if err != nil {
@@ -153,13 +153,13 @@ func inOrder(list rawjson.Value, texts int) ([]rawjson.Value, error) {
 			at = whole(index)
 		}
 		if at >= texts || entries[at] != nil || entry.IsEmpty() {
-			return nil, fmt.Errorf("vector %d is empty, or belongs to no text", found)
+			return nil, fmt.Errorf("vector %d is empty, or matches no input", found)
 		}
 		entries[at] = entry
 		found++
 	}
 	if found < texts {
-		return nil, fmt.Errorf("%d vectors for %d texts", found, texts)
+		return nil, fmt.Errorf("%d vectors for %d inputs", found, texts)
 	}
 	return entries, nil
 }

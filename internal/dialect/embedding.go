@@ -118,7 +118,7 @@ func (e *embedding) readAnswer(from io.Reader) ([]byte, error) {
 		case err != nil:
 			return nil, fmt.Errorf("read embeddings: %w", err)
 		case body.Len() > maxEmbeddings:
-			return nil, fmt.Errorf("read embeddings: more than %d bytes; send fewer texts at a time", maxEmbeddings)
+			return nil, fmt.Errorf("read embeddings: more than %d bytes; send fewer inputs per request", maxEmbeddings)
 		case e.Hold != nil:
 			if err := e.Hold(3 * int64(body.Len()/4)); err != nil {
 				return nil, err
@@ -176,7 +176,7 @@ func (e *embedding) vectorsOf(body rawjson.Value) ([]rawjson.Value, error) {
 			vectors[i] = vectors[i].Get("embedding")
 		}
 		if !vectors[i].HasElements() {
-			return nil, fmt.Errorf("vector %d is empty, or no list", i)
+			return nil, fmt.Errorf("vector %d is empty or not an array", i)
 		}
 	}
 	return vectors, nil
@@ -189,7 +189,7 @@ func appendNumbers(numbers []float32, vector rawjson.Value) ([]float32, error) {
 	for element := range vector.Elements {
 		n, is := element.Number()
 		if !is || math.Abs(n) > math.MaxFloat32 || len(numbers) == maxDimensions {
-			return nil, fmt.Errorf("a vector is no list of at most %d numbers", maxDimensions)
+			return nil, fmt.Errorf("a vector is not an array of at most %d numbers", maxDimensions)
 		}
 		numbers = append(numbers, float32(n))
 	}

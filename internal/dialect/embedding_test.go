@@ -27,11 +27,11 @@ func TestEmbeddingsComeInTheClientsForm(t *testing.T) {
 		"an error":          {EmbedRoute, `{"input":"a"}`, `{"error":{"message":"no pooling"}}`, 501, 501, `{"error":"no pooling"}`},
 		"an error with 200": {EmbedRoute, `{"input":"a"}`, `{"error":"no such route"}`, 200, 502, `{"error":"no such route"}`},
 		"too few": {EmbedRoute, `{"input":["a","b","c"]}`, two, 200, 502,
-			`{"error":"read the engine's embeddings: 2 vectors for 3 texts"}`},
+			`{"error":"read the engine's embeddings: 2 vectors for 3 inputs"}`},
 		"too many": {EmbedRoute, `{"input":"a"}`, two, 200, 502,
-			`{"error":"read the engine's embeddings: vector 0 is empty, or belongs to no text"}`},
+			`{"error":"read the engine's embeddings: vector 0 is empty, or matches no input"}`},
 		"one vector for each token": {EmbedRoute, `{"input":"a"}`, `{"data":[{"embedding":[[1],[2]]}]}`, 200, 502,
-			`{"error":"read the engine's embeddings: a vector is no list of at most 65536 numbers"}`},
+			`{"error":"read the engine's embeddings: a vector is not an array of at most 65536 numbers"}`},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			resp := &http.Response{StatusCode: tc.engineStatus, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(tc.engineSays))}

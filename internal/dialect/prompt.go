@@ -46,7 +46,7 @@ func (v *verdicts) refuseField(field, why string) {
 // cannotSay refuses a field that the engine's form has no word for. An empty field is none.
 func (v *verdicts) cannotSay(field string) {
 	if field != "" {
-		v.refuseField(field, "has no counterpart there")
+		v.refuseField(field, "has no equivalent in that API format")
 	}
 }
 

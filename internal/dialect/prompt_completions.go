@@ -52,7 +52,7 @@ func (r *reading) openAIMember(name string, v rawjson.Value) {
 		r.streamOptions(v)
 	case "n", "best_of":
 		if r.number(v) != 1 {
-			r.refuse("cannot be translated: ask for one answer in each request")
+			r.refuse("cannot be translated: ask for one completion in each request")
 		}
 	default:
 		r.setting(name, v)

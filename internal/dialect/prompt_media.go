@@ -44,7 +44,7 @@ func (r *reading) embedded(kind string, data rawjson.Escaped) piece {
 // without returns base64 without an escape.
 func (r *reading) without(data rawjson.Escaped, escape string) rawjson.Escaped {
 	if bytes.Contains(data, []byte(`\\`)) {
-		r.refuse("is no base64")
+		r.refuse("is not valid base64")
 	}
 	if r.err != nil {
 		return nil
@@ -77,7 +77,7 @@ func (r *reading) pictureAt(v rawjson.Value) piece {
 	}
 	kind, data, found := bytes.Cut(rest, []byte(";base64,"))
 	if !found || len(kind) > maxPromptName {
-		r.refuse("must have its data in base64")
+		r.refuse("must contain base64 data")
 		return piece{}
 	}
 	return r.embedded(rawjson.Escaped(kind).String(), data)

@@ -194,7 +194,7 @@ func (p *prompt) ollamaMessage(t turn) tree {
 	var pictures []joined
 	for _, piece := range t.content {
 		if m := piece.media; m != nil && m.url != nil {
-			p.refuseField(m.field, "is an address, and only the picture's data can be sent there")
+			p.refuseField(m.field, "is a URL, but that engine accepts only base64 image data")
 		} else if m != nil {
 			pictures = append(pictures, joined{m.data})
 		}

@@ -67,7 +67,7 @@ func (r *reading) fields(v rawjson.Value) iter.Seq2[string, rawjson.Value] {
 				continue
 			}
 			if len(key) > maxPromptName || len(seen) == maxObjectFields {
-				r.refuse("has too many fields, or one whose name is too long")
+				r.refuse("has too many fields, or a field name that is too long")
 			}
 			if r.err != nil {
 				return
@@ -75,7 +75,7 @@ func (r *reading) fields(v rawjson.Value) iter.Seq2[string, rawjson.Value] {
 			name := key.Name()
 			r.path = append(r.path, pathStep{name: name})
 			if slices.Contains(seen, name) {
-				r.refuse("is there twice")
+				r.refuse("appears twice")
 			}
 			seen = append(seen, name)
 			more := yield(name, value)
@@ -92,12 +92,12 @@ const maxObjectFields = 100
 func (r *reading) list(v rawjson.Value) iter.Seq[rawjson.Value] {
 	return func(yield func(rawjson.Value) bool) {
 		if !v.IsArray() {
-			r.refuse("must be a list")
+			r.refuse("must be an array")
 		}
 		index := 0
 		for element := range v.Elements {
 			if r.items++; r.items > maxPromptItems {
-				r.refuse(fmt.Sprintf("is beyond the limit of %d messages, parts and tools in one request", maxPromptItems))
+				r.refuse(fmt.Sprintf("exceeds the maximum of %d messages, parts and tools in one request", maxPromptItems))
 			}
 			if r.reserve(itemMemory); r.err != nil {
 				return
@@ -185,7 +185,7 @@ func nameSet(names string) map[string]bool {
 
 func (r *reading) string(v rawjson.Value) rawjson.Escaped {
 	if !v.IsString() {
-		r.refuse("must be a text")
+		r.refuse("must be a string")
 	}
 	return v.Inside()
 }
@@ -241,7 +241,7 @@ func (r *reading) addTurn(t turn) {
 	case t.role == "":
 		r.refuse("has no role")
 	case t.role != assistantRole && len(t.calls)+len(t.thinking) > 0:
-		r.refuse("has calls or thinking, but is not the assistant's")
+		r.refuse("has tool calls or thinking, but is not an assistant message")
 	}
 	r.turns = append(r.turns, t)
 }
@@ -277,7 +277,7 @@ func (r *reading) only(v rawjson.Value, wanted string, read func(rawjson.Value))
 		}
 	}
 	if !found {
-		r.refuse(fmt.Sprintf("lacks %q", wanted))
+		r.refuse(fmt.Sprintf("is missing %q", wanted))
 	}
 }
 

@@ -174,7 +174,7 @@ func (r *reading) reasoningItem(item rawjson.Value) {
 	}
 	switch {
 	case hasMedia(content):
-		r.refuse("must have only text")
+		r.refuse("must contain only text")
 	case len(content) > 0:
 		answer := r.assistantTurn()
 		answer.thinking = append(answer.thinking, content...)

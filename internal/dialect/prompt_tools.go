@@ -48,7 +48,7 @@ func (p *prompt) applyChoice() {
 		return
 	}
 	if p.choice.mode == mustCall {
-		p.refuseField(p.choice.field, "demands a tool that the request does not declare")
+		p.refuseField(p.choice.field, "requires a tool that the request does not declare")
 	}
 	p.choice, p.serial = toolChoice{}, "" // OpenAI refuses these fields without tools
 }
@@ -91,7 +91,7 @@ func (p *prompt) argumentsObject(c toolCall) rawjson.Value {
 	}
 	arguments, rest, err := rawjson.First([]byte(c.arguments.Inside().String()))
 	if err != nil || !arguments.IsObject() || space(rest, 0) < len(rest) {
-		p.refuseField(c.field, "must be the text of a whole JSON object")
+		p.refuseField(c.field, "must be a string that contains a complete JSON object")
 	}
 	return arguments
 }
@@ -140,9 +140,9 @@ const maxTurnCalls = 1000
 func (r *reading) addCall(t *turn, c toolCall) {
 	switch {
 	case c.name == "":
-		r.refuse("has a call without a name")
+		r.refuse("has a tool call without a name")
 	case len(t.calls) == maxTurnCalls:
-		r.refuse("is beyond the limit of 1000 calls in one message")
+		r.refuse("exceeds the maximum of 1000 tool calls in one message")
 	}
 	t.calls = append(t.calls, c)
 }
@@ -150,7 +150,7 @@ func (r *reading) addCall(t *turn, c toolCall) {
 // arguments reads the arguments of a call. Writing them in the other way copies them.
 func (r *reading) arguments(c *toolCall, v rawjson.Value) {
 	if !v.IsObject() && !v.IsString() {
-		r.refuse("must be an object or a text")
+		r.refuse("must be an object or a string")
 	}
 	r.reserve(2 * len(v))
 	c.arguments, c.field = v, r.field()

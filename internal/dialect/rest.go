@@ -38,7 +38,7 @@ func (r *Rest) Append(b []byte, ev Event) ([]byte, error) {
 		return r.appendItem(b, ev.item)
 	}
 	if ev.Foreign != nil {
-		return b, errors.New("its answer has a part that is neither text nor a tool call")
+		return b, errors.New("its response has a part that is neither text nor a tool call")
 	}
 	for _, c := range ev.Calls {
 		if f := r.calls.add(c); f != nil {

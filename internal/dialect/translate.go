@@ -67,7 +67,7 @@ var promptCodecs = [...]promptCodec{
 // meaning, or Translate fails: with a *FieldError, or with the error of Hold.
 func Translate(s Source, route string) (*Translation, error) {
 	if !slices.Contains(Instead(s.Route, false), route) && !slices.Contains(Instead(s.Route, true), route) {
-		return nil, fmt.Errorf("translate %s: no way to %s", s.Route, route)
+		return nil, fmt.Errorf("translate %s: cannot convert it to %s", s.Route, route)
 	}
 	body, _, err := rawjson.First(s.Body)
 	if err != nil || !body.IsObject() {

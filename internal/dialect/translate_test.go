@@ -225,7 +225,7 @@ func TestATranslationTakesNoMoreMemoryThanItReserves(t *testing.T) {
 		t.Errorf("without memory: %v", err)
 	}
 	source = Source{Route: ChatRoute, Body: []byte(`{"messages":[{"images":[` + strings.Repeat(`"",`, maxPromptItems) + `""]}]}`)}
-	if _, err := Translate(source, ChatCompletionsRoute); err == nil || !strings.Contains(err.Error(), "limit of 100000") {
+	if _, err := Translate(source, ChatCompletionsRoute); err == nil || !strings.Contains(err.Error(), "maximum of 100000") {
 		t.Errorf("too many parts: %v", err)
 	}
 }

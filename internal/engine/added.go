@@ -26,8 +26,8 @@ const findTimeout = 20 * time.Second
 
 // The kinds of errors of Add and Remove, beside ErrUnknown and those of Find.
 var (
-	ErrInvalid  = errors.New("the engine's description is not valid")
-	ErrConflict = errors.New("the engine does not go with the node's other engines")
+	ErrInvalid  = errors.New("the engine's configuration is not valid")
+	ErrConflict = errors.New("the engine conflicts with the node's other engines")
 )
 
 // stored is an element of AddedFile.
@@ -40,7 +40,7 @@ type stored struct {
 func (s *Set) readAdded() {
 	var list []stored
 	if err := atomicfile.ReadJSON(s.addedPath(), &list); err != nil {
-		why := "it is damaged" // a parser's error may repeat a part of a key
+		why := "it is corrupt" // a parser's error may repeat a part of a key
 		if pathErr := new(*fs.PathError); errors.As(err, pathErr) {
 			why = (*pathErr).Err.Error()
 		}
@@ -59,7 +59,7 @@ func (s *Set) addedPath() string { return filepath.Join(s.deps.DataDir, AddedFil
 func (s *Set) saveAdded(added []Other) error {
 	if s.unreadable != "" { // a person may still get something out of it
 		if err := os.Rename(s.addedPath(), s.addedPath()+".damaged"); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("put the damaged list of engines aside: %w", err)
+			return fmt.Errorf("move the corrupt engine list aside: %w", err)
 		}
 	}
 	list := make([]stored, len(added))
@@ -67,7 +67,7 @@ func (s *Set) saveAdded(added []Other) error {
 		list[i] = stored{o, string(o.APIKey)}
 	}
 	if err := atomicfile.WriteJSON(s.addedPath(), list); err != nil {
-		return fmt.Errorf("keep the list of engines: %w", err)
+		return fmt.Errorf("save the engine list: %w", err)
 	}
 	s.added, s.unreadable = added, ""
 	s.apply()
@@ -107,7 +107,7 @@ func (s *Set) admits(o Other, others []Other) error {
 		return cluster.Explained(ErrConflict, err.Error())
 	}
 	if len(others) >= cluster.MaxOtherEngines {
-		return cluster.Explained(ErrConflict, fmt.Sprintf("this node has %d engines beside its main one, which is the most", len(others)))
+		return cluster.Explained(ErrConflict, fmt.Sprintf("this node already has the maximum of %d added engines: remove one first", len(others)))
 	}
 	return nil
 }
@@ -184,9 +184,9 @@ func (s *Set) Remove(name string) error {
 	case slices.ContainsFunc(s.added, called):
 		return s.saveAdded(slices.DeleteFunc(slices.Clone(s.added), called))
 	case slices.ContainsFunc(s.listed, called):
-		return cluster.Explained(ErrConflict, "the engine "+name+" is in the settings file: remove it from the list engines there")
+		return cluster.Explained(ErrConflict, "the engine "+name+" is defined in the configuration file: remove it from the engines list there")
 	case strings.EqualFold(name, cluster.MainEngine):
-		return cluster.Explained(ErrConflict, "the main engine is in the settings: to run without one, start the node with --engine none")
+		return cluster.Explained(ErrConflict, "the main engine cannot be removed: to run without one, start the node with --engine none")
 	}
 	return ErrUnknown
 }

@@ -53,7 +53,7 @@ func (c Config) CheckNotAt(api string) error {
 	if err != nil || strings.Replace(u.Host, "localhost:", "127.0.0.1:", 1) != api {
 		return nil
 	}
-	return fmt.Errorf("engine.url is %s, which is this node itself: name the Ollama beside it, or listen elsewhere", HideSecrets(c.address()))
+	return fmt.Errorf("engine.url is %s, which is this node itself: set it to Ollama's URL, or set api.listen to another port", HideSecrets(c.address()))
 }
 
 // addressOf returns a text that is the same for all spellings of a URL; "" if it is no URL. It asks no name server.

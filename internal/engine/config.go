@@ -68,22 +68,22 @@ func (c Config) Validate() error {
 		return fmt.Errorf("engine.kind is %q: use ollama, llama-server, openai or none", c.Kind)
 	case !c.HasEngine():
 		if c.URL != "" || c.Command != "" {
-			return errors.New("engine.kind is none, and engine.url or engine.command names an engine: leave one of them out")
+			return errors.New("engine.kind is none, but engine.url or engine.command is set: remove one of them")
 		}
 	case c.Command != "" && k.start == nil:
-		return fmt.Errorf("engine.kind is %s, and engine.command works only with ollama and llama-server: "+
-			"run the server yourself and give its address with --engine-url", c.Kind)
+		return fmt.Errorf("engine.kind is %s, but engine.command works only with ollama and llama-server: "+
+			"run the server yourself and pass its URL with --engine-url", c.Kind)
 	case c.URL == "" && k.defaultURL == "":
-		return fmt.Errorf("engine.kind is %s, which has no default address: give the address with --engine-url", c.Kind)
+		return fmt.Errorf("engine.kind is %s, which has no default URL: pass the URL with --engine-url", c.Kind)
 	}
 	if c.URL != "" && c.Command != "" {
-		return errors.New("engine.url and engine.command are both set: attach to a running engine with the one, or supervise one with the other")
+		return errors.New("engine.url and engine.command are both set: use engine.url for an engine that is already running, or engine.command to have the node start one")
 	}
 	if c.Slots < 0 {
-		return fmt.Errorf("engine.slots is %d: give the number of requests the engine serves at once, or 0 if unknown", c.Slots)
+		return fmt.Errorf("engine.slots is %d: use the number of requests that the engine serves concurrently, or 0 to detect it", c.Slots)
 	}
 	if c.Lend != 0 && c.Lend < minLend {
-		return fmt.Errorf("engine.lend is %s: give at least %s, or 0 to lend nothing", c.Lend, cluster.Size(minLend))
+		return fmt.Errorf("engine.lend is %s: use at least %s, or 0 to offer no memory for split models", c.Lend, cluster.Size(minLend))
 	}
 	if c.URL != "" {
 		return validateURL(c.URL)
@@ -100,10 +100,10 @@ func validateURL(text string) error {
 		return errors.New("engine.url seems to have a password with special characters: write / as %2F, # as %23, ? as %3F, % as %25 and a space as %20")
 	}
 	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
-		return fmt.Errorf("engine.url is no URL: write it like %s", DefaultURL)
+		return fmt.Errorf("engine.url is not a valid URL: write it like %s", DefaultURL)
 	}
 	if port, err := strconv.ParseUint(cmp.Or(u.Port(), "80"), 10, 16); err != nil || port == 0 {
-		return errors.New("engine.url has an impossible port: give 1 to 65535")
+		return errors.New("engine.url has an invalid port: use 1 to 65535")
 	}
 	return nil
 }

@@ -168,7 +168,7 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 		}
 		u, err := url.Parse(text)
 		if err != nil {
-			return nil, errors.New("parse engine.url: it is no URL") // err has the password
+			return nil, errors.New("parse engine.url: not a valid URL") // err has the password
 		}
 		e.base.Store(u)
 	}
@@ -303,13 +303,13 @@ func (e *Engine) setStatus(previous, next *Status) {
 			log = e.deps.Log.Warn
 		}
 		if a.Cause == cluster.CauseRefused {
-			log("no " + a.Called() + " at " + e.Where() + ": start it, or " + e.either("give --engine-url", "run `ollamamax engine remove "+e.deps.Name+"`"))
+			log("no " + a.Called() + " at " + e.Where() + ": start it, or " + e.either("pass its URL with --engine-url", "run `ollamamax engine remove "+e.deps.Name+"`"))
 		} else {
-			log("engine changed", "where", e.Where(), "condition", a.Condition, "kind", a.Called(), "version", a.Version, "why", a.Why)
+			log("engine status changed", "where", e.Where(), "condition", a.Condition, "kind", a.Called(), "version", a.Version, "why", a.Why)
 		}
 	}
 	if leftOut := next.Engine.LeftOut; leftOut != "" && leftOut != previous.Engine.LeftOut {
-		e.deps.Log.Warn("some models of the engine are left out", "where", e.Where(), "why", leftOut)
+		e.deps.Log.Warn("ignoring some of the engine's models", "where", e.Where(), "why", leftOut)
 	}
 	e.deps.Changed()
 }
@@ -327,7 +327,7 @@ func (e *Engine) statusAfterFailure(previous *Status, err error) *Status {
 		if previous.Engine.Condition == cluster.EngineStarting || e.silentFor() < silentAfter {
 			return nil
 		}
-		next.Engine.Condition, next.Engine.Why = cluster.EngineSilent, "it answers nothing: it may be overloaded or stuck"
+		next.Engine.Condition, next.Engine.Why = cluster.EngineSilent, "it is not responding: it may be overloaded or stuck"
 	case errors.Is(err, errLoading):
 		next.Engine.Condition = cluster.EngineStarting
 	case e.cfg.Command != "" && neverSent(err): // the process is not running or not listening yet

@@ -59,7 +59,7 @@ func (e *Engine) proxy() func(*http.Request) (*url.URL, error) {
 // blameProxy makes a failed connection to the proxy a dial error that says nothing about the engine. It returns other errors as they are.
 func blameProxy(err error) error {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "proxyconnect" {
-		return &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("cannot reach the proxy that HTTPS_PROXY names: " + op.Err.Error())}
+		return &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("cannot reach the proxy in HTTPS_PROXY: " + op.Err.Error())}
 	}
 	return err
 }

@@ -19,7 +19,7 @@ import (
 // The errors are for a person and have no secret. They may wrap ErrNotListening, ErrKeyRefused, ErrNoEngine or ErrOllamaMax.
 func Find(ctx context.Context, cfg Config, deps Deps) (*Status, error) {
 	if cfg.URL == "" {
-		return nil, fmt.Errorf("give the engine's address, such as %s", DefaultURL)
+		return nil, fmt.Errorf("specify the engine's URL, such as %s", DefaultURL)
 	}
 	deps.Name, deps.Log, deps.Changed = cmp.Or(deps.Name, "new"), slog.New(slog.DiscardHandler), func() {}
 	e, err := New(cfg, deps)
@@ -33,9 +33,9 @@ func Find(ctx context.Context, cfg Config, deps Deps) (*Status, error) {
 		status = &Status{Engine: e.kind().ready()}
 		status.Engine.Condition, status.Engine.Cause, status.Engine.Why = cluster.EngineStarting, cluster.CauseOther, errLoading.Error()
 	case socket.Refused(err):
-		return nil, wrongAnswer(ErrNotListening, "nothing listens at %s: start the engine, or check its address", e.Where())
+		return nil, wrongAnswer(ErrNotListening, "nothing is listening at %s: start the engine, or check the URL", e.Where())
 	case timedOut(err):
-		return nil, fmt.Errorf("%s does not answer in time: check its address and the firewall", e.Where())
+		return nil, fmt.Errorf("%s did not respond in time: check the URL and the firewall", e.Where())
 	case err != nil:
 		return nil, err
 	}

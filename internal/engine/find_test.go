@@ -38,9 +38,9 @@ func TestFindSaysWhatIsWrong(t *testing.T) {
 		{"a web page", newBox(t, answering(200, "<html>")).URL + "/some/path", ErrNoEngine, "no engine at"},
 		{"another API", newBox(t, answering(200, `{"hello":1}`)).URL, ErrNoEngine, "no engine at"},
 		{"an error with 200", newBox(t, answering(200, `{"error":{"message":"no credit\u001b for sesame"}}`)).URL, ErrNoEngine, `no credit\x1b for`},
-		{"a node", newBox(t, aCluster).URL, ErrOllamaMax, "--reserve"},
-		{"a node that wants a key", newBox(t, aLockedCluster).URL, ErrOllamaMax, "--reserve"},
-		{"nothing", closedURL(t), ErrNotListening, "nothing listens at"},
+		{"a node", newBox(t, aCluster).URL, ErrOllamaMax, "--fallback"},
+		{"a node that wants a key", newBox(t, aLockedCluster).URL, ErrOllamaMax, "--fallback"},
+		{"nothing", closedURL(t), ErrNotListening, "nothing is listening at"},
 	} {
 		_, err := Find(t.Context(), Config{URL: tc.url, APIKey: "sesame"}, Deps{})
 		if !errors.Is(err, tc.want) || !strings.Contains(err.Error(), tc.says) || strings.Contains(err.Error(), "sesame") {

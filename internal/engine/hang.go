@@ -22,7 +22,7 @@ const (
 )
 
 // errHangs: an Ollama answers, but the program with its model does not.
-var errHangs = errors.New("the program that runs the model hangs: it does nothing, although somebody waits for an answer")
+var errHangs = errors.New("the model's runner process hangs: it is idle although a request is waiting for it")
 
 // runners remembers how much the programs that run the models have worked. An Ollama starts them, and answers its node even while they hang.
 type runners struct {

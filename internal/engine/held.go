@@ -20,7 +20,7 @@ const keepHeldEvery = time.Second
 // readHeld returns the models that an engine held when its node was stopped. Without the file there are none.
 func readHeld(dir string, log *slog.Logger) (held []cluster.Model) {
 	if err := atomicfile.ReadJSON(filepath.Join(dir, HeldFile), &held); err != nil {
-		log.Warn("cannot read which models the engine held", "err", err)
+		log.Warn("cannot read the engine's last known model list", "err", err)
 	}
 	return held
 }
@@ -56,7 +56,7 @@ func (e *Engine) keepHeld(ctx context.Context) {
 			err = atomicfile.WriteJSON(filepath.Join(e.deps.DataDir, HeldFile), held)
 		}
 		if err != nil {
-			e.deps.Log.Warn("cannot keep which models the engine holds", "err", err)
+			e.deps.Log.Warn("cannot save the engine's model list", "err", err)
 		}
 	}
 }

@@ -138,7 +138,7 @@ func (b *measuredBody) ended() {
 	case a.Error != "" && cluster.SaysTooLong(a.Error):
 		return // an error in the request, whatever its status
 	case a.Error == "" && b.failed:
-		a.Error = "it gave no reason"
+		a.Error = "the engine gave no error message"
 	case a.Error == "" && b.n == 0, bytes.Contains(end, []byte(`"model":""`)):
 		return // the client left before the answer began; or the engine broke it off without a reason, which may be the model's repetitions
 	}

@@ -41,7 +41,7 @@ func TestAnAnswerTellsHowFastTheEngineIsAndWhatFailed(t *testing.T) {
 			[]Answer{{Model: "m:latest", Prompt: 120, Tokens: 50, Took: 1000500 * time.Microsecond, Together: 1}}},
 		"an answer without times":     {200, `{"embeddings":[[0.1]]}`, []Answer{{Model: "m:latest", Together: 1}}},
 		"an error instead":            {500, `{"error":"unable to load model"}`, []Answer{{Model: "m:latest", Error: "unable to load model", Together: 1}}},
-		"an error without a reason":   {500, "", []Answer{{Model: "m:latest", Error: "it gave no reason", Together: 1}}},
+		"an error without a reason":   {500, "", []Answer{{Model: "m:latest", Error: "the engine gave no error message", Together: 1}}},
 		"an error in the middle":      {200, word + `{"error":"llama runner process has terminated"}` + "\n", []Answer{{Model: "m:latest", Error: "llama runner process has terminated", Together: 1}}},
 		"an error on a /v1 route":     {200, "data: {}\n\ndata: {\"error\":{\"message\":\"out of memory\"}}\n\n", []Answer{{Model: "m:latest", Error: "out of memory", Together: 1}}},
 		"a stream that just ends":     {200, "data: {}\n\ndata: {\"choices\":[],\"model\":\"\"}\n\n", nil},

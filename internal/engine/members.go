@@ -137,7 +137,7 @@ func (s *Set) runMember(ctx context.Context, m *member) {
 	running.Go(func() { m.keepLocated(needed) })
 	running.Go(func() {
 		if err := m.Run(needed); err != nil {
-			m.deps.Log.Error("cannot run an engine", "err", err)
+			m.deps.Log.Error("cannot start an engine", "err", err)
 		}
 	})
 	removed := m.awaitRemoval(ctx)
@@ -180,7 +180,7 @@ func (s *Set) tidy(folder string, ended *member) {
 		return
 	}
 	if err := EndOrphan(folder, s.deps.Log); err != nil {
-		s.deps.Log.Warn("cannot end an engine that an earlier run has left", "err", err)
+		s.deps.Log.Warn("cannot stop an engine left over from an earlier run", "err", err)
 	}
 	_ = os.Remove(filepath.Join(folder, HeldFile)) // an engine without models has none
 	_ = os.Remove(folder)                          // it stays if a person has put something there

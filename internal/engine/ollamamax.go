@@ -73,13 +73,13 @@ func routesOfACluster() []string {
 func (e *Engine) checkNode(header http.Header) error {
 	name := header.Get(nodeHeader)
 	if name == "" && e.deps.OtherCluster == nil && header.Get("WWW-Authenticate") == cluster.KeyChallenge {
-		name = "it wants a key"
+		name = "it requires an API key"
 	}
 	switch {
 	case name == "":
 		return nil
 	case e.deps.OtherCluster == nil:
-		advice := e.either("set --engine-url to the engine itself", "give the address of the engine itself, or add another cluster with --reserve")
+		advice := e.either("set --engine-url to the engine itself", "use the URL of the engine itself, or add another cluster as a fallback provider with --fallback")
 		name = plaintext.Line(plaintext.Cut(name, 100))
 		return wrongAnswer(ErrOllamaMax, "%s is an OllamaMax node (%s), not an engine: %s", e.Where(), name, advice)
 	case e.recognized && !e.kind().isCluster:

@@ -55,17 +55,17 @@ func (o Other) Validate() error {
 	}
 	switch {
 	case o.URL == "" && o.Command == "":
-		return errors.New("url is missing: give the address of the engine, such as " + DefaultURL)
+		return errors.New("url is missing: specify the engine's URL, such as " + DefaultURL)
 	case strings.ContainsFunc(string(o.APIKey), unicode.IsControl):
-		return errors.New("api_key has a line break in it: write the key on one line")
+		return errors.New("api_key contains a line break: write the key on one line")
 	case len(o.URL) > maxURL:
 		return fmt.Errorf("url is longer than %d bytes", maxURL)
 	case o.Slots > maxSlots:
-		return fmt.Errorf("slots is %d: give at most %d", o.Slots, maxSlots)
+		return fmt.Errorf("slots is %d: it must be at most %d", o.Slots, maxSlots)
 	case o.Kind == cluster.NoEngine:
-		return errors.New("kind is none: leave the kind out, or remove the entry")
+		return errors.New("kind is none: omit kind, or remove the entry")
 	case o.Command == "" && (o.ModelsDir != "" || len(o.Env) > 0):
-		return errors.New("models_dir and env are for an engine that the node starts: remove them, or give command instead of url")
+		return errors.New("models_dir and env apply only to an engine that the node starts: remove them, or set command instead of url")
 	}
 	if err := o.config("").Validate(); err != nil {
 		return errors.New(strings.NewReplacer("engine.", "", "--engine-url", "url").Replace(err.Error()))
@@ -76,7 +76,7 @@ func (o Other) Validate() error {
 // ValidateOthers returns the mistakes in the settings' engines, beside this main engine.
 func ValidateOthers(main Config, others []Other) error {
 	if len(others) > cluster.MaxOtherEngines {
-		return fmt.Errorf("engines has %d entries: a node takes at most %d", len(others), cluster.MaxOtherEngines)
+		return fmt.Errorf("engines has %d entries: a node supports at most %d", len(others), cluster.MaxOtherEngines)
 	}
 	var mistakes []error
 	for i, o := range others {
@@ -85,7 +85,7 @@ func ValidateOthers(main Config, others []Other) error {
 			err = o.conflict(main, others[:i])
 		}
 		if err == nil && o.Command != "" && o.ModelsDir == "" && main.Command == "" && main.ModelsDir == "" {
-			err = errors.New("models_dir is missing: name the folder that has the models, such as ~/.ollama/models")
+			err = errors.New("models_dir is missing: set it to the folder that contains the models, such as ~/.ollama/models")
 		}
 		if err != nil {
 			mistakes = append(mistakes, fmt.Errorf("engines: entry %d: %w", i+1, err))
@@ -98,14 +98,14 @@ func ValidateOthers(main Config, others []Other) error {
 func (o Other) conflict(main Config, others []Other) error {
 	address := addressOf(o.URL)
 	if address != "" && address == addressOf(main.address()) {
-		return fmt.Errorf("%s is this node's main engine already", HideSecrets(o.URL))
+		return fmt.Errorf("%s is already this node's main engine", HideSecrets(o.URL))
 	}
 	for _, had := range others {
 		if address != "" && address == addressOf(had.URL) {
-			return fmt.Errorf("%s is this node's engine %s already", HideSecrets(o.URL), had.Name)
+			return fmt.Errorf("%s is already added to this node as the engine %s", HideSecrets(o.URL), had.Name)
 		}
 		if strings.EqualFold(had.Name, o.Name) {
-			return fmt.Errorf("this node has an engine called %s already: choose another name", had.Name)
+			return fmt.Errorf("this node already has an engine named %s: choose another name", had.Name)
 		}
 	}
 	return nil

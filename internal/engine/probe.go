@@ -28,9 +28,9 @@ const (
 
 // What a probe can find instead of an engine. The errors of Find wrap them.
 var (
-	ErrNotListening = errors.New("nothing listens at the address")
-	ErrKeyRefused   = errors.New("the server wants a key, or another one")
-	ErrNoEngine     = errors.New("the server is no engine")
+	ErrNotListening = errors.New("nothing is listening at the address")
+	ErrKeyRefused   = errors.New("the server requires a valid API key")
+	ErrNoEngine     = errors.New("the server is not an inference engine")
 	ErrOllamaMax    = errors.New("the server is an OllamaMax node")
 )
 
@@ -122,20 +122,20 @@ func (e *Engine) fetch(ctx context.Context, path string) ([]byte, http.Header, e
 	}
 	resp, err := e.send(r)
 	if err != nil {
-		return nil, nil, fmt.Errorf("ask engine for %s: %w", path, err)
+		return nil, nil, fmt.Errorf("query the engine's %s: %w", path, err)
 	}
 	defer resp.Body.Close()
 	body, err := readProbeBody(resp.Body)
 	if err != nil {
-		return nil, nil, fmt.Errorf("read engine's %s: %w", path, err)
+		return nil, nil, fmt.Errorf("read the engine's %s: %w", path, err)
 	}
 	if err := e.checkNode(resp.Header); err != nil {
-		return nil, nil, fmt.Errorf("ask engine for %s: %w", path, err)
+		return nil, nil, fmt.Errorf("query the engine's %s: %w", path, err)
 	}
 	if err := e.checkAnswer(resp.StatusCode, body); errors.Is(err, errLoading) {
 		return nil, nil, err
 	} else if err != nil {
-		return nil, nil, fmt.Errorf("ask engine for %s: %w", path, err)
+		return nil, nil, fmt.Errorf("query the engine's %s: %w", path, err)
 	}
 	e.noteAnswer()
 	return body, resp.Header, nil
@@ -149,14 +149,14 @@ func (e *Engine) checkAnswer(status int, body []byte) error {
 	switch {
 	case status == http.StatusUnauthorized, status == http.StatusForbidden:
 		setting := e.either("engine.api_key", "--api-key or api_key")
-		wrong = wrongAnswer(ErrKeyRefused, "status %d: give %s the key that %s asks for", status, setting, e.Where())
+		wrong = wrongAnswer(ErrKeyRefused, "status %d: set %s to the API key that %s requires", status, setting, e.Where())
 	case saysLoading(status, body):
 		return errLoading
 	case status != http.StatusOK, !valid:
 		wrong = wrongAnswer(ErrNoEngine, "status %d, no %s at %s", status, e.named.name, e.Where())
 	case isError:
 		text := e.withoutSecrets(cmp.Or(said.Get("message").Str, said.String()))
-		wrong = wrongAnswer(ErrNoEngine, "%s answers with the status 200 and an error: %s", e.Where(), plaintext.Line(plaintext.Cut(text, 300)))
+		wrong = wrongAnswer(ErrNoEngine, "%s returned an error with status 200: %s", e.Where(), plaintext.Line(plaintext.Cut(text, 300)))
 	default:
 		return nil
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // errChanged: another server may be at the engine's address now.
-var errChanged = errors.New("the engine changes while it is asked")
+var errChanged = errors.New("the engine changed while it was being probed")
 
 // listing is a server's response to /v1/models, which every kind has.
 type listing struct {
@@ -87,5 +87,5 @@ func (e *Engine) list(ctx context.Context) (listing, error) {
 	if data.Type == gjson.Null && gjson.GetBytes(body, "object").Str == "list" { // an Ollama without models
 		return listing{header: header}, nil
 	}
-	return listing{}, wrongAnswer(ErrNoEngine, "read engine's /v1/models: no %s at %s", e.named.name, e.Where())
+	return listing{}, wrongAnswer(ErrNoEngine, "read the engine's /v1/models: no %s at %s", e.named.name, e.Where())
 }

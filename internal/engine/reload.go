@@ -90,10 +90,10 @@ func (e *Engine) Reload(ctx context.Context, replaced bool) error {
 // may not have heard yet that a frozen engine answers again: then Restart returns an error, and ends no answer.
 func (e *Engine) Restart(ctx context.Context, frozen bool) error {
 	if e.cfg.Command == "" {
-		return errors.New("this node has not started the engine")
+		return errors.New("the engine was not started by this node")
 	}
 	if frozen && e.Status().Engine.Condition != cluster.EngineSilent {
-		return errors.New("the engine is not frozen any more")
+		return errors.New("the engine is no longer frozen")
 	}
 	if !frozen {
 		if err := e.Reload(ctx, true); err != nil {
@@ -115,7 +115,7 @@ func (e *Engine) Restart(ctx context.Context, frozen bool) error {
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
-			return fmt.Errorf("restart the engine: it does not answer yet: %w", context.Cause(ctx))
+			return fmt.Errorf("restart the engine: it is not responding yet: %w", context.Cause(ctx))
 		}
 	}
 	return nil

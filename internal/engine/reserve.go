@@ -17,15 +17,15 @@ import (
 func (o Other) validateReserve() error {
 	switch {
 	case !o.Reserve && (o.DailyTokens != 0 || o.MaxWait != 0 || o.Timeout != 0):
-		return errors.New("daily_tokens, max_wait and timeout are for a reserve: remove them, or make the engine a reserve")
+		return errors.New("daily_tokens, max_wait and timeout apply only to a fallback provider: remove them, or set reserve: true")
 	case o.Reserve && o.Command != "":
-		return errors.New("a reserve is outside this machine: give its url instead of a command")
+		return errors.New("a fallback provider is not started by this node: set url instead of command")
 	case o.DailyTokens < 0:
-		return fmt.Errorf("daily_tokens is %d: give a number such as 200k", o.DailyTokens)
+		return fmt.Errorf("daily_tokens is %d: use a number such as 200k", o.DailyTokens)
 	case o.MaxWait < 0 || o.MaxWait > cluster.PerDay:
-		return fmt.Errorf("max_wait is %v: give at most a day, such as %v", o.MaxWait, cluster.DefaultMaxWait)
+		return fmt.Errorf("max_wait is %v: it must be at most one day, such as %v", o.MaxWait, cluster.DefaultMaxWait)
 	case o.Timeout != 0 && (o.Timeout < time.Second || o.Timeout > cluster.PerDay):
-		return fmt.Errorf("timeout is %v: give between a second and a day, such as %v", o.Timeout, cluster.DefaultTimeout)
+		return fmt.Errorf("timeout is %v: it must be between one second and one day, such as %v", o.Timeout, cluster.DefaultTimeout)
 	}
 	return nil
 }

@@ -81,7 +81,7 @@ func (e *Engine) statusOf(ctx context.Context, method, path string) (int, error)
 	}
 	resp, err := e.send(r)
 	if err != nil {
-		return 0, fmt.Errorf("ask engine for %s: %w", path, err)
+		return 0, fmt.Errorf("query the engine's %s: %w", path, err)
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusOK && method == http.MethodPost && strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") {

@@ -36,7 +36,7 @@ func (e *Engine) withSlotFolder(environ []string) []string {
 	}
 	more, err := slotfolder.Prepare(e.deps.SavesIn, environ)
 	if before := e.slotFolder.Swap(&slotFolder{environ, err}); err != nil && before == nil {
-		e.deps.Log.Info("the engine will not save long prompts", "why", err)
+		e.deps.Log.Info("cannot enable the persistent KV cache for the engine", "why", err)
 	}
 	return append(environ[:len(environ):len(environ)], more...)
 }
@@ -101,16 +101,16 @@ func (e *Engine) runnerOfOllama(ctx context.Context, m cluster.Model, _ bool) (r
 	}
 	resp, err := e.send(r)
 	if err != nil {
-		return runner.Wanted{}, fmt.Errorf("ask engine for /api/show: %w", err)
+		return runner.Wanted{}, fmt.Errorf("query the engine's /api/show: %w", err)
 	}
 	defer resp.Body.Close()
 	shown, err := bounded.ReadAll(resp.Body, maxShown)
 	if err != nil {
-		return runner.Wanted{}, fmt.Errorf("read engine's /api/show: %w", err)
+		return runner.Wanted{}, fmt.Errorf("read the engine's /api/show: %w", err)
 	}
 	from := fromLine.FindStringSubmatch(gjson.GetBytes(shown, "modelfile").Str)
 	if from == nil || !strings.HasPrefix(filepath.Base(from[1]), "sha256-") {
-		return runner.Wanted{}, fmt.Errorf("%w: the engine names no file of the model", runner.ErrNotFound)
+		return runner.Wanted{}, fmt.Errorf("%w: the engine does not report the model's file", runner.ErrNotFound)
 	}
 	info := gjson.GetBytes(shown, "model_info")
 	return runner.Wanted{
@@ -132,12 +132,12 @@ func (e *Engine) runnerOfLlamaServer(ctx context.Context, m cluster.Model, load 
 	}
 	resp, err := e.send(r) // without a timeout, because it may load the model
 	if err != nil {
-		return wanted, fmt.Errorf("ask engine for /props: %w", err)
+		return wanted, fmt.Errorf("query the engine's /props: %w", err)
 	}
 	defer resp.Body.Close()
 	props, err := readProbeBody(resp.Body)
 	if wanted.Path = gjson.GetBytes(props, "model_path").Str; err != nil || wanted.Path == "" {
-		return wanted, fmt.Errorf("%w: the engine names no file of the model", runner.ErrNotFound)
+		return wanted, fmt.Errorf("%w: the engine does not report the model's file", runner.ErrNotFound)
 	}
 	wanted.Weights = func(started time.Time) (string, error) { return e.digests.Of(ctx, wanted.Path, started) }
 	return wanted, nil

@@ -17,7 +17,7 @@ type Split interface {
 }
 
 // ErrNotSplit says that a request is not for a model that runs on several machines now.
-var ErrNotSplit = errors.New("the model is not spread over machines")
+var ErrNotSplit = errors.New("the model is not split across nodes")
 
 // AddSplit makes the runner of split models a member of the Set. It comes before any other use.
 func (s *Set) AddSplit(split Split) { s.split = split }

@@ -150,7 +150,7 @@ func TestAnEngineWithoutAProcessIsDownAtOnce(t *testing.T) {
 		o.set(0, true)
 		time.Sleep(probeInterval)
 		expect(t, e, "a second later", cluster.EngineDown)
-		if log := o.logged.String(); strings.Count(log, "level=WARN") != 1 || !strings.Contains(log, ": start it, or give --engine-url") {
+		if log := o.logged.String(); strings.Count(log, "level=WARN") != 1 || !strings.Contains(log, ": start it, or pass its URL with --engine-url") {
 			t.Errorf("logged: %s", log)
 		}
 		o.set(0, false)

@@ -51,7 +51,7 @@ func (e *Engine) supervise(ctx context.Context) error {
 		}
 		ended := err.Error()
 		if before := e.whyEnded.Swap(&ended); !errors.Is(err, errNoModels) || before == nil || *before != ended {
-			e.deps.Log.Warn("engine ended; restarting it", "command", e.cfg.Command, "err", err, "in", backoff)
+			e.deps.Log.Warn("engine exited; restarting it", "command", e.cfg.Command, "err", err, "in", backoff)
 		}
 		e.update(ctx, false) // so that the engine gets no more requests
 		select {
@@ -108,11 +108,11 @@ func (e *Engine) runOnce(ctx context.Context) error {
 func (e *Engine) command(addr string) (*exec.Cmd, error) {
 	models := e.ModelsDir()
 	if err := os.MkdirAll(models, 0o755); err != nil {
-		return nil, fmt.Errorf("make model folder: %w", err)
+		return nil, fmt.Errorf("create the model folder: %w", err)
 	}
 	if e.deps.Name != "" { // for the record of its process
 		if err := os.MkdirAll(e.deps.DataDir, 0o700); err != nil {
-			return nil, fmt.Errorf("make the engine's folder: %w", err)
+			return nil, fmt.Errorf("create the engine's folder: %w", err)
 		}
 	}
 	args, env, err := e.kind().start(e, addr, models)
@@ -158,7 +158,7 @@ func logLine(ctx context.Context, log *slog.Logger, text string, cut bool) {
 	case strings.Contains(text, "level=WARN"):
 		level = slog.LevelWarn
 	}
-	log.Log(ctx, level, "engine says", "line", text, "cut", cut)
+	log.Log(ctx, level, "engine output", "line", text, "cut", cut)
 }
 
 // llamaError reports whether a line of llama-server's log is an error. The second word of a line is its level.

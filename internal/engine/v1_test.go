@@ -171,7 +171,7 @@ func TestCommandLineOfALlamaServer(t *testing.T) {
 		files []string
 		want  string // with DIR for the folder
 	}{
-		{"none", []string{"notes.txt"}, "no *.gguf in DIR: put a model there, or name its folder in engine.models_dir"},
+		{"none", []string{"notes.txt"}, "no *.gguf in DIR: put a model there, or set engine.models_dir to the folder that contains one"},
 		{"one", []string{"noise.gguf", "notes.txt"}, "--host 127.0.0.1 --port 1234 --model DIR/noise.gguf --alias noise"},
 		{"several", []string{"noise.gguf", "sentence.gguf"}, "--host 127.0.0.1 --port 1234 --models-dir DIR"},
 	} {

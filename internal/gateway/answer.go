@@ -91,9 +91,9 @@ func (a *answer) readUntil(enough func(dialect.Event) (bool, error)) error {
 			e := of.Follow(rec)
 			switch {
 			case e.Garbage:
-				return engineError(fmt.Sprintf("engine sent an invalid record: %.80q", rec))
+				return engineError(fmt.Sprintf("the engine sent an invalid stream chunk: %.80q", rec))
 			case e.Failed:
-				return engineError("engine said: " + e.Message)
+				return engineError("engine error: " + e.Message)
 			}
 			a.hear(e)
 			if done, err := enough(e); done || err != nil {
@@ -142,7 +142,7 @@ func (a *answer) readMore() error {
 	}
 	if a.n == len(*a.buf) {
 		if a.n >= maxRecord {
-			return engineError(fmt.Sprintf("engine sent a record of more than %d bytes", maxRecord))
+			return engineError(fmt.Sprintf("the engine sent a stream chunk of more than %d bytes", maxRecord))
 		}
 		grow(a.buf, a.n)
 	}
@@ -184,7 +184,7 @@ func (a *answer) readWhole(max int64, generates bool) error {
 	// Without a Content-Length, a body that broke off looks like a whole one.
 	if a.err == io.EOF && a.resp.StatusCode == http.StatusOK && (generates || strings.HasPrefix(a.resp.Header.Get("Content-Type"), "application/json")) &&
 		!gjson.ValidBytes((*a.buf)[:a.n]) {
-		return engineError(fmt.Sprintf("engine sent %d bytes that are not valid JSON", a.n))
+		return engineError(fmt.Sprintf("the engine sent %d bytes that are not valid JSON", a.n))
 	}
 	return nil
 }

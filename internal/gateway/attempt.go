@@ -46,7 +46,7 @@ type fullError struct {
 	retryAfter time.Duration // if the node's engine has asked for a pause
 }
 
-func (e fullError) Error() string { return fmt.Sprintf("all %d slots are taken", e.Total) }
+func (e fullError) Error() string { return fmt.Sprintf("all %d slots are busy", e.Total) }
 
 // engineError is an error that the engine itself reported. It would report it again.
 type engineError string
@@ -196,7 +196,7 @@ func (g *Gateway) begin(ctx context.Context, x *exchange, req *request, a *answe
 		err = a.err
 	}
 	if err != nil {
-		return fmt.Errorf("read answer: %w", err)
+		return fmt.Errorf("read response: %w", err)
 	}
 	if a.saysFull() {
 		return a.noteFull()

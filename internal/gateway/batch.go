@@ -58,7 +58,7 @@ type batch struct {
 }
 
 // errWhole says that a request is to be served whole. The client has received nothing.
-var errWhole = errors.New("the request is not served in pieces")
+var errWhole = errors.New("the request is not split into sub-batches")
 
 // serveInPieces is serve for a large batch. It returns errWhole for other requests, and if pieces do not work.
 func (g *Gateway) serveInPieces(x *exchange, req *request) error {
@@ -108,7 +108,7 @@ func (req *request) mayNeedReserve(v *cluster.View) bool {
 }
 
 // errRefused says that the client is to get the response in batch.refusal.
-var errRefused = errors.New("an engine has refused a piece")
+var errRefused = errors.New("an engine rejected a sub-batch")
 
 // run returns nil when each text has its vector.
 func (b *batch) run() error {
@@ -157,7 +157,7 @@ func (b *batch) take(p *piece) error {
 	b.noteAnswer(p)
 	b.texts.Add(p.embedded)
 	if err := b.vectors.add(p.span, p.embedded.Vectors); err != nil {
-		b.g.deps.Log.Warn("a batch is sent again as a whole", "id", b.x.id, "why", err)
+		b.g.deps.Log.Warn("retrying an embedding batch without splitting it", "id", b.x.id, "why", err)
 		return errWhole
 	}
 	return nil
@@ -228,7 +228,7 @@ func (b *batch) blame(p *piece) error {
 	if verdict != tryLarger {
 		b.x.progress.failedAt(p.lease.Target)
 	}
-	b.g.deps.Log.Info("a piece of a batch has failed", "id", b.x.id, "failed", p.lease.Name(), "texts", p.to-p.from, "why", why)
+	b.g.deps.Log.Info("part of an embedding batch failed", "id", b.x.id, "failed", p.lease.Name(), "texts", p.to-p.from, "why", why)
 	switch {
 	case p.errors >= maxPieceErrors:
 		return b.g.allFailed(p.req, p.err, p.lease.Target)

@@ -143,7 +143,7 @@ func (c *embedders) embed(t *testing.T, path string, texts []string) time.Durati
 	}
 	for i := range texts {
 		if len(got.Embeddings) != len(texts) || got.Embeddings[i][0] != float64(i) {
-			t.Errorf("%d vectors for %d texts, or vector %d is of another text", len(got.Embeddings), len(texts), i)
+			t.Errorf("%d vectors for %d inputs, or vector %d is of another text", len(got.Embeddings), len(texts), i)
 			break
 		}
 	}

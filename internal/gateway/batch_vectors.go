@@ -42,7 +42,7 @@ func (v *vectors) add(texts span, list []byte) error {
 	if v.memory.bytes.Load()+size > maxVectorMemory || v.memory.take(size) != nil {
 		at = v.filed
 		if err := v.write(list); err != nil {
-			return fmt.Errorf("keep vectors in a file: %w", err)
+			return fmt.Errorf("write embeddings to a temporary file: %w", err)
 		}
 		in = v.file
 	}
@@ -58,7 +58,7 @@ func (v *vectors) write(list []byte) (err error) {
 		most = min(most, self.DiskFree/2) // the agreed state needs this disk too
 	}
 	if v.g.filed.Add(int64(len(list))) > most {
-		return fmt.Errorf("all batches together have more than %d bytes", most)
+		return fmt.Errorf("the batches in progress exceed %d bytes in total", most)
 	}
 	if v.file == nil {
 		if v.file, err = createVanishing(v.g.deps.Scratch); err != nil {

@@ -18,7 +18,7 @@ type Retry struct {
 // Validate returns what is wrong with the budget, for an operator.
 func (r Retry) Validate() error {
 	if r.Budget < 0 || r.Budget > 1 || r.Floor < 0 {
-		return fmt.Errorf("gateway.retry is {budget: %v, floor: %v}: give a share from 0 to 1 and a number of retries a second, each 0 for none", r.Budget, r.Floor)
+		return fmt.Errorf("gateway.retry is {budget: %v, floor: %v}: budget must be a fraction from 0 to 1, and floor a number of retries per second; 0 disables either", r.Budget, r.Floor)
 	}
 	return nil
 }

@@ -34,7 +34,7 @@ type lessContextError struct {
 	measured bool // measuring has not shown that it fits
 }
 
-func (lessContextError) Error() string { return "its context may be too small for the prompt" }
+func (lessContextError) Error() string { return "its context window may be too small for the prompt" }
 
 // sendWhole sends a request to the node of an attempt. If that would cut the prompt and another node may not, it returns a lessContextError.
 func (g *Gateway) sendWhole(ctx context.Context, x *exchange, req *request, a *answer) (*http.Response, error) {
@@ -129,7 +129,7 @@ func peek(resp *http.Response) string {
 }
 
 // errNotShown says that an engine has not loaded the model, or has not listed the loaded ones. The client's own request gets the reason.
-var errNotShown = errors.New("the engine has not shown its context")
+var errNotShown = errors.New("the engine did not report its context window")
 
 // findContext has an Ollama load the model as the request would, and returns the context that it then lists; 0 if it lists none.
 // It also returns whether the engine keeps the model loaded.

@@ -94,7 +94,7 @@ func (s *stream) descend(ctx context.Context, lease *cluster.Lease, next *rest, 
 		if ctx.Err() != nil { // nobody waits for the rest any more
 			return nil, context.Cause(ctx)
 		}
-		s.g.deps.Log.Debug("cannot go on by this method; trying the next", "id", s.x.id, "node", lease.Name(), "method", method, "why", err)
+		s.g.deps.Log.Debug("cannot resume the response with this method; trying the next one", "id", s.x.id, "node", lease.Name(), "method", method, "why", err)
 		before.Refused |= method.Set()
 	}
 }
@@ -150,7 +150,7 @@ type rejectedError struct {
 	final  bool          // the engine refuses the client's own request too
 }
 
-func (e rejectedError) Error() string { return fmt.Sprintf("answered %d: %s", e.status, e.text) }
+func (e rejectedError) Error() string { return fmt.Sprintf("returned status %d: %s", e.status, e.text) }
 
 // prefilled makes the request for the method Prefill.
 func (s *stream) prefilled(ctx context.Context, lease *cluster.Lease, next *rest, before resume.Answer, facts resume.Facts) (*request, error) {
@@ -279,13 +279,13 @@ func (s *stream) callEngine(ctx context.Context, lease *cluster.Lease, req *requ
 	text, err := readAll(io.LimitReader(resp.Body, most+1), expected, 2*freeBody)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("read answer of %s: %w", path, err)
+		return nil, fmt.Errorf("read response from %s: %w", path, err)
 	case int64(len(text)) > most:
-		return nil, fmt.Errorf("read answer of %s: longer than %d bytes", path, most)
+		return nil, fmt.Errorf("read response from %s: longer than %d bytes", path, most)
 	case resp.Header.Get(refusedHeader) != "" && lease.Node.ID != s.g.deps.View().Self:
 		return nil, refusedError(resp.Header.Get(refusedHeader))
 	case resp.StatusCode != http.StatusOK:
-		return nil, fmt.Errorf("ask %s: status %d: %.200s", path, resp.StatusCode, text)
+		return nil, fmt.Errorf("call %s: status %d: %.200s", path, resp.StatusCode, text)
 	}
 	return text, nil
 }

@@ -24,7 +24,7 @@ type crowdedError struct {
 }
 
 func (e crowdedError) Error() string {
-	return fmt.Sprintf("the engine is full with %d requests", e.others)
+	return fmt.Sprintf("the engine is at capacity with %d requests", e.others)
 }
 
 // saysFull tells whether the response of an engine with a lease of a slot refuses the request for lack of one.
@@ -73,7 +73,7 @@ func (g *Gateway) attemptOwn(x *exchange, req *request, lease *cluster.Lease) (*
 			return nil, fullError{Slots: cluster.Slots{Busy: busy, Total: crowded.others}, retryAfter: crowded.retryAfter}
 		}
 		if lease, err = g.awaitOwn(x, req, own); err != nil {
-			return nil, refusedError("node's engine is full: " + err.Error())
+			return nil, refusedError("the node's engine is at capacity: " + err.Error())
 		}
 	}
 }

@@ -172,7 +172,7 @@ type client struct {
 }
 
 // errGone says that the client has left.
-var errGone = errors.New("client is gone")
+var errGone = errors.New("the client disconnected")
 
 // write sends bytes to the client, with flush at once. A client that accepts nothing until the timeout counts as gone.
 func (c *client) write(b []byte, flush bool) error {

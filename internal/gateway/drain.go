@@ -87,13 +87,13 @@ func (s *stream) leaveDrained(a *answer) *breakError {
 		s.nextMove = time.Now().Add(moveRetry << min(s.failedMoves, 10))
 		s.failedMoves++
 		s.g.metrics.resumes.WithLabelValues("drained", "stayed").Inc()
-		s.g.deps.Log.Debug("stream stays on a drained node", "id", s.x.id, "node", a.target.Name(), "why", err)
+		s.g.deps.Log.Debug("cannot move a stream off a drained node; it will finish there", "id", s.x.id, "node", a.target.Name(), "why", err)
 		return nil
 	case next == nil:
 		s.nextMove = time.Now().Add(drainCheck)
 		return nil
 	}
-	return &breakError{kind: "drained", err: errors.New("node is drained"), next: next, since: now}
+	return &breakError{kind: "drained", err: errors.New("the node is drained"), next: next, since: now}
 }
 
 // moveRetry is the pause after the first move that failed. It doubles each time, since the client waits during a move.
@@ -137,7 +137,7 @@ func (s *stream) move(from cluster.Target) (*rest, error) {
 
 // What keeps an answer where it is.
 var (
-	errLate        = errors.New("it would have taken too long")
-	errDiverged    = errors.New("it gives another answer to the same request")
-	errNothingLeft = errors.New("the answer is complete")
+	errLate        = errors.New("moving the stream would have taken too long")
+	errDiverged    = errors.New("it generated a different response to the same request")
+	errNothingLeft = errors.New("the response is already complete")
 )

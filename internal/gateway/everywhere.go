@@ -86,7 +86,7 @@ func (g *Gateway) onEveryEngine(x *exchange, req *request, concerns func(cluster
 	if only := outcomes[0]; len(failed) > 0 && (len(outcomes) > 1 || only.err != nil) {
 		message := "failed on " + strings.Join(failed, "; ")
 		if len(done) > 0 {
-			message += "; done on " + strings.Join(done, ", ")
+			message += "; succeeded on " + strings.Join(done, ", ")
 		}
 		g.fail(x, refuse(http.StatusBadGateway, message))
 		return
@@ -125,20 +125,23 @@ func makerOf(v *cluster.View, holders []cluster.Target, from, name string) (clus
 		return self.Main(), nil
 	}
 	if self != nil && taken(self) {
-		return cluster.Target{}, refuse(http.StatusConflict, fmt.Sprintf("this machine has a model '%s' of its own, and lacks '%s' to make a new one: `ollama pull %s` here first, or choose another name", name, from, from))
+		return cluster.Target{}, refuse(http.StatusConflict, fmt.Sprintf(
+			"a user added a model named '%s' to this node, and the base model '%s' is not here to replace it: "+
+				"run `ollama pull %s` on this node first, or choose another name", name, from, from))
 	}
 	for _, t := range holders {
 		if t.Node.Condition != cluster.Dead && t.Engine != nil && t.Engine.Condition == cluster.EngineReady && !taken(t.Node) {
 			return t, nil
 		}
 	}
-	return cluster.Target{}, refuse(http.StatusConflict, "the machines with the model have another one named '"+name+"': choose another name")
+	return cluster.Target{}, refuse(http.StatusConflict,
+		"the nodes that have the base model already have a different model named '"+name+"': choose another name")
 }
 
 // onEngine sends the request to one of several engines.
 func (g *Gateway) onEngine(x *exchange, req *request, t cluster.Target) engineAnswer {
 	if t.Node.Condition == cluster.Dead {
-		return engineAnswer{target: t, err: fmt.Errorf("the node is dead: %s", t.Node.Why)}
+		return engineAnswer{target: t, err: fmt.Errorf("the node is offline: %s", t.Node.Why)}
 	}
 	ctx, cancel := context.WithTimeoutCause(x.ctx, everyNodeTimeout, errSilent) // the other nodes must not wait for one that hangs
 	defer cancel()
@@ -151,7 +154,7 @@ func (g *Gateway) onEngine(x *exchange, req *request, t cluster.Target) engineAn
 	}
 	if a.err != io.EOF {
 		a.close()
-		return engineAnswer{target: t, err: fmt.Errorf("read answer: %w", cmp.Or(a.err, err))}
+		return engineAnswer{target: t, err: fmt.Errorf("read response: %w", cmp.Or(a.err, err))}
 	}
 	g.refresh(x.ctx, req, t)
 	return engineAnswer{target: t, a: a}
@@ -160,7 +163,7 @@ func (g *Gateway) onEngine(x *exchange, req *request, t cluster.Target) engineAn
 // everyNodeTimeout is how long an engine may take for work that needs no model.
 const everyNodeTimeout = time.Minute
 
-var errSilent = fmt.Errorf("its engine has not answered for %v", everyNodeTimeout)
+var errSilent = fmt.Errorf("its engine has not responded for %v", everyNodeTimeout)
 
 // ownRank sorts the asked node before the others.
 func ownRank(v *cluster.View, n *cluster.Node) int {

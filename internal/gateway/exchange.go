@@ -159,7 +159,7 @@ func deadline(r *http.Request, now time.Time) (time.Time, error) {
 	}
 	d, err := cluster.ParseDuration(text)
 	if err != nil || d <= 0 {
-		return time.Time{}, badRequest(fmt.Sprintf("X-Deadline is %q: write a duration such as 30s", text))
+		return time.Time{}, badRequest(fmt.Sprintf("X-Deadline is %q: use a duration such as 30s", text))
 	}
 	return now.Add(d), nil
 }
@@ -172,7 +172,7 @@ func priority(r *http.Request) (cluster.Priority, error) {
 	}
 	asked, err := cluster.ParsePriority(text)
 	if err != nil {
-		return cluster.Normal, badRequest(fmt.Sprintf("X-Priority is %q: write high, normal or low", text))
+		return cluster.Normal, badRequest(fmt.Sprintf("X-Priority is %q: use high, normal or low", text))
 	}
 	return caller.PriorityFor(asked), nil
 }
@@ -187,7 +187,7 @@ func requiredLabels(r *http.Request) (map[string]string, error) {
 	for field := range strings.SplitSeq(strings.Join(values, ","), ",") {
 		key, value, ok := strings.Cut(strings.TrimSpace(field), "=")
 		if !ok || key == "" {
-			return nil, badRequest(fmt.Sprintf("X-Require-Label is %q: write key=value, such as zone=cellar", field))
+			return nil, badRequest(fmt.Sprintf("X-Require-Label is %q: use key=value, such as zone=cellar", field))
 		}
 		labels[key] = value
 	}

@@ -1,9 +1,13 @@
 package gateway
 
 import (
+	"bytes"
+	"fmt"
 	"net/http"
 	"regexp"
 	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
@@ -39,7 +43,7 @@ func (x *exchange) listedError() string {
 	text := whole[:min(len(whole), maxListedError-len(" "+omitted))]
 	text = beforeDump(text)
 	text = beforeQuote(text, x.model)
-	text = beforeEcho(text, x.model, dialect.Unescape(x.body))
+	text = beforeEcho(text, x.model, x.body)
 	text = strings.ToValidUTF8(strings.TrimSpace(text), "")
 	switch {
 	case text == "":
@@ -78,7 +82,7 @@ func beforeQuote(text, model string) string {
 var runnerURL = regexp.MustCompile(`^http://127\.0\.0\.1:\d+/[\w/]*$`)
 
 // beforeEcho ends a text at the first word from which it repeats the request's body.
-func beforeEcho(text, model, body string) string {
+func beforeEcho(text, model string, body []byte) string {
 	at := 0
 	for word := range strings.SplitAfterSeq(text, " ") {
 		before, rest := text[:at], text[at:]
@@ -87,11 +91,25 @@ func beforeEcho(text, model, body string) string {
 			continue
 		}
 		longEnough := len(rest) >= echoLength || strings.HasSuffix(before, ": ")
-		if longEnough && strings.Contains(body, rest[:min(len(rest), echoLength)]) {
+		if longEnough && containsText(body, rest[:min(len(rest), echoLength)]) {
 			return before
 		}
 	}
 	return text
+}
+
+// containsText reports whether a body has a text, as it is or as an encoder of ASCII-only JSON writes it. The body may be too large to copy.
+func containsText(body []byte, text string) bool {
+	text = strings.ToValidUTF8(text, "") // its last character may be incomplete
+	var escaped []byte
+	for _, unit := range utf16.Encode([]rune(strings.ReplaceAll(text, `\`, `\\`))) {
+		if unit < utf8.RuneSelf {
+			escaped = append(escaped, byte(unit))
+		} else {
+			escaped = fmt.Appendf(escaped, `\u%04x`, unit)
+		}
+	}
+	return bytes.Contains(body, escaped) || string(escaped) != text && bytes.Contains(body, []byte(text))
 }
 
 func namesModel(name, model string) bool {

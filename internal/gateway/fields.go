@@ -34,7 +34,7 @@ func (req *request) readFields(text []byte) error {
 	fields, promptOnV1 := 0, req.Infers && dialect.DialectOf(req.Path) != dialect.OllamaDialect
 	for key, value := range object.Members {
 		if fields++; fields > maxFields || len(key) > maxName {
-			return badRequest(fmt.Sprintf("request body has more than %d fields, or a field's name is longer than %d bytes", maxFields, maxName))
+			return badRequest(fmt.Sprintf("request body has more than %d fields, or a field name is longer than %d bytes", maxFields, maxName))
 		}
 		name := key.Name()
 		if err := req.readName(name, key, value); err != nil {
@@ -87,7 +87,7 @@ func (req *request) readName(name string, key rawjson.Escaped, value rawjson.Val
 	return nil
 }
 
-var errLongName = badRequest(fmt.Sprintf("a model's name is longer than %d bytes", maxName))
+var errLongName = badRequest(fmt.Sprintf("the model name is longer than %d bytes", maxName))
 
 // readSetting reads a field that says how the engine is to answer.
 func (req *request) readSetting(name string, value rawjson.Value) {
@@ -241,7 +241,7 @@ func (req *request) notJSON(text []byte, err error) error {
 	var syntax *json.SyntaxError
 	if !errors.As(json.Unmarshal(text, new(struct{})), &syntax) || strings.HasSuffix(syntax.Error(), "after top-level value") {
 		// Ollama would read the text, since its own limit of depth is higher.
-		return badRequest(fmt.Sprintf("%v: at most %d lists and objects may lie inside each other", err, rawjson.MaxDepth))
+		return badRequest(fmt.Sprintf("%v: arrays and objects can be nested at most %d levels deep", err, rawjson.MaxDepth))
 	}
 	// At the end of a text, Unmarshal reads one more space.
 	added := strings.HasPrefix(syntax.Error(), "invalid character ' '") && text[syntax.Offset-1] != ' '

@@ -111,7 +111,7 @@ func TestAWholeAnswerIsBoundedWhicheverNodeSaysIt(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				const path = "/v1/chat/completions"
 				w := do(streaming(t, path, tc.engines...), "POST", path, wholeRequest)
-				if w.Code != http.StatusBadGateway || !strings.Contains(w.Body.String(), "sends an answer of more than") {
+				if w.Code != http.StatusBadGateway || !strings.Contains(w.Body.String(), "sent a response of more than") {
 					t.Errorf("%d %.300q", w.Code, w.Body)
 				}
 			})

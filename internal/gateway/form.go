@@ -48,10 +48,10 @@ func (req *request) readForm(r *http.Request, body []byte) error {
 	}
 	differs := func(name string) bool { return name != req.Model }
 	if slices.ContainsFunc(r.URL.Query()["model"], differs) {
-		return badRequest("the address and the form name different models: name one in the form")
+		return badRequest("the URL and the form specify different models: specify the model only in the form")
 	}
 	if slices.ContainsFunc(names, differs) {
-		return badRequest("the form names different models: name one")
+		return badRequest("the form specifies several models: specify only one")
 	}
 	req.names, req.form = names, f
 	return nil

@@ -87,14 +87,14 @@ func Default() Config {
 // Validate returns what is wrong with the configuration, for an operator.
 func (c Config) Validate() error {
 	if c.MaxBodyBytes < 1024 {
-		return fmt.Errorf("gateway.max_body_bytes is %d: give at least 1024", c.MaxBodyBytes)
+		return fmt.Errorf("gateway.max_body_bytes is %d: it must be at least 1024", c.MaxBodyBytes)
 	}
 	if c.BodyBudgetBytes < 1024 {
-		return fmt.Errorf("gateway.body_budget_bytes is %d: give at least 1024", c.BodyBudgetBytes)
+		return fmt.Errorf("gateway.body_budget_bytes is %d: it must be at least 1024", c.BodyBudgetBytes)
 	}
 	for name, d := range map[string]time.Duration{"header": c.Timeouts.Header, "read": c.Timeouts.Read, "write": c.Timeouts.Write, "idle": c.Timeouts.Idle} {
 		if d <= 0 {
-			return fmt.Errorf("gateway.timeouts.%s is %v: give a duration above 0, such as 60s", name, d)
+			return fmt.Errorf("gateway.timeouts.%s is %v: use a positive duration, such as 60s", name, d)
 		}
 	}
 	return errors.Join(c.Retry.Validate(), c.Resume.Validate(), c.Stall.Validate())

@@ -185,7 +185,7 @@ func TestAnEngineIsNotHeardAsIfItWereANode(t *testing.T) {
 
 func TestEachNodeIsAskedOnceAndTheLastWordIsInTheClientsDialect(t *testing.T) {
 	for path, want := range map[string]string{
-		"/api/chat":            `{"error":"all 3 nodes that can serve this failed`,
+		"/api/chat":            `{"error":"all 3 nodes that can serve this request failed`,
 		"/v1/chat/completions": `{"error":{"message":"all 3 nodes`,
 		"/v1/messages":         `{"type":"error","error":{"type":"api_error","message":"all 3 nodes`,
 	} {
@@ -365,7 +365,7 @@ func TestAnUnloadAnswersForAll(t *testing.T) {
 		want   string
 	}{
 		{"all did it", "", 200, "{}"},
-		{"one could not", "b", 502, `{"error":"failed on b: disk full; done on a, c"}`},
+		{"one could not", "b", 502, `{"error":"failed on b: disk full; succeeded on a, c"}`},
 		{"none could", "abc", 502, `{"error":"failed on a: disk full; b: disk full; c: disk full"}`},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -47,7 +47,7 @@ func (g *Gateway) hedgeRequest(x *exchange, req *request, first *cluster.Lease, 
 		case a.isStream:
 			err = a.readUntil(func(e dialect.Event) (bool, error) { return e.Says(), nil })
 		case a.resp.StatusCode != http.StatusOK:
-			err = fmt.Errorf("answered %d", a.resp.StatusCode)
+			err = fmt.Errorf("returned status %d", a.resp.StatusCode)
 		}
 		if err == nil {
 			return &rest{answer: a}, nil
@@ -93,7 +93,7 @@ func (s *stream) mayEndTurn(a *answer, silent time.Duration) bool {
 }
 
 // errOnlyEnds says that a hedge would end an answer without the call that the first engine may be writing.
-var errOnlyEnds = errors.New("it makes no tool call, and the first engine may be writing a tool call")
+var errOnlyEnds = errors.New("it made no tool call, and the original engine may still be generating a tool call")
 
 // outrun is takeOver beside an engine that may be working in silence. A token of the other node proves nothing then. So outrun returns
 // when that node has got through the pause itself. Only with mayEnd is it enough to end the answer.

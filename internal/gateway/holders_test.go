@@ -188,15 +188,15 @@ func TestWhoAnswersWhenTheChosenModelCannot(t *testing.T) {
 			200, "b", "unknown instead of 1", ""},
 		{"a description", nodes{engineDown(m("a", "1")), m("b", "2")}, "", "/api/show", 200, "b", "2 instead of 1", ""},
 		{"no embeddings", nodes{engineDown(m("a", "1")), m("b", "2")}, "", "/v1/embeddings", 503, "", "",
-			"'m' is on a, whose engine is down; b has another version (2 instead of 1)"},
-		{"no embeddings after a failure", nodes{m("a", "1"), m("b", "2")}, "a", "/v1/embeddings", 502, "aa", "", "b has another version"},
+			"'m' is on a, whose engine is down; b has a different version (2 instead of 1)"},
+		{"no embeddings after a failure", nodes{m("a", "1"), m("b", "2")}, "a", "/v1/embeddings", 502, "aa", "", "b has a different version"},
 		{"no embeddings after a death", nodes{withoutEngine("a"), nodeDead(m("b", "2")), m("c", "1")}, "", "/v1/embeddings", 503, "", "",
-			"'m' is on b, not reachable; c has another version (1 instead of 2)"},
+			"'m' is on b, unreachable; c has a different version (1 instead of 2)"},
 		{"no tokens", nodes{engineDown(serverWith("a", "llamacpp", 7, "m")), serverWith("b", "llamacpp", 8, "m")}, "", "/tokenize", 503, "", "",
-			"b has another version"},
-		{"no push", nodes{engineDown(m("a", "1")), m("b", "2")}, "", "/api/push", 503, "", "", "b has another version"},
+			"b has a different version"},
+		{"no push", nodes{engineDown(m("a", "1")), m("b", "2")}, "", "/api/push", 503, "", "", "b has a different version"},
 		{"nobody", nodes{ollamaWith("a", "n", "3"), engineDown(m("b", "1")), nodeDead(m("c", "1"))}, "", v1Chat, 503, "", "",
-			"'m' is on b, whose engine is down, and on c, not reachable"},
+			"'m' is on b, whose engine is down, and on c, unreachable"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -321,8 +321,8 @@ func TestAModelThatNobodyHolds(t *testing.T) {
 			`{"error":{"message":"model 'x' not found"`},
 		{"nor one by translation", "/api/chat", nodes{llama("a", "m")}, 404, "", `{"error":"model 'x' not found"}`},
 		{"there is nothing to show", "/api/show", nodes{llama("a", "m")}, 404, "", `{"error":"model 'x' not found"}`},
-		{"no engine can pull", "/api/pull", nodes{llama("a", "m")}, 501, "", "no engine of this cluster has /api/pull"},
-		{"without an engine nobody knows", v1Chat, nodes{engineDown(llama("a", "m"))}, 503, "", "no engine that could is running"},
+		{"no engine can pull", "/api/pull", nodes{llama("a", "m")}, 501, "", "no engine in this cluster supports /api/pull"},
+		{"without an engine nobody knows", v1Chat, nodes{engineDown(llama("a", "m"))}, 503, "", "no suitable engine is running"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			h := newHolders(t, tc.nodes...)

@@ -99,7 +99,7 @@ func (j *replayed) read(rec []byte) (e dialect.Event, over bool) {
 	if j.verdict != dialect.Diverged || e.Failed || e.Garbage {
 		return e, false
 	}
-	s.failForRetry(fmt.Sprintf("node %s gives another answer to the same request, so it cannot go on after the first %d tokens",
+	s.failForRetry(fmt.Sprintf("node %s generated a different response to the same request, so it cannot resume after the first %d tokens",
 		j.rest.target.Name(), s.pieces))
 	return e, true
 }

@@ -31,12 +31,12 @@ func judge(req *request, a *answer, err error) (verdict, error) {
 	repeatable := !req.route.changes && req.upload == nil
 	switch {
 	case repeatable && anotherMayAccept(req, a):
-		return tryAnother, fmt.Errorf("answered %d, and another engine may do better", a.resp.StatusCode)
+		return tryAnother, fmt.Errorf("returned status %d, but another engine may accept the request", a.resp.StatusCode)
 	case req.Infers && (a.refusesLength() || streamRefusesLength(err)):
 		if req.NumCtx > 0 { // the client has chosen the context
 			return accept, err
 		}
-		return tryLarger, errors.New("has too little context for the prompt")
+		return tryLarger, errors.New("its context window is too small for the prompt")
 	case errors.As(err, new(runnerError)) && len(req.tried) > 1:
 		return accept, err // the prompt itself may end every runner
 	case errors.As(err, new(runnerError)) && repeatable:
@@ -47,12 +47,12 @@ func judge(req *request, a *answer, err error) (verdict, error) {
 		}
 	case a.resp.StatusCode == http.StatusNotFound && repeatable && req.Model != "":
 		if _, held := a.target.Model(req.Key()); held {
-			return tryAnother, errors.New("does not hold the model any more")
+			return tryAnother, errors.New("no longer has the model")
 		}
 	case a.saysFull() && repeatable:
-		return tryAnother, errors.New("is full")
+		return tryAnother, errors.New("is at capacity")
 	case serverError(a) && repeatable:
-		return tryIfFree, fmt.Errorf("answered %d", a.resp.StatusCode)
+		return tryIfFree, fmt.Errorf("returned status %d", a.resp.StatusCode)
 	}
 	return accept, err
 }

@@ -36,13 +36,13 @@ func (g *Gateway) local(x *exchange) {
 	own, known := g.deps.View().SelfNode().Target(x.r.Header.Get(engineHeader))
 	switch {
 	case g.deps.Stopping():
-		refusePeer(x, "node is stopping")
+		refusePeer(x, "the node is stopping")
 		return
 	case !known || !own.Serves() && !(x.route.holders && own.Engine.Condition == cluster.EngineReady):
-		refusePeer(x, "node takes no work: draining, or its engine is not running")
+		refusePeer(x, "the node is not accepting requests: it is draining, or its engine is not running")
 		return
 	case !own.Engine.Has(x.r.URL.Path):
-		refusePeer(x, "node's engine has no "+x.r.URL.Path)
+		refusePeer(x, "the node's engine does not support "+x.r.URL.Path)
 		return
 	}
 	req := &request{route: x.route, local: true}
@@ -94,7 +94,7 @@ func refuseAsFull(x *exchange, full fullError) {
 	if full.retryAfter > 0 {
 		x.w.Header().Set("Retry-After", strconv.FormatInt(inSeconds(full.retryAfter), 10))
 	}
-	x.answer(http.StatusServiceUnavailable, textType, []byte("all slots are taken\n"))
+	x.answer(http.StatusServiceUnavailable, textType, []byte("all slots are busy\n"))
 }
 
 // printable replaces characters that a header cannot hold.

@@ -154,7 +154,7 @@ func TestAFormCostsAtMostFiveTimesItsSize(t *testing.T) {
 func TestABodyPastALimitIsRefusedWithTheLimit(t *testing.T) {
 	nested := func(depth int) string { return `"a":` + strings.Repeat("[", depth-1) + strings.Repeat("]", depth-1) }
 	for _, tc := range []struct{ within, past, says string }{
-		{nested(1000), nested(1001), "at most 1000 lists and objects"},
+		{nested(1000), nested(1001), "at most 1000 levels deep"},
 		{strings.Repeat(`"a":1,`, 998) + `"a":1`, strings.Repeat(`"a":1,`, 999) + `"a":1`, "more than 1000 fields"},
 		{`"` + strings.Repeat("a", 1024) + `":1`, `"` + strings.Repeat("a", 1025) + `":1`, "longer than 1024 bytes"},
 		{`"model":"` + strings.Repeat("a", 1024) + `"`, `"model":"` + strings.Repeat("a", 1025) + `"`, "name is longer than 1024 bytes"},

@@ -29,26 +29,27 @@ func newMetrics(r prometheus.Registerer) *metrics {
 	m := &metrics{
 		prompts: newPromptMetrics(r),
 		inFlight: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "ollamamax_requests_in_flight", Help: "Client requests being served."}),
+			Name: "ollamamax_requests_in_flight", Help: "Client requests in progress."}),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "ollamamax_requests_total", Help: "Client requests answered, by route and status; 499: the client left."}, []string{"route", "code"}),
+			Name: "ollamamax_requests_total", Help: "Completed client requests, by route and HTTP status. 499 means that the client disconnected."}, []string{"route", "code"}),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "ollamamax_request_duration_seconds", Help: "From a request's arrival to the end of its answer.", Buckets: buckets}, []string{"route"}),
+			Name: "ollamamax_request_duration_seconds", Help: "Time from a request's arrival to the end of its response.", Buckets: buckets}, []string{"route"}),
 		first: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "ollamamax_first_byte_seconds", Help: "From a request's arrival to the first byte of its answer.", Buckets: buckets}, []string{"route"}),
+			Name: "ollamamax_first_byte_seconds", Help: "Time from a request's arrival to the first byte of its response.", Buckets: buckets}, []string{"route"}),
 		resumes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "ollamamax_resumes_total", Help: "Broken streams, by how they broke (reset, error, truncated, frozen, garbage, drained) and how they went on (raw, template, prefill, replay, finish, stayed, failed)."}, []string{"broke", "method"}),
+			Name: "ollamamax_resumes_total", Help: "Mid-stream failovers, by cause (reset, error, truncated, frozen, garbage, drained) " +
+				"and by resume method (raw, template, prefill, replay, finish, stayed, failed)."}, []string{"broke", "method"}),
 		pause: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "ollamamax_resume_pause_seconds", Help: "From a stream's break to the first piece of its rest.", Buckets: buckets}),
+			Name: "ollamamax_resume_pause_seconds", Help: "Time from a stream's interruption to the first chunk of the resumed response.", Buckets: buckets}),
 		cut: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "ollamamax_answers_cut_total", Help: "Answers that broke off after their first byte."}),
+			Name: "ollamamax_answers_cut_total", Help: "Responses that were aborted after their first byte."}),
 		peers: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "ollamamax_peer_requests_total", Help: "Requests that this node's engine served for other nodes' gateways."}),
+			Name: "ollamamax_peer_requests_total", Help: "Requests that this node's engines served for other entry nodes."}),
 		left: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "ollamamax_reserve_prompts_total", Help: "Finished requests whose prompt was sent to a reserve, even if no answer came."}),
+			Name: "ollamamax_reserve_prompts_total", Help: "Completed requests whose prompt was sent to a fallback provider, even if it did not respond."}),
 	}
 	attempts := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "ollamamax_attempts_total", Help: "Attempts to have a request served, by result: answered, failed or abandoned."}, []string{"result"})
+		Name: "ollamamax_attempts_total", Help: "Attempts to serve a request on an engine, including retries, by result: answered, failed or abandoned."}, []string{"result"})
 	m.answered, m.failed, m.abandoned = attempts.WithLabelValues("answered"), attempts.WithLabelValues("failed"), attempts.WithLabelValues("abandoned")
 	r.MustRegister(m.inFlight, m.requests, m.duration, m.first, attempts, m.resumes, m.pause, m.cut, m.peers, m.left)
 	return m
@@ -103,18 +104,20 @@ type promptMetrics struct {
 func newPromptMetrics(r prometheus.Registerer) *promptMetrics {
 	buckets := []float64{.001, .01, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 120, 300, 900, 3600}
 	results := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "ollamamax_prompts_total",
-		Help: "Finished requests that use a model, by result: answered; left (the client left, its deadline passed, or an operator cancelled it); " +
-			"refused (a wrong request, or a limit); unavailable (the queue is full, or no machine with the model takes work); failed."}, []string{"result"})
+		Help: "Completed inference requests, by result: answered; " +
+			"left (the client disconnected, the deadline passed, or an operator cancelled the request); " +
+			"refused (an invalid request, a rate limit or a quota); " +
+			"unavailable (the queue is full, or no node with the model is available); failed."}, []string{"result"})
 	tokens := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "ollamamax_tokens_total", Help: "Tokens of finished prompts, by kind: input or output."}, []string{"kind"})
+		Name: "ollamamax_tokens_total", Help: "Tokens of completed inference requests, by kind: input or output."}, []string{"kind"})
 	m := &promptMetrics{
 		answered: results.WithLabelValues("answered"), left: results.WithLabelValues("left"), refused: results.WithLabelValues("refused"),
 		unavailable: results.WithLabelValues("unavailable"), failed: results.WithLabelValues("failed"),
 		input: tokens.WithLabelValues("input"), output: tokens.WithLabelValues("output"),
 		waited: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "ollamamax_queue_wait_seconds", Help: "How long prompts waited for a slot of an engine.", Buckets: buckets}),
+			Name: "ollamamax_queue_wait_seconds", Help: "Time that inference requests waited in the queue for a slot.", Buckets: buckets}),
 		firstToken: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "ollamamax_first_token_seconds", Help: "From a prompt's arrival to the first token of its answer.", Buckets: buckets}),
+			Name: "ollamamax_first_token_seconds", Help: "Time to first token, measured from the request's arrival.", Buckets: buckets}),
 	}
 	r.MustRegister(results, tokens, m.waited, m.firstToken)
 	return m

@@ -49,7 +49,7 @@ func impliedModel(v *cluster.View, req *request) (string, error) {
 	}
 	switch name, several := v.OnlyModel(req.Path); {
 	case several:
-		return "", badRequest(fmt.Sprintf("model is required: engines have several models for %s; /v1/models lists them", req.Path))
+		return "", badRequest(fmt.Sprintf("model is required, because several models support %s: GET /v1/models lists them", req.Path))
 	case name != "":
 		return name, nil
 	}

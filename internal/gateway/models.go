@@ -66,7 +66,7 @@ func (g *Gateway) pull(x *exchange) {
 	err := g.deps.Models.Pull(x.ctx, req.Model, wants.Runner, wants.Insecure, said)
 	if err != nil && x.ctx.Err() != nil { // the deadline has passed, or an operator has cancelled the request
 		if err = context.Cause(x.ctx); x.status != 0 && errors.Is(err, context.DeadlineExceeded) {
-			err = errors.New("the request's deadline passed before the model was here")
+			err = errors.New("the request's deadline passed before the pull finished")
 		}
 	}
 	switch {
@@ -131,7 +131,7 @@ func (g *Gateway) reportMade(ctx context.Context, req *request, before *cluster.
 	err := g.deps.Models.Made(ctx, before.ID, name, is.Digest, is.Size)
 	if err != nil && !errors.Is(err, cluster.ErrNotMember) {
 		// The client has its model. It stays on this node only.
-		g.deps.Log.Warn("a new model stays on one node only", "model", name, "node", before.Name, "err", err)
+		g.deps.Log.Warn("cannot replicate a new model; it stays on one node", "model", name, "node", before.Name, "err", err)
 	}
 }
 
@@ -142,7 +142,7 @@ func whyProtected(own cluster.Target, req *request) string {
 		name = req.Model
 	}
 	if held, there := own.Model(cluster.CanonicalModel(name)); name != "" && there && !held.Placed {
-		return "somebody on this machine has put a model named '" + name + "' there: it stays as it is"
+		return "the model '" + name + "' was added by a user of this node, so other nodes cannot change it: send the request to this node"
 	}
 	return ""
 }

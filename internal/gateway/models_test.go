@@ -121,8 +121,8 @@ func TestAPullThatIsEndedTellsWhy(t *testing.T) {
 	}{
 		"by an operator, in a stream":     {`{"model":"x"}`, "", true, 200, `{"error":"the request was cancelled by an operator"}`},
 		"by an operator, whole":           {`{"model":"x","stream":false}`, "", true, 503, `{"error":"the request was cancelled by an operator"}`},
-		"by its deadline, in a stream":    {`{"model":"x"}`, "1s", false, 200, `{"error":"the request's deadline passed before the model was here"}`},
-		"by its deadline, whole":          {`{"model":"x","stream":false}`, "1s", false, 504, `{"error":"the request's deadline passed before an answer began"}`},
+		"by its deadline, in a stream":    {`{"model":"x"}`, "1s", false, 200, `{"error":"the request's deadline passed before the pull finished"}`},
+		"by its deadline, whole":          {`{"model":"x","stream":false}`, "1s", false, 504, `{"error":"the request's deadline passed before the response began"}`},
 		"by the client, who sees no more": {`{"model":"x"}`, "gone", false, 200, `{"status":"pulling manifest"}`},
 	} {
 		t.Run(what, func(t *testing.T) {
@@ -221,7 +221,7 @@ func TestNothingIsMadeElsewhereUnderTheNameOfAnOwnModel(t *testing.T) {
 	g := newGateway(t, holding{nodes}, nodes, func(string, *http.Request) (*http.Response, error) { asked++; return respond(200, ""), nil })
 	mux := http.NewServeMux()
 	g.Register(mux)
-	const why = "{\"error\":\"this machine has a model 'mario' of its own, and lacks 'big' to make a new one: `ollama pull big` here first, or choose another name\"}"
+	const why = "{\"error\":\"a user added a model named 'mario' to this node, and the base model 'big' is not here to replace it: run `ollama pull big` on this node first, or choose another name\"}"
 	for path, body := range map[string]string{"/api/create": `{"model":"%s","from":"big"}`, "/api/copy": `{"source":"big","destination":"%s"}`} {
 		asked = 0
 		if w := do(mux, "POST", path, fmt.Sprintf(body, "mario")); w.Code != 409 || w.Body.String() != why || asked > 0 {
@@ -244,7 +244,7 @@ func TestADeletionIsTheClustersAffair(t *testing.T) {
 	}{
 		"done":                               {nil, nil, "m", 200, "", ""},
 		"that other people's copies outlive": {nil, []string{"b", "c"}, "m", 200, `{"kept":["b","c"]}`, ""},
-		"of what only other people have":     {cluster.ErrTheirs, nil, "m", 409, `{"error":"somebody else's model"}`, ""},
+		"of what only other people have":     {cluster.ErrTheirs, nil, "m", 409, `{"error":"` + cluster.ErrTheirs.Error() + `"}`, ""},
 		"that cannot be agreed on":           {cluster.ErrNoQuorum, nil, "m", 503, `{"error":"no quorum"}`, ""},
 		"that failed on a node":              {errors.New("failed on b: no"), nil, "m", 502, `{"error":"failed on b: no"}`, ""},
 		"of what nobody has":                 {cluster.ErrUnknownModel, nil, "x", 404, `{"error":"model 'x' not found"}`, "a"},

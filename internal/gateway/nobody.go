@@ -13,7 +13,7 @@ import (
 // or a machine's owner.
 
 var errNoEngine = &refusal{status: http.StatusServiceUnavailable,
-	message: "no node can serve this: no engine that could is running; see `ollamamax status`"}
+	message: "no node can serve this request, because no suitable engine is running: run `ollamamax status` to see why"}
 
 // modelNotFound returns Ollama's error.
 func modelNotFound(name string) error {
@@ -71,17 +71,17 @@ func whyOut(v *cluster.View, t cluster.Target, req *request) string {
 	case n.Leaving:
 		return "which is stopping"
 	case n.State == cluster.Draining || n.State == cluster.Drained:
-		return fmt.Sprintf("which gets no new work: `ollamamax undrain %s` changes that", n.Name)
+		return fmt.Sprintf("which is drained: run `ollamamax undrain %s` to send it requests again", n.Name)
 	case n.Unavailable != "":
-		return "whose owner keeps it from the cluster now"
+		return "which is currently unavailable because of its schedule.availability settings"
 	case t.Engine == nil:
 		return "which has no engine"
 	case !t.Serves():
 		return "whose engine is " + string(t.Engine.Condition)
 	case len(req.Labels) > 0:
-		return "which does not fit the request: see X-Require-Label, and " + explain
+		return "which does not match the request: check the X-Require-Label header, or run " + explain
 	}
-	return "which does not fit the request: " + explain + " says why"
+	return "which cannot serve this request: run " + explain + " to see why"
 }
 
 // versions ends an error with the engines that could answer with another version of the model; "" if there are none.
@@ -91,7 +91,7 @@ func (h sortedHolders) versions() string {
 		if !r.Serves() {
 			continue
 		}
-		text := r.Name() + " has another version"
+		text := r.Name() + " has a different version"
 		if r.Model.Of() != h.meant.Digest {
 			text += " (" + insteadOf(r, h.meant) + ")"
 		}
@@ -100,7 +100,8 @@ func (h sortedHolders) versions() string {
 	if has == nil {
 		return ""
 	}
-	return "; " + strings.Join(has, ", and ") + ", whose results would differ. Ask that machine itself, or give all machines the same version"
+	return "; " + strings.Join(has, ", and ") + ", whose results would differ. " +
+		"Send the request directly to that node, or pull the same version on all nodes"
 }
 
 // lacksRoute returns the error for a model whose engines lack the route.
@@ -109,11 +110,11 @@ func lacksRoute(req *request, holders []cluster.Replica) error {
 	for _, r := range holders {
 		engines = append(engines, fmt.Sprintf("%s on node %s", r.Engine.Called(), r.Name()))
 	}
-	instead := "add an engine that has both, or update OllamaMax where such an engine runs"
+	instead := "add an engine that has both the model and this endpoint, or upgrade OllamaMax on the node that has one"
 	if last := holders[len(holders)-1].Engine; !req.route.extra && !last.Can().AnyRoute {
-		instead = "they have " + strings.Join(last.Routes, ", ")
+		instead = "use one of " + strings.Join(last.Routes, ", ")
 	}
-	return refuse(noRouteStatus(req), fmt.Sprintf("model '%s' is held only by engines that have no %s (%s): %s",
+	return refuse(noRouteStatus(req), fmt.Sprintf("model '%s' is only on engines that do not support %s (%s): %s",
 		req.Model, req.Path, strings.Join(engines, ", "), instead))
 }
 
@@ -141,11 +142,12 @@ func whyUnheld(v *cluster.View, req *request) error {
 	case !slices.ContainsFunc(engines, cluster.Target.Serves) || slices.ContainsFunc(engines, starts):
 		return errNoEngine
 	case cluster.CloudModel(req.Model):
-		return refuse(http.StatusServiceUnavailable, "'"+req.Model+"' is a model of Ollama's cloud, and no Ollama can pass it on")
+		return refuse(http.StatusServiceUnavailable,
+			"'"+req.Model+"' is an Ollama cloud model, and no Ollama is available to forward the request: run `ollamamax status` to see why")
 	case req.Model != "" && !req.route.changes:
 		return modelNotFound(req.Model)
 	case slices.ContainsFunc(engines, hasRoute):
 		return errNoEngine
 	}
-	return refuse(noRouteStatus(req), "no engine of this cluster has "+req.Path)
+	return refuse(noRouteStatus(req), "no engine in this cluster supports "+req.Path)
 }

@@ -39,7 +39,7 @@ func (s *stream) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt,
 			c, err = resume.ReadCount(reply)
 		}
 		if err != nil {
-			s.g.deps.Log.Debug("cannot count tokens; a record counts as one", "id", s.x.id, "node", lease.Name(), "why", err)
+			s.g.deps.Log.Debug("cannot count tokens; counting each stream chunk as one token", "id", s.x.id, "node", lease.Name(), "why", err)
 		}
 		return c
 	}

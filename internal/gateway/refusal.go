@@ -55,7 +55,7 @@ func (g *Gateway) fail(x *exchange, err error) {
 	case errors.Is(err, errCancelled):
 		status = http.StatusServiceUnavailable
 	case errors.Is(err, context.DeadlineExceeded):
-		status, message = http.StatusGatewayTimeout, "the request's deadline passed before an answer began"
+		status, message = http.StatusGatewayTimeout, "the request's deadline passed before the response began"
 	case errors.Is(err, context.Canceled):
 		return // the client is gone
 	}
@@ -107,9 +107,9 @@ func (g *Gateway) allFailed(req *request, err error, last cluster.Target) error 
 	}
 	why := err.Error() + sortHolders(v, req).versions()
 	if len(req.tried) <= 1 {
-		return refuse(http.StatusBadGateway, fmt.Sprintf("node %s failed, and no other can serve this: %s", last.Name(), why))
+		return refuse(http.StatusBadGateway, fmt.Sprintf("node %s failed, and no other node can serve this request: %s", last.Name(), why))
 	}
-	return refuse(http.StatusBadGateway, fmt.Sprintf("all %d nodes that can serve this failed; the last, %s: %s", len(req.tried), last.Name(), why))
+	return refuse(http.StatusBadGateway, fmt.Sprintf("all %d nodes that can serve this request failed; the last one was %s: %s", len(req.tried), last.Name(), why))
 }
 
 // errorBody returns an error as Ollama writes it on a route: in Ollama's, OpenAI's or Anthropic's form.

@@ -154,17 +154,17 @@ func (x *exchange) listed() api.Request {
 	}
 	if broke := p.broke.Load(); broke != nil {
 		r.Broke = *broke
-		r.Why = "went on when another machine's answer broke (" + r.Broke + ")"
+		r.Why = "resumed here after the stream from another node was interrupted (" + r.Broke + ")"
 	}
 	if got := p.restored.Load(); got != nil {
 		r.Restored = &api.RestoredPrompt{Tokens: got.Tokens, From: got.From, Took: api.Duration(got.Took), Saved: api.Duration(got.Saved)}
 		r.Why = strings.TrimPrefix(r.Why+"; "+got.Text(), "; ")
 	}
 	if r.Cut = int(p.cut.Load()); r.Cut > 0 {
-		r.Why = strings.TrimSuffix(fmt.Sprintf("prompt cut for a context of %d tokens; %s", r.Cut, r.Why), "; ")
+		r.Why = strings.TrimSuffix(fmt.Sprintf("prompt truncated to fit a context window of %d tokens; %s", r.Cut, r.Why), "; ")
 	}
 	if r.Reserve = p.leftFor(); r.Reserve != "" {
-		r.Why = strings.TrimSuffix("sent to the reserve "+r.Reserve+"; "+r.Why, "; ")
+		r.Why = strings.TrimSuffix("sent to the fallback provider "+r.Reserve+"; "+r.Why, "; ")
 	}
 	if at, ok := x.ctx.Deadline(); ok {
 		at = at.UTC()

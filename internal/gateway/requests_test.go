@@ -67,7 +67,7 @@ func TestFinishedRequestsTellWhoAskedAndHowTheyWent(t *testing.T) {
 	}
 	r := list[0]
 	if r.State != api.RequestDone || r.Status != 200 || r.Model != "m" || r.Node != "b" || r.FailedNode != "a" || r.Resumes != 1 || r.Resumed != 17 || r.Pieces != 40 ||
-		r.Caller != "192.0.2.1" || r.First <= 0 || r.Took <= r.First || r.Why != "went on when another machine's answer broke (reset)" {
+		r.Caller != "192.0.2.1" || r.First <= 0 || r.Took <= r.First || r.Why != "resumed here after the stream from another node was interrupted (reset)" {
 		t.Errorf("listed as %+v", r)
 	}
 	if r := list[1]; r.State != api.RequestFailed || r.Status != 400 || r.Model != "??"+strings.Repeat("x", 198) {

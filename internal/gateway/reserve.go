@@ -152,7 +152,7 @@ func (req *request) judgeLeaving(to cluster.Target, a *answer, err error, v verd
 		return v, why
 	}
 	if req.reserveErr = err; err == nil {
-		req.reserveErr = fmt.Errorf("answered %d", a.resp.StatusCode)
+		req.reserveErr = fmt.Errorf("returned status %d", a.resp.StatusCode)
 		a.watch.stop()
 		a.returnSlot()
 	}
@@ -175,9 +175,9 @@ func (g *Gateway) withReserves(x *exchange, req *request, home *refusal) error {
 	for _, r := range v.InReserves(req.Key()) {
 		switch why := v.WhyNotReserve(r, &req.Request); {
 		case why != "":
-			reasons = append(reasons, "the reserve "+r.Engine.Name+" "+why)
+			reasons = append(reasons, "the fallback provider "+r.Engine.Name+" "+why)
 		case req.reserveErr != nil && slices.Contains(req.tried, r.ID()):
-			reasons = append(reasons, fmt.Sprintf("asking the reserve %s failed: %v", r.Engine.Name, req.reserveErr))
+			reasons = append(reasons, fmt.Sprintf("the request to the fallback provider %s failed: %v", r.Engine.Name, req.reserveErr))
 		}
 		state := r.Engine.Reserve
 		usedUp = usedUp && state.Cause == cluster.CauseUsedUp
@@ -193,7 +193,7 @@ func (g *Gateway) withReserves(x *exchange, req *request, home *refusal) error {
 		return &both
 	}
 	both = refusal{status: http.StatusServiceUnavailable,
-		message: fmt.Sprintf("no own machine has the model '%s', and %s", shown(req.Model, 200), strings.Join(reasons, "; "))}
+		message: fmt.Sprintf("no node in the cluster has the model '%s', and %s", shown(req.Model, 200), strings.Join(reasons, "; "))}
 	switch {
 	case noRoute:
 		both.status = noRouteStatus(req)
@@ -227,7 +227,7 @@ func (g *Gateway) requireDigest(x *exchange, req *request) error {
 func (g *Gateway) sendOut(to cluster.Target, r *http.Request) (*http.Response, error) {
 	x, _ := r.Context().Value(passKey{}).(*exchange)
 	if x == nil {
-		return nil, refusedError("the request may not go to the reserve " + to.Engine.Name)
+		return nil, refusedError("the request is not allowed to use the fallback provider " + to.Engine.Name)
 	}
 	r.Header.Set(cluster.LeaveHeader, x.leaveMark(to))
 	asked := cluster.RequestOf(r.Context())

@@ -320,7 +320,7 @@ func TestAnEngineThatNeverListsItsModelsDelaysOnlyTheFirstRequests(t *testing.T)
 func TestTheStatusTellsWhyAReserveCannotAnswer(t *testing.T) {
 	inHousehold(t, func(t *testing.T, h *household) {
 		for path, want := range map[string]int{"/v1/messages/count_tokens": 404, "/v1/audio/speech": 404} {
-			if w := h.ask(errand{path: path, model: "far"}); w.Code != want || !strings.Contains(w.Body.String(), "office has no route") {
+			if w := h.ask(errand{path: path, model: "far"}); w.Code != want || !strings.Contains(w.Body.String(), "office does not support this API endpoint") {
 				t.Errorf("%s: %d %s", path, w.Code, w.Body)
 			}
 		}
@@ -487,9 +487,9 @@ func TestNoChangeAndNoOtherEmbeddingGoesToAReserve(t *testing.T) {
 func TestWhatAReserveRefusesIsAnsweredAtHome(t *testing.T) {
 	for status, alone := range map[int]string{
 		400: "400 no", 500: "500 no",
-		401: `502 {"error":"the reserve office refuses the key that this cluster has for it (status 401)"}`,
-		429: `429 {"error":"the reserve office says that this cluster has reached its limit there (status 429)"}`,
-		0:   "hangs: it has sent nothing of an answer for 2m0s",
+		401: `502 {"error":"the fallback provider office rejects the configured API key (status 401)"}`,
+		429: `429 {"error":"the fallback provider office is rate limiting this cluster (status 429)"}`,
+		0:   "hangs: it has sent no response data for 2m0s",
 	} {
 		inHousehold(t, func(t *testing.T, h *household) {
 			h.homeTakes, h.officeTakes = 5*time.Minute, time.Hour
@@ -518,7 +518,7 @@ func TestManyRequestsAtOnceUseUpTheLimitAndNoMore(t *testing.T) {
 		for _, one := range all {
 			if got := <-one; got.by == "office" {
 				good++
-			} else if got.left != "" || !strings.Contains(got.by, "used up its limit of 150 tokens a day") {
+			} else if got.left != "" || !strings.Contains(got.by, "used up its daily quota of 150 tokens") {
 				t.Errorf("%+v", got)
 			}
 		}

@@ -70,7 +70,7 @@ func (g *Gateway) restrict(x *exchange, req *request) error {
 		}
 	}
 	if req.Model == "" || req.malformed { // some engines would use the model that they have
-		return badRequest("model is required, as a text")
+		return badRequest("model is required and must be a string")
 	}
 	if req.form != nil {
 		return restrictForm(req)
@@ -105,7 +105,7 @@ func restrictForm(req *request) error {
 	for _, field := range req.form.fields {
 		if req.route.extra && !req.isSafe(strings.TrimSuffix(field, "[]")) {
 			return refuse(http.StatusForbidden, fmt.Sprintf(
-				"a key for some models can send only known fields: leave out %q, or use a key for all models", shown(field, 100)))
+				"this API key is restricted to certain models, so it can send only known fields: remove %q, or use an unrestricted key", shown(field, 100)))
 		}
 	}
 	return nil
@@ -116,7 +116,8 @@ func (g *Gateway) restrictChange(c cluster.Caller, req *request, object rawjson.
 	for key, value := range object.Members {
 		if name := key.Name(); !value.IsEmpty() && !changeFields[req.route.path].has(name) {
 			return refuse(http.StatusForbidden, fmt.Sprintf(
-				"a key for some models can make new models only from these, not from files or other sources: leave out %q, or use a key for all models",
+				"this API key is restricted to certain models, so it cannot create models from files or other sources: "+
+					"remove %q, or use an unrestricted key",
 				shown(name, 100)))
 		}
 	}
@@ -132,8 +133,8 @@ func (g *Gateway) restrictChange(c cluster.Caller, req *request, object rawjson.
 // mayPull refuses a registry that the key does not name.
 func mayPull(c cluster.Caller, model string) error {
 	if registry := c.ClosedRegistry(model); registry != "" {
-		return refuse(http.StatusForbidden, fmt.Sprintf("a key for some models can pull from %[1]s only if it names this registry: "+
-			"use a key for '%[1]s/*'", shown(registry, 200)))
+		return refuse(http.StatusForbidden, fmt.Sprintf("this API key is restricted to certain models, and cannot pull from %[1]s: "+
+			"ask an admin for a key that allows '%[1]s/*'", shown(registry, 200)))
 	}
 	return nil
 }
@@ -153,7 +154,9 @@ func mayUse(r *http.Request, model string) error {
 	if model == "" || !c.Restricted() || c.MayUse(model) && !cluster.DigestName(model) {
 		return nil
 	}
-	return refuse(http.StatusForbidden, "the key of "+c.User+" is for the models "+strings.Join(c.Models, ", ")+" only, not for "+shown(model, 200))
+	return refuse(http.StatusForbidden, fmt.Sprintf(
+		"the API key of %s allows only the models %s, not %s: use one of those, or ask an admin to allow this model",
+		c.User, strings.Join(c.Models, ", "), shown(model, 200)))
 }
 
 // mustBeListed returns Ollama's error if a key for some models asks for a model that no node has. Otherwise any engine would get

@@ -45,9 +45,9 @@ func defaultResume() Resume {
 func (r Resume) Validate() error {
 	switch {
 	case r.Attempts < 0 || r.MaxBytes < 0 || r.Wait < 0:
-		return fmt.Errorf("gateway.resume is {attempts: %d, max_bytes: %d, wait: %v}: give no negative values; attempts: 0 turns it off", r.Attempts, r.MaxBytes, r.Wait)
+		return fmt.Errorf("gateway.resume is {attempts: %d, max_bytes: %d, wait: %v}: the values must not be negative; attempts: 0 disables mid-stream failover", r.Attempts, r.MaxBytes, r.Wait)
 	case r.DrainGrace < 0:
-		return fmt.Errorf("gateway.resume.drain_grace is %v: give a duration, 0 to have answers leave a drained node at once", r.DrainGrace)
+		return fmt.Errorf("gateway.resume.drain_grace is %v: it must not be negative; 0 moves streams off a drained node immediately", r.DrainGrace)
 	case r.Thinking != thinkingRestart && r.Thinking != thinkingError:
 		return fmt.Errorf("gateway.resume.thinking is %q: use restart or error", r.Thinking)
 	}
@@ -131,7 +131,7 @@ func (s *stream) resume(a *answer, broken *breakError) {
 // log counts a resume and logs it.
 func (s *stream) log(broken *breakError, failed cluster.Target, method resume.Method, node string, pause time.Duration) {
 	s.g.metrics.resumes.WithLabelValues(broken.kind, method.String()).Inc()
-	s.g.deps.Log.Info("stream broke and goes on", "id", s.x.id, "broke", broken.kind, "why", broken, "failed", failed.Name(),
+	s.g.deps.Log.Info("resumed an interrupted stream", "id", s.x.id, "broke", broken.kind, "why", broken, "failed", failed.Name(),
 		"method", method, "node", node, "pieces", s.pieces, "pause", pause)
 }
 
@@ -142,7 +142,7 @@ func (s *stream) giveUp(broken *breakError, failed cluster.Target, err error) {
 		return
 	}
 	s.g.metrics.resumes.WithLabelValues(broken.kind, "failed").Inc()
-	s.failForRetry(fmt.Sprintf("node %s failed in the middle of the answer (%v), and no other could go on with it: %v",
+	s.failForRetry(fmt.Sprintf("node %s failed in the middle of the response (%v), and no other node could resume it: %v",
 		failed.Name(), broken, err))
 }
 
@@ -156,14 +156,14 @@ func (s *stream) findSuccessor(failed cluster.EngineID, attempt int, tried backo
 		return nil, errors.New("gateway.resume.attempts is 0")
 	case s.fold != nil: // the client has nothing yet, so the answer can start over
 	case s.tooLong:
-		return nil, fmt.Errorf("the answer is longer than %d bytes", limit.MaxBytes)
+		return nil, fmt.Errorf("the response is longer than gateway.resume.max_bytes (%d)", limit.MaxBytes)
 	case s.halfCall:
-		return nil, errors.New("a part of a tool call went out")
+		return nil, errors.New("part of a tool call was already sent")
 	case s.toolDone: // the client can use this turn, and the model makes its other calls in the next one
 		return &rest{method: resume.Finish}, nil
 	}
 	if attempt > limit.Attempts {
-		return nil, fmt.Errorf("it has gone on %d times already", attempt-1)
+		return nil, fmt.Errorf("it was already resumed %d times", attempt-1)
 	}
 	wait := limit.Wait
 	if punched := s.g.deps.WasPunched; punched != nil && punched(failed.Node) {

@@ -440,7 +440,7 @@ func TestAStreamThatIsSampledIsRepeatable(t *testing.T) {
 		h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 1 + i%3})
 		_, _ = h.ask(t, "/api/chat", bodyFor("/api/chat", "tools", "x", "")) // lets the two engines' counters differ
 		_, text := h.ask(t, "/api/chat", bodyFor("/api/chat", "tools", "CALL it", tools))
-		if got := listen(t, "/api/chat", text); got.failures == 1 && got.ends == 0 && strings.Contains(text, "another answer") {
+		if got := listen(t, "/api/chat", text); got.failures == 1 && got.ends == 0 && strings.Contains(text, "a different response") {
 			differed++
 		}
 	}
@@ -502,7 +502,7 @@ func aStreamGoesOnThreeTimesAndThenSaysWhyNot(t *testing.T, l layout) {
 	}
 	h.engines[3].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 10})
 	_, text = h.ask(t, "/api/chat", body)
-	if got := listen(t, "/api/chat", text); got.failures != 1 || got.ends != 0 || !strings.HasPrefix(want.text, got.text) || !strings.Contains(text, "3 times already") {
+	if got := listen(t, "/api/chat", text); got.failures != 1 || got.ends != 0 || !strings.HasPrefix(want.text, got.text) || !strings.Contains(text, "already resumed 3 times") {
 		t.Errorf("four: %+v\n%s", got, text)
 	}
 }
@@ -512,7 +512,7 @@ func TestALongAnswersMemoryIsBounded(t *testing.T) {
 	h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 50})
 	for _, path := range generating {
 		_, text := h.ask(t, path, bodyFor(path, "m", "tell me", `"stream":true`+`,"max_tokens":60`))
-		if got := listen(t, path, text); got.failures != 1 || got.ends != 0 || len(got.text) < 100 || !strings.Contains(text, "longer than 100 bytes") {
+		if got := listen(t, path, text); got.failures != 1 || got.ends != 0 || len(got.text) < 100 || !strings.Contains(text, "longer than gateway.resume.max_bytes (100)") {
 			t.Errorf("%s: %+v\n%s", path, got, text)
 		}
 	}

@@ -200,7 +200,8 @@ func (g *Gateway) forwardOwn(x *exchange) {
 // account would be somebody else's.
 func (g *Gateway) changeAccount(x *exchange) {
 	if self := g.deps.View().SelfNode(); self == nil || !self.Engine.Has(x.r.URL.Path) {
-		g.fail(x, refuse(http.StatusNotImplemented, "this node has no Ollama, and an account belongs to one Ollama: ask the node whose account it is"))
+		g.fail(x, refuse(http.StatusNotImplemented,
+			"this node has no Ollama to sign out: send the request to the node whose Ollama is signed in"))
 		return
 	}
 	g.forwardOwn(x)

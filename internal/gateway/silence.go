@@ -23,7 +23,7 @@ func defaultStall() Stall { return Stall{Floor: 1500 * time.Millisecond, Ceiling
 // Validate returns what is wrong with the settings, for an operator.
 func (s Stall) Validate() error {
 	if s.Floor <= 0 || s.Ceiling < s.Floor {
-		return fmt.Errorf("gateway.stall.floor is %v and ceiling %v: give durations above 0, the ceiling the longer one", s.Floor, s.Ceiling)
+		return fmt.Errorf("gateway.stall.floor is %v and ceiling is %v: both must be positive, and ceiling must not be less than floor", s.Floor, s.Ceiling)
 	}
 	return nil
 }
@@ -38,7 +38,7 @@ func (g *Gateway) watchSilence(a *answer, second secondEngine) {
 		x: a.x, floor: stall.Floor, secondEngine: second, slow: a.lease.Slow, cancel: a.cancel,
 		responds: func() bool { return !g.unresponsive(a.target) },
 		failed: func(err error) {
-			g.deps.Log.Debug("another node does not go on with a silent answer", "id", a.x.id, "silent", a.target.Name(), "why", err)
+			g.deps.Log.Debug("another node could not take over a stalled response", "id", a.x.id, "silent", a.target.Name(), "why", err)
 		},
 	}, stall.Ceiling)
 }

@@ -32,7 +32,7 @@ func (s *stream) othersLeft(failed backoffs, kin string) (others, equal bool) {
 
 // serveAnew drops a folded answer, and serves its request again without the engines that have failed.
 func (s *stream) serveAnew(broken *breakError, last cluster.Target, failed backoffs) {
-	s.g.deps.Log.Info("answer broke and starts over", "id", s.x.id, "broke", broken.kind, "why", broken, "failed", last.Name())
+	s.g.deps.Log.Info("regenerating an interrupted response", "id", s.x.id, "broke", broken.kind, "why", broken, "failed", last.Name())
 	for id := range failed {
 		if !slices.Contains(s.req.tried, id) {
 			s.req.tried = append(s.req.tried, id)

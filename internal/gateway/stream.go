@@ -113,7 +113,7 @@ func (s *stream) pass(a *answer, j joint) *breakError {
 		}
 		s.countUsage(&a.outcome, e)
 		if err := j.add(rec, e); err != nil {
-			s.failForRetry(fmt.Sprintf("node %s cannot go on with the answer: %v", a.target.Name(), err))
+			s.failForRetry(fmt.Sprintf("node %s cannot resume the response: %v", a.target.Name(), err))
 			return nil
 		}
 		a.followed += len(rec)
@@ -129,7 +129,7 @@ func (s *stream) pass(a *answer, j joint) *breakError {
 func (s *stream) next(a *answer) ([]byte, *breakError) {
 	if s.fold != nil && s.fold.Size() > maxFolded {
 		a.outcome.Result = cluster.Failed
-		s.fail(fmt.Sprintf("node %s sends an answer of more than %d bytes: ask for it as a stream, or limit it", a.target.Name(), maxFolded))
+		s.fail(fmt.Sprintf("node %s sent a response of more than %d bytes: request it as a stream, or limit its length", a.target.Name(), maxFolded))
 		return nil, nil
 	}
 	for {
@@ -165,7 +165,7 @@ func (s *stream) next(a *answer) ([]byte, *breakError) {
 func (s *stream) ended(a *answer) *breakError {
 	s.dropHalf()
 	if next, silent := a.watch.successor(); next != nil {
-		why := fmt.Errorf("engine has been silent for %v", silent.Round(time.Millisecond))
+		why := fmt.Errorf("the engine sent nothing for %v", silent.Round(time.Millisecond))
 		return &breakError{kind: "frozen", err: why, next: next, since: time.Now().Add(-silent)}
 	}
 	switch {
@@ -179,7 +179,7 @@ func (s *stream) ended(a *answer) *breakError {
 		}
 		return nil
 	case a.err == io.EOF:
-		return &breakError{kind: "truncated", err: errors.New("answer ended without its last record")}
+		return &breakError{kind: "truncated", err: errors.New("the stream ended without its final chunk")}
 	}
 	return &breakError{kind: "reset", err: a.err}
 }
@@ -192,7 +192,7 @@ func (s *stream) breakAt(a *answer, e dialect.Event) *breakError {
 	}
 	s.dropHalf()
 	if e.Garbage {
-		return &breakError{kind: "garbage", err: errors.New("engine sent an invalid record")}
+		return &breakError{kind: "garbage", err: errors.New("the engine sent an invalid stream chunk")}
 	}
 	if s.isRepeating(e.Message) {
 		return &breakError{kind: "error", err: errors.New(e.Message), repetitive: true}
@@ -200,7 +200,7 @@ func (s *stream) breakAt(a *answer, e dialect.Event) *breakError {
 	if dialect.Untranslatable(a.resp.Body) {
 		return &breakError{kind: "error", err: errors.New(e.Message), final: true}
 	}
-	return &breakError{kind: "error", err: fmt.Errorf("engine said: %s", e.Message)}
+	return &breakError{kind: "error", err: fmt.Errorf("engine error: %s", e.Message)}
 }
 
 // isRepeating tells whether the engine ended an answer because its last tokens were all equal. An Ollama 0.33 ends it after

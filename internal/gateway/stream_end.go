@@ -39,7 +39,7 @@ func (s *stream) end(a *answer) {
 		}
 	}
 	if a.n > a.followed {
-		s.g.deps.Log.Warn("engine went on after its last record; the rest is dropped", "id", s.x.id, "node", a.target.Name())
+		s.g.deps.Log.Warn("the engine sent data after its final chunk; ignoring it", "id", s.x.id, "node", a.target.Name())
 	}
 }
 
@@ -55,7 +55,7 @@ func (s *stream) interrupted() {
 	case errors.Is(cause, errCancelled):
 		s.fail(cause.Error())
 	case errors.Is(cause, context.DeadlineExceeded):
-		s.fail("the request's deadline passed in the middle of the answer")
+		s.fail("the request's deadline passed in the middle of the response")
 	default:
 		s.x.clientLeft = true
 	}

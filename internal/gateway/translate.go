@@ -73,7 +73,7 @@ func untranslatable(req *request, to cluster.Target, route string, err error) er
 	if !errors.As(err, &field) {
 		return err
 	}
-	return badRequest(fmt.Sprintf("model '%s' is on %s, whose engine has no %s, so the request must be translated to %s; but %v. "+
+	return badRequest(fmt.Sprintf("model '%s' is on %s, whose engine does not support %s, so the request must be translated to %s; but %v. "+
 		"Change that field, or use %[4]s", req.Model, to.Name(), req.Path, route, field))
 }
 

@@ -22,12 +22,12 @@ func (s *stream) vet(r *rest, before resume.Answer, facts resume.Facts) error {
 		return nil
 	}
 	cancel := r.cancel
-	silent := time.AfterFunc(loadTimeout, func() { cancel(errors.New("the engine has fallen silent")) })
+	silent := time.AfterFunc(loadTimeout, func() { cancel(errors.New("the engine stopped sending")) })
 	defer silent.Stop()
 	whole := []byte(before.Text)
 	return r.readUntil(func(e dialect.Event) (bool, error) {
 		if strings.TrimSpace(dialect.Unescape(e.Thinking)) != "" {
-			return false, unfitError("it thinks again, or takes the rest for thinking")
+			return false, unfitError("it started thinking again, or treats the continuation as thinking")
 		}
 		if format == nil {
 			return len(e.Text) > 0 || e.Tool || e.Done, nil
@@ -37,7 +37,7 @@ func (s *stream) vet(r *rest, before resume.Answer, facts resume.Facts) error {
 		}
 		whole = append(whole, dialect.Unescape(e.Text)...)
 		if !format.Allows(whole, e.Done) {
-			return false, unfitError("its rest does not make the JSON that the request asks for")
+			return false, unfitError("its continuation does not produce the JSON that the request asks for")
 		}
 		return e.Done, nil
 	})

@@ -51,7 +51,7 @@ type secondEngine struct {
 }
 
 // errOvertaken ends an attempt whose hedge has answered first.
-var errOvertaken = errors.New("another node has answered first")
+var errOvertaken = errors.New("another node responded first")
 
 // hedgePause is the shortest time between two hedges of one answer.
 const hedgePause = time.Second

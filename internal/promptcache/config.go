@@ -34,16 +34,16 @@ func Default() Config {
 
 // Validate returns an error for the operator if the configuration is invalid.
 func (c Config) Validate() error {
-	const off = "or turn it off with prompt_cache.enabled: false"
+	const off = "or disable the cache with prompt_cache.enabled: false"
 	switch {
 	case c.Size <= 0:
-		return errors.New("prompt_cache.size is 0: give a size such as 20GB, " + off)
+		return errors.New("prompt_cache.size is 0: use a size such as 20GB, " + off)
 	case c.DailyWrites <= 0:
-		return errors.New("prompt_cache.daily_writes is 0: give a size such as 100GB, " + off)
+		return errors.New("prompt_cache.daily_writes is 0: use a size such as 100GB, " + off)
 	case c.Age <= 0:
-		return fmt.Errorf("prompt_cache.age is %v: give a duration such as 72h, %s", c.Age, off)
+		return fmt.Errorf("prompt_cache.age is %v: use a duration such as 72h, %s", c.Age, off)
 	case c.Folder != "" && !filepath.IsAbs(c.Folder):
-		return fmt.Errorf("prompt_cache.folder is %q: give the whole path", c.Folder)
+		return fmt.Errorf("prompt_cache.folder is %q: use an absolute path", c.Folder)
 	}
 	return nil
 }

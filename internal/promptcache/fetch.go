@@ -62,7 +62,7 @@ func (k *Keeper) serveFiles(ctx context.Context, l net.Listener) {
 			defer func() { <-places }()
 			k.serveFile(w, r)
 		default:
-			http.Error(w, "this node sends too many files already", http.StatusServiceUnavailable)
+			http.Error(w, "this node is already sending too many files", http.StatusServiceUnavailable)
 		}
 	})
 	defer sending.Wait()
@@ -78,12 +78,12 @@ func (k *Keeper) serveFile(w http.ResponseWriter, r *http.Request) {
 	control := http.NewResponseController(w)
 	_ = control.SetReadDeadline(time.Time{}) // if the peer is gone, the next write fails
 	if k.store.find(asked.ID) == nil {
-		http.Error(w, "the file is gone", http.StatusNotFound)
+		http.Error(w, "the file no longer exists", http.StatusNotFound)
 		return
 	}
 	file, err := k.store.open(asked.ID)
 	if err != nil {
-		http.Error(w, "the file is gone", http.StatusNotFound)
+		http.Error(w, "the file no longer exists", http.StatusNotFound)
 		return
 	}
 	defer file.Close()
@@ -163,7 +163,7 @@ func (k *Keeper) bring(ctx context.Context, from cluster.NodeID, f *File, a aske
 	if err != nil {
 		return errors.Join(err, k.store.end(f.ID, p.done.Load(), nil, nil))
 	}
-	k.deps.Log.Debug("fetched the cache of a prompt", "from", k.deps.Peers.Name(from), "bytes", f.Size, "sent", received, "took", time.Since(began))
+	k.deps.Log.Debug("fetched a KV cache from another node", "from", k.deps.Peers.Name(from), "bytes", f.Size, "sent", received, "took", time.Since(began))
 	copied := *f
 	if now := time.Now(); copied.SavedAt.After(now) { // the other node's clock is ahead
 		copied.SavedAt = now

@@ -138,7 +138,7 @@ func (k *Keeper) give(ctx context.Context, f *File, within time.Duration) {
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		k.deps.Log.Info("another node has not taken a saved prompt", "peer", n.Name, "why", err)
+		k.deps.Log.Info("cannot hand a KV cache file over to another node", "peer", n.Name, "why", err)
 	}
 }
 
@@ -175,7 +175,7 @@ func (k *Keeper) serveTake(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if !asked.File.valid() || k.place.Load().Folder == "" || k.ownerIsGone(asked.File) {
-		peercall.Answer(w, nil, errors.New("this node cannot keep the file"))
+		peercall.Answer(w, nil, errors.New("this node cannot store the file"))
 		return
 	}
 	_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // the answer takes as long as the copy

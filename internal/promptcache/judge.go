@@ -80,7 +80,7 @@ func (k *Keeper) judge(ctx context.Context, s *seat, a asked, res *restored, fir
 	return &cluster.Restored{Tokens: tokens, From: from, Took: res.took, Saved: max(spared-res.took, 0)}
 }
 
-// usedTokens returns how many tokens of the file the engine has used, and whether these were worth the restore.
+// usedTokens returns how many tokens of the file the engine used, and whether these were worth the restore.
 func (res *restored) usedTokens(first time.Duration) (tokens int, helped bool) {
 	if res.seen {
 		tokens = min(res.cached, res.file.Tokens)
@@ -100,11 +100,11 @@ func (k *Keeper) blame(s *seat, a asked, res *restored, first time.Duration) {
 	case !res.alone: // another request may be the cause
 	case !res.seen: // an answer of one token ends in the step in which its prompt is read
 		first = first.Round(time.Millisecond)
-		k.missed(s, a, res.file, fmt.Errorf("the answer took %v, about as long as without the file", first))
+		k.missed(s, a, res.file, fmt.Errorf("the response took %v, about as long as without the restored KV cache", first))
 	case res.cached == 0: // a model that can go back finds at least the template's first token
-		k.giveUp(s, fmt.Errorf("the engine has used none of about %d restored tokens", res.expected))
+		k.giveUp(s, fmt.Errorf("the engine used none of about %d restored tokens", res.expected))
 	default:
-		k.missed(s, a, res.file, fmt.Errorf("the engine has used %d of about %d restored tokens", res.cached, res.expected))
+		k.missed(s, a, res.file, fmt.Errorf("the engine used %d of about %d restored tokens", res.cached, res.expected))
 	}
 }
 

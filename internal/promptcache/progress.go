@@ -21,7 +21,7 @@ type progress struct {
 	err       error // valid once ended is closed
 }
 
-var errTooSlow = errors.New("reading the prompt is sooner")
+var errTooSlow = errors.New("processing the prompt is faster")
 
 // start does some work on a file in the background, and then calls after, which may be nil.
 func (k *Keeper) start(p *progress, work func(context.Context) error, after func()) {

@@ -158,7 +158,7 @@ const tidyEvery = 10 * time.Second
 func (k *Keeper) Run(ctx context.Context) error {
 	l, err := k.deps.Mesh.Listen(protocol)
 	if err != nil {
-		return fmt.Errorf("serve saved prompts: %w", err)
+		return fmt.Errorf("serve KV cache files: %w", err)
 	}
 	k.mu.Lock()
 	k.life = ctx

@@ -25,7 +25,7 @@ const (
 
 var (
 	errDamaged   = errors.New("the file does not match its checksum")
-	errRestarted = errors.New("the model has been unloaded or restarted meanwhile")
+	errRestarted = errors.New("the model was unloaded or restarted in the meantime")
 )
 
 // plan is a file that is worth restoring.
@@ -91,7 +91,7 @@ func (k *Keeper) restore(ctx context.Context, s *seat, a asked, send cluster.Sen
 	}
 	r, err := k.carryOut(ctx, s, a, p, send)
 	if err != nil && ctx.Err() == nil {
-		k.deps.Log.Info("a saved prompt is not restored, and is read", "model", s.model.Name, "from", k.deps.View().NameOrID(p.from), "why", err)
+		k.deps.Log.Info("a KV cache was not restored; processing the prompt instead", "model", s.model.Name, "from", k.deps.View().NameOrID(p.from), "why", err)
 	}
 	return r
 }
@@ -168,7 +168,7 @@ func (k *Keeper) runnerFor(ctx context.Context, s *seat, a asked, p *plan) (Runn
 		return nil, err
 	}
 	if facts := r.Facts(); short(facts.Binding) != p.file.Binding || p.file.Tokens > facts.Context {
-		return nil, errors.New("the model runs with another build, context or type of cache")
+		return nil, errors.New("the model runs with a different llama.cpp build, context length or KV cache type")
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -197,7 +197,7 @@ func (k *Keeper) fill(ctx context.Context, s *seat, r Runner, f *File) (slot int
 	}
 	tokens, err := r.Restore(ctx, slot, k.store.name(f.ID))
 	if err == nil && tokens != f.Tokens {
-		err = fmt.Errorf("%w: it has restored %d tokens of %d", runner.ErrRefused, tokens, f.Tokens)
+		err = fmt.Errorf("%w: it restored %d of %d tokens", runner.ErrRefused, tokens, f.Tokens)
 	}
 	return slot, waited, err
 }

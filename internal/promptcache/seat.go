@@ -129,7 +129,7 @@ func (k *Keeper) giveUp(s *seat, why error) {
 	s.pause, s.pausedAt = min(max(4*s.pause, firstPause), longestPause), time.Now()
 	pause := s.pause
 	k.mu.Unlock()
-	k.deps.Log.Warn("restoring does not help this model; its prompts are read", "model", s.model.Name, "for", pause, "why", why)
+	k.deps.Log.Warn("restoring the KV cache does not speed up this model; pausing it", "model", s.model.Name, "for", pause, "why", why)
 	k.changed()
 }
 
@@ -144,7 +144,7 @@ func (k *Keeper) trouble() string {
 	for _, s := range seats {
 		switch {
 		case s.isPaused():
-			return plaintext.Line(fmt.Sprintf("%s: restoring has not helped, so it rests for %v", s.model.Name, s.pause))
+			return plaintext.Line(fmt.Sprintf("%s: restoring the KV cache has not helped, so it is paused for %v", s.model.Name, s.pause))
 		case s.unable != nil:
 			return plaintext.Line(fmt.Sprintf("%s: %v", s.model.Name, s.unable))
 		}

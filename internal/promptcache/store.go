@@ -31,7 +31,7 @@ const (
 )
 
 var (
-	errNoRoom     = errors.New("there is no room for the cache of a prompt: free some of the disk, or raise prompt_cache.size")
+	errNoRoom     = errors.New("there is not enough space to save a KV cache: free some disk space, or raise prompt_cache.size")
 	errDailyLimit = errors.New("today's writes have reached prompt_cache.daily_writes")
 )
 
@@ -133,10 +133,10 @@ func checkFolder(place Place) error {
 	}
 	info, err := os.Stat(place.Folder)
 	if err != nil {
-		return fmt.Errorf("use the folder for prompts: %w", err)
+		return fmt.Errorf("open the KV cache folder: %w", err)
 	}
 	if runtime.GOOS != "windows" && info.Mode()&0o007 != 0 {
-		return fmt.Errorf("other users may enter %s: close it with `chmod o-rwx`", place.Folder)
+		return fmt.Errorf("other users can access %s: run `chmod o-rwx %s`", place.Folder, cluster.Quote(runtime.GOOS, place.Folder))
 	}
 	tag := filepath.Join(place.Folder, slotfolder.Tag)
 	if _, err := os.Stat(tag); err != nil && !place.Foreign {
@@ -261,7 +261,7 @@ func (s *store) begin(ctx context.Context, id string, size int64) (err error) {
 	defer s.mu.Unlock()
 	switch s.writes = s.writes.today(); {
 	case s.folder == "":
-		return errors.New("there is no folder for prompts")
+		return errors.New("there is no KV cache folder")
 	case s.writes.Bytes+size > int64(s.config().DailyWrites):
 		err = errDailyLimit
 	default:
@@ -319,7 +319,7 @@ func (s *store) end(id string, written int64, f *File, replaces func(*File) bool
 	s.writes.Bytes = max(s.writes.Bytes+written-s.writing[id], 0)
 	delete(s.writing, id)
 	if s.folder == "" {
-		return errors.New("the folder for prompts is gone")
+		return errors.New("the KV cache folder no longer exists")
 	}
 	_ = s.writeNote(writesName, s.writes) // then the count is lost at a restart
 	if f != nil {

@@ -42,12 +42,12 @@ func (k *Keeper) save(ctx context.Context, s *seat, t *talk, w worth) {
 	switch {
 	case err == nil:
 		k.measured(writingRate, f.Size, time.Since(began), cluster.PerDay) // a wrong guess stops the engine
-		k.deps.Log.Debug("saved the cache of a prompt", "model", s.model.Name, "tokens", f.Tokens, "bytes", f.Size, "took", time.Since(began))
+		k.deps.Log.Debug("saved a KV cache", "model", s.model.Name, "tokens", f.Tokens, "bytes", f.Size, "took", time.Since(began))
 		k.wantCopy(f)
 	case errors.Is(err, runner.ErrNoFolder):
 		k.cannot(s, err)
 	default:
-		k.deps.Log.Debug("the cache of a prompt is not saved", "model", s.model.Name, "why", err)
+		k.deps.Log.Debug("a KV cache was not saved", "model", s.model.Name, "why", err)
 	}
 }
 
@@ -62,7 +62,7 @@ func (k *Keeper) write(ctx context.Context, s *seat, t *talk, size int64) (*File
 	case err != nil:
 		return nil, err
 	case !slices.ContainsFunc(slots, t.isIn):
-		return nil, errors.New("its slot has another prompt")
+		return nil, errors.New("its slot now holds another prompt")
 	case slices.ContainsFunc(slots, func(slot runner.Slot) bool { return slot.Busy }):
 		return nil, errInUse
 	}
@@ -72,7 +72,7 @@ func (k *Keeper) write(ctx context.Context, s *seat, t *talk, size int64) (*File
 		Runner: r.Facts().ID, Reading: k.secondsPerToken(s, 0),
 	}
 	if k.ownerIsGone(f) {
-		return nil, errors.New("its key is gone")
+		return nil, errors.New("its API key is no longer valid")
 	}
 	if err := k.store.begin(ctx, f.ID, size); err != nil {
 		return nil, err
@@ -93,16 +93,16 @@ func (t *talk) isIn(slot runner.Slot) bool {
 // seal gives a file that the runner has written its checksum.
 func (k *Keeper) seal(f *File, t *talk) error {
 	if f.Tokens != t.tokens || !f.valid() { // a request may have taken the slot before the save
-		return fmt.Errorf("the engine has saved %d tokens in %d bytes, and should have %d tokens", f.Tokens, f.Size, t.tokens)
+		return fmt.Errorf("the engine saved %d tokens in %d bytes, but %d tokens were expected", f.Tokens, f.Size, t.tokens)
 	}
 	file, err := k.store.open(f.ID)
 	if err != nil {
-		return fmt.Errorf("%w into the node's folder", runner.ErrNoFolder)
+		return fmt.Errorf("%w in the node's folder", runner.ErrNoFolder)
 	}
 	defer file.Close()
 	sum := newSum(f)
 	if size, err := io.Copy(sum, file); err != nil || size != f.Size {
-		return errors.Join(fmt.Errorf("the file has %d bytes, and should have %d", size, f.Size), err)
+		return errors.Join(fmt.Errorf("the file has %d bytes, but %d were expected", size, f.Size), err)
 	}
 	f.Sum = sum.String()
 	return nil

@@ -42,7 +42,7 @@ const (
 func ceiling(limit int64) int64 { return limit + max(limit/10, leastGrace) }
 
 func usedUp(limit int64) string {
-	return fmt.Sprintf("has used up its limit of %d tokens a day, until midnight UTC", limit)
+	return fmt.Sprintf("has used up its daily quota of %d tokens, which resets at midnight UTC", limit)
 }
 
 // spent returns the day's tokens, with those of running requests.
@@ -67,7 +67,7 @@ func (a *account) admit(c *claim, limit int64, slots int, now time.Time) (whyNot
 	case now.Before(a.pausedUntil):
 		return a.trouble.Text, false
 	case a.used+c.spent > ceiling(limit):
-		return fmt.Sprintf("has %d tokens left of its daily limit, and the prompt has about %d", limit-a.used, c.spent), false
+		return fmt.Sprintf("has %d tokens left of its daily quota, and the prompt has about %d", limit-a.used, c.spent), false
 	case len(a.running) >= slots, expected >= limit, expected+c.spent > ceiling(limit):
 		return "", true
 	}

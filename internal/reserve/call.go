@@ -53,9 +53,9 @@ func (c *call) admit(r *http.Request, e *cluster.Engine, slots int) error {
 	kept := func(why string) error { return cluster.Explained(cluster.ErrKeptHome, c.says(why)) }
 	switch {
 	case r.Header.Get(cluster.LeaveHeader) == "":
-		return kept("is outside this cluster, and the request may not leave")
+		return kept("is outside this cluster, and the request is not allowed to leave it")
 	case r.Method != http.MethodPost || !e.Has(r.URL.Path): // a reserve has no route that changes anything
-		return kept("gets no " + r.Method + " " + r.URL.Path)
+		return kept("does not support " + r.Method + " " + r.URL.Path)
 	}
 	c.claim = claim{expected: c.meter.expected(), spent: c.meter.prompt}
 	c.guard.mu.Lock()
@@ -72,7 +72,7 @@ func (c *call) admit(r *http.Request, e *cluster.Engine, slots int) error {
 }
 
 // says makes a sentence about the reserve.
-func (c *call) says(what string) string { return "the reserve " + c.name + " " + what }
+func (c *call) says(what string) string { return "the fallback provider " + c.name + " " + what }
 
 // send sends an admitted request.
 func (c *call) send(r *http.Request) (*http.Response, error) {
@@ -118,12 +118,12 @@ func (c *call) answersProbes() bool {
 func (c *call) refusal(path string, resp *http.Response) *http.Response {
 	seconds, _ := strconv.ParseUint(resp.Header.Get("Retry-After"), 10, 31) // 0 for a date
 	asked, code := time.Duration(seconds)*time.Second, resp.StatusCode
-	status, why := http.StatusBadGateway, cluster.Because(fmt.Sprintf("answers with status %d", code))
+	status, why := http.StatusBadGateway, cluster.Because(fmt.Sprintf("returned status %d", code))
 	switch {
 	case code == http.StatusUnauthorized, code == http.StatusPaymentRequired, code == http.StatusForbidden, code == http.StatusProxyAuthRequired:
-		why = cluster.Reason{Cause: cluster.CauseKeyRefused, Text: fmt.Sprintf("refuses the key that this cluster has for it (status %d)", code)}
+		why = cluster.Reason{Cause: cluster.CauseKeyRefused, Text: fmt.Sprintf("rejects the configured API key (status %d)", code)}
 	case code == http.StatusTooManyRequests:
-		status, why = code, cluster.Reason{Cause: cluster.CauseThrottled, Text: "says that this cluster has reached its limit there (status 429)"}
+		status, why = code, cluster.Reason{Cause: cluster.CauseThrottled, Text: "is rate limiting this cluster (status 429)"}
 	case code >= http.StatusInternalServerError: // perhaps for one model only
 		c.update(func(a *account, now time.Time) { a.note(why, now) })
 		return resp
@@ -156,7 +156,7 @@ func (c *call) whyBroken(err error) error {
 	if !hung {
 		return err
 	}
-	why := cluster.Reason{Cause: cluster.CauseHangs, Text: fmt.Sprintf("hangs: it has sent nothing of an answer for %v", silent.Round(time.Second))}
+	why := cluster.Reason{Cause: cluster.CauseHangs, Text: fmt.Sprintf("hangs: it has sent no response data for %v", silent.Round(time.Second))}
 	c.update(func(a *account, now time.Time) { a.pause(why, 0, now) })
 	return errors.New(c.says(why.Text))
 }
@@ -175,7 +175,7 @@ func (c *call) Read(p []byte) (int, error) {
 	}
 	switch {
 	case tooLong != nil:
-		err = fmt.Errorf("%s: %w", c.says("sends a record that is too long"), tooLong)
+		err = fmt.Errorf("%s: %w", c.says("sent a stream chunk that is too long"), tooLong)
 	case err != nil && err != io.EOF:
 		err = c.whyBroken(err)
 	case err == nil && !done && c.passesCeiling(spent):
@@ -222,7 +222,7 @@ func (c *call) settle() {
 			a.recover()
 		}
 		if lied {
-			a.note(cluster.Reason{Cause: cluster.CauseFalseUsage, Text: "reports numbers of tokens that cannot be true, so they are estimated"}, now)
+			a.note(cluster.Reason{Cause: cluster.CauseFalseUsage, Text: "reports implausible token counts, so they are estimated"}, now)
 		}
 	})
 }

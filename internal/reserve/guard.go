@@ -56,7 +56,7 @@ type count struct {
 func Open(deps Deps) *Guard {
 	g := &Guard{deps: deps, news: make(chan struct{}, 1), accounts: map[string]*account{}}
 	if err := atomicfile.ReadJSON(deps.File, &g.saved); err != nil {
-		deps.Log.Warn("cannot read how many tokens the reserves have got today: they count from 0", "file", deps.File, "err", err)
+		deps.Log.Warn("cannot read today's token usage of the fallback providers; counting from 0", "file", deps.File, "err", err)
 	}
 	for name, c := range g.saved {
 		g.accounts[name] = &account{day: c.Day, used: max(c.Tokens, 0)}
@@ -130,7 +130,7 @@ func (g *Guard) save() {
 	}
 	g.saved = all // also after an error, so that a full disk does not fill the log
 	if err := atomicfile.WriteJSON(g.deps.File, all); err != nil {
-		g.deps.Log.Warn("cannot save how many tokens the reserves have got; a restart now would forget it", "err", err)
+		g.deps.Log.Warn("cannot save the token usage of the fallback providers; a restart now would lose it", "err", err)
 	}
 }
 

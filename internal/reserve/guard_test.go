@@ -195,7 +195,7 @@ func TestTheLimitSurvivesACrashAndEndsAtMidnight(t *testing.T) {
 		time.Sleep(2 * lookEvery)
 		after := newHouse(t, file, 150) // the answer has not ended
 		after.answer = responds(200, token+done)
-		if _, _, err := after.ask(after.prompt(0)); !errors.Is(err, cluster.ErrKeptHome) || !strings.Contains(err.Error(), "150 tokens a day") {
+		if _, _, err := after.ask(after.prompt(0)); !errors.Is(err, cluster.ErrKeptHome) || !strings.Contains(err.Error(), "daily quota of 150 tokens") {
 			t.Errorf("after a crash: %v", err)
 		}
 		_ = resp.Body.Close()
@@ -264,7 +264,7 @@ func TestAReserveThatRefusesIsNamedAndLeftAloneForAWhile(t *testing.T) {
 			h := newHouse(t, file, 1e6)
 			h.answer = responds(tc.code, `{"error":"wrong key sk-123"}`, "Retry-After", "20", "WWW-Authenticate", "Bearer")
 			resp, text, _ := h.ask(h.prompt(0))
-			if resp.StatusCode != tc.status || !strings.Contains(text, "the reserve office") || strings.Contains(text, "sk-123") {
+			if resp.StatusCode != tc.status || !strings.Contains(text, "the fallback provider office") || strings.Contains(text, "sk-123") {
 				t.Errorf("%d becomes %d %s", tc.code, resp.StatusCode, text)
 			}
 			h.answer = responds(200, token+done)

@@ -28,7 +28,7 @@ type silence struct {
 	gaveUp  bool
 }
 
-var errHangs = errors.New("the reserve hangs")
+var errHangs = errors.New("the fallback provider hangs")
 
 func newSilence(limit time.Duration, alive func() bool, cancel context.CancelCauseFunc) *silence {
 	s := &silence{limit: limit, alive: alive, cancel: cancel}

@@ -17,9 +17,9 @@ import (
 
 var (
 	// ErrNotFound says that no process runs the model, as far as this user can see.
-	ErrNotFound = errors.New("the program that runs the model was not found among this machine's processes")
+	ErrNotFound = errors.New("the model's runner process was not found on this machine")
 	// ErrUnsafe says that a restored cache could give another answer than reading the prompt.
-	ErrUnsafe = errors.New("a saved cache may not fit")
+	ErrUnsafe = errors.New("a saved KV cache may be incompatible")
 )
 
 // Wanted describes the runner to find.
@@ -67,7 +67,7 @@ func Find(ctx context.Context, w Wanted) (*Server, error) {
 	s.marker, s.path = props.Get("media_marker").Str, props.Get("model_path").Str
 	build := props.Get("build_info").Str
 	if s.path != w.Path || build == "" {
-		return nil, fmt.Errorf("%w: another one answers at %s", ErrNotFound, address)
+		return nil, fmt.Errorf("%w: a different process is listening at %s", ErrNotFound, address)
 	}
 	started, err := p.CreateTimeWithContext(ctx)
 	if err != nil {
@@ -103,7 +103,7 @@ func findProcess(ctx context.Context, w Wanted) (found *process.Process, foundAr
 		}
 		if found != nil {
 			if parent, _ := p.PpidWithContext(ctx); parent != found.Pid { // else found is only a script that starts it
-				return nil, nil, fmt.Errorf("%w: several run the same file", ErrNotFound)
+				return nil, nil, fmt.Errorf("%w: several processes run the same model file", ErrNotFound)
 			}
 		}
 		found, foundArgs = p, args

@@ -28,9 +28,9 @@ const maxResponse = 4 << 20
 
 var (
 	// ErrNoFolder says that the server was started without the node's folder, or cannot save the slots of its model.
-	ErrNoFolder = errors.New("the engine saves no prompts of this model")
+	ErrNoFolder = errors.New("the engine cannot save this model's KV cache")
 	// ErrRefused says that the server has refused a file or a request, and goes on working.
-	ErrRefused = errors.New("llama.cpp refused")
+	ErrRefused = errors.New("llama.cpp rejected")
 )
 
 // Facts describe a runner. They do not change while it runs.
@@ -118,7 +118,7 @@ func (s *Server) Vacate(ctx context.Context) (slot int, err error) {
 	const anyToken = 13 // the first ones begin each prompt
 	result, err := s.call(ctx, "/completion", map[string]any{"prompt": []int{anyToken}, "n_predict": 1, "temperature": 0})
 	if err == nil && result.Get("id_slot").Type != gjson.Number {
-		err = fmt.Errorf("%w: it names no slot", ErrRefused)
+		err = fmt.Errorf("%w: its response names no slot", ErrRefused)
 	}
 	return int(result.Get("id_slot").Int()), err
 }
@@ -146,7 +146,7 @@ func (s *Server) call(ctx context.Context, path string, body map[string]any) (gj
 	}
 	resp, err := s.transport.RoundTrip(r)
 	if err != nil {
-		return gjson.Result{}, fmt.Errorf("ask llama.cpp for %s: %w", path, err)
+		return gjson.Result{}, fmt.Errorf("query llama.cpp's %s: %w", path, err)
 	}
 	defer resp.Body.Close()
 	data, err := bounded.ReadAll(resp.Body, maxResponse)
@@ -154,7 +154,7 @@ func (s *Server) call(ctx context.Context, path string, body map[string]any) (gj
 	case err != nil:
 		return gjson.Result{}, fmt.Errorf("read llama.cpp's %s: %w", path, err)
 	case resp.StatusCode == http.StatusNotImplemented:
-		return gjson.Result{}, fmt.Errorf("%w; if it was loaded before `ollamamax cache on`, load it again", ErrNoFolder)
+		return gjson.Result{}, fmt.Errorf("%w; if the model was loaded before you ran `ollamamax cache on`, reload it", ErrNoFolder)
 	case resp.StatusCode != http.StatusOK:
 		return gjson.Result{}, fmt.Errorf("%w %s: status %d: %.200q", ErrRefused, path, resp.StatusCode, gjson.GetBytes(data, "error.message").Str)
 	}

@@ -93,5 +93,5 @@ func (s settings) checkFolder(want Folders) error {
 	if ours, _ := os.Stat(want.Node); os.SameFile(ours, theirs) {
 		return nil
 	}
-	return fmt.Errorf("%w into %s, but into %.200s: see prompt_cache.folder", ErrNoFolder, want.Node, folder)
+	return fmt.Errorf("%w in %s, because it uses %.200s: see prompt_cache.folder", ErrNoFolder, want.Node, folder)
 }

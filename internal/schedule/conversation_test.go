@@ -146,7 +146,7 @@ func TestExplainSaysWhyAConversationStaysOrMoves(t *testing.T) {
 		s := twoHomes(t)
 		takeTurn(t, s, talk(1, 2, 3), 0, "a")
 		next := talk(1, 2, 3, 4)
-		if e := s.Explain(next); e.Chosen != "b" || e.Reason != "the conversation stays: 75 % of its prompt is cached there" {
+		if e := s.Explain(next); e.Chosen != "b" || e.Reason != "the session stays: 75% of its prompt is cached there" {
 			t.Errorf("%s: %s", e.Chosen, e.Reason)
 		}
 		stranger := *next
@@ -155,7 +155,7 @@ func TestExplainSaysWhyAConversationStaysOrMoves(t *testing.T) {
 			t.Errorf("another caller learns what was sent: %+v", e)
 		}
 		takeTurn(t, s, next, 0, "b")
-		want := cluster.Conversation{Node: "a", Turns: 2, Tokens: 4000, Why: "the conversation moves: b cannot take it now"}
+		want := cluster.Conversation{Node: "a", Turns: 2, Tokens: 4000, Why: "the session moves: b cannot serve it now"}
 		e := s.Explain(prompt(10))
 		if len(e.Conversations) != 1 || e.Conversations[0] != want {
 			t.Errorf("%+v", e.Conversations)

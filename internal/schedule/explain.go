@@ -51,16 +51,16 @@ func (s *Scheduler) Explain(r *cluster.Request) cluster.Explanation {
 		case meant.Fit(replica, r) == cluster.StandsIn:
 			why = standsIn
 		case o.Engine.Condition == cluster.EngineSilent:
-			why = "its engine is silent: used only if no other can answer"
+			why = "its engine is not responding, so it is used only as a last resort"
 		case o.Node.Condition != cluster.Alive:
-			why = "not heard from lately"
+			why = "it has missed recent heartbeats"
 		case o.ejectedFor > 0:
-			why = "it has failed or refused lately: left alone for " + o.ejectedFor.Round(time.Second).String()
+			why = "it recently failed or rejected requests, so it is skipped for " + o.ejectedFor.Round(time.Second).String()
 		case !s.model(r.Key()).mayFit(&o, r):
-			why = "its context may be too small for the prompt"
+			why = "its context window may be too small for the prompt"
 		}
 		if !s.estimate(round, &o, r, &typical, holders, len(offers) == 1) && why == "" {
-			why = "the model stays where it is loaded: loading it here would push out other models that are in use"
+			why = "the model is loaded on another node, and loading it here would evict models that are in use"
 		}
 		e.Candidates = append(e.Candidates, cluster.Candidate{
 			Node: o.Node.Name, Engine: o.ID().Name, Why: why, Loaded: replica.Loaded != nil, Fits: fits,
@@ -118,11 +118,11 @@ func (s *Scheduler) reasonsFor(round *round, taken *offer, r *cluster.Request) c
 func whyNone(round *round, r *cluster.Request, offers []offer) string {
 	switch {
 	case inCloud(round.view, r):
-		return "it is a model of Ollama's cloud"
+		return "it is an Ollama cloud model"
 	case len(round.view.Holders(r.Key())) == 0:
-		return "no machine has the model"
+		return "no node has the model"
 	case len(offers) == 0:
-		return "no machine with the model can answer now"
+		return "no node with the model is available now"
 	}
 	best := slices.MinFunc(offers, func(a, b offer) int { return cmp.Compare(a.total(), b.total()) })
 	because := ""
@@ -130,18 +130,18 @@ func whyNone(round *round, r *cluster.Request, offers []offer) string {
 		best = *cheapest(offers, round.now)
 		because = ": " + whyHome(round, c, &best)
 	}
-	return fmt.Sprintf("it would wait for %s, about %v%s", best.Name(), roughly(best.wait), because)
+	return fmt.Sprintf("the request would wait about %v for %s%s", roughly(best.wait), best.Name(), because)
 }
 
 // whyNotServing returns the reason for Target.Serves being false.
 func whyNotServing(t cluster.Target) string {
 	switch n := t.Node; {
 	case n.Wakeable() && n.State == cluster.Active:
-		return n.Unreachable(time.Now()) + "; a prompt that needs it wakes it"
+		return n.Unreachable(time.Now()) + "; it is woken when a request needs it"
 	case n.Condition == cluster.Dead:
 		return n.Unreachable(time.Now())
 	case n.Unavailable != "":
-		return "its owner keeps it: " + n.Unavailable
+		return "unavailable (schedule.availability): " + n.Unavailable
 	case n.State != cluster.Active:
 		return string(n.State)
 	case t.Engine == nil:

@@ -44,7 +44,7 @@ func (s *Scheduler) explainHome(e *cluster.Explanation, o *offer, r *cluster.Req
 		candidate.Later = durationText(o.later)
 	}
 	if saved := o.restores; saved != nil {
-		candidate.Restores = fmt.Sprintf("about %d tokens from the disk of %s, in %v",
+		candidate.Restores = fmt.Sprintf("about %d tokens from the persistent KV cache on %s, in %v",
 			int(float64(saved.Bytes)/perToken), s.view.NameOrID(saved.From), saved.Takes.Round(time.Millisecond))
 	}
 	for _, c := range slices.Backward(h.residents) {
@@ -54,9 +54,9 @@ func (s *Scheduler) explainHome(e *cluster.Explanation, o *offer, r *cluster.Req
 		if listed++; listed > maxExplained {
 			break
 		}
-		why := cmp.Or(c.why, "its first prompt went there")
+		why := cmp.Or(c.why, "the session's first request was routed there")
 		if !c.own {
-			why = "another machine has got its last prompt, and knows why"
+			why = "the session's last request was routed by another entry node, which knows the reason"
 		}
 		shown := cluster.Conversation{Node: candidate.Node, Engine: candidate.Engine, Turns: c.turns, Tokens: int(float64(c.bytes) / perToken), Why: why}
 		if c.restored != nil {
@@ -79,21 +79,21 @@ func whyHome(round *round, c *conversation, taken *offer) string {
 	}
 	switch {
 	case taken.isHome && taken.restores != nil:
-		return "the conversation stays: its prompt is saved"
+		return "the session stays: its prompt is in the persistent KV cache"
 	case taken.isHome && taken.lostBytes > 0:
-		return "the conversation stays: its prompt is no longer cached, but another machine would cost more"
+		return "the session stays: its prompt is no longer cached, but another node would be slower"
 	case taken.isHome:
-		return fmt.Sprintf("the conversation stays: %d %% of its prompt is cached there", 100*taken.cachedBytes/max(c.bytes, 1))
+		return fmt.Sprintf("the session stays: %d%% of its prompt is cached there", 100*taken.cachedBytes/max(c.bytes, 1))
 	case left == nil:
-		return "the conversation moves: " + cmp.Or(c.home.name, "its machine") + " cannot take it now"
+		return "the session moves: " + cmp.Or(c.home.name, "its node") + " cannot serve it now"
 	case c.fansOut(round.now) && left.free:
-		return "the conversation moves: it forks, so each idle machine keeps up with it"
+		return "the session moves: it has parallel branches, so idle nodes cache its prompt too"
 	case left.overfull && !taken.overfull:
-		return "the conversation moves: " + left.Name() + " cannot keep the prompts of all its conversations"
+		return "the session moves: " + left.Name() + " cannot keep all its sessions in its KV cache"
 	}
 	saved := roughly(left.cost() - taken.cost())
 	if saved <= 0 {
-		return "the conversation moves: " + left.Name() + " is busy"
+		return "the session moves: " + left.Name() + " is busy"
 	}
-	return fmt.Sprintf("the conversation moves from %s: that saves about %v in the next turns of all conversations", left.Name(), saved)
+	return fmt.Sprintf("the session moves from %s: this saves about %v over the next turns of all sessions", left.Name(), saved)
 }

@@ -9,14 +9,14 @@ import (
 
 // The reasons why a replica cannot serve a request. `ollamamax explain` shows them.
 const (
-	notServing  = "not serving: down, draining, or its engine is not ready"
-	noRoute     = "its engine has no such route"
-	wasTried    = "tried already"
-	otherDigest = "holds another digest of the model"
-	standsIn    = otherDigest + ": used only if no other can answer"
-	damaged     = "its files of the model are damaged, and another node's are good"
+	notServing  = "not serving: it is offline or draining, or its engine is not ready"
+	noRoute     = "its engine does not support this endpoint"
+	wasTried    = "already tried"
+	otherDigest = "has a different version (digest) of the model"
+	standsIn    = otherDigest + ", so it is used only as a last resort"
+	damaged     = "its replica is damaged, and another node has an intact one"
 	otherLabels = "lacks a required label"
-	lessContext = "has less context for the model"
+	lessContext = "has a smaller context window for the model"
 	noWeight    = "its weight is 0"
 )
 

@@ -26,7 +26,7 @@ func DefaultQueue() Queue { return Queue{Max: 1000} }
 // Validate returns an error for the operator if the configuration is invalid.
 func (q Queue) Validate() error {
 	if q.Max < 0 || q.Wait < 0 {
-		return fmt.Errorf("gateway.queue.max is %d and wait %v: give a number of requests, and a duration or 0 for no limit", q.Max, q.Wait)
+		return fmt.Errorf("gateway.queue.max is %d and wait is %v: max must be a number of requests, and wait a duration, or 0 for no limit", q.Max, q.Wait)
 	}
 	return nil
 }

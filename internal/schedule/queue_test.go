@@ -171,7 +171,7 @@ func TestAFullQueueAndAHopelessDeadlineRefuseAtOnce(t *testing.T) {
 		if _, err := s.Acquire(t.Context(), from("crowd", 99), nil); !errors.As(err, &full) {
 			t.Fatalf("a full queue: %v", err)
 		}
-		if full.RetryAfter < time.Second || full.RetryAfter > 4*time.Second || !strings.Contains(full.Why, "10 requests wait") {
+		if full.RetryAfter < time.Second || full.RetryAfter > 4*time.Second || !strings.Contains(full.Why, "10 requests are already queued") {
 			t.Errorf("%+v", full)
 		}
 		q2 := scheduling(t, Default(), DefaultQueue(), s.deps.View)

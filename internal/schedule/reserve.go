@@ -127,7 +127,7 @@ func (s *Scheduler) whyAlone(round *round, r *cluster.Request, tried []cluster.E
 	if s.awaitsList(round, r, reserve) {
 		return ""
 	}
-	why := "no own machine has the model"
+	why := "no node has the model"
 	for _, replica := range round.view.Holders(r.Key()) {
 		if r.Pinned && replica.Model.Kin() != r.Digest {
 			continue
@@ -135,7 +135,7 @@ func (s *Scheduler) whyAlone(round *round, r *cluster.Request, tried []cluster.E
 		if !s.isDown(round, replica, r, slices.Contains(tried, replica.ID()), reserve) {
 			return ""
 		}
-		why = "all own machines with the model are down"
+		why = "all nodes with the model are down"
 	}
 	return why
 }
@@ -230,9 +230,9 @@ func (s *Scheduler) leaveIfBusy(round *round, r *cluster.Request, tried []cluste
 func whyBusy(waited, expected, limit time.Duration) string {
 	switch {
 	case waited >= limit:
-		return fmt.Sprintf("no own machine had a free slot within %v", limit)
+		return fmt.Sprintf("no node had a free slot within %v", limit)
 	case waited+expected > limit:
-		return fmt.Sprintf("the wait for an own machine would be about %v, and the limit is %v", (waited + expected).Round(time.Second/10), limit)
+		return fmt.Sprintf("the wait for a node would be about %v, and the limit is %v", (waited + expected).Round(time.Second/10), limit)
 	}
 	return ""
 }
@@ -316,13 +316,13 @@ func (s *Scheduler) newRound(now time.Time) *round { return &round{view: s.refre
 func (s *Scheduler) explainReserves(e *cluster.Explanation, r *cluster.Request, now time.Time) {
 	round, left := s.newRound(now), false
 	if onlyOutside(round.view, r) {
-		e.Chosen, e.Reason = "", "no own machine has the model, and no reserve can answer now"
+		e.Chosen, e.Reason = "", "no node has the model, and no fallback provider is available now"
 	}
 	for _, t := range round.view.Reserves() {
 		why, used := s.explainReserve(round, t, r, e.Chosen != "")
 		switch {
 		case used && left:
-			why, used = "another reserve comes first", false
+			why, used = "another fallback provider takes precedence", false
 		case used:
 			e.Chosen, e.Reason, left = t.Name(), why, true
 		}
@@ -336,7 +336,7 @@ func (s *Scheduler) explainReserve(round *round, t cluster.Target, r *cluster.Re
 	i := slices.IndexFunc(replicas, func(replica cluster.Replica) bool { return replica.Target == t })
 	switch {
 	case r.Leaving == cluster.Stays:
-		return "this request stays at home: its key or a header keeps it there", false
+		return "this request's API key or a header forbids fallback providers", false
 	case i < 0 && t.WhyClosed() != "":
 		return "it " + t.WhyClosed(), false
 	case i < 0:
@@ -347,13 +347,13 @@ func (s *Scheduler) explainReserve(round *round, t cluster.Target, r *cluster.Re
 	}
 	limit := s.maxWait(t.Engine.Reserve)
 	if why = s.whyAlone(round, r, nil, t.Engine.Reserve); why == "" && free {
-		return "an own machine can answer now", false
+		return "a node in the cluster can serve the request now", false
 	}
 	if why = cmp.Or(why, whyBusy(0, s.leastWait(r, nil, nil, round.now), limit)); why == "" {
-		return fmt.Sprintf("the request first waits up to %v for an own machine", limit), false
+		return fmt.Sprintf("the request first waits up to %v for a node in the cluster", limit), false
 	}
 	if !s.hasRoom(round, t) {
-		return why + ", but the reserve has enough requests", false
+		return why + ", but the fallback provider is at its concurrency limit", false
 	}
 	return why, true
 }

@@ -20,7 +20,7 @@ func TestATurnGoesWhereItsFileIsSoonest(t *testing.T) {
 			r.Saved = []cluster.Saved{
 				{For: cluster.EngineID{Node: "a"}, From: "a", Bytes: 16000, Takes: c.a}, {For: cluster.EngineID{Node: "b"}, From: "a", Bytes: 16000, Takes: c.b},
 			}
-			if got := s.Explain(r).Candidates[1].Restores; strings.Contains(got, "4000 tokens from the disk of a") != c.restores {
+			if got := s.Explain(r).Candidates[1].Restores; strings.Contains(got, "4000 tokens from the persistent KV cache on a") != c.restores {
 				t.Errorf("%+v: explain says %q", c, got)
 			}
 			if got := takeTurn(t, s, r, 0).Node.ID; c.restores && got != c.chosen {

@@ -68,7 +68,7 @@ func (c Config) Validate() error {
 	}
 	for node, w := range c.Weights {
 		if w < 0 {
-			return fmt.Errorf("schedule.weights.%s is %v: give 0 for none, or more", node, w)
+			return fmt.Errorf("schedule.weights.%s is %v: it must be 0 or more; a node with weight 0 gets no requests", node, w)
 		}
 	}
 	for alias, models := range c.Aliases {
@@ -190,7 +190,7 @@ func (s *Scheduler) Acquire(ctx context.Context, r *cluster.Request, tried []clu
 	case <-ctx.Done():
 		err = ctx.Err()
 	case <-timeout:
-		err = &cluster.NoRoomError{Why: fmt.Sprintf("no node had a free slot within %v", limit), RetryAfter: time.Second}
+		err = &cluster.NoRoomError{Why: fmt.Sprintf("no node had a free slot within %v: try again later, or raise gateway.queue.wait", limit), RetryAfter: time.Second}
 	}
 	s.mu.Lock()
 	waited := s.queue.drop(w)
@@ -239,12 +239,12 @@ func (s *Scheduler) acquireOrQueue(r *cluster.Request, tried []cluster.EngineID)
 		if takes > 2*left { // twice, because the estimate is rough
 			s.queue.drop(w)
 			return nil, nil, &cluster.NoRoomError{RetryAfter: max(takes-left, time.Second),
-				Why: fmt.Sprintf("the request's deadline is in %v, and the queue before it takes %v", left.Round(time.Millisecond), takes.Round(time.Millisecond))}
+				Why: fmt.Sprintf("the request's deadline is in %v, but the requests ahead of it in the queue need about %v: try again later, or send a longer X-Deadline", left.Round(time.Millisecond), takes.Round(time.Millisecond))}
 		}
 	}
 	if limit := s.settings.Load().queue.Max; len(s.queue.waiters) > limit && !r.Again && !r.Returns {
 		refused := cmp.Or(s.queue.newestOfHeaviest(r.Caller, 0, func(*waiter) int64 { return 1 }), w)
-		s.refuse(refused, fmt.Sprintf("all nodes that could serve this are busy, and %d requests wait already", limit))
+		s.refuse(refused, fmt.Sprintf("all nodes that could serve this request are busy, and %d requests are already queued: try again later, or raise gateway.queue.max", limit))
 	}
 	return nil, w, nil
 }
@@ -284,7 +284,7 @@ func (s *Scheduler) Shed(caller string, held int64) bool {
 	if w == nil {
 		return false
 	}
-	s.refuse(w, "the memory for waiting requests is full, and this caller's requests take most of it")
+	s.refuse(w, "the memory for queued requests is full, and this client's requests use most of it: send fewer requests at once")
 	return true
 }
 

@@ -222,8 +222,8 @@ func TestExplainGivesAReasonForEachReplica(t *testing.T) {
 	played := with(ready("played", "m"), func(n *cluster.Node) { n.Unavailable = "GPU is busy with something else" })
 	s := scheduler(t, Default(), slots(loaded(ready("a", "m"), "m", 4096), 2), dead, played, ready("without"))
 	e := s.Explain(prompt(4000))
-	if e.Chosen != "a" || len(e.Candidates) != 3 || e.Candidates[2].Why != "its owner keeps it: GPU is busy with something else" || e.Candidates[0].Why != "" || e.Candidates[1].Why != "not reachable" || e.Candidates[0].PromptTokens != 1000 ||
-		e.Reason != "only machine with the model that could answer" {
+	if e.Chosen != "a" || len(e.Candidates) != 3 || e.Candidates[2].Why != "unavailable (schedule.availability): GPU is busy with something else" || e.Candidates[0].Why != "" || e.Candidates[1].Why != "unreachable" || e.Candidates[0].PromptTokens != 1000 ||
+		e.Reason != "only available node with the model" {
 		t.Errorf("%+v", e)
 	}
 }
@@ -232,24 +232,24 @@ func TestAChoiceHasAReasonForPeople(t *testing.T) {
 	a, b := slots(loaded(ready("a", "m"), "m", 4096), 1), slots(ready("b", "m"), 1)
 	s := scheduler(t, Default(), a, b)
 	first := s.Try(prompt(10), nil)
-	if why := first.Why.Text(first.Node.Name, 0); first.Node.ID != "a" || why != "model loaded, free" {
+	if why := first.Why.Text(first.Node.Name, 0); first.Node.ID != "a" || why != "model loaded, node idle" {
 		t.Errorf("%s: %q", first.Node.ID, why)
 	}
 	second := s.Try(prompt(10), mains("a"))
-	if why := second.Why.Text(second.Node.Name, 0); why != "only machine with the model that could answer" {
+	if why := second.Why.Text(second.Node.Name, 0); why != "only available node with the model" {
 		t.Errorf("%s: %q", second.Node.ID, why)
 	}
 	for want, c := range map[string]cluster.Choice{
-		"waited 3.1s for a: it answers 2.0 times as fast as the best free one": {Holders: 3, Able: 2, Faster: 2},
-		"waited 3.1s for a: all were busy":                                     {Holders: 3, Able: 2, Loaded: true},
-		"waited 3.1s for a: only machine with the model":                       {Holders: 1, Able: 1},
+		"waited 3.1s for a: it is 2.0 times as fast as the best idle node": {Holders: 3, Able: 2, Faster: 2},
+		"waited 3.1s for a: all nodes were busy":                           {Holders: 3, Able: 2, Loaded: true},
+		"waited 3.1s for a: only node with the model":                      {Holders: 1, Able: 1},
 	} {
 		if why := c.Text("a", 3100*time.Millisecond); why != want {
 			t.Errorf("%q, want %q", why, want)
 		}
 	}
 	e := s.Explain(prompt(10)) // both are busy
-	if e.Chosen != "" || !strings.HasPrefix(e.Reason, "it would wait for ") {
+	if e.Chosen != "" || !strings.HasPrefix(e.Reason, "the request would wait about ") {
 		t.Errorf("%+v", e)
 	}
 }
@@ -257,7 +257,7 @@ func TestAChoiceHasAReasonForPeople(t *testing.T) {
 func TestASilentEngineIsExplained(t *testing.T) {
 	silent := with(ready("silent", "m"), func(n *cluster.Node) { n.Engine.Condition = cluster.EngineSilent })
 	e := scheduler(t, Default(), ready("a", "m"), silent).Explain(prompt(10))
-	if e.Chosen != "a" || !strings.HasPrefix(e.Candidates[1].Why, "its engine is silent") {
+	if e.Chosen != "a" || !strings.HasPrefix(e.Candidates[1].Why, "its engine is not responding") {
 		t.Errorf("%+v", e)
 	}
 }

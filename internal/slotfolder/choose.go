@@ -27,9 +27,9 @@ func Choose(ctx context.Context, places []Place, node Account, engines []Engine)
 	engines = slices.DeleteFunc(slices.Clone(engines), func(e Engine) bool { return e.contained })
 	if len(engines) == 0 {
 		return Choice{}, errors.New("the engine runs in a container or a snap, and cannot see this machine's folders: " +
-			"install Ollama on the machine itself, or use the image of OllamaMax, which starts its own")
+			"install Ollama on the machine itself, or use the OllamaMax container image, which starts its own Ollama")
 	}
-	err := errors.New("llama.cpp has no folder for settings here: set the variable PROGRAMDATA")
+	err := errors.New("llama.cpp has no configuration folder here: set the environment variable PROGRAMDATA")
 	for _, p := range places {
 		readers := slices.DeleteFunc(slices.Clone(engines), func(e Engine) bool { return !p.suits(node, e) })
 		if len(readers) == 0 {
@@ -48,7 +48,7 @@ func Choose(ctx context.Context, places []Place, node Account, engines []Engine)
 			return Choice{Place: p, Engine: readers[0], Notes: notes(ctx, p, node, readers[0])}, nil
 		}
 		if errors.Is(err, ErrTaken) {
-			err = fmt.Errorf("%w, and stays as it is: %s", err, p.moveAdvice(readers[0]))
+			err = fmt.Errorf("%w, so it was left unchanged: %s", err, p.moveAdvice(readers[0]))
 		}
 	}
 	return Choice{}, err
@@ -67,7 +67,7 @@ func (p Place) moveAdvice(e Engine) string {
 	if own := e.config(); own != "" && own != p.Setting {
 		return fmt.Sprintf("move its lines to %s, which %s reads too, and remove it", own, e.Program)
 	}
-	return "give its settings to the engine as variables, such as LLAMA_ARG_THREADS, and remove it"
+	return "pass its settings to the engine as environment variables, such as LLAMA_ARG_THREADS, and remove it"
 }
 
 // config returns the path of the engine's own config.ini, or "" if it is not known.
@@ -82,12 +82,12 @@ func (e Engine) config() string {
 func checkUsers(system string, node Account, engines []Engine) error {
 	e := engines[0]
 	if i := slices.IndexFunc(engines, func(other Engine) bool { return other.User != e.User }); i >= 0 {
-		return fmt.Errorf("engines run as %s and as %s: add --user with the one that OllamaMax uses",
+		return fmt.Errorf("engines run as %s and as %s: pass --user with the user of the engine that OllamaMax uses",
 			e.User.Name, engines[i].User.Name)
 	}
 	// The node needs the command line of a llama-server: it has the port, and says whether a saved cache fits.
 	if system != "linux" && !strings.EqualFold(e.User.Name, node.Name) {
-		return fmt.Errorf("%s runs as %s, and this system hides its command lines from %s, so OllamaMax cannot save its prompts: "+
+		return fmt.Errorf("%s runs as %s, and this system hides its command lines from %s, so OllamaMax cannot save its KV cache: "+
 			"run `ollamamax serve` as %[2]s instead of the service, or let OllamaMax start the engine with --engine-command",
 			e.Program, e.User.Name, node.Name)
 	}
@@ -96,8 +96,8 @@ func checkUsers(system string, node Account, engines []Engine) error {
 
 // checkEngines returns an error if a person has given one of the engines a folder already.
 func checkEngines(engines []Engine, places []Place) error {
-	const advice = "give that folder as prompt_cache.folder in the settings of OllamaMax, and you do not need this command. " +
-		"Or remove that setting, and type this command again"
+	const advice = "set prompt_cache.folder to that folder in OllamaMax's configuration file instead of running this command. " +
+		"Or remove that setting, and run this command again"
 	for _, e := range engines {
 		isFlag := func(arg string) bool { return strings.ReplaceAll(arg, "_", "-") == "--"+setting }
 		if slices.ContainsFunc(e.args, isFlag) || lookup(e.environ, variable) != "" {
@@ -113,7 +113,7 @@ func checkEngines(engines []Engine, places []Place) error {
 		text, _ := readConfig(e.config()) // personsConfig has read it
 		known := slices.ContainsFunc(places, func(p Place) bool { return p.hasSetting(e.config()) })
 		if ourLines.Match(text) && !known {
-			return fmt.Errorf("%s has turned this on for another node: type `ollamamax cache off` as that user first", e.User.Name)
+			return fmt.Errorf("%s has enabled the persistent KV cache for another node: run `ollamamax cache off` as that user first", e.User.Name)
 		}
 	}
 	return nil
@@ -121,12 +121,12 @@ func checkEngines(engines []Engine, places []Place) error {
 
 func notes(ctx context.Context, p Place, node Account, e Engine) (notes []string) {
 	if p.NeedsRoot && e.readOnly {
-		notes = append(notes, fmt.Sprintf("The sandbox of %s keeps it from writing there. "+
+		notes = append(notes, fmt.Sprintf("The sandbox of %s prevents it from writing there. "+
 			"Add ReadWritePaths=-%s to its service, and restart it.", e.Program, p.Folder))
 	}
 	if node.UID != e.User.UID && blind(ctx, node) {
-		notes = append(notes, fmt.Sprintf("This machine hides other users' programs (hidepid or ProtectProc). "+
-			"Nothing is saved until %s can see those of %s: add it to the group that /proc names with gid=, "+
+		notes = append(notes, fmt.Sprintf("This machine hides other users' processes (hidepid or ProtectProc). "+
+			"Nothing is saved until %s can see those of %s: add it to the group in the gid= mount option of /proc, "+
 			"or remove ProtectProc from its service.", node.Name, e.User.Name))
 	}
 	return notes

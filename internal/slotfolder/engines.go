@@ -30,7 +30,7 @@ type Engine struct {
 func Engines(ctx context.Context) (found []Engine, supervised bool, err error) {
 	all, err := process.ProcessesWithContext(ctx)
 	if err != nil {
-		return nil, false, fmt.Errorf("list the running programs: %w", err)
+		return nil, false, fmt.Errorf("list the running processes: %w", err)
 	}
 	for _, p := range all {
 		e := Engine{Program: programOf(ctx, p)}

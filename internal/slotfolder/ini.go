@@ -25,7 +25,7 @@ const (
 	maxConfig = 1 << 20
 )
 
-var errNamed = errors.New("has a " + setting + " already")
+var errNamed = errors.New("already sets " + setting)
 
 // namesFolder matches a config.ini that has the setting.
 var namesFolder = regexp.MustCompile(`(^|[\r\n])[ \t]*(` + setting + `|` + variable + `)[ \t]*=`)
@@ -45,7 +45,7 @@ func checkPath(system, folder string) error {
 	}
 	if at := strings.IndexFunc(folder, breaks); at >= 0 {
 		r, _ := utf8.DecodeRuneInString(folder[at:])
-		return fmt.Errorf("llama.cpp cannot use the folder %q, because its path has the character %q", folder, r)
+		return fmt.Errorf("llama.cpp cannot use the folder %q, because its path contains the character %q", folder, r)
 	}
 	if !filepath.IsAbs(folder) {
 		return fmt.Errorf("llama.cpp cannot use the folder %q, because its path is relative", folder)
@@ -73,7 +73,7 @@ func systemConfig(environ []string) string {
 func personsConfig(path string) ([]byte, error) {
 	text, err := readConfig(path)
 	if err != nil {
-		return nil, fmt.Errorf("read the settings of llama.cpp: %w", err)
+		return nil, fmt.Errorf("read llama.cpp's config.ini: %w", err)
 	}
 	if text = ourLines.ReplaceAll(text, nil); namesFolder.Match(text) {
 		return nil, fmt.Errorf("%s %w", path, errNamed)

@@ -57,11 +57,11 @@ func Prepare(dataDir string, environ []string) (env []string, err error) {
 		return nil, err
 	}
 	if lookup(environ, variable) != "" {
-		return nil, fmt.Errorf("the engine's environment has %s already", variable)
+		return nil, fmt.Errorf("the engine's environment already sets %s", variable)
 	}
 	theirs := configHome(environ)
 	if theirs != "" && (!filepath.IsAbs(theirs) || filepath.Dir(theirs) == folder) {
-		return nil, fmt.Errorf("the engine's settings are in an unusual place, %q", theirs)
+		return nil, fmt.Errorf("the engine's configuration folder is in an unsupported location, %q", theirs)
 	}
 	if _, err := personsConfig(systemConfig(environ)); err != nil {
 		return nil, err
@@ -74,10 +74,10 @@ func Prepare(dataDir string, environ []string) (env []string, err error) {
 	sum := sha256.Sum256([]byte(theirs))
 	home := filepath.Join(folder, fmt.Sprintf("%s%x", homePrefix, sum[:4]))
 	if err := makeOwn(folder); err != nil {
-		return nil, fmt.Errorf("make the folder for prompts: %w", err)
+		return nil, fmt.Errorf("create the KV cache folder: %w", err)
 	}
 	if err := standIn(home, theirs, append(configFor(folder), settings...)); err != nil {
-		return nil, fmt.Errorf("write the settings of llama.cpp: %w", err)
+		return nil, fmt.Errorf("write llama.cpp's config.ini: %w", err)
 	}
 	return []string{homeVariable() + "=" + home}, nil
 }
@@ -85,10 +85,10 @@ func Prepare(dataDir string, environ []string) (env []string, err error) {
 // makeOwn makes a folder that only this user can enter.
 func makeOwn(folder string) error {
 	if !atomicfile.KeepsRights(filepath.Dir(folder)) {
-		return fmt.Errorf("the file system of %s keeps nobody out", folder)
+		return fmt.Errorf("the file system of %s does not enforce file permissions", folder)
 	}
 	if Taken(folder) {
-		return fmt.Errorf("%s has somebody else's files: move them", folder)
+		return fmt.Errorf("%s contains files that OllamaMax did not create: move them elsewhere", folder)
 	}
 	if err := os.MkdirAll(folder, 0o700); err != nil {
 		return err

@@ -69,15 +69,15 @@ func TestAPersonsSettingsGoOnApplying(t *testing.T) {
 
 func TestPrepareChangesNothingWhereSomethingIsOdd(t *testing.T) {
 	for name, c := range map[string]struct{ data, config, env, foreign, want string }{
-		"their setting":     {config: "[*]\r\nslot-save-path=/x\r\n", want: "has a slot-save-path already"},
+		"their setting":     {config: "[*]\r\nslot-save-path=/x\r\n", want: "already sets slot-save-path"},
 		"their variable":    {env: variable + "=/x", want: variable},
-		"a relative home":   {env: "XDG_CONFIG_HOME=here", want: "unusual place"},
-		"a huge file":       {config: strings.Repeat("#", maxConfig+1), want: "read the settings"},
+		"a relative home":   {env: "XDG_CONFIG_HOME=here", want: "unsupported location"},
+		"a huge file":       {config: strings.Repeat("#", maxConfig+1), want: "read llama.cpp's config.ini"},
 		"a comment's sign":  {data: "a#b", want: "'#'"},
 		"a semicolon":       {data: "a;b", want: "';'"},
 		"a line break":      {data: "a\nb", want: `'\n'`},
 		"no UTF-8":          {data: "a\xe4b", want: "character"},
-		"a person's folder": {foreign: "poem.txt", want: "somebody else's files"},
+		"a person's folder": {foreign: "poem.txt", want: "files that OllamaMax did not create"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			data, home := filepath.Join(t.TempDir(), c.data), t.TempDir()

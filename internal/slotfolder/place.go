@@ -62,16 +62,16 @@ func (p Place) Check() error {
 		return fmt.Errorf("%s %w", p.Setting, ErrTaken)
 	}
 	if _, err := os.Lstat(p.config); err == nil && !p.hasSetting(p.config) {
-		return fmt.Errorf("%s has been changed: move it away", p.config)
+		return fmt.Errorf("%s has been modified: move it elsewhere", p.config)
 	}
 	if p.config != p.Setting && !p.isLinked() && p.hasSetting(p.Setting) {
-		return fmt.Errorf("%s is no link any more: type `ollamamax cache off` first", p.Setting)
+		return fmt.Errorf("%s is no longer a symlink: run `ollamamax cache off` first", p.Setting)
 	}
 	return checkPath(runtime.GOOS, p.Folder)
 }
 
 // ErrTaken says that a person has a config.ini at the path which a place needs.
-var ErrTaken = errors.New("is not from OllamaMax")
+var ErrTaken = errors.New("was not created by OllamaMax")
 
 // On makes the folder, for these two users only, and then the setting. It can be repeated, also with other users.
 func (p Place) On(node, engine Account) error {
@@ -79,7 +79,7 @@ func (p Place) On(node, engine Account) error {
 		return err
 	}
 	if err := p.make(node, engine); err != nil {
-		return fmt.Errorf("make the folder for prompts: %w", err)
+		return fmt.Errorf("create the KV cache folder: %w", err)
 	}
 	return nil
 }
@@ -96,7 +96,7 @@ func (p Place) Off() (stay []string, err error) {
 	}
 	for range 2 { // a running node may finish one more file
 		if err := p.removeFolder(); err != nil {
-			return stay, fmt.Errorf("delete the saved prompts: %w", err)
+			return stay, fmt.Errorf("delete the KV cache files: %w", err)
 		}
 	}
 	if _, err := os.Lstat(p.Folder); err == nil {

@@ -124,7 +124,7 @@ func TestChooseRefusesWithAdvice(t *testing.T) {
 		"a flag":             {engine: Engine{args: []string{"--slot-save-path", "/x"}}, want: "prompt_cache.folder"},
 		"a variable":         {engine: Engine{environ: []string{variable + "=/x"}}, want: "prompt_cache.folder"},
 		"a person's setting": {config: "slot-save-path = /x\n", want: "prompt_cache.folder"},
-		"a person's file":    {config: "threads = 3\n", want: "stays as it is"},
+		"a person's file":    {config: "threads = 3\n", want: "left unchanged"},
 		"another node's":     {config: string(configFor("/x")), want: "ollamamax cache off"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -47,7 +47,7 @@ func (p Place) make(node, engine Account) error {
 		return err
 	}
 	if info, err := os.Lstat(p.Folder); err != nil || !info.IsDir() {
-		return fmt.Errorf("%s is a link or a file: remove it", p.Folder)
+		return fmt.Errorf("%s is a symlink or a file, not a folder: remove it", p.Folder)
 	}
 	// The engine owns the folder, so nothing changes for it when the node's user is removed.
 	if err := errors.Join(os.Chown(p.Folder, engine.UID, -1), letIn(p.Folder, node, engine)); err != nil {

@@ -42,7 +42,7 @@ func (p Place) make(_, engine Account) error {
 	entries, _ := os.ReadDir(p.Folder) // if it cannot be read, its rights cannot be set either
 	foreign := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !savedByNode(e) })
 	if foreign && !p.hasSetting(p.config) || !trusted(p.Folder, engineID) {
-		return fmt.Errorf("%s is somebody else's: move it away", p.Folder)
+		return fmt.Errorf("%s belongs to another user: move it elsewhere", p.Folder)
 	}
 	if err := setRights(p.Folder, forAdministrators+seeFolder+fmt.Sprintf(modify, engineID)); err != nil {
 		return err
@@ -83,7 +83,7 @@ func setRights(path, sddl string) error {
 		err = windows.SetNamedSecurityInfo(path, windows.SE_FILE_OBJECT, what, nil, nil, list, nil)
 	}
 	if err != nil {
-		return &fs.PathError{Op: "set the rights of", Path: path, Err: err}
+		return &fs.PathError{Op: "set the permissions of", Path: path, Err: err}
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ func letIn(folder string, node, engine Account) error {
 		if node.UID == engine.UID {
 			_ = unix.Removexattr(folder, name) // fails if there is none
 		} else if err := unix.Setxattr(folder, name, list, 0); err != nil {
-			return fmt.Errorf("set the access list of %s: %w: turn on access lists (acl) for its file system", folder, err)
+			return fmt.Errorf("set the ACL of %s: %w: enable ACLs (mount option acl) on its file system", folder, err)
 		}
 	}
 	if node.UID == engine.UID {

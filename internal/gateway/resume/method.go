@@ -71,7 +71,7 @@ type Method int
 // The methods; see the package comment for what each takes.
 const (
 	None    Method = iota // no engine can go on: the client gets an error
-	Finish                // the limit of tokens is reached: the gateway itself ends the answer, with "length"
+	Finish                // the output limit is reached: the gateway itself ends the answer, with "length"
 	Raw                   // go on after the rendered prompt and the text
 	Probe                 // as Raw, with what the template writes before the text
 	Prefill               // the client's request with the text at its end
@@ -96,22 +96,22 @@ func Decide(a Answer, f Facts) (Method, string) {
 	case err != nil:
 		return None, err.Error()
 	case a.Called:
-		return None, "a tool call went out"
+		return None, "a tool call was already sent"
 	case r.choices > 1:
-		return None, "the client asked for several answers at once"
+		return None, "the client asked for several completions"
 	}
 	if limit := r.limit(f); limit >= 0 && a.Pieces >= limit && a.Pieces > 0 {
-		return Finish, "the limit of tokens is reached"
+		return Finish, "the output limit is reached"
 	}
 	switch {
 	case a.Text == "" && a.Thinking == "":
-		return Replay, "nothing was delivered"
+		return Replay, "nothing was sent yet"
 	case a.Text == "":
-		return Replay, "it broke off while thinking"
+		return Replay, "it was interrupted while thinking"
 	case a.Foreign:
-		return Replay, "the answer has a part that no prompt can repeat"
+		return Replay, "the response has a part that cannot be put into a prompt"
 	case r.format && !r.continuesFormat(f):
-		return Replay, "the request has a format, and a grammar cannot begin in the middle"
+		return Replay, "the request asks for structured output, and a grammar cannot start in the middle"
 	}
 	if f.Continues == cluster.ByRendering {
 		if method, why := r.decideRaw(a, f); method != Replay && a.Refused&method.Set() == 0 {
@@ -136,25 +136,25 @@ func (r *request) continuesFormat(f Facts) bool {
 func (r *request) decideRaw(a Answer, f Facts) (Method, string) {
 	switch n := r.native; {
 	case r.tools:
-		return Replay, "a raw answer is not parsed for tool calls"
+		return Replay, "a raw response is not parsed for tool calls"
 	case n == nil:
-		return Replay, "Ollama's converters do not read this request"
+		return Replay, "Ollama cannot convert this request"
 	case a.Thinking != "" && !n.chatLike():
-		return Replay, "the model has thought, and this prompt is not made of messages"
+		return Replay, "the response includes thinking, and the prompt is not a list of messages"
 	case a.Thinking != "":
-		return Probe, "the model has thought before the text"
+		return Probe, "the response includes thinking before the text"
 	case n.generate != nil && n.generate.Raw:
 		return Raw, ""
 	case n.generate != nil && f.Jinja:
 		return Raw, "" // Ollama leaves the thinking in the text
 	case f.Thinks && n.thinks() && !n.chatLike():
-		return Replay, "the model thinks, and this prompt is not made of messages"
+		return Replay, "it is a thinking model, and the prompt is not a list of messages"
 	case f.Thinks && n.thinks():
-		return Probe, "the model thinks"
+		return Probe, "it is a thinking model"
 	case r.format: // the grammar has let the model write nothing before the text
 		return Raw, ""
 	case f.Parser != "" && n.chatLike():
-		return Probe, "Ollama parses the model's answers"
+		return Probe, "Ollama parses this model's output"
 	}
 	return Raw, ""
 }
@@ -164,21 +164,21 @@ func (r *request) whyNoPrefill(a Answer, f Facts) string {
 	ollama := f.Continues == cluster.ByRendering
 	switch {
 	case a.Refused&Prefill.Set() != 0:
-		return "the engine does not go on after the text"
+		return "the engine cannot continue a partial response"
 	case !r.appendable:
-		return "the prompt does not end in a text that can be lengthened"
+		return "the prompt does not end in a string that can be extended"
 	case r.path == dialect.CompletionsRoute:
 		return ""
 	case strings.TrimSpace(a.Text) == "": // a template would end the thinking, and the parser would not know
 		return "the text has not begun"
 	case ollama && r.format:
-		return "the engine's grammar would begin again"
+		return "the engine's grammar would restart"
 	case ollama, f.Continues == cluster.ByPrefill:
 		return ""
 	case f.Continues != cluster.ByFlag || r.path != dialect.ChatCompletionsRoute:
-		return "the engine is not known to go on in a message on this route"
+		return "the engine is not known to continue an assistant message on this endpoint"
 	case a.Thinking != "":
-		return "the engine is not known to go on after thinking"
+		return "the engine is not known to continue after thinking"
 	}
 	return ""
 }

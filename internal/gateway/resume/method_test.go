@@ -60,7 +60,7 @@ func TestDecideKnowsEveryCase(t *testing.T) {
 		{"tools of messages", "/v1/messages", hello + `,"max_tokens":9,"tools":[{"name":"f","input_schema":{"type":"object"}}]`, text, plain, Prefill},
 		{"tools of responses", "/v1/responses", `"input":"Hello","tools":[{"type":"function","name":"f","parameters":{"type":"object"}}]`, text, plain, Prefill},
 		{"no tools in the list", "/api/chat", hello + `,"tools":[]`, text, plain, Raw},
-		{"a tool call went out", "/api/chat", hello + "," + tool, Answer{Text: "Once", Pieces: 1, Called: true}, plain, None},
+		{"a tool call was already sent", "/api/chat", hello + "," + tool, Answer{Text: "Once", Pieces: 1, Called: true}, plain, None},
 		{"a tool call went out and nothing is left", "/api/chat", hello + "," + tool + `,"options":{"num_predict":1}`, Answer{Text: "Once", Pieces: 1, Called: true}, plain, None},
 
 		{"format", "/api/chat", hello + `,"format":"json"`, text, plain, Raw},
@@ -82,7 +82,7 @@ func TestDecideKnowsEveryCase(t *testing.T) {
 		{"nothing left of the model's own limit", "/api/chat", hello, text, Facts{Continues: cluster.ByRendering, NumPredict: 1}, Finish},
 		{"something left of the limit", "/v1/messages", hello + `,"max_tokens":2`, text, plain, Raw},
 		{"a limit of none", "/api/chat", hello + `,"options":{"num_predict":-1}`, text, plain, Raw},
-		{"nothing was delivered", "/api/chat", hello, Answer{}, plain, Replay},
+		{"nothing was sent yet", "/api/chat", hello, Answer{}, plain, Replay},
 
 		{"llama-server's chat", "/v1/chat/completions", hello, text, llama, Prefill},
 		{"llama-server's messages", "/v1/messages", hello, text, llama, Prefill},

@@ -130,7 +130,7 @@ func (o *outline) write(request any, fields ...rawjson.Field) (body rawjson.Piec
 		digits := after[:min(len(after), markLength-prefixLength)]
 		number, err := strconv.Atoi(string(digits))
 		if err != nil || number < 0 || number >= len(o.texts) {
-			return nil, errors.New("write body: the converters have changed a text")
+			return nil, errors.New("write body: the conversion changed a string")
 		}
 		body, rest = append(body, o.texts[number]...), after[len(digits):]
 	}

@@ -17,7 +17,7 @@ func PrefillBody(a Answer, f Facts) ([]byte, error) {
 		return nil, err
 	}
 	if !r.appendable {
-		return nil, errors.New("lengthen a prompt: it does not end in one text")
+		return nil, errors.New("extend the prompt: it does not end in a single string")
 	}
 	var fields []rawjson.Field
 	switch r.path {
@@ -34,7 +34,7 @@ func PrefillBody(a Answer, f Facts) ([]byte, error) {
 	if limit := r.limit(f); limit >= 0 {
 		rest := limit - a.Pieces
 		if rest <= 0 {
-			return nil, errors.New("lengthen a prompt: nothing is left of the limit of tokens")
+			return nil, errors.New("extend the prompt: the output limit is already reached")
 		}
 		fields = append(fields, r.limitedTo(rest, f)...)
 	}

@@ -60,7 +60,7 @@ func RenderWhole(a Answer, f Facts) (path string, body rawjson.Pieces, err error
 		return "", nil, err
 	}
 	if !n.chatLike() {
-		return "", nil, errors.New("render an answer that has begun: the prompt is not made of messages")
+		return "", nil, errors.New("render a partial response: the prompt is not a list of messages")
 	}
 	begun := api.Message{Role: "assistant", Thinking: a.Thinking, Content: sentinel}
 	chat := n.chat
@@ -81,14 +81,14 @@ func RenderWhole(a Answer, f Facts) (path string, body rawjson.Pieces, err error
 func ReadRendering(answer []byte) (Rendering, error) {
 	object, err := firstObject(answer)
 	if err != nil {
-		return Rendering{}, fmt.Errorf("read rendering: %w", err)
+		return Rendering{}, fmt.Errorf("read rendered prompt: %w", err)
 	}
 	if failure := object.Get("error"); !failure.IsEmpty() {
-		return Rendering{}, fmt.Errorf("read rendering: %.200s", []byte(failure))
+		return Rendering{}, fmt.Errorf("read rendered prompt: %.200s", []byte(failure))
 	}
 	debug := object.Get("_debug_info")
 	if !debug.IsObject() {
-		return Rendering{}, errors.New("read rendering: the engine does not render without generating")
+		return Rendering{}, errors.New("read rendered prompt: the engine cannot render a prompt without generating")
 	}
 	return Rendering{Text: debug.Get("rendered_template").Inside(), Images: count(debug.Get("image_count"))}, nil
 }
@@ -117,14 +117,14 @@ func ProbedBody(a Answer, plain, whole Rendering, f Facts) (rawjson.Pieces, erro
 		}
 	}
 	if !ok {
-		return nil, errors.New("go on after a prompt: an answer that has begun changes the prompt")
+		return nil, errors.New("resume from the rendered prompt: a partial response changes the prompt")
 	}
 	before, _, ok := bytes.Cut(added, []byte(sentinel))
 	if !ok || bytes.Count(added, []byte(sentinel)) > 1 {
-		return nil, errors.New("go on after a prompt: the template does not show the text once")
+		return nil, errors.New("resume from the rendered prompt: the template does not include the text exactly once")
 	}
 	if thought := strings.TrimSpace(a.Thinking); !strings.Contains(rawjson.Escaped(before).String(), thought) {
-		return nil, errors.New("go on after a prompt: the template does not show what was thought")
+		return nil, errors.New("resume from the rendered prompt: the template does not include the thinking")
 	}
 	return n.raw(a, plain, before, f)
 }
@@ -142,11 +142,11 @@ func nativeOf(a Answer, f Facts) (*native, error) {
 func (n *native) raw(a Answer, plain Rendering, between []byte, f Facts) (rawjson.Pieces, error) {
 	images := n.images()
 	if plain.Images != len(images) {
-		return nil, fmt.Errorf("go on after a prompt: it has %d of %d images", plain.Images, len(images))
+		return nil, fmt.Errorf("resume from the rendered prompt: it has %d of %d images", plain.Images, len(images))
 	}
 	for i := range images {
 		if bytes.Count(plain.Text, fmt.Appendf(nil, "[img-%d]", i)) != 1 {
-			return nil, fmt.Errorf("go on after a prompt: it does not show where image %d is", i)
+			return nil, fmt.Errorf("resume from the rendered prompt: it does not show where image %d is", i)
 		}
 	}
 	prompt := plain.Text
@@ -178,7 +178,7 @@ func (n *native) raw(a Answer, plain Rendering, between []byte, f Facts) (rawjso
 	if limit := (&request{native: n}).limit(Facts{NumPredict: f.NumPredict}); limit >= 0 {
 		rest := limit - a.Pieces
 		if rest <= 0 {
-			return nil, errors.New("go on after a prompt: nothing is left of the limit of tokens")
+			return nil, errors.New("resume from the rendered prompt: the output limit is already reached")
 		}
 		out.Options["num_predict"] = rest
 	}

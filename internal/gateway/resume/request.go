@@ -60,7 +60,7 @@ func readFields(path string, body []byte, f Facts) (*request, error) {
 	switch path {
 	case dialect.ChatRoute, dialect.GenerateRoute:
 		if !f.renders() {
-			return nil, fmt.Errorf("the engine has no %s", path)
+			return nil, fmt.Errorf("the engine does not support %s", path)
 		}
 	case dialect.ChatCompletionsRoute, dialect.CompletionsRoute, dialect.MessagesRoute, dialect.ResponsesRoute:
 	default:

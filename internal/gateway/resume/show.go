@@ -17,7 +17,7 @@ import (
 func ReadShow(answer []byte) (f Facts, verbose bool, err error) {
 	show := gjson.ParseBytes(answer)
 	if !gjson.ValidBytes(answer) || !show.Get("model_info").IsObject() {
-		return Facts{}, false, errors.New("read what the engine shows of the model: not an answer of /api/show")
+		return Facts{}, false, errors.New("read model details: not a valid /api/show response")
 	}
 	commands := commandsOf(show.Get("modelfile").Str)
 	f = Facts{

@@ -74,7 +74,7 @@ type Seam struct {
 func ReadTrial(a Answer, trial Rendering) (Seam, error) {
 	_, after, found := strings.Cut(trial.Text.String(), sentinel)
 	if !found || strings.TrimSpace(after) != "" {
-		return Seam{}, errors.New("go on in a message: the template does not leave it open")
+		return Seam{}, errors.New("continue the assistant message: the template closes it")
 	}
 	return Seam{had: utf8.RuneCountInString(trailingSpace(a.Text)), added: after}, nil
 }

@@ -93,7 +93,7 @@ func (index Index) Receive(to io.Writer, steps io.Reader, size int64) error {
 			return err
 		}
 		if length == 0 || length > min(size, maxBlock) {
-			return errors.New("a block has an impossible length")
+			return errors.New("a block has an invalid length")
 		}
 		written, err := io.CopyBuffer(to, io.LimitReader(block, length), buffer)
 		if err != nil {
@@ -113,7 +113,7 @@ func (index Index) source(step uint32, steps io.Reader) (block io.Reader, length
 	}
 	number, begin := int(step&^reuseBit), int64(0)
 	if number >= len(index.ends) {
-		return nil, 0, errors.New("a step names a block that was not offered")
+		return nil, 0, errors.New("a step refers to a block that was not offered")
 	}
 	if number > 0 {
 		begin = index.ends[number-1]

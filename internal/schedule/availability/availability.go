@@ -35,7 +35,7 @@ func (c Config) Validate() error {
 		}
 	}
 	if p := c.NotAboveGPUPercent; p < 0 || p > 100 {
-		return fmt.Errorf("schedule.availability.not_above_gpu_percent is %d: give a share of 1 to 100, or 0 to not look at the GPU", p)
+		return fmt.Errorf("schedule.availability.not_above_gpu_percent is %d: use a percentage from 1 to 100, or 0 to ignore GPU usage", p)
 	}
 	return nil
 }
@@ -157,7 +157,7 @@ func parseHours(text string) (h hours, err error) {
 	from, errFrom := time.Parse("15:04", strings.TrimSpace(a))
 	to, errTo := time.Parse("15:04", strings.TrimSpace(b))
 	if !ok || errFrom != nil || errTo != nil || from.Equal(to) {
-		return h, fmt.Errorf("%q is no range of hours", clock)
+		return h, fmt.Errorf("%q is not a time range", clock)
 	}
 	h.from, h.to = from.Hour()*60+from.Minute(), to.Hour()*60+to.Minute()
 	return h, nil
@@ -169,7 +169,7 @@ func weekday(text string) (int, error) {
 			return d, nil
 		}
 	}
-	return 0, fmt.Errorf("%q is no day of the week", text)
+	return 0, fmt.Errorf("%q is not a day of the week", text)
 }
 
 func (h hours) contains(now time.Time) bool {
