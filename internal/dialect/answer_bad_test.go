@@ -41,7 +41,7 @@ func TestErrorsOfEnginesGetAStatusAndTheClientsForm(t *testing.T) {
 		{"vLLM: the first record", eventsOf(ChatCompletions, `data: {"error":{"message":"bad schema","code":400}}`, "data: [DONE]"), 400, "bad schema"},
 		{"Anthropic: the first record", eventsOf(Messages, `data: {"type":"error","error":{"type":"overloaded_error","message":"full"}}`), 503, "full"},
 		{"only an end", eventsOf(ChatCompletions, "data: [DONE]"), 502, "without a response"},
-		{"given up", eventsOf(ChatCompletions, finishChunk("abort"), "data: [DONE]"), 502, "gave the answer up"},
+		{"given up", eventsOf(ChatCompletions, finishChunk("abort"), "data: [DONE]"), 502, "aborted the response"},
 		{"audio", eventsOf(ChatCompletions, chunksOf(`{"audio":{"data":"AA"}}`)...), 502, `"audio"`},
 		{"a search", reply{form: Responses, body: []byte(`{"status":"completed","output":[{"type":"web_search_call"}]}`)}, 502, "web_search_call"},
 	} {
