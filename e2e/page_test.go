@@ -140,7 +140,7 @@ func TestASentenceGoesOnWhenTheMachineThatServesThePageLosesItsPower(t *testing.
 	}
 	t.Log(page.output)
 	if pictures != "" {
-		record(t, pictures, filepath.Join(os.Getenv("OLLAMAMAX_PICTURES"), "goes-on.gif"))
+		record(t, pictures, filepath.Join(os.Getenv("OLLAMAMAX_PICTURES"), "failover.gif"))
 	}
 }
 

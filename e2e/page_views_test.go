@@ -149,6 +149,11 @@ func TestModelsAndRequestsOnAPageBehindAProxy(t *testing.T) {
 		t.Fatal(out)
 	}
 
+	llama := startFake(t, "-kind", "llama-server", "-model", "fixed,size=4000000000")
+	if out, code := run(t, "engine", "add", llama, "--name", "llama", "--api", studio.url); code != 0 {
+		t.Fatal(out)
+	}
+
 	typeTheDoctorsCommandForOneModel(t, closet)
 
 	keys := map[string]string{

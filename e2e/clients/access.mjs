@@ -86,9 +86,9 @@ async function prompt(key, model) {
 
 /** Returns the link. @type {(page: Page) => Promise<string>} */
 async function invite(page) {
-  await click(page, 'Invite a person')
+  await click(page, 'Invite a user')
   await fill(page, 'Name', hostile)
-  await fill(page, 'Tokens a day', '500000')
+  await fill(page, 'Tokens per day', '500000')
   await answer(page, 'Invite')
   await sees(page, `the name is "${hostile}"`, 'dialog')
   await fill(page, 'Name', 'ines')
@@ -107,52 +107,55 @@ async function invite(page) {
 /** Accepts on a phone, chats, and returns the key. @type {(phone: Page, link: string) => Promise<string>} */
 async function accept(phone, link) {
   await phone.goto(link)
-  await sees(phone, 'works once')
+  await sees(phone, 'can be used once')
   await check(phone, 'invitation')
-  await click(phone, 'Get my key')
+  await click(phone, 'Get my API key')
   const key = await phone.locator('#key').textContent()
-  await phone.getByText('Programs that speak OpenAI').click()
+  await phone.getByText('OpenAI-compatible clients').click()
   await sees(phone, `export OPENAI_BASE_URL=${site}/v1\nexport OPENAI_API_KEY=${key}`)
   await check(phone, 'welcome')
   await click(phone, 'Open OllamaMax')
   await phone.getByLabel('Model').selectOption('story')
   assert.equal(phone.url(), site + '/ui/#/chat')
-  await phone.getByLabel('Your question').fill('Tell me a story.')
+  await phone.getByLabel('Message').fill('Tell me a story.')
   await phone.keyboard.press('Enter')
-  await sees(phone, 'first word after')
+  await sees(phone, 'first token after')
   await isGone(phone, key)
   return key
 }
 
 /** Makes a key for some models, and returns it. @type {(page: Page, name: string) => Promise<string>} */
 async function makeKey(page, name) {
-  await click(page, 'Make a key')
+  await click(page, 'Create API key')
   await fill(page, 'Name', name)
-  await page.getByText('More limits').click()
-  await fill(page, 'Models', hostile)
-  await fill(page, 'Prompts a day', '1')
-  await page.getByLabel('Valid').selectOption('90d')
+  await page.getByText('Rate limits and other restrictions').click()
+  await fill(page, 'Allowed models', hostile)
+  await fill(page, 'Requests per day', '1')
+  await page.getByLabel('Expires').selectOption('90d')
+  await sees(page, `ollamamax key create ${name} --models '${hostile}' --limit 1/d --expires 90d`, 'dialog')
   await checkBoth(page, 'new-key')
-  await answer(page, 'Make it')
+  await answer(page, 'Create')
   const key = await page.locator('.made code').textContent()
   await page.locator('.made').getByRole('button', { name: 'Copy' }).click()
-  await click(page, 'Make a key')
+  await click(page, 'Create API key')
   await page.getByLabel('Name', { exact: true }).press('Control+V')
   assert.equal(await page.getByLabel('Name', { exact: true }).inputValue(), key)
   await answer(page, 'Cancel')
-  await page.getByRole('link', { name: 'Who changed what' }).click()
+  await page.getByRole('link', { name: 'Changes' }).click()
   await sees(page, 'invited ines as user')
   await page.goBack()
-  await sees(page, `only ${hostile}; 1 prompt a day`, '.keys')
+  await sees(page, `only ${hostile}; 1 request per day`, '.people')
+  await sees(page, 'not used yet', `.people tr:has-text("${name}") + tr`)
+  assert.equal(await page.locator('.people').getByText(name).count(), 1, 'how often the user is listed')
   await isGone(page, key)
   return key
 }
 
 /** @type {(page: Page, name: string, role: string) => Promise<void>} */
 async function giveRole(page, name, role) {
-  await click(page, 'Change ' + name)
+  await click(page, 'Edit ' + name)
   await page.getByLabel('Role').selectOption(role)
-  await answer(page, 'Change it')
+  await answer(page, 'Save')
 }
 
 /**
@@ -162,7 +165,7 @@ async function giveRole(page, name, role) {
 async function lesserRoles(page, phone, key, other) {
   await go(phone, 'Access')
   await sees(phone, 'story', '.usage')
-  await sees(phone, '500,000 tokens a day')
+  await sees(phone, '500,000 tokens per day')
   await click(phone, 'More')
   await check(phone, 'access-user')
   await click(phone, 'More')
@@ -177,21 +180,21 @@ async function lesserRoles(page, phone, key, other) {
 
   await giveRole(page, 'ines', 'operator')
   await sees(phone, other, '.usage') // without a reload
-  await sees(phone, '500,000 tokens a day')
+  await sees(phone, '500,000 tokens per day')
   assert.deepEqual(await actions(phone), [])
 
   await giveRole(page, 'ines', 'viewer')
-  await phone.getByText('Everybody’s use').waitFor({ state: 'detached' })
+  await phone.getByText('Usage of all users').waitFor({ state: 'detached' })
   await go(phone, 'Settings')
   await sees(phone, 'main', '.cards')
-  await sees(phone, 'Only an administrator sees the settings')
+  await sees(phone, 'Only admins can view node settings')
   assert.deepEqual(await actions(phone), [])
 
   assert.equal((await api(admin, 'PATCH', '/api/v1/users/ines',
     { role: 'administrator', models: ['story'] })).status, 200)
-  await sees(phone, 'A key for some models sees no settings')
+  await sees(phone, 'restricted to certain models cannot view node settings')
   await go(phone, 'Access')
-  await sees(phone, 'Everybody’s use')
+  await sees(phone, 'Usage of all users')
   await sees(phone, 'ines', '.usage')
   assert.deepEqual(await actions(phone), [])
   assert(!(await phone.locator('main').textContent()).includes(hostile), 'a key for some models sees another one')
@@ -199,18 +202,18 @@ async function lesserRoles(page, phone, key, other) {
 
 /** @type {(page: Page, name: string, key: string) => Promise<void>} */
 async function changeAndRevoke(page, name, key) {
-  const row = page.locator('.keys tr', { hasText: name })
+  const row = page.locator(`.people tr:has-text("${name}") + .of-user`)
   assert.equal(await prompt(key, hostile), 429)
-  await row.getByRole('button', { name: 'Change' }).click()
-  await fill(page, 'Prompts a day', '')
-  await answer(page, 'Change it')
+  await click(page, 'Edit ' + name)
+  await fill(page, 'Requests per day', '')
+  await answer(page, 'Save')
   await page.getByRole('dialog').waitFor({ state: 'hidden' })
   assert.deepEqual([await prompt(key, hostile), await prompt(key, 'story')], [200, 403])
   await row.getByRole('button', { name: 'Revoke' }).click()
   await page.keyboard.press('Enter') // Cancel has the focus
   assert.equal((await api(key, 'GET', '/api/v1/keys')).status, 403, 'the key is still known')
   await row.getByRole('button', { name: 'Revoke' }).click()
-  await answer(page, 'Revoke it')
+  await answer(page, 'Revoke')
   await row.waitFor({ state: 'detached' })
   assert.equal((await api(key, 'GET', '/api/v1/keys')).status, 401)
 }
@@ -221,33 +224,33 @@ async function lastAdministrator(page) {
   await sees(page, 'no administrator would be left', 'dialog')
   await answer(page, 'Cancel')
   await click(page, 'Remove… maya')
-  await sees(page, 'No administrator would be left.', '#say')
+  await sees(page, 'would be left without an admin.', '#say')
 }
 
 /** @type {(page: Page) => Promise<void>} */
 async function engines(page) {
   await click(page, 'Add an engine')
-  await fill(page, 'Address', engine)
+  await fill(page, 'URL', engine)
   await fill(page, 'Name', hostile)
-  await fill(page, 'Its key', 'hunter2')
-  await answer(page, 'Add it')
+  await fill(page, 'API key', 'hunter2')
+  await answer(page, 'Add')
   await sees(page, 'the name is not valid', 'dialog')
   await fill(page, 'Name', 'box')
-  await answer(page, 'Add it')
+  await answer(page, 'Add')
   await sees(page, hostile + '2', '.cards')
-  await click(page, 'Add a reserve')
-  await fill(page, 'Address', reserve)
+  await click(page, 'Add a fallback provider')
+  await fill(page, 'URL', reserve)
   await fill(page, 'Name', 'office')
-  await fill(page, 'Its key', 'hunter2')
-  await fill(page, 'Tokens a day', '200000')
-  await fill(page, 'Seconds to wait first', '5')
-  await answer(page, 'Add it')
-  await sees(page, '0 of 200 k tokens today; after a wait of 5 s')
+  await fill(page, 'API key', 'hunter2')
+  await fill(page, 'Tokens per day', '200000')
+  await fill(page, 'Maximum queue wait (s)', '5')
+  await answer(page, 'Add')
+  await sees(page, '0 of 200 k tokens today; used after 5 s in the queue')
   await page.locator('dialog form').waitFor({ state: 'detached' }) // the list may show the reserve before the dialog has its answer
   await isGone(page, 'hunter2')
   await checkBoth(page, 'settings')
   await click(page, 'Remove… box')
-  await answer(page, 'Remove it')
+  await answer(page, 'Remove')
   await page.getByRole('rowheader', { name: /^box/ }).waitFor({ state: 'detached' })
 }
 
@@ -256,14 +259,14 @@ async function otherMachine(page) {
   await page.getByRole('link', { name: 'desk' }).click()
   await sees(page, 'place: ' + hostile)
   await sees(page, /^3$/, '[data-key="models.replicas"]')
-  await sees(page, 'line 5 of the file', '[data-key="models.replicas"]')
-  await sees(page, 'yes; the address is a secret')
+  await sees(page, 'line 5 of the configuration file', '[data-key="models.replicas"]')
+  await sees(page, 'set (the URL is hidden)')
   await isGone(page, 'hunter2')
   appendFileSync(deskFile, 'access: {mode: required}\n')
   await sees(page, 'Restart OllamaMax on desk')
-  await sees(page, 'everybody, always')
+  await sees(page, /^always/, '[data-key="access.mode"]')
   appendFileSync(deskFile, `"${hostile}": 1\n`)
-  await sees(page, 'The file has a mistake')
+  await sees(page, 'The configuration file has an error')
   await checkBoth(page, 'settings-desk')
 }
 
@@ -275,7 +278,7 @@ async function restore(page, file) {
 
 /** @type {(page: Page, phone: Page) => Promise<void>} */
 async function saveAndRemove(page, phone) {
-  const [download] = await Promise.all([page.waitForEvent('download'), click(page, 'Save a backup')])
+  const [download] = await Promise.all([page.waitForEvent('download'), click(page, 'Download backup')])
   await download.saveAs('backup.json')
   await go(page, 'Access')
   await click(page, 'Remove… ines')
@@ -283,7 +286,7 @@ async function saveAndRemove(page, phone) {
   await phone.getByLabel('Your key').waitFor()
   await go(page, 'Settings')
   await restore(page, 'backup.json')
-  await sees(page, 'ines does not come back', 'dialog')
+  await sees(page, 'ines will not be restored', 'dialog')
   await answer(page, 'Close')
 }
 
@@ -297,30 +300,30 @@ async function newCluster(page) {
   await go(page, 'Settings')
   writeFileSync('wrong.json', hostile)
   await restore(page, 'wrong.json')
-  await sees(page, 'This file is no backup.')
+  await sees(page, 'This file is not a backup.')
   await restore(page, 'backup.json')
   await sees(page, 'models ' + hostile, 'dialog')
   await check(page, 'restore')
-  await answer(page, 'Restore it')
-  await sees(page, 'The backup is restored.')
+  await answer(page, 'Restore')
+  await sees(page, 'The backup was restored.')
   await go(page, 'Access')
   await click(page, 'Invite ines')
   await answer(page, 'Invite')
   await sees(page, 'only this machine itself can reach its API', 'dialog')
   await answer(page, 'Cancel')
-  await click(page, 'Make a key')
+  await click(page, 'Create API key')
   await fill(page, 'Name', 'ines')
-  await answer(page, 'Make it')
-  await sees(page, 'ines is from a backup, and gets these rights: role administrator')
+  await answer(page, 'Create')
+  await sees(page, 'ines was restored from a backup and gets these permissions: role administrator')
 }
 
 /** @type {(page: Page) => Promise<void>} */
 async function audit(page) {
   await go(page, 'Access')
-  await page.getByRole('link', { name: 'Who was refused' }).click()
+  await page.getByRole('link', { name: 'Refused requests' }).click()
   await sees(page, 'PATCH /api/v1/users/ines')
   await page.goBack()
-  await page.getByRole('link', { name: 'Who changed what' }).click()
+  await page.getByRole('link', { name: 'Changes' }).click()
   await sees(page, 'changed ines: role operator')
   await sees(page, 'removed engine studio/box')
   await sees(page, 'models ' + hostile)
@@ -333,9 +336,9 @@ async function deadMachine(page) {
   process.kill(Number(deskProcess), 'SIGKILL')
   await go(page, 'Settings')
   await page.getByRole('link', { name: 'desk' }).click()
-  await sees(page, 'desk does not answer')
+  await sees(page, 'desk is not responding')
   await go(page, 'Access')
-  await sees(page, 'Without the part of desk')
+  await sees(page, 'Data from desk is missing')
 }
 
 /** A node refuses such names, so the browser gets invented lists. @type {(page: Page) => Promise<void>} */

@@ -19,7 +19,7 @@ context.setDefaultTimeout(90_000)
 const page = await context.newPage(), problems = [], fetched = []
 watch(page, problems)
 page.on('request', (request) => fetched.push(request.url()))
-const answer = page.locator('.a').last(), foot = page.locator('.foot').last(), question = page.getByLabel('Your question')
+const answer = page.locator('.a').last(), foot = page.locator('.foot').last(), question = page.getByLabel('Message')
 let restarted
 
 /** @param {string} name */
@@ -50,7 +50,7 @@ async function request() {
     async end() {
       write({ message: { role: 'assistant', content: '' }, done: true, done_reason: 'stop' })
       response.end()
-      await foot.getByText('first word after').waitFor()
+      await foot.getByText('first token after').waitFor()
     },
   }
 }
@@ -180,7 +180,7 @@ async function hostileText() {
   await press('System prompt')
   await page.getByRole('textbox', { name: 'System prompt' }).fill('x'.repeat(20_001))
   await press('Save')
-  await see('A system prompt may have 20,000 characters')
+  await see('A system prompt can have at most 20,000 characters')
   await page.getByRole('textbox', { name: 'System prompt' }).fill(answers.tag.repeat(9))
   await check('system prompt')
   await press('Save')
@@ -189,7 +189,7 @@ async function hostileText() {
   reply.say('', answers.tag)
   reply.say(answers.hostile)
   await reply.end()
-  await answer.getByText('Thoughts').click()
+  await answer.getByText('Reasoning').click()
   await answer.locator('.thoughts p', { hasText: answers.tag }).waitFor()
   await answer.locator('.math.block math').waitFor()
   assert((await answer.innerText()).includes('<script>alert(1)</script>'))
@@ -198,7 +198,7 @@ async function hostileText() {
   assert.equal(await page.locator('main :is(img, script, iframe, .seam), .a [id]').count(), 0)
   assert.deepEqual(fetched.filter((address) => !address.startsWith(url) || address.includes('secret')), [])
   await checkWhole('hostile')
-  await press('Earlier chats')
+  await press('Chat history')
   await page.getByRole('dialog').getByText(answers.tag).first().waitFor()
   await check('earlier chats')
   await press('Close')
@@ -216,7 +216,7 @@ async function hostileText() {
 
 async function earlierChatsAndRetry() {
   await see('Still here.')
-  await press('Earlier chats')
+  await press('Chat history')
   await press('Delete ' + (answers.tag + 'q'.repeat(200)).slice(0, 100))
   await press('Delete')
   await page.locator('.earlier li').nth(1).waitFor({ state: 'detached' })
@@ -242,16 +242,16 @@ async function pictures() {
   await press('New chat')
   const png = await page.evaluate(() => Object.assign(document.createElement('canvas'), { width: 3200, height: 200 }).toDataURL().split(',')[1])
   const photo = { name: 'photo.png', mimeType: 'image/png', buffer: Buffer.from(png, 'base64') }
-  const choose = async (...files) => (await Promise.all([page.waitForEvent('filechooser'), press('Add a picture')]))[0].setFiles(files)
+  const choose = async (...files) => (await Promise.all([page.waitForEvent('filechooser'), press('Attach image')]))[0].setFiles(files)
   await choose({ ...photo, name: answers.tag, buffer: Buffer.from('no picture') })
-  await see(`cannot read ${answers.tag} as a picture`)
+  await see(`cannot read ${answers.tag} as an image`)
   await choose(photo, photo, photo, photo, photo)
-  await see('A question may have 4 pictures')
-  await press('Remove picture 4')
+  await see('A message can have at most 4 images')
+  await press('Remove image 4')
   await page.getByLabel('Model').selectOption('talks')
-  assert.equal(await page.getByRole('button', { name: 'Add a picture' }).count(), 0)
-  await press('Ask')
-  await see('talks cannot see pictures')
+  assert.equal(await page.getByRole('button', { name: 'Attach image' }).count(), 0)
+  await press('Send')
+  await see('talks does not support images')
   await page.getByLabel('Model').selectOption('sees')
   await checkWhole('pictures')
   const [{ images }] = await exchange('What is this?', 'Nothing.')
@@ -261,15 +261,15 @@ async function pictures() {
   }, images[0])
   assert.deepEqual([images.length, images[0].slice(0, 4), size], [3, '/9j/', [1600, 100]])
   await page.reload()
-  await page.locator('.turn').getByRole('img', { name: 'Your picture 3' }).waitFor()
+  await page.locator('.turn').getByRole('img', { name: 'Attached image 3' }).waitFor()
   await page.getByLabel('Model').selectOption('talks')
   assert.equal((await exchange('And now?', 'I see nothing.'))[0].images, undefined)
 }
 
-// Those of docs/limits.md that no other step reaches.
+// Those of docs/reference/limits.md that no other step reaches.
 async function limits() {
   await question.evaluate((field) => { field.value = 'q'.repeat(200_001); field.form.requestSubmit(); field.value = '' })
-  await see('A question may have 200,000 characters')
+  await see('A message can have at most 200,000 characters')
   const reply = await ask('Think for ever.'), closed = once(reply.response, 'close')
   for (let i = 0; i < 10; i++) reply.say('', 't'.repeat(50_000))
   reply.say('!')
@@ -303,8 +303,8 @@ async function theNextPerson() {
   await signIn('bob')
   assert.deepEqual((await models()).filter((name) => !name.startsWith('<')).sort(), ['sees', 'talks'])
   await page.unrouteAll({ behavior: 'wait' })
-  await press('Earlier chats')
-  await see('There are none yet.')
+  await press('Chat history')
+  await see('There are no chats yet.')
   await press('Close')
   assert.equal(await page.locator('.turn').count(), 0)
 
@@ -314,16 +314,16 @@ async function theNextPerson() {
     const chat = await readChat(JSON.stringify([now.nodes.cluster_id, 'bob']), sessionStorage.openChat)
     for (let i = 1; i <= 50; i++) await saveChat({ ...chat, id: `copy ${i}`, turns: [{ ...chat.turns[0], question: `Number ${i}` }] })
   })
-  await press('Earlier chats')
+  await press('Chat history')
   await see('Number 50')
   assert.deepEqual([await page.locator('.earlier li').count(), await page.locator('.earlier').getByText('Of Bob').count()], [50, 0])
   await press('Delete all')
   await press('Delete')
-  await see('There are none yet.')
+  await see('There are no chats yet.')
   await press('Close')
   await press('Sign out')
   await signIn('ann')
-  await press('Earlier chats')
+  await press('Chat history')
   await see('What is this?')
   await page.locator('.earlier li').nth(1).waitFor()
   await press('Close')
@@ -335,13 +335,13 @@ function exists(id) {
 }
 
 async function theMachineFails() {
-  const lost = page.getByRole('status').filter({ hasText: /studio stopped answering.*only to machines that listen on the network, and no other does/ })
+  const lost = page.getByRole('alert').filter({ hasText: /studio stopped responding.*no other node is exposed on the network/ })
   const reply = await ask('Tell me a story.')
   reply.say('Once upon')
   await see('Once upon')
   process.kill(pid, 'SIGSTOP') // as without power: no connection is closed
   await lost.waitFor()
-  await foot.getByText(/No word for \d+ s/).waitFor()
+  await foot.getByText(/No tokens for \d+ s/).waitFor()
   await checkWhole('lost')
 
   // It starts again, and at first does not know the model.
@@ -359,7 +359,7 @@ async function theMachineFails() {
 
   restarted.kill('SIGKILL')
   await lost.waitFor()
-  await foot.getByText(/No word for \d+ s/).waitFor()
+  await foot.getByText(/No tokens for \d+ s/).waitFor()
   await press('Stop')
   await foot.getByText('Stopped.').waitFor()
 }

@@ -72,11 +72,11 @@ try {
 
   // A machine's cards, and sizes in thousands.
   await page.evaluate(() => { location.hash = '#/nodes/machine-0' })
-  assert.match(await page.locator('.cards tbody tr').first().innerText(), /RTX 4090\s+Used\s+20 of 24 GB\s+40 %\s+60 °C/)
+  assert.match(await page.locator('.gpus tbody tr').first().innerText(), /RTX 4090\s+In use\s+20 of 24 GB\s+40 %\s+60 °C/)
   await page.locator('.facts div', { hasText: 'Memory for models' }).getByText('80 GB').waitFor()
   assert.equal(await page.locator('img[src=x]').count(), 0, 'a name became a part of the page')
   await page.evaluate(() => { location.hash = '#/' })
-  await page.locator('.model[title*="10 GB (3 % on the card)"]').waitFor()
+  await page.locator('.model[title*="10 GB (3 % on the GPU)"]').waitFor()
 
   // Few machines, or one; names of 200 letters stay inside, also on a phone.
   for (count of [40, 1]) {
@@ -92,31 +92,42 @@ try {
     }
   }
 
+  // A node stops responding before the cluster reports a fault. Another one has a tiny model loaded.
+  const tiny = { loaded: [{ name: 'tiny:latest', size: 12e6, vram: 12e6 }] }
+  invent = (_, step) => ({ ...status(0, step), nodes: [{ ...machine(0, step), ...tiny }, { ...machine(1, step), condition: 'suspect' }] })
+  socket.send(JSON.stringify({ type: 'faults', data: [] }))
+  for (const view of ['faults', '']) {
+    await page.evaluate((view) => { location.hash = '#/' + view }, view)
+    await page.getByText('machine-1 is not responding.').waitFor()
+    assert.doesNotMatch(await page.locator('main').innerText(), /No active faults|is healthy/)
+  }
+  await page.locator('.machine').getByText('12 MB of 80 GB').waitFor()
+
   // A small phone, and machines with the names that their systems gave them. One is off.
   const named = [{ name: 'MacBook-Pro-2' }, { name: 'DESKTOP-4F7K2QA', condition: 'dead' }, { name: 'ollamamax-0' }]
   invent = (_, step) => ({ ...status(0, step), nodes: named.map((own, i) => ({ ...machine(i, step), ...own })) })
   more()
   await page.setViewportSize({ width: 360, height: 740 })
-  for (const [view, text] of [['nodes', 'Remove…'], ['models', 'Get it'], ['chat', 'Ask']]) {
+  for (const [view, text] of [['nodes', 'Remove…'], ['models', 'Pull'], ['chat', 'Send']]) {
     await page.evaluate((view) => { location.hash = '#/' + view }, view)
     await page.getByRole('button', { name: text, exact: true }).waitFor()
     assert.deepEqual(await page.evaluate(flawsOnAPhone), [], view)
   }
 
   // Safari reports the Enter that chooses a Chinese or Japanese word only by this code.
-  await page.getByLabel('Your question').fill('你好')
+  await page.getByLabel('Message').fill('你好')
   const enter = (field) => field.dispatchEvent(new KeyboardEvent('keydown', { key: 'Enter', keyCode: 229, cancelable: true }))
-  assert(await page.getByLabel('Your question').evaluate(enter), 'choosing a word sends the question')
+  assert(await page.getByLabel('Message').evaluate(enter), 'choosing a word sends the question')
 
   // The session ends while somebody types: what was typed stays, and the page says what to do.
-  await page.getByLabel('Your question').fill('half a question')
+  await page.getByLabel('Message').fill('half a question')
   await page.route('**/api/v1/**', (route) => route.fulfill({ status: 401, contentType: 'application/json', body: '{"error":{"code":"no_key","message":"the session has ended","hint":"sign in again"}}' }))
   await socket.close()
   await page.getByRole('heading', { name: 'Sign in' }).waitFor()
   await page.unrouteAll()
   await page.getByLabel('Your key').fill('omx_wrong')
   await page.getByRole('button', { name: 'Sign in' }).click()
-  await page.getByText('No machine knows this key.').waitFor()
+  await page.getByText('This API key is not valid.').waitFor()
   assert.deepEqual(problems, [])
 } finally {
   await browser.close()

@@ -10,15 +10,15 @@ try {
   page.on('pageerror', (error) => problems.push(error.stack))
   page.on('console', (m) => m.type() === 'error' && m.text().includes('Content Security Policy') && problems.push(m.text()))
   await page.goto(link)
-  await page.getByRole('button', { name: 'Get my key' }).click()
+  await page.getByRole('button', { name: 'Get my API key' }).click()
   await page.getByRole('button', { name: 'Open OllamaMax' }).click()
   await page.getByRole('link', { name: 'Chat' }).click()
   await page.getByLabel('Model').selectOption('story')
-  const answer = page.locator('.a').last(), ended = page.getByText('first word after')
+  const answer = page.locator('.a').last(), ended = page.getByText('first token after')
   const text = async () => (await answer.locator('p').allTextContents()).join('')
   const ask = async () => {
     const before = await page.locator('.a').count()
-    await page.getByLabel('Your question').fill('Tell me a story.')
+    await page.getByLabel('Message').fill('Tell me a story.')
     await page.keyboard.press('Enter')
     while (await page.locator('.a').count() === before || (await text()).length < 80) await page.waitForTimeout(50)
   }
@@ -30,8 +30,8 @@ try {
   // Plain http has no clipboard API, and Copy works.
   assert.equal(await page.evaluate(() => navigator.clipboard), undefined)
   await page.getByRole('button', { name: 'Copy', exact: true }).click()
-  await page.getByLabel('Your question').press('Control+V')
-  const pasted = await page.getByLabel('Your question').inputValue()
+  await page.getByLabel('Message').press('Control+V')
+  const pasted = await page.getByLabel('Message').inputValue()
   assert.equal(pasted.replace(/[\W_]/g, '').slice(0, 40), (await text()).replace(/[\W_]/g, '').slice(0, 40))
 
   // Another tab shows the overview, and has not opened the chat when its machine fails.
@@ -41,7 +41,7 @@ try {
   await page.getByRole('button', { name: 'New chat' }).click()
   if (pictures) await page.locator('#say.on').waitFor({ state: 'detached' })
   await ask()
-  const server = async () => (await page.locator('.served span').textContent()).replace('seen from ', '')
+  const server = async () => (await page.locator('.served span').textContent()).replace(/^\w+ (to|from) /, '')
   const had = await text(), served = await server(), at = Date.now()
   console.log(`now ${served}.`)
   let went = 0, frame = 0
@@ -63,7 +63,7 @@ try {
   await page.waitForFunction((served) => !document.querySelector('.served').textContent.includes(served), served)
   await tab.getByRole('link', { name: 'Chat' }).click()
   await tab.getByLabel('Model').selectOption('story')
-  await tab.getByLabel('Your question').fill('And then?')
+  await tab.getByLabel('Message').fill('And then?')
   await tab.keyboard.press('Enter')
   await tab.locator('.a .text p').first().waitFor({ timeout: 120000 })
   assert.deepEqual(problems, [])

@@ -14,10 +14,10 @@ try {
     await page.goto(link)
   }
   await page.route('**/accept', (route) => route.fetch().then(() => route.abort()), { times: 1 }) // the first answer is lost
-  await page.getByRole('button', { name: 'Get my key' }).click()
-  await page.getByText('No machine answers').waitFor()
+  await page.getByRole('button', { name: 'Get my API key' }).click()
+  await page.getByText('The node is not responding').waitFor()
   assert.equal(problems.splice(0).length, 1, 'the lost answer')
-  await page.getByRole('button', { name: 'Get my key' }).click()
+  await page.getByRole('button', { name: 'Get my API key' }).click()
   await page.getByRole('heading', { name: 'Welcome' }).waitFor()
   const key = await page.locator('#key').textContent()
   if (picture) await page.screenshot({ path: picture, fullPage: true })
@@ -27,7 +27,7 @@ try {
   await page.close()
   page = await browser.newPage() // somebody else
   await page.goto(link)
-  await page.getByRole('button', { name: 'Get my key' }).click()
+  await page.getByRole('button', { name: 'Get my API key' }).click()
   await page.getByText('or was used').waitFor()
   console.log(key)
 } finally {

@@ -27,13 +27,13 @@ try {
 
   // The first look: soon there, and small.
   await page.goto(link)
-  await text('Everything is fine.')
+  await text('The cluster is healthy.')
   assert(!page.url().includes('omx_'), 'the code stays in the address')
   const paint = await page.evaluate(() => performance.getEntriesByName('first-contentful-paint')[0].startTime)
   const bytes = await page.evaluate(() => [...performance.getEntriesByType('resource'), ...performance.getEntriesByType('navigation')].reduce((sum, e) => sum + e.encodedBodySize, 0))
   assert((!quiet || paint < 1000) && bytes < 150_000, `first paint after ${paint} ms, ${bytes} bytes`)
   await page.reload() // still signed in
-  await text('Add a machine')
+  await text('Add a node')
 
   // The links between the machines: all have a round trip, and those that were measured have a speed.
   await view('nodes')
@@ -62,21 +62,21 @@ try {
   assert.equal(await page.title(), 'Models · OllamaMax')
 
   // A model is fetched, to two machines.
-  await page.getByLabel('Get a model').fill('deep')
-  await page.getByRole('button', { name: 'Get it' }).click()
+  await page.getByLabel('Pull a model').fill('deep')
+  await page.getByRole('button', { name: 'Pull', exact: true }).click()
   await page.locator('tr', { hasText: 'deep' }).getByText('2 of 2').waitFor()
 
   // The owner lends memory.
   await view('nodes/studio')
-  await page.getByLabel('Gigabytes').fill('1')
+  await page.getByLabel('Memory in GB').fill('1')
   await page.getByRole('button', { name: 'Lend' }).click()
-  await page.locator('.facts div', { hasText: 'Lends' }).getByText('1 GB').waitFor()
+  await page.locator('.facts div', { hasText: 'Lent' }).getByText('1 GB').waitFor()
 
-  // A machine is paused, which serves this page: others answer.
+  // A node is drained, which serves this page: others answer.
   await view('nodes')
-  await page.locator('tr', { hasText: 'studio' }).getByRole('button', { name: 'Pause' }).click()
-  await page.getByRole('button', { name: 'Pause it' }).click()
-  await page.locator('tr', { hasText: 'studio' }).getByText('Paused').waitFor()
+  await page.locator('tr', { hasText: 'studio' }).getByRole('button', { name: 'Drain' }).click()
+  await page.getByRole('button', { name: 'Drain node' }).click()
+  await page.locator('tr', { hasText: 'studio' }).getByText('Drained').waitFor()
 
   // One is added.
   await view('')
@@ -91,7 +91,7 @@ try {
   // The machine that writes is killed: the sentence goes on.
   await view('chat')
   await page.getByLabel('Model').selectOption('story')
-  await page.getByLabel('Your question').fill('Tell me a story.')
+  await page.getByLabel('Message').fill('Tell me a story.')
   await page.keyboard.press('Enter')
   const answer = page.locator('.a').last()
   const length = async () => (await answer.locator('p').allTextContents()).join('').length
@@ -100,24 +100,26 @@ try {
   assert(writer !== 'studio' && nodes[writer], `${writer} writes`)
   const killed = Date.now(), had = await length()
   process.kill(nodes[writer], 'SIGKILL')
-  await page.getByText('first word after').waitFor()
+  await page.getByText('first token after').waitFor()
   await answer.locator('.seam').waitFor()
   assert(await length() > had, 'nothing came after the death')
 
   // It is on the first screen within two seconds; here measured from another page that was open.
   await view('')
-  await text('stopped answering')
+  await text('stopped responding')
   await view('faults')
-  await page.locator('.incident', { hasText: writer + ' stopped answering' }).getByText('Your part').waitFor()
+  await page.locator('.incident', { hasText: writer + ' stopped responding' }).getByText('What you can do').waitFor()
   await check('faults')
+  await view('requests')
+  await text(`resumed after ${writer} failed`)
   await view('')
   const other = await context.newPage()
   other.on('pageerror', (error) => problems.push(error.stack))
   await other.goto(new URL('/', link).href)
-  await other.getByText('stopped answering').waitFor()
+  await other.getByText('stopped responding').waitFor()
   const next = Object.keys(nodes).find((n) => n !== writer && n !== 'studio'), at = Date.now()
   process.kill(nodes[next], 'SIGKILL')
-  await other.locator('.machine', { hasText: next }).getByText('Not answering').waitFor()
+  await other.locator('.machine', { hasText: next }).getByText('Unreachable').waitFor()
   const seen = Date.now() - at
   assert(!quiet || seen < 2000, `a dead machine was seen after ${seen} ms`)
 

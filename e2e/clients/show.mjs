@@ -29,7 +29,7 @@ async function accept(link, device) {
   page.setDefaultTimeout(300_000)
   page.on('pageerror', (error) => problems.push(error.stack))
   await page.goto(link)
-  await click(page, 'Get my key')
+  await click(page, 'Get my API key')
   await click(page, 'Open OllamaMax')
   return page
 }
@@ -38,7 +38,7 @@ async function accept(link, device) {
 async function invite() {
   const page = await accept(link, { viewport: { width: 1280, height: 900 } })
   await page.locator('#nav').getByRole('link', { name: 'Access' }).click()
-  await click(page, 'Invite a person')
+  await click(page, 'Invite a user')
   await page.getByLabel('Name', { exact: true }).fill('guest')
   await click(page, 'Invite')
   const made = await page.locator('.made code').first().textContent()
@@ -49,10 +49,10 @@ async function invite() {
 /** Asks a question, and loses one of the machines in the middle of the answer. Returns that machine. @type {(page: Page, left: string[]) => Promise<string>} */
 async function chatThroughALoss(page, left) {
   const turn = page.locator('.turn').nth(await page.locator('.turn').count())
-  await page.getByLabel('Your question').fill('Tell me a story.')
-  await click(page, 'Ask')
+  await page.getByLabel('Message').fill('Tell me a story.')
+  await click(page, 'Send')
   await turn.getByText('small village').waitFor()
-  const server = (await page.locator('.served span').textContent()).replace('seen from ', '')
+  const server = (await page.locator('.served span').textContent()).replace('Connected to ', '')
   const writer = await turn.locator('.a > .margin b').textContent()
   const first = left.length === machines.split(' ').length
   const lost = first ? server : [writer, server, ...left].find((name) => left.includes(name))
@@ -68,7 +68,7 @@ async function chatThroughALoss(page, left) {
   })
   const foot = await turn.locator('.foot').textContent()
   assert.equal(words(text), words(story), `without ${lost}: ${foot}`)
-  assert.match(foot, /first word after/)
+  assert.match(foot, /first token after/)
   if (lost === writer || lost === server) await turn.locator('.seam').first().waitFor()
   console.log(`${server} served the page, ${writer} wrote, ${lost} was lost: the answer is whole. ${foot}`)
   await need(`start ${lost}`)

@@ -61,9 +61,9 @@ async function proxies() {
     await page.goto('about:blank')
     await page.goto(root = site + path)
     await signIn('guessed')
-    await text('No machine knows this key.')
+    await text('This API key is not valid.')
     await signIn(keys.operator)
-    await text('seen from studio')
+    await text('Connected to studio')
     await page.goto(root + 'ui')
     await signOut()
   }
@@ -78,9 +78,9 @@ async function proxies() {
 async function roles() {
   for (const model of ['sentence', markup]) await (await generate(closet, model, { headers: { 'User-Agent': markup } })).text()
   await signIn(keys.viewer)
-  await text('2 models have only one copy.')
+  await text('2 models have only one replica.')
   await link('See Models')
-  await text('They cannot answer while their machine is off.')
+  await text('Each is unavailable while its node is offline.')
   assert.equal(await page.locator('main button').count(), 0, 'buttons of a viewer in Models')
   await link('sentence')
   await text('Family')
@@ -89,63 +89,66 @@ async function roles() {
 
   await signIn(keys.restricted)
   await text('Only studio has embed.')
-  assert.doesNotMatch(await page.locator('main').innerText(), /sentence|<img|Copy it/)
+  assert.doesNotMatch(await page.locator('main').innerText(), /sentence|<img|Replicate\b/)
   await link('Requests')
-  await text('None since the machines started.')
+  await text('No requests have finished since the nodes started.')
   await signOut()
 }
 
 async function requests() {
   await signIn(keys.operator)
   const done = row('sentence', '.finished'), failed = row('Failed', '.finished')
-  await text('only machine with the model', done)
-  await button('Why studio?', done).click()
-  await text(/studio: .*only machine with the model/, page.locator('.why'))
-  await text(/Sent to\s*closet/, page.locator('.why'))
-  await button('Why?', failed).click()
-  await text('The request was not valid. (status 400)')
+  await text('only node with the model', done)
+  await button('Details', done).click()
+  await text(/studio: .*only node with the model/, page.locator('.why'))
+  await text(/Entry node\s*closet/, page.locator('.why'))
+  await button('Details', failed).click()
+  await text(/model name.* \(status 400\)/, page.locator('.why')) // the error itself
 
   const long = generate(closet, odd, { headers: { 'User-Agent': markup, 'X-Request-Id': markup } }).then((answer) => answer.text())
-  await button('Why studio?', row('tok/s')).click()
-  await text('writing', page.locator('main > .scroll .why'))
+  await button('Details', row('tok/s')).click()
+  await text('generating', page.locator('main > .scroll .why'))
   await check('requests')
   await button('Stop').click() // the page cannot reach closet
-  await button('Stop it').click()
-  await text('Stopped.')
+  await button('Stop request').click()
+  await text('The request was stopped.')
   await long
   await row('studio/other', '.finished').first().waitFor()
 
   for (let i = 0; i < 20; i++) await (await generate(studio, 'missing')).text()
-  await button('Show earlier ones').click()
+  await button('Show more').click()
   await done.first().waitFor()
 }
 
 async function fit() {
-  const ask = async (name) => { await page.getByLabel('Get a model').fill(name); await button('Where does it fit?').click() }
+  const ask = async (name) => { await page.getByLabel('Pull a model').fill(name); await button('Check fit').click() }
   await link('Models')
   await ask('ann/small')
-  await text('ann/small fits on 2 of 2 machines.')
+  await text('ann/small fits on 2 of 2 nodes.')
   await ask('absent')
   await text('the registry has no model absent')
   await ask(markup)
   await text("is no model's name")
   await ask('giant')
-  await text('giant fits on no machine.')
+  await text('giant does not fit on any node.')
   await text('needs 9000.0 GB of memory', row('closet', '.fit'))
   await check('models')
+  await button('Pull').click()
+  await text('giant', page.locator('.pull .problem'))
+  await check('no-room')
 
   // No machine here has a graphics card or such a name.
   const nodes = [{ node: odd, why: '', on_card: 100 }, { node: 'b', why: '', on_card: 40 }, { node: 'c', why: odd, on_card: null }]
   await page.route('**/fit', (route) => route.fulfill({ json: { model: odd, size: 2e10, memory: 2e10, nodes } }), { times: 1 })
   await ask('invented')
-  await text('40 % on the graphics card')
+  await text('40 % on the GPU')
   await check('fit')
 }
 
 async function loadAndUnload() {
   await link('embed')
   await button('Load').click()
-  await text('Ready', row('studio'))
+  await text('Loaded', row('studio'))
   assert((await inOllama()).includes('embed:latest'), 'Ollama has loaded it')
   await link('All models')
   await row(markup).getByRole('link').click()
@@ -153,18 +156,26 @@ async function loadAndUnload() {
   await text('ollamamax stop MODEL')
   await button('Cancel').click()
   await link('All models')
+  await link('fixed') // in a llama-server, which cannot unload
+  await text('Loaded', row('studio/llama'))
+  assert.deepEqual(await page.locator('main button').allTextContents(), [])
+  await link('Overview')
+  await page.locator('.model[title^="fixed in llama, 4 GB"]').waitFor()
+  await link('Models')
+  await link('embed')
+  await link('All models')
   await link('sentence')
   await page.getByText('System prompt').click()
-  await page.getByText('Licence').click()
+  await page.getByText('License').click()
   await text(markup + 'xxx', page.locator('pre'))
   await text(/Family\s*llama/)
   await check('model')
   await button('Unload…').click() // the first request has loaded it
-  await button('Unload it').click()
+  await button('Unload model').click()
   await text('On disk', row('studio'))
   assert(!(await inOllama()).includes('sentence:latest'), 'Ollama has unloaded it')
   await button('Load').click()
-  await text('Ready', row('studio'))
+  await text('Loaded', row('studio'))
   assert((await inOllama()).includes('sentence:latest'), 'Ollama has loaded it')
 }
 
@@ -172,25 +183,66 @@ async function copy() {
   await link('All models')
   const here = async () => (await (await fetch(closet + '/api/v1/nodes/closet')).json()).models?.map((m) => m.name).sort() || []
   assert.deepEqual(await here(), ['third:latest'], 'nothing is copied by itself')
-  await button('Copy them').click()
+  await button('Replicate').click()
   for (const name of ['sentence', 'embed']) await text('2 of 2', row(name, '.matrix'))
   assert.deepEqual(await here(), ['embed:latest', 'sentence:latest', 'third:latest'])
   assert.equal(await page.locator('.only').count(), 0, 'the warning is gone')
 }
 
+/** studio's replica was added by a user, so a placement that excludes it keeps it. */
+async function replicas() {
+  const dialog = page.getByRole('dialog')
+  const wanted = async () => (await (await fetch(closet + '/api/v1/models/embed')).json()).wanted
+  await link('embed')
+  await button('Remove… the replica on closet').click()
+  await text('ollamamax place embed --remove closet', dialog)
+  await check('remove-replica')
+  await button('Remove replica').click()
+  await text('No replica', row('closet'))
+
+  await link('All models')
+  await check('add-replica')
+  await button('Add replica of embed on closet').click()
+  await text('ollamamax place embed --also closet', dialog)
+  await button('Add replica', dialog).click()
+  await text('2 of 2', row('embed', '.matrix'))
+
+  await link('embed')
+  await button('Replicas…').click()
+  await page.getByLabel('Desired replicas').selectOption('all')
+  await page.getByLabel('Preload').check()
+  await text('ollamamax place embed --replicas all --preload', dialog)
+  await check('edit-replicas')
+  await button('Save').click()
+  await text(/Desired replicas\s*all\s*Preload\s*on/)
+  await text('Loaded', row('closet'))
+
+  const headers = { Authorization: 'Bearer ' + keys.operator }, body = JSON.stringify({ nodes: ['closet'], preload: false })
+  assert((await fetch(studio + '/api/v1/models/embed/placement', { method: 'PUT', headers, body })).ok)
+  await text('The replica on studio stays: the placement allows only closet')
+  await button('Replicas…').click()
+  await button('Save').click()
+  await text('The replica on studio stays: it was added by a user.', page.locator('.kept'))
+  await check('kept')
+  await button('Remove it…').click()
+  await button('Remove replica').click()
+  await text('No replica', row('studio'))
+  assert.deepEqual([await page.locator('.kept').count(), (await wanted()).replicas], [0, 1])
+}
+
 async function chat() {
   await link('Chat')
   await page.getByLabel('Model').selectOption('sentence')
-  await page.getByLabel('Your question').fill('Hello')
+  await page.getByLabel('Message').fill('Hello')
   await page.keyboard.press('Enter')
-  await text('first word after')
+  await text('first token after')
 }
 
 try {
-  for (const step of [proxies, roles, requests, fit, loadAndUnload, copy, chat]) await step()
+  for (const step of [proxies, roles, requests, fit, loadAndUnload, copy, replicas, chat]) await step()
   assert.deepEqual(problems, [])
 } catch (problem) {
-  console.log(problems, await page.locator('body').innerText())
+  console.log(problems, (await page.locator('body').innerText()).replace(/\s+/g, ' '))
   throw problem
 } finally {
   await browser.close()

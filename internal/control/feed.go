@@ -155,7 +155,7 @@ func (f *feed) serve(w http.ResponseWriter, r *http.Request) {
 	address, _, _ := net.SplitHostPort(r.RemoteAddr)
 	leave, ok := f.enter(cmp.Or(who.User, address))
 	if !ok {
-		http.Error(w, "too many pages are open: close some", http.StatusServiceUnavailable)
+		http.Error(w, "the web UI is open in too many tabs: close some of them", http.StatusServiceUnavailable)
 		return
 	}
 	defer leave()
@@ -227,19 +227,40 @@ func pageStatus(deps Deps) api.Status {
 		if n.Condition == cluster.Alive {
 			shown.LastSeen = time.Time{}
 		}
-		shown.Loaded = make([]cluster.Loaded, len(n.Loaded))
-		for j, l := range n.Loaded {
-			if l.VRAM == 0 { // Ollama does not use a graphics card
-				l.VRAM = gjson.GetBytes(l.PS, "size").Int()
-			}
-			l.PS, l.ExpiresAt = nil, time.Time{}
-			shown.Loaded[j] = l
-		}
+		shown.Loaded = loadedForPage(&n.EngineState)
 		shown.OtherEngines = slices.Clone(n.OtherEngines)
-		for j := range shown.OtherEngines {
+		for j, added := range n.OtherEngines {
 			shown.OtherEngines[j].Models, shown.OtherEngines[j].Loaded = nil, nil // the list of models has them
+			if usesNodeMemory(added) {
+				shown.OtherEngines[j].Loaded = loadedForPage(&added)
+			}
 		}
 		s.Nodes[i] = &shown
 	}
 	return s
+}
+
+// loadedForPage returns an engine's loaded models for the memory bars. If the engine reports no size, the size of the file stands in.
+func loadedForPage(e *cluster.EngineState) []cluster.Loaded {
+	list := make([]cluster.Loaded, len(e.Loaded))
+	for i, l := range e.Loaded {
+		if l.VRAM == 0 { // Ollama does not use a GPU
+			l.VRAM = gjson.GetBytes(l.PS, "size").Int()
+		}
+		if l.Size == 0 && l.VRAM == 0 {
+			file, _ := e.Model(cluster.CanonicalModel(l.Name))
+			l.Size = file.Size
+		}
+		l.PS, l.ExpiresAt = nil, time.Time{}
+		list[i] = l
+	}
+	return list
+}
+
+// usesNodeMemory reports whether an added engine runs on its node's machine, and is not already counted under another name.
+func usesNodeMemory(e cluster.EngineState) bool {
+	if e.Engine == nil || e.Engine.Reserve != nil || e.SameAs != "" {
+		return false
+	}
+	return e.Engine.Site != nil && e.Engine.Site.Machine != ""
 }

@@ -90,3 +90,28 @@ func TestAHangingMachineDelaysNoOtherTopic(t *testing.T) {
 		}
 	})
 }
+
+func TestMemoryBarsCountEachEngineOnTheNodesMachineOnce(t *testing.T) {
+	added := func(name string, site *cluster.Site, sameAs string) cluster.EngineState {
+		return cluster.EngineState{
+			Engine: &cluster.Engine{Name: name, Site: site}, SameAs: sameAs,
+			Models: []cluster.Model{{Name: "m:latest", Size: 4e9}}, Loaded: []cluster.Loaded{{Name: "m:latest"}},
+		}
+	}
+	here := &cluster.Site{Host: "localhost", Machine: "a"}
+	node := &cluster.Node{ID: "a", Name: "a", Condition: cluster.Alive, OtherEngines: []cluster.EngineState{
+		added("local", here, ""), added("remote", &cluster.Site{Host: "nas"}, ""), added("twin", here, "a/local"),
+	}}
+	view := &cluster.View{Self: "a", Nodes: []*cluster.Node{node}}
+	status := pageStatus(Deps{View: func() *cluster.View { return view }, Strangers: func() []api.Stranger { return nil }})
+	want := map[string]int64{"local": 4e9}
+	for _, e := range status.Nodes[0].OtherEngines {
+		var size int64
+		for _, l := range e.Loaded {
+			size += l.Size
+		}
+		if size != want[e.Engine.Name] {
+			t.Errorf("%s takes %d bytes, want %d", e.Engine.Name, size, want[e.Engine.Name])
+		}
+	}
+}

@@ -1,6 +1,6 @@
-// Package page serves the web page of a node: plain files without a build step, embedded in the program.
+// Package page serves the web UI of a node: plain files without a build step, embedded in the program.
 //
-// The files contain no data. The page gets its data from /api/v1, with the rights of the person who is signed in. Start reading at files/app.js, then
+// The files contain no data but the nodes' addresses. The UI gets its data from /api/v1, with the rights of the user who is signed in. Start reading at files/app.js, then
 // feed.js.
 package page
 
@@ -9,6 +9,7 @@ import (
 	"crypto/sha256"
 	"embed"
 	"encoding/base64"
+	"html"
 	"io/fs"
 	"net/http"
 	"path"
@@ -22,8 +23,11 @@ var files embed.FS
 // Root is the path of the page.
 const Root = "/ui/"
 
-// Handler serves the page. machines returns the addresses of the cluster's APIs as HOST:PORT. If the page's own machine fails, the page uses another one.
-func Handler(machines func() []string) http.Handler {
+// policyFrame is the empty document that an open UI loads to get a policy for nodes that appeared later. See files/reach.js.
+const policyFrame = "nodes.html"
+
+// Handler serves the web UI. nodes returns the addresses of the cluster's APIs as HOST:PORT, to which the UI may fail over.
+func Handler(nodes func() []string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name := strings.TrimPrefix(r.URL.Path, Root)
 		switch name {
@@ -37,11 +41,14 @@ func Handler(machines func() []string) http.Handler {
 			http.NotFound(w, r)
 			return
 		}
-		h := w.Header()
+		h, addrs := w.Header(), nodes()
+		if path.Ext(name) == ".html" {
+			data = listNodes(data, addrs)
+		}
 		data = pack(h, r, name, data)
 		sum := sha256.Sum256(data)
 		tag := `"` + base64.RawURLEncoding.EncodeToString(sum[:12]) + `"`
-		h.Set("Content-Security-Policy", policy(machines()))
+		h.Set("Content-Security-Policy", policy(name, addrs))
 		h.Set("Referrer-Policy", "no-referrer")
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Cache-Control", "no-cache") // browsers must check for a new version
@@ -50,11 +57,22 @@ func Handler(machines func() []string) http.Handler {
 	})
 }
 
-// policy returns a Content-Security-Policy that lets the page use only its own files and the machines of the cluster.
-func policy(machines []string) string {
+// listNodes tells a document's scripts which nodes its policy allows, because they cannot read the header.
+func listNodes(document []byte, addrs []string) []byte {
+	const meta = `<meta name="nodes" content="`
+	return bytes.Replace(document, []byte(meta), []byte(meta+html.EscapeString(strings.Join(addrs, " "))), 1)
+}
+
+// policy returns a file's Content-Security-Policy, which allows only the UI's own files and the nodes of the cluster.
+func policy(name string, addrs []string) string {
 	connect := "connect-src 'self'"
-	for _, m := range machines {
-		connect += " http://" + m + " https://" + m + " ws://" + m + " wss://" + m
+	for _, addr := range addrs {
+		connect += " http://" + addr + " https://" + addr + " ws://" + addr + " wss://" + addr
 	}
-	return "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; font-src 'self'; " + connect + "; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+	ancestors := "'none'"
+	if name == policyFrame {
+		ancestors = "'self'"
+	}
+	return "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; font-src 'self'; frame-src 'self'; " +
+		connect + "; base-uri 'none'; form-action 'none'; frame-ancestors " + ancestors
 }

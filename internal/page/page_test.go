@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"runtime"
+	"strings"
 	"testing"
 )
 
@@ -23,5 +24,33 @@ func TestAFileIsCompressedOnlyOnce(t *testing.T) {
 	}
 	if first, second := ask(), ask(); second > 100<<10 { // a compressor takes several times as much
 		t.Errorf("the first request takes %d bytes, and the second %d", first, second)
+	}
+}
+
+func TestThePolicyAllowsOnlyTheNodesThatTheDocumentLists(t *testing.T) {
+	nodes := func() []string { return []string{"10.0.0.1:11435", "10.0.0.2:11435"} }
+	const connect = "connect-src 'self' http://10.0.0.1:11435 https://10.0.0.1:11435 ws://10.0.0.1:11435 wss://10.0.0.1:11435 " +
+		"http://10.0.0.2:11435 https://10.0.0.2:11435 ws://10.0.0.2:11435 wss://10.0.0.2:11435;"
+	for name, ancestors := range map[string]string{"": "'none'", policyFrame: "'self'"} {
+		w := httptest.NewRecorder()
+		Handler(nodes).ServeHTTP(w, httptest.NewRequest(http.MethodGet, Root+name, nil))
+		policy := w.Header().Get("Content-Security-Policy")
+		if !strings.Contains(policy, connect) || !strings.HasSuffix(policy, "frame-ancestors "+ancestors) {
+			t.Errorf("%q has the policy %s", name, policy)
+		}
+		if !strings.Contains(w.Body.String(), `<meta name="nodes" content="10.0.0.1:11435 10.0.0.2:11435">`) {
+			t.Errorf("%q does not list the nodes:\n%s", name, w.Body)
+		}
+	}
+}
+
+func TestABrowserDoesNotKeepThePolicyOfOtherNodes(t *testing.T) {
+	tag := func(nodes ...string) string {
+		w := httptest.NewRecorder()
+		Handler(func() []string { return nodes }).ServeHTTP(w, httptest.NewRequest(http.MethodGet, Root+policyFrame, nil))
+		return w.Header().Get("ETag")
+	}
+	if tag("10.0.0.1:11435") == tag("10.0.0.2:11435") {
+		t.Error("the ETag stays the same when a node changes its address")
 	}
 }

@@ -31,7 +31,7 @@ const top = (text, ...actions) => h('div', { class: 'head' },
  * @returns {unknown[]}
  */
 export function access(rest) {
-  if (!me.token) return [top('You are not signed in. On this machine, `ollamamax ui` opens this page for its owner.'), programs()];
+  if (!me.token) return [top('You are not signed in. To manage users and API keys, run `ollamamax ui` on this machine.'), programs()];
   const own = me.user ? loaded('/api/v1/me', may('administrator') ? 30000 : 5000) : undefined;
   if (own && !own.value) return [top(''), gaps(own)];
   /** @type {Key | undefined} */
@@ -40,9 +40,9 @@ export function access(rest) {
     return ['changes', 'refused'].includes(rest) ? audit(rest === 'refused') : everybody();
   }
   return [
-    top('What you may do, and how much you have used.'),
-    own && key && [yours(key, own.value.usage), usage('Your use', own)],
-    may('operator') && usage('Everybody’s use', loaded(usagePath), true),
+    top('Your role, limits and usage.'),
+    own && key && [yours(key, own.value.usage), usage('Your usage', own)],
+    may('operator') && usage('Usage of all users', loaded(usagePath), true),
     programs(),
   ];
 }
@@ -50,11 +50,11 @@ export function access(rest) {
 /** @type {(key: Key, used: Use[]) => HTMLElement} */
 function yours(key, used) {
   const facts = [
-    ['Name', key.user], ['Role', `${roles[key.role]} (${key.role})`],
-    ['Limits of your key', restrictions(key) || 'none'],
-    ['Its tokens today', today(used.filter(u => u.key === key.id), dailyTokens(key))],
+    ['User', key.user], ['Role', roles[key.role]],
+    ['Limits of your API key', restrictions(key) || 'none'],
+    ['Tokens today', today(used.filter(u => u.key === key.id), dailyTokens(key))],
   ];
-  if (key.expires_at) facts.push(['Valid until', new Date(key.expires_at).toLocaleString('en-GB')]);
+  if (key.expires_at) facts.push(['Expires', new Date(key.expires_at).toLocaleString('en-GB')]);
   return factList(facts);
 }
 
@@ -66,73 +66,71 @@ function everybody() {
   const used = use.value?.usage || [];
   const find = (/** @type {any} */ event) => { search = event.target.value.trim().toLowerCase(); redraw(); };
   return [
-    top('Who may use the cluster, and how much of it.',
-      button('Make a key', makeKey),
-      h('button', { type: 'button', class: 'main', onclick: () => invite() }, 'Invite a person')),
+    top('Manage users, API keys, rate limits and quotas.',
+      button('Create API key', makeKey),
+      h('button', { type: 'button', class: 'main', onclick: () => invite() }, 'Invite a user')),
     newSecret(),
     (search || Math.max(all.length, people.value?.users.length) > rows)
       && h('div', { class: 'pull', 'data-key': 'search' },
-        h('label', {}, 'Find a name or a key’s id', h('input', { type: 'search', oninput: find }))),
-    h('section', { 'data-key': 'people' }, h('h2', {}, 'People and programs'),
-      gaps(people), people.value && keys.value && peopleTable(people.value.users, all, used)),
-    (all.length > 0 || keys.problem)
-      && h('section', { 'data-key': 'keys' }, h('h2', {}, 'Keys and invitations'), gaps(keys), keysTable(all, used)),
-    usage('Use', use, true),
+        h('label', {}, 'Search by user or key ID', h('input', { type: 'search', oninput: find }))),
+    h('section', { 'data-key': 'people' }, h('h2', {}, 'Users and API keys'),
+      gaps(people) || gaps(keys), people.value && keys.value && usersTable(people.value.users, all, used)),
+    usage('Usage', use, true),
     programs(),
-    h('section', {}, h('h2', {}, 'Audit'), h('p', { class: 'row audits' },
-      h('a', { href: '#/access/changes' }, 'Who changed what'),
-      h('a', { href: '#/access/refused' }, 'Who was refused'))),
+    h('section', {}, h('h2', {}, 'Audit log'), h('p', { class: 'row audits' },
+      h('a', { href: '#/access/changes' }, 'Changes'),
+      h('a', { href: '#/access/refused' }, 'Refused requests'))),
   ];
 }
 
 /** @type {(found: unknown[]) => HTMLElement | false} */
 const more = found => found.length > rows
-  && h('p', { class: 'dim' }, `And ${found.length - rows} more, which the search finds.`);
+  && h('p', { class: 'dim' }, `And ${found.length - rows} more. Use the search to find them.`);
 
-/** @type {(people: Person[], all: Key[], used: Use[]) => unknown} */
-function peopleTable(people, all, used) {
-  if (people.length === 0) return h('p', { class: 'dim' },
-    'Nobody has a key yet. Invite a person, or make a key for a program.');
-  const found = people.filter(p => p.name.includes(search)), shown = found.slice(0, rows);
-  const keysOf = grouped(all.filter(k => !expired(k)), k => k.user), useOf = grouped(used, u => u.user);
+/** One row for each user, followed by the user's keys. @type {(people: Person[], all: Key[], used: Use[]) => unknown} */
+function usersTable(people, all, used) {
+  if (people.length === 0) return h('p', { class: 'dim' }, 'There are no API keys yet. Create one, or invite a user.');
+  const keysOf = grouped(all, k => k.user), useOf = grouped(used, u => u.user);
+  const matches = (/** @type {Person} */ p) =>
+    p.name.includes(search) || keysOf.get(p.name)?.some(k => k.id.startsWith(search));
+  const found = people.filter(matches), shown = found.slice(0, rows);
   const bars = smallCharts(shown.map(p => useOf.get(p.name) || []));
-  const row = (/** @type {Person} */ p) => {
-    const own = (keysOf.get(p.name) || []).filter(k => p.invited || k.kind !== 'invitation');
-    const use = useOf.get(p.name) || [];
-    const strongest = own.find(k => k.role === p.role);
-    const alike = new Set(own.map(k => k.role + restrictions(k))).size === 1;
-    const state = p.invited ? 'invited' : ['no key yet', '1 key'][p.keys] || `${p.keys} keys`;
-    return h('tr', { 'data-key': p.name },
-      h('th', { scope: 'row' }, p.name, h('small', {}, p.name === me.user && 'you, ', state)),
-      h('td', {}, roles[p.role], strongest && h('small', {}, alike ? restrictions(strongest) : 'the keys differ')),
-      h('td', { class: 'opt' }, bars(use)),
-      h('td', { class: 'num today' }, today(use, own.length === 1 ? dailyTokens(own[0]) : undefined)),
-      h('td', { class: 'acts' },
-        strongest ? button('Change', () => changePerson(p, strongest), p.name)
-          : button('Invite', () => invite(p.name), p.name),
-        button('Remove…', () => removePerson(p, all), p.name)));
+  const userRows = (/** @type {Person} */ p) => {
+    const keys = keysOf.get(p.name) || [], use = useOf.get(p.name) || [];
+    const listed = keys.length > rows && search ? keys.filter(k => k.id.startsWith(search) || p.name.includes(search)) : keys;
+    return [userRow(p, all, use, bars(use)), listed.slice(0, rows).map(k => keyRow(k, all, use, keys.length > 1)),
+      listed.length > rows && h('tr', { class: 'of-user' }, h('td', { colspan: 5 }, more(listed)))];
   };
-  const columns = [['Name'], ['Role'], [`Last ${days} days`, 'opt'], ['Tokens today', 'num'], ['Actions', 'mute']];
-  return [table('cards people', columns, shown.map(row)), more(found)];
+  const columns = [['User'], ['Role and limits'], [`Last ${days} days`, 'opt'], ['Tokens today', 'num'], ['Actions', 'mute']];
+  return [table('cards people', columns, shown.map(userRows)), more(found)];
 }
 
-/** @type {(all: Key[], used: Use[]) => unknown} */
-function keysTable(all, used) {
-  const found = all.filter(k => k.user.includes(search) || k.id.startsWith(search)), useOf = grouped(used, u => u.key);
-  const row = (/** @type {Key} */ k) => {
-    const use = useOf.get(k.id) || [], about = `${noun(k)} ${k.id} of ${k.user}`;
-    const day = k.expires_at && new Date(k.expires_at).toLocaleDateString('en-GB', { dateStyle: 'medium' });
-    const end = day && `${expired(k) ? 'expired' : 'until'} ${day}`;
-    const kind = { invitation: 'invitation', ssh: 'for the ollama command' }[k.kind];
-    return h('tr', { 'data-key': k.id },
-      h('th', { scope: 'row' }, k.user, h('small', {}, h('code', {}, k.id)),
-        h('small', {}, [kind, end].filter(Boolean).join(', '))),
-      h('td', {}, roles[k.role], h('small', {}, restrictions(k))),
-      h('td', { class: 'opt' }, k.kind === 'invitation' ? '–' : lastUsed(use)),
-      h('td', { class: 'num today' }, today(use, dailyTokens(k))),
-      h('td', { class: 'acts' }, !expired(k) && button('Change', () => changeKey(k), about),
-        button('Revoke…', () => revokeKey(k, all), about)));
-  };
-  const columns = [['Of'], ['Role'], ['Last prompt', 'opt'], ['Tokens today', 'num'], ['Actions', 'mute']];
-  return [table('cards keys', columns, found.slice(0, rows).map(row)), more(found)];
+/** @type {(p: Person, all: Key[], use: Use[], chart: HTMLElement) => HTMLElement} */
+function userRow(p, all, use, chart) {
+  const own = all.filter(k => k.user === p.name && !expired(k) && (p.invited || k.kind !== 'invitation'));
+  const strongest = own.find(k => k.role === p.role);
+  const alike = new Set(own.map(k => k.role + restrictions(k))).size === 1;
+  const state = p.invited ? 'invited' : p.keys === 0 && 'no API key';
+  return h('tr', { 'data-key': 'user ' + p.name },
+    h('th', { scope: 'row' }, p.name, h('small', {}, [p.name === me.user && 'you', state].filter(Boolean).join(', '))),
+    h('td', {}, roles[p.role], strongest && h('small', {}, alike ? restrictions(strongest) : 'differs by key')),
+    h('td', { class: 'opt' }, chart),
+    h('td', { class: 'num today' }, today(use, own.length === 1 ? dailyTokens(own[0]) : undefined)),
+    h('td', { class: 'acts' },
+      strongest ? button('Edit', () => changePerson(p, strongest), p.name) : button('Invite', () => invite(p.name), p.name),
+      button('Remove…', () => removePerson(p, all), p.name)));
+}
+
+/** The only key of a user does not repeat the user's row. @type {(k: Key, all: Key[], used: Use[], several: boolean) => HTMLElement} */
+function keyRow(k, all, used, several) {
+  const use = used.filter(u => u.key === k.id), about = `${noun(k)} ${k.id} of ${k.user}`;
+  const day = k.expires_at && new Date(k.expires_at).toLocaleDateString('en-GB', { dateStyle: 'medium' });
+  const kind = { invitation: 'Invitation', ssh: 'Key of the ollama CLI' }[k.kind] || 'API key';
+  return h('tr', { class: 'of-user', 'data-key': 'key ' + k.id },
+    h('th', { scope: 'row' }, kind, ' ', h('code', {}, k.id), day && h('small', {}, `${expired(k) ? 'expired' : 'expires'} ${day}`)),
+    h('td', {}, several && [roles[k.role], h('small', {}, restrictions(k))]),
+    h('td', { class: 'opt' }, k.kind !== 'invitation' && lastUsed(use, k.created_at)),
+    h('td', { class: 'num today' }, several && today(use, dailyTokens(k))),
+    h('td', { class: 'acts' }, several && !expired(k) && button('Edit', () => changeKey(k), about),
+      button('Revoke…', () => revokeKey(k, all), about)));
 }

@@ -1,16 +1,17 @@
-// Chooses and draws the view. Its address uses the API's words (#/nodes), its text uses people's words (Machines).
+// Chooses and draws the view.
 import { h, morphKids, tell } from './parts.js';
 import { now, me, watch, self, signIn, signOut, back } from './feed.js';
 import { overview, fitNames } from './overview.js';
 import { machines } from './views.js';
 import { problems, troubles } from './problems.js';
 import { lazy } from './lazy.js';
+import { showContact } from './contact.js';
 
 const models = lazy('Models', async () => (await import('./models.js')).models, 'models.css');
 const requests = lazy('Requests', async () => (await import('./requests.js')).requests, 'requests.css');
 setTimeout(() => { models.get(); requests.get(); }, 3000); // people need these views most when the page's own machine has failed
 const chat = lazy('Chat', async () => (await import('./chat.js')).chat, 'chat.css');
-const routes = [['', 'Overview', overview], ['nodes', 'Machines', machines], ['models', 'Models', models], ['requests', 'Requests', requests], ['faults', 'Problems', problems], ['chat', 'Chat', chat],
+const routes = [['', 'Overview', overview], ['nodes', 'Nodes', machines], ['models', 'Models', models], ['requests', 'Requests', requests], ['faults', 'Faults', problems], ['chat', 'Chat', chat],
   ['access', 'Access', lazy('Access', async () => (await import('./access.js')).access, 'access.css')],
   ['settings', 'Settings', lazy('Settings', async () => (await import('./settings.js')).settings, 'access.css')]];
 const rare = ['requests', 'faults', 'access', 'settings']; // a phone shows these behind More
@@ -20,16 +21,15 @@ let shown;
 
 function draw() {
   const [, at, rest] = location.hash.match(/^#?\/?([^/]*)\/?(.*)$/), [route, title, view] = routes.find(r => r[0] === at) || routes[0];
-  const open = troubles().length, count = () => open > 0 && h('span', { class: 'count num', 'aria-label': open + ' now' }, open);
+  const open = troubles().length, count = () => open > 0 && h('span', { class: 'count num', 'aria-label': open + ' active' }, open);
   const link = ([k, t]) => h('a', { href: '#/' + k, class: rare.includes(k) && 'rare', 'aria-current': k === route && 'page' }, t, k === 'faults' && count());
   const toggle = () => { more = !more; draw(); };
   const opener = h('button', { type: 'button', class: 'more', 'aria-expanded': String(more), onclick: toggle,
-    'aria-label': 'More', title: open > 0 && 'Problems: ' + open }, 'More', !more && count());
+    'aria-label': 'More', title: open > 0 && 'Active faults: ' + open }, 'More', !more && count());
   morphKids(document.getElementById('nav'), [...routes.map(link), opener]);
-  morphKids(document.getElementById('served'), me.out || !self() ? [] : [h('span', {}, 'seen from ' + self().name), me.token && [me.user && h('b', {}, me.user), h('button', { type: 'button', class: 'plain', onclick: () => signOut().catch(problem => tell(problem.message)) }, 'Sign out')]].flat().filter(Boolean));
+  morphKids(document.getElementById('served'), me.out || !self() ? [] : [h('span', {}, (now.lost ? 'Disconnected from ' : 'Connected to ') + self().name), me.token && [me.user && h('b', {}, me.user), h('button', { type: 'button', class: 'plain', onclick: () => signOut().catch(problem => tell(problem.message)) }, 'Sign out')]].flat().filter(Boolean));
   document.body.classList.toggle('out', me.out);
-  document.body.classList.toggle('stale', now.lost);
-  if (!me.out && !now.nodes) return;
+  if (!me.out && !now.nodes) return showContact();
   const name = me.out ? 'door' : route || 'overview', other = name !== shown;
   if (!shown) setTimeout(chat.get, 1000); // loads it now, so that a person can chat after this machine has failed
   shown = name;
@@ -37,17 +37,18 @@ function draw() {
   main.className = 'v-' + name;
   if (other) main.replaceChildren(...kids); else morphKids(main, kids);
   document.title = (rest && ['nodes', 'models'].includes(route) ? decodeURIComponent(rest) : title) + ' · OllamaMax';
+  showContact();
   fitNames();
 }
 
 // door returns the form to sign in with a key. Invitations have their own page.
 const door = () => h('form', { class: 'door', onsubmit: async event => {
   event.preventDefault();
-  try { await signIn(event.target.elements.key.value.trim()); back(); } catch (problem) { tell(problem.status <= 403 ? 'No machine knows this key.' : problem.message); }
+  try { await signIn(event.target.elements.key.value.trim()); back(); } catch (problem) { tell(problem.status <= 403 ? 'This API key is not valid.' : problem.message); }
 } }, h('h1', {}, 'Sign in'),
   h('label', {}, 'Your key', h('input', { type: 'password', name: 'key', autocomplete: 'current-password', required: true, placeholder: 'omx_…' })),
   h('button', { class: 'main' }, 'Sign in'),
-  h('p', { class: 'dim' }, 'No key yet? Somebody who looks after these machines can send you an invitation. On one of the machines itself, ', h('code', {}, 'ollamamax ui'), ' opens this page signed in.'));
+  h('p', { class: 'dim' }, 'Enter your API key. If you have none, ask an admin for an invitation, or run ', h('code', {}, 'ollamamax ui'), ' on one of the nodes.'));
 
 // soon draws the page again. Drawing takes at most a tenth of the time, even with many machines.
 let waiting = 0, rest = 0;

@@ -7,13 +7,13 @@ import { gaps, loaded } from './loaded.js';
 
 const shown = 200;
 
-// Words for the changes that a node records only by their routes.
+// Words for the changes that older nodes record only by their routes.
 /** @type {[RegExp, string][]} */
 const actions = [
-  [/^DELETE \/api\/v1\/users\/(.+)/, 'removed $1'], [/^DELETE \/api\/v1\/keys\/(.+)/, 'revoked key $1'],
-  [/^DELETE \/api\/v1\/engines\/(.+)/, 'removed engine $1'], [/^DELETE \/api\/v1\/nodes\/(.+)/, 'removed machine $1'],
-  [/^POST \/api\/v1\/nodes\/(.+)\/drain$/, 'paused $1'], [/^POST \/api\/v1\/nodes\/(.+)\/undrain$/, 'resumed $1'],
-  [/^POST \/api\/v1\/tokens$/, 'made a join token'], [/^POST \/api\/v1\/auth\/code$/, 'made a link that signs in'],
+  [/^DELETE \/api\/v1\/users\/(.+)/, 'remove user $1'], [/^DELETE \/api\/v1\/keys\/(.+)/, 'revoke API key $1'],
+  [/^DELETE \/api\/v1\/engines\/(.+)/, 'remove engine $1'], [/^DELETE \/api\/v1\/nodes\/(.+)/, 'remove node $1'],
+  [/^POST \/api\/v1\/nodes\/(.+)\/drain$/, 'drain $1'], [/^POST \/api\/v1\/nodes\/(.+)\/undrain$/, 'undrain $1'],
+  [/^POST \/api\/v1\/tokens$/, 'create a join token'], [/^POST \/api\/v1\/auth\/code$/, 'create a sign-in link'],
 ];
 
 /** @type {(e: Entry) => string | HTMLElement} */
@@ -24,8 +24,8 @@ function what(e) {
 
 /** @type {(e: Entry) => HTMLElement} */
 const row = e => h('tr', {},
-  h('th', { scope: 'row' }, e.key === 'machine' ? `the owner of ${e.node}` : e.user || 'without a key',
-    h('small', {}, `from ${e.from} at ${e.node}`)),
+  h('th', { scope: 'row' }, e.key === 'machine' ? `local admin on ${e.node}` : e.user || 'no API key',
+    h('small', {}, `from ${e.from} via ${e.node}`)),
   h('td', {}, what(e), e.status >= 400
     && h('small', {}, `${e.status < 500 ? 'refused' : 'failed'} with status ${e.status}`)),
   h('td', { class: 'num' }, when(e.at)));
@@ -41,12 +41,12 @@ export function audit(refused) {
   const same = h('code', {}, refused ? 'ollamamax audit --refused' : 'ollamamax audit');
   return [
     h('div', { class: 'head' }, h('div', {}, h('p', { class: 'crumb' }, h('a', { href: '#/access' }, 'Access')),
-      h('h1', {}, refused ? 'Who was refused' : 'Who changed what'),
-      h('p', {}, 'The newest first, from all machines.'))),
+      h('h1', {}, refused ? 'Audit log: refused requests' : 'Audit log: changes'),
+      h('p', {}, 'Entries from all nodes, newest first.'))),
     h('section', {}, gaps(entry),
       entry.value && all.length === 0
-        && h('p', { class: 'dim' }, refused ? 'Nobody was refused.' : 'Nothing was changed.'),
-      all.length > 0 && table('audit', [['Who'], ['What'], ['When', 'num']], all.slice(-shown).reverse().map(row)),
-      all.length > shown && h('p', { class: 'dim' }, `These are the last ${shown}. `, same, ' shows more.')),
+        && h('p', { class: 'dim' }, refused ? 'No requests have been refused.' : 'No changes have been recorded.'),
+      all.length > 0 && table('audit', [['User'], ['Action'], ['Time', 'num']], all.slice(-shown).reverse().map(row)),
+      all.length > shown && h('p', { class: 'dim' }, `Only the last ${shown} entries are shown. `, same, ' shows more.')),
   ];
 }

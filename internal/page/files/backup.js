@@ -17,15 +17,15 @@ async function save() {
   const href = URL.createObjectURL(new Blob([JSON.stringify(backup, null, 2) + '\n'], { type: 'application/json' }));
   h('a', { href, download: `ollamamax-backup-${backup.made_at.slice(0, 10)}.json` }).click();
   setTimeout(() => URL.revokeObjectURL(href), 60000);
-  tell(backup.unconfirmed ? 'Saved. Too few machines answer, so it may lack the newest changes.'
-    : 'The backup is in your downloads.');
+  tell(backup.unconfirmed ? 'The backup was downloaded, but the cluster has no quorum, so it may lack the latest changes.'
+    : 'The backup was downloaded.');
 }
 
 /** @type {(file: File) => Promise<unknown>} */
 async function read(file) {
-  const advice = 'Choose an unchanged backup of OllamaMax.';
+  const advice = 'Choose an unmodified OllamaMax backup.';
   if (file.size > maxSize) throw new Error(`This file is larger than the limit of 16 MiB. ${advice}`);
-  try { return JSON.parse(await file.text()); } catch { throw new Error(`This file is no backup. ${advice}`); }
+  try { return JSON.parse(await file.text()); } catch { throw new Error(`This file is not a backup. ${advice}`); }
 }
 
 /** Shows what a restore would do, and asks. @type {(file: File) => Promise<void>} */
@@ -34,19 +34,19 @@ async function restore(file) {
   const plan = await call('POST', '/api/v1/restore?dry_run=true', backup);
   /** @type {Item[]} */
   const items = [...plan.models || [], ...plan.people || []].filter(item => item.action !== 'keep');
-  if (items.length === 0) return tell('The cluster has everything that is in this backup.');
+  if (items.length === 0) return tell('The cluster already has everything in this backup.');
   const line = (/** @type {Item} */ item) => h('li', {},
-    h('b', {}, item.name), item.action === 'add' ? ' comes back' : ' does not come back', h('small', {}, item.note));
+    h('b', {}, item.name), item.action === 'add' ? ' will be restored' : ' will not be restored', h('small', {}, item.note));
   const adds = items.some(item => item.action === 'add');
   fillIn({
-    title: adds ? 'Restore this backup?' : 'Nothing would come back', yes: adds && 'Restore it',
+    title: adds ? 'Restore this backup?' : 'Nothing can be restored', yes: adds && 'Restore',
     same: 'ollamamax restore FILE',
-    text: [adds && 'A restore only adds. People come back without keys, and get these rights with their next one.'],
+    text: [adds && 'Restoring never removes anything. Users are restored without API keys, and their next key gets these permissions.'],
     fields: [h('ul', { class: 'plan' }, items.slice(0, shown).map(line)),
       items.length > shown && h('p', {}, `And ${items.length - shown} more.`)],
     run: async () => {
       await call('POST', '/api/v1/restore?plan=' + encodeURIComponent(plan.plan), backup);
-      return 'The backup is restored.';
+      return 'The backup was restored.';
     },
   });
 }
@@ -57,5 +57,5 @@ function choose() {
 }
 
 export const backups = () => h('section', { class: 'set', 'data-key': 'backup' }, h('h2', {}, 'Backup'), h('div', {},
-  h('p', {}, 'One file for the whole cluster: which models it keeps, and what each person may do. It has no keys and no files of models.'),
-  h('div', { class: 'row' }, button('Save a backup', () => telling(save())), button('Restore…', choose))));
+  h('p', {}, 'A backup contains the model placements and user permissions of the whole cluster. It contains no API keys and no model files.'),
+  h('div', { class: 'row' }, button('Download backup', () => telling(save())), button('Restore…', choose))));

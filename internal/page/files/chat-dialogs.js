@@ -32,7 +32,7 @@ export function closeDialog() {
  */
 export async function earlierChats(owner, open, deleting) {
   const entries = await listChats(owner).catch(() => undefined);
-  if (!entries) return tell('This browser lets the page keep nothing, so there are no earlier chats.');
+  if (!entries) return tell('This browser blocks storage, so there is no chat history.');
 
   /** @type {(some: Entry[], title: string, text: string) => void} */
   const remove = (some, title, text) => ask({ title, text, yes: 'Delete', danger: true, run: async () => {
@@ -46,11 +46,11 @@ export async function earlierChats(owner, open, deleting) {
     h('button', { type: 'button', class: 'plain open', onclick: () => { closeDialog(); open(e.id); } },
       h('bdi', {}, e.title), h('small', {}, when(e.saved), ', ', e.model)),
     button('Delete', () => remove([e], 'Delete this chat?', e.title), { class: 'plain', 'aria-label': `Delete ${e.title}` }));
-  const all = () => remove(entries, 'Delete all your chats?', 'They are only in this browser, so nobody can bring them back.');
+  const all = () => remove(entries, 'Delete all your chats?', 'They are stored only in this browser and cannot be recovered.');
 
-  show('Earlier chats',
-    entries.length ? h('ul', { class: 'earlier' }, entries.map(row)) : h('p', {}, 'There are none yet.'),
-    h('p', { class: 'same' }, `Only this browser keeps them: your last ${maxChats}, and up to ${maxMegabytes} MB. Older ones are deleted.`),
+  show('Chat history',
+    entries.length ? h('ul', { class: 'earlier' }, entries.map(row)) : h('p', {}, 'There are no chats yet.'),
+    h('p', { class: 'same' }, `Chats are stored only in this browser. It keeps your last ${maxChats}, up to ${maxMegabytes} MB in total, and deletes older ones.`),
     h('div', { class: 'row end' }, entries.length > 0 && button('Delete all', all, {}), button('Close', closeDialog, { class: 'main' })));
 }
 
@@ -59,10 +59,10 @@ export function systemPrompt(text, save) {
   const field = h('textarea', { rows: 6, autofocus: true, 'aria-labelledby': 'chat-dialog', placeholder: 'Answer briefly, and in French.' }, text);
   const problem = h('p', { role: 'alert' });
   const done = () => {
-    if (field.value.length > maxSystem) return problem.replaceChildren(`A system prompt may have ${num(maxSystem)} characters. Shorten it.`);
+    if (field.value.length > maxSystem) return problem.replaceChildren(`A system prompt can have at most ${num(maxSystem)} characters.`);
     save(field.value.trim());
     closeDialog();
   };
-  show('System prompt', h('p', {}, 'The model reads this before each question. It replaces the system prompt that came with the model.'),
+  show('System prompt', h('p', {}, 'This is sent with every message in this chat, and replaces the model’s own system prompt.'),
     field, problem, h('div', { class: 'row end' }, button('Cancel', closeDialog, {}), button('Save', done, { class: 'main' })));
 }

@@ -26,16 +26,16 @@ async function paint(picture, side, canvas) {
  * @param {File} file
  */
 export async function readPicture(file) {
-  if (file.size > maxMegabytes * 1e6) throw new Error(`${file.name} is larger than ${maxMegabytes} MB. Choose a smaller picture.`);
+  if (file.size > maxMegabytes * 1e6) throw new Error(`${file.name} is larger than ${maxMegabytes} MB. Choose a smaller image.`);
   const canvas = await paint(file, maxSide, h('canvas', {})).catch(() => {
-    throw new Error(`This browser cannot read ${file.name} as a picture. Choose a JPEG or a PNG.`);
+    throw new Error(`This browser cannot read ${file.name} as an image. Choose a JPEG or a PNG.`);
   });
   return canvas.toDataURL('image/jpeg', 0.9).split(',')[1];
 }
 
 /** @type {(picture: string, i: number) => HTMLElement} */
 export function thumbnail(picture, i) {
-  const canvas = h('canvas', { role: 'img', 'aria-label': `Your picture ${i + 1}` });
+  const canvas = h('canvas', { role: 'img', 'aria-label': `Attached image ${i + 1}` });
   paint(new Blob([Uint8Array.from(atob(picture), c => c.charCodeAt(0))]), 320, canvas).catch(() => {}); // it stays empty
   return canvas;
 }

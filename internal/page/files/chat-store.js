@@ -66,7 +66,7 @@ export const deleteChats = ids => transact(async (...stores) => {
  */
 export async function saveChat(chat) {
   const size = new Blob([JSON.stringify(chat)]).size, maxSize = maxMegabytes * 1e6;
-  if (size > maxSize) throw new RangeError(`This chat is larger than ${maxMegabytes} MB, so the browser keeps no more of it. Begin a new chat.`);
+  if (size > maxSize) throw new RangeError(`This chat is larger than ${maxMegabytes} MB, so new messages are not saved. Start a new chat.`);
   const before = chat.saved;
   await transact(async (entries, chats) => {
     const all = await newestFirst(entries, chat.owner), kept = all.find(e => e.id === chat.id);

@@ -1,7 +1,8 @@
 // @ts-check
 // Gets one answer. If the machine that serves this page fails, it sends the text so far to another machine, which continues.
 import { num, span } from './parts.js';
-import { now, me, call, connected, untilGone, self, urlOf } from './feed.js';
+import { now, me, call, connected, untilGone, self } from './feed.js';
+import { realmFor } from './reach.js';
 import { newID } from './chat-store.js';
 
 /**
@@ -18,16 +19,6 @@ const maxSilence = 45_000; // a machine sends a sign of life every 30 s
 
 /** @returns {Machine[]} */
 const machines = () => /** @type {any} */ (now).nodes.nodes;
-
-/** Says why the page reaches no machine, and what will happen. */
-export function whyLost() {
-  const { name } = self(), others = machines().filter(n => n.name !== name && n.condition !== 'dead');
-  let why = 'No other machine answers either.';
-  if (!others.length) why = 'No other machine is on.';
-  else if (others.every(n => urlOf(n.name) === urlOf(name))) why = 'This page moves only to machines that listen on the network, and no other does.';
-  else if (!me.user) why = 'This page moves to another machine only if you have signed in with a key.';
-  return `${name} stopped answering, or this device has lost its network. ${why} The chat goes on when ${name} is back.`;
-}
 
 /** Writing fills an answer, and calls changed after each change. */
 export class Writing {
@@ -66,7 +57,7 @@ export class Writing {
     const silent = performance.now() - this.#last, writer = this.answer.seams.at(-1)?.node || this.answer.node;
     if (silent < pause) return this.#progress();
     const gone = machines().some(n => n.name === writer && n.condition !== 'alive');
-    return `${gone ? writer + ' stopped answering. ' : ''}No word for ${span(Math.floor(silent / 1000) * 1000)}. Waiting…`;
+    return `${gone ? writer + ' stopped responding. ' : ''}No tokens for ${span(Math.floor(silent / 1000) * 1000)}. Waiting…`;
   }
 
   /** Takes in the news of the cluster. */
@@ -83,10 +74,10 @@ export class Writing {
   /** Resolves when the answer has ended in any way. Its foot then says how. */
   async run() {
     const problem = await this.#write();
-    const count = this.#tokens === 1 ? '1 token' : `${num(this.#tokens)} tokens, ${this.#rate()} a second`;
-    const figures = `${count}, first word after ${span(this.#first - this.#began)}`;
-    const end = this.#cut ? '. It reached its limit of length.' : '';
-    this.answer.foot = problem || `${this.model}: ${this.#tokens ? figures : 'an empty answer'}${end}`;
+    const count = this.#tokens === 1 ? '1 token' : `${num(this.#tokens)} tokens, ${this.#rate()} tokens/s`;
+    const figures = `${count}, first token after ${span(this.#first - this.#began)}`;
+    const end = this.#cut ? '. The response reached its length limit.' : '';
+    this.answer.foot = problem || `${this.model}: ${this.#tokens ? figures : 'empty response'}${end}`;
   }
 
   /** The last machine may have finished before the feed has reported the change. */
@@ -96,11 +87,11 @@ export class Writing {
 
   /** @returns {string} */
   #progress() {
-    if (!this.#tokens) return 'Waiting for the first word…';
+    if (!this.#tokens) return 'Waiting for the first token…';
     if (!this.answer.text) return 'Thinking…';
     const rate = this.#rate();
-    if (rate === '0') return 'Writing…';
-    return `${rate} ${rate === '1' ? 'token' : 'tokens'} a second`;
+    if (rate === '0') return 'Generating…';
+    return `${rate} tokens/s`;
   }
 
   #rate() { return num(this.#last > this.#first && this.#first ? (this.#tokens - 1) / (this.#last - this.#first) * 1000 : 0); }
@@ -126,7 +117,7 @@ export class Writing {
       this.#asked = undefined;
       await Promise.race([stopped, new Promise(resolve => setTimeout(resolve, Math.min(300 * tries, 2000)))]);
     }
-    return problem || 'The connection broke again and again. Retry in a moment.';
+    return problem || 'The connection failed repeatedly. Try again in a moment.';
   }
 
   /** Gets the answer from one machine, and returns whether it is complete. @param {string} at */
@@ -136,7 +127,7 @@ export class Writing {
     this.#id = newID();
     this.#asked = { machine: self(), link: connected, dead };
     [this.#heard, this.#before, this.#resumes] = [performance.now(), this.#starts.length, 0];
-    const response = await fetch(at + '/api/chat', {
+    const response = await realmFor(at).fetch(at + '/api/chat', {
       method: 'POST',
       headers: { 'Content-Type': 'application/json', 'X-Request-Id': this.#id, ...me.token && { Authorization: 'Bearer ' + me.token } },
       body: JSON.stringify({ model, messages }),
@@ -144,10 +135,10 @@ export class Writing {
     });
     if (!response.ok || !response.body) {
       const { error } = await response.json().catch(() => ({}));
-      throw Object.assign(new Error(error?.message || error || `The machine said ${response.status}.`), { status: response.status });
+      throw Object.assign(new Error(error?.message || error || `The node responded with status ${response.status}.`), { status: response.status });
     }
     const node = response.headers.get('X-Ollamamax-Node') || '';
-    if (continued) this.#seam(node || 'Another machine', answer.text.length);
+    if (continued) this.#seam(node || 'Another node', answer.text.length);
     else Object.assign(answer, { node, thoughts: '' }); // it thinks anew
 
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();

@@ -13,8 +13,8 @@ let loading;
 export const loadMarkdown = () => loading ??= import('./markdown.js').then(loaded => { library = loaded; }, () => {});
 
 /** @type {(node: string | undefined) => HTMLElement | string} */
-const seam = node => !node ? '' : h('span', { class: 'seam', tabindex: 0, role: 'note', 'aria-label': `A machine stopped here. ${node} went on.` },
-  h('span', { class: 'margin' }, h('b', {}, node), 'went on'));
+const seam = node => !node ? '' : h('span', { class: 'seam', tabindex: 0, role: 'note', 'aria-label': `The response failed over here. ${node} resumed it.` },
+  h('span', { class: 'margin' }, h('b', {}, node), 'resumed'));
 
 /** Changes a text only if it differs, so that a selection in it stays. @type {(el: HTMLElement, text: string) => void} */
 export const setText = (el, text) => { if (el.textContent !== text) el.textContent = text; };
@@ -61,7 +61,7 @@ export function turnView({ question, pictures, answer }, retry) {
     body.setAttribute('aria-busy', String(!ended));
     setText(name, answer.node);
     thoughts.hidden = !answer.thoughts;
-    setText(summary, answer.text || ended ? 'Thoughts' : 'Thinking…');
+    setText(summary, answer.text || ended ? 'Reasoning' : 'Thinking…');
     if (thoughts.open) setText(thought, answer.thoughts);
     drawText();
     setText(foot, status ?? answer.foot);

@@ -5,7 +5,7 @@ import { now, me } from './feed.js';
 import { chatModels, forgetModels } from './chat-models.js';
 import { newID, readChat, saveChat } from './chat-store.js';
 import { maxPictures, readPicture, thumbnail } from './chat-pictures.js';
-import { Writing, whyLost } from './chat-stream.js';
+import { Writing } from './chat-stream.js';
 import { turnView, loadMarkdown, setText } from './chat-turn.js';
 import { dialog, button, closeDialog, earlierChats, systemPrompt } from './chat-dialogs.js';
 
@@ -31,15 +31,15 @@ const system = h('p', { class: 'system dim' });
 const log = h('div', { class: 'log', role: 'log', 'aria-label': 'Conversation' });
 const trouble = h('p', { class: 'trouble', role: 'status' });
 const chosenPictures = h('div', { class: 'pictures' });
-const input = h('textarea', { rows: 1, 'aria-label': 'Your question', dir: 'auto' });
+const input = h('textarea', { rows: 1, 'aria-label': 'Message', dir: 'auto' });
 const pick = h('select', { 'aria-label': 'Model', onchange: () => { open.model = pick.value; chatChanged(); } });
 const files = h('input', { type: 'file', accept: 'image/*', multiple: true, hidden: true });
-const addPicture = button('Add a picture', () => files.click());
-const go = h('button', { class: 'main' }, 'Ask');
+const addPicture = button('Attach image', () => files.click());
+const go = h('button', { class: 'main' }, 'Send');
 const form = h('form', { class: 'say-it' }, trouble, chosenPictures, input, h('div', { class: 'row' }, pick, files, addPicture, go));
 const bar = h('div', { class: 'bar' },
   button('New chat', () => { show(emptyChat(open.owner, open.model, open.system)); input.focus(); }),
-  button('Earlier chats', () => earlierChats(open.owner, reopen, deleting)),
+  button('Chat history', () => earlierChats(open.owner, reopen, deleting)),
   button('System prompt', () => systemPrompt(open.system, text => { open.system = text; save(open); chatChanged(); })));
 const root = h('div', { class: 'chat', 'data-own': '1' }, bar, system, log, form, dialog); // the chat updates its own elements
 
@@ -77,8 +77,8 @@ function chatChanged() {
   if (owner !== open.owner) changePerson(owner);
   offerModels();
   setText(system, open.system && 'System prompt: ' + open.system);
-  setText(trouble, now.lost ? whyLost() : '');
-  setText(go, current ? 'Stop' : 'Ask');
+  setText(trouble, now.lost ? 'The chat will continue when the connection is back.' : '');
+  setText(go, current ? 'Stop' : 'Send');
   current?.writing.check();
   current?.draw();
 }
@@ -103,12 +103,12 @@ function offerModels() {
   const machines = /** @type {any} */ (now).nodes.nodes;
   open.model ||= machines.flatMap(n => n.loaded || []).map(l => tag(l.name)).find(name => names.includes(name)) || names[0] || '';
   const options = names.map(name => [name, name]);
-  if (open.model && !names.includes(open.model)) options.unshift([open.model, offers ? open.model + ' (not there now)' : open.model]);
+  if (open.model && !names.includes(open.model)) options.unshift([open.model, offers ? open.model + ' (unavailable)' : open.model]);
   if (options.join() !== [...pick.options].map(o => [o.value, o.textContent]).join()) {
     pick.replaceChildren(...options.map(([value, label]) => h('option', { value }, label)));
   }
   if (pick.value !== open.model) pick.value = open.model;
-  input.placeholder = offers?.length === 0 ? 'There is no model that can chat: get one under Models' : 'Ask something';
+  input.placeholder = offers?.length === 0 ? 'There is no chat model yet. Pull one in the Models view.' : 'Send a message';
   addPicture.hidden = !sees();
 }
 
@@ -129,7 +129,7 @@ function show(next) {
 async function reopen(id) {
   if (id === open.id) return;
   const { owner } = open, kept = await readChat(owner, id).catch(() => undefined);
-  if (kept && owner === open.owner) show(kept); else tell('This chat is no longer there.');
+  if (kept && owner === open.owner) show(kept); else tell('This chat no longer exists.');
 }
 
 /** @param {string[]} ids */
@@ -148,7 +148,7 @@ function remember() {
 async function save(chat) {
   if (!chat.turns.length || deleted.has(chat)) return;
   try { await saveChat(chat); } catch (problem) {
-    tell(problem instanceof RangeError ? problem.message : 'This browser cannot keep the chat. Copy what you need before you close the page.');
+    tell(problem instanceof RangeError ? problem.message : 'This browser cannot save the chat. Copy what you need before you close the page.');
   }
   remember();
 }
@@ -159,10 +159,10 @@ function setPictures(list) {
   /** @param {number} i */
   const remove = i => { setPictures(pictures.filter((_, other) => other !== i)); input.focus(); };
   chosenPictures.replaceChildren(...list.map((picture, i) =>
-    h('div', {}, thumbnail(picture, i), button('Remove', () => remove(i), { class: 'plain', 'aria-label': `Remove picture ${i + 1}` }))));
+    h('div', {}, thumbnail(picture, i), button('Remove', () => remove(i), { class: 'plain', 'aria-label': `Remove image ${i + 1}` }))));
 }
 
-const blind = () => tell(`${open.model} cannot see pictures. Choose another model, or ask without them.`);
+const blind = () => tell(`${open.model} does not support images. Choose a vision model, or remove the images.`);
 
 /** @param {File[]} list */
 async function addPictures(list) {
@@ -171,7 +171,7 @@ async function addPictures(list) {
     if (!sees()) return blind();
     try {
       const picture = await readPicture(file);
-      if (pictures.length >= maxPictures) return tell(`A question may have ${maxPictures} pictures. Send the others with the next one.`);
+      if (pictures.length >= maxPictures) return tell(`A message can have at most ${maxPictures} images. Send the rest with the next one.`);
       if (owner === open.owner) setPictures([...pictures, picture]);
     } catch (problem) { tell(/** @type {Error} */ (problem).message); }
   }
@@ -180,7 +180,7 @@ async function addPictures(list) {
 function send() {
   const question = input.value.trim();
   if (!question && !pictures.length || !open.model) return input.focus();
-  if (question.length > maxQuestion) return tell(`A question may have ${num(maxQuestion)} characters. Shorten it.`);
+  if (question.length > maxQuestion) return tell(`A message can have at most ${num(maxQuestion)} characters.`);
   if (pictures.length && !sees()) return blind();
   ask(question, pictures);
   input.value = '';
@@ -216,7 +216,7 @@ function messages() {
 
 /** @type {(question: string, pictures: string[]) => Promise<void>} */
 async function ask(question, pictures) {
-  const chat = open, answer = { text: '', thoughts: '', node: '', seams: [], foot: 'The page was closed before this answer ended.' };
+  const chat = open, answer = { text: '', thoughts: '', node: '', seams: [], foot: 'The page was closed before this response was complete.' };
   const turn = { question, pictures, answer };
   chat.turns.push(turn);
   const view = addTurn(turn), writing = new Writing(answer, chat.model, messages(), () => draw());

@@ -19,5 +19,5 @@ function copyTheOldWay(text) {
 export async function copy(text) {
   let copied = true;
   try { await navigator.clipboard.writeText(text); } catch { copied = copyTheOldWay(text); }
-  tell(copied ? 'Copied.' : 'This browser does not let the page copy. Select the text, and copy it with Ctrl+C or ⌘C.');
+  tell(copied ? 'Copied.' : 'This browser does not allow copying from the page. Select the text and press Ctrl+C or ⌘C.');
 }

@@ -1,6 +1,7 @@
 // @ts-check
 // The engines that a machine has beside its main one.
 import { h, sign, tag, table } from './parts.js';
+import { now } from './feed.js';
 
 /**
  * @typedef {{name?: string, kind: string, product?: string, version: string, condition: string, why?: string, reserve?: object,
@@ -24,7 +25,15 @@ export const where = r => r.engine ? `${r.node}/${r.engine}` : r.node;
 export const called = e => `${e.product || e.kind || 'unknown'} ${e.version}`.trim();
 
 /** @type {Record<string, [string, string]>} */
-const conditions = { ready: ['fine', 'Fine'], silent: ['fine', 'Busy'], starting: ['rest', 'Starting'], down: ['look', 'Off'] };
+const conditions = { ready: ['fine', 'Healthy'], silent: ['fine', 'Busy'], starting: ['rest', 'Starting'], down: ['look', 'Offline'] };
+
+/** The sign and the word for an engine's state. @type {(n: Machine, e: EngineState) => [string, string]} */
+function stateOf(n, e) {
+  if (now.lost) return ['unknown', 'Unknown'];
+  if (n.condition === 'dead') return ['rest', 'Unreachable'];
+  if (e.standby) return ['rest', 'Standby'];
+  return conditions[e.engine.condition] || ['look', '–'];
+}
 
 /**
  * @param {Machine} n
@@ -34,15 +43,15 @@ const conditions = { ready: ['fine', 'Fine'], silent: ['fine', 'Busy'], starting
  */
 function row(n, e, models) {
   const { name, site, why, reserve } = e.engine;
-  const [kind, word] = n.condition === 'dead' ? ['rest', 'Out of reach'] : e.standby ? ['rest', 'Standby'] : conditions[e.engine.condition] || ['look', '–'];
+  const [kind, word] = stateOf(n, e);
   const names = models.filter(m => m.in_other_engines?.some(r => r.node === n.name && r.engine === name)).map(m => tag(m.name));
   const shown = 8;
   const none = reserve ? h('small', {}, 'see ', h('code', {}, 'ollamamax engine list')) : '–'; // the page is not told a reserve's models
   return h('tr', { 'data-key': name },
-    h('th', { scope: 'row' }, name, h('small', {}, reserve ? 'reserve' : called(e.engine), site && ` at ${site.host}:${site.port}`)),
-    h('td', {}, h('span', { class: 'state ' + kind }, sign(kind), word), h('small', {}, e.same_as ? `the same as ${e.same_as}` : why)),
+    h('th', { scope: 'row' }, name, h('small', {}, reserve ? 'fallback provider' : called(e.engine), site && ` at ${site.host}:${site.port}`)),
+    h('td', {}, h('span', { class: 'state ' + kind }, sign(kind), word), h('small', {}, e.same_as ? `same server as ${e.same_as}` : why)),
     h('td', {}, names.slice(0, shown).join(', ') || none, names.length > shown && ` and ${names.length - shown} more`),
-    h('td', { class: 'num opt' }, e.slots.busy, e.slots.total > 0 && ` of ${e.slots.total}`));
+    h('td', { class: 'num opt' }, n.condition === 'dead' ? '–' : [e.slots.busy, e.slots.total > 0 && ` of ${e.slots.total}`]));
 }
 
 /**
@@ -53,6 +62,6 @@ function row(n, e, models) {
  */
 export function otherEngines(n, models) {
   const list = n.other_engines || [];
-  const columns = [['Name'], ['State'], ['Models'], ['Answering', 'num opt']];
+  const columns = [['Name'], ['State'], ['Models'], ['Requests', 'num opt']];
   return list.length > 0 && h('section', { class: 'engines' }, h('h2', {}, 'Added engines'), table('list', columns, list.map(e => row(n, e, models))));
 }

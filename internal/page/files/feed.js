@@ -1,7 +1,13 @@
-// Gets the page's data over one WebSocket. If the machine fails, the page connects to another one.
+// Gets the UI's data over one WebSocket. If the node fails, the UI fails over to another one.
+import { allow, realmFor } from './reach.js';
 
-// now has the latest value of each topic, and the time of the last message.
-export const now = { nodes: null, models: [], requests: [], transfers: [], faults: [], plans: [], predictions: { predictions: [] }, speed: [], links: [], at: 0, lost: false };
+const staleAfter = 6000; // milliseconds without a message; a node sends one at least every 2 s
+let unreachable = false; // every node has been tried
+
+// now has the latest value of each topic, and the time of the last message. lost says that the values are out of date.
+export const now = { nodes: null, models: [], requests: [], transfers: [], faults: [], plans: [], predictions: { predictions: [] }, speed: [], links: [], at: 0,
+  missing: [], // the nodes whose requests are not in the list
+  get lost() { return unreachable || this.at > 0 && Date.now() - this.at > staleAfter; } };
 // me is the person who is signed in. The token is '' if nobody is; a page on the machine itself can still read.
 export const me = { token: '', user: '', role: '', out: false };
 const ranks = ['viewer', 'user', 'operator', 'administrator'];
@@ -14,8 +20,11 @@ export const redraw = () => changed(); // for views that change without new data
 export const self = () => now.nodes?.nodes.find(n => n.id === now.nodes.self);
 const scheme = n => n.api_tls ? 'https://' : 'http://';
 const open = n => n.api_addr && !/^(127\.|localhost|\[::)/.test(n.api_addr);
-// machines returns the URLs of the machines' APIs, beginning with the current one.
-export const machines = () => [...new Set([base, home, ...(now.nodes?.nodes || []).filter(n => open(n) && n.condition !== 'dead').map(n => scheme(n) + n.api_addr)])];
+// exposedURL returns the URL of a node's API, or '' if the node is not exposed on the network.
+export const exposedURL = n => open(n) ? scheme(n) + n.api_addr : '';
+const exposed = () => (now.nodes?.nodes || []).filter(open);
+// machines returns the URLs of the nodes' APIs, beginning with the current one. Nodes that were down come last: they may be back.
+const machines = () => [...new Set([base, home, ...exposed().filter(n => n.condition !== 'dead').map(exposedURL), ...exposed().map(exposedURL)])];
 export const urlOf = name => { const n = now.nodes?.nodes.find(x => x.name === name); return n && n.id !== now.nodes.self && open(n) ? scheme(n) + n.api_addr : base; };
 
 // call sends a request to the operators' API. Its errors say what to do.
@@ -25,12 +34,12 @@ export async function call(method, path, body, at = base, token = me.token, pati
   if (token) headers.Authorization = 'Bearer ' + token;
   if (body !== undefined) headers['Content-Type'] = 'application/json';
   let answer;
-  try { answer = await fetch(at + path, { method, headers, body: body === undefined ? undefined : JSON.stringify(body), signal: AbortSignal.timeout(patience) }); } catch { throw new Error('No machine answers. Try again in a moment.'); }
+  try { answer = await realmFor(at).fetch(at + path, { method, headers, body: body === undefined ? undefined : JSON.stringify(body), signal: AbortSignal.timeout(patience) }); } catch { throw new Error('The node is not responding. Try again in a moment.'); }
   const text = await answer.text();
   let value;
   try { value = text ? JSON.parse(text) : null; } catch { value = null; }
   if (answer.ok) return value;
-  const e = value?.error, problem = new Error(typeof e === 'string' ? e : e?.message ? e.message + (e.hint ? ': ' + e.hint : '') : `The machine said ${answer.status}.`);
+  const e = value?.error, problem = new Error(typeof e === 'string' ? e : e?.message ? e.message + (e.hint ? ': ' + e.hint : '') : `The node responded with status ${answer.status}.`);
   throw Object.assign(problem, { status: answer.status, code: e?.code });
 }
 
@@ -82,7 +91,7 @@ async function connect() {
     try { await signIn(); renewed = true; } catch (p) { if (p.status) { renewed = true; if (!me.user) me.token = me.role = ''; } }
     return again();
   }
-  const socket = new WebSocket(at.replace(/^http/, 'ws') + '/api/v1/ws', ['ollamamax', ...(me.token ? ['bearer.' + me.token] : [])]);
+  const socket = new (realmFor(at).WebSocket)(at.replace(/^http/, 'ws') + '/api/v1/ws', ['ollamamax', ...(me.token ? ['bearer.' + me.token] : [])]);
   let heard = false, over = false;
   const end = () => { if (over) return; over = true; clearInterval(watching); socket.close(); if (heard) search(); again(); };
   const since = Date.now(), watching = setInterval(() => { if (Date.now() - Math.max(now.at, since) > 4500) end(); }, 500); // a machine sends a message at least every 2 s
@@ -92,9 +101,11 @@ async function connect() {
     const m = JSON.parse(event.data);
     now.at = Date.now();
     if (!heard && now.nodes && me.user) signIn().then(changed, () => {}); // a machine ends the connection when the role changes
-    if (!heard) { heard = true; tries = 0; renewed = false; base = at; now.lost = false; found(at); }
+    if (!heard) { heard = true; tries = 0; renewed = false; base = at; unreachable = false; found(at); }
+    if (m.type === 'nodes') now.nodes = m.data;
+    allow(exposed().map(n => n.api_addr));
     if (m.type === 'time') return;
-    if (m.type === 'requests') m.data = rates(m.data.requests);
+    if (m.type === 'requests') { now.missing = m.data.missing || []; m.data = rates(m.data.requests); }
     if (m.type === 'transfers') m.data = m.data.transfers;
     if (m.type === 'plans') m.data = m.data.plans || [];
     now[m.type] = m.data;
@@ -104,9 +115,9 @@ async function connect() {
 }
 function again() {
   tries++;
-  now.lost = tries > machines().length; // before that, the next machine may answer at once
+  unreachable = tries > machines().length; // before that, the next machine may answer at once
   changed();
-  setTimeout(connect, now.lost ? 1000 : 50);
+  setTimeout(connect, unreachable ? 1000 : 50);
 }
 // back connects after a person has signed in.
 export const back = () => { tries = 0; connect(); };

@@ -38,19 +38,21 @@ export const button = (label, onclick, about) =>
  * @param {(string | false)[]} [form.text]
  * @param {unknown[]} form.fields
  * @param {string | false} form.yes false if there is nothing to do
- * @param {string} form.same the command that does the same
+ * @param {string | ((values: Values) => string)} form.same the equivalent command
  * @param {(values: Values) => Promise<string | void>} form.run returns what to tell the person
  */
 export function fillIn({ title, text = [], fields, yes, same, run }) {
   const box = /** @type {HTMLDialogElement} */ (document.getElementById('ask'));
   const problem = h('p', { class: 'problem', role: 'alert' }), submit = h('button', { class: 'main' }, yes);
+  const values = () => Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value).trim()]));
+  const command = h('code', {});
+  const oninput = () => { command.textContent = typeof same === 'string' ? same : same(values()); };
   const onsubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
     submit.disabled = true;
     problem.replaceChildren();
     try {
-      const said = await run(Object.fromEntries([...new FormData(form)].map(([name, value]) =>
-        [name, String(value).trim()])));
+      const said = await run(values());
       if (form.isConnected) box.close();
       if (said) tell(said);
     } catch (error) {
@@ -60,9 +62,10 @@ export function fillIn({ title, text = [], fields, yes, same, run }) {
     submit.disabled = false;
     reload();
   };
-  const form = h('form', { class: 'fields', onsubmit }, fields, problem,
-    h('p', { class: 'same' }, 'In a terminal: ', h('code', {}, same)),
+  const form = h('form', { class: 'fields', onsubmit, oninput }, fields, problem,
+    h('p', { class: 'same' }, 'Equivalent command: ', command),
     h('div', { class: 'row end' }, button(yes ? 'Cancel' : 'Close', () => box.close()), yes && submit));
+  oninput();
   form.addEventListener('invalid', (/** @type {any} */ event) =>
     event.target.closest('details')?.setAttribute('open', ''), true);
   box.replaceChildren(h('h2', { id: 'ask-title' }, title), ...text.filter(Boolean).map(t => h('p', {}, t)), form);

@@ -57,8 +57,8 @@ function offer(progress) {
   };
   main.replaceChildren(
     h('div', {}, h('h1', {}, 'You are invited'),
-      h('p', { class: 'dim' }, 'Somebody shares the language models of their machines with you. This invitation works once.')),
-    step('Get my key', accept));
+      h('p', { class: 'dim' }, 'You have been invited to use the models on this OllamaMax cluster. This invitation can be used once.')),
+    step('Get my API key', accept));
 }
 
 /** @param {Progress} progress */
@@ -72,9 +72,9 @@ function welcome({ key, user, role }) {
   line.querySelector('code').id = 'key';
   main.replaceChildren(
     h('h1', {}, `Welcome, ${user}`),
-    h('section', { class: 'made' }, h('h2', {}, 'Your key'),
-      h('p', {}, 'Save it now: it is not shown again. It signs you in on other devices and in programs. '
-        + 'Whoever has it can use the models in your name.'), line),
+    h('section', { class: 'made' }, h('h2', {}, 'Your API key'),
+      h('p', {}, 'Save it now, because it will not be shown again. You need it for API clients and to sign in on other devices. '
+        + 'Anyone who has it can use the cluster in your name.'), line),
     step('Open OllamaMax', open),
     programs(key));
 }

@@ -20,8 +20,8 @@ export function lazy(title, load, css) {
   /** @type {View | undefined} */
   let view;
   const failed = () => [h('h1', {}, title),
-    h('p', {}, 'The machine that served this page does not answer, so this part cannot be loaded. ',
-      'Reload the page, or open it at another machine.')];
+    h('p', {}, 'This view cannot be loaded, because the node that served the web UI is not responding. ',
+      'Reload the page, or open the web UI on another node.')];
   const waiting = () => h('h1', {}, title);
   const get = () => {
     if (!view) {

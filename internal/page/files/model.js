@@ -1,16 +1,18 @@
 // @ts-check
-// One model: its details, its copies, and what people can do with it.
-import { h, sign, num, gb, factList, table, ask, tell, tag } from './parts.js';
+// One model: its details, its replicas, and what users can do with it.
+import { h, sign, num, size, factList, table, ask, tell, tag } from './parts.js';
 import { may, self, call, redraw } from './feed.js';
 import { nodes, looking } from './overview.js';
 import { holders, where } from './engines.js';
 import { loaded, lies, takes } from './hardware.js';
-import { cell } from './views.js';
+import { cell, coming } from './views.js';
+import { button } from './forms.js';
+import { addReplica, canAdd, editReplicas, keptNotices, removeReplica, replicateOnce } from './replicas.js';
 
 /**
  * @typedef {import('./engines.js').Replica & {digest?: string, spread?: string, down?: boolean}} Replica
  * @typedef {{name: string, replicas: Replica[], in_other_engines?: Replica[], conflict?: boolean, only_copy?: boolean,
- *   wanted: {replicas: number | 'all', preload?: boolean} | null}} Model
+ *   wanted: {replicas: number | 'all', preload?: boolean, nodes?: string[], also?: string[], version?: number} | null}} Model
  * @typedef {import('./hardware.js').Machine & {name: string, asleep?: boolean}} Machine
  * @typedef {{details?: Record<string, unknown>, model_info?: Record<string, unknown>, capabilities?: unknown, parameters?: unknown,
  *   system?: unknown, template?: unknown, license?: unknown}} Shown what an engine answers to /api/show
@@ -22,38 +24,20 @@ export const path = name => '/api/v1/models/' + encodeURIComponent(name);
 export const link = m => h('a', { href: '#/models/' + encodeURIComponent(m.name) }, tag(m.name));
 /** @type {(m: Model) => number} */
 export const sizeOf = m => Math.max(0, ...holders(m).map(r => r.size));
-/** Models for embeddings may have far less than a gigabyte. @type {(bytes: number) => string} */
-export const size = bytes => bytes >= 1e8 ? gb(bytes) : num(Math.ceil(bytes / 1e6)) + ' MB';
 
 /** A model's name for a command. An engine may list any text. @type {(m: Model) => string} */
-const typed = m => /^\w[\w.:/-]*$/.test(m.name) ? tag(m.name) : 'MODEL';
-
-/** @type {(m: Model, n: Machine) => void} */
-export const keep = (m, n) => ask({
-  title: `Keep ${tag(m.name)} on ${n.name} too?`, yes: 'Keep it there', same: `ollamamax place ${typed(m)} --also ${n.name}`,
-  text: [`It takes ${size(sizeOf(m))} of its disk and comes from a machine that has it, not from the internet.`],
-  run: async () => { await call('PUT', path(m.name) + '/placement', { also: [n.name] }); return `${tag(m.name)} is on its way to ${n.name}.`; },
-});
+export const typed = m => /^\w[\w.:/-]*$/.test(m.name) ? tag(m.name) : 'MODEL';
 
 /** @type {(m: Model) => void} */
 export const forget = m => ask({
-  title: `Delete ${tag(m.name)}?`, yes: 'Delete it', same: 'ollamamax rm ' + typed(m), danger: true,
-  text: [`This deletes it from ${self().name}, and the copies that the cluster made. Copies that people put on other machines stay.`,
-    m.replicas.length === 1 && 'This is the only copy.'],
+  title: `Delete ${tag(m.name)}?`, yes: 'Delete model', same: 'ollamamax rm ' + typed(m), danger: true,
+  text: [`This deletes the model from ${self().name}, and all replicas that the cluster manages. Replicas that users added on other nodes stay.`,
+    m.replicas.length === 1 && 'This is the only replica.'],
   run: async () => {
     const kept = (await call('DELETE', path(m.name)))?.kept;
-    return kept ? `Deleted. Copies that people put on ${kept.join(', ')} stay.` : `${tag(m.name)} is deleted.`;
+    return kept ? `Deleted, except for the replicas that users added on ${kept.join(', ')}.` : `Deleted ${tag(m.name)}.`;
   },
 });
-
-/** Gives each model a second copy. A model that fails does not stop the others. @type {(list: Model[]) => Promise<void>} */
-export async function copyOnce(list) {
-  /** @type {string[]} */
-  const problems = [];
-  for (const m of list) await call('PUT', path(m.name) + '/placement', { replicas: 2 }).catch(problem => problems.push(problem.message));
-  if (!problems.length) return tell(list.length === 1 ? 'The copy is on its way.' : 'The copies are on their way.');
-  tell(list.length === 1 ? problems[0] : `${problems.length} of ${list.length} get no copy. ${problems[0]}`);
-}
 
 /** The names of the models that this page is loading. @type {Set<string>} */
 const loading = new Set();
@@ -71,7 +55,7 @@ async function load(m) {
       if (problem.status !== 400) throw problem;
       return send('/api/embed', { input: [] }); // a model for embeddings does not generate
     });
-    tell(`${tag(m.name)} is ready.`);
+    tell(`${tag(m.name)} is loaded.`);
   } catch (problem) {
     tell(/** @type {Error} */ (problem).message);
   }
@@ -79,23 +63,38 @@ async function load(m) {
   redraw();
 }
 
-/** @type {(m: Model) => void} */
-const unload = m => ask({
-  title: `Unload ${tag(m.name)}?`, yes: 'Unload it', same: 'ollamamax stop ' + typed(m),
-  text: ['It leaves the memory of all machines when its running answers have ended. The next question loads it again.',
-    m.wanted?.preload && 'This model is set to stay loaded, so the cluster loads it again soon.'],
-  run: async () => { await call('POST', '/api/generate', { model: m.name, keep_alive: 0 }); return `${tag(m.name)} is being unloaded.`; },
+/** Only Ollama unloads a model on request. @type {(r: Replica) => boolean} */
+function canUnload(r) {
+  const n = /** @type {import('./engines.js').Machine[]} */ (nodes()).find(n => n.name === r.node);
+  const engine = r.engine ? n?.other_engines?.find(e => e.engine.name === r.engine)?.engine : n?.engine;
+  return engine?.kind === 'ollama';
+}
+
+/** @type {(m: Model, fixed: Replica[]) => void} */
+const unload = (m, fixed) => ask({
+  title: `Unload ${tag(m.name)}?`, yes: 'Unload model', same: 'ollamamax stop ' + typed(m),
+  text: ['The model is unloaded on all nodes once its running requests have finished. The next request loads it again.',
+    fixed.length > 0 && `It stays loaded on ${fixed.map(where).join(', ')}, because only Ollama can unload a model.`,
+    m.wanted?.preload && 'Preloading is on for this model, so the cluster will load it again shortly.'],
+  run: async () => {
+    const still = (await call('POST', '/api/generate', { model: m.name, keep_alive: 0 }))?.still_loaded;
+    return `Unloading ${tag(m.name)}.` + (still ? ` It stays loaded on ${still.join(', ')}.` : '');
+  },
 });
 
-/** @type {(m: Model) => HTMLElement} */
-function actions(m) {
-  const here = /** @type {Replica[]} */ (holders(m)).filter(r => !r.down && (r.condition !== 'dead' || r.asleep));
-  const inMemory = here.some(r => r.loaded && !r.asleep) && !loading.has(m.name);
-  const label = loading.has(m.name) ? 'Loading…' : inMemory ? 'Unload…' : 'Load';
-  return h('span', { class: 'row end' },
-    may('user') && here.length > 0 && h('button', { type: 'button', onclick: () => inMemory ? unload(m) : load(m) }, label),
-    may('operator') && m.replicas.length > 0 && h('button', { type: 'button', onclick: () => forget(m) }, 'Delete…'));
+/** @type {(m: Model) => HTMLElement | false} */
+function loadOrUnload(m) {
+  const online = /** @type {Replica[]} */ (holders(m)).filter(r => !r.down && (r.condition !== 'dead' || r.asleep));
+  const inMemory = online.filter(r => r.loaded && !r.asleep);
+  if (loading.has(m.name)) return button('Loading…', () => {});
+  if (inMemory.some(canUnload)) return button('Unload…', () => unload(m, inMemory.filter(r => !canUnload(r))));
+  return inMemory.length === 0 && online.length > 0 && button('Load', () => load(m));
 }
+
+/** @type {(m: Model) => HTMLElement} */
+const actions = m => h('span', { class: 'row end' },
+  may('user') && loadOrUnload(m),
+  may('operator') && m.replicas.length > 0 && [button('Replicas…', () => editReplicas(m)), button('Delete…', () => forget(m))]);
 
 /** The details of the model that was shown last. @type {{name?: string, key?: string, shown?: Shown, problem?: string}} */
 let last = {};
@@ -111,48 +110,61 @@ function detailsOf(m) {
   return last;
 }
 
-/** @type {Map<unknown, string>} */
-const abilities = new Map([['completion', 'write'], ['tools', 'call tools'], ['vision', 'see pictures'], ['thinking', 'think'],
-  ['embedding', 'make embeddings'], ['insert', 'fill in code'], ['audio', 'hear']]);
-
 /** @type {(m: Model, shown: Shown) => HTMLElement} */
 function facts(m, { details, model_info: info, capabilities }) {
   const context = info?.[info['general.architecture'] + '.context_length'];
   const all = [
     ['Size', sizeOf(m) > 0 && size(sizeOf(m))], ['Family', details?.family], ['Parameters', details?.parameter_size],
-    ['Quantization', details?.quantization_level], ['Longest context', typeof context === 'number' && num(context) + ' tokens'],
-    ['Can', Array.isArray(capabilities) && capabilities.map(c => abilities.get(c) || c).join(', ')],
-    ['Copies wanted', m.wanted?.replicas],
+    ['Quantization', details?.quantization_level], ['Context length', typeof context === 'number' && num(context) + ' tokens'],
+    ['Capabilities', Array.isArray(capabilities) && capabilities.join(', ')],
+    ['Desired replicas', m.wanted?.replicas], ['Preload', m.wanted && (m.wanted.preload ? 'on' : 'off')],
   ];
   return factList(all.filter(([, value]) => value));
 }
 
+/** @type {(name: string, text: string) => HTMLElement} */
+const nodeHeader = (name, text) => h('th', { scope: 'row' }, h('a', { href: '#/nodes/' + encodeURIComponent(name) }, text));
+
 /** @type {(m: Model, r: Replica) => HTMLElement} */
-function copyRow(m, r) {
-  const n = /** @type {Machine[]} */ (nodes()).find(n => n.name === r.node);
-  const inMemory = n && !r.engine && r.condition !== 'dead' ? loaded(n, m.name) : undefined;
-  return h('tr', { 'data-key': where(r) },
-    h('th', { scope: 'row' }, h('a', { href: '#/nodes/' + encodeURIComponent(r.node) }, where(r))),
+function replicaRow(m, r) {
+  const n = /** @type {Machine[]} */ (nodes()).find(n => n.name === r.node), online = r.condition !== 'dead';
+  const inMemory = n && online ? loaded(n, m.name, r.engine) : undefined, bytes = inMemory && (takes(inMemory) || r.size);
+  const removable = may('operator') && online && !r.engine && m.replicas.length > 1;
+  return h('tr', { 'data-key': where(r) }, nodeHeader(r.node, where(r)),
     h('td', {}, n && cell({ name: m.name, replicas: [r] }, n), r.spread && h('small', {}, r.spread)),
-    h('td', {}, n && inMemory ? size(takes(n, inMemory) || r.size) + lies(n, inMemory) : '–'),
-    h('td', { class: 'opt' }, r.digest ? h('code', {}, r.digest.slice(0, 12)) : '–'));
+    h('td', { class: 'opt' }, n && bytes ? size(bytes) + lies(n, inMemory) : '–'),
+    h('td', { class: 'opt' }, r.digest ? h('code', {}, r.digest.slice(0, 12)) : '–'),
+    h('td', { class: 'num' }, removable && button('Remove…', () => removeReplica(m, r.node), 'the replica on ' + r.node)));
+}
+
+/** A node that is getting a replica, or could get one. @type {(m: Model, n: Machine) => HTMLElement} */
+const vacantRow = (m, n) => h('tr', { 'data-key': n.name }, nodeHeader(n.name, n.name),
+  h('td', { class: 'dim' }, coming(m, n) ? cell({ name: m.name, replicas: [] }, n) : 'No replica'),
+  h('td', { class: 'opt' }, '–'), h('td', { class: 'opt' }, '–'),
+  h('td', { class: 'num' }, canAdd(m, n) && button('Add replica', () => addReplica(m, n), 'on ' + n.name)));
+
+/** @type {(m: Model) => HTMLElement | false} */
+function replicaTable(m) {
+  const vacant = /** @type {Machine[]} */ (nodes()).filter(n => !m.replicas.some(r => r.node === n.name));
+  const rows = [...holders(m).map(r => replicaRow(m, r)), ...vacant.filter(n => canAdd(m, n) || coming(m, n)).map(n => vacantRow(m, n))];
+  const columns = [['Node'], ['State'], ['Memory', 'opt'], ['Digest', 'opt'], ['Actions', 'mute']];
+  return rows.length > 0 && h('section', { 'data-key': 'replicas' }, h('h2', {}, 'Replicas'), table('replicas', columns, rows));
 }
 
 /** @type {(m: Model) => HTMLElement | false | undefined} */
 const warning = m => m.only_copy && h('div', { class: 'banner only' }, sign('look'),
-  h('p', {}, h('b', {}, 'This is the only copy.'), ` It cannot answer while ${m.replicas[0].node} is off.`),
-  may('operator') && h('button', { type: 'button', onclick: () => copyOnce([m]) }, 'Copy it'));
+  h('p', {}, h('b', {}, 'This model has only one replica.'), ` It is unavailable while ${m.replicas[0].node} is offline.`),
+  may('operator') && button('Replicate', () => replicateOnce([m])));
 
 /** The page of one model. @type {(m: Model) => unknown[]} */
 export function model(m) {
-  const copies = holders(m), { shown, problem } = copies.length ? detailsOf(m) : { shown: undefined, problem: 'No machine has it yet.' };
-  const texts = [['Settings', shown?.parameters], ['System prompt', shown?.system], ['Template', shown?.template], ['Licence', shown?.license]];
+  const copies = holders(m), { shown, problem } = copies.length ? detailsOf(m) : { shown: undefined, problem: 'No node has this model yet.' };
+  const texts = [['Default options', shown?.parameters], ['System prompt', shown?.system], ['Template', shown?.template], ['License', shown?.license]];
   const crumb = h('p', { class: 'crumb' }, h('a', { href: '#/models' }, 'All models'));
-  const columns = [['Machine'], ['State'], ['In memory'], ['Version', 'opt']];
   return [
     h('div', { class: 'head' }, h('div', {}, crumb, h('h1', {}, tag(m.name))), actions(m)), looking(),
-    facts(m, shown || {}), !shown && h('p', { class: 'dim' }, problem || 'Reading its details.'), warning(m),
-    copies.length > 0 && h('section', { 'data-key': 'copies' }, h('h2', {}, 'Copies'), table('', columns, copies.map(r => copyRow(m, r)))),
+    facts(m, shown || {}), !shown && h('p', { class: 'dim' }, problem || 'Loading details…'), warning(m),
+    keptNotices(m), replicaTable(m),
     h('div', { class: 'texts', 'data-key': 'texts ' + m.name }, texts.filter(([, text]) => text).map(([name, text]) =>
       h('details', { 'data-key': name }, h('summary', {}, name), h('pre', {}, String(text))))),
   ];

@@ -39,8 +39,13 @@ export function morphKids(old, kids) {
 
 // Numbers as text.
 export const num = n => n.toLocaleString('en', { maximumFractionDigits: n < 10 ? 1 : 0 });
-export const GB = 1e9;
+const GB = 1e9;
 export const gb = bytes => { const n = bytes / GB; return num(n >= 10 ? Math.round(n) : Math.round(n * 10) / 10) + ' GB'; };
+// size is gb for things that may be far smaller than a gigabyte, such as embedding models.
+export const size = bytes => bytes >= 1e8 ? gb(bytes) : num(Math.ceil(bytes / 1e6)) + ' MB';
+// amount is the first figure in "4.7 of 25 GB". It has a unit of its own if it would round to 0.
+export const amount = bytes => bytes > 0 && bytes < 1e8 ? size(bytes) : gb(bytes).replace(' GB', '');
+export const plural = (n, word) => `${n} ${word}${n === 1 ? '' : 's'}`;
 export const sum = (list, f) => list.reduce((a, x) => a + f(x), 0);
 export function span(ms) {
   const sec = ms / 1000;
@@ -61,6 +66,7 @@ const shapes = {
   look: ['M8 1.6 15 14H1Z', 'M8 6v3.7M8 11.7v.3'],
   down: ['M2 2h12v12H2Z', 'M5.4 5.4l5.2 5.2M10.6 5.4l-5.2 5.2'],
   yours: ['M8 1.2a6.8 6.8 0 1 0 0 13.6A6.8 6.8 0 0 0 8 1.2Z', 'M8 7.9v.2'],
+  unknown: ['M8 1.2a6.8 6.8 0 1 0 0 13.6A6.8 6.8 0 0 0 8 1.2Z', 'M6.1 6.3a1.9 1.9 0 1 1 2.7 1.7c-.5.3-.8.6-.8 1.2M8 11.3v.2'],
   rest: ['M8 1.2a6.8 6.8 0 1 0 0 13.6A6.8 6.8 0 0 0 8 1.2Z', 'M6.3 5.6v4.8M9.7 5.6v4.8'],
 };
 export const sign = (kind, word) => s('svg', { class: 'sign ' + kind, viewBox: '0 0 16 16', role: word && 'img', 'aria-label': word, 'aria-hidden': !word && 'true' },
@@ -76,7 +82,7 @@ export const head = (title, text) => h('div', { class: 'head' }, h('div', {}, h(
 export const factList = list => h('dl', { class: 'facts' },
   list.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, String(value)))));
 export const table = (cls, cols, rows) => h('div', { class: 'scroll' }, h('table', { class: cls }, h('thead', {}, h('tr', {}, cols.map(c => h('th', { scope: 'col', class: c[1] }, c[0])))), h('tbody', {}, rows)));
-export const meter = (v, max) => h('span', { class: 'meter' + (max && v / max > 0.97 ? ' near' : '') }, h('span', { class: 'num' }, num(Math.round(v / GB)), h('span', { class: 'dim' }, ` of ${gb(max)}`)), h('i', {}, h('i', { css: { width: Math.min(100, v / max * 100) + '%' } })));
+export const meter = (v, max) => h('span', { class: 'meter' + (max && v / max > 0.97 ? ' near' : '') }, h('span', { class: 'num' }, amount(v), h('span', { class: 'dim' }, ` of ${gb(max)}`)), h('i', {}, h('i', { css: { width: Math.min(100, v / max * 100) + '%' } })));
 
 // chart draws a line over time. Its labels are HTML, because text in the SVG would be stretched.
 export function chart({ points, axis, label }) {
@@ -94,7 +100,7 @@ export function chart({ points, axis, label }) {
 // command shows a command with a Copy button. Most people open this page at http://192.168…, where browsers have no clipboard API; then it copies in the old
 // way. If make is given, it returns the text to copy. note is shown beside the command, and said after the copying.
 /** @param {string} text @param {{make?: () => Promise<string>, note?: string, other?: any, said?: string}} [options] */
-export function command(text, { make, note, other, said = 'Copied. Paste it in a terminal.' } = {}) {
+export function command(text, { make, note, other, said = 'Copied. Paste it into a terminal.' } = {}) {
   const code = h('code', { tabindex: 0 }, text);
   const copy = async (event, make) => {
     const code = event.currentTarget.parentNode.firstChild; // morph keeps the old element, with the new handler
@@ -109,7 +115,7 @@ export function command(text, { make, note, other, said = 'Copied. Paste it in a
 }
 
 let quiet;
-export function tell(text) { const el = document.getElementById('say'); el.textContent = text; el.classList.add('on'); clearTimeout(quiet); quiet = setTimeout(() => el.classList.remove('on'), 5000); }
+export function tell(text) { const el = document.getElementById('say'); el.replaceChildren(...code(text)); el.classList.add('on'); clearTimeout(quiet); quiet = setTimeout(() => el.classList.remove('on'), Math.max(5000, 60 * text.length)); }
 
 // ask opens a dialog before a change that affects other people. It says what will happen, and which command does the same.
 /** @param {{title: string, text?: unknown, yes: string, same?: string, run: () => unknown, danger?: boolean}} question */
@@ -117,7 +123,7 @@ export function ask({ title, text = [], yes, same, run, danger }) {
   const box = document.getElementById('ask');
   const go = async () => { box.close(); try { const said = await run(); if (said) tell(said); } catch (problem) { tell(problem.message); } };
   box.replaceChildren(h('h2', { id: 'ask-title' }, title), ...[].concat(text).filter(Boolean).map(t => h('p', {}, t)));
-  if (same) box.append(h('p', { class: 'same' }, 'In a terminal: ', h('code', {}, same)));
+  if (same) box.append(h('p', { class: 'same' }, 'Equivalent command: ', h('code', {}, same)));
   box.append(h('div', { class: 'row end' }, h('button', { type: 'button', autofocus: danger, onclick: () => box.close() }, 'Cancel'),
     h('button', { type: 'button', class: danger ? 'main danger' : 'main', autofocus: !danger, onclick: go }, yes)));
   box.showModal();

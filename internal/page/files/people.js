@@ -4,7 +4,7 @@ import { ask, exact, tell } from './parts.js';
 import { call, home, me, now, signIn } from './feed.js';
 import { choice, field, fillIn } from './forms.js';
 import { reload } from './loaded.js';
-import { changedRights, rightsFields, usual } from './rights.js';
+import { changedRights, flags, quoted, rightsFields, usual } from './rights.js';
 import { showOnce } from './secret.js';
 
 /**
@@ -17,16 +17,16 @@ import { showOnce } from './secret.js';
 export const expired = k => !!k.expires_at && new Date(k.expires_at) <= new Date();
 
 /** @type {(k: Key) => string} */
-export const noun = k => k.kind === 'invitation' ? 'invitation' : 'key';
+export const noun = k => k.kind === 'invitation' ? 'invitation' : 'API key';
 
 /** @type {(note: string, value?: string) => HTMLElement} */
 const nameField = (note, value) => field('Name', 'user', { required: true, maxlength: 63, value },
-  note + ' Letters, digits, dots and dashes.');
+  note + ' Use letters, digits, dots and dashes.');
 
 /** @type {(m: Made) => (string | false)[]} */
 const notes = m => [
-  !!m.other_keys && `${m.user} has a key already. If you meant somebody else, revoke this one and choose another name.`,
-  !!m.restored && `${m.user} is from a backup, and gets these rights: ${m.restored}.`,
+  !!m.other_keys && `${m.user} already has an API key. If you meant a different user, revoke this one and choose another name.`,
+  !!m.restored && `${m.user} was restored from a backup and gets these permissions: ${m.restored}.`,
 ];
 
 /** The address for a link, if this page came through a proxy or by a name. Else the cluster knows a better one. */
@@ -40,30 +40,34 @@ function publicAddress() {
 
 /** @type {(name?: string) => void} */
 export const invite = name => fillIn({
-  title: 'Invite a person', yes: 'Invite', same: `ollamamax invite ${name || 'NAME'}`,
-  text: [name ? 'What you leave as it is comes from the backup.' : 'You get a link that gives one person a key.'],
-  fields: [nameField('Such as alice.', name), rightsFields(usual)],
+  title: 'Invite a user', yes: 'Invite',
+  same: values => `ollamamax invite ${quoted(values.user || 'NAME')}${flags(changedRights(usual, values))}`,
+  text: [name ? 'Fields that you leave unchanged keep their values from the backup.'
+    : 'This creates a single-use link that gives the user an API key.'],
+  fields: [nameField('For example, alice.', name), rightsFields(usual)],
   run: async values => {
     const made = await call('POST', '/api/v1/invitations',
       { user: values.user, address: publicAddress(), ...changedRights(usual, values) });
-    const text = `Send this link to ${made.user}, or let them scan the code. It works once, until ${exact(new Date(made.expires_at))}.`;
-    showOnce({ title: `The invitation for ${made.user}`, text: [text, 'It is not shown again.', ...notes(made)],
+    const text = `Send this link to ${made.user}, or let them scan the QR code. It can be used once, until ${exact(new Date(made.expires_at))}.`;
+    showOnce({ title: `Invitation for ${made.user}`, text: [text, 'It will not be shown again.', ...notes(made)],
       secret: made.link, qr: made.qr });
   },
 });
 
-const lifetimes = [['', 'Until it is revoked'], ['1d', 'For a day'], ['30d', 'For 30 days'], ['90d', 'For 90 days'],
-  ['365d', 'For a year']];
+const lifetimes = [['', 'Never'], ['1d', 'After 1 day'], ['30d', 'After 30 days'], ['90d', 'After 90 days'],
+  ['365d', 'After 1 year']];
 
 export const makeKey = () => fillIn({
-  title: 'Make a key for a program', yes: 'Make it', same: 'ollamamax key create --name NAME',
-  fields: [nameField('The program, such as open-webui, or the person who uses it.'),
-    rightsFields(usual, choice('Valid', 'expires', lifetimes))],
+  title: 'Create an API key', yes: 'Create', text: ['The key works on every node, and is shown only once.'],
+  same: values => `ollamamax key create ${quoted(values.user || 'NAME')}${flags(changedRights(usual, values))}`
+    + (values.expires && ' --expires ' + values.expires),
+  fields: [nameField('The user or app that gets the key, such as open-webui.'),
+    rightsFields(usual, choice('Expires', 'expires', lifetimes))],
   run: async values => {
     const made = await call('POST', '/api/v1/keys',
       { user: values.user, expires: values.expires, ...changedRights(usual, values) });
-    showOnce({ title: `The key for ${made.user}`,
-      text: ['Copy it now. It is shown this once and kept nowhere.', ...notes(made)], secret: made.key });
+    showOnce({ title: `API key for ${made.user}`,
+      text: ['Copy the key now. It is not stored and will not be shown again.', ...notes(made)], secret: made.key });
   },
 });
 
@@ -72,27 +76,27 @@ export const makeKey = () => fillIn({
  * @param {import('./rights.js').Rights & {user: string}} before
  */
 const change = ({ title, text, path, same }, before) => fillIn({
-  title, yes: 'Change it', same, fields: rightsFields(before),
-  text: [text, before.user === me.user && 'This is you: with a lesser role, you cannot change it back yourself.'],
+  title, yes: 'Save', same: values => same + flags(changedRights(before, values)), fields: rightsFields(before),
+  text: [text, before.user === me.user && 'This is your own account. If you lower your role, you cannot raise it again yourself.'],
   run: async values => {
     const changed = changedRights(before, values);
     if (Object.keys(changed).length === 0) return 'Nothing was changed.';
     await call('PATCH', path, changed);
     if (before.user === me.user) await signIn();
-    return 'Changed. It counts at once.';
+    return 'Saved. The change takes effect immediately.';
   },
 });
 
 /** @type {(p: Person, strongest: Key) => void} */
 export const changePerson = (p, strongest) => change({
-  title: `What ${p.name} may do`, path: '/api/v1/users/' + p.name, same: `ollamamax user change ${p.name} --role ROLE`,
-  text: p.keys > 1 && `What you change here changes in all ${p.keys} keys of ${p.name}. Each key counts its limits by itself.`,
+  title: `Edit ${p.name}`, path: '/api/v1/users/' + p.name, same: `ollamamax user change ${p.name}`,
+  text: p.keys > 1 && `Changes apply to all ${p.keys} API keys of ${p.name}. Limits are counted separately for each key.`,
 }, strongest);
 
 /** @type {(k: Key) => void} */
 export const changeKey = k => change({
-  title: `What this ${noun(k)} of ${k.user} may do`, text: false, path: '/api/v1/keys/' + k.id,
-  same: `ollamamax key change ${k.id} --role ROLE`,
+  title: `Edit this ${noun(k)} of ${k.user}`, text: false, path: '/api/v1/keys/' + k.id,
+  same: `ollamamax key change ${k.id}`,
 }, k);
 
 /**
@@ -103,22 +107,22 @@ export const changeKey = k => change({
 function revoke({ title, text, yes, path, same, done }, left) {
   const manages = (/** @type {Key} */ k) =>
     k.role === 'administrator' && k.kind === 'key' && k.models.length === 0 && !expired(k);
-  if (me.user && !left.some(manages)) return tell('No administrator would be left. First make somebody else an administrator.');
+  if (me.user && !left.some(manages)) return tell('The cluster would be left without an admin. Make another user an admin first.');
   const run = async () => { await call('DELETE', path); reload(); return done; };
   ask({ title, text: [text, 'This cannot be undone.'], yes, same, run, danger: true });
 }
 
 /** @type {(p: Person, all: Key[]) => void} */
 export const removePerson = (p, all) => revoke({
-  title: `Remove ${p.name}?`, yes: 'Remove', done: `${p.name} is removed.`,
-  text: p.name === me.user ? 'This is you: all your keys end, and you are signed out.'
-    : `All keys and invitations of ${p.name} end at once.`,
+  title: `Remove ${p.name}?`, yes: 'Remove', done: `Removed ${p.name}.`,
+  text: p.name === me.user ? 'This is your own account. All your API keys are revoked, and you are signed out.'
+    : `All API keys and invitations of ${p.name} are revoked immediately.`,
   path: '/api/v1/users/' + p.name, same: 'ollamamax user remove ' + p.name,
 }, all.filter(k => k.user !== p.name));
 
 /** @type {(k: Key, all: Key[]) => void} */
 export const revokeKey = (k, all) => revoke({
-  title: `Revoke this ${noun(k)} of ${k.user}?`, yes: 'Revoke it', done: `The ${noun(k)} is revoked.`,
-  text: k.kind === 'invitation' ? 'Its link stops working.' : 'Programs and pages that use it are refused at once.',
+  title: `Revoke this ${noun(k)} of ${k.user}?`, yes: 'Revoke', done: `Revoked the ${noun(k)}.`,
+  text: k.kind === 'invitation' ? 'Its link stops working.' : 'Clients and web UI sessions that use it lose access immediately.',
   path: '/api/v1/keys/' + k.id, same: 'ollamamax key revoke ' + k.id,
 }, all.filter(other => other.id !== k.id));

@@ -28,16 +28,16 @@ export function programs(key) {
   const secret = key || 'YOUR_KEY';
   const atHome = /^(10|172\.(1[6-9]|2\d|3[01])|192\.168)(\.\d+)+$/.test(location.hostname) && home === location.origin;
   const anyMachine = home.replace(location.hostname, 'ollamamax.local');
-  return h('section', { class: 'programs' }, h('h2', {}, 'One address for every program'),
-    command(home, { said: 'Copied.', note: 'Works wherever Ollama, OpenAI or Anthropic can be chosen.' }),
-    atHome && h('p', { class: 'dim' }, 'In most home networks, ', h('code', {}, anyMachine),
-      ' works as long as one of the machines is on.'),
-    program('Programs that speak OpenAI’s API', [set('OPENAI_BASE_URL', home + '/v1'), set('OPENAI_API_KEY', secret)]),
-    program('Claude Code and others that speak Anthropic’s API',
+  return h('section', { class: 'programs' }, h('h2', {}, 'Connect a client'),
+    command(home, { said: 'Copied.', note: 'Use this base URL in any Ollama, OpenAI or Anthropic client.' }),
+    atHome && h('p', { class: 'dim' }, 'On most home networks, ', h('code', {}, anyMachine),
+      ' works as long as any node is online.'),
+    program('OpenAI-compatible clients', [set('OPENAI_BASE_URL', home + '/v1'), set('OPENAI_API_KEY', secret)]),
+    program('Claude Code and other Anthropic-compatible clients',
       [set('ANTHROPIC_BASE_URL', home), set('ANTHROPIC_API_KEY', secret)]),
-    program('The ollama command', [set('OLLAMA_HOST', home), set('OLLAMA_AUTH', '1'), 'ollama list'],
-      h('p', { class: 'dim' }, 'The first time, it prints a line that an administrator has to type. If it misses a file id_ed25519, type this first:'),
+    program('The ollama CLI', [set('OLLAMA_HOST', home), set('OLLAMA_AUTH', '1'), 'ollama list'],
+      h('p', { class: 'dim' }, 'On first use, it prints a command that an admin must run to grant access. If it reports that id_ed25519 is missing, run this first:'),
       command(keygen)),
     !key && h('p', { class: 'dim' },
-      'Put your key in the place of YOUR_KEY. If you have lost it, an administrator can make a new one.'));
+      'Replace YOUR_KEY with your API key. If you have lost it, an admin can create a new one.'));
 }

@@ -1,14 +1,15 @@
 // @ts-check
 // The view Requests: who gets an answer, who waits, what has finished, and why each request went where it did.
 import { h, sign, num, span, when, head, factList, table, ask, tag } from './parts.js';
-import { may, call, urlOf, redraw } from './feed.js';
+import { now, may, call, urlOf, redraw } from './feed.js';
 import { who, running, waiting } from './overview.js';
 import { where } from './engines.js';
+import { gaps, lacking, loaded } from './loaded.js';
 
 /**
  * @typedef {{id: string, path: string, model: string, caller: string, asked: string, state: string, place?: number, node: string,
  *   engine?: string, why: string, priority: string, since: string, pieces: number, resumes: number, rate?: number,
- *   waited?: string, first?: string, took?: string, status?: number}} Request
+ *   waited?: string, first?: string, took?: string, status?: number, error?: string, failed_node?: string}} Request
  */
 
 const step = 20; // finished requests that one click adds
@@ -28,37 +29,36 @@ const brief = time => time < 100 ? 'under 0.1 s' : span(time);
 /** @type {(r: Request) => number} */
 const endOf = r => Date.parse(r.since) + ms(r.took);
 
-// The feed has only running requests. The machines remember hundreds of finished ones each, so the view asks for them while it is open.
-const finished = { list: /** @type {Request[] | null} */ (null), missing: /** @type {string[]} */ ([]), problem: '', next: 0 };
+/** The finished requests in the last response, newest first. @type {{of?: unknown, list: Request[]}} */
+let sorted = { list: [] };
 
-async function askForFinished() {
-  const began = performance.now();
-  if (began < finished.next) return;
-  finished.next = Infinity;
-  try {
-    /** @type {{requests: Request[], missing?: string[]}} */
-    const { requests, missing } = await call('GET', '/api/v1/requests?recent&all');
-    const list = requests.filter(r => !['running', 'waiting'].includes(r.state)).sort((a, b) => endOf(b) - endOf(a));
-    Object.assign(finished, { list, missing: missing || [], problem: '' });
-  } catch (problem) {
-    finished.problem = /** @type {Error} */ (problem).message;
+/** @type {(response?: {requests: Request[]}) => Request[]} */
+function finishedIn(response) {
+  if (response !== sorted.of) {
+    const list = (response?.requests || []).filter(r => !['running', 'waiting'].includes(r.state));
+    sorted = { of: response, list: list.sort((a, b) => endOf(b) - endOf(a)) };
   }
-  const took = performance.now() - began;
-  finished.next = performance.now() + Math.min(30000, Math.max(2000, 10 * took)); // a large cluster is asked less often
-  redraw();
+  return sorted.list;
 }
 
 /** @type {Record<number, string>} */
 const failures = {
-  400: 'The request was not valid.', 403: 'The key does not allow it.', 404: 'No machine has that model.', 413: 'The request was too large.',
-  429: 'A limit was reached.', 503: 'No machine could answer.', 504: 'Its time ran out.',
+  400: 'The request was not valid.', 403: 'The API key does not allow this request.', 404: 'No node has this model.', 413: 'The request was too large.',
+  429: 'A rate limit or quota was reached.', 503: 'No node could serve the request.', 504: 'The request timed out.',
 };
 
 /** Says how a request that is not done has ended, or "". @type {(r: Request) => string} */
-function ending({ state, status = 0 }) {
-  if (state === 'left') return 'The program that asked left before the end.';
+function ending({ state, status = 0, error }) {
+  if (state === 'left') return 'The client disconnected before the response was complete.';
   if (state !== 'failed') return '';
-  return status < 400 ? 'The answer broke off.' : `${failures[status] || 'It failed.'} (status ${status})`;
+  if (status < 400) return error ? `The response was interrupted: ${error}` : 'The response was interrupted.';
+  return `${error || failures[status] || 'The request failed.'} (status ${status})`;
+}
+
+/** Says that a request failed over, or "". @type {(r: Request) => string} */
+function failover({ resumes, failed_node: failed }) {
+  if (!failed) return resumes > 0 ? 'resumed from another node' : '';
+  return `${resumes > 0 ? 'resumed' : 'retried'} after ${failed} failed`;
 }
 
 /** Draws how a request spent its time. @type {(r: Request) => HTMLElement} */
@@ -67,9 +67,9 @@ function times(r) {
   const waited = Math.min(all, ms(r.waited)), first = r.first ? Math.max(waited, ms(r.first)) : all;
   /** @type {[string, string, number][]} */
   const parts = [
-    ['wait', 'waiting for a machine', waited < 100 ? 0 : waited],
-    ['read', r.first ? 'until the first word' : 'working', r.node ? first - waited : 0],
-    ['write', 'writing', all - first],
+    ['wait', 'in the queue', waited < 100 ? 0 : waited],
+    ['read', r.first ? 'to first token' : 'processing', r.node ? first - waited : 0],
+    ['write', 'generating', all - first],
   ];
   const spent = parts.filter(([, , time]) => time > 0);
   return h('div', {},
@@ -79,9 +79,12 @@ function times(r) {
 
 /** @type {(r: Request) => HTMLElement} */
 function reason(r) {
-  const title = r.state === 'waiting' ? 'It waits until a machine with the model is free.' : r.node && r.why ? `${where(r)}: ${r.why}.` : r.why;
-  const facts = [['Sent by', r.caller], ['Sent to', r.asked], ['Route', r.path], ['Request id', r.id]];
-  return h('div', { class: 'why' }, h('p', {}, title && h('b', {}, title), ' ', ending(r)), times(r), factList(facts));
+  const routed = r.node && r.why ? `Routed to ${where(r)}: ${r.why}.` : r.why;
+  const routing = r.state === 'waiting' ? 'Queued until a node with this model has a free slot.' : routed;
+  const [title, ...rest] = [ending(r), routing].filter(Boolean);
+  const facts = [['Client', r.caller], ['Entry node', r.asked], ['Failover', failover(r)], ['Route', r.path], ['Request ID', r.id]];
+  return h('div', { class: 'why' }, h('p', {}, h('b', {}, title)), rest.map(text => h('p', {}, text)), times(r),
+    factList(facts.filter(([, value]) => value)));
 }
 
 /**
@@ -94,35 +97,34 @@ function reason(r) {
 function rows(r, cells, action) {
   const key = keyOf(r), open = opened.has(key);
   const toggle = () => { if (!opened.delete(key)) opened.add(key); redraw(); };
-  const question = r.state === 'waiting' ? 'Why wait?' : r.node && r.why ? `Why ${r.node}?` : 'Why?';
-  const label = [h('span', { class: 'opt' }, question), h('span', { class: 'phone' }, 'Why?')];
   return [
     h('tr', { 'data-key': key },
-      h('th', { scope: 'row' }, who(r), r.priority === 'low' && h('small', {}, 'can wait'), h('small', { class: 'phone' }, tag(r.model))),
+      h('th', { scope: 'row' }, who(r), r.priority === 'low' && h('small', {}, 'low priority'), h('small', { class: 'phone' }, tag(r.model))),
       h('td', {}, tag(r.model)), cells,
-      h('td', { class: 'num acts' }, h('button', { type: 'button', class: 'plain', 'aria-expanded': String(open), onclick: toggle }, label), action)),
+      h('td', { class: 'num acts' }, h('button', { type: 'button', class: 'plain', 'aria-expanded': String(open), onclick: toggle }, 'Details'), action)),
     open && h('tr', { class: 'below', 'data-key': 'why ' + key }, h('td', { colspan: 7 }, reason(r))),
   ];
 }
 
 /** @type {(r: Request) => void} */
 const stop = r => ask({
-  title: `Stop the answer for ${who(r)}?`, danger: true, text: ['It ends where it is now. They can ask again.'], yes: 'Stop it',
+  title: `Stop the request from ${who(r)}?`, danger: true, yes: 'Stop request',
+  text: ['Generation stops immediately. The client keeps what it has received so far, and can send the request again.'],
   run: async () => {
     const path = `/api/v1/requests/${encodeURIComponent(r.id)}?node=${encodeURIComponent(r.asked)}`;
     await call('DELETE', path).catch(problem => {
       if (![404, 409].includes(problem.status)) throw problem;
       return call('DELETE', path, undefined, urlOf(r.asked)); // an older node passes nothing on, and takes it only from the page itself
     });
-    return 'Stopped.';
+    return 'The request was stopped.';
   },
 });
 
 /** @type {(r: Request) => (HTMLElement | false)[]} */
 function liveRows(r) {
-  const runs = r.state === 'running', place = r.place === 1 ? 'next in line' : r.place ? `number ${r.place} in line` : 'waiting';
+  const runs = r.state === 'running', place = r.place === 1 ? 'next in the queue' : r.place ? `number ${r.place} in the queue` : 'queued';
   return rows(r, [
-    h('td', {}, runs ? [where(r), r.resumes > 0 && h('small', {}, 'went on with it')] : h('b', {}, place)),
+    h('td', {}, runs ? [where(r), h('small', {}, failover(r))] : h('b', {}, place)),
     h('td', { class: 'num' }, runs && num(Math.round(r.rate || 0)) + ' tok/s'),
     h('td', { class: 'num opt' }, r.pieces > 0 && num(r.pieces) + ' tokens'),
     h('td', { class: 'num opt' }, when(r.since, '')),
@@ -130,42 +132,40 @@ function liveRows(r) {
 }
 
 /** @type {Record<string, [string, string]>} */
-const results = { done: ['fine', 'Done'], failed: ['down', 'Failed'], left: ['rest', 'Left'] };
+const results = { done: ['fine', 'Done'], failed: ['down', 'Failed'], left: ['rest', 'Cancelled'] };
 
 /** @type {(r: Request) => (HTMLElement | false)[]} */
 function finishedRows(r) {
-  const [kind, word] = results[r.state] || ['rest', 'Over'];
+  const [kind, word] = results[r.state] || ['rest', 'Ended'];
   return rows(r, [
-    h('td', {}, where(r) || '–', h('small', { class: 'opt' }, r.why)),
+    h('td', {}, where(r) || '–', h('small', { class: 'opt' }, r.error || failover(r) || r.why)),
     h('td', {}, h('span', { class: 'state ' + kind }, sign(kind), word)),
     h('td', { class: 'num opt' }, brief(ms(r.took))),
     h('td', { class: 'num opt' }, when(endOf(r))),
   ], false);
 }
 
-/** @returns {HTMLElement} */
+/** The feed has only running requests. Each node remembers hundreds of finished ones, so the view polls them while it is open. */
 function finishedSection() {
-  const { list, missing, problem } = finished;
-  const columns = [['Who'], ['Model'], ['Machine'], ['Result'], ['Took', 'num opt'], ['Ended', 'num opt'], ['Actions', 'mute']];
+  const entry = loaded('/api/v1/requests?recent&all', 2000), list = finishedIn(entry.value);
+  const columns = [['Client'], ['Model'], ['Node'], ['Result'], ['Duration', 'num opt'], ['Ended', 'num opt'], ['Actions', 'mute']];
   const more = () => { most += step; redraw(); };
-  return h('section', { class: 'finished', 'data-key': 'finished' }, h('h2', {}, 'Finished'),
-    problem && h('p', { class: 'dim' }, problem),
-    missing.length > 0 && h('p', { class: 'dim' }, `Requests that were sent to ${missing.join(', ')} are missing: no answer came from there.`),
-    list?.length === 0 && h('p', { class: 'dim' }, 'None since the machines started.'),
-    !!list?.length && table('reqs', columns, list.slice(0, most).map(finishedRows)),
-    !!list && list.length > most && h('p', {}, h('button', { type: 'button', onclick: more }, 'Show earlier ones')));
+  return h('section', { class: 'finished', 'data-key': 'finished' }, h('h2', {}, 'Finished'), gaps(entry),
+    entry.value && list.length === 0 && h('p', { class: 'dim' }, 'No requests have finished since the nodes started.'),
+    list.length > 0 && table('reqs', columns, list.slice(0, most).map(finishedRows)),
+    list.length > most && h('p', {}, h('button', { type: 'button', onclick: more }, 'Show more')));
 }
 
 /** @returns {(HTMLElement | false)[]} */
 export function requests() {
-  askForFinished();
   /** @type {Request[][]} */
   const [go, wait] = [running(), waiting()];
-  const columns = [['Who'], ['Model'], ['Machine'], ['Speed', 'num'], ['So far', 'num opt'], ['Time', 'num opt'], ['Actions', 'mute']];
-  const line = wait.length > 0 && h('tr', { class: 'split' }, h('th', { colspan: 7, scope: 'colgroup' }, 'Waiting'));
+  const columns = [['Client'], ['Model'], ['Node'], ['Speed', 'num'], ['Generated', 'num opt'], ['Time', 'num opt'], ['Actions', 'mute']];
+  const line = wait.length > 0 && h('tr', { class: 'split' }, h('th', { colspan: 7, scope: 'colgroup' }, 'Queued'));
   const any = go.length + wait.length > 0;
   return [
-    head('Requests', any ? `${go.length} being answered, ${wait.length || 'nobody'} waiting.` : 'Nobody is asking anything.'),
+    head('Requests', any ? `${go.length} running, ${wait.length} queued.` : 'No requests are running.'),
+    lacking(now.missing),
     any && table('reqs', columns, [go.map(liveRows), line, wait.map(liveRows)]),
     finishedSection(),
   ];

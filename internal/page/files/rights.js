@@ -9,16 +9,18 @@ import { choice, count, field, tick } from './forms.js';
  */
 
 /** @type {Record<string, string>} */
-export const roles = {
-  viewer: 'Only looks', user: 'Uses the models', operator: 'Looks after the models',
-  administrator: 'Looks after everything',
+export const roles = { viewer: 'Viewer', user: 'User', operator: 'Operator', administrator: 'Admin' };
+
+/** @type {Record<string, string>} */
+const abilities = {
+  viewer: 'read-only', user: 'can use models', operator: 'can also manage models', administrator: 'full access',
 };
 
 // Each kind of limit: its field, the end of its text in the API, and its words.
 const kinds = [
-  ['tokensADay', ' tokens/d', 'tokens a day'], ['tokensAMinute', ' tokens/m', 'tokens a minute'],
-  ['promptsADay', '/d', 'prompts a day'], ['promptsAMinute', '/m', 'prompts a minute'],
-  ['streams', ' streams', 'answers at once'],
+  ['tokensADay', ' tokens/d', 'tokens per day'], ['tokensAMinute', ' tokens/m', 'tokens per minute'],
+  ['promptsADay', '/d', 'requests per day'], ['promptsAMinute', '/m', 'requests per minute'],
+  ['streams', ' streams', 'concurrent requests'],
 ];
 
 /** @type {(r: Rights, end: string) => number | undefined} */
@@ -34,14 +36,14 @@ export function short(n) {
 }
 
 /** @type {(n: number | undefined, words: string) => string | false} */
-const counted = (n, words) => !!n && `${n.toLocaleString('en')} ${n === 1 ? words.replace('s ', ' ') : words}`;
+const counted = (n, words) => !!n && `${n.toLocaleString('en')} ${n === 1 ? words.replace(/s\b/, '') : words}`;
 
 /** Everything that narrows a role, or ''. @type {(r: Rights) => string} */
 export const restrictions = r => [
   r.models.length > 0 && 'only ' + r.models.join(', '),
   ...kinds.map(([, end, words]) => counted(limit(r, end), words)),
   r.priority && r.priority + ' priority',
-  r.no_reserve && 'no reserve',
+  r.no_reserve && 'no fallback providers',
 ].filter(Boolean).join('; ');
 
 /** @type {Rights} */
@@ -57,17 +59,31 @@ export function rightsFields(r, ...more) {
     count(words[0].toUpperCase() + words.slice(1), name, limit(r, end)));
   const open = restrictions({ ...r, limits: r.limits.filter(text => !text.endsWith(' tokens/d')) }) !== '';
   return [
-    choice('Role', 'role', Object.entries(roles).map(([role, words]) => [role, `${words} (${role})`]), r.role),
+    choice('Role', 'role', Object.entries(roles).map(([role, words]) => [role, `${words} (${abilities[role]})`]), r.role),
     daily,
-    h('details', { open }, h('summary', {}, 'More limits'), h('div', { class: 'fields' },
-      field('Models', 'models', { value: r.models.join(', '), placeholder: 'all' },
+    h('details', { open }, h('summary', {}, 'Rate limits and other restrictions'), h('div', { class: 'fields' },
+      field('Allowed models', 'models', { value: r.models.join(', '), placeholder: 'all' },
         'Names or patterns, such as llama*, qwen3:8b'),
       h('div', { class: 'pairs' }, others),
-      choice('Place in the queue', 'priority',
-        [['high', 'Goes first'], ['normal', 'Normal'], ['low', 'Lets others go first']], r.priority || 'normal'),
+      choice('Queue priority', 'priority',
+        [['high', 'High'], ['normal', 'Normal'], ['low', 'Low']], r.priority || 'normal'),
       more,
-      tick('Never send prompts to a reserve', 'no_reserve', r.no_reserve))),
+      tick('Never send requests to a fallback provider', 'no_reserve', r.no_reserve))),
   ];
+}
+
+/** Quotes a value for a shell if it needs that. @type {(value: string) => string} */
+export const quoted = value => /^[\w.:/,-]+$/.test(value) ? value : `'${value.replaceAll("'", "'\\''")}'`;
+
+/** The flags that make the same change in a command, each with a space before it. @type {(changed: Partial<Rights>) => string} */
+export function flags({ role, models, limits, priority, no_reserve: noFallback }) {
+  return [
+    role && `--role ${role}`,
+    models && (models.length > 0 ? `--models ${quoted(models.join(','))}` : '--all-models'),
+    limits && (limits.map(text => `--limit ${quoted(text)}`).join(' ') || '--no-limits'),
+    priority && `--priority ${priority}`,
+    noFallback !== undefined && (noFallback ? '--no-fallback' : '--no-fallback=false'),
+  ].filter(Boolean).map(flag => ' ' + flag).join('');
 }
 
 /**

@@ -13,10 +13,10 @@ import { chooseTheme, theme } from './theme.js';
  * @typedef {{config: object, sources: Record<string, string> | null, waiting: string[] | null, file?: string}} Settings
  */
 
-const themes = [['', 'As the system'], ['light', 'Light'], ['dark', 'Dark']];
+const themes = [['', 'System'], ['light', 'Light'], ['dark', 'Dark']];
 
-const colours = () => h('section', { class: 'set', 'data-key': 'colours' }, h('h2', {}, 'This page'),
-  h('fieldset', { class: 'themes' }, h('legend', { class: 'hide' }, 'Colours'),
+const colours = () => h('section', { class: 'set', 'data-key': 'colours' }, h('h2', {}, 'Theme'),
+  h('fieldset', { class: 'themes' }, h('legend', { class: 'hide' }, 'Theme'),
     themes.map(([value, text]) => h('label', { class: 'tick' },
       h('input', { type: 'radio', name: 'theme', checked: value === theme(), onchange: () => chooseTheme(value) }),
       text))));
@@ -29,16 +29,16 @@ export function settings(name) {
   const own = me.user ? loaded('/api/v1/me', 60000) : undefined;
   if (own && !own.value) return [head('Settings', ''), colours(), gaps(own)];
   if (own?.value.key?.models.length) {
-    return [head('Settings', 'A key for some models sees no settings of the machines.'), colours()];
+    return [head('Settings', 'An API key that is restricted to certain models cannot view node settings.'), colours()];
   }
   const machines = /** @type {{nodes: Machine[]} | null} */ (now.nodes)?.nodes || [];
   /** @type {Machine | undefined} */
   const machine = name ? machines.find(n => n.name === name) : self();
   const manages = may('administrator'), here = machine === self();
-  if (!machine) return [head('Settings', `No machine is called ${name}.`), chooser(machines)];
-  const entry = manages && loaded(here ? '/api/v1/config' : `/api/v1/nodes/${machine.id}/config`);
+  if (!machine) return [head('Settings', `There is no node named ${name}.`), chooser(machines)];
+  const entry = manages && loaded(`/api/v1/nodes/${machine.id}/config`);
   const text = entry ? whereFrom(machine.name, entry.value)
-    : 'Only an administrator sees the settings of the machines.';
+    : 'Only admins can view node settings.';
   return [
     head('Settings', code(text)),
     machines.length > 1 && chooser(machines, machine),
@@ -51,7 +51,7 @@ export function settings(name) {
 }
 
 /** @type {(machines: Machine[], chosen?: Machine) => HTMLElement} */
-const chooser = (machines, chosen) => h('nav', { class: 'row which', 'aria-label': 'Machines' }, machines.map(n =>
+const chooser = (machines, chosen) => h('nav', { class: 'row which', 'aria-label': 'Nodes' }, machines.map(n =>
   h('a', { href: '#/settings/' + encodeURIComponent(n.name), 'aria-current': n === chosen && 'true' }, n.name)));
 
 /** @type {(machine: Machine, s?: Settings) => unknown} */
@@ -59,9 +59,9 @@ function notices({ name, bad_settings: mistake }, s) {
   const notice = (/** @type {string} */ title, /** @type {string} */ text) =>
     h('section', { class: 'made notice' }, h('h2', {}, sign('look'), ' ', title), h('p', {}, code(text)));
   return [
-    mistake && notice(`The file has a mistake, so the next start of ${name} would fail`, mistake),
+    mistake && notice(`The configuration file has an error, so ${name} would fail to restart`, mistake),
     !!s?.waiting?.length && notice(`Restart OllamaMax on ${name}`,
-      `These have changed, and are not in use yet: \`${s.waiting.join('`, `')}\``),
+      `These settings have changed and take effect after a restart: \`${s.waiting.join('`, `')}\``),
   ];
 }
 
@@ -79,15 +79,15 @@ const maps = ['node.labels', 'engine.env', 'schedule.weights', 'schedule.aliases
 /** Words for FILE:LINE:COLUMN or a flag. @type {(source: string) => string} */
 function origin(source) {
   const line = source.match(/:(\d+):\d+$/)?.[1];
-  return line ? `line ${line} of the file` : 'set by ' + source;
+  return line ? `line ${line} of the configuration file` : 'set by ' + source;
 }
 
 /** @type {(name: string, s?: Settings) => string} */
 function whereFrom(name, s) {
-  if (!s) return `Each machine has its own. These are those of ${name}.`;
-  const file = s.file ? `are in \`${s.file}\`, and it reads changes there within seconds`
-    : 'are in no file yet: start it with `--config FILE`';
-  return `Each machine has its own. Those of ${name} ${file}.`;
+  if (!s) return `Each node has its own configuration. This is the configuration of ${name}.`;
+  const file = s.file ? `To change these settings, edit \`${s.file}\` on ${name}. It is reloaded within seconds.`
+    : `${name} has no configuration file yet. To use one, start it with \`--config FILE\`.`;
+  return 'Each node has its own configuration. ' + file;
 }
 
 /** @type {(s: Settings) => unknown[]} */
@@ -106,9 +106,9 @@ function inEffect(s) {
   return [
     groups.map(([title, list]) => section(title,
       h('dl', {}, list.filter(([path]) => values.has(path)).map(one => row(...one))))),
-    section('The rest', h('div', {}, changed.length > 0 && h('dl', {}, changed.map(path => row(path))),
+    section('Other settings', h('div', {}, changed.length > 0 && h('dl', {}, changed.map(path => row(path))),
       h('details', { 'data-key': 'defaults' },
-        h('summary', {}, `${others.length - changed.length} more have their defaults`),
+        h('summary', {}, `${others.length - changed.length} more settings with default values`),
         h('dl', {}, others.filter(path => !sources[path]).map(path => row(path)))),
       h('p', { class: 'dim' }, code('`ollamamax config example` explains each setting.')))),
   ];

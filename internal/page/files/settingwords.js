@@ -37,49 +37,47 @@ export function inWords(value, say) {
 
 /** @type {[title: string, settings: [path: string, label: string, say?: Say][]][]} */
 export const groups = [
-  ['Who gets in', [
-    ['access.mode', 'Who needs a key', oneOf({
-      auto: 'everybody, if the network can reach it', required: 'everybody, always',
-      open: 'nobody, to use, pull and delete models', trusted: 'browsers, but no program',
+  ['Access', [
+    ['access.mode', 'API key required', oneOf({
+      auto: 'if the node is exposed on the network', required: 'always',
+      open: 'not to use, pull or delete models', trusted: 'for browsers only',
     })],
-    ['api.listen', 'Where it listens', value =>
-      `${value} (${/^(127\.|localhost:|\[::1\])/.test(value) ? 'this machine only' : 'the network can reach it'})`],
-    ['api.tls.cert_file', 'Certificate for HTTPS'],
-    ['api.tls.self_signed', 'HTTPS with a certificate of its own'],
-    ['api.cors.allowed_origins', 'Other web pages that may use it'],
-    ['access.limits.person', 'Limits for each person'],
-    ['access.limits.address', 'Limits for each address without a key'],
+    ['api.listen', 'Listen address', value =>
+      `${value} (${/^(127\.|localhost:|\[::1\])/.test(value) ? 'this machine only' : 'exposed on the network'})`],
+    ['api.tls.cert_file', 'TLS certificate'],
+    ['api.tls.self_signed', 'Self-signed TLS certificate'],
+    ['api.cors.allowed_origins', 'Allowed origins (CORS)'],
+    ['access.limits.person', 'Rate limits and quotas per user'],
+    ['access.limits.address', 'Rate limits and quotas per IP address without an API key'],
   ]],
   ['Models', [
-    ['models.replicas', 'Copies of each model'],
-    ['models.preload', 'Always ready'],
-    ['models.repair_after', 'A lost copy is made again after', time],
-    ['models.disk_reserve_bytes', 'Disk kept free', size],
-    ['models.bandwidth', 'Speed of copies', unset('no limit', bytes => `at most ${size(bytes) || bytes} a second`)],
-    ['schedule.aliases', 'Further names for models'],
+    ['models.replicas', 'Default replicas per model'],
+    ['models.preload', 'Preloaded models'],
+    ['models.repair_after', 'Replace a lost replica after', time],
+    ['models.disk_reserve_bytes', 'Minimum free disk space', size],
+    ['models.bandwidth', 'Replication bandwidth limit', unset('no limit', bytes => `${size(bytes) || bytes}/s`)],
+    ['schedule.aliases', 'Model aliases'],
   ]],
-  ['This machine', [
+  ['Node', [
     ['node.labels', 'Labels'],
-    ['engine.memory', 'Memory for models', unset('as much as it finds', size)],
-    ['engine.lend', 'Memory that this file lends to large models', unset('none', size)],
-    ['schedule.availability.not_during', 'Hours without prompts'],
-    ['schedule.availability.not_on_battery', 'Takes no prompts on battery'],
-    ['schedule.availability.not_above_gpu_percent', 'Leaves its card to other programs',
+    ['engine.memory', 'Memory for models', unset('detected automatically', size)],
+    ['engine.lend', 'Memory lent to split models', unset('none', size)],
+    ['schedule.availability.not_during', 'Unavailable hours'],
+    ['schedule.availability.not_on_battery', 'Unavailable on battery'],
+    ['schedule.availability.not_above_gpu_percent', 'Yield the GPU to other programs',
       unset('never', n => `when they use ${n} % of it`)],
-    ['sleep.wake', 'The cluster may wake it'],
-    ['sleep.after', 'Goes to sleep when unused', unset('as its system decides', value => 'after ' + time(value))],
+    ['sleep.wake', 'Wake-on-LAN'],
+    ['sleep.after', 'Sleep when idle', unset('left to the operating system', value => 'after ' + time(value))],
   ]],
-  ['When something breaks', [
-    ['fault.healing', 'What OllamaMax does by itself',
-      oneOf({ act: 'it mends what it can', propose: 'it asks first', off: 'nothing' })],
-    ['gateway.resume.attempts', 'A broken answer goes on elsewhere',
-      unset('never', n => n === 1 ? 'once' : `up to ${n} times`)],
-    ['fault.webhook', 'Tells a web address', unset('no', () => 'yes; the address is a secret')],
+  ['Failover and self-healing', [
+    ['fault.healing', 'Self-healing', oneOf({ act: 'automatic', propose: 'repairs need approval', off: 'off' })],
+    ['gateway.resume.attempts', 'Mid-stream failover',
+      unset('off', n => n === 1 ? 'once per response' : `up to ${n} times per response`)],
+    ['fault.webhook', 'Webhook', unset('none', () => 'set (the URL is hidden)')],
   ]],
   ['Network', [
-    ['p2p.mdns', 'Finds the others in the local network'],
-    ['p2p.relay', 'Relays for machines in other places',
-      oneOf({ auto: 'when that is needed', on: 'always', off: 'never' })],
-    ['p2p.port_mapping', 'Opens its port on the router'],
+    ['p2p.mdns', 'Local discovery (mDNS)'],
+    ['p2p.relay', 'Relay for remote nodes', oneOf({ auto: 'when needed', on: 'always', off: 'never' })],
+    ['p2p.port_mapping', 'Port mapping (UPnP, NAT-PMP)'],
   ]],
 ];

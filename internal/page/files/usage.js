@@ -29,10 +29,11 @@ export function grouped(list, name) {
   return groups;
 }
 
-/** @type {(list: Use[]) => string} */
-export function lastUsed(list) {
+/** Says when a key last sent a request to a model. @type {(list: Use[], created: string) => string} */
+export function lastUsed(list, created) {
   const ago = dates().reverse().findIndex(day => list.some(u => u.day === day));
-  return ago < 0 ? `not in ${days} days` : ['today', 'yesterday'][ago] || `${ago} days ago`;
+  if (ago >= 0) return 'last used ' + (['today', 'yesterday'][ago] || `${ago} days ago`);
+  return Date.parse(created) >= Date.parse(dates()[0]) ? 'not used yet' : `not used in the last ${days} days`;
 }
 
 /** Today's tokens, and how much of a limit they are. @type {(list: Use[], limit?: number) => HTMLElement} */
@@ -41,7 +42,7 @@ export function today(list, limit) {
   if (!limit) return h('span', {}, short(used));
   const near = used >= limit * 0.9;
   return h('span', { class: near ? 'meter near' : 'meter' },
-    h('span', {}, near && sign('look', used >= limit ? 'used up' : 'nearly used up'), short(used),
+    h('span', {}, near && sign('look', used >= limit ? 'quota reached' : 'quota almost reached'), short(used),
       h('span', { class: 'dim' }, ` of ${short(limit)}`)),
     h('i', {}, h('i', { css: { width: Math.min(100, used / limit * 100) + '%' } })));
 }
@@ -76,7 +77,7 @@ function ranking(title, groups) {
   const shown = 5, ranked = [...groups].sort((a, b) => tokens(b[1]) - tokens(a[1]));
   const rest = ranked.length > shown + 1 ? ranked.splice(shown) : [];
   if (rest.length > 0) ranked.push([`${rest.length} others`, rest.flatMap(([, list]) => list)]);
-  return table('ranking', [[title], ['Prompts', 'num'], ['Tokens', 'num']], ranked.map(([name, list]) => h('tr', {},
+  return table('ranking', [[title], ['Requests', 'num'], ['Tokens', 'num']], ranked.map(([name, list]) => h('tr', {},
     h('th', { scope: 'row' }, name),
     h('td', { class: 'num' }, short(sum(list, (/** @type {Use} */ u) => u.requests))),
     h('td', { class: 'num' }, short(tokens(list))))));
@@ -91,13 +92,13 @@ function ranking(title, groups) {
 export function usage(title, entry, byPerson) {
   /** @type {Use[]} */
   const list = entry.value?.usage || [];
-  const who = (/** @type {Use} */ u) => u.user || (u.key ? 'the owner of a machine' : 'without a key');
+  const who = (/** @type {Use} */ u) => u.user || (u.key ? 'local admin' : 'no API key');
   return h('section', { class: 'usage', 'data-key': title },
     h('h2', {}, title, ' ', list.length > 0
       && h('span', { class: 'num' }, h('b', {}, short(tokens(list))), ` tokens in ${days} days`)),
     gaps(entry),
-    entry.value && list.length === 0 && h('p', { class: 'dim' }, `No prompt in the last ${days} days.`),
+    entry.value && list.length === 0 && h('p', { class: 'dim' }, `No requests in the last ${days} days.`),
     list.length > 0 && h('div', { class: 'two' }, chart(list),
       h('div', {}, ranking('Model', grouped(list, u => tag(u.model))),
-        byPerson && ranking('Who', grouped(list, who)))));
+        byPerson && ranking('User', grouped(list, who)))));
 }

@@ -1,0 +1,89 @@
+// Opens the web UI while mini is the only node. Then studio joins, mini fails, and finally studio fails too.
+// The script prints the step that it has reached, and the test makes the next thing happen.
+import assert from 'node:assert/strict'
+import { chromium } from 'playwright-core'
+import { flaws, watch } from './checks.mjs'
+
+const { LINK: link, BROWSER: executablePath, SHOTS: shots } = process.env
+const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--no-proxy-server'] })
+const page = await browser.newPage({ viewport: { width: 1280, height: 800 } })
+const views = ['', 'nodes', 'nodes/studio', 'models', 'models/story%3Alatest', 'requests', 'faults', 'chat', 'access', 'settings']
+const warning = page.locator('#contact')
+/** @type {string[]} */
+const problems = []
+page.setDefaultTimeout(90_000)
+watch(page, problems)
+
+/** @param {string} name */
+const click = (name) => page.getByRole('button', { name, exact: true }).click()
+
+/** @param {string} view */
+const open = (view) => page.evaluate((view) => new Promise((drawn) => {
+  addEventListener('hashchange', drawn, { once: true })
+  location.hash = location.hash === '#/' + view ? '#' + view : '#/' + view
+}).then(() => {}), view)
+
+async function signIn() {
+  await page.goto(link)
+  await click('Get my API key')
+  await click('Open OllamaMax')
+  await page.getByText('Connected to mini').waitFor()
+  await open('settings') // some views load their files on first use
+  await page.getByText('fault.webhook').waitFor()
+  await open('access')
+  await page.locator('.people').waitFor()
+}
+
+async function aRefreshFails() {
+  await page.route('**/api/v1/users', (route) => route.abort())
+  await warning.getByText('Part of this view is out of date.').waitFor()
+  await page.unrouteAll()
+  await warning.waitFor({ state: 'hidden' })
+}
+
+async function failOverToANewNode() {
+  console.log('step: open')
+  await page.locator('iframe').waitFor({ state: 'attached' })
+  await page.frameLocator('iframe').locator('meta[name=nodes][content*=" "]').waitFor({ state: 'attached' })
+  console.log('step: joined')
+  await page.getByText('Connected to studio').waitFor()
+  await open('chat')
+  await page.getByLabel('Model').selectOption('story')
+  await page.getByLabel('Message').fill('Hello')
+  await click('Send')
+  await page.getByText('first token after').waitFor()
+  await warning.waitFor({ state: 'hidden' })
+}
+
+async function loseContact() {
+  await open('nodes')
+  await page.locator('tr', { hasText: 'studio' }).getByRole('button', { name: 'Drain' }).click()
+  console.log('step: moved')
+  await page.getByRole('dialog').getByText('this dialog may be out of date').waitFor()
+  if (shots) await page.screenshot({ path: `${shots}/lost-dialog.png` })
+  await click('Cancel')
+  for (const view of views) {
+    await open(view)
+    assert.match(await warning.innerText(), /Connection lost\. What you see is from \d\d:\d\d/, view)
+    assert.doesNotMatch(await page.locator('body').innerText(), /Healthy|is healthy|No active faults|Connected to/, view)
+  }
+  await open('')
+  for (const width of [390, 1280]) {
+    await page.setViewportSize({ width, height: 800 })
+    if (shots) await page.screenshot({ path: `${shots}/lost-${width}.png` })
+    assert.deepEqual(await flaws(page), [], `at ${width}`)
+  }
+  console.log('step: lost')
+  await warning.waitFor({ state: 'hidden' })
+  await page.getByText('Connected to mini').waitFor() // which the UI last knew to be down
+}
+
+try {
+  for (const step of [signIn, aRefreshFails, failOverToANewNode, loseContact]) await step()
+  assert.deepEqual(problems, [])
+} catch (problem) {
+  console.log(problems, (await page.locator('body').innerText()).replace(/\s+/g, ' '))
+  throw problem
+} finally {
+  await browser.close()
+}

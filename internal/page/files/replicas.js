@@ -1,0 +1,101 @@
+// @ts-check
+// The dialogs that change a model's replicas, and the replicas that stay although the placement excludes them.
+import { h, sign, size, ask, tell, tag } from './parts.js';
+import { may, call, redraw } from './feed.js';
+import { nodes, dead } from './overview.js';
+import { coming } from './views.js';
+import { button, choice, fillIn, tick } from './forms.js';
+import { path, sizeOf, typed } from './model.js';
+
+/**
+ * @typedef {import('./model.js').Model} Model
+ * @typedef {import('./model.js').Machine} Machine
+ * @typedef {{node: string, why: string, removable?: boolean}} Kept
+ * @typedef {{kept?: Kept[], left_out?: {node: string, why: string}[], wanted: Model['wanted']}} Placed
+ */
+
+/** What the last change of each model's placement kept. @type {Map<string, {version?: number, kept: Kept[]}>} */
+const lastKept = new Map();
+
+/** Changes a placement, and returns a message that also says what was not done. @type {(m: Model, change: object, done: string) => Promise<string>} */
+async function place(m, change, done) {
+  /** @type {Placed} */
+  const { kept = [], left_out: leftOut = [], wanted } = await call('PUT', path(m.name) + '/placement', change);
+  lastKept.set(m.name, { version: wanted?.version, kept });
+  redraw();
+  return [done, ...kept.map(stays), ...leftOut.map(l => `${l.node} gets no replica: ${l.why}.`)].join(' ');
+}
+
+/** @type {(k: Kept) => string} */
+const stays = k => `The replica on ${k.node} stays: ${k.why}.`;
+
+/** The API gives reasons only in response to a change, so a change made elsewhere gets a general one. @type {(m: Model) => Kept[]} */
+function keptOf(m) {
+  const last = lastKept.get(m.name), holders = m.replicas.map(r => r.node);
+  if (last && last.version === m.wanted?.version) return last.kept.filter(k => holders.includes(k.node));
+  const only = m.wanted?.nodes || [], allowed = [...only, ...m.wanted?.also || []];
+  const why = `the placement allows only ${allowed.join(', ')}, but the cluster has not removed it`;
+  return holders.filter(node => only.length > 0 && !allowed.includes(node)).map(node => ({ node, why, removable: true }));
+}
+
+/** @type {(m: Model) => HTMLElement[]} */
+export const keptNotices = m => keptOf(m).map(k => h('div', { class: 'banner only kept', 'data-key': 'kept ' + k.node },
+  sign('look'), h('p', {}, stays(k)),
+  k.removable && may('operator') && button('Remove it…', () => removeReplica(m, k.node))));
+
+/** Whether this user can add a replica on a node now. @type {(m: Model, n: Machine) => boolean} */
+export function canAdd(m, n) {
+  const missing = m.replicas.length > 0 && !m.replicas.some(r => r.node === n.name) && !coming(m, n);
+  return may('operator') && missing && !dead(n) && Boolean(n.engine);
+}
+
+/** @type {(m: Model, n: Machine) => void} */
+export const addReplica = (m, n) => ask({
+  title: `Add a replica of ${tag(m.name)} on ${n.name}?`, yes: 'Add replica',
+  same: `ollamamax place ${typed(m)} --also ${n.name}`,
+  text: `The model is copied from another node, not pulled from the internet. It takes ${size(sizeOf(m))} of disk space on ${n.name}.`,
+  run: () => place(m, { also: [n.name] }, `Replicating ${tag(m.name)} to ${n.name}.`),
+});
+
+/** @type {(m: Model, node: string) => void} */
+export const removeReplica = (m, node) => ask({
+  title: `Remove the replica of ${tag(m.name)} from ${node}?`, yes: 'Remove replica', danger: true,
+  same: `ollamamax place ${typed(m)} --remove ${node}`,
+  text: [`The model is deleted from ${node}, even if a user added it there. The other replicas stay.`,
+    m.wanted && 'The number of desired replicas drops to the number that remain, so the cluster does not recreate it.',
+    m.replicas.length === 2 && 'Only one replica will be left, so the model will be unavailable while that node is offline.'],
+  run: () => place(m, { remove: node }, `Removed ${tag(m.name)} from ${node}.`),
+});
+
+/** Sets the number of replicas, and whether they are preloaded. @type {(m: Model) => void} */
+export function editReplicas(m) {
+  const before = String(m.wanted?.replicas || m.replicas.length), wasPreloaded = Boolean(m.wanted?.preload);
+  const counts = new Set([...nodes().map((/** @type {Machine} */ _, /** @type {number} */ i) => String(i + 1)), before, 'all']);
+  const options = [...counts].map(count => [count, count === 'all' ? 'One on every node' : count]);
+  /** @type {(values: import('./forms.js').Values) => string} */
+  const same = values => {
+    const preload = 'preload' in values ? ' --preload' : wasPreloaded ? ' --preload=false' : '';
+    return `ollamamax place ${typed(m)} --replicas ${values.replicas}${preload}`;
+  };
+  fillIn({
+    title: `Replicas of ${tag(m.name)}`, yes: 'Save', same,
+    text: ['The cluster adds or removes replicas until it has this many, and replaces any that are lost. '
+      + `Each takes ${size(sizeOf(m))} of disk space. Replicas that a user added are never removed automatically.`],
+    fields: [choice('Desired replicas', 'replicas', options, before),
+      tick('Preload: keep the model loaded on every node that has it', 'preload', wasPreloaded)],
+    run: values => {
+      const replicas = values.replicas === 'all' ? 'all' : Number(values.replicas);
+      return place(m, { replicas, preload: 'preload' in values, version: m.wanted?.version }, 'Saved.');
+    },
+  });
+}
+
+/** Gives each model a second replica. A model that fails does not stop the others. @type {(list: Model[]) => Promise<void>} */
+export async function replicateOnce(list) {
+  /** @type {string[]} */
+  const problems = [];
+  for (const m of list) await place(m, { replicas: 2 }, '').catch(problem => problems.push(problem.message));
+  const one = list.length === 1;
+  if (problems.length === 0) return tell(one ? 'Replicating the model.' : 'Replicating the models.');
+  tell(one ? problems[0] : `${problems.length} of ${list.length} models could not be replicated. ${problems[0]}`);
+}
