@@ -82,6 +82,15 @@ type Download struct {
 type Placed struct {
 	Model
 	LeftOut []LeftOut `json:"left_out,omitempty"` // if every node should have the model: the nodes that get none
+	Kept    []Kept    `json:"kept,omitempty"`     // the replicas that stay although the placement excludes them
+}
+
+// Kept says why a replica stays although the placement's nodes, labels or number of replicas exclude it.
+type Kept struct {
+	Node string `json:"node"` // name
+	Why  string `json:"why"`
+	// Removable says that Placement.Remove can remove it, once the desired replicas exist.
+	Removable bool `json:"removable"`
 }
 
 // LeftOut says why a node gets no replica.
@@ -104,6 +113,9 @@ type Placement struct {
 	Split *bool `json:"split,omitempty"`
 	// Force allows a split that is slower than people read.
 	Force bool `json:"force,omitempty"`
+	// Remove is the name or id of a node whose replica is deleted now, even if a user added it. The desired replicas drop to the number that
+	// remain. Only Seen may be set with it.
+	Remove string `json:"remove,omitempty"`
 	// Seen is the Version of the Wanted that the caller knows. If the placement has changed since, the request fails. 0: no check.
 	Seen uint64 `json:"version,omitempty"`
 }

@@ -12,12 +12,14 @@ import (
 
 // registerFaults adds the routes about incidents.
 func (c *Control) registerFaults(routes *catalog) {
-	routes.add("GET /api/v1/faults", does("List the faults and their remedies").gives(200, api.Faults{}), func(w http.ResponseWriter, r *http.Request) {
+	routes.add("GET /api/v1/faults", does("List the faults and their repairs").gives(200, api.Faults{}), func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), time.Second) // the leader may be the fault
 		defer cancel()
-		c.show(w, r, http.StatusOK, api.Faults{Faults: c.deps.Faults(), Remedies: remedies(ctx, c.deps), Learned: c.deps.Lessons(), Coming: c.deps.Predictions()})
+		all := api.Faults{Faults: c.deps.Faults(), Remedies: remedies(ctx, c.deps), Learned: c.deps.Lessons(), Coming: c.deps.Predictions()}
+		all.Down = downWithoutFault(c.deps.View(), all.Faults, c.deps.Now())
+		c.show(w, r, http.StatusOK, all)
 	})
-	routes.add("GET /api/v1/predictions", does("List the faults that will probably come").gives(200, api.Predictions{}),
+	routes.add("GET /api/v1/predictions", does("List the predicted faults").gives(200, api.Predictions{}),
 		func(w http.ResponseWriter, r *http.Request) { c.show(w, r, http.StatusOK, c.deps.Predictions()) })
 	routes.add("GET /api/v1/faults/{id}", does("Get a fault").gives(200, cluster.Incident{}), c.handle(func(r *http.Request) (int, any, error) {
 		id, list := r.PathValue("id"), faultsFor(cluster.CallerOf(r.Context()), c.deps.Faults())
@@ -26,6 +28,25 @@ func (c *Control) registerFaults(routes *catalog) {
 		}
 		return 0, nil, &api.Error{Code: api.CodeNotFound, Message: "no fault " + id, Hint: "`ollamamax faults --json` lists the ids"}
 	}))
+}
+
+// downWithoutFault returns the nodes that the status does not count as up or asleep, unless an active fault names them. A fault opens only
+// after a grace period, because a silent node may just be very busy.
+func downWithoutFault(v *cluster.View, faults []cluster.Incident, now time.Time) (down []api.DownNode) {
+	for _, n := range v.Nodes {
+		namesNode := func(f cluster.Incident) bool {
+			return f.Ended == nil && slices.ContainsFunc(f.Machines, func(m cluster.Affected) bool { return m.ID == n.ID })
+		}
+		if n.Condition == cluster.Alive || n.Asleep || slices.ContainsFunc(faults, namesNode) {
+			continue
+		}
+		state := "not responding"
+		if n.Condition == cluster.Dead {
+			state = n.Unreachable(now)
+		}
+		down = append(down, api.DownNode{Node: n.Name, State: state})
+	}
+	return down
 }
 
 // shownFaults is how many closed incidents a page gets.

@@ -1,6 +1,7 @@
 package control
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -38,5 +39,25 @@ func TestFaultsAreListedAndFound(t *testing.T) {
 	h.refused(t, "GET", "/api/v1/faults/b", "", 404, api.CodeNotFound, "ollamamax faults")
 	if shown := recentFaults(h.faults); len(shown) != 1+shownFaults {
 		t.Errorf("a page gets %d", len(shown))
+	}
+}
+
+func TestFaultsNameEveryNodeThatTheStatusDoesNotCountAsUp(t *testing.T) {
+	h := newRoom(t)
+	h.view = cluster.NewView("id-alpha", noon, []*cluster.Node{
+		{ID: "id-alpha", Name: "alpha", Condition: cluster.Alive},
+		{ID: "id-beta", Name: "beta", Condition: cluster.Suspect},
+		{ID: "id-delta", Name: "delta", Condition: cluster.Dead},
+		{ID: "id-known", Name: "known", Condition: cluster.Dead},
+		{ID: "id-sleeper", Name: "sleeper", Condition: cluster.Dead, Asleep: true},
+	})
+	h.faults = []cluster.Incident{
+		{ID: "a", Machines: []cluster.Affected{{ID: "id-known"}}},
+		{ID: "b", Machines: []cluster.Affected{{ID: "id-delta"}}, Ended: new(time.Time)},
+	}
+	var all api.Faults
+	h.ask(t, "GET", "/api/v1/faults", "", &all)
+	if want := []api.DownNode{{Node: "beta", State: "not responding"}, {Node: "delta", State: "unreachable"}}; !slices.Equal(all.Down, want) {
+		t.Errorf("got %v, want %v", all.Down, want)
 	}
 }

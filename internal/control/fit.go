@@ -13,6 +13,8 @@ type Room interface {
 	Fit(ctx context.Context, model string) (api.Fit, error)
 	// OnlyCopies returns the canonical names of the models with api.Model.OnlyCopy.
 	OnlyCopies() []string
+	// Kept returns the replicas of a model that stay although its placement excludes them.
+	Kept(model string) []api.Kept
 }
 
 func (c *Control) fit(r *http.Request) (int, any, error) {

@@ -3,6 +3,7 @@ package control
 import (
 	"cmp"
 	"net/http"
+	"reflect"
 	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/api"
@@ -18,13 +19,13 @@ func (c *Control) registerModels(routes *catalog) {
 		m, ok := c.find(r.PathValue("model"))
 		ok = ok && cluster.CallerOf(r.Context()).MayUse(m.Name)
 		if !ok {
-			return 0, nil, &api.Error{Code: api.CodeNotFound, Message: "no node holds model " + r.PathValue("model"), Hint: "`ollamamax models` lists the models"}
+			return 0, nil, &api.Error{Code: api.CodeNotFound, Message: "no node has the model " + r.PathValue("model"), Hint: "`ollamamax models` lists the models"}
 		}
 		return http.StatusOK, m, nil
 	}))
-	routes.add("GET /api/v1/models/{model}/fit", does("Say which nodes could hold a model, before a download").gives(200, api.Fit{}), c.handle(c.fit))
-	routes.add("POST /api/v1/models/{model}/download", does("Download a model").takes(api.Download{}).gives(202, api.Downloading{}).givesAs(200, linesType, api.Progress{}), c.download)
-	routes.add("PUT /api/v1/models/{model}/placement", does("Change where the cluster keeps a model").takes(api.Placement{}).gives(200, api.Placed{}), c.handle(c.place))
+	routes.add("GET /api/v1/models/{model}/fit", does("Check which nodes could hold a model, before pulling it").gives(200, api.Fit{}), c.handle(c.fit))
+	routes.add("POST /api/v1/models/{model}/download", does("Pull a model").takes(api.Download{}).gives(202, api.Downloading{}).givesAs(200, linesType, api.Progress{}), c.download)
+	routes.add("PUT /api/v1/models/{model}/placement", does("Change a model's placement, or remove one replica").takes(api.Placement{}).gives(200, api.Placed{}), c.handle(c.place))
 	routes.add("DELETE /api/v1/models/{model}", does("Delete a model").gives(204, nil).gives(200, api.Deleted{}), c.handle(func(r *http.Request) (int, any, error) {
 		name, err := modelOf(r)
 		if err != nil {
@@ -42,10 +43,10 @@ func (c *Control) registerModels(routes *catalog) {
 func modelOf(r *http.Request) (string, error) {
 	name := r.PathValue("model")
 	if cluster.CanonicalModel(name) == "" {
-		return "", &api.Error{Code: api.CodeBadRequest, Message: "the model has no name", Hint: "write the name into the path, with %2F for each slash"}
+		return "", &api.Error{Code: api.CodeBadRequest, Message: "the model name is missing", Hint: "put the name in the path, with %2F for each slash"}
 	}
 	if who := cluster.CallerOf(r.Context()); !who.MayUse(name) {
-		return "", &api.Error{Code: api.CodeForbidden, Message: "the key of " + who.User + " does not allow the model " + name, Hint: "ask an administrator for a key that does"}
+		return "", &api.Error{Code: api.CodeForbidden, Message: "the API key of " + who.User + " does not allow the model " + name, Hint: "ask an admin for an API key that does"}
 	}
 	return name, nil
 }
@@ -54,8 +55,8 @@ func modelOf(r *http.Request) (string, error) {
 func modelToPull(r *http.Request) (string, error) {
 	name, err := modelOf(r)
 	if err == nil && cluster.CallerOf(r.Context()).ClosedRegistry(name) != "" {
-		err = &api.Error{Code: api.CodeForbidden, Message: "a key for some models can pull only from public registries, and from those that it names",
-			Hint: "ask an administrator for a key for 'REGISTRY/*'"}
+		err = &api.Error{Code: api.CodeForbidden, Message: "an API key that is restricted to some models can pull only from public registries and from the registries that it names",
+			Hint: "ask an admin for an API key that allows 'REGISTRY/*'"}
 	}
 	return name, err
 }
@@ -68,6 +69,17 @@ func (c *Control) place(r *http.Request) (int, any, error) {
 	var p api.Placement
 	if err := decode(r, &p); err != nil {
 		return 0, nil, err
+	}
+	if p.Remove != "" {
+		if !reflect.DeepEqual(p, api.Placement{Remove: p.Remove, Seen: p.Seen}) {
+			return 0, nil, &api.Error{Code: api.CodeBadRequest, Message: "removing a replica cannot be combined with other changes to the placement",
+				Hint: "make the other changes separately"}
+		}
+		member, err := c.deps.State().Member(p.Remove)
+		if err != nil {
+			return 0, nil, err
+		}
+		p.Remove = string(member.ID)
 	}
 	if p.Nodes != nil {
 		ids, err := c.ids(*p.Nodes)
@@ -86,7 +98,11 @@ func (c *Control) place(r *http.Request) (int, any, error) {
 		return 0, nil, err
 	}
 	m, _ := c.find(name)
-	return http.StatusOK, api.Placed{Model: m, LeftOut: left}, nil
+	placed := api.Placed{Model: m, LeftOut: left}
+	if c.deps.Room != nil {
+		placed.Kept = c.deps.Room.Kept(name)
+	}
+	return http.StatusOK, placed, nil
 }
 
 // ids returns the ids of nodes that are given by name or id.

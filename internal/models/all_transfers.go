@@ -54,7 +54,7 @@ func (m *Models) CancelTransfer(ctx context.Context, id string) error {
 				continue // another node's name may begin the same
 			}
 			if errors.Is(err, ErrRepair) {
-				return &api.Error{Code: api.CodeConflict, Message: err.Error(), Hint: "`ollamamax rm MODEL` deletes the model if it is not wanted any more"}
+				return &api.Error{Code: api.CodeConflict, Message: err.Error(), Hint: "if you no longer need the model, delete it with `ollamamax rm MODEL`"}
 			}
 			return err
 		}

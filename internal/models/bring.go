@@ -163,7 +163,7 @@ func (m *Models) manifestFromAnywhere(ctx context.Context, name manifest.Name, r
 		for _, id := range m.manifestHolders(req) {
 			data, err := m.askForManifest(ctx, id, req.Digest)
 			if err == nil && manifest.DigestOf(data) != req.Digest {
-				err = errors.New("it is another one")
+				err = errors.New("it has a different digest")
 			}
 			if err == nil {
 				return m.stock.Learn(req.Digest, data)

@@ -25,7 +25,7 @@ const deferredFile = "deferred.json"
 // agreeWithin is how long a person who wants a model on this machine waits for the cluster's agreement.
 const agreeWithin = 3 * time.Second
 
-var errUnagreed = errors.New("the cluster cannot agree on the model now")
+var errUnagreed = errors.New("the cluster has no quorum to record the model right now")
 
 // placeSoon has the leader place a model, with a short timeout: a person waits at this machine. It returns errUnagreed if the cluster cannot agree in time.
 func (m *Models) placeSoon(ctx context.Context, wish cluster.Wish) (cluster.Placed, error) {
@@ -40,7 +40,7 @@ func (m *Models) placeSoon(ctx context.Context, wish cluster.Wish) (cluster.Plac
 
 // deferWish keeps a wish until the cluster can agree on it.
 func (m *Models) deferWish(wish cluster.Wish) {
-	m.deps.Log.Info("the model is on this machine; the cluster makes other copies when a majority of its nodes is back", "model", wish.Place.Model)
+	m.deps.Log.Info("the model is on this node and will be replicated when the cluster has a quorum again", "model", wish.Place.Model)
 	m.changeDeferred(func(all map[string]cluster.Wish) { all[cluster.CanonicalModel(wish.Place.Model)] = wish })
 }
 
@@ -51,7 +51,7 @@ func (m *Models) changeDeferred(f func(map[string]cluster.Wish)) {
 	m.deferred = maps.Clone(m.deferred)
 	f(m.deferred)
 	if err := atomicfile.WriteJSON(filepath.Join(m.deps.DataDir, spoolDir, deferredFile), m.deferred); err != nil {
-		m.deps.Log.Warn("cannot save which models need copies on other machines; if this node restarts before a majority is back, pull them again", "err", err)
+		m.deps.Log.Warn("cannot save the list of models that still need replicas; if this node restarts before the quorum is back, pull them again", "err", err)
 	}
 }
 
@@ -109,7 +109,7 @@ func (m *Models) agreeDeferred(ctx context.Context, key string, wish cluster.Wis
 	case peercall.LeaderLost(err), errors.Is(err, cluster.ErrUncertain), ctx.Err() != nil:
 		return false
 	case err != nil:
-		m.deps.Log.Info("a model stays on this machine alone", "model", wish.Place.Model, "why", err)
+		m.deps.Log.Info("a model will not be replicated and stays on this node only", "model", wish.Place.Model, "why", err)
 	}
 	return true
 }

@@ -48,16 +48,16 @@ func (m *Models) Delete(ctx context.Context, name string) (kept []string, err er
 	case private:
 		return kept, m.discard(ctx, name)
 	case !here && !placed && len(kept) > 0:
-		return nil, cluster.Explained(cluster.ErrTheirs, fmt.Sprintf("model '%s' is only on %s, where somebody put it: delete it there", name, strings.Join(kept, ", ")))
+		return nil, cluster.Explained(cluster.ErrTheirs, fmt.Sprintf("model '%s' exists only on %s, where a user added it: delete it there", name, strings.Join(kept, ", ")))
 	case !here && !placed && !wanted:
-		return nil, cluster.Explained(cluster.ErrUnknownModel, "no machine has "+name)
+		return nil, cluster.Explained(cluster.ErrUnknownModel, "no node has "+name)
 	case placed || wanted:
 		err := m.agreeDeleted(ctx, name, w.Digest)
 		if here && errors.Is(err, cluster.ErrNoQuorum) { // what is on this machine needs nobody's agreement
 			if failed := m.discard(ctx, name); failed != nil {
 				return nil, errors.Join(failed, err)
 			}
-			return nil, fmt.Errorf("model '%s' is deleted on this machine; the cluster still wants it, so delete it again when the cluster can agree: %w", name, err)
+			return nil, fmt.Errorf("model '%s' was deleted on this node, but not from the cluster; delete it again when the cluster has a quorum: %w", name, err)
 		}
 		if err != nil {
 			return nil, err
@@ -84,7 +84,7 @@ func (m *Models) deleteOn(ctx context.Context, name string, nodes []*cluster.Nod
 			defer mu.Unlock()
 			switch {
 			case peercall.LeaderLost(err):
-				m.deps.Log.Info("a node deletes the model when it can be reached", "model", name, "node", n.Name, "err", err)
+				m.deps.Log.Info("the model will be deleted from a node when that node is reachable again", "model", name, "node", n.Name, "err", err)
 			case err != nil:
 				failed = append(failed, n.Name+": "+err.Error())
 			case held:
@@ -100,9 +100,9 @@ func (m *Models) deleteOn(ctx context.Context, name string, nodes []*cluster.Nod
 	slices.Sort(done)
 	text := "failed on " + strings.Join(failed, "; ")
 	if len(done) > 0 {
-		text += "; done on " + strings.Join(done, ", ")
+		text += "; succeeded on " + strings.Join(done, ", ")
 	}
-	return errors.New(text + "; it is tried again until it is done")
+	return errors.New(text + "; the cluster will keep retrying")
 }
 
 const forgetTries = 5

@@ -32,14 +32,14 @@ type ownPull struct {
 // ownPull returns how the engine would pull the model, or why it cannot.
 func (p *pull) ownPull() (*ownPull, error) {
 	if _, isOllama := p.m.deps.EngineModels(); !isOllama {
-		return nil, errors.New("this machine has no running Ollama that could try with its own key and proxy: " + p.m.whereToPull())
+		return nil, errors.New("this node has no running Ollama that could try with its own registry key and proxy: " + p.m.whereToPull())
 	}
 	from, ok := p.m.upstream.ForEngine(p.name)
 	if !ok {
-		return nil, errors.New("this machine's Ollama cannot pull from models.mirror: give the mirror a URL without a path, or remove the setting")
+		return nil, errors.New("this node's Ollama cannot pull from models.mirror: use a mirror URL without a path, or remove the setting")
 	}
 	if _, err := p.m.othersMade(p.req, ""); err != nil {
-		return nil, errors.New("this machine's Ollama was not asked, because it could replace a model that somebody made")
+		return nil, errors.New("this node's Ollama was not tried, because it could replace a model that a user created")
 	}
 	own := &ownPull{Own: install.Own{Name: p.name, From: from, Runner: p.req.Runner, Patience: engineWaits}, here: p.req.Here}
 	if p.held() != "" {
@@ -59,7 +59,7 @@ func (m *Models) whereToPull() string {
 		}
 	}
 	if len(names) == 0 {
-		return "start one"
+		return "start Ollama"
 	}
 	return "pull it on " + strings.Join(names, " or ")
 }
@@ -72,9 +72,9 @@ func (p *pull) byEngine(ctx context.Context, why error) (final bool, err error) 
 		return false, err
 	}
 	if errors.Is(why, manifest.ErrNoLayers) && p.anybodyHasFiles() {
-		return false, errors.New("this machine's Ollama was not asked, because it would replace the model with an empty one")
+		return false, errors.New("this node's Ollama was not tried, because it would replace the model with an empty one")
 	}
-	who := "this machine's Ollama"
+	who := "this node's Ollama"
 	if p.m.upstream.Mirrors(p.name) {
 		who += ", through models.mirror"
 	}
@@ -120,7 +120,7 @@ func (m *Models) pullOwn(ctx context.Context, j *job) error {
 	m.mu.Unlock()
 	if held, there := m.heldHere(j.name); there && !j.own.here {
 		if c, placed := m.owners.CopyOf(held); !placed || c.Made {
-			return errors.New("it was not asked, because a person put its copy there: `ollama pull` on this machine updates that copy")
+			return errors.New("it was not tried, because a user added its replica: to update that replica, run `ollama pull` on this node")
 		}
 	}
 	if err := m.install.PullOwn(ctx, j.own.Own, j.progress.Say); err != nil {
@@ -140,7 +140,7 @@ func (m *Models) pullOwn(ctx context.Context, j *job) error {
 		err = m.owners.Placed(held, j.request.Version, false) // the operator may want it only on other machines
 	}
 	if err != nil {
-		m.deps.Log.Warn("cannot note whose a pulled model is; it stays until a person deletes it", "model", j.name, "err", err)
+		m.deps.Log.Warn("cannot record who manages a pulled model; it stays until a user deletes it", "model", j.name, "err", err)
 	}
 	m.tell()
 	m.deps.Refresh(ctx)
@@ -170,7 +170,7 @@ func (p *pull) shareOwn(ctx context.Context) error {
 	m := p.m
 	held, there := m.heldHere(p.key)
 	model, known := m.stock.Model(held.Digest)
-	err := errors.New("its files cannot be read from this machine's Ollama: see `ollamamax doctor`")
+	err := errors.New("its files cannot be read from this node's Ollama: run `ollamamax doctor`")
 	if there && known {
 		w, _ := m.deps.State().WantedModel(p.key)
 		if leader := m.deps.View().Leader; leader != "" && leader != m.deps.Self && w.Digest != held.Digest {
@@ -184,9 +184,9 @@ func (p *pull) shareOwn(ctx context.Context) error {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case !p.req.Here:
-		return fmt.Errorf("%s is on this machine, but not where it is wanted: %w", p.name, err)
+		return fmt.Errorf("%s is on this node, but could not be placed as requested: %w", p.name, err)
 	}
-	return p.warn(fmt.Sprintf("%s is on this machine, but the cluster makes no copies: %v", p.name, err))
+	return p.warn(fmt.Sprintf("%s is on this node, but cannot be replicated: %v", p.name, err))
 }
 
 // engineHasRoom returns false only if the disk of the engine's models is known, and too small for a model.

@@ -138,7 +138,7 @@ func TestAPullWithoutTheRegistryWarnsThatTheModelMayBeOld(t *testing.T) {
 		t.Fatalf("%q, %v", warning, err)
 	}
 	g.upstream.Close()
-	if warning, err := a.pullWarning("m"); err != nil || !strings.Contains(warning, "may not be the newest") {
+	if warning, err := a.pullWarning("m"); err != nil || !strings.Contains(warning, "may not be the latest") {
 		t.Errorf("%q, %v", warning, err)
 	}
 	if _, err := a.pullWarning("other"); err == nil || !strings.Contains(err.Error(), "models.mirror") {

@@ -23,7 +23,7 @@ const (
 
 var (
 	// ErrNoEngine is returned for a model that is to come to a node whose engine takes none.
-	ErrNoEngine = errors.New("the node's engine is neither an Ollama nor a llama-server of its own: it cannot be given models")
+	ErrNoEngine = errors.New("the node cannot receive models: its engine is neither Ollama nor a llama-server that the node runs")
 	// ErrCancelled is returned for a fetch that an operator cancelled. Other nodes see it as cluster.ErrChanged.
 	ErrCancelled = cluster.Explained(cluster.ErrChanged, "cancelled by an operator")
 	// errDeleted ends the fetch of a model that is deleted.
@@ -75,10 +75,10 @@ func (m *Models) Fetch(ctx context.Context, req FetchRequest, to func(record []b
 		return err
 	}
 	if !manifest.IsDigest(req.Digest) {
-		return fmt.Errorf("fetch %s: %q is no model's digest", req.Name, req.Digest)
+		return fmt.Errorf("fetch %s: %q is not a valid model digest", req.Name, req.Digest)
 	}
 	if name.IsPassing() {
-		return fmt.Errorf("fetch %s: this name is for models that pass", name)
+		return fmt.Errorf("fetch %s: this name is reserved for temporary use during transfers", name)
 	}
 	if req.Version == 0 {
 		req.Version = m.deps.State().Version

@@ -50,11 +50,11 @@ func weights(of manifest.Manifest) (b manifest.Blob, err error) {
 		case kind == "model" && b.Digest == "":
 			b = layer
 		case kind == "model", kind == "projector", kind == "adapter", kind == "tensor", kind == "draft":
-			return b, fmt.Errorf("the model has a blob of the kind %s beside its weights: a llama-server is given models of one file only; choose a node with an Ollama", kind)
+			return b, fmt.Errorf("the model has a blob of type %s in addition to its weights, but llama-server can only receive single-file models; choose a node that runs Ollama", kind)
 		}
 	}
 	if b.Digest == "" {
-		return b, errors.New("the model has no file of weights: choose a node with an Ollama")
+		return b, errors.New("the model has no weights file: choose a node that runs Ollama")
 	}
 	return b, nil
 }
@@ -90,7 +90,7 @@ func (m *Models) fetchFile(ctx context.Context, j *job, name manifest.Name, of m
 	var whole *blob.Partial
 	if !have {
 		if err := os.MkdirAll(m.deps.Files.Dir, 0o755); err != nil {
-			return fmt.Errorf("fetch %s: make folder for models: %w", name, err)
+			return fmt.Errorf("fetch %s: create the model folder: %w", name, err)
 		}
 		if err := m.admit(ctx, j); err != nil {
 			return fmt.Errorf("fetch %s: %w", name, err)
@@ -145,7 +145,7 @@ func (m *Models) putFile(ctx context.Context, j *job, c owner.Copy, whole *blob.
 		}
 		for _, listed := range m.deps.Files.Lists() {
 			if cluster.CanonicalModel(listed.Name) == j.name && !m.isPlaced(listed.Name+modelFile) {
-				return fmt.Errorf("the engine's folder %s has another model of that name, %s%s, which was not put there by this node: rename or remove it", m.deps.Files.Dir, listed.Name, modelFile)
+				return fmt.Errorf("the engine's folder %s already has a different model with that name, %s%s, which OllamaMax did not put there: rename or remove it", m.deps.Files.Dir, listed.Name, modelFile)
 			}
 		}
 		if c.File = was.File; !replaces {
@@ -153,7 +153,7 @@ func (m *Models) putFile(ctx context.Context, j *job, c owner.Copy, whole *blob.
 		}
 		file := filepath.Join(m.deps.Files.Dir, c.File)
 		if _, err := os.Lstat(file); !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("%s is there already, and was not put there by this node: rename or remove it (%w)", file, errors.Join(fs.ErrExist, err))
+			return fmt.Errorf("%s already exists, and OllamaMax did not put it there: rename or remove it (%w)", file, errors.Join(fs.ErrExist, err))
 		}
 		if err := m.owners.Set(j.name, &c); err != nil {
 			return err
@@ -194,11 +194,11 @@ func (m *Models) isPlaced(file string) bool {
 // show has the engine see a file, once it serves nothing if need be, and takes it out again if the engine does not run with it.
 func (m *Models) show(ctx context.Context, j *job, c owner.Copy, anew bool) error {
 	m.tell()
-	j.progress.Say(status("having the engine see it"))
+	j.progress.Say(status("registering the model with the engine"))
 	waiting, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
 	if err := m.deps.Files.Reload(waiting, anew); err != nil {
-		return fmt.Errorf("have the engine see %s: %w", c.File, err)
+		return fmt.Errorf("register %s with the engine: %w", c.File, err)
 	}
 	ticker := time.NewTicker(supply.LookEvery)
 	defer ticker.Stop()
@@ -216,10 +216,10 @@ func (m *Models) show(ctx context.Context, j *job, c owner.Copy, anew bool) erro
 				if ctx.Err() != nil {
 					return context.Cause(ctx)
 				}
-				why = "it does not list it after " + loadTimeout.String()
+				why = "it still does not list the model after " + loadTimeout.String()
 			}
 		}
-		return errors.Join(fmt.Errorf("the engine does not run with %s: %s: see what it says in this node's log", c.File, why),
+		return errors.Join(fmt.Errorf("the engine cannot run with %s: %s: see the engine's output in this node's log", c.File, why),
 			m.removeOurs(c), m.owners.Set(j.name, nil), m.deps.Files.Reload(ctx, true))
 	}
 }
@@ -235,7 +235,7 @@ func (m *Models) removeOurs(c owner.Copy) error {
 		return nil
 	}
 	if err := os.Remove(filepath.Join(m.deps.Files.Dir, c.File)); err != nil {
-		return fmt.Errorf("remove model's file: %w", err)
+		return fmt.Errorf("remove the model file: %w", err)
 	}
 	return nil
 }
@@ -262,7 +262,7 @@ func (m *Models) removeFile(ctx context.Context, key, model string) error {
 		return err
 	}
 	if err := m.deps.Files.Reload(ctx, false); err != nil {
-		return fmt.Errorf("have the engine forget %s: %w", c.File, err)
+		return fmt.Errorf("unregister %s from the engine: %w", c.File, err)
 	}
 	m.deps.Refresh(ctx)
 	if err := m.owners.Set(key, nil); err != nil {
@@ -339,10 +339,10 @@ func (m *Models) noteChecked(ctx context.Context, key string, c owner.Copy, dama
 	}
 	c.Checked, c.Damaged = time.Now(), damage != nil
 	if damage != nil {
-		m.deps.Log.Error("model's file is damaged: it is replaced if a good copy is found", "model", c.Model, "file", c.File, "err", damage)
+		m.deps.Log.Error("a model file is corrupted; it will be replaced if an intact replica is found", "model", c.Model, "file", c.File, "err", damage)
 	}
 	if err := m.owners.Set(key, &c); err != nil {
-		m.deps.Log.Warn("cannot note a file's check", "file", c.File, "err", err)
+		m.deps.Log.Warn("cannot record the result of verifying a file", "file", c.File, "err", err)
 	}
 	m.tell()
 }

@@ -51,11 +51,11 @@ func TestOnlyAModelOfOneFileIsGivenToALlamaServer(t *testing.T) {
 		err   string
 	}{
 		{"weights and texts", []manifest.Blob{layer("license", "1"), layer("model", "2"), layer("template", "3"), layer("params", "4"), {MediaType: "application/vnd.docker.container.image.v1+json", Digest: strings.Repeat("5", 64)}}, ""},
-		{"a projector", []manifest.Blob{layer("model", "2"), layer("projector", "3")}, "of the kind projector"},
-		{"an adapter", []manifest.Blob{layer("adapter", "3"), layer("model", "2")}, "of the kind adapter"},
-		{"a draft", []manifest.Blob{layer("model", "2"), layer("draft", "3")}, "of the kind draft"},
-		{"weights in two files", []manifest.Blob{layer("model", "2"), layer("model", "3")}, "of the kind model"},
-		{"no weights", []manifest.Blob{layer("system", "2")}, "no file of weights"},
+		{"a projector", []manifest.Blob{layer("model", "2"), layer("projector", "3")}, "of type projector"},
+		{"an adapter", []manifest.Blob{layer("adapter", "3"), layer("model", "2")}, "of type adapter"},
+		{"a draft", []manifest.Blob{layer("model", "2"), layer("draft", "3")}, "of type draft"},
+		{"weights in two files", []manifest.Blob{layer("model", "2"), layer("model", "3")}, "of type model"},
+		{"no weights", []manifest.Blob{layer("system", "2")}, "no weights file"},
 	} {
 		b, err := weights(manifest.Manifest{Blobs: tc.blobs})
 		switch {

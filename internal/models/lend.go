@@ -19,7 +19,7 @@ func (m *Models) lend(ctx context.Context, j *job) error {
 	}
 	for _, s := range j.supplies {
 		if err := m.spool.Link(ctx, s.Blob.Digest, m.lent(s.Blob.Digest)); err != nil {
-			m.deps.Log.Debug("the engine gets a copy of a blob, not a link", "blob", short(s.Blob.Digest), "err", err)
+			m.deps.Log.Debug("cannot link a blob into the engine's folder; copying it instead", "blob", short(s.Blob.Digest), "err", err)
 		}
 	}
 	return nil
@@ -58,7 +58,7 @@ func (m *Models) takeBack(ctx context.Context, j *job) {
 			continue
 		}
 		if err := m.spool.Unlink(s.Blob.Digest, m.lent(s.Blob.Digest)); err != nil {
-			m.deps.Log.Warn("cannot take a blob back from the engine's folder", "blob", short(s.Blob.Digest), "err", err)
+			m.deps.Log.Warn("cannot remove a linked blob from the engine's folder", "blob", short(s.Blob.Digest), "err", err)
 		}
 	}
 }

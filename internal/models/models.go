@@ -83,32 +83,32 @@ func Default() Config {
 // Validate returns what is wrong with the configuration, for an operator.
 func (c Config) Validate() error {
 	if c.Replicas != cluster.EveryNode && c.Replicas < 1 {
-		return fmt.Errorf("models.replicas is %d: give a number from 1 on, or all", c.Replicas)
+		return fmt.Errorf("models.replicas is %d: use a number of at least 1, or all", c.Replicas)
 	}
 	if c.RepairAfter <= 0 {
-		return fmt.Errorf("models.repair_after is %v: give a duration such as 10m", c.RepairAfter)
+		return fmt.Errorf("models.repair_after is %v: use a duration such as 10m", c.RepairAfter)
 	}
 	if c.Bandwidth < 0 || c.Bandwidth > 0 && c.Bandwidth < 64<<10 {
-		return fmt.Errorf("models.bandwidth is %d: give bytes a second, at least 65536, or 0 for no limit", c.Bandwidth)
+		return fmt.Errorf("models.bandwidth is %d: use at least 65536 bytes per second, or 0 for no limit", c.Bandwidth)
 	}
 	if c.DiskReserveBytes < 0 {
-		return fmt.Errorf("models.disk_reserve_bytes is %d: give bytes, or 0", c.DiskReserveBytes)
+		return fmt.Errorf("models.disk_reserve_bytes is %d: use a number of bytes, or 0", c.DiskReserveBytes)
 	}
 	if c.CheckRate < 0 || c.CheckRate > 0 && c.CheckRate < 64<<10 {
-		return fmt.Errorf("models.check_rate is %d: give bytes a second, at least 65536, or 0 for no checks", c.CheckRate)
+		return fmt.Errorf("models.check_rate is %d: use at least 65536 bytes per second, or 0 to disable verification", c.CheckRate)
 	}
 	if c.CheckEvery < time.Second {
-		return fmt.Errorf("models.check_every is %v: give a duration of at least 1s, such as 24h", c.CheckEvery)
+		return fmt.Errorf("models.check_every is %v: use a duration of at least 1s, such as 24h", c.CheckEvery)
 	}
 	for _, name := range c.Preload {
 		if parsed, err := manifest.ParseName(name); err != nil || parsed.IsPassing() {
-			return fmt.Errorf("models.preload has %q, which is no model's name: write it like llama3.2:1b", name)
+			return fmt.Errorf("models.preload contains %q, which is not a valid model name: use a name such as llama3.2:1b", name)
 		}
 	}
 	if c.RegistryListen != "" {
 		host, _, err := net.SplitHostPort(c.RegistryListen)
 		if ip := net.ParseIP(host).To4(); err != nil || !ip.IsLoopback() && !ip.IsGlobalUnicast() {
-			return fmt.Errorf("models.registry_listen is %q: write HOST:PORT with one IPv4 address of this machine, such as 127.0.0.1:11437", c.RegistryListen)
+			return fmt.Errorf("models.registry_listen is %q: use HOST:PORT with one IPv4 address of this machine, such as 127.0.0.1:11437", c.RegistryListen)
 		}
 	}
 	return c.upstream().Validate()
@@ -143,6 +143,9 @@ type Deps struct {
 	Apply func(context.Context, cluster.Command) error
 	// Place has the leader agree on where a model goes, and bring it there.
 	Place func(context.Context, cluster.Wish) (cluster.Placed, error)
+	// Without returns the change to a placement that keeps a node's removed replica from coming back; nil if none is needed. Possible is
+	// false if the placement allows none of the other replicas.
+	Without func(w cluster.Wanted, id cluster.NodeID) (change *cluster.Place, possible bool)
 	// FetchOn and RemoveOn have the leader do that on another node, and return when it is done. To gets records of the progress.
 	FetchOn  func(ctx context.Context, id cluster.NodeID, req FetchRequest, to func(record []byte) error) error
 	RemoveOn func(ctx context.Context, id cluster.NodeID, name string) error
@@ -198,6 +201,7 @@ type Models struct {
 	slots     chan struct{}           // fetches that are under way
 	filing    chan struct{}           // a change of the folder of Files that is under way
 	admitting sync.Mutex              // a fetch that looks for disk space: no two may count on the same
+	removing  sync.Mutex              // a call of RemoveReplica: no two may count on each other's replica
 
 	mu        sync.Mutex
 	numbered  int // fetches so far
@@ -225,7 +229,7 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 	m.Configure(cfg)
 	dir := filepath.Join(deps.DataDir, spoolDir)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make folder for models: %w", err)
+		return nil, fmt.Errorf("create the model folder: %w", err)
 	}
 	defer func() {
 		if err != nil {

@@ -138,14 +138,14 @@ func TestNamedNodesSetTheNumberOfReplicas(t *testing.T) {
 		}
 	}
 	nodes[3].stop()
-	if _, err := nodes[1].Place(t.Context(), cluster.Place{Model: "mine", Also: []cluster.NodeID{"d"}}); err == nil || !strings.Contains(err.Error(), "d cannot hold it: is not reachable") {
+	if _, err := nodes[1].Place(t.Context(), cluster.Place{Model: "mine", Also: []cluster.NodeID{"d"}}); err == nil || !strings.Contains(err.Error(), "cannot add a replica on d: is unreachable") {
 		t.Errorf("one that is away: %v", err)
 	}
 	if left, err := nodes[1].Place(t.Context(), cluster.Place{Model: "mine", Also: []cluster.NodeID{"a"}}); err != nil || len(left) > 0 {
 		t.Errorf("nobody asked for a copy on d: %v %v", left, err)
 	}
 	left, err := nodes[1].Place(t.Context(), cluster.Place{Model: "mine", Replicas: &all})
-	if diff := cmp.Diff([]cluster.Refusal{{Node: "d", Name: "d", Why: "is not reachable"}}, left); diff != "" || err != nil {
+	if diff := cmp.Diff([]cluster.Refusal{{Node: "d", Name: "d", Why: "is unreachable"}}, left); diff != "" || err != nil {
 		t.Errorf("everywhere: %v %s", err, diff)
 	}
 }
@@ -169,7 +169,7 @@ func TestModelsOfANodeThatLeavesAreCopiedFirst(t *testing.T) {
 	if w, ok := g.agreed().WantedModel("mine"); !ok || w.Replicas != 2 || !w.Made {
 		t.Errorf("wanted afterwards: %+v", w)
 	}
-	if len(said) < 2 || said[0] != `{"status":"copying mine"}` || strings.Contains(strings.Join(said, ""), "success") {
+	if len(said) < 2 || said[0] != `{"status":"replicating mine"}` || strings.Contains(strings.Join(said, ""), "success") {
 		t.Errorf("said %v", said)
 	}
 	if err := nodes[0].Evacuate(t.Context(), "b", []cluster.Model{{Name: "mine", Digest: strings.Repeat("0", 64)}}, to); err == nil || !strings.Contains(err.Error(), "ollama cp") {
@@ -345,7 +345,7 @@ func TestWrongBytesOfAPeerAreBlamedAndComeFromElsewhere(t *testing.T) {
 			} else if err == nil || !strings.Contains(err.Error(), "node b") || !strings.Contains(err.Error(), "no such model") && !strings.Contains(err.Error(), "404") {
 				t.Errorf("the error is %v", err)
 			}
-			if n := strings.Count(g.log(), "node has sent other bytes"); n != 1 {
+			if n := strings.Count(g.log(), "a node sent corrupted data"); n != 1 {
 				t.Errorf("blamed %d times", n)
 			}
 		})
@@ -359,7 +359,7 @@ func TestFullDiskIsOneErrorWithTheNumbers(t *testing.T) {
 	n := g.start(func(n *member) { n.own = true })[0] // where the disk of the models is unknown, the engine tries
 	err := n.pull("m", 1)
 	_, wanted := g.agreed().WantedModel("m")
-	if err == nil || !strings.Contains(err.Error(), "B free at") || strings.Contains(err.Error(), "\n") || wanted {
+	if err == nil || !strings.Contains(err.Error(), "B is needed in") || strings.Contains(err.Error(), "\n") || wanted {
 		t.Errorf("%v, wanted %v", err, wanted)
 	}
 	until(t, "no transfer is left", func() bool { return len(n.Transfers()) == 0 }) // the leader's own step may come just after the pull's

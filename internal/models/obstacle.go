@@ -27,8 +27,8 @@ func needsPort80(a attempt) *cluster.Obstacle {
 	}
 	return &cluster.Obstacle{
 		Cause:  cluster.CauseNeedsPort80,
-		Why:    "an Ollama for Windows before 0.40 reaches OllamaMax only at port 80, which is taken or not chosen in models.registry_listen",
-		Remedy: "update Ollama; or free port 80, and restart OllamaMax",
+		Why:    "Ollama for Windows before 0.40 can reach OllamaMax only on port 80, which is in use or not set in models.registry_listen",
+		Remedy: "update Ollama, or free port 80 and restart OllamaMax",
 	}
 }
 
@@ -65,13 +65,13 @@ func obstacleOf(around registry.Surroundings, configured netip.AddrPort, tried [
 	case chosen && tried[0].host == "":
 		return &cluster.Obstacle{
 			Cause:  cluster.CauseNoEntrance,
-			Why:    fmt.Sprintf("OllamaMax cannot listen at models.registry_listen %s: this machine lacks the address, or the port is taken", configured),
+			Why:    fmt.Sprintf("OllamaMax cannot listen on models.registry_listen %s: this machine does not have that address, or the port is in use", configured),
 			Remedy: setting,
 		}
 	case chosen:
 		return &cluster.Obstacle{
 			Cause: cluster.CauseFirewall,
-			Why:   fmt.Sprintf("Ollama does not reach OllamaMax at models.registry_listen %s", configured),
+			Why:   fmt.Sprintf("Ollama cannot reach OllamaMax at models.registry_listen %s", configured),
 			Remedy: fmt.Sprintf("open TCP port %d for Ollama in this machine's firewall, or correct the address; then restart OllamaMax",
 				configured.Port()),
 		}
@@ -82,19 +82,19 @@ func obstacleOf(around registry.Surroundings, configured netip.AddrPort, tried [
 		}
 		return &cluster.Obstacle{
 			Cause:  cluster.CauseFirewall,
-			Why:    "Ollama runs in a container, and its requests do not reach OllamaMax; a firewall may drop them",
-			Remedy: "open the port, as with " + rule + ", and restart OllamaMax. If the container runs without root, " + setting,
+			Why:    "Ollama runs in a container, and its requests do not reach OllamaMax; a firewall may be dropping them",
+			Remedy: "open the port, for example with " + rule + ", and restart OllamaMax. If the container is rootless, " + setting,
 		}
 	case around.Local:
 		return &cluster.Obstacle{
 			Cause:  cluster.CauseNoEntrance,
-			Why:    "Ollama has a network of its own, as in a container without root, and does not reach OllamaMax",
-			Remedy: setting + "; or start the container with `--network host` in place of `-p 11434:11434`",
+			Why:    "Ollama runs in a separate network namespace, such as a rootless container, and cannot reach OllamaMax",
+			Remedy: setting + "; or start the container with `--network host` instead of `-p 11434:11434`",
 		}
 	}
 	return &cluster.Obstacle{
 		Cause:  cluster.CauseNoEntrance,
-		Why:    "Ollama runs on another machine, and OllamaMax does not listen for it there unless you say so",
+		Why:    "Ollama runs on another machine, and by default OllamaMax does not accept its connections from there",
 		Remedy: "run OllamaMax on Ollama's machine; or " + setting,
 	}
 }

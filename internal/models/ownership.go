@@ -50,7 +50,7 @@ func (m *Models) noteNamed(name manifest.Name, now install.Held) {
 		err = m.owners.Placed(cluster.Model{Name: name.String(), Digest: now.Digest, ModifiedAt: now.Modified}, version, was.Made && was.Digest == now.Digest)
 	}
 	if err != nil {
-		m.deps.Log.Warn("cannot note that the cluster placed a model here; it stays until a person deletes it", "model", name, "err", err)
+		m.deps.Log.Warn("cannot record that a replica is managed by the cluster; it stays until a user deletes it", "model", name, "err", err)
 	}
 }
 
@@ -87,6 +87,6 @@ func (m *Models) Disown() error {
 // claim notes that a person wants a model on this machine.
 func (m *Models) claim(name, digest string) {
 	if err := m.owners.Claim(name, digest); err != nil {
-		m.deps.Log.Warn("cannot note that a person wants a model here", "model", name, "err", err)
+		m.deps.Log.Warn("cannot record that a user added a model on this node", "model", name, "err", err)
 	}
 }

@@ -35,6 +35,8 @@ type removal struct {
 	Digest string `json:"digest"` // "": any
 	// Version is that of the State from which on the copy is to go.
 	Version uint64 `json:"version,omitempty"`
+	// Explicit says that an operator has named this replica, so it goes even if a user added it. Nodes before 0.4.0 ignore the field.
+	Explicit bool `json:"explicit,omitempty"`
 }
 
 // RegisterPeers adds the routes of other nodes to a mux. The remote address of their requests is their id.
@@ -50,7 +52,11 @@ func (m *Models) RegisterPeers(mux *http.ServeMux) {
 		var of removal
 		if peercall.Read(w, r, peercall.Small, &of) {
 			peercall.CatchUp(r.Context(), m.deps.State, of.Version)
-			peercall.Answer(w, struct{}{}, m.Remove(r.Context(), of.Name, of.Digest))
+			remove := m.Remove
+			if of.Explicit {
+				remove = m.discardReplica
+			}
+			peercall.Answer(w, struct{}{}, remove(r.Context(), of.Name, of.Digest))
 		}
 	})
 	mux.HandleFunc("GET "+manifestPath+"{digest}", func(w http.ResponseWriter, r *http.Request) {
@@ -61,7 +67,7 @@ func (m *Models) RegisterPeers(mux *http.ServeMux) {
 			model, ok = m.stock.Model(digest)
 		}
 		if !ok {
-			http.Error(w, "not here", http.StatusNotFound)
+			http.Error(w, "manifest not found on this node", http.StatusNotFound)
 			return
 		}
 		_, _ = w.Write(model.Data) // a peer that is gone asks another
@@ -101,9 +107,14 @@ func (m *Models) RemoveOn(ctx context.Context, id cluster.NodeID, name, digest s
 	if id == m.deps.Self {
 		return m.Remove(ctx, name, digest)
 	}
+	return m.askToRemove(ctx, id, removal{Name: name, Digest: digest})
+}
+
+func (m *Models) askToRemove(ctx context.Context, id cluster.NodeID, of removal) error {
+	of.Version = m.deps.State().Version
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	if err := m.deps.Peers.Call(ctx, id, http.MethodPost, removePath, removal{name, digest, m.deps.State().Version}, &struct{}{}); err != nil {
+	if err := m.deps.Peers.Call(ctx, id, http.MethodPost, removePath, of, &struct{}{}); err != nil {
 		return err
 	}
 	m.deps.RefreshNode(ctx, id)

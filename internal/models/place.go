@@ -26,7 +26,7 @@ func (m *Models) Place(ctx context.Context, p cluster.Place) ([]cluster.Refusal,
 	if !wanted {
 		held, ok := m.deps.View().Chosen(p.Model, "/api/tags")
 		if !ok || held.Digest == "" {
-			return nil, cluster.Explained(cluster.ErrUnknownModel, "no Ollama has "+p.Model)
+			return nil, cluster.Explained(cluster.ErrUnknownModel, "no node's Ollama has "+p.Model)
 		}
 		held, pulled := portable(m.deps.View(), held)
 		p.Digest, p.Made, size = &held.Digest, !pulled, held.Size
@@ -104,7 +104,7 @@ func (m *Models) Made(ctx context.Context, on cluster.NodeID, name, digest strin
 	key := cluster.CanonicalModel(name)
 	w, wanted := m.deps.State().WantedModel(key)
 	if wanted && m.owners.Made(key) != w.Digest || m.othersHave(key, digest, on) {
-		m.deps.Log.Info("a model that was made stays where it is, since others have another one of that name", "model", name, "node", m.nameOf(on))
+		m.deps.Log.Info("a newly created model is not replicated, because other nodes have a different model with that name", "model", name, "node", m.nameOf(on))
 		return m.owners.SetMade(key, digest)
 	}
 	wish := cluster.Wish{Place: cluster.Place{Model: name, Digest: &digest, Made: true}, Size: size, Manifest: on}
@@ -144,7 +144,7 @@ func (m *Models) MadeForPeer(ctx context.Context, name, digest string) {
 		return
 	}
 	if err := m.owners.Placed(held, m.deps.State().Version, true); err != nil {
-		m.deps.Log.Warn("cannot note that another node's client made a model here; it stays until a person deletes it", "model", name, "err", err)
+		m.deps.Log.Warn("cannot record that a model was created here through another node; it stays until a user deletes it", "model", name, "err", err)
 	}
 	m.deps.Refresh(ctx) // before the client's node reads what is here
 }
@@ -164,9 +164,9 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 	w, wanted := m.deps.State().WantedModel(of.Name)
 	switch {
 	case of.Digest == "":
-		return fmt.Errorf("copy %s: the engine of %s gives no models away", of.Name, m.nameOf(from))
+		return fmt.Errorf("replicate %s: the engine on %s cannot export models", of.Name, m.nameOf(from))
 	case wanted && !m.deps.View().SameModel(of.Name, of.Digest, w.Digest):
-		return fmt.Errorf("copy %s: other machines have another model of that name: give this one a new name with `ollama cp` on %s", of.Name, m.nameOf(from))
+		return fmt.Errorf("replicate %s: other nodes have a different model with that name: give this one a new name with `ollama cp` on %s", of.Name, m.nameOf(from))
 	}
 	n := cluster.Replicas(1)
 	if node := m.deps.View().Node(from); node != nil && node.State == cluster.Active {
@@ -175,7 +175,7 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 	if wanted && (w.Replicas == cluster.EveryNode || w.Replicas > n) {
 		n = w.Replicas
 	}
-	if err := to(status("copying " + of.Name)); err != nil {
+	if err := to(status("replicating " + of.Name)); err != nil {
 		return err
 	}
 	wish := cluster.Wish{Place: cluster.Place{Model: of.Name, Digest: &of.Digest, Replicas: &n, Made: !wanted}, Size: of.Size, Strict: n == 1 || n == 2, Awake: true, Manifest: from}
@@ -183,7 +183,8 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 		wish.Place.Nodes = &[]cluster.NodeID{} // only the machine that leaves was allowed to have the model: now any machine is
 	}
 	placed, err := m.deps.Place(ctx, wish)
-	if w.Split && errors.Is(err, cluster.ErrContradiction) { // it fits on no other machine, so another one must lead it
+	fitsNowhere := errors.Is(err, cluster.ErrContradiction) || errors.Is(err, cluster.ErrTooLarge)
+	if w.Split && fitsNowhere { // it fits on no other machine, so another one must lead it
 		for _, lead := range otherLeads(m.deps.View(), from) {
 			wish.Place = cluster.Place{Model: of.Name, Digest: &of.Digest, Nodes: &[]cluster.NodeID{lead.ID}, Split: &w.Split, OrWhole: w.OrWhole, Seen: w.Version}
 			if placed, err = m.deps.Place(ctx, wish); !errors.Is(err, cluster.ErrContradiction) {
@@ -199,7 +200,7 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 		return err
 	}
 	if !slices.ContainsFunc(placed.Nodes, func(id cluster.NodeID) bool { return id != from && m.deps.View().Holds(id, of.Name, of.Digest) }) {
-		return fmt.Errorf("copy %s: no other machine has taken it", of.Name)
+		return fmt.Errorf("replicate %s: no other node received it", of.Name)
 	}
 	return nil
 }

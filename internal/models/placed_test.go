@@ -200,7 +200,7 @@ func TestTheClusterNeverRemovesTheLastCopyThatAnswers(t *testing.T) {
 	g.mu.Lock()
 	nodes[0].dead = true
 	g.mu.Unlock()
-	if err := nodes[1].Remove(t.Context(), "m", m.Model); err == nil || !strings.Contains(err.Error(), "last copy") {
+	if err := nodes[1].Remove(t.Context(), "m", m.Model); err == nil || !strings.Contains(err.Error(), "last replica") {
 		t.Error(err)
 	}
 	nodes[1].holdsStill("m", m)
@@ -293,7 +293,7 @@ func TestADeletionTakesTheClustersCopiesAndTheAskedMachinesOwn(t *testing.T) {
 	until(t, "the one that was away has deleted it", func() bool { _, left := d.heldHere("m:latest"); return !left })
 
 	// What only others have stays, and whoever asks is told so.
-	if _, err := a.Delete(t.Context(), "m"); err == nil || err.Error() != "model 'm' is only on c, where somebody put it: delete it there" {
+	if _, err := a.Delete(t.Context(), "m"); err == nil || err.Error() != "model 'm' exists only on c, where a user added it: delete it there" {
 		t.Error(err)
 	}
 	c.holdsStill("m", own)
@@ -407,7 +407,7 @@ func TestADeletionThatCannotBeAgreedOnTakesWhatIsOnTheAskedMachine(t *testing.T)
 	b.place("m", m)
 	b.claim("m", m.Model)
 	b.deps.Apply = func(context.Context, cluster.Command) error { return cluster.ErrNoQuorum }
-	if _, err := b.Delete(t.Context(), "m"); !errors.Is(err, cluster.ErrNoQuorum) || !strings.Contains(err.Error(), "is deleted on this machine") {
+	if _, err := b.Delete(t.Context(), "m"); !errors.Is(err, cluster.ErrNoQuorum) || !strings.Contains(err.Error(), "was deleted on this node") {
 		t.Error(err)
 	}
 	if _, left := b.heldHere("m:latest"); left {
@@ -495,10 +495,10 @@ func TestAPullElsewhereLeavesTheCopiesOfWhatSomebodyMade(t *testing.T) {
 		t.Fatal(err)
 	}
 	without.hasSoon("coder", pulled)
-	if err := with.pullHere("coder"); err == nil || !strings.Contains(err.Error(), "the last copy") {
+	if err := with.pullHere("coder"); err == nil || !strings.Contains(err.Error(), "the last replica") {
 		t.Errorf("a pull in the place of the last copy: %v", err)
 	}
-	if err := without.pull("coder", 2); err == nil || !strings.Contains(err.Error(), "made another model") {
+	if err := without.pull("coder", 2); err == nil || !strings.Contains(err.Error(), "that a user created in the cluster") {
 		t.Errorf("a pull to several nodes: %v", err)
 	}
 	with.holdsStill("coder", made)
@@ -553,7 +553,7 @@ func TestAPullDoesNotReplaceAModelThatNoRegistryKnows(t *testing.T) {
 	nodes[0].refresh(t.Context())
 	nodes[1].refresh(t.Context())
 	g.want("diary", other)
-	if err := nodes[0].pullHere("diary"); err == nil || !strings.Contains(err.Error(), "a model of its own") {
+	if err := nodes[0].pullHere("diary"); err == nil || !strings.Contains(err.Error(), "this node has a different model") {
 		t.Error(err)
 	}
 	nodes[0].holdsStill("diary", diary)

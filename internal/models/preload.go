@@ -92,7 +92,7 @@ func (m *Models) keepOneLoaded(ctx context.Context, name string, p *preloading) 
 	if inUse || now.Before(p.until) {
 		return
 	}
-	m.deps.Log.Info("model is loaded, to be kept so", "model", held.Name, "loaded", is)
+	m.deps.Log.Info("preloaded a model", "model", held.Name, "loaded", is)
 	m.deps.Refresh(ctx) // a client may just have chosen another context
 	err := m.loadForEver(ctx, m.deps.Self, held.Name, p.context)
 	m.deps.Refresh(ctx)
@@ -103,7 +103,7 @@ func (m *Models) keepOneLoaded(ctx context.Context, name string, p *preloading) 
 	p.loads++
 	p.until = time.Now().Add(wait)
 	if err != nil && ctx.Err() == nil {
-		m.deps.Log.Warn("cannot load the model that is to be kept loaded; it is tried again", "model", held.Name, "err", err, "in", wait)
+		m.deps.Log.Warn("cannot preload a model; will retry", "model", held.Name, "err", err, "in", wait)
 	}
 }
 

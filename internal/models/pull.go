@@ -44,7 +44,7 @@ func (m *Models) Pull(ctx context.Context, req Request, to func(record []byte) e
 		return err
 	}
 	if name.IsPassing() {
-		return fmt.Errorf("pull %s: this name is for models that pass", name)
+		return fmt.Errorf("pull %s: this name is reserved for temporary use during transfers", name)
 	}
 	name.Plain = name.Plain || req.Insecure
 	req.Detach = req.Detach || to == nil
@@ -135,18 +135,33 @@ func (p *pull) byCluster(ctx context.Context, model stock.Model) error {
 	err := a.err
 	if p.engineMayHelp(ctx, a) && p.m.engineHasRoom(ctx, model) {
 		var own error
+		why := a.err
 		if a.refused {
 			own = p.warn(a.err.Error())
+			why = errors.New("it may be able to pull the model by itself") // the warning has given the cluster's reason
 		}
 		if own == nil {
-			_, own = p.byEngine(ctx, a.err)
+			_, own = p.byEngine(ctx, why)
 		}
 		if own == nil {
 			return p.shareOwn(ctx)
 		}
-		err = fmt.Errorf("%w; %v", a.err, own)
+		err = bothFailed(a.err, own)
 	}
 	return p.settle(ctx, a, wanted, err)
+}
+
+// bothFailed returns the error of a pull that neither the cluster nor the engine could do. An engine that ran out of disk space only
+// confirms the cluster's error, which has the sizes.
+func bothFailed(byCluster, byEngine error) error {
+	text := strings.ToLower(byEngine.Error())
+	diskFull := slices.ContainsFunc([]string{"no space left", "not enough space", "file too large", "disk quota"}, func(words string) bool {
+		return strings.Contains(text, words)
+	})
+	if diskFull && errors.Is(byCluster, cluster.ErrTooLarge) {
+		return byCluster
+	}
+	return fmt.Errorf("%w; %v", byCluster, byEngine)
 }
 
 // settle returns the result of a pull after a failed attempt. A model that cannot be had, and that nobody wanted before, is given up.
@@ -159,7 +174,7 @@ func (p *pull) settle(ctx context.Context, a outcome, wantedBefore bool, err err
 		if a.wish.Deferred {
 			p.m.deferWish(a.wish)
 		}
-		return p.warn(fmt.Sprintf("only other machines have the model: %v", err))
+		return p.warn(fmt.Sprintf("the model was pulled to other nodes, but not to this one: %v", err))
 	case failed.lost > 0 || wantedBefore || a.wish.Deferred:
 		return err
 	case p.req.Detach: // nobody reads the error, so the cluster goes on trying and shows the fault
@@ -174,6 +189,9 @@ func (p *pull) engineMayHelp(ctx context.Context, a outcome) bool {
 	switch {
 	case ctx.Err() != nil:
 		return false
+	case errors.Is(a.err, cluster.ErrTooLarge): // why the engine cannot try would only distract from the sizes
+		_, unable := p.ownPull()
+		return p.req.Here && unable == nil
 	case a.refused: // an operator who chooses the machines gets the leader's answer
 		return p.req.Here
 	case !errors.As(a.err, &failed), failed.stopped:
@@ -262,7 +280,7 @@ func (p *pull) say(record []byte) error {
 // warn tells the person something now, and again with the success: a client that does not stream sees only that.
 func (p *pull) warn(text string) error {
 	text = plaintext.Line(text)
-	p.m.deps.Log.Info("a pull has a warning", "model", p.name, "warning", text)
+	p.m.deps.Log.Info("a pull produced a warning", "model", p.name, "warning", text)
 	p.warnings = append(p.warnings, text)
 	return p.say(warning("warning: "+text, text))
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // Remove deletes a copy that the cluster put beside this node's engine: a person has deleted the model, or there are copies enough. It refuses
-// everything else, whoever asks. A digest of "" is any.
+// everything else: only RemoveReplica deletes what a user added on another node. A digest of "" is any.
 func (m *Models) Remove(ctx context.Context, name, digest string) error {
 	key := cluster.CanonicalModel(name)
 	deleted := m.deps.State().Models[key]
@@ -63,10 +63,10 @@ func (m *Models) removeCopy(ctx context.Context, name, digest string) error {
 func (m *Models) mayRemove(key string, c owner.Copy) error {
 	w := m.deps.State().Models[key]
 	if (w.Deleted != nil || w.Digest != c.Digest) && w.Version <= c.Version {
-		return errors.New("the copy is newer than what is agreed: it stays")
+		return errors.New("the replica is newer than the cluster's placement, so it is kept")
 	}
 	if c.Made && (w.Deleted == nil || !w.Takes(cluster.Model{Placed: true, Made: true, Digest: c.Digest})) {
-		return errors.New("somebody made the model here: it stays until a person deletes it")
+		return errors.New("a user created the model on this node, so it is kept until a user deletes it")
 	}
 	var own cluster.Model
 	if c.File == "" {
@@ -79,7 +79,7 @@ func (m *Models) mayRemove(key string, c owner.Copy) error {
 	}) {
 		return nil
 	}
-	return errors.New("no other node answers for the model: its last copy stays")
+	return errors.New("no other node can serve the model, so its last replica is kept")
 }
 
 // discard deletes what this node's engine has under a name, whoever put it there: a person at this machine wants it.

@@ -35,11 +35,11 @@ func backoff(failed int) time.Duration { return min(firstBackoff<<min(failed, 10
 
 var (
 	// errLastCopy is returned for a damaged blob of which no good copy is known.
-	errLastCopy = errors.New("no member has a good copy: it is left as it is, and serves as long as nothing better does")
+	errLastCopy = errors.New("no node has an intact replica: the corrupted one is kept, and serves requests until there is a better one")
 	// errVariants is returned if a repair would delete other variants of the model: an Ollama deletes all variants of a name together.
-	errVariants = errors.New("its name has several variants, and a repair would delete them all: delete the model and pull it again")
+	errVariants = errors.New("the model has several variants, and a repair would delete all of them: delete the model and pull it again")
 	// errChanged is returned for a repair that is no longer the right one.
-	errChanged = errors.New("the engine's models have changed meanwhile")
+	errChanged = errors.New("the engine's models changed during the repair")
 )
 
 // repairs is what is known of damaged blobs. It lies under the lock of Models, except for kick.
@@ -147,7 +147,7 @@ func (m *Models) keepRepairing(ctx context.Context) {
 		}
 		if err := m.restore(ctx); err != nil {
 			if ctx.Err() == nil {
-				m.deps.Log.Warn("cannot bring models back that a repair deleted; it is tried again", "err", err)
+				m.deps.Log.Warn("cannot restore the models that were deleted for a repair; will retry", "err", err)
 			}
 			continue // nothing else is deleted before
 		}
@@ -187,7 +187,7 @@ func (m *Models) noteRepair(ctx context.Context, digest string, err error) {
 	m.repairs.notify()
 	m.mu.Unlock()
 	if err != nil && ctx.Err() == nil && (was.err == nil || was.err.Error() != err.Error()) {
-		m.deps.Log.Error("damaged blob cannot be replaced now; it is tried again", "blob", short(digest), "err", err)
+		m.deps.Log.Error("cannot replace a corrupted blob right now; will retry", "blob", short(digest), "err", err)
 	}
 }
 
@@ -265,7 +265,7 @@ func (m *Models) replace(ctx context.Context, r repair, all []manifest.Blob) err
 	}
 	for _, b := range all {
 		if !m.inSpool(b) {
-			return fmt.Errorf("blob %s is not in the spool any more", short(b.Digest))
+			return fmt.Errorf("blob %s is no longer in the spool", short(b.Digest))
 		}
 	}
 	if now := m.planRepair(r.bad[0].Digest); !reflect.DeepEqual(now, r) {
@@ -285,7 +285,7 @@ func (m *Models) replace(ctx context.Context, r repair, all []manifest.Blob) err
 	}
 	var errs []error
 	for _, of := range r.names {
-		m.deps.Log.Info("model is installed anew, since a blob is damaged", "model", of.Name, "digest", short(of.Digest))
+		m.deps.Log.Info("reinstalling a model because one of its blobs is corrupted", "model", of.Name, "digest", short(of.Digest))
 		name, err := manifest.ParseName(of.Name)
 		if err != nil {
 			return err
@@ -299,7 +299,7 @@ func (m *Models) replace(ctx context.Context, r repair, all []manifest.Blob) err
 	m.stock.Look(ctx)
 	for _, b := range r.bad {
 		if _, err := m.stock.Stat(b.Digest); !errors.Is(err, fs.ErrNotExist) {
-			errs = append(errs, fmt.Errorf("the engine keeps the file of blob %s", short(b.Digest)))
+			errs = append(errs, fmt.Errorf("the engine did not delete the file of blob %s", short(b.Digest)))
 		} else {
 			m.stock.SetChecked(b.Digest, time.Now()) // the engine verifies what it fetches
 		}
@@ -477,7 +477,7 @@ func (m *Models) awaitRepair(ctx context.Context, model manifest.Manifest) error
 		}
 		m.mu.Unlock()
 		if waited && failed.times > before {
-			return fmt.Errorf("blob %s is damaged: %w", short(digest), failed.err)
+			return fmt.Errorf("blob %s is corrupted: %w", short(digest), failed.err)
 		}
 		m.repairs.nudge()
 		select {

@@ -107,7 +107,7 @@ func (p *pull) heldInstead(ctx context.Context, why error) (stock.Model, error) 
 	}
 	switch {
 	case held == "" && unknown && m.upstream.Mirrors(p.name):
-		return stock.Model{}, fmt.Errorf("%w at models.mirror, and no other registry was asked", errNowhere)
+		return stock.Model{}, fmt.Errorf("%w at models.mirror, and no other registry was tried", errNowhere)
 	case held == "" && unknown:
 		return stock.Model{}, errNowhere
 	case held == "":
@@ -115,12 +115,12 @@ func (p *pull) heldInstead(ctx context.Context, why error) (stock.Model, error) 
 	}
 	if own, here := m.heldHere(p.key); here && own.Digest != held {
 		if _, placed := m.owners.CopyOf(own); !placed {
-			return stock.Model{}, fmt.Errorf("pull %s: this machine has a model of its own under that name, which the cluster's would replace, "+
-				"and the registry does not help: %w; `ollama rm` it first", p.name, why)
+			return stock.Model{}, fmt.Errorf("pull %s: this node has a different model with that name, which the cluster's version would replace, "+
+				"and the pull from the registry failed: %w; remove it with `ollama rm` first", p.name, why)
 		}
 	}
 	if w, _ := m.deps.State().WantedModel(p.key); !unknown || !w.Made { // no registry has what a person made
-		if err := p.warn(fmt.Sprintf("this is the cluster's copy of %s, which may not be the newest: %v", p.name, why)); err != nil {
+		if err := p.warn(fmt.Sprintf("using the cluster's replica of %s, which may not be the latest version: %v", p.name, why)); err != nil {
 			return stock.Model{}, err
 		}
 	}

@@ -60,12 +60,12 @@ func (m *Models) writeDeleted(list []deletedName) error {
 	file := filepath.Join(m.deps.DataDir, spoolDir, deletedFile)
 	if len(list) == 0 {
 		if err := os.Remove(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("forget names that are back: %w", err)
+			return fmt.Errorf("clear the list of models to restore: %w", err)
 		}
 		return nil
 	}
 	if err := atomicfile.WriteJSON(file, list); err != nil {
-		return fmt.Errorf("remember names: %w", err)
+		return fmt.Errorf("save the list of models to restore: %w", err)
 	}
 	return nil
 }
@@ -74,7 +74,7 @@ func (m *Models) writeDeleted(list []deletedName) error {
 func (m *Models) loadDeleted() error {
 	var list []deletedName
 	if err := atomicfile.ReadJSON(filepath.Join(m.deps.DataDir, spoolDir, deletedFile), &list); err != nil {
-		return fmt.Errorf("read names that a repair has deleted: %w: move the file away to give them up", err)
+		return fmt.Errorf("read the list of models to restore after a repair: %w: move the file away to give up on them", err)
 	}
 	if len(list) == 0 {
 		return nil

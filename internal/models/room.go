@@ -105,7 +105,7 @@ func (m *Models) otherDisk(ctx context.Context) string {
 		return ""
 	}
 	if _, err := blob.Free(ctx, dir); err != nil {
-		m.deps.Log.Debug("cannot see how much room the engine has", "err", err)
+		m.deps.Log.Debug("cannot read the free space on the engine's disk", "err", err)
 		return ""
 	}
 	return dir

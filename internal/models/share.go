@@ -54,7 +54,7 @@ func (p *pull) tellPlaced(placed cluster.Placed) (err error) {
 	}
 	for _, r := range placed.Refusals {
 		if !p.req.Here {
-			err = p.say(status(r.Name + " gets no copy: " + r.Why))
+			err = p.say(status(r.Name + " gets no replica: " + r.Why))
 		}
 	}
 	return err // say repeats its first error
@@ -137,14 +137,14 @@ func (m *Models) othersMade(req Request, digest string) (bool, error) {
 		return false, nil
 	}
 	if !req.Here {
-		return true, fmt.Errorf("pull %s: somebody in the cluster made another model of that name, which this one would replace: `ollama rm` it first", req.Name)
+		return true, fmt.Errorf("pull %s: it would replace a different model with that name that a user created in the cluster: remove that one with `ollama rm` first", req.Name)
 	}
 	held, _ := m.heldHere(key)
 	_, placed := m.owners.CopyOf(held)
 	if placed && !slices.ContainsFunc(m.deps.View().Replicas(key), func(r cluster.Replica) bool {
 		return r.Node.ID != m.deps.Self && r.Node.Condition != cluster.Dead && r.Model.Digest == held.Digest
 	}) {
-		return true, fmt.Errorf("pull %s: this machine has the last copy of a model of that name which somebody made on another one: copy it to another name, or `ollama rm` it first", req.Name)
+		return true, fmt.Errorf("pull %s: this node has the last replica of a model with that name that a user created on another node: copy it to a new name, or remove it with `ollama rm` first", req.Name)
 	}
 	return true, nil
 }

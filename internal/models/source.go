@@ -47,7 +47,7 @@ func (s source) Open(ctx context.Context, model, digest string, offset, length i
 	}
 	origin, ok := s.m.originOf(model)
 	if !ok {
-		return nil, fmt.Errorf("blob %s: nobody fetches model %s: %w", short(digest), short(model), registry.ErrNotHeld)
+		return nil, fmt.Errorf("blob %s: model %s is not being fetched: %w", short(digest), short(model), registry.ErrNotHeld)
 	}
 	sup, release := s.m.supplier.Get(b, origin)
 	select {

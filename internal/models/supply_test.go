@@ -155,7 +155,7 @@ func TestOnlyWhoSentWrongBytesIsBlamed(t *testing.T) {
 	if err := nodes[0].Fetch(t.Context(), FetchRequest{Name: "mine", Digest: m.Model}, nil); err != nil {
 		t.Error(err)
 	}
-	if strings.Contains(g.log(), "node has sent other bytes") {
+	if strings.Contains(g.log(), "a node sent corrupted data") {
 		t.Error("b is blamed for bytes that it did not send")
 	}
 }

@@ -86,7 +86,7 @@ func (m *Models) watch(ctx context.Context) {
 		if _, isOllama := m.deps.EngineModels(); isOllama {
 			// Names that a crash left over are deleted before anything is installed under them; later those that an engine left when it died.
 			if err := m.install.Clean(ctx, !cleaned); err != nil {
-				m.deps.Log.Debug("cannot delete names left over; it is tried again", "err", err)
+				m.deps.Log.Debug("cannot delete leftover temporary names; will retry", "err", err)
 				again = lookAgain
 			} else if !cleaned {
 				cleaned = true

@@ -17,7 +17,7 @@ var (
 	// ErrNoTransfer is returned for a transfer that is not there.
 	ErrNoTransfer = errors.New("no such transfer")
 	// ErrRepair is returned for a transfer that cannot be cancelled: until it has ended, the model is only in the spool.
-	ErrRepair = errors.New("it brings back a model that was deleted since a file of it was damaged")
+	ErrRepair = errors.New("the transfer is restoring a model that was deleted because one of its files was corrupted")
 )
 
 // Transfer is a model on its way to a node.

@@ -50,7 +50,7 @@ func (m *Models) Reload(ctx context.Context, models []string) error {
 func (m *Models) loaded() ([]cluster.Loaded, error) {
 	self := m.deps.View().SelfNode()
 	if !self.Engine.Can().Stores {
-		return nil, errors.New("only an Ollama can unload models")
+		return nil, errors.New("only Ollama can unload models")
 	}
 	return self.Loaded, nil
 }

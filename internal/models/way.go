@@ -72,7 +72,7 @@ func listenRegistry(configured netip.AddrPort, file string) (*registry.Listener,
 	if configured.Addr().IsLoopback() {
 		l, err := registry.Listen(configured)
 		if err != nil {
-			return nil, fmt.Errorf("listen on models.registry_listen %s: %w: choose another port, or leave it out", configured, err)
+			return nil, fmt.Errorf("listen on models.registry_listen %s: %w: choose another port, or remove the setting", configured, err)
 		}
 		return l, nil
 	}
@@ -80,13 +80,13 @@ func listenRegistry(configured netip.AddrPort, file string) (*registry.Listener,
 	kept, _ := netip.ParseAddrPort(string(data))
 	l, err := registry.Listen(loopbackAddrs(runtime.GOOS, kept)...)
 	if err != nil {
-		return nil, fmt.Errorf("listen for the own engine: %w", err)
+		return nil, fmt.Errorf("listen for this node's engine: %w", err)
 	}
 	if l.Loopback() == kept {
 		return l, nil
 	}
 	if err := os.WriteFile(file, []byte(l.Loopback().String()), 0o600); err != nil {
-		return nil, errors.Join(fmt.Errorf("keep the registry's address: %w", err), l.Close())
+		return nil, errors.Join(fmt.Errorf("save the registry's address: %w", err), l.Close())
 	}
 	return l, nil
 }
@@ -222,7 +222,7 @@ func (w *way) search(ctx context.Context) {
 	}
 	around, err := w.survey(ctx, w.engineHost, w.configured)
 	if err != nil {
-		w.log.Warn("cannot look for a way from the engine to this node", "err", err)
+		w.log.Warn("cannot find a network route from the engine to this node", "err", err)
 		return
 	}
 	w.closeEntrance()
@@ -301,9 +301,9 @@ func (w *way) settle(found finding) {
 	w.found.Store(&found)
 	switch o := found.obstacle; {
 	case o != nil && (was.obstacle == nil || *was.obstacle != *o):
-		w.log.Warn("the engine gets and gives no copies of models", "why", o.Why, "remedy", o.Remedy)
+		w.log.Warn("models cannot be replicated to or from this node's engine", "why", o.Why, "remedy", o.Remedy)
 	case found.apart && found.host != "" && found.host != was.host:
-		w.log.Info("the engine has a network of its own, and reaches this node", "at", found.host)
+		w.log.Info("the engine runs in a separate network and can reach this node", "at", found.host)
 	}
 	w.changed()
 }

@@ -37,6 +37,7 @@ func (n *Node) openModels() (err error) {
 	})
 	n.models, err = models.Open(n.cfg.Models, models.Deps{
 		Log: n.log, DataDir: n.cfg.Node.DataDir, Self: n.id, View: n.View, State: n.member.State, Apply: n.member.Apply, Place: n.plan.Place,
+		Without: n.plan.Without,
 		FetchOn: func(ctx context.Context, id cluster.NodeID, r models.FetchRequest, to func([]byte) error) error {
 			return n.plan.Do(ctx, plan.Step{Action: placement.Action{Kind: placement.Fetch, Node: id, Name: r.Name, Digest: r.Digest}, Manifest: r.From}, to)
 		},
@@ -176,7 +177,7 @@ func (n *Node) pullModel(ctx context.Context, name string, wish api.Download, pr
 // checkModelName returns an error for an operator unless a model can be pulled by this name.
 func (n *Node) checkModelName(name string) error {
 	if !(clientModels{n}).Valid(name) {
-		return &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("%q is no model's name", name), Hint: "write it like llama3.2:1b, USER/MODEL:TAG or HOST/USER/MODEL:TAG"}
+		return &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("%q is not a valid model name", name), Hint: "write it like llama3.2:1b, USER/MODEL:TAG or HOST/USER/MODEL:TAG"}
 	}
 	return nil
 }
@@ -195,6 +196,9 @@ func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (le
 		return nil, err
 	}
 	n.wakeVoters(ctx)
+	if p.Remove != "" {
+		return nil, n.member.SpreadAfter(ctx, n.models.RemoveReplica(ctx, name, cluster.NodeID(p.Remove), p.Seen))
+	}
 	place := cluster.Place{Model: name, Replicas: p.Replicas, Also: nodeIDs(p.Also), Labels: p.Labels, Pin: p.Pin, Preload: p.Preload, Split: p.Split, Seen: p.Seen}
 	if p.Nodes != nil {
 		nodes := nodeIDs(*p.Nodes)

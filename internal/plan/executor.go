@@ -32,7 +32,7 @@ const (
 )
 
 // errUnwanted ends a fetch of a model that is no longer wanted.
-var errUnwanted = errors.New("the model is no longer wanted")
+var errUnwanted = errors.New("the model was deleted or replaced by another version")
 
 // executor carries out steps as long as this node leads.
 type executor struct {
@@ -194,9 +194,9 @@ func (e *executor) begin(s Step) *run {
 		}
 		e.mu.Unlock()
 		if err != nil && !unwanted && ctx.Err() == nil {
-			what := "cannot change a node's models; trying again later"
+			what := "cannot change a node's models; will retry"
 			if s.Kind == Treat {
-				what = "a remedy did not work"
+				what = "a repair failed"
 			}
 			e.deps.Log.Warn(what, "step", s.Kind, "model", s.Name, "node", e.deps.Peers.Name(s.Node), "err", err)
 		}
@@ -229,7 +229,7 @@ func (e *executor) await(ctx context.Context, s Step, to func(record []byte) err
 
 func (e *executor) do(ctx context.Context, s Step, to func(record []byte) error) error {
 	if s.Kind == Treat {
-		e.deps.Log.Info("having a node try a remedy", "remedy", s.Remedy.Kind, "node", e.deps.Peers.Name(s.Node), "why", s.Why)
+		e.deps.Log.Info("starting a repair on a node", "remedy", s.Remedy.Kind, "node", e.deps.Peers.Name(s.Node), "why", s.Why)
 		return e.deps.Do(ctx, s, to)
 	}
 	e.deps.Log.Info("changing a node's models", "step", s.Kind, "model", s.Name, "digest", s.Digest[:min(12, len(s.Digest))], "node", e.deps.Peers.Name(s.Node), "why", s.Why)

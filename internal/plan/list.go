@@ -39,7 +39,7 @@ type Entry struct {
 }
 
 // errCancelled ends a step that a person has cancelled.
-var errCancelled = cluster.Explained(cluster.ErrChanged, "cancelled by a person")
+var errCancelled = cluster.Explained(cluster.ErrChanged, "cancelled by an operator")
 
 const (
 	listPath    = "/internal/plan/steps"   // GET the leader's list of steps
@@ -141,7 +141,7 @@ func (e *executor) cancel(id string) error {
 			undo.Remedy.Kind = cluster.EndRest
 			e.work.Go(func() {
 				if err := e.deps.Do(e.ctx, undo, nil); err != nil {
-					e.deps.Log.Warn("cannot end a rest; it ends by itself", "node", e.deps.Peers.Name(undo.Node), "err", err)
+					e.deps.Log.Warn("cannot resume routing to a paused node; it will resume by itself", "node", e.deps.Peers.Name(undo.Node), "err", err)
 				}
 			})
 			return nil

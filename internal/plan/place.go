@@ -116,7 +116,7 @@ func (p *Planner) place(ctx context.Context, wish cluster.Wish) (placed cluster.
 	}
 	view, state := p.deps.View(), p.deps.State()
 	if now := state.Models[cluster.CanonicalModel(name)]; wish.Deferred && now.Version != wish.Place.Seen {
-		return placed, fmt.Errorf("place model %s: another one of that name was agreed on meanwhile: %w", name, cluster.ErrChanged)
+		return placed, fmt.Errorf("place model %s: a different model with that name was placed in the meantime: %w", name, cluster.ErrChanged)
 	}
 	in := placement.Input{View: view, Asked: wish.Asked, Puller: puller(wish), Runner: wish.Runner, Awake: wish.Awake}
 	steps := p.steps.Load()
@@ -159,7 +159,7 @@ func (p *Planner) place(ctx context.Context, wish cluster.Wish) (placed cluster.
 	}
 	for _, r := range refusals {
 		if slices.Contains(wish.Place.Also, r.Node) {
-			return placed, fmt.Errorf("place model %s: %s cannot hold it: %s", name, r.Name, r.Why)
+			return placed, fmt.Errorf("place model %s: cannot add a replica on %s: %s", name, r.Name, r.Why)
 		}
 	}
 	if err != nil && (wish.Strict || len(nodes) == 0) {
@@ -175,7 +175,7 @@ func (p *Planner) place(ctx context.Context, wish cluster.Wish) (placed cluster.
 	for _, id := range nodes {
 		if steps != nil && !p.deps.View().Holds(id, wanted.Name, wanted.Digest) {
 			steps.begin(Step{Manifest: wish.Manifest, Action: placement.Action{
-				Kind: placement.Fetch, Node: id, Name: wanted.Name, Digest: wanted.Digest, Size: wish.Size, Why: "it is wanted there",
+				Kind: placement.Fetch, Node: id, Name: wanted.Name, Digest: wanted.Digest, Size: wish.Size, Why: "the placement asks for a replica there",
 			}})
 		}
 	}
@@ -183,6 +183,11 @@ func (p *Planner) place(ctx context.Context, wish cluster.Wish) (placed cluster.
 		refusals = nil // nobody expects a replica on every node
 	}
 	return cluster.Placed{Nodes: nodes, Version: agreed.Version, Refusals: refusals, Warnings: warnings}, nil
+}
+
+// Without is placement.Without for what this node sees now.
+func (p *Planner) Without(w cluster.Wanted, id cluster.NodeID) (change *cluster.Place, possible bool) {
+	return placement.Without(p.deps.Config(), placement.Input{View: p.deps.View(), Now: time.Now()}, w, id)
 }
 
 // puller returns the machine through which a person pulls the model; "" if the wish is no pull.

@@ -27,8 +27,8 @@ func TestWhoWantsAModelThatFitsNowhereHearsHowMachinesRunItTogether(t *testing.T
 	})
 	two, other := cluster.Replicas(2), strings.Repeat("e", 64)
 	_, err := p.Place(t.Context(), cluster.Wish{Place: cluster.Place{Model: "big", Digest: &other, Replicas: &two}, Size: 24e9})
-	want := "big needs 24.0 GB of memory: studio has 16.0 GB of memory, and no other machine lends it memory; closet has 16.0 GB of memory, and no other machine lends it memory. " +
-		"Machines can run it together if they lend memory: see engine.lend in `ollamamax config example`"
+	want := "big needs 24.0 GB of memory: studio has 16.0 GB of memory, and no other node lends it memory; closet has 16.0 GB of memory, and no other node lends it memory. " +
+		"It can be split across nodes if they lend memory: see engine.lend in `ollamamax config example`"
 	if !errors.Is(err, cluster.ErrTooLarge) || err.Error() != want {
 		t.Errorf("%v\nwant %s", err, want)
 	}
@@ -52,7 +52,7 @@ func TestAPullWhileTheLargeMachinesSleepLeavesTheirCopiesWanted(t *testing.T) {
 		Apply: func(_ context.Context, c cluster.Command) (err error) { state, err = state.Apply(c); return err },
 	})
 	_, err := p.Place(t.Context(), cluster.Wish{Place: cluster.Place{Model: big.Name, Digest: &big.Digest}, Size: big.Size})
-	if err == nil || !strings.Contains(err.Error(), "c: is not reachable") {
+	if err == nil || !strings.Contains(err.Error(), "c: is unreachable") {
 		t.Errorf("the pull ends with %v", err)
 	}
 	if w := state.Models[big.Name]; w.Split || w.Replicas != 2 || w.Nodes != nil {
@@ -91,7 +91,7 @@ func TestAPersonsPullIsNeverRefusedForMemory(t *testing.T) {
 		if !slices.Equal(placed.Nodes, c.want) || (err != nil) != (c.want == nil) {
 			t.Errorf("%s: placed on %v: %v", name, placed.Nodes, err)
 		}
-		if c.wish.Size > 500e9 && !strings.Contains(err.Error(), "on the disk of the engine's models") {
+		if c.wish.Size > 500e9 && !strings.Contains(err.Error(), "on the disk with the engine's models") {
 			t.Errorf("%s: the reason is missing: %v", name, err)
 		}
 		said := strings.Join(placed.Warnings, "\n")

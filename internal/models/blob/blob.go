@@ -21,16 +21,16 @@ const PieceSize = 4 << 20
 
 var (
 	// ErrWrong says that a blob does not match its digest.
-	ErrWrong = errors.New("bytes do not match the digest")
+	ErrWrong = errors.New("data does not match the digest")
 
 	// ErrAbsent says that the requested bytes have not arrived yet.
-	ErrAbsent = errors.New("not there yet")
+	ErrAbsent = errors.New("not downloaded yet")
 
 	// ErrWrite says that this machine cannot write to its disk.
 	ErrWrite = errors.New("cannot write")
 
 	// ErrFull says that the disk is full.
-	ErrFull = errors.New("disk is full: free some space and try again; the part that was downloaded is kept")
+	ErrFull = errors.New("the disk is full: free up some space and try again; the download will resume where it stopped")
 )
 
 func isDigest(text string) bool {

@@ -17,7 +17,7 @@ type NoRoomError struct {
 }
 
 func (e *NoRoomError) Error() string {
-	return fmt.Sprintf("need %s free at %s, and only %s are free: free some space or choose another node",
+	return fmt.Sprintf("not enough disk space: %s is needed in %s, but only %s is free; free up some space or choose another node",
 		cluster.FormatSize(e.Need), e.Dir, cluster.FormatSize(e.Free))
 }
 

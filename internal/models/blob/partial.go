@@ -291,7 +291,7 @@ func (p *Partial) sync() error {
 		err = p.state.Sync()
 	}
 	if err != nil {
-		return fmt.Errorf("%w blob %.12s to the end: %w", ErrWrite, p.digest, asFull(err))
+		return fmt.Errorf("%w the rest of blob %.12s: %w", ErrWrite, p.digest, asFull(err))
 	}
 	return nil
 }

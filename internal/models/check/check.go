@@ -124,14 +124,14 @@ func (c *Checker) Check(ctx context.Context, i Item) {
 	}
 	if errors.As(err, new(*readError)) {
 		if c.unread[i.Name]++; c.unread[i.Name] < rereads {
-			c.Log.Warn("cannot read a model's file; it is read again", "file", i.Name, "err", err)
+			c.Log.Warn("cannot read a model file; will retry", "file", i.Name, "err", err)
 			every := c.Config().Every
 			c.tried[i.Name] = time.Now().Add(min(rereadIn, every) - every)
 			return
 		}
 	} else if err != nil && !errors.Is(err, blob.ErrWrong) {
 		if !errors.Is(err, fs.ErrNotExist) { // else it was deleted meanwhile
-			c.Log.Warn("cannot check a model's file", "file", i.Name, "err", err)
+			c.Log.Warn("cannot verify a model file", "file", i.Name, "err", err)
 		}
 		return
 	}

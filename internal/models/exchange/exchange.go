@@ -130,7 +130,7 @@ func (x *Exchange) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer x.serving.Done()
 	done, ok := x.admit(r.RemoteAddr)
 	if !ok {
-		http.Error(w, "this node serves too many requests already", http.StatusServiceUnavailable)
+		http.Error(w, "this node is already serving too many requests", http.StatusServiceUnavailable)
 		return
 	}
 	defer done()

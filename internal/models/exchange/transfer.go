@@ -18,7 +18,7 @@ import (
 )
 
 // ErrNobody says that no source sent anything for Config.Patience, or that no source has the missing pieces.
-var ErrNobody = errors.New("no node sends it")
+var ErrNobody = errors.New("no node has sent it")
 
 const (
 	requestsPerSource = 2                      // at a time
@@ -33,7 +33,7 @@ const (
 )
 
 // errBusy says that a source serves too many requests already.
-var errBusy = errors.New("it serves too many requests already")
+var errBusy = errors.New("it is already serving too many requests")
 
 // Transfer fetches the missing pieces of one blob.
 type Transfer struct {
@@ -309,7 +309,7 @@ func (t *Transfer) get(ctx context.Context, id cluster.NodeID, query, byteRange 
 		return errBusy
 	case resp.StatusCode/100 != 2:
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 200)) // without a text, the status says enough
-		return fmt.Errorf("it answers %d: %s", resp.StatusCode, strings.TrimSpace(string(text)))
+		return fmt.Errorf("it responded with status %d: %s", resp.StatusCode, strings.TrimSpace(string(text)))
 	}
 	return read(ctx, resp.Body, stalled)
 }

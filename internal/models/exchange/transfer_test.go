@@ -69,7 +69,7 @@ func TestATransferWithoutSourcesEndsWithTheirErrors(t *testing.T) {
 		without, to := w.peer("without", Config{}, 100, nil, nil), w.peer("to", Config{}, 100, nil, nil)
 		began := time.Now()
 		_, err := to.fetch(t.Context(), th, "without", "gone")
-		if took := time.Since(began); !errors.Is(err, ErrNobody) || took < time.Minute || took > 2*time.Minute || !strings.Contains(err.Error(), "without: it answers 404") {
+		if took := time.Since(began); !errors.Is(err, ErrNobody) || took < time.Minute || took > 2*time.Minute || !strings.Contains(err.Error(), "without: it responded with status 404") {
 			t.Errorf("after %v: %v", took, err)
 		}
 		to.stop()

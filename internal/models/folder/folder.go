@@ -51,7 +51,7 @@ func Find(ctx context.Context, engine http.RoundTripper, name manifest.Name) (*F
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("find model folder: engine answers /api/show with status %s", resp.Status)
+		return nil, fmt.Errorf("find model folder: the engine responded to /api/show with status %s", resp.Status)
 	}
 	var wire struct {
 		Modelfile string `json:"modelfile"`
@@ -61,7 +61,7 @@ func Find(ctx context.Context, engine http.RoundTripper, name manifest.Name) (*F
 	}
 	dir, ok := dirOf(wire.Modelfile)
 	if !ok {
-		return nil, fmt.Errorf("find model folder: the engine reports no file of %s", name)
+		return nil, fmt.Errorf("find model folder: the engine reports no file for %s", name)
 	}
 	return Open(dir)
 }

@@ -100,7 +100,7 @@ func (m *metadata) cache() (elements []int64, err error) {
 			sum += elements[i]
 		}
 		if sum > maxElements { // after each layer, or the sum could overflow
-			return nil, bounded.TooMany(maxElements, "cache elements for a token")
+			return nil, bounded.TooMany(maxElements, "KV cache elements per token")
 		}
 	}
 	return elements, nil

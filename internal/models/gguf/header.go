@@ -137,7 +137,7 @@ func (m *metadata) readTensors(r *headerReader, count uint64, fileSize int64) er
 	for i := len(m.tensors) - 1; i >= 0; i-- {
 		t := &m.tensors[i]
 		if t.offset > end {
-			return errors.New("a tensor begins behind the end of the file")
+			return errors.New("a tensor starts beyond the end of the file")
 		}
 		t.size = end - t.offset
 		end = t.offset

@@ -76,7 +76,7 @@ func TestAFileThatLiesAboutItsLayersIsAnError(t *testing.T) {
 		want, name string
 		file       []byte
 	}{
-		{"begins behind the end of the file", "a far tensor", llama(2, 64, 2, 2).tensor("a", 1<<62).file(100)},
+		{"starts beyond the end of the file", "a far tensor", llama(2, 64, 2, 2).tensor("a", 1<<62).file(100)},
 		{"EOF", "missing tensors", func() []byte { h := llama(2, 64, 2, 2); h.tensors = 1 << 16; return h.file(100) }()},
 		{"has 4000 layers", "many layers", llama(4000, 64, 2, 2).tensor("a", 0).file(100)},
 		{"does not say how many layers", "no layers", newHeader().key("general.architecture", "llama").tensor("a", 0).file(100)},

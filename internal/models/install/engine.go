@@ -31,7 +31,7 @@ type EngineError struct {
 }
 
 func (e *EngineError) Error() string {
-	return "engine says to " + e.Route + ": " + plaintext.Line(e.Text)
+	return "the engine responded to " + e.Route + ": " + plaintext.Line(e.Text)
 }
 
 // Began reports whether the engine accepted the request, and failed while it worked on it.
@@ -48,17 +48,17 @@ func (i *Installer) send(ctx context.Context, method, route string, body any) (*
 	if body != nil {
 		var err error
 		if data, err = json.Marshal(body); err != nil {
-			return nil, fmt.Errorf("ask engine: %w", err)
+			return nil, fmt.Errorf("call the engine: %w", err)
 		}
 	}
 	req, err := http.NewRequestWithContext(ctx, method, route, bytes.NewReader(data))
 	if err != nil {
-		return nil, fmt.Errorf("ask engine: %w", err)
+		return nil, fmt.Errorf("call the engine: %w", err)
 	}
 	req.Header.Set("Content-Type", "application/json")
 	resp, err := i.deps.Engine.RoundTrip(req)
 	if err != nil {
-		return nil, fmt.Errorf("ask engine: %w", causeOf(ctx, err))
+		return nil, fmt.Errorf("call the engine: %w", causeOf(ctx, err))
 	}
 	if resp.StatusCode == http.StatusOK {
 		return resp, nil
@@ -66,7 +66,7 @@ func (i *Installer) send(ctx context.Context, method, route string, body any) (*
 	defer resp.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxRecord))
 	if err != nil {
-		return nil, fmt.Errorf("ask engine: %w", causeOf(ctx, err))
+		return nil, fmt.Errorf("call the engine: %w", causeOf(ctx, err))
 	}
 	return nil, &EngineError{Route: route, Status: resp.StatusCode, Text: cmp.Or(i.hide(errorText(text)), resp.Status)}
 }
@@ -109,7 +109,7 @@ func (i *Installer) stream(ctx context.Context, route string, body any, progress
 		return context.Cause(ctx)
 	}
 	if err := lines.Err(); errors.Is(err, bufio.ErrTooLong) {
-		return fmt.Errorf("read a record of progress: %w", bounded.TooLarge(maxRecord))
+		return fmt.Errorf("read a progress record: %w", bounded.TooLarge(maxRecord))
 	} else if err != nil {
 		return fmt.Errorf("read progress: %w", err)
 	}

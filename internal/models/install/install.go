@@ -83,7 +83,7 @@ func New(deps Deps) *Installer {
 var ErrNoModel = errors.New("engine has no such model")
 
 // ErrNoWay is returned while the engine cannot use the registry.
-var ErrNoWay = errors.New("models cannot travel")
+var ErrNoWay = errors.New("models cannot be transferred to or from this engine")
 
 // Install makes the engine pull a model, given by the digest of its manifest, and gives it the name. Progress gets each of the engine's
 // progress records unchanged, without the newline. The success record comes when the model has its name. If progress returns an

@@ -220,7 +220,7 @@ func TestAFailedCopyKeepsTheOldModel(t *testing.T) {
 
 func TestBadProgressOfAnEngineIsAClearError(t *testing.T) {
 	for what, c := range map[string]struct{ pull, says string }{
-		"an error":    {"{\"status\":\"pulling manifest\"}\n{\"error\":\"no space left on device\"}\n", "engine says to /api/pull: no space left on device"},
+		"an error":    {"{\"status\":\"pulling manifest\"}\n{\"error\":\"no space left on device\"}\n", "the engine responded to /api/pull: no space left on device"},
 		"no end":      {"{\"status\":\"pulling manifest\"}\n", "ended its response early"},
 		"nothing":     {"\n", "ended its response early"},
 		"a long line": {strings.Repeat("x", 1<<20), "larger than the limit of 64 KiB"},

@@ -66,7 +66,7 @@ func (i *Installer) download(ctx context.Context, own Own, progress func([]byte)
 	defer cancel(nil)
 	noManifest := time.AfterFunc(own.Patience, func() { cancel(fmt.Errorf("%s sent no manifest within %v", own.From.Host, own.Patience)) })
 	defer noManifest.Stop()
-	stalled := time.AfterFunc(stalledAfter, func() { cancel(fmt.Errorf("%s sent no byte for %v", own.From.Host, stalledAfter)) })
+	stalled := time.AfterFunc(stalledAfter, func() { cancel(fmt.Errorf("%s sent no data for %v", own.From.Host, stalledAfter)) })
 	stalled.Stop()
 	defer stalled.Stop()
 	request := map[string]any{"model": own.From.String(), "insecure": own.From.Plain}

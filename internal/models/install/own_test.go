@@ -44,7 +44,7 @@ func TestTheEnginesOwnPullEndsIfItsRegistryIsSilentButNotIfItIsSlow(t *testing.T
 		"a byte in four minutes": {scripted{4 * time.Minute, []string{has(1), has(2), has(3), has(9), success}}, "<nil>"},
 		"an hour of verifying":   {scripted{4 * time.Minute, strings.Fields(strings.Repeat(has(9)+" ", 15) + success)}, "<nil>"},
 		"no manifest":            {scripted{4 * time.Minute, []string{asks, has(9), success}}, "sent no manifest"},
-		"no more bytes":          {scripted{4 * time.Minute, []string{has(1), has(1), has(1), success}}, "sent no byte"},
+		"no more bytes":          {scripted{4 * time.Minute, []string{has(1), has(1), has(1), success}}, "sent no data"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			m := manifest.Name{Host: "example.com", Namespace: "a", Model: "m", Tag: "1"}

@@ -33,7 +33,7 @@ func ParseName(text string) (Name, error) {
 		case strings.EqualFold(scheme, "http"):
 			n.Plain = true
 		case !strings.EqualFold(scheme, "https"):
-			return Name{}, fmt.Errorf("read name %q: the scheme must be http or https", text)
+			return Name{}, fmt.Errorf("parse model name %q: the scheme must be http or https", text)
 		}
 		rest = after
 	}
@@ -49,7 +49,7 @@ func ParseName(text string) (Name, error) {
 	case 3:
 		n.Host, n.Namespace = parts[0], parts[1]
 	default:
-		return Name{}, fmt.Errorf("read name %q: it has %d parts instead of at most 3", text, len(parts))
+		return Name{}, fmt.Errorf("parse model name %q: it has %d parts, but at most 3 are allowed", text, len(parts))
 	}
 	for _, part := range []struct {
 		what, text, symbols string
@@ -61,7 +61,7 @@ func ParseName(text string) (Name, error) {
 		{"tag", n.Tag, "-_.", 80},
 	} {
 		if !validPart(part.text, part.maxLength, part.symbols) {
-			return Name{}, fmt.Errorf("read name %q: %q is not a valid %s", text, part.text, part.what)
+			return Name{}, fmt.Errorf("parse model name %q: %q is not a valid %s", text, part.text, part.what)
 		}
 	}
 	return n, nil

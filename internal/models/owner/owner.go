@@ -28,7 +28,7 @@ import (
 )
 
 // ErrNotOurs is returned for a copy that the cluster must not touch.
-var ErrNotOurs = errors.New("this machine has a model of that name which the cluster did not put there: it stays")
+var ErrNotOurs = errors.New("this node has a model with that name which was added by a user, so it is kept")
 
 const (
 	copiesFile = "placed.json"
@@ -99,11 +99,11 @@ func Open(deps Deps, keep func(Copy) bool) (*Owners, error) {
 		return o, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read which models the cluster placed here: %w", err)
+		return nil, fmt.Errorf("read the list of replicas managed by the cluster: %w", err)
 	}
 	var all []Copy
 	if json.Unmarshal(data, &all) != nil {
-		deps.Log.Warn("the record of the models that the cluster placed here is damaged; they all stay, as if people had put them there", "file", o.file(copiesFile))
+		deps.Log.Warn("the list of replicas managed by the cluster is corrupted; all models on this node are kept as if users had added them", "file", o.file(copiesFile))
 	}
 	for _, c := range all {
 		if keep(c) {
@@ -119,7 +119,7 @@ func (o *Owners) file(name string) string { return filepath.Join(o.deps.Dir, nam
 func Disown(dir string) error {
 	for _, file := range []string{copiesFile, madeFile} {
 		if err := os.Remove(filepath.Join(dir, file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("forget which models the cluster placed here: %w", err)
+			return fmt.Errorf("delete the list of replicas managed by the cluster: %w", err)
 		}
 	}
 	return nil
@@ -148,7 +148,7 @@ func (o *Owners) Set(key string, c *Copy) error {
 	all := slices.SortedFunc(maps.Values(o.copies), func(a, b Copy) int { return strings.Compare(a.Model, b.Model) })
 	if err := atomicfile.WriteJSON(o.file(copiesFile), all); err != nil {
 		// An old entry could give the cluster a copy that is a person's by now. A file can be deleted on a full disk too.
-		return errors.Join(fmt.Errorf("note which models the cluster placed here: %w", err), os.Remove(o.file(copiesFile)))
+		return errors.Join(fmt.Errorf("save the list of replicas managed by the cluster: %w", err), os.Remove(o.file(copiesFile)))
 	}
 	return nil
 }
@@ -258,7 +258,7 @@ func (o *Owners) MayReplace(held cluster.Model, by string, version uint64) error
 	if ours, is := o.CopyOf(held); is && !ours.Made && version > ours.Version {
 		return nil
 	}
-	return fmt.Errorf("give %s to model %.12s: %w", held.Name, by, ErrNotOurs)
+	return fmt.Errorf("assign the name %s to model %.12s: %w", held.Name, by, ErrNotOurs)
 }
 
 // Made is the digest of the model of that name which a person made through this node; "": none.
@@ -274,7 +274,7 @@ func (o *Owners) SetMade(key, digest string) error {
 	defer o.mu.Unlock()
 	o.made[key] = digest
 	if err := atomicfile.WriteJSON(o.file(madeFile), o.made); err != nil {
-		return fmt.Errorf("note that a model was made here: %w", err)
+		return fmt.Errorf("record that a model was created on this node: %w", err)
 	}
 	return nil
 }

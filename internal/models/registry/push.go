@@ -15,7 +15,7 @@ import (
 )
 
 // ErrReceiving is returned by Receive for a model that is being received already.
-var ErrReceiving = errors.New("model is being received already")
+var ErrReceiving = errors.New("model is already being received")
 
 // Receipt receives one push of a model: its manifest and the wanted blobs.
 type Receipt struct {
@@ -85,7 +85,7 @@ func (r *Registry) receiptOf(w http.ResponseWriter, req *http.Request) *Receipt 
 	p := r.receipts[repo]
 	r.mu.Unlock()
 	if p == nil {
-		writeError(w, req, http.StatusNotFound, "NAME_UNKNOWN", "nobody waits for this model")
+		writeError(w, req, http.StatusNotFound, "NAME_UNKNOWN", "no upload of this model is expected")
 	}
 	return p
 }
@@ -103,9 +103,9 @@ func (r *Registry) serveBlobCheck(w http.ResponseWriter, req *http.Request, repo
 	r.mu.Unlock()
 	switch {
 	case p == nil:
-		writeError(w, req, http.StatusNotFound, "NAME_UNKNOWN", "nobody waits for this model")
+		writeError(w, req, http.StatusNotFound, "NAME_UNKNOWN", "no upload of this model is expected")
 	case u != nil:
-		writeError(w, req, http.StatusNotFound, "BLOB_UNKNOWN", "send it")
+		writeError(w, req, http.StatusNotFound, "BLOB_UNKNOWN", "the blob has not been uploaded")
 	default:
 		w.Header().Set("Docker-Content-Digest", "sha256:"+blob)
 	}
@@ -130,7 +130,7 @@ func (r *Registry) beginUpload(w http.ResponseWriter, req *http.Request) {
 	u := p.uploads[blob]
 	r.mu.Unlock()
 	if u == nil {
-		writeError(w, req, http.StatusNotFound, "BLOB_UNKNOWN", "nobody wants this blob")
+		writeError(w, req, http.StatusNotFound, "BLOB_UNKNOWN", "no upload of this blob is expected")
 		return
 	}
 	u.acceptMore(w, req, p.repository)
@@ -234,7 +234,7 @@ func (r *Registry) endUpload(w http.ResponseWriter, req *http.Request) {
 	}
 	if sum := hex.EncodeToString(u.sum.Sum(nil)); sum != u.Digest {
 		r.failReceipt(p, fmt.Errorf("receive blob %s: its bytes have the digest %s", u.Digest, sum))
-		writeError(w, req, http.StatusBadRequest, "DIGEST_INVALID", "the bytes have another digest")
+		writeError(w, req, http.StatusBadRequest, "DIGEST_INVALID", "the data does not match the digest")
 		return
 	}
 	u.verified = true

@@ -62,7 +62,7 @@ type Source interface {
 }
 
 // ErrNotHeld is returned by a Source that does not have a model or blob, and will not get it.
-var ErrNotHeld = errors.New("nobody holds it")
+var ErrNotHeld = errors.New("no node has it")
 
 // Deps is what a Registry needs of its node.
 type Deps struct {

@@ -57,7 +57,7 @@ func (s *Stock) SetDamaged(digest string, why error) {
 	s.mu.Unlock()
 	s.SetChecked(digest, foundDamaged)
 	if !known {
-		s.deps.Log.Error("blob is damaged: it is replaced if a good copy is found", "blob", digest, "err", why)
+		s.deps.Log.Error("a blob is corrupted; it will be replaced if an intact replica is found", "blob", digest, "err", why)
 	}
 	s.deps.Changed()
 }
@@ -70,7 +70,7 @@ func (s *Stock) setWhole(digest string) {
 	delete(s.damaged, digest)
 	s.mu.Unlock()
 	if was {
-		s.deps.Log.Info("blob is whole again", "blob", digest)
+		s.deps.Log.Info("a corrupted blob is intact again", "blob", digest)
 		s.deps.Changed()
 	}
 }
@@ -98,7 +98,7 @@ func (s *Stock) SetChecked(digest string, at time.Time) {
 	maps.DeleteFunc(s.checked, func(other string, _ time.Time) bool { _, there := s.blobs[other]; return !there })
 	s.checked[digest] = at
 	if err := atomicfile.WriteJSON(s.checksFile(), s.checked); err != nil {
-		s.deps.Log.Warn("cannot note that a blob was checked", "err", err)
+		s.deps.Log.Warn("cannot record that a blob was verified", "err", err)
 	}
 }
 

@@ -151,7 +151,7 @@ func (s *Stock) find(ctx context.Context, models []cluster.Model) (dir *folder.F
 	dir, err := s.findAnew(ctx, models)
 	if errors.Is(err, folder.ErrUnreadable) && len(models) > 0 {
 		if !wasLocked {
-			s.deps.Log.Info("the engine's model folder cannot be read; others get models from the engine itself, and nobody checks its files", "err", err)
+			s.deps.Log.Info("cannot read the engine's model folder; models are replicated through the engine's API instead, and their files are not verified", "err", err)
 		}
 		return nil, true
 	}
@@ -191,7 +191,7 @@ func (s *Stock) findAnew(ctx context.Context, models []cluster.Model) (*folder.F
 		var dir *folder.Folder
 		dir, err = folder.Find(ctx, s.deps.Engine, name)
 		if err == nil && s.isForeign(ctx, dir, models) {
-			return nil, fmt.Errorf("%w: %s of this machine is not the engine's", folder.ErrUnreadable, dir.Dir())
+			return nil, fmt.Errorf("%w: %s on this machine is not the engine's folder", folder.ErrUnreadable, dir.Dir())
 		}
 		if err == nil || errors.Is(err, folder.ErrUnreadable) {
 			return dir, err
@@ -255,7 +255,7 @@ func (s *Stock) Push(ctx context.Context, name manifest.Name, model string, want
 	if data, ok := manifest.Matching(data, model); ok {
 		return data, nil
 	}
-	return nil, errors.New("the engine pushes another manifest than it says it has")
+	return nil, errors.New("the engine pushed a different manifest from the one that it lists")
 }
 
 // Learn keeps a manifest that came from elsewhere. The caller has compared its digest.
@@ -326,9 +326,9 @@ func (s *Stock) readFootprint(m Model, dir *folder.Folder) {
 	}
 	f, err := gguf.OfModel(m.Manifest, dir.BlobPath)
 	if errors.Is(err, bounded.ErrLimit) {
-		s.deps.Log.Warn("cannot tell what memory a model takes; the engine can still run it", "model", m.Model, "err", err)
+		s.deps.Log.Warn("cannot estimate how much memory a model needs; the engine can still run it", "model", m.Model, "err", err)
 	} else if err != nil {
-		s.deps.Log.Debug("cannot read what memory a model takes", "model", m.Model, "err", err)
+		s.deps.Log.Debug("cannot read how much memory a model needs", "model", m.Model, "err", err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -352,7 +352,7 @@ func (s *Stock) Layout(model string) (cluster.Layout, error) {
 	m, ok := s.models[model]
 	s.mu.Unlock()
 	if !ok || dir == nil {
-		return cluster.Layout{}, fmt.Errorf("the files of model %s cannot be read here", model)
+		return cluster.Layout{}, fmt.Errorf("the files of model %s cannot be read on this node", model)
 	}
 	return gguf.LayoutOf(m.Manifest, dir.BlobPath)
 }

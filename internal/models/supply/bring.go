@@ -146,14 +146,14 @@ func (x *Supplier) blame(s *Supply) error {
 		}
 	}
 	if len(from) == 1 && s.fromZero {
-		x.deps.Log.Warn("node has sent other bytes than the blob's; it is not asked for it again", "peer", x.deps.Peers.Name(from[0]), "blob", short(s.Blob.Digest))
+		x.deps.Log.Warn("a node sent corrupted data for a blob; the blob will not be requested from it again", "peer", x.deps.Peers.Name(from[0]), "blob", short(s.Blob.Digest))
 		x.mu.Lock()
 		s.liars[from[0]] = true
 		x.mu.Unlock()
 		s.suspects = slices.DeleteFunc(s.suspects, func(id cluster.NodeID) bool { return id == from[0] })
 		return fmt.Errorf("node %s: %w", x.deps.Peers.Name(from[0]), blob.ErrWrong)
 	}
-	x.deps.Log.Warn("a blob came with wrong bytes; each node is asked alone", "blob", short(s.Blob.Digest), "nodes", len(from))
+	x.deps.Log.Warn("a blob arrived corrupted; retrying with one node at a time", "blob", short(s.Blob.Digest), "nodes", len(from))
 	s.suspects = from
 	return blob.ErrWrong
 }
@@ -268,9 +268,9 @@ func (x *Supplier) fromRegistry(ctx context.Context, s *Supply, members error) (
 		err = context.Cause(leased)
 	}
 	if members != nil {
-		return fmt.Errorf("no member gives blob %s (%w): %w", short(s.Blob.Digest), members, err)
+		return fmt.Errorf("no node could send blob %s (%w): %w", short(s.Blob.Digest), members, err)
 	}
-	return fmt.Errorf("no member has blob %s: %w", short(s.Blob.Digest), err)
+	return fmt.Errorf("no node has blob %s: %w", short(s.Blob.Digest), err)
 }
 
 // download asks the registry for each run of missing pieces.
@@ -318,7 +318,7 @@ func (x *Supplier) cameWrong(s *Supply) error {
 	if !came {
 		return nil
 	}
-	return fmt.Errorf("blob %s came from the registry at %s with other bytes than its digest's: it is not asked for again before %s: %w",
+	return fmt.Errorf("blob %s from the registry at %s does not match its digest, and will not be requested again before %s: %w",
 		short(s.Blob.Digest), at.Format(time.TimeOnly), at.Add(wrongFor).Format(time.TimeOnly), blob.ErrWrong)
 }
 

@@ -82,7 +82,7 @@ func (x *Supplier) grant(digest string, to cluster.NodeID, req leaseRequest) (bo
 		return false, cluster.ErrNotLeader
 	}
 	if !manifest.IsDigest(digest) {
-		return false, fmt.Errorf("ask registry for blob: %q is no digest", digest)
+		return false, fmt.Errorf("request a blob from the registry: %q is not a digest", digest)
 	}
 	dead := map[cluster.NodeID]bool{}
 	for _, n := range view.Nodes {
@@ -124,7 +124,7 @@ func (x *Supplier) askForLease(ctx context.Context, digest string, req leaseRequ
 	leader := x.deps.View().Leader
 	switch leader {
 	case "":
-		return false, fmt.Errorf("no member has blob %s, and no leader says who is to ask the registry: %w", short(digest), cluster.ErrNoQuorum)
+		return false, fmt.Errorf("no node has blob %s, and there is no leader to choose the node that downloads it: %w", short(digest), cluster.ErrNoQuorum)
 	case x.deps.Self:
 		return x.grant(digest, leader, req)
 	}
@@ -136,7 +136,7 @@ func (x *Supplier) askForLease(ctx context.Context, digest string, req leaseRequ
 }
 
 // errLeaseLost ends a download: the leader did not hear of this node for so long that it gave the lease to another one.
-var errLeaseLost = errors.New("another node asks the registry")
+var errLeaseLost = errors.New("another node is downloading it from the registry")
 
 // renewLease tells whoever leads that this node is downloading a blob, until ctx ends. If another node has the lease, renewLease calls lost.
 func (x *Supplier) renewLease(ctx context.Context, digest string, lost func(error)) {
@@ -153,7 +153,7 @@ func (x *Supplier) renewLease(ctx context.Context, digest string, lost func(erro
 		case ctx.Err() != nil:
 			return
 		case err != nil:
-			x.deps.Log.Debug("cannot renew a lease; it is tried again", "blob", short(digest), "err", err)
+			x.deps.Log.Debug("cannot renew a download lease; will retry", "blob", short(digest), "err", err)
 		case !granted:
 			lost(errLeaseLost)
 			return
@@ -174,6 +174,6 @@ func (x *Supplier) giveLeaseBack(ctx context.Context, digest string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
 	if err := x.deps.Peers.Call(ctx, leader, http.MethodDelete, leasePath+digest, nil, &leaseAnswer{}); err != nil {
-		x.deps.Log.Debug("cannot give a lease back; it ends by itself", "blob", short(digest), "err", err)
+		x.deps.Log.Debug("cannot release a download lease; it will expire", "blob", short(digest), "err", err)
 	}
 }

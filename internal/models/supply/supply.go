@@ -22,7 +22,7 @@ import (
 )
 
 // ErrUnwanted ends a Supply that nobody needs any more.
-var ErrUnwanted = errors.New("nobody wants it any more")
+var ErrUnwanted = errors.New("it is no longer needed")
 
 // Deps is what a Supplier needs of its node. All functions may be called from many goroutines.
 type Deps struct {

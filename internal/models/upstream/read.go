@@ -40,7 +40,7 @@ func (r *response) Close() {
 func (r *Remote) request(ctx context.Context, at *url.URL, header http.Header) (*response, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stall := r.client.cfg.Stall
-	timer := time.AfterFunc(stall, func() { cancel(fmt.Errorf("%w: no byte for %v", ErrStalled, stall)) })
+	timer := time.AfterFunc(stall, func() { cancel(fmt.Errorf("%w: no data for %v", ErrStalled, stall)) })
 	defer timer.Stop()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, at.String(), nil)
 	if err != nil {
@@ -102,11 +102,11 @@ func (b *blobReader) open() error {
 	switch resp.StatusCode {
 	case http.StatusPartialContent:
 		if got := resp.Header.Get("Content-Range"); !strings.HasPrefix(got, fmt.Sprintf("bytes %d-", b.offset)) {
-			err = finalError{fmt.Errorf("registry sends the wrong range (%q instead of bytes from %d on)", printable(got), b.offset)}
+			err = finalError{fmt.Errorf("registry sent the wrong range (%q instead of the bytes from %d onwards)", printable(got), b.offset)}
 		}
 	case http.StatusOK:
 		if b.offset != 0 {
-			err = finalError{errors.New("registry cannot send a part of a blob")}
+			err = finalError{errors.New("registry does not support range requests")}
 		}
 	default:
 		err = statusError(resp)

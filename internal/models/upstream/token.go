@@ -78,7 +78,7 @@ func parseChallenge(text string) (challenge, bool) {
 func (r *Remote) requestToken(ctx context.Context, c challenge) (string, error) {
 	at, err := url.Parse(c.realm)
 	if err != nil || at.Host == "" || at.User != nil || (at.Scheme != "https" && at.Scheme != r.base.Scheme) {
-		return "", finalError{fmt.Errorf("registry wants a token from %q, which is not allowed", printable(c.realm))}
+		return "", finalError{fmt.Errorf("registry requires a token from %q, which is not allowed", printable(c.realm))}
 	}
 	query := at.Query()
 	if c.service != "" {

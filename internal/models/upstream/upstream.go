@@ -43,10 +43,10 @@ func Default() Config {
 // Validate returns an error that tells an operator what to change.
 func (c Config) Validate() error {
 	if u, err := url.Parse(c.Mirror); err != nil || u.Host == "" || u.User != nil || (u.Scheme != "http" && u.Scheme != "https") {
-		return fmt.Errorf("models.mirror is %q: write it like %s", c.Mirror, Default().Mirror)
+		return fmt.Errorf("models.mirror is %q: use a URL such as %s", c.Mirror, Default().Mirror)
 	}
 	if c.Stall <= 0 {
-		return fmt.Errorf("models.stall is %v: give a time such as 30s", c.Stall)
+		return fmt.Errorf("models.stall is %v: use a duration such as 30s", c.Stall)
 	}
 	return nil
 }
@@ -61,7 +61,7 @@ const (
 var (
 	ErrNoModel = errors.New("no such model")
 	ErrDenied  = errors.New("registry requires a login")
-	ErrStalled = errors.New("registry is silent")
+	ErrStalled = errors.New("registry is not responding")
 )
 
 // Client downloads from registries. It is safe for concurrent use.
@@ -180,7 +180,7 @@ func (r *Remote) retry(ctx context.Context, try func() error) error {
 			return err
 		}
 		if failed >= maxAttempts {
-			return fmt.Errorf("%d times: %w", failed, err)
+			return fmt.Errorf("failed %d times: %w", failed, err)
 		}
 		wait := pause/2 + rand.N(pause/2)
 		var status *StatusError
@@ -192,7 +192,7 @@ func (r *Remote) retry(ctx context.Context, try func() error) error {
 		case <-timer.C:
 		case <-ctx.Done():
 			timer.Stop()
-			return fmt.Errorf("%w; before that: %v", context.Cause(ctx), err)
+			return fmt.Errorf("%w; previous error: %v", context.Cause(ctx), err)
 		}
 		pause = min(2*pause, maxPause)
 	}
@@ -206,7 +206,7 @@ type StatusError struct {
 }
 
 func (e *StatusError) Error() string {
-	text := fmt.Sprintf("registry answers %d %s", e.Status, http.StatusText(e.Status))
+	text := fmt.Sprintf("registry responded with %d %s", e.Status, http.StatusText(e.Status))
 	if e.Text != "" {
 		text += ": " + e.Text
 	}

@@ -149,12 +149,12 @@ func TestAFaultyRegistryIsAClearErrorInTime(t *testing.T) {
 		text   string
 		within time.Duration
 	}{
-		"silence":         {registrytest.Faults{Silent: true}, upstream.ErrStalled, "6 times: registry is silent: no byte for 30s", 6*30*time.Second + time.Minute},
-		"always 500":      {registrytest.Faults{Status: 500}, nil, "6 times: registry answers 500 Internal Server Error: out of order", time.Minute},
+		"silence":         {registrytest.Faults{Silent: true}, upstream.ErrStalled, "6 times: registry is not responding: no data for 30s", 6*30*time.Second + time.Minute},
+		"always 500":      {registrytest.Faults{Status: 500}, nil, "6 times: registry responded with 500 Internal Server Error: out of order", time.Minute},
 		"gone":            {registrytest.Faults{Status: 404}, upstream.ErrNoModel, "404", 0},
 		"forbidden":       {registrytest.Faults{Status: 403}, upstream.ErrDenied, "403", 0},
-		"another part":    {registrytest.Faults{Elsewhere: true}, nil, "sends the wrong range", 0},
-		"no parts at all": {registrytest.Faults{Whole: true}, nil, "cannot send a part", 0},
+		"another part":    {registrytest.Faults{Elsewhere: true}, nil, "sent the wrong range", 0},
+		"no parts at all": {registrytest.Faults{Whole: true}, nil, "does not support range requests", 0},
 	} {
 		t.Run(what, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {

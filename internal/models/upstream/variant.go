@@ -9,13 +9,13 @@ import (
 )
 
 // ErrOtherModel says that the registry has another model under the name.
-var ErrOtherModel = errors.New("the name is another model by now")
+var ErrOtherModel = errors.New("the name now refers to a different model")
 
 // Variant returns the bytes of a manifest that a list names. They match the digest.
 func (r *Remote) Variant(ctx context.Context, digest string) ([]byte, error) {
 	data, err := r.document(ctx, r.base.JoinPath("blobs", "sha256:"+digest), "*/*")
 	if err == nil && manifest.DigestOf(data) != digest {
-		err = errors.New("registry sends other bytes than its list names")
+		err = errors.New("registry sent a manifest that does not match its manifest list")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read variant %.12s of %s from %s: %w", digest, r.name, r.base.Host, err)

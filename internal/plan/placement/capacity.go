@@ -39,15 +39,36 @@ func (p *planner) memoryRefusal(n *cluster.Node, digest string) string {
 	case need > total:
 		return fmt.Sprintf("needs %s of memory, has %s", cluster.FormatSize(need), cluster.FormatSize(total))
 	}
-	return fmt.Sprintf("needs %s of memory, has %s, of which %s are kept free",
+	return fmt.Sprintf("needs %s of memory, has %s, of which %s is kept free",
 		cluster.FormatSize(need), cluster.FormatSize(total), cluster.FormatSize(reserve))
 }
 
 // diskRefusal says why the node has too little disk space to fetch a digest besides the running fetches; "" if there is enough.
+func (p *planner) diskRefusal(n *cluster.Node, digest string) string {
+	s := p.diskShortage(n, digest)
+	switch {
+	case s == nil:
+		return ""
+	case s.modelsDisk:
+		return fmt.Sprintf("needs %s including headroom on the disk with the engine's models, has %s free", cluster.FormatSize(s.need), cluster.FormatSize(s.free))
+	}
+	return fmt.Sprintf("needs %s of disk space including headroom, has %s free", cluster.FormatSize(s.need), cluster.FormatSize(s.free))
+}
+
+// shortage describes a disk that is too small for a fetch, in bytes.
+type shortage struct {
+	node       *cluster.Node
+	need, free int64
+	modelsDisk bool // it is the engine's own disk, not the one with the spool
+}
+
+func (s *shortage) missing() int64 { return s.need - s.free }
+
+// diskShortage returns the node's disk that is too small to fetch a digest besides the running fetches; nil if there is none.
 //
 // Nodes do not report which model a partial blob belongs to. So the bytes in the spool count first for the running fetches without a
 // progress report, and the rest for this digest. The node itself checks more exactly.
-func (p *planner) diskRefusal(n *cluster.Node, digest string) string {
+func (p *planner) diskShortage(n *cluster.Node, digest string) *shortage {
 	size, work := p.size(digest), p.node(n.ID)
 	othersHave := min(work.inSpool, work.unreported)
 	have := min(work.inSpool-othersHave, size)
@@ -58,14 +79,39 @@ func (p *planner) diskRefusal(n *cluster.Node, digest string) string {
 	need, free := add(need-have, p.cfg.Reserve), n.DiskFree-(promised-othersHave)
 	needsSpool := n.ModelsDiskFree == 0 || n.ID != p.in.Puller
 	if needsSpool && n.DiskFree > 0 && free < need {
-		return fmt.Sprintf("needs %s of disk with the reserve, has %s free", cluster.FormatSize(need), cluster.FormatSize(max(free, 0)))
+		return &shortage{node: n, need: need, free: max(free, 0)}
 	}
 	need, free = add(size, p.cfg.Reserve), n.ModelsDiskFree-work.toEngine
 	if n.ModelsDiskFree > 0 && free < need {
-		return fmt.Sprintf("needs %s with the reserve on the disk of the engine's models, has %s free",
-			cluster.FormatSize(need), cluster.FormatSize(max(free, 0)))
+		return &shortage{node: n, need: need, free: max(free, 0), modelsDisk: true}
 	}
-	return ""
+	return nil
+}
+
+// fitsNoDisk returns a cluster.ErrTooLarge if a model is too large for the disk of every node that could otherwise fetch it now, and else nil.
+// It names only the node that lacks the least.
+func (p *planner) fitsNoDisk(w cluster.Wanted, all []*candidate) error {
+	var closest *shortage
+	for _, c := range all {
+		if c.excluded || !c.available {
+			continue
+		}
+		s := p.diskShortage(c.node, w.Digest)
+		if s == nil {
+			return nil
+		}
+		if closest == nil || s.missing() < closest.missing() {
+			closest = s
+		}
+	}
+	if closest == nil {
+		return nil
+	}
+	size := cluster.FormatSize
+	return cluster.Explained(cluster.ErrTooLarge, fmt.Sprintf(
+		"no available node has enough disk space for %s (%s): %s comes closest, with %s free of the %s that the download needs; "+
+			"free up %s there, or choose a smaller model",
+		w.Name, size(p.size(w.Digest)), closest.node.Name, size(closest.free), size(closest.need), size(closest.missing())))
 }
 
 // add returns the greatest number instead of overflowing: other nodes report the sizes, which may be wrong.

@@ -27,9 +27,9 @@ func (e *NoRoomError) Unwrap() error { return cluster.ErrContradiction }
 func (e *NoRoomError) Error() string {
 	var b strings.Builder
 	if e.Wanted == cluster.EveryNode {
-		fmt.Fprintf(&b, "place model %s: no machine can hold it", e.Model)
+		fmt.Fprintf(&b, "place model %s: no node can hold it", e.Model)
 	} else {
-		fmt.Fprintf(&b, "place model %s: copies wanted: %d, machines that can hold one: %d", e.Model, e.Wanted, e.Room)
+		fmt.Fprintf(&b, "place model %s: desired replicas: %d, nodes that can hold one: %d", e.Model, e.Wanted, e.Room)
 	}
 	separator := ":"
 	for i, r := range e.Refusals {
@@ -41,7 +41,7 @@ func (e *NoRoomError) Error() string {
 		separator = ";"
 	}
 	if e.Room > 0 {
-		b.WriteString(". Want fewer copies, or add a machine")
+		b.WriteString(". Ask for fewer replicas, or add a node")
 	}
 	return b.String()
 }
@@ -49,7 +49,8 @@ func (e *NoRoomError) Error() string {
 // Choose returns the nodes that should hold a model, and why each other node that may hold the model cannot. The nodes that
 // hold the model already come first, then the best ones. Size (in bytes) and footprint describe the model. If they are 0 and nil,
 // Choose uses the nodes' reports. The error is a *NoRoomError if fewer nodes than wanted can hold the model, or
-// if a model for every node fits nowhere. Choose needs neither State nor times in the Input.
+// if a model for every node fits nowhere. It is a cluster.ErrTooLarge instead if no nodes are named and every disk is too small.
+// Choose needs neither State nor times in the Input.
 func Choose(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cluster.Footprint) (nodes []cluster.NodeID, refusals []cluster.Refusal, err error) {
 	p := plannerFor(cfg, in, wanted.Digest, size, footprint)
 	chosen, all := p.choose(cluster.CanonicalModel(wanted.Name), wanted)
@@ -64,6 +65,11 @@ func Choose(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *
 	for _, id := range slices.Concat(wanted.Nodes, wanted.Also) {
 		if p.in.View.Node(id) == nil {
 			refusals = append(refusals, cluster.Refusal{Node: id, Name: string(id), Why: "is not known to the cluster"})
+		}
+	}
+	if len(nodes) == 0 && len(wanted.Nodes) == 0 {
+		if err := p.fitsNoDisk(wanted, all); err != nil {
+			return nil, refusals, err
 		}
 	}
 	if len(nodes) < minReplicas(wanted) {

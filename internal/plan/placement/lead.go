@@ -44,19 +44,19 @@ func Lead(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cl
 		case c.refusal != "":
 			why = append(why, n.Name+": "+c.refusal)
 		case !isOllama(n):
-			why = append(why, n.Name+" has no Ollama")
+			why = append(why, n.Name+" does not run Ollama")
 		case lent > 0 && (room == 0 || need <= add(room-room/10, lent)):
 			return n.ID, nil
 		default:
-			lends := "no other machine lends it memory"
+			lends := "no other node lends it memory"
 			if lent > 0 {
-				lends = "others lend " + cluster.FormatSize(lent)
+				lends = "other nodes lend " + cluster.FormatSize(lent)
 			}
 			if len(offers) > cluster.MaxLenders {
-				lends += fmt.Sprintf(" (a model can use %d of them)", cluster.MaxLenders)
+				lends += fmt.Sprintf(" (a model can use at most %d worker nodes)", cluster.MaxLenders)
 			}
 			why = append(why, fmt.Sprintf("%s has %s of memory, and %s", n.Name, cluster.FormatSize(room), lends))
-			kind, advice = cluster.ErrTooLarge, ". Machines can run it together if they lend memory: see engine.lend in `ollamamax config example`"
+			kind, advice = cluster.ErrTooLarge, ". It can be split across nodes if they lend memory: see engine.lend in `ollamamax config example`"
 		}
 	}
 	return "", cluster.Explained(kind, fmt.Sprintf("%s needs %s of memory: %s%s", wanted.Name, cluster.FormatSize(need), strings.Join(why, "; "), advice))

@@ -27,9 +27,9 @@ func TestAModelThatFitsNowhereGetsALeadWithEnoughLentMemory(t *testing.T) {
 		{"the machine with the files leads", []*cluster.Node{node("a", small, lends(12*gb), with(right)), node("b", memory(32*gb, 30*gb), lends(20*gb)), node("c", small, lends(12*gb))}, "a", ""},
 		{"a llama-server cannot lead", []*cluster.Node{node("a", memory(32*gb, 30*gb), ownLlama, lends(30*gb)), node("b", small)}, "b", ""},
 		{"the cards of the lead count", []*cluster.Node{node("a", small, withCard), node("b", small, lends(12*gb))}, "a", ""},
-		{"nobody lends", []*cluster.Node{node("a", small), node("b", small)}, "", "no other machine lends it memory"},
-		{"a dead machine lends nothing", []*cluster.Node{node("a", small), node("b", small, lends(40*gb), condition(cluster.Dead))}, "", "no other machine lends it memory"},
-		{"too little together", []*cluster.Node{node("a", small, lends(12*gb)), node("b", small, lends(12*gb))}, "", "a has 16.0 GB of memory, and others lend 12.0 GB"},
+		{"nobody lends", []*cluster.Node{node("a", small), node("b", small)}, "", "no other node lends it memory"},
+		{"a dead machine lends nothing", []*cluster.Node{node("a", small), node("b", small, lends(40*gb), condition(cluster.Dead))}, "", "no other node lends it memory"},
+		{"too little together", []*cluster.Node{node("a", small, lends(12*gb)), node("b", small, lends(12*gb))}, "", "a has 16.0 GB of memory, and other nodes lend 12.0 GB"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			view := cluster.NewView("a", now, tc.nodes)

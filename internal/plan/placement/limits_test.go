@@ -225,20 +225,20 @@ func TestBytesInTheSpoolNeedNoMoreDiskSpace(t *testing.T) {
 		why  string
 	}{
 		"another model is whole in the spool":                    {node("a", disk(111*gb), left(0, 30*gb)), ""},
-		"another model comes into both folders":                  {node("a", disk(111*gb), left(1*gb, 30*gb)), "a: needs 81.0 GB of disk with the reserve, has 80.0 GB free"},
+		"another model comes into both folders":                  {node("a", disk(111*gb), left(1*gb, 30*gb)), "a: needs 81.0 GB of disk space including headroom, has 80.0 GB free"},
 		"another fetch reports its progress":                     {node("a", disk(112*gb), left(1*gb, 30*gb), came(29*gb)), ""},
-		"nothing has come":                                       {node("a", disk(60*gb)), "a: needs 81.0 GB of disk with the reserve, has 60.0 GB free"},
+		"nothing has come":                                       {node("a", disk(60*gb)), "a: needs 81.0 GB of disk space including headroom, has 60.0 GB free"},
 		"most has come":                                          {node("a", disk(60*gb), came(30*gb)), ""},
-		"too little has come":                                    {node("a", disk(60*gb), came(20*gb)), "a: needs 61.0 GB of disk with the reserve, has 60.0 GB free"},
-		"more than the model's size has come":                    {node("a", disk(40*gb), came(40*gb), came(40*gb)), "a: needs 41.0 GB of disk with the reserve, has 40.0 GB free"},
-		"the bytes in the spool belong to another model":         {node("a", disk(110*gb), came(29*gb), other), "a: needs 81.0 GB of disk with the reserve, has 79.0 GB free"},
+		"too little has come":                                    {node("a", disk(60*gb), came(20*gb)), "a: needs 61.0 GB of disk space including headroom, has 60.0 GB free"},
+		"more than the model's size has come":                    {node("a", disk(40*gb), came(40*gb), came(40*gb)), "a: needs 41.0 GB of disk space including headroom, has 40.0 GB free"},
+		"the bytes in the spool belong to another model":         {node("a", disk(110*gb), came(29*gb), other), "a: needs 81.0 GB of disk space including headroom, has 79.0 GB free"},
 		"some of the bytes in the spool belong to another model": {node("a", disk(110*gb), came(32*gb), other), ""},
 		"the engine's folder has its own disk":                   {node("a", disk(60*gb), models(60*gb)), ""},
-		"the disk of the engine's folder is full":                {node("a", models(30*gb), came(40*gb)), "a: needs 41.0 GB with the reserve on the disk of the engine's models, has 30.0 GB free"},
-		"another model needs the disk of the engine's folder":    {node("a", models(60*gb), other), "a: needs 41.0 GB with the reserve on the disk of the engine's models, has 30.0 GB free"},
+		"the disk of the engine's folder is full":                {node("a", models(30*gb), came(40*gb)), "a: needs 41.0 GB including headroom on the disk with the engine's models, has 30.0 GB free"},
+		"another model needs the disk of the engine's folder":    {node("a", models(60*gb), other), "a: needs 41.0 GB including headroom on the disk with the engine's models, has 30.0 GB free"},
 		"an impossible size has come":                            {node("a", disk(60*gb), came(math.MaxInt64), came(math.MaxInt64)), ""},
 	} {
-		_, _, err := placement.Choose(placement.Config{Reserve: gb}, placement.Input{View: cluster.NewView("a", now, []*cluster.Node{c.node})}, want(1), 40*gb, nil)
+		_, _, err := placement.Choose(placement.Config{Reserve: gb}, placement.Input{View: cluster.NewView("a", now, []*cluster.Node{c.node})}, want(1, only("a")), 40*gb, nil)
 		if c.why == "" && err != nil || c.why != "" && (err == nil || !strings.HasSuffix(err.Error(), ": "+c.why)) {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -306,10 +306,10 @@ func TestAModelTooLargeForEveryNodeIsRefusedWithTheNumbers(t *testing.T) {
 	if len(got) != 0 || !errors.As(err, &e) {
 		t.Fatalf("chosen %v, error %v", got, err)
 	}
-	text := "place model M: copies wanted: 2, machines that can hold one: 0: a: needs 41.2 GB of memory, has 16.0 GB; " +
-		"b: needs 83.0 GB of disk with the reserve, has 20.0 GB free; c: is draining; d: is not reachable; e: its engine is down; " +
-		"f: its engine is llama-server, which takes no models; g: has no engine; h: its owner keeps it: it runs on its battery; " +
-		"i: needs 41.2 GB of memory, has 44.0 GB, of which 4.4 GB are kept free"
+	text := "place model M: desired replicas: 2, nodes that can hold one: 0: a: needs 41.2 GB of memory, has 16.0 GB; " +
+		"b: needs 83.0 GB of disk space including headroom, has 20.0 GB free; c: is draining; d: is unreachable; e: its engine is down; " +
+		"f: its engine is llama-server, which cannot receive models; g: has no engine; h: is reserved by its owner: it runs on its battery; " +
+		"i: needs 41.2 GB of memory, has 44.0 GB, of which 4.4 GB is kept free"
 	if err.Error() != text {
 		t.Errorf("error:\n%s\nwant:\n%s", err, text)
 	}
@@ -323,7 +323,7 @@ func TestAModelTooLargeForEveryNodeIsRefusedWithTheNumbers(t *testing.T) {
 	if got, _, err = placement.Choose(placement.Config{}, placement.Input{View: cluster.NewView("a", now, append(nodes, node("z")))}, want(cluster.EveryNode), 40*gb, footprint); err != nil || len(got) != 1 {
 		t.Errorf("chosen %v, error %v", got, err)
 	}
-	if _, _, err = placement.Choose(placement.Config{}, placement.Input{View: cluster.NewView("a", now, nodes[:2])}, want(cluster.EveryNode), 40*gb*10, footprint); err == nil || !strings.Contains(err.Error(), "no machine can hold it: a: needs 41.2 GB") {
+	if _, _, err = placement.Choose(placement.Config{}, placement.Input{View: cluster.NewView("a", now, nodes[:2])}, want(cluster.EveryNode), 40*gb, footprint); err == nil || !strings.Contains(err.Error(), "no node can hold it: a: needs 41.2 GB") {
 		t.Errorf("error %v", err)
 	}
 }
@@ -343,8 +343,8 @@ func TestWithoutAFootprintTheSizeMustFitIntoMemory(t *testing.T) {
 func TestRefusalsCoverOnlyTheNamedNodes(t *testing.T) {
 	view := cluster.NewView("a", now, []*cluster.Node{node("a", label("gpu", "small")), node("b"), node("c", label("gpu", "big"))})
 	_, _, err := placement.Choose(placement.Config{}, placement.Input{View: view}, want(1, only("a", "b", "x"), labelled("gpu", "big")), gb, nil)
-	const text = `place model M: copies wanted: 1, machines that can hold one: 0: a: its label gpu is "small", wanted is "big"; ` +
-		`b: has no label gpu, wanted is "big"; x: is not known to the cluster`
+	const text = `place model M: desired replicas: 1, nodes that can hold one: 0: a: its label gpu is "small", but the placement requires "big"; ` +
+		`b: has no label gpu, but the placement requires "big"; x: is not known to the cluster`
 	if err == nil || err.Error() != text {
 		t.Errorf("error:\n%v\nwant:\n%s", err, text)
 	}

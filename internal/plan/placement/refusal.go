@@ -12,17 +12,17 @@ import (
 // exclusion says why the operator's choice of nodes and labels excludes a node; "" if it does not.
 func exclusion(n *cluster.Node, w cluster.Wanted) string {
 	if len(w.Nodes) > 0 && !slices.Contains(w.Nodes, n.ID) {
-		return "is not one of the machines that may hold it"
+		return "is not one of the nodes that the placement allows"
 	}
 	// A llama-server answers differently than an Ollama with the same model. So an operator must name the node.
 	if takesWeights(n) && !slices.Contains(w.Nodes, n.ID) && !slices.Contains(w.Also, n.ID) {
-		return "its engine is llama-server, which gets a model only if the machine is named"
+		return "its engine is llama-server, which gets a model only if the placement names the node"
 	}
 	for _, label := range slices.Sorted(maps.Keys(w.Labels)) {
 		if has, ok := n.Labels[label]; !ok {
-			return fmt.Sprintf("has no label %s, wanted is %q", label, w.Labels[label])
+			return fmt.Sprintf("has no label %s, but the placement requires %q", label, w.Labels[label])
 		} else if has != w.Labels[label] {
-			return fmt.Sprintf("its label %s is %q, wanted is %q", label, has, w.Labels[label])
+			return fmt.Sprintf("its label %s is %q, but the placement requires %q", label, has, w.Labels[label])
 		}
 	}
 	return ""
@@ -37,7 +37,7 @@ func (p *planner) refusal(key string, w cluster.Wanted, c *candidate) string {
 	case n.Asleep:
 		return "is asleep"
 	case n.Condition == cluster.Dead:
-		return "is not reachable"
+		return "is unreachable"
 	case !inService(n):
 		return "is " + string(n.State)
 	case n.Leaving && !hasReplica:
@@ -45,27 +45,27 @@ func (p *planner) refusal(key string, w cluster.Wanted, c *candidate) string {
 	case n.Engine == nil:
 		return "has no engine"
 	case !isOllama(n) && !takesWeights(n):
-		return fmt.Sprintf("its engine is %s, which takes no models", cmp.Or(string(n.Engine.Kind), "of an unknown kind"))
+		return fmt.Sprintf("its engine is %s, which cannot receive models", cmp.Or(string(n.Engine.Kind), "of an unknown kind"))
 	case p.targets[target{n.ID, key}].removing:
-		return "is removing the model now"
+		return "is currently removing the model"
 	case n.Engine.Condition != cluster.EngineReady && (!hasReplica || p.goneTooLong(n)) && !awaitsFirstModel(n):
 		return "its engine is " + cmp.Or(string(n.Engine.Condition), "not ready")
 	case hasReplica:
 		return ""
 	case c.replica != nil && (!c.replica.Model.Placed || c.replica.Model.Made) && c.replica.Model.Of() != w.Digest && n.ID != p.in.Asked:
-		return fmt.Sprintf("holds another model of that name, which a person put there (%.12s)", c.replica.Model.Of())
+		return fmt.Sprintf("has a different model with that name, which a user added (%.12s)", c.replica.Model.Of())
 	case c.replica != nil && p.mayBeVariant(c.replica.Model, w) && n.ID != p.in.Asked:
-		return "holds the variant of that name for another runner"
+		return "has the model's variant for another runner"
 	case n.Engine.NoCopies != nil:
 		return n.Engine.NoCopies.Why + ": " + n.Engine.NoCopies.Remedy
 	case n.Unavailable != "":
-		return "its owner keeps it: " + n.Unavailable
+		return "is reserved by its owner: " + n.Unavailable
 	case p.failed[step{target{n.ID, key}, Fetch, w.Digest}]:
 		return "failed to fetch the model a moment ago"
 	}
 	named := slices.Contains(w.Nodes, n.ID) || slices.Contains(w.Also, n.ID)
 	if p.digest(w.Digest).mlx && !mayRunMLX(n, named || n.ID == p.in.Puller) {
-		return "cannot run the variant for MLX, which is made for Apple silicon: pull the model on that machine to get its own variant"
+		return "cannot run the MLX variant, which is made for Apple silicon: pull the model on that node to get a variant that it can run"
 	}
 	if why := p.memoryRefusal(n, w.Digest); why != "" && !w.Split && !named && n.ID != p.in.Anyway {
 		return why

@@ -75,9 +75,9 @@ func (p *planner) fetchMissing(key string, w cluster.Wanted, chosen, all []*cand
 		case len(sources) == 1 && p.isBusySource(sources[0], w.Digest):
 			continue
 		}
-		why := fmt.Sprintf("copies: %d, wanted: %s", have, w.Replicas)
+		why := fmt.Sprintf("replicas: %d, desired: %s", have, w.Replicas)
 		if c.holding == holdsWrongReplica && c.replica.Model.Of() == w.Digest {
-			why = "its copy has a damaged file"
+			why = "its replica has a corrupted file"
 		} else if c.holding == holdsWrongReplica {
 			why = fmt.Sprintf("it has another version of the model: %.12s instead of %.12s", c.replica.Model.Of(), w.Digest)
 		}
@@ -138,12 +138,12 @@ func (p *planner) removeSurplus(key string, w cluster.Wanted, chosen, all []*can
 	if worst == nil {
 		return
 	}
-	m, why := worst.replica.Model, fmt.Sprintf("copies wanted: %s, on other machines: %d", w.Replicas, len(chosen))
+	m, why := worst.replica.Model, fmt.Sprintf("desired replicas: %s, on other nodes: %d", w.Replicas, len(chosen))
 	switch {
 	case worst.excluded:
 		why = worst.refusal + "; " + why
 	case worst.holding == holdsWrongReplica && m.Digest == w.Digest:
-		why = "its replica has a damaged file; " + why
+		why = "its replica has a corrupted file; " + why
 	case worst.holding == holdsWrongReplica:
 		why = fmt.Sprintf("it has another version of the model: %.12s instead of %.12s; %s", m.Of(), w.Digest, why)
 	}

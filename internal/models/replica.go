@@ -1,0 +1,146 @@
+package models
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/supply"
+	"github.com/ollamamax/ollamamax/internal/peercall"
+)
+
+// RemoveReplica deletes the replica in one node's main engine at an operator's request, even if a user added it. It then changes the placement
+// so that the cluster does not replace the replica. It refuses to remove the last one. Seen is as in cluster.Place.
+//
+// The placement changes last: with a lower count and a failed deletion, the leader would remove another node's replica instead.
+func (m *Models) RemoveReplica(ctx context.Context, name string, id cluster.NodeID, seen uint64) error {
+	m.removing.Lock()
+	defer m.removing.Unlock()
+	r, err := removableReplica(m.deps.View(), name, id)
+	if err != nil {
+		return err
+	}
+	if w, _ := m.deps.State().WantedModel(name); seen != 0 && seen != w.Version {
+		return fmt.Errorf("remove the replica of %s: its placement has %w", name, cluster.ErrChanged)
+	}
+	change, err := m.placementWithout(name, id)
+	if err != nil {
+		return err
+	}
+	if change != nil && m.deps.View().Leader == "" {
+		return fmt.Errorf("change the placement of %s: %w", name, cluster.ErrNoQuorum)
+	}
+	if err := m.deleteReplica(ctx, r); err != nil {
+		return err
+	}
+	if err := m.agreeWithout(context.WithoutCancel(ctx), name, id); err != nil {
+		return fmt.Errorf("the replica on %s was removed, but may come back because the placement could not be changed: %w", r.Node.Name, err)
+	}
+	return nil
+}
+
+// removableReplica returns a node's replica, or an *api.Error that says why it cannot be removed.
+func removableReplica(view *cluster.View, name string, id cluster.NodeID) (cluster.Replica, error) {
+	replicas := view.Replicas(cluster.CanonicalModel(name))
+	i := slices.IndexFunc(replicas, func(r cluster.Replica) bool { return r.Node.ID == id })
+	if i < 0 {
+		return cluster.Replica{}, &api.Error{Code: api.CodeNotFound, Message: fmt.Sprintf("the main engine of %s has no replica of %s", view.NameOrID(id), name),
+			Hint: "`ollamamax models` shows where each model is"}
+	}
+	r := replicas[i]
+	switch {
+	case r.Node.Condition == cluster.Dead:
+		return r, conflict(r.Node.Name+" is "+r.Node.Unreachable(time.Now()), "try again when the node is back")
+	case !r.Node.Engine.Has("/api/delete") && r.Model.Weights == "":
+		return r, conflict(fmt.Sprintf("the engine on %s cannot delete models", r.Node.Name), "remove the model from that engine's own configuration or folder")
+	case slices.ContainsFunc(replicas, func(other cluster.Replica) bool { return replaces(other, r) }):
+		return r, nil
+	case slices.ContainsFunc(replicas, func(other cluster.Replica) bool { return !other.Is(r.Model.Of()) }):
+		return r, conflict(fmt.Sprintf("%s has the last available replica of this version of %s", r.Node.Name, name),
+			fmt.Sprintf("to delete it, run `ollamamax rm %s` on %s", name, r.Node.Name))
+	}
+	return r, conflict(fmt.Sprintf("%s has the last available replica of %s", r.Node.Name, name),
+		fmt.Sprintf("wait until another healthy node has one, or delete the model by running `ollamamax rm %s` on %s", name, r.Node.Name))
+}
+
+// replaces reports whether the model remains available and can be restored from another replica, once r is gone.
+func replaces(other, r cluster.Replica) bool {
+	sameFile := !r.Model.ModifiedAt.IsZero() && other.Model.ModifiedAt.Equal(r.Model.ModifiedAt) // two nodes share a folder
+	if other.Node.ID == r.Node.ID || sameFile {
+		return false
+	}
+	available := other.Node.Condition == cluster.Alive && other.Node.Serves() && !other.Model.Damaged
+	whole := other.Model.Digest != "" || r.Model.Digest == "" // a model cannot be restored from its weights
+	return available && whole && other.Is(r.Model.Of())
+}
+
+func conflict(message, hint string) error {
+	return &api.Error{Code: api.CodeConflict, Message: message, Hint: hint}
+}
+
+// placementWithout returns the change that keeps a node's replica from coming back; nil if none is needed.
+func (m *Models) placementWithout(name string, id cluster.NodeID) (*cluster.Place, error) {
+	w, wanted := m.deps.State().WantedModel(name)
+	if !wanted {
+		return nil, nil
+	}
+	change, possible := m.deps.Without(w, id)
+	switch {
+	case possible:
+		return change, nil
+	case w.Split:
+		return nil, conflict(fmt.Sprintf("%s is the head node of the split model %s", m.nameOf(id), name),
+			fmt.Sprintf("first choose another head node with `ollamamax place %s --split --nodes NODE`", name))
+	}
+	return nil, conflict(fmt.Sprintf("%s has the only replica of %s that the placement allows", m.nameOf(id), name),
+		fmt.Sprintf("first place the model elsewhere with `ollamamax place %s --nodes NODE`", name))
+}
+
+// deleteReplica has a replica's node delete it.
+func (m *Models) deleteReplica(ctx context.Context, r cluster.Replica) error {
+	if r.Node.ID == m.deps.Self {
+		return m.discardReplica(ctx, r.Model.Name, r.Model.Of())
+	}
+	err := m.askToRemove(ctx, r.Node.ID, removal{Name: r.Model.Name, Digest: r.Model.Of(), Explicit: true})
+	if err == nil {
+		return nil
+	}
+	message := fmt.Sprintf("remove the replica on %s: %v", r.Node.Name, err)
+	if errors.Is(err, peercall.ErrNoAnswer) || cluster.ErrorCode(err) != "" {
+		return conflict(message, "check with `ollamamax models` whether the replica is still there, then try again")
+	}
+	return conflict(message, "nodes before version 0.4.0 cannot remove a replica that a user added; if this is one, upgrade it")
+}
+
+// discardReplica deletes this node's replica, whoever added it, unless this node sees that it has changed or is the last one.
+func (m *Models) discardReplica(ctx context.Context, name, digest string) error {
+	r, err := removableReplica(m.deps.View(), name, m.deps.Self)
+	if err != nil {
+		return cluster.Explained(cluster.ErrChanged, err.Error())
+	}
+	if r.Model.Of() != digest {
+		return fmt.Errorf("the replica of %s has %w", name, cluster.ErrChanged)
+	}
+	m.deps.Log.Info("removing a replica at an operator's request", "model", name)
+	return m.discard(ctx, name)
+}
+
+// agreeWithout changes the placement after a node's replica was removed. It retries if this node had not yet heard of the last change.
+func (m *Models) agreeWithout(ctx context.Context, name string, id cluster.NodeID) error {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	for try := 1; ; try++ {
+		change, err := m.placementWithout(name, id)
+		if change == nil {
+			return err
+		}
+		err = m.deps.Apply(ctx, cluster.Command{At: time.Now(), Place: change})
+		if !errors.Is(err, cluster.ErrChanged) || try == forgetTries || !sleep(ctx, supply.LookEvery) {
+			return err
+		}
+	}
+}

@@ -1,0 +1,126 @@
+package models
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// pulledEverywhere returns three nodes that all have m. A user pulled it on b; the other replicas are managed by the cluster.
+func pulledEverywhere(t *testing.T) (g *group, a, b, c *member) {
+	g = newGroup(t, "a", "b", "c")
+	m := g.publish("m", some(3000, 1), some(300, 2))
+	nodes := g.start()
+	if err := nodes[0].pull("m", cluster.EveryNode); err != nil {
+		t.Fatal(err)
+	}
+	for _, n := range nodes {
+		n.hasSoon("m", m)
+	}
+	nodes[1].claim("m", m.Model)
+	return g, nodes[0], nodes[1], nodes[2]
+}
+
+func expectRefusal(t *testing.T, err error, code, text string) {
+	t.Helper()
+	var e *api.Error
+	if !errors.As(err, &e) || e.Code != code || !strings.Contains(e.Message+"; "+e.Hint, text) {
+		t.Errorf("got %v, want %s with %q", err, code, text)
+	}
+}
+
+func TestAnOperatorRemovesAnyReplicaButTheLast(t *testing.T) {
+	g, a, b, c := pulledEverywhere(t)
+	if err := a.RemoveOn(t.Context(), "b", "m", ""); err == nil {
+		t.Fatal("the cluster removed a user's replica by itself")
+	}
+	for i, n := range []*member{b, a} { // a user's on another node, and a managed one on the entry node
+		if err := a.RemoveReplica(t.Context(), "M", n.id, 0); err != nil {
+			t.Fatal(err)
+		}
+		if _, left := n.heldHere("m:latest"); left {
+			t.Errorf("%s still has the model", n.id)
+		}
+		if w, _ := g.agreed().WantedModel("m"); int(w.Replicas) != 2-i {
+			t.Errorf("desired replicas: %v, want %d", w.Replicas, 2-i)
+		}
+	}
+	expectRefusal(t, a.RemoveReplica(t.Context(), "m", "b", 0), api.CodeNotFound, "b has no replica of m")
+	expectRefusal(t, a.RemoveReplica(t.Context(), "m", "c", 0), api.CodeConflict, "`ollamamax rm m` on c")
+	held, _ := c.heldHere("m:latest")
+	if err := a.askToRemove(t.Context(), "c", removal{Name: "m", Digest: held.Digest, Explicit: true}); err == nil {
+		t.Error("c removed the last replica for an entry node with an outdated view")
+	}
+	if _, left := c.heldHere("m:latest"); !left {
+		t.Error("the last replica is gone")
+	}
+}
+
+func TestARefusedRemovalChangesNothing(t *testing.T) {
+	g, a, b, c := pulledEverywhere(t)
+	g.grants("a")
+	set := func(flag *bool, to bool) { g.mu.Lock(); defer g.mu.Unlock(); *flag = to }
+	before := g.agreed()
+
+	if err := a.RemoveReplica(t.Context(), "m", "b", before.Version+1); !errors.Is(err, cluster.ErrChanged) {
+		t.Errorf("with another version of the placement: %v", err)
+	}
+	set(&g.cut, true)
+	if err := a.RemoveReplica(t.Context(), "m", "b", 0); !errors.Is(err, cluster.ErrNoQuorum) {
+		t.Errorf("without a quorum: %v", err)
+	}
+	set(&g.cut, false)
+	set(&b.dead, true)
+	set(&c.dead, true)
+	expectRefusal(t, a.RemoveReplica(t.Context(), "m", "b", 0), api.CodeConflict, "when the node is back")
+	expectRefusal(t, a.RemoveReplica(t.Context(), "m", "a", 0), api.CodeConflict, "last available replica of m")
+	set(&b.dead, false)
+	set(&c.dead, false)
+	c.file("m", some(3000, 7), some(300, 8))
+	c.refresh(t.Context())
+	expectRefusal(t, a.RemoveReplica(t.Context(), "m", "c", 0), api.CodeConflict, "this version of m")
+
+	for _, n := range []*member{a, b, c} {
+		if _, left := n.heldHere("m:latest"); !left {
+			t.Errorf("%s has lost its replica", n.id)
+		}
+	}
+	if g.agreed() != before {
+		t.Error("the placement has changed")
+	}
+}
+
+// olderPeers hides removal.Explicit from other nodes, as if they ran 0.2.0 or 0.3.0.
+type olderPeers struct{ http.RoundTripper }
+
+func (o olderPeers) RoundTrip(r *http.Request) (*http.Response, error) {
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return nil, err
+	}
+	r.Body = io.NopCloser(bytes.NewReader(bytes.ReplaceAll(body, []byte("explicit"), []byte("unknown_"))))
+	return o.RoundTripper.RoundTrip(r)
+}
+
+func TestAnOlderNodeRemovesOnlyAManagedReplica(t *testing.T) {
+	g, a, b, c := pulledEverywhere(t)
+	entry := &Models{deps: a.deps}
+	entry.deps.Peers.Transport = olderPeers{a.deps.Peers.Transport}
+	expectRefusal(t, entry.RemoveReplica(t.Context(), "m", "b", 0), api.CodeConflict, "upgrade it")
+	if w, _ := g.agreed().WantedModel("m"); w.Replicas != cluster.EveryNode {
+		t.Errorf("desired replicas after a refusal: %v", w.Replicas)
+	}
+	if err := entry.RemoveReplica(t.Context(), "m", "c", 0); err != nil {
+		t.Error(err)
+	}
+	_, onB := b.heldHere("m:latest")
+	if _, onC := c.heldHere("m:latest"); !onB || onC {
+		t.Errorf("on b: %v, on c: %v", onB, onC)
+	}
+}
