@@ -46,11 +46,11 @@ type signal struct {
 }
 
 var signals = [...]signal{
-	{cluster.OutOfMemory, func(r Reading) (float64, float64) { return r.MemoryFree, r.Memory / 32 }, "%s of memory are free", "%s less", size},
-	{cluster.DiskFull, func(r Reading) (float64, float64) { return r.DiskFree, 1 << 30 }, "%s on its disk are free", "%s less", size},
-	{cluster.DiskFull, func(r Reading) (float64, float64) { return r.ModelsFree, 1 << 30 }, "%s on the disk with the engine's models are free", "%s less", size},
-	{cluster.Overheating, func(r Reading) (float64, float64) { return r.Cooler, 2 }, "Its hottest sensor is %s °C below its critical mark", "%s °C warmer", short},
-	{cluster.Slow, func(r Reading) (float64, float64) { return r.Speed, 0.5 }, "Its engine writes at %s %% of its usual speed", "loses %s %%", percent},
+	{cluster.OutOfMemory, func(r Reading) (float64, float64) { return r.MemoryFree, r.Memory / 32 }, "%s of RAM is free", "falling by %s", size},
+	{cluster.DiskFull, func(r Reading) (float64, float64) { return r.DiskFree, 1 << 30 }, "%s of disk space is free", "falling by %s", size},
+	{cluster.DiskFull, func(r Reading) (float64, float64) { return r.ModelsFree, 1 << 30 }, "%s is free on the disk with the engine's models", "falling by %s", size},
+	{cluster.Overheating, func(r Reading) (float64, float64) { return r.Cooler, 2 }, "Its hottest sensor is %s °C below its critical temperature", "rising by %s °C", short},
+	{cluster.Slow, func(r Reading) (float64, float64) { return r.Speed, 0.5 }, "Its engine is generating at %s %% of its usual speed", "falling by %s %%", percent},
 }
 
 // state says what the value is.
@@ -59,7 +59,7 @@ func (s *signal) state(value float64) string { return fmt.Sprintf(s.has, s.forma
 // evidence says what the value is, and how much it falls in a second.
 func (s *signal) evidence(value, rate float64) string {
 	each, seconds := unit(value / rate)
-	return s.state(value) + ", and " + fmt.Sprintf(s.loses, s.format(rate*seconds)) + " each " + each
+	return s.state(value) + ", " + fmt.Sprintf(s.loses, s.format(rate*seconds)) + " per " + each
 }
 
 func size(bytes float64) string { return cluster.FormatSize(int64(bytes)) }
@@ -126,7 +126,7 @@ const (
 func New(deps Deps) *Watch {
 	w := &Watch{deps: deps}
 	if err := atomicfile.ReadJSON(deps.File, &w.scored); err != nil {
-		deps.Log.Warn("cannot read which forecasts came true", "err", err)
+		deps.Log.Warn("cannot read the prediction history", "err", err)
 		w.scored = nil
 	}
 	w.scored = slices.DeleteFunc(w.scored, func(f cluster.Forecast) bool { return f.Ended.IsZero() }) // from a damaged file
@@ -200,7 +200,7 @@ func (w *Watch) sample(now time.Time, r Reading) {
 		if over != nil && (over.CameTrue || !w.deps.Prevented(over.Since)) {
 			over.Class, ended = of.class, true
 			w.scored = append(slices.Clone(w.scored), *over)
-			w.deps.Log.Info("a forecast has ended", "fault", over.Class, "came_true", over.CameTrue, "foreseen", over.Since, "evidence", o.told.Text)
+			w.deps.Log.Info("a prediction has ended", "fault", over.Class, "came_true", over.CameTrue, "foreseen", over.Since, "evidence", o.told.Text)
 		}
 		if o.shown(now) {
 			told := o.told
@@ -211,7 +211,7 @@ func (w *Watch) sample(now time.Time, r Reading) {
 	w.scored = w.scored[max(0, len(w.scored)-maxScored):]
 	if ended {
 		if err := atomicfile.WriteJSON(w.deps.File, w.scored); err != nil {
-			w.deps.Log.Warn("cannot keep which forecasts came true", "err", err)
+			w.deps.Log.Warn("cannot save the prediction history", "err", err)
 		}
 	}
 	changed := w.tellUnusual(now)

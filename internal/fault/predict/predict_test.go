@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -59,7 +60,7 @@ func TestASignalThatGetsUnusuallyBadIsAClueForAWhile(t *testing.T) {
 	}
 	free = 2 * gb
 	pass(0.1, signal)
-	if got := w.Unusual(); len(got) != 1 || !strings.HasSuffix(got[0], "GB of memory are free, which is unusual") {
+	if got := w.Unusual(); len(got) != 1 || !strings.HasSuffix(got[0], "GB of RAM is free, which is unusual") {
 		t.Errorf("memory that is suddenly gone: %q", got)
 	}
 	pass(0.5, signal)
@@ -95,7 +96,7 @@ func TestADiskThatFillsUpIsForeseenAndScored(t *testing.T) {
 	fills := func(h float64, r *Reading) { r.DiskFree = 31*gb - 1.5*gb*h } // full after 20 hours
 	pass(19, fills)
 	got := w.Forecasts()
-	if len(got) != 1 || got[0].Class != cluster.DiskFull || got[0].Likely.Sub(start.Add(20*time.Hour)).Abs() > 10*time.Minute || !strings.HasSuffix(got[0].Text, "GB on its disk are free, and 1.6 GB less each hour") {
+	if len(got) != 1 || got[0].Class != cluster.DiskFull || got[0].Likely.Sub(start.Add(20*time.Hour)).Abs() > 10*time.Minute || !strings.HasSuffix(got[0].Text, "GB of disk space is free, falling by 1.6 GB per hour") {
 		t.Fatalf("%+v", got)
 	}
 	t.Log(got[0].Text, got[0].Since, got[0].Earliest, got[0].Likely, got[0].Latest)
@@ -147,15 +148,42 @@ func TestPredictionsAreSortedScoredAndBounded(t *testing.T) {
 		{Class: cluster.NodeDead, Severity: cluster.Critical, What: "liar stopped answering", Machines: []cluster.Affected{{ID: "c"}}, Ended: &yesterday},
 		{Class: cluster.DiskFull, Severity: cluster.Warning, Machines: []cluster.Affected{{ID: "a"}}, Ended: &yesterday},
 	}
+	failed = slices.Repeat(failed, manyFailures)
 	all, scored, came := List(start, cluster.NewView("a", start, []*cluster.Node{a, b, liar}), failed)
 	var what []string
 	for _, p := range all {
 		what = append(what, p.What)
 	}
-	if got := fmt.Sprint(what); got != "[desk will be too hot A disk of attic will be full liar may fail again]" || scored != maxScored || came != maxScored/2 || all[0].Evidence != "12 GB are free" {
+	if got := fmt.Sprint(what); got != "[desk will overheat A disk on attic will fill up liar may fail again]" || scored != maxScored || came != maxScored/2 || all[0].Evidence != "12 GB are free" {
 		t.Errorf("%s, %d of %d, %q", got, came, scored, all[0].Evidence)
 	}
 	if ra, rb, rc, none := Risk(start, a, failed), Risk(start, b, failed), Risk(start, liar, failed), Risk(start, &cluster.Node{}, failed); !(none == 0 && ra > 0 && ra < rc && rc < rb && rb < 1) {
 		t.Errorf("risks %v %v %v %v", ra, rb, rc, none)
+	}
+}
+
+func TestOnlyRepeatedFailuresPredictAnother(t *testing.T) {
+	const day = 24 * time.Hour
+	mini := &cluster.Node{ID: "m", Name: "mini"}
+	view := cluster.NewView("m", start, []*cluster.Node{mini})
+	var failures []cluster.Incident
+	fail := func(ago time.Duration) []cluster.Prediction {
+		failures = append(failures, cluster.Incident{
+			Class: cluster.NodeDead, Severity: cluster.Critical, Machines: []cluster.Affected{{ID: "m"}}, Ended: new(start.Add(-ago)),
+		})
+		all, _, _ := List(start, view, failures)
+		return all
+	}
+	for _, ago := range []time.Duration{8 * day, 5 * day, time.Hour} {
+		if all := fail(ago); len(all) > 0 || Risk(start, mini, failures) > 0 {
+			t.Errorf("with a failure %v ago: %+v", ago, all)
+		}
+	}
+	all := fail(day)
+	if len(all) != 1 || all[0].Evidence != "It has failed 3 times in the last 7 days" || !all[0].Latest.Equal(start.Add(2*day)) {
+		t.Errorf("after three failures in a week: %+v", all)
+	}
+	if Risk(start, mini, failures) == 0 || Risk(start.Add(2*day), mini, failures) > 0 {
+		t.Error("the risk does not last as long as the prediction")
 	}
 }

@@ -1,6 +1,7 @@
 package predict
 
 import (
+	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -13,29 +14,31 @@ import (
 const (
 	maxTold = maxScored + len(signals) // forecasts that are taken from one machine
 
-	// Of 100 machines that were repaired, 31 failed again within a week, and 3 of other machines: StepFun's trace of 400 servers.
-	probation  = 7 * 24 * time.Hour
-	failsAgain = 0.31
+	// A machine is expected to fail again after manyFailures within the probation. One or two say little: plugs get pulled, also to try failover.
+	probation    = 7 * 24 * time.Hour
+	manyFailures = 3
+	// failsAgain is the Risk of such a machine. It is a weight for routing, not a measured probability.
+	failsAgain = 0.3
 
 	// soon is when a machine should get no new prompts any more.
 	soon = 10 * time.Minute
 )
 
-// onProbation are the faults after which a machine is likely to fail again.
+// onProbation are the faults that count as failures of a machine.
 var onProbation = []cluster.FaultClass{cluster.NodeDead, cluster.GPULost, cluster.DiskFailing, cluster.Overheating}
 
 // words are sentences without the full stop: what will happen, what the cluster does, and what a person could do.
 type words struct{ what, cluster, person string }
 
 var vocabulary = map[cluster.FaultClass]words{
-	cluster.OutOfMemory: {"{machine} will run out of memory", "Shortly before, prompts go to other machines that have the models",
-		"Close programs on {machine}, or restart the one that takes more and more memory"},
-	cluster.DiskFull: {"A disk of {machine} will be full", "{machine} gets no new models for which it has no room",
-		"Delete files on {machine}, or models with `ollamamax rm MODEL`"},
-	cluster.Overheating: {"{machine} will be too hot", "Shortly before, prompts go to other machines that have the models",
-		"Give it air: dust or a closed door is the usual reason"},
-	cluster.Slow: {"{machine} will write only half as fast as usual", "Prompts go to the machine that will finish first, so {machine} gets fewer of them",
-		"Find out which program keeps {machine} busy"},
+	cluster.OutOfMemory: {"{machine} will run out of memory", "Shortly before that happens, requests are routed to other nodes that have the models",
+		"Close programs on {machine}, or restart the one whose memory use keeps growing"},
+	cluster.DiskFull: {"A disk on {machine} will fill up", "{machine} gets no new replicas that do not fit on its disk",
+		"Free up disk space on {machine}, or delete models with `ollamamax rm MODEL`"},
+	cluster.Overheating: {"{machine} will overheat", "Shortly before that happens, requests are routed to other nodes that have the models",
+		"Improve its cooling: the usual cause is dust or blocked airflow"},
+	cluster.Slow: {"{machine} will slow down to half of its usual speed", "Requests are routed to the node that will finish first, so {machine} gets fewer of them",
+		"Find out which program is keeping {machine} busy"},
 }
 
 // List returns what is foreseen for all machines, the soonest first. It also returns how many of the last forecasts were scored, at most
@@ -62,11 +65,12 @@ func List(now time.Time, v *cluster.View, incidents []cluster.Incident) (all []c
 				})
 			}
 		}
-		if last := lastFailure(now, n.ID, incidents); last != nil {
+		if failures := repeatedFailures(now, n.ID, incidents); failures != nil {
+			last, until := failures[0], failures[manyFailures-1].Ended.Add(probation)
 			again = append(again, cluster.Prediction{
-				Machine: machine, Class: last.Class, Since: *last.Ended, Latest: last.Ended.Add(probation), What: n.Name + " may fail again",
-				Evidence: "It had a fault lately, and about 3 of 10 such machines fail again within a week",
-				Cluster:  "Among equal machines, prompts go to the others", Person: "Find out whether the cause of that fault is gone",
+				Machine: machine, Class: last.Class, Since: *last.Ended, Latest: until, What: n.Name + " may fail again",
+				Evidence: fmt.Sprintf("It has failed %d times in the last 7 days", len(failures)),
+				Cluster:  "Requests are routed to other nodes if those are equally fast", Person: "Check its past faults with `ollamamax faults`, and make sure that their cause is fixed",
 			})
 		}
 	}
@@ -81,18 +85,20 @@ func List(now time.Time, v *cluster.View, incidents []cluster.Incident) (all []c
 	return append(all, again...), len(ended), came
 }
 
-// lastFailure returns the last fault for which a machine is on probation, or nil.
-func lastFailure(now time.Time, id cluster.NodeID, incidents []cluster.Incident) (last *cluster.Incident) {
-	for k := range incidents {
-		i := &incidents[k]
-		if i.Ended == nil || now.Sub(*i.Ended) >= probation || last != nil && !i.Ended.After(*last.Ended) {
-			continue
-		}
-		if len(i.Machines) == 1 && i.Machines[0].ID == id && i.Severity != cluster.Notice && slices.Contains(onProbation, i.Class) {
-			last = i
+// repeatedFailures returns a machine's failures within the probation, the newest first. It returns nil unless there are at least manyFailures.
+func repeatedFailures(now time.Time, id cluster.NodeID, incidents []cluster.Incident) (failures []cluster.Incident) {
+	for _, i := range incidents {
+		recent := i.Ended != nil && now.Sub(*i.Ended) < probation
+		alone := len(i.Machines) == 1 && i.Machines[0].ID == id
+		if recent && alone && i.Severity != cluster.Notice && slices.Contains(onProbation, i.Class) {
+			failures = append(failures, i)
 		}
 	}
-	return last
+	if len(failures) < manyFailures {
+		return nil
+	}
+	slices.SortFunc(failures, func(a, b cluster.Incident) int { return b.Ended.Compare(*a.Ended) })
+	return failures
 }
 
 // Risk returns how likely a machine is to fail soon, from 0 to 1, in steps of a twentieth.
@@ -104,7 +110,7 @@ func Risk(now time.Time, n *cluster.Node, incidents []cluster.Incident) float64 
 			fine *= 1 - 0.85/(1+hours)
 		}
 	}
-	if lastFailure(now, n.ID, incidents) != nil {
+	if repeatedFailures(now, n.ID, incidents) != nil {
 		fine *= 1 - failsAgain
 	}
 	return math.Round((1-fine)*20) / 20
