@@ -49,7 +49,7 @@ func BorrowAsNewLead(ctx context.Context, mesh Mesh, lender cluster.NodeID, grou
 // limits only the wait for the server.
 func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string, wish cluster.LoanWish) (*Loan, error) {
 	if wish.Bytes <= 0 {
-		return nil, fmt.Errorf("borrow %d bytes for %s: give a number above 0", wish.Bytes, group)
+		return nil, fmt.Errorf("borrow %d bytes for %s: the amount must be greater than 0", wish.Bytes, group)
 	}
 	r := request{Group: group, Bytes: wish.Bytes, Cards: wish.Cards}
 	for _, size := range wish.Layers {
@@ -63,13 +63,13 @@ func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string,
 	stop := context.AfterFunc(ctx, func() { control.Close() })
 	layers, err := next(answers)
 	if err == nil && !fitsWish(layers, wish) {
-		err = errors.New("it has divided other layers among its devices than it was asked for")
+		err = errors.New("it assigned different layers to its devices than were requested")
 	}
 	if cause := answers.Err(); cause != nil { // such as a refusal, because this node is no member
 		err = cause
 	}
 	if !stop() {
-		return nil, fmt.Errorf("it does not answer: %w", context.Cause(ctx))
+		return nil, fmt.Errorf("it is not responding: %w", context.Cause(ctx))
 	}
 	if err != nil {
 		control.Close()
@@ -141,14 +141,14 @@ func next(answers *bufio.Scanner) (layers []int, err error) {
 	}
 	var f reply
 	if err := json.Unmarshal(answers.Bytes(), &f); err != nil {
-		return nil, fmt.Errorf("read what the lender says: %w", err)
+		return nil, fmt.Errorf("read the worker node's response: %w", err)
 	}
 	return f.Layers, f.Err()
 }
 
 // disconnected returns an error for people, who need not know the cause.
 func disconnected(cause error) error {
-	return cluster.Explained(cause, "the connection to the lender was lost")
+	return cluster.Explained(cause, "the connection to the worker node was lost")
 }
 
 // renew tells the lender that this node is alive.

@@ -24,7 +24,7 @@ func Leader(ctx context.Context, ollama, folder, loans string) (command string, 
 	if err != nil {
 		return "", nil, fmt.Errorf("find Ollama: %w", err)
 	}
-	failure := errors.New("there is none")
+	failure := errors.New("none was found")
 	for _, own := range besideOllama(binary, "llama-server") {
 		if cards, failure = canBorrow(ctx, own, loans); failure == nil {
 			return ollama, cards, nil
@@ -44,7 +44,7 @@ func Leader(ctx context.Context, ollama, folder, loans string) (command string, 
 			return command, cards, err
 		}
 	}
-	return "", nil, fmt.Errorf("no llama-server can use the memory of other machines (%w): install the same release of llama.cpp as on the machines that lend, into a folder on the PATH of OllamaMax", failure)
+	return "", nil, fmt.Errorf("no llama-server here can use the memory of other nodes (%w): install the same llama.cpp release as on the worker nodes, in a folder on OllamaMax's PATH", failure)
 }
 
 // LeadsWithPatches reports whether an Ollama's own llama-server has both Ollama's patches and the library for loans. The published one lacks

@@ -137,7 +137,7 @@ func New(deps Deps) *Lender { return &Lender{deps: deps, loans: map[string]*loan
 // Run lends memory until ctx ends, and then ends all servers.
 func (l *Lender) Run(ctx context.Context) error {
 	if err := EndOrphans(l.deps.DataDir, l.deps.Log); err != nil {
-		l.deps.Log.Warn("cannot end the servers that an earlier run has left", "err", err)
+		l.deps.Log.Warn("cannot stop the servers left over from an earlier run", "err", err)
 	}
 	streams, err := l.deps.Mesh.Listen(protocol)
 	if err != nil {
@@ -241,24 +241,24 @@ func (l *Lender) lend(ctx context.Context, lead cluster.NodeID, r request, conn 
 	if err := answer(conn, nil, layers...); err != nil {
 		return err
 	}
-	l.deps.Log.Info("lends memory", "group", r.Group, "to", lead, "bytes", r.Bytes, "devices", loan.deviceList(), "pid", server.PID)
+	l.deps.Log.Info("lending memory to a split model", "group", r.Group, "to", lead, "bytes", r.Bytes, "devices", loan.deviceList(), "pid", server.PID)
 	var why error
 	for why == nil {
 		select {
 		case <-server.Ended:
-			why = fmt.Errorf("ggml-rpc-server ended: %w", server.Err)
+			why = fmt.Errorf("ggml-rpc-server exited: %w", server.Err)
 		case <-ctx.Done():
 			why = context.Cause(ctx)
 		case <-loan.computes:
 			_ = answer(conn, nil) // the loan ends if the borrower is gone
 		}
 	}
-	l.deps.Log.Info("lends memory no more", "group", r.Group, "to", lead, "why", why)
+	l.deps.Log.Info("stopped lending memory", "group", r.Group, "to", lead, "why", why)
 	_ = answer(conn, why) // before the server stops, which may take seconds; a borrower that has left does not need it
 	return nil
 }
 
-var errReleased = errors.New("the borrower has released it")
+var errReleased = errors.New("the head node released it")
 
 // renewed reads the bytes that renew a loan. It returns why they have ended.
 func renewed(conn net.Conn) error {
@@ -269,7 +269,7 @@ func renewed(conn net.Conn) error {
 		case err == io.EOF:
 			return errReleased
 		case err != nil:
-			return fmt.Errorf("the borrower is gone: %w", err)
+			return fmt.Errorf("the head node is gone: %w", err)
 		}
 	}
 }
@@ -316,7 +316,7 @@ func (l *Lender) reserve(ctx context.Context, loan *loan, r request) error {
 			return err
 		}
 		l.mu.Unlock()
-		old.end(errors.New("the group was started anew"))
+		old.end(errors.New("the split model was restarted"))
 		select {
 		case <-old.ended:
 		case <-ctx.Done():
@@ -329,10 +329,10 @@ func (l *Lender) reserve(ctx context.Context, loan *loan, r request) error {
 func (l *Lender) refusal(ctx context.Context, loan *loan) error {
 	total, bytes := l.deps.Memory(), loan.bytes
 	if why := l.deps.Closed(); why != "" {
-		return errors.New("this machine lends no memory now: " + why)
+		return errors.New("this node is not lending memory right now: " + why)
 	}
 	if total == 0 {
-		return errors.New("this machine lends no memory: its owner can set engine.lend")
+		return errors.New("this node does not lend memory: its owner can enable that with engine.lend")
 	}
 	left, free := total, l.deps.Free(ctx)
 	known := free != 0
@@ -342,12 +342,12 @@ func (l *Lender) refusal(ctx context.Context, loan *loan) error {
 	}
 	switch {
 	case len(l.loans) >= maxLoans:
-		return fmt.Errorf("this machine lends memory to %d models already", maxLoans)
+		return fmt.Errorf("this node already lends memory to %d models", maxLoans)
 	case bytes < 0 || bytes > left:
-		return fmt.Errorf("this machine lends %s, of which %s are left: %s are too much", cluster.FormatSize(total), cluster.FormatSize(left), cluster.FormatSize(bytes))
+		return fmt.Errorf("this node lends %s, of which %s is left, but %s was requested", cluster.FormatSize(total), cluster.FormatSize(left), cluster.FormatSize(bytes))
 	case known && bytes-loan.onCards > max(free, 0):
 		has := cluster.FormatSize(max(free, 0) + loan.onCards)
-		return fmt.Errorf("this machine has %s of free memory now: %s are too much", has, cluster.FormatSize(bytes))
+		return fmt.Errorf("this node has %s of free memory right now, but %s was requested", has, cluster.FormatSize(bytes))
 	}
 	return nil
 }

@@ -21,7 +21,7 @@ type Offer struct {
 func OpenOffer(file string, log *slog.Logger) *Offer {
 	var kept api.Lend
 	if err := atomicfile.ReadJSON(file, &kept); err != nil {
-		log.Warn("cannot read how much memory this machine lends", "err", err)
+		log.Warn("cannot read how much memory this node lends", "err", err)
 	}
 	o := &Offer{file: file}
 	o.bytes.Store(max(kept.Bytes, 0))
@@ -48,15 +48,15 @@ func CheckOffer(to api.Lend, byOwner bool, configured cluster.Size, m cluster.Ma
 	switch total := m.Memory.Total + m.CardMemory().Total; {
 	case !byOwner:
 		return &api.Error{
-			Code: api.CodeForbidden, Message: "only the person who runs this machine can lend its memory",
-			Hint: "open the page with `ollamamax ui` on that machine",
+			Code: api.CodeForbidden, Message: "only the owner of this machine can lend its memory",
+			Hint: "open the web UI by running `ollamamax ui` on that machine",
 		}
 	case configured != 0:
 		return &api.Error{
-			Code: api.CodeConflict, Message: "the settings of this machine say how much it lends", Hint: "change or remove engine.lend there",
+			Code: api.CodeConflict, Message: "this node's configuration sets how much memory it lends", Hint: "change or remove engine.lend in its configuration",
 		}
 	case known && to.Bytes > total:
-		return &api.Error{Code: api.CodeBadRequest, Message: "this machine has only " + cluster.FormatSize(total) + " of memory", Hint: "lend less"}
+		return &api.Error{Code: api.CodeBadRequest, Message: "this machine has only " + cluster.FormatSize(total) + " of memory", Hint: "choose a smaller amount"}
 	}
 	return nil
 }

@@ -51,7 +51,7 @@ func Find(ollama string) string {
 }
 
 // errEnded: the server has ended before it listened, perhaps because another program took its port.
-var errEnded = errors.New("ggml-rpc-server does not start")
+var errEnded = errors.New("ggml-rpc-server failed to start")
 
 // start starts a server for a loan and waits until it listens.
 func (l *Lender) start(ctx context.Context, loan *loan) (*process.Process, error) {
@@ -66,7 +66,7 @@ func (l *Lender) start(ctx context.Context, loan *loan) (*process.Process, error
 func (l *Lender) startOnce(ctx context.Context, loan *loan) (*process.Process, error) {
 	program := l.deps.Program()
 	if program == "" {
-		return nil, errors.New("ggml-rpc-server is missing on this machine")
+		return nil, errors.New("ggml-rpc-server is not installed on this node")
 	}
 	addr, err := process.FreeAddr()
 	if err != nil {
@@ -91,7 +91,7 @@ func (l *Lender) startOnce(ctx context.Context, loan *loan) (*process.Process, e
 		cmd.Args, cmd.Env = append(cmd.Args, "--cache"), append(cmd.Env, "LLAMA_CACHE="+weights)
 	}
 	server, err := process.Start(cmd, filepath.Join(folder, port+".json"), l.deps.Log, func(text string, _ bool) {
-		l.deps.Log.Debug("ggml-rpc-server says", "group", loan.group, "line", text)
+		l.deps.Log.Debug("ggml-rpc-server output", "group", loan.group, "line", text)
 		if _, version, found := strings.Cut(text, "Starting RPC server v"); found {
 			l.found(version)
 		}
@@ -164,7 +164,7 @@ func (l *Lender) threads(ctx context.Context) string {
 
 // listening waits until a server accepts connections.
 func listening(ctx context.Context, server *process.Process, addr string) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, maxWaiting, errors.New("ggml-rpc-server does not listen"))
+	ctx, cancel := context.WithTimeoutCause(ctx, maxWaiting, errors.New("ggml-rpc-server did not start listening"))
 	defer cancel()
 	for {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
@@ -204,7 +204,7 @@ func (l *Lender) watch(ctx context.Context) {
 			looked = now
 			if err := errors.Join(l.try(ctx), l.deleteOldWeights(now)); err != nil && err.Error() != failure && ctx.Err() == nil {
 				failure = err.Error()
-				l.deps.Log.Warn("this machine cannot lend memory", "why", err)
+				l.deps.Log.Warn("this node cannot lend memory", "why", err)
 			}
 		}
 		lent = lends
@@ -252,7 +252,7 @@ func (l *Lender) check() {
 			loan.end(err)
 		}
 		if loan.pid != 0 && loan.measure() {
-			loan.end(errors.New("somebody has stopped its ggml-rpc-server"))
+			loan.end(errors.New("its ggml-rpc-server was suspended"))
 		}
 		used += loan.used()
 		if worst == nil || loan.used()-loan.bytes > worst.used()-worst.bytes {
@@ -260,7 +260,7 @@ func (l *Lender) check() {
 		}
 	}
 	if total := l.deps.Memory(); float64(used) > tolerance*float64(total) {
-		worst.end(fmt.Errorf("it uses %s and asked for %s, and this machine lends %s in all", cluster.FormatSize(worst.used()), cluster.FormatSize(worst.bytes), cluster.FormatSize(total)))
+		worst.end(fmt.Errorf("it uses %s and requested %s, but this node lends %s in total", cluster.FormatSize(worst.used()), cluster.FormatSize(worst.bytes), cluster.FormatSize(total)))
 	}
 }
 

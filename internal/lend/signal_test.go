@@ -16,7 +16,7 @@ func TestALeadHearsThatItsServerIsGone(t *testing.T) {
 	for _, tc := range []struct {
 		signal syscall.Signal
 		want   string
-	}{{syscall.SIGKILL, "ended"}, {syscall.SIGSTOP, "stopped"}} {
+	}{{syscall.SIGKILL, "exited"}, {syscall.SIGSTOP, "suspended"}} {
 		loan := borrow(t, studio, "big", 3e9)
 		mini.mu.Lock()
 		pid := mini.loans["big"].pid

@@ -147,7 +147,7 @@ func (g *group) rest() bool {
 // run plans again and again, until the group's context ends. It borrows memory and runs the engine only while somebody uses the model.
 func (g *group) run() {
 	defer close(g.done)
-	defer g.set(state{err: errors.New("the model has just moved: ask again")})
+	defer g.set(state{err: errors.New("the model has just moved: retry the request")})
 	g.unload()
 	began := time.Now()
 	var without []cluster.NodeID // lenders that have failed since the last plan that worked
@@ -183,7 +183,7 @@ func (g *group) run() {
 			var lost *lostError
 			err, problem = g.runPlan(plan), ""
 			if err != nil {
-				problem = "; the last problem: " + err.Error()
+				problem = "; last error: " + err.Error()
 			}
 			if errors.As(err, &lost) {
 				if lost.ran {
@@ -193,7 +193,7 @@ func (g *group) run() {
 				continue
 			}
 		} else if plan, victims := g.planEvicting(without); victims != nil {
-			g.set(state{text: plan.Text + "; it takes turns with another model" + problem})
+			g.set(state{text: plan.Text + "; it shares memory with another model, so they are loaded in turns" + problem})
 			if planned := time.Now(); g.await(known, planEvery) && time.Since(planned) <= planFresh {
 				g.evict(victims)
 			}
@@ -230,7 +230,7 @@ func (g *group) unload() {
 	ctx, cancel := context.WithTimeout(g.ctx, unloadTimeout)
 	defer cancel()
 	if err := g.tell(ctx, g.deps.Usual, map[string]any{"model": g.model.Name, "keep_alive": 0}); err != nil {
-		g.deps.Log.Warn("cannot unload a model that is to be spread over machines", "model", g.model.Name, "err", err)
+		g.deps.Log.Warn("cannot unload a model before splitting it across nodes", "model", g.model.Name, "err", err)
 	}
 }
 
@@ -324,7 +324,7 @@ func (g *group) roundTrip(r *http.Request) (*http.Response, error) {
 			}
 			return resp, err
 		case now.engine != nil && now.engine.Crashes() >= maxCrashes:
-			return refuse("the Ollama for " + g.model.Name + " does not start: " + now.engine.Ended())
+			return refuse("the Ollama instance for " + g.model.Name + " failed to start: " + now.engine.Ended())
 		}
 		select {
 		case <-r.Context().Done():

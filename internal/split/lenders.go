@@ -28,15 +28,15 @@ func whyAbsent(n *cluster.Node) string {
 	case n.Condition == cluster.Dead:
 		return "is " + n.Unreachable(time.Now())
 	case n.Leaving:
-		return "is being stopped"
+		return "is stopping"
 	case n.State != cluster.Active:
 		return "is " + string(n.State)
 	case n.Unavailable != "":
-		return "is kept by its owner: " + n.Unavailable
+		return "is reserved by its owner: " + n.Unavailable
 	case n.Lends.Version == "":
-		return "has no ggml-rpc-server that starts"
+		return "has no working ggml-rpc-server"
 	case n.Lends.Free == 0:
-		return "has no memory to lend now"
+		return "has no memory to lend right now"
 	}
 	return ""
 }

@@ -14,9 +14,9 @@ func TestPeopleSoonHearWhichLenderIsMissingAndThatItIsBack(t *testing.T) {
 		n.Condition, n.State, n.Unavailable, n.Lends = cluster.Alive, cluster.Active, "", &cluster.Lends{Total: 1e9, Free: 1e9, Version: "8.0.0"}
 	}
 	for want, lose := range map[string]func(*cluster.Node){
-		"b is not reachable":                 func(n *cluster.Node) { n.Condition = cluster.Dead },
-		"b is drained":                       func(n *cluster.Node) { n.State = cluster.Drained },
-		"b is kept by its owner: on battery": func(n *cluster.Node) { n.Unavailable = "on battery" },
+		"b is unreachable":                       func(n *cluster.Node) { n.Condition = cluster.Dead },
+		"b is drained":                           func(n *cluster.Node) { n.State = cluster.Drained },
+		"b is reserved by its owner: on battery": func(n *cluster.Node) { n.Unavailable = "on battery" },
 	} {
 		t.Run(want, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

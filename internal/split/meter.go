@@ -56,7 +56,7 @@ func NewMeter(host Host, links Links) *Meter {
 func (m *Meter) Run(ctx context.Context) error {
 	l, err := m.host.Listen(meterProtocol)
 	if err != nil {
-		return fmt.Errorf("answer measurements: %w", err)
+		return fmt.Errorf("serve network measurements: %w", err)
 	}
 	defer context.AfterFunc(ctx, func() { l.Close() })()
 	var answering sync.WaitGroup

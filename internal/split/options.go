@@ -47,7 +47,7 @@ func adviseContext(resp *http.Response) (*http.Response, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read engine's error: %w", err)
 	}
-	const advice = ". A model on several machines ignores the num_ctx of a request: set PARAMETER num_ctx in its Modelfile"
+	const advice = ". A split model ignores num_ctx in requests: set PARAMETER num_ctx in its Modelfile instead"
 	body = bytes.Replace(body, []byte(", try increasing it"), []byte(advice), 1)
 	resp.Header.Del("Content-Length")
 	resp.Body, resp.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))

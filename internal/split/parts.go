@@ -38,7 +38,7 @@ func (g *group) runPlan(plan Plan) error {
 	for _, p := range plan.Parts {
 		loan, err := g.borrow(p.Lender, plan.askFor(p))
 		if err != nil {
-			return &lostError{lender: p.Lender, text: fmt.Sprintf("%s does not lend its memory: %v", g.nameOf(p.Lender), err)}
+			return &lostError{lender: p.Lender, text: fmt.Sprintf("%s did not lend its memory: %v", g.nameOf(p.Lender), err)}
 		}
 		loans = append(loans, loan)
 	}
@@ -53,7 +53,7 @@ func (g *group) runPlan(plan Plan) error {
 	if err != nil {
 		for i, p := range plan.Parts {
 			if strings.Contains(err.Error(), "handshake failed for "+addrs[i]) { // as llama-server says it
-				return &lostError{lender: p.Lender, text: fmt.Sprintf("%s and %s have versions of llama.cpp that do not understand each other: install the same release on both",
+				return &lostError{lender: p.Lender, text: fmt.Sprintf("%s and %s have incompatible versions of llama.cpp: install the same release on both",
 					g.nameOf(g.deps.View().Self), g.nameOf(p.Lender))}
 			}
 		}
@@ -63,20 +63,20 @@ func (g *group) runPlan(plan Plan) error {
 	defer stop()
 	ended := make(chan error, 1)
 	go func() { ended <- e.Run(ctx) }()
-	g.deps.Log.Info("a model is spread over machines", "model", g.model.Name, "plan", plan.Text)
-	g.set(state{engine: e, window: cmp.Or(plan.Context, DefaultContext), text: plan.Text + "; it is being loaded"})
+	g.deps.Log.Info("a model is split across nodes", "model", g.model.Name, "plan", plan.Text)
+	g.set(state{engine: e, window: cmp.Or(plan.Context, DefaultContext), text: plan.Text + "; it is loading"})
 	loading := make(chan struct{})
 	go func() { defer close(loading); g.load(ctx, e, plan.Text); work.waitedSince() }()
 	lost := g.watch(ctx, plan, loans, e)
 	if lost != nil {
-		g.set(state{text: "starts again: " + lost.text})
+		g.set(state{text: "is restarting: " + lost.text})
 	}
 	stop()
 	<-loading
 	if err := <-ended; err != nil || lost == nil {
 		return err
 	}
-	g.deps.Log.Warn("a part of a split model is lost; its engine starts again without that part", "model", g.model.Name, "why", lost)
+	g.deps.Log.Warn("a split model lost one of its parts; restarting its engine without that part", "model", g.model.Name, "why", lost)
 	return lost
 }
 
@@ -130,13 +130,13 @@ func (g *group) watch(ctx context.Context, plan Plan, loans []Loan, e Engine) *l
 	losses := make(chan *lostError, len(loans))
 	lost := func(p Part, why string) *lostError {
 		now, _ := g.state()
-		return &lostError{lender: p.Lender, text: g.nameOf(p.Lender) + ", which lent memory, " + why, ran: now.loaded}
+		return &lostError{lender: p.Lender, text: g.nameOf(p.Lender) + ", a worker node, " + why, ran: now.loaded}
 	}
 	for i, l := range loans {
 		go func() {
 			select {
 			case <-l.Lost:
-				losses <- lost(plan.Parts[i], fmt.Sprint("has stopped lending: ", l.Why()))
+				losses <- lost(plan.Parts[i], fmt.Sprint("stopped lending memory: ", l.Why()))
 			case <-ctx.Done():
 			}
 		}()
@@ -156,20 +156,20 @@ func (g *group) watch(ctx context.Context, plan Plan, loans []Loan, e Engine) *l
 			n := g.deps.View().Node(p.Lender)
 			switch {
 			case n == nil:
-				return lost(p, "is no member any more")
+				return lost(p, "is no longer in the cluster")
 			case n.Condition == cluster.Dead && (time.Since(n.LastSeen) >= maxSilence || g.othersLend()):
 				return lost(p, "is "+n.Unreachable(time.Now()))
 			case (n.State != cluster.Active || n.Leaving) && e.Idle():
 				return lost(p, "is being drained or stopped")
 			case n.Unavailable != "" && e.Idle():
-				return lost(p, "is kept by its owner: "+n.Unavailable)
+				return lost(p, "is reserved by its owner: "+n.Unavailable)
 			}
 		}
 		if e.Hangs() {
 			if i := slices.IndexFunc(loans, func(l Loan) bool { _, now := l.Waited(); return now }); i >= 0 {
-				return lost(plan.Parts[i], "hangs: it neither computes nor answers")
+				return lost(plan.Parts[i], "has frozen: it is neither computing nor responding")
 			}
-			return &lostError{text: "the llama-server of " + g.nameOf(g.deps.View().Self) + " hangs"}
+			return &lostError{text: "the llama-server on " + g.nameOf(g.deps.View().Self) + " has frozen"}
 		}
 		now, _ := g.state()
 		if now.loaded && !g.awaited() && e.Idle() && g.hold.Load().evicted() && g.rest() {

@@ -36,7 +36,7 @@ const (
 )
 
 // ErrSlow says that a plan is slower than people read. The plan is complete: use it if the alternative is no answer.
-var ErrSlow = fmt.Errorf("slower than people read (%d tokens a second)", readable)
+var ErrSlow = fmt.Errorf("slower than reading speed (%d tokens/s)", readable)
 
 // Input is what Choose decides on.
 type Input struct {
@@ -103,9 +103,9 @@ func Choose(in Input) (Plan, error) {
 	switch {
 	case s.lead == nil:
 	case len(s.Layout.Layers) > 0 && s.leadOverhead()+s.memory[len(s.memory)-1] <= s.lead.Cards:
-		return s.alone("it fits on the graphics cards there"), nil
+		return s.alone("it fits on that node's GPUs"), nil
 	case in.Unreadable != nil:
-		return s.alone("the llama.cpp of a split cannot read its file"), in.Unreadable
+		return s.alone("the llama.cpp that runs split models cannot read its file"), in.Unreadable
 	}
 	var slow Plan
 	for lenders := 1; lenders <= min(maxLenders, len(s.lenders)); lenders++ {
@@ -280,9 +280,9 @@ func (s *search) plan(last *stage) Plan {
 	slices.Reverse(p.Parts)
 	names = append(names, last.Name)
 	slices.Reverse(names)
-	p.Text = fmt.Sprintf("about %s tokens a second over %s", formatSpeed(p.Speed), join(names))
+	p.Text = fmt.Sprintf("about %s tokens/s across %s", formatSpeed(p.Speed), join(names))
 	if slowest*p.Speed > 1./3 {
-		p.Text += fmt.Sprintf("; the network to %s is the limit", limit)
+		p.Text += fmt.Sprintf("; the network link to %s is the bottleneck", limit)
 	}
 	if p.Load >= 90*time.Second {
 		p.Text += fmt.Sprintf("; the first start takes about %.0f minutes", p.Load.Minutes())
@@ -293,7 +293,7 @@ func (s *search) plan(last *stage) Plan {
 // refusal says in numbers why no plan is possible.
 func (s *search) refusal() error {
 	if s.lead == nil {
-		return fmt.Errorf("the machine with the files of %s is not available", s.Model)
+		return fmt.Errorf("the head node, which has the files of %s, is not available", s.Model)
 	}
 	has, names := s.lead.Free, []string{fmt.Sprintf("%s has %s free", s.lead.Name, cluster.FormatSize(s.lead.Free))}
 	for _, m := range s.lenders[:min(len(s.lenders), maxLenders)] {
@@ -301,17 +301,17 @@ func (s *search) refusal() error {
 		names = append(names, fmt.Sprintf("%s lends %s", m.Name, cluster.FormatSize(m.Lent)))
 	}
 	needs := s.leadOverhead() + s.memory[len(s.memory)-1] + int64(max(1, len(names)-1))*s.lenderOverhead()
-	text := fmt.Sprintf("%s needs %s of memory with a context of %d tokens", s.Model, cluster.FormatSize(needs), s.Context)
+	text := fmt.Sprintf("%s needs %s of memory with a context window of %d tokens", s.Model, cluster.FormatSize(needs), s.Context)
 	if len(s.lenders) > maxLenders {
-		text += fmt.Sprintf(", from %d machines at most", 1+maxLenders)
+		text += fmt.Sprintf(", from at most %d nodes", 1+maxLenders)
 	}
 	switch {
 	case len(names) == 1:
-		return fmt.Errorf("%s; %s, and no other machine lends any now (engine.lend)", text, names[0])
+		return fmt.Errorf("%s; %s, and no other node is lending memory right now (see engine.lend)", text, names[0])
 	case has >= needs:
-		return fmt.Errorf("%s; %s: enough together, but its layers do not fit into these parts", text, join(names))
+		return fmt.Errorf("%s; %s: that is enough in total, but the model's layers cannot be divided to fit", text, join(names))
 	}
-	return fmt.Errorf("%s; %s: %s are missing", text, join(names), cluster.FormatSize(needs-has))
+	return fmt.Errorf("%s; %s: that is %s too little", text, join(names), cluster.FormatSize(needs-has))
 }
 
 func formatSpeed(tokens float64) string {

@@ -46,13 +46,13 @@ func TestAPlanSaysWhatToExpect(t *testing.T) {
 		layers   []int // the lead's, then the lenders'
 		slow     bool
 	}{
-		{"two machines", experts(), []Machine{studio, closet}, "about 9 tokens a second over studio and closet; the first start takes about 2 minutes", []int{53, 27}, false},
-		{"the faster lender", experts(), []Machine{studio, closet, {ID: "a", Name: "attic", Lent: 24 * gb, Speed: 40 * gb}}, "about 10 tokens a second over studio and attic; the first start takes about 2 minutes", []int{53, 27}, false},
+		{"two machines", experts(), []Machine{studio, closet}, "about 9 tokens/s across studio and closet; the first start takes about 2 minutes", []int{53, 27}, false},
+		{"the faster lender", experts(), []Machine{studio, closet, {ID: "a", Name: "attic", Lent: 24 * gb, Speed: 40 * gb}}, "about 10 tokens/s across studio and attic; the first start takes about 2 minutes", []int{53, 27}, false},
 		{"the network is the limit", experts(), []Machine{studio, far},
-			"about 5 tokens a second over studio and closet; the network to closet is the limit; the first start takes about 46 minutes", []int{53, 27}, false},
+			"about 5 tokens/s across studio and closet; the network link to closet is the bottleneck; the first start takes about 46 minutes", []int{53, 27}, false},
 		{"three machines if two are too small", experts(), []Machine{{ID: "s", Name: "studio", Free: 10 * gb, Speed: 60 * gb}, closet, attic},
-			"about 7 tokens a second over studio, closet and attic; the first start takes about 6 minutes", []int{15, 35, 30}, false},
-		{"slower than people read", llama70B(), []Machine{studio, closet}, "about 1.1 tokens a second over studio and closet; the first start takes about 2 minutes", []int{53, 27}, true},
+			"about 7 tokens/s across studio, closet and attic; the first start takes about 6 minutes", []int{15, 35, 30}, false},
+		{"slower than people read", llama70B(), []Machine{studio, closet}, "about 1.1 tokens/s across studio and closet; the first start takes about 2 minutes", []int{53, 27}, true},
 	} {
 		plan, err := Choose(Input{Model: "big", Layout: tc.layout, Machines: tc.machines, Lead: "s"})
 		layers := []int{plan.LeadLayers}
@@ -73,15 +73,15 @@ func TestARefusalHasTheNumbers(t *testing.T) {
 		machines []Machine
 		want     string
 	}{
-		{"too small together", []Machine{lead, lender}, "big needs 44.4 GB of memory with a context of 4096 tokens; studio has 20.0 GB free and closet lends 12.0 GB: 12.4 GB are missing"},
-		{"nobody lends", []Machine{lead}, "big needs 44.4 GB of memory with a context of 4096 tokens; studio has 20.0 GB free, and no other machine lends any now (engine.lend)"},
+		{"too small together", []Machine{lead, lender}, "big needs 44.4 GB of memory with a context window of 4096 tokens; studio has 20.0 GB free and closet lends 12.0 GB: that is 12.4 GB too little"},
+		{"nobody lends", []Machine{lead}, "big needs 44.4 GB of memory with a context window of 4096 tokens; studio has 20.0 GB free, and no other node is lending memory right now (see engine.lend)"},
 		{"the lead lends only itself", []Machine{{ID: "s", Name: "studio", Free: 20 * gb, Lent: 30 * gb}},
-			"big needs 44.4 GB of memory with a context of 4096 tokens; studio has 20.0 GB free, and no other machine lends any now (engine.lend)"},
+			"big needs 44.4 GB of memory with a context window of 4096 tokens; studio has 20.0 GB free, and no other node is lending memory right now (see engine.lend)"},
 		{"slower than people read", []Machine{{ID: "s", Name: "studio", Free: 30 * gb}, {ID: "c", Name: "closet", Lent: 30 * gb}},
-			"big would be slower than people read (5 tokens a second): about 0.2 tokens a second over studio and closet; the first start takes about 2 minutes"},
-		{"the lead is away", []Machine{lender}, "the machine with the files of big is not available"},
+			"big would be slower than reading speed (5 tokens/s): about 0.2 tokens/s across studio and closet; the first start takes about 2 minutes"},
+		{"the lead is away", []Machine{lender}, "the head node, which has the files of big, is not available"},
 		{"parts smaller than a layer", []Machine{{ID: "s", Name: "studio", Free: 44 * gb}, {ID: "c", Name: "closet", Lent: 0.7 * gb}},
-			"big needs 44.4 GB of memory with a context of 4096 tokens; studio has 44.0 GB free and closet lends 700.0 MB: enough together, but its layers do not fit into these parts"},
+			"big needs 44.4 GB of memory with a context window of 4096 tokens; studio has 44.0 GB free and closet lends 700.0 MB: that is enough in total, but the model's layers cannot be divided to fit"},
 	} {
 		if plan, err := Choose(Input{Model: "big", Layout: llama70B(), Machines: tc.machines, Lead: "s"}); err == nil || err.Error() != tc.want {
 			t.Errorf("%s: %+v, %v\nwant %s", tc.name, plan, err, tc.want)

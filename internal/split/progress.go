@@ -45,11 +45,11 @@ func (p *progress) answered(a engine.Answer) {
 	}
 	note := ""
 	if speed := float64(a.Tokens) / a.Took.Seconds(); speed*max(a.Together, 1) < slowShare*p.plan.Speed {
-		note = p.nameOf(p.deps.View().Self) + " is busy or swaps"
+		note = p.nameOf(p.deps.View().Self) + " is busy or swapping"
 		if longest := slices.Max(waited); longest > a.Took/time.Duration(len(waited)+1) {
-			note = p.nameOf(p.plan.Parts[slices.Index(waited, longest)].Lender) + " is busy, swaps or has a slow network"
+			note = p.nameOf(p.plan.Parts[slices.Index(waited, longest)].Lender) + " is busy, swapping or on a slow network"
 		}
-		note = fmt.Sprintf("; the last answer had only %s, probably because %s", formatSpeed(speed), note)
+		note = fmt.Sprintf("; the last response reached only %s tokens/s, probably because %s", formatSpeed(speed), note)
 	}
 	p.mu.Lock()
 	p.now.note = note

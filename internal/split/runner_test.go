@@ -337,7 +337,7 @@ func TestTheErrorSaysWhatIsMissing(t *testing.T) {
 		synctest.Wait()
 		began := time.Now()
 		text, status := l.ask("big")
-		if status != http.StatusInsufficientStorage || !strings.Contains(text, "big needs 2 GB more") || !strings.Contains(text, "b does not lend its memory: swaps") {
+		if status != http.StatusInsufficientStorage || !strings.Contains(text, "big needs 2 GB more") || !strings.Contains(text, "b did not lend its memory: swaps") {
 			t.Errorf("answered %d: %s", status, text)
 		}
 		if waited := time.Since(began); waited > time.Second {
@@ -590,11 +590,11 @@ func TestAModelThatCannotBeLoadedIsNotLoadedForEver(t *testing.T) {
 			}
 		}()
 		text, status := l.ask("big")
-		if status != http.StatusInsufficientStorage || !strings.Contains(text, "b, which lent memory, has stopped lending") || len(l.started()) != 2 {
+		if status != http.StatusInsufficientStorage || !strings.Contains(text, "b, a worker node, stopped lending") || len(l.started()) != 2 {
 			t.Errorf("after %d starts: %d %s", len(l.started()), status, text)
 		}
 		time.Sleep(2 * time.Minute)
-		if text, _ := l.Spread("big:latest"); !strings.Contains(text, "the last problem") {
+		if text, _ := l.Spread("big:latest"); !strings.Contains(text, "last error") {
 			t.Errorf("people are told %q", text)
 		}
 	})
@@ -640,7 +640,7 @@ func TestALenderWithAnotherLlamaCppIsLeftOutAndNamed(t *testing.T) {
 		l.expect("b,c")
 		l.change("c", func(n *cluster.Node) { n.Condition = cluster.Dead })
 		time.Sleep(time.Minute)
-		if got, _ := l.ask("big"); !strings.Contains(got, "lead and a have versions of llama.cpp that do not understand each other") {
+		if got, _ := l.ask("big"); !strings.Contains(got, "lead and a have incompatible versions of llama.cpp") {
 			t.Error(got)
 		}
 	})
@@ -653,7 +653,7 @@ func TestASlowAnswerNamesTheMachineThatTookTheTimeAndChangesNothing(t *testing.T
 		time.Sleep(time.Minute)
 		answered := l.started()[0].observers.Answered
 		answered(engine.Answer{Tokens: 120, Took: time.Minute})
-		if got, _ := l.Spread("big:latest"); !strings.HasSuffix(got, "only 2.0, probably because a is busy, swaps or has a slow network") {
+		if got, _ := l.Spread("big:latest"); !strings.HasSuffix(got, "only 2.0 tokens/s, probably because a is busy, swapping or on a slow network") {
 			t.Error(got)
 		}
 		l.expect("a,b")

@@ -209,7 +209,7 @@ func TestALenderDoesNotRestWhileAModelIsSplit(t *testing.T) {
 	if got := next(); len(got) != 1 {
 		t.Errorf("without a split model: %+v", got)
 	}
-	nodes[1].Models = append(nodes[1].Models, cluster.Model{Name: "big", Spread: "about 6 tokens a second over n1 and n0"})
+	nodes[1].Models = append(nodes[1].Models, cluster.Model{Name: "big", Spread: "about 6 tokens/s across n1 and n0"})
 	if got := next(); len(got) != 0 {
 		t.Errorf("with a split model: %+v", got)
 	}

@@ -67,17 +67,17 @@ type rest struct {
 }
 
 // errNothingNew means that the last remedy may have helped: there has been no evidence for the fault since then.
-var errNothingNew = errors.New("nothing shows that the last remedy did not help")
+var errNothingNew = errors.New("there is no evidence that the last repair failed")
 
 // ErrBusy means that the engine works, which the leader does not know yet. Nothing was done.
-var ErrBusy = errors.New("the engine answers a request, or installs a model")
+var ErrBusy = errors.New("the engine is serving a request or installing a model")
 
 // NewWorker returns a Worker with the remedies in its file.
 func NewWorker(deps WorkerDeps) *Worker {
 	w := &Worker{deps: deps, working: make(chan struct{}, 1), stopped: make(chan struct{})}
 	var done []cluster.Remedy
 	if err := atomicfile.ReadJSON(deps.File, &done); err != nil {
-		deps.Log.Warn("cannot read which remedies were tried", "err", err)
+		deps.Log.Warn("cannot read the repair history", "err", err)
 		done = nil
 	}
 	w.done.Store(&done)
@@ -93,9 +93,9 @@ func (w *Worker) Resting() string {
 	case r == nil || !time.Now().Before(r.until):
 		return ""
 	case r.class == cluster.Failing:
-		return "it is about to fail and rests"
+		return "it is predicted to fail soon, so it gets no new requests for now"
 	}
-	return "it is too hot and rests"
+	return "it is cooling down after overheating"
 }
 
 // Run ends a rest when the fault is over, or when the machine is needed, until ctx ends.
@@ -128,7 +128,7 @@ func (w *Worker) Do(ctx context.Context, r cluster.Remedy) error {
 	select {
 	case w.working <- struct{}{}:
 	default:
-		return errors.New("this machine is still carrying out the last remedy")
+		return errors.New("this node is still running the previous repair")
 	}
 	done := make(chan error, 1)
 	go func() {
@@ -156,15 +156,15 @@ func (w *Worker) do(ctx context.Context, r cluster.Remedy) error {
 	}
 	switch {
 	case recent >= maxAnHour:
-		return fmt.Errorf("%s: this machine has done %d remedies in an hour, and a person should look at it", r.Kind, recent)
+		return fmt.Errorf("%s: this node has already run %d repairs in the last hour and needs an operator's attention", r.Kind, recent)
 	case endangersCard(new(w.deps.Machine()), r.Class, r.Kind): // an older leader does not know that
-		return fmt.Errorf("%s: that could cost the engine its graphics card, whose driver needs a restart of this machine", r.Kind)
+		return fmt.Errorf("%s: the engine could lose its GPU, because the GPU driver needs a reboot of this machine", r.Kind)
 	case r.Class != cluster.EngineFrozen && r.Kind != cluster.CheckModel && r.Kind != cluster.Rest && !w.deps.Idle():
 		return ErrBusy
 	case helped && r.Kind != cluster.CheckModel:
 		return errNothingNew
 	}
-	w.deps.Log.Warn("trying a remedy", "fault", r.Incident, "remedy", r.Kind, "models", r.Models)
+	w.deps.Log.Warn("attempting a repair", "fault", r.Incident, "remedy", r.Kind, "models", r.Models)
 	ctx, cancel := context.WithTimeout(ctx, maxTime)
 	defer cancel()
 	go func() {
@@ -227,7 +227,7 @@ func (w *Worker) carryOut(ctx context.Context, r cluster.Remedy) error {
 		w.resting.Store(&rest{time.Now().Add(restFor), r.Class})
 		return nil
 	}
-	return fmt.Errorf("unknown remedy %q: made by a newer version of ollamamax", r.Kind)
+	return fmt.Errorf("unknown repair %q: it was requested by a newer version of ollamamax", r.Kind)
 }
 
 func (w *Worker) remember(r cluster.Remedy) {
@@ -235,6 +235,6 @@ func (w *Worker) remember(r cluster.Remedy) {
 	done = done[max(0, len(done)-maxKept):]
 	w.done.Store(&done)
 	if err := atomicfile.WriteJSON(w.deps.File, done); err != nil {
-		w.deps.Log.Warn("cannot keep which remedies were tried", "err", err)
+		w.deps.Log.Warn("cannot save the repair history", "err", err)
 	}
 }

@@ -167,7 +167,7 @@ func (d *Detector) forgiveDelay(now time.Time) {
 		}
 	}
 	if delay > pauseAfter {
-		d.deps.Log.Warn("this node did not run for a while; is the machine overloaded or was it suspended?", "for", delay)
+		d.deps.Log.Warn("this node was paused for a while; the machine may be overloaded or may have been suspended", "for", delay)
 	}
 }
 

@@ -50,7 +50,7 @@ func (r *record) judge(now time.Time) (cluster.Condition, cluster.Reason) {
 	case silence >= r.gaps.patience():
 		return cluster.Suspect, cluster.Because("silent")
 	case !r.ever:
-		return cluster.Suspect, cluster.Because("not heard yet")
+		return cluster.Suspect, cluster.Because("no heartbeat received yet")
 	}
 	return cluster.Alive, cluster.Reason{}
 }

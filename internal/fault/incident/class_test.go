@@ -219,7 +219,7 @@ func TestAnEngineThatRunsAgainIsNotCalledOff(t *testing.T) {
 	off := w.book.list()[0].What
 	b.Engine.Condition = cluster.EngineReady
 	w.pass(time.Second)
-	if back := w.book.list()[0].What; off != "Ollama on b is not running" || back != "Ollama on b ended, and runs again" {
+	if back := w.book.list()[0].What; off != "Ollama on b is not running" || back != "Ollama on b exited and is running again" {
 		t.Errorf("%q, then %q", off, back)
 	}
 }
@@ -234,17 +234,17 @@ func TestAModelThatNobodyCanUseIsNamed(t *testing.T) {
 			w.node("b").Engine.Condition = map[cluster.FaultClass]cluster.EngineCondition{cluster.EngineCrashed: cluster.EngineDown, cluster.EngineFrozen: cluster.EngineSilent, cluster.ModelFails: cluster.EngineReady}[class]
 		}
 		w.pass(15 * time.Second)
-		if text := w.book.list()[0].Cluster; !strings.HasPrefix(text, "Nobody can use of-b now") {
+		if text := w.book.list()[0].Cluster; !strings.HasPrefix(text, "Requests for of-b fail") {
 			t.Errorf("%s: %s", class, text)
 		}
 	}
 	w := newWorld("self", "b")
 	symptom(w.node("b"), cluster.ModelFails, "shared")
-	if w.pass(15 * time.Second); !strings.Contains(w.book.list()[0].Cluster, "other machines that have it") {
+	if w.pass(15 * time.Second); !strings.Contains(w.book.list()[0].Cluster, "other nodes that have it") {
 		t.Errorf("a model that another machine has: %+v", w.book.list()[0])
 	}
 	symptom(w.node("self"), cluster.ModelFails, "shared")
-	if w.pass(15 * time.Second); !strings.HasPrefix(w.book.list()[0].Cluster, "Nobody can use shared now") {
+	if w.pass(15 * time.Second); !strings.HasPrefix(w.book.list()[0].Cluster, "Requests for shared fail") {
 		t.Errorf("a model that fails everywhere: %+v", w.book.list()[0])
 	}
 }
@@ -256,7 +256,7 @@ func TestCutPromptsAreOneFaultOfNoMachine(t *testing.T) {
 	symptom(w.node("c"), cluster.PromptCut, "of-c")
 	w.pass(time.Minute)
 	all := w.book.list()
-	if len(all) != 1 || len(all[0].Machines) > 0 || all[0].What != "Prompts for shared and of-c were cut" {
+	if len(all) != 1 || len(all[0].Machines) > 0 || all[0].What != "Prompts for shared and of-c were truncated" {
 		t.Fatalf("%+v", all)
 	}
 	if !strings.Contains(all[0].Person, "OLLAMA_CONTEXT_LENGTH") {

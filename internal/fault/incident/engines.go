@@ -48,17 +48,17 @@ func (f Facts) troubled(t cluster.Target) bool {
 func (w *words) ofEngine(v *cluster.View, t cluster.Target) {
 	if t.IsReserve() {
 		what, remedy := t.ReserveTrouble()
-		w.what, w.cause = "The reserve "+t.Name()+" "+Clean(what), "Its owner has changed something, or the way to it has failed"
-		w.cluster, w.person = "Prompts that it does not answer wait for an own machine, or fail if none has the model", plaintext.Capital(remedy)
+		w.what, w.cause = "The fallback provider "+t.Name()+" "+Clean(what), "The provider changed something, or the connection to it failed"
+		w.cluster, w.person = "Requests that it cannot serve wait for one of the cluster's nodes, or fail if no node has the model", plaintext.Capital(remedy)
 		return
 	}
 	w.what, w.person = "The engine "+t.Name()+" is not running", plaintext.Capital(t.HowToMend())
 	if t.Engine.Cause != cluster.CauseRefused {
 		w.what, w.cause = "The engine "+t.Name()+" cannot be used", plaintext.Capital(Clean(t.Engine.Why))
-		w.person = "Mend that, or " + t.HowToRemove()
+		w.person = "Fix that, or " + t.HowToRemove()
 	}
 	if only := onlyIn(v, t, nil); len(only) > 0 {
-		w.cluster = "Nobody can use " + list(only, short) + " now, because no other engine that works has a copy"
+		w.cluster = "Requests for " + list(only, short) + " fail, because no other healthy engine has a replica"
 	}
 }
 

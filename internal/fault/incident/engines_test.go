@@ -25,7 +25,7 @@ func TestAnAddedEngineThatIsDownIsNamedAndItsMachineIsWell(t *testing.T) {
 	if len(all) != 1 || len(all[0].Machines) > 0 || all[0].What != "The engine b/vllm is not running" {
 		t.Fatalf("%+v", all)
 	}
-	if !strings.HasPrefix(all[0].Cluster, "Nobody can use big now") || !strings.Contains(all[0].Person, "engine remove vllm` on b") {
+	if !strings.HasPrefix(all[0].Cluster, "Requests for big fail") || !strings.Contains(all[0].Person, "engine remove vllm` on b") {
 		t.Errorf("%+v", all[0])
 	}
 }
@@ -45,8 +45,8 @@ func TestAMachineWithSeveralEnginesFailsOnce(t *testing.T) {
 
 func TestAReserveIsNamedIfSomebodyMustAct(t *testing.T) {
 	for cause, want := range map[cluster.Cause]string{
-		cluster.CauseKeyRefused: "The reserve b/vllm refuses the key that this cluster has for it",
-		cluster.CauseHangs:      "The reserve b/vllm hangs",
+		cluster.CauseKeyRefused: "The fallback provider b/vllm rejects the configured API key",
+		cluster.CauseHangs:      "The fallback provider b/vllm hangs",
 		cluster.CauseThrottled:  "",
 		cluster.CauseUsedUp:     "",
 	} {

@@ -80,7 +80,7 @@ func (w *Watcher) Run(ctx context.Context) {
 			w.deps.Tell(i)
 		}
 		for _, i := range over {
-			w.deps.Log.Info("fault is over: "+i.What, "id", i.ID, "took", i.Ended.Sub(i.Began()).Round(time.Second))
+			w.deps.Log.Info("fault resolved: "+i.What, "id", i.ID, "took", i.Ended.Sub(i.Began()).Round(time.Second))
 			if i.Severity != cluster.Notice {
 				w.deps.Tell(i)
 			}
@@ -104,7 +104,7 @@ func (w *Watcher) load() *book {
 	b := newBook()
 	var last []cluster.Incident
 	if err := atomicfile.ReadJSON(w.deps.File, &last); err != nil {
-		w.deps.Log.Warn("cannot read the earlier faults", "err", err)
+		w.deps.Log.Warn("cannot read the fault history", "err", err)
 		return b
 	}
 	now := time.Now()
@@ -125,6 +125,6 @@ func (w *Watcher) load() *book {
 // save writes the published incidents. A full disk must not stop the node.
 func (w *Watcher) save() {
 	if err := atomicfile.WriteJSON(w.deps.File, w.Incidents()); err != nil {
-		w.deps.Log.Warn("cannot keep the faults", "err", err)
+		w.deps.Log.Warn("cannot save the fault history", "err", err)
 	}
 }

@@ -74,12 +74,12 @@ func (f Facts) away() (found []*finding) {
 		partition.after = 2 * silentFor // the others may not have noticed yet that the machine has died
 	}
 	for _, n := range apart {
-		partition.evidence = append(partition.evidence, "no sign of life from "+n.Name)
+		partition.evidence = append(partition.evidence, "no heartbeat from "+n.Name)
 		if relay := f.View.Node(f.Relays[n.ID]); relay != nil {
 			partition.evidence = append(partition.evidence, n.Name+" was reached through the relay "+relay.Name)
 		}
 		if by := f.reachedBy(n); by != nil {
-			partition.evidence = append(partition.evidence, by.Name+" still reaches "+n.Name)
+			partition.evidence = append(partition.evidence, by.Name+" can still reach "+n.Name)
 		}
 	}
 	if others == 0 && atOnce(0) { // this machine is cut off
@@ -104,7 +104,7 @@ func (f Facts) dead(n *cluster.Node) *finding {
 	dead := newFinding(cluster.NodeDead, "", affected(n), string(n.ID))
 	dead.Since = n.LastSeen
 	if n.Why != "" && f.Open[dead.ID] == nil { // later it only says for how long
-		dead.evidence = []string{"no sign of life from " + n.Name + ": " + Clean(n.Why)}
+		dead.evidence = []string{"no heartbeat from " + n.Name + ": " + Clean(n.Why)}
 	}
 	return dead
 }

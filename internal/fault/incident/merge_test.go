@@ -143,7 +143,7 @@ func TestKilledNodesAreNoFailedNetwork(t *testing.T) {
 	if open := w.open(); open != "node_dead b; node_dead c" {
 		t.Errorf("%s", open)
 	}
-	if text := w.book.list()[0].Cluster; !strings.HasSuffix(text, "must wait until most machines are back") {
+	if text := w.book.list()[0].Cluster; !strings.HasSuffix(text, "must wait until the cluster has a quorum again") {
 		t.Error(text)
 	}
 	for _, n := range w.nodes[1:] { // this node restarts

@@ -94,19 +94,19 @@ func (f Facts) hadBefore(fault *finding, m cluster.Affected, update time.Time) b
 // blame says that the fault began with a version of a machine's engine.
 func (w *words) blame(class cluster.FaultClass, n *cluster.Node, u version) {
 	engine := inSentence(u.Kind)
-	w.cause = "It began after " + engine + " on " + n.Name + " changed from version " + u.Earlier + " to " + u.Now + ", which may be the cause"
+	w.cause = "The fault began after " + engine + " on " + n.Name + " changed from version " + u.Earlier + " to " + u.Now + ", which may be the cause"
 	back := "go back to version " + u.Earlier + " of " + engine + " on " + n.Name
 	if class == cluster.ModelFails { // the usual advice is an update
-		w.person = "If the model ran before, " + back + "; else use a smaller model"
+		w.person = "If the model ran before, " + back + "; otherwise use a smaller model"
 	} else {
-		w.person += ". If the trouble stays, " + back
+		w.person += ". If the problem persists, " + back
 	}
 }
 
 func (w *Watcher) loadVersions() versions {
 	var known versions
 	if err := atomicfile.ReadJSON(w.deps.VersionsFile, &known); err != nil {
-		w.deps.Log.Warn("cannot read which versions the engines had", "err", err)
+		w.deps.Log.Warn("cannot read the history of engine versions", "err", err)
 		known = nil
 	}
 	if known == nil {
@@ -118,6 +118,6 @@ func (w *Watcher) loadVersions() versions {
 // saveVersions writes the versions. A full disk must not stop the node.
 func (w *Watcher) saveVersions(known versions) {
 	if err := atomicfile.WriteJSON(w.deps.VersionsFile, known); err != nil {
-		w.deps.Log.Warn("cannot keep which versions the engines have", "err", err)
+		w.deps.Log.Warn("cannot save the history of engine versions", "err", err)
 	}
 }

@@ -33,12 +33,12 @@ func (f Facts) quorum(away []*finding) []*finding {
 	case here < majority && here+asleep >= majority:
 		return nil // a change wakes them
 	case !v.Quorum:
-		risk.evidence = []string{"the cluster cannot agree on changes now"}
+		risk.evidence = []string{"the cluster has no quorum"}
 		if here < majority {
 			risk.Severity, risk.Machines = cluster.Notice, affected(off...) // people have stopped these machines
 		}
 	case len(away) > 0 && v.Voters > 2 && here <= majority:
-		risk.evidence = []string{"if one more machine fails, the cluster cannot agree on changes"}
+		risk.evidence = []string{"the cluster will lose its quorum if one more node fails"}
 	default:
 		return nil
 	}
@@ -61,7 +61,7 @@ func (f Facts) copies(away []*finding) []*finding {
 		}
 	}
 	if slices.Sort(missing.Models); len(missing.Models) > 0 {
-		missing.evidence = []string{"no machine has a good copy of " + list(missing.Models, short)}
+		missing.evidence = []string{"no node has an intact replica of " + list(missing.Models, short)}
 	}
 	for _, model := range f.Uncopied {
 		if key := cluster.CanonicalModel(model); !slices.Contains(missing.Models, key) {
@@ -72,7 +72,7 @@ func (f Facts) copies(away []*finding) []*finding {
 	case len(missing.Models) == 0:
 		return nil
 	case len(away) > 0 && f.Open[missing.ID] == nil:
-		away[0].evidence = append(away[0].evidence, "there are too few copies of "+list(missing.Models, short))
+		away[0].evidence = append(away[0].evidence, "there are too few replicas of "+list(missing.Models, short))
 		return nil
 	}
 	return []*finding{missing}
@@ -107,7 +107,7 @@ func (f Facts) overload(away []*finding) []*finding {
 		over.Severity = cluster.Notice
 	}
 	slices.Sort(over.Models)
-	over.evidence = []string{"requests for " + list(over.Models, short) + " wait too long"}
+	over.evidence = []string{"requests for " + list(over.Models, short) + " are queued for too long"}
 	for _, fault := range away {
 		for _, model := range over.Models {
 			if slices.ContainsFunc(f.View.Replicas(model), func(r cluster.Replica) bool { return within(affected(r.Node), fault.Machines, fault.explains...) }) {

@@ -16,49 +16,49 @@ type words struct {
 	what, cause, cluster, person string
 }
 
-const goesElsewhere = "Prompts go to the machine that will finish first, so {machine} gets fewer of them"
+const goesElsewhere = "Requests are routed to the node that will finish first, so {machine} gets fewer of them"
 
 // vocabulary has the words for each class. The third column says only what the cluster really does.
 var vocabulary = map[cluster.FaultClass]words{
-	cluster.NodeDead: {cluster.Critical, "{machine} stopped answering", "It has no power or no network, or it hangs",
-		"Other machines with the same models continue its answers, and after {repair} the cluster replaces the copies that it has lost",
-		"Check its power and its network, or type `ollamamax remove {machine}` if it is gone for good"},
-	cluster.Partition: {cluster.Critical, "{self} cannot reach {machine}", "A switch, a Wi-Fi or a power strip that they use has failed",
-		"Prompts go to the machines that {self} still reaches", "Check the network and the power of {machine}; `ollamamax doctor` tests all connections"},
-	cluster.EngineCrashed: {cluster.Critical, "{engine} on {machine} is not running", "It crashed, or somebody stopped or updated it",
-		"Prompts go to other machines that have the models", ""},
-	cluster.EngineFrozen: {cluster.Critical, "{engine} on {machine} answers nothing any more", "It hangs, often because of the driver of a graphics card",
-		"Prompts go to other machines that have the models, and to {machine} only if there are none", ""},
-	cluster.AddedEngineDown: {cluster.Warning, "An added engine is not running", "It crashed, or somebody stopped it",
-		"Prompts go to other engines that have the models", ""},
-	cluster.GPULost: {cluster.Warning, "A graphics card of {machine} is missing or hangs", "Its driver has failed, or the card itself",
+	cluster.NodeDead: {cluster.Critical, "{machine} stopped responding", "It has lost power or its network connection, or it has frozen",
+		"Its requests fail over to other nodes with the same models, and its replicas are replaced after {repair}",
+		"Check its power and network connection, or run `ollamamax remove {machine}` if it is gone for good"},
+	cluster.Partition: {cluster.Critical, "{self} cannot reach {machine}", "A switch, Wi-Fi network or power strip that they depend on has failed",
+		"Requests are routed to the nodes that {self} can still reach", "Check the network connection and power of {machine}; `ollamamax doctor` tests all connections"},
+	cluster.EngineCrashed: {cluster.Critical, "{engine} on {machine} is not running", "It crashed, or it was stopped or updated",
+		"Requests are routed to other nodes that have the models", ""},
+	cluster.EngineFrozen: {cluster.Critical, "{engine} on {machine} is not responding", "It has frozen, which is often caused by the GPU driver",
+		"Requests are routed to other nodes that have the models, and to {machine} only if there are none", ""},
+	cluster.AddedEngineDown: {cluster.Warning, "An added engine is not running", "It crashed or was stopped",
+		"Requests are routed to other engines that have the models", ""},
+	cluster.GPULost: {cluster.Warning, "A GPU on {machine} is missing or not responding", "The GPU or its driver has failed",
 		goesElsewhere, ""},
-	cluster.OffGPU: {cluster.Warning, "{model} runs on the processor of {machine} instead of its graphics card",
-		"The engine does not find the card any more, as after a sleep, or other programs used its memory", goesElsewhere, ""},
-	cluster.Slow: {cluster.Warning, "{machine} writes much slower than usual", "Another program uses its processor or its graphics card",
-		goesElsewhere, "Find out which program keeps {machine} busy"},
-	cluster.ModelFails: {cluster.Warning, "{model} does not load on {machine}", "It needs more memory than there is, or a newer Ollama",
-		"Prompts for it go to other machines that have it", "Update Ollama on {machine}, or use a smaller model"},
-	cluster.OutOfMemory: {cluster.Warning, "{machine} has too little memory", "Its programs and models need more than it has",
+	cluster.OffGPU: {cluster.Warning, "{model} is running on the CPU instead of the GPU on {machine}",
+		"The engine no longer finds the GPU, which can happen after a suspend, or other programs have taken the VRAM", goesElsewhere, ""},
+	cluster.Slow: {cluster.Warning, "{machine} is generating much more slowly than usual", "Another program is using its CPU or GPU",
+		goesElsewhere, "Find out which program is keeping {machine} busy"},
+	cluster.ModelFails: {cluster.Warning, "{model} fails to load on {machine}", "It needs more memory than is available, or a newer Ollama",
+		"Requests for it are routed to other nodes that have it", "Update Ollama on {machine}, or use a smaller model"},
+	cluster.OutOfMemory: {cluster.Warning, "{machine} is running out of memory", "Its programs and models need more RAM than it has",
 		goesElsewhere, "Close programs on {machine}, or use smaller models there"},
-	cluster.DiskFull: {cluster.Warning, "A disk of {machine} is full", "Models need much space",
-		"{machine} still answers prompts, and gets no new models", "Delete files on {machine}, or models with `ollamamax rm MODEL`"},
-	cluster.DiskFailing: {cluster.Critical, "A disk of {machine} gives errors", "It is about to fail",
-		"Damaged model files are replaced with good ones from other machines", "Save what you need from {machine} and replace the disk; until then, `ollamamax drain {machine}` keeps prompts away"},
-	cluster.Failing: {cluster.Notice, "{machine} will soon be too hot or out of memory", "It is a little worse every minute",
-		"New prompts go to other machines, if these have all its models", "Give it air if it is hot, or close programs on it"},
-	cluster.Overheating: {cluster.Warning, "{machine} is too hot", "Dust, a closed door or a fan that stands still",
-		goesElsewhere, "Give it air, or let it rest with `ollamamax drain {machine}`"},
-	cluster.ReplicaMissing: {cluster.Warning, "There are too few copies of {model}", "The copying fails",
-		"It tries again and again to make the copies", "`ollamamax plans` shows why, and `ollamamax pull {first}` gets the model again"},
-	cluster.QuorumAtRisk: {cluster.Warning, "Changes to the cluster must wait", "Too many of its machines are off",
-		"Prompts are answered as usual", "Start the machines that are off"},
-	cluster.PromptCut: {cluster.Warning, "Prompts for {model} were cut", "They were longer than the context of every machine that could answer",
-		"Long prompts go to a machine with room for them. Without one, Ollama leaves a part out, and a header of the answer says so",
-		"Set OLLAMA_CONTEXT_LENGTH higher for the Ollama of the machine with the most memory, and restart that Ollama. " +
-			"If the model allows no more, shorten the prompts"},
-	cluster.Overload: {cluster.Warning, "Requests for {model} wait very long", "There are more requests than the machines can answer",
-		"People take turns, so nobody waits for all requests of somebody else", "Let another machine help: `ollamamax place {first} --also MACHINE`"},
+	cluster.DiskFull: {cluster.Warning, "A disk on {machine} is full", "Models take up a lot of disk space",
+		"{machine} still serves requests, but gets no new replicas", "Free up disk space on {machine}, or delete models with `ollamamax rm MODEL`"},
+	cluster.DiskFailing: {cluster.Critical, "A disk on {machine} is reporting errors", "The disk may be about to fail",
+		"Corrupted model files are replaced with intact ones from other nodes", "Back up what you need from {machine} and replace the disk; until then, `ollamamax drain {machine}` keeps requests away from it"},
+	cluster.Failing: {cluster.Notice, "{machine} will soon overheat or run out of memory", "Its temperature or memory use is rising steadily",
+		"New requests are routed to other nodes, provided that they have all of its models", "Improve its cooling if it is hot, or close programs on it"},
+	cluster.Overheating: {cluster.Warning, "{machine} is overheating", "The usual causes are dust, blocked airflow or a stopped fan",
+		goesElsewhere, "Improve its cooling, or let it cool down with `ollamamax drain {machine}`"},
+	cluster.ReplicaMissing: {cluster.Warning, "There are too few replicas of {model}", "Replication keeps failing",
+		"The cluster keeps retrying the replication", "Run `ollamamax plans` to see why, or `ollamamax pull {first}` to pull the model again"},
+	cluster.QuorumAtRisk: {cluster.Warning, "The cluster has no quorum, so configuration changes must wait", "Too many voters are offline",
+		"Requests are served as usual", "Start the nodes that are offline"},
+	cluster.PromptCut: {cluster.Warning, "Prompts for {model} were truncated", "They were longer than the context window of every node that could serve them",
+		"Long prompts are routed to a node whose context window is large enough. If there is none, Ollama truncates the prompt, and a response header reports that",
+		"Increase OLLAMA_CONTEXT_LENGTH on the node with the most memory, and restart Ollama there. " +
+			"If the model does not support a longer context, shorten the prompts"},
+	cluster.Overload: {cluster.Warning, "Requests for {model} are queued for a long time", "More requests are arriving than the nodes can serve",
+		"Users take turns in the queue, so nobody has to wait for all of another user's requests", "Add a replica on another node with `ollamamax place {first} --also NODE`"},
 }
 
 // newFinding returns a finding with the class's usual severity. The model may be "". Without a scope, the fault is about the whole cluster.
@@ -113,43 +113,43 @@ func (f *finding) write(facts Facts) {
 	case f.engine != nil:
 		w.ofEngine(facts.View, *f.engine)
 	case f.Class == cluster.Partition && len(f.explains) > 0:
-		w.what, w.cause = "{self} has lost the other machines", "Its network has failed, or the other machines have no power"
-		w.cluster, w.person = "{self} still answers with its own models", "Check the network cable or the Wi-Fi of {self}, and the power of the other machines"
+		w.what, w.cause = "{self} has lost contact with all other nodes", "Its network connection has failed, or the other nodes have lost power"
+		w.cluster, w.person = "{self} still serves requests for its own models", "Check the network cable or Wi-Fi of {self}, and the power of the other nodes"
 	case f.Class == cluster.Partition && facts.lostRelay(f.Machines[0].ID) != nil:
 		relay := facts.lostRelay(f.Machines[0].ID).Name
-		w.cause, w.person = "The relay "+relay+" is away; {machine} may be well", "Bring "+relay+" back; a second machine that other networks can connect to would take over"
+		w.cause, w.person = "The relay "+relay+" is unreachable; {machine} itself may be healthy", "Bring "+relay+" back online. If a second node were reachable from other networks, it would take over as the relay"
 	case f.Class == cluster.NodeDead && facts.View.Node(f.Machines[0].ID).RunsOldRelease():
-		w.what, w.cause = "{machine} runs a version of OllamaMax that is too old", "The version 56f18c2 cannot talk to newer ones"
-		w.person = "Install the version of {self} on {machine}; docs/upgrade.md has the steps"
+		w.what, w.cause = "{machine} runs a version of OllamaMax that is too old", "Version 0.1.0 cannot communicate with newer versions"
+		w.person = "Upgrade {machine} to the version that {self} runs, as described in docs/upgrade.md"
 	case f.Class == cluster.NodeDead && facts.View.Node(f.Machines[0].ID).Cause == cluster.CauseRefused:
-		w.cause, w.person = "OllamaMax has crashed there, or somebody has killed it; the machine itself is on",
+		w.cause, w.person = "OllamaMax crashed or was killed there; the machine itself is still on",
 			unlessBack+facts.View.Node(f.Machines[0].ID).HowToRestartOllamaMax()
 	case f.Class == cluster.EngineCrashed && absent:
-		w.what, w.cause, w.person = "{engine} has never answered on {machine}", "It is not installed, or it has not been started", "Start it, or see `ollamamax doctor` on {machine}"
+		w.what, w.cause, w.person = "{engine} has never responded on {machine}", "It is not installed, or it has not been started", "Start it, or run `ollamamax doctor` on {machine}"
 	case f.Class == cluster.DiskFull && facts.View.Node(f.Machines[0].ID).DataDiskIsFuller():
-		w.what, w.cause = "The disk of {machine} with the data of OllamaMax is full", "Other files need much space: the models are on another disk"
-		w.person = "Delete files on that disk"
+		w.what, w.cause = "The disk with OllamaMax's data directory on {machine} is full", "Other files are using the space; the models are on a different disk"
+		w.person = "Free up space on that disk"
 	case f.Class == cluster.OffGPU && len(f.Models) == 0:
-		w.what = "{engine} uses the processor of {machine} instead of its graphics card"
+		w.what = "{engine} is using the CPU instead of the GPU on {machine}"
 	case f.Class == cluster.ModelFails && len(f.Models) == 0:
-		w.what, w.cluster = "A model does not load on {machine}", "Prompts for it go to other machines that have it"
+		w.what, w.cluster = "A model fails to load on {machine}", "Requests for it are routed to other nodes that have it"
 	case f.Class == cluster.PromptCut && len(f.Models) == 0:
-		w.what = "Prompts were cut"
+		w.what = "Prompts were truncated"
 	case f.Class == cluster.QuorumAtRisk && len(f.Machines) == 0:
-		w.cause, w.person = "All machines are on, but {self} knows no leader", "Type `ollamamax doctor` on {self}"
+		w.cause, w.person = "All nodes are up, but {self} does not know of a leader", "Run `ollamamax doctor` on {self}"
 	}
 	if f.Class == cluster.EngineCrashed && back { // it may crash again
-		w.what, w.cluster, w.person = "{engine} on {machine} ended, and runs again", "{machine} gets prompts again", "Nothing, unless it happens often: then look at the engine's log"
+		w.what, w.cluster, w.person = "{engine} on {machine} exited and is running again", "{machine} is receiving requests again", "No action is needed. If it happens often, check the engine's log"
 	}
 	if n, u := facts.updateBefore(f); n != nil {
 		w.blame(f.Class, n, u)
 	}
 	if len(only) > 0 && !(f.Class == cluster.EngineCrashed && back) {
 		slices.Sort(only)
-		w.cluster = "Nobody can use " + list(slices.Compact(only), short) + " now, because no other machine that works has a copy"
+		w.cluster = "Requests for " + list(slices.Compact(only), short) + " fail, because no other healthy node has a replica"
 	}
 	if whole && !facts.View.Quorum {
-		w.cluster += "; changes to the cluster must wait until most machines are back"
+		w.cluster += "; configuration changes must wait until the cluster has a quorum again"
 	}
 	first := ""
 	if len(f.Models) > 0 {
@@ -186,10 +186,10 @@ func (w *words) advise(class cluster.FaultClass, n *cluster.Node) {
 
 // cardCauses has a sentence for each Cause of an IllAccelerator.
 var cardCauses = map[cluster.Cause]string{
-	cluster.CauseCardGone:      "The system lists the card no more: it has lost its power or its connection, or its driver has failed",
-	cluster.CauseDriverHangs:   "The card's driver hangs",
-	cluster.CauseDriverFails:   "The card's driver has failed, or the card itself",
-	cluster.CauseDriverUpdated: "The card's driver was updated, and programs that start now find no card",
+	cluster.CauseCardGone:      "The operating system no longer lists the GPU: it has lost power or its connection, or its driver has failed",
+	cluster.CauseDriverHangs:   "The GPU driver is not responding",
+	cluster.CauseDriverFails:   "The GPU or its driver has failed",
+	cluster.CauseDriverUpdated: "The GPU driver was updated, and newly started programs cannot find the GPU",
 }
 
 // stops reports whether the machines cannot serve a model because of the fault. The name may be "".

@@ -14,7 +14,7 @@ func lostCard(m *cluster.Machine) cluster.Reason {
 	if !ill || a.Cause == cluster.CauseDriverUpdated {
 		return cluster.Reason{}
 	}
-	return cluster.Reason{Cause: a.Cause, Text: cmp.Or(a.Name, "a graphics card") + ": " + shorten(a.Why, 160)}
+	return cluster.Reason{Cause: a.Cause, Text: cmp.Or(a.Name, "a GPU") + ": " + shorten(a.Why, 160)}
 }
 
 // place remembers how a model lay on the accelerators.
@@ -50,12 +50,12 @@ type cardsNow struct {
 
 // slipped returns the evidence that a loaded model runs on the processor for no good reason, or "".
 func (p *place) slipped(l cluster.Loaded, cards cardsNow) string {
-	const left = "the model ran on the graphics card, and now runs on the processor"
+	const left = "the model used to run on the GPU and now runs on the CPU"
 	switch {
 	case !p.tuned.IsZero():
 		return "" // a client wants it so
 	case l.VRAM == 0 && cards.others == 0 && cards.peak > 0 && foundNoCard(l, cards.machine):
-		return "the engine used a graphics card, and now finds none"
+		return "the engine used to have a GPU and now finds none"
 	case p.vram == 0, l.VRAM > l.Size/2, l.VRAM > 0 && !p.whole:
 		return "" // it is about where it always was
 	case l.ContextLength > p.context, cards.others+p.vram > cards.peak:

@@ -10,7 +10,7 @@ import (
 // watchDisk looks whether the disk with the node's data has become read-only.
 func (w *Watch) watchDisk() {
 	if err := w.deps.OpenForWriting(); errors.Is(err, syscall.EROFS) {
-		w.disk.Store(new("the disk with the data of OllamaMax can only be read"))
+		w.disk.Store(new("the disk with OllamaMax's data directory is read-only"))
 	} else {
 		w.noteError(err)
 	}
@@ -19,7 +19,7 @@ func (w *Watch) watchDisk() {
 // noteError notes an error if a disk that does not work is its cause.
 func (w *Watch) noteError(err error) {
 	if errors.Is(err, syscall.EIO) {
-		w.disk.Store(new("a disk gives errors: " + shorten(err.Error(), 160)))
+		w.disk.Store(new("a disk is reporting errors: " + shorten(err.Error(), 160)))
 	}
 }
 

@@ -89,7 +89,7 @@ func (w *Watch) watchHeat(ctx context.Context) {
 		next := w.hottest(ctx, cool)
 		now, at := w.throttled(), time.Now()
 		if now-throttled > muchThrottled*at.Sub(last).Seconds() && !slept(last, at) && next.text == "" {
-			next.text = "the processor is slowed down because it is too hot"
+			next.text = "the CPU is thermally throttled"
 		}
 		throttled, last = now, at
 		w.heat.Store(&next)
@@ -124,7 +124,7 @@ func (w *Watch) hottest(ctx context.Context, cool map[string]bool) heat {
 			continue
 		}
 		if hottest.cooler = cooler; cooler <= nearCritical {
-			hottest.text = fmt.Sprintf("sensor %s is near its critical mark of %.0f °C", t.SensorKey, t.Critical)
+			hottest.text = fmt.Sprintf("sensor %s is near its critical temperature of %.0f °C", t.SensorKey, t.Critical)
 		}
 	}
 	return hottest

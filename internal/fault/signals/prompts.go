@@ -11,9 +11,9 @@ const cutLately = time.Hour
 // Cut notes that a prompt of this node's client is cut, because no machine has room for it. The model is a CanonicalModel. The prompt
 // has about so many tokens, and context is the largest one that a machine has; each is 0 if unknown. Cut never blocks for long.
 func (w *Watch) Cut(model string, tokens, context int) {
-	text := "a prompt was longer than the context of every machine"
+	text := "a prompt was longer than the context window of every node"
 	if tokens > context && context > 0 {
-		text = fmt.Sprintf("a prompt had about %d tokens, and the largest context has %d", tokens, context)
+		text = fmt.Sprintf("a prompt had about %d tokens, but the largest context window holds %d", tokens, context)
 	}
 	w.models.mu.Lock()
 	defer w.models.mu.Unlock()

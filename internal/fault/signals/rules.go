@@ -81,9 +81,9 @@ func (r *rules) judgeMemory(m memory) {
 	text, begins := "", time.Minute
 	switch {
 	case m.killed:
-		text, begins = "the system ended a program because memory ran out", 0
+		text, begins = "the operating system killed a process because it ran out of memory", 0
 	case m.in >= manyPages && m.out >= manyPages && (m.stalled > 0.1 || math.IsNaN(m.stalled)):
-		text = "the machine moves memory to its disk and back all the time: its programs need more than it has"
+		text = "the machine is swapping constantly: its programs need more RAM than it has"
 	}
 	r.note(cluster.OutOfMemory, "", cluster.Because(text), begins, 5*time.Minute)
 }
@@ -95,7 +95,7 @@ func (r *rules) judgeDisk(s sample) {
 	}
 	text := ""
 	if free := s.machine.DiskFree; free > 0 && free < little {
-		text = "less than 1 GB is free on the disk with the data of OllamaMax"
+		text = "less than 1 GB is free on the disk with OllamaMax's data directory"
 	} else if free := s.machine.ModelsDiskFree; free > 0 && free < little {
 		text = "less than 1 GB is free on the disk with the engine's models"
 	}
@@ -117,9 +117,9 @@ func (r *rules) judgeEngine(e Engine) {
 	text, begins, ends := "", 10*time.Second, 5*time.Second // a person who restarts the engine needs some seconds
 	switch {
 	case e.Crashes > r.crashes || e.Crashes > 0 && !ready && e.Condition != cluster.EngineSilent && r.has(cluster.EngineCrashed): // a silent one runs
-		text, begins = "the engine ended by itself: "+shorten(e.Ended, 160), 0
+		text, begins = "the engine exited unexpectedly: "+shorten(e.Ended, 160), 0
 	case r.answered && e.Cause == cluster.CauseRefused:
-		text = "the engine has ended: nothing listens at its address"
+		text = "the engine has exited: nothing is listening on its address"
 	case e.Crashes > 0:
 		ends = time.Minute // it may crash again
 	}
@@ -129,7 +129,7 @@ func (r *rules) judgeEngine(e Engine) {
 	// A silent engine has sent nothing at all for some seconds, neither a token nor its version.
 	text, begins = "", time.Minute
 	if e.Condition == cluster.EngineSilent {
-		text = "the engine accepts connections and answers nothing"
+		text = "the engine accepts connections but does not respond"
 		if e.Cause == cluster.CauseHangs { // only the program that runs the model
 			text = e.Why
 		}

@@ -63,7 +63,7 @@ func (w *Caller) Run(ctx context.Context) {
 			return
 		case c := <-w.calls:
 			if err := w.post(ctx, client, c); err != nil {
-				w.deps.Log.Warn("cannot tell fault.webhook of a fault", "fault", c.Fault.ID, "err", err)
+				w.deps.Log.Warn("cannot send a fault to the webhook in fault.webhook", "fault", c.Fault.ID, "err", err)
 			}
 		}
 	}
@@ -84,7 +84,7 @@ func newCall(i cluster.Incident, needsApproval bool) Call {
 	text := fmt.Sprintf("%s. %s. What you can do: %s.", i.What, i.Cluster, i.Person)
 	switch {
 	case i.Ended != nil:
-		text = "Over: " + i.What + "."
+		text = "Resolved: " + i.What + "."
 	case needsApproval: // it proposes the repair later
 		text += " `ollamamax faults` may ask you to approve a repair."
 	}

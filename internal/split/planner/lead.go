@@ -63,13 +63,13 @@ func (p *Planner) ChooseLead(ctx context.Context, place *cluster.Place, force bo
 		}
 	}
 	if err := unreadable(p.deps.View().Replicas(place.Model), chosen.Digest); err != nil && lead == "" { // also with force: waiting does not help
-		return &api.Error{Code: api.CodeConflict, Message: err.Error(), Hint: "nothing has changed"}
+		return &api.Error{Code: api.CodeConflict, Message: err.Error(), Hint: "nothing was changed"}
 	}
 	if lead == "" && failure != nil && !force {
-		return &api.Error{Code: api.CodeConflict, Message: failure.Error(), Hint: "nothing has changed; `ollamamax doctor` checks the lenders, and --nodes names another machine to lead"}
+		return &api.Error{Code: api.CodeConflict, Message: failure.Error(), Hint: "nothing was changed; check the worker nodes with `ollamamax doctor`, or choose another head node with --nodes"}
 	}
 	if best.Slow && !force {
-		return &api.Error{Code: api.CodeConflict, Message: fmt.Sprintf("%s would write %s", place.Model, best.Text), Hint: "nothing has changed; --force spreads it anyway"}
+		return &api.Error{Code: api.CodeConflict, Message: fmt.Sprintf("%s would generate only %s", place.Model, best.Text), Hint: "nothing was changed; use --force to split it anyway"}
 	}
 	if lead != "" && place.Nodes == nil {
 		place.Nodes = &[]cluster.NodeID{lead}
@@ -97,7 +97,7 @@ func (p *Planner) Spread(ctx context.Context, model string) {
 		err = p.deps.Place(ctx, cluster.Place{Model: model, Nodes: &[]cluster.NodeID{p.deps.Self}, Split: new(true), OrWhole: true})
 	}
 	if err != nil {
-		p.deps.Log.Info("a model is too large for this machine, and is not spread over others", "model", model, "why", err)
+		p.deps.Log.Info("a model is too large for this node and cannot be split across nodes", "model", model, "why", err)
 	}
 }
 

@@ -84,7 +84,7 @@ func (p *Planner) Plan(ctx context.Context, m cluster.Model, had map[cluster.Nod
 	lead := machines[slices.IndexFunc(machines, func(m split.Machine) bool { return m.ID == p.deps.Self })] // each plan has its lead
 	unmeasured := lead.Cards == 0 || lead.CardSpeed == 0
 	if self := p.deps.View().SelfNode(); self.Accelerated() && unmeasured && plan.LeadLayers > 0 {
-		plan.Text += "; the graphics card of " + self.Name + " makes it faster"
+		plan.Text += "; the GPU of " + self.Name + " makes it faster"
 	} else if err != nil { // better than nothing, once the model is split
 		plan.Slow, plan.Text = true, fmt.Sprint(plan.Text, "; ", split.ErrSlow)
 	}
