@@ -51,8 +51,8 @@ func hintFor(cmd *cobra.Command, word string) string {
 	case "restart":
 		return fmt.Sprintf("to restart the service, run `%s`", thisService().Restart)
 	case "join", "nodes add", "nodes join":
-		return "to join a cluster, run `ollamamax token create` on one of its nodes. Then run " +
-			asAdministrator("ollamamax install --join TOKEN") + " or `ollamamax serve --join TOKEN` on the new machine"
+		return "to join a cluster, run `ollamamax token create` on one of its nodes. Then, on the new machine, run " +
+			asAdministrator("ollamamax install --join TOKEN") + " or `ollamamax serve --join TOKEN`"
 	case "nodes rm", "nodes remove":
 		return "to remove a node, run `ollamamax remove NODE`"
 	case "models rm", "models remove":

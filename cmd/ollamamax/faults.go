@@ -1,9 +1,7 @@
 package main
 
 import (
-	"context"
 	"fmt"
-	"net/http"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -15,23 +13,12 @@ import (
 
 func faultsCommand() *cobra.Command {
 	var learned bool
-	var status api.Status
-	ask := func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
-		c, err := f.client()
-		if err == nil && !learned && !f.json {
-			err = c.Get(ctx, "/api/v1/cluster/status", &status)
-		}
-		if err != nil {
-			return nil, err
-		}
-		return c.Do(ctx, http.MethodGet, "/api/v1/faults", nil)
-	}
 	const short = "Show current faults, their automatic repairs, and what you can do"
-	cmd := showCommand("faults", short, listArgs, ask, func(w *tabwriter.Writer, f api.Faults) {
+	cmd := listCommand("faults", short, "/api/v1/faults", func(w *tabwriter.Writer, f api.Faults) {
 		if learned {
 			printLessons(w, f.Learned)
 		} else {
-			printFaults(w, f, status.Nodes)
+			printFaults(w, f)
 		}
 	})
 	cmd.Flags().BoolVar(&learned, "learned", false, "show how often each automatic repair has worked")

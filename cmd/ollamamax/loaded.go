@@ -84,14 +84,17 @@ func loadCommand() *cobra.Command {
 
 // loadModel sends a request without a prompt. It uses Stream, which has no time limit, because a large model can take minutes to load.
 func loadModel(ctx context.Context, c *api.Client, args []string) (string, error) {
-	request, done := map[string]any{"model": args[0]}, false
-	err := c.Stream(ctx, http.MethodPost, dialect.GenerateRoute, request, func(record []byte) error {
-		done = gjson.GetBytes(record, "done").Bool()
+	request, route := map[string]any{"model": args[0]}, dialect.GenerateRoute
+	shown, _ := c.Do(ctx, http.MethodPost, "/api/show", request) // the next request reports the same error
+	if gjson.GetBytes(shown, `capabilities.#(=="embedding")`).Exists() {
+		route = "/api/embed"
+	}
+	done := false
+	err := c.Stream(ctx, http.MethodPost, route, request, func(record []byte) error {
+		done = gjson.GetBytes(record, "done").Bool() || gjson.GetBytes(record, "embeddings").Exists()
 		return nil
 	})
-	if err != nil && strings.Contains(err.Error(), "does not support generate") { // Ollama's error for an embedding model
-		err = c.Stream(ctx, http.MethodPost, "/api/embed", request, func([]byte) error { return nil })
-	} else if err == nil && !done {
+	if err == nil && !done {
 		err = errors.New("the connection closed before the model was loaded: check `ollamamax ps`")
 	}
 	return "loaded " + args[0] + "; see `ollamamax ps`", err

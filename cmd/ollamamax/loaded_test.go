@@ -21,13 +21,13 @@ func TestPsListsWhatIsLoadedWhere(t *testing.T) {
 }
 
 func TestLoadUsesTheRouteThatTheModelSupports(t *testing.T) {
-	for _, tc := range []struct{ response, lastRoute, failure string }{
-		{`{"done":true}`, "POST /api/generate", ""},
-		{`{"error":"\"m\" does not support generate"}`, "POST /api/embed", ""},
-		{`{"error":"model 'm' not found"}`, "POST /api/generate", "not found"},
-		{`{"done":false}`, "POST /api/generate", "before the model was loaded"},
+	for _, tc := range []struct{ capability, response, lastRoute, failure string }{
+		{"completion", `{"done":true}`, "POST /api/generate", ""},
+		{"embedding", `{"embeddings":[]}`, "POST /api/embed", ""},
+		{"", `{"error":"model 'm' not found"}`, "POST /api/generate", "not found"},
+		{"completion", `{"done":false}`, "POST /api/generate", "before the model was loaded"},
 	} {
-		n := startRoutes(t, map[string]string{"POST /api/generate": tc.response})
+		n := startRoutes(t, map[string]string{"POST /api/show": `{"capabilities":["` + tc.capability + `"]}`, tc.lastRoute: tc.response})
 		_, _, err := n.run(t, "load", "m")
 		if n.path != tc.lastRoute || (err == nil) != (tc.failure == "") || err != nil && !strings.Contains(err.Error(), tc.failure) {
 			t.Errorf("%s: sent %s: %v", tc.response, n.path, err)

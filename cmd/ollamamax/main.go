@@ -66,7 +66,7 @@ func root() *cobra.Command {
 		Short: "Turn the machines that run Ollama into one fault-tolerant cluster",
 		Long: "OllamaMax runs beside the Ollama on each of your machines, and joins them into one fault-tolerant cluster.\n" +
 			"Point any Ollama, OpenAI or Anthropic client at port 11435 of any node, and it can use every model in the cluster.\n" +
-			"To try it on a single machine, start with the demo command.",
+			"To try it on a single machine, start with the demo command. Aliases such as ls, unload and key rm work too.",
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Version:       version,

@@ -9,12 +9,11 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/doctor"
 )
 
-// printFaults prints the open incidents in full, and a line for each of the last closed ones. A node can be down without an incident,
-// on purpose or only for a moment, so the nodes are checked too.
-func printFaults(w *tabwriter.Writer, l api.Faults, nodes []*cluster.Node) {
+// printFaults prints the open incidents in full, and a line for each of the last closed ones. It also names the nodes that are down
+// without an incident, on purpose or only for a moment so far.
+func printFaults(w *tabwriter.Writer, l api.Faults) {
 	open, over := 0, 0
 	for _, f := range l.Faults {
 		if f.Ended == nil {
@@ -26,16 +25,16 @@ func printFaults(w *tabwriter.Writer, l api.Faults, nodes []*cluster.Node) {
 			fmt.Fprintf(w, "  What to do:     %s.\n\n", f.Person)
 		}
 	}
-	if open == 0 {
-		if down := nodesNotUp(nodes); len(down) > 0 {
-			fmt.Fprintf(w, "Not all nodes are up, although no fault is reported:\n  %s\n", strings.Join(down, "\n  "))
-			fmt.Fprintln(w, "If you did not expect this, run `ollamamax doctor`.")
-		} else {
-			fmt.Fprintln(w, "No active faults. If something does not work, run `ollamamax doctor`.")
-		}
-		if len(l.Faults) > 0 || len(l.Coming.Predictions) > 0 {
-			fmt.Fprintln(w)
-		}
+	for _, n := range l.Down {
+		fmt.Fprintf(w, "%s is %s.\n", n.Node, n.State)
+	}
+	if len(l.Down) > 0 {
+		fmt.Fprintln(w, "If you did not expect that, run `ollamamax doctor`.")
+	} else if open == 0 {
+		fmt.Fprintln(w, "No active faults. If something does not work, run `ollamamax doctor`.")
+	}
+	if more := len(l.Faults) > open || len(l.Coming.Predictions) > 0; more && (open == 0 || len(l.Down) > 0) {
+		fmt.Fprintln(w)
 	}
 	printPredictions(w, l.Coming)
 	for _, f := range l.Faults {
@@ -49,16 +48,6 @@ func printFaults(w *tabwriter.Writer, l api.Faults, nodes []*cluster.Node) {
 		over++
 		fmt.Fprintf(w, "%s\t%s\t%s\n", moment(*f.Ended), seconds(f.Ended.Sub(f.Began())), f.What)
 	}
-}
-
-// nodesNotUp returns a line for each node that `status` does not count as up.
-func nodesNotUp(nodes []*cluster.Node) (lines []string) {
-	for _, n := range nodes {
-		if n.Condition != cluster.Alive {
-			lines = append(lines, n.Name+": "+doctor.StateText(n, time.Now()))
-		}
-	}
-	return lines
 }
 
 // printEvidence prints the newest signs of a fault, such as the engine's own error.

@@ -43,7 +43,7 @@ func (h terminalLog) Handle(_ context.Context, r slog.Record) error {
 	values, details := map[string]string{}, ""
 	add := func(a slog.Attr, shown bool) bool {
 		values[a.Key] = plaintext.Line(a.Value.Resolve().String())
-		if shown {
+		if shown && values[a.Key] != "" {
 			details += "  " + plaintext.Line(a.Key) + "=" + values[a.Key]
 		}
 		return true

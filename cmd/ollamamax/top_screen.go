@@ -93,10 +93,9 @@ func (t *top) sections() []section {
 	switch {
 	case t.faults.at.IsZero():
 	case t.page == 0:
-		problems.rows = printed(t.printOpenFaults, t.faults.value)
+		problems.rows = printed(printOpenFaults, t.faults.value)
 	default:
-		inFull := func(w *tabwriter.Writer, l api.Faults) { printFaults(w, l, t.status.value.Nodes) }
-		text := strings.Join(printed(inFull, t.faults.value), "\n")
+		text := strings.Join(printed(printFaults, t.faults.value), "\n")
 		problems.rows = strings.Split(ansi.Wrap(text, t.width-len(indent), ""), "\n")
 	}
 	requests := tableSection("Requests"+t.requests.age(), printed(t.printRequests, t.requests.value.Requests))

@@ -103,16 +103,16 @@ func printReplicas(w *tabwriter.Writer, l api.Models) {
 	}
 }
 
-// printOpenFaults prints one line for each active fault and for each prediction.
-func (t *top) printOpenFaults(w *tabwriter.Writer, l api.Faults) {
+// printOpenFaults prints one line for each active fault, each other node that is down, and each prediction.
+func printOpenFaults(w *tabwriter.Writer, l api.Faults) {
 	var lines []string
 	for _, f := range l.Faults {
 		if f.Ended == nil {
 			lines = append(lines, fmt.Sprintf("%s (%s, %s)", f.What, f.Severity, since(f)))
 		}
 	}
-	if len(lines) == 0 {
-		lines = nodesNotUp(t.status.value.Nodes)
+	for _, n := range l.Down {
+		lines = append(lines, n.Node+" is "+n.State)
 	}
 	for _, p := range l.Coming.Predictions {
 		lines = append(lines, "Predicted: "+p.What)
