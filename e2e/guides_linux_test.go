@@ -194,7 +194,7 @@ func TestTheGuideForTakingOverOllamasPort(t *testing.T) {
 	c.installOllama()
 	o.download(binary)
 	c.root("/home/alice/ollamamax install")
-	o.follow(steps(t, "clients.md", "Take over port 11434 so that no client changes"))
+	o.follow(steps(t, "network.md", "Take over port 11434 so that no client changes"))
 	o.follow([]step{ // neither command needs to be told of the new port
 		{machine: "studio", command: "/opt/ollama/bin/ollama run llama3.2 Hello"},
 		{machine: "studio", command: "ollamamax requests --recent", shows: []string{"… ollama/… llama3.2 done …"}},

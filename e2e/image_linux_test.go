@@ -181,10 +181,10 @@ func TestThePodsOfTheManifestFormOneCluster(t *testing.T) {
 	k.apply(filepath.Join(dir, "other.yaml"))
 	k.start("ollamamax-3")
 	k.apply(own)
-	k.logs("ollamamax-0", "no answer from ollamamax-1, ollamamax-2")
+	k.logs("ollamamax-0", "no response from ollamamax-1, ollamamax-2")
 	k.start("ollamamax-1", "ollamamax-2")
 	k.formed(id, three...)
-	k.logs("ollamamax-3", "another cluster.secret, or none: 3")
+	k.logs("ollamamax-3", "different or missing cluster.secret: 3")
 	patiently(t, "the first pod takes the old key, and the model answers", func() bool {
 		_, text := ask(t, "POST", at("ollamamax-0")+"/api/generate", `{"model":"m","prompt":"Hello","stream":false}`, "Authorization", "Bearer "+r.key)
 		return gjson.Get(text, "done").Bool()

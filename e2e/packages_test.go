@@ -66,8 +66,8 @@ func rpmPayload(t *testing.T, rpm []byte) []byte {
 // knowsItsVersion checks the output of `ollamamax version` against the checkout's commit.
 func knowsItsVersion(t *testing.T, said string) {
 	t.Helper()
-	commit := strings.TrimSpace(outputOf(t, "git", "describe", "--tags", "--always"))
-	if !strings.Contains(said, "ollamamax "+commit) {
+	commit := strings.TrimSpace(outputOf(t, "git", "rev-parse", "HEAD"))[:7]
+	if !strings.Contains(said, "ollamamax 0.4.0-dev+"+commit) {
 		t.Errorf("the program of %s says %q", commit, said)
 	}
 }
@@ -160,7 +160,7 @@ func worksOutsideTheCheckout(t *testing.T, ollamamax string, meanwhile func(node
 	found(`(A cluster is a small village)`, types(found(`(?m)^  (curl .*"stream":false.*)$`, said)))
 	found(`(noise):latest`, types(found(`works with it: (.*)`, said)))
 	status := found(`See the cluster: (.*)`, said)
-	found(`(3 machines)`, types(status))
+	found(`(3 nodes)`, types(status))
 	// The advice of a command has the program's path and the node's address too.
 	advice := types(strings.Replace(status, " status ", " user list ", 1))
 	found(`(omx_)`, types(found("`([^`]* key create [^`]* --api [^`]*)`", advice)))

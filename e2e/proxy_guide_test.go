@@ -28,7 +28,8 @@ func TestTheGuideForAReverseProxyWithTLS(t *testing.T) {
 	studio.args = []string{"--engine-url", "http://" + engine, "--config", settings}
 	person := reader{t: t, sets: func(_, text string) { appendTo(t, settings, text) }}
 	person.follow(steps(t, "network.md", "Use HTTPS with a reverse proxy"))
-	form(t, studio)
+	studio.start(t)
+	studio.up(t)
 	withKey := http.Header{"Authorization": {"Bearer " + studio.newKeyFor(t, "laptop")}}
 	proxy, https := startNginxOfTheGuide(t, studio.url)
 

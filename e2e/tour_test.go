@@ -53,9 +53,16 @@ func (p *tourist) run(s step) (string, error) {
 		return h.losesTheWriter(m, s.command), nil
 	case strings.HasPrefix(s.command, "export "):
 		return h.types(m, s.command)
-	case strings.HasPrefix(s.command, "ollamamax serve"): // its log is the same with and without a terminal
-		_, err := h.types(m, s.command)
-		return p.awaits(s, m.serves), err
+	case strings.HasPrefix(s.command, "ollamamax serve"):
+		if m.serves != nil {
+			m.serves.stop(p.t)
+		}
+		m.serves = h.background(m, atATerminal("exec "+s.command))
+		eventually(p.t, time.Minute, m.name+" is ready", func() bool {
+			_, err := h.types(m, "curl -sf http://127.0.0.1:11435/readyz")
+			return err == nil
+		})
+		return p.awaits(s, m.serves), nil
 	case strings.HasPrefix(s.command, "ollamamax token create"):
 		p.waiting = h.background(m, atATerminal(s.command))
 		return p.awaits(s, p.waiting), nil
