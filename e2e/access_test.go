@@ -128,7 +128,7 @@ func TestUnmodifiedClientsSignIn(t *testing.T) {
 	if out, code := run(t, "drain", "a", "--api", m.url, "--token", key); code != 1 || !strings.Contains(out, "needs the role operator") {
 		t.Errorf("a user drains a machine: %d %s", code, out)
 	}
-	if out, code := run(t, "audit", "--api", m.url); code != 0 || !strings.Contains(out, "owner of a") || !strings.Contains(out, "DELETE /api/v1/users/alice") {
+	if out, code := run(t, "audit", "--api", m.url); code != 0 || !strings.Contains(out, "owner of a") || !strings.Contains(out, "remove user alice") {
 		t.Errorf("audit: %s", out)
 	}
 	if out, code := run(t, "audit", "--refused", "--api", m.url); code != 0 || !regexp.MustCompile(`open-webui .* POST /api/v1/nodes/a/drain +403`).MatchString(out) {
@@ -161,7 +161,7 @@ func TestALimitHoldsWhicheverMachineIsAsked(t *testing.T) {
 				case status == http.StatusOK && time.Now().After(ends): // it had to wait
 				case status == http.StatusOK:
 					passed[i]++
-				case status == http.StatusTooManyRequests && header.Get("Retry-After") != "" && header.Get("X-RateLimit-Limit") == "600" && strings.Contains(text, `"message":"this key of batch has reached the limit of 600/m`):
+				case status == http.StatusTooManyRequests && header.Get("Retry-After") != "" && header.Get("X-RateLimit-Limit") == "600" && strings.Contains(text, `"message":"this API key of batch has reached the rate limit of 600/m`):
 					refused[i]++
 					time.Sleep(50 * time.Millisecond)
 				default:

@@ -115,8 +115,8 @@ func TestABackupUnderWritesIsRestoredIntoANewCluster(t *testing.T) {
 	m, whole := fresh[1], asJSON(t, saved)
 	admin := strings.TrimSpace(m.expect(t, 0, "omx_", "key", "create", "--name", "zoe", "--role", "administrator"))
 	for says, text := range map[string]string{
-		"cut short": whole[:len(whole)/2], "altered": strings.Replace(whole, "operator", "administrator", 1),
-		"newer version": `{"ollamamax_backup":99,"more":1}`, "not a backup": "my thesis", "16 MiB": strings.Repeat(" ", 16<<20+1),
+		"truncated": whole[:len(whole)/2], "altered": strings.Replace(whole, "operator", "administrator", 1),
+		"newer version": `{"ollamamax_backup":99,"more":1}`, "not an OllamaMax backup": "my thesis", "16 MiB": strings.Repeat(" ", 16<<20+1),
 	} {
 		bad := backupFile(t, text)
 		m.expect(t, 1, says, "restore", bad)
@@ -156,7 +156,7 @@ func TestABackupUnderWritesIsRestoredIntoANewCluster(t *testing.T) {
 	m.expect(t, 0, "nothing to restore", "restore", file, "--force")
 
 	old[0].kill() // the only voter
-	old[1].expect(t, 0, "reaches no majority", "backup", file)
+	old[1].expect(t, 0, "cannot reach a quorum", "backup", file)
 }
 
 // The moments of the kills are spread over the time that an undisturbed command takes.

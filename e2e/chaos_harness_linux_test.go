@@ -427,7 +427,7 @@ func (c *chaos) strike(r *rand.Rand, atOnce int, lasts time.Duration, among []ki
 func (c *chaos) disruptions() (all []string) {
 	for _, m := range c.members {
 		text := m.output.String()
-		for what, pattern := range map[string]string{"takes a node for dead": `msg="node is dead"`, "restarts its engine": `msg="engine ended`, "tries a remedy": `msg="trying a remedy"`,
+		for what, pattern := range map[string]string{"takes a node for dead": `msg="node is dead"`, "restarts its engine": `msg="engine exited`, "attempts a repair": `msg="attempting a repair"`,
 			"notices a fault": `msg="fault: `, "changes models": `msg="changing a node's models"`} {
 			for line := range strings.Lines(text) {
 				if strings.Contains(line, pattern) {

@@ -94,10 +94,10 @@ func TestACopyIsMadeOnOneMachineAndADeletionKeepsWhatOthersHave(t *testing.T) {
 	if got := held("taken"); got != "b" {
 		t.Errorf("after the deletion it is on %s", got)
 	}
-	if code, text := ask(t, "DELETE", c[2].url+"/api/delete", `{"model":"m"}`); code != 409 || text != `{"error":"model 'm' is only on a, b, where somebody put it: delete it there"}` {
+	if code, text := ask(t, "DELETE", c[2].url+"/api/delete", `{"model":"m"}`); code != 409 || text != `{"error":"model 'm' exists only on a, b, where a user added it: delete it there"}` {
 		t.Errorf("delete what others have: %d %s", code, text)
 	}
-	if text, code := run(t, "rm", "m", "--api", c[0].url); code != 0 || !strings.Contains(text, "removed m; copies that people put on b stay") {
+	if text, code := run(t, "rm", "m", "--api", c[0].url); code != 0 || !strings.Contains(text, "removed m\nThe replica on b stays: it was added by a user.") {
 		t.Errorf("rm: %d %s", code, text)
 	}
 	if got := heldAt(c[0], "m"); got != "b" {
@@ -109,7 +109,7 @@ func TestACopyIsMadeOnOneMachineAndADeletionKeepsWhatOthersHave(t *testing.T) {
 	}
 	// An engine that cannot delete is an error.
 	fault(t, c[1], `{"kind":"error500","path":"/api/delete"}`)
-	if code, text := ask(t, "DELETE", c[1].url+"/api/delete", `{"model":"m"}`); code < 500 || !strings.Contains(text, "engine says to /api/delete") {
+	if code, text := ask(t, "DELETE", c[1].url+"/api/delete", `{"model":"m"}`); code < 500 || !strings.Contains(text, "the engine responded to /api/delete") {
 		t.Errorf("delete that fails: %d %s", code, text)
 	}
 }

@@ -52,7 +52,7 @@ func waitForDemo(t *testing.T, p *program) {
 
 func TestFieldTheDemoAsksTheTrainedModel(t *testing.T) {
 	p := startDemo(t, filepath.Join(trainedDir(t), "chat.gguf"), "TMPDIR="+t.TempDir())
-	show := regexp.MustCompile(`(?s)Paris\?.*reading speed:\n(.*) ?⟨node-\d died; node-\d goes on⟩(.*)\n\nnode-\d was killed`).
+	show := regexp.MustCompile(`(?s)Paris\?.*reading speed:\n(.*) ?⟨node-\d died; node-\d takes over⟩(.*)\n\nnode-\d was killed`).
 		FindStringSubmatch(p.output.String())
 	if show == nil || !strings.Contains(show[1]+show[2], "Eiffel") || len(strings.Fields(show[1])) < 5 || len(strings.Fields(show[2])) < 5 {
 		t.Errorf("want an answer about Paris from two machines:\n%s", p.output)
@@ -103,7 +103,7 @@ func TestDemoShowsHowAnAnswerSurvivesItsMachineAndLeavesNothingBehind(t *testing
 	}
 
 	// The printed answer is complete, and no word is there twice.
-	show := said(`(?s)reading speed:\n(.*) ?⟨(node-\d) died; (node-\d) goes on⟩(.*)\n\n(node-\d) was killed`)
+	show := said(`(?s)reading speed:\n(.*) ?⟨(node-\d) died; (node-\d) takes over⟩(.*)\n\n(node-\d) was killed`)
 	if got := strings.Fields(show[1] + show[4]); !slices.Equal(got, strings.Fields(whole)) || show[2] == show[3] || show[2] != show[5] {
 		t.Errorf("want %q in:\n%s", whole, p.output)
 	}

@@ -22,10 +22,10 @@ func TestAClusterWhoseAddressesAllChangedFindsItselfAgain(t *testing.T) {
 		inDNS              testCluster
 		doctor             []string
 	}{
-		{"rendezvous", "dns: [NAME]", c[:1], []string{"leads to a\n", "rendezvous at a member"}},
+		{"rendezvous", "dns: [NAME]", c[:1], []string{"points to a\n", "rendezvous at another node"}},
 		{"dht", "dns: [NAME], rendezvous: false, dht: true", c[:1], []string{"the DHT"}},
 		{"dns", "dns: [" + dnstest.Silent + ", typo.test., NAME], rendezvous: false", c, []string{
-			"leads to a, b, c\n", "FIX   a, b, c: p2p.dns silent.test. finds nobody: the DNS server did not answer in time", "does not know typo.test",
+			"points to a, b, c\n", "FIX   a, b, c: p2p.dns silent.test. finds no nodes: the DNS server did not respond in time", "does not know typo.test",
 		}},
 	} {
 		name, file := "_"+tc.strategy+"._tcp.test.", filepath.Join(t.TempDir(), "moved.yaml")

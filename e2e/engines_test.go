@@ -50,7 +50,7 @@ func TestAnOpenAIEngineServesV1RoutesInACluster(t *testing.T) {
 				{"Ollama's embed", "POST", "/api/embed", `{"model":"Org/Model-7B","input":"x"}`, 200, "vllm", `"embeddings":[[`},
 				{"show", "POST", "/api/show", `{"model":"Org/Model-7B"}`, 200, "vllm", `"capabilities":["completion"`},
 				{"delete", "DELETE", "/api/delete", `{"model":"Org/Model-7B"}`, 501, "", `: they have /v1/chat/completions, /v1/completions, `},
-				{"audio", "POST", "/v1/audio/transcriptions", "--b\r\nContent-Disposition: form-data; name=\"model\"\r\n\r\nOrg/Model-7B\r\n--b--\r\n", 501, "", `{"error":{"message":"model 'Org/Model-7B' is held only`},
+				{"audio", "POST", "/v1/audio/transcriptions", "--b\r\nContent-Disposition: form-data; name=\"model\"\r\n\r\nOrg/Model-7B\r\n--b--\r\n", 501, "", `{"error":{"message":"model 'Org/Model-7B' is only on engines that do not support`},
 				{"one model", "GET", "/v1/models/Org%2FModel-7B", "", 200, "", `{"id":"Org/Model-7B","object":"model"`},
 				{"one model of Ollama's", "GET", "/v1/models/at-ollama", "", 200, "ollama", `"id":"at-ollama"`},
 				{"a name that both hold, by Ollama's route", "POST", "/api/chat", fmt.Sprintf(chat, "both", `,"stream":false`), 200, "?", `"done":true`},
@@ -178,7 +178,7 @@ func TestARealLlamaServerAnswersThroughAnotherNode(t *testing.T) {
 		{"/apply-template", fmt.Sprintf(chat, "noise", ""), `Hello`},
 		{"/v1/messages/count_tokens", fmt.Sprintf(chat, "noise", ""), `{"input_tokens":`},
 		{"/completion", `{"model":"noise","prompt":"a","n_predict":2,"stream":true}`, `"stop":true`},
-		{"/v1/rerank", `{"model":"noise","query":"a","documents":["b"]}`, `engines that have no /v1/rerank (llama-server on node llama)`},
+		{"/v1/rerank", `{"model":"noise","query":"a","documents":["b"]}`, `engines that do not support /v1/rerank (llama-server on node llama)`},
 	} {
 		if status, text := ask(t, "POST", c[0].url+tc.path, tc.body); !strings.Contains(text, tc.want) {
 			t.Errorf("%s: %d %s", tc.path, status, text)

@@ -57,7 +57,7 @@ func TestFieldYourOwnOllamaRestores(t *testing.T) {
 	}
 	awaitCacheSays(t, m, "0 B on.")
 	newLongChat(t, 2, ownChatBytes).ask(m, "")
-	awaitCacheSays(t, m, "load it again")
+	awaitCacheSays(t, m, "reload it")
 	c.unload(t)
 	awaitCacheSays(t, m, "0 B on.")
 	savesAndRestores(t, m, func() { c.unload(t) })
@@ -65,7 +65,7 @@ func TestFieldYourOwnOllamaRestores(t *testing.T) {
 	m.stop(t)
 	m.start(t, "--config", configured(t, "engines: [{name: second, command: "+newest(t)+", models_dir: "+t.TempDir()+"}]\n"))
 	m.up(t)
-	awaitCacheSays(t, m, "your own engines save nothing")
+	awaitCacheSays(t, m, "the KV cache of your own engines is not saved")
 }
 
 // TestFieldYourOwnLlamaServerRestores starts a llama-server with another folder than prompt_cache.folder, and then with the same.

@@ -55,7 +55,7 @@ func TestAFullDiskInMidTransferIsOneErrorAndWhatCameIsKept(t *testing.T) {
 		if code, _, text := generate(t, m, "small", "unhurt"); code != 200 {
 			t.Errorf("%s: %d %s", m.name, code, text)
 		}
-		if text, code := run(t, "status", "--api", m.url); code != 0 || strings.Contains(text, "No leader now") {
+		if text, code := run(t, "status", "--api", m.url); code != 0 || strings.Contains(text, "No quorum") {
 			t.Errorf("%s: %d %s", m.name, code, text)
 		}
 	}

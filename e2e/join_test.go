@@ -52,8 +52,8 @@ func TestTokensThatDoNotAdmitChangeNothing(t *testing.T) {
 	misled.Addrs = wrong.Addrs
 
 	for _, tc := range []struct{ name, token, want string }{
-		{"cut short", good[:len(good)-5], "not a whole join token"},
-		{"not a token", "hello", "not a whole join token"},
+		{"cut short", good[:len(good)-5], "invalid join token"},
+		{"not a token", "hello", "invalid join token"},
 		{"wrong secret", wrong.Text(), "wrong secret"},
 		{"expired", strings.TrimSpace(expired), "expired"},
 		{"revoked", revoked, "unknown join token"},
@@ -139,7 +139,7 @@ func TestANodeComesBackToItsCluster(t *testing.T) {
 	if after.ClusterID != before.ClusterID {
 		t.Errorf("cluster %s became %s", before.ClusterID, after.ClusterID)
 	}
-	if !strings.Contains(c[2].output.String(), "--join is no longer needed") || !strings.Contains(c[2].output.String(), "coming back to the cluster") {
+	if !strings.Contains(c[2].output.String(), "--join is no longer needed") || !strings.Contains(c[2].output.String(), "rejoining the cluster") {
 		t.Errorf("it did not say that it comes back")
 	}
 	foreign := form(t, fakeMember(t, "f", "m"))

@@ -52,7 +52,7 @@ func TestEitherOfTwoNodesMayBeClosed(t *testing.T) {
 func TestARemovedNodeThatRunsGetsNowhere(t *testing.T) {
 	t.Parallel()
 	c := form(t, fakeMember(t, "a", "m"), fakeMember(t, "b", "m", "at-b"), fakeMember(t, "c", "m"))
-	if text, code := run(t, "remove", "b", "--api", c[2].url); code != 1 || !strings.Contains(text, "only b can answer for at-b") || !strings.Contains(text, "--copy") {
+	if text, code := run(t, "remove", "b", "--api", c[2].url); code != 1 || !strings.Contains(text, "only b can serve at-b") || !strings.Contains(text, "--copy") {
 		t.Fatalf("the last copy of a model: %d %s", code, text)
 	}
 	if text, code := run(t, "remove", "b", "--force", "--api", c[2].url); code != 0 {
@@ -103,7 +103,7 @@ func TestTheRunningVoterOfTwoCanGo(t *testing.T) {
 	voter, others := c.leader(t)
 	others[0].crash(t)
 	eventually(t, 20*time.Second, "the other is dead", func() bool { return condition(t, voter, others[0].name) == cluster.Dead })
-	if text, code := run(t, "leave", "--force", "--api", voter.url); code != 1 || !strings.Contains(text, "no other node is up") {
+	if text, code := run(t, "leave", "--force", "--api", voter.url); code != 1 || !strings.Contains(text, "no other node is online") {
 		t.Errorf("leave of the only voter: %d %s", code, text)
 	}
 	// The refused command changed nothing: the other node can come back, stop, and be removed.

@@ -56,7 +56,7 @@ func TestALlamaServerIsGivenAModelThatAnOllamaHolds(t *testing.T) {
 	create(t, a.url, "Team/Words:v1", filepath.Join(engineDir(t), "sentence.gguf"))
 
 	// A llama-server gets a model only if its node is named.
-	if text, code := run(t, "pull", "team/words:v1", "--replicas", "2", "--api", a.url); code == 0 || !strings.Contains(text, "only if the machine is named") {
+	if text, code := run(t, "pull", "team/words:v1", "--replicas", "2", "--api", a.url); code == 0 || !strings.Contains(text, "only if the placement names the node") {
 		t.Errorf("pull to two nodes: %d %s", code, text)
 	}
 	if text, code := run(t, "pull", "team/words:v1", "--nodes", "b", "--api", a.url); code != 0 {
@@ -208,7 +208,7 @@ func TestALlamaServerIsGivenModelsWhileItAnswers(t *testing.T) {
 		if text := <-answer; !strings.Contains(text, `"completion_tokens":300`) && !strings.Contains(text, `"predicted_n":300`) || strings.Count(text, "[DONE]") != 1 || strings.Contains(text, `"error"`) {
 			t.Errorf("the answer was broken:\n%.2000s", text[max(0, len(text)-2000):])
 		}
-		if strings.Contains(b.output.String(), "stream broke") {
+		if strings.Contains(b.output.String(), "resumed an interrupted stream") {
 			t.Error("the answer had to be mended")
 		}
 		after := enginePID(t, b.dataDir)
@@ -261,7 +261,7 @@ func TestALlamaServerIsGivenModelsWhileItAnswers(t *testing.T) {
 		t.Fatal(err)
 	}
 	create(t, a.url, "third", filepath.Join(engineDir(t), "sentence.gguf"))
-	if text, code := run(t, "pull", "third", "--nodes", "b", "--api", a.url); code == 0 || !strings.Contains(text, "was not put there by this node") {
+	if text, code := run(t, "pull", "third", "--nodes", "b", "--api", a.url); code == 0 || !strings.Contains(text, "OllamaMax did not put") {
 		t.Errorf("pull: %d %s", code, text)
 	}
 	if data, err := os.ReadFile(filepath.Join(dir, "third_latest.gguf")); err != nil || string(data) != "not ours" {

@@ -132,7 +132,7 @@ func TestWithoutAQuorumPromptsAreAnsweredAndWritesSayWhy(t *testing.T) {
 	var asking sync.WaitGroup
 	asking.Go(func() {
 		text, code := run(t, "remove", "b", "--api", c[0].url)
-		if code != 1 || !strings.Contains(text, "this needs 2 of a, b, c to be up; start another: see `ollamamax status --api http") {
+		if code != 1 || !strings.Contains(text, "configuration changes need 2 of the voters a, b, c to be online; start another one: see `ollamamax status --api http") {
 			t.Errorf("a write without a quorum: %d %s", code, text)
 		}
 	})
@@ -142,7 +142,7 @@ func TestWithoutAQuorumPromptsAreAnsweredAndWritesSayWhy(t *testing.T) {
 	host, port, _ := strings.Cut(d.p2p, ":")
 	text, code := run(t, "serve", "--config", quietConfig(t), "--name", "d", "--listen", d.api, "--p2p-listen", "/ip4/"+host+"/tcp/"+port,
 		"--data-dir", d.dataDir, "--engine-url", d.engine, "--join", spare, "--log-level", "error")
-	if code != 1 || !strings.Contains(text, "this needs 2 of a, b, c to be up") {
+	if code != 1 || !strings.Contains(text, "configuration changes need 2 of the voters a, b, c to be online") {
 		t.Errorf("a join without a quorum: %d %s", code, text)
 	}
 	asking.Wait()
@@ -220,7 +220,7 @@ func TestLeadershipIsHandedOver(t *testing.T) {
 		t.Fatalf("leader %s: %d %s", voter.name, code, text)
 	}
 	eventually(t, 30*time.Second, "the new leader leads", func() bool { s, _ := status(t, observer); return s.Leader == voter.name })
-	if text, code := run(t, "leader", observer.name, "--api", c[0].url); code != 1 || !strings.Contains(text, observer.name+" cannot lead") {
+	if text, code := run(t, "leader", observer.name, "--api", c[0].url); code != 1 || !strings.Contains(text, observer.name+" is not a voter, so it cannot become the leader") {
 		t.Errorf("an observer cannot lead: %d %s", code, text)
 	}
 	// A leader that stops hands over first, so nobody waits for an election.

@@ -51,14 +51,14 @@ func TestWhatCannotBeDoneIsOneClearErrorAndNothingIsLost(t *testing.T) {
 		says []string
 	}{
 		"too large for every node":         {[]string{"pull", "huge"}, []string{"a: ", "b: ", "c: ", "GB"}},
-		"a blob that nobody has":           {[]string{"pull", "hollow"}, []string{"no member has blob", "404"}},
-		"more replicas than nodes":         {[]string{"pull", "m", "--replicas", "4"}, []string{"copies wanted: 4", "machines that can hold one: 3"}},
-		"more replicas than named nodes":   {[]string{"place", "m", "--replicas", "2", "--nodes", "a"}, []string{"machines named for them: 1: name more machines"}},
+		"a blob that nobody has":           {[]string{"pull", "hollow"}, []string{"no node has blob", "404"}},
+		"more replicas than nodes":         {[]string{"pull", "m", "--replicas", "4"}, []string{"desired replicas: 4", "nodes that can hold one: 3"}},
+		"more replicas than named nodes":   {[]string{"place", "m", "--replicas", "2", "--nodes", "a"}, []string{"list of nodes has only 1: name more nodes"}},
 		"a node that is none":              {[]string{"place", "m", "--nodes", "z"}, []string{"z", "ollamamax nodes"}},
-		"a name that is none":              {[]string{"pull", "a/b/c/d/e:f"}, []string{"is no model's name"}},
-		"a name for models that pass":      {[]string{"pull", "127.0.0.1:1/omx/" + strings.Repeat("a", 64) + ":omx"}, []string{"is no model's name"}},
+		"a name that is none":              {[]string{"pull", "a/b/c/d/e:f"}, []string{"is not a valid model name"}},
+		"a name for models that pass":      {[]string{"pull", "127.0.0.1:1/omx/" + strings.Repeat("a", 64) + ":omx"}, []string{"is not a valid model name"}},
 		"a model that nobody has":          {[]string{"pull", "nothing"}, []string{"file does not exist"}},
-		"a model that nobody has, deleted": {[]string{"rm", "nothing"}, []string{"no machine has nothing"}},
+		"a model that nobody has, deleted": {[]string{"rm", "nothing"}, []string{"no node has nothing"}},
 		"replicas that are no number":      {[]string{"pull", "m", "--replicas", "some"}, []string{"from 1"}},
 	} {
 		began := time.Now()

@@ -40,13 +40,13 @@ func TestAHouseAnOfficeAndARentedMachine(t *testing.T) {
 	c.awaitPath(house, cottage, cluster.Punched)
 	c.prompt(office, house)
 	c.prompt(rented, office)
-	report := c.doctorSays(house, "office through the relay rented", "house: it is behind a NAT", "rented: other networks can connect to it")
+	report := c.doctorSays(house, "office through the relay rented", "house: it is behind a NAT", "rented: it is reachable from other networks")
 	if strings.Contains(report, "cannot connect") {
 		t.Error("the doctor takes a NAT for a fault")
 	}
 
 	rented.crash(t)
-	c.doctorSays(house, "office: it may be well, but its relay rented is away")
+	c.doctorSays(house, "office: it may be healthy, but its relay rented is unreachable")
 	eventually(t, time.Minute, "the incident names the relay", func() bool {
 		var list api.Faults
 		look(house, "/api/v1/faults", &list)
@@ -54,7 +54,7 @@ func TestAHouseAnOfficeAndARentedMachine(t *testing.T) {
 			if f.Class == cluster.NodeDead && f.Machines[0].Name != rented.name {
 				t.Fatalf("the relay has died, and the incident is: %s", f.What)
 			}
-			return strings.Contains(f.Cause, "The relay rented is away")
+			return strings.Contains(f.Cause, "The relay rented is unreachable")
 		})
 	})
 	c.prompt(house, cottage)
@@ -109,7 +109,7 @@ func TestARouterOpensAPortOnlyWhenAsked(t *testing.T) {
 			office.start(t, "--join", newToken(t, house))
 			c.members.settled(t)
 			c.prompt(office, house)
-			c.doctorSays(office, "house: its router has opened port", "house: other networks can connect to it, and it relays")
+			c.doctorSays(office, "house: its router forwards port", "house: it is reachable from other networks, and acts as a relay")
 			c.within(office.edge, closed)
 			house.stop(t)
 			c.within(house.edge, closed)
@@ -136,7 +136,7 @@ func TestSTUNPutsThePublicAddressIntoTheToken(t *testing.T) {
 	eventually(t, time.Minute, "the server has answered", func() bool { return c.reachabilities(rented)["rented"].Outside == publicIP(1)+":11436" })
 	house.start(t, "--join", newToken(t, rented))
 	c.members[:2].settled(t)
-	c.doctorSays(house, "FIX   house: no STUN server answers (11.0.3.1:9: no answer)")
+	c.doctorSays(house, "FIX   house: no STUN server responds (11.0.3.1:9: no response)")
 }
 
 // TestFiguresOfNATs has one reachable member and NATs of each kind. Then it pulls cables.

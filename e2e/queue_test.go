@@ -190,7 +190,7 @@ func TestAFullQueueRefusesAtOnceInTheClientsDialect(t *testing.T) {
 	var after []int
 	for path, begins := range dialects {
 		p := askingAt(t, m, path, `{"model":"m","prompt":"x","input":"x","max_tokens":9,"messages":[{"role":"user","content":"x"}]}`, "refused").wait(t)
-		if p.code != 503 || !strings.HasPrefix(p.text, begins) || !strings.Contains(p.text, "requests wait already") {
+		if p.code != 503 || !strings.HasPrefix(p.text, begins) || !strings.Contains(p.text, "requests are already queued") {
 			t.Fatalf("%s: %d %v %s", path, p.code, p.err, p.text)
 		}
 		seconds, err := strconv.Atoi(p.head.Get("Retry-After"))

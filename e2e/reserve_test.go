@@ -173,12 +173,12 @@ func TestTwoClustersAreEachOthersReserve(t *testing.T) {
 	want := undisturbed(t, h.pc.url, []prompt{tale("cut-at-home"), tale("cut-at-work")})
 
 	// Each adds the other.
-	if text, code := run(t, "engine", "add", h.pc.url, "--reserve", "--api", h.door.url); code == 0 || !strings.Contains(text, "this very cluster") {
+	if text, code := run(t, "engine", "add", h.pc.url, "--reserve", "--api", h.door.url); code == 0 || !strings.Contains(text, "a node of this cluster") {
 		t.Errorf("the own cluster as a reserve: %d %s", code, text)
 	}
 	key := typed(t, h.office, "key", "create", "--name", "home")
 	expectIn(t, typed(t, h.door, "engine", "add", h.office.url, "--reserve", "--name", "work", "--api-key", key, "--max-wait", "1s"),
-		"1000000 tokens a day", "sentence")
+		"1000000 tokens per day", "sentence")
 	if text := typed(t, h.office, "engine", "add", h.pc.url, "--reserve", "--max-wait", "1s"); strings.Contains(text, "sentence") {
 		t.Errorf("the office's own model comes back: %s", text)
 	}
@@ -197,7 +197,7 @@ func TestTwoClustersAreEachOthersReserve(t *testing.T) {
 			t.Errorf("%s with a barred key: %d %s", path, code, text)
 		}
 	}
-	expectIn(t, typed(t, h.pc, "explain", "sentence"), "door/work would answer", "no own machine has the model")
+	expectIn(t, typed(t, h.pc, "explain", "sentence"), "door/work would serve", "no node has the model")
 
 	// Both are busy. A request crosses once, and a barred one waits at home.
 	freeHome, freeOffice := h.homeTap.hold("first"), h.officeTap.hold("second")
@@ -259,7 +259,7 @@ func TestTwoClustersAreEachOthersReserve(t *testing.T) {
 	for _, line := range gjson.Get(typed(t, h.door, "usage", "--json"), "usage.#.to_reserve").Array() {
 		sum += line.Int()
 	}
-	if sum != left || strings.Count(typed(t, h.pc, "requests", "--recent"), "sent to the reserve work") != left {
+	if sum != left || strings.Count(typed(t, h.pc, "requests", "--recent"), "sent to the fallback provider work") != left {
 		t.Errorf("%d prompts have left, not %d:\n%s", sum, left, typed(t, h.pc, "requests", "--recent"))
 	}
 	_, metrics := ask(t, "GET", h.pc.url+"/metrics", "")

@@ -206,7 +206,7 @@ func TestStreamsSurviveTheDeathOfTheirNode(t *testing.T) {
 		}
 		said := 0
 		for l := range strings.Lines(door.output.String()[logged:]) {
-			if strings.Contains(l, `msg="stream broke and goes on"`) && strings.Contains(l, "broke=reset") && strings.Contains(l, "failed="+victim.name) && strings.Contains(l, "pause=") {
+			if strings.Contains(l, `msg="resumed an interrupted stream"`) && strings.Contains(l, "broke=reset") && strings.Contains(l, "failed="+victim.name) && strings.Contains(l, "pause=") {
 				said++
 			}
 		}

@@ -200,7 +200,7 @@ func cutByStop(t *testing.T, twice bool) {
 		t.Fatal(err)
 	}
 	if twice {
-		eventually(t, 20*time.Second, "the node says that a second Ctrl-C helps", func() bool { return strings.Contains(node.output.String(), "a second Ctrl-C cuts them") })
+		eventually(t, 20*time.Second, "the node says that a second Ctrl-C helps", func() bool { return strings.Contains(node.output.String(), "a second Ctrl-C aborts them") })
 		if err := node.Process.Signal(os.Interrupt); err != nil {
 			t.Fatal(err)
 		}
@@ -222,7 +222,7 @@ func cutByStop(t *testing.T, twice bool) {
 func TestTheEnginesLinesArePassedOn(t *testing.T) {
 	t.Parallel()
 	node, _ := supervised(t, filepath.Join(t.TempDir(), "data"))
-	if !strings.Contains(node.output.String(), `msg="engine says"`) || !strings.Contains(node.output.String(), "listening on 127.0.0.1:") {
+	if !strings.Contains(node.output.String(), `msg="engine output"`) || !strings.Contains(node.output.String(), "listening on 127.0.0.1:") {
 		t.Errorf("%s", node.output)
 	}
 }
@@ -235,7 +235,7 @@ func TestANodeWithoutAnEngineSaysSoAndStillServes(t *testing.T) {
 		return status == http.StatusServiceUnavailable && strings.Contains(text, `"engine":"down"`)
 	})
 	for path, want := range map[string]string{
-		"/api/chat":            `{"error":"no node can serve this: no engine that could is running`,
+		"/api/chat":            `{"error":"no node can serve this request, because no suitable engine is running`,
 		"/v1/chat/completions": `{"error":{"message":"no node can serve this`,
 		"/v1/messages":         `{"type":"error","error":{"type":"overloaded_error","message":"no node can serve this`,
 	} {
@@ -284,15 +284,15 @@ func TestAnOperatorsMistakeIsOneLineThatSaysWhatToDo(t *testing.T) {
 		{"peers' port in use", []string{"serve", "--listen", free, "--p2p-listen", "/ip4/127.0.0.1/tcp/" + takenPort, "--data-dir", dir}, 1, "in use"},
 		{"half a token", []string{"serve", "--listen", free, "--p2p-listen", tcp, "--data-dir", dir, "--join", "omx1-abc"}, 1, "join token"},
 		{"name with a space", []string{"serve", "--name", "my box", "--data-dir", dir}, 1, "such as my-box"},
-		{"data directory is a file", []string{"serve", "--p2p-listen", tcp, "--listen", free, "--data-dir", file}, 1, "name another with --data-dir"},
-		{"data directory in a folder that cannot be", []string{"serve", "--p2p-listen", tcp, "--listen", free, "--data-dir", "/proc/no/such"}, 1, "name another with --data-dir"},
+		{"data directory is a file", []string{"serve", "--p2p-listen", tcp, "--listen", free, "--data-dir", file}, 1, "choose another with --data-dir"},
+		{"data directory in a folder that cannot be", []string{"serve", "--p2p-listen", tcp, "--listen", free, "--data-dir", "/proc/no/such"}, 1, "choose another with --data-dir"},
 		{"itself as its engine", []string{"serve", "--p2p-listen", tcp, "--listen", free, "--engine-url", "http://" + free, "--data-dir", dir}, 1, "which is this node itself"},
 		{"engine twice", []string{"serve", "--engine-url", "http://127.0.0.1:1", "--engine-command", "x"}, 2, "engine-command"},
 		{"unknown engine", []string{"serve", "--engine", "abacus", "--data-dir", dir}, 1, "use ollama"},
 		{"engine URL without a host", []string{"serve", "--engine-url", "localhost", "--data-dir", dir}, 1, "write it like"},
 		{"unknown flag", []string{"serve", "--colour"}, 2, "serve --help"},
 		{"unknown command", []string{"dance"}, 2, "ollamamax --help"},
-		{"unknown key", []string{"config", "check", badYAML}, 1, `bad.yaml:2:3: there is no setting api.lissten: use cors, listen`},
+		{"unknown key", []string{"config", "check", badYAML}, 1, `bad.yaml:2:3: unknown setting api.lissten: use cors, listen`},
 		{"variable not set", []string{"config", "check", unset}, 1, "OLLAMAMAX_NO_SUCH is not set"},
 		{"no file", []string{"config", "check", filepath.Join(dir, "none.yaml")}, 1, "no such file"},
 		{"nobody there", []string{"status", "--api", "http://" + free}, 1, "is OllamaMax running? `ollamamax doctor`"},

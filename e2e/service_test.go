@@ -189,7 +189,7 @@ func TestTwoBareMachinesAndAPhoneInThreeCommands(t *testing.T) {
 	})
 	tower.root(strings.Replace(strings.TrimSpace(line), `sudo "$(command -v ollamamax || echo ./ollamamax)" install`, "sh /dist/install.sh", 1))
 	eventually(t, 10*time.Second, "the terminal of the first machine says that the second has arrived", func() bool {
-		return strings.Contains(token.output.String(), "tower has arrived")
+		return strings.Contains(token.output.String(), "tower has joined the cluster")
 	})
 	key := h.accepts(h.machines["phone"], link)
 	answer := ""

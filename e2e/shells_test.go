@@ -41,7 +41,7 @@ func tryTheShells(t *testing.T, tree, node string) {
 	})
 
 	page := outputOf(t, "sh", "-c", inTree+"env MANWIDTH=200 man --warnings ollamamax")
-	for _, want := range []string{"PEOPLE AND KEYS", "ollamamax key add NAME FILE.pub", "--engine-url URL", "-N '' -f ~/.ollama", `\OllamaMax\data`} {
+	for _, want := range []string{"USERS AND API KEYS", "ollamamax key add NAME FILE.pub", "--engine-url URL", "-N '' -f ~/.ollama", `\OllamaMax\data`} {
 		if !strings.Contains(page, want) || strings.Contains(page, "warning:") {
 			t.Fatalf("the man page has a warning, or lacks %q:\n%s", want, page)
 		}
@@ -82,7 +82,7 @@ func openShell(t *testing.T, command, setUp string) (pressTab func(line string) 
 	enter(setUp + "; PS1='ready''> '; echo MARK done")
 	return func(line string) string {
 		text := enter(line + "\t\x01echo MARK ")[1] // Ctrl-A goes to the beginning of the line
-		if strings.Contains(screen.String(), "nothing answers") {
+		if strings.Contains(screen.String(), "no response from") {
 			t.Fatal("completion has printed an error")
 		}
 		return text

@@ -98,7 +98,7 @@ func (c *splitCluster) readWhole(t *testing.T, m *member) {
 func (c *splitCluster) split(t *testing.T) {
 	t.Helper()
 	out, code := run(t, "place", "big", "--split", "--force", "--api", c.testCluster[1].url)
-	if code != 0 || !strings.Contains(out, "tokens a second over a and ") {
+	if code != 0 || !strings.Contains(out, "tokens/s across a and ") {
 		t.Fatalf("place: %d %s", code, out)
 	}
 }
@@ -190,7 +190,7 @@ func TestASplitAnswerThatCannotGoOnEndsWithAClearErrorAndTheNextOneWorks(t *test
 	c := newSplitCluster(t, 2)
 	a, b := c.testCluster[0], c.testCluster[1]
 	for _, step := range []struct{ command, says string }{
-		{"drain b", ""}, {"place big --split", "no other machine lends any now"}, {"undrain b", ""},
+		{"drain b", ""}, {"place big --split", "no other node is lending memory right now"}, {"undrain b", ""},
 	} {
 		if out, code := run(t, append(strings.Fields(step.command), "--api", a.url)...); (code == 0) != (step.says == "") || !strings.Contains(out, step.says) {
 			t.Fatalf("%s: %d %s", step.command, code, out)
@@ -205,7 +205,7 @@ func TestASplitAnswerThatCannotGoOnEndsWithAClearErrorAndTheNextOneWorks(t *test
 		says         string
 	}{
 		{"the only lender is gone", b, a, "big:latest needs"},
-		{"the lead is gone", a, b, "node a failed in the middle of the answer"},
+		{"the lead is gone", a, b, "node a failed in the middle of the response"},
 	} {
 		var died time.Time
 		text, problem, _ := readSplit(t, tc.door, long, func() { tc.victim.crash(t); died = time.Now() })

@@ -89,27 +89,27 @@ func TestTopInATerminal(t *testing.T) {
 	if out, code := run(t, "top", "--api", alpha.url); code != 0 || strings.Contains(out, "\x1b") || !strings.Contains(out, "rare") {
 		t.Errorf("without a terminal: %d %q", code, out)
 	}
-	if out, code := run(t, "top", "--api", freeAddr(t)); code != 1 || !strings.Contains(out, "nothing answers") {
+	if out, code := run(t, "top", "--api", freeAddr(t)); code != 1 || !strings.Contains(out, "no response from") {
 		t.Errorf("without a node: %d %q", code, out)
 	}
 	top := startTop(t, 120, 24, "--api", alpha.url)
-	top.sees("", `3 machines, 3 up.* > alpha up .* Requests none .* rare`)
+	top.sees("", `3 nodes, 3 up.* > alpha healthy .* Requests none .* rare`)
 
 	// A prompt that another machine has received.
 	fault(t, alpha, `{"kind":"freeze","after":2}`)
 	wait := askAll(t.Context(), beta.url, []prompt{newPrompt("seen", "/api/chat", "rare", "hello", 8, true)})
-	top.sees("", `beta rare running alpha`)
+	top.sees("", `alpha running \S+ \S+ rare \S+ beta`)
 	fault(t, alpha, `{"kind":"none"}`)
 	wait()
 
-	top.sees("dy", `Not drained.* only alpha can answer for rare`)
+	top.sees("dy", `Not drained.* only alpha can serve rare`)
 	top.sees("\x1b[Bd", `Drain beta\?`)
 	top.sees("y", `> beta drained`)
 
 	// A viewer, in a small terminal.
 	key, _ := run(t, "key", "create", "--name", "guest", "--role", "viewer", "--api", alpha.url)
 	viewer := startTop(t, 40, 8, "--api", alpha.url, "--token", strings.Fields(key)[0])
-	viewer.sees("", `> alpha up`)
+	viewer.sees("", `> alpha healthy`)
 	viewer.sees("jjdy", `Cannot drain gamma: this needs the role operator`)
 	if state := nodeOf(t, alpha, "gamma").State; state != cluster.Active {
 		t.Errorf("gamma is %s", state)
@@ -119,13 +119,13 @@ func TestTopInATerminal(t *testing.T) {
 
 	// The asked node dies, and returns with a new secret.
 	alpha.kill()
-	top.sees("", `OLD DATA.* nothing answers.* > beta drained`)
+	top.sees("", `STALE DATA.* no response from.* > beta drained`)
 	alpha.start(t)
 	c.settled(t)
-	top.sees("u", `3 up.* > beta up`)
+	top.sees("u", `3 up.* > beta healthy`)
 
 	gamma.kill()
-	top.sees("", `3 machines, 2 up.* Problems [^>]*gamma[^>]* Requests`)
+	top.sees("", `3 nodes, 2 up.* Faults [^>]*gamma[^>]* Requests`)
 	top.sees("\t", `Probable cause`)
 	if _, err := top.keyboard.WriteString("q"); err != nil {
 		t.Fatal(err)

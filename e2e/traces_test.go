@@ -127,6 +127,6 @@ func TestACollectorThatHangsHarmsNeitherPromptsNorTheStop(t *testing.T) {
 		t.Errorf("the node has waited for the collector, or failed: %v", m.err)
 	}
 	eventually(t, 5*time.Second, "the log names the collector", func() bool {
-		return regexp.MustCompile("cannot send traces.*" + collector.Addr().String() + ".*no answer").MatchString(m.output.String())
+		return regexp.MustCompile("cannot send traces.*" + collector.Addr().String() + ".*no response").MatchString(m.output.String())
 	})
 }

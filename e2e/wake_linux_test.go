@@ -193,10 +193,10 @@ func TestTheFounderOfTwoSleepsByItsOwnersRuleAndWakesForItsModel(t *testing.T) {
 	tower.write("idle", "IdleHint=no")
 	form(t, c.members...)
 	eventually(t, time.Minute, "only mini votes", func() bool { s, _ := status(t, mini); return s.Leader == "mini" && s.Voters == 1 })
-	c.prints(mini, "nodes", "tower stays awake: a person uses it")
+	c.prints(mini, "nodes", "tower stays awake: a user is active on it")
 	engine := engineAddress.FindStringSubmatch(tower.output.String())[1]
 	direct := c.background(c.machines["tower"], "bash -c 'exec sleep 600 3<>/dev/tcp/"+strings.Replace(engine, ":", "/", 1)+"'")
-	c.prints(mini, "nodes", "tower stays awake: a program is connected to its engine")
+	c.prints(mini, "nodes", "tower stays awake: a client is connected to its engine")
 	if tower.write("idle", "IdleHint=yes"); tower.has("suspend") {
 		t.Fatal("it went to sleep while somebody used it")
 	}
@@ -265,8 +265,8 @@ func TestTwoMachinesThatEachThinkTheOtherAsleepGoOn(t *testing.T) {
 			t.Errorf("its own model: %d %s", code, text)
 		}
 	}
-	c.prints(one.member, "doctor", "wake-on-LAN")
-	c.prints(one.member, "faults", "two stopped answering")
+	c.prints(one.member, "doctor", "Wake-on-LAN")
+	c.prints(one.member, "faults", "two stopped responding")
 	c.within(c.network, "ip link set one master switch")
 	c.members.settled(t)
 }
@@ -278,7 +278,7 @@ func TestAChangeWakesTheOnlyVoter(t *testing.T) {
 	form(t, c.members...)
 	one.suspend()
 	seesAsleep(t, two.member, "one")
-	c.prints(two.member, "status", "A change to the cluster wakes them")
+	c.prints(two.member, "status", "A configuration change will wake them")
 	newToken(t, two.member)
 
 	_, backup := ask(t, "POST", two.url+"/api/v1/backup", "")
