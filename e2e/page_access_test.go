@@ -110,7 +110,7 @@ func TestRightsChangeBesideAnOlderNodeAndAfterItsUpgrade(t *testing.T) {
 			t.Errorf("changed and changed back:\n%s\n%s", before, after)
 		}
 		if version == "older" {
-			types(1, "update it first", "user", "change", "bob", "--priority", "low")
+			types(1, "upgrade it first", "user", "change", "bob", "--priority", "low")
 			if status, text := ask(t, "GET", a.url+"/api/v1/nodes/b/config", "", "Authorization", "Bearer "+ann); !strings.Contains(text, "older") {
 				t.Errorf("the settings of an older node: %d %s", status, text)
 			}
@@ -121,9 +121,9 @@ func TestRightsChangeBesideAnOlderNodeAndAfterItsUpgrade(t *testing.T) {
 		}
 	}
 	types(0, "low priority", "user", "change", "bob", "--priority", "low")
-	types(0, "changed bob: role administrator, no limits", "audit")
-	types(1, "nobody is called eve", "user", "change", "eve", "--role", "user")
-	types(1, "choose viewer, user", "user", "change", "bob", "--role", "king")
-	types(2, "say what to change", "user", "change", "bob")
+	types(0, "change bob: role administrator, no limits", "audit")
+	types(1, "there is no user named eve", "user", "change", "eve", "--role", "user")
+	types(1, "use viewer, user", "user", "change", "bob", "--role", "king")
+	types(2, "nothing to change", "user", "change", "bob")
 	types(2, "either", "user", "change", "bob", "--limit", "1/d", "--no-limits")
 }

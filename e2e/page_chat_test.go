@@ -44,7 +44,7 @@ func TestTheChat(t *testing.T) {
 	}
 	eventually(t, time.Minute, "the doctor says that the page cannot move", func() bool {
 		text, _ := run(t, "doctor", "--api", studio.url)
-		return strings.Contains(text, "the page moves only between machines that listen on the network: none does")
+		return strings.Contains(text, "the web UI can fail over only between nodes that are exposed on the network: no node is")
 	})
 
 	cmd := exec.CommandContext(t.Context(), "node", "chat.mjs")

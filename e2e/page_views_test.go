@@ -108,7 +108,7 @@ func typeTheDoctorsCommandForOneModel(t *testing.T, m *member) {
 			if (code == 0) == strings.Contains(out, "FIX ") { // the test's disk may be almost full
 				t.Fatalf("exit status %d:\n%s", code, out)
 			}
-			return strings.Contains(out, "WARN  cluster: "+of+" have only one copy")
+			return strings.Contains(out, "WARN  cluster: "+of+" have only one replica")
 		})
 		return out
 	}
@@ -149,7 +149,9 @@ func TestModelsAndRequestsOnAPageBehindAProxy(t *testing.T) {
 		t.Fatal(out)
 	}
 
-	llama := startFake(t, "-kind", "llama-server", "-model", "fixed,size=4000000000")
+	llama := freeAddr(t)
+	start(t, nil, fakeBinary, "-listen", llama, "-kind", "llama-server", "-model", "fixed,size=4000000000")
+	eventually(t, 20*time.Second, "the llama-server responds", func() bool { return answers("http://" + llama + "/health") })
 	if out, code := run(t, "engine", "add", llama, "--name", "llama", "--api", studio.url); code != 0 {
 		t.Fatal(out)
 	}

@@ -57,7 +57,8 @@ async function failOverToANewNode() {
 
 async function loseContact() {
   await open('nodes')
-  await page.locator('tr', { hasText: 'studio' }).getByRole('button', { name: 'Drain' }).click()
+  await page.locator('.list tr', { hasText: 'mini' }).getByText('Unreachable').waitFor()
+  await page.locator('.list tr', { hasText: 'studio' }).getByRole('button', { name: 'Drain' }).click()
   console.log('step: moved')
   await page.getByRole('dialog').getByText('this dialog may be out of date').waitFor()
   if (shots) await page.screenshot({ path: `${shots}/lost-dialog.png` })

@@ -41,7 +41,7 @@ try {
   await page.getByRole('button', { name: 'New chat' }).click()
   if (pictures) await page.locator('#say.on').waitFor({ state: 'detached' })
   await ask()
-  const server = async () => (await page.locator('.served span').textContent()).replace(/^\w+ (to|from) /, '')
+  const server = async () => (await page.locator('.served span').textContent()).replace('Connected to ', '')
   const had = await text(), served = await server(), at = Date.now()
   console.log(`now ${served}.`)
   let went = 0, frame = 0
@@ -60,7 +60,7 @@ try {
   }
   const whole = await text(), letters = (s) => s.replace(/[\W_]/g, '') // Markdown's signs appear and vanish as the text grows
   assert(letters(whole).startsWith(letters(had.slice(0, 60))) && whole.length > had.length + 50, `before: ${had}\nafter: ${whole}`)
-  await page.waitForFunction((served) => !document.querySelector('.served').textContent.includes(served), served)
+  await page.locator('.served', { hasText: 'Connected to ', hasNotText: served }).waitFor()
   await tab.getByRole('link', { name: 'Chat' }).click()
   await tab.getByLabel('Model').selectOption('story')
   await tab.getByLabel('Message').fill('And then?')

@@ -28,7 +28,7 @@ try {
   page = await browser.newPage() // somebody else
   await page.goto(link)
   await page.getByRole('button', { name: 'Get my API key' }).click()
-  await page.getByText('or was used').waitFor()
+  await page.getByText('has already been used').waitFor()
   console.log(key)
 } finally {
   await browser.close()

@@ -128,7 +128,7 @@ async function fit() {
   await ask('absent')
   await text('the registry has no model absent')
   await ask(markup)
-  await text("is no model's name")
+  await text("is not a valid model name")
   await ask('giant')
   await text('giant does not fit on any node.')
   await text('needs 9000.0 GB of memory', row('closet', '.fit'))

@@ -27,7 +27,7 @@ function draw() {
   const opener = h('button', { type: 'button', class: 'more', 'aria-expanded': String(more), onclick: toggle,
     'aria-label': 'More', title: open > 0 && 'Active faults: ' + open }, 'More', !more && count());
   morphKids(document.getElementById('nav'), [...routes.map(link), opener]);
-  morphKids(document.getElementById('served'), me.out || !self() ? [] : [h('span', {}, (now.lost ? 'Disconnected from ' : 'Connected to ') + self().name), me.token && [me.user && h('b', {}, me.user), h('button', { type: 'button', class: 'plain', onclick: () => signOut().catch(problem => tell(problem.message)) }, 'Sign out')]].flat().filter(Boolean));
+  morphKids(document.getElementById('served'), me.out || !self() ? [] : [h('span', {}, now.lost ? 'Disconnected' : 'Connected to ' + self().name), me.token && [me.user && h('b', {}, me.user), h('button', { type: 'button', class: 'plain', onclick: () => signOut().catch(problem => tell(problem.message)) }, 'Sign out')]].flat().filter(Boolean));
   document.body.classList.toggle('out', me.out);
   if (!me.out && !now.nodes) return showContact();
   const name = me.out ? 'door' : route || 'overview', other = name !== shown;

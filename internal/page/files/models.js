@@ -18,10 +18,10 @@ const most = 16; // with more machines, the table has no column for each
 
 /** Why the last pull failed. It stays on the screen until the next attempt. */
 let pullProblem = '';
-addEventListener('hashchange', () => { pullProblem = ''; });
 
 /** The result of "Check fit". @type {import('./fit.js').Asked | null} */
 let checked = null;
+addEventListener('hashchange', () => { [pullProblem, checked] = ['', null]; });
 
 /** @type {(form: HTMLFormElement, name: string) => HTMLInputElement} */
 const field = (form, name) => /** @type {HTMLInputElement} */ (form.elements.namedItem(name));
@@ -48,7 +48,7 @@ async function get(event) {
     checked = null;
     tell(begun?.warning ? `${wanted}: ${begun.warning}` : `Pulling ${wanted}.`);
   } catch (problem) {
-    pullProblem = /** @type {Error} */ (problem).message;
+    pullProblem = `Could not pull ${wanted}: ${/** @type {Error} */ (problem).message}.`;
     tell(`Could not pull ${wanted}.`);
   }
   redraw();

@@ -71,7 +71,7 @@ function shelf() {
 export const looking = () => !me.role && h('p', { class: 'advice' }, 'You are not signed in, so you can only view the cluster and chat. To make changes, run ', h('code', {}, 'ollamamax ui'), ' on this machine.');
 
 // joinCommand shows the command for a new machine. A click on Copy creates the token, because the API returns a token only once.
-export const joinCommand = () => command('ollamamax install --join omx1-…', { note: 'Put the ollamamax binary on the new machine and run this command there (on Windows, in PowerShell as administrator). Copy creates a join token that is valid for one hour.',
+export const joinCommand = () => command('ollamamax install --join omx1-…', { note: 'Download OllamaMax to the new machine and run this there (on Windows, as administrator). The join token is valid for one hour.',
   make: async () => (await call('POST', '/api/v1/tokens', {})).command,
   other: { label: 'For Windows', make: async () => { const token = await call('POST', '/api/v1/tokens', {}); return token.windows_command || token.command; } } });
 

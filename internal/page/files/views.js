@@ -36,7 +36,7 @@ export function machines(name) {
   if (one) return machine(one);
   const near = now.nodes.pending || [];
   return [
-    head('Nodes', 'Clients can connect to any node and use every model. Drain a node before maintenance.'), looking(),
+    head('Nodes', 'Clients can connect to any node and use every model.'), looking(),
     table('list', [['Node'], ['Memory', 'num'], ['Free disk', 'num opt'], ['Requests', 'num opt'], ['Actions', 'mute']], nodes().map(n => h('tr', { 'data-key': n.id },
       h('th', { scope: 'row' }, h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, n.name), state(n)),
       h('td', { class: 'num' }, memory(n)), h('td', { class: 'num opt' }, !dead(n) && disk(n) < Infinity ? gb(disk(n)) : '–'), h('td', { class: 'num opt' }, answersOn(n.name).length || '–'), h('td', { class: 'num' }, acts(n))))),
