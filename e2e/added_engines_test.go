@@ -101,7 +101,7 @@ func TestAnAddedEngineServesTheClusterBesideAnOlderLeader(t *testing.T) {
 	serves(old, "second")
 	serves(b, "first")
 	onNode(t, c, "models", 0, "b/box")
-	onNode(t, b, "engine add "+box, 1, "engine box already")
+	onNode(t, b, "engine add "+box, 1, "is already added to this node as the engine box")
 	onNode(t, b, "engine add "+b.url, 1, "OllamaMax")
 	onNode(t, b, "engine add "+c.url, 1, "OllamaMax")
 	onNode(t, c, "engine remove box", 1, "only b can remove")

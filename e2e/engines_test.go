@@ -49,7 +49,7 @@ func TestAnOpenAIEngineServesV1RoutesInACluster(t *testing.T) {
 				{"to unload", "POST", "/api/generate", `{"model":"Org/Model-7B","keep_alive":0}`, 200, "vllm", `"done_reason":"unload"`},
 				{"Ollama's embed", "POST", "/api/embed", `{"model":"Org/Model-7B","input":"x"}`, 200, "vllm", `"embeddings":[[`},
 				{"show", "POST", "/api/show", `{"model":"Org/Model-7B"}`, 200, "vllm", `"capabilities":["completion"`},
-				{"delete", "DELETE", "/api/delete", `{"model":"Org/Model-7B"}`, 501, "", `: they have /v1/chat/completions, /v1/completions, `},
+				{"delete", "DELETE", "/api/delete", `{"model":"Org/Model-7B"}`, 501, "", `: use one of /v1/chat/completions, /v1/completions, `},
 				{"audio", "POST", "/v1/audio/transcriptions", "--b\r\nContent-Disposition: form-data; name=\"model\"\r\n\r\nOrg/Model-7B\r\n--b--\r\n", 501, "", `{"error":{"message":"model 'Org/Model-7B' is only on engines that do not support`},
 				{"one model", "GET", "/v1/models/Org%2FModel-7B", "", 200, "", `{"id":"Org/Model-7B","object":"model"`},
 				{"one model of Ollama's", "GET", "/v1/models/at-ollama", "", 200, "ollama", `"id":"at-ollama"`},
@@ -166,7 +166,7 @@ func TestARealLlamaServerAnswersThroughAnotherNode(t *testing.T) {
 			t.Errorf("slots %+v, loaded %+v", n.Slots, n.Loaded)
 		}
 	}
-	if status, text := ask(t, "POST", c[0].url+"/v1/embeddings", `{"model":"noise","input":"x"}`); status != http.StatusNotImplemented || !strings.Contains(text, "they have /v1/chat/completions, ") {
+	if status, text := ask(t, "POST", c[0].url+"/v1/embeddings", `{"model":"noise","input":"x"}`); status != http.StatusNotImplemented || !strings.Contains(text, "use one of /v1/chat/completions, ") {
 		t.Errorf("a route that this llama-server was not started with: %d %s", status, text)
 	}
 	if status, text := ask(t, "GET", c[0].url+"/v1/models/noise", ""); status != 200 || !strings.HasPrefix(text, `{"id":"noise"`) {

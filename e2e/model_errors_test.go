@@ -50,7 +50,7 @@ func TestWhatCannotBeDoneIsOneClearErrorAndNothingIsLost(t *testing.T) {
 		args []string
 		says []string
 	}{
-		"too large for every node":         {[]string{"pull", "huge"}, []string{"a: ", "b: ", "c: ", "GB"}},
+		"too large for every node":         {[]string{"pull", "huge"}, []string{"no available node has enough disk space for huge", "comes closest", "GB that the download needs", "free up"}},
 		"a blob that nobody has":           {[]string{"pull", "hollow"}, []string{"no node has blob", "404"}},
 		"more replicas than nodes":         {[]string{"pull", "m", "--replicas", "4"}, []string{"desired replicas: 4", "nodes that can hold one: 3"}},
 		"more replicas than named nodes":   {[]string{"place", "m", "--replicas", "2", "--nodes", "a"}, []string{"list of nodes has only 1: name more nodes"}},

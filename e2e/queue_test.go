@@ -256,7 +256,7 @@ func TestAHopelessDeadlineIsRefusedAtOnce(t *testing.T) {
 	}
 	text, code := run(t, "requests", "--api", m.url)
 	place := r.Place // it may have come nearer meanwhile
-	for place > 0 && !strings.Contains(text, fmt.Sprintf("waiting, place %d", place)) {
+	for place > 0 && !strings.Contains(text, fmt.Sprintf("waiting, position %d", place)) {
 		place--
 	}
 	if code != 0 || place == 0 {
