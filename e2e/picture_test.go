@@ -1,20 +1,28 @@
 package e2e
 
 import (
+	"bytes"
+	"cmp"
 	"fmt"
+	"image"
+	"image/color"
+	"image/draw"
+	"image/png"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
 
-// TestTheOverviewAtWork makes the README's picture with OLLAMAMAX_PICTURES=DIR. The nodes and the page are real. The engines are fakes
+// TestScreenshots takes the manual's screenshots with OLLAMAMAX_PICTURES=DIR. The nodes and the page are real. The engines are fakes
 // with the names and sizes of popular models, because the real test models are too small to be seen beside a machine's memory.
-func TestTheOverviewAtWork(t *testing.T) {
+func TestScreenshots(t *testing.T) {
 	dir := os.Getenv("OLLAMAMAX_PICTURES")
 	if dir == "" {
-		t.Skip("takes five minutes, and only makes a picture: set OLLAMAMAX_PICTURES=DIR")
+		t.Skip("takes five minutes, and only takes screenshots: set OLLAMAMAX_PICTURES=DIR")
 	}
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
@@ -40,10 +48,54 @@ func TestTheOverviewAtWork(t *testing.T) {
 	if code != 0 {
 		t.Fatal(link)
 	}
+	keys, processes := map[string]string{}, map[string]int{}
+	for user, flags := range map[string][]string{
+		"alice": {"--role", "administrator"}, "coding-agent": {"--limit", "2M tokens/d"}, "open-webui": {"--limit", "600/m"},
+		"paperless": {"--priority", "low"}, "home-assistant": {"--models", "llama*"},
+	} {
+		keys[user] = c[0].newKeyFor(t, user, flags...)
+	}
+	for _, m := range c {
+		processes[m.name] = m.Process.Pid
+	}
+	taken := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), "node", "picture.mjs")
 	cmd.Dir = npm.dir
-	cmd.Env = append(os.Environ(), "LINK="+strings.Fields(link)[0], "BROWSER="+chromium, "PICTURE="+filepath.Join(dir, "overview.png"))
+	cmd.Env = append(os.Environ(), "LINK="+strings.Fields(link)[0], "BROWSER="+chromium, "PICTURES="+taken,
+		"KEYS="+asJSON(t, keys), "NODES="+asJSON(t, processes))
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Errorf("%v\n%s", err, out)
 	}
+	files, _ := filepath.Glob(filepath.Join(taken, "*.png")) // the pattern is valid
+	for _, file := range files {
+		if err := shrinkPNG(file, filepath.Join(dir, filepath.Base(file))); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// shrinkPNG copies a screenshot with only its 256 most common colours, which takes about a third of the bytes.
+func shrinkPNG(from, to string) error {
+	data, err := os.ReadFile(from)
+	if err != nil {
+		return err
+	}
+	picture, err := png.Decode(bytes.NewReader(data))
+	if err != nil {
+		return err
+	}
+	bounds, counts := picture.Bounds(), map[color.Color]int{}
+	for y := range bounds.Dy() {
+		for x := range bounds.Dx() {
+			counts[picture.At(x, y)]++
+		}
+	}
+	colours := slices.SortedFunc(maps.Keys(counts), func(a, b color.Color) int { return cmp.Compare(counts[b], counts[a]) })
+	small := image.NewPaletted(bounds, colours[:min(len(colours), 256)])
+	draw.Draw(small, bounds, picture, image.Point{}, draw.Src)
+	var encoded bytes.Buffer
+	if err := (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&encoded, small); err != nil {
+		return err
+	}
+	return os.WriteFile(to, encoded.Bytes(), 0o644)
 }

@@ -1,38 +1,129 @@
-// Keeps a cluster busy until the chart has something to show, and takes the README's picture of the page.
+// Keeps a cluster busy until the chart has something to show, and takes the manual's screenshots of the web UI.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { chromium } from 'playwright-core'
 
-const { LINK: link, BROWSER: executablePath, PICTURE: path } = process.env
-const programs = [['coding-agent', 'gpt-oss:120b'], ['open-webui', 'qwen3:30b'], ['paperless', 'gemma3:27b'], ['editor', 'qwen2.5-coder:14b'],
+const { LINK: link, BROWSER: executablePath, PICTURES: dir, OLLAMAMAX_SHOTS: shots } = process.env
+/** @type {Record<string, string>} */
+const keys = JSON.parse(process.env.KEYS)
+/** @type {Record<string, number>} */
+const processes = JSON.parse(process.env.NODES)
+const clients = [['coding-agent', 'gpt-oss:120b'], ['open-webui', 'qwen3:30b'], ['paperless', 'gemma3:27b'], ['alice', 'qwen2.5-coder:14b'],
   ['home-assistant', 'llama3.1:8b']]
 const over = new AbortController()
 let pauses = true // they make the chart uneven
 
-async function keepAsking([program, model], index) {
+// The fake engines generate no readable text, so the chat gets this response from the script.
+const reply = ['Any', ' node', ' works.', ' Set', ' the', ' **base URL**', ' and', ' your', ' API', ' key:\n\n', '```python\n',
+  'from openai import OpenAI\n\n', 'client = OpenAI(base_url="http://studio:11435/v1", api_key="omx_...")\n',
+  'reply = client.responses.create(model="qwen3:30b", input="Hello")\n', 'print(reply.output_text)\n', '```\n\n',
+  'The', ' cluster', ' routes', ' the', ' request', ' to', ' a', ' node', ' that', ' has', ' the', ' model.']
+
+const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+const page = await browser.newPage({ deviceScaleFactor: 1.5 })
+page.setDefaultTimeout(120_000)
+
+/** @type {(client: string, body: object) => Promise<string>} */
+async function generate(client, body) {
+  const headers = { Authorization: 'Bearer ' + keys[client] }
+  const response = await fetch(new URL('/api/generate', link), { method: 'POST', headers, body: JSON.stringify(body), signal: over.signal })
+  return response.text()
+}
+
+/** @type {(client: string[], index: number) => Promise<void>} */
+async function keepAsking([client, model], index) {
   for (let turn = index; !over.signal.aborted; turn++) {
-    const body = JSON.stringify({ model, prompt: `Question ${turn}`, keep_alive: '1h', options: { num_predict: 400 + turn * 370 % 1100 } })
-    await (await fetch(new URL('/api/generate', link), { method: 'POST', headers: { 'User-Agent': program }, body, signal: over.signal })).text()
+    await generate(client, { model, prompt: `Question ${turn}`, keep_alive: '1h', options: { num_predict: 400 + turn * 370 % 1100 } })
     if (pauses) await sleep(turn * 3700 % 11000, null, { signal: over.signal })
   }
 }
 
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+/** Opens a view, and waits until it shows a text. @type {(view: string, text: string | RegExp) => Promise<void>} */
+async function open(view, text) {
+  await page.goto(new URL('/ui/#/' + view, link).href)
+  await page.locator('main').getByText(text).first().waitFor()
+}
+
+/** With OLLAMAMAX_SHOTS, it also saves the view as a phone shows it. @type {(name: string, height: number) => Promise<void>} */
+async function shoot(name, height) {
+  await page.mouse.move(0, 0)
+  await page.setViewportSize({ width: 1280, height })
+  await sleep(1000)
+  await page.screenshot({ path: `${dir}/${name}.png` })
+  if (!shots) return
+  await page.setViewportSize({ width: 390, height: 844 })
+  await page.screenshot({ path: `${shots}/phone-${name}.png`, fullPage: true })
+  await page.setViewportSize({ width: 1280, height })
+}
+
+/** Replaces what would only distract: the details of a fake model, and the path of a temporary file. */
+async function hideTheFakes() {
+  const details = { family: 'qwen3moe', parameter_size: '30.5B', quantization_level: 'Q4_K_M' }
+  await page.route('**/api/show', (route) => route.fulfill({ json: { details, capabilities: ['completion', 'tools', 'thinking'] } }))
+  await page.route('**/config', async (route) =>
+    route.fulfill({ json: { ...await (await route.fetch()).json(), file: '/etc/ollamamax/config.yaml' } }))
+}
+
+async function healthyViews() {
+  await open('', 'The cluster is healthy.')
+  await page.locator('.now tbody tr', { hasText: /\d\d tok\/s/ }).nth(3).waitFor()
+  await shoot('overview', 830)
+  await open('nodes', 'direct')
+  await shoot('nodes', 860)
+  await open('models', 'Add replica')
+  await shoot('models', 610)
+  await open('models/qwen3%3A30b', 'Family')
+  await shoot('model', 480)
+  await open('access', 'last used today')
+  await shoot('access', 720)
+  await open('settings', 'Webhook')
+  await shoot('settings', 830)
+}
+
+async function chat() {
+  await open('chat', 'New chat')
+  await page.evaluate((reply) => {
+    const real = window.fetch, encoder = new TextEncoder()
+    const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms))
+    const line = (content, done) => encoder.encode(JSON.stringify({ message: { content }, done }) + '\n')
+    const body = new ReadableStream({ async pull(stream) {
+      await pause(25)
+      stream.enqueue(line(reply.shift() ?? '', reply.length === 0))
+    } }, { highWaterMark: 0 })
+    window.fetch = async (url, options) =>
+      url.endsWith('/api/chat') ? pause(300).then(() => new Response(body, { headers: { 'X-Ollamamax-Node': 'tower' } })) : real(url, options)
+  }, reply)
+  await page.getByLabel('Model').selectOption('qwen3:30b')
+  await page.getByLabel('Message').fill('How do I use this cluster from Python?')
+  await page.keyboard.press('Enter')
+  await page.getByText('first token after').waitFor()
+  await shoot('chat', 600)
+}
+
+/** Kills a node while it generates. */
+async function failure() {
+  await open('requests', 'Finished')
+  const busy = page.locator('main > .scroll tbody tr', { hasText: /tok\/s\d\d tokens/ }).getByRole('cell', { name: /^(tower|mini)$/ })
+  const victim = await busy.first().textContent()
+  process.kill(processes[victim], 'SIGKILL')
+  await generate('open-webui', { model: 'llama3.3', prompt: 'Hello' })
+  await page.locator('.finished tr', { hasText: 'Failed' }).first().getByRole('button', { name: 'Details' }).click()
+  await shoot('requests', 880)
+  await open('faults', 'What you can do')
+  await shoot('faults', 620)
+}
+
 try {
-  const page = await browser.newPage({ viewport: { width: 1280, height: 880 }, deviceScaleFactor: 1.5 })
   await page.goto(link)
-  await page.getByText('Add a machine').waitFor()
+  await page.getByText('Add a node').waitFor()
   await page.goto('about:blank') // the cookie keeps the session
-  const asking = Promise.all(programs.map(keepAsking)).catch((problem) => over.signal.aborted || console.log(problem))
+  const asking = Promise.all(clients.map(keepAsking)).catch((problem) => over.signal.aborted || console.log(problem))
   await sleep(4 * 60 * 1000)
   pauses = false
   await sleep(11000)
-  await page.goto(new URL('/ui/', link).href)
-  await page.getByText('Everything is fine.').waitFor()
-  await page.locator('.now tbody tr', { hasText: /\d\d tok\/s/ }).nth(3).waitFor({ timeout: 120000 })
-  await sleep(2000) // the speeds settle
-  await page.screenshot({ path })
+  for (const step of [hideTheFakes, healthyViews, chat, failure]) await step()
   over.abort()
   await asking
 } finally {
+  over.abort()
   await browser.close()
 }
