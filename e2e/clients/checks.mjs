@@ -16,7 +16,7 @@ export function watch(page, problems) {
 }
 
 /**
- * Returns what axe finds, the images that a text has become, and what is too wide of the page and of the elements of a selector.
+ * Returns what axe finds, the images that a text has become, values that were printed by mistake, and what is too wide of the page and of the elements of a selector.
  * @type {(page: Page, selector?: string) => Promise<string[]>}
  */
 export async function flaws(page, selector = 'html') {
@@ -28,6 +28,7 @@ export async function flaws(page, selector = 'html') {
     return [
       ...violations.map((v) => `${v.id}: ${v.nodes.slice(0, 3).map((n) => `${n.target} ${n.failureSummary}`)}`),
       ...[...document.querySelectorAll('main img, dialog img')].map((img) => img.outerHTML),
+      ...document.body.innerText.match(/\[object \w+\]|\bundefined\b|\bNaN\b/g) || [],
       ...boxes.filter((box) => box.scrollWidth > box.clientWidth).map((box) => 'too wide: ' + box.outerHTML.slice(0, 60)),
     ]
   }, selector)

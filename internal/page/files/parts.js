@@ -80,7 +80,7 @@ export const pie = share => s('svg', { class: 'sign pie', viewBox: '0 0 16 16', 
 export const head = (title, text) => h('div', { class: 'head' }, h('div', {}, h('h1', {}, title), h('p', {}, text)));
 /** @type {(list: unknown[][]) => HTMLElement} */
 export const factList = list => h('dl', { class: 'facts' },
-  list.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, String(value)))));
+  list.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, value instanceof Node ? value : String(value)))));
 export const table = (cls, cols, rows) => h('div', { class: 'scroll' }, h('table', { class: cls }, h('thead', {}, h('tr', {}, cols.map(c => h('th', { scope: 'col', class: c[1] }, c[0])))), h('tbody', {}, rows)));
 export const meter = (v, max) => h('span', { class: 'meter' + (max && v / max > 0.97 ? ' near' : '') }, h('span', { class: 'num' }, amount(v), h('span', { class: 'dim' }, ` of ${gb(max)}`)), h('i', {}, h('i', { css: { width: Math.min(100, v / max * 100) + '%' } })));
 
