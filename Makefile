@@ -1,13 +1,17 @@
 # Two commands do everything on a fresh machine: make demo, make test.
 GO      ?= go
-VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
-LDFLAGS := -s -w -X main.version=$(VERSION)
-# Packages need a version that begins with a number, and that rises from commit to commit.
+RELEASE := $(shell sed -n 's/^const release = "\(.*\)"/\1/p' cmd/ollamamax/version.go)
+COMMIT  := $(shell git rev-parse HEAD 2>/dev/null | cut -c1-7)$(shell git diff --quiet HEAD 2>/dev/null; [ $$? != 1 ] || echo .dirty)
+VERSION := $(RELEASE)$(if $(COMMIT),+$(COMMIT))
+LDFLAGS := -s -w -X main.commit=$(COMMIT)
+# A package's version must rise from commit to commit.
 COMMITTED := $(shell TZ=UTC git log -1 --format=%cd --date=format-local:%Y%m%d%H%M%S 2>/dev/null)
-PACKAGE_VERSION := $(shell echo $(VERSION) | sed -E -e 's/^v([0-9].*)-([0-9]+)-g/v\1+\2.g/' -e '/^v[0-9]/!s/^/v0.0.0+$(COMMITTED)./' -e 's/^v//')
+PACKAGE_VERSION := $(RELEASE)+$(COMMITTED).$(COMMIT)
 # The man page and the completion of three shells, as /usr/local has them.
 SHARE := share/man/man1/ollamamax.1 share/bash-completion/completions/ollamamax share/zsh/site-functions/_ollamamax \
   share/fish/vendor_completions.d/ollamamax.fish
+# What an archive has beside the program: README.md and the pages that it links to.
+MANUAL := README.md LICENSE CHANGELOG.md CONTRIBUTING.md DESIGN.md docs internal/config/example.yaml
 # Tests that only compute, and would take minutes under the race detector.
 COMPUTING := PlainProxy|WaitLessThanWithFewest|OrdinaryDay|NoPromptIsCutThatAMachine|EightNodesCopy|LowOwnRateLimit|CostsAtMost|ItsErrorInBoundedMemory
 COMPUTING_IN := $(addprefix ./internal/,schedule ordinary gateway models/exchange)
@@ -73,7 +77,7 @@ fuzz:                         ## every fuzz target, for FUZZ=10m in all
 field:                        ## other people's software and trained models; not in CI (FIELD='-run FieldClients/openai': a part)
 	$(PLAIN) tools/field.sh $(FIELD)
 
-bench:                        ## beside nginx, HAProxy and Caddy: docs/benchmarks.md (BENCH='-rounds 1 -only "32 clients"': a quick look)
+bench:                        ## beside nginx, HAProxy and Caddy: docs/reference/benchmarks.md (BENCH='-rounds 1 -only "32 clients"': a quick look)
 	tools/bench.sh
 	.cache/bench/bin/runner $(BENCH)
 
@@ -82,7 +86,7 @@ build:                        ## bin/ollamamax
 
 parts: engine clients debian chromium
 
-chromium:                     ## a browser for the tests of the page, in .cache/chromium
+chromium:                     ## a browser for the tests of the web UI, in .cache/chromium
 	tools/chromium.sh
 
 trained:                      ## two small trained models from huggingface.co, in .cache/trained
@@ -143,7 +147,7 @@ package: .cache/bin/nfpm share  ## what a release has, for every platform, in di
 	  mkdir -p bin/$$p && ln -f bin/$$name bin/$$p/ollamamax$$ext || exit 1; \
 	  kind=tar.gz; more='$(foreach file,$(SHARE),--prefix=$(dir $(file)) --add-file=bin/$(file)) --prefix='; \
 	  [ $$os != windows ] || { kind=zip; more=--add-file=bin/completion.ps1; }; \
-	  git archive --format=$$kind --add-file=bin/$$p/ollamamax$$ext $$more -o dist/$$name.$$kind HEAD README.md LICENSE || exit 1; \
+	  git archive --format=$$kind --add-file=bin/$$p/ollamamax$$ext $$more -o dist/$$name.$$kind HEAD $(MANUAL) || exit 1; \
 	  [ $$os != linux ] || for kind in deb rpm; do \
 	    ARCH=$$arch PACKAGE_VERSION=$(PACKAGE_VERSION) .cache/bin/nfpm package -f deploy/nfpm.yaml -p $$kind -t dist/$$name.$$kind || exit 1; \
 	  done; \

@@ -4,28 +4,48 @@ import (
 	"fmt"
 	"regexp"
 	"runtime"
-	"strings"
+	"runtime/debug"
+	"slices"
 
 	"github.com/spf13/cobra"
 )
 
+// release is the name of the version that main is going to be. docs/upgrade.md lists the earlier ones.
+const release = "0.4.0-dev"
+
+// commit is set by the Makefile: seven digits of the hash, with ".dirty" behind them if files have changed since.
+var commit string
+
+// version is the release with the commit, such as 0.4.0-dev+90d8b2e. Git tags play no part, because a clone may lack them.
+var version = release
+
 // pseudoVersion matches the end of the version that Go gives to a commit without a tag.
 var pseudoVersion = regexp.MustCompile(`\d{14}-([0-9a-f]{7})[0-9a-f]{5}`)
 
-// versionOf returns the version of a program that `go install` or `go build` made, in the form of `git describe`. So a
-// commit has the same version as in its packages.
-func versionOf(module string) string {
-	if module == "" || module == "(devel)" {
-		return unknownVersion
+// versionOf returns the version of a build. Without the Makefile's commit, it takes the one that `go build` or `go install` recorded.
+func versionOf(commit string, build *debug.BuildInfo) string {
+	if commit == "" && build != nil {
+		commit = commitOf(build)
 	}
-	module, dirty := strings.CutSuffix(module, "+dirty")
-	if commit := pseudoVersion.FindStringSubmatch(module); commit != nil {
-		module = commit[1]
+	if commit == "" {
+		return release
 	}
-	if dirty {
-		module += "-dirty"
+	return release + "+" + commit
+}
+
+func commitOf(build *debug.BuildInfo) (commit string) {
+	if found := pseudoVersion.FindStringSubmatch(build.Main.Version); found != nil {
+		commit = found[1]
 	}
-	return module
+	for _, setting := range build.Settings {
+		if setting.Key == "vcs.revision" {
+			commit = fmt.Sprintf("%.7s", setting.Value)
+		}
+	}
+	if commit != "" && slices.Contains(build.Settings, debug.BuildSetting{Key: "vcs.modified", Value: "true"}) {
+		commit += ".dirty"
+	}
+	return commit
 }
 
 func versionText() string {
