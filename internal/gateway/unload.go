@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -20,7 +21,9 @@ func (g *Gateway) unload(x *exchange, req *request) {
 		_, loaded := t.LoadedModel(req.Key())
 		return loaded && t.Serves() && t.Engine.Has(req.Path)
 	}
-	if req.onlyUnloads() && len(g.stillLoaded(req)) > 0 && len(g.targets(unloads)) == 0 {
+	if keeping := g.stillLoaded(req); req.onlyUnloads() && len(keeping) > 0 && len(g.targets(unloads)) == 0 {
+		x.node, _, _ = strings.Cut(keeping[0], "/") // without an added engine's name
+		x.w.Header().Set("X-Ollamamax-Node", x.node)
 		x.answer(http.StatusOK, jsonType, g.withStillLoaded(req, dialect.Loaded(req.Path, req.Model, true, time.Now())))
 		return
 	}
