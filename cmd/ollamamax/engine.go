@@ -140,10 +140,10 @@ func printEngineNotes(w io.Writer, e api.Engine) {
 	}
 }
 
-// aliasNote explains how to rename a llama-server's model that is named after its file. It returns "" for any other engine.
+// aliasNote explains how to rename a model that is named after its file, as llama-server does by default. It returns "" if there is none.
 func aliasNote(e api.Engine) string {
 	for _, name := range e.Models {
-		if e.Engine.Kind == cluster.LlamaServer && strings.Contains(strings.ToLower(name), ".gguf") {
+		if strings.Contains(strings.ToLower(name), ".gguf") {
 			return "the model " + name + " is named after its file. To give it a shorter name, start llama-server with --alias NAME"
 		}
 	}

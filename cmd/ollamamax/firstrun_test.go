@@ -38,7 +38,9 @@ func TestServeGreetsATerminalWithoutIDs(t *testing.T) {
 	log.Info("founded a cluster", "cluster", "HIDDEN")
 	log.Info("serving", "api", "http://127.0.0.1:11435", "data_dir", "/data", "id", "HIDDEN", "version", "1.0")
 	log.Warn("refused\x1b[2J", "peer", "12D3", "why", "a\nb")
+	log.Info("a node is back", "peer", "tower", "through", "12D3KooWHIDDEN")
 	for _, want := range []string{
+		" a node is back  peer=tower\n",
 		" founded a cluster\n", "OllamaMax 1.0 is running as node pc.", "API      http://127.0.0.1:11435\n",
 		` warning: refused\x1b[2J  peer=12D3  why=a b` + "\n",
 	} {

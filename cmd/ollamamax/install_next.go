@@ -85,7 +85,7 @@ func inviteInstaller(cmd *cobra.Command, c *api.Client, who service.Person) erro
 	}
 	fmt.Fprintln(out, "\nOllamaMax is exposed on the network, so clients need an API key. Open this link to get yours. "+
 		"To invite other users, run `ollamamax invite NAME`.")
-	link, err := invite(ctx, cmd, c, api.InvitationRequest{User: similarName(who.Name, "admin"), Role: string(cluster.Administrator)})
+	link, err := invite(ctx, cmd, c, api.InvitationRequest{User: cluster.SimilarName(who.Name, "admin"), Role: string(cluster.Administrator)})
 	if err == nil {
 		fmt.Fprintln(out, link)
 	}

@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"unicode"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/text/unicode/norm"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -27,32 +25,6 @@ func takeUserName(cmd *cobra.Command, name *string) {
 		*name = args[0]
 		return nil
 	}
-}
-
-// checkUserName refuses a name that the node would refuse, and suggests a similar one.
-func checkUserName(name string) error {
-	if name == cluster.CleanName(name) {
-		return nil
-	}
-	const text = "%q is not a valid name: use up to %d letters (a to z), digits, dots, dashes and underscores, such as %s"
-	return fmt.Errorf(text, name, cluster.MaxName, similarName(name, "alice"))
-}
-
-// similarName returns a valid name for any text, such as jurgen-muller for "Jürgen Müller". If the text has no Latin letter and
-// no digit, it returns the fallback.
-func similarName(text, fallback string) string {
-	text = strings.NewReplacer("ß", "ss", "æ", "ae", "œ", "oe", "ø", "o", "ł", "l", "đ", "d", "ð", "d", "þ", "th", "ı", "i", "'", "", "’", "").
-		Replace(strings.ToLower(text))
-	var plain strings.Builder
-	for _, r := range norm.NFD.String(text) { // which separates letters from their accents
-		if !unicode.Is(unicode.Mn, r) {
-			plain.WriteRune(r)
-		}
-	}
-	if !strings.ContainsAny(plain.String(), "abcdefghijklmnopqrstuvwxyz0123456789") {
-		return fallback
-	}
-	return cluster.CleanName(plain.String())
 }
 
 // keyID returns the id of the API key that a text names: by its id, by the key itself, or by the name of a user who has only

@@ -37,7 +37,7 @@ func inviteCommand() *cobra.Command {
 
 // invite creates an invitation and returns its link. At a terminal it also prints the link as a QR code.
 func invite(ctx context.Context, cmd *cobra.Command, c *api.Client, request api.InvitationRequest) (string, error) {
-	if err := checkUserName(request.User); err != nil {
+	if err := cluster.CheckUserName(request.User); err != nil {
 		return "", err
 	}
 	var i api.Invitation
@@ -191,7 +191,7 @@ func createKeyCommand() *cobra.Command {
 
 func createKey(ctx context.Context, cmd *cobra.Command, c *api.Client, request api.KeyRequest) (api.Key, error) {
 	var k api.Key
-	if err := checkUserName(request.User); err != nil {
+	if err := cluster.CheckUserName(request.User); err != nil {
 		return k, err
 	}
 	if err := c.Call(ctx, http.MethodPost, "/api/v1/keys", request, &k); err != nil {

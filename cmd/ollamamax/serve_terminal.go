@@ -52,7 +52,7 @@ func (h terminalLog) Handle(_ context.Context, r slog.Record) error {
 		add(a, a.Key != "node") // this node's own name
 	}
 	r.Attrs(func(a slog.Attr) bool {
-		return add(a, r.Level >= slog.LevelWarn || !slices.Contains([]string{"id", "peer", "cluster"}, a.Key))
+		return add(a, r.Level >= slog.LevelWarn || !isID(a))
 	})
 	prefix := ""
 	if r.Level >= slog.LevelError {
@@ -66,6 +66,12 @@ func (h terminalLog) Handle(_ context.Context, r slog.Record) error {
 	}
 	_, err := io.WriteString(h.out, text)
 	return err
+}
+
+// isID reports whether an attribute is the id of a cluster or a node. Keys such as "peer" hold a node's name where that is known.
+func isID(a slog.Attr) bool {
+	const nodeIDPrefix = "12D3KooW" // of every Ed25519 key in libp2p's notation
+	return a.Key == "id" || a.Key == "cluster" || strings.HasPrefix(a.Value.String(), nodeIDPrefix)
 }
 
 func greeting(values map[string]string) string {

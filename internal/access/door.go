@@ -18,8 +18,8 @@ import (
 
 // Config says which web pages may call the API.
 type Config struct {
-	// AllowedOrigins are allowed besides the origins of the machine itself. "*" in an origin matches any text, and "*" alone matches all
-	// origins. Patterns with "*" do not open the operators' routes.
+	// AllowedOrigins are allowed in addition to this machine's own origins. "*" in an origin matches any text, and "*"
+	// alone matches all origins. Patterns with "*" do not give access to operator routes.
 	AllowedOrigins []string `yaml:"allowed_origins"`
 }
 

@@ -28,10 +28,10 @@ import (
 
 // TLS says whether the API uses HTTPS. Changes need a restart, but the content of the files may change at any time.
 type TLS struct {
-	// CertFile and KeyFile are PEM files. New connections use changed files.
+	// CertFile and KeyFile are PEM files. If they change, new connections use the new certificate.
 	CertFile string `yaml:"cert_file"`
 	KeyFile  string `yaml:"key_file"`
-	// SelfSigned lets the node create its own certificate. The log has the fingerprint. Default false.
+	// SelfSigned makes the node create a self-signed certificate, and log its fingerprint. Default false.
 	SelfSigned bool `yaml:"self_signed"`
 }
 

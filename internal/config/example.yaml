@@ -23,18 +23,18 @@ api:
   # tls turns on HTTPS. Default: plain HTTP.
   tls:
 
-    # cert_file and key_file are PEM files. New connections use changed files.
+    # cert_file and key_file are PEM files. If they change, new connections use the new certificate.
     cert_file: ""
     key_file: ""
 
-    # self_signed lets the node create its own certificate. The log has the fingerprint. Default false.
+    # self_signed makes the node create a self-signed certificate, and log its fingerprint. Default false.
     self_signed: false
 
   # cors controls which web origins may call the API from a browser. Takes effect at once.
   cors:
 
-    # allowed_origins are allowed besides the origins of the machine itself. "*" in an origin matches any text, and "*" alone matches all
-    # origins. Patterns with "*" do not open the operators' routes.
+    # allowed_origins are allowed in addition to this machine's own origins. "*" in an origin matches any text, and "*"
+    # alone matches all origins. Patterns with "*" do not give access to operator routes.
     allowed_origins: []
 
   # max_connections is the maximum number of open client connections. Default 16384.
@@ -160,38 +160,43 @@ cluster:
 
 engine:
 
-  # kind is ollama (the default), llama-server, openai or none. openai means any other server with OpenAI's /v1 routes.
-  # The node translates requests that its engine has no route for. With none, the node forwards all requests to other nodes, and never votes.
+  # kind is ollama (the default), llama-server, openai or none. openai means any other OpenAI-compatible server. The
+  # node translates requests between API formats if its engine lacks a route. With none, the node forwards all requests
+  # to other nodes, and is never a voter.
   kind: ""
 
-  # url is the address of a running engine. The default is http://127.0.0.1:11434 for ollama and
-  # http://127.0.0.1:8080 for llama-server. openai has no default.
-  # For an engine behind a proxy with basic authentication, write http://USER:PASSWORD@HOST:PORT.
+  # url is the address of a running engine. The default is http://127.0.0.1:11434 for ollama and http://127.0.0.1:8080
+  # for llama-server. openai has no default. For an engine behind a reverse proxy with basic authentication, use
+  # http://USER:PASSWORD@HOST:PORT.
   url: ""
 
-  # command is the path of an ollama or a llama-server that the node starts itself on a private port, instead of using url.
+  # command is the path of an ollama or llama-server binary that the node starts itself on a private port, instead of
+  # using url.
   command: ""
 
-  # models_dir is the model folder of the engine that the node starts. The default is "models" in the node's data
-  # directory. For a llama-server the folder contains *.gguf files. A single model is loaded at the start. Of
-  # several, each is loaded at its first request. For an Ollama in a container, name the host's folder that has its models.
+  # models_dir is the engine's model folder. For an engine that the node starts, the default is "models" in the node's
+  # data directory. For llama-server, the folder contains *.gguf files: a single model is loaded at startup, and several
+  # are each loaded on their first request. For an Ollama in a container, set it to the host folder that holds its
+  # models.
   models_dir: ""
 
-  # slots is the number of requests that the engine serves at once. 0 means the engine's own report, if it has one.
+  # slots is the engine's concurrency: the number of requests that it serves at once. 0 means that it is reported by the
+  # engine or probed.
   slots: 0
 
   # env is added to the environment of the engine that the node starts.
   env: {}
 
-  # api_key is sent to the engine as a bearer token, instead of the client's. "" sends none.
+  # api_key is sent to the engine as a bearer token, instead of the client's API key. "" sends none.
   api_key: ""
 
-  # memory is how much memory the cluster counts on for models here, cards included, such as 12GB. It may be less or more than
-  # the node finds. Larger models do not come here whole. Default 0: what the node finds. Takes effect at once.
+  # memory is how much memory (VRAM plus RAM) the cluster assumes this node has for models, such as 12GB. It may be
+  # lower or higher than what the node detects. A larger model is not placed here, unless it is split. Default 0: what
+  # the node detects. Takes effect at once.
   memory: 0
 
-  # lend is how much memory of this machine the other nodes may use for models that are larger than any one machine, such as
-  # 12GB. It needs ggml-rpc-server, a program of llama.cpp. The node keeps its part of such a model on its disk for a day. Default 0: none. Takes effect at once.
+  # lend is how much of this machine's memory may be used for split models, which fit on no single node, such as 12GB.
+  # It needs llama.cpp's ggml-rpc-server. The node caches its part of such a model on disk for a day. Default 0: none. Takes effect at once.
   lend: 0
 
 # engines are this node's added engines, on this machine or another one: [{name: vllm, url: "http://127.0.0.1:8000"}].
@@ -202,130 +207,138 @@ engines: []
 
 gateway:
 
-  # max_body_bytes bounds a request's body in memory. Blobs are not kept in memory and have no limit. Default 128 MiB. Takes effect at once.
+  # max_body_bytes is the maximum size of a request body. Blob uploads are streamed and have no limit. Default 128 MiB. Takes effect at once.
   max_body_bytes: 134217728
 
-  # body_budget_bytes bounds the memory of all bodies together, without the first 64 KiB of each. Above the limit, requests are
-  # refused with 503. Default 1 GiB.
+  # body_budget_bytes limits the memory of all request bodies together, not counting the first 64 KiB of each. Above the
+  # limit, requests are rejected with 503. Default 1 GiB.
   body_budget_bytes: 1073741824
 
-  # timeouts are for clients that are slow or gone.
+  # timeouts protect against clients that are slow or gone.
   timeouts:
 
-    # header is the time for a request's header to arrive. Default 10s.
+    # header is the time allowed for a request's headers to arrive. Default 10s.
     header: 10s
 
-    # read is the time for each piece of a body to arrive. The whole body may take one second more for each KiB. Default 60s.
+    # read is the time allowed for each chunk of a body to arrive. The whole body may take one more second per KiB.
+    # Default 60s.
     read: 1m0s
 
-    # write is the time for a client to accept each piece of an answer. Default 60s.
+    # write is the time allowed for a client to accept each chunk of a response. Default 60s.
     write: 1m0s
 
-    # idle is how long an idle connection is kept. Default 2m.
+    # idle is how long an idle connection is kept open. Default 2m.
     idle: 2m0s
 
-  # retry bounds second attempts.
+  # retry limits how many requests are retried.
   retry:
 
-    # budget is the share of requests that may be retried. Default 0.2.
+    # budget is the fraction of requests that may be retried. Default 0.2.
     budget: 0.2
 
-    # floor is how many retries a second are always allowed. Default 1.
+    # floor is the number of retries per second that are always allowed. Default 1.
     floor: 1.0
 
-  # resume says how another node goes on with a broken answer. Takes effect at once.
+  # resume configures mid-stream failover, in which another node resumes an interrupted response. Takes effect at once.
   resume:
 
-    # attempts is how often another node may go on with one answer. 0 means never. Default 3.
+    # attempts is how many times one response may fail over to another node. 0 turns mid-stream failover off. Default 3.
     attempts: 3
 
-    # max_bytes bounds the text that is kept for that. A longer answer breaks with its node.
-    # Default 1 MiB.
+    # max_bytes limits the text that is buffered for failover. A longer response is aborted if its node fails. Default 1
+    # MiB.
     max_bytes: 1048576
 
-    # wait is how long a broken answer waits for a node that can go on with it; four times as long after a punched connection. Default 15s.
+    # wait is how long an interrupted response waits for a node that can resume it, or four times as long if its
+    # connection used NAT hole punching. Default 15s.
     wait: 15s
 
-    # drain_grace is how long answers may go on at a node that an operator drains. Then other nodes go on with
-    # them, as far as they can. Default 30s. With 0, answers move at once.
+    # drain_grace is how long responses may continue on a node that is being drained. Other nodes then resume them where
+    # possible. With 0, responses move immediately. Default 30s.
     drain_grace: 30s
 
-    # thinking says what happens if an answer broke while its model was thinking, and another node thinks
-    # something else: restart the thinking (the default), or error.
+    # thinking decides what happens if a response is interrupted while the model is thinking, and the next node's
+    # reasoning differs: restart the thinking (the default), or error.
     thinking: restart
 
-    # seed adds a seed to requests whose answers could not be repeated without one. Default true.
+    # seed adds a seed to requests whose responses could not be regenerated identically without one. Default true.
     seed: true
 
-  # stall says when a second node is asked because the first is silent. Takes effect at once.
+  # stall controls when a request is also sent to a second node because the first one has stopped sending. Takes effect at once.
   stall:
 
-    # floor is the shortest silence between two tokens that counts, however regular the stream was. Default 1.5s.
+    # floor is the shortest pause between two tokens that counts as a stall, however regular the stream has been.
+    # Default 1.5s.
     floor: 1.5s
 
-    # ceiling is the silence that counts, also before the first token. An engine gets more time to read a long prompt, and three
-    # times as much where it may be writing a tool call. Default 10s.
+    # ceiling is the pause that always counts as a stall, even before the first token. An engine gets more time to process
+    # a long prompt, and three times as much while it may be generating a tool call. Default 10s.
     ceiling: 10s
 
   # queue limits the requests that are waiting for a free slot. Takes effect at once.
   queue:
 
-    # max is the greatest number of requests that wait at a gateway. If it is exceeded, the newest request of the
-    # caller with most requests is refused. Default 1000.
+    # max is the maximum number of queued requests on one entry node. Beyond it, the newest request of the caller with the
+    # most requests is rejected. Default 1000.
     max: 1000
 
-    # wait is the greatest time that a request waits. Default 0: as long as its client waits.
+    # wait is the maximum time that a request spends in the queue. Default 0: as long as its client waits.
     wait: 0s
 
 # Takes effect at once.
 schedule:
 
-  # policy chooses among the nodes that can serve a request. Default soonest.
+  # policy is the load balancing policy, which chooses among the nodes that can serve a request. Default soonest.
   policy: soonest
 
-  # affinity prefers nodes that have the beginning of the conversation cached. Default true.
+  # affinity turns on session affinity, which prefers nodes that have the start of the conversation in their KV cache.
+  # Default true.
   affinity: true
 
-  # weights are for the policy weighted, by the nodes' names. Default 1. A node with weight 0 gets no new
-  # requests, but may continue a broken answer.
+  # weights are the nodes' weights, by node name, for the weighted policy. Default 1. A node with weight 0 gets no new
+  # requests, but may still resume an interrupted response.
   weights: {}
 
-  # aliases are additional names for models. Each has a list of models, of which the first available one is used.
+  # aliases are additional names for models. Each maps to a list of models, of which the first available one is used.
   aliases: {}
 
   # availability controls when the cluster may use this node's engine.
   availability:
 
-    # not_during are hours in local time, such as "09:00-17:30" or "Mon-Fri 22:00-06:00". The days say when the hours begin.
+    # not_during lists the hours, in local time, in which the engine is unavailable, such as "09:00-17:30" or "Mon-Fri
+    # 22:00-06:00". The days are those on which the period begins.
     not_during: []
 
     # not_on_battery makes the engine unavailable while the machine runs on battery.
     not_on_battery: false
 
-    # not_above_gpu_percent makes the engine unavailable while another program, such as a game, uses a GPU at least that
-    # much. 0 ignores the GPU.
+    # not_above_gpu_percent makes the engine unavailable while another program, such as a game, keeps the GPU utilization at
+    # or above this percentage. 0 ignores the GPU.
     not_above_gpu_percent: 0
 
 prompt_cache:
 
-  # enabled saves the cache of a long conversation, and restores it instead of reading the prompt again. It works by itself for engines
-  # that the node starts. For your own Ollama, type `ollamamax cache on`. With false, the node deletes its files. Default true.
+  # enabled turns on the persistent KV cache, which saves a long conversation's KV cache to disk and restores it instead
+  # of processing the prompt again. It works automatically for engines that the node starts. For your own Ollama, run
+  # `ollamamax cache on`. With false, the node deletes its cache files. Default true.
   enabled: true
 
-  # folder is for your own llama-server, if you start it with --slot-save-path: give the same folder. Other users must not be able to
-  # enter it. Default none.
+  # folder is for a llama-server that you start yourself with --slot-save-path: set it to the same folder. Other users
+  # must not have access to it. Default none.
   folder: ""
 
-  # size bounds all files together. They also take at most a quarter of the disk's free space. Default 20GB. Takes effect at once.
+  # size limits the total size of the cache files. They also never use more than a quarter of the free disk space.
+  # Default 20GB. Takes effect at once.
   size: 20GB
 
-  # age is the time after which a file is deleted. Default 72h. Takes effect at once.
+  # age is how long a cache file is kept. Default 72h. Takes effect at once.
   age: 72h0m0s
 
-  # daily_writes bounds the bytes that are written in a day, to spare the disk. Default 100GB. Takes effect at once.
+  # daily_writes limits the bytes written per day, to reduce disk wear. Default 100GB. Takes effect at once.
   daily_writes: 100GB
 
-  # standby copies each file to a second machine with the model. If this machine dies, only the last turn is read again. Default false. Takes effect at once.
+  # standby copies each cache file to a second node with the model. If this node fails, only the last turn is processed
+  # again. Default false. Takes effect at once.
   standby: false
 
 # Takes effect at once.
@@ -350,38 +363,40 @@ sleep:
 
 models:
 
-  # replicas is how many nodes hold a model that is pulled or created through the cluster, unless the
-  # caller says otherwise; "all": every node that can. Where fewer can, as many as can. Default 2. Takes effect at once.
+  # replicas is the desired number of replicas of a model that is pulled or created through the cluster, unless the
+  # request says otherwise. "all" means every eligible node. If fewer nodes are eligible, each of them gets one.
+  # Default 2. Takes effect at once.
   replicas: 2
 
-  # repair_after is how long a node may be away, or a copy be gone, before the cluster makes another copy. A node that was stopped properly, or
-  # whose machine has a battery, may be away for a day. What an operator orders is done at once. Default 10m. Takes effect at once.
+  # repair_after is how long a node may be unreachable, or a replica missing, before the cluster creates another replica.
+  # A node that was shut down cleanly, or that has a battery, may be away for a day. An operator's changes are applied
+  # immediately. Default 10m. Takes effect at once.
   repair_after: 10m0s
 
-  # preload names models that this node keeps loaded whenever it holds them. Default none. Takes effect at once.
+  # preload lists models that this node keeps loaded whenever it has them. Default none. Takes effect at once.
   preload: []
 
-  # registry_listen is the address of the registry that this node's Ollama pulls from: an IPv4 address of this machine, and a port.
-  # Only that Ollama's side may connect, and it needs a secret. Set it if `ollamamax doctor` says so. Default: a free port
-  # of 127.0.0.1, and for an Ollama in a container also port 11437 of the container's bridge.
+  # registry_listen is the address of the internal registry that this node's Ollama pulls from: an IPv4 address of this
+  # machine, and a port. Only that Ollama may connect, and it needs a secret. Set this if `ollamamax doctor` tells you
+  # to. Default: a free port on 127.0.0.1, and for an Ollama in a container also port 11437 on the container's bridge.
   registry_listen: ""
 
-  # mirror is the URL of the registry that names without a host mean. Default: Ollama's own. If this machine's Ollama
-  # has to pull by itself, it also asks the mirror, whose URL must have no path for that.
+  # mirror is the URL of the registry for model names without a host. Default: Ollama's own. If this node's Ollama has
+  # to pull a model directly, it also uses the mirror, and the URL must then have no path.
   mirror: https://registry.ollama.ai
 
-  # bandwidth is the most bytes a second that go to other nodes, and as much the other way; 0 (the default): no
-  # limit. While the engine answers prompts a quarter of it is used.
+  # bandwidth limits replication between nodes, in bytes per second in each direction. While the engine is serving
+  # requests, a quarter of it is used. Default 0: no limit.
   bandwidth: 0
 
-  # disk_reserve_bytes of the disk stay free: a model that would need them is refused. Default 1 GiB. Takes effect at once.
+  # disk_reserve_bytes is the disk space that is kept free. A model that would need it is refused. Default 1 GiB. Takes effect at once.
   disk_reserve_bytes: 1073741824
 
-  # check_rate is how many bytes a second of the engine's blobs are read to find those that have changed on the disk; while
-  # the engine answers prompts a quarter of it. Default 20 MB/s; 0: never. Takes effect at once.
+  # check_rate is how many bytes per second of the engine's model files are read to detect corruption. While the engine
+  # is serving requests, a quarter of it is used. 0 turns the checks off. Default 20 MB/s. Takes effect at once.
   check_rate: 20000000
 
-  # check_every is how long after a check of a blob the next one is due. Default 24h. Takes effect at once.
+  # check_every is how often each model file is checked. Default 24h. Takes effect at once.
   check_every: 24h0m0s
 
 access:
@@ -399,10 +414,10 @@ access:
   # `ollamamax key create --help`. Takes effect at once.
   limits:
 
-    # person limits each user, over all of the user's keys. Default none.
+    # person lists the limits of each user, across all of that user's API keys, such as [600/m, 5000/d]. Default none.
     person: []
 
-    # address limits each client address that sends requests without a key. Default none.
+    # address lists the limits of each client IP address that sends requests without an API key. Default none.
     address: []
 
 # Takes effect at once.

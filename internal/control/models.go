@@ -80,6 +80,7 @@ func (c *Control) place(r *http.Request) (int, any, error) {
 			return 0, nil, err
 		}
 		p.Remove = string(member.ID)
+		cluster.Note(r.Context(), "remove the replica of "+auditValue(name)+" on "+member.Name)
 	}
 	if p.Nodes != nil {
 		ids, err := c.ids(*p.Nodes)

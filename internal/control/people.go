@@ -194,8 +194,8 @@ func (c *Control) otherKeys(k cluster.Key) (others int) {
 // newKey returns a key for a request, after checking the name, role, limits, priority and models.
 func newKey(request api.KeyRequest, kind cluster.KeyKind, hash []byte) (cluster.Key, error) {
 	user := request.User
-	if user == "" || cluster.CleanName(user) != user {
-		return cluster.Key{}, badRequest(fmt.Sprintf("the name is %q", user), fmt.Sprintf("give 1 to %d letters, digits, dots, dashes and underscores, such as %s", cluster.MaxName, cluster.CleanName(cmp.Or(user, "alice"))))
+	if err := cluster.CheckUserName(user); err != nil {
+		return cluster.Key{}, badRequest(err.Error(), "")
 	}
 	role, err := cluster.ParseRole(cmp.Or(request.Role, string(cluster.User)))
 	if err = cmp.Or(err, cluster.CheckLimits(request.Limits)); err != nil {

@@ -17,30 +17,35 @@ const minLend = 100e6
 
 // Config describes the node's engine. A change of any field needs a restart.
 type Config struct {
-	// Kind is ollama (the default), llama-server, openai or none. openai means any other server with OpenAI's /v1 routes.
-	// The node translates requests that its engine has no route for. With none, the node forwards all requests to other nodes, and never votes.
+	// Kind is ollama (the default), llama-server, openai or none. openai means any other OpenAI-compatible server. The
+	// node translates requests between API formats if its engine lacks a route. With none, the node forwards all requests
+	// to other nodes, and is never a voter.
 	Kind cluster.EngineKind `yaml:"kind"`
-	// URL is the address of a running engine. The default is http://127.0.0.1:11434 for ollama and
-	// http://127.0.0.1:8080 for llama-server. openai has no default.
-	// For an engine behind a proxy with basic authentication, write http://USER:PASSWORD@HOST:PORT.
+	// URL is the address of a running engine. The default is http://127.0.0.1:11434 for ollama and http://127.0.0.1:8080
+	// for llama-server. openai has no default. For an engine behind a reverse proxy with basic authentication, use
+	// http://USER:PASSWORD@HOST:PORT.
 	URL string `yaml:"url"`
-	// Command is the path of an ollama or a llama-server that the node starts itself on a private port, instead of using URL.
+	// Command is the path of an ollama or llama-server binary that the node starts itself on a private port, instead of
+	// using URL.
 	Command string `yaml:"command"`
-	// ModelsDir is the model folder of the engine that the node starts. The default is "models" in the node's data
-	// directory. For a llama-server the folder contains *.gguf files. A single model is loaded at the start. Of
-	// several, each is loaded at its first request. For an Ollama in a container, name the host's folder that has its models.
+	// ModelsDir is the engine's model folder. For an engine that the node starts, the default is "models" in the node's
+	// data directory. For llama-server, the folder contains *.gguf files: a single model is loaded at startup, and several
+	// are each loaded on their first request. For an Ollama in a container, set it to the host folder that holds its
+	// models.
 	ModelsDir string `yaml:"models_dir"`
-	// Slots is the number of requests that the engine serves at once. 0 means the engine's own report, if it has one.
+	// Slots is the engine's concurrency: the number of requests that it serves at once. 0 means that it is reported by the
+	// engine or probed.
 	Slots int `yaml:"slots"`
 	// Env is added to the environment of the engine that the node starts.
 	Env map[string]string `yaml:"env"`
-	// APIKey is sent to the engine as a bearer token, instead of the client's. "" sends none.
+	// APIKey is sent to the engine as a bearer token, instead of the client's API key. "" sends none.
 	APIKey APIKey `yaml:"api_key"`
-	// Memory is how much memory the cluster counts on for models here, cards included, such as 12GB. It may be less or more than
-	// the node finds. Larger models do not come here whole. Default 0: what the node finds.
+	// Memory is how much memory (VRAM plus RAM) the cluster assumes this node has for models, such as 12GB. It may be
+	// lower or higher than what the node detects. A larger model is not placed here, unless it is split. Default 0: what
+	// the node detects.
 	Memory cluster.Size `yaml:"memory"`
-	// Lend is how much memory of this machine the other nodes may use for models that are larger than any one machine, such as
-	// 12GB. It needs ggml-rpc-server, a program of llama.cpp. The node keeps its part of such a model on its disk for a day. Default 0: none.
+	// Lend is how much of this machine's memory may be used for split models, which fit on no single node, such as 12GB.
+	// It needs llama.cpp's ggml-rpc-server. The node caches its part of such a model on disk for a day. Default 0: none.
 	Lend cluster.Size `yaml:"lend"`
 }
 

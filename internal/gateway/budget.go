@@ -9,9 +9,9 @@ import (
 // Retry bounds second attempts after an engine's error. Without a bound, overloaded engines would get twice the requests.
 // Attempts after a node that did nothing are free.
 type Retry struct {
-	// Budget is the share of requests that may be retried. Default 0.2.
+	// Budget is the fraction of requests that may be retried. Default 0.2.
 	Budget float64 `yaml:"budget"`
-	// Floor is how many retries a second are always allowed. Default 1.
+	// Floor is the number of retries per second that are always allowed. Default 1.
 	Floor float64 `yaml:"floor"`
 }
 

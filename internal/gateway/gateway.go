@@ -45,30 +45,31 @@ import (
 
 // Config bounds what a client may ask of the gateway.
 type Config struct {
-	// MaxBodyBytes bounds a request's body in memory. Blobs are not kept in memory and have no limit. Default 128 MiB.
+	// MaxBodyBytes is the maximum size of a request body. Blob uploads are streamed and have no limit. Default 128 MiB.
 	MaxBodyBytes int64 `yaml:"max_body_bytes"`
-	// BodyBudgetBytes bounds the memory of all bodies together, without the first 64 KiB of each. Above the limit, requests are
-	// refused with 503. Default 1 GiB.
+	// BodyBudgetBytes limits the memory of all request bodies together, not counting the first 64 KiB of each. Above the
+	// limit, requests are rejected with 503. Default 1 GiB.
 	BodyBudgetBytes int64 `yaml:"body_budget_bytes"`
-	// Timeouts are for clients that are slow or gone.
+	// Timeouts protect against clients that are slow or gone.
 	Timeouts Timeouts `yaml:"timeouts"`
-	// Retry bounds second attempts.
+	// Retry limits how many requests are retried.
 	Retry Retry `yaml:"retry"`
-	// Resume says how another node goes on with a broken answer.
+	// Resume configures mid-stream failover, in which another node resumes an interrupted response.
 	Resume Resume `yaml:"resume"`
-	// Stall says when a second node is asked because the first is silent.
+	// Stall controls when a request is also sent to a second node because the first one has stopped sending.
 	Stall Stall `yaml:"stall"`
 }
 
 // Timeouts bound how long the gateway waits for a client.
 type Timeouts struct {
-	// Header is the time for a request's header to arrive. Default 10s.
+	// Header is the time allowed for a request's headers to arrive. Default 10s.
 	Header time.Duration `yaml:"header"`
-	// Read is the time for each piece of a body to arrive. The whole body may take one second more for each KiB. Default 60s.
+	// Read is the time allowed for each chunk of a body to arrive. The whole body may take one more second per KiB.
+	// Default 60s.
 	Read time.Duration `yaml:"read"`
-	// Write is the time for a client to accept each piece of an answer. Default 60s.
+	// Write is the time allowed for a client to accept each chunk of a response. Default 60s.
 	Write time.Duration `yaml:"write"`
-	// Idle is how long an idle connection is kept. Default 2m.
+	// Idle is how long an idle connection is kept open. Default 2m.
 	Idle time.Duration `yaml:"idle"`
 }
 

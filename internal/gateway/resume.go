@@ -14,20 +14,21 @@ import (
 
 // Resume says how another node goes on with a broken answer.
 type Resume struct {
-	// Attempts is how often another node may go on with one answer. 0 means never. Default 3.
+	// Attempts is how many times one response may fail over to another node. 0 turns mid-stream failover off. Default 3.
 	Attempts int `yaml:"attempts"`
-	// MaxBytes bounds the text that is kept for that. A longer answer breaks with its node.
-	// Default 1 MiB.
+	// MaxBytes limits the text that is buffered for failover. A longer response is aborted if its node fails. Default 1
+	// MiB.
 	MaxBytes int64 `yaml:"max_bytes"`
-	// Wait is how long a broken answer waits for a node that can go on with it; four times as long after a punched connection. Default 15s.
+	// Wait is how long an interrupted response waits for a node that can resume it, or four times as long if its
+	// connection used NAT hole punching. Default 15s.
 	Wait time.Duration `yaml:"wait"`
-	// DrainGrace is how long answers may go on at a node that an operator drains. Then other nodes go on with
-	// them, as far as they can. Default 30s. With 0, answers move at once.
+	// DrainGrace is how long responses may continue on a node that is being drained. Other nodes then resume them where
+	// possible. With 0, responses move immediately. Default 30s.
 	DrainGrace time.Duration `yaml:"drain_grace"`
-	// Thinking says what happens if an answer broke while its model was thinking, and another node thinks
-	// something else: restart the thinking (the default), or error.
+	// Thinking decides what happens if a response is interrupted while the model is thinking, and the next node's
+	// reasoning differs: restart the thinking (the default), or error.
 	Thinking string `yaml:"thinking"`
-	// Seed adds a seed to requests whose answers could not be repeated without one. Default true.
+	// Seed adds a seed to requests whose responses could not be regenerated identically without one. Default true.
 	Seed bool `yaml:"seed"`
 }
 

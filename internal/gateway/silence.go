@@ -11,10 +11,11 @@ import (
 // Stall says when a second node is asked because the first one is silent. The first answer is dropped only when the second
 // node has begun to answer, so a slow engine loses nothing.
 type Stall struct {
-	// Floor is the shortest silence between two tokens that counts, however regular the stream was. Default 1.5s.
+	// Floor is the shortest pause between two tokens that counts as a stall, however regular the stream has been.
+	// Default 1.5s.
 	Floor time.Duration `yaml:"floor"`
-	// Ceiling is the silence that counts, also before the first token. An engine gets more time to read a long prompt, and three
-	// times as much where it may be writing a tool call. Default 10s.
+	// Ceiling is the pause that always counts as a stall, even before the first token. An engine gets more time to process
+	// a long prompt, and three times as much while it may be generating a tool call. Default 10s.
 	Ceiling time.Duration `yaml:"ceiling"`
 }
 

@@ -24,9 +24,9 @@ import (
 
 // Config has the limits for everybody. Keys can have more.
 type Config struct {
-	// Person limits each user, over all of the user's keys. Default none.
+	// Person lists the limits of each user, across all of that user's API keys, such as [600/m, 5000/d]. Default none.
 	Person []cluster.Limit `yaml:"person"`
-	// Address limits each client address that sends requests without a key. Default none.
+	// Address lists the limits of each client IP address that sends requests without an API key. Default none.
 	Address []cluster.Limit `yaml:"address"`
 }
 

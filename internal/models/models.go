@@ -47,30 +47,32 @@ import (
 
 // Config says how many replicas there are, and how models travel. Every field needs a restart.
 type Config struct {
-	// Replicas is how many nodes hold a model that is pulled or created through the cluster, unless the
-	// caller says otherwise; "all": every node that can. Where fewer can, as many as can. Default 2.
+	// Replicas is the desired number of replicas of a model that is pulled or created through the cluster, unless the
+	// request says otherwise. "all" means every eligible node. If fewer nodes are eligible, each of them gets one.
+	// Default 2.
 	Replicas cluster.Replicas `yaml:"replicas"`
-	// RepairAfter is how long a node may be away, or a copy be gone, before the cluster makes another copy. A node that was stopped properly, or
-	// whose machine has a battery, may be away for a day. What an operator orders is done at once. Default 10m.
+	// RepairAfter is how long a node may be unreachable, or a replica missing, before the cluster creates another replica.
+	// A node that was shut down cleanly, or that has a battery, may be away for a day. An operator's changes are applied
+	// immediately. Default 10m.
 	RepairAfter time.Duration `yaml:"repair_after"`
-	// Preload names models that this node keeps loaded whenever it holds them. Default none.
+	// Preload lists models that this node keeps loaded whenever it has them. Default none.
 	Preload []string `yaml:"preload"`
-	// RegistryListen is the address of the registry that this node's Ollama pulls from: an IPv4 address of this machine, and a port.
-	// Only that Ollama's side may connect, and it needs a secret. Set it if `ollamamax doctor` says so. Default: a free port
-	// of 127.0.0.1, and for an Ollama in a container also port 11437 of the container's bridge.
+	// RegistryListen is the address of the internal registry that this node's Ollama pulls from: an IPv4 address of this
+	// machine, and a port. Only that Ollama may connect, and it needs a secret. Set this if `ollamamax doctor` tells you
+	// to. Default: a free port on 127.0.0.1, and for an Ollama in a container also port 11437 on the container's bridge.
 	RegistryListen string `yaml:"registry_listen"`
-	// Mirror is the URL of the registry that names without a host mean. Default: Ollama's own. If this machine's Ollama
-	// has to pull by itself, it also asks the mirror, whose URL must have no path for that.
+	// Mirror is the URL of the registry for model names without a host. Default: Ollama's own. If this node's Ollama has
+	// to pull a model directly, it also uses the mirror, and the URL must then have no path.
 	Mirror string `yaml:"mirror"`
-	// Bandwidth is the most bytes a second that go to other nodes, and as much the other way; 0 (the default): no
-	// limit. While the engine answers prompts a quarter of it is used.
+	// Bandwidth limits replication between nodes, in bytes per second in each direction. While the engine is serving
+	// requests, a quarter of it is used. Default 0: no limit.
 	Bandwidth int64 `yaml:"bandwidth"`
-	// DiskReserveBytes of the disk stay free: a model that would need them is refused. Default 1 GiB.
+	// DiskReserveBytes is the disk space that is kept free. A model that would need it is refused. Default 1 GiB.
 	DiskReserveBytes int64 `yaml:"disk_reserve_bytes"`
-	// CheckRate is how many bytes a second of the engine's blobs are read to find those that have changed on the disk; while
-	// the engine answers prompts a quarter of it. Default 20 MB/s; 0: never.
+	// CheckRate is how many bytes per second of the engine's model files are read to detect corruption. While the engine
+	// is serving requests, a quarter of it is used. 0 turns the checks off. Default 20 MB/s.
 	CheckRate int64 `yaml:"check_rate"`
-	// CheckEvery is how long after a check of a blob the next one is due. Default 24h.
+	// CheckEvery is how often each model file is checked. Default 24h.
 	CheckEvery time.Duration `yaml:"check_every"`
 }
 

@@ -143,7 +143,7 @@ func TestAPersonIsInvitedAndHerKeyCountsEverywhereAtOnce(t *testing.T) {
 		if status, text := call(t, n, "POST", "/api/generate", key, prompt("a")); status != 200 {
 			t.Errorf("a prompt: %d %s", status, text)
 		}
-		if status, text := call(t, n, "POST", "/v1/completions", key, prompt("b")); status != 403 || !strings.Contains(text, `"message":"the key of alice is for the models a, c* only, not for b"`) {
+		if status, text := call(t, n, "POST", "/v1/completions", key, prompt("b")); status != 403 || !strings.Contains(text, `"message":"the API key of alice allows only the models a, c*, not b:`) {
 			t.Errorf("a model that the key is not for: %d %s", status, text)
 		}
 		for name, body := range map[string]string{

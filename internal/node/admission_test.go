@@ -80,7 +80,7 @@ func TestOneMembersWordIsNotEnoughForANodeThatWasAway(t *testing.T) {
 	said := &output{}
 	away, _ = openWith(t, cfg, slog.NewTextHandler(said, nil))
 	answersItself(t, away)
-	until(t, "the refusal", func() bool { return said.says("does not know wants to be let in") })
+	until(t, "the refusal", func() bool { return said.says("an unknown node is trying to connect") })
 	until(t, "that it knows all", func() bool { return len(away.View().Nodes) == 4 && a.View().Leader == a.id })
 }
 

@@ -69,7 +69,7 @@ func TestAPersonApprovesWhatTheClusterProposesAndTheWebhookHearsOfFaults(t *test
 		proposed = list[0]
 		return true
 	})
-	if proposed.State != string(plan.Proposed) || proposed.What != "check the files of m on a" || len(a.worker.Done()) > 0 {
+	if proposed.State != string(plan.Proposed) || proposed.What != "verify the files of m on a" || len(a.worker.Done()) > 0 {
 		t.Fatalf("proposes %+v, did %v", proposed, a.worker.Done())
 	}
 	if err := a.plan.Approve(t.Context(), "nonsense"); err == nil {

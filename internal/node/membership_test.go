@@ -76,13 +76,13 @@ func TestAClusterOfOneStaysAsItWasWhenItCannotJoin(t *testing.T) {
 	}{
 		"wrong":       {wrong, "`ollamamax token create`"},
 		"expired":     {expired, "`ollamamax token create`"},
-		"unreachable": {unreachable, "start ollamamax there"},
+		"unreachable": {unreachable, "start OllamaMax there"},
 	} {
 		n, err := Open(t.Context(), testConfig(dir, "b", c.token.Text()), "test", slog.New(slog.DiscardHandler))
 		if err == nil {
 			t.Fatalf("%s: it joined cluster %s", name, n.member.State().ClusterID)
 		}
-		if !strings.Contains(err.Error(), c.says) || !strings.Contains(err.Error(), "start without --join") {
+		if !strings.Contains(err.Error(), c.says) || !strings.Contains(err.Error(), "start it without --join") {
 			t.Errorf("%s: nobody says what to do: %v", name, err)
 		}
 	}
@@ -122,7 +122,7 @@ func TestAMachineGetsTheNameOfOneThatWasRemoved(t *testing.T) {
 	called(first, "mini")
 	second, stopSecond := openWith(t, testConfig(dir, "mini", token), slog.NewTextHandler(said, nil))
 	called(second, "mini-2")
-	until(t, "how to get the name", func() bool { return said.says("another one is called mini.") && said.says("ollamamax remove mini") })
+	until(t, "how to get the name", func() bool { return said.says("another node is already named mini.") && said.says("ollamamax remove mini") })
 	untilAllVote(t, a, first, second)
 	stopFirst()
 	if err := a.member.Apply(t.Context(), cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: first.id, Why: "it is gone"}}); err != nil {

@@ -131,7 +131,7 @@ func TestClientsAreToldWhichNodeWithTheirModelIsAway(t *testing.T) {
 		}
 		defer resp.Body.Close()
 		text, err := io.ReadAll(resp.Body)
-		if err != nil || resp.StatusCode != http.StatusServiceUnavailable || !strings.HasPrefix(string(text), `{"error":"b is only on b, off since `) {
+		if err != nil || resp.StatusCode != http.StatusServiceUnavailable || !strings.HasPrefix(string(text), `{"error":"b is only on b, offline since `) {
 			t.Errorf("%d %s %v", resp.StatusCode, text, err)
 		}
 	}
@@ -178,7 +178,7 @@ func TestRequestsAreListedOfAllNodesAndThoseThatAreAwayAreNamed(t *testing.T) {
 	resp.Body.Close()
 	until(t, "the request that b was asked", func() bool {
 		list, missing := a.survey.Requests(t.Context(), true, true)
-		return len(missing) == 0 && len(list) == 1 && list[0].Asked == "b" && list[0].Node == "a" && list[0].Why == "only machine with the model"
+		return len(missing) == 0 && len(list) == 1 && list[0].Asked == "b" && list[0].Node == "a" && list[0].Why == "only node with the model"
 	})
 	if list, _ := a.survey.Requests(t.Context(), true, false); len(list) != 0 {
 		t.Errorf("a lists %+v as its own", list)

@@ -28,7 +28,7 @@ func TestAMachineThatWasAwayForWeeksDoesNotRecoverAClusterThatWorks(t *testing.T
 	})
 	lead(t, d)
 	until(t, "all to follow d", func() bool { return b.member.Agreed().Leader == d.id && a.member.Agreed().Leader == d.id })
-	if err := Recover(t.Context(), filepath.Join(dirs, "c"), slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "can still agree") {
+	if err := Recover(t.Context(), filepath.Join(dirs, "c"), slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "still have a quorum") {
 		t.Errorf("recovered a cluster that works: %v", err)
 	}
 }
@@ -173,7 +173,7 @@ func TestRecoverAsksForTheMachineThatKnowsMost(t *testing.T) {
 	stops[0]()
 	b, stopB := again(t, b)
 	log := slog.New(slog.DiscardHandler)
-	if err := Recover(t.Context(), c.cfg.Node.DataDir, log); err == nil || !strings.Contains(err.Error(), "b knows changes") {
+	if err := Recover(t.Context(), c.cfg.Node.DataDir, log); err == nil || !strings.Contains(err.Error(), "b has configuration changes") {
 		t.Errorf("recovered on the machine that knows less: %v", err)
 	}
 	stopB()

@@ -61,7 +61,7 @@ func TestLostMachinesThatComeBackTakeOverTheRecoveredCluster(t *testing.T) {
 
 	log := slog.New(slog.DiscardHandler)
 	stops["c"]()
-	if err := Recover(t.Context(), filepath.Join(dirs, "c"), log); err == nil || !strings.Contains(err.Error(), "can still agree") {
+	if err := Recover(t.Context(), filepath.Join(dirs, "c"), log); err == nil || !strings.Contains(err.Error(), "still have a quorum") {
 		t.Errorf("recovered a cluster that works: %v", err)
 	}
 	place(t, a, "lost")

@@ -48,13 +48,13 @@ func TestASecretLetsInNeitherAStrangerNorASecondMachineOfOneName(t *testing.T) {
 			_ = n.close()
 		}
 	}
-	waits(settings("c", "0"+secret), "another cluster.secret, or none: 1")
-	waits(settings("b", secret), "another machine is called b")
-	waits(settings("A", secret), "another machine is called a")
+	waits(settings("c", "0"+secret), "different or missing cluster.secret: 1")
+	waits(settings("b", secret), "another node is already named b")
+	waits(settings("A", secret), "another node is already named a")
 
 	stopB() // as for a restart
 	until(t, "that a misses b", func() bool { return a.View().Node(b.id).Condition == cluster.Dead })
-	waits(settings("b", secret), "another machine is called b")
+	waits(settings("b", secret), "another node is already named b")
 	if state := a.member.State(); len(state.Members) != 2 || state.Admit(b.id) != nil || len(state.Tokens) != 0 {
 		t.Errorf("the members are %v, and the tokens %v", state.Members, state.Tokens)
 	}

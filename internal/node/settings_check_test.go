@@ -11,7 +11,7 @@ func TestANodeTellsWhenItsSettingsWouldStopTheNextStart(t *testing.T) {
 	n, write := openFollowing(t)
 	told := func() string { return n.self().BadSettings }
 	write("models: {replicsa: 3}\n")
-	until(t, "the typo is told", func() bool { return strings.Contains(told(), "config.yaml:1:10: there is no setting models.replicsa") })
+	until(t, "the typo is told", func() bool { return strings.Contains(told(), "config.yaml:1:10: unknown setting models.replicsa") })
 	write("api: {tls: {cert_file: /no/such.crt, key_file: /no/such.key}}\n")
 	until(t, "the missing certificate is told", func() bool { return strings.Contains(told(), "/no/such.crt") })
 	if err := os.Remove(n.settings.File().File); err != nil {

@@ -11,19 +11,22 @@ import (
 
 // Config says how the caches of long prompts are kept on the disk.
 type Config struct {
-	// Enabled saves the cache of a long conversation, and restores it instead of reading the prompt again. It works by itself for engines
-	// that the node starts. For your own Ollama, type `ollamamax cache on`. With false, the node deletes its files. Default true.
+	// Enabled turns on the persistent KV cache, which saves a long conversation's KV cache to disk and restores it instead
+	// of processing the prompt again. It works automatically for engines that the node starts. For your own Ollama, run
+	// `ollamamax cache on`. With false, the node deletes its cache files. Default true.
 	Enabled bool `yaml:"enabled"`
-	// Folder is for your own llama-server, if you start it with --slot-save-path: give the same folder. Other users must not be able to
-	// enter it. Default none.
+	// Folder is for a llama-server that you start yourself with --slot-save-path: set it to the same folder. Other users
+	// must not have access to it. Default none.
 	Folder string `yaml:"folder"`
-	// Size bounds all files together. They also take at most a quarter of the disk's free space. Default 20GB.
+	// Size limits the total size of the cache files. They also never use more than a quarter of the free disk space.
+	// Default 20GB.
 	Size cluster.Size `yaml:"size"`
-	// Age is the time after which a file is deleted. Default 72h.
+	// Age is how long a cache file is kept. Default 72h.
 	Age time.Duration `yaml:"age"`
-	// DailyWrites bounds the bytes that are written in a day, to spare the disk. Default 100GB.
+	// DailyWrites limits the bytes written per day, to reduce disk wear. Default 100GB.
 	DailyWrites cluster.Size `yaml:"daily_writes"`
-	// Standby copies each file to a second machine with the model. If this machine dies, only the last turn is read again. Default false.
+	// Standby copies each cache file to a second node with the model. If this node fails, only the last turn is processed
+	// again. Default false.
 	Standby bool `yaml:"standby"`
 }
 

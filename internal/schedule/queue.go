@@ -13,10 +13,10 @@ import (
 
 // Queue configures the queue of requests that wait for a slot.
 type Queue struct {
-	// Max is the greatest number of requests that wait at a gateway. If it is exceeded, the newest request of the
-	// caller with most requests is refused. Default 1000.
+	// Max is the maximum number of queued requests on one entry node. Beyond it, the newest request of the caller with the
+	// most requests is rejected. Default 1000.
 	Max int `yaml:"max"`
-	// Wait is the greatest time that a request waits. Default 0: as long as its client waits.
+	// Wait is the maximum time that a request spends in the queue. Default 0: as long as its client waits.
 	Wait time.Duration `yaml:"wait"`
 }
 

@@ -47,14 +47,15 @@ const (
 
 // Config says how to choose nodes.
 type Config struct {
-	// Policy chooses among the nodes that can serve a request. Default soonest.
+	// Policy is the load balancing policy, which chooses among the nodes that can serve a request. Default soonest.
 	Policy Policy `yaml:"policy"`
-	// Affinity prefers nodes that have the beginning of the conversation cached. Default true.
+	// Affinity turns on session affinity, which prefers nodes that have the start of the conversation in their KV cache.
+	// Default true.
 	Affinity bool `yaml:"affinity"`
-	// Weights are for the policy weighted, by the nodes' names. Default 1. A node with weight 0 gets no new
-	// requests, but may continue a broken answer.
+	// Weights are the nodes' weights, by node name, for the weighted policy. Default 1. A node with weight 0 gets no new
+	// requests, but may still resume an interrupted response.
 	Weights map[string]float64 `yaml:"weights"`
-	// Aliases are additional names for models. Each has a list of models, of which the first available one is used.
+	// Aliases are additional names for models. Each maps to a list of models, of which the first available one is used.
 	Aliases map[string][]string `yaml:"aliases"`
 }
 

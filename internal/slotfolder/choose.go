@@ -27,7 +27,7 @@ func Choose(ctx context.Context, places []Place, node Account, engines []Engine)
 	engines = slices.DeleteFunc(slices.Clone(engines), func(e Engine) bool { return e.contained })
 	if len(engines) == 0 {
 		return Choice{}, errors.New("the engine runs in a container or a snap, and cannot see this machine's folders: " +
-			"install Ollama on the machine itself, or use the OllamaMax container image, which starts its own Ollama")
+			"install Ollama on the machine itself")
 	}
 	err := errors.New("llama.cpp has no configuration folder here: set the environment variable PROGRAMDATA")
 	for _, p := range places {

@@ -18,12 +18,13 @@ import (
 
 // Config says when the cluster may not use the engine. By default it always may.
 type Config struct {
-	// NotDuring are hours in local time, such as "09:00-17:30" or "Mon-Fri 22:00-06:00". The days say when the hours begin.
+	// NotDuring lists the hours, in local time, in which the engine is unavailable, such as "09:00-17:30" or "Mon-Fri
+	// 22:00-06:00". The days are those on which the period begins.
 	NotDuring []string `yaml:"not_during"`
 	// NotOnBattery makes the engine unavailable while the machine runs on battery.
 	NotOnBattery bool `yaml:"not_on_battery"`
-	// NotAboveGPUPercent makes the engine unavailable while another program, such as a game, uses a GPU at least that
-	// much. 0 ignores the GPU.
+	// NotAboveGPUPercent makes the engine unavailable while another program, such as a game, keeps the GPU utilization at
+	// or above this percentage. 0 ignores the GPU.
 	NotAboveGPUPercent int `yaml:"not_above_gpu_percent"`
 }
 
