@@ -34,7 +34,8 @@ func TestScreenshots(t *testing.T) {
 			args = append(args, "-model", fmt.Sprintf("%s,size=%d", model, gigabytes[model]*1e9))
 		}
 		start(t, nil, fakeBinary, args...)
-		settings := "p2p: {mdns: false}\nmodels: {" + quietModels + "}\nengine: {memory: " + memory + "}\n"
+		policy := strings.Replace(quietModels, "repair_after: 1s", "repair_after: 10m", 1) // the Faults view shows it
+		settings := "p2p: {mdns: false}\nmodels: {" + policy + "}\nengine: {memory: " + memory + "}\n"
 		if err := os.WriteFile(config, []byte(settings), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -48,21 +49,18 @@ func TestScreenshots(t *testing.T) {
 	if code != 0 {
 		t.Fatal(link)
 	}
-	keys, processes := map[string]string{}, map[string]int{}
+	keys := map[string]string{}
 	for user, flags := range map[string][]string{
 		"alice": {"--role", "administrator"}, "coding-agent": {"--limit", "2M tokens/d"}, "open-webui": {"--limit", "600/m"},
 		"paperless": {"--priority", "low"}, "home-assistant": {"--models", "llama*"},
 	} {
 		keys[user] = c[0].newKeyFor(t, user, flags...)
 	}
-	for _, m := range c {
-		processes[m.name] = m.Process.Pid
-	}
 	taken := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), "node", "picture.mjs")
 	cmd.Dir = npm.dir
 	cmd.Env = append(os.Environ(), "LINK="+strings.Fields(link)[0], "BROWSER="+chromium, "PICTURES="+taken,
-		"KEYS="+asJSON(t, keys), "NODES="+asJSON(t, processes))
+		"KEYS="+asJSON(t, keys), fmt.Sprint("VICTIM=", c[2].Process.Pid))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}

@@ -5,8 +5,6 @@ import { chromium } from 'playwright-core'
 const { LINK: link, BROWSER: executablePath, PICTURES: dir, OLLAMAMAX_SHOTS: shots } = process.env
 /** @type {Record<string, string>} */
 const keys = JSON.parse(process.env.KEYS)
-/** @type {Record<string, number>} */
-const processes = JSON.parse(process.env.NODES)
 const clients = [['coding-agent', 'gpt-oss:120b'], ['open-webui', 'qwen3:30b'], ['paperless', 'gemma3:27b'], ['alice', 'qwen2.5-coder:14b'],
   ['home-assistant', 'llama3.1:8b']]
 const over = new AbortController()
@@ -47,6 +45,7 @@ async function open(view, text) {
 async function shoot(name, height) {
   await page.mouse.move(0, 0)
   await page.setViewportSize({ width: 1280, height })
+  await page.evaluate(() => scrollTo(0, 0))
   await sleep(1000)
   await page.screenshot({ path: `${dir}/${name}.png` })
   if (!shots) return
@@ -76,7 +75,7 @@ async function healthyViews() {
   await open('access', 'last used today')
   await shoot('access', 720)
   await open('settings', 'Webhook')
-  await shoot('settings', 830)
+  await shoot('settings', 815)
 }
 
 async function chat() {
@@ -99,15 +98,13 @@ async function chat() {
   await shoot('chat', 600)
 }
 
-/** Kills a node while it generates. */
-async function failure() {
+/** Shows a request that fails, and then a node that fails. */
+async function failures() {
   await open('requests', 'Finished')
-  const busy = page.locator('main > .scroll tbody tr', { hasText: /tok\/s\d\d tokens/ }).getByRole('cell', { name: /^(tower|mini)$/ })
-  const victim = await busy.first().textContent()
-  process.kill(processes[victim], 'SIGKILL')
   await generate('open-webui', { model: 'llama3.3', prompt: 'Hello' })
   await page.locator('.finished tr', { hasText: 'Failed' }).first().getByRole('button', { name: 'Details' }).click()
-  await shoot('requests', 880)
+  await shoot('requests', 1000)
+  process.kill(Number(process.env.VICTIM), 'SIGKILL')
   await open('faults', 'What you can do')
   await shoot('faults', 620)
 }
@@ -120,7 +117,7 @@ try {
   await sleep(4 * 60 * 1000)
   pauses = false
   await sleep(11000)
-  for (const step of [hideTheFakes, healthyViews, chat, failure]) await step()
+  for (const step of [hideTheFakes, healthyViews, chat, failures]) await step()
   over.abort()
   await asking
 } finally {
