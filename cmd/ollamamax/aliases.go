@@ -55,6 +55,10 @@ func hintFor(cmd *cobra.Command, word string) string {
 			asAdministrator("ollamamax install --join TOKEN") + " or `ollamamax serve --join TOKEN`"
 	case "nodes rm", "nodes remove":
 		return "to remove a node, run `ollamamax remove NODE`"
+	case "nodes drain":
+		return "to drain a node, run `ollamamax drain NODE`"
+	case "models pull":
+		return "to pull a model, run `ollamamax pull MODEL`"
 	case "models rm", "models remove":
 		return "to delete a model, run `ollamamax rm MODEL`"
 	case "plans rm", "plans remove":

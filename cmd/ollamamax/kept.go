@@ -6,12 +6,15 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 // The functions of this file describe the replicas that a command has left in place. Each line that they return begins with a line break.
+
+const cannotDelete = "its engine cannot delete models"
 
 // keptText describes a replica that stays although the model's placement excludes it.
 func keptText(model string, k api.Kept) string {
@@ -22,12 +25,16 @@ func keptText(model string, k api.Kept) string {
 	return text
 }
 
-// keptByPull describes the replicas that users have added outside the nodes of `pull --nodes`.
+// keptByPull describes the replicas that stay outside the nodes of `pull --nodes`.
 func keptByPull(ctx context.Context, c *api.Client, model string, nodes []string) (text string) {
 	for _, h := range holders(ctx, c, model) {
 		named := slices.ContainsFunc(nodes, func(name string) bool { return strings.EqualFold(name, h.Node.Name) || name == string(h.Node.ID) })
-		if h.IsMain() && !named && !h.replica.Placed {
-			text += keptText(model, api.Kept{Node: h.Node.Name, Why: "it was added by a user", Removable: h.Engine.Can().Stores})
+		switch {
+		case named, !h.IsMain():
+		case !h.canDelete():
+			text += keptText(model, api.Kept{Node: h.Node.Name, Why: cannotDelete})
+		case !h.replica.Placed:
+			text += keptText(model, api.Kept{Node: h.Node.Name, Why: "it was added by a user", Removable: true})
 		}
 	}
 	return text
@@ -44,10 +51,11 @@ func keptByDelete(ctx context.Context, c *api.Client, model string, byUsers []st
 		case !h.IsMain():
 			text += fmt.Sprintf("\nThe model is still available on %s: the cluster never changes the models of an added engine.", h.Name())
 		case slices.Contains(byUsers, h.Node.Name):
-		case !h.Engine.Can().Stores && h.replica.Weights == "":
-			text += fmt.Sprintf("\nThe replica on %s stays: its engine cannot delete models.", h.Name())
+		case !h.canDelete():
+			text += keptText(model, api.Kept{Node: h.Node.Name, Why: cannotDelete})
 		case h.Node.Condition == cluster.Dead:
-			text += fmt.Sprintf("\nThe replica on %s has not been deleted yet, because that node is offline.", h.Name())
+			const line = "\nThe replica on %s has not been deleted yet, because that node is %s."
+			text += fmt.Sprintf(line, h.Name(), h.Node.Unreachable(time.Now()))
 		}
 	}
 	return text
@@ -58,6 +66,9 @@ type holder struct {
 	cluster.Target
 	replica cluster.Model
 }
+
+// canDelete reports whether the replica can be deleted, by its engine or as a file in a llama-server's folder.
+func (h holder) canDelete() bool { return h.Engine.Can().Stores || h.replica.Weights != "" }
 
 // holders returns the engines that have a model. After an error it returns none, because the command itself has succeeded.
 func holders(ctx context.Context, c *api.Client, model string) (all []holder) {

@@ -113,5 +113,5 @@ func unloadModel(ctx context.Context, c *api.Client, args []string) (string, err
 		const text = "%s is still loaded on %s, because only Ollama can unload a model on request. To free that memory, stop the engine."
 		return fmt.Sprintf(text, args[0], strings.Join(response.StillLoaded, ", ")), err
 	}
-	return "stopped " + args[0], err
+	return "unloaded " + args[0], err
 }

@@ -107,10 +107,10 @@ func requestRemoval(ctx context.Context, cmd *cobra.Command, c *api.Client, meth
 
 // askAboutCopies asks the user what to do about models that only one node has. Both results are false if the command is to stop.
 func askAboutCopies(ctx context.Context, in io.Reader, out io.Writer, why string) (copies, force bool) {
-	switch askPerson(ctx, in, out, why+".\nCopy these models to other nodes first (c), go on without them (g), or stop (s)? ") {
+	switch askPerson(ctx, in, out, why+".\nCopy these models to other nodes first (c), continue without them (f, like --force), or stop (s)? ") {
 	case "c", "copy":
 		return true, false
-	case "g", "go":
+	case "f", "force", "g", "go": // versions before 0.4.0 offered g
 		return false, true
 	}
 	return false, false

@@ -71,7 +71,7 @@ func TestCommandsSendTheirFlags(t *testing.T) {
 		{"token create --ttl 7d", `{"token":"omx1-x"}`, "POST /api/v1/tokens", `{"ttl":"168h0m0s","uses":1}`, "omx1-x"},
 		{"key revoke omx_aaaa", "", "DELETE /api/v1/keys/" + cluster.KeyID(cluster.HashSecret("omx_aaaa")), "", "revoked " + cluster.KeyID(cluster.HashSecret("omx_aaaa"))},
 		{"rm hf.co/A/B", "", "DELETE /api/v1/models/hf.co%2FA%2FB", "", "removed hf.co/A/B"},
-		{"stop m", `{"done":true}`, "POST /api/generate", `{"keep_alive":0,"model":"m"}`, "stopped m"},
+		{"stop m", `{"done":true}`, "POST /api/generate", `{"keep_alive":0,"model":"m"}`, "unloaded m"},
 	} {
 		n := startFakeNode(t, 200, tc.answer)
 		out, _, err := n.run(t, strings.Fields(tc.args)...)
@@ -114,7 +114,7 @@ func TestOnlyThePersonGivesUpTheLastCopyOfAModel(t *testing.T) {
 	if isTerminal(null) {
 		t.Errorf("%s counts as a terminal", os.DevNull)
 	}
-	for answer, want := range map[string][2]bool{"c\n": {true, false}, "G\n": {false, true}, "s\n": {}, "yes\n": {}, "": {}} {
+	for answer, want := range map[string][2]bool{"c\n": {true, false}, "f\n": {false, true}, "G\n": {false, true}, "s\n": {}, "yes\n": {}, "": {}} {
 		var out bytes.Buffer
 		if copies, force := askAboutCopies(t.Context(), strings.NewReader(answer), &out, "only house can answer for m"); (want != [2]bool{copies, force}) || !strings.HasPrefix(out.String(), "only house can answer for m.\n") {
 			t.Errorf("%q: copy %v, force %v, asked %q", answer, copies, force, out.String())

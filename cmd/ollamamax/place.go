@@ -14,76 +14,90 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
+// placeFlags are the flags of `place`.
+type placeFlags struct {
+	replicas                    string
+	nodes, also, remove, labels []string
+	pin, preload, split, force  bool
+}
+
 func placeCommand() *cobra.Command {
-	var replicas string
-	var nodes, also, remove, labels []string
-	var pin, preload, split, force bool
+	var f placeFlags
 	var cmd *cobra.Command
-	cmd = actionCommand("place MODEL", "Set how many replicas a model has, and on which nodes", 1, "one MODEL", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-		changes := slices.ContainsFunc([]string{"replicas", "nodes", "also", "label", "pin", "preload", "split"}, cmd.Flags().Changed)
-		switch {
-		case cmd.Flags().Changed("remove") && (changes || len(remove) != 1):
-			return "", usageError{errors.New("--remove takes one NODE, and cannot be combined with other changes")}
-		case len(remove) == 1:
-			return removeReplica(ctx, c, args[0], remove[0])
-		case !changes:
-			return "", usageError{errors.New("nothing to change: use --replicas, --nodes, --also, --remove, --label, --pin, --preload or --split")}
-		}
-		if split && (len(nodes) > 1 || len(also) > 0 || replicas != "" && replicas != "1") {
-			return "", usageError{errors.New("a split model has only one replica: use --split alone, or name its head node with --nodes. " +
-				"Other nodes become its workers if they set engine.lend")}
-		}
-		p := api.Placement{Also: also, Force: force}
-		var err error
-		if p.Replicas, err = replicasFlag(cmd, replicas); err != nil {
+	place := func(ctx context.Context, c *api.Client, args []string) (string, error) {
+		p, err := f.placement(cmd)
+		if err != nil {
 			return "", err
 		}
-		if cmd.Flags().Changed("label") {
-			if p.Labels, err = labelsFlag(labels); err != nil {
-				return "", err
-			}
-		}
-		if cmd.Flags().Changed("nodes") {
-			p.Nodes = &nodes
-		}
-		if cmd.Flags().Changed("pin") {
-			p.Pin = &pin
-		}
-		if cmd.Flags().Changed("preload") {
-			p.Preload = &preload
-		}
-		if cmd.Flags().Changed("split") {
-			p.Split = &split
-		}
-		var placed api.Placed
-		if err := c.Call(ctx, http.MethodPut, modelPath(args[0], "/placement"), p, &placed); err != nil || placed.Wanted == nil {
-			return "", err
-		}
-		return placedText(args[0], placed), nil
-	})
-	cmd.Flags().StringVar(&replicas, "replicas", "", "desired number of replicas: `N` or all")
-	cmd.Flags().Var((*listFlag)(&nodes), "nodes", "place replicas only on the nodes `A,B`: on each of them, or on as many as --replicas says; \"\" allows all nodes")
-	cmd.Flags().Var((*listFlag)(&also), "also", "add a replica on this `NODE`, and keep the existing ones")
-	cmd.Flags().Var((*listFlag)(&remove), "remove", "delete the replica on this `NODE` now, even if a user added it; lowers the desired replicas")
-	cmd.Flags().StringArrayVar(&labels, "label", nil, "place replicas only on nodes with the label `K=V`; may be repeated; replaces earlier labels; \"\" removes them")
-	cmd.Flags().BoolVar(&pin, "pin", false, "never remove replicas, even if there are more than --replicas")
-	cmd.Flags().BoolVar(&split, "split", false, "split a model that is too large for one node across several; --nodes may name the head node; --split=false undoes it")
-	cmd.Flags().BoolVar(&force, "force", false, "with --split: continue even if the model would generate below reading speed, or cannot run now")
-	cmd.Flags().BoolVar(&preload, "preload", false, "keep the model loaded on every node that has a replica")
+		return placeModel(ctx, c, args[0], p)
+	}
+	cmd = actionCommand("place MODEL", "Set how many replicas a model has, and on which nodes", 1, "one MODEL", place)
+	cmd.Flags().StringVar(&f.replicas, "replicas", "", "desired number of replicas: `N` or all")
+	cmd.Flags().Var((*listFlag)(&f.nodes), "nodes", "place replicas only on the nodes `A,B`: on each of them, or on as many as --replicas says; \"\" allows all nodes")
+	cmd.Flags().Var((*listFlag)(&f.also), "also", "add a replica on this `NODE`, and keep the existing ones")
+	cmd.Flags().Var((*listFlag)(&f.remove), "remove", "delete the replica on this `NODE` now, even if a user added it; lowers the desired replicas")
+	cmd.Flags().StringArrayVar(&f.labels, "label", nil, "place replicas only on nodes with the label `K=V`; may be repeated; replaces earlier labels; \"\" removes them")
+	cmd.Flags().BoolVar(&f.pin, "pin", false, "never remove replicas, even if there are more than --replicas")
+	cmd.Flags().BoolVar(&f.split, "split", false, "split a model that is too large for one node across several; --nodes may name the head node; --split=false undoes it")
+	cmd.Flags().BoolVar(&f.force, "force", false, "with --split: continue even if the model would generate below reading speed, or cannot run now")
+	cmd.Flags().BoolVar(&f.preload, "preload", false, "keep the model loaded on every node that has a replica")
 	return cmd
 }
 
-// removeReplica deletes the replica on one node.
-func removeReplica(ctx context.Context, c *api.Client, model, node string) (string, error) {
+// placement returns the change that the flags ask for. Flags that were not given leave their part of the placement as it is.
+func (f *placeFlags) placement(cmd *cobra.Command) (p api.Placement, err error) {
+	given := cmd.Flags().Changed
+	changes := slices.ContainsFunc([]string{"replicas", "nodes", "also", "label", "pin", "preload", "split"}, given)
+	several := len(f.nodes) > 1 || len(f.also) > 0 || f.replicas != "" && f.replicas != "1"
+	switch {
+	case given("remove") && (changes || len(f.remove) != 1):
+		return p, usageError{errors.New("--remove takes one NODE, and cannot be combined with other changes")}
+	case given("remove"):
+		return api.Placement{Remove: f.remove[0]}, nil
+	case !changes:
+		return p, usageError{errors.New("nothing to change: use --replicas, --nodes, --also, --remove, --label, --pin, --preload or --split")}
+	case f.split && several:
+		return p, usageError{errors.New("a split model has only one replica: use --split alone, or name its head node with --nodes. " +
+			"Other nodes become its workers if they set engine.lend")}
+	}
+	p = api.Placement{Also: f.also, Force: f.force}
+	if p.Replicas, err = replicasFlag(cmd, f.replicas); err != nil {
+		return p, err
+	}
+	if given("label") {
+		if p.Labels, err = labelsFlag(f.labels); err != nil {
+			return p, err
+		}
+	}
+	if given("nodes") {
+		p.Nodes = &f.nodes
+	}
+	if given("pin") {
+		p.Pin = &f.pin
+	}
+	if given("preload") {
+		p.Preload = &f.preload
+	}
+	if given("split") {
+		p.Split = &f.split
+	}
+	return p, nil
+}
+
+// placeModel sends a change of a model's placement, and describes the result.
+func placeModel(ctx context.Context, c *api.Client, model string, p api.Placement) (string, error) {
 	var placed api.Placed
-	if err := c.Call(ctx, http.MethodPut, modelPath(model, "/placement"), api.Placement{Remove: node}, &placed); err != nil {
+	if err := c.Call(ctx, http.MethodPut, modelPath(model, "/placement"), p, &placed); err != nil {
 		return "", err
 	}
-	text := "removed the replica of " + model + " from " + node
-	if placed.Wanted != nil {
-		text += "\n" + placedText(model, placed)
+	var lines []string
+	if p.Remove != "" {
+		lines = append(lines, "removed the replica of "+model+" from "+p.Remove)
 	}
-	return text, nil
+	if placed.Wanted != nil {
+		lines = append(lines, placedText(model, placed))
+	}
+	return strings.Join(lines, "\n"), nil
 }
 
 // placedText describes a new placement, and the nodes that will not follow it.
@@ -103,7 +117,7 @@ func placedText(model string, placed api.Placed) string {
 	return text
 }
 
-// placeText names the machines that should have a model, such as "studio, tower" or "2 nodes".
+// placeText names the nodes that should have a model, such as "studio, tower" or "2 nodes".
 func placeText(w *api.Wanted) string {
 	switch {
 	case w.Split:

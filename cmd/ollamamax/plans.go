@@ -24,7 +24,7 @@ func plansCommand() *cobra.Command {
 	}
 	cmd.AddCommand(
 		decide("approve ID", "Approve a proposed plan", "approve", "approved; `ollamamax plans` shows its progress"),
-		decide("cancel ID", "Reject a proposed plan, stop a replication, or end a node's rest; a restart or reload in progress still completes", "cancel", "cancelled; the cluster will not try this again for an hour"),
+		decide("cancel ID", "Reject a proposed plan, stop a replication, or resume routing to a node that self-healing has paused; a restart or reload in progress still completes", "cancel", "cancelled; the cluster will not try this again for an hour"),
 	)
 	return cmd
 }

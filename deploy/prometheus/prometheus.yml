@@ -1,6 +1,6 @@
 # Prometheus configuration for an OllamaMax cluster. Put alerts.yml next to this file, along with a read-only API key:
 #
-#     ollamamax key create --name prometheus --role viewer >ollamamax.key
+#     ollamamax key create prometheus --role viewer >ollamamax.key
 #
 # Only Prometheus's user should be able to read that file. The key works on all nodes.
 global:

@@ -1,0 +1,93 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/input"
+)
+
+// keyFlags adds the flags that all commands for new keys have.
+func keyFlags(cmd *cobra.Command, request *api.KeyRequest) {
+	cmd.Flags().Var((*patterns)(&request.Models), "models", "allow only models that match a `PATTERN`, such as 'llama*,qwen3'; may be repeated (default: all models)")
+	cmd.Flags().Var((*limits)(&request.Limits), "limit", "set a rate `LIMIT` or a daily quota, such as 600/m, 5000/d, '100k tokens/m' or '4 streams'; may be repeated")
+	cmd.Flags().BoolVar(&request.NoReserve, "no-fallback", false, "never send this key's requests to a fallback provider outside the cluster")
+	cmd.Flags().BoolVar(&request.NoReserve, "no-reserve", false, "same as --no-fallback")
+	cmd.Flags().StringVar(&request.Priority, "priority", "", "queue `PRIORITY` of this key's requests: high, normal or low (default: normal)")
+	cmd.Flags().Var((*role)(&request.Role), "role", "the key's `ROLE`: viewer, user, operator or admin (default: user; a user restored from a backup keeps their role)")
+}
+
+func expiresFlag(cmd *cobra.Command, request *api.KeyRequest) {
+	cmd.Flags().StringVar(&request.Expires, "expires", "", "how long the key is valid: a `duration` such as 90d (default: until you revoke it)")
+}
+
+// role is the value of --role. It accepts admin for administrator, which older nodes do not.
+type role string
+
+func (r *role) Set(text string) error {
+	if strings.EqualFold(text, "admin") {
+		text = string(cluster.Administrator)
+	}
+	*r = role(text)
+	return nil
+}
+
+func (r *role) String() string { return string(*r) }
+
+func (r *role) Type() string { return "role" }
+
+// warnOfUnmatched warns about each pattern of --models that matches no model. That is no error: the model may be pulled later.
+func warnOfUnmatched(ctx context.Context, cmd *cobra.Command, c *api.Client, patterns []string) {
+	var l api.Models
+	if len(patterns) == 0 || c.Get(ctx, "/api/v1/models", &l) != nil { // a warning is not worth an error
+		return
+	}
+	for _, pattern := range patterns {
+		key := cluster.Caller{Models: []string{pattern}}
+		matches := slices.ContainsFunc(l.Models, func(m api.Model) bool { return key.MayUse(m.Name) })
+		if !matches && !cluster.CloudModel(pattern) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: --models %q matches no model that the cluster has now: see `ollamamax models`\n", pattern)
+		}
+	}
+}
+
+// patterns collects the values of --models.
+type patterns []string
+
+func (p *patterns) Set(text string) error {
+	more := input.List(text)
+	if len(more) == 0 { // an empty variable in a script must not allow all models
+		more = []string{""} // the node refuses it
+	}
+	*p = append(*p, more...)
+	return nil
+}
+
+func (p *patterns) String() string { return strings.Join(*p, ",") }
+
+func (p *patterns) Type() string { return "list" }
+
+// limits collects the values of --limit, which may be repeated.
+type limits []cluster.Limit
+
+func (l *limits) Set(text string) error {
+	more, err := cluster.ParseLimits(text)
+	*l = append(*l, more...)
+	return err
+}
+
+func (l *limits) String() string {
+	var texts []string
+	for _, one := range *l {
+		texts = append(texts, one.String())
+	}
+	return strings.Join(texts, ", ")
+}
+
+func (l *limits) Type() string { return "limit" }
