@@ -49,7 +49,7 @@ func TestACopyInAFolderThatMachinesShareIsTheLastOne(t *testing.T) {
 	if held := g.view("a").Replicas("m"); len(held) != 2 {
 		t.Fatalf("%v", held)
 	}
-	if nodes[0].mayRemove("m:latest", owner.Copy{Model: "m", Digest: m.Model}) == nil {
+	if _, err := nodes[0].mayRemove("m:latest", owner.Copy{Model: "m", Digest: m.Model}); err == nil {
 		t.Error("one machine's copy is removed since the other has it too")
 	}
 }

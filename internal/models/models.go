@@ -203,7 +203,8 @@ type Models struct {
 	slots     chan struct{}           // fetches that are under way
 	filing    chan struct{}           // a change of the folder of Files that is under way
 	admitting sync.Mutex              // a fetch that looks for disk space: no two may count on the same
-	removing  sync.Mutex              // a call of RemoveReplica: no two may count on each other's replica
+	removing  sync.Mutex              // a call of RemoveReplica, so that two of them do not both get refused
+	leaving   sync.Map                // the canonical name of each replica that is being removed, by a key of its own; see lastreplica.go
 
 	mu        sync.Mutex
 	numbered  int // fetches so far

@@ -19,6 +19,7 @@ import (
 const (
 	fetchPath     = "/internal/models/fetch"     // POST a FetchRequest: records of progress, the last one {"ended": a Failure}
 	removePath    = "/internal/models/remove"    // POST a removal: the cluster's copy is deleted, if it may be
+	keepsPath     = "/internal/models/keeps"     // POST a removal: true if the node has that replica and is not removing it
 	manifestPath  = "/internal/models/manifest/" // GET, and the digest
 	transfersPath = "/internal/models/transfers" // GET; DELETE /id
 )
@@ -57,6 +58,12 @@ func (m *Models) RegisterPeers(mux *http.ServeMux) {
 				remove = m.discardReplica
 			}
 			peercall.Answer(w, struct{}{}, remove(r.Context(), of.Name, of.Digest))
+		}
+	})
+	mux.HandleFunc("POST "+keepsPath, func(w http.ResponseWriter, r *http.Request) {
+		var of removal
+		if peercall.Read(w, r, peercall.Small, &of) {
+			peercall.Answer(w, m.keeps(r.Context(), of.Name, of.Digest), nil)
 		}
 	})
 	mux.HandleFunc("GET "+manifestPath+"{digest}", func(w http.ResponseWriter, r *http.Request) {

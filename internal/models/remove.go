@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models/install"
@@ -44,42 +43,56 @@ func (m *Models) removeCopy(ctx context.Context, name, digest string) error {
 	if !ours || digest != "" && c.Digest != digest {
 		return nil // it is gone already
 	}
-	if err := m.mayRemove(key, c); err != nil {
+	others, err := m.mayRemove(key, c)
+	if err != nil {
 		return fmt.Errorf("remove %s: %w", parsed, err)
 	}
-	if m.deps.Files != nil {
-		return m.removeFile(ctx, key, digest)
+	remove := func() error {
+		if m.deps.Files != nil {
+			return m.removeFile(ctx, key, digest)
+		}
+		if err := m.install.Remove(ctx, parsed, install.Held{Digest: held.Digest, Modified: held.ModifiedAt}); err != nil {
+			return err
+		}
+		m.deps.Refresh(ctx)
+		m.Look()
+		return m.owners.Set(key, nil)
 	}
-	if err := m.install.Remove(ctx, parsed, install.Held{Digest: held.Digest, Modified: held.ModifiedAt}); err != nil {
-		return err
+	if len(others) == 0 { // the model is deleted
+		return remove()
 	}
-	m.deps.Refresh(ctx)
-	m.Look()
-	return m.owners.Set(key, nil)
+	return m.removeUnlessLast(ctx, key, others, remove)
 }
 
 // mayRemove returns an error unless the cluster agreed that the model is deleted, or another node answers for the model. What was agreed before the copy
-// came decides nothing: it is from a backup.
-func (m *Models) mayRemove(key string, c owner.Copy) error {
+// came decides nothing: it is from a backup. Others are the replicas that the removal relies on; none if the model is deleted.
+func (m *Models) mayRemove(key string, c owner.Copy) (others []cluster.Replica, err error) {
 	w := m.deps.State().Models[key]
 	if (w.Deleted != nil || w.Digest != c.Digest) && w.Version <= c.Version {
-		return errors.New("the replica is newer than the cluster's placement, so it is kept")
+		return nil, errors.New("the replica is newer than the cluster's placement, so it is kept")
 	}
 	if c.Made && (w.Deleted == nil || !w.Takes(cluster.Model{Placed: true, Made: true, Digest: c.Digest})) {
-		return errors.New("a user created the model on this node, so it is kept until a user deletes it")
+		return nil, errors.New("a user created the model on this node, so it is kept until a user deletes it")
+	}
+	if w.Deleted != nil {
+		return nil, nil
 	}
 	var own cluster.Model
 	if c.File == "" {
 		own, _ = m.heldHere(key)
 	}
-	if w.Deleted != nil || slices.ContainsFunc(m.deps.View().Replicas(key), func(r cluster.Replica) bool {
+	for _, r := range m.deps.View().Replicas(key) {
 		whole := r.Model.Digest != "" || c.File != "" // a model cannot be had back from its weights
 		sameFile := !own.ModifiedAt.IsZero() && r.Model.ModifiedAt.Equal(own.ModifiedAt)
-		return r.Node.ID != m.deps.Self && r.Node.Condition == cluster.Alive && r.Node.Serves() && r.Model.Of() == w.Digest && whole && !r.Model.Damaged && !sameFile
-	}) {
-		return nil
+		available := r.Node.Condition == cluster.Alive && r.Node.Serves() && !r.Model.Damaged
+		if r.Node.ID != m.deps.Self && available && r.Model.Of() == w.Digest && whole && !sameFile {
+			others = append(others, r)
+		}
 	}
-	return errors.New("no other node can serve the model, so its last replica is kept")
+	if len(others) == 0 {
+		return nil, errors.New("no other node can serve the model, so its last replica is kept")
+	}
+	return others, nil
 }
 
 // discard deletes what this node's engine has under a name, whoever put it there: a person at this machine wants it.

@@ -102,12 +102,14 @@ func (m *Models) placementWithout(name string, id cluster.NodeID) (*cluster.Plac
 
 // deleteReplica has a replica's node delete it.
 func (m *Models) deleteReplica(ctx context.Context, r cluster.Replica) error {
+	var err error
 	if r.Node.ID == m.deps.Self {
-		return m.discardReplica(ctx, r.Model.Name, r.Model.Of())
+		err = m.discardReplica(ctx, r.Model.Name, r.Model.Of())
+	} else {
+		err = m.askToRemove(ctx, r.Node.ID, removal{Name: r.Model.Name, Digest: r.Model.Of(), Explicit: true})
 	}
-	err := m.askToRemove(ctx, r.Node.ID, removal{Name: r.Model.Name, Digest: r.Model.Of(), Explicit: true})
-	if err == nil {
-		return nil
+	if err == nil || r.Node.ID == m.deps.Self && !errors.Is(err, cluster.ErrChanged) {
+		return err
 	}
 	message := fmt.Sprintf("remove the replica on %s: %v", r.Node.Name, err)
 	if errors.Is(err, peercall.ErrNoAnswer) || cluster.ErrorCode(err) != "" {
@@ -116,7 +118,7 @@ func (m *Models) deleteReplica(ctx context.Context, r cluster.Replica) error {
 	return conflict(message, "nodes before version 0.4.0 cannot remove a replica that a user added; if this is one, upgrade it")
 }
 
-// discardReplica deletes this node's replica, whoever added it, unless this node sees that it has changed or is the last one.
+// discardReplica deletes this node's replica, whoever added it, unless it has changed or is the last one.
 func (m *Models) discardReplica(ctx context.Context, name, digest string) error {
 	r, err := removableReplica(m.deps.View(), name, m.deps.Self)
 	if err != nil {
@@ -125,8 +127,12 @@ func (m *Models) discardReplica(ctx context.Context, name, digest string) error 
 	if r.Model.Of() != digest {
 		return fmt.Errorf("the replica of %s has %w", name, cluster.ErrChanged)
 	}
-	m.deps.Log.Info("removing a replica at an operator's request", "model", name)
-	return m.discard(ctx, name)
+	key := cluster.CanonicalModel(name)
+	others := slices.DeleteFunc(slices.Clone(m.deps.View().Replicas(key)), func(other cluster.Replica) bool { return !replaces(other, r) })
+	return m.removeUnlessLast(ctx, key, others, func() error {
+		m.deps.Log.Info("removing a replica at an operator's request", "model", name)
+		return m.discard(ctx, name)
+	})
 }
 
 // agreeWithout changes the placement after a node's replica was removed. It retries if this node had not yet heard of the last change.

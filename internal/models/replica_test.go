@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/api"
@@ -122,5 +123,46 @@ func TestAnOlderNodeRemovesOnlyAManagedReplica(t *testing.T) {
 	_, onB := b.heldHere("m:latest")
 	if _, onC := c.heldHere("m:latest"); !onB || onC {
 		t.Errorf("on b: %v, on c: %v", onB, onC)
+	}
+}
+
+// withFrozenView makes a node act on what it sees now, as if the next heartbeats were still on their way.
+func withFrozenView(n *member) *Models {
+	old := n.g.view(n.id)
+	stale := &Models{deps: n.deps, owners: n.owners, install: n.install, repairs: newRepairs()}
+	stale.deps.View = func() *cluster.View { return old }
+	return stale
+}
+
+func TestARemovalDoesNotRelyOnAReplicaThatIsAlreadyGone(t *testing.T) {
+	g, a, b, c := pulledEverywhere(t)
+	g.grants("a")
+	held, _ := a.heldHere("m:latest")
+	stale := withFrozenView(a)
+	if err := errors.Join(b.discard(t.Context(), "m"), c.discard(t.Context(), "m")); err != nil {
+		t.Fatal(err)
+	}
+	if err := stale.removeCopy(t.Context(), "m", held.Digest); err == nil {
+		t.Error("the cluster removed the last replica")
+	}
+	if err := stale.discardReplica(t.Context(), "m", held.Digest); err == nil {
+		t.Error("an operator removed the last replica")
+	}
+	if _, left := a.heldHere("m:latest"); !left {
+		t.Error("the model is lost")
+	}
+}
+
+func TestSimultaneousRemovalsLeaveAReplica(t *testing.T) {
+	g, a, b, c := pulledEverywhere(t)
+	g.grants("a")
+	held, _ := a.heldHere("m:latest")
+	var removals sync.WaitGroup
+	for _, n := range []*member{a, b, c} {
+		removals.Go(func() { _ = n.discardReplica(t.Context(), "m", held.Digest) }) // any of them may be refused
+	}
+	removals.Wait()
+	if len(g.view("a").Replicas("m:latest")) == 0 {
+		t.Error("the model is lost")
 	}
 }

@@ -1,0 +1,59 @@
+package models
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/peercall"
+)
+
+// The View lags behind the other nodes, so it cannot tell whether a replica is the last one. A node therefore first marks its own replica
+// as leaving, and then asks another node to confirm that it keeps one. Of two nodes that do so at once, at least one sees the other's mark.
+
+// confirmTimeout is how long one node may take to confirm its replica.
+const confirmTimeout = 5 * time.Second
+
+// errUnconfirmed refuses a removal that relied on replicas which are gone, leaving or out of reach.
+var errUnconfirmed = cluster.Explained(cluster.ErrChanged, "no other node confirmed that it keeps the model, so this replica is kept")
+
+// removeUnlessLast calls remove, which deletes this node's replica, if the node of one of the other replicas confirms that it keeps it.
+func (m *Models) removeUnlessLast(ctx context.Context, key string, others []cluster.Replica, remove func() error) error {
+	mark := &key
+	m.leaving.Store(mark, key)
+	defer m.leaving.Delete(mark)
+	if !slices.ContainsFunc(others, func(r cluster.Replica) bool { return m.confirms(ctx, r) }) {
+		return errUnconfirmed
+	}
+	return remove()
+}
+
+// confirms asks a replica's node whether it keeps the replica.
+func (m *Models) confirms(ctx context.Context, r cluster.Replica) bool {
+	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+	defer cancel()
+	var keeps bool
+	err := m.deps.Peers.Call(ctx, r.Node.ID, http.MethodPost, keepsPath, removal{Name: r.Model.Name, Digest: r.Model.Of()}, &keeps)
+	if err != nil && !errors.Is(err, peercall.ErrNoAnswer) { // nodes before 0.4.0 lack the route, but can be asked what they have
+		m.deps.RefreshNode(ctx, r.Node.ID)
+		return m.deps.View().Holds(r.Node.ID, cluster.CanonicalModel(r.Model.Name), r.Model.Of())
+	}
+	return keeps
+}
+
+// keeps reports whether this node's engine has a good replica right now, and nobody is removing it.
+func (m *Models) keeps(ctx context.Context, name, digest string) bool {
+	key := cluster.CanonicalModel(name)
+	for _, leaving := range m.leaving.Range { // first: a removal ends only after the engine's list shows it
+		if leaving == key {
+			return false
+		}
+	}
+	m.deps.Refresh(ctx)
+	return slices.ContainsFunc(m.deps.View().Replicas(key), func(r cluster.Replica) bool {
+		return r.Node.ID == m.deps.Self && r.Node.Serves() && r.Model.Of() == digest && !r.Model.Damaged
+	})
+}
