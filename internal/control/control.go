@@ -252,7 +252,7 @@ func (c *Control) requests(r *http.Request) (int, any, error) {
 		return 0, nil, err
 	}
 	list, missing := c.deps.Requests(r.Context(), asked["recent"], asked["all"])
-	return http.StatusOK, api.Requests{Requests: list, Missing: missing}, nil
+	return http.StatusOK, api.Requests{Requests: withoutOthersErrors(cluster.CallerOf(r.Context()), list), Missing: missing}, nil
 }
 
 // switches reads parameters that are true or false. A name without a value is true. It ignores other parameters.

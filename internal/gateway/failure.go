@@ -14,7 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/plaintext"
 )
 
-// Every viewer can list the requests of every user, and engines quote the prompt, the response and even their API key in errors.
+// Operators can list the errors of every user's requests, and engines quote the prompt, the response and even their API key in errors.
 // So the list shows an error only up to the point where such a quotation may begin. The client gets the whole error.
 
 const (

@@ -1,0 +1,24 @@
+package control
+
+import (
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const othersError = "the error is shown only to operators and to the user who sent the request"
+
+// withoutOthersErrors hides the errors of other users' requests from a user who is not an operator. An engine may repeat a prompt or a
+// response in its error, and the gateway cannot recognize every such quotation.
+func withoutOthersErrors(who cluster.Caller, list []api.Request) []api.Request {
+	if who.User == "" || who.Role.Includes(cluster.Operator) {
+		return list
+	}
+	return each(list, func(r api.Request) api.Request {
+		if sender, _, _ := strings.Cut(r.Caller, " at "); sender != who.User {
+			r.Error = instead(r.Error, othersError)
+		}
+		return r
+	})
+}

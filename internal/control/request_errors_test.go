@@ -1,0 +1,30 @@
+package control
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestOnlyItsSenderAndOperatorsSeeARequestsError(t *testing.T) {
+	n := newTalkative()
+	n.control.deps.Requests = func(context.Context, bool, bool) ([]api.Request, []string) {
+		return []api.Request{{ID: "1", Model: "llama3", Caller: "anna at 10.0.0.2 curl", Error: "cannot process my pin 4711"}}, nil
+	}
+	for _, tc := range []struct {
+		user string
+		role cluster.UserRole
+		sees bool
+	}{
+		{"anna", cluster.User, true}, {"ann", cluster.User, false}, {"bob", cluster.Viewer, false},
+		{"bob", cluster.Operator, true}, {"", "", true},
+	} {
+		_, text := n.ask(cluster.Caller{User: tc.user, Role: tc.role}, "GET /api/v1/requests?recent", "")
+		if !strings.Contains(text, "llama3") || strings.Contains(text, "4711") != tc.sees {
+			t.Errorf("%+v gets %s", tc, text)
+		}
+	}
+}
