@@ -37,11 +37,19 @@ func (m *Models) confirms(ctx context.Context, r cluster.Replica) bool {
 	defer cancel()
 	var keeps bool
 	err := m.deps.Peers.Call(ctx, r.Node.ID, http.MethodPost, keepsPath, removal{Name: r.Model.Name, Digest: r.Model.Of()}, &keeps)
-	if err != nil && !errors.Is(err, peercall.ErrNoAnswer) { // nodes before 0.4.0 lack the route, but can be asked what they have
-		m.deps.RefreshNode(ctx, r.Node.ID)
-		return m.deps.View().Holds(r.Node.ID, cluster.CanonicalModel(r.Model.Name), r.Model.Of())
+	if err != nil && !errors.Is(err, peercall.ErrNoAnswer) { // nodes before 0.4.0 lack the route
+		return m.olderNodeHas(ctx, r)
 	}
 	return keeps
+}
+
+// olderNodeHas reports whether a node before 0.4.0 still has a replica. Its Ollama is asked too, because the node notices an `ollama rm` late.
+func (m *Models) olderNodeHas(ctx context.Context, r cluster.Replica) bool {
+	m.deps.RefreshNode(ctx, r.Node.ID)
+	if !m.deps.View().Holds(r.Node.ID, cluster.CanonicalModel(r.Model.Name), r.Model.Of()) {
+		return false
+	}
+	return r.Model.Digest == "" || m.tellEngine(ctx, r.Node.ID, "/api/show", map[string]string{"model": r.Model.Name}) == nil
 }
 
 // keeps reports whether this node's engine has a good replica right now, and nobody is removing it.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models/install"
@@ -51,7 +52,7 @@ func (m *Models) removeCopy(ctx context.Context, name, digest string) error {
 		if m.deps.Files != nil {
 			return m.removeFile(ctx, key, digest)
 		}
-		if err := m.install.Remove(ctx, parsed, install.Held{Digest: held.Digest, Modified: held.ModifiedAt}); err != nil {
+		if err := m.removeFromOllama(ctx, parsed, install.Held{Digest: held.Digest, Modified: held.ModifiedAt}); err != nil {
 			return err
 		}
 		m.deps.Refresh(ctx)
@@ -62,6 +63,19 @@ func (m *Models) removeCopy(ctx context.Context, name, digest string) error {
 		return remove()
 	}
 	return m.removeUnlessLast(ctx, key, others, remove)
+}
+
+// removeFromOllama unloads a model and deletes it, as `ollama rm` does. Ollama cannot unload a model whose name is gone, so a
+// preloaded one would keep its memory for ever.
+func (m *Models) removeFromOllama(ctx context.Context, name manifest.Name, held install.Held) error {
+	key := cluster.CanonicalModel(name.String())
+	loaded, _ := m.loaded() // if that is not known, the deletion still matters more
+	if slices.ContainsFunc(loaded, func(l cluster.Loaded) bool { return cluster.CanonicalModel(l.Name) == key }) {
+		if err := m.unload(ctx, name.String()); err != nil {
+			m.deps.Log.Warn("cannot unload a model before deleting it", "model", key, "err", err)
+		}
+	}
+	return m.install.Remove(ctx, name, held)
 }
 
 // mayRemove returns an error unless the cluster agreed that the model is deleted, or another node answers for the model. What was agreed before the copy
@@ -112,7 +126,7 @@ func (m *Models) discard(ctx context.Context, name string) error {
 		return errors.Join(err, m.removeFile(ctx, key, ""))
 	}
 	if held, there := m.heldHere(key); there {
-		err = errors.Join(err, m.install.Remove(ctx, parsed, install.Held{Digest: held.Digest}))
+		err = errors.Join(err, m.removeFromOllama(ctx, parsed, install.Held{Digest: held.Digest}))
 	}
 	m.deps.Refresh(ctx)
 	m.Look()

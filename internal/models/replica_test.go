@@ -166,3 +166,25 @@ func TestSimultaneousRemovalsLeaveAReplica(t *testing.T) {
 		t.Error("the model is lost")
 	}
 }
+
+// withoutKeepsRoute makes other nodes respond as if they ran 0.2.0 or 0.3.0. Has says whether their engines still have the model.
+type withoutKeepsRoute struct{ has bool }
+
+func (w withoutKeepsRoute) RoundTrip(r *http.Request) (*http.Response, error) {
+	status := http.StatusNotFound
+	if w.has && r.URL.Path == "/api/show" {
+		status = http.StatusOK
+	}
+	return &http.Response{StatusCode: status, Body: http.NoBody}, nil
+}
+
+func TestAnOlderNodesEngineConfirmsItsReplica(t *testing.T) {
+	_, a, _, _ := pulledEverywhere(t)
+	for _, has := range []bool{true, false} {
+		entry := withFrozenView(a)
+		entry.deps.Peers.Transport = withoutKeepsRoute{has}
+		if got := entry.confirms(t.Context(), entry.deps.View().Replicas("m:latest")[1]); got != has {
+			t.Errorf("the engine has the model: %v, confirmed: %v", has, got)
+		}
+	}
+}
