@@ -71,4 +71,10 @@ func TestWhatIsToBeKeptLoadedIsLoadedAgainWhenItsEngineDied(t *testing.T) {
 	if code, _, text := generate(t, a, "m", "Hello"); code != 200 {
 		t.Errorf("%d %s", code, text)
 	}
+
+	// Ollama cannot unload a model whose name is gone, so it would keep its memory for ever.
+	if text, code := run(t, "rm", "m", "--api", a.url); code != 0 {
+		t.Fatal(text)
+	}
+	eventually(t, 30*time.Second, "the deleted model is unloaded", func() bool { is, _ := a.engineHas(t, "m:latest"); return !is })
 }
