@@ -11,7 +11,7 @@ PACKAGE_VERSION := $(RELEASE)+$(COMMITTED).$(COMMIT)
 SHARE := share/man/man1/ollamamax.1 share/bash-completion/completions/ollamamax share/zsh/site-functions/_ollamamax \
   share/fish/vendor_completions.d/ollamamax.fish
 # What an archive has beside the program: README.md and the pages that it links to.
-MANUAL := README.md LICENSE CHANGELOG.md CONTRIBUTING.md DESIGN.md docs internal/config/example.yaml
+MANUAL := README.md LICENSE CHANGELOG.md CONTRIBUTING.md DESIGN.md docs internal/config/example.yaml deploy/prometheus deploy/grafana
 # Tests that only compute, and would take minutes under the race detector.
 COMPUTING := PlainProxy|WaitLessThanWithFewest|OrdinaryDay|NoPromptIsCutThatAMachine|EightNodesCopy|LowOwnRateLimit|CostsAtMost|ItsErrorInBoundedMemory
 COMPUTING_IN := $(addprefix ./internal/,schedule ordinary gateway models/exchange)
@@ -60,7 +60,7 @@ outside: parts
 	$(MAKE) package PLATFORMS=linux/amd64
 	$(PARTS) $(PLAIN) $(TEST) -parallel 8 ./e2e
 
-figures: parts                ## what measures, on a quiet machine: prints what it finds
+figures: parts                ## the performance measurements; run them on an idle machine
 	OLLAMAMAX_FIGURES=1 $(PARTS) $(GO) test -count=1 -v -timeout 1h -run 'Figures|KillingABackup|Losing|AllNodes|ThePage|APhone' ./e2e
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -timeout 5m -run 'KillNine|EightNodes' ./internal/models/exchange/...
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -timeout 20m -run FiguresOfAgents ./internal/schedule
@@ -68,7 +68,7 @@ figures: parts                ## what measures, on a quiet machine: prints what 
 
 # SEED=7 repeats the faults of an earlier run, FAULT='engine' chooses some, and OLLAMAMAX_BINARY tests another build.
 # RELAYED=1 puts every second machine behind a NAT of its own.
-chaos: engine debian          ## faults in a real cluster under load, each test for CHAOS=5m: what was noticed, and what was mended
+chaos: engine debian          ## faults in a real cluster under load, each test for CHAOS=5m: reports what was detected and repaired
 	CHAOS=$(or $(CHAOS),5m) $(PARTS) $(PLAIN) $(GO) test -count=1 -v -timeout 5h -run Chaos ./e2e
 
 fuzz:                         ## every fuzz target, for FUZZ=10m in all
@@ -138,7 +138,7 @@ share: build
 	bin/ollamamax completion powershell >bin/completion.ps1
 	gzip -9n <bin/$(word 1,$(SHARE)) >bin/ollamamax.1.gz
 
-package: .cache/bin/nfpm share  ## what a release has, for every platform, in dist/
+package: .cache/bin/nfpm share  ## release archives and packages for every platform, in dist/
 	rm -rf dist && mkdir dist
 	@for p in $(PLATFORMS); do \
 	  os=$${p%/*}; arch=$${p#*/}; name=ollamamax-$$os-$$arch; ext=; [ $$os = windows ] && ext=.exe; \

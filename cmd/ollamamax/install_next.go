@@ -67,7 +67,7 @@ func printNextSteps(cmd *cobra.Command, s service.Service, cfg config.Config, st
 func firstLine(system, at string, cfg config.Config) string {
 	mode := cfg.Access.Mode
 	if mode == config.AccessRequired || mode == config.AccessAuto && !cfg.LoopbackOnly() {
-		at += "/key/$(ollamamax key create ollama)"
+		at += "/key/$(ollamamax key create ollama --role operator)"
 	}
 	if system == "windows" {
 		return `$env:OLLAMA_HOST = "` + at + `"; ollama list`

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
@@ -25,17 +24,15 @@ func keptText(model string, k api.Kept) string {
 	return text
 }
 
-// keptByPull describes the replicas that stay outside the nodes of `pull --nodes`.
-func keptByPull(ctx context.Context, c *api.Client, model string, nodes []string) (text string) {
-	for _, h := range holders(ctx, c, model) {
-		named := slices.ContainsFunc(nodes, func(name string) bool { return strings.EqualFold(name, h.Node.Name) || name == string(h.Node.ID) })
-		switch {
-		case named, !h.IsMain():
-		case !h.canDelete():
-			text += keptText(model, api.Kept{Node: h.Node.Name, Why: cannotDelete})
-		case !h.replica.Placed:
-			text += keptText(model, api.Kept{Node: h.Node.Name, Why: "it was added by a user", Removable: true})
-		}
+// keptByPull describes the replicas that stay although the placement of a pull excludes them. After an error it describes none,
+// because the pull itself has succeeded.
+func keptByPull(ctx context.Context, c *api.Client, model string) (text string) {
+	var placed api.Placed
+	if c.Get(ctx, modelPath(model, ""), &placed) != nil {
+		return ""
+	}
+	for _, k := range placed.Kept {
+		text += keptText(model, k)
 	}
 	return text
 }

@@ -5,6 +5,13 @@ import (
 	"testing"
 )
 
+func TestUnloadSaysThatAPreloadedModelComesBack(t *testing.T) {
+	n := startRoutes(t, map[string]string{"POST /api/generate": `{"done":true}`, "GET /api/v1/models/m": `{"wanted":{"preload":true}}`})
+	if out, _, err := n.run(t, "unload", "m"); err != nil || !strings.Contains(out, "`ollamamax place m --preload=false`") {
+		t.Errorf("%s%v", out, err)
+	}
+}
+
 func TestACommandSaysWhatItDidNotDo(t *testing.T) {
 	const ollama = `"engine":{"kind":"ollama","condition":"ready"}`
 	n := startRoutes(t, map[string]string{
@@ -20,6 +27,7 @@ func TestACommandSaysWhatItDidNotDo(t *testing.T) {
 			{"state":"done","priority":"normal","resumes":1,"failed_node":"n3"}]}`,
 		"PUT /api/v1/models/m/placement": `{"wanted":{"replicas":1,"nodes":["n2"]},
 			"kept":[{"node":"n1","why":"it was added by a user","removable":true},{"node":"n4","why":"it is pinned"}]}`,
+		"GET /api/v1/models/m":           `{"kept":[{"node":"n1","why":"it was added by a user","removable":true}]}`,
 		"POST /api/v1/models/m/download": `{"status":"success"}`,
 		"DELETE /api/v1/models/m":        `{"kept":["n1"]}`,
 		"POST /api/generate":             `{"done":true,"still_loaded":["n1/vllm"]}`,
@@ -33,7 +41,8 @@ func TestACommandSaysWhatItDidNotDo(t *testing.T) {
 		never string
 	}{
 		{"place m --nodes n2", []string{"n1 stays: it was added by a user", remove, "n4 stays: it is pinned"}, "--remove n4"},
-		{"pull m --nodes n2", []string{remove, "n4 stays: its engine cannot delete models"}, "on n2"},
+		{"pull m --nodes n2", []string{remove}, "on n2"},
+		{"pull m --replicas 1", []string{remove}, "on n2"},
 		{"rm m", []string{"n1 stays", "`ollamamax rm m` there", "available on n1/vllm", "n3 has not been deleted yet, because that node is unreachable", "n4 stays"}, "n2"},
 		{"unload m", []string{"m is still loaded on n1/vllm"}, "unloaded"},
 		{"undrain n3", []string{"no longer drained, but it is unreachable"}, "accepts"},

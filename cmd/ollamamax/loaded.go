@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"runtime"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -112,6 +113,11 @@ func unloadModel(ctx context.Context, c *api.Client, args []string) (string, err
 	if len(response.StillLoaded) > 0 {
 		const text = "%s is still loaded on %s, because only Ollama can unload a model on request. To free that memory, stop the engine."
 		return fmt.Sprintf(text, args[0], strings.Join(response.StillLoaded, ", ")), err
+	}
+	var m api.Model
+	if err == nil && c.Get(ctx, modelPath(args[0], ""), &m) == nil && m.Wanted != nil && m.Wanted.Preload {
+		const text = "unloaded %s, but it is preloaded and will load again. To prevent that, run `ollamamax place %s --preload=false`."
+		return fmt.Sprintf(text, args[0], cluster.Quote(runtime.GOOS, args[0])), nil
 	}
 	return "unloaded " + args[0], err
 }

@@ -93,7 +93,7 @@ func replicasText(m api.Model) string {
 		} else if r.Condition == cluster.Dead || r.Down {
 			at += "(offline)"
 		} else if r.Damaged {
-			at += "(damaged)"
+			at += "(corrupted)"
 		}
 		if r.Spread != "" {
 			at += " (" + r.Spread + ")"
@@ -157,8 +157,8 @@ func pullCommand() *cobra.Command {
 			err = fmt.Errorf("pull %s: interrupted, but the download may continue in the cluster: see `ollamamax transfers`", args[0])
 		case err == nil && !bar.success:
 			err = fmt.Errorf("pull %s: the connection closed before the pull finished. The download may continue: see `ollamamax transfers`, or pull the model again", args[0])
-		case err == nil && len(nodes) > 0:
-			return "pulled " + args[0] + keptByPull(ctx, c, args[0], nodes), nil
+		case err == nil && (len(nodes) > 0 || replicas != ""):
+			return "pulled " + args[0] + keptByPull(ctx, c, args[0]), nil
 		}
 		return "pulled " + args[0], err
 	})

@@ -261,7 +261,7 @@ func TestModelsShowsWantedAndExistingCopies(t *testing.T) {
 		"MODEL SIZE DIGEST DESIRED REPLICAS",
 		"m:latest 2.0 kB conflict 2 on alpha,beta gpu=yes zone=a pinned preloaded alpha=aaaaaaaaaaaa* beta=bbbbbbbbbbbb(offline)",
 		"new:latest - cccccccccccc all none",
-		"stray:latest 5 B dddddddddddd - beta(damaged)",
+		"stray:latest 5 B dddddddddddd - beta(corrupted)",
 	}
 	if got := table(out); err != nil || n.path != "GET /api/v1/models" || strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("%v\n%s", err, strings.Join(got, "\n"))

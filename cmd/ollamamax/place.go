@@ -40,7 +40,7 @@ func placeCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&f.pin, "pin", false, "never remove replicas, even if there are more than --replicas")
 	cmd.Flags().BoolVar(&f.split, "split", false, "split a model that is too large for one node across several; --nodes may name the head node; --split=false undoes it")
 	cmd.Flags().BoolVar(&f.force, "force", false, "with --split: continue even if the model would generate below reading speed, or cannot run now")
-	cmd.Flags().BoolVar(&f.preload, "preload", false, "keep the model loaded on every node that has a replica")
+	cmd.Flags().BoolVar(&f.preload, "preload", false, "keep the model loaded on every node that has a replica; --preload=false turns that off")
 	return cmd
 }
 
@@ -107,6 +107,9 @@ func placedText(model string, placed api.Placed) string {
 		if placed.Wanted.Split && r.Spread != "" {
 			text = model + ": " + r.Spread
 		}
+	}
+	if placed.Wanted.Preload {
+		text += "\nIt is preloaded on each of its nodes."
 	}
 	for _, left := range placed.LeftOut {
 		text += "\n" + left.Node + " gets no replica: " + left.Why

@@ -47,7 +47,7 @@ func (c GuardConfig) otherWay(r *http.Request, own bool, need cluster.UserRole) 
 	if c.KeysRequired || !(GuardConfig{TrustPrograms: true}).roleWithoutKey(r, own).Includes(need) {
 		return ""
 	}
-	return ". Or, if you trust every client that can reach this port, set access.mode: trusted"
+	return ". Alternatively, access.mode: trusted in the node's configuration makes every client that can reach this port an operator"
 }
 
 // fromBrowser reports whether a request may come from a web page. A page cannot hide all of these signs:

@@ -241,7 +241,7 @@ func (g *Guard) bearer(text string) (cluster.Caller, error) {
 		err = cluster.ErrKeyUnknown
 	}
 	if errors.Is(err, cluster.ErrKeyUnknown) {
-		return cluster.Caller{}, &identityError{errors.New("invalid API key: it was revoked, or it belongs to another cluster"), newKeyHint}
+		return cluster.Caller{}, &identityError{errors.New("invalid API key: it is mistyped, revoked, or from another cluster"), newKeyHint}
 	}
 	if err != nil {
 		return cluster.Caller{}, &identityError{err, newKeyHint}

@@ -12,7 +12,7 @@ import (
 // rebinding). Only a key tells the two apart. So the Door marks such a request, and the Guard gives it no rights without a valid key.
 
 const (
-	foreignHost   = "this Host needs a valid API key: create one with `ollamamax key create --name NAME`, or use 127.0.0.1 or localhost"
+	foreignHost   = "requests for a Host other than localhost need a valid API key: create one with `ollamamax key create --name NAME`"
 	foreignOrigin = "this origin is not allowed (CORS): add it to api.cors.allowed_origins, or have your proxy pass on the Host header"
 )
 

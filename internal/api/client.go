@@ -152,7 +152,7 @@ func (c *Client) send(ctx context.Context, client *http.Client, method, path str
 			advice = "is the name right, and is that node exposed with --listen :11435?"
 		}
 		if timeout := net.Error(nil); errors.As(err, &timeout) && timeout.Timeout() && !errors.As(err, new(*net.OpError)) {
-			advice = "the node may still be starting; `ollamamax status` tells" // it has accepted the connection
+			advice = "the node may still be starting: check its log" // it has accepted the connection
 		}
 		if errors.As(err, new(*tls.CertificateVerificationError)) {
 			return nil, fmt.Errorf("this machine does not trust the certificate of %s: copy tls.crt from the data directory there, and set SSL_CERT_FILE to it (%w)", c.base, errors.Unwrap(err))

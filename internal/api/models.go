@@ -78,7 +78,7 @@ type Download struct {
 	Insecure bool `json:"insecure,omitempty"`
 }
 
-// Placed is the response of PUT /api/v1/models/{model}/placement.
+// Placed is the response of GET /api/v1/models/{model} and of PUT /api/v1/models/{model}/placement.
 type Placed struct {
 	Model
 	LeftOut []LeftOut `json:"left_out,omitempty"` // if every node should have the model: the nodes that get none

@@ -62,7 +62,7 @@ func (c *Control) addEngine(r *http.Request) (int, any, error) {
 	}
 	t, found := c.deps.View().SelfNode().Target(name)
 	if !found {
-		return 0, nil, &api.Error{Code: api.CodeConflict, Message: "the engine " + name + " was added, and somebody removed it at once"}
+		return 0, nil, &api.Error{Code: api.CodeConflict, Message: "the engine " + name + " was added, but another request removed it immediately"}
 	}
 	cluster.Note(r.Context(), "add engine "+t.Name()+" at "+t.Engine.Site.Address())
 	return http.StatusCreated, describeEngine(t), nil

@@ -80,7 +80,7 @@ func (c *Control) guardLastCopies(do func(*http.Request) (int, any, error)) http
 			for _, m := range only {
 				names = append(names, m.Name)
 			}
-			hint := "use --copy to replicate them to other nodes first, or --force to continue without them"
+			hint := "use --copy to create replicas on other nodes first, or --force to continue anyway"
 			if n := v.Node(id); n != nil && n.Condition == cluster.Dead {
 				hint = "that node is offline: start it, or use --force to continue without these models"
 			}

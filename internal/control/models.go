@@ -15,13 +15,13 @@ func (c *Control) registerModels(routes *catalog) {
 	routes.add("GET /api/v1/models", does("List the models").gives(200, api.Models{}), func(w http.ResponseWriter, r *http.Request) {
 		c.show(w, r, http.StatusOK, api.Models{Models: listModels(c.deps)})
 	})
-	routes.add("GET /api/v1/models/{model}", does("Get a model").gives(200, api.Model{}), c.handle(func(r *http.Request) (int, any, error) {
+	routes.add("GET /api/v1/models/{model}", does("Get a model").gives(200, api.Placed{}), c.handle(func(r *http.Request) (int, any, error) {
 		m, ok := c.find(r.PathValue("model"))
 		ok = ok && cluster.CallerOf(r.Context()).MayUse(m.Name)
 		if !ok {
 			return 0, nil, &api.Error{Code: api.CodeNotFound, Message: "no node has the model " + r.PathValue("model"), Hint: "`ollamamax models` lists the models"}
 		}
-		return http.StatusOK, m, nil
+		return http.StatusOK, c.placed(m, nil), nil
 	}))
 	routes.add("GET /api/v1/models/{model}/fit", does("Check which nodes could hold a model, before pulling it").gives(200, api.Fit{}), c.handle(c.fit))
 	routes.add("POST /api/v1/models/{model}/download", does("Pull a model").takes(api.Download{}).gives(202, api.Downloading{}).givesAs(200, linesType, api.Progress{}), c.download)
@@ -99,11 +99,16 @@ func (c *Control) place(r *http.Request) (int, any, error) {
 		return 0, nil, err
 	}
 	m, _ := c.find(name)
+	return http.StatusOK, c.placed(m, left), nil
+}
+
+// placed returns a model with the nodes where it differs from its placement.
+func (c *Control) placed(m api.Model, left []api.LeftOut) api.Placed {
 	placed := api.Placed{Model: m, LeftOut: left}
 	if c.deps.Room != nil {
-		placed.Kept = c.deps.Room.Kept(name)
+		placed.Kept = c.deps.Room.Kept(m.Name)
 	}
-	return http.StatusOK, placed, nil
+	return placed
 }
 
 // ids returns the ids of nodes that are given by name or id.

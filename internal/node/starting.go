@@ -57,7 +57,7 @@ func (g *startGate) hold(w http.ResponseWriter, r *http.Request) {
 
 // explain responds with status 503. No API key can be checked yet, so only programs on this machine get the reason, which names nodes.
 func (g *startGate) explain(w http.ResponseWriter, r *http.Request) {
-	e := &api.Error{Code: api.CodeStarting, Message: "this node is still starting", Hint: "its log tells why"}
+	e := &api.Error{Code: api.CodeStarting, Message: "this node is still starting", Hint: "its log says what it is waiting for"}
 	if reason := g.reason.Load(); reason != nil && access.FromLocalProgram(r) {
 		e.Hint = *reason
 	}

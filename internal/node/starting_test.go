@@ -20,7 +20,7 @@ func TestAStartingNodeHoldsRequestsAndExplainsALongStart(t *testing.T) {
 		"a prompt waits":      {"POST", "/api/chat", "127.0.0.1:9", time.Hour, 200, "served"},
 		"status":              {"GET", "/api/v1/cluster/status", "127.0.0.1:9", time.Hour, 503, `"hint":"no response from tower"`},
 		"an Ollama client":    {"GET", "/api/tags", "127.0.0.1:9", time.Hour, 503, `{"error":"this node is still starting: no response from tower"}`},
-		"from other machines": {"GET", "/api/v1/cluster/status", "192.0.2.7:9", time.Hour, 503, `"hint":"its log tells why"`},
+		"from other machines": {"GET", "/api/v1/cluster/status", "192.0.2.7:9", time.Hour, 503, `"hint":"its log says what it is waiting for"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

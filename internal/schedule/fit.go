@@ -14,7 +14,7 @@ const (
 	wasTried    = "already tried"
 	otherDigest = "has a different version (digest) of the model"
 	standsIn    = otherDigest + ", so it is used only as a last resort"
-	damaged     = "its replica is damaged, and another node has an intact one"
+	damaged     = "its replica is corrupted, and another node has an intact one"
 	otherLabels = "lacks a required label"
 	lessContext = "has a smaller context window for the model"
 	noWeight    = "its weight is 0"
