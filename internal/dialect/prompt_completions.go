@@ -2,7 +2,7 @@ package dialect
 
 import "github.com/ollamamax/ollamamax/internal/rawjson"
 
-// This file reads and writes the requests of /v1/completions.
+// This file reads the requests of /v1/completions.
 
 func (r *reading) completionsRequest(body rawjson.Value) {
 	r.completes = true
@@ -57,26 +57,4 @@ func (r *reading) openAIMember(name string, v rawjson.Value) {
 	default:
 		r.setting(name, v)
 	}
-}
-
-func (p *prompt) completionsRequest() tree {
-	if !p.completes {
-		p.refuseField("prompt", "needs the model's template: send it with raw")
-	}
-	p.cannotSay(p.format.field)
-	if p.thinking.off {
-		p.dropField(p.thinking.field) // only a template could tell the model
-	} else {
-		p.cannotSay(p.thinking.field)
-	}
-	// Without max_tokens, vLLM ends the answer after 16 tokens.
-	request := tree{"prompt": joined{p.text}, "suffix": p.suffix, "max_tokens": rawjson.Value("null")}
-	if alternatives := p.take("top_logprobs"); p.take("logprobs") != nil {
-		request["logprobs"] = 1 // llama-server takes 0 for none
-		if alternatives != nil {
-			request["logprobs"] = alternatives
-		}
-	}
-	p.writeOpenAISettings(request)
-	return request
 }

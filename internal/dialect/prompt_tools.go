@@ -14,18 +14,6 @@ type toolSpec struct {
 	strict      string // the field that demands arguments which follow the schema; "" if none does
 }
 
-// members returns the declaration, with the name that a form has for the schema.
-func (t toolSpec) members(schema string) tree {
-	declared := tree{"name": t.name, "description": t.description, schema: t.schema}
-	if t.schema == nil {
-		declared[schema] = rawjson.Value(`{"type":"object","properties":{}}`)
-	}
-	if t.strict != "" {
-		declared["strict"] = true
-	}
-	return declared
-}
-
 // toolChoice says whether the model must call a tool. The zero value leaves that to the model.
 type toolChoice struct {
 	field string
@@ -58,42 +46,6 @@ type toolCall struct {
 	id, name  string
 	arguments rawjson.Value
 	field     string // of the arguments
-}
-
-// argumentsText returns the arguments as a JSON string.
-func (c toolCall) argumentsText() rawjson.Value {
-	if c.arguments.IsEmpty() {
-		return rawjson.Value(`"{}"`)
-	}
-	if c.arguments.IsString() {
-		return c.arguments
-	}
-	text := append(make([]byte, 0, len(c.arguments)*9/8+2), '"')
-	for _, b := range c.arguments {
-		switch b {
-		case '"', '\\':
-			text = append(text, '\\', b)
-		case '\n', '\r', '\t': // valid JSON has them only between its values
-		default:
-			text = append(text, b)
-		}
-	}
-	return append(text, '"')
-}
-
-// argumentsObject returns a call's arguments as a JSON object.
-func (p *prompt) argumentsObject(c toolCall) rawjson.Value {
-	if c.arguments.IsEmpty() {
-		return rawjson.Value("{}")
-	}
-	if c.arguments.IsObject() {
-		return c.arguments
-	}
-	arguments, rest, err := rawjson.First([]byte(c.arguments.Inside().String()))
-	if err != nil || !arguments.IsObject() || space(rest, 0) < len(rest) {
-		p.refuseField(c.field, "must be a string that contains a complete JSON object")
-	}
-	return arguments
 }
 
 // pairCalls gives each call an id, and each result the id and the name of its call. Ollama's clients send no ids: there a result
@@ -254,22 +206,4 @@ func (r *reading) openAIChoice(v rawjson.Value) {
 	default:
 		r.unknownValue(mode)
 	}
-}
-
-// writeOpenAIChoice adds the choice of tools to a request in one of OpenAI's forms.
-func (p *prompt) writeOpenAIChoice(request tree) {
-	if p.choice.mode != "" {
-		request["tool_choice"] = p.choice.mode
-	}
-	if p.serial != "" {
-		request["parallel_tool_calls"] = false
-	}
-}
-
-// functionList returns the tools as /api/chat and chat completions declare them.
-func (p *prompt) functionList() (list []tree) {
-	for _, t := range p.tools {
-		list = append(list, tree{"type": "function", "function": t.members("parameters")})
-	}
-	return list
 }
