@@ -110,6 +110,8 @@ func (t *messages) follow(data []byte) (ev Event) {
 	default:
 		if e.fault != nil {
 			ev.Failed, ev.Message = true, errorMessage(e.fault)
+		} else if inside(e.message) != nil && member(data, "code") != nil { // llama-server sends its error without Anthropic's envelope
+			ev.Failed, ev.Message = true, errorMessage(data)
 		}
 	}
 	return ev

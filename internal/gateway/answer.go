@@ -35,6 +35,7 @@ type answer struct {
 	cut          bool          // the engine cuts the prompt
 	leastTokens  int           // of the prompt, if that was needed
 	dropped      []string      // the fields that the request's translation has left out
+	modelErr     error         // the modelError of a response that is not a stream, or nil
 
 	form     dialect.Form
 	isStream bool // the response is a stream of records of this form
@@ -92,6 +93,10 @@ func (a *answer) readUntil(enough func(dialect.Event) (bool, error)) error {
 			switch {
 			case e.Garbage:
 				return engineError(fmt.Sprintf("the engine sent an invalid stream chunk: %.80q", rec))
+			case e.Failed && e.Message == "":
+				return errNoReason
+			case e.Failed && rejectsOutput(e.Message):
+				return modelError(e.Message)
 			case e.Failed:
 				return engineError("engine error: " + e.Message)
 			}

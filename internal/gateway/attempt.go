@@ -1,13 +1,13 @@
 package gateway
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -59,11 +59,12 @@ type runnerError string
 
 func (e runnerError) Error() string { return string(e) }
 
+var runnerEnded = regexp.MustCompile(`process no longer running|runner has unexpectedly stopped|encountered while running the model`)
+
 // runnerError returns the runnerError in an answer, or nil.
 func (a *answer) runnerError() error {
 	body := (*a.buf)[:a.n]
-	if a.resp.StatusCode != http.StatusInternalServerError ||
-		!bytes.Contains(body, []byte("process no longer running")) && !bytes.Contains(body, []byte("model runner has unexpectedly stopped")) {
+	if a.resp.StatusCode != http.StatusInternalServerError || !runnerEnded.Match(body) {
 		return nil
 	}
 	return runnerError(cmp.Or(gjson.GetBytes(body, "error.message").Str, gjson.GetBytes(body, "error").Str))
@@ -180,6 +181,9 @@ func (g *Gateway) begin(ctx context.Context, x *exchange, req *request, a *answe
 	switch {
 	case a.isStream:
 		err = a.readUntil(func(dialect.Event) (bool, error) { return true, nil })
+		if errors.As(err, new(modelError)) {
+			err = nil // the client gets the stream with its error
+		}
 	case req.Infers && !req.local && !inPieces:
 		if err = a.readWhole(g.cfg().Resume.MaxBytes, generates); err == nil {
 			a.correctStatus()
@@ -200,6 +204,9 @@ func (g *Gateway) begin(ctx context.Context, x *exchange, req *request, a *answe
 	}
 	if a.saysFull() {
 		return a.noteFull()
+	}
+	if generates {
+		a.modelErr = a.readModelError(req)
 	}
 	status := a.resp.StatusCode
 	if !a.isStream && status == http.StatusOK {

@@ -60,9 +60,13 @@ func (s *stream) continueOn(ctx context.Context, lease *cluster.Lease, hedged bo
 		return next, nil
 	}
 	next.outcome.Result = cluster.Abandoned
-	if errors.As(err, new(unfitError)) || next.n >= maxRecord {
+	switch {
+	case errors.As(err, new(modelError)):
+	case next.hidesError(err) && s.repeatsHiddenError():
+		err = errHidden
+	case errors.As(err, new(unfitError)) || next.n >= maxRecord:
 		s.refused.Or(uint32(next.method.Set()))
-	} else if ctx.Err() == nil {
+	case ctx.Err() == nil:
 		next.outcome.Result = cluster.Failed
 	}
 	next.close()
@@ -106,6 +110,8 @@ func (s *stream) rejected(r *rest) error {
 	why := gjson.GetBytes(body, "error").String()
 	r.close()
 	switch {
+	case r.modelErr != nil:
+		return r.modelErr
 	case no.status == http.StatusInsufficientStorage: // the machines of a split model have too little memory without the lost one
 		no.final, no.text = true, why
 	case no.status >= http.StatusInternalServerError || no.status == http.StatusTooManyRequests:

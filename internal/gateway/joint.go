@@ -16,6 +16,9 @@ type unchanged struct {
 func (j unchanged) read(rec []byte) (dialect.Event, bool) {
 	s, e := j.s, j.s.tracker.Follow(rec)
 	switch {
+	case e.Failed && s.fold == nil && j.a.endsByModel(e.Message):
+		s.passError(j.a, len(rec), e.Message)
+		return e, true
 	case !e.Failed || !s.isRepeating(e.Message):
 	case s.fold == nil:
 		j.a.followed = j.a.n

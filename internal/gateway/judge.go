@@ -80,7 +80,10 @@ func anotherMayAccept(req *request, a *answer) bool {
 
 // serverError tells whether an engine answered with a status that another engine might not give.
 func serverError(a *answer) bool {
-	return a != nil && a.resp.StatusCode >= 500 && a.resp.StatusCode != http.StatusNotImplemented
+	if a == nil || a.modelErr != nil {
+		return false
+	}
+	return a.resp.StatusCode >= 500 && a.resp.StatusCode != http.StatusNotImplemented
 }
 
 // neverSent tells whether a request failed before any byte of it was sent.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
@@ -63,15 +62,7 @@ func (s *stream) resume(a *answer, broken *breakError) {
 	tried := backoffs{}
 	defer func() { a.close() }()
 	for attempt := 1; broken != nil; attempt++ {
-		switch {
-		case broken.repetitive && s.fold != nil:
-			s.g.fail(s.x, refuse(http.StatusInternalServerError, broken.Error())) // as Ollama does
-			return
-		case broken.repetitive:
-			s.fail(broken.Error())
-			return
-		case broken.final:
-			s.failForRetry(broken.Error())
+		if s.endsAt(a, broken) {
 			return
 		}
 		failed, began, next := a.target, time.Now(), broken.next
@@ -84,6 +75,9 @@ func (s *stream) resume(a *answer, broken *breakError) {
 			a.close()
 		} else {
 			a.outcome.Result = cluster.Failed
+			if s.req.tools && a.hidesError(broken.err) { // more likely a malformed call than a dead runner
+				s.abandon(a)
+			}
 			a.close()
 			if s.x.ctx.Err() != nil {
 				s.interrupted()
@@ -98,7 +92,9 @@ func (s *stream) resume(a *answer, broken *breakError) {
 			var err error
 			if next, err = s.findSuccessor(failed.ID(), attempt, tried, digest, window); err != nil {
 				s.traceResume(began, broken, failed, nil)
-				if others {
+				if errors.As(err, new(modelError)) {
+					s.failAsEngine(err)
+				} else if others {
 					s.serveAnew(broken, failed, tried)
 				} else {
 					s.giveUp(broken, failed, err)
@@ -127,6 +123,21 @@ func (s *stream) resume(a *answer, broken *breakError) {
 		s.watchSilence(a)
 		broken = s.splice(next)
 	}
+}
+
+// endsAt ends a response that must not be resumed after this break, and reports whether it did.
+func (s *stream) endsAt(a *answer, broken *breakError) bool {
+	switch {
+	case errors.As(broken.err, new(modelError)):
+		s.failAsEngine(broken)
+	case broken.final:
+		s.failForRetry(broken.Error())
+	case a.hidesError(broken.err) && !s.tracker.Finished():
+		return s.endsAtHiddenError(a, broken)
+	default:
+		return false
+	}
+	return true
 }
 
 // log counts a resume and logs it.
@@ -193,7 +204,7 @@ func (s *stream) findSuccessor(failed cluster.EngineID, attempt int, tried backo
 			if err == nil {
 				return next, nil
 			}
-			if errors.As(err, new(*cannotResumeError)) || s.x.ctx.Err() != nil {
+			if errors.As(err, new(*cannotResumeError)) || errors.As(err, new(modelError)) || s.x.ctx.Err() != nil {
 				return nil, err
 			}
 			last = fmt.Errorf("node %s: %w", lease.Name(), err)

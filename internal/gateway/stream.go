@@ -44,6 +44,8 @@ type stream struct {
 	used       dialect.Usage // the counts of the whole answer, as far as engines have told them
 	toolTokens int           // about how many tokens the tool calls have
 
+	hidden hiddenErrors
+
 	half halfRecord // waits for the next record
 	held heldCall
 	gaps gaps
@@ -76,8 +78,7 @@ type breakError struct {
 	next  *rest     // another node goes on already, if the first was frozen or drained
 	since time.Time // when that node was asked
 
-	repetitive bool // the model repeats itself: another engine would stop too
-	final      bool // the model has written what cannot be translated: another engine would likely too
+	final bool // the model has written what cannot be translated: another engine would likely too
 }
 
 func (e *breakError) Error() string { return e.err.Error() }
@@ -161,6 +162,8 @@ func (s *stream) next(a *answer) ([]byte, *breakError) {
 	}
 }
 
+var errNoFinalChunk = errors.New("the stream ended without its final chunk")
+
 // ended tells how a body broke off that has no last record, nil if no node is to blame.
 func (s *stream) ended(a *answer) *breakError {
 	s.dropHalf()
@@ -179,7 +182,7 @@ func (s *stream) ended(a *answer) *breakError {
 		}
 		return nil
 	case a.err == io.EOF:
-		return &breakError{kind: "truncated", err: errors.New("the stream ended without its final chunk")}
+		return &breakError{kind: "truncated", err: errNoFinalChunk}
 	}
 	return &breakError{kind: "reset", err: a.err}
 }
@@ -194,8 +197,11 @@ func (s *stream) breakAt(a *answer, e dialect.Event) *breakError {
 	if e.Garbage {
 		return &breakError{kind: "garbage", err: errors.New("the engine sent an invalid stream chunk")}
 	}
-	if s.isRepeating(e.Message) {
-		return &breakError{kind: "error", err: errors.New(e.Message), repetitive: true}
+	if s.isRepeating(e.Message) || a.endsByModel(e.Message) {
+		return &breakError{kind: "error", err: modelError(e.Message)}
+	}
+	if e.Message == "" {
+		return &breakError{kind: "error", err: errNoReason}
 	}
 	if dialect.Untranslatable(a.resp.Body) {
 		return &breakError{kind: "error", err: errors.New(e.Message), final: true}

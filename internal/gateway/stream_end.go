@@ -63,12 +63,16 @@ func (s *stream) interrupted() {
 
 // fail ends the answer with an error, in the form of the client's route.
 func (s *stream) fail(message string) {
+	s.failWith(&refusal{status: http.StatusBadGateway, message: message})
+}
+
+func (s *stream) failWith(why *refusal) {
 	if s.fold != nil {
-		s.g.fail(s.x, refuse(http.StatusBadGateway, message))
+		s.g.fail(s.x, why)
 		return
 	}
-	s.x.truncated, s.x.failure = true, message
-	_ = s.client.write(s.tracker.AppendError(s.written, http.StatusBadGateway, message), true) // the client may be gone
+	s.x.truncated, s.x.failure = true, why.message
+	_ = s.client.write(s.tracker.AppendError(s.written, why.status, why.message), true) // the client may be gone
 }
 
 // failForRetry is fail for an answer that a new request may well get. A stream has sent its status already, so agents decide by

@@ -25,6 +25,9 @@ func causeOfError(text string) cluster.Cause {
 	if strings.HasPrefix(text, "template:") { // a request can bring its own template
 		return ""
 	}
+	if cluster.SaysBadOutput(text) { // it may go on with the model's output, without quotation marks
+		return ""
+	}
 	if quote := strings.IndexAny(text, `"'<`); quote >= 0 {
 		text = text[:quote]
 	}

@@ -67,3 +67,12 @@ func streams(path, name string, value rawjson.Value) bool {
 	}
 	return true
 }
+
+// WithoutStream returns a copy of a body from AsStream that asks for one response again.
+func WithoutStream(body []byte) []byte {
+	text := rawjson.With(body, field("stream", "false")).Bytes()
+	if object, err := firstObject(text); err == nil {
+		rawjson.Blank(object, func(key rawjson.Escaped) bool { return key.Is("stream_options") }) // some engines refuse it without a stream
+	}
+	return text
+}
