@@ -21,12 +21,15 @@ type Reserve struct {
 	Cause  Cause  `json:"cause,omitempty"`
 	Why    string `json:"why,omitempty"`
 	Closed bool   `json:"closed,omitempty"`
+	// PausedModels has the models that get no request now although the reserve is open, by the CanonicalModel of its name for them.
+	PausedModels map[string]Cause `json:"paused_models,omitempty"`
 }
 
 // The causes of a Reserve. CauseHangs and CauseOther occur too.
 const (
 	CauseUsedUp     Cause = "used_up"     // today's tokens
-	CauseKeyRefused Cause = "key_refused" // it answers 401 or 403
+	CauseKeyRefused Cause = "key_refused" // it answers 401, or 403 for its list of models
+	CauseForbidden  Cause = "forbidden"   // it answers 403 for one model
 	CauseThrottled  Cause = "throttled"   // it answers 429
 	CauseFalseUsage Cause = "false_usage" // it reports numbers of tokens that cannot be true
 )

@@ -17,6 +17,8 @@ func (t Target) ReserveTrouble() (what, remedy string) {
 		return e.Reserve.Why, "wait, or " + addAgain + "a higher --daily-tokens"
 	case cause == CauseThrottled:
 		return e.Reserve.Why, "wait, or ask the provider for a higher rate limit"
+	case cause == CauseForbidden:
+		return e.Reserve.Why, "allow that model for the API key in the provider's settings, or use another model"
 	case cause == CauseHangs:
 		return e.Reserve.Why, "check the provider's status. If it is only slow, " + addAgain + "a longer --timeout"
 	case cause != "":

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 )
@@ -49,8 +50,26 @@ func (v *View) WhyNotReserve(reserve Replica, r *Request) string {
 		return "is not known to have exactly the same model"
 	case (r.Accepts == ExactModel || r.OneVariant) && !v.hasSameModel(reserve, r.Key()):
 		return "is not known to have exactly the same model, so its results might not be comparable with earlier ones"
+	case reserve.paused() == CauseThrottled:
+		return "is rate limiting this cluster's requests for the model (status 429)"
+	case reserve.paused() != "":
+		return "denies access to the model (status 403)"
 	}
 	return reserve.WhyClosed()
+}
+
+// paused returns why a reserve's model gets no requests now although its other models do, or "".
+func (r Replica) paused() Cause {
+	if len(r.Engine.Reserve.PausedModels) == 0 {
+		return ""
+	}
+	return r.Engine.Reserve.PausedModels[CanonicalModel(cmp.Or(r.Model.Called, r.Model.Name))]
+}
+
+// Limited reports whether a quota or a rate limit keeps requests from a reserve's model.
+func (r Replica) Limited() bool {
+	state := r.Engine.Reserve
+	return r.paused() == CauseThrottled || state.Closed && (state.Cause == CauseUsedUp || state.Cause == CauseThrottled)
 }
 
 // hasSameModel reports whether a reserve has the same model as all own engines with that name. If none has it, the first reserve decides.

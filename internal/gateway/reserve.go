@@ -179,9 +179,8 @@ func (g *Gateway) withReserves(x *exchange, req *request, home *refusal) error {
 		case req.reserveErr != nil && slices.Contains(req.tried, r.ID()):
 			reasons = append(reasons, fmt.Sprintf("the request to the fallback provider %s failed: %v", r.Engine.Name, req.reserveErr))
 		}
-		state := r.Engine.Reserve
-		usedUp = usedUp && state.Cause == cluster.CauseUsedUp
-		limited = limited && state.Closed && (state.Cause == cluster.CauseUsedUp || state.Cause == cluster.CauseThrottled)
+		usedUp = usedUp && r.Engine.Reserve.Cause == cluster.CauseUsedUp
+		limited = limited && r.Limited()
 		noRoute = noRoute && r.Engine.RouteFor(&req.Request) == ""
 	}
 	if len(reasons) == 0 || home.status == http.StatusBadRequest {

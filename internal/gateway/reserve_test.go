@@ -508,8 +508,11 @@ func TestWhatAReserveRefusesIsAnsweredAtHome(t *testing.T) {
 
 func TestManyRequestsAtOnceUseUpTheLimitAndNoMore(t *testing.T) {
 	inHousehold(t, func(t *testing.T, h *household) {
-		h.set(func(_, b *cluster.Node) { b.OtherEngines[0].Engine.Reserve.DailyTokens = 150 })
-		h.officeTakes = time.Second
+		h.set(func(_, b *cluster.Node) { b.OtherEngines[0].Engine.Reserve.DailyTokens = 15000 })
+		h.office = func(r *http.Request) (*http.Response, error) {
+			const line = `{"model":"m","response":"office","done":true,"prompt_eval_count":5,"eval_count":1495}`
+			return respond(200, line+"\n", "Content-Type", "application/x-ndjson"), take(r.Context(), time.Second)
+		}
 		var all []<-chan answered
 		for i := range 40 {
 			all = append(all, h.begin(errand{model: "far", at: []cluster.NodeID{"a", "b"}[i%2]}))
@@ -518,11 +521,11 @@ func TestManyRequestsAtOnceUseUpTheLimitAndNoMore(t *testing.T) {
 		for _, one := range all {
 			if got := <-one; got.by == "office" {
 				good++
-			} else if got.left != "" || !strings.Contains(got.by, "used up its daily quota of 150 tokens") {
+			} else if got.left != "" || !strings.Contains(got.by, "used up its daily quota of 15000 tokens") {
 				t.Errorf("%+v", got)
 			}
 		}
-		if good != 10 || len(h.outside) != 10 { // of 15 tokens each
+		if good != 10 || len(h.outside) != 10 { // of 1,500 tokens each
 			t.Errorf("%d answers, %d requests to the reserve", good, len(h.outside))
 		}
 		h.set(h.change)

@@ -2,6 +2,7 @@ package reserve
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -14,65 +15,89 @@ type account struct {
 	used    int64  // tokens of the requests that have ended on that day
 	running []*claim
 
-	trouble     cluster.Reason
-	troubleAt   time.Time
-	failures    int // in a row
-	pausedUntil time.Time
+	trouble   cluster.Reason
+	troubleAt time.Time
+	whole     backoff                // of the provider
+	models    map[string]*modelState // by order.model; only those that the provider has refused something for
+}
+
+// modelState is what a provider has refused for one model.
+type modelState struct {
+	backoff
+	field string // the field for a limit that it takes instead of the usual one, or ""
 }
 
 // claim is the share of a running request in the day's tokens.
 type claim struct {
-	expected int64 // for the whole request
-	spent    int64 // so far
+	reserved int64 // the worst case
+	spent    int64 // so far, as far as it was seen
+	output   int64 // the limit for each choice that the request must be given; 0 if it goes as it is
+	short    bool  // that limit is less than the request wants, because the quota has no more
 }
 
 const (
-	// leastGrace is the least number of tokens by which running answers may pass the limit, so that they can end.
-	leastGrace = 1024
-	// After a failure, a reserve gets no requests for firstPause. The time doubles with each failure in a row, up to longestPause.
-	firstPause   = time.Second
-	longestPause = time.Minute
-	// longestRetryAfter bounds the pause that a reserve asks for.
-	longestRetryAfter = 10 * time.Minute
+	// longestOutput is assumed to be the most that a model generates for a request without a limit.
+	longestOutput = 128 << 10
+	// defaultOutput is the limit for such a request if longestOutput would take more than a quarter of the free tokens.
+	defaultOutput = 32 << 10
+	// leastOutput is the lowest limit that all APIs accept.
+	leastOutput = 16
 	// shownFor is how long a trouble is reported if no request shows that it is over.
 	shownFor = time.Hour
 )
 
-// ceiling returns the count at which running answers are cut.
-func ceiling(limit int64) int64 { return limit + max(limit/10, leastGrace) }
+// budget returns how many tokens may be used and reserved. It takes half of the tenth by which the quota may be exceeded, so that the
+// last request has room. The other half covers errors in the estimates of prompts.
+func budget(limit int64) int64 { return limit + limit/20 }
 
 func usedUp(limit int64) string {
 	return fmt.Sprintf("has used up its daily quota of %d tokens, which resets at midnight UTC", limit)
 }
 
-// spent returns the day's tokens, with those of running requests.
-func (a *account) spent() int64 {
+// committed returns the day's tokens if all running requests cost the most that they can.
+func (a *account) committed() int64 {
 	sum := a.used
 	for _, c := range a.running {
-		sum += c.spent
+		sum += max(c.reserved, c.spent)
 	}
 	return sum
 }
 
-// admit adds a request, or says why not. full says that the request may come again when another one has ended.
-// A request waits while the running ones may use up the limit. So many requests at once overrun it no more than one does.
-func (a *account) admit(c *claim, limit int64, slots int, now time.Time) (whyNot string, full bool) {
-	expected := a.used
-	for _, other := range a.running {
-		expected += max(other.expected, other.spent)
-	}
+// whyNot returns why a request cannot be sent even if no other one runs, or "".
+func (a *account) whyNot(o *order, limit int64, now time.Time) string {
+	model, least := a.models[o.model], o.worst(min(o.wanted(), leastOutput))
 	switch {
 	case a.used >= limit:
-		return usedUp(limit), false
-	case now.Before(a.pausedUntil):
-		return a.trouble.Text, false
-	case a.used+c.spent > ceiling(limit):
-		return fmt.Sprintf("has %d tokens left of its daily quota, and the prompt has about %d", limit-a.used, c.spent), false
-	case len(a.running) >= slots, expected >= limit, expected+c.spent > ceiling(limit):
-		return "", true
+		return usedUp(limit)
+	case a.whole.paused(now):
+		return a.whole.why.Text
+	case model != nil && model.paused(now):
+		return model.why.Text
+	case a.used+least > budget(limit):
+		return fmt.Sprintf("has %d tokens left of its daily quota, which resets at midnight UTC, and the prompt may need %d", limit-a.used, least)
+	}
+	return ""
+}
+
+// reserve sets the worst case of a request aside. It returns nil if the request must wait until another one has ended. Only a request
+// that runs alone gets less than it wants, so concurrency never shortens a response.
+func (a *account) reserve(o *order, limit int64, slots int) *claim {
+	free := budget(limit) - a.committed()
+	c := &claim{reserved: o.worst(o.wanted())}
+	switch {
+	case len(a.running) >= slots, c.reserved > free && len(a.running) > 0:
+		return nil
+	case c.reserved > free:
+		c.output, c.short = (free-o.prompt)/o.choices, true
+		c.reserved = o.worst(c.output)
+	case o.limit > 0, o.fields == nil:
+	case o.worst(longestOutput) <= free/4:
+		c.reserved = o.worst(longestOutput)
+	default:
+		c.output = defaultOutput
 	}
 	a.running = append(a.running, c)
-	return "", false
+	return c
 }
 
 // settle ends a request that has used so many tokens.
@@ -81,40 +106,57 @@ func (a *account) settle(c *claim, tokens int64) {
 	a.used += tokens
 }
 
-// note records a trouble that does not keep requests from the reserve.
-func (a *account) note(why cluster.Reason, now time.Time) {
-	if !now.Before(a.pausedUntil) { // otherwise the reason for the pause stays
-		a.trouble, a.troubleAt = why, now
+// model returns the state of a model. The gateway sends only models that the provider lists, which bounds their number.
+func (a *account) model(name string) *modelState {
+	if a.models == nil {
+		a.models = map[string]*modelState{}
+	}
+	if a.models[name] == nil {
+		a.models[name] = &modelState{}
+	}
+	return a.models[name]
+}
+
+// note records a trouble for people to see.
+func (a *account) note(why cluster.Reason, now time.Time) { a.trouble, a.troubleAt = why, now }
+
+// answered forgets the troubles that a good response of a model disproves.
+func (a *account) answered(model string, now time.Time) {
+	if !a.whole.paused(now) {
+		a.trouble, a.whole = cluster.Reason{}, backoff{}
+	}
+	if m := a.models[model]; m != nil && !m.paused(now) {
+		m.backoff = backoff{}
 	}
 }
 
-// pause records a failure, and keeps requests from the reserve for a while. asked is the time that the reserve has named, or 0.
-func (a *account) pause(why cluster.Reason, asked time.Duration, now time.Time) {
-	if now.Before(a.pausedUntil) { // many requests fail at once
-		return
-	}
-	wait := min(asked, longestRetryAfter)
-	if wait <= 0 {
-		wait = min(firstPause<<min(a.failures, 10), longestPause)
-	}
-	a.failures++
-	a.trouble, a.troubleAt, a.pausedUntil = why, now, now.Add(wait)
-}
-
-// recover forgets all troubles.
-func (a *account) recover() { a.trouble, a.failures, a.pausedUntil = cluster.Reason{}, 0, time.Time{} }
+// forget forgets all but the tokens.
+func (a *account) forget() { a.trouble, a.whole, a.models = cluster.Reason{}, backoff{}, nil }
 
 // report is what the other nodes hear of an account.
 type report struct {
 	used    int64
 	trouble cluster.Reason
 	paused  bool
+	models  map[string]cluster.Cause // the paused ones
 }
 
 func (a *account) report(now time.Time) report {
-	r := report{used: a.used, paused: now.Before(a.pausedUntil)}
-	if now.Sub(a.troubleAt) < shownFor {
+	r := report{used: a.used, paused: a.whole.paused(now), models: map[string]cluster.Cause{}}
+	if r.paused {
+		r.trouble = a.whole.why
+	} else if now.Sub(a.troubleAt) < shownFor {
 		r.trouble = a.trouble
 	}
+	for name, m := range a.models {
+		if m.paused(now) {
+			r.models[name] = m.why.Cause
+		}
+	}
 	return r
+}
+
+func (r report) equal(other report) bool {
+	same := r.used == other.used && r.trouble == other.trouble && r.paused == other.paused
+	return same && maps.Equal(r.models, other.models)
 }

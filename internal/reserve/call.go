@@ -1,7 +1,6 @@
 package reserve
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -10,26 +9,25 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"strconv"
-	"sync"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// call is one request to a reserve. It is also the body of a good response.
+// call is one request to a reserve. After admit, it belongs to the goroutine of run, which may outlive the client's request.
 type call struct {
-	guard    *Guard
-	name     string
-	settings cluster.Reserve
-	claim    claim // guarded by guard.mu
-	silence  *silence
-	body     io.ReadCloser
+	guard  *Guard
+	engine *cluster.Engine
+	order  *order
+	claim  *claim // its spent is guarded by guard.mu
+	terms  terms
+	meter  *meter
 
-	mu    sync.Mutex // guards the fields below: a body may be closed while it is read
-	meter *meter
-	ended bool
+	ctx     context.Context // of the request to the provider
+	abort   context.CancelCauseFunc
+	silence *silence
+	settled bool
 }
 
 // The headers that pass. All others may tell who the client is, or would speak to the client in this cluster's name.
@@ -48,97 +46,141 @@ func only(names []string, from http.Header) http.Header {
 	return kept
 }
 
-// admit returns an error if the request may not leave now.
-func (c *call) admit(r *http.Request, e *cluster.Engine, slots int) error {
-	kept := func(why string) error { return cluster.Explained(cluster.ErrKeptHome, c.says(why)) }
+// admit reserves the request's worst case, or returns why the request may not leave now.
+func (c *call) admit(r *http.Request, slots int) (err error) {
 	switch {
 	case r.Header.Get(cluster.LeaveHeader) == "":
-		return kept("is outside this cluster, and the request is not allowed to leave it")
-	case r.Method != http.MethodPost || !e.Has(r.URL.Path): // a reserve has no route that changes anything
-		return kept("does not support " + r.Method + " " + r.URL.Path)
+		return c.kept("is outside this cluster, and the request is not allowed to leave it")
+	case r.Method != http.MethodPost || !c.engine.Has(r.URL.Path): // a reserve has no route that changes anything
+		return c.kept("does not support " + r.Method + " " + r.URL.Path)
 	}
-	c.claim = claim{expected: c.meter.expected(), spent: c.meter.prompt}
+	if r.Context().Err() != nil {
+		return context.Cause(r.Context())
+	}
+	if c.order, err = readOrder(r, c.engine); err != nil {
+		return c.kept("was not asked: " + err.Error())
+	}
 	c.guard.mu.Lock()
 	defer c.guard.mu.Unlock()
 	now := time.Now()
-	whyNot, full := c.guard.account(c.name, now).admit(&c.claim, c.settings.DailyTokens, cmp.Or(slots, cluster.ReserveSlots), now)
-	switch {
-	case full:
+	a := c.guard.account(c.engine.Name, now)
+	if why := a.whyNot(c.order, c.quota(), now); why != "" {
+		return c.kept(why)
+	}
+	if c.claim = a.reserve(c.order, c.quota(), cmp.Or(slots, cluster.ReserveSlots)); c.claim == nil {
 		return cluster.ErrReserveFull
-	case whyNot != "":
-		return kept(whyNot)
+	}
+	c.terms = terms{output: c.claim.output, usage: c.order.lacksUsage()}
+	if c.order.fields != nil {
+		c.terms.field = c.order.fields[0]
+	}
+	if m := a.models[c.order.model]; m != nil && slices.Contains(c.order.fields, m.field) {
+		c.terms.field = m.field
 	}
 	return nil
 }
 
-// says makes a sentence about the reserve.
-func (c *call) says(what string) string { return "the fallback provider " + c.name + " " + what }
+func (c *call) quota() int64 { return c.engine.Reserve.DailyTokens }
 
-// send sends an admitted request.
+func (c *call) kept(why string) error { return cluster.Explained(cluster.ErrKeptHome, c.says(why)) }
+
+// says makes a sentence about the reserve.
+func (c *call) says(what string) string { return "the fallback provider " + c.engine.Name + " " + what }
+
+// send sends an admitted request, and returns when the response begins or the client has left.
 func (c *call) send(r *http.Request) (*http.Response, error) {
-	path := r.URL.Path
-	ctx, cancel := context.WithCancelCause(r.Context())
-	c.silence = newSilence(c.settings.Timeout(), c.answersProbes, cancel)
-	out := r.WithContext(ctx)
-	out.URL = &url.URL{Scheme: r.URL.Scheme, Host: r.URL.Host, Path: path} // a query may have a signature or a key
+	c.guard.save() // a crash must not forget what the provider may bill
+	c.meter = newMeter(r, c.order, c.claim.reserved)
+	c.ctx, c.abort = context.WithCancelCause(context.WithoutCancel(r.Context()))
+	c.silence = newSilence(c.engine.Reserve.Timeout(), c.answersProbes, c.abort)
+	client, leave := context.WithCancel(r.Context())
+	go c.abortAfter(client)
+
+	var resp *http.Response
+	begun, out := make(chan error, 1), c.outgoing(r)
+	go c.run(out, newDelivery(client, leave), func(got *http.Response, err error) {
+		resp = got
+		begun <- err
+	})
+	select {
+	case err := <-begun:
+		return resp, err
+	case <-r.Context().Done():
+		return nil, context.Cause(r.Context())
+	}
+}
+
+// outgoing returns the request without all that must not leave the cluster.
+func (c *call) outgoing(r *http.Request) *http.Request {
+	out := r.WithContext(c.ctx)
+	out.URL = &url.URL{Scheme: r.URL.Scheme, Host: r.URL.Host, Path: r.URL.Path} // a query may have a signature or a key
 	out.Header = only(requestHeaders, r.Header)
 	out.Header.Set("User-Agent", cluster.ReserveAgent)
 	out.Header.Set(cluster.BarHeader, "no")
 	if digest := r.Header.Get(cluster.LeaveHeader); digest != cluster.AnyDigest {
 		out.Header.Set(cluster.DigestHeader, digest)
 	}
-	c.silence.waitBegins()
-	resp, err := c.guard.deps.Engines.RoundTrip(out)
-	c.silence.waitEnds()
-	if err != nil {
-		var op *net.OpError
-		c.meter.free = c.meter.free || errors.As(err, &op) && op.Op == "dial"
-		err = c.whyBroken(err)
-		c.end()
-		return nil, err
+	return out
+}
+
+// run asks the provider, calls begin once with the result, and delivers the response. It books the tokens before the client has the
+// end, so that the client's next request finds the new count.
+func (c *call) run(out *http.Request, d *delivery, begin func(*http.Response, error)) {
+	defer c.silence.stop()
+	resp, err := c.ask(out)
+	switch {
+	case err != nil:
+	case resp.StatusCode != http.StatusOK:
+		resp = c.refusal(resp)
+	case c.claim.short && c.meter.writes && c.meter.tracker == nil:
+		resp, err = c.collect(resp)
+	default:
+		body := resp.Body
+		resp.Body = d
+		begin(resp, nil)
+		d.end(c.relay(body, d))
+		return
 	}
-	resp.Header = only(responseHeaders, resp.Header)
-	c.body, resp.Body = resp.Body, c
-	if resp.StatusCode == http.StatusOK {
-		c.meter.begin(resp.Header)
-		return resp, nil
+	c.settle()
+	d.leave()
+	begin(resp, err)
+}
+
+// ask sends the request until the provider accepts its terms. A refusal is returned with its body in memory.
+func (c *call) ask(out *http.Request) (*http.Response, error) {
+	for {
+		try := out.Clone(c.ctx)
+		if c.order.body != nil {
+			setBody(try, c.order.with(c.terms))
+		}
+		c.silence.waitBegins()
+		resp, err := c.guard.deps.Engines.RoundTrip(try)
+		c.silence.waitEnds()
+		if err != nil {
+			var op *net.OpError
+			c.meter.free = c.meter.free || errors.As(err, &op) && op.Op == "dial"
+			return nil, c.whyBroken(err)
+		}
+		resp.Header = only(responseHeaders, resp.Header)
+		if resp.StatusCode == http.StatusOK {
+			c.meter.begin(resp)
+			return resp, nil
+		}
+		c.silence.waitBegins()
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, maxKept)) // the status says enough
+		c.silence.waitEnds()
+		_ = resp.Body.Close() // only read from
+		if !c.amend(resp.StatusCode, text) {
+			c.meter.free = true
+			return withBody(resp, text), nil
+		}
 	}
-	c.meter.free = true
-	return c.refusal(path, resp), nil
 }
 
 // answersProbes reports whether the reserve still answers its node's questions.
 func (c *call) answersProbes() bool {
-	e, _ := c.guard.deps.Reserve(c.name)
+	e, _ := c.guard.deps.Reserve(c.engine.Name)
 	return e != nil && e.Condition == cluster.EngineReady
-}
-
-// refusal records why the reserve has refused a request. If the reason is not the request itself, it returns another response: the
-// client must not take the reserve's key for its own. The reserve's own words may quote that key, so they are left out.
-func (c *call) refusal(path string, resp *http.Response) *http.Response {
-	seconds, _ := strconv.ParseUint(resp.Header.Get("Retry-After"), 10, 31) // 0 for a date
-	asked, code := time.Duration(seconds)*time.Second, resp.StatusCode
-	status, why := http.StatusBadGateway, cluster.Because(fmt.Sprintf("returned status %d", code))
-	switch {
-	case code == http.StatusUnauthorized, code == http.StatusPaymentRequired, code == http.StatusForbidden, code == http.StatusProxyAuthRequired:
-		why = cluster.Reason{Cause: cluster.CauseKeyRefused, Text: fmt.Sprintf("rejects the configured API key (status %d)", code)}
-	case code == http.StatusTooManyRequests:
-		status, why = code, cluster.Reason{Cause: cluster.CauseThrottled, Text: "is rate limiting this cluster (status 429)"}
-	case code >= http.StatusInternalServerError: // perhaps for one model only
-		c.update(func(a *account, now time.Time) { a.note(why, now) })
-		return resp
-	case code >= http.StatusBadRequest:
-		return resp
-	}
-	c.update(func(a *account, now time.Time) {
-		a.pause(why, asked, now)
-		asked = a.pausedUntil.Sub(now)
-	})
-	_ = resp.Body.Close() // only read from
-	text := dialect.DialectOf(path).AppendError(nil, status, c.says(why.Text), "req_reserve")
-	wait := strconv.Itoa(int(max(asked.Round(time.Second), time.Second).Seconds()))
-	return &http.Response{StatusCode: status, Header: http.Header{"Content-Type": {"application/json"}, "Retry-After": {wait}},
-		ContentLength: int64(len(text)), Body: io.NopCloser(bytes.NewReader(text))}
 }
 
 // update changes the reserve's account.
@@ -146,7 +188,7 @@ func (c *call) update(change func(*account, time.Time)) {
 	c.guard.mu.Lock()
 	defer c.guard.mu.Unlock()
 	now := time.Now()
-	change(c.guard.account(c.name, now), now)
+	change(c.guard.account(c.engine.Name, now), now)
 	c.guard.wake()
 }
 
@@ -157,72 +199,51 @@ func (c *call) whyBroken(err error) error {
 		return err
 	}
 	why := cluster.Reason{Cause: cluster.CauseHangs, Text: fmt.Sprintf("hangs: it has sent no response data for %v", silent.Round(time.Second))}
-	c.update(func(a *account, now time.Time) { a.pause(why, 0, now) })
+	c.update(func(a *account, now time.Time) {
+		a.note(why, now)
+		a.whole.pause(why, 0, now)
+	})
 	return errors.New(c.says(why.Text))
-}
-
-// Read passes the answer on, and counts its tokens.
-func (c *call) Read(p []byte) (int, error) {
-	c.silence.waitBegins()
-	n, err := c.body.Read(p)
-	c.silence.waitEnds()
-	c.mu.Lock()
-	said, tooLong := c.meter.read(p[:n], err == io.EOF)
-	spent, done := c.meter.soFar(), c.meter.done
-	c.mu.Unlock()
-	if said {
-		c.silence.heard()
-	}
-	switch {
-	case tooLong != nil:
-		err = fmt.Errorf("%s: %w", c.says("sent a stream chunk that is too long"), tooLong)
-	case err != nil && err != io.EOF:
-		err = c.whyBroken(err)
-	case err == nil && !done && c.passesCeiling(spent):
-		err = errors.New(c.says(usedUp(c.settings.DailyTokens)))
-	}
-	if err != nil || done { // before the client has the end, so that its next request finds the new count
-		c.settle()
-	}
-	return n, err
-}
-
-// passesCeiling notes the tokens so far, and reports whether the answer must be cut.
-func (c *call) passesCeiling(spent int64) bool {
-	c.guard.mu.Lock()
-	defer c.guard.mu.Unlock()
-	c.claim.spent = spent
-	return c.guard.account(c.name, time.Now()).spent() > ceiling(c.settings.DailyTokens)
-}
-
-// Close ends the request.
-func (c *call) Close() error {
-	err := c.body.Close()
-	c.end()
-	return err
-}
-
-func (c *call) end() {
-	c.silence.stop()
-	c.settle()
 }
 
 // settle books the request's tokens, once.
 func (c *call) settle() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.ended {
+	if c.settled {
 		return
 	}
-	c.ended = true
+	c.settled = true
 	tokens, lied := c.meter.total()
+	if c.billsUnseen() {
+		tokens = max(tokens, c.claim.reserved)
+	}
 	c.update(func(a *account, now time.Time) {
-		a.settle(&c.claim, tokens)
-		if c.meter.done && !c.meter.free && !now.Before(a.pausedUntil) {
-			a.recover()
+		a.settle(c.claim, tokens)
+		if c.meter.done && !c.meter.free {
+			a.answered(c.order.model, now)
+		}
+		if c.meter.done && c.terms.field == maxCompletionTokens {
+			a.model(c.order.model).field = c.terms.field
 		}
 		if lied {
 			a.note(cluster.Reason{Cause: cluster.CauseFalseUsage, Text: "reports implausible token counts, so they are estimated"}, now)
 		}
 	})
+	c.guard.save()
 }
+
+// billsUnseen reports whether the provider may bill tokens that were neither seen nor reported.
+func (c *call) billsUnseen() bool {
+	switch {
+	case c.meter.free, c.meter.done && c.meter.told.Output > 0:
+		return false
+	case c.meter.done: // without token counts
+		reachedLimit := c.meter.truncated && c.terms.output+c.order.limit > 0
+		return reachedLimit || c.order.body.Get("background").IsTrue()
+	}
+	aborted := c.ctx.Err() != nil
+	return aborted && !c.showsAll() && c.answersProbes()
+}
+
+// showsAll reports whether the response shows each token as it is generated, and generation ends with the connection.
+// That is known of a stream from an Ollama or a cluster.
+func (c *call) showsAll() bool { return c.engine.Can().Stores && c.order.streams() }

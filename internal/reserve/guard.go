@@ -3,8 +3,9 @@
 //
 // The package does not decide which requests leave: schedule does. It does not probe the reserve or know its key: engine does.
 //
-// Invariants: only a request that a gateway has marked leaves. No header of a client leaves, except those that describe the body. A day's
-// count passes its limit by a bounded amount. A reserve's word for its usage is believed only as far as it can be true.
+// Invariants: only a request that a gateway has marked leaves. No header of a client leaves, except those that describe the body. A request's
+// worst case is reserved, and saved, before it is sent, so a day's tokens exceed the quota by at most a tenth.
+// A reserve's word for its usage is believed only as far as it can be true.
 //
 // Start reading at Guard.RoundTrip.
 package reserve
@@ -36,8 +37,9 @@ type Deps struct {
 
 // Guard stands before a node's engines, and checks the requests to those that are reserves.
 type Guard struct {
-	deps Deps
-	news chan struct{} // wakes Run
+	deps    Deps
+	news    chan struct{} // wakes Run
+	stopped chan struct{} // closed when Run ends
 
 	mu       sync.Mutex
 	accounts map[string]*account // by the reserve's name
@@ -54,7 +56,7 @@ type count struct {
 
 // Open returns a Guard with the counts of its file.
 func Open(deps Deps) *Guard {
-	g := &Guard{deps: deps, news: make(chan struct{}, 1), accounts: map[string]*account{}}
+	g := &Guard{deps: deps, news: make(chan struct{}, 1), stopped: make(chan struct{}), accounts: map[string]*account{}}
 	if err := atomicfile.ReadJSON(deps.File, &g.saved); err != nil {
 		deps.Log.Warn("cannot read today's token usage of the fallback providers; counting from 0", "file", deps.File, "err", err)
 	}
@@ -65,7 +67,7 @@ func Open(deps Deps) *Guard {
 }
 
 const (
-	// lookEvery is how often running answers are saved. A crash forgets at most this much.
+	// lookEvery is how often Run looks for what changes by itself: a pause that ends, a new day, a stream beyond its reservation.
 	lookEvery = time.Second
 	// tellEvery is the least time between two reports. All other nodes fetch each one.
 	tellEvery = 200 * time.Millisecond
@@ -74,6 +76,7 @@ const (
 // Run saves the counts and reports changes, until ctx ends.
 func (g *Guard) Run(ctx context.Context) {
 	defer g.save()
+	defer close(g.stopped)
 	ticker := time.NewTicker(lookEvery)
 	defer ticker.Stop()
 	var told map[string]report
@@ -84,7 +87,7 @@ func (g *Guard) Run(ctx context.Context) {
 		case <-ticker.C:
 		case <-g.news:
 		}
-		if now := g.reports(); !maps.Equal(now, told) {
+		if now := g.reports(); !maps.EqualFunc(now, told, report.equal) {
 			told = now
 			g.deps.Changed()
 		}
@@ -113,15 +116,15 @@ func (g *Guard) reports() map[string]report {
 	return all
 }
 
-// save writes the counts if they have changed. They include the answers that still run.
+// save writes the counts if they have changed. They include the worst case of the requests that still run.
 func (g *Guard) save() {
 	g.saving.Lock()
 	defer g.saving.Unlock()
 	all, now := map[string]count{}, time.Now()
 	g.mu.Lock()
 	for name := range g.accounts {
-		if a := g.account(name, now); a.spent() > 0 {
-			all[name] = count{a.day, a.spent()}
+		if a := g.account(name, now); a.committed() > 0 {
+			all[name] = count{a.day, a.committed()}
 		}
 	}
 	g.mu.Unlock()
@@ -148,6 +151,7 @@ func (g *Guard) Describe(engines []cluster.EngineState) {
 		a := g.account(e.Name, now)
 		told := a.report(now)
 		r.UsedTokens, r.Cause, r.Why, r.Closed = told.used, told.trouble.Cause, told.trouble.Text, told.paused
+		r.PausedModels = told.models
 		if told.used >= r.DailyTokens {
 			r.Cause, r.Why, r.Closed = cluster.CauseUsedUp, usedUp(r.DailyTokens), true
 		}
@@ -156,7 +160,7 @@ func (g *Guard) Describe(engines []cluster.EngineState) {
 	}
 	for name, a := range g.accounts {
 		if !present[name] {
-			a.recover()
+			a.forget()
 		}
 	}
 }
@@ -181,8 +185,9 @@ func (g *Guard) RoundTrip(r *http.Request) (*http.Response, error) {
 	if e == nil {
 		return g.deps.Engines.RoundTrip(r)
 	}
-	c := &call{guard: g, name: e.Name, settings: *e.Reserve, meter: newMeter(r)}
-	if err := c.admit(r, e, slots); err != nil {
+	c := &call{guard: g, engine: e}
+	r = r.WithContext(r.Context()) // a copy, whose body admit may replace
+	if err := c.admit(r, slots); err != nil {
 		if r.Body != nil {
 			_ = r.Body.Close() // only read from
 		}

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,19 +23,25 @@ import (
 // house is a Guard with the reserve "office", for which answer speaks.
 type house struct {
 	*Guard
-	t      *testing.T
-	engine cluster.Engine
-	answer func(*http.Request) (*http.Response, error)
-	sent   int
+	t       *testing.T
+	engine  cluster.Engine
+	answer  func(*http.Request) (*http.Response, error)
+	sent    atomic.Int64
+	crashed atomic.Bool
 }
 
 func (h *house) RoundTrip(r *http.Request) (*http.Response, error) {
-	h.sent++
+	if h.crashed.Load() {
+		return nil, errors.New("the node has crashed")
+	}
+	h.sent.Add(1)
 	return h.answer(r)
 }
 
+var routes = []string{"/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/messages", "/api/chat", "/api/generate"}
+
 func newHouse(t *testing.T, file string, limit int64) *house {
-	h := &house{t: t, engine: cluster.Engine{Name: "office", Condition: cluster.EngineReady, Routes: []string{"/v1/chat/completions"},
+	h := &house{t: t, engine: cluster.Engine{Name: "office", Condition: cluster.EngineReady, Routes: routes,
 		Reserve: &cluster.Reserve{DailyTokens: limit, TimeoutSeconds: 120}}}
 	h.Guard = Open(Deps{Log: slog.New(slog.DiscardHandler), File: file, Engines: h, Changed: func() {},
 		Reserve: func(string) (*cluster.Engine, int) { return &h.engine, 0 }})
@@ -45,8 +52,17 @@ func tempFile(t *testing.T) string { return filepath.Join(t.TempDir(), "reserves
 
 // prompt returns a request of 100 tokens that may leave.
 func (h *house) prompt(maxTokens int) *http.Request {
-	ctx := cluster.WithRequest(h.t.Context(), &cluster.Request{PromptBytes: 400, MaxTokens: maxTokens})
-	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://office/v1/chat/completions", strings.NewReader(strings.Repeat("x", 450)))
+	more := `"stream":true`
+	if maxTokens > 0 {
+		more += fmt.Sprintf(`,"max_tokens":%d`, maxTokens)
+	}
+	return h.request("/v1/chat/completions", `{"model":"m","messages":[{"content":"`+strings.Repeat("word ", 77)+`"}],`+more+"}")
+}
+
+// request returns a request that may leave.
+func (h *house) request(path, body string) *http.Request {
+	ctx := cluster.WithRequest(h.t.Context(), &cluster.Request{PromptBytes: 400})
+	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://office"+path, strings.NewReader(body))
 	r.Header.Set(cluster.LeaveHeader, cluster.AnyDigest)
 	return r
 }
@@ -143,7 +159,7 @@ func TestOnlyMarkedPromptsLeave(t *testing.T) {
 	unmarked.Header.Del(cluster.LeaveHeader)
 	pull.URL.Path = "/api/pull"
 	for _, r := range []*http.Request{unmarked, pull} {
-		if _, _, err := h.ask(r); !errors.Is(err, cluster.ErrKeptHome) || h.sent > 0 {
+		if _, _, err := h.ask(r); !errors.Is(err, cluster.ErrKeptHome) || h.sent.Load() > 0 {
 			t.Errorf("%s: %v", r.URL.Path, err)
 		}
 	}
@@ -182,7 +198,7 @@ func TestWhatAnAnswerCounts(t *testing.T) {
 func TestTheLimitSurvivesACrashAndEndsAtMidnight(t *testing.T) {
 	file := tempFile(t)
 	synctest.Test(t, func(t *testing.T) {
-		h := newHouse(t, file, 150)
+		h := newHouse(t, file, 1500)
 		go h.Run(t.Context())
 		h.answer = drips(token, time.Millisecond)
 		resp, err := h.Guard.RoundTrip(h.prompt(0))
@@ -192,14 +208,14 @@ func TestTheLimitSurvivesACrashAndEndsAtMidnight(t *testing.T) {
 		for range 60 {
 			_, _ = resp.Body.Read(make([]byte, 200))
 		}
-		time.Sleep(2 * lookEvery)
-		after := newHouse(t, file, 150) // the answer has not ended
+		after := newHouse(t, file, 1500) // the answer has not ended
 		after.answer = responds(200, token+done)
-		if _, _, err := after.ask(after.prompt(0)); !errors.Is(err, cluster.ErrKeptHome) || !strings.Contains(err.Error(), "daily quota of 150 tokens") {
+		if _, _, err := after.ask(after.prompt(0)); !errors.Is(err, cluster.ErrKeptHome) || !strings.Contains(err.Error(), "daily quota of 1500 tokens") {
 			t.Errorf("after a crash: %v", err)
 		}
 		_ = resp.Body.Close()
-		if got := h.state(); got.UsedTokens != 160 || got.Cause != cluster.CauseUsedUp || !got.Closed {
+		time.Sleep(drainFor)
+		if got := h.state(); got.UsedTokens < 1500 || got.UsedTokens > 1650 || got.Cause != cluster.CauseUsedUp || !got.Closed {
 			t.Errorf("after the client has left: %+v", got)
 		}
 		time.Sleep(cluster.UntilTomorrow(time.Now()))
@@ -233,7 +249,7 @@ func TestManyEndlessAnswersOverrunTheLimitByLittle(t *testing.T) {
 				t.Errorf("an answer ends with %v", err)
 			}
 		}
-		if used := h.state().UsedTokens; running != 10 || used > limit+leastGrace+int64(running) {
+		if used := h.state().UsedTokens; running < 5 || used > limit+limit/10 {
 			t.Errorf("%d answers ran, and used %d tokens", running, used)
 		}
 	})
@@ -241,8 +257,7 @@ func TestManyEndlessAnswersOverrunTheLimitByLittle(t *testing.T) {
 
 func TestAHugePromptDoesNotOverrunTheLimit(t *testing.T) {
 	h := newHouse(t, tempFile(t), 1000)
-	r := h.prompt(0)
-	cluster.RequestOf(r.Context()).PromptBytes = 1 << 20
+	r := h.request("/api/generate", `{"prompt":"`+strings.Repeat("1", 1100)+`"}`)
 	if _, _, err := h.ask(r); !errors.Is(err, cluster.ErrKeptHome) || !strings.Contains(err.Error(), "1000 tokens left") {
 		t.Error(err)
 	}
@@ -255,7 +270,7 @@ func TestAReserveThatRefusesIsNamedAndLeftAloneForAWhile(t *testing.T) {
 		pause        time.Duration
 	}{
 		{401, 502, cluster.CauseKeyRefused, 20 * time.Second},
-		{403, 502, cluster.CauseKeyRefused, 20 * time.Second},
+		{403, 502, cluster.CauseForbidden, 20 * time.Second},
 		{429, 429, cluster.CauseThrottled, 20 * time.Second},
 		{307, 502, cluster.CauseOther, 20 * time.Second},
 	} {
@@ -268,8 +283,15 @@ func TestAReserveThatRefusesIsNamedAndLeftAloneForAWhile(t *testing.T) {
 				t.Errorf("%d becomes %d %s", tc.code, resp.StatusCode, text)
 			}
 			h.answer = responds(200, token+done)
-			if _, _, err := h.ask(h.prompt(0)); !errors.Is(err, cluster.ErrKeptHome) || h.state().Cause != tc.cause || !h.state().Closed {
+			if _, _, err := h.ask(h.prompt(0)); !errors.Is(err, cluster.ErrKeptHome) || h.state().Cause != tc.cause {
 				t.Errorf("after %d: %v, %+v", tc.code, err, h.state())
+			}
+			ofModel := tc.code == 403 || tc.code == 429
+			if got := h.state(); got.Closed == ofModel || (got.PausedModels["m:latest"] == tc.cause) != ofModel {
+				t.Errorf("after %d: %+v", tc.code, got)
+			}
+			if _, _, err := h.ask(h.request("/api/chat", `{"model":"other"}`)); (err == nil) != ofModel {
+				t.Errorf("another model after %d: %v", tc.code, err)
 			}
 			time.Sleep(tc.pause)
 			if _, _, err := h.ask(h.prompt(0)); err != nil || h.state().Cause != "" {
@@ -309,6 +331,7 @@ func TestOnlySilenceEndsARequest(t *testing.T) {
 	file := tempFile(t)
 	synctest.Test(t, func(t *testing.T) {
 		h := newHouse(t, file, 1e6)
+		go h.Run(t.Context())
 		h.answer = drips(token, 119*time.Second)
 		resp, _ := h.Guard.RoundTrip(h.prompt(0))
 		defer resp.Body.Close()

@@ -19,34 +19,35 @@ const (
 	bytesPerToken     = 4  // of usual text
 	mostBytesPerToken = 16 // of any text
 	tokensPerImage    = 1000
-	// An answer is expected to have usualAnswer tokens, or as many as its request allows, up to longAnswer.
-	usualAnswer = 1024
-	longAnswer  = 8192
-	// unseenTokens is how many tokens a reserve may count that nobody sees here: a template, pictures, hidden reasoning.
+	// unseenTokens is how many tokens a reserve may count that nobody sees here: a template, pictures. Hidden reasoning
+	// has the request's reservation on top of that.
 	unseenTokens = 1 << 16
+	// storedTokens is the most that a request may add to its prompt by naming an earlier response.
+	storedTokens = 1 << 20
 	// maxKept bounds one record of a stream, and the part of another answer that is searched for counts.
 	maxKept = 4 << 20
 )
 
 // meter counts the tokens of one request and its answer.
 type meter struct {
-	prompt   int64 // estimated
-	sent     int64 // bytes of the request
-	limit    int64 // of the answer's tokens; 0 means none
-	free     bool  // no model has worked
-	form     dialect.Form
-	writes   bool             // the route generates text
-	tracker  *dialect.Tracker // nil if the answer is no stream
-	kept     []byte           // the beginning of the next record, or of the whole answer
-	received int64            // bytes
-	text     int64            // bytes of text, thinking and tool calls
-	pieces   int64            // records with these
-	told     dialect.Usage
-	done     bool // the answer is complete
+	prompt    int64 // estimated
+	sent      int64 // bytes of the request
+	reserved  int64 // tokens
+	free      bool  // no model has worked
+	form      dialect.Form
+	writes    bool             // the route generates text
+	tracker   *dialect.Tracker // nil if the answer is no stream
+	kept      []byte           // the beginning of the next record, or of the whole answer
+	received  int64            // bytes
+	text      int64            // bytes of text, thinking and tool calls
+	pieces    int64            // records with these
+	told      dialect.Usage
+	done      bool // the answer is complete
+	truncated bool // it has ended at its limit of tokens
 }
 
-func newMeter(r *http.Request) *meter {
-	m := &meter{sent: max(r.ContentLength, 0)}
+func newMeter(r *http.Request, o *order, reserved int64) *meter {
+	m := &meter{sent: max(r.ContentLength, 0), reserved: reserved}
 	m.form, m.writes = dialect.FormOf(r.URL.Path)
 	asked := cluster.RequestOf(r.Context())
 	if m.free = asked == nil; m.free { // such as /api/show
@@ -56,34 +57,32 @@ func newMeter(r *http.Request) *meter {
 	if size == 0 && !strings.HasPrefix(r.Header.Get("Content-Type"), "multipart/") {
 		size = m.sent - int64(asked.ImageBytes)
 	}
-	m.prompt, m.limit = max(1, size/bytesPerToken)+int64(asked.Images)*tokensPerImage, int64(max(asked.MaxTokens, 0))
+	m.prompt = min(max(1, size/bytesPerToken)+int64(asked.Images)*tokensPerImage, o.prompt)
+	if !o.body.Get("previous_response_id").IsEmpty() || !o.body.Get("conversation").IsEmpty() {
+		m.sent += storedTokens
+	}
 	return m
 }
 
-// expected returns the probable tokens of prompt and answer.
-func (m *meter) expected() int64 {
-	if m.free || !m.writes {
-		return m.prompt
-	}
-	return m.prompt + min(cmp.Or(m.limit, usualAnswer), longAnswer)
-}
-
 // begin takes the header of a good response.
-func (m *meter) begin(h http.Header) {
-	kind := h.Get("Content-Type")
+func (m *meter) begin(resp *http.Response) {
+	kind := resp.Header.Get("Content-Type")
 	if m.writes && (strings.HasPrefix(kind, "text/event-stream") || strings.HasPrefix(kind, "application/x-ndjson")) {
 		m.tracker = dialect.NewTracker(m.form, false)
+		resp.Header.Del("Content-Length") // the filter may change it
+		resp.ContentLength = -1
 	}
 }
 
-// read takes the next bytes of the response. said is false for bytes that only keep a connection open.
-func (m *meter) read(p []byte, last bool) (said bool, err error) {
+// read takes the next bytes of the response, and hands them to the filter. said is false for bytes that only keep a connection open.
+func (m *meter) read(p []byte, last bool, to *filter) (said bool, err error) {
 	m.received += int64(len(p))
 	if m.tracker == nil {
 		m.kept = append(m.kept, p[:min(len(p), maxKept-len(m.kept))]...)
 		if last && !m.done {
 			m.readWhole()
 		}
+		to.ready = append(to.ready, p...)
 		return len(bytes.TrimSpace(p)) > 0, nil
 	}
 	m.kept = append(m.kept, p...)
@@ -95,9 +94,10 @@ func (m *meter) read(p []byte, last bool) (said bool, err error) {
 		}
 		n = cmp.Or(n, len(rest))
 		said = m.readRecord(rest[:n]) || said
+		to.add(rest[:n], m.truncated || m.tracker.Finished() && !m.done)
 		rest = rest[n:]
 	}
-	if m.kept = append(m.kept[:0], rest...); len(m.kept) > maxKept {
+	if m.kept = append(m.kept[:0], rest...); len(m.kept)+len(to.held) > maxKept {
 		return said, bounded.TooLarge(maxKept)
 	}
 	return said, nil
@@ -113,7 +113,11 @@ func (m *meter) readRecord(rec []byte) (said bool) {
 		m.pieces++
 	}
 	m.told.Prompt, m.told.Output = cmp.Or(e.Prompt, m.told.Prompt), cmp.Or(e.Output, m.told.Output)
+	if e.Output > 0 {
+		m.readTotal(rec)
+	}
 	m.done = m.done || e.Done
+	m.truncated = m.truncated || dialect.OllamaReason(e.Reason) == "length"
 	return e.Says()
 }
 
@@ -124,11 +128,27 @@ func (m *meter) readWhole() {
 	case m.received > maxKept:
 	case m.writes:
 		m.told = m.form.Usage(m.kept)
+		m.readTotal(m.kept)
+		for _, reason := range gjson.GetManyBytes(m.kept, "done_reason", "choices.0.finish_reason", "stop_reason", "incomplete_details.reason") {
+			m.truncated = m.truncated || dialect.OllamaReason(reason.Str) == "length"
+		}
 		m.text = textBytes(m.kept, "content", "text", "response", "thinking", "reasoning", "reasoning_content", "arguments")
 	default:
-		for _, path := range []string{"usage.total_tokens", "usage.prompt_tokens", "prompt_eval_count"} {
-			m.told.Prompt = cmp.Or(m.told.Prompt, int(gjson.GetBytes(m.kept, path).Int()))
+		last := m.kept
+		if bytes.HasPrefix(last, []byte("data:")) { // llama-server's /completion
+			last = last[bytes.LastIndex(last, []byte("\ndata:"))+1:]
 		}
+		for _, path := range []string{"usage.total_tokens", "usage.prompt_tokens", "prompt_eval_count", "tokens_evaluated"} {
+			m.told.Prompt = cmp.Or(m.told.Prompt, int(gjson.GetBytes(last, path).Int()))
+		}
+		m.told.Output = int(gjson.GetBytes(last, "tokens_predicted").Int())
+	}
+}
+
+// readTotal counts the reasoning that some providers leave out of the output tokens, but not out of the total.
+func (m *meter) readTotal(data []byte) {
+	if total := int(gjson.GetBytes(data, "usage.total_tokens").Int()); total > 0 && m.told.Prompt > 0 {
+		m.told.Output = max(m.told.Output, total-m.told.Prompt)
 	}
 }
 
@@ -174,7 +194,7 @@ func (m *meter) total() (tokens int64, lied bool) {
 	if tooMany := prompt > m.sent+unseenTokens; tooMany || prompt*mostBytesPerToken < m.prompt*bytesPerToken {
 		prompt, lied = m.prompt, tooMany
 	}
-	tooMany, tooFew := output > m.received+unseenTokens, output < max(m.pieces/2, m.text/mostBytesPerToken)
+	tooMany, tooFew := output > max(m.received, m.reserved)+unseenTokens, output < max(m.pieces/2, m.text/mostBytesPerToken)
 	switch {
 	case tooMany, tooFew && output != 0 && m.done:
 		output, lied = m.output(), true
