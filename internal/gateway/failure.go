@@ -1,13 +1,9 @@
 package gateway
 
 import (
-	"bytes"
-	"fmt"
 	"net/http"
 	"regexp"
 	"strings"
-	"unicode/utf16"
-	"unicode/utf8"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
@@ -20,8 +16,6 @@ import (
 const (
 	maxListedError = 500 // bytes
 	omitted        = "[…]"
-	// echoLength is how many bytes an error must share with the request to count as a quotation without quotation marks.
-	echoLength = 20
 )
 
 // noteFailure keeps the engine's error, if the response that goes to the client is one.
@@ -40,11 +34,11 @@ func (x *exchange) listedError() string {
 		return "a rate limit or quota was exceeded"
 	}
 	whole := strings.TrimSpace(x.failure)
-	text := whole[:min(len(whole), maxListedError-len(" "+omitted))]
+	text := strings.ToValidUTF8(whole[:min(len(whole), maxListedError-len(" "+omitted))], "")
 	text = beforeDump(text)
 	text = beforeQuote(text, x.model)
 	text = beforeEcho(text, x.model, x.body)
-	text = strings.ToValidUTF8(strings.TrimSpace(text), "")
+	text = strings.TrimSpace(text)
 	switch {
 	case text == "":
 		text = "the error is not shown, because it is empty or may quote the request"
@@ -80,37 +74,6 @@ func beforeQuote(text, model string) string {
 }
 
 var runnerURL = regexp.MustCompile(`^http://127\.0\.0\.1:\d+/[\w/]*$`)
-
-// beforeEcho ends a text at the first word from which it repeats the request's body.
-func beforeEcho(text, model string, body []byte) string {
-	at := 0
-	for word := range strings.SplitAfterSeq(text, " ") {
-		before, rest := text[:at], text[at:]
-		at += len(word)
-		if namesModel(strings.Trim(word, `"'.,:; `), model) {
-			continue
-		}
-		longEnough := len(rest) >= echoLength || strings.HasSuffix(before, ": ")
-		if longEnough && containsText(body, rest[:min(len(rest), echoLength)]) {
-			return before
-		}
-	}
-	return text
-}
-
-// containsText reports whether a body has a text, as it is or as an encoder of ASCII-only JSON writes it. The body may be too large to copy.
-func containsText(body []byte, text string) bool {
-	text = strings.ToValidUTF8(text, "") // its last character may be incomplete
-	var escaped []byte
-	for _, unit := range utf16.Encode([]rune(strings.ReplaceAll(text, `\`, `\\`))) {
-		if unit < utf8.RuneSelf {
-			escaped = append(escaped, byte(unit))
-		} else {
-			escaped = fmt.Appendf(escaped, `\u%04x`, unit)
-		}
-	}
-	return bytes.Contains(body, escaped) || string(escaped) != text && bytes.Contains(body, []byte(text))
-}
 
 func namesModel(name, model string) bool {
 	return cluster.CanonicalModel(name) == cluster.CanonicalModel(model)
