@@ -184,7 +184,7 @@ func (e *Engine) withoutSecrets(text string) string {
 			text = strings.ReplaceAll(text, secret, Mask)
 		}
 	}
-	return text
+	return string(e.secrets().mask([]byte(text))) // their other spellings
 }
 
 // readProbeBody reads a response to a probe, unless it is past a limit.

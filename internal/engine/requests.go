@@ -18,7 +18,7 @@ type own struct{ *Engine }
 // RoundTrip sends a request to the engine.
 func (o own) RoundTrip(r *http.Request) (*http.Response, error) {
 	o.ownRequests.Add(1)
-	resp, err := o.sendAndLearn(r)
+	resp, err := o.sendMasked(r)
 	if err != nil {
 		o.ownRequests.Add(-1)
 		return nil, err
@@ -71,7 +71,7 @@ func (e *Engine) RoundTrip(r *http.Request) (*http.Response, error) {
 	e.busy.Add(slots)
 	body := &countedBody{engine: e, slots: slots, awaits: awaits}
 	e.awaited.Add(awaits)
-	resp, err := e.sendAndLearn(r)
+	resp, err := e.sendMasked(r)
 	e.awaited.Add(-awaits)
 	if err != nil {
 		body.uncount()
