@@ -50,7 +50,7 @@ const (
 	// tellAgain is how often nodes repeat the number of running prompts. After three times as long without a message, these prompts count as
 	// ended.
 	tellAgain    = 5 * time.Second
-	tellAllAgain = time.Minute // how often nodes repeat today's use, for nodes that have just started
+	tellAllAgain = time.Minute // how often nodes repeat today's use, in case a message was lost
 	maxAccounts  = 100_000
 	// approach is the part of the difference by which a bucket moves to another node's level with each message.
 	approach = 0.2
@@ -85,6 +85,7 @@ func (l *Ledger) account(name string, now time.Time) *account {
 		a = &account{others: map[cluster.NodeID]message{}, buckets: map[cluster.Limited]*bucket{}}
 		l.accounts[name] = a
 	}
+	l.unsaved.Store(true) // every change begins here
 	if today := dayOf(now); a.own.Day != today {
 		a.own = Counts{Day: today, Running: a.own.Running, NewRequests: a.own.NewRequests, NewTokens: a.own.NewTokens}
 	}
@@ -222,6 +223,19 @@ func (l *Ledger) changes(now time.Time) map[string]Counts {
 			}
 			all[name] = counts
 			a.changed, a.sent, a.own.NewRequests, a.own.NewTokens = false, now, 0, 0
+		}
+	}
+	return all
+}
+
+// totals returns today's counts of all holders, for a node that has missed messages.
+func (l *Ledger) totals(now time.Time) map[string]Counts {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	all := map[string]Counts{}
+	for name, a := range l.accounts {
+		if own := a.own; own.Day == dayOf(now) && own.Requests+own.Tokens > 0 {
+			all[name] = Counts{Day: own.Day, Requests: own.Requests, Tokens: own.Tokens, Running: own.Running}
 		}
 	}
 	return all

@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/http"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
@@ -32,17 +34,45 @@ type Cluster struct {
 // tellTimeout is how long another node may take to hear what was used here. A node that does not hear it lets people use a little more.
 const tellTimeout = 2 * time.Second
 
-// Tell tells all other nodes what people with limits have used here.
-func (c Cluster) Tell(ctx context.Context, used map[string]Counts) {
+// Run runs the node's ledger until ctx ends, and tells all other nodes what people with limits have used here.
+func (c Cluster) Run(ctx context.Context) {
+	var informed []start
+	c.Own.Run(ctx, func(changes map[string]Counts) { informed = c.tell(ctx, changes, informed) })
+}
+
+// start is one run of a node's process.
+type start struct {
+	node cluster.NodeID
+	boot uint64
+}
+
+// tell sends the changes to the nodes that have got every message so far. The others also get all of today's counts: they have just
+// started, or could not be reached. It returns the nodes that are informed now.
+func (c Cluster) tell(ctx context.Context, changes map[string]Counts, informed []start) []start {
 	ctx, cancel := context.WithTimeout(ctx, tellTimeout)
 	defer cancel()
+	everything := sync.OnceValue(func() map[string]Counts {
+		all := c.Own.totals(time.Now())
+		maps.Copy(all, changes)
+		return all
+	})
 	others := slices.DeleteFunc(slices.Clone(c.View().Nodes), func(node *cluster.Node) bool { return node.ID == c.Self || node.Condition != cluster.Alive })
-	_, missing := peercall.Gather(ctx, others, func(ctx context.Context, node *cluster.Node) ([]struct{}, error) {
-		return nil, c.Peers.Call(ctx, node.ID, http.MethodPost, usedPath, used, &struct{}{})
+	reached, missing := peercall.Gather(ctx, others, func(ctx context.Context, node *cluster.Node) ([]start, error) {
+		to, news := start{node.ID, node.Boot}, changes
+		if !slices.Contains(informed, to) {
+			news = everything()
+		}
+		if len(news) > 0 {
+			if err := c.Peers.Call(ctx, node.ID, http.MethodPost, usedPath, news, &struct{}{}); err != nil {
+				return nil, err
+			}
+		}
+		return []start{to}, nil
 	})
 	if len(missing) > 0 {
 		c.Log.Debug("cannot report this node's usage", "to", missing)
 	}
+	return reached
 }
 
 // RegisterPeers adds the routes for other nodes.

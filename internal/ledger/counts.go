@@ -1,11 +1,14 @@
 package ledger
 
 import (
+	"context"
 	"maps"
 	"path/filepath"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/periodic"
 )
 
 // daily is what a holder of limits has used through this node on one day. The usage cannot tell that after a restart: it has no
@@ -14,6 +17,50 @@ type daily struct {
 	Day      int64 `json:"day"` // as in Counts
 	Requests int64 `json:"requests"`
 	Tokens   int64 `json:"tokens"`
+	// Others is what the other nodes have last reported for that day. They may be offline after a restart.
+	Others map[cluster.NodeID]used `json:"others,omitempty"`
+}
+
+type used struct {
+	Requests int64 `json:"requests"`
+	Tokens   int64 `json:"tokens"`
+}
+
+func (d daily) equal(other daily) bool {
+	sameOwn := d.Day == other.Day && d.Requests == other.Requests && d.Tokens == other.Tokens
+	return sameOwn && maps.Equal(d.Others, other.Others)
+}
+
+// today returns what the holder has used on a day, through each node.
+func (a *account) today(day int64) daily {
+	d := daily{Day: day}
+	if a.own.Day == day {
+		d.Requests, d.Tokens = a.own.Requests, a.own.Tokens
+	}
+	for id, other := range a.others {
+		if other.Day != day {
+			continue
+		}
+		if d.Others == nil {
+			d.Others = map[cluster.NodeID]used{}
+		}
+		d.Others[id] = used{other.Requests, other.Tokens}
+	}
+	return d
+}
+
+// saveCountsEvery is how often changed counts are saved. A crash frees at most this much of a quota.
+const saveCountsEvery = time.Second
+
+// keepSavingCounts saves the counts until ctx ends.
+func (l *Ledger) keepSavingCounts(ctx context.Context) {
+	periodic.Every(ctx, saveCountsEvery, func() {
+		l.saving.Lock()
+		defer l.saving.Unlock()
+		if l.unsaved.Swap(false) {
+			_ = l.saveCounts(time.Now()) // saveAll tries again, and logs the error once a minute
+		}
+	})
 }
 
 func (l *Ledger) countsFile() string { return filepath.Join(l.dir, "limits.json") }
@@ -23,12 +70,12 @@ func (l *Ledger) saveCounts(now time.Time) error {
 	all := map[string]daily{}
 	l.mu.Lock()
 	for name, a := range l.accounts {
-		if own := a.own; own.Day == dayOf(now) && own.Requests+own.Tokens > 0 {
-			all[name] = daily{own.Day, own.Requests, own.Tokens}
+		if d := a.today(dayOf(now)); d.Requests+d.Tokens > 0 || len(d.Others) > 0 {
+			all[name] = d
 		}
 	}
 	l.mu.Unlock()
-	if maps.Equal(all, l.saved) {
+	if maps.EqualFunc(all, l.saved, daily.equal) {
 		return nil
 	}
 	if err := atomicfile.WriteJSON(l.countsFile(), all); err != nil {
@@ -48,6 +95,9 @@ func (l *Ledger) loadCounts(now time.Time) {
 		if d.Day == dayOf(now) {
 			a := l.account(name, now)
 			a.own.Requests, a.own.Tokens, a.changed = max(a.own.Requests, d.Requests), max(a.own.Tokens, d.Tokens), true
+			for id, u := range d.Others {
+				a.others[id] = message{Counts: Counts{Day: d.Day, Requests: u.Requests, Tokens: u.Tokens}}
+			}
 		}
 	}
 }

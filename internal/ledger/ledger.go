@@ -43,6 +43,7 @@ type Ledger struct {
 
 	saving  sync.Mutex       // guards the files of usage and counts
 	saved   map[string]daily // the content of countsFile
+	unsaved atomic.Bool      // the counts may differ from saved
 	stopped atomic.Bool      // Run saves no more
 
 	files     sync.Mutex    // guards the audit files
@@ -65,7 +66,7 @@ func Open(cfg Config, dir, self string, log *slog.Logger) (*Ledger, error) {
 // saveEvery is how often usage is saved. A crash loses at most this much.
 const saveEvery = time.Minute
 
-// Run saves the usage until ctx ends. It calls tell at most twice a second, with the changed counts of callers with limits, for the other nodes.
+// Run saves the usage until ctx ends. It calls tell twice a second with the changed counts of callers with limits, which may be none.
 func (l *Ledger) Run(ctx context.Context, tell func(map[string]Counts)) {
 	tellTick := time.NewTicker(500 * time.Millisecond)
 	defer tellTick.Stop()
@@ -73,14 +74,15 @@ func (l *Ledger) Run(ctx context.Context, tell func(map[string]Counts)) {
 	defer saveTick.Stop()
 	defer l.saveAll()
 	defer l.stopped.Store(true)
+	var saving sync.WaitGroup
+	defer saving.Wait()
+	saving.Go(func() { l.keepSavingCounts(ctx) })
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tellTick.C:
-			if changes := l.changes(time.Now()); len(changes) > 0 {
-				tell(changes)
-			}
+			tell(l.changes(time.Now()))
 		case <-saveTick.C:
 			l.saveAll()
 		}

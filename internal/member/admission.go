@@ -115,7 +115,8 @@ func (m *Member) answerByToken(ctx context.Context, id cluster.NodeID, r join.Re
 		return a, cluster.ErrNotMember
 	}
 	token, now := cluster.JoinToken{ID: r.TokenID, Secret: r.Secret}, time.Now()
-	if _, member := m.State().Members[id]; !member { // a member is a newcomer whose answer was lost
+	_, member := m.State().Members[id] // a member is a newcomer whose answer was lost
+	if !member {
 		if err := m.State().CheckToken(token.ID, token.Hash(), now); err != nil {
 			return a, err
 		}
@@ -123,11 +124,15 @@ func (m *Member) answerByToken(ctx context.Context, id cluster.NodeID, r join.Re
 	if err := m.checkFormat(r); err != nil {
 		return a, err
 	}
+	if !member {
+		m.expectJoin(id, r)
+	}
 	err = m.Apply(ctx, cluster.Command{At: now, Join: &cluster.Join{ID: id, Name: name, Addrs: r.Addrs, TokenID: token.ID, SecretHash: token.Hash()}})
 	if err != nil {
 		return a, err
 	}
 	state := m.State()
+	m.auditJoins(state)
 	m.host.AddAddrs(id, r.Addrs)
 	a = join.Answer{ClusterID: state.ClusterID, Incarnation: state.Incarnation, Addrs: map[cluster.NodeID][]string{}}
 	for _, node := range m.deps.View().Nodes {

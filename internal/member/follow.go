@@ -17,6 +17,7 @@ func (m *Member) follow(ctx context.Context, before, state *cluster.State) {
 		m.noteRemoval(bar.Why)
 		return
 	}
+	m.auditJoins(state)
 	members := make([]cluster.NodeID, 0, len(state.Members))
 	for id, member := range state.Members {
 		members = append(members, id)

@@ -62,6 +62,8 @@ type Deps struct {
 	Lead func(context.Context) error
 	// MembersChanged hears that Members has another result.
 	MembersChanged func()
+	// Audit records a change of the members that a newcomer has caused.
+	Audit func(api.AuditEntry)
 	// Forget drops what is known of a node that was removed. It returns false if nothing was known.
 	Forget func(cluster.NodeID) bool
 	// Disown makes the models that the cluster has placed here people's, so that no other agreement removes them.
@@ -85,6 +87,7 @@ type Member struct {
 	consensus atomic.Pointer[consensus.Consensus] // nil: no part in any agreement
 	admission *admission.Gate
 	strangers strangers
+	expected  sync.Map // the api.AuditEntry of each newcomer that is being admitted, by its id
 
 	refused      chan cluster.NodeID // members that do not know this node
 	moves        chan move

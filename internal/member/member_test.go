@@ -14,6 +14,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/join"
 	"github.com/ollamamax/ollamamax/internal/mesh"
@@ -45,6 +46,7 @@ func start(t *testing.T, dir, token string, tells ...func(*cluster.Node)) (*Memb
 		},
 		Healthy: func(cluster.NodeID) bool { return true },
 		Lead:    func(ctx context.Context) error { <-ctx.Done(); return nil },
+		Audit:   func(api.AuditEntry) {},
 		Disown:  func() error { return nil },
 	})
 	must(t, err)

@@ -141,7 +141,7 @@ func (m *Member) answerBySecret(ctx context.Context, id cluster.NodeID, r join.R
 	if err := errors.Join(m.checkFormat(r), m.Check()); err != nil {
 		return a, err
 	}
-	if err := m.removeNamesake(ctx, id, r.Name); err != nil {
+	if err := m.removeNamesake(ctx, id, r); err != nil {
 		return a, err
 	}
 	token, create, err := cluster.NewToken(time.Now(), ownTokenLife, 1, m.State().ClusterID, m.Addrs())
@@ -159,20 +159,25 @@ func (m *Member) answerBySecret(ctx context.Context, id cluster.NodeID, r join.R
 
 // removeNamesake removes the dead member that has a newcomer's name: the newcomer is that machine without its data. While that member may
 // be alive, the newcomer has to wait.
-func (m *Member) removeNamesake(ctx context.Context, id cluster.NodeID, name string) error {
+func (m *Member) removeNamesake(ctx context.Context, id cluster.NodeID, r join.Request) error {
 	state := m.State()
 	if _, member := state.Members[id]; member { // its answer was lost
 		return nil
 	}
 	for _, old := range state.Members {
-		if !strings.EqualFold(old.Name, name) {
+		if !strings.EqualFold(old.Name, r.Name) {
 			continue
 		}
 		if !gone(m.deps.View(), old.ID, time.Now()) {
 			why := fmt.Sprintf("another node is already named %s: it will be replaced once it has been unreachable for %v, unless it is asleep", old.Name, lostFor)
 			return cluster.Explained(cluster.ErrNotAllowed, why)
 		}
-		return m.Apply(ctx, cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: old.ID, Why: "replaced by a new node with the same name"}})
+		const why = "replaced by a new node with the same name"
+		err := m.Apply(ctx, cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: old.ID, Why: why}})
+		if err == nil {
+			m.deps.Audit(auditEntry(r, "remove node "+old.Name+": "+why))
+		}
+		return err
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/join"
 	"github.com/ollamamax/ollamamax/internal/member"
@@ -40,6 +41,7 @@ func (n *Node) openMember(ctx context.Context) (*member.Member, error) {
 			}
 			return known
 		},
+		Audit:  func(entry api.AuditEntry) { n.ledger.Record(entry) },
 		Disown: func() error { return n.models.Disown() },
 	})
 }

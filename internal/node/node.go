@@ -295,16 +295,12 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 		group.Go(func() error { return run(ctx) })
 	}
 	for _, run := range []func(context.Context){
-		n.waker.Run, n.sleeper.Run, n.reserves.Run,
+		n.waker.Run, n.sleeper.Run, n.reserves.Run, n.ledgers.Run,
 		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.front.Run, n.runSplit,
 		n.keepAvailable, n.keepName, n.tellDemand, n.survey.Run, n.settings.Run, n.webhook.Run,
 	} {
 		group.Go(func() error { run(ctx); return nil })
 	}
-	group.Go(func() error {
-		n.ledger.Run(ctx, func(used map[string]ledger.Counts) { n.ledgers.Tell(ctx, used) })
-		return nil
-	})
 	group.Go(func() error { return serve(n.inner, n.peering) })
 }
 
