@@ -40,6 +40,6 @@ func CloudModel(name string) bool {
 		return false
 	}
 	canonical := CanonicalModel(name)
-	tag := canonical[strings.LastIndexByte(canonical, ':')+1:]
+	tag := strings.TrimSpace(canonical[strings.LastIndexByte(canonical, ':')+1:]) // as Ollama reads it
 	return canonical != "" && (tag == "cloud" || strings.HasSuffix(tag, "-cloud"))
 }

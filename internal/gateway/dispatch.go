@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -19,7 +20,10 @@ func (g *Gateway) dispatch(x *exchange, req *request) {
 	}
 	var err error
 	for _, one := range g.aliasRequests(req, models) {
-		err = g.serveOrLeave(x, one)
+		next := g.serveOrLeave(x, one)
+		if err == nil || !errors.Is(next, errCloudModel) { // why the cluster's own model has failed is of more use
+			err = next
+		}
 		if err == nil || x.ctx.Err() != nil || errors.As(err, new(*cluster.LimitError)) {
 			break
 		}
@@ -33,7 +37,7 @@ func (g *Gateway) dispatch(x *exchange, req *request) {
 // If it returns an error, the client has received nothing.
 func (g *Gateway) serve(x *exchange, req *request) error {
 	x.setModel(req.Model)
-	if err := g.mustBeListed(x, req); err != nil {
+	if err := cmp.Or(g.mustBeListed(x, req), g.mustStayInside(x, req), g.mustBeInMainEngine(req)); err != nil {
 		return err
 	}
 	if err := g.tryTranslations(req); err != nil {

@@ -12,6 +12,7 @@
 //   - route.go, model_routes.go: the routes, and who serves each.
 //   - request.go, body.go, fields.go, form.go: the body is read, as the engine will read it.
 //   - restricted.go, limits.go: the caller's key must allow the request, and its cost is counted.
+//   - added.go, cloud.go: an added engine is never changed, and a prompt that must stay in the cluster does.
 //   - names.go, rewrite.go: the body is changed where it must be.
 //   - dispatch.go: a node is chosen, and the next one if it fails. nobody.go says why there is none.
 //   - attempt.go, judge.go: one node is asked, and its response judged.

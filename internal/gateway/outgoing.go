@@ -79,9 +79,14 @@ func copyHeader(to, from http.Header) {
 	}
 }
 
-// send sends a request to an engine. Every request of the gateway goes through it.
+// send sends a request to an engine. Every request of the gateway goes through it, so it has the last word on what an engine gets.
 func (g *Gateway) send(to cluster.Target, r *http.Request) (*http.Response, error) {
-	if to.IsReserve() {
+	switch {
+	case !to.IsMain() && !onlyUses(r):
+		return nil, errAddedEngine
+	case leaksToCloud(r.Context(), to):
+		return nil, errCloudReplica
+	case to.IsReserve():
 		return g.sendOut(to, r)
 	}
 	return g.carry(to, r)

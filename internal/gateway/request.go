@@ -80,9 +80,15 @@ func (g *Gateway) read(x *exchange) *request {
 	if req.compressed {
 		x.body = req.text
 	}
+	if req.compressed && err == nil && x.hasPass() { // the guard of a fallback provider must read the limit of tokens
+		req.replace(req.text)
+	}
 	if err == nil {
 		req.lookUp(g.deps.View())
 		err = g.restrict(x, req)
+	}
+	if err == nil {
+		err = forbidWebSearch(x, req)
 	}
 	req.Leaving = req.leaving(x)
 	req.DefaultContext = req.Infers && !req.setsContext && !req.isUnload()

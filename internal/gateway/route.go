@@ -114,6 +114,10 @@ func (g *Gateway) forwardUnknown(x *exchange) {
 		x.answer(http.StatusNotFound, textType, []byte("404 page not found\n"))
 		return
 	}
+	if who.NoReserve && x.r.ContentLength != 0 {
+		g.fail(x, errOutsideRoute)
+		return
+	}
 	req := &request{Request: cluster.Request{Path: x.r.URL.Path}, route: x.route}
 	if x.r.ContentLength != 0 {
 		req = g.streamed(x)

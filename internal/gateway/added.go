@@ -1,0 +1,44 @@
+package gateway
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// An added engine and a fallback provider belong to somebody else. The cluster uses their models, and never changes them.
+
+// errAddedEngine is the error of Gateway.send for a request that could change an added engine.
+const errAddedEngine = refusedError("the cluster never changes the models or the account of an added engine")
+
+// usingRoutes are the routes that only use a model, beside cluster.ModelRoutes. A route that is not listed counts as a change.
+var usingRoutes = words("/api/generate /api/chat /api/embed /api/embeddings /api/show /v1/responses/compact /v1/systemone")
+
+// onlyUses reports whether a request is known to leave an engine's models and its account as they are.
+func onlyUses(r *http.Request) bool {
+	path := r.URL.Path
+	switch r.Method {
+	case http.MethodGet:
+		return path == "/api/ps" || strings.HasPrefix(path, "/v1/models/")
+	case http.MethodPost:
+		return usingRoutes.has(path) || cluster.ModelRouteAt(path).Path != ""
+	}
+	return false
+}
+
+// mustBeInMainEngine explains why a model that only added engines have cannot be copied or pushed.
+func (g *Gateway) mustBeInMainEngine(req *request) error {
+	if !req.route.changes {
+		return nil
+	}
+	v := g.deps.View()
+	holders := v.Holders(req.Key())
+	if len(holders) == 0 || len(v.Replicas(req.Key())) > 0 {
+		return nil
+	}
+	return refuse(http.StatusConflict, fmt.Sprintf(
+		"model '%s' is only on the added engine %s, and %v: pull the model into the cluster first, or send this request to that engine directly",
+		shown(req.Model, 200), holders[0].Name(), errAddedEngine))
+}

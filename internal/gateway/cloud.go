@@ -1,0 +1,125 @@
+package gateway
+
+import (
+	"bytes"
+	"context"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
+
+// An Ollama sends prompts to ollama.com in two ways: for a cloud model, and for a web search. This file closes both to an API key with
+// --no-fallback. The entry node does all of it, so it also holds if the engine's node has an older version.
+
+var (
+	errCloudModel = &refusal{status: http.StatusForbidden, message: "this request must stay inside the cluster, because of its API key " +
+		"(--no-fallback) or its X-Reserve header, but its model is a cloud model: use a model that runs on a node"}
+	errOutsideRoute = &refusal{status: http.StatusForbidden, message: "this API key's requests must stay inside the cluster " +
+		"(--no-fallback), but Ollama may send this one to ollama.com: use another key"}
+)
+
+// errCloudReplica is the error of Gateway.send for an engine that would forward the prompt. Another engine may run a model of that name.
+const errCloudReplica = refusedError("its model of that name is a cloud model, which this API key may not use")
+
+// mustStayInside refuses a prompt that must stay inside the cluster if no engine runs its model. X-Reserve only forbids falling back, so
+// it does not apply to a model that the client has named itself.
+func (g *Gateway) mustStayInside(x *exchange, req *request) error {
+	byHeader, _ := cluster.Barring(x.r.Header) // issuePass has checked it
+	applies := cluster.CallerOf(x.ctx).NoReserve || byHeader && req.renamed
+	if !applies || !req.Infers {
+		return nil
+	}
+	v := g.deps.View()
+	holders := v.Holders(req.Key())
+	runsIt := func(r cluster.Replica) bool { return !isRemote(r.Model) }
+	switch {
+	case req.namesCloudModel():
+		return errCloudModel
+	case req.Model == "", slices.ContainsFunc(holders, runsIt):
+		return nil
+	case len(holders) > 0:
+		return errCloudModel
+	case len(g.targets(hasRemoteModel)) > 0: // an Ollama may know a spelling of that model's name that the cluster does not
+		return noCandidate(v, req)
+	}
+	return nil
+}
+
+// namesCloudModel also looks at repeated fields, because Ollama's routes differ in which one they read.
+func (req *request) namesCloudModel() bool {
+	repeats := req.oddModel && !req.renamed
+	return cluster.CloudModel(req.Model) || repeats && slices.ContainsFunc(req.names, cluster.CloudModel)
+}
+
+// leaksToCloud reports whether an engine would forward a prompt whose API key forbids that.
+func leaksToCloud(ctx context.Context, to cluster.Target) bool {
+	prompt := cluster.RequestOf(ctx)
+	if prompt == nil || !cluster.CallerOf(ctx).NoReserve {
+		return false
+	}
+	model, _ := to.Model(prompt.Key())
+	return cluster.CloudModel(prompt.Key()) || isRemote(model)
+}
+
+// isRemote reports whether an Ollama forwards a model's prompts to another server. `ollama create` can give such a model any name.
+func isRemote(m cluster.Model) bool { return gjson.GetBytes(m.Tags, "remote_host").Str != "" }
+
+func hasRemoteModel(t cluster.Target) bool { return slices.ContainsFunc(t.Models, isRemote) }
+
+// forbidWebSearch refuses Ollama's routes for searching and fetching, and removes its built-in search tool from a prompt. The prompt itself
+// is served, because agents such as Codex always declare that tool.
+func forbidWebSearch(x *exchange, req *request) error {
+	switch {
+	case !cluster.CallerOf(x.ctx).NoReserve:
+		return nil
+	case req.route.noModel:
+		return errOutsideRoute
+	case !req.Infers, dialect.DialectOf(req.Path) == dialect.OllamaDialect:
+		return nil
+	}
+	object, _, _ := rawjson.First(req.text) // nil for a form
+	dropped := false
+	for key, tools := range object.Members {
+		if key.Name() == "tools" && blankElements(tools, isWebSearch) {
+			dropped = true
+		}
+	}
+	if dropped {
+		req.replace(req.text)
+		x.nameDropped([]string{"tools.web_search"})
+	}
+	return nil
+}
+
+func isWebSearch(tool rawjson.Value) bool {
+	for key, value := range tool.Members {
+		if key.Name() == "type" && strings.HasPrefix(value.Inside().String(), "web_search") {
+			return true
+		}
+	}
+	return false
+}
+
+// blankElements overwrites elements of an array with spaces, so that no other byte of the body moves. It reports whether there were any.
+func blankElements(array rawjson.Value, drop func(rawjson.Value) bool) (dropped bool) {
+	var kept [][]byte
+	for element := range array.Elements {
+		if drop(element) {
+			dropped = true
+		} else {
+			kept = append(kept, element)
+		}
+	}
+	if dropped {
+		inside := array[1 : len(array)-1]
+		n := copy(inside, bytes.Join(kept, []byte(",")))
+		copy(inside[n:], bytes.Repeat([]byte(" "), len(inside)-n))
+	}
+	return dropped
+}
