@@ -44,8 +44,8 @@ const exposedHeaders = "X-Ollamamax-Node,X-Request-Id,Retry-After,X-RateLimit-Li
 	"X-Ollamamax-Reserve"
 
 // Door returns a handler that protects next from web pages. It refuses pages of foreign origins. If the listener is on loopback only, a foreign
-// Host header needs a key, against DNS rebinding: see names.go. It answers preflights, removes internal headers from requests, and takes a key
-// out of the path.
+// Host header needs a key, against DNS rebinding: see names.go. It answers preflights, removes internal headers from requests, cleans the path,
+// and takes a key out of it.
 //
 // Ollama's routes follow Ollama's rules. The node's own routes are stricter. A page must come from the node, or the configuration must name its
 // origin without "*". On a loopback listener, a browser needs a loopback Host or a key. A browser's body must be application/json, which
@@ -60,6 +60,7 @@ func Door(cfg Config, loopback bool, members func() []string, next http.Handler)
 	anyOrigin := slices.Contains(cfg.AllowedOrigins, "*")
 	named := slices.DeleteFunc(slices.Clone(cfg.AllowedOrigins), func(origin string) bool { return strings.Contains(origin, "*") })
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		cleanPath(r)
 		if err := movePathKey(r); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return

@@ -11,7 +11,7 @@ import (
 // keyPath begins a path that carries a key. `ollama launch` gives its agents a fixed token, so their address is the only place for a key.
 const keyPath = "/key/"
 
-// movePathKey makes /key/KEY/REST a request for /REST with the key in Authorization. It runs before all other code, so no log, trace or other
+// movePathKey makes /key/KEY/REST a request for /REST with the key in Authorization. It runs before all checks, so no log, trace or other
 // machine sees the key. The errors never repeat the path.
 func movePathKey(r *http.Request) error {
 	rest, carries := strings.CutPrefix(r.URL.Path, keyPath)
@@ -19,7 +19,7 @@ func movePathKey(r *http.Request) error {
 		return nil
 	}
 	key, route, _ := strings.Cut(rest, "/")
-	route = "/" + strings.TrimPrefix(route, "/") // programs join an address that ends with a slash to a route that begins with one
+	route = "/" + route
 	if err := cluster.CheckSecret(key); err != nil {
 		return errors.New("the URL has no complete API key after /key/: " + err.Error())
 	}
