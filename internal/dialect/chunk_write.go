@@ -12,8 +12,8 @@ func (t *chunks) appendStart(b []byte, s start) []byte {
 	if t.form == Completions {
 		id, object = "cmpl-", "text_completion"
 	}
-	model := appendString(nil, s.Model)
-	t.begin(fmt.Appendf(nil, `{"id":%q,"object":%q,"created":%d,"model":%s}`, id+randomID(24), object, s.at.Unix(), model), &Event{})
+	const head = `{"id":%q,"object":%q,"created":%d,"model":%s,"system_fingerprint":"fp_ollamamax"}`
+	t.begin(fmt.Appendf(nil, head, id+randomID(24), object, s.at.Unix(), appendString(nil, s.Model)), &Event{})
 	if t.form == Completions {
 		return b
 	}

@@ -10,6 +10,7 @@ import (
 	"math"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/rawjson"
@@ -49,32 +50,25 @@ func translateEmbedding(s Source, body rawjson.Value, route string) (*Translatio
 }
 
 func (e *embedding) read(r *reading, body rawjson.Value) {
-	inputName := "input"
-	if e.Route == OldEmbeddingsRoute {
-		inputName = "prompt"
-	}
-	for name, v := range r.fields(body) {
-		switch name {
-		case "model", "stream":
-		case inputName:
-			e.readInput(r, v)
-		case "dimensions":
+	for name, v := range r.request(e.Route, body) {
+		switch {
+		case name == "model" || name == "stream":
+		case !checkedFields[e.Route][name]:
+			r.other(name, v)
+		case name == "dimensions":
 			e.dimensions = int(max(0, min(r.number(v), math.MaxInt32)))
-		case "encoding_format":
-			format := r.name(v)
+		case name == "encoding_format":
+			format := strings.ToLower(r.name(v))
 			if e.base64 = format == "base64"; !e.base64 && format != "float" && format != "" {
 				r.unknownValue(format)
 			}
-		case "options":
+		case name == "options": // nothing is sampled
 			for name, v := range r.fields(v) {
-				r.setting(name, v)
+				r.other(name, v)
 			}
 		default:
-			r.other(name, v)
+			e.readInput(r, v)
 		}
-	}
-	for _, s := range r.settings { // nothing is sampled
-		r.dropField(s.name)
 	}
 }
 
@@ -150,7 +144,8 @@ func (e *embedding) translateAnswer(text []byte, took time.Duration) ([]byte, er
 	case EmbedRoute:
 		tokens := whole(body.Get("usage").Get("prompt_tokens"))
 		took := rawjson.Value(strconv.AppendInt(nil, int64(took), 10))
-		return tree{"model": e.Model, "embeddings": vectors, "prompt_eval_count": tokens, "total_duration": took}.encode().Bytes(), nil
+		answer := tree{"model": e.Model, "embeddings": vectors, "prompt_eval_count": tokens, "total_duration": took, "load_duration": 0}
+		return answer.encode().Bytes(), nil
 	}
 	data := make([]tree, len(vectors))
 	for i, vector := range vectors {

@@ -19,7 +19,7 @@ func TestEmbeddingsComeInTheClientsForm(t *testing.T) {
 		want                   string
 	}{
 		"in order, shortened, of length 1": {EmbedRoute, `{"input":["a","b"],"dimensions":2}`, two, 200, 200,
-			`{"model":"m","embeddings":[[0.6,0.8],[0,1]],"prompt_eval_count":5,"total_duration":0}`},
+			`{"model":"m","embeddings":[[0.6,0.8],[0,1]],"prompt_eval_count":5,"total_duration":0,"load_duration":0}`},
 		"the old route does not normalise": {OldEmbeddingsRoute, `{"prompt":"a"}`, `{"data":[{"embedding":[3,4]}]}`, 200, 200, `{"embedding":[3,4]}`},
 		"base64": {EmbeddingsRoute, `{"input":"a","encoding_format":"base64"}`, `{"embeddings":[[1,0]],"prompt_eval_count":2}`, 200, 200,
 			`{"object":"list","model":"m","data":[{"object":"embedding","index":0,"embedding":"AACAPwAAAAA="}],

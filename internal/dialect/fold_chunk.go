@@ -143,7 +143,7 @@ func (c *chunkFold) appendBody(b []byte) []byte {
 		c.choice.put("text", text)
 	}
 	if c.choice.has("message") {
-		if len(c.text) == 0 && len(c.calls) > 0 && !ollama {
+		if len(c.text) == 0 && len(c.calls) > 0 && !ollama && !c.authored {
 			text = []byte("null")
 		}
 		c.message.put("content", text)
@@ -151,7 +151,7 @@ func (c *chunkFold) appendBody(b []byte) []byte {
 			c.message.put(key, appendRaw(nil, c.thinking))
 		}
 		if len(c.calls) > 0 {
-			c.message.put("tool_calls", c.appendCalls(nil, ollama))
+			c.message.put("tool_calls", c.appendCalls(nil, ollama || c.authored))
 		}
 		c.choice.put("message", c.message.append(buffer()))
 	}

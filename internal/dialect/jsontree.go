@@ -10,11 +10,37 @@ import (
 )
 
 // tree is a JSON object to write. Its values are of the types in encoder.value. A member whose value is an empty rawjson.Value or a
-// nil []tree is left out.
+// nil []tree or *array is left out.
 type tree map[string]any
 
 // joined is one JSON string, made of escaped texts.
 type joined []rawjson.Escaped
+
+// array is a JSON array whose elements are encoded as they are added. A tree takes about ten times the memory of its text, so all
+// lists whose length the client chooses are of this type.
+type array struct {
+	encoder
+	length int
+}
+
+func (a *array) add(elements ...tree) {
+	for _, element := range elements {
+		if a.length > 0 {
+			a.open = append(a.open, ',')
+		}
+		a.length++
+		a.object(element)
+		a.limitPiece()
+	}
+}
+
+// orNil returns nil for an empty array, so that a tree leaves it out.
+func (a *array) orNil() *array {
+	if a.length == 0 {
+		return nil
+	}
+	return a
+}
 
 // encode returns the object's text, with its members sorted by name. The text refers to long values instead of copying them.
 func (t tree) encode() rawjson.Pieces {
@@ -53,6 +79,13 @@ func (e *encoder) value(value any) {
 		encodeList(e, v)
 	case []tree:
 		encodeList(e, v)
+	case *array:
+		e.open = append(e.open, '[')
+		for _, piece := range v.done {
+			e.raw(piece)
+		}
+		e.raw(v.open)
+		e.open = append(e.open, ']')
 	case tree:
 		e.object(v)
 	default:
@@ -63,7 +96,9 @@ func (e *encoder) value(value any) {
 func (e *encoder) object(t tree) {
 	e.open = append(e.open, '{')
 	comma := ""
-	for _, name := range slices.Sorted(maps.Keys(t)) {
+	names := slices.AppendSeq(make([]string, 0, 8), maps.Keys(t))
+	slices.Sort(names)
+	for _, name := range names {
 		if absent(t[name]) {
 			continue
 		}
@@ -80,6 +115,8 @@ func absent(value any) bool {
 		return len(v) == 0
 	case []tree:
 		return v == nil
+	case *array:
+		return v == nil
 	}
 	return false
 }
@@ -93,6 +130,16 @@ func encodeList[T any](e *encoder, list []T) {
 		e.value(element)
 	}
 	e.open = append(e.open, ']')
+}
+
+// pieceSize is the length from which an array begins a new piece, so that a long one is not copied again and again as it grows.
+const pieceSize = 32 << 10
+
+func (e *encoder) limitPiece() {
+	if len(e.open) >= pieceSize {
+		e.done = append(e.done, e.open)
+		e.open = make([]byte, 0, pieceSize+pieceSize/4)
+	}
 }
 
 func (e *encoder) raw(text []byte) {

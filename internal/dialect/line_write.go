@@ -66,6 +66,9 @@ func (t *lines) appendEnd(b []byte, end End) []byte {
 	if end.Reason != "" {
 		b = appendString(append(b, `,"done_reason":`...), end.Reason)
 	}
+	if t.author && t.form == Generate { // only the engine knows the tokens, but clients read the field
+		b = append(b, `,"context":[]`...)
+	}
 	for _, n := range [...]struct {
 		key string
 		n   int64
@@ -75,7 +78,7 @@ func (t *lines) appendEnd(b []byte, end End) []byte {
 		{"prompt_eval_duration", int64(end.Prefill)},
 		{"eval_count", int64(end.Output)}, {"eval_duration", int64(end.Eval)},
 	} {
-		if n.n > 0 {
+		if n.n > 0 || t.author { // an Ollama's own figures are never 0, so its clients rely on all of them
 			b = appendCount(b, n.key, n.n)
 		}
 	}

@@ -5,7 +5,7 @@ import "github.com/ollamamax/ollamamax/internal/rawjson"
 // This file reads the requests of /v1/chat/completions.
 
 func (r *reading) chatCompletionsRequest(body rawjson.Value) {
-	for name, v := range r.fields(body) {
+	for name, v := range r.request(ChatCompletionsRoute, body) {
 		switch name {
 		case "messages":
 			for message := range r.list(v) {
@@ -26,7 +26,7 @@ func (r *reading) chatCompletionsRequest(body rawjson.Value) {
 		case "chat_template_kwargs":
 			r.templateArguments(v)
 		case "thinking_budget_tokens":
-			r.thinking.budget = v
+			r.thinking.budget = r.integer(v)
 		case "logprobs", "top_logprobs":
 			r.logprobs(name, v)
 		case "continue_final_message":
@@ -35,8 +35,6 @@ func (r *reading) chatCompletionsRequest(body rawjson.Value) {
 			if r.bool(v) == body.Get("continue_final_message").IsTrue() {
 				r.refuse("must be the opposite of continue_final_message")
 			}
-		case "verbosity":
-			r.dropField(name) // a hint that only OpenAI's own models know
 		default:
 			r.openAIMember(name, v)
 		}
@@ -56,7 +54,7 @@ func (r *reading) templateArguments(v rawjson.Value) {
 		if name == "enable_thinking" || name == "thinking" {
 			r.think(v)
 		} else {
-			r.refuse("cannot be translated")
+			r.drop("chat_template_kwargs." + name)
 		}
 	}
 }
@@ -68,9 +66,17 @@ func (r *reading) openAIMessage(message rawjson.Value) {
 		case "role":
 			t.role = r.role(v)
 		case "content":
-			t.content = r.openAIContent(v)
+			if v.IsString() || v.IsArray() || !message.Get("tool_calls").IsArray() {
+				t.content = r.openAIContent(v)
+			} else {
+				r.other(name, v) // beside tool calls, Ollama takes any value
+			}
 		case "reasoning", "reasoning_content":
-			t.thinking = appendPiece(nil, r.string(v))
+			if !v.IsString() {
+				r.other(name, v)
+			} else if !v.IsEmpty() {
+				t.thinking = appendPiece(nil, v.Inside())
+			}
 		case "tool_calls":
 			r.functionCalls(&t, v)
 		case "tool_call_id":
@@ -105,11 +111,20 @@ func (r *reading) openAIContent(v rawjson.Value) (content []piece) {
 			})
 		case "input_audio":
 			r.only(part, kind, func(audio rawjson.Value) {
-				content = append(content, r.embedded("audio/"+r.name(audio.Get("format")), r.string(audio.Get("data"))))
+				content = append(content, r.audio(audio))
 			})
 		default:
 			r.unknownType(kind)
 		}
 	}
 	return content
+}
+
+// audio reads a recording. Without a format, its first bytes tell it.
+func (r *reading) audio(v rawjson.Value) piece {
+	kind := ""
+	if format := v.Get("format"); format.IsString() {
+		kind = "audio/" + r.name(format)
+	}
+	return r.embedded(kind, r.string(v.Get("data")))
 }

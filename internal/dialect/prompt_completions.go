@@ -6,7 +6,7 @@ import "github.com/ollamamax/ollamamax/internal/rawjson"
 
 func (r *reading) completionsRequest(body rawjson.Value) {
 	r.completes = true
-	for name, v := range r.fields(body) {
+	for name, v := range r.request(CompletionsRoute, body) {
 		switch name {
 		case "prompt":
 			r.text = r.onlyPrompt(v)
@@ -15,7 +15,9 @@ func (r *reading) completionsRequest(body rawjson.Value) {
 				r.suffix = v
 			}
 		case "logprobs":
-			r.set("logprobs", rawjson.Value("true"))
+			if r.number(v) >= 0 {
+				r.set("logprobs", rawjson.Value("true"))
+			}
 			r.logprobs("top_logprobs", v)
 		case "echo":
 			r.onlyFalse(v)
@@ -52,8 +54,10 @@ func (r *reading) openAIMember(name string, v rawjson.Value) {
 		r.streamOptions(v)
 	case "n", "best_of":
 		if r.number(v) != 1 {
-			r.refuse("cannot be translated: ask for one completion in each request")
+			r.drop(name)
 		}
+	case "_debug_render_only":
+		r.onlyFalse(v)
 	default:
 		r.setting(name, v)
 	}

@@ -1,11 +1,15 @@
 package dialect
 
-import "github.com/ollamamax/ollamamax/internal/rawjson"
+import (
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
 
 // This file reads the requests of /v1/messages.
 
 func (r *reading) messagesRequest(body rawjson.Value) {
-	for name, v := range r.fields(body) {
+	for name, v := range r.request(MessagesRoute, body) {
 		switch name {
 		case "model":
 		case "stream":
@@ -76,29 +80,52 @@ func (r *reading) anthropicContent(t *turn, v rawjson.Value, inMessage bool) {
 		return
 	}
 	for block := range r.list(v) {
-		switch kind := r.typeOf(block); {
-		case kind == "text":
-			t.content = r.textPart(t.content, block, kind)
-		case kind == "image":
-			r.only(block, "source", func(source rawjson.Value) { t.content = append(t.content, r.anthropicPicture(source)) })
-		case kind == "thinking" && inMessage:
-			t.thinking = r.textPart(t.thinking, block, kind)
-		case kind == "redacted_thinking" && inMessage:
-			r.dropField(kind) // only Anthropic can read it
-		case kind == "tool_use" && inMessage:
-			r.toolUse(t, block)
-		case kind == "tool_result" && inMessage:
-			r.toolResult(block)
-		default:
-			r.unknownType(kind)
+		if inMessage {
+			r.messageBlock(t, block)
+		} else {
+			r.optional(func() { r.contentBlock(t, block) })
 		}
+	}
+}
+
+// messageBlock reads a block of a message.
+func (r *reading) messageBlock(t *turn, block rawjson.Value) {
+	if !block.IsObject() && !block.IsNull() {
+		r.refuse("must be an object")
+	}
+	switch kind := r.typeOf(block); kind {
+	case "thinking":
+		t.thinking = r.textPart(t.thinking, block, kind)
+	case "tool_use":
+		r.toolUse(t, block)
+	case "tool_result":
+		r.toolResult(block)
+	default:
+		r.contentBlock(t, block)
+	}
+}
+
+// contentBlock reads a text or an image. It drops other blocks, such as documents: a refusal would end an agent's session, because
+// the block stays in its history.
+func (r *reading) contentBlock(t *turn, block rawjson.Value) {
+	switch kind := r.typeOf(block); kind {
+	case "text":
+		t.content = r.textPart(t.content, block, kind)
+	case "image":
+		r.only(block, "source", func(source rawjson.Value) {
+			if picture := r.anthropicPicture(source); r.err == nil {
+				t.content = append(t.content, picture)
+			}
+		})
+	default:
+		r.dropType(kind)
 	}
 }
 
 func (r *reading) anthropicPicture(source rawjson.Value) piece {
 	switch kind := r.typeOf(source); kind {
 	case "base64":
-		return r.embedded(r.name(source.Get("media_type")), r.string(source.Get("data")))
+		return r.embedded(r.nameIn(source, "media_type"), r.string(source.Get("data")))
 	case "url":
 		return r.pictureAt(source.Get("url"))
 	default:
@@ -133,7 +160,7 @@ func (r *reading) toolResult(block rawjson.Value) {
 		case "tool_use_id":
 			t.callID = r.name(v)
 		case "content":
-			r.anthropicContent(&t, v, false)
+			r.optional(func() { r.anthropicContent(&t, v, false) })
 		case "is_error":
 			t.failed = r.bool(v)
 		default:
@@ -144,13 +171,17 @@ func (r *reading) toolResult(block rawjson.Value) {
 }
 
 func (r *reading) anthropicTool(declared rawjson.Value) {
-	if kind := r.typeOf(declared); kind != "" && kind != "custom" { // Anthropic runs or describes such a tool itself
-		r.unknownType(kind)
+	kind := r.typeOf(declared)
+	if kind != "" && kind != "custom" { // Anthropic knows the schema of such a tool; Ollama declares it by its name alone
+		r.drop(kind)
+	}
+	if strings.HasPrefix(kind, "web_search") { // the server would have to run it
+		return
 	}
 	var t toolSpec
 	for name, v := range r.fields(declared) {
 		if name != "type" {
-			r.toolMember(&t, name, v)
+			r.toolMember(&t, "input_schema", name, v)
 		}
 	}
 	r.addTool(t)
@@ -211,7 +242,7 @@ func (r *reading) outputConfig(v rawjson.Value) {
 	for name, v := range r.fields(v) {
 		switch name {
 		case "format":
-			r.schemaFormat(v)
+			r.optional(func() { r.schemaFormat(v) })
 		case "effort":
 			r.effort(v)
 		default:

@@ -1,12 +1,16 @@
 package dialect
 
-import "github.com/ollamamax/ollamamax/internal/rawjson"
+import (
+	"cmp"
+
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
 
 // This file reads the requests of /api/chat and /api/generate.
 
 func (r *reading) chatRequest(body rawjson.Value) {
 	r.stream = true
-	for name, v := range r.fields(body) {
+	for name, v := range r.request(ChatRoute, body) {
 		switch name {
 		case "messages":
 			for message := range r.list(v) {
@@ -24,7 +28,7 @@ func (r *reading) chatRequest(body rawjson.Value) {
 func (r *reading) generateRequest(body rawjson.Value) {
 	r.stream = true
 	var pictures []piece
-	for name, v := range r.fields(body) {
+	for name, v := range r.request(GenerateRoute, body) {
 		switch name {
 		case "prompt":
 			r.text = r.string(v)
@@ -32,6 +36,12 @@ func (r *reading) generateRequest(body rawjson.Value) {
 			r.system = appendPiece(nil, r.string(v))
 		case "images":
 			pictures = r.ollamaPictures(v)
+		case "context":
+			r.context(v)
+		case "template":
+			if len(r.string(v)) > 0 {
+				r.refuse("cannot be translated")
+			}
 		case "raw":
 			r.completes = r.bool(v) || r.completes
 		case "suffix":
@@ -48,8 +58,17 @@ func (r *reading) generateRequest(body rawjson.Value) {
 	case len(pictures) > 0:
 		r.refuseField("images", "cannot be translated together with raw or a suffix")
 	case len(r.system) > 0:
-		r.refuseField("system", "cannot be translated together with raw or a suffix")
+		r.drop("system") // a text to complete has no place for it
 	}
+}
+
+// context reads the tokens of an earlier response. Only its engine knows them, so a translated response has an empty list. The client
+// that sends this list back expects the model to remember, and is told that it does not.
+func (r *reading) context(v rawjson.Value) {
+	if !v.IsEmpty() {
+		r.refuse("cannot be translated: use /api/chat for a conversation")
+	}
+	r.drop("context")
 }
 
 // ollamaMember reads a member that both routes have.
@@ -67,18 +86,21 @@ func (r *reading) ollamaMember(name string, v rawjson.Value) {
 	case "_debug_render_only":
 		r.onlyFalse(v)
 	case "options":
-		for name, v := range r.fields(v) {
-			if name == "tfs_z" || name == "penalize_newline" { // older clients send them, and no Ollama reads them any more
-				r.dropField(name)
-			} else {
-				r.setting(name, v)
-			}
-		}
-	case "max_tokens", "seed", "stop", "stream_options", "system": // clients put these here by mistake, and an Ollama ignores them
-		r.dropField(name)
+		r.ollamaOptions(v)
 	default:
-		if samplers[name] { // as above
-			r.dropField(name)
+		r.other(name, v)
+	}
+}
+
+// ollamaSettings are the options with which Ollama samples or ends a response.
+var ollamaSettings = nameSet(`num_predict seed stop temperature top_p top_k min_p typical_p frequency_penalty presence_penalty
+	repeat_penalty repeat_last_n`)
+
+// ollamaOptions reads the options. Unlike other names, theirs are case-sensitive in Ollama.
+func (r *reading) ollamaOptions(options rawjson.Value) {
+	for name, v := range r.fields(options) {
+		if ollamaSettings[name] && r.path[len(r.path)-1].key.Is(name) {
+			r.setting(name, v)
 		} else {
 			r.other(name, v)
 		}
@@ -110,8 +132,10 @@ func (r *reading) ollamaMessage(message rawjson.Value) {
 			t.content = r.ollamaPictures(v)
 		case "tool_calls":
 			r.functionCalls(&t, v)
-		case "tool_name", "name": // Ollama's own examples once had "name"
+		case "tool_name":
 			t.toolName = r.name(v)
+		case "name": // Ollama's own examples once had it
+			r.optional(func() { t.toolName = cmp.Or(t.toolName, r.name(v)) })
 		case "tool_call_id":
 			t.callID = r.name(v)
 		default:
@@ -127,7 +151,9 @@ func (r *reading) ollamaMessage(message rawjson.Value) {
 
 func (r *reading) ollamaPictures(list rawjson.Value) (pictures []piece) {
 	for data := range r.list(list) {
-		pictures = append(pictures, r.embedded("", r.string(data)))
+		if !data.IsNull() {
+			pictures = append(pictures, r.embedded("", r.string(data)))
+		}
 	}
 	return pictures
 }

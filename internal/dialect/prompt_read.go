@@ -33,6 +33,7 @@ type reading struct {
 // pathStep leads to a member, or to an element if it has no name.
 type pathStep struct {
 	name  string
+	key   rawjson.Escaped // the name as the client has spelled it
 	index int
 }
 
@@ -51,17 +52,18 @@ func readPrompt(form Form, body rawjson.Value, hold func(int64) error) *prompt {
 		}
 		r.pairCalls()
 		r.applyChoice()
+		r.dropLoneTopLogprobs()
 	}
 	return &r.prompt
 }
 
-// fields yields the members of an object that are not null, with their names in lower case.
+// fields yields the members of an object that are not null, with their names in lower case. Null is an empty object.
 func (r *reading) fields(v rawjson.Value) iter.Seq2[string, rawjson.Value] {
 	return func(yield func(string, rawjson.Value) bool) {
-		if !v.IsObject() {
+		if !v.IsObject() && !v.IsNull() {
 			r.refuse("must be an object")
 		}
-		var seen []string
+		seen := make([]string, 0, 8)
 		for key, value := range v.Members {
 			if value.IsNull() {
 				continue
@@ -73,7 +75,7 @@ func (r *reading) fields(v rawjson.Value) iter.Seq2[string, rawjson.Value] {
 				return
 			}
 			name := key.Name()
-			r.path = append(r.path, pathStep{name: name})
+			r.path = append(r.path, pathStep{name: name, key: key})
 			if slices.Contains(seen, name) {
 				r.refuse("appears twice")
 			}
@@ -135,6 +137,16 @@ func (r *reading) field() string {
 	return name.String()
 }
 
+// memberName returns the name of the innermost member that is being read.
+func (r *reading) memberName() string {
+	for _, step := range slices.Backward(r.path) {
+		if step.name != "" {
+			return step.name
+		}
+	}
+	return ""
+}
+
 // refuse fails for the value that is being read.
 func (r *reading) refuse(why string) {
 	if r.err == nil {
@@ -147,17 +159,6 @@ func (r *reading) unknownValue(value string) {
 	r.refuse(fmt.Sprintf("is %.60q, which cannot be translated", value))
 }
 
-// other handles a member that no form translates. It leaves out advice, and refuses all else that has a value.
-func (r *reading) other(name string, v rawjson.Value) {
-	switch {
-	case v.IsEmpty() && !v.IsFalse():
-	case advice[name]:
-		r.dropField(name)
-	default:
-		r.refuse("cannot be translated")
-	}
-}
-
 // onlyFalse handles a switch that no form translates.
 func (r *reading) onlyFalse(v rawjson.Value) {
 	if !v.IsFalse() {
@@ -165,29 +166,17 @@ func (r *reading) onlyFalse(v rawjson.Value) {
 	}
 }
 
-// advice has the fields that tell an engine how to run, cache, store or bill, and nothing about the answer.
-var advice = nameSet(`
-	keep_alive truncate shift num_ctx num_keep num_batch num_gpu main_gpu num_thread draft_num_predict use_mmap use_mlock numa
-	low_vram f16_kv vocab_only logits_all
-
-	user metadata client_metadata safety_identifier store service_tier prompt_cache_key prompt_cache_retention prompt_cache_options
-	prediction truncation include_obfuscation detail cache_prompt
-
-	cache_control context_management speed inference_geo defer_loading eager_input_streaming`)
-
-func nameSet(names string) map[string]bool {
-	set := map[string]bool{}
-	for name := range strings.FieldsSeq(names) {
-		set[name] = true
-	}
-	return set
-}
-
 func (r *reading) string(v rawjson.Value) rawjson.Escaped {
 	if !v.IsString() {
 		r.refuse("must be a string")
 	}
 	return v.Inside()
+}
+
+// stringValue reads a string, and returns it with its quotes.
+func (r *reading) stringValue(v rawjson.Value) rawjson.Value {
+	r.string(v)
+	return v
 }
 
 // name reads a short text.
@@ -218,38 +207,46 @@ func (r *reading) number(v rawjson.Value) float64 {
 func (r *reading) schema(v rawjson.Value) rawjson.Value {
 	if !v.IsObject() {
 		r.refuse("must be a JSON schema")
+		return nil
 	}
 	return v
 }
 
-// role reads the role of a message.
+// role reads the role of a message. It returns "" for one that no API format has.
 func (r *reading) role(v rawjson.Value) string {
 	switch role := strings.ToLower(r.name(v)); role {
 	case systemRole, userRole, assistantRole, toolRole:
 		return role
 	case "developer":
 		return systemRole
-	default:
-		r.unknownValue(role)
-		return ""
 	}
+	return ""
 }
 
-// addTurn adds a message to the conversation.
+// addTurn adds a message to the conversation. Ollama takes any role, so a message without a known one becomes the user's.
 func (r *reading) addTurn(t turn) {
-	switch {
-	case t.role == "":
-		r.refuse("has no role")
-	case t.role != assistantRole && len(t.calls)+len(t.thinking) > 0:
-		r.refuse("has tool calls or thinking, but is not an assistant message")
+	if t.role != assistantRole && t.calls != nil {
+		r.drop("tool_calls")
+		t.calls = nil
+	}
+	if t.role != assistantRole && t.thinking != nil {
+		r.drop("thinking")
+		t.thinking = nil
+	}
+	if t.role == "" {
+		r.drop("role")
+		t.role = userRole
 	}
 	r.turns = append(r.turns, t)
 }
 
 // typeOf returns the member "type" of an object, "" if it has none.
-func (r *reading) typeOf(v rawjson.Value) string {
-	if kind := v.Get("type"); kind.IsString() {
-		return r.name(kind)
+func (r *reading) typeOf(v rawjson.Value) string { return r.nameIn(v, "type") }
+
+// nameIn returns a short text in an object, "" if the object has no such text.
+func (r *reading) nameIn(v rawjson.Value, member string) string {
+	if text := v.Get(member); text.IsString() {
+		return r.name(text)
 	}
 	return ""
 }
@@ -261,28 +258,28 @@ func (r *reading) unknownType(kind string) {
 
 // only reads the one member that an object must have beside its type.
 func (r *reading) only(v rawjson.Value, wanted string, read func(rawjson.Value)) {
-	found := false
+	if !r.member(v, wanted, read) {
+		r.refuse(fmt.Sprintf("is missing %q", wanted))
+	}
+}
+
+// member reads one member of an object, and drops the others except its type. It reports whether the object has the member.
+func (r *reading) member(v rawjson.Value, wanted string, read func(rawjson.Value)) (found bool) {
 	for name, v := range r.fields(v) {
 		switch name {
 		case wanted:
 			found = true
 			read(v)
 		case "type":
-		case "annotations", "logprobs", "citations", "signature", "parsed", "parsed_output": // an earlier answer had them beside its text
-			if !v.IsEmpty() {
-				r.dropField(name)
-			}
 		default:
 			r.other(name, v)
 		}
 	}
-	if !found {
-		r.refuse(fmt.Sprintf("is missing %q", wanted))
-	}
+	return found
 }
 
 // textPart appends the text of an object such as {"type":"text","text":"..."}.
 func (r *reading) textPart(to []piece, v rawjson.Value, name string) []piece {
-	r.only(v, name, func(text rawjson.Value) { to = appendPiece(to, r.string(text)) })
+	r.member(v, name, func(text rawjson.Value) { to = appendPiece(to, r.string(text)) })
 	return to
 }

@@ -9,7 +9,7 @@ import (
 // This file reads the requests of /v1/responses.
 
 func (r *reading) responsesRequest(body rawjson.Value) {
-	for name, v := range r.fields(body) {
+	for name, v := range r.request(ResponsesRoute, body) {
 		switch name {
 		case "model":
 		case "stream":
@@ -60,12 +60,9 @@ func (r *reading) responsesText(v rawjson.Value) {
 	}
 }
 
-// responsesInclude reads which extras the answer is to have. It always has the thinking, and no results of OpenAI's own tools.
+// responsesInclude reads which extras the answer is to have. It always has the thinking, and never the others.
 func (r *reading) responsesInclude(list rawjson.Value) {
-	for v := range r.list(list) {
-		if extra := r.name(v); strings.HasSuffix(extra, ".logprobs") {
-			r.unknownValue(extra)
-		}
+	for range r.list(list) {
 		r.dropField("include")
 	}
 }
@@ -86,6 +83,10 @@ func (r *reading) responsesInput(v rawjson.Value) {
 			r.callItem(item)
 		case "function_call_output", "custom_tool_call_output":
 			r.outputItem(item)
+		case "agent_message":
+			r.agentMessage(item)
+		case "web_search_call", "tool_search_call", "tool_search_output": // their tools are dropped too
+			r.drop(kind)
 		default:
 			r.unknownType(kind)
 		}
@@ -131,6 +132,24 @@ func (r *reading) messageItem(item rawjson.Value) {
 	answer.content = append(answer.content, t.content...)
 }
 
+// agentMessage reads what one of Codex's agents tells another. Like Ollama, it makes that a message of the user.
+func (r *reading) agentMessage(item rawjson.Value) {
+	t := turn{role: userRole}
+	if author := r.nameIn(item, "author"); author != "" {
+		t.content = appendPiece(nil, rawjson.Quote("The agent "+author+" writes:").Inside())
+	}
+	for name, v := range r.fields(item) {
+		switch name {
+		case "author":
+		case "content":
+			t.content = append(t.content, r.responsesContent(v)...)
+		default:
+			r.itemMember(name, v)
+		}
+	}
+	r.addTurn(t)
+}
+
 func (r *reading) responsesContent(v rawjson.Value) (content []piece) {
 	if v.IsString() {
 		return appendPiece(nil, v.Inside())
@@ -139,9 +158,13 @@ func (r *reading) responsesContent(v rawjson.Value) (content []piece) {
 		switch kind := r.typeOf(part); kind {
 		case "input_text", "output_text", "text", "reasoning_text", "summary_text":
 			content = r.textPart(content, part, "text")
-		case "refusal":
+		case "refusal", "encrypted_content": // Codex has plain text in both
 			content = r.textPart(content, part, kind)
 		case "input_image":
+			if part.Get("image_url").IsEmpty() { // a file that is stored at OpenAI
+				r.drop(kind)
+				continue
+			}
 			r.only(part, "image_url", func(url rawjson.Value) { content = append(content, r.pictureAt(url)) })
 		default:
 			r.unknownType(kind)
@@ -158,9 +181,9 @@ func (r *reading) reasoningItem(item rawjson.Value) {
 	for name, v := range r.fields(item) {
 		switch name {
 		case "content":
-			content = r.responsesContent(v)
+			r.optional(func() { content = r.responsesContent(v) })
 		case "summary":
-			summary = r.responsesContent(v)
+			r.optional(func() { summary = r.responsesContent(v) })
 		case "encrypted_content":
 			encrypted = !v.IsEmpty()
 		default:
@@ -172,7 +195,7 @@ func (r *reading) reasoningItem(item rawjson.Value) {
 	}
 	switch {
 	case hasMedia(content):
-		r.refuse("must contain only text")
+		r.drop("reasoning")
 	case len(content) > 0:
 		answer := r.assistantTurn()
 		answer.thinking = append(answer.thinking, content...)
@@ -194,7 +217,11 @@ func (r *reading) callItem(item rawjson.Value) {
 			namespace = r.name(v)
 		case "arguments":
 			r.arguments(&c, v)
-		case "input": // of a custom tool
+		case "input":
+			if r.typeOf(item) != "custom_tool_call" {
+				r.other(name, v)
+				continue
+			}
 			r.string(v)
 			if r.reserve(len(v)); r.err == nil {
 				r.arguments(&c, tree{"input": v}.encode().Bytes())
@@ -236,22 +263,21 @@ func flatName(namespace, name string) string {
 func (r *reading) responsesTools(list rawjson.Value, namespace string) {
 	for declared := range r.list(list) {
 		switch kind := r.typeOf(declared); {
-		case kind == "function" || kind == "custom":
+		case kind == "namespace":
+			r.namespace(declared, namespace)
+		case kind == "function" || kind == "custom" || kind == "":
 			r.responsesTool(declared, namespace, kind == "custom")
-		case kind == "namespace" && namespace == "":
-			r.namespace(declared)
-		case kind == "web_search" && declared.Get("external_web_access").IsFalse():
-			r.dropField(kind) // Codex offers OpenAI's own index of the web unasked, to every engine
-		default:
-			r.unknownType(kind)
+		default: // the server would have to run it; Codex offers web_search unasked, to every engine
+			r.drop(kind)
 		}
 	}
 }
 
-func (r *reading) namespace(declared rawjson.Value) {
-	namespace := r.name(declared.Get("name"))
-	if namespace == "" {
-		r.refuse("has no name")
+func (r *reading) namespace(declared rawjson.Value, outer string) {
+	namespace := r.nameIn(declared, "name")
+	if outer != "" { // a call names only one namespace
+		r.drop("namespace")
+		return
 	}
 	for name, v := range r.fields(declared) {
 		switch name {
@@ -275,11 +301,12 @@ func (r *reading) responsesTool(declared rawjson.Value, namespace string, custom
 		case name == "type":
 		case name == "format" && custom:
 			if grammar := v.Get("definition"); grammar.IsString() {
+				r.drop(name) // the model is only told of the grammar, and not held to it
 				r.reserve(2 * len(grammar))
 				input["description"] = joined{rawjson.Escaped(`A text that follows this grammar:\n`), grammar.Inside()}
 			}
 		default:
-			r.toolMember(&t, name, v)
+			r.toolMember(&t, "parameters", name, v)
 		}
 	}
 	if custom && r.err == nil {

@@ -1,8 +1,10 @@
 package dialect
 
 import (
+	"bytes"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
@@ -20,6 +22,9 @@ var samplers = nameSet(`temperature top_p top_k min_p typical_p frequency_penalt
 
 // set records a setting. It replaces one that the client has given under another name.
 func (r *reading) set(name string, value rawjson.Value) {
+	if r.err != nil {
+		return
+	}
 	r.settings = slices.DeleteFunc(r.settings, func(s setting) bool { return s.name == name })
 	r.settings = append(r.settings, setting{name, r.field(), value})
 }
@@ -33,8 +38,10 @@ func (r *reading) setting(name string, v rawjson.Value) {
 		}
 	case "seed":
 		if r.number(v) != -1 { // Ollama's and llama-server's word for a random seed
-			r.set(name, v)
+			r.set(name, r.integer(v))
 		}
+	case "top_k", "repeat_last_n":
+		r.set(name, r.integer(v))
 	case "stop", "stop_sequences":
 		r.stop(v)
 	case "repetition_penalty":
@@ -50,7 +57,16 @@ func (r *reading) setting(name string, v rawjson.Value) {
 	}
 }
 
-// stop reads a text or a list of texts at which the answer ends.
+// integer reads a number without its fraction, as Ollama does in its options. Other engines refuse even 40.0.
+func (r *reading) integer(v rawjson.Value) rawjson.Value {
+	n := r.number(v)
+	if !bytes.ContainsAny(v, ".eE") {
+		return v
+	}
+	return strconv.AppendInt(nil, int64(max(-1<<62, min(n, 1<<62))), 10)
+}
+
+// stop reads a text or a list of texts at which the answer ends. Like Ollama, it skips other elements.
 func (r *reading) stop(v rawjson.Value) {
 	switch {
 	case v.IsEmpty():
@@ -58,10 +74,18 @@ func (r *reading) stop(v rawjson.Value) {
 		r.reserve(len(v))
 		r.set("stop", slices.Concat([]byte("["), []byte(v), []byte("]")))
 	default:
+		r.reserve(len(v))
+		texts := append(make([]byte, 0, len(v)), '[')
 		for text := range r.list(v) {
-			r.string(text)
+			if text.IsString() {
+				texts = append(separated(texts), text...)
+			} else {
+				r.drop(r.memberName())
+			}
 		}
-		r.set("stop", v)
+		if len(texts) > 1 {
+			r.set("stop", append(texts, ']'))
+		}
 	}
 }
 
@@ -72,13 +96,22 @@ func (r *reading) logprobs(name string, v rawjson.Value) {
 	}
 }
 
+// dropLoneTopLogprobs drops top_logprobs without logprobs. Ollama ignores it then, and other engines refuse it.
+func (r *reading) dropLoneTopLogprobs() {
+	asked := slices.ContainsFunc(r.settings, func(s setting) bool { return s.name == "logprobs" })
+	if !asked && r.take("top_logprobs") != nil {
+		r.drop("top_logprobs")
+	}
+}
+
 // effort reads how hard the model is to think, in OpenAI's words.
 func (r *reading) effort(v rawjson.Value) {
-	r.thinking.field = r.field()
-	if effort := r.name(v); effort == "none" {
-		r.thinking.off = true
-	} else {
-		r.thinking.effort = effort
+	switch effort := r.name(v); effort {
+	case "":
+	case "none":
+		r.thinking.field, r.thinking.off = r.field(), true
+	default:
+		r.thinking.field, r.thinking.effort = r.field(), effort
 	}
 }
 
@@ -118,7 +151,14 @@ func (r *reading) streamOptions(v rawjson.Value) {
 
 // schemaFormat reads the format of an answer, as OpenAI and Anthropic describe it.
 func (r *reading) schemaFormat(v rawjson.Value) {
-	kind := r.typeOf(v)
+	if !v.IsObject() {
+		r.refuse("must be an object")
+	}
+	r.optional(func() { r.formatObject(v) })
+}
+
+func (r *reading) formatObject(v rawjson.Value) {
+	kind := strings.ToLower(strings.TrimSpace(r.typeOf(v)))
 	switch kind {
 	case "text":
 		return
@@ -148,11 +188,11 @@ func (r *reading) formatMember(name string, v rawjson.Value) {
 	case "schema":
 		r.format.schema = r.schema(v)
 	case "name":
-		r.format.name = v
-	case "strict":
-		r.format.strict = v
+		r.optional(func() { r.format.name = r.stringValue(v) })
 	case "description":
-		r.format.description = v
+		r.optional(func() { r.format.description = r.stringValue(v) })
+	case "strict":
+		r.optional(func() { r.format.strict = strconv.AppendBool(nil, r.bool(v)) })
 	default:
 		r.other(name, v)
 	}

@@ -1,6 +1,7 @@
 package dialect
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/rawjson"
@@ -28,17 +29,20 @@ const (
 )
 
 // applyChoice keeps only the tool that the model must call. llama-server ignores a choice by name, and every engine understands this.
+// A choice of a tool that is not declared is dropped.
 func (p *prompt) applyChoice() {
-	if name := p.choice.name; name != "" {
-		p.tools = slices.DeleteFunc(p.tools, func(t toolSpec) bool { return t.name != name })
-	}
-	if len(p.tools) > 0 {
+	chosen := func(t toolSpec) bool { return p.choice.name == "" || t.name == p.choice.name }
+	if slices.ContainsFunc(p.tools, chosen) {
+		p.tools = slices.DeleteFunc(p.tools, func(t toolSpec) bool { return !chosen(t) })
 		return
 	}
 	if p.choice.mode == mustCall {
-		p.refuseField(p.choice.field, "requires a tool that the request does not declare")
+		p.dropField(p.choice.field)
 	}
-	p.choice, p.serial = toolChoice{}, "" // OpenAI refuses these fields without tools
+	p.choice = toolChoice{}
+	if len(p.tools) == 0 {
+		p.serial = "" // OpenAI refuses this field without tools
+	}
 }
 
 // toolCall is a call in an earlier answer. Its arguments are either a JSON object, or a JSON string with the text of one.
@@ -88,11 +92,12 @@ func (t *turn) answers(c toolCall) bool {
 // maxTurnCalls bounds the calls of one turn, since each result searches them.
 const maxTurnCalls = 1000
 
-// addCall adds a call to an assistant's turn.
+// addCall adds a call to an assistant's turn. It drops a call without a name.
 func (r *reading) addCall(t *turn, c toolCall) {
 	switch {
 	case c.name == "":
-		r.refuse("has a tool call without a name")
+		r.drop(r.memberName())
+		return
 	case len(t.calls) == maxTurnCalls:
 		r.refuse("exceeds the maximum of 1000 tool calls in one message")
 	}
@@ -108,27 +113,29 @@ func (r *reading) arguments(c *toolCall, v rawjson.Value) {
 	c.arguments, c.field = v, r.field()
 }
 
-// addTool declares a tool.
+// addTool declares a tool. It drops a tool without a name, which no model could call.
 func (r *reading) addTool(t toolSpec) {
 	if t.name == "" {
-		r.refuse("has no name")
+		r.drop("tools")
+		return
 	}
 	r.tools = append(r.tools, t)
 }
 
-// toolMember reads a member of a function's declaration that all forms have.
-func (r *reading) toolMember(t *toolSpec, name string, v rawjson.Value) {
+// toolMember reads a member of a function's declaration that all forms have. schema is the form's name for the parameters.
+func (r *reading) toolMember(t *toolSpec, schema, name string, v rawjson.Value) {
 	switch name {
 	case "name":
 		t.name = r.name(v)
 	case "description":
-		r.string(v)
-		t.description = v
-	case "parameters", "input_schema":
+		t.description = r.stringValue(v)
+	case schema:
 		t.schema = r.schema(v)
 	case "strict":
-		if r.bool(v) {
+		if v.IsTrue() {
 			t.strict = r.field()
+		} else if !v.IsFalse() {
+			r.other(name, v)
 		}
 	default:
 		r.other(name, v)
@@ -139,7 +146,7 @@ func (r *reading) toolMember(t *toolSpec, name string, v rawjson.Value) {
 func (r *reading) functions(list rawjson.Value) {
 	for declared := range r.list(list) {
 		var t toolSpec
-		r.function(declared, func(name string, v rawjson.Value) { r.toolMember(&t, name, v) })
+		r.function(declared, func(name string, v rawjson.Value) { r.toolMember(&t, "parameters", name, v) })
 		r.addTool(t)
 	}
 }
@@ -151,7 +158,7 @@ func (r *reading) functionCalls(t *turn, list rawjson.Value) {
 		r.function(call, func(name string, v rawjson.Value) {
 			switch name {
 			case "id":
-				c.id = r.name(v)
+				r.optional(func() { c.id = cmp.Or(r.name(v), c.id) })
 			case "name":
 				c.name = r.name(v)
 			case "arguments":
@@ -165,22 +172,21 @@ func (r *reading) functionCalls(t *turn, list rawjson.Value) {
 	}
 }
 
-// function reads an object of the type "function". It gives read the members of the object and those of its member "function".
+// function reads an object of the type "function". It gives read the members of its member "function", and its id and index. If
+// there is no such member, read gets the members of the object itself.
 func (r *reading) function(v rawjson.Value, read func(name string, v rawjson.Value)) {
-	member := func(name string, v rawjson.Value) {
-		if name != "type" {
-			read(name, v)
-		} else if kind := r.name(v); kind != "function" && kind != "" {
-			r.unknownValue(kind)
-		}
-	}
+	nested := !v.Get("function").IsNull()
 	for name, v := range r.fields(v) {
-		if name != "function" {
-			member(name, v)
-			continue
-		}
-		for name, v := range r.fields(v) {
-			member(name, v)
+		switch {
+		case name == "function":
+			for name, v := range r.fields(v) {
+				read(name, v)
+			}
+		case name == "type" && v.Inside().Is("function"):
+		case nested && name != "id" && name != "index":
+			r.other(name, v)
+		default:
+			read(name, v)
 		}
 	}
 }
@@ -197,6 +203,9 @@ func (r *reading) openAIChoice(v rawjson.Value) {
 				r.other(name, v)
 			}
 		})
+		if r.choice.name == "" {
+			r.refuse("names no function")
+		}
 		return
 	}
 	switch mode := r.name(v); mode {

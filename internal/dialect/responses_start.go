@@ -17,6 +17,9 @@ func (t *responses) appendStart(b []byte, s start) []byte {
 	return b
 }
 
+// maxEchoed bounds the bytes of a request that its response repeats. Three events carry them, and each is copied several times.
+const maxEchoed = 1 << 20
+
 // newResponse returns a response that has just begun: Ollama's, with the settings of the client's request.
 func newResponse(s start) []byte {
 	r := openai.ToResponse(s.Model, "resp_"+randomID(24), "", api.ChatResponse{CreatedAt: s.at}, openai.ResponsesRequest{})
@@ -25,13 +28,14 @@ func newResponse(s start) []byte {
 	if err != nil {
 		panic(err) // it has only strings and finite numbers
 	}
-	settings := map[string][]byte{}
+	settings, room := map[string][]byte{}, maxEchoed
 	for key, v := range members(s.Request) {
 		switch string(key) {
 		case "instructions", "tools", "tool_choice", "parallel_tool_calls", "text", "reasoning", "temperature", "top_p", "top_logprobs",
 			"max_output_tokens", "truncation", "metadata", "prompt_cache_key", "safety_identifier":
-			if !isNull(v) {
+			if !isNull(v) && len(v) <= room {
 				settings[string(key)] = v
+				room -= len(v)
 			}
 		}
 	}

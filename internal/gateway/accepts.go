@@ -39,13 +39,13 @@ func (req *request) suitsAnyEngine(form dialect.Form) bool {
 // commonFields are the fields of /v1 that all kinds of engine obey, or that do not change the answer. An Ollama silently ignores most
 // others, even max_completion_tokens.
 var commonFields = words(`
-	model messages input system instructions tools stream stream_options max_tokens max_output_tokens temperature top_p seed stop
+	model messages input system instructions stream stream_options max_tokens max_output_tokens temperature top_p seed stop
 	stop_sequences frequency_penalty presence_penalty logprobs top_logprobs response_format text reasoning reasoning_effort thinking
 	output_config
 
 	keep_alive include user metadata client_metadata safety_identifier service_tier prompt_cache_key cache_control context_management`)
 
-// readForHolders notes what a field of a prompt on /v1 asks of its engine. On /api, the translation refuses what another kind would ignore.
+// readForHolders notes what a field of a prompt on /v1 asks of its engine.
 func (req *request) readForHolders(name string, value rawjson.Value) {
 	if value.IsEmpty() && !value.IsFalse() {
 		return
@@ -56,6 +56,8 @@ func (req *request) readForHolders(name string, value rawjson.Value) {
 		req.unstored = value.IsFalse()
 	case "previous_response_id", "conversation":
 		req.followsUp = req.Path == dialect.ResponsesRoute
+	case "tools":
+		common = !hasSearchTool(value)
 	case "n":
 		common = tokens(value) <= 1
 	case "parallel_tool_calls":
@@ -66,4 +68,17 @@ func (req *request) readForHolders(name string, value rawjson.Value) {
 		common = commonFields.has(name)
 	}
 	req.oneKind = req.oneKind || !common
+}
+
+// hasSearchTool reports whether a request declares a search that Ollama supports and a translation drops. Codex declares a web search
+// without web access in every request, so that one does not count.
+func hasSearchTool(tools rawjson.Value) bool {
+	for tool := range tools.Elements {
+		kind := tool.Get("type").Inside()
+		_, searchesWeb := kind.CutPrefix("web_search")
+		if kind.Is("tool_search") || searchesWeb && !tool.Get("external_web_access").IsFalse() {
+			return true
+		}
+	}
+	return false
 }

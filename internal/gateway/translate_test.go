@@ -264,14 +264,14 @@ func TestATranslatedAnswerSurvivesItsEngine(t *testing.T) {
 }
 
 func TestAFieldThatCannotBeTranslatedGoesToAHolderOfTheClientsFormOrIsRefused(t *testing.T) {
-	const body = `{"model":"m","stream":false,"messages":[{"role":"user","content":"hi"}],"options":{"num_predict":3},"novelty":1}`
+	const body = `{"model":"m","stream":false,"messages":[{"role":"user","content":"hi"}],"options":{"num_predict":3},"Stream":false}`
 	h := newMixedHouse(t, enginetest.KindOllama, chatOnly, []string{dialect.ChatRoute})
 	if got, sent := do(h, "POST", dialect.ChatRoute, body), h.takeSent(); got.Code != 200 || !slices.Equal(sent, []string{"b /api/chat " + body}) {
 		t.Errorf("%d %s; the engines got %q", got.Code, got.Body, sent)
 	}
 	h = newMixedHouse(t, enginetest.KindOllama, []string{dialect.ChatCompletionsRoute, dialect.MessagesRoute})
 	got := do(h, "POST", dialect.ChatRoute, body)
-	if message := gjson.Get(got.Body.String(), "error").Str; got.Code != 400 || !strings.Contains(message, `"novelty"`) || h.takeSent() != nil {
+	if message := gjson.Get(got.Body.String(), "error").Str; got.Code != 400 || !strings.Contains(message, `"stream"`) || h.takeSent() != nil {
 		t.Errorf("%d %s", got.Code, got.Body)
 	}
 }

@@ -1,0 +1,90 @@
+package dialect
+
+import (
+	"errors"
+	"iter"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
+
+// This file has the rule for all that a reader cannot use: what Ollama ignores is dropped and named, and never fails a request.
+
+// checkedFields has, for each route, the top-level fields that fail a request if they cannot be translated. These are the fields that
+// Ollama reads and checks, and those that refer to a stored conversation.
+var checkedFields = map[string]map[string]bool{
+	GenerateRoute: nameSet(`prompt suffix system template context stream raw format images options think logprobs top_logprobs
+		_debug_render_only`),
+	ChatRoute: nameSet(`messages stream format tools options think logprobs top_logprobs _debug_render_only`),
+	ChatCompletionsRoute: nameSet(`messages stream stream_options max_tokens seed temperature frequency_penalty presence_penalty top_p
+		response_format tools reasoning reasoning_effort logprobs top_logprobs _debug_render_only`),
+	CompletionsRoute: nameSet(`prompt suffix stream stream_options max_tokens seed temperature frequency_penalty presence_penalty top_p
+		logprobs _debug_render_only`),
+	ResponsesRoute: nameSet(`input instructions stream max_output_tokens temperature top_p reasoning think text tools include
+		previous_response_id conversation`),
+	MessagesRoute:      nameSet(`messages stream max_tokens temperature top_p top_k stop_sequences tools`),
+	EmbedRoute:         nameSet(`input dimensions options`),
+	OldEmbeddingsRoute: nameSet(`prompt options`),
+	EmbeddingsRoute:    nameSet(`input dimensions encoding_format`),
+}
+
+func nameSet(names string) map[string]bool {
+	set := map[string]bool{}
+	for name := range strings.FieldsSeq(names) {
+		set[name] = true
+	}
+	return set
+}
+
+// request yields the top-level fields of a route's request. All but the checkedFields are optional.
+func (r *reading) request(route string, body rawjson.Value) iter.Seq2[string, rawjson.Value] {
+	return func(yield func(string, rawjson.Value) bool) {
+		for name, v := range r.fields(body) {
+			more := true
+			if checkedFields[route][name] {
+				more = yield(name, v)
+			} else {
+				r.optional(func() { more = yield(name, v) })
+			}
+			if !more {
+				return
+			}
+		}
+	}
+}
+
+// optional reads a value that Ollama would ignore. If read refuses the value, optional restores the prompt and drops the field.
+func (r *reading) optional(read func()) {
+	before := r.prompt
+	read()
+	if before.err != nil || r.err == nil || !errors.As(r.err, new(*FieldError)) {
+		return
+	}
+	r.prompt = before
+	r.drop(r.memberName())
+}
+
+// other drops a member that no API format translates. A member without a value asks for nothing, so it is not named.
+func (r *reading) other(name string, v rawjson.Value) {
+	if !v.IsEmpty() || v.IsFalse() {
+		r.drop(name)
+	}
+}
+
+// dropType drops an element of a list for its type, such as a document or a tool that a provider would run.
+func (r *reading) dropType(kind string) {
+	if kind == "" {
+		kind = r.memberName()
+	}
+	r.drop(kind)
+}
+
+// maxDropped is the most names that a request's reader collects.
+const maxDropped = 100
+
+// drop notes that something with a name of the client's choice is left out.
+func (r *reading) drop(name string) {
+	if len(r.dropped) < maxDropped {
+		r.dropField(name)
+	}
+}
