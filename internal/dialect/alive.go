@@ -3,6 +3,7 @@ package dialect
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 )
@@ -15,33 +16,48 @@ func (f Form) StreamType() string {
 	return "text/event-stream"
 }
 
-// TakesSigns tells whether a client is known to do as well with signs of life as without. client is the header of its
-// request. Open WebUI, which uses aiohttp, does not on the /api routes: it takes a record without text for the end of
-// the answer, and drops an error that comes inside a stream.
+// TakesSigns reports whether a client may get keep-alives. client is the header of its request.
+//
+// The /api forms have nothing that every client skips: some take a record without text for the end of the response, and others parse
+// each read as JSON. Only clients that are known to accept a keep-alive get one there.
 func (f Form) TakesSigns(client http.Header) bool {
-	return !f.lines() || !strings.Contains(client.Get("User-Agent"), "aiohttp/")
+	return !f.lines() || takesSpace(client) || takesEmptyLine(client)
+}
+
+// takesSpace reports whether a client reads whole lines, and is better off without an empty record. The ollama command would stop its
+// spinner, and older versions of LiteLLM would raise an exception. Any client can ask for this in its Accept header, as the web UI does.
+func takesSpace(client http.Header) bool {
+	return isAgent(client, "ollama", "litellm") || strings.Contains(client.Get("Accept"), "keep-alive=space")
+}
+
+func takesEmptyLine(client http.Header) bool { return isAgent(client, "ollama-python", "ollama-js") }
+
+func isAgent(client http.Header, products ...string) bool {
+	product, _, _ := strings.Cut(client.Get("User-Agent"), "/")
+	return slices.Contains(products, product)
 }
 
 // SignOfLife returns bytes that keep a silent stream open. They add nothing to the answer, and may stand before any
 // record, also before the first. client is the header of the request.
 func (f Form) SignOfLife(model string, client http.Header, now time.Time) []byte {
 	switch {
-	case f.lines() && strings.HasPrefix(client.Get("User-Agent"), "ollama/"):
-		// The ollama command stops its spinner at the first record. JSON allows a space before that record.
-		return []byte(" ")
+	case f.lines() && takesSpace(client):
+		return []byte(" ") // JSON allows it before the next record
 	case f.lines():
 		return f.emptyLine(model, now)
 	case f == Messages:
 		return closeSSE(append(openSSE(nil, "ping"), `{"type":"ping"}`...))
-	case f == Responses && client.Get("Originator") != "":
-		// This is Codex. Once it has the headers, it gives up after 300 s without an event, and a comment is none.
+	case f == Responses && strings.HasPrefix(strings.ToLower(client.Get("Originator")), "codex"):
+		// Once Codex has the headers, it gives up after 300 s without an event, and a comment is none.
 		// OpenAI's libraries cannot have this event: their helpers fail on any event before response.created.
 		return closeSSE(append(openSSE(nil, "keepalive"), `{"type":"keepalive"}`...))
 	}
 	return []byte(keepAliveComment)
 }
 
-const keepAliveComment = ": keep-alive\n\n"
+// keepAliveComment becomes a part of the next event. With a blank line it would be an event without data, which OpenAI's library for Go
+// parses as JSON before version 3.43.
+const keepAliveComment = ": keep-alive\n"
 
 // emptyLine returns a record of the /api forms without text. These forms have no comments, and clients fail on an empty line.
 func (f Form) emptyLine(model string, now time.Time) []byte {

@@ -1,18 +1,19 @@
 package dialect
 
 import (
+	"io"
 	"net/http"
 	"strings"
 	"testing"
 	"time"
 )
 
-func TestASignOfLifeIsOneRecordThatSaysNothing(t *testing.T) {
+func TestASignOfLifeIsACommentOrOneRecordThatSaysNothing(t *testing.T) {
 	for form := range Form(len(formRoutes)) {
 		for _, client := range []http.Header{nil, {"Originator": {"codex_exec"}}} {
 			sign := form.SignOfLife(`a "model"`, client, time.Now())
 			e := NewTracker(form, false).Follow(sign)
-			if form.Split(sign) != len(sign) || e.Garbage || e.Says() {
+			if isComment := string(sign) == keepAliveComment; !isComment && form.Split(sign) != len(sign) || e.Garbage || e.Says() {
 				t.Errorf("%s: %q is %+v", form.Route(), sign, e)
 			}
 		}
@@ -27,10 +28,48 @@ func TestSomeClientsGetASignOfTheirOwn(t *testing.T) {
 		{Responses, "Originator", "codex_exec", "event: keepalive\n"},
 		{Responses, "User-Agent", "OpenAI/JS 6.49.0", ":"},
 		{Chat, "User-Agent", "ollama/0.40.4 (amd64 linux)", " "},
+		{Responses, "Originator", "Codex Desktop", "event: keepalive\n"},
+		{Responses, "Originator", "another agent", ":"},
+		{Generate, "User-Agent", "litellm/1.74.0", " "},
+		{Chat, "Accept", "application/x-ndjson; keep-alive=space", " "},
 		{Chat, "User-Agent", "ollama-js/0.6.4", "{"},
 	} {
 		if got := tc.form.SignOfLife("m", http.Header{tc.key: {tc.value}}, time.Now()); !strings.HasPrefix(string(got), tc.want) {
 			t.Errorf("%s gets %q", tc.value, got)
+		}
+	}
+}
+
+func TestAKeepAliveNeverEndsAnEventWithoutData(t *testing.T) {
+	for _, form := range []Form{ChatCompletions, Completions, Responses, Messages} {
+		sign := string(form.SignOfLife("m", nil, time.Now()))
+		for event := range strings.SplitSeq(sign+sign+"data: {}", "\n\n") {
+			if !parseSSE([]byte(event)).some {
+				t.Errorf("%s: %q has no data", form.Route(), event)
+			}
+		}
+	}
+}
+
+func TestAnEnginesKeepAlivesAreNotTranslated(t *testing.T) {
+	const sent = ": keepalive 1/2\n\n" + `data: {"choices":[{"delta":{"content":"a"},"finish_reason":"stop"}]}` + "\n\n:\n\ndata: [DONE]\n\n"
+	resp := &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(sent))}
+	if err := (Asked{Form: Responses, Stream: true}).Answer(resp, ChatCompletions, time.Now()); err != nil {
+		t.Fatal(err)
+	}
+	if got, _ := io.ReadAll(resp.Body); !strings.HasPrefix(string(got), "event: ") || strings.Contains(string(got), "\n:") {
+		t.Errorf("%s", got)
+	}
+}
+
+func TestOnlyKnownClientsGetKeepAlivesOnOllamasRoutes(t *testing.T) {
+	for agent, want := range map[string]bool{
+		"ollama/0.40.4 (amd64 linux)": true, "ollama-python/0.6.1": true, "ollama-js/0.6.4": true, "litellm/1.80.0": true,
+		"Python/3.11 aiohttp/3.13.5": false, "ollama-rs/0.2": false, "Mozilla/5.0": false, "node": false, "": false,
+	} {
+		client := http.Header{"User-Agent": {agent}}
+		if Chat.TakesSigns(client) != want || Generate.TakesSigns(client) != want || !ChatCompletions.TakesSigns(client) {
+			t.Errorf("%q: want %t", agent, want)
 		}
 	}
 }

@@ -205,13 +205,6 @@ func (t *translation) addDurations(end *End) {
 
 func timestamp() []byte { return time.Now().UTC().AppendFormat(nil, time.RFC3339Nano) }
 
-// keepAlive passes on that the engine is still there. The /api forms have no record for that.
-func (t *translation) keepAlive() {
-	if t.fold == nil && !t.asked.Form.lines() {
-		t.out = append(t.out, ": keep-alive\n\n"...)
-	}
-}
-
 // fail ends the answer with an error.
 func (t *translation) fail(f *fault) {
 	t.fault, t.ended = f, true

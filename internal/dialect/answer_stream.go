@@ -71,8 +71,7 @@ func (s *answerStream) fill() {
 func (s *answerStream) translate(rec []byte) {
 	t := s.t
 	e := t.from.form.unframe(rec)
-	if rec[0] == ':' && !e.some || string(e.event) == "ping" {
-		t.keepAlive()
+	if rec[0] == ':' && !e.some || string(e.event) == "ping" { // the gateway sends keep-alives that suit the client
 		return
 	}
 	if !e.bad && !e.last && space(e.data, 0) == len(e.data) {

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/http/httptest"
@@ -27,6 +28,7 @@ func (l *listener) Flush() {
 
 func waitFor(h http.Handler, path, body string, header ...string) *listener {
 	r := httptest.NewRequest("POST", path, strings.NewReader(body))
+	r.Header.Set("User-Agent", "ollama-python/0.6.1")
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
 	}
@@ -153,7 +155,7 @@ func TestALateErrorEndsTheStreamAndCountsAsItsStatus(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				g := oneNode(t, queued{}, 40*time.Second, func(*http.Request) *http.Response { return respond(tc.status, tc.engine) })
 				l := waitFor(routesOf(g), dialect.ChatCompletionsRoute, anyStream, "X-Deadline", tc.deadline)
-				last, found := strings.CutPrefix(l.Body.String(), ": keep-alive\n\n")
+				last, found := strings.CutPrefix(l.Body.String(), ": keep-alive\n")
 				failed := dialect.NewTracker(dialect.ChatCompletions, false).Follow([]byte(last)).Failed
 				if l.Code != 200 || !found || !failed || !strings.Contains(last, tc.want) {
 					t.Errorf("%d %s", l.Code, l.Body)
@@ -178,12 +180,14 @@ func TestOnlyAStreamThatWaitsLongLosesItsStatus(t *testing.T) {
 		{"a request to load the model", dialect.GenerateRoute, `{"model":"m"}`, "", time.Hour},
 		{"embeddings", dialect.EmbedRoute, anyStream, "", time.Hour},
 		{"Open WebUI", dialect.ChatRoute, anyStream, "Python/3.11 aiohttp/3.13.5", time.Hour},
+		{"an unknown client", dialect.GenerateRoute, anyStream, "curl/8.5.0", time.Hour},
 		{"a cluster whose reserve this is", dialect.ChatRoute, anyStream, cluster.ReserveAgent, time.Hour},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				g := oneNode(t, queued{wait: tc.after}, 0, func(*http.Request) *http.Response { return respond(400, refusal) })
-				if l := waitFor(routesOf(g), tc.path, tc.body, "User-Agent", tc.agent); l.Code != 400 || l.Body.String() != refusal {
+				agent := cmp.Or(tc.agent, "ollama-js/0.6.4")
+				if l := waitFor(routesOf(g), tc.path, tc.body, "User-Agent", agent); l.Code != 400 || l.Body.String() != refusal {
 					t.Errorf("%d %s", l.Code, l.Body)
 				}
 			})

@@ -129,7 +129,10 @@ export class Writing {
     [this.#heard, this.#before, this.#resumes] = [performance.now(), this.#starts.length, 0];
     const response = await realmFor(at).fetch(at + '/api/chat', {
       method: 'POST',
-      headers: { 'Content-Type': 'application/json', 'X-Request-Id': this.#id, ...me.token && { Authorization: 'Bearer ' + me.token } },
+      headers: {
+        'Content-Type': 'application/json', Accept: 'application/x-ndjson; keep-alive=space', 'X-Request-Id': this.#id,
+        ...me.token && { Authorization: 'Bearer ' + me.token },
+      },
       body: JSON.stringify({ model, messages }),
       signal: AbortSignal.any([this.#stop.signal, dead.signal, untilGone()]),
     });
