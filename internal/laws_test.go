@@ -42,6 +42,7 @@ var mayImport = map[string][]string{
 	// The wire forms of answers, and how the rest of one is asked for: values only.
 	"internal/rawjson":        {},
 	"internal/dialect":        {"internal/rawjson"},
+	"internal/compat":         {},
 	"internal/gateway/resume": {"internal/cluster", "internal/rawjson"},
 	// Backups, and what a restore changes: values only.
 	"internal/control/backup": {"internal/cluster", "internal/api"},
@@ -117,8 +118,8 @@ var mayImport = map[string][]string{
 	"internal/engine/enginetest/fakeengine": {"internal/engine/enginetest"},
 }
 
-// anybodyMayImport are the tools for input from outside and for repeated work, and the names of the APIs' routes.
-var anybodyMayImport = []string{"internal/bounded", "internal/plaintext", "internal/periodic", "internal/dialect"}
+// anybodyMayImport are the tools for input from outside and for repeated work, and the names of the APIs' routes and features.
+var anybodyMayImport = []string{"internal/bounded", "internal/plaintext", "internal/periodic", "internal/dialect", "internal/compat"}
 
 func TestRoomsImportOnlyWhatTheyMay(t *testing.T) {
 	seen := map[string]bool{}

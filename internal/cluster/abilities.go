@@ -1,5 +1,7 @@
 package cluster
 
+import "github.com/ollamamax/ollamamax/internal/compat"
+
 // Abilities say what an engine does beside answering on its routes. Code asks for an ability, and never for the kind of an engine. So a new
 // kind needs only package engine.
 type Abilities struct {
@@ -28,6 +30,8 @@ type Abilities struct {
 	Queues bool `json:"queues,omitempty"`
 	// Continues is how the engine goes on behind a given beginning of its answer.
 	Continues Continuation `json:"continues,omitempty"`
+	// Profile says which requests the engine accepts on OpenAI's routes. It is nil for an Ollama, and for a node before 0.4.0.
+	Profile *compat.Profile `json:"profile,omitempty"`
 }
 
 // Continuation is a way to make an engine go on behind a given beginning of its answer.

@@ -1,7 +1,5 @@
 package dialect
 
-import "github.com/ollamamax/ollamamax/internal/rawjson"
-
 // This file writes the requests of /v1/completions.
 
 func (p *prompt) completionsRequest() tree {
@@ -14,8 +12,7 @@ func (p *prompt) completionsRequest() tree {
 	} else {
 		p.cannotSay(p.thinking.field)
 	}
-	// Without max_tokens, vLLM ends the answer after 16 tokens.
-	request := tree{"prompt": joined{p.text}, "suffix": p.suffix, "max_tokens": rawjson.Value("null")}
+	request := tree{"prompt": joined{p.text}, "suffix": p.suffix}
 	if alternatives := p.take("top_logprobs"); p.take("logprobs") != nil {
 		request["logprobs"] = 1 // llama-server takes 0 for none
 		if alternatives != nil {

@@ -2,7 +2,9 @@ package dialect
 
 import (
 	"slices"
+	"strings"
 
+	"github.com/ollamamax/ollamamax/internal/compat"
 	"github.com/ollamamax/ollamamax/internal/rawjson"
 )
 
@@ -32,24 +34,65 @@ func (p *prompt) move(to tree, names ...string) {
 // refuseSettings refuses the settings that a form has not taken.
 func (p *prompt) refuseSettings() {
 	for _, s := range p.settings {
-		value, _ := s.value.Number()
-		if off, has := turnedOff[s.name]; has && value == off || s.name == "seed" && p.seeded {
+		if s.isOff() || s.name == "seed" && p.seeded {
 			continue
 		}
 		p.cannotSay(s.field)
 	}
 }
 
-// writeOpenAISettings adds all settings to a request for completions or chat completions. OpenAI itself has only some of them, and
-// refuses the others by name. llama-server and vLLM have different names for one.
+// specified are the settings of OpenAI's specification. All others are extensions.
+var specified = nameSet("temperature top_p frequency_penalty presence_penalty seed stop logprobs top_logprobs")
+
+// writeOpenAISettings adds the settings to a request for completions or chat completions, and drops those that the engine lacks.
 func (p *prompt) writeOpenAISettings(request tree) {
+	p.writeLimit(request)
 	for _, s := range p.settings {
-		request[s.name] = s.value
-		if s.name == "repeat_penalty" {
-			request["repetition_penalty"] = s.value
+		names := p.namesOf(s)
+		for _, name := range names {
+			request[name] = p.valueOf(s)
+		}
+		p.negotiable = append(p.negotiable, names...)
+		if len(names) == 0 && !s.isOff() {
+			p.dropField(s.clientsName())
 		}
 	}
 	if p.stream {
 		request["stream_options"] = tree{"include_usage": true}
 	}
 }
+
+// namesOf returns the names under which the engine is to get a setting.
+func (p *prompt) namesOf(s setting) []string {
+	names, profile := []string{s.name}, p.to.Profile
+	if s.name == "repeat_penalty" {
+		names = append(names, "repetition_penalty")
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return !specified[name] && !profile.Adds(compat.Feature(name)) })
+	if len(names) == 0 && profile.Adds(compat.AnySampler) && !s.isOff() {
+		names = []string{s.clientsName()}
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return !p.to.takes(name) })
+}
+
+// valueOf returns a setting's value as the engine takes it. Ollama accepts any number for top_k, and turns it off below 1.
+func (p *prompt) valueOf(s setting) any {
+	k, _ := s.value.Number()
+	switch {
+	case s.name != "top_k":
+		return s.value
+	case k < 1 && p.to.Profile.Lacks(compat.TopKZero):
+		return -1
+	}
+	return int(max(0, min(k, 1<<30)))
+}
+
+// isOff reports whether the setting is a sampler with the value that turns it off.
+func (s setting) isOff() bool {
+	value, _ := s.value.Number()
+	off, has := turnedOff[s.name]
+	return has && value == off || s.name == "top_k" && value < 1
+}
+
+// clientsName returns the setting's field without the objects around it.
+func (s setting) clientsName() string { return s.field[strings.LastIndexByte(s.field, '.')+1:] }

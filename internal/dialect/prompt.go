@@ -29,6 +29,9 @@ type prompt struct {
 	thinking thinkingWish
 	settings []setting
 	seeded   bool // see Source
+
+	to         Target
+	negotiable []string // the written fields that another translation could do without
 }
 
 // verdicts collects what becomes of the fields that are not translated.

@@ -18,8 +18,8 @@ type Source struct {
 	Called string
 	// Seeded says that the seed in Body is not the client's. It is left out where a form has none.
 	Seeded bool
-	// NoSuffix says that the engine would silently ignore a suffix, although its form has one.
-	NoSuffix bool
+	// To is the engine that will get the request.
+	To Target
 	// Hold reserves so many more bytes of memory, or returns why it cannot. It may be nil.
 	Hold func(bytes int64) error
 }
@@ -36,6 +36,8 @@ type Translation struct {
 	// Answer changes the engine's response into the one that the client expects. sent is when the request left. After an error
 	// the response is of no use, but must be closed.
 	Answer func(resp *http.Response, sent time.Time) error
+
+	negotiable []string // see RefusedField
 }
 
 // FieldError says that a field of a request cannot be translated.
@@ -63,15 +65,19 @@ var promptCodecs = [...]promptCodec{
 	Messages:        {(*reading).messagesRequest, (*prompt).messagesRequest},
 }
 
-// Translate returns a request in the form of another route, which must be one that Instead has named. The request keeps its
-// meaning, or Translate fails: with a *FieldError, or with the error of Hold.
+// Translate returns a request in the form of another route, which must be one that Instead has named, or ChatCompletionsRoute for
+// a request with a gap. What the engine cannot take is named in Dropped, or Translate fails: with a *FieldError, or with the error of Hold.
 func Translate(s Source, route string) (*Translation, error) {
-	if !slices.Contains(Instead(s.Route, false), route) && !slices.Contains(Instead(s.Route, true), route) {
+	amends := s.Route == ChatCompletionsRoute && route == s.Route
+	if !amends && !slices.Contains(Instead(s.Route, false), route) && !slices.Contains(Instead(s.Route, true), route) {
 		return nil, fmt.Errorf("translate %s: cannot convert it to %s", s.Route, route)
 	}
 	body, _, err := rawjson.First(s.Body)
 	if err != nil || !body.IsObject() {
 		return nil, &FieldError{"body", "must be a JSON object"}
+	}
+	if amends {
+		return amendChat(s, body)
 	}
 	from, generates := FormOf(s.Route)
 	if !generates {
@@ -89,10 +95,10 @@ func Translate(s Source, route string) (*Translation, error) {
 	if from == Responses {
 		asked.Request = body
 	}
-	if s.NoSuffix && p.suffix != nil {
+	if s.To.NoSuffix && p.suffix != nil {
 		p.cannotSay("suffix")
 	}
-	p.seeded = s.Seeded
+	p.seeded, p.to = s.Seeded, s.To
 	p.stream = p.stream || p.continues // in a whole answer, a llama-server repeats the beginning that it was given
 	request := promptCodecs[to].write(p)
 	if p.err != nil {
@@ -100,7 +106,7 @@ func Translate(s Source, route string) (*Translation, error) {
 	}
 	request["model"], request["stream"] = s.Called, p.stream
 	answer := func(resp *http.Response, sent time.Time) error { return asked.Answer(resp, to, sent) }
-	return &Translation{Body: request.encode(), Dropped: p.dropped, Tools: p.clientTools, Answer: answer}, nil
+	return &Translation{Body: request.encode(), Dropped: p.dropped, Tools: p.clientTools, Answer: answer, negotiable: p.negotiable}, nil
 }
 
 // Loaded returns Ollama's answer to a request without a prompt on one of its routes.

@@ -46,7 +46,7 @@ var clientRequests = []struct {
 		{"role":"user","content":[{"type":"image_url","image_url":{"url":"data:image/png;base64,` + aPNG + `"}},{"type":"text","text":"hi"}]}]}`, nil},
 	{"a raw prompt without a limit", GenerateRoute, CompletionsRoute,
 		`{"model":"m","prompt":"def f(","raw":true,"stream":false,"options":{"num_predict":-1,"seed":-1,"stop":["\n"]}}`,
-		`{"model":"m","stream":false,"prompt":"def f(","max_tokens":null,"stop":["\n"]}`, nil},
+		`{"model":"m","stream":false,"prompt":"def f(","max_tokens":2048,"stop":["\n"]}`, nil},
 	{"a gap to fill", CompletionsRoute, GenerateRoute,
 		`{"model":"m","prompt":["a"],"suffix":"c","max_tokens":9,"n":1,"echo":false,"logprobs":2,"user":"u"}`,
 		`{"model":"m","stream":false,"prompt":"a","suffix":"c","raw":false,"options":{"num_predict":9},"logprobs":true,"top_logprobs":2}`,

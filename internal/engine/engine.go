@@ -111,6 +111,9 @@ type Engine struct {
 	pieces       atomic.Int64 // of clients' answers, since somebody last looked whether the engine hangs
 	writers      writers
 
+	otherDefault *url.URL    // see probeDefaults; guarded by probing
+	atOther      atomic.Bool // the engine was found there
+
 	// For a supervised engine.
 	pid        atomic.Int64               // 0: it does not run
 	runners    runners                    // guarded by probing
@@ -136,6 +139,10 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 	if deps.Name != "" && cfg.Kind == "" && cfg.URL != "" {
 		k = unknownKind
 	}
+	var otherDefault *url.URL
+	if cfg.Command == "" && cfg.URL == "" && k.newerURL != "" {
+		otherDefault, _ = url.Parse(k.newerURL) // a constant
+	}
 	if cfg.Command == "" {
 		cfg.URL = cmp.Or(cfg.URL, k.defaultURL)
 	}
@@ -155,6 +162,7 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 		reloading: make(chan struct{}, 1),
 	}
 	e.is.Store(k)
+	e.otherDefault = otherDefault
 	e.connections = e.newConnections()
 	condition := cluster.EngineDown
 	why := cluster.Reason{Cause: cluster.CauseNotAsked, Text: "not yet reached"}
@@ -243,6 +251,9 @@ func (e *Engine) Where() string {
 	if e.cfg.Command != "" {
 		return e.cfg.Command
 	}
+	if e.atOther.Load() {
+		return e.base.Load().String()
+	}
 	return HideSecrets(e.cfg.URL)
 }
 
@@ -267,7 +278,7 @@ func (e *Engine) update(ctx context.Context, full bool) {
 		return
 	}
 	shown := e.contexts.shown()
-	next, err := e.probe(ctx, full)
+	next, err := e.probeDefaults(ctx, full)
 	if at, limited := ctx.Deadline(); ctx.Err() != nil || limited && !time.Now().Before(at) { // a dial may time out just before the context does
 		if next != nil {
 			e.forget() // or the next probe would find no change

@@ -52,10 +52,9 @@ type Found struct {
 func UsualURLs() []string {
 	var urls []string
 	for _, k := range kinds {
-		if k.usualURL != "" {
-			urls = append(urls, k.usualURL)
-		}
+		urls = append(urls, k.usualURL, k.newerURL)
 	}
+	urls = slices.DeleteFunc(urls, func(address string) bool { return address == "" })
 	slices.Sort(urls)
 	return slices.Compact(urls)
 }

@@ -76,7 +76,7 @@ func TestTheUsualAddressesAreOnThisMachine(t *testing.T) {
 		}
 		ports = append(ports, u.Port())
 	}
-	if !slices.Equal(ports, []string{"11434", "1234", "30000", "8000", "8080"}) {
+	if !slices.Equal(ports, []string{"11434", "1234", "30000", "8000", "8080", "9931"}) {
 		t.Error(ports)
 	}
 }

@@ -20,7 +20,9 @@ type kind struct {
 	usualURL string
 	// defaultURL is the address if the settings give none; "" if they must.
 	defaultURL string
-	reuse      reuse
+	// newerURL is where newer versions listen by default, "" if that has not changed. See probeDefaults.
+	newerURL string
+	reuse    reuse
 	// politely says that the server can hang if a client disconnects at the wrong moment. See politeConn.
 	politely bool
 	// isCluster says that the server is another OllamaMax.
@@ -52,7 +54,10 @@ type kind struct {
 
 // kinds are all servers that this package knows. The first one that recognizes a server counts. Many servers imitate some routes of Ollama
 // or llama-server, so those two come late.
-var kinds = []*kind{ollamaMaxKind, llamaSwapKind, vLLMKind, sgLangKind, ollamaKind, llamaServerKind, lmStudioKind, mlxKind, openAIKind}
+var kinds = []*kind{
+	ollamaMaxKind, llamaSwapKind, vLLMKind, sgLangKind, ollamaKind, llamaServerKind, lmStudioKind, mlxKind,
+	openAIServiceKind, groqKind, openRouterKind, togetherKind, openAIKind,
+}
 
 // unknownKind stands for a server that has not answered yet, and whose settings name no kind.
 var unknownKind = &kind{name: "engine", can: openAIKind.can}

@@ -281,7 +281,9 @@ func TestEachKindIsFoundOutWithoutAnyWork(t *testing.T) {
 
 func TestOlderNodesKnowWhatTheirThreeKindsCan(t *testing.T) {
 	for _, k := range []*kind{ollamaKind, llamaServerKind, openAIKind} {
-		if diff := cmp.Diff(k.can, (&cluster.Engine{Kind: k.id}).Can()); diff != "" {
+		can := k.can
+		can.Profile = nil // their engines get the requests that 0.3.0 wrote
+		if diff := cmp.Diff(can, (&cluster.Engine{Kind: k.id}).Can()); diff != "" {
 			t.Errorf("%s: %s", k.id, diff)
 		}
 	}

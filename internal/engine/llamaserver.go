@@ -18,16 +18,17 @@ import (
 )
 
 const (
-	llamaServerURL = "http://127.0.0.1:8080"
+	llamaServerURL      = "http://127.0.0.1:8080"
+	newerLlamaServerURL = "http://127.0.0.1:9931" // since October 2026
 	// maxAskedModels is the number of a router's loaded models for whose properties the node asks.
 	maxAskedModels = 32
 )
 
 var llamaServerKind = &kind{
-	id: cluster.LlamaServer, name: "llama-server", usualURL: llamaServerURL, defaultURL: llamaServerURL,
+	id: cluster.LlamaServer, name: "llama-server", usualURL: llamaServerURL, defaultURL: llamaServerURL, newerURL: newerLlamaServerURL,
 	reuse: reuseNone, // it announces that it keeps a connection, and closes it after each stream
 	can: cluster.Abilities{TellsContext: true, StreamsTools: true, IgnoresSuffix: true, Charset: true, CheapSeed: true,
-		Continues: cluster.ByPrefill},
+		Continues: cluster.ByPrefill, Profile: llamaServerProfile},
 	recognize: (*Engine).isLlamaServer, probe: (*Engine).probeLlamaServer, often: true, describe: (*Engine).describeLlamaServer,
 	start: (*Engine).startLlamaServer, servesFiles: true, runnerOf: (*Engine).runnerOfLlamaServer,
 }
@@ -82,6 +83,7 @@ func (e *Engine) describeLlamaServer(ctx context.Context, s *Status) error {
 		if status := gjson.GetBytes(m.V1, "status"); status.Exists() { // it is a router, with a server for each loaded model
 			args := status.Get("args")
 			m.Slots, m.Embeds, props = numberAfter(args, "--parallel"), hasWord(args, "--embeddings"), gjson.Result{}
+			m.Context = contextIn(args, int(gjson.GetBytes(m.V1, "context_length").Int()))
 			if at >= 0 && at < maxAskedModels {
 				props, _ = e.look(ctx, "/props?autoload=false&model="+url.QueryEscape(m.Name)) // it may have been unloaded just now
 				m.Slots = cmp.Or(int(props.Get("total_slots").Int()), m.Slots)
@@ -99,6 +101,16 @@ func (e *Engine) describeLlamaServer(ctx context.Context, s *Status) error {
 		}
 	}
 	return nil
+}
+
+// contextIn returns the context window that a router's arguments give each slot of a model, 0 if they leave that to the server.
+// trained is the model's own limit, 0 if it is unknown.
+func contextIn(args gjson.Result, trained int) int {
+	tokens := cmp.Or(numberAfter(args, "--ctx-size"), numberAfter(args, "-c"))
+	if slots := numberAfter(args, "--parallel"); slots > 1 && !hasWord(args, "--kv-unified") {
+		tokens /= slots
+	}
+	return max(0, min(tokens, cmp.Or(trained, maxContext)))
 }
 
 // numberAfter returns the number that follows a flag in a JSON list of arguments, or 0.

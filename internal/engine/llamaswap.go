@@ -8,7 +8,7 @@ import (
 // would load it. It does not tell its limit of requests, and answers 429 beyond it.
 var llamaSwapKind = &kind{
 	id: cluster.OpenAI, product: "llama-swap", usualURL: "http://127.0.0.1:8080", reuse: reuseAll,
-	can:       cluster.Abilities{Continues: cluster.ByRepeating},
+	can:       cluster.Abilities{Continues: cluster.ByRepeating, Profile: llamaSwapProfile},
 	recognize: byOwner("llama-swap"),
 	routes: []string{
 		chatRoute, completionsRoute, embeddingsRoute, "/v1/responses", "/v1/messages", "/v1/audio/transcriptions", "/v1/audio/speech",

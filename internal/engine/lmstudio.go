@@ -13,7 +13,7 @@ const lmStudioList = "/api/v1/models"
 
 var lmStudioKind = &kind{
 	id: cluster.OpenAI, product: "LM Studio", usualURL: "http://127.0.0.1:1234", reuse: reuseTLS,
-	can:       cluster.Abilities{Continues: cluster.ByRepeating},
+	can:       cluster.Abilities{Continues: cluster.ByRepeating, Profile: lmStudioProfile},
 	recognize: (*Engine).isLMStudio,
 	amend:     (*Engine).amendLMStudio,
 }

@@ -12,7 +12,7 @@ import (
 // mlxKind is mlx_lm.server. It lists every model in its cache, and loads one at a time.
 var mlxKind = &kind{
 	id: cluster.OpenAI, product: "mlx_lm", usualURL: "http://127.0.0.1:8080",
-	can:       cluster.Abilities{Continues: cluster.ByRepeating},
+	can:       cluster.Abilities{IgnoresSuffix: true, Continues: cluster.ByRepeating, Profile: mlxProfile},
 	recognize: isMLX,
 	loadsLast: true,
 	amend: func(e *Engine, _ context.Context, models []listedModel) error {

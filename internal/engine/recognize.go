@@ -17,6 +17,7 @@ var errChanged = errors.New("the engine changed while it was being probed")
 type listing struct {
 	header http.Header
 	models []gjson.Result
+	bare   bool // the response is an array, without OpenAI's object around it
 }
 
 // all reports whether every model passes a test. That is also true without models.
@@ -82,7 +83,12 @@ func (e *Engine) list(ctx context.Context) (listing, error) {
 	}
 	data := gjson.GetBytes(body, "data")
 	if data.IsArray() {
-		return listing{header, data.Array()}, nil
+		return listing{header: header, models: data.Array()}, nil
+	}
+	if whole := gjson.ParseBytes(body); whole.IsArray() && whole.Get("#").Int() <= maxListed {
+		if list := (listing{header: header, models: whole.Array(), bare: true}); byFields("id", "object")(list) {
+			return list, nil
+		}
 	}
 	if data.Type == gjson.Null && gjson.GetBytes(body, "object").Str == "list" { // an Ollama without models
 		return listing{header: header}, nil

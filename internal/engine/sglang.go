@@ -11,7 +11,7 @@ import (
 // that generates a token.
 var sgLangKind = &kind{
 	id: cluster.OpenAI, product: "SGLang", usualURL: "http://127.0.0.1:30000", reuse: reuseAll,
-	can:       cluster.Abilities{Continues: cluster.ByFlag},
+	can:       cluster.Abilities{Continues: cluster.ByFlag, Profile: sgLangProfile},
 	recognize: byOwner("sglang"),
 	describe:  (*Engine).describeSGLang,
 }

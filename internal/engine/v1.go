@@ -78,9 +78,9 @@ func readListedModel(m gjson.Result) listedModel {
 	status, parameters := m.Get("status.value").String(), m.Get("supported_parameters")
 	listed := listedModel{
 		id: m.Get("id").String(), owner: m.Get("owned_by").Str, size: m.Get("meta.size").Int(), loaded: status == "" || status == "loaded",
-		context: int(cmp.Or(m.Get("meta.n_ctx").Int(), m.Get("max_model_len").Int())),
+		context: int(cmp.Or(m.Get("meta.n_ctx").Int(), m.Get("max_model_len").Int(), m.Get("context_window").Int())),
 		thinks:  hasWord(parameters, "reasoning"), tools: hasWord(parameters, "tools"),
-		vision: hasWord(m.Get("architecture.input_modalities"), "image"),
+		vision: hasWord(m.Get("architecture.input_modalities"), "image"), embeds: m.Get("type").Str == "embedding",
 	}
 	if status == "" { // else it is the context with which the model was trained
 		listed.context = cmp.Or(listed.context, int(m.Get("context_length").Int()))

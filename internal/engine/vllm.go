@@ -9,7 +9,7 @@ import (
 // vLLMKind does not tell its slots, nor what its model can do.
 var vLLMKind = &kind{
 	id: cluster.OpenAI, product: "vLLM", usualURL: "http://127.0.0.1:8000", reuse: reuseAll,
-	can:       cluster.Abilities{Continues: cluster.ByFlag},
+	can:       cluster.Abilities{Continues: cluster.ByFlag, Profile: vLLMProfile},
 	recognize: byOwner("vllm"),
 	describe: func(e *Engine, ctx context.Context, s *Status) error {
 		version, _ := e.look(ctx, "/version") // prompts work without it

@@ -32,7 +32,7 @@ func (s *stream) continueOn(ctx context.Context, lease *cluster.Lease, hedged bo
 	}
 	memory := loan{of: &s.g.bodies}
 	defer memory.giveBack()
-	before, tools, err := s.answerFor(lease.Engine, &memory)
+	before, tools, err := s.answerFor(lease.Target, &memory)
 	if err != nil {
 		return nil, err
 	}
@@ -125,7 +125,7 @@ func (s *stream) rejected(r *rest) error {
 
 // answerFor returns the client's part of the answer, with the request in the form that an engine reads, and the tools that have
 // another name in that form.
-func (s *stream) answerFor(e *cluster.Engine, memory *loan) (resume.Answer, map[string]dialect.ToolName, error) {
+func (s *stream) answerFor(to cluster.Target, memory *loan) (resume.Answer, map[string]dialect.ToolName, error) {
 	a := resume.Answer{
 		Path: s.req.Path, Body: s.req.text, Text: dialect.Unescape(s.text), Thinking: dialect.Unescape(s.thinking), Pieces: s.pieces,
 		Called: s.toolDone || s.halfCall, Foreign: s.foreign, Refused: resume.Methods(s.refused.Load()),
@@ -133,11 +133,11 @@ func (s *stream) answerFor(e *cluster.Engine, memory *loan) (resume.Answer, map[
 	if s.req.renamed {
 		a.Model = s.req.Model
 	}
-	route := s.req.translatesFor(e)
+	route := s.req.translatesFor(to.Engine)
 	if route == "" {
 		return a, nil, nil
 	}
-	t, err := s.req.translate(e, s.req.Model, memory)
+	t, err := s.req.translate(to, s.req.Model, memory)
 	if err == nil {
 		err = memory.take(int64(t.Body.Len()))
 	}

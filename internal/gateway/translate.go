@@ -12,22 +12,49 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/compat"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// An engine that lacks the client's route gets the request in another form. The asked gateway translates, right around the call that
-// sends the request. So all other code sees only the client's form, and older nodes need not know of it.
+// An engine that lacks the client's route, or a part of it, gets the request in another form. The asked gateway translates, right around
+// the call that sends the request. So all other code sees only the client's form, and older nodes need not know of it.
 
 // translatesFor returns the route into which the request must be translated for an engine, "" if there is none or no need.
 func (req *request) translatesFor(e *cluster.Engine) string {
-	if len(req.Instead) == 0 || e.Has(req.Path) {
+	switch {
+	case len(req.Instead) == 0:
 		return ""
+	case !e.Has(req.Path):
+		return e.RouteFor(&req.Request)
 	}
-	return e.RouteFor(&req.Request)
+	const chat = dialect.ChatCompletionsRoute
+	possible := req.Path == chat || slices.Contains(req.Instead, chat) && e.Has(chat)
+	if possible && req.hasGap(e) {
+		return chat
+	}
+	return ""
+}
+
+// hasGap reports whether an engine is known to ignore or refuse a part of the request on the client's own route.
+func (req *request) hasGap(e *cluster.Engine) bool {
+	return dialect.HasGap(req.Path, req.text, e.Can().Profile)
+}
+
+// suffersOn reports whether an engine would lose a part of the request, with or without a translation.
+func (req *request) suffersOn(e *cluster.Engine) bool {
+	profile := e.Can().Profile
+	switch {
+	case req.format && profile.Lacks(compat.ResponseFormat), req.Images > 0 && profile.Lacks(compat.Images):
+		return true
+	case req.Path == dialect.ChatCompletionsRoute:
+		return req.MaxTokens == 0 && profile.Lacks(compat.UnlimitedChat)
+	}
+	return e.Has(req.Path) && req.hasGap(e) && req.translatesFor(e) == ""
 }
 
 // tryTranslations removes from req.Instead the routes that the model's holders need, but into which the request cannot be
-// translated. So no request waits for an engine that could not read it. It returns an error if that leaves no holder.
+// translated. So no request waits for an engine that could not read it. It returns an error if that leaves no holder. If some holder
+// would lose a part of the request, the request is not load-balanced across kinds of engine.
 func (g *Gateway) tryTranslations(req *request) error {
 	if len(req.Instead) == 0 {
 		return nil
@@ -43,9 +70,9 @@ func (g *Gateway) tryTranslations(req *request) error {
 				break
 			}
 			memory := loan{of: &g.bodies}
-			_, err := req.translate(holder.Engine, req.Model, &memory)
+			_, err := req.translate(holder.Target, req.Model, &memory)
 			memory.giveBack()
-			if err == nil {
+			if err == nil || route == req.Path { // only a lack of memory keeps a request from being amended
 				tried = append(tried, way)
 				break
 			}
@@ -54,6 +81,9 @@ func (g *Gateway) tryTranslations(req *request) error {
 			}
 			req.Instead = slices.DeleteFunc(slices.Clone(req.Instead), func(r string) bool { return r == route })
 		}
+	}
+	if req.Accepts == cluster.AnyEngine && slices.ContainsFunc(holders, func(r cluster.Replica) bool { return req.suffersOn(r.Engine) }) {
+		req.Accepts = cluster.ChosenFirst
 	}
 	if refused == nil || slices.ContainsFunc(holders, func(r cluster.Replica) bool { return r.Engine.RouteFor(&req.Request) != "" }) {
 		return nil
@@ -78,19 +108,33 @@ func untranslatable(req *request, to cluster.Target, route string, err error) er
 }
 
 // translate returns the request in the form that an engine reads. called is the engine's name for the model.
-func (req *request) translate(e *cluster.Engine, called string, memory *loan) (*dialect.Translation, error) {
-	source := dialect.Source{Route: req.Path, Body: req.text, Model: req.Model, Called: called,
-		Seeded: req.seeded, NoSuffix: e.Can().IgnoresSuffix, Hold: memory.take}
-	return dialect.Translate(source, req.translatesFor(e))
+func (req *request) translate(t cluster.Target, called string, memory *loan, refused ...string) (*dialect.Translation, error) {
+	can := t.Engine.Can()
+	model, _ := t.Model(req.Key())
+	to := dialect.Target{
+		Profile: can.Profile, NoSuffix: can.IgnoresSuffix, Context: model.Context, PromptBytes: req.PromptBytes, Refused: refused,
+	}
+	source := dialect.Source{Route: req.Path, Body: req.text, Model: req.Model, Called: called, Seeded: req.seeded, To: to, Hold: memory.take}
+	return dialect.Translate(source, req.translatesFor(t.Engine))
 }
 
-// sendTranslated is sendLeased for an engine that lacks the client's route. It returns the response in the client's form.
-func (g *Gateway) sendTranslated(ctx context.Context, x *exchange, req *request, a *answer, route string) (*http.Response, error) {
+// maxRefusedFields is how often a request is translated again without a field that its engine has refused.
+const maxRefusedFields = 4
+
+// sendTranslated is sendLeased for a request that must be translated. It returns the response in the client's form.
+func (g *Gateway) sendTranslated(
+	ctx context.Context, x *exchange, req *request, a *answer, route string, refused ...string,
+) (*http.Response, error) {
 	memory := &loan{of: &g.bodies}
 	called, _ := g.calledBy(a.target, req)
-	t, err := req.translate(a.target.Engine, called, memory)
+	t, err := req.translate(a.target, called, memory, refused...)
 	if err != nil { // the memory is short, or the holder is new
 		memory.giveBack()
+		if a.target.Engine.Has(req.Path) {
+			asItIs := *req
+			asItIs.Instead = nil
+			return g.sendLeased(ctx, x, &asItIs, a)
+		}
 		return nil, refusedError(untranslatable(req, a.target, route, err).Error())
 	}
 	if t.Body == nil { // such an engine loads and unloads its models by itself
@@ -108,6 +152,10 @@ func (g *Gateway) sendTranslated(ctx context.Context, x *exchange, req *request,
 		return nil, err
 	}
 	resp.Body = &loanedBody{resp.Body, memory}
+	if field := t.RefusedField(resp); field != "" && len(refused) < maxRefusedFields {
+		_ = resp.Body.Close() // only read from
+		return g.sendTranslated(ctx, x, req, a, route, append(refused, field)...)
+	}
 	if err := t.Answer(resp, a.sent); err != nil {
 		_ = resp.Body.Close() // only read from
 		if errors.Is(err, errNoMemory) {

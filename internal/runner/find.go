@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,7 +58,7 @@ func Find(ctx context.Context, w Wanted) (*Server, error) {
 	if err := given.check(); err != nil {
 		return nil, err
 	}
-	address := net.JoinHostPort(given.host(), given.port())
+	address := net.JoinHostPort(given.host(), cmp.Or(given.port(), w.Port))
 	s := &Server{pid: p.Pid, url: "http://" + address, key: w.Key, transport: w.Transport}
 	s.misplaced = given.checkFolder(w.Folders)
 	props, err := s.call(ctx, "/props", nil)
@@ -123,7 +124,8 @@ func (w Wanted) fits(args []string) bool {
 		return false
 	}
 	if w.Port != "" {
-		return settings{args: args}.port() == w.Port
+		port := settings{args: args}.port()
+		return port == w.Port || port == "" && slices.Contains(defaultPorts, w.Port)
 	}
 	return slices.Contains(args, "--port") && strings.Contains(strings.Join(args, " "), w.Path) // Windows splits a path at its spaces
 }

@@ -32,7 +32,11 @@ func (s settings) value(variable string, flags ...string) (value string) {
 	return value
 }
 
-func (s settings) port() string { return cmp.Or(s.value("LLAMA_ARG_PORT", "--port"), "8080") }
+// defaultPorts are those of llama-server before and since October 2026.
+var defaultPorts = []string{"8080", "9931"}
+
+// port returns "" if the server listens on its default port.
+func (s settings) port() string { return s.value("LLAMA_ARG_PORT", "--port") }
 
 func (s settings) host() string {
 	if ip := net.ParseIP(s.value("LLAMA_ARG_HOST", "--host")); ip != nil && !ip.IsUnspecified() {

@@ -16,6 +16,9 @@ const (
 	KindOllama Kind = "ollama"
 	// KindOpenAI has only /v1/… and /health, as a vLLM. Its /v1/completions does not put the prompt into a template.
 	KindOpenAI Kind = "openai"
+	// KindHosted is OpenAI's own service, with completions, chat completions and embeddings. It refuses what the types of OpenAI's SDK
+	// lack. Its Thinking models refuse max_tokens and most samplers, and its other models refuse reasoning_effort.
+	KindHosted Kind = "hosted"
 	// KindLlamaServer is a llama-server b11669 with one model, which answers to any name.
 	KindLlamaServer Kind = "llama-server"
 )

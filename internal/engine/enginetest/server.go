@@ -51,6 +51,10 @@ func New(cfg Config) *Server {
 	}
 	s.routes.HandleFunc("/_fault", s.serveFault)
 	s.routes.HandleFunc("GET /_stats", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, s.Stats()) })
+	if cfg.Kind == KindHosted {
+		s.hostedRoutes()
+		return s
+	}
 	s.inference("POST /v1/chat/completions", s.v1Chat)
 	s.inference("POST /v1/completions", s.v1Completions)
 	switch cfg.Kind {

@@ -1,0 +1,137 @@
+package dialect
+
+import (
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/compat"
+	"github.com/ollamamax/ollamamax/internal/rawjson"
+)
+
+// A gap is a part of a request that an engine is known to ignore or refuse, although it has the request's route. Such a request is
+// translated to chat completions. If it is one already, only that part is rewritten.
+type gap struct {
+	route string
+	has   func(*compat.Profile) bool
+	meets func(body rawjson.Value) bool
+}
+
+var gaps = []gap{
+	{ResponsesRoute, lacking(compat.ResponsesFormat), func(body rawjson.Value) bool { return asksForJSON(body.Get("text").Get("format")) }},
+	{ResponsesRoute, lacking(compat.ResponsesItems), hasRareTools},
+	{ResponsesRoute, lacking(compat.ResponsesItems), hasRareItems},
+	{MessagesRoute, lacking(compat.MessagesOptions), hasRareOptions},
+	{MessagesRoute, lacking(compat.MessagesOptions), hasSystemMessage},
+	{ChatCompletionsRoute, lacking(compat.JSONObject), asksForAnyObject},
+	{ChatCompletionsRoute, lacking(compat.ResponseFormat), func(body rawjson.Value) bool { return asksForJSON(body.Get("response_format")) }},
+	{ChatCompletionsRoute, func(p *compat.Profile) bool { return p.Adds(compat.CompletionLimit) }, hasOnlyOldLimit},
+}
+
+// HasGap reports whether an engine would ignore or refuse a part of a request on the request's own route.
+func HasGap(route string, text []byte, profile *compat.Profile) bool {
+	var body rawjson.Value
+	for _, g := range gaps {
+		if g.route != route || !g.has(profile) {
+			continue
+		}
+		if body == nil {
+			body, _, _ = rawjson.First(text) // the engine refuses a text that is no JSON
+		}
+		if g.meets(body) {
+			return true
+		}
+	}
+	return false
+}
+
+func lacking(f compat.Feature) func(*compat.Profile) bool {
+	return func(p *compat.Profile) bool { return p.Lacks(f) }
+}
+
+func isOneOf(v rawjson.Value, texts ...string) bool {
+	return slices.ContainsFunc(texts, v.Inside().Is)
+}
+
+func asksForJSON(format rawjson.Value) bool {
+	return isOneOf(format.Get("type"), "json_schema", "json_object")
+}
+
+func asksForAnyObject(body rawjson.Value) bool {
+	return isOneOf(body.Get("response_format").Get("type"), "json_object")
+}
+
+func hasOnlyOldLimit(body rawjson.Value) bool {
+	return !body.Get("max_tokens").IsNull() && body.Get("max_completion_tokens").IsNull()
+}
+
+func hasRareTools(body rawjson.Value) bool {
+	for tool := range body.Get("tools").Elements {
+		if isOneOf(tool.Get("type"), "custom", "namespace") {
+			return true
+		}
+	}
+	return false
+}
+
+func hasRareItems(body rawjson.Value) bool {
+	begun := !body.Get("instructions").IsEmpty()
+	for item := range body.Get("input").Elements {
+		kind, role := item.Get("type"), item.Get("role")
+		switch {
+		case begun && isOneOf(role, systemRole, "developer"):
+			return true
+		case isOneOf(role, assistantRole) && kind == nil:
+			return true
+		case isOneOf(kind, "reasoning") && item.Get("content").IsEmpty():
+			return true
+		case isOneOf(kind, "custom_tool_call"):
+			return true
+		}
+		begun = true
+	}
+	return false
+}
+
+func hasRareOptions(body rawjson.Value) bool {
+	if asksForJSON(body.Get("output_config").Get("format")) || asksForJSON(body.Get("output_format")) {
+		return true
+	}
+	choice := body.Get("tool_choice")
+	limitsCalls := isOneOf(choice.Get("type"), "none", "tool") || choice.Get("disable_parallel_tool_use").IsTrue()
+	return limitsCalls || isOneOf(body.Get("thinking").Get("type"), "disabled")
+}
+
+func hasSystemMessage(body rawjson.Value) bool {
+	for message := range body.Get("messages").Elements {
+		if isOneOf(message.Get("role"), systemRole) {
+			return true
+		}
+	}
+	return false
+}
+
+// amendChat rewrites the gaps of a request for chat completions. All other fields, and the response, stay as they are.
+func amendChat(s Source, body rawjson.Value) (*Translation, error) {
+	t := &Translation{Answer: func(*http.Response, time.Time) error { return nil }}
+	fields := []rawjson.Field{{Name: "model", Value: rawjson.Pieces{rawjson.Quote(s.Called)}}}
+	profile := s.To.Profile
+	if profile.Lacks(compat.ResponseFormat) {
+		t.Dropped = []string{"response_format"}
+	}
+	if profile.Lacks(compat.JSONObject) && asksForAnyObject(body) {
+		fields = append(fields, rawjson.Field{Name: "response_format", Value: anyObjectFormat().encode()})
+	}
+	if profile.Adds(compat.CompletionLimit) && hasOnlyOldLimit(body) {
+		if s.Hold != nil {
+			if err := s.Hold(int64(len(body))); err != nil {
+				return nil, err
+			}
+		}
+		fields = append(fields, rawjson.Field{Name: "max_completion_tokens", Value: rawjson.Pieces{body.Get("max_tokens")}})
+		body = slices.Clone(body)
+		rawjson.Blank(body, func(key rawjson.Escaped) bool { return key.Is("max_tokens") })
+	}
+	t.Body = rawjson.With(body, fields...)
+	return t, nil
+}

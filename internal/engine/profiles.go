@@ -1,0 +1,78 @@
+package engine
+
+import (
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/compat"
+)
+
+// This file is the table of what each kind accepts in a request. docs/reference/engines.md shows it, and names its sources.
+
+type features = []compat.Feature
+
+var llamaServerProfile = &compat.Profile{
+	Extra: features{
+		"top_k", "min_p", "typical_p", "repeat_penalty", "repeat_last_n", "mirostat", "mirostat_tau", "mirostat_eta",
+		compat.TemplateArguments, compat.ThinkingBudget, compat.ReasoningContent, compat.ToolName, compat.ToolImages,
+		compat.PrefillFlag, compat.UnlimitedCompletions,
+	},
+	Missing: features{compat.ResponsesFormat, compat.ResponsesItems, compat.MessagesOptions},
+}
+
+// llamaSwapProfile also has vLLM's names, because llama-swap may start either. Each ignores the other's.
+var llamaSwapProfile = &compat.Profile{
+	Extra:   slices.Concat(llamaServerProfile.Extra, features{"repetition_penalty", compat.Reasoning}),
+	Missing: llamaServerProfile.Missing,
+}
+
+// vLLMProfile has both names of thinking, because older versions read only reasoning_content. With gpt-oss, vLLM and SGLang take only
+// the efforts low, medium and high.
+var vLLMProfile = &compat.Profile{
+	Extra: features{
+		"top_k", "min_p", "repetition_penalty",
+		compat.TemplateArguments, compat.Reasoning, compat.ReasoningContent, compat.ToolName, compat.PrefillFlag,
+	},
+	Missing: features{compat.LargeLimit, compat.EffortNone, compat.FineEfforts, compat.TopKZero},
+}
+
+var sgLangProfile = &compat.Profile{
+	Extra: features{
+		"top_k", "min_p", "repetition_penalty",
+		compat.TemplateArguments, compat.ReasoningContent, compat.ToolName, compat.PrefillFlag,
+	},
+	Missing: features{compat.LargeLimit, compat.EffortNone, compat.FineEfforts, compat.TopKZero},
+}
+
+var mlxProfile = &compat.Profile{
+	Extra: features{"top_k", "min_p", "repetition_penalty", compat.TemplateArguments, compat.ReasoningContent, compat.ToolName},
+	Missing: features{
+		"reasoning_effort", "tool_choice", "parallel_tool_calls", compat.ResponseFormat, compat.UnlimitedChat, compat.Images,
+	},
+}
+
+// lmStudioProfile allows any sampler, because LM Studio reads more of them than it documents.
+var lmStudioProfile = &compat.Profile{
+	Extra:   features{"top_k", "repeat_penalty", compat.AnySampler, compat.Reasoning, compat.ReasoningContent, compat.UnlimitedCompletions},
+	Missing: features{compat.JSONObject, compat.ResponsesFormat},
+}
+
+var openAIServiceProfile = &compat.Profile{
+	Extra:   features{compat.CompletionLimit},
+	Missing: features{compat.UnpromptedJSON},
+}
+
+var groqProfile = &compat.Profile{
+	Extra:   features{compat.CompletionLimit, compat.Prefill},
+	Missing: features{compat.UnpromptedJSON, compat.StreamedJSON, compat.FineEfforts},
+}
+
+var openRouterProfile = &compat.Profile{
+	Extra: features{"top_k", "min_p", "repetition_penalty", compat.ReasoningSwitch, compat.Reasoning, compat.Prefill},
+}
+
+var togetherProfile = &compat.Profile{
+	Extra:   features{"top_k", "min_p", "repetition_penalty", compat.ReasoningSwitch},
+	Missing: features{compat.LargeLimit, compat.FineEfforts},
+}
+
+var unknownProfile = &compat.Profile{Extra: features{compat.AnySampler}}

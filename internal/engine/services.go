@@ -1,0 +1,46 @@
+package engine
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/compat"
+)
+
+// The hosted services differ from openAIKind only in what they accept. Each is recognized by its model list, so also behind a proxy.
+var (
+	openAIServiceKind = service("OpenAI", openAIServiceProfile, isOpenAIService)
+	groqKind          = service("Groq", groqProfile, byFields("context_window", "active"))
+	openRouterKind    = service("OpenRouter", openRouterProfile, byFields("canonical_slug", "top_provider"))
+	togetherKind      = service("Together", togetherProfile, isTogether)
+)
+
+func service(product string, profile *compat.Profile, is func(listing) bool) *kind {
+	return &kind{
+		id: cluster.OpenAI, product: product, reuse: reuseTLS,
+		can:       cluster.Abilities{Continues: cluster.ByRepeating, Profile: profile},
+		recognize: func(_ *Engine, _ context.Context, l listing) (bool, error) { return is(l), nil },
+	}
+}
+
+// isOpenAIService needs both of OpenAI's owners, because other services and proxies use one of them for all their models.
+func isOpenAIService(l listing) bool {
+	hasOwner := func(prefix string) bool {
+		return slices.ContainsFunc(l.models, func(m gjson.Result) bool { return strings.HasPrefix(m.Get("owned_by").Str, prefix) })
+	}
+	return hasOwner("system") && hasOwner("openai")
+}
+
+func isTogether(l listing) bool { return l.bare && byFields("type")(l) }
+
+// byFields recognizes a service whose models all have these fields.
+func byFields(names ...string) func(listing) bool {
+	hasAll := func(m gjson.Result) bool {
+		return !slices.ContainsFunc(names, func(name string) bool { return !m.Get(name).Exists() })
+	}
+	return func(l listing) bool { return len(l.models) > 0 && l.all(hasAll) }
+}
