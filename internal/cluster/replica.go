@@ -25,6 +25,8 @@ type Model struct {
 	Tools  bool `json:"tools,omitempty"`
 	Vision bool `json:"vision,omitempty"`
 	Embeds bool `json:"embeds,omitempty"`
+	// OwnSeed says that the model's Modelfile or the engine's flags set a seed, or that this is not known. A request's seed would replace it.
+	OwnSeed bool `json:"own_seed,omitempty"`
 	// Slots is the number of requests that the engine serves at once with this model, if it tells that for each model; else 0.
 	Slots int `json:"slots,omitempty"`
 	// Runner is what runs this variant of the model in an Ollama, such as "mlx" or "llamacpp"; "" if the engine does not tell.

@@ -21,6 +21,7 @@ func NameFiles(state *cluster.EngineState, files map[string]cluster.Model) {
 		case ours:
 			of.Called, of.V1 = m.Name, withID(m.V1, of.Name)
 			of.Thinks, of.Tools, of.Vision, of.Embeds, of.Slots = m.Thinks, m.Tools, m.Vision, m.Embeds, m.Slots // only the engine knows
+			of.OwnSeed = m.OwnSeed
 			m = of
 		}
 		held = append(held, m)

@@ -33,6 +33,8 @@ func (p product) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, isGet := p.gets[r.URL.RequestURI()]
 	switch isPost := slices.Contains(p.posts, r.URL.Path); {
 	case isGet && r.Method == http.MethodGet:
+	case r.URL.Path == "/api/show" && r.Method == http.MethodPost && p.gets["/api/tags"] != "":
+		body = `{"parameters":""}`
 	case isPost && r.Method == http.MethodGet:
 		w.WriteHeader(http.StatusMethodNotAllowed)
 	case isPost:
@@ -103,7 +105,10 @@ func newBox(t *testing.T, server http.Handler) *box {
 
 func (b *box) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	b.mu.Lock()
-	b.asked, b.bodies = append(b.asked, r.Method+" "+r.URL.RequestURI()), b.bodies+r.ContentLength
+	b.asked = append(b.asked, r.Method+" "+r.URL.RequestURI())
+	if r.URL.Path != "/api/show" { // its body names a model, but starts no work
+		b.bodies += r.ContentLength
+	}
 	server := b.server
 	b.mu.Unlock()
 	server.ServeHTTP(w, r)
@@ -188,7 +193,8 @@ func TestEachKindIsFoundOutWithoutAnyWork(t *testing.T) {
 			}},
 			want: Status{
 				Engine: cluster.Engine{Kind: cluster.LlamaServer, Version: "b11669", Routes: basic},
-				Models: models{{Name: "a/hot", Slots: 4}, {Name: "cold", Slots: 3, Embeds: true}}, Loaded: loaded{{Name: "a/hot", ContextLength: 512}},
+				Models: models{{Name: "a/hot", Slots: 4}, {Name: "cold", Slots: 3, Embeds: true, OwnSeed: true}},
+				Loaded: loaded{{Name: "a/hot", ContextLength: 512}},
 			},
 		},
 		{

@@ -94,6 +94,7 @@ func (e *Engine) describeLlamaServer(ctx context.Context, s *Status) error {
 		template := props.Get("chat_template").Str
 		m.Thinks = strings.Contains(template, "<think>") || strings.Contains(template, "enable_thinking")
 		m.Tools = props.Get("chat_template_caps.supports_tool_calls").Bool()
+		m.OwnSeed = mayHaveSeed(props)
 		m.Vision = m.Vision || props.Get("modalities.vision").Bool()
 		if at >= 0 {
 			l := &s.Loaded[at]

@@ -19,7 +19,7 @@ const nodeHeader = "X-Ollamamax-Node"
 // ollamaMaxKind is another cluster. It is not asked for its routes, because each request counts against the limits of the key.
 var ollamaMaxKind = &kind{
 	id: cluster.OpenAI, product: "OllamaMax", reuse: reuseAll, isCluster: true,
-	can: cluster.Abilities{Stores: true, CheapSeed: true, Continues: cluster.ByRendering},
+	can: cluster.Abilities{Stores: true, Continues: cluster.ByRendering}, // no CheapSeed: only that cluster knows its models' seeds
 	recognize: func(_ *Engine, _ context.Context, l listing) (bool, error) {
 		return l.header.Get(nodeHeader) != "", nil
 	},

@@ -13,17 +13,27 @@ import (
 
 // addSeed adds a seed to the body if the answer of such an engine may have to be repeated and could come out different.
 func (g *Gateway) addSeed(req *request) {
-	if g.cfg().Resume.Seed && g.needsSeed(req) {
+	if g.cfg().Resume.Seed && g.needsSeed(req) && !g.hasOwnSeed(req.Model) {
 		req.replace(resume.WithSeed(req.Path, req.text, int(rand.Int32())))
 		req.seeded = true
 	}
 }
 
+// hasOwnSeed reports whether any replica of a model has a seed of its own. An older node with the same model would not say so.
+func (g *Gateway) hasOwnSeed(model string) bool {
+	for r := range g.replicasFor(model) {
+		if r.Model.OwnSeed {
+			return true
+		}
+	}
+	return false
+}
+
 func (g *Gateway) needsSeed(req *request) bool {
 	var checked resume.Facts
-	held, digest := false, ""
+	digest := ""
 	for r := range g.replicasFor(req.Model) {
-		if held = true; digest != "" && r.Model.Digest == digest { // a copy of a model that needs none
+		if digest != "" && r.Model.Digest == digest { // a copy of a model that needs none
 			continue
 		}
 		can := r.Engine.Can()
@@ -35,7 +45,7 @@ func (g *Gateway) needsSeed(req *request) bool {
 			return true
 		}
 	}
-	return !held && resume.NeedsSeed(req.Path, req.text, resume.Facts{Continues: cluster.ByRendering})
+	return false
 }
 
 // withoutSlowSeed returns the request without the gateway's seed, if that may slow the engine.

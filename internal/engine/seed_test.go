@@ -1,0 +1,75 @@
+package engine
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
+	"testing"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestAnOllamaIsAskedOnceForTheSeedOfEachModel(t *testing.T) {
+	parameters := map[string]string{
+		"pinned": "stop    \"x\"\nseed    42", "zero": "seed    0", "large": "seed    1.234567e+06",
+		"random": "seed    -1", "plain": `stop    "seed 1"`,
+	}
+	want := map[string]bool{"pinned": true, "zero": true, "large": true, "refused": true, "random": false, "plain": false, "cloud": false}
+	var asked atomic.Int64
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		asked.Add(1)
+		body, _ := io.ReadAll(r.Body)
+		shown, has := parameters[gjson.GetBytes(body, "model").Str]
+		if !has {
+			w.WriteHeader(http.StatusForbidden)
+		}
+		fmt.Fprintf(w, `{"parameters":%q}`, shown)
+	}))
+	defer server.Close()
+	e, err := New(Config{URL: server.URL}, Deps{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer e.closeIdle()
+	var models []cluster.Model
+	for name := range want {
+		m := cluster.Model{Name: name, Digest: name}
+		if name == "cloud" {
+			m.Tags = []byte(`{"remote_host":"https://ollama.com"}`)
+		}
+		models = append(models, m)
+	}
+	for !e.markOwnSeeds(t.Context(), models) && asked.Load() < 100 { // a busy machine may need several probes
+	}
+	before := asked.Load()
+	if !e.markOwnSeeds(t.Context(), models) || asked.Load() != before {
+		t.Error("the next probe asks again")
+	}
+	for _, m := range models {
+		if m.OwnSeed != want[m.Name] {
+			t.Errorf("%s: OwnSeed is %t", m.Name, m.OwnSeed)
+		}
+	}
+
+	server.Close()
+	unknown := []cluster.Model{{Name: "plain", Digest: "new"}}
+	if e.markOwnSeeds(t.Context(), unknown) || !unknown[0].OwnSeed {
+		t.Error("a model that could not be shown counts as one without a seed")
+	}
+}
+
+func TestALlamaServerShowsItsSeed(t *testing.T) {
+	const props = `{"default_generation_settings":{"params":{"seed":%d}}}`
+	for seed, want := range map[int64]bool{42: true, 0: true, 4294967295: false, -1: false} {
+		if got := mayHaveSeed(gjson.Parse(fmt.Sprintf(props, seed))); got != want {
+			t.Errorf("seed %d: %t", seed, got)
+		}
+	}
+	if !mayHaveSeed(gjson.Result{}) {
+		t.Error("a router's unloaded model may have a seed")
+	}
+}
