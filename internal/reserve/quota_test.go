@@ -212,6 +212,9 @@ func TestAResponseThatTheQuotaTruncatesEndsWithAnError(t *testing.T) {
 			h.answer = new(biller).answer
 			ask := func(needs int) (status int, all string) {
 				resp, text, err := h.ask(h.request(path, fmt.Sprintf(`{"stream":%t,"needs":%d}`, stream, needs)))
+				if err != nil && !strings.Contains(text, err.Error()) {
+					t.Errorf("%s: the stream does not say why it ends: %s", path, text)
+				}
 				return resp.StatusCode, fmt.Sprint(text, err)
 			}
 			if status, all := ask(5000); status != http.StatusOK || !strings.HasSuffix(all, "<nil>") {

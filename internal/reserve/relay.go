@@ -10,6 +10,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/bounded"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // drainFor is how long a response is still read after its client has left. Its token counts come at its end, and without them it is
@@ -84,7 +85,7 @@ func (c *call) relay(body io.ReadCloser, to io.Writer) error {
 		_, _ = to.Write(f.take()) // these writers do not fail
 		switch {
 		case c.claim.short && c.meter.truncated && (c.meter.done || err != nil):
-			return errors.New(c.says(c.tooShort()))
+			return c.breakOff(to, c.tooShort())
 		case err == io.EOF:
 			_, _ = to.Write(f.held)
 			return nil
@@ -92,9 +93,19 @@ func (c *call) relay(body io.ReadCloser, to io.Writer) error {
 			return c.whyBroken(err)
 		case c.overruns():
 			c.abort(nil)
-			return errors.New(c.says(usedUp(c.quota())))
+			return c.breakOff(to, usedUp(c.quota()))
 		}
 	}
+}
+
+// breakOff ends a response because of the quota. A stream gets the reason as an error record, since a read error does not reach
+// the gateway of another node.
+func (c *call) breakOff(to io.Writer, why string) error {
+	c.settle()
+	if c.meter.tracker != nil {
+		_, _ = to.Write(dialect.NewTracker(c.meter.form, false).AppendError(nil, http.StatusTooManyRequests, c.says(why))) // as in relay
+	}
+	return errors.New(c.says(why))
 }
 
 // collect reads a response in one body to its end, and replaces it with an error if the quota has truncated it.
