@@ -111,7 +111,7 @@ func serveCommand() *cobra.Command {
 func engineFlags(cmd *cobra.Command, flags *config.Config) {
 	f := cmd.Flags()
 	f.StringVar((*string)(&flags.Engine.Kind), "engine", "", "`KIND` of engine: ollama, llama-server or openai; or none, for a node that only forwards requests (default: ollama)")
-	f.StringVar(&flags.Engine.URL, "engine-url", "", "`URL` of a running engine (default: http://127.0.0.1:11434; llama-server: http://127.0.0.1:8080)")
+	f.StringVar(&flags.Engine.URL, "engine-url", "", "`URL` of a running engine (default: http://127.0.0.1:11434; llama-server: port 8080 or 9931)")
 	f.StringVar(&flags.Engine.Command, "engine-command", "", "`PATH` of an ollama or llama-server program that OllamaMax starts and stops itself")
 }
 

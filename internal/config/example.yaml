@@ -165,7 +165,7 @@ engine:
   # to other nodes, and is never a voter.
   kind: ""
 
-  # url is the address of a running engine. The default is http://127.0.0.1:11434 for ollama and http://127.0.0.1:8080
+  # url is the address of a running engine. The default is http://127.0.0.1:11434 for ollama, and port 8080 or 9931
   # for llama-server. openai has no default. For an engine behind a reverse proxy with basic authentication, use
   # http://USER:PASSWORD@HOST:PORT.
   url: ""

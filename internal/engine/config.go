@@ -21,7 +21,7 @@ type Config struct {
 	// node translates requests between API formats if its engine lacks a route. With none, the node forwards all requests
 	// to other nodes, and is never a voter.
 	Kind cluster.EngineKind `yaml:"kind"`
-	// URL is the address of a running engine. The default is http://127.0.0.1:11434 for ollama and http://127.0.0.1:8080
+	// URL is the address of a running engine. The default is http://127.0.0.1:11434 for ollama, and port 8080 or 9931
 	// for llama-server. openai has no default. For an engine behind a reverse proxy with basic authentication, use
 	// http://USER:PASSWORD@HOST:PORT.
 	URL string `yaml:"url"`
