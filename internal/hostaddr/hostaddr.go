@@ -33,18 +33,12 @@ func onAllAddresses(listen string) (host, port string, all bool) {
 	return host, port, err == nil && ip.IsUnspecified()
 }
 
-// Own returns the machine's address on the network that leads to others; "" if it has none.
+// Own returns the best address at which other machines reach this one, or "" if it has none.
 func Own() string {
-	conn, err := net.Dial("udp", "192.0.2.1:9") // sends nothing: it only looks up the way
-	if err != nil {
-		return ""
+	if all := All(); len(all) > 0 {
+		return all[0].Addr().String()
 	}
-	defer conn.Close()
-	addr, err := netip.ParseAddrPort(conn.LocalAddr().String())
-	if err != nil || addr.Addr().IsLoopback() {
-		return ""
-	}
-	return addr.Addr().String()
+	return ""
 }
 
 // IsOther tells whether a URL names another host. It asks no name server, so an alias of this machine counts as another host.

@@ -1,0 +1,166 @@
+package hostaddr
+
+import (
+	"cmp"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// Kind says what a network interface leads to. The kinds are in order of preference.
+type Kind int
+
+// The kinds of network interfaces.
+const (
+	LAN       Kind = iota
+	Tunnel         // of a VPN
+	Virtual        // a bridge to this machine's containers or virtual machines
+	Unplugged      // without a carrier, or without a configured network
+)
+
+// Address is an address of one of this machine's network interfaces.
+type Address struct {
+	netip.Prefix // the address, with the length of its network's prefix
+	Interface    string
+	Kind         Kind
+}
+
+// All returns the addresses at which other machines may reach this one, the best first. Reading them is slow on a
+// machine with many containers, so the result may be 3 s old. The caller must not change it.
+func All() []Address {
+	known.Lock()
+	defer known.Unlock()
+	if time.Since(known.at).Abs() > 3*time.Second {
+		known.all, known.at = rank(readInterfaces(), defaultSources()), time.Now()
+	}
+	return known.all
+}
+
+var known struct {
+	sync.Mutex
+	all []Address
+	at  time.Time
+}
+
+// Find returns the interface address that is ip. It returns false for loopback, and for another machine's address.
+func Find(ip netip.Addr) (Address, bool) {
+	for _, a := range All() {
+		if a.Addr() == ip {
+			return a, true
+		}
+	}
+	return Address{}, false
+}
+
+// Source returns the address from which this machine would send to ip, or the zero value if it has no route there.
+func Source(ip netip.Addr) netip.Addr {
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip, 9))) // only looks up the route
+	if err != nil {
+		return netip.Addr{}
+	}
+	defer conn.Close()
+	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+}
+
+// InVPNRange reports whether an address is in a range that Tailscale and similar VPNs use.
+func InVPNRange(ip netip.Addr) bool { return sharedRange.Contains(ip) || tailscaleRange.Contains(ip) }
+
+var (
+	sharedRange    = netip.MustParsePrefix("100.64.0.0/10") // RFC 6598
+	tailscaleRange = netip.MustParsePrefix("fd7a:115c:a1e0::/48")
+)
+
+// defaultSources returns this machine's addresses on its default routes.
+func defaultSources() []netip.Addr {
+	return []netip.Addr{Source(netip.MustParseAddr("192.0.2.1")), Source(netip.MustParseAddr("2001:db8::1"))}
+}
+
+// nic is a network interface with its addresses.
+type nic struct {
+	net.Interface
+	addrs []netip.Prefix
+}
+
+func readInterfaces() (nics []nic) {
+	interfaces, _ := net.Interfaces() // after an error there are none
+	for _, i := range interfaces {
+		n := nic{Interface: i}
+		addrs, _ := i.Addrs() // the interface has just gone
+		for _, a := range addrs {
+			if prefix, err := netip.ParsePrefix(a.String()); err == nil {
+				n.addrs = append(n.addrs, prefix)
+			}
+		}
+		nics = append(nics, n)
+	}
+	return nics
+}
+
+// rank orders the usable addresses by kind, and puts IPv4 before IPv6. A default route only decides among equals,
+// because it may be missing or lead into a VPN.
+func rank(nics []nic, defaults []netip.Addr) (all []Address) {
+	isDefault := func(p netip.Prefix) bool { return slices.Contains(defaults, p.Addr()) }
+	routed := map[string]bool{}
+	for _, n := range nics {
+		routed[n.Name] = slices.ContainsFunc(n.addrs, isDefault)
+		for _, prefix := range n.addrs {
+			ip := prefix.Addr()
+			usable := ip.IsGlobalUnicast() || ip.Is4() && ip.IsLinkLocalUnicast()
+			if usable && n.Flags&net.FlagUp != 0 {
+				all = append(all, Address{prefix, n.Name, n.kind(ip, routed[n.Name])})
+			}
+		}
+	}
+	slices.SortStableFunc(all, func(a, b Address) int {
+		return cmp.Or(
+			cmp.Compare(a.Kind, b.Kind),
+			trueFirst(a.Addr().Is4(), b.Addr().Is4()),
+			trueFirst(routed[a.Interface], routed[b.Interface]),
+			trueFirst(a.Addr().Is4() && isDefault(a.Prefix), b.Addr().Is4() && isDefault(b.Prefix)),
+			trueFirst(a.Addr().IsPrivate(), b.Addr().IsPrivate()), // public IPv6 addresses change often
+		)
+	})
+	return all
+}
+
+func trueFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return -1
+	}
+	return 1
+}
+
+// These are the beginnings of interface names, in lower case.
+var (
+	tunnelNames  = []string{"tun", "tap", "utun", "wg", "zt", "zerotier", "tailscale", "nebula", "vpn", "openvpn"}
+	virtualNames = []string{
+		"docker", "br-", "bridge", "veth", "virbr", "vmnet", "vmware", "vboxnet", "virtualbox",
+		"lxcbr", "lxdbr", "incusbr", "podman", "cni", "flannel", "cali", "cilium", "kube-",
+	}
+)
+
+// kind returns the kind of one of the interface's addresses. A bridge that has a default route leads to the LAN.
+func (n nic) kind(ip netip.Addr, hasDefaultRoute bool) Kind {
+	switch {
+	case ip.IsLinkLocalUnicast(), n.Flags&net.FlagRunning == 0 && !hasDefaultRoute:
+		return Unplugged
+	case n.Flags&net.FlagPointToPoint != 0, len(n.HardwareAddr) == 0:
+		return Tunnel
+	case n.named(tunnelNames), InVPNRange(ip):
+		return Tunnel
+	case n.named(virtualNames) && !hasDefaultRoute:
+		return Virtual
+	}
+	return LAN
+}
+
+func (n nic) named(beginnings []string) bool {
+	name := strings.ToLower(n.Name)
+	return slices.ContainsFunc(beginnings, func(b string) bool { return strings.HasPrefix(name, b) })
+}
