@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
-	"golang.org/x/net/ipv4"
 )
 
 // Name is the cluster's name on the local network.
@@ -33,8 +32,6 @@ type Deps struct {
 	Ours func(netip.Addr) bool
 }
 
-var multicastAddr = &net.UDPAddr{IP: net.IPv4(224, 0, 0, 251), Port: 5353}
-
 const (
 	tickEvery   = 500 * time.Millisecond
 	joinEvery   = time.Minute // to find new networks
@@ -43,62 +40,76 @@ const (
 
 // Run answers queries for the name until ctx ends. Then it withdraws the name.
 func Run(ctx context.Context, deps Deps) error {
-	udp, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(224, 0, 0, 0), Port: multicastAddr.Port}) // a multicast address, so that other programs can use the port too
-	if err != nil {
-		return fmt.Errorf("announce %s over mDNS: %w", Name, err)
+	v4, errV4 := listenIPv4()
+	v6, errV6 := listenIPv6()
+	sockets := slices.DeleteFunc([]*socket{v4, v6}, func(s *socket) bool { return s == nil })
+	if len(sockets) == 0 { // a machine may lack one of the two
+		return fmt.Errorf("announce %s over mDNS: %w", Name, errors.Join(errV4, errV6))
 	}
-	defer udp.Close()
-	conn := ipv4.NewPacketConn(udp)
-	_ = conn.SetControlMessage(ipv4.FlagInterface, true) // systems without this feature answer on the default network
-	_ = conn.SetMulticastTTL(255)
-	r := newResponder(deps, time.Now())
-
 	questions := make(chan packet)
-	go receive(ctx, conn, questions)
+	for _, s := range sockets {
+		defer s.udp.Close()
+		s.joinAll()
+		go receive(ctx, s, questions)
+	}
+	multicast := func(m *dns.Msg) {
+		for _, s := range sockets {
+			s.multicast(m)
+		}
+	}
+	r := newResponder(deps, time.Now())
 	tick, join := time.NewTicker(tickEvery), time.NewTicker(joinEvery)
 	defer tick.Stop()
 	defer join.Stop()
-	networks := joinAll(conn)
 	for {
 		select {
 		case <-ctx.Done():
 			if bye := r.withdraw(); bye != nil {
-				multicast(conn, networks, bye)
+				multicast(bye)
 			}
 			return nil
 		case <-join.C:
-			networks = joinAll(conn)
+			for _, s := range sockets {
+				s.joinAll()
+			}
 		case <-tick.C:
 			for _, m := range r.tick(time.Now()) {
-				multicast(conn, networks, m)
+				multicast(m)
 			}
 		case q := <-questions:
-			if !onNetwork(q.from.IP, q.on) { // a packet with a forged sender must not direct the response to a distant machine
-				continue
-			}
-			answer := r.handle(q.message, q.from.Port != multicastAddr.Port, time.Now())
-			switch {
-			case answer == nil:
-			case q.from.Port != multicastAddr.Port || q.message.Question[0].Qclass&unicastBit != 0:
-				send(conn, nil, q.from, answer)
-			default: // after a random delay, because the other nodes answer too
-				time.AfterFunc(time.Duration(20+rand.IntN(100))*time.Millisecond, func() { send(conn, q.on, multicastAddr, answer) })
-			}
+			q.answer(r)
 		}
 	}
 }
 
 type packet struct {
 	message *dns.Msg
+	socket  *socket
 	from    *net.UDPAddr
 	on      *net.Interface // nil if unknown
 }
 
+// answer sends the responder's answer to a packet, if it has one.
+func (q packet) answer(r *responder) {
+	if !onNetwork(q.from.IP, q.on) { // a packet with a forged sender must not direct the response to a distant machine
+		return
+	}
+	legacy := q.from.Port != mdnsPort
+	answer := r.handle(q.message, legacy, time.Now())
+	switch {
+	case answer == nil:
+	case legacy || q.message.Question[0].Qclass&unicastBit != 0:
+		q.socket.send(nil, q.from, answer)
+	default: // after a random delay, because the other nodes answer too
+		time.AfterFunc(time.Duration(20+rand.IntN(100))*time.Millisecond, func() { q.socket.send(q.on, q.socket.group, answer) })
+	}
+}
+
 // receive passes on all packets until ctx ends.
-func receive(ctx context.Context, conn *ipv4.PacketConn, to chan<- packet) {
+func receive(ctx context.Context, s *socket, to chan<- packet) {
 	buf := make([]byte, maxQuestion)
 	for {
-		n, control, from, err := conn.ReadFrom(buf)
+		n, index, from, err := s.read(buf)
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
@@ -114,9 +125,9 @@ func receive(ctx context.Context, conn *ipv4.PacketConn, to chan<- packet) {
 		if !ok || m.Unpack(buf[:n]) != nil { // ignore packets that are not DNS
 			continue
 		}
-		q := packet{message: m, from: client}
-		if control != nil {
-			q.on, _ = net.InterfaceByIndex(control.IfIndex) // nil if the interface has just disappeared
+		q := packet{message: m, socket: s, from: client}
+		if index != 0 {
+			q.on, _ = net.InterfaceByIndex(index) // nil if the interface has just disappeared
 		}
 		select {
 		case to <- q:
@@ -136,35 +147,4 @@ func onNetwork(ip net.IP, on *net.Interface) bool {
 		network, ok := a.(*net.IPNet)
 		return ok && network.Contains(ip)
 	})
-}
-
-// joinAll joins the multicast group on all networks, and returns them.
-func joinAll(conn *ipv4.PacketConn) (networks []net.Interface) {
-	all, _ := net.Interfaces() // after an error there are no networks to answer on
-	for _, i := range all {
-		if i.Flags&net.FlagUp != 0 && i.Flags&net.FlagMulticast != 0 && i.Flags&net.FlagLoopback == 0 {
-			_ = conn.JoinGroup(&i, multicastAddr) // fails if it was joined before
-			networks = append(networks, i)
-		}
-	}
-	return networks
-}
-
-func multicast(conn *ipv4.PacketConn, networks []net.Interface, m *dns.Msg) {
-	for _, i := range networks {
-		send(conn, &i, multicastAddr, m)
-	}
-}
-
-// send sends a message, through the given network if it is not nil. It ignores errors, because clients repeat their queries.
-func send(conn *ipv4.PacketConn, on *net.Interface, to *net.UDPAddr, m *dns.Msg) {
-	data, err := m.Pack()
-	if err != nil {
-		return
-	}
-	var control *ipv4.ControlMessage
-	if on != nil {
-		control = &ipv4.ControlMessage{IfIndex: on.Index}
-	}
-	_, _ = conn.WriteTo(data, control, to)
 }

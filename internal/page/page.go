@@ -67,6 +67,9 @@ func listNodes(document []byte, addrs []string) []byte {
 func policy(name string, addrs []string) string {
 	connect := "connect-src 'self'"
 	for _, addr := range addrs {
+		if strings.HasPrefix(addr, "[") {
+			continue // a policy cannot name an IPv6 address, and browsers report one as an error
+		}
 		connect += " http://" + addr + " https://" + addr + " ws://" + addr + " wss://" + addr
 	}
 	ancestors := "'none'"
