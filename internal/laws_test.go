@@ -52,7 +52,7 @@ var mayImport = map[string][]string{
 	"internal/roundtrip":             {}, // connections only
 	"internal/socket":                {},
 	"internal/process":               {}, // of the machine
-	"internal/mesh":                  {"internal/cluster", "internal/socket", "internal/atomicfile"},
+	"internal/mesh":                  {"internal/cluster", "internal/socket", "internal/atomicfile", "internal/hostaddr"},
 	"internal/mesh/links":            {"internal/cluster", "internal/mesh"},
 	"internal/mesh/meshtest":         {"internal/cluster", "internal/mesh"},
 	"internal/mesh/dnstest":          {},

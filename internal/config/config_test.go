@@ -24,7 +24,7 @@ func TestMissingSettingsKeepTheirDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c.Node.Name != "from-env" || c.P2P.MDNS || len(c.P2P.Bootstrap) != 1 || len(c.P2P.Listen) != 2 ||
+	if c.Node.Name != "from-env" || c.P2P.MDNS || len(c.P2P.Bootstrap) != 1 || len(c.P2P.Listen) != 3 ||
 		c.Gateway.Timeouts.Read != 5*time.Second || c.Gateway.Timeouts.Idle == 0 || c.Cluster.Voters != 5 || c.Models.CheckEvery != 7*24*time.Hour || c.Models.RepairAfter != 36*time.Hour {
 		t.Errorf("%+v", c)
 	}

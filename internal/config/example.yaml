@@ -43,9 +43,9 @@ api:
 p2p:
 
   # listen are the multiaddrs (TCP or QUIC) on which the node accepts connections from other nodes. All of them must be
-  # available.
-  # Default /ip4/0.0.0.0/tcp/11436 and /ip4/0.0.0.0/udp/11436/quic-v1.
-  listen: [/ip4/0.0.0.0/tcp/11436, /ip4/0.0.0.0/udp/11436/quic-v1]
+  # available, except that /ip6/:: is skipped on a machine without IPv6.
+  # Default /ip4/0.0.0.0/tcp/11436, /ip4/0.0.0.0/udp/11436/quic-v1 and /ip6/::/tcp/11436.
+  listen: [/ip4/0.0.0.0/tcp/11436, /ip4/0.0.0.0/udp/11436/quic-v1, "/ip6/::/tcp/11436"]
 
   # announce are the multiaddrs that other nodes should connect to, for a node behind a forwarded port. Default none:
   # they get the addresses of this machine's network interfaces.

@@ -1,9 +1,11 @@
 package mesh
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -17,6 +19,7 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/hostaddr"
 )
 
 // maxAddrs is how many addresses are kept for a peer.
@@ -67,14 +70,44 @@ func (h *Host) announce(found []ma.Multiaddr) []ma.Multiaddr {
 		}
 		return addrs
 	}
-	useful := slices.DeleteFunc(slices.Clone(found), func(a ma.Multiaddr) bool {
-		return manet.IsIPLoopback(a) || manet.IsIP6LinkLocal(a) || isCircuit(a)
-	})
-	if len(useful) == 0 {
-		useful = slices.Clone(found)
+	return usefulAddrs(found, hostaddr.All())
+}
+
+// usefulAddrs returns the addresses that other machines can dial, in the order of own, or else those of loopback.
+// An interface may have many temporary IPv6 addresses, so only one of each network is taken.
+func usefulAddrs(found []ma.Multiaddr, own []hostaddr.Address) []ma.Multiaddr {
+	place := func(a ma.Multiaddr) int {
+		i := slices.IndexFunc(own, func(o hostaddr.Address) bool { return o.Addr() == addrIP(a) })
+		if i < 0 {
+			return len(own)
+		}
+		return i
 	}
-	slices.SortFunc(useful, func(a, b ma.Multiaddr) int { return strings.Compare(a.String(), b.String()) })
-	return useful
+	found = slices.SortedFunc(slices.Values(found), func(a, b ma.Multiaddr) int {
+		return cmp.Or(cmp.Compare(place(a), place(b)), strings.Compare(a.String(), b.String()))
+	})
+	var useful []ma.Multiaddr
+	taken := map[netip.Prefix]netip.Addr{}
+	for _, a := range found {
+		if manet.IsIPLoopback(a) || manet.IsIP6LinkLocal(a) || isCircuit(a) {
+			continue
+		}
+		if i := place(a); i < len(own) && own[i].Addr().Is6() {
+			subnet := own[i].Masked()
+			taken[subnet] = cmp.Or(taken[subnet], addrIP(a))
+			if taken[subnet] != addrIP(a) {
+				continue
+			}
+		}
+		useful = append(useful, a)
+	}
+	if len(useful) > 0 {
+		return useful
+	}
+	if len(found) > 0 && addrIP(found[0]).Is4() {
+		return slices.DeleteFunc(found, func(a ma.Multiaddr) bool { return addrIP(a).Is6() })
+	}
+	return found
 }
 
 // Connect dials peers at multiaddrs that end in /p2p/ and an id, all at the same time. It returns the peers that
@@ -155,20 +188,30 @@ func (h *Host) ClearBackoff(id cluster.NodeID) {
 	}
 }
 
+// secondChoiceDelay is the head start of a LAN's IPv4 addresses over IPv6 and VPNs. It only saves a later change of path.
+const secondChoiceDelay = 50 * time.Millisecond
+
 // rankDials tries TCP first, and QUIC after 250 ms in case TCP is blocked. libp2p does the opposite. On a local
 // network TCP is faster and takes less CPU. Relays come last.
 func rankDials(addrs []ma.Multiaddr) []network.AddrDelay {
-	var first, later []ma.Multiaddr
+	var first, second, later []ma.Multiaddr
 	for _, a := range addrs {
-		if _, err := a.ValueForProtocol(ma.P_TCP); err == nil {
-			first = append(first, a)
-		} else {
+		switch ip := addrIP(a); {
+		case !hasProtocol(a, ma.P_TCP):
 			later = append(later, a)
+		case ip.Is6() || hostaddr.InVPNRange(ip):
+			second = append(second, a)
+		default:
+			first = append(first, a)
 		}
 	}
 	ranked := swarm.DefaultDialRanker(first)
+	for _, d := range swarm.DefaultDialRanker(second) {
+		d.Delay += secondChoiceDelay // libp2p skips the delay if no other dial is running
+		ranked = append(ranked, d)
+	}
 	var offset time.Duration
-	if len(first) > 0 {
+	if len(ranked) > 0 {
 		offset = swarm.PublicTCPDelay
 	}
 	for _, d := range swarm.DefaultDialRanker(later) {

@@ -13,8 +13,8 @@ import (
 // Config is the part of the configuration tree under p2p. Every field needs a restart.
 type Config struct {
 	// Listen are the multiaddrs (TCP or QUIC) on which the node accepts connections from other nodes. All of them must be
-	// available.
-	// Default /ip4/0.0.0.0/tcp/11436 and /ip4/0.0.0.0/udp/11436/quic-v1.
+	// available, except that /ip6/:: is skipped on a machine without IPv6.
+	// Default /ip4/0.0.0.0/tcp/11436, /ip4/0.0.0.0/udp/11436/quic-v1 and /ip6/::/tcp/11436.
 	Listen []string `yaml:"listen"`
 
 	// Announce are the multiaddrs that other nodes should connect to, for a node behind a forwarded port. Default none:
@@ -96,7 +96,7 @@ type Limits struct {
 // DefaultConfig returns the defaults, with every limit written out.
 func DefaultConfig() Config {
 	return Config{
-		Listen: []string{"/ip4/0.0.0.0/tcp/11436", "/ip4/0.0.0.0/udp/11436/quic-v1"},
+		Listen: []string{"/ip4/0.0.0.0/tcp/11436", "/ip4/0.0.0.0/udp/11436/quic-v1", "/ip6/::/tcp/11436"},
 		MDNS:   true,
 		Relay:  RelayAuto,
 		Limits: Limits{}.withDefaults(),

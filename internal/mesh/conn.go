@@ -28,6 +28,7 @@ type conn struct {
 	s             stream
 	local, remote nodeAddr
 	onClose       func()
+	transferred   *atomic.Int64 // the gate's counter
 	closed        atomic.Bool
 	quic          bool // so a Read after its deadline fails even if bytes have come
 
@@ -56,6 +57,7 @@ func (c *conn) Read(b []byte) (int, error) {
 		return 0, nil
 	}
 	n, err := c.s.Read(b)
+	c.transferred.Add(int64(n))
 	return n, c.standard(err)
 }
 
@@ -87,6 +89,7 @@ func (c *conn) readAnswer() error {
 
 func (c *conn) Write(b []byte) (int, error) {
 	n, err := c.s.Write(b)
+	c.transferred.Add(int64(n))
 	return n, c.standard(err)
 }
 

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/muxer/yamux"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
@@ -31,12 +32,29 @@ func (h *Host) Dial(ctx context.Context, id cluster.NodeID, protocol string) (ne
 	}
 	ctx, cancel := withDialTimeout(ctx)
 	defer cancel()
-	if err := h.dialPeer(ctx, p, false); err != nil {
-		e := dialError(ctx, id, err)
-		e.Refused = e.Refused && !h.nat.behindNAT(p)
-		return nil, e
+	for range dialAttempts {
+		if err := h.dialPeer(ctx, p, false); err != nil {
+			e := dialError(ctx, id, err)
+			e.Refused = e.Refused && !h.nat.behindNAT(p)
+			return nil, e
+		}
+		if best := h.bestConn(p); best != nil {
+			c, err := h.openStream(ctx, best, protocol)
+			if err == nil || !best.IsClosed() {
+				return c, err
+			}
+		}
 	}
-	s, err := h.p2p.Network().NewStream(ctx, p)
+	return nil, dialError(ctx, id, network.ErrNoConn)
+}
+
+// dialAttempts is how many connections Dial tries. They may be closing, one after the other.
+const dialAttempts = maxPaths + 1
+
+// openStream opens a stream of a protocol on one connection.
+func (h *Host) openStream(ctx context.Context, on network.Conn, protocol string) (net.Conn, error) {
+	id := cluster.NodeID(on.RemotePeer().String())
+	s, err := on.NewStream(ctx)
 	if err != nil {
 		return nil, dialError(ctx, id, err)
 	}
@@ -54,7 +72,7 @@ func (h *Host) Dial(ctx context.Context, id cluster.NodeID, protocol string) (ne
 		s.Reset()
 		return nil, dialError(ctx, id, err)
 	}
-	c := h.gate.newConn(h.markRelayed(s, protocol), id, func() {})
+	c := h.gate.newConn(h.onPath(s, protocol), id, func() {})
 	c.greeting = greeting
 	c.quic = s.Conn().ConnState().StreamMultiplexer != yamux.ID && !relayed(s.Conn())
 	return c, nil

@@ -23,6 +23,7 @@ type gate struct {
 
 	pendingMembers, pendingStrangers *streamLimiter // streams whose preamble has not come yet
 	open                             atomic.Int64   // streams of Dial and Accept that are not closed
+	transferred                      atomic.Int64   // bytes that they have read and written
 
 	mu        sync.Mutex
 	closed    bool
@@ -131,7 +132,7 @@ func (g *gate) admit(s stream, from cluster.NodeID) (*conn, *listener) {
 // newConn makes a conn that counts as open, and calls release when it is closed.
 func (g *gate) newConn(s stream, remote cluster.NodeID, release func()) *conn {
 	g.open.Add(1)
-	return &conn{s: s, local: nodeAddr(g.local), remote: nodeAddr(remote), onClose: func() {
+	return &conn{s: s, local: nodeAddr(g.local), remote: nodeAddr(remote), transferred: &g.transferred, onClose: func() {
 		g.open.Add(-1)
 		release()
 	}}

@@ -20,6 +20,7 @@ type heartbeatPeer struct {
 	users     int           // goroutines that use it, guarded by h.mu
 	reachable chan struct{} // signalled when a connection with the peer has come
 	lost      chan struct{} // signalled when no stream is left, or a dial has failed
+	detoured  chan struct{} // signalled while a stream is not on the best path
 
 	mu               sync.Mutex    // held during HeartbeatDeps' callbacks, too, so that they come in order
 	accepted, dialed net.Conn      // the open streams, or nil
@@ -32,7 +33,10 @@ type heartbeatPeer struct {
 }
 
 func newHeartbeatPeer(h *Heartbeats, id cluster.NodeID) *heartbeatPeer {
-	return &heartbeatPeer{h: h, id: id, reachable: make(chan struct{}, 1), lost: make(chan struct{}, 1)}
+	return &heartbeatPeer{
+		h: h, id: id,
+		reachable: make(chan struct{}, 1), lost: make(chan struct{}, 1), detoured: make(chan struct{}, 1),
+	}
 }
 
 // keepConnected dials the peer whenever there is no stream with it, until ctx ends.
@@ -43,6 +47,9 @@ func (p *heartbeatPeer) keepConnected(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
+		case <-p.detoured:
+			p.move(ctx)
+			continue
 		case <-p.lost:
 		}
 		p.waitToDial(ctx)
@@ -54,6 +61,21 @@ func (p *heartbeatPeer) keepConnected(ctx context.Context) {
 		} else if p.begin(conn, true) {
 			p.h.start(p.id, func(p *heartbeatPeer) { p.exchange(ctx, conn) })
 		}
+	}
+}
+
+// move opens a stream on a better path, if this node has dialed the present one. The peer then closes the old stream, so
+// it misses no heartbeat and sees no failure.
+func (p *heartbeatPeer) move(ctx context.Context) {
+	p.mu.Lock()
+	old := p.dialed
+	p.mu.Unlock()
+	if !onDetour(old) {
+		return
+	}
+	conn, err := p.dial(ctx) // after an error, the next heartbeat tries again
+	if err == nil && p.begin(conn, true) {
+		p.h.start(p.id, func(p *heartbeatPeer) { p.exchange(ctx, conn) })
 	}
 }
 
@@ -118,6 +140,7 @@ func (p *heartbeatPeer) begin(conn net.Conn, dialed bool) bool {
 		p.drop(p.dialed)
 	}
 	p.accepted = conn
+	followPath(conn)
 	return true
 }
 

@@ -12,13 +12,14 @@ type heartbeatStream struct {
 	h            *Heartbeats
 	conn         net.Conn
 	due          chan struct{} // signalled when the peer is to get a heartbeat
+	detoured     chan struct{} // signalled while there is a better path
 	takesChanges atomic.Bool   // the peer has said so
 	version      uint64        // of the entry, in the last heartbeat; 0 before the first
 }
 
 // exchange sends and receives heartbeats on a stream until either fails or ctx ends.
 func (p *heartbeatPeer) exchange(ctx context.Context, conn net.Conn) {
-	s := &heartbeatStream{h: p.h, conn: conn, due: make(chan struct{}, 1)}
+	s := &heartbeatStream{h: p.h, conn: conn, due: make(chan struct{}, 1), detoured: p.detoured}
 	p.h.mu.Lock()
 	p.h.streams[s] = p.id
 	p.h.mu.Unlock()
@@ -47,6 +48,9 @@ func (s *heartbeatStream) write(ctx context.Context) error {
 		if err := s.send(2 * interval); err != nil {
 			pause(ctx, interval) // read may find out why: a refusal, for example
 			return err
+		}
+		if onDetour(s.conn) {
+			signal(s.detoured)
 		}
 		sent := time.Now()
 		select {
@@ -110,7 +114,7 @@ func (p *heartbeatPeer) read(ctx context.Context, s *heartbeatStream) error {
 	for {
 		s.conn.SetReadDeadline(time.Now().Add(10 * p.h.config.Interval))
 		err := p.readOne(ctx, s)
-		if IsTimeout(err) {
+		if IsTimeout(err) && !onDetour(s.conn) {
 			p.h.transport.Reconnect(p.id)
 		}
 		if err != nil {

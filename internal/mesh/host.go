@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -42,10 +43,13 @@ type Host struct {
 	// get members' limits.
 	connections *connmgr.BasicConnMgr
 
+	preferred sync.Map // the Ends of the path that new streams take, by peer.ID
+
 	mu            sync.Mutex
 	members       map[peer.ID]bool           // from Protect
 	room          map[peer.ID]ma.Multiaddr   // from keepRoomFor
 	addrs         map[peer.ID][]ma.Multiaddr // from AddAddrs, newest first
+	routedRetries map[peerAddr]retry         // of standbys
 	listened      []ma.Multiaddr             // cached result of listening, valid until listenedUntil
 	listenedUntil time.Time
 
@@ -79,6 +83,7 @@ func Open(config Config, key crypto.PrivKey, log *slog.Logger, deps Deps) (*Host
 		return nil, fmt.Errorf("open mesh: %w", err)
 	}
 	h := &Host{config: config, log: log, deps: deps, id: id, addrs: make(map[peer.ID][]ma.Multiaddr), room: make(map[peer.ID]ma.Multiaddr)}
+	h.routedRetries = make(map[peerAddr]retry)
 	h.gate = newGate(id, h.admit, config.Limits)
 	h.nat = newTraversal(h)
 	if h.p2p, err = h.open(key); err != nil {
@@ -87,7 +92,7 @@ func Open(config Config, key crypto.PrivKey, log *slog.Logger, deps Deps) (*Host
 	h.p2p.SetStreamHandler(streamProtocol, func(s network.Stream) {
 		p := s.Conn().RemotePeer()
 		h.keepRoomFor(s.Conn())
-		if !h.gate.serve(h.markRelayed(s, ""), cluster.NodeID(p.String()), h.trusts(p)) {
+		if !h.gate.serve(h.onPath(s, ""), cluster.NodeID(p.String()), h.trusts(p)) {
 			s.Conn().Close() // the connection is gone, even after an error
 		}
 	})
@@ -97,11 +102,9 @@ func Open(config Config, key crypto.PrivKey, log *slog.Logger, deps Deps) (*Host
 			h.connections.Unprotect(c.RemotePeer(), admittedTag)
 		}
 	}})
-	for _, addr := range config.Listen {
-		if err := h.listenAddr(addr); err != nil {
-			h.Close()
-			return nil, fmt.Errorf("open mesh: %w", err)
-		}
+	if err := h.listenAll(h.listenAddr); err != nil {
+		h.Close()
+		return nil, fmt.Errorf("open mesh: %w", err)
 	}
 	if err := h.nat.observe(); err != nil {
 		h.Close()
@@ -172,6 +175,27 @@ func newMuxer() *yamux.Transport {
 	return &muxer
 }
 
+// listenAll listens on Config.Listen. It skips the wildcard address of IPv6 if the machine has no IPv6.
+func (h *Host) listenAll(listen func(addr string) error) error {
+	var skipped []error
+	for _, addr := range h.config.Listen {
+		err := listen(addr)
+		switch {
+		case err == nil:
+		case strings.HasPrefix(addr, "/ip6/::/") && !errors.Is(err, errPortInUse):
+			skipped = append(skipped, err)
+		default:
+			return err
+		}
+	}
+	if len(skipped) == len(h.config.Listen) {
+		return errors.Join(skipped...)
+	}
+	return nil
+}
+
+var errPortInUse = errors.New("is in use")
+
 func (h *Host) listenAddr(addr string) error {
 	m, err := ma.NewMultiaddr(addr)
 	if err != nil {
@@ -183,7 +207,7 @@ func (h *Host) listenAddr(addr string) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, wsaeaddrinuse):
-		return fmt.Errorf("ollamamax may already run here: %s is in use; see `ollamamax status`, or give another port with --p2p-listen", addr)
+		return fmt.Errorf("ollamamax may already run here: %s %w; see `ollamamax status`, or give another port with --p2p-listen", addr, errPortInUse)
 	}
 	return fmt.Errorf("listen on %s: %w", addr, err)
 }
@@ -268,6 +292,7 @@ func (h *Host) Protect(members []cluster.NodeID) {
 		if !h.members[p] {
 			h.connections.Unprotect(p, memberTag)
 			h.dropRoom(p)
+			h.preferred.Delete(p)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -54,16 +55,26 @@ func (h *Host) LastRelays() map[cluster.NodeID]cluster.NodeID {
 	return relays
 }
 
-// bestConn returns the connection that libp2p takes for a new stream, or nil.
+// bestConn returns the connection for a new stream, or nil. Among equals it is the one with the most streams, as in libp2p.
 func (h *Host) bestConn(p peer.ID) (best network.Conn) {
 	for _, c := range h.p2p.Network().ConnsToPeer(p) {
 		switch {
 		case c.IsClosed():
-		case best == nil, relayed(best) && !relayed(c), relayed(best) == relayed(c) && c.Stat().NumStreams >= best.Stat().NumStreams:
+		case best == nil, h.outranks(c, best):
+			best = c
+		case !h.outranks(best, c) && c.Stat().NumStreams >= best.Stat().NumStreams:
 			best = c
 		}
 	}
 	return best
+}
+
+// outranks reports whether a has a better path than b: it is direct and b is relayed, or only a is on the preferred path.
+func (h *Host) outranks(a, b network.Conn) bool {
+	if relayed(a) || relayed(b) {
+		return !relayed(a)
+	}
+	return h.isPreferred(a) && !h.isPreferred(b)
 }
 
 func relayed(c network.Conn) bool { return isCircuit(c.RemoteMultiaddr()) }
@@ -85,52 +96,75 @@ func relayOf(c network.Conn) cluster.NodeID {
 	return cluster.NodeID(id)
 }
 
-// relayedStream is a stream through a relay. libp2p opens only new streams on a direct connection that comes later.
-type relayedStream struct {
+// pathStream is a stream that can tell when a better path than its own has appeared. Only new streams take that path.
+type pathStream struct {
 	network.Stream
 	host *Host
-	// restarts says that the stream fails as soon as there is a direct connection. Heartbeats and Raft never end their streams, and lose nothing
-	// if they must dial again. Answers end on the path on which they began. Package links moves copies.
+	// restarts says that the stream then fails, because it would hardly ever end, and loses nothing if it is dialed again.
+	// Responses end on the path on which they began.
 	restarts bool
 }
 
-// markRelayed returns a relayedStream if s uses a relay, and else s. protocol is "" for an accepted stream.
-func (h *Host) markRelayed(s network.Stream, protocol string) network.Stream {
-	if !relayed(s.Conn()) {
-		return s
-	}
-	return relayedStream{s, h, protocol == heartbeatProtocol || strings.HasPrefix(protocol, "raft/")}
+// blobsProtocol begins the name of the protocol that replicates models, in pieces.
+const blobsProtocol = "blobs/"
+
+// onPath makes a pathStream of s. protocol is "" for an accepted stream. Heartbeats leave a direct path by themselves.
+func (h *Host) onPath(s network.Stream, protocol string) pathStream {
+	restarts := strings.HasPrefix(protocol, "raft/") || strings.HasPrefix(protocol, blobsProtocol)
+	return pathStream{s, h, restarts || protocol == heartbeatProtocol && relayed(s.Conn())}
 }
 
-var errDirectNow = errors.New("a direct connection is available now: reconnect")
+var errBetterPath = errors.New("a better network path is available now: reconnect")
 
-func (s relayedStream) Read(b []byte) (int, error) {
+func (s pathStream) Read(b []byte) (int, error) {
 	if s.restarts && detour(s) {
-		return 0, errDirectNow
+		return 0, errBetterPath
 	}
 	return s.Stream.Read(b)
 }
 
-// detour reports whether a stream uses a relay although there is a direct connection.
+// detour reports whether there is a connection on a better path than that of a stream.
 func detour(s stream) bool {
-	r, ok := s.(relayedStream)
+	p, ok := s.(pathStream)
 	if !ok {
 		return false
 	}
-	best := r.host.bestConn(r.Conn().RemotePeer())
-	return best != nil && !relayed(best)
+	own := p.Conn()
+	return slices.ContainsFunc(p.host.p2p.Network().ConnsToPeer(own.RemotePeer()), func(c network.Conn) bool {
+		return c != own && !c.IsClosed() && p.host.outranks(c, own)
+	})
+}
+
+// streamOf returns the stream of a Host's net.Conn. It returns false for any other.
+func streamOf(of net.Conn) (s pathStream, ok bool) {
+	if c, isConn := of.(*conn); isConn {
+		s, ok = c.s.(pathStream)
+	}
+	return s, ok
+}
+
+// onDetour is detour for a net.Conn, which may be nil.
+func onDetour(of net.Conn) bool {
+	s, ok := streamOf(of)
+	return ok && detour(s)
+}
+
+// followPath prefers the path on which the peer has opened its heartbeats. The peer may know that the old one is dead.
+func followPath(of net.Conn) {
+	if s, ok := streamOf(of); ok && !relayed(s.Conn()) {
+		s.host.prefer(s.Conn())
+	}
 }
 
 // blameRelay returns what the error of a heartbeat stream says about the peer.
 func blameRelay(of net.Conn, err error) error {
-	c, ok := of.(*conn)
-	if !ok || IsTimeout(err) || errors.As(err, new(*RefusedError)) {
+	s, ok := streamOf(of)
+	switch {
+	case !ok, IsTimeout(err), errors.As(err, new(*RefusedError)):
 		return err
-	}
-	if detour(c.s) {
-		return fmt.Errorf("%w: %w", errDirectNow, os.ErrDeadlineExceeded) // as with a timeout, nothing is known
-	}
-	if _, ok := c.s.(relayedStream); ok {
+	case detour(s):
+		return fmt.Errorf("%w: %w", errBetterPath, os.ErrDeadlineExceeded) // as with a timeout, nothing is known
+	case relayed(s.Conn()):
 		return ErrRelayBroke
 	}
 	return err

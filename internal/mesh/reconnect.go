@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// maxReplaced is the number of connections with a peer from which on none is replaced any more: long answers may still use them all.
+// maxReplaced is the number of connections with streams to a peer from which on none is replaced any more: long answers may still use them all.
 const maxReplaced = 4
 
 // replaceable is a connection that Reconnect can replace. libp2p opens no stream on a connection that says it is closed.
@@ -29,14 +29,38 @@ func (c *replaceable) As(target any) bool {
 	return c.CapableConn.As(target)
 }
 
-type replaceableListener struct{ transport.Listener }
+// replaceableListener accepts replaceable connections. It also returns the standbys that this node has dialed.
+// libp2p calls Accept from one goroutine, until it fails.
+type replaceableListener struct {
+	transport.Listener
+	standbys <-chan transport.CapableConn
+	next     chan accepted // of the running Accept of Listener, or nil
+}
 
-func (l replaceableListener) Accept() (transport.CapableConn, error) {
-	conn, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
+type accepted struct {
+	conn transport.CapableConn
+	err  error
+}
+
+func (l *replaceableListener) Accept() (transport.CapableConn, error) {
+	if l.next == nil {
+		next := make(chan accepted, 1)
+		l.next = next
+		go func() {
+			conn, err := l.Listener.Accept()
+			next <- accepted{conn, err}
+		}()
 	}
-	return &replaceable{CapableConn: conn}, nil
+	select {
+	case conn := <-l.standbys:
+		return conn, nil
+	case a := <-l.next:
+		l.next = nil
+		if a.err != nil {
+			return nil, a.err
+		}
+		return &replaceable{CapableConn: a.conn}, nil
+	}
 }
 
 // Reconnect is Transport's. It also closes the connections that have no streams. It leaves QUIC's alone, which end after 30 s of silence.
@@ -47,6 +71,12 @@ func (h *Host) Reconnect(id cluster.NodeID) {
 		return
 	}
 	conns := h.p2p.Network().ConnsToPeer(p)
+	used := 0
+	for _, conn := range conns {
+		if conn.Stat().NumStreams > 0 {
+			used++
+		}
+	}
 	for _, conn := range conns {
 		var old *replaceable
 		switch {
@@ -56,7 +86,7 @@ func (h *Host) Reconnect(id cluster.NodeID) {
 			}
 		case len(conn.GetStreams()) == 0:
 			_ = conn.Close() // nobody uses it
-		case len(conns) < maxReplaced:
+		case used < maxReplaced:
 			old.replaced.Store(true)
 		}
 	}

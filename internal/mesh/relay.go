@@ -215,7 +215,7 @@ func (r *relayTransport) Listen(at ma.Multiaddr) (transport.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	return replaceableListener{l}, nil
+	return &replaceableListener{Listener: l}, nil
 }
 
 // relayUser is the host for libp2p's relay client, which would wait a minute for a silent relay, and try no other one meanwhile.

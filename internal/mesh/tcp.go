@@ -22,11 +22,12 @@ type directTCP struct {
 	upgrader transport.Upgrader
 	manager  network.ResourceManager
 	sockets  *sockets
+	standbys chan transport.CapableConn // which the listeners hand to libp2p
 }
 
 func newTCP(upgrader transport.Upgrader, manager network.ResourceManager) (*directTCP, error) {
 	t, err := tcp.NewTCPTransport(upgrader, manager, nil, tcp.DisableReuseport())
-	return &directTCP{t, upgrader, manager, &sockets{}}, err
+	return &directTCP{t, upgrader, manager, &sockets{}, make(chan transport.CapableConn)}, err
 }
 
 // Dial is transport.Transport's.
@@ -120,5 +121,6 @@ func (t *directTCP) Listen(at ma.Multiaddr) (transport.Listener, error) {
 		_ = plain.Close() // nobody has used it
 		return nil, err
 	}
-	return replaceableListener{t.upgrader.UpgradeGatedMaListener(t, t.upgrader.GateMaListener(l))}, nil
+	upgraded := t.upgrader.UpgradeGatedMaListener(t, t.upgrader.GateMaListener(l))
+	return &replaceableListener{Listener: upgraded, standbys: t.standbys}, nil
 }

@@ -19,7 +19,7 @@ func (s *Survey) outward(multiaddrs []string) []string {
 	return slices.DeleteFunc(slices.Clone(multiaddrs), func(a string) bool { return cluster.OnlyLocal([]string{a}) })
 }
 
-// try connects to the TCP addresses among multiaddrs, all at the same time, and notes how the first one answered.
+// try connects to the TCP addresses among multiaddrs, all at the same time, and notes an error if none answers.
 func try(ctx context.Context, multiaddrs []string, link *api.Link) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -43,36 +43,12 @@ func try(ctx context.Context, multiaddrs []string, link *api.Link) {
 			continue
 		}
 		defer r.conn.Close()
-		if !reached {
-			reached, link.VPN = true, tunnel(r.conn.LocalAddr())
-			cancel()
-		}
+		reached = true
+		cancel()
 	}
 	if !reached {
 		link.Error = err.Error()
 	}
-}
-
-// tunnel returns the name of the VPN interface that has this address, or "".
-func tunnel(addr net.Addr) string {
-	host, _, err := net.SplitHostPort(addr.String())
-	if err != nil {
-		return ""
-	}
-	interfaces, err := net.Interfaces()
-	if err != nil {
-		return ""
-	}
-	for _, i := range interfaces {
-		addrs, err := i.Addrs()
-		if err != nil || !slices.ContainsFunc(addrs, func(a net.Addr) bool { return strings.HasPrefix(a.String(), host+"/") }) {
-			continue
-		}
-		if i.Flags&net.FlagPointToPoint != 0 || strings.HasPrefix(i.Name, "wg") || strings.HasPrefix(i.Name, "zt") {
-			return i.Name
-		}
-	}
-	return ""
 }
 
 // TakesConnections reports whether the system of another machine still takes a TCP connection at its port for other nodes.

@@ -1,9 +1,9 @@
 // Package links measures the ways from this node to the other members, and keeps copies of models from filling them.
 //
 // At rest it sends three pings a minute to each member. The loss comes from the counters of TCP and QUIC. The bandwidth comes from copies that
-// fill the link. Only Measure sends test data, because a line may be metered.
+// fill the link. A line may be metered, so test data is sent only by Measure, and to choose among several paths to a member.
 //
-// Start reading at Meter.Run, then pacer.
+// Start reading at Meter.Run, then pacer and chooser.
 package links
 
 import (
@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/mesh"
 )
 
 const (
@@ -35,7 +36,10 @@ type Host interface {
 	Listen(protocol string) (net.Listener, error)
 	Dial(ctx context.Context, id cluster.NodeID, protocol string) (net.Conn, error)
 	Path(id cluster.NodeID) (path cluster.Path, relay cluster.NodeID)
+	Ends(id cluster.NodeID) mesh.Ends
 	Packets(id cluster.NodeID) (sent, lost uint64)
+	DirectPaths(ctx context.Context, id cluster.NodeID) []mesh.DirectPath
+	Transferred() int64
 }
 
 // Meter knows the links from this node to the others. It is safe for concurrent use.
@@ -51,6 +55,7 @@ type Meter struct {
 // link has the measurements of one path to a member. Meter.mu guards it.
 type link struct {
 	cluster.Link
+	ends        mesh.Ends
 	pingAt      time.Time // the next time
 	pings       int
 	trips       []time.Duration // the recent ones
@@ -76,7 +81,7 @@ func (m *Meter) Link(id cluster.NodeID) cluster.Link {
 	return cluster.Link{}
 }
 
-// Run pings the connected members, and answers their pings, until ctx ends.
+// Run pings the connected members, chooses the paths to them, and answers their pings, until ctx ends.
 func (m *Meter) Run(ctx context.Context) error {
 	listener, err := m.host.Listen(protocol)
 	if err != nil {
@@ -94,6 +99,7 @@ func (m *Meter) Run(ctx context.Context) error {
 			work.Go(func() { answer(ctx, conn) })
 		}
 	})
+	work.Go(func() { m.choosePaths(ctx) })
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	pingIfDue := func(id cluster.NodeID) {
@@ -132,6 +138,7 @@ func (m *Meter) Heard(id cluster.NodeID) {
 // update changes the link to a node, if there is a connection. It forgets the measurements of an earlier path.
 func (m *Meter) update(id cluster.NodeID, change func(*link)) {
 	path, relay := m.host.Path(id)
+	ends := m.host.Ends(id)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if path == "" {
@@ -139,8 +146,8 @@ func (m *Meter) update(id cluster.NodeID, change func(*link)) {
 		return
 	}
 	l := m.links[id]
-	if l == nil || l.Path != path || l.Relay != relay {
-		l = &link{Link: cluster.Link{Path: path, Relay: relay, Far: path == cluster.Relayed}}
+	if l == nil || l.Path != path || l.Relay != relay || l.ends != ends {
+		l = &link{Link: cluster.Link{Path: path, Relay: relay, Far: path == cluster.Relayed}, ends: ends}
 		m.links[id] = l
 	}
 	if time.Since(l.bandwidthAt) > bandwidthFor {

@@ -1,0 +1,298 @@
+package links
+
+import (
+	"context"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/mesh"
+)
+
+const (
+	firstLook = 2 * time.Second
+	lookEvery = 20 * time.Second
+
+	// A sample is the time for samplePings pings of sampleSize bytes, one after the other. It grows with the round trip and
+	// shrinks with the bandwidth, and it never puts more than one ping into a slow link's queue.
+	samplePings = 8
+	sampleSize  = 32 << 10
+	sampleTime  = 2 * time.Second // after this, the remaining pings are extrapolated
+	samples     = 3               // of each path in one comparison, if it is not decided by the first
+
+	// A new path is compared firstComparisons times, because nodes that have just started are busy. At rest it is then
+	// compared after compareEvery, or if a round trip has changed, which counts compareBurst times and then every compareGap.
+	firstComparisons = 2
+	compareEvery     = 6 * time.Hour
+	compareBurst     = 3
+	compareGap       = 10 * time.Minute
+	// No ping shows that only a bandwidth has changed. So paths are also compared every inUseGap while the member gets
+	// more than inUsePackets between two looks.
+	inUsePackets = 2000
+	inUseGap     = 2 * time.Minute
+
+	// busyBytes between two looks mean that this node's own traffic may be what slows a path down.
+	busyBytes = 4 << 20
+	// tunnelWeight makes a VPN lose against a network that measures about the same. It costs CPU, and may be metered.
+	tunnelWeight = 2
+	// maxRemembered is the number of paths to a member from which on those without a connection are forgotten.
+	maxRemembered = 16
+)
+
+// chooser keeps the traffic to one member on the fastest of the direct paths. Each node chooses for the streams that it
+// opens, so the member needs to know nothing of it.
+//
+// A path must usually be a third faster than the current one has been at its best. Jitter or load therefore cannot move
+// the traffic back and forth.
+type chooser struct {
+	host          Host
+	id            cluster.NodeID
+	comparing     chan struct{} // shared by a Meter's choosers, whose test data would slow each other down
+	atRest, inUse *rate.Limiter // of comparisons
+	records       map[mesh.Ends]*record
+	bytes         int64  // Host.Transferred at the end of the last look
+	packets       uint64 // Host.Packets at that time
+}
+
+// record has the measurements of one path.
+type record struct {
+	best, usual time.Duration // the shortest sample so far, and the median of the last comparison
+	trip        time.Duration // the round trip at the last comparison
+	comparisons int
+	comparedAt  time.Time
+}
+
+// candidate is a path that has answered in this look.
+type candidate struct {
+	mesh.DirectPath
+	*record
+	weight   time.Duration
+	tripNow  time.Duration
+	samples  []time.Duration
+	unloaded time.Duration // the shortest sample, less the share of this node's other traffic
+}
+
+// choosePaths runs a chooser for each member until ctx ends.
+func (m *Meter) choosePaths(ctx context.Context) {
+	var work sync.WaitGroup
+	defer work.Wait()
+	comparing := make(chan struct{}, 1)
+	running := map[cluster.NodeID]context.CancelFunc{}
+	for sleep(ctx, firstLook) {
+		members := m.members()
+		for id, stop := range running {
+			if !slices.Contains(members, id) {
+				stop()
+				delete(running, id)
+			}
+		}
+		for _, id := range members {
+			if running[id] == nil {
+				member, stop := context.WithCancel(ctx)
+				running[id] = stop
+				work.Go(func() { newChooser(m.host, id, comparing).run(member) })
+			}
+		}
+	}
+}
+
+func newChooser(host Host, id cluster.NodeID, comparing chan struct{}) *chooser {
+	return &chooser{
+		host: host, id: id, comparing: comparing,
+		atRest:  rate.NewLimiter(rate.Every(compareGap), compareBurst),
+		inUse:   rate.NewLimiter(rate.Every(inUseGap), compareBurst),
+		records: map[mesh.Ends]*record{},
+	}
+}
+
+func (c *chooser) run(ctx context.Context) {
+	for wait := firstLook; sleep(ctx, wait); wait = lookEvery {
+		c.look(ctx)
+		c.bytes = c.host.Transferred()
+		c.packets, _ = c.host.Packets(c.id)
+	}
+}
+
+// sleep returns false if ctx has ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+// look pings all paths, compares them if that is due, and changes to a better one. With one path it sends nothing.
+func (c *chooser) look(ctx context.Context) {
+	paths := c.host.DirectPaths(ctx, c.id)
+	if len(paths) < 2 {
+		return
+	}
+	alive, silent := c.pingAll(ctx, paths)
+	if len(alive) == 0 || ctx.Err() != nil {
+		return
+	}
+	busy := c.host.Transferred()-c.bytes > busyBytes
+	if len(alive) > 1 && c.comparisonDue(alive) {
+		c.compare(ctx, alive, busy)
+	}
+	chosen := choose(alive)
+	if chosen.Ends() != paths[0].Ends() {
+		chosen.Prefer()
+	}
+	for _, path := range silent {
+		path.CloseIfDead(ctx, chosen.DirectPath)
+	}
+}
+
+// pingAll measures the round trips, and keeps the order of the paths.
+func (c *chooser) pingAll(ctx context.Context, paths []mesh.DirectPath) (alive []*candidate, silent []mesh.DirectPath) {
+	if len(c.records) >= maxRemembered {
+		maps.DeleteFunc(c.records, func(ends mesh.Ends, _ *record) bool {
+			return !slices.ContainsFunc(paths, func(p mesh.DirectPath) bool { return p.Ends() == ends })
+		})
+	}
+	for _, path := range paths {
+		if c.records[path.Ends()] == nil {
+			c.records[path.Ends()] = new(record)
+		}
+		p := &candidate{DirectPath: path, record: c.records[path.Ends()], weight: 1}
+		if path.Tunneled() {
+			p.weight = tunnelWeight
+		}
+		if err := onPath(ctx, path, p.measureTrip); err != nil {
+			silent = append(silent, path)
+		} else {
+			alive = append(alive, p)
+		}
+	}
+	return alive, silent
+}
+
+func (c *chooser) comparisonDue(paths []*candidate) bool {
+	if slices.ContainsFunc(paths, func(p *candidate) bool { return p.comparisons < firstComparisons }) {
+		return true
+	}
+	if sent, _ := c.host.Packets(c.id); sent > c.packets+inUsePackets {
+		return c.inUse.Allow()
+	}
+	outdated := func(p *candidate) bool { return p.tripChanged() || time.Since(p.comparedAt) > compareEvery }
+	return slices.ContainsFunc(paths, outdated) && c.atRest.Allow()
+}
+
+// compare takes samples of all paths in turn. It stops as soon as the first path is the fastest.
+func (c *chooser) compare(ctx context.Context, paths []*candidate, busy bool) {
+	select {
+	case c.comparing <- struct{}{}:
+		defer func() { <-c.comparing }()
+	case <-ctx.Done():
+		return
+	}
+	shortest := func(p *candidate) time.Duration { return p.weight * slices.Min(p.samples) }
+	for range samples {
+		for _, p := range paths {
+			c.sample(ctx, p)
+		}
+		if !slices.ContainsFunc(paths, func(p *candidate) bool { return shortest(p) < shortest(paths[0]) }) {
+			break
+		}
+	}
+	for _, p := range paths {
+		p.recordSamples(busy)
+	}
+}
+
+// choose returns the first path, unless another one is clearly better.
+func choose(paths []*candidate) *candidate {
+	chosen := paths[0]
+	toBeat := chosen.weight * chosen.best * 2 / 3
+	for _, p := range paths[1:] {
+		if usual := p.weight * p.usual; p.comparisons > 0 && usual < toBeat {
+			chosen, toBeat = p, usual
+		}
+	}
+	return chosen
+}
+
+// measureTrip pings again if the round trip seems to have changed, because one ping may just be late.
+func (p *candidate) measureTrip(conn net.Conn) error {
+	p.tripNow = pingTimeout
+	for range 3 {
+		took, err := ping(conn, 0)
+		if err != nil {
+			return err
+		}
+		p.tripNow = min(p.tripNow, took)
+		if p.comparisons >= firstComparisons && !p.tripChanged() {
+			break
+		}
+	}
+	return nil
+}
+
+func (p *candidate) tripChanged() bool {
+	return muchLonger(p.tripNow, p.trip, 3*time.Millisecond) || muchLonger(p.trip, p.tripNow, 3*time.Millisecond)
+}
+
+// muchLonger reports whether a exceeds b by more than jitter explains.
+func muchLonger(a, b, noise time.Duration) bool { return a > 3*b+noise }
+
+// sample adds a sample to a path. One that fails counts as very long.
+func (c *chooser) sample(ctx context.Context, p *candidate) {
+	var took, pings time.Duration
+	before := c.host.Transferred()
+	err := onPath(ctx, p, func(conn net.Conn) error {
+		for ; pings < samplePings && took < sampleTime; pings++ {
+			one, err := ping(conn, sampleSize)
+			if err != nil {
+				return err
+			}
+			took += one
+		}
+		return nil
+	})
+	if err != nil {
+		took, pings = pingTimeout, 1
+	}
+	sample := max(took*samplePings/pings, time.Microsecond) // some clocks are coarse
+	share := min(1, float64(pings*sampleSize)/float64(c.host.Transferred()-before))
+	if unloaded := time.Duration(share * float64(sample)); len(p.samples) == 0 || unloaded < p.unloaded {
+		p.unloaded = unloaded
+	}
+	p.samples = append(p.samples, sample)
+}
+
+// recordSamples keeps the best sample so far, unless the path has become much slower than this node's traffic explains.
+func (p *candidate) recordSamples(busy bool) {
+	slices.Sort(p.samples)
+	expected := p.best
+	if busy {
+		expected *= 3 // the sample may have waited behind bytes that were written before it began
+	}
+	degraded := muchLonger(p.unloaded, expected, 20*time.Millisecond)
+	if p.comparisons == 0 || p.samples[0] < p.best || degraded {
+		p.best = p.samples[0]
+	}
+	p.usual, p.trip = p.samples[len(p.samples)/2], p.tripNow
+	p.comparisons++
+	p.comparedAt = time.Now()
+}
+
+// onPath gives measure a stream for pings on one path, for at most pingTimeout.
+func onPath(ctx context.Context, path mesh.DirectPath, measure func(net.Conn) error) error {
+	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
+	defer cancel()
+	conn, err := path.Dial(ctx, protocol)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()
+	return measure(conn)
+}
