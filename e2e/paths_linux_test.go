@@ -14,8 +14,8 @@ import (
 
 // twoOnASlowNetwork forms a cluster of two machines whose only network has the given rate.
 func twoOnASlowNetwork(t *testing.T, rate string) (c *chaos, a, b *member) {
-	c = &chaos{home: newHome(t, "a", "b")}
-	for i, name := range []string{"a", "b"} {
+	c = &chaos{home: newHome(t, "left", "right")}
+	for i, name := range []string{"left", "right"} {
 		m := supervisedFake(t, name)
 		m.env = []string{"FAKEENGINE_MODELS=" + name, "FAKEENGINE_ARGS=" + steadyEngine}
 		c.settle(m, i+1)
@@ -67,7 +67,7 @@ func stayAlive(t *testing.T, a, b *member, d time.Duration) {
 func TestAllTrafficMovesToABetterNetwork(t *testing.T) {
 	t.Parallel()
 	c, a, b := twoOnASlowNetwork(t, "5mbit")
-	resp, err := client.Post(a.url+"/api/generate", "application/json", strings.NewReader(`{"model":"b","prompt":"x","options":{"num_predict":700}}`))
+	resp, err := client.Post(a.url+"/api/generate", "application/json", strings.NewReader(`{"model":"right","prompt":"x","options":{"num_predict":700}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,8 +95,8 @@ func TestAllTrafficMovesToABetterNetwork(t *testing.T) {
 
 	c.within(a.machine, "ip link set cable down")
 	eventually(t, time.Minute, "the nodes are back on the slow network", func() bool {
-		code, by, _ := generate(t, a, "b", "hello")
-		return code == 200 && by == "b"
+		code, by, _ := generate(t, a, b.name, "hello")
+		return code == 200 && by == b.name
 	})
 }
 

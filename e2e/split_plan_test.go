@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/mesh"
 	"github.com/ollamamax/ollamamax/internal/mesh/links"
 	"github.com/ollamamax/ollamamax/internal/models/gguf"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
@@ -205,3 +206,7 @@ func slowly(to io.WriteCloser, from io.Reader, link planner.Link) {
 		}
 	}
 }
+
+func (loopHost) DirectPaths(context.Context, cluster.NodeID) []mesh.DirectPath { return nil }
+func (loopHost) Ends(cluster.NodeID) mesh.Ends                                 { return mesh.Ends{} }
+func (loopHost) Transferred() int64                                            { return 0 }

@@ -13,6 +13,7 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/hostaddr"
 )
 
 // mdnsService is the same for all clusters, so the network does not see which node belongs to which cluster.
@@ -62,7 +63,7 @@ type namedNetwork struct {
 
 // InterfaceListenAddresses returns the host's addresses, and its name.
 func (n namedNetwork) InterfaceListenAddresses() ([]ma.Multiaddr, error) {
-	addrs := slices.Clone(n.of.listening())
+	addrs := usefulAddrs(n.of.listening(), hostaddr.All())
 	if name, invalid := ma.NewComponent("dns", n.of.deps.Name+localDomain); n.of.deps.Name != "" && invalid == nil {
 		addrs = append(addrs, name.Multiaddr())
 	}
