@@ -27,9 +27,9 @@ func (p *prompt) chatCompletionsRequest() tree {
 	}
 	p.moveToolImages()
 	p.dropEarlierThinking()
-	messages := []tree{}
+	messages := &array{}
 	for _, t := range p.conversation() {
-		messages = append(messages, p.openAIMessage(t))
+		messages.add(p.openAIMessage(t))
 	}
 	request["messages"] = messages
 	return request
@@ -201,16 +201,17 @@ func (p *prompt) openAIMessage(t turn) tree {
 	return message
 }
 
-func openAIParts(content []piece) (parts []tree) {
+func openAIParts(content []piece) *array {
+	parts := &array{}
 	for _, piece := range content {
 		switch m := piece.media; {
 		case m == nil:
-			parts = append(parts, tree{"type": "text", "text": joined{piece.text}})
+			parts.add(tree{"type": "text", "text": joined{piece.text}})
 		case m.isAudio():
 			audio := tree{"data": joined{m.data}, "format": strings.TrimPrefix(m.kind, "audio/")}
-			parts = append(parts, tree{"type": "input_audio", "input_audio": audio})
+			parts.add(tree{"type": "input_audio", "input_audio": audio})
 		default:
-			parts = append(parts, tree{"type": "image_url", "image_url": tree{"url": m.asURL()}})
+			parts.add(tree{"type": "image_url", "image_url": tree{"url": m.asURL()}})
 		}
 	}
 	return parts

@@ -1,7 +1,5 @@
 package dialect
 
-import "slices"
-
 // This file writes the requests of /v1/messages.
 
 // messagesLimit is the limit of tokens for a client that has set none. This form demands one.
@@ -17,7 +15,7 @@ func (p *prompt) messagesRequest() tree {
 	p.refuseSettings()
 	turns := p.conversation()
 	if len(turns) > 0 && turns[0].role == systemRole {
-		request["system"], turns = p.anthropicBlocks(turns[0].content), turns[1:]
+		request["system"], turns = p.anthropicBlocks(&array{}, turns[0].content), turns[1:]
 	}
 	request["messages"] = p.anthropicMessages(turns)
 	p.writeAnthropicTools(request)
@@ -45,52 +43,58 @@ func (p *prompt) messagesRequest() tree {
 }
 
 // anthropicMessages returns the turns as messages. The results of tools are blocks of the user's next message.
-func (p *prompt) anthropicMessages(turns []turn) []tree {
-	messages := []tree{}
-	var results []tree
+func (p *prompt) anthropicMessages(turns []turn) *array {
+	messages, blocks := &array{}, &array{}
 	for i, t := range turns {
-		blocks := p.anthropicBlocks(t.content)
-		if t.role == toolRole {
-			results = append(results, tree{"type": "tool_result", "tool_use_id": t.callID, "content": blocks})
-			if last := i+1 == len(turns); last || turns[i+1].role != toolRole && turns[i+1].role != userRole {
-				messages, results = append(messages, tree{"role": userRole, "content": results}), nil
+		role := t.role
+		if role == toolRole {
+			role = userRole
+			blocks.add(tree{"type": "tool_result", "tool_use_id": t.callID, "content": p.anthropicBlocks(&array{}, t.content)})
+			if i+1 < len(turns) && (turns[i+1].role == toolRole || turns[i+1].role == userRole) {
+				continue
 			}
-			continue
+		} else {
+			p.addMessageBlocks(blocks, t)
 		}
-		if t.thinking != nil {
-			blocks = slices.Insert(blocks, 0, tree{"type": "thinking", "thinking": textOf(t.thinking), "signature": ""})
-		}
-		for _, c := range t.calls {
-			blocks = append(blocks, tree{"type": "tool_use", "id": c.id, "name": c.name, "input": p.argumentsObject(c)})
-		}
-		messages, results = append(messages, tree{"role": t.role, "content": slices.Insert(blocks, 0, results...)}), nil
+		messages.add(tree{"role": role, "content": blocks})
+		blocks = &array{}
 	}
 	return messages
 }
 
-func (p *prompt) anthropicBlocks(content []piece) []tree {
-	blocks := []tree{}
+func (p *prompt) addMessageBlocks(blocks *array, t turn) {
+	if t.thinking != nil {
+		blocks.add(tree{"type": "thinking", "thinking": textOf(t.thinking), "signature": ""})
+	}
+	p.anthropicBlocks(blocks, t.content)
+	for _, c := range t.calls {
+		blocks.add(tree{"type": "tool_use", "id": c.id, "name": c.name, "input": p.argumentsObject(c)})
+	}
+}
+
+// anthropicBlocks adds texts and images to blocks, and returns blocks.
+func (p *prompt) anthropicBlocks(blocks *array, content []piece) *array {
 	for _, piece := range content {
 		switch m := piece.media; {
 		case m == nil:
-			blocks = append(blocks, tree{"type": "text", "text": joined{piece.text}})
+			blocks.add(tree{"type": "text", "text": joined{piece.text}})
 		case m.isAudio():
 			p.cannotSay(m.field)
 		case m.url != nil:
-			blocks = append(blocks, tree{"type": "image", "source": tree{"type": "url", "url": joined{m.url}}})
+			blocks.add(tree{"type": "image", "source": tree{"type": "url", "url": joined{m.url}}})
 		default:
-			blocks = append(blocks, tree{"type": "image", "source": tree{"type": "base64", "media_type": m.kind, "data": joined{m.data}}})
+			blocks.add(tree{"type": "image", "source": tree{"type": "base64", "media_type": m.kind, "data": joined{m.data}}})
 		}
 	}
 	return blocks
 }
 
 func (p *prompt) writeAnthropicTools(request tree) {
-	var tools []tree
+	tools := &array{}
 	for _, t := range p.tools {
-		tools = append(tools, t.members("input_schema"))
+		tools.add(t.members("input_schema"))
 	}
-	request["tools"] = tools
+	request["tools"] = tools.orNil()
 	switch serial := p.serial != ""; {
 	case p.choice.mode == noCall:
 		request["tool_choice"] = tree{"type": "none"}

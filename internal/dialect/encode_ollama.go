@@ -3,9 +3,9 @@ package dialect
 // This file writes the requests of /api/chat and /api/generate.
 
 func (p *prompt) chatRequest() tree {
-	messages := []tree{}
+	messages := &array{}
 	for _, t := range p.conversation() {
-		messages = append(messages, p.ollamaMessage(t))
+		messages.add(p.ollamaMessage(t))
 	}
 	request := p.ollamaRequest()
 	request["messages"] = messages

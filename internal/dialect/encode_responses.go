@@ -11,18 +11,18 @@ func (p *prompt) responsesRequest() tree {
 	request := tree{"max_output_tokens": p.take("max_tokens"), "store": false}
 	p.move(request, "temperature", "top_p")
 	p.refuseSettings()
-	items := []tree{}
+	items := &array{}
 	for i, t := range p.conversation() {
-		items = append(items, p.responsesItems(t, i)...)
+		items.add(p.responsesItems(t, i)...)
 	}
 	request["input"] = items
-	var tools []tree
+	tools := &array{}
 	for _, t := range p.tools {
 		declared := t.members("parameters")
 		declared["type"], declared["strict"] = "function", t.strict != "" // only here a function is strict by default
-		tools = append(tools, declared)
+		tools.add(declared)
 	}
-	request["tools"] = tools
+	request["tools"] = tools.orNil()
 	p.writeOpenAIChoice(request)
 	if p.format.schema != nil {
 		format := p.format.openAI()
@@ -71,18 +71,18 @@ func (p *prompt) responsesItems(t turn, index int) (items []tree) {
 	return items
 }
 
-func (p *prompt) responsesParts(content []piece, textType string) []tree {
-	parts := []tree{}
+func (p *prompt) responsesParts(content []piece, textType string) *array {
+	parts := &array{}
 	for _, piece := range content {
 		switch m := piece.media; {
 		case m == nil && textType == "output_text":
-			parts = append(parts, tree{"type": textType, "text": joined{piece.text}, "annotations": []tree{}})
+			parts.add(tree{"type": textType, "text": joined{piece.text}, "annotations": []tree{}})
 		case m == nil:
-			parts = append(parts, tree{"type": textType, "text": joined{piece.text}})
+			parts.add(tree{"type": textType, "text": joined{piece.text}})
 		case m.isAudio():
 			p.cannotSay(m.field)
 		default:
-			parts = append(parts, tree{"type": "input_image", "image_url": m.asURL(), "detail": "auto"})
+			parts.add(tree{"type": "input_image", "image_url": m.asURL(), "detail": "auto"})
 		}
 	}
 	return parts

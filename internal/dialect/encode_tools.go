@@ -61,9 +61,10 @@ func (p *prompt) writeOpenAIChoice(request tree) {
 }
 
 // functionList returns the tools as /api/chat and chat completions declare them.
-func (p *prompt) functionList() (list []tree) {
+func (p *prompt) functionList() *array {
+	list := &array{}
 	for _, t := range p.tools {
-		list = append(list, tree{"type": "function", "function": t.members("parameters")})
+		list.add(tree{"type": "function", "function": t.members("parameters")})
 	}
-	return list
+	return list.orNil()
 }

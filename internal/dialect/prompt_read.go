@@ -14,8 +14,8 @@ import (
 const (
 	maxPromptItems = 100_000 // elements of all its lists: messages, their parts, calls and tools
 	maxPromptName  = 512     // bytes in a name or an id
-	// itemMemory is about the most memory that an item takes until its translation is sent.
-	itemMemory = 2 << 10
+	// itemMemory is the most memory that an item takes until its translation is sent, with room for the garbage collector.
+	itemMemory = 1 << 10
 	// freeMemory is the memory that a translation takes before it reserves any.
 	freeMemory = 64 << 10
 )
