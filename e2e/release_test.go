@@ -14,6 +14,9 @@ import (
 // oldestPeer is the oldest release whose nodes must work in one cluster with today's.
 const oldestPeer = "466aa22"
 
+// newestPeer is the latest release.
+const newestPeer = "f829090"
+
 // releases has a folder for each release, with what the release offered and stored. Nothing ever rewrites these files.
 const releases = "testdata/releases"
 
@@ -24,7 +27,13 @@ var buildOldestPeer = sync.OnceValues(func() (string, error) { return buildRelea
 // oldProgram returns the program of oldestPeer, or skips the test.
 func oldProgram(t *testing.T) string {
 	t.Helper()
-	program, err := buildOldestPeer()
+	return builtOrSkip(t, buildOldestPeer)
+}
+
+// builtOrSkip returns the program of a release, or skips the test if there is no git history.
+func builtOrSkip(t *testing.T, build func() (string, error)) string {
+	t.Helper()
+	program, err := build()
 	if errors.Is(err, errNoHistory) {
 		t.Skip(err)
 	}

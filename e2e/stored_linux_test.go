@@ -26,7 +26,10 @@ func TestWhatAReleaseStoredOpensWhole(t *testing.T) {
 	eachRelease(t, func(t *testing.T, folder string) {
 		r := newRoom(t, http.NotFoundHandler())
 		facts := r.unpack(folder)
-		r.checkTokens(facts)
+		r.checkState(facts)
+		if facts.Engines {
+			r.startEngines()
+		}
 		r.start("studio")
 		r.start("tower")
 		r.start("mini", "--listen", fmt.Sprint(":", roomPorts["mini"])) // so that it asks for keys
@@ -40,6 +43,9 @@ func TestWhatAReleaseStoredOpensWhole(t *testing.T) {
 			if _, err := r.try(roomCommand("mini", "nodes --token "+facts.RevokedKey)...); err == nil {
 				t.Error("a revoked key is valid again")
 			}
+		}
+		if facts.Engines {
+			r.useEngines()
 		}
 		r.checkWhoseCopies(filepath.Base(folder) != "56f18c2") // that release did not note which copies it had made
 		r.checkBackup()
@@ -66,16 +72,10 @@ func (r *room) unpack(folder string) (facts storedFacts) {
 	return facts
 }
 
-// checkTokens reads the agreed state itself, because the tokens have expired since the release stored them.
-func (r *room) checkTokens(facts storedFacts) {
+// checkState reads the agreed state itself, because the tokens have expired since the release stored them.
+func (r *room) checkState(facts storedFacts) {
 	r.t.Helper()
-	dir := filepath.Join(r.dir, "studio")
-	id, err := membership.Identity(dir)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	onlyLooking := errors.New("change nothing")
-	_, err = consensus.Recover(consensus.Config{Dir: filepath.Join(dir, "raft")}, id, func(s *cluster.State) error {
+	r.readState(func(s *cluster.State) {
 		for text, want := range map[string]error{facts.Token: nil, facts.RevokedToken: cluster.ErrTokenUnknown} {
 			token, err := cluster.ParseToken(text)
 			if err == nil {
@@ -88,6 +88,23 @@ func (r *room) checkTokens(facts storedFacts) {
 		if len(s.Barred) != 1 {
 			r.t.Errorf("one machine was removed, and these are barred: %v", s.Barred)
 		}
+		if s.LeastFormat != facts.LeastFormat {
+			r.t.Errorf("the State admits nodes of format %d, want %d", s.LeastFormat, facts.LeastFormat)
+		}
+	})
+}
+
+// readState calls read with the State in studio's data directory. The node must not be running.
+func (r *room) readState(read func(*cluster.State)) {
+	r.t.Helper()
+	dir := filepath.Join(r.dir, "studio")
+	id, err := membership.Identity(dir)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	onlyLooking := errors.New("change nothing")
+	_, err = consensus.Recover(consensus.Config{Dir: filepath.Join(dir, "raft")}, id, func(s *cluster.State) error {
+		read(s)
 		return onlyLooking
 	}, slog.New(slog.DiscardHandler))
 	if !errors.Is(err, onlyLooking) {

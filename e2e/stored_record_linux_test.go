@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
@@ -21,6 +22,9 @@ type storedFacts struct {
 	RevokedToken string `json:"revoked_token"`
 	Key          string `json:"key,omitempty"`
 	RevokedKey   string `json:"revoked_key,omitempty"`
+	// LeastFormat is that of the State. Engines says that studio has added engines.
+	LeastFormat int  `json:"least_format,omitempty"`
+	Engines     bool `json:"engines,omitempty"`
 }
 
 // lasting has the parts of each command's output that a restart must not change.
@@ -33,6 +37,8 @@ var lasting = map[string]string{
 	"usage":           "usage.#.{user,key,model,requests,prompt_tokens,output_tokens,took}",
 	"audit":           "entries",
 	"audit --refused": "entries",
+	"engine list": `engines.#(name!="main")#.{node,name,address,models,"kind":engine.kind,` +
+		`"reserve":engine.reserve.{daily_tokens,max_wait_seconds,timeout_seconds}}`,
 }
 
 const storedSettings = `
@@ -41,6 +47,8 @@ api: {max_connections: 500}
 p2p: {mdns: false}
 cluster: {voters: 3}
 engine: {slots: 2}
+engines:
+- {name: spare, url: "http://127.0.0.1:5009", kind: openai, slots: 2, reserve: true, daily_tokens: 5000, max_wait: 5s, timeout: 1m}
 gateway: {timeouts: {header: 20s}, resume: {drain_grace: 45s}}
 schedule: {policy: weighted, weights: {tower: 2}}
 models: {replicas: 1, mirror: "http://127.0.0.1:5000", disk_reserve_bytes: 1000, check_every: 48h}
@@ -56,27 +64,21 @@ func TestRecordWhatIsStored(t *testing.T) {
 		}
 	}
 	r := newRoom(t, registry)
-	help := r.must(binary, "--help")
-	has := func(command string) bool { return strings.Contains(help, "\n  "+strings.Fields(command)[0]+" ") }
 	r.must("sh", "-c", `echo "$1" >/mnt/short.yaml && "$0" config show --config /mnt/short.yaml >/mnt/settings.yaml`, binary, storedSettings)
 
 	facts := storedFacts{Shown: map[string]json.RawMessage{}}
 	r.addMachines(&facts)
 	r.addModels()
-	if has("key") {
-		r.addPeople(&facts)
-	}
-	if has("backup") {
-		r.at("studio", "backup /mnt/backup.json")
-	}
+	r.addPeople(&facts)
+	r.addEngines(&facts)
+	r.at("studio", "backup /mnt/backup.json")
 	r.until("mini is drained", func() bool { return r.shows("studio", "nodes", `nodes.#(name=="mini").state`).Str == "drained" })
 	for command, part := range lasting {
-		if has(command) {
-			facts.Shown[command+" | "+part] = json.RawMessage(r.shows("studio", command, part).Raw)
-		}
+		facts.Shown[command+" | "+part] = json.RawMessage(r.shows("studio", command, part).Raw)
 	}
 	facts.At = time.Now().UTC()
 	r.stop()
+	r.readState(func(s *cluster.State) { facts.LeastFormat = s.LeastFormat })
 
 	// The archive keeps the exact time of each file. The cluster knows its own copies of models by that.
 	r.must(append(strings.Fields("tar -C /mnt --format=posix --numeric-owner -czf /mnt/data.tar.gz"), roomNodes...)...)
@@ -101,6 +103,7 @@ func (r *room) addMachines(facts *storedFacts) {
 	facts.RevokedToken = firstWord(r.at("studio", "token create --ttl 720h"))
 	r.at("studio", "token revoke "+r.shows("studio", "token list", "tokens.0.id").Str)
 	facts.Token = firstWord(r.at("studio", "token create --ttl 720h"))
+	r.addChangedKey("agent")
 	r.stop()
 	r.must(binary, "recover", "--data-dir", "/mnt/studio")
 	r.start("studio")
@@ -129,9 +132,16 @@ func (r *room) addModels() {
 	})
 }
 
+// addChangedKey makes a key with a priority, and changes its permissions. That needs State format 10 and backup format 2.
+func (r *room) addChangedKey(name string) {
+	key := firstWord(r.at("studio", "key create --priority low --no-reserve --name "+name))
+	r.at("studio", "key change "+key+" --priority high --limit 50/m")
+}
+
 // addPeople makes keys of several kinds, and uses them.
 func (r *room) addPeople(facts *storedFacts) {
 	facts.Key = firstWord(r.at("studio", "key create --name open-webui --models shar* --limit 600/m --limit 5000/d"))
+	r.addChangedKey("batch")
 	r.at("tower", "key create --name backups --role administrator")
 	facts.RevokedKey = firstWord(r.at("studio", "key create --name old-script --role operator"))
 	r.at("studio", "key revoke "+facts.RevokedKey)

@@ -14,16 +14,7 @@ import (
 // TestARollingUpgradeLosesNoAnswer upgrades three nodes of oldestPeer one by one. Meanwhile both releases continue each other's answers.
 func TestARollingUpgradeLosesNoAnswer(t *testing.T) {
 	t.Parallel()
-	old := oldProgram(t)
-	const settings = "schedule: {policy: weighted}\nengine: {slots: 16}\n" + unfrozen
-	a := tuned(t, "a", settings) // has no model, so each answer comes from another node
-	b := tuned(t, "b", settings, "-model", "m", "-slots", "16", "-token-gap", "10ms")
-	c := tuned(t, "c", settings, "-model", "m", "-slots", "16", "-token-gap", "10ms")
-	a.executable, b.executable, c.executable = old, old, old
-	u := &upgrade{t: t, nodes: form(t, a, b, c), prompts: mixed(len(generating)*3, "m", 40)[len(generating):]}
-	u.want = told(t, u.prompts)
-	u.nodes.warm(t, "m", b, c)
-
+	u, a, b, c := newUpgrade(t, oldestPeer, oldProgram(t))
 	u.underLoad(b, a, c)
 	u.breakAnswers(a, c, b) // an old node asks: from old to new
 	u.breakAnswers(a, b, c) // and from new to old
@@ -33,9 +24,35 @@ func TestARollingUpgradeLosesNoAnswer(t *testing.T) {
 	u.underLoad(c, a, b)
 }
 
+// TestARollingUpgradeFromTheLatestReleaseLosesNoAnswer does the same from newestPeer, with one failover in each direction.
+func TestARollingUpgradeFromTheLatestReleaseLosesNoAnswer(t *testing.T) {
+	t.Parallel()
+	program := builtOrSkip(t, func() (string, error) { return buildRelease(newestPeer) })
+	u, a, b, c := newUpgrade(t, newestPeer, program)
+	u.underLoad(b, a, c)
+	u.breakAnswers(a, c, b) // an old node asks: from old to new
+	u.underLoad(a, b, c)
+	u.breakAnswers(a, b, c) // a new node asks: from new to old
+	u.underLoad(c, a, b)
+}
+
+// newUpgrade starts three nodes with the program of a release.
+func newUpgrade(t *testing.T, release, program string) (u *upgrade, a, b, c *member) {
+	const settings = "schedule: {policy: weighted}\nengine: {slots: 16}\n" + unfrozen
+	a = tuned(t, "a", settings) // has no model, so each answer comes from another node
+	b = tuned(t, "b", settings, "-model", "m", "-slots", "16", "-token-gap", "10ms")
+	c = tuned(t, "c", settings, "-model", "m", "-slots", "16", "-token-gap", "10ms")
+	a.executable, b.executable, c.executable = program, program, program
+	u = &upgrade{t: t, release: release, nodes: form(t, a, b, c), prompts: mixed(len(generating)*3, "m", 40)[len(generating):]}
+	u.want = told(t, u.prompts)
+	u.nodes.warm(t, "m", b, c)
+	return u, a, b, c
+}
+
 // upgrade is a cluster that is being upgraded.
 type upgrade struct {
 	t       *testing.T
+	release string // that the nodes begin with
 	nodes   testCluster
 	prompts []prompt // first one stream on each route, then one whole answer on each
 	want    []reply
@@ -43,7 +60,7 @@ type upgrade struct {
 
 // underLoad upgrades a node as docs/upgrade.md says, while clients ask the other nodes without a pause.
 func (u *upgrade) underLoad(m *member, asked ...*member) {
-	if v := nodeOf(u.t, asked[0], m.name).Version; v != oldestPeer {
+	if v := nodeOf(u.t, asked[0], m.name).Version; v != u.release {
 		u.t.Fatalf("%s runs %q before its upgrade", m.name, v)
 	}
 	load, end := context.WithCancel(u.t.Context())
@@ -71,7 +88,7 @@ func (u *upgrade) underLoad(m *member, asked ...*member) {
 	u.nodes.settled(u.t)
 	u.undrain(m)
 	moreAnswers()
-	if v := nodeOf(u.t, asked[0], m.name).Version; v == oldestPeer {
+	if v := nodeOf(u.t, asked[0], m.name).Version; v == u.release {
 		u.t.Errorf("%s still runs the old program", m.name)
 	}
 	u.t.Logf("%d answers while %s was upgraded", answered.Load(), m.name)
