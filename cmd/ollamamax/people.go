@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"path"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -37,6 +39,9 @@ func inviteCommand() *cobra.Command {
 func invite(ctx context.Context, cmd *cobra.Command, c *api.Client, request api.InvitationRequest) (string, error) {
 	if err := cluster.CheckUserName(request.User); err != nil {
 		return "", err
+	}
+	if end := path.Base(request.Address); slices.Contains([]string{"api", "v1", "ui"}, end) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: --address ends in /%s. Leave that out, unless a reverse proxy serves the whole node there.\n", end)
 	}
 	var i api.Invitation
 	if err := c.Call(ctx, http.MethodPost, "/api/v1/invitations", request, &i); err != nil {

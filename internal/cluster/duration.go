@@ -25,9 +25,26 @@ var timeUnits = map[string]time.Duration{
 // durationPart matches the first number of a duration, with its unit.
 var durationPart = regexp.MustCompile(`^([0-9]+,[0-9]{1,2}|[0-9]*\.?[0-9]+) *(\pL*) *`)
 
-// ParseDuration reads what time.ParseDuration reads, and also days, weeks, years and whole words: 7d, 1d12h, 90 days, 1h 30min.
-// It refuses a number without a unit, because "90" may be seconds or days.
+// ParseDuration reads what ParseUsualDuration reads, and the odd forms that version 0.2.0 accepted, such as +1d and 1d30m1h.
 func ParseDuration(text string) (time.Duration, error) {
+	d, err := ParseUsualDuration(text)
+	if err == nil {
+		return d, nil
+	}
+	number, rest, hasDays := strings.Cut(text, "d")
+	days, notNumber := strconv.ParseFloat(number, 64)
+	if !hasDays || notNumber != nil {
+		return 0, err
+	}
+	if d, wrong := time.ParseDuration(strconv.FormatFloat(days*24, 'f', -1, 64) + "h" + rest); wrong == nil {
+		return d, nil
+	}
+	return 0, err
+}
+
+// ParseUsualDuration reads what time.ParseDuration reads, and also days, weeks, years and whole words: 7d, 1d12h, 90 days, 1h 30min.
+// It refuses a number without a unit, because "90" may be seconds or days.
+func ParseUsualDuration(text string) (time.Duration, error) {
 	if d, err := time.ParseDuration(text); err == nil {
 		return d, nil
 	}

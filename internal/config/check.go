@@ -126,6 +126,10 @@ func canListen(host string) bool {
 }
 
 func (c Config) checkAddresses(f *findings) {
+	for _, setting := range []string{"fault.webhook", "models.mirror"} {
+		u, err := url.Parse(c.setting(setting).String())
+		f.add(err == nil && !isPort(u.Port()), "%s has an invalid port: use 1 to 65535", setting)
+	}
 	for _, addr := range c.P2P.Announce {
 		parts := transport.FindStringSubmatch(addr)
 		f.add(parts == nil || net.ParseIP(parts[2]).IsUnspecified(),
@@ -186,8 +190,10 @@ func (c Config) checkAmounts(f *findings) {
 
 // warnOfEnginePath warns of the base addresses that clients of an Ollama use. They are no error, because a proxy may have such a path.
 func (c *Config) warnOfEnginePath() {
-	address := strings.TrimSuffix(c.Engine.URL, "/")
-	if c.Engine.Can().AnyRoute && (strings.HasSuffix(address, "/v1") || strings.HasSuffix(address, "/api")) {
-		c.Warnings = append(c.Warnings, c.Sources["engine.url"]+": engine.url ends in /api or /v1: remove that, unless a proxy adds it to Ollama's address")
+	if c.Engine.Can().AnyRoute && clientPath.MatchString(c.Engine.URL) {
+		const warning = "engine.url ends in /api or /v1, or in a route below them: remove that, unless a proxy adds it to Ollama's address"
+		c.Warnings = append(c.Warnings, c.Sources["engine.url"]+": "+warning)
 	}
 }
+
+var clientPath = regexp.MustCompile(`/(api|v1)(/(chat|chat/completions|generate|tags|embed|embeddings|models))?/?$`)

@@ -50,14 +50,23 @@ func (c *Config) keepEarlierValues() {
 			c.Node.DataDir = filepath.Join(home, rest)
 		}
 	}
-	if c.Cluster.Voters > maxVoters {
-		c.Warnings = append(c.Warnings, fmt.Sprintf("%s: cluster.voters is treated as %d, which is the maximum", c.Sources["cluster.voters"], maxVoters))
-		c.Cluster.Voters = maxVoters
-	}
+	c.limit("cluster.voters", maxVoters)
+	c.limit("p2p.limits.backlog", maxBacklog)
 	if c.Models.CheckRate == 0 && c.Models.CheckEvery < time.Second { // there are no checks
 		c.Models.CheckEvery = models.Default().CheckEvery
 	}
 	if stall := &c.Gateway.Stall; c.Sources["gateway.stall.ceiling"] == "" { // its default was longer
 		stall.Ceiling = max(stall.Ceiling, stall.Floor)
+	}
+}
+
+// maxBacklog limits p2p.limits.backlog, whose memory is taken at the start.
+const maxBacklog = 1 << 20
+
+// limit lowers a number to its maximum, with a warning.
+func (c *Config) limit(path string, most int64) {
+	if setting := c.setting(path); setting.Int() > most {
+		c.Warnings = append(c.Warnings, fmt.Sprintf("%s: %s is treated as %d, which is the maximum", c.Sources[path], path, most))
+		setting.SetInt(most)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -47,15 +48,46 @@ func (r *reader) engine(node ast.Node) (other engine.Other, err error) {
 		if err := r.value("engine."+e.name, e.value, field); err != nil {
 			return other, fmt.Errorf("%s: %w", e.name, err)
 		}
+		r.warnOfEntry(e, field)
+	}
+	if strings.HasSuffix(strings.TrimRight(other.URL, "/ "), "/api") {
+		r.readAPIPath(node, &other)
 	}
 	return other, err
 }
+
+// zeroAdvice has the settings of an entry in which 0 looks like "none", but means the default.
+var zeroAdvice = map[string]string{
+	"max_wait": fmt.Sprintf("max_wait is 0, which means the default of %v: write 1ms to use the provider without waiting", cluster.DefaultMaxWait),
+	"timeout":  "timeout is 0, which means the default: write 24h for the longest timeout",
+}
+
+// warnOfEntry warns of a setting of an entry that has been read, and may not do what it seems to.
+func (r *reader) warnOfEntry(e entry, field reflect.Value) {
+	if advice, has := zeroAdvice[e.name]; has && field.IsZero() && e.value.Type() != ast.NullType {
+		r.warn(e.value, "engines: "+advice)
+	}
+}
+
+// readAPIPath removes /api from the URL of an Ollama. For other engines it only warns, because OpenRouter's routes really are below /api.
+func (r *reader) readAPIPath(node ast.Node, other *engine.Other) {
+	base := strings.TrimSuffix(engine.TidyURL(other.URL), "/api")
+	kind := cluster.EngineKind(strings.ToLower(string(other.Kind)))
+	if strings.HasSuffix(base, ":11434") || kind == cluster.Ollama && !strings.HasPrefix(base, "https:") {
+		other.URL = base
+		return
+	}
+	r.warn(node, "engines: url ends in /api: remove that if the engine is an Ollama, or else add /v1")
+}
+
+// bearer matches the beginning of an Authorization header, which people copy together with the key.
+var bearer = regexp.MustCompile(`^(?i)bearer +`)
 
 // tidyEngines gives the entries of engines their clean form. An entry with a URL and without a name is called by its host and port.
 func (c *Config) tidyEngines() {
 	for i := range c.Engines {
 		e := &c.Engines[i]
-		e.URL, e.APIKey = engine.TidyURL(e.URL), engine.APIKey(strings.TrimSpace(string(e.APIKey)))
+		e.URL, e.APIKey = engine.TidyURL(e.URL), engine.APIKey(bearer.ReplaceAllString(strings.TrimSpace(string(e.APIKey)), ""))
 		e.Kind = cluster.EngineKind(strings.ToLower(strings.TrimSpace(string(e.Kind))))
 		e.Command, e.ModelsDir = input.Path(e.Command), input.Path(e.ModelsDir)
 		if e.Name = strings.TrimSpace(e.Name); e.Name == "" && e.URL != "" {

@@ -20,7 +20,7 @@ const (
 	maxMarks    = 20_000  // line breaks and punctuation marks of YAML; also the values, with aliases replaced
 	maxDepth    = 16      // sections and lists within each other
 	maxName     = 256     // bytes in the name before a colon
-	maxMistakes = 20      // in one error
+	maxMistakes = 20      // in one error; also the warnings about spellings
 )
 
 // Load reads a configuration file. Settings that it lacks keep their defaults. An empty path returns the defaults.

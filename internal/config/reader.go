@@ -19,6 +19,7 @@ type reader struct {
 	anchors  map[string]ast.Node
 	aliases  map[*ast.AliasNode]ast.Node // what each alias stands for
 	retired  []string                    // the paths of the retired settings that the file has
+	reading  string                      // the path of the setting that is being read; "" between settings
 	mistakes []error
 
 	values, bytes int   // read so far; each use of an alias counts again
@@ -63,16 +64,21 @@ func (r *reader) resolve(node ast.Node) (ast.Node, error) {
 			return nil, nil
 		case *ast.AnchorNode:
 			if node = n.Value; node == nil || node.Type() == ast.NullType {
-				return nil, errNeedsQuotes
+				return nil, r.tolerate(n, errNeedsQuotes, "the value is ignored")
 			}
 		case *ast.AliasNode:
 			if node = r.aliases[n]; node == nil {
 				return nil, errNeedsQuotes
 			}
 		case *ast.TagNode:
-			if node = n.Value; !strings.HasPrefix(n.Start.Value, "!!") {
-				return nil, errNeedsQuotes
+			value, err := r.untag(n)
+			if err != nil {
+				return nil, err
 			}
+			node = value
+		case *ast.MappingKeyNode:
+			r.warn(n, `"?" marks a name in YAML: write NAME: VALUE instead, and put a value that begins with "?" in quotes`)
+			node = n.Value
 		case *ast.LiteralNode:
 			node = n.Value
 		default:
@@ -165,10 +171,11 @@ func (r *reader) setting(path string, e entry, section reflect.Value) {
 	case r.config.Sources[at] != "":
 		r.wrong(e.key, at+" is also set at "+r.config.Sources[at]+": remove one of them")
 	default:
-		r.config.Sources[at] = r.place(e.key)
+		r.config.Sources[at], r.reading = r.place(e.key), at
 		if err := r.value(at, e.value, field); err != nil {
 			r.wrong(e.value, at+": "+err.Error())
 		}
+		r.reading = ""
 	}
 }
 
@@ -178,6 +185,10 @@ func (r *reader) wrong(node ast.Node, what string) {
 	r.mistakes = append(r.mistakes, errors.New(r.place(node)+": "+hideSecrets(what)))
 }
 
+// warn adds a warning, unless the file has that one or too many already. An alias may repeat a value thousands of times.
 func (r *reader) warn(node ast.Node, what string) {
-	r.config.Warnings = append(r.config.Warnings, r.place(node)+": "+what)
+	warning := r.place(node) + ": " + what
+	if len(r.config.Warnings) < maxMistakes && !slices.Contains(r.config.Warnings, warning) {
+		r.config.Warnings = append(r.config.Warnings, warning)
+	}
 }

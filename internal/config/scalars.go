@@ -27,7 +27,7 @@ func parseValue(path, text string, setting reflect.Value) (any, error) {
 	text = strings.TrimSpace(text)
 	switch setting.Interface().(type) {
 	case time.Duration:
-		d, err := cluster.ParseDuration(text)
+		d, err := cluster.ParseUsualDuration(text)
 		return min(d, longest), err
 	case cluster.Size:
 		return cluster.ParseSize(text)

@@ -96,10 +96,8 @@ func checkShape(file string, tokens token.Tokens) error {
 			brackets++
 		case token.SequenceEndType, token.MappingEndType:
 			brackets = max(0, brackets-1)
-		case token.SequenceEntryType:
+		case token.SequenceEntryType, token.MappingKeyType:
 			open(t)
-		case token.MappingKeyType:
-			return fmt.Errorf(`%s: a value that begins with "?" needs quotes`, placeOf(file, t))
 		case token.MappingValueType:
 			if t.Prev != nil && len(t.Prev.Value) > maxName {
 				return fmt.Errorf("%s: the name is longer than %d bytes", placeOf(file, t.Prev), maxName)

@@ -10,7 +10,9 @@ import (
 )
 
 // pathSettings are the settings that name a file or a folder.
-var pathSettings = []string{"node.data_dir", "api.tls.cert_file", "api.tls.key_file", "engine.command", "engine.models_dir"}
+var pathSettings = []string{
+	"node.data_dir", "api.tls.cert_file", "api.tls.key_file", "engine.command", "engine.models_dir", "prompt_cache.folder",
+}
 
 // wordSettings are the settings whose value is one of a few words.
 var wordSettings = []string{
@@ -49,6 +51,7 @@ func (c *Config) Tidy() {
 		c.Engine.URL = "http://" + c.Engine.URL
 	}
 	c.tidyEngines()
+	c.Cluster.Founders = splitAtCommas(c.Cluster.Founders)
 	c.API.Listen = ListenAddress(c.API.Listen)
 	if addr, err := netip.ParseAddr(c.P2P.DNSServer); err == nil {
 		c.P2P.DNSServer = netip.AddrPortFrom(addr, 53).String()
@@ -58,6 +61,16 @@ func (c *Config) Tidy() {
 			c.API.CORS.AllowedOrigins[i] = strings.TrimSuffix(origin, "/") // browsers show the slash, and send the origin without it
 		}
 	}
+}
+
+// splitAtCommas returns the names in a list whose entries may be lists themselves, such as ["a, b"].
+func splitAtCommas(entries []string) (names []string) {
+	for name := range strings.SplitSeq(strings.Join(entries, ","), ",") {
+		if name = strings.TrimSpace(name); name != "" {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // ListenAddress returns api.listen as HOST:PORT. Like OLLAMA_HOST, the text may begin with http://, and an IP address may lack the port.

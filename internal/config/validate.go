@@ -11,6 +11,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/engine"
+	"github.com/ollamamax/ollamamax/internal/models"
 )
 
 const maxVoters = 15
@@ -71,7 +72,7 @@ func (c Config) mistakes() []error {
 		c.PromptCache.Validate(),
 		c.Telemetry.Validate())
 	f.join(engine.ValidateOthers(c.Engine, c.Engines))
-	if strings.Contains(c.Models.Mirror, "@") || c.Models.Mirror != "" && !isURL(c.Models.Mirror) { // the error of Models would repeat a password
+	if c.Models.Mirror != "" && !isMirror(c.Models.Mirror) { // the error of Models would repeat a password
 		f.add(true, "models.mirror must be a URL without a user name or password, such as https://registry.ollama.ai")
 		c.Models.Mirror = ""
 	}
@@ -81,7 +82,14 @@ func (c Config) mistakes() []error {
 
 func isURL(text string) bool {
 	u, err := url.Parse(text)
-	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" && isPort(u.Port())
+	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != ""
+}
+
+// isMirror reports whether a text can be models.mirror. It also refuses what may be a password with a slash in it.
+func isMirror(text string) bool {
+	alone := models.Default()
+	alone.Mirror = text
+	return isURL(text) && (!strings.Contains(text, "@") || alone.Validate() == nil)
 }
 
 func isPort(text string) bool {
@@ -114,6 +122,4 @@ func (c Config) validateRanges(f *findings) {
 		d := time.Duration(c.setting(path).Int())
 		f.add(d > 0 && d < shortest, "%s is %v, which is too short: use at least 1s", path, d)
 	}
-	const mostBacklog = 1 << 20 // its memory is taken at the start
-	f.add(c.P2P.Limits.Backlog > mostBacklog, "p2p.limits.backlog is %d: give at most %d", c.P2P.Limits.Backlog, mostBacklog)
 }

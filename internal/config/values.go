@@ -37,7 +37,7 @@ func (r *reader) value(path string, node ast.Node, into reflect.Value) error {
 	if into.Type() == reflect.TypeFor[time.Duration]() {
 		text = r.withUnit(path, node, text)
 	}
-	v, err := parseValue(path, text, into)
+	v, err := r.scalar(path, node, text, into)
 	if err == nil {
 		into.Set(reflect.ValueOf(v).Convert(into.Type()))
 	}
@@ -58,7 +58,7 @@ func (r *reader) text(node ast.Node) (string, error) {
 	}
 	text := node.GetToken().Value
 	if strings.ContainsRune(text, utf8.RuneError) {
-		return "", errors.New("the value is not valid UTF-8: save the file as UTF-8")
+		return text, r.tolerate(node, errors.New("the value is not valid UTF-8: save the file as UTF-8"), "the invalid bytes are replaced")
 	}
 	if first, _ := utf8.DecodeRuneInString(text); strings.ContainsRune("“„‘", first) { // a word processor has replaced the quotes
 		text = input.Unquote(text)
@@ -88,6 +88,10 @@ func (r *reader) list(path string, node ast.Node, into reflect.Value) error {
 	}
 	limits := []cluster.Limit{} // the only other kind of list
 	for _, text := range texts {
+		if text == "" {
+			r.warn(node, path+" has an empty entry, which has no effect: remove it")
+			continue
+		}
 		more, err := cluster.ParseLimits(text)
 		if err != nil {
 			return err
@@ -115,6 +119,8 @@ func splitList(path, text string) ([]string, error) {
 	return input.List(text), nil
 }
 
+var errNameWithValue = errors.New("write each entry as NAME: VALUE, with a space after the colon")
+
 // mapping reads a setting that has names with values.
 func (r *reader) mapping(path string, node ast.Node, into reflect.Value) error {
 	if sequence, is := node.(*ast.SequenceNode); is && into.Type().Elem().Kind() == reflect.String {
@@ -127,7 +133,10 @@ func (r *reader) mapping(path string, node ast.Node, into reflect.Value) error {
 	all := reflect.MakeMap(into.Type())
 	for _, e := range entries {
 		if secretMaps[path] && strings.ContainsAny(e.name, "=: ") { // the name has the value in it, and names are shown
-			return errors.New("write each entry as NAME: VALUE, with a space after the colon")
+			if err := r.tolerate(e.key, errNameWithValue, "this entry does not set what it names"); err != nil {
+				return err
+			}
+			continue
 		}
 		v := reflect.New(into.Type().Elem()).Elem()
 		if err := r.value(path, e.value, v); err != nil {

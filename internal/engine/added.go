@@ -135,10 +135,11 @@ func (s *Set) Add(ctx context.Context, o Other) (name string, err error) {
 	}
 	asking, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
-	found, err := Find(asking, o.config(""), Deps{Name: o.Name, OtherCluster: s.otherCluster(o)})
+	found, address, err := findAround(asking, o.config(""), Deps{Name: o.Name, OtherCluster: s.otherCluster(o)})
 	if err != nil {
 		return "", cluster.Explained(errors.Join(ErrInvalid, err), err.Error())
 	}
+	o.URL = address
 
 	s.mu.Lock()
 	if !named {

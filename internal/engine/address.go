@@ -2,16 +2,19 @@ package engine
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// TidyURL completes the address of an engine as people write it: without http://, with a slash or with /v1 at its end.
+// TidyURL completes the address of an engine as people write it: without http://, or with a slash, /v1 or a route at its end.
 func TidyURL(text string) string {
 	text = strings.TrimSpace(text)
 	if text == "" {
@@ -25,10 +28,28 @@ func TidyURL(text string) string {
 	}
 	scheme, rest, _ := strings.Cut(text, "://")
 	rest = strings.TrimRight(rest, "/")
-	for _, route := range []string{"/v1/chat/completions", "/v1/models", "/v1"} {
-		rest = strings.TrimSuffix(rest, route)
+	return strings.ToLower(scheme) + "://" + pastedRoute.ReplaceAllString(rest, "")
+}
+
+// pastedRoute matches the routes that people copy together with an engine's address. A lone /api is not one of them, because the
+// routes of OpenRouter begin with /api/v1.
+var pastedRoute = regexp.MustCompile(`(/v1(/(chat/completions|completions|embeddings|responses|messages|models))?` +
+	`|/api/(chat|generate|embed|embeddings|tags|ps|show|version))$`)
+
+// findAround is Find. If there is no engine below a URL that ends in /api, as Ollama's manual writes it, it looks without that part.
+// It returns the URL at which it found the engine.
+func findAround(ctx context.Context, cfg Config, deps Deps) (status *Status, address string, err error) {
+	status, err = Find(ctx, cfg, deps)
+	base, isAPI := strings.CutSuffix(cfg.URL, "/api")
+	if !isAPI || !errors.Is(err, ErrNoEngine) {
+		return status, cfg.URL, err
 	}
-	return strings.ToLower(scheme) + "://" + rest
+	cfg.URL = base
+	status, errAtBase := Find(ctx, cfg, deps)
+	if errors.Is(errAtBase, ErrNoEngine) {
+		return nil, "", err
+	}
+	return status, base, errAtBase
 }
 
 // address returns the URL of the running engine that the settings name, or "" if they name none.
