@@ -111,6 +111,9 @@ func placedText(model string, placed api.Placed) string {
 	if placed.Wanted.Preload {
 		text += "\nIt is preloaded on each of its nodes."
 	}
+	if placed.Warning != "" {
+		text += "\nWarning: " + placed.Warning
+	}
 	for _, left := range placed.LeftOut {
 		text += "\n" + left.Node + " gets no replica: " + left.Why
 	}

@@ -83,6 +83,14 @@ type Placed struct {
 	Model
 	LeftOut []LeftOut `json:"left_out,omitempty"` // if every node should have the model: the nodes that get none
 	Kept    []Kept    `json:"kept,omitempty"`     // the replicas that stay although the placement excludes them
+	// Warning names the nodes that get a replica although they may have too little memory for it. Only a change has one.
+	Warning string `json:"warning,omitempty"`
+}
+
+// PlacementNotes are the fields of Placed that only a change of the placement finds out.
+type PlacementNotes struct {
+	LeftOut []LeftOut
+	Warning string
 }
 
 // Kept says why a replica stays although the placement's nodes, labels or number of replicas exclude it.

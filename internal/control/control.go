@@ -97,9 +97,9 @@ type Deps struct {
 	Room Room
 	// InRegistry returns nil if the registry still has this version of a model. If it is nil, no registry is asked.
 	InRegistry func(context.Context, cluster.Wanted) error
-	// Place changes where the cluster keeps a model. Nodes in the placement are ids. If every node should have the model, Place returns
+	// Place changes where the cluster keeps a model. Nodes in the placement are ids. If every node should have the model, the result has
 	// the nodes that get none.
-	Place func(ctx context.Context, model string, p api.Placement) ([]api.LeftOut, error)
+	Place func(ctx context.Context, model string, p api.Placement) (api.PlacementNotes, error)
 	// Delete deletes a model from this node, and the copies that the cluster made. Copies that people put on other nodes stay; kept has the
 	// names of these nodes. The error is cluster.ErrUnknownModel if there is no such model, and cluster.ErrTheirs if only people's copies
 	// on other nodes exist.

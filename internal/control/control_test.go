@@ -85,9 +85,9 @@ func newRoom(t *testing.T) *room {
 			h.model, h.wish, h.streamed = model, wish, wish.Stream
 			return h.pull(ctx, progress)
 		},
-		Place: func(_ context.Context, model string, p api.Placement) ([]api.LeftOut, error) {
+		Place: func(_ context.Context, model string, p api.Placement) (api.PlacementNotes, error) {
 			h.model, h.placement = model, p
-			return h.left, h.err
+			return api.PlacementNotes{LeftOut: h.left}, h.err
 		},
 		Apply: func(_ context.Context, c cluster.Command) error {
 			h.done = append(h.done, c.Kind())

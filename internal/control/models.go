@@ -21,7 +21,7 @@ func (c *Control) registerModels(routes *catalog) {
 		if !ok {
 			return 0, nil, &api.Error{Code: api.CodeNotFound, Message: "no node has the model " + r.PathValue("model"), Hint: "`ollamamax models` lists the models"}
 		}
-		return http.StatusOK, c.placed(m, nil), nil
+		return http.StatusOK, c.placed(m, api.PlacementNotes{}), nil
 	}))
 	routes.add("GET /api/v1/models/{model}/fit", does("Check which nodes could hold a model, before pulling it").gives(200, api.Fit{}), c.handle(c.fit))
 	routes.add("POST /api/v1/models/{model}/download", does("Pull a model").takes(api.Download{}).gives(202, api.Downloading{}).givesAs(200, linesType, api.Progress{}), c.download)
@@ -94,17 +94,17 @@ func (c *Control) place(r *http.Request) (int, any, error) {
 			return 0, nil, err
 		}
 	}
-	left, err := c.deps.Place(r.Context(), name, p)
+	notes, err := c.deps.Place(r.Context(), name, p)
 	if err != nil {
 		return 0, nil, err
 	}
 	m, _ := c.find(name)
-	return http.StatusOK, c.placed(m, left), nil
+	return http.StatusOK, c.placed(m, notes), nil
 }
 
 // placed returns a model with the nodes where it differs from its placement.
-func (c *Control) placed(m api.Model, left []api.LeftOut) api.Placed {
-	placed := api.Placed{Model: m, LeftOut: left}
+func (c *Control) placed(m api.Model, notes api.PlacementNotes) api.Placed {
+	placed := api.Placed{Model: m, LeftOut: notes.LeftOut, Warning: notes.Warning}
 	if c.deps.Room != nil {
 		placed.Kept = c.deps.Room.Kept(m.Name)
 	}

@@ -118,6 +118,7 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 			Memory: n.Memory, DiskFree: n.DiskFree, ModelsDiskFree: n.ModelsDiskFree, Load: n.Load, GPUs: n.GPUs, Portable: n.Portable,
 		},
 	}
+	shown.StateFormat, shown.Incarnation, shown.HandsOff = n.StateFormat, n.Incarnation, n.HandsOff
 	if r := n.Room; r != nil {
 		shown.Room = &cluster.Room{All: r.All, Fast: r.Fast}
 	}
@@ -138,19 +139,27 @@ func engineFor(who cluster.Caller, state cluster.EngineState) cluster.EngineStat
 	if e := state.Engine; e != nil {
 		shown.Engine = &cluster.Engine{
 			Name: e.Name, Kind: e.Kind, Product: e.Product, Version: e.Version, Condition: e.Condition, Cause: e.Cause, Why: instead(e.Why, askWhy),
+			Ours: e.Ours, Folder: e.Folder,
 		}
 	}
 	shown.Models = each(allowed(who, state.Models, func(m cluster.Model) string { return m.Name }), func(m cluster.Model) cluster.Model {
 		return cluster.Model{
 			Name: m.Name, Digest: m.Digest, Weights: m.Weights, Size: m.Size, Thinks: m.Thinks, Context: m.Context, ModifiedAt: m.ModifiedAt,
 			Damaged: m.Damaged, Placed: m.Placed, Spread: safeSpread(m.Spread, m.CannotRun), CannotRun: m.CannotRun,
-			Tools: m.Tools, Vision: m.Vision, Embeds: m.Embeds, Slots: m.Slots,
+			Tools: m.Tools, Vision: m.Vision, Embeds: m.Embeds, Slots: m.Slots, Made: m.Made, Footprint: safeFootprint(m.Footprint),
 		}
 	})
 	shown.Loaded = each(allowed(who, state.Loaded, func(l cluster.Loaded) string { return l.Name }), func(l cluster.Loaded) cluster.Loaded {
 		return cluster.Loaded{Name: l.Name, Digest: l.Digest, ContextLength: l.ContextLength, Size: l.Size, VRAM: l.VRAM, ExpiresAt: l.ExpiresAt}
 	})
 	return shown
+}
+
+func safeFootprint(f *cluster.Footprint) *cluster.Footprint {
+	if f == nil {
+		return nil
+	}
+	return &cluster.Footprint{Weights: f.Weights, Read: f.Read, PerToken: f.PerToken, Context: f.Context}
 }
 
 func safeSpread(text string, cannotRun bool) string {

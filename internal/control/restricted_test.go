@@ -149,8 +149,8 @@ func newTalkative() *talkative {
 			}
 			return n.change("pull " + model)
 		},
-		Place: func(_ ctx, model string, _ api.Placement) ([]api.LeftOut, error) {
-			return both[api.LeftOut](), n.change("place " + model)
+		Place: func(_ ctx, model string, _ api.Placement) (api.PlacementNotes, error) {
+			return api.PlacementNotes{LeftOut: both[api.LeftOut](), Warning: both[api.LeftOut]()[1].Why}, n.change("place " + model)
 		},
 		Delete:         func(_ ctx, model string) ([]string, error) { return []string{"y"}, n.change("delete " + model) },
 		Cancel:         func(id string) bool { return n.change("cancel request "+id) == nil },

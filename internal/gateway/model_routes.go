@@ -97,6 +97,7 @@ func (g *Gateway) forwardModel(x *exchange) {
 	if r, found := g.onlyInReserve(x, name); found {
 		m, held = cluster.Model{V1: r.Model.V1}, true
 	}
+	x.w.Header().Set("X-Ollamamax-Node", g.selfName(v)) // an engine's response replaces it
 	slash := strings.Contains(name, "/")
 	switch {
 	case held && m.V1 != nil && (m.Tags == nil || slash):

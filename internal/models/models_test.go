@@ -128,7 +128,7 @@ func TestNamedNodesSetTheNumberOfReplicas(t *testing.T) {
 		{"one that has it", cluster.Place{Also: []cluster.NodeID{"a"}}, cluster.Wanted{Replicas: 3, Also: []cluster.NodeID{"a", "c"}}},
 	} {
 		step.place.Model = "mine"
-		if left, err := nodes[1].Place(t.Context(), step.place); err != nil || len(left) > 0 {
+		if left, err := nodes[1].Place(t.Context(), step.place); err != nil || len(left.Refusals) > 0 {
 			t.Fatalf("%s: %v %v", step.name, left, err)
 		}
 		got, _ := g.agreed().WantedModel("mine")
@@ -141,11 +141,11 @@ func TestNamedNodesSetTheNumberOfReplicas(t *testing.T) {
 	if _, err := nodes[1].Place(t.Context(), cluster.Place{Model: "mine", Also: []cluster.NodeID{"d"}}); err == nil || !strings.Contains(err.Error(), "cannot add a replica on d: is unreachable") {
 		t.Errorf("one that is away: %v", err)
 	}
-	if left, err := nodes[1].Place(t.Context(), cluster.Place{Model: "mine", Also: []cluster.NodeID{"a"}}); err != nil || len(left) > 0 {
+	if left, err := nodes[1].Place(t.Context(), cluster.Place{Model: "mine", Also: []cluster.NodeID{"a"}}); err != nil || len(left.Refusals) > 0 {
 		t.Errorf("nobody asked for a copy on d: %v %v", left, err)
 	}
 	left, err := nodes[1].Place(t.Context(), cluster.Place{Model: "mine", Replicas: &all})
-	if diff := cmp.Diff([]cluster.Refusal{{Node: "d", Name: "d", Why: "is unreachable"}}, left); diff != "" || err != nil {
+	if diff := cmp.Diff([]cluster.Refusal{{Node: "d", Name: "d", Why: "is unreachable"}}, left.Refusals); diff != "" || err != nil {
 		t.Errorf("everywhere: %v %s", err, diff)
 	}
 }

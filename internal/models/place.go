@@ -12,8 +12,8 @@ import (
 )
 
 // Place changes which nodes hold a model, and how many. If the cluster does not manage the model yet, Place begins with the copy that somebody has. Without a
-// number of replicas, each of Nodes gets one, and each of Also adds one. If every node is to hold the model, Place returns the nodes that cannot, and why.
-func (m *Models) Place(ctx context.Context, p cluster.Place) ([]cluster.Refusal, error) {
+// number of replicas, each of Nodes gets one, and each of Also adds one. If every node is to hold the model, the result has the nodes that cannot, and why.
+func (m *Models) Place(ctx context.Context, p cluster.Place) (cluster.Placed, error) {
 	var size int64
 	if one := cluster.Replicas(1); p.Split != nil && *p.Split {
 		p.Replicas = &one // the lead's; the leader chooses it if nobody is named
@@ -26,7 +26,7 @@ func (m *Models) Place(ctx context.Context, p cluster.Place) ([]cluster.Refusal,
 	if !wanted {
 		held, ok := m.deps.View().Chosen(p.Model, "/api/tags")
 		if !ok || held.Digest == "" {
-			return nil, cluster.Explained(cluster.ErrUnknownModel, "no node's Ollama has "+p.Model)
+			return cluster.Placed{}, cluster.Explained(cluster.ErrUnknownModel, "no node's Ollama has "+p.Model)
 		}
 		held, pulled := portable(m.deps.View(), held)
 		p.Digest, p.Made, size = &held.Digest, !pulled, held.Size
@@ -45,8 +45,7 @@ func (m *Models) Place(ctx context.Context, p cluster.Place) ([]cluster.Refusal,
 		m.addReplicas(&p, w)
 	}
 	strict := p.Replicas != nil || p.Nodes != nil || p.Labels != nil
-	placed, err := m.deps.Place(ctx, cluster.Wish{Place: p, Size: size, Strict: strict})
-	return placed.Refusals, err
+	return m.deps.Place(ctx, cluster.Wish{Place: p, Size: size, Strict: strict})
 }
 
 // portable returns the variant of a model that every machine runs, and whether there are variants. Only a registry's models have them.

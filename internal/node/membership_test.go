@@ -122,7 +122,9 @@ func TestAMachineGetsTheNameOfOneThatWasRemoved(t *testing.T) {
 	called(first, "mini")
 	second, stopSecond := openWith(t, testConfig(dir, "mini", token), slog.NewTextHandler(said, nil))
 	called(second, "mini-2")
-	until(t, "how to get the name", func() bool { return said.says("another node is already named mini.") && said.says("ollamamax remove mini") })
+	until(t, "how to get the name", func() bool {
+		return said.says("another node is already named mini.") && said.says("ollamamax remove mini")
+	})
 	untilAllVote(t, a, first, second)
 	stopFirst()
 	if err := a.member.Apply(t.Context(), cluster.Command{At: time.Now(), Remove: &cluster.Remove{ID: first.id, Why: "it is gone"}}); err != nil {

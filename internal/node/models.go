@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
@@ -191,13 +192,13 @@ func nodeIDs(texts []string) []cluster.NodeID {
 }
 
 // placeModel has it agreed where a model is to be.
-func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (left []api.LeftOut, err error) {
+func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (notes api.PlacementNotes, err error) {
 	if err := n.member.Check(); err != nil {
-		return nil, err
+		return notes, err
 	}
 	n.wakeVoters(ctx)
 	if p.Remove != "" {
-		return nil, n.member.SpreadAfter(ctx, n.models.RemoveReplica(ctx, name, cluster.NodeID(p.Remove), p.Seen))
+		return notes, n.member.SpreadAfter(ctx, n.models.RemoveReplica(ctx, name, cluster.NodeID(p.Remove), p.Seen))
 	}
 	place := cluster.Place{Model: name, Replicas: p.Replicas, Also: nodeIDs(p.Also), Labels: p.Labels, Pin: p.Pin, Preload: p.Preload, Split: p.Split, Seen: p.Seen}
 	if p.Nodes != nil {
@@ -206,17 +207,18 @@ func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (le
 	}
 	if p.Split != nil && *p.Split {
 		if err := n.splitPlanner.ChooseLead(ctx, &place, p.Force); err != nil {
-			return nil, err
+			return notes, err
 		}
 	}
-	refusals, err := n.models.Place(ctx, place)
-	for _, r := range refusals {
-		left = append(left, api.LeftOut{Node: r.Name, Why: r.Why})
+	placed, err := n.models.Place(ctx, place)
+	notes.Warning = strings.Join(placed.Warnings, "; ")
+	for _, r := range placed.Refusals {
+		notes.LeftOut = append(notes.LeftOut, api.LeftOut{Node: r.Name, Why: r.Why})
 	}
 	if err == nil && p.Split != nil && *p.Split {
 		n.splitPlanner.Await(ctx, name)
 	}
-	return left, n.member.SpreadAfter(ctx, err)
+	return notes, n.member.SpreadAfter(ctx, err)
 }
 
 // deleteModel deletes a model for a person at this machine, and returns the names of the nodes where copies of other people stay.
