@@ -52,7 +52,7 @@ func (n *Node) splitEngine(ctx context.Context, folder, loans string, environmen
 	}
 	dir := n.models.EngineFolder()
 	if dir == "" {
-		return nil, errors.New("Ollama's model folder is unknown or cannot be read: set engine.models_dir")
+		return nil, errors.New("the folder of Ollama's models is unknown or cannot be read: set engine.models_dir")
 	}
 	all := filepath.Join(n.cfg.Node.DataDir, datadir.Split)
 	command, cards, err := lend.Leader(ctx, cmp.Or(cfg.Command, "ollama"), all, loans)
