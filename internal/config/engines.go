@@ -72,8 +72,9 @@ func (r *reader) warnOfEntry(e entry, field reflect.Value) {
 // readAPIPath removes /api from the URL of an Ollama. For other engines it only warns, because OpenRouter's routes really are below /api.
 func (r *reader) readAPIPath(node ast.Node, other *engine.Other) {
 	base := strings.TrimSuffix(engine.TidyURL(other.URL), "/api")
-	kind := cluster.EngineKind(strings.ToLower(string(other.Kind)))
-	if strings.HasSuffix(base, ":11434") || kind == cluster.Ollama && !strings.HasPrefix(base, "https:") {
+	named := strings.ToLower(string(other.Kind))
+	hasOllamaRoutes := named != "" && engine.Config{Kind: cluster.EngineKind(named)}.Can().AnyRoute
+	if strings.HasSuffix(base, ":11434") || hasOllamaRoutes && !strings.HasPrefix(base, "https:") {
 		other.URL = base
 		return
 	}
