@@ -362,7 +362,7 @@ func TestAKeyForSomeModelsUsesThemByTranslation(t *testing.T) {
 
 func TestATranslationStaysWithinTheBudgetForBodies(t *testing.T) {
 	h := newMixedHouse(t, enginetest.KindOpenAI, chatOnly)
-	body := `{"model":"m","messages":[` + strings.Repeat(`{"role":"user"},`, 1000) + `{"role":"user"}]}`
+	body := `{"model":"m","messages":[` + strings.Repeat(`{"role":"user"},`, 2000) + `{"role":"user"}]}`
 	for budget, want := range map[int64]int{1 << 20: http.StatusServiceUnavailable, 8 << 20: http.StatusOK} {
 		h.gateway.bodies.max = budget
 		if got := do(h, "POST", dialect.ChatRoute, body); got.Code != want {
