@@ -51,7 +51,7 @@ func TestAnOpenAIEngineServesV1RoutesInACluster(t *testing.T) {
 				{"show", "POST", "/api/show", `{"model":"Org/Model-7B"}`, 200, "vllm", `"capabilities":["completion"`},
 				{"delete", "DELETE", "/api/delete", `{"model":"Org/Model-7B"}`, 501, "", `: use one of /v1/chat/completions, /v1/completions, `},
 				{"audio", "POST", "/v1/audio/transcriptions", "--b\r\nContent-Disposition: form-data; name=\"model\"\r\n\r\nOrg/Model-7B\r\n--b--\r\n", 501, "", `{"error":{"message":"model 'Org/Model-7B' is only on engines that do not support`},
-				{"one model", "GET", "/v1/models/Org%2FModel-7B", "", 200, "", `{"id":"Org/Model-7B","object":"model"`},
+				{"one model", "GET", "/v1/models/Org%2FModel-7B", "", 200, "?", `{"id":"Org/Model-7B","object":"model"`},
 				{"one model of Ollama's", "GET", "/v1/models/at-ollama", "", 200, "ollama", `"id":"at-ollama"`},
 				{"a name that both hold, by Ollama's route", "POST", "/api/chat", fmt.Sprintf(chat, "both", `,"stream":false`), 200, "?", `"done":true`},
 				{"a model of Ollama's by OpenAI's route", "POST", "/v1/chat/completions", fmt.Sprintf(chat, "at-ollama", ""), 200, "ollama", `"chat.completion"`},

@@ -8,7 +8,7 @@ from openai.types.chat import completion_create_params as chat
 from pydantic import TypeAdapter
 
 
-def closed(node, is_schema=True):
+def closed(node: object, is_schema: bool = True) -> object:
     """Returns a schema without its prose, in which an object has only the listed fields."""
     if isinstance(node, list):
         return [closed(element) for element in node]
