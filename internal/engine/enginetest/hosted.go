@@ -19,7 +19,7 @@ import (
 //go:embed openai_schema.json
 var openAISchemaText []byte
 
-// openAISchemas has the shapes of the requests "chat" and "completions". openai_schema.py derives them from OpenAI's SDK.
+// openAISchemas has the shapes of the requests "chat" and "completions". e2e/field/openai_schema.py derives them from OpenAI's SDK.
 var openAISchemas = sync.OnceValue(func() map[string]*jsonschema.Resolved {
 	var schemas map[string]*jsonschema.Schema
 	if err := json.Unmarshal(openAISchemaText, &schemas); err != nil {

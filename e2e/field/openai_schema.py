@@ -1,4 +1,7 @@
-"""Writes openai_schema.json, the shape of a request by the types of OpenAI's SDK. Run it here after `pip install openai`."""
+"""Writes openai_schema.json, the shape of a request by the types of OpenAI's SDK.
+
+Run it in internal/engine/enginetest after `pip install openai`.
+"""
 
 import json
 
