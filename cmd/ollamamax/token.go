@@ -83,7 +83,7 @@ func printJoinCommands(out io.Writer, t api.Token) {
 	const placeholder = "TOKEN"
 	fmt.Fprintln(out, "Put OllamaMax on the new machine: the package for its system, or a copy of this binary.")
 	fmt.Fprintf(out, "On Linux or macOS, paste this command there before %s:\n\n", t.ExpiresAt.Local().Format("15:04 on Jan 2"))
-	fmt.Fprintf(out, "%s\n\nThe long word is the join token. You can also use it as %s in these commands.\n", t.Command, placeholder)
+	fmt.Fprintf(out, "%s\n\nThat command contains the join token. In the commands below, replace %s with it.\n", t.Command, placeholder)
 	fmt.Fprintf(out, "To try it without installing a service:\n  %s\n", api.ServeCommand(placeholder))
 	if t.WindowsCommand != "" { // an older node has none
 		windows := strings.Replace(t.WindowsCommand, t.Token, placeholder, 1)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/mesh"
+	"github.com/ollamamax/ollamamax/internal/periodic"
 )
 
 const (
@@ -83,7 +84,7 @@ func (m *Meter) choosePaths(ctx context.Context) {
 	defer work.Wait()
 	comparing := make(chan struct{}, 1)
 	running := map[cluster.NodeID]context.CancelFunc{}
-	for sleep(ctx, firstLook) {
+	for periodic.Sleep(ctx, firstLook) {
 		members := m.members()
 		for id, stop := range running {
 			if !slices.Contains(members, id) {
@@ -111,20 +112,10 @@ func newChooser(host Host, id cluster.NodeID, comparing chan struct{}) *chooser 
 }
 
 func (c *chooser) run(ctx context.Context) {
-	for wait := firstLook; sleep(ctx, wait); wait = lookEvery {
+	for wait := firstLook; periodic.Sleep(ctx, wait); wait = lookEvery {
 		c.look(ctx)
 		c.bytes = c.host.Transferred()
 		c.packets, _ = c.host.Packets(c.id)
-	}
-}
-
-// sleep returns false if ctx has ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }
 
