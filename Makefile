@@ -32,8 +32,13 @@ CHANGED = $(sort $(dir $(wildcard $(addprefix ./,$(filter cmd/%.go internal/%.go
 ALWAYS := ./internal ./cmd/ollamamax ./internal/clustertest
 # make lint runs go vet.
 TEST = $(GO) test -vet=off -timeout 30m
-# The flags of the packages. Tests and linters that use them need not compile everything again.
-PLAIN := CGO_ENABLED=0 GOFLAGS='-trimpath $(GOFLAGS)'
+# With the packages' -trimpath, tests and tools share what was compiled. The compiler and the linker save a sixth of their time
+# if they collect garbage only at a memory limit.
+ifeq ($(findstring -toolexec,$(GOFLAGS)),)
+export GOFLAGS := -trimpath '-toolexec=env GOGC=off GOMEMLIMIT=1GiB' $(shell $(GO) env GOFLAGS)
+endif
+# The packages are built without cgo too.
+PLAIN := CGO_ENABLED=0
 # Where the tests find what they run.
 PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.cache/clients OLLAMAMAX_DEBIAN=$(CURDIR)/.cache/debian/root \
   OLLAMAMAX_BROWSER=$(CURDIR)/.cache/chromium/chromium
@@ -66,7 +71,7 @@ concurrent: clients
 
 sequential: clients
 	$(PARTS) $(PLAIN) $(TEST) $(SEQUENTIAL)
-	$(GO) test -C tools ./...
+	$(PLAIN) $(GO) test -C tools ./...
 
 # Tests the built program from outside.
 outside: parts
@@ -138,17 +143,17 @@ formatted:
 
 lint: formatted node .cache/bin/staticcheck
 	$(PLAIN) $(GO) vet ./...
-	$(GO) vet -C tools ./...
+	$(PLAIN) $(GO) vet -C tools ./...
 	$(PLAIN) $(GO) vet -C tools/image .
-	$(GO) vet -C bench ./...
+	$(PLAIN) $(GO) vet -C bench ./...
 	tools/ruff.sh
 	tools/javascript.sh
 	tools/libraries.sh
-	$(PLAIN) .cache/bin/staticcheck ./...
+	$(PLAIN) GOGC=300 .cache/bin/staticcheck ./...
 	$(PLAIN) GOOS=windows $(GO) vet ./cmd/... ./internal/...
 
 .cache/bin/staticcheck: tools/go.mod
-	$(GO) build -C tools -ldflags '-s -w' -o ../$@ honnef.co/go/tools/cmd/staticcheck
+	$(PLAIN) $(GO) build -C tools -ldflags '-s -w' -o ../$@ honnef.co/go/tools/cmd/staticcheck
 	touch $@
 
 share: build
@@ -179,7 +184,7 @@ package: .cache/bin/nfpm share  ## release archives and packages for every platf
 	cd dist && sha256sum * >checksums.txt
 
 .cache/bin/nfpm: tools/nfpm/go.mod
-	$(GO) build -C tools/nfpm -ldflags '-s -w' -o ../../$@ github.com/goreleaser/nfpm/v2/cmd/nfpm
+	$(PLAIN) $(GO) build -C tools/nfpm -ldflags '-s -w' -o ../../$@ github.com/goreleaser/nfpm/v2/cmd/nfpm
 	touch $@
 
 clean:
