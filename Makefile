@@ -44,7 +44,7 @@ PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.c
   OLLAMAMAX_BROWSER=$(CURDIR)/.cache/chromium/chromium
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
-.PHONY: demo test quick inside concurrent sequential outside figures storm chaos fuzz field bench build parts chromium trained engine clients debian node formatted lint share package clean
+.PHONY: demo test quick inside concurrent sequential outside figures storm chaos fuzz field bench build parts chromium trained engine clients debian node formatted lint lint-windows share package clean
 
 demo: build engine            ## a real cluster on this machine
 # Without the download, the demo uses its own small model and says so.
@@ -150,6 +150,9 @@ lint: formatted node .cache/bin/staticcheck
 	tools/javascript.sh
 	tools/libraries.sh
 	$(PLAIN) GOGC=300 .cache/bin/staticcheck ./...
+
+# Not a part of make test, because it compiles everything once more. .ci/run does that anyway, for the Windows package.
+lint-windows:
 	$(PLAIN) GOOS=windows $(GO) vet ./cmd/... ./internal/...
 
 .cache/bin/staticcheck: tools/go.mod
