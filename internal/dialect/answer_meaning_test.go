@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
@@ -307,7 +308,7 @@ func (u *understanding) response(data []byte) {
 
 func (u *understanding) item(it openai.ResponsesOutputItem) {
 	if it.Type == "function_call" {
-		u.call(it.CallID, it.Name, it.Arguments)
+		u.call(it.CallID, it.Name, fmt.Sprint(it.Arguments))
 	}
 	for _, s := range it.Summary {
 		u.Thinking += s.Text

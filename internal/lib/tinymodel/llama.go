@@ -1,13 +1,8 @@
 package tinymodel
 
 import (
-	"bufio"
-	"encoding/binary"
 	"fmt"
-	"io"
 	"math"
-
-	"github.com/ollama/ollama/fs/ggml"
 )
 
 const (
@@ -18,12 +13,6 @@ const (
 	tokenNormal  = 1
 	tokenControl = 3
 )
-
-// model is the content of a GGUF file. WriteGGUF adds the architecture's name to keys without a known prefix.
-type model struct {
-	kv      ggml.KV
-	tensors []*ggml.Tensor
-}
 
 // shape has the dimensions of a llama model.
 type shape struct {
@@ -38,15 +27,11 @@ type fill func(row, column int) float32
 type filler func(name string, inputs int) fill
 
 // llama returns a model of the llama architecture with the vocabulary v. Its matrices have the type weights, its vectors are always f32.
-func llama(name string, s shape, v vocabulary, weights ggml.TensorType, fill filler) model {
-	fileType := ggml.FileTypeF32
-	if weights == ggml.TensorTypeF16 {
-		fileType = ggml.FileTypeF16
-	}
-	m := model{kv: ggml.KV{
+func llama(name string, s shape, v vocabulary, weights numberType, fill filler) model {
+	m := model{kv: map[string]any{
 		"general.architecture":             "llama",
 		"general.name":                     name,
-		"general.file_type":                fileType,
+		"general.file_type":                uint32(weights),
 		"general.quantization_version":     uint32(2),
 		"block_count":                      uint32(s.layers),
 		"context_length":                   uint32(contextLength),
@@ -69,18 +54,8 @@ func llama(name string, s shape, v vocabulary, weights ggml.TensorType, fill fil
 		"tokenizer.ggml.add_bos_token":     false,
 		"tokenizer.ggml.add_eos_token":     false,
 	}}
-	vector := func(name string, length int) {
-		m.tensors = append(m.tensors, &ggml.Tensor{
-			Name: name, Kind: uint32(ggml.TensorTypeF32), Shape: []uint64{uint64(length)},
-			WriterTo: elements{1, length, ggml.TensorTypeF32, func() func(int, int) float32 { return fill(name, length) }},
-		})
-	}
-	matrix := func(name string, inputs, outputs int) {
-		m.tensors = append(m.tensors, &ggml.Tensor{
-			Name: name, Kind: uint32(weights), Shape: []uint64{uint64(inputs), uint64(outputs)},
-			WriterTo: elements{outputs, inputs, weights, func() func(int, int) float32 { return fill(name, inputs) }},
-		})
-	}
+	vector := func(name string, length int) { m.add(name, f32, fill, length) }
+	matrix := func(name string, inputs, outputs int) { m.add(name, weights, fill, inputs, outputs) }
 	matrix("token_embd.weight", s.width, len(v.tokens))
 	for i := range s.layers {
 		layer := fmt.Sprintf("blk.%d.", i)
@@ -97,35 +72,6 @@ func llama(name string, s shape, v vocabulary, weights ggml.TensorType, fill fil
 	vector("output_norm.weight", s.width)
 	matrix("output.weight", s.width, len(v.tokens))
 	return m
-}
-
-// elements calculates a tensor while it writes it, so that no whole tensor is in memory. Each write uses a new fill, so repeated writes give the same bytes.
-type elements struct {
-	rows, columns int
-	kind          ggml.TensorType
-	fill          func() func(row, column int) float32
-}
-
-func (e elements) WriteTo(w io.Writer) (int64, error) {
-	out, at := bufio.NewWriterSize(w, 1<<16), e.fill()
-	var written int64
-	var b [4]byte
-	for row := range e.rows {
-		for column := range e.columns {
-			n, value := 4, at(row, column)
-			if e.kind == ggml.TensorTypeF16 {
-				n = 2
-				binary.LittleEndian.PutUint16(b[:], half(value))
-			} else {
-				binary.LittleEndian.PutUint32(b[:], math.Float32bits(value))
-			}
-			if _, err := out.Write(b[:n]); err != nil {
-				return written, err
-			}
-			written += int64(n)
-		}
-	}
-	return written, out.Flush()
 }
 
 // half returns the nearest number of IEEE 754 with 16 bits. The value must be less than 65520, as all weights are.

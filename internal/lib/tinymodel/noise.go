@@ -5,13 +5,11 @@ import (
 	"math"
 	"math/rand/v2"
 	"strings"
-
-	"github.com/ollama/ollama/fs/ggml"
 )
 
 // noise returns a llama with random weights, whose tokens are the 256 bytes. Its answers are printable nonsense that depends on every byte of the prompt. Reading
 // an answer gives the same tokens again. So another machine continues a stream correctly only if it has the exact text so far. Tests rely on this.
-func noise(name string, layers, width int, weights ggml.TensorType) model {
+func noise(name string, layers, width int, weights numberType) model {
 	s := shape{layers: layers, width: width, heads: width / headLength, head: headLength, feedForward: 2 * width}
 	return llama(name, s, bytesOnly(), weights, func(tensor string, inputs int) fill {
 		if strings.HasSuffix(tensor, "_norm.weight") {

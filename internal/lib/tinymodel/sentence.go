@@ -3,8 +3,6 @@ package tinymodel
 import (
 	"math"
 	"strings"
-
-	"github.com/ollama/ollama/fs/ggml"
 )
 
 // text is the answer of the model sentence. No phrase may occur twice in it (see phrases); a test checks this.
@@ -72,7 +70,7 @@ func newBigrams(text string) bigrams {
 
 // sentence returns a llama whose next token depends only on the last one. Its layers add nothing, its embeddings are one-hot, and its output matrix is the table
 // b. Every wrong token has the probability e^-20, so a temperature up to 1 changes nothing.
-func sentence(b bigrams, layers int, weights ggml.TensorType) model {
+func sentence(b bigrams, layers int, weights numberType) model {
 	width := len(b.tokens)
 	s := shape{layers: layers, width: width, heads: 1, head: headLength, feedForward: headLength}
 	return llama("sentence", s, b.vocabulary, weights, func(tensor string, _ int) fill {

@@ -9,16 +9,15 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-
-	"github.com/ollama/ollama/fs/ggml"
 )
 
 // Spec describes a model. Only Name is required.
 type Spec struct {
-	Name   string // sentence recites one story, noise writes nonsense without an end, and embed makes embeddings
-	Layers int    // default 4; 1 for sentence
-	Width  int    // embedding length of noise and embed, a multiple of 64; default 256
-	Type   string // of the weights: f32 (the default) or f16
+	Name    string // sentence recites one story, noise writes nonsense without an end, and embed makes embeddings
+	Layers  int    // default 4; 1 for sentence
+	Width   int    // embedding length of noise and embed, a multiple of 64; default 256
+	Context int    // for which it claims to be trained, in tokens; default 4096
+	Type    string // of the weights: f32 (the default) or f16
 }
 
 // Names returns the names of all models, the one that people can read first.
@@ -30,6 +29,7 @@ func Write(path string, s Spec) error {
 	if err != nil {
 		return err
 	}
+	m.kv["context_length"] = uint32(cmp.Or(s.Context, contextLength))
 	if err := write(path, m); err != nil {
 		return fmt.Errorf("write model %s: %w", s.Name, err)
 	}
@@ -38,7 +38,7 @@ func Write(path string, s Spec) error {
 
 // newModel returns the named model. Zero layers means the model's default.
 func newModel(name string, layers, width int, kind string) (model, error) {
-	weights, ok := map[string]ggml.TensorType{"f32": ggml.TensorTypeF32, "f16": ggml.TensorTypeF16}[kind]
+	weights, ok := map[string]numberType{"f32": f32, "f16": f16}[kind]
 	if !ok {
 		return model{}, fmt.Errorf("type %q: want f32 or f16", kind)
 	}
@@ -80,7 +80,7 @@ func write(path string, m model) (err error) {
 			os.Remove(f.Name())
 		}
 	}()
-	if err := ggml.WriteGGUF(f, m.kv, m.tensors); err != nil {
+	if err := m.writeTo(f); err != nil {
 		return err
 	}
 	if err := f.Chmod(0o644); err != nil {

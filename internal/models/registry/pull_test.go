@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ollama/ollama/x/transfer"
+	"github.com/ollama/ollama/transfer"
 
 	"github.com/ollamamax/ollamamax/internal/models/registry"
 )
@@ -64,7 +64,8 @@ func TestOllamasDownloaderForSmallBlobsGetsTheBlob(t *testing.T) {
 	inBubble(t, s, nil, func(t *testing.T, b *bubble) {
 		dir := t.TempDir()
 		err := transfer.Download(t.Context(), transfer.DownloadOptions{Client: b.client, BaseURL: "http://" + host, DestDir: dir,
-			Repository: "omx/" + s.model(), Blobs: []transfer.Blob{{Digest: "sha256:" + s.digest(), Size: 500_000}}})
+			AllowPrivateHosts: true, // as for any pull from an insecure registry
+			Repository:        "omx/" + s.model(), Blobs: []transfer.Blob{{Digest: "sha256:" + s.digest(), Size: 500_000}}})
 		if err != nil {
 			t.Fatal(err)
 		}

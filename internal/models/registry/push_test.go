@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ollama/ollama/x/transfer"
+	"github.com/ollama/ollama/transfer"
 
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/registry"
@@ -96,7 +96,9 @@ func TestOllamasUploaderForSmallBlobsSendsTheBlob(t *testing.T) {
 			t.Fatal(err)
 		}
 		err := transfer.Upload(t.Context(), transfer.UploadOptions{Client: b.client, BaseURL: "http://" + host, SrcDir: dir,
-			Repository: "omx/" + p.receipt.Repository(), Manifest: s.text, ManifestRef: "omx",
+			ManifestMediaType: "application/vnd.docker.distribution.manifest.v2+json",
+			AllowPrivateHosts: true, // as for any push to an insecure registry
+			Repository:        "omx/" + p.receipt.Repository(), Manifest: s.text, ManifestRef: "omx",
 			Blobs: []transfer.Blob{{Digest: "sha256:" + s.digest(), Size: 250_000}, {Digest: "sha256:" + strings.Repeat("5", 64), Size: 9}}})
 		if err != nil {
 			t.Fatal(err)
