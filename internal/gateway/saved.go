@@ -23,6 +23,8 @@ type Prompts interface {
 	Around(context.Context, cluster.Target, cluster.Sending) (*http.Response, *cluster.Restored, error)
 	// MakeWay comes before a request that has an engine of this node load or unload a model.
 	MakeWay(ctx context.Context, engine, model string, unloads bool)
+	// Displace comes before a prompt for a model that such an engine has loaded.
+	Displace(ctx context.Context, engine, model string, turn *cluster.Turn)
 }
 
 const (
@@ -47,13 +49,15 @@ func (g *Gateway) findSaved(x *exchange, d *draft) {
 	}
 }
 
-// makeWay lets an own engine save its conversations before a request loads or unloads a model.
+// makeWay lets an own engine save its conversations before a request loads or unloads a model, or takes their slot.
 func (g *Gateway) makeWay(ctx context.Context, req *request, to cluster.Target) {
 	if to.Node.PromptCache == nil || !req.route.infers() || g.deps.Prompts == nil || to.Node.ID != g.deps.View().Self {
 		return
 	}
 	if _, loaded := to.LoadedModel(req.Key()); !loaded && !cluster.CloudModel(req.Key()) || req.isUnload() {
 		g.deps.Prompts.MakeWay(ctx, to.ID().Name, req.Key(), req.isUnload())
+	} else {
+		g.deps.Prompts.Displace(ctx, to.ID().Name, req.Key(), req.turn)
 	}
 }
 
@@ -91,9 +95,7 @@ func (g *Gateway) sending(x *exchange, req *request, to cluster.Target, out *htt
 			if !to.Engine.Can().Stores { // it takes no such request
 				return nil
 			}
-			load := req.loading(req.keptFields()...)
-			load.DefaultContext = req.DefaultContext
-			status, text, err := g.askEngine(out.Context(), x, to, load.done(), maxRefusal)
+			status, text, err := g.askEngine(out.Context(), x, to, req.loading(req.keptFields()...).done(), maxRefusal)
 			if err == nil && status != http.StatusOK {
 				err = fmt.Errorf("status %d: %.200q", status, text)
 			}

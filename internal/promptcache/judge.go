@@ -98,6 +98,10 @@ func (res *restored) usedTokens(first time.Duration) (tokens int, helped bool) {
 func (k *Keeper) blame(s *seat, a asked, res *restored, first time.Duration) {
 	switch {
 	case !res.alone: // another request may be the cause
+	case res.seen && res.cached == 0 && !a.continues(res.file.Prompt): // sliding-window and hybrid models cannot go far back
+		k.mu.Lock()
+		s.goesBackAt = time.Now().Add(firstPause)
+		k.mu.Unlock()
 	case !res.seen: // an answer of one token ends in the step in which its prompt is read
 		first = first.Round(time.Millisecond)
 		k.missed(s, a, res.file, fmt.Errorf("the response took %v, about as long as without the restored KV cache", first))

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -38,7 +37,13 @@ type plan struct {
 
 // planFor returns the way that spares most time, or nil if reading is soonest. cached are the bytes that the runner holds.
 func (k *Keeper) planFor(s *seat, a asked, binding string, cached int) (best *plan) {
+	k.mu.Lock()
+	mayBorrow := time.Now().After(s.goesBackAt)
+	k.mu.Unlock()
 	for _, w := range k.waysFor(a, k.ownList(), k.deps.Self, s.origin, binding) {
+		if !mayBorrow && !a.continues(w.file.Prompt) {
+			continue
+		}
 		p := &plan{way: w, perToken: k.secondsPerToken(s, w.file.Reading)}
 		p.tokens = a.tokensIn(w.file) - int(float64(cached)*float64(w.file.Tokens)/float64(w.file.Prompt.Bytes))
 		p.gain = duration(float64(p.tokens) * p.perToken)
@@ -129,9 +134,14 @@ func (k *Keeper) carryOut(ctx context.Context, s *seat, a asked, p *plan, send c
 		}
 		return nil, err
 	}
+	checked := time.Now()
+	if err := k.awaitSlot(ctx, s, r); err != nil {
+		return nil, err
+	}
+	waited := time.Since(checked) // as the request would have
 	placing, cancel := context.WithTimeout(ctx, p.gain)
 	defer cancel()
-	slot, waited, err := k.fill(placing, s, r, p.file)
+	slot, err := k.fill(placing, s, r, p.file)
 	if err != nil {
 		k.noteRefusal(placing, s, p, err)
 		return nil, err
@@ -152,11 +162,21 @@ func (k *Keeper) get(p *plan, a asked) (getting *progress, stop func(why error))
 	return getting, getting.cancel
 }
 
+// lockSoon takes a seat's lock, unless that keeps an idle engine waiting for so long. Behind a busy one the prompt would wait anyway.
+func (k *Keeper) lockSoon(ctx context.Context, s *seat, patience time.Duration) error {
+	for {
+		waiting, cancel := context.WithTimeout(ctx, patience)
+		err := s.lock(waiting)
+		cancel()
+		if err == nil || ctx.Err() != nil || k.deps.Busy(s.engine) == 0 {
+			return err
+		}
+	}
+}
+
 // runnerFor returns the runner of the loaded model, if the plan's file fits it and is still needed.
 func (k *Keeper) runnerFor(ctx context.Context, s *seat, a asked, p *plan) (Runner, error) {
-	waiting, cancel := context.WithTimeout(ctx, p.gain/10)
-	defer cancel()
-	if err := s.lock(waiting); err != nil {
+	if err := k.lockSoon(ctx, s, p.gain/10); err != nil {
 		return nil, errInUse
 	}
 	defer s.unlock()
@@ -178,42 +198,46 @@ func (k *Keeper) runnerFor(ctx context.Context, s *seat, a asked, p *plan) (Runn
 	return r, nil
 }
 
-// fill restores a checked file into a free slot. It also returns how long it has waited for one, as the request would have.
-func (k *Keeper) fill(ctx context.Context, s *seat, r Runner, f *File) (slot int, waited time.Duration, err error) {
-	began := time.Now()
-	if err := k.awaitSlot(ctx, s, r); err != nil {
-		return 0, 0, err
-	}
-	waited = time.Since(began)
+// fill restores a checked file into a free slot.
+func (k *Keeper) fill(ctx context.Context, s *seat, r Runner, f *File) (slot int, err error) {
 	if err := s.lock(ctx); err != nil {
-		return 0, 0, err
+		return 0, err
 	}
 	defer s.unlock()
 	if slot, err = r.Vacate(ctx); err != nil {
-		return 0, 0, err
+		return 0, err
 	}
 	if k.lastRunner(ctx, s) != r { // another one may have its port, and other weights
-		return 0, 0, errRestarted
+		return 0, errRestarted
 	}
 	tokens, err := r.Restore(ctx, slot, k.store.name(f.ID))
 	if err == nil && tokens != f.Tokens {
 		err = fmt.Errorf("%w: it restored %d of %d tokens", runner.ErrRefused, tokens, f.Tokens)
 	}
-	return slot, waited, err
+	return slot, err
 }
 
-// awaitSlot returns when a slot is free. An Ollama may have further requests in its queue, which take a slot at once.
+// awaitSlot returns when a slot is free. An Ollama may have further requests in its queue, which take a slot at once. The prompt
+// would wait for those that were there first, so the restore does too. It gives up when a later one has overtaken it.
 func (k *Keeper) awaitSlot(ctx context.Context, s *seat, r Runner) error {
+	ahead, seen := k.deps.Busy(s.engine), map[int]bool{}
 	for wasFree := false; ; {
 		slots, err := r.Slots(ctx)
 		if err != nil {
 			return err
 		}
-		free := slices.ContainsFunc(slots, func(slot runner.Slot) bool { return !slot.Busy })
+		free := false
+		for _, slot := range slots {
+			if slot.Busy && slot.Task != nil {
+				seen[*slot.Task] = true
+			}
+			free = free || !slot.Busy
+		}
 		if free && (wasFree || k.deps.Busy(s.engine) == 0) {
 			return nil
 		}
-		if wasFree = free; !periodic.Sleep(ctx, lookEvery) {
+		wasFree = free
+		if len(seen) > max(ahead, len(slots)) || !periodic.Sleep(ctx, lookEvery) {
 			return errInUse
 		}
 	}

@@ -105,6 +105,28 @@ func (k *Keeper) MakeWay(ctx context.Context, engine, model string, unloads bool
 	k.saveNow(ctx, 2, mayGo)
 }
 
+// Displace comes before a prompt for a loaded model, which may take the slot of a conversation. It saves that one first, if the
+// prompt waits only a small part of the time that this should spare. The turn is nil for a short prompt.
+func (k *Keeper) Displace(ctx context.Context, engine, model string, turn *cluster.Turn) {
+	var at *seat
+	k.mu.Lock()
+	for _, s := range k.seats {
+		hasUnsaved := s.ending > 0 || slices.ContainsFunc(s.held, func(t *talk) bool { return t.unsaved })
+		if hasUnsaved && s.engine == engine && cluster.CanonicalModel(s.model.Name) == model {
+			at = s
+		}
+	}
+	k.mu.Unlock()
+	if at == nil || k.deps.Busy(engine) > 0 {
+		return
+	}
+	for _, t := range k.unsavedOf(ctx, at) {
+		if turn == nil || !askedOf(turn).continues(t.prompt) {
+			k.saveIfWorth(ctx, at, t, 1/cheap)
+		}
+	}
+}
+
 // SaveAll saves the conversations of all idle engines, before these stop.
 func (k *Keeper) SaveAll(ctx context.Context) { k.saveNow(ctx, 1, func(*seat) bool { return true }) }
 
@@ -115,16 +137,21 @@ func (k *Keeper) saveNow(ctx context.Context, times float64, which func(*seat) b
 			continue
 		}
 		for _, t := range k.unsavedOf(ctx, s) {
-			w := k.worthOf(s, t)
-			if w.gain < leastGain || times*w.cost > w.gain || k.deps.Busy(s.engine) > 0 {
-				continue
-			}
-			saving, done := context.WithTimeout(ctx, duration(w.gain))
-			if k.spawn(func(life context.Context) { defer done(); k.save(life, s, t, w) }) {
-				<-saving.Done()
-			}
-			done()
+			k.saveIfWorth(ctx, s, t, times)
 		}
+	}
+}
+
+// saveIfWorth is saveNow for one turn.
+func (k *Keeper) saveIfWorth(ctx context.Context, s *seat, t *talk, times float64) {
+	w := k.worthOf(s, t)
+	if w.gain < leastGain || times*w.cost > w.gain || k.deps.Busy(s.engine) > 0 {
+		return
+	}
+	saving, done := context.WithTimeout(ctx, duration(w.gain))
+	defer done()
+	if k.spawn(func(life context.Context) { defer done(); k.save(life, s, t, w) }) {
+		<-saving.Done()
 	}
 }
 

@@ -19,6 +19,8 @@ const (
 	guessPerToken = 128 << 10
 	// guessReading is the seconds in which an engine reads a token, until that is measured.
 	guessReading = 1.0 / 250
+	// slowestReading bounds what an engine reports of that.
+	slowestReading = 10.0
 	// askTimeout bounds a question that a healthy engine answers at once.
 	askTimeout = 5 * time.Second
 	// firstPause is how long a model is left alone after a restore has not helped. Each further one makes it four times as long.
@@ -44,10 +46,11 @@ type seat struct {
 	arrives int         // prompts for which the model is being loaded and restored
 	ending  int         // answers that have ended, and whose slots have not been looked for yet
 
-	perToken          float64 // bytes of a token in a file
-	reading           float64 // a bound of the seconds for reading a token; 0 if none is known
-	opened, continued float64 // decaying counts of first and second turns
-	misses            int     // restores in a row that were in vain
+	perToken          float64   // bytes of a token in a file
+	reading           float64   // seconds for reading a token, or a bound of them; 0 if none is known
+	opened, continued float64   // decaying counts of first and second turns
+	misses            int       // restores in a row that were in vain
+	goesBackAt        time.Time // until then, a turn does not borrow the beginning of another conversation's file
 	pause             time.Duration
 	pausedAt          time.Time
 }

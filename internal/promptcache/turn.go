@@ -4,6 +4,8 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"regexp"
+	"strconv"
 	"sync"
 	"time"
 
@@ -42,7 +44,9 @@ func (k *Keeper) Around(ctx context.Context, to cluster.Target, send cluster.Sen
 	} else {
 		result = k.judge(ctx, s, a, restored, time.Since(sent))
 	}
-	resp.Body = &answerBody{resp.Body, sync.OnceFunc(func() { k.ended(s, t, took) })}
+	body := &answerBody{ReadCloser: resp.Body}
+	body.ended = sync.OnceFunc(func() { k.ended(s, t, took, body.secondsPerToken()) })
+	resp.Body = body
 	return resp, result, nil
 }
 
@@ -53,10 +57,49 @@ const guessBytes = 4
 type answerBody struct {
 	io.ReadCloser
 	ended func()
+
+	mu   sync.Mutex // Close may come from another goroutine
+	tail []byte     // of what was read; an engine reports its times there
+}
+
+// keep adds the newest data to the tail.
+func (b *answerBody) keep(data []byte) {
+	const most = 1 << 10
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	data = data[max(len(data)-most, 0):]
+	if len(b.tail) > most {
+		b.tail = append(b.tail[:0], b.tail[len(b.tail)-most:]...)
+	}
+	b.tail = append(b.tail, data...)
+}
+
+var prefillFigures = regexp.MustCompile(`"prompt_eval_count":(\d+),(?:"prompt_eval_cached_count":(\d+),)?"prompt_eval_duration":(\d+)`)
+
+// leastRead is the number of tokens from which their reading says something about the engine's speed.
+const leastRead = 256
+
+// secondsPerToken returns the speed of reading that an Ollama has reported at the end of the answer, or 0.
+func (b *answerBody) secondsPerToken() float64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	found := prefillFigures.FindSubmatch(b.tail)
+	if found == nil || found[2] == nil { // an older one does not say how much it had cached
+		return 0
+	}
+	number := func(i int) float64 {
+		n, _ := strconv.ParseFloat(string(found[i]), 64) // they are digits
+		return n
+	}
+	if read := number(1) - number(2); read >= leastRead {
+		return min(number(3)/float64(time.Second)/read, slowestReading)
+	}
+	return 0
 }
 
 func (b *answerBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
+	b.keep(p[:n])
 	if err == io.EOF {
 		b.ended()
 	}
@@ -69,8 +112,12 @@ func (b *answerBody) Close() error {
 }
 
 // ended has a turn followed in the background. took is the time until its answer began; 0 if that says nothing about reading.
-func (k *Keeper) ended(s *seat, t *talk, took time.Duration) {
+// reported is the engine's own figure for the seconds in which it reads a token, or 0.
+func (k *Keeper) ended(s *seat, t *talk, took time.Duration, reported float64) {
 	k.mu.Lock()
+	if reported > 0 {
+		s.reading, took = reported, 0
+	}
 	t.endedAt = time.Now()
 	follows := !s.isPaused() && s.ending < maxHeld // the runner may be slow to answer
 	if follows {
@@ -110,7 +157,6 @@ func (k *Keeper) note(ctx context.Context, s *seat, t *talk, took time.Duration)
 	if err == nil && time.Since(t.endedAt) < askTimeout { // later, the slot may have another prompt
 		s.findSlot(t, slots)
 	}
-	const leastRead = 256 // tokens
 	if read := float64(t.tokens) * (1 - float64(cached)/float64(t.Bytes)); took > 0 && read >= leastRead {
 		s.reading = min(took.Seconds()/read, guessReading) // the time may include a load, a wait and the answer
 	}

@@ -49,10 +49,13 @@ func TestWhatChangesACacheIsBound(t *testing.T) {
 			t.Errorf("%v has the same binding", other)
 		}
 	}
-	for _, line := range []string{"x --lora a.gguf", "x --spec-type draft-mtp"} {
+	for _, line := range []string{"x --lora a.gguf", "x --spec-type draft-simple", "x --spec-type draft-mtp --spec-draft-model d.gguf"} {
 		if err := of(line, "").check(); !errors.Is(err, ErrUnsafe) {
 			t.Errorf("%s: %v", line, err)
 		}
+	}
+	if err := of("x --spec-type draft-mtp --spec-draft-n-max 4", "").check(); err != nil {
+		t.Errorf("a model that drafts with its own layers: %v", err)
 	}
 }
 

@@ -58,8 +58,12 @@ func (s settings) cacheMemory() int64 {
 }
 
 // check refuses a runner whose state is not all in a slot's file: the cache of a draft model, or adapters that can change while it runs.
+// Drafts from the model's own layers (MTP) are checked against its cache, and so do not matter.
 func (s settings) check() error {
-	for _, flag := range []string{"--spec-type", "--spec-draft-model", "--model-draft", "-md", "--lora", "--lora-scaled", "--control-vector",
+	if kind := s.value("LLAMA_ARG_SPEC_TYPE", "--spec-type"); kind != "" && kind != "draft-mtp" {
+		return fmt.Errorf("%w: the model runs with --spec-type %.40s", ErrUnsafe, kind)
+	}
+	for _, flag := range []string{"--spec-draft-model", "--model-draft", "-md", "--lora", "--lora-scaled", "--control-vector",
 		"--control-vector-scaled"} {
 		if slices.Contains(s.args, flag) {
 			return fmt.Errorf("%w: the model runs with %s", ErrUnsafe, flag)

@@ -1,0 +1,86 @@
+package promptcache
+
+import (
+	"io"
+	"strings"
+	"testing"
+	"testing/iotest"
+	"time"
+)
+
+func TestANewConversationThatCannotBorrowDoesNotPauseAModel(t *testing.T) {
+	alone(t, Default(), func(a *machine) {
+		a.reads(6, chat(1, 6))
+		a.with(func() { a.hybrid = true }) // it cannot go back into a file
+		for name := range uint64(2) {
+			a.unload()
+			a.reads(6, append(chat(1, 3), chat(2+name, 3)...))
+		}
+		if a.restores != 1 {
+			t.Errorf("%d restores were in vain, want 1", a.restores)
+		}
+		a.with(func() { a.hybrid = false })
+		a.unload()
+		a.reads(1, chat(1, 7))
+	})
+}
+
+func TestAConversationIsSavedBeforeASideRequestTakesItsSlot(t *testing.T) {
+	alone(t, Default(), func(a *machine) {
+		a.send("ann", chat(1, 4))
+		began := time.Now()
+		a.Displace(a.t.Context(), "", "m:latest", nil)
+		if waited := time.Since(began); waited > 10*time.Millisecond {
+			t.Errorf("the side request has waited %v", waited)
+		}
+		a.read(chat(2, 1))
+		a.settle()
+		a.unload()
+		a.reads(1, chat(1, 5))
+	})
+}
+
+func TestTheNextTurnOfAConversationWaitsForNoSave(t *testing.T) {
+	alone(t, Default(), func(a *machine) {
+		a.send("ann", chat(1, 4))
+		a.Displace(a.t.Context(), "", "m:latest", turnOf("ann", chat(1, 5)))
+		a.has(0)
+	})
+}
+
+func TestARestoreWaitsForThePromptBeforeIt(t *testing.T) {
+	alone(t, Default(), func(a *machine) {
+		a.reads(3, chat(1, 3))
+		a.unload()
+		go a.send("bob", chat(2, 9))
+		time.Sleep(time.Second)
+		a.reads(1, chat(1, 4))
+	})
+}
+
+func TestARestoreDoesNotWaitForPromptsAfterIt(t *testing.T) {
+	alone(t, Default(), func(a *machine) {
+		a.reads(3, chat(1, 3))
+		a.unload()
+		l := a.load()
+		a.with(func() { l.busy = true })
+		time.AfterFunc(time.Minute, func() { a.with(func() { l.task++ }) }) // a program that uses the engine directly
+		if got := a.send("ann", chat(1, 4)); got.restored != nil || got.took > time.Minute+4*readMessage+time.Second {
+			t.Errorf("the turn took %v, and restored %+v", got.took, got.restored)
+		}
+	})
+}
+
+func TestTheSpeedOfReadingIsTheEnginesOwnFigure(t *testing.T) {
+	for end, want := range map[string]float64{
+		`"prompt_eval_count":1500,"prompt_eval_cached_count":500,"prompt_eval_duration":27000000000,"eval_count":3}`:  0.027,
+		`"prompt_eval_count":1500,"prompt_eval_cached_count":1490,"prompt_eval_duration":27000000000,"eval_count":3}`: 0,
+		`"prompt_eval_count":1500,"prompt_eval_duration":27000000000,"eval_count":3}`:                                 0,
+	} {
+		text := strings.Repeat(`{"response":"a"}`+"\n", 200) + `{"done":true,` + end
+		body := &answerBody{ReadCloser: io.NopCloser(iotest.OneByteReader(strings.NewReader(text))), ended: func() {}}
+		if _, err := io.ReadAll(body); err != nil || body.secondsPerToken() != want {
+			t.Errorf("%s: %v s for a token, %v; want %v", end, body.secondsPerToken(), err, want)
+		}
+	}
+}
