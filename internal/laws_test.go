@@ -37,7 +37,7 @@ var mayImport = map[string][]string{
 	"internal/reserve":           {"internal/cluster", "internal/lib/atomicfile", "internal/dialect", "internal/lib/rawjson"},
 	"internal/netx/localname":    {}, // mDNS only
 	"internal/ledger":            {"internal/cluster", "internal/mesh/peercall", "internal/api", "internal/lib/atomicfile"},
-	"internal/gateway":           {"internal/cluster", "internal/api", "internal/lib/rawjson", "internal/gateway/failover", "internal/gateway/resume"},
+	"internal/gateway":           {"internal/cluster", "internal/api", "internal/lib/rawjson", "internal/gateway/failover", "internal/gateway/resume", "internal/dialect/native", "internal/window"},
 	"internal/gateway/failover":  {"internal/cluster"},
 	"internal/control":           {"internal/cluster", "internal/api", "internal/control/backup"},
 	"internal/schedule":          {"internal/cluster"},
@@ -45,7 +45,8 @@ var mayImport = map[string][]string{
 	"internal/lib/rawjson":    {},
 	"internal/dialect":        {"internal/lib/rawjson"},
 	"internal/dialect/compat": {},
-	"internal/gateway/resume": {"internal/cluster", "internal/lib/rawjson"},
+	"internal/dialect/native": {"internal/lib/rawjson"},
+	"internal/gateway/resume": {"internal/cluster", "internal/dialect/native", "internal/lib/rawjson"},
 	// Backups, and what a restore changes: values only.
 	"internal/control/backup": {"internal/cluster", "internal/api"},
 	// Whether the owner lets the cluster have this machine, which is asked of the machine.
@@ -76,9 +77,10 @@ var mayImport = map[string][]string{
 	"internal/netx/connections":    {}, // of net/http only
 	"internal/member/join":         {"internal/cluster"},
 	"internal/split/lend":          {"internal/cluster", "internal/api", "internal/lib/atomicfile", "internal/machine", "internal/mesh/peercall", "internal/lib/process", "internal/netx/socket"},
+	"internal/window":              {"internal/cluster"},
 	"internal/wake":                {"internal/cluster"},
 	"internal/view":                {"internal/cluster", "internal/lib/atomicfile"},
-	"internal/config":              {"internal/cluster", "internal/lib/input", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/promptcache", "internal/schedule", "internal/schedule/availability", "internal/lib/telemetry", "internal/wake"},
+	"internal/config":              {"internal/cluster", "internal/lib/input", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/promptcache", "internal/schedule", "internal/schedule/availability", "internal/lib/telemetry", "internal/wake", "internal/window"},
 	"internal/node":                {"*"},
 	"internal/page":                {}, // files only
 	"internal/service":             {"internal/cluster"},

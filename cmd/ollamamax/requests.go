@@ -41,10 +41,11 @@ func requestsCommand() *cobra.Command {
 }
 
 func printRequests(w *tabwriter.Writer, requests []api.Request) {
-	fmt.Fprintln(w, "STARTED\tCLIENT\tENTRY NODE\tMODEL\tSTATE\tNODE\tQUEUED\tFIRST TOKEN\tTOTAL\tROUTING REASON")
+	fmt.Fprintln(w, "STARTED\tCLIENT\tENTRY NODE\tMODEL\tSTATE\tNODE\tCONTEXT\tQUEUED\tFIRST TOKEN\tTOTAL\tROUTING REASON")
 	for _, r := range requests {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", r.Since.Local().Format(time.TimeOnly), r.Caller, r.Asked, r.Model,
-			progressText(r), cmp.Or(engineText(r.Node, r.Engine), "-"), seconds(time.Duration(r.Waited)), seconds(time.Duration(r.First)), seconds(totalTime(r)), r.Why)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", r.Since.Local().Format(time.TimeOnly), r.Caller, r.Asked, r.Model,
+			progressText(r), cmp.Or(engineText(r.Node, r.Engine), "-"), contextText(r.Context, 0),
+			seconds(time.Duration(r.Waited)), seconds(time.Duration(r.First)), seconds(totalTime(r)), r.Why)
 	}
 	heading := "\nErrors:\n"
 	for _, r := range requests {
@@ -87,7 +88,7 @@ func explainCommand() *cobra.Command {
 		if len(e.Candidates) == 0 {
 			return
 		}
-		fmt.Fprintln(w, "\nNODE\tMODEL\tBUSY\tESTIMATED TIME\tWHY NOT")
+		fmt.Fprintln(w, "\nNODE\tMODEL\tBUSY\tCONTEXT\tESTIMATED TIME\tWHY NOT")
 		for _, c := range e.Candidates {
 			model, takes := "on disk", "-"
 			if c.Loaded {
@@ -96,10 +97,24 @@ func explainCommand() *cobra.Command {
 			if d, err := time.ParseDuration(c.Score); err == nil && c.Why == "" {
 				takes = seconds(d)
 			}
-			fmt.Fprintf(w, "%s\t%s\t%d of %d\t%s\t%s\n", engineText(c.Node, c.Engine), model, c.Busy, c.Slots, takes, c.Why)
+			fmt.Fprintf(w, "%s\t%s\t%d of %d\t%s\t%s\t%s\n", engineText(c.Node, c.Engine), model, c.Busy, c.Slots,
+				contextText(c.Context, c.MaxContext), takes, c.Why)
 		}
 		printConversations(w, e.Conversations)
 	})
+}
+
+// contextText describes a context window, and how far it can grow. A 0 stands for an unknown number of tokens.
+func contextText(tokens, most int) string {
+	switch {
+	case most > tokens && tokens > 0:
+		return fmt.Sprintf("%d, up to %d", tokens, most)
+	case most > tokens:
+		return fmt.Sprint("up to ", most)
+	case tokens > 0:
+		return fmt.Sprint(tokens)
+	}
+	return "-"
 }
 
 func printConversations(w *tabwriter.Writer, conversations []cluster.Conversation) {

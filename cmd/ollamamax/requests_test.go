@@ -25,14 +25,14 @@ func cells(text, first string) []string {
 func TestRequestsShowWhyAnAnswerWasSlow(t *testing.T) {
 	t.Setenv("TZ", "UTC")
 	n := startFakeNode(t, 200, `{"requests":[{"id":"x","caller":"10.0.0.7 curl/8","asked":"laptop","model":"qwen3","state":"done","node":"studio","priority":"normal",
-		"since":"2025-06-01T12:00:00Z","pieces":80,"resumes":1,"waited":"3.1s","first":"3.4s","took":"9.25s","status":200,"why":"waited 3.1s for studio: all were busy"}],"missing":["attic"]}`)
+		"since":"2025-06-01T12:00:00Z","context":16384,"pieces":80,"resumes":1,"waited":"3.1s","first":"3.4s","took":"9.25s","status":200,"why":"waited 3.1s for studio: all were busy"}],"missing":["attic"]}`)
 	out, _, err := n.run(t, "requests", "--recent", "--all")
 	if err != nil || n.query != "recent=true&all=true" {
 		t.Fatalf("asked %s?%s: %v", n.path, n.query, err)
 	}
 	head := strings.Split(out, "\n")[0]
 	line := strings.Split(out, "\n")[1]
-	for column, want := range map[string]string{"CLIENT": "10.0.0.7 curl/8", "ENTRY NODE": "laptop", "STATE": "done, resumed once", "NODE    QUEUED": "studio", "QUEUED": "3.1s", "FIRST TOKEN": "3.4s",
+	for column, want := range map[string]string{"CLIENT": "10.0.0.7 curl/8", "ENTRY NODE": "laptop", "STATE": "done, resumed once", "NODE    CONTEXT": "studio", "CONTEXT": "16384", "QUEUED": "3.1s", "FIRST TOKEN": "3.4s",
 		"TOTAL": "9.3s", "ROUTING REASON": "waited 3.1s for studio: all were busy"} {
 		if at := strings.Index(head, column); at < 0 || !strings.HasPrefix(line[min(at, len(line)):], want) {
 			t.Errorf("%s is not %q in\n%s", column, want, out)
@@ -59,13 +59,13 @@ func TestExplainListsConversations(t *testing.T) {
 
 func TestExplainShowsTheChosenMachineAndWhyNotTheOthers(t *testing.T) {
 	n := startFakeNode(t, 200, `{"model":"qwen3","chosen":"studio","reason":"model loaded, free","candidates":[
-		{"node":"studio","loaded":true,"busy":0,"slots":2,"score":"2.1s"},{"node":"attic","why":"not reachable","slots":1,"score":"9s"}]}`)
+		{"node":"studio","loaded":true,"busy":0,"slots":2,"context":4096,"max_context":65536,"score":"2.1s"},{"node":"attic","why":"not reachable","slots":1,"score":"9s"}]}`)
 	out, _, err := n.run(t, "explain", "qwen3")
 	if err != nil || n.path != "POST /api/v1/schedule/explain" || !strings.Contains(n.body, `"model":"qwen3"`) {
 		t.Fatalf("asked %s with %s: %v", n.path, n.body, err)
 	}
 	if !strings.HasPrefix(out, "studio would serve qwen3 now: model loaded, free\n") ||
-		!slices.Equal(cells(out, "studio"), []string{"studio", "loaded", "0 of 2", "2.1s"}) || !slices.Equal(cells(out, "attic"), []string{"attic", "on disk", "0 of 1", "-", "not reachable"}) {
+		!slices.Equal(cells(out, "studio"), []string{"studio", "loaded", "0 of 2", "4096, up to 65536", "2.1s"}) || !slices.Equal(cells(out, "attic"), []string{"attic", "on disk", "0 of 1", "-", "-", "not reachable"}) {
 		t.Errorf("%s%q", out, cells(out, "attic"))
 	}
 	n = startFakeNode(t, 200, `{"model":"qwen3","chosen":"laptop","reason":"no machine has the model","candidates":[]}`)

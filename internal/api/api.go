@@ -161,6 +161,7 @@ type Request struct {
 	Resumes  int             `json:"resumes"`                 // how often another node continued the answer
 	Resumed  int64           `json:"resumed_after,omitempty"` // Pieces when the answer was last resumed
 	Broke    string          `json:"broke,omitempty"`         // why the answer was last resumed: reset, error, truncated, frozen, garbage or drained
+	Context  int             `json:"context,omitempty"`       // the request's context window in tokens, if its node has chosen one
 	Cut      int             `json:"cut,omitempty"`           // the context in tokens for which the engine has cut the prompt
 	Reserve  string          `json:"reserve,omitempty"`       // the reserve to which the prompt was sent, even if no answer came
 	Restored *RestoredPrompt `json:"restored,omitempty"`      // what the engine did not have to read

@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -10,6 +12,8 @@ const (
 	templateTokens = 128
 	// imageTokens is the room for a picture. An Ollama drops messages as if a picture had 768 tokens. If it has more, the engine refuses.
 	imageTokens = 1024
+	// UsualContext is assumed for an engine that does not tell its context, in tokens. It is the smallest default of an Ollama.
+	UsualContext = 4096
 )
 
 // TextBytes returns the length of the text that must fit into the context at once.
@@ -25,6 +29,23 @@ func (r *Request) Tokens(bytesPerToken float64) int {
 	return max(int(float64(r.TextBytes())/bytesPerToken)+r.Images*imageTokens+templateTokens, r.Exceeds+1)
 }
 
+// BoundedTokens bounds a number of tokens that another program has told.
+func BoundedTokens(tokens int) int { return min(max(tokens, 0), 1<<30) }
+
+// Outgrows reports whether a prompt leaves too little of a context window for its response. Clients set the limit of the output far
+// too high, or not at all, so it counts only up to a quarter of the window. All figures are tokens, and an output of 0 has no limit.
+func Outgrows(prompt, output, context int) bool {
+	const longResponse = 4096
+	room := min(context/4, longResponse)
+	if output > 0 {
+		room = min(room, output)
+	}
+	return prompt+room > context
+}
+
+// WorthGrowing reports whether a larger context window is worth reloading a model.
+func WorthGrowing(context, larger int) bool { return larger >= context+context/4 }
+
 // tooLong are parts of the errors with which engines refuse a prompt for its length, in lower case. Engines have no common status or code for it.
 var tooLong = []string{
 	"exceed_context_size", "exceeds the available context size", "larger than the max context size", "too large to process", // llama-server
@@ -37,4 +58,15 @@ var tooLong = []string{
 func SaysTooLong(engineError string) bool {
 	text := strings.ToLower(engineError)
 	return slices.ContainsFunc(tooLong, func(part string) bool { return strings.Contains(text, part) })
+}
+
+var refusedLengths = regexp.MustCompile(`\((\d{1,9}) tokens\) exceeds the available context size \((\d{1,9}) tokens\)`)
+
+// LengthsIn returns the tokens of the prompt and of the context window in llama.cpp's refusal, or zeros.
+func LengthsIn(engineError string) (prompt, context int) {
+	if found := refusedLengths.FindStringSubmatch(engineError); found != nil {
+		prompt, _ = strconv.Atoi(found[1]) // both are digits
+		context, _ = strconv.Atoi(found[2])
+	}
+	return prompt, context
 }

@@ -102,6 +102,7 @@ func (e Explanation) For(who Caller) Explanation {
 		}
 		shown.Candidates = append(shown.Candidates, Candidate{
 			Node: c.Node, Engine: c.Engine, Why: why, Loaded: c.Loaded, Fits: c.Fits, Busy: c.Busy, Slots: c.Slots, Ejected: c.Ejected,
+			Context: c.Context, MaxContext: c.MaxContext,
 			Score: c.Score, Wait: c.Wait, Load: c.Load, Evicts: c.Evicts, Prefill: c.Prefill, Write: c.Write, Network: c.Network,
 			Link: c.Link, Risk: c.Risk, PromptTokens: c.PromptTokens, CachedTokens: c.CachedTokens,
 			Learned: Learned{Load: c.Learned.Load, Prefill: c.Learned.Prefill, Gap: c.Learned.Gap, Output: c.Learned.Output},
@@ -120,6 +121,11 @@ type Candidate struct {
 	Busy    int    `json:"busy"`
 	Slots   int    `json:"slots"`
 	Ejected string `json:"ejected"` // how long its circuit breaker stays open
+
+	// Context is the window that the request has there without growing, and MaxContext the one to which it can grow. Both are in
+	// tokens, and 0 means unknown.
+	Context    int `json:"context,omitempty"`
+	MaxContext int `json:"max_context,omitempty"`
 
 	// The parts of the score.
 	Score   string `json:"score"`

@@ -83,17 +83,16 @@ type Lease struct {
 
 // LeaseContext says how much context a request has on the node of its lease.
 type LeaseContext struct {
-	Tokens     int // 0 means unknown
-	MostTokens int // the prompt has no more tokens than this
-	// Unsure says that the holder must ask the engine for its context before it sends the prompt, and call Found.
+	Tokens       int // to which it may grow; 0 means unknown
+	MostTokens   int // the prompt has no more tokens than this
+	LikelyTokens int
+	// Unsure says that the holder must find out the engine's default context, and call Found.
 	Unsure bool
 	// Found reports the engine's context; 0 if the engine does not tell. Exceeded reports that the prompt is longer than a context. Both
 	// return false if the request should go to another node than this one and those in tried. They are nil if the prompt surely fits.
 	// kept says that the engine has kept the model loaded after it was asked.
 	Found    func(tokens int, kept bool, tried []EngineID) (stay bool)
 	Exceeded func(tokens int, tried []EngineID) (stay bool)
-	// MustMeasure reports whether the node was chosen only because the request is Measurable. It may be nil, which means false.
-	MustMeasure func(tried []EngineID) bool
 }
 
 // Result classifies an attempt, to judge its node.

@@ -36,6 +36,9 @@ type Model struct {
 	Runner string `json:"runner,omitempty"`
 	// Context is the number of tokens that the engine gives a request which names no number; 0 when unknown.
 	Context int `json:"context,omitempty"`
+	// MaxContext is the largest context window that the node can give a prompt, in tokens. It is 0 unless the node chooses the
+	// model's context windows.
+	MaxContext int `json:"max_context,omitempty"`
 	// ModifiedAt is the time when the model last changed in the engine; the zero time when unknown.
 	ModifiedAt time.Time `json:"modified_at"`
 	// Footprint is the memory that the model needs according to its file; nil when unknown.
@@ -80,6 +83,8 @@ type Footprint struct {
 	Read     int64 `json:"read,omitempty"` // bytes of the weights that each token needs: few in a model with experts
 	PerToken int64 `json:"per_token"`      // bytes of the KV cache for each token of context
 	Context  int   `json:"context"`        // the model's greatest context length in tokens
+	// PerLaterToken is PerToken for the tokens beyond the model's sliding window; 0 if it has none.
+	PerLaterToken int64 `json:"per_later_token,omitempty"`
 	// OllamaOnly says why only Ollama reads the model: its architecture, or "safetensors". It is "" if llama.cpp reads it too, or if
 	// nobody knows. A split runs llama.cpp. A node of 466aa22 does not tell it.
 	OllamaOnly string `json:"ollama_only,omitempty"`

@@ -32,8 +32,8 @@ type Request struct {
 	Exceeds      int // a context that was too small for the prompt, in tokens; 0 if none is known
 	// Refusable says that even an Ollama can be made to refuse the prompt if it is too long, instead of cutting it.
 	Refusable bool
-	// Measurable says that the gateway can have an Ollama show that the prompt fits, before it sends the prompt.
-	Measurable bool
+	// Grows says that a node may give the prompt a larger context window: the client has asked neither for a window nor for truncation.
+	Grows bool
 	// DefaultContext says that an Ollama which answers the request has loaded the model with its default context.
 	DefaultContext bool
 

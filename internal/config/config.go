@@ -25,6 +25,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/schedule"
 	"github.com/ollamamax/ollamamax/internal/schedule/availability"
 	"github.com/ollamamax/ollamamax/internal/wake"
+	"github.com/ollamamax/ollamamax/internal/window"
 )
 
 // Config is the configuration of one node.
@@ -42,6 +43,7 @@ type Config struct {
 	Engines     []engine.Other     `yaml:"engines"`
 	Gateway     Gateway            `yaml:"gateway"`
 	Schedule    Schedule           `yaml:"schedule"`
+	Context     window.Config      `yaml:"context"`
 	PromptCache promptcache.Config `yaml:"prompt_cache"`
 	Sleep       wake.Config        `yaml:"sleep"`
 	Models      models.Config      `yaml:"models"`
@@ -166,6 +168,7 @@ func Default() Config {
 		Cluster:     Cluster{Voters: 5},
 		Gateway:     Gateway{Config: gateway.Default(), Queue: schedule.DefaultQueue()},
 		Schedule:    Schedule{Config: schedule.Default()},
+		Context:     window.Default(),
 		PromptCache: promptcache.Default(),
 		Sleep:       wake.Default(),
 		Models:      models.Default(),

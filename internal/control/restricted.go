@@ -147,6 +147,7 @@ func engineFor(who cluster.Caller, state cluster.EngineState) cluster.EngineStat
 			Name: m.Name, Digest: m.Digest, Weights: m.Weights, Size: m.Size, Thinks: m.Thinks, Context: m.Context, ModifiedAt: m.ModifiedAt,
 			Damaged: m.Damaged, Placed: m.Placed, Spread: safeSpread(m.Spread, m.CannotRun), CannotRun: m.CannotRun,
 			Tools: m.Tools, Vision: m.Vision, Embeds: m.Embeds, Slots: m.Slots, Made: m.Made, Footprint: safeFootprint(m.Footprint),
+			MaxContext: m.MaxContext,
 		}
 	})
 	shown.Loaded = each(allowed(who, state.Loaded, func(l cluster.Loaded) string { return l.Name }), func(l cluster.Loaded) cluster.Loaded {
@@ -159,7 +160,7 @@ func safeFootprint(f *cluster.Footprint) *cluster.Footprint {
 	if f == nil {
 		return nil
 	}
-	return &cluster.Footprint{Weights: f.Weights, Read: f.Read, PerToken: f.PerToken, Context: f.Context}
+	return &cluster.Footprint{Weights: f.Weights, Read: f.Read, PerToken: f.PerToken, PerLaterToken: f.PerLaterToken, Context: f.Context}
 }
 
 func safeSpread(text string, cannotRun bool) string {

@@ -67,6 +67,7 @@ const (
 	MessagesField                    // at least one message
 	InputField                       // an input that is not empty
 	Tools                            // the model may call tools
+	WebSearch                        // one of the tools is a search that Ollama itself does
 	Format                           // the response follows a grammar
 	StreamUsage                      // the stream is to carry token counts
 	RawPrompt                        // the prompt of /api/generate is a text to complete: it is raw, or has a suffix

@@ -131,6 +131,7 @@ func (r *Request) readForEngines(name string, value rawjson.Value) {
 		r.set(FollowUp, r.Route == ResponsesRoute)
 	case "tools":
 		common = !hasSearchTool(value)
+		r.set(WebSearch, !common && hasElement(value, isWebSearch))
 	case "n":
 		common = TokenCount(value) <= 1
 	case "parallel_tool_calls":
@@ -150,6 +151,15 @@ func hasSearchTool(tools rawjson.Value) bool {
 		kind := tool.Get("type").Inside()
 		_, searchesWeb := kind.CutPrefix("web_search")
 		if kind.Is("tool_search") || searchesWeb && !tool.Get("external_web_access").IsFalse() {
+			return true
+		}
+	}
+	return false
+}
+
+func hasElement(list rawjson.Value, wanted func(rawjson.Value) bool) bool {
+	for element := range list.Elements {
+		if wanted(element) {
 			return true
 		}
 	}

@@ -20,8 +20,8 @@ func diagnoseContexts(nodes []*cluster.Node, add addFunc) {
 	for _, n := range nodes {
 		for _, m := range n.Models {
 			name := cluster.CanonicalModel(m.Name)
-			if m.Context > 0 {
-				holders[name] = append(holders[name], holder{n.Name, m.Context})
+			if most := max(m.Context, m.MaxContext); most > 0 {
+				holders[name] = append(holders[name], holder{n.Name, most})
 			} else if l, _ := n.LoadedModel(name); l.ContextLength > 0 { // a client may have chosen it
 				holders[name] = append(holders[name], holder{n.Name + " (as loaded now)", l.ContextLength})
 			}
@@ -43,6 +43,6 @@ func diagnoseContexts(nodes []*cluster.Node, add addFunc) {
 	}
 	for _, text := range slices.Sorted(maps.Keys(models)) {
 		add("cluster", "the context length of "+strings.Join(models[text], ", ")+" differs between nodes: "+text+
-			". Long prompts are routed only to nodes where they fit. To raise it, set OLLAMA_CONTEXT_LENGTH for Ollama or -c for llama-server", "")
+			". Long prompts are routed only to nodes where they fit. For Ollama it depends on context.max and memory, and for llama-server on -c", "")
 	}
 }

@@ -26,7 +26,7 @@ type attempt struct {
 	span     trace.Span // nil without traces
 	watch    watch
 
-	window
+	attemptContext
 	dropped []string // the fields that the request's translation has left out
 	response
 }
@@ -96,16 +96,35 @@ func (g *Gateway) begin(ctx context.Context, req *request, a *attempt) (err erro
 	return nil
 }
 
-// sendLeased sends the request to the attempt's engine, translated if necessary.
+// sendLeased sends the request to the attempt's engine, translated if necessary. Its node may refuse it for lack of a slot.
 func (g *Gateway) sendLeased(ctx context.Context, x *exchange, req *request, a *attempt) (*http.Response, error) {
 	if route := req.translatesFor(a.target.Engine); route != "" {
 		return g.sendTranslated(ctx, x, req, a, route)
 	}
-	out := g.outgoing(ctx, x, g.asCalled(a.target, req).withoutSlowSeed(a.target.Engine))
-	if a.lease.Returns && a.target.Node.ID != g.deps.View().Self {
-		a.askForSlot(out)
+	return g.sendAs(ctx, x, req, a, a.askForSlot)
+}
+
+// sendAdmitted sends the request once more to a node that has admitted it.
+func (g *Gateway) sendAdmitted(ctx context.Context, x *exchange, req *request, a *attempt) (*http.Response, error) {
+	return g.sendAs(ctx, x, req, a, func(*http.Request) {})
+}
+
+// sendAs sends the request in the form that it has. forPeer adds headers for another node.
+func (g *Gateway) sendAs(ctx context.Context, x *exchange, req *request, a *attempt, forPeer func(*http.Request)) (*http.Response, error) {
+	req = g.asCalled(a.target, req).withoutSlowSeed(a.target.Engine)
+	if a.target.Node.ID == g.deps.View().Self {
+		resp, fit, err := g.sendToOwn(ctx, x, req, a.target, &a.outcome)
+		a.noteFit(fit)
+		return resp, err
 	}
-	return g.sendTurn(x, req, a.target, out, &a.outcome)
+	out := g.outgoing(ctx, x, req)
+	forPeer(out)
+	req.length.tell(out)
+	resp, err := g.sendTurn(x, req, a.target, out, &a.outcome)
+	if err == nil {
+		a.noteFit(readFit(resp.Header.Get(fitHeader)))
+	}
+	return resp, err
 }
 
 // close ends the exchange and frees the engine's slot. It may be called twice, and on nil.

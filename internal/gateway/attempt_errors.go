@@ -36,8 +36,7 @@ func (e crowdedError) Error() string {
 // lessContextError says that an engine may have too little context for a prompt, and has not worked on it. The scheduler chooses
 // again, and may choose the same engine.
 type lessContextError struct {
-	exceeds  int  // a number of tokens that the prompt exceeds; 0 if it is only not sure to fit
-	measured bool // measuring has not shown that it fits
+	exceeds int // a number of tokens that the prompt exceeds; 0 if it is only not sure to fit
 }
 
 func (lessContextError) Error() string { return "its context window may be too small for the prompt" }

@@ -43,7 +43,6 @@ func (f *failure) fromEngine() bool { return f.target.Node != nil }
 func (f *failure) teach(c *cluster.Claim) {
 	if less, found := errors.AsType[lessContextError](f.err); found {
 		c.Exceeds = max(c.Exceeds, less.exceeds)
-		c.Measurable = c.Measurable && !less.measured
 	}
 	if f.kind == failover.TooLong && f.context > 0 {
 		c.Exceeds, c.MinContext = max(c.Exceeds, f.context), max(c.MinContext, f.context+1)

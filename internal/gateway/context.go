@@ -19,6 +19,7 @@ import (
 
 // An Ollama cuts a prompt that is longer than its context, and says nothing. The count in its answer comes late, and may be far below the
 // context. So the gateway finds out before: first the context, if the scheduler is not sure of it, and then whether the prompt exceeds it.
+// A node that chooses context windows does both itself: see sizing.go.
 
 const (
 	maxRefusal = 4 << 10 // bytes of an engine's error that are searched
@@ -27,17 +28,22 @@ const (
 	leastKept  = 2 * time.Second // a model that ends sooner is being unloaded
 )
 
-// window is what an attempt has found out about the engine's context window.
-type window struct {
+// attemptContext is what an attempt has found out about the engine's context window.
+type attemptContext struct {
 	context     int           // of the engine for this request, in tokens; 0 means unknown
 	loading     time.Duration // that the engine took to load the model before it got the prompt
 	cut         bool          // the engine truncates the prompt
 	leastTokens int           // of the prompt, if that was needed
+	fit         fit           // if the engine's node has chosen the context window
 }
 
 // sendIfItFits sends the request of every attempt. If the engine would truncate the prompt and another one may not, it returns a
 // lessContextError instead.
 func (g *Gateway) sendIfItFits(ctx context.Context, x *exchange, req *request, a *attempt) (*http.Response, error) {
+	_, generates := dialect.FormOf(req.Path)
+	if _, sized := sizedModel(req, a.target); sized && generates && req.origin == fromClient {
+		return g.sendToSizer(ctx, x, req, a)
+	}
 	lease := a.lease.Context
 	a.context = lease.Tokens
 	if lease.Unsure {
@@ -51,12 +57,6 @@ func (g *Gateway) sendIfItFits(ctx context.Context, x *exchange, req *request, a
 		a.context = cmp.Or(found, a.context)
 	}
 	a.outcome.MayBeCut = req.mayBeCutOn(a.target) && lease.MostTokens >= cmp.Or(a.context, leastContext)
-	if a.outcome.MayBeCut && lease.MustMeasure != nil && lease.MustMeasure(a.excluded) {
-		if !g.surelyFits(ctx, x, req, a) {
-			return nil, lessContextError{measured: true}
-		}
-		a.outcome.MayBeCut = false
-	}
 	if !a.outcome.MayBeCut || a.context == 0 {
 		return g.sendLeased(ctx, x, req, a)
 	}
@@ -65,7 +65,8 @@ func (g *Gateway) sendIfItFits(ctx context.Context, x *exchange, req *request, a
 		return g.sendLeased(ctx, x, req, a)
 	}
 	if !a.claim.Refusable {
-		a.expectCut(g.exceeds(ctx, x, req, a))
+		a.leastTokens = leastTokens(req.reread().Texts())
+		a.expectCut(a.leastTokens > a.context)
 		if a.cut && !lease.Exceeded(a.context, a.excluded) {
 			return nil, lessContextError{exceeds: a.context}
 		}
@@ -85,7 +86,7 @@ func (g *Gateway) sendIfItFits(ctx context.Context, x *exchange, req *request, a
 	if a.cut && !lease.Exceeded(a.context, a.excluded) {
 		return nil, lessContextError{exceeds: a.context}
 	}
-	return g.sendTurn(x, req, a.target, g.outgoing(ctx, x, req), &a.outcome) // the node has admitted the request already
+	return g.sendAdmitted(ctx, x, req, a)
 }
 
 // expectCut notes whether the engine will cut the prompt. The client may get its headers while the engine still reads.
@@ -182,7 +183,7 @@ func (req *request) about(path string, fields ...rawjson.Field) *draft {
 	fields = append(fields, rawjson.Field{Name: "model", Value: rawjson.Pieces{rawjson.Quote(req.Model)}})
 	own := &draft{request{route: req.route, origin: fromGateway, body: rawjson.With([]byte(`{"stream":false}`), fields...)}}
 	own.Path, own.Model, own.Canonical, own.Infers = path, req.Model, req.Key(), true
-	own.Runner, own.DefaultContext = req.Runner, true
+	own.Runner, own.DefaultContext = req.Runner, req.DefaultContext
 	return own
 }
 

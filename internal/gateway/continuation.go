@@ -78,7 +78,7 @@ func (s *stream) takeoverClaim() *cluster.Claim {
 	prompt := max((c.PromptBytes+c.ImageBytes)/minBytesPerToken, c.Exceeds)
 	c.MinContext = min(window, prompt+cmp.Or(c.MaxTokens, s.pieces+defaultRest))
 	c.Purpose, c.Pinned, c.Digest = cluster.ForTakeover, true, s.digest()
-	c.Refusable, c.Measurable = false, false
+	c.Refusable = false
 	c.PromptBytes += len(s.text)
 	return &c
 }

@@ -36,7 +36,13 @@ func (r *resumer) callEngine(ctx context.Context, lease *cluster.Lease, req *req
 	}
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	resp, err := r.g.sendTurn(r.x, req, lease.Target, r.g.outgoing(ctx, r.x, req), new(cluster.Outcome))
+	var resp *http.Response
+	var err error
+	if lease.Node.ID == r.g.deps.View().Self {
+		resp, _, err = r.g.sendToOwn(ctx, r.x, req, lease.Target, new(cluster.Outcome))
+	} else {
+		resp, err = r.g.sendTurn(r.x, req, lease.Target, r.g.outgoing(ctx, r.x, req), new(cluster.Outcome))
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -93,4 +99,9 @@ func (r *resumer) facts(ctx context.Context, lease *cluster.Lease) (resume.Facts
 		}
 	}
 	return resume.Facts{}, nil // not reached
+}
+
+// factsOf returns what a conversion must know about an Ollama's model.
+func (g *Gateway) factsOf(ctx context.Context, x *exchange, req *request, t cluster.Target) (resume.Facts, error) {
+	return (&resumer{g: g, x: x, req: req}).facts(ctx, &cluster.Lease{Target: t})
 }

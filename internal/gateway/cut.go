@@ -1,10 +1,8 @@
 package gateway
 
 import (
-	"context"
 	"net/http"
 	"strconv"
-	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
@@ -33,57 +31,6 @@ func leastTokens(texts []rawjson.Escaped) (tokens int) {
 		}
 	}
 	return tokens
-}
-
-// exceeds tells whether a prompt is surely longer than the context, on a route where an Ollama cannot be told to refuse it. The engine's
-// tokenizer decides: asked to embed a text, an Ollama checks its length first, and only then finds that the model does not embed.
-func (g *Gateway) exceeds(ctx context.Context, x *exchange, req *request, a *attempt) bool {
-	texts := req.reread().Texts()
-	a.leastTokens = leastTokens(texts)
-	if req.embeds() || a.leastTokens > 2*a.context { // such a model would do the work twice; or there is no doubt
-		return a.leastTokens > a.context
-	}
-	usual, in := usualTokens(texts...), roomOf(req, a)
-	if usual*5/4 < a.context && g.fitted.has(in, usual) { // after a mistake, the count in the answer may still show the cut
-		return false
-	}
-	input := rawjson.Literal(`"`)
-	for _, text := range texts {
-		input = append(input, text, []byte(`\n`))
-	}
-	status, text, err := g.measure(ctx, x, req, a, append(input, []byte(`"`)))
-	if err == nil && status >= http.StatusBadRequest && cluster.SaysTooLong(string(text)) {
-		return true
-	}
-	if err == nil && status == http.StatusNotImplemented {
-		g.fitted.add(in, usual)
-	}
-	return status != http.StatusNotImplemented && a.leastTokens > a.context
-}
-
-// surelyFits is the opposite of exceeds. The engine gets the whole body with the tools' schemas, and more words for what a template adds.
-func (g *Gateway) surelyFits(ctx context.Context, x *exchange, req *request, a *attempt) bool {
-	const mostBytesPerToken, spareShare = 16, 8
-	spare := max(a.lease.Context.MostTokens-req.PromptBytes, 0) + a.context/spareShare
-	if spare+len(req.text)/mostBytesPerToken >= a.context {
-		return false
-	}
-	usual, in := usualTokens(req.text), roomOf(req, a)
-	if 2*usual+spare < a.context && g.fitted.has(in, usual) { // another node has room, so a mistake would cut the prompt needlessly
-		return true
-	}
-	status, _, err := g.measure(ctx, x, req, a, rawjson.Pieces{rawjson.Quote(string(req.text) + strings.Repeat(" a", spare))})
-	fits := err == nil && status == http.StatusNotImplemented
-	if fits {
-		g.fitted.add(in, usual)
-	}
-	return fits
-}
-
-// measure asks an Ollama to embed a JSON string, and not to cut it. If the text fits, a model that does not embed gives status 501.
-func (g *Gateway) measure(ctx context.Context, x *exchange, req *request, a *attempt, input rawjson.Pieces) (int, []byte, error) {
-	ask := req.about("/api/embed", rawjson.Field{Name: "truncate", Value: rawjson.Literal("false")}, rawjson.Field{Name: "input", Value: input})
-	return g.askEngine(ctx, x, a.target, ask.done(), maxRefusal)
 }
 
 // doubt describes a prompt that may have been cut. The token count in the answer will tell. The zero value means no doubt.

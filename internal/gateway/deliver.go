@@ -19,6 +19,7 @@ func (g *Gateway) deliver(x *exchange, req *request, a *attempt) {
 	defer a.close()
 	defer g.book(x)
 	a.watch.stop()
+	g.showUsableContext(req, a)
 	if a.err == io.EOF {
 		g.refresh(x.ctx, req, a.target)
 	}

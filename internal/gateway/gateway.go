@@ -24,6 +24,7 @@
 //   - continuation.go, takeover.go, splice.go: another engine goes on with a stream.
 //   - translate.go, rewrite.go, names.go: the body is changed where it must be.
 //   - context.go, cut.go: a long prompt stays whole, or the client is told that it was truncated.
+//   - sizing.go: the engine's node gives the prompt the context window that it needs.
 //   - saved.go: the engine's node restores the KV cache of a long prompt.
 //   - batch.go: a large batch of embeddings goes to all engines with its model, in pieces.
 //   - alive.go: a silent stream gets keep-alives.
@@ -47,6 +48,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/window"
 )
 
 // Config bounds what a client may ask of the gateway.
@@ -148,6 +150,8 @@ type Deps struct {
 	Models Models
 	// Prompts saves and restores the caches of long prompts. It may be nil.
 	Prompts Prompts
+	// Windows chooses the context windows of the main engine. It may be nil if no model of this node has a MaxContext.
+	Windows *window.Sizer
 	// Ledger counts prompts. It may be nil.
 	Ledger Ledger
 	// Tracer records the spans of prompts: see trace.go. It is nil if traces are off.
@@ -184,7 +188,6 @@ type Gateway struct {
 	bodies   bodies
 	requests *requests
 	drains   drains
-	fitted   fitted
 	paces    paces
 	filed    atomic.Int64 // bytes of vectors in files
 	outages  atomic.Pointer[outages]

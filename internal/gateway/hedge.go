@@ -99,7 +99,6 @@ func (s *stream) hedgeStream(silent time.Duration, yield func()) hedge {
 func (g *Gateway) leaseForHedge(x *exchange, c cluster.Claim, silent cluster.Target, excluded []cluster.EngineID, yield func()) (grant, error) {
 	c.Purpose = cluster.ForTakeover
 	c.Leaving = min(c.Leaving, cluster.LeavesIfAlone) // the silent engine is not down
-	c.Measurable = false                              // a hedge cannot go back to the queue
 	if !g.unresponsive(silent) {
 		c.Purpose, c.Idle, c.Yield = cluster.ForHedge, g.streamsStuck(silent), yield
 		// A long prompt is processed in silence. An engine that truncates it would always begin first.

@@ -32,10 +32,12 @@ const (
 // fullHeader comes with such a refusal. Its value is the number of used slots and of all slots, such as 4/4.
 const fullHeader = "X-Ollamamax-Full"
 
-// askForSlot lets another node refuse a request if its engine has no free slot.
+// askForSlot lets another node refuse a request if its engine has no free slot, and the lease allows that.
 func (a *attempt) askForSlot(out *http.Request) {
 	var asks string
 	switch {
+	case !a.lease.Returns:
+		return
 	case a.lease.Try:
 		asks = slotTry
 	case a.lease.Stays:

@@ -23,6 +23,8 @@ type request struct {
 	form     *form          // nil if the body is no form
 	upload   *upload        // a body that is passed on while it arrives; nil for a body in memory
 
+	length promptLength // for a node that chooses context windows
+
 	turn *cluster.Turn   // nil unless the prompt's KV cache may be saved
 	view *cluster.View   // in which the name was looked up; nil if it was not
 	only *cluster.Target // the only engine that may serve the request; nil: the scheduler chooses

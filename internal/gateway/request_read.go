@@ -59,6 +59,7 @@ func (g *Gateway) complete(x *exchange, d *draft) error {
 	}
 	if d.origin == fromPeer {
 		d.Piece, d.turn = x.r.Header.Get(pieceHeader) != "", readTurn(x.r.Header.Get(turnHeader))
+		d.length = readLength(x.r.Header.Get(lengthHeader))
 	}
 	d.Accepts, d.Held = d.accepts(), x.reserved
 	d.fields = d.fields.Detached()
@@ -70,7 +71,7 @@ func (g *Gateway) describePrompt(x *exchange, d *draft) (err error) {
 	_, generates := dialect.FormOf(d.Path)
 	native := dialect.DialectOf(d.Path) == dialect.OllamaDialect
 	d.Refusable = native
-	d.Measurable = generates && !native && d.Images == 0
+	d.Grows = generates && !d.has(dialect.OwnContext|dialect.Truncation)
 	d.Loads = generates && native && !d.fields.HasPrompt()
 	d.Unloads = d.has(dialect.NoKeepAlive)
 	d.Instead = dialect.Instead(d.Path, d.has(dialect.RawPrompt))

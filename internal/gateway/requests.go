@@ -107,6 +107,7 @@ type progress struct {
 	pieces   atomic.Int64
 	said     atomic.Int64 // when the last token came, in Unix nanoseconds; 0 before the first
 	resumes  atomic.Int32
+	context  atomic.Int64                            // the window that the engine's node has chosen; 0 if it has not
 	cut      atomic.Int64                            // the context for which the engine has cut the prompt; 0 if it has not
 	cutting  atomic.Int64                            // the same for the present attempt, known before its answer
 	resumed  atomic.Int64                            // pieces that the client had at the last resume
@@ -125,6 +126,7 @@ type progress struct {
 func (p *progress) at(t cluster.Target) {
 	p.said.Store(0)
 	p.cutting.Store(0)
+	p.context.Store(0)
 	p.target.Store(&t)
 }
 
@@ -139,7 +141,8 @@ func (x *exchange) listed() api.Request {
 	p := &x.progress
 	r := api.Request{ID: x.id, Path: x.route.path, Caller: sender(x.r), Priority: x.priority.String(), Since: x.began.UTC(),
 		State: api.RequestRunning, Pieces: p.pieces.Load(), Resumes: int(p.resumes.Load()), Resumed: p.resumed.Load(),
-		Waited: api.Duration(p.waited.Load()), First: api.Duration(p.first.Load())}
+		Context: int(p.context.Load()),
+		Waited:  api.Duration(p.waited.Load()), First: api.Duration(p.first.Load())}
 	if model := p.model.Load(); model != nil {
 		r.Model = shown(*model, 200) // a refused request may name anything
 	}

@@ -93,7 +93,7 @@ func (g *Gateway) tags(x *exchange) {
 		if listed[key] || !who.MayUse(m.Name) {
 			continue
 		}
-		name, record := m.Name, m.Tags
+		name, record := m.Name, withUsableContext(m.Tags, usableContext(slices.Values(v.Holders(key))))
 		if r, found := describer(slices.Values(v.Holders(key))); record == nil && found {
 			name, record = inTags(r)
 		}
@@ -118,7 +118,8 @@ func (g *Gateway) v1Models(x *exchange) {
 	listed, twins := map[string]bool{}, v.Twins()
 	for _, m := range g.listedModels(v, "/v1/models") {
 		if key := cluster.CanonicalModel(m.Name); m.V1 != nil && who.MayUse(m.Name) {
-			records, listed[key] = append(records, withTwins(m.Name, m.V1, twins[key], inV1)...), true
+			record := withContextLength(m.V1, usableContext(slices.Values(v.Holders(key))))
+			records, listed[key] = append(records, withTwins(m.Name, record, twins[key], inV1)...), true
 		}
 	}
 	for _, r := range g.reserveModels(x, listed) {

@@ -181,6 +181,8 @@ type Deps struct {
 	Links exchange.Links
 	// Busy tells whether the engine answers prompts now.
 	Busy func() bool
+	// Grows tells whether the engine is loading a model with a larger context window. It may be nil.
+	Grows func(model string) bool
 	// Upstream carries requests to registries.
 	Upstream http.RoundTripper
 }

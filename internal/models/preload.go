@@ -89,7 +89,7 @@ func (m *Models) keepOneLoaded(ctx context.Context, name string, p *preloading) 
 	p.since = time.Time{}
 	// Such a client may have set options that the engine does not list, and without which it would load the model again.
 	inUse := is && p.context > 0 && loaded.ExpiresAt.Sub(now) > renewBefore
-	if inUse || now.Before(p.until) {
+	if inUse || now.Before(p.until) || m.deps.Grows != nil && m.deps.Grows(name) {
 		return
 	}
 	m.deps.Log.Info("preloaded a model", "model", held.Name, "loaded", is)

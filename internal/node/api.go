@@ -46,7 +46,7 @@ func (n *Node) openAPI() error {
 	}
 	n.front, err = gateway.New(n.cfg.Gateway.Config, gateway.Deps{
 		Log: n.log, Registry: registry, View: n.View, Engines: n.reserves, Peers: n.toPeers, WasPunched: n.host.WasPunched,
-		Scheduler: n.scheduler, Waiting: n.scheduler.Waiting, Prompts: n.prompts, Tracer: n.tracer, Cut: n.signals.Cut,
+		Scheduler: n.scheduler, Waiting: n.scheduler.Waiting, Prompts: n.prompts, Windows: n.windows, Tracer: n.tracer, Cut: n.signals.Cut,
 		Scratch: filepath.Join(n.cfg.Node.DataDir, "spool"),
 		Refresh: n.refresh, Models: clientModels{n}, Ledger: n.ledger, Stopping: n.stopping.Load, LogRequests: n.cfg.Telemetry.LogRequests,
 	})

@@ -55,6 +55,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/split/planner"
 	"github.com/ollamamax/ollamamax/internal/view"
 	"github.com/ollamamax/ollamamax/internal/wake"
+	"github.com/ollamamax/ollamamax/internal/window"
 )
 
 const (
@@ -83,6 +84,7 @@ type Node struct {
 	splitPlanner *planner.Planner
 	models       *models.Models
 	plan         *plan.Planner
+	windows      *window.Sizer
 	prompts      *promptcache.Keeper
 	scheduler    *schedule.Scheduler
 	machine      *machine.Meter
@@ -185,6 +187,7 @@ func OpenOn(ctx context.Context, on Host, cfg config.Config, version string, log
 		return nil, err
 	}
 	n.engine = n.engines.Main()
+	n.windows = window.New(cfg.Context, window.Deps{Log: n.log, Busy: n.engine.Busy, Changed: n.touch})
 	n.reserves = reserve.Open(reserve.Deps{
 		Log: n.log, File: filepath.Join(cfg.Node.DataDir, datadir.Ledger, "reserves.json"),
 		Engines: n.engines, Reserve: n.engines.Reserve, Changed: n.touch,

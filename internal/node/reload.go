@@ -24,6 +24,7 @@ func (n *Node) configure(next config.Config) {
 	n.scheduler.Configure(next.Schedule.Config, next.Gateway.Queue)
 	n.engines.Configure(next.Engines)
 	n.models.Configure(next.Models)
+	n.windows.Configure(next.Context)
 	n.prompts.Configure(next.PromptCache)
 	n.ledger.Configure(next.Access.Limits)
 	n.openDoor(next)

@@ -60,6 +60,7 @@ func (n *Node) self() *cluster.Node {
 	self.BadSettings = n.settings.Mistake()
 	self.PromptCache = n.prompts.Describe()
 	n.describeModels(self)
+	n.windows.Describe(self)
 	n.describeSleep(self)
 	if out := n.unavailable.Load(); out != nil && out.Cause != "" {
 		kept = *out

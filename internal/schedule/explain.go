@@ -43,7 +43,7 @@ func (s *Scheduler) Explain(r *cluster.Claim) cluster.Explanation {
 		o := s.newOffer(round, replica, r)
 		o.ejectedFor = max(o.ejectedFor, o.pair.yieldUntil.Sub(now))
 		why := s.whyUnfit(replica, r, nil, meant)
-		fits := s.model(r.Key()).fits(&o, r, cmp.Or(o.window.tokens, o.pair.defaultCtx, usualContext))
+		fits := s.model(r.Key()).fits(&o, r, cmp.Or(o.window.tokens, o.pair.defaultCtx, cluster.UsualContext))
 		switch {
 		case why == notServing:
 			why = whyNotServing(o.Target)
@@ -64,6 +64,7 @@ func (s *Scheduler) Explain(r *cluster.Claim) cluster.Explanation {
 		}
 		e.Candidates = append(e.Candidates, cluster.Candidate{
 			Node: o.Node.Name, Engine: o.ID().Name, Why: why, Loaded: replica.Loaded != nil, Fits: fits,
+			Context: o.window.stays, MaxContext: o.window.tokens,
 			Busy: o.busy, Slots: o.limit, Ejected: o.ejectedFor.String(),
 			Score: durationText(o.total()), Wait: durationText(o.wait), Load: durationText(o.load), Evicts: durationText(o.eviction),
 			Prefill: durationText(o.prefill), Write: durationText(o.write), Network: durationText(o.network),

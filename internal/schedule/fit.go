@@ -3,6 +3,7 @@ package schedule
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -87,7 +88,7 @@ func (s *Scheduler) whyUnfit(replica cluster.Replica, r *cluster.Claim, tried []
 // hasLessContext reports whether the request would have less than its MinContext on the node.
 func (s *Scheduler) hasLessContext(replica cluster.Replica, r *cluster.Claim) bool {
 	o := offer{Target: replica.Target, model: replica.Model, pair: s.engineState(replica.ID()).pair(r.Key())}
-	context := cmp.Or(windowOf(&o, r).tokens, o.pair.defaultCtx)
+	context := cmp.Or(windowOf(&o, r, time.Now()).tokens, o.pair.defaultCtx)
 	return context > 0 && context < r.MinContext
 }
 

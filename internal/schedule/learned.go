@@ -61,6 +61,7 @@ type pair struct {
 	numCtx      int
 	defaultCtx  int // context length with which the model was last seen, unless this gateway asked for it; another client may have
 	found       foundContext
+	stunted     stunted
 
 	memory
 	breaker breaker
@@ -68,11 +69,12 @@ type pair struct {
 
 // model is what this gateway knows of a model on all nodes together.
 type model struct {
-	answerTokens  float64 // mean length of an answer
-	answers       float64 // number of answers in that mean
-	leastLoad     float64 // seconds of the quickest load in any engine
-	bytesPerToken float64 // of a prompt
-	ownTokens     int     // that the model adds to each prompt, such as a long system prompt, as far as they have shown
+	answerTokens      float64 // mean length of an answer
+	answers           float64 // number of answers in that mean
+	leastLoad         float64 // seconds of the quickest load in any engine
+	bytesPerToken     float64 // of a prompt
+	longBytesPerToken float64 // of a long one
+	ownTokens         int     // that the model adds to each prompt, such as a long system prompt, as far as they have shown
 }
 
 // Guesses for a small model on a modest machine, until there are measurements.

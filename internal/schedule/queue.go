@@ -87,7 +87,7 @@ type kind struct {
 }
 
 func kindOf(r *cluster.Claim, tried []cluster.EngineID) kind {
-	k := kind{model: r.Key(), path: r.Path, digest: r.Digest, length: bits.Len(uint(r.Tokens(1) / usualContext))}
+	k := kind{model: r.Key(), path: r.Path, digest: r.Digest, length: bits.Len(uint(r.Tokens(1) / cluster.UsualContext))}
 	k.leaving = r.Leaving
 	if len(r.Labels)+len(tried) > 0 {
 		k.rest = fmt.Sprint(r.Labels, tried)

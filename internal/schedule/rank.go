@@ -19,13 +19,9 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.C
 	if n.ID == round.view.Self && s.deps.Busy != nil {
 		o.state.reportBusy(s.deps.Busy(o.state.id.Name), round.now)
 	}
-	context := o.pair.numCtx // for a load that the View does not show yet
-	if o.pair.loaded != nil {
-		context = o.pair.loaded.ContextLength
-	}
-	defaultContext, _ := o.pair.defaultContext(o.model)
-	reloads := o.Engine.Can().Stores && !o.pair.sameRunner(context, defaultContext, r) // other engines get no such options
-	o.warm = o.pair.isLoaded(round.now) && !reloads
+	o.warm = o.pair.isLoaded(round.now) && !o.reloadsFor(r)
+	o.window = windowOf(&o, r, round.now)
+	o.warm = o.warm && !s.model(r.Key()).growsFor(&o, r)
 	o.ejectedFor = max(o.pair.breaker.ejectedFor(round.now), o.pair.avoidUntil.Sub(round.now), 0)
 	// The rank counts more than any time: first whether the engine answers its node, then whether this node has ever
 	// heard the other one.
@@ -38,7 +34,6 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.C
 	if n.Condition != cluster.Alive { // it may be dead, or its heartbeat is late
 		o.penalty = 3 * round.now.Sub(n.LastSeen).Seconds()
 	}
-	o.window = windowOf(&o, r)
 	return o
 }
 

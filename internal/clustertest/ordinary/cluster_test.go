@@ -1,6 +1,7 @@
 package ordinary
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -28,6 +29,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx/memnet"
 	"github.com/ollamamax/ollamamax/internal/netx/roundtrip"
 	"github.com/ollamamax/ollamamax/internal/schedule"
+	"github.com/ollamamax/ollamamax/internal/window"
 )
 
 // machine is a node like those of internal/node, but without Raft, and with pipes instead of sockets.
@@ -36,6 +38,7 @@ type machine struct {
 	engine    *engine.Engine
 	scheduler *schedule.Scheduler
 	gateway   *gateway.Gateway
+	windows   *window.Sizer
 	day       *day
 	all       []*machine
 	api, mesh *memoryListener // where clients and the other nodes connect
@@ -108,8 +111,10 @@ func (m *machine) open(t *testing.T, beside *memoryListener) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	cfg.Context.Max = cmp.Or(m.day.maxContext, cfg.Context.Max)
+	m.windows = window.New(cfg.Context, window.Deps{Log: log, Busy: m.engine.Busy, Changed: m.notifyChange})
 	m.gateway, err = gateway.New(cfg.Gateway.Config, gateway.Deps{
-		Log: log, Registry: prometheus.NewRegistry(), View: m.view.Load, Engines: m.engine, Peers: m.peers,
+		Log: log, Registry: prometheus.NewRegistry(), View: m.view.Load, Engines: m.engine, Peers: m.peers, Windows: m.windows,
 		Scheduler: m.scheduler, Waiting: m.scheduler.Waiting, Refresh: m.refresh, Stopping: func() bool { return false },
 	})
 	if err != nil {
@@ -207,11 +212,12 @@ func (m *machine) rebuild() {
 		nodes = append(nodes, &cluster.Node{
 			ID: other.id, Name: string(other.id), Condition: condition, Cause: why.Cause, Why: why.Text, State: cluster.Active, LastSeen: time.Now(), EngineState: cluster.EngineState{
 				Engine: &beside,
-				Models: status.Models,
+				Models: slices.Clone(status.Models),
 				Loaded: status.Loaded,
 				Slots:  cluster.Slots{Busy: other.engine.Busy(), Total: other.engine.Slots()},
 			}, Queue: other.scheduler.Length(),
 		})
+		other.windows.Describe(nodes[len(nodes)-1])
 	}
 	m.view.Store(cluster.NewView(m.id, time.Now(), nodes))
 }

@@ -44,6 +44,8 @@ type Config struct {
 	Context int
 	// Cuts makes the length of a prompt count. An Ollama then cuts a prompt that is too long, and other kinds refuse it.
 	Cuts bool
+	// OnGPU is the longest context with which a model stays on the GPU, and Loads the longest with which it loads; 0 means any.
+	OnGPU, Loads int
 	// Unloads is like OLLAMA_KEEP_ALIVE=0: a model stays loaded only if a request asks for that.
 	Unloads bool
 	// Length is how many tokens an answer has if the request sets no limit; 0 means 64.

@@ -25,6 +25,9 @@ func (s *Server) fit(a *answer, m Model, req *request, text string) (string, boo
 		return text, true
 	}
 	if s.cfg.Kind != KindOllama || req.Truncate != nil && !*req.Truncate {
+		if l, err := s.load(a, m, req); err == nil { // only a loaded model can count
+			s.memory.release(l, s.keepAlive(req))
+		}
 		a.fail(http.StatusBadRequest, fmt.Sprintf("request (%d tokens) exceeds the available context size (%d tokens)", tokens(text), context))
 		return "", false
 	}

@@ -48,14 +48,21 @@ func (s *Server) infer(a *answer, m Model, req *request, text string, answer fun
 func (s *Server) load(a *answer, m Model, req *request) (*loaded, error) {
 	return s.memory.use(a.r.Context(), m, s.context(m, req), func() error {
 		s.count.loads.Add(1)
+		if s.cfg.Loads > 0 && s.context(m, req) > s.cfg.Loads {
+			return errNoMemory
+		}
 		return a.sleep(s.cfg.LoadTime)
 	})
 }
+
+var errNoMemory = errors.New("llama-server process has terminated: out of memory")
 
 // finish handles the error that an answer ended with.
 func (s *Server) finish(a *answer, err error) {
 	switch {
 	case err == nil, errors.Is(err, errSpoilt):
+	case errors.Is(err, errNoMemory):
+		a.fail(http.StatusInternalServerError, err.Error())
 	case errors.Is(err, errQueueFull):
 		a.fail(http.StatusServiceUnavailable, err.Error())
 	default: // the client has left
@@ -63,7 +70,7 @@ func (s *Server) finish(a *answer, err error) {
 	}
 }
 
-// withCached adds the count of cached tokens to the last record of Ollama's routes. The version of Ollama's types that we use lacks it.
+// withCached adds the count of cached tokens to the last record of Ollama's routes.
 func (s *Server) withCached(record []byte, sl *slot) []byte {
 	const count = `"prompt_eval_count":`
 	if s.cfg.Kept == 0 {

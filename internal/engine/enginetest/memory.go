@@ -23,6 +23,7 @@ type loaded struct {
 	Model
 	context int
 	users   int
+	keep    time.Duration // after each use
 	expires time.Time
 }
 
@@ -53,7 +54,7 @@ func (m *memory) use(ctx context.Context, model Model, context int, load func() 
 	if err := load(); err != nil {
 		return nil, err
 	}
-	l := &loaded{Model: model, context: context, users: 1}
+	l := &loaded{Model: model, context: context, users: 1, keep: 5 * time.Minute}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.loaded = append(m.loaded, l)
@@ -100,15 +101,15 @@ func (m *memory) makeRoom(name string) bool {
 	return true
 }
 
-// release ends a use of the model. It stays in memory for the time that the request says; nil means 5 minutes.
+// release ends a use of the model. It stays in memory for the time that the request says; nil means as the last request said, or 5 minutes.
 func (m *memory) release(l *loaded, keep *api.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	l.users--
-	l.expires = time.Now().Add(5 * time.Minute)
 	if keep != nil {
-		l.expires = time.Now().Add(keep.Duration)
+		l.keep = keep.Duration
 	}
+	l.expires = time.Now().Add(l.keep)
 }
 
 // keepAlive returns how long the model of a request stays loaded; nil means the usual time.

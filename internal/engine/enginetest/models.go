@@ -144,8 +144,12 @@ func (s *Server) tags() api.ListResponse {
 func (s *Server) ps(a *answer) {
 	resp := api.ProcessResponse{Models: []api.ProcessModelResponse{}}
 	for _, l := range s.memory.list() {
+		vram := l.Size
+		if s.cfg.OnGPU > 0 && l.context > s.cfg.OnGPU {
+			vram /= 2
+		}
 		resp.Models = append(resp.Models, api.ProcessModelResponse{Name: l.Name, Model: l.Name, Size: l.Size, Digest: l.Digest,
-			Details: l.details(), ExpiresAt: l.expires, SizeVRAM: l.Size, ContextLength: l.context})
+			Details: l.details(), ExpiresAt: l.expires, SizeVRAM: vram, ContextLength: l.context})
 	}
 	a.json(resp)
 }

@@ -259,7 +259,7 @@ func TestCutPromptsAreOneFaultOfNoMachine(t *testing.T) {
 	if len(all) != 1 || len(all[0].Machines) > 0 || all[0].What != "Prompts for shared and of-c were truncated" {
 		t.Fatalf("%+v", all)
 	}
-	if !strings.Contains(all[0].Person, "OLLAMA_CONTEXT_LENGTH") {
+	if !strings.Contains(all[0].Person, "context.max") {
 		t.Error(all[0].Person)
 	}
 }

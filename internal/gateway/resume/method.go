@@ -57,6 +57,7 @@ type Facts struct {
 	Continues cluster.Continuation // "" counts as cluster.ByRendering
 
 	Thinks     bool   // the model can think, and does unless told otherwise
+	Thinking   string // its own levels of thinking as JSON, if its renderer has any
 	Renderer   string // Ollama's built-in renderer for the model's prompts; "" if it uses a template
 	Parser     string // Ollama's built-in parser for the model's answers; "" for none
 	Jinja      bool   // the template in the model's file makes the prompts of chats

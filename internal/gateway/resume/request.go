@@ -1,6 +1,7 @@
 package resume
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	ollamaapi "github.com/ollamamax/ollamamax/internal/dialect/native"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
@@ -235,6 +237,9 @@ func convert(path string, body rawjson.Value, f Facts) (*native, error) {
 	if err != nil {
 		return nil, err
 	}
+	if ollamaapi.CheckCost(bytes.TrimSpace(short)) != nil {
+		return nil, errTooDetailed
+	}
 	n, err := decode(path, short, f)
 	if err != nil {
 		return nil, err
@@ -245,22 +250,27 @@ func convert(path string, body rawjson.Value, f Facts) (*native, error) {
 
 // decode reads a request with Ollama's types and converters.
 func decode(path string, body []byte, f Facts) (*native, error) {
+	levels := ollamaapi.Model{Thinking: f.Thinking}.Levels()
 	switch path {
 	case dialect.ChatRoute:
 		return decoded(body, func(r api.ChatRequest) (*native, error) { return nativeChat(&r, nil) })
 	case dialect.GenerateRoute:
 		return decoded(body, func(r api.GenerateRequest) (*native, error) { return nativeGenerate(r, nil) })
 	case dialect.ChatCompletionsRoute:
-		return decoded(body, func(r openai.ChatCompletionRequest) (*native, error) { return nativeChat(openai.FromChatRequest(r)) })
+		return decoded(body, func(r openai.ChatCompletionRequest) (*native, error) {
+			return nativeChat(openai.FromChatRequest(r, levels))
+		})
 	case dialect.CompletionsRoute:
 		return decoded(body, func(r openai.CompletionRequest) (*native, error) {
 			return nativeGenerate(openai.FromCompleteRequest(r))
 		})
 	case dialect.ResponsesRoute:
-		return decoded(body, func(r openai.ResponsesRequest) (*native, error) { return nativeChat(openai.FromResponsesRequest(r)) })
+		return decoded(body, func(r openai.ResponsesRequest) (*native, error) {
+			return nativeChat(openai.FromResponsesRequest(r, levels))
+		})
 	}
 	return decoded(body, func(r anthropic.MessagesRequest) (*native, error) {
-		chat, err := anthropic.FromMessagesRequest(r)
+		chat, err := anthropic.FromMessagesRequest(r, levels)
 		if err == nil && !f.Thinks && chat.Think.Bool() {
 			chat.Think = nil // only on this route Ollama accepts thinking for a model that cannot think
 		}

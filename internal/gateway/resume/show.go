@@ -31,6 +31,9 @@ func ReadShow(answer []byte) (f Facts, verbose bool, err error) {
 	if family := show.Get("details.family").Str; f.Parser == "" && (family == "gptoss" || family == "gpt-oss") {
 		f.Parser = "harmony" // older models do not name it
 	}
+	if f.Renderer != "" && f.Parser != "harmony" {
+		f.Thinking = strings.Clone(show.Get("thinking").Raw) // the response is long
+	}
 	for line := range strings.Lines(show.Get("parameters").Str) {
 		if words := strings.Fields(line); len(words) == 2 && words[0] == "num_predict" {
 			f.NumPredict, _ = strconv.Atoi(words[1]) // anything but a number is no limit

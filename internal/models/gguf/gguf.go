@@ -38,8 +38,11 @@ func OfModel(m manifest.Manifest, path func(digest string) string) (sum cluster.
 			if err != nil {
 				return cluster.Footprint{}, fmt.Errorf("read header of blob %s: %w", b.Digest, err)
 			}
-			for _, n := range elements {
+			for layer, n := range elements {
 				sum.PerToken += elementSize * n
+				if !h.slides(layer) {
+					sum.PerLaterToken += elementSize * n
+				}
 			}
 			if kind == "model" {
 				sum.Context = max(sum.Context, int(h.number("context_length")))
@@ -50,6 +53,9 @@ func OfModel(m manifest.Manifest, path func(digest string) string) (sum cluster.
 		}
 		sum.Weights += b.Size
 	}
+	if sum.PerLaterToken == sum.PerToken {
+		sum.PerLaterToken = 0
+	}
 	sum.OllamaOnly = OllamaOnly(m, func(b manifest.Blob) (io.ReadCloser, error) { return os.Open(path(b.Digest)) })
 	if l, err := LayoutOf(m, path); err == nil { // only to compare machines
 		sum.Read = l.Rest.Read
@@ -58,6 +64,22 @@ func OfModel(m manifest.Manifest, path func(digest string) string) (sum cluster.
 		}
 	}
 	return sum, nil
+}
+
+// fullAttentionEvery says which layers attend to the whole context, for the architectures whose files do not.
+var fullAttentionEvery = map[string]int64{"gemma2": 2, "gemma3": 6, "gemma3n": 5, "gemma4": 6, "gptoss": 2, "gpt-oss": 2, "cohere2": 4, "olmo3": 4}
+
+// slides reports whether a layer is known to attend only to a sliding window.
+func (m *metadata) slides(layer int) bool {
+	if m.number("attention.sliding_window") == 0 {
+		return false
+	}
+	pattern := m.values[m.architecture+".attention.sliding_window_pattern"]
+	if len(pattern) > max(layer, 1) {
+		return pattern[layer] != 0
+	}
+	every := cmp.Or(m.number("attention.sliding_window_pattern"), fullAttentionEvery[m.architecture])
+	return every > 1 && (int64(layer)+1)%every != 0
 }
 
 // cache returns the number of elements in the key-value cache for each token, by layer.

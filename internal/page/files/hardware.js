@@ -4,7 +4,7 @@ import { h, sum, tag, table, meter } from './parts.js';
 
 /**
  * @typedef {{total: number, free: number}} Memory
- * @typedef {{name: string, size?: number, vram: number, engine?: string}} Loaded
+ * @typedef {{name: string, size?: number, vram: number, context_length?: number, engine?: string}} Loaded
  * @typedef {{maker: string, name: string, memory: Memory, unified?: boolean, use: string, busy?: number, heat?: number, asleep?: boolean,
  *   why?: string}} Accelerator
  * @typedef {{condition: string, engine?: {kind: string, abilities?: {tells_sizes?: boolean}},

@@ -9,7 +9,8 @@ import { gaps, lacking, loaded } from './loaded.js';
 /**
  * @typedef {{id: string, path: string, model: string, caller: string, asked: string, state: string, place?: number, node: string,
  *   engine?: string, why: string, priority: string, since: string, pieces: number, resumes: number, rate?: number,
- *   waited?: string, first?: string, took?: string, status?: number, error?: string, failed_node?: string}} Request
+ *   waited?: string, first?: string, took?: string, status?: number, error?: string, failed_node?: string,
+ *   context?: number}} Request
  */
 
 const step = 20; // finished requests that one click adds
@@ -82,7 +83,8 @@ function reason(r) {
   const routed = r.node && r.why ? `Routed to ${where(r)}: ${r.why}.` : r.why;
   const routing = r.state === 'waiting' ? 'Queued until a node with this model has a free slot.' : routed;
   const [title, ...rest] = [ending(r), routing].filter(Boolean);
-  const facts = [['Client', r.caller], ['Entry node', r.asked], ['Failover', failover(r)], ['Route', r.path], ['Request ID', r.id]];
+  const facts = [['Client', r.caller], ['Entry node', r.asked], ['Failover', failover(r)],
+    ['Context window', r.context ? num(r.context) + ' tokens' : ''], ['Route', r.path], ['Request ID', r.id]];
   return h('div', { class: 'why' }, h('p', {}, h('b', {}, title)), rest.map(text => h('p', {}, text)), times(r),
     factList(facts.filter(([, value]) => value)));
 }

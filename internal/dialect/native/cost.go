@@ -1,0 +1,77 @@
+package native
+
+import (
+	"errors"
+
+	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
+)
+
+// Ollama's converters decode a nested schema once for each level, join texts one by one, and copy the name of a namespace into each
+// of its tools. So a small body could cost far more than its size.
+const (
+	maxDepth     = 40
+	maxNamespace = 256     // bytes of its name
+	maxJoined    = 8 << 30 // elements × bytes of text, over all lists
+	partsWeight  = 32      // the lists inside a message count so many times, because their texts are always joined
+)
+
+// ErrTooCostly refuses a body whose conversion could take long, or much memory.
+var ErrTooCostly = errors.New("the request is too intricate to convert")
+
+// CheckCost returns ErrTooCostly unless Ollama's converters can safely read a valid body.
+func CheckCost(body rawjson.Value) error {
+	var c cost
+	if c.add(body, 0, false); c.refused || c.joined > maxJoined {
+		return ErrTooCostly
+	}
+	return nil
+}
+
+type cost struct {
+	joined  int64
+	refused bool
+}
+
+// add walks a value, and returns the bytes of its text.
+func (c *cost) add(value rawjson.Value, depth int, inNamespace bool) (text int64) {
+	switch {
+	case c.refused || depth > maxDepth:
+		c.refused = true
+	case value.IsArray():
+		var elements int64
+		for element := range value.Elements {
+			elements, text = elements+1, text+c.add(element, depth+1, inNamespace)
+		}
+		if depth > 1 {
+			elements *= partsWeight
+		}
+		c.joined += min(elements*text, maxJoined+1)
+	case value.IsObject():
+		text = c.addMembers(value, depth, inNamespace)
+	default:
+		text = int64(len(value))
+	}
+	return text
+}
+
+func (c *cost) addMembers(object rawjson.Value, depth int, inNamespace bool) (text int64) {
+	isNamespace, name := false, 0
+	for key, value := range object.Members {
+		switch key.Name() {
+		case "type":
+			isNamespace = isNamespace || value.Inside().Is("namespace")
+		case "name":
+			name = max(name, len(value))
+		}
+	}
+	if isNamespace && (inNamespace || name > maxNamespace) {
+		c.refused = true
+	}
+	for key, value := range object.Members {
+		size := c.add(value, depth+1, inNamespace || isNamespace)
+		if isImage := key.Is("url") || key.Is("image_url") || key.Is("data"); !isImage {
+			text += size
+		}
+	}
+	return text
+}

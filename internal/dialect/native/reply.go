@@ -1,0 +1,134 @@
+package native
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/ollama/ollama/anthropic"
+	"github.com/ollama/ollama/api"
+	"github.com/ollama/ollama/openai"
+)
+
+// reply writes the response of one route. A record is a line of Ollama's stream, or its whole body.
+type reply struct {
+	events  func(record []byte) ([]event, error)
+	whole   func(record []byte) (any, error)
+	problem func(status int, message string) any
+}
+
+// event is a server-sent event. Its name may be empty.
+type event struct {
+	name string
+	data any
+}
+
+// done is the data of the event that ends a stream of chunks.
+type done struct{}
+
+// newReply returns a reply for records of the type R.
+func newReply[R any](events func(R) []event, whole func(R) any) reply {
+	return reply{
+		events: decoding(events), whole: decoding(whole),
+		problem: func(status int, message string) any { return openai.NewError(status, message) },
+	}
+}
+
+func decoding[R, T any](next func(R) T) func([]byte) (T, error) {
+	return func(record []byte) (result T, err error) {
+		var r R
+		if err := json.Unmarshal(record, &r); err != nil {
+			return result, fmt.Errorf("read the engine's response: %w", err)
+		}
+		return next(r), nil
+	}
+}
+
+// chatChunks makes the chunks of a chat completion.
+type chatChunks struct {
+	id      string
+	usage   bool // the client wants a chunk with the token counts
+	called  bool // a tool
+	created time.Time
+}
+
+func newChatReply(options *openai.StreamOptions) reply {
+	c := &chatChunks{id: fmt.Sprint("chatcmpl-", rand.IntN(999)), usage: options != nil && options.IncludeUsage}
+	return newReply(c.next, func(r api.ChatResponse) any { return openai.ToChatCompletion(c.id, r) })
+}
+
+func (c *chatChunks) next(r api.ChatResponse) (events []event) {
+	first := c.created.IsZero()
+	c.created = cmp.Or(c.created, r.CreatedAt, time.Now())
+	r.CreatedAt = c.created
+	calls := len(r.Message.ToolCalls) > 0
+	c.called = c.called || calls
+	says := calls || r.Message.Content != "" || r.Message.Thinking != "" || len(r.Logprobs) > 0
+	if first || says || !r.Done {
+		for _, chunk := range openai.ToStreamChunks(c.id, r, first) {
+			events = append(events, event{data: chunk})
+		}
+	}
+	if !r.Done {
+		return events
+	}
+	last := openai.FinishChunk(c.id, r, c.called)
+	events = append(events, event{data: last})
+	if c.usage {
+		last.Choices, last.Usage, last.Timings = []openai.ChunkChoice{}, new(openai.ToUsage(r)), openai.ToTimings(r.Metrics)
+		events = append(events, event{data: last})
+	}
+	return append(events, event{data: done{}})
+}
+
+func newCompletionReply(options *openai.StreamOptions) reply {
+	id, usage := fmt.Sprint("cmpl-", rand.IntN(999)), options != nil && options.IncludeUsage
+	next := func(r api.GenerateResponse) []event {
+		chunk := openai.ToCompleteChunk(id, r)
+		if usage {
+			chunk.Usage = new(openai.Usage)
+		}
+		events := []event{{data: chunk}}
+		if !r.Done {
+			return events
+		}
+		if usage {
+			chunk.Choices, chunk.Usage, chunk.Timings = []openai.CompleteChunkChoice{}, new(openai.ToUsageGenerate(r)), openai.ToTimings(r.Metrics)
+			events = append(events, event{data: chunk})
+		}
+		return append(events, event{data: done{}})
+	}
+	return newReply(next, func(r api.GenerateResponse) any { return openai.ToCompletion(id, r) })
+}
+
+func newMessageReply(request anthropic.MessagesRequest) reply {
+	id := anthropic.GenerateMessageID()
+	converter := anthropic.NewStreamConverter(id, request.Model, anthropic.EstimateInputTokens(request))
+	next := func(r api.ChatResponse) (events []event) {
+		for _, e := range converter.Process(r) {
+			events = append(events, event{e.Event, e.Data})
+		}
+		return events
+	}
+	messages := newReply(next, func(r api.ChatResponse) any { return anthropic.ToMessagesResponse(id, r) })
+	messages.problem = func(status int, message string) any { return anthropic.NewError(status, message) }
+	return messages
+}
+
+func newResponseReply(request openai.ResponsesRequest) reply {
+	id, item := fmt.Sprint("resp_", rand.IntN(999999)), fmt.Sprint("msg_", rand.IntN(999999))
+	converter := openai.NewResponsesStreamConverter(id, item, request.Model, request)
+	next := func(r api.ChatResponse) (events []event) {
+		for _, e := range converter.Process(r) {
+			events = append(events, event{e.Event, e.Data})
+		}
+		return events
+	}
+	return newReply(next, func(r api.ChatResponse) any {
+		whole := openai.ToResponse(request.Model, id, item, r, request)
+		whole.CompletedAt = new(time.Now().Unix())
+		return whole
+	})
+}

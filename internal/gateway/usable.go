@@ -1,0 +1,81 @@
+package gateway
+
+import (
+	"encoding/json"
+	"iter"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
+)
+
+// An Ollama tells the context window for which a model was trained, and agents fill that. The gateway tells them the one that a
+// prompt can really have, so that they compact a conversation before it is truncated.
+
+// usableContext returns the largest context window of a model's replicas. It returns 0 unless a node chooses their windows, and
+// the window of each is known.
+func usableContext(replicas iter.Seq[cluster.Replica]) (tokens int) {
+	sized := false
+	for r := range replicas {
+		most := cluster.BoundedTokens(max(r.Model.Context, r.Model.MaxContext))
+		if most == 0 {
+			return 0
+		}
+		if r.Model.Context == 0 { // the default may be larger than a low limit
+			most = max(most, cluster.UsualContext)
+		}
+		tokens, sized = max(tokens, most), sized || r.Model.MaxContext > 0
+	}
+	if !sized {
+		return 0
+	}
+	return tokens
+}
+
+// withContextLength returns an element of /v1/models with a context window, under OpenRouter's name for it. It stays as
+// Ollama wrote it if the window is no larger than Ollama's smallest default.
+func withContextLength(record json.RawMessage, tokens int) json.RawMessage {
+	if tokens <= cluster.UsualContext {
+		return record
+	}
+	return rawjson.With(record, rawjson.Field{Name: "context_length", Value: rawjson.Literal(strconv.Itoa(tokens))}).Bytes()
+}
+
+// showUsableContext lowers the context length in an Ollama's response to /api/show to what a prompt can have.
+func (g *Gateway) showUsableContext(req *request, a *attempt) {
+	if req.Path != "/api/show" || req.origin != fromClient || a.resp.StatusCode != http.StatusOK || a.resp.Header.Get("Content-Encoding") != "" {
+		return
+	}
+	usable := usableContext(g.replicasFor(req.Model))
+	if usable == 0 || a.readWhole(maxShown, false) != nil {
+		return
+	}
+	shown, _, err := rawjson.First(a.bytes())
+	if err != nil {
+		return
+	}
+	info := shown.Get("model_info")
+	lower(info.Get(info.Get("general.architecture").Inside().String()+".context_length"), usable)
+	lower(shown.Get("details").Get("context_length"), usable)
+}
+
+// withUsableContext returns an element of /api/tags with at most that context length. `ollama launch` gives it to the agents.
+func withUsableContext(record json.RawMessage, usable int) json.RawMessage {
+	if usable == 0 || record == nil {
+		return record
+	}
+	record = slices.Clone(record)
+	lower(rawjson.Value(record).Get("details").Get("context_length"), usable)
+	return record
+}
+
+// lower overwrites a number that is greater than most. Spaces keep the length of the text.
+func lower(number rawjson.Value, most int) {
+	digits := strconv.Itoa(most)
+	if n, _ := number.Number(); n > float64(most) && len(digits) <= len(number) {
+		copy(number, digits+strings.Repeat(" ", len(number)))
+	}
+}

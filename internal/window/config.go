@@ -1,0 +1,66 @@
+package window
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// Config says how large the context windows of this node's Ollama may grow.
+type Config struct {
+	// Enabled lets the node load a model with a larger context window when a prompt needs it and memory allows, and lets
+	// requests with different num_ctx values share the loaded model. With false, Ollama's own context length applies.
+	// Default true.
+	Enabled bool `yaml:"enabled"`
+	// Max is the largest context window to grow to, in tokens. It never lowers Ollama's default or a request's num_ctx.
+	// Default 65536.
+	Max int `yaml:"max"`
+	// Models replaces max for single models, such as {"qwen3:8b": 131072}. With 0, a model's context window never grows.
+	// Default none.
+	Models map[string]int `yaml:"models"`
+}
+
+// Default returns the defaults.
+func Default() Config { return Config{Enabled: true, Max: 65536} }
+
+// largestSetting bounds the settings, in tokens.
+const largestSetting = 1 << 24
+
+// Validate returns an error for the operator if the configuration is invalid.
+func (c Config) Validate() error {
+	if c.Max < 1 || c.Max > largestSetting {
+		return fmt.Errorf("context.max is %d: use 1 to %d tokens, such as 65536, or set context.enabled: false", c.Max, largestSetting)
+	}
+	seen := map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(c.Models)) {
+		if tokens := c.Models[name]; tokens < 0 || tokens > largestSetting {
+			return fmt.Errorf("context.models has %d for %q: use 0 to %d tokens, such as 32768", tokens, name, largestSetting)
+		}
+		key := cluster.CanonicalModel(name)
+		if other, twice := seen[key]; twice {
+			return fmt.Errorf("context.models has %q and %q, which are the same model: remove one", other, name)
+		}
+		seen[key] = name
+	}
+	return nil
+}
+
+// canonical returns the configuration with each model by its CanonicalModel.
+func (c Config) canonical() Config {
+	models := make(map[string]int, len(c.Models))
+	for name, tokens := range c.Models {
+		models[cluster.CanonicalModel(name)] = tokens
+	}
+	c.Models = models
+	return c
+}
+
+// maxFor returns the setting for a model of a canonical configuration.
+func (c Config) maxFor(model string) int {
+	if tokens, set := c.Models[model]; set {
+		return tokens
+	}
+	return c.Max
+}
