@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -342,20 +343,22 @@ type broken struct{}
 func (*broken) Read([]byte) (int, error) { return 0, errors.New("connection reset") }
 
 func TestRetriesAfterAnOverloadAreAShareOfTheRequests(t *testing.T) {
-	asked := 0
-	h := testGateway(t, func(string, *http.Request) (*http.Response, error) { asked++; return respond(500, "{}"), nil })
-	const n = 500
-	for range n {
-		if w := do(h, "POST", "/api/chat", `{"model":"m"}`); w.Code != 500 {
-			t.Fatal(w.Code)
+	synctest.Test(t, func(t *testing.T) { // time would earn further retries
+		asked := 0
+		h := testGateway(t, func(string, *http.Request) (*http.Response, error) { asked++; return respond(500, "{}"), nil })
+		const n = 500
+		for range n {
+			if w := do(h, "POST", "/api/chat", `{"model":"m"}`); w.Code != 500 {
+				t.Fatal(w.Code)
+			}
 		}
-	}
-	if most := n + maxSaved + n/5 + 1; asked > most {
-		t.Errorf("%d requests became %d, at most %d", n, asked, most)
-	}
-	if asked < n+maxSaved {
-		t.Errorf("the reserve was not used: %d", asked)
-	}
+		if most := n + maxSaved + n/5 + 1; asked > most {
+			t.Errorf("%d requests became %d, at most %d", n, asked, most)
+		}
+		if asked < n+maxSaved {
+			t.Errorf("the reserve was not used: %d", asked)
+		}
+	})
 }
 
 func TestAnUnloadAnswersForAll(t *testing.T) {

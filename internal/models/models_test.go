@@ -540,6 +540,7 @@ func TestWhoHasLostTheLeaseAsksTheRegistryNoMore(t *testing.T) {
 		mux.ServeHTTP(httptest.NewRecorder(), r)
 	}
 	until(t, "bytes from the registry", func() bool { asking, sent := asks(); return asking && sent >= 5<<20 })
+	until(t, "that the first piece is stored", func() bool { return nodes[1].Transfers()[0].Have >= blob.PieceSize })
 	lease(http.MethodDelete, "b")
 	lease(http.MethodPost, "other")
 	until(t, "that it asks no more", func() bool { asking, _ := asks(); return !asking })
