@@ -111,7 +111,7 @@ func (m *machine) open(t *testing.T, beside *memoryListener) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg.Context.Max = cmp.Or(m.day.maxContext, cfg.Context.Max)
+	cfg.Context.Max = cmp.Or(m.day.maxContext, dayContext)
 	m.windows = window.New(cfg.Context, window.Deps{Log: log, Busy: m.engine.Busy, Changed: m.notifyChange})
 	m.gateway, err = gateway.New(cfg.Gateway.Config, gateway.Deps{
 		Log: log, Registry: prometheus.NewRegistry(), View: m.view.Load, Engines: m.engine, Peers: m.peers, Windows: m.windows,

@@ -34,6 +34,9 @@ type ollama struct {
 	loads    int
 }
 
+// dayContext is the default context window of that Ollama, and all that its models support. No prompt of a day needs more.
+const dayContext = 131072
+
 // runner is a model in memory.
 type runner struct {
 	model   string
@@ -120,7 +123,7 @@ func (o *ollama) infer(w http.ResponseWriter, r *http.Request, body []byte) {
 		o.requests[id]++
 		o.mu.Unlock()
 	}
-	run, err := o.acquire(r.Context(), req.Model, cmp.Or(req.Options.Context, 4096), cmp.Or(timing.load, o.day.load, 5*time.Second))
+	run, err := o.acquire(r.Context(), req.Model, cmp.Or(req.Options.Context, dayContext), cmp.Or(timing.load, o.day.load, 5*time.Second))
 	if err != nil {
 		return
 	}
