@@ -52,7 +52,11 @@ func TestARestoreWaitsForThePromptBeforeIt(t *testing.T) {
 	alone(t, Default(), func(a *machine) {
 		a.reads(3, chat(1, 3))
 		a.unload()
-		go a.send("bob", chat(2, 9))
+		a.requests.Add(1)
+		go func() {
+			defer a.requests.Add(-1)
+			a.read(chat(2, 9))
+		}()
 		time.Sleep(time.Second)
 		a.reads(1, chat(1, 4))
 	})
