@@ -51,8 +51,9 @@ const door = () => h('form', { class: 'door', onsubmit: async event => {
   h('p', { class: 'dim' }, 'Enter your API key. If you have none, ask an admin for an invitation, or run ', h('code', {}, 'ollamamax ui'), ' on one of the nodes.'));
 
 // soon draws the page again. Drawing takes at most a tenth of the time, even with many machines.
+// The pause is at most 2 s, because the computer may have stalled or slept in the middle of a frame.
 let waiting = 0, rest = 0;
-const soon = () => { waiting ||= setTimeout(() => requestAnimationFrame(at => { draw(); waiting = 0; rest = performance.now() + 9 * (performance.now() - at); }), Math.max(0, rest - performance.now())); };
+const soon = () => { waiting ||= setTimeout(() => requestAnimationFrame(at => { draw(); waiting = 0; rest = performance.now() + Math.min(2000, 9 * (performance.now() - at)); }), Math.max(0, rest - performance.now())); };
 addEventListener('hashchange', () => { more = false; draw(); main.focus({ preventScroll: true }); scrollTo(0, 0); });
 document.querySelector('.skip').onclick = event => { event.preventDefault(); main.focus(); }; // the router would take #main for a view
 addEventListener('resize', fitNames);
