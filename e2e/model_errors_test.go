@@ -96,7 +96,11 @@ func TestWhatCannotBeDoneIsOneClearErrorAndNothingIsLost(t *testing.T) {
 		return len(names) == 0 && len(blobs) == 0
 	})
 	c[2].start(t)
-	eventually(t, 60*time.Second, "c has deleted it as well", func() bool { names, _ := c[2].folderOf(t); return len(names) == 0 })
+	// Ollama removes the name, then empty folders, then the blobs. A create that begins before that has ended can lose its folder.
+	eventually(t, 60*time.Second, "c has deleted it as well", func() bool {
+		names, blobs := c[2].folderOf(t)
+		return len(names) == 0 && len(blobs) == 0
+	})
 	if code, text := ask(t, "GET", c[0].url+"/api/v1/models/m", ""); code != 404 {
 		t.Errorf("%d %s", code, text)
 	}

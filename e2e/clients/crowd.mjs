@@ -35,17 +35,26 @@ function flawsOnAPhone() {
   ]
 }
 
+/** Opens a view, and waits until its code has loaded and it is drawn. @param {import('playwright-core').Page} page @param {string} view */
+async function show(page, view) {
+  await page.evaluate((view) => { location.hash = '#/' + view }, view)
+  await page.locator(`main.v-${view.split('/')[0] || 'overview'}`).waitFor()
+  await page.waitForFunction(() => document.querySelector('main > :not(h1)'))
+}
+
 try {
   const context = await browser.newContext({ viewport: { width: 1440, height: 900 } }), page = await context.newPage(), problems = []
   page.on('pageerror', (error) => problems.push(error.stack))
   page.on('dialog', () => problems.push('a dialog'))
-  let count = 100, socket, more, invent = status
+  // The page connects again whenever messages are late, as on a busy machine. Each connection must get the current state.
+  let count = 100, socket, more, invent = status, active = faults, signedOut = false
   await page.routeWebSocket(/\/api\/v1\/ws/, (ws) => {
+    if (signedOut) return ws.close()
     socket = ws
     let step = 0
     const send = (type, data) => ws.send(JSON.stringify({ type, time: new Date().toISOString(), data }))
     send('models', models)
-    send('faults', faults)
+    send('faults', active)
     send('predictions', predictions)
     more = () => { step++; send('nodes', invent(count, step)); send('requests', requests(count, step)) }
     more()
@@ -55,9 +64,11 @@ try {
   await page.goto(link)
   await page.locator('.machine').nth(99).waitFor()
 
-  // Smooth: no frame takes long while a hundred machines change twice a second.
+  // Smooth: no frame takes long while a hundred machines change twice a second. Only an idle machine can measure that.
   for (const view of ['', 'nodes', 'models', 'requests', 'faults']) {
-    await page.evaluate((view) => { location.hash = '#/' + view }, view)
+    await show(page, view)
+    assert.equal(await page.locator('img[src=x]').count(), 0, 'a name became a part of the page')
+    if (!quiet) continue
     await page.waitForTimeout(500)
     const frames = await page.evaluate(() => new Promise((resolve) => {
       const took = []
@@ -66,8 +77,7 @@ try {
       requestAnimationFrame(next)
     }))
     console.log(`${view || 'overview'}: of 60 frames the middle one took ${Math.round(frames[30])} ms, the one at 95 % ${Math.round(frames[57])} ms, the longest ${Math.round(frames[59])} ms`)
-    assert(!quiet || frames[30] < 50, `${view} is not smooth`)
-    assert.equal(await page.locator('img[src=x]').count(), 0, 'a name became a part of the page')
+    assert(frames[30] < 50, `${view} is not smooth`)
   }
 
   // A machine's cards, and sizes in thousands.
@@ -84,8 +94,7 @@ try {
     for (const width of [1440, 390]) {
       await page.setViewportSize({ width, height: 900 })
       for (const view of ['', 'nodes', 'models', 'requests', 'faults', 'nodes/machine-0', 'chat']) {
-        await page.evaluate((view) => { location.hash = '#/' + view }, view)
-        await page.waitForTimeout(200)
+        await show(page, view)
         const wide = await page.evaluate(() => document.scrollingElement.scrollWidth <= innerWidth ? '' : [...document.querySelectorAll('main *')].filter((e) => e.getBoundingClientRect().right > innerWidth + 1 && !e.closest('.scroll, .room')).slice(0, 3).map((e) => `${e.tagName}.${e.className}`).join())
         assert.equal(wide, '', `${view} with ${count} machines at ${width}`)
       }
@@ -95,7 +104,8 @@ try {
   // A node stops responding before the cluster reports a fault. Another one has a tiny model loaded.
   const tiny = { loaded: [{ name: 'tiny:latest', size: 12e6, vram: 12e6 }] }
   invent = (_, step) => ({ ...status(0, step), nodes: [{ ...machine(0, step), ...tiny }, { ...machine(1, step), condition: 'suspect' }] })
-  socket.send(JSON.stringify({ type: 'faults', data: [] }))
+  active = []
+  await socket.close()
   for (const view of ['faults', '']) {
     await page.evaluate((view) => { location.hash = '#/' + view }, view)
     await page.getByText('machine-1 is not responding.').waitFor()
@@ -122,6 +132,7 @@ try {
   // The session ends while somebody types: what was typed stays, and the page says what to do.
   await page.getByLabel('Message').fill('half a question')
   await page.route('**/api/v1/**', (route) => route.fulfill({ status: 401, contentType: 'application/json', body: '{"error":{"code":"no_key","message":"the session has ended","hint":"sign in again"}}' }))
+  signedOut = true
   await socket.close()
   await page.getByRole('heading', { name: 'Sign in' }).waitFor()
   await page.unrouteAll()
