@@ -50,6 +50,11 @@ func (s *Scheduler) Slots() string {
 	}
 	var loaded []model
 	for _, n := range engines {
+		// Other gateways' hedges and takeovers bypass Admit, so the scheduler is not told when they end.
+		if n.foreign > 0 && s.deps.Busy != nil {
+			n.addRequestSeconds(now)
+			n.foreign = min(n.foreign, max(0, s.deps.Busy(n.id.Name)-len(n.running)))
+		}
 		for _, p := range n.pairs {
 			if p.isLoaded(now) {
 				loaded = append(loaded, model{n, p})

@@ -68,3 +68,20 @@ func TestAReportHasTheBusyModelsIfNotAllFit(t *testing.T) {
 		t.Errorf("%d bytes; the busy model is in them: %v", len(report), found)
 	}
 }
+
+func TestAReportDropsAHedgeThatHasEnded(t *testing.T) {
+	own, other := reporting(t, "m")
+	busy := map[string]int{"": 1} // another gateway's hedge, which bypasses Admit
+	own.deps.Busy = func(engine string) int { return busy[engine] }
+	own.Explain(prompt(100)) // any offer counts it
+	busy[""] = 0
+
+	other.Heard("a", 0, own.Slots())
+	hedge := prompt(100)
+	hedge.Purpose = cluster.ForHedge
+	lease := other.Try(hedge, []cluster.EngineID{{Node: "a", Name: "box"}})
+	if lease == nil {
+		t.Fatal("the idle node gets no hedge")
+	}
+	lease.Done(cluster.Outcome{})
+}

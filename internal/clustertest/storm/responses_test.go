@@ -1,6 +1,7 @@
 package storm_test
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -259,19 +260,31 @@ func (s *storm) mayOverflow(x *exchange) bool {
 // checkResponsesEndDuringFault stops the clients, and requires that their responses do not wait for the end of the fault.
 func (s *storm) checkResponsesEndDuringFault() {
 	s.stopWorking()
+	var waiting *exchange
 	err := eventually(90*time.Second, func() error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for _, x := range s.exchanges {
 			if x.ended.IsZero() && s.mustNotWait(x) {
+				waiting = x
 				return fmt.Errorf("%v\n%s", x, s.logAbout(x))
 			}
 		}
 		return nil
 	})
 	if err != nil {
-		s.t.Errorf("a response has waited for 90 s, although another replica is idle: %v", err)
+		s.t.Errorf("a response has waited for 90 s, although another replica is idle: %v\n%s", err, s.explain(waiting))
 	}
+}
+
+// explain returns how the entry node would route a request now. Asking another node would refresh what that one reports.
+func (s *storm) explain(x *exchange) string {
+	var got json.RawMessage
+	path := "/api/v1/schedule/explain?path=" + x.route
+	if err := manage(s.t.Context(), x.entry, http.MethodPost, path, json.RawMessage(x.request.body()), &got); err != nil {
+		return fmt.Sprintf("%s cannot explain the request: %v", x.entry.name, err)
+	}
+	return fmt.Sprintf("%s explains: %s", x.entry.name, got)
 }
 
 // logAbout returns the lines of the nodes' logs that name a request.
