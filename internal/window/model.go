@@ -36,7 +36,7 @@ type model struct {
 	listed    bool   // the engine has listed that window
 	grown     bool   // the Sizer has chosen it
 	goesBack  bool   // it has not stood, and the next request reloads the model
-	peak      int    // the grown window that the engine has listed last; only another program replaces it with the default
+	peak      int    // the grown window that the engine has listed last; only another program replaces it with a smaller one
 	listedAt  int    // the largest window that the engine has ever listed
 	loads     int    // requests that load the model, and have no response yet
 	loadedAt  time.Time
@@ -88,7 +88,7 @@ func (s *Sizer) follow(m *model, t cluster.Target, now time.Time) {
 	switch {
 	case !isLoaded && now.After(m.expiresAt):
 		m.peak = 0
-	case isLoaded && m.peak > 0 && loaded.ContextLength <= m.base:
+	case isLoaded && loaded.ContextLength < m.peak && loaded.ContextLength != m.tokens:
 		m.peak = 0
 		s.setBack(m, now)
 	case isLoaded && m.grown && loaded.ContextLength == m.tokens:

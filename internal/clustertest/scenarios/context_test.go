@@ -341,14 +341,21 @@ func TestShortPromptsDoNotFailWithAWindowThatTheyShare(t *testing.T) {
 }
 
 func TestAProgramThatUsesOllamaDirectlyCausesFewReloads(t *testing.T) {
-	for name, after := range map[string]time.Duration{"in turns": 20 * time.Second, "while it loads": 3 * time.Second} {
+	for name, program := range map[string]struct {
+		options string
+		ahead   time.Duration // of the long prompt
+	}{
+		"in turns":                   {`{}`, 20 * time.Second},
+		"while it loads":             {`{}`, 3 * time.Second},
+		"in turns, with its num_ctx": {`{"num_ctx":8192}`, 20 * time.Second},
+	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 				a := c.Start(1, truncating, tokenGap(time.Second))[0]
 				for i := range 8 {
 					var direct sync.WaitGroup
-					direct.Go(func() { askDirectly(t, a, "/api/generate", `{"model":"m","prompt":"a"}`) })
-					time.Sleep(after)
+					direct.Go(func() { askDirectly(t, a, "/api/generate", `{"model":"m","prompt":"a","options":`+program.options+`}`) })
+					time.Sleep(program.ahead)
 					expect(t, 200, askLong(a, i, 9000))
 					direct.Wait()
 					time.Sleep(news)
