@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,7 +16,6 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
-	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 // filesIn returns the names of the files in a folder.
@@ -193,15 +193,17 @@ func TestALlamaServerIsGivenModelsWhileItAnswers(t *testing.T) {
 		t.Helper()
 		before := enginePID(t, b.dataDir)
 		t.Cleanup(func() { _ = syscall.Kill(-before, syscall.SIGKILL) })
+		body := fmt.Sprintf(`{"model":%q,"prompt":"The sea","max_tokens":300,"ignore_eos":true,"stream":true}`, other)
+		resp, err := client.Post(b.url+"/v1/completions", "application/json", strings.NewReader(body)) // returns with the first token
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
 		answer := make(chan string, 1)
 		go func() {
-			_, text := ask(t, "POST", b.url+"/v1/completions", fmt.Sprintf(`{"model":%q,"prompt":"The sea","max_tokens":300,"ignore_eos":true,"stream":true}`, other))
-			answer <- text
+			text, _ := io.ReadAll(resp.Body) // a broken stream fails the check below
+			answer <- string(text)
 		}()
-		eventually(t, 20*time.Second, "b answers", func() bool {
-			s, _ := status(t, b)
-			return slices.ContainsFunc(s.Nodes, func(n *cluster.Node) bool { return n.Name == "b" && n.Slots.Busy > 0 })
-		})
 		if text, code := run(t, "pull", model, "--nodes", "b", "--api", a.url); code != 0 {
 			t.Fatalf("pull: %d %s\n%s", code, text, b.output)
 		}

@@ -105,6 +105,8 @@ func TestStreamsWaitForTheirEngineToBeStartedAgain(t *testing.T) {
 	c := form(t, teller(t, "a"))
 	prompts := clienttest.Mixed(12, "m", 300)
 	want := told(t, prompts)
+	c[0].engine = "http://" + engineStarted.FindStringSubmatch(c[0].output.String())[1]
+	fault(t, c[0], `{"kind":"freeze","after":100}`) // so that no stream ends before the kill
 	r := &interrupted{prompts: prompts, wait: askAll(t.Context(), c[0].url, prompts), failed: []string{"a"}}
 	r.first = begun(t, c[0], prompts, 50)
 	r.at = time.Now()

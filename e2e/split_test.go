@@ -172,8 +172,9 @@ func TestAModelThatFitsOnNoMachineGoesOnWithoutALostPart(t *testing.T) {
 		t.Fatalf("split: %q %s\nwhole: %q", text, problem, c.whole)
 	}
 	for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP} {
-		before := c.parts(t)
+		var before []*member
 		text, problem, silence := c.read(t, c.testCluster[0], func() {
+			before = c.parts(t) // only now, because this request may have started a new plan
 			if err := syscall.Kill(processes(t, before[0], "lent/*.json")[0], signal); err != nil {
 				t.Error(err)
 			}
@@ -255,7 +256,7 @@ func TestAPulledModelThatFitsNowhereAnswersOverTwoThreeOrFourMachines(t *testing
 	if out, err := runOllama(t, c.testCluster[3], "pull", "big"); err != nil || !strings.Contains(out, "success") {
 		t.Fatalf("pull: %v: %s", err, out)
 	}
-	held := heldBy(t, c.testCluster[0], "big")
+	held := heldBy(t, c.testCluster[3], "big") // a stalled node may learn of the pull later than its entry node
 	if len(held) != 1 {
 		t.Errorf("the files are on %v, not on one machine", held)
 	}

@@ -71,6 +71,9 @@ func startCacheNode(t *testing.T, archive string) *member {
 	}
 	if archive != "" {
 		outputOf(t, "tar", "-C", m.dataDir, "--no-same-owner", "-xzf", archive)
+		// A restore counts only if it beats the prefill speed in the file's metadata, which is that of the machine that recorded it.
+		// This test is about the format, so the metadata gets the speed of a slow machine.
+		outputOf(t, "sh", "-c", `sed -i 's/"reading": *[^,}]*/"reading":0.05/' "$0"/prompts/omx-*.json`, m.dataDir)
 	}
 	form(t, m)
 	weights := filepath.Join(t.TempDir(), "narrow.gguf") // a token takes only 512 bytes of the file

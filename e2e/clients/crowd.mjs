@@ -9,7 +9,8 @@ const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] }
 // The first machine has two cards, and a model that lies partly on them.
 const card = { maker: 'NVIDIA', name: 'RTX 4090', memory: { total: 24e9, free: 4e9 }, use: 'used', busy: 40, heat: 60 }
 const hardware = { accelerators: [card, { ...card, name: evil, why: evil }], room: { all: { total: 80e9 }, fast: { total: 48e9 } }, loaded: [{ name: 'model-0:latest', size: 10e9, vram: 3e8 }] }
-const machine = (i, step) => ({ id: `n${i}`, name: i === 3 ? evil : `machine-${i}`, condition: i % 17 === 5 ? 'dead' : 'alive', state: 'active', version: '1', api_addr: `10.0.0.${i}:11435`, last_seen: '2026-01-01T00:00:00Z',
+// The nodes are not exposed on the network. Otherwise the web UI would try to fail over to each of them before it reconnects.
+const machine = (i, step) => ({ id: `n${i}`, name: i === 3 ? evil : `machine-${i}`, condition: i % 17 === 5 ? 'dead' : 'alive', state: 'active', version: '1', api_addr: `127.0.0.1:${11435 + i}`, last_seen: '2026-01-01T00:00:00Z',
   engine: { kind: 'ollama', version: '0.40', condition: 'ready' }, loaded: [{ name: `model-${i % 9}:latest`, vram: 8e9 }, { name: i === 4 ? evil : 'small', vram: 1e9 }], memory: { total: 32e9, free: 1e9 + step }, disk_free: 1e11, slots: { busy: step % 4, total: 4 }, ...(i === 0 && hardware) })
 const status = (count, step) => ({ self: 'n0', cluster_id: 'c', leader: 'machine-0', quorum: true, nodes: Array.from({ length: count }, (_, i) => machine(i, step)), pending: [] })
 const requests = (count, step) => ({ missing: [], requests: Array.from({ length: count }, (_, i) => ({ id: `r${i}`, caller: i === 2 ? evil : `10.1.1.${i} app/1`, model: i === 1 ? evil : `model-${i % 9}`, asked: 'machine-0', state: 'running', node: `machine-${i}`, pieces: step * 20, since: new Date().toISOString(), why: evil, priority: 'normal' })) })

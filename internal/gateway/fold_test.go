@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -83,28 +84,30 @@ func TestABrokenAnswerThatIsWantedWholeGoesOnElsewhere(t *testing.T) {
 }
 
 func TestABrokenWholeAnswerOfEnginesOfOpenAIsRoutesGoesOn(t *testing.T) {
-	for _, kind := range []enginetest.Kind{enginetest.KindLlamaServer, enginetest.KindOpenAI} {
-		h := newHouse(t, 2, nil, func(c *enginetest.Config) { c.Kind = kind; c.Length = 40 })
-		for _, path := range []string{"/v1/chat/completions", "/v1/completions"} {
-			body := bodyFor(path, "m", "tell me", `"temperature":0,"max_tokens":40`)
-			_, text := h.ask(t, path, body)
-			want := wholeBody(t, text)
-			if !strings.Contains(text, `"usage":{`) {
-				t.Errorf("%s %s tells no counts: %s", kind, path, text)
-			}
-			for _, after := range []int{1, 9, 39} {
-				h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: after})
-				status, text := h.ask(t, path, body)
-				if diff := cmp.Diff(want, wholeBody(t, text)); status != 200 || diff != "" {
-					t.Errorf("%s %s after %d: %d (-unbroken +broken): %s", kind, path, after, status, diff)
+	synctest.Test(t, func(t *testing.T) {
+		for _, kind := range []enginetest.Kind{enginetest.KindLlamaServer, enginetest.KindOpenAI} {
+			h := newSimulatedHouse(t, 2, nil, func(c *enginetest.Config) { c.Kind = kind; c.Length = 40 })
+			for _, path := range []string{"/v1/chat/completions", "/v1/completions"} {
+				body := bodyFor(path, "m", "tell me", `"temperature":0,"max_tokens":40`)
+				_, text := h.ask(t, path, body)
+				want := wholeBody(t, text)
+				if !strings.Contains(text, `"usage":{`) {
+					t.Errorf("%s %s tells no counts: %s", kind, path, text)
 				}
+				for _, after := range []int{1, 9, 39} {
+					h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: after})
+					status, text := h.ask(t, path, body)
+					if diff := cmp.Diff(want, wholeBody(t, text)); status != 200 || diff != "" {
+						t.Errorf("%s %s after %d: %d (-unbroken +broken): %s", kind, path, after, status, diff)
+					}
+				}
+				h.engines[0].SetFault(enginetest.Fault{})
 			}
-			h.engines[0].SetFault(enginetest.Fault{})
+			if n := h.resumed(t, "prefill"); n != 6 {
+				t.Errorf("%s: %v of 6 answers went on behind their text", kind, n)
+			}
 		}
-		if n := h.resumed(t, "prefill"); n != 6 {
-			t.Errorf("%s: %v of 6 answers went on behind their text", kind, n)
-		}
-	}
+	})
 }
 
 // TestAWholeAnswerThatCannotGoOnIsMadeAnew breaks answers behind a call, and sampled ones without a

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
@@ -46,29 +47,27 @@ func (i interruption) interrupt(h *house, r *http.Request, after time.Duration, 
 }
 
 func TestAnAnswerThatIsWantedWholeAndInterruptedHasTheStatusOfOneThatHasNotBegun(t *testing.T) {
-	h := newHouse(t, 1, nil, func(c *enginetest.Config) { c.TokenGap = 5 * time.Millisecond })
 	for _, tc := range interruptions {
 		t.Run(tc.name, func(t *testing.T) {
-			r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, h.url+"/api/generate",
-				strings.NewReader(`{"model":"m","prompt":"x","stream":false,"options":{"num_predict":100000}}`))
-			if err != nil {
-				t.Fatal(err)
-			}
-			before := h.engines[0].Stats().PromptTokens
-			after := 2 * time.Second // in which any machine has begun
-			if tc.cancel {
-				after = 100 * time.Millisecond
-			}
-			defer tc.interrupt(h, r, after, func() bool { return h.engines[0].Stats().PromptTokens > before })()
-			resp, err := http.DefaultClient.Do(r)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer resp.Body.Close()
-			text, err := io.ReadAll(resp.Body)
-			if read := h.engines[0].Stats().PromptTokens - before; err != nil || resp.StatusCode != tc.status || read == 0 {
-				t.Errorf("%d %s %v, %d tokens read", resp.StatusCode, text, err, read)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				h := newSimulatedHouse(t, 1, nil, func(c *enginetest.Config) { c.TokenGap = 5 * time.Millisecond })
+				r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, h.url+"/api/generate",
+					strings.NewReader(`{"model":"m","prompt":"x","stream":false,"options":{"num_predict":100000}}`))
+				if err != nil {
+					t.Fatal(err)
+				}
+				before := h.engines[0].Stats().PromptTokens
+				defer tc.interrupt(h, r, 100*time.Millisecond, func() bool { return h.engines[0].Stats().PromptTokens > before })()
+				resp, err := h.client.Do(r)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer resp.Body.Close()
+				text, err := io.ReadAll(resp.Body)
+				if read := h.engines[0].Stats().PromptTokens - before; err != nil || resp.StatusCode != tc.status || read == 0 {
+					t.Errorf("%d %s %v, %d tokens read", resp.StatusCode, text, err, read)
+				}
+			})
 		})
 	}
 }

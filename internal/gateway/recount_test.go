@@ -2,13 +2,13 @@ package gateway
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
 func TestCountsAndLimitsHoldWhenARecordHasSeveralTokens(t *testing.T) {
-	h := newHouse(t, 3, patient, func(c *enginetest.Config) { c.Length, c.PerRecord = 60, 3 })
 	for _, tc := range []struct {
 		name, path, model, more string
 		afters                  []int // records after which the first engines break
@@ -24,22 +24,24 @@ func TestCountsAndLimitsHoldWhenARecordHasSeveralTokens(t *testing.T) {
 		{"Anthropic", "/v1/messages", "m", `"stream":true`, []int{5}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			body := bodyFor(tc.path, tc.model, "tell me", tc.more)
-			_, text := h.ask(t, tc.path, body)
-			want := listen(t, tc.path, text)
-			for i, after := range tc.afters {
-				h.engines[i].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: after})
-				defer h.engines[i].SetFault(enginetest.Fault{})
-			}
-			broken := h.engines[0].Stats().Faulted
-			_, text = h.ask(t, tc.path, body)
-			if h.engines[0].Stats().Faulted == broken {
-				t.Fatal("the answer did not break")
-			}
-			got := listen(t, tc.path, text)
-			if got.text != want.text || got.reason != want.reason || got.prompt != want.prompt || got.output != want.output {
-				t.Errorf("got  %+v\nwant %+v", got, want)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				h := newSimulatedHouse(t, 3, patient, func(c *enginetest.Config) { c.Length, c.PerRecord = 60, 3 })
+				body := bodyFor(tc.path, tc.model, "tell me", tc.more)
+				_, text := h.ask(t, tc.path, body)
+				want := listen(t, tc.path, text)
+				for i, after := range tc.afters {
+					h.engines[i].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: after})
+				}
+				broken := h.engines[0].Stats().Faulted
+				_, text = h.ask(t, tc.path, body)
+				if h.engines[0].Stats().Faulted == broken {
+					t.Fatal("the answer did not break")
+				}
+				got := listen(t, tc.path, text)
+				if got.text != want.text || got.reason != want.reason || got.prompt != want.prompt || got.output != want.output {
+					t.Errorf("got  %+v\nwant %+v", got, want)
+				}
+			})
 		})
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -22,11 +23,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/netx/memnet"
 )
 
 // house is a gateway with fake engines that have the same models, asked in order.
 type house struct {
 	url     string
+	client  *http.Client
 	engines []*enginetest.Server
 	gateway *Gateway
 	leases  *atomic.Int64                   // slots that are lent
@@ -73,8 +76,31 @@ func newHouse(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Co
 
 func (l layout) newHouse(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Config)) *house {
 	t.Helper()
-	h := &house{leases: new(atomic.Int64)}
-	transport := &http.Transport{}
+	return l.newHouseOn(t, &http.Transport{}, httptest.NewServer, n, cfg, engine)
+}
+
+// newSimulatedHouse is newHouse for a synctest bubble. There a busy machine cannot look like a frozen engine, so a test may count
+// requests and resumes.
+func newSimulatedHouse(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Config)) *house {
+	t.Helper()
+	host := memnet.New().AddHost("house")
+	serve := func(handler http.Handler) *httptest.Server {
+		l, err := host.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		server := &httptest.Server{Listener: l, Config: &http.Server{Handler: handler}}
+		server.Start()
+		return server
+	}
+	return nodeForEach.newHouseOn(t, &http.Transport{DialContext: host.Dial}, serve, n, cfg, engine)
+}
+
+func (l layout) newHouseOn(t *testing.T, transport *http.Transport, serve func(http.Handler) *httptest.Server,
+	n int, cfg func(*Config), engine func(*enginetest.Config),
+) *house {
+	t.Helper()
+	h := &house{client: &http.Client{Transport: transport}, leases: new(atomic.Int64)}
 	t.Cleanup(transport.CloseIdleConnections)
 	addrs := map[cluster.EngineID]*url.URL{}
 	nodes := []*cluster.Node{{ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active}}
@@ -84,7 +110,7 @@ func (l layout) newHouse(t *testing.T, n int, cfg func(*Config), engine func(*en
 			engine(&config)
 		}
 		e := enginetest.New(config)
-		server := httptest.NewServer(e)
+		server := serve(e)
 		t.Cleanup(server.Close)
 		id := l.place(i)
 		u, err := url.Parse(server.URL)
@@ -140,7 +166,7 @@ func (l layout) newHouse(t *testing.T, n int, cfg func(*Config), engine func(*en
 	h.gateway = g
 	mux := http.NewServeMux()
 	g.Register(mux)
-	server := httptest.NewServer(mux)
+	server := serve(mux)
 	t.Cleanup(func() {
 		server.Close()
 		if n := h.leases.Load(); n != 0 {
@@ -194,7 +220,7 @@ func (c counted) Try(r *cluster.Claim, tried []cluster.EngineID) *cluster.Lease 
 // ask sends a request and returns what came, and whether it came to its end.
 func (h *house) ask(t *testing.T, path, body string) (status int, text string) {
 	t.Helper()
-	resp, err := http.Post(h.url+path, "application/json", strings.NewReader(body))
+	resp, err := h.client.Post(h.url+path, "application/json", strings.NewReader(body))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -508,25 +534,29 @@ func aStreamGoesOnThreeTimesAndThenSaysWhyNot(t *testing.T, l layout) {
 }
 
 func TestALongAnswersMemoryIsBounded(t *testing.T) {
-	h := newHouse(t, 2, func(c *Config) { c.Resume.MaxBytes = 100 }, func(c *enginetest.Config) { c.Length = 60 })
-	h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 50})
-	for _, path := range generating {
-		_, text := h.ask(t, path, bodyFor(path, "m", "tell me", `"stream":true`+`,"max_tokens":60`))
-		if got := listen(t, path, text); got.failures != 1 || got.ends != 0 || len(got.text) < 100 || !strings.Contains(text, "longer than gateway.resume.max_bytes (100)") {
-			t.Errorf("%s: %+v\n%s", path, got, text)
+	synctest.Test(t, func(t *testing.T) {
+		h := newSimulatedHouse(t, 2, func(c *Config) { c.Resume.MaxBytes = 100 }, func(c *enginetest.Config) { c.Length = 60 })
+		h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 50})
+		for _, path := range generating {
+			_, text := h.ask(t, path, bodyFor(path, "m", "tell me", `"stream":true`+`,"max_tokens":60`))
+			if got := listen(t, path, text); got.failures != 1 || got.ends != 0 || len(got.text) < 100 || !strings.Contains(text, "longer than gateway.resume.max_bytes (100)") {
+				t.Errorf("%s: %+v\n%s", path, got, text)
+			}
 		}
-	}
+	})
 }
 
 func TestARepeatingModelsEndIsPassedOn(t *testing.T) {
-	h := newHouse(t, 2, nil, nil)
-	_, text := h.ask(t, "/api/generate", bodyFor("/api/generate", "m", "REPEAT it", ""))
-	if n := strings.Count(text, "\n"); n < maxRepeats || n > maxRepeats+2 {
-		t.Errorf("%d records: %s", n, text)
-	}
-	if s := h.engines[1].Stats(); s.Requests != 0 {
-		t.Errorf("another node was asked to go on: %+v", s)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		h := newSimulatedHouse(t, 2, nil, nil)
+		_, text := h.ask(t, "/api/generate", bodyFor("/api/generate", "m", "REPEAT it", ""))
+		if n := strings.Count(text, "\n"); n < maxRepeats || n > maxRepeats+2 {
+			t.Errorf("%d records: %s", n, text)
+		}
+		if s := h.engines[1].Stats(); s.Requests != 0 {
+			t.Errorf("another node was asked to go on: %+v", s)
+		}
+	})
 }
 
 func TestATerminalRecordReachesTheClientOnce(t *testing.T) {

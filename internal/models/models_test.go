@@ -599,12 +599,13 @@ func TestAPullToTwoNodesEndsWhenTheRegistryRefusesTheRest(t *testing.T) {
 	g := newGroup(t, "a", "b")
 	nodes := g.start()
 	m := g.publish("m", some(12<<20, 1), some(30, 2))
-	g.registry.Set(registrytest.Faults{BytesPerSecond: 8 << 20, BreakAfter: 6 << 20})
+	g.registry.Set(registrytest.Faults{BytesPerSecond: 8 << 20, StallAfter: 6 << 20})
 	refuses := make(chan struct{})
 	go func() {
 		defer close(refuses)
-		until(t, "half of the model", func() bool { return g.registry.Sent(m.Blobs[0].Digest) >= 5<<20 })
+		until(t, "half of the model", func() bool { return g.registry.Sent(m.Blobs[0].Digest) >= 6<<20 })
 		g.registry.Set(registrytest.Faults{Status: http.StatusForbidden}) // a token has expired, say
+		g.upstream.CloseClientConnections()
 	}()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
