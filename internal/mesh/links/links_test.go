@@ -26,6 +26,7 @@ type line struct {
 	mu           sync.Mutex
 	rate         float64 // bytes a second
 	trip, jitter time.Duration
+	writeLag     time.Duration // the longest time before a copy's bytes are in the buffer; a ping may overtake them
 	path         cluster.Path
 	old          bool      // the other nodes answer no pings
 	emptyAt      time.Time // the buffer
@@ -106,6 +107,11 @@ func (s *stream) Read(b []byte) (int, error) {
 }
 
 func (s *stream) Write(b []byte) (int, error) {
+	if s.answers == nil {
+		var lag time.Duration
+		s.line.with(func() { lag = s.line.writeLag })
+		s.line.wait(rand.N(lag + 1))
+	}
 	if queue, at := s.line.send(len(b)); s.answers != nil {
 		s.answers <- at
 	} else if queue > 10*time.Second {
@@ -157,7 +163,7 @@ func TestCopiesFillALinkButNotItsBuffer(t *testing.T) {
 		"a bad Wi-Fi":                  {30e6, 2 * ms, time.Second, 1, func(l *line) { l.jitter = 300 * ms }},
 		"it gets thinner":              {12e6, 30 * ms, 80 * ms, 1, func(l *line) { l.rate = 500e3 }},
 		"it gets wider":                {500e3, 30 * ms, 70 * ms, 1, func(l *line) { l.rate = 12e6 }},
-		"somebody else adds a queue":   {1.25e6, 30 * ms, 400 * ms, 1, func(l *line) { l.trip = 300 * ms }},
+		"somebody else adds a queue":   {1.25e6, 30 * ms, 300 * ms, 1, func(l *line) { l.trip, l.writeLag = 300*ms, time.Microsecond }},
 		"it stands still for a moment": {1.25e6, 30 * ms, 70 * ms, 1, func(l *line) { l.emptyAt = time.Now().Add(8 * time.Second) }},
 		"an older version":             {1.25e6, 30 * ms, time.Minute, 1, func(l *line) { l.old = true }},
 	} {

@@ -22,6 +22,8 @@ type window struct {
 	pause     time.Duration
 	lastHeard time.Time
 
+	queuedAt time.Time // when a ping that had waited in a queue was last answered
+
 	// The largest estimates of this period and of the one before. One late answer therefore changes nothing.
 	newer, older int64
 	since        time.Time
@@ -45,8 +47,13 @@ func (w *window) answered(now time.Time, trip time.Duration, behind int64) (queu
 	w.pause, w.lastHeard = max(w.pause, min(min(trip, now.Sub(w.lastHeard))-w.base, maxPause)), now
 	queue := max(minQueue, w.base/4, w.pause*3/4) // less than all, because other copies in the queue cause pauses too
 	queued = trip > w.base+queue/4
-	growth := 2.0
 	if queued {
+		w.queuedAt = now
+	}
+	// A single ping may miss the queue, because it overtakes bytes that are still being written. So the window doubles only after a
+	// whole round trip without a queue.
+	growth := 2.0
+	if now.Sub(w.queuedAt) < trip {
 		growth = min(growth, float64(w.base+queue)/float64(trip))
 	}
 	w.newer = max(w.newer, int64(growth*float64(behind)))
