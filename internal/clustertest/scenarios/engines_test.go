@@ -56,13 +56,30 @@ func findsSlots(t *testing.T, c *clustertest.Cluster, engine enginetest.Kind, pa
 	}
 	time.Sleep(30 * answer) // it begins with few, tries more, and passes the right number on its way
 	const looks = 20
-	before := done.Load()
-	for range looks {
-		time.Sleep(answer / 2)
-		s, believed := n.Engine.Stats(), candidate(t, explain(t, n, path, anyRoute), "a")
-		if believed.Slots != slots || believed.Busy > slots+probes || s.InFlight+s.Waiting > slots+probes {
-			t.Fatalf("it is thought to take %d and to have %d, and has %+v", believed.Slots, believed.Busy, s)
+	watch := func(probes int) (excess string) {
+		for range looks {
+			time.Sleep(answer / 2)
+			s, believed := n.Engine.Stats(), candidate(t, explain(t, n, path, anyRoute), "a")
+			if believed.Slots != slots {
+				t.Fatalf("it is thought to take %d", believed.Slots)
+			}
+			if believed.Busy > slots+probes || s.InFlight+s.Waiting > slots+probes {
+				excess = fmt.Sprintf("it is thought to have %d, and has %+v", believed.Busy, s)
+			}
 		}
+		return excess
+	}
+	before := done.Load()
+	excess := watch(probes)
+	if excess != "" && engine == enginetest.KindOpenAI && probes > 1 {
+		// Until a probe has clearly waited, the scheduler may at any time try twice as many on such an engine (see
+		// schedule.planRush). These wait clearly, and from then on there is only one.
+		time.Sleep(10 * answer)
+		before = done.Load()
+		excess = watch(1)
+	}
+	if excess != "" {
+		t.Error(excess)
 	}
 	if got, most := done.Load()-before, int64(slots*looks/2); got < most-slots {
 		t.Errorf("only %d answers of %d", got, most)
