@@ -100,6 +100,7 @@ func TestARouterOpensAPortOnlyWhenAsked(t *testing.T) {
 					t.Fatal(err)
 				}
 				router := start(t, nil, "nsenter", "-t", m.edge, "-n", debianProgram(t, "miniupnpd"), "-d", "-f", file, "-P", file+".pid")
+				t.Cleanup(router.kill) // it misses a SIGTERM that comes just before its select, as when the node has just closed a port
 				eventually(t, 20*time.Second, "the router listens", func() bool { return strings.Contains(strings.ToLower(router.output.String()), "listening") })
 			}
 			closed := "! " + debianProgram(t, "nft") + " list ruleset | grep dnat"
