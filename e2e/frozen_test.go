@@ -35,9 +35,7 @@ func TestANodeThatStandsStillForSomeSecondsKeepsItsAnswers(t *testing.T) {
 					t.Fatal("no beginning")
 				}
 			}
-			if err := b.Process.Signal(syscall.SIGSTOP); err != nil {
-				t.Fatal(err)
-			}
+			b.freeze(t)
 			time.Sleep(still)
 			seen := condition(t, a, "b")
 			if err := b.Process.Signal(syscall.SIGCONT); err != nil {

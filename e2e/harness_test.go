@@ -223,6 +223,23 @@ func (p *program) kill() {
 	<-p.exited
 }
 
+// freeze stops the program, and waits until all its threads stand still: on a busy machine, it can serve a request after the signal was sent.
+func (p *program) freeze(t *testing.T) {
+	t.Helper()
+	if err := p.Process.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, time.Minute, "the program stands still", func() bool {
+		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", p.Process.Pid))
+		for _, thread := range threads {
+			if status, err := os.ReadFile(thread); err == nil && !bytes.Contains(status, []byte("State:\tT")) {
+				return false
+			}
+		}
+		return true
+	})
+}
+
 type lockedBuffer struct {
 	mu  sync.Mutex
 	buf bytes.Buffer

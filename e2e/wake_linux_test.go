@@ -464,7 +464,7 @@ func TestAMachineThatMaySleepButOnlySwapsKeepsItsAnswer(t *testing.T) {
 	form(t, c.members...)
 	wakesFor(t, mini, "tower", "tower")
 	tower.deaf.Store(true)
-	tower.Process.Signal(syscall.SIGSTOP)
+	tower.freeze(t)
 	defer tower.Process.Signal(syscall.SIGCONT)
 	done := make(chan error, 1)
 	go func() {
