@@ -88,11 +88,41 @@ func (s *sizing) run(ctx context.Context) (*http.Response, error) {
 		if round == maxRounds {
 			s.need.Freedom = window.Fixed
 		}
-		resp, err := s.try(ctx, s.g.deps.Windows.Choose(s.to, s.need))
+		c, err := s.choose(ctx)
+		if err != nil {
+			return nil, err
+		}
+		resp, err := s.try(ctx, c)
 		if resp != nil || err != nil {
 			return resp, err
 		}
 	}
+}
+
+// choose returns the request's window, as soon as no other request is making the window grow.
+func (s *sizing) choose(ctx context.Context) (window.Choice, error) {
+	for {
+		c := s.g.deps.Windows.Choose(s.to, s.need)
+		if c.Later == nil {
+			return c, nil
+		}
+		if err := s.await(ctx, c.Later); err != nil {
+			return c, err
+		}
+	}
+}
+
+// await waits for other requests. The time counts as loading, as it would inside the engine.
+func (s *sizing) await(ctx context.Context, closed <-chan struct{}) error {
+	began := time.Now()
+	select {
+	case <-closed:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	s.fit.loading += time.Since(began)
+	s.current()
+	return nil
 }
 
 // try sends the request in one window. It returns neither a response nor an error if another window is to be tried.
@@ -111,6 +141,7 @@ func (s *sizing) try(ctx context.Context, c window.Choice) (*http.Response, erro
 		sizer.End(c, false)
 		return nil, err
 	}
+	sizer.Sending(c)
 	resp, err := s.g.sendTurn(s.x, sized, s.to, s.g.outgoing(ctx, s.x, sized), s.outcome)
 	if err != nil {
 		sizer.End(c, false)
@@ -139,7 +170,13 @@ func (s *sizing) truncation(c window.Choice) truncation {
 // prepare comes before a window grows. It saves the conversations that the reload would lose, and makes sure that the model stays
 // on the GPU before a long prompt is processed.
 func (s *sizing) prepare(ctx context.Context, c window.Choice, req *request) (stands bool, err error) {
-	if c.Grows && s.g.deps.Prompts != nil && s.to.Node.PromptCache != nil {
+	if !c.Grows {
+		return true, nil
+	}
+	if err := s.await(ctx, c.Ready); err != nil {
+		return false, err
+	}
+	if s.g.deps.Prompts != nil && s.to.Node.PromptCache != nil {
 		s.g.deps.Prompts.MakeWay(ctx, s.to.ID().Name, req.Key(), true)
 	}
 	if !c.MaySpill {
@@ -186,6 +223,11 @@ func (s *sizing) settle(ctx context.Context, c window.Choice, policy truncation,
 // refreshed reads the engine's lists again, and returns the engine with them.
 func (s *sizing) refreshed(ctx context.Context) cluster.Target {
 	s.g.deps.Refresh(ctx, s.to)
+	return s.current()
+}
+
+// current returns the engine as the node sees it now.
+func (s *sizing) current() cluster.Target {
 	if now, there := s.g.deps.View().Target(s.to.ID()); there {
 		s.to = now
 	}

@@ -42,6 +42,9 @@ type model struct {
 	loadedAt  time.Time
 	expiresAt time.Time
 
+	open   int     // Choices that have not ended
+	growth *growth // for which later requests wait
+
 	wholeAt int // the largest window with which it was wholly on the GPU
 	splitAt int // the smallest one with which it was not
 
@@ -175,7 +178,7 @@ func (m *model) expire(now time.Time) bool {
 
 // isIdle reports whether all that is known of the model may be forgotten.
 func (m *model) isIdle(now time.Time) bool {
-	return m.loads == 0 && m.mostUntil.IsZero() && now.Sub(m.usedAt) > forgetsAfter
+	return m.open == 0 && m.mostUntil.IsZero() && now.Sub(m.usedAt) > forgetsAfter
 }
 
 // useOptions notes the options of a request. With other ones the engine reloads the model, which may then lie elsewhere.

@@ -7,6 +7,7 @@
 //   - window.go: the choice for a request, and what the Sizer learns from its outcome.
 //   - model.go: what is known of a model, and how that follows the engine's list of loaded models.
 //   - memory.go: how far a window may grow.
+//   - growth.go: the order of the requests before and after a growth.
 //
 // Start reading at Sizer.Choose.
 package window
@@ -75,6 +76,11 @@ type Need struct {
 
 // Choice is the context window for one request. Pass it to End when the engine has responded or failed.
 type Choice struct {
+	// Later is set if another request is making the window grow. Nothing is chosen then: choose again when it is closed.
+	Later <-chan struct{}
+	// Ready is set with Grows. Send nothing before it is closed.
+	Ready <-chan struct{}
+
 	NumCtx  int // that the request must carry; 0 if it stays as it is
 	Tokens  int // of the window that the request will have; 0 if that is unknown
 	Default int // of a request without num_ctx; 0 if the engine has not shown that
@@ -88,6 +94,7 @@ type Choice struct {
 	KeepAlive time.Duration
 
 	model   *model
+	growth  *growth
 	changes bool // the request loads the model
 }
 
@@ -97,6 +104,9 @@ func (s *Sizer) Choose(t cluster.Target, need Need) Choice {
 	defer s.mu.Unlock()
 	now := time.Now()
 	m := s.modelOf(need.Model)
+	if m.growth != nil {
+		return Choice{Later: m.growth.over}
+	}
 	s.follow(m, t, now)
 	m.useOptions(need.Options)
 	c := Choice{Tokens: cmp.Or(need.NumCtx, m.base), Default: m.base, model: m}
@@ -121,6 +131,7 @@ func (s *Sizer) Choose(t cluster.Target, need Need) Choice {
 	}
 	c.Untried = c.NumCtx > m.listedAt
 	m.usedAt = now
+	m.begin(&c)
 	return c
 }
 
@@ -156,12 +167,12 @@ func (s *Sizer) Limit(t cluster.Target, need Need, c Choice) int {
 
 // End reports whether the engine has loaded the model for a Choice.
 func (s *Sizer) End(c Choice, loaded bool) {
-	if !c.changes {
-		return
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c.model.endLoad(loaded, time.Now())
+	c.model.end(c)
+	if c.changes {
+		c.model.endLoad(loaded, time.Now())
+	}
 }
 
 // Refused reports that the engine has refused a prompt that is too long for a window of so many tokens. t must be newer than that.
