@@ -9,6 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/dialect/native"
+	"github.com/ollamamax/ollamamax/internal/gateway/failover"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
@@ -138,13 +139,13 @@ func (s *sizing) try(ctx context.Context, c window.Choice) (*http.Response, erro
 		return nil, nil
 	}
 	if stands, err := s.prepare(ctx, c, sized); !stands {
-		sizer.End(c, false)
+		s.abandon(ctx, c, err)
 		return nil, err
 	}
 	sizer.Sending(c)
 	resp, err := s.g.sendTurn(s.x, sized, s.to, s.g.outgoing(ctx, s.x, sized), s.outcome)
 	if err != nil {
-		sizer.End(c, false)
+		s.abandon(ctx, c, err)
 		return nil, err
 	}
 	s.fit.whole = policy == mustFit || s.length.most < c.Tokens
@@ -153,6 +154,14 @@ func (s *sizing) try(ctx context.Context, c window.Choice) (*http.Response, erro
 	}
 	_ = resp.Body.Close() // only read from
 	return nil, nil
+}
+
+// abandon ends a Choice whose prompt has got no response. err may be nil.
+func (s *sizing) abandon(ctx context.Context, c window.Choice, err error) {
+	if err != nil && contextError(ctx) == nil && kindOfError(err) == failover.Broke {
+		s.g.deps.Windows.Broke(c)
+	}
+	s.g.deps.Windows.End(c, false)
 }
 
 // truncation returns whether the engine may truncate the prompt in a window.

@@ -80,6 +80,9 @@ func (s *Sizer) lastingLimit(t cluster.Target, m *model, held cluster.Model) int
 	if !m.mostUntil.IsZero() {
 		limit = min(limit, m.most)
 	}
+	if c, crashed := s.crashes[m.digest]; crashed {
+		limit = min(limit, c.most)
+	}
 	c, room, onGPU := costOf(t, held), t.Machine().ForModels(), m.isOnGPU(t, held)
 	switch {
 	case onGPU && room.Fast.Total == 0: // a spill will show

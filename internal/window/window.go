@@ -35,15 +35,16 @@ type Deps struct {
 type Sizer struct {
 	deps Deps
 
-	mu     sync.Mutex
-	config Config
-	models map[string]*model // those that have had a request, by CanonicalModel
-	uses   map[string]use    // of the loaded models
+	mu      sync.Mutex
+	config  Config
+	crashes map[string]crash  // by the model's digest
+	models  map[string]*model // those that have had a request, by CanonicalModel
+	uses    map[string]use    // of the loaded models
 }
 
 // New returns a Sizer. cfg must be valid.
 func New(cfg Config, deps Deps) *Sizer {
-	return &Sizer{deps: deps, config: cfg.canonical(), models: map[string]*model{}}
+	return &Sizer{deps: deps, config: cfg.canonical(), models: map[string]*model{}, crashes: map[string]crash{}}
 }
 
 // Configure puts a valid configuration into effect.
@@ -223,6 +224,26 @@ func (s *Sizer) Stands(t cluster.Target, c Choice, failed bool) bool {
 	return false
 }
 
+// Broke reports that the engine has dropped the connection of a Choice's request. If it was loading a window that it has never listed,
+// it has probably run out of memory and died. The window is then not tried again for a while, even after the engine's restart.
+func (s *Sizer) Broke(c Choice) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	m := c.model
+	if !c.Grows || c.Tokens <= m.listedAt {
+		return
+	}
+	s.deps.Log.Warn("the engine died while it loaded a model with a larger context window; going back", "model", m.name, "tokens", c.Tokens)
+	s.crashes[m.digest] = crash{most: c.Tokens / 2, until: time.Now().Add(remembersFor)}
+	s.deps.Changed()
+}
+
+// crash limits the growth of a model whose window has killed the engine.
+type crash struct {
+	most  int
+	until time.Time
+}
+
 // Unloaded reports a request that unloads a model.
 func (s *Sizer) Unloaded(held cluster.Model) {
 	s.mu.Lock()
@@ -257,6 +278,12 @@ func (s *Sizer) Look(t cluster.Target) {
 	defer s.mu.Unlock()
 	now := time.Now()
 	s.noteUses(t, now)
+	for digest, c := range s.crashes {
+		if now.After(c.until) {
+			delete(s.crashes, digest)
+			s.deps.Changed()
+		}
+	}
 	stopped := t.Engine == nil || t.Engine.Condition == cluster.EngineDown || t.Engine.Condition == cluster.EngineStarting
 	for name, m := range s.models {
 		s.follow(m, t, now)
