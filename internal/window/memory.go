@@ -109,7 +109,6 @@ func (s *Sizer) limit(t cluster.Target, m *model, held cluster.Model) int {
 		switch {
 		case cluster.CanonicalModel(l.Name) == m.name:
 			c.fixed = max(c.fixed, float64(l.Size)-float64(l.ContextLength)*c.perToken)
-		case room.All.Total == 0 && l.Size < held.Size/8: // without figures, a small model such as one for embeddings must not stop all growth
 		case busy, isPinned(l, now), now.Sub(s.uses[l.Name].at) < inUseFor:
 			needed += size
 		}
