@@ -54,7 +54,7 @@ func (g *Gateway) sendToOwn(ctx context.Context, x *exchange, req *request, to c
 		resp, err := s.run(ctx)
 		return resp, s.fit, err
 	case req.Path == dialect.EmbedRoute && !req.has(dialect.OwnContext): // a node of 0.3.0 measures prompts in this way
-		if tokens := g.deps.Windows.Grown(req.Key()); tokens > 0 {
+		if tokens := g.deps.Windows.Grown(held); tokens > 0 {
 			req = req.inWindow(window.Choice{NumCtx: tokens}, mayTruncate)
 		}
 	}

@@ -58,8 +58,8 @@ func (c Config) canonical() Config {
 }
 
 // maxFor returns the setting for a model of a canonical configuration.
-func (c Config) maxFor(model string) int {
-	if tokens, set := c.Models[model]; set {
+func (c Config) maxFor(held cluster.Model) int {
+	if tokens, set := c.Models[cluster.CanonicalModel(held.Name)]; set {
 		return tokens
 	}
 	return c.Max

@@ -76,7 +76,7 @@ func (m *model) isOnGPU(t cluster.Target, held cluster.Model) bool {
 
 // lastingLimit returns how far a model may grow by the settings, its training and the size of its memory. It seldom changes.
 func (s *Sizer) lastingLimit(t cluster.Target, m *model, held cluster.Model) int {
-	limit := min(s.config.maxFor(m.name), m.trained)
+	limit := min(s.config.maxFor(held), m.trained)
 	if !m.mostUntil.IsZero() {
 		limit = min(limit, m.most)
 	}
@@ -99,6 +99,7 @@ func (s *Sizer) lastingLimit(t cluster.Target, m *model, held cluster.Model) int
 func (s *Sizer) limit(t cluster.Target, m *model, held cluster.Model) int {
 	c, room, onGPU := costOf(t, held), t.Machine().ForModels(), m.isOnGPU(t, held)
 	now, busy := time.Now(), s.deps.Busy() > 0
+	own, _ := m.loadedIn(t)
 	var all, needed float64 // bytes of all loaded models, and of the others that must stay
 	for _, l := range t.Loaded {
 		size := float64(l.Size)
@@ -107,7 +108,7 @@ func (s *Sizer) limit(t cluster.Target, m *model, held cluster.Model) int {
 		}
 		all += size
 		switch {
-		case cluster.CanonicalModel(l.Name) == m.name:
+		case l.Name == own.Name:
 			c.fixed = max(c.fixed, float64(l.Size)-float64(l.ContextLength)*c.perToken)
 		case busy, isPinned(l, now), now.Sub(s.uses[l.Name].at) < inUseFor:
 			needed += size

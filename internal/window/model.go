@@ -1,6 +1,7 @@
 package window
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/tidwall/gjson"
@@ -23,13 +24,16 @@ const (
 	firstPause, longestPause = 30 * time.Minute, cluster.PerDay
 )
 
-// model is what is known of a model in the engine. All windows are in tokens, and 0 means unknown.
+// model is what is known of a model in the engine. Its names share one process there, which is listed under the name that has
+// loaded it. All windows are in tokens, and 0 means unknown.
 type model struct {
-	name, digest string
-	trained      int // the largest window that it supports
-	told         int // its default window as the engine last showed it, perhaps before a restart
-	base         int // its default window, as the running engine has shown it
-	usedAt       time.Time
+	digest   string
+	names    map[string]int // by CanonicalModel, each with its default window as the engine's status has it
+	listedAs string         // the CanonicalModel of the name under which it is loaded
+	trained  int            // the largest window that it supports
+	told     int            // its default window as the engine last showed it, perhaps before a restart
+	base     int            // its default window, as the running engine has shown it
+	usedAt   time.Time
 
 	tokens    int    // of the window that is loaded, or will be for the requests that were sent
 	options   uint64 // of the last request
@@ -61,30 +65,52 @@ func newModel(held cluster.Model) *model {
 		trained = held.Footprint.Context
 	}
 	trained = min(max(trained, 0), largestSetting)
-	return &model{name: cluster.CanonicalModel(held.Name), digest: held.Digest, trained: trained, told: held.Context}
+	return &model{digest: held.Digest, names: map[string]int{}, trained: trained}
 }
 
 // modelOf returns what is known of a replica. The caller holds the lock.
 func (s *Sizer) modelOf(held cluster.Model) *model {
-	name := cluster.CanonicalModel(held.Name)
-	m := s.models[name]
-	if m == nil || m.digest != held.Digest {
+	m := s.models[held.Digest]
+	if m == nil {
 		m = newModel(held)
-		s.models[name] = m
+		s.models[held.Digest] = m
 	}
+	m.addName(held)
 	return m
 }
 
-// noteTold takes the default window that the engine's status has. If that changes, the engine has just shown it.
-func (m *model) noteTold(tokens int) {
-	if tokens > 0 && tokens != m.told {
-		m.told, m.base = tokens, tokens
+// addName notes a name of the model, and returns its CanonicalModel.
+func (m *model) addName(held cluster.Model) string {
+	name := cluster.CanonicalModel(held.Name)
+	if _, known := m.names[name]; !known {
+		m.names[name], m.told = held.Context, cmp.Or(m.told, held.Context)
+	}
+	return name
+}
+
+// loadedIn returns the model from the engine's list of loaded models.
+func (m *model) loadedIn(t cluster.Target) (cluster.Loaded, bool) {
+	for _, l := range t.Loaded {
+		if held, _ := t.Model(cluster.CanonicalModel(l.Name)); held.Digest == m.digest {
+			return l, true
+		}
+	}
+	return cluster.Loaded{}, false
+}
+
+// noteTold takes the default window that the engine's status has for a name. If that changes, the engine has just shown it.
+func (m *model) noteTold(held cluster.Model) {
+	if name, tokens := m.addName(held), held.Context; tokens > 0 && tokens != m.names[name] {
+		m.names[name], m.told, m.base = tokens, tokens, tokens
 	}
 }
 
 // follow reads the engine's list of loaded models, unless a request has just made that outdated.
 func (s *Sizer) follow(m *model, t cluster.Target, now time.Time) {
-	loaded, isLoaded := t.LoadedModel(m.name)
+	loaded, isLoaded := m.loadedIn(t)
+	if isLoaded {
+		m.listedAs = cluster.CanonicalModel(loaded.Name)
+	}
 	if m.base == 0 && loaded.ContextLength == m.told {
 		m.base = m.told
 	}
@@ -160,7 +186,7 @@ func (s *Sizer) setBack(m *model, now time.Time) {
 	m.pause = min(max(4*m.pause, firstPause), longestPause)
 	m.restrict(0, now.Add(m.pause))
 	s.deps.Log.Warn("a program that uses Ollama directly keeps reloading a model, so its context window will not grow for a while: "+
-		"point that program at OllamaMax", "model", m.name, "for", m.pause)
+		"point that program at OllamaMax", "model", m.listedAs, "for", m.pause)
 	s.deps.Changed()
 }
 

@@ -38,7 +38,7 @@ type Sizer struct {
 	mu      sync.Mutex
 	config  Config
 	crashes map[string]crash  // by the model's digest
-	models  map[string]*model // those that have had a request, by CanonicalModel
+	models  map[string]*model // those that have had a request, by digest
 	uses    map[string]use    // of the loaded models
 }
 
@@ -95,6 +95,7 @@ type Choice struct {
 	KeepAlive time.Duration
 
 	model   *model
+	name    string // by which the request calls it
 	growth  *growth
 	changes bool // the request loads the model
 }
@@ -110,19 +111,19 @@ func (s *Sizer) Choose(t cluster.Target, need Need) Choice {
 	}
 	s.follow(m, t, now)
 	m.useOptions(need.Options)
-	c := Choice{Tokens: cmp.Or(need.NumCtx, m.base), Default: m.base, model: m}
+	c := Choice{Tokens: cmp.Or(need.NumCtx, m.base), Default: m.base, model: m, name: need.Model.Name}
 	if need.NumCtx > 0 {
 		c.Tokens = min(c.Tokens, m.trained)
 	}
 	wish := cmp.Or(c.Tokens, m.told)
 	mayNeedDefault := need.Freedom == MayGrow && m.base == 0 && need.Prompt >= m.tokens // which may be larger
-	if need.Freedom != Fixed && !mayNeedDefault && m.mayShare(wish, s.config.maxFor(m.name)) {
+	if need.Freedom != Fixed && !mayNeedDefault && m.mayShare(wish, s.config.maxFor(need.Model)) {
 		c.NumCtx, c.Tokens = m.tokens, m.tokens
 	}
 	if larger := s.larger(t, m, need, c.Tokens); larger > 0 {
 		c.NumCtx, c.Tokens, c.Grows = larger, larger, true
 		c.MaySpill = larger > m.wholeAt && m.isOnGPU(t, need.Model)
-		s.deps.Log.Info("loading a model with a larger context window", "model", m.name, "tokens", larger, "prompt", need.Prompt)
+		s.deps.Log.Info("loading a model with a larger context window", "model", need.Model.Name, "tokens", larger, "prompt", need.Prompt)
 	}
 	if c.changes = c.Tokens == 0 || c.Tokens != m.tokens; c.changes {
 		if c.Grows && m.tokens > 0 || m.goesBack {
@@ -182,7 +183,7 @@ func (s *Sizer) Refused(t cluster.Target, need Need, c Choice, tokens int) Choic
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	m := c.model
-	loaded, _ := t.LoadedModel(m.name)
+	loaded, _ := m.loadedIn(t)
 	c.Tokens = cmp.Or(tokens, c.Tokens, loaded.ContextLength)
 	if loaded.ContextLength == c.Tokens {
 		m.see(t, loaded, time.Now())
@@ -202,7 +203,7 @@ func (s *Sizer) Stands(t cluster.Target, c Choice, failed bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	m, now := c.model, time.Now()
-	loaded, _ := t.LoadedModel(m.name)
+	loaded, _ := m.loadedIn(t)
 	why := "the engine failed to load it"
 	switch {
 	case loaded.ContextLength == c.Tokens:
@@ -217,7 +218,7 @@ func (s *Sizer) Stands(t cluster.Target, c Choice, failed bool) bool {
 		}
 		return true
 	}
-	s.deps.Log.Warn("a model does not fit into memory with a larger context window; going back", "model", m.name, "tokens", c.Tokens, "why", why)
+	s.deps.Log.Warn("a model does not fit into memory with a larger context window; going back", "model", c.name, "tokens", c.Tokens, "why", why)
 	m.grown, m.goesBack, m.peak = false, true, 0
 	m.restrict(c.Tokens/2, now.Add(remembersFor))
 	s.deps.Changed()
@@ -233,7 +234,7 @@ func (s *Sizer) Broke(c Choice) {
 	if !c.Grows || c.Tokens <= m.listedAt {
 		return
 	}
-	s.deps.Log.Warn("the engine died while it loaded a model with a larger context window; going back", "model", m.name, "tokens", c.Tokens)
+	s.deps.Log.Warn("the engine died while it loaded a model with a larger context window; going back", "model", c.name, "tokens", c.Tokens)
 	s.crashes[m.digest] = crash{most: c.Tokens / 2, until: time.Now().Add(remembersFor)}
 	s.deps.Changed()
 }
@@ -254,19 +255,24 @@ func (s *Sizer) Unloaded(held cluster.Model) {
 	m.expiresAt = time.Time{}
 }
 
-// Grows reports whether a model is being loaded with a larger window, or has just been.
-func (s *Sizer) Grows(model string) bool {
+// Grows reports whether a model has a larger window that the engine does not list under this name: it is being loaded, has just
+// been, or was loaded by another name.
+func (s *Sizer) Grows(name string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	m := s.models[model]
-	return m != nil && m.grown && m.isChanging(time.Now())
+	for _, m := range s.models {
+		if _, named := m.names[name]; named && m.grown && (m.isChanging(time.Now()) || m.listedAs != name) {
+			return true
+		}
+	}
+	return false
 }
 
 // Grown returns the window to which a loaded model has grown, or 0.
-func (s *Sizer) Grown(model string) int {
+func (s *Sizer) Grown(held cluster.Model) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if m := s.models[model]; m != nil && m.grown {
+	if m := s.models[held.Digest]; m != nil && m.grown {
 		return m.tokens
 	}
 	return 0
@@ -285,13 +291,13 @@ func (s *Sizer) Look(t cluster.Target) {
 		}
 	}
 	stopped := t.Engine == nil || t.Engine.Condition == cluster.EngineDown || t.Engine.Condition == cluster.EngineStarting
-	for name, m := range s.models {
+	for digest, m := range s.models {
 		s.follow(m, t, now)
 		if m.expire(now) {
 			s.deps.Changed()
 		}
 		if stopped || m.isIdle(now) { // its owner may have given the engine another default
-			delete(s.models, name)
+			delete(s.models, digest)
 			s.deps.Changed()
 		}
 	}
@@ -306,14 +312,14 @@ func (s *Sizer) Describe(self *cluster.Node) {
 	}
 	for i := range self.Models {
 		held := &self.Models[i]
-		m := s.models[cluster.CanonicalModel(held.Name)]
-		if m == nil || m.digest != held.Digest {
+		m := s.models[held.Digest]
+		if m == nil {
 			m = newModel(*held)
 		}
-		if m.trained == 0 || held.Spread != "" || held.MLX() || held.RemoteHost() != "" {
+		if m.trained == 0 || held.Digest == "" || held.Spread != "" || held.MLX() || held.RemoteHost() != "" {
 			continue
 		}
-		m.noteTold(held.Context)
+		m.noteTold(*held)
 		held.Context = cmp.Or(m.base, held.Context)
 		held.MaxContext = max(s.lastingLimit(self.Main(), m, *held), 1)
 		if !cluster.WorthGrowing(held.Context, held.MaxContext) {
