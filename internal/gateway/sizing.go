@@ -9,7 +9,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/dialect/native"
-	"github.com/ollamamax/ollamamax/internal/gateway/failover"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
@@ -28,6 +27,8 @@ type sizing struct {
 	fit     fit
 	call    *native.Call // nil until the request has been converted from /v1
 	memory  loan         // for that
+
+	wasReady bool // the engine has responded just before it got a window that it has never listed
 }
 
 // sizedModel returns the request's model if the engine's node chooses context windows for it.
@@ -158,7 +159,8 @@ func (s *sizing) try(ctx context.Context, c window.Choice) (*http.Response, erro
 
 // abandon ends a Choice whose prompt has got no response. err may be nil.
 func (s *sizing) abandon(ctx context.Context, c window.Choice, err error) {
-	if err != nil && contextError(ctx) == nil && kindOfError(err) == failover.Broke {
+	// A broken connection is dialled again, so the error does not tell whether the engine was gone before.
+	if err != nil && s.wasReady && contextError(ctx) == nil {
 		s.g.deps.Windows.Broke(c)
 	}
 	s.g.deps.Windows.End(c, false)
@@ -188,6 +190,7 @@ func (s *sizing) prepare(ctx context.Context, c window.Choice, req *request) (st
 	if s.g.deps.Prompts != nil && s.to.Node.PromptCache != nil {
 		s.g.deps.Prompts.MakeWay(ctx, s.to.ID().Name, req.Key(), true)
 	}
+	s.wasReady = c.Untried && s.refreshed(ctx).Engine.Condition == cluster.EngineReady
 	if !c.MaySpill {
 		return true, nil
 	}
