@@ -2,13 +2,14 @@ package e2e
 
 import (
 	"fmt"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/lib/tinymodel"
 )
@@ -19,10 +20,7 @@ var varying = regexp.MustCompile(`"(id|item_id|request_id)":"[^"]*"|"(created|cr
 // The node's Ollama has a window that is too small for the prompts. A second Ollama has a large one, and shows what is right.
 func TestAPromptThatOutgrowsItsWindowGetsOllamasOwnResponse(t *testing.T) {
 	t.Parallel()
-	file := filepath.Join(t.TempDir(), "noise.gguf")
-	if err := tinymodel.Write(file, tinymodel.Spec{Name: "noise", Layers: 1, Width: 64, Context: 1024}); err != nil {
-		t.Fatal(err)
-	}
+	file := toyFile(t, tinymodel.Spec{Name: "noise", Layers: 1, Width: 64, Context: 1024})
 	small, large := startOllamaWith(t, []string{"OLLAMA_CONTEXT_LENGTH=512"}), startOllama(t)
 	for _, engine := range []string{small, large} {
 		createWith(t, engine, "noise", file, map[string]any{"num_thread": 1, "num_predict": 40})
@@ -48,5 +46,117 @@ func TestAPromptThatOutgrowsItsWindowGetsOllamasOwnResponse(t *testing.T) {
 	}
 	if _, ps := ask(t, "GET", small+"/api/ps", ""); !strings.Contains(ps, `"context_length":1024}`) && !strings.Contains(ps, `"context_length":1024,"runner"`) {
 		t.Errorf("the window has not grown: %s", ps)
+	}
+}
+
+// smallWindowOllama has a default window of 512 tokens, and the model m, which was trained for 2,048. Each byte is a token.
+func smallWindowOllama(t *testing.T) loggingOllama {
+	t.Helper()
+	o := startLoggingOllama(t, "OLLAMA_CONTEXT_LENGTH=512")
+	file := toyFile(t, tinymodel.Spec{Name: "noise", Layers: 1, Width: 64, Context: 2048})
+	createWith(t, o.url, "m", file, map[string]any{"num_thread": 1, "num_predict": 4, "temperature": 0})
+	return o
+}
+
+// wordsOf returns a text of so many bytes.
+func wordsOf(bytes int) string { return strings.Repeat("a ", bytes/2) }
+
+// expectWhole sends a prompt on /v1, and fails the test unless the model has read all of it.
+func expectWhole(t *testing.T, url, model string, tokens int) {
+	t.Helper()
+	body := fmt.Sprintf(`{"model":%q,"max_tokens":4,"messages":[{"role":"user","content":%q}]}`, model, wordsOf(tokens))
+	if _, text := ask(t, "POST", url+"/v1/chat/completions", body); gjson.Get(text, "usage.prompt_tokens").Int() < int64(tokens) {
+		t.Errorf("%d tokens for %s: %s", tokens, model, text)
+	}
+}
+
+// `ollama cp` gives a model the name that an agent expects. Ollama runs both names in one process.
+func TestTwoNamesOfAModelShareItsWindow(t *testing.T) {
+	t.Parallel()
+	o := smallWindowOllama(t)
+	ask(t, "POST", o.url+"/api/copy", `{"source":"m","destination":"twin"}`)
+	_, node := startReadyNode(t, "--engine-url", o.url)
+	for range 3 {
+		expectWhole(t, node, "twin", 20)
+		expectWhole(t, node, "m", 700)
+	}
+	if loads := loadsIn(o.program); loads != 2 {
+		t.Errorf("one step of growth has caused %d loads", loads)
+	}
+}
+
+func TestAGrownWindowIsShownAndLeavesNothingBehind(t *testing.T) {
+	t.Parallel()
+	o := smallWindowOllama(t)
+	_, before := ask(t, "GET", o.url+"/api/tags", "")
+	process, node := startReadyNode(t, "--engine-url", o.url)
+	expectWhole(t, node, "m", 700)
+	for command, want := range map[string]string{"requests --recent": " 1024 ", "ps": " 1024 ", "explain m": "up to 2048"} {
+		eventually(t, time.Minute, command+" shows "+want, func() bool {
+			text, _ := run(t, append(strings.Fields(command), "--api", node)...)
+			return strings.Contains(text, want)
+		})
+	}
+	process.kill()
+	if _, after := ask(t, "GET", o.url+"/api/tags", ""); after != before {
+		t.Errorf("Ollama has listed %s, and now lists %s", before, after)
+	}
+}
+
+func TestImpossibleWindowsGetOllamasOwnResponses(t *testing.T) {
+	t.Parallel()
+	alone, behind := smallWindowOllama(t), smallWindowOllama(t)
+	_, node := startReadyNode(t, "--engine-url", behind.url)
+	for _, tc := range []struct {
+		tokens int
+		fields string
+	}{
+		{3000, ``}, {9000, `,"truncate":false`}, // more than the model was trained for
+		{700, `,"options":{"num_ctx":0}`}, {700, `,"options":{"num_ctx":-5}`}, {700, `,"options":{"num_ctx":1000000000}`},
+	} {
+		describe := func(url string) string {
+			status, text := ask(t, "POST", url+"/api/generate", fmt.Sprintf(`{"model":"m","stream":false,"prompt":%q%s}`, wordsOf(tc.tokens), tc.fields))
+			return fmt.Sprint(status, " ", gjson.Get(text, "[response,prompt_eval_count,error]").Raw)
+		}
+		if want, got := describe(alone.url), describe(node); got != want {
+			t.Errorf("%d tokens%s: %s, and from Ollama alone %s", tc.tokens, tc.fields, got, want)
+		}
+	}
+	if got, want := loadsIn(behind.program), loadsIn(alone.program); got > want {
+		t.Errorf("%d loads, and with Ollama alone %d", got, want)
+	}
+	if alone.truncations() == 0 {
+		t.Error("the log shows no truncation, so other tests cannot rely on it")
+	}
+}
+
+// A node of 0.3.0 neither chooses windows nor tells a prompt's length.
+func TestLongPromptsInAClusterWithANodeThatChoosesNoWindows(t *testing.T) {
+	t.Parallel()
+	old := builtOrSkip(t, func() (string, error) { return buildRelease("f829090") })
+	for name, tc := range map[string]struct {
+		entry, holder string
+		loads         int
+		truncates     bool
+	}{"as the entry node": {entry: old, loads: 3}, "as the engine's node": {holder: old, loads: 1, truncates: true}} {
+		t.Run(name, func(t *testing.T) {
+			o, entry := smallWindowOllama(t), fakeMember(t, "entry")
+			holder := &member{name: "holder", dataDir: t.TempDir(), args: []string{"--engine-url", o.url}}
+			entry.executable, holder.executable = tc.entry, tc.holder
+			form(t, entry, holder)
+			eventually(t, time.Minute, "the entry node knows the model", func() bool { return len(heldBy(t, entry, "m")) == 1 })
+			for _, tokens := range []int{20, 700, 20, 720, 1400, 20, 1420} {
+				for _, path := range []string{"/v1/completions", "/api/generate"} {
+					body := fmt.Sprintf(`{"model":"m","max_tokens":4,"stream":false,"prompt":%q}`, wordsOf(tokens))
+					status, header, text := askHeader(t, "POST", entry.url+path, body)
+					if status != 200 || tc.truncates && tokens > 512 && header.Get("X-Ollamamax-Cut") != "512" {
+						t.Errorf("%d tokens on %s: %d %v %s", tokens, path, status, header, text)
+					}
+				}
+			}
+			if loads, truncations := loadsIn(o.program), o.truncations(); loads != tc.loads || truncations > 0 != tc.truncates {
+				t.Errorf("%d loads and %d truncations", loads, truncations)
+			}
+		})
 	}
 }

@@ -23,6 +23,7 @@ type codingAgent struct {
 	moreSettings string // follows that text
 	variables    string // of its environment, with the guide's URL and key
 	arguments    func(model string) []string
+	continues    string // follows the arguments to continue the last session
 }
 
 var codex = codingAgent{
@@ -30,6 +31,7 @@ var codex = codingAgent{
 	program:      ".bin/codex",
 	variables:    "OLLAMAMAX_KEY=omx_…",
 	settingsFile: ".codex/config.toml",
+	continues:    "resume --last",
 	arguments: func(string) []string {
 		// The sandbox may leave an empty .git in each folder that it opens. One in /tmp would break go build for everything below.
 		return []string{"exec", "--skip-git-repo-check", "--sandbox", "workspace-write", "-c", "sandbox_workspace_write.exclude_slash_tmp=true"}
@@ -52,6 +54,7 @@ var claudeCode = codingAgent{
 	name:      "claude",
 	program:   "@anthropic-ai/claude-code-" + npmPlatform + "/claude",
 	variables: "ANTHROPIC_BASE_URL=http://mini:11435 ANTHROPIC_AUTH_TOKEN=omx_… CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC=1",
+	continues: "--continue",
 	arguments: func(model string) []string { return []string{"--model", model, "--allowedTools", "Bash", "--print"} },
 }
 
@@ -60,6 +63,7 @@ var opencode = codingAgent{
 	program:      "opencode-" + npmPlatform + "/bin/opencode",
 	settingsFile: ".config/opencode/opencode.json",
 	variables:    "OPENCODE_DISABLE_MODELS_FETCH=1 OPENCODE_DISABLE_AUTOUPDATE=1 OPENCODE_DISABLE_DEFAULT_PLUGINS=1 npm_config_offline=true",
+	continues:    "--continue",
 	arguments:    func(string) []string { return []string{"run"} },
 }
 
@@ -88,6 +92,12 @@ func (r agentRun) String() string {
 // work has the agent do one task in a new home, without a person.
 func (a codingAgent) work(t *testing.T, url, model, task string) agentRun {
 	t.Helper()
+	return a.session(t, url, model)(task)
+}
+
+// session prepares a new home. Each call of its result is one turn of the same conversation.
+func (a codingAgent) session(t *testing.T, url, model string) func(task string) agentRun {
+	t.Helper()
 	filled := strings.NewReplacer("http://mini:11435", url, "qwen3.5", model, "omx_…", "ollama").Replace
 	home, folder := t.TempDir(), t.TempDir()
 	if a.settingsFile != "" {
@@ -105,8 +115,16 @@ func (a codingAgent) work(t *testing.T, url, model, task string) agentRun {
 	}
 	command := slices.Concat(emptyEnvironment(t, home), strings.Fields(filled(a.variables)),
 		[]string{"PATH=" + filepath.Dir(node) + ":/usr/bin:/bin", "TMPDIR=" + t.TempDir(), "env", "-C", folder},
-		[]string{filepath.Join(fieldDir(t), "agents", "node_modules", a.program)}, a.arguments(model), []string{task})
+		[]string{filepath.Join(fieldDir(t), "agents", "node_modules", a.program)}, a.arguments(model))
+	var continues []string
+	return func(task string) agentRun {
+		defer func() { continues = strings.Fields(a.continues) }()
+		return runAgent(t, slices.Concat(command, continues, []string{task}), folder)
+	}
+}
 
+// runAgent runs env with the arguments of an agent that works in a folder.
+func runAgent(t *testing.T, command []string, folder string) agentRun {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	agent := exec.CommandContext(ctx, "env", command...)
@@ -114,6 +132,6 @@ func (a codingAgent) work(t *testing.T, url, model, task string) agentRun {
 	agent.Cancel = func() error { return syscall.Kill(-agent.Process.Pid, syscall.SIGKILL) }
 	var answer, log lockedBuffer
 	agent.Stdout, agent.Stderr, agent.WaitDelay = &answer, &log, 10*time.Second
-	err = agent.Run()
+	err := agent.Run()
 	return agentRun{answer: answer.String(), log: log.String(), folder: folder, err: err}
 }
