@@ -174,6 +174,11 @@ type Node struct {
 	Lends *Lends `json:"lends,omitempty"`
 	// PromptCache is nil unless the node saves the caches of long prompts.
 	PromptCache *PromptCache `json:"prompt_cache,omitempty"`
+	// CacheOff is set instead if the node has a main engine, from version 0.4.0 on.
+	CacheOff *CacheOff `json:"cache_off,omitempty"`
+	// Reprocessed has the seconds that each node's main engine has spent on prompt tokens that it had processed before. It counts the
+	// requests that have entered at this node since its start.
+	Reprocessed map[NodeID]uint32 `json:"reprocessed_seconds,omitempty"`
 	Machine
 }
 

@@ -17,6 +17,8 @@ type PromptCache struct {
 	Standby bool `json:"standby,omitempty"`
 	// Trouble says why the node saves nothing now, or nothing of a model. It is for a person.
 	Trouble string `json:"trouble,omitempty"`
+	// Unverified says that no loaded model has shown yet that the engine can save.
+	Unverified bool `json:"unverified,omitempty"`
 	// Version changes whenever other nodes should ask for the list of files again.
 	Version uint64 `json:"version"`
 }

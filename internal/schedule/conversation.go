@@ -48,6 +48,9 @@ type conversation struct {
 	home   *home // nil until an engine gets the first prompt
 	cached int   // bytes of the newest prompt that the home has read
 
+	processedBy *home // has answered last; see reprocessed.go
+	processed   int   // bytes of the newest prompt that it has processed, even if it has lost them since
+
 	requests  int       // of this gateway, which wait or run
 	busyUntil time.Time // until then, another gateway probably has a request
 	idleSince time.Time
@@ -268,7 +271,7 @@ func (c *conversation) advance(r *cluster.Claim, p chain, common int, now time.T
 	}
 	c.marks = marks{tip: p.mark(len(p.pieces) - 1), stem: p.without(min(c.turns, 2))}
 	c.bytes, c.cached = r.PromptBytes, min(c.cached, common, r.PromptBytes)
-	c.common, c.shared = common, min(c.shared, common)
+	c.common, c.shared, c.processed = common, min(c.shared, common), min(c.processed, common)
 	c.own, c.caller, c.busyUntil = true, r.Caller, time.Time{}
 }
 

@@ -25,6 +25,8 @@ type engineState struct {
 
 	requestSeconds float64 // the sum of requests × seconds, to compute the mean number of requests
 	countedAt      time.Time
+
+	reprocessed float64 // seconds; see reprocessed.go
 }
 
 // pair is what this gateway knows of one model in one engine. Times are in seconds. Zero means unknown.

@@ -215,6 +215,7 @@ func (all *conversations) hearNote(note []byte, now time.Time) {
 		c.busyUntil, c.idleSince = now.Add(busyFor), now.Add(busyFor)
 	} else if isNew || c.isBusy(now) {
 		c.busyUntil, c.idleSince = time.Time{}, now
+		c.processedBy, c.processed = h, c.bytes
 		h.use(c, now)
 		h.hearSize(bytesScale.unpack(note[23]), now)
 	}

@@ -43,6 +43,7 @@ func (s *Scheduler) learnReading(a *attempt, o cluster.Outcome, now time.Time) {
 	var read float64
 	if a.turn.number > 1 {
 		read = s.learnCache(a, o, whole, took, now)
+		a.countReprocessed(o, whole, read, took, now)
 	} else {
 		read = a.tokensRead(o, whole, took, now)
 	}
@@ -198,6 +199,7 @@ func (s *Scheduler) endTurn(a *attempt, o cluster.Outcome, now time.Time) {
 		if !slices.Contains(s.conversations.measured, c.home) {
 			s.conversations.measured = append(s.conversations.measured, c.home)
 		}
+		c.processedBy, c.processed = c.home, c.bytes
 		c.cached, c.answer = c.bytes, int(float64(min(o.OutputTokens, maxTokens))*guessBytes)
 	}
 	s.conversations.release(c, now)
