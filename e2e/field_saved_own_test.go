@@ -13,15 +13,6 @@ import (
 // ownChatBytes is the size of a first message that the trained model reads for several seconds.
 const ownChatBytes = 2800
 
-// awaitCacheSays waits until `ollamamax cache` prints some words.
-func awaitCacheSays(t *testing.T, m *member, words string) {
-	t.Helper()
-	eventually(t, 2*time.Minute, "`ollamamax cache` says "+words, func() bool {
-		text, _ := run(t, "cache", "--api", m.url)
-		return strings.Contains(strings.Join(strings.Fields(text), " ")+".", words)
-	})
-}
-
 // savesAndRestores has a conversation saved. After forget, its next turn must be restored, and get the same answer.
 func savesAndRestores(t *testing.T, m *member, forget func()) {
 	t.Helper()
@@ -55,11 +46,9 @@ func TestFieldYourOwnOllamaRestores(t *testing.T) {
 			t.Fatalf("cache on %s: %v\n%s", dryRun, err, text)
 		}
 	}
-	awaitCacheSays(t, m, "0 B on.")
-	newLongChat(t, 2, ownChatBytes).ask(m, "")
 	awaitCacheSays(t, m, "reload it")
 	c.unload(t)
-	awaitCacheSays(t, m, "0 B on.")
+	awaitCacheSays(t, m, "not verified")
 	savesAndRestores(t, m, func() { c.unload(t) })
 
 	m.stop(t)

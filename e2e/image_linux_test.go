@@ -69,6 +69,11 @@ func TestTheImageWithTheComposeFile(t *testing.T) {
 		t.Errorf("the network reaches Ollama: %s", text)
 	}
 
+	patiently(t, "the node says why its KV cache is off, and advises no command", func() bool {
+		text := node.must("ollamamax cache")
+		return strings.Count(text, "off: the engine runs in another container") == 2 && !strings.Contains(text, "cache on")
+	})
+
 	if node.stop(t); node.err != nil {
 		t.Errorf("after SIGTERM: %v", node.err)
 	}

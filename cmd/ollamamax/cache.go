@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"text/tabwriter"
 
@@ -9,6 +8,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
 func cacheCommand() *cobra.Command {
@@ -23,17 +23,39 @@ func printCaches(w *tabwriter.Writer, l api.Nodes) {
 	for _, n := range l.Nodes {
 		switch c := n.PromptCache; {
 		case c != nil:
-			state := "on"
-			if c.Standby {
-				state = "on, with standby copies"
-			}
-			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", n.Name, c.Files, cluster.FormatSize(c.Bytes), cmp.Or(c.Trouble, state))
+			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", n.Name, c.Files, cluster.FormatSize(c.Bytes), plaintext.Line(cacheState(c)))
 		case n.Engine != nil:
-			fmt.Fprintf(w, "%s\t-\t-\toff\n", n.Name)
-			if !n.Engine.Ours && n.Engine.Can().Stores {
-				advice = "\nTo enable it for your own Ollama, run `ollamamax cache on` on its machine. This table updates within 10 s.\n"
+			fmt.Fprintf(w, "%s\t-\t-\t%s\n", n.Name, plaintext.Line(cacheOffState(n.CacheOff)))
+			if n.CacheOff != nil && n.CacheOff.Why == "" {
+				advice += "To turn it on, " + n.HowToEnableCache() + ".\n"
 			}
 		}
 	}
-	fmt.Fprint(w, advice)
+	if advice != "" {
+		fmt.Fprint(w, "\n"+advice+"This table updates within 15 s.\n")
+	}
+}
+
+func cacheState(c *cluster.PromptCache) string {
+	switch {
+	case c.Trouble != "":
+		return c.Trouble
+	case c.Unverified:
+		return "enabled, but not verified until a model is loaded"
+	case c.Standby:
+		return "on, with standby copies"
+	}
+	return "on"
+}
+
+// cacheOffState takes nil for an older node.
+func cacheOffState(off *cluster.CacheOff) string {
+	state := "off"
+	if off != nil && off.Why != "" {
+		state += ": " + off.Why
+	}
+	if off != nil && off.Seconds > 0 {
+		state += "; " + off.Cost()
+	}
+	return state
 }

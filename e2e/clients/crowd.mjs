@@ -114,6 +114,15 @@ try {
   }
   await page.locator('.machine').getByText('12 MB of 80 GB').waitFor()
 
+  // The persistent KV cache is advised only where it is worth it, and can work.
+  const offs = [{ seconds: 900, costly: true, why: 'in a container' }, { seconds: 5 }, { seconds: 40, costly: true }, { seconds: 240, costly: true }]
+  const withCaches = (offs) => (_, step) => ({ ...status(0, step), nodes: offs.map((off, i) => ({ ...machine(10 + i, step), os: 'linux', cache_off: off })), self: 'n10' })
+  const advice = page.locator('.advice', { hasText: 'KV cache' })
+  invent = withCaches(offs)
+  assert.match(await advice.innerText(), /off on machine-13, and processing prompts again has cost 4 min\. .* sudo ollamamax cache on there/)
+  invent = withCaches(offs.slice(0, 2))
+  await advice.waitFor({ state: 'detached' })
+
   // A small phone, and machines with the names that their systems gave them. One is off.
   const named = [{ name: 'MacBook-Pro-2' }, { name: 'DESKTOP-4F7K2QA', condition: 'dead' }, { name: 'ollamamax-0' }]
   invent = (_, step) => ({ ...status(0, step), nodes: named.map((own, i) => ({ ...machine(i, step), ...own })) })

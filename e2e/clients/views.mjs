@@ -102,6 +102,8 @@ async function requests() {
   await button('Details', done).click()
   await text(/studio: .*only node with the model/, page.locator('.why'))
   await text(/Entry node\s*closet/, page.locator('.why'))
+  await text(/Context window\s*[\d,]{3,} tokens/, page.locator('.why'))
+  await check('context')
   await button('Details', failed).click()
   await text(/model name.* \(status 400\)/, page.locator('.why')) // the error itself
 
@@ -170,6 +172,8 @@ async function loadAndUnload() {
   await page.getByText('License').click()
   await text(markup + 'xxx', page.locator('pre'))
   await text(/Family\s*llama/)
+  const { context_length: window } = (await (await fetch(ollama + '/api/ps')).json()).models.find((m) => m.name === 'sentence:latest')
+  await text(`Context window: ${window.toLocaleString('en')} tokens`, row('studio'))
   await check('model')
   await button('Unload…').click() // the first request has loaded it
   await button('Unload model').click()

@@ -71,7 +71,7 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 		diagnoseLending(n, add)
 		diagnoseSplitModels(n, add)
 		diagnoseDisk(n, add)
-		diagnosePromptCache(n, add)
+		diagnosePromptCache(n, add, warn)
 	}
 	diagnoseSharedEngines(s.Nodes, add)
 	diagnoseContexts(s.Nodes, add)

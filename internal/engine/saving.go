@@ -41,6 +41,9 @@ func (e *Engine) withSlotFolder(environ []string) []string {
 	return append(environ[:len(environ):len(environ)], more...)
 }
 
+// CanSave reports whether the main engine is of a kind that can save prompts, and runs on this machine.
+func (s *Set) CanSave() bool { return s.main.kind().runnerOf != nil && !s.main.elsewhere() }
+
 // Savers are the engines that could save prompts.
 type Savers struct {
 	Started  []string // by the node, which has told them its folder

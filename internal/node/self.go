@@ -58,8 +58,8 @@ func (n *Node) self() *cluster.Node {
 	self.Remedies, self.HandsOff = n.worker.Done(), n.settings.Now().Fault.Healing == config.HealingOff
 	kept := cluster.Because(n.worker.Resting())
 	self.BadSettings = n.settings.Mistake()
-	self.PromptCache = n.prompts.Describe()
 	n.describeModels(self)
+	n.describeCache(self)
 	n.windows.Describe(self)
 	n.describeSleep(self)
 	if out := n.unavailable.Load(); out != nil && out.Cause != "" {

@@ -56,6 +56,12 @@ func Engines(ctx context.Context) (found []Engine, supervised bool, err error) {
 	return found, supervised, nil
 }
 
+// SeesEngine reports whether an engine that no node has started is visible to this process, and sees the same files.
+func SeesEngine(ctx context.Context) bool {
+	engines, _, _ := Engines(ctx) // none after an error
+	return slices.ContainsFunc(engines, func(e Engine) bool { return !e.contained })
+}
+
 func serves(args []string) bool { return len(args) > 1 && (args[1] == "serve" || args[1] == "start") }
 
 // programOf returns the name of a process's program, or "" if it has ended.
@@ -101,8 +107,10 @@ func userOf(ctx context.Context, p *process.Process) (Account, error) {
 // sandboxOf compares the files that a process of Linux sees with those of this one. In doubt it reports nothing.
 func sandboxOf(pid int32) (contained, readOnly bool) {
 	root := fmt.Sprintf("/proc/%d/root", pid)
-	if _, err := os.Stat(root); err != nil {
-		return false, false
+	if _, err := os.Stat(root); err != nil { // it is another user's
+		theirs, err := rootMount(fmt.Sprint(pid))
+		ours, _ := rootMount("self")
+		return err == nil && theirs != ours, false
 	}
 	for _, folder := range []string{"/etc", "/var/cache"} {
 		ours, err := os.Stat(folder)
@@ -112,6 +120,18 @@ func sandboxOf(pid int32) (contained, readOnly bool) {
 	}
 	writes := mayWrite(root+"/var/cache") || mayWrite(filepath.Join(root, "var/cache/ollamamax", Name))
 	return false, os.Geteuid() == 0 && !writes
+}
+
+// mountedAtRoot matches the device and the folder that a line of mountinfo mounts at /.
+var mountedAtRoot = regexp.MustCompile(`(?m)^\d+ \d+ (\S+ \S+) / `)
+
+// rootMount returns what a process of Linux has as its root folder, or "" after a chroot. Every user may read that.
+func rootMount(pid string) (root string, err error) {
+	mounts, err := os.ReadFile("/proc/" + pid + "/mountinfo")
+	for _, found := range mountedAtRoot.FindAllSubmatch(mounts, -1) {
+		root = string(found[1]) // a later mount hides an earlier one
+	}
+	return root, err
 }
 
 // hidesProcesses matches the mounts of a process that cannot see other users' processes.

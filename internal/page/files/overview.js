@@ -4,6 +4,7 @@ import { now, me, may, self, call } from './feed.js';
 import { kind, steps, troubles, silent } from './problems.js';
 import { room as memory, used, takes, lies, inMemory } from './hardware.js';
 import { enginesOf, holders, where } from './engines.js';
+import { cacheAdvice } from './kv-cache.js';
 
 export const nodes = () => now.nodes.nodes;
 export const dead = n => n.condition === 'dead';
@@ -136,7 +137,7 @@ export function overview() {
   else if (silent().length) parts.push(verdict('look', [link(silent()[0]), ' is not responding.'], silent().length > 1 && `Neither ${silent().length > 2 ? 'are' : 'is'} ${plural(silent().length - 1, 'other node')}.`));
   else if (!now.nodes.quorum && !all.some(n => n.asleep && !n.no_wake && n.role === 'voter')) parts.push(verdict('look', 'The cluster has no quorum.', 'Requests are served, but configuration changes must wait until more nodes are back.'));
   else if (!now.models.some(m => holders(m).length)) parts.push(verdict('fine', `${mine.name} is ready.`, 'It has no models yet.'), h('p', { class: 'advice' }, h('a', { href: '#/models' }, 'Pull a model'), ' to get started.'));
-  else parts.push(verdict('fine', 'The cluster is healthy.', `${plural(all.length, 'node')}, ${plural(now.models.length, 'model')}.`), single());
+  else parts.push(verdict('fine', 'The cluster is healthy.', `${plural(all.length, 'node')}, ${plural(now.models.length, 'model')}.`), single(), cacheAdvice(all));
   return [...parts, looking(), shelf(), h('div', { class: 'two' }, nowList(), speedNow())];
 }
 
