@@ -72,6 +72,31 @@ func (c *computer) hasNoCache(after string) {
 	}
 }
 
+// installsWithoutTheCache expects an installation to name the command, and neither to ask nor to turn the cache on.
+func (c *computer) installsWithoutTheCache(install string) {
+	c.t.Helper()
+	if text := c.root(install); !strings.Contains(text, "run `sudo ollamamax cache on`") || strings.Contains(text, "[y/N]") {
+		c.t.Errorf("%s:\n%s", install, text)
+	}
+	c.hasNoCache(install)
+}
+
+// asksForTheCache installs the service at a terminal. Only a first installation in the foreground asks, and only while the cache is off.
+func (c *computer) asksForTheCache() {
+	c.t.Helper()
+	c.installsWithoutTheCache("echo y | " + terminal("timeout 600 ollamamax install; true")) // timeout makes it a background job
+	c.installsWithoutTheCache("echo y | " + terminal("ollamamax install"))
+	c.root("ollamamax uninstall --force")
+	if text := c.root("echo y | " + terminal("ollamamax install")); !strings.Contains(text, "[y/N]") || !strings.Contains(text, sharedPrompts) {
+		c.t.Errorf("a first installation at a terminal:\n%s", text)
+	}
+	if text := c.root("ollamamax install"); strings.Contains(text, "KV cache") {
+		c.t.Errorf("the cache is on, and is offered again:\n%s", text)
+	}
+	c.loadsAnew("after the installation has turned the cache on")
+	patiently(c.t, "the node says that its cache is on", func() bool { return strings.HasSuffix(c.alice("ollamamax cache"), " on\n") })
+}
+
 func (c *computer) turnsTheCacheOnAndOff() {
 	c.t.Helper()
 	person := reader{t: c.t, strict: true, types: func(s step) (string, error) {

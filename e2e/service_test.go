@@ -257,7 +257,7 @@ func TestThePackageInstallsUpgradesAndGoesAsDebiansDo(t *testing.T) {
 	c.root("pkill -u alice -x ollamamax")
 	<-serve.exited
 
-	t.Log(c.root("umask 077; ollamamax install --engine-url 127.0.0.1:11434"))
+	c.installsWithoutTheCache("umask 077; yes | ollamamax install --engine-url 127.0.0.1:11434")
 	if text := c.alice("ollamamax config show"); !strings.Contains(text, "url: http://127.0.0.1:11434 # /etc/ollamamax/config.yaml") {
 		t.Errorf("the service does not use the engine that install has named:\n%s", text)
 	}
@@ -297,7 +297,8 @@ func TestThePackageInstallsUpgradesAndGoesAsDebiansDo(t *testing.T) {
 	if text, _ := c.run("root", "systemctl is-active ollamamax; ls /var/lib/ollamamax"); strings.HasPrefix(text, "active") || !strings.Contains(text, "identity.key") {
 		t.Errorf("after the package's removal:\n%s", text)
 	}
-	c.root(deb + " && ollamamax install")
+	c.root(deb)
+	c.asksForTheCache()
 	c.loadsWhateverIsDeleted()
 }
 

@@ -50,28 +50,39 @@ func cacheOffCommand() *cobra.Command {
 	}
 }
 
-func cacheOn(ctx context.Context, out io.Writer, user string, dryRun bool) error {
-	node, err := nodeAccount()
-	if err != nil {
-		return err
+// errOnlySupervised says that no engine on this machine needs `cache on`.
+var errOnlySupervised = errors.New("all engines are started by OllamaMax")
+
+// chooseCachePlace returns what `cache on` would create, and the node's user. It changes nothing.
+func chooseCachePlace(ctx context.Context, user string) (choice slotfolder.Choice, node slotfolder.Account, err error) {
+	if node, err = nodeAccount(); err != nil {
+		return choice, node, err
 	}
 	engines, supervised, err := slotfolder.Engines(ctx)
 	if err != nil {
-		return err
+		return choice, node, err
 	}
 	if len(engines) == 0 && supervised {
+		return choice, node, errOnlySupervised
+	}
+	if engines, err = enginesOf(user, engines); err != nil {
+		return choice, node, err
+	}
+	choice, err = slotfolder.Choose(ctx, cachePlaces(), node, engines)
+	if supervised {
+		choice.Notes = append(choice.Notes, "OllamaMax also starts an engine of its own on this machine. While it does, yours will not save its KV cache.")
+	}
+	return choice, node, err
+}
+
+func cacheOn(ctx context.Context, out io.Writer, user string, dryRun bool) error {
+	choice, node, err := chooseCachePlace(ctx, user)
+	if errors.Is(err, errOnlySupervised) {
 		fmt.Fprintln(out, "The engines on this machine are started by OllamaMax, so they do not need this command. Nothing was changed.")
 		return nil
 	}
-	if engines, err = enginesOf(user, engines); err != nil {
-		return err
-	}
-	choice, err := slotfolder.Choose(ctx, cachePlaces(), node, engines)
 	if err != nil {
 		return withRightsAdvice(err)
-	}
-	if supervised {
-		choice.Notes = append(choice.Notes, "OllamaMax also starts an engine of its own on this machine. While it does, yours will not save its KV cache.")
 	}
 	// llama.cpp prefers a person's own place to that of the machine.
 	replaced := slices.DeleteFunc(existingPlaces(), func(p slotfolder.Place) bool { return p.NeedsRoot || p == choice.Place })
@@ -93,7 +104,7 @@ func cacheOn(ctx context.Context, out io.Writer, user string, dryRun bool) error
 	if choice.NeedsRoot {
 		undo = asAdministrator("ollamamax cache off")
 	}
-	fmt.Fprintf(out, "Done. This takes effect the next time %s. To undo it, run %s.\n", from, undo)
+	fmt.Fprintf(out, "Done. The next time %s, `ollamamax cache` shows whether it works. To undo it, run %s.\n", from, undo)
 	return nil
 }
 

@@ -48,7 +48,7 @@ func installCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "install",
 		Short: "Install OllamaMax as a service that starts at boot",
-		Long: "Installs OllamaMax as a service that starts at boot. Ollama is not changed.\n" +
+		Long: "Installs OllamaMax as a service that starts at boot. Ollama is not changed, unless you agree to turn on its persistent KV cache.\n" +
 			"Run it again to upgrade the service to this binary, to join a cluster, or to change the listen address or the engine,\n" +
 			"which are both saved in the configuration file. To undo it, run `ollamamax uninstall`.",
 		Args: noArgs,
@@ -89,7 +89,8 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 		s.Data = dir
 	}
 	own := filepath.Join(who.Home, ".ollamamax")
-	if s.Installed() {
+	first := !s.Installed()
+	if !first {
 		err = waitUntilIdle(ctx, cmd.ErrOrStderr(), s)
 	} else if at := datadir.LocalAPI(own); at != "" && answers(ctx, at) {
 		err = fmt.Errorf("\"ollamamax serve\" is running on this machine, at %s: stop it, and run this command again. The service then takes its place in the cluster", at)
@@ -130,10 +131,13 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 		printMembership(cmd.OutOrStdout(), status, joined)
 	}
 	printNextSteps(cmd, s, cfg, status, at, who)
-	if token != "" || cfg.LoopbackOnly() || !isTerminal(cmd.OutOrStdout()) { // a cluster that one joins has users already
-		return nil
+	if token == "" && !cfg.LoopbackOnly() && isTerminal(cmd.OutOrStdout()) { // a cluster that one joins has users already
+		if err := inviteInstaller(cmd, c, who); err != nil {
+			return err
+		}
 	}
-	return inviteInstaller(cmd, c, who)
+	offerCache(cmd, status, first)
+	return nil
 }
 
 // readToken checks the value of --join, which is "" without the flag. For "-" it reads the token from in.

@@ -6,6 +6,8 @@ import (
 	"os"
 	"os/exec"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // ownedBy reports whether a folder belongs to a user. It follows links.
@@ -16,6 +18,12 @@ func ownedBy(folder string, uid int) bool {
 	}
 	stat, is := info.Sys().(*syscall.Stat_t)
 	return is && int(stat.Uid) == uid
+}
+
+// inForeground reports whether this process may read from its terminal. The system stops a background job that tries to.
+func inForeground() bool {
+	group, err := unix.IoctlGetInt(int(os.Stdin.Fd()), unix.TIOCGPGRP)
+	return err == nil && group == syscall.Getpgrp()
 }
 
 // detach keeps the terminal's Ctrl-C from a node of the demo. The demo stops its nodes itself.

@@ -8,6 +8,9 @@ import (
 // ownedBy always returns true. It is asked about a folder in the installer's profile, and on Windows the installer acts as himself.
 func ownedBy(string, int) bool { return true }
 
+// inForeground always returns true, because Windows has no background jobs that share a console.
+func inForeground() bool { return true }
+
 // detach keeps the terminal's Ctrl-C from a node of the demo. The demo stops its nodes itself.
 func detach(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{CreationFlags: syscall.CREATE_NEW_PROCESS_GROUP}

@@ -1,0 +1,97 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+)
+
+func TestTheTimeLostWithoutTheCacheIsShownWhicheverNodeWasAsked(t *testing.T) {
+	for _, route := range []string{"/api/chat", "/v1/chat/completions"} {
+		t.Run(route, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				slow := func(s *clustertest.Setup) {
+					s.Engine.Prefill, s.Engine.Slots, s.Engine.LoadTime = 100, 1, time.Second
+				}
+				nodes := c.Start(2, slow, clustertest.Only("b", clustertest.Models("other")))
+				a, b := nodes[0], nodes[1]
+				messages := []map[string]string{{"role": "user", "content": strings.Repeat("word ", 2000)}}
+				turn := func(entry *clustertest.Node, unloadFirst bool) {
+					if unloadFirst {
+						wantStatus(t, a.Generate("m", "x"), 200) // the fake engine keeps its last prompt even when it unloads
+						wantStatus(t, a.Ask("POST", "/api/generate", `{"model":"m","keep_alive":0}`), 200)
+					}
+					time.Sleep(news)
+					body, _ := json.Marshal(map[string]any{"model": "m", "messages": messages, "stream": true})
+					wantStatus(t, entry.Ask("POST", route, string(body)), 200)
+					messages = append(messages, map[string]string{"role": "assistant", "content": "Yes."},
+						map[string]string{"role": "user", "content": fmt.Sprint("Question ", len(messages))})
+					time.Sleep(20 * time.Second)
+				}
+				turn(a, false)
+				turn(b, false)
+				if output := command(t, b, "cache", 0, "run `sudo ollamamax cache on` on a."); strings.Contains(output, "cost") {
+					t.Errorf("nothing was processed twice:\n%s", output)
+				}
+				turn(b, true)
+				command(t, b, "cache", 0, "off; processing prompts again has cost ")
+				if output := command(t, b, "doctor", 0); strings.Contains(output, "KV cache") {
+					t.Errorf("the doctor warns of a few seconds:\n%s", output)
+				}
+				turn(a, true)
+				again := a.Engine.Stats().PrefilledTokens * 2 / 3 / 100
+				if got := b.Sees("a").CacheOff.Seconds; got < again*8/10 || got > again*11/10 {
+					t.Errorf("%d s are reported, and %d s were lost", got, again)
+				}
+				command(t, b, "doctor", 0, "WARN  a: its persistent KV cache is off, and processing prompts again has cost", "`sudo ollamamax cache on` on a")
+			})
+		})
+	}
+}
+
+func TestCacheOnIsNotAdvisedWhereItCannotWork(t *testing.T) {
+	for why, option := range map[string]clustertest.Option{
+		"off: prompt_cache.enabled is false": func(s *clustertest.Setup) { s.Config.PromptCache.Enabled = false },
+		"off: all of the engine's models use MLX": func(s *clustertest.Setup) {
+			s.WrapEngine = func(engine http.Handler) http.Handler {
+				mux := http.NewServeMux()
+				mux.Handle("/", engine)
+				mux.HandleFunc("/api/tags", func(w http.ResponseWriter, _ *http.Request) {
+					fmt.Fprintf(w, `{"models":[{"name":"m:latest","digest":"%064d","details":{"runner":"mlx"}}]}`, 1)
+				})
+				return mux
+			}
+		},
+	} {
+		t.Run(why, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				if output := command(t, c.Start(1, option)[0], "cache", 0, why); strings.Contains(output, "cache on") {
+					t.Error(output)
+				}
+			})
+		})
+	}
+}
+
+func TestOnlyAYesTurnsTheCacheOn(t *testing.T) {
+	for answer, want := range map[string]bool{"y\n": true, "Yes\r\n": true, "\n": false, "n\n": false, "ollamamax status\n": false, "": false} {
+		if got := agreesToCache(t.Context(), strings.NewReader(answer), io.Discard); got != want {
+			t.Errorf("%q: %v", answer, got)
+		}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		silent, keyboard := io.Pipe()
+		defer keyboard.Close()
+		began := time.Now()
+		if agreesToCache(t.Context(), silent, io.Discard) || time.Since(began) != answerTimeout {
+			t.Errorf("without an answer, it has waited %v", time.Since(began))
+		}
+	})
+}
