@@ -102,8 +102,6 @@ async function requests() {
   await button('Details', done).click()
   await text(/studio: .*only node with the model/, page.locator('.why'))
   await text(/Entry node\s*closet/, page.locator('.why'))
-  await text(/Context window\s*[\d,]{3,} tokens/, page.locator('.why'))
-  await check('context')
   await button('Details', failed).click()
   await text(/model name.* \(status 400\)/, page.locator('.why')) // the error itself
 
@@ -172,8 +170,6 @@ async function loadAndUnload() {
   await page.getByText('License').click()
   await text(markup + 'xxx', page.locator('pre'))
   await text(/Family\s*llama/)
-  const { context_length: window } = (await (await fetch(ollama + '/api/ps')).json()).models.find((m) => m.name === 'sentence:latest')
-  await text(`Context window: ${window.toLocaleString('en')} tokens`, row('studio'))
   await check('model')
   await button('Unload…').click() // the first request has loaded it
   await button('Unload model').click()
@@ -182,6 +178,21 @@ async function loadAndUnload() {
   await button('Load').click()
   await text('Loaded', row('studio'))
   assert((await inOllama()).includes('sentence:latest'), 'Ollama has loaded it')
+}
+
+/** A request that asks for a small context window shares the one that is loaded. */
+async function contextWindow() {
+  const { context_length: tokens } = (await (await fetch(ollama + '/api/ps')).json()).models.find((m) => m.name === 'sentence:latest')
+  const shown = tokens.toLocaleString('en') + ' tokens'
+  await text('Context window: ' + shown, row('studio'))
+  const body = JSON.stringify({ model: 'sentence', prompt: 'Hello', options: { num_ctx: 512, num_predict: 2 } })
+  await (await generate(closet, 'sentence', { body, headers: { 'User-Agent': 'small-window' } })).text()
+  await link('Requests')
+  await button('Details', row('small-window', '.finished')).click()
+  await text(new RegExp('Context window\\s*' + shown), page.locator('.why'))
+  await check('context')
+  await link('Models')
+  await link('sentence')
 }
 
 async function copy() {
@@ -244,7 +255,7 @@ async function chat() {
 }
 
 try {
-  for (const step of [proxies, roles, requests, fit, loadAndUnload, copy, replicas, chat]) await step()
+  for (const step of [proxies, roles, requests, fit, loadAndUnload, contextWindow, copy, replicas, chat]) await step()
   assert.deepEqual(problems, [])
 } catch (problem) {
   console.log(problems, (await page.locator('body').innerText()).replace(/\s+/g, ' '))
