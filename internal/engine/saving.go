@@ -94,6 +94,9 @@ var toRunners = &http.Transport{DisableKeepAlives: true}
 // maxShown bounds the response of /api/show, in bytes.
 const maxShown = 16 << 20
 
+// forwardOnlyKeys finds a sliding window or a recurrent state in a model's metadata.
+var forwardOnlyKeys = regexp.MustCompile(`"[^".]+\.(attention\.sliding_window":\s*[1-9]|ssm\.|shortconv\.)`)
+
 var fromLine = regexp.MustCompile(`(?m)^FROM (.+?)\r?$`)
 
 func (e *Engine) runnerOfOllama(ctx context.Context, m cluster.Model, _ bool) (runner.Wanted, error) {
@@ -118,7 +121,8 @@ func (e *Engine) runnerOfOllama(ctx context.Context, m cluster.Model, _ bool) (r
 	info := gjson.GetBytes(shown, "model_info")
 	return runner.Wanted{
 		Path: from[1], AnyContext: info.Exists() && !strings.Contains(info.Raw, "original_context_length"),
-		Weights: func(time.Time) (string, error) { return m.Digest + " " + filepath.Base(from[1]), nil },
+		ForwardOnly: forwardOnlyKeys.MatchString(info.Raw),
+		Weights:     func(time.Time) (string, error) { return m.Digest + " " + filepath.Base(from[1]), nil },
 	}, nil
 }
 

@@ -100,6 +100,12 @@ func (s *Set) Busy(name string) int {
 	return e.Busy()
 }
 
+// Stalled reports whether an engine has requests, but none of them is waiting for its bytes: their clients read slowly.
+func (s *Set) Stalled(name string) bool {
+	e := s.find(name)
+	return e != nil && e.Busy() > 0 && e.awaited.Load() == 0
+}
+
 // AllBusy returns the number of requests that need a slot of any engine now, also of a removed one.
 func (s *Set) AllBusy() int {
 	busy := s.Busy("")

@@ -22,6 +22,7 @@ type attempt struct {
 	outcome  cluster.Outcome
 	done     func(cluster.Outcome)   // ends the lease; nil afterwards
 	cancel   context.CancelCauseFunc // ends the exchange with the node, so that its engine stops; nil after close
+	leave    func()                  // lets the next request into an own engine; see Prompts.Enter
 	sent     time.Time
 	span     trace.Span // nil without traces
 	watch    watch
@@ -73,7 +74,7 @@ func (g *Gateway) start(ctx context.Context, x *exchange, req *request, granted 
 
 // begin sends the request and reads the response's beginning.
 func (g *Gateway) begin(ctx context.Context, req *request, a *attempt) (err error) {
-	g.makeWay(ctx, req, a.target)
+	g.makeWay(ctx, req, a)
 	a.resp, err = g.sendIfItFits(ctx, a.x, req, a)
 	a.watch.waitEnds()
 	if err != nil {
@@ -137,6 +138,9 @@ func (a *attempt) close() {
 	a.cancel = nil
 	if a.resp != nil {
 		_ = a.resp.Body.Close()
+	}
+	if a.leave != nil {
+		a.leave()
 	}
 	if a.buf != nil {
 		putBuffer(a.buf)

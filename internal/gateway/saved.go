@@ -23,8 +23,8 @@ type Prompts interface {
 	Around(context.Context, cluster.Target, cluster.Sending) (*http.Response, *cluster.Restored, error)
 	// MakeWay comes before a request that has an engine of this node load or unload a model.
 	MakeWay(ctx context.Context, engine, model string, unloads bool)
-	// Displace comes before a prompt for a model that such an engine has loaded.
-	Displace(ctx context.Context, engine, model string, turn *cluster.Turn)
+	// Enter comes before a prompt for such an engine, and leave after its response.
+	Enter(ctx context.Context, engine, model string, turn *cluster.Turn) (leave func())
 }
 
 const (
@@ -50,14 +50,22 @@ func (g *Gateway) findSaved(x *exchange, d *draft) {
 }
 
 // makeWay lets an own engine save its conversations before a request loads or unloads a model, or takes their slot.
-func (g *Gateway) makeWay(ctx context.Context, req *request, to cluster.Target) {
+func (g *Gateway) makeWay(ctx context.Context, req *request, a *attempt) {
+	to := a.target
 	if to.Node.PromptCache == nil || !req.route.infers() || g.deps.Prompts == nil || to.Node.ID != g.deps.View().Self {
 		return
 	}
-	if _, loaded := to.LoadedModel(req.Key()); !loaded && !cluster.CloudModel(req.Key()) || req.isUnload() {
-		g.deps.Prompts.MakeWay(ctx, to.ID().Name, req.Key(), req.isUnload())
-	} else {
-		g.deps.Prompts.Displace(ctx, to.ID().Name, req.Key(), req.turn)
+	held, _ := to.Model(req.Key())
+	_, loaded := to.LoadedModel(req.Key())
+	_, generates := dialect.FormOf(req.Path)
+	switch {
+	case req.isUnload():
+		g.deps.Prompts.MakeWay(ctx, to.ID().Name, req.Key(), true)
+	case cluster.CloudModel(req.Key()), held.RemoteHost() != "", held.Spread != "": // it runs elsewhere
+	case !req.Loads && (generates || req.embeds()):
+		a.leave = g.deps.Prompts.Enter(ctx, to.ID().Name, req.Key(), req.turn)
+	case !loaded:
+		g.deps.Prompts.MakeWay(ctx, to.ID().Name, req.Key(), false)
 	}
 }
 

@@ -18,7 +18,7 @@ const saveAtStop = 5 * time.Second
 func (n *Node) newPrompts() *promptcache.Keeper {
 	return promptcache.New(n.cfg.PromptCache, promptcache.Deps{
 		Log: n.log, Self: n.id, View: n.View, State: n.member.State, Changed: n.touch,
-		Place: n.promptsPlace, Free: blob.Free, Busy: n.engines.Busy, Runner: n.findRunner,
+		Place: n.promptsPlace, Free: blob.Free, Busy: n.engines.Busy, Stalled: n.engines.Stalled, Runner: n.findRunner,
 		Reading: func(engine cluster.EngineID, model string) float64 { return n.scheduler.Reading(engine, model) },
 		Peers:   n.peers, Mesh: n.host, Links: n.linkMeter, Throttle: n.models.Throttle,
 	})

@@ -11,15 +11,16 @@ import (
 func TestANewConversationThatCannotBorrowDoesNotPauseAModel(t *testing.T) {
 	alone(t, Default(), func(a *machine) {
 		a.reads(6, chat(1, 6))
-		a.with(func() { a.hybrid = true }) // it cannot go back into a file
+		a.with(func() { a.forwardOnly = true })
 		for name := range uint64(2) {
 			a.unload()
-			a.reads(6, append(chat(1, 3), chat(2+name, 3)...))
+			if got := a.send("ann", append(chat(1, 3), chat(2+name, 3)...)); got.read != 6 {
+				t.Errorf("%d messages were read", got.read)
+			}
 		}
 		if a.restores != 1 {
 			t.Errorf("%d restores were in vain, want 1", a.restores)
 		}
-		a.with(func() { a.hybrid = false })
 		a.unload()
 		a.reads(1, chat(1, 7))
 	})
@@ -29,7 +30,7 @@ func TestAConversationIsSavedBeforeASideRequestTakesItsSlot(t *testing.T) {
 	alone(t, Default(), func(a *machine) {
 		a.send("ann", chat(1, 4))
 		began := time.Now()
-		a.Displace(a.t.Context(), "", "m:latest", nil)
+		a.Enter(a.t.Context(), "", "m:latest", nil)()
 		if waited := time.Since(began); waited > 10*time.Millisecond {
 			t.Errorf("the side request has waited %v", waited)
 		}
@@ -43,7 +44,7 @@ func TestAConversationIsSavedBeforeASideRequestTakesItsSlot(t *testing.T) {
 func TestTheNextTurnOfAConversationWaitsForNoSave(t *testing.T) {
 	alone(t, Default(), func(a *machine) {
 		a.send("ann", chat(1, 4))
-		a.Displace(a.t.Context(), "", "m:latest", turnOf("ann", chat(1, 5)))
+		a.Enter(a.t.Context(), "", "m:latest", turnOf("ann", chat(1, 5)))()
 		a.has(0)
 	})
 }

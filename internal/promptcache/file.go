@@ -27,6 +27,11 @@ type File struct {
 	Size    int64  `json:"size"`   // bytes
 	Sum     string `json:"sum"`    // see newSum
 
+	// ForwardOnly says that the model cannot go far back in the file.
+	ForwardOnly bool `json:"forward_only,omitempty"`
+	// Shared says that the file has only the beginning that several conversations have in common. No conversation replaces it.
+	Shared bool `json:"shared,omitempty"`
+
 	SavedAt      time.Time `json:"saved_at"`
 	StateVersion uint64    `json:"state_version"` // that knew the owner
 	Runner       string    `json:"runner"`        // the id of the runner that has written it
@@ -132,6 +137,12 @@ func (a asked) common(p prompt) int {
 // continues reports whether the turn has nearly all of an earlier prompt, and so can stand for it.
 func (a asked) continues(p prompt) bool { return a.common(p) >= p.Bytes-p.Bytes/10 }
 
+// reaches reports whether the turn has all of an earlier prompt, but for about a batch of tokens. Any model can go back so far.
+func (a asked) reaches(p prompt) bool {
+	const batchBytes = 512 * guessBytes
+	return a.common(p) >= p.Bytes-batchBytes
+}
+
 // tokensIn returns about how many of a file's tokens the turn can use.
 func (a asked) tokensIn(f *File) int {
 	return int(float64(f.Tokens) * float64(a.common(f.Prompt)) / float64(f.Prompt.Bytes))
@@ -145,6 +156,9 @@ func (a asked) best(files []*File, origin, binding string) (best *File) {
 	most := 0
 	for _, f := range files {
 		if !a.mayUse(f, origin) || binding != "" && f.Binding != binding {
+			continue
+		}
+		if f.ForwardOnly && !a.reaches(f.Prompt) {
 			continue
 		}
 		if common := a.common(f.Prompt); common > most {

@@ -2,6 +2,7 @@ package promptcache
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -41,26 +42,27 @@ type llama struct {
 	facts runner.Facts
 
 	// machine.mu guards these.
-	slot     []uint64
-	spoilt   bool // the slot's numbers are not those of its messages
-	memory   [][]uint64
-	task     int
-	busy     bool
-	cached   int
-	restored bool
+	slot        []uint64
+	spoilt      bool // the slot's numbers are not those of its messages
+	memory      [][]uint64
+	task        int
+	busy        bool
+	cached      int
+	restored    bool
+	exactTokens int // in the slot after Read, which may end inside a message
 }
 
-// stateOf returns the bytes of a file: the messages, and then two layers with a part for each message.
+// stateOf returns the bytes of a file: the tokens, and then two layers with a part for each message. A token is its message's number.
 func stateOf(messages []uint64, binding string) []byte {
-	data := binary.BigEndian.AppendUint64(nil, uint64(len(messages)))
+	data, _ := binary.Append(nil, binary.LittleEndian, []uint32{0x67677371, 2, uint32(len(messages) * messageTokens)})
 	for _, m := range messages {
-		data = binary.BigEndian.AppendUint64(data, m)
+		data = append(data, bytes.Repeat(binary.LittleEndian.AppendUint32(nil, uint32(m)), messageTokens)...)
 	}
 	for layer := range 2 {
 		for _, m := range messages {
 			var seed [32]byte
 			copy(seed[:], fmt.Sprint(m, " ", layer, binding))
-			part := make([]byte, messageSize/2)
+			part := make([]byte, (messageSize-4*messageTokens)/2)
 			rand.NewChaCha8(seed).Read(part)
 			data = append(data, part...)
 		}
@@ -79,7 +81,7 @@ func (l *llama) Awake(context.Context) bool {
 func (l *llama) Slots(context.Context) ([]runner.Slot, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	slot := runner.Slot{Busy: l.busy, Task: new(l.task), Tokens: len(l.slot) * messageTokens}
+	slot := runner.Slot{Busy: l.busy, Task: new(l.task), Tokens: cmp.Or(l.exactTokens, len(l.slot)*messageTokens)}
 	if l.busy {
 		slot.Cached, slot.Read = max(l.cached*messageTokens, l.begins), 1
 	}
@@ -107,12 +109,14 @@ func (l *llama) Restore(_ context.Context, _ int, name string) (int, error) {
 	defer l.mu.Unlock()
 	l.slot, l.restores = nil, l.restores+1
 	data, err := os.ReadFile(filepath.Join(l.folder, name))
-	if err != nil || len(data) < 8 || len(data) != 8+int(binary.BigEndian.Uint64(data))*(8+messageSize) {
+	if err != nil || len(data)%messageSize != 12 {
 		return 0, runner.ErrRefused
 	}
-	for i := range binary.BigEndian.Uint64(data) {
-		l.slot = append(l.slot, binary.BigEndian.Uint64(data[8+8*i:]))
+	tokens, err := runner.Tokens(bytes.NewReader(data), len(data)/messageSize*messageTokens)
+	if err != nil {
+		return 0, runner.ErrRefused
 	}
+	l.slot = messagesOf(tokens)
 	l.spoilt, l.restored = !bytes.Equal(data, stateOf(l.slot, l.facts.Binding)), true
 	return len(l.slot) * messageTokens, nil
 }
@@ -122,6 +126,37 @@ func (l *llama) Vacate(context.Context) (int, error) {
 	defer l.mu.Unlock()
 	l.take([]uint64{0})
 	return 0, nil
+}
+
+func messagesOf(tokens []int32) (messages []uint64) {
+	for message := range slices.Chunk(tokens, messageTokens) {
+		messages = append(messages, uint64(message[0]))
+	}
+	return messages
+}
+
+func (l *llama) Read(ctx context.Context, tokens []int32) (int, error) {
+	var cached int
+	l.with(func() {
+		cached = l.exactTokens
+		if len(l.slot) == 0 || l.slot[0] != uint64(tokens[0]) || cached > len(tokens) {
+			cached = 0
+		}
+		l.slot, l.exactTokens, l.busy = messagesOf(tokens), len(tokens), true
+		l.task++
+		l.idleReads++
+	})
+	defer l.with(func() { l.busy = false })
+	periodic.Sleep(ctx, time.Duration(len(tokens)-cached)*readMessage/messageTokens)
+	return 0, ctx.Err()
+}
+
+// reusable returns how many messages of a cache a prompt can use.
+func (l *llama) reusable(cache, messages []uint64) int {
+	if n := commonMessages(cache, messages); n == len(cache) || !l.forwardOnly {
+		return n
+	}
+	return 0
 }
 
 func commonMessages(a, b []uint64) (n int) {
@@ -136,14 +171,18 @@ func (l *llama) take(messages []uint64) (cached int) {
 	if l.restored && l.hybrid {
 		l.slot = nil
 	}
-	if cached = commonMessages(l.slot, messages); cached < len(l.slot)/2+1 && l.facts.Memory > 0 {
+	cached, l.exactTokens = l.reusable(l.slot, messages), 0
+	keepsMost := commonMessages(l.slot, messages) > len(l.slot)/2 // then the real one neither writes nor reads its memory
+	if !keepsMost && l.facts.Memory > 0 {
 		l.memory = append(l.memory, l.slot)
 	}
 	if cached > 0 && l.spoilt {
 		l.t.Error("the engine answers from a wrong cache")
 	}
 	for _, kept := range l.memory {
-		cached = max(cached, commonMessages(kept, messages))
+		if !keepsMost {
+			cached = max(cached, l.reusable(kept, messages))
+		}
 	}
 	l.slot, l.spoilt, l.restored, l.task = messages, false, false, l.task+1
 	return cached
@@ -164,7 +203,11 @@ type machine struct {
 	dead                   bool
 	version, build         string
 	memory, free           int64
-	hybrid                 bool
+	hybrid                 bool // with an old llama.cpp: it uses no restored cache
+	forwardOnly, tellsSo   bool
+	listed                 []cluster.Loaded // beside the runner's model, or instead of it
+	stalled                atomic.Bool
+	idleReads              int
 	begins                 int // tokens with which each prompt begins
 	emptySlots             int // that the runner shows beside its one
 	saveTakes              time.Duration
@@ -226,6 +269,7 @@ func (m *machine) make(cfg Config) {
 			return m.loaded, nil
 		},
 		Busy:    func(string) int { return int(m.requests.Load()) },
+		Stalled: func(string) bool { return m.stalled.Load() },
 		Reading: func(cluster.EngineID, string) float64 { return readMessage.Seconds() / messageTokens },
 		Peers:   peercall.Caller{Transport: m, Name: func(id cluster.NodeID) string { return string(id) }}, Mesh: m, Links: m,
 		Throttle: func(ctx context.Context, bytes int) error {
@@ -290,6 +334,9 @@ func (m *machine) view() *cluster.View {
 		n := &cluster.Node{ID: other.id, Name: string(other.id), Condition: cluster.Alive, State: cluster.Active, PromptCache: other.Describe()}
 		n.Models = []cluster.Model{{Name: "m:latest", Digest: "d", Footprint: &cluster.Footprint{PerToken: messageSize / messageTokens}}}
 		other.with(func() {
+			if n.Loaded = other.listed; other.listed == nil && other.loaded != nil {
+				n.Loaded = []cluster.Loaded{{Name: "m:latest", ExpiresAt: time.Now().Add(time.Hour)}}
+			}
 			if n.Engine = (&cluster.Engine{Kind: cluster.Ollama, Version: other.version, Condition: cluster.EngineReady}); other.dead {
 				n.Condition = cluster.Dead
 			}
@@ -347,7 +394,7 @@ func (m *machine) load() *llama {
 	defer m.mu.Unlock()
 	if m.loaded == nil {
 		m.loads++
-		m.loaded = &llama{machine: m, facts: runner.Facts{ID: fmt.Sprint(m.id, m.loads), Binding: m.build, Context: 1 << 20, Memory: m.memory}}
+		m.loaded = &llama{machine: m, facts: runner.Facts{ID: fmt.Sprint(m.id, m.loads), Binding: m.build, Context: 1 << 20, Memory: m.memory, ForwardOnly: m.tellsSo}}
 	}
 	return m.loaded
 }
@@ -390,6 +437,7 @@ type answer struct {
 func (m *machine) send(owner string, messages []uint64) (a answer) {
 	m.t.Helper()
 	began := time.Now()
+	defer m.Enter(m.t.Context(), "", "m:latest", turnOf(owner, messages))()
 	resp, restored, err := m.Around(m.t.Context(), m.view().SelfNode().Main(), cluster.Sending{
 		Turn: turnOf(owner, messages), Load: func() error { m.load(); return nil },
 		Prompt: func() (*http.Response, error) {

@@ -21,6 +21,9 @@ type talk struct {
 	// unjudged is set if this is a file that has been restored, and has had no answer yet.
 	unjudged *restored
 
+	restored bool // its beginning came from a file
+	shared   bool // it is no turn, but the beginning of several conversations
+
 	unsaved    bool // and still in its slot, as far as known
 	slot, task int
 }
@@ -103,15 +106,40 @@ func (s *seat) holds(a asked) (best *talk, common int) {
 				break
 			}
 		}
-		if bytes := a.common(t.prompt); bytes > common {
+		bytes := a.common(t.prompt)
+		if bytes > common {
 			best, common = t, bytes
 		}
+		if i == 0 && s.filled <= 1 && 2*bytes >= t.prompt.Bytes { // the runner then does not look into its memory
+			break
+		}
+	}
+	if best != nil && s.isForwardOnly() && !a.reaches(best.prompt) {
+		return best, 0
 	}
 	return best, common
 }
 
+// isForwardOnly reports whether the model is known not to go far back in its cache. The caller holds Keeper.mu.
+func (s *seat) isForwardOnly() bool {
+	return s.runner != nil && s.runner.Facts().ForwardOnly || time.Now().Before(s.goesBackAt)
+}
+
+// overwrite forgets the conversation whose cache the runner reuses for a prompt that begins like it, such as another session of the
+// same agent. The runner keeps no copy. The caller holds Keeper.mu.
+func (s *seat) overwrite(a asked) {
+	const leastReused = 4 // a quarter
+	if old, _ := s.holds(a); old != nil && leastReused*a.common(old.prompt) >= old.prompt.Bytes {
+		old.unsaved = false
+		s.held = slices.DeleteFunc(s.held, func(t *talk) bool { return t == old })
+	}
+}
+
 // remember puts a turn first, instead of the one that it continues. The caller holds Keeper.mu.
 func (s *seat) remember(t *talk) {
+	if old, _ := s.holds(t.asked); old != nil && !t.restored && !t.continues(old.prompt) {
+		s.overwrite(t.asked)
+	}
 	s.held = slices.DeleteFunc(s.held, func(old *talk) bool {
 		if !t.continues(old.prompt) {
 			return false

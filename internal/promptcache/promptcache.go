@@ -4,9 +4,11 @@
 // answer: llama.cpp compares the restored tokens with the prompt, so only a damaged file or one of another model could. A file is
 // therefore bound to its runner's kind, and checked before each restore. After any error, the engine reads the prompt.
 //
+//   - line.go: where requests wait, so that a cache can be saved and restored between two of them.
 //   - turn.go: what happens around a long prompt.
 //   - seat.go: what is known of a model in an engine. held.go: which conversations its runner holds.
 //   - save.go, write.go, restore.go: when a save or a restore pays, and how it is done. judge.go finds out whether it has helped.
+//   - shared.go: the file of a system prompt, for models that cannot borrow it from a conversation.
 //   - file.go, store.go, check.go: the files, their limits and their checksums.
 //   - lists.go: which files the other nodes have. ways.go, rates.go: what it costs to use them.
 //   - fetch.go, handover.go: files between nodes. progress.go gives up what turns out too slow.
@@ -39,6 +41,7 @@ type Runner interface {
 	Save(ctx context.Context, slot int, name string) (tokens int, size int64, err error)
 	Restore(ctx context.Context, slot int, name string) (tokens int, err error)
 	Vacate(ctx context.Context) (slot int, err error)
+	Read(ctx context.Context, tokens []int32) (slot int, err error)
 }
 
 // Place says where the engines of this node save.
@@ -79,6 +82,8 @@ type Deps struct {
 	Runner func(ctx context.Context, engine string, m cluster.Model, load bool) (Runner, error)
 	// Busy returns the number of requests that an engine serves.
 	Busy func(engine string) int
+	// Stalled reports whether all of them wait for their clients.
+	Stalled func(engine string) bool
 	// Reading returns the measured seconds in which an engine reads a token, or 0.
 	Reading func(engine cluster.EngineID, model string) float64
 
@@ -104,6 +109,7 @@ type Keeper struct {
 	life     context.Context // nil unless Run runs
 	work     sync.WaitGroup
 	seats    map[seatKey]*seat
+	lines    map[string]*line // by engine
 	lists    map[cluster.NodeID]*peerList
 	fetches  map[string]*progress    // by the id of the file
 	rates    map[cluster.NodeID]rate // at which files come from a node; this node's own is that of its disk
@@ -113,7 +119,7 @@ type Keeper struct {
 // New returns a Keeper. It does nothing until Run is called. cfg must be valid.
 func New(cfg Config, deps Deps) *Keeper {
 	k := &Keeper{
-		deps: deps, news: make(chan struct{}, 1), toCopy: make(chan struct{}, 1), seats: map[seatKey]*seat{},
+		deps: deps, news: make(chan struct{}, 1), toCopy: make(chan struct{}, 1), seats: map[seatKey]*seat{}, lines: map[string]*line{},
 		lists: map[cluster.NodeID]*peerList{}, fetches: map[string]*progress{}, rates: map[cluster.NodeID]rate{},
 	}
 	k.config.Store(&cfg)
@@ -185,6 +191,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 				engines = now
 				k.tidy(ctx)
 			}
+			k.lookAtLines()
 			k.dropUnwanted()
 			k.askForLists()
 			k.noteDrain()

@@ -105,9 +105,9 @@ func (k *Keeper) MakeWay(ctx context.Context, engine, model string, unloads bool
 	k.saveNow(ctx, 2, mayGo)
 }
 
-// Displace comes before a prompt for a loaded model, which may take the slot of a conversation. It saves that one first, if the
+// displace comes before a prompt for a loaded model, which may take the slot of a conversation. It saves that one first, if the
 // prompt waits only a small part of the time that this should spare. The turn is nil for a short prompt.
-func (k *Keeper) Displace(ctx context.Context, engine, model string, turn *cluster.Turn) {
+func (k *Keeper) displace(ctx context.Context, engine, model string, turn *cluster.Turn) {
 	var at *seat
 	k.mu.Lock()
 	for _, s := range k.seats {
@@ -121,7 +121,7 @@ func (k *Keeper) Displace(ctx context.Context, engine, model string, turn *clust
 		return
 	}
 	for _, t := range k.unsavedOf(ctx, at) {
-		if turn == nil || !askedOf(turn).continues(t.prompt) {
+		if turn == nil || !askedOf(turn).reaches(t.prompt) {
 			k.saveIfWorth(ctx, at, t, 1/cheap)
 		}
 	}
@@ -157,7 +157,7 @@ func (k *Keeper) saveIfWorth(ctx context.Context, s *seat, t *talk, times float6
 
 // unsavedOf returns the turns that could be saved. It gives an answer that has just ended a moment to be noted.
 func (k *Keeper) unsavedOf(ctx context.Context, s *seat) []*talk {
-	const moment, step = 250 * time.Millisecond, 5 * time.Millisecond
+	const moment, step = time.Second, 5 * time.Millisecond
 	for began := time.Now(); ; {
 		k.mu.Lock()
 		ending, unsaved := s.ending, slices.DeleteFunc(slices.Clone(s.held), func(t *talk) bool { return !t.unsaved })

@@ -51,6 +51,7 @@ type seat struct {
 	opened, continued float64   // decaying counts of first and second turns
 	misses            int       // restores in a row that were in vain
 	goesBackAt        time.Time // until then, a turn does not borrow the beginning of another conversation's file
+	sharesAt          time.Time // until then, no further shared file is planned
 	pause             time.Duration
 	pausedAt          time.Time
 }
@@ -105,6 +106,7 @@ func (k *Keeper) tidySeats() {
 		switch {
 		case !there || originOf(t, m) != key.origin:
 			delete(k.seats, key)
+			delete(k.lineOf(key.engine).oneSlot, cluster.CanonicalModel(s.model.Name))
 			k.changed()
 		case !s.pausedAt.IsZero() && !s.isPaused():
 			s.pausedAt = time.Time{}

@@ -334,7 +334,7 @@ func (s *store) end(id string, written int64, f *File, replaces func(*File) bool
 		file.Close()
 	}
 	for _, old := range s.files {
-		if old.Owner == f.Owner && old.Origin == f.Origin && replaces(old) {
+		if old.Owner == f.Owner && old.Origin == f.Origin && old.Shared == f.Shared && replaces(old) {
 			s.drop(old)
 		}
 	}

@@ -22,11 +22,12 @@ func (k *Keeper) Around(ctx context.Context, to cluster.Target, send cluster.Sen
 	}
 	a := askedOf(send.Turn)
 	t := &talk{asked: a, prompt: promptOf(send.Turn), options: send.Options, number: 1, tokens: a.Bytes / guessBytes}
-	if f := a.best(k.store.all(), s.origin, ""); f != nil && a.continues(f.Prompt) {
+	if f := a.best(k.store.all(), s.origin, ""); f != nil && !f.Shared && a.continues(f.Prompt) {
 		t.number++
 	}
 	restored := k.restore(ctx, s, a, send)
 	if restored != nil {
+		t.restored = true
 		defer restored.stopWatching()
 	}
 	sent := time.Now()
@@ -154,6 +155,9 @@ func (k *Keeper) note(ctx context.Context, s *seat, t *talk, took time.Duration)
 	defer k.mu.Unlock()
 	_, cached := s.holds(t.asked)
 	s.remember(t)
+	if err == nil {
+		k.lineOf(s.engine).oneSlot[t.Model] = len(slots) == 1
+	}
 	if err == nil && time.Since(t.endedAt) < askTimeout { // later, the slot may have another prompt
 		s.findSlot(t, slots)
 	}

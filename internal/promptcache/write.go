@@ -69,8 +69,11 @@ func (k *Keeper) write(ctx context.Context, s *seat, t *talk, size int64) (*File
 	f := &File{
 		ID: strings.ToLower(rand.Text()), Owner: t.Owner, Model: t.Model, Origin: s.origin, Binding: short(r.Facts().Binding),
 		Prompt: t.prompt, SavedAt: time.Now(), StateVersion: k.deps.State().Version,
-		Runner: r.Facts().ID, Reading: k.secondsPerToken(s, 0),
+		Runner: r.Facts().ID, Reading: k.secondsPerToken(s, 0), Shared: t.shared,
 	}
+	k.mu.Lock()
+	f.ForwardOnly = s.isForwardOnly()
+	k.mu.Unlock()
 	if k.ownerIsGone(f) {
 		return nil, errors.New("its API key is no longer valid")
 	}
@@ -83,6 +86,7 @@ func (k *Keeper) write(ctx context.Context, s *seat, t *talk, size int64) (*File
 	if err != nil {
 		return nil, errors.Join(err, k.store.end(f.ID, f.Size, nil, nil))
 	}
+	k.planShared(s, t, f)
 	return f, k.store.end(f.ID, f.Size, f, func(old *File) bool { return t.continues(old.Prompt) })
 }
 

@@ -35,7 +35,9 @@ type Wanted struct {
 	Weights func(started time.Time) (string, error)
 	// AnyContext says that the model's cache does not depend on the size of the context. It does for some ways to stretch a context.
 	AnyContext bool
-	Folders    Folders
+	// ForwardOnly becomes Facts.ForwardOnly.
+	ForwardOnly bool
+	Folders     Folders
 
 	Key       string // for a server that wants one
 	Transport http.RoundTripper
@@ -80,7 +82,7 @@ func Find(ctx context.Context, w Wanted) (*Server, error) {
 	}
 	s.facts = Facts{
 		ID:      fmt.Sprint(p.Pid, " ", address, " ", s.marker),
-		Context: int(props.Get("default_generation_settings.n_ctx").Int()), Memory: given.cacheMemory(),
+		Context: int(props.Get("default_generation_settings.n_ctx").Int()), Memory: given.cacheMemory(), ForwardOnly: w.ForwardOnly,
 	}
 	binding := append([]string{weights, build}, given.ofCache()...)
 	if !w.AnyContext {

@@ -43,6 +43,8 @@ type Facts struct {
 	Context int
 	// Memory is the number of bytes in which the runner keeps prompts beside its slots.
 	Memory int64
+	// ForwardOnly says that the model has a sliding window or a recurrent state, so that it cannot go far back in its cache.
+	ForwardOnly bool
 }
 
 // Slot is the state of a slot.
@@ -116,7 +118,16 @@ func (s *Server) Restore(ctx context.Context, slot int, name string) (tokens int
 // that slot's prompt into its memory, as it does for any other request.
 func (s *Server) Vacate(ctx context.Context) (slot int, err error) {
 	const anyToken = 13 // the first ones begin each prompt
-	result, err := s.call(ctx, "/completion", map[string]any{"prompt": []int{anyToken}, "n_predict": 1, "temperature": 0})
+	return s.complete(ctx, []int32{anyToken}, 1)
+}
+
+// Read has the server process tokens without generating any, and returns the slot that holds them. It stops when ctx ends.
+func (s *Server) Read(ctx context.Context, tokens []int32) (slot int, err error) {
+	return s.complete(ctx, tokens, 0)
+}
+
+func (s *Server) complete(ctx context.Context, prompt []int32, generate int) (slot int, err error) {
+	result, err := s.call(ctx, "/completion", map[string]any{"prompt": prompt, "n_predict": generate, "temperature": 0, "response_fields": []string{"id_slot"}})
 	if err == nil && result.Get("id_slot").Type != gjson.Number {
 		err = fmt.Errorf("%w: its response names no slot", ErrRefused)
 	}

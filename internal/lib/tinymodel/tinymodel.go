@@ -1,7 +1,8 @@
 // Package tinymodel writes small GGUF models for the demo and the tests. It calculates the weights, without training or
 // downloads. The same Spec gives the same bytes on every machine.
 //
-// Start reading in llama.go, which defines the tensors of a llama model. noise.go and sentence.go fill them.
+// Start reading in llama.go, which defines the tensors of a llama model. noise.go and sentence.go fill them,
+// and families.go changes the architecture.
 package tinymodel
 
 import (
@@ -18,6 +19,7 @@ type Spec struct {
 	Width   int    // embedding length of noise and embed, a multiple of 64; default 256
 	Context int    // for which it claims to be trained, in tokens; default 4096
 	Type    string // of the weights: f32 (the default) or f16
+	Family  Family // of noise; default Dense
 }
 
 // Names returns the names of all models, the one that people can read first.
@@ -26,6 +28,9 @@ func Names() []string { return []string{"sentence", "noise", "embed"} }
 // Write writes a model into a file.
 func Write(path string, s Spec) error {
 	m, err := newModel(s.Name, s.Layers, cmp.Or(s.Width, 256), cmp.Or(s.Type, "f32"))
+	if err == nil {
+		err = m.into(s.Family, cmp.Or(s.Layers, 4), cmp.Or(s.Width, 256))
+	}
 	if err != nil {
 		return err
 	}

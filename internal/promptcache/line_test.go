@@ -1,0 +1,129 @@
+package promptcache
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// visitor is a request in a line.
+type visitor struct {
+	inside atomic.Bool
+	leave  func()
+}
+
+// arrive puts a request into the line. It stays inside until it leaves.
+func (m *machine) arrive(model string, turn *cluster.Turn) *visitor {
+	ctx, cancel := context.WithCancel(m.t.Context())
+	v := &visitor{leave: func() { cancel(); time.Sleep(time.Second) }}
+	go func() {
+		leave := m.Enter(ctx, "", model, turn)
+		v.inside.Store(true)
+		<-ctx.Done()
+		leave()
+	}()
+	synctest.Wait()
+	return v
+}
+
+func (m *machine) lists(models ...string) {
+	m.with(func() {
+		m.listed = []cluster.Loaded{}
+		for _, name := range models {
+			m.listed = append(m.listed, cluster.Loaded{Name: name, ExpiresAt: time.Now().Add(time.Hour)})
+		}
+	})
+	m.settle()
+}
+
+// withRival runs a test when the model "other" has been seen to evict m.
+func withRival(t *testing.T, test func(a *machine, long *cluster.Turn)) {
+	t.Helper()
+	alone(t, Default(), func(a *machine) {
+		a.reads(2, chat(1, 2))
+		first := a.arrive("other:latest", nil)
+		a.lists("other:latest")
+		first.leave()
+		a.lists("m:latest")
+		test(a, turnOf("ann", chat(1, 3)))
+	})
+}
+
+func TestEachTurnOnAnEngineThatIsNeverIdleIsSaved(t *testing.T) {
+	alone(t, Default(), func(a *machine) {
+		a.reads(1, chat(9, 1))
+		var turns sync.WaitGroup
+		for name := range uint64(3) {
+			turns.Go(func() { a.send("ann", chat(name, 2)) })
+		}
+		turns.Wait()
+		a.settle()
+		a.unload()
+		for name := range uint64(3) {
+			a.reads(1, chat(name, 3))
+		}
+	})
+}
+
+func TestRequestsGoIntoAnEngineInOllamasOrder(t *testing.T) {
+	withRival(t, func(a *machine, long *cluster.Turn) {
+		first, rival := a.arrive("m:latest", long), a.arrive("other:latest", nil)
+		second, third := a.arrive("m:latest", long), a.arrive("m:latest", long)
+		order := []*visitor{first, second, third, rival}
+		for i, v := range order {
+			for j, later := range order[i:] {
+				if later.inside.Load() != (j == 0) {
+					t.Fatalf("in step %d, request %d is inside: %v", i, i+j, later.inside.Load())
+				}
+			}
+			v.leave()
+		}
+	})
+}
+
+func TestNoRequestWaitsThatTheEngineMightServe(t *testing.T) {
+	for name, arrive := range map[string]func(a *machine, long *cluster.Turn) *visitor{
+		"only short prompts": func(a *machine, _ *cluster.Turn) *visitor {
+			a.arrive("m:latest", nil)
+			return a.arrive("m:latest", nil)
+		},
+		"a model that has evicted nothing": func(a *machine, long *cluster.Turn) *visitor {
+			a.arrive("m:latest", long)
+			return a.arrive("third:latest", nil)
+		},
+		"a rival that has since been loaded beside it": func(a *machine, long *cluster.Turn) *visitor {
+			a.lists("m:latest", "other:latest")
+			a.lists("m:latest")
+			a.arrive("m:latest", long)
+			return a.arrive("other:latest", nil)
+		},
+		"several slots": func(a *machine, long *cluster.Turn) *visitor {
+			a.with(func() { a.emptySlots = 1 })
+			a.reads(1, chat(1, 3))
+			a.arrive("m:latest", long)
+			return a.arrive("m:latest", long)
+		},
+		"another model would be loaded in the gap": func(a *machine, long *cluster.Turn) *visitor {
+			a.arrive("m:latest", long)
+			defer a.arrive("third:latest", nil)
+			return a.arrive("m:latest", long)
+		},
+		"a client that does not read": func(a *machine, long *cluster.Turn) *visitor {
+			a.arrive("m:latest", long)
+			a.stalled.Store(true)
+			defer time.Sleep(2 * stalledFor)
+			return a.arrive("m:latest", long)
+		},
+	} {
+		withRival(t, func(a *machine, long *cluster.Turn) {
+			if !arrive(a, long).inside.Load() {
+				t.Errorf("%s: the request waits", name)
+			}
+		})
+	}
+}
