@@ -81,13 +81,19 @@ func (c *computer) installsWithoutTheCache(install string) {
 	c.hasNoCache(install)
 }
 
+// answeringYes runs a command at a terminal, and types y once the command has offered the KV cache.
+func answeringYes(command string) string {
+	const await = `timeout 300 sh -c "until grep -qsE 'y/N|cache on' screen; do sleep 0.2; done"`
+	return "rm -f screen; { " + await + "; echo y; } | script -qefc '" + command + "' screen"
+}
+
 // asksForTheCache installs the service at a terminal. Only a first installation in the foreground asks, and only while the cache is off.
 func (c *computer) asksForTheCache() {
 	c.t.Helper()
-	c.installsWithoutTheCache("echo y | " + terminal("timeout 600 ollamamax install; true")) // timeout makes it a background job
-	c.installsWithoutTheCache("echo y | " + terminal("ollamamax install"))
+	c.installsWithoutTheCache(answeringYes("timeout 600 ollamamax install; true")) // timeout makes it a background job
+	c.installsWithoutTheCache(answeringYes("ollamamax install"))
 	c.root("ollamamax uninstall --force")
-	if text := c.root("echo y | " + terminal("ollamamax install")); !strings.Contains(text, "[y/N]") || !strings.Contains(text, sharedPrompts) {
+	if text := c.root(answeringYes("ollamamax install")); !strings.Contains(text, "[y/N]") || !strings.Contains(text, sharedPrompts) {
 		c.t.Errorf("a first installation at a terminal:\n%s", text)
 	}
 	if text := c.root("ollamamax install"); strings.Contains(text, "KV cache") {

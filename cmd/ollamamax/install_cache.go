@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"time"
 
@@ -38,7 +39,11 @@ func offerCache(cmd *cobra.Command, status api.Status, first bool) {
 	fmt.Fprintf(out, "\nTo keep the KV cache of long conversations when a model is unloaded, run %s.\n", asAdministrator("ollamamax cache on"))
 }
 
+// agreesToCache does not ask if input is waiting already, because that is meant for the next command of a script.
 func agreesToCache(ctx context.Context, in io.Reader, out io.Writer) bool {
+	if terminal, is := in.(*os.File); is && hasInput(terminal) {
+		return false
+	}
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	fmt.Fprint(out, "\nThe persistent KV cache keeps your engine from processing long conversations again after a model is unloaded.\n"+

@@ -26,5 +26,14 @@ func inForeground() bool {
 	return err == nil && group == syscall.Getpgrp()
 }
 
+// hasInput reports whether a read from a terminal would return at once. It uses select, because poll ignores devices on macOS.
+func hasInput(terminal *os.File) bool {
+	var readable unix.FdSet
+	fd := int(terminal.Fd())
+	readable.Set(fd)
+	ready, err := unix.Select(fd+1, &readable, nil, nil, &unix.Timeval{})
+	return err == nil && ready > 0
+}
+
 // detach keeps the terminal's Ctrl-C from a node of the demo. The demo stops its nodes itself.
 func detach(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }

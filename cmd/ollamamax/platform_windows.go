@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"os/exec"
 	"syscall"
 )
@@ -10,6 +11,9 @@ func ownedBy(string, int) bool { return true }
 
 // inForeground always returns true, because Windows has no background jobs that share a console.
 func inForeground() bool { return true }
+
+// hasInput always returns false. A console's input also has events of the mouse and the window, so its length says nothing.
+func hasInput(*os.File) bool { return false }
 
 // detach keeps the terminal's Ctrl-C from a node of the demo. The demo stops its nodes itself.
 func detach(cmd *exec.Cmd) {

@@ -1,0 +1,61 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// openTerminal returns both ends of a new pseudo-terminal.
+func openTerminal(t *testing.T) (keyboard, terminal *os.File) {
+	t.Helper()
+	keyboard, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
+	if err != nil {
+		t.Skip(err)
+	}
+	t.Cleanup(func() { keyboard.Close() })
+	number, err := unix.IoctlGetUint32(int(keyboard.Fd()), unix.TIOCGPTN)
+	if err == nil {
+		err = unix.IoctlSetPointerInt(int(keyboard.Fd()), unix.TIOCSPTLCK, 0)
+	}
+	if err == nil {
+		terminal, err = os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|unix.O_NOCTTY, 0)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { terminal.Close() })
+	return keyboard, terminal
+}
+
+// answering types its answer when the question is printed.
+type answering struct {
+	keyboard *os.File
+	answer   string
+}
+
+func (a answering) Write(question []byte) (int, error) {
+	_, err := a.keyboard.WriteString(a.answer)
+	return len(question), err
+}
+
+// A script that is piped into `ssh -tt`, or pasted into a terminal, has its further lines waiting there.
+func TestInputThatWasTypedAheadIsLeftForTheScript(t *testing.T) {
+	for _, line := range []string{"ollamamax pull llama3.2\n", "y\n"} {
+		keyboard, terminal := openTerminal(t)
+		fmt.Fprint(keyboard, line+"exit\n")
+		if agreesToCache(t.Context(), terminal, t.Output()) {
+			t.Errorf("%q counts as consent", line)
+		}
+		next := make([]byte, 100)
+		if n, _ := terminal.Read(next); string(next[:n]) != line {
+			t.Errorf("the script goes on with %q, want %q", next[:n], line)
+		}
+	}
+	keyboard, terminal := openTerminal(t)
+	if !agreesToCache(t.Context(), terminal, answering{keyboard, "y\n"}) {
+		t.Error("a yes after the question does not count")
+	}
+}
