@@ -85,7 +85,8 @@ func (n *Node) checkCache(ctx context.Context, self *cluster.Node) *cacheCheck {
 				continue
 			}
 			key := t.Name() + " " + m.Name
-			p := n.probeRunner(ctx, t, m, last.probes[key])
+			find := func() (promptcache.Runner, error) { return n.findRunner(ctx, t.ID().Name, m, false) }
+			p := probeRunner(ctx, last.probes[key], find)
 			switch {
 			case p.err == nil:
 				c.verified = true
@@ -104,11 +105,14 @@ func (n *Node) checkCache(ctx context.Context, self *cluster.Node) *cacheCheck {
 
 // probeRunner asks a runner once whether it can save. It sends an empty file name, which llama.cpp refuses before it touches a slot,
 // and with another status if it has no folder.
-func (n *Node) probeRunner(ctx context.Context, t cluster.Target, m cluster.Model, last runnerProbe) runnerProbe {
+func probeRunner(ctx context.Context, last runnerProbe, find func() (promptcache.Runner, error)) runnerProbe {
 	if last.runner != nil && last.runner.Awake(ctx) || last.runner == nil && time.Since(last.at) < recheckAfter {
 		return last
 	}
-	r, err := n.findRunner(ctx, t.ID().Name, m, false)
+	r, err := find()
+	if errors.Is(err, runner.ErrNotFound) && last.runner != nil { // the next check decides
+		return runnerProbe{err: errors.New("the model is being unloaded or reloaded")}
+	}
 	if err != nil {
 		return runnerProbe{err: err, at: time.Now()}
 	}
