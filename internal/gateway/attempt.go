@@ -114,7 +114,11 @@ func (g *Gateway) sendAdmitted(ctx context.Context, x *exchange, req *request, a
 func (g *Gateway) sendAs(ctx context.Context, x *exchange, req *request, a *attempt, forPeer func(*http.Request)) (*http.Response, error) {
 	req = g.asCalled(a.target, req).withoutSlowSeed(a.target.Engine)
 	if a.target.Node.ID == g.deps.View().Self {
-		resp, fit, err := g.sendToOwn(ctx, x, req, a.target, &a.outcome)
+		to, there := g.deps.View().Target(a.target.ID()) // the engine may have loaded another window while the request waited
+		if !there {
+			to = a.target
+		}
+		resp, fit, err := g.sendToOwn(ctx, x, req, to, &a.outcome)
 		a.noteFit(fit)
 		return resp, err
 	}
