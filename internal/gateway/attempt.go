@@ -143,9 +143,6 @@ func (a *attempt) close() {
 	if a.resp != nil {
 		_ = a.resp.Body.Close()
 	}
-	if a.leave != nil {
-		a.leave()
-	}
 	if a.buf != nil {
 		putBuffer(a.buf)
 		a.buf = nil
@@ -154,12 +151,15 @@ func (a *attempt) close() {
 	a.endSpan()
 }
 
-// freeSlot ends the watch and the lease, and keeps the response. It may be called twice, and on nil.
+// freeSlot ends the watch and the lease, leaves the engine's line, and keeps the response. It may be called twice, and on nil.
 func (a *attempt) freeSlot() {
 	if a == nil {
 		return
 	}
 	a.watch.stop()
+	if a.leave != nil {
+		a.leave()
+	}
 	a.endLease()
 }
 

@@ -23,7 +23,7 @@ type Prompts interface {
 	Around(context.Context, cluster.Target, cluster.Sending) (*http.Response, *cluster.Restored, error)
 	// MakeWay comes before a request that has an engine of this node load or unload a model.
 	MakeWay(ctx context.Context, engine, model string, unloads bool)
-	// Enter comes before a prompt for such an engine, and leave after its response.
+	// Enter comes before a prompt for such an engine, and leave after its response. leave may be called twice.
 	Enter(ctx context.Context, engine, model string, turn *cluster.Turn) (leave func())
 }
 

@@ -128,3 +128,35 @@ func TestARequestThatHasWaitedGetsTheContextWindowThatIsLoadedNow(t *testing.T) 
 		}
 	})
 }
+
+// slowRetries is a scheduler whose other nodes are busy for a minute.
+type slowRetries struct{ inOrder }
+
+func (s slowRetries) Acquire(ctx context.Context, c *cluster.Claim, tried []cluster.EngineID) (*cluster.Lease, error) {
+	if len(tried) > 0 {
+		time.Sleep(time.Minute)
+	}
+	return s.inOrder.Acquire(ctx, c, tried)
+}
+
+func TestARequestThatWaitsForAnotherNodeHasLeftTheLine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := testNodes("a", "b")
+		g, h, line := withLine(t, nodes, func(node string, _ *http.Request) (*http.Response, error) {
+			if node == "a" {
+				return respond(http.StatusBadRequest, `{"error":"the request exceeds the available context size"}`), nil
+			}
+			return respond(http.StatusOK, shortResponse), nil
+		})
+		g.deps.Scheduler = slowRetries{nodes}
+		var status int
+		var request sync.WaitGroup
+		request.Go(func() { status = do(h, http.MethodPost, "/api/generate", shortPrompt).Code })
+		time.Sleep(time.Second)
+		visits := line.visits.Load()
+		request.Wait()
+		if visits != 0 || status != http.StatusOK {
+			t.Errorf("%d requests were in the line, and the status is %d", visits, status)
+		}
+	})
+}

@@ -40,7 +40,7 @@ type visit struct {
 }
 
 // Enter comes before each prompt for an engine of this node. It returns when the engine can begin with it, and has saved what the
-// prompt would displace. turn is nil for a short prompt. Call leave after the response's body has been closed.
+// prompt would displace. turn is nil for a short prompt. Call leave when the engine is done with it.
 func (k *Keeper) Enter(ctx context.Context, engine, model string, turn *cluster.Turn) (leave func()) {
 	if !slices.Contains(k.place.Load().Engines, engine) {
 		return func() {}
