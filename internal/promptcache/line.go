@@ -135,10 +135,13 @@ func isAmong(model string, loaded []cluster.Loaded) bool {
 // holdsBack reports whether the request at an index must wait.
 func (l *line) holdsBack(index int, loaded []cluster.Loaded) bool {
 	v := l.visits[index]
-	// If another model waits inside the engine, it would be loaded in the gap between two requests, and cause one more load.
+	inUse := slices.ContainsFunc(l.visits, func(other *visit) bool { return other.inside && other.model == v.model })
 	mayBeEvicted := slices.ContainsFunc(l.visits, func(other *visit) bool {
 		return other.inside && other.model != v.model && !isAmong(other.model, loaded)
 	})
+	if inUse && mayBeEvicted { // the other model would be loaded in the gap between two requests, and cause one more load
+		return false
+	}
 	for i, other := range l.visits {
 		sameModel := other.model == v.model
 		switch {
@@ -147,7 +150,7 @@ func (l *line) holdsBack(index int, loaded []cluster.Loaded) bool {
 				return true
 			}
 		case !other.long && !v.long:
-		case sameModel && l.oneSlot[v.model] && !mayBeEvicted, l.rivals[[2]string{v.model, other.model}]:
+		case sameModel && l.oneSlot[v.model], l.rivals[[2]string{v.model, other.model}]:
 			return true
 		}
 	}

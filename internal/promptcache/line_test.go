@@ -127,3 +127,13 @@ func TestNoRequestWaitsThatTheEngineMightServe(t *testing.T) {
 		})
 	}
 }
+
+func TestATurnDoesNotWaitForARivalThatWaitsInsideTheEngine(t *testing.T) {
+	withRival(t, func(a *machine, long *cluster.Turn) {
+		a.arrive("m:latest", nil)
+		a.arrive("other:latest", nil)
+		if !a.arrive("m:latest", long).inside.Load() {
+			t.Error("the turn waits until its model has been evicted")
+		}
+	})
+}
