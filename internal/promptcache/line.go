@@ -18,7 +18,7 @@ const stalledFor = time.Second
 // line has the requests for one engine. Keeper.mu guards it.
 type line struct {
 	visits  []*visit           // in the order of their arrival
-	last    string             // the model of the last request that went in
+	last    string             // the model of the last request that the engine has finished
 	leftAt  time.Time          // when the last request ended
 	oneSlot map[string]bool    // models whose runner serves one request at a time
 	rivals  map[[2]string]bool // models that have evicted each other, in both orders
@@ -53,9 +53,7 @@ func (k *Keeper) Enter(ctx context.Context, engine, model string, turn *cluster.
 		}
 	})
 	leave = sync.OnceFunc(func() {
-		k.changeLine(engine, func(l *line) {
-			l.visits, l.leftAt = slices.DeleteFunc(l.visits, func(other *visit) bool { return other == v }), time.Now()
-		})
+		k.changeLine(engine, func(l *line) { l.remove(v) })
 	})
 	if !k.awaitAdmission(ctx, engine, v) {
 		return leave
@@ -95,11 +93,10 @@ func (k *Keeper) changeLine(engine string, change func(*line)) {
 	l := k.lineOf(engine)
 	l.learnRivals(loaded)
 	change(l)
-	running := l.last
 	// In an Ollama too, requests for the loaded model overtake the others. A request for another model may end their wait.
-	for _, sameModel := range []bool{true, false, true} {
+	for _, anyModel := range []bool{false, true, true} {
 		for i, v := range l.visits {
-			if (v.model == running) == sameModel && !v.inside && !l.holdsBack(i, loaded) {
+			if (anyModel || v.model == l.last) && !v.inside && !l.holdsBack(i, loaded) {
 				l.letIn(v, loaded)
 			}
 		}
@@ -164,8 +161,15 @@ func (l *line) letIn(v *visit, loaded []cluster.Loaded) {
 	if len(loaded) == 1 && !isAmong(v.model, loaded) {
 		l.loading, l.before = v.model, loaded[0]
 	}
-	v.inside, v.switches, l.last = true, l.rivals[[2]string{v.model, l.last}], v.model
+	v.inside, v.switches = true, l.rivals[[2]string{v.model, l.last}]
 	close(v.admitted)
+}
+
+func (l *line) remove(v *visit) {
+	l.visits, l.leftAt = slices.DeleteFunc(l.visits, func(other *visit) bool { return other == v }), time.Now()
+	if v.inside {
+		l.last = v.model
+	}
 }
 
 // learnRivals notes that a model has replaced the only other one before its expiry, and forgets that of models that are loaded together.

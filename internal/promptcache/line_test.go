@@ -137,3 +137,15 @@ func TestATurnDoesNotWaitForARivalThatWaitsInsideTheEngine(t *testing.T) {
 		}
 	})
 }
+
+func TestARequestForAThirdModelDoesNotLetARivalGoFirst(t *testing.T) {
+	withRival(t, func(a *machine, long *cluster.Turn) {
+		a.lists("m:latest", "third:latest")
+		first, rival, second := a.arrive("m:latest", long), a.arrive("other:latest", nil), a.arrive("m:latest", long)
+		a.arrive("third:latest", nil).leave()
+		first.leave()
+		if rival.inside.Load() || !second.inside.Load() {
+			t.Error("the model is evicted while a request waits for it")
+		}
+	})
+}
