@@ -15,6 +15,9 @@ import (
 // stalledFor is how long no client may have read from an engine before the waiting requests go in. Its slot may be free by then.
 const stalledFor = time.Second
 
+// listLag is how long after a request has gone in the engine's list of loaded models may still be older than that.
+const listLag = 5 * time.Second
+
 // line has the requests for one engine. Keeper.mu guards it.
 type line struct {
 	visits  []*visit           // in the order of their arrival
@@ -35,6 +38,7 @@ type visit struct {
 	model    string
 	long     bool
 	inside   bool
+	since    time.Time     // when it went in
 	switches bool          // it evicts the model of the request before it
 	admitted chan struct{} // closed when it is inside
 }
@@ -53,7 +57,8 @@ func (k *Keeper) Enter(ctx context.Context, engine, model string, turn *cluster.
 		}
 	})
 	leave = sync.OnceFunc(func() {
-		k.changeLine(engine, func(l *line) { l.remove(v) })
+		loaded := k.loadedIn(engine)
+		k.changeLine(engine, func(l *line) { l.remove(v, loaded) })
 	})
 	if !k.awaitAdmission(ctx, engine, v) {
 		return leave
@@ -161,14 +166,28 @@ func (l *line) letIn(v *visit, loaded []cluster.Loaded) {
 	if len(loaded) == 1 && !isAmong(v.model, loaded) {
 		l.loading, l.before = v.model, loaded[0]
 	}
-	v.inside, v.switches = true, l.rivals[[2]string{v.model, l.last}]
+	v.inside, v.since, v.switches = true, time.Now(), l.rivals[[2]string{v.model, l.last}]
 	close(v.admitted)
 }
 
-func (l *line) remove(v *visit) {
+// remove ends a visit. A model that the engine has served without listing it has evicted nothing: it has not been loaded, or
+// shares the runner of a listed model with the same weights.
+func (l *line) remove(v *visit, loaded []cluster.Loaded) {
 	l.visits, l.leftAt = slices.DeleteFunc(l.visits, func(other *visit) bool { return other == v }), time.Now()
-	if v.inside {
-		l.last = v.model
+	if !v.inside {
+		return
+	}
+	l.last = v.model
+	if l.loading == v.model {
+		l.loading = ""
+	}
+	if time.Since(v.since) < listLag || isAmong(v.model, loaded) {
+		return
+	}
+	for _, listed := range loaded {
+		other := cluster.CanonicalModel(listed.Name)
+		delete(l.rivals, [2]string{v.model, other})
+		delete(l.rivals, [2]string{other, v.model})
 	}
 }
 

@@ -149,3 +149,27 @@ func TestARequestForAThirdModelDoesNotLetARivalGoFirst(t *testing.T) {
 		}
 	})
 }
+
+func TestModelsThatDoNotEvictEachOtherDoNotWaitForEachOther(t *testing.T) {
+	alone(t, Default(), func(a *machine) {
+		a.reads(2, chat(1, 2))
+		a.arrive("other:latest", nil).leave() // its client gives up before the model is loaded
+		a.lists()                             // ollama stop m
+		a.lists("other:latest")
+		a.lists("m:latest")
+		a.arrive("m:latest", turnOf("ann", chat(1, 3)))
+		if !a.arrive("other:latest", nil).inside.Load() {
+			t.Error("the request waits for a model that it has never evicted")
+		}
+	})
+	// An Ollama runs models with the same weights in one process, and lists that under the name that has last reloaded it.
+	withRival(t, func(a *machine, long *cluster.Turn) {
+		variant := a.arrive("other:latest", nil)
+		time.Sleep(listLag)
+		variant.leave()
+		a.arrive("m:latest", long)
+		if !a.arrive("other:latest", nil).inside.Load() {
+			t.Error("the request waits for a model whose runner it shares")
+		}
+	})
+}
