@@ -36,7 +36,7 @@ type line struct {
 // visit is a request inside an engine, or on its way there.
 type visit struct {
 	model    string
-	long     bool
+	long     bool // it has a long prompt, whose cache may be saved
 	inside   bool
 	since    time.Time     // when it went in
 	switches bool          // it evicts the model of the request before it
@@ -49,7 +49,7 @@ func (k *Keeper) Enter(ctx context.Context, engine, model string, turn *cluster.
 	if !slices.Contains(k.place.Load().Engines, engine) {
 		return func() {}
 	}
-	v := &visit{model: model, long: turn != nil, admitted: make(chan struct{})}
+	v := &visit{model: model, long: turn != nil && k.maySave(engine, model), admitted: make(chan struct{})}
 	k.changeLine(engine, func(l *line) {
 		l.visits = append(l.visits, v)
 		if l.interrupt != nil {
@@ -69,6 +69,18 @@ func (k *Keeper) Enter(ctx context.Context, engine, model string, turn *cluster.
 		k.displace(ctx, engine, model, turn)
 	}
 	return leave
+}
+
+// maySave reports whether the caches of a model are saved. Otherwise waiting here gains nothing.
+func (k *Keeper) maySave(engine, model string) bool {
+	t, there := k.deps.View().SelfNode().Target(engine)
+	if !there {
+		return false
+	}
+	s := k.seatOf(t, model)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return s != nil && s.unable == nil
 }
 
 // awaitAdmission returns false if ctx ends first.

@@ -2,6 +2,7 @@ package promptcache
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -172,4 +173,19 @@ func TestModelsThatDoNotEvictEachOtherDoNotWaitForEachOther(t *testing.T) {
 			t.Error("the request waits for a model whose runner it shares")
 		}
 	})
+}
+
+func TestNoRequestWaitsForAModelWhoseCacheIsNotSaved(t *testing.T) {
+	for name, stop := range map[string]func(*machine, *seat){
+		"paused": func(a *machine, s *seat) { a.giveUp(s, errors.New("no gain")) },
+		"unable": func(a *machine, s *seat) { a.cannot(s, errors.New("no folder")) },
+	} {
+		withRival(t, func(a *machine, long *cluster.Turn) {
+			stop(a, a.allSeats()[0])
+			a.arrive("m:latest", long)
+			if !a.arrive("m:latest", long).inside.Load() {
+				t.Errorf("%s: the request waits", name)
+			}
+		})
+	}
 }
