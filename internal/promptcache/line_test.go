@@ -3,6 +3,9 @@ package promptcache
 import (
 	"context"
 	"errors"
+	"io"
+	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -188,4 +191,25 @@ func TestNoRequestWaitsForAModelWhoseCacheIsNotSaved(t *testing.T) {
 			}
 		})
 	}
+}
+
+// With OLLAMA_KEEP_ALIVE=0, only a request that waits inside the engine keeps the model loaded.
+func TestNoRequestWaitsForAnEngineThatUnloadsAfterEachResponse(t *testing.T) {
+	alone(t, Default(), func(a *machine) {
+		a.reads(2, chat(1, 2))
+		long := turnOf("ann", chat(1, 3))
+		resp, _, err := a.Around(a.t.Context(), a.view().SelfNode().Main(), cluster.Sending{Turn: long, Prompt: func() (*http.Response, error) {
+			a.unload()
+			return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader("answer"))}, nil
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		time.Sleep(time.Second)
+		a.arrive("m:latest", long)
+		if !a.arrive("m:latest", long).inside.Load() {
+			t.Error("the request waits until its model has been unloaded")
+		}
+	})
 }

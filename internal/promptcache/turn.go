@@ -148,20 +148,27 @@ func (k *Keeper) note(ctx context.Context, s *seat, t *talk, took time.Duration)
 	defer cancel()
 	r, err := k.findRunner(ctx, s, false)
 	if err != nil {
+		k.noteSlots(s, t, 0)
 		return
 	}
 	slots, err := r.Slots(ctx)
+	k.noteSlots(s, t, len(slots))
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	_, cached := s.holds(t.asked)
 	s.remember(t)
-	if err == nil {
-		k.lineOf(s.engine).oneSlot[t.Model] = len(slots) == 1
-	}
 	if err == nil && time.Since(t.endedAt) < askTimeout { // later, the slot may have another prompt
 		s.findSlot(t, slots)
 	}
 	if read := float64(t.tokens) * (1 - float64(cached)/float64(t.Bytes)); took > 0 && read >= leastRead {
 		s.reading = min(took.Seconds()/read, guessReading) // the time may include a load, a wait and the answer
 	}
+}
+
+// noteSlots tells the line how many slots the runner has after a turn. Without any, the model may have been unloaded at once, as with
+// OLLAMA_KEEP_ALIVE=0. Only a request that waits inside the engine prevents that.
+func (k *Keeper) noteSlots(s *seat, t *talk, slots int) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.lineOf(s.engine).oneSlot[t.Model] = slots == 1
 }
