@@ -102,7 +102,7 @@ func (k *Keeper) shareWhenIdle(ctx context.Context, s *seat, t *talk, tokens []i
 			continue
 		}
 		r := k.lastRunner(ctx, s)
-		if r == nil { // no model is loaded for this
+		if r == nil || k.overwritesUnsaved(s, t) { // no model is loaded for this, and no conversation lost
 			idleSince = time.Now()
 			continue
 		}
@@ -116,6 +116,17 @@ func (k *Keeper) shareWhenIdle(ctx context.Context, s *seat, t *talk, tokens []i
 		}
 		idleSince = time.Now()
 	}
+}
+
+// overwritesUnsaved reports whether the shared tokens would replace a conversation in the runner that no file could bring back.
+func (k *Keeper) overwritesUnsaved(s *seat, t *talk) bool {
+	k.mu.Lock()
+	old, _ := s.holds(t.asked)
+	k.mu.Unlock()
+	if old == nil || old.Turn == nil { // without a turn, it is known from its file
+		return false
+	}
+	return k.worthOf(s, old).gain >= leastGain
 }
 
 // isIdle reports whether no request has been in an engine's line since a time.

@@ -86,3 +86,13 @@ func TestSessionsThatOverwriteEachOtherAreRestored(t *testing.T) {
 		}
 	})
 }
+
+func TestTheSharedBeginningDoesNotOverwriteAnUnsavedConversation(t *testing.T) {
+	afterTwoSessions(t, func(a *machine) {
+		time.Sleep(time.Second)
+		a.Configure(changed(func(c *Config) { c.DailyWrites = 13 * messageSize })) // the two sessions have used it up
+		a.send("ann", session(3, 4))
+		time.Sleep(2 * time.Minute)
+		a.reads(1, session(3, 5))
+	})
+}
