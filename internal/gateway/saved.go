@@ -25,6 +25,8 @@ type Prompts interface {
 	MakeWay(ctx context.Context, engine, model string, unloads bool)
 	// Enter comes before a prompt for such an engine, and leave after its response. leave may be called twice.
 	Enter(ctx context.Context, engine, model string, turn *cluster.Turn) (leave func())
+	// EnterBeside is Enter for a request that must not take turns with the others for its model.
+	EnterBeside(ctx context.Context, engine, model string, turn *cluster.Turn) (leave func())
 }
 
 const (
@@ -62,6 +64,8 @@ func (g *Gateway) makeWay(ctx context.Context, req *request, a *attempt) {
 	case req.isUnload():
 		g.deps.Prompts.MakeWay(ctx, to.ID().Name, req.Key(), true)
 	case cluster.CloudModel(req.Key()), held.RemoteHost() != "", held.Spread != "": // it runs elsewhere
+	case req.Loads && !loaded, req.has(dialect.NoKeepAlive):
+		a.leave = g.deps.Prompts.EnterBeside(ctx, to.ID().Name, req.Key(), req.turn)
 	case !req.Loads && (generates || req.embeds()):
 		a.leave = g.deps.Prompts.Enter(ctx, to.ID().Name, req.Key(), req.turn)
 	case !loaded:

@@ -24,6 +24,7 @@ type oneAtATime struct {
 	noFiles
 	inside chan struct{}
 	visits atomic.Int32 // requests that have entered and not left
+	beside atomic.Int32
 }
 
 func (*oneAtATime) MakeWay(context.Context, string, string, bool) {}
@@ -41,6 +42,12 @@ func (p *oneAtATime) Enter(ctx context.Context, _, _ string, _ *cluster.Turn) fu
 	case <-ctx.Done():
 		return sync.OnceFunc(func() { p.visits.Add(-1) })
 	}
+}
+
+func (p *oneAtATime) EnterBeside(context.Context, string, string, *cluster.Turn) func() {
+	p.visits.Add(1)
+	p.beside.Add(1)
+	return sync.OnceFunc(func() { p.visits.Add(-1) })
 }
 
 // withLine returns the gateway of the first node, whose engine has such a line.
@@ -159,4 +166,15 @@ func TestARequestThatWaitsForAnotherNodeHasLeftTheLine(t *testing.T) {
 			t.Errorf("%d requests were in the line, and the status is %d", visits, status)
 		}
 	})
+}
+
+func TestALoadOrAPromptThatUnloadsItsModelGoesBesideTheLine(t *testing.T) {
+	for _, body := range []string{`{"model":"n"}`, `{"model":"m","prompt":"hi","stream":false,"keep_alive":0}`} {
+		_, h, line := withLine(t, testNodes("a"), func(string, *http.Request) (*http.Response, error) {
+			return respond(http.StatusOK, shortResponse), nil
+		})
+		if do(h, http.MethodPost, "/api/generate", body); line.beside.Load() != 1 || line.visits.Load() != 0 {
+			t.Errorf("%s: %d requests went beside the line, and %d are still there", body, line.beside.Load(), line.visits.Load())
+		}
+	}
 }

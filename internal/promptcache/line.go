@@ -37,6 +37,7 @@ type line struct {
 type visit struct {
 	model    string
 	long     bool // it has a long prompt, whose cache may be saved
+	beside   bool // see EnterBeside
 	inside   bool
 	since    time.Time     // when it went in
 	switches bool          // it evicts the model of the request before it
@@ -46,10 +47,21 @@ type visit struct {
 // Enter comes before each prompt for an engine of this node. It returns when the engine can begin with it, and has saved what the
 // prompt would displace. turn is nil for a short prompt. Call leave when the engine is done with it.
 func (k *Keeper) Enter(ctx context.Context, engine, model string, turn *cluster.Turn) (leave func()) {
+	return k.enter(ctx, engine, &visit{model: model}, turn)
+}
+
+// EnterBeside is Enter for a request that waits only for other models, and that only other models wait for. That is one which just
+// loads its model and needs no slot, or one after which the engine unloads the model unless it has a further request.
+func (k *Keeper) EnterBeside(ctx context.Context, engine, model string, turn *cluster.Turn) (leave func()) {
+	return k.enter(ctx, engine, &visit{model: model, beside: true}, turn)
+}
+
+func (k *Keeper) enter(ctx context.Context, engine string, v *visit, turn *cluster.Turn) (leave func()) {
 	if !slices.Contains(k.place.Load().Engines, engine) {
 		return func() {}
 	}
-	v := &visit{model: model, long: turn != nil && k.maySave(engine, model), admitted: make(chan struct{})}
+	model := v.model
+	v.long, v.admitted = turn != nil && k.maySave(engine, model), make(chan struct{})
 	k.changeLine(engine, func(l *line) {
 		l.visits = append(l.visits, v)
 		if l.interrupt != nil {
@@ -159,6 +171,7 @@ func (l *line) holdsBack(index int, loaded []cluster.Loaded) bool {
 	for i, other := range l.visits {
 		sameModel := other.model == v.model
 		switch {
+		case sameModel && (v.beside || other.beside):
 		case !other.inside:
 			if sameModel && i < index {
 				return true

@@ -23,10 +23,14 @@ type visitor struct {
 
 // arrive puts a request into the line. It stays inside until it leaves.
 func (m *machine) arrive(model string, turn *cluster.Turn) *visitor {
+	return m.arriveBy(m.Enter, model, turn)
+}
+
+func (m *machine) arriveBy(enter func(context.Context, string, string, *cluster.Turn) func(), model string, turn *cluster.Turn) *visitor {
 	ctx, cancel := context.WithCancel(m.t.Context())
 	v := &visitor{leave: func() { cancel(); time.Sleep(time.Second) }}
 	go func() {
-		leave := m.Enter(ctx, "", model, turn)
+		leave := enter(ctx, "", model, turn)
 		v.inside.Store(true)
 		<-ctx.Done()
 		leave()
@@ -210,6 +214,29 @@ func TestNoRequestWaitsForAnEngineThatUnloadsAfterEachResponse(t *testing.T) {
 		a.arrive("m:latest", long)
 		if !a.arrive("m:latest", long).inside.Load() {
 			t.Error("the request waits until its model has been unloaded")
+		}
+	})
+}
+
+func TestALoadWaitsOnlyForItsRivals(t *testing.T) {
+	withRival(t, func(a *machine, long *cluster.Turn) {
+		first := a.arrive("m:latest", long)
+		load, second := a.arriveBy(a.EnterBeside, "other:latest", nil), a.arrive("m:latest", long)
+		first.leave()
+		if load.inside.Load() || !second.inside.Load() {
+			t.Error("the load evicts a model for which a request waits")
+		}
+		if !a.arriveBy(a.EnterBeside, "m:latest", nil).inside.Load() {
+			t.Error("a load waits for a response of its own model")
+		}
+	})
+}
+
+func TestNoRequestWaitsUntilAnotherHasUnloadedItsModel(t *testing.T) {
+	withRival(t, func(a *machine, long *cluster.Turn) {
+		a.arriveBy(a.EnterBeside, "m:latest", long)
+		if !a.arrive("m:latest", long).inside.Load() {
+			t.Error("the request waits")
 		}
 	})
 }
