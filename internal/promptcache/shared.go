@@ -95,12 +95,16 @@ func (k *Keeper) commonTokens(a, b *File) []int32 {
 func (k *Keeper) shareWhenIdle(ctx context.Context, s *seat, t *talk, tokens []int32) {
 	began, idleSince := time.Now(), time.Now()
 	for periodic.Sleep(ctx, time.Second) && time.Since(began) < shareEvery {
-		if k.deps.Busy(s.engine) > 0 || !k.isIdle(s.engine, idleSince) {
+		if k.ownerIsGone(&File{Owner: t.Owner}) {
+			return
+		}
+		if k.deps.Busy(s.engine) > 0 || !k.isIdle(s.engine, idleSince) || !k.serves(s.engine) {
 			idleSince = time.Now()
 		}
 		if time.Since(idleSince) < shareAfter {
 			continue
 		}
+		k.saveNow(ctx, 1, func(other *seat) bool { return other == s }) // the tokens will take the slot of a conversation
 		r := k.lastRunner(ctx, s)
 		if r == nil || k.overwritesUnsaved(s, t) { // no model is loaded for this, and no conversation lost
 			idleSince = time.Now()
@@ -127,6 +131,12 @@ func (k *Keeper) overwritesUnsaved(s *seat, t *talk) bool {
 		return false
 	}
 	return k.worthOf(s, old).gain >= leastGain
+}
+
+// serves reports whether the cluster may use an engine. It may not if the node is drained, or the machine's owner needs it.
+func (k *Keeper) serves(engine string) bool {
+	t, there := k.deps.View().SelfNode().Target(engine)
+	return there && t.Serves() && !k.deps.State().Members[k.deps.Self].Draining
 }
 
 // isIdle reports whether no request has been in an engine's line since a time.
