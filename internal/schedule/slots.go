@@ -227,7 +227,7 @@ func (a *attempt) isLate(alone float64, now time.Time) bool {
 // learnSlots learns from a complete answer how many requests the engine takes.
 func (s *Scheduler) learnSlots(a *attempt, o cluster.Outcome, now time.Time) {
 	p, timed := a.pair, o.Total > 0 && o.Eval > 0
-	waited := timed && boundedSeconds(o.Total-o.Load-o.Prefill-o.Eval) > lateAfter
+	waited := timed && (boundedSeconds(o.Total-o.Load-o.Prefill-o.Eval) > lateAfter || a.waitedInNode(o, now))
 	if a.beganAt.IsZero() { // not a stream, so firstToken was not called
 		usual := a.learnSilence(o.OutputTokens, now)
 		a.learnLimit(now, waited || !timed && usual > 0 && a.isLate(usual.Seconds(), now))
@@ -239,6 +239,13 @@ func (s *Scheduler) learnSlots(a *attempt, o cluster.Outcome, now time.Time) {
 	if a.undecided {
 		p.countUndecidedProbe(now)
 	}
+}
+
+// waitedInNode reports whether the engine got a request only after another one had ended, and clearly later than it was sent.
+// A node with a persistent KV cache holds such a request back, so the wait is not in the engine's times.
+func (a *attempt) waitedInNode(o cluster.Outcome, now time.Time) bool {
+	arrived := now.Add(-o.Total)
+	return !a.firstEndAt.IsZero() && arrived.Sub(a.firstEndAt).Seconds() > -lateAfter && a.firstEndAt.Sub(a.sentAt).Seconds() > 2*lateAfter
 }
 
 // countUndecidedProbe counts a probe that did not show whether the engine has more slots. After many of them, it assumes that they

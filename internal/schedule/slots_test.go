@@ -125,6 +125,32 @@ func TestSlotsAreLearnedFromAnswersThatBeginTogether(t *testing.T) {
 	}
 }
 
+// With a persistent KV cache, a request waits for the slot in the engine's node, and the engine's times leave that out.
+func TestAProbeThatHasWaitedInTheNodeIsNotRepeatedAtOnce(t *testing.T) {
+	const answer = 5 * time.Second
+	pauseAfter := func(total time.Duration) (pause time.Duration) {
+		synctest.Test(t, func(t *testing.T) {
+			s := scheduler(t, Default(), loaded(ready("a", "m"), "m", 0))
+			done := func(l *cluster.Lease, total time.Duration) {
+				time.Sleep(answer)
+				l.Done(cluster.Outcome{Result: cluster.Answered, First: total, OutputTokens: 20, Total: total, Eval: answer})
+			}
+			done(s.Try(prompt(1), nil), answer)
+			first, probe := s.Try(prompt(1), nil), s.Try(prompt(1), nil)
+			if probe == nil {
+				t.Fatal("no probe")
+			}
+			done(first, answer)
+			done(probe, total)
+			pause = time.Until(s.engineState(cluster.EngineID{Node: "a"}).pair("m:latest").probeAt)
+		})
+		return pause
+	}
+	if inEngine, inNode := pauseAfter(2*answer), pauseAfter(answer); inNode != inEngine {
+		t.Errorf("the next probe comes after %v, but after %v if this one has waited in the engine", inNode, inEngine)
+	}
+}
+
 // The engine serves one request at a time and reports no times. Answers of different lengths wait inside.
 func TestAnEngineWithOneSlotIsNotCreditedWithMore(t *testing.T) {
 	for name, tokens := range map[string]func(seconds float64) int{
