@@ -32,6 +32,8 @@ const (
 	whyOnlyMLX = "all of the engine's models use MLX, which cannot save its KV cache"
 )
 
+var errAsleep = errors.New("the runner sleeps")
+
 // cacheCheck is the result of the last check. It is immutable.
 type cacheCheck struct {
 	hidden   bool      // this node shares its processes and files with no engine that a user has started
@@ -94,6 +96,7 @@ func (n *Node) checkCache(ctx context.Context, self *cluster.Node) *cacheCheck {
 				c.trouble = fmt.Sprintf("%s: %v; if that does not help, update the engine", m.Name, p.err)
 			case errors.Is(p.err, runner.ErrNotFound), errors.Is(p.err, runner.ErrUnsafe):
 				c.trouble = fmt.Sprintf("%s: %v", m.Name, p.err)
+			case errors.Is(p.err, errAsleep):
 			default: // it may still be loading
 				continue
 			}
@@ -117,9 +120,9 @@ func probeRunner(ctx context.Context, last runnerProbe, find func() (promptcache
 		return runnerProbe{err: err, at: time.Now()}
 	}
 	if !r.Awake(ctx) { // the request would wake it
-		return runnerProbe{err: errors.New("the runner sleeps")}
+		return runnerProbe{err: errAsleep, at: time.Now()}
 	}
-	if _, _, err = r.Save(ctx, 0, ""); errors.Is(err, runner.ErrRefused) {
+	if _, _, err = r.Save(ctx, 0, ""); errors.Is(err, runner.ErrInvalid) {
 		err = nil
 	}
 	return runnerProbe{runner: r, err: err}

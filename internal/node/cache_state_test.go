@@ -18,7 +18,7 @@ type savingRunner struct {
 func (r *savingRunner) Awake(context.Context) bool { return !r.ended }
 
 func (r *savingRunner) Save(context.Context, int, string) (int, int64, error) {
-	return 0, 0, runner.ErrRefused
+	return 0, 0, runner.ErrInvalid
 }
 
 func TestAReloadIsNotReportedAsAMissingRunner(t *testing.T) {
@@ -47,5 +47,29 @@ func TestAReloadIsNotReportedAsAMissingRunner(t *testing.T) {
 	_ = check(nil)
 	if err := check(nil); !errors.Is(err, runner.ErrNotFound) {
 		t.Errorf("a runner that stays missing: %v", err)
+	}
+}
+
+// failingRunner responds to every save with an error of its own, such as status 503 while it loads.
+type failingRunner struct{ savingRunner }
+
+func (*failingRunner) Save(context.Context, int, string) (int, int64, error) {
+	return 0, 0, runner.ErrRefused
+}
+
+func TestOnlyARunnerThatChecksTheFileNameCountsAsAbleToSave(t *testing.T) {
+	if probeRunner(t.Context(), runnerProbe{}, func() (promptcache.Runner, error) { return &failingRunner{}, nil }).err == nil {
+		t.Error("a failing runner counts")
+	}
+}
+
+func TestASleepingRunnerIsNotSearchedForAtEveryCheck(t *testing.T) {
+	searches := 0
+	find := func() (promptcache.Runner, error) {
+		searches++
+		return &savingRunner{ended: true}, nil
+	}
+	if probeRunner(t.Context(), probeRunner(t.Context(), runnerProbe{}, find), find); searches != 1 {
+		t.Errorf("%d searches", searches)
 	}
 }

@@ -31,6 +31,8 @@ var (
 	ErrNoFolder = errors.New("the engine cannot save this model's KV cache")
 	// ErrRefused says that the server has refused a file or a request, and goes on working.
 	ErrRefused = errors.New("llama.cpp rejected")
+	// ErrInvalid is an ErrRefused for which the request itself is to blame.
+	ErrInvalid = fmt.Errorf("%w a request to", ErrRefused)
 )
 
 // Facts describe a runner. They do not change while it runs.
@@ -166,6 +168,8 @@ func (s *Server) call(ctx context.Context, path string, body map[string]any) (gj
 		return gjson.Result{}, fmt.Errorf("read llama.cpp's %s: %w", path, err)
 	case resp.StatusCode == http.StatusNotImplemented:
 		return gjson.Result{}, fmt.Errorf("%w; if the model was loaded before you ran `ollamamax cache on`, reload it", ErrNoFolder)
+	case resp.StatusCode == http.StatusBadRequest:
+		return gjson.Result{}, fmt.Errorf("%w %s: status 400: %.200q", ErrInvalid, path, gjson.GetBytes(data, "error.message").Str)
 	case resp.StatusCode != http.StatusOK:
 		return gjson.Result{}, fmt.Errorf("%w %s: status %d: %.200q", ErrRefused, path, resp.StatusCode, gjson.GetBytes(data, "error.message").Str)
 	}
