@@ -53,7 +53,7 @@ func TestTheSharedBeginningIsNotProcessedAfterARevocationOrADrain(t *testing.T) 
 	}
 }
 
-func TestTheSharedBeginningDoesNotOverwriteAnUnsavedConversation(t *testing.T) {
+func TestTheSharedBeginningComesAfterALateSave(t *testing.T) {
 	// With half of the daily limit used, a save waits longer than shareAfter.
 	cfg := changed(func(c *Config) { c.DailyWrites = 24 * messageSize })
 	alone(t, cfg, func(a *machine) {

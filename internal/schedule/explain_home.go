@@ -80,7 +80,7 @@ func whyHome(round *round, c *conversation, taken *offer) string {
 	switch {
 	case taken.isHome && taken.restores != nil:
 		return "the session stays: its prompt is in the persistent KV cache"
-	case taken.isHome && taken.lostBytes > 0:
+	case taken.isHome && (taken.lostBytes > 0 || taken.cachedBytes == 0):
 		return "the session stays: its prompt is no longer cached, but another node would be slower"
 	case taken.isHome:
 		return fmt.Sprintf("the session stays: %d%% of its prompt is cached there", 100*taken.cachedBytes/max(c.bytes, 1))

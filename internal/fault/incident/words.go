@@ -53,9 +53,10 @@ var vocabulary = map[cluster.FaultClass]words{
 		"The cluster keeps retrying the replication", "Run `ollamamax plans` to see why, or `ollamamax pull {first}` to pull the model again"},
 	cluster.QuorumAtRisk: {cluster.Warning, "The cluster has no quorum, so configuration changes must wait", "Too many voters are offline",
 		"Requests are served as usual", "Start the nodes that are offline"},
-	cluster.PromptCut: {cluster.Warning, "Prompts for {model} were truncated", "They were longer than the context window of every node that could serve them",
-		"A context window grows as far as context.max and the node's memory allow. Beyond that, Ollama truncates the prompt, and a response header reports that",
-		"Run `ollamamax explain {first}` to see the limits. Raise context.max, or free memory with a smaller model or OLLAMA_KV_CACHE_TYPE=q8_0. " +
+	cluster.PromptCut: {cluster.Warning, "Prompts for {model} were truncated", "The prompts did not fit the context window of any node that could serve them",
+		"Unless context.enabled is false, a context window grows as far as context.max and the node's memory allow. " +
+			"Beyond that, Ollama truncates the prompt, and a response header reports that",
+		"Run `ollamamax explain {first}` to see the largest windows. Check context.enabled and raise context.max, or free memory with a smaller model or OLLAMA_KV_CACHE_TYPE=q8_0. " +
 			"If the model does not support a longer context, shorten the prompts"},
 	cluster.Overload: {cluster.Warning, "Requests for {model} are queued for a long time", "More requests are arriving than the nodes can serve",
 		"Users take turns in the queue, so nobody has to wait for all of another user's requests", "Add a replica on another node with `ollamamax place {first} --also NODE`"},
