@@ -29,6 +29,7 @@ try {
   await page.goto(link)
   await text('The cluster is healthy.')
   assert(!page.url().includes('omx_'), 'the code stays in the address')
+  await page.waitForFunction(() => performance.getEntriesByName('first-contentful-paint').length) // reported only after the frame is on the screen
   const paint = await page.evaluate(() => performance.getEntriesByName('first-contentful-paint')[0].startTime)
   const bytes = await page.evaluate(() => [...performance.getEntriesByType('resource'), ...performance.getEntriesByType('navigation')].reduce((sum, e) => sum + e.encodedBodySize, 0))
   assert((!quiet || paint < 1000) && bytes < 150_000, `first paint after ${paint} ms, ${bytes} bytes`)
