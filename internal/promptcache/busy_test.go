@@ -89,3 +89,17 @@ func TestTheSpeedOfReadingIsTheEnginesOwnFigure(t *testing.T) {
 		}
 	}
 }
+
+// Two kilobytes can be more than a batch of tokens, so they do not show that the model ignores restored caches.
+func TestANewConversationThatDiffersOnlyInAShortMessageDoesNotPauseAModel(t *testing.T) {
+	alone(t, Default(), func(a *machine) {
+		a.reads(6, chat(1, 6))
+		a.with(func() { a.forwardOnly = true })
+		a.unload()
+		s := a.seatOf(a.view().SelfNode().Main(), "m:latest")
+		turn := turnOf("ann", chat(1, 2))
+		older := prompt{Bytes: turn.Bytes + 2000, Marks: []mark{{turn.Prefix[1].Digest, turn.Bytes}}}
+		a.blame(s, askedOf(turn), &restored{plan: &plan{way: way{file: &File{Prompt: older}}}, alone: true, seen: true}, time.Second)
+		a.reads(1, chat(1, 7))
+	})
+}

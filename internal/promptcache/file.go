@@ -137,11 +137,14 @@ func (a asked) common(p prompt) int {
 // continues reports whether the turn has nearly all of an earlier prompt, and so can stand for it.
 func (a asked) continues(p prompt) bool { return a.common(p) >= p.Bytes-p.Bytes/10 }
 
-// reaches reports whether the turn has all of an earlier prompt, but for about a batch of tokens. Any model can go back so far.
+// reaches reports whether the turn has all of an earlier prompt, but for about a batch of tokens. It estimates them from bytes.
 func (a asked) reaches(p prompt) bool {
 	const batchBytes = 512 * guessBytes
 	return a.common(p) >= p.Bytes-batchBytes
 }
+
+// follows reports whether the turn is probably the next one after an earlier prompt. Every model can then reuse that prompt's cache.
+func (a asked) follows(p prompt) bool { return a.continues(p) && a.reaches(p) }
 
 // tokensIn returns about how many of a file's tokens the turn can use.
 func (a asked) tokensIn(f *File) int {

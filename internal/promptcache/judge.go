@@ -101,7 +101,7 @@ func (k *Keeper) blame(s *seat, a asked, res *restored, first time.Duration) {
 	case !res.alone: // another request may be the cause
 	case res.file.Shared: // the prompt may leave it earlier than its marks tell
 		k.missed(s, a, res.file, errors.New("the engine did not use the saved system prompt"))
-	case res.seen && res.cached == 0 && !a.reaches(res.file.Prompt): // sliding-window and hybrid models cannot go far back
+	case res.seen && res.cached == 0 && !a.follows(res.file.Prompt): // sliding-window and hybrid models cannot go far back
 		k.mu.Lock()
 		s.goesBackAt = time.Now().Add(firstPause)
 		k.mu.Unlock()

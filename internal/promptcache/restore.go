@@ -41,7 +41,7 @@ func (k *Keeper) planFor(s *seat, a asked, binding string, cached int) (best *pl
 	mayBorrow := time.Now().After(s.goesBackAt)
 	k.mu.Unlock()
 	for _, w := range k.waysFor(a, k.ownList(), k.deps.Self, s.origin, binding) {
-		if !mayBorrow && !a.reaches(w.file.Prompt) {
+		if !mayBorrow && !a.follows(w.file.Prompt) {
 			continue
 		}
 		p := &plan{way: w, perToken: k.secondsPerToken(s, w.file.Reading)}
