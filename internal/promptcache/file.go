@@ -27,9 +27,9 @@ type File struct {
 	Size    int64  `json:"size"`   // bytes
 	Sum     string `json:"sum"`    // see newSum
 
-	// ForwardOnly says that the model cannot go far back in the file.
+	// ForwardOnly says that the model can roll this KV cache back by only about one batch of tokens.
 	ForwardOnly bool `json:"forward_only,omitempty"`
-	// Shared says that the file has only the beginning that several conversations have in common. No conversation replaces it.
+	// Shared says that the file has only the prefix that several conversations share. No conversation replaces it.
 	Shared bool `json:"shared,omitempty"`
 
 	SavedAt      time.Time `json:"saved_at"`

@@ -21,8 +21,8 @@ type talk struct {
 	// unjudged is set if this is a file that has been restored, and has had no answer yet.
 	unjudged *restored
 
-	restored bool // its beginning came from a file
-	shared   bool // it is no turn, but the beginning of several conversations
+	restored bool // its prefix was restored from a file
+	shared   bool // this is the shared prefix of several conversations, and not a turn
 
 	unsaved    bool // and still in its slot, as far as known
 	slot, task int
@@ -120,7 +120,7 @@ func (s *seat) holds(a asked) (best *talk, common int) {
 	return best, common
 }
 
-// isForwardOnly reports whether the model is known not to go far back in its cache. The caller holds Keeper.mu.
+// isForwardOnly reports whether the model is known to be unable to roll its KV cache back far. The caller holds Keeper.mu.
 func (s *seat) isForwardOnly() bool {
 	return s.runner != nil && s.runner.Facts().ForwardOnly || time.Now().Before(s.goesBackAt)
 }

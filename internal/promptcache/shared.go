@@ -11,8 +11,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
-// Sliding-window and hybrid models cannot go far back in a KV cache, so a new session of an agent gains nothing from the file of an
-// older one. When two conversations of one API key begin alike, the idle runner processes their common tokens, and that is saved too.
+// Sliding-window and hybrid models cannot roll a KV cache back far, so a new session of an agent gains nothing from the file of an
+// older one. When two conversations of one API key share a prefix, the idle runner processes that prefix, and the node saves it.
 
 const (
 	// shareAfter is how long the engine must have been idle.
@@ -24,7 +24,7 @@ const (
 	leastStep = 512
 )
 
-// planShared has the beginning saved that a new file has in common with another conversation, if a third one would need that.
+// planShared plans to save the prefix that a new file shares with another conversation, if a third one would need it.
 // It must be called before the new file replaces older ones.
 func (k *Keeper) planShared(s *seat, t *talk, f *File) {
 	if !f.ForwardOnly || f.Shared {
@@ -115,7 +115,7 @@ func (k *Keeper) shareWhenIdle(ctx context.Context, s *seat, t *talk, tokens []i
 			k.save(ctx, s, t, k.worthOf(s, t))
 		}
 		if !errors.Is(err, errInUse) {
-			k.deps.Log.Debug("processed the beginning that conversations share", "model", s.model.Name, "tokens", len(tokens), "error", err)
+			k.deps.Log.Debug("processed a shared prefix", "model", s.model.Name, "tokens", len(tokens), "error", err)
 			return
 		}
 		idleSince = time.Now()

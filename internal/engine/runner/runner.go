@@ -45,7 +45,7 @@ type Facts struct {
 	Context int
 	// Memory is the number of bytes in which the runner keeps prompts beside its slots.
 	Memory int64
-	// ForwardOnly says that the model has a sliding window or a recurrent state, so that it cannot go far back in its cache.
+	// ForwardOnly says that the model has a sliding window or a recurrent state, so that it cannot roll its KV cache back far.
 	ForwardOnly bool
 }
 
