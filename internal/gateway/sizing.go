@@ -195,11 +195,14 @@ func (s *sizing) prepare(ctx context.Context, c window.Choice, req *request) (st
 		return true, nil
 	}
 	began := time.Now()
-	status, _, err := s.g.askEngine(ctx, s.x, s.to, req.loading(req.keptFields()...).done(), maxRefusal)
+	status, text, err := s.g.askEngine(ctx, s.x, s.to, req.loading(req.keptFields()...).done(), maxRefusal)
 	if err != nil {
 		return false, err
 	}
 	s.fit.loading += time.Since(began)
+	if s.isAtFault(status, text) { // the prompt will get the same error
+		return true, nil
+	}
 	return s.g.deps.Windows.Stands(s.refreshed(ctx), c, status == http.StatusInternalServerError), nil
 }
 
@@ -212,7 +215,8 @@ func (s *sizing) settle(ctx context.Context, c window.Choice, policy truncation,
 	}
 	text := peek(resp)
 	if !cluster.SaysTooLong(text) {
-		failedToLoad := c.Untried && resp.StatusCode == http.StatusInternalServerError && !sizer.Stands(s.refreshed(ctx), c, true)
+		failed := resp.StatusCode == http.StatusInternalServerError && !s.isAtFault(resp.StatusCode, []byte(text))
+		failedToLoad := c.Untried && failed && !sizer.Stands(s.refreshed(ctx), c, true)
 		sizer.End(c, false)
 		return !failedToLoad
 	}
@@ -230,6 +234,11 @@ func (s *sizing) settle(ctx context.Context, c window.Choice, policy truncation,
 		return false
 	}
 	return true
+}
+
+// isAtFault reports whether the engine has rejected the request itself, as for an invalid option. That says nothing about the window.
+func (s *sizing) isAtFault(status int, body []byte) bool {
+	return status == http.StatusInternalServerError && rejectsRequest(dialect.ErrorMessage(status, body), s.req)
 }
 
 // refreshed reads the engine's lists again, and returns the engine with them.

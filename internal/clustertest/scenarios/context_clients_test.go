@@ -1,0 +1,50 @@
+package scenarios
+
+import (
+	"bytes"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/machine/machinetest"
+)
+
+// checksOptions makes the engine refuse a string in the option "stop" as an Ollama does: with status 500, and before it loads the model.
+func checksOptions(s *clustertest.Setup) {
+	s.WrapEngine = func(next http.Handler) http.Handler {
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			body, _ := io.ReadAll(r.Body)
+			r.Body = io.NopCloser(bytes.NewReader(body))
+			if gjson.GetBytes(body, "options.stop").Type == gjson.String {
+				http.Error(w, `{"error":"option \"stop\" must be of type array"}`, http.StatusInternalServerError)
+				return
+			}
+			next.ServeHTTP(w, r)
+		})
+	}
+}
+
+func TestAWindowStillGrowsAfterARequestWithAnInvalidOption(t *testing.T) {
+	for name, machine := range map[string]clustertest.Option{"on a GPU": withGPU, "on a CPU": withoutGPU} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				a := c.Start(1, truncating, machine, checksOptions)[0]
+				expect(t, 200, askLong(a, 0, 20))
+				time.Sleep(news)
+				expect(t, 500, a.Ask("POST", "/api/generate", `{"model":"m","options":{"stop":"x"},"prompt":"`+strings.Repeat("and ", 9000)+`"}`))
+				time.Sleep(news)
+				expect(t, 200, askLong(a, 0, 9000))
+				expectEngine(t, a, 2, 0, 16384)
+			})
+		})
+	}
+}
+
+func withoutGPU(s *clustertest.Setup) {
+	s.Machine = machinetest.New(s.Config.Node.Name, "linux", "amd64", 64).Disk(500).System()
+}
