@@ -270,9 +270,23 @@ func (r *Request) readOptions(options rawjson.Value) {
 				r.add(OwnContext, true)
 			}
 		case "num_batch", "num_gpu", "main_gpu", "use_mmap", "num_thread", "draft_num_predict":
-			r.Runner += uint64(crc32.Update(crc32.ChecksumIEEE(key), crc32.IEEETable, value)) // a sum does not depend on the order
+			if !keepsRunner(key, value) {
+				r.Runner += uint64(crc32.Update(crc32.ChecksumIEEE(key), crc32.IEEETable, value)) // a sum does not depend on the order
+			}
 		}
 	}
+}
+
+// keepsRunner reports whether Ollama does not reload a model for an option's value. It skips null, except in the two options whose
+// mere presence turns off an automatic choice.
+func keepsRunner(key rawjson.Escaped, value rawjson.Value) bool {
+	switch string(key) {
+	case "num_batch", "draft_num_predict":
+		return false
+	case "num_gpu":
+		return value.IsNull() || string(value) == "-1"
+	}
+	return value.IsNull()
 }
 
 // maxAsked bounds the numbers in a request, so that the product of two fits.

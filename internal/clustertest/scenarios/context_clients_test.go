@@ -48,3 +48,16 @@ func TestAWindowStillGrowsAfterARequestWithAnInvalidOption(t *testing.T) {
 func withoutGPU(s *clustertest.Setup) {
 	s.Machine = machinetest.New(s.Config.Node.Name, "linux", "amd64", 64).Disk(500).System()
 }
+
+func TestAWindowIsSharedWithARequestWhoseOptionsChangeNothing(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, truncating)[0]
+		for _, options := range []string{`{"num_ctx":null,"num_gpu":null,"num_thread":null}`, `{"num_gpu":-1}`} {
+			expect(t, 200, askLong(a, 0, 9000))
+			time.Sleep(news)
+			expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"m","prompt":"a","options":`+options+`}`))
+			time.Sleep(news)
+		}
+		expectEngine(t, a, 2, 0, 16384)
+	})
+}
