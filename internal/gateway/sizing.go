@@ -48,7 +48,7 @@ func (g *Gateway) sendToOwn(ctx context.Context, x *exchange, req *request, to c
 	case !sized:
 	case req.isUnload():
 		g.deps.Windows.Unloaded(held)
-	case generates:
+	case generates, !req.embeds(): // the Sizer must also know of a reload that it cannot prevent
 		s := sizing{g: g, x: x, req: req, to: to, outcome: o, length: req.promptLength(), memory: loan{of: &g.bodies}}
 		defer s.memory.giveBack()
 		s.need = s.needOf(held)
@@ -67,7 +67,9 @@ func (g *Gateway) sendToOwn(ctx context.Context, x *exchange, req *request, to c
 func (s *sizing) needOf(held cluster.Model) window.Need {
 	req := s.req
 	need := window.Need{Model: held, NumCtx: req.NumCtx, Options: req.Runner, Prompt: s.length.likely, Output: req.MaxTokens}
+	_, generates := dialect.FormOf(req.Path)
 	switch {
+	case !generates: // a route such as that for transcriptions cannot ask for a window
 	case req.has(dialect.OwnContext) && req.NumCtx == 0: // the engine makes what it will of such a value
 		need.NumCtx = 1
 	case req.OneVariant:

@@ -61,3 +61,24 @@ func TestAWindowIsSharedWithARequestWhoseOptionsChangeNothing(t *testing.T) {
 		expectEngine(t, a, 2, 0, 16384)
 	})
 }
+
+func TestAWindowStillGrowsAfterRequestsThatCannotShareIt(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, truncating, func(s *clustertest.Setup) {
+			s.WrapEngine = func(next http.Handler) http.Handler {
+				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					r.URL.Path = strings.TrimSuffix(r.URL.Path, "/compact") // an Ollama asks itself for the summary
+					next.ServeHTTP(w, r)
+				})
+			}
+		})[0]
+		for range 3 {
+			expect(t, 200, askLong(a, 0, 9000))
+			time.Sleep(news)
+			expect(t, 200, a.Ask("POST", "/v1/responses/compact", `{"model":"m","input":"a"}`))
+			time.Sleep(news)
+		}
+		expect(t, 200, askLong(a, 0, 9000))
+		expectEngine(t, a, 8, 0, 16384)
+	})
+}
