@@ -69,18 +69,28 @@ func (r *Request) readPrompt(name string, value rawjson.Value) {
 	r.Prompt.ImageBytes += size
 }
 
-// imagesIn returns how many images a list of messages has, and how many of its bytes they are.
+// imagesIn returns how many images a list of messages has, and how many of its bytes they are. Like Ollama, it counts a recording
+// as an image.
 func imagesIn(messages rawjson.Value) (images, size int) {
-	if !bytes.Contains(messages, []byte("image")) {
+	if !bytes.Contains(messages, []byte("image")) && !bytes.Contains(messages, []byte("input_audio")) {
 		return 0, 0
+	}
+	count := func(part rawjson.Value) {
+		if n := len(part.Get("image_url")) + len(part.Get("source")) + len(part.Get("input_audio")); n > 0 {
+			images, size = images+1, size+n
+		}
 	}
 	for message := range messages.Elements {
 		list := message.Get("images")
 		images, size = images+countElements(list), size+len(list)
 		for part := range message.Get("content").Elements {
-			if n := len(part.Get("image_url")) + len(part.Get("source")); n > 0 {
-				images, size = images+1, size+n
+			count(part)
+			for inner := range part.Get("content").Elements { // a tool's result on /v1/messages
+				count(inner)
 			}
+		}
+		for part := range message.Get("output").Elements { // a tool's result on /v1/responses
+			count(part)
 		}
 	}
 	return images, size

@@ -82,3 +82,25 @@ func TestAWindowStillGrowsAfterRequestsThatCannotShareIt(t *testing.T) {
 		expectEngine(t, a, 8, 0, 16384)
 	})
 }
+
+func TestAWindowDoesNotGrowForTheBytesOfAnImage(t *testing.T) {
+	image := strings.Repeat("AAAA", 40_000)
+	for path, conversation := range map[string]string{
+		"/v1/messages": `"max_tokens":2,"messages":[{"role":"user","content":[{"type":"tool_result","tool_use_id":"1","content":[` +
+			`{"type":"image","source":{"type":"base64","media_type":"image/png","data":"` + image + `"}}]}]}]`,
+		"/v1/responses": `"input":[{"type":"function_call_output","call_id":"1","output":[` +
+			`{"type":"input_image","image_url":"data:image/png;base64,` + image + `"}]}]`,
+		"/v1/chat/completions": `"messages":[{"role":"user","content":[` +
+			`{"type":"input_audio","input_audio":{"format":"wav","data":"` + image + `"}}]}]`,
+	} {
+		t.Run(path, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				a := c.Start(1, truncating)[0]
+				expect(t, 200, askLong(a, 0, 20))
+				time.Sleep(news)
+				expect(t, 200, a.Ask("POST", path, `{"model":"m",`+conversation+`}`))
+				expectEngine(t, a, 1, 0, 4096)
+			})
+		})
+	}
+}
