@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/iotest"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 func TestANewConversationThatCannotBorrowDoesNotPauseAModel(t *testing.T) {
@@ -101,5 +103,31 @@ func TestANewConversationThatDiffersOnlyInAShortMessageDoesNotPauseAModel(t *tes
 		older := prompt{Bytes: turn.Bytes + 2000, Marks: []mark{{turn.Prefix[1].Digest, turn.Bytes}}}
 		a.blame(s, askedOf(turn), &restored{plan: &plan{way: way{file: &File{Prompt: older}}}, alone: true, seen: true}, time.Second)
 		a.reads(1, chat(1, 7))
+	})
+}
+
+func TestASessionIsSavedBeforeAnotherOverwritesIt(t *testing.T) {
+	t.Run("with a short first message", func(t *testing.T) {
+		alone(t, Default(), func(a *machine) {
+			short := func(name uint64) *cluster.Turn {
+				turn := turnOf("ann", append(chat(1, 2), name*1000))
+				turn.Bytes = turn.Prefix[1].Bytes + 2000
+				turn.Prefix[2].Bytes = turn.Bytes
+				return turn
+			}
+			a.sendTurn(short(2), append(chat(1, 2), 2000))
+			a.Enter(a.t.Context(), "", "m:latest", short(3))()
+			a.has(1)
+		})
+	})
+	t.Run("on a slow disk", func(t *testing.T) {
+		alone(t, Default(), func(a *machine) {
+			a.with(func() { a.saveTakes = 2 * time.Second }) // a fifth of what the save of one message spares
+			a.reads(1, chat(9, 1))
+			a.has(1)
+			a.send("ann", session(2, 2))
+			a.Enter(a.t.Context(), "", "m:latest", turnOf("ann", session(3, 2)))()
+			a.has(2)
+		})
 	})
 }

@@ -146,6 +146,9 @@ func (a asked) reaches(p prompt) bool {
 // follows reports whether the turn is probably the next one after an earlier prompt. Every model can then reuse that prompt's cache.
 func (a asked) follows(p prompt) bool { return a.continues(p) && a.reaches(p) }
 
+// overwrites reports whether the turn has so much of an earlier prompt that a runner reuses its cache, and keeps no copy.
+func (a asked) overwrites(p prompt) bool { return a.common(p) >= p.Bytes/4 }
+
 // tokensIn returns about how many of a file's tokens the turn can use.
 func (a asked) tokensIn(f *File) int {
 	return int(float64(f.Tokens) * float64(a.common(f.Prompt)) / float64(f.Prompt.Bytes))

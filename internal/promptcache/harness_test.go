@@ -434,12 +434,18 @@ type answer struct {
 }
 
 // send sends a turn through the node, and returns with the end of its answer.
-func (m *machine) send(owner string, messages []uint64) (a answer) {
+func (m *machine) send(owner string, messages []uint64) answer {
+	m.t.Helper()
+	return m.sendTurn(turnOf(owner, messages), messages)
+}
+
+// sendTurn is send for a turn whose messages have other lengths than usual.
+func (m *machine) sendTurn(turn *cluster.Turn, messages []uint64) (a answer) {
 	m.t.Helper()
 	began := time.Now()
-	defer m.Enter(m.t.Context(), "", "m:latest", turnOf(owner, messages))()
+	defer m.Enter(m.t.Context(), "", "m:latest", turn)()
 	resp, restored, err := m.Around(m.t.Context(), m.view().SelfNode().Main(), cluster.Sending{
-		Turn: turnOf(owner, messages), Load: func() error { m.load(); return nil },
+		Turn: turn, Load: func() error { m.load(); return nil },
 		Prompt: func() (*http.Response, error) {
 			m.requests.Add(1)
 			a.read = m.read(messages)

@@ -128,8 +128,7 @@ func (s *seat) isForwardOnly() bool {
 // overwrite forgets the conversation whose cache the runner reuses for a prompt that begins like it, such as another session of the
 // same agent. The runner keeps no copy. The caller holds Keeper.mu.
 func (s *seat) overwrite(a asked) {
-	const leastReused = 4 // a quarter
-	if old, _ := s.holds(a); old != nil && leastReused*a.common(old.prompt) >= old.prompt.Bytes {
+	if old, _ := s.holds(a); old != nil && a.overwrites(old.prompt) {
 		old.unsaved = false
 		s.held = slices.DeleteFunc(s.held, func(t *talk) bool { return t == old })
 	}

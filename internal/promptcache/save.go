@@ -17,6 +17,8 @@ const (
 	settle = 100 * time.Millisecond
 	// cheap is the share of its gain that a save may take without waiting.
 	cheap = 0.1
+	// beforeALoss is how many times its cost a save must spare if a request waits for it, and would destroy the cache.
+	beforeALoss = 2
 	// idleTimes is how many times as long as a dearer save the engine must have been idle.
 	idleTimes = 4
 	// sparingWait is added when the daily limit is nearly reached. It is shorter than Ollama keeps a model loaded.
@@ -102,11 +104,11 @@ func (k *Keeper) MakeWay(ctx context.Context, engine, model string, unloads bool
 	}
 	for slices.ContainsFunc(k.allSeats(), awaitsPrompt) && periodic.Sleep(ctx, lookEvery) {
 	}
-	k.saveNow(ctx, 2, mayGo)
+	k.saveNow(ctx, beforeALoss, mayGo)
 }
 
-// displace comes before a prompt for a loaded model, which may take the slot of a conversation. It saves that one first, if the
-// prompt waits only a small part of the time that this should spare. The turn is nil for a short prompt.
+// displace comes before a prompt for a loaded model, which may take the slot of a conversation. It saves that one first, if that
+// is worth the prompt's wait. The turn is nil for a short prompt.
 func (k *Keeper) displace(ctx context.Context, engine, model string, turn *cluster.Turn) {
 	var at *seat
 	k.mu.Lock()
@@ -120,8 +122,17 @@ func (k *Keeper) displace(ctx context.Context, engine, model string, turn *clust
 	if at == nil || k.deps.Busy(engine) > 0 {
 		return
 	}
+	var a asked // a short prompt has nothing in common with any
+	if turn != nil {
+		a = askedOf(turn)
+	}
 	for _, t := range k.unsavedOf(ctx, at) {
-		if turn == nil || !askedOf(turn).reaches(t.prompt) {
+		continues := a.continues(t.prompt)
+		switch {
+		case continues && a.reaches(t.prompt): // it is the next turn
+		case !continues && a.overwrites(t.prompt):
+			k.saveIfWorth(ctx, at, t, beforeALoss)
+		default: // the runner keeps most of the conversation, in the slot or in its RAM
 			k.saveIfWorth(ctx, at, t, 1/cheap)
 		}
 	}
