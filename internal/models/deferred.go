@@ -72,15 +72,19 @@ func Disown(dataDir string) error {
 	return errors.Join(err, owner.Disown(dir))
 }
 
-// keepDeferred has the cluster agree on the deferred wishes as soon as it can, until ctx ends.
+// keepDeferred has the cluster agree on the deferred wishes as soon as it can, until ctx ends. The pause between two attempts
+// doubles while the leader keeps refusing.
 func (m *Models) keepDeferred(ctx context.Context) {
-	for sleep(ctx, time.Second) {
+	const firstPause, longestPause = time.Second, time.Minute
+	for pause := firstPause; sleep(ctx, pause); {
 		m.mu.Lock()
 		all := m.deferred
 		m.mu.Unlock()
-		if _, ready := m.deps.EngineModels(); !ready || !m.deps.View().Quorum {
+		if _, ready := m.deps.EngineModels(); len(all) == 0 || !ready || !m.deps.View().Quorum {
+			pause = firstPause
 			continue
 		}
+		pause = min(2*pause, longestPause)
 		for key, wish := range all {
 			if m.agreeDeferred(ctx, key, wish) {
 				m.changeDeferred(func(all map[string]cluster.Wish) {
@@ -93,7 +97,8 @@ func (m *Models) keepDeferred(ctx context.Context) {
 	}
 }
 
-// agreeDeferred sends a deferred wish to the leader. It returns false if the node must try again later.
+// agreeDeferred sends a deferred wish to the leader. It returns false if the node must try again later. Only a conflict is
+// final: a leader that has just returned may see no room for the model, because the engines are still starting.
 func (m *Models) agreeDeferred(ctx context.Context, key string, wish cluster.Wish) (done bool) {
 	if held, here := m.heldHere(key); !here || held.Digest != *wish.Place.Digest {
 		return true // that person has deleted or replaced the model
@@ -106,10 +111,11 @@ func (m *Models) agreeDeferred(ctx context.Context, key string, wish cluster.Wis
 		err = m.owners.SetMade(key, *wish.Place.Digest)
 	}
 	switch {
-	case peercall.LeaderLost(err), errors.Is(err, cluster.ErrUncertain), ctx.Err() != nil:
-		return false
-	case err != nil:
+	case errors.Is(err, cluster.ErrChanged):
 		m.deps.Log.Info("a model will not be replicated and stays on this node only", "model", wish.Place.Model, "why", err)
+	case err != nil:
+		m.deps.Log.Debug("a model cannot be replicated yet", "model", wish.Place.Model, "why", err)
+		return false
 	}
 	return true
 }

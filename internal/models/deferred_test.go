@@ -59,6 +59,22 @@ func TestTheLastNodePullsAndMakesModelsAndTheOthersGetThemWhenTheyAreBack(t *tes
 	}
 }
 
+func TestADeferredPullIsReplicatedThoughTheLeaderRefusesItAtFirst(t *testing.T) {
+	g := newGroup(t, "a", "b", "c")
+	pulled := g.publish("pulled", some(3000, 1), some(300, 2))
+	nodes := g.start()
+	g.mu.Lock()
+	g.cut = true
+	g.mu.Unlock()
+	if err := nodes[1].pullHere("pulled"); err != nil {
+		t.Fatal(err)
+	}
+	g.mu.Lock()
+	g.cut, g.refuses = false, 1
+	g.mu.Unlock()
+	until(t, "a second replica", func() bool { return nodes[0].has("pulled", pulled) == nil || nodes[2].has("pulled", pulled) == nil })
+}
+
 func TestWhatWasAgreedMeanwhileWinsOverADeferredPull(t *testing.T) {
 	g := newGroup(t, "a", "b", "c")
 	all := cluster.EveryNode

@@ -47,6 +47,7 @@ type group struct {
 	leader  cluster.NodeID
 	idle    bool  // the leader does nothing by itself
 	refusal error // of the leader, for a model that nobody holds
+	refuses int   // so many wishes, as a leader that sees all engines still starting
 	cut     bool  // nothing can be agreed
 	members map[cluster.NodeID]*member
 	logs    sync.Mutex // of logged: nodes write while they hold locks of their own
@@ -213,8 +214,12 @@ func (g *group) open(n *member) {
 // askLeader has the leader place a model.
 func (n *member) askLeader(ctx context.Context, wish cluster.Wish) (cluster.Placed, error) {
 	n.g.mu.Lock()
-	refusal := n.g.refusal
+	refusal, starting := n.g.refusal, n.g.refuses > 0
+	n.g.refuses--
 	n.g.mu.Unlock()
+	if starting {
+		return cluster.Placed{}, &placement.NoRoomError{Model: wish.Place.Model}
+	}
 	if refusal != nil && len(n.g.view(n.id).Replicas(wish.Place.Model)) == 0 {
 		return cluster.Placed{}, refusal
 	}
