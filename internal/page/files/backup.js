@@ -51,8 +51,11 @@ async function restore(file) {
   });
 }
 
+// A browser may collect a file input that nothing refers to, even while its dialog is open.
+const input = h('input', { type: 'file', onchange: () => input.files[0] && telling(restore(input.files[0])) });
+
 function choose() {
-  const input = h('input', { type: 'file', onchange: () => input.files[0] && telling(restore(input.files[0])) });
+  input.value = ''; // so that the same file can be chosen again
   input.click();
 }
 
