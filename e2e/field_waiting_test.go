@@ -11,6 +11,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -118,8 +119,11 @@ func agentWaits(t *testing.T, agent codingAgent, url string, engine *slowEngine)
 			"cluster": func(t *testing.T) { got = agent.work(t, url, "m", late) },
 			"engine":  func(t *testing.T) { want = agent.work(t, engine.url, "m", direct) },
 		})
-		if engine.count(late) != engine.count(direct) || (got.err == nil) != (want.err == nil) {
-			t.Errorf("%d requests: %v\nbut after status 400, %d: %v", engine.count(late), got, engine.count(direct), want)
+		// The node first asks whether a larger window would help. This prompt fits none, so the request follows as the agent has sent it.
+		whole := engine.count(late, `"truncate":false`)
+		requests := engine.count(late) - whole
+		if requests != engine.count(direct) || whole > requests || (got.err == nil) != (want.err == nil) {
+			t.Errorf("%d requests, and %d that forbid truncation: %v\nbut after status 400, %d: %v", requests, whole, got, engine.count(direct), want)
 		}
 	}}
 	for _, tc := range []struct {
@@ -160,7 +164,7 @@ var slowErrors = map[string]struct {
 }{
 	"FAIL":  {500, "out of memory"},
 	"WRONG": {400, "this model has no tools"},
-	"LONG":  {400, "the request exceeds the available context size"},
+	"LONG":  {400, "request (900000 tokens) exceeds the available context size (4096 tokens), try increasing it"},
 }
 
 func newSlowEngine(t *testing.T, behind string) *slowEngine {
@@ -206,12 +210,13 @@ func (e *slowEngine) hold(w http.ResponseWriter, r *http.Request, body []byte) b
 	return false
 }
 
-// count returns how many prompts had these words.
-func (e *slowEngine) count(words string) (n int) {
+// count returns how many prompts had all these texts.
+func (e *slowEngine) count(texts ...string) (n int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, prompt := range e.prompts {
-		if bytes.Contains(prompt, []byte(words)) {
+		lacks := func(text string) bool { return !bytes.Contains(prompt, []byte(text)) }
+		if !slices.ContainsFunc(texts, lacks) {
 			n++
 		}
 	}

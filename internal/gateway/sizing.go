@@ -224,6 +224,9 @@ func (s *sizing) settle(ctx context.Context, c window.Choice, policy truncation,
 	}
 	sizer.End(c, true)
 	prompt, context := cluster.LengthsIn(text)
+	if prompt == 0 && s.length.most < c.Tokens { // nothing shows that the window is too small
+		return true
+	}
 	c = sizer.Refused(s.refreshed(ctx), s.need, c, context)
 	prompt = max(prompt, c.Tokens)
 	s.fit.context, s.fit.base, s.fit.prompt = c.Tokens, c.Default, prompt

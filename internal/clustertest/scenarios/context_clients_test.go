@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -43,6 +44,34 @@ func TestAWindowStillGrowsAfterARequestWithAnInvalidOption(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAWindowDoesNotGrowForARefusedPromptThatSurelyFits(t *testing.T) {
+	var prompts atomic.Int32
+	refusing := func(s *clustertest.Setup) {
+		s.WrapEngine = func(next http.Handler) http.Handler {
+			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				body, _ := io.ReadAll(r.Body)
+				r.Body = io.NopCloser(bytes.NewReader(body))
+				if bytes.Contains(body, []byte("refuse this")) {
+					prompts.Add(1)
+					http.Error(w, `{"error":"the input length exceeds the context length"}`, http.StatusBadRequest)
+					return
+				}
+				next.ServeHTTP(w, r)
+			})
+		}
+	}
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, truncating, withGPU, refusing)[0]
+		expect(t, 200, askLong(a, 0, 20))
+		time.Sleep(news)
+		expect(t, 400, a.Ask("POST", "/api/generate", `{"model":"m","prompt":"refuse this"}`))
+		if n := prompts.Load(); n != 1 {
+			t.Errorf("the engine has got the prompt %d times", n)
+		}
+		expectEngine(t, a, 1, 0, 4096)
+	})
 }
 
 func withoutGPU(s *clustertest.Setup) {
