@@ -4,7 +4,7 @@ import json
 
 import openai
 
-from checks import KEY, MODELS, QUESTION, TEXTS, TOKENS, URL, WEATHER, WEATHER_QUESTION, City, assert_meanings, check, ollama_check, refusal
+from checks import KEY, MODELS, QUESTION, TEXTS, TOKENS, URL, WEATHER, WEATHER_QUESTION, City, assert_meanings, check, ollama_check, refusal, without_context_length
 
 client = openai.OpenAI(base_url=f"{URL}/v1", api_key=KEY, max_retries=0)
 
@@ -14,7 +14,7 @@ def list_models() -> object:
     models = sorted(client.models.list(), key=lambda model: model.id)
     assert [model.id for model in models] == MODELS, models
     one = client.models.retrieve("chat")
-    return models, one, one.id
+    return [without_context_length(model) for model in [*models, one]], one.id
 
 
 @check
