@@ -125,6 +125,11 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 	if l := n.Lends; l != nil {
 		shown.Lends = &cluster.Lends{Total: l.Total, Free: l.Free, Version: l.Version, Cards: l.Cards, CardMemory: l.CardMemory}
 	}
+	if c := n.PromptCache; c != nil {
+		shown.PromptCache = &cluster.PromptCache{
+			Files: c.Files, Bytes: c.Bytes, Standby: c.Standby, Unverified: c.Unverified, Trouble: instead(c.Trouble, askWhy),
+		}
+	}
 	if n.OtherEngines != nil {
 		shown.OtherEngines = each(n.OtherEngines, func(e cluster.EngineState) cluster.EngineState { return engineFor(who, e) })
 	}

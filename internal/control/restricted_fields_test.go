@@ -18,3 +18,12 @@ func TestAKeyForSomeModelsSeesTheNodeFieldsThatNameNoModel(t *testing.T) {
 		t.Errorf("the node is %s", marshal(got))
 	}
 }
+
+func TestAKeyForSomeModelsSeesThatTheKVCacheIsOn(t *testing.T) {
+	for trouble, want := range map[string]string{"": "", "secret:latest cannot be restored": askWhy} {
+		got := nodeFor(ann, &cluster.Node{PromptCache: &cluster.PromptCache{Files: 2, Trouble: trouble}}).PromptCache
+		if got == nil || got.Files != 2 || got.Trouble != want {
+			t.Errorf("with the trouble %q, the cache is %+v", trouble, got)
+		}
+	}
+}
