@@ -9,6 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/config/settings"
 	"github.com/ollamamax/ollamamax/internal/page"
+	"github.com/ollamamax/ollamamax/internal/window"
 )
 
 func (n *Node) newSettings() *settings.Settings {
@@ -25,9 +26,20 @@ func (n *Node) configure(next config.Config) {
 	n.engines.Configure(next.Engines)
 	n.models.Configure(next.Models)
 	n.windows.Configure(next.Context)
+	n.warnOfUnknownModels(next.Context)
 	n.prompts.Configure(next.PromptCache)
 	n.ledger.Configure(next.Access.Limits)
 	n.openDoor(next)
+}
+
+// warnOfUnknownModels logs the limits that apply to no model, because their names may be misspelt. A node that has just started
+// cannot tell, because it does not know the cluster's models yet.
+func (n *Node) warnOfUnknownModels(cfg window.Config) {
+	for name := range cfg.Models {
+		if len(n.View().Holders(name)) == 0 {
+			n.log.Warn("context.models names a model that no node has; use its full name, as `ollama list` shows it", "model", name)
+		}
+	}
 }
 
 // openDoor has the API let in the web pages of a configuration.
