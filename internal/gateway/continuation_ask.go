@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
@@ -38,7 +39,7 @@ func (r *resumer) callEngine(ctx context.Context, lease *cluster.Lease, req *req
 	defer cancel()
 	var resp *http.Response
 	var err error
-	if lease.Node.ID == r.g.deps.View().Self {
+	if _, needsWindow := dialect.FormOf(path); needsWindow && lease.Node.ID == r.g.deps.View().Self {
 		resp, _, err = r.g.sendToOwn(ctx, r.x, req, lease.Target, new(cluster.Outcome))
 	} else {
 		resp, err = r.g.sendTurn(r.x, req, lease.Target, r.g.outgoing(ctx, r.x, req), new(cluster.Outcome))

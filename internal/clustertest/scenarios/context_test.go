@@ -112,6 +112,22 @@ func TestAFirstLongPromptIsReadWholeOnEveryRoute(t *testing.T) {
 	}
 }
 
+func TestAGrowingWindowCostsOneLoadAndNoOtherWait(t *testing.T) {
+	for i, route := range chatRoutes {
+		t.Run(route.path, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				a := c.Start(1, truncating)[0]
+				load := expect(t, 200, askLong(a, i, 20)).Took
+				time.Sleep(news)
+				if took := expect(t, 200, askLong(a, i, 9000)).Took; took > load+time.Second {
+					t.Errorf("the long prompt has taken %v, and the first load %v", took, load)
+				}
+				expectEngine(t, a, 2, 0, 16384)
+			})
+		})
+	}
+}
+
 func TestAPromptThatSurelyFitsPassesAsItCame(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		var got []string
