@@ -27,6 +27,18 @@ func (c *Consensus) Apply(ctx context.Context, command cluster.Command) error {
 	if _, err := command.Encode(); err != nil {
 		return err
 	}
+	version, err := c.commit(ctx, command)
+	if err != nil {
+		return err
+	}
+	// This wait has its own timeout: a change that was committed after an election must not fail for the time that the election took.
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.ApplyTimeout)
+	defer cancel()
+	return c.waitForVersion(ctx, version)
+}
+
+// commit has the leader commit a command, and returns the version of the State that includes it.
+func (c *Consensus) commit(ctx context.Context, command cluster.Command) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.ApplyTimeout)
 	defer cancel()
 	var last error     // from the last attempt for which there was a leader
@@ -36,13 +48,13 @@ func (c *Consensus) Apply(ctx context.Context, command cluster.Command) error {
 		version, proposed, err := c.propose(ctx, command)
 		switch {
 		case err == nil:
-			return c.waitForVersion(ctx, version)
+			return version, nil
 		case errors.Is(err, cluster.ErrOutdated) && uncertain:
-			return c.timeoutError(command, err, true)
+			return 0, c.timeoutError(command, err, true)
 		case errors.Is(err, cluster.ErrOutdated): // this node lags, and the command had no effect
 			command.Since, proposed = c.State().Version, false
 		case !retryable(err):
-			return err
+			return 0, err
 		}
 		if proposed {
 			last = err
@@ -50,7 +62,7 @@ func (c *Consensus) Apply(ctx context.Context, command cluster.Command) error {
 			command.Again = uncertain && command.ID != ""
 		}
 		if !pause(ctx, changed, retryEvery) {
-			return c.timeoutError(command, last, uncertain)
+			return 0, c.timeoutError(command, last, uncertain)
 		}
 	}
 }
