@@ -86,6 +86,13 @@ type member struct {
 func newGroup(t *testing.T, ids ...cluster.NodeID) *group {
 	t.Helper()
 	t.Parallel() // they mostly wait
+	return newSerialGroup(t, ids...)
+}
+
+// newSerialGroup is newGroup for a test that moves many megabytes within a time limit. That takes seconds of CPU time under the race
+// detector, so it must not share its part of a busy machine with the other tests.
+func newSerialGroup(t *testing.T, ids ...cluster.NodeID) *group {
+	t.Helper()
 	g := &group{t: t, mesh: mesh.NewMemory(), registry: registrytest.New(t.TempDir()), cfg: Default(), members: map[cluster.NodeID]*member{}}
 	g.upstream = httptest.NewServer(g.registry)
 	t.Cleanup(g.upstream.Close)

@@ -62,7 +62,7 @@ func TestCallersOfSeveralNodesShareOneTransfer(t *testing.T) {
 }
 
 func TestModelOfOneNodeReachesTheOthersThoughItsHolderDies(t *testing.T) {
-	g := newGroup(t, "a", "b", "c", "d")
+	g := newSerialGroup(t, "a", "b", "c", "d")
 	g.cfg.Bandwidth = 24 << 20
 	var m manifest.Manifest
 	nodes := g.start(func(n *member) {
