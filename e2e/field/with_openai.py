@@ -4,7 +4,22 @@ import json
 
 import openai
 
-from checks import KEY, MODELS, QUESTION, TEXTS, TOKENS, URL, WEATHER, WEATHER_QUESTION, City, assert_meanings, check, ollama_check, refusal, without_context_length
+from checks import (
+    KEY,
+    MODELS,
+    QUESTION,
+    TEXTS,
+    TOKENS,
+    URL,
+    WEATHER,
+    WEATHER_QUESTION,
+    City,
+    assert_meanings,
+    check,
+    ollama_check,
+    refusal,
+    without_context_length,
+)
 
 client = openai.OpenAI(base_url=f"{URL}/v1", api_key=KEY, max_retries=0)
 
