@@ -11,7 +11,6 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os/exec"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -119,11 +118,10 @@ func agentWaits(t *testing.T, agent codingAgent, url string, engine *slowEngine)
 			"cluster": func(t *testing.T) { got = agent.work(t, url, "m", late) },
 			"engine":  func(t *testing.T) { want = agent.work(t, engine.url, "m", direct) },
 		})
-		// The node first asks whether a larger window would help. This prompt fits none, so the request follows as the agent has sent it.
-		whole := engine.count(late, `"truncate":false`)
-		requests := engine.count(late) - whole
-		if requests != engine.count(direct) || whole > requests || (got.err == nil) != (want.err == nil) {
-			t.Errorf("%d requests, and %d that forbid truncation: %v\nbut after status 400, %d: %v", requests, whole, got, engine.count(direct), want)
+		// A node may send a request twice: to learn whether a larger context window would help, and then with truncation.
+		requests, sent := engine.countIDs(late), engine.count(late)
+		if requests != engine.count(direct) || sent > 2*requests || (got.err == nil) != (want.err == nil) {
+			t.Errorf("%d requests, sent %d times: %v\nbut after status 400, %d: %v", requests, sent, got, engine.count(direct), want)
 		}
 	}}
 	for _, tc := range []struct {
@@ -156,6 +154,7 @@ type slowEngine struct {
 	url     string
 	mu      sync.Mutex
 	prompts [][]byte
+	ids     []string // the X-Request-Id of each prompt
 }
 
 var slowErrors = map[string]struct {
@@ -190,7 +189,7 @@ func newSlowEngine(t *testing.T, behind string) *slowEngine {
 // hold waits as long as a prompt says, and returns whether it has answered with an error.
 func (e *slowEngine) hold(w http.ResponseWriter, r *http.Request, body []byte) bool {
 	e.mu.Lock()
-	e.prompts = append(e.prompts, body)
+	e.prompts, e.ids = append(e.prompts, body), append(e.ids, r.Header.Get("X-Request-Id"))
 	e.mu.Unlock()
 	for _, agent := range []codingAgent{codex, pi} {
 		if once := "FAIL once for " + agent.name; bytes.Contains(body, []byte(once)) && e.count(once) > 1 {
@@ -210,17 +209,29 @@ func (e *slowEngine) hold(w http.ResponseWriter, r *http.Request, body []byte) b
 	return false
 }
 
-// count returns how many prompts had all these texts.
-func (e *slowEngine) count(texts ...string) (n int) {
+// count returns how many prompts had these words.
+func (e *slowEngine) count(words string) (n int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, prompt := range e.prompts {
-		lacks := func(text string) bool { return !bytes.Contains(prompt, []byte(text)) }
-		if !slices.ContainsFunc(texts, lacks) {
+		if bytes.Contains(prompt, []byte(words)) {
 			n++
 		}
 	}
 	return n
+}
+
+// countIDs returns how many different requests of a node had these words.
+func (e *slowEngine) countIDs(words string) int {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	ids := map[string]bool{}
+	for i, prompt := range e.prompts {
+		if bytes.Contains(prompt, []byte(words)) {
+			ids[e.ids[i]] = true
+		}
+	}
+	return len(ids)
 }
 
 func pauseAfterFirstRecord(pause time.Duration) func(*http.Response) error {
