@@ -15,7 +15,8 @@ import (
 const retryEvery = 100 * time.Millisecond
 
 // Apply proposes a command through the leader and returns when this node's own State includes it. If there is no
-// leader, or the leader is lost, Apply tries again until the end of ctx or of Config.ApplyTimeout.
+// leader, or the leader is lost, Apply tries again until the end of ctx or of Config.ApplyTimeout. Once the command is committed,
+// Apply waits up to as long again for this node to receive it, so that a slow election does not turn a success into an error.
 //
 // The error wraps a sentinel of State.Apply if the command was refused, cluster.ErrNoQuorum if the cluster could not
 // agree, and cluster.ErrUncertain if the command may have taken effect.
@@ -31,7 +32,6 @@ func (c *Consensus) Apply(ctx context.Context, command cluster.Command) error {
 	if err != nil {
 		return err
 	}
-	// This wait has its own timeout: a change that was committed after an election must not fail for the time that the election took.
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.ApplyTimeout)
 	defer cancel()
 	return c.waitForVersion(ctx, version)

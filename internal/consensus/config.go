@@ -24,8 +24,7 @@ type Config struct {
 
 	// The others are only changed by tests.
 
-	// ApplyTimeout is the timeout of Apply, including the wait for a leader, default 5 s. Once a command is committed,
-	// Apply waits up to as long again for this node to receive it.
+	// ApplyTimeout is how long Apply may take to commit a command, including the wait for a leader, default 5 s.
 	ApplyTimeout time.Duration
 	// ReplaceAfter is how long a voter must have been unreachable before an observer replaces it, default 5 s. With a
 	// shorter time the cluster can survive the next failure sooner. With a longer time votes move less often.

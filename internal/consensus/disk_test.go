@@ -143,6 +143,25 @@ func TestADiskOfTheLeaderThatHangsMovesTheLeadershipAndASlowOneDoesNot(t *testin
 	}
 }
 
+func TestAChangeThatIsCommittedAtTheLastMomentSucceeds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const timeout = 5 * time.Second
+		c := newTestCluster(t, Config{ApplyTimeout: timeout})
+		var slow atomic.Bool
+		c.forward = func(ctx context.Context, leader *testNode, cmd cluster.Command) (uint64, error) {
+			if slow.Load() {
+				time.Sleep(timeout - 20*time.Millisecond)
+			}
+			return leader.ApplyAsLeader(ctx, cmd)
+		}
+		follower := c.grow("a", "b", "c")[1]
+		slow.Store(true)
+		if err := c.drain(follower, "c", true); err != nil || !follower.State().Members["c"].Draining {
+			t.Errorf("the follower has not received the change: %v", err)
+		}
+	})
+}
+
 func TestTheLogHasTheLastEntryOfTheSnapshot(t *testing.T) {
 	for name, last := range map[string]uint64{"the log ends before": 5, "the log goes on": 30} {
 		t.Run(name, func(t *testing.T) {
