@@ -34,11 +34,10 @@ const (
 // killDuringAnswer kills the node that writes an answer, and prints the answer at reading speed. Small models write faster than people
 // read, so the node is killed after the first words, before the reader gets there.
 func (d *demo) killDuringAnswer(ctx context.Context) error {
-	d.say("\n%d nodes are ready.", d.nodes)
+	d.say("\n%d nodes are ready.\n", d.nodes)
 	if d.trained {
-		d.say(" Each has the trained model SmolLM2 (135 million parameters). The prompt is:\n\n  %s\n", trainedQuestion)
+		d.say("Each has the trained model SmolLM2 (135 million parameters). The prompt is:\n\n  %s\n", trainedQuestion)
 	}
-	d.say("\nThe node that generates the response is killed mid-stream. The text is slowed down to reading speed:\n")
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	// If anything hangs, the user still gets the nodes. A slow answer does not hang: each piece starts the time again.
@@ -56,7 +55,6 @@ func (d *demo) killDuringAnswer(ctx context.Context) error {
 		if err := d.print(ctx, a, func() { hangs.Reset(demoStartLimit) }); err != nil {
 			return err
 		}
-		d.say("\n\n%s was killed (SIGKILL) mid-stream. %s resumed the response at the next word. ", a.writer.name, a.next)
 		if err := a.writer.waitForEngine(ctx); err != nil {
 			return err
 		}
@@ -215,10 +213,11 @@ func waitForResume(ctx context.Context, asked *demoNode, id string) (api.Request
 }
 
 // print prints an answer at reading speed, with a mark where the next node continued. It calls progress for each piece.
+// The nodes' log lines wait until it has finished, so that none looks like a part of the response.
 func (d *demo) print(ctx context.Context, a *demoAnswer, progress func()) error {
 	d.printing.Lock()
 	defer d.printing.Unlock()
-	fmt.Fprint(d.out, "\n")
+	fmt.Fprint(d.out, "\nThe node that generates the response is killed mid-stream. The text is slowed down to reading speed:\n\n")
 	a.pieces[0] = strings.TrimPrefix(a.pieces[0], " ")
 	column := 0
 	put := func(text, before, after string) {
@@ -242,6 +241,8 @@ func (d *demo) print(ctx context.Context, a *demoAnswer, progress func()) error 
 		}
 		if i == len(a.pieces) {
 			if err := a.read(); err == io.EOF {
+				const ending = "\n\n%s was killed (SIGKILL) mid-stream. %s resumed the response at the next word.\n"
+				fmt.Fprintf(d.out, ending, a.writer.name, a.next)
 				return nil
 			} else if err != nil {
 				return err

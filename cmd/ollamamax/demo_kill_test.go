@@ -18,7 +18,8 @@ func TestTheDemoPrintsAnAnswerWithItsSeamAndReportsEachPiece(t *testing.T) {
 		if err := d.print(t.Context(), a, func() { pieces++ }); err != nil {
 			t.Fatal(err)
 		}
-		if want := "\nOn a ⟨one died; two takes over⟩ visit\\x1b[2J"; said.String() != want || pieces != 3 {
+		const want = "reading speed:\n\nOn a ⟨one died; two takes over⟩ visit\\x1b[2J\n\none was killed"
+		if !strings.Contains(said.String(), want) || pieces != 3 {
 			t.Errorf("it prints %q in %d pieces, want %q in 3", &said, pieces, want)
 		}
 	})

@@ -151,6 +151,7 @@ func logLine(ctx context.Context, log *slog.Logger, text string, cut bool) {
 	level := slog.LevelDebug
 	switch {
 	case ctx.Err() != nil: // errors during the stop do not matter
+	case strings.Contains(text, "streamResponse failed to encode json error"): // a client has left; see disconnect.go
 	case strings.Contains(text, "level=ERROR"), strings.HasPrefix(text, "Error:"), strings.HasPrefix(text, "panic:"):
 		level = slog.LevelError
 	case llamaError(text):
