@@ -48,33 +48,26 @@ func TestFieldAgentsGetTheWindowThatTheyNeed(t *testing.T) {
 	}
 }
 
-// The KV cache is saved only if that gains a second. The fast toy may read up to three steps twice, and the slow one none.
+// The KV cache is saved only if that gains a second. The toy's feed-forward layer makes a turn take longer, as with a real model.
 func TestFieldAGrowingConversationIsNotReadTwice(t *testing.T) {
 	fieldDir(t)
-	for name, tc := range map[string]struct{ layers, width, tokens, loads, mostTwice int }{
-		"a fast model to 60,000 tokens": {1, 64, 60_000, 5, 23_000},
-		"a slow model to 8,000 tokens":  {4, 512, 8000, 3, 0},
-	} {
-		t.Run(name, func(t *testing.T) {
-			a := realMember(t, "a")
-			a.args = append(a.args, "--config", configured(t, unfrozen))
-			form(t, a).share(t, toyFile(t, tinymodel.Spec{Name: "noise", Layers: tc.layers, Width: tc.width, Context: 131072}))
-			chat, known, twice := newLongChat(t, 1, 2000), 0, 0
-			for turn := uint64(2); known < tc.tokens; turn++ {
-				r := chat.turn(a, "")
-				t.Logf("%d tokens in a window of %d: %d cached, %v of prefill", r.tokens, r.listed.Context, r.cached, r.reading.Round(time.Millisecond))
-				if r.tokens < known+2000 {
-					t.Fatalf("the prompt has %d tokens after %d", r.tokens, known)
-				}
-				known, twice = r.tokens, twice+max(known-r.cached, 0)
-				chat.messages[len(chat.messages)-1] = newLongChat(t, turn, 1960).messages[0]
-			}
-			loads := loadsIn(a.program)
-			t.Logf("%d loads, and %d tokens were read twice", loads, twice)
-			if loads != tc.loads || twice > tc.mostTwice {
-				t.Errorf("want %d loads, and at most %d tokens", tc.loads, tc.mostTwice)
-			}
-		})
+	a := realMember(t, "a")
+	a.args = append(a.args, "--config", configured(t, unfrozen))
+	form(t, a).share(t, toyFile(t, tinymodel.Spec{Name: "noise", Layers: 2, Width: 64, FeedForward: 1 << 17, Context: 131072}))
+	chat, known, twice := newLongChat(t, 1, 2000), 0, 0
+	for turn := uint64(2); known < 60_000; turn++ {
+		r := chat.turn(a, "")
+		t.Logf("%d tokens in a window of %d: %d cached, %v of prefill", r.tokens, r.listed.Context, r.cached, r.reading.Round(time.Millisecond))
+		if r.tokens < known+2000 {
+			t.Fatalf("the prompt has %d tokens after %d", r.tokens, known)
+		}
+		known, twice = r.tokens, twice+max(known-r.cached, 0)
+		chat.messages[len(chat.messages)-1] = newLongChat(t, turn, 1960).messages[0]
+	}
+	loads := loadsIn(a.program)
+	t.Logf("%d loads, and %d tokens were read twice", loads, twice)
+	if loads != 5 || twice > 0 {
+		t.Error("want 5 loads, and no token read twice")
 	}
 }
 

@@ -20,6 +20,8 @@ type Spec struct {
 	Context int    // for which it claims to be trained, in tokens; default 4096
 	Type    string // of the weights: f32 (the default) or f16
 	Family  Family // of noise; default Dense
+
+	FeedForward int // the feed-forward length of noise and embed; default twice the Width
 }
 
 // Names returns the names of all models, the one that people can read first.
@@ -27,7 +29,7 @@ func Names() []string { return []string{"sentence", "noise", "embed"} }
 
 // Write writes a model into a file.
 func Write(path string, s Spec) error {
-	m, err := newModel(s.Name, s.Layers, cmp.Or(s.Width, 256), cmp.Or(s.Type, "f32"))
+	m, err := newModel(s)
 	if err == nil {
 		err = m.into(s.Family, cmp.Or(s.Layers, 4), cmp.Or(s.Width, 256))
 	}
@@ -42,7 +44,10 @@ func Write(path string, s Spec) error {
 }
 
 // newModel returns the named model. Zero layers means the model's default.
-func newModel(name string, layers, width int, kind string) (model, error) {
+func newModel(s Spec) (model, error) {
+	name, layers, kind := s.Name, s.Layers, cmp.Or(s.Type, "f32")
+	width := cmp.Or(s.Width, 256)
+	feedForward := cmp.Or(s.FeedForward, 2*width)
 	weights, ok := map[string]numberType{"f32": f32, "f16": f16}[kind]
 	if !ok {
 		return model{}, fmt.Errorf("type %q: want f32 or f16", kind)
@@ -61,9 +66,9 @@ func newModel(name string, layers, width int, kind string) (model, error) {
 	}
 	switch name {
 	case "noise":
-		return noise(name, layers, width, weights), nil
+		return noise(name, layers, width, feedForward, weights), nil
 	case "embed":
-		m := noise(name, layers, width, weights)
+		m := noise(name, layers, width, feedForward, weights)
 		m.kv["pooling_type"] = uint32(1) // the mean; with it, Ollama takes the model for an embedding model
 		return m, nil
 	case "sentence":
