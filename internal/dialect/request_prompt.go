@@ -76,7 +76,12 @@ func imagesIn(messages rawjson.Value) (images, size int) {
 		return 0, 0
 	}
 	count := func(part rawjson.Value) {
-		if n := len(part.Get("image_url")) + len(part.Get("source")) + len(part.Get("input_audio")); n > 0 {
+		source := part.Get("source")
+		switch string(source.Get("type")) {
+		case "", `"text"`, `"content"`: // a search result, or a document of text
+			source = nil
+		}
+		if n := len(part.Get("image_url")) + len(source) + len(part.Get("input_audio")); n > 0 {
 			images, size = images+1, size+n
 		}
 	}
