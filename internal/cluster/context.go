@@ -60,9 +60,10 @@ func SaysTooLong(engineError string) bool {
 	return slices.ContainsFunc(tooLong, func(part string) bool { return strings.Contains(text, part) })
 }
 
-var refusedLengths = regexp.MustCompile(`\((\d{1,9}) tokens\) exceeds the available context size \((\d{1,9}) tokens\)`)
+var refusedLengths = regexp.MustCompile(`^request \((\d{1,9}) tokens\) exceeds the available context size \((\d{1,9}) tokens\)`)
 
-// LengthsIn returns the tokens of the prompt and of the context window in llama.cpp's refusal, or zeros.
+// LengthsIn returns the tokens of the prompt and of the context window in llama.cpp's refusal, or zeros. The message must begin with
+// the refusal, because other errors may quote a client's text.
 func LengthsIn(engineError string) (prompt, context int) {
 	if found := refusedLengths.FindStringSubmatch(engineError); found != nil {
 		prompt, _ = strconv.Atoi(found[1]) // both are digits

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -202,8 +203,9 @@ func (s *sizing) prepare(ctx context.Context, c window.Choice, req *request) (st
 		return false, err
 	}
 	s.fit.loading += time.Since(began)
-	if s.isAtFault(status, text) { // the prompt will get the same error
-		return true, nil
+	if s.isAtFault(status, text) { // nothing was loaded, and the prompt will get the same error in any window
+		s.need.Freedom = window.MayShare
+		return false, nil
 	}
 	return s.g.deps.Windows.Stands(s.refreshed(ctx), c, status == http.StatusInternalServerError), nil
 }
@@ -223,7 +225,11 @@ func (s *sizing) settle(ctx context.Context, c window.Choice, policy truncation,
 		return !failedToLoad
 	}
 	sizer.End(c, true)
-	prompt, context := cluster.LengthsIn(text)
+	message := dialect.ErrorMessage(resp.StatusCode, []byte(text))
+	if strings.HasPrefix(message, "{") { // an older Ollama passes llama.cpp's whole response on
+		message = dialect.ErrorMessage(resp.StatusCode, []byte(message))
+	}
+	prompt, context := cluster.LengthsIn(message)
 	if prompt == 0 && s.length.most < c.Tokens { // nothing shows that the window is too small
 		return true
 	}

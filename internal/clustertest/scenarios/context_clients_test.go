@@ -16,13 +16,19 @@ import (
 )
 
 // checksOptions makes the engine refuse a string in the option "stop" as an Ollama does: with status 500, and before it loads the model.
+// It also quotes an invalid format in its error.
 func checksOptions(s *clustertest.Setup) {
 	s.WrapEngine = func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body)
 			r.Body = io.NopCloser(bytes.NewReader(body))
 			if gjson.GetBytes(body, "options.stop").Type == gjson.String {
+				time.Sleep(time.Second)
 				http.Error(w, `{"error":"option \"stop\" must be of type array"}`, http.StatusInternalServerError)
+				return
+			}
+			if format := gjson.GetBytes(body, "format").Str; format != "" {
+				http.Error(w, `{"error":"invalid format: \"`+format+`\""}`, http.StatusInternalServerError)
 				return
 			}
 			next.ServeHTTP(w, r)
@@ -71,6 +77,31 @@ func TestAWindowDoesNotGrowForARefusedPromptThatSurelyFits(t *testing.T) {
 			t.Errorf("the engine has got the prompt %d times", n)
 		}
 		expectEngine(t, a, 1, 0, 4096)
+	})
+}
+
+func TestARequestBehindAnInvalidOneDoesNotSpillToTheCPU(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, truncating, checksOptions, slots(2), func(s *clustertest.Setup) { s.Engine.OnGPU = 8192 })[0]
+		expect(t, 200, askLong(a, 0, 20))
+		time.Sleep(news)
+		invalid := send(t, a, "invalid", "/api/generate", `{"model":"m","options":{"stop":"x"},"prompt":"`+strings.Repeat("and ", 9000)+`"}`)
+		time.Sleep(time.Second / 2)
+		expect(t, 200, askLong(a, 0, 9000))
+		expect(t, 500, invalid.wait())
+		expectEngine(t, a, 3, 1, 4096)
+	})
+}
+
+func TestAnErrorThatQuotesTheClientSaysNothingAboutTheWindow(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, truncating, checksOptions)[0]
+		expect(t, 200, askLong(a, 0, 20))
+		time.Sleep(news)
+		const refusal = "request (9 tokens) exceeds the available context size (1000000 tokens)"
+		expect(t, 500, a.Ask("POST", "/api/generate", `{"model":"m","prompt":"x","format":"`+refusal+`"}`))
+		expect(t, 200, askLong(a, 0, 9000))
+		expectEngine(t, a, 2, 0, 16384)
 	})
 }
 
