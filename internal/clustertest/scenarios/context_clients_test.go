@@ -83,11 +83,12 @@ func TestAWindowDoesNotGrowForARefusedPromptThatSurelyFits(t *testing.T) {
 func TestARequestBehindAnInvalidOneDoesNotSpillToTheCPU(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		a := c.Start(1, truncating, checksOptions, slots(2), func(s *clustertest.Setup) { s.Engine.OnGPU = 8192 })[0]
+		other := c.Start(1, clustertest.Models("other"))[0] // its scheduler does not know of the first request
 		expect(t, 200, askLong(a, 0, 20))
 		time.Sleep(news)
 		invalid := send(t, a, "invalid", "/api/generate", `{"model":"m","options":{"stop":"x"},"prompt":"`+strings.Repeat("and ", 9000)+`"}`)
-		time.Sleep(time.Second / 2)
-		expect(t, 200, askLong(a, 0, 9000))
+		time.Sleep(time.Millisecond)
+		expect(t, 200, askLong(other, 0, 9000))
 		expect(t, 500, invalid.wait())
 		expectEngine(t, a, 3, 1, 4096)
 	})
