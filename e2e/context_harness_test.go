@@ -30,9 +30,14 @@ type loggingOllama struct {
 // startLoggingOllama is startOllamaWith with the debug log. Only that one mentions dropped messages.
 func startLoggingOllama(t *testing.T, env ...string) loggingOllama {
 	t.Helper()
+	return startLogging(t, newest(t), env...)
+}
+
+func startLogging(t *testing.T, ollama string, env ...string) loggingOllama {
+	t.Helper()
 	home, addr := t.TempDir(), freeAddr(t)
 	env = append(env, "HOME="+home, "OLLAMA_MODELS="+filepath.Join(home, "models"), "OLLAMA_HOST="+addr, "OLLAMA_NO_CLOUD=1", "OLLAMA_DEBUG=1")
-	o := loggingOllama{start(t, env, newest(t), "serve"), "http://" + addr}
+	o := loggingOllama{start(t, env, ollama, "serve"), "http://" + addr}
 	eventually(t, 30*time.Second, "Ollama answers", func() bool { return answers(o.url + "/api/version") })
 	return o
 }
