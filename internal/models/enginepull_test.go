@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -19,17 +18,17 @@ import (
 )
 
 // keyed is the transport of an engine that signs its requests.
-type keyed struct{}
+type keyed struct{ next http.RoundTripper }
 
-func (keyed) RoundTrip(r *http.Request) (*http.Response, error) {
+func (k keyed) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Header.Set("X-Key", "known")
-	return (&http.Transport{DisableKeepAlives: true}).RoundTrip(r)
+	return k.next.RoundTrip(r)
 }
 
 // guarded makes the group's mirror one that lets a function answer first. Only the engine of node a has a key.
 func (g *group) guarded(answers func(w http.ResponseWriter, r *http.Request, hasKey bool) bool, before ...func(*member)) []*member {
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := g.serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !answers(w, r, r.Header.Get("X-Key") != "") {
 			g.registry.ServeHTTP(w, r)
 		}
@@ -38,7 +37,7 @@ func (g *group) guarded(answers func(w http.ResponseWriter, r *http.Request, has
 	g.cfg.Mirror = server.URL
 	return g.start(append(before, func(n *member) {
 		if n.id == "a" {
-			n.proxy = keyed{}
+			n.proxy = keyed{g.transport()}
 		}
 	})...)
 }
@@ -80,121 +79,135 @@ func TestTheEnginePullsWhatTheClusterCannotAndTheClusterCopiesIt(t *testing.T) {
 	} {
 		for _, detach := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, ", detached ", detach), func(t *testing.T) {
-				g := newGroup(t, "a", "b")
-				all := g.guarded(answers)
-				for seed := range byte(2) { // the second one is an update
-					m := g.publish("m", some(3000, seed), some(30, 9+seed))
-					if err := all[0].Pull(t.Context(), Request{Name: "m", Here: true, Detach: detach}, func([]byte) error { return nil }); err != nil {
-						t.Fatal(err)
+				simulate(t, func(t *testing.T) {
+					g := newGroup(t, "a", "b")
+					all := g.guarded(answers)
+					for seed := range byte(2) { // the second one is an update
+						m := g.publish("m", some(3000, seed), some(30, 9+seed))
+						if err := all[0].Pull(t.Context(), Request{Name: "m", Here: true, Detach: detach}, func([]byte) error { return nil }); err != nil {
+							t.Fatal(err)
+						}
+						all[0].hasSoon("m", m)
+						all[1].hasSoon("m", m)
+						if err := g.once(m); err != nil {
+							t.Error(err)
+						}
+						until(t, "that only the model's own name is left", func() bool {
+							held, _ := all[0].list(t.Context())
+							return len(held) == 1 && len(all[0].Transfers())+len(all[1].Transfers()) == 0
+						})
+						if own, _ := all[0].heldHere("m:latest"); all[0].Placed(own) {
+							t.Error("the copy that a person pulled is the cluster's")
+						}
 					}
-					all[0].hasSoon("m", m)
-					all[1].hasSoon("m", m)
-					if err := g.once(m); err != nil {
-						t.Error(err)
-					}
-					until(t, "that only the model's own name is left", func() bool {
-						held, _ := all[0].list(t.Context())
-						return len(held) == 1 && len(all[0].Transfers())+len(all[1].Transfers()) == 0
-					})
-					if own, _ := all[0].heldHere("m:latest"); all[0].Placed(own) {
-						t.Error("the copy that a person pulled is the cluster's")
-					}
-				}
+				})
 			})
 		}
 	}
 }
 
 func TestAnOperatorsPrivateModelEndsUpOnlyWhereItIsWanted(t *testing.T) {
-	g := newGroup(t, "a", "b")
-	all := g.guarded(refuses(http.StatusUnauthorized, "/"))
-	m := g.publish("m", some(3000, 1), some(30, 2))
-	if err := all[0].Pull(t.Context(), Request{Name: "m", Nodes: &[]cluster.NodeID{"b"}}, func([]byte) error { return nil }); err != nil {
-		t.Fatal(err)
-	}
-	all[1].hasSoon("m", m)
-	if own, here := all[0].heldHere("m:latest"); here && !all[0].Placed(own) {
-		t.Error("the cluster may not remove the copy that only passed through")
-	}
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		all := g.guarded(refuses(http.StatusUnauthorized, "/"))
+		m := g.publish("m", some(3000, 1), some(30, 2))
+		if err := all[0].Pull(t.Context(), Request{Name: "m", Nodes: &[]cluster.NodeID{"b"}}, func([]byte) error { return nil }); err != nil {
+			t.Fatal(err)
+		}
+		all[1].hasSoon("m", m)
+		if own, here := all[0].heldHere("m:latest"); here && !all[0].Placed(own) {
+			t.Error("the cluster may not remove the copy that only passed through")
+		}
+	})
 }
 
 func TestAnOperatorsPullLeavesAPersonsModelAlone(t *testing.T) {
-	g := newGroup(t, "a")
-	a := g.guarded(refuses(http.StatusUnauthorized, "/"))[0]
-	own := a.write("m", 1000, 1)
-	a.refresh(t.Context())
-	g.publish("m", some(3000, 1), some(30, 2))
-	_ = a.pull("m", 1) // either result will do
-	if err := a.has("m", own); err != nil {
-		t.Error(err)
-	}
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a")
+		a := g.guarded(refuses(http.StatusUnauthorized, "/"))[0]
+		own := a.write("m", 1000, 1)
+		a.refresh(t.Context())
+		g.publish("m", some(3000, 1), some(30, 2))
+		_ = a.pull("m", 1) // either result will do
+		if err := a.has("m", own); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestAPullWithoutTheRegistryWarnsThatTheModelMayBeOld(t *testing.T) {
-	g := newGroup(t, "a")
-	a := g.start()[0]
-	g.publish("m", some(3000, 1), some(30, 2))
-	if warning, err := a.pullWarning("m"); err != nil || warning != "" {
-		t.Fatalf("%q, %v", warning, err)
-	}
-	g.upstream.Close()
-	if warning, err := a.pullWarning("m"); err != nil || !strings.Contains(warning, "may not be the latest") {
-		t.Errorf("%q, %v", warning, err)
-	}
-	if _, err := a.pullWarning("other"); err == nil || !strings.Contains(err.Error(), "models.mirror") {
-		t.Errorf("a model that nobody has: %v", err)
-	}
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a")
+		a := g.start()[0]
+		g.publish("m", some(3000, 1), some(30, 2))
+		if warning, err := a.pullWarning("m"); err != nil || warning != "" {
+			t.Fatalf("%q, %v", warning, err)
+		}
+		g.upstream.Close()
+		if warning, err := a.pullWarning("m"); err != nil || !strings.Contains(warning, "may not be the latest") {
+			t.Errorf("%q, %v", warning, err)
+		}
+		if _, err := a.pullWarning("other"); err == nil || !strings.Contains(err.Error(), "models.mirror") {
+			t.Errorf("a model that nobody has: %v", err)
+		}
+	})
 }
 
 func TestALeadersRefusalDoesNotStopAPersonsPull(t *testing.T) {
-	g := newGroup(t, "a")
-	a := g.start()[0]
-	m := g.publish("m", some(3000, 1), some(30, 2))
-	g.mu.Lock()
-	g.refusal = cluster.Explained(cluster.ErrTooLarge, "needs 20 GB of memory") // as the leader of 466aa22
-	g.mu.Unlock()
-	if warning, err := a.pullWarning("m"); err != nil || !strings.Contains(warning, "needs 20 GB") {
-		t.Errorf("%q, %v", warning, err)
-	}
-	if w, _ := g.agreed().WantedModel("m"); w.Digest != m.Model {
-		t.Errorf("wanted: %+v", w)
-	}
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a")
+		a := g.start()[0]
+		m := g.publish("m", some(3000, 1), some(30, 2))
+		g.mu.Lock()
+		g.refusal = cluster.Explained(cluster.ErrTooLarge, "needs 20 GB of memory") // as the leader of 466aa22
+		g.mu.Unlock()
+		if warning, err := a.pullWarning("m"); err != nil || !strings.Contains(warning, "needs 20 GB") {
+			t.Errorf("%q, %v", warning, err)
+		}
+		if w, _ := g.agreed().WantedModel("m"); w.Digest != m.Model {
+			t.Errorf("wanted: %+v", w)
+		}
+	})
 }
 
 func TestAFullDataDiskDoesNotStopAPullToAnUnknownDisk(t *testing.T) {
-	g := newGroup(t, "a")
-	m := g.publish("m", some(3000, 1), some(30, 2))
-	g.cfg.DiskReserveBytes = 1 << 62
-	a := g.start()[0]
-	if err := errors.Join(a.pullHere("m"), a.has("m", m)); err != nil {
-		t.Error(err)
-	}
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a")
+		m := g.publish("m", some(3000, 1), some(30, 2))
+		g.cfg.DiskReserveBytes = 1 << 62
+		a := g.start()[0]
+		if err := errors.Join(a.pullHere("m"), a.has("m", m)); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestACancelledPullEndsAndIsNotTriedInAnotherWay(t *testing.T) {
 	for name, private := range map[string]bool{"the cluster's": false, "the engine's": true} {
 		t.Run(name, func(t *testing.T) {
-			g := newGroup(t, "a")
-			var byEngine, waiting atomic.Bool
-			a := g.guarded(func(w http.ResponseWriter, r *http.Request, hasKey bool) bool {
-				byEngine.Store(byEngine.Load() || hasKey)
-				if private && !hasKey || !strings.Contains(r.URL.Path, "/blobs/") {
-					return private && refuses(http.StatusUnauthorized, "/")(w, r, hasKey)
+			simulate(t, func(t *testing.T) {
+				g := newGroup(t, "a")
+				var byEngine, waiting atomic.Bool
+				a := g.guarded(func(w http.ResponseWriter, r *http.Request, hasKey bool) bool {
+					byEngine.Store(byEngine.Load() || hasKey)
+					if private && !hasKey || !strings.Contains(r.URL.Path, "/blobs/") {
+						return private && refuses(http.StatusUnauthorized, "/")(w, r, hasKey)
+					}
+					waiting.Store(true)
+					<-r.Context().Done()
+					return true
+				})[0]
+				g.publish("m", some(3000, 1), some(30, 2))
+				ended := make(chan error, 1)
+				go func() { ended <- a.pullHere("m") }()
+				until(t, "the download", waiting.Load)
+				if err := a.CancelOn(t.Context(), "a", a.Transfers()[0].ID); err != nil {
+					t.Fatal(err)
 				}
-				waiting.Store(true)
-				<-r.Context().Done()
-				return true
-			})[0]
-			g.publish("m", some(3000, 1), some(30, 2))
-			ended := make(chan error, 1)
-			go func() { ended <- a.pullHere("m") }()
-			until(t, "the download", waiting.Load)
-			if err := a.CancelOn(t.Context(), "a", a.Transfers()[0].ID); err != nil {
-				t.Fatal(err)
-			}
-			if err := <-ended; err == nil || byEngine.Load() != private {
-				t.Errorf("%v; the engine was asked: %v", err, byEngine.Load())
-			}
+				if err := <-ended; err == nil || byEngine.Load() != private {
+					t.Errorf("%v; the engine was asked: %v", err, byEngine.Load())
+				}
+			})
 		})
 	}
 }
@@ -222,30 +235,34 @@ func (g *group) publishVariants(before ...func(*member)) (all []*member, gguf, m
 }
 
 func TestAMacGetsItsVariantAndTheClusterKeepsTheGGUF(t *testing.T) {
-	g := newGroup(t, "a", "b")
-	all, gguf, mlx := g.publishVariants(func(n *member) { n.os = map[cluster.NodeID]string{"a": "darwin", "b": "linux"}[n.id] })
-	if err := all[0].Pull(t.Context(), Request{Name: "m", Nodes: &[]cluster.NodeID{"b"}}, func([]byte) error { return nil }); err != nil {
-		t.Fatal(err)
-	}
-	all[1].hasSoon("m", gguf)
-	if err := all[0].pullHere("m"); err != nil {
-		t.Fatal(err)
-	}
-	all[0].hasSoon("m", mlx)
-	w, _ := g.agreed().WantedModel("m")
-	if err := all[0].InRegistry(t.Context(), w); w.Digest != gguf.Model || err != nil {
-		t.Errorf("wanted: %+v, %v", w, err)
-	}
-	w.Digest = strings.Repeat("a", 64)
-	if all[0].InRegistry(t.Context(), w) == nil {
-		t.Error("the registry is said to have any digest")
-	}
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		all, gguf, mlx := g.publishVariants(func(n *member) { n.os = map[cluster.NodeID]string{"a": "darwin", "b": "linux"}[n.id] })
+		if err := all[0].Pull(t.Context(), Request{Name: "m", Nodes: &[]cluster.NodeID{"b"}}, func([]byte) error { return nil }); err != nil {
+			t.Fatal(err)
+		}
+		all[1].hasSoon("m", gguf)
+		if err := all[0].pullHere("m"); err != nil {
+			t.Fatal(err)
+		}
+		all[0].hasSoon("m", mlx)
+		w, _ := g.agreed().WantedModel("m")
+		if err := all[0].InRegistry(t.Context(), w); w.Digest != gguf.Model || err != nil {
+			t.Errorf("wanted: %+v, %v", w, err)
+		}
+		w.Digest = strings.Repeat("a", 64)
+		if all[0].InRegistry(t.Context(), w) == nil {
+			t.Error("the registry is said to have any digest")
+		}
+	})
 }
 
 func TestANodeWithoutOllamaSaysWhereToPullAPrivateModel(t *testing.T) {
-	g := newGroup(t, "a", "b")
-	all := g.guarded(refuses(http.StatusUnauthorized, "/"), func(n *member) { n.noOllama = n.id == "b" })
-	if err := all[1].pullHere("m"); err == nil || !strings.Contains(err.Error(), "pull it on a") {
-		t.Error(err)
-	}
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		all := g.guarded(refuses(http.StatusUnauthorized, "/"), func(n *member) { n.noOllama = n.id == "b" })
+		if err := all[1].pullHere("m"); err == nil || !strings.Contains(err.Error(), "pull it on a") {
+			t.Error(err)
+		}
+	})
 }

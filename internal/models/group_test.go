@@ -18,9 +18,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -29,6 +31,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
+	"github.com/ollamamax/ollamamax/internal/netx/memnet"
 	"github.com/ollamamax/ollamamax/internal/plan"
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
@@ -38,6 +41,7 @@ import (
 type group struct {
 	t        *testing.T
 	mesh     *mesh.Memory
+	host     *memnet.Host // of all engines and registries
 	registry *registrytest.Registry
 	upstream *httptest.Server
 	cfg      Config
@@ -83,18 +87,19 @@ type member struct {
 	leads bool // its plan runs
 }
 
-func newGroup(t *testing.T, ids ...cluster.NodeID) *group {
+// simulate runs a test in virtual time, so that no timeout depends on the load of the machine.
+func simulate(t *testing.T, test func(t *testing.T)) {
 	t.Helper()
-	t.Parallel() // they mostly wait
-	return newSerialGroup(t, ids...)
+	t.Parallel()
+	synctest.Test(t, test)
 }
 
-// newSerialGroup is newGroup for a test that moves many megabytes within a time limit. That takes seconds of CPU time under the race
-// detector, so it must not share its part of a busy machine with the other tests.
-func newSerialGroup(t *testing.T, ids ...cluster.NodeID) *group {
+// newGroup must be called inside simulate.
+func newGroup(t *testing.T, ids ...cluster.NodeID) *group {
 	t.Helper()
 	g := &group{t: t, mesh: mesh.NewMemory(), registry: registrytest.New(t.TempDir()), cfg: Default(), members: map[cluster.NodeID]*member{}}
-	g.upstream = httptest.NewServer(g.registry)
+	g.host = memnet.New().AddHost("all")
+	g.upstream = g.serve(g.registry)
 	t.Cleanup(g.upstream.Close)
 	g.cfg.Mirror = g.upstream.URL
 	g.cfg.DiskReserveBytes, g.cfg.RepairAfter = 0, time.Millisecond
@@ -114,6 +119,22 @@ func newSerialGroup(t *testing.T, ids ...cluster.NodeID) *group {
 		}
 	})
 	return g
+}
+
+// serve starts a server on the group's host.
+func (g *group) serve(h http.Handler) *httptest.Server {
+	g.t.Helper()
+	listener, err := g.host.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: h}}
+	server.Start()
+	return server
+}
+
+func (g *group) transport() *http.Transport {
+	return &http.Transport{DisableKeepAlives: true, DialContext: g.host.Dial}
 }
 
 // Write takes what the nodes log.
@@ -143,9 +164,9 @@ func (g *group) start(before ...func(*member)) []*member {
 func (g *group) open(n *member) {
 	t := g.t
 	t.Helper()
-	direct := cmp.Or[http.RoundTripper](n.proxy, &http.Transport{DisableKeepAlives: true})
-	n.engine = httptest.NewServer(enginetest.New(enginetest.Config{Folder: n.folder, Models: []enginetest.Model{}, Transport: direct}))
-	n.http = &http.Transport{DisableKeepAlives: true}
+	direct := cmp.Or[http.RoundTripper](n.proxy, g.transport())
+	n.engine = g.serve(enginetest.New(enginetest.Config{Folder: n.folder, Models: []enginetest.Model{}, Transport: direct}))
+	n.http = g.transport()
 	in := g.mesh.Node(n.id, mesh.Deps{Admit: func(cluster.NodeID) error { return nil }})
 	n.net = in
 	peering, err := in.Listen("http/1")
@@ -180,6 +201,7 @@ func (g *group) open(n *member) {
 		},
 		Files: n.files, OwnFolder: n.own, ModelsDir: map[bool]string{true: n.folder}[n.own], Engine: n, EngineModels: func() ([]cluster.Model, bool) { g.mu.Lock(); defer g.mu.Unlock(); return n.held, !n.noOllama },
 		Refresh: n.refresh, RefreshNode: g.seen, Changed: func() {}, Peers: caller, Mesh: in, Upstream: n.http,
+		Network: g.host,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -270,6 +292,22 @@ func (l losing) RoundTrip(r *http.Request) (*http.Response, error) {
 		return resp, err
 	}
 	return nil, errors.Join(errors.New("the connection broke"), resp.Body.Close())
+}
+
+// heldBack is the transport of an engine whose downloads wait until a channel is closed.
+type heldBack struct {
+	http.RoundTripper
+	until <-chan struct{}
+}
+
+func (h heldBack) RoundTrip(r *http.Request) (*http.Response, error) {
+	if strings.Contains(r.URL.Path, "/blobs/") {
+		select {
+		case <-h.until:
+		case <-r.Context().Done():
+		}
+	}
+	return h.RoundTripper.RoundTrip(r)
 }
 
 // lead makes a node the leader.
@@ -419,7 +457,7 @@ func until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	ticker := time.NewTicker(2 * time.Millisecond)
 	defer ticker.Stop()
-	limit := time.After(time.Minute) // as in package node: megabytes are slow under the race detector
+	limit := time.After(time.Minute)
 	for !ok() {
 		select {
 		case <-ticker.C:

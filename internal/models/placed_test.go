@@ -143,477 +143,509 @@ func TestANodeLetsTheClusterTouchOnlyWhatTheClusterPutThere(t *testing.T) {
 		}, true},
 	} {
 		t.Run(what, func(t *testing.T) {
-			g := newGroup(t, "a", "b")
-			m, other := g.publish("m", some(3000, 1), some(300, 2)), g.publish("other", some(3000, 3), some(300, 4))
-			nodes := g.follows()
-			a, b := nodes[0], nodes[1]
-			g.grants(a.id)
-			g.want("m", m)
-			a.place("m", m)
-			b.place("m", m)
-			b.place("other", other)
-			tc.before(b, m, other)
-			held, _ := b.heldHere("m:latest")
-			is := manifest.Manifest{Model: held.Digest}
-
-			if err := b.Remove(t.Context(), "m", held.Digest); (err != nil) != tc.stays {
-				t.Errorf("to have it removed: %v", err)
-			}
-			if left := b.has("m", is) == nil; left != tc.stays {
-				t.Errorf("it is left: %v", left)
-			}
-			if !tc.stays {
+			simulate(t, func(t *testing.T) {
+				g := newGroup(t, "a", "b")
+				m, other := g.publish("m", some(3000, 1), some(300, 2)), g.publish("other", some(3000, 3), some(300, 4))
+				nodes := g.follows()
+				a, b := nodes[0], nodes[1]
+				g.grants(a.id)
+				g.want("m", m)
+				a.place("m", m)
 				b.place("m", m)
-			}
-			newer := g.publish("m", some(3000, 5), some(300, 6))
-			b.learnAll("m")
-			g.want("m", newer)
-			if err := b.Fetch(t.Context(), FetchRequest{Name: "m", Digest: newer.Model}, nil); (err != nil) != tc.stays {
-				t.Errorf("to have it replaced: %v", err)
-			}
-			if left := b.has("m", is) == nil; left != tc.stays {
-				t.Errorf("it is left after a newer one was to come: %v", left)
-			}
-			if err := g.apply(t.Context(), cluster.Command{At: time.Now().Add(time.Hour), Forget: &cluster.Forget{Model: "m"}}); err != nil {
-				t.Fatal(err)
-			}
-			for range 2 { // the command comes twice
-				if err := b.Remove(t.Context(), "m", ""); (err != nil) != tc.stays {
-					t.Errorf("to have it deleted: %v", err)
+				b.place("other", other)
+				tc.before(b, m, other)
+				held, _ := b.heldHere("m:latest")
+				is := manifest.Manifest{Model: held.Digest}
+
+				if err := b.Remove(t.Context(), "m", held.Digest); (err != nil) != tc.stays {
+					t.Errorf("to have it removed: %v", err)
 				}
-			}
-			if _, left := b.heldHere("m:latest"); left != tc.stays {
-				t.Errorf("it is left after it was deleted elsewhere: %v", left)
-			}
+				if left := b.has("m", is) == nil; left != tc.stays {
+					t.Errorf("it is left: %v", left)
+				}
+				if !tc.stays {
+					b.place("m", m)
+				}
+				newer := g.publish("m", some(3000, 5), some(300, 6))
+				b.learnAll("m")
+				g.want("m", newer)
+				if err := b.Fetch(t.Context(), FetchRequest{Name: "m", Digest: newer.Model}, nil); (err != nil) != tc.stays {
+					t.Errorf("to have it replaced: %v", err)
+				}
+				if left := b.has("m", is) == nil; left != tc.stays {
+					t.Errorf("it is left after a newer one was to come: %v", left)
+				}
+				if err := g.apply(t.Context(), cluster.Command{At: time.Now().Add(time.Hour), Forget: &cluster.Forget{Model: "m"}}); err != nil {
+					t.Fatal(err)
+				}
+				for range 2 { // the command comes twice
+					if err := b.Remove(t.Context(), "m", ""); (err != nil) != tc.stays {
+						t.Errorf("to have it deleted: %v", err)
+					}
+				}
+				if _, left := b.heldHere("m:latest"); left != tc.stays {
+					t.Errorf("it is left after it was deleted elsewhere: %v", left)
+				}
+			})
 		})
 	}
 }
 
 func TestTheClusterNeverRemovesTheLastCopyThatAnswers(t *testing.T) {
-	g := newGroup(t, "a", "b")
-	m := g.publish("m", some(3000, 1), some(300, 2))
-	nodes := g.follows()
-	g.grants("a")
-	g.want("m", m)
-	nodes[0].place("m", m)
-	nodes[1].place("m", m)
-	g.mu.Lock()
-	nodes[0].dead = true
-	g.mu.Unlock()
-	if err := nodes[1].Remove(t.Context(), "m", m.Model); err == nil || !strings.Contains(err.Error(), "last replica") {
-		t.Error(err)
-	}
-	nodes[1].holdsStill("m", m)
-	g.mu.Lock()
-	nodes[0].dead = false
-	g.mu.Unlock()
-	if err := nodes[1].Remove(t.Context(), "m", m.Model); err != nil { // the control
-		t.Error(err)
-	}
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		m := g.publish("m", some(3000, 1), some(300, 2))
+		nodes := g.follows()
+		g.grants("a")
+		g.want("m", m)
+		nodes[0].place("m", m)
+		nodes[1].place("m", m)
+		g.mu.Lock()
+		nodes[0].dead = true
+		g.mu.Unlock()
+		if err := nodes[1].Remove(t.Context(), "m", m.Model); err == nil || !strings.Contains(err.Error(), "last replica") {
+			t.Error(err)
+		}
+		nodes[1].holdsStill("m", m)
+		g.mu.Lock()
+		nodes[0].dead = false
+		g.mu.Unlock()
+		if err := nodes[1].Remove(t.Context(), "m", m.Model); err != nil { // the control
+			t.Error(err)
+		}
+	})
 }
 
 func TestTheRecordOfAnOllamasCopiesIsNotTakenForFiles(t *testing.T) {
-	g := newGroup(t, "a")
-	m := g.publish("m", some(3000, 1), some(300, 2))
-	a := g.follows()[0]
-	g.grants("a")
-	g.want("m", m)
-	a.place("m", m)
-	if _, recorded := a.owners.Get("m:latest"); !recorded {
-		t.Fatal("it is not in the record")
-	}
-	for _, item := range a.checks() {
-		if strings.HasSuffix(item.Name, modelFile) {
-			t.Errorf("%q is to be checked", item.Name)
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a")
+		m := g.publish("m", some(3000, 1), some(300, 2))
+		a := g.follows()[0]
+		g.grants("a")
+		g.want("m", m)
+		a.place("m", m)
+		if _, recorded := a.owners.Get("m:latest"); !recorded {
+			t.Fatal("it is not in the record")
 		}
-	}
-	if files := a.Told().Files; len(files) > 0 {
-		t.Errorf("files are told: %v", files)
-	}
+		for _, item := range a.checks() {
+			if strings.HasSuffix(item.Name, modelFile) {
+				t.Errorf("%q is to be checked", item.Name)
+			}
+		}
+		if files := a.Told().Files; len(files) > 0 {
+			t.Errorf("files are told: %v", files)
+		}
+	})
 }
 
 func TestWhatWasAgreedBeforeACopyWasPlacedDecidesNothingAboutIt(t *testing.T) {
-	g := newGroup(t, "a", "b")
-	old, m := g.publish("old", some(3000, 3), some(300, 4)), g.publish("m", some(3000, 1), some(300, 2))
-	nodes := g.follows()
-	g.grants("a")
-	if err := g.apply(t.Context(), cluster.Command{At: time.Now(), Forget: &cluster.Forget{Model: "m"}}); err != nil {
-		t.Fatal(err)
-	}
-	deleted := g.agreed()
-	g.want("m", old)
-	older := g.agreed()
-	g.want("m", m)
-	nodes[0].place("m", m)
-	nodes[1].place("m", m)
-	for what, state := range map[string]*cluster.State{"it was deleted": deleted, "another one was wanted": older} {
-		g.mu.Lock()
-		g.state = state // restored from a backup
-		g.mu.Unlock()
-		if err := nodes[1].Remove(t.Context(), "m", ""); err == nil {
-			t.Errorf("%s: it was removed", what)
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		old, m := g.publish("old", some(3000, 3), some(300, 4)), g.publish("m", some(3000, 1), some(300, 2))
+		nodes := g.follows()
+		g.grants("a")
+		if err := g.apply(t.Context(), cluster.Command{At: time.Now(), Forget: &cluster.Forget{Model: "m"}}); err != nil {
+			t.Fatal(err)
 		}
-		if err := nodes[1].Fetch(t.Context(), FetchRequest{Name: "m", Digest: old.Model, Version: state.Models["m:latest"].Version}, nil); err == nil {
-			t.Errorf("%s: it was replaced", what)
+		deleted := g.agreed()
+		g.want("m", old)
+		older := g.agreed()
+		g.want("m", m)
+		nodes[0].place("m", m)
+		nodes[1].place("m", m)
+		for what, state := range map[string]*cluster.State{"it was deleted": deleted, "another one was wanted": older} {
+			g.mu.Lock()
+			g.state = state // restored from a backup
+			g.mu.Unlock()
+			if err := nodes[1].Remove(t.Context(), "m", ""); err == nil {
+				t.Errorf("%s: it was removed", what)
+			}
+			if err := nodes[1].Fetch(t.Context(), FetchRequest{Name: "m", Digest: old.Model, Version: state.Models["m:latest"].Version}, nil); err == nil {
+				t.Errorf("%s: it was replaced", what)
+			}
+			nodes[1].holdsStill("m", m)
 		}
-		nodes[1].holdsStill("m", m)
-	}
+	})
 }
 
 func TestADeletionTakesTheClustersCopiesAndTheAskedMachinesOwn(t *testing.T) {
-	g := newGroup(t, "a", "b", "c", "d")
-	m := g.publish("m", some(3000, 1), some(300, 2))
-	nodes := g.follows()
-	a, b, c, d := nodes[0], nodes[1], nodes[2], nodes[3]
-	g.grants("a")
-	own := c.file("m", some(3000, 7), some(300, 8)) // by plain Ollama
-	c.refresh(t.Context())
-	g.want("m", m)
-	for _, n := range []*member{a, b, d} {
-		n.place("m", m)
-	}
-	a.claim("m", m.Model) // somebody asks for it there
-	g.mu.Lock()
-	d.dead = true
-	g.mu.Unlock()
-	kept, err := a.Delete(t.Context(), "M:latest")
-	if err != nil || !slices.Equal(kept, []string{"c"}) {
-		t.Errorf("copies stay on %v: %v", kept, err)
-	}
-	for _, n := range []*member{a, b} {
-		if models, err := n.list(t.Context()); err != nil || len(models) > 0 {
-			t.Errorf("%s has %v: %v", n.id, models, err)
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b", "c", "d")
+		m := g.publish("m", some(3000, 1), some(300, 2))
+		nodes := g.follows()
+		a, b, c, d := nodes[0], nodes[1], nodes[2], nodes[3]
+		g.grants("a")
+		own := c.file("m", some(3000, 7), some(300, 8)) // by plain Ollama
+		c.refresh(t.Context())
+		g.want("m", m)
+		for _, n := range []*member{a, b, d} {
+			n.place("m", m)
 		}
-	}
-	c.holdsStill("m", own)
-	g.mu.Lock()
-	d.dead = false
-	g.mu.Unlock()
-	g.lead(a)
-	until(t, "the one that was away has deleted it", func() bool { _, left := d.heldHere("m:latest"); return !left })
+		a.claim("m", m.Model) // somebody asks for it there
+		g.mu.Lock()
+		d.dead = true
+		g.mu.Unlock()
+		kept, err := a.Delete(t.Context(), "M:latest")
+		if err != nil || !slices.Equal(kept, []string{"c"}) {
+			t.Errorf("copies stay on %v: %v", kept, err)
+		}
+		for _, n := range []*member{a, b} {
+			if models, err := n.list(t.Context()); err != nil || len(models) > 0 {
+				t.Errorf("%s has %v: %v", n.id, models, err)
+			}
+		}
+		c.holdsStill("m", own)
+		g.mu.Lock()
+		d.dead = false
+		g.mu.Unlock()
+		g.lead(a)
+		until(t, "the one that was away has deleted it", func() bool { _, left := d.heldHere("m:latest"); return !left })
 
-	// What only others have stays, and whoever asks is told so.
-	if _, err := a.Delete(t.Context(), "m"); err == nil || err.Error() != "model 'm' exists only on c, where a user added it: delete it there" {
-		t.Error(err)
-	}
-	c.holdsStill("m", own)
-	if kept, err := c.Delete(t.Context(), "m"); err != nil || len(kept) > 0 {
-		t.Errorf("%v %v", kept, err)
-	}
-	if _, left := c.heldHere("m:latest"); left {
-		t.Error("its own person cannot delete it")
-	}
+		// What only others have stays, and whoever asks is told so.
+		if _, err := a.Delete(t.Context(), "m"); err == nil || err.Error() != "model 'm' exists only on c, where a user added it: delete it there" {
+			t.Error(err)
+		}
+		c.holdsStill("m", own)
+		if kept, err := c.Delete(t.Context(), "m"); err != nil || len(kept) > 0 {
+			t.Errorf("%v %v", kept, err)
+		}
+		if _, left := c.heldHere("m:latest"); left {
+			t.Error("its own person cannot delete it")
+		}
+	})
 }
 
 func TestWhatAnotherNodesClientMadeStaysUntilAPersonDeletesIt(t *testing.T) {
-	g := newGroup(t, "a", "b")
-	newer := g.publish("m", some(3000, 1), some(300, 2))
-	nodes := g.follows()
-	a, b := nodes[0], nodes[1]
-	g.grants("a")
-	made := b.file("m", some(3000, 3), some(300, 4))
-	b.refresh(t.Context())
-	b.MadeForPeer(t.Context(), "m", made.Model)
-	g.want("m", newer)
-	a.place("m", newer)
-	b.learnAll("m")
-	if err := b.Remove(t.Context(), "m", made.Model); err == nil {
-		t.Error("it was removed as one copy too many")
-	}
-	if err := b.Fetch(t.Context(), FetchRequest{Name: "m", Digest: newer.Model}, nil); err == nil {
-		t.Error("it was replaced")
-	}
-	if kept, err := a.Delete(t.Context(), "m"); err != nil || !slices.Equal(kept, []string{"b"}) { // which means another one
-		t.Errorf("kept on %v: %v", kept, err)
-	}
-	if err := b.Remove(t.Context(), "m", ""); err == nil {
-		t.Error("it was removed because another model of that name was deleted")
-	}
-	b.holdsStill("m", made)
-	g.want("m", made)
-	if kept, err := a.Delete(t.Context(), "m"); err != nil || len(kept) > 0 {
-		t.Errorf("kept on %v: %v", kept, err)
-	}
-	if _, left := b.heldHere("m:latest"); left {
-		t.Error("it is left after a person deleted it")
-	}
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		newer := g.publish("m", some(3000, 1), some(300, 2))
+		nodes := g.follows()
+		a, b := nodes[0], nodes[1]
+		g.grants("a")
+		made := b.file("m", some(3000, 3), some(300, 4))
+		b.refresh(t.Context())
+		b.MadeForPeer(t.Context(), "m", made.Model)
+		g.want("m", newer)
+		a.place("m", newer)
+		b.learnAll("m")
+		if err := b.Remove(t.Context(), "m", made.Model); err == nil {
+			t.Error("it was removed as one copy too many")
+		}
+		if err := b.Fetch(t.Context(), FetchRequest{Name: "m", Digest: newer.Model}, nil); err == nil {
+			t.Error("it was replaced")
+		}
+		if kept, err := a.Delete(t.Context(), "m"); err != nil || !slices.Equal(kept, []string{"b"}) { // which means another one
+			t.Errorf("kept on %v: %v", kept, err)
+		}
+		if err := b.Remove(t.Context(), "m", ""); err == nil {
+			t.Error("it was removed because another model of that name was deleted")
+		}
+		b.holdsStill("m", made)
+		g.want("m", made)
+		if kept, err := a.Delete(t.Context(), "m"); err != nil || len(kept) > 0 {
+			t.Errorf("kept on %v: %v", kept, err)
+		}
+		if _, left := b.heldHere("m:latest"); left {
+			t.Error("it is left after a person deleted it")
+		}
+	})
 }
 
 func TestADeletionLeavesWhatAnotherNodesClientMadeUnderANameThatWasNeverAgreed(t *testing.T) {
-	g := newGroup(t, "a", "b", "gate")
-	nodes := g.follows()
-	a, b, gate := nodes[0], nodes[1], nodes[2]
-	g.grants("a")
-	a.file("m", some(3000, 1), some(300, 2))
-	made := b.file("m", some(3000, 3), some(300, 4))
-	for _, n := range nodes {
-		n.refresh(t.Context())
-	}
-	b.MadeForPeer(t.Context(), "m", made.Model)
-	if err := gate.Made(t.Context(), b.id, "m", made.Model, made.Size()); err != nil {
-		t.Fatal(err)
-	}
-	if kept, err := a.Delete(t.Context(), "m"); err != nil || !slices.Equal(kept, []string{"b"}) {
-		t.Errorf("kept on %v: %v", kept, err)
-	}
-	if _, err := a.Delete(t.Context(), "m"); !errors.Is(err, cluster.ErrTheirs) {
-		t.Errorf("a second time: %v", err)
-	}
-	b.holdsStill("m", made)
-	if kept, err := gate.Delete(t.Context(), "m"); err != nil || len(kept) > 0 { // through which it was made
-		t.Errorf("kept on %v: %v", kept, err)
-	}
-	if _, left := b.heldHere("m:latest"); left {
-		t.Error("its own person cannot delete it")
-	}
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b", "gate")
+		nodes := g.follows()
+		a, b, gate := nodes[0], nodes[1], nodes[2]
+		g.grants("a")
+		a.file("m", some(3000, 1), some(300, 2))
+		made := b.file("m", some(3000, 3), some(300, 4))
+		for _, n := range nodes {
+			n.refresh(t.Context())
+		}
+		b.MadeForPeer(t.Context(), "m", made.Model)
+		if err := gate.Made(t.Context(), b.id, "m", made.Model, made.Size()); err != nil {
+			t.Fatal(err)
+		}
+		if kept, err := a.Delete(t.Context(), "m"); err != nil || !slices.Equal(kept, []string{"b"}) {
+			t.Errorf("kept on %v: %v", kept, err)
+		}
+		if _, err := a.Delete(t.Context(), "m"); !errors.Is(err, cluster.ErrTheirs) {
+			t.Errorf("a second time: %v", err)
+		}
+		b.holdsStill("m", made)
+		if kept, err := gate.Delete(t.Context(), "m"); err != nil || len(kept) > 0 { // through which it was made
+			t.Errorf("kept on %v: %v", kept, err)
+		}
+		if _, left := b.heldHere("m:latest"); left {
+			t.Error("its own person cannot delete it")
+		}
+	})
 }
 
 func TestADeletionOfAPrivateModelLeavesTheClustersOfThatName(t *testing.T) {
-	g := newGroup(t, "a", "b")
-	m := g.publish("m", some(3000, 1), some(300, 2))
-	nodes := g.follows()
-	a, b := nodes[0], nodes[1]
-	g.grants("a")
-	g.want("m", m)
-	a.place("m", m)
-	b.file("m", some(3000, 3), some(300, 4))
-	b.refresh(t.Context())
-	if kept, err := b.Delete(t.Context(), "m"); err != nil || !slices.Equal(kept, []string{"a"}) {
-		t.Errorf("kept on %v: %v", kept, err)
-	}
-	if _, left := b.heldHere("m:latest"); left {
-		t.Error("the private one is left")
-	}
-	a.holdsStill("m", m)
-	if _, wanted := g.agreed().WantedModel("m"); !wanted {
-		t.Error("the cluster wants its model no more")
-	}
-	if kept, err := b.Delete(t.Context(), "m"); err != nil || len(kept) > 0 { // it means the cluster's now
-		t.Errorf("kept on %v: %v", kept, err)
-	}
-	if _, left := a.heldHere("m:latest"); left {
-		t.Error("the cluster's cannot be deleted")
-	}
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		m := g.publish("m", some(3000, 1), some(300, 2))
+		nodes := g.follows()
+		a, b := nodes[0], nodes[1]
+		g.grants("a")
+		g.want("m", m)
+		a.place("m", m)
+		b.file("m", some(3000, 3), some(300, 4))
+		b.refresh(t.Context())
+		if kept, err := b.Delete(t.Context(), "m"); err != nil || !slices.Equal(kept, []string{"a"}) {
+			t.Errorf("kept on %v: %v", kept, err)
+		}
+		if _, left := b.heldHere("m:latest"); left {
+			t.Error("the private one is left")
+		}
+		a.holdsStill("m", m)
+		if _, wanted := g.agreed().WantedModel("m"); !wanted {
+			t.Error("the cluster wants its model no more")
+		}
+		if kept, err := b.Delete(t.Context(), "m"); err != nil || len(kept) > 0 { // it means the cluster's now
+			t.Errorf("kept on %v: %v", kept, err)
+		}
+		if _, left := a.heldHere("m:latest"); left {
+			t.Error("the cluster's cannot be deleted")
+		}
+	})
 }
 
 func TestADeletionThatCannotBeAgreedOnTakesWhatIsOnTheAskedMachine(t *testing.T) {
-	g := newGroup(t, "a", "b")
-	m := g.publish("m", some(3000, 1), some(300, 2))
-	nodes := g.follows()
-	a, b := nodes[0], nodes[1]
-	g.grants("a")
-	g.want("m", m)
-	a.place("m", m)
-	b.place("m", m)
-	b.claim("m", m.Model)
-	b.deps.Apply = func(context.Context, cluster.Command) error { return cluster.ErrNoQuorum }
-	if _, err := b.Delete(t.Context(), "m"); !errors.Is(err, cluster.ErrNoQuorum) || !strings.Contains(err.Error(), "was deleted on this node") {
-		t.Error(err)
-	}
-	if _, left := b.heldHere("m:latest"); left {
-		t.Error("it is left on the asked machine")
-	}
-	a.holdsStill("m", m)
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		m := g.publish("m", some(3000, 1), some(300, 2))
+		nodes := g.follows()
+		a, b := nodes[0], nodes[1]
+		g.grants("a")
+		g.want("m", m)
+		a.place("m", m)
+		b.place("m", m)
+		b.claim("m", m.Model)
+		b.deps.Apply = func(context.Context, cluster.Command) error { return cluster.ErrNoQuorum }
+		if _, err := b.Delete(t.Context(), "m"); !errors.Is(err, cluster.ErrNoQuorum) || !strings.Contains(err.Error(), "was deleted on this node") {
+			t.Error(err)
+		}
+		if _, left := b.heldHere("m:latest"); left {
+			t.Error("it is left on the asked machine")
+		}
+		a.holdsStill("m", m)
+	})
 }
 
 func TestWhatIsMadeOnOneMachineRedefinesNoNameElsewhere(t *testing.T) {
-	g := newGroup(t, "a", "b")
-	pulled := g.publish("pulled", some(3000, 1), some(300, 2))
-	nodes := g.start()
-	a, b := nodes[0], nodes[1]
-	g.want("pulled", pulled)
-	b.place("pulled", pulled)
-	theirs := b.file("theirs", some(3000, 3), some(300, 4))
-	b.refresh(t.Context())
-	make := func(name string, seed byte) manifest.Manifest {
-		m := a.file(name, some(3000, seed), some(300, seed+1))
-		a.refresh(t.Context())
-		if err := a.Made(t.Context(), a.id, name, m.Model, m.Size()); err != nil {
-			t.Fatal(err)
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		pulled := g.publish("pulled", some(3000, 1), some(300, 2))
+		nodes := g.start()
+		a, b := nodes[0], nodes[1]
+		g.want("pulled", pulled)
+		b.place("pulled", pulled)
+		theirs := b.file("theirs", some(3000, 3), some(300, 4))
+		b.refresh(t.Context())
+		make := func(name string, seed byte) manifest.Manifest {
+			m := a.file(name, some(3000, seed), some(300, seed+1))
+			a.refresh(t.Context())
+			if err := a.Made(t.Context(), a.id, name, m.Model, m.Size()); err != nil {
+				t.Fatal(err)
+			}
+			return m
 		}
-		return m
-	}
-	make("pulled", 10)
-	make("theirs", 20)
-	if w, _ := g.agreed().WantedModel("pulled"); w.Digest != pulled.Model {
-		t.Error("what others pulled means another model now")
-	}
-	if w, wanted := g.agreed().WantedModel("theirs"); wanted {
-		t.Errorf("what somebody has elsewhere is to be %+v", w)
-	}
-	// A name that is new goes to another node, and so does what the same machine makes of it later, also after a restart.
-	b.hasSoon("mine", make("mine", 30))
-	a.stop()
-	g.open(a)
-	g.lead(a)
-	b.hasSoon("mine", make("mine", 40))
-	b.holdsStill("pulled", pulled)
-	b.holdsStill("theirs", theirs)
+		make("pulled", 10)
+		make("theirs", 20)
+		if w, _ := g.agreed().WantedModel("pulled"); w.Digest != pulled.Model {
+			t.Error("what others pulled means another model now")
+		}
+		if w, wanted := g.agreed().WantedModel("theirs"); wanted {
+			t.Errorf("what somebody has elsewhere is to be %+v", w)
+		}
+		// A name that is new goes to another node, and so does what the same machine makes of it later, also after a restart.
+		b.hasSoon("mine", make("mine", 30))
+		a.stop()
+		g.open(a)
+		g.lead(a)
+		b.hasSoon("mine", make("mine", 40))
+		b.holdsStill("pulled", pulled)
+		b.holdsStill("theirs", theirs)
+	})
 }
 
 func TestAPullChangesTheAskedMachinesModelAndNobodyElses(t *testing.T) {
-	g := newGroup(t, "a", "b", "c")
-	nodes := g.start(func(n *member) { n.file("m", some(3000, 1), some(300, 2)) })
-	old := manifest.Manifest{}
-	if held, there := nodes[2].heldHere("m:latest"); there {
-		old.Model = held.Digest
-	}
-	newer := g.publish("m", some(3000, 5), some(300, 6))
-	if err := nodes[1].pullHere("m"); err != nil {
-		t.Fatal(err)
-	}
-	nodes[1].hasSoon("m", newer)
-	nodes[0].holdsStill("m", old)
-	nodes[2].holdsStill("m", old)
-	if held, _ := nodes[1].heldHere("m:latest"); nodes[1].Placed(held) {
-		t.Error("what a person asked for is the cluster's")
-	}
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b", "c")
+		nodes := g.start(func(n *member) { n.file("m", some(3000, 1), some(300, 2)) })
+		old := manifest.Manifest{}
+		if held, there := nodes[2].heldHere("m:latest"); there {
+			old.Model = held.Digest
+		}
+		newer := g.publish("m", some(3000, 5), some(300, 6))
+		if err := nodes[1].pullHere("m"); err != nil {
+			t.Fatal(err)
+		}
+		nodes[1].hasSoon("m", newer)
+		nodes[0].holdsStill("m", old)
+		nodes[2].holdsStill("m", old)
+		if held, _ := nodes[1].heldHere("m:latest"); nodes[1].Placed(held) {
+			t.Error("what a person asked for is the cluster's")
+		}
+	})
 }
 
 func TestAPullElsewhereLeavesTheCopiesOfWhatSomebodyMade(t *testing.T) {
-	g := newGroup(t, "a", "b", "c")
-	nodes := g.start()
-	a, b, c := nodes[0], nodes[1], nodes[2]
-	made := a.file("coder", some(3000, 1), some(300, 2))
-	a.refresh(t.Context())
-	if err := a.Made(t.Context(), a.id, "coder", made.Model, made.Size()); err != nil {
-		t.Fatal(err)
-	}
-	with, without := b, c
-	until(t, "a copy", func() bool {
-		if c.has("coder", made) == nil {
-			with, without = c, b
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b", "c")
+		nodes := g.start()
+		a, b, c := nodes[0], nodes[1], nodes[2]
+		made := a.file("coder", some(3000, 1), some(300, 2))
+		a.refresh(t.Context())
+		if err := a.Made(t.Context(), a.id, "coder", made.Model, made.Size()); err != nil {
+			t.Fatal(err)
 		}
-		return with.has("coder", made) == nil
-	})
-	g.mu.Lock()
-	a.dead = true // its own copy cannot be had
-	g.leader = with.id
-	g.mu.Unlock()
-	pulled := g.publish("coder", some(3000, 5), some(300, 6))
-	if err := without.pullHere("coder"); err != nil {
-		t.Fatal(err)
-	}
-	without.hasSoon("coder", pulled)
-	if err := with.pullHere("coder"); err == nil || !strings.Contains(err.Error(), "the last replica") {
-		t.Errorf("a pull in the place of the last copy: %v", err)
-	}
-	if err := without.pull("coder", 2); err == nil || !strings.Contains(err.Error(), "that a user created in the cluster") {
-		t.Errorf("a pull to several nodes: %v", err)
-	}
-	with.holdsStill("coder", made)
-	if w, _ := g.agreed().WantedModel("coder"); w.Digest != made.Model {
-		t.Error("the name means another model to the cluster now")
-	}
+		with, without := b, c
+		until(t, "a copy", func() bool {
+			if c.has("coder", made) == nil {
+				with, without = c, b
+			}
+			return with.has("coder", made) == nil
+		})
+		g.mu.Lock()
+		a.dead = true // its own copy cannot be had
+		g.leader = with.id
+		g.mu.Unlock()
+		pulled := g.publish("coder", some(3000, 5), some(300, 6))
+		if err := without.pullHere("coder"); err != nil {
+			t.Fatal(err)
+		}
+		without.hasSoon("coder", pulled)
+		if err := with.pullHere("coder"); err == nil || !strings.Contains(err.Error(), "the last replica") {
+			t.Errorf("a pull in the place of the last copy: %v", err)
+		}
+		if err := without.pull("coder", 2); err == nil || !strings.Contains(err.Error(), "that a user created in the cluster") {
+			t.Errorf("a pull to several nodes: %v", err)
+		}
+		with.holdsStill("coder", made)
+		if w, _ := g.agreed().WantedModel("coder"); w.Digest != made.Model {
+			t.Error("the name means another model to the cluster now")
+		}
 
-	g.mu.Lock()
-	a.dead, g.leader = false, a.id
-	g.mu.Unlock()
-	if err := a.pullHere("coder"); err != nil { // whoever made it may have another one instead
-		t.Fatal(err)
-	}
-	a.hasSoon("coder", pulled)
-	if w, _ := g.agreed().WantedModel("coder"); w.Digest != pulled.Model || w.Made {
-		t.Errorf("the cluster still keeps %+v", w)
-	}
+		g.mu.Lock()
+		a.dead, g.leader = false, a.id
+		g.mu.Unlock()
+		if err := a.pullHere("coder"); err != nil { // whoever made it may have another one instead
+			t.Fatal(err)
+		}
+		a.hasSoon("coder", pulled)
+		if w, _ := g.agreed().WantedModel("coder"); w.Digest != pulled.Model || w.Made {
+			t.Errorf("the cluster still keeps %+v", w)
+		}
+	})
 }
 
 func TestAPullThatItsPersonGaveUpReplacesNothing(t *testing.T) {
-	g := newGroup(t, "a", "b")
-	nodes := g.start()
-	a, b := nodes[0], nodes[1]
-	own := b.file("m", some(3000, 1), some(300, 2))
-	b.refresh(t.Context())
-	pulled := g.publish("m", some(30000, 5), some(300, 6))
-	g.registry.Set(registrytest.Faults{BytesPerSecond: 30000})
-	ctx, giveUp := context.WithCancel(t.Context())
-	defer giveUp()
-	err := b.Pull(ctx, Request{Name: "m", Here: true}, func(record []byte) error {
-		if bytes.Contains(record, []byte(`"completed"`)) {
-			giveUp()
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		nodes := g.start()
+		a, b := nodes[0], nodes[1]
+		own := b.file("m", some(3000, 1), some(300, 2))
+		b.refresh(t.Context())
+		pulled := g.publish("m", some(30000, 5), some(300, 6))
+		g.registry.Set(registrytest.Faults{BytesPerSecond: 30000})
+		ctx, giveUp := context.WithCancel(t.Context())
+		defer giveUp()
+		err := b.Pull(ctx, Request{Name: "m", Here: true}, func(record []byte) error {
+			if bytes.Contains(record, []byte(`"completed"`)) {
+				giveUp()
+			}
+			return nil
+		})
+		if err == nil {
+			t.Fatal("it was done before it was given up")
 		}
-		return nil
+		a.hasSoon("m", pulled) // the cluster goes on
+		until(t, "the end of what was under way", func() bool { b.mu.Lock(); defer b.mu.Unlock(); return len(b.jobs) == 0 })
+		b.refresh(t.Context())
+		if held, _ := b.heldHere("m:latest"); held.Digest != own.Model {
+			t.Error("its own model is gone")
+		}
 	})
-	if err == nil {
-		t.Fatal("it was done before it was given up")
-	}
-	a.hasSoon("m", pulled) // the cluster goes on
-	until(t, "the end of what was under way", func() bool { b.mu.Lock(); defer b.mu.Unlock(); return len(b.jobs) == 0 })
-	b.refresh(t.Context())
-	if held, _ := b.heldHere("m:latest"); held.Digest != own.Model {
-		t.Error("its own model is gone")
-	}
 }
 
 func TestAPullDoesNotReplaceAModelThatNoRegistryKnows(t *testing.T) {
-	g := newGroup(t, "a", "b")
-	nodes := g.start()
-	diary := nodes[0].file("diary", some(3000, 1), some(300, 2))
-	other := nodes[1].file("diary", some(3000, 3), some(300, 4))
-	nodes[0].refresh(t.Context())
-	nodes[1].refresh(t.Context())
-	g.want("diary", other)
-	if err := nodes[0].pullHere("diary"); err == nil || !strings.Contains(err.Error(), "this node has a different model") {
-		t.Error(err)
-	}
-	nodes[0].holdsStill("diary", diary)
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		nodes := g.start()
+		diary := nodes[0].file("diary", some(3000, 1), some(300, 2))
+		other := nodes[1].file("diary", some(3000, 3), some(300, 4))
+		nodes[0].refresh(t.Context())
+		nodes[1].refresh(t.Context())
+		g.want("diary", other)
+		if err := nodes[0].pullHere("diary"); err == nil || !strings.Contains(err.Error(), "this node has a different model") {
+			t.Error(err)
+		}
+		nodes[0].holdsStill("diary", diary)
+	})
 }
 
 func TestARepairGivesAPersonsModelBackAsThatPersons(t *testing.T) {
-	g := newGroup(t, "a", "b")
-	blobs := [][]byte{some(3000, 1), some(300, 2)}
-	nodes := g.start(func(n *member) { n.file("m", blobs...) })
-	a := nodes[0]
-	held, _ := a.heldHere("m:latest")
-	m := manifest.Manifest{Model: held.Digest}
-	until(t, "the manifest is known", func() bool { _, known := a.stock.Model(held.Digest); return known })
-	k, _ := a.stock.Model(held.Digest)
-	if _, err := a.stock.Learn(held.Digest, k.Data); err != nil {
-		t.Fatal(err)
-	}
-	if err := a.setDeleted([]FetchRequest{{Name: "m", Digest: held.Digest}}); err != nil {
-		t.Fatal(err)
-	}
-	a.engineDoesDelete("m")
-	if err := g.apply(t.Context(), cluster.Command{At: time.Now().Add(time.Hour), Forget: &cluster.Forget{Model: "m"}}); err != nil {
-		t.Fatal(err)
-	}
-	if err := a.restore(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	a.hasSoon("m", m)
-	if held, _ := a.heldHere("m:latest"); a.Placed(held) {
-		t.Error("it is the cluster's now")
-	}
-	if data, err := os.ReadFile(filepath.Join(a.data, spoolDir, "placed.json")); err == nil && bytes.Contains(data, []byte(held.Digest)) {
-		t.Errorf("%s", data)
-	}
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		blobs := [][]byte{some(3000, 1), some(300, 2)}
+		nodes := g.start(func(n *member) { n.file("m", blobs...) })
+		a := nodes[0]
+		held, _ := a.heldHere("m:latest")
+		m := manifest.Manifest{Model: held.Digest}
+		until(t, "the manifest is known", func() bool { _, known := a.stock.Model(held.Digest); return known })
+		k, _ := a.stock.Model(held.Digest)
+		if _, err := a.stock.Learn(held.Digest, k.Data); err != nil {
+			t.Fatal(err)
+		}
+		if err := a.setDeleted([]FetchRequest{{Name: "m", Digest: held.Digest}}); err != nil {
+			t.Fatal(err)
+		}
+		a.engineDoesDelete("m")
+		if err := g.apply(t.Context(), cluster.Command{At: time.Now().Add(time.Hour), Forget: &cluster.Forget{Model: "m"}}); err != nil {
+			t.Fatal(err)
+		}
+		if err := a.restore(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		a.hasSoon("m", m)
+		if held, _ := a.heldHere("m:latest"); a.Placed(held) {
+			t.Error("it is the cluster's now")
+		}
+		if data, err := os.ReadFile(filepath.Join(a.data, spoolDir, "placed.json")); err == nil && bytes.Contains(data, []byte(held.Digest)) {
+			t.Errorf("%s", data)
+		}
+	})
 }
 
 func TestADeletionThatComesTwiceLeavesWhatWasPulledInBetween(t *testing.T) {
-	g := newGroup(t, "a")
-	m := g.publish("m", some(3000, 1), some(300, 2))
-	a := g.follows()[0]
-	g.want("m", m)
-	var first *cluster.Command
-	apply := a.deps.Apply
-	a.deps.Apply = func(ctx context.Context, c cluster.Command) error { first = &c; return apply(ctx, c) }
-	if err := a.agreeDeleted(t.Context(), "m", ""); err != nil {
-		t.Fatal(err)
-	}
-	g.want("m", m)
-	if err := g.apply(t.Context(), *first); err == nil {
-		t.Error("it was taken")
-	}
-	if _, wanted := g.agreed().WantedModel("m"); !wanted {
-		t.Error("what was wanted since is deleted")
-	}
-	// A clock that was ahead does not keep anybody from deleting.
-	if err := g.apply(t.Context(), cluster.Command{At: time.Now().Add(time.Hour), Forget: &cluster.Forget{Model: "m"}}); err != nil {
-		t.Fatal(err)
-	}
-	before := g.agreed().Version
-	if err := a.agreeDeleted(t.Context(), "m", ""); err != nil || g.agreed().Version == before {
-		t.Errorf("nothing was agreed: %v", err)
-	}
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a")
+		m := g.publish("m", some(3000, 1), some(300, 2))
+		a := g.follows()[0]
+		g.want("m", m)
+		var first *cluster.Command
+		apply := a.deps.Apply
+		a.deps.Apply = func(ctx context.Context, c cluster.Command) error { first = &c; return apply(ctx, c) }
+		if err := a.agreeDeleted(t.Context(), "m", ""); err != nil {
+			t.Fatal(err)
+		}
+		g.want("m", m)
+		if err := g.apply(t.Context(), *first); err == nil {
+			t.Error("it was taken")
+		}
+		if _, wanted := g.agreed().WantedModel("m"); !wanted {
+			t.Error("what was wanted since is deleted")
+		}
+		// A clock that was ahead does not keep anybody from deleting.
+		if err := g.apply(t.Context(), cluster.Command{At: time.Now().Add(time.Hour), Forget: &cluster.Forget{Model: "m"}}); err != nil {
+			t.Fatal(err)
+		}
+		before := g.agreed().Version
+		if err := a.agreeDeleted(t.Context(), "m", ""); err != nil || g.agreed().Version == before {
+			t.Errorf("nothing was agreed: %v", err)
+		}
+	})
 }

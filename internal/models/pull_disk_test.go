@@ -10,17 +10,19 @@ import (
 var errNoDisk = cluster.Explained(cluster.ErrTooLarge, "no available node has enough disk space")
 
 func TestAPullThatFitsNoDiskSaysOnlyThat(t *testing.T) {
-	g := newGroup(t, "a")
-	g.publish("m", some(3000, 1), some(30, 2))
-	g.refusal = errNoDisk
-	a := g.start(func(n *member) { n.noOllama = true })[0]
-	if err := a.pullHere("m"); err == nil || err.Error() != errNoDisk.Error() {
-		t.Errorf("on a node without an Ollama: %v", err)
-	}
-	if err := bothFailed(errNoDisk, errors.New("write /models/blobs/sha256-1-partial: no space left on device")); err.Error() != errNoDisk.Error() {
-		t.Errorf("after the engine filled its disk: %v", err)
-	}
-	if err := bothFailed(errNoDisk, errors.New("timeout")); err.Error() != errNoDisk.Error()+"; timeout" {
-		t.Errorf("after another failure of the engine: %v", err)
-	}
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a")
+		g.publish("m", some(3000, 1), some(30, 2))
+		g.refusal = errNoDisk
+		a := g.start(func(n *member) { n.noOllama = true })[0]
+		if err := a.pullHere("m"); err == nil || err.Error() != errNoDisk.Error() {
+			t.Errorf("on a node without an Ollama: %v", err)
+		}
+		if err := bothFailed(errNoDisk, errors.New("write /models/blobs/sha256-1-partial: no space left on device")); err.Error() != errNoDisk.Error() {
+			t.Errorf("after the engine filled its disk: %v", err)
+		}
+		if err := bothFailed(errNoDisk, errors.New("timeout")); err.Error() != errNoDisk.Error()+"; timeout" {
+			t.Errorf("after another failure of the engine: %v", err)
+		}
+	})
 }

@@ -55,15 +55,17 @@ func TestWhatIsCancelledIsWantedAsItIsHeld(t *testing.T) {
 }
 
 func TestAPullFindsWhatAnotherNodeMadeAMomentAgo(t *testing.T) {
-	all := newGroup(t, "a", "b").start()
-	m := all[1].write("made", 1000, 1)
-	if err := all[0].pull("made", 2); err != nil {
-		t.Fatal(err)
-	}
-	all[0].hasSoon("made", m)
-	if err := all[0].pull("none", 1); !errors.Is(err, errNowhere) {
-		t.Error(err)
-	}
+	simulate(t, func(t *testing.T) {
+		all := newGroup(t, "a", "b").start()
+		m := all[1].write("made", 1000, 1)
+		if err := all[0].pull("made", 2); err != nil {
+			t.Fatal(err)
+		}
+		all[0].hasSoon("made", m)
+		if err := all[0].pull("none", 1); !errors.Is(err, errNowhere) {
+			t.Error(err)
+		}
+	})
 }
 
 func TestAPullThatWaitedInSilenceLooksAMinuteForALostNode(t *testing.T) {
@@ -106,30 +108,34 @@ func TestAPullThatWaitedInSilenceLooksAMinuteForALostNode(t *testing.T) {
 }
 
 func TestAPullFindsWhatAnotherNodeMadeAMomentAgoWithoutTheRegistry(t *testing.T) {
-	g := newGroup(t, "a", "b")
-	all := g.start()
-	g.upstream.Close()
-	m := all[1].write("made", 1000, 1)
-	if err := all[0].pull("made", 2); err != nil {
-		t.Fatal(err)
-	}
-	all[0].hasSoon("made", m)
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		all := g.start()
+		g.upstream.Close()
+		m := all[1].write("made", 1000, 1)
+		if err := all[0].pull("made", 2); err != nil {
+			t.Fatal(err)
+		}
+		all[0].hasSoon("made", m)
+	})
 }
 
 func TestAModelThatWasJustDeletedCanBePulledWhileTheLeaderIsSlow(t *testing.T) {
-	g := newGroup(t, "a", "b")
-	nodes := g.start()
-	m := g.publish("m", some(3000, 1), some(30, 2))
-	g.want("m", m)
-	g.grants("slow")
-	deleted := make(chan error, 1)
-	time.AfterFunc(time.Second, func() { // this node hears of the deletion while the pull waits for the leader
-		deleted <- g.apply(t.Context(), cluster.Command{At: time.Now(), Forget: &cluster.Forget{Model: "m", Digest: m.Model}})
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		nodes := g.start()
+		m := g.publish("m", some(3000, 1), some(30, 2))
+		g.want("m", m)
+		g.grants("slow")
+		deleted := make(chan error, 1)
+		time.AfterFunc(time.Second, func() { // this node hears of the deletion while the pull waits for the leader
+			deleted <- g.apply(t.Context(), cluster.Command{At: time.Now(), Forget: &cluster.Forget{Model: "m", Digest: m.Model}})
+		})
+		time.AfterFunc(agreeWithin+time.Second, func() { g.grants("a") })
+		if err := errors.Join(nodes[1].pullHere("m"), <-deleted); err != nil {
+			t.Error(err)
+		}
 	})
-	time.AfterFunc(agreeWithin+time.Second, func() { g.grants("a") })
-	if err := errors.Join(nodes[1].pullHere("m"), <-deleted); err != nil {
-		t.Error(err)
-	}
 }
 
 func TestASplitModelStaysSplitWhenItsUpdateIsCancelled(t *testing.T) {

@@ -37,64 +37,68 @@ func expectRefusal(t *testing.T, err error, code, text string) {
 }
 
 func TestAnOperatorRemovesAnyReplicaButTheLast(t *testing.T) {
-	g, a, b, c := pulledEverywhere(t)
-	if err := a.RemoveOn(t.Context(), "b", "m", ""); err == nil {
-		t.Fatal("the cluster removed a user's replica by itself")
-	}
-	for i, n := range []*member{b, a} { // a user's on another node, and a managed one on the entry node
-		if err := a.RemoveReplica(t.Context(), "M", n.id, 0); err != nil {
-			t.Fatal(err)
+	simulate(t, func(t *testing.T) {
+		g, a, b, c := pulledEverywhere(t)
+		if err := a.RemoveOn(t.Context(), "b", "m", ""); err == nil {
+			t.Fatal("the cluster removed a user's replica by itself")
 		}
-		if _, left := n.heldHere("m:latest"); left {
-			t.Errorf("%s still has the model", n.id)
+		for i, n := range []*member{b, a} { // a user's on another node, and a managed one on the entry node
+			if err := a.RemoveReplica(t.Context(), "M", n.id, 0); err != nil {
+				t.Fatal(err)
+			}
+			if _, left := n.heldHere("m:latest"); left {
+				t.Errorf("%s still has the model", n.id)
+			}
+			if w, _ := g.agreed().WantedModel("m"); int(w.Replicas) != 2-i {
+				t.Errorf("desired replicas: %v, want %d", w.Replicas, 2-i)
+			}
 		}
-		if w, _ := g.agreed().WantedModel("m"); int(w.Replicas) != 2-i {
-			t.Errorf("desired replicas: %v, want %d", w.Replicas, 2-i)
+		expectRefusal(t, a.RemoveReplica(t.Context(), "m", "b", 0), api.CodeNotFound, "b has no replica of m")
+		expectRefusal(t, a.RemoveReplica(t.Context(), "m", "c", 0), api.CodeConflict, "`ollamamax rm m` on c")
+		held, _ := c.heldHere("m:latest")
+		if err := a.askToRemove(t.Context(), "c", removal{Name: "m", Digest: held.Digest, Explicit: true}); err == nil {
+			t.Error("c removed the last replica for an entry node with an outdated view")
 		}
-	}
-	expectRefusal(t, a.RemoveReplica(t.Context(), "m", "b", 0), api.CodeNotFound, "b has no replica of m")
-	expectRefusal(t, a.RemoveReplica(t.Context(), "m", "c", 0), api.CodeConflict, "`ollamamax rm m` on c")
-	held, _ := c.heldHere("m:latest")
-	if err := a.askToRemove(t.Context(), "c", removal{Name: "m", Digest: held.Digest, Explicit: true}); err == nil {
-		t.Error("c removed the last replica for an entry node with an outdated view")
-	}
-	if _, left := c.heldHere("m:latest"); !left {
-		t.Error("the last replica is gone")
-	}
+		if _, left := c.heldHere("m:latest"); !left {
+			t.Error("the last replica is gone")
+		}
+	})
 }
 
 func TestARefusedRemovalChangesNothing(t *testing.T) {
-	g, a, b, c := pulledEverywhere(t)
-	g.grants("a")
-	set := func(flag *bool, to bool) { g.mu.Lock(); defer g.mu.Unlock(); *flag = to }
-	before := g.agreed()
+	simulate(t, func(t *testing.T) {
+		g, a, b, c := pulledEverywhere(t)
+		g.grants("a")
+		set := func(flag *bool, to bool) { g.mu.Lock(); defer g.mu.Unlock(); *flag = to }
+		before := g.agreed()
 
-	if err := a.RemoveReplica(t.Context(), "m", "b", before.Version+1); !errors.Is(err, cluster.ErrChanged) {
-		t.Errorf("with another version of the placement: %v", err)
-	}
-	set(&g.cut, true)
-	if err := a.RemoveReplica(t.Context(), "m", "b", 0); !errors.Is(err, cluster.ErrNoQuorum) {
-		t.Errorf("without a quorum: %v", err)
-	}
-	set(&g.cut, false)
-	set(&b.dead, true)
-	set(&c.dead, true)
-	expectRefusal(t, a.RemoveReplica(t.Context(), "m", "b", 0), api.CodeConflict, "when the node is back")
-	expectRefusal(t, a.RemoveReplica(t.Context(), "m", "a", 0), api.CodeConflict, "last available replica of m")
-	set(&b.dead, false)
-	set(&c.dead, false)
-	c.file("m", some(3000, 7), some(300, 8))
-	c.refresh(t.Context())
-	expectRefusal(t, a.RemoveReplica(t.Context(), "m", "c", 0), api.CodeConflict, "this version of m")
-
-	for _, n := range []*member{a, b, c} {
-		if _, left := n.heldHere("m:latest"); !left {
-			t.Errorf("%s has lost its replica", n.id)
+		if err := a.RemoveReplica(t.Context(), "m", "b", before.Version+1); !errors.Is(err, cluster.ErrChanged) {
+			t.Errorf("with another version of the placement: %v", err)
 		}
-	}
-	if g.agreed() != before {
-		t.Error("the placement has changed")
-	}
+		set(&g.cut, true)
+		if err := a.RemoveReplica(t.Context(), "m", "b", 0); !errors.Is(err, cluster.ErrNoQuorum) {
+			t.Errorf("without a quorum: %v", err)
+		}
+		set(&g.cut, false)
+		set(&b.dead, true)
+		set(&c.dead, true)
+		expectRefusal(t, a.RemoveReplica(t.Context(), "m", "b", 0), api.CodeConflict, "when the node is back")
+		expectRefusal(t, a.RemoveReplica(t.Context(), "m", "a", 0), api.CodeConflict, "last available replica of m")
+		set(&b.dead, false)
+		set(&c.dead, false)
+		c.file("m", some(3000, 7), some(300, 8))
+		c.refresh(t.Context())
+		expectRefusal(t, a.RemoveReplica(t.Context(), "m", "c", 0), api.CodeConflict, "this version of m")
+
+		for _, n := range []*member{a, b, c} {
+			if _, left := n.heldHere("m:latest"); !left {
+				t.Errorf("%s has lost its replica", n.id)
+			}
+		}
+		if g.agreed() != before {
+			t.Error("the placement has changed")
+		}
+	})
 }
 
 // olderPeers hides removal.Explicit from other nodes, as if they ran 0.2.0 or 0.3.0.
@@ -110,20 +114,22 @@ func (o olderPeers) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func TestAnOlderNodeRemovesOnlyAManagedReplica(t *testing.T) {
-	g, a, b, c := pulledEverywhere(t)
-	entry := &Models{deps: a.deps}
-	entry.deps.Peers.Transport = olderPeers{a.deps.Peers.Transport}
-	expectRefusal(t, entry.RemoveReplica(t.Context(), "m", "b", 0), api.CodeConflict, "upgrade it")
-	if w, _ := g.agreed().WantedModel("m"); w.Replicas != cluster.EveryNode {
-		t.Errorf("desired replicas after a refusal: %v", w.Replicas)
-	}
-	if err := entry.RemoveReplica(t.Context(), "m", "c", 0); err != nil {
-		t.Error(err)
-	}
-	_, onB := b.heldHere("m:latest")
-	if _, onC := c.heldHere("m:latest"); !onB || onC {
-		t.Errorf("on b: %v, on c: %v", onB, onC)
-	}
+	simulate(t, func(t *testing.T) {
+		g, a, b, c := pulledEverywhere(t)
+		entry := &Models{deps: a.deps}
+		entry.deps.Peers.Transport = olderPeers{a.deps.Peers.Transport}
+		expectRefusal(t, entry.RemoveReplica(t.Context(), "m", "b", 0), api.CodeConflict, "upgrade it")
+		if w, _ := g.agreed().WantedModel("m"); w.Replicas != cluster.EveryNode {
+			t.Errorf("desired replicas after a refusal: %v", w.Replicas)
+		}
+		if err := entry.RemoveReplica(t.Context(), "m", "c", 0); err != nil {
+			t.Error(err)
+		}
+		_, onB := b.heldHere("m:latest")
+		if _, onC := c.heldHere("m:latest"); !onB || onC {
+			t.Errorf("on b: %v, on c: %v", onB, onC)
+		}
+	})
 }
 
 // withFrozenView makes a node act on what it sees now, as if the next heartbeats were still on their way.
@@ -135,36 +141,40 @@ func withFrozenView(n *member) *Models {
 }
 
 func TestARemovalDoesNotRelyOnAReplicaThatIsAlreadyGone(t *testing.T) {
-	g, a, b, c := pulledEverywhere(t)
-	g.grants("a")
-	held, _ := a.heldHere("m:latest")
-	stale := withFrozenView(a)
-	if err := errors.Join(b.discard(t.Context(), "m"), c.discard(t.Context(), "m")); err != nil {
-		t.Fatal(err)
-	}
-	if err := stale.removeCopy(t.Context(), "m", held.Digest); err == nil {
-		t.Error("the cluster removed the last replica")
-	}
-	if err := stale.discardReplica(t.Context(), "m", held.Digest); err == nil {
-		t.Error("an operator removed the last replica")
-	}
-	if _, left := a.heldHere("m:latest"); !left {
-		t.Error("the model is lost")
-	}
+	simulate(t, func(t *testing.T) {
+		g, a, b, c := pulledEverywhere(t)
+		g.grants("a")
+		held, _ := a.heldHere("m:latest")
+		stale := withFrozenView(a)
+		if err := errors.Join(b.discard(t.Context(), "m"), c.discard(t.Context(), "m")); err != nil {
+			t.Fatal(err)
+		}
+		if err := stale.removeCopy(t.Context(), "m", held.Digest); err == nil {
+			t.Error("the cluster removed the last replica")
+		}
+		if err := stale.discardReplica(t.Context(), "m", held.Digest); err == nil {
+			t.Error("an operator removed the last replica")
+		}
+		if _, left := a.heldHere("m:latest"); !left {
+			t.Error("the model is lost")
+		}
+	})
 }
 
 func TestSimultaneousRemovalsLeaveAReplica(t *testing.T) {
-	g, a, b, c := pulledEverywhere(t)
-	g.grants("a")
-	held, _ := a.heldHere("m:latest")
-	var removals sync.WaitGroup
-	for _, n := range []*member{a, b, c} {
-		removals.Go(func() { _ = n.discardReplica(t.Context(), "m", held.Digest) }) // any of them may be refused
-	}
-	removals.Wait()
-	if len(g.view("a").Replicas("m:latest")) == 0 {
-		t.Error("the model is lost")
-	}
+	simulate(t, func(t *testing.T) {
+		g, a, b, c := pulledEverywhere(t)
+		g.grants("a")
+		held, _ := a.heldHere("m:latest")
+		var removals sync.WaitGroup
+		for _, n := range []*member{a, b, c} {
+			removals.Go(func() { _ = n.discardReplica(t.Context(), "m", held.Digest) }) // any of them may be refused
+		}
+		removals.Wait()
+		if len(g.view("a").Replicas("m:latest")) == 0 {
+			t.Error("the model is lost")
+		}
+	})
 }
 
 // withoutKeepsRoute makes other nodes respond as if they ran 0.2.0 or 0.3.0. Has says whether their engines still have the model.
@@ -179,12 +189,14 @@ func (w withoutKeepsRoute) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func TestAnOlderNodesEngineConfirmsItsReplica(t *testing.T) {
-	_, a, _, _ := pulledEverywhere(t)
-	for _, has := range []bool{true, false} {
-		entry := withFrozenView(a)
-		entry.deps.Peers.Transport = withoutKeepsRoute{has}
-		if got := entry.confirms(t.Context(), entry.deps.View().Replicas("m:latest")[1]); got != has {
-			t.Errorf("the engine has the model: %v, confirmed: %v", has, got)
+	simulate(t, func(t *testing.T) {
+		_, a, _, _ := pulledEverywhere(t)
+		for _, has := range []bool{true, false} {
+			entry := withFrozenView(a)
+			entry.deps.Peers.Transport = withoutKeepsRoute{has}
+			if got := entry.confirms(t.Context(), entry.deps.View().Replicas("m:latest")[1]); got != has {
+				t.Errorf("the engine has the model: %v, confirmed: %v", has, got)
+			}
 		}
-	}
+	})
 }

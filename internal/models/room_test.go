@@ -13,47 +13,51 @@ import (
 )
 
 func TestOnlyBytesThatHaveNotComeNeedRoom(t *testing.T) {
-	n := alone(t)
-	data := some(9<<20, 1)
-	half := manifest.Blob{Digest: n.spooled(data, 1), Size: int64(len(data))}
-	pulled := manifest.Blob{Digest: manifest.DigestOf(some(1, 2)), Size: 8 << 20}
-	both := &job{target: target{"m", "1"}, manifest: &manifest.Manifest{Blobs: []manifest.Blob{half, pulled}}, missing: []string{half.Digest, pulled.Digest}}
-	one := &job{target: target{"other", "2"}, manifest: &manifest.Manifest{Blobs: []manifest.Blob{half}}, missing: []string{half.Digest}}
-	n.write("there", 1<<10, 3) // so that the engine says where its folder is
-	n.refresh(t.Context())
-	n.stock.Look(t.Context())
-	if spool, engine := n.toCome(one); spool != 5<<20 || engine != 9<<20 {
-		t.Errorf("of a half-fetched blob %d and %d bytes are to come", spool, engine)
-	}
-	partial := filepath.Join(n.folder, "blobs", "sha256-"+pulled.Digest+"-partial")
-	if err := errors.Join(os.WriteFile(partial, make([]byte, 1<<20), 0o600), os.Truncate(partial, pulled.Size)); err != nil {
-		t.Fatal(err)
-	}
-	if spool, engine := n.toCome(both, one); spool != 13<<20 || engine != 16<<20 {
-		t.Errorf("of two models %d and %d bytes are to come", spool, engine)
-	}
+	simulate(t, func(t *testing.T) {
+		n := alone(t)
+		data := some(9<<20, 1)
+		half := manifest.Blob{Digest: n.spooled(data, 1), Size: int64(len(data))}
+		pulled := manifest.Blob{Digest: manifest.DigestOf(some(1, 2)), Size: 8 << 20}
+		both := &job{target: target{"m", "1"}, manifest: &manifest.Manifest{Blobs: []manifest.Blob{half, pulled}}, missing: []string{half.Digest, pulled.Digest}}
+		one := &job{target: target{"other", "2"}, manifest: &manifest.Manifest{Blobs: []manifest.Blob{half}}, missing: []string{half.Digest}}
+		n.write("there", 1<<10, 3) // so that the engine says where its folder is
+		n.refresh(t.Context())
+		n.stock.Look(t.Context())
+		if spool, engine := n.toCome(one); spool != 5<<20 || engine != 9<<20 {
+			t.Errorf("of a half-fetched blob %d and %d bytes are to come", spool, engine)
+		}
+		partial := filepath.Join(n.folder, "blobs", "sha256-"+pulled.Digest+"-partial")
+		if err := errors.Join(os.WriteFile(partial, make([]byte, 1<<20), 0o600), os.Truncate(partial, pulled.Size)); err != nil {
+			t.Fatal(err)
+		}
+		if spool, engine := n.toCome(both, one); spool != 13<<20 || engine != 16<<20 {
+			t.Errorf("of two models %d and %d bytes are to come", spool, engine)
+		}
+	})
 }
 
 func TestJobsAreAdmittedOnlyBesideEachOther(t *testing.T) {
-	n := alone(t)
-	large := manifest.Blob{Digest: manifest.DigestOf(some(1, 1)), Size: 1 << 60}
-	r := &job{target: target{"large", "1"}, manifest: &manifest.Manifest{Blobs: []manifest.Blob{large}}, missing: []string{large.Digest}, admitted: true}
-	n.mu.Lock()
-	n.jobs[r.target] = r // there was room when it began
-	n.mu.Unlock()
-	small := manifest.Blob{Digest: manifest.DigestOf(some(1, 2)), Size: 1}
-	next := &job{target: target{"small", "2"}, manifest: &manifest.Manifest{Blobs: []manifest.Blob{small}}, missing: []string{small.Digest}}
-	var full *blob.NoRoomError
-	if err := n.admit(t.Context(), next); !errors.As(err, &full) || next.admitted {
-		t.Errorf("it is admitted into the room of another: %v", err)
-	}
-	next.missing = nil
-	if err := n.admit(t.Context(), next); err != nil {
-		t.Errorf("what needs no room is refused: %v", err)
-	}
-	n.mu.Lock()
-	delete(n.jobs, r.target)
-	n.mu.Unlock()
+	simulate(t, func(t *testing.T) {
+		n := alone(t)
+		large := manifest.Blob{Digest: manifest.DigestOf(some(1, 1)), Size: 1 << 60}
+		r := &job{target: target{"large", "1"}, manifest: &manifest.Manifest{Blobs: []manifest.Blob{large}}, missing: []string{large.Digest}, admitted: true}
+		n.mu.Lock()
+		n.jobs[r.target] = r // there was room when it began
+		n.mu.Unlock()
+		small := manifest.Blob{Digest: manifest.DigestOf(some(1, 2)), Size: 1}
+		next := &job{target: target{"small", "2"}, manifest: &manifest.Manifest{Blobs: []manifest.Blob{small}}, missing: []string{small.Digest}}
+		var full *blob.NoRoomError
+		if err := n.admit(t.Context(), next); !errors.As(err, &full) || next.admitted {
+			t.Errorf("it is admitted into the room of another: %v", err)
+		}
+		next.missing = nil
+		if err := n.admit(t.Context(), next); err != nil {
+			t.Errorf("what needs no room is refused: %v", err)
+		}
+		n.mu.Lock()
+		delete(n.jobs, r.target)
+		n.mu.Unlock()
+	})
 }
 
 func TestAFolderThatCannotBeLookedAtIsNoOtherDisk(t *testing.T) {

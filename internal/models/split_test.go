@@ -19,32 +19,34 @@ func ggufOf(architecture string) []byte {
 }
 
 func TestAPullAsksTheRegistryWhetherASplitCanReadTheModel(t *testing.T) {
-	g := newGroup(t, "a")
-	a := g.start()[0]
-	for _, tc := range []struct {
-		architecture string
-		lends        *cluster.Lends
-		memory       int64
-		want         string
-	}{
-		{"gptoss", &cluster.Lends{Total: 1e9}, 50e3, "gptoss"},
-		{"gpt-oss", &cluster.Lends{Total: 1e9}, 50e3, ""},
-		{"gptoss", nil, 50e3, ""}, // no split is possible, so nobody asks
-		{"gptoss", &cluster.Lends{Total: 1e9}, 1e9, ""},
-	} {
-		node := &cluster.Node{ID: "a", Lends: tc.lends, Machine: cluster.Machine{Memory: cluster.Memory{Total: tc.memory}}}
-		view := func() *cluster.View { return cluster.NewView("a", time.Now(), []*cluster.Node{node}) }
-		m := &Models{deps: Deps{View: view}, stock: a.stock, upstream: a.upstream}
-		name, err := manifest.ParseName(tc.architecture)
-		if err != nil {
-			t.Fatal(err)
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a")
+		a := g.start()[0]
+		for _, tc := range []struct {
+			architecture string
+			lends        *cluster.Lends
+			memory       int64
+			want         string
+		}{
+			{"gptoss", &cluster.Lends{Total: 1e9}, 50e3, "gptoss"},
+			{"gpt-oss", &cluster.Lends{Total: 1e9}, 50e3, ""},
+			{"gptoss", nil, 50e3, ""}, // no split is possible, so nobody asks
+			{"gptoss", &cluster.Lends{Total: 1e9}, 1e9, ""},
+		} {
+			node := &cluster.Node{ID: "a", Lends: tc.lends, Machine: cluster.Machine{Memory: cluster.Memory{Total: tc.memory}}}
+			view := func() *cluster.View { return cluster.NewView("a", time.Now(), []*cluster.Node{node}) }
+			m := &Models{deps: Deps{View: view}, stock: a.stock, upstream: a.upstream}
+			name, err := manifest.ParseName(tc.architecture)
+			if err != nil {
+				t.Fatal(err)
+			}
+			got := ""
+			if f := m.footprintForPull(t.Context(), name, g.publish(tc.architecture, ggufOf(tc.architecture), []byte("{}"))); f != nil {
+				got = f.OllamaOnly
+			}
+			if got != tc.want {
+				t.Errorf("%+v: %q", tc, got)
+			}
 		}
-		got := ""
-		if f := m.footprintForPull(t.Context(), name, g.publish(tc.architecture, ggufOf(tc.architecture), []byte("{}"))); f != nil {
-			got = f.OllamaOnly
-		}
-		if got != tc.want {
-			t.Errorf("%+v: %q", tc, got)
-		}
-	}
+	})
 }

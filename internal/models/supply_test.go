@@ -86,32 +86,34 @@ func leave(t *testing.T, dir string, data []byte, flip bool, pieces ...int) {
 func TestAPushThatBrokeOffIsMadeAgain(t *testing.T) {
 	for name, pieces := range map[string][]int{"no push before": nil, "one broke off": {0}} {
 		t.Run(name, func(t *testing.T) {
-			g := newGroup(t, "a", "b")
-			var m manifest.Manifest
-			nodes := g.start(func(n *member) {
-				if n.id == "b" {
-					n.hidden = true
-					m = n.write("mine", 9<<20, 1)
-					if pieces != nil {
-						data, err := os.ReadFile(filepath.Join(n.folder, "blobs", "sha256-"+m.Blobs[0].Digest))
-						if err != nil {
-							t.Fatal(err)
+			simulate(t, func(t *testing.T) {
+				g := newGroup(t, "a", "b")
+				var m manifest.Manifest
+				nodes := g.start(func(n *member) {
+					if n.id == "b" {
+						n.hidden = true
+						m = n.write("mine", 9<<20, 1)
+						if pieces != nil {
+							data, err := os.ReadFile(filepath.Join(n.folder, "blobs", "sha256-"+m.Blobs[0].Digest))
+							if err != nil {
+								t.Fatal(err)
+							}
+							leave(t, n.data, data, false, pieces...)
 						}
-						leave(t, n.data, data, false, pieces...)
+					}
+				})
+				until(t, "that b tells", func() bool { return len(nodes[1].Told().Blobs) == len(m.Blobs) })
+				for _, b := range nodes[1].Told().Blobs {
+					if b.State != cluster.BlobLocked {
+						t.Errorf("b tells %s, %d of %d bytes: nobody asks it to push", b.State, b.Have, b.Size)
 					}
 				}
-			})
-			until(t, "that b tells", func() bool { return len(nodes[1].Told().Blobs) == len(m.Blobs) })
-			for _, b := range nodes[1].Told().Blobs {
-				if b.State != cluster.BlobLocked {
-					t.Errorf("b tells %s, %d of %d bytes: nobody asks it to push", b.State, b.Have, b.Size)
+				ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
+				defer cancel()
+				if err := nodes[0].Fetch(ctx, FetchRequest{Name: "mine", Digest: m.Model}, nil); err != nil {
+					t.Error(err)
 				}
-			}
-			ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
-			defer cancel()
-			if err := nodes[0].Fetch(ctx, FetchRequest{Name: "mine", Digest: m.Model}, nil); err != nil {
-				t.Error(err)
-			}
+			})
 		})
 	}
 }
@@ -141,57 +143,63 @@ func TestWhatTheEngineHasWholeIsServedWhole(t *testing.T) {
 
 // A piece of an earlier transfer is wrong, whoever sent it.
 func TestOnlyWhoSentWrongBytesIsBlamed(t *testing.T) {
-	g := newGroup(t, "a", "b")
-	data := some(9<<20, 3)
-	var m manifest.Manifest
-	nodes := g.start(func(n *member) {
-		if n.id == "b" {
-			m = n.file("mine", data, some(300, 4))
-		} else {
-			leave(t, n.data, data, true, 0)
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		data := some(9<<20, 3)
+		var m manifest.Manifest
+		nodes := g.start(func(n *member) {
+			if n.id == "b" {
+				m = n.file("mine", data, some(300, 4))
+			} else {
+				leave(t, n.data, data, true, 0)
+			}
+		})
+		until(t, "that b tells", func() bool { return len(nodes[1].Told().Blobs) == 2 })
+		if err := nodes[0].Fetch(t.Context(), FetchRequest{Name: "mine", Digest: m.Model}, nil); err != nil {
+			t.Error(err)
+		}
+		if strings.Contains(g.log(), "a node sent corrupted data") {
+			t.Error("b is blamed for bytes that it did not send")
 		}
 	})
-	until(t, "that b tells", func() bool { return len(nodes[1].Told().Blobs) == 2 })
-	if err := nodes[0].Fetch(t.Context(), FetchRequest{Name: "mine", Digest: m.Model}, nil); err != nil {
-		t.Error(err)
-	}
-	if strings.Contains(g.log(), "a node sent corrupted data") {
-		t.Error("b is blamed for bytes that it did not send")
-	}
 }
 
 // The same, and the rest comes from the registry.
 func TestTheRegistryIsNotBarredForAnothersBytes(t *testing.T) {
-	g := newGroup(t, "a")
-	data := some(9<<20, 3)
-	m := g.publish("m", data, some(300, 4))
-	n := g.start(func(n *member) { leave(t, n.data, data, true, 0) })[0]
-	for i := range 2 {
-		if err := n.Fetch(t.Context(), FetchRequest{Name: "m", Digest: m.Model}, nil); err != nil {
-			t.Errorf("try %d: %v", i+1, err)
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a")
+		data := some(9<<20, 3)
+		m := g.publish("m", data, some(300, 4))
+		n := g.start(func(n *member) { leave(t, n.data, data, true, 0) })[0]
+		for i := range 2 {
+			if err := n.Fetch(t.Context(), FetchRequest{Name: "m", Digest: m.Model}, nil); err != nil {
+				t.Errorf("try %d: %v", i+1, err)
+			}
 		}
-	}
+	})
 }
 
 // The engine refuses at once (its disk is full, say), while the blob needs a long time still.
 func TestAnEnginesErrorIsToldAtOnce(t *testing.T) {
-	g := newGroup(t, "a", "b")
-	g.cfg.Bandwidth = 4 << 20
-	var m manifest.Manifest
-	nodes := g.start(func(n *member) {
-		if n.id == "b" {
-			m = n.file("m", some(60<<20, 1), some(300, 2))
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		g.cfg.Bandwidth = 4 << 20
+		var m manifest.Manifest
+		nodes := g.start(func(n *member) {
+			if n.id == "b" {
+				m = n.file("m", some(60<<20, 1), some(300, 2))
+			}
+		})
+		n := nodes[0]
+		until(t, "that b tells", func() bool { return len(nodes[1].Told().Blobs) == 2 })
+		j := &job{target: target{"m", "no digest that an engine takes"}, manifest: &m, missing: []string{m.Blobs[0].Digest}, progress: progress.New()}
+		ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
+		defer cancel()
+		err := n.bring(ctx, j, mustName(t, "m"))
+		if came := n.spool.Came(m.Blobs[0].Digest); came == m.Blobs[0].Size || errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("after %d of %d bytes: %v", came, m.Blobs[0].Size, err)
 		}
 	})
-	n := nodes[0]
-	until(t, "that b tells", func() bool { return len(nodes[1].Told().Blobs) == 2 })
-	j := &job{target: target{"m", "no digest that an engine takes"}, manifest: &m, missing: []string{m.Blobs[0].Digest}, progress: progress.New()}
-	ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
-	defer cancel()
-	err := n.bring(ctx, j, mustName(t, "m"))
-	if came := n.spool.Came(m.Blobs[0].Digest); came == m.Blobs[0].Size || errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("after %d of %d bytes: %v", came, m.Blobs[0].Size, err)
-	}
 }
 
 // A member tells that it has the blob, and gives nothing of it: it runs the version before, say, or cannot read the file.
@@ -228,15 +236,17 @@ func TestWhoHasABlobAndGivesNothingIsNotWaitedForForEver(t *testing.T) {
 
 // A repair copies gigabytes of the engine's when the node is to stop.
 func TestACopyForARepairEndsWithTheNode(t *testing.T) {
-	g := newGroup(t, "a")
-	n := &member{g: g, id: "a", data: t.TempDir(), folder: t.TempDir()}
-	m := n.file("m", some(13<<20, 1), some(300, 2))
-	g.open(n)
-	until(t, "the engine's folder", func() bool { return n.stock.Folder() != nil })
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	err := n.spoolOwn(ctx, m.Blobs[0])
-	if came := n.spool.Came(m.Blobs[0].Digest); came > 0 {
-		t.Errorf("%d of %d bytes were copied after the end: %v", came, m.Blobs[0].Size, err)
-	}
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a")
+		n := &member{g: g, id: "a", data: t.TempDir(), folder: t.TempDir()}
+		m := n.file("m", some(13<<20, 1), some(300, 2))
+		g.open(n)
+		until(t, "the engine's folder", func() bool { return n.stock.Folder() != nil })
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		err := n.spoolOwn(ctx, m.Blobs[0])
+		if came := n.spool.Came(m.Blobs[0].Digest); came > 0 {
+			t.Errorf("%d of %d bytes were copied after the end: %v", came, m.Blobs[0].Size, err)
+		}
+	})
 }

@@ -47,73 +47,79 @@ func (n *member) sweepLater(d string) bool {
 }
 
 func TestABlobStaysInTheSpoolAsLongAsAPeerGetsIt(t *testing.T) {
-	n := alone(t)
-	d := n.spooled(some(300, 1), 1)
-	_, release, err := n.hold(d)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !n.sweepLater(d) {
-		t.Error("it is dropped under the peer")
-	}
-	release()
-	n.sweep(time.Now())
-	if _, err := n.spool.Get(d); err != nil {
-		t.Error("it is dropped as soon as the peer is gone: ", err)
-	}
-	if n.sweepLater(d) {
-		t.Error("it is kept when nobody gets it")
-	}
+	simulate(t, func(t *testing.T) {
+		n := alone(t)
+		d := n.spooled(some(300, 1), 1)
+		_, release, err := n.hold(d)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !n.sweepLater(d) {
+			t.Error("it is dropped under the peer")
+		}
+		release()
+		n.sweep(time.Now())
+		if _, err := n.spool.Get(d); err != nil {
+			t.Error("it is dropped as soon as the peer is gone: ", err)
+		}
+		if n.sweepLater(d) {
+			t.Error("it is kept when nobody gets it")
+		}
+	})
 }
 
 func TestWhatTheEnginePushesStaysInTheSpool(t *testing.T) {
-	n := alone(t)
-	d := n.spooled(some(300, 1), 0)
-	done := n.spool.Use(d)
-	if !n.sweepLater(d) {
-		t.Error("it is dropped under the engine")
-	}
-	done()
-	if n.sweepLater(d) {
-		t.Error("it is kept when nothing is pushed")
-	}
+	simulate(t, func(t *testing.T) {
+		n := alone(t)
+		d := n.spooled(some(300, 1), 0)
+		done := n.spool.Use(d)
+		if !n.sweepLater(d) {
+			t.Error("it is dropped under the engine")
+		}
+		done()
+		if n.sweepLater(d) {
+			t.Error("it is kept when nothing is pushed")
+		}
+	})
 }
 
 func TestWhatHasComeOfAModelStaysAsLongAsItMayGoOn(t *testing.T) {
-	n := alone(t)
-	data := some(9<<20, 1)
-	m := n.g.publish("m", data, some(300, 2))
-	d := n.spooled(data, 1)
-	kept, err := n.upstream.Remote(mustName(t, "m")).Manifest(t.Context())
-	if err == nil {
-		_, err = n.stock.Learn(m.Model, kept)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	j := target{"m", m.Model}
-	n.mu.Lock()
-	n.jobs[j] = &job{target: j, request: FetchRequest{Name: "m"}}
-	n.mu.Unlock()
-	if !n.sweepLater(d) {
-		t.Error("it is dropped while the model waits for its turn")
-	}
-	n.mu.Lock()
-	delete(n.jobs, j)
-	n.mu.Unlock()
-	one := cluster.Replicas(1)
-	if err := n.g.apply(t.Context(), cluster.Command{At: time.Now(), Place: &cluster.Place{Model: "m", Digest: &m.Model, Replicas: &one}}); err != nil {
-		t.Fatal(err)
-	}
-	if !n.sweepLater(d) {
-		t.Error("it is dropped while nobody has the model and it is wanted")
-	}
-	if err := n.g.apply(t.Context(), cluster.Command{At: time.Now(), Forget: &cluster.Forget{Model: "m"}}); err != nil {
-		t.Fatal(err)
-	}
-	if n.sweepLater(d) {
-		t.Error("it is kept when nobody wants the model")
-	}
+	simulate(t, func(t *testing.T) {
+		n := alone(t)
+		data := some(9<<20, 1)
+		m := n.g.publish("m", data, some(300, 2))
+		d := n.spooled(data, 1)
+		kept, err := n.upstream.Remote(mustName(t, "m")).Manifest(t.Context())
+		if err == nil {
+			_, err = n.stock.Learn(m.Model, kept)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		j := target{"m", m.Model}
+		n.mu.Lock()
+		n.jobs[j] = &job{target: j, request: FetchRequest{Name: "m"}}
+		n.mu.Unlock()
+		if !n.sweepLater(d) {
+			t.Error("it is dropped while the model waits for its turn")
+		}
+		n.mu.Lock()
+		delete(n.jobs, j)
+		n.mu.Unlock()
+		one := cluster.Replicas(1)
+		if err := n.g.apply(t.Context(), cluster.Command{At: time.Now(), Place: &cluster.Place{Model: "m", Digest: &m.Model, Replicas: &one}}); err != nil {
+			t.Fatal(err)
+		}
+		if !n.sweepLater(d) {
+			t.Error("it is dropped while nobody has the model and it is wanted")
+		}
+		if err := n.g.apply(t.Context(), cluster.Command{At: time.Now(), Forget: &cluster.Forget{Model: "m"}}); err != nil {
+			t.Fatal(err)
+		}
+		if n.sweepLater(d) {
+			t.Error("it is kept when nobody wants the model")
+		}
+	})
 }
 
 func mustName(t *testing.T, text string) manifest.Name {
