@@ -19,7 +19,7 @@ COMPUTING_IN := $(addprefix ./internal/,schedule clustertest/ordinary gateway mo
 SEQUENTIAL := ./internal $(addprefix ./internal/,config dialect fault/anomaly fault/incident fault/predict gateway/resume models/gguf \
   plan/placement lib/tinymodel/testmodels)
 # Simulated clusters that would take four times as long under the race detector. It watches those of node, cmd and the storm.
-SCENARIOS := ./internal/clustertest/scenarios
+SCENARIOS := ./internal/clustertest/scenarios ./internal/clustertest/workloads
 # The packages whose tests take longest begin first.
 LONGEST := $(addprefix ./internal/,node gateway models schedule mesh)
 # What make test does in the time that its other tests leave. Neither a clock nor the order of goroutines may matter to it.
@@ -44,7 +44,7 @@ PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.c
   OLLAMAMAX_BROWSER=$(CURDIR)/.cache/chromium/chromium
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
-.PHONY: demo test quick inside concurrent sequential outside figures storm chaos fuzz field bench build parts chromium trained engine clients debian node formatted lint lint-windows share package clean
+.PHONY: demo test quick inside concurrent sequential outside figures storm workloads chaos fuzz field bench build parts chromium trained engine clients debian node formatted lint lint-windows share package clean
 
 demo: build engine            ## a real cluster on this machine
 # Without the download, the demo uses its own small model and says so.
@@ -90,6 +90,11 @@ storm:                        ## random clients and faults in SEEDS=1000 simulat
 	mkdir -p .cache/storm
 	$(if $(SEED),OLLAMAMAX_TEST_LOG=$${OLLAMAMAX_TEST_LOG:-info}) $(PLAIN) $(GO) test -vet=off -count=1 -v -timeout 0 \
 	  $(if $(wildcard /dev/shm),-exec 'env TMPDIR=/dev/shm GOTMPDIR=/dev/shm') ./internal/clustertest/storm $(STORM)
+
+# FIRST=1 begins with the seeds for tuning. NODES=1 runs whole nodes instead of only their schedulers, which takes far longer.
+workloads:                    ## the scheduler beside three proxies and a clairvoyant one, on SEEDS=1000 random workloads
+	$(PLAIN) $(GO) test -vet=off -count=1 -v -timeout 0 ./internal/clustertest/workloads \
+	  -run ManyDraws -first $(or $(FIRST),100001) -seeds $(or $(SEEDS),1000) $(if $(NODES),-nodes)
 
 # SEED=7 repeats the faults of an earlier run, FAULT='engine' chooses some, and OLLAMAMAX_BINARY tests another build.
 # RELAYED=1 puts every second machine behind a NAT of its own.

@@ -1,0 +1,163 @@
+package workloads
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+	"github.com/ollamamax/ollamamax/internal/schedule"
+)
+
+// schedulers has a real Scheduler for each engine, with heartbeats but without the rest of a node. That takes a small part of the
+// CPU time of whole nodes. A broken response starts over.
+type schedulers struct {
+	*draw
+	members []*member
+	mu      sync.Mutex // keeps heartbeats in order
+	nodes   []*cluster.Node
+}
+
+type member struct {
+	*schedule.Scheduler
+	engine *engine
+	node   cluster.Node // what never changes
+	view   atomic.Pointer[cluster.View]
+	busy   atomic.Int64
+	entry  atomic.Bool // it has had a client's request
+}
+
+func newSchedulers(t *testing.T, d *draw, engines []*engine) *schedulers {
+	s := &schedulers{draw: d}
+	for i, e := range engines {
+		m := &member{engine: e, node: d.node(i)}
+		deps := schedule.Deps{View: m.view.Load, Busy: func(string) int { return int(m.busy.Load()) }}
+		deps.Freed = func([]cluster.NodeID) { time.AfterFunc(10*time.Millisecond, func() { s.heartbeat(m) }) }
+		var err error
+		if m.Scheduler, err = schedule.New(schedule.Default(), schedule.DefaultQueue(), deps); err != nil {
+			t.Fatal(err)
+		}
+		s.members = append(s.members, m)
+	}
+	s.refresh()
+	go periodic.Every(t.Context(), time.Second, s.refresh)
+	return s
+}
+
+func (d *draw) node(i int) cluster.Node {
+	n := cluster.Node{ID: cluster.NodeID(fmt.Sprint(i)), Name: fmt.Sprint(i), Condition: cluster.Alive, State: cluster.Active}
+	n.Engine = &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}
+	n.Room = &cluster.Room{All: cluster.Memory{Total: 64e9}}
+	if m := d.machines[i]; m.gpu {
+		n.Room.Fast.Total = m.memory
+		n.Accelerators = []cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Expected}}
+	}
+	for _, m := range d.models {
+		n.Models = append(n.Models, cluster.Model{Name: m.name, Size: m.size, Context: contextLength})
+	}
+	return n
+}
+
+// refresh gives all schedulers a new View if something has changed, and each other's heartbeats.
+func (s *schedulers) refresh() {
+	s.mu.Lock()
+	nodes, changed := make([]*cluster.Node, len(s.members)), s.nodes == nil
+	for i, m := range s.members {
+		condition, loaded, queue := cluster.Alive, m.engine.loaded(), min(m.Length(), 1)
+		if !m.engine.isOn() {
+			condition = cluster.Dead
+		}
+		if s.nodes != nil {
+			nodes[i] = s.nodes[i]
+		}
+		if old := nodes[i]; old == nil || old.Condition != condition || old.Queue != queue || !reflect.DeepEqual(old.Loaded, loaded) {
+			n := m.node
+			n.Condition, n.Loaded, n.Queue = condition, loaded, queue
+			nodes[i], changed = &n, true
+		}
+	}
+	s.nodes = nodes
+	for _, m := range s.members {
+		if changed {
+			m.view.Store(cluster.NewView(m.node.ID, time.Now(), nodes))
+			m.Notify()
+		}
+	}
+	s.mu.Unlock()
+	for _, m := range s.members {
+		s.heartbeat(m)
+	}
+}
+
+func (s *schedulers) heartbeat(from *member) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	slots := from.Slots()
+	for _, to := range s.members {
+		if to != from && to.entry.Load() {
+			to.Heard(from.node.ID, int(from.busy.Load()), slots)
+		}
+	}
+}
+
+func (s *schedulers) setPower(int, bool) { s.refresh() }
+
+func (s *schedulers) ask(r *request) bool {
+	entry := s.members[r.gateway]
+	if !entry.engine.isOn() {
+		entry = s.members[0]
+	}
+	entry.entry.Store(true)
+	claim := &cluster.Claim{Request: cluster.Request{Path: "/api/chat", Infers: true, Model: r.model.name, Canonical: r.model.name,
+		Caller: r.caller, Prefix: r.prompt, PromptBytes: r.bytes(), Since: time.Now()}}
+	for {
+		lease, err := entry.Acquire(context.Background(), claim, nil)
+		if err != nil {
+			return false
+		}
+		to := s.members[slices.IndexFunc(s.members, func(m *member) bool { return m.node.ID == lease.Node.ID })]
+		if to == entry {
+			return s.serve(to, r, lease)
+		}
+		time.Sleep(time.Millisecond)
+		forwarded := *claim
+		forwarded.Gateway, forwarded.Prefix, forwarded.Conversation = entry.node.ID, nil, 0
+		if lease.Stays && !lease.Try {
+			forwarded.Since = time.Time{}
+		}
+		theirs, slots := to.Admit(&forwarded, lease.Target, lease.Try)
+		if theirs != nil {
+			return s.serve(to, r, theirs, lease)
+		}
+		lease.Done(cluster.Outcome{Result: cluster.Full, Slots: slots})
+	}
+}
+
+// serve tells the leases only what a gateway would see of the response.
+func (s *schedulers) serve(at *member, r *request, leases ...*cluster.Lease) bool {
+	at.busy.Add(1)
+	o := at.engine.serve(context.Background(), r, 1, func() {
+		for _, lease := range leases {
+			if !s.whole && lease.Began != nil {
+				lease.Began()
+			}
+		}
+	})
+	at.busy.Add(-1)
+	if s.whole {
+		o.First, o.MeanGap = o.Total, 0
+	}
+	if s.openAI {
+		o.Load, o.Prefill, o.Eval, o.Total, o.CachedTokens = 0, 0, 0, 0, 0
+	}
+	for _, lease := range leases {
+		lease.Done(o)
+	}
+	return o.Result == cluster.Answered
+}

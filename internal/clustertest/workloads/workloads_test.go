@@ -1,0 +1,114 @@
+// Package workloads benchmarks the scheduler on clusters and workloads that are drawn from a seed, in virtual time and at real durations.
+// The same requests go through OllamaMax, three proxies and a clairvoyant scheduler, each with engines of its own.
+//
+// Tune only on seeds below 100,000, and report on those above.
+//
+// Start reading at compare, then newDraw.
+package workloads
+
+import (
+	"flag"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+)
+
+var (
+	first      = flag.Uint64("first", 1, "the first seed of TestManyDraws")
+	seeds      = flag.Int("seeds", 0, "how many seeds TestManyDraws runs")
+	wholeNodes = flag.Bool("nodes", false, "TestManyDraws runs whole nodes instead of only their schedulers")
+)
+
+var rivals = []struct {
+	name string
+	new  func([]*engine) balancer
+}{
+	{"least connections", func(engines []*engine) balancer { return newProxy(engines) }},
+	{"least connections with a limit", func(engines []*engine) balancer {
+		p := newProxy(engines)
+		p.capped = true
+		return p
+	}},
+	{"sticky sessions", func(engines []*engine) balancer {
+		p := newProxy(engines)
+		p.homes = map[uint64]int{}
+		return p
+	}},
+	{"clairvoyant", func(engines []*engine) balancer { return newClairvoyant(engines) }},
+}
+
+// compare returns our mean response time divided by that of each rival.
+func compare(t *testing.T, d *draw, play func(*testing.T, *draw) result) (ratios []float64) {
+	ours := play(t, d)
+	for _, rival := range rivals {
+		synctest.Test(t, func(*testing.T) {
+			engines := newEngines(d)
+			ratios = append(ratios, ours.mean/d.play(engines, rival.new(engines)).mean)
+		})
+	}
+	t.Logf("%s: %.2f %.1f s, %d loads, %d retries; %v", t.Name(), ratios, ours.mean, ours.loads, ours.retries, d)
+	return ratios
+}
+
+func playSchedulers(t *testing.T, d *draw) (got result) {
+	synctest.Test(t, func(t *testing.T) {
+		engines := newEngines(d)
+		got = d.play(engines, newSchedulers(t, d, engines))
+	})
+	return got
+}
+
+// compareMany returns the sorted ratios for each rival.
+func compareMany(t *testing.T, first uint64, count int, play func(*testing.T, *draw) result) [][]float64 {
+	all := make([][]float64, len(rivals))
+	for i := range uint64(count) {
+		t.Run(fmt.Sprint(first+i), func(t *testing.T) {
+			for rival, ratio := range compare(t, newDraw(first+i), play) {
+				all[rival] = append(all[rival], ratio)
+			}
+		})
+	}
+	for _, ratios := range all {
+		slices.Sort(ratios)
+	}
+	return all
+}
+
+func geometricMean(ratios []float64) float64 {
+	sum := 0.0
+	for _, ratio := range ratios {
+		sum += math.Log(ratio)
+	}
+	return math.Exp(sum / float64(len(ratios)))
+}
+
+func TestManyDraws(t *testing.T) {
+	if *seeds == 0 {
+		t.Skip("`make workloads` runs it")
+	}
+	play := playSchedulers
+	if *wholeNodes {
+		play = playNodes
+	}
+	var text strings.Builder
+	text.WriteString("| Compared with | Geometric mean | Best tenth | Median | Worst tenth | Worst case | Above 1.1 |\n")
+	text.WriteString("|---|---:|---:|---:|---:|---:|---:|\n")
+	for i, ratios := range compareMany(t, *first, *seeds, play) {
+		n := len(ratios)
+		within, _ := slices.BinarySearch(ratios, 1.1)
+		fmt.Fprintf(&text, "| %s | **%.2f** | %.2f | %.2f | %.2f | %.2f | %d of %d |\n",
+			rivals[i].name, geometricMean(ratios), ratios[n/10], ratios[n/2], ratios[n*9/10], ratios[n-1], n-within, n)
+	}
+	fmt.Print(text.String())
+}
+
+func TestTheSchedulerBeatsEachProxyOnAverage(t *testing.T) {
+	for i, ratios := range compareMany(t, 1, 12, playSchedulers)[:3] {
+		if mean := geometricMean(ratios); mean > 0.8 {
+			t.Errorf("responses take %.2f times as long as with %s", mean, rivals[i].name)
+		}
+	}
+}
