@@ -23,7 +23,7 @@ func checksOptions(s *clustertest.Setup) {
 			body, _ := io.ReadAll(r.Body)
 			r.Body = io.NopCloser(bytes.NewReader(body))
 			if gjson.GetBytes(body, "options.stop").Type == gjson.String {
-				time.Sleep(time.Second)
+				time.Sleep(time.Second) // so that another request can arrive meanwhile
 				http.Error(w, `{"error":"option \"stop\" must be of type array"}`, http.StatusInternalServerError)
 				return
 			}

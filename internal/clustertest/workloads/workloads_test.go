@@ -1,5 +1,6 @@
 // Package workloads benchmarks the scheduler on clusters and workloads that are drawn from a seed, in virtual time and at real durations.
 // The same requests go through OllamaMax, three proxies and a clairvoyant scheduler, each with engines of its own.
+// OllamaMax is only its schedulers and their heartbeats, unless the flag -nodes asks for whole nodes.
 //
 // Tune only on seeds below 100,000, and report on those above.
 //
