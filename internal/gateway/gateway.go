@@ -191,6 +191,7 @@ type Gateway struct {
 	paces    paces
 	filed    atomic.Int64 // bytes of vectors in files
 	outages  atomic.Pointer[outages]
+	stalls   sync.Map     // time.Time by runner; see frozen.go
 	shown    sync.Map     // resume.Facts by a model's digest
 	seed     maphash.Seed // for hashes that stay in this process
 }

@@ -110,15 +110,8 @@ func (g *Gateway) leaseForHedge(x *exchange, c cluster.Claim, silent cluster.Tar
 
 // streamsStuck tells whether all answers of a node's engine to this gateway are silent.
 func (g *Gateway) streamsStuck(target cluster.Target) bool {
-	begun, moving := false, false
-	since := time.Now().Add(-g.cfg().Stall.Ceiling).UnixNano()
-	g.requests.each(func(x *exchange) {
-		if at := x.progress.target.Load(); at != nil && at.ID() == target.ID() {
-			said := x.progress.said.Load()
-			begun, moving = begun || said > 0, moving || said > since
-		}
-	})
-	return begun && !moving
+	last := g.lastToken(target)
+	return last > 0 && time.Since(time.Unix(0, last)) >= g.cfg().Stall.Ceiling
 }
 
 // unresponsive tells whether a node's engine does not even answer its own node, or the node has sent no heartbeat for some

@@ -37,7 +37,9 @@ func (g *Gateway) watchSilence(a *attempt, second secondEngine) {
 		stall.Ceiling = min(stall.Ceiling, a.lease.OverflowAfter)
 	}
 	a.watch.start(watched{
-		x: a.x, floor: stall.Floor, secondEngine: second, slow: a.lease.Slow, cancel: a.cancel,
+		x: a.x, floor: stall.Floor, secondEngine: second, slow: a.lease.Slow,
+		cancel:   func(why error) { g.noteStall(a); a.cancel(why) },
+		frozen:   func() bool { return g.isFrozen(a) },
 		responds: func() bool { return !g.unresponsive(a.target) },
 		failed: func(err error) {
 			g.deps.Log.Debug("another node could not take over a stalled response", "id", a.x.id, "silent", a.target.Name(), "why", err)

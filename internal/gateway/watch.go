@@ -39,6 +39,7 @@ type watched struct {
 	x        *exchange
 	floor    time.Duration           // below this silence nothing is checked
 	responds func() bool             // tells whether the engine and its node answer
+	frozen   func() bool             // tells whether another request has just found the engine frozen
 	slow     func()                  // reports that the client reads slowly; may be nil
 	cancel   context.CancelCauseFunc // ends the exchange with the engine
 	failed   func(error)             // reports a hedge that has failed
@@ -210,8 +211,11 @@ func (w *watch) beginHedge(settled *atomic.Bool) (context.Context, hedge) {
 // patience returns the silence after which another engine is asked, as long as this one responds. A hedge beside an engine that may be
 // working costs much and seldom wins. So each further one waits until the silence has doubled.
 func (w *watch) patience() time.Duration {
-	if working := w.working(); working > w.limit {
+	switch working := w.working(); {
+	case working > w.limit:
 		return max(working, 2*w.askedAt)
+	case w.frozen():
+		return working
 	}
 	return w.limit
 }
