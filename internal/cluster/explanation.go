@@ -13,7 +13,7 @@ type Choice struct {
 	Busy    bool    // the node was writing other answers
 	Faster  float64 // the node's expected speed divided by the best free node's; 0 if no other node was free
 	Silent  string  // the node that got the request first and sent nothing
-	Home    string  // why the request's conversation stays or moves; "" if the request continues none
+	Home    string  // why the request's conversation stays or moves, or why the scheduler passes over a quicker node; may be ""
 	Left    string  // why the request goes to a reserve; "" if it does not
 }
 

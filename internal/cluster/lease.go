@@ -55,7 +55,7 @@ type Lease struct {
 	Target
 	Why     Choice
 	Context LeaseContext
-	// Reading is how long the engine should take to read the whole prompt.
+	// Reading is how long the engine should take to read the whole prompt. It includes most of an expected load of the model.
 	Reading time.Duration
 	// Try marks a request beyond the known number of slots. It tests whether the engine serves more at a time, and
 	// may have to wait in the engine.

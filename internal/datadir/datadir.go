@@ -33,6 +33,7 @@ const (
 	Versions  = "engine-versions.json" // the versions that the engines had
 	Forecasts = "forecasts.json"       // which forecasts came true
 	Remedies  = "remedies.json"        // what this machine has done against faults
+	Speeds    = "speeds.json"          // how fast each engine was
 )
 
 // Prepare makes the data directory if it is missing. A node that was here before starts also while the disk is full.
@@ -84,7 +85,10 @@ var lasting = []string{
 
 // Files returns the names of a node's files and folders in its data directory, without its models.
 func Files() []string {
-	return append([]string{member.File, addressFile, "run", "secret", "engine.json", "spool", Split, lend.Folder, slotfolder.Name, Remedies, member.IdentityFile + ".next"}, lasting...)
+	return append([]string{
+		member.File, addressFile, "run", "secret", "engine.json", "spool", Split, lend.Folder, slotfolder.Name,
+		Remedies, Speeds, member.IdentityFile + ".next",
+	}, lasting...)
 }
 
 // Deletable returns those of Files that have nothing of a person in this data directory.

@@ -44,6 +44,7 @@ func (n *Node) openAPI() error {
 	if n.scheduler, err = schedule.New(n.cfg.Schedule.Config, n.cfg.Gateway.Queue, schedule.Deps{View: n.View, Busy: n.engines.Busy, Link: n.linkMeter.Link, Wake: n.waker.Wake, Freed: func(to []cluster.NodeID) { n.heartbeats.NotifyPeers(to) }}); err != nil {
 		return err
 	}
+	n.restoreSpeeds()
 	n.front, err = gateway.New(n.cfg.Gateway.Config, gateway.Deps{
 		Log: n.log, Registry: registry, View: n.View, Engines: n.reserves, Peers: n.toPeers, WasPunched: n.host.WasPunched,
 		Scheduler: n.scheduler, Waiting: n.scheduler.Waiting, Prompts: n.prompts, Windows: n.windows, Tracer: n.tracer, Cut: n.signals.Cut,

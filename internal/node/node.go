@@ -308,7 +308,7 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 	for _, run := range []func(context.Context){
 		n.waker.Run, n.sleeper.Run, n.reserves.Run, n.ledgers.Run,
 		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.front.Run, n.runSplit,
-		n.keepAvailable, n.keepName, n.tellDemand, n.watchCache, n.survey.Run, n.settings.Run, n.webhook.Run,
+		n.keepAvailable, n.keepName, n.keepSpeeds, n.tellDemand, n.watchCache, n.survey.Run, n.settings.Run, n.webhook.Run,
 	} {
 		group.Go(func() error { run(ctx); return nil })
 	}

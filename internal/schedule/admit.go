@@ -34,17 +34,13 @@ func (s *Scheduler) Admit(r *cluster.Claim, engine cluster.Target, try bool) (*c
 		return o.ID() != engine.ID() && meant.Fit(o, &r.Request) == cluster.Shares && s.whyUnfit(o, r, nil, meant) == ""
 	})
 	o := s.newOffer(round, replicas[own], r)
-	typical, holders := typicalSpeeds([]offer{o})
-	s.estimate(round, &o, r, &typical, holders, true)
-	if o.free || try && o.probe || o.waitsOnlyForPieces(r) {
+	s.estimate(round, &o, r)
+	if o.blocked > 0 && o.busy < o.limit || o.free || try && o.probe || o.waitsOnlyForPieces(r) {
 		return s.startAttempt(round, &o, r, true), cluster.Slots{}
 	}
 	o.state.reclaimSlots()
 	if !elsewhere || now.Sub(r.Since) >= refusableFor {
 		return s.startAttempt(round, &o, r, true), cluster.Slots{}
-	}
-	if o.state.refusedAt == nil {
-		o.state.refusedAt = map[cluster.NodeID]time.Time{}
 	}
 	o.state.refusedAt[r.Gateway] = now
 	return nil, cluster.Slots{Busy: max(o.busy, o.Slots.Total, o.model.Slots), Total: o.limit} // a gateway must not see a free one among told slots
@@ -105,16 +101,5 @@ func (a *attempt) nodeWasFull(has cluster.Slots) {
 	p := a.pair
 	p.setReportedSlots(has.Busy+1, has.Total) // the refused request still counts as this gateway's
 	a.refused, p.full, p.quick = true, true, 0
-	a.engine.foreign = max(a.engine.foreign, has.Busy-len(a.engine.running)+1)
-}
-
-// takeBack ends an attempt for which there was no slot. That is nobody's failure, and the request keeps its place in the queue.
-func (s *Scheduler) takeBack(a *attempt, now time.Time) {
-	a.endLoad(now, 0)
-	if !a.slotReturned {
-		a.returnSlot(now)
-	}
-	a.pair.breaker.ended(now, cluster.Outcome{})
-	a.r.Returns = true
-	s.dispatch(now)
+	a.engine.setForeign(max(a.engine.foreign, has.Busy-len(a.engine.running)+1), time.Now())
 }

@@ -14,27 +14,30 @@ type attempt struct {
 	pair   *pair
 
 	// What was known when the request was sent.
-	sentAt          time.Time
-	nodeRequests    int     // requests at the node, including this one
-	modelRequests   int     // requests for the model, including this one
-	onlyOwn         bool    // the node had no requests of other gateways
-	expectedPrefill float64 // seconds to read the prompt on an otherwise idle node
-	expected        speed   // by which the engine was chosen
-	turn            turn
-	uncached        bool    // the engine has nothing of the prompt cached
-	freshBytes      int     // of the prompt and its images, without the cached part
-	probe           bool    // see slots.go
-	cold            bool    // the request makes the engine load the model
-	loading         bool    // the request waits for a load of the model, its own or another request's
-	foreign         bool    // another gateway sent the request to this node, and learns speeds from it
-	yielded         bool    // the hedge was told to give its slot back
-	assumedPairs    []*pair // the models that this load brings or evicts; nil after the load
+	sentAt                       time.Time
+	nodeRequests                 int     // requests at the node, including this one
+	modelRequests                int     // requests for the model, including this one
+	onlyOwn                      bool    // the node had no requests of other gateways
+	expectedPrefill              float64 // seconds to read the prompt on an otherwise idle node
+	expected                     speed   // by which the engine was chosen
+	onCPU, network, promptTokens float64 // as in the offer
+	insteadOf                    speed   // of the best free engine, if this one was never measured
+	turn                         turn
+	freshBytes                   int     // of the prompt and its images, without the cached part
+	hasSlot                      bool    // one of the known slots was free
+	racesProbes                  int     // modelRequests with the probes that may have overtaken this request
+	probe                        bool    // see slots.go
+	cold                         bool    // the request makes the engine load the model
+	loading                      bool    // the request waits for a load of the model, its own or another request's
+	foreign                      bool    // another gateway sent the request to this node, and learns speeds from it
+	yielded                      bool    // the hedge was told to give its slot back
+	assumedPairs                 []*pair // the models that this load brings or evicts; nil after the load
 
 	beganAt        time.Time // first token; the zero time if there was none yet, or the answer is not a stream
 	secondsAtBegin float64   // the node's requestSeconds at that time
 	firstEndAt     time.Time // the first end of another request at the node, after this one was sent
 	servedFrom     time.Time // since when the request surely has a slot; the zero time before the first sign of its answer
-	undecided      bool      // the probe began late, with no answer to compare. The next probe waits for its end, so that one comes.
+	punctual       bool      // its first sign came as soon as that of the fastest similar answer
 	refused        bool      // the engine or its node had no slot for the request
 	slotReturned   bool
 	done           bool
@@ -52,9 +55,15 @@ func (a *attempt) start(now time.Time) {
 	n.addRequestSeconds(now)
 	n.running = append(n.running, a)
 	p.busy++
+	a.secondsAtBegin = n.requestSeconds
 	a.nodeRequests, a.modelRequests, a.onlyOwn = n.requests(), p.busy+n.foreign, n.foreign == 0
 	if a.probe {
-		p.probing, p.probedAt, p.probeDue = true, now, false
+		p.probeDue = false
+		for _, other := range n.running {
+			if other.pair == p && now.Sub(other.sentAt) <= reorderTime {
+				other.hasSlot, other.racesProbes = false, a.modelRequests
+			}
+		}
 	}
 	if len(r.Prefix) > 0 {
 		p.rememberPrompt(r.Prefix)
@@ -80,9 +89,111 @@ func (a *attempt) returnSlot(now time.Time) {
 		}
 		o.firstEndAt = now
 	}
-	p.probing = p.probing && !a.undecided
-	if a.probe && a.servedFrom.IsZero() {
-		p.probing = false
-		p.pauseProbes(now)
+}
+
+// startAttempt starts an attempt and returns its lease. foreign says that another gateway sent the request to this node.
+func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Claim, foreign bool) *cluster.Lease {
+	lease := &cluster.Lease{Target: o.Target}
+	a := &attempt{r: r, engine: o.state, pair: o.pair, foreign: foreign, probe: o.probe && !o.free,
+		expectedPrefill: o.idlePrefill, cold: !o.warm, expected: o.speed, hasSlot: o.busy < o.limit}
+	a.onCPU, a.network, a.promptTokens = o.onCPU, o.network, float64(o.promptTokens)
+	a.freshBytes = max(r.PromptBytes-o.cachedBytes, 0) + r.ImageBytes
+	a.loading = a.cold || !o.pair.loadingSince.IsZero()
+	if known := quickest(round.able, func(k *offer) bool { return o.pair.gap == 0 && k.pair.gap > 0 && k.free && k.warm }); known != nil {
+		a.insteadOf = known.speed
+	}
+	lease.Try = a.probe
+	if o.busy+1 < o.limit || a.hasSlot && round.now.Sub(o.state.freedAt) > heartbeatLag {
+		o.pair.sparedAt = round.now
+	}
+	a.start(round.now)
+	s.settle(round, a, o)
+	s.model(r.Key()).noteDemand(round.now)
+	if a.cold {
+		a.assumeLoad(round.now, o)
+	}
+	if a.probe {
+		s.planRush(round, o)
+	}
+	lease.Crowded = func(retryAfter time.Duration) int {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return a.engineWasFull(retryAfter, time.Now())
+	}
+	lease.Began = func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		now := time.Now()
+		s.firstToken(a, now)
+		a.endLoad(now, viewLag)
+		s.dispatch(now)
+	}
+	lease.Slow = func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if now := time.Now(); !a.done && !a.slotReturned {
+			a.slotReturned = true
+			a.returnSlot(now)
+			s.dispatch(now)
+		}
+	}
+	lease.Done = func(o cluster.Outcome) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.finishAttempt(a, o)
+	}
+	return lease
+}
+
+// finishAttempt learns from the outcome, returns the slot and gives it to the next request.
+func (s *Scheduler) finishAttempt(a *attempt, o cluster.Outcome) {
+	if a.done {
+		return
+	}
+	a.done = true
+	now := time.Now()
+	if o.Result == cluster.Full {
+		a.nodeWasFull(o.Slots)
+		prolong(&a.pair.yieldUntil, o.RetryAfter, now)
+	}
+	if a.refused { // that is nobody's failure, and the request keeps its place in the queue
+		o, a.r.Returns = cluster.Outcome{}, true
+		a.pair.forgetPrompt(a.r.Prefix)
+	} else {
+		s.learnOutcome(a, o, now)
+		s.queue.correctCost(a.r, o)
+		defer s.announceFreeSlot(a)
+	}
+	s.endTurn(a, o, now)
+	a.endLoad(now, 0)
+	if !a.slotReturned {
+		a.returnSlot(now)
+	}
+	a.pair.breaker.ended(now, o)
+	s.model(a.r.Key()).usedAt = now
+	s.dispatch(now)
+}
+
+func (s *Scheduler) learnOutcome(a *attempt, o cluster.Outcome, now time.Time) {
+	switch o.Result {
+	case cluster.TooLong: // the engine has only loaded the model
+		a.endLoad(now, viewLag)
+		a.pair.forgetPrompt(a.r.Prefix)
+	case cluster.Answered:
+		// Without a first token, the engine has refused the request. The pace of a slow client, or of a replay, is no speed.
+		worked := o.First > 0 && !a.r.Piece && !a.slotReturned
+		if worked && !a.foreign && a.r.Purpose != cluster.ForTakeover {
+			s.learn(a, o, now)
+		}
+		if worked && !a.r.Loads {
+			a.pair.servedAt = now
+			s.learnSlots(a, o, now)
+		}
+		a.endLoad(now, viewLag)
+	case cluster.Abandoned, cluster.Overloaded:
+		a.learnFromAbandoned(o, now)
+		if a.beganAt.IsZero() && !a.loading {
+			a.stopProbes(0, now)
+		}
 	}
 }

@@ -8,10 +8,22 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-func BenchmarkAnArrivalThatFindsRoom(b *testing.B) {
+func BenchmarkADecisionAmongThirtyNodes(b *testing.B) {
+	for _, warm := range []int{1, 30} {
+		for _, gap := range []time.Duration{time.Microsecond, 100 * time.Millisecond} {
+			b.Run(fmt.Sprintf("loaded on %d/%v a token", warm, gap), func(b *testing.B) { benchmarkDecisions(b, warm, gap) })
+		}
+	}
+}
+
+func benchmarkDecisions(b *testing.B, warm int, gap time.Duration) {
 	var nodes []*cluster.Node
-	for i := range 8 {
-		nodes = append(nodes, slots(loaded(ready(cluster.NodeID(fmt.Sprint("node", i)), "m"), "m", 4096), 8))
+	for i := range 30 {
+		model := "other"
+		if i < warm {
+			model = "m"
+		}
+		nodes = append(nodes, slots(loaded(ready(cluster.NodeID(fmt.Sprint("node", i)), "m", "other"), model, 4096), 8))
 	}
 	v := cluster.NewView("node0", time.Time{}, nodes)
 	s, err := New(Default(), DefaultQueue(), Deps{View: func() *cluster.View { return v }, Busy: func(string) int { return 0 }})
@@ -27,6 +39,6 @@ func BenchmarkAnArrivalThatFindsRoom(b *testing.B) {
 			b.Fatal(err)
 		}
 		lease.Began()
-		lease.Done(cluster.Outcome{Result: cluster.Answered, First: time.Millisecond, MeanGap: time.Millisecond, PromptTokens: 250, OutputTokens: 10})
+		lease.Done(cluster.Outcome{Result: cluster.Answered, First: time.Millisecond, MeanGap: gap, PromptTokens: 250, OutputTokens: 10})
 	}
 }

@@ -27,13 +27,14 @@ const (
 
 // ejectedFor returns how long the node gets no requests from now on.
 func (b *breaker) ejectedFor(now time.Time) time.Duration {
-	if b.openUntil.IsZero() {
-		return 0
+	return max(until(b.openUntil, now), until(b.probeUntil, now))
+}
+
+func until(end, now time.Time) time.Duration {
+	if end.After(now) {
+		return end.Sub(now)
 	}
-	if b.probeUntil.After(b.openUntil) {
-		return max(0, b.probeUntil.Sub(now))
-	}
-	return max(0, b.openUntil.Sub(now))
+	return 0
 }
 
 // sent records a request to the node. If the breaker's time is over, the request is the probe.

@@ -253,9 +253,8 @@ func (s *Scheduler) leaseContext(o *offer, r *cluster.Claim) cluster.LeaseContex
 // isOffered reports whether a node that has a request is still among those from which the scheduler would choose.
 func (s *Scheduler) isOffered(id cluster.EngineID, r *cluster.Claim, tried []cluster.EngineID) bool {
 	others := slices.DeleteFunc(slices.Clone(tried), func(other cluster.EngineID) bool { return other == id })
-	round, offers, _ := s.evaluate(r, others, time.Now())
-	same := func(o offer) bool { return o.ID() == id }
-	return slices.ContainsFunc(offers, same) || slices.ContainsFunc(round.notLoadable, same)
+	_, offers, _ := s.evaluate(r, others, time.Now())
+	return slices.ContainsFunc(offers, func(o offer) bool { return o.ID() == id })
 }
 
 // doubtContexts withdraws the confirmation of contexts on nodes and engines that start again.

@@ -74,10 +74,11 @@ type marks struct {
 
 // conversations are all that a gateway knows.
 type conversations struct {
-	byID     map[uint32]*conversation
-	homes    map[uint32]*home // by place; see placeOf
-	fresh    []*conversation  // own ones that the other gateways should hear of, the last change first
-	measured []*home          // where this gateway's conversations have had answers
+	byID       map[uint32]*conversation
+	homes      map[uint32]*home // by place; see placeOf
+	fresh      []*conversation  // own ones that the other gateways should hear of, the last change first
+	measured   []*home          // recently, by this gateway
+	measuredAt time.Time
 
 	// Decaying counts of first and second turns. Many long prompts are never continued.
 	opened, continued float64

@@ -2,7 +2,6 @@ package schedule
 
 import (
 	"math"
-	"slices"
 	"time"
 )
 
@@ -10,10 +9,8 @@ import (
 // many requests as it had, and the refused one goes elsewhere or waits here. The bound relaxes with time, because the slots may have been
 // taken by other programs.
 
-const (
-	// releaseLag is how long after the end of an answer an engine may still count its slot as taken.
-	releaseLag = 100 * time.Millisecond
-)
+// releaseLag is how long after the end of an answer an engine may still count its slot as taken.
+const releaseLag = 100 * time.Millisecond
 
 // crowding is what an engine's refusals have shown.
 type crowding struct {
@@ -48,9 +45,9 @@ func prolong(until *time.Time, asked time.Duration, now time.Time) {
 // withoutYielding leaves out the engines that have asked for a pause while they were full, if another one can answer at once. A request
 // does not wait for others, and a conversation does not leave its home: the end of each answer there makes room.
 func withoutYielding(offers []offer, now time.Time) []offer {
-	yields := func(o offer) bool { return o.pair.yieldUntil.After(now) && !o.isHome }
-	if slices.ContainsFunc(offers, func(o offer) bool { return o.free && o.warm && !yields(o) }) {
-		return slices.DeleteFunc(offers, yields)
+	yields := func(o *offer) bool { return o.pair.yieldUntil.After(now) && !o.isHome }
+	if quickest(offers, yields) != nil && quickest(offers, func(o *offer) bool { return o.free && o.warm && !yields(o) }) != nil {
+		return keepOffers(offers, func(o *offer) bool { return !yields(o) })
 	}
 	return offers
 }

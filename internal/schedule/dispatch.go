@@ -44,13 +44,21 @@ func (s *Scheduler) dispatch(now time.Time) {
 // sendNext removes one request from the queue: the first one that should go now, or that no node can serve. It returns
 // false if all must go on waiting.
 func (s *Scheduler) sendNext(round *round) bool {
-	perKind, checked := map[kind]int{}, 0
+	perKind, left := map[kind]int{}, 0
+	for _, waiting := range s.queue.perKind {
+		left = min(left+min(waiting, maxPerKind), maxChecked)
+	}
 	for _, w := range s.queue.waiters {
+		if left == 0 {
+			break
+		}
 		if perKind[w.kind]++; perKind[w.kind] > maxPerKind {
 			continue
 		}
-		if checked++; checked > maxChecked {
-			break
+		left--
+		round.standsFor = 1
+		if perKind[w.kind] == maxPerKind-1 { // so that the last one sees the whole backlog
+			round.standsFor = s.queue.perKind[w.kind] - perKind[w.kind]
 		}
 		offers, later := s.offers(round, w.r, w.tried)
 		out, offers, later := s.leaveIfAlone(round, w.r, w.tried, offers, later)
@@ -87,14 +95,12 @@ func (s *Scheduler) sendNext(round *round) bool {
 
 // choose returns the offer that the request should take now, or nil if the request should wait.
 func (s *Scheduler) choose(round *round, r *cluster.Claim, since time.Time, offers []offer) *offer {
-	if !r.Infers && !r.Loads {
-		return preferSelf(round, offers)
-	}
-	if len(offers) > 0 && offers[0].state == nil { // no node holds the model
-		if r.Purpose == cluster.ForHedge {
-			return nil
-		}
-		return &offers[0]
+	switch {
+	case len(offers) == 0, offers[0].state == nil && r.Purpose == cluster.ForHedge && r.Infers:
+		return nil
+	case !r.Infers && !r.Loads, offers[0].state == nil: // it needs no slot, or no node holds the model
+		self := slices.IndexFunc(offers, func(o offer) bool { return o.Node.ID == round.view.Self })
+		return &offers[max(self, 0)]
 	}
 	if r.Piece && (r.Purpose == cluster.ForHedge || len(r.Besides) > 0) {
 		return choosePiece(offers, r)
@@ -105,37 +111,18 @@ func (s *Scheduler) choose(round *round, r *cluster.Claim, since time.Time, offe
 	if o, decided := s.chooseHome(round, r, offers); decided {
 		return o
 	}
-	// These are the quickest offers: of all, with a free slot, for a probe, and with a free slot and the model loaded.
-	var best, free, probe, ready *offer
-	quicker := func(o, than *offer) bool { return than == nil || o.total() < than.total() }
-	for i := range offers {
-		o := &offers[i]
-		if quicker(o, best) {
-			best = o
-		}
-		if o.free && quicker(o, free) {
-			free = o
-		}
-		if o.probe && quicker(o, probe) {
-			probe = o
-		}
-		if o.free && (o.warm || r.Idle) && o.wait == 0 && quicker(o, ready) {
-			ready = o
+	if r.Purpose == cluster.ForHedge || r.Purpose == cluster.ForTakeover {
+		ready := quickest(offers, func(o *offer) bool { return o.free && (o.warm || r.Idle) && o.wait == 0 })
+		if ready != nil || r.Purpose == cluster.ForHedge {
+			return ready
 		}
 	}
-	if ready == nil && probe != nil && quicker(probe, free) { // a probe may wait, so only a request without a ready node is one
-		free = probe
-	}
-	switch {
-	case best == nil:
-		return nil
-	case r.Purpose == cluster.ForHedge:
-		return ready
-	case r.Purpose == cluster.ForTakeover && ready != nil:
-		return ready
-	case r.Purpose == cluster.ForTakeover, r.Loads, best.free, best == free:
+	best := invest(round, r, offers, quickest(offers, nil))
+	if best.free || best.probe || r.Loads || r.Purpose == cluster.ForTakeover {
 		return best
-	case free != nil && free.total() < best.total()+2*best.wait: // waiting counts more, because it also delays the requests behind
+	}
+	free := quickest(offers, func(o *offer) bool { return o.free || o.probe })
+	if free != nil && free.total() < best.total()+best.backlog(round.now) {
 		if round.now.Sub(since) < slotGrace || round.now.Sub(free.state.freedAt) >= slotGrace {
 			return free
 		}
@@ -145,13 +132,14 @@ func (s *Scheduler) choose(round *round, r *cluster.Claim, since time.Time, offe
 	return nil
 }
 
-// preferSelf returns this node's offer, or else the first one.
-func preferSelf(round *round, offers []offer) *offer {
-	if len(offers) == 0 {
-		return nil
+// quickest returns the offer with the least total among those that pass a test, or nil. A nil test passes all.
+func quickest(offers []offer, passes func(*offer) bool) (best *offer) {
+	for i := range offers {
+		if o := &offers[i]; (passes == nil || passes(o)) && (best == nil || o.total() < best.total()) {
+			best = o
+		}
 	}
-	self := slices.IndexFunc(offers, func(o offer) bool { return o.Node.ID == round.view.Self })
-	return &offers[max(self, 0)]
+	return best
 }
 
 // drawByWeight returns a random offer with a free slot.
@@ -175,18 +163,14 @@ func (s *Scheduler) nodeWeight(n *cluster.Node) float64 {
 	return 1
 }
 
-// newLease accepts an offer. It also records how much time each node in notLoadable would have saved with the model loaded.
+// newLease accepts an offer.
 func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Claim) *cluster.Lease {
 	if o.state == nil || !r.Infers && !r.Loads {
 		return &cluster.Lease{Target: o.Target, Done: func(cluster.Outcome) {}}
 	}
 	why := s.reasonsFor(round, o, r)
-	for i := range round.notLoadable {
-		c := &round.notLoadable[i]
-		c.pair.addMissed(round.now, max(0, o.total()-c.wait-c.prefill-c.write-c.network))
-	}
-	if !o.warm {
-		o.pair.missed = 0
+	if r.Waits() && !r.Loads && !round.onlyLoaded {
+		s.model(r.Key()).earnCredit(round, o, r)
 	}
 	lease := s.startAttempt(round, o, r, false)
 	lease.Stays = o.settles
@@ -195,95 +179,4 @@ func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Claim) *cluster.
 	lease.Returns = r.Piece || !r.Loads && !r.Unloads && r.Waits()
 	s.allowOverflow(round, lease, o, r)
 	return lease
-}
-
-// startAttempt starts an attempt and returns its lease. foreign says that another gateway sent the request to this node.
-func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Claim, foreign bool) *cluster.Lease {
-	lease := &cluster.Lease{Target: o.Target}
-	a := &attempt{r: r, engine: o.state, pair: o.pair, foreign: foreign, probe: o.probe && !o.free,
-		expectedPrefill: o.idlePrefill, uncached: o.cachedBytes == 0, cold: !o.warm, expected: o.speed}
-	a.freshBytes = max(r.PromptBytes-o.cachedBytes, 0) + r.ImageBytes
-	a.loading = a.cold || !o.pair.loadingSince.IsZero()
-	lease.Try = a.probe
-	a.start(round.now)
-	s.settle(round, a, o)
-	o.pair.addSaved(round.now, o.saved)
-	if a.cold {
-		a.assumeLoad(round.now, o)
-	}
-	if a.probe {
-		s.planRush(round, o)
-	}
-	lease.Crowded = func(retryAfter time.Duration) int {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return a.engineWasFull(retryAfter, time.Now())
-	}
-	lease.Began = func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		now := time.Now()
-		s.firstToken(a, now)
-		a.endLoad(now, viewLag)
-		s.dispatch(now)
-	}
-	lease.Slow = func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if now := time.Now(); !a.done && !a.slotReturned {
-			a.slotReturned = true
-			a.returnSlot(now)
-			s.dispatch(now)
-		}
-	}
-	lease.Done = func(o cluster.Outcome) {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.finishAttempt(a, o)
-	}
-	return lease
-}
-
-// finishAttempt learns from the outcome, returns the slot and gives it to the next request.
-func (s *Scheduler) finishAttempt(a *attempt, o cluster.Outcome) {
-	if a.done {
-		return
-	}
-	a.done = true
-	now := time.Now()
-	if o.Result == cluster.Full {
-		a.nodeWasFull(o.Slots)
-		prolong(&a.pair.yieldUntil, o.RetryAfter, now)
-	}
-	if a.refused {
-		s.endTurn(a, cluster.Outcome{}, now)
-		s.takeBack(a, now)
-		return
-	}
-	switch o.Result {
-	case cluster.TooLong: // the engine has only loaded the model
-		a.endLoad(now, viewLag)
-		a.pair.forgetPrompt(a.r.Prefix)
-	case cluster.Answered:
-		worked := o.First > 0 && !a.r.Piece // without a first token, the engine refused the request for a reason in the request
-		if worked && !a.foreign {
-			s.learn(a, o, now)
-		}
-		if worked && !a.r.Loads && !a.slotReturned {
-			a.pair.servedAt = now
-			s.learnSlots(a, o, now)
-		}
-		a.endLoad(now, viewLag)
-	case cluster.Abandoned:
-		a.learnFromAbandoned(o, now)
-	}
-	s.endTurn(a, o, now)
-	a.endLoad(now, 0)
-	if !a.slotReturned {
-		a.returnSlot(now)
-	}
-	a.pair.breaker.ended(now, o)
-	s.queue.correctCost(a.r, o)
-	s.dispatch(now)
-	s.announceFreeSlot(a)
 }

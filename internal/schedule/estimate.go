@@ -2,7 +2,6 @@ package schedule
 
 import (
 	"cmp"
-	"math"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -16,17 +15,18 @@ const guessBandwidth = 2.5e6
 
 // round is one decision: which waiting requests go where now. All its estimates use the same View and time.
 type round struct {
-	view        *cluster.View
-	now         time.Time
-	reserved    map[*pair]int       // slots for requests that wait for this node although another one is free
-	waited      map[variant]float64 // see waitedByVariant
-	variants    map[string]int      // number of variants of each model that waiting requests need
-	able        []offer             // for the last request: the nodes that can serve it
-	notLoadable []offer             // for the last request: the nodes that may not load its model now
-	sleepers    []cluster.Replica   // for the last request: on silent nodes that could serve it if they woke
-	supposed    *conversation       // of the request that Explain was asked about
-	onlyLoaded  bool                // see leaseIfQuick
-	recheckIn   time.Duration       // time until the next round, if nothing happens before
+	view       *cluster.View
+	now        time.Time
+	reserved   map[*pair]int       // slots for requests that wait for this node although another one is free
+	waited     map[variant]float64 // see waitedByVariant
+	variants   map[string]int      // number of variants of each model that waiting requests need
+	able       []offer             // for the last request: the nodes that can serve it
+	sleepers   []cluster.Replica   // for the last request: on silent nodes that could serve it if they woke
+	supposed   *conversation       // of the request that Explain was asked about
+	standsFor  int                 // number of waiting requests for which the current one stands
+	peers      peers               // of able
+	onlyLoaded bool                // see leaseIfQuick
+	recheckIn  time.Duration       // time until the next round, if nothing happens before
 }
 
 // reserve keeps a slot for a request that waits for it.
@@ -34,7 +34,7 @@ func (round *round) reserve(p *pair) {
 	if round.reserved == nil {
 		round.reserved = map[*pair]int{}
 	}
-	round.reserved[p]++
+	round.reserved[p] += max(round.standsFor, 1)
 }
 
 // offer estimates how an engine would serve a request. Times are in seconds.
@@ -54,14 +54,20 @@ type offer struct {
 	busy    int
 	limit   int
 
+	// See invest.go.
+	repaid   float64 // seconds that the load should save the next requests, less what its victims lose
+	disturbs bool    // one of the victims is in use or pinned
+	invests  string  // why it is taken although another offer is quicker
+
 	// The parts of total.
 	wait     float64 // for a slot
 	load     float64 // loading the model
 	eviction float64 // the time that other requests lose because their models are evicted
+	blocked  float64 // waiting until they may be evicted; 0 if they may be now
 	prefill  float64 // reading the prompt
 	write    float64 // writing the answer
 	network  float64 // the way to a far node and back
-	penalty  float64 // for a node that may be dead or too slow
+	penalty  float64 // for a node that may be dead, or whose owner uses its engine directly
 
 	victims      []*pair        // the models that the load evicts
 	cachedBytes  int            // of the prompt
@@ -69,14 +75,14 @@ type offer struct {
 	promptTokens int
 	answerTokens float64
 	idlePrefill  float64 // prefill on an otherwise idle node
-	saved        float64 // time that the request saves because the model is loaded here
+	onCPU        float64 // see cpuShare
 	speed        speed
 	stay
 }
 
 // total is the expected time until the answer is complete.
 func (o *offer) total() float64 {
-	return o.wait + o.load + o.eviction + o.prefill + o.write + o.network + o.penalty
+	return o.wait + o.load + o.eviction + o.blocked + o.prefill + o.write + o.network + o.penalty
 }
 
 // offers returns an offer from each node that can serve the request now. later says that another node may be able to
@@ -84,7 +90,7 @@ func (o *offer) total() float64 {
 func (s *Scheduler) offers(round *round, r *cluster.Claim, tried []cluster.EngineID) (_ []offer, later bool) {
 	v, all := round.view, s.offerBuffer[:0]
 	defer func() { s.offerBuffer = all[:0] }()
-	round.sleepers = round.sleepers[:0]
+	round.sleepers, round.able = round.sleepers[:0], nil
 	if cloud := inCloud(v, r); cloud || len(v.Holders(r.Key())) == 0 {
 		if t, found := engineFor(v, r, tried, cloud); found {
 			all = append(all, offer{Target: t, free: true})
@@ -96,42 +102,35 @@ func (s *Scheduler) offers(round *round, r *cluster.Claim, tried []cluster.Engin
 	if !r.Infers && !r.Loads {
 		return fit, later
 	}
-	typical, holders := typicalSpeeds(fit)
-	kept, only := fit[:0], len(fit) == 1
-	round.notLoadable = round.notLoadable[:0]
+	round.able, round.peers = fit, peersOf(fit)
 	for i := range fit {
-		if s.estimate(round, &fit[i], r, &typical, holders, only) {
-			kept = append(kept, fit[i])
-		} else {
-			round.notLoadable = append(round.notLoadable, fit[i])
-		}
+		s.estimate(round, &fit[i], r)
 	}
-	if holders == 0 {
-		kept = s.preferSpareCopy(round, kept)
-	}
-	kept = withoutYielding(kept, round.now)
-	round.able = kept
-	return kept, later || len(kept) < len(fit)
+	round.able = withoutYielding(fit, round.now)
+	return round.able, later || len(round.able) < len(fit)
 }
 
-// estimate computes the times of an offer. It returns false if the request may not load its model there now. holders is
-// the number of nodes that have the model loaded. only says that no other node can serve the request.
-func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim, typical *speeds, holders int, only bool) bool {
+// estimate computes the times of an offer.
+func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 	p, n, m := o.pair, o.state, s.model(r.Key())
-	o.speed = o.expectedSpeed(typical, round.now)
+	if s.showsGPU {
+		o.onCPU = o.cpuShare()
+		p.followOffload(o.onCPU, round.now)
+	}
+	if p.gap == 0 && p.home.toldSpeed.gap > 0 { // another gateway has measured it
+		p.speed, p.onCPU, n.staleAt = p.home.toldSpeed, o.onCPU, round.now.Add(staleAfter)
+		p.relate(m)
+	}
+	o.speed = o.expectedSpeed(m, &round.peers, round.now)
 	gap, prefill, c := o.speed.gap, o.speed.prefill, s.conversationOf(round, r)
-	if len(r.Saved) > 0 { // a new gateway knows no speed, and should prefer a file all the same
-		prefill = cmp.Or(prefill, guessReading)
-	}
 	o.answerTokens = m.expectedTokens(r)
-	bytesPerToken, takes := cmp.Or(m.bytesPerToken, guessBytes), cmp.Or(m.answerTokens, o.answerTokens)*gap
-	if c != nil { // the requests before it are probably turns too
-		takes += c.growth / bytesPerToken * prefill
+	bytesPerToken, usualPrompt := cmp.Or(m.bytesPerToken, guessBytes), float64(r.PromptBytes)
+	if c != nil && c.turns > 1 { // the requests before it are probably turns too
+		usualPrompt = c.growth
 	}
-	slowdown := o.findSlot(round, r, takes)
-	if round.now.Sub(p.gaveUpAt) < forgivesAfter {
-		o.penalty += p.gaveUpAfter
-	}
+	takes := work{read: usualPrompt / bytesPerToken, written: cmp.Or(m.answerTokens, o.answerTokens)}.at(o.speed)
+	delay := p.delay.expected(round.now)
+	slowdown := o.findSlot(round, r, (takes+delay)*float64(1+min(n.foreign, s.otherQueues)))
 	o.promptTokens = int(float64(r.PromptBytes) / bytesPerToken)
 	if s.settings.Load().Affinity && o.warm {
 		o.cachedBytes = p.cachedBytes(r, max(o.limit, minKeptPrompts))
@@ -143,31 +142,25 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim, typical *
 	o.takeSaved(r, prefill/bytesPerToken)
 	o.prefill = o.idlePrefill * slowdown
 	o.write = o.answerTokens * gap * slowdown
-	o.penalty += riskCosts * o.Node.Risk * (o.prefill + o.write)
+	o.penalty += delay + riskCosts*o.Node.Risk*(o.prefill+o.write)
+	load := s.expectedLoad(p, &round.peers, o.model.Size)
 	o.network = s.networkTime(o.Node.ID, r)
 	if c != nil {
 		s.estimateStay(round, o, c, pace{read: prefill / bytesPerToken, answer: o.answerTokens * gap, slots: o.limit})
-	}
-	o.saved = o.write
-	load := s.expectedLoad(p, typical, o.model.Size)
-	if holders == 0 || holders == 1 && o.warm { // no other node has the model loaded
-		o.saved += load
 	}
 	if o.warm {
 		if !p.loadingSince.IsZero() {
 			o.load = max(0, load-round.now.Sub(p.loadingSince).Seconds())
 		}
-		return true
+		return
 	}
 	if p.size == 0 {
 		p.size = memoryOf(o.model, r.NumCtx)
 	}
 	o.load = load
-	if r.Purpose == cluster.ForHedge {
-		victims, _ := n.victims(p, o.Machine(), round.now)
-		return r.Idle && n.requests() == 0 && len(victims) == 0
+	if !s.mayLoad(round, o, r) { // the longer its victims have been in use, the longer they will be
+		o.blocked, o.free, o.probe = o.load+o.eviction+2*round.now.Sub(cmp.Or(r.Queued, round.now)).Seconds(), false, false
 	}
-	return s.mayLoad(round, o, r, holders > 0, only)
 }
 
 // expectedTokens returns the probable length of the answer to a request.
@@ -179,16 +172,8 @@ func (m *model) expectedTokens(r *cluster.Claim) float64 {
 	return tokens
 }
 
-// expectedLoad returns the seconds in which a node probably loads a model of so many bytes.
-func (s *Scheduler) expectedLoad(p *pair, typical *speeds, size int64) float64 {
-	return cmp.Or(p.loadTime, typical.load, guessLoad+float64(size)*cmp.Or(s.loadPerByte, guessPerByte))
-}
-
 // networkTime returns the seconds that the link to a node adds to an answer. On the local network it is 0, so that noise decides nothing.
 func (s *Scheduler) networkTime(id cluster.NodeID, r *cluster.Claim) float64 {
-	if s.deps.Link == nil {
-		return 0
-	}
 	link := s.deps.Link(id)
 	if !link.Far {
 		return 0
@@ -223,9 +208,9 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, answer float64) (slowdo
 	o.limit = min(o.limit, max(accepts, 1))
 	busy := o.busy + round.reserved[p]
 	if o.free = busy < o.limit && !o.crowded; o.free {
-		return math.Sqrt(float64(n.requests() + 1))
+		return n.slowdown(float64(n.requests() + 1))
 	}
-	slowdown = math.Sqrt(float64(max(n.requests(), 1)))
+	slowdown = n.slowdown(float64(n.requests()))
 	o.wait = answer * slowdown * float64(max(busy-o.limit, 0)+1) / float64(o.limit)
 	o.wait = max(o.wait, n.newestAnswerAge(p, round.now)) // an answer that has taken long will probably go on for as long again
 	if o.crowded {
@@ -237,5 +222,14 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, answer float64) (slowdo
 	// A request that unloads its model waits inside the engine. Otherwise the next request would have to load the model again.
 	o.free = o.free || r.Unloads && busy == o.limit
 	o.probe = !o.free && !told && o.busy >= o.limit && o.busy < p.window() && n.mayProbe(p, round.now)
+	if o.probe { // it may not have to wait
+		o.wait /= 2
+	}
 	return slowdown
+}
+
+// backlog returns the seconds by which a request that waits for this engine delays those behind it. That goes on until the engine has a
+// slot to spare again, which takes the longer, the longer it has had none.
+func (o *offer) backlog(now time.Time) float64 {
+	return o.blocked + min(max(now.Sub(o.pair.sparedAt).Seconds()/2, o.wait), 8*o.wait)
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -18,11 +17,6 @@ func (s *Scheduler) Explain(r *cluster.Claim) cluster.Explanation {
 	round := s.newRound(now)
 	r, round.supposed = s.suppose(r, now)
 	offers, _ := s.offers(round, r, nil)
-	var typical speeds
-	holders := 0
-	if len(offers) > 0 && offers[0].state != nil {
-		typical, holders = typicalSpeeds(offers)
-	}
 	e := cluster.Explanation{Model: r.Model, Policy: string(s.settings.Load().Policy), Candidates: []cluster.Candidate{}, Waiting: len(s.queue.waiters)}
 	if o := s.choose(round, r, now, offers); o != nil {
 		why := s.reasonsFor(round, o, r)
@@ -59,16 +53,16 @@ func (s *Scheduler) Explain(r *cluster.Claim) cluster.Explanation {
 		case !s.model(r.Key()).mayFit(&o, r):
 			why = "its context window may be too small for the prompt"
 		}
-		if !s.estimate(round, &o, r, &typical, holders, len(offers) == 1) && why == "" {
-			why = "the model is loaded on another node, and loading it here would evict models that are in use"
+		if s.estimate(round, &o, r); o.blocked > 0 && why == "" {
+			why = "loading the model here would evict models that are in use"
 		}
 		e.Candidates = append(e.Candidates, cluster.Candidate{
 			Node: o.Node.Name, Engine: o.ID().Name, Why: why, Loaded: replica.Loaded != nil, Fits: fits,
 			Context: o.window.stays, MaxContext: o.window.tokens,
 			Busy: o.busy, Slots: o.limit, Ejected: o.ejectedFor.String(),
-			Score: durationText(o.total()), Wait: durationText(o.wait), Load: durationText(o.load), Evicts: durationText(o.eviction),
+			Score: durationText(o.total()), Wait: durationText(o.wait + o.blocked), Load: durationText(o.load), Evicts: durationText(o.eviction),
 			Prefill: durationText(o.prefill), Write: durationText(o.write), Network: durationText(o.network),
-			Link: s.roundTrip(o.Node.ID).String(), Risk: o.risk(),
+			Link: s.deps.Link(o.Node.ID).RoundTrip.Round(time.Microsecond).String(), Risk: o.risk(),
 			PromptTokens: o.promptTokens, CachedTokens: int(float64(o.cachedBytes) / float64(max(r.PromptBytes, 1)) * float64(o.promptTokens)),
 			Learned: cluster.Learned{Load: durationText(o.pair.loadTime), Prefill: perSecond(o.pair.prefill), Gap: durationText(o.pair.gap), Output: s.model(r.Key()).answerTokens},
 		})
@@ -76,14 +70,6 @@ func (s *Scheduler) Explain(r *cluster.Claim) cluster.Explanation {
 	}
 	s.explainReserves(&e, r, now)
 	return e
-}
-
-// roundTrip returns the measured time to a node and back, or 0 if there is none.
-func (s *Scheduler) roundTrip(id cluster.NodeID) time.Duration {
-	if s.deps.Link == nil {
-		return 0
-	}
-	return s.deps.Link(id).RoundTrip.Round(time.Microsecond)
 }
 
 // risk returns the share by which the penalty raises the other parts of an offer's time.
@@ -103,14 +89,13 @@ func (s *Scheduler) reasonsFor(round *round, taken *offer, r *cluster.Claim) clu
 	if talk := s.conversationOf(round, r); talk != nil && taken.state != nil {
 		c.Home = whyHome(round, talk, taken)
 	}
-	var free *offer
-	for i := range round.able {
-		if o := &round.able[i]; o.Target != taken.Target && o.free && (free == nil || o.total() < free.total()) {
-			free = o
-		}
-	}
+	c.Home = cmp.Or(taken.invests, c.Home)
+	free := quickest(round.able, func(o *offer) bool { return o.Target != taken.Target && o.free })
 	if free != nil && taken.prefill+taken.write > 0 {
 		c.Faster = (free.load + free.prefill + free.write) / (taken.load + taken.prefill + taken.write)
+		if taken.pair.gap == 0 && free.pair.gap > 0 && free.warm && free.busy == 0 {
+			c.Home = cmp.Or(c.Home, "its speed is not measured yet, and it may be the fastest node")
+		}
 	}
 	return c
 }
@@ -125,13 +110,12 @@ func whyNone(round *round, r *cluster.Claim, offers []offer) string {
 	case len(offers) == 0:
 		return "no node with the model is available now"
 	}
-	best := slices.MinFunc(offers, func(a, b offer) int { return cmp.Compare(a.total(), b.total()) })
-	because := ""
+	best, because := quickest(offers, nil), ""
 	if c := round.supposed; c != nil {
-		best = *cheapest(offers, round.now)
-		because = ": " + whyHome(round, c, &best)
+		best = cheapest(offers, round.now)
+		because = ": " + whyHome(round, c, best)
 	}
-	return fmt.Sprintf("the request would wait about %v for %s%s", roughly(best.wait), best.Name(), because)
+	return fmt.Sprintf("the request would wait about %v for %s%s", roughly(best.wait+best.blocked), best.Name(), because)
 }
 
 // whyNotServing returns the reason for Target.Serves being false.
@@ -153,42 +137,11 @@ func whyNotServing(t cluster.Target) string {
 	return "its engine is " + string(t.Engine.Condition)
 }
 
+func duration(seconds float64) time.Duration { return time.Duration(min(seconds, 1e9) * 1e9) }
+
 // roughly returns a time for people.
-func roughly(seconds float64) time.Duration {
-	return time.Duration(min(seconds, 1e9) * float64(time.Second)).Round(100 * time.Millisecond)
-}
+func roughly(seconds float64) time.Duration { return duration(seconds).Round(100 * time.Millisecond) }
 
-func durationText(seconds float64) string {
-	return time.Duration(min(seconds, 1e9) * float64(time.Second)).Round(time.Microsecond).String()
-}
+func durationText(seconds float64) string { return duration(seconds).Round(time.Microsecond).String() }
 
-func perSecond(seconds float64) float64 {
-	if seconds == 0 {
-		return 0
-	}
-	return math.Round(1 / seconds)
-}
-
-// expectedTime estimates how long a waiting request will need for waiting and for its answer. It returns 0 if no speed is known.
-func (s *Scheduler) expectedTime(w *waiter, now time.Time) time.Duration {
-	ahead := 0
-	for _, other := range s.queue.waiters {
-		if other.r.Key() == w.r.Key() {
-			ahead++
-		}
-		if other == w {
-			break
-		}
-	}
-	rate := 0.0 // answers a second
-	_, offers, _ := s.evaluate(w.r, w.tried, now)
-	for i := range offers {
-		if o := &offers[i]; o.warm && o.pair.gap > 0 {
-			rate += math.Sqrt(float64(o.limit)) / (s.model(w.r.Key()).answerTokens * o.pair.gap)
-		}
-	}
-	if rate == 0 {
-		return 0
-	}
-	return time.Duration(float64(ahead) / rate * float64(time.Second))
-}
+func perSecond(seconds float64) float64 { return math.Round(1 / cmp.Or(seconds, math.Inf(1))) }

@@ -48,7 +48,7 @@ func (s *Scheduler) explainHome(e *cluster.Explanation, o *offer, r *cluster.Cla
 			int(float64(saved.Bytes)/perToken), s.view.NameOrID(saved.From), saved.Takes.Round(time.Millisecond))
 	}
 	for _, c := range slices.Backward(h.residents) {
-		if ended := c.turns == 1 || now.Sub(c.idleSince) > forgivesAfter; ended && !c.isBusy(now) {
+		if ended := c.turns == 1 || now.Sub(c.idleSince) > keepAlive; ended && !c.isBusy(now) {
 			continue
 		}
 		if listed++; listed > maxExplained {
@@ -71,12 +71,7 @@ func whyHome(round *round, c *conversation, taken *offer) string {
 	if c.home == nil {
 		return ""
 	}
-	var left *offer
-	for i := range round.able {
-		if round.able[i].isHome {
-			left = &round.able[i]
-		}
-	}
+	left := quickest(round.able, func(o *offer) bool { return o.isHome })
 	switch {
 	case taken.isHome && taken.restores != nil:
 		return "the session stays: its prompt is in the persistent KV cache"

@@ -24,13 +24,13 @@ const (
 // holderOffers appends an offer without times for each holder that can serve the request now, and sets round.sleepers. later says that
 // another holder may be able to soon. Other versions of the model make offers only if the chosen one cannot answer.
 func (s *Scheduler) holderOffers(all []offer, round *round, r *cluster.Claim, tried []cluster.EngineID) (_ []offer, later bool) {
-	meant, coming := round.view.Meaning(&r.Request), false
+	holders, meant, coming := round.view.Holders(r.Key()), round.view.Meaning(&r.Request), false
 	for _, wanted := range [...]cluster.Fit{cluster.Shares, cluster.StandsIn} {
-		for _, replica := range round.view.Holders(r.Key()) {
-			if round.onlyLoaded && replica.Loaded == nil || meant.Fit(replica, &r.Request) != wanted {
+		for i := range holders {
+			if round.onlyLoaded && holders[i].Loaded == nil || meant.Fit(holders[i], &r.Request) != wanted {
 				continue
 			}
-			switch s.whyUnfit(replica, r, tried, meant) {
+			switch replica := holders[i]; s.whyUnfit(replica, r, tried, meant) {
 			case "":
 				o := s.newOffer(round, replica, r)
 				if len(tried) > 0 && saysItFails(replica.Target, r.Key()) { // only first attempts find out whether the model works there again
@@ -44,7 +44,7 @@ func (s *Scheduler) holderOffers(all []offer, round *round, r *cluster.Claim, tr
 				}
 			}
 		}
-		// A Warm request is a second attempt beside one that may only be slow.
+		// A hedge runs beside an attempt that may only be slow.
 		if len(all) > 0 || round.onlyLoaded || r.Purpose == cluster.ForHedge || coming && r.Infers && r.Purpose != cluster.ForTakeover {
 			break
 		}

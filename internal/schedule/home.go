@@ -25,8 +25,6 @@ const (
 	leastChance = 0.25
 	// leastPresence is the presence below which a conversation does not count.
 	leastPresence = 0.02
-	// maxBehind is the number of turns that may wait for one engine while another one is free.
-	maxBehind = 8
 	// swampedAbove is the length of the queue above which conversations are not placed.
 	swampedAbove = 64
 )
@@ -40,29 +38,12 @@ type home struct {
 	// pair has the speeds that this gateway has measured, toldSpeed those that another one has.
 	pair      *pair
 	toldSpeed speed
-	toldAt    time.Time
 	name      string // of the engine; "" until this gateway sends a turn there
 }
 
 // placeOf returns the number by which gateways name a home to each other.
 func placeOf(id cluster.EngineID, model string) uint32 {
 	return wireOrder.Uint32([]byte(nameDigest(string(id.Node)+"\n"+id.Name, model)))
-}
-
-// giveHome joins a pair with its home.
-func (all *conversations) giveHome(n *engineState, p *pair) {
-	if p.home == nil {
-		p.home = all.homeAt(placeOf(n.id, p.name))
-		p.home.pair = p
-	}
-}
-
-// told returns the speeds that another gateway has measured, zeros if there are none.
-func (h *home) told(now time.Time) speed {
-	if h.toldAt.IsZero() || now.Sub(h.toldAt) > forgetAfter {
-		return speed{}
-	}
-	return h.toldSpeed
 }
 
 // variesInReading reports whether the time until an answer begins says nothing about a wait, because the prompt may have been cached or not.
@@ -162,7 +143,7 @@ func (at pace) turnTimes(tenants []tenant) (sum, misses float64) {
 			t := &tenants[i]
 			own := t.weight * t.inside
 			together := min(1+count-own, float64(at.slots))
-			took := (t.work + work - own*t.work) / math.Sqrt(together) // see speeds.go
+			took := (t.work + work - own*t.work) / math.Sqrt(together) // see guessContention
 			t.inside = took / (took + t.pause)
 			sum += t.weight * took
 		}
@@ -174,13 +155,10 @@ func (at pace) turnTimes(tenants []tenant) (sum, misses float64) {
 // should go as a single request does.
 func (s *Scheduler) chooseHome(round *round, r *cluster.Claim, offers []offer) (taken *offer, decided bool) {
 	c := s.conversationOf(round, r)
-	switch {
-	case c == nil, len(offers) == 0, !r.Waits():
-		return nil, false
-	case s.isSwamped(), s.conversations.chance(c, round.now) < leastChance:
+	if c == nil || !r.Waits() || s.isSwamped() || s.conversations.chance(c, round.now) < leastChance {
 		return nil, false
 	}
-	best := cheapest(offers, round.now)
+	best := invest(round, r, offers, cheapest(offers, round.now))
 	if c.fansOut(round.now) {
 		best = furthestBehind(offers, best, c)
 	}
@@ -190,9 +168,6 @@ func (s *Scheduler) chooseHome(round *round, r *cluster.Claim, offers []offer) (
 	if best.free || best.probe || best.mayQueue(round) {
 		best.settles = true
 		return best, true
-	}
-	if round.reserved[best.pair] >= maxBehind { // no engine may stay idle beside so long a queue
-		return nil, false
 	}
 	round.reserve(best.pair)
 	return nil, true
@@ -216,10 +191,10 @@ func (o *offer) mayQueue(round *round) bool {
 
 // cheapest returns the offer that costs everybody least. A conversation that can stay at home does not move to an engine on trial.
 func cheapest(offers []offer, now time.Time) (best *offer) {
-	home := slices.IndexFunc(offers, func(o offer) bool { return o.isHome })
+	home := quickest(offers, func(o *offer) bool { return o.isHome })
 	for i := range offers {
 		o := &offers[i]
-		if home >= 0 && !o.isHome && (o.isOnTrial(now) || o.isNeedlessMove(&offers[home])) {
+		if home != nil && !o.isHome && (o.isOnTrial(now) || o.isNeedlessMove(home)) {
 			continue
 		}
 		if best == nil || o.cost() < best.cost() {
@@ -238,7 +213,7 @@ func (o *offer) isNeedlessMove(home *offer) bool {
 
 // isOnTrial reports whether an engine is busy, and no gateway knows yet how fast it reads. It may need minutes for a prompt.
 func (o *offer) isOnTrial(now time.Time) bool {
-	return o.busy > 0 && o.pair.prefill == 0 && o.pair.home.told(now).prefill == 0
+	return o.busy > 0 && o.pair.measured(now).prefill == 0
 }
 
 // conversationOf returns the request's conversation, or nil.

@@ -54,9 +54,6 @@ func (k *keeping) bytesSince(id uint32) (bytes int) {
 
 // size returns how many bytes the cache probably keeps, 0 if no bound is known.
 func (k *keeping) size(now time.Time) float64 {
-	if k.keeps == 0 {
-		return 0
-	}
 	return k.keeps * (1 + now.Sub(k.keepsAt).Seconds()/regrowsIn.Seconds())
 }
 

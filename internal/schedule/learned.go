@@ -1,7 +1,7 @@
 package schedule
 
 import (
-	"math"
+	"cmp"
 	"slices"
 	"time"
 
@@ -10,41 +10,49 @@ import (
 
 // engineState is what this gateway knows of an engine in addition to the View.
 type engineState struct {
-	id           cluster.EngineID
-	running      []*attempt // this gateway's requests there, the oldest first
-	foreign      int        // requests of other gateways there, according to the last heartbeat
-	foreignSince time.Time  // when foreign was last 0
-	freedAt      time.Time  // when this gateway's last request there ended
-	memoryLimit  int64      // bytes for models, estimated from the smallest total that evicted a model; 0 means unknown
-	boot         uint64     // see doubtContexts
-	applied      applied
-	pairs        map[string]*pair
-	everLoaded   []*pair // of pairs, those that may be in memory; each request looks at them in each engine that would have to load
+	id            cluster.EngineID
+	conversations *conversations // of the Scheduler
+	running       []*attempt     // this gateway's requests there, the oldest first
+	foreign       int            // requests of other gateways there, according to the last heartbeat
+	foreignSince  time.Time      // when foreign last changed
+	freedAt       time.Time      // when this gateway's last request there ended
+	memoryLimit   int64          // bytes for models, estimated from the smallest total that evicted a model; 0 means unknown
+	mostLoaded    int64          // the largest total that it has had loaded
+	boot          uint64         // see doubtContexts
+	applied       applied
+	pairs         map[string]*pair
+	everLoaded    []*pair // of pairs, those that may be in memory; each request looks at them in each engine that would have to load
+
+	// See speeds.go.
+	factor     speed
+	contention float64   // n concurrent requests take n^contention times as long
+	slowed     setback   // the share by which all takes longer than usual
+	staleAt    time.Time // see staleAfter; the zero time before the first measurement
 
 	refusedAt map[cluster.NodeID]time.Time // when each gateway's request was last refused; only for this gateway's own node
 
 	requestSeconds float64 // the sum of requests × seconds, to compute the mean number of requests
 	countedAt      time.Time
 
+	reserve     reserveState
 	reprocessed float64 // seconds; see reprocessed.go
 }
 
 // pair is what this gateway knows of one model in one engine. Times are in seconds. Zero means unknown.
 type pair struct {
-	name string // of the model
+	name   string // of the model
+	engine *engineState
 
-	// These three are the speeds of an otherwise idle node.
-	gap            float64   // time for a token of an answer
-	fastestGap     float64   // the least recent gap
-	prefill        float64   // time for a token of a prompt
-	loadTime       float64   // time to load the model
-	answeredAt     time.Time // last answer
-	slowestPrefill float64   // a bound of prefill, from a time that included a load
-	// A client that waited for the first token and left is a sign of a slow node.
-	gaveUpAfter float64
-	gaveUpAt    time.Time
+	speed               // without a setback
+	onCPU       float64 // see cpuShare; while speed was measured
+	logRequests float64 // mean logarithm of the number of concurrent requests, while speed was measured
+	loadTime    float64
+	coldStart   work    // includes a load that is yet to be learned
+	delay       setback // how long requests wait inside the engine for somebody who uses it directly
+	credit
 
-	busy int // this gateway's requests for the model there
+	sparedAt time.Time // when a request last found a slot that had been idle
+	busy     int       // this gateway's requests for the model there
 	capacity
 	overlaps
 	crowding
@@ -56,7 +64,7 @@ type pair struct {
 	probeDue bool // the node wants a probe
 
 	prompts [][]cluster.Prefix // the last prompts, the newest first
-	home    *home              // nil until the first offer
+	home    *home
 	// The options of the last request that this gateway sent. An Ollama reloads the model for other ones.
 	runnerKnown bool
 	runner      uint64
@@ -71,27 +79,23 @@ type pair struct {
 
 // model is what this gateway knows of a model on all nodes together.
 type model struct {
+	usedAt            time.Time
+	pause             float64 // the longest recent time between two requests
 	answerTokens      float64 // mean length of an answer
 	answers           float64 // number of answers in that mean
-	leastLoad         float64 // seconds of the quickest load in any engine
+	cost              speed   // see speeds.go
+	debt              float64 // seconds that first trials of engines have lost; the exploration budget pays them off
+	unseen            int     // see leaseIfQuick
 	bytesPerToken     float64 // of a prompt
 	longBytesPerToken float64 // of a long one
 	ownTokens         int     // that the model adds to each prompt, such as a long system prompt, as far as they have shown
 }
 
-// Guesses for a small model on a modest machine, until there are measurements.
-const (
-	guessGap     = 0.04 // seconds for a token
-	guessOutput  = 200.0
-	guessBytes   = 4.0               // for a token
-	guessLoad    = 0.5               // seconds, plus guessPerByte for each byte
-	guessPerByte = 1.0 / (500 << 20) // seconds
-)
-
 func (s *Scheduler) engineState(id cluster.EngineID) *engineState {
 	n := s.engines[id]
 	if n == nil {
-		n = &engineState{id: id, pairs: map[string]*pair{}}
+		n = &engineState{id: id, conversations: &s.conversations, contention: guessContention, pairs: map[string]*pair{}}
+		n.refusedAt = map[cluster.NodeID]time.Time{}
 		s.engines[id] = n
 	}
 	return n
@@ -100,9 +104,9 @@ func (s *Scheduler) engineState(id cluster.EngineID) *engineState {
 func (n *engineState) pair(model string) *pair {
 	p := n.pairs[model]
 	if p == nil {
-		p = &pair{name: model, capacity: capacity{limit: 1, probeBackoff: firstBackoff}}
-		p.fastest = map[sizeClass]sample{}
-		n.pairs[model] = p
+		p = &pair{name: model, engine: n, capacity: capacity{limit: 1, probeBackoff: firstBackoff}}
+		p.fastest, p.home = map[sizeClass]sample{}, n.conversations.homeAt(placeOf(n.id, model))
+		n.pairs[model], p.home.pair = p, p
 	}
 	return p
 }
@@ -132,12 +136,16 @@ func (n *engineState) reportBusy(busy int, now time.Time) {
 	if now.Sub(n.freedAt) < heartbeatLag {
 		busy-- // the node may have counted the request that has just ended
 	}
-	n.addRequestSeconds(now)
-	if n.foreign == 0 {
-		n.foreignSince = now
-	}
-	if n.foreign = max(0, busy-len(n.running)); n.foreign > 0 {
+	n.setForeign(busy-len(n.running), now)
+	if n.foreign > 0 {
 		n.reclaimSlots()
+	}
+}
+
+func (n *engineState) setForeign(requests int, now time.Time) {
+	if requests = max(requests, 0); requests != n.foreign {
+		n.addRequestSeconds(now)
+		n.foreign, n.foreignSince = requests, now
 	}
 }
 
@@ -153,18 +161,14 @@ func (n *engineState) reclaimSlots() {
 
 // newestAnswerAge returns the age in seconds of the newest request that may occupy a slot for the model.
 func (n *engineState) newestAnswerAge(p *pair, now time.Time) float64 {
-	least := time.Duration(math.MaxInt64)
-	if n.foreign > 0 {
-		least = min(now.Sub(n.foreignSince), now.Sub(p.home.usedAt)) // notes tell when other gateways' turns end
+	var newest time.Time
+	if n.foreign > 0 { // notes tell when other gateways' turns end
+		newest = slices.MaxFunc([]time.Time{n.foreignSince, p.home.usedAt}, time.Time.Compare)
 	}
 	for _, a := range slices.Backward(n.running) {
-		if a.pair == p {
-			least = min(least, now.Sub(a.sentAt))
-			break
+		if a.pair == p && a.sentAt.After(newest) {
+			return now.Sub(a.sentAt).Seconds()
 		}
 	}
-	if least == math.MaxInt64 {
-		return 0
-	}
-	return least.Seconds()
+	return now.Sub(cmp.Or(newest, now)).Seconds()
 }

@@ -2,41 +2,32 @@ package schedule
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// memory says whether a node has a model in its memory, and whether that is worth the space.
+// memory says whether a node has a model in its memory.
 type memory struct {
 	loaded *cluster.Loaded // according to the last View; nil if the model is not loaded
 	size   int64           // bytes that the model takes when loaded
 	usedAt time.Time       // last use by this gateway
 
-	everLoaded bool // see engineState
-
-	share   float64 // how much of the model was on the card while its speeds were learned; see followCard
-	shareOf int64   // bytes of the whole model when it was last loaded; 0 if share is unknown
+	renewedAt  time.Time // when its expiry last changed, which shows anybody's use
+	pinned     bool      // it was to stay loaded for ever when a View last showed it
+	everLoaded bool      // see engineState
 
 	// The View shows loads and evictions late. For those that this gateway causes, assumedLoaded counts until
 	// assumedUntil, and not loaded. Otherwise the next request would load an evicted model again.
 	assumedUntil  time.Time
 	assumedLoaded bool
 	loadingSince  time.Time // the zero time if the model is not being loaded
-
-	saved   float64 // seconds that requests have recently saved because the model was loaded here
-	savedAt time.Time
-
-	missed   float64 // seconds that requests would have recently saved if the model had been loaded here
-	missedAt time.Time
 }
 
 const (
 	longestLoad = 24 * time.Hour      // longer than any load
 	viewLag     = 5 * time.Second     // from the end of a load until the View shows it
-	savingDecay = 120.0               // seconds in which saved and missed fall to 1/e
 	keptForever = 30 * 24 * time.Hour // if a model expires later than this, somebody wants it to stay loaded
 )
 
@@ -46,11 +37,6 @@ func (m *memory) isLoaded(now time.Time) bool {
 		return m.assumedLoaded
 	}
 	return m.loaded != nil
-}
-
-// isPinned reports whether somebody wants the model to stay loaded.
-func (m *memory) isPinned(now time.Time) bool {
-	return m.loaded != nil && m.loaded.ExpiresAt.Sub(now) > keptForever
 }
 
 // assumeLoad records that the request loads its model and evicts the offer's victims.
@@ -72,6 +58,11 @@ func (n *engineState) noteLoaded(p *pair) {
 
 // endLoad records that the load is over. lag is the time until the View shows it.
 func (a *attempt) endLoad(now time.Time, lag time.Duration) {
+	overtook := func(other *attempt) bool { return other != a && other.pair == a.pair && other.assumedPairs == nil }
+	if a.refused && slices.ContainsFunc(a.engine.running, overtook) { // the load goes on for the request that took the slot
+		heir := a.engine.running[slices.IndexFunc(a.engine.running, overtook)]
+		heir.assumedPairs, a.assumedPairs = a.assumedPairs, nil
+	}
 	for _, p := range a.assumedPairs {
 		p.assumedUntil = now.Add(lag)
 	}
@@ -80,29 +71,19 @@ func (a *attempt) endLoad(now time.Time, lag time.Duration) {
 	}
 }
 
-// addSaved adds to saved, and returns the sum.
-func (m *memory) addSaved(now time.Time, saved float64) float64 {
-	m.saved = m.saved*math.Exp(-now.Sub(m.savedAt).Seconds()/savingDecay) + saved
-	m.savedAt = now
-	return m.saved
-}
-
-// addMissed adds to missed, and returns the sum.
-func (m *memory) addMissed(now time.Time, missed float64) float64 {
-	m.missed = m.missed*math.Exp(-now.Sub(m.missedAt).Seconds()/savingDecay) + missed
-	m.missedAt = now
-	return m.missed
-}
-
 // refreshView returns the current View. If it is new, refreshView learns which models were loaded and evicted.
 func (s *Scheduler) refreshView(now time.Time) *cluster.View {
 	v := s.deps.View()
 	if v == s.view {
 		return v
 	}
-	s.view = v
+	s.view, s.showsGPU, s.otherQueues = v, false, 0
 	for _, n := range v.Nodes {
+		if s.hasQueue(n) {
+			s.otherQueues++
+		}
 		for t := range n.Targets() {
+			s.showsGPU = s.showsGPU || showsGPU(t.Machine())
 			if len(t.Loaded) > 0 || s.engines[t.ID()] != nil {
 				s.engineState(t.ID()).applyView(v, t, now)
 			}
@@ -141,7 +122,10 @@ func (n *engineState) applyView(v *cluster.View, shown cluster.Target, now time.
 		l := &shown.Loaded[i]
 		key := cluster.CanonicalModel(l.Name)
 		p := n.pair(key)
-		p.loaded = l
+		p.loaded, p.pinned = l, l.ExpiresAt.Sub(now) > keptForever
+		if was[p] == nil || !was[p].ExpiresAt.Equal(l.ExpiresAt) {
+			p.renewedAt = now
+		}
 		n.noteLoaded(p)
 		if p.size = l.VRAM; p.size == 0 { // an Ollama without a GPU
 			for _, r := range v.Holders(key) {
@@ -157,40 +141,25 @@ func (n *engineState) applyView(v *cluster.View, shown cluster.Target, now time.
 	}
 	evicted := false
 	for _, p := range n.pairs {
-		p.followCard(shown.Machine(), now)
 		old := was[p]
 		if old != nil {
 			before += p.size
-		} else if p.isLoaded(now) {
+			evicted = evicted || p.loaded == nil && old.ExpiresAt.After(now)
+		} else if p.isLoaded(now) || !p.loadingSince.IsZero() { // while two models take turns, it is already assumed to be gone again
 			added += p.size
 		}
 		if old != nil && !p.isLoaded(now) {
 			p.runnerKnown, p.runner, p.numCtx = false, 0, 0
 			p.forgetPrompts()
-			evicted = evicted || p.loaded == nil && old.ExpiresAt.After(now)
 		}
 	}
-	if !evicted || added == 0 {
-		added = n.evictorSize(was, now)
-	}
-	if added > 0 && (n.memoryLimit == 0 || before+added <= n.memoryLimit) {
+	if evicted && added > 0 && (n.memoryLimit == 0 || before+added <= n.memoryLimit) {
 		n.memoryLimit = before + added - 1
 	}
+	n.mostLoaded = max(n.mostLoaded, after)
 	if n.memoryLimit > 0 {
 		n.memoryLimit = max(n.memoryLimit, after)
 	}
-}
-
-// evictorSize returns the size of a model whose running load has caused an expected eviction, or 0. was has the loaded models of the
-// last View. isLoaded would miss this: while two models take turns, the evicted one is already assumed to be back.
-func (n *engineState) evictorSize(was map[*pair]*cluster.Loaded, now time.Time) int64 {
-	evicted := func(p *pair) bool { return was[p] != nil && p.loaded == nil && was[p].ExpiresAt.After(now) }
-	for _, a := range n.running {
-		if was[a.pair] == nil && slices.ContainsFunc(a.assumedPairs, evicted) {
-			return a.pair.size
-		}
-	}
-	return 0
 }
 
 // memoryOf estimates the bytes that a model takes in memory. A model that several machines run together has an engine of its own, which evicts no other model.
@@ -208,10 +177,10 @@ func (n *engineState) victims(p *pair, machine *cluster.Machine, now time.Time) 
 		return []*pair{p}, true
 	}
 	// An Ollama loads a second model if it takes at most four fifths of the card's free memory.
-	free := cmp.Or(n.memoryLimit, machine.ForModels().Fast.Total/5*4) - p.size
+	free := cmp.Or(n.memoryLimit, max(n.mostLoaded, machine.ForModels().Fast.Total/5*4)) - p.size
 	var loaded []*pair
 	for _, other := range n.everLoaded {
-		if other.isLoaded(now) && other.size > 0 {
+		if (other.isLoaded(now) || other.busy > 0 && other != p) && other.size > 0 { // a request inside the engine will load it
 			loaded = append(loaded, other)
 			free -= other.size
 		}
@@ -251,38 +220,46 @@ func (round *round) waitedByVariant(q *queue) map[variant]float64 {
 	return round.waited
 }
 
-// mayLoad decides whether the request may load its model on a node, and adds the cost of evictions to the offer. A load that
-// evicts another model must save more time than it costs. It must not evict a model in use if another node can serve the request.
-func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim, loadedElsewhere, only bool) bool {
+// mayLoad decides whether the request may load its model on a node now, and adds to the offer what the load costs and repays. It must
+// not evict a model in use if another node has its own one loaded.
+func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim) bool {
 	victims, sure := o.state.victims(o.pair, o.Machine(), round.now)
-	if len(victims) == 0 {
+	if r.Purpose == cluster.ForHedge {
+		return r.Idle && o.state.requests() == 0 && len(victims) == 0
+	}
+	if o.victims, o.repaid = victims, o.pair.worthNow(round.now); len(victims) == 0 {
 		return true
 	}
-	o.victims = victims
 	waitedBy, own := round.waitedByVariant(&s.queue), variant{r.Key(), r.Runner, r.NumCtx}
-	inUse, running, loss := o.state.foreign > 0, o.state.foreign > 0, 0.0
+	inUse, running := false, o.state.foreign > 0
+	// If loads dwarf the responses in a busy cluster, a model that was just used is kept for the requests that are on their way.
+	batches := round.peers.busy > 0 && o.load > 4*(o.prefill+o.write)
 	for _, v := range victims {
-		load, saved := cmp.Or(v.loadTime, o.load), v.addSaved(round.now, 0)
-		o.eviction += min(saved, load)
-		loss += saved + 2*load
-		running = running || v.busy > 0
-		inUse = inUse || v.isPinned(round.now)
+		load, worth, demand := cmp.Or(v.loadTime, o.load), v.worthNow(round.now), s.model(v.name).inDemand(round.now)
+		o.eviction += max(demand*min(worth+load/2, load), fade(0.3*load, v.usedAt, round.now, keepAlive))
+		o.repaid -= demand * (worth + load)
 		wanted := round.variants[v.name]
 		if _, waits := waitedBy[own]; waits && v == o.pair { // the victim is this model with other options
 			wanted--
 		}
-		inUse = inUse || running || wanted > 0
+		running = running || v.busy > 0
+		// If the wanted model was pinned here too, the engine probably pins all, as with OLLAMA_KEEP_ALIVE=-1.
+		pinned := v.pinned && (!o.pair.pinned || v == o.pair) || v.loaded == nil && round.peers.loaded > 0
+		justUsed := batches && round.now.Sub(v.usedAt).Seconds() < min(2*o.load, 4)
+		inUse = inUse || running || justUsed || wanted > 0 || pinned || slices.Contains(o.Node.Preload, v.name)
+		usedByOthers := round.now.Sub(v.renewedAt) < keepAlive && round.now.Sub(v.usedAt) > keepAlive
+		o.disturbs = o.disturbs || inUse || v.pinned || usedByOthers
 	}
-	switch waited := waitedBy[own]; {
+	o.repaid = max(o.repaid, 0)
+	// If there are more wanted models than memory, they take turns. Each stays for at least the time that a change costs.
+	switch loadedElsewhere, isDue := round.peers.loaded > 0, waitedBy[own] > 2*(o.load+o.eviction); {
 	case r.Piece && loadedElsewhere:
 		return false
 	case r.Loads, r.Purpose == cluster.ForTakeover, !sure:
 		return true
-	case only: // no other node can serve the request: models take turns
-		return !running || waited > 2*(o.load+o.eviction)
-	case loadedElsewhere: // time missed in the past may not be missed again, so it counts half
-		return !inUse && waited+o.pair.addMissed(round.now, 0)/2 > 2*o.load+loss
-	default: // there are more wanted models than memory: each stays for at least the time that a change costs
-		return !inUse || waited > 2*(o.load+o.eviction)
+	case len(round.able) <= 1:
+		return !running || isDue
+	default:
+		return !inUse || isDue && !loadedElsewhere
 	}
 }

@@ -51,16 +51,17 @@ func TestAModelInUseIsNotEvicted(t *testing.T) {
 		c := gateway(t, ctx, []string{"x", "y", "z"}, small("a", "b")...)
 		c.ask(ctx, named("y"), 10) // b keeps a model that nobody uses
 		c.ask(ctx, named("x"), 10)
-		go c.runClients(ctx, 3, time.Minute, 100, func(int) string { return "x" })
+		go c.runClients(ctx, 2, time.Minute, 100, func(int) string { return "x" })
 		time.Sleep(20 * time.Second)
 		if took, at := c.ask(ctx, named("z"), 10); took > 5*time.Second {
 			t.Errorf("answered by %s after %v", at, took)
 		}
 		time.Sleep(2 * time.Minute)
-		for _, e := range c.engines {
-			if slices.Index(e.loads, "x:latest") >= 0 && slices.Index(e.loads, "z:latest") > slices.Index(e.loads, "x:latest") {
-				t.Errorf("%s had x in use, and loaded %v", e.id, e.loads)
-			}
+		kept := func(e *ollama) bool {
+			return slices.Index(e.loads, "x:latest") == len(e.loads)-1 && !slices.Contains(e.loads, "z:latest")
+		}
+		if !slices.ContainsFunc(c.engines, kept) {
+			t.Errorf("no engine has kept x: they loaded %v and %v", c.engines[0].loads, c.engines[1].loads)
 		}
 	})
 }
@@ -73,8 +74,14 @@ func TestASecondMachineLoadsAModelIfThatSavesTimeAndEvictsNoPinnedModel(t *testi
 			c := gateway(t, ctx, []string{"x", "y", "z"}, small("a", "b")...)
 			for _, model := range []string{"z", "x", "y"} { // the scheduler learns how much memory there is
 				c.ask(ctx, named(model), 10)
+				time.Sleep(2 * viewLag)
 			}
-			c.engines[0].pinned, c.engines[1].pinned = stays, stays
+			for _, e := range c.engines {
+				e.mu.Lock()
+				e.pinned = stays
+				e.mu.Unlock()
+			}
+			time.Sleep(viewLag)
 			c.runClients(ctx, 6, 3*time.Minute, 100, func(int) string { return "x" })
 			both := c.engines[0].loads[len(c.engines[0].loads)-1] == "x:latest" && c.engines[1].loads[len(c.engines[1].loads)-1] == "x:latest"
 			if both != loads {
@@ -137,4 +144,19 @@ func holding(id cluster.NodeID, models ...string) *cluster.Node {
 		e.runners[cluster.CanonicalModel(model)] = &runner{}
 	}
 	return e.node([]string{"x", "y", "z"})
+}
+
+func TestALoadGoesOnIfItsFirstRequestWasOvertakenAndRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := scheduler(t, Default(), ready("a", "m"))
+		first, second := s.Try(prompt(1), nil), s.Try(prompt(1), nil)
+		first.Done(cluster.Outcome{Result: cluster.Full, Slots: cluster.Slots{Busy: 1, Total: 1}})
+		p := pairOn(s, "a", "m:latest")
+		if !p.isLoaded(time.Now()) {
+			t.Error("the load is forgotten")
+		}
+		if second.Done(cluster.Outcome{}); p.isLoaded(time.Now()) {
+			t.Error("the load goes on without any request")
+		}
+	})
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // A gateway tells the others of its conversations in notes, at the end of its report on slots (report.go). A note has digests and sizes,
-// and no text. While no conversation runs, a report has no notes. A lost note only makes estimates worse.
+// and no text. An idle gateway sends none. A lost note only makes estimates worse.
 //
 // First come the speeds of four homes: 4 bytes for the place, 1 for prefill and 1 for gap. Each note then has, at these offsets:
 //
@@ -77,6 +77,13 @@ func (all *conversations) noteChange(c *conversation, now time.Time) {
 	all.fresh = slices.Insert(all.fresh[:min(len(all.fresh), maxFresh-1)], 0, c)
 }
 
+// noteSpeed has the next heartbeats tell of a speed, so that not every gateway has to try every engine.
+func (all *conversations) noteSpeed(h *home, now time.Time) {
+	if all.measuredAt = now; !slices.Contains(all.measured, h) {
+		all.measured = slices.Insert(all.measured[:min(len(all.measured), maxFresh-1)], 0, h)
+	}
+}
+
 // announceTurn sends a heartbeat to the gateways that have conversations too. The others can wait for the next one.
 func (s *Scheduler) announceTurn(now time.Time) {
 	tellers := s.conversations.tellers
@@ -92,7 +99,7 @@ func (all *conversations) appendNotes(report []byte, now time.Time) []byte {
 		return !c.own || c.home == nil || c.requests == 0 && now.Sub(c.changedAt) > toldFor
 	})
 	room := (maxEntries*entrySize - len(report) - len(notesBegin) - speedsSize) / noteSize
-	if len(all.fresh) == 0 || room <= 0 {
+	if len(all.fresh) == 0 && now.Sub(all.measuredAt) > toldFor || room <= 0 {
 		return report
 	}
 	report = all.appendSpeeds(append(report, notesBegin...), now)
@@ -102,7 +109,7 @@ func (all *conversations) appendNotes(report []byte, now time.Time) []byte {
 	return report
 }
 
-// appendSpeeds appends the speeds that this gateway has measured. If it knows many homes, they take turns.
+// appendSpeeds appends the usual speeds that this gateway has measured. If it knows many homes, they take turns.
 func (all *conversations) appendSpeeds(b []byte, now time.Time) []byte {
 	const count = speedsSize / entrySize
 	for i := range count {
@@ -110,7 +117,7 @@ func (all *conversations) appendSpeeds(b []byte, now time.Time) []byte {
 			return append(b, make([]byte, speedsSize)...)
 		}
 		h := all.measured[(now.Unix()*count+int64(i))%int64(len(all.measured))]
-		b = append(wireOrder.AppendUint32(b, h.place), secondsScale.pack(h.pair.prefill), secondsScale.pack(h.pair.expectedGap(now)))
+		b = append(wireOrder.AppendUint32(b, h.place), secondsScale.pack(h.pair.prefill), secondsScale.pack(h.pair.gap))
 	}
 	return b
 }
@@ -151,15 +158,15 @@ func (all *conversations) hear(from cluster.NodeID, notes string, now time.Time)
 	if len(notes) < speedsSize {
 		return
 	}
-	all.tellers[from] = now
 	b := []byte(notes)
 	for entry := range slices.Chunk(b[:speedsSize], entrySize) {
 		if h := all.toldHome(entry); h != nil {
-			h.toldSpeed, h.toldAt = speed{prefill: secondsScale.unpack(entry[4]), gap: secondsScale.unpack(entry[5])}, now
+			h.toldSpeed = speed{prefill: secondsScale.unpack(entry[4]), gap: secondsScale.unpack(entry[5])}
 		}
 	}
 	b = b[speedsSize:]
 	for end := len(b) / noteSize * noteSize; end > 0; end -= noteSize { // the oldest first
+		all.tellers[from] = now
 		all.hearNote(b[end-noteSize:end], now)
 	}
 }

@@ -27,8 +27,7 @@ const (
 
 // overlaps is what is kept to count the answers that an engine serves at a time.
 type overlaps struct {
-	ended        []span    // the oldest end first
-	beyondAt     time.Time // when an answer last ended while more requests than the limit were inside
+	ended        []span // the oldest end first
 	countPlanned bool
 	fastest      map[sizeClass]sample
 }
@@ -95,20 +94,31 @@ func (a *attempt) learnSilence(tokens int, now time.Time) (usual time.Duration) 
 	}
 	tokens = min(max(tokens, 0), maxTokens)
 	class := sizeClass{!a.beganAt.IsZero(), bits.Len(uint(a.freshBytes)), bits.Len(uint(tokens))}
+	if tokens >= sureTokens {
+		class.bytes, class.tokens = bits.Len(uint(a.freshBytes>>10))/2, sureTokens+class.tokens/3
+	}
 	best := p.fastest[class]
 	if best.among > 0 && !p.home.variesInReading(a.r, now) {
-		share := min(1, float64(a.freshBytes+1)/float64(best.bytes+1), float64(tokens+1)/float64(best.tokens+1))
+		ratio := func(tokenCosts int) float64 { // in bytes of a prompt; it lies between that of a CPU and of a GPU
+			return float64(a.freshBytes+tokens*tokenCosts+1) / float64(best.bytes+best.tokens*tokenCosts+1)
+		}
+		share := min(1, ratio(20), ratio(1000))
 		least := time.Duration(share * float64(best.took))
 		// One sample may be too long: a stream may have waited for a probe whose end was not known yet, and any answer for a load.
-		sure := best.among > 1 || !class.stream && least < suspectTime
+		sure := best.among > 1 || (!class.stream || p.limit > 1) && least < suspectTime
 		asFast := sure && (took-least).Abs() <= min(maxJitter, least/2)
 		if asFast || p.limit > 1 && best.among >= trustedSamples && took > least {
 			a.servedFrom = now.Add(-min(least, took))
+		} else if sure && tokens >= sureTokens {
+			a.servedFrom = now.Add(-min(least, took) * 3 / 4)
 		}
 	}
-	usual = best.took
+	usual, a.punctual = best.took, (took-best.took).Abs() <= maxJitter
 	if a.mayHaveWaited() {
 		return usual
+	}
+	if tokens >= sureTokens { // so that it follows an engine that has become busier
+		best.took += best.took / 32
 	}
 	if best.among == 0 || took < best.took {
 		best.took, best.bytes, best.tokens = took, a.freshBytes, tokens
@@ -120,29 +130,17 @@ func (a *attempt) learnSilence(tokens int, now time.Time) (usual time.Duration) 
 
 // mayHaveWaited reports whether the request may have waited for a slot before the first sign of its answer.
 func (a *attempt) mayHaveWaited() bool {
-	p := a.pair
-	switch withinLimit := a.modelRequests <= p.limit; {
-	case withinLimit && p.probedAt.Before(a.sentAt): // no probe can have overtaken it
-		return false
-	case !a.firstEndAt.IsZero():
-		return true
-	default: // the first token of a stream may come before the end of the answer for which it has waited
-		return !withinLimit && p.limit == 1 && !a.beganAt.IsZero()
-	}
+	// The first token of a stream may come before the end of the answer for which it has waited.
+	mayFollow := a.pair.limit == 1 && a.modelRequests == 2 && !a.beganAt.IsZero()
+	return !a.hadSlot() && (mayFollow || !a.firstEndAt.IsZero())
 }
 
 // learnOverlap counts the requests that had a slot when a complete answer got its own.
-func (s *Scheduler) learnOverlap(a *attempt, o cluster.Outcome, now time.Time) {
+func (s *Scheduler) learnOverlap(a *attempt, o cluster.Outcome, now time.Time) (served int) {
 	n, p := a.engine, a.pair
-	if p.busy > p.limit {
-		p.beyondAt = now
-	}
-	if p.reported || p.beyondAt.Before(a.sentAt) || now.Sub(a.sentAt) < reorderTime {
-		return
-	}
 	own := a.span()
 	own.until = now
-	if from := a.reportedStart(o, now); from.Before(own.from) {
+	if from := a.reportedStart(o, now); from.Before(now) {
 		own.from = from
 	}
 	// With many slots, answers end often. So the margin shrinks, and costs at most one slot.
@@ -150,7 +148,8 @@ func (s *Scheduler) learnOverlap(a *attempt, o cluster.Outcome, now time.Time) {
 	if at.After(now) && p.limit == 1 { // the end of another answer may be on its way
 		s.after(p, at.Sub(now), func(now time.Time) { s.raiseLimit(n, p, 1+n.servedBeside(a, own, at), now) })
 	} else {
-		s.raiseLimit(n, p, 1+n.servedBeside(a, own, at), now)
+		served = 1 + n.servedBeside(a, own, at)
+		s.raiseLimit(n, p, served, now)
 	}
 	for len(p.ended) >= maxSpans || len(p.ended) > 0 && p.ended[0].until.Before(n.running[0].sentAt) {
 		p.ended = p.ended[1:]
@@ -160,6 +159,7 @@ func (s *Scheduler) learnOverlap(a *attempt, o cluster.Outcome, now time.Time) {
 		ended.from = a.sentAt
 	}
 	p.ended = append(p.ended, ended)
+	return max(served, 1)
 }
 
 // servedBeside counts the other requests that had a slot from the beginning of an attempt's span until the given time.

@@ -13,10 +13,8 @@ import (
 func choosePiece(offers []offer, r *cluster.Claim) (best *offer) {
 	for i := range offers {
 		o := &offers[i]
-		if !o.free || slices.Contains(r.Besides, o.ID()) {
-			continue
-		}
-		if best == nil || o.wait < best.wait || o.wait == best.wait && o.total() < best.total() {
+		better := best == nil || o.wait < best.wait || o.wait == best.wait && o.total() < best.total()
+		if better && o.free && !slices.Contains(r.Besides, o.ID()) {
 			best = o
 		}
 	}

@@ -17,21 +17,14 @@ const (
 // rememberPrompt puts a prompt first. It replaces the prompt that it continues, or the oldest one.
 func (p *pair) rememberPrompt(prompt []cluster.Prefix) {
 	i := slices.IndexFunc(p.prompts, func(old []cluster.Prefix) bool { return commonPrefix(prompt, old) == len(old) })
-	if i < 0 {
-		if len(p.prompts) < maxPrompts {
-			p.prompts = append(p.prompts, nil)
-		}
-		i = len(p.prompts) - 1
+	if i >= 0 {
+		p.prompts = slices.Delete(p.prompts, i, i+1)
 	}
-	copy(p.prompts[1:i+1], p.prompts[:i])
-	p.prompts[0] = prompt
+	p.prompts = slices.Insert(p.prompts[:min(len(p.prompts), maxPrompts-1)], 0, prompt)
 }
 
 // cachedBytes returns how much of the prompt the engine should have cached, if it keeps the given number of prompts.
 func (p *pair) cachedBytes(r *cluster.Claim, keeps int) (bytes int) {
-	if len(r.Prefix) == 0 {
-		return 0
-	}
 	for _, old := range p.prompts[:min(keeps, len(p.prompts))] {
 		if n := commonPrefix(r.Prefix, old); n > 0 {
 			bytes = max(bytes, r.Prefix[n-1].Bytes)
@@ -68,10 +61,7 @@ func (o *offer) takeSaved(r *cluster.Claim, secondsPerByte float64) {
 
 // forgetPrompts records that the engine has unloaded the model.
 func (p *pair) forgetPrompts() {
-	if p.prompts = nil; p.home == nil {
-		return
-	}
-	p.home.uses = nil
+	p.prompts, p.home.uses = nil, nil
 	for _, c := range p.home.residents {
 		c.cached = 0
 	}

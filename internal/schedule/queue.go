@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"math/bits"
 	"slices"
 	"time"
@@ -42,6 +43,7 @@ func (q Queue) Validate() error {
 // tokens corrects it. A low priority also raises the tag, and a high priority lowers it.
 type queue struct {
 	waiters     []*waiter
+	perKind     map[kind]int // number of waiters
 	accounts    map[account]*served
 	sweepAt     int     // number of accounts at which unused ones are deleted
 	virtualTime float64 // tokens that a caller would have got who had always been waiting
@@ -116,6 +118,7 @@ func (q *queue) add(w *waiter) {
 	}
 	w.r.Turn, w.r.Queued = w.tag, cmp.Or(w.r.Queued, w.since)
 	a.waiting++
+	q.perKind[w.kind]++
 	i, _ := slices.BinarySearchFunc(q.waiters, w, compareTurns)
 	q.waiters = slices.Insert(q.waiters, i, w)
 }
@@ -139,13 +142,8 @@ const manyAccounts = 64
 
 // serve removes a request that has got a slot, and advances the virtual time.
 func (q *queue) serve(w *waiter) {
-	first, active := w.tag, 0
-	for _, other := range q.waiters {
-		if other.kind == w.kind {
-			first = other.tag
-			break
-		}
-	}
+	firstOfKind := slices.IndexFunc(q.waiters, func(other *waiter) bool { return other.kind == w.kind })
+	first, active := q.waiters[firstOfKind].tag, 0
 	if len(q.accounts) > manyAccounts {
 		active = manyAccounts
 	} else {
@@ -180,6 +178,10 @@ func (q *queue) remove(w *waiter) bool {
 	}
 	q.waiters = slices.Delete(q.waiters, i, i+1)
 	q.accounts[account{w.r.Caller, w.r.Priority}].waiting--
+	q.perKind[w.kind]--
+	if q.perKind[w.kind] == 0 {
+		delete(q.perKind, w.kind)
+	}
 	if len(q.waiters) == 0 {
 		clear(q.accounts) // with nobody waiting, all callers are equal again
 	}
@@ -242,4 +244,39 @@ func priorityWeight(p cluster.Priority) float64 {
 		return 0.25
 	}
 	return 1
+}
+
+// queueTime estimates how long a request that gets no slot now will wait at least; 0 if no speed is known. w is its place in the queue, and
+// nil stands for the end. sure says that the speeds of all engines are measured, and that no other one may come soon.
+func (s *Scheduler) queueTime(r *cluster.Claim, tried []cluster.EngineID, w *waiter) (wait time.Duration, sure bool) {
+	round, offers, later := s.evaluate(r, tried, time.Now())
+	m := s.model(r.Key())
+	measured := keepOffers(offers, func(o *offer) bool {
+		return o.warm && o.pair.gap > 0 && !o.pair.servedAt.IsZero() && m.answerTokens > 0
+	})
+	if len(measured) == 0 {
+		return 0, false
+	}
+	rate, firstFree, tokens := 0.0, math.Inf(1), 0.0 // the rate is in tokens a second
+	for _, o := range measured {
+		rate += float64(max(o.limit, 1)) / o.pair.gap
+		for _, a := range o.state.running {
+			if a.pair == o.pair {
+				firstFree = min(firstFree, m.expectedTokens(a.r)*o.pair.gap-round.now.Sub(a.sentAt).Seconds())
+			}
+		}
+		if o.pair.busy < o.limit { // other gateways' requests may end at any moment
+			firstFree = 0
+		}
+	}
+	for _, ahead := range s.queue.waiters {
+		if ahead == w {
+			break
+		}
+		if ahead.r.Key() == r.Key() {
+			tokens += m.expectedTokens(ahead.r)
+		}
+	}
+	later = later || slices.ContainsFunc(round.sleepers, func(r cluster.Replica) bool { return r.Node.Wakeable() })
+	return duration(max(firstFree, 0) + tokens/rate), !later && len(measured) == len(offers)
 }

@@ -15,14 +15,13 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.C
 	n := replica.Node
 	o := offer{Target: replica.Target, model: replica.Model, state: s.engineState(replica.ID())}
 	o.pair = o.state.pair(r.Key())
-	s.conversations.giveHome(o.state, o.pair)
 	if n.ID == round.view.Self && s.deps.Busy != nil {
 		o.state.reportBusy(s.deps.Busy(o.state.id.Name), round.now)
 	}
 	o.warm = o.pair.isLoaded(round.now) && !o.reloadsFor(r)
 	o.window = windowOf(&o, r, round.now)
 	o.warm = o.warm && !s.model(r.Key()).growsFor(&o, r)
-	o.ejectedFor = max(o.pair.breaker.ejectedFor(round.now), o.pair.avoidUntil.Sub(round.now), 0)
+	o.ejectedFor = max(o.pair.breaker.ejectedFor(round.now), until(o.pair.avoidUntil, round.now))
 	// The rank counts more than any time: first whether the engine answers its node, then whether this node has ever
 	// heard the other one.
 	if o.Engine != nil && o.Engine.Condition != cluster.EngineSilent {
@@ -46,18 +45,12 @@ func saysItFails(t cluster.Target, model string) bool {
 // bestRank returns the offers with the highest rank, except those with an open circuit breaker. If all their breakers
 // are open, the cause is probably not the nodes, so bestRank returns them all.
 func bestRank(offers []offer) []offer {
-	highest, anyClosed := math.MinInt, false
+	highest := math.MinInt
 	for i := range offers {
 		highest = max(highest, offers[i].rank)
 	}
-	for i := range offers {
-		anyClosed = anyClosed || offers[i].rank == highest && offers[i].ejectedFor == 0
+	if closed := keepOffers(offers, func(o *offer) bool { return o.rank == highest && o.ejectedFor == 0 }); closed != nil {
+		return closed
 	}
-	kept := offers[:0]
-	for _, o := range offers {
-		if o.rank == highest && (!anyClosed || o.ejectedFor == 0) {
-			kept = append(kept, o)
-		}
-	}
-	return kept
+	return keepOffers(offers, func(o *offer) bool { return o.rank == highest })
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// This file learns how fast an engine reads, and whether it still had a conversation's prompt. Engines and routes tell different
+// This file learns how much of a prompt an engine has read, and whether it still had a conversation's prompt. Engines and routes tell different
 // things: some the time of reading, some the number of cached tokens, some neither. What they do not tell follows from the clock.
 
 const (
@@ -30,42 +30,18 @@ type turn struct {
 	slots         int // of the engine
 }
 
-// learnReading learns from a complete answer.
-func (s *Scheduler) learnReading(a *attempt, o cluster.Outcome, now time.Time) {
-	p, whole := a.pair, float64(o.PromptTokens)
-	if whole <= 0 {
-		whole = float64(a.r.PromptBytes) / cmp.Or(s.model(a.r.Key()).bytesPerToken, guessBytes)
+// tokensRead returns how many tokens of the prompt the engine has read, 0 if that is unknown.
+func (s *Scheduler) tokensRead(a *attempt, o cluster.Outcome, now time.Time) float64 {
+	if o.PromptTokens > 0 {
+		a.promptTokens = float64(o.PromptTokens)
 	}
-	if whole < leastRead {
-		return
-	}
-	took, clean := a.readingTime(o, now)
-	var read float64
+	whole, took := a.promptTokens, a.readingTime(o, now)
 	if a.turn.number > 1 {
-		read = s.learnCache(a, o, whole, took, now)
+		read := s.learnCache(a, o, whole, took, now)
 		a.countReprocessed(o, whole, read, took, now)
-	} else {
-		read = a.tokensRead(o, whole, took, now)
+		return max(read, 0)
 	}
-	switch {
-	case a.showsOnlySum(o):
-		if waited, known := a.waitedInside(now); known && !a.loading {
-			a.learnFromSum(read, float64(min(o.OutputTokens, maxTokens)), now.Sub(a.sentAt)-waited)
-		}
-	case took == 0 || !clean || read < min(whole, leastReadBeside):
-	case a.cold && o.Prefill == 0: // the time includes the load
-		p.slowestPrefill = took / read
-	default:
-		updateMean(&p.prefill, took/read, 0.2)
-	}
-}
-
-// tokensRead returns how many tokens an engine has read of a prompt that continues no conversation, 0 if that is unknown.
-func (a *attempt) tokensRead(o cluster.Outcome, whole, took float64, now time.Time) float64 {
-	h, expected := a.pair.home, whole
-	if !a.uncached {
-		expected *= float64(a.freshBytes-a.r.ImageBytes) / float64(a.r.PromptBytes)
-	}
+	h, expected := a.pair.home, whole*float64(a.freshBytes-a.r.ImageBytes+1)/float64(a.r.PromptBytes+1)
 	told := whole - float64(o.CachedTokens)
 	switch {
 	case o.CachedTokens <= 0 || h.doubts > maxDoubts:
@@ -73,58 +49,36 @@ func (a *attempt) tokensRead(o cluster.Outcome, whole, took float64, now time.Ti
 	case told < expected/2 && h.doubts >= 0: // nothing has shown yet that the engine counts right
 		return 0
 	}
-	return told
+	return max(told, 0)
 }
 
 // likeliest returns the number of tokens that fits best with the time of reading. Without a time or a speed, it returns the first one.
 func (a *attempt) likeliest(took float64, now time.Time, tokens ...float64) float64 {
-	speed := cmp.Or(a.pair.prefill, a.pair.home.told(now).prefill)
+	speed := a.pair.measured(now).prefill
 	if took == 0 || speed == 0 {
 		return tokens[0]
 	}
 	return slices.MinFunc(tokens, func(x, y float64) int { return cmp.Compare(math.Abs(x*speed-took), math.Abs(y*speed-took)) })
 }
 
-// readingTime returns the seconds in which an otherwise idle engine would have read the prompt, 0 if that is unknown. clean is false
-// if they are only what remains after a guess for the writing.
-func (a *attempt) readingTime(o cluster.Outcome, now time.Time) (seconds float64, clean bool) {
-	slowdown := a.slowdown(float64(a.nodeRequests))
-	waited, known := a.waitedInside(now)
+// readingTime returns the seconds in which an otherwise idle engine would have read the prompt, 0 if that is unknown.
+func (a *attempt) readingTime(o cluster.Outcome, now time.Time) float64 {
 	switch {
 	case o.Prefill > 0:
-		return boundedSeconds(o.Prefill) / slowdown, true
-	case o.Total > 0, a.loading && !a.cold, !known:
-		return 0, false
+		return o.Prefill.Seconds() / a.slowdown()
+	case o.Total > 0, a.loading && !a.cold, !a.startedAtOnce(now):
+		return 0
 	case o.MeanGap > 0:
-		return boundedSeconds(o.First-waited) / slowdown, true
+		return o.First.Seconds() / a.slowdown()
 	}
-	writing := float64(min(o.OutputTokens, maxTokens)) * a.pair.gap
-	return max(0, (now.Sub(a.sentAt)-waited).Seconds()/slowdown-writing), false
+	writing := float64(min(o.OutputTokens, maxTokens)) * a.pair.measured(now).gap
+	return max(0, now.Sub(a.sentAt).Seconds()/a.slowdown()-writing)
 }
 
-// waitedInside returns how long the request has waited in the engine for a slot, if that is known.
-func (a *attempt) waitedInside(now time.Time) (waited time.Duration, known bool) {
-	if a.turn.conversation == nil {
-		return 0, a.firstEndAt.IsZero()
-	}
-	slots := max(a.turn.slots, a.pair.limit)
+// startedAtOnce reports whether the request cannot have waited inside the engine for another one of the cluster.
+func (a *attempt) startedAtOnce(now time.Time) bool {
 	followsAnEnd := !a.firstEndAt.IsZero() && a.firstEndAt.Before(cmp.Or(a.beganAt, now))
-	overtaken := followsAnEnd && !a.pair.probedAt.Before(a.sentAt)
-	switch {
-	case a.modelRequests <= slots && !overtaken:
-		return 0, true
-	case slots > 1, a.modelRequests > 2, !a.onlyOwn:
-		return 0, false
-	}
-	return a.firstEndAt.Sub(a.sentAt), followsAnEnd // it got the only slot when the other request ended
-}
-
-// slowdown returns how many times as long a request took because the node had so many; see speeds.go.
-func (a *attempt) slowdown(requests float64) float64 {
-	if a.turn.conversation != nil { // turns often wait inside their home, and slow nobody meanwhile
-		requests = min(requests, float64(max(a.turn.slots, a.pair.limit)))
-	}
-	return math.Sqrt(requests)
+	return a.hadSlot() || a.onlyOwn && !followsAnEnd
 }
 
 // learnCache finds out whether the engine still had the last prompt of a conversation, and learns the size of its cache from that. It returns
@@ -163,27 +117,6 @@ func (all *conversations) presentBytes(h *home, now time.Time) (bytes float64) {
 	return bytes
 }
 
-// showsOnlySum reports whether the answer to a long prompt did not show where reading ended and writing began, as a tool call does not.
-func (a *attempt) showsOnlySum(o cluster.Outcome) bool {
-	timed := o.Prefill > 0 || o.Eval > 0 || o.MeanGap > 0
-	return a.turn.conversation != nil && o.OutputTokens > 0 && !timed
-}
-
-// learnFromSum takes the time of such an answer. Both speeds change, each by its share of the expected time. They come apart because
-// prompts and answers vary.
-func (a *attempt) learnFromSum(read, written float64, took time.Duration) {
-	p := a.pair
-	p.prefill = cmp.Or(p.prefill, a.expected.prefill)
-	reading, writing := read*p.prefill, written*cmp.Or(p.gap, a.expected.gap)
-	factor := took.Seconds() / a.slowdown(float64(a.nodeRequests)) / (reading + writing)
-	factor = max(factor, 0.01)
-	share := reading / (reading + writing)
-	step := 0.5 / (share*share + (1-share)*(1-share))
-	p.prefill *= math.Pow(factor, step*share)
-	p.gap = cmp.Or(p.gap, a.expected.gap) * math.Pow(factor, step*(1-share))
-	p.fastestGap = p.gap
-}
-
 // endTurn records the end of an attempt in its conversation.
 func (s *Scheduler) endTurn(a *attempt, o cluster.Outcome, now time.Time) {
 	c := a.turn.conversation
@@ -196,9 +129,6 @@ func (s *Scheduler) endTurn(a *attempt, o cluster.Outcome, now time.Time) {
 		c.moveTo(a.pair.home)
 		c.home.use(c, now)
 		c.restored = cmp.Or(o.Restored, c.restored)
-		if !slices.Contains(s.conversations.measured, c.home) {
-			s.conversations.measured = append(s.conversations.measured, c.home)
-		}
 		c.processedBy, c.processed = c.home, c.bytes
 		c.cached, c.answer = c.bytes, int(float64(min(o.OutputTokens, maxTokens))*guessBytes)
 	}

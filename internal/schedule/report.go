@@ -44,28 +44,23 @@ func (s *Scheduler) Slots() string {
 			}
 		}
 	}
-	type model struct {
-		*engineState
-		*pair
-	}
-	var loaded []model
+	var loaded []*pair
 	for _, n := range engines {
 		// Other gateways' hedges and takeovers bypass Admit, so the scheduler is not told when they end.
 		if n.foreign > 0 && s.deps.Busy != nil {
-			n.addRequestSeconds(now)
-			n.foreign = min(n.foreign, max(0, s.deps.Busy(n.id.Name)-len(n.running)))
+			n.setForeign(min(n.foreign, s.deps.Busy(n.id.Name)-len(n.running)), now)
 		}
 		for _, p := range n.pairs {
 			if p.isLoaded(now) {
-				loaded = append(loaded, model{n, p})
+				loaded = append(loaded, p)
 			}
 		}
 	}
-	slices.SortFunc(loaded, func(a, b model) int {
-		return cmp.Or(cmp.Compare(b.busy, a.busy), cmp.Compare(a.id.Name, b.id.Name), cmp.Compare(a.name, b.name))
+	slices.SortFunc(loaded, func(a, b *pair) int {
+		return cmp.Or(cmp.Compare(b.busy, a.busy), cmp.Compare(a.engine.id.Name, b.engine.id.Name), cmp.Compare(a.name, b.name))
 	})
-	for _, m := range loaded {
-		report = m.appendModel(report, m.pair, now)
+	for _, p := range loaded {
+		report = p.engine.appendModel(report, p, now)
 	}
 	return string(s.conversations.appendNotes(report[:min(len(report), entrySize*maxEntries)], now))
 }
@@ -98,14 +93,12 @@ func appendEntry(report []byte, engine, name string, value int) []byte {
 // OthersBusy returns the number of requests at each of a node's other engines, from its Slots. Idle engines are left out.
 func (s *Scheduler) OthersBusy(id cluster.NodeID, report string) (busy map[string]int) {
 	n := s.deps.View().Node(id)
-	if n == nil {
+	if n == nil || len(n.OtherEngines) == 0 {
 		return nil
 	}
+	busy = map[string]int{}
 	for _, other := range n.OtherEngines {
 		if requests, found := findEntry(report, other.Engine.Name, busySuffix); found {
-			if busy == nil {
-				busy = map[string]int{}
-			}
 			busy[other.Engine.Name] = requests
 		}
 	}

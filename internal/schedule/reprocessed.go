@@ -1,7 +1,6 @@
 package schedule
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -11,14 +10,11 @@ import (
 func (s *Scheduler) Reprocessed() (seconds map[cluster.NodeID]uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	seconds = map[cluster.NodeID]uint32{}
 	for id, e := range s.engines {
-		if id.Name != "" || e.reprocessed < 1 {
-			continue
+		if id.Name == "" && e.reprocessed >= 1 {
+			seconds[id.Node] = uint32(e.reprocessed)
 		}
-		if seconds == nil {
-			seconds = map[cluster.NodeID]uint32{}
-		}
-		seconds[id.Node] = uint32(e.reprocessed)
 	}
 	return seconds
 }
@@ -35,7 +31,7 @@ func (a *attempt) countReprocessed(o cluster.Outcome, whole, read, took float64,
 	if read < min(newBytes+leastReadBeside, 0.95*whole) || took == 0 && o.CachedTokens <= 0 {
 		return
 	}
-	perToken := cmp.Or(p.prefill, p.home.told(now).prefill)
+	perToken := p.measured(now).prefill
 	switch {
 	case o.Prefill > 0 && (perToken > 0 || a.cold):
 		perToken = took / read

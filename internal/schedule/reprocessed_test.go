@@ -11,7 +11,7 @@ import (
 // In these tests a message has 1,000 tokens, and is processed in a second. The first turn has three, and the second one five.
 func TestOnlyTokensThatTheEngineHadProcessedCountAsReprocessed(t *testing.T) {
 	v1 := func(tokens, cached int) cluster.Outcome {
-		return cluster.Outcome{Result: cluster.Answered, First: time.Duration(tokens-cached) * ms, MeanGap: ms,
+		return cluster.Outcome{Result: cluster.Answered, First: time.Duration(tokens-cached) * ms, MeanGap: 10 * ms,
 			PromptTokens: tokens, CachedTokens: cached, OutputTokens: 100}
 	}
 	with := func(o cluster.Outcome, change func(*cluster.Outcome)) cluster.Outcome { change(&o); return o }
@@ -40,7 +40,7 @@ func TestOnlyTokensThatTheEngineHadProcessedCountAsReprocessed(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				time.Sleep(o.First)
+				time.Sleep(max(o.First, o.Prefill))
 				lease.Done(o)
 				time.Sleep(time.Second)
 			}
@@ -56,7 +56,7 @@ func TestOnlyTokensThatTheEngineHadProcessedCountAsReprocessed(t *testing.T) {
 // A stream on /v1 has no token counts unless the client asks for them, and a guess from the bytes may be far off.
 func TestWithoutTokenCountsTheClockShowsWhatAnUnloadHasCost(t *testing.T) {
 	h := &home{}
-	p := &pair{home: h, prefill: 0.001}
+	p := &pair{home: h, engine: &engineState{}, speed: speed{prefill: 0.001}}
 	c := &conversation{turns: 2, processedBy: h, processed: 16000}
 	a := &attempt{r: talk(1, 2, 3, 4, 5), engine: &engineState{}, pair: p, cold: true, turn: turn{conversation: c, number: 2}}
 	a.countReprocessed(cluster.Outcome{}, 5000, 5000, 20+guessLoad, time.Now())

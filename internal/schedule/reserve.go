@@ -15,7 +15,6 @@ import (
 
 // outside is what this gateway knows for the use of reserves.
 type outside struct {
-	reserves    map[cluster.EngineID]*reserveState
 	silentSince map[cluster.EngineID]time.Time // of own engines
 	// unlistedSince is the latest time at which an own engine was newly found without its first list of models; zero if none is.
 	unlistedSince time.Time
@@ -31,19 +30,9 @@ type reserveState struct {
 // fullPause is the time between two tries of a reserve that other gateways have filled.
 const fullPause = 250 * time.Millisecond
 
-func (s *Scheduler) reserveState(id cluster.EngineID) *reserveState {
-	if s.outside.reserves == nil {
-		s.outside.reserves = map[cluster.EngineID]*reserveState{}
-	}
-	if s.outside.reserves[id] == nil {
-		s.outside.reserves[id] = &reserveState{}
-	}
-	return s.outside.reserves[id]
-}
-
 // hasRoom reports whether a reserve may take one more request.
 func (s *Scheduler) hasRoom(round *round, t cluster.Target) bool {
-	state := s.reserveState(t.ID())
+	state := &s.engineState(t.ID()).reserve
 	if round.now.Before(state.fullTill) {
 		round.recheckIn = min(round.recheckIn, state.fullTill.Sub(round.now))
 		return false
@@ -72,7 +61,7 @@ func (s *Scheduler) leaveBy(
 }
 
 func (s *Scheduler) leaseReserve(t cluster.Target, why string) *cluster.Lease {
-	state := s.reserveState(t.ID())
+	state := &s.engineState(t.ID()).reserve
 	state.running++
 	return &cluster.Lease{Target: t, Why: cluster.Choice{Left: why}, Done: func(o cluster.Outcome) {
 		s.mu.Lock()
@@ -237,42 +226,12 @@ func whyBusy(waited, expected, limit time.Duration) string {
 	return ""
 }
 
-// leastWait estimates how long a request that gets no slot now will wait at least. w is its place in the queue; nil stands for the end.
-// A guess sends nobody out: the result is 0 unless the speeds of all own engines are measured, and no other one may come soon.
-func (s *Scheduler) leastWait(r *cluster.Claim, tried []cluster.EngineID, w *waiter, now time.Time) time.Duration {
-	round, offers, later := s.evaluate(r, tried, now)
-	if len(offers) == 0 || later || slices.ContainsFunc(round.sleepers, func(r cluster.Replica) bool { return r.Node.Wakeable() }) {
-		return 0
+// leastWait is queueTime, or 0 if that is a guess: a guess sends nobody out.
+func (s *Scheduler) leastWait(r *cluster.Claim, tried []cluster.EngineID, w *waiter) time.Duration {
+	if wait, sure := s.queueTime(r, tried, w); sure {
+		return wait
 	}
-	m := s.model(r.Key())
-	rate, firstFree := 0.0, math.Inf(1) // tokens a second; seconds
-	for i := range offers {
-		o := &offers[i]
-		if o.state == nil || !o.warm || o.pair.gap == 0 || m.answerTokens == 0 {
-			return 0
-		}
-		rate += float64(max(o.limit, 1)) / o.pair.gap
-		own := 0
-		for _, a := range o.state.running {
-			if a.pair == o.pair {
-				own++
-				firstFree = min(firstFree, m.expectedTokens(a.r)*o.pair.gap-now.Sub(a.sentAt).Seconds())
-			}
-		}
-		if own < o.limit { // other gateways' requests may end at any moment
-			firstFree = 0
-		}
-	}
-	tokens := 0.0
-	for _, ahead := range s.queue.waiters {
-		if ahead == w {
-			break
-		}
-		if ahead.r.Key() == r.Key() {
-			tokens += m.expectedTokens(ahead.r)
-		}
-	}
-	return time.Duration(min(max(firstFree, 0)+tokens/rate, cluster.PerDay.Seconds()) * float64(time.Second))
+	return 0
 }
 
 // leaveByEstimate sends a request that has just entered the queue to a reserve, if its wait will pass the limit.
@@ -280,7 +239,7 @@ func (s *Scheduler) leaveByEstimate(round *round, w *waiter) *cluster.Lease {
 	if w.r.Leaving == cluster.Stays || len(round.view.InReserves(w.r.Key())) == 0 {
 		return nil
 	}
-	lease := s.leaveIfBusy(round, w.r, w.tried, s.leastWait(w.r, w.tried, w, round.now))
+	lease := s.leaveIfBusy(round, w.r, w.tried, s.leastWait(w.r, w.tried, w))
 	if lease != nil {
 		s.queue.drop(w)
 	}
@@ -349,7 +308,7 @@ func (s *Scheduler) explainReserve(round *round, t cluster.Target, r *cluster.Cl
 	if why = s.whyAlone(round, r, nil, t.Engine.Reserve); why == "" && free {
 		return "a node in the cluster can serve the request now", false
 	}
-	if why = cmp.Or(why, whyBusy(0, s.leastWait(r, nil, nil, round.now), limit)); why == "" {
+	if why = cmp.Or(why, whyBusy(0, s.leastWait(r, nil, nil), limit)); why == "" {
 		return fmt.Sprintf("the request first waits up to %v for a node in the cluster", limit), false
 	}
 	if !s.hasRoom(round, t) {

@@ -72,7 +72,7 @@ func TestAFileMovesAConversationOnlyToAClearlyFasterMachine(t *testing.T) {
 				return lease.Node.ID
 			}
 			answer(talk(91, 92, 93), 0, "a")
-			time.Sleep(forgivesAfter)
+			time.Sleep(keepAlive)
 			messages := []uint64{1, 2, 3}
 			answer(talk(messages...), 0, "b")
 			for next := uint64(4); next < 30; next++ {

@@ -8,9 +8,8 @@
 //   - conversation.go, home.go: a conversation stays with one engine, unless a move saves time for all conversations.
 //     notes.go tells the other gateways of it.
 //   - context.go: a prompt goes only to nodes whose context has room for it.
-//   - memory.go: a model stays loaded unless another one saves more time.
-//   - spare.go: a model that is loaded on several nodes is evicted before one that is loaded only once.
-//   - speeds.go, reading.go, slots.go, promptcache.go, keeping.go: the measurements come from earlier answers.
+//   - memory.go, invest.go: a model is loaded where the next requests repay that, and idle nodes are measured again.
+//   - speeds.go, gpu.go: the speed model. measure.go, reading.go, slots.go and keeping.go learn from responses.
 //   - wake.go: a sleeping node is woken if no other one has the model, or if it would be much quicker.
 //   - reserve.go: a request goes to a reserve only if no own engine can take it in time.
 //   - queue.go: the queue is fair between callers.
@@ -102,11 +101,14 @@ type Scheduler struct {
 
 	mu          sync.Mutex // guards the fields below and all that they point to
 	view        *cluster.View
+	otherQueues int  // number of other gateways whose requests wait too
+	showsGPU    bool // see showsGPU; if no node does, all count as alike
 	engines     map[cluster.EngineID]*engineState
 	models      map[string]*model
 	queue       queue
 	outside     outside
 	loadPerByte float64     // mean seconds to load a byte of a model, on all nodes
+	gapPerByte  float64     // the cost of the first measured model, for each of its bytes
 	recheck     *time.Timer // calls Notify if nothing else happens
 	offerBuffer []offer     // reused by offers
 
@@ -119,8 +121,11 @@ func New(cfg Config, limits Queue, deps Deps) (*Scheduler, error) {
 	if err := errors.Join(cfg.Validate(), limits.Validate()); err != nil {
 		return nil, err
 	}
+	if deps.Link == nil {
+		deps.Link = func(cluster.NodeID) cluster.Link { return cluster.Link{} }
+	}
 	s := &Scheduler{deps: deps, engines: map[cluster.EngineID]*engineState{}, models: map[string]*model{},
-		queue: queue{accounts: map[account]*served{}}, conversations: newConversations()}
+		queue: queue{accounts: map[account]*served{}, perKind: map[kind]int{}}, conversations: newConversations()}
 	s.Configure(cfg, limits)
 	return s, nil
 }
@@ -182,9 +187,7 @@ func (s *Scheduler) Acquire(ctx context.Context, r *cluster.Claim, tried []clust
 	var timeout <-chan time.Time
 	limit := s.settings.Load().queue.Wait
 	if limit > 0 {
-		timer := time.NewTimer(limit)
-		defer timer.Stop()
-		timeout = timer.C
+		timeout = time.After(limit)
 	}
 	select {
 	case g := <-w.granted:
@@ -237,8 +240,8 @@ func (s *Scheduler) acquireOrQueue(r *cluster.Claim, tried []cluster.EngineID) (
 		return out, nil, nil
 	}
 	if !r.Deadline.IsZero() {
-		left, takes := r.Deadline.Sub(now), s.expectedTime(w, now)
-		if takes > 2*left { // twice, because the estimate is rough
+		takes, _ := s.queueTime(r, tried, w)
+		if left := r.Deadline.Sub(now); takes > 2*left { // twice, because the estimate is rough
 			s.queue.drop(w)
 			return nil, nil, &cluster.NoRoomError{RetryAfter: max(takes-left, time.Second),
 				Why: fmt.Sprintf("the request's deadline is in %v, but the requests ahead of it in the queue need about %v: try again later, or send a longer X-Deadline", left.Round(time.Millisecond), takes.Round(time.Millisecond))}
@@ -253,7 +256,7 @@ func (s *Scheduler) acquireOrQueue(r *cluster.Claim, tried []cluster.EngineID) (
 
 // evaluate returns a new round and the request's offers. See Scheduler.offers.
 func (s *Scheduler) evaluate(r *cluster.Claim, tried []cluster.EngineID, now time.Time) (rd *round, offers []offer, later bool) {
-	rd = &round{view: s.refreshView(now), now: now}
+	rd = s.newRound(now)
 	offers, later = s.offers(rd, r, tried)
 	return rd, offers, later
 }
@@ -300,7 +303,8 @@ func (s *Scheduler) RefuseAll(why string) {
 }
 
 func (s *Scheduler) refuse(w *waiter, why string) {
-	after := max(time.Second, s.expectedTime(w, time.Now())/time.Duration(len(s.queue.waiters)))
+	wait, _ := s.queueTime(w.r, w.tried, w)
+	after := max(time.Second, wait/time.Duration(len(s.queue.waiters)))
 	s.queue.drop(w)
 	w.granted <- grant{err: &cluster.NoRoomError{Why: why, RetryAfter: after}}
 }

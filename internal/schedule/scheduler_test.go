@@ -336,7 +336,7 @@ func TestAmongEqualNodesTheOneThatMayFailGetsFewerRequests(t *testing.T) {
 	s.mu.Lock() // the risky node writes 1.5 times as fast
 	for id, gap := range map[cluster.NodeID]float64{"a": 0.02, "b": 0.03} {
 		p := s.engineState(cluster.EngineID{Node: id}).pair("m:latest")
-		p.gap, p.fastestGap = gap, gap
+		p.gap = gap
 	}
 	s.mu.Unlock()
 	if lease := s.Try(prompt(100), nil); lease.Node.ID != "a" {

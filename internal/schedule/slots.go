@@ -12,11 +12,11 @@ import (
 // Most engines do not tell how many requests they serve at a time. This file decides how many they get. A request beyond the
 // number that an engine has surely served at a time (see overlap.go) is a probe.
 //
-//  1. At first there is one probe. So there is after a probe has waited inside the engine, with growing pauses.
-//  2. If the engine has served more at a time than was known, it may get twice that number.
-//  3. With long prompts or whole answers, such a proof takes long. If there is little to lose, the number doubles without it: see rush.
+//  1. An engine gets up to twice that number, as long as it goes on proving more.
+//  2. If probes wait inside the engine or prove nothing, they stop. They begin again after growing pauses.
+//  3. With long prompts or whole answers, a proof takes long. If there is little to lose, the number doubles without it: see rush.
 //  4. An engine that answers within milliseconds gets more as long as it stays so quick: see learnQuick.
-//  5. If requests within the known number wait inside the engine, the number falls.
+//  5. If a full engine has long served no more than half of the number, the number is halved.
 
 const (
 	firstBackoff = 5 * time.Second // until the next probe, after one that waited
@@ -43,18 +43,15 @@ const (
 
 // capacity is what is known about the number of requests for one model that an engine takes.
 type capacity struct {
-	limit      int // number of requests that the engine serves at a time
-	extra      int // number of probes that may be inside at any time; with 0, there is one from time to time
-	told       int // number of slots for the model, if the engine tells it
-	lateInARow int // consecutive requests within the limit that still waited inside the engine
+	limit    int // number of requests that the engine serves at a time
+	extra    int // number of probes that may be inside at once; at least one
+	told     int // number of slots for the model, if the engine tells it
+	unproven int // consecutive responses of the full engine that have proven at most half of the limit
 
-	unclear      int       // probes that showed nothing since the limit last rose
-	probing      bool      // a probe has shown nothing yet
-	probeAt      time.Time // earliest time for the next single probe
-	probedAt     time.Time // last probe
+	fruitless    float64   // probes that have proven nothing, weighted by how much they could have
+	probeAt      time.Time // no probe is sent before
 	probeBackoff time.Duration
-	waitedAt     time.Time // when a probe last turned out to have waited
-	waitedAmong  int       // the greatest number of requests with which one has waited
+	waitedAt     time.Time // when probes last stopped; the zero time if the limit has risen since
 
 	timers      []*time.Timer // see after
 	rushPlanned bool
@@ -68,8 +65,8 @@ type capacity struct {
 
 // slots returns the number of requests that the engine takes without a noticeable wait.
 func (c *capacity) slots(now time.Time) int {
-	if now.Sub(c.quickAt) < quickLasts {
-		return max(c.limit, c.quick)
+	if c.quick > c.limit && now.Sub(c.quickAt) < quickLasts {
+		return c.quick
 	}
 	return c.limit
 }
@@ -84,8 +81,10 @@ func (n *engineState) mayProbe(p *pair, now time.Time) bool {
 	}
 	// The request that has caused a load may be about to end. The next one would then be alone, and show nothing as a probe.
 	loadEnds := !p.loadingSince.IsZero() && now.Sub(p.servedAt) < loadEndsWithin
-	due := !p.probing && !now.Before(p.probeAt) && !loadEnds
-	return n.foreign == 0 && (p.extra > 0 || due)
+	// Only a request that finds the engine empty shows how long one takes without a wait.
+	silentProbe := func(a *attempt) bool { return a.pair == p && a.probe && (a.beganAt.IsZero() || len(p.fastest) == 0) }
+	needsSample := p.limit == 1 && p.extra <= 1 && slices.ContainsFunc(n.running, silentProbe)
+	return n.foreign == 0 && !needsSample && !now.Before(p.probeAt) && !loadEnds
 }
 
 // raiseLimit takes a number of requests that the engine has surely served at a time.
@@ -93,10 +92,12 @@ func (s *Scheduler) raiseLimit(n *engineState, p *pair, served int, now time.Tim
 	if served <= p.limit || p.reported {
 		return
 	}
-	p.extra, p.unclear = max(served, p.limit+p.extra-served), 0
-	p.limit, p.lateInARow, p.probeBackoff, p.probeAt = served, 0, firstBackoff, now
-	if served >= p.waitedAmong { // the engine was only slow then, or has more slots now
-		p.waitedAt, p.waitedAmong = time.Time{}, 0
+	p.extra, p.limit = max(served, p.limit+p.extra-served), served
+	p.fruitless, p.probeBackoff, p.probeAt, p.waitedAt = 0, firstBackoff, now, time.Time{}
+	for _, other := range n.everLoaded { // most engines have one setting for all models
+		if other.waitedAt.IsZero() {
+			other.extra = max(other.extra, served-other.limit)
+		}
 	}
 	s.announceMoreSlots(n)
 }
@@ -115,7 +116,8 @@ func (s *Scheduler) planRush(round *round, o *offer) {
 	case holders == 1 && !queues:
 		most = maxRush
 	case p.limit > 1 && (holders == 1 || !queues):
-		most = min(maxRush, p.limit*p.rushFactor(maxRushWait/time.Duration(max(holders, 1))))
+		rounds := int(maxRushWait/max(cmp.Or(p.silence, p.loadSilence), 1)) / max(holders, 1) // that the last request may have to wait
+		most = min(maxRush, p.limit*min(rounds, maxRushFactor))
 	}
 	if p.window() >= most {
 		return
@@ -127,11 +129,6 @@ func (s *Scheduler) planRush(round *round, o *offer) {
 			s.rush(n, p, most, now)
 		}
 	})
-}
-
-// rushFactor returns how many times its limit an engine may get. If it has no more slots, the last request waits about that long.
-func (c *capacity) rushFactor(wait time.Duration) int {
-	return int(min(maxRushFactor, wait/max(cmp.Or(c.silence, c.loadSilence), 1)))
 }
 
 // rush doubles the window up to most, if it is in use and no request seems to wait inside the engine.
@@ -209,88 +206,53 @@ func (s *Scheduler) firstToken(a *attempt, now time.Time) {
 	a.pair.breaker.began(now)
 	usual := a.learnSilence(0, now)
 	afterAnEnd := !a.firstEndAt.IsZero() && now.Sub(a.firstEndAt).Seconds() >= 0.8*a.expectedPrefill
-	late := afterAnEnd && a.isLate(max(a.expectedPrefill, usual.Seconds()), now)
-	if late && usual == 0 && a.probe { // the engine may just read slowly
-		a.undecided = true
-	} else {
-		a.learnLimit(now, late && usual > 0)
+	alone := max(a.expectedPrefill, usual.Seconds())
+	if afterAnEnd && usual > 0 && now.Sub(a.sentAt).Seconds() > 2*alone*math.Sqrt(float64(a.modelRequests))+lateAfter {
+		a.stopProbes(0, now)
 	}
 	s.planCount(a.engine, a.pair, a.pair.confirmTime())
 }
 
-// isLate reports whether the first sign of an answer took much longer than the given seconds, even for an engine that serves all
-// its requests at a time.
-func (a *attempt) isLate(alone float64, now time.Time) bool {
-	return now.Sub(a.sentAt).Seconds() > 2*alone*math.Sqrt(float64(a.modelRequests))+lateAfter
-}
-
 // learnSlots learns from a complete answer how many requests the engine takes.
 func (s *Scheduler) learnSlots(a *attempt, o cluster.Outcome, now time.Time) {
-	p, timed := a.pair, o.Total > 0 && o.Eval > 0
-	waited := timed && (boundedSeconds(o.Total-o.Load-o.Prefill-o.Eval) > lateAfter || a.waitedInNode(o, now))
+	p, limit := a.pair, a.pair.limit
 	if a.beganAt.IsZero() { // not a stream, so firstToken was not called
-		usual := a.learnSilence(o.OutputTokens, now)
-		a.learnLimit(now, waited || !timed && usual > 0 && a.isLate(usual.Seconds(), now))
-	} else if waited && a.probe && (p.extra > 0 || a.undecided) {
-		a.learnLimit(now, true)
+		a.learnSilence(o.OutputTokens, now)
 	}
 	a.learnQuick(now)
-	s.learnOverlap(a, o, now)
-	if a.undecided {
-		p.countUndecidedProbe(now)
-	}
-}
-
-// waitedInNode reports whether the engine got a request only after another one had ended, and clearly later than it was sent.
-// A node with a persistent KV cache holds such a request back, so the wait is not in the engine's times.
-func (a *attempt) waitedInNode(o cluster.Outcome, now time.Time) bool {
-	arrived := now.Add(-o.Total)
-	return !a.firstEndAt.IsZero() && arrived.Sub(a.firstEndAt).Seconds() > -lateAfter && a.firstEndAt.Sub(a.sentAt).Seconds() > 2*lateAfter
-}
-
-// countUndecidedProbe counts a probe that did not show whether the engine has more slots. After many of them, it assumes that they
-// waited inside the engine, and stops the extra probes.
-func (p *pair) countUndecidedProbe(now time.Time) {
-	if p.reported || p.extra == 0 || p.busy <= p.limit+p.limit/4+1 {
+	if p.reported || now.Sub(a.sentAt) < reorderTime {
 		return
 	}
-	if p.unclear++; p.unclear > p.busy {
-		p.extra, p.unclear, p.waitedAt, p.waitedAmong = 0, 0, now, max(p.waitedAmong, p.limit+1)
+	served := s.learnOverlap(a, o, now)
+	if served > limit/2 {
+		p.unproven = 0
+	} else if a.modelRequests == limit && a.onlyOwn && !a.punctual {
+		p.unproven++
 	}
-}
-
-// learnLimit takes whether the request waited inside the engine. It ends a probe, and lowers the limit after three late
-// requests in a row.
-func (a *attempt) learnLimit(now time.Time, late bool) {
-	p := a.pair
-	p.probing = p.probing && !a.probe
-	switch {
-	case p.reported: // the node learns its limit itself
-	case a.probe && late && a.onlyOwn: // with foreign requests, it is unknown for which one it waited
-		if !a.sentAt.Before(p.waitedAt) { // probes that waited together count once
-			p.probeAt = now.Add(p.probeBackoff)
-			p.probeBackoff = min(2*p.probeBackoff, maxBackoff)
-		}
-		p.extra, p.waitedAt, p.waitedAmong = 0, now, max(p.waitedAmong, a.modelRequests)
-	case a.probe && a.loading: // the next probe can show more
-	case a.probe:
-		p.pauseProbes(now)
-	case !a.onlyOwn || a.loading || a.modelRequests < 2 || a.modelRequests > p.limit || !p.probedAt.Before(a.sentAt):
-		// There may be another reason for the delay, such as a probe that overtook this request.
-	case !late:
-		p.lateInARow = 0
-	case p.lateInARow < 2: // a machine may stand still for a moment
-		p.lateInARow++
+	switch timed := o.Total > 0 && o.Eval > 0; {
+	case p.unproven > 8+2*limit:
+		p.limit, p.extra, p.unproven, p.probeAt = limit/2, limit/2, 0, now
+	case a.loading || a.punctual || a.modelRequests <= p.limit || served > limit:
+	case timed && a.reportedStart(o, now).Sub(a.sentAt).Seconds()-a.network > lateAfter && !a.firstEndAt.IsZero():
+		a.stopProbes(0, now)
 	default:
-		p.limit = a.modelRequests - max(1, a.modelRequests/4)
-		p.extra, p.lateInARow, p.waitedAt, p.probeAt = 0, 0, now, now.Add(p.probeBackoff)
-		p.waitedAmong = math.MaxInt // proofs have been wrong, so none lets the window rush again
+		p.fruitless += min(1, float64(a.modelRequests-limit)/float64(limit))
+		if p.fruitless > float64(p.window()+4) {
+			a.stopProbes(limit, now) // a single probe could prove even less
+			if limit > 4 {           // such an engine probably has more slots than it can prove, and they would idle during a pause
+				p.probeAt = now
+			}
+		}
 	}
 }
 
-// pauseProbes follows a single probe that has shown nothing.
-func (c *capacity) pauseProbes(now time.Time) {
-	if next := now.Add(time.Second); next.After(c.probeAt) {
-		c.probeAt = next
+// stopProbes begins a pause after a probe that has found no slot. So many probes will follow it.
+func (a *attempt) stopProbes(next int, now time.Time) {
+	p := a.pair
+	// With foreign requests, it is unknown for which one it waited. Probes that waited together count once.
+	if p.reported || a.modelRequests <= p.limit || !a.onlyOwn || a.sentAt.Before(p.waitedAt) {
+		return
 	}
+	p.extra, p.fruitless, p.waitedAt = next, 0, now
+	p.probeAt, p.probeBackoff = now.Add(p.probeBackoff), min(2*p.probeBackoff, maxBackoff)
 }

@@ -212,7 +212,7 @@ func TestAFreedSlotIsKeptForAMomentForItsLastClient(t *testing.T) {
 		s := scheduler(t, Default(), slots(loaded(ready("fast", "m"), "m", 0), 1), slots(loaded(ready("slow", "m"), "m", 0), 1))
 		for id, gap := range map[cluster.NodeID]float64{"fast": 0.01, "slow": 0.03} {
 			p := s.engineState(cluster.EngineID{Node: id}).pair("m:latest")
-			p.gap, p.fastestGap = gap, gap
+			p.gap = gap
 		}
 		fast, slow := s.Try(prompt(1), nil), s.Try(prompt(1), nil)
 		if fast.Node.ID != "fast" || slow.Node.ID != "slow" {

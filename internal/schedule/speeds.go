@@ -8,133 +8,145 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// The speed model: if a node serves n requests at a time, each of them takes √n times as long as alone. Measurements
-// are divided by √n, and estimates multiplied by it.
+// The speed model. A token takes the model's cost × the engine's factor × what the CPU adds (gpu.go), until that model has been measured
+// on that engine. Concurrent requests and a setback, such as a game, multiply this time. measure.go supplies the samples.
 
+// Guesses for a small model on a modest machine, until there are measurements.
 const (
-	// maxTokens bounds the length of an answer that an engine reports.
-	maxTokens = 32 << 10
-	// forgivesAfter is the time after which an old measurement no longer counts against a node.
-	forgivesAfter = 5 * time.Minute
+	guessGap        = 0.04      // seconds for a token of a response
+	guessReading    = 1.0 / 250 // seconds for a token of a prompt
+	guessOutput     = 200.0     // tokens
+	guessBytes      = 4.0       // for a token
+	guessContention = 0.5
+	guessLoad       = 0.5               // seconds, plus guessPerByte for each byte
+	guessPerByte    = 1.0 / (500 << 20) // seconds
 )
 
-// speed is the seconds that an otherwise idle engine needs for a token of an answer, and of a prompt.
+// speed is the seconds that an otherwise idle engine needs for a token of a response and of a prompt, or a factor of these. 0 is unknown.
 type speed struct{ gap, prefill float64 }
 
-// expectedSpeed returns what this gateway has measured, or else another one, or else a guess.
-func (o *offer) expectedSpeed(typical *speeds, now time.Time) speed {
-	p := o.pair
-	known := speed{p.expectedGap(now), p.prefill}
+func (a speed) times(b speed) speed    { return speed{a.gap * b.gap, a.prefill * b.prefill} }
+func (a speed) scaled(f float64) speed { return speed{a.gap * f, a.prefill * f} }
+func (a speed) or(b speed) speed       { return speed{cmp.Or(a.gap, b.gap), cmp.Or(a.prefill, b.prefill)} }
+
+// peers is what the holders of a model have shown together.
+type peers struct {
+	factor   speed   // the best one
+	load     float64 // the shortest one
+	measured int     // number of engines on which the model was measured
+	busy     int     // number of this gateway's requests there, for any model
+	loaded   int     // number of engines that have the model loaded
+}
+
+func peersOf(offers []offer) (all peers) {
+	least := func(a, b float64) float64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
+	for i := range offers {
+		o := &offers[i]
+		all.factor = speed{least(all.factor.gap, o.state.factor.gap), least(all.factor.prefill, o.state.factor.prefill)}
+		if o.pair.gap > 0 {
+			all.measured++
+		}
+		all.load = least(all.load, o.pair.loadTime)
+		all.busy += len(o.state.running)
+		if o.warm {
+			all.loaded++
+		}
+	}
+	return all
+}
+
+// expectedSpeed returns the measured speed, or else a guess. An unknown engine counts as a little better than the best one, so it is tried.
+func (o *offer) expectedSpeed(m *model, all *peers, now time.Time) speed {
+	known, n := o.pair.measured(now), o.state
 	if known.gap > 0 && known.prefill > 0 {
 		return known
 	}
-	told := p.home.told(now)
-	writes, reads := typical.slowness(o)
-	guess := typical.prefill * reads
-	if p.slowestPrefill > 0 {
-		guess = min(guess, p.slowestPrefill)
+	factor := cmp.Or(n.factor, all.factor.scaled(0.9), speed{1, 1})
+	cost := m.cost.or(speed{guessGap, cmp.Or(m.cost.gap, guessGap) / 50})
+	factor.prefill = cmp.Or(factor.prefill, factor.gap)
+	guess := cost.times(factor).times(withOnCPU(o.onCPU)).scaled(1 + n.slowed.expected(now))
+	if cold := o.pair.coldStart; cold.read > 0 { // its time includes a load, so it is an upper bound
+		guess.prefill = min(guess.prefill, cold.took/cold.read)
 	}
-	return speed{cmp.Or(known.gap, told.gap, typical.gap*writes), cmp.Or(known.prefill, told.prefill, guess)}
+	return known.or(guess)
 }
 
-// learn updates speeds and lengths from an answer.
-func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
-	p, m := a.pair, s.model(a.r.Key())
-	m.learnLength(a.r, o)
-	if a.cold && o.Restored == nil {
-		load := boundedSeconds(o.Load)
-		if o.Total == 0 { // the engine reports no times
-			load = boundedSeconds(o.First)
+// measured returns the speed that this gateway has measured, or else the one that another gateway has reported.
+func (p *pair) measured(now time.Time) speed {
+	return p.speed.scaled(1 + p.engine.slowed.expected(now)).or(p.home.toldSpeed)
+}
+
+// expectedLoad returns the seconds in which an engine probably loads a model of so many bytes.
+func (s *Scheduler) expectedLoad(p *pair, all *peers, size int64) float64 {
+	return cmp.Or(p.loadTime, all.load, guessLoad+float64(size)*cmp.Or(s.loadPerByte, guessPerByte))
+}
+
+// slowdown returns how many times as long each of so many concurrent requests takes.
+func (n *engineState) slowdown(requests float64) float64 {
+	return math.Pow(max(requests, 1), n.contention)
+}
+
+// relate adjusts the engine's factor and the model's cost, so that their product approaches the pair's speed. On a logarithmic scale, the
+// engine absorbs half of the error, and the model a quarter.
+func (p *pair) relate(m *model) {
+	fit := func(factor, cost *float64, product, firstFactor float64) {
+		if product == 0 {
+			return
 		}
-		updateMean(&p.loadTime, load, 0.5)
-		m.leastLoad = min(cmp.Or(m.leastLoad, load), load)
-		if p.size > 0 {
-			updateMean(&s.loadPerByte, load/float64(p.size), 0.2)
-		}
+		*cost = cmp.Or(*cost, product/cmp.Or(*factor, firstFactor, 1))
+		*factor = cmp.Or(*factor, product / *cost)
+		half := math.Sqrt(product / *factor / *cost)
+		*factor, *cost = *factor*half, *cost*math.Sqrt(half)
 	}
-	if a.r.Loads {
-		return
-	}
-	p.answeredAt, p.gaveUpAfter = now, 0
-	tokens, took := a.writing(o, now)
-	if took > 0 && tokens > 0 {
-		if !a.showsOnlySum(o) {
-			p.learnGap(took / tokens / a.slowdown(a.meanRequests(now)))
-		}
-		m.answers = min(m.answers+1, 100)
-		m.answerTokens += (tokens - m.answerTokens) / m.answers
-	}
-	if o.Restored == nil {
-		s.learnReading(a, o, now)
-	}
+	factor, cpu := &p.engine.factor, withOnCPU(p.onCPU)
+	fit(&factor.gap, &m.cost.gap, p.gap/cpu.gap, 1)
+	fit(&factor.prefill, &m.cost.prefill, p.prefill/cpu.prefill, factor.gap)
 }
 
-// writing returns the length of the answer and the seconds that the engine needed to write it.
-func (a *attempt) writing(o cluster.Outcome, now time.Time) (tokens, took float64) {
-	tokens = float64(min(o.OutputTokens, maxTokens))
-	switch {
-	case o.Eval > 0 && tokens > 0:
-		return tokens, boundedSeconds(o.Eval)
-	case o.MeanGap > 0:
-		since := a.sentAt
-		if !a.beganAt.IsZero() {
-			since = a.beganAt
-		}
-		tokens = cmp.Or(tokens, now.Sub(since).Seconds()/boundedSeconds(o.MeanGap))
-		return tokens, tokens * boundedSeconds(o.MeanGap)
-	case !a.cold: // Not a stream: the time includes the prefill. An embedding counts as an answer of one token.
-		return max(tokens, 1), now.Sub(a.sentAt).Seconds()
-	}
-	return tokens, 0
+// setback is a time in which an engine is worse than usual. The longer it has lasted, the longer it is expected to go on. So the engine
+// is tried again after about a minute, and then at growing intervals.
+type setback struct {
+	size   float64
+	seenAt time.Time
+	lasted time.Duration
 }
 
-// learnFromAbandoned learns from a client that left before the end. If it left because the node is slow, its next
-// request should go elsewhere.
-func (a *attempt) learnFromAbandoned(o cluster.Outcome, now time.Time) {
-	p := a.pair
-	switch {
-	case a.r.Loads || a.foreign || a.r.Piece:
-	case o.MeanGap > 0 && o.OutputTokens >= 5:
-		p.learnGap(boundedSeconds(o.MeanGap) / math.Sqrt(a.meanRequests(now)))
-		p.answeredAt, p.gaveUpAfter = now, 0
-	case a.beganAt.IsZero() && a.nodeRequests == 1: // with more requests, this one may have waited for a slot
-		p.gaveUpAfter, p.gaveUpAt = now.Sub(a.sentAt).Seconds(), now
+// note records the size that a request has met, 0 if the setback is over.
+func (s *setback) note(size float64, sentAt, now time.Time) {
+	if s.lasted += now.Sub(s.seenAt); size >= 4*s.size { // it is a new one
+		s.lasted = now.Sub(sentAt)
 	}
+	s.size, s.seenAt = size, now
 }
 
-// meanRequests returns the mean number of requests at the node since the answer began.
-func (a *attempt) meanRequests(now time.Time) float64 {
-	if took := now.Sub(a.beganAt).Seconds(); took > 0 && !a.beganAt.IsZero() {
-		return max(1, (a.engine.requestSeconds-a.secondsAtBegin)/took)
-	}
-	return float64(a.nodeRequests)
+// expected returns the size, weighted by the chance that the setback still lasts.
+func (s *setback) expected(now time.Time) float64 {
+	return fade(s.size, s.seenAt, now, time.Minute+min(s.lasted, 2*keepAlive))
 }
 
-// learnGap takes the time for a token on an otherwise idle node.
-func (p *pair) learnGap(gap float64) {
-	updateMean(&p.gap, gap, 0.2)
-	if p.fastestGap *= 1.02; p.fastestGap == 0 || gap < p.fastestGap {
-		p.fastestGap = gap
+// fade returns what is left of a value after exponential decay.
+func fade(value float64, from, until time.Time, lifetime time.Duration) float64 {
+	if value == 0 {
+		return 0
 	}
+	return value * math.Exp(-float64(max(until.Sub(from), 0))/float64(lifetime))
 }
 
-// expectedGap returns the time for a token on an otherwise idle node. After a while without answers it is the fastest
-// one: the node may only have been busy with something else. It would get few requests as long as it seems slow, and
-// could not show that it is fast again.
-func (p *pair) expectedGap(now time.Time) float64 {
-	if now.Sub(p.answeredAt) > forgivesAfter {
-		return min(p.gap, p.fastestGap)
-	}
-	return p.gap
+// Reading returns the seconds in which an engine reads a token, as this gateway or another one has measured. It returns 0 if none has.
+func (s *Scheduler) Reading(id cluster.EngineID, model string) float64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.engineState(id).pair(model).measured(time.Now()).prefill
 }
 
-// updateMean adds a value to an exponential moving average, in which it has the given share.
-func updateMean(mean *float64, value, share float64) {
-	if *mean == 0 {
-		*mean = value
+// reading returns cluster.Lease.Reading. The engine may have lost the prompt's beginning from its cache.
+func (o *offer) reading(r *cluster.Claim, now time.Time) time.Duration {
+	const tokensPerImage = 1024
+	tokens := float64(o.promptTokens + tokensPerImage*r.Images)
+	seconds := tokens * cmp.Or(o.pair.measured(now).prefill, guessReading) * o.state.slowdown(float64(o.state.requests()))
+	load := o.load // a hedge that wins would abort it
+	if o.invests != "" && !o.warm && o.pair.loadTime == 0 {
+		load = max(load, 30)
 	}
-	*mean += (value - *mean) * share
+	return min(duration(seconds+load*2/3), time.Hour) // the gateway waits three times as long
 }
-
-// boundedSeconds converts a time that an engine reports, which may be absurd.
-func boundedSeconds(d time.Duration) float64 { return min(max(d, 0), 24*time.Hour).Seconds() }

@@ -121,18 +121,26 @@ func TestAMachineThatWasSlowGetsRequestsAgain(t *testing.T) {
 	})
 }
 
-func TestAbsurdFiguresOfAnEngineBreakNothing(t *testing.T) {
-	for shift := range 63 {
+func TestTheClockDecidesIfAnEngineReportsAbsurdTimes(t *testing.T) {
+	for shift := range 65 { // the last ones are negative and zero
 		told := time.Duration(1) << shift
-		s := scheduler(t, Default(), slots(loaded(ready("mad", "m"), "m", 0), 10), slots(loaded(ready("sane", "m"), "m", 0), 10))
-		s.Try(prompt(2000), mains("mad")).Done(cluster.Outcome{Result: cluster.Answered, First: time.Millisecond, Prefill: time.Millisecond, Eval: time.Second, Total: time.Second, PromptTokens: 500, OutputTokens: 100})
-		s.Try(prompt(2000), mains("sane")).Done(cluster.Outcome{Result: cluster.Answered, First: told, Load: -told, Prefill: told, Eval: told + 2*time.Second, Total: 2 * told, PromptTokens: 500, OutputTokens: 100})
-		for range 5 {
-			lease := s.Try(prompt(2000), nil)
-			if lease == nil || lease.Node.ID != "sane" {
-				t.Fatalf("an engine that reports 1<<%d ns gets a request", shift)
-			}
-			lease.Done(cluster.Outcome{})
+		for _, takes := range []time.Duration{4 * time.Second, 100 * time.Millisecond} {
+			synctest.Test(t, func(t *testing.T) {
+				s := scheduler(t, Default(), slots(loaded(ready("mad", "m"), "m", 0), 1), slots(loaded(ready("sane", "m"), "m", 0), 1))
+				began := time.Now()
+				for range 100 {
+					lease := s.Try(prompt(2000), nil)
+					o := cluster.Outcome{Result: cluster.Answered, First: time.Second, Prefill: ms, Eval: time.Second - ms, Total: time.Second}
+					if o.PromptTokens, o.OutputTokens = 500, 100; lease.Node.ID == "mad" {
+						o.First, o.Load, o.Prefill, o.Eval, o.Total = takes, told, told, told, told
+					}
+					time.Sleep(o.First)
+					lease.Done(o)
+				}
+				if mean := time.Since(began) / 100; mean > (takes+time.Second)/2 {
+					t.Errorf("an engine takes %v and reports %v: responses take %v, longer than in turns", takes, told, mean)
+				}
+			})
 		}
 	}
 }
@@ -143,4 +151,38 @@ func TestAModelThatNobodyHoldsIsExplainedToo(t *testing.T) {
 	if e := scheduler(t, Default(), ready("self", "m")).Explain(r); e.Chosen != "self" || len(e.Candidates) != 0 {
 		t.Errorf("%+v", e)
 	}
+}
+
+func TestASlowdownIsNeitherSharedNorRememberedForADay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := []*cluster.Node{loaded(ready("pc", "m"), "m", 0), loaded(ready("laptop", "m"), "m", 0)}
+		s, other := scheduler(t, Default(), nodes...), scheduler(t, Default(), nodes...)
+		answerOn(t, s, "laptop", 30*time.Millisecond)
+		answerOn(t, s, "pc", 10*time.Millisecond)
+		for range 2 {
+			time.Sleep(24 * time.Hour)
+			answerOn(t, s, "pc", 80*time.Millisecond)
+		}
+		expectChoice(t, s, prompt(400), "laptop", "during the second evening's game")
+		other.Heard("laptop", 0, s.Slots())
+		time.Sleep(time.Hour)
+		expectChoice(t, s, prompt(400), "pc", "an hour later")
+		expectChoice(t, other, prompt(400), "pc", "on another gateway")
+	})
+}
+
+func TestAColdStartWithoutReportedTimesShowsAFastPrefill(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := scheduler(t, Default(), ready("mac", "m"), ready("pc", "m"))
+		stream := func(avoid cluster.NodeID, first, gap time.Duration) {
+			lease := s.Try(prompt(12_000), mains(avoid))
+			time.Sleep(first)
+			lease.Began()
+			time.Sleep(20 * gap)
+			lease.Done(cluster.Outcome{Result: cluster.Answered, First: first, MeanGap: gap, PromptTokens: 3000, OutputTokens: 20})
+		}
+		stream("pc", 3*time.Second, 12*ms)
+		stream("mac", 200*ms, 20*ms)
+		expectChoice(t, s, prompt(12_000), "pc", "a long prompt")
+	})
 }

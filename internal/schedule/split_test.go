@@ -9,7 +9,8 @@ import (
 
 // The engine of a split model is not the one that loads the lead's other models.
 func TestASplitModelEvictsNoOtherModelOfItsLead(t *testing.T) {
-	n := &engineState{pairs: map[string]*pair{}, memoryLimit: 16e9}
+	n := scheduler(t, Default()).engineState(cluster.EngineID{})
+	n.memoryLimit = 16e9
 	lead := &cluster.Node{
 		ID: "lead", EngineState: cluster.EngineState{
 			Loaded: []cluster.Loaded{{Name: "big:latest"}, {Name: "small:latest"}},

@@ -17,11 +17,10 @@ const (
 // wakeFor wakes one of round.sleepers if there are no offers, or if it would complete the answer much sooner. It returns whether a machine is being woken.
 // The request is not bound to that machine: it takes the first good slot.
 func (s *Scheduler) wakeFor(round *round, r *cluster.Claim, since time.Time, offers []offer) bool {
-	nobody := len(offers) == 0 && (!r.Infers || len(round.notLoadable) == 0)
+	nobody := len(offers) == 0
 	if len(round.sleepers) == 0 || !r.Infers && !(nobody && needsModel(r)) {
 		return false
 	}
-	typical, _ := typicalSpeeds(offers)
 	var best *cluster.Node
 	soonest := math.Inf(1)
 	for _, replica := range round.sleepers {
@@ -29,14 +28,14 @@ func (s *Scheduler) wakeFor(round *round, r *cluster.Claim, since time.Time, off
 			if nobody {
 				s.deps.Wake(replica.Node) // it may work this time, but nobody waits for that
 			}
-		} else if takes := s.afterWaking(replica, r, typical); takes < soonest {
+		} else if takes := s.afterWaking(round, replica, r); takes < soonest {
 			best, soonest = replica.Node, takes
 		}
 	}
 	worth := func(seconds float64) bool { return seconds > wakeGain*soonest }
 	sooner := len(offers) > 0
 	for i := range offers {
-		sooner = sooner && offers[i].pair.gap > 0 && worth(offers[i].total()-offers[i].penalty) // a guess wakes nobody
+		sooner = sooner && (offers[i].pair.gap > 0 || offers[i].blocked > 0) && worth(offers[i].total()-offers[i].penalty) // a guess wakes nobody
 	}
 	if best == nil || !nobody && !sooner && !worth(round.now.Sub(since).Seconds()) {
 		return false
@@ -52,10 +51,14 @@ func needsModel(r *cluster.Claim) bool {
 }
 
 // afterWaking estimates the seconds until a sleeping node would have completed the answer.
-func (s *Scheduler) afterWaking(replica cluster.Replica, r *cluster.Claim, typical speeds) float64 {
-	p, m := s.engineState(replica.ID()).pair(r.Key()), s.model(r.Key())
-	prefill := float64(r.PromptBytes) / cmp.Or(m.bytesPerToken, guessBytes) * cmp.Or(p.prefill, typical.prefill)
-	return guessWake + s.expectedLoad(p, &typical, replica.Model.Size) + prefill + m.expectedTokens(r)*cmp.Or(p.gap, typical.gap)
+func (s *Scheduler) afterWaking(round *round, replica cluster.Replica, r *cluster.Claim) float64 {
+	n, m := s.engineState(replica.ID()), s.model(r.Key())
+	o := offer{state: n, pair: n.pair(r.Key())}
+	if len(round.able) > 0 { // a guess about its hardware wakes nobody
+		o.onCPU = round.able[0].onCPU
+	}
+	needs := work{read: float64(r.PromptBytes) / cmp.Or(m.bytesPerToken, guessBytes), written: m.expectedTokens(r)}
+	return guessWake + s.expectedLoad(o.pair, &round.peers, replica.Model.Size) + needs.at(o.expectedSpeed(m, &round.peers, round.now))
 }
 
 // wakeAwaited wakes the nodes that have fallen asleep with a request that no other node has taken over.

@@ -45,7 +45,8 @@ func TestAMachineIsWokenOnlyIfThatHelps(t *testing.T) {
 				s.deps.Wake = func(*cluster.Node) { woken.Store(true) }
 				for id, gap := range map[cluster.NodeID]float64{"self": tc.gap, "tower": tc.its} {
 					p := s.engineState(cluster.EngineID{Node: id}).pair(prompt(0).Key())
-					p.gap, p.fastestGap = gap, gap
+					p.gap = gap
+					p.relate(s.model(p.name))
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), noNodePatience+time.Second)
 				defer cancel()

@@ -77,9 +77,9 @@ func (d *draw) happen(what event, e *engine, b balancer) {
 		e.setPower(true)
 		b.setPower(what.machine, true)
 	case owner:
-		for r := newDice(0, 2); ctx.Err() == nil; {
+		for r := newDice(0, 2); ctx.Err() == nil; time.Sleep(time.Millisecond) {
 			like := pick(r, pick(r, d.sessions...).requests...)
-			e.serve(ctx, &request{model: &d.models[0], prompt: extend(r, nil, 100), output: like.output}, 1, func() {})
+			e.serve(ctx, &request{model: like.model, prompt: extend(r, nil, 100), output: like.output}, 1, func() {})
 		}
 	}
 }

@@ -22,6 +22,7 @@ type schedulers struct {
 	members []*member
 	mu      sync.Mutex // keeps heartbeats in order
 	nodes   []*cluster.Node
+	tap     func(*cluster.Claim, *cluster.Lease) // sees each lease
 }
 
 type member struct {
@@ -34,7 +35,7 @@ type member struct {
 }
 
 func newSchedulers(t *testing.T, d *draw, engines []*engine) *schedulers {
-	s := &schedulers{draw: d}
+	s := &schedulers{draw: d, tap: func(*cluster.Claim, *cluster.Lease) {}}
 	for i, e := range engines {
 		m := &member{engine: e, node: d.node(i)}
 		deps := schedule.Deps{View: m.view.Load, Busy: func(string) int { return int(m.busy.Load()) }}
@@ -121,6 +122,7 @@ func (s *schedulers) ask(r *request) bool {
 		if err != nil {
 			return false
 		}
+		s.tap(claim, lease)
 		to := s.members[slices.IndexFunc(s.members, func(m *member) bool { return m.node.ID == lease.Node.ID })]
 		if to == entry {
 			return s.serve(to, r, lease)
@@ -133,6 +135,7 @@ func (s *schedulers) ask(r *request) bool {
 		}
 		theirs, slots := to.Admit(&forwarded, lease.Target, lease.Try)
 		if theirs != nil {
+			s.tap(claim, theirs)
 			return s.serve(to, r, theirs, lease)
 		}
 		lease.Done(cluster.Outcome{Result: cluster.Full, Slots: slots})

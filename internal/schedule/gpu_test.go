@@ -35,7 +35,9 @@ func answerOn(t *testing.T, s *Scheduler, id cluster.NodeID, gap time.Duration) 
 			others = append(others, n.Main().ID())
 		}
 	}
-	s.Try(prompt(400), others).Done(cluster.Outcome{Result: cluster.Answered, First: gap, Total: 110 * gap,
+	lease := s.Try(prompt(400), others)
+	time.Sleep(110 * gap)
+	lease.Done(cluster.Outcome{Result: cluster.Answered, First: gap, Total: 110 * gap,
 		PromptTokens: 100, Prefill: 10 * gap, OutputTokens: 100, Eval: 100 * gap})
 }
 
@@ -58,23 +60,27 @@ func TestTheFirstPromptGoesToTheCard(t *testing.T) {
 }
 
 func TestASlowMachineIsNotTriedOnlyToLearn(t *testing.T) {
-	s := scheduler(t, Default(), running(withCard("a", 0), 0), running(withCard("b", 24e9), 10e9))
-	answerOn(t, s, "b", 20*time.Millisecond)
-	expectChoice(t, s, prompt(8000), "b", "only the card is measured")
-	answerOn(t, s, "a", 10*time.Millisecond)
-	expectChoice(t, s, prompt(8000), "a", "the server has shown that it is faster")
+	synctest.Test(t, func(t *testing.T) {
+		s := scheduler(t, Default(), running(withCard("a", 0), 0), running(withCard("b", 24e9), 10e9))
+		answerOn(t, s, "b", 20*time.Millisecond)
+		expectChoice(t, s, prompt(8000), "b", "only the card is measured")
+		answerOn(t, s, "a", 10*time.Millisecond)
+		expectChoice(t, s, prompt(8000), "a", "the server has shown that it is faster")
+	})
 }
 
 func TestAMachineThatMayHideItsCardIsTried(t *testing.T) {
-	hidden := running(withCard("a", 0), 10e9)
-	hidden.Accelerators = []cluster.Accelerator{{Use: cluster.Used}}
-	s := scheduler(t, Default(), hidden, running(withCard("b", 0), 0))
-	answerOn(t, s, "a", 20*time.Millisecond)
-	expectChoice(t, s, prompt(400), "b", "no system shows a card")
+	synctest.Test(t, func(t *testing.T) {
+		hidden := running(withCard("a", 0), 10e9)
+		hidden.Accelerators = []cluster.Accelerator{{Use: cluster.Used}}
+		s := scheduler(t, Default(), hidden, running(withCard("b", 0), 0))
+		answerOn(t, s, "a", 20*time.Millisecond)
+		expectChoice(t, s, prompt(400), "b", "no system shows a card")
 
-	s = scheduler(t, Default(), running(withCard("a", 24e9), 10e9), loaded(ready("older", "m"), "m", 0))
-	answerOn(t, s, "a", 20*time.Millisecond)
-	expectChoice(t, s, prompt(400), "older", "a node of 466aa22 may be a Mac")
+		s = scheduler(t, Default(), running(withCard("a", 24e9), 10e9), loaded(ready("older", "m"), "m", 0))
+		answerOn(t, s, "a", 20*time.Millisecond)
+		expectChoice(t, s, prompt(400), "older", "a node of 466aa22 may be a Mac")
+	})
 }
 
 func TestAModelThatSlipsOffItsCardLosesItsSpeed(t *testing.T) {
@@ -97,7 +103,7 @@ func TestAModelThatSlipsOffItsCardLosesItsSpeed(t *testing.T) {
 		pc, laptop = withCard("pc", 24e9), withCard("laptop", 12e9)
 		time.Sleep(time.Minute)
 		expectChoice(t, s, prompt(400), "laptop", "unloaded a moment ago")
-		time.Sleep(forgivesAfter)
+		time.Sleep(keepAlive)
 		expectChoice(t, s, prompt(400), "pc", "the game may be over")
 	})
 }

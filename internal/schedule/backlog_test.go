@@ -1,0 +1,41 @@
+package schedule
+
+import (
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestTenThousandWaitingRequestsKeepAllNodesBusy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const requests = 10_000
+		takes := map[cluster.NodeID]time.Duration{"fast": time.Second, "slow": 4 * time.Second}
+		var nodes []*cluster.Node
+		for id := range takes {
+			nodes = append(nodes, slots(loaded(ready(id, "m"), "m", 0), 1))
+		}
+		view := cluster.NewView("self", time.Now(), nodes)
+		s := scheduling(t, Default(), Queue{Max: requests}, func() *cluster.View { return view })
+		var clients sync.WaitGroup
+		var served atomic.Int64
+		began := time.Now()
+		for range requests {
+			clients.Go(func() {
+				if lease, err := s.Acquire(t.Context(), prompt(100), nil); err == nil {
+					took := takes[lease.Node.ID]
+					time.Sleep(took)
+					lease.Done(cluster.Outcome{Result: cluster.Answered, First: took, OutputTokens: 100})
+					served.Add(1)
+				}
+			})
+		}
+		clients.Wait()
+		if least := 8000 * time.Second; served.Load() != requests || time.Since(began) > least+least/100 {
+			t.Errorf("%d requests were served in %v, and both nodes together need %v", served.Load(), time.Since(began), least)
+		}
+	})
+}

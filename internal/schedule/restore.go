@@ -1,0 +1,40 @@
+package schedule
+
+import "github.com/ollamamax/ollamamax/internal/cluster"
+
+// Speed is what a gateway has measured of a model in an engine, in the form that outlasts a restart. Times are in seconds.
+type Speed struct {
+	Node    cluster.NodeID `json:"node"`
+	Engine  string         `json:"engine,omitempty"`
+	Model   string         `json:"model"`
+	Token   float64        `json:"token"`   // of a response
+	Prefill float64        `json:"prefill"` // for a token of a prompt
+	Load    float64        `json:"load"`
+	OnCPU   float64        `json:"on_cpu"` // share of the model
+}
+
+// Speeds returns the usual speeds of the cluster's present nodes, in any order.
+func (s *Scheduler) Speeds() (speeds []Speed) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, n := range s.engines {
+		for _, p := range n.pairs {
+			if p.gap > 0 && s.deps.View().Node(id.Node) != nil {
+				speeds = append(speeds, Speed{id.Node, id.Name, p.name, p.gap, p.prefill, p.loadTime, p.onCPU})
+			}
+		}
+	}
+	return speeds
+}
+
+// Restore takes the result of Speeds and skips impossible figures. It must be called before all other methods.
+func (s *Scheduler) Restore(speeds []Speed) {
+	for _, old := range speeds {
+		if old.Token < 1e-6 || min(old.Prefill, old.Load, old.OnCPU) < 0 || max(old.Token, old.Prefill) > 60 || old.Load > 3600 || old.OnCPU > 1 {
+			continue
+		}
+		p := s.engineState(cluster.EngineID{Node: old.Node, Name: old.Engine}).pair(old.Model)
+		p.speed, p.loadTime, p.onCPU = speed{old.Token, old.Prefill}, old.Load, old.OnCPU
+		p.relate(s.model(old.Model))
+	}
+}
