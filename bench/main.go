@@ -102,7 +102,14 @@ func main() {
 		}
 		all[w.name] = byGateway
 	}
-	text := report(all, *rounds)
+	var random string
+	if *only == "" {
+		var err error
+		if random, err = randomWorkloads(ctx); err != nil {
+			log.Fatal(err)
+		}
+	}
+	text := report(all, random, *rounds)
 	fmt.Print(text, render(all, detailTables))
 	if *only != "" {
 		return
