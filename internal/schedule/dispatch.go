@@ -121,7 +121,8 @@ func (s *Scheduler) choose(round *round, r *cluster.Claim, since time.Time, offe
 	if best.free || best.probe || r.Loads || r.Purpose == cluster.ForTakeover {
 		return best
 	}
-	free := quickest(offers, func(o *offer) bool { return o.free || o.probe })
+	// A probe may find no slot, so a long backlog does not justify it.
+	free := quickest(offers, func(o *offer) bool { return o.free || o.probe && o.total() < best.total()+best.wait+best.blocked })
 	if free != nil && free.total() < best.total()+best.backlog(round.now) {
 		if round.now.Sub(since) < slotGrace || round.now.Sub(free.state.freedAt) >= slotGrace {
 			return free
