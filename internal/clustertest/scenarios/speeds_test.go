@@ -128,24 +128,21 @@ func expectWorkToMoveAfterOneLoad(t *testing.T, c *clustertest.Cluster, entry *c
 }
 
 func TestAHedgeDoesNotAbortALongLoadOnAFasterNode(t *testing.T) {
-	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		entry := c.Start(1, slots(1), tokenGap(100*time.Millisecond), loadsIn(40*time.Second))[0]
-		expect(t, 200, entry.Generate("m", "shows how long a load takes"))
-		expectWorkToMoveAfterOneLoad(t, c, entry)
-	})
+	t.Parallel()
+	for name, knownLoad := range map[string]time.Duration{"an equal disk": 40 * time.Second, "a slower disk": 5 * time.Second} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				entry := c.Start(1, slots(1), tokenGap(100*time.Millisecond), loadsIn(knownLoad))[0]
+				expect(t, 200, entry.Generate("m", "shows how long a load takes"))
+				expectWorkToMoveAfterOneLoad(t, c, entry)
+			})
+		})
+	}
 }
 
 func TestAHedgeDoesNotAbortALoadOfUnknownLength(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		expectWorkToMoveAfterOneLoad(t, c, oneSlot(c, loadsIn(40*time.Second)))
-	})
-}
-
-func TestAHedgeDoesNotAbortALoadFromASlowerDisk(t *testing.T) {
-	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		entry := c.Start(1, slots(1), tokenGap(100*time.Millisecond), loadsIn(5*time.Second))[0]
-		expect(t, 200, entry.Generate("m", "shows how long a load takes"))
-		expectWorkToMoveAfterOneLoad(t, c, entry)
 	})
 }
 
