@@ -21,6 +21,8 @@ type Request struct {
 	// Unloads says that the engine unloads the model after the answer, unless another request for the model has
 	// arrived.
 	Unloads bool
+	// HasKeepAlive says that the request names a keep_alive, instead of leaving that to the engine.
+	HasKeepAlive bool
 	// Held is the memory in bytes that the request occupies while it waits.
 	Held int64
 

@@ -76,6 +76,7 @@ const (
 	Truncation                       // the client asks to truncate a prompt that is too long
 	NoTruncation                     // the client forbids that, or only wants the prompt rendered
 	NoKeepAlive                      // the engine is to unload the model afterwards
+	OwnKeepAlive                     // keep_alive, with any value
 	MoreThanUnload                   // a field that could make an engine generate
 	UncommonField                    // a field that some kinds of engine ignore
 	Unstored                         // no engine need store the response of /v1/responses
@@ -209,6 +210,7 @@ func (r *Request) readSetting(name string, value rawjson.Value) {
 	case "stream_options":
 		r.set(StreamUsage, value.Get("include_usage").IsTrue())
 	case "keep_alive":
+		r.set(OwnKeepAlive, string(value) != "null")
 		r.set(NoKeepAlive, (native || r.Route == ChatCompletionsRoute) && isNoTime(value))
 	case "options":
 		r.readOptions(value)

@@ -73,7 +73,7 @@ func (g *Gateway) describePrompt(x *exchange, d *draft) (err error) {
 	d.Refusable = native
 	d.Grows = generates && !d.has(dialect.OwnContext|dialect.Truncation)
 	d.Loads = generates && native && !d.fields.HasPrompt()
-	d.Unloads = d.has(dialect.NoKeepAlive)
+	d.Unloads, d.HasKeepAlive = d.has(dialect.NoKeepAlive), d.has(dialect.OwnKeepAlive)
 	d.Instead = dialect.Instead(d.Path, d.has(dialect.RawPrompt))
 	d.Caller, d.Since = g.caller(x.r), x.began
 	d.Deadline, _ = x.ctx.Deadline()

@@ -49,6 +49,7 @@ func (a *attempt) start(now time.Time) {
 	a.sentAt = now
 	p.breaker.sent(now)
 	p.runnerKnown, p.runner, p.numCtx, p.usedAt = true, r.Runner, r.NumCtx, now
+	p.defaultKeepAlive = !r.HasKeepAlive && (p.defaultKeepAlive || !p.isLoaded(now) && p.loaded == nil)
 	if r.Loads {
 		return
 	}

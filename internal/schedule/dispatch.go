@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -24,20 +25,15 @@ const (
 
 // dispatch gives free slots to waiting requests. It must be called after each change.
 func (s *Scheduler) dispatch(now time.Time) {
-	for len(s.queue.waiters) > 0 {
-		round := &round{view: s.refreshView(now), now: now, recheckIn: recheckEvery}
-		if s.sendNext(round) {
-			continue // with a new round, because the estimates have changed
-		}
-		if s.recheck == nil {
-			s.recheck = time.AfterFunc(round.recheckIn, s.Notify)
-		} else {
-			s.recheck.Reset(round.recheckIn)
-		}
-		return
-	}
 	if s.recheck != nil {
 		s.recheck.Stop()
+	}
+	for len(s.queue.waiters) > 0 { // each request that goes changes the estimates
+		round := &round{view: s.refreshView(now), now: now, recheckIn: recheckEvery}
+		if !s.sendNext(round) {
+			s.recheck = time.AfterFunc(round.recheckIn, s.Notify)
+			return
+		}
 	}
 }
 
@@ -118,6 +114,9 @@ func (s *Scheduler) choose(round *round, r *cluster.Claim, since time.Time, offe
 		}
 	}
 	best := invest(round, r, offers, quickest(offers, nil))
+	if best.probe && best.limit > fewSlots { // it probably waits, so the rule for a backlog applies
+		best = cmp.Or(quickest(offers, func(o *offer) bool { return o.free && o.total() < best.total()+best.backlog(round.now) }), best)
+	}
 	if best.free || best.probe || r.Loads || r.Purpose == cluster.ForTakeover {
 		return best
 	}

@@ -73,12 +73,7 @@ func (s *Scheduler) Explain(r *cluster.Claim) cluster.Explanation {
 }
 
 // risk returns the share by which the penalty raises the other parts of an offer's time.
-func (o *offer) risk() float64 {
-	if rest := o.total() - o.penalty; rest > 0 {
-		return o.penalty / rest
-	}
-	return 0
-}
+func (o *offer) risk() float64 { return o.penalty / cmp.Or(o.total()-o.penalty, math.Inf(1)) }
 
 // reasonsFor returns the reasons why choose has taken an offer.
 func (s *Scheduler) reasonsFor(round *round, taken *offer, r *cluster.Claim) cluster.Choice {

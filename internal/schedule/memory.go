@@ -14,11 +14,12 @@ type memory struct {
 	size   int64           // bytes that the model takes when loaded
 	usedAt time.Time       // last use by this gateway
 
-	renewedAt  time.Time // when its expiry last changed, which shows anybody's use
-	pinned     bool      // it was to stay loaded for ever when a View last showed it
-	everLoaded bool      // see engineState
+	renewedAt        time.Time // when its expiry last changed, which shows anybody's use
+	pinned           bool      // it was to stay loaded for ever when a View last showed it
+	everLoaded       bool      // see engineState
+	defaultKeepAlive bool      // this gateway has loaded it, and no request has named a keep_alive since
 
-	// The View shows loads and evictions late. For those that this gateway causes, assumedLoaded counts until
+	// The View shows loads and evictions late. For those that this gateway causes or hears of, assumedLoaded counts until
 	// assumedUntil, and not loaded. Otherwise the next request would load an evicted model again.
 	assumedUntil  time.Time
 	assumedLoaded bool
@@ -123,6 +124,7 @@ func (n *engineState) applyView(v *cluster.View, shown cluster.Target, now time.
 		key := cluster.CanonicalModel(l.Name)
 		p := n.pair(key)
 		p.loaded, p.pinned = l, l.ExpiresAt.Sub(now) > keptForever
+		p.defaultKeepAlive = p.defaultKeepAlive && p.pinned
 		if was[p] == nil || !was[p].ExpiresAt.Equal(l.ExpiresAt) {
 			p.renewedAt = now
 		}
@@ -149,7 +151,7 @@ func (n *engineState) applyView(v *cluster.View, shown cluster.Target, now time.
 			added += p.size
 		}
 		if old != nil && !p.isLoaded(now) {
-			p.runnerKnown, p.runner, p.numCtx = false, 0, 0
+			p.runnerKnown, p.runner, p.numCtx, p.defaultKeepAlive = false, 0, 0, false
 			p.forgetPrompts()
 		}
 	}
@@ -243,10 +245,11 @@ func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim) bool {
 			wanted--
 		}
 		running = running || v.busy > 0
-		// If the wanted model was pinned here too, the engine probably pins all, as with OLLAMA_KEEP_ALIVE=-1.
-		pinned := v.pinned && (!o.pair.pinned || v == o.pair) || v.loaded == nil && round.peers.loaded > 0
+		awaitedElsewhere := demand >= 1 && waitedBy[own] < 3*float64(s.otherQueues)*load // other gateways' queues may want it
+		pinsAll := v.defaultKeepAlive && o.pair.pinned && v != o.pair                    // as with OLLAMA_KEEP_ALIVE=-1
+		pinned := v.pinned && !pinsAll || v.loaded == nil && round.peers.loaded > 0
 		justUsed := batches && round.now.Sub(v.usedAt).Seconds() < min(2*o.load, 4)
-		inUse = inUse || running || justUsed || wanted > 0 || pinned || slices.Contains(o.Node.Preload, v.name)
+		inUse = inUse || running || justUsed || wanted > 0 || awaitedElsewhere || pinned || slices.Contains(o.Node.Preload, v.name)
 		usedByOthers := round.now.Sub(v.renewedAt) < keepAlive && round.now.Sub(v.usedAt) > keepAlive
 		o.disturbs = o.disturbs || inUse || v.pinned || usedByOthers
 	}

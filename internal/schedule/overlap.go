@@ -117,8 +117,8 @@ func (a *attempt) learnSilence(tokens int, now time.Time) (usual time.Duration) 
 	if a.mayHaveWaited() {
 		return usual
 	}
-	if tokens >= sureTokens { // so that it follows an engine that has become busier
-		best.took += best.took / 32
+	if tokens >= sureTokens { // so that it follows an engine that has become busier; more would count waits as work
+		best.took += best.took / time.Duration(max(32, p.limit*p.limit))
 	}
 	if best.among == 0 || took < best.took {
 		best.took, best.bytes, best.tokens = took, a.freshBytes, tokens

@@ -143,14 +143,11 @@ const manyAccounts = 64
 // serve removes a request that has got a slot, and advances the virtual time.
 func (q *queue) serve(w *waiter) {
 	firstOfKind := slices.IndexFunc(q.waiters, func(other *waiter) bool { return other.kind == w.kind })
-	first, active := q.waiters[firstOfKind].tag, 0
-	if len(q.accounts) > manyAccounts {
-		active = manyAccounts
-	} else {
+	first, active := q.waiters[firstOfKind].tag, manyAccounts
+	if len(q.accounts) <= manyAccounts {
+		active = 0
 		for _, a := range q.accounts {
-			if a.waiting > 0 {
-				active++
-			}
+			active += min(a.waiting, 1)
 		}
 	}
 	q.remove(w)
@@ -235,15 +232,9 @@ func tokenCost(r *cluster.Claim) float64 {
 
 const maxEstimatedOutput = 2048
 
-// priorityWeight returns a priority's share of the slots.
+// priorityWeight returns a priority's share of the slots: 4 if it is high, and a quarter if it is low.
 func priorityWeight(p cluster.Priority) float64 {
-	switch {
-	case p > cluster.Normal:
-		return 4
-	case p < cluster.Normal:
-		return 0.25
-	}
-	return 1
+	return math.Pow(4, float64(cmp.Compare(p, cluster.Normal)))
 }
 
 // queueTime estimates how long a request that gets no slot now will wait at least; 0 if no speed is known. w is its place in the queue, and

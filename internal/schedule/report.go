@@ -117,18 +117,20 @@ func findEntry(report, engine, name string) (value int, found bool) {
 	return 0, false
 }
 
-// reportSlots takes another node's Slots.
-func (n *engineState) reportSlots(report string) {
+// reportSlots takes another node's Slots. They show other gateways' loads and evictions before the View does.
+func (n *engineState) reportSlots(report string, now time.Time) {
 	for _, p := range n.pairs {
-		n.reportModel(report, p)
+		n.reportModel(report, p, now)
 		p.full = p.full && p.reported && p.busy+p.others >= p.limit
 	}
 }
 
-func (n *engineState) reportModel(report string, p *pair) {
+func (n *engineState) reportModel(report string, p *pair, now time.Time) {
 	value, found := findEntry(report, n.id.Name, p.name)
-	if !found {
-		p.reported = false
+	if found != p.reported && p.loadingSince.IsZero() {
+		p.assumedLoaded, p.assumedUntil = found, now.Add(viewLag)
+	}
+	if p.reported = found; !found {
 		return
 	}
 	more := func(suffix string) int {

@@ -319,10 +319,10 @@ func (s *Scheduler) Heard(id cluster.NodeID, busy int, slots string) {
 	s.conversations.hear(id, notes, now)
 	main := s.engineState(cluster.EngineID{Node: id})
 	main.reportBusy(busy, now)
-	main.reportSlots(slots)
+	main.reportSlots(slots, now)
 	if n := s.deps.View().Node(id); n != nil {
 		for _, other := range n.OtherEngines {
-			s.engineState(cluster.EngineID{Node: id, Name: other.Engine.Name}).reportSlots(slots)
+			s.engineState(cluster.EngineID{Node: id, Name: other.Engine.Name}).reportSlots(slots, now)
 		}
 	}
 	s.dispatch(now)
@@ -332,6 +332,7 @@ func (s *Scheduler) Heard(id cluster.NodeID, busy int, slots string) {
 func (s *Scheduler) Notify() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.refreshView(time.Now()) // so that a later pin is not taken for the engine's default
 	s.wakeAwaited()
 	s.doubtContexts()
 	s.noteSilentEngines(time.Now())

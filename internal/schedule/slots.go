@@ -21,6 +21,7 @@ import (
 const (
 	firstBackoff = 5 * time.Second // until the next probe, after one that waited
 	maxBackoff   = 5 * time.Minute
+	fewSlots     = 4 // an engine with more probably has more than it can prove, so its probes never pause
 	// lateAfter is how much later than expected, in seconds, a first token must come to show that the request waited.
 	lateAfter = 0.25
 	// loadEndsWithin is how far apart equal answers end that have waited for the same load.
@@ -104,7 +105,7 @@ func (s *Scheduler) raiseLimit(n *engineState, p *pair, served int, now time.Tim
 
 // planRush lets the window double soon after a probe, if there is little to lose. Requests that wait inside an engine
 // cannot go to another one, and are not in a fair order. Most engines are built for many requests. But an Ollama, and an engine whose
-// requests could go elsewhere, must first show that it serves more than one. An Ollama must also be the only holder of the model.
+// requests could go elsewhere, must first show that it serves more than one. One of several Ollamas gets its share of a backlog.
 func (s *Scheduler) planRush(round *round, o *offer) {
 	n, p := o.state, o.pair
 	if p.rushPlanned || p.reported || !p.waitedAt.IsZero() {
@@ -118,6 +119,8 @@ func (s *Scheduler) planRush(round *round, o *offer) {
 	case p.limit > 1 && (holders == 1 || !queues):
 		rounds := int(maxRushWait/max(cmp.Or(p.silence, p.loadSilence), 1)) / max(holders, 1) // that the last request may have to wait
 		most = min(maxRush, p.limit*min(rounds, maxRushFactor))
+	case p.limit > 1:
+		most = min(4*fewSlots, len(s.queue.waiters)/max(holders, 1))
 	}
 	if p.window() >= most {
 		return
@@ -239,7 +242,7 @@ func (s *Scheduler) learnSlots(a *attempt, o cluster.Outcome, now time.Time) {
 		p.fruitless += min(1, float64(a.modelRequests-limit)/float64(limit))
 		if p.fruitless > float64(p.window()+4) {
 			a.stopProbes(limit, now) // a single probe could prove even less
-			if limit > 4 {           // such an engine probably has more slots than it can prove, and they would idle during a pause
+			if limit > fewSlots {
 				p.probeAt = now
 			}
 		}

@@ -385,3 +385,19 @@ func TestOnlyRequestsThatCanWaitMayBeRefused(t *testing.T) {
 		lease.Done(cluster.Outcome{})
 	}
 }
+
+func TestAnEngineWithManySlotsThatHasLongBeenFullIsNotProbedBesideAFreeOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := scheduler(t, Default(), loaded(ready("fast", "m"), "m", 0), loaded(ready("slow", "m"), "m", 0))
+		fast, slow := pairOn(s, "fast", "m:latest"), pairOn(s, "slow", "m:latest")
+		fast.gap, slow.gap = 0.01, 0.08
+		fast.limit, fast.extra = 16, 16
+		for range 20 {
+			defer s.Try(prompt(1), []cluster.EngineID{{Node: "slow"}}).Done(cluster.Outcome{})
+		}
+		fast.sparedAt = time.Now().Add(-time.Minute)
+		if lease := s.Try(prompt(1), nil); lease == nil || lease.Node.ID != "slow" {
+			t.Errorf("got %+v", lease)
+		}
+	})
+}

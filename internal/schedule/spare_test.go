@@ -55,3 +55,26 @@ func TestTwoModelsDoNotTakeTurnsWhileAThirdIsLoadedTwice(t *testing.T) {
 func pairOn(s *Scheduler, id cluster.NodeID, model string) *pair {
 	return s.engineState(cluster.EngineID{Node: id}).pair(model)
 }
+
+func TestAPinProtectsAModelFromOneThatWasPinnedThereToo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		c := loadedTwice(t, ctx)
+		for _, model := range []string{"x", "y"} {
+			r := named(model)
+			r.HasKeepAlive = true
+			lease, err := c.Acquire(ctx, r, []cluster.EngineID{{Node: "a"}, {Node: "b"}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			c.engines[2].serve(lease, r, 30)
+			time.Sleep(2 * viewLag)
+			c.Explain(r)
+		}
+		c.runClients(ctx, 12, 3*time.Minute, 100, func(int) string { return "x" })
+		if loads := c.engines[2].loads; loads[len(loads)-1] != "y:latest" {
+			t.Errorf("c loaded %v", loads)
+		}
+	})
+}

@@ -35,3 +35,22 @@ func TestEverydaySituationsDoNotLoseToLeastConnections(t *testing.T) {
 		})
 	}
 }
+
+// arrive adds single requests at random times for half an hour, so many a second. They enter through the gateways in turn.
+func (d *draw) arrive(rate float64, gateways int) *draw {
+	r := newDice(1, 4)
+	for at := 0.0; at < 1800; at += r.ExpFloat64() / rate {
+		model := min(r.IntN(len(d.models)), r.IntN(len(d.models)))
+		d.add(clients{count: 1, requests: 1, begin: at, model: model, promptTokens: r.between(100, 4000)})
+		d.sessions[len(d.sessions)-1].requests[0].gateway = len(d.sessions) % gateways
+	}
+	return d
+}
+
+func TestFiveGatewaysDoNotUndoEachOthersLoads(t *testing.T) {
+	d := fixedDraw(2, gpus(0.3, 0.25, 0.38, 0.33, 0.33)).arrive(2.9, 5)
+	d.models[0].load, d.models[1].load = 0.5, 0.5
+	if loads := playSchedulers(t, d).loads; loads > len(d.sessions)*3/10 {
+		t.Errorf("%d requests caused %d loads", len(d.sessions), loads)
+	}
+}
