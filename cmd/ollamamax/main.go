@@ -87,7 +87,7 @@ func root() *cobra.Command {
 		}
 		return usageError{fmt.Errorf("%w: see `%s --help`", err, cmd.CommandPath())}
 	})
-	addGroup(cmd, "Install and run", demoCommand(), serveCommand(), installCommand(), uninstallCommand(), configCommand())
+	addGroup(cmd, "Install and run", demoCommand(), serveCommand(), connectCommand(), installCommand(), uninstallCommand(), configCommand())
 	addGroup(cmd, "Monitoring", statusCommand(), uiCommand(), topCommand(), requestsCommand(), explainCommand(), networkCommand())
 	addGroup(cmd, "Nodes and engines", append(memberCommands(), nodesCommand(), engineCommand(), cacheCommand(), dnsCommand())...)
 	addGroup(cmd, "Models", modelCommands()...)

@@ -78,7 +78,7 @@ func (c TLS) Open(dir string, names []string, log *slog.Logger) (*tls.Config, er
 	if ends := cert.loaded.Leaf.NotAfter; time.Until(ends) < warnAt {
 		log.Warn("the API's certificate expires soon: renew it. With self_signed, delete the certificate and its key, and restart; clients must then trust the new certificate", "ends", ends, "certificate", c.CertFile)
 	}
-	log.Info("the API uses HTTPS", "fingerprint", fmt.Sprintf("%X", sha256.Sum256(cert.loaded.Certificate[0])), "certificate", c.CertFile)
+	log.Info("the API uses HTTPS", "fingerprint", Fingerprint(cert.loaded.Certificate[0]), "certificate", c.CertFile)
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		NextProtos: []string{"http/1.1"}, // as without TLS
@@ -87,6 +87,9 @@ func (c TLS) Open(dir string, names []string, log *slog.Logger) (*tls.Config, er
 		},
 	}, nil
 }
+
+// Fingerprint returns the SHA-256 of a certificate in DER.
+func Fingerprint(der []byte) string { return fmt.Sprintf("%X", sha256.Sum256(der)) }
 
 // current returns the certificate. If the files have changed but do not fit together, as while somebody writes them, it returns the old one.
 func (c *certificate) current(now time.Time) *tls.Certificate {

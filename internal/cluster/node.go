@@ -108,10 +108,12 @@ type Node struct {
 	// StateFormat is the newest format of the State that the node reads; 0 when unknown.
 	StateFormat int `json:"state_format,omitempty"`
 	// Incarnation is that of the State which the node follows.
-	Incarnation uint64            `json:"incarnation,omitempty"`
-	APITLS      bool              `json:"api_tls,omitempty"` // APIAddr speaks HTTPS
-	Labels      map[string]string `json:"labels"`
-	P2PAddrs    []string          `json:"p2p_addrs"` // multiaddrs with the node's id
+	Incarnation uint64 `json:"incarnation,omitempty"`
+	APITLS      bool   `json:"api_tls,omitempty"` // APIAddr speaks HTTPS
+	// APIFingerprint is the SHA-256 of the certificate there, from version 0.4.0 on.
+	APIFingerprint string            `json:"api_fingerprint,omitempty"`
+	Labels         map[string]string `json:"labels"`
+	P2PAddrs       []string          `json:"p2p_addrs"` // multiaddrs with the node's id
 	// PeerAddrs are the addresses at which the node reaches other nodes now. If two nodes both get new addresses, they
 	// find each other through a third one.
 	PeerAddrs map[NodeID][]string `json:"peer_addrs,omitempty"`

@@ -118,6 +118,7 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 			Memory: n.Memory, DiskFree: n.DiskFree, ModelsDiskFree: n.ModelsDiskFree, Load: n.Load, GPUs: n.GPUs, Portable: n.Portable,
 		},
 	}
+	shown.APIFingerprint = n.APIFingerprint
 	shown.StateFormat, shown.Incarnation, shown.HandsOff = n.StateFormat, n.Incarnation, n.HandsOff
 	if r := n.Room; r != nil {
 		shown.Room = &cluster.Room{All: r.All, Fast: r.Fast}

@@ -54,12 +54,12 @@ func (a *attempt) readBeginning(req *request, most int64) (err error) {
 	switch {
 	case a.isStream:
 		err = a.readUntil(func(dialect.Event) (bool, error) { return true, nil })
-		if is[modelError](err) {
+		if is[modelError](err) || is[engineError](err) && isEntry(a.target) {
 			err = nil // the client gets the stream with its error
 		}
 	case judges && req.Infers && !flowing:
 		err = a.readWhole(most, generates)
-		if err == nil {
+		if err == nil && !isEntry(a.target) {
 			a.correctStatus()
 			err = a.runnerError()
 		}

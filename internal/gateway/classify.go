@@ -100,6 +100,7 @@ func (a *attempt) kindOfResponse(req *request) (failover.Kind, error) {
 	status := a.resp.StatusCode
 	_, listed := a.target.Model(req.Key())
 	switch badOutput := a.readModelError(req); {
+	case isEntry(a.target):
 	case a.saysFull():
 		return failover.Unsuited, errors.New("is at capacity")
 	case req.Infers && a.refusesLength():

@@ -42,7 +42,12 @@ func (g *Gateway) takeHeaders(x *exchange, req *request, a *attempt) {
 	}
 	header := x.w.Header()
 	copyHeader(header, a.resp.Header)
+	if isEntry(a.target) {
+		x.takeEntryHeaders(a.resp.Header)
+		return
+	}
 	nameEngine(header, a.target)
+	x.tellRelay(header, a.target, req.Key())
 	header["X-Request-Id"] = []string{x.id}
 	g.noteVersion(header, req, a.target)
 	x.noteCut(req, a)
@@ -101,7 +106,7 @@ func (g *Gateway) copy(x *exchange, req *request, a *attempt) {
 // refresh reads the engine's lists again if the request has changed them. It does so before the client sees the end of the
 // response, so that the client's next request finds the model created, deleted, loaded or unloaded.
 func (g *Gateway) refresh(ctx context.Context, req *request, target cluster.Target) {
-	if req.route.isUnknown() || target.IsReserve() {
+	if isEntry(target) || req.route.isUnknown() || target.IsReserve() {
 		return
 	}
 	if !req.route.changes() && !req.has(dialect.NoKeepAlive) {

@@ -37,9 +37,10 @@ type exchange struct {
 	body         []byte // of the request, without compression
 	failure      string // the error that the client got
 	attempts     int
-	aborted      bool // the response broke off after its first byte
-	clientLeft   bool // before the end of the response
-	local        bool // from another node's gateway
+	aborted      bool      // the response broke off after its first byte
+	clientLeft   bool      // before the end of the response
+	local        bool      // from another node's gateway
+	served       *servedBy // if an entry node has told this relay
 	doubt        doubt
 	spent        spent
 	progress     progress

@@ -30,6 +30,7 @@
 //   - alive.go: a silent stream gets keep-alives.
 //   - added.go, cloud.go: an added engine is never changed, and a prompt that must stay in the cluster does.
 //   - models.go, union.go, unload.go: the routes that list, change and unload models.
+//   - relay.go: the same loop outside the cluster, for `ollamamax connect`.
 //   - requests.go, requests_error.go: operators see the request and its error.
 package gateway
 

@@ -87,6 +87,9 @@ func (j *job) noteSuccessor(failed *failure) {
 
 // leftForStream returns which engines could still serve a stream.
 func (j *job) leftForStream() (left failover.Left) {
+	if isEntry(j.stream.first) { // only the cluster knows
+		return left
+	}
 	v, digest := j.g.deps.View(), j.stream.digest()
 	for _, r := range sortHolders(v, j.req).fit {
 		switch {

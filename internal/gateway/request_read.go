@@ -55,7 +55,7 @@ func (g *Gateway) complete(x *exchange, d *draft) error {
 		if err := g.describePrompt(x, d); err != nil {
 			return err
 		}
-		g.prepareBody(d)
+		g.prepareBody(x, d)
 	}
 	if d.origin == fromPeer {
 		d.Piece, d.turn = x.r.Header.Get(pieceHeader) != "", readTurn(x.r.Header.Get(turnHeader))

@@ -10,7 +10,7 @@ import (
 
 // prepareBody changes a body so that the answer can survive its node. A request that may have to be repeated gets a seed.
 // A request for a long answer in one body becomes a request for a stream, which the gateway folds into that body.
-func (g *Gateway) prepareBody(d *draft) {
+func (g *Gateway) prepareBody(x *exchange, d *draft) {
 	form, generates := dialect.FormOf(d.Path)
 	if !generates || g.cfg().Resume.Attempts == 0 || d.has(dialect.WrongType) {
 		return
@@ -20,7 +20,7 @@ func (g *Gateway) prepareBody(d *draft) {
 	if d.delivery == inOneBody && (short || empty || !g.canFold(d.Model, form)) {
 		return // if its node breaks, the next one simply starts from the beginning
 	}
-	g.addSeed(d)
+	g.addSeed(x, d)
 	if d.delivery == inStream {
 		return
 	}

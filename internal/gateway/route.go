@@ -119,15 +119,18 @@ func (g *Gateway) RegisterUnknown(to Routes) { to.Handle(unknown.path, g.handler
 // cloud.
 var withheld = [...]string{"/api/v1", "/ui", "/metrics", "/healthz", "/readyz", "/api/codex"}
 
+func isWithheld(at string) bool {
+	at = path.Clean(at) + "/"
+	return slices.ContainsFunc(withheld[:], func(route string) bool { return strings.HasPrefix(at, route+"/") })
+}
+
 // forwardUnknown sends a request with an unknown path to the own engine.
 func (g *Gateway) forwardUnknown(x *exchange) {
-	at := path.Clean(x.r.URL.Path) + "/"
-	own := slices.ContainsFunc(withheld[:], func(route string) bool { return strings.HasPrefix(at, route+"/") })
 	self := g.deps.View().SelfNode()
 	who := cluster.CallerOf(x.r.Context())
 	bound := len(who.Models)+len(who.Limits) > 0 // the route may use any model
 	escaped := x.r.URL.RawPath != ""             // the engine might take the path for a known route
-	if own || bound || escaped || self == nil || !self.Engine.Has(x.r.URL.Path) {
+	if isWithheld(x.r.URL.Path) || bound || escaped || self == nil || !self.Engine.Has(x.r.URL.Path) {
 		x.answer(http.StatusNotFound, textType, []byte("404 page not found\n"))
 		return
 	}

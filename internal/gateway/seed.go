@@ -1,8 +1,6 @@
 package gateway
 
 import (
-	"math/rand/v2"
-
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
@@ -13,9 +11,9 @@ import (
 // vLLM takes a slower sampler. So only engines with cluster.Abilities.CheapSeed get a seed that the client has not sent.
 
 // addSeed adds a seed to the body if the answer of such an engine may have to be repeated and could come out different.
-func (g *Gateway) addSeed(d *draft) {
+func (g *Gateway) addSeed(x *exchange, d *draft) {
 	if g.cfg().Resume.Seed && g.needsSeed(&d.request) && !g.hasOwnSeed(d.Model) {
-		d.replace(resume.WithSeed(d.Path, d.text, int(rand.Int32())))
+		d.replace(resume.WithSeed(d.Path, d.text, x.seed()))
 		d.seeded = true
 	}
 }

@@ -32,6 +32,9 @@ func (s Stall) Validate() error {
 
 // watchSilence lets another engine answer when this one is silent.
 func (g *Gateway) watchSilence(a *attempt, second secondEngine) {
+	if isEntry(a.target) {
+		return
+	}
 	stall := g.cfg().Stall
 	if a.lease.Overflow != nil {
 		stall.Ceiling = min(stall.Ceiling, a.lease.OverflowAfter)

@@ -94,6 +94,9 @@ func (s *stream) relay() *failure {
 		switch {
 		case over:
 			return nil
+		case e.Failed && isEntry(a.target):
+			s.passEntryError(e)
+			return nil
 		case e.Failed, e.Garbage:
 			return s.breakAt(e)
 		}

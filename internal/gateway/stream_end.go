@@ -32,6 +32,9 @@ func (s *stream) end() {
 			return
 		}
 	}
+	if isEntry(a.target) {
+		s.x.takeEntryHeaders(a.resp.Trailer)
+	}
 	if len(a.unfollowed()) > 0 {
 		s.g.deps.Log.Warn("the engine sent data after its final chunk; ignoring it", "id", s.x.id, "node", a.target.Name())
 	}

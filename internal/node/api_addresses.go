@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"strings"
 
+	"github.com/ollamamax/ollamamax/internal/access"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
@@ -35,7 +36,18 @@ func (n *Node) secured(plain net.Listener) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
+	n.apiTLS.Store(cfg)
 	return tls.NewListener(plain, cfg), nil
+}
+
+// fingerprint returns that of the API's present certificate, or "".
+func (n *Node) fingerprint() string {
+	cfg := n.apiTLS.Load()
+	if cfg == nil {
+		return ""
+	}
+	cert, _ := cfg.GetCertificate(nil) // never fails
+	return access.Fingerprint(cert.Certificate[0])
 }
 
 // keepName lets machines of the local network reach the cluster by one name until ctx ends.

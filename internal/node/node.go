@@ -9,6 +9,7 @@ package node
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -104,6 +105,7 @@ type Node struct {
 
 	// For clients and operators.
 	listener net.Listener
+	apiTLS   atomic.Pointer[tls.Config]
 	clients  net.Listener // listener, with TLS if the API speaks HTTPS
 	server   *http.Server
 	served   chan error                   // gets the result of the server, once it has been started

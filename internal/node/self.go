@@ -57,6 +57,7 @@ func (n *Node) self() *cluster.Node {
 	}
 	self.Remedies, self.HandsOff = n.worker.Done(), n.settings.Now().Fault.Healing == config.HealingOff
 	kept := cluster.Because(n.worker.Resting())
+	self.APIFingerprint = n.fingerprint()
 	self.BadSettings = n.settings.Mistake()
 	n.describeModels(self)
 	n.describeCache(self)

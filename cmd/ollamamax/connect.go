@@ -1,0 +1,120 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"runtime"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/connect"
+	"github.com/ollamamax/ollamamax/internal/lib/input"
+	"github.com/ollamamax/ollamamax/internal/netx"
+	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
+)
+
+func connectCommand() *cobra.Command {
+	var cfg connect.Config
+	var listen string
+	cmd := &cobra.Command{
+		Use:   "connect [URL]",
+		Short: "Use a cluster at localhost:11434, with failover, without joining it",
+		Long: "Programs on this machine then find the whole cluster where they expect Ollama, and need no API key.\n" +
+			"If a node fails, running responses continue through another exposed node.\n" +
+			"URL is the address of any exposed node, or an invitation link. It is saved with the key, so you can leave both out next time.",
+		Args: func(cmd *cobra.Command, args []string) error {
+			return exactArgs(min(len(args), 1), "one URL, and the API key after --token")(cmd, args)
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 { // the variable may be meant for another cluster than the saved one
+				cfg.URL, cfg.Key = args[0], cmp.Or(cfg.Key, os.Getenv("OLLAMAMAX_TOKEN"))
+			}
+			cfg.Key, cfg.Network = pastedKey(cfg.Key), networkOf(cmd.Context())
+			cfg.DataDir = cmp.Or(input.Path(cfg.DataDir), config.Default().Node.DataDir+"-connect")
+			cfg.Origins = strings.FieldsFunc(input.Unquote(os.Getenv("OLLAMA_ORIGINS")), func(c rune) bool { return c == ',' || c == ' ' })
+			cfg.Log = connectLog(cmd, cmd.ErrOrStderr())
+			return runConnect(cmd.Context(), cfg, listen)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&cfg.Key, "token", "", "your API `KEY` (default: $OLLAMAMAX_TOKEN)")
+	f.StringVar(&listen, "listen", "", "`HOST:PORT` for clients; whoever reaches it uses your API key (default: 127.0.0.1:11434, or 11435 if that is taken)")
+	f.StringVar(&cfg.DataDir, "data-dir", "", "`DIR` for the saved key and list of nodes (default: ~/.ollamamax-connect)")
+	f.StringVar(&cfg.Fingerprint, "fingerprint", "", "`SHA256` of the node's self-signed certificate (default: trust the first one)")
+	return cmd
+}
+
+func connectLog(cmd *cobra.Command, out io.Writer) *slog.Logger {
+	if isTerminal(os.Stderr) {
+		return slog.New(terminalLog{out: out, level: new(slog.LevelVar), adviser: newAdviser(cmd)})
+	}
+	return slog.New(slog.NewTextHandler(out, nil))
+}
+
+// runConnect serves the cluster to this machine's programs until ctx ends.
+func runConnect(ctx context.Context, cfg connect.Config, listen string) error {
+	c, err := connect.Open(ctx, cfg)
+	if errors.Is(err, connect.ErrNoURL) {
+		return usageError{err}
+	}
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	switch names := c.Reachable(ctx); len(names) {
+	case 0:
+	case 1:
+		cfg.Log.Warn("connected to " + names[0] + " only, so there is no failover if it stops: expose another node with --listen :11435")
+	default:
+		cfg.Log.Info("connected to " + strings.Join(names, ", "))
+	}
+	listener, err := listenAsOllama(ctx, cfg, listen)
+	if err != nil {
+		return fmt.Errorf("listen for clients: %w: choose another address, such as --listen 127.0.0.1:11500", err)
+	}
+	if !connect.IsLoopback(listener) {
+		cfg.Log.Warn("whoever reaches " + listener.Addr().String() + " uses the cluster with your API key")
+	}
+	at, try := hostaddr.Local(listener.Addr().String()), "ollama list"
+	if at != ollamaAddress {
+		try = cluster.OllamaAt(runtime.GOOS, "http://"+at, "list")
+	}
+	cfg.Log.Info("the cluster is at http://" + at + "; try it: " + try)
+	return c.Serve(ctx, listener)
+}
+
+const (
+	ollamaAddress = "127.0.0.1:11434"
+	besideOllama  = "127.0.0.1:11435"
+)
+
+// listenAsOllama listens on the given address, or else on Ollama's if that is free.
+func listenAsOllama(ctx context.Context, cfg connect.Config, given string) (net.Listener, error) {
+	if given != "" {
+		return cfg.Network.Listen("tcp", given)
+	}
+	if listener, err := listenIfUnused(ctx, cfg.Network, ollamaAddress); err == nil {
+		return listener, nil
+	}
+	cfg.Log.Warn("port 11434 is in use, probably by a local Ollama, so the cluster gets port 11435; quit that Ollama and start again to use 11434")
+	return listenIfUnused(ctx, cfg.Network, besideOllama)
+}
+
+// listenIfUnused does not take loopback away from a program that listens on all addresses, which macOS and Windows would allow.
+func listenIfUnused(ctx context.Context, network netx.Network, addr string) (net.Listener, error) {
+	if conn, err := netx.DialWithin(network, time.Second)(ctx, "tcp", addr); err == nil {
+		_ = conn.Close()
+		return nil, errors.New(addr + " is in use")
+	}
+	return network.Listen("tcp", addr)
+}

@@ -1,0 +1,104 @@
+package connect
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// call is a client's request at a node, and then the body of its response.
+type call struct {
+	io.ReadCloser
+	of      *Connection
+	url     string // of the node
+	cancel  context.CancelCauseFunc
+	began   time.Time
+	heardAt atomic.Pointer[time.Time] // the node's last sign of life
+}
+
+// RoundTrip is for gateway.Entries.
+func (c *Connection) RoundTrip(r *http.Request) (*http.Response, error) {
+	to, err := url.Parse(r.URL.Host + r.URL.RequestURI())
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancelCause(r.Context())
+	call := &call{ReadCloser: http.NoBody, of: c, url: r.URL.Host, cancel: cancel, began: time.Now()}
+	c.mu.Lock()
+	c.calls[call] = true
+	c.mu.Unlock()
+
+	out := r.WithContext(ctx)
+	out.URL = to
+	c.authorize(out.Header)
+	resp, err := c.transport.RoundTrip(out)
+	if err == nil {
+		call.ReadCloser, resp.Body = resp.Body, call
+		err = c.checkStatus(ctx, call.url, resp.StatusCode)
+	}
+	if err == nil {
+		return resp, nil
+	}
+	_ = call.Close() // only read from
+	if r.Context().Err() == nil {
+		c.dropEntry(call.url)
+	}
+	return nil, err
+}
+
+// authorize adds the API key, unless the client has a key of a cluster itself. It removes what marks the request as a browser's,
+// because the origin was checked here.
+func (c *Connection) authorize(h http.Header) {
+	for _, name := range []string{"Origin", "Referer", "Cookie", "Sec-Fetch-Site", "Sec-Fetch-Mode", "Expect"} {
+		delete(h, name)
+	}
+	if !strings.Contains(h.Get("Authorization")+h.Get("X-Api-Key"), cluster.KeyPrefix) {
+		delete(h, "Authorization")
+		delete(h, "X-Api-Key")
+		setKey(h, c.known().Key)
+	}
+}
+
+func setKey(h http.Header, key string) {
+	if key != "" {
+		h.Set("Authorization", "Bearer "+key)
+	}
+}
+
+// checkStatus returns an error if a status means that this node is of no use and another one is. It may be stopping, or dead behind a proxy.
+func (c *Connection) checkStatus(ctx context.Context, url string, status int) error {
+	unavailable := status >= http.StatusBadGateway && status <= http.StatusGatewayTimeout
+	if unavailable && !c.probe(ctx, url, probeTimeout).useful && c.search(ctx, "", []string{url}).useful {
+		return fmt.Errorf("returned status %d", status)
+	}
+	return nil
+}
+
+func (call *call) hear() { call.heardAt.Store(new(time.Now())) }
+
+func (call *call) Read(b []byte) (int, error) {
+	n, err := call.ReadCloser.Read(b)
+	if n > 0 {
+		call.hear()
+	}
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		call.of.dropEntry(call.url)
+	}
+	return n, err
+}
+
+func (call *call) Close() error {
+	defer call.cancel(nil)
+	call.of.mu.Lock()
+	delete(call.of.calls, call)
+	call.of.mu.Unlock()
+	return call.ReadCloser.Close()
+}

@@ -1,0 +1,130 @@
+// Package connect gives a machine that is no member a local Ollama endpoint for a whole cluster. It has only an API key.
+//
+// The gateway's relay serves the clients and resumes their streams. This package finds the entry nodes for it, and carries the requests.
+//
+// Invariants: the API key goes only to an address that has shown a known node id, and never over HTTP if the cluster's URL has HTTPS.
+// A node that is only slow keeps its requests.
+//
+// Start reading at Open, then Connection.Choose and Connection.RoundTrip.
+package connect
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+
+	"github.com/ollamamax/ollamamax/internal/access"
+	"github.com/ollamamax/ollamamax/internal/gateway"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+	"github.com/ollamamax/ollamamax/internal/netx"
+)
+
+// Config says to which cluster to connect.
+type Config struct {
+	// URL is the address of a node, perhaps with /key/KEY, or an invitation link. Without it, the saved cluster is used.
+	URL string
+	Key string
+	// Fingerprint is the SHA-256 of the certificate that URL must have. Without it, the first self-signed one is pinned.
+	Fingerprint string
+	DataDir     string
+	// Origins are the web pages that may send requests, besides this machine's own.
+	Origins []string
+	Network netx.Network
+	Log     *slog.Logger
+}
+
+// Connection is the way into one cluster.
+type Connection struct {
+	cfg       Config
+	transport *http.Transport
+	searches  singleflight.Group
+	written   []byte // to File, last
+
+	mu        sync.Mutex
+	saved     saved
+	entry     address   // in use; the zero value if one must be found
+	checkedAt time.Time // when entry last showed its id, by the wall clock, which goes on while a laptop sleeps
+	calls     map[*call]bool
+}
+
+// stopGrace is how long running responses may go on after the context of Serve has ended.
+const stopGrace = 10 * time.Second
+
+// Serve serves clients until ctx ends.
+func (c *Connection) Serve(ctx context.Context, listener net.Listener) error {
+	handler, err := c.handler(IsLoopback(listener))
+	if err != nil {
+		return err
+	}
+	timeouts := gateway.Default().Timeouts
+	server := &http.Server{
+		Handler: handler, ReadHeaderTimeout: timeouts.Header, IdleTimeout: timeouts.Idle, MaxHeaderBytes: 64 << 10,
+		ErrorLog: slog.NewLogLogger(c.cfg.Log.Handler(), slog.LevelWarn),
+	}
+	ctx, stop := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer stop()
+	running.Go(func() { c.keepLearning(ctx) })
+	running.Go(func() { periodic.Every(ctx, watchEvery, func() { c.watch(ctx) }) })
+	running.Go(func() {
+		<-ctx.Done()
+		grace, cancel := context.WithTimeout(context.Background(), stopGrace)
+		defer cancel()
+		_ = server.Shutdown(grace) // Close ends what is left
+		_ = server.Close()
+	})
+	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+		return err
+	}
+	return nil
+}
+
+// Close closes the idle connections to nodes.
+func (c *Connection) Close() { c.transport.CloseIdleConnections() }
+
+// IsLoopback reports whether only this machine can reach a listener.
+func IsLoopback(listener net.Listener) bool {
+	host, _, _ := net.SplitHostPort(listener.Addr().String())
+	return net.ParseIP(host).IsLoopback()
+}
+
+func (c *Connection) handler(loopback bool) (http.Handler, error) {
+	relay, err := gateway.NewRelay(c.cfg.Log, c)
+	if err != nil {
+		return nil, err
+	}
+	serve := func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case access.UnderForeignName(r): // a node would accept a valid key, but here every request gets one
+			http.Error(w, "this host name or origin is not allowed: use localhost, or add the origin to OLLAMA_ORIGINS", http.StatusForbidden)
+		case r.URL.Path == "/healthz":
+			_, _ = w.Write([]byte("ok\n"))
+		case r.URL.Path == "/readyz":
+			c.serveReady(w, r)
+		default:
+			relay.ServeHTTP(w, r)
+		}
+	}
+	noMembers := func() []string { return nil }
+	return access.Door(c.cfg.Network, access.Config{AllowedOrigins: c.cfg.Origins}, loopback, noMembers, http.HandlerFunc(serve)), nil
+}
+
+// serveReady responds with the entry node and the number of nodes that respond.
+func (c *Connection) serveReady(w http.ResponseWriter, r *http.Request) {
+	reached := c.Reachable(r.Context())
+	_, name, err := c.Choose(nil)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(map[string]any{"entry": name, "nodes": len(reached)}) // the client may be gone
+}

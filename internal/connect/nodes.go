@@ -1,0 +1,191 @@
+package connect
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/lib/bounded"
+	"github.com/ollamamax/ollamamax/internal/lib/input"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
+)
+
+// File is the name of the saved cluster in the data directory.
+const File = "connect.json"
+
+const (
+	learnEvery = 30 * time.Second
+	askTimeout = 10 * time.Second
+	maxNodes   = 256
+	maxList    = 64 << 20 // bytes of a node's response
+	maxFile    = 1 << 20
+)
+
+var errKey = errors.New("the cluster needs a valid API key")
+
+// saved is the content of File.
+type saved struct {
+	URL         string `json:"url"`
+	Key         string `json:"key,omitempty"`
+	Fingerprint string `json:"fingerprint,omitempty"` // of the certificate at URL, unless the system trusts that
+	// ProbeWithKey says that URL shows its node id only to a key, as a node behind a reverse proxy does.
+	ProbeWithKey bool   `json:"probe_with_key,omitempty"`
+	Nodes        []node `json:"nodes"`
+}
+
+// node has the fields of a cluster.Node that lead to its API.
+type node struct {
+	ID          cluster.NodeID `json:"id"`
+	Name        string         `json:"name"`
+	Addr        string         `json:"api_addr"`
+	TLS         bool           `json:"api_tls,omitempty"`
+	Fingerprint string         `json:"api_fingerprint,omitempty"`
+}
+
+// urls returns the addresses that may get the key.
+func (s saved) urls() []string {
+	urls := []string{s.URL}
+	for _, n := range s.Nodes {
+		addr, exposed := (&cluster.Node{APIAddr: n.Addr}).OnNetwork()
+		url := cluster.Scheme(n.TLS) + addr.String()
+		if exposed && (n.TLS || !isHTTPS(s.URL)) && !slices.Contains(urls, url) {
+			urls = append(urls, url)
+		}
+	}
+	return urls
+}
+
+// known returns the cluster as it is known now.
+func (c *Connection) known() saved {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.saved
+}
+
+// load returns the saved cluster, or the zero value.
+func (c *Connection) load() (s saved, err error) {
+	file := filepath.Join(c.cfg.DataDir, File)
+	c.written, err = input.ReadFile(file, maxFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return s, nil
+	}
+	if err == nil {
+		err = bounded.Unmarshal(c.written, &s)
+	}
+	if err != nil {
+		return saved{}, fmt.Errorf("read %s: %w: run `ollamamax connect URL --token KEY` to replace it", file, err)
+	}
+	return s, nil
+}
+
+func (c *Connection) save() error {
+	text, err := json.MarshalIndent(c.known(), "", "  ")
+	if err != nil || bytes.Equal(text, c.written) {
+		return err
+	}
+	if err := atomicfile.Write(filepath.Join(c.cfg.DataDir, File), text); err != nil {
+		return fmt.Errorf("save the list of nodes: %w", err)
+	}
+	c.written = text
+	return nil
+}
+
+// keepLearning follows the cluster's members until ctx ends.
+func (c *Connection) keepLearning(ctx context.Context) {
+	var last error
+	periodic.Every(ctx, learnEvery, func() {
+		err := c.learn(ctx)
+		isNew := last == nil || errors.Is(err, errKey) != errors.Is(last, errKey)
+		if err != nil && isNew && ctx.Err() == nil {
+			c.cfg.Log.Warn("cannot update the list of nodes", "err", err)
+		}
+		last = err
+	})
+}
+
+func (c *Connection) learn(ctx context.Context) error {
+	entry, err := c.findEntry(ctx, nil)
+	if err != nil {
+		return err
+	}
+	return c.learnFrom(ctx, entry.url)
+}
+
+// learnFrom saves the members that one node lists.
+func (c *Connection) learnFrom(ctx context.Context, url string) error {
+	var list struct {
+		Nodes []node `json:"nodes"`
+	}
+	status, err := c.ask(ctx, question{url: url + "/api/v1/nodes", key: c.known().Key}, &list)
+	switch {
+	case status == http.StatusUnauthorized, status == http.StatusForbidden:
+		c.dropEntry(url) // it may have left the cluster
+		return fmt.Errorf("%w: run `ollamamax connect %s --token KEY` (%w)", errKey, c.known().URL, err)
+	case err != nil:
+		return fmt.Errorf("ask %s for its nodes: %w", url, err)
+	case len(list.Nodes) == 0:
+		return notANode(url)
+	}
+	nodes := list.Nodes[:min(len(list.Nodes), maxNodes)]
+	c.mu.Lock()
+	for i, n := range nodes {
+		// A node that has just started does not know the addresses of those that are away.
+		if old := slices.IndexFunc(c.saved.Nodes, func(old node) bool { return old.ID == n.ID }); old >= 0 && n.Addr == "" {
+			nodes[i] = c.saved.Nodes[old]
+		}
+	}
+	c.saved.Nodes = nodes
+	c.mu.Unlock()
+	return c.save()
+}
+
+// question is a request of this package's own: a POST if it has a body.
+type question struct {
+	url, key string
+	body     any
+}
+
+// ask decodes the response into result, whatever its status. The status is 0 without a response. Redirects are not followed.
+func (c *Connection) ask(ctx context.Context, q question, result any) (status int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	method, body := http.MethodGet, []byte(nil)
+	if q.body != nil {
+		method = http.MethodPost
+		body, _ = json.Marshal(q.body) // it has only strings
+	}
+	r, err := http.NewRequestWithContext(ctx, method, q.url, bytes.NewReader(body))
+	if err != nil {
+		return 0, err
+	}
+	r.Header.Set("Content-Type", "application/json")
+	setKey(r.Header, q.key)
+	resp, err := c.transport.RoundTrip(r)
+	if err != nil {
+		return 0, err
+	}
+	defer resp.Body.Close()
+	text, err := bounded.ReadAll(resp.Body, maxList)
+	if err == nil {
+		err = bounded.Unmarshal(text, result)
+	}
+	if resp.StatusCode < http.StatusMultipleChoices {
+		return resp.StatusCode, err
+	}
+	var refusal api.ErrorBody
+	if bounded.Unmarshal(text, &refusal) == nil && refusal.Error != nil {
+		return resp.StatusCode, errors.New(plaintext.Line(refusal.Error.Error()))
+	}
+	return resp.StatusCode, fmt.Errorf("status %d", resp.StatusCode)
+}

@@ -1,0 +1,76 @@
+package connect
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/netx/socket"
+)
+
+// A node that loses its power or its cable closes no connection. So a node whose responses are all silent is asked whether it lives.
+// It loses its requests only if it misses two probes while another node responds between them. Otherwise this machine's own network
+// may be away for a moment, which TCP survives.
+
+const (
+	watchEvery   = time.Second
+	probeTimeout = 2 * time.Second
+	giveUpAfter  = 2 * time.Minute // of silence from all nodes
+)
+
+var errSilent = errors.New("the node has stopped responding")
+
+// watch ends the calls at nodes that have disappeared.
+func (c *Connection) watch(ctx context.Context) {
+	for url, silence := range c.silences() {
+		if silence < watchEvery || c.lives(ctx, url) {
+			continue
+		}
+		if c.search(ctx, "", []string{url}).useful || silence > giveUpAfter {
+			c.abandonUnlessAlive(ctx, url)
+		}
+	}
+}
+
+func (c *Connection) abandonUnlessAlive(ctx context.Context, url string) {
+	if !c.lives(ctx, url) && ctx.Err() == nil {
+		c.dropEntry(url)
+		c.transport.CloseIdleConnections()
+		c.eachCall(url, func(call *call) { call.cancel(errSilent) })
+	}
+}
+
+// lives reports whether a node responds to a probe, or sends anything else meanwhile. A node that has closed its port is there too:
+// it finishes its requests before it stops.
+func (c *Connection) lives(ctx context.Context, url string) bool {
+	if err := c.probe(ctx, url, probeTimeout).err; err == nil || socket.Refused(err) {
+		c.eachCall(url, (*call).hear)
+	}
+	return c.silences()[url] < watchEvery
+}
+
+// silences returns how long each node with calls has been silent: since its last sign of life, or the start of its oldest call.
+func (c *Connection) silences() map[string]time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	silences := map[string]time.Duration{}
+	for call := range c.calls {
+		silences[call.url] = max(silences[call.url], time.Since(call.began))
+	}
+	for call := range c.calls {
+		if at := call.heardAt.Load(); at != nil {
+			silences[call.url] = min(silences[call.url], time.Since(*at))
+		}
+	}
+	return silences
+}
+
+func (c *Connection) eachCall(url string, do func(*call)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for call := range c.calls {
+		if call.url == url {
+			do(call)
+		}
+	}
+}

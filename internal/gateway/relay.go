@@ -1,0 +1,141 @@
+package gateway
+
+import (
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
+)
+
+// A relay is a gateway outside the cluster, whose engines are the cluster's entry nodes. It runs the same failover loop, but only for
+// a lost connection. An entry node has already scheduled, hedged and retried, so its errors are final, and its silence is no failure.
+// The relay changes no body. Two headers give it what it needs to resume a response; nodes before 0.4.0 ignore them.
+
+const (
+	// seedHeader has the seed that a node is to use if it adds one, so that a second entry node adds the same.
+	seedHeader = "X-Failover-Seed"
+	// servedHeader is in the response to such a request. It has a servedBy.
+	servedHeader = "X-Ollamamax-Served"
+	servedFormat = "%q %q"
+)
+
+// servedBy is the engine and the model behind an entry node's response.
+type servedBy struct {
+	continues cluster.Continuation
+	digest    string
+}
+
+// NewRelay returns the handler of a relay. It has no management API.
+func NewRelay(log *slog.Logger, entries Entries) (http.Handler, error) {
+	cfg := Default()
+	cfg.Resume.Attempts = 10 // a laptop may change networks often, and no prompt can crash an entry node
+	g, err := New(cfg, relayDeps(Deps{Log: log, Registry: prometheus.NewRegistry()}, entries))
+	if err != nil {
+		return nil, err
+	}
+	mux := http.NewServeMux()
+	for _, rt := range append(routes(), new(*unknown)) {
+		rt.serve, rt.missing = (*Gateway).relay, nil
+		mux.Handle(rt.path, g.handler(rt))
+	}
+	return mux, nil
+}
+
+// relay sends a request to an entry node.
+func (g *Gateway) relay(x *exchange) {
+	req, err := g.readForRelay(x)
+	if err == nil {
+		defer x.keepAlive(req).close()
+		g.budget.earn()
+		err = (&job{g: g, x: x, req: req, claim: req.claim()}).run()
+	}
+	if err != nil {
+		g.fail(x, err)
+	}
+}
+
+// readForRelay reads as much of a request as resuming needs.
+func (g *Gateway) readForRelay(x *exchange) (*request, error) {
+	switch {
+	case x.route.isUnknown() && isWithheld(x.r.URL.Path):
+		return nil, refuse(http.StatusNotFound,
+			"this is `ollamamax connect`, which serves only the Ollama, OpenAI and Anthropic APIs: use the address of a node")
+	case x.r.ContentLength == 0:
+		return newDraft(x).done(), nil
+	case x.route.isUnknown(), strings.HasPrefix(x.route.path, "/api/blobs/"):
+		d := g.streamed(x)
+		d.delivery = inStream
+		return d.done(), nil
+	}
+	body, err := g.readBody(x)
+	if err != nil {
+		return nil, err
+	}
+	d := newDraft(x)
+	d.body, d.encoding, d.Infers = rawjson.Pieces{body}, x.r.Header.Get("Content-Encoding"), x.route.infers()
+	if _, generates := dialect.FormOf(d.Path); !generates {
+		d.delivery = inStream // the response may be one
+		return d.done(), nil
+	}
+	hold := func(more int64) error { return g.bodies.reserve(x, int64(len(body))+more, "") }
+	_ = d.readJSON(x.r, body, hold) // the entry node reports what is wrong
+	d.Loads = dialect.DialectOf(d.Path) == dialect.OllamaDialect && !d.fields.HasPrompt()
+	x.r.Header.Set(seedHeader, strconv.Itoa(int(rand.Int32())))
+	return d.done(), nil
+}
+
+// seed returns the seed for a request that has none.
+func (x *exchange) seed() int {
+	if seed, err := strconv.ParseUint(x.r.Header.Get(seedHeader), 10, 31); err == nil {
+		return int(seed)
+	}
+	return int(rand.Int32())
+}
+
+// tellRelay sets servedHeader if the client is a relay.
+func (x *exchange) tellRelay(header http.Header, t cluster.Target, canonical string) {
+	if x.r.Header.Get(seedHeader) == "" {
+		return
+	}
+	model, _ := t.Model(canonical)
+	if t.IsReserve() { // no holder has that digest
+		model.Digest = ""
+	}
+	header.Set(servedHeader, fmt.Sprintf(servedFormat, t.Engine.Can().Continues, model.Digest))
+}
+
+// takeEntryHeaders passes on the headers or trailers that an entry node has added, and keeps the rest of the response on the same model.
+func (x *exchange) takeEntryHeaders(from http.Header) {
+	for key, values := range from {
+		if strings.HasPrefix(key, "X-Ollamamax-") && key != servedHeader {
+			x.w.Header()[key] = values
+		}
+	}
+	var by servedBy
+	if _, err := fmt.Sscanf(from.Get(servedHeader), servedFormat, &by.continues, &by.digest); err == nil {
+		x.served = &by
+		x.r.Header.Set(cluster.DigestHeader, by.digest)
+	}
+}
+
+// passEntryError ends a stream with the entry node's own error records, if they have the client's format.
+func (s *stream) passEntryError(e dialect.Event) {
+	a := s.from
+	if form, _ := dialect.FormOf(s.req.Path); a.form != form {
+		s.fail(e.Message)
+		return
+	}
+	for a.err == nil && a.readMore() == nil {
+	}
+	s.releaseHalf()
+	s.sink.pass(a.unfollowed(), e)
+	s.flush()
+}

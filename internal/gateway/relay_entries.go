@@ -1,0 +1,58 @@
+package gateway
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// Entries are the entry nodes of a relay.
+type Entries interface {
+	// Choose returns a node that responds and is not in tried. It may take some seconds. Its error is for the client.
+	Choose(tried []cluster.EngineID) (id cluster.NodeID, name string, err error)
+	// RoundTripper carries a request to the node whose id is the URL's host. It must end the request if that node disappears.
+	http.RoundTripper
+}
+
+// relayDeps completes the Deps of a relay, which knows nothing of models.
+func relayDeps(deps Deps, entries Entries) Deps {
+	empty := cluster.NewView("", time.Now(), nil)
+	deps.View = func() *cluster.View { return empty }
+	deps.Scheduler, deps.Peers = entryScheduler{entries: entries}, entries
+	return deps
+}
+
+// entryScheduler leases entry nodes, each as an Ollama with any number of slots.
+type entryScheduler struct {
+	Scheduler // nil: a relay calls no other methods than those below
+	entries   Entries
+}
+
+var entryEngine = &cluster.Engine{
+	Condition: cluster.EngineReady,
+	Abilities: &cluster.Abilities{AnyRoute: true, Stores: true, Continues: cluster.ByRendering},
+}
+
+func (s entryScheduler) Acquire(_ context.Context, _ *cluster.Claim, tried []cluster.EngineID) (*cluster.Lease, error) {
+	id, name, err := s.entries.Choose(tried)
+	switch {
+	case err != nil && len(tried) > 0: // the loop may then try the same node once more
+		return nil, cluster.ErrNobody
+	case err != nil:
+		return nil, &cluster.NoRoomError{Why: err.Error()}
+	}
+	node := &cluster.Node{ID: id, Name: name, EngineState: cluster.EngineState{Engine: entryEngine}}
+	return &cluster.Lease{Target: node.Main(), Done: func(cluster.Outcome) {}}, nil
+}
+
+func (s entryScheduler) Try(c *cluster.Claim, tried []cluster.EngineID) *cluster.Lease {
+	lease, _ := s.Acquire(context.Background(), c, tried)
+	return lease
+}
+
+func (entryScheduler) Shed(string, int64) bool { return false }
+
+// isEntry reports whether a target is an entry node of a relay.
+func isEntry(t cluster.Target) bool { return t.Engine == entryEngine }
