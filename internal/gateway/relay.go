@@ -43,7 +43,9 @@ func NewRelay(log *slog.Logger, entries Entries) (http.Handler, error) {
 	}
 	mux := http.NewServeMux()
 	for _, rt := range append(routes(), new(*unknown)) {
-		rt.serve, rt.missing = (*Gateway).relay, nil
+		if rt.path != "/{$}" { // `ollama` asks there first, with HEAD, and could not show the text of an error
+			rt.serve = (*Gateway).relay
+		}
 		mux.Handle(rt.path, g.handler(rt))
 	}
 	return mux, nil

@@ -26,8 +26,7 @@ func relayDeps(deps Deps, entries Entries) Deps {
 
 // entryScheduler leases entry nodes, each as an Ollama with any number of slots.
 type entryScheduler struct {
-	Scheduler // nil: a relay calls no other methods than those below
-	entries   Entries
+	entries Entries
 }
 
 var entryEngine = &cluster.Engine{
@@ -52,7 +51,15 @@ func (s entryScheduler) Try(c *cluster.Claim, tried []cluster.EngineID) *cluster
 	return lease
 }
 
-func (entryScheduler) Shed(string, int64) bool { return false }
+// A relay has no aliases, no queue and no engine of its own.
+
+func (entryScheduler) Resolve(string) []string                    { return nil }
+func (entryScheduler) Shed(string, int64) bool                    { return false }
+func (entryScheduler) Explain(*cluster.Claim) cluster.Explanation { return cluster.Explanation{} }
+
+func (entryScheduler) Admit(*cluster.Claim, cluster.Target, bool) (*cluster.Lease, cluster.Slots) {
+	return nil, cluster.Slots{}
+}
 
 // isEntry reports whether a target is an entry node of a relay.
 func isEntry(t cluster.Target) bool { return t.Engine == entryEngine }
