@@ -25,6 +25,20 @@ type Config struct {
 	AllowedOrigins []string `yaml:"allowed_origins"`
 }
 
+// KeylessDoor is Door for a server that has no keys of its own, and lends one to every request. It refuses what Door would only mark.
+func KeylessDoor(n netx.Network, cfg Config, loopback bool, next http.Handler) http.Handler {
+	refuse := func(w http.ResponseWriter, _ string, status int) {
+		http.Error(w, "this host name or origin is not allowed: use localhost, or add the origin to OLLAMA_ORIGINS", status)
+	}
+	return door(n, cfg, loopback, func() []string { return nil }, refuse, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if UnderForeignName(r) {
+			refuse(w, "", http.StatusForbidden)
+			return
+		}
+		next.ServeHTTP(w, r)
+	}))
+}
+
 // ownOrigins are the origins that Ollama always allows: the machine itself, and desktop programs.
 var ownOrigins = [...]string{
 	"http://localhost", "https://localhost", "http://localhost:*", "https://localhost:*",
@@ -56,6 +70,10 @@ const exposedHeaders = "X-Ollamamax-Node,X-Request-Id,Retry-After,X-RateLimit-Li
 // members returns the APIs of the members as HOST:PORT. If the network can reach this node, pages of other members may call it too: a page
 // continues here when its own machine fails.
 func Door(n netx.Network, cfg Config, loopback bool, members func() []string, next http.Handler) http.Handler {
+	return door(n, cfg, loopback, members, http.Error, next)
+}
+
+func door(n netx.Network, cfg Config, loopback bool, members func() []string, refuse func(http.ResponseWriter, string, int), next http.Handler) http.Handler {
 	hostname, _ := os.Hostname() // on an error, requests must use another name for this machine
 	hostname = strings.ToLower(hostname)
 	origins := append(ownOrigins[:], cfg.AllowedOrigins...)
@@ -71,7 +89,7 @@ func Door(n netx.Network, cfg Config, loopback bool, members func() []string, ne
 		strict := ownAPI && fromBrowser(r)
 		if loopback && (!localHost(n, r.Host, hostname) || strict && !loopbackHost(r.Host)) {
 			if !mayHaveKey(r) && !beforeSignIn(r) && !isPreflight(r) {
-				http.Error(w, foreignHost, http.StatusForbidden)
+				refuse(w, foreignHost, http.StatusForbidden)
 				return
 			}
 			r = markForeign(r, foreignHost)
@@ -97,7 +115,7 @@ func Door(n netx.Network, cfg Config, loopback bool, members func() []string, ne
 		case mayBeOwnPage(r):
 			r = markForeign(r, foreignOrigin)
 		default:
-			http.Error(w, foreignOrigin, http.StatusForbidden)
+			refuse(w, foreignOrigin, http.StatusForbidden)
 			return
 		}
 		for key := range r.Header {

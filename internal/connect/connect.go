@@ -102,19 +102,16 @@ func (c *Connection) handler(loopback bool) (http.Handler, error) {
 		return nil, err
 	}
 	serve := func(w http.ResponseWriter, r *http.Request) {
-		switch {
-		case access.UnderForeignName(r): // a node would accept a valid key, but here every request gets one
-			http.Error(w, "this host name or origin is not allowed: use localhost, or add the origin to OLLAMA_ORIGINS", http.StatusForbidden)
-		case r.URL.Path == "/healthz":
+		switch r.URL.Path {
+		case "/healthz":
 			_, _ = w.Write([]byte("ok\n"))
-		case r.URL.Path == "/readyz":
+		case "/readyz":
 			c.serveReady(w, r)
 		default:
 			relay.ServeHTTP(w, r)
 		}
 	}
-	noMembers := func() []string { return nil }
-	return access.Door(c.cfg.Network, access.Config{AllowedOrigins: c.cfg.Origins}, loopback, noMembers, http.HandlerFunc(serve)), nil
+	return access.KeylessDoor(c.cfg.Network, access.Config{AllowedOrigins: c.cfg.Origins}, loopback, http.HandlerFunc(serve)), nil
 }
 
 // serveReady responds with the entry node and the number of nodes that respond.

@@ -28,7 +28,7 @@ type aliveWriter struct {
 	x       *exchange
 	to      http.ResponseWriter
 	form    dialect.Form
-	model   string      // canonical
+	req     *request
 	pending http.Header // what the handler sees; only it uses this map
 
 	mu      writeLock
@@ -60,7 +60,7 @@ func (x *exchange) keepAlive(req *request) *aliveWriter {
 	case x.r.UserAgent() == cluster.ReserveAgent: // another cluster keeps its own client, and acts on the status
 		return nil
 	}
-	w := &aliveWriter{x: x, to: x.w, form: form, model: req.Key(), pending: maps.Clone(x.w.Header()), wrote: time.Now()}
+	w := &aliveWriter{x: x, to: x.w, form: form, req: req, pending: maps.Clone(x.w.Header()), wrote: time.Now()}
 	w.mu = make(writeLock, 1)
 	first := quietLimit
 	if req.Leaving != cluster.Stays {
@@ -152,7 +152,7 @@ func (w *aliveWriter) beginEarly() {
 	h.Set("X-Accel-Buffering", "no") // else nginx keeps the signs from its own client
 	if at := p.target.Load(); at != nil && !p.waiting.Load() && !isEntry(*at) {
 		nameEngine(h, *at)
-		w.x.tellRelay(h, *at, w.model)
+		w.x.tellRelay(h, *at, w.req)
 		if context := p.cutting.Load(); context > 0 {
 			h.Set(cutHeader, strconv.FormatInt(context, 10))
 		}

@@ -88,6 +88,9 @@ func (s *stream) firstWindow() int { return max(s.window, s.g.contextOn(s.first,
 
 // continueOn has a leased engine go on with the response, while ctx lasts.
 func (r *resumer) continueOn(ctx context.Context, granted grant, h hedging) (*continuation, *failure) {
+	if by := r.x.served; by != nil {
+		granted.Target = by.behind(granted.Target, r.req.Model)
+	}
 	memory := loan{of: &r.g.bodies}
 	defer memory.giveBack()
 	plan, err := r.plan(ctx, granted.Lease, &memory)

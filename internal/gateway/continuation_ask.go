@@ -71,11 +71,7 @@ const maxShown = 64 << 20
 // facts returns what resume must know about a node's model. An Ollama is asked once for each digest.
 func (r *resumer) facts(ctx context.Context, lease *cluster.Lease) (resume.Facts, error) {
 	model, _ := lease.Model(r.req.Key())
-	way := lease.Engine.Can().Continues
-	if by := r.x.served; by != nil {
-		way, model.Digest = by.continues, by.digest
-	}
-	if way != cluster.ByRendering {
+	if way := lease.Engine.Can().Continues; way != cluster.ByRendering {
 		return resume.Facts{Continues: way}, nil
 	}
 	if known, ok := r.g.shown.Load(model.Digest); ok && model.Digest != "" {

@@ -47,7 +47,7 @@ func (g *Gateway) takeHeaders(x *exchange, req *request, a *attempt) {
 		return
 	}
 	nameEngine(header, a.target)
-	x.tellRelay(header, a.target, req.Key())
+	x.tellRelay(header, a.target, req)
 	header["X-Request-Id"] = []string{x.id}
 	g.noteVersion(header, req, a.target)
 	x.noteCut(req, a)

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -24,13 +25,23 @@ const (
 	seedHeader = "X-Failover-Seed"
 	// servedHeader is in the response to such a request. It has a servedBy.
 	servedHeader = "X-Ollamamax-Served"
-	servedFormat = "%q %q"
+	servedFormat = "%q %q %q"
 )
 
 // servedBy is the engine and the model behind an entry node's response.
 type servedBy struct {
 	continues cluster.Continuation
 	digest    string
+	route     string // on which the engine got the request
+}
+
+// behind returns an entry node as that engine, so that a response is resumed in a way that the engine knows.
+func (by *servedBy) behind(entry cluster.Target, model string) cluster.Target {
+	can := cluster.Abilities{AnyRoute: by.continues == cluster.ByRendering, Stores: true, Continues: by.continues}
+	node := *entry.Node
+	node.Engine = &cluster.Engine{Product: entryProduct, Routes: []string{by.route}, Abilities: &can}
+	node.Models = []cluster.Model{{Name: model, Digest: by.digest}}
+	return node.Main()
 }
 
 // NewRelay returns the handler of a relay. It has no management API.
@@ -90,6 +101,8 @@ func (g *Gateway) readForRelay(x *exchange) (*request, error) {
 	hold := func(more int64) error { return g.bodies.reserve(x, int64(len(body))+more, "") }
 	_ = d.readJSON(x.r, body, hold) // the entry node reports what is wrong
 	d.Loads = dialect.DialectOf(d.Path) == dialect.OllamaDialect && !d.fields.HasPrompt()
+	d.Instead = dialect.Instead(d.Path, d.has(dialect.RawPrompt))
+	x.setModel(d.Model)
 	x.r.Header.Set(seedHeader, strconv.Itoa(int(rand.Int32())))
 	return d.done(), nil
 }
@@ -103,15 +116,15 @@ func (x *exchange) seed() int {
 }
 
 // tellRelay sets servedHeader if the client is a relay.
-func (x *exchange) tellRelay(header http.Header, t cluster.Target, canonical string) {
+func (x *exchange) tellRelay(header http.Header, t cluster.Target, req *request) {
 	if x.r.Header.Get(seedHeader) == "" {
 		return
 	}
-	model, _ := t.Model(canonical)
+	model, _ := t.Model(req.Key())
 	if t.IsReserve() { // no holder has that digest
 		model.Digest = ""
 	}
-	header.Set(servedHeader, fmt.Sprintf(servedFormat, t.Engine.Can().Continues, model.Digest))
+	header.Set(servedHeader, fmt.Sprintf(servedFormat, t.Engine.Can().Continues, model.Digest, cmp.Or(req.translatesFor(t.Engine), req.Path)))
 }
 
 // takeEntryHeaders passes on the headers or trailers that an entry node has added, and keeps the rest of the response on the same model.
@@ -122,7 +135,7 @@ func (x *exchange) takeEntryHeaders(from http.Header) {
 		}
 	}
 	var by servedBy
-	if _, err := fmt.Sscanf(from.Get(servedHeader), servedFormat, &by.continues, &by.digest); err == nil {
+	if _, err := fmt.Sscanf(from.Get(servedHeader), servedFormat, &by.continues, &by.digest, &by.route); err == nil {
 		x.served = &by
 		x.r.Header.Set(cluster.DigestHeader, by.digest)
 	}

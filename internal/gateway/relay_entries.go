@@ -29,8 +29,10 @@ type entryScheduler struct {
 	entries Entries
 }
 
+const entryProduct = "an entry node"
+
 var entryEngine = &cluster.Engine{
-	Condition: cluster.EngineReady,
+	Product:   entryProduct,
 	Abilities: &cluster.Abilities{AnyRoute: true, Stores: true, Continues: cluster.ByRendering},
 }
 
@@ -62,4 +64,4 @@ func (entryScheduler) Admit(*cluster.Claim, cluster.Target, bool) (*cluster.Leas
 }
 
 // isEntry reports whether a target is an entry node of a relay.
-func isEntry(t cluster.Target) bool { return t.Engine == entryEngine }
+func isEntry(t cluster.Target) bool { return t.Engine != nil && t.Engine.Product == entryProduct }
