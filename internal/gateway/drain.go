@@ -68,6 +68,9 @@ type drainState struct {
 
 // mustLeaveDrained reports whether the stream's node has been draining for too long, and this is a place to move.
 func (s *stream) mustLeaveDrained() bool {
+	if s.x.probe != nil {
+		return s.x.probe.leavesNow(s)
+	}
 	over := s.g.drains.over.Load()
 	if over == nil || !slices.Contains(*over, s.from.target.Node.ID) {
 		return false

@@ -40,6 +40,7 @@ type exchange struct {
 	aborted      bool // the response broke off after its first byte
 	clientLeft   bool // before the end of the response
 	local        bool // from another node's gateway
+	probe        *probe
 	doubt        doubt
 	spent        spent
 	progress     progress

@@ -42,6 +42,7 @@ var errNoSlot = errors.New("no engine has a free slot")
 // lease asks the scheduler for a slot of an engine that is not excluded. Every attempt gets its lease here.
 // The error is errNoSlot, a *cluster.LimitError, or one of Scheduler.Acquire.
 func (g *Gateway) lease(x *exchange, claim *cluster.Claim, excluded []cluster.EngineID, wait waiting) (grant, error) {
+	excluded = x.probe.exclude(g, claim, excluded)
 	granted := grant{claim: claim, excluded: excluded}
 	if wait == ifFree {
 		granted.Lease = g.deps.Try(claim, excluded)
