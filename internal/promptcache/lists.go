@@ -42,6 +42,7 @@ type peerList struct {
 func (k *Keeper) RegisterPeers(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+listPath, func(w http.ResponseWriter, _ *http.Request) { peercall.Answer(w, k.ownList(), nil) })
 	mux.HandleFunc("POST "+takePath, k.serveTake)
+	mux.HandleFunc("POST "+trialPath, k.serveTrial)
 }
 
 func (k *Keeper) ownList() *list {
