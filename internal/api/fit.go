@@ -4,7 +4,7 @@ package api
 type Fit struct {
 	Model string `json:"model"` // canonical, with the tag
 	Size  int64  `json:"size"`  // bytes of its files
-	// Memory is the bytes that the loaded model needs at least. Before a download, it is the Size: a long context needs more.
+	// Memory is the bytes that the loaded model needs at least. A long context needs more.
 	Memory int64     `json:"memory"`
 	Nodes  []NodeFit `json:"nodes"`
 	// Split says that no node can hold the model, and that several would run it together.
@@ -18,4 +18,15 @@ type NodeFit struct {
 	Why   string `json:"why"` // why it cannot hold the model; "" if it can
 	// OnCard is the percentage of the model that fits into the memory of the node's accelerators; null if that is unknown.
 	OnCard *int `json:"on_card"`
+	// Context is the largest context window that the model and the node's memory allow, in tokens; 0 if that is unknown.
+	Context int `json:"context,omitempty"`
+	// Speed is missing until a model has been measured on the node.
+	Speed *SpeedRange `json:"speed,omitempty"`
+}
+
+// SpeedRange is an estimate of how many tokens a second a model would generate.
+type SpeedRange struct {
+	Low  float64 `json:"low"`
+	High float64 `json:"high"`
+	From string  `json:"from"` // the measured model on which it is based
 }

@@ -50,7 +50,7 @@ func shownTo(who cluster.Caller, v any) (any, bool) {
 		return api.Placed{Model: safeModel(v.Model), LeftOut: left, Kept: kept}, who.MayUse(v.Name)
 	case api.Fit:
 		nodes := each(v.Nodes, func(n api.NodeFit) api.NodeFit {
-			return api.NodeFit{Node: n.Node, Holds: n.Holds, Why: instead(n.Why, askWhy), OnCard: n.OnCard}
+			return api.NodeFit{Node: n.Node, Holds: n.Holds, Why: instead(n.Why, askWhy), OnCard: n.OnCard, Context: n.Context}
 		})
 		return api.Fit{Model: v.Model, Size: v.Size, Memory: v.Memory, Nodes: nodes, Split: v.Split}, who.MayUse(v.Model)
 	case api.Deleted:

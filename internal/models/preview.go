@@ -4,13 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/gguf"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/upstream"
 )
 
-// Preview returns a model's digest and what is known of its size, and downloads none of its files. It asks the registry only if no
+// Preview returns a model's digest and what is known of its size, and downloads only its headers. It asks the registry only if no
 // Ollama of the cluster has the name. The error is cluster.ErrUnknownModel if the registry does not know the name either.
 func (m *Models) Preview(ctx context.Context, text string) (cluster.Model, error) {
 	key := cluster.CanonicalModel(text)
@@ -32,6 +34,25 @@ func (m *Models) Preview(ctx context.Context, text string) (cluster.Model, error
 	if err != nil {
 		return cluster.Model{}, fmt.Errorf("ask the registry for %s: %w", text, err)
 	}
-	footprint := m.footprintForPull(ctx, name, model.Manifest)
+	footprint := m.previewFootprint(ctx, name, model.Manifest)
 	return cluster.Model{Name: text, Digest: model.Model, Size: model.Size(), Runner: p.runnerOf(model), Footprint: footprint}, nil
+}
+
+// previewFootprint is footprintForPull with the sizes from the model's headers in the registry, if those can be read in time.
+func (m *Models) previewFootprint(ctx context.Context, name manifest.Name, of manifest.Manifest) *cluster.Footprint {
+	known := m.footprintForPull(ctx, name, of)
+	if known.Memory(0) > 0 {
+		return known
+	}
+	remote := m.upstream.Remote(name)
+	read, err := gguf.OfRemoteModel(of, func(b manifest.Blob) (io.ReadCloser, error) {
+		return remote.Open(ctx, b.Digest, 0, min(b.Size, gguf.MaxHeader))
+	})
+	if err != nil { // the size alone still says where the model fits
+		return known
+	}
+	if known != nil {
+		read.OllamaOnly = known.OllamaOnly
+	}
+	return &read
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
+	"github.com/ollamamax/ollamamax/internal/window"
 )
 
 // modelRoom tells operators where there is room for models, by the rules with which the leader places them.
@@ -30,10 +31,15 @@ func (r modelRoom) Fit(ctx context.Context, name string) (api.Fit, error) {
 	wanted := cluster.Wanted{Name: name, Digest: m.Digest}
 	memory, verdicts := placement.Fit(cfg, in, wanted, m.Size, m.Footprint)
 	fit := api.Fit{Model: cluster.CanonicalModel(name), Size: m.Size, Memory: memory, Nodes: []api.NodeFit{}}
+	speeds := r.n.measuredSpeeds(ctx)
 	for _, v := range verdicts {
 		one := api.NodeFit{Node: v.Node.Name, Holds: v.Holds, Why: v.Why}
 		if share, known := v.Node.FastShare(memory); known {
 			one.OnCard = new(int(100 * share))
+		}
+		encoder := m.Footprint.Memory(0) > 0 && m.Footprint.PerToken == 0
+		if v.Why == "" && generates(m) && !encoder {
+			one.Context, one.Speed = window.Largest(v.Node.Main(), m), expectedSpeed(v.Node, m, memory, speeds)
 		}
 		fit.Nodes = append(fit.Nodes, one)
 	}

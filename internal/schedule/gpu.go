@@ -15,6 +15,9 @@ const keepAlive = 5 * time.Minute
 // on the memory's bandwidth, and prefill on the power to compute.
 func withOnCPU(share float64) speed { return speed{1 + 7*share, 1 + 29*share} }
 
+// CPUSlowdown is the part of withOnCPU that applies to generation.
+func CPUSlowdown(share float64) float64 { return withOnCPU(share).gap }
+
 // showsGPU reports whether the node's system shows an accelerator that the engine uses. If only an engine has shown one,
 // the other nodes' systems may hide theirs too.
 func showsGPU(n *cluster.Machine) bool {

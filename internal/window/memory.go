@@ -95,6 +95,18 @@ func (s *Sizer) lastingLimit(t cluster.Target, m *model, held cluster.Model) int
 	return min(limit, c.tokensIn(ramPart*float64(room.All.Total)))
 }
 
+// Largest returns the largest window that a model's training and a node's memory allow, whatever the settings; 0 if that is unknown.
+// A model that fits on the GPU stays there with it.
+func Largest(t cluster.Target, held cluster.Model) int {
+	room := t.Machine().ForModels()
+	unknownVRAM := t.Machine().Accelerated() && room.Fast.Total == 0
+	if held.Footprint == nil || room.All.Total == 0 || unknownVRAM {
+		return 0
+	}
+	unlimited := Sizer{config: Config{Max: largestSetting}}
+	return unlimited.lastingLimit(t, &model{trained: held.Footprint.Context, told: cluster.UsualContext}, held)
+}
+
 // limit returns how far a model may grow now: into free memory, and into that of other models which nobody needs.
 func (s *Sizer) limit(t cluster.Target, m *model, held cluster.Model) int {
 	c, room, onGPU := costOf(t, held), t.Machine().ForModels(), m.isOnGPU(t, held)

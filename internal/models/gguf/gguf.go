@@ -25,12 +25,21 @@ const (
 
 // OfModel returns the memory that a model needs with all its files. Path returns the path of a blob. Footprint.Context is the context length of the model
 // itself, not of its draft model.
-func OfModel(m manifest.Manifest, path func(digest string) string) (sum cluster.Footprint, err error) {
+func OfModel(m manifest.Manifest, path func(digest string) string) (cluster.Footprint, error) {
+	sum, err := footprintOf(m, onDisk(path))
+	if err != nil {
+		return sum, err
+	}
+	sum.OllamaOnly = OllamaOnly(m, func(b manifest.Blob) (io.ReadCloser, error) { return os.Open(path(b.Digest)) })
+	return sum, nil
+}
+
+func footprintOf(m manifest.Manifest, from files) (sum cluster.Footprint, err error) {
 	for _, b := range m.Blobs {
 		kind := strings.TrimPrefix(b.MediaType, "application/vnd.ollama.image.")
 		switch kind {
 		case "model", "draft":
-			h, err := readHeader(path(b.Digest), false)
+			h, err := from.header(b, false)
 			var elements []int64
 			if err == nil {
 				elements, err = h.cache()
@@ -56,8 +65,7 @@ func OfModel(m manifest.Manifest, path func(digest string) string) (sum cluster.
 	if sum.PerLaterToken == sum.PerToken {
 		sum.PerLaterToken = 0
 	}
-	sum.OllamaOnly = OllamaOnly(m, func(b manifest.Blob) (io.ReadCloser, error) { return os.Open(path(b.Digest)) })
-	if l, err := LayoutOf(m, path); err == nil { // only to compare machines
+	if l, err := layoutFrom(m, from); err == nil { // only to compare machines
 		sum.Read = l.Rest.Read
 		for _, layer := range l.Layers {
 			sum.Read += layer.Read

@@ -59,6 +59,15 @@ func readHeader(path string, tensors bool) (*metadata, error) {
 		return nil, err
 	}
 	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return nil, err
+	}
+	return parseHeader(file, info.Size(), tensors)
+}
+
+// parseHeader is readHeader for an open file of so many bytes.
+func parseHeader(file io.Reader, size int64, tensors bool) (*metadata, error) {
 	r, count, err := beginHeader(file)
 	if err != nil {
 		return nil, err
@@ -67,11 +76,7 @@ func readHeader(path string, tensors bool) (*metadata, error) {
 	if err := h.readValues(r, func() bool { return false }); err != nil || !tensors {
 		return h, err
 	}
-	info, err := file.Stat()
-	if err != nil {
-		return nil, err
-	}
-	return h, h.readTensors(r, count, info.Size())
+	return h, h.readTensors(r, count, size)
 }
 
 // beginHeader reads what stands before the keys, and returns the number of tensors.

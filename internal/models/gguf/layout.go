@@ -20,13 +20,17 @@ const (
 )
 
 // LayoutOf returns the sizes of a model's layers. The model may have several files. Path returns the path of a blob.
-func LayoutOf(m manifest.Manifest, path func(digest string) string) (l cluster.Layout, err error) {
+func LayoutOf(m manifest.Manifest, path func(digest string) string) (cluster.Layout, error) {
+	return layoutFrom(m, onDisk(path))
+}
+
+func layoutFrom(m manifest.Manifest, from files) (l cluster.Layout, err error) {
 	var model *metadata // of the file that describes the model
 	var tensors []tensor
 	for _, b := range m.Blobs {
 		switch strings.TrimPrefix(b.MediaType, "application/vnd.ollama.image.") {
 		case "model":
-			h, err := readHeader(path(b.Digest), true)
+			h, err := from.header(b, true)
 			if err == nil && len(tensors)+len(h.tensors) > maxTensors {
 				err = bounded.TooMany(maxTensors, "tensors")
 			}
@@ -39,7 +43,7 @@ func LayoutOf(m manifest.Manifest, path func(digest string) string) (l cluster.L
 		case "draft", "projector", "adapter":
 			l.Rest.Weights += b.Size
 		case "params":
-			text, err := bounded.ReadFile(path(b.Digest), maxParameters)
+			text, err := bounded.ReadFile(from.path(b.Digest), maxParameters)
 			if err != nil {
 				return cluster.Layout{}, fmt.Errorf("read the parameters of model %s: %w", m.Model, err)
 			}

@@ -7,7 +7,8 @@ import { room } from './hardware.js';
 import { path } from './model.js';
 
 /**
- * @typedef {{node: string, holds: boolean, why: string, on_card: number | null}} NodeFit
+ * @typedef {{low: number, high: number, from: string}} SpeedRange
+ * @typedef {{node: string, holds: boolean, why: string, on_card: number | null, context?: number, speed?: SpeedRange}} NodeFit
  * @typedef {{model: string, size: number, memory: number, nodes: NodeFit[], split: boolean}} Fit
  * @typedef {{name: string, at: number, fit?: Fit, problem?: string}} Asked
  */
@@ -21,10 +22,21 @@ export function fitOf(name) {
 }
 
 /** @type {(share: number | null) => string} */
-function speed(share) {
+function where(share) {
   if (share === null) return 'on a GPU with unknown VRAM';
   if (share === 100) return 'entirely on the GPU';
   return share ? `${share} % on the GPU and the rest on the CPU, which is slower` : 'on the CPU';
+}
+
+/** @type {(n: number) => string} */
+const rough = n => n.toLocaleString('en', { maximumSignificantDigits: 2 });
+
+/** @type {(f: NodeFit) => string} */
+function details({ on_card, context, speed }) {
+  const parts = [where(on_card)];
+  if (context) parts.push(`context window of up to ${context.toLocaleString('en')} tokens`);
+  if (speed) parts.push(`about ${rough(speed.low)}–${rough(speed.high)} tokens/s, estimated from ${tag(speed.from)}`);
+  return parts.join('; ');
 }
 
 /** @type {(f: NodeFit) => HTMLElement} */
@@ -33,7 +45,7 @@ function row(f) {
   const [kind, word] = f.why ? ['look', 'No'] : ['fine', f.holds ? 'Has a replica' : memory ? 'Fits' : 'May fit'];
   return h('tr', { 'data-key': f.node }, h('th', { scope: 'row' }, f.node),
     h('td', {}, h('span', { class: 'state ' + kind }, sign(kind), word)),
-    h('td', {}, f.why ? code(f.why) : speed(f.on_card)),
+    h('td', {}, f.why ? code(f.why) : details(f)),
     h('td', { class: 'num opt' }, memory ? gb(memory) : 'unknown'));
 }
 
@@ -47,8 +59,9 @@ function verdict(fit) {
 /** @type {(asked: Asked) => HTMLElement} */
 export function fitSection({ name, at, fit, problem }) {
   const needs = fit && ` It needs ${size(fit.size)} of disk space and at least ${size(fit.memory)} of memory, or more with a large context window.`;
+  const unmeasured = fit?.nodes.some(f => f.context && !f.speed);
   return h('section', { class: 'fit', 'data-key': 'fit' },
     h('p', { role: 'status' }, fit ? [h('b', {}, verdict(fit)), needs] : problem || `Looking up ${name}…`),
     fit && table('', [['Node'], ['Fits'], ['Details'], ['Memory for models', 'num opt']], fit.nodes.map(row)),
-    fit && h('small', {}, 'Checked ', when(at), '.'));
+    fit && h('small', {}, 'Checked ', when(at), '.', unmeasured && code(' Run `ollamamax selftest` to get speed estimates.')));
 }

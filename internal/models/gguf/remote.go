@@ -1,0 +1,39 @@
+package gguf
+
+import (
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
+)
+
+// OfRemoteModel is OfModel for a model that is not on the disk. It reads only the headers of its files, each one once.
+func OfRemoteModel(m manifest.Manifest, open func(manifest.Blob) (io.ReadCloser, error)) (cluster.Footprint, error) {
+	m.Blobs = slices.DeleteFunc(slices.Clone(m.Blobs), func(b manifest.Blob) bool { return strings.HasSuffix(b.MediaType, ".params") })
+	read := map[string]*metadata{}
+	return footprintOf(m, files{header: func(b manifest.Blob, _ bool) (*metadata, error) {
+		if h := read[b.Digest]; h != nil {
+			return h, nil
+		}
+		file, err := open(b)
+		if err != nil {
+			return nil, err
+		}
+		defer file.Close()
+		read[b.Digest], err = parseHeader(file, b.Size, true)
+		return read[b.Digest], err
+	}})
+}
+
+// files reads the blobs of a model.
+type files struct {
+	header func(b manifest.Blob, tensors bool) (*metadata, error)
+	path   func(digest string) string // only for a blob of parameters
+}
+
+func onDisk(path func(digest string) string) files {
+	header := func(b manifest.Blob, tensors bool) (*metadata, error) { return readHeader(path(b.Digest), tensors) }
+	return files{header, path}
+}
