@@ -80,11 +80,15 @@ func (m *member) newKeyFor(t *testing.T, user string, flags ...string) string {
 const markup = `<img/src=x/onerror=alert(1)>`
 
 // registryWithAGiant serves the model "ann/small", and the manifest of "giant", which has 9 TB.
-func registryWithAGiant(t *testing.T) (registry *registrytest.Registry, url string) {
+func registryWithAGiant(t *testing.T) (url string) {
 	t.Helper()
 	dir := t.TempDir()
-	registry = registrytest.New(dir)
-	_, small := registry.Add("ann/small", make([]byte, 2_000_000), []byte("{}"))
+	registry := registrytest.New(dir)
+	weights, err := os.ReadFile(filepath.Join(engineDir(t), "noise.gguf"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, small := registry.Add("ann/small", weights, []byte("{}"))
 	manifest, giant := registry.Add("giant", make([]byte, 123_456), []byte("{}"))
 	files, _ := filepath.Glob(filepath.Join(dir, "manifests/*/library/giant/latest")) // the pattern is valid
 	if err := errors.Join(small, giant); err != nil || len(files) != 1 {
@@ -95,7 +99,7 @@ func registryWithAGiant(t *testing.T) (registry *registrytest.Registry, url stri
 	}
 	server := httptest.NewServer(registry)
 	t.Cleanup(server.Close)
-	return registry, server.URL
+	return server.URL
 }
 
 // typeTheDoctorsCommandForOneModel has the doctor warn of three only copies, and gives "third" another one with the command that it prints.
@@ -130,7 +134,7 @@ func typeTheDoctorsCommandForOneModel(t *testing.T, m *member) {
 func TestModelsAndRequestsOnAPageBehindAProxy(t *testing.T) {
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
-	registry, mirror := registryWithAGiant(t)
+	mirror := registryWithAGiant(t)
 	own := startOllama(t, "sentence", "embed")
 	again := map[string]any{"model": "sentence", "from": "sentence", "system": markup, "license": markup + strings.Repeat("x", 300), "stream": false}
 	if code, text := ask(t, "POST", own+"/api/create", asJSON(t, again)); code != http.StatusOK {
@@ -170,7 +174,7 @@ func TestModelsAndRequestsOnAPageBehindAProxy(t *testing.T) {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	if sent := registry.Total(); sent > 0 {
-		t.Errorf("asking where models fit has downloaded %d bytes", sent)
+	if _, list := ask(t, "GET", studio.url+"/api/v1/models", ""); strings.Contains(list, "ann/small") {
+		t.Errorf("asking where a model fits has pulled it: %s", list)
 	}
 }

@@ -123,8 +123,13 @@ async function requests() {
 async function fit() {
   const ask = async (name) => { await page.getByLabel('Pull a model').fill(name); await button('Check fit').click() }
   await link('Models')
+  const selftest = { method: 'POST', headers: { Authorization: 'Bearer ' + keys.operator }, body: '{"model":"sentence"}' }
+  assert.match(await (await fetch(closet + '/api/v1/selftest', selftest)).text(), /"check":"speed"/)
   await ask('ann/small')
   await text('ann/small fits on 2 of 2 nodes.')
+  await text(/context window of up to [\d,]+ tokens; about [\d.,]+–[\d.,]+ tokens\/s, estimated from sentence/, row('studio', '.fit'))
+  await text('to get speed estimates') // closet has run no model
+  await check('estimates')
   await ask('absent')
   await text('the registry has no model absent')
   await ask(markup)

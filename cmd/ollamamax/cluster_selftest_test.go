@@ -1,0 +1,162 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"math"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+)
+
+// timedEngines generate 50 tokens a second on a, and 25 on b.
+func timedEngines(s *clustertest.Setup) {
+	s.Engine.Prefill, s.Engine.TokenGap, s.Engine.Cuts = 500, time.Duration(s.Index+1)*20*time.Millisecond, true
+}
+
+// wantRows runs the command, and looks for rows whose cells are one space apart.
+func wantRows(t *testing.T, n *clustertest.Node, line string, status int, rows ...string) {
+	t.Helper()
+	output := command(t, n, line, status)
+	for _, row := range rows {
+		if !strings.Contains(strings.Join(strings.Fields(output), " "), row) {
+			t.Errorf("no %q in:\n%s", row, output)
+		}
+	}
+}
+
+func TestSelftestMeasuresEachNodeTeachesAllSchedulersAndUnloads(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		registry := c.Registry()
+		if _, err := registry.Add("double", make([]byte, 200_000), []byte("{}")); err != nil {
+			t.Fatal(err)
+		}
+		nodes := c.Start(2, timedEngines, func(s *clustertest.Setup) {
+			s.Engine.Models[0].Size, s.Config.Models.Mirror = 100_000, registry.URL
+		})
+		var report api.Selftest
+		output := command(t, nodes[0], "selftest --json", 0, "a began a response, and b finished it")
+		if err := json.Unmarshal([]byte(output), &report); err != nil || report.Passed != 10 {
+			t.Fatal(err, output)
+		}
+		want := map[string]float64{"a": 50, "b": 25}
+		near := func(got, want float64) bool { return math.Abs(got/want-1) < 0.1 }
+		for _, check := range report.Checks {
+			if check.Name == "speed" && !(near(check.Generation, want[check.Node]) && near(check.Prefill, 500)) {
+				t.Errorf("%+v", check)
+			}
+		}
+		time.Sleep(news)
+		for _, n := range nodes {
+			if loaded := n.Sees(n.Name).Loaded; len(loaded) > 0 || n.Engine.Stats().Loads != 1 {
+				t.Errorf("%s has %d models loaded after %d loads", n.Name, len(loaded), n.Engine.Stats().Loads)
+			}
+			var plan cluster.Explanation
+			asked := map[string]any{"model": "m", "prompt": "x"}
+			if err := n.API().Call(t.Context(), "POST", "/api/v1/schedule/explain?path=/api/generate", asked, &plan); err != nil {
+				t.Fatal(err)
+			}
+			writes := map[string]time.Duration{}
+			for _, candidate := range plan.Candidates {
+				writes[candidate.Node], _ = time.ParseDuration(candidate.Write)
+			}
+			if !near(writes["b"].Seconds(), 2*writes["a"].Seconds()) {
+				t.Errorf("%s expects %v", n.Name, writes)
+			}
+		}
+		var fit api.Fit
+		if err := nodes[1].API().Get(t.Context(), "/api/v1/models/double/fit", &fit); err != nil || len(fit.Nodes) != 2 {
+			t.Fatal(fit, err)
+		}
+		for _, f := range fit.Nodes {
+			if half := want[f.Node] / 2; f.Speed == nil || f.Speed.Low > half || f.Speed.High < half || f.Speed.High > 2*half {
+				t.Errorf("%s (%s): %+v, want about %v", f.Node, f.Why, f.Speed, half)
+			}
+		}
+	})
+}
+
+func TestSelftestLeavesPinnedModelsAndBusyNodesAlone(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, timedEngines, clustertest.Models("m", "pinned"), func(s *clustertest.Setup) { s.Engine.Memory = 1 })[0]
+		wantStatus(t, a.Ask("POST", "/api/generate", `{"model":"pinned","keep_alive":-1,"options":{"num_ctx":2048}}`), 200)
+		wantRows(t, a, "selftest m", 0, "a prompt skipped loading m:latest could evict pinned", "inference was not tested")
+		wantRows(t, a, "selftest", 0, "Testing a: speed", "a prompt passed pinned", "a long-prompt passed", "a kv-cache skipped")
+		time.Sleep(10 * time.Minute)
+		if len(a.Sees("a").Loaded) != 1 || a.Engine.Stats().Loads != 1 {
+			t.Errorf("the pinned model has not stayed: %+v", a.Engine.Stats())
+		}
+		a.Engine.SetFault(enginetest.Fault{Kind: enginetest.FaultSlow, Delay: time.Second / 2})
+		done := make(chan clustertest.Response)
+		go func() { done <- a.Ask("POST", "/api/generate", `{"model":"pinned","prompt":"x","keep_alive":"1h"}`) }()
+		time.Sleep(news)
+		wantRows(t, a, "selftest", 0, "a prompt skipped a is busy")
+		wantStatus(t, <-done, 200)
+		wantRows(t, a, "selftest m", 0, "could evict pinned") // it is no longer pinned, but has just been used
+	})
+}
+
+func TestSelftestGivesARemedyForEachFailureAndSkipsASleeper(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(4, timedEngines, func(s *clustertest.Setup) { s.Engine.OnGPU, s.Config.Sleep.Wake = 1024, s.Index == 3 })
+		nodes[1].Engine.SetFault(enginetest.Fault{Kind: enginetest.FaultError500})
+		nodes[2].PowerOff()
+		nodes[3].PowerOff()
+		time.Sleep(time.Minute)
+		wantRows(t, nodes[0], "selftest", 1, "a gpu FAILED only 50% of the model is on the GPU Use a smaller model",
+			"b prompt FAILED", "the engine's log", "c prompt FAILED it is unreachable", "d prompt skipped it is asleep",
+			"cluster links passed", "cluster failover skipped", "3 failed")
+	})
+}
+
+func TestSelftestFailsIfAResponseCannotMove(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(2, timedEngines)
+		var last api.SelftestRecord
+		err := nodes[0].API().Stream(t.Context(), http.MethodPost, "/api/v1/selftest", nil, func(line []byte) error {
+			if strings.Contains(string(line), "cluster: failover") {
+				nodes[1].Engine.SetFault(enginetest.Fault{Kind: enginetest.FaultError500})
+			}
+			return json.Unmarshal(line, &last)
+		})
+		if err != nil || last.Report.Failed != 1 || last.Report.Checks[11].Result != api.CheckFailed {
+			t.Fatalf("%v %+v", err, last.Report)
+		}
+	})
+}
+
+func TestAnInterruptedSelftestUnloadsItsModelUnlessAClientHasUsedIt(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, timedEngines)[0]
+		for clients := range 2 {
+			ctx, cancel := context.WithCancel(t.Context())
+			go a.AskContext(ctx, "POST", "/api/v1/selftest", "{}", "Authorization", "Bearer "+a.Secret())
+			time.Sleep(time.Second / 2)
+			command(t, a, "selftest", 1, "already running")
+			if clients > 0 {
+				wantStatus(t, a.Generate("m", "x"), 200)
+			}
+			cancel()
+			time.Sleep(news)
+			if loaded := len(a.Sees("a").Loaded); loaded != clients {
+				t.Errorf("with %d clients, %d models stay loaded", clients, loaded)
+			}
+		}
+	})
+}
+
+func TestSelftestSaysWhatToDoWithoutASuitableModel(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, func(s *clustertest.Setup) { s.Engine.Models[0].Embedding = true })[0]
+		command(t, a, "selftest", 1, "no node has a model that generates text", "ollamamax pull")
+		command(t, a, "selftest m", 1, "is an embedding")
+		command(t, a, "selftest absent", 1, `no node has the model "absent"`)
+		command(t, a, "selftest one two", 2, "at most one MODEL")
+	})
+}

@@ -1,0 +1,95 @@
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+)
+
+func selftestCommand() *cobra.Command {
+	var f clientFlags
+	cmd := &cobra.Command{
+		Use:   "selftest [MODEL]",
+		Short: "Test each node's GPU, speed and KV cache, and failover, with real prompts",
+		Long: "Test each node's GPU, speed and KV cache, and failover, with real prompts.\n" +
+			"Without MODEL, the test chooses among your models. It skips nodes that are busy or asleep, and unloads what it has loaded.\n" +
+			"The exit status is 0 unless a check fails or the test cannot run.",
+		Args: func(cmd *cobra.Command, args []string) error {
+			return exactArgs(min(len(args), 1), "at most one MODEL")(cmd, args)
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			report, err := runSelftest(cmd, &f, strings.Join(args, ""))
+			if err != nil {
+				return err
+			}
+			if f.json {
+				err = json.NewEncoder(cmd.OutOrStdout()).Encode(report)
+			} else {
+				err = printSelftest(cmd.OutOrStdout(), report)
+			}
+			if err == nil && report.Failed > 0 {
+				err = errors.New("the self-test failed")
+			}
+			return err
+		},
+	}
+	f.add(cmd)
+	cmd.Flags().BoolVar(&f.json, "json", false, "print the results as JSON, without progress")
+	return cmd
+}
+
+// runSelftest has the node run the test, and prints its progress.
+func runSelftest(cmd *cobra.Command, f *clientFlags, model string) (*api.Selftest, error) {
+	c, err := f.client(cmd.Context())
+	if err != nil {
+		return nil, err
+	}
+	var record api.SelftestRecord
+	err = c.Stream(cmd.Context(), http.MethodPost, "/api/v1/selftest", api.SelftestRequest{Model: model}, func(line []byte) error {
+		if err := json.Unmarshal(line, &record); err != nil {
+			return fmt.Errorf("read response of %s: %w: is it an OllamaMax node?", f.api, err)
+		}
+		if record.Report == nil && !f.json {
+			fmt.Fprintln(cmd.ErrOrStderr(), "Testing", record.Status)
+		}
+		return nil
+	})
+	var refusal *api.Error
+	switch {
+	case errors.As(err, &refusal) && refusal.Code == api.CodeNotFound && refusal.Hint == "": // an unknown route
+		return nil, fmt.Errorf("the node at %s is too old for a self-test: upgrade it, or name a newer node with --api", f.api)
+	case err == nil && record.Report == nil:
+		return nil, errors.New("the node ended the self-test without results: check its log")
+	}
+	return record.Report, err
+}
+
+func printSelftest(out io.Writer, report *api.Selftest) error {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "\nNODE\tCHECK\tRESULT\tDETAILS")
+	prompted := false
+	for _, c := range report.Checks {
+		if c.Result == api.CheckFailed {
+			c.Result = "FAILED"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", cmp.Or(c.Node, "cluster"), c.Name, c.Result, c.Detail)
+		if c.Remedy != "" {
+			fmt.Fprintf(w, "\t\t\t%s.\n", c.Remedy)
+		}
+		prompted = prompted || c.Model != ""
+	}
+	fmt.Fprintf(w, "\n%d passed, %d failed, %d skipped.\n", report.Passed, report.Failed, report.Skipped)
+	if !prompted {
+		fmt.Fprintln(w, "No node could be sent a prompt, so inference was not tested.")
+	}
+	return w.Flush()
+}

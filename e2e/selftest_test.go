@@ -1,0 +1,48 @@
+package e2e
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// TestSelftestPassesOnRealOllamasAndLeavesNothingBehind has a node of the latest release beside two current ones.
+func TestSelftestPassesOnRealOllamasAndLeavesNothingBehind(t *testing.T) {
+	t.Parallel()
+	a, b, c := saver(t, "a", ""), saver(t, "b", ""), saver(t, "c", "")
+	b.executable = builtOrSkip(t, func() (string, error) { return buildRelease(newestPeer) })
+	for _, m := range []*member{a, b, c} {
+		m.env = append(m.env, "OLLAMA_CONTEXT_LENGTH=512")
+	}
+	form(t, a, b, c).share(t, filepath.Join(engineDir(t), "noise.gguf"))
+	if code, text := ask(t, "POST", a.url+"/api/generate", `{"model":"m","keep_alive":-1}`, "X-Require-Label", "is=c"); code != 200 {
+		t.Fatal(code, text)
+	}
+
+	out, code := run(t, "selftest", "--api", a.url)
+	t.Log(out)
+	for _, row := range []string{
+		"a long-prompt passed", "b long-prompt passed", "c long-prompt passed", "a kv-cache passed", "c kv-cache passed",
+		"b kv-cache skipped", "links passed", "a began a response, and b finished it",
+	} {
+		if code != 0 || !strings.Contains(strings.Join(strings.Fields(out), " "), row) {
+			t.Errorf("exit status %d, want 0 and %q", code, row)
+		}
+	}
+	if strings.Contains(out, "does not report") {
+		t.Error("an Ollama reports all that the checks need")
+	}
+	for _, m := range []*member{a, b} {
+		eventually(t, time.Minute, m.name+" has unloaded the model", func() bool { return len(nodeOf(t, m, m.name).Loaded) == 0 })
+	}
+	if loaded := nodeOf(t, c, "c").Loaded; len(loaded) != 1 || time.Until(loaded[0].ExpiresAt) < time.Hour {
+		t.Errorf("the model is no longer pinned: %v", loaded)
+	}
+	if files, _ := filepath.Glob(filepath.Join(a.dataDir, "prompts", "*.cache")); len(files) > 0 {
+		t.Errorf("left behind: %q", files)
+	}
+	if out, code := run(t, "selftest", "--api", b.url); code != 1 || !strings.Contains(out, "upgrade it") {
+		t.Errorf("at the older node: %d %s", code, out)
+	}
+}

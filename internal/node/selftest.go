@@ -1,0 +1,11 @@
+package node
+
+import "github.com/ollamamax/ollamamax/internal/selftest"
+
+func (n *Node) newSelftest() *selftest.Tester {
+	return &selftest.Tester{
+		View: n.View, Refresh: n.refresh, Generates: generates,
+		Probe: n.front.Probe, TryCache: n.prompts.Trial,
+		Network: n.survey.Network, Requests: n.survey.Requests,
+	}
+}

@@ -1,0 +1,135 @@
+package selftest
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const (
+	speedBytes = 2000 // of the prompt that measures the speeds
+	// The long prompt has at most longTokens, and should take at most longSeconds.
+	longTokens, longSeconds = 8192, 60
+
+	readLog = "Look for the cause in the engine's log; if it ran out of memory, use a smaller model or context length"
+)
+
+// testEngine runs the checks of one engine. It leaves out those that depend on a check which has not passed.
+func (r *run) testEngine(ctx context.Context, s *subject, models []string) {
+	check := func(name string, do func(context.Context, *subject) api.Check) bool {
+		return r.check(ctx, s.Name(), name, func(ctx context.Context) api.Check {
+			if obstacle := r.admit(ctx, s, models); obstacle.Result != "" { // clients may have come since the last check
+				return obstacle
+			}
+			models = []string{s.model}
+			c := do(ctx, s)
+			c.Model = s.model
+			return c
+		})
+	}
+	s.works = check("prompt", r.prompt)
+	if !s.works {
+		return
+	}
+	check("gpu", onGPU)
+	if check("speed", r.speed) {
+		check("long-prompt", r.longPrompt)
+	}
+	check("kv-cache", r.kvCache)
+}
+
+func (r *run) prompt(ctx context.Context, s *subject) api.Check {
+	r.subjects = append(r.subjects, s)
+	got, err := r.ask(ctx, s, s, question)
+	if err != nil {
+		return failed(err.Error(), readLog)
+	}
+	if got.pieces == 0 {
+		return failed(s.model+" generated no text", "Pull the model again, or test with another one")
+	}
+	s.baseTokens = got.PromptTokens
+	return passed("%s began to respond after %v", s.model, got.first.Round(time.Millisecond))
+}
+
+func onGPU(_ context.Context, s *subject) api.Check {
+	loaded, is := s.LoadedModel(s.model)
+	switch {
+	case !s.Engine.Can().TellsSizes || !is:
+		return skipped("the engine does not report where the model runs")
+	case loaded.VRAM >= max(loaded.Size, 1): // an Ollama that has found no GPU reports neither
+		return passed("100%% on the GPU, in %s of VRAM", cluster.FormatSize(loaded.VRAM))
+	case loaded.VRAM > 0:
+		return failed(fmt.Sprintf("only %d%% of the model is on the GPU", 100*loaded.VRAM/loaded.Size),
+			"Use a smaller model or context length, or close other programs that use VRAM")
+	}
+	expected := s.Machine().Accelerated()
+	for _, gpu := range s.Machine().Accelerators {
+		expected = expected || gpu.Cause != "" || gpu.Maker == cluster.NVIDIA // Ollama lacks support for many others
+	}
+	if expected {
+		return failed("the model runs on the CPU, although the node has a GPU", "Check the GPU's driver, and restart Ollama")
+	}
+	return skipped("no usable GPU was found, so the model runs on the CPU")
+}
+
+func (r *run) speed(ctx context.Context, s *subject) api.Check {
+	text := filler(min(speedBytes, s.window()/2)) // a token has at least one byte
+	got, err := r.ask(ctx, s, s, text+question)
+	if err != nil {
+		return failed(err.Error(), readLog)
+	}
+	prefill, generation := got.speeds()
+	if prefill <= 0 || got.PromptTokens <= s.baseTokens {
+		return skipped("the engine does not report token counts")
+	}
+	s.prefill, s.bytesPerToken = prefill, float64(len(text))/float64(got.PromptTokens-s.baseTokens)
+	c := passed("prefill %.0f tokens/s, generation %.1f tokens/s", prefill, generation)
+	if generation == 0 {
+		c = passed("prefill %.0f tokens/s; the response was too short to time", prefill)
+	}
+	c.Prefill, c.Generation = prefill, generation
+	return c
+}
+
+// longPrompt stays within the loaded context window, because a larger one would reload the model.
+func (r *run) longPrompt(ctx context.Context, s *subject) api.Check {
+	const mostBytesPerToken = 8
+	tokens := min(float64(s.window()-s.baseTokens)*3/4, longTokens, longSeconds*s.prefill)
+	got, err := r.ask(ctx, s, s, filler(int(tokens*min(s.bytesPerToken, mostBytesPerToken)))+question)
+	switch {
+	case err != nil:
+		return failed(err.Error(), readLog)
+	case float64(got.PromptTokens) < tokens*3/4:
+		return failed(fmt.Sprintf("the engine truncated about %.0f tokens to %d", tokens, got.PromptTokens), "Raise the engine's context length")
+	}
+	return passed("processed %d tokens in %v", got.PromptTokens, got.first.Round(time.Millisecond))
+}
+
+// window returns the model's context window in tokens.
+func (s *subject) window() int {
+	loaded, _ := s.LoadedModel(s.model)
+	held, _ := s.Model(s.model)
+	return cmp.Or(loaded.ContextLength, held.Context, cluster.UsualContext)
+}
+
+func (r *run) kvCache(ctx context.Context, s *subject) api.Check {
+	const off = "the persistent KV cache is off"
+	switch n := s.Node; {
+	case n.CacheOff != nil:
+		return skipped("%s: %s", off, cmp.Or(n.CacheOff.Why, n.HowToEnableCache()))
+	case n.PromptCache == nil:
+		return skipped(off)
+	}
+	tokens, why, err := r.TryCache(ctx, s.ID(), s.model)
+	switch {
+	case err != nil:
+		return failed(err.Error(), "Check the node's free disk space, and what `ollamamax cache` reports about it")
+	case why != "":
+		return skipped("%s", why)
+	}
+	return passed("saved %d tokens to disk, and restored them", tokens)
+}

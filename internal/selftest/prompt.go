@@ -1,0 +1,156 @@
+package selftest
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/dialect"
+)
+
+const (
+	question     = "Write a long story about a lighthouse."
+	outputTokens = 64
+	keepAlive    = "5m"        // for a model that the test loads, in case it cannot unload it
+	idPrefix     = "selftest-" // of the requests' ids
+	maxResponse  = 1 << 20     // bytes
+)
+
+// filler returns so many bytes of text. Its beginning is random, so that no KV cache has it.
+func filler(size int) string {
+	const sentence = " The ship left the harbor at dawn, and the wind was from the west."
+	size = max(size, 0)
+	return (rand.Text()[:6] + strings.Repeat(sentence, size/len(sentence)+1))[:size] + "\n"
+}
+
+// ask sends a prompt that leaves a loaded model as it is. If to is another subject, the response moves there.
+func (r *run) ask(ctx context.Context, from, to *subject, text string) (*response, error) {
+	options := map[string]any{"num_predict": outputTokens, "temperature": 0}
+	body := map[string]any{"messages": []map[string]string{{"role": "user", "content": text}}, "options": options}
+	if from.Engine.Can().Stores {
+		body["think"], body["truncate"] = false, true // with truncate, the context window never grows
+		if tokens := from.numCtx(); tokens > 0 {
+			options["num_ctx"] = tokens
+		}
+	}
+	for _, s := range []*subject{from, to} {
+		loaded, is := s.LoadedModel(s.model)
+		s.loadedByTest = s.loadedByTest || !is && s.Engine.Can().Stores
+		switch {
+		case from != to, !s.Engine.Can().Stores: // one engine's keep_alive must not reach the other
+		case !is:
+			body["keep_alive"] = keepAlive
+		case time.Until(loaded.ExpiresAt) > pinnedFor: // in case it was loaded with other options, and is reloaded
+			body["keep_alive"] = -1
+		}
+	}
+	return r.send(ctx, from, to, body)
+}
+
+// numCtx returns the num_ctx without which the engine might reload the model, or 0.
+func (s *subject) numCtx() int {
+	loaded, _ := s.LoadedModel(s.model)
+	held, _ := s.Model(s.model)
+	if !s.Engine.Can().Cuts || loaded.ContextLength == held.Context || s.loadedByTest && held.Context == 0 {
+		return 0
+	}
+	return loaded.ContextLength
+}
+
+// send sends a chat request through the gateway.
+func (r *run) send(ctx context.Context, from, to *subject, body map[string]any) (*response, error) {
+	body["model"] = from.model
+	data, _ := json.Marshal(body) // plain values always marshal
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, dialect.ChatRoute, bytes.NewReader(data))
+	if err != nil {
+		return nil, err
+	}
+	request.Header.Set("Content-Type", "application/json")
+	request.Header.Set("X-Request-Id", idPrefix+rand.Text()[:8])
+	got := &response{header: http.Header{}, sent: time.Now()}
+	got.resumed, err = r.Probe(got, request, from.ID(), to.ID())
+	got.take(got.rest)
+	switch {
+	case ctx.Err() != nil:
+		return nil, fmt.Errorf("no complete response within %v", time.Since(got.sent).Round(time.Second))
+	case got.Error != "":
+		return nil, errors.New(got.Error)
+	case !got.Done, got.resumed && from == to:
+		return nil, errors.New("the response broke off")
+	}
+	return got, err
+}
+
+// record is a line of a response of /api/chat.
+type record struct {
+	Message      struct{ Content, Thinking string }
+	Done         bool
+	Error        string
+	PromptTokens int           `json:"prompt_eval_count"`
+	CachedTokens int           `json:"prompt_eval_cached_count"`
+	OutputTokens int           `json:"eval_count"`
+	Prefill      time.Duration `json:"prompt_eval_duration"`
+	Eval         time.Duration `json:"eval_duration"`
+}
+
+// response is an http.ResponseWriter that times a stream, and keeps its last record.
+type response struct {
+	record
+	header      http.Header
+	rest        []byte // an incomplete line
+	size        int
+	pieces      int // records with text
+	sent        time.Time
+	first, last time.Duration // until the first and the last of them
+	resumed     bool
+}
+
+func (r *response) Header() http.Header { return r.header }
+func (r *response) WriteHeader(int)     {} // an error is in the body too
+func (r *response) Flush()              {}
+
+func (r *response) Write(data []byte) (int, error) {
+	r.size += len(data)
+	if r.size > maxResponse {
+		return 0, errors.New("the response is too long")
+	}
+	lines := bytes.Split(append(r.rest, data...), []byte("\n"))
+	for _, line := range lines[:len(lines)-1] {
+		r.take(line)
+	}
+	r.rest = lines[len(lines)-1]
+	return len(data), nil
+}
+
+func (r *response) take(line []byte) {
+	var next record
+	if json.Unmarshal(line, &next) != nil { // a keep-alive
+		return
+	}
+	r.record = next
+	if next.Message.Content+next.Message.Thinking != "" {
+		r.pieces++
+		r.last = time.Since(r.sent)
+	}
+	if r.first == 0 && (r.pieces > 0 || next.Done) {
+		r.first = time.Since(r.sent)
+	}
+}
+
+// speeds returns tokens a second, by the engine's times or else by the clock. 0 means unknown.
+func (r *response) speeds() (prefill, generation float64) {
+	rate := func(tokens int, took time.Duration) float64 {
+		if tokens < 2 || took <= 0 {
+			return 0
+		}
+		return float64(tokens) / took.Seconds()
+	}
+	return rate(r.PromptTokens-r.CachedTokens, cmp.Or(r.Prefill, r.first)), rate(r.OutputTokens, cmp.Or(r.Eval, r.last-r.first))
+}

@@ -1,0 +1,177 @@
+// Package selftest proves with real prompts that a cluster works on its hardware.
+//
+// Its prompts pass through the gateway like a client's, so the scheduler learns their speeds, and older nodes serve them too. It
+// wakes no node, leaves busy engines alone, and unloads what it has loaded.
+//
+//   - choose.go: which model an engine is tested with, and when it is left alone.
+//   - engine.go, cluster.go: the checks. prompt.go sends their prompts.
+//
+// Start reading at Tester.Run.
+package selftest
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
+)
+
+const (
+	checkTimeout  = 5 * time.Minute // as long as Ollama waits for a load
+	unloadTimeout = 30 * time.Second
+)
+
+// Tester runs one self-test at a time. Its fields are what it needs of its node.
+type Tester struct {
+	View func() *cluster.View
+	// Refresh returns when the View shows an engine's present lists.
+	Refresh func(context.Context, cluster.Target)
+	// Generates reports whether a model generates text.
+	Generates func(cluster.Model) bool
+	// Probe is gateway.Gateway.Probe, and TryCache is promptcache.Keeper.Trial.
+	Probe    func(w http.ResponseWriter, r *http.Request, from, to cluster.EngineID) (resumed bool, stayed error)
+	TryCache func(ctx context.Context, id cluster.EngineID, model string) (tokens int, skipped string, err error)
+	// Network and Requests are those of survey.Survey.
+	Network  func(context.Context) api.Network
+	Requests func(ctx context.Context, recent, all bool) ([]api.Request, []string)
+
+	running sync.Mutex
+}
+
+// run is one self-test.
+type run struct {
+	*Tester
+	progress func(status string)
+	report   api.Selftest
+	subjects []*subject // that were sent a prompt
+}
+
+// subject is a model in an engine.
+type subject struct {
+	cluster.Target        // as last seen
+	model          string // canonical
+	loadedByTest   bool
+	works          bool
+
+	baseTokens    int     // of the short prompt with its template
+	bytesPerToken float64 // of filler
+	prefill       float64 // tokens a second
+}
+
+// Run tests the cluster with a model, or with models of its own choice if that is "". It calls progress before each check.
+// A failed check is not an error.
+func (t *Tester) Run(ctx context.Context, model string, progress func(status string)) (api.Selftest, error) {
+	if !t.running.TryLock() {
+		return api.Selftest{}, &api.Error{Code: api.CodeConflict, Message: "a self-test is already running", Hint: "wait until it ends"}
+	}
+	defer t.running.Unlock()
+	models, err := t.candidates(model)
+	if err != nil {
+		return api.Selftest{}, err
+	}
+	r := &run{Tester: t, progress: progress}
+	earlier, _ := t.Requests(ctx, true, true)
+	for _, n := range t.View().Nodes {
+		if n.Engine == nil && len(n.OtherEngines) == 0 {
+			r.add(n.Name, "prompt", cmp.Or(absence(n), skipped("it has no engine")))
+		}
+		for engine := range n.Targets() {
+			if !engine.IsReserve() && !engine.Standby {
+				r.testEngine(ctx, &subject{Target: engine}, models)
+			}
+		}
+	}
+	r.check(ctx, "", "links", r.links)
+	r.check(ctx, "", "failover", r.failover)
+	if ctx.Err() != nil { // an engine needs a moment to notice that its request has ended
+		periodic.Sleep(context.WithoutCancel(ctx), time.Second)
+	}
+	r.unload(context.WithoutCancel(ctx), earlier)
+	return r.report, ctx.Err()
+}
+
+// check runs one check, and reports whether it has passed.
+func (r *run) check(ctx context.Context, node, name string, do func(context.Context) api.Check) bool {
+	if ctx.Err() != nil {
+		return false
+	}
+	r.progress(cmp.Or(node, "cluster") + ": " + name)
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	c := do(ctx)
+	r.add(node, name, c)
+	return c.Result == api.CheckPassed
+}
+
+func (r *run) add(node, name string, c api.Check) {
+	c.Node, c.Name, c.Detail = node, name, plaintext.Line(c.Detail)
+	r.report.Checks = append(r.report.Checks, c)
+	switch c.Result {
+	case api.CheckPassed:
+		r.report.Passed++
+	case api.CheckFailed:
+		r.report.Failed++
+	default:
+		r.report.Skipped++
+	}
+}
+
+// unload unloads the models that the test has loaded, unless somebody has used or pinned them since the earlier requests.
+func (r *run) unload(ctx context.Context, earlier []api.Request) {
+	requests, _ := r.Requests(ctx, true, true)
+	requests = slices.DeleteFunc(requests, func(q api.Request) bool {
+		return strings.HasPrefix(q.ID, idPrefix) || slices.ContainsFunc(earlier, func(old api.Request) bool { return old.ID == q.ID })
+	})
+	for _, s := range r.subjects {
+		uses := func(q api.Request) bool { return q.Node == s.Node.Name && cluster.CanonicalModel(q.Model) == s.model }
+		if !s.loadedByTest || slices.ContainsFunc(requests, uses) {
+			continue
+		}
+		if err := r.unloadFrom(ctx, s); err != nil {
+			r.add(s.Name(), "unload", skipped("%s stays loaded for up to %s: %v", s.model, keepAlive, err))
+		}
+	}
+}
+
+func (r *run) unloadFrom(ctx context.Context, s *subject) error {
+	ctx, cancel := context.WithTimeout(ctx, unloadTimeout)
+	defer cancel()
+	r.refresh(ctx, s)
+	loaded, is := s.LoadedModel(s.model)
+	if !is || !s.Serves() || s.isPinned(loaded) {
+		return nil
+	}
+	_, err := r.send(ctx, s, s, map[string]any{"keep_alive": 0})
+	return err
+}
+
+// refresh reads the state of the subject's engine again.
+func (r *run) refresh(ctx context.Context, s *subject) {
+	if s.Node.Condition != cluster.Dead {
+		r.Refresh(ctx, s.Target)
+	}
+	if t, found := r.View().Target(s.ID()); found {
+		s.Target = t
+	}
+}
+
+func passed(format string, args ...any) api.Check {
+	return api.Check{Result: api.CheckPassed, Detail: fmt.Sprintf(format, args...)}
+}
+
+func skipped(format string, args ...any) api.Check {
+	return api.Check{Result: api.CheckSkipped, Detail: fmt.Sprintf(format, args...)}
+}
+
+func failed(detail, remedy string) api.Check {
+	return api.Check{Result: api.CheckFailed, Detail: detail, Remedy: remedy}
+}
