@@ -77,6 +77,7 @@ var mayImport = map[string][]string{
 	"internal/netx/connections":    {}, // of net/http only
 	"internal/member/join":         {"internal/cluster"},
 	"internal/split/lend":          {"internal/cluster", "internal/api", "internal/lib/atomicfile", "internal/machine", "internal/mesh/peercall", "internal/lib/process", "internal/netx/socket"},
+	"internal/selftest":            {"internal/cluster", "internal/api"},
 	"internal/window":              {"internal/cluster"},
 	"internal/wake":                {"internal/cluster"},
 	"internal/view":                {"internal/cluster", "internal/lib/atomicfile"},

@@ -93,7 +93,7 @@ func root() *cobra.Command {
 	addGroup(cmd, "Models", modelCommands()...)
 	addGroup(cmd, "Users and API keys", inviteCommand(), keyCommand(), userCommand(), usageCommand(), auditCommand())
 	addGroup(cmd, "Troubleshooting and backup",
-		doctorCommand(), faultsCommand(), plansCommand(), backupCommand(), restoreCommand(), recoverCommand())
+		doctorCommand(), selftestCommand(), faultsCommand(), plansCommand(), backupCommand(), restoreCommand(), recoverCommand())
 	const help = "Help"
 	addGroup(cmd, help, versionCommand(), manCommand())
 	addAliases(cmd)

@@ -93,6 +93,8 @@ type Deps struct {
 	// progress with records, one at a time: api.Progress as JSON, the last with the status api.Success. If progress returns an error,
 	// Pull returns. The cluster's download continues then, but not one that this machine's Ollama does by itself.
 	Pull func(ctx context.Context, model string, wish api.Download, progress func(record []byte) error) error
+	// Selftest tests the nodes with real prompts. See selftest.Tester.Run.
+	Selftest func(ctx context.Context, model string, progress func(status string)) (api.Selftest, error)
 	// Room knows where models fit. If it is nil, no model counts as an only copy.
 	Room Room
 	// InRegistry returns nil if the registry still has this version of a model. If it is nil, no registry is asked.
@@ -192,6 +194,7 @@ func (c *Control) Register(to Routes) {
 	c.registerBackup(routes)
 	c.registerFaults(routes)
 	c.registerPlans(routes)
+	c.registerSelftest(routes)
 	routes.add("GET /api/v1/ws", does("Open a WebSocket that streams changes of the cluster").gives(101, nil), c.feed.serve)
 	routes.HandleFunc("/api/v1/", func(w http.ResponseWriter, r *http.Request) {
 		c.fail(w, http.StatusNotFound, &api.Error{Code: api.CodeNotFound, Message: "no route " + r.Method + " " + r.URL.Path})
