@@ -13,6 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/machine/machinetest"
 )
 
 // timedEngines generate 50 tokens a second on a, and 25 on b.
@@ -39,6 +40,7 @@ func TestSelftestMeasuresEachNodeTeachesAllSchedulersAndUnloads(t *testing.T) {
 		}
 		nodes := c.Start(2, timedEngines, func(s *clustertest.Setup) {
 			s.Engine.Models[0].Size, s.Config.Models.Mirror = 100_000, registry.URL
+			s.Machine = machinetest.Mac().System()
 		})
 		var report api.Selftest
 		output := command(t, nodes[0], "selftest --json", 0, "a began a response, and b finished it")

@@ -57,8 +57,11 @@ func (r *run) prompt(ctx context.Context, s *subject) api.Check {
 
 func onGPU(_ context.Context, s *subject) api.Check {
 	loaded, is := s.LoadedModel(s.model)
+	held, _ := s.Model(s.model)
+	// An Ollama that cannot read its runner's log reports the size of the weights as VRAM, even without a GPU.
+	guessed := loaded.VRAM > 0 && loaded.VRAM == loaded.Size && loaded.Size <= held.Size
 	switch {
-	case !s.Engine.Can().TellsSizes || !is:
+	case !is, !s.Engine.Can().TellsSizes, guessed && !s.Machine().Accelerated():
 		return skipped("the engine does not report where the model runs")
 	case loaded.VRAM >= max(loaded.Size, 1): // an Ollama that has found no GPU reports neither
 		return passed("100%% on the GPU, in %s of VRAM", cluster.FormatSize(loaded.VRAM))
