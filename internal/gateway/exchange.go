@@ -41,6 +41,7 @@ type exchange struct {
 	clientLeft   bool      // before the end of the response
 	local        bool      // from another node's gateway
 	served       *servedBy // if an entry node has told this relay
+	probe        *probe
 	doubt        doubt
 	spent        spent
 	progress     progress
