@@ -11,6 +11,7 @@ services:
     volumes:
       - models:/models
       - ollama:/root/.ollama
+    logging: {driver: json-file, options: {max-size: 10m, max-file: "3"}} # by default, Docker never rotates a log
     restart: unless-stopped
     # For NVIDIA GPUs, with the NVIDIA Container Toolkit:
     # deploy: {resources: {reservations: {devices: [{driver: nvidia, count: all, capabilities: [gpu]}]}}}
@@ -30,6 +31,7 @@ services:
     security_opt: ["no-new-privileges:true"]
     depends_on: [ollama] # so Ollama stops last
     stop_grace_period: 45s # running responses get 30 s to finish
+    logging: {driver: json-file, options: {max-size: 10m, max-file: "3"}}
     restart: unless-stopped
 
 volumes:

@@ -18,6 +18,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/config/settings"
 	"github.com/ollamamax/ollamamax/internal/lib/input"
+	"github.com/ollamamax/ollamamax/internal/lib/logfile"
 	"github.com/ollamamax/ollamamax/internal/lib/telemetry"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 	"github.com/ollamamax/ollamamax/internal/node"
@@ -51,7 +52,7 @@ func serveCommand() *cobra.Command {
 				setFlags(cmd, &cfg, flags)
 				return cfg, err
 			}
-			serve := func(ctx context.Context) error {
+			serve := func(ctx context.Context) (err error) {
 				cfg, err := load()
 				if err != nil {
 					return err
@@ -65,6 +66,11 @@ func serveCommand() *cobra.Command {
 					log = slog.New(terminalLog{out: output, level: level, adviser: logAdviser(cmd, cfg)})
 				} else if !asService {
 					log = slog.New(adviceHandler{log.Handler(), logAdviser(cmd, cfg)})
+				}
+				if cfg.Validate() == nil { // else node.Open refuses to start, and no data directory should be left behind
+					var finish func(error)
+					log, finish = logfile.Keep(cfg.Node.DataDir, log)
+					defer func() { finish(err) }()
 				}
 				gologshim.SetDefaultHandler(telemetry.Demoted(log.Handler())) // else libp2p logs to stderr
 				for _, warning := range cfg.Warnings {

@@ -19,6 +19,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/engine/slotfolder"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/lib/logfile"
 	"github.com/ollamamax/ollamamax/internal/member"
 	"github.com/ollamamax/ollamamax/internal/split/lend"
 )
@@ -87,7 +88,7 @@ var lasting = []string{
 func Files() []string {
 	return append([]string{
 		member.File, addressFile, "run", "secret", "engine.json", "spool", Split, lend.Folder, slotfolder.Name,
-		Remedies, Speeds, member.IdentityFile + ".next",
+		Remedies, Speeds, logfile.Folder, member.IdentityFile + ".next",
 	}, lasting...)
 }
 

@@ -1,0 +1,64 @@
+package logfile
+
+import (
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+)
+
+const (
+	maxServiceLog = 10 << 20 // bytes
+	checkEvery    = 10 * time.Second
+)
+
+// LimitServiceLog rotates stderr, now and until ctx ends, if it is a file ~/Library/Logs/ollamamax*. launchd never rotates a log,
+// unlike journald and the Windows event log. A file to which a user has redirected stderr elsewhere is left alone.
+func LimitServiceLog(ctx context.Context, stderr *os.File) {
+	path := launchdLog(stderr)
+	if path == "" {
+		return
+	}
+	rotate(stderr, path) // at once, because a service that cannot start is restarted forever
+	go func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(checkEvery):
+				rotate(stderr, path)
+			}
+		}
+	}()
+}
+
+func launchdLog(stderr *os.File) string {
+	open, err := stderr.Stat()
+	if err != nil || !open.Mode().IsRegular() {
+		return ""
+	}
+	dir := filepath.Join(os.Getenv("HOME"), "Library", "Logs")
+	entries, _ := os.ReadDir(dir) // only macOS has it
+	for _, entry := range entries {
+		info, err := entry.Info()
+		if err == nil && strings.HasPrefix(entry.Name(), "ollamamax") && os.SameFile(open, info) {
+			return filepath.Join(dir, entry.Name())
+		}
+	}
+	return ""
+}
+
+// rotate copies and truncates, because stderr would follow a renamed file. After an error, the next check tries again.
+func rotate(log *os.File, path string) {
+	if info, err := log.Stat(); err != nil || info.Size() <= maxServiceLog {
+		return
+	}
+	end := tail(path, maxLog)
+	if err := log.Truncate(0); err != nil {
+		return
+	}
+	_, _ = log.Seek(0, io.SeekStart)
+	_ = os.WriteFile(path+".1", end, 0o600)
+}

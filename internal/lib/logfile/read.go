@@ -1,0 +1,57 @@
+package logfile
+
+import (
+	"bytes"
+	"io"
+	"os"
+	"path/filepath"
+	"time"
+)
+
+// MaxRead is how many bytes of the log and of a crash are read, however large their files are.
+const MaxRead = 256 << 10
+
+// Recent returns the end of the log in a data directory, as lines of JSON. It is empty if there is no readable log.
+func Recent(dataDir string) string {
+	newer := tail(filepath.Join(dataDir, Folder, currentLog), MaxRead)
+	if sizeOf(filepath.Join(dataDir, Folder, currentLog)) >= MaxRead {
+		return string(newer)
+	}
+	older := tail(filepath.Join(dataDir, Folder, previousLog), MaxRead-int64(len(newer)))
+	return string(older) + string(newer)
+}
+
+// LastCrash returns the time and the stack traces of the last crash in a data directory, or "" if there was none.
+func LastCrash(dataDir string) string {
+	for _, name := range []string{currentCrash, previousCrash} {
+		path := filepath.Join(dataDir, Folder, name)
+		text := readAt(path, 0, MaxRead) // the goroutine that crashed comes first
+		if info, err := os.Stat(path); err == nil && len(text) > 0 {
+			return "Crashed at " + info.ModTime().UTC().Format(time.RFC3339) + "\n" + withoutValues(string(text))
+		}
+	}
+	return ""
+}
+
+// tail returns the lines that begin in the last n bytes of a file.
+func tail(path string, n int64) []byte {
+	offset := max(0, sizeOf(path)-n)
+	text := readAt(path, offset, n)
+	if offset > 0 {
+		_, text, _ = bytes.Cut(text, []byte("\n"))
+	}
+	return text
+}
+
+func readAt(path string, offset, n int64) []byte {
+	if sizeOf(path) == 0 {
+		return nil
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil
+	}
+	defer f.Close()
+	text, _ := io.ReadAll(io.NewSectionReader(f, offset, n)) // a part is better than nothing
+	return text
+}
