@@ -43,6 +43,7 @@ type nvidia struct {
 	kill    context.CancelFunc
 	cards   []card         // all that it has ever listed
 	trouble cluster.Reason // of its last run
+	output  Output         // of its last run
 }
 
 // ask starts the program, unless it runs. It returns when that run began, and a channel that is closed at its end.
@@ -65,6 +66,7 @@ func (n *nvidia) run(ctx context.Context) {
 		err = cmp.Or(ctx.Err(), err)
 	}
 	if !errors.Is(err, context.Canceled) {
+		n.output = outputOf(text, err)
 		listed := parseSMI(string(text))
 		n.trouble = smiTrouble(string(text), err, len(listed))
 		n.cards = withMissing(listed, n.cards, cmp.Or(n.trouble, gone))

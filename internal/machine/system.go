@@ -40,6 +40,8 @@ type System struct {
 	// Adapters and Power are nil on other systems than Windows.
 	Adapters func() []Adapter
 	Power    func() PowerStatus
+
+	recorded map[string]string // if not nil, it gets the files that are read or listed
 }
 
 // Adapter is a display adapter as Windows lists it.
@@ -119,6 +121,9 @@ func (s System) text(elem ...string) string {
 	}
 	defer file.Close()
 	data, _ := bounded.ReadAll(file, 64<<10) // nil: the device does not tell
+	if s.recorded != nil {
+		s.recorded[path.Join(elem...)] = string(data)
+	}
 	return strings.Trim(string(data), " \n\x00")
 }
 
@@ -128,6 +133,11 @@ func (s System) number(elem ...string) int64 { return numberUpTo(s.text(elem...)
 // glob returns the paths that match a pattern.
 func (s System) glob(elem ...string) []string {
 	paths, _ := fs.Glob(s.Root, path.Join(elem...)) // the only error is a malformed pattern
+	for _, found := range paths {
+		if _, known := s.recorded[found]; !known && s.recorded != nil {
+			s.recorded[found] = ""
+		}
+	}
 	return paths
 }
 

@@ -40,12 +40,7 @@ type Computer struct {
 type Program func(context.Context) (string, error)
 
 // Exit is the error of a program that ends with this status.
-type Exit int
-
-func (e Exit) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
-
-// ExitCode returns the status.
-func (e Exit) ExitCode() int { return int(e) }
+type Exit = machine.Exit
 
 // Prints returns a program that prints a text and ends with err.
 func Prints(text string, err error) Program {
