@@ -20,7 +20,7 @@ func TestTheSettingsThatWeAdviseCanBeRead(t *testing.T) {
 	}
 	var advice strings.Builder
 	status := api.Status{Nodes: []*cluster.Node{{Condition: cluster.Alive}, {Condition: cluster.Dead}}}
-	report(&advice, doctor.Diagnose(status, api.Network{Discovery: []api.Discovery{{Strategy: "mdns", Found: []string{"a"}}}}, nil))
+	printFindings(&advice, doctor.Diagnose(status, api.Network{Discovery: []api.Discovery{{Strategy: "mdns", Found: []string{"a"}}}}, nil))
 	for _, text := range []string{string(guide), strings.ReplaceAll(advice.String(), "HOST:PORT", "home.example:21153")} {
 		settings := regexp.MustCompile("p2p: {[^`]*").FindAllString(text, -1)
 		if len(settings) == 0 {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +15,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/engine"
+	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
 func doctorCommand() *cobra.Command {
@@ -43,31 +45,48 @@ func doctorCommand() *cobra.Command {
 			if err != nil && (errors.As(err, &apiError) || errors.As(err, new(usageError)) || f.remote) {
 				return err
 			}
-			findings := doctor.Diagnose(status, network, faults.Faults)
+			var findings []doctor.Finding
 			if err != nil {
-				findings = []doctor.Finding{examineStopped(err).Diagnose()}
-				if note := readOllamaHost().notAsked(); note != "" {
-					findings[0].Remedy += ". " + note
-				}
+				findings = diagnoseStopped(err)
 			} else {
-				findings = append(findings, examineEngines(cmd.Context(), c, status, f.onThisMachine())...)
-				if f.onThisMachine() {
-					findings = append(readOllamaHost().diagnose(status, f.api), findings...)
-				}
+				findings = withFurtherChecks(cmd.Context(), &f, c, status, doctor.Diagnose(status, network, faults.Faults))
 			}
-			wrong := report(cmd.OutOrStdout(), findings)
-			var list api.Models
-			if err == nil && c.Get(cmd.Context(), "/api/v1/models", &list) == nil { // a warning is not worth an error
-				fmt.Fprint(cmd.OutOrStdout(), doctor.WarnOfOnlyCopies(list.Models))
+			result := doctor.NewResult(findings)
+			if f.json {
+				text, _ := json.Marshal(result) // our own types always marshal
+				fmt.Fprintf(cmd.OutOrStdout(), "%s\n", plaintext.EscapeJSON(text))
+			} else {
+				printFindings(cmd.OutOrStdout(), findings)
 			}
-			if wrong > 0 {
-				return fmt.Errorf("problems to fix: %d", wrong)
+			if result.Problems > 0 {
+				return fmt.Errorf("problems to fix: %d", result.Problems)
 			}
 			return nil
 		},
 	}
 	f.add(cmd)
+	cmd.Flags().BoolVar(&f.json, "json", false, "print the findings as JSON")
 	return cmd
+}
+
+// withFurtherChecks adds the findings about OLLAMA_HOST, unused engines and models with one replica.
+func withFurtherChecks(ctx context.Context, f *clientFlags, c *api.Client, status api.Status, findings []doctor.Finding) []doctor.Finding {
+	findings = append(findings, examineEngines(ctx, c, status, f.onThisMachine())...)
+	if f.onThisMachine() {
+		findings = append(readOllamaHost().diagnose(status, f.api), findings...)
+	}
+	var list api.Models
+	_ = c.Get(ctx, "/api/v1/models", &list) // a warning is not worth an error
+	return append(findings, doctor.WarnOfOnlyCopies(list.Models)...)
+}
+
+// diagnoseStopped finds out why asking this machine's node has failed.
+func diagnoseStopped(asking error) []doctor.Finding {
+	finding := examineStopped(asking).Diagnose()
+	if note := readOllamaHost().notAsked(); note != "" {
+		finding.Remedy += ". " + note
+	}
+	return []doctor.Finding{finding}
 }
 
 // examineEngines finds the engines that the asked node does not use. Only on its own machine can the command look at the usual ports.
@@ -89,15 +108,10 @@ func examineEngines(ctx context.Context, c *api.Client, status api.Status, here 
 	return doctor.DiagnoseAdded(status, running, list.Problems)
 }
 
-// report prints the findings and returns the number of problems.
-func report(out io.Writer, findings []doctor.Finding) (wrong int) {
+func printFindings(out io.Writer, findings []doctor.Finding) {
 	for _, f := range findings {
 		fmt.Fprintln(out, f)
-		if f.Problem() {
-			wrong++
-		}
 	}
-	return wrong
 }
 
 // examineStopped looks at the service, its settings and its ports, after asking this machine's node has failed.

@@ -16,7 +16,7 @@ func TestStatusAndDoctorNameTheOldReleaseAndNotTheNetwork(t *testing.T) {
 		{ID: "tower", Name: "tower", Condition: cluster.Dead, Cause: cluster.CauseOldRelease, Why: cluster.ErrOldRelease.Error()},
 	}}
 	var findings, table strings.Builder
-	report(&findings, doctor.Diagnose(status, api.Network{}, nil))
+	printFindings(&findings, doctor.Diagnose(status, api.Network{}, nil))
 	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
 	printStatus(w, status)
 	if err := w.Flush(); err != nil {
