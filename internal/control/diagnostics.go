@@ -1,0 +1,16 @@
+package control
+
+import (
+	"net/http"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func (c *Control) diagnosticsOf(r *http.Request) (int, any, error) {
+	n := c.deps.View().Find(r.PathValue("node"))
+	if n == nil {
+		return 0, nil, cluster.ErrUnknownNode
+	}
+	diagnostics, err := c.deps.DiagnosticsOf(r.Context(), n)
+	return http.StatusOK, diagnostics, err
+}

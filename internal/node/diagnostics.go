@@ -1,0 +1,42 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
+	"github.com/ollamamax/ollamamax/internal/report"
+)
+
+const diagnosticsPath = "/internal/report/diagnostics" // GET the node's part of a bug report
+
+func (n *Node) diagnostics(ctx context.Context) api.Diagnostics {
+	return report.OfRunningNode(ctx, n.cfg.Node.DataDir, n.machine)
+}
+
+func (n *Node) serveDiagnostics(w http.ResponseWriter, r *http.Request) {
+	peercall.Answer(w, n.diagnostics(r.Context()), nil)
+}
+
+// diagnosticsOf returns any member's part of a bug report.
+func (n *Node) diagnosticsOf(ctx context.Context, node *cluster.Node) (d api.Diagnostics, err error) {
+	if node.ID == n.id {
+		return n.diagnostics(ctx), nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	err = peercall.ErrNoAnswer
+	if node.Condition != cluster.Dead {
+		err = n.peers.Call(ctx, node.ID, http.MethodGet, diagnosticsPath, nil, &d)
+	}
+	switch {
+	case errors.Is(err, peercall.ErrNoAnswer):
+		return d, &api.Error{Code: api.CodeConflict, Message: node.Name + " is not responding", Hint: "run `ollamamax report` there too"}
+	case err != nil:
+		return d, &api.Error{Code: api.CodeConflict, Message: node.Name + " may run an older version", Hint: "upgrade it"}
+	}
+	return d, nil
+}

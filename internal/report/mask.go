@@ -1,0 +1,128 @@
+package report
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/lib/logfile"
+)
+
+const removed = "[removed]"
+
+var (
+	credential = regexp.MustCompile(`omx\w*[-_][\w-]{16,}|\b(sk-|gsk_|hf_|eyJ)[\w.-]{16,}|\b(Bearer|Basic) [\w.+/=-]{8,}`)
+	// engineError matches the symptom in which package signals quotes an engine. Incidents and findings repeat it.
+	engineError = regexp.MustCompile(`(?is)(cannot run the model: )(.*)`)
+	urlParts    = regexp.MustCompile("(\\w+://)(?:[^\\s/\"]*@)?([^\\s/?#\"`]*)([^\\s\"`]*)")
+	apiPath     = regexp.MustCompile(`^(/|/ui/|/v1|/(api|v1)/[a-z1/]{1,20})?[.,:;)]?$`)
+	home        = regexp.MustCompile(`(?i)(/home/|/media/|[/\\]Users[/\\]+)([^/\\\n":]+[/\\]|[^\s/\\":]+)`)
+	nodeID      = regexp.MustCompile(`12D3KooW\w+`)
+	macAddress  = regexp.MustCompile(`(?i)\b[0-9a-f]{2}([:-][0-9a-f]{2}){5}\b`)
+	ipv4        = regexp.MustCompile(`\d{1,3}(\.\d{1,3}){3}`)
+	ipv6        = regexp.MustCompile(`(?i)(\b[0-9a-f]{1,4}|:)(::?[0-9a-f]{1,4})+(::)?`)
+)
+
+// masker replaces names and addresses with aliases. They are numbers and not hashes, which could be reversed by guessing.
+type masker struct {
+	names   map[string]string // aliases by lower-case name
+	lengths []int             // of names, ascending
+	aliases map[string]string // of addresses and ids
+	counts  map[string]int    // by kind of alias
+}
+
+func newMasker() *masker {
+	return &masker{names: map[string]string{}, aliases: map[string]string{}, counts: map[string]int{}}
+}
+
+// tree masks a generic JSON value, which stands under key.
+func (m *masker) tree(key string, value any) any {
+	switch v := value.(type) {
+	case string:
+		if key == "fingerprint" {
+			return removed
+		}
+		return m.text(v)
+	case []any:
+		for i := range v {
+			v[i] = m.tree(key, v[i])
+		}
+	case map[string]any:
+		masked := map[string]any{}
+		for _, name := range slices.Sorted(maps.Keys(v)) {
+			switch {
+			case key == "labels":
+				masked[m.alias("label", name)] = m.alias("label", fmt.Sprint(v[name]))
+			case keyedByNode(key) || strings.ContainsAny(name, "./:") || nodeID.MatchString(name):
+				masked[m.text(name)] = m.tree("", v[name])
+			default: // a field, whose name stays even if a node has the same one
+				masked[name] = m.tree(name, v[name])
+			}
+		}
+		return masked
+	}
+	return value
+}
+
+func (m *masker) text(text string) string {
+	if at := engineError.FindStringSubmatchIndex(text); at != nil {
+		text = text[:at[3]] + logfile.Summary(text[at[3]:])
+	}
+	text = credential.ReplaceAllString(text, removed)
+	text = urlParts.ReplaceAllStringFunc(text, withoutURLSecrets)
+	text = nodeID.ReplaceAllStringFunc(text, func(id string) string { return m.alias("id", id) })
+	text = ipv4.ReplaceAllStringFunc(text, m.address)
+	text = ipv6.ReplaceAllStringFunc(text, m.address)
+	return m.replaceNames(withoutHomes(m.macs(text)))
+}
+
+func (m *masker) macs(text string) string {
+	return macAddress.ReplaceAllStringFunc(text, func(mac string) string { return m.alias("mac", mac) })
+}
+
+// withoutURLSecrets removes a URL's password and query, and any path that might be a token, as that of a webhook is.
+func withoutURLSecrets(url string) string {
+	parts := urlParts.FindStringSubmatch(url)
+	scheme, host, rest := parts[1], parts[2], parts[3]
+	if !apiPath.MatchString(rest) {
+		rest = "/" + removed
+	}
+	return scheme + host + rest
+}
+
+func withoutHomes(text string) string { return home.ReplaceAllString(text, "${1}USER/") }
+
+// address masks an IP address, but keeps its kind, which explains many network problems.
+func (m *masker) address(text string) string {
+	ip, err := netip.ParseAddr(text)
+	if err != nil || ip.IsLoopback() || ip.IsUnspecified() {
+		return text
+	}
+	kind := "public"
+	switch {
+	case ip.IsPrivate(), !ip.IsGlobalUnicast():
+		kind = "private"
+	case netip.MustParsePrefix("100.64.0.0/10").Contains(ip):
+		kind = "cgnat" // also Tailscale
+	}
+	if ip.Is6() {
+		return m.alias(kind+"-ipv6", ip.String())
+	}
+	return m.alias(kind+"-ip", ip.String())
+}
+
+func (m *masker) alias(kind, value string) string {
+	key := kind + " " + value
+	if m.aliases[key] == "" {
+		m.aliases[key] = m.next(kind)
+	}
+	return m.aliases[key]
+}
+
+func (m *masker) next(kind string) string {
+	m.counts[kind]++
+	return fmt.Sprintf("%s-%d", kind, m.counts[kind])
+}

@@ -1,0 +1,26 @@
+package report
+
+import "testing"
+
+func TestMaskingHidesNamesAndKeepsTheRest(t *testing.T) {
+	for text, want := range map[string]string{
+		"Tower and tower-two, but not towers":                "node-1 and node-2, but not towers",
+		"Jürgen Groß at 192.168.1.5":                         "user-1 at private-ip-1",
+		"/ip4/203.0.113.7/tcp/1/p2p/12D3KooWabc":             "/ip4/public-ip-1/tcp/1/p2p/id-1",
+		"[2001:db8::ed]:80, fd00:1::/64, 100.70.0.1":         "[public-ipv6-1]:80, private-ipv6-1/64, cgnat-ip-1",
+		"wake aa:bb:cc:ed:11:22":                             "wake mac-1",
+		`Post "https://me:pw@chat/hook/T0?k=v": lookup chat`: `Post "https://host-1/[removed]": lookup host-1`,
+		"/dns4/gpu.example.de/tcp/1 box.tail1.ts.net":        "/dns4/host-1/tcp/1 host-2",
+		`C:\Users\Jo Doe\x and /home/jo/x`:                   `C:\Users\USER/x and /home/USER/x`,
+		"omx_abcdefghijklmnopq omx1-abcdefghijklmnopq":       "[removed] [removed]",
+		"cannot run the model: out of memory in my diary":    "cannot run the model: [text removed]; out of memory",
+		"http://127.0.0.1:11434/api/tags [::1]:1 0.40.4":     "http://127.0.0.1:11434/api/tags [::1]:1 0.40.4",
+		"2026-01-02T10:20:30Z qwen3:8b access.mode":          "2026-01-02T10:20:30Z qwen3:8b access.mode",
+	} {
+		r := New()
+		r.Learn(map[string]any{"node": []string{"tower", "tower-two"}, "user": []string{"Jürgen Groß", "ed"}, "err": text})
+		if got := r.mask.text(text); got != want {
+			t.Errorf("%s\n got %s\nwant %s", text, got, want)
+		}
+	}
+}
