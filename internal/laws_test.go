@@ -85,7 +85,11 @@ var mayImport = map[string][]string{
 	"internal/page":                {}, // files only
 	"internal/service":             {"internal/cluster"},
 	"internal/doctor":              {"internal/cluster", "internal/api"}, // values only
-	"cmd/ollamamax":                {"internal/node", "internal/config/settings", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/lib/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/lib/telemetry", "internal/service", "internal/lib/atomicfile", "internal/fault/anomaly", "internal/netx/hostaddr", "internal/lib/tinymodel", "internal/engine/slotfolder"},
+	"cmd/ollamamax":                {"internal/node", "internal/report", "internal/lib/logfile", "internal/config/settings", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/lib/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/lib/telemetry", "internal/service", "internal/lib/atomicfile", "internal/fault/anomaly", "internal/netx/hostaddr", "internal/lib/tinymodel", "internal/engine/slotfolder"},
+
+	// Bug reports.
+	"internal/lib/logfile": {},
+	"internal/report":      {"internal/cluster", "internal/api", "internal/lib/logfile", "internal/machine"},
 
 	// How the components of different nodes call each other.
 	"internal/mesh/peercall": {"internal/cluster", "internal/netx/roundtrip"},
@@ -95,7 +99,7 @@ var mayImport = map[string][]string{
 		"internal/member/admission", "internal/consensus", "internal/member/join", "internal/mesh", "internal/view"},
 	"internal/control/gauges": {"internal/cluster", "internal/api", "internal/fault/incident"}, // values only
 	"internal/control/survey": {"internal/cluster", "internal/api", "internal/mesh/peercall", "internal/mesh", "internal/mesh/links"},
-	"internal/datadir":        {"internal/engine", "internal/lib/atomicfile", "internal/consensus", "internal/split/lend", "internal/member", "internal/engine/slotfolder"}, // for the names of their files
+	"internal/datadir":        {"internal/lib/logfile", "internal/engine", "internal/lib/atomicfile", "internal/consensus", "internal/split/lend", "internal/member", "internal/engine/slotfolder"}, // for the names of their files
 	"internal/split/planner":  {"internal/cluster", "internal/api", "internal/mesh/peercall", "internal/split"},
 	// The leader's work. Placement knows what is agreed and told, no files.
 	"internal/plan":           {"internal/cluster", "internal/api", "internal/mesh/peercall", "internal/lib/progress", "internal/plan/placement"},

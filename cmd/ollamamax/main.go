@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ollamamax/ollamamax/internal/lib/logfile"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
@@ -37,6 +38,7 @@ func main() {
 		<-ctx.Done()
 		stop() // a second signal ends the program at once, unless the command handles it
 	}()
+	logfile.LimitServiceLog(ctx, os.Stderr)
 	os.Exit(execute(ctx, root()))
 }
 
@@ -93,7 +95,7 @@ func root() *cobra.Command {
 	addGroup(cmd, "Models", modelCommands()...)
 	addGroup(cmd, "Users and API keys", inviteCommand(), keyCommand(), userCommand(), usageCommand(), auditCommand())
 	addGroup(cmd, "Troubleshooting and backup",
-		doctorCommand(), faultsCommand(), plansCommand(), backupCommand(), restoreCommand(), recoverCommand())
+		doctorCommand(), reportCommand(), faultsCommand(), plansCommand(), backupCommand(), restoreCommand(), recoverCommand())
 	const help = "Help"
 	addGroup(cmd, help, versionCommand(), manCommand())
 	addAliases(cmd)

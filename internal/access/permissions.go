@@ -121,7 +121,8 @@ var Permissions = withModelRoutes(cluster.User, map[string]cluster.UserRole{
 	"PATCH /api/v1/users/{user}":  cluster.Administrator,
 	"PATCH /api/v1/keys/{id}":     cluster.Administrator,
 
-	"GET /api/v1/nodes/{node}/config": cluster.Administrator,
+	"GET /api/v1/nodes/{node}/config":      cluster.Administrator,
+	"GET /api/v1/nodes/{node}/diagnostics": cluster.Administrator,
 })
 
 // forRestrictedKeys has the routes that a key for some models may use, if its role allows them. Add a route only if it shows and changes

@@ -79,6 +79,8 @@ type Deps struct {
 	Reload   func() (api.Reloaded, error)
 	// SettingsOf returns the settings of any node.
 	SettingsOf func(context.Context, *cluster.Node) (api.Settings, error)
+	// DiagnosticsOf returns any node's part of a bug report.
+	DiagnosticsOf func(context.Context, *cluster.Node) (api.Diagnostics, error)
 	// Engines adds and removes engines of this node.
 	Engines Engines
 	// Lend sets how much memory this machine lends.
@@ -172,6 +174,8 @@ func (c *Control) Register(to Routes) {
 	routes.add("GET /api/v1/config", does("Get this node's configuration").gives(200, api.Settings{}),
 		c.handle(func(*http.Request) (int, any, error) { s, err := c.deps.Settings(); return http.StatusOK, s, err }))
 	routes.add("GET /api/v1/nodes/{node}/config", does("Get a node's configuration").gives(200, api.Settings{}), c.handle(c.settingsOf))
+	routes.add("GET /api/v1/nodes/{node}/diagnostics", does("Get a node's recent log, last crash, goroutines and raw hardware data").
+		gives(200, api.Diagnostics{}), c.handle(c.diagnosticsOf))
 	routes.add("POST /api/v1/config/reload", does("Reload the configuration file").gives(200, api.Reloaded{}),
 		c.handle(func(*http.Request) (int, any, error) { r, err := c.deps.Reload(); return http.StatusOK, r, err }))
 	routes.add("DELETE /api/v1/requests/{id}", does("Cancel a request").gives(204, nil).

@@ -140,6 +140,9 @@ func newTalkative() *talkative {
 		Speed:    func(ctx) []float64 { return []float64{1} },
 		Network:  func(ctx) api.Network { return filled[api.Network](hidden) },
 		Settings: func() (api.Settings, error) { return filled[api.Settings](hidden), nil },
+		DiagnosticsOf: func(ctx, *cluster.Node) (api.Diagnostics, error) {
+			return filled[api.Diagnostics](hidden), nil
+		},
 		SettingsOf: func(ctx, *cluster.Node) (api.Settings, error) {
 			return filled[api.Settings](hidden), nil
 		},

@@ -57,7 +57,7 @@ func (n *Node) openAPI() error {
 	operators := control.New(control.Deps{
 		Log: n.log, Gatherer: registry, Roles: access.Permissions, View: n.View, State: n.member.State, Stopping: n.stopping.Load, Now: time.Now,
 		CatchUp: n.member.CatchUp, WakeVoters: n.wakeVoters, Supported: n.member.Supported,
-		ApplyBoth: n.applyBoth, SettingsOf: n.settingsOf,
+		ApplyBoth: n.applyBoth, SettingsOf: n.settingsOf, DiagnosticsOf: n.diagnosticsOf,
 		Apply: n.applyForPerson, Transfer: n.transferForPerson, Join: n.joinForPerson, Leave: n.member.Leave, Evacuate: n.evacuate, Addrs: n.member.TokenAddrs, Call: n.callNewcomer, Strangers: n.member.Strangers,
 		Requests: n.survey.Requests, Cancel: n.front.Cancel, Network: n.survey.Network, Settings: n.settings.Show, Reload: n.Reload, Speed: n.survey.Speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
 		Links: n.survey.Measured, MeasureLinks: n.survey.Measure,
