@@ -3,15 +3,18 @@ GO      ?= go
 RELEASE := $(shell sed -n 's/^const release = "\(.*\)"/\1/p' cmd/ollamamax/version.go)
 COMMIT  := $(shell git rev-parse HEAD 2>/dev/null | cut -c1-7)$(shell git diff --quiet HEAD 2>/dev/null; [ $$? != 1 ] || echo .dirty)
 VERSION := $(RELEASE)$(if $(COMMIT),+$(COMMIT))
-LDFLAGS := -s -w -X main.commit=$(COMMIT)
 # A package's version must rise from commit to commit.
 COMMITTED := $(shell TZ=UTC git log -1 --format=%cd --date=format-local:%Y%m%d%H%M%S 2>/dev/null)
 PACKAGE_VERSION := $(RELEASE)+$(COMMITTED).$(COMMIT)
+LDFLAGS := -s -w -X main.commit=$(COMMIT) -X main.committed=$(COMMITTED)
+# Go's own record of the commit would differ between clones, because it depends on their tags and untracked files.
+BUILD := -trimpath -buildvcs=false -ldflags '$(LDFLAGS)'
 # The man page and the completion of three shells, as /usr/local has them.
 SHARE := share/man/man1/ollamamax.1 share/bash-completion/completions/ollamamax share/zsh/site-functions/_ollamamax \
   share/fish/vendor_completions.d/ollamamax.fish
 # What an archive has beside the program: README.md and the pages that it links to.
-MANUAL := README.md LICENSE CHANGELOG.md CONTRIBUTING.md DESIGN.md docs internal/config/example.yaml deploy/prometheus deploy/grafana
+MANUAL := README.md LICENSE CHANGELOG.md CONTRIBUTING.md DESIGN.md SECURITY.md docs internal/config/example.yaml \
+  deploy/prometheus deploy/grafana
 # Tests that only compute, and would take minutes under the race detector.
 COMPUTING := TenThousandWaiting|PlainProxy|WaitLessThanWithFewest|OrdinaryDay|NoPromptIsCutThatAMachine|EightNodesCopy|LowOwnRateLimit|CostsAtMost|ItsErrorInBoundedMemory
 COMPUTING_IN := $(addprefix ./internal/,schedule clustertest/ordinary gateway models/exchange)
@@ -43,8 +46,11 @@ PLAIN := CGO_ENABLED=0
 PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.cache/clients OLLAMAMAX_DEBIAN=$(CURDIR)/.cache/debian/root \
   OLLAMAMAX_BROWSER=$(CURDIR)/.cache/chromium/chromium
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
+# The model of the smoke tests.
+MODEL ?= smollm2:135m
 
 .PHONY: demo test quick inside concurrent sequential outside figures storm workloads chaos fuzz field bench build parts chromium trained engine clients debian node formatted lint lint-windows share package clean
+.PHONY: lint-workflows govulncheck reproducible smoke smoke-docker compatibility check-tag publish
 
 demo: build engine            ## a real cluster on this machine
 # Without the download, the demo uses its own small model and says so.
@@ -112,7 +118,7 @@ bench:                        ## beside nginx, HAProxy and Caddy: docs/reference
 	.cache/bench/bin/runner $(BENCH)
 
 build:                        ## bin/ollamamax
-	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/ollamamax ./cmd/ollamamax
+	CGO_ENABLED=0 $(GO) build $(BUILD) -o bin/ollamamax ./cmd/ollamamax
 
 parts: engine clients debian chromium
 
@@ -146,7 +152,7 @@ node:
 formatted:
 	@test -z "$$(gofmt -l cmd internal e2e tools bench)" || { gofmt -l cmd internal e2e tools bench; echo 'gofmt -w these files'; exit 1; }
 
-lint: formatted node .cache/bin/staticcheck
+lint: formatted node lint-workflows .cache/bin/staticcheck
 	$(PLAIN) $(GO) vet ./...
 	$(PLAIN) $(GO) vet -C tools ./...
 	$(PLAIN) $(GO) vet -C tools/image .
@@ -155,6 +161,19 @@ lint: formatted node .cache/bin/staticcheck
 	tools/javascript.sh
 	tools/libraries.sh
 	$(PLAIN) GOGC=300 .cache/bin/staticcheck ./...
+
+lint-workflows: .cache/bin/actionlint
+	tools/workflows.sh
+
+# Not a part of make lint, because it needs the network and its result changes without a commit. VULNDB=file:///DIR uses a local database.
+govulncheck: .cache/bin/govulncheck  ## known vulnerabilities that the program can reach, on each system in PLATFORMS
+	for os in $(subst /,,$(sort $(dir $(PLATFORMS)))); do \
+	  GOOS=$$os $(PLAIN) $< $(if $(VULNDB),-db '$(VULNDB)') ./cmd/ollamamax || exit 1; \
+	done
+
+.cache/bin/actionlint .cache/bin/govulncheck: .cache/bin/%: tools/%/go.mod
+	$(PLAIN) $(GO) build -C tools/$* -ldflags '-s -w' -o ../../$@ tool
+	touch $@
 
 # Not a part of make test, because it compiles everything once more. .ci/run does that anyway, for the Windows package.
 lint-windows:
@@ -173,23 +192,47 @@ share: build
 	bin/ollamamax completion powershell >bin/completion.ps1
 	gzip -9n <bin/$(word 1,$(SHARE)) >bin/ollamamax.1.gz
 
+# For reproducible builds, files get the time of the commit. A .zip stores it as local time, and the locale orders checksums.txt.
+package: export SOURCE_DATE_EPOCH := $(shell git log -1 --format=%ct 2>/dev/null)
+package: export TZ := UTC
+package: export LC_ALL := C
 package: .cache/bin/nfpm share  ## release archives and packages for every platform, in dist/
 	rm -rf dist && mkdir dist
 	@for p in $(PLATFORMS); do \
 	  os=$${p%/*}; arch=$${p#*/}; name=ollamamax-$$os-$$arch; ext=; [ $$os = windows ] && ext=.exe; \
 	  echo "build $$p"; \
-	  GOOS=$$os GOARCH=$$arch CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/$$name ./cmd/ollamamax || exit 1; \
+	  GOOS=$$os GOARCH=$$arch CGO_ENABLED=0 $(GO) build $(BUILD) -o bin/$$name ./cmd/ollamamax || exit 1; \
 	  mkdir -p bin/$$p && ln -f bin/$$name bin/$$p/ollamamax$$ext || exit 1; \
+	  $(PLAIN) $(GO) run -C tools ./licenses .. $$os $$arch >bin/$$p/THIRD_PARTY_LICENSES.txt || exit 1; \
 	  kind=tar.gz; more='$(foreach file,$(SHARE),--prefix=$(dir $(file)) --add-file=bin/$(file)) --prefix='; \
 	  [ $$os != windows ] || { kind=zip; more=--add-file=bin/completion.ps1; }; \
-	  git archive --format=$$kind --add-file=bin/$$p/ollamamax$$ext $$more -o dist/$$name.$$kind HEAD $(MANUAL) || exit 1; \
+	  git -c tar.umask=022 archive --format=$$kind --add-file=bin/$$p/ollamamax$$ext --add-file=bin/$$p/THIRD_PARTY_LICENSES.txt \
+	    $$more -o dist/$$name.$$kind HEAD $(MANUAL) || exit 1; \
 	  [ $$os != linux ] || for kind in deb rpm; do \
 	    ARCH=$$arch PACKAGE_VERSION=$(PACKAGE_VERSION) .cache/bin/nfpm package -f deploy/nfpm.yaml -p $$kind -t dist/$$name.$$kind || exit 1; \
 	  done; \
 	done
 	cp deploy/install.sh dist
-	$(PLAIN) $(GO) run -C tools/image . -root ../.. -version $(VERSION) $(PLATFORMS) && cp deploy/compose.yaml deploy/kubernetes.yaml dist
+	$(PLAIN) $(GO) run -C tools/image . -root ../.. -version $(VERSION) $(PLATFORMS) && cp deploy/compose*.yaml deploy/kubernetes.yaml dist
 	cd dist && sha256sum * >checksums.txt
+
+reproducible: .cache/bin/nfpm ## packages HEAD in two clones, and compares the checksums
+	tools/release/reproducible.sh $(PLATFORMS)
+
+smoke:                        ## with DISPOSABLE=1: installs dist/ as a service on this machine, runs selftest, and uninstalls
+	tools/release/smoke.sh dist '$(MODEL)'
+
+smoke-docker:                 ## the same with the image and Docker Compose
+	tools/release/smoke-docker.sh dist '$(MODEL)'
+
+compatibility: engine clients ## tests against the newest official Ollama, or the binary in OLLAMA
+	$(PARTS) $(PLAIN) tools/release/compatibility.sh
+
+check-tag:                    ## whether this checkout can be released as TAG
+	tools/release/check-tag.sh $(RELEASE)
+
+publish: check-tag            ## pushes the images of dist/ to IMAGE, and drafts the GitHub release of TAG
+	tools/release/publish.sh $(RELEASE)
 
 .cache/bin/nfpm: tools/nfpm/go.mod
 	$(PLAIN) $(GO) build -C tools/nfpm -ldflags '-s -w' -o ../../$@ github.com/goreleaser/nfpm/v2/cmd/nfpm

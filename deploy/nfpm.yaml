@@ -8,6 +8,8 @@ description: |
   One program beside each Ollama turns them into one fault-tolerant cluster.
 license: MIT
 section: net
+rpm:
+  buildhost: localhost # the real name would make the package differ between machines
 contents:
   - src: bin/ollamamax-linux-${ARCH}
     dst: /usr/bin/ollamamax
@@ -15,6 +17,11 @@ contents:
     file_info: {mode: 0755}
   - src: LICENSE
     dst: /usr/share/doc/ollamamax/copyright
+    file_info: {mode: 0644}
+  - src: bin/linux/${ARCH}/THIRD_PARTY_LICENSES.txt
+    dst: /usr/share/doc/ollamamax/THIRD_PARTY_LICENSES.txt
+    expand: true
+    file_info: {mode: 0644}
   - src: bin/ollamamax.1.gz
     dst: /usr/share/man/man1/ollamamax.1.gz
     file_info: {mode: 0644}

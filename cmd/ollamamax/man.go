@@ -88,8 +88,14 @@ func roff(text string) string {
 	return `\&` + escaped.Replace(text)
 }
 
+// committed is set by the Makefile: the time of the commit in UTC, such as 20260131235959.
+var committed string
+
 // commitDay returns the day of the program's commit, or "" if the build has not recorded it.
 func commitDay() string {
+	if at, err := time.Parse("20060102150405", committed); err == nil {
+		return at.Format(time.DateOnly)
+	}
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, s := range info.Settings {
 			if at, err := time.Parse(time.RFC3339, s.Value); err == nil && s.Key == "vcs.time" {

@@ -34,6 +34,11 @@ const (
 	user = 65532
 )
 
+const certificatesNotice = `/etc/ssl/certs/ca-certificates.crt is taken from the Go module golang.org/x/crypto/x509roots/fallback.
+Its source is lib/ckfw/builtins/certdata.txt of Mozilla's NSS (https://hg.mozilla.org/projects/nss),
+which is under the Mozilla Public License 2.0 (https://mozilla.org/MPL/2.0/).
+`
+
 func main() {
 	root := flag.String("root", ".", "the `folder` that has bin, dist and LICENSE")
 	version := flag.String("version", "dev", "the `version` of the program")
@@ -57,7 +62,11 @@ func write(root, arch, version string) error {
 	if err != nil {
 		return err
 	}
-	files, err := layer(contents(program, licence))
+	thirdParty, err := os.ReadFile(filepath.Join(root, "bin", "linux", arch, "THIRD_PARTY_LICENSES.txt"))
+	if err != nil {
+		return err
+	}
+	files, err := layer(contents(program, licence, thirdParty))
 	if err != nil {
 		return err
 	}
@@ -102,7 +111,7 @@ type file struct {
 	data  []byte
 }
 
-func contents(program, licence []byte) []file {
+func contents(program, licence, thirdParty []byte) []file {
 	folder := func(name string) file { return file{name: name, mode: 0o755} }
 	return []file{
 		{name: "data/", mode: 0o700, owner: user}, // a new volume gets this owner
@@ -115,6 +124,8 @@ func contents(program, licence []byte) []file {
 		{name: "usr/bin/ollamamax", mode: 0o755, data: program},
 		folder("usr/share/"), folder("usr/share/doc/"), folder("usr/share/doc/ollamamax/"),
 		{name: "usr/share/doc/ollamamax/copyright", mode: 0o644, data: licence},
+		{name: "usr/share/doc/ollamamax/THIRD_PARTY_LICENSES.txt", mode: 0o644, data: thirdParty},
+		{name: "usr/share/doc/ollamamax/ca-certificates.txt", mode: 0o644, data: []byte(certificatesNotice)},
 	}
 }
 

@@ -1,0 +1,28 @@
+# Finds what breaks without a commit: a new Ollama, a new operating system, or a new vulnerability.
+name: Weekly
+
+on:
+  schedule:
+    - cron: "23 5 * * 1"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  newest-ollama:
+    uses: ./.github/workflows/debian.yml
+    with: {target: compatibility}
+
+  install:
+    uses: ./.github/workflows/install.yml
+
+  govulncheck:
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false}
+      - uses: actions/setup-go@v6
+        with: {go-version: "1.26", check-latest: true, cache: false}
+      - run: make govulncheck

@@ -1,0 +1,32 @@
+#!/usr/bin/env bash
+# Checks the GitHub workflows with actionlint, and their scripts with ShellCheck.
+#
+# If ShellCheck is not on the PATH, Debian's is unpacked in .cache/shellcheck. Other systems skip it, except in CI.
+set -euo pipefail
+
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+target=lint into=$PWD/.cache/shellcheck
+. tools/parts.sh
+. tools/apt.sh
+
+fetch_shellcheck() {
+	unpack_packages "$work/root" trixie "install ShellCheck" shellcheck
+	mkdir -p "$work/root/run"
+	wrap "$work/root" usr/bin/shellcheck "$work/root/run/shellcheck" usr/lib/x86_64-linux-gnu
+	rm -rf "$into/root"
+	mv "$work/root" "$into/root"
+	version="ShellCheck, from Debian"
+}
+
+if ! command -v shellcheck >/dev/null && grep -qsx ID=debian /etc/os-release; then
+	begin_parts
+	part shellcheck fetch_shellcheck root/run/shellcheck "$(cat tools/apt.sh)"
+	PATH=$into/root/run:$PATH
+fi
+.cache/bin/actionlint .github/workflows/*.yml
+if command -v shellcheck >/dev/null; then
+	shellcheck --external-sources tools/workflows.sh tools/release/*.sh
+else
+	[[ -z ${CI-} ]] || fail "ShellCheck is missing: install it"
+	say "the shell scripts are not checked: install ShellCheck"
+fi
