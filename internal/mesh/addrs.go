@@ -92,6 +92,9 @@ func usefulAddrs(found []ma.Multiaddr, own []hostaddr.Address) []ma.Multiaddr {
 		if manet.IsIPLoopback(a) || manet.IsIP6LinkLocal(a) || isCircuit(a) {
 			continue
 		}
+		if hostaddr.IsNeighbour(own, addrIP(a)) { // a floating address, which may have moved since found was read
+			continue
+		}
 		if i := place(a); i < len(own) && own[i].Addr().Is6() {
 			subnet := own[i].Masked()
 			taken[subnet] = cmp.Or(taken[subnet], addrIP(a))

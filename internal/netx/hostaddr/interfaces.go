@@ -32,6 +32,7 @@ type Address struct {
 
 // All returns the addresses at which other machines may reach this one, the best first. Reading them is slow on a
 // machine with many containers, so the result may be 3 s old. The caller must not change it.
+// Floating addresses are left out.
 func All(n netx.Network) []Address {
 	if !netx.IsSystem(n) {
 		return allOnLAN(n)
@@ -138,7 +139,7 @@ func rank(nics []nic, defaults []netip.Addr) (all []Address) {
 		for _, prefix := range n.addrs {
 			ip := prefix.Addr()
 			usable := ip.IsGlobalUnicast() || ip.Is4() && ip.IsLinkLocalUnicast()
-			if usable && n.Flags&net.FlagUp != 0 {
+			if usable && n.Flags&net.FlagUp != 0 && !n.isFloating(prefix) {
 				all = append(all, Address{prefix, n.Name, n.kind(ip, routed[n.Name])})
 			}
 		}
