@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Fills .cache/debian/root with a small Debian that systemd can start, for the tests of the service. It has only the packages that systemd, logind and a
 # person at a terminal need. .cache/debian/programs/run gets Prometheus and the programs of a router, and .cache/debian/proxy/run nginx.
-# .cache/debian/shells is a Debian with three shells and man. parts.sh says when they are built again.
+# .cache/debian/keepalived has the files that keepalived adds to the small Debian. .cache/debian/shells is a Debian with three shells and man.
+# parts.sh says when they are built again.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -50,6 +51,15 @@ make_proxy() {
 	version="nginx"
 }
 
+make_keepalived() {
+	local root=$work/keepalived
+	rm -rf "$into/keepalived"
+	unpack_packages "$root" $suite "run the tests on a machine with Debian's packages" keepalived
+	rm -rf "$root"/usr/share
+	mv "$root" "$into/keepalived"
+	version="keepalived"
+}
+
 make_shells() {
 	rm -rf "$into/shells"
 	unpack_packages "$work/shells" $suite "run the tests on a machine with Debian's packages" \
@@ -67,4 +77,5 @@ begin_parts
 part debian make_root root "$suite $packages $(cat tools/apt.sh)"
 part programs make_programs programs "$suite $(cat tools/apt.sh)"
 part proxy make_proxy proxy "$suite $(cat tools/apt.sh)"
+part keepalived make_keepalived keepalived "$suite $(cat tools/apt.sh)"
 part shells make_shells shells "$suite $(cat tools/apt.sh)"
