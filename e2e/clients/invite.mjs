@@ -20,6 +20,10 @@ try {
   await page.getByRole('button', { name: 'Get my API key' }).click()
   await page.getByRole('heading', { name: 'Welcome' }).waitFor()
   const key = await page.locator('#key').textContent()
+  await page.getByText('Every program on your computer').click()
+  for (const command of ['ollamamax connect', 'sudo ollamamax install --connect']) {
+    await page.getByText(`${command} ${link.split('/ui/')[0]} --token ${key}`, { exact: true }).waitFor()
+  }
   if (picture) await page.screenshot({ path: picture, fullPage: true })
   await page.reload()
   assert.equal(await page.locator('#key').textContent(), key)

@@ -5,11 +5,14 @@ import { home } from './feed.js';
 
 const powerShell = navigator.userAgent.includes('Windows');
 
-/** @type {(name: string, value: string) => string} */
-function set(name, value) {
-  if (powerShell) return `$env:${name} = '${value.replaceAll("'", "''")}'`;
-  return `export ${name}=${/^[\w.:/%-]+$/.test(value) ? value : `'${value.replaceAll("'", "'\\''")}'`}`;
+/** @type {(value: string) => string} */
+function quote(value) {
+  if (powerShell) return `'${value.replaceAll("'", "''")}'`;
+  return /^[\w.:/%-]+$/.test(value) ? value : `'${value.replaceAll("'", "'\\''")}'`;
 }
+
+/** @type {(name: string, value: string) => string} */
+const set = (name, value) => powerShell ? `$env:${name} = ${quote(value)}` : `export ${name}=${quote(value)}`;
 
 // The versions of PowerShell pass an empty argument in different ways, so cmd does it.
 const keygen = powerShell
@@ -26,12 +29,18 @@ const program = (title, lines, ...more) => h('details', {}, h('summary', {}, tit
  */
 export function programs(key) {
   const secret = key || 'YOUR_KEY';
+  const connection = `${quote(home)} --token ${secret}`;
   const atHome = /^(10|172\.(1[6-9]|2\d|3[01])|192\.168)(\.\d+)+$/.test(location.hostname) && home === location.origin;
   const anyMachine = home.replace(location.hostname, 'ollamamax.local');
   return h('section', { class: 'programs' }, h('h2', {}, 'Connect a client'),
     command(home, { said: 'Copied.', note: 'Use this base URL in any Ollama, OpenAI or Anthropic client.' }),
     atHome && h('p', { class: 'dim' }, 'On most home networks, ', h('code', {}, anyMachine),
       ' works as long as any node is online.'),
+    program('Every program on your computer, with failover', [`ollamamax connect ${connection}`],
+      h('p', { class: 'dim' }, 'Your programs then find the cluster at ', h('code', {}, 'localhost:11434'),
+        ' without a key, even if a node fails. Ask your admin for the ollamamax binary. To start it at boot, run this instead',
+        powerShell ? ', as administrator:' : ':'),
+      command(`${powerShell ? '' : 'sudo '}ollamamax install --connect ${connection}`)),
     program('OpenAI-compatible clients', [set('OPENAI_BASE_URL', home + '/v1'), set('OPENAI_API_KEY', secret)]),
     program('Claude Code and other Anthropic-compatible clients',
       [set('ANTHROPIC_BASE_URL', home), set('ANTHROPIC_API_KEY', secret)]),
