@@ -10,5 +10,12 @@ if grep -qs '^ExecStart=/usr/bin/ollamamax ' $unit; then
 	systemctl daemon-reload || true
 	echo 'This node is still a member of its cluster; its data is in /var/lib/ollamamax. To remove it, run "ollamamax remove NODE" on another node, with the name of this one.'
 fi
+connect=/etc/systemd/system/ollamamax-connect.service
+if grep -qs '^ExecStart=/usr/bin/ollamamax ' $connect; then
+	systemctl disable --now ollamamax-connect || true
+	rm -f $connect
+	systemctl daemon-reload || true
+	echo 'The saved connection and its API key are still in /var/lib/ollamamax-connect.'
+fi
 # A service with another copy of the program still uses the KV cache.
 [ -e $unit ] || /usr/bin/ollamamax cache off >/dev/null || true

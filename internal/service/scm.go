@@ -31,25 +31,30 @@ func scmService(programs, data string) Service {
 }
 
 func (scm) service(s Service, p service.Interface) (service.Service, error) {
+	title := "OllamaMax"
+	if s.connects {
+		title += " Connect"
+	}
 	return service.New(p, &service.Config{
-		Name: Name, DisplayName: "OllamaMax", Description: "All your Ollamas, one address", Executable: s.Program, Arguments: []string{"serve", "--service"},
-		UserName: account, Option: service.KeyValue{"OnFailure": "restart", "OnFailureDelayDuration": "3s"},
+		Name: s.name(), DisplayName: title, Description: "All your Ollamas, one address",
+		Executable: s.Program, Arguments: []string{s.command(), "--service"},
+		UserName: `NT SERVICE\` + s.name(), Option: service.KeyValue{"OnFailure": "restart", "OnFailureDelayDuration": "3s"},
 	})
 }
 
-func (m scm) able() error {
+func (m scm) able(Service) error {
 	if !elevated() {
 		return errors.New("only an administrator can do this: open the terminal with 'Run as administrator'")
 	}
 	return nil
 }
 
-func (m scm) installed() bool {
-	s, err := m.service(Service{}, nil)
+func (m scm) installed(s Service) bool {
+	is, err := m.service(s, nil)
 	if err != nil {
 		return false
 	}
-	_, err = s.Status()
+	_, err = is.Status()
 	return !errors.Is(err, service.ErrNotInstalled)
 }
 
@@ -58,13 +63,18 @@ func (m scm) install(ctx context.Context, s Service, who Person) error {
 	if err != nil {
 		return err
 	}
-	if m.installed() {
+	if m.installed(s) {
 		_ = is.Stop() // fails if the service is not running
 	} else {
 		if err := is.Install(); err != nil {
 			return err
 		}
-		_ = run(ctx, "netsh", "advfirewall", "firewall", "add", "rule", "name=OllamaMax", "dir=in", "action=allow", "program="+s.Program) // if this fails, `ollamamax doctor` reports the closed port
+		if !s.connects {
+			_ = run(ctx, "netsh", "advfirewall", "firewall", "add", "rule", "name=OllamaMax", "dir=in", "action=allow", "program="+s.Program) // if this fails, `ollamamax doctor` reports the closed port
+		}
+	}
+	if s.connects {
+		return m.start(ctx, s, is, m.connectRights())
 	}
 	if err := errors.Join(os.MkdirAll(s.RunDir, 0o700), os.MkdirAll(s.Data, 0o700)); err != nil {
 		return err
@@ -73,7 +83,12 @@ func (m scm) install(ctx context.Context, s Service, who Person) error {
 	if err := os.WriteFile(m.pathFile(), []byte(programs), 0o600); err != nil {
 		return err
 	}
-	for _, args := range m.rights(s, who) {
+	return m.start(ctx, s, is, m.rights(s, who))
+}
+
+// start runs the commands that set the service's rights, and starts it.
+func (scm) start(ctx context.Context, s Service, is service.Service, rights [][]string) error {
+	for _, args := range rights {
 		if err := run(ctx, args[0], args[1:]...); err != nil {
 			return err
 		}
@@ -117,6 +132,16 @@ func (m scm) rights(s Service, who Person) [][]string {
 	return commands
 }
 
+// connectRights is rights for the connect service. Its files have an API key, so the folder is closed before they inherit from it.
+func (m scm) connectRights() [][]string {
+	const all = ":(OI)(CI)F"
+	return [][]string{
+		{"icacls", m.folder, "/setowner", "*S-1-5-32-544", "/T"},
+		{"icacls", m.folder, "/inheritance:r", "/grant:r", "*S-1-5-18" + all, "*S-1-5-32-544" + all, `NT SERVICE\` + connectName + all},
+		{"icacls", filepath.Join(m.folder, "*"), "/reset", "/T"},
+	}
+}
+
 func (m scm) uninstall(ctx context.Context, s Service) error {
 	is, err := m.service(s, nil)
 	if err != nil {
@@ -125,7 +150,7 @@ func (m scm) uninstall(ctx context.Context, s Service) error {
 	_ = is.Stop()                                                                        // fails if the service is not running
 	_ = run(ctx, "netsh", "advfirewall", "firewall", "delete", "rule", "name=OllamaMax") // fails if there is no such rule
 	err = errors.Join(setOnPath(filepath.Dir(s.Program), false), removeIfThere(m.pathFile()))
-	if !m.installed() {
+	if !m.installed(s) {
 		return err
 	}
 	return errors.Join(err, is.Uninstall())
@@ -136,7 +161,9 @@ func (s Service) Run(ctx context.Context, serve func(context.Context) error) err
 	if runtime.GOOS != "windows" {
 		return serve(ctx)
 	}
-	scm{filepath.Dir(s.Config)}.extendPath()
+	if !s.connects {
+		scm{filepath.Dir(s.Config)}.extendPath()
+	}
 	// Windows also sends a signal to services when a user logs off. Ignore it: only the service manager may stop this service.
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()

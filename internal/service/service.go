@@ -8,7 +8,7 @@
 // Install can be repeated: it replaces the program and restarts it. If Install fails, repeat it. Uninstall removes what Install made, but no models.
 //
 // systemd.go, launchd.go and scm.go have the code for each system. All three are built on every system, so that their tests run everywhere.
-// Start reading at Here.
+// connect.go has the service of a machine that is only a client. Start reading at Here.
 package service
 
 import (
@@ -46,14 +46,15 @@ type Service struct {
 	// Files are the names of the service's own files in Data. On Windows, Install gives it the rights for them.
 	Files []string
 
-	manager manager
+	manager  manager
+	connects bool // it runs `ollamamax connect`, not a node
 }
 
 // manager is the service manager of a system.
 type manager interface {
 	// able returns an error if the service cannot be installed now.
-	able() error
-	installed() bool
+	able(Service) error
+	installed(Service) bool
 	// install creates or changes the service, and restarts it.
 	install(context.Context, Service, Person) error
 	// uninstall stops the service and removes what exists of it.
@@ -97,10 +98,10 @@ func on(system, home string) Service {
 }
 
 // Installed reports whether the service manager has the service.
-func (s Service) Installed() bool { return s.manager.installed() }
+func (s Service) Installed() bool { return s.manager.installed(s) }
 
 // Able returns an error if this person cannot install the service on this machine. The error says what to do.
-func (s Service) Able() error { return s.manager.able() }
+func (s Service) Able() error { return s.manager.able(s) }
 
 // RunsAs returns the user of the installed service. who is the person who installed it.
 func (s Service) RunsAs(who Person) (Person, error) {
@@ -118,7 +119,7 @@ func (s Service) RunsAs(who Person) (Person, error) {
 	return Person{Name: Name, Home: u.HomeDir, UID: uid}, err
 }
 
-// Install creates or changes the service, and restarts it. The configuration file must exist.
+// Install creates or changes the service, and restarts it. A node's configuration file must exist.
 func (s Service) Install(ctx context.Context, who Person) error {
 	if err := s.copyProgram(); err != nil {
 		return err

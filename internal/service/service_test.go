@@ -68,8 +68,8 @@ func TestOnWindowsOnlyTheServiceAndAdministratorsCanUseItsFolder(t *testing.T) {
 // fakeManager is a service manager that does nothing.
 type fakeManager struct{ err error }
 
-func (fakeManager) able() error                                      { return nil }
-func (fakeManager) installed() bool                                  { return true }
+func (fakeManager) able(Service) error                               { return nil }
+func (fakeManager) installed(Service) bool                           { return true }
 func (m fakeManager) install(context.Context, Service, Person) error { return m.err }
 func (m fakeManager) uninstall(context.Context, Service) error       { return m.err }
 

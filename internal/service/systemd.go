@@ -15,7 +15,6 @@ import (
 )
 
 const (
-	unitFile = "/etc/systemd/system/" + Name + ".service"
 	// unitHead begins a unit file that Install has made.
 	unitHead = `# Made by "ollamamax install", `
 	// madeHere is the comment of a user account that Install has made.
@@ -23,6 +22,8 @@ const (
 )
 
 type systemd struct{}
+
+func unitFile(s Service) string { return "/etc/systemd/system/" + s.name() + ".service" }
 
 func systemdService() Service {
 	program := "/usr/local/bin/ollamamax"
@@ -35,35 +36,44 @@ func systemdService() Service {
 	}
 }
 
-func (systemd) able() error {
+func (systemd) able(s Service) error {
 	if err := os.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin:/sbin"); err != nil { // useradd is there, and root's PATH may lack these folders
 		return err
 	}
 	if _, err := os.Stat("/run/systemd/system"); err != nil {
-		return errors.New("this machine has no systemd: configure its service manager to run `ollamamax serve`")
+		return errors.New("this machine has no systemd: configure its service manager to run `ollamamax serve`, or `ollamamax connect` on a client")
 	}
 	if os.Geteuid() != 0 {
 		return errors.New("only root can do this: repeat the command with sudo")
 	}
-	if info, err := os.Lstat(systemdService().Data); err == nil && info.Mode()&os.ModeSymlink != 0 {
+	if info, err := os.Lstat(systemdService().Data); err == nil && info.Mode()&os.ModeSymlink != 0 && !s.connects {
 		return fmt.Errorf("%s is a symbolic link, which systemd does not follow: remove the link, and set node.data_dir to the folder in %s", systemdService().Data, systemdService().Config)
 	}
-	if text, err := os.ReadFile(unitFile); err == nil && !strings.HasPrefix(string(text), unitHead) {
-		return fmt.Errorf("%s was not created by `ollamamax install`: stop that service, and rename the file", unitFile)
+	if text, err := os.ReadFile(unitFile(s)); err == nil && !strings.HasPrefix(string(text), unitHead) {
+		return fmt.Errorf("%s was not created by `ollamamax install`: stop that service, and rename the file", unitFile(s))
 	}
 	return nil
 }
 
-func (systemd) installed() bool {
-	text, err := os.ReadFile(unitFile)
+func (systemd) installed(s Service) bool {
+	text, err := os.ReadFile(unitFile(s))
 	return err == nil && strings.HasPrefix(string(text), unitHead)
 }
 
 func (m systemd) install(ctx context.Context, s Service, who Person) error {
-	if exec.Command("id", Name).Run() != nil {
-		if err := run(ctx, "useradd", "--system", "--user-group", "--home-dir", s.Data, "--no-create-home", "--shell", "/usr/sbin/nologin", "--comment", madeHere, Name); err != nil {
+	if exec.Command("id", s.name()).Run() != nil {
+		if err := run(ctx, "useradd", "--system", "--user-group", "--home-dir", s.Data, "--no-create-home", "--shell", "/usr/sbin/nologin", "--comment", madeHere, s.name()); err != nil {
 			return err
 		}
+	}
+	if err := os.MkdirAll(s.Data, 0o700); err != nil {
+		return err
+	}
+	if err := run(ctx, "chown", "-R", s.name()+":"+s.name(), s.Data); err != nil {
+		return err
+	}
+	if s.connects {
+		return m.start(ctx, s, connectUnit(s))
 	}
 	if exec.Command("getent", "group", "ollama").Run() == nil { // members of this group can read Ollama's models
 		if err := run(ctx, "usermod", "-aG", "ollama", Name); err != nil {
@@ -73,13 +83,7 @@ func (m systemd) install(ctx context.Context, s Service, who Person) error {
 	if err := run(ctx, "chgrp", Name, s.Config); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(s.Data, 0o700); err != nil {
-		return err
-	}
-	if err := run(ctx, "chown", "-R", Name+":"+Name, s.Data); err != nil {
-		return err
-	}
-	if old, err := os.ReadFile(unitFile); err == nil { // after an upgrade, the same person keeps the rights
+	if old, err := os.ReadFile(unitFile(s)); err == nil { // after an upgrade, the same person keeps the rights
 		if uid := installedBy.FindSubmatch(old); uid != nil {
 			who.UID, _ = strconv.Atoi(string(uid[1]))
 		}
@@ -87,14 +91,19 @@ func (m systemd) install(ctx context.Context, s Service, who Person) error {
 	if err := allowSleep(ruleFile, s); err != nil {
 		return fmt.Errorf("set the service's sleep permissions: %w", err)
 	}
-	text := filepath.Join(filepath.Dir(unitFile), "."+Name+".new") // systemd ignores this name
-	if err := os.WriteFile(text, []byte(unit(s, who)), 0o644); err != nil {
+	return m.start(ctx, s, unit(s, who))
+}
+
+// start writes the unit file, and enables and restarts the service.
+func (systemd) start(ctx context.Context, s Service, content string) error {
+	text := filepath.Join(filepath.Dir(unitFile(s)), "."+s.name()+".new") // systemd ignores this name
+	if err := os.WriteFile(text, []byte(content), 0o644); err != nil {
 		return err
 	}
-	if err := os.Rename(text, unitFile); err != nil {
+	if err := os.Rename(text, unitFile(s)); err != nil {
 		return err
 	}
-	for _, args := range [][]string{{"daemon-reload"}, {"enable", "--quiet", Name}, {"restart", Name}} {
+	for _, args := range [][]string{{"daemon-reload"}, {"enable", "--quiet", s.name()}, {"restart", s.name()}} {
 		if err := run(ctx, "systemctl", args...); err != nil {
 			return err
 		}
@@ -139,20 +148,22 @@ WantedBy=multi-user.target
 `
 }
 
-func (m systemd) uninstall(ctx context.Context, _ Service) error {
-	if m.installed() {
-		if err := run(ctx, "systemctl", "disable", "--quiet", "--now", Name); err != nil {
+func (m systemd) uninstall(ctx context.Context, s Service) error {
+	if m.installed(s) {
+		if err := run(ctx, "systemctl", "disable", "--quiet", "--now", s.name()); err != nil {
 			return err
 		}
-		if err := errors.Join(os.Remove(unitFile), run(ctx, "systemctl", "daemon-reload")); err != nil {
+		if err := errors.Join(os.Remove(unitFile(s)), run(ctx, "systemctl", "daemon-reload")); err != nil {
 			return err
 		}
 	}
-	if err := removeRule(ruleFile); err != nil {
-		return err
+	if !s.connects {
+		if err := removeRule(ruleFile); err != nil {
+			return err
+		}
 	}
-	if account, _ := exec.Command("getent", "passwd", Name).Output(); strings.Contains(string(account), madeHere) { // else a person or a package made the account
-		return run(ctx, "userdel", Name)
+	if account, _ := exec.Command("getent", "passwd", s.name()).Output(); strings.Contains(string(account), madeHere) { // else a person or a package made the account
+		return run(ctx, "userdel", s.name())
 	}
 	return nil
 }
