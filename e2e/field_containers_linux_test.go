@@ -52,7 +52,13 @@ func TestFieldComposeReadsTheFile(t *testing.T) {
 	// Also with the line for graphics cards, which is a comment.
 	cards := c.must(`sed 's/# deploy:/deploy:/' compose.yaml >cards.yaml && JOIN=omx1-abc docker-compose -f cards.yaml config --format json`)
 	plain := c.must("docker-compose config --format json")
+	outputOf(t, "cp", "../deploy/compose.connect.yaml", c.home)
+	client := c.must("CLUSTER=http://studio:11435 KEY=omx_abc docker-compose -f compose.connect.yaml config --format json")
+	again := c.must("docker-compose -f compose.connect.yaml config --format json")
 	for _, check := range []struct{ text, path, want string }{
+		{client, "ollamamax.command.3", "http://studio:11435"},
+		{client, "ollamamax.environment.OLLAMAMAX_TOKEN", "omx_abc"},
+		{again, "open-webui.ports.0.host_ip", "127.0.0.1"},
 		{plain, "ollamamax.command.3", "--join="},
 		{cards, "ollamamax.command.3", "--join=omx1-abc"},
 		{cards, "ollama.deploy.resources.reservations.devices.0.driver", "nvidia"},

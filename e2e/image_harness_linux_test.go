@@ -185,7 +185,7 @@ func containerGuide(t *testing.T, machines ...string) []step {
 	for i := range all {
 		all[i].command = strings.ReplaceAll(all[i].command, "amd64", runtime.GOARCH)
 		switch other := all[i].machine; {
-		case !slices.Contains([]string{"studio", "tower", "laptop"}, other):
+		case !slices.Contains([]string{"studio", "tower", "laptop", "server"}, other):
 			t.Errorf("%s: no test follows the lines of %s", all[i].place, other)
 		case !slices.Contains(machines, other):
 			leftToAnotherTest(all[i])

@@ -19,6 +19,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/connect"
 	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/lib/input"
 	"github.com/ollamamax/ollamamax/internal/member"
@@ -31,12 +32,14 @@ const (
 )
 
 // thisService returns the service of this machine, installed or not.
-func thisService() service.Service {
+func thisService() service.Service { return service.Here(installersHome()) }
+
+func installersHome() string {
 	who, err := service.Installer()
 	if err != nil {
 		who.Home, _ = os.UserHomeDir()
 	}
-	return service.Here(who.Home)
+	return who.Home
 }
 
 // asAdministrator says how to type a command with all rights on this machine.
@@ -45,18 +48,30 @@ func asAdministrator(command string) string { return cluster.AsAdministrator(run
 func installCommand() *cobra.Command {
 	var token string
 	var flags config.Config
+	var connection connect.Config
 	cmd := &cobra.Command{
 		Use:   "install",
 		Short: "Install OllamaMax as a service that starts at boot",
 		Long: "Installs OllamaMax as a service that starts at boot. Ollama is not changed, unless you agree to turn on its persistent KV cache.\n" +
 			"Run it again to upgrade the service to this binary, to join a cluster, or to change the listen address or the engine,\n" +
-			"which are both saved in the configuration file. To undo it, run `ollamamax uninstall`.",
+			"which are both saved in the configuration file. To undo it, run `ollamamax uninstall`.\n" +
+			"With --connect, the service runs `ollamamax connect` instead of a node, and clients at its --listen address need no API key.",
 		Args: noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return install(cmd, token, flags) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			isClient, err := installsConnect(cmd, connectService().Installed())
+			if err != nil {
+				return err
+			}
+			if isClient {
+				return installConnect(cmd, connection, flags.API.Listen)
+			}
+			return install(cmd, token, flags)
+		},
 	}
 	cmd.Flags().StringVar(&token, "join", "", "join a cluster with a `TOKEN` from 'ollamamax token create' on one of its nodes; - reads it from standard input")
 	cmd.Flags().StringVar(&flags.API.Listen, "listen", "", "`HOST:PORT` of the API; :11435 exposes it on the network and requires API keys (default: 127.0.0.1:11435)")
 	engineFlags(cmd, &flags)
+	installConnectFlags(cmd, &connection)
 	return cmd
 }
 

@@ -33,6 +33,9 @@ func uninstallCommand() *cobra.Command {
 
 func uninstall(cmd *cobra.Command, copies, force bool) error {
 	ctx, out := cmd.Context(), cmd.OutOrStdout()
+	if hasConnectService() {
+		return uninstallConnect(ctx, out)
+	}
 	s := thisService()
 	if err := s.Able(); err != nil {
 		return err

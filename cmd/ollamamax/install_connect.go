@@ -1,0 +1,238 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/connect"
+	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/lib/bounded"
+	"github.com/ollamamax/ollamamax/internal/lib/input"
+	"github.com/ollamamax/ollamamax/internal/netx"
+	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
+	"github.com/ollamamax/ollamamax/internal/service"
+)
+
+// listenFile has the connect service's address. Install chooses it once: a service that chose at each start could take port 11434
+// at boot, before the local Ollama does.
+const listenFile = "listen"
+
+const maxPipedKey = 4 << 10 // bytes
+
+// connectService returns the service that runs connect on this machine, installed or not.
+func connectService() service.Service { return service.ConnectHere(installersHome()) }
+
+func installConnectFlags(cmd *cobra.Command, cfg *connect.Config) {
+	f := cmd.Flags()
+	f.StringVar(&cfg.URL, "connect", "", "run 'ollamamax connect' with this `URL` or invitation link, instead of a node")
+	f.StringVar(&cfg.Key, "token", "", "API `KEY` for --connect; - reads it from standard input (default: $OLLAMAMAX_TOKEN)")
+	f.StringVar(&cfg.Fingerprint, "fingerprint", "", "`SHA256` of the node's self-signed certificate, for --connect (default: trust the first one)")
+}
+
+// installsConnect reports whether install is meant for the connect service. installed says whether that exists already.
+func installsConnect(cmd *cobra.Command, installed bool) (bool, error) {
+	given := cmd.Flags().Changed
+	if !given("connect") && !installed {
+		if given("token") || given("fingerprint") {
+			return false, usageError{errors.New("--token and --fingerprint need --connect URL; to add a node, use --join TOKEN")}
+		}
+		return false, nil
+	}
+	nodeFlags := []string{"join", "engine", "engine-url", "engine-command"}
+	if !given("connect") { // a node's --listen requires API keys, but this service's would share its own key with the network
+		nodeFlags = append(nodeFlags, "listen")
+	}
+	for _, flag := range nodeFlags {
+		switch {
+		case !given(flag):
+		case given("connect"):
+			return false, usageError{fmt.Errorf("use either --connect or --%s: the first installs a client, the second a node", flag)}
+		default:
+			return false, fmt.Errorf("this machine runs the connect service: to change it, add --connect URL; to make it a node, first run %s",
+				asAdministrator("ollamamax uninstall"))
+		}
+	}
+	return true, nil
+}
+
+// installConnect installs the connect service, or changes and upgrades it. It checks this machine first, because an invitation
+// can be used only once.
+func installConnect(cmd *cobra.Command, cfg connect.Config, listen string) error {
+	ctx, s := cmd.Context(), connectService()
+	who, err := service.Installer()
+	if err != nil {
+		return err
+	}
+	if err := s.Able(); err != nil {
+		return err
+	}
+	if thisService().Installed() {
+		return fmt.Errorf("this machine is a node, so its programs can already use the cluster; nothing was changed. "+
+			"To make it a client instead, first run %s", asAdministrator("ollamamax uninstall"))
+	}
+	if listen, err = chooseListen(cmd, s, listen); err != nil {
+		return fmt.Errorf("listen for clients: %w: choose another address, such as --listen 127.0.0.1:11500", err)
+	}
+	if err := saveConnection(cmd, s, cfg); err != nil {
+		_ = os.Remove(s.Data) // only if it is empty
+		return err
+	}
+	if err := atomicfile.Write(filepath.Join(s.Data, listenFile), []byte(listen+"\n")); err != nil {
+		return fmt.Errorf("save the listen address: %w", err)
+	}
+	if err := s.Install(ctx, who); err != nil {
+		return fmt.Errorf("install the service: %w", err)
+	}
+	at := "http://" + hostaddr.Local(listen)
+	if err := waitForConnect(ctx, s, at); err != nil {
+		return err
+	}
+	try := "ollama list"
+	if at != "http://"+ollamaAddress {
+		try = cluster.OllamaAt(runtime.GOOS, at, "list")
+	}
+	fmt.Fprintf(cmd.OutOrStdout(), "The cluster is at %s, also after a reboot.\n\n  Use it   %s\n  Log      %s\n", at, try, s.Log)
+	return nil
+}
+
+// chooseListen returns the given address, or else the installed service's, or else Ollama's if that is free.
+func chooseListen(cmd *cobra.Command, s service.Service, given string) (string, error) {
+	old := ""
+	if s.Installed() {
+		old = savedListen(s)
+	}
+	wanted := cmp.Or(given, old)
+	host, port, err := net.SplitHostPort(cmp.Or(wanted, ollamaAddress))
+	if err != nil {
+		return "", err
+	}
+	trial := net.JoinHostPort(host, port)
+	ownPort := strings.HasSuffix(old, ":"+port)
+	if ownPort { // the service has the port, so only the host can be tried
+		trial = net.JoinHostPort(host, "0")
+	}
+	listener, err := listenIfUnused(cmd.Context(), netx.System{}, trial)
+	if err != nil && wanted == "" {
+		fmt.Fprintln(cmd.ErrOrStderr(), "Port 11434 is in use, probably by a local Ollama, so the cluster gets port 11435.\n"+
+			"To use 11434, quit that program, and repeat this command with --listen "+ollamaAddress+".")
+		listener, err = listenIfUnused(cmd.Context(), netx.System{}, besideOllama)
+	}
+	if err != nil {
+		return "", err
+	}
+	host, chosen, _ := net.SplitHostPort(listener.Addr().String())
+	if !ownPort {
+		port = chosen
+	}
+	wanted = net.JoinHostPort(host, port)
+	if !connect.IsLoopback(listener) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: whoever reaches %s uses the cluster with your API key.\n", wanted)
+	}
+	return wanted, listener.Close()
+}
+
+func savedListen(s service.Service) string {
+	text, _ := atomicfile.Read(filepath.Join(s.Data, listenFile)) // without it, the default applies
+	return strings.TrimSpace(string(text))
+}
+
+// saveConnection checks the URL and the key, and saves them in the service's folder. An upgrade does not need the cluster.
+func saveConnection(cmd *cobra.Command, s service.Service, cfg connect.Config) error {
+	if cmp.Or(cfg.URL, cfg.Key, cfg.Fingerprint) == "" && s.Installed() {
+		return nil
+	}
+	if cfg.Key == "-" {
+		text, err := bounded.ReadAll(cmd.InOrStdin(), maxPipedKey)
+		if cfg.Key = strings.TrimSpace(string(input.Text(text))); err != nil || cfg.Key == "" {
+			return usageError{errors.New("--token is -, but standard input has no API key: pipe only the key into this command")}
+		}
+	}
+	if cfg.URL != "" {
+		cfg.Key = cmp.Or(cfg.Key, os.Getenv("OLLAMAMAX_TOKEN"))
+	}
+	cfg.Key, cfg.DataDir, cfg.Log = pastedKey(cfg.Key), s.Data, connectLog(cmd, cmd.ErrOrStderr())
+	c, err := connect.Open(cmd.Context(), cfg)
+	if err != nil {
+		return errors.New(serviceAdvice(err.Error()))
+	}
+	defer c.Close()
+	if names := c.Reachable(cmd.Context()); len(names) == 1 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Only %s responds, so there is no failover yet. Expose another node with --listen :11435.\n", names[0])
+	}
+	return nil
+}
+
+// serviceAdvice turns advice to run connect into advice that changes the service, which has its own data directory.
+func serviceAdvice(text string) string {
+	command := "`sudo ollamamax install --connect "
+	if runtime.GOOS == "windows" {
+		command = strings.Replace(command, "sudo ", "", 1)
+	}
+	return strings.ReplaceAll(text, "`ollamamax connect ", command)
+}
+
+func waitForConnect(ctx context.Context, s service.Service, at string) error {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	for !answers(ctx, at) {
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("the service is installed, but is not responding yet: run `%s` to see its log", s.Log)
+		case <-time.After(200 * time.Millisecond):
+		}
+	}
+	return nil
+}
+
+// runConnectService is `connect --service`.
+func runConnectService(ctx context.Context, cfg connect.Config) error {
+	s := connectService()
+	cfg.DataDir, cfg.Log = s.Data, slog.New(slog.NewTextHandler(s.Output(), nil))
+	return s.Run(ctx, func(ctx context.Context) error {
+		if err := runConnect(ctx, cfg, savedListen(s)); err != nil {
+			return errors.New(serviceAdvice(err.Error()))
+		}
+		return nil
+	})
+}
+
+// hasConnectService reports whether uninstall is meant for the connect service, or for a key that a failed installation has left.
+func hasConnectService() bool {
+	s := connectService()
+	_, err := os.Stat(s.Data)
+	return !thisService().Installed() && (s.Installed() || err == nil)
+}
+
+func uninstallConnect(ctx context.Context, out io.Writer) error {
+	s := connectService()
+	if err := s.Able(); err != nil {
+		return err
+	}
+	files := []string{connect.File, listenFile}
+	keys, _ := filepath.Glob(filepath.Join(s.Data, "invitation-*.key")) // the pattern is well-formed
+	for _, key := range keys {
+		files = append(files, filepath.Base(key))
+	}
+	stays, err := s.Uninstall(ctx, files)
+	if err != nil {
+		return fmt.Errorf("uninstall: %w", err)
+	}
+	if stays {
+		fmt.Fprintf(out, "Other files in %s were kept.\n", s.Data)
+	}
+	fmt.Fprintln(out, "OllamaMax is uninstalled, and its copy of the API key is deleted. The key stays valid until an admin revokes it.")
+	return nil
+}
