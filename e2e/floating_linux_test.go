@@ -122,10 +122,13 @@ func (f *floating) whileStreaming(what string, do func()) {
 	curl := f.stream()
 	do()
 	<-curl.exited
-	text := curl.output.String()
-	if curl.err != nil || strings.Count(text, `"done":false`) != 80 || !strings.Contains(text, `"done":true`) {
-		f.t.Fatalf("%s, and the stream breaks: %v\n%s", what, curl.err, text)
+	if curl.err != nil {
+		f.t.Fatalf("%s, and the stream breaks: %v", what, curl.err)
 	}
+	eventually(f.t, 10*time.Second, what+", and the response is complete", func() bool { // the output may lag behind the exit
+		text := curl.output.String()
+		return strings.Count(text, `"done":false`) == 80 && strings.Contains(text, `"done":true`)
+	})
 }
 
 func holdsFloatingIP(c *computer) bool { return strings.Contains(c.root("ip address"), floatingIP) }
