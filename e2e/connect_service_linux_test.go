@@ -11,13 +11,6 @@ import (
 
 const shortPrompt = `/api/generate -d '{"model":"llama3.2","prompt":"Hi","stream":false,"options":{"num_predict":2}}'`
 
-func (c *computer) refuses(command, advice string) {
-	c.t.Helper()
-	if text, err := c.run("root", command); err == nil || !strings.Contains(text, advice) {
-		c.t.Errorf("%s should fail with %q: %v\n%s", command, advice, err, text)
-	}
-}
-
 func (c *computer) findsTheClusterAt(port string) {
 	c.t.Helper()
 	patiently(c.t, c.name+" gets a response at port "+port, func() bool {
@@ -52,13 +45,13 @@ func TestTheGuideForConnectAndItsService(t *testing.T) {
 		}
 	}
 
-	studio.refuses(install+"http://10.11.43.3:11435 --token "+o.key, "this machine is a node")
-	laptop.refuses(install+"http://studio:11435 --token "+wrongKey, "install --connect http://studio:11435 --token KEY")
-	laptop.refuses(install+"http://studio:11435 --token - </dev/zero", "standard input has no API key")
-	laptop.refuses(install+"http://studio:11435 --engine none", "either --connect or --engine")
-	laptop.refuses(install+"http://studio:11435 --listen nonsense", "choose another address")
-	laptop.refuses(install+"''", "no cluster is saved")
-	laptop.refuses("/home/alice/ollamamax install --token "+o.key, "need --connect")
+	studio.refuses("root", install+"http://10.11.43.3:11435 --token "+o.key, "this machine is a node")
+	laptop.refuses("root", install+"http://studio:11435 --token "+wrongKey, "install --connect http://studio:11435 --token KEY")
+	laptop.refuses("root", install+"http://studio:11435 --token - </dev/zero", "standard input has no API key")
+	laptop.refuses("root", install+"http://studio:11435 --engine none", "either --connect or --engine")
+	laptop.refuses("root", install+"http://studio:11435 --listen nonsense", "choose another address")
+	laptop.refuses("root", install+"''", "no cluster is saved")
+	laptop.refuses("root", "/home/alice/ollamamax install --token "+o.key, "need --connect")
 	unchanged("a refused installation")
 
 	o.follow(steps(t, "clients.md", "Connect a whole computer"))
@@ -69,8 +62,8 @@ func TestTheGuideForConnectAndItsService(t *testing.T) {
 	if text, _ := laptop.run("alice", "cat /var/lib/ollamamax-connect/connect.json"); !strings.Contains(text, "Permission denied") {
 		t.Errorf("another user reads the key: %s", text)
 	}
-	laptop.refuses("ollamamax install --listen :11435", "runs the connect service")
-	laptop.refuses(install+"http://studio:11435 --token "+wrongKey, "valid API key")
+	laptop.refuses("root", "ollamamax install --listen :11435", "runs the connect service")
+	laptop.refuses("root", install+"http://studio:11435 --token "+wrongKey, "valid API key")
 	laptop.root("ollamamax install") // an upgrade, which reads the saved key again
 	laptop.findsTheClusterAt("11434")
 	laptop.root("echo " + o.key + " | " + install + "http://10.11.43.3:11435 --token - --listen :11434")
