@@ -26,6 +26,7 @@ import (
 func connectCommand() *cobra.Command {
 	var cfg connect.Config
 	var listen string
+	var asService bool
 	cmd := &cobra.Command{
 		Use:   "connect [URL]",
 		Short: "Use a cluster at localhost:11434, with failover, without joining it",
@@ -42,11 +43,16 @@ func connectCommand() *cobra.Command {
 			cfg.Key, cfg.Network = pastedKey(cfg.Key), networkOf(cmd.Context())
 			cfg.DataDir = cmp.Or(input.Path(cfg.DataDir), config.Default().Node.DataDir+"-connect")
 			cfg.Origins = strings.FieldsFunc(input.Unquote(os.Getenv("OLLAMA_ORIGINS")), func(c rune) bool { return c == ',' || c == ' ' })
+			if asService {
+				return runConnectService(cmd.Context(), cfg)
+			}
 			cfg.Log = connectLog(cmd, cmd.ErrOrStderr())
 			return runConnect(cmd.Context(), cfg, listen)
 		},
 	}
 	f := cmd.Flags()
+	f.BoolVar(&asService, "service", false, "run as the service that `ollamamax install --connect URL` made")
+	_ = f.MarkHidden("service") // fails only for an unknown flag
 	f.StringVar(&cfg.Key, "token", "", "your API `KEY` (default: $OLLAMAMAX_TOKEN)")
 	f.StringVar(&listen, "listen", "", "`HOST:PORT` for clients; whoever reaches it uses your API key (default: 127.0.0.1:11434, or 11435 if that is taken)")
 	f.StringVar(&cfg.DataDir, "data-dir", "", "`DIR` for the saved key and list of nodes (default: ~/.ollamamax-connect)")
