@@ -19,6 +19,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/connect"
 	"github.com/ollamamax/ollamamax/internal/lib/input"
+	"github.com/ollamamax/ollamamax/internal/lib/logfile"
+	"github.com/ollamamax/ollamamax/internal/lib/process"
 	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 )
@@ -77,6 +79,8 @@ func runConnect(ctx context.Context, cfg connect.Config, listen string) error {
 		return err
 	}
 	defer c.Close()
+	_, finish := logfile.Keep(cfg.DataDir, cfg.Log) // for the crash file
+	defer finish(nil)
 	switch names := c.Reachable(ctx); len(names) {
 	case 0:
 	case 1:
@@ -96,6 +100,7 @@ func runConnect(ctx context.Context, cfg connect.Config, listen string) error {
 		try = cluster.OllamaAt(runtime.GOOS, "http://"+at, "list")
 	}
 	cfg.Log.Info("the cluster is at http://" + at + "; try it: " + try)
+	process.ShedStartup()
 	return c.Serve(ctx, listener)
 }
 
