@@ -44,6 +44,11 @@ func dialMachine(ctx context.Context, network, addr string) (net.Conn, error) {
 	if !elsewhere {
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
+	return dialIn(ctx, pid.(string), network, addr)
+}
+
+// dialIn connects from the network of a process.
+func dialIn(ctx context.Context, pid, network, addr string) (net.Conn, error) {
 	type result struct {
 		net.Conn
 		error

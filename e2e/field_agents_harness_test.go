@@ -23,7 +23,8 @@ type codingAgent struct {
 	moreSettings string // follows that text
 	variables    string // of its environment, with the guide's URL and key
 	arguments    func(model string) []string
-	continues    string // follows the arguments to continue the last session
+	continues    string   // follows the arguments to continue the last session
+	launcher     []string // precedes the program, to run it on another machine
 }
 
 var codex = codingAgent{
@@ -114,7 +115,7 @@ func (a codingAgent) session(t *testing.T, url, model string) func(task string) 
 		t.Fatal(err)
 	}
 	command := slices.Concat(emptyEnvironment(t, home), strings.Fields(filled(a.variables)),
-		[]string{"PATH=" + filepath.Dir(node) + ":/usr/bin:/bin", "TMPDIR=" + t.TempDir(), "env", "-C", folder},
+		[]string{"PATH=" + filepath.Dir(node) + ":/usr/bin:/bin", "TMPDIR=" + t.TempDir(), "env", "-C", folder}, a.launcher,
 		[]string{filepath.Join(fieldDir(t), "agents", "node_modules", a.program)}, a.arguments(model))
 	var continues []string
 	return func(task string) agentRun {

@@ -69,7 +69,7 @@ const (
 	taskGap   = 10 * time.Millisecond
 )
 
-var machineLetters = regexp.MustCompile(`(\d)[ab]\b`)
+var machineLetters = regexp.MustCompile(`(\d)[abc]\b`)
 
 // taskTokens returns what a qwen3.5 on this machine writes after a prompt, and in which turn. Each call adds a line to made.txt.
 func taskTokens(prompt, machine string) (turn int, tokens []string) {
@@ -150,9 +150,15 @@ func newWorker(t *testing.T, name, ollama string, runner func(*worker) http.Hand
 		return p
 	}
 	w.ollama = w.startOllama()
-	create(t, w.engine, "base", withLongContext(t, filepath.Join(engineDir(t), "sentence.gguf")))
-	createFrom(t, w.engine, "m", "base", map[string]any{"renderer": "qwen3.5", "parser": "qwen3.5"})
+	createAgentModel(t, w.engine)
 	return w
+}
+
+// createAgentModel gives a scriptedOllama the model m, a qwen3.5 with room for an agent's prompt.
+func createAgentModel(t *testing.T, engine string) {
+	t.Helper()
+	create(t, engine, "base", withLongContext(t, filepath.Join(engineDir(t), "sentence.gguf")))
+	createFrom(t, engine, "m", "base", map[string]any{"renderer": "qwen3.5", "parser": "qwen3.5"})
 }
 
 // withLongContext writes a copy of a model that has room for an agent's prompt.

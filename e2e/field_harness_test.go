@@ -61,13 +61,19 @@ func fieldOllama(t *testing.T) string {
 // remoteModel starts a registry on loopback with the model sentence, and returns the name by which a server pulls it.
 func remoteModel(t *testing.T) string {
 	t.Helper()
-	registry, _, _ := upstreamOf(t, "far:v1", "sentence.gguf")
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Location", "http://"+r.Host+r.URL.Path) // Ollama asks where a blob is before it downloads the blob
-		registry.ServeHTTP(w, r)
-	}))
+	server := httptest.NewServer(remoteRegistry(t))
 	t.Cleanup(server.Close)
 	return server.Listener.Addr().String() + "/library/far:v1"
+}
+
+// remoteRegistry serves the model sentence as library/far:v1.
+func remoteRegistry(t *testing.T) http.Handler {
+	t.Helper()
+	registry, _, _ := upstreamOf(t, "far:v1", "sentence.gguf")
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Location", "http://"+r.Host+r.URL.Path) // Ollama asks where a blob is before it downloads the blob
+		registry.ServeHTTP(w, r)
+	})
 }
 
 // emptyEnvironment returns arguments for env that run a program in its home folder, without the variables of the test.

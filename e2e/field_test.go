@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -111,11 +112,16 @@ func useOpenWebUI(t *testing.T, at fieldServer) outcomes {
 
 // startOpenWebUI starts a new Open WebUI that uses the server for chats and for embeddings. It returns at with the URL of Open WebUI.
 func startOpenWebUI(t *testing.T, at fieldServer) fieldServer {
+	return startOpenWebUIAt(t, at, freeAddr(t), nil)
+}
+
+// startOpenWebUIAt is startOpenWebUI at a given address. The launcher precedes the command, to run it on another machine.
+func startOpenWebUIAt(t *testing.T, at fieldServer, addr string, launcher []string) fieldServer {
 	connection, err := json.Marshal(map[string]any{"0": map[string]string{"key": at.key}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	home, addr := t.TempDir(), freeAddr(t)
+	home := t.TempDir()
 	host, port, _ := net.SplitHostPort(addr)
 	command := append(emptyEnvironment(t, home),
 		"DATA_DIR="+home, "STATIC_DIR="+t.TempDir(), "WEBUI_SECRET_KEY=a-secret-that-is-only-for-this-test",
@@ -125,7 +131,7 @@ func startOpenWebUI(t *testing.T, at fieldServer) fieldServer {
 		// One paragraph is a chunk, and the model gets only the best one. It is too small for Open WebUI's own long instructions.
 		"CHUNK_SIZE=100", "CHUNK_OVERLAP=0", "RAG_TOP_K=1", "RAG_TEMPLATE={{CONTEXT}}", "ENABLE_RETRIEVAL_QUERY_GENERATION=false",
 		filepath.Join(fieldDir(t), "webui", "bin", "open-webui"), "serve", "--host", host, "--port", port)
-	webui := start(t, nil, "env", command...)
+	webui := start(t, nil, "env", slices.Concat(launcher, []string{"env"}, command)...)
 	at.url = "http://" + addr
 	eventually(t, 15*time.Minute, "Open WebUI answers", func() bool {
 		select {

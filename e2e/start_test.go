@@ -59,7 +59,7 @@ func newHome(t *testing.T, names ...string) *home {
 // connect gives the machine of a process the address 10.11.43.NUMBER on the home's network.
 func (h *home) connect(name, pid string, number int) {
 	h.t.Helper()
-	h.within(h.network, fmt.Sprintf("ip link del %[1]s 2>/dev/null; ip link add %[1]s type veth peer name eth0 netns %[2]s && ip link set %[1]s master switch up", name, pid))
+	h.within(h.network, fmt.Sprintf("ip link del dev %[1]s 2>/dev/null; ip link add name %[1]s type veth peer name eth0 netns %[2]s && ip link set dev %[1]s master switch up", name, pid))
 	for _, command := range []string{"link set lo up", fmt.Sprintf("address add 10.11.43.%d/24 dev eth0", number), "link set eth0 up", "route add default dev eth0"} {
 		if text, err := exec.Command("nsenter", append([]string{"-t", pid, "-n", "ip"}, strings.Fields(command)...)...).CombinedOutput(); err != nil {
 			h.t.Fatalf("%s: %v\n%s", command, err, text)

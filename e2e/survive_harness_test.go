@@ -117,7 +117,7 @@ func (f family) tokens(a accident, machine, prompt string, grammar bool) (all []
 const thoughts = 5
 
 var (
-	begunWord   = regexp.MustCompile(`w(\d+)[ab]\s*$`)
+	begunWord   = regexp.MustCompile(`w(\d+)[abc]\s*$`)
 	accidentTag = regexp.MustCompile(`accident-(\d+)`)
 )
 
