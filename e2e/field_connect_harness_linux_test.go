@@ -74,12 +74,12 @@ type sabotage struct {
 	moment  death
 
 	begun       atomic.Bool               // the turn of the fault has begun
+	failed      atomic.Pointer[member]    // the entry node, from the moment of the fault
 	ended       atomic.Bool               // the engine has ended its first response in that turn
 	resumed     atomic.Bool               // an engine was asked for that turn again
 	nextRequest atomic.Pointer[time.Time] // when an engine got the request after that first one
 
 	done      chan struct{} // closed when the fault has happened, and the following fields are set
-	entry     *member
 	where     string
 	at        time.Time
 	hitStream bool
@@ -89,13 +89,14 @@ type sabotage struct {
 // strike injects the fault into the current entry node.
 func (s *sabotage) strike() {
 	defer close(s.done)
-	s.entry, _ = s.cluster.entryNode(connectURL)
-	if s.entry == nil {
+	entry, _ := s.cluster.entryNode(connectURL)
+	if entry == nil {
 		s.err = errors.New("connect has no entry node")
 		return
 	}
+	s.failed.Store(entry)
 	s.at = time.Now()
-	s.err = s.fault.inject(s.cluster, s.entry)
+	s.err = s.fault.inject(s.cluster, entry)
 	s.hitStream = !s.ended.Load()
 }
 
@@ -110,7 +111,7 @@ func (s *sabotage) pause() time.Duration {
 
 func (s *sabotage) String() string {
 	return fmt.Sprintf("%s %s %s; hit a stream: %t, resumed: %t, pause: %v",
-		s.entry.name, s.fault.name, s.where, s.hitStream, s.resumed.Load(), s.pause())
+		s.failed.Load().name, s.fault.name, s.where, s.hitStream, s.resumed.Load(), s.pause())
 }
 
 // sabotagingModel writes the tokens of a script on all nodes, and starts the current fault at its moment.
@@ -130,7 +131,7 @@ func (m *sabotagingModel) runner(node string) http.HandlerFunc {
 		}
 		prompt := gjson.GetBytes(body, "prompt").Str
 		turn, tokens := m.script.tokens(prompt, node)
-		s := m.claim(prompt, turn)
+		s := m.claim(node, prompt, turn)
 		for i := 0; i <= len(tokens); i++ {
 			if s != nil {
 				s.strikeIfDue(node, i, len(tokens))
@@ -154,13 +155,16 @@ func (m *sabotagingModel) runner(node string) http.HandlerFunc {
 }
 
 // claim records a request. It returns the current sabotage if that belongs into the response, and otherwise nil.
-func (m *sabotagingModel) claim(prompt string, turn int) *sabotage {
+func (m *sabotagingModel) claim(node, prompt string, turn int) *sabotage {
 	s := m.current.Load()
 	if s == nil || !strings.Contains(prompt, s.task) || turn < s.moment.turn {
 		return nil
 	}
 	if s.begun.CompareAndSwap(false, true) {
 		return s
+	}
+	if failed := s.failed.Load(); failed != nil && failed.name == node {
+		return nil // an unplugged node resumes on its own engine, which no client sees
 	}
 	now := time.Now()
 	s.nextRequest.CompareAndSwap(nil, &now)

@@ -62,7 +62,7 @@ func failEntryNodes(t *testing.T, sequence uint64, client connectClient, script 
 			t.Errorf("task %d: %v", i+1, err)
 		}
 		outcomes[fault] = append(outcomes[fault], s)
-		fault.repair(c, s.entry)
+		fault.repair(c, s.failed.Load())
 		c.waitForNodes()
 		c.waitForConnect(connectURL)
 	}
