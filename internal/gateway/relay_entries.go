@@ -26,12 +26,13 @@ func relayDeps(deps Deps, entries Entries) Deps {
 
 // entryScheduler leases entry nodes, each as an Ollama with any number of slots.
 type entryScheduler struct {
-	Scheduler // nil: a relay calls no other methods than those below
-	entries   Entries
+	entries Entries
 }
 
+const entryProduct = "an entry node"
+
 var entryEngine = &cluster.Engine{
-	Condition: cluster.EngineReady,
+	Product:   entryProduct,
 	Abilities: &cluster.Abilities{AnyRoute: true, Stores: true, Continues: cluster.ByRendering},
 }
 
@@ -52,7 +53,15 @@ func (s entryScheduler) Try(c *cluster.Claim, tried []cluster.EngineID) *cluster
 	return lease
 }
 
-func (entryScheduler) Shed(string, int64) bool { return false }
+// A relay has no aliases, no queue and no engine of its own.
+
+func (entryScheduler) Resolve(string) []string                    { return nil }
+func (entryScheduler) Shed(string, int64) bool                    { return false }
+func (entryScheduler) Explain(*cluster.Claim) cluster.Explanation { return cluster.Explanation{} }
+
+func (entryScheduler) Admit(*cluster.Claim, cluster.Target, bool) (*cluster.Lease, cluster.Slots) {
+	return nil, cluster.Slots{}
+}
 
 // isEntry reports whether a target is an entry node of a relay.
-func isEntry(t cluster.Target) bool { return t.Engine == entryEngine }
+func isEntry(t cluster.Target) bool { return t.Engine != nil && t.Engine.Product == entryProduct }
