@@ -21,6 +21,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/lib/bounded"
 	"github.com/ollamamax/ollamamax/internal/lib/input"
+	"github.com/ollamamax/ollamamax/internal/lib/logfile"
 	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 	"github.com/ollamamax/ollamamax/internal/service"
@@ -221,7 +222,7 @@ func uninstallConnect(ctx context.Context, out io.Writer) error {
 	if err := s.Able(); err != nil {
 		return err
 	}
-	files := []string{connect.File, listenFile}
+	files := []string{connect.File, listenFile, logfile.Folder}
 	keys, _ := filepath.Glob(filepath.Join(s.Data, "invitation-*.key")) // the pattern is well-formed
 	for _, key := range keys {
 		files = append(files, filepath.Base(key))
