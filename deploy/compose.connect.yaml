@@ -16,6 +16,7 @@ services:
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
     stop_grace_period: 15s # running responses get 10 s to finish
+    logging: {driver: json-file, options: {max-size: 10m, max-file: "3"}}
     restart: unless-stopped
 
   open-webui:
@@ -27,6 +28,7 @@ services:
     volumes:
       - open-webui:/app/backend/data
     depends_on: [ollamamax]
+    logging: {driver: json-file, options: {max-size: 10m, max-file: "3"}}
     restart: unless-stopped
 
 volumes:
