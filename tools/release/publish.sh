@@ -14,6 +14,13 @@ if [[ $built != *".$(git rev-parse HEAD | cut -c1-7)" ]]; then
 	exit 1
 fi
 
+# A registry overwrites a tag without asking, and a rebuild with a newer Go is another binary. The list includes drafts.
+released=$(gh release list --limit 1000 --json tagName --jq '.[].tagName')
+if grep -qxF "v$release" <<<"$released"; then
+	echo "make publish: v$release already has a release: delete it if it is a draft, or else choose a new version" >&2
+	exit 1
+fi
+
 for arch in amd64 arm64; do
 	docker load --input "dist/ollamamax-linux-$arch.image.tar"
 	docker tag localhost/ollamamax:latest "$image-$arch"
