@@ -27,7 +27,7 @@ body:
     attributes:
       label: Output of selftest
       description: >-
-        Run `ollamamax selftest` and paste its table, which names your nodes and a model. If it does not run, paste the error.
+        Run `ollamamax selftest` on a node and paste its table, which names your nodes and a model. If it does not run, paste the error.
       render: text
     validations:
       required: true
@@ -36,5 +36,5 @@ body:
     attributes:
       label: Report
       description: >-
-        Run `ollamamax report` and drag its archive here. It leaves out prompts, API keys and tokens, and masks names and
+        Run `ollamamax report` on a node and drag its archive here. It leaves out prompts, API keys and tokens, and masks names and
         addresses. Attachments are public, so look through it first.
