@@ -5,7 +5,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 )
 
@@ -14,7 +13,7 @@ const (
 	checkEvery    = 10 * time.Second
 )
 
-// LimitServiceLog rotates stderr, now and until ctx ends, if it is a file ~/Library/Logs/ollamamax*. launchd never rotates a log,
+// LimitServiceLog rotates stderr, now and until ctx ends, if it is ~/Library/Logs/ollamamax.log. launchd never rotates a log,
 // unlike journald and the Windows event log. A file to which a user has redirected stderr elsewhere is left alone.
 func LimitServiceLog(ctx context.Context, stderr *os.File) {
 	path := launchdLog(stderr)
@@ -39,13 +38,9 @@ func launchdLog(stderr *os.File) string {
 	if err != nil || !open.Mode().IsRegular() {
 		return ""
 	}
-	dir := filepath.Join(os.Getenv("HOME"), "Library", "Logs")
-	entries, _ := os.ReadDir(dir) // only macOS has it
-	for _, entry := range entries {
-		info, err := entry.Info()
-		if err == nil && strings.HasPrefix(entry.Name(), "ollamamax") && os.SameFile(open, info) {
-			return filepath.Join(dir, entry.Name())
-		}
+	path := filepath.Join(os.Getenv("HOME"), "Library", "Logs", "ollamamax.log")
+	if info, err := os.Lstat(path); err == nil && os.SameFile(open, info) {
+		return path
 	}
 	return ""
 }

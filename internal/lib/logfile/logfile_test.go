@@ -68,7 +68,7 @@ func TestOnlyLaunchdsLogIsLimited(t *testing.T) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	for name, limited := range map[string]bool{"ollamamax.log": true, "ollamamax-connect.log": true, "mine.log": false} {
+	for name, limited := range map[string]bool{"ollamamax.log": true, "ollamamax-debug.log": false, "mine.log": false} {
 		synctest.Test(t, func(t *testing.T) {
 			f, err := openToAppend(filepath.Join(dir, name))
 			if err != nil {
