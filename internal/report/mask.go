@@ -42,7 +42,7 @@ func newMasker() *masker {
 func (m *masker) tree(key string, value any) any {
 	switch v := value.(type) {
 	case string:
-		if key == "fingerprint" {
+		if strings.HasSuffix(key, "fingerprint") { // public scans and certificate logs lead from it to the host
 			return removed
 		}
 		return m.text(v)

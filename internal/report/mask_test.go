@@ -1,6 +1,11 @@
 package report
 
-import "testing"
+import (
+	"strings"
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
 
 func TestMaskingHidesNamesAndKeepsTheRest(t *testing.T) {
 	for text, want := range map[string]string{
@@ -22,5 +27,15 @@ func TestMaskingHidesNamesAndKeepsTheRest(t *testing.T) {
 		if got := r.mask.text(text); got != want {
 			t.Errorf("%s\n got %s\nwant %s", text, got, want)
 		}
+	}
+}
+
+func TestANodesCertificateFingerprintIsRemoved(t *testing.T) {
+	var n cluster.Node
+	n.APIFingerprint = strings.Repeat("5a", 32)
+	r := New()
+	r.Add("status.json", &n)
+	if got := string(r.files["status.json"]()); !strings.Contains(got, `"api_fingerprint": "[removed]"`) {
+		t.Error(got)
 	}
 }
