@@ -46,3 +46,23 @@ func TestSelftestPassesOnRealOllamasAndLeavesNothingBehind(t *testing.T) {
 		t.Errorf("at the older node: %d %s", code, out)
 	}
 }
+
+func TestSelftestsFailoverLeavesRealOllamasModelsPinned(t *testing.T) {
+	t.Parallel()
+	a, b := saver(t, "a", ""), saver(t, "b", "")
+	form(t, a, b).share(t, filepath.Join(engineDir(t), "noise.gguf"))
+	const pin = `{"model":"m","keep_alive":-1,"options":{"num_ctx":512}}`
+	for _, m := range []*member{a, b} {
+		if code, text := ask(t, "POST", a.url+"/api/generate", pin, "X-Require-Label", "is="+m.name); code != 200 {
+			t.Fatal(code, text)
+		}
+	}
+	a.expect(t, 0, "a began a response, and b finished it", "selftest")
+	time.Sleep(6 * time.Second) // until the nodes have read their engines' lists again
+	for _, m := range []*member{a, b} {
+		loaded := nodeOf(t, m, m.name).Loaded
+		if len(loaded) != 1 || time.Until(loaded[0].ExpiresAt) < time.Hour || loaded[0].ContextLength != 512 {
+			t.Errorf("the model on %s has changed: %+v", m.name, loaded)
+		}
+	}
+}

@@ -3,9 +3,12 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"math"
 	"net/http"
+	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -86,7 +89,9 @@ func TestSelftestMeasuresEachNodeTeachesAllSchedulersAndUnloads(t *testing.T) {
 
 func TestSelftestLeavesPinnedModelsAndBusyNodesAlone(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		a := c.Start(1, timedEngines, clustertest.Models("m", "pinned"), func(s *clustertest.Setup) { s.Engine.Memory = 1 })[0]
+		a := c.Start(1, timedEngines, clustertest.Models("m", "pinned"), func(s *clustertest.Setup) {
+			s.Engine.Memory, s.Engine.Models[0].Size, s.Engine.Models[1].Size = 1, 100_000, 200_000
+		})[0]
 		wantStatus(t, a.Ask("POST", "/api/generate", `{"model":"pinned","keep_alive":-1,"options":{"num_ctx":2048}}`), 200)
 		wantRows(t, a, "selftest m", 0, "a prompt skipped loading m:latest could evict pinned", "inference was not tested")
 		wantRows(t, a, "selftest", 0, "Testing a: speed", "a prompt passed pinned", "a long-prompt passed", "a kv-cache skipped")
@@ -160,5 +165,79 @@ func TestSelftestSaysWhatToDoWithoutASuitableModel(t *testing.T) {
 		command(t, a, "selftest m", 1, "is an embedding")
 		command(t, a, "selftest absent", 1, `no node has the model "absent"`)
 		command(t, a, "selftest one two", 2, "at most one MODEL")
+	})
+}
+
+func TestSelftestsFailoverKeepsEachModelsKeepAlive(t *testing.T) {
+	for keepAlive, atTheEnd := range map[string]int{`-1`: 1, `"10m"`: 0} {
+		scenario := func(t *testing.T, c *clustertest.Cluster) {
+			var engines []http.Handler
+			nodes := c.Start(2, timedEngines, func(s *clustertest.Setup) {
+				s.WrapEngine = func(engine http.Handler) http.Handler {
+					engines = append(engines, engine)
+					return engine
+				}
+			})
+			for _, engine := range engines {
+				body := strings.NewReader(`{"model":"m","options":{"num_ctx":2048},"keep_alive":` + keepAlive + `}`)
+				engine.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", "http://localhost/api/generate", body))
+			}
+			wantRows(t, nodes[0], "selftest", 0, "cluster failover passed")
+			for _, want := range []int{1, atTheEnd} {
+				time.Sleep(6 * time.Minute)
+				for _, n := range nodes {
+					if got, loads := len(n.Sees(n.Name).Loaded), n.Engine.Stats().Loads; got != want || loads != 1 {
+						t.Errorf("keep_alive %s: %s has %d models after %d loads, want %d", keepAlive, n.Name, got, loads, want)
+					}
+				}
+			}
+		}
+		t.Run(keepAlive, func(t *testing.T) { simulate(t, scenario) })
+	}
+}
+
+func TestSelftestLoadsNoVariantOfALoadedModel(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, timedEngines, clustertest.Models("m", "variant", "other"), func(s *clustertest.Setup) {
+			s.Engine.Models[0].Size, s.Engine.Models[1].Size, s.Engine.Models[2].Size = 100_000, 100_050, 200_000
+		})[0]
+		wantStatus(t, a.Generate("variant", "x"), 200)
+		time.Sleep(2 * time.Minute)
+		wantRows(t, a, "selftest other", 0, "a prompt passed other")
+		wantRows(t, a, "selftest", 0, "a prompt passed variant")
+	})
+}
+
+func TestSelftestPromptsAHostedServiceOnlyWithANamedModel(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		var prompts atomic.Int32
+		a := c.Start(1, func(s *clustertest.Setup) {
+			s.Engine.Kind = enginetest.KindOpenAI
+			s.WrapEngine = func(engine http.Handler) http.Handler {
+				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					switch r.URL.Path {
+					case "/v1/models":
+						fmt.Fprint(w, `{"data":[{"id":"m","canonical_slug":"m","top_provider":{}}]}`) // OpenRouter's fields
+						return
+					case "/v1/chat/completions":
+						prompts.Add(1)
+					}
+					engine.ServeHTTP(w, r)
+				})
+			}
+		})[0]
+		prompts.Store(0)
+		wantRows(t, a, "selftest", 0, "a prompt skipped it may charge")
+		if prompts.Load() > 0 {
+			t.Errorf("the service got %d prompts", prompts.Load())
+		}
+		wantRows(t, a, "selftest m", 0, "a prompt passed")
+	})
+}
+
+func TestSelftestSaysThatASlowEngineMayHaveOtherClients(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, func(s *clustertest.Setup) { s.Engine.TokenGap = 6 * time.Second })[0]
+		wantRows(t, a, "selftest", 1, "no complete response within 5m", "uses this engine directly")
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -120,11 +121,33 @@ func (s *subject) hasRoomFor(m cluster.Model) bool {
 	unused := memory.Total // memory.Free may be older than the last load
 	for _, l := range s.Loaded {
 		other, _ := s.Model(cluster.CanonicalModel(l.Name))
+		if mayShareWeights(m, other) {
+			return false
+		}
 		unused -= cmp.Or(l.Size, other.Footprint.Memory(l.ContextLength), other.Size)
 	}
 	const largestDefault = 256 << 10 // of Ollama's context window
 	need := max(m.Footprint.Memory(cmp.Or(m.Context, largestDefault)), m.Size) * int64(max(s.Slots.Total, 1))
 	return s.Engine.Can().Stores && need < min(unused, memory.Free)/4*3
+}
+
+// mayShareWeights reports whether two models may differ only in a Modelfile. Ollama has one runner for such models, so loading or
+// unloading one replaces the other. Its lists do not name the weights, so only the sizes can tell.
+func mayShareWeights(a, b cluster.Model) bool {
+	return max(a.Size-b.Size, b.Size-a.Size) <= a.Size/1000
+}
+
+// mayCharge reports whether an engine is a known hosted service, or is on the internet.
+func mayCharge(e *cluster.Engine) bool {
+	if slices.Contains([]string{"OpenAI", "Groq", "OpenRouter", "Together"}, e.Product) {
+		return true
+	}
+	if !e.Site.IsRemote() {
+		return false
+	}
+	ip, _ := netip.ParseAddr(e.Site.IP) // the zero address is not global
+	tailscale := netip.MustParsePrefix("100.64.0.0/10")
+	return ip.IsGlobalUnicast() && !ip.IsPrivate() && !tailscale.Contains(ip)
 }
 
 // hasModelInUse reports whether a loaded model has just served a client, such as an agent between two turns.

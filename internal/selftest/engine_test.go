@@ -24,3 +24,11 @@ func TestAModelOnTheCPUFailsOnlyWhereAGPUShouldRunIt(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAnEngineOnTheInternetMayCharge(t *testing.T) {
+	for ip, want := range map[string]bool{"203.0.113.7": true, "192.168.1.5": false, "100.70.0.1": false, "": false} {
+		if got := mayCharge(&cluster.Engine{Site: &cluster.Site{IP: ip}}); got != want {
+			t.Errorf("%q: %v", ip, got)
+		}
+	}
+}

@@ -85,7 +85,11 @@ func (t *Tester) Run(ctx context.Context, model string, progress func(status str
 			r.add(n.Name, "prompt", cmp.Or(absence(n), skipped("it has no engine")))
 		}
 		for engine := range n.Targets() {
-			if !engine.IsReserve() && !engine.Standby {
+			switch {
+			case engine.IsReserve(), engine.Standby:
+			case model == "" && mayCharge(engine.Engine):
+				r.add(engine.Name(), "prompt", skipped("it may charge for prompts; name one of its models to test it"))
+			default:
 				r.testEngine(ctx, &subject{Target: engine}, models)
 			}
 		}
@@ -108,6 +112,9 @@ func (r *run) check(ctx context.Context, node, name string, do func(context.Cont
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	c := do(ctx)
+	if c.Remedy == readLog && ctx.Err() != nil {
+		c.Remedy = "If another program uses this engine directly, test again when it has finished; otherwise try a smaller model"
+	}
 	r.add(node, name, c)
 	return c.Result == api.CheckPassed
 }

@@ -55,6 +55,9 @@ func (s *Server) prompt(a *answer, req *request) {
 		text = beginOfText + text // the tokenizer's
 	}
 	if req.DebugRenderOnly {
+		if l := s.memory.ready(m.Model, s.context(m.Model, req)); l != nil { // as in Ollama, its keep_alive replaces the model's
+			s.memory.release(l, s.keepAlive(req))
+		}
 		a.json(a.form.body(api.ChatResponse{Model: req.Model, CreatedAt: time.Now().UTC(), DebugInfo: &api.DebugInfo{RenderedTemplate: text}}))
 		return
 	}
