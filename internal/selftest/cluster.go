@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -67,9 +66,6 @@ func (r *run) move(ctx context.Context, from, to *subject) api.Check {
 	if from.numCtx() != to.numCtx() { // both get the same request
 		return skipped("%s would have to reload the model with the context length that it has on %s", to.Name(), from.Name())
 	}
-	if loaded, is := to.LoadedModel(to.model); is && to.Engine.Can().Stores {
-		defer r.restoreExpiry(context.WithoutCancel(ctx), to, loaded.ExpiresAt)
-	}
 	got, err := r.ask(ctx, from, to, question)
 	switch {
 	case err != nil:
@@ -79,25 +75,4 @@ func (r *run) move(ctx context.Context, from, to *subject) api.Check {
 		return skipped("the response ended before it could move; test with a larger model")
 	}
 	return passed("%s began a response, and %s finished it", from.Name(), to.Name())
-}
-
-// restoreExpiry undoes a side effect of a resumed response: it sets the model's keep_alive to Ollama's default.
-func (r *run) restoreExpiry(ctx context.Context, s *subject, expiry time.Time) {
-	const ollamasDefault = 5 * time.Minute
-	left := time.Until(expiry)
-	if left <= ollamasDefault || s.loadedByTest {
-		return
-	}
-	body := map[string]any{"keep_alive": left.String(), "truncate": true}
-	if left > pinnedFor {
-		body["keep_alive"] = -1
-	}
-	if tokens := s.numCtx(); tokens > 0 {
-		body["options"] = map[string]any{"num_ctx": tokens}
-	}
-	ctx, cancel := context.WithTimeout(ctx, unloadTimeout)
-	defer cancel()
-	if _, err := r.send(ctx, s, s, body); err != nil {
-		r.add(s.Name(), "keep-alive", skipped("%s may unload early, so set its keep_alive again: %v", s.model, err))
-	}
 }

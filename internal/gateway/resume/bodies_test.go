@@ -35,17 +35,17 @@ func TestRenderAsksForThePromptOfTheSameRequest(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct{ name, path, body, wantPath, want string }{
 		{"chat as the client wrote it", "/api/chat", ` {"model":"m", "Messages" : [{"role":"user","content":"a<b"}],"keep_alive":0,"STREAM":true,"new":{"b":1,"a":2.50},"options":{"num_ctx":9}} trailing`,
-			"/api/chat", `{"model":"m","Messages":[{"role":"user","content":"a<b"}],"new":{"b":1,"a":2.5},"options":{"num_ctx":9},"STREAM":true,"_debug_render_only":true,"keep_alive":"5m","stream":false}`},
+			"/api/chat", `{"model":"m","Messages":[{"role":"user","content":"a<b"}],"new":{"b":1,"a":2.5},"options":{"num_ctx":9},"STREAM":true,"_debug_render_only":true,"keep_alive":null,"stream":false}`},
 		{"generate by our other name", "/api/v1/generate", `{"model":"m","prompt":"x"}`,
-			"/api/generate", `{"model":"m","prompt":"x","_debug_render_only":true,"keep_alive":"5m","stream":false}`},
+			"/api/generate", `{"model":"m","prompt":"x","_debug_render_only":true,"keep_alive":null,"stream":false}`},
 		{"OpenAI's chat with its defaults", "/v1/chat/completions", `{"model":"m","messages":[{"role":"user","content":"x"}]}`,
-			"/api/chat", `{"model":"m","messages":[{"role":"user","content":"x"}],"options":{"temperature":1,"top_p":1},"_debug_render_only":true,"keep_alive":"5m","stream":false}`},
+			"/api/chat", `{"model":"m","messages":[{"role":"user","content":"x"}],"options":{"temperature":1,"top_p":1},"_debug_render_only":true,"keep_alive":null,"stream":false}`},
 		{"OpenAI's completion with its defaults", "/v1/completions", `{"model":"m","prompt":"x","suffix":"y","stop":"z"}`,
-			"/api/generate", `{"model":"m","prompt":"x","suffix":"y","system":"","template":"","options":{"temperature":1,"top_p":1,"frequency_penalty":0,"presence_penalty":0,"stop":["z"]},"_debug_render_only":true,"keep_alive":"5m","stream":false}`},
+			"/api/generate", `{"model":"m","prompt":"x","suffix":"y","system":"","template":"","options":{"temperature":1,"top_p":1,"frequency_penalty":0,"presence_penalty":0,"stop":["z"]},"_debug_render_only":true,"keep_alive":null,"stream":false}`},
 		{"messages with thinking that the model cannot do", "/v1/messages", `{"model":"m","max_tokens":5,"system":"s","messages":[{"role":"user","content":"x"}],"thinking":{"type":"enabled"}}`,
-			"/api/chat", `{"model":"m","messages":[{"role":"system","content":"s"},{"role":"user","content":"x"}],"options":{"num_predict":5},"_debug_render_only":true,"keep_alive":"5m","stream":false}`},
+			"/api/chat", `{"model":"m","messages":[{"role":"system","content":"s"},{"role":"user","content":"x"}],"options":{"num_predict":5},"_debug_render_only":true,"keep_alive":null,"stream":false}`},
 		{"responses", "/v1/responses", `{"model":"m","instructions":"s","input":"x","max_output_tokens":5}`,
-			"/api/chat", `{"model":"m","messages":[{"role":"system","content":"s"},{"role":"user","content":"x"}],"options":{"num_predict":5,"temperature":1},"_debug_render_only":true,"keep_alive":"5m","stream":false}`},
+			"/api/chat", `{"model":"m","messages":[{"role":"system","content":"s"},{"role":"user","content":"x"}],"options":{"num_predict":5,"temperature":1},"_debug_render_only":true,"keep_alive":null,"stream":false}`},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -68,7 +68,7 @@ func TestRenderWholeShowsAnAnswerThatHasBegun(t *testing.T) {
 		t.Fatal(path, err)
 	}
 	sameJSON(t, body.Bytes(), `{"model":"m","messages":[{"role":"system","content":"s"},{"role":"user","content":"x","images":["aGk="]},{"role":"assistant","thinking":"Hm","content":"ollamamax-goes-on-here"}],
-		"options":{"num_ctx":9},"shift":false,"think":"low","_debug_render_only":true,"keep_alive":"5m","stream":false}`)
+		"options":{"num_ctx":9},"shift":false,"think":"low","_debug_render_only":true,"keep_alive":null,"stream":false}`)
 	if _, _, err := RenderWhole(Answer{Path: "/api/generate", Body: []byte(`{"prompt":"x","raw":true}`)}, thinking); err == nil {
 		t.Error("a raw prompt has been rendered from messages")
 	}

@@ -12,9 +12,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// renderKeepAlive keeps the model loaded until the next request, which has the client's own keep_alive. It is Ollama's
-// default.
-const renderKeepAlive = `"5m"`
+// renderKeepAlive hides a client's keep_alive of 0, which would unload the model before the next request. Any duration would stay in
+// effect, and so unpin the model.
+const renderKeepAlive = "null"
 
 // sentinel marks the place of the client's text in a rendered prompt. No template changes it, and no model writes it.
 const sentinel = "ollamamax-goes-on-here"
