@@ -100,7 +100,7 @@ storm:                        ## random clients and faults in SEEDS=1000 simulat
 # FIRST=1 begins with the seeds for tuning. NODES=1 runs whole nodes instead of only their schedulers, which takes far longer.
 workloads:                    ## the scheduler beside three proxies and a clairvoyant one, on SEEDS=1000 random workloads
 	$(PLAIN) $(GO) test -vet=off -count=1 -v -timeout 0 ./internal/clustertest/workloads \
-	  -run ManyDraws -first $(or $(FIRST),100001) -seeds $(or $(SEEDS),1000) $(if $(NODES),-nodes)
+	  -run ManyDraws -first $(or $(FIRST),200001) -seeds $(or $(SEEDS),1000) $(if $(NODES),-nodes)
 
 # SEED=7 repeats the faults of an earlier run, FAULT='engine' chooses some, and OLLAMAMAX_BINARY tests another build.
 # RELAYED=1 puts every second machine behind a NAT of its own.
