@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"time"
@@ -43,7 +44,7 @@ func connectCommand() *cobra.Command {
 				cfg.URL, cfg.Key = args[0], cmp.Or(cfg.Key, os.Getenv("OLLAMAMAX_TOKEN"))
 			}
 			cfg.Key, cfg.Network = pastedKey(cfg.Key), networkOf(cmd.Context())
-			cfg.DataDir = cmp.Or(input.Path(cfg.DataDir), config.Default().Node.DataDir+"-connect")
+			cfg.DataDir = cmp.Or(input.Path(cfg.DataDir), defaultConnectDir())
 			cfg.Origins = strings.FieldsFunc(input.Unquote(os.Getenv("OLLAMA_ORIGINS")), func(c rune) bool { return c == ',' || c == ' ' })
 			if asService {
 				return runConnectService(cmd.Context(), cfg)
@@ -60,6 +61,18 @@ func connectCommand() *cobra.Command {
 	f.StringVar(&cfg.DataDir, "data-dir", "", "`DIR` for the saved key and list of nodes (default: ~/.ollamamax-connect)")
 	f.StringVar(&cfg.Fingerprint, "fingerprint", "", "`SHA256` of the node's self-signed certificate (default: trust the first one)")
 	return cmd
+}
+
+func defaultConnectDir() string { return config.Default().Node.DataDir + "-connect" }
+
+// onlyConnects returns the data directory of connect, if this machine has run that and no node.
+func onlyConnects() (dir string, only bool) {
+	if hasConnectService() {
+		return connectService().Data, true
+	}
+	_, noNode := os.Stat(config.Default().Node.DataDir)
+	_, err := os.Stat(filepath.Join(defaultConnectDir(), connect.File))
+	return defaultConnectDir(), err == nil && noNode != nil && !thisService().Installed()
 }
 
 func connectLog(cmd *cobra.Command, out io.Writer) *slog.Logger {

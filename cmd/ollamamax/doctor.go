@@ -83,6 +83,10 @@ func withFurtherChecks(ctx context.Context, f *clientFlags, c *api.Client, statu
 // diagnoseStopped finds out why asking this machine's node has failed.
 func diagnoseStopped(asking error) []doctor.Finding {
 	finding := examineStopped(asking).Diagnose()
+	if _, only := onlyConnects(); only {
+		finding.What = "this machine only connects to a cluster, and is not one of its nodes"
+		finding.Remedy = "Run this command on a node, or name one with --api and --token"
+	}
 	if note := readOllamaHost().notAsked(); note != "" {
 		finding.Remedy += ". " + note
 	}

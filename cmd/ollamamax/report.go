@@ -130,6 +130,9 @@ func addThisMachine(ctx context.Context, r *report.Report, dataDir string) {
 	if s := thisService(); s.Installed() {
 		file, usualDir = s.Config, s.Data
 	}
+	if dir, only := onlyConnects(); only {
+		usualDir = dir
+	}
 	cfg, err := config.Load(file)
 	if err == nil && cfg.Node.DataDir != config.Default().Node.DataDir {
 		usualDir = cfg.Node.DataDir
