@@ -59,7 +59,7 @@ const stopGrace = 10 * time.Second
 
 // Serve serves clients until ctx ends.
 func (c *Connection) Serve(ctx context.Context, listener net.Listener) error {
-	handler, err := c.handler(IsLoopback(listener))
+	handler, err := c.handler(ctx, IsLoopback(listener))
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (c *Connection) Serve(ctx context.Context, listener net.Listener) error {
 	running.Go(func() { periodic.Every(ctx, watchEvery, func() { c.watch(ctx) }) })
 	running.Go(func() {
 		<-ctx.Done()
-		grace, cancel := context.WithTimeout(context.Background(), stopGrace)
+		grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopGrace)
 		defer cancel()
 		_ = server.Shutdown(grace) // Close ends what is left
 		_ = server.Close()
@@ -96,8 +96,8 @@ func IsLoopback(listener net.Listener) bool {
 	return net.ParseIP(host).IsLoopback()
 }
 
-func (c *Connection) handler(loopback bool) (http.Handler, error) {
-	relay, err := gateway.NewRelay(c.cfg.Log, c)
+func (c *Connection) handler(ctx context.Context, loopback bool) (http.Handler, error) {
+	relay, err := gateway.NewRelay(context.WithoutCancel(ctx), c.cfg.Log, c)
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +117,7 @@ func (c *Connection) handler(loopback bool) (http.Handler, error) {
 // serveReady responds with the entry node and the number of nodes that respond.
 func (c *Connection) serveReady(w http.ResponseWriter, r *http.Request) {
 	reached := c.Reachable(r.Context())
-	_, name, err := c.Choose(nil)
+	_, name, err := c.Choose(r.Context(), nil)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return

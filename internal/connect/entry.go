@@ -34,7 +34,7 @@ type probed struct {
 }
 
 // Choose is for gateway.Entries. The id is the node's URL.
-func (c *Connection) Choose(tried []cluster.EngineID) (cluster.NodeID, string, error) {
+func (c *Connection) Choose(ctx context.Context, tried []cluster.EngineID) (cluster.NodeID, string, error) {
 	var except []string
 	for _, id := range tried {
 		except = append(except, string(id.Node))
@@ -45,7 +45,8 @@ func (c *Connection) Choose(tried []cluster.EngineID) (cluster.NodeID, string, e
 	if entry.url != "" && age < 2*learnEvery && !slices.Contains(except, entry.url) {
 		return cluster.NodeID(entry.url), entry.name, nil
 	}
-	found, err, _ := c.searches.Do(fmt.Sprint(except), func() (any, error) { return c.findEntry(context.Background(), except) })
+	ctx = context.WithoutCancel(ctx) // other requests share the search
+	found, err, _ := c.searches.Do(fmt.Sprint(except), func() (any, error) { return c.findEntry(ctx, except) })
 	entry = found.(address)
 	return cluster.NodeID(entry.url), entry.name, err
 }

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -45,10 +46,10 @@ func (by *servedBy) behind(entry cluster.Target, model string) cluster.Target {
 }
 
 // NewRelay returns the handler of a relay. It has no management API.
-func NewRelay(log *slog.Logger, entries Entries) (http.Handler, error) {
+func NewRelay(ctx context.Context, log *slog.Logger, entries Entries) (http.Handler, error) {
 	cfg := Default()
 	cfg.Resume.Attempts = 10 // a laptop may change networks often, and no prompt can crash an entry node
-	g, err := New(cfg, relayDeps(Deps{Log: log, Registry: prometheus.NewRegistry()}, entries))
+	g, err := New(cfg, relayDeps(ctx, Deps{Log: log, Registry: prometheus.NewRegistry()}, entries))
 	if err != nil {
 		return nil, err
 	}

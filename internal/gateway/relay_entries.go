@@ -11,21 +11,22 @@ import (
 // Entries are the entry nodes of a relay.
 type Entries interface {
 	// Choose returns a node that responds and is not in tried. It may take some seconds. Its error is for the client.
-	Choose(tried []cluster.EngineID) (id cluster.NodeID, name string, err error)
+	Choose(ctx context.Context, tried []cluster.EngineID) (id cluster.NodeID, name string, err error)
 	// RoundTripper carries a request to the node whose id is the URL's host. It must end the request if that node disappears.
 	http.RoundTripper
 }
 
 // relayDeps completes the Deps of a relay, which knows nothing of models.
-func relayDeps(deps Deps, entries Entries) Deps {
+func relayDeps(ctx context.Context, deps Deps, entries Entries) Deps {
 	empty := cluster.NewView("", time.Now(), nil)
 	deps.View = func() *cluster.View { return empty }
-	deps.Scheduler, deps.Peers = entryScheduler{entries: entries}, entries
+	deps.Scheduler, deps.Peers = entryScheduler{ctx: ctx, entries: entries}, entries
 	return deps
 }
 
 // entryScheduler leases entry nodes, each as an Ollama with any number of slots.
 type entryScheduler struct {
+	ctx     context.Context // for Try, which gets none
 	entries Entries
 }
 
@@ -36,8 +37,8 @@ var entryEngine = &cluster.Engine{
 	Abilities: &cluster.Abilities{AnyRoute: true, Stores: true, Continues: cluster.ByRendering},
 }
 
-func (s entryScheduler) Acquire(_ context.Context, _ *cluster.Claim, tried []cluster.EngineID) (*cluster.Lease, error) {
-	id, name, err := s.entries.Choose(tried)
+func (s entryScheduler) Acquire(ctx context.Context, _ *cluster.Claim, tried []cluster.EngineID) (*cluster.Lease, error) {
+	id, name, err := s.entries.Choose(ctx, tried)
 	switch {
 	case err != nil && len(tried) > 0: // the loop may then try the same node once more
 		return nil, cluster.ErrNobody
@@ -49,7 +50,7 @@ func (s entryScheduler) Acquire(_ context.Context, _ *cluster.Claim, tried []clu
 }
 
 func (s entryScheduler) Try(c *cluster.Claim, tried []cluster.EngineID) *cluster.Lease {
-	lease, _ := s.Acquire(context.Background(), c, tried)
+	lease, _ := s.Acquire(s.ctx, c, tried)
 	return lease
 }
 
