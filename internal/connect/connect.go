@@ -45,7 +45,8 @@ type Connection struct {
 	cfg       Config
 	transport *http.Transport
 	searches  singleflight.Group
-	written   []byte // to File, last
+	conns     sync.Map // its keys are the open *nodeConn
+	written   []byte   // to File, last
 
 	mu        sync.Mutex
 	saved     saved

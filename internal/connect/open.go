@@ -27,7 +27,7 @@ func Open(ctx context.Context, cfg Config) (*Connection, error) {
 	cfg.Network = netx.OrSystem(cfg.Network)
 	c := &Connection{cfg: cfg, calls: map[*call]bool{}}
 	c.transport = &http.Transport{
-		DialContext: netx.DialWithin(cfg.Network, dialTimeout), DialTLSContext: c.dialTLS,
+		DialContext: c.dial, DialTLSContext: c.dialTLS,
 		MaxIdleConnsPerHost: 32, IdleConnTimeout: time.Minute, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10,
 	}
 	if err := c.open(ctx); err != nil {

@@ -18,7 +18,7 @@ var errCertificate = errors.New("untrusted certificate")
 func (c *Connection) dialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	plain, err := c.cfg.Network.Dial(ctx, network, addr)
+	plain, err := c.dial(ctx, network, addr)
 	if err != nil {
 		return nil, err
 	}

@@ -26,6 +26,7 @@ func (c *Connection) watch(ctx context.Context) {
 		if silence < watchEvery || c.lives(ctx, url) {
 			continue
 		}
+		c.transport.CloseIdleConnections() // they may be as dead as the probe's
 		if c.search(ctx, "", []string{url}).useful || silence > giveUpAfter {
 			c.abandonUnlessAlive(ctx, url)
 		}

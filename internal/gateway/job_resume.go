@@ -132,7 +132,7 @@ func (j *job) resume() *failure {
 func (j *job) awaitSuccessor() (grant, error) {
 	due := j.search.last == nil || j.search.last.kind == failover.MethodFailed
 	for j.x.ctx.Err() == nil {
-		if !due && !time.Now().Before(j.search.deadline) {
+		if !due && !time.Now().Before(j.searchEnd()) {
 			return grant{}, errNoSlot
 		}
 		granted, err := j.g.lease(j.x, j.stream.takeoverClaim(), j.tried.Paused(time.Now()), ifFree)
@@ -140,9 +140,21 @@ func (j *job) awaitSuccessor() (grant, error) {
 			return granted, nil
 		}
 		due = false
-		periodic.Sleep(j.x.ctx, min(failover.FirstPause, time.Until(j.search.deadline)))
+		periodic.Sleep(j.x.ctx, min(failover.FirstPause, time.Until(j.searchEnd())))
 	}
 	return grant{}, context.Cause(j.x.ctx)
+}
+
+// offlineWait is how long a relay's broken response waits while no node responds. Its own network may come back.
+const offlineWait = 2 * time.Minute
+
+// searchEnd returns when the search for a successor is over.
+func (j *job) searchEnd() time.Time {
+	last := cmp.Or(j.search.last, j.cause).kind
+	if isEntry(j.stream.first) && (last == failover.Broke || last == failover.Unreachable) {
+		return j.search.began.Add(offlineWait)
+	}
+	return j.search.deadline
 }
 
 // switchTo goes on with the stream from a successor, or ends it if only the closing records are missing.

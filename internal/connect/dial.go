@@ -1,0 +1,49 @@
+package connect
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/netx"
+)
+
+// A laptop that goes from a cable to Wi-Fi loses an address. TCP takes minutes to give up the connections from it, and probes
+// do not notice, because they get through on new ones.
+
+// nodeConn is an open connection to a node.
+type nodeConn struct {
+	net.Conn
+	of   *Connection
+	from netip.Addr
+}
+
+func (c *Connection) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	plain, err := netx.DialWithin(c.cfg.Network, dialTimeout)(ctx, network, addr)
+	if err != nil {
+		return nil, err
+	}
+	local, _ := netip.ParseAddrPort(plain.LocalAddr().String())
+	conn := &nodeConn{Conn: plain, of: c, from: local.Addr().WithZone("")}
+	own := netx.Prefixes(c.cfg.Network)
+	if !conn.isFrom(own) { // the system does not list this address, so its absence says nothing
+		return plain, nil
+	}
+	for key := range c.conns.Range {
+		if old := key.(*nodeConn); !old.isFrom(own) {
+			_ = old.Close() // its reader gets the error
+		}
+	}
+	c.conns.Store(conn, true)
+	return conn, nil
+}
+
+func (conn *nodeConn) isFrom(own []netip.Prefix) bool {
+	return slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr() == conn.from })
+}
+
+func (conn *nodeConn) Close() error {
+	conn.of.conns.Delete(conn)
+	return conn.Conn.Close()
+}
