@@ -44,6 +44,7 @@ func (g *Gateway) takeHeaders(x *exchange, req *request, a *attempt) {
 	copyHeader(header, a.resp.Header)
 	if isEntry(a.target) {
 		x.takeEntryHeaders(a.resp.Header)
+		x.keepModel(a)
 		return
 	}
 	nameEngine(header, a.target)

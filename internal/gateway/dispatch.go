@@ -12,7 +12,7 @@ func (g *Gateway) dispatch(x *exchange, req *request) {
 	requests := []*request{req}
 	models := g.deps.Resolve(req.Model)
 	if len(models) > 0 && !req.route.changes() { // nobody deletes or pushes a model by its alias
-		requests = g.aliasRequests(req, models)
+		requests = g.aliasRequests(req, x.onlyBegun(models))
 	}
 	var err error
 	for _, one := range requests {

@@ -142,7 +142,7 @@ func (x *exchange) refuseUntilTomorrow(message string) *refusal {
 // requireDigest keeps a request of another cluster to the model that was listed there. Its answer may continue one of that cluster.
 func (g *Gateway) requireDigest(x *exchange, d *draft) error {
 	digest := x.r.Header.Get(cluster.DigestHeader)
-	if digest == "" || !d.Infers && d.Path != "/api/show" { // an alias must show the model that is resumed
+	if digest == "" || !d.Infers {
 		return nil
 	}
 	holders := g.deps.View().Holders(d.Key())

@@ -118,3 +118,22 @@ func TestConnectResumesWhenItsNetworkComesBack(t *testing.T) {
 		})
 	})
 }
+
+func TestConnectResumesAnAliasWithTheSameModelAfterALongQueue(t *testing.T) {
+	withLaptop(t, func(t *testing.T, c *clustertest.Cluster, l *laptop) {
+		defer l.connect()()
+		want := l.streamed("/api/chat", laptopChat)
+		c.Node("c").Stop()
+		time.Sleep(time.Minute)
+		go l.ask("/api/chat", laptopChat) // holds the only slot for a minute
+		time.Sleep(time.Second)
+		time.AfterFunc(70*time.Second, c.Node("c").Start)
+		time.AfterFunc(100*time.Second, c.Node("a").Kill)
+		if got := l.streamed("/api/chat", strings.Replace(laptopChat, `"m"`, `"best"`, 1)); got != want {
+			t.Errorf("got\n%s\nwant\n%s", got, want)
+		}
+	}, func(s *clustertest.Setup) {
+		s.Config.Schedule.Aliases, s.Engine.TokenGap = map[string][]string{"best": {"big", "m"}}, time.Second
+		s.Engine.Slots, s.Config.Engine.Slots = 1, 1
+	}, clustertest.Only("a", clustertest.Models("other")), clustertest.Only("c", clustertest.Models("big")))
+}
