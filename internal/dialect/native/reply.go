@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/ollama/ollama/anthropic"
@@ -120,8 +121,12 @@ func newMessageReply(request anthropic.MessagesRequest) reply {
 func newResponseReply(request openai.ResponsesRequest) reply {
 	id, item := fmt.Sprint("resp_", rand.IntN(999999)), fmt.Sprint("msg_", rand.IntN(999999))
 	converter := openai.NewResponsesStreamConverter(id, item, request.Model, request)
+	process := (*openai.ResponsesStreamConverter).Process
+	if openai.HasWebSearchTool(request.Tools) {
+		process = processAroundCalls
+	}
 	next := func(r api.ChatResponse) (events []event) {
-		for _, e := range converter.Process(r) {
+		for _, e := range process(converter, r) {
 			events = append(events, event{e.Event, e.Data})
 		}
 		return events
@@ -131,4 +136,16 @@ func newResponseReply(request openai.ResponsesRequest) reply {
 		whole.CompletedAt = new(time.Now().Unix())
 		return whole
 	})
+}
+
+// processAroundCalls completes the text before a tool call, and keeps the text after it. Ollama does so only if the request declares its web
+// search, as Codex does. Codex drops a message that is not completed.
+func processAroundCalls(c *openai.ResponsesStreamConverter, r api.ChatResponse) []openai.ResponsesStreamEvent {
+	calls := r.Message.ToolCalls
+	if len(calls) == 0 {
+		return c.Process(r)
+	}
+	text := api.ChatResponse{Message: api.Message{Content: r.Message.Content, Thinking: r.Message.Thinking}}
+	r.Message = api.Message{}
+	return slices.Concat(c.Process(text), c.FinishMessageItem(), c.EmitFunctionCallItems(calls), c.Process(r))
 }
