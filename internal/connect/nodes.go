@@ -131,7 +131,7 @@ func (c *Connection) learnFrom(ctx context.Context, url string) error {
 	switch {
 	case status == http.StatusUnauthorized, status == http.StatusForbidden:
 		c.dropEntry(url) // it may have left the cluster
-		return fmt.Errorf("%w: run `ollamamax connect %s --token KEY` (%w)", errKey, c.known().URL, err)
+		return fmt.Errorf("%w: ask an admin for one, and run `ollamamax connect %s --token KEY` (%w)", errKey, c.known().URL, err)
 	case err != nil:
 		return fmt.Errorf("ask %s for its nodes: %w", url, err)
 	case len(list.Nodes) == 0:
@@ -185,7 +185,7 @@ func (c *Connection) ask(ctx context.Context, q question, result any) (status in
 	}
 	var refusal api.ErrorBody
 	if bounded.Unmarshal(text, &refusal) == nil && refusal.Error != nil {
-		return resp.StatusCode, errors.New(plaintext.Line(refusal.Error.Error()))
+		return resp.StatusCode, errors.New(plaintext.Line(refusal.Error.Message))
 	}
 	return resp.StatusCode, fmt.Errorf("status %d", resp.StatusCode)
 }

@@ -90,7 +90,7 @@ func (c *Connection) enroll(ctx context.Context, invitation string) error {
 	if invitation != "" {
 		accept := api.AcceptRequest{Invitation: invitation, Key: c.saved.Key}
 		if _, err := c.ask(ctx, question{url: at + "/api/v1/invitations/accept", body: accept}, new(struct{})); err != nil {
-			return fmt.Errorf("accept the invitation: %w", err)
+			return fmt.Errorf("accept the invitation: %w: ask an admin for another link", err)
 		}
 	}
 	return c.learnFrom(ctx, at)
