@@ -84,6 +84,8 @@ func connectLog(cmd *cobra.Command, out io.Writer) *slog.Logger {
 
 // runConnect serves the cluster to this machine's programs until ctx ends.
 func runConnect(ctx context.Context, cfg connect.Config, listen string) error {
+	useHalfTheCores()
+	process.ShedStartup()
 	c, err := connect.Open(ctx, cfg)
 	if errors.Is(err, connect.ErrNoURL) {
 		return usageError{err}
@@ -113,7 +115,7 @@ func runConnect(ctx context.Context, cfg connect.Config, listen string) error {
 		try = cluster.OllamaAt(runtime.GOOS, "http://"+at, "list")
 	}
 	cfg.Log.Info("the cluster is at http://" + at + "; try it: " + try)
-	process.ShedStartup()
+	process.ShedStartup() // twice, so that the two phases do not add up
 	return c.Serve(ctx, listener)
 }
 
