@@ -27,7 +27,7 @@ var ann = cluster.Caller{User: "ann", Key: "k", Role: cluster.Administrator, Mod
 var harmless = strings.Fields(`
 	Node.ID Node.Name Node.Version Node.APIAddr Node.Labels Node.P2PAddrs Node.Role Node.Condition Node.State Node.Why Node.Cause Machine.GPUs
 	Request.Engine Candidate.Engine Engine.Name Replica.Engine Engine.Kind Engine.Product Engine.Version Engine.Condition Engine.Cause Lends.Version Model.Digest Model.Weights Loaded.Digest
-	Request.FailedNode
+	Request.FailedNode Node.APIFingerprint
 	Request.ID Request.Path Request.Caller Request.Asked Request.State Request.Node Request.Why Request.Priority Request.Broke Request.Reserve
 	Transfer.ID Transfer.Node Transfer.Digest Transfer.State Transfer.ETA TransferSource.Node LeftOut.Node NodeFit.Node
 	Incident.Class Incident.Severity Affected.ID Affected.Name Usage.Day Usage.User Usage.Key Link.From Link.To Link.Path Link.Relay
