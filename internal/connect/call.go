@@ -21,7 +21,7 @@ type call struct {
 	url     string // of the node
 	cancel  context.CancelCauseFunc
 	began   time.Time
-	heardAt atomic.Pointer[time.Time] // the node's last sign of life
+	heardAt atomic.Pointer[time.Time] // when the node last sent data or answered a probe
 }
 
 // RoundTrip is for gateway.Entries.

@@ -50,7 +50,7 @@ func (c *Connection) lives(ctx context.Context, url string) bool {
 	return c.silences()[url] < watchEvery
 }
 
-// silences returns how long each node with calls has been silent: since its last sign of life, or the start of its oldest call.
+// silences returns how long each node with calls has been silent: since it last responded, or else since its oldest call began.
 func (c *Connection) silences() map[string]time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
