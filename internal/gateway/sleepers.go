@@ -13,6 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/gateway/catalog"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
@@ -41,14 +42,7 @@ func showKeyOf(t cluster.Target, m cluster.Model) showKey {
 
 // CacheShows caches the descriptions of the models on other nodes that may sleep, until ctx ends.
 func (g *Gateway) CacheShows(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(cacheShowsEvery):
-			g.refreshShows(ctx)
-		}
-	}
+	periodic.Every(ctx, cacheShowsEvery, func() { g.refreshShows(ctx) })
 }
 
 // refreshShows asks once for each model, because a request keeps a machine awake. After an engine's error, it asks again

@@ -22,14 +22,14 @@ type bounds struct {
 
 	fits       int // the largest window that has stayed on the GPU
 	expected   int // the largest one that is expected to
-	misses     int // the smallest one that has not
+	tooLarge   int // the smallest one that has not
 	fails      int // the smallest one that has not even loaded
 	ceiling    int // no window beyond this is tried, not even with a partial offload
 	advertised int
 }
 
 func (f *Facts) bounds() bounds {
-	b := bounds{cost: f.Cost.corrected(f.Samples), expected: unbounded, misses: unbounded, fails: unbounded}
+	b := bounds{cost: f.Cost.corrected(f.Samples), expected: unbounded, tooLarge: unbounded, fails: unbounded}
 	onGPU := 0 // by the estimate
 	if f.Memory.VRAM > 0 {
 		onGPU = b.cost.tokensIn(float64(f.Memory.VRAM - gpuReserve))
@@ -42,7 +42,7 @@ func (f *Facts) bounds() bounds {
 			b.fits = s.Tokens
 		case Spilled:
 			excess := int(min(float64(s.Size-s.VRAM)/b.cost.PerToken, largestSetting))
-			b.misses = min(b.misses, s.Tokens)
+			b.tooLarge = min(b.tooLarge, s.Tokens)
 			b.expected = min(b.expected, (s.Tokens-max(excess, s.Tokens/8))/step*step)
 		case Failed:
 			b.fails = min(b.fails, s.Tokens)
@@ -59,9 +59,9 @@ func (f *Facts) bounds() bounds {
 	}
 	b.alwaysSpills = b.fits == 0 && b.expected < f.floor()
 	if b.alwaysSpills { // a spill rules nothing out
-		b.expected, b.misses = unbounded, unbounded
+		b.expected, b.tooLarge = unbounded, unbounded
 	}
-	b.misses = min(b.misses, b.fails)
+	b.tooLarge = min(b.tooLarge, b.fails)
 	b.expected = max(min(b.expected, b.fails*3/4/step*step), b.fits)
 
 	inFreeRAM := max(f.within(b.cost, f.Memory.All.Free), onGPU)

@@ -86,9 +86,9 @@ func (d *decision) best() (int, Reason) {
 	switch {
 	case d.Prompt < d.safe() && smallest <= d.safe() && !d.isCareful():
 		return min(d.roomy(), d.safe()), Grows
-	case mayTry && smallest < d.misses && d.isCareful():
+	case mayTry && smallest < d.tooLarge && d.isCareful():
 		return max(smallest, d.proven()), Smallest
-	case mayTry && smallest < d.misses: // the estimate is against it, but the engine decides
+	case mayTry && smallest < d.tooLarge: // the estimate is against it, but the engine decides
 		return max(smallest, d.nextStep()), Grows
 	case mayTry && d.Prompt < d.Facts.Promised && d.Prompt >= d.proven():
 		return max(smallest, min(roundUp(smallest+smallest/4), d.ceiling, (smallest+d.fails)/2/step*step)), Promised
@@ -140,7 +140,7 @@ func (d *decision) roomy() int {
 
 // nextStep returns a try beyond the estimate: half as much again as has fitted, but only halfway to a window that has not.
 func (d *decision) nextStep() int {
-	return min(d.fits+d.fits/2, (d.fits+d.misses)/2, d.ceiling) / step * step
+	return min(d.fits+d.fits/2, (d.fits+d.tooLarge)/2, d.ceiling) / step * step
 }
 
 // loadedServes reports whether the loaded window may take the place of the best one.
@@ -182,7 +182,7 @@ func (d *decision) loadedIsSlowerThan(tokens int) bool {
 	switch {
 	case tokens >= d.Loaded, !d.loadedSpills():
 		return false
-	case !d.alwaysSpills && tokens < d.misses:
+	case !d.alwaysSpills && tokens < d.tooLarge:
 		return true
 	}
 	return 2*tokens <= d.Loaded && d.cost.with(tokens) < (1-notable)*d.cost.with(d.Loaded)

@@ -67,7 +67,7 @@ func trimmed(route string, body []byte, prompt, tokens int) (_ rawjson.Pieces, l
 const bytesPerImage = tokensPerImage * dialect.BytesPerToken
 
 // border returns the offset of the first message that may follow a gap of at least so many bytes, or else that of the last such
-// message. It also returns the size of the gap, without the message that asks, and that size at the border before.
+// message. It also returns the size of the gap, without the user's last message, and that size at the border before.
 func border(list rawjson.Value, least int) (offset, dropped, before int) {
 	size, asks, previous := 0, 0, fromUser
 	for message := range list.Elements {

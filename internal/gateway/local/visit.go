@@ -44,7 +44,7 @@ type visit struct {
 // maxRounds bounds the loads and refusals of one call.
 const maxRounds = 12
 
-// errAgain says that a round has added a fact, so that the window is decided anew.
+// errAgain says that a round has added a fact, so that the window is decided again.
 var errAgain = errors.New("the model is reloaded too often for this prompt: try again")
 
 // run sends the call with the context window that it needs.
