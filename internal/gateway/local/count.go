@@ -29,12 +29,20 @@ const (
 // count finds out whether a prompt on /v1 fits the plan's window. If not, it returns errAgain. If that stays unknown, it
 // clears out.mustFit.
 func (v *visit) count(plan window.Plan, out *outgoing) error {
-	if v.Body.Len()-v.Request.ImageBytes > maxConverted {
+	size := max(v.Body.Len()-v.Request.ImageBytes, 0)
+	if size > maxConverted {
 		return v.exceeded(plan, 0, 0)
 	}
 	if err := v.awaitOtherModels(true); err != nil {
 		return err
 	}
+	const copies = 4 // the text, two bodies with it, and the engine's rendering
+	giveBack, err := v.Memory.Borrow(int64(copies * size))
+	if err != nil {
+		out.mustFit = false
+		return nil
+	}
+	defer giveBack()
 	rough, convert := v.roughText(), native.Convert
 	fits, err := v.renders(plan, rough)
 	if fits && !v.compacts() || err != nil {

@@ -21,7 +21,10 @@ import (
 var grownPlan = window.Plan{Tokens: 4096, NumCtx: 4096}
 
 // renderer is an engine with the window of grownPlan. Its prompt is the JSON of the messages, and a token has four bytes.
-type renderer struct{ received int }
+type renderer struct {
+	received   int
+	diskIsFull bool
+}
 
 func (e *renderer) RoundTrip(r *http.Request) (*http.Response, error) {
 	body, _ := io.ReadAll(r.Body)
@@ -29,6 +32,8 @@ func (e *renderer) RoundTrip(r *http.Request) (*http.Response, error) {
 	w, prompt := httptest.NewRecorder(), gjson.GetBytes(body, "messages").Raw
 	tokens := len(prompt)/4 + strings.Count(prompt, " a")/2
 	switch {
+	case e.diskIsFull:
+		w.WriteHeader(http.StatusInternalServerError)
 	case r.URL.Path == showRoute:
 		fmt.Fprint(w, `{"parameters":"num_ctx 4096","model_info":{}}`)
 	case gjson.GetBytes(body, "_debug_render_only").Bool():
@@ -95,6 +100,30 @@ func TestALongPromptKeepsWhatOllamaReadsFromTheModelsName(t *testing.T) {
 		out, _ := new(renderer).visit(t, dialect.ChatCompletionsRoute, name, messages).outgoing(grownPlan)
 		if body, _ := io.ReadAll(out.Body); !bytes.Contains(body, []byte(want)) {
 			t.Errorf("%s: the engine gets %s", name, body)
+		}
+	}
+}
+
+type exhausted struct{}
+
+func (exhausted) Borrow(int64) (func(), error) { return nil, errors.New("no memory") }
+
+func TestCountingKeepsToTheMemoryLimit(t *testing.T) {
+	var engine renderer
+	v := engine.visit(t, dialect.ChatCompletionsRoute, "m", `"messages":[{"role":"user","content":"a"}]`)
+	v.Memory = exhausted{}
+	out := outgoing{mustFit: true}
+	if err := v.count(grownPlan, &out); err != nil || out.mustFit || engine.received > 0 {
+		t.Errorf("the engine got %d bytes, and the prompt counts as whole: %t, %v", engine.received, out.mustFit, err)
+	}
+}
+
+func TestAManifestIsUploadedAgainAfterAFullDisk(t *testing.T) {
+	var engine renderer
+	v := engine.visit(t, dialect.ChatCompletionsRoute, "m", `"messages":[{"role":"user","content":"a"}]`)
+	for _, engine.diskIsFull = range []bool{true, false} {
+		if out, err := v.outgoing(grownPlan); err != nil || (out.manifest == "") != engine.diskIsFull {
+			t.Errorf("full disk %t: the manifest is %q: %v", engine.diskIsFull, out.manifest, err)
 		}
 	}
 }

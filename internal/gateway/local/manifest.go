@@ -98,8 +98,12 @@ func (v *visit) uploadManifest(original []byte, tokens int) (string, error) {
 		manifest = append(manifest, ' ')
 	}
 	for _, blob := range [][]byte{parameters, manifest} {
-		if _, _, err := v.ask(v.request("/api/blobs/sha256:"+digestOf(blob), rawjson.Pieces{blob}, window.Plan{}), maxError); err != nil {
+		status, _, err := v.ask(v.request("/api/blobs/sha256:"+digestOf(blob), rawjson.Pieces{blob}, window.Plan{}), maxError)
+		if err != nil {
 			return "", err
+		}
+		if status >= http.StatusInternalServerError { // such as a full disk, which says nothing about manifests
+			return "", fmt.Errorf("the engine returned status %d", status)
 		}
 	}
 	name := digestPrefix + digestOf(manifest)
