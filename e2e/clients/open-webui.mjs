@@ -22,6 +22,10 @@ try {
   await page.locator('#send-message-button').click()
   await page.getByRole('button', { name: 'Regenerate' }).first().waitFor()
   console.log(await page.locator('#response-content-container').innerText())
+  // The chat's task goes on to ask the model for a title, tags and follow-up questions.
+  while ((await (await page.request.get('/api/tasks', { failOnStatusCode: true })).json()).tasks.length > 0) {
+    await page.waitForTimeout(100)
+  }
 } catch (error) {
   console.error(await page.locator('body').innerText())
   throw error
