@@ -135,11 +135,12 @@ func (x *exchange) retriable(failure string) error {
 	return fmt.Errorf("a client would not retry after status %d and the error %q", x.status, failure)
 }
 
-// undisturbed returns what an engine alone responds to a request. Kinds of engines differ in one case, because only Ollama puts the
-// prompt of /v1/completions into a template. Any kind that has worked for the request may be right then.
+// undisturbed returns what an engine alone responds to a request. Kinds of engines differ in two cases: only Ollama puts the
+// prompt of /v1/completions into a template, and only its template may close earlier turns. Any kind that has worked for the request
+// may be right then.
 func (s *storm) undisturbed(x *exchange, got response) response {
 	kinds := []enginetest.Kind{enginetest.KindOllama}
-	if x.route == completionsRoute {
+	if x.route == completionsRoute || x.turns > 0 && s.plan.model.closedTemplate {
 		kinds = kinds[:0]
 		for _, v := range x.visits {
 			kinds = append(kinds, s.kindOf(v.engine))
