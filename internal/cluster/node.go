@@ -130,6 +130,8 @@ type Node struct {
 	LastSeen time.Time `json:"last_seen"` // the zero time means never
 	Boot     uint64    `json:"boot"`      // greater after each start of the node
 
+	// Intermittent says that the node comes and goes, as a laptop does, or a PC that is off at night.
+	Intermittent bool `json:"intermittent,omitempty"`
 	// Sleep is nil unless the owner lets the cluster wake the machine.
 	Sleep *Sleep `json:"sleep,omitempty"`
 	// Asleep says that the viewer takes the node's silence for sleep, which is no fault. Its Condition is Dead.
