@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // Raft trusts that every voter keeps its data. If a voter comes back with a backup, or with the disk of an earlier snapshot, Raft may
@@ -58,6 +59,14 @@ func (c *Consensus) votersLost(ctx context.Context, voters []cluster.NodeID, own
 	return own.Founded() && lost > len(voters)/2
 }
 
+// isAt reports whether a node's State is at a position. Unlike a comparison, this makes no node write to its disk.
+func (c *Consensus) isAt(ctx context.Context, id cluster.NodeID, p cluster.Position) bool {
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.ApplyTimeout)
+	defer cancel()
+	other, err := c.deps.Position(ctx, id)
+	return err == nil && other == p
+}
+
 // compare compares this node's State with that of each new leader, until ctx ends.
 func (c *Consensus) compare(ctx context.Context) {
 	var with Status
@@ -69,8 +78,11 @@ func (c *Consensus) compare(ctx context.Context) {
 		if now.Leader == "" { // a leader that comes back from a backup may lead in the same term again
 			with = Status{}
 		}
-		due := now.Leader != with.Leader || now.Term != with.Term || time.Since(at) >= compareEvery
 		own := c.State()
+		if with.Leader != "" && time.Since(at) >= compareEvery && c.isAt(ctx, with.Leader, own.Position()) {
+			at = time.Now()
+		}
+		due := now.Leader != with.Leader || now.Term != with.Term || time.Since(at) >= compareEvery
 		waits := own == c.cfg.Known // the leader's State is on its way
 		if due && now.Leader != "" && now.Leader != c.deps.Self && own.Founded() && !waits {
 			asked, cancel := context.WithTimeout(ctx, c.cfg.ApplyTimeout) // the leader's disk may hang
@@ -92,7 +104,7 @@ func (c *Consensus) compare(ctx context.Context) {
 			c.log.Error("most voters have lost changes that the cluster had committed: were they restored from a backup?", "own version", own.Version)
 			c.changed.notify()
 		}
-		if !pause(ctx, changed, time.Second) {
+		if !pause(ctx, changed, periodic.UntilTick(time.Second)) {
 			return
 		}
 	}

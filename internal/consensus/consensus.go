@@ -95,7 +95,8 @@ func Open(cfg Config, deps Deps) (_ *Consensus, err error) {
 		return deps.Dial(ctx, to, c.incarnation)
 	})
 	c.trans = newTransport(c.stream, raftLogger(c.log), c.apart)
-	if c.raft, err = raft.NewRaft(c.raftConfig(), c.fsm, c.store, retryingStore{c.store.stable, c.store}, c.store.snapshots, c.trans); err != nil {
+	logs := stirringStore{c.store, &c.trans.rest}
+	if c.raft, err = raft.NewRaft(c.raftConfig(), c.fsm, logs, retryingStore{c.store.stable, c.store}, c.store.snapshots, c.trans); err != nil {
 		_ = c.trans.Close()
 		_ = c.store.close()
 		return nil, unreadable(cfg.Dir, err)
@@ -104,6 +105,7 @@ func Open(cfg Config, deps Deps) (_ *Consensus, err error) {
 	c.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.LeaderObservation, raft.RaftState, raft.PeerObservation:
+			c.trans.rest.stir()
 			c.changed.notify()
 		}
 		return false // there is no channel
@@ -171,7 +173,7 @@ func (c *Consensus) Close() error {
 		_ = c.stream.Close() // first, so that no message delays the rest, and a leader with peers steps down
 		close(c.closing)
 		c.awaitPending()
-		down := c.raft.Shutdown()
+		down := c.raft.Shutdown() // this change of state also ends a rest
 		if err := down.Error(); err != nil {
 			c.closeErr = fmt.Errorf("stop raft: %w", err)
 		}
@@ -237,7 +239,7 @@ func (c *Consensus) raftConfig() *raft.Config {
 	rc.ElectionTimeout = heartbeat
 	rc.LeaderLeaseTimeout = lease
 	// CommitTimeout is how long a follower may wait to learn that a command was agreed. It is also the time between two
-	// empty messages to each follower, which are half of an idle cluster's work.
+	// empty messages to each follower, unless the leader rests.
 	rc.CommitTimeout = heartbeat * 5 / 6
 	rc.SnapshotThreshold = c.cfg.SnapshotAfter
 	rc.SnapshotInterval = c.cfg.SnapshotEvery

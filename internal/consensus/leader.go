@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // transferTries is the number of attempts to hand the leadership to a voter.
@@ -29,7 +30,7 @@ func (c *Consensus) WhileLeader(ctx context.Context, fn func(context.Context) er
 		term, leads := c.leads()
 		if !leads || c.call(ctx, func() raft.Future { return c.raft.Barrier(c.cfg.ApplyTimeout) }) != nil {
 			// The barrier fails only if the leadership ends or no majority answers.
-			pause(ctx, changed, time.Second)
+			pause(ctx, changed, periodic.UntilTick(time.Second))
 			continue
 		}
 		if err := c.runWhileLeading(ctx, term, fn); err != nil {

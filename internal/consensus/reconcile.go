@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // lagAllowed is the number of log entries that an observer may lack and still become a voter. While the cluster agrees
@@ -51,7 +52,7 @@ func (c *Consensus) reconcile(ctx context.Context) error {
 			}
 			changed = nil // repeat a failed change only after reconcileEvery
 		}
-		if !pause(ctx, changed, reconcileEvery) {
+		if !pause(ctx, changed, periodic.UntilTick(reconcileEvery)) {
 			return nil
 		}
 	}

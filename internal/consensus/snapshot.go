@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // fileSnapshots gives each snapshot a name of its own. Raft names it by its term, its index and the millisecond, and cannot
@@ -37,7 +38,7 @@ func (c *Consensus) renewSnapshot(ctx context.Context) {
 				checked = now.Voters
 			}
 		}
-		if !pause(ctx, changed, time.Second) {
+		if !pause(ctx, changed, periodic.UntilTick(time.Second)) {
 			return
 		}
 	}

@@ -3,6 +3,10 @@ package consensus
 import (
 	"context"
 	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 const (
@@ -16,6 +20,8 @@ const (
 	// after each tenth of its timeout, or up to twice that. With a factor of 2, followers still get at least two within
 	// their own timeout, and an idle cluster does half the work.
 	leaderFactor = 2
+	// restTimeout is Raft's timeout at rest. It keeps Raft's own timers from firing before those of adjustTimeouts.
+	restTimeout = 3 * time.Second
 )
 
 // timeoutFactor is the factor on Raft's timeouts for a node that is itself delayed. If its own timers fire late, the leader's silence
@@ -39,31 +45,62 @@ func (p *timeoutFactor) tick(late time.Duration) int {
 	return p.factor
 }
 
-// adjustTimeouts raises Raft's timeouts while this process is delayed. A leader always has leaderFactor.
+// adjustTimeouts raises Raft's timeouts while this process is delayed, or while the leader rests.
 func (c *Consensus) adjustTimeouts(ctx context.Context) {
-	var delayed timeoutFactor
-	t := time.NewTicker(clockTick)
-	defer t.Stop()
-	last := time.Now()
+	defer c.trans.rest.stir()
+	delayed := timeoutFactor{factor: 1}
 	for {
+		changed, heard := c.Changed(), c.trans.rest.changed.wait()
+		var wait time.Duration
+		if _, leads := c.leads(); leads {
+			wait = c.timeLeader()
+		} else {
+			wait = c.timeFollower(time.Duration(delayed.factor) * heartbeat)
+		}
+		due := time.Now().Add(wait)
 		select {
 		case <-ctx.Done():
 			return
-		case <-t.C:
+		case <-changed:
+		case <-heard:
+		case <-time.After(wait):
 		}
-		now := time.Now()
-		factor := delayed.tick(now.Sub(last) - clockTick)
-		last = now
-		if _, leads := c.leads(); leads {
-			factor = leaderFactor
+		if late := time.Since(due); late >= 0 {
+			delayed.tick(late)
 		}
-		rc := c.raft.ReloadableConfig()
-		if want := time.Duration(factor) * heartbeat; rc.HeartbeatTimeout != want {
-			c.log.Debug("changing raft's timeouts", "factor", factor)
-			rc.HeartbeatTimeout, rc.ElectionTimeout = want, want
-			if err := c.raft.ReloadConfig(rc); err != nil {
-				c.log.Warn("cannot change raft's timeouts", "err", err)
-			}
-		}
+	}
+}
+
+// timeLeader sets a leader's timeouts, and returns the time until the next call.
+func (c *Consensus) timeLeader() time.Duration {
+	if !c.trans.rest.settle() {
+		c.setTimeouts(leaderFactor * heartbeat)
+		return periodic.UntilTick(clockTick)
+	}
+	// When its timeout shrinks, Raft sends all heartbeats at once. That renews the lease with one wake-up for all followers.
+	c.setTimeouts(restTimeout + 1)
+	c.setTimeouts(restTimeout)
+	if len(c.State().Members) == 1 {
+		return periodic.UntilTick(restBeat)
+	}
+	return periodic.UntilTick(clockTick)
+}
+
+// timeFollower is like timeLeader for all other nodes. When its timeout shrinks, Raft checks the leader's silence at once.
+func (c *Consensus) timeFollower(timeout time.Duration) time.Duration {
+	left := time.Until(c.trans.rest.leaderDue().Add(timeout))
+	if left <= 0 || c.raft.State() != raft.Follower {
+		c.setTimeouts(timeout)
+		return periodic.UntilTick(clockTick)
+	}
+	c.setTimeouts(restTimeout)
+	return min(left, periodic.UntilTick(restBeat))
+}
+
+func (c *Consensus) setTimeouts(d time.Duration) {
+	rc := c.raft.ReloadableConfig()
+	rc.HeartbeatTimeout, rc.ElectionTimeout = d, d
+	if err := c.raft.ReloadConfig(rc); err != nil {
+		c.log.Warn("cannot change raft's timeouts", "err", err)
 	}
 }

@@ -18,6 +18,7 @@ import (
 type transport struct {
 	*raft.NetworkTransport
 	apart func() string // see Status.Apart; such a node must not lead
+	rest  rest
 
 	mu    sync.Mutex
 	peers map[raft.ServerID]followerState
@@ -28,6 +29,10 @@ type followerState struct {
 	term        uint64 // the leader's term; what was learned in an earlier term no longer counts
 	match       uint64 // the follower's log equals the leader's up to this index
 	knownCommit uint64 // the follower knows that the entries up to this index were agreed
+
+	failed bool      // the last message got no answer
+	rested time.Time // when it answered a heartbeat at rest; zero if its last heartbeat was another one
+	round  time.Time // the second of the last heartbeat at rest
 }
 
 func newTransport(s *stream, log hclog.Logger, apart func() string) *transport {
@@ -59,22 +64,50 @@ func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req 
 
 // AppendEntries sends entries or a heartbeat, and records the response. A leader that must no longer lead sends
 // nothing, so that the others elect another one.
-func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if isHeartbeat(req) {
+		return t.heartbeat(id, req, resp)
+	}
+	t.awaitNews(t.follower(cluster.NodeID(id), req.Term), req)
+	return t.send(id, req, resp)
+}
+
+func isHeartbeat(req *raft.AppendEntriesRequest) bool {
+	return req.PrevLogEntry == 0 && len(req.Entries) == 0
+}
+
+// send is AppendEntries without the idle mode.
+func (t *transport) send(id raft.ServerID, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if why := t.apart(); why != "" {
+		t.rest.stir()
 		return errors.New(why)
 	}
-	if err := t.NetworkTransport.AppendEntries(id, to, req, resp); err != nil {
-		return err
-	}
+	err := t.NetworkTransport.AppendEntries(id, raft.ServerAddress(id), req, resp)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	f := t.peers[id]
-	if f.term != req.Term {
+	if f.term > req.Term {
+		return err
+	}
+	if f.term < req.Term {
 		f = followerState{term: req.Term}
 	}
-	f.lastAnswer = time.Now()
-	empty := req.PrevLogEntry == 0 && len(req.Entries) == 0 // a heartbeat
-	if resp.Success && !empty {
+	if err != nil {
+		f.failed, f.rested = true, time.Time{}
+		t.peers[id] = f
+		return err
+	}
+	older := isHeartbeat(req) && !resp.NoRetryBackoff
+	if f.failed || older || !resp.Success {
+		t.rest.stir()
+	}
+	f.failed, f.lastAnswer = false, time.Now()
+	switch {
+	case string(req.Leader) == restMark:
+		f.rested = f.lastAnswer
+	case isHeartbeat(req):
+		f.rested = time.Time{}
+	case resp.Success:
 		f.match = req.PrevLogEntry + uint64(len(req.Entries))
 		f.knownCommit = min(f.match, req.LeaderCommitIndex)
 	}

@@ -53,7 +53,7 @@ func (m *Member) keepSavingAddrs(ctx context.Context) {
 		}
 		failing = err != nil
 	}
-	periodic.Every(ctx, saveAddrsEvery, save)
+	periodic.OnTicks(ctx, saveAddrsEvery, save)
 	save()
 }
 

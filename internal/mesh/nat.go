@@ -25,6 +25,7 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // traversal connects members across NATs. It sends nothing until a member is in another network, or offers to relay. Then:
@@ -139,8 +140,8 @@ func (t *traversal) close() {
 }
 
 func (t *traversal) run(ctx context.Context) {
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
+	tick := time.NewTimer(periodic.UntilTick(time.Second))
+	defer tick.Stop()
 	for {
 		if err := t.step(ctx); err != nil && ctx.Err() == nil {
 			t.h.log.Error("cannot start NAT traversal; direct connections still work", "err", err)
@@ -149,7 +150,8 @@ func (t *traversal) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-ticker.C:
+		case <-tick.C:
+			tick.Reset(periodic.UntilTick(time.Second))
 		case <-t.wake:
 		}
 	}

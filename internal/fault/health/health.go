@@ -16,10 +16,11 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 const (
-	lookEvery  = 200 * time.Millisecond // at all nodes
+	lookEvery  = 200 * time.Millisecond // at all nodes, while one is late or suspect
 	pauseAfter = time.Second            // a longer delay of this process is logged
 	knockEvery = 50 * time.Millisecond
 	maxReason  = 120 // bytes
@@ -43,16 +44,17 @@ type Deps struct {
 type Detector struct {
 	deps     Deps
 	news     chan struct{} // wakes Run
+	heard    chan struct{} // lets Run postpone its next look
 	knocking sync.WaitGroup
 
-	mu     sync.Mutex
-	nodes  map[cluster.NodeID]*record
-	looked time.Time // zero: Run does not run
+	mu    sync.Mutex
+	nodes map[cluster.NodeID]*record
+	due   time.Time // of the next look; zero: Run does not run
 }
 
 // New returns a Detector that knows nobody.
 func New(deps Deps) *Detector {
-	return &Detector{deps: deps, news: make(chan struct{}, 1), nodes: map[cluster.NodeID]*record{}}
+	return &Detector{deps: deps, news: make(chan struct{}, 1), heard: make(chan struct{}, 1), nodes: map[cluster.NodeID]*record{}}
 }
 
 // Heard notes a heartbeat that came at a time. A node that is about to stop says so with its last ones.
@@ -68,6 +70,10 @@ func (d *Detector) Heard(id cluster.NodeID, leaving bool, at time.Time) {
 		r.gaps.add(at.Sub(r.heard))
 	}
 	*r = record{heard: at, ever: true, leaving: leaving, gaps: r.gaps, condition: r.condition}
+	select {
+	case d.heard <- struct{}{}:
+	default:
+	}
 }
 
 // Broke notes that the connection with a node ended, or that it could not be reached. Timeouts are not reported here: they are silence,
@@ -155,11 +161,11 @@ func (d *Detector) record(id cluster.NodeID) *record {
 // forgiveDelay adds the time by which this process looks too late to the time of each node's last heartbeat: it may have read the heartbeats
 // too late, too. The caller holds the lock.
 func (d *Detector) forgiveDelay(now time.Time) {
-	delay := now.Sub(d.looked) - lookEvery
-	if d.looked.IsZero() || delay <= 0 {
+	delay := now.Sub(d.due)
+	if d.due.IsZero() || delay <= 0 {
 		return
 	}
-	d.looked = now
+	d.due = now.Add(lookEvery)
 	for _, r := range d.nodes {
 		r.heard = r.heard.Add(delay)
 		if !r.broken.IsZero() {
@@ -181,8 +187,6 @@ func (d *Detector) wake() {
 // Run acts on new evidence, and on silence, until ctx ends.
 func (d *Detector) Run(ctx context.Context) {
 	defer d.stopLooking()
-	ticker := time.NewTicker(lookEvery)
-	defer ticker.Stop()
 	for news := false; ; {
 		changed, died := d.look(ctx)
 		if changed || news {
@@ -196,17 +200,43 @@ func (d *Detector) Run(ctx context.Context) {
 			return
 		case <-d.news:
 			news = true
-		case <-ticker.C:
+		case <-d.heard:
+			news = false
+		case <-time.After(d.planLook()):
 			news = false
 		}
 	}
+}
+
+// planLook returns the time until the next look. One look comes shortly before a node would be suspect, so that forgiveDelay
+// notices a delay of this process in time.
+func (d *Detector) planLook() time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	now := time.Now()
+	d.forgiveDelay(now)
+	wait := periodic.UntilTick(heartbeatEvery)
+	for _, r := range d.nodes {
+		left := r.gaps.patience() - now.Sub(r.heard)
+		switch {
+		case r.condition == cluster.Dead:
+		case r.condition != cluster.Alive:
+			wait = min(wait, lookEvery)
+		case left > lookEvery:
+			wait = min(wait, left-lookEvery)
+		default:
+			wait = min(wait, max(left, 0))
+		}
+	}
+	d.due = now.Add(wait)
+	return wait
 }
 
 func (d *Detector) stopLooking() {
 	d.knocking.Wait()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.looked = time.Time{}
+	d.due = time.Time{}
 }
 
 // look judges all nodes. It returns whether a condition has changed, and the nodes that have just died. Died has no nodes that are only
@@ -216,7 +246,6 @@ func (d *Detector) look(ctx context.Context) (changed bool, died []cluster.NodeI
 	defer d.mu.Unlock()
 	now := time.Now()
 	d.forgiveDelay(now)
-	d.looked = now
 	for id, r := range d.nodes {
 		broken := !r.broken.IsZero()
 		if broken && !r.refused && !r.knocked {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/mesh"
 )
 
@@ -144,7 +145,8 @@ func (h *Heartbeats) Run(ctx context.Context) (err error) {
 	dialed := make(map[cluster.NodeID]context.CancelFunc)
 	ticker := time.NewTicker(5 * h.config.Interval)
 	defer ticker.Stop()
-	round := time.NewTimer(untilNextRound(time.Now(), h.config.Interval))
+	// Nodes whose clocks agree send and hear all heartbeats together, and wake up once. Nothing else depends on the clocks.
+	round := time.NewTimer(periodic.UntilTick(h.config.Interval))
 	defer round.Stop()
 	h.followMembers(ctx, dialed)
 	for {
@@ -156,20 +158,10 @@ func (h *Heartbeats) Run(ctx context.Context) (err error) {
 		case <-h.newMembers:
 			h.followMembers(ctx, dialed)
 		case <-round.C:
-			round.Reset(untilNextRound(time.Now(), h.config.Interval))
+			round.Reset(periodic.UntilTick(h.config.Interval))
 			h.Notify()
 		}
 	}
-}
-
-// untilNextRound returns the time until the clock shows a whole interval. Nodes whose clocks agree then send and hear all heartbeats
-// together, and wake up once for them. Nothing else depends on the clocks.
-func untilNextRound(now time.Time, interval time.Duration) time.Duration {
-	wait := now.Truncate(interval).Add(interval).Sub(now)
-	if wait < interval/100 { // the timer was a little ahead of the clock
-		wait += interval
-	}
-	return wait
 }
 
 // followMembers starts to dial new members, and stops for nodes that are no members any more.

@@ -84,7 +84,7 @@ func (m *Meter) choosePaths(ctx context.Context) {
 	defer work.Wait()
 	comparing := make(chan struct{}, 1)
 	running := map[cluster.NodeID]context.CancelFunc{}
-	for periodic.Sleep(ctx, firstLook) {
+	for periodic.Sleep(ctx, periodic.UntilTick(firstLook)) {
 		members := m.members()
 		for id, stop := range running {
 			if !slices.Contains(members, id) {

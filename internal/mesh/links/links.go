@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/mesh"
 )
 
@@ -100,8 +101,8 @@ func (m *Meter) Run(ctx context.Context) error {
 		}
 	})
 	work.Go(func() { m.choosePaths(ctx) })
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
+	tick := time.NewTimer(periodic.UntilTick(time.Second))
+	defer tick.Stop()
 	pingIfDue := func(id cluster.NodeID) {
 		m.update(id, func(l *link) {
 			if l.due(time.Now()) {
@@ -115,7 +116,8 @@ func (m *Meter) Run(ctx context.Context) error {
 			return nil
 		case id := <-m.heard:
 			pingIfDue(id)
-		case <-ticker.C:
+		case <-tick.C:
+			tick.Reset(periodic.UntilTick(time.Second))
 			members := m.members()
 			m.mu.Lock()
 			maps.DeleteFunc(m.links, func(id cluster.NodeID, _ *link) bool { return !slices.Contains(members, id) })

@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // Name is the cluster's name on the local network.
@@ -58,7 +60,7 @@ func Run(ctx context.Context, deps Deps) error {
 		}
 	}
 	r := newResponder(deps, time.Now())
-	tick, join := time.NewTicker(tickEvery), time.NewTicker(joinEvery)
+	tick, join := time.NewTimer(tickEvery), time.NewTicker(joinEvery)
 	defer tick.Stop()
 	defer join.Stop()
 	for {
@@ -73,6 +75,7 @@ func Run(ctx context.Context, deps Deps) error {
 				s.joinAll()
 			}
 		case <-tick.C:
+			tick.Reset(periodic.UntilTick(tickEvery))
 			for _, m := range r.tick(time.Now()) {
 				multicast(m)
 			}
