@@ -69,7 +69,7 @@ func TestNobodyIsDeadBecauseThisProcessStoodStill(t *testing.T) {
 		d.Heard("silent", false, time.Now())
 		d.Heard("broken", false, time.Now())
 		d.Broke("broken", io.EOF)
-		d.looked = time.Now()
+		d.due = time.Now().Add(lookEvery)
 		time.Sleep(time.Minute)
 		d.Heard("c", false, time.Now())
 		if got, _, _ := d.Judge("silent"); got != cluster.Alive {
@@ -79,7 +79,7 @@ func TestNobodyIsDeadBecauseThisProcessStoodStill(t *testing.T) {
 			t.Errorf("a node that had no time to reconnect is %s", got)
 		}
 		time.Sleep(2 * SuspectAfter)
-		d.looked = time.Now()
+		d.due = time.Now().Add(lookEvery)
 		if got, _, _ := d.Judge("c"); got != cluster.Suspect {
 			t.Errorf("a node that was heard after the pause, and is silent since then, is %s", got)
 		}
@@ -108,19 +108,37 @@ func TestNobodyIsSuspectBecauseThisProcessIsLate(t *testing.T) {
 		d := New(Deps{})
 		d.Heard("a", false, time.Now())
 		time.Sleep(700 * ms)
-		d.looked = time.Now()
+		d.due = time.Now().Add(lookEvery)
 		time.Sleep(900 * ms) // the next look, and perhaps the next heartbeat, waits for the processor
 		if got, _, _ := d.Judge("a"); got != cluster.Alive {
 			t.Errorf("a node whose heartbeat may lie here unread is %s", got)
 		}
-		d.looked = time.Now()
+		d.due = time.Now().Add(lookEvery)
 		time.Sleep(lookEvery)
-		d.looked = time.Now()
+		d.due = time.Now().Add(lookEvery)
 		time.Sleep(lookEvery)
 		if got, _, _ := d.Judge("a"); got != cluster.Suspect {
 			t.Errorf("a silent node is %s", got)
 		}
 	})
+}
+
+func TestSilenceIsReportedInTimeWheneverItBegins(t *testing.T) {
+	for offset := 50 * ms; offset < time.Second; offset += 100 * ms {
+		synctest.Test(t, func(t *testing.T) {
+			d, _, changes := detector(t, new(atomic.Pointer[error]))
+			time.Sleep(offset)
+			for range 3 {
+				d.Heard("a", false, time.Now())
+				time.Sleep(time.Second)
+			}
+			before := changes.Load()
+			time.Sleep(300 * ms)
+			if changes.Load() == before {
+				t.Errorf("no report 1.3 s after a heartbeat at %s", offset)
+			}
+		})
+	}
 }
 
 // detector runs a Detector until the test ends. Knocks have the result of err, if there is one.

@@ -80,14 +80,6 @@ func TestOnlyWhoIsToHearOfSomethingGetsAnEarlyHeartbeat(t *testing.T) {
 	})
 }
 
-func TestTheNextRoundIsAtTheNextWholeInterval(t *testing.T) {
-	for past, want := range map[time.Duration]time.Duration{0: 1000, 300: 700, 999: 1001} {
-		if got := untilNextRound(time.Unix(1e9, 0).Add(past*time.Millisecond), time.Second); got != want*time.Millisecond {
-			t.Errorf("%d ms after a whole second: %v, want %d ms", past, got, want)
-		}
-	}
-}
-
 func TestChangesThatAreCutOrTooLargeAreAnError(t *testing.T) {
 	whole := changes{7, []byte("part")}.append(nil)
 	if c, err := readChanges(bytes.NewReader(whole)); err != nil || c.since != 7 || string(c.data) != "part" {
