@@ -58,6 +58,9 @@ func printSummary(w *tabwriter.Writer, s api.Status) {
 		fmt.Fprintln(w, "The voters are asleep. A configuration change will wake them.")
 	} else if !s.Quorum {
 		fmt.Fprintln(w, "No quorum: requests are still served, but configuration changes must wait.")
+		for _, advice := range doctor.QuorumAdvice(s) {
+			fmt.Fprintln(w, advice)
+		}
 	}
 }
 
@@ -94,6 +97,9 @@ func printNodes(w *tabwriter.Writer, nodes []*cluster.Node) {
 			if n.Condition != cluster.Dead {
 				notes = append(notes, n.Name+": "+doctor.AcceleratorText(a))
 			}
+		}
+		if text := doctor.PresenceText(n); text != "" && len(nodes) > 1 {
+			notes = append(notes, n.Name+": "+text)
 		}
 		if n.RunsOldRelease() {
 			notes = append(notes, n.Name+": "+n.Why)

@@ -132,6 +132,8 @@ type Node struct {
 
 	// Intermittent says that the node comes and goes, as a laptop does, or a PC that is off at night.
 	Intermittent bool `json:"intermittent,omitempty"`
+	// PresenceFrom is what has decided Intermittent. Versions up to 0.4.0 report neither.
+	PresenceFrom PresenceSource `json:"presence_from,omitempty"`
 	// Sleep is nil unless the owner lets the cluster wake the machine.
 	Sleep *Sleep `json:"sleep,omitempty"`
 	// Asleep says that the viewer takes the node's silence for sleep, which is no fault. Its Condition is Dead.
@@ -190,13 +192,15 @@ type Node struct {
 func (n *Node) Serves() bool { return n.Main().Serves() }
 
 // Unreachable returns a text such as "unreachable since 09:48" for a dead node, or "offline since 09:48" if somebody stopped it, or
-// "asleep since 09:48". The time is in now's time zone.
+// "asleep since 09:48", or "away since 09:48" if it comes and goes. The time is in now's time zone.
 func (n *Node) Unreachable(now time.Time) string {
 	what := "unreachable"
 	if n.Leaving {
 		what = "offline"
 	} else if n.Asleep {
 		what = "asleep"
+	} else if n.Intermittent && n.NoWake == "" {
+		what = "away"
 	}
 	if n.LastSeen.IsZero() {
 		return what

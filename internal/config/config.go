@@ -65,6 +65,9 @@ type Node struct {
 	DataDir string `yaml:"data_dir"`
 	// Labels describe the node, such as {zone: cellar}, and can be used to place models. Default none.
 	Labels map[string]string `yaml:"labels"`
+	// AlwaysOn is true for a machine that stays on, and false for one that comes and goes, such as a PC that is off at night.
+	// Default auto: a battery, sleep.wake or repeated absences mean false.
+	AlwaysOn string `yaml:"always_on"`
 	// RunDir is the folder where a service leaves its address and a secret for the person who installed it. It is "" if a person runs the node.
 	RunDir string `yaml:"-"`
 }
@@ -173,6 +176,7 @@ func Default() Config {
 		Sleep:       wake.Default(),
 		Models:      models.Default(),
 		Access:      Access{Mode: AccessAuto},
+		Node:        Node{AlwaysOn: "auto"},
 		Fault:       Fault{Healing: HealingAct},
 		Telemetry:   telemetry.Default(),
 	}

@@ -17,6 +17,7 @@ var pathSettings = []string{
 
 // wordSettings are the settings whose value is one of a few words.
 var wordSettings = []string{
+	"node.always_on",
 	"p2p.relay", "engine.kind", "gateway.resume.thinking", "schedule.policy", "access.mode", "fault.healing", "telemetry.log_level",
 }
 

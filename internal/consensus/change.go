@@ -1,6 +1,10 @@
 package consensus
 
-import "github.com/ollamamax/ollamamax/internal/cluster"
+import (
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
 
 // condition is the leader's judgement of a node.
 type condition int
@@ -24,6 +28,7 @@ type situation struct {
 	leaving    bool                    // the leader will stop soon; see HandOver
 	maxVoters  int                     // Config.Voters
 	nonvoting  map[cluster.NodeID]bool // members that must not be voters; see Deps.Votes
+	stopping   []cluster.NodeID        // voters that are not up, but still vote; see awaitDemotion
 }
 
 type raftServer struct {
@@ -166,11 +171,11 @@ func (p situation) successor(votes map[cluster.NodeID]bool) (next cluster.NodeID
 	return "", others
 }
 
-// safeWithout reports whether the voters other than id have a majority that is up.
+// safeWithout reports whether the voters other than id have a majority that is up. A stopping voter counts unless id is up.
 func (p situation) safeWithout(votes map[cluster.NodeID]bool, id cluster.NodeID) bool {
 	n, alive := len(votes)-1, 0
 	for _, v := range p.voters() {
-		if v != id && p.condition(v) == up {
+		if v != id && (p.condition(v) == up || p.condition(id) != up && slices.Contains(p.stopping, v)) {
 			alive++
 		}
 	}

@@ -33,8 +33,8 @@ type Deps struct {
 	// Healthy reports whether a node seems to be alive. The leader considers a node reachable only if Healthy returns
 	// true and the node also answers Raft's messages.
 	Healthy func(cluster.NodeID) bool
-	// Habits tells whether a member may sleep, and whether it is known to stay on. It may be nil. See limitSleepers.
-	Habits func(cluster.NodeID) (sleeps, staysOn bool)
+	// Presence describes a member for limitIntermittent. It may be nil.
+	Presence func(cluster.NodeID) Presence
 	// Votes reports whether a member may be a voter. A member that may not is an observer, unless it is the only member.
 	Votes func(cluster.NodeID) bool
 	Log   *slog.Logger

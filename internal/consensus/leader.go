@@ -127,10 +127,11 @@ func (c *Consensus) Transfer(ctx context.Context, to cluster.NodeID) error {
 // majority without this node, it first makes more of them voters. Call HandOver before Close, and propose no more
 // commands after it. Its effect lasts until Stay or the next Open.
 //
-// HandOver returns at once if this node does not lead, or if no other node can take over. It returns an error if ctx
+// A follower only waits for its demotion. HandOver returns at once if no other node can take over. It returns an error if ctx
 // ends first. Then the others may be unable to agree until this node is back.
 func (c *Consensus) HandOver(ctx context.Context) error {
 	if _, leads := c.leads(); !leads {
+		c.awaitDemotion(ctx)
 		return nil
 	}
 	c.leaving.Store(true)
@@ -207,7 +208,8 @@ func (c *Consensus) successor(to cluster.NodeID, term uint64) (cluster.NodeID, e
 		for _, id := range st.Voters {
 			voters = append(voters, c.name(id))
 		}
-		return "", cluster.Explained(cluster.ErrObserver, fmt.Sprintf("%s is not a voter, so it cannot become the leader; only %s can. A cluster of two nodes has one voter, and a cluster of three has three",
+		return "", cluster.Explained(cluster.ErrObserver, fmt.Sprintf("%s is not a voter, so it cannot become the leader; only %s can. A cluster of two nodes has one voter, "+
+			"and a cluster of three has three, unless some are intermittent",
 			c.name(to), strings.Join(voters, ", ")))
 	}
 	return "", fmt.Errorf("transfer leadership to %s: Raft does not know this node yet: %w", c.name(to), cluster.ErrUnknownNode)

@@ -88,7 +88,7 @@ func (c *Consensus) situation(seen map[cluster.NodeID]reachability, now time.Tim
 			delete(seen, id)
 		}
 	}
-	c.limitSleepers(p, seen, now)
+	c.limitIntermittent(&p, seen, now)
 	return p
 }
 

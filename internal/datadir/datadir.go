@@ -34,6 +34,7 @@ const (
 	Versions  = "engine-versions.json" // the versions that the engines had
 	Forecasts = "forecasts.json"       // which forecasts came true
 	Remedies  = "remedies.json"        // what this machine has done against faults
+	Absences  = "absences.json"        // how often this machine was off
 	Speeds    = "speeds.json"          // how fast each engine was
 )
 
@@ -88,7 +89,7 @@ var lasting = []string{
 func Files() []string {
 	return append([]string{
 		member.File, addressFile, "run", "secret", "engine.json", "spool", Split, lend.Folder, slotfolder.Name,
-		Remedies, Speeds, logfile.Folder, member.IdentityFile + ".next",
+		Remedies, Speeds, Absences, logfile.Folder, member.IdentityFile + ".next",
 	}, lasting...)
 }
 

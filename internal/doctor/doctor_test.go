@@ -41,7 +41,7 @@ func TestTheDoctorFindsFaultsAndLeavesHealthyMachinesAlone(t *testing.T) {
 			s.Nodes[1].Condition, s.Nodes[1].Cause, n.Missing = cluster.Dead, cluster.CauseRefused, []string{"b"}
 		}, "systemctl restart ollamamax"},
 		"a laptop sleeps": {func(s *api.Status, n *api.Network) {
-			s.Nodes[1].Condition, s.Nodes[1].Portable, n.Missing = cluster.Dead, true, []string{"b"}
+			s.Nodes[1].Condition, s.Nodes[1].Intermittent, n.Missing = cluster.Dead, true, []string{"b"}
 		}, ""},
 		"a busy Ollama":              {func(s *api.Status, _ *api.Network) { s.Nodes[0].Engine.Condition = cluster.EngineSilent }, ""},
 		"a built-in card":            {func(s *api.Status, _ *api.Network) { s.Nodes[0].GPUs, s.Nodes[0].Loaded[0].VRAM = []string{"AMD"}, 0 }, ""},
@@ -60,7 +60,7 @@ func TestTheDoctorFindsFaultsAndLeavesHealthyMachinesAlone(t *testing.T) {
 		"no majority": {func(s *api.Status, _ *api.Network) {
 			s.Quorum = false
 			for _, n := range s.Nodes[1:] {
-				n.Condition, n.Portable = cluster.Dead, true
+				n.Condition, n.Intermittent = cluster.Dead, true
 			}
 		}, "recover"},
 		"lent memory":   {func(s *api.Status, _ *api.Network) { s.Nodes[0].Lends = &cluster.Lends{Total: 12e9, Version: "8.0.0"} }, ""},

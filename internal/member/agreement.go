@@ -44,12 +44,9 @@ func (m *Member) openConsensus() error {
 		Position: func(ctx context.Context, id cluster.NodeID) (p cluster.Position, err error) {
 			return p, m.peers.Call(ctx, id, http.MethodGet, positionPath, nil, &p)
 		},
-		Healthy: m.deps.Healthy, Habits: m.deps.Habits,
-		Votes: func(id cluster.NodeID) bool {
-			node := m.deps.View().Node(id)
-			return node != nil && (node.Engine != nil || node.Version == "" && node.Role == cluster.Voter) // it may have told nothing since this node started
-		},
-		Log: m.log,
+		Healthy: m.deps.Healthy, Presence: m.deps.Presence,
+		Votes: func(id cluster.NodeID) bool { return m.deps.View().MayVote(id) },
+		Log:   m.log,
 	})
 	if err != nil {
 		return err

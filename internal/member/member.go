@@ -58,9 +58,9 @@ type Deps struct {
 	Around func(context.Context) ([]cluster.NodeID, error)
 	// Waiting is told what FindCluster waits for, on the goroutine of that call.
 	Waiting func(reason string)
-	// Healthy and Habits are those of consensus.Deps.
-	Healthy func(cluster.NodeID) bool
-	Habits  func(cluster.NodeID) (sleeps, staysOn bool)
+	// Healthy and Presence are those of consensus.Deps.
+	Healthy  func(cluster.NodeID) bool
+	Presence func(cluster.NodeID) consensus.Presence
 	// Lead does the work of the leader until its context ends.
 	Lead func(context.Context) error
 	// MembersChanged hears that Members has another result.

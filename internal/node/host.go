@@ -1,6 +1,8 @@
 package node
 
 import (
+	"time"
+
 	"github.com/ollamamax/ollamamax/internal/machine"
 	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/promptcache"
@@ -14,6 +16,8 @@ type Host struct {
 	Runner func(model, folder string) (promptcache.Runner, error)
 	// UsedDirectly reports whether another program uses the engine of a simulated host. It may be nil.
 	UsedDirectly func() bool
+	// Wall is the clock by which the node notices a suspend, as a jump forward. nil means time.Now.
+	Wall func() time.Time
 }
 
 // ThisHost returns the computer on which this program runs.

@@ -43,6 +43,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/machine"
 	"github.com/ollamamax/ollamamax/internal/member"
+	"github.com/ollamamax/ollamamax/internal/member/presence"
 	"github.com/ollamamax/ollamamax/internal/mesh"
 	"github.com/ollamamax/ollamamax/internal/mesh/heartbeat"
 	"github.com/ollamamax/ollamamax/internal/mesh/links"
@@ -136,6 +137,7 @@ type Node struct {
 	toPeers    *peercall.Transport
 	peers      peercall.Caller // over toPeers
 
+	presence  *presence.Tracker
 	member    *member.Member
 	newMember bool // it has joined at this start
 
@@ -170,6 +172,7 @@ func OpenOn(ctx context.Context, on Host, cfg config.Config, version string, log
 		n.cfg.Node.Labels = map[string]string{} // a list, also on the wire
 	}
 	n.settings = n.newSettings()
+	n.presence = n.newPresence()
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, n.close())
@@ -309,7 +312,7 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 		group.Go(func() error { return run(ctx) })
 	}
 	for _, run := range []func(context.Context){
-		n.waker.Run, n.sleeper.Run, n.reserves.Run, n.local.Run, n.ledgers.Run, n.front.CacheShows,
+		n.presence.Run, n.waker.Run, n.sleeper.Run, n.reserves.Run, n.local.Run, n.ledgers.Run, n.front.CacheShows,
 		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.front.Run, n.runSplit,
 		n.keepAvailable, n.keepName, n.keepSpeeds, n.tellDemand, n.watchCache, n.survey.Run, n.settings.Run, n.webhook.Run,
 	} {

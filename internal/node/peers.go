@@ -22,6 +22,7 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	mux.HandleFunc("POST "+healPath, n.serveHeal)
 	n.splitPlanner.RegisterPeers(mux)
 	mux.HandleFunc("POST "+wakePath, n.serveWake)
+	mux.HandleFunc("POST "+absencePath, n.serveAbsence)
 	mux.HandleFunc("GET "+entryPath, n.serveEntry)
 	mux.HandleFunc("GET "+settingsPath, n.serveSettings)
 	mux.HandleFunc("GET "+settingsPath040, n.serveSettings)

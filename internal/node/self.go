@@ -27,6 +27,7 @@ func (n *Node) newView() *view.Builder {
 				n.heartbeats.Notify()
 			}
 			n.prompts.Notify()
+			n.presence.Notify()
 			n.scheduler.Notify() // a request that waited for a node may find it now
 		},
 	})
@@ -63,6 +64,7 @@ func (n *Node) self() *cluster.Node {
 	n.describeCache(self)
 	n.local.Describe(self)
 	n.describeSleep(self)
+	n.describePresence(self)
 	if out := n.unavailable.Load(); out != nil && out.Cause != "" {
 		kept = *out
 	}

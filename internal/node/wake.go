@@ -95,15 +95,6 @@ func (n *Node) describeSleep(self *cluster.Node) {
 	}
 }
 
-// habits tells whether a member may sleep, or is known to stay on. A laptop does neither.
-func (n *Node) habits(id cluster.NodeID) (sleeps, staysOn bool) {
-	node := n.View().Node(id)
-	if node == nil {
-		return false, false
-	}
-	return node.Sleep != nil, node.Sleep == nil && node.Engine != nil && !node.Portable
-}
-
 // awake reports whether a member is healthy, and has not announced its sleep.
 func (n *Node) awake(id cluster.NodeID) bool {
 	node := n.View().Node(id)

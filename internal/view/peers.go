@@ -159,6 +159,9 @@ func (b *Builder) describePeer(m cluster.Member) *cluster.Node {
 		}
 	}
 	node.ID, node.Name = m.ID, m.Name
+	if node.PresenceFrom == "" { // an older version
+		node.Intermittent = node.Portable || node.Sleep != nil
+	}
 	node.Slots, node.Queue = p.load.Slots, p.load.Queue
 	node.OtherEngines = withBusy(node.OtherEngines, p.load.Others)
 	node.Leaving = leaving && !m.Draining

@@ -22,7 +22,7 @@ const (
 )
 
 // away returns a finding for each machine that has died, and one for all machines that cannot be reached because of the network. A machine
-// is not missed if somebody stopped it, if it is asleep, or if it has a battery: then it may be on the road.
+// is not missed if somebody stopped it, if it is asleep, or if it comes and goes.
 func (f Facts) away() (found []*finding) {
 	var gone, apart []*cluster.Node
 	others := 0 // that are still there
@@ -85,7 +85,7 @@ func (f Facts) away() (found []*finding) {
 	if others == 0 && atOnce(0) { // this machine is cut off
 		self := f.View.SelfNode()
 		partition.explains, partition.Machines = partition.Machines, affected(self)
-		if self.Portable { // somebody has carried it away
+		if self.Intermittent { // somebody has carried it away, or it has just resumed
 			partition.Severity = cluster.Notice
 		}
 	}
@@ -116,7 +116,7 @@ func (f Facts) missed(n *cluster.Node) bool {
 	if !saidGoodbye && n.Condition != cluster.Alive && (f.inPartition(n) || f.Open[incidentID(cluster.NodeDead, string(n.ID))] != nil) {
 		return true
 	}
-	return n.Lost() && !n.Leaving && !n.Portable
+	return n.Lost() && !n.Leaving && !n.Intermittent
 }
 
 // inPartition reports whether the machine is a part of the partition that is open now.

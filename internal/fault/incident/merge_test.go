@@ -67,7 +67,7 @@ func TestManySymptomsAreOneIncident(t *testing.T) {
 			{returns("c"), "node_dead b; partition d and e"}, {returns("d", "e"), "node_dead b"},
 		}, 2},
 		"this machine is a laptop on the road": {[]step{
-			{func(w *world) { w.nodes[0].Portable = true; w.dies("b", "c", "d", "e") }, ""},
+			{func(w *world) { w.nodes[0].Intermittent = true; w.dies("b", "c", "d", "e") }, ""},
 		}, 1},
 		"a cable is broken between two machines": {[]step{
 			{func(w *world) { w.dies("b"); w.node("c").PeerAddrs = map[cluster.NodeID][]string{"id-b": {"x"}} }, "partition b"},

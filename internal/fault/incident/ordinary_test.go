@@ -11,7 +11,7 @@ import (
 // TestAnOrdinaryHourIsNoFault shows a node an hour in which everything is slow or switched off, and nothing is broken.
 func TestAnOrdinaryHourIsNoFault(t *testing.T) {
 	w := newWorld("desk", "attic", "closet", "laptop", "studio")
-	w.node("laptop").Portable = true
+	w.node("laptop").Intermittent = true
 	random := rand.New(rand.NewPCG(1, 2))
 	hour := w.now.Add(time.Hour)
 	hiccups := func(d time.Duration) {

@@ -65,7 +65,7 @@ func List(now time.Time, v *cluster.View, incidents []cluster.Incident) (all []c
 				})
 			}
 		}
-		if failures := repeatedFailures(now, n.ID, incidents); failures != nil {
+		if failures := repeatedFailures(now, n, incidents); failures != nil {
 			last, until := failures[0], failures[manyFailures-1].Ended.Add(probation)
 			again = append(again, cluster.Prediction{
 				Machine: machine, Class: last.Class, Since: *last.Ended, Latest: until, What: n.Name + " may fail again",
@@ -86,11 +86,12 @@ func List(now time.Time, v *cluster.View, incidents []cluster.Incident) (all []c
 }
 
 // repeatedFailures returns a machine's failures within the probation, the newest first. It returns nil unless there are at least manyFailures.
-func repeatedFailures(now time.Time, id cluster.NodeID, incidents []cluster.Incident) (failures []cluster.Incident) {
+func repeatedFailures(now time.Time, n *cluster.Node, incidents []cluster.Incident) (failures []cluster.Incident) {
 	for _, i := range incidents {
 		recent := i.Ended != nil && now.Sub(*i.Ended) < probation
-		alone := len(i.Machines) == 1 && i.Machines[0].ID == id
-		if recent && alone && i.Severity != cluster.Notice && slices.Contains(onProbation, i.Class) {
+		alone := len(i.Machines) == 1 && i.Machines[0].ID == n.ID
+		night := n.Intermittent && (i.Class == cluster.NodeDead || i.Class == cluster.Partition) // before that was known
+		if recent && alone && !night && i.Severity != cluster.Notice && slices.Contains(onProbation, i.Class) {
 			failures = append(failures, i)
 		}
 	}
@@ -110,7 +111,7 @@ func Risk(now time.Time, n *cluster.Node, incidents []cluster.Incident) float64 
 			fine *= 1 - 0.85/(1+hours)
 		}
 	}
-	if repeatedFailures(now, n.ID, incidents) != nil {
+	if repeatedFailures(now, n, incidents) != nil {
 		fine *= 1 - failsAgain
 	}
 	return math.Round((1-fine)*20) / 20

@@ -22,7 +22,7 @@ export function how(n) {
   if (now.lost) return ['unknown', 'Unknown'];
   if (n.state === 'removed') return ['rest', 'Removed'];
   if (n.asleep) return ['rest', 'Asleep'];
-  if (dead(n)) return n.leaving ? ['rest', 'Offline'] : n.portable ? ['rest', 'Away'] : ['down', n.no_wake ? 'Did not wake up' : 'Unreachable'];
+  if (dead(n)) return n.leaving ? ['rest', 'Offline'] : n.intermittent ? ['rest', 'Away'] : ['down', n.no_wake ? 'Did not wake up' : 'Unreachable'];
   if (n.condition === 'suspect') return ['look', 'Not responding'];
   if (n.leaving) return ['rest', 'Stopping'];
   if (n.state !== 'active') return ['rest', 'Drained'];
@@ -121,7 +121,7 @@ function single() {
 }
 
 export function overview() {
-  const all = nodes(), mine = self(), gone = all.filter(n => dead(n) && !n.asleep && !n.leaving && !n.portable), parts = [], link = n => h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, n.name);
+  const all = nodes(), mine = self(), gone = all.filter(n => dead(n) && !n.asleep && !n.leaving && !n.intermittent), parts = [], link = n => h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, n.name);
   if (now.lost) return [verdict('unknown', 'The state of the cluster is unknown.'), shelf(), h('div', { class: 'two' }, nowList(), speedNow())];
   const online = all.filter(n => !dead(n)).length, engines = all.filter(n => (!dead(n) || n.asleep) && enginesOf(n).some(e => ['ready', 'silent', 'starting'].includes(e.condition)));
   if (!engines.length && mine?.state !== 'removed') return noEngine(mine);

@@ -9,7 +9,7 @@ const open = () => now.faults.filter(f => !f.ended);
 export const troubles = () => open().filter(f => f.severity !== 'notice');
 
 // silent returns the nodes that should respond and do not. The cluster waits a while before it reports that as a fault.
-export const silent = () => now.nodes.nodes.filter(n => n.condition !== 'alive' && n.state !== 'removed' && !n.asleep && !n.leaving && !n.portable);
+export const silent = () => now.nodes.nodes.filter(n => n.condition !== 'alive' && n.state !== 'removed' && !n.asleep && !n.leaving && !n.intermittent);
 
 // summary says what is wrong now.
 function summary() {

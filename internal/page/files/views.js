@@ -65,6 +65,7 @@ function machine(n) {
     h('section', {}, h('h2', {}, 'Models ', h('span', { class: 'num' }, h('b', {}, here.length))), here.length > 0 && h('table', {}, h('tbody', {}, here.map(m => h('tr', { 'data-key': m.name }, h('th', { scope: 'row' }, h('a', { href: '#/models/' + encodeURIComponent(m.name) }, tag(m.name))), h('td', {}, cell(m, n), lies(n, loaded(n, m.name))),
       h('td', { class: 'num' }, answersOn(n.name, m.name).length > 0 && num(Math.round(sum(answersOn(n.name, m.name), r => r.rate))) + ' tok/s')))))),
     h('dl', { class: 'facts' }, [['Address', n.api_addr || '–'], ['Version', n.version || '–'], ['Engine', n.engine ? called(n.engine) : 'none'], ['Memory for models', room(n) ? gb(room(n)) : '–'], ['Lent to split models', n.lends ? gb(n.lends.total) : 'none'],
+      ['Presence', n.intermittent ? 'intermittent' : 'always on'],
       ['Free disk', !dead(n) && disk(n) < Infinity ? gb(disk(n)) : '–'], ['Quorum role', n.role === 'voter' ? (n.leader ? 'leader' : 'voter') : 'non-voter']].map(([k, v]) => h('div', {}, h('dt', {}, k), h('dd', { class: 'num' }, v)))),
     otherEngines(n, now.models), accelerators(n), links(n), lending(n),
   ];

@@ -1,0 +1,44 @@
+package doctor
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// PresenceText says why a node counts as intermittent or as always on. It returns "" for a node that simply has not been off.
+func PresenceText(n *cluster.Node) string {
+	switch {
+	case !n.Intermittent && n.PresenceFrom == cluster.FromSetting:
+		return "always on (node.always_on is true)"
+	case !n.Intermittent:
+		return ""
+	case n.PresenceFrom == cluster.FromSetting:
+		return "intermittent (node.always_on is false)"
+	case n.PresenceFrom == cluster.FromHistory:
+		return "intermittent (it was off repeatedly)"
+	case n.Portable:
+		return "intermittent (it has a battery)"
+	}
+	return "intermittent (sleep.wake is on)"
+}
+
+// QuorumAdvice returns sentences on how a cluster without a quorum gets it back.
+func QuorumAdvice(s api.Status) (advice []string) {
+	var off []string
+	for _, n := range s.Nodes {
+		if n.Role == cluster.Voter && n.Condition == cluster.Dead {
+			off = append(off, n.Name)
+		}
+	}
+	if len(off) == 0 {
+		return nil
+	}
+	advice = append(advice, "Start or reconnect "+strings.Join(off, ", ")+". If that is no longer possible, see `ollamamax recover --help`.")
+	if !slices.ContainsFunc(s.Nodes, func(n *cluster.Node) bool { return !n.Intermittent }) {
+		advice = append(advice, "No node is always on. To make changes at any hour, leave one on and set node.always_on to true there.")
+	}
+	return advice
+}

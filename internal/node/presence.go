@@ -1,0 +1,66 @@
+package node
+
+import (
+	"context"
+	"net/http"
+	"path/filepath"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/consensus"
+	"github.com/ollamamax/ollamamax/internal/datadir"
+	"github.com/ollamamax/ollamamax/internal/member/presence"
+	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
+)
+
+const absencePath = "/internal/absence" // POST an absence: the caller has missed this node until now
+
+type absence struct {
+	For time.Duration `json:"for"`
+}
+
+func (n *Node) newPresence() *presence.Tracker {
+	wall := n.on.Wall
+	if wall == nil {
+		wall = time.Now
+	}
+	return presence.New(presence.Deps{
+		Log: n.log, File: filepath.Join(n.cfg.Node.DataDir, datadir.Absences), View: n.View, Changed: n.touch, Wall: wall,
+		RepairAfter: func() time.Duration { return n.settings.Now().Models.RepairAfter },
+		Report: func(ctx context.Context, peer cluster.NodeID, d time.Duration) error {
+			return n.peers.Call(ctx, peer, http.MethodPost, absencePath, absence{For: d}, &struct{}{})
+		},
+	})
+}
+
+func (n *Node) serveAbsence(w http.ResponseWriter, r *http.Request) {
+	var a absence
+	if peercall.Read(w, r, peercall.Small, &a) {
+		n.presence.Missed(a.For)
+		peercall.Answer(w, struct{}{}, nil)
+	}
+}
+
+// describePresence adds to the description of this machine whether it comes and goes.
+func (n *Node) describePresence(self *cluster.Node) {
+	switch alwaysOn := n.settings.Now().Node.AlwaysOn; {
+	case alwaysOn == "true", alwaysOn == "false":
+		self.Intermittent, self.PresenceFrom = alwaysOn == "false", cluster.FromSetting
+	case self.Sleep != nil:
+		self.Intermittent, self.PresenceFrom = true, cluster.FromWake
+	case self.Portable:
+		self.Intermittent, self.PresenceFrom = true, cluster.FromBattery
+	default:
+		self.Intermittent, self.PresenceFrom = n.presence.Intermittent(), cluster.FromHistory
+	}
+}
+
+// presenceOf returns what the choice of the voters needs to know about a member.
+func (n *Node) presenceOf(id cluster.NodeID) consensus.Presence {
+	node := n.View().Node(id)
+	if node == nil || node.Version == "" {
+		return consensus.Presence{}
+	}
+	left := node.Leaving && node.Boot != 0 // without a Boot, Leaving is a guess
+	return consensus.Presence{Known: true, Intermittent: node.Intermittent, Left: left, Running: node.Condition == cluster.Alive}
+}
