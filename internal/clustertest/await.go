@@ -65,6 +65,9 @@ func (c *Cluster) unsettled() string {
 		if voters%2 == 0 {
 			voters--
 		}
+		if slices.ContainsFunc(v.Nodes, func(m *cluster.Node) bool { return m.Intermittent }) {
+			voters = 1 // such nodes may have no vote
+		}
 		switch leader := v.Node(v.Leader); {
 		case !v.Quorum || leader == nil:
 			return n.Name + " has no quorum"

@@ -28,6 +28,7 @@ type Node struct {
 	Name   string
 	Host   *memnet.Host
 	Engine *enginetest.Server
+	Wall   WallClock
 
 	// These are read at each start, so a test may change them before a Restart.
 	Config    config.Config

@@ -37,7 +37,7 @@ func TestMissingSettingsKeepTheirDefaults(t *testing.T) {
 
 func TestAMistakeIsReportedWithItsPlace(t *testing.T) {
 	for text, want := range map[string]string{
-		"node:\n  nmae: x\n":             `c.yaml:2:3: unknown setting node.nmae: use data_dir, labels, name`,
+		"node:\n  nmae: x\n":             `c.yaml:2:3: unknown setting node.nmae: use always_on, data_dir, labels, name`,
 		"cluster: {voters: many}\n":      "c.yaml:1:19: cluster.voters: \"many\" is not a whole number",
 		"node: {name: ${OMX_NOT_SET}}\n": "OMX_NOT_SET is not set",
 		"api: [":                         "c.yaml:1:6: ",

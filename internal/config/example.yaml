@@ -14,6 +14,10 @@ node:
   # labels describe the node, such as {zone: cellar}, and can be used to place models. Default none. Takes effect at once.
   labels: {}
 
+  # always_on is true for a machine that stays on, and false for one that comes and goes, such as a PC that is off at night.
+  # Default auto: a battery, sleep.wake or repeated absences mean false. Takes effect at once.
+  always_on: auto
+
 api:
 
   # listen is the address of the API and the web UI, as HOST:PORT. ":11435" exposes the node on the network.

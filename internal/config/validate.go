@@ -57,8 +57,8 @@ func (c Config) mistakes() []error {
 	clean := cluster.CleanName(c.Node.Name)
 	f.add(c.Node.Name != clean, "node.name is %q: give 1 to %d letters, digits, dots, dashes and underscores, such as %s, in node.name or with --name",
 		c.Node.Name, cluster.MaxName, clean)
-	f.add(!slices.Contains([]string{"auto", "true", "false"}, c.Node.AlwaysOn), "node.always_on is %q: use auto, true or false", c.Node.AlwaysOn)
-	f.add(c.Node.AlwaysOn == "true" && c.Sleep.Wake, "node.always_on is true, but sleep.wake lets the machine sleep: remove one of them")
+	f.add(!slices.Contains([]string{"auto", "on", "off"}, c.Node.AlwaysOn), "node.always_on is %q: use auto, true or false", c.Node.AlwaysOn)
+	f.add(c.Node.AlwaysOn == "on" && c.Sleep.Wake, "node.always_on is true, but sleep.wake lets the machine sleep: remove one of them")
 	f.add(c.Node.DataDir == "", "node.data_dir is empty: choose a folder with --data-dir")
 	f.add(c.API.MaxConnections < 1, "api.max_connections is %d: give at least 1", c.API.MaxConnections)
 	modes, healings := []string{AccessAuto, AccessRequired, AccessOpen, AccessTrusted}, []string{HealingAct, HealingPropose, HealingOff}

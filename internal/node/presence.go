@@ -44,8 +44,8 @@ func (n *Node) serveAbsence(w http.ResponseWriter, r *http.Request) {
 // describePresence adds to the description of this machine whether it comes and goes.
 func (n *Node) describePresence(self *cluster.Node) {
 	switch alwaysOn := n.settings.Now().Node.AlwaysOn; {
-	case alwaysOn == "true", alwaysOn == "false":
-		self.Intermittent, self.PresenceFrom = alwaysOn == "false", cluster.FromSetting
+	case alwaysOn == "on", alwaysOn == "off":
+		self.Intermittent, self.PresenceFrom = alwaysOn == "off", cluster.FromSetting
 	case self.Sleep != nil:
 		self.Intermittent, self.PresenceFrom = true, cluster.FromWake
 	case self.Portable:

@@ -160,6 +160,9 @@ func TestPredictionsAreSortedScoredAndBounded(t *testing.T) {
 	if ra, rb, rc, none := Risk(start, a, failed), Risk(start, b, failed), Risk(start, liar, failed), Risk(start, &cluster.Node{}, failed); !(none == 0 && ra > 0 && ra < rc && rc < rb && rb < 1) {
 		t.Errorf("risks %v %v %v %v", ra, rb, rc, none)
 	}
+	if risk := Risk(start, &cluster.Node{ID: "c", Intermittent: true}, failed); risk != 0 {
+		t.Errorf("the nights of an intermittent node give a risk of %v", risk)
+	}
 }
 
 func TestOnlyRepeatedFailuresPredictAnother(t *testing.T) {

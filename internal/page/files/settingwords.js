@@ -60,7 +60,7 @@ export const groups = [
   ]],
   ['Node', [
     ['node.labels', 'Labels'],
-    ['node.always_on', 'Always on', oneOf({ auto: 'detected automatically', true: 'yes', false: 'no' })],
+    ['node.always_on', 'Always on', oneOf({ auto: 'detected automatically', on: 'yes', off: 'no' })],
     ['engine.memory', 'Memory for models', unset('detected automatically', size)],
     ['engine.lend', 'Memory lent to split models', unset('none', size)],
     ['schedule.availability.not_during', 'Unavailable hours'],
