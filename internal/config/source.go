@@ -8,6 +8,8 @@ import (
 	"log/slog"
 	"os"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // Source is where a running node reads its settings again.
@@ -61,7 +63,7 @@ func (s Source) Watch(ctx context.Context, log *slog.Logger, check func(), reloa
 	if s.File == "" {
 		return
 	}
-	ticker := time.NewTicker(lookEvery)
+	ticker := periodic.NewTicker(ctx, lookEvery)
 	defer ticker.Stop()
 	var used, last []byte // the first look reads the file once more, since it may have changed after the start
 	readable := true
@@ -82,6 +84,9 @@ func (s Source) Watch(ctx context.Context, log *slog.Logger, check func(), reloa
 		back := err == nil && !readable
 		if read || back || err != nil || look%checkEvery == 0 {
 			check()
+		}
+		if !bytes.Equal(now, last) {
+			periodic.PaceOf(ctx).Activate()
 		}
 		readable, last = err == nil, now
 		if !read {

@@ -206,23 +206,7 @@ func (e *Engine) Run(ctx context.Context) error {
 	if e.cfg.Command != "" {
 		group.Go(func() error { return e.supervise(ctx) })
 	}
-	group.Go(func() error {
-		ticker := time.NewTicker(probeInterval)
-		defer ticker.Stop()
-		e.update(ctx, true)
-		for ticks := 0; ; {
-			select {
-			case <-ctx.Done():
-				return nil
-			case <-e.contexts.look:
-				e.update(ctx, false)
-			case <-ticker.C:
-				if ticks++; ticks%e.probeEvery() == 0 {
-					e.update(ctx, ticks%fullProbeEvery == 0)
-				}
-			}
-		}
-	})
+	e.poll(ctx)
 	err := group.Wait()
 	e.closeIdle()
 	return err
@@ -265,7 +249,7 @@ func (e *Engine) Where() string {
 }
 
 // Refresh updates Status. Call it after a request that changes the engine's models. For other changes, Run checks the
-// loaded models every second, and everything every five seconds.
+// loaded models every second, and everything every five seconds, unless the node is idle.
 func (e *Engine) Refresh(ctx context.Context) {
 	if !e.cfg.HasEngine() {
 		return

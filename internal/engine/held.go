@@ -10,6 +10,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // HeldFile has the models that an engine held last. See Deps.Held. It is in the engine's Deps.DataDir.
@@ -39,7 +40,7 @@ func presumedRoutes(k *kind, held []cluster.Model) (routes []string) {
 
 // keepHeld writes down the engine's models whenever they have changed, until ctx ends.
 func (e *Engine) keepHeld(ctx context.Context) {
-	ticker := time.NewTicker(keepHeldEvery)
+	ticker := periodic.NewTicker(ctx, keepHeldEvery)
 	defer ticker.Stop()
 	for held := e.deps.Held; ctx.Err() == nil; {
 		select {

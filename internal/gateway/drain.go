@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // drains knows the nodes that have been draining or unavailable for longer than gateway.resume.drain_grace.
@@ -23,7 +24,7 @@ func newDrains() drains { return drains{moving: make(chan struct{}, maxMoves)} }
 // Run measures the demand and watches which nodes drain or stop, until ctx ends. The grace begins when this gateway hears
 // of it, so no clocks are compared.
 func (g *Gateway) Run(ctx context.Context) {
-	ticker := time.NewTicker(drainCheck)
+	ticker := periodic.NewTicker(ctx, drainCheck)
 	defer ticker.Stop()
 	since := map[cluster.NodeID]time.Time{}
 	for {

@@ -24,7 +24,8 @@ type exchange struct {
 	ctx    context.Context // ends when the client leaves, at the deadline, or when an operator cancels the request
 	cancel context.CancelCauseFunc
 	route  *route
-	id     string // X-Request-Id
+	id     string          // X-Request-Id
+	facts  <-chan struct{} // closed when the View is fresh; nil if that does not matter
 
 	counts       *counts
 	priority     cluster.Priority
@@ -87,6 +88,14 @@ func (g *Gateway) handler(rt *route) http.Handler {
 		if err != nil {
 			g.fail(x, err)
 			return
+		}
+		if g.deps.UseFacts != nil && !rt.isHealthCheck() {
+			ready, release := g.deps.UseFacts()
+			defer release()
+			x.facts = ready
+		}
+		if !rt.infers() { // a prompt waits when its model is known
+			x.awaitFacts(factsWait)
 		}
 		rt.serve(g, x)
 	})

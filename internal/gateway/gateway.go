@@ -32,6 +32,7 @@
 //   - added.go, cloud.go: an added engine is never changed, and a prompt that must stay in the cluster does.
 //   - models.go, union.go, unload.go: the routes that list, change and unload models.
 //   - sleepers.go: a model is described while its node sleeps.
+//   - fresh.go: the first request after an idle period waits for a fresh View.
 //   - relay.go: the same loop outside the cluster, for `ollamamax connect`.
 //   - requests.go, requests_error.go: operators see the request and its error.
 package gateway
@@ -148,6 +149,9 @@ type Deps struct {
 	WasPunched func(cluster.NodeID) bool
 	// Refresh reads the lists of an engine again. It returns when the View shows them.
 	Refresh func(context.Context, cluster.Target)
+	// UseFacts keeps the View fresh until release is called. After an idle period, it is outdated until ready is closed.
+	// It may be nil.
+	UseFacts func() (ready <-chan struct{}, release func())
 	// Models manages the cluster's models. If it is nil, each engine manages its own.
 	Models Models
 	// Prompts may be nil.

@@ -42,6 +42,7 @@ func (g *Gateway) complete(x *exchange, d *draft) error {
 	if d.encoding != "" && x.hasPass() { // the guard of a fallback provider must read the token limit
 		d.replace(d.text)
 	}
+	g.awaitFactsOn(x, d.Model)
 	d.lookUp(g.deps.View())
 	if err := g.restrict(x, d); err != nil {
 		return err

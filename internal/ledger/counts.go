@@ -56,7 +56,7 @@ const saveCountsEvery = time.Second
 
 // keepSavingCounts saves the counts until ctx ends.
 func (l *Ledger) keepSavingCounts(ctx context.Context) {
-	periodic.Every(ctx, saveCountsEvery, func() {
+	periodic.Poll(ctx, saveCountsEvery, func() {
 		l.saving.Lock()
 		defer l.saving.Unlock()
 		if l.unsaved.Swap(false) {

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // Config has the limits for everybody. Keys can have more.
@@ -68,7 +69,7 @@ const saveEvery = time.Minute
 
 // Run saves the usage until ctx ends. It calls tell twice a second with the changed counts of callers with limits, which may be none.
 func (l *Ledger) Run(ctx context.Context, tell func(map[string]Counts)) {
-	tellTick := time.NewTicker(500 * time.Millisecond)
+	tellTick := periodic.NewTicker(ctx, 500*time.Millisecond)
 	defer tellTick.Stop()
 	saveTick := time.NewTicker(saveEvery)
 	defer saveTick.Stop()

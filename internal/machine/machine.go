@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 const (
@@ -76,7 +77,7 @@ func (m *Meter) Latest() cluster.Machine { return *m.latest.Load() }
 // Run measures the machine until ctx ends: twice a minute, and when the engine has loaded or unloaded a model.
 func (m *Meter) Run(ctx context.Context) {
 	defer m.nvidia.stop()
-	ticker := time.NewTicker(soonest)
+	ticker := periodic.NewTicker(ctx, soonest)
 	defer ticker.Stop()
 	if m.mayAsk(ctx) {
 		m.nvidia.ask(ctx)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
@@ -76,7 +77,9 @@ func Disown(dataDir string) error {
 // doubles while the leader keeps refusing.
 func (m *Models) keepDeferred(ctx context.Context) {
 	const firstPause, longestPause = time.Second, time.Minute
-	for pause := firstPause; sleep(ctx, pause); {
+	ticker := periodic.NewTicker(ctx, firstPause)
+	defer ticker.Stop()
+	for pause := firstPause; ticker.Wait(ctx) && sleep(ctx, pause-firstPause); {
 		m.mu.Lock()
 		all := m.deferred
 		m.mu.Unlock()

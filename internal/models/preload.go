@@ -51,7 +51,7 @@ func canonicals(names []string) []string {
 // loaded, or that does not stay because others need its memory, is tried less and less often.
 func (m *Models) keepLoaded(ctx context.Context) {
 	done := map[string]*preloading{}
-	ticker := time.NewTicker(preloadEvery)
+	ticker := periodic.NewTicker(ctx, preloadEvery)
 	defer ticker.Stop()
 	for {
 		for _, name := range m.Preload() {

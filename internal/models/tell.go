@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/exchange"
 	"github.com/ollamamax/ollamamax/internal/models/supply"
@@ -71,9 +72,13 @@ func (m *Models) EngineChanged() {
 	}
 }
 
+// idleLookEvery replaces lookEvery on an idle node, because each look reads the engine's folder.
+const idleLookEvery = time.Hour
+
 // watch keeps Told current, and the spool small, until ctx ends.
 func (m *Models) watch(ctx context.Context) {
 	cleaned, retry := false, lookAgain
+	var completed time.Time // the last look, unless it must be repeated
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -83,6 +88,10 @@ func (m *Models) watch(ctx context.Context) {
 		case <-m.nudge:
 			retry = lookAgain
 		case <-timer.C:
+			if periodic.PaceOf(ctx).Idle() && time.Since(completed) < idleLookEvery {
+				timer.Reset(lookEvery)
+				continue
+			}
 		}
 		again := lookEvery
 		if _, isOllama := m.deps.EngineModels(); isOllama {
@@ -102,6 +111,10 @@ func (m *Models) watch(ctx context.Context) {
 		}
 		m.sweep(time.Now())
 		m.tell()
+		completed = time.Now()
+		if again < lookEvery {
+			completed = time.Time{}
+		}
 		timer.Reset(again)
 	}
 }

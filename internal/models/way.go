@@ -18,6 +18,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/registry"
@@ -187,7 +188,9 @@ func (w *way) keep(ctx context.Context, isReady func() bool) {
 	var wasReady bool
 	var pause time.Duration
 	var again time.Time
-	for ok := w.engineHost != ""; ok; ok = sleep(ctx, wayEvery) {
+	ticker := periodic.NewTicker(ctx, wayEvery)
+	defer ticker.Stop()
+	for ok := w.engineHost != ""; ok; ok = ticker.Wait(ctx) {
 		ready := isReady()
 		started := ready && !wasReady
 		if wasReady = ready; started || w.blocked() == nil {

@@ -48,6 +48,7 @@ func (n *Node) openAPI() error {
 	n.front, err = gateway.New(n.cfg.Gateway.Config, gateway.Deps{
 		Log: n.log, Registry: registry, View: n.View, Engines: n.local, Peers: n.toPeers, WasPunched: n.host.WasPunched,
 		Scheduler: n.scheduler, Waiting: n.scheduler.Waiting, Prompts: n.prompts, Tracer: n.tracer, Cut: n.signals.Cut,
+		UseFacts:       n.useFacts,
 		Scratch:        filepath.Join(n.cfg.Node.DataDir, "spool"),
 		ResponseLedger: func(name string) gateway.Ledger { return n.ledgers.Response(name) },
 		Refresh:        n.refresh, Models: clientModels{n}, Ledger: n.ledger, Stopping: n.stopping.Load, LogRequests: n.cfg.Telemetry.LogRequests,
@@ -69,7 +70,7 @@ func (n *Node) openAPI() error {
 	})
 	guard := n.newGuard()
 	n.front.Register(guard.Routes(n.front.Refuse))
-	operators.Register(guard.Routes(operators.Refuse))
+	operators.Register(freshRoutes{n, guard.Routes(operators.Refuse)})
 	for _, path := range []string{page.Root, page.Root + "invite"} {
 		guard.Routes(operators.Refuse).HandleFunc("GET "+path, n.servePage)
 	}

@@ -52,7 +52,7 @@ type runnerProbe struct {
 
 // watchCache keeps what describeCache says up to date, until ctx ends.
 func (n *Node) watchCache(ctx context.Context) {
-	periodic.Every(ctx, checkCacheEvery, func() {
+	periodic.Poll(ctx, checkCacheEvery, func() {
 		self := n.View().SelfNode()
 		if self == nil {
 			return

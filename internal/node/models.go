@@ -97,6 +97,7 @@ func (n *Node) upstreamTransport() http.RoundTripper {
 }
 
 func (n *Node) engineChanged() {
+	n.pace.Activate()
 	n.touch()
 	if n.models != nil {
 		n.models.EngineChanged()

@@ -41,6 +41,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 	"github.com/ollamamax/ollamamax/internal/ledger"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/machine"
 	"github.com/ollamamax/ollamamax/internal/member"
 	"github.com/ollamamax/ollamamax/internal/member/presence"
@@ -100,6 +101,12 @@ type Node struct {
 	worker       *heal.Worker
 	signals      *signals.Watch
 	unavailable  atomic.Pointer[cluster.Reason] // why the owner keeps the engine from the cluster; nil: nothing does
+
+	// Idle periods.
+	pace      periodic.Pace
+	fresh     freshness
+	lastView  atomic.Pointer[cluster.View] // see activateOnNews
+	lastState atomic.Pointer[cluster.State]
 
 	// Sleep.
 	waker   *wake.Waker
@@ -162,6 +169,7 @@ func OpenOn(ctx context.Context, on Host, cfg config.Config, version string, log
 		return nil, err
 	}
 	n := &Node{on: on, cfg: cfg, version: version, log: log.With("node", cfg.Node.Name)}
+	n.fresh.rounds = make(chan struct{}, 1)
 	n.signals = n.newSignals()
 	n.log = slog.New(n.signals.Listen(n.log.Handler()))
 	n.health, n.webhook = n.newHealth(), n.newWebhook()
@@ -279,7 +287,8 @@ func (n *Node) Run(ctx context.Context) error {
 	base, stopBase := context.WithCancel(context.WithoutCancel(ctx)) // outlives the answers
 	defer stopBase()
 	group, groupCtx := errgroup.WithContext(ctx)
-	n.start(base, group)
+	n.pace.Activate()
+	n.start(periodic.WithPace(base, &n.pace), group)
 	if n.newMember {
 		n.member.Introduce(groupCtx) // so that all nodes know this one when its API answers
 	}
@@ -292,6 +301,7 @@ func (n *Node) Run(ctx context.Context) error {
 
 	<-groupCtx.Done()
 	n.stopping.Store(true)
+	n.pace.Activate()
 	n.heartbeats.Notify()
 	n.retract()
 	n.endAnswers(base)
@@ -313,6 +323,7 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 	}
 	for _, run := range []func(context.Context){
 		n.presence.Run, n.waker.Run, n.sleeper.Run, n.reserves.Run, n.local.Run, n.ledgers.Run, n.front.CacheShows,
+		n.keepPace, n.runRounds,
 		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.front.Run, n.runSplit,
 		n.keepAvailable, n.keepName, n.keepSpeeds, n.tellDemand, n.watchCache, n.survey.Run, n.settings.Run, n.webhook.Run,
 	} {

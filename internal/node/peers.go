@@ -3,12 +3,14 @@ package node
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/gateway"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
+	"github.com/ollamamax/ollamamax/internal/view"
 )
 
 // Between nodes, HTTP runs over the mesh: the clients' routes, served by the own engine or refused
@@ -37,6 +39,7 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 			http.Error(w, err.Error(), http.StatusForbidden)
 			return
 		}
+		n.pace.Activate()
 		mux.ServeHTTP(w, r)
 	}))
 }
@@ -48,10 +51,17 @@ type entryNow struct {
 	Entry   json.RawMessage `json:"entry"`
 }
 
-func (n *Node) serveEntry(w http.ResponseWriter, _ *http.Request) {
+func (n *Node) serveEntry(w http.ResponseWriter, r *http.Request) {
+	n.catchUp(r.Context())
 	version, entry := n.view.Entry()
+	if r.URL.RawQuery == knownQuery(view.Stamp{Boot: n.boot, Version: version}) {
+		entry = nil
+	}
 	peercall.Answer(w, entryNow{n.boot, version, entry}, nil)
 }
+
+// knownQuery names the entry that the caller of entryPath has, so that it is not sent again.
+func knownQuery(s view.Stamp) string { return fmt.Sprintf("known=%d.%d", s.Boot, s.Version) }
 
 // refreshNode is refresh for a node's main engine.
 func (n *Node) refreshNode(ctx context.Context, node *cluster.Node) { n.refresh(ctx, node.Main()) }
@@ -73,10 +83,13 @@ func (n *Node) refresh(ctx context.Context, t cluster.Target) {
 // fetchEntry puts the newest entry of another node into the View.
 func (n *Node) fetchEntry(ctx context.Context, id cluster.NodeID) error {
 	var e entryNow
-	if err := n.peers.Call(ctx, id, http.MethodGet, entryPath, nil, &e); err != nil {
+	path := entryPath + "?" + knownQuery(n.view.Stamps()[id])
+	if err := n.peers.Call(ctx, id, http.MethodGet, path, nil, &e); err != nil {
 		return err
 	}
-	n.entryReceived(id, e.Boot, e.Version, e.Entry)
+	if string(e.Entry) != "null" {
+		n.entryReceived(id, e.Boot, e.Version, e.Entry)
+	}
 	n.rebuild()
 	return nil
 }

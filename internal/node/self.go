@@ -26,6 +26,7 @@ func (n *Node) newView() *view.Builder {
 			if urgent {
 				n.heartbeats.Notify()
 			}
+			n.activateOnNews()
 			n.prompts.Notify()
 			n.presence.Notify()
 			n.scheduler.Notify() // a request that waited for a node may find it now

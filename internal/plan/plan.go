@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
@@ -63,7 +64,7 @@ func (p *Planner) Lead(ctx context.Context) error {
 	p.steps.Store(steps)
 	defer p.steps.Store(nil)
 	seen := &history{since: time.Now(), down: map[cluster.NodeID]time.Time{}, needed: map[need]time.Time{}, copies: map[string]*copies{}}
-	ticker := time.NewTicker(compareEvery)
+	ticker := periodic.NewTicker(ctx, compareEvery)
 	defer ticker.Stop()
 	for {
 		select {

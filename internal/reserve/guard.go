@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // Deps is what a Guard needs of its node.
@@ -66,7 +67,7 @@ const (
 func (g *Guard) Run(ctx context.Context) {
 	defer g.save()
 	defer close(g.stopped)
-	ticker := time.NewTicker(lookEvery)
+	ticker := periodic.NewTicker(ctx, lookEvery)
 	defer ticker.Stop()
 	var told map[string]report
 	for {

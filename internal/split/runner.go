@@ -22,6 +22,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/engine"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // Deps is what a Runner needs of its node.
@@ -92,7 +93,7 @@ func New(deps Deps) *Runner { return &Runner{deps: deps, groups: map[string]*gro
 func (r *Runner) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
-	ticker := time.NewTicker(lookEvery)
+	ticker := periodic.NewTicker(ctx, lookEvery)
 	defer ticker.Stop()
 	for {
 		wanted := r.wanted()

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // loadEvery is how often this machine's load is compared with the View. The other nodes' figures get into the View that often, too.
@@ -124,7 +125,7 @@ func (b *Builder) Run(ctx context.Context) {
 	var saving sync.WaitGroup
 	defer saving.Wait()
 	saving.Go(func() { b.keepSaving(ctx) })
-	ticker := time.NewTicker(loadEvery)
+	ticker := periodic.NewTicker(ctx, loadEvery)
 	defer ticker.Stop()
 	b.Publish()
 	for {

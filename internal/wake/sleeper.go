@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 const (
@@ -123,13 +124,17 @@ func (s *Sleeper) Run(ctx context.Context) {
 	hold := hold{run: s.holdAwake}
 	tried := false
 	defer hold.set(ctx, false)
+	ticker := periodic.NewTicker(ctx, lookEvery)
+	defer ticker.Stop()
 	var worked, asked, read, retry time.Time
 	for used := time.Now(); ; {
 		if time.Since(read) >= askEvery {
 			read = time.Now()
 			s.readCards()
 		}
-		if wait(ctx, lookEvery) { // somebody woke the machine, and needs it
+		if s.deps.Config().After == 0 {
+			ticker.Wait(ctx)
+		} else if wait(ctx, lookEvery) { // somebody woke the machine, and needs it
 			used = time.Now()
 		}
 		if ctx.Err() != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 const (
@@ -128,7 +129,7 @@ func allowed(n *cluster.Node) bool {
 func (w *Waker) Run(ctx context.Context) {
 	var sending sync.WaitGroup
 	defer sending.Wait()
-	send, mark := time.NewTicker(sendEvery), time.NewTicker(markEvery)
+	send, mark := periodic.NewTicker(ctx, sendEvery), time.NewTicker(markEvery)
 	defer send.Stop()
 	defer mark.Stop()
 	for {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 const (
@@ -100,7 +101,7 @@ func (w *Worker) Resting() string {
 
 // Run ends a rest when the fault is over, or when the machine is needed, until ctx ends.
 func (w *Worker) Run(ctx context.Context) {
-	ticker := time.NewTicker(lookAtFault)
+	ticker := periodic.NewTicker(ctx, lookAtFault)
 	defer ticker.Stop()
 	for {
 		select {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 const (
@@ -57,7 +58,7 @@ func (w *Watcher) Run(ctx context.Context) {
 	b, saved, unsaved := w.load(), time.Now(), false
 	w.publish(b)
 	known := w.loadVersions()
-	ticker := time.NewTicker(lookEvery)
+	ticker := periodic.NewTicker(ctx, lookEvery)
 	defer ticker.Stop()
 	for {
 		select {

@@ -21,6 +21,7 @@ import (
 	"github.com/shirou/gopsutil/v4/sensors"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 const (
@@ -99,7 +100,7 @@ func (w *Watch) Run(ctx context.Context) {
 	looking.Go(func() { w.watchHeat(ctx) })
 	rules := newRules(&w.models)
 	counters, last := readCounters(w.deps.Root), time.Now()
-	ticker := time.NewTicker(sampleEvery)
+	ticker := periodic.NewTicker(ctx, sampleEvery)
 	defer ticker.Stop()
 	for {
 		select {

@@ -20,6 +20,7 @@ import (
 	gopsutil "github.com/shirou/gopsutil/v4/process"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/process"
 )
 
@@ -196,7 +197,7 @@ func (l *Lender) found(version string) {
 func (l *Lender) watch(ctx context.Context) {
 	var looked time.Time
 	lent, failure := false, ""
-	ticker := time.NewTicker(checkEvery)
+	ticker := periodic.NewTicker(ctx, checkEvery)
 	defer ticker.Stop()
 	for {
 		lends := l.deps.Memory() > 0
