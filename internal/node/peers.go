@@ -39,7 +39,9 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 			http.Error(w, err.Error(), http.StatusForbidden)
 			return
 		}
-		n.pace.Activate()
+		if r.Method != http.MethodGet { // idle nodes also ask each other questions
+			n.pace.Activate()
+		}
 		mux.ServeHTTP(w, r)
 	}))
 }
