@@ -23,6 +23,8 @@ const (
 
 	AddedEngineDown FaultClass = "added_engine_down" // an engine beside a node's main one does not work
 
+	ReplicaVanished FaultClass = "replica_vanished" // a node cannot tell whether a replica was deleted or lost
+
 	NodeDead       FaultClass = "node_dead"
 	Partition      FaultClass = "partition"       // several machines cannot be reached from here at once
 	ReplicaMissing FaultClass = "replica_missing" // a model has fewer copies than wanted

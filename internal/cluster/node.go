@@ -154,6 +154,8 @@ type Node struct {
 	// Blobs are the files of models that the node can send to other nodes or is fetching.
 	Blobs   []Blob  `json:"blobs,omitempty"`
 	Fetches []Fetch `json:"fetches,omitempty"`
+	// Deletions are the replicas that people have deleted from this node.
+	Deletions []Deletion `json:"deletions,omitempty"`
 	// Demand has the models that this node's clients use, whichever node answers. It is sorted by name.
 	Demand []Demand `json:"demand,omitempty"`
 	// Preload are the models that the node keeps loaded while it holds them, by CanonicalModel. Its owner chose them.

@@ -390,7 +390,7 @@ models:
   replicas: 2
 
   # repair_after is how long a node may be unreachable, or a replica missing, before the cluster creates another replica.
-  # A node that was shut down cleanly, or that has a battery, may be away for a day. An operator's changes are applied
+  # An expected absence may last 30 days, or one if no other node has the model. An operator's changes are applied
   # immediately. Default 10m. Takes effect at once.
   repair_after: 10m0s
 

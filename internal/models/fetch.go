@@ -138,6 +138,7 @@ func (m *Models) join(of target, req FetchRequest, own *ownPull) (j *job, joined
 
 // run does a job.
 func (m *Models) run(ctx context.Context, j *job) {
+	m.forgetDeletion(j.name)
 	m.tell()
 	var err error
 	if j.own != nil {

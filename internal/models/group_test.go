@@ -384,7 +384,7 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 			node.Models[i].Made = node.Models[i].Placed && p.Made
 		}
 		told := n.Told()
-		node.Blobs, node.Fetches = told.Blobs, told.Fetches
+		node.Blobs, node.Fetches, node.Deletions = told.Blobs, told.Fetches, told.Deletions
 		nodes = append(nodes, node)
 	}
 	v := cluster.NewView(self, time.Now(), nodes)

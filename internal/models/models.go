@@ -53,7 +53,7 @@ type Config struct {
 	// Default 2.
 	Replicas cluster.Replicas `yaml:"replicas"`
 	// RepairAfter is how long a node may be unreachable, or a replica missing, before the cluster creates another replica.
-	// A node that was shut down cleanly, or that has a battery, may be away for a day. An operator's changes are applied
+	// An expected absence may last 30 days, or one if no other node has the model. An operator's changes are applied
 	// immediately. Default 10m.
 	RepairAfter time.Duration `yaml:"repair_after"`
 	// Preload lists models that this node keeps loaded whenever it has them. Default none.
@@ -203,6 +203,8 @@ type Models struct {
 	way      *way               // from the engine to the registry
 	pushes   singleflight.Group // of blobs that the engine pushes
 
+	inventory inventory // its lock comes before mu
+
 	nudge     chan struct{}           // asks for a look at the engine
 	untold    chan struct{}           // see tellSoon
 	listed    atomic.Pointer[listing] // see EngineChanged
@@ -267,6 +269,7 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 		return nil, err
 	}
 	m.loadDeferred()
+	m.loadInventory()
 	if m.spool, err = blob.OpenSpool(filepath.Join(dir, blobsDir)); err != nil {
 		return nil, err
 	}

@@ -53,6 +53,7 @@ func (m *Models) removeCopy(ctx context.Context, name, digest string) error {
 		if m.deps.Files != nil {
 			return m.removeFile(ctx, key, digest)
 		}
+		m.inventory.expectRemoval(held, "")
 		if err := m.removeFromOllama(ctx, parsed, install.Held{Digest: held.Digest, Modified: held.ModifiedAt}); err != nil {
 			return err
 		}
@@ -132,6 +133,7 @@ func (m *Models) discard(ctx context.Context, name string) error {
 		return errors.Join(err, m.removeFile(ctx, key, ""))
 	}
 	if held, there := m.heldHere(key); there {
+		m.inventory.expectRemoval(held, cluster.ByOperator)
 		err = errors.Join(err, m.removeFromOllama(ctx, parsed, install.Held{Digest: held.Digest}))
 	}
 	m.deps.Refresh(ctx)

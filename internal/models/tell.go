@@ -28,6 +28,7 @@ const (
 type Told struct {
 	Blobs      []cluster.Blob
 	Fetches    []cluster.Fetch
+	Deletions  []cluster.Deletion
 	Footprints map[string]*cluster.Footprint // by a model's digest
 	Damaged    map[string]bool               // digests of models with a damaged blob
 	// Files are the models that a llama-server lists by the names of files which this node put into its folder. A Model without a name is not to be
@@ -94,6 +95,7 @@ func (m *Models) watch(ctx context.Context) {
 			}
 		}
 		again := lookEvery
+		m.noteDeletions() // before the leader replaces them
 		if _, isOllama := m.deps.EngineModels(); isOllama {
 			// Names that a crash left over are deleted before anything is installed under them; later those that an engine left when it died.
 			if err := m.install.Clean(ctx, !cleaned); err != nil {
@@ -103,7 +105,9 @@ func (m *Models) watch(ctx context.Context) {
 				cleaned = true
 				close(m.clean)
 			}
-			if m.stock.Look(ctx) {
+			complete := m.stock.Look(ctx)
+			m.noteDeletions() // the folder may be known only now
+			if complete {
 				retry = lookAgain
 			} else { // each try may have the engine push all its models
 				again, retry = min(again, retry), min(2*retry, lookEvery)
@@ -233,9 +237,9 @@ func (m *Models) tellNow() {
 		held.Blobs[d] = b
 	}
 	left := m.left()
-	files, way := m.files(), m.way.now()
+	files, way, deletions := m.files(), m.way.now(), m.inventory.deletions()
 	m.mu.Lock()
-	told := Told{Footprints: held.Footprints, Damaged: held.Damaged, Files: files}
+	told := Told{Footprints: held.Footprints, Damaged: held.Damaged, Files: files, Deletions: deletions}
 	told.Contained, told.NoCopies = way.apart && way.local, way.obstacle
 	told.Blobs = slices.SortedFunc(maps.Values(held.Blobs), func(a, b cluster.Blob) int { return cmp.Compare(a.Digest, b.Digest) })
 	for of, j := range m.jobs {

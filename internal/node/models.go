@@ -108,6 +108,7 @@ func (n *Node) engineChanged() {
 func (n *Node) describeModels(self *cluster.Node) {
 	told := n.models.Told()
 	self.Blobs, self.Fetches, self.Preload = told.Blobs, told.Fetches, n.models.Preload()
+	self.Deletions = told.Deletions
 	if self.Engine != nil {
 		self.Engine.Contained, self.Engine.NoCopies = told.Contained, told.NoCopies
 	}

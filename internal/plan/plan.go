@@ -127,6 +127,7 @@ func (p *Planner) compare(steps *executor, seen *history) {
 	in.Running = steps.running()
 	done, failed := steps.ended(now)
 	in.Running, in.Failed = append(in.Running, done...), failed
+	p.forgetAbandoned(steps.ctx, in)
 	actions := placement.Plan(cfg, in)
 	seen.noteCopies(in, actions)
 	needed := map[need]time.Time{}
@@ -137,7 +138,7 @@ func (p *Planner) compare(steps *executor, seen *history) {
 			first = now
 		}
 		needed[key] = first
-		if a.Kind == placement.Fetch {
+		if a.Repairs() {
 			c := seen.copies[cluster.CanonicalModel(a.Name)]
 			awaited := unknown && now.Sub(seen.since) < cfg.RepairAfter || c != nil && !c.lost.IsZero() && now.Sub(c.lost) < cfg.RepairAfter
 			if awaited {
@@ -158,12 +159,12 @@ type copies struct {
 	lost    time.Time // since when there have been too few of them; zero: there are enough
 }
 
-// noteCopies notes since when replicas are gone from nodes that are there. Perhaps somebody deleted them, and does not want them back at once.
+// noteCopies notes since when replicas are gone from nodes that are there. Perhaps their disk is mounted again soon.
 // Replicas on nodes that are away have been waited for already when placement plans others in their place. A model that is newly wanted has lost none.
 func (h *history) noteCopies(in placement.Input, actions []placement.Action) {
 	short := map[string]bool{}
 	for _, a := range actions {
-		if _, damaged := in.View.Node(a.Node).Model(cluster.CanonicalModel(a.Name)); a.Kind == placement.Fetch && !damaged {
+		if _, damaged := in.View.Node(a.Node).Model(cluster.CanonicalModel(a.Name)); a.Repairs() && !damaged {
 			short[cluster.CanonicalModel(a.Name)] = true
 		}
 	}

@@ -50,6 +50,9 @@ func boundEngine(e *cluster.EngineState, models int) {
 
 // sameHoldings reports whether a node has the same engines with the same models in two entries.
 func sameHoldings(a, b *cluster.Node) bool {
+	if !slices.Equal(a.Deletions, b.Deletions) {
+		return false
+	}
 	return sameModels(a.Models, b.Models) && slices.EqualFunc(a.OtherEngines, b.OtherEngines, func(a, b cluster.EngineState) bool {
 		return a.Engine.Name == b.Engine.Name && sameModels(a.Models, b.Models)
 	})

@@ -112,6 +112,7 @@ func (b *Builder) parse(id cluster.NodeID, data []byte) (told cluster.Node, ok b
 	boundEngines(&told)
 	told.Blobs = told.Blobs[:min(len(told.Blobs), maxModels)]
 	told.Fetches = told.Fetches[:min(len(told.Fetches), maxModels)]
+	told.Deletions = told.Deletions[:min(len(told.Deletions), maxModels)]
 	told.Preload = told.Preload[:min(len(told.Preload), maxModels)]
 	told.Demand = told.Demand[:min(len(told.Demand), maxModels)]
 	told.P2PAddrs = told.P2PAddrs[:min(len(told.P2PAddrs), MaxAddrs)]

@@ -98,6 +98,12 @@ var faults = map[cluster.FaultClass]func(w *world, r *rand.Rand, victims []*clus
 		}
 		w.pass(20 * time.Minute)
 	},
+	cluster.ReplicaVanished: func(w *world, r *rand.Rand, v []*cluster.Node) {
+		for _, n := range w.nodes {
+			n.Models = n.Models[1:]
+		}
+		v[0].Deletions = []cluster.Deletion{{Name: "shared:latest", Kind: cluster.InDoubt}}
+	},
 	cluster.PromptCut: func(w *world, r *rand.Rand, v []*cluster.Node) {
 		for _, n := range v[:1+r.IntN(3)] { // each has its own clients
 			symptom(n, cluster.PromptCut, "shared")
@@ -155,7 +161,7 @@ func TestEachFaultIsOneIncidentOfItsClass(t *testing.T) {
 			}
 			var open []cluster.Incident
 			for _, i := range w.book.list() {
-				if i.Severity != cluster.Notice {
+				if i.Severity != cluster.Notice || i.Class == cluster.ReplicaVanished {
 					open = append(open, i)
 				}
 			}

@@ -61,7 +61,7 @@ func find(f Facts) []*finding {
 		return nil
 	}
 	away := f.away()
-	found := slices.Concat(away, f.copies(away), f.quorum(away), f.overload(away), f.slow())
+	found := slices.Concat(away, f.copies(away), f.vanished(), f.quorum(away), f.overload(away), f.slow())
 	for _, n := range f.View.Nodes {
 		if n.Condition != cluster.Dead && len(found) < maxFound {
 			found = slices.Concat(found, f.symptoms(n), f.addedEngines(n))

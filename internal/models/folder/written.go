@@ -16,3 +16,10 @@ func (f *Folder) WrittenAt(name manifest.Name, listed time.Time) bool {
 	file := filepath.Join(f.dir, "manifests", name.Host, name.Namespace, name.Model, name.Tag)
 	return has(os.Stat(link)) || has(os.Lstat(link)) || has(os.Stat(file))
 }
+
+// HasName reports whether the folder at dir has a file or a link for a name, whatever its content.
+func HasName(dir string, name manifest.Name) bool {
+	_, noLink := os.Lstat(linkPath(dir, name))
+	_, noFile := os.Lstat(filepath.Join(dir, "manifests", name.Host, name.Namespace, name.Model, name.Tag))
+	return noLink == nil || noFile == nil
+}

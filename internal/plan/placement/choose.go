@@ -141,6 +141,11 @@ type candidate struct {
 // every node with another digest of the name is added: its replica is replaced and not removed.
 func (p *planner) choose(key string, w cluster.Wanted) (chosen, all []*candidate) {
 	all = p.candidates(key, w)
+	return pick(all, w), all
+}
+
+// pick is choose for nodes that are rated already.
+func pick(all []*candidate, w cluster.Wanted) (chosen []*candidate) {
 	var able []*candidate
 	for _, c := range all {
 		if c.refusal == "" {
@@ -150,7 +155,7 @@ func (p *planner) choose(key string, w cluster.Wanted) (chosen, all []*candidate
 	var rank ranking
 	if w.Replicas == cluster.EveryNode {
 		slices.SortFunc(able, rank.compare)
-		return able, all
+		return able
 	}
 	for want := min(len(able), minReplicas(w)); len(chosen) < want; {
 		best := slices.MinFunc(able, rank.compare)
@@ -165,7 +170,7 @@ func (p *planner) choose(key string, w cluster.Wanted) (chosen, all []*candidate
 			}
 		}
 	}
-	return chosen, all
+	return chosen
 }
 
 func (p *planner) candidates(key string, w cluster.Wanted) []*candidate {

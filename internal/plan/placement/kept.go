@@ -34,6 +34,8 @@ func Kept(cfg Config, in Input, w cluster.Wanted) (kept []Leftover) {
 		}
 		if why, removable := whyKept(r, w, ollamaKeepsOne); why != "" {
 			kept = append(kept, Leftover{Node: r.Node, Why: why, Removable: removable})
+		} else if coversNights(c, chosen) {
+			kept = append(kept, Leftover{Node: r.Node, Why: "the other nodes with the model are not always on", Removable: true})
 		}
 	}
 	return kept
@@ -67,7 +69,7 @@ func Without(cfg Config, in Input, w cluster.Wanted, id cluster.NodeID) (change 
 		switch {
 		case c.node.ID == id && c.excluded:
 			return nil, true
-		case c.node.ID == id, c.refusal != "":
+		case c.node.ID == id, c.refusal != "", !inService(c.node) && c.node.Condition != cluster.Dead:
 		case c.holding == holdsModel, c.holding == fetchesModel, c.required:
 			remaining++
 		}

@@ -99,12 +99,12 @@ func TestReplicasOfAnUnreachableNodeCountForAWhile(t *testing.T) {
 		{"asleep since yesterday", node("b", with(right), away(40*time.Hour), func(n *cluster.Node) { n.Asleep = true }), 0, nil, 48 * time.Hour},
 		{"it is being stopped", node("b", with(right), leaving), 0, nil, 48 * time.Hour},
 		{"it was stopped this evening", node("b", with(right), leaving, away(12*time.Hour)), 0, nil, 48 * time.Hour},
-		{"it was stopped yesterday", node("b", with(right), leaving, away(24*time.Hour)), 0, copied, 48 * time.Hour},
+		{"it was stopped a month ago", node("b", with(right), leaving, away(30*24*time.Hour)), 0, copied, 48 * time.Hour},
 		{"a laptop is closed for the night", node("b", with(right), portable, away(12*time.Hour)), 0, nil, 48 * time.Hour},
-		{"a laptop is closed for longer", node("b", with(right), portable, away(24*time.Hour)), 0, copied, 48 * time.Hour},
+		{"a laptop is closed for longer", node("b", with(right), portable, away(30*24*time.Hour)), 0, copied, 48 * time.Hour},
 		{"the leader is new", node("b", with(right), away(time.Hour)), 0, nil, 9 * time.Minute},
 		{"the leader has not heard it since it leads", node("b", with(right), func(n *cluster.Node) { n.Condition = cluster.Dead }), 0, copied, 10 * time.Minute},
-		{"an operator drains it", node("b", with(right), state(cluster.Draining)), 0, []string{"fetch c M"}, 48 * time.Hour},
+		{"an operator drains it", node("b", with(right), state(cluster.Draining)), 0, nil, 48 * time.Hour},
 		{"its engine is down", node("b", with(right), engine(cluster.EngineDown)), 9 * time.Minute, nil, 48 * time.Hour},
 		{"its engine stays down", node("b", with(right), engine(cluster.EngineDown)), 10 * time.Minute, []string{"fetch c M"}, 48 * time.Hour},
 		{"its engine was down", node("b", with(right)), 10 * time.Minute, nil, 48 * time.Hour},
@@ -297,8 +297,8 @@ func TestTheCopyOfASleeperDoesNotCountForEver(t *testing.T) {
 			n.Condition, n.Asleep, n.LastSeen = cluster.Dead, true, now.AddDate(0, 0, -days)
 		}
 	}
-	expect(t, input(want(2), node("a", with(right)), node("b", with(right), asleep(6)), node("c")))
-	expect(t, input(want(2), node("a", with(right)), node("b", with(right), asleep(8)), node("c")), "fetch c M")
-	expect(t, input(want(2), node("a", with(right)), node("b", with(right), asleep(8)), node("c", with(right))))
+	expect(t, input(want(2), node("a", with(right)), node("b", with(right), asleep(29)), node("c")))
+	expect(t, input(want(2), node("a", with(right)), node("b", with(right), asleep(31)), node("c")), "fetch c M")
+	expect(t, input(want(2), node("a", with(right)), node("b", with(right), asleep(31)), node("c", with(right))))
 	expect(t, input(want(1), node("a"), node("b", with(right), asleep(365)))) // the next prompt tries to wake it
 }

@@ -24,21 +24,35 @@ func (p *planner) goneTooLong(n *cluster.Node) bool {
 		if since.Before(p.in.Since) { // the node may have been back while another node led
 			since = p.in.Since
 		}
-		if wait > 0 && (n.Leaving || n.Portable) {
+		if wait > 0 && (n.Away() || n.Portable) {
 			wait = max(wait, usualAbsence)
 		}
 	}
 	return gone && (wait <= 0 || p.in.Now.Sub(since) >= wait)
 }
 
-// usualSleep is how long a silent machine is trusted to be only asleep.
-const usualSleep = 7 * 24 * time.Hour
+// longestAbsence covers a holiday. A machine that is away for longer may be broken, and nobody notices while others have its models.
+const longestAbsence = 30 * 24 * time.Hour
 
-// sleptTooLong reports whether a sleeper's replica no longer counts. A broken machine looks asleep until a prompt needs it, and none
-// may need it while another machine has the model.
-func (p *planner) sleptTooLong(n *cluster.Node, digest string) bool {
-	silent := p.in.Now.Sub(cmp.Or(n.LastSeen, p.in.Since))
-	return n.Asleep && len(p.digest(digest).holders) > 0 && silent >= max(usualSleep, p.cfg.RepairAfter)
+// countsWhileOut reports whether the replica on a dead or drained node still counts.
+func (p *planner) countsWhileOut(n *cluster.Node, key, digest string) bool {
+	served := slices.ContainsFunc(p.in.View.Replicas(key), func(r cluster.Replica) bool {
+		return r.Node.Condition != cluster.Dead && inService(r.Node) && !p.goneTooLong(r.Node) && r.Is(digest) && !r.Model.Damaged
+	})
+	waits := p.cfg.RepairAfter > 0 || n.Asleep && !p.in.Awake
+	switch {
+	case n.Condition != cluster.Dead:
+		return waits && served && n.State != cluster.Removed
+	case waits && served && (n.Away() || n.Portable):
+		return p.in.Now.Sub(cmp.Or(n.LastSeen, p.in.Since)) < max(longestAbsence, p.cfg.RepairAfter)
+	}
+	return !p.goneTooLong(n)
+}
+
+// coversNights reports whether a node stays on, and none of the chosen ones does. Its replica would be copied again in each long absence.
+func coversNights(c *candidate, chosen []*candidate) bool {
+	staysOn := func(c *candidate) bool { return !c.node.Intermittent }
+	return c.holding == holdsModel && !c.excluded && staysOn(c) && !slices.ContainsFunc(chosen, staysOn)
 }
 
 func isOllama(n *cluster.Node) bool { return n.Engine.Can().Stores }

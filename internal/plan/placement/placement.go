@@ -13,7 +13,8 @@
 //     Ollama's replica is removed only if another Ollama keeps one: the model cannot be restored from its weights.
 //   - Memory and disk limit which nodes get a replica, not which nodes keep one. An existing replica is assumed to
 //     run: its engine may have memory that nobody reports. A node that a person names is never refused for memory.
-//   - A new replica goes where the model runs fastest. No replica moves because a faster node has come.
+//   - A new replica goes where the model runs fastest. A replica moves only if it is in use, and a much faster node has come.
+//   - A replica that its owner has deleted is not replaced, and makes no other one a surplus.
 //   - The variant of a model for another runner counts as a replica. It is not replaced, and is never a surplus.
 //   - A drained node gets nothing new and keeps its replicas. A node that its owner reserves gets nothing new.
 //   - Models that were not placed through the cluster are left alone.
@@ -58,8 +59,8 @@ type Action struct {
 type Config struct {
 	Reserve int64 // bytes of disk that stay free
 	Context int   // tokens of context that must fit into memory with the model; 0: 4096
-	// RepairAfter is how long the replicas of an unreachable node still count. If the node announced that it stops, or its
-	// machine has a battery, they count for at least a day. 0: they stop counting as soon as the node is dead.
+	// RepairAfter is how long the replicas of an unreachable node still count. If its absence is expected, they count
+	// for at least a day. 0: they stop counting as soon as the node is dead.
 	RepairAfter time.Duration
 }
 
@@ -85,6 +86,8 @@ type Input struct {
 	Anyway cluster.NodeID
 	// Runner is the cluster.Model.Runner of the model for Choose, which no node may hold yet; "" if unknown.
 	Runner string
+	// Anew says that a person asks for replicas now, so nodes whose owners have deleted the model may get it again.
+	Anew bool
 	// Awake is as in cluster.Wish.
 	Awake bool
 	// Down is since when the engine of each node has not been ready. The replicas there count as long as those of an
@@ -114,6 +117,7 @@ func Plan(cfg Config, in Input) []Action {
 		p.replicate(key, in.State.Models[key])
 	}
 	for _, key := range keys {
+		p.followHardware(key, in.State.Models[key])
 		p.preload(key, in.State.Models[key])
 	}
 	return p.plan

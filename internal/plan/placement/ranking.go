@@ -60,6 +60,7 @@ func (p *planner) keepScore(r *cluster.Replica) []int64 {
 	return []int64{
 		toInt(!r.Model.Placed), // a person's copy stays in any case
 		speed(n, need),
+		toInt(!n.Intermittent),
 		ratio(total, need),
 		toInt(n.DiskFree == 0 || n.DiskFree > p.cfg.Reserve),
 		toInt(r.Loaded != nil),
@@ -71,8 +72,10 @@ func (p *planner) keepScore(r *cluster.Replica) []int64 {
 // fetchScore rates a node that lacks the model: which one should fetch it. Figures that change all the time are rounded, or come last.
 func (p *planner) fetchScore(n *cluster.Node, digest string) []int64 {
 	need, free := p.memoryNeeded(digest), memoryOf(n).Free
+	allAway := p.digest(digest).listed && len(p.digest(digest).holders) == 0
 	return []int64{
 		toInt(p.memoryRefusal(n, digest) == ""), // a named node may have too little
+		toInt(allAway && !n.Intermittent),
 		speed(n, need),
 		ratio(free, need),
 		ratio(n.DiskFree, p.diskNeeded(digest)),

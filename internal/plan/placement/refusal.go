@@ -31,8 +31,9 @@ func exclusion(n *cluster.Node, w cluster.Wanted) string {
 // refusal says why a node that may hold the model cannot; "" if it can.
 func (p *planner) refusal(key string, w cluster.Wanted, c *candidate) string {
 	n, hasReplica := c.node, c.holding == holdsModel || c.holding == fetchesModel
+	deletion := n.Deletion(key).Kind
 	switch {
-	case n.Condition == cluster.Dead && c.holding == holdsModel && !p.goneTooLong(n) && !p.sleptTooLong(n, w.Digest):
+	case (n.Condition == cluster.Dead || !inService(n)) && c.holding == holdsModel && p.countsWhileOut(n, key, w.Digest):
 		return "" // its replica still counts
 	case n.Asleep:
 		return "is asleep"
@@ -52,6 +53,8 @@ func (p *planner) refusal(key string, w cluster.Wanted, c *candidate) string {
 		return "its engine is " + cmp.Or(string(n.Engine.Condition), "not ready")
 	case hasReplica:
 		return ""
+	case !p.in.Anew && (deletion == cluster.ByOwner || deletion == cluster.InDoubt):
+		return "the model was deleted on this node: pull it again to get it back"
 	case c.replica != nil && (!c.replica.Model.Placed || c.replica.Model.Made) && c.replica.Model.Of() != w.Digest && n.ID != p.in.Asked:
 		return fmt.Sprintf("has a different model with that name, which a user added (%.12s)", c.replica.Model.Of())
 	case c.replica != nil && p.mayBeVariant(c.replica.Model, w) && n.ID != p.in.Asked:

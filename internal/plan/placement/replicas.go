@@ -30,8 +30,20 @@ func (p *planner) replicate(key string, w cluster.Wanted) {
 		return
 	}
 	chosen, all := p.choose(key, w)
-	p.fetchMissing(key, w, chosen, all)
+	p.fetchMissing(key, w, p.withoutDeleted(key, w, chosen), all)
 	p.removeSurplus(key, w, chosen, all)
+}
+
+// withoutDeleted leaves out the chosen nodes that would only make up for replicas which their owners have deleted.
+func (p *planner) withoutDeleted(key string, w cluster.Wanted, chosen []*candidate) []*candidate {
+	deleted := p.in.View.DeletedByOwners(key, w)
+	switch {
+	case deleted > 0 && len(p.in.View.Replicas(key)) == 0:
+		return nil
+	case deleted == 0 || w.Replicas == cluster.EveryNode:
+		return chosen
+	}
+	return chosen[:min(len(chosen), max(1, minReplicas(w)-deleted))]
 }
 
 // isComplete reports whether a model has exactly the wanted replicas. This is nearly always so, and saves rating all nodes.
@@ -107,7 +119,7 @@ func (p *planner) removeSurplus(key string, w cluster.Wanted, chosen, all []*can
 	var rank ranking
 	ollamaKeepsOne := false
 	for _, c := range chosen {
-		if c.holding != holdsModel || !isReady(c.node) {
+		if c.holding != holdsModel || !isReady(c.node) || !inService(c.node) {
 			return
 		}
 		ollamaKeepsOne = ollamaKeepsOne || isOllama(c.node)
@@ -125,6 +137,10 @@ func (p *planner) removeSurplus(key string, w cluster.Wanted, chosen, all []*can
 		case w.Replicas == cluster.EveryNode && !c.excluded, !p.isRemovable(key, c), slices.Contains(chosen, c):
 			continue
 		case isOllama(c.node) && !ollamaKeepsOne: // a llama-server's weights do not replace the whole model
+			continue
+		case coversNights(c, chosen):
+			continue
+		case !c.excluded && !c.available && p.muchFaster(c.node, chosen, w.Digest): // it would be copied again after the game
 			continue
 		case agreed == 0: // only variants would remain
 			continue

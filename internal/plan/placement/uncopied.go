@@ -5,7 +5,7 @@ import "slices"
 // Uncopied returns the models that need another copy, although the leader makes none. Usually there are none.
 func Uncopied(cfg Config, in Input) (models []string) {
 	for _, a := range Plan(cfg, in) {
-		if a.Kind == Fetch && !slices.Contains(models, a.Name) {
+		if a.Repairs() && !slices.Contains(models, a.Name) {
 			models = append(models, a.Name)
 		}
 	}

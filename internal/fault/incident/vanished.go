@@ -1,0 +1,34 @@
+package incident
+
+import (
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// vanished returns a notice for the replicas that were either deleted or lost, until other nodes have made up for them.
+func (f Facts) vanished() []*finding {
+	gone := newFinding(cluster.ReplicaVanished, "", nil)
+	for _, n := range f.View.Nodes {
+		for _, d := range n.Deletions {
+			w, known := f.Wanted[d.Name]
+			tooFew := known && w.Deleted == nil && len(f.View.Replicas(d.Name)) < w.Replicas.Of(len(f.View.Nodes))
+			if d.Kind == cluster.InDoubt && tooFew && !slices.Contains(gone.Models, d.Name) {
+				gone.Models = append(gone.Models, d.Name)
+				gone.evidence = append(gone.evidence, n.Name+" no longer has "+short(d.Name))
+			}
+		}
+	}
+	if len(gone.Models) == 0 {
+		return nil
+	}
+	return []*finding{gone}
+}
+
+// deletedOnPurpose reports whether the owner of a node has, or may have, deleted the model.
+func (f Facts) deletedOnPurpose(key string) bool {
+	return slices.ContainsFunc(f.View.Nodes, func(n *cluster.Node) bool {
+		kind := n.Deletion(key).Kind
+		return kind == cluster.ByOwner || kind == cluster.InDoubt
+	})
+}

@@ -1,0 +1,76 @@
+package models
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestAnOwnersDeletionOutlivesARestartAndEndsWithAPull(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		all := g.start()
+		a, b, m := all[0], all[1], g.publish("m", some(1000, 1), some(100, 2))
+		a.runPlan()
+		if err := a.pull("m", 2); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		b.engineDoesDelete("m")
+		b.EngineChanged()
+		time.Sleep(time.Minute)
+		b.stop()
+		g.open(b)
+		time.Sleep(time.Minute)
+		if _, back := b.heldHere("m:latest"); back || a.has("m", m) != nil {
+			t.Fatalf("back on b: %v; on a: %v", back, a.has("m", m))
+		}
+		if err := errors.Join(a.pull("m", 2), b.has("m", m)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		for _, n := range all {
+			n.engineDoesDelete("m")
+			n.EngineChanged()
+		}
+		time.Sleep(time.Minute)
+		if _, wanted := g.agreed().WantedModel("m"); wanted {
+			t.Error("the model is still wanted after its last replica was deleted")
+		}
+	})
+}
+
+func TestADeletionIsToldFromALoss(t *testing.T) {
+	m, other := listedCopy{Name: "m:latest"}, listedCopy{Name: "other:latest"}
+	store := func(sub string) string {
+		dir := t.TempDir()
+		if err := os.MkdirAll(filepath.Join(dir, sub), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		return dir
+	}
+	dir, named := store("blobs"), store("manifests/registry.ollama.ai/library/m/latest")
+	one, two := map[string]listedCopy{"m": m}, map[string]listedCopy{"m": m, "other": other}
+	rest, blobs := map[string]listedCopy{"other": other}, statBlobs(dir)
+	for name, c := range map[string]struct {
+		before *inventory
+		now    map[string]listedCopy
+		want   cluster.DeletionKind
+	}{
+		"one of two":            {&inventory{Held: two}, rest, cluster.ByOwner},
+		"the only one":          {&inventory{Held: one, Folder: dir, blobs: blobs, watched: true}, nil, cluster.ByOwner},
+		"all at once":           {&inventory{Held: two, Folder: dir, blobs: blobs, watched: true}, nil, cluster.InDoubt},
+		"an unreadable folder":  {&inventory{Held: one, watched: true}, nil, cluster.InDoubt},
+		"an unmounted disk":     {&inventory{Held: one, Folder: store("blobs"), blobs: blobs, watched: true}, nil, ""},
+		"empty after a restart": {&inventory{Held: two}, nil, ""},
+		"a corrupted manifest":  {&inventory{Held: two, Folder: named}, rest, ""},
+	} {
+		if got := c.before.whyGone(m, c.now); got != c.want {
+			t.Errorf("%s: %q, want %q", name, got, c.want)
+		}
+	}
+}
