@@ -240,6 +240,7 @@ func TestANeighbourWakesAMachineThatItsSystemPutToSleep(t *testing.T) {
 	if code, text := ask(t, "POST", far.url+"/api/show", `{"model":"tower","verbose":true}`); code != 200 {
 		t.Errorf("show: %d %s", code, text)
 	}
+	wakesFor(t, far, "tower", "tower")
 	for _, m := range c.members {
 		hasNoIncident(t, m)
 	}

@@ -44,6 +44,10 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 			return nil
 		}
 		err = j.serve()
+		described = err != nil && g.describeAsleep(x, j.req) // its node has only just fallen asleep
+		if described {
+			return nil
+		}
 	}
 	return j.explainFallback(err)
 }

@@ -165,7 +165,7 @@ type Deps struct {
 	// Cut is told of each prompt that an engine has cut because no machine had room for it: its CanonicalModel, about how many tokens
 	// it has, and the context. It may be nil.
 	Cut func(model string, tokens, context int)
-	// Scratch is a folder for files that last as long as a request.
+	// Scratch is a folder for files that may be lost.
 	Scratch string
 	// Stopping tells whether the node is shutting down and takes no new requests.
 	Stopping func() bool

@@ -5,51 +5,80 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
+	"maps"
 	"net/http"
+	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/gateway/catalog"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
+	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
 // Chat UIs call /api/show for every listed model, which should wake no machine. The View lacks a model's template, system prompt
-// and parameters, so the gateway caches the engine's own response while the machine is awake.
+// and parameters, so the gateway caches the engine's own response while the machine is awake. A file keeps the cache over a restart.
 
 const (
-	cacheShowsEvery = 5 * time.Second
-	showTimeout     = 30 * time.Second
-	maxCachedShow   = 1 << 20 // bytes
+	showsRest     = 5 * time.Second // at least, between two refreshes
+	showsFile     = "shows.json"
+	showTimeout   = 30 * time.Second
+	maxCachedShow = 1 << 20 // bytes
 )
 
 // showCache has responses of /api/show, and nil where an engine gave no usable one. A stored map never changes.
 type showCache map[showKey][]byte
 
 // showKey is what a response of /api/show depends on.
-type showKey struct {
-	engine                cluster.EngineID
-	version, name, digest string
-	modified              int64
-}
+type showKey string
 
 func showKeyOf(t cluster.Target, m cluster.Model) showKey {
-	return showKey{t.ID(), t.Engine.Version, m.Name, m.Digest, m.ModifiedAt.UnixNano()}
+	return showKey(fmt.Sprintf("%v %s %s %s %d", t.ID(), t.Engine.Version, m.Name, m.Digest, m.ModifiedAt.UnixNano()))
 }
 
-// CacheShows caches the descriptions of the models on other nodes that may sleep, until ctx ends.
-func (g *Gateway) CacheShows(ctx context.Context) {
-	periodic.Every(ctx, cacheShowsEvery, func() { g.refreshShows(ctx) })
+// CacheShows caches the descriptions of the models on other nodes that may sleep, until ctx ends. Changed signals a new View.
+func (g *Gateway) CacheShows(ctx context.Context, changed <-chan struct{}) {
+	file, stored := filepath.Join(g.deps.Scratch, showsFile), showCache{}
+	if err := atomicfile.ReadJSON(file, &stored); err != nil {
+		g.deps.Log.Warn("cannot read the cached model descriptions", "err", err)
+	}
+	g.shows.Store(&stored)
+	var retry <-chan time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		case <-retry:
+		}
+		before := *g.shows.Load()
+		complete := g.refreshShows(ctx)
+		if !complete {
+			retry = time.After(showsRest)
+		}
+		if now := *g.shows.Load(); !maps.EqualFunc(before, now, bytes.Equal) {
+			if err := atomicfile.WriteJSON(file, now); err != nil {
+				g.deps.Log.Warn("cannot save the cached model descriptions", "err", err)
+			}
+		}
+		periodic.Sleep(ctx, showsRest)
+	}
 }
 
 // refreshShows asks once for each model, because a request keeps a machine awake. After an engine's error, it asks again
-// only when the engine has been away.
-func (g *Gateway) refreshShows(ctx context.Context) {
-	self, before, next := g.deps.View().Self, *g.shows.Load(), showCache{}
-	for _, t := range g.targets(func(t cluster.Target) bool { return t.Node.Sleep != nil && t.Node.ID != self }) {
+// only when the engine has been away. It returns false if an engine has not responded.
+func (g *Gateway) refreshShows(ctx context.Context) (complete bool) {
+	v, before, next := g.deps.View(), *g.shows.Load(), showCache{}
+	if len(v.Nodes) < 2 { // just after a start, the members may not be known
+		return true
+	}
+	complete = true
+	for _, t := range g.targets(func(t cluster.Target) bool { return t.Node.Sleep != nil && t.Node.ID != v.Self }) {
 		if t.Engine == nil || !t.Engine.Has("/api/show") || t.IsReserve() {
 			continue
 		}
@@ -62,6 +91,7 @@ func (g *Gateway) refreshShows(ctx context.Context) {
 			body, asked := before[key]
 			if responds && !asked {
 				body, responds = g.fetchShow(ctx, t, cmp.Or(m.Called, m.Name))
+				complete = complete && responds
 			}
 			if responds || body != nil {
 				next[key] = body
@@ -69,6 +99,7 @@ func (g *Gateway) refreshShows(ctx context.Context) {
 		}
 	}
 	g.shows.Store(&next)
+	return complete
 }
 
 // fetchShow returns an engine's description of a model, or nil, and whether the engine has responded.
@@ -92,7 +123,7 @@ func (g *Gateway) fetchShow(ctx context.Context, t cluster.Target, model string)
 	return body, true
 }
 
-// describeAsleep answers a request for the description of a model that only sleeping nodes have, and reports whether it could.
+// describeAsleep answers a request for the description of a listed model that only absent nodes have, and reports whether it could.
 func (g *Gateway) describeAsleep(x *exchange, req *request) bool {
 	inV1 := req.route.path == "/v1/models/{model}"
 	if !inV1 && !isPlainShow(req) {
@@ -104,11 +135,14 @@ func (g *Gateway) describeAsleep(x *exchange, req *request) bool {
 		return false
 	}
 	for _, r := range holders {
-		listed := r.Node.Wakeable() && r.Node.State == cluster.Active
+		listed := g.outagesNow().StillListed(r.Target, time.Now())
 		if !listed || r.Engine == nil || meant.Fit(r, &req.Request) != cluster.Shares {
 			continue
 		}
 		body := slices.Clone((*g.shows.Load())[showKeyOf(r.Target, r.Model)])
+		if body == nil && !inV1 && r.Model.Tags != nil {
+			body = catalog.ShowFromTags(r)
+		}
 		usable := catalog.UsableContext(slices.Values(holders))
 		switch {
 		case inV1 && r.Model.V1 != nil: // Ollama repeats the name as it was asked
@@ -125,7 +159,7 @@ func (g *Gateway) describeAsleep(x *exchange, req *request) bool {
 	return false
 }
 
-// isPlainShow reports whether a request to /api/show only names a model. Ollama's CLI sends the other fields too, but empty.
+// isPlainShow reports whether a request to /api/show overrides nothing of the model. Ollama's CLI sends the other fields too, but empty.
 func isPlainShow(req *request) bool {
 	if req.Path != "/api/show" || len(req.text) > freeBody {
 		return false
@@ -138,5 +172,5 @@ func isPlainShow(req *request) bool {
 	decoder := json.NewDecoder(bytes.NewReader(req.text))
 	decoder.DisallowUnknownFields()
 	err := decoder.Decode(&fields)
-	return err == nil && !fields.Verbose && fields.System+fields.Template == ""
+	return err == nil && fields.System+fields.Template == ""
 }

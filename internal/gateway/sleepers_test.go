@@ -22,20 +22,20 @@ func besideSleeper(t *testing.T, answer func() (*http.Response, error)) (*holder
 	return h, b
 }
 
-func TestASleepersModelIsDescribedExactlyOrItsNodeIsWoken(t *testing.T) {
+func TestASleepersModelIsDescribedWithoutWakingIt(t *testing.T) {
 	for name, c := range map[string]struct {
 		body   string
 		change func(*cluster.Node)
-		want   string // "": the node is woken
+		want   string // a part of the response; "": status 503
 	}{
 		"a chat UI":        {want: pirate},
 		"Ollama's CLI":     {body: `{"model":"","system":"","template":"","verbose":false,"options":null,"name":"m"}`, want: pirate},
-		"verbose":          {body: `{"model":"m","verbose":true}`},
+		"verbose":          {body: `{"model":"m","verbose":true}`, want: pirate},
 		"a system prompt":  {body: `{"model":"m","system":"x"}`},
 		"options":          {body: `{"model":"m","options":{"seed":1}}`},
 		"another field":    {body: `{"model":"m","all_manifests":true}`},
-		"a changed model":  {change: func(n *cluster.Node) { n.Models[0].Digest = "3" }},
-		"a changed engine": {change: func(n *cluster.Node) { n.Engine.Version = "9" }},
+		"a changed model":  {change: func(n *cluster.Node) { n.Models[0].Digest = "3" }, want: "until b is back"},
+		"a changed engine": {change: func(n *cluster.Node) { n.Engine.Version = "9" }, want: "until b is back"},
 		"a smaller window": {
 			change: func(n *cluster.Node) { n.Models[0].MaxContext = 16384 },
 			want:   strings.Replace(pirate, "32768", "16384", 1),
@@ -52,7 +52,7 @@ func TestASleepersModelIsDescribedExactlyOrItsNodeIsWoken(t *testing.T) {
 				h.g.deps.View = func() *cluster.View { return v }
 				h.g.refreshShows(t.Context())
 				w := do(h, "POST", "/api/show", cmp.Or(c.body, `{"model":"m"}`), "X-Deadline", "5s")
-				if woken := len(h.woken) > 0; woken != (c.want == "") || !woken && w.Body.String() != c.want {
+				if len(h.woken) > 0 || (w.Code == 503) != (c.want == "") || !strings.Contains(w.Body.String(), c.want) {
 					t.Errorf("woke %v: %d %s", h.woken, w.Code, w.Body)
 				}
 			})
@@ -81,7 +81,7 @@ func TestOnlyASleeperIsAskedForDescriptionsAndOnlyUntilItResponds(t *testing.T) 
 				}
 				return respond(status, pirate), nil
 			})
-			go h.g.CacheShows(t.Context())
+			cacheShows(t, h, t.TempDir())
 			time.Sleep(time.Hour)
 			synctest.Wait()
 			if h.who() != "bb" {
@@ -89,4 +89,25 @@ func TestOnlyASleeperIsAskedForDescriptionsAndOnlyUntilItResponds(t *testing.T) 
 			}
 		})
 	}
+}
+
+func cacheShows(t *testing.T, h *holders, dir string) {
+	h.g.deps.Scratch = dir
+	changed := make(chan struct{})
+	go h.g.CacheShows(t.Context(), changed)
+	changed <- struct{}{}
+	synctest.Wait()
+}
+
+func TestASleepersDescriptionOutlivesARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, b := besideSleeper(t, func() (*http.Response, error) { return respond(200, pirate), nil })
+		dir := t.TempDir()
+		cacheShows(t, h, dir)
+		h = newHolders(t, withoutEngine("a"), nodeAsleep(b))
+		cacheShows(t, h, dir)
+		if w := do(h, "POST", "/api/show", `{"model":"m"}`); len(h.woken) > 0 || w.Body.String() != pirate {
+			t.Errorf("woke %v: %d %s", h.woken, w.Code, w.Body)
+		}
+	})
 }

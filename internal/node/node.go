@@ -152,6 +152,8 @@ type Node struct {
 	hurried  context.Context // ends when Hurry is called
 	hurry    context.CancelFunc
 	handlers sync.WaitGroup // short work that must end before Run returns
+
+	viewChanged chan struct{} // for Gateway.CacheShows
 }
 
 // Open takes the node's data directory and its ports, and finds its cluster: it comes back to the
@@ -322,8 +324,9 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 		group.Go(func() error { return run(ctx) })
 	}
 	for _, run := range []func(context.Context){
-		n.presence.Run, n.waker.Run, n.sleeper.Run, n.reserves.Run, n.local.Run, n.ledgers.Run, n.front.CacheShows,
+		n.presence.Run, n.waker.Run, n.sleeper.Run, n.reserves.Run, n.local.Run, n.ledgers.Run,
 		n.keepPace, n.runRounds,
+		func(ctx context.Context) { n.front.CacheShows(ctx, n.viewChanged) },
 		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.front.Run, n.runSplit,
 		n.keepAvailable, n.keepName, n.keepSpeeds, n.tellDemand, n.watchCache, n.survey.Run, n.settings.Run, n.webhook.Run,
 	} {

@@ -16,6 +16,7 @@ import (
 )
 
 func (n *Node) newView() *view.Builder {
+	n.viewChanged = make(chan struct{}, 1)
 	return view.New(view.Deps{
 		Log: n.log, Folder: filepath.Join(n.cfg.Node.DataDir, datadir.Peers), Self: n.self, Load: n.load, Judge: n.health.Judge, Risk: n.risk, Mark: n.waker.Mark,
 		Agreed: func() (*cluster.State, view.Agreement) {
@@ -27,6 +28,10 @@ func (n *Node) newView() *view.Builder {
 				n.heartbeats.Notify()
 			}
 			n.activateOnNews()
+			select {
+			case n.viewChanged <- struct{}{}:
+			default:
+			}
 			n.prompts.Notify()
 			n.presence.Notify()
 			n.scheduler.Notify() // a request that waited for a node may find it now

@@ -44,10 +44,10 @@ func (s *Scheduler) wakeFor(round *round, r *cluster.Claim, since time.Time, off
 	return true
 }
 
-// needsModel reports whether a request that takes no slot is worth waking a machine. `ollama run` begins with a description and a load,
+// needsModel reports whether a request that takes no slot is worth waking a machine. `ollama run` begins with a load,
 // and agents count tokens before they send a prompt.
 func needsModel(r *cluster.Claim) bool {
-	return r.Loads || r.Path == "/api/show" || cluster.ModelRouteAt(r.Path).Extra
+	return r.Loads || cluster.ModelRouteAt(r.Path).Extra
 }
 
 // afterWaking estimates the seconds until a sleeping node would have completed the answer.

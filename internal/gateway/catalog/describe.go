@@ -118,6 +118,24 @@ func ShowBody(r cluster.Replica) []byte {
 		"capabilities": capabilities(r), "modified_at": r.Model.ModifiedAt})
 }
 
+// ShowFromTags returns as much of an absent Ollama's answer to /api/show as its list of models tells.
+func ShowFromTags(r cluster.Replica) []byte {
+	tags := gjson.ParseBytes(r.Model.Tags)
+	architecture := cmp.Or(tags.Get("details.family").String(), "unknown")
+	info := map[string]any{"general.architecture": architecture}
+	for _, key := range []string{"context_length", "embedding_length"} {
+		if n := tags.Get("details." + key).Uint(); n > 0 {
+			info[architecture+"."+key] = n
+		}
+	}
+	can := tags.Get("capabilities").Value()
+	if can == nil {
+		can = capabilities(r)
+	}
+	return marshal(map[string]any{"modelfile": "# The Modelfile is unavailable until " + r.Node.Name + " is back.\n",
+		"details": tags.Get("details").Value(), "model_info": info, "capabilities": can, "modified_at": r.Model.ModifiedAt})
+}
+
 // capabilities returns what the model can do, in Ollama's words. A model that chats counts as able to call tools, which few
 // engines tell: a client would not even try otherwise, and the engine can still refuse.
 func capabilities(r cluster.Replica) []string {

@@ -36,12 +36,15 @@ func (before Outages) Next(v *cluster.View, now time.Time) Outages {
 	return out
 }
 
+// StillListed reports whether the lists have the engine's models.
+func (before Outages) StillListed(t cluster.Target, now time.Time) bool {
+	since, noted := before[t.ID()]
+	return !noted || !isOut(t) || now.Sub(since) < listedFor
+}
+
 // listedModels returns the models of View.Models that can be served, or could be a moment ago.
 func (l Lists) listedModels(path string) []cluster.Model {
-	counts := func(r cluster.Replica) bool {
-		since, noted := l.Outages[r.ID()]
-		return !noted || !isOut(r.Target) || l.Now.Sub(since) < listedFor
-	}
+	counts := func(r cluster.Replica) bool { return l.Outages.StillListed(r.Target, l.Now) }
 	return slices.DeleteFunc(l.View.Models(path), func(m cluster.Model) bool {
 		holders := l.View.Holders(m.Name)
 		return len(holders) > 0 && !slices.ContainsFunc(holders, counts)
