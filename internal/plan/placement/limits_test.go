@@ -84,7 +84,7 @@ func TestReplicasOfAnUnreachableNodeCountForAWhile(t *testing.T) {
 	away := func(since time.Duration) change {
 		return func(n *cluster.Node) { n.Condition, n.LastSeen = cluster.Dead, now.Add(-since) }
 	}
-	portable := func(n *cluster.Node) { n.Portable = true }
+	portable := func(n *cluster.Node) { n.Portable, n.Intermittent = true, true }
 	copied := []string{"fetch c M"}
 	for _, tc := range []struct {
 		name  string

@@ -24,7 +24,7 @@ func (p *planner) goneTooLong(n *cluster.Node) bool {
 		if since.Before(p.in.Since) { // the node may have been back while another node led
 			since = p.in.Since
 		}
-		if wait > 0 && (n.Away() || n.Portable) {
+		if wait > 0 && n.Away() {
 			wait = max(wait, usualAbsence)
 		}
 	}
@@ -43,7 +43,7 @@ func (p *planner) countsWhileOut(n *cluster.Node, key, digest string) bool {
 	switch {
 	case n.Condition != cluster.Dead:
 		return waits && served && n.State != cluster.Removed
-	case waits && served && (n.Away() || n.Portable):
+	case waits && served && n.Away():
 		return p.in.Now.Sub(cmp.Or(n.LastSeen, p.in.Since)) < max(longestAbsence, p.cfg.RepairAfter)
 	}
 	return !p.goneTooLong(n)
