@@ -37,7 +37,7 @@ var mayImport = map[string][]string{
 	"internal/reserve":           {"internal/cluster", "internal/lib/atomicfile", "internal/dialect", "internal/lib/rawjson"},
 	"internal/netx/localname":    {}, // mDNS only
 	"internal/ledger":            {"internal/cluster", "internal/mesh/peercall", "internal/api", "internal/lib/atomicfile"},
-	"internal/gateway":           {"internal/cluster", "internal/api", "internal/lib/rawjson", "internal/dialect/translate", "internal/gateway/failover", "internal/gateway/resume", "internal/gateway/local", "internal/gateway/catalog"},
+	"internal/gateway":           {"internal/cluster", "internal/api", "internal/lib/atomicfile", "internal/lib/rawjson", "internal/dialect/translate", "internal/gateway/failover", "internal/gateway/resume", "internal/gateway/local", "internal/gateway/catalog"},
 	"internal/gateway/catalog":   {"internal/cluster", "internal/lib/rawjson"},
 	"internal/gateway/local":     {"internal/cluster", "internal/lib/rawjson", "internal/gateway/resume", "internal/dialect/native", "internal/window"},
 	"internal/gateway/failover":  {"internal/cluster"},
@@ -121,7 +121,7 @@ var mayImport = map[string][]string{
 
 	// Of models: manifest has the nouns, and models joins the others.
 	"internal/models": {"internal/cluster", "internal/api", "internal/lib/atomicfile", "internal/mesh/peercall", "internal/lib/progress", "internal/models/blob", "internal/models/check", "internal/models/exchange", "internal/models/install",
-		"internal/models/gguf", "internal/models/manifest", "internal/models/owner", "internal/models/registry", "internal/models/stock", "internal/models/supply", "internal/models/upstream"},
+		"internal/models/folder", "internal/models/gguf", "internal/models/manifest", "internal/models/owner", "internal/models/registry", "internal/models/stock", "internal/models/supply", "internal/models/upstream"},
 	"internal/models/manifest":     {"internal/cluster"},
 	"internal/models/registry":     {"internal/models/manifest"},
 	"internal/models/upstream":     {"internal/models/manifest"},
