@@ -78,7 +78,7 @@ var mayImport = map[string][]string{
 	"internal/fault/incident":      {"internal/cluster", "internal/lib/atomicfile"},
 	"internal/machine":             {"internal/cluster"},
 	"internal/machine/machinetest": {"internal/cluster", "internal/machine"},
-	"internal/member/presence":     {"internal/cluster"},
+	"internal/member/presence":     {"internal/cluster", "internal/lib/atomicfile"},
 	"internal/member/admission":    {"internal/cluster"},
 	"internal/netx/connections":    {}, // of net/http only
 	"internal/member/join":         {"internal/cluster"},

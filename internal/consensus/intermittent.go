@@ -72,8 +72,19 @@ func (c *Consensus) awaitDemotion(ctx context.Context) {
 	defer cancel()
 	for {
 		changed := c.Changed()
-		if c.Status().Leader == "" || c.othersCanAgree() || !pause(ctx, changed, demotionWait/30) {
+		if !c.voteIsNeeded() || !pause(ctx, changed, demotionWait/30) {
 			return
 		}
 	}
+}
+
+// voteIsNeeded reports whether other voters stay on, but are no majority. An intermittent voter may be gone already, and still seem healthy.
+func (c *Consensus) voteIsNeeded() bool {
+	st, steady := c.Status(), 0
+	for _, id := range st.Voters {
+		if id != c.deps.Self && c.deps.Healthy(id) && !c.deps.Presence(id).Intermittent {
+			steady++
+		}
+	}
+	return st.Quorum && slices.Contains(st.Voters, c.deps.Self) && steady > 0 && steady <= len(st.Voters)/2
 }

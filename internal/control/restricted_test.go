@@ -25,6 +25,7 @@ var ann = cluster.Caller{User: "ann", Key: "k", Role: cluster.Administrator, Mod
 
 // harmless has the fields that cannot name another model than that of their own record.
 var harmless = strings.Fields(`
+	Node.PresenceFrom
 	Node.ID Node.Name Node.Version Node.APIAddr Node.Labels Node.P2PAddrs Node.Role Node.Condition Node.State Node.Why Node.Cause Machine.GPUs
 	Request.Engine Candidate.Engine Engine.Name Replica.Engine Engine.Kind Engine.Product Engine.Version Engine.Condition Engine.Cause Lends.Version Model.Digest Model.Weights Loaded.Digest
 	Request.FailedNode Node.APIFingerprint

@@ -113,7 +113,7 @@ func TestAStoppingFollowerLeavesTheQuorumBehind(t *testing.T) {
 		nodes := c.Start(3, clustertest.Only("c", comesAndGoes))
 		c.Await("all vote", func() bool { return nodes[0].View().Voters == 3 })
 		nodes[2].PowerOff()
-		time.Sleep(20 * time.Second)
+		time.Sleep(8 * time.Second) // it does not count as dead yet
 		nodes[1].Stop()
 		awaitOnlyVoter(c, nodes[0])
 	})

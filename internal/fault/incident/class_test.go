@@ -142,7 +142,7 @@ func TestEachFaultIsOneIncidentOfItsClass(t *testing.T) {
 			for _, n := range w.nodes[5:] {
 				switch n.Name {
 				case "laptop":
-					n.Portable = true
+					n.Portable, n.Intermittent = true, true
 					w.dies("laptop")
 				case "off":
 					w.stops("off")
