@@ -201,7 +201,7 @@ func (n *Node) Unreachable(now time.Time) string {
 		what = "offline"
 	} else if n.Asleep {
 		what = "asleep"
-	} else if n.Intermittent && n.NoWake == "" {
+	} else if n.MayVanish() {
 		what = "away"
 	}
 	if n.LastSeen.IsZero() {

@@ -13,6 +13,9 @@ const (
 	FromHistory PresenceSource = "history" // its absences, or the lack of them
 )
 
+// MayVanish reports whether any silence of the node is expected. A desktop with sleep.wake is only expected to be Asleep: it must wake.
+func (n *Node) MayVanish() bool { return n.Intermittent && (n.Sleep == nil || n.Portable) }
+
 // MayVote reports whether a member may be a voter. A node without an engine is often just a client, so it votes only if it stays on,
 // and either its owner says so or no node with an engine stays on.
 func (v *View) MayVote(id NodeID) bool {

@@ -44,7 +44,7 @@ func (n *Node) Lost() bool { return n.Condition == Dead && !n.Asleep }
 
 // Away reports whether the node is gone, and that was to be expected: it comes and goes, or somebody has stopped or drained it.
 func (n *Node) Away() bool {
-	return n.Condition == Dead && (n.Intermittent || n.Asleep || n.Leaving || n.State == Draining || n.State == Drained)
+	return n.Condition == Dead && (n.MayVanish() || n.Asleep || n.Leaving || n.State == Draining || n.State == Drained)
 }
 
 // Neighbours returns the nodes that can wake n: they are awake, and in one of its local networks. A network in another house may have the

@@ -38,7 +38,7 @@ func (c *Control) health(w http.ResponseWriter, _ *http.Request) {
 	}
 	others, reached := 0, 0
 	for _, n := range v.Nodes {
-		if n.ID != v.Self && !n.Asleep && !(n.Intermittent && n.Away()) {
+		if n.ID != v.Self && !n.Asleep && !(n.MayVanish() && n.Away()) {
 			others++
 			if n.Condition == cluster.Alive {
 				reached++

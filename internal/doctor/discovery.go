@@ -26,7 +26,7 @@ func diagnoseDiscovery(s api.Status, network api.Network, add addFunc) {
 	for _, n := range s.Nodes {
 		if n.Condition == cluster.Alive {
 			alive++
-		} else if !n.Leaving && !n.Intermittent && !n.RunsOldRelease() {
+		} else if !n.Leaving && !n.MayVanish() && !n.RunsOldRelease() {
 			silent = append(silent, n.Name)
 		}
 	}

@@ -54,7 +54,7 @@ func absence(s api.Status, network api.Network, n *cluster.Node) (what, remedy s
 	case n.Lost() && n.NoWake != "":
 		return n.Why, "Check its power and network. Enable Wake-on-LAN in its firmware and operating system, " +
 			"on Linux with `sudo ethtool -s INTERFACE wol g`", true
-	case n.Asleep, n.Condition != cluster.Alive && n.Intermittent: // it sleeps
+	case n.Asleep, n.Condition != cluster.Alive && n.MayVanish(): // it sleeps
 		return state, "", true
 	case what != "":
 		return what, remedy, true

@@ -112,11 +112,14 @@ func (f Facts) dead(n *cluster.Node) *finding {
 // missed reports whether a machine is away and should not be. A machine that is missed already stays so until it is back. After a restart of
 // this node, the View takes every machine that it has not heard yet for one that said goodbye.
 func (f Facts) missed(n *cluster.Node) bool {
+	if n.MayVanish() {
+		return false
+	}
 	saidGoodbye := n.Leaving && n.Boot != 0
 	if !saidGoodbye && n.Condition != cluster.Alive && (f.inPartition(n) || f.Open[incidentID(cluster.NodeDead, string(n.ID))] != nil) {
 		return true
 	}
-	return n.Lost() && !n.Leaving && !n.Intermittent
+	return n.Lost() && !n.Leaving
 }
 
 // inPartition reports whether the machine is a part of the partition that is open now.

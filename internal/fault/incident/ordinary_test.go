@@ -113,3 +113,14 @@ func TestAnOrdinaryHourIsNoFault(t *testing.T) {
 		t.Fatalf("%s %s at %v: %v", i.Severity, i.What, i.Noticed.Sub(noon), i.Timeline)
 	}
 }
+
+func TestOnlyAFailedWakeMakesAnIntermittentNodeMissed(t *testing.T) {
+	pc := &cluster.Node{ID: "pc", Condition: cluster.Dead, Intermittent: true}
+	if f := (Facts{Open: map[string]*cluster.Incident{incidentID(cluster.NodeDead, "pc"): {}}}); f.missed(pc) {
+		t.Error("the fault of an earlier night goes on")
+	}
+	pc.Sleep, pc.NoWake = &cluster.Sleep{}, "it did not wake"
+	if !(Facts{}).missed(pc) {
+		t.Error("a failed wake is no fault")
+	}
+}

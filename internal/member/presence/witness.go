@@ -10,7 +10,7 @@ import (
 
 const (
 	reportTimeout = 2 * time.Second
-	reportTries   = 3
+	reportTries   = 5
 )
 
 // peer is a node that this process has seen alive, and not drained since.
@@ -18,6 +18,7 @@ type peer struct {
 	gone  bool
 	since time.Duration // Tracker.running when it went
 	tries int           // to report its absence
+	retry time.Duration // Tracker.running at the next try; the connections of a resumed node often break once more
 }
 
 // witness reports to each peer that has returned from a long absence how long this node ran without it.
@@ -35,8 +36,8 @@ func (t *Tracker) witness(ctx context.Context, running time.Duration) {
 			}
 		case p == nil:
 			t.peers[n.ID] = &peer{}
-		case p.gone:
-			p.tries++
+		case p.gone && running >= p.retry:
+			p.tries, p.retry = p.tries+1, running+reportTimeout
 			err := t.report(ctx, n, running-p.since)
 			if err == nil || p.tries == reportTries {
 				*p = peer{}

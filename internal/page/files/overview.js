@@ -1,7 +1,7 @@
 // The first screen: whether all is well, which machine has which models in memory, who gets answers, and how fast.
 import { h, sign, num, gb, size as sizeText, amount, plural, sum, when, chart, command, tag } from './parts.js';
 import { now, me, may, self, call } from './feed.js';
-import { kind, steps, troubles, silent } from './problems.js';
+import { kind, steps, troubles, silent, mayVanish } from './problems.js';
 import { room as memory, used, takes, lies, inMemory } from './hardware.js';
 import { enginesOf, holders, where } from './engines.js';
 import { cacheAdvice } from './kv-cache.js';
@@ -22,7 +22,7 @@ export function how(n) {
   if (now.lost) return ['unknown', 'Unknown'];
   if (n.state === 'removed') return ['rest', 'Removed'];
   if (n.asleep) return ['rest', 'Asleep'];
-  if (dead(n)) return n.leaving ? ['rest', 'Offline'] : n.intermittent ? ['rest', 'Away'] : ['down', n.no_wake ? 'Did not wake up' : 'Unreachable'];
+  if (dead(n)) return n.leaving ? ['rest', 'Offline'] : mayVanish(n) ? ['rest', 'Away'] : ['down', n.no_wake ? 'Did not wake up' : 'Unreachable'];
   if (n.condition === 'suspect') return ['look', 'Not responding'];
   if (n.leaving) return ['rest', 'Stopping'];
   if (n.state !== 'active') return ['rest', 'Drained'];
@@ -121,7 +121,7 @@ function single() {
 }
 
 export function overview() {
-  const all = nodes(), mine = self(), gone = all.filter(n => dead(n) && !n.asleep && !n.leaving && !n.intermittent), parts = [], link = n => h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, n.name);
+  const all = nodes(), mine = self(), gone = all.filter(n => dead(n) && !n.asleep && !n.leaving && !mayVanish(n)), parts = [], link = n => h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, n.name);
   if (now.lost) return [verdict('unknown', 'The state of the cluster is unknown.'), shelf(), h('div', { class: 'two' }, nowList(), speedNow())];
   const online = all.filter(n => !dead(n)).length, engines = all.filter(n => (!dead(n) || n.asleep) && enginesOf(n).some(e => ['ready', 'silent', 'starting'].includes(e.condition)));
   if (!engines.length && mine?.state !== 'removed') return noEngine(mine);

@@ -9,7 +9,7 @@ const open = () => now.faults.filter(f => !f.ended);
 export const troubles = () => open().filter(f => f.severity !== 'notice');
 
 // silent returns the nodes that should respond and do not. The cluster waits a while before it reports that as a fault.
-export const silent = () => now.nodes.nodes.filter(n => n.condition !== 'alive' && n.state !== 'removed' && !n.asleep && !n.leaving && !n.intermittent);
+export const silent = () => now.nodes.nodes.filter(n => n.condition !== 'alive' && n.state !== 'removed' && !n.asleep && !n.leaving && !mayVanish(n));
 
 // summary says what is wrong now.
 function summary() {
@@ -77,3 +77,6 @@ export function problems() {
     over.length > 0 && h('section', { 'data-key': 'over' }, h('h2', {}, 'Resolved'), over.map(problem)),
   ];
 }
+
+/** Whether any silence of a node is expected. @type {(n: {intermittent?: boolean, sleep?: object, portable?: boolean}) => boolean} */
+export const mayVanish = n => Boolean(n.intermittent && (!n.sleep || n.portable));
