@@ -50,7 +50,7 @@ PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 win
 MODEL ?= smollm2:135m
 
 .PHONY: demo test everything quick inside concurrent sequential outside figures storm workloads chaos fuzz field bench build parts chromium trained engine clients debian formatted lint lint-windows share package clean
-.PHONY: lint-workflows govulncheck reproducible smoke smoke-docker compatibility check-tag publish
+.PHONY: idle lint-workflows govulncheck reproducible smoke smoke-docker compatibility check-tag publish
 
 demo: build                   ## a real cluster on this machine
 	tools/engine.sh --demo
@@ -120,6 +120,9 @@ field:                        ## other people's software and trained models; not
 bench:                        ## beside nginx, HAProxy and Caddy: docs/reference/benchmarks.md (BENCH='-rounds 1 -only "32 clients"': a quick look)
 	tools/bench.sh
 	.cache/bench/bin/runner $(BENCH)
+
+idle: engine                  ## what three idle nodes cost; needs root
+	OLLAMAMAX_FIGURES=1 $(PARTS) $(PLAIN) $(TEST) -count=1 -v -run FiguresOfIdleNodes ./e2e
 
 build:                        ## bin/ollamamax
 	CGO_ENABLED=0 $(GO) build $(BUILD) -o bin/ollamamax ./cmd/ollamamax

@@ -89,11 +89,13 @@ func main() {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
+	chosen, err := regexp.Compile(*only)
+	if err != nil {
+		log.Fatal(err)
+	}
 	all := results{}
 	for _, w := range workloads {
-		if ok, err := regexp.MatchString(*only, w.name); err != nil {
-			log.Fatal(err)
-		} else if !ok {
+		if !chosen.MatchString(w.name) {
 			continue
 		}
 		byGateway, err := w.measure(ctx, *rounds)
@@ -102,14 +104,17 @@ func main() {
 		}
 		all[w.name] = byGateway
 	}
-	var random string
-	if *only == "" {
-		var err error
-		if random, err = randomWorkloads(ctx); err != nil {
+	text := report(all, *rounds)
+	for _, s := range []section{randomSection, idleSection} {
+		if !chosen.MatchString(s.title) {
+			continue
+		}
+		measured, err := s.measure(ctx)
+		if err != nil {
 			log.Fatal(err)
 		}
+		text += measured
 	}
-	text := report(all, random, *rounds)
 	fmt.Print(text, render(all, detailTables))
 	if *only != "" {
 		return

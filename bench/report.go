@@ -86,11 +86,11 @@ func busyWith(clients int) func(workload) bool {
 }
 
 // report returns the text of docs/reference/benchmarks.md.
-func report(all results, random string, rounds int) string {
+func report(all results, rounds int) string {
 	kernel, _ := exec.Command("uname", "-r").Output() // the report works without it
 	today := time.Now().Format(time.DateOnly)
 	head := fmt.Sprintf(introduction, "`", today, runtime.NumCPU(), strings.TrimSpace(string(kernel)), rounds)
-	return head + random + render(all, manualTables)
+	return head + render(all, manualTables)
 }
 
 // render returns the tables that have results, in Markdown.

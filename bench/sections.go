@@ -1,0 +1,52 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"strings"
+)
+
+// section is a part of the report whose table another make target prints.
+type section struct {
+	title, method string
+	make          []string
+}
+
+var (
+	randomSection = section{"Random workloads", randomMethod, []string{"workloads", "FIRST=", "SEEDS=", "NODES="}}
+	idleSection   = section{"Idle nodes", idleMethod, []string{"idle"}}
+)
+
+const randomMethod = `OllamaMax's mean response time divided by that of another load balancer, on 1,000 simulated clusters. Lower is better.
+The scheduler was not tuned on these seeds, and each runs once. The simulation runs each node's real scheduler in virtual
+time, without HTTP; the other load balancers are simulated too.
+
+A cluster has 2 to 10 nodes with GPUs or CPUs, and 1 to 4 models, which load in 5 to 60 s and are unloaded after five idle
+minutes. It starts cold, and serves chats, agents, RAG and batch jobs for an hour, or in every third case one user for three
+hours. Nodes slow down, restart, join late, or are used directly by their owners.
+
+The clairvoyant scheduler knows every speed, cache and response length, and has unlimited memory. It is greedy, so it can be beaten.`
+
+const idleMethod = `Three nodes run on a LAN, each beside a real Ollama with one model, and nobody uses them. Each figure is the median of three
+minutes. Wake-ups are the voluntary context switches of all threads, and traffic includes the Ethernet headers. mDNS is off.`
+
+// measure returns the section in Markdown.
+func (s section) measure(ctx context.Context) (string, error) {
+	output, err := exec.CommandContext(ctx, "make", s.make...).CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("make %s: %w\n%s", s.make[0], err, output)
+	}
+	var table string
+	for line := range strings.Lines(string(output)) {
+		if strings.HasPrefix(line, "|") {
+			table += line
+		}
+	}
+	if table == "" {
+		table = fmt.Sprintf("This was not measured. `make %s` says what it needs.\n", s.make[0])
+	}
+	return fmt.Sprintf("\n## %s\n\n%s\n\n%s", s.title, s.method, table), nil
+}
