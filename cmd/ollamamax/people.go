@@ -82,7 +82,26 @@ func revokeKey(ctx context.Context, c *api.Client, args []string) (string, error
 		return "", err
 	}
 	_, err = c.Do(ctx, http.MethodDelete, "/api/v1/keys/"+url.PathEscape(id), nil)
-	return "revoked " + id, err
+	if err != nil {
+		return "", err
+	}
+	return "revoked " + id + unawareNodes(ctx, c), nil
+}
+
+// unawareNodes returns a line about the nodes that a revocation has not reached, or "". The others knew of it before the response.
+func unawareNodes(ctx context.Context, c *api.Client) string {
+	var list api.Nodes
+	_ = c.Call(ctx, http.MethodGet, "/api/v1/nodes", nil, &list) // it fails for a caller who has revoked their own key
+	var names []string
+	for _, n := range list.Nodes {
+		if n.Condition != cluster.Alive {
+			names = append(names, n.Name)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return "\nThis has not reached " + strings.Join(names, ", ") + " yet. A node accepts a revoked key until it reconnects to the cluster."
 }
 
 func printKeys(w *tabwriter.Writer, l api.Keys) {
@@ -182,6 +201,9 @@ func userCommand() *cobra.Command {
 		}),
 		actionCommand("remove NAME", "Remove a user, and revoke all their API keys and invitations", 1, "one NAME", func(ctx context.Context, c *api.Client, args []string) (string, error) {
 			_, err := c.Do(ctx, http.MethodDelete, "/api/v1/users/"+url.PathEscape(args[0]), nil)
-			return "removed " + args[0] + ", and revoked all their API keys", err
+			if err != nil {
+				return "", err
+			}
+			return "removed " + args[0] + ", and revoked all their API keys" + unawareNodes(ctx, c), nil
 		}))
 }

@@ -213,6 +213,7 @@ func (m *Member) replaceConsensus() error {
 func (m *Member) runMember(ctx context.Context, c *consensus.Consensus) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return c.Run(ctx) })
+	group.Go(func() error { m.keepRevoked(ctx, c); return nil })
 	group.Go(func() error { periodic.OnTicks(ctx, time.Second, func() { m.findRecovered(ctx, c) }); return nil })
 	group.Go(func() error {
 		if err := c.WhileLeader(ctx, m.deps.Lead); err != nil {

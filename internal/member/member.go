@@ -90,6 +90,7 @@ type Member struct {
 	consensus atomic.Pointer[consensus.Consensus] // nil: no part in any agreement
 	admission *admission.Gate
 	strangers strangers
+	seenKeys  seenKeys // after Open, only keepRevoked uses it
 	expected  sync.Map // the api.AuditEntry of each newcomer that is being admitted, by its id
 
 	refused      chan cluster.NodeID // members that do not know this node
@@ -114,6 +115,7 @@ func Open(ctx context.Context, cfg Config, deps Deps) (*Member, error) {
 		strangers: strangers{seen: map[cluster.NodeID]api.Stranger{}},
 	}
 	m.admission = m.newAdmission()
+	m.loadSeenKeys()
 	if err := m.checkCopy(ctx); err != nil {
 		return nil, err
 	}

@@ -154,3 +154,59 @@ func TestACopyOfARunningMachineDoesNotStart(t *testing.T) {
 		}
 	})
 }
+
+func TestARecoveryBringsNoRevokedKeyBack(t *testing.T) {
+	t.Parallel()
+	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
+		a, witness, survivor := c.Add(), c.Add(), c.Add()
+		awaitVoters(t, c, toGetAVote, a, witness, survivor)
+		create := func(n *clustertest.Node, user string, at time.Time) {
+			key := cluster.Key{User: user, Role: cluster.User, Kind: cluster.SecretKey, Hash: cluster.HashSecret(user)}
+			if err := n.Process().Member().Apply(t.Context(), cluster.Command{At: at, CreateKey: &cluster.CreateKey{Key: key}}); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(toSpread)
+		}
+		revoke := func(n *clustertest.Node, keys cluster.RevokeKeys) {
+			apply(t, n, cluster.Command{RevokeKeys: &keys})
+			time.Sleep(toSpread)
+		}
+		expect := func(n *clustertest.Node, want ...string) {
+			t.Helper()
+			var users []string
+			for _, k := range stateOf(n).Keys {
+				users = append(users, k.User)
+			}
+			slices.Sort(users)
+			if !slices.Equal(users, want) {
+				t.Errorf("%s has the keys of %v, want %v", n.Name, users, want)
+			}
+		}
+		began, all := time.Now(), []string{"changed", "kept", "readded", "removed", "revoked"}
+		for _, user := range all {
+			create(a, user, began)
+		}
+		survivor.Stop()
+		revoke(a, cluster.RevokeKeys{ID: cluster.KeyID(cluster.HashSecret("revoked"))})
+		for _, user := range []string{"removed", "readded", "changed"} {
+			revoke(a, cluster.RevokeKeys{User: user})
+		}
+		create(a, "changed", began) // as `key change` does in a mixed cluster
+		witness.Stop()
+		a.Stop()
+		if err := recoverOn(t, survivor); err != nil {
+			t.Fatal(err)
+		}
+		survivor.Start()
+		awaitLeads(t, c, survivor)
+		expect(survivor, all...)
+		revoke(survivor, cluster.RevokeKeys{User: "readded"})
+		create(survivor, "readded", time.Now())
+		create(survivor, "new", time.Now())
+
+		witness.Start()
+		time.Sleep(toRejoin)
+		expect(survivor, "changed", "kept", "new", "readded")
+		expect(witness, "changed", "kept", "new", "readded")
+	})
+}
