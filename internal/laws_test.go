@@ -54,7 +54,7 @@ var mayImport = map[string][]string{
 	// Backups, and what a restore changes: values only.
 	"internal/control/backup": {"internal/cluster", "internal/api"},
 	// Whether the owner lets the cluster have this machine, which is asked of the machine.
-	"internal/schedule/availability": {"internal/cluster"},
+	"internal/schedule/availability": {"internal/cluster", "internal/lib/atomicfile"},
 	"internal/lib/telemetry":         {},
 	"internal/netx/roundtrip":        {}, // connections only
 	"internal/netx/socket":           {},

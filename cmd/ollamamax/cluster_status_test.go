@@ -83,3 +83,29 @@ func TestTheOwnersHoursAndGamesKeepANodeOut(t *testing.T) {
 		}
 	})
 }
+
+func TestDrainForAWhile(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(2)
+		a, b := nodes[0], nodes[1]
+		command(t, b, "drain", 2, "one NODE")
+		command(t, b, "drain --for 3h --copy", 2, "only one of the two")
+		command(t, b, "drain --for 3h", 0, "b is reserved for 3h")
+		command(t, a, "nodes", 0, "drained until")
+		wantServed(t, b, "m", a)
+		command(t, a, "drain b", 0, "draining b")
+		command(t, a, "undrain b", 0, "b accepts requests again")
+	})
+}
+
+func TestARevocationNamesTheNodesThatMissedIt(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(3)
+		a := nodes[0]
+		command(t, a, "key create --name ann", 0, "omx_")
+		command(t, a, "key create --name bob", 0, "omx_")
+		nodes[2].PowerOff()
+		command(t, a, "key revoke ann", 0, "has not reached c yet")
+		command(t, a, "user remove bob", 0, "has not reached c yet")
+	})
+}

@@ -23,9 +23,7 @@ func memberCommands() []*cobra.Command {
 	node := func(name, tail string) string { return "/api/v1/nodes/" + url.PathEscape(name) + tail }
 	return []*cobra.Command{
 		tokenCommand(),
-		removalCommand("drain NODE", "Stop routing requests to a node; running responses finish or move to another node", 1, "one NODE", func(args []string) (string, string, string) {
-			return http.MethodPost, node(args[0], "/drain"), "draining " + args[0] + "; its models stay on its disk. To undo this, run `ollamamax undrain " + args[0] + "`"
-		}),
+		drainCommand(),
 		actionCommand("undrain NODE", "Route requests to a drained node again", 1, "one NODE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
 			var n cluster.Node
 			err := c.Call(ctx, http.MethodPost, node(args[0], "/undrain"), nil, &n)
@@ -66,9 +64,13 @@ func removalCommand(use, short string, args int, description string, request fun
 		method, path, done := request(args)
 		return done, requestRemoval(ctx, cmd, c, method, path, copies, force)
 	})
-	cmd.Flags().BoolVar(&copies, "copy", false, "first replicate the models that no other node has")
-	cmd.Flags().BoolVar(&force, "force", false, "continue even if models become unavailable to the cluster")
+	addRemovalFlags(cmd, &copies, &force)
 	return cmd
+}
+
+func addRemovalFlags(cmd *cobra.Command, copies, force *bool) {
+	cmd.Flags().BoolVar(copies, "copy", false, "first replicate the models that no other node has")
+	cmd.Flags().BoolVar(force, "force", false, "continue even if models become unavailable to the cluster")
 }
 
 // requestRemoval sends the request of a removalCommand. If the node has the only copy of a model, and neither copies nor force is set, the user at the

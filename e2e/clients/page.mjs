@@ -73,6 +73,14 @@ try {
   await page.getByRole('button', { name: 'Lend' }).click()
   await page.locator('.facts div', { hasText: 'Lent' }).getByText('1 GB').waitFor()
 
+  // An owner reserves a node, and gives it back.
+  await page.evaluate(() => { location.hash = '#/nodes/desk' })
+  await page.getByRole('button', { name: 'Reserve for 3 hours' }).click()
+  await page.getByRole('button', { name: 'Reserve node' }).click()
+  await page.getByText('drained until').waitFor()
+  await page.getByRole('button', { name: 'Undrain' }).click()
+  await page.getByRole('button', { name: 'Reserve for 3 hours' }).waitFor()
+
   // A node is drained, which serves this page: others answer.
   await view('nodes')
   await page.locator('tr', { hasText: 'studio' }).getByRole('button', { name: 'Drain' }).click()

@@ -94,6 +94,7 @@ var Permissions = withModelRoutes(cluster.User, map[string]cluster.UserRole{
 	"POST /api/v1/selftest":                cluster.Operator,
 	"GET /api/v1/network":                  cluster.Operator,
 	"POST /api/v1/nodes/{node}/drain":      cluster.Operator,
+	"POST /api/v1/nodes/{node}/reserve":    cluster.Operator,
 	"POST /api/v1/nodes/{node}/undrain":    cluster.Operator,
 
 	"POST /api/v1/engines":            cluster.Administrator,

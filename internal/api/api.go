@@ -92,6 +92,11 @@ type Predictions struct {
 	CameTrue    int                  `json:"came_true"`
 }
 
+// Reservation gives a machine to its owner for a while.
+type Reservation struct {
+	For string `json:"for"` // a duration such as 3h
+}
+
 // NodeName is the body of requests that name a node, by name or id.
 type NodeName struct {
 	Node string `json:"node"`

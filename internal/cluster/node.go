@@ -163,6 +163,8 @@ type Node struct {
 	// Unavailable is the reason why the owner does not let the cluster use the engine now; "" if the cluster may.
 	Unavailable      string `json:"unavailable,omitempty"`
 	UnavailableCause Cause  `json:"unavailable_cause,omitempty"`
+	// ReservedUntil is the end of `drain --for` on the node's clock, while that lasts.
+	ReservedUntil time.Time `json:"reserved_until,omitzero"`
 	// BadSettings is the first mistake in the node's configuration file, as it is on the disk now. It has no secret.
 	BadSettings string `json:"bad_settings,omitempty"`
 	// Symptoms are what the node finds wrong with its machine and its engine, sorted by class, then model.

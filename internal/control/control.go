@@ -85,6 +85,8 @@ type Deps struct {
 	Engines Engines
 	// Lend sets how much memory this machine lends.
 	Lend func(context.Context, api.Lend) error
+	// Hold gives a machine to its owner for a while. A duration of 0 ends that.
+	Hold func(context.Context, *cluster.Node, time.Duration) error
 	// Cancel ends the requests with this id in this node's gateway. It returns false if there are none.
 	Cancel func(id string) bool
 	// CancelAt does the same in the gateway of another node.

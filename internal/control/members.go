@@ -36,9 +36,9 @@ func (c *Control) registerMembers(routes *catalog) {
 	routes.add("POST /api/v1/nodes/{node}/drain", does("Drain a node: route no new requests to it").gives(200, cluster.Node{}).guardsLastCopies(), c.guardLastCopies(c.onNode(func(id cluster.NodeID) cluster.Command {
 		return cluster.Command{Drain: &cluster.Drain{ID: id, On: true}}
 	})))
-	routes.add("POST /api/v1/nodes/{node}/undrain", does("Undrain a node").gives(200, cluster.Node{}), c.handle(c.onNode(func(id cluster.NodeID) cluster.Command {
-		return cluster.Command{Drain: &cluster.Drain{ID: id, On: false}}
-	})))
+	routes.add("POST /api/v1/nodes/{node}/undrain", does("Undrain a node").gives(200, cluster.Node{}), c.handle(c.undrain))
+	routes.add("POST /api/v1/nodes/{node}/reserve", does("Drain a node for a while, and unload the cluster's models").
+		takes(api.Reservation{}).gives(200, cluster.Node{}), c.handle(c.hold))
 }
 
 // guardLastCopies protects models that only one node has. It wraps requests after which the cluster can no longer use the models of a node:

@@ -113,7 +113,7 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 		Role: n.Role, Leader: n.Leader, Condition: n.Condition, State: n.State, Leaving: n.Leaving, LastSeen: n.LastSeen, Boot: n.Boot,
 		Cause: n.Cause, Why: n.Why, // about the connection or the membership
 		Intermittent: n.Intermittent, PresenceFrom: n.PresenceFrom,
-		Asleep: n.Asleep, NoWake: instead(n.NoWake, askWhy), Unavailable: instead(n.Unavailable, askWhy),
+		Asleep: n.Asleep, NoWake: instead(n.NoWake, askWhy), Unavailable: instead(n.Unavailable, askWhy), ReservedUntil: n.ReservedUntil,
 		EngineState: engineFor(who, n.EngineState), Queue: n.Queue, Risk: n.Risk,
 		Machine: cluster.Machine{
 			Memory: n.Memory, DiskFree: n.DiskFree, ModelsDiskFree: n.ModelsDiskFree, Load: n.Load, GPUs: n.GPUs, Portable: n.Portable,

@@ -30,6 +30,7 @@ const (
 	Ledger    = "ledger"               // who used and changed what
 	Split     = "split"                // for the engines of split models
 	Lent      = "lent.json"            // how much memory the owner has lent on the page
+	Reserved  = "reserved.json"        // until when the owner has taken the machine
 	Faults    = "faults.json"          // the incidents
 	Versions  = "engine-versions.json" // the versions that the engines had
 	Forecasts = "forecasts.json"       // which forecasts came true
@@ -81,7 +82,7 @@ func NextBoot(dir string, now time.Time) (uint64, error) {
 
 // lasting are the files and folders of a data directory that a node cannot make again.
 var lasting = []string{
-	member.IdentityFile, member.RaftFolder, member.RaftFolder + "-old", "boot", Ledger, Peers, Lent, Faults, Versions, Forecasts,
+	member.IdentityFile, member.RaftFolder, member.RaftFolder + "-old", "boot", Ledger, Peers, Lent, Reserved, member.KeysFile, Faults, Versions, Forecasts,
 	engine.HeldFile, engine.AddedFile, engine.AddedFile + ".damaged", engine.OthersFolder, "tls.crt", "tls.key",
 }
 

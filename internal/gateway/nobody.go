@@ -87,6 +87,8 @@ func whyOut(v *cluster.View, t cluster.Target, req *request) string {
 		return "which is stopping"
 	case n.State == cluster.Draining || n.State == cluster.Drained:
 		return fmt.Sprintf("which is drained: run `ollamamax undrain %s` to send it requests again", n.Name)
+	case n.Unavailable != "" && !n.ReservedUntil.IsZero():
+		return "which is reserved by its owner for a while"
 	case n.Unavailable != "":
 		return "which is currently unavailable because of its schedule.availability settings"
 	case t.Engine == nil:

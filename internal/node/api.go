@@ -65,7 +65,7 @@ func (n *Node) openAPI() error {
 		Links: n.survey.Measured, MeasureLinks: n.survey.Measure,
 		Engines: peoplesEngines{n},
 		Lend:    n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.models.AllTransfers, CancelTransfer: n.cancelTransfer,
-		InRegistry: n.models.InRegistry, Room: modelRoom{n}, CancelAt: n.cancelAt, Selftest: n.newSelftest().Run,
+		InRegistry: n.models.InRegistry, Room: modelRoom{n}, CancelAt: n.cancelAt, Hold: n.holdAt, Selftest: n.newSelftest().Run,
 		Session: n.session, Reachable: n.reachable, Usage: n.ledgers.Usage, Audit: n.ledgers.Audit, Faults: n.faults, Predictions: n.predictions, Lessons: func() []api.Lesson { return heal.Learn(n.View(), n.incidents.Incidents()) }, Plans: n.plan.Described, Approve: n.plan.Approve, CancelPlan: n.plan.Cancel,
 	})
 	guard := n.newGuard()

@@ -55,6 +55,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/promptcache"
 	"github.com/ollamamax/ollamamax/internal/reserve"
 	"github.com/ollamamax/ollamamax/internal/schedule"
+	"github.com/ollamamax/ollamamax/internal/schedule/availability"
 	"github.com/ollamamax/ollamamax/internal/split"
 	"github.com/ollamamax/ollamamax/internal/split/lend"
 	"github.com/ollamamax/ollamamax/internal/split/planner"
@@ -100,6 +101,7 @@ type Node struct {
 	forecasts    *predict.Watch
 	worker       *heal.Worker
 	signals      *signals.Watch
+	hold         availability.Hold
 	unavailable  atomic.Pointer[cluster.Reason] // why the owner keeps the engine from the cluster; nil: nothing does
 
 	// Idle periods.
@@ -172,6 +174,9 @@ func OpenOn(ctx context.Context, on Host, cfg config.Config, version string, log
 	}
 	n := &Node{on: on, cfg: cfg, version: version, log: log.With("node", cfg.Node.Name)}
 	n.fresh.rounds = make(chan struct{}, 1)
+	if err := n.hold.Open(filepath.Join(cfg.Node.DataDir, datadir.Reserved)); err != nil {
+		n.log.Warn("cannot read until when this node is reserved: repeat `ollamamax drain --for 3h` if you need the machine", "err", err)
+	}
 	n.signals = n.newSignals()
 	n.log = slog.New(n.signals.Listen(n.log.Handler()))
 	n.health, n.webhook = n.newHealth(), n.newWebhook()

@@ -30,6 +30,7 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	mux.HandleFunc("GET "+settingsPath040, n.serveSettings)
 	mux.HandleFunc("GET "+diagnosticsPath, n.serveDiagnostics)
 	mux.HandleFunc("POST "+cancelPath, n.serveCancel)
+	mux.HandleFunc("POST "+holdPath, n.serveHold)
 	n.survey.RegisterPeers(mux)
 	n.ledgers.RegisterPeers(mux)
 	return n.newServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -74,6 +74,10 @@ func (n *Node) self() *cluster.Node {
 	if out := n.unavailable.Load(); out != nil && out.Cause != "" {
 		kept = *out
 	}
+	self.ReservedUntil = n.hold.Until(time.Now())
+	if !self.ReservedUntil.IsZero() {
+		kept = availability.Held(self.ReservedUntil)
+	}
 	self.UnavailableCause, self.Unavailable = kept.Cause, kept.Text
 	if removed := n.member.Removed(); removed != "" {
 		self.State, self.Cause, self.Why = cluster.Removed, cluster.CauseOther, removed
@@ -112,7 +116,13 @@ func (n *Node) keepAvailable(ctx context.Context) {
 			n.touch()
 			n.log.Info("the engine's availability to the cluster has changed", "unavailable", why.Text)
 		}
-		if watch.NeedsMemory() && n.releaseMemory(ctx) {
+		until := n.hold.Until(time.Now())
+		if !until.Equal(n.View().SelfNode().ReservedUntil) {
+			n.touch()
+		}
+		if !until.IsZero() {
+			n.releaseMemory(ctx)
+		} else if watch.NeedsMemory() && n.releaseMemory(ctx) {
 			watch.Unloaded()
 		}
 	}

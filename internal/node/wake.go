@@ -21,6 +21,9 @@ func (n *Node) newWaker() *wake.Waker {
 		Log: n.log, View: n.View, Changed: n.touch,
 		Disconnect: n.disconnectIfOff,
 		Kept: func(node *cluster.Node) cluster.Reason {
+			if node.ReservedUntil.After(time.Now()) {
+				return availability.Held(node.ReservedUntil)
+			}
 			return availability.Asleep(node.UnavailableCause, node.Sleep.NotDuring, time.Now().In(time.FixedZone("", node.Sleep.UTCOffset)))
 		},
 		Send: func(ctx context.Context, by, sleeper cluster.NodeID) error {

@@ -120,6 +120,8 @@ func whyNotServing(t cluster.Target) string {
 		return n.Unreachable(time.Now()) + "; it is woken when a request needs it"
 	case n.Condition == cluster.Dead:
 		return n.Unreachable(time.Now())
+	case n.Unavailable != "" && !n.ReservedUntil.IsZero():
+		return n.Unavailable
 	case n.Unavailable != "":
 		return "unavailable (schedule.availability): " + n.Unavailable
 	case n.State != cluster.Active:

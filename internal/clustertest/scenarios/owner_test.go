@@ -194,3 +194,107 @@ func TestOwnersGameKeepsTheKVCache(t *testing.T) {
 		}
 	})
 }
+
+func TestOwnersReservationNeedsNoQuorumAndSurvivesARestart(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(3)
+		a := nodes[0]
+		c.Await("three voters", func() bool { return a.View().Voters == 3 })
+		nodes[1].PowerOff()
+		nodes[2].PowerOff()
+		c.AwaitWithin(time.Minute, "no quorum", func() bool { return !a.View().Quorum })
+		for _, bad := range []string{"", "3", "0s", "-1h", "31d"} {
+			expect(t, 400, a.Ask("POST", "/api/v1/nodes/a/reserve", `{"for":"`+bad+`"}`))
+		}
+		expect(t, 404, a.Ask("POST", "/api/v1/nodes/z/reserve", `{"for":"3h"}`))
+		expect(t, 409, a.Ask("POST", "/api/v1/nodes/b/reserve", `{"for":"3h"}`))
+		expect(t, 200, a.Ask("POST", "/api/v1/nodes/a/reserve", `{"for":"3h"}`))
+		expect(t, 200, a.Ask("POST", "/api/v1/nodes/a/undrain", ""))
+		expect(t, 200, a.Generate("m", "x"))
+
+		end := time.Now().Add(2 * time.Minute)
+		expect(t, 200, a.Ask("POST", "/api/v1/nodes/a/reserve", `{"for":"2m"}`))
+		time.Sleep(10 * time.Second)
+		expectInMemory(t, a, "m", false)
+		if refused := expect(t, 503, a.Generate("m", "x")); strings.Contains(refused.Body, "schedule.availability") {
+			t.Errorf("the error blames the settings: %v", refused)
+		}
+		a.Restart()
+		time.Sleep(time.Until(end) - 2*time.Second)
+		if why := a.Sees("a").Unavailable; !strings.HasPrefix(why, "drained until") {
+			t.Errorf("shortly before the end, the node is unavailable because of %q", why)
+		}
+		c.AwaitWithin(8*time.Second, "the end", func() bool { return a.Sees("a").Unavailable == "" })
+		expect(t, 200, a.Generate("m", "x"))
+	})
+}
+
+// forEachOwnersReason runs a test in which take has the owner of node a need the machine, from at most a minute later on.
+func forEachOwnersReason(t *testing.T, option clustertest.Option, test func(t *testing.T, c *clustertest.Cluster, take func())) {
+	for _, reason := range []string{"hours", "battery", "game", "command"} {
+		t.Run(reason, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				laptop := machinetest.New("a", "windows", "amd64", 32).Disk(500).Power(1, 1)
+				pc := startPC(c, option, func(s *clustertest.Setup) {
+					s.Config.PromptCache.Folder = t.TempDir()
+					if err := os.Chmod(s.Config.PromptCache.Folder, 0o700); err != nil {
+						t.Fatal(err)
+					}
+					switch reason {
+					case "hours":
+						reservedSoon(s)
+					case "battery":
+						s.Machine, s.Config.Schedule.Availability.NotOnBattery = laptop.System(), true
+					}
+				})
+				test(t, c, func() {
+					switch reason {
+					case "battery":
+						laptop.Power(0, 1)
+					case "game":
+						pc.percent.Store(97)
+					case "command":
+						last := c.Nodes()[len(c.Nodes())-1]
+						expect(t, 200, last.Ask("POST", "/api/v1/nodes/a/reserve", `{"for":"3h"}`))
+					}
+				})
+			})
+		})
+	}
+}
+
+func TestOwnersReasonsMoveResponses(t *testing.T) {
+	slow := func(s *clustertest.Setup) {
+		teller(s)
+		tokenGap(time.Second)(s)
+		weighted(map[string]float64{"b": 1e-9})(s)
+	}
+	forEachOwnersReason(t, slow, func(t *testing.T, c *clustertest.Cluster, take func()) {
+		a := c.Node("a")
+		c.Add(onGPU(24), slow)
+		c.AwaitSettled()
+		running := begin(t, a, clienttest.Mixed(1, "m", 120))
+		take()
+		running.check(t, 10*time.Second)
+		want := 1
+		if strings.HasSuffix(t.Name(), "/game") { // the GPU's utilization cannot tell a game from the response itself
+			want = 0
+		}
+		if moved := resumes(t, a, "drained"); moved != want {
+			t.Errorf("%d responses have moved, want %d", moved, want)
+		}
+		time.Sleep(30 * time.Second)
+		expectInMemory(t, a, "m", false)
+	})
+}
+
+func TestOwnersReasonsSaveTheKVCache(t *testing.T) {
+	slow := func(s *clustertest.Setup) { s.Engine.Prefill = 300 }
+	forEachOwnersReason(t, slow, func(t *testing.T, c *clustertest.Cluster, take func()) {
+		a := c.Node("a")
+		expect(t, 200, a.Ask("POST", "/api/chat", longChat(9000, `"stream":false,`)))
+		take()
+		c.AwaitWithin(90*time.Second, "the unload", func() bool { return !isInMemory(a, "m") })
+		c.AwaitWithin(news, "the saved KV cache", func() bool { return a.Sees("a").PromptCache.Files == 1 })
+	})
+}

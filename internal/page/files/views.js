@@ -9,6 +9,13 @@ import { called, holders, otherEngines } from './engines.js';
 const path = n => '/api/v1/nodes/' + encodeURIComponent(n.name);
 const pause = n => ask({ title: `Drain ${n.name}?`, text: ['The node gets no new requests. Running responses either finish there or are resumed on another node.', 'It stays in the cluster and keeps its models.'], yes: 'Drain node', same: 'ollamamax drain ' + n.name,
   run: () => leaves('POST', path(n) + '/drain', n, `Draining ${n.name}.`) });
+/** @type {(n: {name: string}) => void} */
+const reserve = n => ask({
+  title: `Reserve ${n.name} for 3 hours?`, yes: 'Reserve node', same: `ollamamax drain ${n.name} --for 3h`,
+  text: ['Running responses finish or move to another node. Then the models that the cluster has loaded leave its memory.',
+    'Models that only this node has are unavailable meanwhile. Choose Undrain to end the reservation early.'],
+  run: () => call('POST', path(n) + '/reserve', { for: '3h' }).then(() => `${n.name} is reserved for 3 hours.`),
+});
 const remove = n => ask({ title: `Remove ${n.name} from the cluster?`, danger: true, text: ['It will need a new join token to rejoin.', !dead(n) && 'For maintenance, drain it instead.'], yes: 'Remove node', same: 'ollamamax remove ' + n.name,
   run: () => leaves('DELETE', path(n), n, `Removed ${n.name}.`) });
 // leaves sends a request that takes a machine out of use. If only that machine has some models, it asks once more.
@@ -26,7 +33,9 @@ async function leaves(method, route, n, done) {
 }
 const goOn = n => call('POST', path(n) + '/undrain').then(() => tell(`${n.name} accepts requests again.`), problem => tell(problem.message));
 const acts = (n, all) => h('span', { class: 'row end' },
-  !dead(n) && may('operator') && (n.state === 'active' ? h('button', { type: 'button', onclick: () => pause(n) }, 'Drain') : n.state !== 'removed' && h('button', { type: 'button', onclick: () => goOn(n) }, 'Undrain')),
+  all && !dead(n) && may('operator') && n.engine && n.state === 'active' && !n.reserved_until &&
+    h('button', { type: 'button', onclick: () => reserve(n) }, 'Reserve for 3 hours'),
+  !dead(n) && may('operator') && (n.state === 'active' && !n.reserved_until ? h('button', { type: 'button', onclick: () => pause(n) }, 'Drain') : n.state !== 'removed' && h('button', { type: 'button', onclick: () => goOn(n) }, 'Undrain')),
   (all || dead(n)) && may('administrator') && nodes().length > 1 && h('button', { type: 'button', onclick: () => remove(n) }, 'Remove…'));
 const memory = n => room(n) > 0 && !dead(n) ? meter(used(n), room(n)) : '–';
 export const disk = n => Math.min(...[n.disk_free, n.models_disk_free].filter(x => x > 0));

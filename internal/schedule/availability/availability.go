@@ -1,5 +1,5 @@
 // Package availability tells whether the cluster may use this machine's engine now. The owner can forbid it at certain
-// hours, on battery, and while another program uses the GPU.
+// hours, on battery, and while another program uses the GPU, or for a while with a Hold.
 //
 // The node sends the result to the other nodes, and package schedule then sends no requests to it. If the machine does
 // not report its battery or GPU, the node stays available.

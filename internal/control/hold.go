@@ -1,0 +1,53 @@
+package control
+
+import (
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const maxHold = 30 * 24 * time.Hour
+
+// hold gives a machine to its owner for a while. It is no option of the drain route, which an older node would take for a lasting drain.
+func (c *Control) hold(r *http.Request) (int, any, error) {
+	var request api.Reservation
+	if err := decode(r, &request); err != nil {
+		return 0, nil, err
+	}
+	d, err := cluster.ParseUsualDuration(request.For)
+	if err != nil || d < time.Second || d > maxHold {
+		return 0, nil, badRequest(fmt.Sprintf("cannot reserve a node for %.40q", request.For), "give a duration such as 3h, from 1s to 30d")
+	}
+	n, err := c.nodeInPath(r)
+	if err != nil {
+		return 0, nil, err
+	}
+	err = c.deps.Hold(r.Context(), n, d)
+	return http.StatusOK, c.deps.View().Node(n.ID), err
+}
+
+// undrain ends a hold and a drain. Only the drain needs a quorum, and only the hold needs the node.
+func (c *Control) undrain(r *http.Request) (int, any, error) {
+	n, err := c.nodeInPath(r)
+	if err == nil && !n.ReservedUntil.IsZero() {
+		err = c.deps.Hold(r.Context(), n, 0)
+		if !c.deps.State().Members[n.ID].Draining {
+			return http.StatusOK, c.deps.View().Node(n.ID), err
+		}
+	}
+	return c.onNode(func(id cluster.NodeID) cluster.Command { return cluster.Command{Drain: &cluster.Drain{ID: id}} })(r)
+}
+
+func (c *Control) nodeInPath(r *http.Request) (*cluster.Node, error) {
+	m, err := c.deps.State().Member(r.PathValue("node"))
+	if err != nil {
+		return nil, err
+	}
+	if n := c.deps.View().Node(m.ID); n != nil {
+		return n, nil
+	}
+	return nil, cluster.ErrUnknownNode
+}

@@ -1,0 +1,48 @@
+package node
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
+)
+
+const holdPath = "/internal/hold" // POST a duration: give the machine to its owner for so long; 0 ends that
+
+func (n *Node) serveHold(w http.ResponseWriter, r *http.Request) {
+	var d time.Duration
+	if peercall.Read(w, r, peercall.Small, &d) {
+		peercall.Answer(w, struct{}{}, n.holdFor(r.Context(), d))
+	}
+}
+
+func (n *Node) holdFor(ctx context.Context, d time.Duration) error {
+	var until time.Time
+	if d > 0 {
+		until = time.Now().Add(d)
+	}
+	if err := n.hold.Set(until); err != nil {
+		return err
+	}
+	n.member.Spread(ctx)
+	return nil
+}
+
+// holdAt gives a member's machine to its owner. It needs no quorum.
+func (n *Node) holdAt(ctx context.Context, node *cluster.Node, d time.Duration) error {
+	if node.ID == n.id {
+		return n.holdFor(ctx, d)
+	}
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	if err := n.peers.Call(ctx, node.ID, http.MethodPost, holdPath, d, &struct{}{}); err != nil {
+		return &api.Error{
+			Code: api.CodeConflict, Message: "cannot change the reservation of " + node.Name + ": " + err.Error(),
+			Hint: "check that it is online, and upgrade it if it runs 0.4.0 or older",
+		}
+	}
+	return nil
+}
