@@ -13,6 +13,7 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 )
@@ -23,7 +24,7 @@ const mdnsService = "_ollamamax._udp"
 // runMDNS shows this node's addresses on the local network, and reports other nodes' addresses to Deps.Found, until
 // ctx ends. A failure is only logged, because the mesh also works without multicast.
 func (h *Host) runMDNS(ctx context.Context) {
-	logged := false
+	logged, began := false, time.Now()
 	for ctx.Err() == nil {
 		before := h.Addrs()
 		service := mdns.NewMdnsService(named{h.p2p, h}, mdnsService, mdnsListener(h.deps.Found))
@@ -32,19 +33,18 @@ func (h *Host) runMDNS(ctx context.Context) {
 			logged = true
 			h.log.Warn("mDNS is not working yet; until it does, nodes are found only at their known addresses", "err", err)
 		}
-		for same := true; same && ctx.Err() == nil; { // the service goes on showing the addresses of its start
-			select {
-			case <-ctx.Done():
-			case <-time.After(mdnsCheck):
+		retry := time.Now().Add(time.Since(began)) // ever more rarely, because the library logs each failure
+		for periodic.Sleep(ctx, periodic.UntilTick(mdnsCheck)) {
+			moved := !slices.Equal(before, h.Addrs()) // the service goes on showing the addresses of its start
+			if moved || err != nil && time.Now().After(retry) {
+				break
 			}
-			same = err == nil && slices.Equal(before, h.Addrs())
 		}
 		service.Close()
 	}
 }
 
-// mdnsCheck is the time between checks for new addresses, and between attempts to start mDNS: the machine may have
-// started before its network.
+// mdnsCheck is the time between checks for new addresses: the machine may have started before its network.
 const mdnsCheck = 10 * time.Second
 
 // named is a host that also shows its name. libp2p's mDNS shows only addresses, so the name is sent as one:
