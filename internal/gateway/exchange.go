@@ -94,7 +94,7 @@ func (g *Gateway) handler(rt *route) http.Handler {
 			defer release()
 			x.facts = ready
 		}
-		if !rt.infers() { // a prompt waits when its model is known
+		if !rt.usesOneModel() {
 			x.awaitFacts(factsWait)
 		}
 		rt.serve(g, x)

@@ -18,6 +18,9 @@ const (
 // isHealthCheck reports whether monitors poll the route. It leaves an idle cluster idle.
 func (rt *route) isHealthCheck() bool { return rt.path == "/{$}" || rt.path == "/api/version" }
 
+// usesOneModel reports whether awaitFactsOn is enough for the route. `ollama run` asks for /api/show before its prompt.
+func (rt *route) usesOneModel() bool { return rt.infers() || rt.path == "/api/show" }
+
 // awaitFacts waits for a fresh View, but no longer than limit.
 func (x *exchange) awaitFacts(limit time.Duration) {
 	if x.hasFacts() {

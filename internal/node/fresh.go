@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"net/http"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -105,7 +104,7 @@ func (n *Node) useFacts() (ready <-chan struct{}, release func()) {
 	return n.freshFacts(), func() { n.fresh.requests.Add(-1) }
 }
 
-// freshRoutes lets the operators' API wait for fresh facts. Health checks and metrics leave the cluster idle.
+// freshRoutes lets the operators' API wait for fresh facts.
 type freshRoutes struct {
 	n  *Node
 	to control.Routes
@@ -113,11 +112,11 @@ type freshRoutes struct {
 
 // HandleFunc adds a route.
 func (f freshRoutes) HandleFunc(pattern string, serve func(http.ResponseWriter, *http.Request)) {
-	if !strings.Contains(pattern, "/api/") {
-		f.to.HandleFunc(pattern, serve)
-		return
-	}
 	f.to.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+		if !needsFreshFacts(r) {
+			serve(w, r)
+			return
+		}
 		ready, release := f.n.useFacts()
 		defer release()
 		select {
@@ -126,4 +125,13 @@ func (f freshRoutes) HandleFunc(pattern string, serve func(http.ResponseWriter, 
 		}
 		serve(w, r)
 	})
+}
+
+// needsFreshFacts is false for what monitors and `ollamamax connect` poll all day, so that they leave the cluster idle.
+func needsFreshFacts(r *http.Request) bool {
+	switch r.URL.Path {
+	case "/healthz", "/readyz", "/metrics", "/api/v1/health", "/api/v1/metrics":
+		return false
+	}
+	return r.Header.Get("Cache-Control") != "max-stale"
 }
