@@ -22,7 +22,7 @@ COMPUTING_IN := $(addprefix ./internal/,schedule clustertest/ordinary gateway mo
 SEQUENTIAL := ./internal $(addprefix ./internal/,config dialect fault/anomaly fault/incident fault/predict gateway/resume models/gguf \
   dialect/translate plan/placement lib/tinymodel/testmodels)
 # Simulated clusters that would take four times as long under the race detector. It watches those of node, cmd and the storm.
-SCENARIOS := ./internal/clustertest/scenarios ./internal/clustertest/workloads
+SCENARIOS := ./internal/clustertest/scenarios ./internal/clustertest/workloads ./internal/clustertest/home
 # The packages whose tests take longest begin first.
 LONGEST := $(addprefix ./internal/,node gateway models schedule mesh)
 # What make test does in the time that its other tests leave. Neither a clock nor the order of goroutines may matter to it.
@@ -49,7 +49,7 @@ PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 win
 # The model of the smoke tests.
 MODEL ?= smollm2:135m
 
-.PHONY: demo test everything quick inside concurrent sequential outside figures storm workloads chaos fuzz field bench build parts chromium trained engine clients debian formatted lint lint-windows share package clean
+.PHONY: demo test everything quick inside concurrent sequential outside figures storm home workloads chaos fuzz field bench build parts chromium trained engine clients debian formatted lint lint-windows share package clean
 .PHONY: idle lint-workflows govulncheck reproducible smoke smoke-docker compatibility check-tag publish
 
 demo: build                   ## a real cluster on this machine
@@ -95,11 +95,15 @@ figures: parts                ## the performance measurements; run them on an id
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -p 1 -run FindEachOtherBy ./internal/mesh ./internal/node
 
 # SEED=7 runs one seed and prints its log, and FIRST=1001 begins with another seed. Data directories are in memory where possible.
-STORM = $(if $(SEED),-run OneSeed -seed $(SEED),-run ManySeeds -first $(or $(FIRST),1) -seeds $(or $(SEEDS),1000) -logs $(CURDIR)/.cache/storm)
+SEEDED = $(if $(SEED),-run OneSeed -seed $(SEED),-run ManySeeds -first $(or $(FIRST),1) -seeds $(SEEDS) -logs $(CURDIR)/.cache/$@)
+storm: SEEDS ?= 1000
+home: SEEDS ?= 100
 storm:                        ## random clients and faults in SEEDS=1000 simulated clusters; logs of failed seeds are in .cache/storm
-	mkdir -p .cache/storm
+home:                         ## a month in each of SEEDS=100 simulated homes; logs of failed seeds are in .cache/home
+storm home:
+	mkdir -p .cache/$@
 	$(if $(SEED),OLLAMAMAX_TEST_LOG=$${OLLAMAMAX_TEST_LOG:-info}) $(PLAIN) $(GO) test -vet=off -count=1 -v -timeout 0 \
-	  $(if $(wildcard /dev/shm),-exec 'env TMPDIR=/dev/shm GOTMPDIR=/dev/shm') ./internal/clustertest/storm $(STORM)
+	  $(if $(wildcard /dev/shm),-exec 'env TMPDIR=/dev/shm GOTMPDIR=/dev/shm') ./internal/clustertest/$@ $(SEEDED)
 
 # FIRST=1 begins with the seeds for tuning. NODES=1 runs whole nodes instead of only their schedulers, which takes far longer.
 workloads:                    ## the scheduler beside three proxies and a clairvoyant one, on SEEDS=1000 random workloads

@@ -35,6 +35,8 @@ type Node struct {
 	Machine   machine.System
 	Version   string
 	BeforeRun func(*node.Node) // called between node.Open and Run, if set
+	// OnWakePacket, if set, gives the host a network card for Wake-on-LAN. It gets each packet, even across a partition.
+	OnWakePacket func(from *Node)
 
 	c             *Cluster
 	engineHandler http.Handler
@@ -157,7 +159,9 @@ func (n *Node) Process() *node.Node {
 }
 
 // Computer returns the node's host, for a test that calls package node itself.
-func (n *Node) Computer() node.Host { return node.Host{Network: n.Host, Machine: n.Machine} }
+func (n *Node) Computer() node.Host {
+	return node.Host{Network: n.Host, Machine: n.Machine, SendWake: n.sendWake}
+}
 
 // View returns the cluster as the node sees it, or last saw it.
 func (n *Node) View() *cluster.View { return n.Process().View() }

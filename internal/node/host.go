@@ -3,6 +3,7 @@ package node
 import (
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/machine"
 	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/promptcache"
@@ -18,6 +19,9 @@ type Host struct {
 	UsedDirectly func() bool
 	// Wall is the clock by which the node notices a suspend, as a jump forward. nil means time.Now.
 	Wall func() time.Time
+	// Cards are the network cards of a simulated host, and SendWake sends its Wake-on-LAN packets.
+	Cards    []cluster.NetworkCard
+	SendWake func(to []cluster.NetworkCard)
 }
 
 // ThisHost returns the computer on which this program runs.

@@ -48,6 +48,10 @@ func (n *Node) sendWake(id cluster.NodeID) error {
 	if node == nil || node.Sleep == nil || node.Unavailable != "" {
 		return cluster.Explained(cluster.ErrNotAllowed, "its configuration does not allow Wake-on-LAN now")
 	}
+	if n.on.simulated() {
+		n.on.SendWake(node.Sleep.Cards)
+		return nil
+	}
 	return wake.Send(node.Sleep.Cards)
 }
 
@@ -66,7 +70,7 @@ func (n *Node) newSleeper() *wake.Sleeper {
 		},
 	}
 	if n.on.simulated() {
-		deps = deps.AlwaysOn()
+		deps = deps.Simulated(n.on.Cards)
 	}
 	return wake.NewSleeper(deps)
 }

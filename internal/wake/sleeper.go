@@ -44,10 +44,10 @@ type SleeperDeps struct {
 	HoldAwake func(ctx context.Context, what string) error
 }
 
-// AlwaysOn returns the Deps for a machine without power management, which cannot sleep and cannot be woken.
-func (d SleeperDeps) AlwaysOn() SleeperDeps {
+// Simulated returns the Deps for a machine without power management, which cannot put itself to sleep.
+func (d SleeperDeps) Simulated(cards []cluster.NetworkCard) SleeperDeps {
 	d.InUse = func(context.Context) string { return "it has no power management" }
-	d.Cards = func() []cluster.NetworkCard { return nil }
+	d.Cards = func() []cluster.NetworkCard { return cards }
 	d.HoldAwake = func(ctx context.Context, _ string) error {
 		<-ctx.Done()
 		return nil

@@ -1,22 +1,17 @@
 package storm_test
 
 import (
-	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/clustertest/seeds"
 )
-
-// reach counts what the storm has made happen. A storm that no longer reaches a mechanism proves nothing about it.
-type reach map[string]int
 
 // mechanisms must be reached by any run of 500 seeds together.
 var mechanisms = []string{
@@ -27,29 +22,6 @@ var mechanisms = []string{
 	"batch: split over engines", "batch: repeated a text",
 	"response: to a whole long prompt", "response: to a truncated prompt", "request: named a manifest", "request: KV cache restored",
 	"window: grew", "memory: load", "memory: unload", "memory: VRAM changed",
-}
-
-func (r reach) check(t *testing.T) {
-	t.Log("\n", r)
-	for _, name := range mechanisms {
-		if r[name] == 0 {
-			t.Errorf("no seed has reached %q", name)
-		}
-	}
-}
-
-func (r reach) String() string {
-	var b strings.Builder
-	for _, name := range slices.Sorted(maps.Keys(r)) {
-		fmt.Fprintf(&b, "%8d %s\n", r[name], name)
-	}
-	return b.String()
-}
-
-func (r reach) add(other reach) {
-	for name, n := range other {
-		r[name] += n
-	}
 }
 
 func (s *storm) count(what string) {
@@ -77,7 +49,7 @@ func (s *storm) collectMetrics(m *member) {
 	defer s.mu.Unlock()
 	for _, match := range resumesMetric.FindAllStringSubmatch(text.String(), -1) {
 		n, _ := strconv.Atoi(match[3])
-		s.reached.add(reach{"resumed after: " + match[1]: n, "resumed by: " + match[2]: n, "resumed": n})
+		s.reached.Add(seeds.Reach{"resumed after: " + match[1]: n, "resumed by: " + match[2]: n, "resumed": n})
 	}
 	for _, match := range attemptsMetric.FindAllStringSubmatch(text.String(), -1) {
 		n, _ := strconv.Atoi(match[2])

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/clustertest/seeds"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
@@ -26,12 +27,16 @@ import (
 var fixedSeeds = []uint64{2, 3, 13, 32, 33}
 
 func TestStorm(t *testing.T) {
-	total := reach{}
+	total := seeds.Reach{}
 	for _, seed := range fixedSeeds {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { total.add(runSeed(t, seed)) })
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { total.Add(runSeed(t, seed)) })
 	}
 	t.Log("\n", total)
 }
+
+func TestOneSeed(t *testing.T) { seeds.One(t, "storm", runSeed) }
+
+func TestManySeeds(t *testing.T) { seeds.Many(t, "storm", 500, mechanisms) }
 
 // storm is the run of one seed.
 type storm struct {
@@ -53,15 +58,15 @@ type storm struct {
 	mu        sync.Mutex
 	exchanges map[string]*exchange // by the request's id
 	periods   []*period
-	reached   reach
+	reached   seeds.Reach
 }
 
-func runSeed(t *testing.T, seed uint64) reach {
+func runSeed(t *testing.T, seed uint64) seeds.Reach {
 	s := &storm{
 		plan:       drawPlan(seed),
 		references: map[enginetest.Kind]*enginetest.Server{},
 		exchanges:  map[string]*exchange{},
-		reached:    reach{},
+		reached:    seeds.Reach{},
 	}
 	t.Logf("`make storm SEED=%d` runs this again\n%v", seed, s.plan)
 	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {

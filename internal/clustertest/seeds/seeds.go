@@ -1,4 +1,9 @@
-package storm_test
+// Package seeds runs a seeded simulation for one seed or for many, and adds up what the runs have exercised.
+//
+// A simulation calls One from a test named TestOneSeed, and Many from TestManySeeds.
+//
+// Start reading at Many.
+package seeds
 
 import (
 	"bytes"
@@ -27,9 +32,10 @@ var (
 
 const reachPrefix = "reached: "
 
-func TestOneSeed(t *testing.T) {
+// One runs the seed that the flag -seed names. target is the simulation's name in the Makefile.
+func One(t *testing.T, target string, runSeed func(*testing.T, uint64) Reach) {
 	if *seed == 0 {
-		t.Skip("`make storm SEED=7` runs it")
+		t.Skipf("`make %s SEED=7` runs it", target)
 	}
 	text, err := json.Marshal(runSeed(t, *seed))
 	if err != nil {
@@ -38,14 +44,15 @@ func TestOneSeed(t *testing.T) {
 	fmt.Printf("%s%s\n", reachPrefix, text)
 }
 
-// TestManySeeds runs each seed in a process of its own, so that a panic or a deadlock names its seed and ends no other.
-func TestManySeeds(t *testing.T) {
+// Many runs each seed in a process of its own, so that a panic or a deadlock names its seed and ends no other.
+// If there are enough seeds, they must together reach all the mechanisms.
+func Many(t *testing.T, target string, enough uint64, mechanisms []string) {
 	if *seeds == 0 {
-		t.Skip("`make storm` runs it")
+		t.Skipf("`make %s` runs it", target)
 	}
 	var (
 		mu      sync.Mutex
-		total   = reach{}
+		total   = Reach{}
 		failed  []uint64
 		cpu     time.Duration
 		running errgroup.Group
@@ -53,10 +60,10 @@ func TestManySeeds(t *testing.T) {
 	running.SetLimit(runtime.GOMAXPROCS(0))
 	for seed := *first; seed < *first+*seeds; seed++ {
 		running.Go(func() error {
-			reached, took, err := runProcess(t, seed)
+			reached, took, err := runProcess(t, target, seed)
 			mu.Lock()
 			defer mu.Unlock()
-			total.add(reached)
+			total.Add(reached)
 			cpu += took
 			if err != nil {
 				failed = append(failed, seed)
@@ -70,17 +77,16 @@ func TestManySeeds(t *testing.T) {
 	_ = running.Wait() // the seeds report their own errors
 	slices.Sort(failed)
 	t.Logf("%d seeds took %v of CPU time; %d failed: %v", *seeds, cpu.Round(time.Second), len(failed), failed)
-	if *seeds < 500 {
-		t.Log("\n", total)
-		return
+	t.Log("\n", total)
+	if *seeds >= enough {
+		total.Require(t, mechanisms)
 	}
-	total.check(t)
 }
 
 // maxShown is how many bytes of a failed seed's output are printed. Its file has the rest.
 const maxShown = 6000
 
-func runProcess(t *testing.T, seed uint64) (reached reach, cpu time.Duration, err error) {
+func runProcess(t *testing.T, target string, seed uint64) (reached Reach, cpu time.Duration, err error) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestOneSeed$", "-test.timeout=3m", fmt.Sprint("-seed=", seed))
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GOGC=400")
 	output, err := cmd.CombinedOutput()
@@ -95,7 +101,7 @@ func runProcess(t *testing.T, seed uint64) (reached reach, cpu time.Duration, er
 		err = json.NewDecoder(bytes.NewReader(text)).Decode(&reached)
 		return reached, cpu, err
 	}
-	file := filepath.Join(*logs, fmt.Sprintf("storm-%d.log", seed))
+	file := filepath.Join(*logs, fmt.Sprintf("%s-%d.log", target, seed))
 	if err := os.WriteFile(file, output, 0o644); err != nil {
 		return nil, cpu, err
 	}

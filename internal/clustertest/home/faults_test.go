@@ -1,0 +1,110 @@
+package home_test
+
+import (
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+)
+
+// followFailures begins and ends the real failures.
+func (h *home) followFailures() {
+	for _, p := range h.partitions {
+		switch h.now {
+		case p.from:
+			h.beginFailure()
+			h.partition()
+		case p.until:
+			h.heal()
+			h.endFailure()
+		}
+	}
+	switch h.now {
+	case h.outage.from:
+		h.beginFailure()
+		h.nas.PowerOff()
+	case h.outage.until:
+		h.checkOutageIsReported()
+		h.turnOn(h.nas)
+		h.endFailure()
+	}
+}
+
+func (h *home) beginFailure() {
+	for _, m := range h.running() {
+		h.checkFaults(m)
+	}
+	h.failing = true
+}
+
+func (h *home) endFailure() { h.failing, h.repaired = false, time.Now() }
+
+func (h *home) partition() {
+	var side []*clustertest.Node
+	others := h.machines[1:]
+	first := oneOf(h.random, others...)
+	for _, m := range others {
+		m.cutOff = m == first || h.random.IntN(3) > 0
+		if m.cutOff {
+			side = append(side, m.Node)
+		}
+	}
+	h.cluster.Partition(side...)
+	h.accepted = map[bool]string{}
+	h.reached["partition"]++
+}
+
+func (h *home) heal() {
+	h.cluster.Heal()
+	h.accepted = nil
+	for _, m := range h.machines {
+		m.cutOff = false
+	}
+}
+
+// criticalFaults includes those that have ended.
+func (h *home) criticalFaults(m *machine) []cluster.Incident {
+	var list api.Faults
+	err := m.API().Call(h.t.Context(), http.MethodGet, "/api/v1/faults", nil, &list)
+	if err != nil {
+		h.t.Fatalf("get the faults of %s: %v", m.Name, err)
+	}
+	return slices.DeleteFunc(list.Faults, func(f cluster.Incident) bool { return f.Severity != cluster.Critical })
+}
+
+func (h *home) checkFaults(m *machine) {
+	if h.now < learning || h.failing {
+		return
+	}
+	for _, f := range h.criticalFaults(m) {
+		if f.Noticed.After(h.learned) && f.Noticed.After(h.repaired.Add(electionTime)) {
+			h.violate("critical fault without a failure", "%s at %s: %s", m.Name, f.Noticed.UTC().Format(time.TimeOnly), f.What)
+		}
+	}
+}
+
+func isOpen(f cluster.Incident) bool { return f.Ended == nil }
+
+// checkOutageIsReported asks the machines that saw the NAS fall silent.
+func (h *home) checkOutageIsReported() {
+	for _, m := range h.running() {
+		switch {
+		case m.kind != server && !during(m.on, h.outage.from-1):
+		case slices.ContainsFunc(h.criticalFaults(m), isOpen):
+			h.reached["fault: the silent NAS was reported"]++
+		default:
+			h.violate("failure without a critical fault", "%s does not report the silent NAS", m.Name)
+		}
+	}
+}
+
+func (h *home) checkNoFaultRemains(m *machine) {
+	for _, f := range h.criticalFaults(m) {
+		if isOpen(f) {
+			h.violate("critical fault with all machines on", "%s: %s", m.Name, f.What)
+		}
+	}
+}

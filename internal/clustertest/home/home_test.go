@@ -1,0 +1,167 @@
+// Package home_test runs a month in a home, with whole nodes in virtual time. A NAS stays on, and the other machines follow their
+// owners' habits. There are games, a holiday, pulls, deletions, revocations, partitions and a power failure of the NAS.
+//
+// The cluster has three days to learn the habits. From then on:
+//
+//   - There is no critical fault without a real failure, and a silent NAS is one (faults_test.go).
+//   - No model is copied twice to one node without a new pull (models_test.go).
+//   - Only a prompt wakes a machine (wake_test.go).
+//   - No change is refused while the NAS is up, outside partitions and elections (changes_test.go).
+//
+// From the first day on, prompts are served (prompts_test.go), revoked keys stay revoked, and only one side of a partition accepts
+// changes (changes_test.go).
+//
+// Goroutines cannot be frozen, so a suspend is played as a power cut: the others notice only silence, and the node starts anew.
+//
+// Start reading at home.run, and then at drawPlan.
+package home_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/clustertest/seeds"
+)
+
+// fixedSeeds run in every test run. Together they reach all the mechanisms.
+var fixedSeeds = []uint64{1, 2, 3}
+
+var mechanisms = []string{
+	"machine: suspended", "machine: shut down", "machine: woken by a prompt", "machine: game",
+	"model: pulled", "model: copied", "model: deleted", "model: removed by its owner", "model: described",
+	"change: accepted", "change: accepted with most nodes off", "partition: change accepted", "partition: change refused",
+	"prompt: served", "key: revoked", "key: rejected after its revocation", "fault: the silent NAS was reported",
+}
+
+func TestHome(t *testing.T) {
+	total := seeds.Reach{}
+	for _, seed := range fixedSeeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { total.Add(runSeed(t, seed)) })
+	}
+	t.Log("\n", total)
+}
+
+func TestOneSeed(t *testing.T) { seeds.One(t, "home", runSeed) }
+
+func TestManySeeds(t *testing.T) { seeds.Many(t, "home", 20, mechanisms) }
+
+// home is the run of one seed. Only the test's own goroutine uses it, except for packets.
+type home struct {
+	*plan
+	t       *testing.T
+	cluster *clustertest.Cluster
+	random  *rand.Rand
+	reached seeds.Reach
+	broken  map[string]int // how often each invariant was
+
+	now      int // hours since the first midnight
+	machines []*machine
+	nas      *machine
+	packets  chan packet
+	family   api.Key // for all prompts
+	keys     []*key
+	pulled   map[string]bool
+
+	learned    time.Time // the end of the third day
+	failing    bool      // there is a partition, or the NAS has no power
+	repaired   time.Time // the end of the last such failure
+	leaderLeft time.Time
+	accepted   map[bool]string // for each side of the current partition, a node that has accepted a change
+}
+
+func runSeed(t *testing.T, seed uint64) seeds.Reach {
+	h := &home{
+		plan: drawPlan(seed), random: rand.New(rand.NewPCG(seed, 1)),
+		reached: seeds.Reach{}, broken: map[string]int{}, pulled: map[string]bool{},
+	}
+	t.Logf("`make home SEED=%d` runs this again\n%v", seed, h.plan)
+	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
+		h.t, h.cluster = t, c
+		h.packets = make(chan packet, 1024)
+		h.run()
+	})
+	return h.reached
+}
+
+func (h *home) run() {
+	h.install()
+	for h.now = installedAt; h.now < month; h.now++ {
+		if h.now == learning {
+			h.learned = time.Now()
+		}
+		h.runHour()
+	}
+	for _, m := range h.machines {
+		h.turnOn(m)
+	}
+	time.Sleep(time.Minute)
+	for _, m := range h.machines {
+		h.checkNoFaultRemains(m)
+		h.checkOwnModels(m)
+		h.checkListedKeys(m)
+	}
+}
+
+// runHour takes longer than an hour if somebody has to wait for the cluster.
+func (h *home) runHour() {
+	end := time.Now().Add(hour)
+	h.followFailures()
+	h.followHabits()
+	time.Sleep(hour / 2)
+	h.deliverPackets()
+	if len(h.running()) > 0 {
+		h.useCluster(oneOf(h.random, h.running()...))
+	}
+	if h.accepted != nil {
+		h.changeOnBothSides()
+	}
+	time.Sleep(time.Until(end))
+	h.deliverPackets()
+	for _, m := range h.running() {
+		h.checkCopies(m)
+		if h.now%6 == 0 { // the list includes faults that have ended
+			h.checkFaults(m)
+		}
+	}
+}
+
+// useCluster does what a person or a program might do on a machine in one hour.
+func (h *home) useCluster(m *machine) {
+	switch n := h.random.IntN(100); {
+	case n < 15:
+		h.prompt(m)
+	case n < 20:
+		h.browse(m)
+	case n < 28:
+		h.changeKey(m)
+	case n < 38 && len(h.keys) > 0:
+		h.checkKey(m, oneOf(h.random, h.keys[max(0, len(h.keys)-3):]...))
+	case n < 41:
+		h.changeModel(m)
+	}
+}
+
+// electionTime is how long an election may take.
+const electionTime = 15 * time.Second
+
+// intact reports whether the network and the NAS work, and the nodes have had time for an election since they last did not.
+func (h *home) intact() bool { return !h.failing && time.Since(h.repaired) > electionTime }
+
+func (h *home) logf(format string, args ...any) {
+	h.cluster.Logf("%s: %s", date(h.now), fmt.Sprintf(format, args...))
+}
+
+// violate fails the test. It prints only the first violations of each invariant, since most would repeat daily.
+func (h *home) violate(invariant, format string, args ...any) {
+	h.t.Helper()
+	text := invariant + ": " + fmt.Sprintf(format, args...)
+	h.logf("VIOLATION: %s", text)
+	h.broken[invariant]++
+	if h.broken[invariant] <= 2 {
+		h.t.Errorf("%s (%s in the log): %s", date(h.now), time.Now().UTC().Format(time.TimeOnly), text)
+	}
+}

@@ -1,0 +1,74 @@
+package home_test
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+)
+
+// afterGame is how long a machine may stay reserved when a game has ended.
+const afterGame = 30 * time.Second
+
+// servable returns the models that a prompt on a machine must get a response from.
+func (h *home) servable(entry *machine) (names []string) {
+	for _, m := range h.machines {
+		reachable := m == entry || h.intact() && (m.Running() || m.kind == wakeable)
+		if !reachable || time.Since(m.played) < afterGame {
+			continue
+		}
+		for _, name := range m.held {
+			if h.pulled[name] || name == ownModel(m.Name) {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}
+
+func (h *home) ask(m *machine, method, path, body string) clustertest.Response {
+	return m.Ask(method, path, body, "Authorization", "Bearer "+h.family.Key)
+}
+
+func (h *home) prompt(m *machine) {
+	names := h.servable(m)
+	if len(names) == 0 {
+		return
+	}
+	name := oneOf(h.random, names...)
+	h.logf("prompt for %s on %s", name, m.Name)
+	done := make(chan clustertest.Response, 1)
+	body := fmt.Sprintf(`{"model":%q,"prompt":%q,"stream":false,"keep_alive":4,"options":{"num_predict":24}}`, name, date(h.now))
+	go func() { done <- h.ask(m, http.MethodPost, "/api/generate", body) }()
+	for {
+		select {
+		case p := <-h.packets:
+			h.deliver(p, true)
+		case r := <-done:
+			if r.Status == http.StatusOK && gjson.Get(r.Body, "done").Bool() {
+				h.reached["prompt: served"]++
+			} else {
+				h.violate("failed prompt", "for %s on %s after %v: %v", name, m.Name, r.Took, r)
+			}
+			return
+		}
+	}
+}
+
+// browse lists and describes the models, as a chat program does when it opens.
+func (h *home) browse(m *machine) {
+	listed := func() []string { return modelNames(h.ask(m, http.MethodGet, "/api/tags", "").Body) }
+	promised := h.now >= learning && h.intact()
+	for _, name := range listed() {
+		r := h.ask(m, http.MethodPost, "/api/show", modelBody(name))
+		if r.Status == http.StatusOK {
+			h.reached["model: described"]++
+		} else if promised && slices.Contains(listed(), name) {
+			h.violate("listed model without a description", "%s on %s: %v", name, m.Name, r)
+		}
+	}
+}
