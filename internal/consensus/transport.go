@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -19,6 +20,8 @@ type transport struct {
 	*raft.NetworkTransport
 	apart func() string // see Status.Apart; such a node must not lead
 	rest  rest
+	// replicates reports whether this node leads in a term, and has that follower.
+	replicates func(id raft.ServerID, term uint64) bool
 
 	mu    sync.Mutex
 	peers map[raft.ServerID]followerState
@@ -69,7 +72,26 @@ func (t *transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, req *r
 		return t.heartbeat(id, req, resp)
 	}
 	t.awaitNews(t.follower(cluster.NodeID(id), req.Term), req)
+	t.awaitReturn(id, req.Term)
 	return t.send(id, req, resp)
+}
+
+// awaitReturn holds back the log from a silent follower until it answers a heartbeat. After many failures Raft would pause for
+// ten seconds, during which a node that has just returned could make no change, and would accept revoked keys.
+func (t *transport) awaitReturn(id raft.ServerID, term uint64) {
+	for {
+		stirred, _ := t.rest.current() // by that answer, and by a change of leader or members
+		if !t.follower(cluster.NodeID(id), term).failed || !t.replicates(id, term) {
+			return
+		}
+		<-stirred
+	}
+}
+
+func (c *Consensus) replicates(id raft.ServerID, term uint64) bool {
+	servers := c.raft.GetConfiguration().Configuration().Servers
+	member := slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == id })
+	return member && c.raft.State() == raft.Leader && c.raft.CurrentTerm() == term
 }
 
 func isHeartbeat(req *raft.AppendEntriesRequest) bool {
