@@ -39,12 +39,12 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 	err := g.prepare(x, d)
 	j := &job{g: g, x: x, req: d.done(), claim: d.claim()}
 	if err == nil {
-		described := g.describeAsleep(x, j.req)
+		described := g.describeAsleep(x, j.req, cluster.Replica.Serves)
 		if described {
 			return nil
 		}
 		err = j.serve()
-		described = err != nil && g.describeAsleep(x, j.req) // its node has only just fallen asleep
+		described = err != nil && g.describeAsleep(x, j.req, surelyServes) // its node is gone, but may not count as dead yet
 		if described {
 			return nil
 		}

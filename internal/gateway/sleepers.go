@@ -124,14 +124,14 @@ func (g *Gateway) fetchShow(ctx context.Context, t cluster.Target, model string)
 }
 
 // describeAsleep answers a request for the description of a listed model that only absent nodes have, and reports whether it could.
-func (g *Gateway) describeAsleep(x *exchange, req *request) bool {
+func (g *Gateway) describeAsleep(x *exchange, req *request, present func(cluster.Replica) bool) bool {
 	inV1 := req.route.path == "/v1/models/{model}"
 	if !inV1 && !isPlainShow(req) {
 		return false
 	}
 	v := g.deps.View()
 	holders, meant := v.Holders(req.Key()), v.Meaning(&req.Request)
-	if slices.ContainsFunc(holders, cluster.Replica.Serves) {
+	if slices.ContainsFunc(holders, present) {
 		return false
 	}
 	for _, r := range holders {
@@ -158,6 +158,8 @@ func (g *Gateway) describeAsleep(x *exchange, req *request) bool {
 	}
 	return false
 }
+
+func surelyServes(r cluster.Replica) bool { return r.Serves() && r.Node.Condition == cluster.Alive }
 
 // isPlainShow reports whether a request to /api/show overrides nothing of the model. Ollama's CLI sends the other fields too, but empty.
 func isPlainShow(req *request) bool {

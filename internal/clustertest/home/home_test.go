@@ -28,7 +28,7 @@ import (
 )
 
 // fixedSeeds run in every test run. Together they reach all the mechanisms.
-var fixedSeeds = []uint64{1, 2, 3}
+var fixedSeeds = []uint64{1, 5, 7}
 
 var mechanisms = []string{
 	"machine: suspended", "machine: shut down", "machine: woken by a prompt", "machine: game",
