@@ -194,8 +194,22 @@ func (m *Member) stepDown(ctx context.Context, agreement *consensus.Consensus) e
 // handOverGrace is how long a leader waits for another node to take over.
 const handOverGrace = 10 * time.Second
 
+// keepsOnlyVote reports whether this node is the only voter and stays on, while only intermittent nodes could take over.
+// One of those might suspend with the vote before this node is back from its reboot.
+func keepsOnlyVote(v *cluster.View) bool {
+	for _, n := range v.Nodes {
+		if n.ID != v.Self && !n.Intermittent && n.Condition != cluster.Dead && v.MayVote(n.ID) {
+			return false
+		}
+	}
+	return v.Voters == 1 && v.Leader == v.Self && !v.SelfNode().Intermittent
+}
+
 // HandOver lets another node lead, if this one does.
 func (m *Member) HandOver(ctx context.Context) {
+	if keepsOnlyVote(m.deps.View()) {
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, handOverGrace)
 	defer cancel()
 	if c := m.consensus.Load(); c != nil {

@@ -161,3 +161,14 @@ func TestWithoutAnAlwaysOnNodePromptsGoOnAndTheStatusAdvises(t *testing.T) {
 		})
 	}
 }
+
+func TestTheOnlyAlwaysOnNodeKeepsItsVoteOverAReboot(t *testing.T) {
+	simulate(t, func(_ *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(2, clustertest.Only("b", comesAndGoes))
+		nas, pc := nodes[0], nodes[1]
+		nas.Stop()
+		pc.PowerOff()
+		nas.Start()
+		awaitOnlyVoter(c, nas)
+	})
+}
