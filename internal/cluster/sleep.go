@@ -61,8 +61,17 @@ func (n *Node) Neighbours(nodes []*Node) (found []*Node) {
 	return found
 }
 
+// HasAlwaysOnVoter reports whether a voter has said that it stays on.
+func HasAlwaysOnVoter(nodes []*Node) bool {
+	return slices.ContainsFunc(nodes, func(n *Node) bool { return n.Role == Voter && n.PresenceFrom != "" && !n.Intermittent })
+}
+
 // VotersToWake returns as many sleeping voters as a majority lacks. It returns nil if none are needed, or too few can be woken.
+// It also does if a voter stays on, since then the quorum does not normally depend on sleepers.
 func VotersToWake(nodes []*Node) []*Node {
+	if HasAlwaysOnVoter(nodes) {
+		return nil
+	}
 	var sleepers []*Node
 	voters, here := 0, 0
 	for _, n := range nodes {

@@ -30,7 +30,7 @@ func (f Facts) quorum(away []*finding) []*finding {
 	risk, majority := newFinding(cluster.QuorumAtRisk, "", nil), v.Voters/2+1
 	risk.after = time.Minute // an election takes seconds
 	switch {
-	case here < majority && here+asleep >= majority:
+	case here < majority && here+asleep >= majority && !cluster.HasAlwaysOnVoter(v.Nodes):
 		return nil // a change wakes them
 	case !v.Quorum:
 		risk.evidence = []string{"the cluster has no quorum"}
