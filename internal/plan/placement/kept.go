@@ -34,8 +34,8 @@ func Kept(cfg Config, in Input, w cluster.Wanted) (kept []Leftover) {
 		}
 		if why, removable := whyKept(r, w, ollamaKeepsOne); why != "" {
 			kept = append(kept, Leftover{Node: r.Node, Why: why, Removable: removable})
-		} else if coversNights(c, chosen) {
-			kept = append(kept, Leftover{Node: r.Node, Why: "the other nodes with the model are not always on", Removable: true})
+		} else if coversNights(c, chosen, all) {
+			kept = append(kept, Leftover{Node: r.Node, Why: "another node with the model is not always on", Removable: true})
 		}
 	}
 	return kept

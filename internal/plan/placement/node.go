@@ -49,10 +49,14 @@ func (p *planner) countsWhileOut(n *cluster.Node, key, digest string) bool {
 	return !p.goneTooLong(n)
 }
 
-// coversNights reports whether a node stays on, and none of the chosen ones does. Its replica would be copied again in each long absence.
-func coversNights(c *candidate, chosen []*candidate) bool {
-	staysOn := func(c *candidate) bool { return !c.node.Intermittent }
-	return c.holding == holdsModel && !c.excluded && staysOn(c) && !slices.ContainsFunc(chosen, staysOn)
+// coversNights reports whether a replica on a node that stays on stands in for a chosen node that does not.
+// It would be copied again in each long absence or failure.
+func coversNights(c *candidate, chosen, all []*candidate) bool {
+	steady := slices.DeleteFunc(slices.Clone(all), func(c *candidate) bool {
+		return c.holding != holdsModel || c.excluded || c.node.Intermittent
+	})
+	goes := func(c *candidate) bool { return c.node.Intermittent }
+	return slices.Contains(steady, c) && len(steady) <= len(chosen) && slices.ContainsFunc(chosen, goes)
 }
 
 func isOllama(n *cluster.Node) bool { return n.Engine.Can().Stores }
