@@ -27,8 +27,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest/seeds"
 )
 
-// fixedSeeds run in every test run. Together they reach all the mechanisms.
-var fixedSeeds = []uint64{1, 5, 7}
+// fixedSeeds run in every test run. Each has found a fault in the product.
+var fixedSeeds = []uint64{5, 7, 13}
 
 var mechanisms = []string{
 	"machine: suspended", "machine: shut down", "machine: woken by a prompt", "machine: game",
