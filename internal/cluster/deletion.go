@@ -17,6 +17,7 @@ type Deletion struct {
 	Name    string       `json:"name"` // as CanonicalModel returns it
 	Kind    DeletionKind `json:"kind"`
 	Version uint64       `json:"version"` // of the model's Wanted at that time
+	Left    int          `json:"left"`    // replicas on other nodes at that time
 }
 
 // Deletion returns the node's deletion of a model, by its canonical name; the zero value if there is none.
@@ -35,4 +36,20 @@ func (v *View) DeletedByOwners(key string, w Wanted) (count int) {
 		}
 	}
 	return count
+}
+
+// Abandoned reports whether a model has no replica because owners have deleted the last ones. It is false if a replica
+// outlived their deletions and was then lost.
+func (v *View) Abandoned(key string, w Wanted) bool {
+	if len(v.Replicas(key)) > 0 {
+		return false
+	}
+	var left []int
+	for _, n := range v.Nodes {
+		if d := n.Deletion(key); d.Kind == ByOwner && d.Version == w.Version {
+			left = append(left, d.Left)
+		}
+	}
+	// Nodes that delete at the same moment still count each other's replicas.
+	return len(left) > 0 && (slices.Min(left) == 0 || slices.Max(left) < len(left))
 }

@@ -62,6 +62,7 @@ func (m *Models) saveInventory() {
 // noteDeletions compares the engine's models with the inventory. It touches no disk unless something has changed.
 func (m *Models) noteDeletions() {
 	listed, ready := m.deps.EngineModels()
+	view := m.deps.View()
 	state, dir, inv := m.deps.State(), m.EngineFolder(), &m.inventory
 	held := map[string]listedCopy{}
 	for _, l := range listed {
@@ -78,7 +79,7 @@ func (m *Models) noteDeletions() {
 		_, wanted := state.WantedModel(d.Name)
 		return back || !wanted && state.Version > d.Version
 	})
-	deletions = append(deletions, m.newDeletions(held, state)...)
+	deletions = append(deletions, m.newDeletions(held, state, view)...)
 	if dir == "" {
 		dir = inv.Folder
 	}
@@ -93,7 +94,7 @@ func (m *Models) noteDeletions() {
 }
 
 // newDeletions returns the wanted models that people have deleted since the inventory was taken.
-func (m *Models) newDeletions(held map[string]listedCopy, state *cluster.State) (found []cluster.Deletion) {
+func (m *Models) newDeletions(held map[string]listedCopy, state *cluster.State, view *cluster.View) (found []cluster.Deletion) {
 	for key, was := range m.inventory.Held {
 		if _, there := held[key]; there {
 			continue
@@ -109,10 +110,19 @@ func (m *Models) newDeletions(held map[string]listedCopy, state *cluster.State) 
 		}
 		if kind != "" {
 			m.deps.Log.Info("a replica was deleted on this node; pull the model to get it back", "model", key, "kind", kind)
-			found = append(found, cluster.Deletion{Name: key, Kind: kind, Version: w.Version})
+			found = append(found, cluster.Deletion{Name: key, Kind: kind, Version: w.Version, Left: replicasElsewhere(view, key)})
 		}
 	}
 	return found
+}
+
+func replicasElsewhere(view *cluster.View, key string) (count int) {
+	for _, r := range view.Replicas(key) {
+		if r.Node.ID != view.Self {
+			count++
+		}
+	}
+	return count
 }
 
 // whyGone judges a model that the engine no longer lists. It returns "" for a loss.

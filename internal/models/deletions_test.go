@@ -74,3 +74,29 @@ func TestADeletionIsToldFromALoss(t *testing.T) {
 		}
 	}
 }
+
+func TestALostStoreIsRepairedAfterAnotherOwnersDeletion(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		all := g.start()
+		a, b, m := all[0], all[1], g.publish("m", some(1000, 1), some(100, 2))
+		a.runPlan()
+		if err := a.pull("m", 2); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		a.engineDoesDelete("m")
+		a.EngineChanged()
+		time.Sleep(time.Minute)
+		b.stop()
+		b.folder = t.TempDir() // it starts with an empty store
+		g.open(b)
+		time.Sleep(2 * time.Minute)
+		if _, wanted := g.agreed().WantedModel("m"); !wanted {
+			t.Fatal("the loss of the last replica has ended the placement")
+		}
+		if _, back := a.heldHere("m:latest"); back || b.has("m", m) != nil {
+			t.Errorf("back on a: %v; on b: %v", back, b.has("m", m))
+		}
+	})
+}

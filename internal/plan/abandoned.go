@@ -12,7 +12,7 @@ import (
 // forgetAbandoned ends the placement of each model whose last replica its owner has deleted. That removes nothing from any node.
 func (p *Planner) forgetAbandoned(ctx context.Context, in placement.Input) {
 	for key, w := range in.State.Models {
-		if w.Deleted != nil || len(in.View.Replicas(key)) > 0 || in.View.DeletedByOwners(key, w) == 0 {
+		if w.Deleted != nil || !in.View.Abandoned(key, w) {
 			continue
 		}
 		if slices.ContainsFunc(in.Running, func(a placement.Action) bool { return a.Digest == w.Digest }) {

@@ -25,10 +25,7 @@ func (f Facts) vanished() []*finding {
 	return []*finding{gone}
 }
 
-// deletedOnPurpose reports whether the owner of a node has, or may have, deleted the model.
-func (f Facts) deletedOnPurpose(key string) bool {
-	return slices.ContainsFunc(f.View.Nodes, func(n *cluster.Node) bool {
-		kind := n.Deletion(key).Kind
-		return kind == cluster.ByOwner || kind == cluster.InDoubt
-	})
+// mayBeDeleted reports whether the owner of a node may have deleted the model.
+func (f Facts) mayBeDeleted(key string) bool {
+	return slices.ContainsFunc(f.View.Nodes, func(n *cluster.Node) bool { return n.Deletion(key).Kind == cluster.InDoubt })
 }

@@ -38,7 +38,7 @@ func (p *planner) replicate(key string, w cluster.Wanted) {
 func (p *planner) withoutDeleted(key string, w cluster.Wanted, chosen []*candidate) []*candidate {
 	deleted := p.in.View.DeletedByOwners(key, w)
 	switch {
-	case deleted > 0 && len(p.in.View.Replicas(key)) == 0:
+	case p.in.View.Abandoned(key, w):
 		return nil
 	case deleted == 0 || w.Replicas == cluster.EveryNode:
 		return chosen
