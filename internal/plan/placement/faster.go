@@ -24,7 +24,8 @@ func (p *planner) followHardware(key string, w cluster.Wanted) {
 	holders := slices.DeleteFunc(slices.Clone(all), func(c *candidate) bool { return c.holding != holdsModel || c.refusal != "" })
 	faster := slices.DeleteFunc(all, func(c *candidate) bool {
 		free := c.refusal == "" && c.available && c.replica == nil && p.node(c.node.ID).fetches < maxFetches
-		return !free || c.node.Deletion(key).Kind != "" || !p.muchFaster(c.node, holders, w.Digest)
+		mayHaveDeleted := c.node.Deletion(key).Kind != "" || c.node.PresenceFrom == "" // 0.4.0 reports neither
+		return !free || mayHaveDeleted || !p.muchFaster(c.node, holders, w.Digest)
 	})
 	if len(faster) == 0 || len(holders) == 0 {
 		return
