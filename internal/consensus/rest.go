@@ -13,6 +13,7 @@ import (
 // hashicorp/raft has no idle mode, and its lease cannot change while it runs. So the transport adds one. A leader at rest
 // sends each follower one heartbeat a second, and repeats the follower's last answer to Raft in between. Each of these
 // heartbeats tells the follower to wait a second longer. Votes and log entries always need real answers.
+// Raft's VerifyLeader would count a repeated answer, so use Barrier instead.
 //
 // The signals use two fields that Raft ignores in a heartbeat: the request's Leader is restMark, and the response's
 // NoRetryBackoff says that the follower knows this mark. Releases up to 0.4.0 do not, and so keep their leader from resting.
