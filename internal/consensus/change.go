@@ -114,12 +114,18 @@ func nextChange(p situation) (change, bool) {
 			}
 		}
 	}
+	var order []cluster.NodeID
 	for _, worst := range worstFirst {
-		for i := len(p.members) - 1; i >= 0; i-- {
-			id := p.members[i]
-			if votes[id] && !wanted[id] && id != p.self && p.condition(id) == worst && p.safeWithout(votes, id) {
-				return change{demote, id}, true
+		for _, id := range slices.Backward(p.members) {
+			if p.condition(id) == worst && !slices.Contains(p.stopping, id) {
+				order = append(order, id)
 			}
+		}
+	}
+	// Stopping voters go last: they wait for that, while an intermittent one may be gone already.
+	for _, id := range append(order, p.stopping...) {
+		if votes[id] && !wanted[id] && id != p.self && p.safeWithout(votes, id) {
+			return change{demote, id}, true
 		}
 	}
 	if mustHandOver && successor != "" {
@@ -171,11 +177,12 @@ func (p situation) successor(votes map[cluster.NodeID]bool) (next cluster.NodeID
 	return "", others
 }
 
-// safeWithout reports whether the voters other than id have a majority that is up. A stopping voter counts unless id is up.
+// safeWithout reports whether the voters other than id have a majority that is up. A stopping voter counts unless id is reliable.
 func (p situation) safeWithout(votes map[cluster.NodeID]bool, id cluster.NodeID) bool {
 	n, alive := len(votes)-1, 0
+	reliable := p.condition(id) == up && !p.nonvoting[id]
 	for _, v := range p.voters() {
-		if v != id && (p.condition(v) == up || p.condition(id) != up && slices.Contains(p.stopping, v)) {
+		if v != id && (p.condition(v) == up || !reliable && slices.Contains(p.stopping, v)) {
 			alive++
 		}
 	}

@@ -248,3 +248,18 @@ func settled(t *testing.T, p situation, how string) {
 		}
 	}
 }
+
+func TestAStoppingServerKeepsItsVoteUntilAnIntermittentNodeHasLostItsOwn(t *testing.T) {
+	p := situation{
+		self: "server", maxVoters: 5, members: []cluster.NodeID{"server", "pc", "nas"}, stopping: []cluster.NodeID{"nas"},
+		servers:    []raftServer{{"server", true}, {"pc", true}, {"nas", true}},
+		conditions: map[cluster.NodeID]condition{"pc": up, "nas": unsteady}, // the PC may have suspended a moment ago
+		nonvoting:  map[cluster.NodeID]bool{"pc": true, "nas": true},
+	}
+	for i, want := range p.members[1:] {
+		if got, _ := nextChange(p); got != (change{demote, want}) {
+			t.Fatalf("change %d is %v, want a demotion of %s", i, got, want)
+		}
+		p.servers[1+i].votes = false
+	}
+}

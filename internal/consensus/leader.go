@@ -139,6 +139,7 @@ func (c *Consensus) HandOver(ctx context.Context) error {
 	for {
 		changed := c.Changed()
 		if c.othersCanAgree() {
+			c.awaitDemotion(ctx)
 			return nil
 		}
 		if !pause(ctx, changed, reconcileEvery) {
