@@ -15,8 +15,8 @@ func (g *Gateway) dispatch(x *exchange, req *request) {
 		requests = g.aliasRequests(req, x.onlyBegun(models))
 	}
 	var err error
-	for _, one := range requests {
-		next := g.serve(x, one)
+	for i, one := range requests {
+		next := g.serve(x, one, i == len(requests)-1)
 		if err == nil || !errors.Is(next, errCloudModel) { // why the cluster's own model has failed is of more use
 			err = next
 		}
@@ -30,7 +30,7 @@ func (g *Gateway) dispatch(x *exchange, req *request) {
 }
 
 // serve serves a request for one model. If it returns an error, the client has received nothing.
-func (g *Gateway) serve(x *exchange, req *request) error {
+func (g *Gateway) serve(x *exchange, req *request, isLastChoice bool) error {
 	d := req.edit()
 	if err := g.requireDigest(x, d); err != nil {
 		return err
@@ -39,12 +39,12 @@ func (g *Gateway) serve(x *exchange, req *request) error {
 	err := g.prepare(x, d)
 	j := &job{g: g, x: x, req: d.done(), claim: d.claim()}
 	if err == nil {
-		described := g.describeAsleep(x, j.req, cluster.Replica.Serves)
+		described := g.describeAsleep(x, j.req, isLastChoice, cluster.Replica.Serves)
 		if described {
 			return nil
 		}
 		err = j.serve()
-		described = err != nil && g.describeAsleep(x, j.req, surelyServes) // its node is gone, but may not count as dead yet
+		described = err != nil && g.describeAsleep(x, j.req, isLastChoice, surelyServes) // its node may not count as dead yet
 		if described {
 			return nil
 		}

@@ -124,7 +124,7 @@ func (g *Gateway) fetchShow(ctx context.Context, t cluster.Target, model string)
 }
 
 // describeAsleep answers a request for the description of a listed model that only absent nodes have, and reports whether it could.
-func (g *Gateway) describeAsleep(x *exchange, req *request, present func(cluster.Replica) bool) bool {
+func (g *Gateway) describeAsleep(x *exchange, req *request, isLastChoice bool, present func(cluster.Replica) bool) bool {
 	inV1 := req.route.path == "/v1/models/{model}"
 	if !inV1 && !isPlainShow(req) {
 		return false
@@ -136,7 +136,8 @@ func (g *Gateway) describeAsleep(x *exchange, req *request, present func(cluster
 	}
 	for _, r := range holders {
 		listed := g.outagesNow().StillListed(r.Target, time.Now())
-		if !listed || r.Engine == nil || meant.Fit(r, &req.Request) != cluster.Shares {
+		passedOver := !isLastChoice && !r.Node.Wakeable() // an alias's prompts go to its next model
+		if !listed || passedOver || r.Engine == nil || meant.Fit(r, &req.Request) != cluster.Shares {
 			continue
 		}
 		body := slices.Clone((*g.shows.Load())[showKeyOf(r.Target, r.Model)])

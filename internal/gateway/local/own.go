@@ -25,6 +25,7 @@ const (
 // Load has the main engine load a model and keep it for a time: for ever if that is negative, and as usual if it is 0.
 // A model that is loaded keeps its context window.
 func (e *Engines) Load(ctx context.Context, model string, keepAlive time.Duration) error {
+	e.deps.Refresh(ctx, e.main()) // a load whose connection broke may have succeeded
 	loaded, _ := e.main().LoadedModel(cluster.CanonicalModel(model))
 	end := e.beginCall(e.main(), cluster.CanonicalModel(model), true)
 	defer end(false)
