@@ -106,7 +106,7 @@ storm home:
 	  $(if $(wildcard /dev/shm),-exec 'env TMPDIR=/dev/shm GOTMPDIR=/dev/shm') ./internal/clustertest/$@ $(SEEDED)
 
 # FIRST=1 begins with the seeds for tuning. NODES=1 runs whole nodes instead of only their schedulers, which takes far longer.
-workloads:                    ## the scheduler beside three proxies and a clairvoyant one, on SEEDS=1000 random workloads
+workloads:                    ## the scheduler beside proxies, a model-aware router and the fastest machine, on SEEDS=1000 random workloads
 	$(PLAIN) $(GO) test -vet=off -count=1 -v -timeout 0 ./internal/clustertest/workloads \
 	  -run ManyDraws -first $(or $(FIRST),200001) -seeds $(or $(SEEDS),1000) $(if $(NODES),-nodes)
 

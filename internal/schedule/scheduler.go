@@ -92,6 +92,11 @@ type Deps struct {
 	Freed func(to []cluster.NodeID)
 	// Wake begins to wake a node, if its owner allows that. It must not block. It is only called for nodes with cluster.Node.Sleep.
 	Wake func(*cluster.Node)
+	// Measure sends an engine a synthetic prompt of r.PromptBytes, and waits for r.MaxTokens or the end of ctx. See speed_probe.go.
+	// Without it, there are no speed probes.
+	Measure func(ctx context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome
+	// Unload unloads a model that Measure has loaded, unless somebody else has used it since.
+	Unload func(from cluster.Target, model string)
 }
 
 // Scheduler chooses nodes and keeps the queue. It is safe for concurrent use.

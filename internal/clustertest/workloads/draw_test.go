@@ -79,13 +79,15 @@ func (r dice) between(least, most float64) float64 { return least * math.Pow(mos
 
 func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
 
-// newDraw returns the same draw for the same seed. Every third seed has a single user.
+func hasOneUser(seed uint64) bool { return seed%3 == 0 }
+
+// newDraw returns the same draw for the same seed.
 func newDraw(seed uint64) *draw {
 	r := newDice(seed, 0)
 	d := &draw{crowding: pick(r, 0.2, 0.35, 0.5, 0.75), openAI: r.IntN(2) == 0, whole: r.IntN(4) == 0, lasts: 3600}
 	d.drawCluster(r)
 	kinds := pick(r, []string{"chat"}, []string{"agent"}, []string{"rag"}, []string{"chat", "rag", "agent"})
-	if seed%3 == 0 {
+	if hasOneUser(seed) {
 		d.lasts *= 3
 		d.drawOneUser(r, kinds)
 	} else {
