@@ -35,6 +35,9 @@ func (g *Gateway) Demand() []cluster.Demand {
 func (g *Gateway) measureDemand(now time.Time) {
 	asked := map[string]int{}
 	g.requests.each(func(x *exchange) {
+		if x.isSpeedProbe() {
+			return
+		}
 		if model := x.progress.model.Load(); model != nil && x.route.infers() {
 			asked[*model]++
 		}

@@ -44,6 +44,7 @@ type exchange struct {
 	local        bool      // from another node's gateway
 	served       *servedBy // if an entry node has told this relay
 	probe        *probe
+	yield        func() // cancels a speed probe; nil for other requests
 	doubt        doubt
 	spent        spent
 	progress     progress

@@ -22,6 +22,10 @@ func (g *Gateway) RegisterLocal(mux *http.ServeMux) {
 			x := &exchange{w: w, r: r, route: rt, id: requestID(r), began: time.Now(), ctx: r.Context(), local: true, writeTimeout: g.cfg().Timeouts.Write}
 			defer g.bodies.release(x)
 			_ = g.issuePass(x) // the asked gateway has checked the header
+			if r.Header.Get(speedProbeHeader) != "" {
+				end := g.beginSpeedProbe(x)
+				defer end()
+			}
 			g.traceExchange(x)
 			defer g.endExchangeSpan(x)
 			g.local(x)
@@ -59,7 +63,9 @@ func (g *Gateway) local(x *exchange) {
 		refusePeer(x, why)
 		return
 	}
-	g.metrics.peers.Inc()
+	if !x.isSpeedProbe() {
+		g.metrics.peers.Inc()
+	}
 	granted, slots := g.admit(x, req, own)
 	if granted.Lease == nil {
 		refuseAsFull(x, fullError{Slots: slots})
@@ -100,6 +106,7 @@ func (g *Gateway) admit(x *exchange, req *request, own cluster.Target) (granted 
 	waited, _ := strconv.ParseInt(asks, 10, 32) // 0 for a try
 	granted.claim = req.claim()
 	granted.claim.Gateway = cluster.NodeID(x.r.RemoteAddr)
+	granted.claim.Yield = x.yield
 	granted.claim.Since = x.began.Add(-time.Duration(waited) * time.Millisecond)
 	granted.Lease, slots = g.deps.Admit(granted.claim, own, asks == slotTry)
 	return granted, slots

@@ -31,6 +31,7 @@
 //   - alive.go: a silent stream gets keep-alives.
 //   - added.go, cloud.go: an added engine is never changed, and a prompt that must stay in the cluster does.
 //   - models.go, union.go, unload.go: the routes that list, change and unload models.
+//   - speed_probe.go, speed_probe_unload.go: the scheduler measures an engine with a synthetic prompt.
 //   - sleepers.go: a model is described while its node sleeps.
 //   - fresh.go: the first request after an idle period waits for a fresh View.
 //   - relay.go: the same loop outside the cluster, for `ollamamax connect`.
@@ -201,6 +202,9 @@ type Gateway struct {
 	stalls   sync.Map     // time.Time by runner; see frozen.go
 	shown    sync.Map     // resume.Facts by a model's digest
 	seed     maphash.Seed // for hashes that stay in this process
+
+	probed    sync.Map      // the expiry by probedModel
+	probesEnd chan struct{} // see EndSpeedProbes
 }
 
 // New returns a gateway.
@@ -211,6 +215,7 @@ func New(cfg Config, deps Deps) (*Gateway, error) {
 	g := &Gateway{deps: deps, metrics: newMetrics(deps.Registry), budget: newBudget(cfg.Retry), bodies: bodies{max: cfg.BodyBudgetBytes, shed: deps.Shed}, requests: &requests{}, drains: newDrains(),
 		seed: maphash.MakeSeed()}
 	g.config.Store(&cfg)
+	g.probesEnd = make(chan struct{})
 	g.shows.Store(&showCache{})
 	return g, nil
 }

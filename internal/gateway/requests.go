@@ -152,6 +152,9 @@ func (x *exchange) listed() api.Request {
 	if why := p.why.Load(); why != nil {
 		r.Why = why.Text(r.Node, time.Duration(r.Waited))
 	}
+	if x.isSpeedProbe() {
+		r.Why = "speed probe: loads the model in the background, or measures this node with a synthetic prompt"
+	}
 	if failed := p.failed.Load(); failed != nil {
 		r.FailedNode = *failed
 	}

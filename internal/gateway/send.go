@@ -20,7 +20,7 @@ type Engines interface {
 func (g *Gateway) call(ctx context.Context, x *exchange, req *request) local.Call {
 	c := local.Call{
 		HTTP: g.outgoing(ctx, x, req), Request: &req.Request, Fields: &req.fields, Body: req.body,
-		Length: req.length, Turn: req.turn, Memory: &g.bodies,
+		Length: req.length, Turn: req.turn, Memory: &g.bodies, SpeedProbe: x.isSpeedProbe(),
 	}
 	if req.encoding != "" {
 		c.Body = rawjson.Pieces{req.text}
@@ -54,6 +54,9 @@ func (g *Gateway) carry(to cluster.Target, c local.Call) (*http.Response, local.
 	}
 	if of := cluster.RequestOf(c.HTTP.Context()); of != nil && of.Piece {
 		header[pieceHeader] = []string{"1"}
+	}
+	if c.SpeedProbe {
+		header[speedProbeHeader] = []string{"1"}
 	}
 	if l := c.Length; l.Most >= local.LeastWindow {
 		header[lengthHeader] = []string{fmt.Sprintf(lengthForm, l.Most, l.Likely, l.IfTooLong)}

@@ -27,7 +27,9 @@ import (
 // All attributes are set in this file. None has the text of an error, because an engine's error may quote the prompt.
 
 // traces reports whether an exchange gets spans.
-func (g *Gateway) traces(x *exchange) bool { return g.deps.Tracer != nil && x.route.infers() }
+func (g *Gateway) traces(x *exchange) bool {
+	return g.deps.Tracer != nil && x.route.infers() && !x.isSpeedProbe()
+}
 
 // traceExchange begins the span of an exchange, below the sender's traceparent, and puts it into x.ctx.
 func (g *Gateway) traceExchange(x *exchange) {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"log/slog"
 	"net/http"
 	"path/filepath"
@@ -41,7 +42,15 @@ func (n *Node) openAPI() error {
 	n.ledgers = ledger.Cluster{Log: n.log, Own: n.ledger, Self: n.id, View: n.View, Peers: n.peers}
 	registry := telemetry.NewRegistry(n.version)
 	n.registerMetrics(registry)
-	if n.scheduler, err = schedule.New(n.cfg.Schedule.Config, n.cfg.Gateway.Queue, schedule.Deps{View: n.View, Busy: n.engines.Busy, Link: n.linkMeter.Link, Wake: n.waker.Wake, Freed: func(to []cluster.NodeID) { n.heartbeats.NotifyPeers(to) }}); err != nil {
+	n.scheduler, err = schedule.New(n.cfg.Schedule.Config, n.cfg.Gateway.Queue, schedule.Deps{
+		View: n.View, Busy: n.engines.Busy, Link: n.linkMeter.Link, Wake: n.waker.Wake,
+		Freed: func(to []cluster.NodeID) { n.heartbeats.NotifyPeers(to) },
+		Measure: func(ctx context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome {
+			return n.front.Measure(ctx, to, r)
+		},
+		Unload: func(from cluster.Target, model string) { n.front.Unload(n.hurried, from, model) },
+	})
+	if err != nil {
 		return err
 	}
 	n.restoreSpeeds()

@@ -11,7 +11,7 @@ import (
 func (n *Node) newLocal() *local.Engines {
 	return local.New(n.cfg.Context, local.Deps{
 		Log: n.log, View: n.View, Engines: n.reserves, Own: n.engines.Own(), Refresh: n.refresh, Prompts: n.prompts,
-		Manifest: n.models.ManifestOf, Busy: n.engine.Busy, Changed: n.touch,
+		Manifest: n.models.ManifestOf, Busy: n.engine.Busy, UsedDirectly: n.mayBeUsedDirectly, Changed: n.touch,
 	})
 }
 

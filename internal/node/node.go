@@ -308,6 +308,7 @@ func (n *Node) Run(ctx context.Context) error {
 
 	<-groupCtx.Done()
 	n.stopping.Store(true)
+	n.front.EndSpeedProbes()
 	n.pace.Activate()
 	n.heartbeats.Notify()
 	n.retract()

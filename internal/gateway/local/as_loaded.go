@@ -13,5 +13,10 @@ func AsLoaded(t cluster.Target, model string, body []byte) []byte {
 	if !is || !t.Engine.Can().Cuts || loaded.ContextLength == held.Context {
 		return body
 	}
-	return rawjson.With(body, optionsField(rawjson.Value(body).Get("options"), loaded.ContextLength)...).Bytes()
+	return WithWindow(body, loaded.ContextLength)
+}
+
+// WithWindow returns a JSON object of Ollama's own API so that it asks for a context window, as a client would.
+func WithWindow(body []byte, tokens int) []byte {
+	return rawjson.With(body, optionsField(rawjson.Value(body).Get("options"), tokens)...).Bytes()
 }

@@ -72,7 +72,7 @@ func (v *visit) beginLoad(plan window.Plan) (neighbors []cluster.Loaded) {
 	defer v.e.mu.Unlock()
 	m, now := v.model, time.Now()
 	own, wasLoaded := m.loadedIn(v.to)
-	v.keepAlive = cmp.Or(v.keepAlive, keepAliveOf(own, now))
+	v.keepAlive = cmp.Or(v.keepAlive, KeepAliveOf(own, now))
 	facts := v.e.factsOf(m, v.to, v.held, now)
 	facts.Memory.Busy = 0
 	for _, l := range v.to.Loaded {

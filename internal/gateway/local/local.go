@@ -45,6 +45,8 @@ type Deps struct {
 	Manifest func(digest string) []byte
 	// Busy returns the number of requests that the main engine serves.
 	Busy func() int
+	// UsedDirectly reports whether another program may be connected to the main engine.
+	UsedDirectly func(context.Context) bool
 	// Changed is called when the result of Describe may have changed. It must not block.
 	Changed func()
 }
@@ -87,6 +89,8 @@ type Call struct {
 	Length  Length
 	Turn    *cluster.Turn // nil unless the prompt's KV cache may be saved
 	Memory  Budget
+	// SpeedProbe marks a speed probe or its unload. That unload fails if anybody else has used the model.
+	SpeedProbe bool
 
 	own bool // see Engines.Load
 }
@@ -139,6 +143,9 @@ func (e *Engines) Send(to cluster.Target, c Call) (*http.Response, Report, error
 		return resp, Report{}, err
 	}
 	v := &visit{e: e, Call: c, ctx: c.HTTP.Context(), to: to}
+	if c.SpeedProbe && c.unloads() && v.usedByOthers() {
+		return nil, Report{}, errUsedByOthers
+	}
 	v.leave = v.enterLine()
 	resp, err := v.run()
 	if err != nil || resp.StatusCode != http.StatusOK {

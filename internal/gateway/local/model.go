@@ -165,8 +165,8 @@ func isPinned(l cluster.Loaded, now time.Time) bool { return l.ExpiresAt.Sub(now
 // isLeaving reports whether the engine unloads a model as soon as it is idle.
 func isLeaving(l cluster.Loaded, now time.Time) bool { return l.ExpiresAt.Sub(now) < viewLag }
 
-// keepAliveOf returns what a model would lose with a reload: negative for ever, and 0 if that is no more than usual.
-func keepAliveOf(l cluster.Loaded, now time.Time) time.Duration {
+// KeepAliveOf returns what a model would lose with a reload: negative for ever, and 0 if that is no more than usual.
+func KeepAliveOf(l cluster.Loaded, now time.Time) time.Duration {
 	const usual = 5 * time.Minute
 	switch left := l.ExpiresAt.Sub(now); {
 	case left > pinnedFor:

@@ -27,7 +27,7 @@ const (
 func (e *Engines) Load(ctx context.Context, model string, keepAlive time.Duration) error {
 	e.deps.Refresh(ctx, e.main()) // a load whose connection broke may have succeeded
 	loaded, _ := e.main().LoadedModel(cluster.CanonicalModel(model))
-	end := e.beginCall(e.main(), cluster.CanonicalModel(model), true)
+	end := e.beginCall(e.main(), cluster.CanonicalModel(model), true, false)
 	defer end(false)
 	return e.load(ctx, model, loaded.ContextLength, keepAlive)
 }
@@ -39,7 +39,7 @@ func (e *Engines) Unload(ctx context.Context, model string) error {
 
 // Reload has the main engine unload a model and load it again, with the same window and for as long as it would have stayed.
 func (e *Engines) Reload(ctx context.Context, l cluster.Loaded) error {
-	keepAlive := cmp.Or(keepAliveOf(l, time.Now()), max(time.Until(l.ExpiresAt), time.Minute))
+	keepAlive := cmp.Or(KeepAliveOf(l, time.Now()), max(time.Until(l.ExpiresAt), time.Minute))
 	if err := e.Unload(ctx, l.Name); err != nil {
 		return err
 	}
@@ -164,5 +164,5 @@ func (e *Engines) bringBack(ctx context.Context, l evicted) error {
 	case l.shrinks:
 		l.ContextLength = 0
 	}
-	return e.load(ctx, l.Name, l.ContextLength, keepAliveOf(l.Loaded, now))
+	return e.load(ctx, l.Name, l.ContextLength, KeepAliveOf(l.Loaded, now))
 }

@@ -2,6 +2,7 @@ package local
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -17,6 +18,7 @@ const (
 // claim tells the cluster's models from the owner's. An expiry that moves without a call shows that the owner has used the model.
 type claim struct {
 	ours      bool // the cluster has loaded it, and nobody has used it directly since
+	probed    bool // a speed probe has loaded it, and no other call has come since
 	calls     int
 	endedAt   time.Time // of the last call
 	expiresAt time.Time // as that call has left it
@@ -34,7 +36,7 @@ func (c *claim) follow(expiresAt, now time.Time) {
 }
 
 // beginCall comes before a call, and end after it. With claims, a model that the call loads is the cluster's.
-func (e *Engines) beginCall(t cluster.Target, name string, claims bool) (end func(unloaded bool)) {
+func (e *Engines) beginCall(t cluster.Target, name string, claims, speedProbe bool) (end func(unloaded bool)) {
 	held, _ := t.Model(name)
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -43,7 +45,9 @@ func (e *Engines) beginCall(t cluster.Target, name string, claims bool) (end fun
 		return func(bool) {}
 	}
 	c := &m.claim
-	if _, loaded := m.loadedIn(t); claims && !loaded && c.isSettled(time.Now()) {
+	_, loaded := m.loadedIn(t)
+	c.probed = speedProbe && (c.probed || !loaded && c.calls == 0)
+	if claims && !loaded && c.isSettled(time.Now()) {
 		c.ours = true
 	}
 	c.calls++
@@ -56,6 +60,23 @@ func (e *Engines) beginCall(t cluster.Target, name string, claims bool) (end fun
 			c.ours, c.endedAt = false, time.Time{}
 		}
 	}
+}
+
+var errUsedByOthers = errors.New("somebody else has used the model")
+
+// usedByOthers reports whether more than speed probes may have used the call's model.
+func (v *visit) usedByOthers() bool {
+	if !v.to.IsMain() {
+		return false
+	}
+	if v.e.deps.UsedDirectly(v.ctx) {
+		return true
+	}
+	held, _ := v.to.Model(v.Request.Key())
+	v.e.mu.Lock()
+	defer v.e.mu.Unlock()
+	m := v.e.models[held.Digest]
+	return m != nil && !m.claim.probed
 }
 
 // Release unloads the models that the cluster has loaded into the main engine, and reports whether there were any.

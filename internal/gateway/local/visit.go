@@ -51,7 +51,7 @@ var errAgain = errors.New("the model is reloaded too often for this prompt: try 
 func (v *visit) run() (*http.Response, error) {
 	v.current() // the engine may have changed while the call waited
 	// The node's own calls may load one of the owner's models again.
-	v.ended = v.e.beginCall(v.to, v.Request.Key(), !v.own)
+	v.ended = v.e.beginCall(v.to, v.Request.Key(), !v.own, v.SpeedProbe)
 	if !v.begin() {
 		return v.sendRestored(v.HTTP, window.Plan{})
 	}

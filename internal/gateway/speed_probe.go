@@ -1,0 +1,169 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/gateway/local"
+)
+
+// speedProbeHeader marks a speed probe and its unload for the engine's node. An older node serves them like a client's requests.
+const speedProbeHeader = "X-Ollamamax-Speed-Probe"
+
+// speedProbeCaller is the caller of a speed probe in the list of requests.
+const speedProbeCaller = "speed probe"
+
+// Measure sends one engine a synthetic prompt, once, or only loads the model if r.Loads. The result is Abandoned if the
+// probe was cancelled, refused or interrupted, because a node that needs the slot breaks the connection.
+func (g *Gateway) Measure(ctx context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome {
+	held, listed := to.Model(r.Key())
+	if !listed || !to.Serves() || to.IsReserve() || cluster.CloudModel(r.Key()) || held.RemoteHost() != "" || g.deps.Stopping() {
+		return cluster.Outcome{}
+	}
+	path, body := syntheticPrompt(to, r)
+	x, end := g.probeExchange(ctx, path)
+	defer end()
+	req, err := probeRequest(x, body)
+	if err != nil {
+		return cluster.Outcome{}
+	}
+	x.setModel(r.Model)
+	x.progress.at(to)
+	g.requests.add(x)
+	noteLoad := g.watchProbeLoad(x, to, r.Key())
+	outcome := g.runSpeedProbe(x, to, req)
+	g.requests.remove(x)
+	g.remember(x, time.Since(x.began))
+	if outcome.Result == cluster.Answered {
+		g.refresh(x.ctx, req, to)
+		noteLoad()
+	}
+	return outcome
+}
+
+// EndSpeedProbes cancels the speed probes that this node sends or serves, now and later. Call it once.
+func (g *Gateway) EndSpeedProbes() { close(g.probesEnd) }
+
+// probeExchange returns an exchange without a client.
+func (g *Gateway) probeExchange(ctx context.Context, path string) (x *exchange, end func()) {
+	r := &http.Request{Method: http.MethodPost, URL: &url.URL{Path: path}, Header: http.Header{"Content-Type": {jsonType}}}
+	r.RemoteAddr = speedProbeCaller
+	x = &exchange{r: r, ctx: ctx, route: &route{path: path, effect: infers}, id: rand.Text(), began: time.Now(), priority: cluster.Low}
+	return x, g.beginSpeedProbe(x)
+}
+
+// beginSpeedProbe makes an exchange one that gives way, and ends with the node.
+func (g *Gateway) beginSpeedProbe(x *exchange) (end func()) {
+	x.ctx, x.cancel = withDeadline(x.ctx, x.began.Add(local.LoadTimeout))
+	x.yield = func() { x.cancel(nil) }
+	go func() {
+		select {
+		case <-g.probesEnd:
+			x.yield()
+		case <-x.ctx.Done():
+		}
+	}()
+	return x.yield
+}
+
+func (x *exchange) isSpeedProbe() bool { return x.yield != nil }
+
+func probeRequest(x *exchange, body []byte) (*request, error) {
+	d := newDraft(x)
+	d.ID, d.Infers, d.origin, d.Instead = x.id, true, fromGateway, dialect.Instead(d.Path, false)
+	d.replace(body)
+	err := d.readFields()
+	d.DefaultContext = !d.has(dialect.OwnContext) && !d.isUnload()
+	return d.done(), err
+}
+
+// syntheticPrompt begins with random text, so that no cache has it. The rest is prose, which has the usual bytes per token.
+func syntheticPrompt(to cluster.Target, r *cluster.Request) (path string, body []byte) {
+	const prose, task = " The road led over a hill, and on to a small town by the river.", " Continue this story at length."
+	text := rand.Text()[:8] + strings.Repeat(prose, r.PromptBytes/len(prose)+1)
+	text = text[:max(r.PromptBytes-len(task), 8)] + task
+	options := map[string]int{}
+	fields := map[string]any{"model": r.Model, "options": options}
+	switch {
+	case dialect.Embeds(r.Path):
+		path, fields["input"] = dialect.EmbedRoute, text
+	case r.Loads && to.Engine.Can().Stores: // other engines load a model only for a prompt
+		path, fields["stream"] = dialect.GenerateRoute, false
+	default:
+		path, fields["messages"] = dialect.ChatRoute, []map[string]string{{"role": "user", "content": text}}
+		options["num_predict"] = max(r.MaxTokens, 1)
+	}
+	if to.Engine.Can().Cuts {
+		fields["truncate"] = true // so that the node does not enlarge the context window
+	}
+	// Ollama keeps a model's keep_alive unless it reloads the model, as it does for another window or other options.
+	loaded, _ := to.LoadedModel(r.Key())
+	keepAlive := local.KeepAliveOf(loaded, time.Now())
+	if keepAlive < 0 && to.Engine.Can().Stores {
+		fields["keep_alive"] = -1
+	}
+	body, _ = json.Marshal(fields) // strings and numbers always marshal
+	if r.NumCtx > 0 && keepAlive <= 0 {
+		return path, local.WithWindow(body, r.NumCtx)
+	}
+	return path, local.AsLoaded(to, r.Key(), body)
+}
+
+func (g *Gateway) runSpeedProbe(x *exchange, to cluster.Target, req *request) (outcome cluster.Outcome) {
+	granted := unscheduled(req, to)
+	granted.Returns = req.PromptBytes > 0 // a load takes no slot
+	granted.Done = func(o cluster.Outcome) { outcome = o }
+	a, failed := g.start(x.ctx, x, req, granted, noHedge)
+	if a == nil {
+		return cluster.Outcome{}
+	}
+	switch {
+	case failed != nil:
+		x.noteFailure(a)
+		x.status, a.outcome = a.resp.StatusCode, cluster.Outcome{Result: cluster.Failed}
+	case a.readFigures(req) != nil:
+		a.outcome = cluster.Outcome{}
+	default:
+		x.status = http.StatusOK
+		x.progress.first.Store(int64(a.outcome.First))
+	}
+	a.close()
+	return outcome
+}
+
+// readFigures reads a response to its end, and keeps only its token counts and times.
+func (a *attempt) readFigures(req *request) error {
+	if !a.isStream {
+		a.readUsage(req)
+		return nil
+	}
+	o, pieces := &a.outcome, &a.x.progress.pieces
+	err := a.readUntil(func(e dialect.Event) (bool, error) {
+		if e.Says() {
+			gaps := pieces.Add(1) - 1
+			o.MeanGap = (time.Since(a.sent) - o.First) / time.Duration(max(gaps, 1))
+		}
+		o.PromptTokens, o.OutputTokens, o.CachedTokens = e.Prompt, cmp.Or(e.Output, int(pieces.Load())), e.Cached
+		o.Load, o.Prefill, o.Eval, o.Total = e.Load, e.Prefill, e.Eval, e.Total
+		if a.n > maxRecord {
+			return false, garbageError("the engine ignores the token limit")
+		}
+		return e.Done, nil
+	})
+	if pieces.Load() < 2 {
+		o.MeanGap = 0
+	}
+	if err == nil {
+		_, _ = io.CopyN(io.Discard, a.resp.Body, maxErrorBody) // otherwise the engine's node sees a cancelled request
+	}
+	return err
+}
