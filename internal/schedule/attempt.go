@@ -21,7 +21,7 @@ type attempt struct {
 	expectedPrefill              float64 // seconds to read the prompt on an otherwise idle node
 	expected                     speed   // by which the engine was chosen
 	onCPU, network, promptTokens float64 // as in the offer
-	insteadOf                    speed   // of the best free engine, if this one was never measured
+	synthetic                    bool    // see speed_probe.go
 	turn                         turn
 	freshBytes                   int     // of the prompt and its images, without the cached part
 	hasSlot                      bool    // one of the known slots was free
@@ -100,16 +100,19 @@ func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Claim, forei
 	a.onCPU, a.network, a.promptTokens = o.onCPU, o.network, float64(o.promptTokens)
 	a.freshBytes = max(r.PromptBytes-o.cachedBytes, 0) + r.ImageBytes
 	a.loading = a.cold || !o.pair.loadingSince.IsZero()
-	if known := quickest(round.able, func(k *offer) bool { return o.pair.gap == 0 && k.pair.gap > 0 && k.free && k.warm }); known != nil {
-		a.insteadOf = known.speed
-	}
+	a.synthetic = o.synthetic
 	lease.Try = a.probe
 	if o.busy+1 < o.limit || a.hasSlot && round.now.Sub(o.state.freedAt) > heartbeatLag {
 		o.pair.sparedAt = round.now
 	}
 	a.start(round.now)
 	s.settle(round, a, o)
-	s.model(r.Key()).noteDemand(round.now)
+	if !a.synthetic {
+		s.model(r.Key()).noteDemand(round.now)
+		if p := a.engine.speedProbe; p != nil {
+			p.giveWay(a)
+		}
+	}
 	if a.cold {
 		a.assumeLoad(round.now, o)
 	}

@@ -83,7 +83,9 @@ func (s *Scheduler) sendNext(round *round) bool {
 			return s.leave(w, out)
 		}
 		for i := range offers {
-			offers[i].state.reclaimSlots()
+			if o := &offers[i]; !o.keepsSpeedProbe(offers) {
+				o.state.reclaimSlots()
+			}
 		}
 	}
 	return false
@@ -113,7 +115,7 @@ func (s *Scheduler) choose(round *round, r *cluster.Claim, since time.Time, offe
 			return ready
 		}
 	}
-	best := invest(round, r, offers, quickest(offers, nil))
+	best := s.invest(round, r, offers, quickest(offers, nil))
 	if best.probe && best.limit > fewSlots { // it probably waits, so the rule for a backlog applies
 		best = cmp.Or(quickest(offers, func(o *offer) bool { return o.free && o.total() < best.total()+best.backlog(round.now) }), best)
 	}
@@ -171,6 +173,7 @@ func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Claim) *cluster.
 	why := s.reasonsFor(round, o, r)
 	if r.Waits() && !r.Loads && !round.onlyLoaded {
 		s.model(r.Key()).earnCredit(round, o, r)
+		s.planSpeedProbes(round, o, r)
 	}
 	lease := s.startAttempt(round, o, r, false)
 	lease.Stays = o.settles

@@ -54,6 +54,8 @@ type offer struct {
 	busy    int
 	limit   int
 
+	synthetic bool // for a speed probe
+
 	// See invest.go.
 	repaid   float64 // seconds that the load should save the next requests, less what its victims lose
 	disturbs bool    // one of the victims is in use or pinned
@@ -118,10 +120,10 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 		p.followOffload(o.onCPU, round.now)
 	}
 	if p.gap == 0 && p.home.toldSpeed.gap > 0 { // another gateway has measured it
-		p.speed, p.onCPU, n.staleAt = p.home.toldSpeed, o.onCPU, round.now.Add(staleAfter)
+		p.speed, p.onCPU = p.home.toldSpeed, o.onCPU
 		p.relate(m)
 	}
-	o.speed = o.expectedSpeed(m, &round.peers, round.now)
+	o.speed = o.expectedSpeed(m, &round.peers, s.loadsInBackground(r), round.now)
 	if s.showsGPU {
 		o.expectSpill(m.neededWindow(o, r))
 	}

@@ -158,7 +158,7 @@ func (s *Scheduler) chooseHome(round *round, r *cluster.Claim, offers []offer) (
 	if c == nil || !r.Waits() || s.isSwamped() || s.conversations.chance(c, round.now) < leastChance {
 		return nil, false
 	}
-	best := invest(round, r, offers, cheapest(offers, round.now))
+	best := s.invest(round, r, offers, cheapest(offers, round.now))
 	if c.fansOut(round.now) {
 		best = furthestBehind(offers, best, c)
 	}

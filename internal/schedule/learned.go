@@ -25,9 +25,9 @@ type engineState struct {
 
 	// See speeds.go.
 	factor     speed
-	contention float64   // n concurrent requests take n^contention times as long
-	slowed     setback   // the share by which all takes longer than usual
-	staleAt    time.Time // see staleAfter; the zero time before the first measurement
+	contention float64 // n concurrent requests take n^contention times as long
+	slowed     setback // the share by which all takes longer than usual
+	probing
 
 	refusedAt map[cluster.NodeID]time.Time // when each gateway's request was last refused; only for this gateway's own node
 
@@ -84,7 +84,6 @@ type model struct {
 	answerTokens      float64 // mean length of an answer
 	answers           float64 // number of answers in that mean
 	cost              speed   // see speeds.go
-	debt              float64 // seconds that first trials of engines have lost; the exploration budget pays them off
 	unseen            int     // see leaseIfQuick
 	bytesPerToken     float64 // of a prompt
 	longBytesPerToken float64 // of a long one

@@ -25,14 +25,17 @@ func (w work) at(s speed) float64 { return w.read*s.prefill + w.written*s.gap }
 // learn updates speeds and lengths from a complete response.
 func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 	p, m, elapsed := a.pair, s.model(a.r.Key()), now.Sub(a.sentAt)
-	m.learnLength(a.r, o)
 	if a.r.Loads {
 		s.learnLoad(a, o, work{took: o.First.Seconds()})
 		return
 	}
 	output := a.writing(o, now)
-	m.answers = min(m.answers+1, 100)
-	m.answerTokens += (output.written - m.answerTokens) / m.answers
+	if !a.synthetic {
+		m.learnLength(a.r, o)
+		m.answers = min(m.answers+1, 100)
+		m.answerTokens += (output.written - m.answerTokens) / m.answers
+		s.passOver(a, elapsed)
+	}
 	if output.took > 0 {
 		a.learnSpeed(output, a.meanRequests(now), now)
 	}
@@ -65,11 +68,6 @@ func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 	}
 	p.relate(m)
 	s.conversations.noteSpeed(p.home, now)
-	if p.gap > 0 && p.gap < 0.9*a.insteadOf.gap { // the trial has paid off
-		m.debt = 0
-	} else if a.insteadOf.gap > 0 {
-		m.debt += max(elapsed.Seconds()-work{read: first.read, written: output.written}.at(a.insteadOf), 0)
-	}
 }
 
 // writing returns the length of a response, and the time of its generation if that is known. An embedding counts as one token.
@@ -94,7 +92,7 @@ func (a *attempt) learnSpeed(w work, requests float64, now time.Time) {
 		return
 	}
 	slower, isFirst := 1+n.slowed.size, p.gap == 0
-	p.gap, n.staleAt = cmp.Or(p.gap, a.expected.gap), now.Add(staleAfter)
+	p.gap = cmp.Or(p.gap, a.expected.gap)
 	if w.read > 0 {
 		p.prefill = cmp.Or(p.prefill, a.expected.prefill)
 	}
@@ -172,7 +170,7 @@ func (s *Scheduler) learnLoad(a *attempt, o cluster.Outcome, first work) {
 func (a *attempt) learnFromAbandoned(o cluster.Outcome, now time.Time) {
 	elapsed, stalled := now.Sub(a.sentAt).Seconds(), o.Result == cluster.Overloaded
 	switch p := a.pair; {
-	case a.r.Loads || a.foreign || a.r.Piece || a.slotReturned || elapsed < lateAfter:
+	case a.synthetic, a.r.Loads || a.foreign || a.r.Piece || a.slotReturned || elapsed < lateAfter:
 	case stalled && !a.beganAt.IsZero():
 		p.delay.note(min(elapsed, suspectTime.Seconds()), now, now)
 	case o.MeanGap > 0 && o.OutputTokens >= 5:

@@ -8,7 +8,8 @@
 //   - conversation.go, home.go: a conversation stays with one engine, unless a move saves time for all conversations.
 //     notes.go tells the other gateways of it.
 //   - context.go: a prompt goes only to nodes whose context has room for it.
-//   - memory.go, invest.go: a model is loaded where the next requests repay that, and idle nodes are measured again.
+//   - memory.go, invest.go: a model is loaded where the next requests repay that.
+//   - speed_probe.go: idle nodes are measured, and faster ones load the model, without a client waiting for that.
 //   - speeds.go, gpu.go: the speed model. measure.go, reading.go, slots.go and keeping.go learn from responses.
 //   - wake.go: a sleeping node is woken if no other one has the model, or if it would be much quicker.
 //   - reserve.go: a request goes to a reserve only if no own engine can take it in time.
@@ -93,7 +94,7 @@ type Deps struct {
 	// Wake begins to wake a node, if its owner allows that. It must not block. It is only called for nodes with cluster.Node.Sleep.
 	Wake func(*cluster.Node)
 	// Measure sends an engine a synthetic prompt of r.PromptBytes, and waits for r.MaxTokens or the end of ctx. See speed_probe.go.
-	// Without it, there are no speed probes.
+	// With r.Loads it sends no prompt, and only loads the model; Outcome.First is the time of that. Without it, there are no speed probes.
 	Measure func(ctx context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome
 	// Unload unloads a model that Measure has loaded, unless somebody else has used it since.
 	Unload func(from cluster.Target, model string)
@@ -115,6 +116,7 @@ type Scheduler struct {
 	loadPerByte float64     // mean seconds to load a byte of a model, on all nodes
 	gapPerByte  float64     // the cost of the first measured model, for each of its bytes
 	recheck     *time.Timer // calls Notify if nothing else happens
+	speedProbes int         // that are running
 	offerBuffer []offer     // reused by offers
 
 	conversations conversations

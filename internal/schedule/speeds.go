@@ -55,13 +55,18 @@ func peersOf(offers []offer) (all peers) {
 	return all
 }
 
-// expectedSpeed returns the measured speed, or else a guess. An unknown engine counts as a little better than the best one, so it is tried.
-func (o *offer) expectedSpeed(m *model, all *peers, now time.Time) speed {
+// expectedSpeed returns the measured speed, or else a guess. An unknown engine counts as a little worse than the best one.
+// If no speed probe will measure it, it counts as a little better, so that a request does.
+func (o *offer) expectedSpeed(m *model, all *peers, probed bool, now time.Time) speed {
 	known, n := o.pair.measured(now), o.state
 	if known.gap > 0 && known.prefill > 0 {
 		return known
 	}
-	factor := cmp.Or(n.factor, all.factor.scaled(0.9), speed{1, 1})
+	unknown := 0.9
+	if probed {
+		unknown = 1.2
+	}
+	factor := cmp.Or(n.factor, all.factor.scaled(unknown), speed{1, 1})
 	cost := m.cost.or(speed{guessGap, cmp.Or(m.cost.gap, guessGap) / 50})
 	factor.prefill = cmp.Or(factor.prefill, factor.gap)
 	guess := cost.times(factor).times(withOnCPU(o.onCPU)).scaled(1 + n.slowed.expected(now))

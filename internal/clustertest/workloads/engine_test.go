@@ -265,3 +265,9 @@ func take(ctx context.Context, slots chan struct{}) bool {
 		return false
 	}
 }
+
+func (e *engine) unload(name string) {
+	e.change(func() {
+		e.runners = slices.DeleteFunc(e.runners, func(run *runner) bool { return run.name == name && run.users == 0 })
+	})
+}

@@ -8,12 +8,12 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// No node is better than the first one, so all that the cluster adds to that node's response times is the cost of exploration.
-func TestExplorationCostsOneUserAtMostFivePercent(t *testing.T) {
+// No node is better than the first one, so the cluster can only add to that node's response times.
+func TestMoreNodesCostOneUserAtMostOnePercent(t *testing.T) {
 	cpu := machine{generate: 10, prefill: 40, disk: 1, slots: 1, memory: 64e9}
-	questions := clients{count: 1, requests: 1000, pause: 10}
-	documents := clients{count: 1, requests: 1000, pause: 10, promptTokens: 20_000}
-	chats := clients{count: 1, requests: 1000, pause: 10, promptTokens: 1000, turns: 10}
+	questions := clients{count: 1, requests: 300, pause: 10}
+	documents := clients{count: 1, requests: 300, pause: 10, promptTokens: 20_000}
+	chats := clients{count: 1, requests: 300, pause: 10, promptTokens: 1000, turns: 10}
 	for _, tc := range []struct {
 		name     string
 		machines []machine
@@ -34,7 +34,7 @@ func TestExplorationCostsOneUserAtMostFivePercent(t *testing.T) {
 		alone := *d
 		alone.machines = d.machines[:1]
 		inEachFormat(t, tc.name, d, func(t *testing.T) {
-			wantRatio(t, playSchedulers(t, d).mean, leastConnections(t, &alone), 1.05)
+			wantRatio(t, playSchedulers(t, d).mean, leastConnections(t, &alone), 1.01)
 		})
 	}
 }

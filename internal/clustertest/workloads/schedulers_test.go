@@ -23,6 +23,7 @@ type schedulers struct {
 	mu      sync.Mutex // keeps heartbeats in order
 	nodes   []*cluster.Node
 	tap     func(*cluster.Claim, *cluster.Lease) // sees each lease
+	probes  atomic.Int64
 }
 
 type member struct {
@@ -40,6 +41,13 @@ func newSchedulers(t *testing.T, d *draw, engines []*engine) *schedulers {
 		m := &member{engine: e, node: d.node(i)}
 		deps := schedule.Deps{View: m.view.Load, Busy: func(string) int { return int(m.busy.Load()) }}
 		deps.Freed = func([]cluster.NodeID) { time.AfterFunc(10*time.Millisecond, func() { s.heartbeat(m) }) }
+		deps.Measure = func(ctx context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			defer context.AfterFunc(t.Context(), cancel)()
+			return s.measure(ctx, to, r)
+		}
+		deps.Unload = func(from cluster.Target, name string) { s.memberOf(from).engine.unload(name) }
 		var err error
 		if m.Scheduler, err = schedule.New(schedule.Default(), schedule.DefaultQueue(), deps); err != nil {
 			t.Fatal(err)
@@ -80,6 +88,11 @@ func (s *schedulers) refresh() {
 		if old := nodes[i]; old == nil || old.Condition != condition || old.Queue != queue || !reflect.DeepEqual(old.Loaded, loaded) {
 			n := m.node
 			n.Condition, n.Loaded, n.Queue = condition, loaded, queue
+			room := *n.Room
+			n.Room, room.Fast.Free = &room, room.Fast.Total
+			for _, l := range loaded {
+				room.Fast.Free -= l.VRAM
+			}
 			nodes[i], changed = &n, true
 		}
 	}
@@ -123,7 +136,7 @@ func (s *schedulers) ask(r *request) bool {
 			return false
 		}
 		s.tap(claim, lease)
-		to := s.members[slices.IndexFunc(s.members, func(m *member) bool { return m.node.ID == lease.Node.ID })]
+		to := s.memberOf(lease.Target)
 		if to == entry {
 			return s.serve(to, r, lease)
 		}
@@ -163,4 +176,26 @@ func (s *schedulers) serve(at *member, r *request, leases ...*cluster.Lease) boo
 		lease.Done(o)
 	}
 	return o.Result == cluster.Answered
+}
+
+func (s *schedulers) memberOf(t cluster.Target) *member {
+	return s.members[slices.IndexFunc(s.members, func(m *member) bool { return m.node.ID == t.Node.ID })]
+}
+
+// measure serves a speed probe, which takes a slot and a place in the prompt cache like any request.
+func (s *schedulers) measure(ctx context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome {
+	at, began := s.memberOf(to), time.Now()
+	m := &s.models[slices.IndexFunc(s.models, func(m model) bool { return m.name == r.Model })]
+	if r.Loads {
+		run := at.engine.use(ctx, m)
+		if run == nil {
+			return cluster.Outcome{}
+		}
+		at.engine.release(run)
+		return cluster.Outcome{Result: cluster.Answered, First: time.Since(began)}
+	}
+	at.busy.Add(1)
+	defer at.busy.Add(-1)
+	prompt := []cluster.Prefix{{Digest: uint64(s.probes.Add(1)) + 1, Bytes: r.PromptBytes}}
+	return at.engine.serve(ctx, &request{model: m, prompt: prompt, output: r.MaxTokens}, 1, func() {})
 }

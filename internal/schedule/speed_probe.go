@@ -1,0 +1,195 @@
+package schedule
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// No client's request is an experiment. An idle engine that is passed over gets a speed probe instead: it loads the model, and
+// responds to a synthetic prompt. The same load lets a faster engine take over while the warm one answers.
+
+const (
+	probePromptBytes, probeTokens = 2048, 24
+	maxSpeedProbes                = 3 // at a time
+	speedProbeTimeout             = 5 * time.Minute
+
+	// The intervals are seconds of responses on other engines, so an unused cluster has no probes. Each is three times the last one.
+	unknownInterval, firstInterval, longestInterval = 2, 30, 4 * 3600
+	// clearlyFaster is the share of a response's time below which a move is worth it. Measured speeds always differ a little.
+	clearlyFaster = 0.9
+)
+
+// probing is an engine's part in speed probes.
+type probing struct {
+	passedOver float64 // seconds of responses on other engines since this one was measured
+	interval   float64 // 0 before the first measurement
+	speedProbe *speedProbe
+}
+
+type speedProbe struct {
+	engine   *engineState
+	request  cluster.Request
+	measures bool // otherwise it only loads the model
+	typical  work // of the request that has caused it, with the time that this is expected to take
+	cancel   func()
+	needed   bool // a client's request for the model has followed it
+}
+
+// planSpeedProbes starts the probes that are due, now that a request has taken an offer.
+func (s *Scheduler) planSpeedProbes(round *round, taken *offer, r *cluster.Claim) {
+	if !s.loadsInBackground(r) {
+		return
+	}
+	fresh := float64(taken.promptTokens) * (1 - float64(taken.cachedBytes)/float64(r.PromptBytes+1))
+	typical := work{read: fresh, written: taken.answerTokens, took: taken.onceLoaded()}
+	var successor *offer
+	for i := range round.able {
+		o := &round.able[i]
+		switch {
+		case o.pair == taken.pair, !o.isIdle():
+		case o.isDueForProbe() && o.mayBeProbed(s, round.now):
+			s.startSpeedProbe(o, r, typical, true)
+		case o.shouldTakeOver(taken, r) && (successor == nil || o.onceLoaded() < successor.onceLoaded()):
+			successor = o
+		}
+	}
+	loading := func(o offer) bool { return o.pair != taken.pair && !o.pair.loadingSince.IsZero() }
+	if successor != nil && !slices.ContainsFunc(round.able, loading) {
+		s.startSpeedProbe(successor, r, typical, false)
+	}
+}
+
+// loadsInBackground reports whether a synthetic request can stand in for this one.
+func (s *Scheduler) loadsInBackground(r *cluster.Claim) bool {
+	unusual := r.Runner != 0 || r.LongestInput > 0 || r.Unloads
+	return s.deps.Measure != nil && !unusual && s.settings.Load().Policy == Soonest
+}
+
+// isIdle also requires what no probe may do without: an engine of the cluster's own that is awake, and that runs the model alone.
+func (o *offer) isIdle() bool {
+	own := !o.IsReserve() && o.model.RemoteHost() == "" && o.model.Spread == ""
+	return own && o.Node.Condition == cluster.Alive && o.free && o.state.requests() == 0 && o.state.speedProbe == nil
+}
+
+func (o *offer) isDueForProbe() bool {
+	return o.state.passedOver >= max(o.state.interval, unknownInterval)
+}
+
+// mayBeProbed reports whether a probe would evict nothing. A CPU is not probed beside a GPU.
+func (o *offer) mayBeProbed(s *Scheduler, now time.Time) bool {
+	p := o.pair
+	if o.onCPU >= 0.5 || len(o.victims) > 0 {
+		return false
+	}
+	if !o.warm {
+		const maxLoaded = 3 // Ollama's default for one GPU
+		vram := o.Machine().ForModels().Fast
+		return len(o.Loaded) < maxLoaded && (vram.Total == 0 || vram.Free >= p.size)
+	}
+	usedByOthers := p.renewedAt.Sub(p.usedAt) > viewLag && now.Sub(p.renewedAt) < keepAlive
+	isCached := func(c *conversation) bool { return c.turns > 1 && s.conversations.presence(c, now) > leastPresence }
+	return !usedByOthers && !slices.ContainsFunc(p.home.residents, isCached)
+}
+
+// shouldTakeOver reports whether the next requests would be quicker here, and recent ones would have repaid the load.
+func (o *offer) shouldTakeOver(taken *offer, r *cluster.Claim) bool {
+	faster := o.onceLoaded()-o.catchUp(taken, r) < clearlyFaster*taken.onceLoaded()
+	return faster && !o.warm && !o.disturbs && o.repaid > o.eviction+o.load/4
+}
+
+func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, typical work, measures bool) {
+	if s.speedProbes >= maxSpeedProbes {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), speedProbeTimeout)
+	n, target, wasWarm := o.state, o.Target, o.warm
+	p := &speedProbe{engine: n, measures: measures, typical: typical, cancel: cancel, request: cluster.Request{
+		Path: r.Path, Instead: r.Instead, Model: r.Model, Canonical: r.Key(), NumCtx: r.NumCtx, Infers: true,
+	}}
+	n.speedProbe, o.pair.worth = p, 0
+	if measures {
+		n.passedOver, n.interval = 0, min(max(3*n.interval, firstInterval), longestInterval)
+	}
+	s.speedProbes++
+	go func() {
+		defer cancel()
+		loaded := !wasWarm && s.sendSpeedProbe(ctx, p, true)
+		if measures && (wasWarm || loaded) {
+			s.sendSpeedProbe(ctx, p, false)
+		}
+		unloads := s.endSpeedProbe(p, loaded)
+		if unloads {
+			s.deps.Unload(target, p.request.Model)
+		}
+	}()
+}
+
+// sendSpeedProbe sends the load or the prompt, unless a client has come first. It reports whether the engine has responded.
+func (s *Scheduler) sendSpeedProbe(ctx context.Context, p *speedProbe, loads bool) bool {
+	r := &cluster.Claim{Request: p.request, Yield: p.cancel}
+	if r.Loads = loads; !loads {
+		r.PromptBytes, r.MaxTokens = probePromptBytes, probeTokens
+	}
+	lease := s.leaseForSpeedProbe(p, r)
+	if lease == nil {
+		return false
+	}
+	outcome := s.deps.Measure(ctx, lease.Target, &r.Request)
+	if outcome.Result != cluster.Answered { // that is no reason to avoid the engine
+		outcome = cluster.Outcome{}
+	}
+	lease.Done(outcome)
+	return outcome.Result == cluster.Answered
+}
+
+func (s *Scheduler) leaseForSpeedProbe(p *speedProbe, r *cluster.Claim) *cluster.Lease {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p.engine.setForeign(p.engine.foreign-1, time.Now()) // the last heartbeat may have counted the load
+	round, offers, _ := s.evaluate(r, nil, time.Now())
+	o := quickest(offers, func(o *offer) bool { return o.state == p.engine })
+	if o == nil || p.needed || p.engine.requests() > 0 {
+		return nil
+	}
+	o.synthetic, o.probe = true, false
+	return s.startAttempt(round, o, r, false)
+}
+
+// endSpeedProbe reports whether to unload the model, because the engine will not serve it.
+func (s *Scheduler) endSpeedProbe(p *speedProbe, loaded bool) (unloads bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.speedProbes--
+	p.engine.speedProbe = nil
+	pair, now := p.engine.pair(p.request.Key()), time.Now()
+	faster := pair.gap > 0 && p.typical.at(pair.measured(now)) < clearlyFaster*p.typical.took
+	if !loaded || !p.measures || p.needed || faster {
+		return false
+	}
+	pair.assumedLoaded, pair.assumedUntil = false, now.Add(viewLag)
+	return true
+}
+
+// giveWay ends the probe for a client's request. A load goes on if the request needs it too.
+func (p *speedProbe) giveWay(a *attempt) {
+	p.needed = p.needed || a.pair.name == p.request.Key()
+	if !p.needed || !a.loading {
+		p.cancel()
+	}
+}
+
+// keepsSpeedProbe reports whether an engine's probe goes on, because a waiting request would not take its slot.
+func (o *offer) keepsSpeedProbe(offers []offer) bool {
+	return o.state.speedProbe != nil && o.total()-o.wait > quickest(offers, nil).total()
+}
+
+// passOver counts a response towards the next probes of the other engines.
+func (s *Scheduler) passOver(a *attempt, took time.Duration) {
+	for _, n := range s.engines {
+		n.passedOver += took.Seconds()
+	}
+	a.engine.passedOver, a.engine.interval = 0, firstInterval
+}
