@@ -1,8 +1,7 @@
 package schedule
 
 import (
-	"slices"
-	"strings"
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,12 +15,20 @@ type besideTower struct {
 	change func(tower *cluster.Node, request int) // gives the tower its state before a request
 }
 
-// play returns the reasons that Explain gave for the requests that went to the tower.
-func (b besideTower) play(t *testing.T) (reasons []string) {
+// atTower counts what has reached the tower.
+type atTower struct{ requests, loads, probes, unloads int }
+
+func (b besideTower) play(t *testing.T) (got atTower) {
+	respond := func(gap time.Duration, tokens int) cluster.Outcome {
+		eval := time.Duration(tokens) * gap
+		time.Sleep(gap + eval)
+		return cluster.Outcome{Result: cluster.Answered, PromptTokens: 100, OutputTokens: tokens,
+			First: gap, Prefill: gap, Eval: eval, Total: gap + eval, MeanGap: gap}
+	}
 	node := func(id cluster.NodeID) *cluster.Node {
 		n := slots(ready(id, "m", "other"), 1)
 		n.Models[0].Size, n.Models[1].Size = 8e9, 8e9
-		n.Room = &cluster.Room{All: cluster.Memory{Total: 64e9}, Fast: cluster.Memory{Total: 12e9}}
+		n.Room = &cluster.Room{All: cluster.Memory{Total: 64e9}, Fast: cluster.Memory{Total: 12e9, Free: 12e9}}
 		n.Accelerators = []cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Expected}}
 		return n
 	}
@@ -30,6 +37,18 @@ func (b besideTower) play(t *testing.T) (reasons []string) {
 		s, err := New(Default(), DefaultQueue(), Deps{
 			View: func() *cluster.View { return view },
 			Wake: func(*cluster.Node) { t.Fatal("the tower was woken") },
+			Measure: func(_ context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome {
+				switch {
+				case to.Node.ID == "self":
+					return respond(100*time.Millisecond, r.MaxTokens)
+				case r.Loads:
+					got.loads++
+				default:
+					got.probes++
+				}
+				return respond(b.gap, r.MaxTokens)
+			},
+			Unload: func(cluster.Target, string) { got.unloads++ },
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -37,6 +56,9 @@ func (b besideTower) play(t *testing.T) (reasons []string) {
 		for i := range 300 {
 			self, tower := node("self"), node("tower")
 			keepInVRAM(self, "m", 5*time.Minute)
+			if got.loads > got.unloads {
+				keepInVRAM(tower, "m", 5*time.Minute)
+			}
 			b.change(tower, i)
 			view = cluster.NewView("self", time.Now(), []*cluster.Node{self, tower})
 			explained := s.Explain(prompt(400))
@@ -49,27 +71,30 @@ func (b besideTower) play(t *testing.T) (reasons []string) {
 			}
 			gap := 100 * time.Millisecond
 			if lease.Node.ID == tower.ID {
-				gap, reasons = b.gap, append(reasons, explained.Reason)
+				gap = b.gap
+				got.requests++
 			}
-			time.Sleep(101 * gap)
-			lease.Done(cluster.Outcome{Result: cluster.Answered, PromptTokens: 100, OutputTokens: 100,
-				First: gap, Prefill: gap, Eval: 100 * gap, Total: 101 * gap, MeanGap: gap})
+			lease.Done(respond(gap, 100))
+			synctest.Wait()
 		}
+		time.Sleep(time.Minute)
 	})
-	return reasons
+	return got
 }
 
 func keepInVRAM(n *cluster.Node, model string, keepAlive time.Duration) {
 	n.Loaded = []cluster.Loaded{{Name: model, Size: 8e9, VRAM: 8e9, ContextLength: 4096, ExpiresAt: time.Now().Add(keepAlive)}}
 }
 
-func TestExplorationLeavesAProtectedNodeAlone(t *testing.T) {
+func TestSpeedProbesLeaveAProtectedNodeAlone(t *testing.T) {
 	const forever = 100 * 365 * 24 * time.Hour
 	for name, change := range map[string]func(*cluster.Node, int){
-		"asleep":                 func(n *cluster.Node, _ int) { n.Condition, n.Asleep, n.Sleep = cluster.Dead, true, &cluster.Sleep{} },
-		"unavailable":            func(n *cluster.Node, _ int) { n.Unavailable = "on battery" },
-		"a model is pinned":      func(n *cluster.Node, _ int) { keepInVRAM(n, "other", forever) },
-		"its owner uses a model": func(n *cluster.Node, _ int) { keepInVRAM(n, "other", 5*time.Minute) },
+		"asleep":                         func(n *cluster.Node, _ int) { n.Condition, n.Asleep, n.Sleep = cluster.Dead, true, &cluster.Sleep{} },
+		"unavailable":                    func(n *cluster.Node, _ int) { n.Unavailable = "on battery" },
+		"a game takes the VRAM":          func(n *cluster.Node, _ int) { n.Room.Fast.Free = 2e9 },
+		"its owner chats with the model": func(n *cluster.Node, _ int) { keepInVRAM(n, "m", 5*time.Minute) },
+		"a model is pinned":              func(n *cluster.Node, _ int) { keepInVRAM(n, "other", forever) },
+		"its owner uses a model":         func(n *cluster.Node, _ int) { keepInVRAM(n, "other", 5*time.Minute) },
 		"a preloaded model has a client's keep-alive": func(n *cluster.Node, _ int) {
 			n.Preload = []string{"other:latest"}
 			keepInVRAM(n, "other", time.Until(time.Now().Truncate(time.Hour).Add(time.Hour)))
@@ -84,23 +109,23 @@ func TestExplorationLeavesAProtectedNodeAlone(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if reasons := (besideTower{100 * time.Millisecond, change}).play(t); len(reasons) > 0 {
-				t.Errorf("the tower got %d requests, the first one because %q", len(reasons), reasons[0])
+			if got := (besideTower{100 * time.Millisecond, change}).play(t); got != (atTower{}) {
+				t.Errorf("the tower got %+v", got)
 			}
 		})
 	}
 }
 
-func TestExplainSaysInOneLineWhyANodeIsExplored(t *testing.T) {
-	reasons := besideTower{200 * time.Millisecond, func(*cluster.Node, int) {}}.play(t)
-	for _, want := range []string{"loading the model", "has become faster"} {
-		if !slices.ContainsFunc(reasons, func(reason string) bool { return strings.Contains(reason, want) }) {
-			t.Errorf("no reason contains %q: %q", want, reasons)
-		}
+func TestASlowerNodeGetsOnlyAFewSpeedProbes(t *testing.T) {
+	got := besideTower{200 * time.Millisecond, func(*cluster.Node, int) {}}.play(t)
+	if want := (atTower{loads: 5, probes: 5, unloads: 5}); got != want {
+		t.Errorf("in 50 minutes, the tower got %+v, want %+v", got, want)
 	}
-	for _, reason := range reasons {
-		if len(reason) > 100 || strings.Contains(reason, "\n") {
-			t.Errorf("%q is more than a line", reason)
-		}
+}
+
+func TestAFasterNodeTakesOverAfterOneSpeedProbe(t *testing.T) {
+	got := besideTower{50 * time.Millisecond, func(*cluster.Node, int) {}}.play(t)
+	if want := (atTower{requests: 298, loads: 1, probes: 1}); got != want {
+		t.Errorf("the tower got %+v, want %+v", got, want)
 	}
 }

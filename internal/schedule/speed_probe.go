@@ -86,18 +86,26 @@ func (o *offer) mayBeProbed(s *Scheduler, now time.Time) bool {
 	}
 	if !o.warm {
 		const maxLoaded = 3 // Ollama's default for one GPU
-		vram := o.Machine().ForModels().Fast
-		return len(o.Loaded) < maxLoaded && (vram.Total == 0 || vram.Free >= p.size)
+		return len(o.Loaded) < maxLoaded && o.hasFreeVRAM()
 	}
 	usedByOthers := p.renewedAt.Sub(p.usedAt) > viewLag && now.Sub(p.renewedAt) < keepAlive
 	isCached := func(c *conversation) bool { return c.turns > 1 && s.conversations.presence(c, now) > leastPresence }
 	return !usedByOthers && !slices.ContainsFunc(p.home.residents, isCached)
 }
 
+// hasFreeVRAM reports whether no other program, such as a game, keeps the model off the GPU.
+func (o *offer) hasFreeVRAM() bool {
+	vram := o.Machine().ForModels().Fast
+	for _, victim := range o.victims {
+		vram.Free += victim.size
+	}
+	return vram.Free >= min(o.pair.size, vram.Total*3/4)
+}
+
 // shouldTakeOver reports whether the next requests would be quicker here, and recent ones would have repaid the load.
 func (o *offer) shouldTakeOver(taken *offer, r *cluster.Claim) bool {
 	faster := o.onceLoaded()-o.catchUp(taken, r) < clearlyFaster*taken.onceLoaded()
-	return faster && !o.warm && !o.disturbs && o.repaid > o.eviction+o.load/4
+	return faster && !o.warm && !o.disturbs && o.hasFreeVRAM() && o.repaid > o.eviction+o.load/4
 }
 
 func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, typical work, measures bool) {

@@ -58,7 +58,7 @@ func (s *Scheduler) afterWaking(round *round, replica cluster.Replica, r *cluste
 		o.onCPU = round.able[0].onCPU
 	}
 	needs := work{read: float64(r.PromptBytes) / cmp.Or(m.bytesPerToken, guessBytes), written: m.expectedTokens(r)}
-	return guessWake + s.expectedLoad(o.pair, &round.peers, replica.Model.Size) + needs.at(o.expectedSpeed(m, &round.peers, round.now))
+	return guessWake + s.expectedLoad(o.pair, &round.peers, replica.Model.Size) + needs.at(o.expectedSpeed(m, &round.peers, false, round.now))
 }
 
 // wakeAwaited wakes the nodes that have fallen asleep with a request that no other node has taken over.
