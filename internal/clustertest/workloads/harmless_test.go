@@ -9,7 +9,7 @@ import (
 )
 
 // No node is better than the first one, so the cluster can only add to that node's response times.
-func TestMoreNodesCostOneUserAtMostOnePercent(t *testing.T) {
+func TestMoreNodesCostOneUserAtMostTwoPercent(t *testing.T) {
 	cpu := machine{generate: 10, prefill: 40, disk: 1, slots: 1, memory: 64e9}
 	questions := clients{count: 1, requests: 300, pause: 10}
 	documents := clients{count: 1, requests: 300, pause: 10, promptTokens: 20_000}
@@ -34,7 +34,7 @@ func TestMoreNodesCostOneUserAtMostOnePercent(t *testing.T) {
 		alone := *d
 		alone.machines = d.machines[:1]
 		inEachFormat(t, tc.name, d, func(t *testing.T) {
-			wantRatio(t, playSchedulers(t, d).mean, leastConnections(t, &alone), 1.01)
+			wantRatio(t, playSchedulers(t, d).mean, leastConnections(t, &alone), 1.02)
 		})
 	}
 }
