@@ -158,7 +158,10 @@ func TestANodeThatWasSlowWhenFirstMeasuredGetsTheWorkWithinTwoMinutes(t *testing
 			return expect(t, 200, order(t, entry, fmt.Sprint(asked), 30).wait())
 		}
 		gaming.Engine.SetFault(enginetest.Fault{Kind: enginetest.FaultSlow, Delay: 80 * time.Millisecond})
-		c.Await("a measurement during the game", func() bool { return ask().Node == gaming.Name })
+		c.Await("a measurement during the game", func() bool {
+			servedBy(t, entry.Name, ask())
+			return gaming.Engine.Stats().PromptTokens > 0
+		})
 		for range 5 {
 			servedBy(t, entry.Name, ask())
 		}
