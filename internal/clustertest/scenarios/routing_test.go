@@ -16,7 +16,9 @@ import (
 
 func TestAnyNodeAnswersAnyPrompt(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		nodes := c.Start(3, func(s *clustertest.Setup) { clustertest.Models("all", "at-"+s.Config.Node.Name)(s) })
+		nodes := c.Start(3, tokenGap(20*time.Millisecond), func(s *clustertest.Setup) {
+			clustertest.Models("all", "at-"+s.Config.Node.Name)(s)
+		})
 		for _, n := range nodes {
 			for _, holder := range nodes {
 				servedBy(t, holder.Name, n.Generate("at-"+holder.Name, "hello"))
@@ -41,8 +43,13 @@ func TestAnyNodeAnswersAnyPrompt(t *testing.T) {
 		}
 		c.Load("all", nodes...)
 		served := map[string]int{}
+		var together []pending
 		for i := range 30 {
-			served[expect(t, 200, nodes[i%3].Generate("all", fmt.Sprint(i))).Node]++
+			body := fmt.Sprintf(`{"model":"all","prompt":"%d"}`, i)
+			together = append(together, send(t, nodes[i%3], fmt.Sprint(i), "/api/generate", body))
+		}
+		for _, p := range together {
+			served[expect(t, 200, p.wait()).Node]++
 		}
 		if len(served) != 3 {
 			t.Errorf("all nodes have the model loaded, but it is served by %v", served)
