@@ -84,13 +84,10 @@ type conversations struct {
 	opened, continued float64
 	pause             float64 // the guess for a new conversation
 	continuedAt       time.Time
-
-	tellers map[cluster.NodeID]time.Time // when each other gateway last told of a conversation
 }
 
 func newConversations() conversations {
-	return conversations{pause: guessPause,
-		byID: map[uint32]*conversation{}, homes: map[uint32]*home{}, tellers: map[cluster.NodeID]time.Time{}}
+	return conversations{pause: guessPause, byID: map[uint32]*conversation{}, homes: map[uint32]*home{}}
 }
 
 // chain is the Prefix of a request, in the form of marks.

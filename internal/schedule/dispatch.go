@@ -48,7 +48,8 @@ func (s *Scheduler) sendNext(round *round) bool {
 		if left == 0 {
 			break
 		}
-		if perKind[w.kind]++; perKind[w.kind] > maxPerKind {
+		perKind[w.kind]++
+		if perKind[w.kind] > maxPerKind {
 			continue
 		}
 		left--
@@ -61,12 +62,12 @@ func (s *Scheduler) sendNext(round *round) bool {
 		if out != nil {
 			return s.leave(w, out)
 		}
-		if waking := s.wakeFor(round, w.r, w.since, offers); len(offers) == 0 && !later && !waking {
+		waking := s.wakeFor(round, w.r, w.since, offers)
+		if len(offers) == 0 && !later && !waking {
 			if w.nobodySince.IsZero() {
 				w.nobodySince = round.now
 			}
-			unwoken := len(round.sleepers) > 0 && round.sleepers[0].Node.Lost() && round.sleepers[0].Node.NoWake != "" && len(round.sleepers) == len(round.view.Holders(w.r.Key()))
-			if unwoken || onlyOutside(round.view, w.r) || round.now.Sub(w.nobodySince) >= noNodePatience {
+			if round.cannotWake(w.r) || onlyOutside(round.view, w.r) || round.now.Sub(w.nobodySince) >= noNodePatience {
 				s.queue.drop(w)
 				w.granted <- grant{err: cluster.ErrNobody}
 				return true
@@ -89,6 +90,15 @@ func (s *Scheduler) sendNext(round *round) bool {
 		}
 	}
 	return false
+}
+
+// cannotWake reports whether all holders of the model are silent, and the first one is lost and cannot be woken.
+func (round *round) cannotWake(r *cluster.Claim) bool {
+	if len(round.sleepers) == 0 || len(round.sleepers) != len(round.view.Holders(r.Key())) {
+		return false
+	}
+	first := round.sleepers[0].Node
+	return first.Lost() && first.NoWake != ""
 }
 
 // choose returns the offer that the request should take now, or nil if the request should wait.
@@ -116,15 +126,16 @@ func (s *Scheduler) choose(round *round, r *cluster.Claim, since time.Time, offe
 		}
 	}
 	best := s.invest(round, r, offers, quickest(offers, nil))
+	beatsWaiting := func(o *offer) bool { return o.total() < best.total()+best.backlog(round.now) }
 	if best.probe && best.limit > fewSlots { // it probably waits, so the rule for a backlog applies
-		best = cmp.Or(quickest(offers, func(o *offer) bool { return o.free && o.total() < best.total()+best.backlog(round.now) }), best)
+		best = cmp.Or(quickest(offers, func(o *offer) bool { return o.free && beatsWaiting(o) }), best)
 	}
 	if best.free || best.probe || r.Loads || r.Purpose == cluster.ForTakeover {
 		return best
 	}
 	// A probe may find no slot, so a long backlog does not justify it.
 	free := quickest(offers, func(o *offer) bool { return o.free || o.probe && o.total() < best.total()+best.wait+best.blocked })
-	if free != nil && free.total() < best.total()+best.backlog(round.now) {
+	if free != nil && beatsWaiting(free) {
 		if round.now.Sub(since) < slotGrace || round.now.Sub(free.state.freedAt) >= slotGrace {
 			return free
 		}

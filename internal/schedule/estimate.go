@@ -114,7 +114,7 @@ func (s *Scheduler) offers(round *round, r *cluster.Claim, tried []cluster.Engin
 
 // estimate computes the times of an offer.
 func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
-	p, n, m := o.pair, o.state, s.model(r.Key())
+	p, m := o.pair, s.model(r.Key())
 	if s.showsGPU {
 		o.onCPU = o.cpuShare()
 		p.followOffload(o.onCPU, round.now)
@@ -135,7 +135,7 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 	}
 	takes := work{read: usualPrompt / bytesPerToken, written: cmp.Or(m.answerTokens, o.answerTokens)}.at(o.speed)
 	delay := p.delay.expected(round.now)
-	slowdown := o.findSlot(round, r, (takes+delay)*float64(1+min(n.foreign, s.otherQueues)))
+	slowdown := o.findSlot(round, r, takes+delay)
 	o.promptTokens = int(float64(r.PromptBytes) / bytesPerToken)
 	if s.settings.Load().Affinity && o.warm {
 		o.cachedBytes = p.cachedBytes(r, max(o.limit, minKeptPrompts))
@@ -207,12 +207,14 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, answer float64) (slowdo
 		o.limit = p.told
 	}
 	accepts := p.accepts(round.now)
-	if o.crowded = p.busy >= accepts; o.crowded {
+	o.crowded = p.busy >= accepts
+	if o.crowded {
 		round.recheckIn = min(round.recheckIn, p.relaxEvery)
 	}
 	o.limit = min(o.limit, max(accepts, 1))
 	busy := o.busy + round.reserved[p]
-	if o.free = busy < o.limit && !o.crowded; o.free {
+	o.free = busy < o.limit && !o.crowded
+	if o.free {
 		return n.slowdown(float64(n.requests() + 1))
 	}
 	slowdown = n.slowdown(float64(n.requests()))

@@ -2,7 +2,6 @@ package schedule
 
 import (
 	"math"
-	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -44,12 +43,6 @@ type home struct {
 // placeOf returns the number by which gateways name a home to each other.
 func placeOf(id cluster.EngineID, model string) uint32 {
 	return wireOrder.Uint32([]byte(nameDigest(string(id.Node)+"\n"+id.Name, model)))
-}
-
-// variesInReading reports whether the time until an answer begins says nothing about a wait, because the prompt may have been cached or not.
-func (h *home) variesInReading(r *cluster.Claim, now time.Time) bool {
-	goesOn := func(c *conversation) bool { return c.turns > 1 && now.Sub(c.idleSince) < forgetAfter }
-	return r.PromptBytes >= longPrompt && slices.ContainsFunc(h.residents, goesOn)
 }
 
 func (all *conversations) homeAt(place uint32) *home {
@@ -245,5 +238,4 @@ func (s *Scheduler) settle(round *round, a *attempt, o *offer) {
 	c.cached = o.cachedBytes
 	c.moveTo(h)
 	s.conversations.noteChange(c, round.now)
-	s.announceTurn(round.now)
 }

@@ -42,7 +42,7 @@ func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 	if o.Restored != nil {
 		return
 	}
-	first := work{read: s.tokensRead(a, o, now), took: o.First.Seconds()} // all before the first sign of the response
+	first := work{read: a.tokensRead(o, now), took: o.First.Seconds()} // all before the first sign of the response
 	switch known := a.startedAtOnce(now) && !a.loading; {
 	case o.Prefill > 0 || o.Eval > 0: // the engine reports its times
 		a.learnDelay((elapsed - o.Prefill - o.Eval).Seconds(), now)

@@ -222,6 +222,13 @@ func (round *round) waitedByVariant(q *queue) map[variant]float64 {
 	return round.waited
 }
 
+// mustKeep reports whether a victim of the offer's load should stay loaded even while it is idle.
+func (o *offer) mustKeep(v *pair, all *peers) bool {
+	pinsAll := v.defaultKeepAlive && o.pair.pinned && v != o.pair // as with OLLAMA_KEEP_ALIVE=-1
+	mayBePinned := v.loaded == nil && all.loaded > 0              // no View shows it yet
+	return v.pinned && !pinsAll || mayBePinned || slices.Contains(o.Node.Preload, v.name)
+}
+
 // mayLoad decides whether the request may load its model on a node now, and adds to the offer what the load costs and repays. It must
 // not evict a model in use if another node has its own one loaded.
 func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim) bool {
@@ -229,7 +236,8 @@ func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim) bool {
 	if r.Purpose == cluster.ForHedge {
 		return r.Idle && o.state.requests() == 0 && len(victims) == 0
 	}
-	if o.victims, o.repaid = victims, o.pair.worthNow(round.now); len(victims) == 0 {
+	o.victims, o.repaid = victims, o.pair.worthNow(round.now)
+	if len(victims) == 0 {
 		return true
 	}
 	waitedBy, own := round.waitedByVariant(&s.queue), variant{r.Key(), r.Runner, r.NumCtx}
@@ -246,10 +254,9 @@ func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim) bool {
 		}
 		running = running || v.busy > 0
 		awaitedElsewhere := demand >= 1 && waitedBy[own] < 3*float64(s.otherQueues)*load // other gateways' queues may want it
-		pinsAll := v.defaultKeepAlive && o.pair.pinned && v != o.pair                    // as with OLLAMA_KEEP_ALIVE=-1
-		pinned := v.pinned && !pinsAll || v.loaded == nil && round.peers.loaded > 0
 		justUsed := batches && round.now.Sub(v.usedAt).Seconds() < min(2*o.load, 4)
-		inUse = inUse || running || justUsed || wanted > 0 || awaitedElsewhere || pinned || slices.Contains(o.Node.Preload, v.name)
+		awaited := wanted > 0 || awaitedElsewhere
+		inUse = inUse || running || justUsed || awaited || o.mustKeep(v, &round.peers)
 		usedByOthers := round.now.Sub(v.renewedAt) < keepAlive && round.now.Sub(v.usedAt) > keepAlive
 		o.disturbs = o.disturbs || inUse || v.pinned || usedByOthers
 	}

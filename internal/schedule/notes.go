@@ -2,13 +2,10 @@ package schedule
 
 import (
 	"encoding/binary"
-	"maps"
 	"math"
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 // A gateway tells the others of its conversations in notes, at the end of its report on slots (report.go). A note has digests and sizes,
@@ -39,8 +36,6 @@ const (
 	maxFresh = 32
 	// maxHomes bounds the homes that are only known from notes.
 	maxHomes = 4096
-	// tellsFor is how long a gateway that has told of a conversation hears of each turn at once.
-	tellsFor = 5 * time.Minute
 )
 
 var wireOrder = binary.BigEndian
@@ -81,15 +76,6 @@ func (all *conversations) noteChange(c *conversation, now time.Time) {
 func (all *conversations) noteSpeed(h *home, now time.Time) {
 	if all.measuredAt = now; !slices.Contains(all.measured, h) {
 		all.measured = slices.Insert(all.measured[:min(len(all.measured), maxFresh-1)], 0, h)
-	}
-}
-
-// announceTurn sends a heartbeat to the gateways that have conversations too. The others can wait for the next one.
-func (s *Scheduler) announceTurn(now time.Time) {
-	tellers := s.conversations.tellers
-	maps.DeleteFunc(tellers, func(_ cluster.NodeID, at time.Time) bool { return now.Sub(at) > tellsFor })
-	if s.deps.Freed != nil && len(tellers) > 0 {
-		s.deps.Freed(slices.Collect(maps.Keys(tellers)))
 	}
 }
 
@@ -154,7 +140,7 @@ func splitReport(report string) (slots, notes string) {
 }
 
 // hear takes the notes of another gateway.
-func (all *conversations) hear(from cluster.NodeID, notes string, now time.Time) {
+func (all *conversations) hear(notes string, now time.Time) {
 	if len(notes) < speedsSize {
 		return
 	}
@@ -168,7 +154,6 @@ func (all *conversations) hear(from cluster.NodeID, notes string, now time.Time)
 	}
 	b = b[speedsSize:]
 	for end := len(b) / noteSize * noteSize; end > 0; end -= noteSize { // the oldest first
-		all.tellers[from] = now
 		all.hearNote(b[end-noteSize:end], now)
 	}
 }

@@ -98,7 +98,7 @@ func (a *attempt) learnSilence(tokens int, now time.Time) (usual time.Duration) 
 		class.bytes, class.tokens = bits.Len(uint(a.freshBytes>>10))/2, sureTokens+class.tokens/3
 	}
 	best := p.fastest[class]
-	if best.among > 0 && !p.home.variesInReading(a.r, now) {
+	if best.among > 0 {
 		ratio := func(tokenCosts int) float64 { // in bytes of a prompt; it lies between that of a CPU and of a GPU
 			return float64(a.freshBytes+tokens*tokenCosts+1) / float64(best.bytes+best.tokens*tokenCosts+1)
 		}

@@ -31,13 +31,13 @@ type turn struct {
 }
 
 // tokensRead returns how many tokens of the prompt the engine has read, 0 if that is unknown.
-func (s *Scheduler) tokensRead(a *attempt, o cluster.Outcome, now time.Time) float64 {
+func (a *attempt) tokensRead(o cluster.Outcome, now time.Time) float64 {
 	if o.PromptTokens > 0 {
 		a.promptTokens = float64(o.PromptTokens)
 	}
 	whole, took := a.promptTokens, a.readingTime(o, now)
 	if a.turn.number > 1 {
-		read := s.learnCache(a, o, whole, took, now)
+		read := a.learnCache(o, whole, took, now)
 		a.countReprocessed(o, whole, read, took, now)
 		return max(read, 0)
 	}
@@ -83,7 +83,7 @@ func (a *attempt) startedAtOnce(now time.Time) bool {
 
 // learnCache finds out whether the engine still had the last prompt of a conversation, and learns the size of its cache from that. It returns
 // how many tokens the engine has read.
-func (s *Scheduler) learnCache(a *attempt, o cluster.Outcome, whole, took float64, now time.Time) (read float64) {
+func (a *attempt) learnCache(o cluster.Outcome, whole, took float64, now time.Time) (read float64) {
 	t, h := a.turn, a.pair.home
 	tokens := func(bytes int) float64 { return whole * float64(bytes) / float64(a.r.PromptBytes) }
 	had := min(t.cachedBytes+t.lostBytes, t.common) // nothing is known of the age of other prompts that begin so
@@ -104,17 +104,9 @@ func (s *Scheduler) learnCache(a *attempt, o cluster.Outcome, whole, took float6
 	case read < (onHit+onMiss)/2:
 		h.learnHit(float64(h.bytesSince(t.id)), now)
 	default:
-		h.learnMiss(max(float64(h.bytesSince(t.id)), s.conversations.presentBytes(h, now)), now)
+		h.learnMiss(float64(h.bytesSince(t.id)), now)
 	}
 	return read
-}
-
-// presentBytes returns the size of the prompts of a home's conversations.
-func (all *conversations) presentBytes(h *home, now time.Time) (bytes float64) {
-	for _, c := range h.residents {
-		bytes += all.presence(c, now) * float64(c.bytes)
-	}
-	return bytes
 }
 
 // endTurn records the end of an attempt in its conversation.

@@ -234,7 +234,8 @@ func (s *Scheduler) acquireOrQueue(r *cluster.Claim, tried []cluster.EngineID) (
 			return s.newLease(round, o, r), nil, nil
 		}
 	}
-	if !waking && (!later && len(offers) == 0 || !r.Infers) || r.Purpose == cluster.ForTakeover {
+	worthWaiting := waking || r.Infers && (later || len(offers) > 0)
+	if !worthWaiting || r.Purpose == cluster.ForTakeover {
 		return nil, nil, cluster.ErrNobody
 	}
 	w := &waiter{r: r, tried: tried, kind: kindOf(r, tried), since: now, granted: make(chan grant, 1)}
@@ -323,7 +324,7 @@ func (s *Scheduler) Heard(id cluster.NodeID, busy int, slots string) {
 	defer s.mu.Unlock()
 	now := time.Now()
 	slots, notes := splitReport(slots)
-	s.conversations.hear(id, notes, now)
+	s.conversations.hear(notes, now)
 	main := s.engineState(cluster.EngineID{Node: id})
 	main.reportBusy(busy, now)
 	main.reportSlots(slots, now)
