@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -26,6 +27,7 @@ const (
 type probing struct {
 	passedOver float64 // seconds of responses on other engines since this one was measured
 	interval   float64 // 0 before the first measurement
+	loadFailed bool    // in the last probe, so the next load waits for the interval too
 	speedProbe *speedProbe
 }
 
@@ -50,7 +52,7 @@ func (s *Scheduler) planSpeedProbes(round *round, taken *offer, r *cluster.Claim
 		o := &round.able[i]
 		switch {
 		case o.pair == taken.pair, !o.isIdle():
-		case o.isDueForProbe() && o.mayBeProbed(s, round.now):
+		case o.isDueForProbe() && o.mayBeProbed(round.now):
 			s.startSpeedProbe(o, r, typical, true)
 		case o.shouldTakeOver(taken, r) && (successor == nil || o.onceLoaded() < successor.onceLoaded()):
 			successor = o
@@ -79,33 +81,36 @@ func (o *offer) isDueForProbe() bool {
 }
 
 // mayBeProbed reports whether a probe would evict nothing. A CPU is not probed beside a GPU.
-func (o *offer) mayBeProbed(s *Scheduler, now time.Time) bool {
+func (o *offer) mayBeProbed(now time.Time) bool {
 	p := o.pair
 	if o.onCPU >= 0.5 || len(o.victims) > 0 {
 		return false
 	}
 	if !o.warm {
-		const maxLoaded = 3 // Ollama's default for one GPU
-		return len(o.Loaded) < maxLoaded && o.hasFreeVRAM()
+		return o.fitsAfterEvictions()
 	}
 	usedByOthers := p.renewedAt.Sub(p.usedAt) > viewLag && now.Sub(p.renewedAt) < keepAlive
-	isCached := func(c *conversation) bool { return c.turns > 1 && s.conversations.presence(c, now) > leastPresence }
+	isCached := func(c *conversation) bool { return c.turns > 1 && now.Sub(c.idleSince) < forgetAfter }
 	return !usedByOthers && !slices.ContainsFunc(p.home.residents, isCached)
 }
 
-// hasFreeVRAM reports whether no other program, such as a game, keeps the model off the GPU.
-func (o *offer) hasFreeVRAM() bool {
+// fitsAfterEvictions reports whether the load evicts only its victims, and no program, such as a game, keeps it off the GPU.
+func (o *offer) fitsAfterEvictions() bool {
+	const maxLoaded = 3 // Ollama's default for one GPU
 	vram := o.Machine().ForModels().Fast
 	for _, victim := range o.victims {
 		vram.Free += victim.size
 	}
-	return vram.Free >= min(o.pair.size, vram.Total*3/4)
+	return len(o.Loaded)-len(o.victims) < maxLoaded && vram.Free >= min(o.pair.size, vram.Total*3/4)
 }
 
 // shouldTakeOver reports whether the next requests would be quicker here, and recent ones would have repaid the load.
 func (o *offer) shouldTakeOver(taken *offer, r *cluster.Claim) bool {
+	if o.state.loadFailed && !o.isDueForProbe() {
+		return false
+	}
 	faster := o.onceLoaded()-o.catchUp(taken, r) < clearlyFaster*taken.onceLoaded()
-	return faster && !o.warm && !o.disturbs && o.hasFreeVRAM() && o.repaid > o.eviction+o.load/4
+	return faster && !o.warm && !o.disturbs && o.fitsAfterEvictions() && o.repaid > o.eviction+o.load/4
 }
 
 func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, typical work, measures bool) {
@@ -118,7 +123,7 @@ func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, typical work, me
 		Path: r.Path, Instead: r.Instead, Model: r.Model, Canonical: r.Key(), NumCtx: r.NumCtx, Infers: true,
 	}}
 	n.speedProbe, o.pair.worth = p, 0
-	if measures {
+	if measures || n.loadFailed {
 		n.passedOver, n.interval = 0, min(max(3*n.interval, firstInterval), longestInterval)
 	}
 	s.speedProbes++
@@ -128,7 +133,8 @@ func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, typical work, me
 		if measures && (wasWarm || loaded) {
 			s.sendSpeedProbe(ctx, p, false)
 		}
-		unloads := s.endSpeedProbe(p, loaded)
+		loadFailed := !wasWarm && !loaded && !errors.Is(ctx.Err(), context.Canceled)
+		unloads := s.endSpeedProbe(p, loaded, loadFailed)
 		if unloads {
 			s.deps.Unload(target, p.request.Model)
 		}
@@ -167,11 +173,11 @@ func (s *Scheduler) leaseForSpeedProbe(p *speedProbe, r *cluster.Claim) *cluster
 }
 
 // endSpeedProbe reports whether to unload the model, because the engine will not serve it.
-func (s *Scheduler) endSpeedProbe(p *speedProbe, loaded bool) (unloads bool) {
+func (s *Scheduler) endSpeedProbe(p *speedProbe, loaded, loadFailed bool) (unloads bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.speedProbes--
-	p.engine.speedProbe = nil
+	p.engine.speedProbe, p.engine.loadFailed = nil, loadFailed
 	pair, now := p.engine.pair(p.request.Key()), time.Now()
 	faster := pair.gap > 0 && p.typical.at(pair.measured(now)) < clearlyFaster*p.typical.took
 	if !loaded || !p.measures || p.needed || faster {
@@ -181,10 +187,10 @@ func (s *Scheduler) endSpeedProbe(p *speedProbe, loaded bool) (unloads bool) {
 	return true
 }
 
-// giveWay ends the probe for a client's request. A load goes on if the request needs it too.
+// giveWay ends the probe for a client's request. A load goes on if the request needs it too, with the same options.
 func (p *speedProbe) giveWay(a *attempt) {
 	p.needed = p.needed || a.pair.name == p.request.Key()
-	if !p.needed || !a.loading {
+	if !p.needed || !a.loading || a.cold {
 		p.cancel()
 	}
 }

@@ -1,0 +1,87 @@
+package schedule
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// failingLoads counts the background loads in 50 minutes of requests to "self". The tower is twice as fast, but every load fails there.
+func failingLoads(t *testing.T, pinned ...string) (loads int) {
+	synctest.Test(t, func(t *testing.T) {
+		self, tower := slots(ready("self", "m"), 1), slots(ready("tower", "m"), 1)
+		keepInVRAM(self, "m", time.Hour)
+		tower.Room = &cluster.Room{All: cluster.Memory{Total: 64e9}, Fast: cluster.Memory{Total: 48e9, Free: 45e9}}
+		tower.Accelerators = []cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Expected}}
+		tower.Loaded = nil
+		for _, name := range pinned {
+			tower.Loaded = append(tower.Loaded, cluster.Loaded{Name: name, Size: 1e9, VRAM: 1e9, ExpiresAt: time.Now().AddDate(9, 0, 0)})
+		}
+		view := cluster.NewView("self", time.Now(), []*cluster.Node{self, tower})
+		s, err := New(Default(), DefaultQueue(), Deps{
+			View: func() *cluster.View { return view },
+			Measure: func(context.Context, cluster.Target, *cluster.Request) cluster.Outcome {
+				loads++
+				return cluster.Outcome{Result: cluster.Failed}
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.engineState(cluster.EngineID{Node: "self"}).pair("m:latest").speed = speed{gap: 0.1, prefill: 0.001}
+		known := s.engineState(cluster.EngineID{Node: "tower"}).pair("m:latest")
+		known.speed, known.loadTime = speed{gap: 0.05, prefill: 0.0005}, 40
+		for range 300 {
+			lease, err := s.Acquire(t.Context(), prompt(400), nil)
+			if err != nil || lease.Node.ID != "self" {
+				t.Fatalf("got %+v and %v, want the warm node", lease, err)
+			}
+			const gap = 100 * time.Millisecond
+			time.Sleep(101 * gap)
+			lease.Done(cluster.Outcome{Result: cluster.Answered, PromptTokens: 100, OutputTokens: 100,
+				First: gap, Prefill: gap, Eval: 100 * gap, Total: 101 * gap, MeanGap: gap})
+		}
+	})
+	return loads
+}
+
+func TestABackgroundLoadThatFailsBacksOff(t *testing.T) {
+	loads := failingLoads(t)
+	if loads != 5 {
+		t.Errorf("the tower got %d loads, want 5", loads)
+	}
+}
+
+func TestABackgroundLoadRespectsOllamasLimitOfThreeModels(t *testing.T) {
+	loads := failingLoads(t, "a", "b", "c")
+	if loads > 0 {
+		t.Errorf("the tower got %d loads, each of which would evict a pinned model", loads)
+	}
+}
+
+func TestABackgroundLoadGoesOnOnlyForARequestThatCanUseIt(t *testing.T) {
+	for _, reloads := range []bool{false, true} {
+		cancelled := false
+		p := speedProbe{request: cluster.Request{Model: "m"}, cancel: func() { cancelled = true }}
+		p.giveWay(&attempt{pair: &pair{name: "m:latest"}, loading: true, cold: reloads})
+		if cancelled != reloads {
+			t.Errorf("the request needs other options: %t, but the load was cancelled: %t", reloads, cancelled)
+		}
+	}
+}
+
+func TestASpeedProbeSparesTheCacheOfAnAgentThatWaitsForItsUser(t *testing.T) {
+	now := time.Now()
+	o := offer{warm: true, pair: &pair{home: &home{}}}
+	for idle, want := range map[time.Duration]bool{time.Minute: false, 4 * time.Minute: false, 24 * time.Hour: true} {
+		o.pair.home.residents = []*conversation{{}}
+		c := o.pair.home.residents[0]
+		c.turns, c.pause, c.idleSince = 20, 2, now.Add(-idle)
+		if got := o.mayBeProbed(now); got != want {
+			t.Errorf("after %v, mayBeProbed is %t", idle, got)
+		}
+	}
+}
