@@ -82,6 +82,7 @@ concurrent: clients
 sequential: clients
 	$(PARTS) $(PLAIN) $(TEST) $(SEQUENTIAL)
 	$(PLAIN) $(GO) test -C tools ./...
+	$(PLAIN) $(GO) test -C bench ./...
 
 # Tests the built program from outside.
 outside: parts
@@ -121,7 +122,7 @@ fuzz:                         ## every fuzz target, for FUZZ=10m in all
 field:                        ## other people's software and trained models; not in CI (FIELD='-run FieldClients/openai': a part)
 	$(PLAIN) tools/field.sh $(FIELD)
 
-bench:                        ## beside nginx, HAProxy and Caddy: docs/reference/benchmarks.md (BENCH='-rounds 1 -only "32 clients"': a quick look)
+bench:                        ## beside ollama-herd, nginx, HAProxy and Caddy: docs/reference/benchmarks.md (BENCH='-only Throughput': one section)
 	tools/bench.sh
 	.cache/bench/bin/runner $(BENCH)
 

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -30,7 +31,8 @@ receives 200, and pauses for 0.1 to 0.9 s.
 
 The three engines have one slot each and a prompt cache of 100,000 tokens. They process prompts at 15,000, 4,500 and 2,000
 tokens/s, and generate about 500, 170 and 250 tokens/s, which is five times as fast as real machines. "nginx hash" pins each
-conversation to one engine, using a header that real agents do not send.`
+conversation to one engine, using a header that real agents do not send. ollama-herd tells sessions apart by IP address,
+so each agent reaches it from its own. [Mock engines are unfair to it](#load-balancing) here too.`
 
 // agentEngine returns the arguments of an engine for agents.
 func agentEngine(prefill, tokenGap string) []string {
@@ -50,7 +52,9 @@ func (w workload) converse(ctx context.Context, g *gateway, round int) (figures,
 	for i := range w.clients {
 		running.Go(func() {
 			time.Sleep(time.Duration(i) * betweenAgents)
-			turns[i], errs[i] = agent(ctx, g, system, rand.New(rand.NewPCG(uint64(round), uint64(i+1))))
+			client := g.agentClient(i)
+			defer client.CloseIdleConnections()
+			turns[i], errs[i] = agent(ctx, g, client, system, rand.New(rand.NewPCG(uint64(round), uint64(i+1))))
 		})
 	}
 	running.Wait()
@@ -65,13 +69,22 @@ func (w workload) converse(ctx context.Context, g *gateway, round int) (figures,
 	return f, nil
 }
 
+// agentClient returns the client of the i-th agent. For ollama-herd, each has its own address.
+func (g *gateway) agentClient(i int) *http.Client {
+	var dialer net.Dialer
+	if g.name == herd {
+		dialer.LocalAddr = &net.TCPAddr{IP: net.IPv4(127, 0, 1, byte(i+1))}
+	}
+	return &http.Client{Transport: &http.Transport{DialContext: dialer.DialContext}}
+}
+
 // agent holds a conversation, and returns the seconds of each turn.
-func agent(ctx context.Context, g *gateway, system string, random *rand.Rand) (turns []float64, err error) {
+func agent(ctx context.Context, g *gateway, client *http.Client, system string, random *rand.Rand) (turns []float64, err error) {
 	id, messages := fmt.Sprint(random.Uint64()), []message{{"system", system}}
 	for range agentTurns {
 		messages = append(messages, message{"user", words(random, 200+random.IntN(2600))})
 		began := time.Now()
-		answer, err := g.chat(ctx, id, messages)
+		answer, err := g.chat(ctx, client, id, messages)
 		if err != nil {
 			return nil, err
 		}
@@ -83,7 +96,7 @@ func agent(ctx context.Context, g *gateway, system string, random *rand.Rand) (t
 }
 
 // chat returns the text of a streamed answer.
-func (g *gateway) chat(ctx context.Context, conversation string, messages []message) (string, error) {
+func (g *gateway) chat(ctx context.Context, client *http.Client, conversation string, messages []message) (string, error) {
 	body, _ := json.Marshal(map[string]any{"model": "m", "messages": messages}) // only strings
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+g.addr+"/api/chat", bytes.NewReader(body))
 	if err != nil {
@@ -92,7 +105,7 @@ func (g *gateway) chat(ctx context.Context, conversation string, messages []mess
 	if g.name == nginxHash {
 		r.Header.Set("X-Conversation", conversation)
 	}
-	response, err := http.DefaultClient.Do(r)
+	response, err := client.Do(r)
 	if err != nil {
 		return "", err
 	}

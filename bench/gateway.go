@@ -22,12 +22,14 @@ import (
 
 const (
 	direct    = "no gateway"
+	alone     = "fastest machine alone"
+	herd      = "ollama-herd"
 	ollamamax = "OllamaMax"
 	second    = "OllamaMax, two nodes" // the entry node lacks the model, and forwards each request to another node
 	nginxHash = "nginx hash"           // keeps each conversation on one engine
 )
 
-var gateways = []string{direct, ollamamax, second, "nginx", nginxHash, "HAProxy", "Caddy"}
+var gateways = []string{direct, ollamamax, second, alone, herd, "nginx", nginxHash, "HAProxy", "Caddy"}
 
 // All configurations use one worker or thread where possible, buffer and log nothing, keep enough connections open, and choose the engine with the fewest
 // connections.
@@ -128,12 +130,19 @@ func (s *stage) start(ctx context.Context, name string, w workload) (*gateway, e
 	if name == second {
 		w.engines = append([][]string{{"-model", "other"}}, w.engines...)
 	}
+	if name == alone {
+		w.engines = [][]string{w.engines[w.fastest]}
+	}
+	size := "15000000000"
+	if name == herd {
+		size = "1000000000" // it refuses a model that exceeds the host's free memory
+	}
 	for i, args := range w.engines {
 		addr := freeAddr()
 		args = append([]string{"-listen", addr}, args...)
 		for _, model := range w.models {
 			if name != second || i > 0 {
-				args = append(args, "-model", model+",size=15000000000")
+				args = append(args, "-model", model+",size="+size)
 			}
 		}
 		if _, err := s.run(addr, "fakeengine", "", nil, args...); err != nil {
@@ -144,7 +153,9 @@ func (s *stage) start(ctx context.Context, name string, w workload) (*gateway, e
 	g := &gateway{name: name, addr: engines[0]}
 	var err error
 	switch name {
-	case direct:
+	case direct, alone:
+	case herd:
+		err = s.herd(ctx, g, engines, w)
 	case ollamamax, second:
 		err = s.cluster(g, engines, w.name == slowStreams)
 	default:

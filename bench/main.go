@@ -1,6 +1,6 @@
 //go:build linux
 
-// Command bench compares OllamaMax with nginx, HAProxy and Caddy, all in front of the same fake engines, and writes
+// Command bench compares OllamaMax with ollama-herd, nginx, HAProxy and Caddy, all in front of the same fake engines, and writes
 // docs/reference/benchmarks.md. `make bench` builds what it needs and runs it.
 //
 // Each round measures every gateway, in a rotating order, so that other load on the machine affects all of them alike. The library vegeta sends the
@@ -36,14 +36,17 @@ type workload struct {
 	window  time.Duration
 	// choice marks workloads that measure how well a gateway chooses the engine. Their engines only sleep, so all gateways are measured at the same time.
 	choice bool
-	// charted marks the workloads of the picture.
-	charted bool
+	// fastest is the index of the fastest engine.
+	fastest int
 }
 
 var (
-	fast  = [][]string{{"-slots", "32", "-queue", "8192"}}
-	small = []string{"-slots", "2", "-first-token", "50ms", "-token-gap", "10ms", "-memory", "1", "-load-time", "2s"}
-	m     = []string{"m"}
+	fast     = [][]string{{"-slots", "32", "-queue", "8192"}}
+	small    = []string{"-slots", "2", "-first-token", "50ms", "-token-gap", "10ms", "-memory", "1", "-load-time", "2s"}
+	quick    = []string{"-slots", "1", "-first-token", "50ms", "-token-gap", "10ms"}
+	medium   = []string{"-slots", "1", "-first-token", "100ms", "-token-gap", "20ms"}
+	sluggish = []string{"-slots", "2", "-first-token", "200ms", "-token-gap", "60ms"}
+	m        = []string{"m"}
 
 	workloads = []workload{
 		{name: "non-streaming, 1 client", clients: 1, tokens: 16, models: m, engines: fast, window: time.Second},
@@ -53,14 +56,15 @@ var (
 		{name: "streaming, 32 clients", clients: 32, tokens: 64, stream: true, models: m, engines: fast, window: time.Second},
 		{name: "streaming, 256 clients", clients: 256, tokens: 64, stream: true, models: m, engines: fast, window: time.Second},
 		{name: slowStreams, clients: 2000, tokens: 4, stream: true, models: m, engines: [][]string{{"-slots", "4096", "-token-gap", "1s"}}, window: 5 * time.Second},
-		{name: "three unequal nodes", clients: 6, tokens: 50, stream: true, models: m, window: 30 * time.Second, choice: true, charted: true, engines: [][]string{
-			{"-slots", "1", "-first-token", "50ms", "-token-gap", "10ms"}, {"-slots", "1", "-first-token", "100ms", "-token-gap", "20ms"},
-			{"-slots", "2", "-first-token", "200ms", "-token-gap", "60ms"}}},
+		{name: "three unequal nodes", clients: 6, tokens: 50, stream: true, models: m, window: 30 * time.Second, choice: true,
+			engines: [][]string{quick, medium, sluggish}},
+		{name: "one user, unequal nodes", clients: 1, tokens: 50, stream: true, models: m, window: 30 * time.Second, choice: true,
+			engines: [][]string{medium, quick, sluggish}, fastest: 1},
 		{name: "more models than memory", clients: 5, tokens: 30, stream: true, models: []string{"a", "b", "c"}, window: 30 * time.Second, choice: true,
-			charted: true, engines: [][]string{small, small, small}},
+			engines: [][]string{small, small, small}},
 		{name: "more models than nodes", clients: 5, tokens: 30, stream: true, models: []string{"a", "b", "c", "d"}, window: 30 * time.Second,
 			choice: true, engines: [][]string{small, small, small}},
-		{name: codingAgents, clients: 6, models: m, choice: true, charted: true,
+		{name: codingAgents, clients: 6, models: m, choice: true,
 			engines: [][]string{agentEngine("15000", "2ms"), agentEngine("4500", "6ms"), agentEngine("2000", "4ms")}},
 	}
 )
@@ -84,47 +88,70 @@ type results map[string]map[string][]figures
 
 func main() {
 	log.SetFlags(0)
-	rounds := flag.Int("rounds", 3, "how many `ROUNDS` to measure")
-	only := flag.String("only", "", "measure only workloads whose names match `REGEXP`, and write no file")
+	rounds := flag.Int("rounds", 3, "how many `ROUNDS` to measure; 1 is a quick look, and writes no file")
+	only := flag.String("only", "", "measure only rows and sections that match `REGEXP`, and rewrite only complete sections")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	chosen, err := regexp.Compile(*only)
 	if err != nil {
+		log.Fatal("-only: ", err)
+	}
+	rows := slices.DeleteFunc(slices.Clone(workloads), func(w workload) bool { return !w.matches(chosen) })
+	others := slices.DeleteFunc(slices.Clone(sections), func(s section) bool { return !chosen.MatchString(s.title) })
+	switch {
+	case *rounds < 1:
+		err = errors.New("-rounds must be at least 1")
+	case len(rows)+len(others) == 0:
+		err = fmt.Errorf("-only %q matches nothing: name a row or a section of %s", *only, pageFile)
+	case os.Args[0] == isolatedName:
+		others = nil // they need the network or root, so the parent measures them
+		err = compare(ctx, rows, *rounds)
+	case len(rows) > 0:
+		err = runIsolated(ctx)
+	}
+	if err != nil {
 		log.Fatal(err)
 	}
-	all := results{}
-	for _, w := range workloads {
-		if !chosen.MatchString(w.name) {
-			continue
-		}
-		byGateway, err := w.measure(ctx, *rounds)
-		if err != nil {
-			log.Fatal(w.name, ": ", err)
-		}
-		all[w.name] = byGateway
-	}
-	text := report(all, *rounds)
-	for _, s := range []section{randomSection, idleSection} {
-		if !chosen.MatchString(s.title) {
-			continue
-		}
-		measured, err := s.measure(ctx)
-		if err != nil {
+	for _, s := range others {
+		if err := s.measure(ctx, *rounds > 1); err != nil {
 			log.Fatal(err)
 		}
-		text += measured
 	}
-	fmt.Print(text, render(all, detailTables))
-	if *only != "" {
-		return
+}
+
+// matches reports whether the workload is chosen, by its name or by the title of a section that shows it.
+func (w workload) matches(chosen *regexp.Regexp) bool {
+	shows := func(t table) bool { return t.in(w) && chosen.MatchString(t.title) }
+	return chosen.MatchString(w.name) || slices.ContainsFunc(manualTables, shows)
+}
+
+// compare measures the workloads and reports those that succeed. The ones whose engines only sleep come last, and run together.
+func compare(ctx context.Context, rows []workload, rounds int) error {
+	if err := enableLoopback(); err != nil {
+		return err
 	}
-	if err := os.WriteFile("docs/reference/benchmarks.md", []byte(text), 0o644); err != nil {
-		log.Fatal(err)
+	measured, errs := make([]map[string][]figures, len(rows)), make([]error, len(rows))
+	var running sync.WaitGroup
+	for i, w := range rows {
+		running.Go(func() { measured[i], errs[i] = w.measure(ctx, rounds) })
+		if !w.choice {
+			running.Wait()
+		}
 	}
-	if err := os.WriteFile("docs/images/routing.svg", []byte(chart(all)), 0o644); err != nil {
-		log.Fatal(err)
+	running.Wait()
+	all := results{}
+	for i, w := range rows {
+		all[w.name] = measured[i]
+		if errs[i] != nil {
+			errs[i] = fmt.Errorf("%s: %w", w.name, errs[i])
+		}
 	}
+	fmt.Print(render(all, manualTables), render(all, detailTables))
+	if rounds > 1 {
+		errs = append(errs, report(all, rounds))
+	}
+	return errors.Join(errs...)
 }
 
 // measure runs the workload with all gateways, several rounds.
@@ -178,6 +205,10 @@ func (w workload) measures(gateway string) bool {
 	switch gateway {
 	case direct, second:
 		return !w.choice
+	case herd:
+		return w.choice
+	case alone:
+		return balancing(w)
 	case nginxHash:
 		return w.name == codingAgents
 	}

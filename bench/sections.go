@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"log"
 	"os/exec"
 	"strings"
 )
@@ -15,10 +16,10 @@ type section struct {
 	make          []string
 }
 
-var (
-	randomSection = section{"Random workloads", randomMethod, []string{"workloads", "FIRST=", "SEEDS=", "NODES="}}
-	idleSection   = section{"Idle nodes", idleMethod, []string{"idle"}}
-)
+var sections = []section{
+	{"Random workloads", randomMethod, []string{"workloads", "FIRST=", "SEEDS=", "NODES="}},
+	{"Idle nodes", idleMethod, []string{"idle"}},
+}
 
 const randomMethod = `OllamaMax's mean response time divided by that of another load balancer, on 1,000 simulated clusters. Lower is better.
 The scheduler was not tuned on these seeds, and each runs once. The simulation runs each node's real scheduler in virtual
@@ -28,16 +29,17 @@ A cluster has 2 to 10 nodes with GPUs or CPUs, and 1 to 4 models, which load in 
 minutes. It starts cold, and serves chats, agents, RAG and batch jobs for an hour, or in every third case one user for three
 hours. Nodes slow down, restart, join late, or are used directly by their owners.
 
+The fastest machine alone gets every request while it is on. The model-aware router is a simple one, written for this simulation.
 The clairvoyant scheduler knows every speed, cache and response length, and has unlimited memory. It is greedy, so it can be beaten.`
 
 const idleMethod = `Three nodes run on a LAN, each beside a real Ollama with one model, and nobody uses them. Each figure is the median of three
 minutes. Wake-ups are the voluntary context switches of all threads, and traffic includes the Ethernet headers. mDNS is off.`
 
-// measure returns the section in Markdown.
-func (s section) measure(ctx context.Context) (string, error) {
+// measure prints the section, and with write also puts it on the page.
+func (s section) measure(ctx context.Context, write bool) error {
 	output, err := exec.CommandContext(ctx, "make", s.make...).CombinedOutput()
 	if err != nil {
-		return "", fmt.Errorf("make %s: %w\n%s", s.make[0], err, output)
+		return fmt.Errorf("make %s: %w\n%s", s.make[0], err, output)
 	}
 	var table string
 	for line := range strings.Lines(string(output)) {
@@ -46,7 +48,13 @@ func (s section) measure(ctx context.Context) (string, error) {
 		}
 	}
 	if table == "" {
-		table = fmt.Sprintf("This was not measured. `make %s` says what it needs.\n", s.make[0])
+		log.Printf("%s: not measured; `make %s` says what it needs", s.title, s.make[0])
+		return nil
 	}
-	return fmt.Sprintf("\n## %s\n\n%s\n\n%s", s.title, s.method, table), nil
+	markdown := fmt.Sprintf("\n## %s\n\n%s\n\n%s", s.title, s.method, table)
+	fmt.Print(markdown)
+	if !write {
+		return nil
+	}
+	return publish(s.title, markdown)
 }
