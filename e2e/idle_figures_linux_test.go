@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tidwall/gjson"
 )
 
 // TestFiguresOfIdleNodes prints the table that `make bench` puts into the manual.
@@ -51,8 +53,9 @@ func TestFiguresOfIdleNodes(t *testing.T) {
 			}
 		}
 	}
-	if !nodeOf(t, c.nodes[0], "a").Leader {
-		t.Fatal("the idle cluster has changed its leader")
+	_, text := ask(t, "GET", c.nodes[0].url+"/api/v1/cluster/status", "")
+	if gjson.Get(text, "leader").String() != "a" {
+		t.Fatalf("the idle cluster has changed its leader: %s", text)
 	}
 	fmt.Println("| | Leader | Follower | Follower |\n|---|---:|---:|---:|")
 	for _, counter := range counters {
