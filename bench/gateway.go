@@ -8,6 +8,7 @@ import (
 	"embed"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -215,8 +216,9 @@ func (g *gateway) waitUntilReady(ctx context.Context, model string) error {
 	for range 300 {
 		resp, err := http.Post("http://"+g.addr+"/api/generate", "application/json", strings.NewReader(`{"model":"`+model+`","options":{"num_predict":1}}`))
 		if err == nil {
+			_, err = io.Copy(io.Discard, resp.Body) // a gateway may count a disconnect as a failure
 			resp.Body.Close()
-			if resp.StatusCode == http.StatusOK {
+			if err == nil && resp.StatusCode == http.StatusOK {
 				return nil
 			}
 		}
