@@ -149,8 +149,8 @@ func TestAHedgeDoesNotAbortALoadOfUnknownLength(t *testing.T) {
 func TestANodeThatWasSlowWhenFirstMeasuredGetsTheWorkWithinTwoMinutes(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := c.Start(2, slots(1), tokenGap(50*time.Millisecond), clustertest.Only("b", tokenGap(20*time.Millisecond)))
-		c.Load("m", nodes...)
 		entry, gaming := nodes[0], nodes[1]
+		c.Load("m", entry) // an engine that its owner has just used gets no probe
 		asked := 0
 		ask := func() clustertest.Response {
 			time.Sleep(2 * time.Second)
