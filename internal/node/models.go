@@ -97,7 +97,6 @@ func (n *Node) upstreamTransport() http.RoundTripper {
 }
 
 func (n *Node) engineChanged() {
-	n.pace.Activate()
 	n.touch()
 	if n.models != nil {
 		n.models.EngineChanged()

@@ -117,7 +117,7 @@ func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, typical work, me
 	if s.speedProbes >= maxSpeedProbes {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), speedProbeTimeout)
+	ctx, cancel := context.WithTimeout(s.deps.Lifetime(), speedProbeTimeout)
 	n, target, wasWarm := o.state, o.Target, o.warm
 	p := &speedProbe{engine: n, measures: measures, typical: typical, cancel: cancel, request: cluster.Request{
 		Path: r.Path, Instead: r.Instead, Model: r.Model, Canonical: r.Key(), NumCtx: r.NumCtx, Infers: true,

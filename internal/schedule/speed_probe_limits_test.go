@@ -22,7 +22,8 @@ func failingLoads(t *testing.T, pinned ...string) (loads int) {
 		}
 		view := cluster.NewView("self", time.Now(), []*cluster.Node{self, tower})
 		s, err := New(Default(), DefaultQueue(), Deps{
-			View: func() *cluster.View { return view },
+			View:     func() *cluster.View { return view },
+			Lifetime: t.Context,
 			Measure: func(context.Context, cluster.Target, *cluster.Request) cluster.Outcome {
 				loads++
 				return cluster.Outcome{Result: cluster.Failed}
