@@ -94,8 +94,9 @@ func TestSpeedProbesLeaveAProtectedNodeAlone(t *testing.T) {
 		"unavailable":                    func(n *cluster.Node, _ int) { n.Unavailable = "on battery" },
 		"a game takes the VRAM":          func(n *cluster.Node, _ int) { n.Room.Fast.Free = 2e9 },
 		"its owner chats with the model": func(n *cluster.Node, _ int) { keepInVRAM(n, "m", 5*time.Minute) },
-		"a model is pinned":              func(n *cluster.Node, _ int) { keepInVRAM(n, "other", forever) },
-		"its owner uses a model":         func(n *cluster.Node, _ int) { keepInVRAM(n, "other", 5*time.Minute) },
+		"its VRAM is unknown, and its RAM is full": func(n *cluster.Node, _ int) { n.Room.Fast = cluster.Memory{} },
+		"a model is pinned":                        func(n *cluster.Node, _ int) { keepInVRAM(n, "other", forever) },
+		"its owner uses a model":                   func(n *cluster.Node, _ int) { keepInVRAM(n, "other", 5*time.Minute) },
 		"a preloaded model has a client's keep-alive": func(n *cluster.Node, _ int) {
 			n.Preload = []string{"other:latest"}
 			keepInVRAM(n, "other", time.Until(time.Now().Truncate(time.Hour).Add(time.Hour)))

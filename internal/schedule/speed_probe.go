@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -97,11 +98,12 @@ func (o *offer) mayBeProbed(now time.Time) bool {
 // fitsAfterEvictions reports whether the load evicts only its victims, and no program, such as a game, keeps it off the GPU.
 func (o *offer) fitsAfterEvictions() bool {
 	const maxLoaded = 3 // Ollama's default for one GPU
-	vram := o.Machine().ForModels().Fast
+	room := o.Machine().ForModels()
+	memory := cmp.Or(room.Fast, room.All)
 	for _, victim := range o.victims {
-		vram.Free += victim.size
+		memory.Free += victim.size
 	}
-	return len(o.Loaded)-len(o.victims) < maxLoaded && vram.Free >= min(o.pair.size, vram.Total*3/4)
+	return len(o.Loaded)-len(o.victims) < maxLoaded && memory.Free >= min(o.pair.size, memory.Total*3/4)
 }
 
 // shouldTakeOver reports whether the next requests would be quicker here, and recent ones would have repaid the load.

@@ -57,7 +57,7 @@ func newSchedulers(t *testing.T, d *draw, engines []*engine) *schedulers {
 func (d *draw) node(i int) cluster.Node {
 	n := cluster.Node{ID: cluster.NodeID(fmt.Sprint(i)), Name: fmt.Sprint(i), Condition: cluster.Alive, State: cluster.Active}
 	n.Engine = &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}
-	n.Room = &cluster.Room{All: cluster.Memory{Total: 64e9}}
+	n.Room = &cluster.Room{All: cluster.Memory{Total: 64e9, Free: 64e9}}
 	if m := d.machines[i]; m.gpu {
 		n.Room.Fast.Total = m.memory
 		n.Accelerators = []cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Expected}}
