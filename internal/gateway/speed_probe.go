@@ -92,7 +92,7 @@ func syntheticPrompt(to cluster.Target, r *cluster.Request) (path string, body [
 	text := rand.Text()[:8] + strings.Repeat(prose, r.PromptBytes/len(prose)+1)
 	text = text[:max(r.PromptBytes-len(task), 8)] + task
 	options := map[string]int{}
-	fields := map[string]any{"model": r.Model, "options": options}
+	fields := map[string]any{"model": r.Model, "options": options, "stream": true}
 	switch {
 	case dialect.Embeds(r.Path):
 		path, fields["input"] = dialect.EmbedRoute, text

@@ -18,7 +18,10 @@ type besideTower struct {
 // atTower counts what has reached the tower.
 type atTower struct{ requests, loads, probes, unloads int }
 
-func (b besideTower) play(t *testing.T) (got atTower) {
+func (b besideTower) play(t *testing.T) atTower { return b.playWith(t, func(*cluster.Outcome) {}) }
+
+// playWith lets a test change the outcomes of the tower's probes.
+func (b besideTower) playWith(t *testing.T, probed func(*cluster.Outcome)) (got atTower) {
 	respond := func(gap time.Duration, tokens int) cluster.Outcome {
 		eval := time.Duration(tokens) * gap
 		time.Sleep(gap + eval)
@@ -47,7 +50,11 @@ func (b besideTower) play(t *testing.T) (got atTower) {
 				default:
 					got.probes++
 				}
-				return respond(b.gap, r.MaxTokens)
+				o := respond(b.gap, r.MaxTokens)
+				if !r.Loads {
+					probed(&o)
+				}
+				return o
 			},
 			Unload: func(cluster.Target, string) { got.unloads++ },
 		})
@@ -90,10 +97,9 @@ func keepInVRAM(n *cluster.Node, model string, keepAlive time.Duration) {
 func TestSpeedProbesLeaveAProtectedNodeAlone(t *testing.T) {
 	const forever = 100 * 365 * 24 * time.Hour
 	for name, change := range map[string]func(*cluster.Node, int){
-		"asleep":                         func(n *cluster.Node, _ int) { n.Condition, n.Asleep, n.Sleep = cluster.Dead, true, &cluster.Sleep{} },
-		"unavailable":                    func(n *cluster.Node, _ int) { n.Unavailable = "on battery" },
-		"a game takes the VRAM":          func(n *cluster.Node, _ int) { n.Room.Fast.Free = 2e9 },
-		"its owner chats with the model": func(n *cluster.Node, _ int) { keepInVRAM(n, "m", 5*time.Minute) },
+		"asleep":                func(n *cluster.Node, _ int) { n.Condition, n.Asleep, n.Sleep = cluster.Dead, true, &cluster.Sleep{} },
+		"unavailable":           func(n *cluster.Node, _ int) { n.Unavailable = "on battery" },
+		"a game takes the VRAM": func(n *cluster.Node, _ int) { n.Room.Fast.Free = 2e9 },
 		"its VRAM is unknown, and its RAM is full": func(n *cluster.Node, _ int) { n.Room.Fast = cluster.Memory{} },
 		"a model is pinned":                        func(n *cluster.Node, _ int) { keepInVRAM(n, "other", forever) },
 		"its owner uses a model":                   func(n *cluster.Node, _ int) { keepInVRAM(n, "other", 5*time.Minute) },
@@ -129,5 +135,24 @@ func TestAFasterNodeTakesOverAfterOneSpeedProbe(t *testing.T) {
 	got := besideTower{50 * time.Millisecond, func(*cluster.Node, int) {}}.play(t)
 	if want := (atTower{requests: 298, loads: 1, probes: 1}); got != want {
 		t.Errorf("the tower got %+v, want %+v", got, want)
+	}
+}
+
+func TestAFasterNodeIsFoundIfSpeedProbesShowLittle(t *testing.T) {
+	for name, probed := range map[string]func(*cluster.Outcome){
+		"the model says nothing": func(o *cluster.Outcome) { o.OutputTokens, o.Eval, o.MeanGap = 0, 0, 0 },
+		"it says one token":      func(o *cluster.Outcome) { o.OutputTokens = 1 },
+		"the engine refuses":     func(o *cluster.Outcome) { *o = cluster.Outcome{Result: cluster.Failed} },
+	} {
+		if got := (besideTower{50 * time.Millisecond, func(*cluster.Node, int) {}}).playWith(t, probed); got.requests < 280 {
+			t.Errorf("%s: the tower got %+v", name, got)
+		}
+	}
+}
+
+func TestAModelThatItsOwnerUsesIsMeasuredByOneRequestAndNoSpeedProbe(t *testing.T) {
+	chats := func(n *cluster.Node, _ int) { keepInVRAM(n, "m", 5*time.Minute) }
+	if got := (besideTower{200 * time.Millisecond, chats}).play(t); got != (atTower{requests: 1}) {
+		t.Errorf("the tower got %+v", got)
 	}
 }

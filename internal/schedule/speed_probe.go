@@ -81,6 +81,11 @@ func (o *offer) isDueForProbe() bool {
 	return o.state.passedOver >= max(o.state.interval, unknownInterval)
 }
 
+// eludesProbes reports whether an unknown engine has had its probe, or should long have had it.
+func (n *probing) eludesProbes() bool {
+	return n.speedProbe == nil && (n.interval > 0 || n.passedOver > keepAlive.Seconds())
+}
+
 // mayBeProbed reports whether a probe would evict nothing. A CPU is not probed beside a GPU.
 func (o *offer) mayBeProbed(now time.Time) bool {
 	p := o.pair
@@ -112,7 +117,8 @@ func (o *offer) shouldTakeOver(taken *offer, r *cluster.Claim) bool {
 		return false
 	}
 	faster := o.onceLoaded()-o.catchUp(taken, r) < clearlyFaster*taken.onceLoaded()
-	return faster && !o.warm && !o.disturbs && o.fitsAfterEvictions() && o.repaid > o.eviction+o.load/4
+	untried := o.state.factor.gap == 0 && o.state.eludesProbes()
+	return (faster || untried) && !o.warm && !o.disturbs && o.fitsAfterEvictions() && o.repaid > o.eviction+o.load/4
 }
 
 func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, typical work, measures bool) {
@@ -155,6 +161,9 @@ func (s *Scheduler) sendSpeedProbe(ctx context.Context, p *speedProbe, loads boo
 	}
 	outcome := s.deps.Measure(ctx, lease.Target, &r.Request)
 	if outcome.Result != cluster.Answered { // that is no reason to avoid the engine
+		outcome = cluster.Outcome{}
+	}
+	if !loads && outcome.OutputTokens < sureTokens { // a model may have little to say to this prompt
 		outcome = cluster.Outcome{}
 	}
 	lease.Done(outcome)

@@ -63,7 +63,7 @@ func (o *offer) expectedSpeed(m *model, all *peers, probed bool, now time.Time) 
 		return known
 	}
 	unknown := 0.9
-	if probed {
+	if probed && !n.eludesProbes() {
 		unknown = 1.2
 	}
 	factor := cmp.Or(n.factor, all.factor.scaled(unknown), speed{1, 1})
