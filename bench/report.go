@@ -48,7 +48,7 @@ least-connections load balancing.
 **compare the gateways with each other**; the absolute figures say little.
 
 Parentheses show the range of the rounds. × is OllamaMax's figure divided by that gateway's in the same round.
-Mid-stream failover is measured in [Failover](failover.md#measured-fifty-kills-with-a-trained-model).
+Mid-stream failover is measured in [What was tested](tested.md#failover).
 
 ![Mean response time of each gateway](../images/routing.svg)
 `
