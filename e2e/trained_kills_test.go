@@ -37,7 +37,7 @@ var questions = []struct{ kind, text string }{
 	{"code", "Write a SQL query that counts the orders of each customer. Only code."},
 }
 
-// TestFieldTrainedAnswersSurviveFiftyKills holds each answer against what the two engines really wrote. docs/reference/failover.md describes the method.
+// TestFieldTrainedAnswersSurviveFiftyKills holds each answer against what the two engines really wrote. docs/reference/tested.md describes the method.
 func TestFieldTrainedAnswersSurviveFiftyKills(t *testing.T) {
 	file := filepath.Join(trainedDir(t), "chat.gguf")
 	var tap wiretap
