@@ -20,7 +20,7 @@ import (
 func addAliases(root *cobra.Command) {
 	top := map[string][]string{
 		"models": {"ls", "list", "model"}, "stop": {"unload"}, "nodes": {"node"}, "plans": {"plan"},
-		"engine": {"engines"}, "key": {"keys"}, "token": {"tokens"}, "user": {"users"},
+		"engine": {"engines"}, "key": {"keys"}, "token": {"tokens"}, "user": {"users"}, "logs": {"log"},
 	}
 	inGroups := map[string][]string{"list": {"ls"}, "remove": {"rm"}, "revoke": {"rm", "remove"}}
 	for _, cmd := range root.Commands() {
@@ -46,8 +46,6 @@ func hintFor(cmd *cobra.Command, word string) string {
 		return useOllama(word + " MODEL")
 	case "cp":
 		return useOllama("cp SOURCE DESTINATION")
-	case "log", "logs":
-		return fmt.Sprintf("to see the service's log, run `%s`. `ollamamax serve` logs to its own terminal", thisService().Log)
 	case "restart":
 		return fmt.Sprintf("to restart the service, run `%s`", thisService().Restart)
 	case "join", "nodes add", "nodes join":

@@ -69,7 +69,7 @@ func TestACommandOfAnotherToolGetsAHint(t *testing.T) {
 	for line, want := range map[string]string{
 		"run m --verbose": cluster.OllamaAt(runtime.GOOS, "mini:11435", "run MODEL"), "show m": "ollama show MODEL", "push m": "ollama push MODEL",
 		"create m -f Modelfile": "ollama create MODEL", "cp a b": "ollama cp SOURCE DESTINATION",
-		"logs": thisService().Log, "logs -f": thisService().Log, "join omx1-secret": "ollamamax serve --join TOKEN",
+		"restart -f": thisService().Restart, "join omx1-secret": "ollamamax serve --join TOKEN",
 		"node drain mini": "`ollamamax drain NODE`", "model pull m": "`ollamamax pull MODEL`",
 		"node rm mini": "`ollamamax remove NODE`", "user add ann": "`ollamamax invite NAME`", "stauts": "did you mean status?",
 	} {

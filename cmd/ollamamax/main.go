@@ -87,7 +87,7 @@ func root() *cobra.Command {
 	}
 	cmd.SetVersionTemplate(versionText())
 	cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		if args := cmd.Flags().Args(); len(args) > 0 && hintFor(cmd, args[0]) != "" { // such as `logs -f`
+		if args := cmd.Flags().Args(); len(args) > 0 && hintFor(cmd, args[0]) != "" { // such as `run --verbose`
 			return noArgs(cmd, args)
 		}
 		return usageError{fmt.Errorf("%w: see `%s --help`", err, cmd.CommandPath())}
@@ -98,7 +98,8 @@ func root() *cobra.Command {
 	addGroup(cmd, "Models", modelCommands()...)
 	addGroup(cmd, "Users and API keys", inviteCommand(), keyCommand(), userCommand(), usageCommand(), auditCommand())
 	addGroup(cmd, "Troubleshooting and backup",
-		doctorCommand(), selftestCommand(), reportCommand(), faultsCommand(), plansCommand(), backupCommand(), restoreCommand(), recoverCommand())
+		doctorCommand(), logsCommand(), selftestCommand(), reportCommand(),
+		faultsCommand(), plansCommand(), backupCommand(), restoreCommand(), recoverCommand())
 	const help = "Help"
 	addGroup(cmd, help, versionCommand(), manCommand())
 	addAliases(cmd)

@@ -79,6 +79,10 @@ type Deps struct {
 	Reload   func() (api.Reloaded, error)
 	// SettingsOf returns the settings of any node.
 	SettingsOf func(context.Context, *cluster.Node) (api.Settings, error)
+	// LogOf returns the last entries of any node's log that follow a cursor, which may be empty.
+	LogOf func(ctx context.Context, node *cluster.Node, after string, limit int) (api.Log, error)
+	// PeerFaults, if set, asks the other nodes for their closed incidents.
+	PeerFaults func(context.Context) []cluster.Incident
 	// DiagnosticsOf returns any node's part of a bug report.
 	DiagnosticsOf func(context.Context, *cluster.Node) (api.Diagnostics, error)
 	// Engines adds and removes engines of this node.
@@ -180,6 +184,7 @@ func (c *Control) Register(to Routes) {
 	routes.add("GET /api/v1/nodes/{node}/config", does("Get a node's configuration").gives(200, api.Settings{}), c.handle(c.settingsOf))
 	routes.add("GET /api/v1/nodes/{node}/diagnostics", does("Get a node's recent log, last crash, goroutines and raw hardware data").
 		gives(200, api.Diagnostics{}), c.handle(c.diagnosticsOf))
+	c.registerLogs(routes)
 	routes.add("POST /api/v1/config/reload", does("Reload the configuration file").gives(200, api.Reloaded{}),
 		c.handle(func(*http.Request) (int, any, error) { r, err := c.deps.Reload(); return http.StatusOK, r, err }))
 	routes.add("DELETE /api/v1/requests/{id}", does("Cancel a request").gives(204, nil).

@@ -58,7 +58,7 @@ func newFeed(deps Deps) *feed {
 			return api.Transfers{Transfers: list, Missing: missing}
 		}},
 		{name: "predictions", every: time.Second, get: func(context.Context) any { return deps.Predictions() }},
-		{name: "faults", every: feedEvery, get: func(context.Context) any { return recentFaults(deps.Faults()) }},
+		{name: "faults", every: feedEvery, get: faultFeed(deps)},
 		{name: "plans", every: time.Second, get: func(ctx context.Context) any { return api.Plans{Plans: remedies(ctx, deps)} }},
 		{name: "links", every: 5 * time.Second, get: func(ctx context.Context) any { return deps.Links(ctx) }},
 		{name: "speed", every: 10 * time.Second, get: func(ctx context.Context) any { return deps.Speed(ctx) }},

@@ -141,6 +141,9 @@ func newTalkative() *talkative {
 		Speed:    func(ctx) []float64 { return []float64{1} },
 		Network:  func(ctx) api.Network { return filled[api.Network](hidden) },
 		Settings: func() (api.Settings, error) { return filled[api.Settings](hidden), nil },
+		LogOf: func(ctx, *cluster.Node, string, int) (api.Log, error) {
+			return filled[api.Log](hidden), nil
+		},
 		DiagnosticsOf: func(ctx, *cluster.Node) (api.Diagnostics, error) {
 			return filled[api.Diagnostics](hidden), nil
 		},

@@ -73,6 +73,7 @@ func (n *Node) openAPI() error {
 		Apply: n.applyForPerson, Transfer: n.transferForPerson, Join: n.joinForPerson, Leave: n.member.Leave, Evacuate: n.evacuate, Addrs: n.member.TokenAddrs, Call: n.callNewcomer, Strangers: n.member.Strangers,
 		Requests: n.survey.Requests, Cancel: n.front.Cancel, Network: n.survey.Network, Settings: n.settings.Show, Reload: n.Reload, Speed: n.survey.Speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
 		Links: n.survey.Measured, MeasureLinks: n.survey.Measure,
+		LogOf: n.logOf, PeerFaults: n.peerFaults,
 		Engines: peoplesEngines{n},
 		Lend:    n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.models.AllTransfers, CancelTransfer: n.cancelTransfer,
 		InRegistry: n.models.InRegistry, Room: modelRoom{n}, CancelAt: n.cancelAt, Hold: n.holdAt, Selftest: n.newSelftest().Run,

@@ -29,6 +29,8 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	mux.HandleFunc("GET "+settingsPath, n.serveSettings)
 	mux.HandleFunc("GET "+settingsPath040, n.serveSettings)
 	mux.HandleFunc("GET "+diagnosticsPath, n.serveDiagnostics)
+	mux.HandleFunc("GET "+logPath, n.serveLog)
+	mux.HandleFunc("GET "+faultsPath, n.serveFaults)
 	mux.HandleFunc("POST "+cancelPath, n.serveCancel)
 	mux.HandleFunc("POST "+holdPath, n.serveHold)
 	n.survey.RegisterPeers(mux)

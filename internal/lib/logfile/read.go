@@ -21,6 +21,17 @@ func Recent(dataDir string) string {
 	return string(older) + string(newer)
 }
 
+// Whole is like Recent, but returns all of the log that is kept.
+func Whole(dataDir string) string {
+	const most = maxLog + MaxRead // a file's last record passes maxLog
+	newer := tail(filepath.Join(dataDir, Folder, currentLog), most)
+	older := tail(filepath.Join(dataDir, Folder, previousLog), most)
+	if bytes.HasPrefix(older, newer) { // it was rotated between the two reads
+		return string(older)
+	}
+	return string(older) + string(newer)
+}
+
 // LastCrash returns the time and the stack traces of the last crash in a data directory, or "" if there was none.
 func LastCrash(dataDir string) string {
 	for _, name := range []string{currentCrash, previousCrash} {

@@ -5,7 +5,9 @@ import { nodes, dead, state, answersOn, joinCommand, looking } from './overview.
 import { links } from './links.js';
 import { room, used, lies, loaded, accelerators } from './hardware.js';
 import { called, holders, otherEngines } from './engines.js';
+import { lazy } from './lazy.js';
 
+const logs = lazy('Logs', async () => (await import('./logs.js')).logs, 'logs.css');
 const path = n => '/api/v1/nodes/' + encodeURIComponent(n.name);
 const pause = n => ask({ title: `Drain ${n.name}?`, text: ['The node gets no new requests. Running responses either finish there or are resumed on another node.', 'It stays in the cluster and keeps its models.'], yes: 'Drain node', same: 'ollamamax drain ' + n.name,
   run: () => leaves('POST', path(n) + '/drain', n, `Draining ${n.name}.`) });
@@ -33,6 +35,7 @@ async function leaves(method, route, n, done) {
 }
 const goOn = n => call('POST', path(n) + '/undrain').then(() => tell(`${n.name} accepts requests again.`), problem => tell(problem.message));
 const acts = (n, all) => h('span', { class: 'row end' },
+  all && may('administrator') && h('a', { href: `#/nodes/${encodeURIComponent(n.name)}/logs` }, 'Logs'),
   all && !dead(n) && may('operator') && n.engine && n.state === 'active' && !n.reserved_until &&
     h('button', { type: 'button', onclick: () => reserve(n) }, 'Reserve for 3 hours'),
   !dead(n) && may('operator') && (n.state === 'active' && !n.reserved_until ? h('button', { type: 'button', onclick: () => pause(n) }, 'Drain') : n.state !== 'removed' && h('button', { type: 'button', onclick: () => goOn(n) }, 'Undrain')),
@@ -41,6 +44,7 @@ const memory = n => room(n) > 0 && !dead(n) ? meter(used(n), room(n)) : '–';
 export const disk = n => Math.min(...[n.disk_free, n.models_disk_free].filter(x => x > 0));
 
 export function machines(name) {
+  if (name.endsWith('/logs')) return logs(name.slice(0, -'/logs'.length));
   const one = nodes().find(n => n.name === name);
   if (one) return machine(one);
   const near = now.nodes.pending || [];

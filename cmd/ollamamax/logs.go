@@ -1,0 +1,142 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
+)
+
+func logsCommand() *cobra.Command {
+	var f clientFlags
+	var follow bool
+	var lines int
+	cmd := &cobra.Command{
+		Use:   "logs [NODE]",
+		Short: "Show the log of this node or another one",
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 1 || len(args) == 1 && args[0] == "" {
+				return usageError{errors.New("expected one NODE or none: see `ollamamax logs --help`")}
+			}
+			if lines < 1 || lines > api.MaxLogEntries {
+				return usageError{fmt.Errorf("--lines must be a number from 1 to %d", api.MaxLogEntries)}
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			reader := logReader{flags: f, out: cmd.OutOrStdout(), notes: cmd.ErrOrStderr()}
+			if len(args) == 1 {
+				reader.node = args[0]
+			}
+			log, err := reader.next(cmd.Context(), lines)
+			if err != nil {
+				return withServiceLog(err, f)
+			}
+			err = reader.print(log)
+			if err != nil || !follow {
+				return err
+			}
+			return reader.follow(cmd.Context())
+		},
+	}
+	f.add(cmd)
+	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "keep printing new entries until Ctrl+C")
+	cmd.Flags().IntVarP(&lines, "lines", "n", api.DefaultLogEntries, "show the last `N` entries")
+	return cmd
+}
+
+// withServiceLog adds where the log of this machine's node is if that node cannot be reached.
+func withServiceLog(err error, f clientFlags) error {
+	command := thisService().Log
+	if f.api != "" || errors.As(err, new(*api.Error)) || strings.Contains(err.Error(), command) {
+		return err
+	}
+	return fmt.Errorf("%w. To see the log of a stopped service, run `%s`", err, command)
+}
+
+// logReader reads one node's log, piece by piece.
+type logReader struct {
+	flags        clientFlags
+	client       *api.Client
+	node, cursor string
+	out, notes   io.Writer
+}
+
+// next returns the last entries that it has not returned before.
+func (r *logReader) next(ctx context.Context, limit int) (log api.Log, err error) {
+	if r.client == nil {
+		flags := r.flags
+		r.client, err = flags.client(ctx)
+		if err != nil {
+			return log, err
+		}
+	}
+	if r.node == "" {
+		var status api.Status
+		err = r.client.Get(ctx, "/api/v1/cluster/status", &status)
+		if err != nil {
+			return log, err
+		}
+		r.node = string(status.Self)
+	}
+	path := fmt.Sprintf("/api/v1/nodes/%s/logs?limit=%d&after=%s", url.PathEscape(r.node), limit, url.QueryEscape(r.cursor))
+	err = r.client.Exact().Get(ctx, path, &log) // print escapes the texts without cutting them
+	if err != nil {
+		r.client = nil // a node that restarts may get another address and local secret
+		return log, err
+	}
+	r.cursor = log.Cursor
+	return log, nil
+}
+
+// follow prints new entries until ctx ends. It waits for a node that is away, but gives up if it is refused twice in a row.
+func (r *logReader) follow(ctx context.Context) error {
+	var previous error
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(time.Second):
+		}
+		log, err := r.next(ctx, api.MaxLogEntries)
+		if logRefused(err) && logRefused(previous) {
+			return err
+		}
+		if err != nil && previous == nil && ctx.Err() == nil {
+			fmt.Fprintln(r.notes, "The log cannot be read at the moment. Retrying...")
+		}
+		previous = err
+		err = r.print(log)
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func logRefused(err error) bool {
+	var refusal *api.Error
+	return errors.As(err, &refusal) && refusal.Code != api.CodeConflict && refusal.Code != api.CodeStarting
+}
+
+// print indents an entry's further lines, so that they cannot pass for entries.
+func (r *logReader) print(log api.Log) error {
+	if log.Skipped && len(log.Entries) > 0 {
+		fmt.Fprintln(r.notes, "Some entries may be missing here, because the log was rotated.")
+	}
+	for _, e := range log.Entries {
+		line := fmt.Sprintf("%s %-5s %s  %s", e.Time.Local().Format(time.DateTime), e.Level, e.Message, e.Details)
+		_, err := fmt.Fprintln(r.out, strings.ReplaceAll(plaintext.Escape(strings.TrimSpace(line)), "\n", "\n\t"))
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,37 @@
+package control
+
+import (
+	"context"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/fault/incident"
+)
+
+// peerFaultsEvery is how often a node asks the others for their closed incidents while a web page is open.
+const peerFaultsEvery = 15 * time.Second
+
+// faultHistory returns this node's open incidents, and the closed ones of the whole cluster.
+func (c *Control) faultHistory(ctx context.Context) []cluster.Incident {
+	others := peerFaults(ctx, c.deps)
+	return incident.History(c.deps.Faults(), others)
+}
+
+// faultFeed is faultHistory for the feed, where a node that hangs must not delay the news of its own fault.
+func faultFeed(deps Deps) func(context.Context) any {
+	peers := &topic{every: peerFaultsEvery, get: func(ctx context.Context) any { return peerFaults(ctx, deps) }}
+	return func(ctx context.Context) any {
+		peers.value(ctx)
+		peers.mu.Lock()
+		others, _ := peers.last.([]cluster.Incident)
+		peers.mu.Unlock()
+		return recentFaults(incident.History(deps.Faults(), others))
+	}
+}
+
+func peerFaults(ctx context.Context, deps Deps) []cluster.Incident {
+	if deps.PeerFaults == nil {
+		return nil
+	}
+	return deps.PeerFaults(ctx)
+}

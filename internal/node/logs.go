@@ -1,0 +1,44 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"strconv"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
+	"github.com/ollamamax/ollamamax/internal/report"
+)
+
+const logPath = "/internal/log" // GET the last ?limit entries of the node's log that follow the cursor ?after
+
+func (n *Node) serveLog(w http.ResponseWriter, r *http.Request) {
+	limit, err := strconv.Atoi(r.URL.Query().Get("limit"))
+	peercall.Answer(w, report.Log(n.cfg.Node.DataDir, r.URL.Query().Get("after"), limit), err)
+}
+
+// logOf returns the end of any member's log.
+func (n *Node) logOf(ctx context.Context, node *cluster.Node, after string, limit int) (log api.Log, err error) {
+	if node.ID == n.id {
+		return report.Log(n.cfg.Node.DataDir, after, limit), nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	err = peercall.ErrNoAnswer
+	if node.Condition != cluster.Dead {
+		query := url.Values{"after": {after}, "limit": {strconv.Itoa(limit)}}
+		err = n.peers.Call(ctx, node.ID, http.MethodGet, logPath+"?"+query.Encode(), nil, &log)
+	}
+	switch {
+	case errors.Is(err, peercall.ErrNoAnswer):
+		const hint = "its log is stored only there, so try again when it is back"
+		return log, &api.Error{Code: api.CodeConflict, Message: node.Name + " is not responding", Hint: hint}
+	case err != nil:
+		const hint = "upgrade it, or read the service's log on that machine"
+		return log, &api.Error{Code: api.CodeConflict, Message: node.Name + " may run an older version", Hint: hint}
+	}
+	return log, nil
+}

@@ -1,0 +1,69 @@
+package report
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/lib/logfile"
+)
+
+// Log returns the last entries of a data directory's log that follow a cursor. It skips damaged and half-written lines.
+func Log(dataDir, after string, limit int) api.Log {
+	log := api.Log{Entries: []api.LogEntry{}, Cursor: after, Skipped: after != ""}
+	for _, line := range slices.Backward(strings.Split(logfile.Whole(dataDir), "\n")) {
+		entry, ok := parseEntry(line)
+		if !ok {
+			continue
+		}
+		cursor := cursorOf(line)
+		if cursor == after {
+			log.Skipped = false
+			break
+		}
+		if len(log.Entries) >= limit {
+			break
+		}
+		if len(log.Entries) == 0 {
+			log.Cursor = cursor
+		}
+		log.Entries = append(log.Entries, entry)
+	}
+	slices.Reverse(log.Entries)
+	return log
+}
+
+// cursorOf names a record by its content. An offset would not survive a rotation, nor a time a clock that is set back.
+func cursorOf(line string) string {
+	sum := sha256.Sum256([]byte(line))
+	return hex.EncodeToString(sum[:8])
+}
+
+// parseEntry keeps the order of a record's attributes, and those that repeat the name of a standard field.
+func parseEntry(line string) (entry api.LogEntry, ok bool) {
+	if !gjson.Valid(line) {
+		return entry, false
+	}
+	var details []string
+	for key, value := range gjson.Parse(line).ForEach {
+		switch {
+		case key.Str == "time" && entry.Time.IsZero():
+			entry.Time = value.Time()
+		case key.Str == "level" && entry.Level == "":
+			entry.Level = value.Str
+		case key.Str == "msg" && entry.Message == "":
+			entry.Message = value.Str
+		case strings.ContainsAny(value.String(), " =\"\n\t"):
+			details = append(details, key.Str+"="+strconv.Quote(value.String()))
+		default:
+			details = append(details, key.Str+"="+value.String())
+		}
+	}
+	entry.Details = strings.Join(details, " ")
+	return entry, !entry.Time.IsZero()
+}
