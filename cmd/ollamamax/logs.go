@@ -38,7 +38,7 @@ func logsCommand() *cobra.Command {
 			}
 			log, err := reader.next(cmd.Context(), lines)
 			if err != nil {
-				return withServiceLog(err, f)
+				return withLogAdvice(err, f)
 			}
 			err = reader.print(log)
 			if err != nil || !follow {
@@ -53,8 +53,11 @@ func logsCommand() *cobra.Command {
 	return cmd
 }
 
-// withServiceLog adds where the log of this machine's node is if that node cannot be reached.
-func withServiceLog(err error, f clientFlags) error {
+// withLogAdvice says what to do if the node that the command connects to is too old, or is this machine's and has stopped.
+func withLogAdvice(err error, f clientFlags) error {
+	if strings.HasPrefix(err.Error(), "no route GET") {
+		return errors.New("the connected node runs an older version: upgrade it, or read the service's log on its machine")
+	}
 	command := thisService().Log
 	if f.api != "" || errors.As(err, new(*api.Error)) || strings.Contains(err.Error(), command) {
 		return err

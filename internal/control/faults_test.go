@@ -11,9 +11,10 @@ import (
 
 func TestFaultsAreListedAndFound(t *testing.T) {
 	h := newRoom(t)
-	h.faults = []cluster.Incident{{ID: "a", What: "now"}}
-	for range 100 {
-		h.faults = append(h.faults, cluster.Incident{ID: "a", What: "earlier", Ended: new(time.Time)})
+	h.faults = []cluster.Incident{{ID: "a", What: "now", Noticed: time.Unix(100*3600, 0)}}
+	for hour := range int64(100) {
+		at := time.Unix(hour*3600, 0)
+		h.faults = append(h.faults, cluster.Incident{ID: "a", What: "earlier", Noticed: at, Ended: &at})
 	}
 	var all api.Faults
 	if h.ask(t, "GET", "/api/v1/faults", "", &all); len(all.Faults) != 101 {
