@@ -211,5 +211,5 @@ func TestPreloadingKeepsAClientsContext(t *testing.T) {
 
 // loaderFor returns the real way into an engine.
 func loaderFor(view func() *cluster.View, engine http.RoundTripper) Loader {
-	return local.New(window.Default(), local.Deps{View: view, Own: engine})
+	return local.New(window.Default(), local.Deps{View: view, Own: engine, Refresh: func(context.Context, cluster.Target) {}})
 }

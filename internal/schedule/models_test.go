@@ -58,6 +58,8 @@ func TestAModelInUseIsNotEvicted(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute)
 		kept := func(e *ollama) bool {
+			e.mu.Lock()
+			defer e.mu.Unlock()
 			return slices.Index(e.loads, "x:latest") == len(e.loads)-1 && !slices.Contains(e.loads, "z:latest")
 		}
 		if !slices.ContainsFunc(c.engines, kept) {
