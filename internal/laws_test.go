@@ -36,12 +36,13 @@ var mayImport = map[string][]string{
 	"internal/engine":            {"internal/lib/logfile", "internal/cluster", "internal/engine/runner", "internal/engine/slotfolder", "internal/lib/atomicfile", "internal/lib/process", "internal/models/gguf", "internal/netx/roundtrip", "internal/netx/socket"},
 	"internal/reserve":           {"internal/cluster", "internal/lib/atomicfile", "internal/dialect", "internal/lib/rawjson"},
 	"internal/netx/localname":    {}, // mDNS only
+	"internal/history":           {"internal/cluster", "internal/mesh/peercall", "internal/api"},
 	"internal/ledger":            {"internal/cluster", "internal/mesh/peercall", "internal/api", "internal/lib/atomicfile"},
 	"internal/gateway":           {"internal/cluster", "internal/api", "internal/lib/atomicfile", "internal/lib/rawjson", "internal/dialect/translate", "internal/gateway/failover", "internal/gateway/resume", "internal/gateway/local", "internal/gateway/catalog"},
 	"internal/gateway/catalog":   {"internal/cluster", "internal/lib/rawjson"},
 	"internal/gateway/local":     {"internal/cluster", "internal/lib/rawjson", "internal/gateway/resume", "internal/dialect/native", "internal/window"},
 	"internal/gateway/failover":  {"internal/cluster"},
-	"internal/control":           {"internal/fault/incident", "internal/cluster", "internal/api", "internal/control/backup"},
+	"internal/control":           {"internal/history", "internal/fault/incident", "internal/cluster", "internal/api", "internal/control/backup"},
 	"internal/schedule":          {"internal/cluster"},
 	// The wire forms of answers, and how the rest of one is asked for: values only.
 	"internal/lib/rawjson":    {},
@@ -87,12 +88,12 @@ var mayImport = map[string][]string{
 	"internal/window":              {"internal/cluster"},
 	"internal/wake":                {"internal/cluster"},
 	"internal/view":                {"internal/cluster", "internal/lib/atomicfile"},
-	"internal/config":              {"internal/cluster", "internal/lib/input", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/promptcache", "internal/schedule", "internal/schedule/availability", "internal/lib/telemetry", "internal/wake", "internal/window"},
+	"internal/config":              {"internal/history", "internal/cluster", "internal/lib/input", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/promptcache", "internal/schedule", "internal/schedule/availability", "internal/lib/telemetry", "internal/wake", "internal/window"},
 	"internal/node":                {"*"},
 	"internal/page":                {}, // files only
 	"internal/service":             {"internal/cluster"},
 	"internal/doctor":              {"internal/cluster", "internal/api"}, // values only
-	"cmd/ollamamax":                {"internal/node", "internal/connect", "internal/report", "internal/lib/logfile", "internal/config/settings", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/lib/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/lib/telemetry", "internal/service", "internal/lib/atomicfile", "internal/fault/anomaly", "internal/netx/hostaddr", "internal/demo", "internal/engine/slotfolder"},
+	"cmd/ollamamax":                {"internal/history", "internal/node", "internal/connect", "internal/report", "internal/lib/logfile", "internal/config/settings", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/lib/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/lib/telemetry", "internal/service", "internal/lib/atomicfile", "internal/fault/anomaly", "internal/netx/hostaddr", "internal/demo", "internal/engine/slotfolder"},
 
 	// A client of a cluster, with the gateway's failover loop.
 	"internal/connect": {"internal/cluster", "internal/api", "internal/access", "internal/gateway", "internal/lib/atomicfile", "internal/lib/input", "internal/netx/socket"},

@@ -42,6 +42,7 @@ var Permissions = withModelRoutes(cluster.User, map[string]cluster.UserRole{
 	"GET /api/v1/transfers":           cluster.Viewer,
 	"GET /api/v1/transfers/{id}":      cluster.Viewer,
 	"GET /api/v1/requests":            cluster.Viewer,
+	"GET /api/v1/history":             cluster.Viewer,
 	"GET /api/v1/faults":              cluster.Viewer,
 	"GET /api/v1/faults/{id}":         cluster.Viewer,
 	"GET /api/v1/predictions":         cluster.Viewer,

@@ -17,6 +17,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/gateway"
+	"github.com/ollamamax/ollamamax/internal/history"
 	"github.com/ollamamax/ollamamax/internal/ledger"
 	"github.com/ollamamax/ollamamax/internal/lib/telemetry"
 	"github.com/ollamamax/ollamamax/internal/mesh"
@@ -49,6 +50,7 @@ type Config struct {
 	Models      models.Config      `yaml:"models"`
 	Access      Access             `yaml:"access"`
 	Fault       Fault              `yaml:"fault"`
+	History     history.Config     `yaml:"history"`
 	Telemetry   telemetry.Config   `yaml:"telemetry"`
 
 	// Sources says where each setting comes from.
@@ -173,6 +175,7 @@ func Default() Config {
 		Schedule:    Schedule{Config: schedule.Default()},
 		Context:     window.Default(),
 		PromptCache: promptcache.Default(),
+		History:     history.Default(),
 		Sleep:       wake.Default(),
 		Models:      models.Default(),
 		Access:      Access{Mode: AccessAuto},

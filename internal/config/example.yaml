@@ -452,6 +452,17 @@ fault:
   # webhook is a URL that receives a JSON POST when a fault begins and when it ends. Default none.
   webhook: ""
 
+history:
+
+  # enabled records the user, model, tokens and timings of each request, but never a prompt or a response. Default true.
+  enabled: true
+
+  # age is how long a request is kept. Default 7d.
+  age: 168h0m0s
+
+  # size is the disk space for the history on each node. The oldest requests are deleted first. Default 64MiB.
+  size: 67108864B
+
 telemetry:
 
   # log_level is debug, info (the default), warn or error. Takes effect at once.

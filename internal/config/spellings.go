@@ -22,7 +22,7 @@ import (
 // with a warning, so that an upgraded node still starts.
 
 // newerSettings are the settings and sections that 0.2.0 lacked. A mistake in them stays an error.
-var newerSettings = []string{"engines", "context.", "prompt_cache.", "cluster.secret", "cluster.founders"}
+var newerSettings = []string{"engines", "context.", "prompt_cache.", "history.", "cluster.secret", "cluster.founders"}
 
 // tolerate turns a mistake that 0.2.0 accepted into a warning, which also says what results. It returns the mistake in a newer setting.
 func (r *reader) tolerate(node ast.Node, mistake error, result string) error {

@@ -71,7 +71,7 @@ func (c Config) mistakes() []error {
 	c.validateRanges(&f)
 	f.join(c.API.TLS.Validate(), c.P2P.Config.Validate(), c.P2P.Discovery.Validate(), c.Engine.Validate(), c.Gateway.Validate(),
 		c.Gateway.Queue.Validate(), c.Schedule.Validate(), c.Access.Limits.Validate(), c.Schedule.Availability.Validate(), c.Sleep.Validate(),
-		c.Context.Validate(), c.PromptCache.Validate(), c.Telemetry.Validate())
+		c.Context.Validate(), c.PromptCache.Validate(), c.History.Validate(), c.Telemetry.Validate())
 	f.join(engine.ValidateOthers(c.Engine, c.Engines))
 	if c.Models.Mirror != "" && !isMirror(c.Models.Mirror) { // the error of Models would repeat a password
 		f.add(true, "models.mirror must be a URL without a user name or password, such as https://registry.ollama.ai")

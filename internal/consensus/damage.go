@@ -55,10 +55,10 @@ func lastInSnapshots(snapshots raft.SnapshotStore) (uint64, error) {
 	return list[0].Index, nil
 }
 
-// findDamage checks the page structure of a bbolt file (format 2). bbolt itself does not: on a zeroed or missing page
-// it crashes or never returns. findDamage reads every page that is reachable from the root. It returns nil for a file
+// FindDamage checks the page structure of a bbolt file (format 2). bbolt itself does not: on a zeroed or missing page
+// it crashes or never returns. FindDamage reads every page that is reachable from the root. It returns nil for a file
 // that is missing, empty or unreadable, because bbolt handles those.
-func findDamage(path string) error {
+func FindDamage(path string) error {
 	b, err := os.ReadFile(path)
 	if err != nil || len(b) == 0 {
 		return nil

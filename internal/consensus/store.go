@@ -309,9 +309,9 @@ func openBolt(dir string) (_ *raftboltdb.BoltStore, err error) {
 	damaged := func(cause any) error {
 		return fmt.Errorf("open cluster state: %s is damaged (%v); %s", path, cause, startAgain)
 	}
-	err = findDamage(path)
+	err = FindDamage(path)
 	for tries := 1; err != nil && tries < 3; tries++ { // another process may be writing
-		err = findDamage(path)
+		err = FindDamage(path)
 	}
 	if err != nil {
 		return nil, damaged(err)

@@ -22,6 +22,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/history"
 )
 
 // Deps has the functions of the node that the operators' API uses.
@@ -63,6 +64,8 @@ type Deps struct {
 	Requests func(ctx context.Context, recent, all bool) (requests []api.Request, missing []string)
 	// Speed returns how many tokens a second the cluster's clients got: a value for each 10 s of the last 15 minutes, newest last.
 	Speed func(context.Context) []float64
+	// History searches the finished requests of all nodes.
+	History func(context.Context, history.Query) api.History
 	// Roles has the lowest role that may use each route, by its pattern.
 	Roles map[string]cluster.UserRole
 	// Version is the version of this program.
@@ -200,6 +203,7 @@ func (c *Control) Register(to Routes) {
 	c.registerEngines(routes)
 	c.registerModels(routes)
 	c.registerTransfers(routes)
+	c.registerHistory(routes)
 	c.registerPeople(routes)
 	c.registerRights(routes)
 	c.registerBackup(routes)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/history"
 )
 
 // hidden is the name of a model that ann may not see.
@@ -134,6 +135,7 @@ func newTalkative() *talkative {
 			list[1].ID = "y"
 			return list, nil
 		},
+		History:  func(ctx, history.Query) api.History { return api.History{Entries: both[api.HistoryEntry]()} },
 		Usage:    func(ctx, int) ([]api.Usage, []string) { return both[api.Usage](), nil },
 		Audit:    func(ctx, bool) ([]api.AuditEntry, []string) { return both[api.AuditEntry](), nil },
 		Plans:    func(ctx) ([]api.Plan, error) { return both[api.Plan](), nil },

@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/schedule"
 )
@@ -33,7 +34,7 @@ func (s *discard) SetWriteDeadline(time.Time) error {
 func (s *discard) SetReadDeadline(time.Time) error { return nil }
 
 // benchGateway is a gateway with the real scheduler and one node, whose engine answers at once.
-func benchGateway(b *testing.B, answer string, contentType string) http.Handler {
+func benchGateway(b *testing.B, answer string, contentType string, record func(api.HistoryEntry)) http.Handler {
 	b.Helper()
 	node := &cluster.Node{ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
 		Slots:  cluster.Slots{Total: 1 << 20},
@@ -53,6 +54,7 @@ func benchGateway(b *testing.B, answer string, contentType string) http.Handler 
 	})
 	g, err := New(Default(), Deps{
 		Log: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry(), View: view, Scheduler: s, Waiting: s.Waiting,
+		Record:  record,
 		Engines: engine, Peers: engine, Refresh: func(context.Context, cluster.Target) {}, Stopping: func() bool { return false },
 	})
 	if err != nil {
@@ -67,7 +69,7 @@ func benchGateway(b *testing.B, answer string, contentType string) http.Handler 
 var benchPrompt = strings.Repeat("why is the sky blue? ", 50)
 
 func benchmark(b *testing.B, path, body, answer, contentType string) {
-	h := benchGateway(b, answer, contentType)
+	h := benchGateway(b, answer, contentType, nil)
 	b.ReportAllocs()
 	b.SetBytes(int64(len(answer)))
 	b.RunParallel(func(pb *testing.PB) {

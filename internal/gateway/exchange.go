@@ -47,6 +47,7 @@ type exchange struct {
 	yield        func() // cancels a speed probe; nil for other requests
 	doubt        doubt
 	spent        spent
+	phases       phases
 	progress     progress
 	writeTimeout time.Duration  // for each piece of the response
 	running      sync.WaitGroup // hedges that nobody waits for any more
@@ -117,6 +118,7 @@ func (g *Gateway) finish(x *exchange) {
 	}
 	if x.route.infers() && !x.progress.unlisted.Load() {
 		g.remember(x, took)
+		g.record(x, took)
 	}
 	if x.route.changes() {
 		cluster.Note(x.ctx, strings.TrimPrefix(x.route.path, "/api/")+" "+shown(x.model, 200))

@@ -52,6 +52,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/gateway/catalog"
 )
@@ -172,6 +173,8 @@ type Deps struct {
 	Stopping func() bool
 	// LogRequests logs each prompt at level info instead of debug.
 	LogRequests bool
+	// Record adds a finished prompt to the history. It must not wait, and may be nil.
+	Record func(api.HistoryEntry)
 }
 
 // Ledger counts what people use, and enforces their limits.

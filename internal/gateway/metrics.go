@@ -1,11 +1,12 @@
 package gateway
 
 import (
-	"net/http"
 	"strconv"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ollamamax/ollamamax/internal/api"
 )
 
 // metrics of the gateway. Their labels have few values: patterns of routes, never nodes or models.
@@ -124,15 +125,15 @@ func newPromptMetrics(r prometheus.Registerer) *promptMetrics {
 }
 
 func (m *promptMetrics) observe(x *exchange, took time.Duration) {
-	switch {
-	case x.clientLeft, x.status == 0, (x.aborted || x.status >= 500) && x.ctx.Err() != nil:
+	switch x.result() {
+	case api.ResultCancelled:
 		m.left.Inc()
-	case x.status == http.StatusServiceUnavailable:
+	case api.ResultUnavailable:
 		m.unavailable.Inc()
-	case x.status/100 == 4, x.status == http.StatusNotImplemented:
+	case api.ResultRejected, api.ResultLimited:
 		m.refused.Inc()
 		return
-	case x.status >= 500, x.aborted:
+	case api.ResultFailed:
 		m.failed.Inc()
 	default:
 		m.answered.Inc()

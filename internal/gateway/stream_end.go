@@ -116,6 +116,7 @@ func (s *stream) countTokens() {
 		output = s.pieces + s.toolTokens
 	}
 	s.x.spent.set(s.used.Prompt, output)
+	s.x.phases = s.from.phases()
 }
 
 func (s *stream) close() {

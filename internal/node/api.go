@@ -39,6 +39,7 @@ func (n *Node) openAPI() error {
 	if n.ledger, err = ledger.Open(n.cfg.Access.Limits, filepath.Join(n.cfg.Node.DataDir, datadir.Ledger), n.cfg.Node.Name, n.log); err != nil {
 		return err
 	}
+	n.history = n.newHistory()
 	n.ledgers = ledger.Cluster{Log: n.log, Own: n.ledger, Self: n.id, View: n.View, Peers: n.peers}
 	registry := telemetry.NewRegistry(n.version)
 	n.registerMetrics(registry)
@@ -60,6 +61,7 @@ func (n *Node) openAPI() error {
 		Scheduler: n.scheduler, Waiting: n.scheduler.Waiting, Prompts: n.prompts, Tracer: n.tracer, Cut: n.signals.Cut,
 		UseFacts:       n.useFacts,
 		Scratch:        filepath.Join(n.cfg.Node.DataDir, "spool"),
+		Record:         n.history.Own.Add,
 		ResponseLedger: func(name string) gateway.Ledger { return n.ledgers.Response(name) },
 		Refresh:        n.refresh, Models: clientModels{n}, Ledger: n.ledger, Stopping: n.stopping.Load, LogRequests: n.cfg.Telemetry.LogRequests,
 	})
@@ -77,6 +79,7 @@ func (n *Node) openAPI() error {
 		Engines: peoplesEngines{n},
 		Lend:    n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.models.AllTransfers, CancelTransfer: n.cancelTransfer,
 		InRegistry: n.models.InRegistry, Room: modelRoom{n}, CancelAt: n.cancelAt, Hold: n.holdAt, Selftest: n.newSelftest().Run,
+		History: n.history.Search,
 		Session: n.session, Reachable: n.reachable, Usage: n.ledgers.Usage, Audit: n.ledgers.Audit, Faults: n.faults, Predictions: n.predictions, Lessons: func() []api.Lesson { return heal.Learn(n.View(), n.incidents.Incidents()) }, Plans: n.plan.Described, Approve: n.plan.Approve, CancelPlan: n.plan.Cancel,
 	})
 	guard := n.newGuard()

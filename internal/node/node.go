@@ -39,6 +39,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/fault/webhook"
 	"github.com/ollamamax/ollamamax/internal/gateway"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
+	"github.com/ollamamax/ollamamax/internal/history"
 	"github.com/ollamamax/ollamamax/internal/ledger"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
@@ -130,6 +131,7 @@ type Node struct {
 	front    *gateway.Gateway
 	ledger   *ledger.Ledger
 	ledgers  ledger.Cluster
+	history  history.Cluster
 	reserves *reserve.Guard
 
 	tracer     trace.Tracer // nil if traces are off
@@ -330,7 +332,7 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 		group.Go(func() error { return run(ctx) })
 	}
 	for _, run := range []func(context.Context){
-		n.presence.Run, n.waker.Run, n.sleeper.Run, n.reserves.Run, n.local.Run, n.ledgers.Run,
+		n.presence.Run, n.waker.Run, n.sleeper.Run, n.reserves.Run, n.local.Run, n.ledgers.Run, n.history.Own.Run,
 		n.keepPace, n.runRounds,
 		func(ctx context.Context) { n.front.CacheShows(ctx, n.viewChanged) },
 		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.front.Run, n.runSplit,

@@ -35,6 +35,7 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	mux.HandleFunc("POST "+holdPath, n.serveHold)
 	n.survey.RegisterPeers(mux)
 	n.ledgers.RegisterPeers(mux)
+	n.history.RegisterPeers(mux)
 	return n.newServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := n.member.Admit(cluster.NodeID(r.RemoteAddr)); err != nil {
 			// Without this header, a gateway would take the response for an engine's, and pass it on to its client.

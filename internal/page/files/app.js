@@ -12,9 +12,10 @@ const requests = lazy('Requests', async () => (await import('./requests.js')).re
 setTimeout(() => { models.get(); requests.get(); }, 3000); // people need these views most when the page's own machine has failed
 const chat = lazy('Chat', async () => (await import('./chat.js')).chat, 'chat.css');
 const routes = [['', 'Overview', overview], ['nodes', 'Nodes', machines], ['models', 'Models', models], ['requests', 'Requests', requests], ['faults', 'Faults', problems], ['chat', 'Chat', chat],
+  ['history', 'History', lazy('History', async () => (await import('./history.js')).history, 'history.css')],
   ['access', 'Access', lazy('Access', async () => (await import('./access.js')).access, 'access.css')],
   ['settings', 'Settings', lazy('Settings', async () => (await import('./settings.js')).settings, 'access.css')]];
-const rare = ['requests', 'faults', 'access', 'settings']; // a phone shows these behind More
+const rare = ['requests', 'history', 'faults', 'access', 'settings']; // a phone shows these behind More
 let more = false;
 const main = document.getElementById('main');
 let shown;

@@ -1,0 +1,69 @@
+package api
+
+import "time"
+
+// Results of a finished request.
+const (
+	ResultDone        = "done"
+	ResultCancelled   = "cancelled"   // by the client, its deadline or an operator
+	ResultRejected    = "rejected"    // invalid, or not allowed
+	ResultLimited     = "limited"     // by a rate limit or quota
+	ResultUnavailable = "unavailable" // the queue was full, or no node could serve it
+	ResultFailed      = "failed"
+	// AnyError is only for filters. It stands for all results but done and cancelled.
+	AnyError = "error"
+)
+
+// HistoryEntry is a finished request. It has no text from a prompt, a response or an error.
+type HistoryEntry struct {
+	At           time.Time `json:"at"`     // of its arrival
+	User         string    `json:"user"`   // "" if the request needed no key
+	Client       string    `json:"client"` // the client's address, or the node's name for a client on its machine
+	Model        string    `json:"model"`
+	Node         string    `json:"node"` // "" if no node got the request
+	Result       string    `json:"result"`
+	Status       int64     `json:"status"`
+	PromptTokens int64     `json:"prompt_tokens"`
+	OutputTokens int64     `json:"output_tokens"`
+	Context      int64     `json:"context"` // the window in tokens; 0 if it is unknown
+	Loads        int64     `json:"loads"`   // 1 if the request waited for its model to load
+	QueueMS      int64     `json:"queue_ms"`
+	LoadMS       int64     `json:"load_ms"`
+	PromptMS     int64     `json:"prompt_ms"`
+	GenerateMS   int64     `json:"generate_ms"`
+	FirstTokenMS int64     `json:"first_token_ms"`
+	TotalMS      int64     `json:"total_ms"`
+}
+
+// HistoryPoint has the sums of a group's requests that arrived in one step of time.
+type HistoryPoint struct {
+	At           time.Time `json:"at"`
+	Group        string    `json:"group"`
+	Requests     int64     `json:"requests"`
+	Errors       int64     `json:"errors"`
+	Loads        int64     `json:"loads"`
+	PromptTokens int64     `json:"prompt_tokens"`
+	OutputTokens int64     `json:"output_tokens"`
+	// FirstTokenMS divided by FirstTokens is the mean time to first token.
+	FirstTokenMS int64 `json:"first_token_ms"`
+	FirstTokens  int64 `json:"first_tokens"`
+	// TimedTokens divided by GenerateMS is the mean speed.
+	TimedTokens int64 `json:"timed_tokens"`
+	GenerateMS  int64 `json:"generate_ms"`
+}
+
+// History is the response of GET /api/v1/history.
+type History struct {
+	Since   time.Time      `json:"since"`
+	Until   time.Time      `json:"until"`
+	Total   int64          `json:"total"`   // how many requests match
+	Entries []HistoryEntry `json:"entries"` // the newest first
+	Points  []HistoryPoint `json:"points"`  // only with ?by; the oldest first
+	Gaps    []HistoryGap   `json:"gaps"`
+}
+
+// HistoryGap names a node whose requests are missing, wholly or in part.
+type HistoryGap struct {
+	Node   string `json:"node"`
+	Reason string `json:"reason"`
+}

@@ -1,0 +1,80 @@
+package gateway
+
+import (
+	"cmp"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// minLoadMS tells a load from Ollama's check of a loaded model, which it also reports as load time.
+const minLoadMS = 500
+
+// phases are the times of the engine that finished a response. A zero was not reported.
+type phases struct {
+	load, prompt, generate time.Duration
+	context                int // the window that the engine used
+}
+
+func (a *attempt) phases() phases {
+	if a == nil {
+		return phases{}
+	}
+	p := phases{a.outcome.Load, a.outcome.Prefill, a.outcome.Eval, a.context}
+	if a.done != nil || a.outcome.Total <= 0 { // otherwise endLease has added it
+		p.load += a.loading
+	}
+	return p
+}
+
+func (x *exchange) result() string {
+	switch {
+	case x.clientLeft, x.status == 0, (x.aborted || x.status >= 500) && x.ctx.Err() != nil:
+		return api.ResultCancelled
+	case x.status == http.StatusServiceUnavailable:
+		return api.ResultUnavailable
+	case x.status == http.StatusTooManyRequests:
+		return api.ResultLimited
+	case x.status/100 == 4, x.status == http.StatusNotImplemented:
+		return api.ResultRejected
+	case x.status >= 500, x.aborted:
+		return api.ResultFailed
+	}
+	return api.ResultDone
+}
+
+// record adds a finished request to the history.
+func (g *Gateway) record(x *exchange, took time.Duration) {
+	if g.deps.Record == nil {
+		return
+	}
+	p, spent := x.phases, x.believable(x.spent.total(took))
+	queue, first := time.Duration(x.progress.waited.Load()), time.Duration(x.progress.first.Load())
+	switch {
+	case p.generate > 0:
+		first = cmp.Or(first, took-p.generate)
+	case first > 0 && x.progress.pieces.Load() > 0: // a stream without the engine's times
+		p.prompt, p.generate = first-queue-p.load, took-first
+	}
+	ms := func(d time.Duration) int64 { return min(max(d, 0), took).Milliseconds() } // an engine may report nonsense
+	client, _, _ := net.SplitHostPort(x.r.RemoteAddr)
+	e := api.HistoryEntry{
+		At: x.began, User: cluster.CallerOf(x.r.Context()).User, Client: client,
+		Model: cluster.CanonicalModel(shown(x.model, 200)), Result: x.result(), Status: int64(x.status),
+		PromptTokens: spent.PromptTokens, OutputTokens: spent.OutputTokens, Context: cmp.Or(x.progress.context.Load(), int64(p.context)),
+		QueueMS: ms(queue), LoadMS: ms(p.load), PromptMS: ms(p.prompt), GenerateMS: ms(p.generate),
+		FirstTokenMS: ms(first), TotalMS: ms(took),
+	}
+	if at := x.progress.target.Load(); at != nil {
+		e.Node = at.Node.Name
+	}
+	why := x.progress.why.Load()
+	unreported := p.load == 0 && why != nil && !why.Loaded && x.progress.leftFor() == "" // as on Ollama's /v1 routes
+	if e.LoadMS >= minLoadMS || unreported && e.PromptMS >= minLoadMS {
+		e.Loads = 1
+	}
+	g.deps.Record(e)
+}

@@ -1,0 +1,60 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
+)
+
+const searchPath = "/internal/history" // POST a Query
+
+// Cluster joins the histories of all nodes.
+type Cluster struct {
+	Own   *Store
+	View  func() *cluster.View
+	Peers peercall.Caller
+}
+
+// RegisterPeers adds the route for other nodes.
+func (c Cluster) RegisterPeers(mux *http.ServeMux) {
+	mux.HandleFunc("POST "+searchPath, func(w http.ResponseWriter, r *http.Request) {
+		var q Query
+		if peercall.Read(w, r, peercall.Small, &q) {
+			peercall.Answer(w, c.Own.Search(r.Context(), q), nil)
+		}
+	})
+}
+
+// Search asks all nodes, and names those that cannot answer.
+func (c Cluster) Search(ctx context.Context, q Query) api.History {
+	if q.Owner != nil {
+		q.Owner = &Owner{User: q.Owner.User, Client: c.Own.clientName(q.Owner.Client)}
+	}
+	view := c.View()
+	parts, missing := peercall.Gather(ctx, view.Nodes, func(ctx context.Context, node *cluster.Node) ([]api.History, error) {
+		if node.ID == view.Self {
+			return []api.History{c.Own.Search(ctx, q)}, nil
+		}
+		var part api.History
+		err := c.Peers.Call(ctx, node.ID, http.MethodPost, searchPath, q, &part)
+		if errors.Is(err, peercall.ErrNoAnswer) {
+			return nil, err
+		}
+		if err != nil {
+			part = api.History{Gaps: []api.HistoryGap{{Node: node.Name, Reason: "it sent no history, and may need an upgrade"}}}
+		}
+		return []api.History{part}, nil
+	})
+	found := newResult(q)
+	for _, part := range parts {
+		found.merge(part)
+	}
+	for _, node := range missing {
+		found.gap(node, "it did not respond")
+	}
+	return found.done()
+}

@@ -1,0 +1,125 @@
+package history
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+const (
+	maxEntries = 1000
+	maxSteps   = 200
+)
+
+var results = []string{
+	api.ResultDone, api.ResultCancelled, api.ResultRejected, api.ResultLimited, api.ResultUnavailable, api.ResultFailed, api.AnyError,
+}
+
+// Query selects requests. An empty text matches all.
+type Query struct {
+	Since  time.Time     `json:"since"`
+	Until  time.Time     `json:"until"`
+	User   string        `json:"user"` // or the address of a client without a key
+	Model  string        `json:"model"`
+	Node   string        `json:"node"`
+	Result string        `json:"result"`
+	Limit  int           `json:"limit"`
+	By     string        `json:"by"`
+	Step   time.Duration `json:"step"` // 0 means one step for the whole time
+	Owner  *Owner        `json:"owner"`
+}
+
+// Owner limits a Query to the caller's own requests. Callers without a user are told apart by their address.
+type Owner struct {
+	User   string `json:"user"`
+	Client string `json:"client"`
+}
+
+// ParseQuery reads the parameters of GET /api/v1/history.
+func ParseQuery(v url.Values, now time.Time) (q Query, err error) {
+	q = Query{User: v.Get("user"), Model: cluster.CanonicalModel(v.Get("model")), Node: v.Get("node"),
+		Result: v.Get("result"), By: v.Get("by"), Until: now.Add(time.Millisecond)}
+	if v.Get("until") != "" {
+		q.Until, err = ParseTime(v.Get("until"), now)
+		if err != nil {
+			return q, err
+		}
+	}
+	q.Since = q.Until.Add(-24 * time.Hour)
+	if v.Get("since") != "" {
+		q.Since, err = ParseTime(v.Get("since"), now)
+		if err != nil {
+			return q, err
+		}
+	}
+	q.Limit, err = strconv.Atoi(cmp.Or(v.Get("limit"), "50"))
+	if err != nil || q.Limit < 0 || q.Limit > maxEntries {
+		return q, fmt.Errorf("limit is %q: use a number from 0 to %d", v.Get("limit"), maxEntries)
+	}
+	q.Step, err = cluster.ParseDuration(cmp.Or(v.Get("step"), "0s"))
+	switch {
+	case !q.Since.Before(q.Until):
+		return q, errors.New("since must be earlier than until")
+	case err != nil || q.Step != 0 && q.Step < q.Until.Sub(q.Since)/maxSteps:
+		return q, fmt.Errorf("step is %q: use a duration such as 1h that gives at most %d steps", v.Get("step"), maxSteps)
+	case q.Result != "" && !slices.Contains(results, q.Result):
+		return q, fmt.Errorf("result is %q: use one of %s", q.Result, strings.Join(results, ", "))
+	case !slices.Contains([]string{"", "node", "model", "user"}, q.By):
+		return q, fmt.Errorf("cannot group by %q: use node, model or user", q.By)
+	}
+	return q, nil
+}
+
+// ParseTime reads a date, an age such as 2h, or a time of day, which means its latest occurrence. The zone is that of now.
+func ParseTime(text string, now time.Time) (time.Time, error) {
+	for _, layout := range []string{time.RFC3339, time.DateTime, "2006-01-02 15:04", "2006-01-02T15:04", time.DateOnly} {
+		at, err := time.ParseInLocation(layout, text, now.Location())
+		if err == nil && at.Year() >= 1970 && at.Year() < 2200 {
+			return at, nil
+		}
+	}
+	if clock, err := time.Parse("15:04", text); err == nil {
+		at := time.Date(now.Year(), now.Month(), now.Day(), clock.Hour(), clock.Minute(), 0, 0, now.Location())
+		if at.After(now) {
+			at = at.AddDate(0, 0, -1)
+		}
+		return at, nil
+	}
+	age, err := cluster.ParseDuration(text)
+	if err != nil || age < 0 {
+		return now, fmt.Errorf("%q is not a time: use a form such as 2h, 7d, 22:00 or 2026-12-24T22:00", text)
+	}
+	return now.Add(-age), nil
+}
+
+func (q *Query) matches(e *api.HistoryEntry) bool {
+	if o := q.Owner; o != nil && (e.User != o.User || o.User == "" && e.Client != o.Client) {
+		return false
+	}
+	is := func(wanted, value string) bool { return wanted == "" || strings.EqualFold(wanted, value) }
+	return !e.At.Before(q.Since) && e.At.Before(q.Until) &&
+		is(q.User, cmp.Or(e.User, e.Client)) && is(q.Model, e.Model) && is(q.Node, e.Node) &&
+		(is(q.Result, e.Result) || q.Result == api.AnyError && isError(e))
+}
+
+func isError(e *api.HistoryEntry) bool {
+	return e.Result != api.ResultDone && e.Result != api.ResultCancelled
+}
+
+func (q *Query) group(e *api.HistoryEntry) string {
+	switch q.By {
+	case "node":
+		return e.Node
+	case "model":
+		return e.Model
+	}
+	return cmp.Or(e.User, e.Client)
+}
