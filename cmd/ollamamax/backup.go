@@ -25,7 +25,7 @@ import (
 
 func backupCommand() *cobra.Command {
 	var cmd *cobra.Command
-	cmd = actionCommand("backup FILE", "Back up the cluster's model list, placements and users", 1, "one FILE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
+	cmd = actionCommand("backup FILE", "Back up the cluster's model list, placements, users and settings", 1, "one FILE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
 		text, err := c.Exact().Do(ctx, http.MethodPost, "/api/v1/backup", nil)
 		if err != nil {
 			return "", explainNoBackups(err)
@@ -46,7 +46,8 @@ func backupCommand() *cobra.Command {
 		if b.Unconfirmed {
 			fmt.Fprintln(cmd.ErrOrStderr(), "This node cannot reach a quorum, so the backup may be missing the latest changes.")
 		}
-		return fmt.Sprintf("saved %s (models: %d, users: %d). It contains no API keys, model files or configuration files", where, len(b.Models), len(b.People)), nil
+		counts := backup.Counts(len(b.Models), len(b.People), len(b.Settings))
+		return fmt.Sprintf("saved %s (%s). It contains no API keys, model files or configuration files", where, counts), nil
 	})
 	cmd.Long = cmd.Short + ". The cluster keeps running.\n" +
 		"The model list covers the models that were pulled, created or placed through the cluster.\n" +
@@ -147,7 +148,7 @@ func explainNoBackups(err error) error {
 func restoreCommand() *cobra.Command {
 	var dryRun, force, yes bool
 	var cmd *cobra.Command
-	cmd = actionCommand("restore FILE", "Restore missing models, placements and users from a backup", 1, "one FILE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
+	cmd = actionCommand("restore FILE", "Restore missing models, placements, users and settings from a backup", 1, "one FILE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
 		b, err := backupToRestore(args[0], cmd.InOrStdin())
 		if err != nil {
 			return "", err
@@ -160,10 +161,11 @@ func restoreCommand() *cobra.Command {
 		w := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
 		fmt.Fprintf(w, "The backup is from %s. Restoring only adds what is missing; nothing is deleted or replaced.\n", b.MadeAt.Local().Format("2006-01-02 15:04"))
 		models, people := printRestored(w, "model", plan.Models), printRestored(w, "user", plan.People)
+		settings := printRestored(w, "setting", plan.Settings)
 		switch err := w.Flush(); {
 		case err != nil:
 			return "", err
-		case models[api.RestoreAdd]+people[api.RestoreAdd] == 0:
+		case models[api.RestoreAdd]+people[api.RestoreAdd]+settings[api.RestoreAdd] == 0:
 			return "nothing to restore", nil
 		case dryRun:
 			return "nothing was changed (--dry-run)", nil
@@ -175,7 +177,8 @@ func restoreCommand() *cobra.Command {
 		} else if err != nil {
 			return "", fmt.Errorf("%w. Either everything was restored or nothing was, so it is safe to run the command again", err)
 		}
-		done := fmt.Sprintf("restored (models: %d, users: %d, skipped: %d)", models[api.RestoreAdd], people[api.RestoreAdd], models[api.RestoreSkip]+people[api.RestoreSkip])
+		counts := backup.Counts(models[api.RestoreAdd], people[api.RestoreAdd], settings[api.RestoreAdd])
+		done := fmt.Sprintf("restored (%s, skipped: %d)", counts, models[api.RestoreSkip]+people[api.RestoreSkip]+settings[api.RestoreSkip])
 		if people[api.RestoreAdd] > 0 {
 			done += "\nThese users have no API keys yet. " +
 				"`ollamamax invite NAME` or `ollamamax key create NAME` creates one with the permissions listed above"

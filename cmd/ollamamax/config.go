@@ -21,7 +21,7 @@ import (
 )
 
 func configCommand() *cobra.Command {
-	return groupCommand("config", "Check, show or reload the configuration", checkConfigCommand(), &cobra.Command{
+	return groupCommand("config", "Change, check, show or reload the configuration", checkConfigCommand(), &cobra.Command{
 		Use:   "example",
 		Short: "Print an example configuration file that explains every setting and its default",
 		Args:  noArgs,
@@ -29,7 +29,11 @@ func configCommand() *cobra.Command {
 			_, err := fmt.Fprint(cmd.OutOrStdout(), config.Example)
 			return err
 		},
-	}, showConfigCommand(), actionCommand("reload", "Reload the configuration file without a restart", 0, "no arguments", func(ctx context.Context, c *api.Client, _ []string) (string, error) {
+	}, setConfigCommand(), unsetConfigCommand(), getConfigCommand(), showConfigCommand(), reloadConfigCommand())
+}
+
+func reloadConfigCommand() *cobra.Command {
+	return actionCommand("reload", "Reload the configuration file without a restart", 0, "no arguments", func(ctx context.Context, c *api.Client, _ []string) (string, error) {
 		var done api.Reloaded
 		if err := c.Call(ctx, http.MethodPost, "/api/v1/config/reload", nil, &done); err != nil {
 			return "", err
@@ -39,7 +43,7 @@ func configCommand() *cobra.Command {
 			text = "changed: " + strings.Join(done.Changed, ", ")
 		}
 		return text + restartNote(done.Waiting), nil
-	}))
+	})
 }
 
 func checkConfigCommand() *cobra.Command {

@@ -69,12 +69,15 @@ func doctorCommand() *cobra.Command {
 	return cmd
 }
 
-// withFurtherChecks adds the findings about OLLAMA_HOST, unused engines and models with one replica.
+// withFurtherChecks adds the findings about OLLAMA_HOST, unused engines, settings and models with one replica.
 func withFurtherChecks(ctx context.Context, f *clientFlags, c *api.Client, status api.Status, findings []doctor.Finding) []doctor.Finding {
 	findings = append(findings, examineEngines(ctx, c, status, f.onThisMachine())...)
 	if f.onThisMachine() {
 		findings = append(readOllamaHost().diagnose(status, f.api), findings...)
 	}
+	var settings api.ClusterConfig
+	_ = c.Get(ctx, clusterConfigPath, &settings) // only admins may ask, and an older node cannot tell
+	findings = append(findings, doctor.WarnOfSettings(settings.Conflicts)...)
 	var list api.Models
 	_ = c.Get(ctx, "/api/v1/models", &list) // a warning is not worth an error
 	return append(findings, doctor.WarnOfOnlyCopies(list.Models)...)

@@ -158,10 +158,11 @@ func TestRoutesForAdministratorsOnly(t *testing.T) {
 	want := []string{
 		"DELETE /api/v1/engines/{engine}",
 		"DELETE /api/v1/keys/{id}", "DELETE /api/v1/nodes/{node}", "DELETE /api/v1/tokens/{id}", "DELETE /api/v1/users/{user}", "GET /api/v1/audit",
+		"GET /api/v1/cluster/config",
 		"GET /api/v1/config", "GET /api/v1/keys", "GET /api/v1/nodes/{node}/config", "GET /api/v1/nodes/{node}/diagnostics",
 		"GET /api/v1/nodes/{node}/logs",
 		"GET /api/v1/tokens", "GET /api/v1/users",
-		"PATCH /api/v1/keys/{id}", "PATCH /api/v1/users/{user}",
+		"PATCH /api/v1/cluster/config", "PATCH /api/v1/keys/{id}", "PATCH /api/v1/users/{user}",
 		"POST /api/v1/auth/code", "POST /api/v1/backup", "POST /api/v1/cluster/join", "POST /api/v1/cluster/leave", "POST /api/v1/config/reload",
 		"POST /api/v1/engines", "POST /api/v1/invitations",
 		"POST /api/v1/keys", "POST /api/v1/restore", "POST /api/v1/tokens", "PUT /api/v1/lend",

@@ -98,6 +98,9 @@ var Permissions = withModelRoutes(cluster.User, map[string]cluster.UserRole{
 	"POST /api/v1/nodes/{node}/reserve":    cluster.Operator,
 	"POST /api/v1/nodes/{node}/undrain":    cluster.Operator,
 
+	"GET /api/v1/cluster/config":   cluster.Administrator,
+	"PATCH /api/v1/cluster/config": cluster.Administrator,
+
 	"POST /api/v1/engines":            cluster.Administrator,
 	"DELETE /api/v1/engines/{engine}": cluster.Administrator,
 

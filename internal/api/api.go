@@ -263,6 +263,8 @@ type Settings struct {
 	// Sources says where each setting that is not a default comes from. Its keys are paths such as "api.listen".
 	Sources map[string]string `json:"sources"`
 	Waiting []string          `json:"waiting"` // paths of settings that take effect when the node restarts
+	// Ignored says why the node does not use a value of the cluster, by the setting's name.
+	Ignored map[string]string `json:"ignored,omitempty"`
 	// File is the path of the configuration file; "" if the node has none.
 	File string `json:"file,omitempty"`
 }

@@ -18,9 +18,11 @@ type Backup struct {
 	// Unconfirmed says that the node reached no majority, so the backup may lack the newest changes.
 	Unconfirmed bool             `json:"unconfirmed,omitempty"`
 	Models      []cluster.Wanted `json:"models"`
-	// Machines has the names of the nodes that Models mention.
+	// Machines has the names of the nodes that Models and Settings mention.
 	Machines map[cluster.NodeID]string `json:"machines"`
 	People   []cluster.Person          `json:"people"`
+	// Settings are the cluster's settings, without the webhook.
+	Settings cluster.Settings `json:"settings,omitempty"`
 	// SHA256 is the checksum of all other fields. It shows damage, and is no signature.
 	SHA256 string `json:"sha256"`
 }
@@ -29,9 +31,10 @@ type Backup struct {
 // cluster that is in use.
 type Restored struct {
 	// Plan identifies the changes. With ?plan=, a restore is refused if it would make other changes.
-	Plan   string         `json:"plan"`
-	Models []RestoredItem `json:"models"`
-	People []RestoredItem `json:"people"`
+	Plan     string         `json:"plan"`
+	Models   []RestoredItem `json:"models"`
+	People   []RestoredItem `json:"people"`
+	Settings []RestoredItem `json:"settings,omitempty"`
 }
 
 // RestoredItem says what a restore does with a model or a person of the backup.

@@ -80,6 +80,8 @@ func (s *State) change(c Command) (*State, error) {
 		return s.revokeKeys(c.RevokeKeys)
 	case c.ChangeRights != nil:
 		return s.changeRights(c.ChangeRights, at)
+	case c.Configure != nil:
+		return s.configure(*c.Configure)
 	case c.Restore != nil:
 		return s.restore(*c.Restore)
 	default:
@@ -189,6 +191,7 @@ func (s *State) remove(r *Remove, at time.Time, anonymous bool) (*State, error) 
 	n.Tokens = maps.Clone(s.Tokens)
 	maps.DeleteFunc(n.Tokens, func(_ string, t Token) bool { return t.By == r.ID })
 	n.Models = withoutNode(s.Models, r.ID, n.Version)
+	n.Settings = s.Settings.Without(func(one Setting) bool { return one.Node == r.ID })
 	return n, nil
 }
 

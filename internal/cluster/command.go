@@ -48,6 +48,7 @@ type Command struct {
 	Restore     *Restore     `json:"restore,omitempty"`
 
 	ChangeRights *ChangeRights `json:"change_rights,omitempty"`
+	Configure    *Configure    `json:"configure,omitempty"`
 }
 
 // Found begins a cluster with its first member.
@@ -152,7 +153,7 @@ func (c Command) kind() (kind string, n int) {
 		{"revoke token", c.RevokeToken != nil}, {"update", c.Update != nil},
 		{"place", c.Place != nil}, {"forget", c.Forget != nil}, {"set root", c.SetRoot != nil},
 		{"create key", c.CreateKey != nil}, {"revoke keys", c.RevokeKeys != nil}, {"restore", c.Restore != nil},
-		{"change rights", c.ChangeRights != nil},
+		{"change rights", c.ChangeRights != nil}, {"configure", c.Configure != nil},
 	} {
 		if k.set {
 			kind, n = k.name, n+1
@@ -164,6 +165,9 @@ func (c Command) kind() (kind string, n int) {
 // Format returns the StateFormat of the first version that knows the command. No node may propose it before all members
 // have that format or a newer one.
 func (c Command) Format() int {
+	if c.Configure != nil || c.Restore != nil && len(c.Restore.Settings) > 0 {
+		return 11
+	}
 	if c.ChangeRights != nil {
 		return 10
 	}
@@ -272,6 +276,8 @@ func (c Command) malformed() string {
 		return c.CreateKey.malformed()
 	case c.ChangeRights != nil:
 		return c.ChangeRights.malformed()
+	case c.Configure != nil:
+		return c.Configure.Malformed()
 	case c.Restore != nil:
 		return c.Restore.Malformed()
 	}

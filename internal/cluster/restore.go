@@ -61,6 +61,8 @@ type Restore struct {
 	// The Version of each model is that of the deletion which the proposer saw; 0 if the State did not know the name.
 	Models []Wanted `json:"models,omitempty"`
 	People []Person `json:"people,omitempty"`
+	// Settings are those that the cluster lacks.
+	Settings Settings `json:"settings,omitempty"`
 }
 
 // Parts splits a Restore into parts that each fit into a command.
@@ -82,11 +84,23 @@ func (r Restore) Parts() []*Restore {
 		part := partFor(p)
 		part.People = append(part.People, p)
 	}
+	for _, s := range r.Settings {
+		part := partFor(s)
+		part.Settings = append(part.Settings, s)
+	}
 	return parts
 }
 
-// Malformed returns what is malformed about the models and people, or "".
+// Malformed returns what is malformed about the models, people and settings, or "".
 func (r Restore) Malformed() string {
+	if len(r.Settings) > maxSettings {
+		return "it has too many settings"
+	}
+	for _, s := range r.Settings {
+		if why := s.Malformed(); why != "" {
+			return why
+		}
+	}
 	for _, w := range r.Models {
 		why := (&Place{Model: w.Name, Digest: &w.Digest, Replicas: &w.Replicas, Nodes: &w.Nodes, Also: w.Also, Labels: &w.Labels}).malformed()
 		if w.Deleted != nil {
@@ -111,6 +125,7 @@ func (s *State) restore(r Restore) (*State, error) {
 			return s, Explained(ErrChanged, "another restore was started in the meantime")
 		}
 		r.Models, r.People = slices.Concat(earlier.Models, r.Models), slices.Concat(earlier.People, r.People)
+		r.Settings = slices.Concat(earlier.Settings, r.Settings)
 	}
 	added := 0
 	for _, w := range r.Models {
@@ -144,6 +159,9 @@ func (s *State) restore(r Restore) (*State, error) {
 			return s, Explained(ErrChanged, "the user "+p.Name+" was added in the meantime")
 		}
 		n.Keyless[p.Name] = p
+	}
+	if err := n.restoreSettings(r.Settings); err != nil {
+		return s, err
 	}
 	return n, nil
 }

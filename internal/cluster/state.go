@@ -14,7 +14,7 @@ import (
 
 // StateFormat is the version of the JSON that Encode writes. DecodeState reads this version and all older ones.
 // It refuses a newer one, because it would lose the fields that it does not know.
-const StateFormat = 10
+const StateFormat = 11
 
 const (
 	restoreFormat   = 8 // no key has a priority
@@ -61,6 +61,9 @@ type State struct {
 	Keyless map[string]Person `json:"keyless,omitempty"`
 	// Restoring holds the first parts of a Restore, which have no effect yet. If the last part never comes, the next Restore drops them.
 	Restoring *Restore `json:"restoring,omitempty"`
+	// Settings replace the defaults of the nodes' configurations. SettingsVersion is the Version at which an admin last changed them.
+	Settings        Settings `json:"settings,omitempty"`
+	SettingsVersion uint64   `json:"settings_version,omitempty"`
 	// LeastFormat is the newest Command.Format of all changes, or 0 if that is at most 8. It never falls, because the log keeps old commands.
 	LeastFormat int `json:"least_format,omitempty"`
 }

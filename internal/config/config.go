@@ -55,6 +55,8 @@ type Config struct {
 
 	// Sources says where each setting comes from.
 	Sources Sources `yaml:"-"`
+	// Ignored says why a value of the cluster is not in effect, by the setting's name.
+	Ignored map[string]string `yaml:"-"`
 	// Warnings are about parts of the file that have no effect, or another one than they seem to have. They stop nothing.
 	Warnings []string `yaml:"-"`
 }

@@ -20,6 +20,7 @@ type reader struct {
 	aliases  map[*ast.AliasNode]ast.Node // what each alias stands for
 	retired  []string                    // the paths of the retired settings that the file has
 	reading  string                      // the path of the setting that is being read; "" between settings
+	strict   bool                        // the text is not from a file that 0.2.0 may have read
 	mistakes []error
 
 	values, bytes int   // read so far; each use of an alias counts again

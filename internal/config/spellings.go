@@ -26,7 +26,7 @@ var newerSettings = []string{"engines", "context.", "prompt_cache.", "history.",
 
 // tolerate turns a mistake that 0.2.0 accepted into a warning, which also says what results. It returns the mistake in a newer setting.
 func (r *reader) tolerate(node ast.Node, mistake error, result string) error {
-	if slices.ContainsFunc(newerSettings, func(prefix string) bool { return strings.HasPrefix(r.reading, prefix) }) {
+	if r.strict || slices.ContainsFunc(newerSettings, func(prefix string) bool { return strings.HasPrefix(r.reading, prefix) }) {
 		return mistake
 	}
 	text := fmt.Sprintf("%v; %s, as in version 0.2.0", mistake, result)

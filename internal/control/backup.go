@@ -18,7 +18,7 @@ import (
 
 // registerBackup adds the routes that back up and restore the agreed state.
 func (c *Control) registerBackup(routes *catalog) {
-	routes.add("POST /api/v1/backup", does("Create a backup of the model placements and the users").gives(200, api.Backup{}), c.handle(c.backup))
+	routes.add("POST /api/v1/backup", does("Create a backup of the model placements, users and cluster settings").gives(200, api.Backup{}), c.handle(c.backup))
 	restores := does("Restore a backup").takes(api.Backup{}).gives(200, api.Restored{}).
 		query("dry_run", "boolean", "Only show the changes.").
 		query("force", "boolean", "Allow the backup of another cluster in a cluster that is in use.").
@@ -75,7 +75,10 @@ func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 	if shown != nil && shown[0] != told.Plan {
 		return told, cluster.Explained(cluster.ErrChanged, "the cluster has changed since the plan was shown")
 	}
-	if asked["dry_run"] || len(change.Models)+len(change.People) == 0 {
+	if err := c.checkRestoredSettings(state, change); err != nil {
+		return told, err
+	}
+	if asked["dry_run"] || len(change.Models)+len(change.People)+len(change.Settings) == 0 {
 		cluster.Note(r.Context(), "compare a backup with the cluster")
 		return told, nil
 	}
@@ -84,7 +87,7 @@ func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 			return told, err
 		}
 	}
-	cluster.Note(r.Context(), fmt.Sprintf("restore a backup (models: %d, users: %d)", len(change.Models), len(change.People)))
+	cluster.Note(r.Context(), fmt.Sprintf("restore a backup (%s)", backup.Counts(len(change.Models), len(change.People), len(change.Settings))))
 	return told, nil
 }
 

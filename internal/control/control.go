@@ -80,6 +80,8 @@ type Deps struct {
 	// Settings returns the node's settings, and Reload reads its configuration file again.
 	Settings func() (api.Settings, error)
 	Reload   func() (api.Reloaded, error)
+	// ClusterConfig shows and checks the settings of the whole cluster.
+	ClusterConfig ClusterConfig
 	// SettingsOf returns the settings of any node.
 	SettingsOf func(context.Context, *cluster.Node) (api.Settings, error)
 	// LogOf returns the last entries of any node's log that follow a cursor, which may be empty.
@@ -200,6 +202,7 @@ func (c *Control) Register(to Routes) {
 		return http.StatusNoContent, nil, c.deps.Lend(r.Context(), lend)
 	}))
 	c.registerMembers(routes)
+	c.registerClusterConfig(routes)
 	c.registerEngines(routes)
 	c.registerModels(routes)
 	c.registerTransfers(routes)

@@ -149,6 +149,11 @@ func newTalkative() *talkative {
 		DiagnosticsOf: func(ctx, *cluster.Node) (api.Diagnostics, error) {
 			return filled[api.Diagnostics](hidden), nil
 		},
+		ClusterConfig: ClusterConfig{
+			Show:  func(ctx) api.ClusterConfig { return filled[api.ClusterConfig](hidden) },
+			Name:  func(_ cluster.Settings, s cluster.Setting) (string, error) { return s.Name, nil },
+			Check: func(cluster.Settings) error { return nil },
+		},
 		SettingsOf: func(ctx, *cluster.Node) (api.Settings, error) {
 			return filled[api.Settings](hidden), nil
 		},

@@ -11,6 +11,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/config/settings"
 	"github.com/ollamamax/ollamamax/internal/control"
 	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/fault/heal"
@@ -76,6 +77,9 @@ func (n *Node) openAPI() error {
 		Requests: n.survey.Requests, Cancel: n.front.Cancel, Network: n.survey.Network, Settings: n.settings.Show, Reload: n.Reload, Speed: n.survey.Speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
 		Links: n.survey.Measured, MeasureLinks: n.survey.Measure,
 		LogOf: n.logOf, PeerFaults: n.peerFaults,
+
+		ClusterConfig: control.ClusterConfig{Show: n.clusterConfig, Name: settings.Name, Check: config.CheckShared},
+
 		Engines: peoplesEngines{n},
 		Lend:    n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.models.AllTransfers, CancelTransfer: n.cancelTransfer,
 		InRegistry: n.models.InRegistry, Room: modelRoom{n}, CancelAt: n.cancelAt, Hold: n.holdAt, Selftest: n.newSelftest().Run,

@@ -297,6 +297,7 @@ func (n *Node) Run(ctx context.Context) error {
 	defer stopBase()
 	group, groupCtx := errgroup.WithContext(ctx)
 	n.pace.Activate()
+	n.settings.Sync()
 	n.start(periodic.WithPace(base, &n.pace), group)
 	if n.newMember {
 		n.member.Introduce(groupCtx) // so that all nodes know this one when its API answers
@@ -333,7 +334,7 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 	}
 	for _, run := range []func(context.Context){
 		n.presence.Run, n.waker.Run, n.sleeper.Run, n.reserves.Run, n.local.Run, n.ledgers.Run, n.history.Own.Run,
-		n.keepPace, n.runRounds,
+		n.keepPace, n.runRounds, n.settings.FollowCluster,
 		func(ctx context.Context) { n.front.CacheShows(ctx, n.viewChanged) },
 		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.front.Run, n.runSplit,
 		n.keepAvailable, n.keepName, n.keepSpeeds, n.tellDemand, n.watchCache, n.survey.Run, n.settings.Run, n.webhook.Run,

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/access"
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/config/settings"
 	"github.com/ollamamax/ollamamax/internal/page"
@@ -13,7 +14,10 @@ import (
 )
 
 func (n *Node) newSettings() *settings.Settings {
-	return settings.New(n.cfg, settings.Deps{Log: n.log, Network: n.on.Network, Apply: n.configure, Addr: n.Addr, Changed: n.touch})
+	return settings.New(n.cfg, settings.Deps{
+		Log: n.log, Network: n.on.Network, Apply: n.configure, Addr: n.Addr, Changed: n.touch,
+		Shared: func() cluster.Settings { return n.member.State().Settings.For(n.id) },
+	})
 }
 
 // Reload reads the configuration again. See settings.Settings.Reload.

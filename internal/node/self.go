@@ -34,6 +34,7 @@ func (n *Node) newView() *view.Builder {
 			}
 			n.prompts.Notify()
 			n.presence.Notify()
+			n.settings.Notify()
 			n.scheduler.Notify() // a request that waited for a node may find it now
 		},
 	})

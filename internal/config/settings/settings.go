@@ -5,6 +5,7 @@ package settings
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/netx"
 )
@@ -32,6 +34,8 @@ type Deps struct {
 	Network netx.Network
 	// Addr returns the address that the API listens on.
 	Addr func() string
+	// Shared returns the values that the cluster keeps for this node.
+	Shared func() cluster.Settings
 	// Changed is called after Now or Mistake has changed.
 	Changed func()
 }
@@ -42,14 +46,18 @@ type Settings struct {
 	file    File
 	atStart config.Config
 
+	notified chan struct{}
+
 	reloading sync.Mutex
+	local     config.Config    // the file and the flags; guarded by reloading
+	shared    cluster.Settings // guarded by reloading
 	now       atomic.Pointer[config.Config]
 	mistake   atomic.Pointer[string]
 }
 
 // New returns the settings of a node that starts with cfg.
 func New(cfg config.Config, deps Deps) *Settings {
-	s := &Settings{deps: deps, atStart: cfg}
+	s := &Settings{deps: deps, atStart: cfg, local: cfg, notified: make(chan struct{}, 1)}
 	s.now.Store(&s.atStart)
 	s.mistake.Store(new(string))
 	return s
@@ -82,9 +90,19 @@ func (s *Settings) Reload() (api.Reloaded, error) {
 	if err != nil {
 		return api.Reloaded{}, &api.Error{Code: api.CodeBadRequest, Message: err.Error(), Hint: "the previous settings stay in effect"}
 	}
+	s.local = next
+	return s.update("reloaded the configuration"), nil
+}
+
+// update puts the local and the shared values into effect, and logs a change. The caller holds s.reloading.
+func (s *Settings) update(message string) api.Reloaded {
+	next := s.local.WithShared(s.shared)
 	done := api.Reloaded{Changed: config.Changes(*s.Now(), next), Waiting: s.waiting(next)}
 	if len(done.Changed) == 0 {
-		return done, nil
+		if !maps.Equal(next.Sources, s.Now().Sources) || !maps.Equal(next.Ignored, s.Now().Ignored) {
+			s.now.Store(&next)
+		}
+		return done
 	}
 	if !slices.Equal(next.Warnings, s.Now().Warnings) {
 		for _, warning := range next.Warnings {
@@ -97,18 +115,19 @@ func (s *Settings) Reload() (api.Reloaded, error) {
 	}
 	s.now.Store(&next)
 	s.deps.Changed()
-	s.deps.Log.Info("reloaded the configuration", "changed", done.Changed, "wait_for_restart", done.Waiting)
-	return done, nil
+	s.deps.Log.Info(message, "changed", done.Changed, "wait_for_restart", done.Waiting)
+	return done
 }
 
 // Show returns the settings that are in effect, without secrets.
 func (s *Settings) Show() (api.Settings, error) {
+	s.Sync()
 	now := s.Now()
 	text, err := yaml.Marshal(now.Masked())
 	if err == nil {
 		text, err = yaml.YAMLToJSON(text)
 	}
-	return api.Settings{Config: text, Sources: now.Sources, Waiting: s.waiting(*now), File: s.file.File}, err
+	return api.Settings{Config: text, Sources: now.Sources, Ignored: now.Ignored, Waiting: s.waiting(*now), File: s.file.File}, err
 }
 
 // waiting returns the settings that have changed since the node's start and need a restart.

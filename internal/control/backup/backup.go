@@ -22,9 +22,10 @@ import (
 )
 
 const (
-	firstFormat = 1        // nobody has a priority; older versions read such a backup
-	format      = 2        // raise it with each new field, also of cluster.Wanted and cluster.Person
-	maxSize     = 16 << 20 // bytes
+	firstFormat    = 1        // nobody has a priority; older versions read such a backup
+	priorityFormat = 2        // there are no settings
+	format         = 3        // raise it with each new field, also of cluster.Wanted and cluster.Person
+	maxSize        = 16 << 20 // bytes
 )
 
 // Of returns the backup of a State. confirmed says that the State has all changes that the cluster agreed on.
@@ -49,8 +50,9 @@ func Of(s *cluster.State, now time.Time, confirmed bool) api.Backup {
 		b.People = append(b.People, all[name])
 	}
 	if cluster.HavePriorities(b.People) {
-		b.Format = format
+		b.Format = priorityFormat
 	}
+	addSettings(&b, s)
 	b.SHA256 = checksum(b)
 	return b
 }
@@ -140,13 +142,13 @@ func malformed(b api.Backup) string {
 			}
 		}
 	}
-	if len(names(b)) < len(b.Models)+len(b.People) {
+	if len(names(b)) < len(b.Models)+len(b.People)+len(b.Settings) {
 		return "it has a name twice"
 	}
-	return cluster.Restore{Models: b.Models, People: b.People}.Malformed()
+	return cluster.Restore{Models: b.Models, People: b.People, Settings: b.Settings}.Malformed()
 }
 
-// names returns the names of the models and people in some backups. Only a model's name has a colon.
+// names returns the names of the models, people and settings in some backups. A model's has a colon, and a setting's a space.
 func names(backups ...api.Backup) map[string]bool {
 	all := map[string]bool{}
 	for _, b := range backups {
@@ -156,6 +158,9 @@ func names(backups ...api.Backup) map[string]bool {
 		for _, p := range b.People {
 			all[p.Name] = true
 		}
+		for _, s := range b.Settings {
+			all[s.Name+" "+string(s.Node)] = true
+		}
 	}
 	return all
 }
@@ -163,6 +168,15 @@ func names(backups ...api.Backup) map[string]bool {
 // Covers reports whether b has all models and people of an earlier backup, and no recovery can have undone their settings.
 func Covers(b, earlier api.Backup) bool {
 	return b.Incarnation == earlier.Incarnation && len(names(b, earlier)) == len(names(b))
+}
+
+// Counts says how much a backup or a restore has, such as "models: 2, users: 1".
+func Counts(models, users, settings int) string {
+	text := fmt.Sprintf("models: %d, users: %d", models, users)
+	if settings > 0 {
+		text += fmt.Sprintf(", settings: %d", settings)
+	}
+	return text
 }
 
 // Advice says what to do about an error of Read.

@@ -60,6 +60,7 @@ func Plan(b api.Backup, s *cluster.State, v *cluster.View, inRegistry map[string
 		}
 		told.People = append(told.People, item)
 	}
+	change.Settings, told.Settings = p.clusterSettings()
 	told.Plan = checksum(change)
 	return change, told
 }

@@ -33,7 +33,7 @@ async function restore(file) {
   const backup = await read(file);
   const plan = await call('POST', '/api/v1/restore?dry_run=true', backup);
   /** @type {Item[]} */
-  const items = [...plan.models || [], ...plan.people || []].filter(item => item.action !== 'keep');
+  const items = [...plan.models || [], ...plan.people || [], ...plan.settings || []].filter(item => item.action !== 'keep');
   if (items.length === 0) return tell('The cluster already has everything in this backup.');
   const line = (/** @type {Item} */ item) => h('li', {},
     h('b', {}, item.name), item.action === 'add' ? ' will be restored' : ' will not be restored', h('small', {}, item.note));
@@ -60,5 +60,5 @@ function choose() {
 }
 
 export const backups = () => h('section', { class: 'set', 'data-key': 'backup' }, h('h2', {}, 'Backup'), h('div', {},
-  h('p', {}, 'A backup contains the model placements and user permissions of the whole cluster. It contains no API keys and no model files.'),
+  h('p', {}, 'A backup contains the model placements, user permissions and settings of the whole cluster. It contains no API keys and no model files.'),
   h('div', { class: 'row' }, button('Download backup', () => telling(save())), button('Restore…', choose))));

@@ -3,6 +3,7 @@
 import { h, code, head, sign } from './parts.js';
 import { may, me, now, self } from './feed.js';
 import { backups } from './backup.js';
+import { clusterSettings } from './cluster-settings.js';
 import { gaps, loaded } from './loaded.js';
 import { enginesAndReserves } from './reserves.js';
 import { groups, inWords } from './settingwords.js';
@@ -41,8 +42,10 @@ export function settings(name) {
     : 'Only admins can view node settings.';
   return [
     head('Settings', code(text)),
-    machines.length > 1 && chooser(machines, machine),
     entry && notices(machine, entry.value),
+    manages && !name && clusterSettings(machines.map(n => n.name)),
+    machines.length > 1 && chooser(machines, machine),
+    manages && !!name && h('p', {}, h('a', { href: '#/settings' }, 'Change cluster settings, availability and labels')),
     colours(),
     enginesAndReserves(machine.name, manages, here),
     entry && [gaps(entry), entry.value && inEffect(entry.value)],
@@ -74,20 +77,23 @@ const flat = (tree, before = '') => Object.entries(tree).flatMap(([name, value])
     ? flat(value, `${before}${name}.`) : [[before + name, value]]);
 
 // These settings are maps of names that a person has chosen, and no sections.
-const maps = ['node.labels', 'engine.env', 'schedule.weights', 'schedule.aliases', 'telemetry.traces.headers'];
+const maps = ['node.labels', 'context.models', 'engine.env', 'schedule.weights', 'schedule.aliases', 'telemetry.traces.headers'];
 
 /** Words for FILE:LINE:COLUMN or a flag. @type {(source: string) => string} */
 function origin(source) {
+  if (source === 'cluster') return 'cluster setting';
+  if (source.startsWith('cluster and ')) return 'cluster setting and ' + origin(source.replace('cluster and ', ''));
   const line = source.match(/:(\d+):\d+$/)?.[1];
   return line ? `line ${line} of the configuration file` : 'set by ' + source;
 }
 
 /** @type {(name: string, s?: Settings) => string} */
 function whereFrom(name, s) {
-  if (!s) return `Each node has its own configuration. This is the configuration of ${name}.`;
-  const file = s.file ? `To change these settings, edit \`${s.file}\` on ${name}. It is reloaded within seconds.`
+  const order = 'A node’s configuration file overrides the cluster settings. ';
+  if (!s) return order;
+  const file = s.file ? `To change local settings, edit \`${s.file}\` on ${name}. It is reloaded within seconds.`
     : `${name} has no configuration file yet. To use one, start it with \`--config FILE\`.`;
-  return 'Each node has its own configuration. ' + file;
+  return order + file;
 }
 
 /** @type {(s: Settings) => unknown[]} */

@@ -1,0 +1,122 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// The settings and sections that the cluster can keep. All are Live. None names a command, a path or a listener.
+var (
+	sharedAlike = []string{
+		"schedule.aliases", "schedule.policy", "schedule.affinity", "schedule.weights",
+		"access.limits", "models.replicas", "models.repair_after", "fault",
+	}
+	sharedDefaults = []string{
+		"context", "gateway.queue", "gateway.resume", "gateway.stall", "gateway.max_body_bytes", "telemetry.log_level",
+	}
+	sharedPerNode = []string{"schedule.availability", "node.labels"}
+)
+
+// Shared describes a setting that the cluster can keep.
+type Shared struct {
+	Path, Description, Default string
+
+	Entries bool // it is a map, whose entries are set one by one
+	PerNode bool
+	Alike   bool // nodes should agree on it
+}
+
+// SameEntry reports whether two names mean the same entry of the map.
+func (s Shared) SameEntry(a, b string) bool {
+	ofModels := s.Path == "schedule.aliases" || s.Path == "context.models"
+	return a == b || ofModels && cluster.CanonicalModel(a) == cluster.CanonicalModel(b)
+}
+
+// AllShared returns the settings that the cluster can keep. Callers must not change the list.
+func AllShared() []Shared { return allShared() }
+
+var allShared = sync.OnceValue(func() (all []Shared) {
+	described := describeExample()
+	for _, section := range slices.Concat(sharedAlike, sharedDefaults, sharedPerNode) {
+		for _, s := range described {
+			if strings.HasPrefix(s.Path+".", section+".") {
+				s.Entries = new(Config).setting(s.Path).Kind() == reflect.Map
+				s.Alike, s.PerNode = slices.Contains(sharedAlike, section), slices.Contains(sharedPerNode, section)
+				all = append(all, s)
+			}
+		}
+	}
+	return all
+})
+
+// describeExample returns the path, description and default of each setting in Example.
+func describeExample() (all []Shared) {
+	var path, comments []string
+	for line := range strings.Lines(Example) {
+		text := strings.TrimSpace(line)
+		if comment, is := strings.CutPrefix(text, "# "); is {
+			comments = append(comments, comment)
+			continue
+		}
+		name, value, _ := strings.Cut(text, ":")
+		if name != "" {
+			path = append(path[:strings.Index(line, name)/2], name)
+		}
+		if value != "" {
+			description := strings.TrimSuffix(strings.Join(comments, " "), " Takes effect at once.")
+			all = append(all, Shared{Path: strings.Join(path, "."), Description: description, Default: strings.Trim(value, ` "[]{}`)})
+		}
+		comments = nil
+	}
+	return all
+}
+
+// FindShared returns the description of a setting, and the name of the entry if it is one of a map.
+func FindShared(s cluster.Setting) (info Shared, key string, err error) {
+	if why := s.Malformed(); why != "" {
+		return info, "", errors.New(why)
+	}
+	matches := func(one Shared) bool {
+		return s.Name == one.Path || one.Entries && strings.HasPrefix(s.Name, one.Path+".")
+	}
+	i := slices.IndexFunc(AllShared(), matches)
+	if i < 0 {
+		return info, "", notShared(s.Name)
+	}
+	info = AllShared()[i]
+	key = strings.TrimPrefix(s.Name[len(info.Path):], ".")
+	switch {
+	case info.Entries && (key == "" || strings.Contains(key, " ")):
+		err = fmt.Errorf("%s is changed one entry at a time: write %[1]s.NAME, without spaces", info.Path)
+	case info.PerNode && s.Node == "":
+		err = fmt.Errorf("%s belongs to one node: name it with --node", info.Path)
+	case !info.PerNode && s.Node != "":
+		err = fmt.Errorf("%s applies to all nodes: omit --node, or set it in that node's configuration file", info.Path)
+	}
+	return info, key, err
+}
+
+func notShared(name string) error {
+	v := reflect.ValueOf(Config{})
+	for part := range strings.SplitSeq(name, ".") {
+		if v.Kind() == reflect.Struct {
+			v = settingsOf(v)[part]
+		} else if v.Kind() != reflect.Map {
+			v = reflect.Value{}
+		}
+	}
+	name = notName.ReplaceAllString(hideSecrets(name), "...")
+	switch v.Kind() {
+	case reflect.Invalid:
+		return fmt.Errorf("unknown setting %s", name)
+	case reflect.Struct:
+		return fmt.Errorf("%s is a section: name one of its settings", name)
+	}
+	return fmt.Errorf("%s can be set only in a node's configuration file", name)
+}

@@ -1,0 +1,59 @@
+package config
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestSharedValuesYieldToTheFile(t *testing.T) {
+	file, err := Parse("f", []byte("schedule.aliases: {'a:latest': [own]}\ncontext.max: 65536\ngateway.stall.ceiling: 2s"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := file.WithShared(cluster.Settings{
+		{Name: "schedule.aliases.a", Value: "x"}, {Name: "schedule.aliases.b", Value: "[x:1b, y]"},
+		{Name: "context.max", Value: "8k"}, {Name: "gateway.stall.floor", Value: "5"}, {Name: "fault.healing", Value: "OFF"},
+		{Node: "n", Name: "node.labels.p", Value: "${PATH}"}, {Name: "engine.command", Value: "x"},
+	})
+	got := fmt.Sprintln(c.Schedule.Aliases, c.Context.Max, c.Gateway.Stall.Floor, c.Fault.Healing, c.Node.Labels, len(c.Ignored))
+	if got != "map[a:latest:[own] b:[x:1b y]] 65536 1.5s off map[p:${PATH}] 4\n" {
+		t.Errorf("got %s and ignored %v", got, c.Ignored)
+	}
+	if len(file.Schedule.Aliases) != 1 || len(file.Sources) != 3 {
+		t.Errorf("the file's configuration has changed: %v, %v", file.Schedule.Aliases, file.Sources)
+	}
+}
+
+func TestSharedSettingsAreLiveAndDescribed(t *testing.T) {
+	for _, info := range AllShared() {
+		s := cluster.Setting{Name: info.Path, Value: info.Default}
+		if info.PerNode {
+			s.Node = "n"
+		}
+		if info.Entries {
+			s.Name, s.Value = s.Name+".x", "8192"
+		}
+		if err := CheckShared(cluster.Settings{s}); err != nil || !Live(info.Path) || info.Description == "" {
+			t.Errorf("%+v: %v", info, err)
+		}
+	}
+}
+
+func TestWrongSharedValuesAreRefused(t *testing.T) {
+	for _, row := range [][3]string{
+		{"context.maxx", "1", "unknown setting"}, {"context", "1", "is a section"}, {"context.max", "big", "not a context length"},
+		{"access.mode", "open", "configuration file"}, {"sleep.command", "x", "configuration file"},
+		{"schedule.aliases", "{a: b}", "one entry at a time"}, {"schedule.aliases.a", "", "names no model"},
+		{"schedule.aliases.a", "[b", "write a list"}, {"schedule.aliases.\x1b[2J", "m", "printable"},
+		{"schedule.aliases.a", "https://chat.example/hook", "no URL"}, {"node.labels.a", "b", "--node"},
+		{"gateway.queue.max", "2.5", "whole number"}, {"gateway.stall.floor", "1h", "ceiling"}, {"models.repair_after", "1ms", "1s"},
+	} {
+		err := CheckShared(cluster.Settings{{Name: row[0], Value: row[1]}})
+		if err == nil || !strings.Contains(err.Error(), row[2]) {
+			t.Errorf("%q: %v", row, err)
+		}
+	}
+}

@@ -1,0 +1,102 @@
+package control
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// ClusterConfig has the functions that know what the cluster's settings mean.
+type ClusterConfig struct {
+	Show func(context.Context) api.ClusterConfig
+	// Name checks a setting's name, and returns the spelling that the list has for it.
+	Name  func(cluster.Settings, cluster.Setting) (string, error)
+	Check func(cluster.Settings) error
+}
+
+const (
+	settingsHint = "`ollamamax config get` lists the cluster's settings"
+	// configureTries is how many admins can change settings at the same moment: one of them succeeds in each round.
+	configureTries = 32
+)
+
+func (c *Control) registerClusterConfig(routes *catalog) {
+	routes.add("GET /api/v1/cluster/config", does("Get the settings of the whole cluster").gives(200, api.ClusterConfig{}),
+		c.handle(func(r *http.Request) (int, any, error) {
+			return http.StatusOK, c.deps.ClusterConfig.Show(r.Context()), nil
+		}))
+	changes := does("Set or unset a setting of the whole cluster").takes(api.SettingChange{}).gives(200, api.ClusterConfig{})
+	routes.add("PATCH /api/v1/cluster/config", changes, c.handle(c.changeSetting))
+}
+
+func (c *Control) changeSetting(r *http.Request) (status int, _ any, err error) {
+	var wish api.SettingChange
+	if err := decode(r, &wish); err != nil {
+		return 0, nil, err
+	}
+	if wish.Unset == (wish.Value != nil) {
+		return 0, nil, badRequest("the request needs either value or unset", `send {"name": "context.max", "value": "32k"}`)
+	}
+	change := cluster.Configure{Setting: cluster.Setting{Name: wish.Name}, Unset: wish.Unset}
+	note := "unset " + auditValue(wish.Name)
+	if !wish.Unset {
+		change.Value, note = strings.TrimSpace(*wish.Value), "set "+auditValue(wish.Name)
+	}
+	if !wish.Unset && !change.Secret() {
+		note += " to " + auditValue(change.Value)
+	}
+	if wish.Node != "" {
+		member, err := c.deps.State().Member(wish.Node)
+		if err != nil {
+			return 0, nil, err
+		}
+		change.Node, note = member.ID, note+" on "+member.Name
+	}
+	c.deps.WakeVoters(r.Context())
+	for range configureTries {
+		err = c.configure(r, change)
+		if !errors.Is(err, cluster.ErrChanged) {
+			break
+		}
+	}
+	if err != nil {
+		return 0, nil, err
+	}
+	cluster.Note(r.Context(), note) // only now: a refused value may be a secret under a misspelled name
+	return http.StatusOK, c.deps.ClusterConfig.Show(r.Context()), nil
+}
+
+// configure validates a change together with the newest settings, and proposes it.
+func (c *Control) configure(r *http.Request, change cluster.Configure) (err error) {
+	if err := c.deps.CatchUp(r.Context()); err != nil {
+		return err
+	}
+	state := c.deps.State()
+	change.Seen = state.SettingsVersion
+	change.Name, err = c.deps.ClusterConfig.Name(state.Settings, change.Setting)
+	if err == nil {
+		err = c.deps.ClusterConfig.Check(state.Settings.After(change))
+	}
+	if err != nil {
+		return badRequest(err.Error(), settingsHint)
+	}
+	if change.Unset && !state.Settings.Has(change.Setting) {
+		return nil // even a command without an effect would stay in the log, which older versions then cannot read
+	}
+	return c.apply(r, cluster.Command{Configure: &change})
+}
+
+// checkRestoredSettings returns an error if the cluster cannot take the settings of a backup.
+func (c *Control) checkRestoredSettings(state *cluster.State, change cluster.Restore) error {
+	if len(change.Settings) == 0 {
+		return nil
+	}
+	if err := c.deps.ClusterConfig.Check(state.Settings.With(change.Settings...)); err != nil {
+		return badRequest("the backup's settings do not fit this cluster's: "+err.Error(), settingsHint)
+	}
+	return c.deps.Supported(cluster.Command{Restore: &change})
+}

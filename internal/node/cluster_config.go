@@ -1,0 +1,24 @@
+package node
+
+import (
+	"context"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/config/settings"
+	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
+)
+
+// clusterConfig compares the cluster's settings with those of all nodes. A node that responds has put them into effect.
+func (n *Node) clusterConfig(ctx context.Context) api.ClusterConfig {
+	reports, missing := peercall.Gather(ctx, n.View().Nodes, func(ctx context.Context, node *cluster.Node) ([]settings.Report, error) {
+		shown, err := n.settingsOf(ctx, node)
+		if err != nil {
+			return nil, err
+		}
+		return []settings.Report{{Node: node.Name, Settings: shown}}, nil
+	})
+	all := settings.Describe(n.member.State(), reports)
+	all.Missing = missing
+	return all
+}

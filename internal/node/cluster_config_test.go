@@ -1,0 +1,96 @@
+package node_test
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+)
+
+const clusterConfig = "/api/v1/cluster/config"
+
+func setShared(n *clustertest.Node, node, name, value string) clustertest.Response {
+	return n.Ask("PATCH", clusterConfig, fmt.Sprintf(`{"node":%q,"name":%q,"value":%q}`, node, name, value))
+}
+
+func wantText(t *testing.T, r clustertest.Response, status int, text string) {
+	t.Helper()
+	if r.Status != status || !strings.Contains(r.Body, text) {
+		t.Errorf("got %d %s, want %d with %s", r.Status, r.Body, status, text)
+	}
+}
+
+func TestClusterSettingsReachEveryNodeAndOutliveTheQuorum(t *testing.T) {
+	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(3)
+		late := nodes[2]
+		late.Stop()
+		var admins sync.WaitGroup
+		for i := range 8 {
+			admins.Go(func() { wantText(t, setShared(nodes[i%2], "", fmt.Sprint("schedule.aliases.v4.", i), "m"), 200, `"missing":["c"]`) })
+		}
+		admins.Wait()
+		wantText(t, setShared(nodes[0], "c", "node.labels.zone", "attic"), 200, "attic")
+		late.Start()
+		c.Await("c has its label", func() bool { return nodes[0].Sees("c").Labels["zone"] == "attic" })
+		if labels := nodes[0].Sees("a").Labels; len(labels) > 0 {
+			t.Errorf("a has the labels %v", labels)
+		}
+		for i := range 8 {
+			wantText(t, nodes[i%3].Generate(fmt.Sprint("v4.", i), "hi"), 200, "")
+		}
+		wantText(t, late.Ask("PATCH", clusterConfig, `{"name":"schedule.aliases.v4.0:latest","unset":true}`), 200, "")
+		wantText(t, nodes[0].Generate("v4.0", "hi"), 404, "")
+
+		for _, n := range nodes {
+			n.Kill()
+		}
+		late.Start()
+		wantText(t, late.Generate("v4.1", "hi"), 200, "")
+		wantText(t, setShared(late, "", "context.max", "8k"), 503, "")
+		wantText(t, late.Ask("GET", "/api/v1/config", ""), 200, `"schedule.aliases":"cluster"`)
+	})
+}
+
+func TestClusterSettingsNameTheFilesThatDiffer(t *testing.T) {
+	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(2, clustertest.Only("b", func(s *clustertest.Setup) {
+			s.Config.Models.Replicas, s.Config.Sources["models.replicas"] = 1, "b.yaml:2:3"
+		}))[0]
+		wantText(t, a.Ask("GET", clusterConfig, ""), 200, "models.replicas differs between nodes: 1 on b; 2 on a")
+		wantText(t, setShared(a, "", "models.replicas", "3"), 200, "b does not use the cluster's models.replicas: it is overridden by b.yaml")
+		wantText(t, setShared(a, "", "models.replicas", "1"), 200, `"conflicts":[]`)
+	})
+}
+
+func TestClusterSettingsAreAuditedAndRestoredWithoutTheWebhook(t *testing.T) {
+	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1)[0]
+		const hook = "https://chat.example/s3cret"
+		wantText(t, setShared(a, "", "fault.webhook", hook), 200, "(hidden)")
+		wantText(t, setShared(a, "", "fault.webhok", hook), 400, "unknown setting")
+		wantText(t, a.Ask("POST", "/api/v1/backup", ""), 200, `"ollamamax_backup":1`)
+		wantText(t, setShared(a, "", "context.max", "8k"), 200, "")
+		wantText(t, setShared(a, "a", "node.labels.zone", "attic"), 200, "")
+		backup, audit := a.Ask("POST", "/api/v1/backup", ""), a.Ask("GET", "/api/v1/audit", "")
+		wantText(t, backup, 200, `"ollamamax_backup":3`)
+		wantText(t, audit, 200, "set context.max to 8k")
+		for _, text := range []string{backup.Body, audit.Body, a.Log(), a.Ask("GET", "/api/v1/config", "").Body} {
+			if strings.Contains(text, "s3cret") {
+				t.Errorf("the webhook is in %s", text)
+			}
+		}
+		other := c.New(func(s *clustertest.Setup) { s.Alone = true })
+		other.Start()
+		wantText(t, other.Ask("POST", "/api/v1/restore", backup.Body), 200, `"node.labels.zone on a","action":"skip"`)
+		wantText(t, other.Ask("GET", "/api/v1/config", ""), 200, `"max":8192`)
+
+		wantText(t, setShared(a, "", "context.max", "16k"), 200, "")
+		wantText(t, a.Ask("PATCH", clusterConfig, `{"name":"node.labels.zone","node":"a","unset":true}`), 200, "")
+		wantText(t, a.Ask("POST", "/api/v1/restore", backup.Body), 200, "has another value now")
+		wantText(t, a.Ask("GET", clusterConfig, ""), 200, `"value":"16k"`)
+		wantText(t, a.Ask("GET", clusterConfig, ""), 200, `"node":"a","value":"attic"`)
+	})
+}
