@@ -85,7 +85,7 @@ func (c *Control) configure(r *http.Request, change cluster.Configure) (err erro
 		return badRequest(err.Error(), settingsHint)
 	}
 	if change.Unset && !state.Settings.Has(change.Setting) {
-		return nil // even a command without an effect would stay in the log, which older versions then cannot read
+		return &api.Error{Code: api.CodeNotFound, Message: "the cluster has no value for " + change.Name, Hint: settingsHint}
 	}
 	return c.apply(r, cluster.Command{Configure: &change})
 }

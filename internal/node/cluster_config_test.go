@@ -43,6 +43,7 @@ func TestClusterSettingsReachEveryNodeAndOutliveTheQuorum(t *testing.T) {
 		}
 		wantText(t, late.Ask("PATCH", clusterConfig, `{"name":"schedule.aliases.v4.0:latest","unset":true}`), 200, "")
 		wantText(t, nodes[0].Generate("v4.0", "hi"), 404, "")
+		wantText(t, late.Ask("PATCH", clusterConfig, `{"name":"schedule.aliases.v4.0","unset":true}`), 404, "has no value")
 
 		for _, n := range nodes {
 			n.Kill()
