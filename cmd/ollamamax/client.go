@@ -17,6 +17,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/connect"
 	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/lib/input"
 	"github.com/ollamamax/ollamamax/internal/netx"
@@ -39,22 +40,31 @@ func networkOf(ctx context.Context) netx.Network {
 type clientFlags struct {
 	api, token string
 	json       bool
-	remote     bool // the user gave --api or $OLLAMAMAX_API
+	remote     bool // the node is from --api, $OLLAMAMAX_API or connect
+	cmd        *cobra.Command
+	saved      *connect.SavedEntry // the node, if it is from connect
 }
 
 func (f *clientFlags) add(cmd *cobra.Command) {
+	f.cmd = cmd
 	cmd.Flags().StringVar(&f.api, "api", os.Getenv("OLLAMAMAX_API"), "`URL` of the node to connect to (default: the node on this machine)")
 	cmd.Flags().StringVar(&f.token, "token", "",
 		"your API `KEY`; - reads it from standard input (default: $OLLAMAMAX_TOKEN; not needed on the node's own machine)")
 }
 
-// client returns a client of the node that the flags name, or else of the node on this machine.
+// client returns a client of the node that the flags name, or else of the node on this machine, or else of the cluster that connect saved.
 func (f *clientFlags) client(ctx context.Context) (*api.Client, error) {
+	if f.saved != nil {
+		return f.clientOfSaved(), nil
+	}
 	service := thisService()
 	f.api = input.Unquote(f.api) // in cmd.exe, `set NAME="text"` keeps the quotes
 	f.remote = f.api != ""
 	if !f.remote {
 		f.api = datadir.LocalAPI(config.Default().Node.DataDir, service.RunDir)
+	}
+	if dir, only := onlyConnects(); only && f.api == "" {
+		return f.savedClient(ctx, dir)
 	}
 	if f.api == "" && service.Installed() {
 		// The user may read the folder of the service, but the service has written no address: it does not run. Do not try the

@@ -50,9 +50,10 @@ func TestACopyIsMadeOnOneMachineAndADeletionKeepsWhatOthersHave(t *testing.T) {
 		wantExactly(empty.Ask("POST", "/api/copy", `{"source":"m","destination":"taken"}`), 200, "")
 		wantHeld(empty, "taken", "a b")
 		// The client may delete the copy that it made, and no other.
-		wantExactly(remove(empty, "taken"), 200, `{"kept":["b"]}`)
+		wantExactly(remove(empty, "taken"), 409,
+			`{"error":"model 'taken' was deleted, except on b, where a user added it: delete it there, or with ollamamax rm --everywhere","kept":["b"]}`)
 		wantHeld(empty, "taken", "b")
-		wantExactly(remove(empty, "m"), 409, `{"error":"model 'm' exists only on a, b, where a user added it: delete it there"}`)
+		wantExactly(remove(empty, "m"), 409, `{"error":"model 'm' exists only on a, b, where a user added it: delete it there, or with ollamamax rm --everywhere"}`)
 		command(t, a, "rm m", 0, "removed m\nThe replica on b stays: it was added by a user.")
 		wantHeld(a, "m", "b")
 		wantExactly(remove(a, "nowhere"), 404, `{"error":"model 'nowhere' not found"}`)

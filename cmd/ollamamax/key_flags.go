@@ -19,8 +19,15 @@ func keyFlags(cmd *cobra.Command, request *api.KeyRequest) {
 	cmd.Flags().Var((*limits)(&request.Limits), "limit", "set a rate `LIMIT` or a daily quota, such as 600/m, 5000/d, '100k tokens/m' or '4 streams'; may be repeated")
 	cmd.Flags().BoolVar(&request.NoReserve, "no-fallback", false, "never send this key's requests to a fallback provider or to Ollama's cloud")
 	cmd.Flags().BoolVar(&request.NoReserve, "no-reserve", false, "same as --no-fallback")
+	cmd.Flags().BoolVar(&request.NoInherit, "no-inherit", false, "do not default to the restrictions that the user already has")
 	cmd.Flags().Var((*wordFlag)(&request.Priority), "priority", "queue `PRIORITY` of this key's requests: high, normal or low (default: normal)")
 	cmd.Flags().Var((*role)(&request.Role), "role", "the key's `ROLE`: viewer, user, operator or admin (default: user; a user restored from a backup keeps their role)")
+}
+
+func sayInheritedRights(cmd *cobra.Command, user, rights string) {
+	if rights != "" {
+		fmt.Fprintf(cmd.ErrOrStderr(), "The new key inherits the restrictions of %s: %s. Use --no-inherit for a key without them.\n", user, rights)
+	}
 }
 
 func expiresFlag(cmd *cobra.Command, request *api.KeyRequest) {

@@ -24,7 +24,7 @@ func modelCommands() []*cobra.Command {
 		modelsCommand(),
 		pullCommand(),
 		placeCommand(),
-		actionCommand("rm MODEL", "Delete a model from this node, and all its replicas that the cluster manages", 1, "one MODEL", deleteModel),
+		rmCommand(),
 		psCommand(),
 		loadCommand(),
 		stopCommand(),

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -40,14 +41,20 @@ func keyID(ctx context.Context, c *api.Client, text string) (string, error) {
 	} else if err != nil {
 		return "", err
 	}
-	var ids []string
+	var ids, valid []string
 	for _, k := range l.Keys {
 		if k.ID == text {
 			return text, nil
 		}
 		if strings.EqualFold(k.User, text) {
 			ids = append(ids, k.ID)
+			if k.ExpiresAt == nil || k.ExpiresAt.After(time.Now()) {
+				valid = append(valid, k.ID)
+			}
 		}
+	}
+	if len(valid) == 1 { // a rotation leaves an expired key behind
+		return valid[0], nil
 	}
 	switch len(ids) {
 	case 0:

@@ -27,7 +27,7 @@ func inviteCommand() *cobra.Command {
 	cmd = actionCommand("invite NAME", "Invite a user with a one-time link that creates their API key", 1, "one NAME", func(ctx context.Context, c *api.Client, _ []string) (string, error) {
 		return invite(ctx, cmd, c, api.InvitationRequest{
 			User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits, NoReserve: request.NoReserve,
-			Priority: request.Priority, Address: withScheme(address),
+			Priority: request.Priority, NoInherit: request.NoInherit, Address: withScheme(address),
 		})
 	})
 	takeUserName(cmd, &request.User)
@@ -61,6 +61,7 @@ func invite(ctx context.Context, cmd *cobra.Command, c *api.Client, request api.
 		fmt.Fprintf(cmd.ErrOrStderr(), "Send this link to %s, or let them scan it. It works once, until %s.\n", i.User, i.ExpiresAt.Local().Format("Jan 2 15:04"))
 	}
 	sayRestoredRights(cmd, i.User, i.Restored)
+	sayInheritedRights(cmd, i.User, i.Inherited)
 	warnOfUnmatched(ctx, cmd, c, request.Models)
 	if i.OtherKeys > 0 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s already has API keys (%d). If you meant somebody else, revoke this invitation and choose another name.\n", i.User, i.OtherKeys)
@@ -69,8 +70,8 @@ func invite(ctx context.Context, cmd *cobra.Command, c *api.Client, request api.
 }
 
 func keyCommand() *cobra.Command {
-	return groupCommand("key", "Create, list, change and revoke API keys", createKeyCommand(), addKeyCommand(),
-		listCommand("list", "List the API keys and invitations", "/api/v1/keys", printKeys), changeKeyCommand(),
+	return groupCommand("key", "Create, list, change, rotate and revoke API keys", createKeyCommand(), addKeyCommand(),
+		listCommand("list", "List the API keys and invitations", "/api/v1/keys", printKeys), changeKeyCommand(), rotateKeyCommand(),
 		actionCommand("revoke KEY", "Revoke an API key or an invitation, given its id, its user's name or the key itself", 1, oneKey, revokeKey))
 }
 
@@ -150,6 +151,7 @@ func createKey(ctx context.Context, cmd *cobra.Command, c *api.Client, request a
 		return k, err
 	}
 	sayRestoredRights(cmd, k.User, k.Restored)
+	sayInheritedRights(cmd, k.User, k.Inherited)
 	warnOfUnmatched(ctx, cmd, c, request.Models)
 	return k, nil
 }

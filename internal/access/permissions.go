@@ -87,6 +87,7 @@ var Permissions = withModelRoutes(cluster.User, map[string]cluster.UserRole{
 	"POST /api/v1/models/{model}/download": cluster.Operator,
 	"PUT /api/v1/models/{model}/placement": cluster.Operator,
 	"DELETE /api/v1/models/{model}":        cluster.Operator,
+	"POST /api/v1/models/{model}/delete":   cluster.Operator,
 	"DELETE /api/v1/transfers/{id}":        cluster.Operator,
 	"DELETE /api/v1/requests/{id}":         cluster.Operator,
 	"POST /api/v1/cluster/leader":          cluster.Operator,
@@ -101,6 +102,7 @@ var Permissions = withModelRoutes(cluster.User, map[string]cluster.UserRole{
 	"GET /api/v1/cluster/config":   cluster.Administrator,
 	"PATCH /api/v1/cluster/config": cluster.Administrator,
 
+	"POST /api/v1/keys/{id}/rotate":   cluster.Administrator,
 	"POST /api/v1/engines":            cluster.Administrator,
 	"DELETE /api/v1/engines/{engine}": cluster.Administrator,
 

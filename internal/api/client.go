@@ -73,6 +73,11 @@ func NewClientOn(n netx.Network, base, token string, timeout time.Duration) (*Cl
 	return &Client{base: strings.TrimSuffix(u.String(), "/"), token: token, http: c}, nil
 }
 
+// NewClientThrough returns a client that uses a given transport. Base is a complete URL without a slash at its end.
+func NewClientThrough(transport http.RoundTripper, base, token string, timeout time.Duration) *Client {
+	return &Client{base: base, token: token, http: &http.Client{Transport: transport, Timeout: timeout}}
+}
+
 // WithToken returns a client that shares the connections of c, and sends another token.
 func (c *Client) WithToken(token string) *Client {
 	return &Client{base: c.base, token: token, http: c.http, exact: c.exact}

@@ -20,6 +20,8 @@ type Replica struct {
 	Size    int64  `json:"size"` // bytes
 	Loaded  bool   `json:"loaded"`
 	Damaged bool   `json:"damaged"` // a file of the model has changed on the disk
+	// AddedByUser says that a user pulled or created this replica.
+	AddedByUser bool `json:"added_by_user,omitempty"`
 	// Runner is what runs this variant in an Ollama, such as "mlx" or "llamacpp"; "" if the engine does not tell.
 	Runner string `json:"runner,omitempty"`
 	// Spread says how the node runs the model together with others, or why it cannot; "" if it runs the model alone.

@@ -19,6 +19,8 @@ type KeyRequest struct {
 	NoReserve bool `json:"no_reserve,omitempty"`
 	// Priority is high, normal or low: that of the key's requests without X-Priority. A key with a low priority cannot raise it.
 	Priority string `json:"priority,omitempty"`
+	// NoInherit keeps the fields that are left out from defaulting to the restrictions of the user's other keys.
+	NoInherit bool `json:"no_inherit,omitempty"`
 	// Expires is a duration such as 90d; "": the key does not expire.
 	Expires string `json:"expires,omitempty"`
 	// PublicKey is the line in an SSH .pub file. Without it, the response has a new secret.
@@ -43,6 +45,8 @@ type Key struct {
 	OtherKeys int `json:"other_keys,omitempty"`
 	// Restored describes the rights of a new key whose user is from a backup.
 	Restored string `json:"restored,omitempty"`
+	// Inherited describes the rights of a new key that has inherited restrictions from its user.
+	Inherited string `json:"inherited,omitempty"`
 	// Key is the secret. Only the response to the key's creation has it.
 	Key string `json:"key,omitempty"`
 }
@@ -88,6 +92,7 @@ type InvitationRequest struct {
 	Limits    []cluster.Limit `json:"limits,omitempty"`
 	Priority  string          `json:"priority,omitempty"`
 	NoReserve bool            `json:"no_reserve,omitempty"`
+	NoInherit bool            `json:"no_inherit,omitempty"`
 	// Address is the URL with which the link begins, such as that of a proxy. Default: the address of a machine.
 	Address string `json:"address,omitempty"`
 }
@@ -97,6 +102,7 @@ type Invitation struct {
 	User      string    `json:"user"`
 	OtherKeys int       `json:"other_keys,omitempty"` // number of keys that the user has already
 	Restored  string    `json:"restored,omitempty"`   // as in Key
+	Inherited string    `json:"inherited,omitempty"`  // as in Key
 	Link      string    `json:"link"`
 	ExpiresAt time.Time `json:"expires_at"`
 	// QR has the rows of the link's QR code, with "1" for each black square and "0" for each white one.

@@ -24,17 +24,22 @@ var ErrNoURL = errors.New("no cluster is saved on this machine: run `ollamamax c
 // Open checks the URL and the key, learns the nodes, and saves all that in the data directory. For a cluster that is saved already, it
 // succeeds even if no node responds. After an error, the saved cluster is unchanged.
 func Open(ctx context.Context, cfg Config) (*Connection, error) {
+	c := newConnection(cfg)
+	if err := c.open(ctx); err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+func newConnection(cfg Config) *Connection {
 	cfg.Network = netx.OrSystem(cfg.Network)
 	c := &Connection{cfg: cfg, calls: map[*call]bool{}}
 	c.transport = &http.Transport{
 		DialContext: c.dial, DialTLSContext: c.dialTLS,
 		MaxIdleConnsPerHost: 32, IdleConnTimeout: time.Minute, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10,
 	}
-	if err := c.open(ctx); err != nil {
-		c.Close()
-		return nil, err
-	}
-	return c, nil
+	return c
 }
 
 func (c *Connection) open(ctx context.Context) error {

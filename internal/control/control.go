@@ -119,6 +119,8 @@ type Deps struct {
 	// names of these nodes. The error is cluster.ErrUnknownModel if there is no such model, and cluster.ErrTheirs if only people's copies
 	// on other nodes exist.
 	Delete func(ctx context.Context, model string) (kept []string, err error)
+	// DeleteEverywhere also deletes the replicas that users added, if all replicas are confirmed.
+	DeleteEverywhere func(ctx context.Context, model string, confirmed []api.ConfirmedReplica) (api.DeletedEverywhere, error)
 	// Transfers lists the transfers of all nodes, and the names of the nodes that did not answer.
 	Transfers func(ctx context.Context) (transfers []api.Transfer, missing []string)
 	// CancelTransfer ends a transfer. It returns ErrUnknownTransfer if there is no transfer with this id.

@@ -26,6 +26,8 @@ func (c *Control) registerModels(routes *catalog) {
 	routes.add("GET /api/v1/models/{model}/fit", does("Check which nodes could hold a model, before pulling it").gives(200, api.Fit{}), c.handle(c.fit))
 	routes.add("POST /api/v1/models/{model}/download", does("Pull a model").takes(api.Download{}).gives(202, api.Downloading{}).givesAs(200, linesType, api.Progress{}), c.download)
 	routes.add("PUT /api/v1/models/{model}/placement", does("Change a model's placement, or remove one replica").takes(api.Placement{}).gives(200, api.Placed{}), c.handle(c.place))
+	routes.add("POST /api/v1/models/{model}/delete", does("Delete the confirmed replicas of a model on all nodes").
+		takes(api.DeleteEverywhere{}).gives(200, api.DeletedEverywhere{}), c.handle(c.deleteEverywhere))
 	routes.add("DELETE /api/v1/models/{model}", does("Delete a model").gives(204, nil).gives(200, api.Deleted{}), c.handle(func(r *http.Request) (int, any, error) {
 		name, err := modelOf(r)
 		if err != nil {
@@ -155,7 +157,7 @@ func models(v *cluster.View, s *cluster.State) []api.Model {
 			_, loaded := n.LoadedModel(name)
 			m := model(name)
 			m.Replicas = append(m.Replicas, api.Replica{Node: n.Name, Condition: n.Condition, Asleep: n.Asleep, Digest: held.Digest, Weights: held.Weights, Size: held.Size, Loaded: loaded, Damaged: held.Damaged,
-				Runner: held.Runner, Spread: held.Spread, CannotRun: held.CannotRun})
+				Runner: held.Runner, Spread: held.Spread, CannotRun: held.CannotRun, AddedByUser: api.AddedByUser(held)})
 		}
 		for t := range n.Targets() {
 			if t.IsMain() || t.IsReserve() {

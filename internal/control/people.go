@@ -27,6 +27,8 @@ func (c *Control) registerPeople(routes *catalog) {
 	routes.add("POST /api/v1/invitations/accept", does("Exchange an invitation for an API key").takes(api.AcceptRequest{}).gives(201, api.Key{}).gives(200, api.Key{}), c.handle(c.accept))
 	routes.add("GET /api/v1/keys", does("List the API keys").gives(200, api.Keys{}), c.handle(c.keys))
 	routes.add("POST /api/v1/keys", does("Create an API key").takes(api.KeyRequest{}).gives(201, api.Key{}), c.handle(c.createKey))
+	routes.add("POST /api/v1/keys/{id}/rotate",
+		does("Replace an API key with a new one").takes(api.Rotation{}).gives(201, api.Rotated{}), c.handle(c.rotateKey))
 	routes.add("DELETE /api/v1/keys/{id}", does("Revoke an API key").gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
 		return http.StatusNoContent, nil, c.revoke(r, cluster.RevokeKeys{ID: r.PathValue("id")})
 	}))
@@ -90,6 +92,8 @@ func (c *Control) invite(r *http.Request) (int, any, error) {
 	secret := cluster.NewSecret()
 	rights := api.KeyRequest{User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits, Priority: request.Priority}
 	rights.NoReserve = request.NoReserve || cluster.CallerOf(r.Context()).NoReserve
+	rights.NoInherit = request.NoInherit
+	rights, inherited := c.withInheritedRights(rights)
 	rights, restored := c.withRestoredRights(rights)
 	k, err := newKey(rights, cluster.Invitation, cluster.HashSecret(secret))
 	if err != nil {
@@ -102,7 +106,8 @@ func (c *Control) invite(r *http.Request) (int, any, error) {
 	cluster.Note(r.Context(), "invite "+k.User+" as "+string(k.Role))
 	link := at + "/ui/invite#" + secret
 	return http.StatusCreated, api.Invitation{
-		User: k.User, OtherKeys: c.otherKeys(k), Restored: restored, Link: link, QR: qrRows(link), ExpiresAt: k.ExpiresAt.UTC(),
+		User: k.User, OtherKeys: c.otherKeys(k), Restored: restored, Inherited: inherited,
+		Link: link, QR: qrRows(link), ExpiresAt: k.ExpiresAt.UTC(),
 	}, nil
 }
 
@@ -156,20 +161,15 @@ func (c *Control) createKey(r *http.Request) (int, any, error) {
 		hash = cluster.HashSecret(string(public.Marshal()))
 	}
 	request.NoReserve = request.NoReserve || cluster.CallerOf(r.Context()).NoReserve
+	request, inherited := c.withInheritedRights(request)
 	request, restored := c.withRestoredRights(request)
 	k, err := newKey(request, kind, hash)
 	if err != nil {
 		return 0, nil, err
 	}
-	if request.Expires != "" {
-		d, err := cluster.ParseDuration(request.Expires)
-		if err != nil {
-			return 0, nil, badRequest("expires: "+err.Error(), "give a duration such as 90d")
-		}
-		if d <= 0 || d > maxKeyTTL {
-			return 0, nil, badRequest(fmt.Sprintf("expires is %q", request.Expires), "give a duration such as 90d")
-		}
-		k.ExpiresAt = c.deps.Now().Add(d)
+	k.ExpiresAt, err = c.timeAfter("expires", request.Expires)
+	if err != nil {
+		return 0, nil, err
 	}
 	if err := c.apply(r, cluster.Command{CreateKey: &cluster.CreateKey{Key: k}}); err != nil {
 		return 0, nil, err
@@ -178,6 +178,7 @@ func (c *Control) createKey(r *http.Request) (int, any, error) {
 	cluster.Note(r.Context(), "create API key "+k.ID+" for "+k.User+" as "+string(k.Role))
 	key := keyForAPI(k)
 	key.Key, key.OtherKeys, key.Restored = secret, c.otherKeys(k), restored
+	key.Inherited = inherited
 	return http.StatusCreated, key, nil
 }
 

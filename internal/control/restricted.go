@@ -197,6 +197,7 @@ func safeModel(m api.Model) api.Model {
 		return api.Replica{
 			Node: r.Node, Engine: r.Engine, Down: r.Down, Condition: r.Condition, Asleep: r.Asleep, Digest: r.Digest, Weights: r.Weights, Size: r.Size,
 			Loaded: r.Loaded, Damaged: r.Damaged, Spread: safeSpread(r.Spread, r.CannotRun), CannotRun: r.CannotRun,
+			AddedByUser: r.AddedByUser,
 		}
 	}
 	shown.Replicas, shown.InOtherEngines = each(m.Replicas, safe), each(m.InOtherEngines, safe)

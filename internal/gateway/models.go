@@ -186,10 +186,12 @@ func (g *Gateway) delete(x *exchange) {
 		kept, err = g.deps.Models.Delete(x.ctx, req.Model)
 	}
 	switch {
-	case err == nil && len(kept) > 0: // Ollama's clients read only the status
+	case err == nil && len(kept) > 0: // Ollama's clients show a text only if it is an error
 		x.w.Header().Set("X-Ollamamax-Kept", strings.Join(kept, ","))
-		data, _ := json.Marshal(map[string][]string{"kept": kept}) // strings always marshal
-		x.answer(http.StatusOK, jsonType, data)
+		text := "model '" + req.Model + "' was deleted, except on " + strings.Join(kept, ", ") +
+			", where a user added it: delete it there, or with ollamamax rm --everywhere"
+		data, _ := json.Marshal(map[string]any{"error": text, "kept": kept}) // strings always marshal
+		x.answer(http.StatusConflict, jsonType, data)
 	case err == nil:
 		x.answer(http.StatusOK, "", nil)
 	case errors.Is(err, cluster.ErrTheirs):

@@ -48,7 +48,9 @@ func (m *Models) Delete(ctx context.Context, name string) (kept []string, err er
 	case private:
 		return kept, m.discard(ctx, name)
 	case !here && !placed && len(kept) > 0:
-		return nil, cluster.Explained(cluster.ErrTheirs, fmt.Sprintf("model '%s' exists only on %s, where a user added it: delete it there", name, strings.Join(kept, ", ")))
+		return nil, cluster.Explained(cluster.ErrTheirs, fmt.Sprintf(
+			"model '%s' exists only on %s, where a user added it: delete it there, or with ollamamax rm --everywhere",
+			name, strings.Join(kept, ", ")))
 	case !here && !placed && !wanted:
 		return nil, cluster.Explained(cluster.ErrUnknownModel, "no node has "+name)
 	case placed || wanted:

@@ -80,8 +80,8 @@ func (n *Node) openAPI() error {
 
 		ClusterConfig: control.ClusterConfig{Show: n.clusterConfig, Name: settings.Name, Check: config.CheckShared},
 
-		Engines: peoplesEngines{n},
-		Lend:    n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.models.AllTransfers, CancelTransfer: n.cancelTransfer,
+		Engines: peoplesEngines{n}, DeleteEverywhere: n.deleteEverywhere,
+		Lend: n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.models.AllTransfers, CancelTransfer: n.cancelTransfer,
 		InRegistry: n.models.InRegistry, Room: modelRoom{n}, CancelAt: n.cancelAt, Hold: n.holdAt, Selftest: n.newSelftest().Run,
 		History: n.history.Search,
 		Session: n.session, Reachable: n.reachable, Usage: n.ledgers.Usage, Audit: n.ledgers.Audit, Faults: n.faults, Predictions: n.predictions, Lessons: func() []api.Lesson { return heal.Learn(n.View(), n.incidents.Incidents()) }, Plans: n.plan.Described, Approve: n.plan.Approve, CancelPlan: n.plan.Cancel,

@@ -238,6 +238,15 @@ func (n *Node) deleteModel(ctx context.Context, name string) (kept []string, err
 	return kept, n.member.SpreadAfter(ctx, err)
 }
 
+func (n *Node) deleteEverywhere(ctx context.Context, name string, confirmed []api.ConfirmedReplica) (api.DeletedEverywhere, error) {
+	if err := n.member.Check(); err != nil {
+		return api.DeletedEverywhere{}, err
+	}
+	n.wakeVoters(ctx)
+	result, err := n.models.DeleteEverywhere(ctx, name, confirmed)
+	return result, n.member.SpreadAfter(ctx, err)
+}
+
 // evacuate copies models of a node to others.
 func (n *Node) evacuate(ctx context.Context, from cluster.NodeID, held []cluster.Model, progress func([]byte) error) error {
 	if err := n.member.Check(); err != nil {

@@ -144,6 +144,8 @@ func TestRealRequestsAndAnswersFitTheOpenAPISchemas(t *testing.T) {
 		try(201, "POST /api/v1/invitations", "", `{"user":"cy","address":"https://example.org/ai"}`)
 		try(400, "POST /api/v1/tokens", "", `{"uses":"two"}`)
 		try(400, "POST /api/v1/keys", "", `{}`)
+		try(201, "POST /api/v1/keys/{id}/rotate", try(201, "POST /api/v1/keys", "", `{"user":"di"}`).Get("id").Str, `{"grace":"1h"}`)
+		try(409, "POST /api/v1/models/{model}/delete", "a", `{"replicas":[]}`)
 		try(200, "POST /api/v1/invitations/accept", "", `{"invitation":"used","key":"`+key+`"}`)
 		try(200, "POST /api/v1/auth/login", "", "")
 		try(200, "POST /api/v1/auth/refresh", "", "")

@@ -5,7 +5,7 @@ import { may, me, redraw } from './feed.js';
 import { audit } from './audit.js';
 import { button } from './forms.js';
 import { gaps, loaded } from './loaded.js';
-import { changeKey, changePerson, expired, invite, makeKey, noun, removePerson, revokeKey } from './people.js';
+import { changeKey, changePerson, expired, invite, makeKey, noun, removePerson, revokeKey, rotateKey } from './people.js';
 import { programs } from './programs.js';
 import { dailyTokens, restrictions, roles } from './rights.js';
 import { newSecret } from './secret.js';
@@ -132,5 +132,6 @@ function keyRow(k, all, used, several) {
     h('td', { class: 'opt' }, k.kind !== 'invitation' && lastUsed(use, k.created_at)),
     h('td', { class: 'num today' }, several && today(use, dailyTokens(k))),
     h('td', { class: 'acts' }, several && !expired(k) && button('Edit', () => changeKey(k), about),
+      k.kind === 'key' && !expired(k) && button('Rotate…', () => rotateKey(k), about),
       button('Revoke…', () => revokeKey(k, all), about)));
 }

@@ -7,6 +7,7 @@ import { holders, where } from './engines.js';
 import { loaded, lies, takes } from './hardware.js';
 import { cell, coming } from './views.js';
 import { button } from './forms.js';
+import { deleteEverywhere } from './delete-everywhere.js';
 import { addReplica, canAdd, editReplicas, keptNotices, removeReplica, replicateOnce } from './replicas.js';
 
 /**
@@ -32,6 +33,7 @@ export const typed = m => /^\w[\w.:/-]*$/.test(m.name) ? tag(m.name) : 'MODEL';
 export const forget = m => ask({
   title: `Delete ${tag(m.name)}?`, yes: 'Delete model', same: 'ollamamax rm ' + typed(m), danger: true,
   text: [`This deletes the model from ${self().name}, and all replicas that the cluster manages. Replicas that users added on other nodes stay.`,
+    'To delete those too, use Delete everywhere on the page of the model.',
     m.replicas.length === 1 && 'This is the only replica.'],
   run: async () => {
     const kept = (await call('DELETE', path(m.name)))?.kept;
@@ -94,7 +96,8 @@ function loadOrUnload(m) {
 /** @type {(m: Model) => HTMLElement} */
 const actions = m => h('span', { class: 'row end' },
   may('user') && loadOrUnload(m),
-  may('operator') && m.replicas.length > 0 && [button('Replicas…', () => editReplicas(m)), button('Delete…', () => forget(m))]);
+  may('operator') && m.replicas.length > 0 && [button('Replicas…', () => editReplicas(m)), button('Delete…', () => forget(m)),
+    button('Delete everywhere…', () => deleteEverywhere(m))]);
 
 /** The details of the model that was shown last. @type {{name?: string, key?: string, shown?: Shown, problem?: string}} */
 let last = {};

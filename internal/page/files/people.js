@@ -2,7 +2,7 @@
 // What an administrator does with people and keys. Each function opens a dialog.
 import { ask, exact, tell } from './parts.js';
 import { call, home, me, now, signIn } from './feed.js';
-import { choice, field, fillIn } from './forms.js';
+import { choice, field, fillIn, tick } from './forms.js';
 import { reload } from './loaded.js';
 import { changedRights, flags, quoted, rightsFields, usual } from './rights.js';
 import { showOnce } from './secret.js';
@@ -10,7 +10,7 @@ import { showOnce } from './secret.js';
 /**
  * @typedef {import('./rights.js').Key} Key
  * @typedef {{name: string, role: string, keys: number, invited: boolean}} Person
- * @typedef {{user: string, other_keys?: number, restored?: string}} Made
+ * @typedef {{user: string, other_keys?: number, restored?: string, inherited?: string}} Made
  */
 
 /** @type {(k: Key) => boolean} */
@@ -27,7 +27,13 @@ const nameField = (note, value) => field('Name', 'user', { required: true, maxle
 const notes = m => [
   !!m.other_keys && `${m.user} already has an API key. If you meant a different user, revoke this one and choose another name.`,
   !!m.restored && `${m.user} was restored from a backup and gets these permissions: ${m.restored}.`,
+  !!m.inherited && `The key inherits the restrictions of ${m.user}: ${m.inherited}.`,
 ];
+
+const inheritField = () => tick('If the user exists, keep their restrictions in fields left unchanged', 'inherit', true);
+
+/** @type {(values: import('./forms.js').Values) => string} */
+const newKeyFlags = values => flags(changedRights(usual, values)) + (values.inherit ? '' : ' --no-inherit');
 
 /** The address for a link, if this page came through a proxy or by a name. Else the cluster knows a better one. */
 function publicAddress() {
@@ -41,13 +47,13 @@ function publicAddress() {
 /** @type {(name?: string) => void} */
 export const invite = name => fillIn({
   title: 'Invite a user', yes: 'Invite',
-  same: values => `ollamamax invite ${quoted(values.user || 'NAME')}${flags(changedRights(usual, values))}`,
+  same: values => `ollamamax invite ${quoted(values.user || 'NAME')}${newKeyFlags(values)}`,
   text: [name ? 'Fields that you leave unchanged keep their values from the backup.'
     : 'This creates a single-use link that gives the user an API key.'],
-  fields: [nameField('For example, alice.', name), rightsFields(usual)],
+  fields: [nameField('For example, alice.', name), rightsFields(usual, inheritField())],
   run: async values => {
     const made = await call('POST', '/api/v1/invitations',
-      { user: values.user, address: publicAddress(), ...changedRights(usual, values) });
+      { user: values.user, address: publicAddress(), no_inherit: values.inherit ? undefined : true, ...changedRights(usual, values) });
     const text = `Send this link to ${made.user}, or let them scan the QR code. It can be used once, until ${exact(new Date(made.expires_at))}.`;
     showOnce({ title: `Invitation for ${made.user}`, text: [text, 'It will not be shown again.', ...notes(made)],
       secret: made.link, qr: made.qr });
@@ -59,13 +65,13 @@ const lifetimes = [['', 'Never'], ['1d', 'After 1 day'], ['30d', 'After 30 days'
 
 export const makeKey = () => fillIn({
   title: 'Create an API key', yes: 'Create', text: ['The key works on every node, and is shown only once.'],
-  same: values => `ollamamax key create ${quoted(values.user || 'NAME')}${flags(changedRights(usual, values))}`
+  same: values => `ollamamax key create ${quoted(values.user || 'NAME')}${newKeyFlags(values)}`
     + (values.expires && ' --expires ' + values.expires),
   fields: [nameField('The user or app that gets the key, such as open-webui.'),
-    rightsFields(usual, choice('Expires', 'expires', lifetimes))],
+    rightsFields(usual, choice('Expires', 'expires', lifetimes), inheritField())],
   run: async values => {
     const made = await call('POST', '/api/v1/keys',
-      { user: values.user, expires: values.expires, ...changedRights(usual, values) });
+      { user: values.user, expires: values.expires, no_inherit: values.inherit ? undefined : true, ...changedRights(usual, values) });
     showOnce({ title: `API key for ${made.user}`,
       text: ['Copy the key now. It is not stored and will not be shown again.', ...notes(made)], secret: made.key });
   },
@@ -126,3 +132,20 @@ export const revokeKey = (k, all) => revoke({
   text: k.kind === 'invitation' ? 'Its link stops working.' : 'Clients and web UI sessions that use it lose access immediately.',
   path: '/api/v1/keys/' + k.id, same: 'ollamamax key revoke ' + k.id,
 }, all.filter(other => other.id !== k.id));
+
+const graces = [['', 'Immediately'], ['1h', 'After 1 hour'], ['1d', 'After 1 day'], ['7d', 'After 7 days']];
+
+/** Without a grace period, an admin's own session could end before they have copied the new key. @type {(k: Key) => void} */
+export const rotateKey = k => fillIn({
+  title: `Rotate this API key of ${k.user}`, yes: 'Rotate',
+  text: ['This creates a new key with the same permissions and expiry date.',
+    k.user === me.user && 'This is your own key. To end it immediately, sign in with the new key and revoke this one.'],
+  same: values => `ollamamax key rotate ${k.id}` + (values.grace && ' --grace ' + values.grace),
+  fields: [choice('The old key stops working', 'grace', k.user === me.user ? graces.slice(1) : graces)],
+  run: async values => {
+    const { key, old_expires_at: until, warning } = await call('POST', `/api/v1/keys/${k.id}/rotate`, { grace: values.grace });
+    const old = until ? `The old key works until ${exact(new Date(until))}.` : 'The old key is revoked.';
+    showOnce({ title: `New API key for ${k.user}`, secret: key.key,
+      text: ['Copy the key now. It is not stored and will not be shown again.', warning || old] });
+  },
+});

@@ -1,0 +1,54 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/connect"
+)
+
+// savedClient returns a client of the cluster that connect has saved in a directory.
+func (f *clientFlags) savedClient(ctx context.Context, dir string) (*api.Client, error) {
+	if f.cmd != nil && meansThisNode(f.cmd) {
+		return nil, errors.New("this machine only connects to a cluster, and is not one of its nodes: " +
+			"run this command on a node, or name one with --api and --token")
+	}
+	entry, err := connect.FindSavedEntry(ctx, networkOf(ctx), dir)
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, errors.New("you cannot read the API key that connect has saved: " +
+			"run this with sudo (on Windows: as administrator), or use --api and --token")
+	}
+	if err != nil {
+		return nil, err
+	}
+	f.saved, f.api, f.remote = entry, entry.URL, true
+	f.token = pastedKey(cmp.Or(f.token, os.Getenv("OLLAMAMAX_TOKEN"), entry.Key))
+	return f.clientOfSaved(), nil
+}
+
+func (f *clientFlags) clientOfSaved() *api.Client {
+	c := api.NewClientThrough(f.saved, f.saved.URL, f.token, clientTimeout)
+	if f.json {
+		return c.Exact()
+	}
+	return c
+}
+
+// meansThisNode reports whether a command is about the node on this machine. It must not act on whichever node responds first.
+func meansThisNode(cmd *cobra.Command) bool {
+	_, path, _ := strings.Cut(cmd.CommandPath(), " ")
+	switch path {
+	case "join", "leave", "lend", "engine add", "engine remove", "config reload", "report":
+		return true
+	case "drain", "undrain", "reserve":
+		return cmd.Flags().NArg() == 0
+	}
+	return false
+}

@@ -1,0 +1,59 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/connect"
+)
+
+func TestCommandsSendTheSavedKeyOnlyToTheSavedCluster(t *testing.T) {
+	needsNoService(t)
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("USERPROFILE", t.TempDir())
+	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Authorization") != "" {
+			t.Errorf("another server got the key at %s", r.URL)
+		}
+		fmt.Fprint(w, `{"node_id":"other"}`)
+	}))
+	defer other.Close()
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path == "/api/v1/users":
+			http.Redirect(w, r, other.URL, http.StatusFound)
+		case r.URL.Path == "/api/v1/health", r.Header.Get("Authorization") == "Bearer omx_saved":
+			fmt.Fprint(w, `{"node_id":"a"}`)
+		default:
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	}))
+	defer node.Close()
+	for _, row := range []struct{ saved, line, fails string }{
+		{node.URL, "models", ""},
+		{node.URL, "models --api " + other.URL, ""},
+		{node.URL, "models --token omx_mine", "401"},
+		{node.URL, "user list", "redirect"},
+		{node.URL, "leave", "only connects"},
+		{node.URL, "drain", "only connects"},
+		{node.URL, "engine rm x", "only connects"},
+		{other.URL, "models", "no node of the cluster"},
+	} {
+		dir, text := defaultConnectDir(), fmt.Appendf(nil, `{"url":%q,"key":"omx_saved","nodes":[{"id":"a"}]}`, row.saved)
+		if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, connect.File), text, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		var said strings.Builder
+		status := run(t.Context(), strings.Fields(row.line), io.Discard, &said)
+		if (status == 0) != (row.fails == "") || !strings.Contains(said.String(), row.fails) {
+			t.Errorf("%s: status %d, %q; want %q", row.line, status, said.String(), row.fails)
+		}
+	}
+}

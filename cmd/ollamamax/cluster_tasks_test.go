@@ -1,0 +1,42 @@
+package main
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+)
+
+func TestRmEverywhereDeletesOnlyWhatWasConfirmed(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(3, clustertest.Only("b", clustertest.Models("m", "other")), clustertest.Only("c", clustertest.Models()))
+		a, entry := nodes[0], nodes[2]
+		command(t, entry, "rm m --everywhere", 1, "a user's own copy", "nothing was deleted")
+		digest := regexp.MustCompile(`"digest":"[^"]+"`).FindString(entry.Ask("GET", "/api/v1/models/m", "").Body)
+		for _, onB := range []string{``, `,{"node":"b","digest":"old","added_by_user":true}`, `,{"node":"b",` + digest + `}`} {
+			r := entry.Ask("POST", "/api/v1/models/m/delete", `{"replicas":[{"node":"a","added_by_user":true,`+digest+`}`+onB+`]}`)
+			if r.Status != 409 || !strings.Contains(r.Body, "on b is new") || heldBy(entry, "m") != "a b" {
+				t.Fatalf("with %q: %v, held by %q", onB, r, heldBy(entry, "m"))
+			}
+		}
+		command(t, a, "rm m --everywhere --yes", 0, "removed m:latest from a, b")
+		if heldBy(a, "m") != "" || heldBy(a, "other") != "b" {
+			t.Errorf("m is on %q, other on %q", heldBy(a, "m"), heldBy(a, "other"))
+		}
+		command(t, a, "rm m --everywhere --yes", 1, "no node has")
+	})
+}
+
+func TestAnAdminRotatesTheirOwnKey(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		n := c.Start(2)[1]
+		keyIn := regexp.MustCompile(`omx_\w+`).FindString
+		first := keyIn(command(t, n, "key create ann --role admin --limit 5/d", 0))
+		second := keyIn(command(t, n, "key rotate ann --token "+first, 0, "is revoked."))
+		command(t, n, "key list --token "+first, 1)
+		third := keyIn(command(t, n, "key rotate ann --grace 1h --token "+second, 0, "works until"))
+		command(t, n, "key list --token "+second, 0)
+		command(t, n, "key create ann --token "+third, 0, "role user, limit 5/d")
+	})
+}

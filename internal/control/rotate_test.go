@@ -1,0 +1,55 @@
+package control
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestANewKeyInheritsRestrictionsButNoPrivileges(t *testing.T) {
+	const narrow = `{"role":"viewer","models":["a"],"limits":["2/d"],"priority":"low","no_reserve":true}`
+	for _, row := range []struct{ user, flags, want string }{
+		{narrow, ``, `["viewer",["a"],["2/d"],"low",true]`},
+		{narrow, `,"role":"user","limits":["9/m"],"priority":"normal"`, `["user",["a"],["9/m"],true]`},
+		{narrow, `,"no_inherit":true`, `["user",[],[]]`},
+		{`{"role":"admin","priority":"high"}`, ``, `["user",[],[]]`},
+	} {
+		for route, more := range map[string]string{"keys": "", "invitations": `,"address":"https://example.org"`} {
+			k := newKeyring(t, cluster.StateFormat)
+			k.ask(t, cluster.Caller{}, "PATCH /api/v1/users/bob", row.user)
+			k.ask(t, cluster.Caller{}, "POST /api/v1/"+route, `{"user":"Bob"`+row.flags+more+`}`)
+			_, list := k.ask(t, cluster.Caller{}, "GET /api/v1/keys", "")
+			if got := gjson.Get(list, "keys.4.[role,models,limits,priority,no_reserve]").Raw; got != row.want {
+				t.Errorf("%s, %+v: got %s", route, row, got)
+			}
+		}
+	}
+}
+
+func TestRotationKeepsTheRightsAndNeverExtendsTheOldKey(t *testing.T) {
+	k := newKeyring(t, cluster.StateFormat)
+	rotate := func(id, body string) (int, string) {
+		return k.ask(t, cluster.Caller{}, "POST /api/v1/keys/"+id+"/rotate", body)
+	}
+	k.ask(t, cluster.Caller{}, "PATCH /api/v1/users/bob", `{"role":"operator","limits":["2/d"]}`)
+	before := k.state
+	for id, body := range map[string]string{
+		idOf("llama"): "", idOf("invited"): "", idOf("expired"): "", "omx_secret": "", idOf("bob"): `{"grace":"soon"}`,
+	} {
+		status, text := rotate(id, body)
+		if status/100 != 4 || k.state != before || strings.Contains(text, "omx_secret") {
+			t.Errorf("%s: %d %s", id, status, text)
+		}
+	}
+	for _, grace := range []string{"1h", "1d"} {
+		_, text := rotate(idOf("bob"), `{"grace":"`+grace+`"}`)
+		made, old := k.state.Keys[idOf(gjson.Get(text, "key.key").Str)], k.state.Keys[idOf("bob")]
+		if made.Role != cluster.Operator || len(made.Limits) != 1 || !old.ExpiresAt.Equal(noon.Add(time.Hour)) {
+			t.Errorf("grace %s: %s, old key %+v", grace, text, old)
+		}
+	}
+}
