@@ -45,9 +45,9 @@ func (f *clientFlags) clientOfSaved() *api.Client {
 func meansThisNode(cmd *cobra.Command) bool {
 	_, path, _ := strings.Cut(cmd.CommandPath(), " ")
 	switch path {
-	case "join", "leave", "lend", "engine add", "engine remove", "config reload", "report":
+	case "leave", "engine add", "engine remove", "config reload", "report":
 		return true
-	case "drain", "undrain", "reserve":
+	case "drain":
 		return cmd.Flags().NArg() == 0
 	}
 	return false

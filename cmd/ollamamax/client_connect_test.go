@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -42,7 +41,7 @@ func TestCommandsSendTheSavedKeyOnlyToTheSavedCluster(t *testing.T) {
 		{node.URL, "models --token omx_mine", "401"},
 		{node.URL, "user list", "redirect"},
 		{node.URL, "leave", "only connects"},
-		{node.URL, "drain", "only connects"},
+		{node.URL, "drain --for 1h", "only connects"},
 		{node.URL, "engine rm x", "only connects"},
 		{other.URL, "models", "no node of the cluster"},
 	} {
@@ -50,10 +49,12 @@ func TestCommandsSendTheSavedKeyOnlyToTheSavedCluster(t *testing.T) {
 		if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, connect.File), text, 0o600)); err != nil {
 			t.Fatal(err)
 		}
-		var said strings.Builder
-		status := run(t.Context(), strings.Fields(row.line), io.Discard, &said)
-		if (status == 0) != (row.fails == "") || !strings.Contains(said.String(), row.fails) {
-			t.Errorf("%s: status %d, %q; want %q", row.line, status, said.String(), row.fails)
+		program := root()
+		program.SetArgs(strings.Fields(row.line))
+		program.SetOut(new(strings.Builder))
+		err := program.ExecuteContext(t.Context())
+		if (err == nil) != (row.fails == "") || !strings.Contains(fmt.Sprint(err), row.fails) {
+			t.Errorf("%s: %v, want %q", row.line, err, row.fails)
 		}
 	}
 }
