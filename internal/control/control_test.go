@@ -148,13 +148,14 @@ func TestModelsListsWantedAndExistingReplicas(t *testing.T) {
 		Name: "m:latest", Conflict: true,
 		Wanted: &api.Wanted{Digest: digest, Replicas: 2, Nodes: []string{"alpha", "beta", "id-gone"}, Labels: map[string]string{"gpu": "yes"}, Pin: true, Version: 7},
 		Replicas: []api.Replica{
-			{Node: "alpha", Condition: cluster.Alive, Digest: digest, Size: 5, Loaded: true}, {Node: "beta", Condition: cluster.Dead, Digest: other, Size: 6},
+			{Node: "alpha", AddedByUser: true, Condition: cluster.Alive, Digest: digest, Size: 5, Loaded: true},
+			{Node: "beta", AddedByUser: true, Condition: cluster.Dead, Digest: other, Size: 6},
 		},
 	}
 	want := api.Models{Models: []api.Model{
 		m,
-		{Name: "remade:latest", Replicas: []api.Replica{{Node: "alpha", Condition: cluster.Alive, Digest: other, Damaged: true}}},
-		{Name: "stray:latest", Replicas: []api.Replica{{Node: "beta", Condition: cluster.Dead, Digest: digest}}},
+		{Name: "remade:latest", Replicas: []api.Replica{{Node: "alpha", AddedByUser: true, Condition: cluster.Alive, Digest: other, Damaged: true}}},
+		{Name: "stray:latest", Replicas: []api.Replica{{Node: "beta", AddedByUser: true, Condition: cluster.Dead, Digest: digest}}},
 		{Name: "user/new:q4", Wanted: &api.Wanted{Digest: other, Replicas: cluster.EveryNode, Nodes: []string{}, Labels: map[string]string{}, Preload: true, Version: 8}, Replicas: []api.Replica{}},
 	}}
 	if diff := cmp.Diff(want, got); diff != "" {
