@@ -169,8 +169,10 @@ func TestTheRegistryIsAskedForAModelOnce(t *testing.T) {
 	if out, err := runOllama(t, c[1], "pull", "nowhere:v1"); err == nil || !strings.Contains(out, "file does not exist") {
 		t.Errorf("%v: %s", err, out)
 	}
-	for _, m := range c { // somebody pulled it on each
-		if out, err := runOllama(t, m, "rm", "far:v1"); err != nil {
+	for i, m := range c { // somebody pulled it on each, so it remains until the last one deletes it
+		out, err := runOllama(t, m, "rm", "far:v1")
+		remains := i < len(c)-1
+		if (err != nil) != remains || strings.Contains(out, "was deleted, except on") != remains {
 			t.Errorf("%v: %s", err, out)
 		}
 	}
