@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -48,7 +49,15 @@ func benchGateway(b *testing.B, answer string, contentType string, record func(a
 	if err != nil {
 		b.Fatal(err)
 	}
+	var asked atomic.Int64
 	engine := transport(func(r *http.Request) (*http.Response, error) {
+		if r.URL.Path == "/api/ps" {
+			if asked.Add(1) == 1000 {
+				b.Error("the gateway keeps asking for the context window, which distorts the result")
+			}
+			const loaded = `{"models":[{"name":"m","model":"m","digest":"1","context_length":4096,"expires_at":"2100-01-01T00:00:00Z"}]}`
+			return &http.Response{StatusCode: 200, ContentLength: -1, Body: io.NopCloser(strings.NewReader(loaded))}, nil
+		}
 		_, _ = io.Copy(io.Discard, r.Body)
 		return &http.Response{StatusCode: 200, Header: http.Header{"Content-Type": {contentType}}, ContentLength: -1, Body: io.NopCloser(strings.NewReader(answer))}, nil
 	})
