@@ -13,7 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/input"
 )
 
-// The limits of a recorded metric. docs/reference/limits.md lists them. The number of rows has no limit.
+// The limits of a recorded metric. The number of rows has no limit.
 const (
 	maxRow        = 64 << 10 // bytes
 	maxTitleLines = 20       // above the header

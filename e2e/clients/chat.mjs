@@ -266,7 +266,7 @@ async function pictures() {
   assert.equal((await exchange('And now?', 'I see nothing.'))[0].images, undefined)
 }
 
-// Those of docs/reference/limits.md that no other step reaches.
+// The chat's limits that no other step reaches.
 async function limits() {
   await question.evaluate((field) => { field.value = 'q'.repeat(200_001); field.form.requestSubmit(); field.value = '' })
   await see('A message can have at most 200,000 characters')

@@ -39,6 +39,7 @@ type Engine struct {
 	Why       string          `json:"why,omitempty"` // why the engine is not ready, for a person
 	Cause     Cause           `json:"cause,omitempty"`
 	// Product is the name of the program, such as "vLLM", if the Kind is openai and the node has recognized it. It is for people.
+	// Newer engines get no Kind of their own, because 0.2.0 knows only three.
 	Product string `json:"product,omitempty"`
 	// Routes are the routes for a model that the engine has. An Ollama has only those of ModelRoutes here that are Extra.
 	Routes []string `json:"routes,omitempty"`

@@ -14,7 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/input"
 )
 
-// The limits of a configuration file. docs/reference/limits.md lists them.
+// The limits of a configuration file.
 const (
 	maxFile     = 1 << 20 // bytes, also with variables and aliases replaced
 	maxMarks    = 20_000  // line breaks and punctuation marks of YAML; also the values, with aliases replaced

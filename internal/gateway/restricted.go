@@ -131,7 +131,7 @@ func (g *Gateway) restrictChange(c cluster.Caller, req *request, object rawjson.
 	return nil
 }
 
-// mayPull refuses a registry that the key does not name.
+// mayPull refuses a registry that the key does not name. It could serve a manifest that points to another model's files.
 func mayPull(c cluster.Caller, model string) error {
 	if registry := c.ClosedRegistry(model); registry != "" {
 		return refuse(http.StatusForbidden, fmt.Sprintf("this API key is restricted to certain models, and cannot pull from %[1]s: "+

@@ -11,6 +11,24 @@ import (
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
 )
 
+// The gateway changes a body only in these cases, here and in other files:
+//
+//   - A request that would not be reproducible gets a seed, unless the model has its own or a seed slows its engine down.
+//   - A request is translated for an engine that lacks the client's route, or would ignore or refuse a part of it there.
+//   - A chat completion for OpenAI or Groq gets their name for the token limit, and loses the thinking of earlier messages.
+//   - A request to a fallback provider loses a keep_alive of 0. For its quota, a stream asks for usage, and the request may
+//     get an output limit and a smaller thinking budget.
+//   - A request of a --no-fallback key loses Ollama's built-in web search tool.
+//   - A long non-streaming request is sent as a stream, which is then aggregated into the body that the engine would have sent.
+//   - A request for a split model loses the options that would reload it, such as num_ctx.
+//   - An alias is replaced by its model's name. An engine other than Ollama gets its own name for the model.
+//   - If the API key is restricted to some models, the request loses the fields that are not known to be safe.
+//   - A prompt that may be too long is first sent with truncate: false, so that Ollama refuses it instead of truncating it.
+//   - A request gets the num_ctx of a larger context window. On /v1 it names a manifest with that window, or is converted.
+//   - A conversation that no window holds loses its oldest messages.
+//   - A large batch of embeddings is divided among the nodes.
+//   - Text after the body's JSON is dropped.
+
 // prepareBody changes a body so that the answer can survive its node. A request that may have to be repeated gets a seed.
 // A request for a long answer in one body becomes a request for a stream, which the gateway folds into that body.
 func (g *Gateway) prepareBody(x *exchange, d *draft) {
