@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"strings"
@@ -14,11 +15,15 @@ import (
 	"github.com/ollamamax/ollamamax/internal/connect"
 )
 
+var errOnlyConnects = errors.New("this machine only connects to a cluster, and is not one of its nodes")
+
 // savedClient returns a client of the cluster that connect has saved in a directory.
 func (f *clientFlags) savedClient(ctx context.Context, dir string) (*api.Client, error) {
 	if f.cmd != nil && meansThisNode(f.cmd) {
-		return nil, errors.New("this machine only connects to a cluster, and is not one of its nodes: " +
-			"run this command on a node, or name one with --api and --token")
+		return nil, fmt.Errorf("%w: run this command on a node, or name one with --api and --token", errOnlyConnects)
+	}
+	if f.cmd != nil && deletesOwnCopy(f.cmd) {
+		return nil, fmt.Errorf("%w: add --everywhere to delete the model on all nodes, or name one with --api and --token", errOnlyConnects)
 	}
 	entry, err := connect.FindSavedEntry(ctx, networkOf(ctx), dir)
 	if errors.Is(err, fs.ErrPermission) {
@@ -51,4 +56,10 @@ func meansThisNode(cmd *cobra.Command) bool {
 		return cmd.Flags().NArg() == 0
 	}
 	return false
+}
+
+// deletesOwnCopy reports whether a command is rm without --everywhere, which deletes the entry node's own copy without a confirmation.
+func deletesOwnCopy(cmd *cobra.Command) bool {
+	everywhere, err := cmd.Flags().GetBool("everywhere")
+	return err == nil && !everywhere
 }

@@ -43,6 +43,9 @@ func TestCommandsSendTheSavedKeyOnlyToTheSavedCluster(t *testing.T) {
 		{node.URL, "leave", "only connects"},
 		{node.URL, "drain --for 1h", "only connects"},
 		{node.URL, "engine rm x", "only connects"},
+		{node.URL, "rm m", "--everywhere"},
+		{node.URL, "rm m --everywhere --yes", ""},
+		{other.URL, "doctor", "no node of the cluster"},
 		{other.URL, "models", "no node of the cluster"},
 	} {
 		dir, text := defaultConnectDir(), fmt.Appendf(nil, `{"url":%q,"key":"omx_saved","nodes":[{"id":"a"}]}`, row.saved)
@@ -51,9 +54,10 @@ func TestCommandsSendTheSavedKeyOnlyToTheSavedCluster(t *testing.T) {
 		}
 		program := root()
 		program.SetArgs(strings.Fields(row.line))
-		program.SetOut(new(strings.Builder))
+		out := new(strings.Builder)
+		program.SetOut(out)
 		err := program.ExecuteContext(t.Context())
-		if (err == nil) != (row.fails == "") || !strings.Contains(fmt.Sprint(err), row.fails) {
+		if (err == nil) != (row.fails == "") || !strings.Contains(fmt.Sprint(err, out), row.fails) {
 			t.Errorf("%s: %v, want %q", row.line, err, row.fails)
 		}
 	}

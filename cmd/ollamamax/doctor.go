@@ -87,7 +87,10 @@ func withFurtherChecks(ctx context.Context, f *clientFlags, c *api.Client, statu
 func diagnoseStopped(asking error) []doctor.Finding {
 	finding := examineStopped(asking).Diagnose()
 	if _, only := onlyConnects(); only {
-		finding.What = "this machine only connects to a cluster, and is not one of its nodes"
+		finding.What = errOnlyConnects.Error()
+		if !errors.Is(asking, errOnlyConnects) {
+			finding.What += "; " + asking.Error()
+		}
 		finding.Remedy = "Run this command on a node, or name one with --api and --token"
 	}
 	if note := readOllamaHost().notAsked(); note != "" {
