@@ -48,7 +48,10 @@ func (c *Control) rotateKey(r *http.Request) (int, any, error) {
 	rotated.Key.Key = secret
 
 	err = c.retire(r.Context(), old, graceEnd)
+	_, listed := c.deps.State().Keys[k.ID]
 	switch {
+	case err == nil && !listed && !graceEnd.IsZero(): // another admin has removed the user, and retire has brought the old key back
+		return 0, nil, cmp.Or(c.retire(r.Context(), old, time.Time{}), cluster.ErrKeyUnknown)
 	case errors.Is(err, cluster.ErrKeyUnknown): // another admin has revoked or rotated it meanwhile
 		return 0, nil, errors.Join(err, c.retire(r.Context(), k, time.Time{}))
 	case err != nil: // the old key may be gone, so the caller must get the new one
