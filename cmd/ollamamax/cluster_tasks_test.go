@@ -40,3 +40,15 @@ func TestAnAdminRotatesTheirOwnKey(t *testing.T) {
 		command(t, n, "key create ann --token "+third, 0, "role user, limit 5/d")
 	})
 }
+
+func TestARestoreKeepsASettingThatIsSpelledDifferentlyNow(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		n := c.Start(1)[0]
+		command(t, n, "config set context.models.m 8k", 0)
+		backup := n.Ask("POST", "/api/v1/backup", "")
+		command(t, n, "config unset context.models.m", 0)
+		command(t, n, "config set context.models.m:latest 16k", 0)
+		wantStatus(t, n.Ask("POST", "/api/v1/restore", backup.Body), 200, "has another value now")
+		command(t, n, "config get context.models", 0, "16k")
+	})
+}

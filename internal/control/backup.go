@@ -71,6 +71,7 @@ func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 		return told, err
 	}
 	view := c.deps.View()
+	c.respellSettings(state, b.Settings)
 	change, told := backup.Plan(b, state, view, c.inRegistry(r.Context(), backup.Lost(b, state, view)))
 	if shown != nil && shown[0] != told.Plan {
 		return told, cluster.Explained(cluster.ErrChanged, "the cluster has changed since the plan was shown")

@@ -90,6 +90,16 @@ func (c *Control) configure(r *http.Request, change cluster.Configure) (err erro
 	return c.apply(r, cluster.Command{Configure: &change})
 }
 
+// respellSettings gives a backup's settings the names that the cluster has for them, because a model has several spellings.
+func (c *Control) respellSettings(state *cluster.State, settings cluster.Settings) {
+	for i, s := range settings {
+		name, err := c.deps.ClusterConfig.Name(state.Settings, s)
+		if err == nil { // checkRestoredSettings reports the others
+			settings[i].Name = name
+		}
+	}
+}
+
 // checkRestoredSettings returns an error if the cluster cannot take the settings of a backup.
 func (c *Control) checkRestoredSettings(state *cluster.State, change cluster.Restore) error {
 	if len(change.Settings) == 0 {
