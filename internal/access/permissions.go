@@ -182,6 +182,7 @@ var forRestrictedKeys = withModelRoutes(true, map[string]bool{
 	"GET /api/v1/transfers":                true,
 	"GET /api/v1/transfers/{id}":           true,
 	"GET /api/v1/requests":                 true,
+	"GET /api/v1/history":                  true,
 	"GET /api/v1/faults":                   true,
 	"GET /api/v1/faults/{id}":              true,
 	"GET /api/v1/usage":                    true,

@@ -57,6 +57,10 @@ func shownTo(who cluster.Caller, v any) (any, bool) {
 		return api.Deleted{Kept: v.Kept}, true
 	case api.Requests:
 		return api.Requests{Requests: requestsFor(who, v.Requests), Missing: v.Missing}, true
+	case api.History: // the search has summed only the caller's models
+		entries := allowed(who, v.Entries, func(e api.HistoryEntry) string { return e.Model })
+		entries = each(entries, safeHistoryEntry)
+		return api.History{Since: v.Since, Until: v.Until, Total: v.Total, Entries: entries, Points: v.Points, Gaps: v.Gaps}, true
 	case api.Transfers:
 		return api.Transfers{Transfers: transfersFor(who, v.Transfers), Missing: v.Missing}, true
 	case api.Transfer:
@@ -270,6 +274,14 @@ func safeFault(who cluster.Caller, f cluster.Incident) cluster.Incident {
 		Cause: "hidden from API keys that are restricted to some models", Cluster: "Repairs are hidden from API keys that are restricted to some models",
 		Person: "Tell an admin of this cluster",
 		Since:  f.Since, Noticed: f.Noticed, Ended: f.Ended, Timeline: []cluster.IncidentEvent{},
+	}
+}
+
+func safeHistoryEntry(e api.HistoryEntry) api.HistoryEntry {
+	return api.HistoryEntry{
+		At: e.At, User: e.User, Client: e.Client, Model: e.Model, Node: e.Node, Result: e.Result, Status: e.Status,
+		PromptTokens: e.PromptTokens, OutputTokens: e.OutputTokens, Context: e.Context, Loads: e.Loads, QueueMS: e.QueueMS,
+		LoadMS: e.LoadMS, PromptMS: e.PromptMS, GenerateMS: e.GenerateMS, FirstTokenMS: e.FirstTokenMS, TotalMS: e.TotalMS,
 	}
 }
 

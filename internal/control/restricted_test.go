@@ -27,6 +27,7 @@ var ann = cluster.Caller{User: "ann", Key: "k", Role: cluster.Administrator, Mod
 // harmless has the fields that cannot name another model than that of their own record.
 var harmless = strings.Fields(`
 	Node.PresenceFrom
+	HistoryEntry.User HistoryEntry.Client HistoryEntry.Node HistoryEntry.Result
 	Node.ID Node.Name Node.Version Node.APIAddr Node.Labels Node.P2PAddrs Node.Role Node.Condition Node.State Node.Why Node.Cause Machine.GPUs
 	Request.Engine Candidate.Engine Engine.Name Replica.Engine Engine.Kind Engine.Product Engine.Version Engine.Condition Engine.Cause Lends.Version Model.Digest Model.Weights Loaded.Digest
 	Request.FailedNode Node.APIFingerprint
@@ -37,7 +38,8 @@ var harmless = strings.Fields(`
 	Candidate.Prefill Candidate.Write Candidate.Network Candidate.Link Learned.Load Learned.Gap`)
 
 // namesModel has the fields that say which model a record is about.
-var namesModel = strings.Fields(`Model.Name Loaded.Name Demand.Name Request.Model Transfer.Model Incident.Models Usage.Model Explanation.Model Fit.Model`)
+var namesModel = strings.Fields(`Model.Name Loaded.Name Demand.Name Request.Model Transfer.Model Incident.Models Usage.Model Explanation.Model Fit.Model
+	HistoryEntry.Model`)
 
 // filled returns a record about a model. Every text that is not known to be harmless names the hidden model, also in fields that are added later.
 func filled[T any](model string) (record T) {
@@ -203,7 +205,7 @@ func TestNoRouteShowsOtherModels(t *testing.T) {
 			}
 		}
 	}
-	for _, path := range strings.Fields("nodes nodes/x cluster/status models requests transfers faults usage") {
+	for _, path := range strings.Fields("nodes nodes/x cluster/status models requests transfers faults usage history") {
 		if status, text := n.ask(ann, "GET /api/v1/"+path, ""); status != 200 || !strings.Contains(text, "llama3") {
 			t.Errorf("%s lacks her own model: %d %s", path, status, text)
 		}

@@ -71,7 +71,7 @@ func (g *Gateway) copy(x *exchange, req *request, a *attempt) {
 	var counts *dialect.UsageFinder // if readUsage has found none
 	if o := a.outcome; req.Infers && req.origin != fromPeer && a.resp.StatusCode == http.StatusOK {
 		x.spent.set(o.PromptTokens, o.OutputTokens)
-		x.phases = a.phases()
+		x.phases = a.phases(req)
 		if o.OutputTokens <= 0 {
 			counts = new(dialect.UsageFinder)
 		}

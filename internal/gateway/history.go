@@ -16,14 +16,19 @@ const minLoadMS = 500
 // phases are the times of the engine that finished a response. A zero was not reported.
 type phases struct {
 	load, prompt, generate time.Duration
-	context                int // the window that the engine used
+	context                int              // the window that the engine used
+	first                  time.Duration    // from the arrival to the first token, which may come after the headers
+	request                *cluster.Request // with the model behind an alias
 }
 
-func (a *attempt) phases() phases {
+func (a *attempt) phases(req *request) phases {
 	if a == nil {
 		return phases{}
 	}
-	p := phases{a.outcome.Load, a.outcome.Prefill, a.outcome.Eval, a.context}
+	p := phases{load: a.outcome.Load, prompt: a.outcome.Prefill, generate: a.outcome.Eval, context: a.context, request: &req.Request}
+	if a.outcome.First > 0 {
+		p.first = a.sent.Add(a.outcome.First).Sub(a.x.began)
+	}
 	if a.done != nil || a.outcome.Total <= 0 { // otherwise endLease has added it
 		p.load += a.loading
 	}
@@ -52,12 +57,14 @@ func (g *Gateway) record(x *exchange, took time.Duration) {
 		return
 	}
 	p, spent := x.phases, x.believable(x.spent.total(took))
-	queue, first := time.Duration(x.progress.waited.Load()), time.Duration(x.progress.first.Load())
+	queue, first := time.Duration(x.progress.waited.Load()), cmp.Or(time.Duration(x.progress.first.Load()), p.first)
 	switch {
 	case p.generate > 0:
-		first = cmp.Or(first, took-p.generate)
+		first = min(cmp.Or(first, took), took-p.generate) // without a stream, the first token arrives with the last
 	case first > 0 && x.progress.pieces.Load() > 0: // a stream without the engine's times
 		p.prompt, p.generate = first-queue-p.load, took-first
+	case spent.OutputTokens == 0: // such as embeddings
+		p.prompt = cmp.Or(p.prompt, first-queue-p.load)
 	}
 	ms := func(d time.Duration) int64 { return min(max(d, 0), took).Milliseconds() } // an engine may report nonsense
 	client, _, _ := net.SplitHostPort(x.r.RemoteAddr)
@@ -70,10 +77,14 @@ func (g *Gateway) record(x *exchange, took time.Duration) {
 	}
 	if at := x.progress.target.Load(); at != nil {
 		e.Node = at.Node.Name
+		if e.Context == 0 && p.request != nil { // an engine lists the window only after it has loaded the model
+			e.Context = int64(g.contextOn(*at, p.request))
+		}
 	}
 	why := x.progress.why.Load()
-	unreported := p.load == 0 && why != nil && !why.Loaded && x.progress.leftFor() == "" // as on Ollama's /v1 routes
-	if e.LoadMS >= minLoadMS || unreported && e.PromptMS >= minLoadMS {
+	cold := why != nil && !why.Loaded && x.progress.leftFor() == "" && !cluster.CloudModel(e.Model)
+	unreported := cold && p.load == 0 // as on Ollama's /v1 routes
+	if e.LoadMS >= minLoadMS || unreported && ms(first-queue) >= minLoadMS {
 		e.Loads = 1
 	}
 	g.deps.Record(e)

@@ -1,42 +1,83 @@
 package gateway
 
 import (
-	"fmt"
-	"log/slog"
+	"context"
+	"io"
 	"net/http"
-	"path/filepath"
-	"slices"
 	"strings"
-	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/history"
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// BenchmarkHistoryCost alternates between a gateway without a history and one with it, so that both meet the same load of the machine.
-func BenchmarkHistoryCost(b *testing.B) {
-	store := history.New(history.Default(), history.Deps{Log: slog.Default(), File: filepath.Join(b.TempDir(), "history.db"),
-		FindDamage: func(string) error { return nil }})
-	var saving sync.WaitGroup
-	saving.Go(func() { store.Run(b.Context()) })
-	b.Cleanup(saving.Wait)
-	gateways := []http.Handler{benchGateway(b, benchLast, "application/json", nil), benchGateway(b, benchLast, "application/json", store.Add)}
-	body := fmt.Sprintf(`{"model":"m","prompt":%q,"stream":false,"options":{"num_predict":16}}`, benchPrompt)
-	var took [2][]time.Duration
-	for b.Loop() {
-		for i, gateway := range gateways {
-			r, _ := http.NewRequestWithContext(b.Context(), "POST", "/api/generate", strings.NewReader(body))
-			r.RemoteAddr = "127.0.0.1:1234"
-			w, began := discard{header: http.Header{}}, time.Now()
-			gateway.ServeHTTP(&w, r)
-			took[i] = append(took[i], time.Since(began))
-			if w.status != http.StatusOK {
-				b.Fatal(w.status)
-			}
-		}
+// queuedASecond grants a lease after a second.
+type queuedASecond struct{ inOrder }
+
+func (q queuedASecond) Acquire(ctx context.Context, c *cluster.Claim, tried []cluster.EngineID) (*cluster.Lease, error) {
+	<-time.After(time.Second)
+	return q.inOrder.Acquire(ctx, c, tried)
+}
+
+// partEachSecond is a body whose parts take a second each.
+type partEachSecond []string
+
+func (p *partEachSecond) Read(b []byte) (int, error) {
+	if len(*p) == 0 {
+		return 0, io.EOF
 	}
-	median := func(list []time.Duration) float64 { slices.Sort(list); return float64(list[len(list)/2]) }
-	b.ReportMetric(median(took[0]), "ns-without")
-	b.ReportMetric(100*(1-median(took[0])/median(took[1])), "%-of-throughput")
+	<-time.After(time.Second)
+	n := copy(b, (*p)[0])
+	*p = (*p)[1:]
+	return n, nil
+}
+
+func TestTheHistoryHasThePhasesAndWindowOfAModelsFirstRequest(t *testing.T) {
+	type times struct{ load, prompt, generate, first, loads int64 }
+	const last = `{"response":"","done":true,"total_duration":1000000000,"load_duration":600000000,` +
+		`"prompt_eval_count":3,"prompt_eval_duration":100000000,"eval_count":2,"eval_duration":300000000}` + "\n"
+	const chat = `"max_tokens":9,"messages":[{"role":"user","content":"x"}]`
+	event := func(kind, rest string) string {
+		return "event: " + kind + "\ndata: {\"type\":\"" + kind + `"` + rest + "}\n\n"
+	}
+	for _, tc := range []struct {
+		path, fields, contentType string
+		parts                     partEachSecond
+		want                      times
+	}{
+		{"/api/generate", `"prompt":"x"`, "application/x-ndjson", []string{benchWord, last}, times{600, 100, 300, 2000, 1}},
+		{"/api/generate", `"prompt":"x","stream":false,"options":{"num_predict":2}`, "application/json",
+			[]string{last}, times{600, 100, 300, 1700, 1}},
+		{"/api/embed", `"input":"x"`, "application/json", []string{`{"embeddings":[[1]]}`}, times{0, 1000, 0, 2000, 1}},
+		{"/v1/messages", chat, "application/json", []string{`{"usage":{"output_tokens":2}}`}, times{0, 0, 0, 2000, 1}},
+		{"/v1/messages", chat + `,"stream":true`, "text/event-stream", []string{
+			event("message_start", `,"message":{}`) + event("content_block_start", `,"index":0,"content_block":{"type":"text"}`),
+			event("content_block_delta", `,"index":0,"delta":{"type":"text_delta","text":"a"}`),
+			event("message_delta", `,"delta":{"stop_reason":"end_turn"}`) + event("message_stop", ""),
+		}, times{0, 2000, 1000, 3000, 1}},
+	} {
+		t.Run(strings.TrimPrefix(tc.path, "/"), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				nodes, later := testNodes("a"), testNodes("a")
+				later[0].Loaded = []cluster.Loaded{{Name: "n", ContextLength: 4096}}
+				g := newGateway(t, queuedASecond{nodes}, nodes, func(string, *http.Request) (*http.Response, error) {
+					resp := respond(200, "", "Content-Type", tc.contentType)
+					resp.Body, resp.ContentLength = io.NopCloser(&tc.parts), -1
+					return resp, nil
+				})
+				var e api.HistoryEntry
+				g.deps.Record = func(recorded api.HistoryEntry) { e = recorded }
+				g.deps.View = func() *cluster.View { return cluster.NewView("a", time.Time{}, later) }
+				mux := http.NewServeMux()
+				g.Register(mux)
+				do(mux, "POST", tc.path, `{"model":"n",`+tc.fields+`}`)
+				got := times{e.LoadMS, e.PromptMS, e.GenerateMS, e.FirstTokenMS, e.Loads}
+				if got != tc.want || e.QueueMS != 1000 || e.Context != 4096 || e.Result != api.ResultDone {
+					t.Errorf("%+v, want %+v", e, tc.want)
+				}
+			})
+		})
+	}
 }

@@ -116,7 +116,7 @@ func (s *stream) countTokens() {
 		output = s.pieces + s.toolTokens
 	}
 	s.x.spent.set(s.used.Prompt, output)
-	s.x.phases = s.from.phases()
+	s.x.phases = s.from.phases(s.req)
 }
 
 func (s *stream) close() {

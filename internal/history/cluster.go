@@ -32,7 +32,7 @@ func (c Cluster) RegisterPeers(mux *http.ServeMux) {
 // Search asks all nodes, and names those that cannot answer.
 func (c Cluster) Search(ctx context.Context, q Query) api.History {
 	if q.Owner != nil {
-		q.Owner = &Owner{User: q.Owner.User, Client: c.Own.clientName(q.Owner.Client)}
+		q.Owner = &Owner{User: q.Owner.User, Client: c.Own.clientName(q.Owner.Client), Models: q.Owner.Models}
 	}
 	view := c.View()
 	parts, missing := peercall.Gather(ctx, view.Nodes, func(ctx context.Context, node *cluster.Node) ([]api.History, error) {

@@ -28,9 +28,10 @@ func (s *Store) use(work func(*bbolt.DB) error) error {
 	err := s.try(work)
 	if errors.Is(err, errDamaged) || errors.Is(err, bolterrors.ErrInvalid) || errors.Is(err, bolterrors.ErrChecksum) {
 		s.deps.Log.Warn("the request history is damaged, and starts again", "kept_as", s.deps.File+".damaged", "err", err)
+		s.checked = false
 		return errors.Join(errDamaged, os.Rename(s.deps.File, s.deps.File+".damaged"))
 	}
-	s.checked = true
+	s.checked = err == nil // a full disk can leave half of a new file
 	return err
 }
 

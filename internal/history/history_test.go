@@ -76,7 +76,7 @@ func TestFiltersAndSums(t *testing.T) {
 
 func TestAnOwnerSeesNoOtherRequests(t *testing.T) {
 	s, q := newStore(t), query(t, "")
-	owners := []Owner{{"ann", "::3"}, {"bob", "::3"}, {"", "::3"}, {"", "::2"}}
+	owners := []Owner{{"ann", "::3", nil}, {"bob", "::3", nil}, {"", "::3", nil}, {"", "::2", nil}}
 	for _, o := range owners {
 		s.Add(api.HistoryEntry{At: time.Now().Add(-time.Hour), User: o.User, Client: o.Client})
 	}
@@ -84,6 +84,19 @@ func TestAnOwnerSeesNoOtherRequests(t *testing.T) {
 		q.Owner = &o
 		if h := s.Search(t.Context(), q); h.Total != 1 || h.Entries[0].User != o.User {
 			t.Errorf("%v sees %+v", o, h)
+		}
+	}
+}
+
+func TestAnOwnersModelsLimitASearchOfTheCluster(t *testing.T) {
+	view := cluster.NewView("a", time.Now(), []*cluster.Node{{ID: "a", Condition: cluster.Alive}})
+	c := Cluster{Own: newStore(t), View: func() *cluster.View { return view }}
+	c.Own.Add(entry(0, time.Hour))
+	for pattern, want := range map[string]int{"qwen*": 1, "llama*": 0} {
+		q := query(t, "by=model")
+		q.Owner = &Owner{User: "user0", Models: []string{pattern}}
+		if h := c.Search(t.Context(), q); len(h.Points) != want {
+			t.Errorf("%s: %+v", pattern, h)
 		}
 	}
 }
@@ -203,5 +216,24 @@ func BenchmarkAWeeksChart(b *testing.B) {
 			b.ReportMetric(float64(info.Size())/1e6, "disk-MB")
 			b.ReportMetric(float64(memory.HeapSys)/1e6, "peak-heap-MB")
 		})
+	}
+}
+
+func TestRecordingGoesOnAfterAFullDiskHasCutANewFile(t *testing.T) {
+	s := newStore(t)
+	fill(s, 1, 1)
+	must(t, os.Truncate(s.deps.File, int64(os.Getpagesize())))
+	fill(s, 2, 1)
+	if h := New(s.cfg, s.deps).Search(t.Context(), query(t, "since=7d")); h.Total != 2 || len(h.Gaps) != 0 {
+		t.Errorf("%+v", h)
+	}
+}
+
+func TestTwoTimesOfDayAreARangeAtAnyHour(t *testing.T) {
+	for hour := range 24 {
+		q, err := ParseQuery(url.Values{"since": {"22:00"}, "until": {"06:00"}}, time.Date(2026, 5, 5, hour, 30, 0, 0, time.UTC))
+		if err != nil || q.Until.Sub(q.Since) != 8*time.Hour {
+			t.Errorf("at %d:30: from %v to %v, %v", hour, q.Since, q.Until, err)
+		}
 	}
 }

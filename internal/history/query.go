@@ -39,8 +39,13 @@ type Query struct {
 
 // Owner limits a Query to the caller's own requests. Callers without a user are told apart by their address.
 type Owner struct {
-	User   string `json:"user"`
-	Client string `json:"client"`
+	User   string   `json:"user"`
+	Client string   `json:"client"`
+	Models []string `json:"models"` // the patterns of a restricted key
+}
+
+func (o *Owner) owns(e *api.HistoryEntry) bool {
+	return e.User == o.User && (o.User != "" || e.Client == o.Client) && cluster.Caller{Models: o.Models}.MayUse(e.Model)
 }
 
 // ParseQuery reads the parameters of GET /api/v1/history.
@@ -48,14 +53,14 @@ func ParseQuery(v url.Values, now time.Time) (q Query, err error) {
 	q = Query{User: v.Get("user"), Model: cluster.CanonicalModel(v.Get("model")), Node: v.Get("node"),
 		Result: v.Get("result"), By: v.Get("by"), Until: now.Add(time.Millisecond)}
 	if v.Get("until") != "" {
-		q.Until, err = ParseTime(v.Get("until"), now)
+		q.Until, err = parseTime(v.Get("until"), now, now)
 		if err != nil {
 			return q, err
 		}
 	}
 	q.Since = q.Until.Add(-24 * time.Hour)
 	if v.Get("since") != "" {
-		q.Since, err = ParseTime(v.Get("since"), now)
+		q.Since, err = parseTime(v.Get("since"), now, q.Until.In(now.Location()))
 		if err != nil {
 			return q, err
 		}
@@ -78,8 +83,9 @@ func ParseQuery(v url.Values, now time.Time) (q Query, err error) {
 	return q, nil
 }
 
-// ParseTime reads a date, an age such as 2h, or a time of day, which means its latest occurrence. The zone is that of now.
-func ParseTime(text string, now time.Time) (time.Time, error) {
+// parseTime reads a date, an age such as 2h, or a time of day, which means its latest occurrence up to end.
+// The zone is that of now.
+func parseTime(text string, now, end time.Time) (time.Time, error) {
 	for _, layout := range []string{time.RFC3339, time.DateTime, "2006-01-02 15:04", "2006-01-02T15:04", time.DateOnly} {
 		at, err := time.ParseInLocation(layout, text, now.Location())
 		if err == nil && at.Year() >= 1970 && at.Year() < 2200 {
@@ -87,8 +93,8 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 		}
 	}
 	if clock, err := time.Parse("15:04", text); err == nil {
-		at := time.Date(now.Year(), now.Month(), now.Day(), clock.Hour(), clock.Minute(), 0, 0, now.Location())
-		if at.After(now) {
+		at := time.Date(end.Year(), end.Month(), end.Day(), clock.Hour(), clock.Minute(), 0, 0, now.Location())
+		if at.After(end) {
 			at = at.AddDate(0, 0, -1)
 		}
 		return at, nil
@@ -101,7 +107,7 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 }
 
 func (q *Query) matches(e *api.HistoryEntry) bool {
-	if o := q.Owner; o != nil && (e.User != o.User || o.User == "" && e.Client != o.Client) {
+	if q.Owner != nil && !q.Owner.owns(e) {
 		return false
 	}
 	is := func(wanted, value string) bool { return wanted == "" || strings.EqualFold(wanted, value) }
