@@ -54,6 +54,10 @@ export async function signIn(key) {
   const session = key ? await call('POST', '/api/v1/auth/login', {}, base, key) : await call('POST', refresh, {}, home, '', 5000).catch(() => call('POST', refresh, {}));
   Object.assign(me, { token: session.token, user: session.user, role: session.role, out: false });
 }
+/** A node that needs no API key treats an ended session as none, and refuses to renew it. @param {{status?: number}} problem */
+function forgetSession({ status }) {
+  if (status === 400) Object.assign(me, { token: '', user: '', role: '' });
+}
 export async function signOut() {
   await call('POST', '/api/v1/auth/logout', {}, home); // only this machine can delete the cookie
   location.reload();
@@ -100,7 +104,8 @@ async function connect() {
     if (over) return;
     const m = JSON.parse(event.data);
     now.at = Date.now();
-    if (!heard && now.nodes && me.user) signIn().then(changed, () => {}); // a machine ends the connection when the role changes
+    // A node ends the connection when the role changes, and its restart ends a session from `ollamamax ui`.
+    if (!heard && now.nodes && me.token) signIn().catch(forgetSession).then(changed);
     if (!heard) { heard = true; tries = 0; renewed = false; base = at; unreachable = false; found(at); }
     if (m.type === 'nodes') now.nodes = m.data;
     allow(exposed().map(n => n.api_addr));

@@ -1,7 +1,7 @@
 // @ts-check
 // The view History: charts of finished requests, and the requests behind them.
-import { exact, h, head, num, table, tag } from './parts.js';
-import { may, redraw } from './feed.js';
+import { code, exact, h, head, num, table, tag } from './parts.js';
+import { may, me, redraw } from './feed.js';
 import { choice, field } from './forms.js';
 import { gaps, loaded } from './loaded.js';
 import { charts, duration, moment, totals } from './history-charts.js';
@@ -85,6 +85,8 @@ export function history() {
   const whose = may('operator') ? 'The finished requests of the whole cluster.' : 'Your own finished requests.';
   return [
     head('History', whose + ' Click a bar to see its requests, or a name to chart it alone.'),
+    !me.role && h('p', { class: 'advice' },
+      code('You are not signed in. To see the requests of all users, run `ollamamax ui` on this machine.')),
     form(),
     whole.value?.gaps.map((/** @type {{node: string, reason: string}} */ gap) =>
       h('p', { class: 'dim' }, `Requests sent to ${gap.node} may be missing: ${gap.reason}.`)),

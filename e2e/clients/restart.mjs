@@ -1,0 +1,34 @@
+// Restarts a node while its owner looks at History.
+import { spawn } from 'node:child_process'
+import { setTimeout as pause } from 'node:timers/promises'
+import { chromium } from 'playwright-core'
+
+const { LINK: link, BROWSER: executablePath } = process.env
+const again = JSON.parse(process.env.AGAIN), pid = Number(process.env.PID)
+const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+const page = await browser.newPage()
+page.setDefaultTimeout(60_000)
+let restarted
+
+/** @returns {boolean} */
+function nodeRuns() {
+  try { return process.kill(pid, 0) } catch { return false }
+}
+
+try {
+  await page.goto(link)
+  await page.getByRole('link', { name: 'History' }).click()
+  await page.getByText('requests of the whole cluster').waitFor()
+
+  process.kill(pid, 'SIGKILL')
+  while (nodeRuns()) await pause(20)
+  restarted = spawn(again[0], again.slice(1), { stdio: 'ignore' })
+  await page.getByRole('button', { name: 'Sign out' }).waitFor({ state: 'detached' })
+  await page.getByText('To see the requests of all users').waitFor()
+} catch (problem) {
+  console.log(await page.locator('body').innerText())
+  throw problem
+} finally {
+  restarted?.kill('SIGKILL')
+  await browser.close()
+}
