@@ -16,6 +16,15 @@ import { groups } from './settingwords.js';
 const path = '/api/v1/cluster/config';
 const labels = new Map(groups.flatMap(([, list]) => list.map(([name, label]) => [name, label])));
 
+/** Examples for the values whose form is not obvious. @type {Record<string, string>} */
+const hints = {
+  'schedule.aliases': 'One or more models, separated by commas, such as qwen3:30b, llama3.2',
+  'context.max': 'A number of tokens, such as 16384 or 16k',
+};
+
+/** Replaces the YAML key that begins a description with the setting's full name. @type {(info: Info) => string} */
+const described = ({ name, description }) => description.replace(/^\w+/, key => name.endsWith('.' + key) ? name : key);
+
 /** @type {(word: string) => string} */
 const quoted = word => /^[\w.,:/-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
 
@@ -38,17 +47,17 @@ async function send(change) {
 /** @type {(info: Info, nodes: string[], old?: Value) => void} */
 function edit(info, nodes, old) {
   /** @type {(form: import('./forms.js').Values) => Value} */
-  const change = ({ entry, node, value }) => ({ name: info.entries ? `${info.name}.${entry}` : info.name, node, ...old, value });
+  const change = ({ entry, node, value }) => ({ name: info.entries ? `${info.name}.${entry || 'NAME'}` : info.name, node, ...old, value });
   const value = info.secret ? '' : old?.value ?? info.default;
   fillIn({
     title: labels.get(info.name) || info.name, yes: 'Save',
-    text: [info.description, `The change applies to ${old?.node || (info.per_node ? 'one node' : 'all nodes')} without a restart.`],
+    text: [described(info), `The change applies to ${old?.node || (info.per_node ? 'one node' : 'all nodes')} without a restart.`],
     fields: [
       !old && info.per_node && choice('Node', 'node', nodes.map(name => [name, name])),
       !old && info.entries && field('Name', 'entry', { required: true }),
       ['true', 'false'].includes(info.default) && ['true', 'false'].includes(value)
         ? choice('Value', 'value', [['true', 'true'], ['false', 'false']], value)
-        : field('Value', 'value', { value, required: true }),
+        : field('Value', 'value', { value, required: true }, hints[info.name]),
     ],
     same: form => commandFor(change(info.secret ? { value: 'URL' } : form)),
     run: form => send(change(form)),
