@@ -226,10 +226,10 @@ gateway:
     header: 10s
 
     # read is the time allowed for each chunk of a body to arrive. The whole body may take one more second per KiB.
-    # Default 60s.
+    # Default 60s. Takes effect at once.
     read: 1m0s
 
-    # write is the time allowed for a client to accept each chunk of a response. Default 60s.
+    # write is the time allowed for a client to accept each chunk of a response. Default 60s. Takes effect at once.
     write: 1m0s
 
     # idle is how long an idle connection is kept open. Default 2m.

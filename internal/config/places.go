@@ -54,7 +54,7 @@ var live = []string{
 	"gateway.max_body_bytes", "gateway.resume", "gateway.stall", "gateway.queue", "schedule", "context", "sleep",
 	"models.replicas", "models.repair_after", "models.preload", "models.disk_reserve_bytes", "models.check_rate", "models.check_every",
 	"prompt_cache.size", "prompt_cache.age", "prompt_cache.daily_writes", "prompt_cache.standby",
-	"access.limits", "fault", "telemetry.log_level",
+	"access.limits", "fault", "telemetry.log_level", "gateway.timeouts.read", "gateway.timeouts.write",
 }
 
 // Live reports whether a changed setting takes effect at once.

@@ -19,6 +19,7 @@ var (
 	}
 	sharedDefaults = []string{
 		"context", "gateway.queue", "gateway.resume", "gateway.stall", "gateway.max_body_bytes", "telemetry.log_level",
+		"gateway.timeouts.read", "gateway.timeouts.write",
 	}
 	sharedPerNode = []string{"schedule.availability", "node.labels"}
 )

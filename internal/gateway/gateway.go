@@ -228,9 +228,8 @@ func (g *Gateway) cfg() *Config { return g.config.Load() }
 // Tokens returns how many tokens this gateway has sent to clients in streams.
 func (g *Gateway) Tokens() int64 { return g.tokens.Load() }
 
-// Configure sets a new configuration, which must be valid. The timeouts and budgets do not change.
+// Configure sets a new configuration, which must be valid. The budgets do not change.
 func (g *Gateway) Configure(cfg Config) {
-	cfg.Timeouts = g.cfg().Timeouts
 	g.config.Store(&cfg)
 }
 

@@ -272,3 +272,16 @@ func TestConnectionsThatSendNothingDoNotTakeEveryPlace(t *testing.T) {
 		}
 	})
 }
+
+func TestTheClustersReadTimeoutTakesEffectAtOnce(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(2)
+		change := map[string]string{"name": "gateway.timeouts.read", "value": "3s"}
+		if err := nodes[0].API().Call(t.Context(), "PATCH", "/api/v1/cluster/config", change, new(any)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		conn := dial(t, nodes[1], post("/api/chat", len(anyRoute)+1000, anyRoute))
+		expect(t, 400, responseOn(conn, 3*time.Second+atOnce))
+	})
+}
