@@ -51,7 +51,7 @@ func TestACopyIsMadeOnOneMachineAndADeletionKeepsWhatOthersHave(t *testing.T) {
 		wantHeld(empty, "taken", "a b")
 		// The client may delete the copy that it made, and no other.
 		wantExactly(remove(empty, "taken"), 409,
-			`{"error":"model 'taken' was deleted, except on b, where a user added it: delete it there, or with ollamamax rm --everywhere","kept":["b"]}`)
+			`{"error":"model 'taken' was deleted, except on b: delete it there, or with ollamamax rm --everywhere","kept":["b"]}`)
 		wantHeld(empty, "taken", "b")
 		wantExactly(remove(empty, "m"), 409, `{"error":"model 'm' exists only on a, b, where a user added it: delete it there, or with ollamamax rm --everywhere"}`)
 		command(t, a, "rm m", 0, "removed m\nThe replica on b stays: it was added by a user.")

@@ -85,6 +85,9 @@ func (s *Sessions) caller(text, half string, state *cluster.State, now time.Time
 	if claims.Subject == machineKey && claims.Issuer == string(s.Self) && claims.ID == s.Boot { // the same person on another machine has no rights here
 		return machine, nil
 	}
+	if claims.Subject == machineKey {
+		return cluster.Caller{}, signInAgain("an owner's session is valid only on its own node, until that restarts")
+	}
 	k, err := state.Key(claims.Subject, now)
 	if err != nil {
 		return cluster.Caller{}, signInAgain("the API key of this session was revoked or has expired")

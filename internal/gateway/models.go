@@ -174,6 +174,16 @@ func (g *Gateway) create(x *exchange) {
 	g.dispatch(x, d.done())
 }
 
+// undeletable returns the engines with a model in which the cluster deletes nothing.
+func undeletable(v *cluster.View, model string) (engines []string) {
+	for _, r := range v.Holders(model) {
+		if !r.IsMain() || !r.Engine.Has("/api/delete") && r.Model.Weights == "" {
+			engines = append(engines, r.Name())
+		}
+	}
+	return engines
+}
+
 // delete serves /api/delete. It deletes the model on the asked node, and the cluster's copies everywhere.
 func (g *Gateway) delete(x *exchange) {
 	req := g.read(x)
@@ -184,12 +194,13 @@ func (g *Gateway) delete(x *exchange) {
 	var kept []string
 	if g.deps.Models != nil && !req.has(dialect.WrongType) {
 		kept, err = g.deps.Models.Delete(x.ctx, req.Model)
+		kept = append(kept, undeletable(g.deps.View(), req.Key())...)
 	}
 	switch {
 	case err == nil && len(kept) > 0: // Ollama's clients show a text only if it is an error
 		x.w.Header().Set("X-Ollamamax-Kept", strings.Join(kept, ","))
 		text := "model '" + req.Model + "' was deleted, except on " + strings.Join(kept, ", ") +
-			", where a user added it: delete it there, or with ollamamax rm --everywhere"
+			": delete it there, or with ollamamax rm --everywhere"
 		data, _ := json.Marshal(map[string]any{"error": text, "kept": kept}) // strings always marshal
 		x.answer(http.StatusConflict, jsonType, data)
 	case err == nil:

@@ -243,7 +243,7 @@ func TestADeletionIsTheClustersAffair(t *testing.T) {
 		asked string
 	}{
 		"done":                               {nil, nil, "m", 200, "", ""},
-		"that other people's copies outlive": {nil, []string{"b", "c"}, "m", 409, `{"error":"model 'm' was deleted, except on b, c, where a user added it: delete it there, or with ollamamax rm --everywhere","kept":["b","c"]}`, ""},
+		"that other people's copies outlive": {nil, []string{"b", "c"}, "m", 409, `{"error":"model 'm' was deleted, except on b, c: delete it there, or with ollamamax rm --everywhere","kept":["b","c"]}`, ""},
 		"of what only other people have":     {cluster.ErrTheirs, nil, "m", 409, `{"error":"` + cluster.ErrTheirs.Error() + `"}`, ""},
 		"that cannot be agreed on":           {cluster.ErrNoQuorum, nil, "m", 503, `{"error":"no quorum"}`, ""},
 		"that failed on a node":              {errors.New("failed on b: no"), nil, "m", 502, `{"error":"failed on b: no"}`, ""},
@@ -326,5 +326,18 @@ func TestAnotherNodesClientChangesNothingThatPeopleHerePutThere(t *testing.T) {
 		if refused := w.Header().Get(RefusedHeader) != ""; refused != tc.refused || asked == tc.refused || strings.Join(k.said, ", ") != tc.said {
 			t.Errorf("%s: %d %s, asked %v, told %q", what, w.Code, w.Body, asked, k.said)
 		}
+	}
+}
+
+func TestADeletionNamesAnAddedEngineThatKeepsTheModel(t *testing.T) {
+	nodes := testNodes("a", "b")
+	added := &cluster.Engine{Name: "second", Kind: cluster.Ollama, Condition: cluster.EngineReady}
+	nodes[1].OtherEngines = []cluster.EngineState{{Engine: added, Models: nodes[1].Models}}
+	g := newGateway(t, inOrder(nodes), nodes, nil)
+	g.deps.Models = &keeper{}
+	mux := http.NewServeMux()
+	g.Register(mux)
+	if w := do(mux, "DELETE", "/api/delete", `{"model":"m"}`); w.Code != 409 || w.Header().Get("X-Ollamamax-Kept") != "b/second" {
+		t.Errorf("got %d %s", w.Code, w.Body)
 	}
 }
