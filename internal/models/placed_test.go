@@ -302,7 +302,7 @@ func TestADeletionTakesTheClustersCopiesAndTheAskedMachinesOwn(t *testing.T) {
 		until(t, "the one that was away has deleted it", func() bool { _, left := d.heldHere("m:latest"); return !left })
 
 		// What only others have stays, and whoever asks is told so.
-		if _, err := a.Delete(t.Context(), "m"); err == nil || err.Error() != "model 'm' exists only on c, where a user added it: delete it there" {
+		if _, err := a.Delete(t.Context(), "m"); err == nil || err.Error() != "model 'm' exists only on c, where a user added it: delete it there, or with ollamamax rm --everywhere" {
 			t.Error(err)
 		}
 		c.holdsStill("m", own)

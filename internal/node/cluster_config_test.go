@@ -29,7 +29,9 @@ func TestClusterSettingsReachEveryNodeAndOutliveTheQuorum(t *testing.T) {
 		late.Stop()
 		var admins sync.WaitGroup
 		for i := range 8 {
-			admins.Go(func() { wantText(t, setShared(nodes[i%2], "", fmt.Sprint("schedule.aliases.v4.", i), "m"), 200, `"missing":["c"]`) })
+			admins.Go(func() {
+				wantText(t, setShared(nodes[i%2], "", fmt.Sprint("schedule.aliases.v4.", i), "m"), 200, `"missing":["c"]`)
+			})
 		}
 		admins.Wait()
 		wantText(t, setShared(nodes[0], "c", "node.labels.zone", "attic"), 200, "attic")
