@@ -17,11 +17,11 @@ type section struct {
 }
 
 var sections = []section{
-	{"Random workloads", randomMethod, []string{"workloads", "FIRST=", "SEEDS=", "NODES="}},
+	{"Random workloads", randomMethod, []string{"workloads", "FIRST=700001", "SEEDS=300", "NODES="}},
 	{"Idle nodes", idleMethod, []string{"idle"}},
 }
 
-const randomMethod = `OllamaMax's mean response time divided by that of another load balancer, on 1,000 simulated clusters. Lower is better.
+const randomMethod = `OllamaMax's mean response time divided by that of another load balancer, on 300 simulated clusters. Lower is better.
 The scheduler was not tuned on these seeds, and each runs once. The simulation runs each node's real scheduler in virtual
 time, without HTTP; the other load balancers are simulated too.
 

@@ -28,6 +28,12 @@ const (
 	restMark    = "at rest"
 )
 
+// markOf returns the field of a heartbeat that carries restMark.
+func markOf(req *raft.AppendEntriesRequest) *[]byte {
+	//lint:ignore SA1019 the field is free because Raft no longer reads it
+	return &req.Leader
+}
+
 // rest is a node's state in the idle mode.
 type rest struct {
 	ended   signal // this node's own rest has ended
@@ -108,7 +114,7 @@ func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 		req, _ := rpc.Command.(*raft.AppendEntriesRequest)
 		if resp, ok := answer.Response.(*raft.AppendEntriesResponse); ok && resp.Success {
 			resp.NoRetryBackoff = true
-			t.rest.heard(string(req.Leader) == restMark)
+			t.rest.heard(string(*markOf(req)) == restMark)
 		}
 		rpc.RespChan <- answer
 	})
@@ -121,7 +127,7 @@ func (t *transport) heartbeat(id raft.ServerID, req *raft.AppendEntriesRequest, 
 		return t.send(id, req, resp)
 	}
 	marked := *req
-	marked.Leader = []byte(restMark)
+	*markOf(&marked) = []byte(restMark)
 	repeat, due := t.repeatAnswer(id, req.Term)
 	if due { // in the background, because half of the lease is over. After a failure, no answer is repeated.
 		go func() { _ = t.send(id, &marked, &raft.AppendEntriesResponse{}) }()

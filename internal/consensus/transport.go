@@ -125,7 +125,7 @@ func (t *transport) send(id raft.ServerID, req *raft.AppendEntriesRequest, resp 
 	}
 	f.failed, f.lastAnswer = false, time.Now()
 	switch {
-	case string(req.Leader) == restMark:
+	case string(*markOf(req)) == restMark:
 		f.rested = f.lastAnswer
 	case isHeartbeat(req):
 		f.rested = time.Time{}

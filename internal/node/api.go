@@ -151,7 +151,8 @@ func (n *Node) newServer(handler http.Handler) *http.Server {
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.ContentLength != 0 {
 				// Before it answers, a server waits for the rest of a body that no handler reads. Handlers that read a body give each piece its own time.
-				_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(timeouts.Read)) // a connection that cannot have one is closed
+				deadline := time.Now().Add(n.settings.Now().Gateway.Timeouts.Read)
+				_ = http.NewResponseController(w).SetReadDeadline(deadline) // a connection that cannot have one is closed
 			}
 			handler.ServeHTTP(w, r)
 		}),

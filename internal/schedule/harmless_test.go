@@ -101,6 +101,7 @@ func TestSpeedProbesLeaveAProtectedNodeAlone(t *testing.T) {
 		"unavailable":           func(n *cluster.Node, _ int) { n.Unavailable = "on battery" },
 		"a game takes the VRAM": func(n *cluster.Node, _ int) { n.Room.Fast.Free = 2e9 },
 		"its VRAM is unknown, and its RAM is full": func(n *cluster.Node, _ int) { n.Room.Fast = cluster.Memory{} },
+		"a part would run on its CPU":              func(n *cluster.Node, _ int) { n.Room.Fast = cluster.Memory{Total: 7e9, Free: 7e9} },
 		"a model is pinned":                        func(n *cluster.Node, _ int) { keepInVRAM(n, "other", forever) },
 		"its owner uses a model":                   func(n *cluster.Node, _ int) { keepInVRAM(n, "other", 5*time.Minute) },
 		"a preloaded model has a client's keep-alive": func(n *cluster.Node, _ int) {

@@ -53,7 +53,7 @@ func (s *Scheduler) planSpeedProbes(round *round, taken *offer, r *cluster.Claim
 		o := &round.able[i]
 		switch {
 		case o.pair == taken.pair, !o.isIdle():
-		case o.isDueForProbe() && o.mayBeProbed(round.now):
+		case o.isDueForProbe() && o.mayBeProbed(taken, round.now):
 			s.startSpeedProbe(o, r, typical, true)
 		case o.shouldTakeOver(taken, r) && (successor == nil || o.onceLoaded() < successor.onceLoaded()):
 			successor = o
@@ -86,10 +86,10 @@ func (n *probing) eludesProbes() bool {
 	return n.speedProbe == nil && (n.interval > 0 || n.passedOver > keepAlive.Seconds())
 }
 
-// mayBeProbed reports whether a probe would evict nothing. A CPU is not probed beside a GPU.
-func (o *offer) mayBeProbed(now time.Time) bool {
+// mayBeProbed reports whether a probe would evict nothing, and put no more of the model on the CPU than the request does.
+func (o *offer) mayBeProbed(taken *offer, now time.Time) bool {
 	p := o.pair
-	if o.onCPU >= 0.5 || len(o.victims) > 0 {
+	if o.onCPU > taken.onCPU || len(o.victims) > 0 {
 		return false
 	}
 	if !o.warm {
