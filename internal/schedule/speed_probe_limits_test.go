@@ -81,7 +81,7 @@ func TestASpeedProbeSparesTheCacheOfAnAgentThatWaitsForItsUser(t *testing.T) {
 		o.pair.home.residents = []*conversation{{}}
 		c := o.pair.home.residents[0]
 		c.turns, c.pause, c.idleSince = 20, 2, now.Add(-idle)
-		if got := o.mayBeProbed(now); got != want {
+		if got := o.mayBeProbed(&offer{}, now); got != want {
 			t.Errorf("after %v, mayBeProbed is %t", idle, got)
 		}
 	}
