@@ -19,6 +19,7 @@ func TestFieldTheNodeThatBecomesTheFastestGetsTheWork(t *testing.T) {
 	a, _ := throttledMember(t, "a", 40)
 	b, percentOfB := throttledMember(t, "b", 20)
 	form(t, a, b)
+	time.Sleep(5 * time.Minute) // so long, a model that was loaded directly gets no speed probe
 	askUntilServedBy(t, a, "a")
 	for _, step := range []struct {
 		percentOfB int64

@@ -63,7 +63,9 @@ func (o *offer) expectedSpeed(m *model, all *peers, probed bool, now time.Time) 
 		return known
 	}
 	unknown := 0.9
-	if probed && !n.eludesProbes() {
+	if probed && n.eludesProbes() { // by now it must also beat another engine's prompt cache
+		unknown = 0.8
+	} else if probed {
 		unknown = 1.2
 	}
 	factor := cmp.Or(n.factor, all.factor.scaled(unknown), speed{1, 1})
