@@ -29,7 +29,7 @@ func (r modelRoom) Fit(ctx context.Context, name string) (api.Fit, error) {
 	}
 	cfg, in := r.n.placementConfig(), placement.Input{View: r.n.View(), Runner: m.Runner}
 	wanted := cluster.Wanted{Name: name, Digest: m.Digest}
-	in.Anew = true
+	in.Requested = true
 	memory, verdicts := placement.Fit(cfg, in, wanted, m.Size, m.Footprint)
 	fit := api.Fit{Model: cluster.CanonicalModel(name), Size: m.Size, Memory: memory, Nodes: []api.NodeFit{}}
 	speeds := r.n.measuredSpeeds(ctx)

@@ -119,7 +119,7 @@ func (p *Planner) place(ctx context.Context, wish cluster.Wish) (placed cluster.
 		return placed, fmt.Errorf("place model %s: a different model with that name was placed in the meantime: %w", name, cluster.ErrChanged)
 	}
 	in := placement.Input{View: view, Asked: wish.Asked, Puller: puller(wish), Runner: wish.Runner, Awake: wish.Awake}
-	in.Anew = !wish.Awake && (wish.Place.Digest != nil || wish.Strict || len(wish.Place.Also) > 0)
+	in.Requested = !wish.Awake && (wish.Place.Digest != nil || wish.Strict || len(wish.Place.Also) > 0)
 	steps := p.steps.Load()
 	if steps != nil {
 		in.Running = steps.running()

@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// No client's request is an experiment. An idle engine that is passed over gets a speed probe instead: it loads the model, and
+// So that clients rarely wait for a measurement, an idle engine that is passed over gets a speed probe: it loads the model, and
 // responds to a synthetic prompt. The same load lets a faster engine take over while the warm one answers.
 
 const (

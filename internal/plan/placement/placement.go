@@ -86,8 +86,8 @@ type Input struct {
 	Anyway cluster.NodeID
 	// Runner is the cluster.Model.Runner of the model for Choose, which no node may hold yet; "" if unknown.
 	Runner string
-	// Anew says that a person asks for replicas now, so nodes whose owners have deleted the model may get it again.
-	Anew bool
+	// Requested says that a person asks for replicas now, so nodes whose owners have deleted the model may get it again.
+	Requested bool
 	// Awake is as in cluster.Wish.
 	Awake bool
 	// Down is since when the engine of each node has not been ready. The replicas there count as long as those of an

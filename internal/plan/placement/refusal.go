@@ -53,7 +53,7 @@ func (p *planner) refusal(key string, w cluster.Wanted, c *candidate) string {
 		return "its engine is " + cmp.Or(string(n.Engine.Condition), "not ready")
 	case hasReplica:
 		return ""
-	case !p.in.Anew && (deletion == cluster.ByOwner || deletion == cluster.InDoubt):
+	case !p.in.Requested && (deletion == cluster.ByOwner || deletion == cluster.InDoubt):
 		return "the model was deleted on this node: pull it again to get it back"
 	case c.replica != nil && (!c.replica.Model.Placed || c.replica.Model.Made) && c.replica.Model.Of() != w.Digest && n.ID != p.in.Asked:
 		return fmt.Sprintf("has a different model with that name, which a user added (%.12s)", c.replica.Model.Of())
