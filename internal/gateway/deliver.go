@@ -116,9 +116,11 @@ func (g *Gateway) refresh(ctx context.Context, req *request, target cluster.Targ
 		if !req.route.infers() || loaded || cluster.CloudModel(req.Key()) { // an engine does not load cloud models
 			return
 		}
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, refreshTimeout) // the lists are of little use to this client
-		defer cancel()
+		if !req.Loads { // a client with a prompt wants its response, and rarely the lists
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, refreshTimeout)
+			defer cancel()
+		}
 	}
 	g.deps.Refresh(ctx, target)
 	if target.IsMain() {

@@ -293,6 +293,23 @@ func TestAnEngineIsLookedAtAnewOnlyForWhatItMayHaveLoaded(t *testing.T) {
 	}
 }
 
+func TestALoadEndsOnlyWhenASlowNodeListsTheModel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes, listed := testNodes("a"), false
+		g := newGateway(t, inOrder(nodes), nodes, func(string, *http.Request) (*http.Response, error) { return respond(200, "{}"), nil })
+		g.deps.Refresh = func(ctx context.Context, _ cluster.Target) {
+			time.Sleep(time.Second)
+			listed = ctx.Err() == nil
+		}
+		mux := http.NewServeMux()
+		g.Register(mux)
+		w := do(mux, "POST", "/api/generate", `{"model":"n"}`)
+		if w.Code != 200 || !listed {
+			t.Errorf("the status is %d, and /api/ps lists the model: %t", w.Code, listed)
+		}
+	})
+}
+
 func TestAnotherNodesClientChangesNothingThatPeopleHerePutThere(t *testing.T) {
 	nodes, after := testNodes("a"), testNodes("a")
 	nodes[0].Models = append(nodes[0].Models, cluster.Model{Name: "spare", Digest: "5", Placed: true})
