@@ -17,6 +17,9 @@ import (
 // fair. Otherwise a busy gateway could starve the others.
 const refusableFor = 5 * time.Second
 
+// announcedFrom is the duration from which a heartbeat may well have shown a request. It also bounds the rate of extra heartbeats.
+const announcedFrom = 250 * time.Millisecond
+
 // Admit returns a lease of one of this node's engines for a request from another gateway. try says that the request may be a probe
 // for one more slot. If there is no free slot, the lease is nil, and Admit returns the number of slots for the model.
 func (s *Scheduler) Admit(r *cluster.Claim, engine cluster.Target, try bool) (*cluster.Lease, cluster.Slots) {
@@ -53,7 +56,7 @@ func (s *Scheduler) announceMoreSlots(n *engineState) {
 	}
 }
 
-// announceFreeSlot calls Deps.Freed if the attempt has left a free slot in an engine of this node and another node may wait for it.
+// announceFreeSlot calls Deps.Freed if the attempt has left a free slot in an engine of this node and another node may want it.
 func (s *Scheduler) announceFreeSlot(a *attempt) {
 	if s.deps.Freed == nil || a.engine.id.Node != s.view.Self {
 		return
@@ -62,10 +65,14 @@ func (s *Scheduler) announceFreeSlot(a *attempt) {
 	if own, ok := s.view.Target(a.engine.id); ok && own.Slots.Total > 0 { // all models share the slots
 		busy, limit = len(a.engine.running), own.Slots.Total
 	}
-	if busy >= limit {
-		return
-	}
-	if refused := a.engine.refusedLately(); len(refused) > 0 || slices.ContainsFunc(s.view.Nodes, s.hasQueue) {
+	switch {
+	case len(a.engine.running) == 0 && time.Since(a.sentAt) >= announcedFrom: // the client's next request may come to any gateway
+		var all []cluster.NodeID
+		for _, n := range s.view.Nodes {
+			all = append(all, n.ID)
+		}
+		s.deps.Freed(all)
+	case busy < limit && (len(a.engine.refusedLately()) > 0 || s.otherQueues > 0):
 		s.deps.Freed(s.askers(a.engine, a))
 	}
 }

@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"context"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -37,5 +38,20 @@ func TestTenThousandWaitingRequestsKeepAllNodesBusy(t *testing.T) {
 		if least := 8000 * time.Second; served.Load() != requests || time.Since(began) > least+least/100 {
 			t.Errorf("%d requests were served in %v, and both nodes together need %v", served.Load(), time.Since(began), least)
 		}
+	})
+}
+
+func TestARequestDoesNotWaitBehindAnEndlessResponseWhileASlowNodeIsIdle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := scheduler(t, Default(), slots(loaded(ready("fast", "m"), "m", 0), 1), slots(loaded(ready("slow", "m"), "m", 0), 1))
+		pairOn(s, "fast", "m:latest").gap, pairOn(s, "slow", "m:latest").gap = 0.01, 0.2
+		defer s.Try(prompt(1), nil).Done(cluster.Outcome{})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // the slow node needs 40 s
+		defer cancel()
+		lease, err := s.Acquire(ctx, prompt(1), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		lease.Done(cluster.Outcome{})
 	})
 }

@@ -33,11 +33,9 @@ const (
 type conversation struct {
 	id     uint32
 	turns  int
-	forks  bool    // its first prompt was a variant of another conversation's last one
-	family *family // see fork.go; usually nil
+	forks  bool   // its first prompt was a variant of another conversation's last one
+	family uint32 // common to a conversation and the forks that began while it was busy; usually 0
 	marks
-	head      uint32 // the mark of the first prompt without its last message; other conversations often begin so too
-	headBytes int    // 0 if unknown
 
 	bytes  int     // of the newest prompt
 	common int     // bytes that it has in common with the one before
@@ -74,20 +72,16 @@ type marks struct {
 
 // conversations are all that a gateway knows.
 type conversations struct {
-	byID       map[uint32]*conversation
-	homes      map[uint32]*home // by place; see placeOf
-	fresh      []*conversation  // own ones that the other gateways should hear of, the last change first
-	measured   []*home          // recently, by this gateway
-	measuredAt time.Time
-
-	// Decaying counts of first and second turns. Many long prompts are never continued.
-	opened, continued float64
-	pause             float64 // the guess for a new conversation
-	continuedAt       time.Time
+	byID        map[uint32]*conversation
+	homes       map[uint32]*home // by place; see placeOf
+	fresh       []*conversation  // own ones that the other gateways should hear of, the last change first
+	measured    []*home          // recently, by this gateway
+	measuredAt  time.Time
+	continuedAt time.Time // when any of them last had a further turn
 }
 
 func newConversations() conversations {
-	return conversations{pause: guessPause, byID: map[uint32]*conversation{}, homes: map[uint32]*home{}}
+	return conversations{byID: map[uint32]*conversation{}, homes: map[uint32]*home{}}
 }
 
 // chain is the Prefix of a request, in the form of marks.
@@ -210,11 +204,11 @@ func (s *Scheduler) beginTurn(r *cluster.Claim) *conversation {
 			return nil
 		}
 		c.advance(r, p, common, now)
-		if c.family != nil {
-			c.family.turns++
+		if c.turns == 1 {
+			all.findParent(c, p, now)
+		} else {
+			all.continuedAt = now
 		}
-		all.findShared(c, p, now)
-		all.count(c, now)
 		all.noteChange(c, now)
 		r.Conversation = c.id
 	}
@@ -229,38 +223,10 @@ func (s *Scheduler) endWait(c *conversation) {
 	s.conversations.release(c, time.Now())
 }
 
-// findShared notes which beginning a conversation has in common with others: their head, or all before the fork.
-func (all *conversations) findShared(c *conversation, p chain, now time.Time) {
-	if i, found := p.index[c.head]; found {
-		c.headBytes = p.pieces[i].Bytes
-	} else {
-		c.head, c.headBytes = 0, 0
-	}
-	var parent *conversation
-	for _, other := range all.byID {
-		common := 0
-		if i, found := p.index[other.stem]; found && c.turns == 1 && other.turns > 1 {
-			common, c.forks = p.pieces[i].Bytes, true
-			if parent == nil || other.bytes > parent.bytes {
-				parent = other
-			}
-		} else if other.head == c.head {
-			common = c.headBytes
-		}
-		if other != c {
-			c.shared, other.shared = max(c.shared, common), max(other.shared, common)
-		}
-	}
-	if parent != nil && parent.isBusy(now) {
-		c.forkFrom(parent, now)
-	}
-}
-
 // advance makes a prompt the newest one of the conversation.
 func (c *conversation) advance(r *cluster.Claim, p chain, common int, now time.Time) {
-	if c.turns++; c.turns == 1 {
-		c.head = p.without(1)
-	} else {
+	c.turns++
+	if c.turns > 1 {
 		share := max(1/float64(c.turns), 0.2)
 		c.growth += (float64(max(r.PromptBytes-common, 0)) - c.growth) * share
 		if !c.isBusy(now) {
@@ -273,30 +239,10 @@ func (c *conversation) advance(r *cluster.Claim, p chain, common int, now time.T
 	c.own, c.caller, c.busyUntil = true, r.Caller, time.Time{}
 }
 
-// count takes a new turn of a conversation.
-func (all *conversations) count(c *conversation, now time.Time) {
-	const decay = 0.95
-	switch c.turns {
-	case 1:
-		all.opened, all.continued = all.opened*decay+1, all.continued*decay
-		return
-	case 2:
-		all.continued++
-	}
-	all.continuedAt = now
-	updateMean(&all.pause, min(c.pause, longPause), 0.2)
-}
-
-// chance returns how likely a conversation is to go on.
-func (all *conversations) chance(c *conversation, now time.Time) float64 {
+// goesOn reports whether a conversation will probably have another turn. Many long prompts are never continued.
+func (all *conversations) goesOn(c *conversation, now time.Time) bool {
 	const recently = 10 * time.Minute
-	switch {
-	case c.turns > 1:
-		return 1
-	case c.forks, now.Sub(all.continuedAt) > recently:
-		return 0
-	}
-	return min(1, (all.continued+1)/(all.opened+1))
+	return c.turns > 1 || !c.forks && now.Sub(all.continuedAt) <= recently
 }
 
 // release notes that a request of a conversation no longer waits, or no longer runs.
@@ -325,7 +271,7 @@ func (all *conversations) add(id uint32, now time.Time) *conversation {
 		}
 		all.forget(oldest)
 	}
-	c := &conversation{id: id, pause: all.pause, growth: guessGrowth, idleSince: now}
+	c := &conversation{id: id, pause: guessPause, growth: guessGrowth, idleSince: now}
 	all.byID[id] = c
 	return c
 }
@@ -356,9 +302,12 @@ func (all *conversations) presence(c *conversation, now time.Time) float64 {
 	if c.isBusy(now) {
 		return weight
 	}
+	if !all.goesOn(c, now) {
+		return 0
+	}
 	usual := fadeAfter * cmp.Or(c.pause, guessPause)
 	if idle := now.Sub(c.idleSince).Seconds(); idle > usual {
 		weight *= usual * usual / (idle * idle)
 	}
-	return weight * all.chance(c, now)
+	return weight
 }

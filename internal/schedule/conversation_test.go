@@ -73,7 +73,7 @@ func TestAnotherGatewayFindsTheHomeAndItsSpeed(t *testing.T) {
 		if len(report) > maxEntries*entrySize || len(report)%entrySize != 0 {
 			t.Errorf("an older node cannot read a report of %d bytes", len(report))
 		}
-		if speed := second.conversations.homeAt(placeOf(mains("b")[0], "m:latest")).toldSpeed; math.Abs(speed.prefill/0.001-1) > 0.05 {
+		if speed := pairOn(second, "b", "m:latest").speed; math.Abs(speed.prefill/0.001-1) > 0.05 {
 			t.Errorf("it has heard %v s a token, want 0.001", speed.prefill)
 		}
 		if lease := takeTurn(t, second, talk(1, 2, 3, 4, 5), 3000); lease.Node.ID != "b" || !lease.Stays {
@@ -93,7 +93,7 @@ func TestNotesCountMoreTurnsThanTheirBitsHold(t *testing.T) {
 			r, teller, hearer := talk(digests...), gateways[turn/5%2], gateways[1-turn/5%2]
 			takeTurn(t, teller, r, 1000*(len(digests)-1))
 			hearer.Heard("a", 0, teller.Slots())
-			if c := hearer.conversations.byID[r.Conversation]; c == nil || c.turns != turn || c.family != nil {
+			if c := hearer.conversations.byID[r.Conversation]; c == nil || c.turns != turn || c.family != 0 {
 				t.Fatalf("after turn %d the other gateway knows %+v", turn, c)
 			}
 		}

@@ -182,8 +182,8 @@ func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Claim) *cluster.
 		return &cluster.Lease{Target: o.Target, Done: func(cluster.Outcome) {}}
 	}
 	why := s.reasonsFor(round, o, r)
-	if r.Waits() && !r.Loads && !round.onlyLoaded {
-		s.model(r.Key()).earnCredit(round, o, r)
+	if r.Waits() && !r.Loads {
+		round.earnCredit(o, r)
 		s.planSpeedProbes(round, o, r)
 	}
 	lease := s.startAttempt(round, o, r, false)

@@ -15,18 +15,17 @@ const guessBandwidth = 2.5e6
 
 // round is one decision: which waiting requests go where now. All its estimates use the same View and time.
 type round struct {
-	view       *cluster.View
-	now        time.Time
-	reserved   map[*pair]int       // slots for requests that wait for this node although another one is free
-	waited     map[variant]float64 // see waitedByVariant
-	variants   map[string]int      // number of variants of each model that waiting requests need
-	able       []offer             // for the last request: the nodes that can serve it
-	sleepers   []cluster.Replica   // for the last request: on silent nodes that could serve it if they woke
-	supposed   *conversation       // of the request that Explain was asked about
-	standsFor  int                 // number of waiting requests for which the current one stands
-	peers      peers               // of able
-	onlyLoaded bool                // see leaseIfQuick
-	recheckIn  time.Duration       // time until the next round, if nothing happens before
+	view      *cluster.View
+	now       time.Time
+	reserved  map[*pair]int       // slots for requests that wait for this node although another one is free
+	waited    map[variant]float64 // see waitedByVariant
+	variants  map[string]int      // number of variants of each model that waiting requests need
+	able      []offer             // for the last request: the nodes that can serve it
+	sleepers  []cluster.Replica   // for the last request: on silent nodes that could serve it if they woke
+	supposed  *conversation       // of the request that Explain was asked about
+	standsFor int                 // number of waiting requests for which the current one stands
+	peers     peers               // of able
+	recheckIn time.Duration       // time until the next round, if nothing happens before
 }
 
 // reserve keeps a slot for a request that waits for it.
@@ -35,6 +34,11 @@ func (round *round) reserve(p *pair) {
 		round.reserved = map[*pair]int{}
 	}
 	round.reserved[p] += max(round.standsFor, 1)
+}
+
+// queuedFor returns the seconds for which a request has waited.
+func (round *round) queuedFor(r *cluster.Claim) float64 {
+	return round.now.Sub(cmp.Or(r.Queued, round.now)).Seconds()
 }
 
 // offer estimates how an engine would serve a request. Times are in seconds.
@@ -119,21 +123,14 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 		o.onCPU = o.cpuShare()
 		p.followOffload(o.onCPU, round.now)
 	}
-	if p.gap == 0 && p.home.toldSpeed.gap > 0 { // another gateway has measured it
-		p.speed, p.onCPU = p.home.toldSpeed, o.onCPU
-		p.relate(m)
-	}
 	o.speed = o.expectedSpeed(m, &round.peers, s.loadsInBackground(r), round.now)
 	if s.showsGPU {
 		o.expectSpill(m.neededWindow(o, r))
 	}
 	gap, prefill, c := o.speed.gap, o.speed.prefill, s.conversationOf(round, r)
 	o.answerTokens = m.expectedTokens(r)
-	bytesPerToken, usualPrompt := cmp.Or(m.bytesPerToken, guessBytes), float64(r.PromptBytes)
-	if c != nil && c.turns > 1 { // the requests before it are probably turns too
-		usualPrompt = c.growth
-	}
-	takes := work{read: usualPrompt / bytesPerToken, written: cmp.Or(m.answerTokens, o.answerTokens)}.at(o.speed)
+	bytesPerToken := cmp.Or(m.bytesPerToken, guessBytes)
+	takes := work{read: float64(r.PromptBytes) / bytesPerToken, written: cmp.Or(m.answerTokens, o.answerTokens)}.at(o.speed)
 	delay := p.delay.expected(round.now)
 	slowdown := o.findSlot(round, r, takes+delay)
 	o.promptTokens = int(float64(r.PromptBytes) / bytesPerToken)
@@ -164,7 +161,7 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 	}
 	o.load = load
 	if !s.mayLoad(round, o, r) { // the longer its victims have been in use, the longer they will be
-		o.blocked, o.free, o.probe = o.load+o.eviction+2*round.now.Sub(cmp.Or(r.Queued, round.now)).Seconds(), false, false
+		o.blocked, o.free, o.probe = o.load+o.eviction+2*round.queuedFor(r), false, false
 	}
 }
 
@@ -219,7 +216,7 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, answer float64) (slowdo
 	}
 	slowdown = n.slowdown(float64(n.requests()))
 	o.wait = answer * slowdown * float64(max(busy-o.limit, 0)+1) / float64(o.limit)
-	o.wait = max(o.wait, n.newestAnswerAge(p, round.now)) // an answer that has taken long will probably go on for as long again
+	o.wait = max(o.wait, round.queuedFor(r)/2) // the responses ahead may be much longer than usual
 	if o.crowded {
 		return slowdown
 	}
@@ -229,9 +226,6 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, answer float64) (slowdo
 	// A request that unloads its model waits inside the engine. Otherwise the next request would have to load the model again.
 	o.free = o.free || r.Unloads && busy == o.limit
 	o.probe = !o.free && !told && o.busy >= o.limit && o.busy < p.window() && n.mayProbe(p, round.now)
-	if o.probe { // it may not have to wait
-		o.wait /= 2
-	}
 	return slowdown
 }
 

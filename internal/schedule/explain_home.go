@@ -81,8 +81,6 @@ func whyHome(round *round, c *conversation, taken *offer) string {
 		return fmt.Sprintf("the session stays: %d%% of its prompt is cached there", 100*taken.cachedBytes/max(c.bytes, 1))
 	case left == nil:
 		return "the session moves: " + cmp.Or(c.home.name, "its node") + " cannot serve it now"
-	case c.fansOut(round.now) && left.free:
-		return "the session moves: it has parallel branches, so idle nodes cache its prompt too"
 	case left.overfull && !taken.overfull:
 		return "the session moves: " + left.Name() + " cannot keep all its sessions in its KV cache"
 	}

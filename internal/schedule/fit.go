@@ -27,7 +27,7 @@ func (s *Scheduler) holderOffers(all []offer, round *round, r *cluster.Claim, tr
 	holders, meant, coming := round.view.Holders(r.Key()), round.view.Meaning(&r.Request), false
 	for _, wanted := range [...]cluster.Fit{cluster.Shares, cluster.StandsIn} {
 		for i := range holders {
-			if round.onlyLoaded && holders[i].Loaded == nil || meant.Fit(holders[i], &r.Request) != wanted {
+			if meant.Fit(holders[i], &r.Request) != wanted {
 				continue
 			}
 			switch replica := holders[i]; s.whyUnfit(replica, r, tried, meant) {
@@ -45,7 +45,7 @@ func (s *Scheduler) holderOffers(all []offer, round *round, r *cluster.Claim, tr
 			}
 		}
 		// A hedge runs beside an attempt that may only be slow.
-		if len(all) > 0 || round.onlyLoaded || r.Purpose == cluster.ForHedge || coming && r.Infers && r.Purpose != cluster.ForTakeover {
+		if len(all) > 0 || r.Purpose == cluster.ForHedge || coming && r.Infers && r.Purpose != cluster.ForTakeover {
 			break
 		}
 	}

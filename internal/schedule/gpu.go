@@ -69,6 +69,6 @@ func (o *offer) expectSpill(tokens int) {
 func (p *pair) followOffload(onCPU float64, now time.Time) {
 	sure := p.loaded != nil || onCPU == 1 || onCPU == 0 && now.Sub(p.usedAt) > keepAlive
 	if sure && p.gap > 0 && math.Abs(onCPU-p.onCPU) >= 0.05 {
-		p.speed, p.home.toldSpeed, p.onCPU = speed{}, speed{}, onCPU
+		p.speed, p.onCPU = speed{}, onCPU
 	}
 }

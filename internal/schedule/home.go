@@ -20,8 +20,6 @@ const (
 	patience = 12
 	// blur is the share by which the size of a cache may differ from the learned one.
 	blur = 0.15
-	// leastChance is how likely a first prompt must be to go on. Otherwise it is a single request.
-	leastChance = 0.25
 	// leastPresence is the presence below which a conversation does not count.
 	leastPresence = 0.02
 	// swampedAbove is the length of the queue above which conversations are not placed.
@@ -34,10 +32,8 @@ type home struct {
 	residents []*conversation
 	keeping
 
-	// pair has the speeds that this gateway has measured, toldSpeed those that another one has.
-	pair      *pair
-	toldSpeed speed
-	name      string // of the engine; "" until this gateway sends a turn there
+	pair *pair  // nil if the home is only known from notes
+	name string // of the engine; "" until this gateway sends a turn there
 }
 
 // placeOf returns the number by which gateways name a home to each other.
@@ -75,7 +71,6 @@ type stay struct {
 	isHome    bool
 	settles   bool    // chosen as a home, so the node must not refuse the request for want of a slot
 	lostBytes int     // of the prompt, which the engine has read, but probably dropped
-	company   float64 // number of other conversations there
 	overfull  bool    // the engine cannot keep the prompts of all of them and this one
 	later     float64 // seconds that this stay adds to the next turns of all of them, this one included
 }
@@ -86,15 +81,16 @@ func (o *offer) cost() float64 { return o.total() + o.later }
 // estimateStay adds to an offer what it costs if the conversation lives there.
 func (s *Scheduler) estimateStay(round *round, o *offer, c *conversation, at pace) {
 	all, h := &s.conversations, o.pair.home
-	if o.isHome = c.home == h; s.isSwamped() {
+	o.isHome = c.home == h
+	if s.isSwamped() || !all.goesOn(c, round.now) {
 		return
 	}
 	at.keeps = h.size(round.now)
-	tenants := s.tenantBuffer[:0]
+	tenants, company := s.tenantBuffer[:0], 0.0
 	for _, other := range h.residents {
 		if weight := all.presence(other, round.now); other.id != c.id && weight > leastPresence {
 			tenants = append(tenants, tenant{conversation: other, weight: weight})
-			o.company += weight
+			company += weight
 		}
 	}
 	without, _ := at.turnTimes(tenants)
@@ -102,13 +98,13 @@ func (s *Scheduler) estimateStay(round *round, o *offer, c *conversation, at pac
 	with, misses := at.turnTimes(tenants)
 	s.tenantBuffer = tenants[:0]
 
-	turns := horizon * all.chance(c, round.now) * min(1, longPause/max(c.pause, 1))
+	turns := horizon * min(1, longPause/max(c.pause, 1))
 	o.overfull = misses > 0.5
-	delay := o.idlePrefill * o.company // the others wait while the engine reads
+	delay := o.idlePrefill * company // the others wait while the engine reads
 	if c.turns > 1 {
 		delay += o.idlePrefill * o.idlePrefill / (patience * max(at.answer, 1e-3))
 	}
-	o.later = turns*(with-without) + delay*all.chance(c, round.now)
+	o.later = turns*(with-without) + delay
 }
 
 // turnTimes returns the sum of the seconds that one turn of each tenant takes, with the waits for each other. misses is the share of
@@ -148,13 +144,10 @@ func (at pace) turnTimes(tenants []tenant) (sum, misses float64) {
 // should go as a single request does.
 func (s *Scheduler) chooseHome(round *round, r *cluster.Claim, offers []offer) (taken *offer, decided bool) {
 	c := s.conversationOf(round, r)
-	if c == nil || !r.Waits() || s.isSwamped() || s.conversations.chance(c, round.now) < leastChance {
+	if c == nil || !r.Waits() || s.isSwamped() || !s.conversations.goesOn(c, round.now) {
 		return nil, false
 	}
 	best := s.invest(round, r, offers, cheapest(offers, round.now))
-	if c.fansOut(round.now) {
-		best = furthestBehind(offers, best, c)
-	}
 	if best.free && s.letsForkPass(c, best, round.now) {
 		return nil, true
 	}

@@ -28,30 +28,28 @@ func (c *credit) earn(seconds float64, now time.Time) {
 	}
 }
 
-// earnCredit credits all engines for a request that has taken an offer. It also stands for the requests that leaseIfQuick has served.
-func (m *model) earnCredit(round *round, taken *offer, r *cluster.Claim) {
-	weight, now := float64(1+m.unseen), round.now
-	m.unseen = 0
+// earnCredit credits all engines for a request that has taken an offer.
+func (round *round) earnCredit(taken *offer, r *cluster.Claim) {
+	now := round.now
 	if round.peers.measured == 0 { // guesses earn nothing
 		return
 	}
-	took, nextBest := taken.recurring()+now.Sub(cmp.Or(r.Queued, now)).Seconds(), math.Inf(1)
+	took, nextBest := taken.recurring()+round.queuedFor(r), math.Inf(1)
 	for i := range round.able {
 		o := &round.able[i]
 		if o.pair == taken.pair {
 			continue
 		}
 		nextBest = min(nextBest, o.recurring())
-		saves := weight * max(took-(o.onceLoaded()-o.catchUp(taken, r)), 0)
 		switch {
 		case o.warm:
 		case !taken.warm && (taken.invests != "" || taken.eviction == 0): // this load takes the demand that the others have counted too
 			o.pair.worth = 0
 		default:
-			o.pair.earn(saves, now)
+			o.pair.earn(took-o.onceLoaded(), now)
 		}
 	}
-	taken.pair.earn(weight*min(nextBest-taken.onceLoaded(), taken.onceLoaded()+cmp.Or(taken.pair.loadTime, guessLoad)), now)
+	taken.pair.earn(min(nextBest-taken.onceLoaded(), taken.onceLoaded()+cmp.Or(taken.pair.loadTime, guessLoad)), now)
 }
 
 // invest returns the offer whose credit exceeds by most what it costs beyond the best one, or else the best one.
@@ -68,7 +66,7 @@ func (s *Scheduler) invest(round *round, r *cluster.Claim, offers []offer, best 
 		if o == best || !o.free || o.wait > 0 || o.disturbs && !best.disturbs {
 			continue
 		}
-		saves := min(o.repaid, o.load+o.eviction+o.catchUp(best, r))
+		saves := min(o.repaid, o.load+o.eviction)
 		if round.peers.loaded == 0 && o.later == 0 {
 			saves = followers * (best.recurring() - o.recurring())
 		}
@@ -82,11 +80,6 @@ func (s *Scheduler) invest(round *round, r *cluster.Claim, offers []offer, best 
 
 // onceLoaded is total without the load and its evictions.
 func (o *offer) onceLoaded() float64 { return o.total() - o.load - o.eviction - o.blocked }
-
-// catchUp returns the part of prefill that only the first request needs: what another engine has cached already.
-func (o *offer) catchUp(with *offer, r *cluster.Claim) float64 {
-	return o.prefill * float64(max(with.cachedBytes-o.cachedBytes, 0)) / float64(max(r.PromptBytes-o.cachedBytes, 1))
-}
 
 // recurring is the part of total that the next requests will pay too. A load recurs as far as its victims come back.
 func (o *offer) recurring() float64 { return o.onceLoaded() + min(o.load, o.eviction) }

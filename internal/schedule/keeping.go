@@ -13,7 +13,7 @@ import (
 const (
 	// maxUses is the number of conversations whose order is known for each home.
 	maxUses = 64
-	// keepsStep is the factor by which one turn may raise the size of a cache.
+	// keepsStep is the factor by which one turn may change the size of a cache.
 	keepsStep = 1.1
 	// regrowsIn is the time in which the size of a cache is assumed to double, because a miss may have had another cause.
 	regrowsIn = 30 * time.Minute
@@ -21,9 +21,7 @@ const (
 
 // keeping is what is known of the size of an engine's cache for one model, in bytes of prompts.
 type keeping struct {
-	uses    []use // by the ends of their answers, the last one first
-	usedAt  time.Time
-	held    float64 // the most that the cache has been seen to hold
+	uses    []use   // by the ends of their answers, the last one first
 	keeps   float64 // 0 until the engine has lost a prompt
 	keepsAt time.Time
 	doubts  int // grows with each count of cached tokens that cannot be right; -1 after right ones
@@ -36,8 +34,7 @@ type use struct {
 }
 
 // use records that a turn has ended: its prompt is now the newest one in the cache.
-func (k *keeping) use(c *conversation, now time.Time) {
-	k.usedAt = now
+func (k *keeping) use(c *conversation) {
 	k.uses = slices.DeleteFunc(k.uses, func(u use) bool { return u.id == c.id })
 	k.uses = slices.Insert(k.uses[:min(len(k.uses), maxUses-1)], 0, use{c.id, c.bytes})
 }
@@ -67,20 +64,11 @@ func (k *keeping) believes(plausible bool) bool {
 	return plausible && k.doubts <= maxDoubts
 }
 
-// learnHit takes a number of bytes that the cache has held. The order of prompts inside an
-// engine is not sure, so one turn changes a known size only by a step.
-func (k *keeping) learnHit(bytes float64, now time.Time) {
-	k.held = max(k.held, bytes)
-	if size := k.size(now); size > 0 && bytes > size {
-		k.keeps, k.keepsAt = min(bytes, size*keepsStep), now
-	}
-}
-
 // learnMiss takes a number of bytes that the cache has not held.
 func (k *keeping) learnMiss(bytes float64, now time.Time) {
 	switch size := k.size(now); {
 	case size == 0:
-		k.keeps = max(bytes, k.held) / keepsStep
+		k.keeps = bytes / keepsStep
 	case bytes < size*keepsStep:
 		k.keeps = max(min(size, bytes/math.Sqrt(keepsStep)), size/keepsStep/keepsStep)
 	default:

@@ -1,8 +1,6 @@
 package schedule
 
 import (
-	"cmp"
-	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -14,7 +12,6 @@ type engineState struct {
 	conversations *conversations // of the Scheduler
 	running       []*attempt     // this gateway's requests there, the oldest first
 	foreign       int            // requests of other gateways there, according to the last heartbeat
-	foreignSince  time.Time      // when foreign last changed
 	freedAt       time.Time      // when this gateway's last request there ended
 	memoryLimit   int64          // bytes for models, estimated from the smallest total that evicted a model; 0 means unknown
 	mostLoaded    int64          // the largest total that it has had loaded
@@ -84,7 +81,6 @@ type model struct {
 	answerTokens      float64 // mean length of an answer
 	answers           float64 // number of answers in that mean
 	cost              speed   // see speeds.go
-	unseen            int     // see leaseIfQuick
 	bytesPerToken     float64 // of a prompt
 	longBytesPerToken float64 // of a long one
 	ownTokens         int     // that the model adds to each prompt, such as a long system prompt, as far as they have shown
@@ -142,10 +138,8 @@ func (n *engineState) reportBusy(busy int, now time.Time) {
 }
 
 func (n *engineState) setForeign(requests int, now time.Time) {
-	if requests = max(requests, 0); requests != n.foreign {
-		n.addRequestSeconds(now)
-		n.foreign, n.foreignSince = requests, now
-	}
+	n.addRequestSeconds(now)
+	n.foreign = max(requests, 0)
 }
 
 // reclaimSlots cancels second attempts, because other requests need their slots. See cluster.Claim.Yield.
@@ -156,18 +150,4 @@ func (n *engineState) reclaimSlots() {
 			a.r.Yield()
 		}
 	}
-}
-
-// newestAnswerAge returns the age in seconds of the newest request that may occupy a slot for the model.
-func (n *engineState) newestAnswerAge(p *pair, now time.Time) float64 {
-	var newest time.Time
-	if n.foreign > 0 { // notes tell when other gateways' turns end
-		newest = slices.MaxFunc([]time.Time{n.foreignSince, p.home.usedAt}, time.Time.Compare)
-	}
-	for _, a := range slices.Backward(n.running) {
-		if a.pair == p && a.sentAt.After(newest) {
-			return now.Sub(a.sentAt).Seconds()
-		}
-	}
-	return now.Sub(cmp.Or(newest, now)).Seconds()
 }

@@ -13,7 +13,7 @@ import (
 //
 // First come the speeds of four homes: 4 bytes for the place, 1 for prefill and 1 for gap. Each note then has, at these offsets:
 //
-//	 0  place of the home    16  bytes of the prompt    22  turns, with busyBit and forksBit
+//	 0  place of the home    16  bytes of the prompt    22  turns, with busyBit
 //	 4  id                   18  shared bytes           23  size of the home's cache
 //	 8  tip                  20  growth
 //	12  stem                 21  pause
@@ -24,8 +24,7 @@ const (
 	noteSize   = 4 * entrySize
 	speedsSize = 4 * entrySize
 	busyBit    = 1 << 7
-	forksBit   = 1 << 6       // the gateway has seen the conversation fork; see fork.go
-	maxTurns   = forksBit - 1 // in a note; the count then goes on with firstLap
+	maxTurns   = 1<<6 - 1 // in a note; the count then goes on with firstLap. Older versions use the next bit.
 	firstLap   = 32
 
 	// toldFor is how long heartbeats repeat the end of a turn.
@@ -123,9 +122,6 @@ func (c *conversation) appendNote(b []byte, now time.Time) []byte {
 	if c.requests > 0 {
 		state |= busyBit
 	}
-	if c.fansOut(now) && !c.family.heard {
-		state |= forksBit
-	}
 	return append(b, bytesScale.pack(c.growth), secondsScale.pack(c.pause), state, bytesScale.pack(h.size(now)))
 }
 
@@ -139,17 +135,15 @@ func splitReport(report string) (slots, notes string) {
 	return report, ""
 }
 
-// hear takes the notes of another gateway.
-func (all *conversations) hear(notes string, now time.Time) {
+// hearNotes takes the notes of another gateway.
+func (s *Scheduler) hearNotes(notes string, now time.Time) {
 	if len(notes) < speedsSize {
 		return
 	}
-	b := []byte(notes)
+	all, b := &s.conversations, []byte(notes)
 	for entry := range slices.Chunk(b[:speedsSize], entrySize) {
-		told := speed{prefill: secondsScale.unpack(entry[4]), gap: secondsScale.unpack(entry[5])}
-		h := all.toldHome(entry)
-		if h != nil && told.plausible() {
-			h.toldSpeed = told
+		if h := all.homes[wireOrder.Uint32(entry)]; h != nil && h.pair != nil {
+			s.hearSpeed(h.pair, speed{prefill: secondsScale.unpack(entry[4]), gap: secondsScale.unpack(entry[5])})
 		}
 	}
 	b = b[speedsSize:]
@@ -158,21 +152,13 @@ func (all *conversations) hear(notes string, now time.Time) {
 	}
 }
 
-// toldHome returns the home whose place b begins with. It returns nil if there is none, or the gateway knows too many.
-func (all *conversations) toldHome(b []byte) *home {
-	place := wireOrder.Uint32(b)
-	if place == 0 || all.homes[place] == nil && len(all.homes) >= maxHomes {
-		return nil
-	}
-	return all.homeAt(place)
-}
-
 func (all *conversations) hearNote(note []byte, now time.Time) {
-	h, id, turns := all.toldHome(note), wireOrder.Uint32(note[4:]), int(note[22]&maxTurns)
-	if h == nil || id == 0 || turns == 0 {
+	place, id, turns := wireOrder.Uint32(note), wireOrder.Uint32(note[4:]), int(note[22]&maxTurns)
+	tooMany := all.homes[place] == nil && len(all.homes) >= maxHomes
+	if tooMany || min(place, id) == 0 || turns == 0 {
 		return
 	}
-	c := all.byID[id]
+	h, c := all.homeAt(place), all.byID[id]
 	if c == nil {
 		if c = all.add(id, now); c == nil {
 			return
@@ -186,7 +172,7 @@ func (all *conversations) hearNote(note []byte, now time.Time) {
 	}
 	isNew := turns > c.turns
 	if isNew && c.home != nil && c.isBusy(now) { // no note has told the end of the last turn
-		c.home.use(c, now)
+		c.home.use(c)
 	}
 	if isNew || c.home != h {
 		c.marks = marks{tip: wireOrder.Uint32(note[8:]), stem: wireOrder.Uint32(note[12:])}
@@ -196,21 +182,15 @@ func (all *conversations) hearNote(note []byte, now time.Time) {
 		c.own, c.caller, c.why = false, "", ""
 		c.moveTo(h)
 	}
-	if isNew {
-		all.count(c, now)
-	}
-	if note[22]&forksBit != 0 {
-		c.family = &family{forks: leastForks, forkedAt: now, heard: true}
-	}
-	if turns == 1 {
-		c.head = c.stem
+	if isNew && turns > 1 {
+		all.continuedAt = now
 	}
 	if busy := note[22]&busyBit != 0; busy {
 		c.busyUntil, c.idleSince = now.Add(busyFor), now.Add(busyFor)
 	} else if isNew || c.isBusy(now) {
 		c.busyUntil, c.idleSince = time.Time{}, now
 		c.processedBy, c.processed = h, c.bytes
-		h.use(c, now)
+		h.use(c)
 		h.hearSize(bytesScale.unpack(note[23]), now)
 	}
 }

@@ -39,10 +39,6 @@ func (o *offer) findCached(c *conversation, now time.Time) {
 	if c.home == h {
 		o.cachedBytes = max(o.cachedBytes, c.cached)
 	}
-	hasHead := func(other *conversation) bool { return other.head == c.head && other.id != c.id }
-	if c.headBytes > o.cachedBytes && slices.ContainsFunc(h.residents, hasHead) {
-		o.cachedBytes = c.headBytes
-	}
 	if size := h.size(now); size > 0 && c.turns > 1 && float64(h.bytesSince(c.id)) > size {
 		o.lostBytes = max(o.cachedBytes-c.shared, 0)
 		o.cachedBytes -= o.lostBytes

@@ -7,9 +7,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// topRank is the rank of an engine that answers its node, on a node that this one has heard.
-const topRank = 6
-
 // newOffer returns an offer without times. estimate adds them.
 func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.Claim) offer {
 	n := replica.Node

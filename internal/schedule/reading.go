@@ -99,11 +99,8 @@ func (a *attempt) learnCache(o cluster.Outcome, whole, took float64, now time.Ti
 			return read
 		}
 	}
-	switch {
-	case a.loading || onMiss < 2*onHit+leastReadBeside: // there was no cache, or a miss would hardly show
-	case read < (onHit+onMiss)/2:
-		h.learnHit(float64(h.bytesSince(t.id)), now)
-	default:
+	missShows := !a.loading && onMiss >= 2*onHit+leastReadBeside
+	if missShows && read >= (onHit+onMiss)/2 {
 		h.learnMiss(float64(h.bytesSince(t.id)), now)
 	}
 	return read
@@ -119,7 +116,7 @@ func (s *Scheduler) endTurn(a *attempt, o cluster.Outcome, now time.Time) {
 	wasRead := o.Result == cluster.Answered && o.First > 0 || !a.beganAt.IsZero()
 	if known && wasRead && c.turns == a.turn.number {
 		c.moveTo(a.pair.home)
-		c.home.use(c, now)
+		c.home.use(c)
 		c.restored = cmp.Or(o.Restored, c.restored)
 		c.processedBy, c.processed = c.home, c.bytes
 		c.cached, c.answer = c.bytes, int(float64(o.OutputTokens)*guessBytes)

@@ -96,8 +96,6 @@ type Deps struct {
 	// Measure sends an engine a synthetic prompt of r.PromptBytes, and waits for r.MaxTokens or the end of ctx. See speed_probe.go.
 	// With r.Loads it sends no prompt, and only loads the model; Outcome.First is the time of that. Without it, there are no speed probes.
 	Measure func(ctx context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome
-	// Lifetime returns the context of the speed probes.
-	Lifetime func() context.Context
 	// Unload unloads a model that Measure has loaded, unless somebody else has used it since.
 	Unload func(from cluster.Target, model string)
 }
@@ -116,7 +114,6 @@ type Scheduler struct {
 	queue       queue
 	outside     outside
 	loadPerByte float64     // mean seconds to load a byte of a model, on all nodes
-	gapPerByte  float64     // the cost of the first measured model, for each of its bytes
 	recheck     *time.Timer // calls Notify if nothing else happens
 	speedProbes int         // that are running
 	offerBuffer []offer     // reused by offers
@@ -222,9 +219,6 @@ func (s *Scheduler) acquireOrQueue(r *cluster.Claim, tried []cluster.EngineID) (
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	if lease := s.leaseIfQuick(r, tried, now); lease != nil {
-		return lease, nil, nil
-	}
 	round, offers, later := s.evaluate(r, tried, now)
 	out, offers, later := s.leaveIfAlone(round, r, tried, offers, later)
 	if out != nil {
@@ -326,11 +320,12 @@ func (s *Scheduler) Heard(id cluster.NodeID, busy int, slots string) {
 	defer s.mu.Unlock()
 	now := time.Now()
 	slots, notes := splitReport(slots)
-	s.conversations.hear(notes, now)
+	view := s.refreshView(now)
+	s.hearNotes(notes, now)
 	main := s.engineState(cluster.EngineID{Node: id})
 	main.reportBusy(busy, now)
 	main.reportSlots(slots, now)
-	if n := s.deps.View().Node(id); n != nil {
+	if n := view.Node(id); n != nil {
 		for _, other := range n.OtherEngines {
 			s.engineState(cluster.EngineID{Node: id, Name: other.Engine.Name}).reportSlots(slots, now)
 		}

@@ -95,11 +95,6 @@ func (s *Scheduler) raiseLimit(n *engineState, p *pair, served int, now time.Tim
 	}
 	p.extra, p.limit = max(served, p.limit+p.extra-served), served
 	p.fruitless, p.probeBackoff, p.probeAt, p.waitedAt = 0, firstBackoff, now, time.Time{}
-	for _, other := range n.everLoaded { // most engines have one setting for all models
-		if other.waitedAt.IsZero() {
-			other.extra = max(other.extra, served-other.limit)
-		}
-	}
 	s.announceMoreSlots(n)
 }
 

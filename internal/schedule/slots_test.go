@@ -387,10 +387,15 @@ func TestAFreeSlotIsAnnouncedOnlyToGatewaysThatMayWaitForIt(t *testing.T) {
 		if want := []cluster.NodeID{"first", "queuing", "refused", "second"}; !slices.Equal(told, want) {
 			t.Errorf("told %v, want %v", told, want)
 		}
+		third := from("second")
 		time.Sleep(refusableFor)
 		second.Done(cluster.Outcome{Result: cluster.Answered})
 		if want := []cluster.NodeID{"queuing", "second"}; !slices.Equal(told, want) {
 			t.Errorf("later told %v, want %v", told, want)
+		}
+		third.Done(cluster.Outcome{Result: cluster.Answered})
+		if !slices.Contains(told, "idle") {
+			t.Errorf("only %v have heard that the engine is idle", told)
 		}
 	})
 }

@@ -28,6 +28,7 @@ const (
 type probing struct {
 	passedOver float64 // seconds of responses on other engines since this one was measured
 	interval   float64 // 0 before the first measurement
+	hadProbe   bool    // the last one was not interrupted
 	loadFailed bool    // in the last probe, so the next load waits for the interval too
 	speedProbe *speedProbe
 }
@@ -55,7 +56,7 @@ func (s *Scheduler) planSpeedProbes(round *round, taken *offer, r *cluster.Claim
 		case o.pair == taken.pair, !o.isIdle():
 		case o.isDueForProbe() && o.mayBeProbed(taken, round.now):
 			s.startSpeedProbe(o, r, typical, true)
-		case o.shouldTakeOver(taken, r) && (successor == nil || o.onceLoaded() < successor.onceLoaded()):
+		case o.shouldTakeOver(taken) && (successor == nil || o.onceLoaded() < successor.onceLoaded()):
 			successor = o
 		}
 	}
@@ -83,7 +84,7 @@ func (o *offer) isDueForProbe() bool {
 
 // eludesProbes reports whether an unknown engine has had its probe, or should long have had it.
 func (n *probing) eludesProbes() bool {
-	return n.speedProbe == nil && (n.interval > 0 || n.passedOver > keepAlive.Seconds())
+	return n.speedProbe == nil && (n.hadProbe || n.passedOver > keepAlive.Seconds())
 }
 
 // mayBeProbed reports whether a probe would evict nothing, and put no more of the model on the CPU than the request does.
@@ -112,11 +113,11 @@ func (o *offer) fitsAfterEvictions() bool {
 }
 
 // shouldTakeOver reports whether the next requests would be quicker here, and recent ones would have repaid the load.
-func (o *offer) shouldTakeOver(taken *offer, r *cluster.Claim) bool {
+func (o *offer) shouldTakeOver(taken *offer) bool {
 	if o.state.loadFailed && !o.isDueForProbe() {
 		return false
 	}
-	faster := o.onceLoaded()-o.catchUp(taken, r) < clearlyFaster*taken.onceLoaded()
+	faster := o.onceLoaded() < clearlyFaster*taken.onceLoaded()
 	untried := o.state.factor.gap == 0 && o.state.eludesProbes()
 	return (faster || untried) && !o.warm && !o.disturbs && o.fitsAfterEvictions() && o.repaid > o.eviction+o.load/4
 }
@@ -125,7 +126,7 @@ func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, typical work, me
 	if s.speedProbes >= maxSpeedProbes {
 		return
 	}
-	ctx, cancel := context.WithTimeout(s.deps.Lifetime(), speedProbeTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), speedProbeTimeout)
 	n, target, wasWarm := o.state, o.Target, o.warm
 	p := &speedProbe{engine: n, measures: measures, typical: typical, cancel: cancel, request: cluster.Request{
 		Path: r.Path, Instead: r.Instead, Model: r.Model, Canonical: r.Key(), NumCtx: r.NumCtx, Infers: true,
@@ -141,8 +142,7 @@ func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, typical work, me
 		if measures && (wasWarm || loaded) {
 			s.sendSpeedProbe(ctx, p, false)
 		}
-		loadFailed := !wasWarm && !loaded && !errors.Is(ctx.Err(), context.Canceled)
-		unloads := s.endSpeedProbe(p, loaded, loadFailed)
+		unloads := s.endSpeedProbe(p, wasWarm, loaded, errors.Is(ctx.Err(), context.Canceled))
 		if unloads {
 			s.deps.Unload(target, p.request.Model)
 		}
@@ -184,11 +184,12 @@ func (s *Scheduler) leaseForSpeedProbe(p *speedProbe, r *cluster.Claim) *cluster
 }
 
 // endSpeedProbe reports whether to unload the model, because the engine will not serve it.
-func (s *Scheduler) endSpeedProbe(p *speedProbe, loaded, loadFailed bool) (unloads bool) {
+func (s *Scheduler) endSpeedProbe(p *speedProbe, wasWarm, loaded, interrupted bool) (unloads bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.speedProbes--
-	p.engine.speedProbe, p.engine.loadFailed = nil, loadFailed
+	p.engine.speedProbe, p.engine.hadProbe = nil, !interrupted
+	p.engine.loadFailed = !wasWarm && !loaded && !interrupted
 	pair, now := p.engine.pair(p.request.Key()), time.Now()
 	faster := pair.gap > 0 && p.typical.at(pair.measured(now)) < clearlyFaster*p.typical.took
 	if !loaded || !p.measures || p.needed || faster {
@@ -216,5 +217,7 @@ func (s *Scheduler) passOver(a *attempt, took time.Duration) {
 	for _, n := range s.engines {
 		n.passedOver += took.Seconds()
 	}
-	a.engine.passedOver, a.engine.interval = 0, firstInterval
+	a.engine.wasMeasured()
 }
+
+func (n *probing) wasMeasured() { n.passedOver, n.interval = 0, firstInterval }

@@ -22,8 +22,7 @@ func failingLoads(t *testing.T, pinned ...string) (loads int) {
 		}
 		view := cluster.NewView("self", time.Now(), []*cluster.Node{self, tower})
 		s, err := New(Default(), DefaultQueue(), Deps{
-			View:     func() *cluster.View { return view },
-			Lifetime: t.Context,
+			View: func() *cluster.View { return view },
 			Measure: func(context.Context, cluster.Target, *cluster.Request) cluster.Outcome {
 				loads++
 				return cluster.Outcome{Result: cluster.Failed}
@@ -85,4 +84,31 @@ func TestASpeedProbeSparesTheCacheOfAnAgentThatWaitsForItsUser(t *testing.T) {
 			t.Errorf("after %v, mayBeProbed is %t", idle, got)
 		}
 	}
+}
+
+func TestAnInterruptedProbeSendsNoClientToTheUnmeasuredNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := scheduler(t, Default(), loaded(ready("self", "m"), "m", 0), loaded(ready("unknown", "m"), "m", 0))
+		s.Notify()
+		time.Sleep(keepAlive) // so that the loaded model is nobody's
+		probes := 0
+		s.deps.Measure = func(ctx context.Context, _ cluster.Target, _ *cluster.Request) cluster.Outcome {
+			probes++
+			s.Heard("unknown", 2, "") // another gateway's request
+			<-ctx.Done()
+			s.Heard("unknown", 0, "")
+			return cluster.Outcome{}
+		}
+		for i := range 10 {
+			lease, err := s.Acquire(t.Context(), prompt(400), nil)
+			if err != nil || lease.Node.ID != "self" {
+				t.Fatalf("request %d went to %s (%v)", i, lease.Name(), err)
+			}
+			time.Sleep(5 * time.Second)
+			lease.Done(cluster.Outcome{Result: cluster.Answered, OutputTokens: 100, First: ms, MeanGap: 50 * ms})
+		}
+		if probes != 2 {
+			t.Errorf("the node got %d probes, want 2", probes)
+		}
+	})
 }

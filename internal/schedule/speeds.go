@@ -78,9 +78,9 @@ func (o *offer) expectedSpeed(m *model, all *peers, probed bool, now time.Time) 
 	return known.or(guess)
 }
 
-// measured returns the speed that this gateway has measured, or else the one that another gateway has reported.
+// measured returns the speed that this gateway or another one has measured, with the present setback.
 func (p *pair) measured(now time.Time) speed {
-	return p.speed.scaled(1 + p.engine.slowed.expected(now)).or(p.home.toldSpeed)
+	return p.speed.scaled(1 + p.engine.slowed.expected(now))
 }
 
 // expectedLoad returns the seconds in which an engine probably loads a model of so many bytes.
@@ -108,6 +108,22 @@ func (p *pair) relate(m *model) {
 	factor, cpu := &p.engine.factor, withOnCPU(p.onCPU)
 	fit(&factor.gap, &m.cost.gap, p.gap/cpu.gap, 1)
 	fit(&factor.prefill, &m.cost.prefill, p.prefill/cpu.prefill, factor.gap)
+}
+
+// hearSpeed takes the speeds that another gateway has measured, as far as this one has none.
+func (s *Scheduler) hearSpeed(p *pair, told speed) {
+	target, known := s.view.Target(p.engine.id)
+	if !known || !told.plausible() || p.speed.or(told) == p.speed {
+		return
+	}
+	if s.showsGPU && p.gap == 0 {
+		o := offer{Target: target, pair: p}
+		o.model, _ = target.Model(p.name)
+		p.onCPU = o.cpuShare()
+	}
+	p.speed = p.speed.or(told)
+	p.engine.wasMeasured()
+	p.relate(s.model(p.name))
 }
 
 // setback is a time in which an engine is worse than usual. The longer it has lasted, the longer it is expected to go on. So the engine

@@ -32,7 +32,7 @@ type member struct {
 	node   cluster.Node // what never changes
 	view   atomic.Pointer[cluster.View]
 	busy   atomic.Int64
-	entry  atomic.Bool // it has had a client's request
+	entry  bool // clients use it; the others need no heartbeats
 }
 
 func newSchedulers(t *testing.T, d *draw, engines []*engine) *schedulers {
@@ -40,14 +40,25 @@ func newSchedulers(t *testing.T, d *draw, engines []*engine) *schedulers {
 	for i, e := range engines {
 		m := &member{engine: e, node: d.node(i)}
 		deps := schedule.Deps{View: m.view.Load, Busy: func(string) int { return int(m.busy.Load()) }}
-		deps.Freed = func([]cluster.NodeID) { time.AfterFunc(10*time.Millisecond, func() { s.heartbeat(m) }) }
-		deps.Measure, deps.Lifetime = s.measure, t.Context
+		deps.Freed = func(to []cluster.NodeID) { time.AfterFunc(10*time.Millisecond, func() { s.heartbeat(m, to...) }) }
+		deps.Measure = func(ctx context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			defer context.AfterFunc(t.Context(), cancel)()
+			return s.measure(ctx, to, r)
+		}
 		deps.Unload = func(from cluster.Target, name string) { s.memberOf(from).engine.unload(name) }
 		var err error
 		if m.Scheduler, err = schedule.New(schedule.Default(), schedule.DefaultQueue(), deps); err != nil {
 			t.Fatal(err)
 		}
 		s.members = append(s.members, m)
+	}
+	s.members[0].entry = true
+	for _, session := range d.sessions {
+		for _, r := range session.requests {
+			s.members[r.gateway].entry = true
+		}
 	}
 	s.refresh()
 	go periodic.Every(t.Context(), time.Second, s.refresh)
@@ -104,12 +115,12 @@ func (s *schedulers) refresh() {
 	}
 }
 
-func (s *schedulers) heartbeat(from *member) {
+func (s *schedulers) heartbeat(from *member, only ...cluster.NodeID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	slots := from.Slots()
 	for _, to := range s.members {
-		if to != from && to.entry.Load() {
+		if to != from && to.entry && (only == nil || slices.Contains(only, to.node.ID)) {
 			to.Heard(from.node.ID, int(from.busy.Load()), slots)
 		}
 	}
@@ -122,7 +133,6 @@ func (s *schedulers) ask(r *request) bool {
 	if !entry.engine.isOn() {
 		entry = s.members[0]
 	}
-	entry.entry.Store(true)
 	claim := &cluster.Claim{Request: cluster.Request{Path: "/api/chat", Infers: true, Model: r.model.name, Canonical: r.model.name,
 		Caller: r.caller, Prefix: r.prompt, PromptBytes: r.bytes(), Since: time.Now()}}
 	for {
@@ -181,6 +191,8 @@ func (s *schedulers) memberOf(t cluster.Target) *member {
 func (s *schedulers) measure(ctx context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome {
 	at, began := s.memberOf(to), time.Now()
 	m := &s.models[slices.IndexFunc(s.models, func(m model) bool { return m.name == r.Model })]
+	at.busy.Add(1)
+	defer at.busy.Add(-1)
 	if r.Loads {
 		run := at.engine.use(ctx, m)
 		if run == nil {
@@ -189,8 +201,6 @@ func (s *schedulers) measure(ctx context.Context, to cluster.Target, r *cluster.
 		at.engine.release(run)
 		return cluster.Outcome{Result: cluster.Answered, First: time.Since(began)}
 	}
-	at.busy.Add(1)
-	defer at.busy.Add(-1)
 	prompt := []cluster.Prefix{{Digest: uint64(s.probes.Add(1)) + 1, Bytes: r.PromptBytes}}
 	return at.engine.serve(ctx, &request{model: m, prompt: prompt, output: r.MaxTokens}, 1, func() {})
 }
