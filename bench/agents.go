@@ -30,7 +30,7 @@ const agentsMethod = `Six agents share a system prompt of 12,000 tokens and take
 receives 200, and pauses for 0.1 to 0.9 s.
 
 The three engines have one slot each and a prompt cache of 100,000 tokens. They process prompts at 15,000, 4,500 and 2,000
-tokens/s, and generate about 500, 170 and 250 tokens/s, which is five times as fast as real machines. "nginx hash" pins each
+tokens/s, and generate about 500, 170 and 250 tokens/s, five times our estimate for real machines. "nginx hash" pins each
 conversation to one engine, using a header that real agents do not send. ollama-herd tells sessions apart by IP address,
 so each agent reaches it from its own. [Mock engines are unfair to it](#load-balancing) here too.`
 

@@ -42,12 +42,12 @@ const (
 
 This page compares the built program with nginx, HAProxy, Caddy and ollama-herd 0.11.4, a model-aware router. Each gateway
 runs in front of the same mock engines, which simulate an engine's timing and run no model. The three proxies use
-least-connections load balancing.
+least-connections load balancing, without connection limits.
 
 ` + "`make bench`" + ` measures these figures on one Linux machine. Gateways, engines and clients share its cores, so
 **compare the gateways with each other**; the absolute figures say little.
 
-Parentheses show the range of the rounds. × is OllamaMax's figure divided by that gateway's in the same round.
+Parentheses show the range of the rounds. × is the median of OllamaMax's figure divided by that gateway's in each round.
 Mid-stream failover is measured in [What was tested](tested.md#failover).
 
 ![Mean response time of each gateway](../images/routing.svg)

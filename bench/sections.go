@@ -17,7 +17,7 @@ type section struct {
 }
 
 var sections = []section{
-	{"Random workloads", randomMethod, []string{"workloads", "FIRST=700001", "SEEDS=300", "NODES="}},
+	{"Random workloads", randomMethod, []string{"workloads", "FIRST=900001", "SEEDS=300", "NODES="}},
 	{"Idle nodes", idleMethod, []string{"idle"}},
 }
 
@@ -27,8 +27,9 @@ time, without HTTP; the other load balancers are simulated too.
 
 A cluster has 2 to 10 nodes with GPUs or CPUs, and 1 to 4 models, which load in 5 to 60 s and are unloaded after five idle
 minutes. It starts cold, and serves chats, agents, RAG and batch jobs for an hour, or in every third case one user for three
-hours. Nodes slow down, restart, join late, or are used directly by their owners.
+hours. Nodes slow down, restart, join late, or are used directly by their owners, whose own requests are not in the mean.
 
+With a limit, the proxy knows each engine's slots and queues the rest. Sticky sessions keep a conversation on its first node.
 The fastest machine alone gets every request while it is on. The model-aware router is a simple one, written for this simulation.
 The clairvoyant scheduler knows every speed, cache and response length, and has unlimited memory. It is greedy, so it can be beaten.`
 

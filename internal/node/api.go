@@ -46,7 +46,8 @@ func (n *Node) openAPI() error {
 	n.registerMetrics(registry)
 	n.scheduler, err = schedule.New(n.cfg.Schedule.Config, n.cfg.Gateway.Queue, schedule.Deps{
 		View: n.View, Busy: n.engines.Busy, Link: n.linkMeter.Link, Wake: n.waker.Wake,
-		Freed: func(to []cluster.NodeID) { n.heartbeats.NotifyPeers(to) },
+		Lifetime: func() context.Context { return n.hurried },
+		Freed:    func(to []cluster.NodeID) { n.heartbeats.NotifyPeers(to) },
 		Measure: func(ctx context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome {
 			return n.front.Measure(ctx, to, r)
 		},

@@ -26,7 +26,7 @@ func (s *Scheduler) Admit(r *cluster.Claim, engine cluster.Target, try bool) (*c
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	round := &round{view: s.refreshView(now), now: now}
+	round := s.newRound(now)
 	replicas := round.view.Holders(r.Key())
 	own := slices.IndexFunc(replicas, func(o cluster.Replica) bool { return o.ID() == engine.ID() })
 	if own < 0 {

@@ -53,5 +53,9 @@ func TestARequestDoesNotWaitBehindAnEndlessResponseWhileASlowNodeIsIdle(t *testi
 			t.Fatal(err)
 		}
 		lease.Done(cluster.Outcome{})
+		time.Sleep(time.Second)
+		if next := s.Try(prompt(1), nil); next == nil {
+			t.Error("the next request has to wait again")
+		}
 	})
 }

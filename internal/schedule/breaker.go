@@ -27,14 +27,7 @@ const (
 
 // ejectedFor returns how long the node gets no requests from now on.
 func (b *breaker) ejectedFor(now time.Time) time.Duration {
-	return max(until(b.openUntil, now), until(b.probeUntil, now))
-}
-
-func until(end, now time.Time) time.Duration {
-	if end.After(now) {
-		return end.Sub(now)
-	}
-	return 0
+	return max(b.openUntil.Sub(now), b.probeUntil.Sub(now), 0)
 }
 
 // sent records a request to the node. If the breaker's time is over, the request is the probe.

@@ -205,7 +205,7 @@ func (s *Scheduler) beginTurn(r *cluster.Claim) *conversation {
 		}
 		c.advance(r, p, common, now)
 		if c.turns == 1 {
-			all.findParent(c, p, now)
+			all.noteFork(c, p, now)
 		} else {
 			all.continuedAt = now
 		}

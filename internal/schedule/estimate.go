@@ -28,17 +28,14 @@ type round struct {
 	recheckIn time.Duration       // time until the next round, if nothing happens before
 }
 
+func (s *Scheduler) newRound(now time.Time) *round { return &round{view: s.refreshView(now), now: now} }
+
 // reserve keeps a slot for a request that waits for it.
 func (round *round) reserve(p *pair) {
 	if round.reserved == nil {
 		round.reserved = map[*pair]int{}
 	}
 	round.reserved[p] += max(round.standsFor, 1)
-}
-
-// queuedFor returns the seconds for which a request has waited.
-func (round *round) queuedFor(r *cluster.Claim) float64 {
-	return round.now.Sub(cmp.Or(r.Queued, round.now)).Seconds()
 }
 
 // offer estimates how an engine would serve a request. Times are in seconds.
@@ -112,6 +109,9 @@ func (s *Scheduler) offers(round *round, r *cluster.Claim, tried []cluster.Engin
 	for i := range fit {
 		s.estimate(round, &fit[i], r)
 	}
+	if len(fit) > 1 && round.peers.busy == 0 && !s.needsHome(s.conversationOf(round, r), round.now) {
+		amortizePrefix(fit, r)
+	}
 	round.able = withoutYielding(fit, round.now)
 	return round.able, later || len(round.able) < len(fit)
 }
@@ -130,17 +130,18 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 	gap, prefill, c := o.speed.gap, o.speed.prefill, s.conversationOf(round, r)
 	o.answerTokens = m.expectedTokens(r)
 	bytesPerToken := cmp.Or(m.bytesPerToken, guessBytes)
-	takes := work{read: float64(r.PromptBytes) / bytesPerToken, written: cmp.Or(m.answerTokens, o.answerTokens)}.at(o.speed)
-	delay := p.delay.expected(round.now)
-	slowdown := o.findSlot(round, r, takes+delay)
 	o.promptTokens = int(float64(r.PromptBytes) / bytesPerToken)
 	if s.settings.Load().Affinity && o.warm {
-		o.cachedBytes = p.cachedBytes(r, max(o.limit, minKeptPrompts))
+		o.cachedBytes = p.cachedBytes(r, max(o.Slots.Total, o.model.Slots, p.limit, minKeptPrompts))
 		if c != nil {
 			o.findCached(c, round.now)
 		}
 	}
-	o.idlePrefill = float64(max(r.PromptBytes-o.cachedBytes, 0)) / bytesPerToken * prefill
+	fresh := float64(max(r.PromptBytes-o.cachedBytes, 0)) / bytesPerToken
+	takes := work{read: fresh, written: cmp.Or(m.answerTokens, o.answerTokens)}.at(o.speed) // like those ahead
+	delay := p.delay.expected(round.now)
+	slowdown := o.findSlot(round, r, takes+delay)
+	o.idlePrefill = fresh * prefill
 	o.takeSaved(r, prefill/bytesPerToken)
 	o.prefill = o.idlePrefill * slowdown
 	o.write = o.answerTokens * gap * slowdown
@@ -161,7 +162,7 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 	}
 	o.load = load
 	if !s.mayLoad(round, o, r) { // the longer its victims have been in use, the longer they will be
-		o.blocked, o.free, o.probe = o.load+o.eviction+2*round.queuedFor(r), false, false
+		o.blocked, o.free, o.probe = o.load+o.eviction+2*round.now.Sub(cmp.Or(r.Queued, round.now)).Seconds(), false, false
 	}
 }
 
@@ -216,7 +217,9 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, answer float64) (slowdo
 	}
 	slowdown = n.slowdown(float64(n.requests()))
 	o.wait = answer * slowdown * float64(max(busy-o.limit, 0)+1) / float64(o.limit)
-	o.wait = max(o.wait, round.queuedFor(r)/2) // the responses ahead may be much longer than usual
+	if p.busy+n.foreign > 0 { // a response that has taken long will probably go on for as long again
+		o.wait = max(o.wait, min(round.now.Sub(p.usedAt), round.now.Sub(n.foreignSince)).Seconds())
+	}
 	if o.crowded {
 		return slowdown
 	}

@@ -9,17 +9,18 @@ import (
 // yieldsFor is the number of answers after which a fork lets no other one pass.
 const yieldsFor = 32
 
-// findParent notes whether a new conversation is a variant of another one's last prompt, and how much they share.
-func (all *conversations) findParent(c *conversation, p chain, now time.Time) {
+// noteFork records whether a new conversation is a variant of another one's last prompt, and how much they share.
+func (all *conversations) noteFork(c *conversation, p chain, now time.Time) {
+	closest := 0
 	for _, other := range all.byID {
 		i, found := p.index[other.stem]
 		if !found || other.turns < 2 {
 			continue
 		}
 		common := p.pieces[i].Bytes
-		if common >= c.shared && other.isBusy(now) {
+		if common > closest && other.isBusy(now) {
 			other.family = cmp.Or(other.family, other.id)
-			c.family = other.family
+			c.family, closest = other.family, common
 		}
 		c.forks, c.shared, other.shared = true, max(c.shared, common), max(other.shared, common)
 	}

@@ -38,8 +38,9 @@ func (b besideTower) playWith(t *testing.T, probed func(*cluster.Outcome)) (got 
 	synctest.Test(t, func(t *testing.T) {
 		var view *cluster.View
 		s, err := New(Default(), DefaultQueue(), Deps{
-			View: func() *cluster.View { return view },
-			Wake: func(*cluster.Node) { t.Fatal("the tower was woken") },
+			View:     func() *cluster.View { return view },
+			Wake:     func(*cluster.Node) { t.Fatal("the tower was woken") },
+			Lifetime: t.Context,
 			Measure: func(_ context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome {
 				switch {
 				case to.Node.ID == "self":

@@ -22,7 +22,7 @@ const (
 	blur = 0.15
 	// leastPresence is the presence below which a conversation does not count.
 	leastPresence = 0.02
-	// swampedAbove is the length of the queue above which conversations are not placed.
+	// swampedAbove is the length of the queue above which no cache keeps a prompt until its next turn.
 	swampedAbove = 64
 )
 
@@ -82,13 +82,14 @@ func (o *offer) cost() float64 { return o.total() + o.later }
 func (s *Scheduler) estimateStay(round *round, o *offer, c *conversation, at pace) {
 	all, h := &s.conversations, o.pair.home
 	o.isHome = c.home == h
-	if s.isSwamped() || !all.goesOn(c, round.now) {
+	if !s.needsHome(c, round.now) {
 		return
 	}
 	at.keeps = h.size(round.now)
 	tenants, company := s.tenantBuffer[:0], 0.0
 	for _, other := range h.residents {
-		if weight := all.presence(other, round.now); other.id != c.id && weight > leastPresence {
+		leftBehind := other.turns == 1 && other.caller == c.caller && !other.isBusy(round.now)
+		if weight := all.presence(other, round.now); other.id != c.id && !leftBehind && weight > leastPresence {
 			tenants = append(tenants, tenant{conversation: other, weight: weight})
 			company += weight
 		}
@@ -144,7 +145,7 @@ func (at pace) turnTimes(tenants []tenant) (sum, misses float64) {
 // should go as a single request does.
 func (s *Scheduler) chooseHome(round *round, r *cluster.Claim, offers []offer) (taken *offer, decided bool) {
 	c := s.conversationOf(round, r)
-	if c == nil || !r.Waits() || s.isSwamped() || !s.conversations.goesOn(c, round.now) {
+	if !r.Waits() || !s.needsHome(c, round.now) {
 		return nil, false
 	}
 	best := s.invest(round, r, offers, cheapest(offers, round.now))
@@ -159,8 +160,10 @@ func (s *Scheduler) chooseHome(round *round, r *cluster.Claim, offers []offer) (
 	return nil, true
 }
 
-// isSwamped reports whether so many requests wait that no cache keeps a prompt until its next turn.
-func (s *Scheduler) isSwamped() bool { return len(s.queue.waiters) > swampedAbove }
+// needsHome reports whether a request's next turns count in its placement. c is nil for a single request.
+func (s *Scheduler) needsHome(c *conversation, now time.Time) bool {
+	return c != nil && len(s.queue.waiters) <= swampedAbove && s.conversations.goesOn(c, now)
+}
 
 // mayQueue reports whether a turn should wait inside an engine that other gateways use too. Each gateway may have one such turn there.
 // Otherwise the gateway that hears of a free slot first would always get it.

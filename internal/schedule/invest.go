@@ -3,6 +3,7 @@ package schedule
 import (
 	"cmp"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -34,7 +35,7 @@ func (round *round) earnCredit(taken *offer, r *cluster.Claim) {
 	if round.peers.measured == 0 { // guesses earn nothing
 		return
 	}
-	took, nextBest := taken.recurring()+round.queuedFor(r), math.Inf(1)
+	took, nextBest := taken.recurring()+now.Sub(cmp.Or(r.Queued, now)).Seconds(), math.Inf(1)
 	for i := range round.able {
 		o := &round.able[i]
 		if o.pair == taken.pair {
@@ -76,6 +77,18 @@ func (s *Scheduler) invest(round *round, r *cluster.Claim, offers []offer, best 
 		}
 	}
 	return taken
+}
+
+// amortizePrefix charges a faster engine only a share of what another one has cached, because the next requests will begin with
+// it too. Otherwise a long system prompt would tie them all to the engine that got it first.
+func amortizePrefix(offers []offer, r *cluster.Claim) {
+	cached := slices.MaxFunc(offers, func(a, b offer) int { return a.cachedBytes - b.cachedBytes })
+	for i := range offers {
+		if o := &offers[i]; o.write < clearlyFaster*cached.write {
+			missing := float64(cached.cachedBytes-o.cachedBytes) / float64(max(r.PromptBytes-o.cachedBytes, 1))
+			o.prefill *= 1 - min(missing, 1)*(1-1.0/horizon)
+		}
+	}
 }
 
 // onceLoaded is total without the load and its evictions.

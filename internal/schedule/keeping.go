@@ -64,6 +64,13 @@ func (k *keeping) believes(plausible bool) bool {
 	return plausible && k.doubts <= maxDoubts
 }
 
+// learnHit takes a number of bytes that the cache has held. It undoes a miss that had another cause, step by step.
+func (k *keeping) learnHit(bytes float64, now time.Time) {
+	if size := k.size(now); size > 0 && bytes > size {
+		k.keeps, k.keepsAt = min(bytes, size*keepsStep), now
+	}
+}
+
 // learnMiss takes a number of bytes that the cache has not held.
 func (k *keeping) learnMiss(bytes float64, now time.Time) {
 	switch size := k.size(now); {

@@ -12,13 +12,12 @@ type engineState struct {
 	conversations *conversations // of the Scheduler
 	running       []*attempt     // this gateway's requests there, the oldest first
 	foreign       int            // requests of other gateways there, according to the last heartbeat
+	foreignSince  time.Time      // when foreign last changed
 	freedAt       time.Time      // when this gateway's last request there ended
 	memoryLimit   int64          // bytes for models, estimated from the smallest total that evicted a model; 0 means unknown
 	mostLoaded    int64          // the largest total that it has had loaded
 	boot          uint64         // see doubtContexts
-	applied       applied
 	pairs         map[string]*pair
-	everLoaded    []*pair // of pairs, those that may be in memory; each request looks at them in each engine that would have to load
 
 	// See speeds.go.
 	factor     speed
@@ -138,8 +137,10 @@ func (n *engineState) reportBusy(busy int, now time.Time) {
 }
 
 func (n *engineState) setForeign(requests int, now time.Time) {
-	n.addRequestSeconds(now)
-	n.foreign = max(requests, 0)
+	if requests = max(requests, 0); requests != n.foreign {
+		n.addRequestSeconds(now)
+		n.foreign, n.foreignSince = requests, now
+	}
 }
 
 // reclaimSlots cancels second attempts, because other requests need their slots. See cluster.Claim.Yield.

@@ -16,7 +16,6 @@ type memory struct {
 
 	renewedAt        time.Time // when its expiry last changed, which shows anybody's use
 	pinned           bool      // it was to stay loaded for ever when a View last showed it
-	everLoaded       bool      // see engineState
 	defaultKeepAlive bool      // this gateway has loaded it, and no request has named a keep_alive since
 
 	// The View shows loads and evictions late. For those that this gateway causes or hears of, assumedLoaded counts until
@@ -47,14 +46,6 @@ func (a *attempt) assumeLoad(now time.Time, o *offer) {
 		p.assumedLoaded, p.assumedUntil = p == a.pair, now.Add(longestLoad)
 	}
 	a.pair.loadingSince = now
-	a.engine.noteLoaded(a.pair)
-}
-
-// noteLoaded adds a model to everLoaded.
-func (n *engineState) noteLoaded(p *pair) {
-	if !p.everLoaded {
-		p.everLoaded, n.everLoaded = true, append(n.everLoaded, p)
-	}
 }
 
 // endLoad records that the load is over. lag is the time until the View shows it.
@@ -93,25 +84,7 @@ func (s *Scheduler) refreshView(now time.Time) *cluster.View {
 	return v
 }
 
-// applied is what applyView has last read of an engine. In a large cluster, most Views differ only in other engines.
-type applied struct {
-	loaded []cluster.Loaded
-	models []cluster.Model
-	room   *cluster.Room
-	at     time.Time
-}
-
-// isRecent reports whether the same was read within a second. Some conclusions depend on the time, too.
-func (a *applied) isRecent(shown cluster.Target, now time.Time) bool {
-	same := cluster.SameList(a.loaded, shown.Loaded) && cluster.SameList(a.models, shown.Models) && a.room == shown.Machine().Room
-	return same && now.Sub(a.at) < time.Second
-}
-
 func (n *engineState) applyView(v *cluster.View, shown cluster.Target, now time.Time) {
-	if n.applied.isRecent(shown, now) {
-		return
-	}
-	n.applied = applied{shown.Loaded, shown.Models, shown.Machine().Room, now}
 	was := map[*pair]*cluster.Loaded{} // the loaded models of the last View
 	for _, p := range n.pairs {
 		if p.loaded != nil {
@@ -128,7 +101,6 @@ func (n *engineState) applyView(v *cluster.View, shown cluster.Target, now time.
 		if was[p] == nil || !was[p].ExpiresAt.Equal(l.ExpiresAt) {
 			p.renewedAt = now
 		}
-		n.noteLoaded(p)
 		if p.size = l.VRAM; p.size == 0 { // an Ollama without a GPU
 			for _, r := range v.Holders(key) {
 				if r.Target == shown {
@@ -181,14 +153,14 @@ func (n *engineState) victims(p *pair, machine *cluster.Machine, now time.Time) 
 	// An Ollama loads a second model if it takes at most four fifths of the card's free memory.
 	free := cmp.Or(n.memoryLimit, max(n.mostLoaded, machine.ForModels().Fast.Total/5*4)) - p.size
 	var loaded []*pair
-	for _, other := range n.everLoaded {
+	for _, other := range n.pairs {
 		if (other.isLoaded(now) || other.busy > 0 && other != p) && other.size > 0 { // a request inside the engine will load it
 			loaded = append(loaded, other)
 			free -= other.size
 		}
 	}
 	slices.SortFunc(loaded, func(a, b *pair) int {
-		return cmp.Or(cmp.Compare(min(a.busy, 1), min(b.busy, 1)), a.usedAt.Compare(b.usedAt))
+		return cmp.Or(cmp.Compare(min(a.busy, 1), min(b.busy, 1)), a.usedAt.Compare(b.usedAt), cmp.Compare(a.name, b.name))
 	})
 	for _, other := range loaded {
 		if free >= 0 {

@@ -18,7 +18,7 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.C
 	o.warm = o.pair.isLoaded(round.now) && !o.reloadsFor(r)
 	o.window = windowOf(&o, r, round.now)
 	o.warm = o.warm && !s.model(r.Key()).growsFor(&o, r)
-	o.ejectedFor = max(o.pair.breaker.ejectedFor(round.now), until(o.pair.avoidUntil, round.now))
+	o.ejectedFor = max(o.pair.breaker.ejectedFor(round.now), o.pair.avoidUntil.Sub(round.now))
 	// The rank counts more than any time: first whether the engine answers its node, then whether this node has ever
 	// heard the other one.
 	if o.Engine != nil && o.Engine.Condition != cluster.EngineSilent {

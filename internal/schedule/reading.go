@@ -99,8 +99,11 @@ func (a *attempt) learnCache(o cluster.Outcome, whole, took float64, now time.Ti
 			return read
 		}
 	}
-	missShows := !a.loading && onMiss >= 2*onHit+leastReadBeside
-	if missShows && read >= (onHit+onMiss)/2 {
+	switch {
+	case a.loading || onMiss < 2*onHit+leastReadBeside: // there was no cache, or a miss would hardly show
+	case read < (onHit+onMiss)/2:
+		h.learnHit(float64(h.bytesSince(t.id)), now)
+	default:
 		h.learnMiss(float64(h.bytesSince(t.id)), now)
 	}
 	return read

@@ -269,8 +269,6 @@ func (s *Scheduler) allowOverflow(round *round, lease *cluster.Lease, o *offer, 
 	}
 }
 
-func (s *Scheduler) newRound(now time.Time) *round { return &round{view: s.refreshView(now), now: now} }
-
 // explainReserves adds to an explanation why each reserve would get the request, or would not.
 func (s *Scheduler) explainReserves(e *cluster.Explanation, r *cluster.Claim, now time.Time) {
 	round, left := s.newRound(now), false

@@ -96,6 +96,8 @@ type Deps struct {
 	// Measure sends an engine a synthetic prompt of r.PromptBytes, and waits for r.MaxTokens or the end of ctx. See speed_probe.go.
 	// With r.Loads it sends no prompt, and only loads the model; Outcome.First is the time of that. Without it, there are no speed probes.
 	Measure func(ctx context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome
+	// Lifetime returns the context of the speed probes.
+	Lifetime func() context.Context
 	// Unload unloads a model that Measure has loaded, unless somebody else has used it since.
 	Unload func(from cluster.Target, model string)
 }
@@ -114,6 +116,7 @@ type Scheduler struct {
 	queue       queue
 	outside     outside
 	loadPerByte float64     // mean seconds to load a byte of a model, on all nodes
+	gapPerByte  float64     // the cost of the first measured model, for each of its bytes
 	recheck     *time.Timer // calls Notify if nothing else happens
 	speedProbes int         // that are running
 	offerBuffer []offer     // reused by offers

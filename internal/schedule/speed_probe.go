@@ -97,7 +97,7 @@ func (o *offer) mayBeProbed(taken *offer, now time.Time) bool {
 		return o.fitsAfterEvictions()
 	}
 	usedByOthers := p.renewedAt.Sub(p.usedAt) > viewLag && now.Sub(p.renewedAt) < keepAlive
-	isCached := func(c *conversation) bool { return c.turns > 1 && now.Sub(c.idleSince) < forgetAfter }
+	isCached := func(c *conversation) bool { return now.Sub(c.idleSince) < forgetAfter }
 	return !usedByOthers && !slices.ContainsFunc(p.home.residents, isCached)
 }
 
@@ -126,7 +126,7 @@ func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, typical work, me
 	if s.speedProbes >= maxSpeedProbes {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), speedProbeTimeout)
+	ctx, cancel := context.WithTimeout(s.deps.Lifetime(), speedProbeTimeout)
 	n, target, wasWarm := o.state, o.Target, o.warm
 	p := &speedProbe{engine: n, measures: measures, typical: typical, cancel: cancel, request: cluster.Request{
 		Path: r.Path, Instead: r.Instead, Model: r.Model, Canonical: r.Key(), NumCtx: r.NumCtx, Infers: true,
@@ -138,36 +138,40 @@ func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, typical work, me
 	s.speedProbes++
 	go func() {
 		defer cancel()
-		loaded := !wasWarm && s.sendSpeedProbe(ctx, p, true)
-		if measures && (wasWarm || loaded) {
-			s.sendSpeedProbe(ctx, p, false)
+		last := cluster.Answered
+		if !wasWarm {
+			last = s.sendSpeedProbe(ctx, p, true)
 		}
-		unloads := s.endSpeedProbe(p, wasWarm, loaded, errors.Is(ctx.Err(), context.Canceled))
+		loaded := !wasWarm && last == cluster.Answered
+		loadFailed := last != cluster.Answered && !errors.Is(ctx.Err(), context.Canceled)
+		if measures && last == cluster.Answered {
+			last = s.sendSpeedProbe(ctx, p, false)
+		}
+		unloads := s.endSpeedProbe(p, last, loaded, loadFailed)
 		if unloads {
 			s.deps.Unload(target, p.request.Model)
 		}
 	}()
 }
 
-// sendSpeedProbe sends the load or the prompt, unless a client has come first. It reports whether the engine has responded.
-func (s *Scheduler) sendSpeedProbe(ctx context.Context, p *speedProbe, loads bool) bool {
+// sendSpeedProbe sends the load or the prompt, unless a client has come first.
+func (s *Scheduler) sendSpeedProbe(ctx context.Context, p *speedProbe, loads bool) cluster.Result {
 	r := &cluster.Claim{Request: p.request, Yield: p.cancel}
-	if r.Loads = loads; !loads {
+	r.Loads = loads
+	if !loads {
 		r.PromptBytes, r.MaxTokens = probePromptBytes, probeTokens
 	}
 	lease := s.leaseForSpeedProbe(p, r)
 	if lease == nil {
-		return false
+		return cluster.Abandoned
 	}
 	outcome := s.deps.Measure(ctx, lease.Target, &r.Request)
-	if outcome.Result != cluster.Answered { // that is no reason to avoid the engine
-		outcome = cluster.Outcome{}
+	if outcome.Result == cluster.Answered && (loads || outcome.OutputTokens >= sureTokens) {
+		lease.Done(outcome)
+	} else { // a failure is no reason to avoid the engine, and a model may have little to say to this prompt
+		lease.Done(cluster.Outcome{})
 	}
-	if !loads && outcome.OutputTokens < sureTokens { // a model may have little to say to this prompt
-		outcome = cluster.Outcome{}
-	}
-	lease.Done(outcome)
-	return outcome.Result == cluster.Answered
+	return outcome.Result
 }
 
 func (s *Scheduler) leaseForSpeedProbe(p *speedProbe, r *cluster.Claim) *cluster.Lease {
@@ -184,12 +188,12 @@ func (s *Scheduler) leaseForSpeedProbe(p *speedProbe, r *cluster.Claim) *cluster
 }
 
 // endSpeedProbe reports whether to unload the model, because the engine will not serve it.
-func (s *Scheduler) endSpeedProbe(p *speedProbe, wasWarm, loaded, interrupted bool) (unloads bool) {
+func (s *Scheduler) endSpeedProbe(p *speedProbe, last cluster.Result, loaded, loadFailed bool) (unloads bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.speedProbes--
-	p.engine.speedProbe, p.engine.hadProbe = nil, !interrupted
-	p.engine.loadFailed = !wasWarm && !loaded && !interrupted
+	p.engine.speedProbe, p.engine.hadProbe = nil, last != cluster.Abandoned
+	p.engine.loadFailed = loadFailed
 	pair, now := p.engine.pair(p.request.Key()), time.Now()
 	faster := pair.gap > 0 && p.typical.at(pair.measured(now)) < clearlyFaster*p.typical.took
 	if !loaded || !p.measures || p.needed || faster {
@@ -217,7 +221,5 @@ func (s *Scheduler) passOver(a *attempt, took time.Duration) {
 	for _, n := range s.engines {
 		n.passedOver += took.Seconds()
 	}
-	a.engine.wasMeasured()
+	a.engine.passedOver, a.engine.interval = 0, firstInterval
 }
-
-func (n *probing) wasMeasured() { n.passedOver, n.interval = 0, firstInterval }

@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,7 +23,8 @@ func failingLoads(t *testing.T, pinned ...string) (loads int) {
 		}
 		view := cluster.NewView("self", time.Now(), []*cluster.Node{self, tower})
 		s, err := New(Default(), DefaultQueue(), Deps{
-			View: func() *cluster.View { return view },
+			View:     func() *cluster.View { return view },
+			Lifetime: t.Context,
 			Measure: func(context.Context, cluster.Target, *cluster.Request) cluster.Outcome {
 				loads++
 				return cluster.Outcome{Result: cluster.Failed}
@@ -79,7 +81,7 @@ func TestASpeedProbeSparesTheCacheOfAnAgentThatWaitsForItsUser(t *testing.T) {
 	for idle, want := range map[time.Duration]bool{time.Minute: false, 4 * time.Minute: false, 24 * time.Hour: true} {
 		o.pair.home.residents = []*conversation{{}}
 		c := o.pair.home.residents[0]
-		c.turns, c.pause, c.idleSince = 20, 2, now.Add(-idle)
+		c.turns, c.pause, c.idleSince = 1, 2, now.Add(-idle)
 		if got := o.mayBeProbed(&offer{}, now); got != want {
 			t.Errorf("after %v, mayBeProbed is %t", idle, got)
 		}
@@ -91,13 +93,11 @@ func TestAnInterruptedProbeSendsNoClientToTheUnmeasuredNode(t *testing.T) {
 		s := scheduler(t, Default(), loaded(ready("self", "m"), "m", 0), loaded(ready("unknown", "m"), "m", 0))
 		s.Notify()
 		time.Sleep(keepAlive) // so that the loaded model is nobody's
-		probes := 0
-		s.deps.Measure = func(ctx context.Context, _ cluster.Target, _ *cluster.Request) cluster.Outcome {
-			probes++
-			s.Heard("unknown", 2, "") // another gateway's request
-			<-ctx.Done()
-			s.Heard("unknown", 0, "")
-			return cluster.Outcome{}
+		var probes atomic.Int64
+		s.deps.Lifetime = t.Context
+		s.deps.Measure = func(context.Context, cluster.Target, *cluster.Request) cluster.Outcome {
+			probes.Add(1)
+			return cluster.Outcome{Result: cluster.Abandoned}
 		}
 		for i := range 10 {
 			lease, err := s.Acquire(t.Context(), prompt(400), nil)
@@ -107,8 +107,8 @@ func TestAnInterruptedProbeSendsNoClientToTheUnmeasuredNode(t *testing.T) {
 			time.Sleep(5 * time.Second)
 			lease.Done(cluster.Outcome{Result: cluster.Answered, OutputTokens: 100, First: ms, MeanGap: 50 * ms})
 		}
-		if probes != 2 {
-			t.Errorf("the node got %d probes, want 2", probes)
+		if probes.Load() != 2 {
+			t.Errorf("the node got %d probes, want 2", probes.Load())
 		}
 	})
 }

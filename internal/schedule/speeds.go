@@ -3,6 +3,7 @@ package schedule
 import (
 	"cmp"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -110,10 +111,13 @@ func (p *pair) relate(m *model) {
 	fit(&factor.prefill, &m.cost.prefill, p.prefill/cpu.prefill, factor.gap)
 }
 
-// hearSpeed takes the speeds that another gateway has measured, as far as this one has none.
+// hearSpeed takes the speeds that another gateway has measured. This gateway's own measurements take precedence.
 func (s *Scheduler) hearSpeed(p *pair, told speed) {
+	if slices.Contains(s.conversations.measured, p.home) {
+		told = p.speed.or(told)
+	}
 	target, known := s.view.Target(p.engine.id)
-	if !known || !told.plausible() || p.speed.or(told) == p.speed {
+	if !known || !told.plausible() || told.or(p.speed) == p.speed {
 		return
 	}
 	if s.showsGPU && p.gap == 0 {
@@ -121,8 +125,7 @@ func (s *Scheduler) hearSpeed(p *pair, told speed) {
 		o.model, _ = target.Model(p.name)
 		p.onCPU = o.cpuShare()
 	}
-	p.speed = p.speed.or(told)
-	p.engine.wasMeasured()
+	p.speed, p.engine.interval = told.or(p.speed), max(p.engine.interval, firstInterval)
 	p.relate(s.model(p.name))
 }
 

@@ -41,12 +41,7 @@ func newSchedulers(t *testing.T, d *draw, engines []*engine) *schedulers {
 		m := &member{engine: e, node: d.node(i)}
 		deps := schedule.Deps{View: m.view.Load, Busy: func(string) int { return int(m.busy.Load()) }}
 		deps.Freed = func(to []cluster.NodeID) { time.AfterFunc(10*time.Millisecond, func() { s.heartbeat(m, to...) }) }
-		deps.Measure = func(ctx context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome {
-			ctx, cancel := context.WithCancel(ctx)
-			defer cancel()
-			defer context.AfterFunc(t.Context(), cancel)()
-			return s.measure(ctx, to, r)
-		}
+		deps.Measure, deps.Lifetime = s.measure, t.Context
 		deps.Unload = func(from cluster.Target, name string) { s.memberOf(from).engine.unload(name) }
 		var err error
 		if m.Scheduler, err = schedule.New(schedule.Default(), schedule.DefaultQueue(), deps); err != nil {

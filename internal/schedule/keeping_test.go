@@ -1,0 +1,26 @@
+package schedule
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestHitsUndoAStrayCacheMiss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, digests := twoHomes(t), []uint64{}
+		for message := range 40 {
+			digests = append(digests, uint64(message+1))
+			switch {
+			case message < 20:
+			case message <= 21: // the engine's owner has pushed the first prompt out
+				takeTurn(t, s, talk(digests...), 0, "a")
+			default:
+				takeTurn(t, s, talk(digests...), 1000*message, "a")
+			}
+		}
+		if size, held := pairOn(s, "b", "m:latest").home.size(time.Now()), talk(digests[:39]...).PromptBytes; size < float64(held) {
+			t.Errorf("the cache has held %d bytes, but its size is taken for %.0f", held, size)
+		}
+	})
+}
