@@ -263,6 +263,7 @@ func (c *machines) runClients(ctx context.Context, n int, lasting time.Duration,
 	for i := range n {
 		all.Go(func() {
 			for ctx.Err() == nil {
+				time.Sleep(time.Duration(i+1) * time.Microsecond) // simultaneous requests would arrive in a random order
 				mu.Lock()
 				name, id := model(turn), fmt.Sprint(turn)
 				turn++
