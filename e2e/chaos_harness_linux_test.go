@@ -101,7 +101,7 @@ func newChaos(t *testing.T, size int, engine string, extra ...string) *chaos {
 		c.relayHalf(m, i+1)
 		m.env = []string{"FAKEENGINE_MODELS=m", "FAKEENGINE_ARGS=" + engine, "PATH=" + filepath.Join(c.fakes, name, "bin") + ":" + os.Getenv("PATH")}
 		m.args = append(m.args, extra...)
-		m.models = quietModels + "}\nengine: {models_dir: " + c.disk(m)
+		m.models = quietModels + "}\nnode: {always_on: true}\nengine: {models_dir: " + c.disk(m)
 		c.fakeHardware(m)
 	}
 	form(t, c.members...)

@@ -95,7 +95,7 @@ func (c *exposedCluster) startScriptedOllamas(slots, window int, runner func(nod
 
 // form starts the nodes with these settings, and waits until they are a cluster.
 func (c *exposedCluster) form(settings string) {
-	config := configured(c.t, "models: {"+quietModels+"}\n"+settings)
+	config := configured(c.t, "models: {"+restartingModels+"}\n"+settings)
 	for _, m := range c.nodes {
 		_, port, _ := net.SplitHostPort(m.api)
 		m.args = []string{"--engine-url", m.engine, "--config", config, "--listen", "0.0.0.0:" + port, "--log-level", "info"}

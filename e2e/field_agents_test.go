@@ -137,7 +137,7 @@ func newWorkshop(t *testing.T) *workshop {
 
 // newWorker starts a scriptedOllama with the model m, a qwen3.5 whose tokens come from the runner. It prepares a node for it.
 func newWorker(t *testing.T, name, ollama string, runner func(*worker) http.HandlerFunc) *worker {
-	w := &worker{member: &member{name: name, dataDir: filepath.Join(t.TempDir(), name)}}
+	w := &worker{member: &member{name: name, models: restartingModels, dataDir: filepath.Join(t.TempDir(), name)}}
 	tokens := httptest.NewServer(runner(w))
 	t.Cleanup(tokens.Close)
 	home, addr := t.TempDir(), freeAddr(t)

@@ -454,6 +454,9 @@ func readFirst(proxy http.Handler) http.Handler {
 // quietModels are the default settings for models in tests: models stay on their node, and nobody asks a registry.
 const quietModels = `replicas: 1, repair_after: 1s, mirror: "http://127.0.0.1:9"`
 
+// restartingModels is quietModels for a node that is killed repeatedly. Two absences beyond repair_after would cost it its vote.
+const restartingModels = `replicas: 1, mirror: "http://127.0.0.1:9"`
+
 // quietConfig writes a configuration file for a node that looks for no others on the network. models replaces quietModels.
 func quietConfig(t *testing.T, models ...string) string {
 	t.Helper()

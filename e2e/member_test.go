@@ -74,10 +74,6 @@ func (m *member) start(t *testing.T, extra ...string) {
 			t.Error(err)
 		}
 	})
-	env := []string{"OLLAMA_NO_CLOUD=1", "HOME=" + homeDir(t)}
-	if m.program != nil && m.executable == "" { // with the repair_after of quietModels, two restarts would cost the node its vote
-		env = append(env, "OLLAMAMAX_NODE_ALWAYS_ON=true")
-	}
 	if m.api == "" {
 		m.api, m.p2p = freeAddr(t), freeAddr(t)
 	}
@@ -101,7 +97,7 @@ func (m *member) start(t *testing.T, extra ...string) {
 	if m.machine != "" {
 		args, command = slices.Concat([]string{"-t", m.machine, "-n", "-m", command}, args), "nsenter"
 	}
-	m.program = start(t, append(env, m.env...), command, args...)
+	m.program = start(t, append([]string{"OLLAMA_NO_CLOUD=1", "HOME=" + homeDir(t)}, m.env...), command, args...)
 }
 
 // up waits until prompts sent to the member can be answered.
