@@ -36,6 +36,7 @@ type conversation struct {
 	forks  bool   // its first prompt was a variant of another conversation's last one
 	family uint32 // common to a conversation and the forks that began while it was busy; usually 0
 	marks
+	head uint32 // the first stem, usually a system prompt; other conversations often begin so too
 
 	bytes  int     // of the newest prompt
 	common int     // bytes that it has in common with the one before
@@ -205,7 +206,7 @@ func (s *Scheduler) beginTurn(r *cluster.Claim) *conversation {
 		}
 		c.advance(r, p, common, now)
 		if c.turns == 1 {
-			all.noteFork(c, p, now)
+			all.noteShared(c, p, now)
 		} else {
 			all.continuedAt = now
 		}
@@ -234,6 +235,7 @@ func (c *conversation) advance(r *cluster.Claim, p chain, common int, now time.T
 		}
 	}
 	c.marks = marks{tip: p.mark(len(p.pieces) - 1), stem: p.without(min(c.turns, 2))}
+	c.head = cmp.Or(c.head, c.stem)
 	c.bytes, c.cached = r.PromptBytes, min(c.cached, common, r.PromptBytes)
 	c.common, c.shared, c.processed = common, min(c.shared, common), min(c.processed, common)
 	c.own, c.caller, c.busyUntil = true, r.Caller, time.Time{}

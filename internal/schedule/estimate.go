@@ -138,9 +138,12 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 		}
 	}
 	fresh := float64(max(r.PromptBytes-o.cachedBytes, 0)) / bytesPerToken
-	takes := work{read: fresh, written: cmp.Or(m.answerTokens, o.answerTokens)}.at(o.speed) // like those ahead
+	earlier := work{read: fresh, written: cmp.Or(m.answerTokens, o.answerTokens)} // the requests ahead are probably similar
+	if c != nil && c.family != 0 && c.turns == 1 {                                // parallel forks may push their common prompt out of the cache
+		earlier.read = float64(o.promptTokens)
+	}
 	delay := p.delay.expected(round.now)
-	slowdown := o.findSlot(round, r, takes+delay)
+	slowdown := o.findSlot(round, r, earlier.at(o.speed)+delay)
 	o.idlePrefill = fresh * prefill
 	o.takeSaved(r, prefill/bytesPerToken)
 	o.prefill = o.idlePrefill * slowdown

@@ -9,20 +9,23 @@ import (
 // yieldsFor is the number of answers after which a fork lets no other one pass.
 const yieldsFor = 32
 
-// noteFork records whether a new conversation is a variant of another one's last prompt, and how much they share.
-func (all *conversations) noteFork(c *conversation, p chain, now time.Time) {
+// noteShared records which beginning a new conversation has in common with others: their head, or all before a fork.
+func (all *conversations) noteShared(c *conversation, p chain, now time.Time) {
 	closest := 0
 	for _, other := range all.byID {
 		i, found := p.index[other.stem]
-		if !found || other.turns < 2 {
-			continue
+		if found && other.turns > 1 {
+			c.forks = true
+			if i >= closest && other.isBusy(now) {
+				other.family = cmp.Or(other.family, other.id)
+				c.family, closest = other.family, i
+			}
+		} else {
+			i, found = p.index[other.head]
 		}
-		common := p.pieces[i].Bytes
-		if common > closest && other.isBusy(now) {
-			other.family = cmp.Or(other.family, other.id)
-			c.family, closest = other.family, common
+		if found && other != c {
+			c.shared, other.shared = max(c.shared, p.pieces[i].Bytes), max(other.shared, p.pieces[i].Bytes)
 		}
-		c.forks, c.shared, other.shared = true, max(c.shared, common), max(other.shared, common)
 	}
 }
 

@@ -86,7 +86,7 @@ func (s *Scheduler) estimateStay(round *round, o *offer, c *conversation, at pac
 		return
 	}
 	at.keeps = h.size(round.now)
-	tenants, company := s.tenantBuffer[:0], 0.0
+	tenants, company := make([]tenant, 0, 16), 0.0
 	for _, other := range h.residents {
 		leftBehind := other.turns == 1 && other.caller == c.caller && !other.isBusy(round.now)
 		if weight := all.presence(other, round.now); other.id != c.id && !leftBehind && weight > leastPresence {
@@ -97,7 +97,6 @@ func (s *Scheduler) estimateStay(round *round, o *offer, c *conversation, at pac
 	without, _ := at.turnTimes(tenants)
 	tenants = append(tenants, tenant{conversation: c, weight: 1})
 	with, misses := at.turnTimes(tenants)
-	s.tenantBuffer = tenants[:0]
 
 	turns := horizon * min(1, longPause/max(c.pause, 1))
 	o.overfull = misses > 0.5

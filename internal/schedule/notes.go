@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"cmp"
 	"encoding/binary"
 	"math"
 	"slices"
@@ -176,6 +177,7 @@ func (all *conversations) hearNote(note []byte, now time.Time) {
 	}
 	if isNew || c.home != h {
 		c.marks = marks{tip: wireOrder.Uint32(note[8:]), stem: wireOrder.Uint32(note[12:])}
+		c.head = cmp.Or(c.head, c.stem)
 		c.bytes, c.growth = int(wireOrder.Uint16(note[16:]))*promptUnit, bytesScale.unpack(note[20])
 		c.shared = max(c.shared, int(wireOrder.Uint16(note[18:]))*promptUnit)
 		c.turns, c.cached, c.pause = turns, c.bytes, secondsScale.unpack(note[21])

@@ -122,7 +122,6 @@ type Scheduler struct {
 	offerBuffer []offer     // reused by offers
 
 	conversations conversations
-	tenantBuffer  []tenant // reused by estimateStay
 }
 
 // New returns a Scheduler. It returns an error if cfg or limits are invalid.

@@ -152,9 +152,6 @@ func (s *setback) expected(now time.Time) float64 {
 
 // fade returns what is left of a value after exponential decay.
 func fade(value float64, from, until time.Time, lifetime time.Duration) float64 {
-	if value == 0 {
-		return 0
-	}
 	return value * math.Exp(-float64(max(until.Sub(from), 0))/float64(lifetime))
 }
 
