@@ -138,8 +138,9 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 		}
 	}
 	fresh := float64(max(r.PromptBytes-o.cachedBytes, 0)) / bytesPerToken
-	earlier := work{read: fresh, written: cmp.Or(m.answerTokens, o.answerTokens)} // the requests ahead are probably similar
-	if c != nil && c.family != 0 && c.turns == 1 {                                // parallel forks may push their common prompt out of the cache
+	// The requests ahead are probably like this one. Parallel forks may push their common prompt out of the cache.
+	earlier := work{read: fresh, written: cmp.Or(m.answerTokens, o.answerTokens)}
+	if c != nil && c.family != 0 && c.turns == 1 {
 		earlier.read = float64(o.promptTokens)
 	}
 	delay := p.delay.expected(round.now)
