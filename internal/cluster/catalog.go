@@ -44,7 +44,7 @@ func (v *View) index(earlier *View) {
 	v.holders = make([]atomic.Pointer[[]Replica], len(v.catalog.places))
 	v.loaded = make([]map[string]*Loaded, len(v.engines))
 	for i, t := range v.engines {
-		if i < len(earlier.engines) && SameList(earlier.engines[i].Loaded, t.Loaded) {
+		if i < len(earlier.engines) && sameList(earlier.engines[i].Loaded, t.Loaded) {
 			v.loaded[i] = earlier.loaded[i]
 			continue
 		}
@@ -56,11 +56,11 @@ func (v *View) index(earlier *View) {
 }
 
 func listSameNames(a, b Target) bool {
-	return SameList(a.Models, b.Models) || slices.EqualFunc(a.Models, b.Models, func(a, b Model) bool { return a.Name == b.Name })
+	return sameList(a.Models, b.Models) || slices.EqualFunc(a.Models, b.Models, func(a, b Model) bool { return a.Name == b.Name })
 }
 
-// SameList reports whether two lists are the same memory. Nobody modifies the lists of a View, so such a list has not changed.
-func SameList[T any](a, b []T) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
+// sameList reports whether two lists are the same memory. Nobody modifies the lists of a View, so such a list has not changed.
+func sameList[T any](a, b []T) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
 
 // holdersOf returns the replicas of a model, by its CanonicalModel. A View is mostly asked for few of its models, so it lists the
 // replicas of each at the first question.

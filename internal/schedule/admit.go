@@ -11,7 +11,7 @@ import (
 
 // Several gateways send requests to one engine. The engine's own node knows best whether there is a free slot. Without
 // one, the node refuses another gateway's request if a third node could serve it. The request goes back to its
-// gateway's queue. When a slot gets free, the node tells those that wait for one at once.
+// gateway's queue. When a slot gets free, the node tells those that wait for one at once, and all if the engine is idle.
 
 // refusableFor is the age up to which a request may be refused. An older one waits inside the engine, whose queue is
 // fair. Otherwise a busy gateway could starve the others.

@@ -28,7 +28,7 @@ const (
 type probing struct {
 	passedOver float64 // seconds of responses on other engines since this one was measured
 	interval   float64 // 0 before the first measurement
-	hadProbe   bool    // the last one was not interrupted
+	hadProbe   bool    // the last probe ran to its end
 	loadFailed bool    // in the last probe, so the next load waits for the interval too
 	speedProbe *speedProbe
 }
