@@ -84,9 +84,14 @@ func (b *batch) runsOn(id cluster.EngineID) bool {
 	return slices.ContainsFunc(b.running, func(p *piece) bool { return p.lease.ID() == id })
 }
 
-// isBetterWhole tells whether the only engine needs longer to begin a request than a piece should take. An Ollama that keeps no model loaded does.
+// isBetterWhole tells whether there is only one engine, and each piece might cost it much time. An Ollama that does not have the model
+// loaded may be one that keeps no model loaded.
 func (p plan) isBetterWhole() bool {
-	return len(p.engines) == 1 && p.engines[0].pace.overhead > pieceTime
+	if len(p.engines) != 1 {
+		return false
+	}
+	only := p.engines[0]
+	return !only.loaded || only.pace.overhead > pieceTime
 }
 
 // hasWork tells whether a further engine could get texts.
