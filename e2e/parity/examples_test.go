@@ -21,6 +21,8 @@ func TestExamples(t *testing.T) {
 		"a self-test leaves the owner's runner alone":                    selfTestOfADerivedModel,
 		"a derived model is preloaded with its own window":               preloadOfADerivedModel,
 		"a pin outlasts a direct request although Ollama keeps no model": pinWithoutKeepAlive,
+		"a keep-alive outlasts the node's restart and a direct request":  keepAliveAfterRestart,
+		"a batch costs one load although Ollama keeps no model":          batchWithoutKeepAlive,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -92,6 +94,25 @@ func pinWithoutKeepAlive(t *testing.T) {
 	if got := d.runners(d.behind.process)[plain]; !got.isPinned() {
 		t.Errorf("Ollama has %v, want %s for ever", got, plain)
 	}
+}
+
+func keepAliveAfterRestart(t *testing.T) {
+	c := &client{name: "a client", route: chatRoute, model: plain}
+	keepsLonger := usualSetup
+	keepsLonger.settings = settings{"OLLAMA_KEEP_ALIVE=20m"}
+	beginDay(t, keepsLonger).follow(
+		load{model: plain, keepAlive: "1h", directly: true},
+		turn{client: c, number: 1, kind: question, style: prose, tokens: 6000},
+		restartNode{},
+		regenerate{c},
+		ownerAsks{model: plain},
+	)
+}
+
+func batchWithoutKeepAlive(t *testing.T) {
+	keepsNone := usualSetup
+	keepsNone.settings = settings{"OLLAMA_KEEP_ALIVE=0"}
+	beginDay(t, keepsNone).follow(embed{route: "/v1/embeddings", tokens: []int{1500, 1500, 1500, 1500}})
 }
 
 // follow plays some actions, and ends the test if one of them breaks a rule.

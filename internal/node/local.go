@@ -22,7 +22,7 @@ func (n *Node) newLocal() *local.Engines {
 		Log: n.log, View: n.View, Engines: n.reserves, Own: n.engines.Own(), Refresh: n.refresh, Prompts: n.prompts,
 		Manifest: n.models.ManifestOf, Busy: n.engine.Busy, IsIdle: n.isIdle, HasOtherClients: n.hasOtherClients, Changed: n.touch,
 	})
-	engines.RestoreClusterLoads(n.readClaims())
+	engines.Resume(n.readClaims())
 	return engines
 }
 
@@ -86,8 +86,8 @@ type savedClaims struct {
 
 func (n *Node) claimsPath() string { return filepath.Join(n.cfg.Node.DataDir, datadir.Loaded) }
 
-func (n *Node) readClaims() map[string]local.ClusterLoad {
-	var claims map[string]local.ClusterLoad
+func (n *Node) readClaims() local.Snapshot {
+	var claims local.Snapshot
 	data, err := atomicfile.Read(n.claimsPath())
 	if errors.Is(err, fs.ErrNotExist) {
 		data, err = []byte("{}"), nil
@@ -97,7 +97,7 @@ func (n *Node) readClaims() map[string]local.ClusterLoad {
 	}
 	if err != nil {
 		n.log.Warn("cannot read which models the cluster has loaded, so all count as the owner's", "file", n.claimsPath(), "err", err)
-		return nil
+		return local.Snapshot{}
 	}
 	n.claims.data = data
 	return claims
@@ -107,7 +107,7 @@ func (n *Node) readClaims() map[string]local.ClusterLoad {
 func (n *Node) saveClaims() {
 	n.claims.mu.Lock()
 	defer n.claims.mu.Unlock()
-	claims, known := n.local.ClusterLoads()
+	claims, known := n.local.Snapshot()
 	data, err := json.Marshal(claims)
 	if !known || err != nil || bytes.Equal(data, n.claims.data) {
 		return
@@ -121,7 +121,7 @@ func (n *Node) saveClaims() {
 
 // saveLastClaims comes when the node stops, after its last response has moved an expiry.
 func (n *Node) saveLastClaims(ctx context.Context) {
-	if _, known := n.local.ClusterLoads(); known {
+	if _, known := n.local.Snapshot(); known {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		n.refresh(ctx, n.View().SelfNode().Main())

@@ -70,7 +70,7 @@ func (e *Engines) followClaims(t cluster.Target, now time.Time) {
 	}
 	for _, l := range t.Loaded {
 		c := e.claimOf(keyIn(t, l))
-		if before, had := e.earlier[l.Name]; had && c.ExpiresAt.IsZero() && before.ExpiresAt.Equal(l.ExpiresAt) {
+		if before, had := e.earlier.Loads[l.Name]; had && c.ExpiresAt.IsZero() && before.ExpiresAt.Equal(l.ExpiresAt) {
 			c.ClusterLoad = before
 			c.ours = true
 		}
@@ -80,27 +80,6 @@ func (e *Engines) followClaims(t cluster.Target, now time.Time) {
 		_, loaded := loadedIn(t, key)
 		return !loaded && c.isSettled(now)
 	})
-}
-
-// ClusterLoads returns the loaded models that are the cluster's, by name. known is false while the engine does not list its models.
-func (e *Engines) ClusterLoads() (claims map[string]ClusterLoad, known bool) {
-	t := e.main()
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	claims = map[string]ClusterLoad{}
-	for _, l := range t.Loaded {
-		if c := e.claimOf(keyIn(t, l)); c.ours {
-			claims[l.Name] = c.ClusterLoad
-		}
-	}
-	return claims, t.Engine != nil && t.Engine.Condition == cluster.EngineReady
-}
-
-// RestoreClusterLoads takes what ClusterLoads returned before a restart. Each counts only if nobody has used its model since.
-func (e *Engines) RestoreClusterLoads(claims map[string]ClusterLoad) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.earlier = claims
 }
 
 // beginCall comes before a call, and endCall after it. With claims, a model that the call loads is the cluster's.

@@ -85,7 +85,7 @@ func (e *Engines) Describe(self *cluster.Node) {
 		listed[m.digest], listed[m.key] = true, true
 		loaded, _ := m.loadedIn(t)
 		if firstLook && !stopped {
-			m.adopt(loaded, *held)
+			e.adopt(m, loaded, *held, now)
 		}
 		e.followModel(m, t, now)
 		m.noteDefault(*held)
@@ -116,17 +116,6 @@ func (e *Engines) forgetEngine() {
 	for _, m := range e.models {
 		m.forget()
 		m.loadedAt = time.Time{} // the engine's list knows better
-	}
-}
-
-// adopt takes a model that is loaded when the node starts. A window above its last default is taken for one that the node has grown
-// before, in an engine that has kept running.
-func (m *model) adopt(loaded cluster.Loaded, held cluster.Model) {
-	if m.LastDefault > 0 && loaded.ContextLength > m.LastDefault {
-		m.Default, m.grown = m.LastDefault, loaded.ContextLength
-	}
-	if loaded.Digest == held.Digest {
-		m.options = held.OwnOptions
 	}
 }
 

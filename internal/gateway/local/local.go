@@ -16,6 +16,7 @@
 //   - restore.go: a model gets back what a large window has cost it.
 //   - own.go: the node's own loads and unloads.
 //   - claim.go tells the cluster's models from the owner's, for release.go, which frees the memory, and for speed_probe.go.
+//   - snapshot.go: what the node keeps across its restart.
 package local
 
 import (
@@ -64,12 +65,12 @@ type Engines struct {
 
 	mu        sync.Mutex
 	config    window.Config
-	models    map[string]*model      // by digest
-	runners   map[string]*runner     // by keyOf
-	uses      map[string]use         // of the loaded models, by keyIn; nil before the engine has listed them
-	claims    map[string]*claim      // by keyOf
-	earlier   map[string]ClusterLoad // see RestoreClusterLoads
-	restarts  int64                  // see cluster.Engine
+	models    map[string]*model  // by digest
+	runners   map[string]*runner // by keyOf
+	uses      map[string]use     // of the loaded models, by keyIn; nil before the engine has listed them
+	claims    map[string]*claim  // by keyOf
+	earlier   Snapshot           // see Resume
+	restarts  int64              // see cluster.Engine
 	keepAlive serverKeepAlive
 	capacity  capacity
 	vram      vram

@@ -1,0 +1,53 @@
+package local
+
+import (
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// Snapshot is what the node keeps across its restart, because the engine goes on running and does not tell it.
+type Snapshot struct {
+	// Loads has the loaded models that are the cluster's, by name. Each counts only if nobody has used its model since.
+	Loads map[string]ClusterLoad `json:"loads,omitempty"`
+	// ServerKeepAlive is OLLAMA_KEEP_ALIVE, if a load has shown it. It counts only if the engine still has a grown window.
+	ServerKeepAlive *time.Duration `json:"server_keep_alive,omitempty"`
+}
+
+// Snapshot returns what to keep. known is false while the engine does not list its models.
+func (e *Engines) Snapshot() (s Snapshot, known bool) {
+	t := e.main()
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	s.Loads = map[string]ClusterLoad{}
+	for _, l := range t.Loaded {
+		if c := e.claimOf(keyIn(t, l)); c.ours {
+			s.Loads[l.Name] = c.ClusterLoad
+		}
+	}
+	if server := e.keepAlive; !server.seenAt.IsZero() && e.hasGrownModel(t) {
+		s.ServerKeepAlive = &server.lasts
+	}
+	return s, t.Engine != nil && t.Engine.Condition == cluster.EngineReady
+}
+
+// Resume takes the Snapshot from before a restart.
+func (e *Engines) Resume(s Snapshot) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.earlier = s
+}
+
+// adopt takes a model that is loaded when the node starts. A window above its last default is taken for one that the node has grown
+// before, in an engine that has kept running. The caller holds the lock.
+func (e *Engines) adopt(m *model, loaded cluster.Loaded, held cluster.Model, now time.Time) {
+	if m.LastDefault > 0 && loaded.ContextLength > m.LastDefault {
+		m.Default, m.grown = m.LastDefault, loaded.ContextLength
+		if lasts := e.earlier.ServerKeepAlive; lasts != nil {
+			e.keepAlive = serverKeepAlive{lasts: *lasts, seenAt: now}
+		}
+	}
+	if loaded.Digest == held.Digest {
+		m.options = held.OwnOptions
+	}
+}
