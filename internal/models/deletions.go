@@ -93,7 +93,7 @@ func (m *Models) noteDeletions() {
 	}
 }
 
-// newDeletions returns the wanted models that people have deleted since the inventory was taken.
+// newDeletions returns the replicas that people have deleted since the inventory was taken.
 func (m *Models) newDeletions(held map[string]listedCopy, state *cluster.State, view *cluster.View) (found []cluster.Deletion) {
 	for key, was := range m.inventory.Held {
 		if _, there := held[key]; there {
@@ -101,7 +101,11 @@ func (m *Models) newDeletions(held map[string]listedCopy, state *cluster.State, 
 		}
 		asked, byNode := m.inventory.removals.LoadAndDelete(was)
 		w, wanted := state.WantedModel(key)
-		if !wanted || was.Digest != w.Digest && !was.MLX || m.isDeleted(was.Digest) || m.isFetching(was.Digest) {
+		wasReplica := wanted && (was.Digest == w.Digest || was.MLX)
+		if !wasReplica && !view.Quorum && !byNode { // the node may have missed a pull
+			wasReplica, w.Version = true, state.Version
+		}
+		if !wasReplica || m.isDeleted(was.Digest) || m.isFetching(was.Digest) {
 			continue
 		}
 		kind, _ := asked.(cluster.DeletionKind)

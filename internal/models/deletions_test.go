@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
 func TestAnOwnersDeletionOutlivesARestartAndEndsWithAPull(t *testing.T) {
@@ -42,6 +43,38 @@ func TestAnOwnersDeletionOutlivesARestartAndEndsWithAPull(t *testing.T) {
 			t.Error("the model is still wanted after its last replica was deleted")
 		}
 	})
+}
+
+// The node has slept through a pull, and wakes up without a quorum.
+func TestAnOwnersDeletionCountsOnANodeWithAnOutdatedState(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		var m manifest.Manifest
+		all := g.start(func(n *member) { m = n.write("m", 1000, 1) })
+		a, b := all[0], all[1]
+		a.runPlan()
+		time.Sleep(time.Minute)
+		g.setCut(true)
+		b.engineDoesDelete("m")
+		b.EngineChanged()
+		time.Sleep(time.Minute)
+		g.setCut(false)
+		two := cluster.Replicas(2)
+		err := g.apply(t.Context(), cluster.Command{At: time.Now(), Place: &cluster.Place{Model: "m", Digest: &m.Model, Replicas: &two}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if _, back := b.heldHere("m:latest"); back {
+			t.Error("the model is back on the node whose owner has deleted it")
+		}
+	})
+}
+
+func (g *group) setCut(cut bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.cut = cut
 }
 
 func TestADeletionIsToldFromALoss(t *testing.T) {
