@@ -74,6 +74,9 @@ func (s *storm) judge(x *exchange) error {
 	case strings.Contains(got.failure, "deadline") && (late || x.deadline > 0 && x.status == http.StatusServiceUnavailable):
 		s.reached["response: the deadline passed"]++
 		return nil
+	case late && x.status == http.StatusServiceUnavailable && strings.Contains(got.failure, "server busy"):
+		s.reached["response: the deadline passed after an engine's refusal"]++
+		return nil
 	case s.disturbed(x) && x.blamesModel(got.failure):
 		s.reached["response: honest error that blames the model"]++
 		return nil
