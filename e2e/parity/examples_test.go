@@ -16,13 +16,14 @@ var usualSetup = setup{ollama: newOllama, maxWindow: 65536}
 func TestExamples(t *testing.T) {
 	install(t)
 	for name, test := range map[string]func(*testing.T){
-		"a refused photo does not count as a crash":                      refusedPhoto,
-		"a node that starts before Ollama grows a shared runner":         nodeStartsBeforeOllama,
-		"a self-test leaves the owner's runner alone":                    selfTestOfADerivedModel,
-		"a derived model is preloaded with its own window":               preloadOfADerivedModel,
-		"a pin outlasts a direct request although Ollama keeps no model": pinWithoutKeepAlive,
-		"a keep-alive outlasts the node's restart and a direct request":  keepAliveAfterRestart,
-		"a batch costs one load although Ollama keeps no model":          batchWithoutKeepAlive,
+		"a refused photo does not count as a crash":                           refusedPhoto,
+		"a node that starts before Ollama grows a shared runner":              nodeStartsBeforeOllama,
+		"a self-test leaves the owner's runner alone":                         selfTestOfADerivedModel,
+		"a derived model is preloaded with its own window":                    preloadOfADerivedModel,
+		"a pin outlasts a direct request although Ollama keeps no model":      pinWithoutKeepAlive,
+		"a keep-alive outlasts the node's restart and a direct request":       keepAliveAfterRestart,
+		"a batch costs one load although Ollama keeps no model":               batchWithoutKeepAlive,
+		"the owner's num_ctx is not taken for a grown window after a restart": ownersWindowAfterRestart,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -106,6 +107,20 @@ func keepAliveAfterRestart(t *testing.T) {
 		restartNode{},
 		regenerate{c},
 		ownerAsks{model: plain},
+	)
+}
+
+// The node has stored a default window that Ollama no longer has.
+func ownersWindowAfterRestart(t *testing.T) {
+	c := &client{name: "a client", route: chatRoute, model: plain}
+	smallLimit := usualSetup
+	smallLimit.maxWindow = 12288
+	beginDay(t, smallLimit).follow(
+		turn{client: c, number: 1, kind: question, style: prose, tokens: 20},
+		restartOllama{settings{"OLLAMA_CONTEXT_LENGTH=16384"}},
+		ownerAsks{model: plain, numCtx: 8192},
+		restartNode{},
+		turn{client: c, number: 2, kind: question, style: prose, tokens: 14000},
 	)
 }
 

@@ -37,7 +37,7 @@ const (
 	Remedies  = "remedies.json"        // what this machine has done against faults
 	Absences  = "absences.json"        // how often this machine was off
 	Alerts    = "alerts.json"          // the faults of which the webhook is yet to hear the end
-	Loaded    = "loaded.json"          // which of the engine's loaded models are the cluster's
+	Loaded    = "loaded.json"          // which loaded models are the cluster's, and which have a grown context window
 	Speeds    = "speeds.json"          // how fast each engine was
 )
 

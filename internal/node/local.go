@@ -103,7 +103,7 @@ func (n *Node) readClaims() local.Snapshot {
 	return claims
 }
 
-// saveClaims records which models the cluster has loaded, because the engine keeps them while the node restarts.
+// saveClaims records which models the cluster has loaded or grown, because the engine keeps them while the node restarts.
 func (n *Node) saveClaims() {
 	n.claims.mu.Lock()
 	defer n.claims.mu.Unlock()

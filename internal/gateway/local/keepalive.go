@@ -62,10 +62,10 @@ func (e *Engines) usualKeepAlive() time.Duration {
 func (e *Engines) ownKeepAlive(t cluster.Target, l cluster.Loaded, now time.Time) time.Duration {
 	last, usual := e.lastUse(t, l, now), e.usualKeepAlive()
 	lasts := keepAliveAt(l, last.at)
-	isShorter := usual == forever || lasts < usual
+	mayBeRestOfUsual := last.wasEarlier && lasts < usual
 	switch {
 	case lasts == forever:
-	case lasts == usual, isShorter && last.wasEarlier: // of the latter, only what is left is known
+	case lasts == usual, mayBeRestOfUsual:
 		return 0
 	}
 	return lasts

@@ -10,6 +10,8 @@ import (
 type Snapshot struct {
 	// Loads has the loaded models that are the cluster's, by name. Each counts only if nobody has used its model since.
 	Loads map[string]ClusterLoad `json:"loads,omitempty"`
+	// Grown has the context windows that the node has grown, by the name of the loaded model.
+	Grown map[string]int `json:"grown,omitempty"`
 	// ServerKeepAlive is OLLAMA_KEEP_ALIVE, if a load has shown it. It counts only if the engine still has a grown window.
 	ServerKeepAlive *time.Duration `json:"server_keep_alive,omitempty"`
 }
@@ -20,12 +22,16 @@ func (e *Engines) Snapshot() (s Snapshot, known bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	s.Loads = map[string]ClusterLoad{}
+	s.Grown = map[string]int{}
 	for _, l := range t.Loaded {
 		if c := e.claimOf(keyIn(t, l)); c.ours {
 			s.Loads[l.Name] = c.ClusterLoad
 		}
+		if r := e.runners[keyIn(t, l)]; r != nil && r.grown > 0 {
+			s.Grown[l.Name] = r.grown
+		}
 	}
-	if server := e.keepAlive; !server.seenAt.IsZero() && e.hasGrownModel(t) {
+	if server := e.keepAlive; !server.seenAt.IsZero() && len(s.Grown) > 0 {
 		s.ServerKeepAlive = &server.lasts
 	}
 	return s, t.Engine != nil && t.Engine.Condition == cluster.EngineReady
@@ -38,11 +44,11 @@ func (e *Engines) Resume(s Snapshot) {
 	e.earlier = s
 }
 
-// adopt takes a model that is loaded when the node starts. A window above its last default is taken for one that the node has grown
-// before, in an engine that has kept running. The caller holds the lock.
+// adopt takes a model that is loaded when the node starts. If it still has the window that the node has grown, the engine has kept
+// running, and so has the same defaults. The caller holds the lock.
 func (e *Engines) adopt(m *model, loaded cluster.Loaded, held cluster.Model, now time.Time) {
-	if m.LastDefault > 0 && loaded.ContextLength > m.LastDefault {
-		m.Default, m.grown = m.LastDefault, loaded.ContextLength
+	if grown := e.earlier.Grown[loaded.Name]; grown > 0 && grown == loaded.ContextLength {
+		m.Default, m.grown = m.LastDefault, grown
 		if lasts := e.earlier.ServerKeepAlive; lasts != nil {
 			e.keepAlive = serverKeepAlive{lasts: *lasts, seenAt: now}
 		}
