@@ -79,6 +79,7 @@ type Tracker struct {
 	awake        time.Duration // since the last pause
 	paused       time.Duration // the last pauses, as far as they followed each other closely
 	accompanied  time.Duration // since the last pause, with a peer alive
+	hadCleanStop bool          // before this start
 	wasStopped   bool          // for long, before this start, and no peer has confirmed that yet
 	wasSuspended bool          // likewise
 }
@@ -178,6 +179,7 @@ func (t *Tracker) noteStart() {
 	if t.history.Stopped.IsZero() {
 		return
 	}
+	t.hadCleanStop = true
 	t.wasStopped = t.looked.Sub(t.history.Stopped) > t.deps.RepairAfter()
 	if t.wasStopped {
 		t.history.Uptime = 0
@@ -221,7 +223,9 @@ func (t *Tracker) notePause(lasted time.Duration) {
 	t.paused += lasted
 	t.awake, t.accompanied = 0, 0
 	// A machine without a hardware clock sets its time soon after its start, also after a power cut.
-	if long := t.deps.RepairAfter(); t.paused > long && t.running > long {
+	long := t.deps.RepairAfter()
+	mayBePowerCut := !t.hadCleanStop && t.running <= long
+	if t.paused > long && !mayBePowerCut {
 		t.wasSuspended = true
 		t.history.Uptime = 0
 	}

@@ -59,6 +59,13 @@ func (p *pc) shutDown() {
 	p.crash()
 }
 
+func (p *pc) restart() {
+	p.history.Stopped = p.now
+	p.save()
+	p.Tracker = New(p.deps)
+	p.noteStart()
+}
+
 func (p *pc) expect(want Habit, after string) {
 	p.t.Helper()
 	if got := p.Habit(); got != want {
@@ -74,6 +81,7 @@ func TestOnlyASuspendOrACleanStopTeachesAHabit(t *testing.T) {
 		"a suspend":                              {(*pc).suspend, true},
 		"Modern Standby":                         {(*pc).standBy, true},
 		"a shutdown":                             {(*pc).shutDown, true},
+		"a suspend right after a restart":        {func(p *pc) { p.restart(); p.run(time.Minute); p.suspend() }, true},
 		"a power cut":                            {(*pc).crash, false},
 		"a clock jump, and later a pulled cable": {func(p *pc) { p.suspend(); p.run(time.Hour) }, false},
 		"a pulled cable":                         {func(p *pc) { p.run(night) }, false},
