@@ -204,7 +204,7 @@ func (h *home) turnOff(m *machine) {
 	case office:
 		h.noteShutdown(m)
 		m.Stop()
-		m.PowerOff()
+		m.powerOff()
 		h.reached["machine: shut down"]++
 	case standby:
 		m.Standby()
@@ -223,7 +223,7 @@ func (h *home) cutPower(m *machine) {
 		h.noteDeparture(m)
 		m.goOffline()
 	}
-	m.PowerOff()
+	m.powerOff()
 	if m.suspended {
 		m.Resume()
 	}

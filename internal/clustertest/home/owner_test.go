@@ -39,6 +39,15 @@ func (m *machine) loaded() []string {
 	return modelNames(m.askOllama(http.MethodGet, "/api/ps", "").Body.String())
 }
 
+// powerOff also empties the VRAM, which the fake engine would keep.
+func (m *machine) powerOff() {
+	m.PowerOff()
+	for _, name := range m.loaded() {
+		m.askOllama(http.MethodPost, "/api/generate", `{"model":"`+name+`","keep_alive":0}`)
+	}
+	m.hasLoaded = false
+}
+
 func (h *home) beginOwnersDay(m *machine) {
 	if m.keepsModel {
 		h.loadOwnersModel(m)
