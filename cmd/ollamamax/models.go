@@ -23,6 +23,7 @@ func modelCommands() []*cobra.Command {
 	return []*cobra.Command{
 		modelsCommand(),
 		pullCommand(),
+		updateCommand(),
 		placeCommand(),
 		rmCommand(),
 		psCommand(),
@@ -141,9 +142,13 @@ func wantedText(w *api.Wanted) string {
 func pullCommand() *cobra.Command {
 	var replicas string
 	var nodes []string
-	var insecure bool
+	var insecure, cancel bool
 	var cmd *cobra.Command
 	cmd = actionCommand("pull MODEL", "Pull a model once and replicate it to other nodes", 1, "one MODEL", func(ctx context.Context, c *api.Client, args []string) (string, error) {
+		if cancel {
+			_, err := c.Do(ctx, http.MethodDelete, modelPath(args[0], "/download"), nil)
+			return "cancelled the pull of " + args[0], err
+		}
 		wish := api.Download{Nodes: nodes, Stream: true, Insecure: insecure}
 		var err error
 		if wish.Replicas, err = replicasFlag(cmd, replicas); err != nil {
@@ -154,7 +159,7 @@ func pullCommand() *cobra.Command {
 		bar.end()
 		switch {
 		case ctx.Err() != nil:
-			err = fmt.Errorf("pull %s: interrupted, but the download may continue in the cluster: see `ollamamax transfers`", args[0])
+			err = fmt.Errorf("pull %s: interrupted; pull it again to continue the download", args[0])
 		case err == nil && !bar.success:
 			err = fmt.Errorf("pull %s: the connection closed before the pull finished. The download may continue: see `ollamamax transfers`, or pull the model again", args[0])
 		case err == nil && (len(nodes) > 0 || replicas != ""):
@@ -165,6 +170,9 @@ func pullCommand() *cobra.Command {
 	cmd.Flags().StringVar(&replicas, "replicas", "", "desired number of replicas: `N` or all")
 	cmd.Flags().Var((*listFlag)(&nodes), "nodes", "place replicas only on the nodes `A,B`: on each of them, or on as many as --replicas says")
 	cmd.Flags().BoolVar(&insecure, "insecure", false, "allow a registry without TLS")
+	cmd.Flags().BoolVar(&cancel, "cancel", false, "stop a running pull or update of the model, and keep the old version")
+	cmd.MarkFlagsMutuallyExclusive("cancel", "replicas")
+	cmd.MarkFlagsMutuallyExclusive("cancel", "nodes")
 	return cmd
 }
 

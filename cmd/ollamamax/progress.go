@@ -47,9 +47,13 @@ func (p *progress) record(data []byte) error {
 	if err := json.Unmarshal(data, &r); err != nil {
 		return fmt.Errorf("read progress: %w: is it an OllamaMax node?", err)
 	}
-	if r.Status == "" { // the response to a request that had nothing to copy
-		return nil
+	if r.Status != "" { // a request that had nothing to copy gets an empty record
+		p.show(r)
 	}
+	return nil
+}
+
+func (p *progress) show(r api.Progress) {
 	p.success = r.Status == api.Success
 	step := r.Status + " " + r.Digest
 	begins := !p.seen[step]
@@ -58,11 +62,11 @@ func (p *progress) record(data []byte) error {
 		if begins {
 			fmt.Fprintln(p.out, r.Status)
 		}
-		return nil
+		return
 	}
 	complete := r.Total > 0 && r.Completed >= r.Total && step == p.line
 	if !begins && !complete && p.now().Sub(p.drawn) < redrawInterval {
-		return nil
+		return
 	}
 	if p.line != step {
 		p.end()
@@ -73,7 +77,6 @@ func (p *progress) record(data []byte) error {
 	}
 	fmt.Fprint(p.out, "\r", text, "\x1b[K") // \x1b[K erases the rest of the old line
 	p.line, p.drawn = step, p.now()
-	return nil
 }
 
 // end moves the cursor to a new line, unless it is on one.

@@ -165,6 +165,9 @@ func (c Command) kind() (kind string, n int) {
 // Format returns the StateFormat of the first version that knows the command. No node may propose it before all members
 // have that format or a newer one.
 func (c Command) Format() int {
+	if c.Place != nil && len(c.Place.Replaces) > 0 {
+		return 12
+	}
 	if c.Configure != nil || c.Restore != nil && len(c.Restore.Settings) > 0 {
 		return 11
 	}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"slices"
 )
 
@@ -40,6 +41,7 @@ type Meaning struct {
 	// partner is the one digest whose holders share the load with models that have none; "" if there is no such digest.
 	partner  string
 	spelling string // see twinSpelling
+	next     string // the digest to which a holder of the chosen model is being updated
 }
 
 // MeaningOf returns the Meaning of a name for which a replica is the chosen one. No other kind of engine shares its load.
@@ -84,7 +86,33 @@ func (v *View) meaning(r, rankedFor *Request) Meaning {
 	if r.Accepts == AnyEngine {
 		m.partner = partner(ranked)
 	}
+	for _, replica := range replicas {
+		if replica.Model.Of() == m.Digest {
+			m.next = cmp.Or(m.next, replica.nextVersion())
+		}
+	}
 	return m
+}
+
+// nextVersion returns the digest that the replica's node is fetching in its place; "" if there is none.
+func (r Replica) nextVersion() string {
+	if !r.IsMain() || r.Node.Condition == Dead {
+		return ""
+	}
+	for _, f := range r.Node.Fetches {
+		if f.Digest != r.Model.Of() && CanonicalModel(f.Name) == CanonicalModel(r.Model.Name) {
+			return f.Digest
+		}
+	}
+	return ""
+}
+
+// isInSameUpdate reports whether an update is under way between the chosen model and the replica, in either direction. Both versions
+// serve meanwhile. Otherwise the requests would leave a GPU whenever a slower node has finished first, or last.
+func (m Meaning) isInSameUpdate(replica Replica) bool {
+	hasNext := m.next != "" && replica.Model.Of() == m.next
+	getsChosen := m.Digest != "" && replica.nextVersion() == m.Digest
+	return hasNext || getsChosen
 }
 
 // partner returns the best digest, if its holders may share the load with models that have no digest. A model that a person made from
@@ -110,7 +138,7 @@ func (m Meaning) Fit(replica Replica, r *Request) Fit {
 		return sharesIf(m.kin == "" || replica.Model.IsKin(m.kin))
 	case r.Accepts == ExactModel, r.OneVariant:
 		return Unfit
-	case replica.Is(m.Digest):
+	case replica.Is(m.Digest), m.isInSameUpdate(replica):
 		return Shares
 	case r.Accepts == ChosenModel:
 		return Unfit

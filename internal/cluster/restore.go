@@ -106,6 +106,9 @@ func (r Restore) Malformed() string {
 		if w.Deleted != nil {
 			why = "it is deleted"
 		}
+		if len(w.Replaces) > 0 {
+			why = "it would replace replicas that users added"
+		}
 		if why != "" {
 			return fmt.Sprintf("model %.80q: %s", w.Name, why)
 		}

@@ -14,7 +14,7 @@ import (
 
 // StateFormat is the version of the JSON that Encode writes. DecodeState reads this version and all older ones.
 // It refuses a newer one, because it would lose the fields that it does not know.
-const StateFormat = 11
+const StateFormat = 12
 
 // OldestPeerFormat is the StateFormat of 0.2.0, the oldest version that can be in one cluster with this one.
 const OldestPeerFormat = restoreFormat

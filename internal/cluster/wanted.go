@@ -96,6 +96,8 @@ type Wanted struct {
 	// Made says that a person made this digest, so no registry has it. Only that person may replace it by another
 	// digest.
 	Made bool `json:"made,omitempty"`
+	// Replaces are the replicas that users added, and that an update to this digest may replace.
+	Replaces []Consent `json:"replaces,omitempty"`
 	// Deleted is the time when somebody deleted the model; nil for a wanted model. A node that was away then deletes
 	// its older copies when it comes back.
 	Deleted *time.Time `json:"deleted,omitempty"`
@@ -117,6 +119,7 @@ type Place struct {
 	Split    *bool              `json:"split,omitempty"`    // true needs one node in Nodes; without it, Replicas, Nodes and Also want whole copies
 	OrWhole  bool               `json:"or_whole,omitempty"` // as in Wanted; counts only with Split
 	Made     bool               `json:"made,omitempty"`     // as in Wanted
+	Replaces []Consent          `json:"replaces,omitempty"` // as in Wanted; a new digest ends the earlier ones
 	// Seen is the Version of the Wanted that the caller has read; 0 skips the check. If the Wanted has changed since,
 	// Place is refused, unless it would change nothing.
 	Seen uint64 `json:"seen,omitempty"`
@@ -136,6 +139,7 @@ const (
 	maxWanted    = 20_000 // including deleted models; the oldest deleted ones make room for new models
 	maxModelName = 600
 	maxLabels    = 32
+	maxNodeList  = 1000
 )
 
 // malformed returns what is malformed about the command, or "".
@@ -151,12 +155,14 @@ func (p *Place) malformed() string {
 		return "a node's id is malformed, or there are too many"
 	case p.Labels != nil && !validLabels(*p.Labels):
 		return "the labels are malformed"
+	case !validConsents(p.Replaces):
+		return "a confirmed replica is malformed, or there are too many"
 	}
 	return ""
 }
 
 func validIDs(ids []NodeID) bool {
-	return len(ids) <= 1000 && !slices.ContainsFunc(ids, func(id NodeID) bool { return !validID(string(id)) })
+	return len(ids) <= maxNodeList && !slices.ContainsFunc(ids, func(id NodeID) bool { return !validID(string(id)) })
 }
 
 func validModel(name string) bool {
@@ -234,6 +240,10 @@ func (s *State) checkWanted(name string, w Wanted) error {
 
 // changed returns w with the changes of p.
 func (w Wanted) changed(p *Place) Wanted {
+	isNewDigest := p.Digest != nil && *p.Digest != w.Digest
+	if isNewDigest || len(p.Replaces) > 0 {
+		w.Replaces = slices.Clone(p.Replaces)
+	}
 	if p.Digest != nil {
 		w.Made = p.Made || w.Made && w.Digest == *p.Digest
 		w.Digest = *p.Digest
@@ -278,7 +288,8 @@ func mergeNodes(nodes, more []NodeID) []NodeID {
 // SameAs compares the name, the digest and the settings.
 func (w Wanted) SameAs(o Wanted) bool {
 	return w.Name == o.Name && w.Digest == o.Digest && w.Replicas == o.Replicas && slices.Equal(w.Nodes, o.Nodes) && slices.Equal(w.Also, o.Also) &&
-		maps.Equal(w.Labels, o.Labels) && w.Pin == o.Pin && w.Preload == o.Preload && w.Split == o.Split && w.OrWhole == o.OrWhole && w.Made == o.Made
+		maps.Equal(w.Labels, o.Labels) && w.Pin == o.Pin && w.Preload == o.Preload && w.Split == o.Split && w.OrWhole == o.OrWhole && w.Made == o.Made &&
+		slices.EqualFunc(w.Replaces, o.Replaces, Consent.equal)
 }
 
 // dropOldestDeleted removes the model with the oldest deletion from s.Models, which the caller must own. It returns

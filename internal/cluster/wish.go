@@ -11,6 +11,8 @@ type Wish struct {
 	Strict bool `json:"strict,omitempty"`
 	// Awake says that replicas on sleeping nodes do not count: a broken machine looks the same.
 	Awake bool `json:"awake,omitempty"`
+	// Update says that the replicas that exist get a new version. Those on nodes that are away still count, and follow later.
+	Update bool `json:"update,omitempty"`
 	// Manifest is a node that has the model's manifest.
 	Manifest NodeID `json:"manifest,omitempty"`
 	// Asked is the machine on which a person asked for the model; empty: none.

@@ -104,8 +104,14 @@ type Deps struct {
 	// Pull makes the cluster download a model. The name is as the operator wrote it; nodes in the wish are ids. Without wish.Stream,
 	// Pull returns once the download has begun. Otherwise Pull returns when the replicas are there. Until then it calls
 	// progress with records, one at a time: api.Progress as JSON, the last with the status api.Success. If progress returns an error,
-	// Pull returns. The cluster's download continues then, but not one that this machine's Ollama does by itself.
+	// Pull returns. The download then stops, unless another client waits for it.
 	Pull func(ctx context.Context, model string, wish api.Download, progress func(record []byte) error) error
+	// CancelPull stops the download of a model on all nodes.
+	CancelPull func(ctx context.Context, model string) error
+	// CheckUpdates compares the named models, or all, with their registries.
+	CheckUpdates func(ctx context.Context, models []string, insecure bool) ([]api.Update, error)
+	// Update updates models, and calls progress with each one's result.
+	Update func(ctx context.Context, req api.UpdateRequest, progress func(api.UpdateProgress) error) ([]api.Update, error)
 	// Selftest tests the nodes with real prompts. See selftest.Tester.Run.
 	Selftest func(ctx context.Context, model, remoteAddr string, progress func(api.SelftestRecord)) (api.Selftest, error)
 	// Room knows where models fit. If it is nil, no model counts as an only copy.

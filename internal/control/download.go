@@ -61,6 +61,14 @@ func (c *Control) beginDownload(w http.ResponseWriter, r *http.Request, name str
 	c.show(w, r, http.StatusAccepted, api.Downloading{Model: m, Warning: strings.Join(warnings, "; ")})
 }
 
+func (c *Control) cancelDownload(r *http.Request) (int, any, error) {
+	name, err := modelOf(r)
+	if err != nil {
+		return 0, nil, err
+	}
+	return http.StatusNoContent, nil, c.deps.CancelPull(r.Context(), name)
+}
+
 // end ends a stream. An error becomes its last record, or the whole response if the stream has no records yet.
 func (c *Control) end(s *stream, err error) {
 	switch {

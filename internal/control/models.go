@@ -25,6 +25,8 @@ func (c *Control) registerModels(routes *catalog) {
 	}))
 	routes.add("GET /api/v1/models/{model}/fit", does("Check which nodes could hold a model, before pulling it").gives(200, api.Fit{}), c.handle(c.fit))
 	routes.add("POST /api/v1/models/{model}/download", does("Pull a model").takes(api.Download{}).gives(202, api.Downloading{}).givesAs(200, linesType, api.Progress{}), c.download)
+	routes.add("DELETE /api/v1/models/{model}/download", does("Cancel the pull or update of a model").gives(204, nil), c.handle(c.cancelDownload))
+	c.registerUpdates(routes)
 	routes.add("PUT /api/v1/models/{model}/placement", does("Change a model's placement, or remove one replica").takes(api.Placement{}).gives(200, api.Placed{}), c.handle(c.place))
 	routes.add("POST /api/v1/models/{model}/delete", does("Delete the confirmed replicas of a model on all nodes").
 		takes(api.DeleteEverywhere{}).gives(200, api.DeletedEverywhere{}), c.handle(c.deleteEverywhere))

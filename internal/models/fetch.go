@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	maxFetches = 4                // models that are fetched at a time; more wait
-	linger     = 10 * time.Second // how long a fetch goes on that nobody waits for
+	maxFetches = 4           // models that are fetched at a time; more wait
+	linger     = time.Second // how long a fetch goes on that nobody waits for, and that the cluster does not want
 )
 
 var (
@@ -154,10 +154,16 @@ func (m *Models) run(ctx context.Context, j *job) {
 	m.mu.Lock()
 	delete(m.jobs, j.target)
 	j.err = err
+	if errors.Is(err, supply.ErrUnwanted) {
+		m.paused[j.digest] = time.Now()
+	}
 	m.mu.Unlock()
 	close(j.done)
 	log, what := m.deps.Log.Info, "model fetched"
-	if err != nil {
+	switch {
+	case errors.Is(err, supply.ErrUnwanted):
+		what = "stopped fetching a model"
+	case err != nil:
 		log, what = m.deps.Log.Warn, "cannot fetch a model"
 	}
 	log(what, "model", j.request.Name, "digest", short(j.digest), "took", time.Since(j.since).Round(time.Millisecond), "err", err)
@@ -302,6 +308,10 @@ func (m *Models) fetch(ctx context.Context, j *job) error {
 		return m.fetchFile(ctx, j, name, model.Manifest)
 	}
 	if held, there := m.heldHere(j.name); there && held.Digest != j.digest { // before its blobs come for nothing
+		if m.hasConsent(ctx, j, held) { // the new version is that user's too
+			m.claim(j.request.Name, j.digest)
+			defer m.owners.Unclaim(j.request.Name, j.digest)
+		}
 		if err := m.mayReplace(name, install.Held{Digest: held.Digest, Modified: held.ModifiedAt}, j.digest); err != nil {
 			return err
 		}

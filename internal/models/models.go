@@ -1,6 +1,6 @@
 // Package models brings models to the nodes that are to have them.
 //
-// A person pulls, creates, places or deletes a model through any node (pull.go, delete.go, place.go). The node has the leader agree on what is wanted. The
+// A person pulls, creates, places or deletes a model through any node (pull.go, withdraw.go, update.go, delete.go, place.go). The node has the leader agree on what is wanted. The
 // leader has the chosen nodes fetch the model (package plan); this package does that on each of them (fetch.go): it gets the manifest from a member, has
 // package supply bring the blobs into the spool, and has the engine pull the model from the node's registry (package install, way.go). A llama-server of the
 // node's own is given the weights as a file (files.go).
@@ -219,6 +219,8 @@ type Models struct {
 	mu        sync.Mutex
 	numbered  int // fetches so far
 	jobs      map[target]*job
+	pulls     []*runningPull
+	paused    map[string]time.Time // the digests of models whose downloads were stopped, and when
 	repairs   repairs
 	deferred  map[string]cluster.Wish // to be agreed when that is possible, by canonical name; never changed in place
 	told      Told
@@ -240,7 +242,7 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 	deps.Network = netx.OrSystem(deps.Network)
 	m := &Models{deps: deps, nudge: make(chan struct{}, 1), clean: make(chan struct{}), slots: make(chan struct{}, maxFetches),
 		untold: make(chan struct{}, 1), filing: make(chan struct{}, 1), pushing: make(chan struct{}, 1),
-		jobs: map[target]*job{}, repairs: newRepairs()}
+		jobs: map[target]*job{}, paused: map[string]time.Time{}, repairs: newRepairs()}
 	m.Configure(cfg)
 	dir := filepath.Join(deps.DataDir, spoolDir)
 	if err := os.MkdirAll(dir, 0o700); err != nil {

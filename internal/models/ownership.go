@@ -1,9 +1,11 @@
 package models
 
 import (
+	"context"
 	"errors"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/owner"
@@ -29,6 +31,13 @@ func (m *Models) mayReplace(name manifest.Name, old install.Held, by string) err
 	}
 	m.mu.Unlock()
 	return m.owners.MayReplace(cluster.Model{Name: name.String(), Digest: old.Digest, ModifiedAt: old.Modified}, by, version)
+}
+
+// hasConsent reports whether an operator has confirmed that a fetch replaces the model that a user added here.
+func (m *Models) hasConsent(ctx context.Context, j *job, held cluster.Model) bool {
+	peercall.CatchUp(ctx, m.deps.State, j.request.Version)
+	w, wanted := m.deps.State().WantedModel(j.name)
+	return wanted && w.Digest == j.digest && w.HasConsent(m.deps.Self, held)
 }
 
 // noteNamed is called by the installer when it has given a name to a model, before anybody else can install something.

@@ -42,6 +42,7 @@ type removal struct {
 // RegisterPeers adds the routes of other nodes to a mux. The remote address of their requests is their id.
 func (m *Models) RegisterPeers(mux *http.ServeMux) {
 	m.supplier.RegisterPeers(mux)
+	m.registerWithdrawals(mux)
 	mux.HandleFunc("POST "+discardPath, m.serveDiscard)
 	mux.HandleFunc("POST "+fetchPath, func(w http.ResponseWriter, r *http.Request) {
 		var req FetchRequest

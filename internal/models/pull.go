@@ -28,10 +28,13 @@ type Request struct {
 	Here bool
 	// Detach: Pull returns when the download has begun, and the rest goes on without the caller.
 	Detach bool
+	// Stopping reports whether this node is shutting down. A caller that it disconnects has not left. It may be nil.
+	Stopping func() bool
 }
 
 // Pull finds the model that a name means, has the cluster agree on it, and returns when the model is where it is wanted. To gets records of the
 // form that Ollama's pull has; nil implies Request.Detach. Records with a warning, and the success after them, have the field "warning".
+// The download stops when the last caller leaves; see withdraw.go.
 //
 // There are three ways, and each is tried if the one before has failed:
 //
@@ -39,20 +42,24 @@ type Request struct {
 //  2. This machine's Ollama pulls by itself, and the cluster copies the result (enginepull.go).
 //  3. The name means what the cluster holds under it, with a warning (resolve.go).
 func (m *Models) Pull(ctx context.Context, req Request, to func(record []byte) error) error {
-	name, err := manifest.ParseName(req.Name)
+	p, err := m.newPull(req, to)
 	if err != nil {
 		return err
 	}
+	return p.start(ctx, p.fromAnywhere)
+}
+
+func (m *Models) newPull(req Request, to func(record []byte) error) (*pull, error) {
+	name, err := manifest.ParseName(req.Name)
+	if err != nil {
+		return nil, err
+	}
 	if name.IsPassing() {
-		return fmt.Errorf("pull %s: this name is reserved for temporary use during transfers", name)
+		return nil, fmt.Errorf("pull %s: this name is reserved for temporary use during transfers", name)
 	}
 	name.Plain = name.Plain || req.Insecure
 	req.Detach = req.Detach || to == nil
-	p := &pull{m: m, req: req, name: name, key: cluster.CanonicalModel(req.Name), to: to, begun: func() {}}
-	if req.Detach {
-		return p.detach(ctx)
-	}
-	return p.run(ctx)
+	return &pull{m: m, req: req, name: name, key: cluster.CanonicalModel(req.Name), to: to, begun: func() {}}, nil
 }
 
 // pull is one call of Pull.
@@ -63,6 +70,9 @@ type pull struct {
 	key   string // the canonical name
 	begun func() // is called when a download has begun
 
+	running *runningPull
+	update  *update // nil unless this is a part of Models.Update
+
 	variants manifest.List // that the registry has under the name; nil: it has no list
 	warnings []string
 
@@ -71,8 +81,16 @@ type pull struct {
 	gone error                     // the first error of to
 }
 
-// detach runs a pull in the background. It returns when the download has begun, or the pull has ended.
-func (p *pull) detach(ctx context.Context) error {
+// start does the work of a pull, in the background if it is detached.
+func (p *pull) start(ctx context.Context, work func(context.Context) error) error {
+	if p.req.Detach {
+		return p.detach(ctx, work)
+	}
+	return p.run(ctx, work)
+}
+
+// detach returns when the download has begun, or the pull has ended.
+func (p *pull) detach(ctx context.Context, work func(context.Context) error) error {
 	begun, ended := make(chan struct{}), make(chan error, 1)
 	p.begun = sync.OnceFunc(func() { close(begun) })
 	defer func() {
@@ -81,8 +99,8 @@ func (p *pull) detach(ctx context.Context) error {
 		p.to = nil
 	}()
 	cancel, running := p.m.life.Go(func(ctx context.Context) {
-		err := p.run(ctx)
-		if err != nil && ctx.Err() == nil {
+		err := p.run(ctx, work)
+		if err != nil && ctx.Err() == nil && !errors.Is(err, ErrCancelled) {
 			p.m.deps.Log.Warn("cannot pull a model", "model", p.name, "err", err)
 		}
 		ended <- err
@@ -101,7 +119,37 @@ func (p *pull) detach(ctx context.Context) error {
 	}
 }
 
-func (p *pull) run(ctx context.Context) error {
+// run does the work, and restores the model's placement if its caller has left or the model cannot be had.
+func (p *pull) run(ctx context.Context, work func(context.Context) error) error {
+	cancellable, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	p.running = p.m.beginPull(p.key, cancel)
+	err := work(cancellable)
+	u := p.m.endPull(p.running)
+	isStopping := p.req.Stopping != nil && p.req.Stopping()
+	failed, hasFailed := errors.AsType[*failure](err)
+	switch {
+	case err == nil, u == nil, isStopping:
+	case p.req.Detach: // nobody reads the error, so the cluster goes on trying and shows the fault
+	case ctx.Err() != nil, p.isGone():
+		p.m.withdraw(ctx, *u, "its last client has left")
+	case hasFailed && failed.lost == 0:
+		p.m.withdraw(ctx, *u, "it has failed")
+	}
+	if err != nil && ctx.Err() == nil && cancellable.Err() != nil {
+		return fmt.Errorf("pull %s: %w", p.name, context.Cause(cancellable))
+	}
+	return err
+}
+
+func (p *pull) isGone() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.gone != nil
+}
+
+// fromAnywhere tries the three ways of Pull.
+func (p *pull) fromAnywhere(ctx context.Context) error {
 	if err := p.say(status("pulling manifest")); err != nil {
 		return err
 	}
@@ -119,6 +167,9 @@ func (p *pull) run(ctx context.Context) error {
 	if err == nil {
 		err = p.warnOfOldVariants()
 	}
+	if err == nil && model.Model != "" {
+		err = p.warnOfOtherVersions(model)
+	}
 	if err != nil {
 		return err
 	}
@@ -127,7 +178,6 @@ func (p *pull) run(ctx context.Context) error {
 
 // byCluster takes the cluster's way to a model, and lets the engine pull if that fails.
 func (p *pull) byCluster(ctx context.Context, model stock.Model) error {
-	_, wanted := p.m.deps.State().WantedModel(p.key)
 	a := p.share(ctx, model)
 	if a.err == nil {
 		return nil
@@ -148,7 +198,7 @@ func (p *pull) byCluster(ctx context.Context, model stock.Model) error {
 		}
 		err = bothFailed(a.err, own)
 	}
-	return p.settle(ctx, a, wanted, err)
+	return p.settle(ctx, a, err)
 }
 
 // bothFailed returns the error of a pull that neither the cluster nor the engine could do. An engine that ran out of disk space only
@@ -164,23 +214,16 @@ func bothFailed(byCluster, byEngine error) error {
 	return fmt.Errorf("%w; %v", byCluster, byEngine)
 }
 
-// settle returns the result of a pull after a failed attempt. A model that cannot be had, and that nobody wanted before, is given up.
-func (p *pull) settle(ctx context.Context, a outcome, wantedBefore bool, err error) error {
-	var failed *failure
-	switch {
-	case !errors.As(a.err, &failed) || ctx.Err() != nil:
-		return err
-	case failed.elsewhere:
-		if a.wish.Deferred {
-			p.m.deferWish(a.wish)
-		}
-		return p.warn(fmt.Sprintf("the model was pulled to other nodes, but not to this one: %v", err))
-	case failed.lost > 0 || wantedBefore || a.wish.Deferred:
-		return err
-	case p.req.Detach: // nobody reads the error, so the cluster goes on trying and shows the fault
+// settle returns the result of a pull after a failed attempt. It is enough if other nodes have got the model.
+func (p *pull) settle(ctx context.Context, a outcome, err error) error {
+	failed, hasFailed := errors.AsType[*failure](a.err)
+	if !hasFailed || !failed.elsewhere || ctx.Err() != nil {
 		return err
 	}
-	return errors.Join(err, p.m.giveUp(ctx, a))
+	if a.wish.Deferred {
+		p.m.deferWish(a.wish)
+	}
+	return p.warn(fmt.Sprintf("the model was pulled to other nodes, but not to this one: %v", err))
 }
 
 // engineMayHelp tells whether the engine's own pull can make up for a failed attempt.
@@ -216,9 +259,8 @@ func (p *pull) variantByEngine(ctx context.Context, likely stock.Model) error {
 	case final:
 		return fmt.Errorf("pull %s: %w", p.name, err)
 	}
-	_, wanted := p.m.deps.State().WantedModel(p.key)
 	if a := p.share(ctx, likely); a.err != nil {
-		return p.settle(ctx, a, wanted, fmt.Errorf("%w; %v", a.err, err))
+		return p.settle(ctx, a, fmt.Errorf("%w; %v", a.err, err))
 	}
 	return nil
 }
@@ -232,13 +274,12 @@ func (p *pull) withoutManifest(ctx context.Context, why error) error {
 	case final:
 		return fmt.Errorf("pull %s: %w", p.name, err)
 	}
-	_, wanted := p.m.deps.State().WantedModel(p.key)
 	model, err := p.heldInstead(ctx, fmt.Errorf("%w; %v", why, err))
 	if err != nil {
 		return err
 	}
 	a := p.share(ctx, model)
-	return p.settle(ctx, a, wanted, a.err)
+	return p.settle(ctx, a, a.err)
 }
 
 // anybodyHolds tells whether a living node has the model with this digest under the name.
@@ -265,6 +306,26 @@ func (p *pull) warnOfOldVariants() error {
 		return nil
 	}
 	return p.warn(fmt.Sprintf("an older variant of %s is on %s: pull it there too", p.name, strings.Join(names, ", ")))
+}
+
+// warnOfOtherVersions names the nodes that go on serving another version, because a user added it.
+func (p *pull) warnOfOtherVersions(model stock.Model) error {
+	w, _ := p.m.deps.State().WantedModel(p.key)
+	isMLX := p.runnerOf(model) == manifest.MLX
+	var names []string
+	for _, r := range p.m.deps.View().Replicas(p.key) {
+		isPulledHere := p.req.Here && r.Node.ID == p.m.deps.Self
+		isCurrent := r.Is(model.Model) || p.variants.Has(r.Model.Digest)
+		isComparable := r.Model.Digest != "" && r.Model.MLX() == isMLX
+		if isComparable && !isPulledHere && !isCurrent && !w.MayReplace(r.Node.ID, r.Model) {
+			names = append(names, r.Node.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return p.warn(fmt.Sprintf("another version of %s stays on %s, because a user added it there: `ollamamax update %s` replaces it",
+		p.name, strings.Join(names, ", "), p.name))
 }
 
 // say passes a record on. After the first error it only repeats that error.

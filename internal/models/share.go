@@ -26,7 +26,12 @@ type outcome struct {
 // share has the cluster agree on a model, and waits until it is where it is wanted.
 func (p *pull) share(ctx context.Context, model stock.Model) outcome {
 	m := p.m
+	before := m.deps.State().Models[p.key]
+	m.noteDigest(p.running, model.Model)
 	a := p.agree(ctx, model)
+	if a.agreed {
+		m.noteAgreed(p.running, before, a.placed.Version)
+	}
 	if a.err == nil {
 		a.err = p.tellPlaced(a.placed)
 	}
@@ -64,6 +69,9 @@ func (p *pull) tellPlaced(placed cluster.Placed) (err error) {
 func (p *pull) agree(ctx context.Context, model stock.Model) outcome {
 	m := p.m
 	a := outcome{wish: p.wishFor(ctx, model)}
+	if p.update != nil {
+		return p.agreeOnUpdate(ctx, a)
+	}
 	alone, err := m.othersMade(p.req, model.Model)
 	if err != nil {
 		a.err = err
@@ -159,27 +167,6 @@ func (m *Models) isStillWanted(ctx context.Context, a outcome) bool {
 		return false
 	}
 	return m.deps.State().Models[cluster.CanonicalModel(same.Model)].Version <= a.placed.Version
-}
-
-// giveUp makes the cluster forget a model that cannot be had, so that it does not try for ever.
-func (m *Models) giveUp(ctx context.Context, a outcome) error {
-	if m.isComing(a.wish, a.placed) {
-		return nil
-	}
-	err := m.deps.Apply(ctx, cluster.Command{At: time.Now(), Forget: &cluster.Forget{Model: a.wish.Place.Model, Kept: true, Seen: a.placed.Version}})
-	if errors.Is(err, cluster.ErrChanged) { // somebody wants it in another way
-		return nil
-	}
-	return err
-}
-
-// isComing tells whether anybody has the model, or another node than the chosen ones fetches it.
-func (m *Models) isComing(wish cluster.Wish, placed cluster.Placed) bool {
-	view, key := m.deps.View(), cluster.CanonicalModel(wish.Place.Model)
-	return len(view.Replicas(key)) > 0 || slices.ContainsFunc(view.Nodes, func(n *cluster.Node) bool {
-		return n.Condition != cluster.Dead && !slices.Contains(placed.Nodes, n.ID) &&
-			slices.ContainsFunc(n.Fetches, func(f cluster.Fetch) bool { return cluster.CanonicalModel(f.Name) == key })
-	})
 }
 
 // Throttle waits until models.bandwidth lets this node send so many more bytes.

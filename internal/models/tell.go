@@ -21,6 +21,7 @@ const (
 	lookEvery  = 30 * time.Second       // without being told of a change
 	lookAgain  = 2 * time.Second        // after the first failure; it doubles up to lookEvery
 	keepUnused = 10 * time.Minute       // a blob in the spool that nobody needs
+	keepPaused = 24 * time.Hour         // the parts of a download that was stopped, so that the next pull continues it
 	tellEvery  = 250 * time.Millisecond // at most, while blobs arrive
 )
 
@@ -125,11 +126,12 @@ func (m *Models) watch(ctx context.Context) {
 
 // sweep deletes what lies in the spool and is of no use there any more.
 func (m *Models) sweep(now time.Time) {
-	coming := m.coming()
+	paused := m.pausedAt(now)
+	coming := m.coming(paused)
 	if err := m.spool.Sweep(now, keepUnused, func(digest string) bool { return coming[digest] || m.isRepairing(digest) }); err != nil {
 		m.deps.Log.Warn("cannot delete blobs from the spool", "err", err)
 	}
-	needed := map[string]bool{}
+	needed := paused
 	listed, _ := m.deps.EngineModels()
 	for _, l := range listed {
 		needed[l.Digest] = true
@@ -140,9 +142,21 @@ func (m *Models) sweep(now time.Time) {
 	m.stock.Forget(now.Add(-keepUnused), func(model string) bool { return needed[model] || m.isFetching(model) || m.isDeleted(model) })
 }
 
-// coming returns the blobs of the models that are being fetched, and of those that may come here because too few nodes hold them.
-func (m *Models) coming() map[string]bool {
+// pausedAt returns the models whose downloads were stopped, and may yet be continued.
+func (m *Models) pausedAt(now time.Time) map[string]bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.paused, func(_ string, at time.Time) bool { return now.Sub(at) > keepPaused })
 	models := map[string]bool{}
+	for digest := range m.paused {
+		models[digest] = true
+	}
+	return models
+}
+
+// coming returns the blobs of the models that are paused or being fetched, and of those that may come here because too few nodes hold them.
+func (m *Models) coming(paused map[string]bool) map[string]bool {
+	models := maps.Clone(paused)
 	m.mu.Lock()
 	for of := range m.jobs {
 		models[of.digest] = true

@@ -16,6 +16,8 @@ import (
 var (
 	// ErrNoTransfer is returned for a transfer that is not there.
 	ErrNoTransfer = errors.New("no such transfer")
+	// ErrNoDownload is returned for a model that is not being downloaded.
+	ErrNoDownload = errors.New("the model is not being downloaded")
 	// ErrRepair is returned for a transfer that cannot be cancelled: until it has ended, the model is only in the spool.
 	ErrRepair = errors.New("the transfer is restoring a model that was deleted because one of its files was corrupted")
 )
@@ -163,7 +165,7 @@ func asHeld(view *cluster.View, w cluster.Wanted) cluster.Command {
 	if held[digest] == 0 {
 		digest = slices.MaxFunc(slices.Sorted(maps.Keys(held)), func(a, b string) int { return cmp.Compare(held[a], held[b]) })
 	}
-	if w.Split { // a number of replicas would ask for whole copies
+	if w.Split || digest != w.Digest { // a number of replicas would ask for whole copies, or change the old version's placement
 		return cluster.Command{Place: &cluster.Place{Model: w.Name, Digest: &digest, Seen: w.Version}}
 	}
 	n := cluster.Replicas(held[digest])

@@ -138,7 +138,8 @@ func (c clientModels) Pull(ctx context.Context, name, runner string, insecure bo
 		return err
 	}
 	c.n.wakeVoters(ctx)
-	return c.n.member.SpreadAfter(ctx, c.n.models.Pull(ctx, models.Request{Name: name, Runner: runner, Insecure: insecure, Here: true}, progress))
+	req := models.Request{Name: name, Runner: runner, Insecure: insecure, Here: true, Stopping: c.n.stopping.Load}
+	return c.n.member.SpreadAfter(ctx, c.n.models.Pull(ctx, req, progress))
 }
 
 // Made has a model spread that was just made.
@@ -169,7 +170,7 @@ func (n *Node) pullModel(ctx context.Context, name string, wish api.Download, pr
 	if err := n.checkModelName(name); err != nil {
 		return err
 	}
-	req := models.Request{Name: name, Insecure: wish.Insecure, Replicas: wish.Replicas, Detach: !wish.Stream}
+	req := models.Request{Name: name, Insecure: wish.Insecure, Replicas: wish.Replicas, Detach: !wish.Stream, Stopping: n.stopping.Load}
 	req.Here = wish.Replicas == nil && len(wish.Nodes) == 0 && len(wish.Labels) == 0 // as `ollama pull`
 	if len(wish.Nodes) > 0 {
 		nodes := nodeIDs(wish.Nodes)
@@ -180,6 +181,30 @@ func (n *Node) pullModel(ctx context.Context, name string, wish api.Download, pr
 	}
 	n.wakeVoters(ctx)
 	return n.member.SpreadAfter(ctx, n.models.Pull(ctx, req, progress))
+}
+
+func (n *Node) cancelPull(ctx context.Context, name string) error {
+	if err := n.member.Check(); err != nil {
+		return err
+	}
+	if err := n.checkModelName(name); err != nil {
+		return err
+	}
+	n.wakeVoters(ctx)
+	err := n.models.CancelPull(ctx, name)
+	if errors.Is(err, models.ErrNoDownload) {
+		return &api.Error{Code: api.CodeNotFound, Message: name + " is not being downloaded", Hint: "`ollamamax transfers` lists the downloads"}
+	}
+	return n.member.SpreadAfter(ctx, err)
+}
+
+func (n *Node) updateModels(ctx context.Context, req api.UpdateRequest, progress func(api.UpdateProgress) error) ([]api.Update, error) {
+	if err := n.member.Check(); err != nil {
+		return nil, err
+	}
+	n.wakeVoters(ctx)
+	results, err := n.models.Update(ctx, req, n.stopping.Load, progress)
+	return results, n.member.SpreadAfter(ctx, err)
 }
 
 // checkModelName returns an error for an operator unless a model can be pulled by this name.

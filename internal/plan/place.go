@@ -119,13 +119,17 @@ func (p *Planner) place(ctx context.Context, wish cluster.Wish) (placed cluster.
 		return placed, fmt.Errorf("place model %s: a different model with that name was placed in the meantime: %w", name, cluster.ErrChanged)
 	}
 	in := placement.Input{View: view, Asked: wish.Asked, Puller: puller(wish), Runner: wish.Runner, Awake: wish.Awake}
-	in.Requested = !wish.Awake && (wish.Place.Digest != nil || wish.Strict || len(wish.Place.Also) > 0)
+	in.Requested = !wish.Awake && !wish.Update && (wish.Place.Digest != nil || wish.Strict || len(wish.Place.Also) > 0)
 	steps := p.steps.Load()
 	if steps != nil {
 		in.Running = steps.running()
 	}
 	cfg := p.deps.Config()
-	cfg.RepairAfter = 0 // somebody asks for the model now: a replica on a dead node does not count
+	if wish.Update {
+		in.Now = time.Now()
+	} else {
+		cfg.RepairAfter = 0 // somebody asks for the model now: a replica on a dead node does not count
+	}
 	if split := wish.Place.Split; split != nil && *split && wish.Place.Nodes == nil {
 		if wish, err = spread(cfg, in, state, wish); err != nil {
 			return placed, err
@@ -193,7 +197,7 @@ func (p *Planner) Without(w cluster.Wanted, id cluster.NodeID) (change *cluster.
 
 // puller returns the machine through which a person pulls the model; "" if the wish is no pull.
 func puller(wish cluster.Wish) cluster.NodeID {
-	if wish.Place.Made || wish.Awake { // Awake: a machine that leaves hands its models over
+	if wish.Place.Made || wish.Awake || wish.Update { // Awake: a machine that leaves hands its models over
 		return ""
 	}
 	return cmp.Or(wish.Asked, wish.Manifest)

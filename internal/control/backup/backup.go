@@ -39,7 +39,8 @@ func Of(s *cluster.State, now time.Time, confirmed bool) api.Backup {
 		if w.Deleted != nil {
 			continue
 		}
-		w.Version = 0 // it means nothing in another cluster
+		w.Version = 0    // it means nothing in another cluster
+		w.Replaces = nil // a restore must not replace what users have added
 		b.Models = append(b.Models, w)
 		for _, id := range slices.Concat(w.Nodes, w.Also) {
 			b.Machines[id] = s.Members[id].Name

@@ -47,7 +47,7 @@ func (e *NoRoomError) Error() string {
 }
 
 // Choose returns the nodes that should hold a model, and why each other node that may hold the model cannot. The nodes that
-// hold the model already come first, then the best ones. Size (in bytes) and footprint describe the model. If they are 0 and nil,
+// hold the model already come first, then the best ones; those whose update must wait are left out. Size (in bytes) and footprint describe the model. If they are 0 and nil,
 // Choose uses the nodes' reports. The error is a *NoRoomError if fewer nodes than wanted can hold the model, or
 // if a model for every node fits nowhere. It is a cluster.ErrTooLarge instead if no nodes are named and every disk is too small.
 // Choose needs neither State nor times in the Input.
@@ -55,7 +55,9 @@ func Choose(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *
 	p := plannerFor(cfg, in, wanted.Digest, size, footprint)
 	chosen, all := p.choose(cluster.CanonicalModel(wanted.Name), wanted)
 	for _, c := range chosen {
-		nodes = append(nodes, c.node.ID)
+		if !c.postponed {
+			nodes = append(nodes, c.node.ID)
+		}
 	}
 	for _, c := range all {
 		if c.refusal != "" && (len(wanted.Nodes) == 0 || slices.Contains(wanted.Nodes, c.node.ID)) {
@@ -72,7 +74,7 @@ func Choose(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *
 			return nil, refusals, err
 		}
 	}
-	if len(nodes) < minReplicas(wanted) {
+	if len(chosen) < minReplicas(wanted) || len(nodes) == 0 {
 		err = &NoRoomError{Model: wanted.Name, Wanted: wanted.Replicas, Room: len(nodes), Refusals: refusals}
 	}
 	return nodes, refusals, err
@@ -131,15 +133,23 @@ type candidate struct {
 	required  bool // an operator asked for a replica on this very node
 	unplugged bool // the node runs on battery, and would get a replica although nobody has named it
 	available bool // the node can be used now
+	outdated  bool // it has another version, which the wanted one may replace
+	postponed bool // its outdated replica counts, and is updated when the node is available again
 	domains   domains
 	score     []int64 // see keepScore and fetchScore
+}
+
+// isNamed reports whether an operator has asked for the model on this very node.
+func (c *candidate) isNamed(w cluster.Wanted) bool {
+	isConfirmed := c.replica != nil && w.HasConsent(c.node.ID, c.replica.Model)
+	return c.required || slices.Contains(w.Nodes, c.node.ID) || isConfirmed
 }
 
 // choose returns the nodes that should hold the model, the best first, and all nodes in the order of the View.
 //
 // Nodes in Wanted.Also come first, then nodes that hold the model, then nodes that need to fetch the least. Among equals, the replicas are spread over zones,
 // racks and hosts; then the score decides. The result has the wanted number of nodes, or fewer if the others cannot hold the model. For a pinned model,
-// every node with another digest of the name is added: its replica is replaced and not removed.
+// every node with another digest of the name is added: its replica is replaced and not removed. See also withUpdates.
 func (p *planner) choose(key string, w cluster.Wanted) (chosen, all []*candidate) {
 	all = p.candidates(key, w)
 	return pick(all, w), all
@@ -171,7 +181,7 @@ func pick(all []*candidate, w cluster.Wanted) (chosen []*candidate) {
 			}
 		}
 	}
-	return chosen
+	return withUpdates(chosen, able, &rank)
 }
 
 func (p *planner) candidates(key string, w cluster.Wanted) []*candidate {
@@ -204,7 +214,9 @@ func (p *planner) candidates(key string, w cluster.Wanted) []*candidate {
 		}
 		c.refusal = exclusion(n, w)
 		c.excluded = c.refusal != ""
-		if !c.excluded {
+		c.outdated = !c.excluded && p.isOutdated(c, w)
+		c.postponed = c.outdated && p.mustPostpone(key, w, n)
+		if !c.excluded && !c.postponed {
 			c.refusal = p.refusal(key, w, c)
 		}
 		if c.holding == holdsModel {
@@ -212,11 +224,11 @@ func (p *planner) candidates(key string, w cluster.Wanted) []*candidate {
 		} else {
 			c.score = p.fetchScore(n, w.Digest)
 		}
-		named := c.required || slices.Contains(w.Nodes, n.ID)
-		c.unplugged = n.OnBattery && !named && c.holding > holdsUnderOtherName
+		c.unplugged = n.OnBattery && !c.isNamed(w) && c.holding > holdsUnderOtherName && !c.outdated
 		all = append(all, c)
 	}
 	spareBatteries(all, w)
+	postponeOnBattery(all, w)
 	return all
 }
 

@@ -5,7 +5,8 @@
 // A plan depends only on the agreed state and on the nodes' reports, so a new leader continues where the last one stopped.
 // These rules hold whatever the nodes report:
 //
-//   - Only copies that the cluster placed by itself (cluster.Model.Placed) are removed or replaced. All other copies belong to people.
+//   - Only copies that the cluster placed by itself (cluster.Model.Placed) are removed or replaced. All other copies belong to people,
+//     and are replaced only with a cluster.Consent.
 //   - A surplus replica is removed only if the wanted number remains on other nodes, all of them alive. The last replica
 //     is removed only if somebody deleted the model.
 //   - The replicas of an unreachable node still count for a while (Config.RepairAfter), so a restart copies nothing.

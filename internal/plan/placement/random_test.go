@@ -143,7 +143,8 @@ func (w *world) checkSettled() {
 				w.t.Errorf("%s is wanted on %s, which has %q", key, id, m.Of())
 			}
 		}
-		if !whole || err != nil || wanted.Pin || wanted.Replicas == cluster.EveryNode {
+		awaitsUpdate := len(chosen) < int(wanted.Replicas)
+		if !whole || err != nil || awaitsUpdate || wanted.Pin || wanted.Replicas == cluster.EveryNode {
 			continue
 		}
 		for _, r := range view.Replicas(key) {

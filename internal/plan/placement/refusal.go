@@ -55,7 +55,7 @@ func (p *planner) refusal(key string, w cluster.Wanted, c *candidate) string {
 		return ""
 	case !p.in.Requested && (deletion == cluster.ByOwner || deletion == cluster.InDoubt):
 		return "the model was deleted on this node: pull it again to get it back"
-	case c.replica != nil && (!c.replica.Model.Placed || c.replica.Model.Made) && c.replica.Model.Of() != w.Digest && n.ID != p.in.Asked:
+	case c.replica != nil && !w.MayReplace(n.ID, c.replica.Model) && c.replica.Model.Of() != w.Digest && n.ID != p.in.Asked:
 		return fmt.Sprintf("has a different model with that name, which a user added (%.12s)", c.replica.Model.Of())
 	case c.replica != nil && p.mayBeVariant(c.replica.Model, w) && n.ID != p.in.Asked:
 		return "has the model's variant for another runner"
@@ -66,7 +66,7 @@ func (p *planner) refusal(key string, w cluster.Wanted, c *candidate) string {
 	case p.failed[step{target{n.ID, key}, Fetch, w.Digest}]:
 		return "failed to fetch the model a moment ago"
 	}
-	named := slices.Contains(w.Nodes, n.ID) || slices.Contains(w.Also, n.ID)
+	named := c.isNamed(w)
 	if p.digest(w.Digest).mlx && !mayRunMLX(n, named || n.ID == p.in.Puller) {
 		return "cannot run the MLX variant, which is made for Apple silicon: pull the model on that node to get a variant that it can run"
 	}

@@ -43,7 +43,9 @@ func (p *planner) withoutDeleted(key string, w cluster.Wanted, chosen []*candida
 	case deleted == 0 || w.Replicas == cluster.EveryNode:
 		return chosen
 	}
-	return chosen[:min(len(chosen), max(1, minReplicas(w)-deleted))]
+	left := min(len(chosen), max(1, minReplicas(w)-deleted))
+	outdated := slices.DeleteFunc(slices.Clone(chosen[left:]), func(c *candidate) bool { return !c.outdated })
+	return slices.Concat(chosen[:left], outdated)
 }
 
 // isComplete reports whether a model has exactly the wanted replicas. This is nearly always so, and saves rating all nodes.
@@ -80,7 +82,7 @@ func (p *planner) fetchMissing(key string, w cluster.Wanted, chosen, all []*cand
 	for _, c := range chosen {
 		n := c.node
 		switch {
-		case c.holding == holdsModel, c.holding == fetchesModel, n.Condition != cluster.Alive, p.node(n.ID).fetches >= maxFetches:
+		case c.holding == holdsModel, c.holding == fetchesModel, c.postponed, n.Condition != cluster.Alive, p.node(n.ID).fetches >= maxFetches:
 			continue
 		case c.holding == holdsWrongReplica && replacing:
 			continue // replicas are replaced one by one, so that some node can always answer

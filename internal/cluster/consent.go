@@ -1,0 +1,39 @@
+package cluster
+
+import (
+	"slices"
+	"time"
+)
+
+// Consent allows an update to replace one replica that a user added. It ends as soon as that user pulls or creates the model again,
+// because that changes the replica's time.
+type Consent struct {
+	Node       NodeID    `json:"node"`
+	Digest     string    `json:"digest"`
+	ModifiedAt time.Time `json:"modified_at"`
+}
+
+// ConsentTo returns the Consent for a replica as it is now.
+func ConsentTo(node NodeID, m Model) Consent {
+	return Consent{Node: node, Digest: m.Of(), ModifiedAt: m.ModifiedAt.UTC()}
+}
+
+func (c Consent) equal(other Consent) bool {
+	return c.Node == other.Node && c.Digest == other.Digest && c.ModifiedAt.Equal(other.ModifiedAt)
+}
+
+// HasConsent reports whether an operator has confirmed that the wanted version replaces this replica.
+func (w Wanted) HasConsent(node NodeID, m Model) bool {
+	return slices.ContainsFunc(w.Replaces, ConsentTo(node, m).equal)
+}
+
+// MayReplace reports whether the wanted version may take the place of a replica: the cluster manages it, or an operator has confirmed it.
+func (w Wanted) MayReplace(node NodeID, m Model) bool {
+	isManaged := m.Placed && !m.Made
+	return isManaged || w.HasConsent(node, m)
+}
+
+func validConsents(all []Consent) bool {
+	isInvalid := func(c Consent) bool { return !validID(string(c.Node)) || !validDigest(c.Digest) }
+	return len(all) <= maxNodeList && !slices.ContainsFunc(all, isInvalid)
+}

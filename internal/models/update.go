@@ -1,0 +1,115 @@
+package models
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// Update gives the registry's version to every replica of the models, except to those that need a confirmation and have none. A model
+// that fails does not stop the others. With a stream, to gets its progress. Stopping is as in Request.
+func (m *Models) Update(ctx context.Context, req api.UpdateRequest, stopping func() bool, to func(api.UpdateProgress) error) ([]api.Update, error) {
+	updates, err := m.checkAll(ctx, req.Models, req.Insecure)
+	if err != nil {
+		return nil, err
+	}
+	results := []api.Update{}
+	for _, u := range updates {
+		if u.State == api.UpdateOutdated && m.confirm(u, req.Confirmed) {
+			u.request.Detach = !req.Stream
+			u.request.Stopping = stopping
+			m.runUpdate(ctx, u, to)
+		}
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+		results = append(results, u.Update)
+		if err := to(api.UpdateProgress{Progress: api.Progress{Status: u.State}, Model: u.Model, Result: &u.Update}); err != nil {
+			return nil, err
+		}
+	}
+	return results, nil
+}
+
+// confirm turns the confirmations into consents. It returns false if no replica may be replaced.
+func (m *Models) confirm(u *update, confirmed []api.ConfirmedUpdate) (replacesAny bool) {
+	w, wanted := m.deps.State().WantedModel(u.Model)
+	for _, r := range m.versioned(u.Model) {
+		isConfirmed := slices.ContainsFunc(confirmed, func(c api.ConfirmedUpdate) bool {
+			return cluster.CanonicalModel(c.Model) == u.Model && c.Node == r.Node.Name && c.Digest == r.Model.Of()
+		})
+		isWithheld := !isConfirmed && m.needsConfirmation(u, r)
+		isAgreedWork := wanted && w.Made && w.Digest == r.Model.Of()
+		switch {
+		case u.current[r.Model.Of()]:
+			u.replicas++
+		case isWithheld && isAgreedWork: // another agreed digest would replace the cluster's copies of it
+			return false
+		case isWithheld, r.Model.MLX() != u.isMLX:
+		default:
+			u.replicas++
+			replacesAny = true
+			if api.AddedByUser(r.Model) {
+				u.consents = append(u.consents, cluster.ConsentTo(r.Node.ID, r.Model))
+			}
+		}
+	}
+	return replacesAny
+}
+
+func (m *Models) runUpdate(ctx context.Context, u *update, to func(api.UpdateProgress) error) {
+	p, err := m.newPull(u.request, func(record []byte) error {
+		progress := api.UpdateProgress{Model: u.Model}
+		if json.Unmarshal(record, &progress.Progress) != nil {
+			return nil // it only shows progress
+		}
+		return to(progress)
+	})
+	if err == nil {
+		p.update = u
+		p.variants = u.variants
+		err = p.start(ctx, func(ctx context.Context) error { return p.share(ctx, u.latest).err })
+	}
+	switch {
+	case err != nil:
+		u.end(api.UpdateFailed, err.Error())
+	case u.request.Detach:
+		u.end(api.UpdateBegun, "")
+	default:
+		u.end(api.UpdateDone, "")
+	}
+	u.Outdated = m.outdatedReplicas(u)
+	if u.State != api.UpdateDone {
+		return
+	}
+	for i, o := range u.Outdated {
+		if o.Why == "" && !o.NeedsConfirmation {
+			u.Outdated[i].Why = "it could not take the new version yet: see `ollamamax transfers` and `ollamamax doctor`"
+		}
+	}
+}
+
+// agreeOnUpdate has the cluster want the new version. A model that it did not manage keeps its number of replicas.
+func (p *pull) agreeOnUpdate(ctx context.Context, a outcome) outcome {
+	a.wish.Update = true
+	a.wish.Place.Replaces = p.update.consents
+	w, wanted := p.m.deps.State().WantedModel(p.key)
+	if !wanted {
+		replicas := cluster.Replicas(p.update.replicas)
+		a.wish.Place.Replicas = &replicas
+	}
+	if w.Made && w.Digest != p.update.Digest {
+		a.wish.Place.Seen = w.Version // only that work was confirmed
+	}
+	a.placed, a.err = p.m.deps.Place(ctx, a.wish)
+	a.agreed = a.err == nil
+	if errors.Is(a.err, cluster.ErrNotAllowed) {
+		a.err = fmt.Errorf("%w, or pull the model on each node where a user added it", a.err)
+	}
+	return a
+}

@@ -1,0 +1,216 @@
+package models
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
+	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
+	"github.com/ollamamax/ollamamax/internal/models/stock"
+	"github.com/ollamamax/ollamamax/internal/models/upstream"
+)
+
+const (
+	maxChecks = 8 // models that are looked up in their registries at a time
+	// checkWithin bounds the lookup of all models, because clients wait only 30 s for a response.
+	checkWithin = 20 * time.Second
+)
+
+var errSlowRegistry = fmt.Errorf("the registries did not respond for all models within %v: name fewer models", checkWithin)
+
+// update is a model, compared with its registry.
+type update struct {
+	api.Update
+	request  Request // pulls the model
+	latest   stock.Model
+	isMLX    bool
+	variants manifest.List
+	current  map[string]bool // the digests that need no update
+
+	consents []cluster.Consent
+	replicas int // that have the new version, or get it
+}
+
+// CheckUpdates compares the models with their registries, and changes nothing. Without names, it compares all.
+func (m *Models) CheckUpdates(ctx context.Context, names []string, insecure bool) ([]api.Update, error) {
+	updates, err := m.checkAll(ctx, names, insecure)
+	list := []api.Update{}
+	for _, u := range updates {
+		list = append(list, u.Update)
+	}
+	return list, err
+}
+
+func (m *Models) checkAll(ctx context.Context, names []string, insecure bool) ([]*update, error) {
+	keys, err := m.modelsToUpdate(names)
+	if err != nil {
+		return nil, err
+	}
+	updates := make([]*update, len(keys))
+	limited, cancel := context.WithTimeoutCause(ctx, checkWithin, errSlowRegistry)
+	defer cancel()
+	var checking errgroup.Group
+	checking.SetLimit(maxChecks)
+	for i, key := range keys {
+		checking.Go(func() error {
+			updates[i] = m.check(limited, key, insecure)
+			return context.Cause(ctx)
+		})
+	}
+	return updates, checking.Wait()
+}
+
+// modelsToUpdate returns canonical names, sorted.
+func (m *Models) modelsToUpdate(names []string) ([]string, error) {
+	keys := map[string]bool{}
+	for _, name := range names {
+		key := cluster.CanonicalModel(name)
+		if len(m.versioned(key)) == 0 {
+			return nil, cluster.Explained(cluster.ErrUnknownModel, "no node's Ollama has "+plaintext.Line(name))
+		}
+		keys[key] = true
+	}
+	if len(names) == 0 {
+		for _, n := range m.deps.View().Nodes {
+			for _, held := range n.Models {
+				if key := cluster.CanonicalModel(held.Name); len(m.versioned(key)) > 0 {
+					keys[key] = true
+				}
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(keys)), nil
+}
+
+// versioned returns the replicas of a model that have a digest, and are not about to be deleted.
+func (m *Models) versioned(key string) []cluster.Replica {
+	w := m.deps.State().Models[key]
+	return slices.DeleteFunc(slices.Clone(m.deps.View().Replicas(key)), func(r cluster.Replica) bool {
+		return r.Model.Of() == "" || w.Deleted != nil && w.Takes(r.Model)
+	})
+}
+
+func (m *Models) check(ctx context.Context, key string, insecure bool) *update {
+	u := &update{Update: api.Update{Model: key, Outdated: []api.OutdatedReplica{}}}
+	replicas := m.versioned(key)
+	switch {
+	case len(replicas) == 0:
+		return u.end(api.UpdateSkipped, "it has just been deleted")
+	case replicas[0].Model.RemoteHost() != "":
+		return u.end(api.UpdateSkipped, "it is a cloud model")
+	}
+	u.request = Request{Name: replicas[0].Model.Name, Insecure: insecure}
+	if w, wanted := m.deps.State().WantedModel(key); wanted {
+		u.request.Name = w.Name // it says whether the registry has TLS
+	}
+	u.isMLX = !slices.ContainsFunc(replicas, func(r cluster.Replica) bool { return !r.Model.MLX() })
+	if u.isMLX {
+		u.request.Runner = manifest.MLX
+	}
+	p, err := m.newPull(u.request, nil)
+	if err != nil {
+		return u.end(api.UpdateSkipped, "no registry can have a model of that name")
+	}
+	u.latest, err = p.resolve(ctx)
+	switch {
+	case errors.Is(err, upstream.ErrNoModel):
+		return u.end(api.UpdateSkipped, "no registry has it")
+	case errors.Is(err, upstream.ErrDenied):
+		return u.end(api.UpdateSkipped, "its registry requires a login: pull it on a node whose Ollama has the key")
+	case err != nil:
+		return u.end(api.UpdateFailed, err.Error())
+	}
+	u.Digest = u.latest.Model
+	u.variants = p.variants
+	u.current = map[string]bool{u.Digest: true}
+	for _, r := range replicas {
+		if _, seen := u.current[r.Model.Of()]; !seen {
+			u.current[r.Model.Of()] = u.variants.Has(r.Model.Of()) || m.hasSameFiles(ctx, r.Model.Of(), u.latest)
+		}
+	}
+	u.Outdated = m.outdatedReplicas(u)
+	if len(u.Outdated) == 0 {
+		return u.end(api.UpdateCurrent, "")
+	}
+	u.DownloadSize = m.downloadSize(u.latest)
+	return u.end(api.UpdateOutdated, "")
+}
+
+func (u *update) end(state, why string) *update {
+	u.State = state
+	u.Why = plaintext.Line(why)
+	return u
+}
+
+// hasSameFiles reports whether a digest differs from the model only in its manifest's form. Some Ollamas write that anew after a pull.
+func (m *Models) hasSameFiles(ctx context.Context, digest string, model stock.Model) bool {
+	ctx, cancel := context.WithTimeout(ctx, peercall.GatherTimeout)
+	defer cancel()
+	held, known := m.stock.Model(digest)
+	for _, id := range m.manifestHolders(FetchRequest{Digest: digest}) {
+		if known {
+			break
+		}
+		data, err := m.askForManifest(ctx, id, digest)
+		if err == nil {
+			held.Manifest, err = manifest.Parse(data)
+		}
+		known = err == nil && held.Model == digest
+	}
+	return known && slices.EqualFunc(held.Blobs, model.Blobs, func(a, b manifest.Blob) bool { return a.Digest == b.Digest })
+}
+
+// downloadSize returns the size of the model's files that no node has.
+func (m *Models) downloadSize(model stock.Model) (size int64) {
+	for _, digest := range m.stock.Missing(model.Manifest) {
+		if b, _ := model.Blob(digest); m.supplier.Holders(digest) == 0 {
+			size = plus(size, b.Size)
+		}
+	}
+	return size
+}
+
+func (m *Models) outdatedReplicas(u *update) []api.OutdatedReplica {
+	outdated := []api.OutdatedReplica{}
+	for _, r := range m.versioned(u.Model) {
+		if u.current[r.Model.Of()] {
+			continue
+		}
+		o := api.OutdatedReplica{Node: r.Node.Name, Digest: r.Model.Of(), NeedsConfirmation: m.needsConfirmation(u, r)}
+		switch {
+		case r.Model.MLX() != u.isMLX:
+			o.Why = "it is the variant for another runner: pull the model on that node"
+		case r.Node.Condition == cluster.Dead:
+			o.Why = fmt.Sprintf("the node is %s, and follows when it is back", r.Node.Unreachable(time.Now()))
+		case r.Node.Unavailable != "":
+			o.Why = "the node is reserved by its owner, and follows afterwards"
+		case r.Node.OnBattery && !o.NeedsConfirmation:
+			o.Why = "the node runs on battery, and follows when it is plugged in"
+		}
+		outdated = append(outdated, o)
+	}
+	return outdated
+}
+
+// needsConfirmation reports whether a replica may be a user's own work, or the cluster's copy of that.
+func (m *Models) needsConfirmation(u *update, r cluster.Replica) bool {
+	w, wanted := m.deps.State().WantedModel(u.Model)
+	switch {
+	case r.Model.MLX() != u.isMLX: // it is never replaced
+		return false
+	case wanted && w.Made && w.Digest == r.Model.Of():
+		return true
+	case wanted && w.Digest == u.Digest && w.HasConsent(r.Node.ID, r.Model):
+		return false
+	}
+	return api.AddedByUser(r.Model)
+}

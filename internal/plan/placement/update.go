@@ -1,0 +1,61 @@
+package placement
+
+import (
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// A new version goes to the nodes that have the old one. A node that is off, reserved or on battery keeps its place, and follows later.
+
+// isOutdated reports whether the node has another version under the name, which the wanted one may replace.
+func (p *planner) isOutdated(c *candidate, w cluster.Wanted) bool {
+	if c.replica == nil || c.holding <= fetchesModel || c.replica.Is(w.Digest) {
+		return false
+	}
+	return w.MayReplace(c.node.ID, c.replica.Model) && !p.mayBeVariant(c.replica.Model, w)
+}
+
+// mustPostpone reports whether a node cannot take a new version now, but is expected to do so later.
+func (p *planner) mustPostpone(key string, w cluster.Wanted, n *cluster.Node) bool {
+	if n.Condition == cluster.Dead || !inService(n) {
+		return p.countsWhileOut(n, key, w.Digest)
+	}
+	isRestarting := n.Leaving || n.Engine.Condition != cluster.EngineReady && !p.goneTooLong(n)
+	return isRestarting || n.Unavailable != ""
+}
+
+// postponeOnBattery has the nodes on battery wait with an update, if another node can take it. Whoever names a node wants it now.
+func postponeOnBattery(all []*candidate, w cluster.Wanted) {
+	isPluggedIn := func(c *candidate) bool { return c.refusal == "" && !c.postponed && !c.node.OnBattery }
+	if !slices.ContainsFunc(all, isPluggedIn) {
+		return
+	}
+	for _, c := range all {
+		if c.outdated && c.refusal == "" && c.node.OnBattery && !c.isNamed(w) {
+			c.postponed = true
+		}
+	}
+}
+
+// withUpdates adds the outdated replicas that must not become a surplus: those that users added, and those that serve at night.
+// If all chosen nodes must wait, one more node gets the model now.
+func withUpdates(chosen, others []*candidate, rank *ranking) []*candidate {
+	mayBeOff := slices.ContainsFunc(chosen, func(c *candidate) bool { return c.node.Intermittent })
+	var ready []*candidate
+	for _, c := range others {
+		servesAtNight := mayBeOff && !c.node.Intermittent
+		switch {
+		case slices.Contains(chosen, c):
+		case c.outdated && (!c.replica.Model.Placed || c.replica.Model.Made || servesAtNight):
+			chosen = append(chosen, c)
+		case !c.postponed:
+			ready = append(ready, c)
+		}
+	}
+	canBegin := slices.ContainsFunc(chosen, func(c *candidate) bool { return !c.postponed })
+	if canBegin || len(ready) == 0 {
+		return chosen
+	}
+	return append(chosen, slices.MinFunc(ready, rank.compare))
+}

@@ -1,0 +1,50 @@
+package placement_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plan/placement"
+)
+
+func TestANewVersionGoesToTheNodesThatHaveTheOldOne(t *testing.T) {
+	type nodes = []*cluster.Node
+	nightly := func(n *cluster.Node) { n.Intermittent, n.PresenceFrom = true, "setting" }
+	off := func(d time.Duration) change {
+		return func(n *cluster.Node) { n.Condition, n.LastSeen = cluster.Dead, now.Add(-d) }
+	}
+	unplugged := func(n *cluster.Node) { n.OnBattery = true }
+	changed := func(n *cluster.Node) { n.Models[0].ModifiedAt = now }
+	confirmed := func(w *cluster.Wanted) {
+		w.Replaces = []cluster.Consent{cluster.ConsentTo("pc", node("pc", with(wrong)).Models[0])}
+	}
+	updated, old := with(right), with(wrong)
+	nas := func(c ...change) *cluster.Node { return node("nas", append(c, server)...) }
+	laptop := func(c ...change) *cluster.Node { return node("laptop", append(c, server, nightly)...) }
+	pc := func(c ...change) *cluster.Node { return node("pc", append(c, card(24*gb, 24*gb), nightly)...) }
+	for name, c := range map[string]struct {
+		want  cluster.Wanted
+		nodes nodes
+		plan  []string
+	}{
+		"the PC is off":            {want(2), nodes{nas(updated), pc(old, off(9*time.Hour)), laptop()}, nil},
+		"the PC is back":           {want(2), nodes{nas(updated), pc(old), laptop()}, []string{"fetch pc M"}},
+		"the PC is gone for good":  {want(2), nodes{nas(updated), pc(old, off(1000*time.Hour)), laptop()}, []string{"fetch laptop M"}},
+		"its owner plays":          {want(2), nodes{nas(updated), pc(old, reserved), laptop()}, nil},
+		"it runs on battery":       {want(2), nodes{nas(updated), pc(old, unplugged), laptop()}, nil},
+		"only a battery is left":   {want(1), nodes{pc(old, unplugged)}, []string{"fetch pc M"}},
+		"all holders are off":      {want(1), nodes{nas(), pc(old, off(time.Hour))}, []string{"fetch nas M"}},
+		"the night's replica":      {want(1), nodes{nas(old), pc(updated)}, []string{"fetch nas M"}},
+		"a user's replica":         {want(1), nodes{nas(updated), pc(old, personal)}, nil},
+		"it is confirmed":          {want(1, confirmed), nodes{nas(updated), pc(old, personal)}, []string{"fetch pc M"}},
+		"the user has made it new": {want(1, confirmed), nodes{nas(updated), pc(old, personal, changed)}, nil},
+		"another one is confirmed": {want(1, confirmed), nodes{nas(updated), laptop(old, personal)}, nil},
+	} {
+		got := summary(placement.Plan(placement.Config{RepairAfter: 10 * time.Minute}, input(c.want, c.nodes...)))
+		if !slices.Equal(got, c.plan) {
+			t.Errorf("%s: planned %v, want %v", name, got, c.plan)
+		}
+	}
+}
