@@ -168,6 +168,11 @@ func newTalkative() *talkative {
 		Place: func(_ ctx, model string, _ api.Placement) (api.PlacementNotes, error) {
 			return api.PlacementNotes{LeftOut: both[api.LeftOut](), Warning: both[api.LeftOut]()[1].Why}, n.change("place " + model)
 		},
+		CancelPull:   func(_ ctx, model string) error { return n.change("cancel the pull of " + model) },
+		CheckUpdates: func(ctx, []string, bool) ([]api.Update, error) { return nil, nil },
+		Update: func(ctx, api.UpdateRequest, func(api.UpdateProgress) error) ([]api.Update, error) {
+			return nil, n.change("update")
+		},
 		Delete:         func(_ ctx, model string) ([]string, error) { return []string{"y"}, n.change("delete " + model) },
 		Cancel:         func(id string) bool { return n.change("cancel request "+id) == nil },
 		CancelTransfer: func(_ ctx, id string) error { return n.change("cancel transfer " + id) },

@@ -21,6 +21,7 @@ func TestWhatIsCancelledIsWantedAsItIsHeld(t *testing.T) {
 		return cluster.Command{Place: &cluster.Place{Model: "m", Digest: &digest, Replicas: &n, Seen: 7}}
 	}
 	forget := cluster.Command{Forget: &cluster.Forget{Model: "m", Kept: true, Seen: 7}}
+	goBack := cluster.Command{Place: &cluster.Place{Model: "m", Digest: new("old"), Seen: 7}}
 	for name, c := range map[string]struct {
 		held   map[cluster.NodeID]string
 		wanted cluster.Wanted
@@ -28,7 +29,7 @@ func TestWhatIsCancelledIsWantedAsItIsHeld(t *testing.T) {
 	}{
 		"nowhere yet":                   {nil, cluster.Wanted{Replicas: 2}, forget},
 		"on one of two":                 {map[cluster.NodeID]string{"a": "new"}, cluster.Wanted{Replicas: 2}, place("new", 1)},
-		"an update of which none came":  {map[cluster.NodeID]string{"a": "old", "b": "old", "c": "older"}, cluster.Wanted{Replicas: 3}, place("old", 2)},
+		"an update of which none came":  {map[cluster.NodeID]string{"a": "old", "b": "old", "c": "older"}, cluster.Wanted{Replicas: 3}, goBack},
 		"an update of which some came":  {map[cluster.NodeID]string{"a": "old", "b": "new"}, cluster.Wanted{Replicas: 2}, place("new", 1)},
 		"one that moves":                {map[cluster.NodeID]string{"a": "new", "b": "new"}, cluster.Wanted{Replicas: 1}, place("new", 1)},
 		"on every node":                 {map[cluster.NodeID]string{"a": "new", "b": "new"}, cluster.Wanted{Replicas: cluster.EveryNode}, place("new", 2)},

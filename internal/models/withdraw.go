@@ -23,10 +23,10 @@ const (
 
 // undo takes back the change that a pull has made to a placement.
 type undo struct {
-	Digest  string         `json:"digest"`  // that is being downloaded
-	Version uint64         `json:"version"` // of the Wanted after the change; a later change by somebody else is not undone
-	Name    string         `json:"name"`    // canonical
-	Before  cluster.Wanted `json:"before"`  // the zero value if the cluster did not know the name
+	Digest  string         `json:"digest"`          // that is being downloaded
+	Version uint64         `json:"version"`         // of the Wanted after the change; a later change by somebody else is not undone
+	Name    string         `json:"name"`            // canonical
+	Before  cluster.Wanted `json:"before,omitzero"` // the zero value if the cluster did not know the name
 }
 
 // runningPull is what other pulls and nodes need to know of one. Models.mu guards it.

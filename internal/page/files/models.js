@@ -8,6 +8,7 @@ import { cell, coming, kinds, disk } from './views.js';
 import { model, path, link, sizeOf, forget } from './model.js';
 import { addReplica, canAdd, editReplicas, replicateOnce } from './replicas.js';
 import { fitOf, fitSection } from './fit.js';
+import { checkForUpdates } from './update.js';
 
 /**
  * @typedef {import('./model.js').Model} Model
@@ -65,6 +66,7 @@ function pullForm(machines) {
     h('label', {}, 'Replicas', h('select', { name: 'replicas' }, counts.map(([value, text]) => h('option', { value }, text)))),
     h('button', { class: 'main' }, 'Pull'),
     h('button', { type: 'button', onclick }, 'Check fit'),
+    h('button', { type: 'button', onclick: checkForUpdates }, 'Check for updates'),
     pullProblem && h('p', { class: 'problem', role: 'alert' }, code(pullProblem)));
 }
 

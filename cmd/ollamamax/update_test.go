@@ -1,0 +1,289 @@
+package main
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/models/registrytest"
+)
+
+const editionSize = 500_000
+
+// library is a cluster whose nodes have no models, and its registry.
+type library struct {
+	t *testing.T
+	*clustertest.Cluster
+	a, b, c *clustertest.Node
+	folders map[string]string
+}
+
+func simulateLibrary(t *testing.T, test func(l *library)) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		l := &library{t: t, Cluster: c, folders: map[string]string{}}
+		nodes := c.Start(3, clustertest.Models(), func(s *clustertest.Setup) {
+			s.Engine.Folder = t.TempDir()
+			s.Config.Engine.ModelsDir = s.Engine.Folder
+			s.Config.Models.Mirror = c.Registry().URL
+			l.folders[s.Config.Node.Name] = s.Engine.Folder
+		})
+		l.a, l.b, l.c = nodes[0], nodes[1], nodes[2]
+		test(l)
+	})
+}
+
+func (l *library) write(folder, name string, edition uint64) (digest string) {
+	l.t.Helper()
+	digest, err := enginetest.WriteModel(folder, name, editionSize, edition)
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	return digest
+}
+
+func (l *library) publish(name string, edition uint64) (digest string) {
+	return l.write(l.Registry().Dir, name, edition)
+}
+
+// addAsUser puts a model into a node's Ollama, as its owner would.
+func (l *library) addAsUser(n *clustertest.Node, name string, edition uint64) (digest string) {
+	digest = l.write(l.folders[n.Name], name, edition)
+	l.Await("the user's model", func() bool { return l.digestOn(n, name) == digest })
+	return digest
+}
+
+func (l *library) model(name string) gjson.Result {
+	return gjson.Parse(l.a.Ask("GET", "/api/v1/models/"+name, "").Body)
+}
+
+func (l *library) digestOn(n *clustertest.Node, name string) string {
+	return l.model(name).Get(`replicas.#(node=="` + n.Name + `").digest`).Str
+}
+
+// want waits until the nodes a, b and c have these digests, and requires that this lasts.
+func (l *library) want(name string, digests ...string) {
+	l.t.Helper()
+	held := func() []string { return []string{l.digestOn(l.a, name), l.digestOn(l.b, name), l.digestOn(l.c, name)} }
+	l.Await("the versions of "+name, func() bool { return slices.Equal(held(), digests) })
+	time.Sleep(20 * time.Second)
+	if !slices.Equal(held(), digests) {
+		l.t.Fatalf("%s is %.8s, want %.8s", name, held(), digests)
+	}
+}
+
+func (l *library) slowDown() { l.Registry().Set(registrytest.Faults{BytesPerSecond: 2 << 10}) }
+
+// beginPull is a client of /api/pull. It returns when the download is under way.
+func (l *library) beginPull(n *clustertest.Node, name string) (leave func(), response <-chan clustertest.Response) {
+	ctx, cancel := context.WithCancel(l.t.Context())
+	responses := make(chan clustertest.Response, 1)
+	go func() { responses <- n.AskContext(ctx, "POST", "/api/pull", `{"model":"`+name+`"}`) }()
+	time.Sleep(10 * time.Second)
+	l.wantDownloading(true)
+	return cancel, responses
+}
+
+func (l *library) wantDownloading(want bool) {
+	l.t.Helper()
+	time.Sleep(5 * time.Second)
+	before := l.Registry().Total()
+	time.Sleep(20 * time.Second)
+	if sent := l.Registry().Total() - before; (sent > 0) != want {
+		l.t.Fatalf("the registry has sent %d more bytes; a download is expected: %v", sent, want)
+	}
+}
+
+func TestUpdateReplacesAUsersReplicaOnlyAfterAConfirmation(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		first := l.publish("m", 1)
+		command(l.t, l.a, "pull m --nodes a,b", 0)
+		command(l.t, l.a, "place m --nodes a,b,c --replicas 2", 0)
+		own := l.addAsUser(l.c, "m", 7)
+		l.addAsUser(l.c, "mine", 8)
+		second := l.publish("m", 2)
+		sent := l.Registry().Total()
+		command(l.t, l.b, "update --check", 0, "outdated  500 kB", "a, b, c (a user added it)", "mine:latest  skipped")
+		l.want("m", first, first, own)
+
+		command(l.t, l.b, "update", 1, "m:latest  on c  "+own[:12], "kept the replicas of m:latest that users added")
+		l.want("m", second, second, own)
+		command(l.t, l.a, "pull m", 0, "another version of m:latest stays on c", "ollamamax update m:latest")
+
+		command(l.t, l.b, "update m --yes", 0, "updated")
+		l.Await("the update", func() bool { return l.digestOn(l.c, "m") == second })
+		if sent = l.Registry().Total() - sent; sent != editionSize {
+			l.t.Errorf("the registry has sent %d bytes for a model of %d", sent, editionSize)
+		}
+		if !l.model("m").Get(`replicas.#(node=="c").added_by_user`).Bool() {
+			l.t.Error("the replica is no longer the user's")
+		}
+		command(l.t, l.b, "update", 0, "current")
+
+		l.addAsUser(l.c, "m", 7) // the confirmation does not cover the user's next model
+		time.Sleep(time.Minute)
+		if l.digestOn(l.c, "m") != own {
+			l.t.Error("the user's model was replaced again")
+		}
+		command(l.t, l.b, "update nothing", 1, "no node's Ollama has nothing")
+	})
+}
+
+func TestANodeThatIsOffFollowsAnUpdate(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		l.addAsUser(l.b, "m", 1)
+		l.addAsUser(l.c, "m", 1)
+		l.c.Stop()
+		second := l.publish("m", 2)
+		time.Sleep(20 * time.Second)
+		command(l.t, l.a, "update --yes", 0, "updated", "follows when it is back")
+		l.a.Restart()
+		l.c.Start()
+		l.want("m", "", second, second)
+	})
+}
+
+func TestAUsersWorkThatTheClusterReplicatesNeedsAConfirmation(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		own := l.addAsUser(l.a, "m", 7)
+		command(l.t, l.a, "place m --nodes a,b", 0)
+		l.want("m", own, own, "")
+		latest := l.publish("m", 1)
+		command(l.t, l.c, "update", 1, "m:latest  on a", "m:latest  on b")
+		l.want("m", own, own, "")
+		command(l.t, l.c, "update --yes", 0)
+		l.want("m", latest, latest, "")
+	})
+}
+
+func TestTwoUpdatesAtOnceShareTheDownload(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		l.addAsUser(l.b, "m", 1)
+		l.addAsUser(l.c, "m", 1)
+		second := l.publish("m", 2)
+		l.Registry().Set(registrytest.Faults{BytesPerSecond: 50 << 10})
+		other := make(chan int)
+		go func() { status, _ := askNode(l.t, l.b, "update", "--yes"); other <- status }()
+		command(l.t, l.a, "update --yes", 0)
+		if status := <-other; status != 0 || l.Registry().Total() > editionSize+1000 {
+			l.t.Errorf("the other update has status %d, and the registry has sent %d bytes", status, l.Registry().Total())
+		}
+		l.want("m", "", second, second)
+	})
+}
+
+func TestAFailedUpdateKeepsTheOldVersionAndItsPlacement(t *testing.T) {
+	for name, faults := range map[string]registrytest.Faults{
+		"down": {Status: http.StatusBadGateway}, "silent": {Silent: true}, "wrong bytes": {Lie: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateLibrary(t, func(l *library) {
+				first := l.publish("m", 1)
+				command(l.t, l.a, "pull m --nodes a,b", 0)
+				l.publish("m", 2)
+				l.Registry().Set(faults)
+				command(l.t, l.c, "update", 1, "failed", "the old version goes on serving")
+				l.Registry().Set(registrytest.Faults{})
+				l.want("m", first, first, "")
+				if wanted := l.model("m").Get("wanted"); wanted.Get("digest").Str != first || wanted.Get("nodes").Raw != `["a","b"]` {
+					l.t.Errorf("the placement is %s", wanted)
+				}
+			})
+		})
+	}
+}
+
+func TestADownloadStopsWhenItsLastClientLeaves(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		l.publish("m", 1)
+		l.slowDown()
+		firstLeaves, _ := l.beginPull(l.a, "m")
+		secondLeaves, _ := l.beginPull(l.b, "m")
+		firstLeaves()
+		l.wantDownloading(true)
+		secondLeaves()
+		l.wantDownloading(false)
+		if got := l.a.Ask("GET", "/api/v1/models/m", ""); got.Status != http.StatusNotFound {
+			l.t.Errorf("the cluster still knows the model: %v", got)
+		}
+	})
+}
+
+func TestADownloadOutlivesItsEntryNode(t *testing.T) {
+	for name, end := range map[string]func(*clustertest.Node){"killed": (*clustertest.Node).Kill, "stopped": (*clustertest.Node).Stop} {
+		t.Run(name, func(t *testing.T) {
+			simulateLibrary(t, func(l *library) {
+				latest := l.publish("m", 1)
+				l.slowDown()
+				l.beginPull(l.c, "m")
+				end(l.c)
+				l.AwaitWithin(20*time.Minute, "the model", func() bool { return strings.Contains(l.model("m").Get("replicas").Raw, latest) })
+			})
+		})
+	}
+}
+
+func TestCancellingAnUpdateKeepsTheOldVersionAndItsPlacement(t *testing.T) {
+	for name, cancel := range map[string]func(l *library){
+		"the client leaves": func(l *library) {
+			leave, _ := l.beginPull(l.a, "m")
+			leave()
+		},
+		"an operator cancels a client's pull": func(l *library) {
+			_, response := l.beginPull(l.a, "m")
+			command(l.t, l.b, "pull --cancel m", 0, "cancelled")
+			wantStatus(l.t, <-response, 200, "cancelled by an operator")
+		},
+		"a detached pull with another placement": func(l *library) {
+			wantStatus(l.t, l.c.Ask("POST", "/api/v1/models/m/download", `{"nodes":["c"]}`), 202)
+			l.wantDownloading(true)
+			command(l.t, l.b, "pull --cancel m", 0)
+		},
+		"a detached update whose entry node is gone": func(l *library) {
+			wantStatus(l.t, l.c.Ask("POST", "/api/v1/updates", `{}`), 202, `"begun"`)
+			l.c.Restart()
+			l.wantDownloading(true)
+			command(l.t, l.b, "pull --cancel m", 0)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateLibrary(t, func(l *library) {
+				first := l.publish("m", 1)
+				command(l.t, l.a, "pull m --nodes a,b", 0)
+				l.publish("m", 2)
+				l.slowDown()
+				cancel(l)
+				l.wantDownloading(false)
+				l.want("m", first, first, "")
+				wanted := l.model("m").Get("wanted")
+				if wanted.Get("digest").Str != first || wanted.Get("nodes").Raw != `["a","b"]` || wanted.Get("replicas").Int() != 2 {
+					l.t.Errorf("the placement is %s", wanted)
+				}
+				command(l.t, l.b, "pull --cancel m", 1, "is not being downloaded")
+			})
+		})
+	}
+}
+
+func TestACancelledPullDoesNotUndoADeletion(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		l.publish("m", 1)
+		command(l.t, l.a, "pull m --nodes a,c", 0)
+		l.c.Stop()
+		command(l.t, l.a, "rm m", 0)
+		l.publish("m", 2)
+		l.slowDown()
+		leave, _ := l.beginPull(l.a, "m")
+		leave()
+		l.wantDownloading(false)
+		l.c.Start()
+		time.Sleep(time.Minute)
+		l.want("m", "", "", "")
+	})
+}

@@ -1,0 +1,59 @@
+// @ts-check
+// The button that updates all models.
+import { ask, size, sum, tag, tell } from './parts.js';
+import { call } from './feed.js';
+
+/**
+ * @typedef {{node: string, digest: string, needs_confirmation?: boolean}} OutdatedReplica
+ * @typedef {{model: string, state: string, why?: string, download_size: number, outdated: OutdatedReplica[]}} Update
+ */
+
+const route = '/api/v1/updates';
+const updateTakes = 5 * 60 * 1000; // at most, until all downloads have begun
+
+/** @type {(list: Update[]) => string} */
+const names = list => list.map(m => tag(m.model)).join(', ');
+
+/** @type {(list: Update[], state: string) => Update[]} */
+const inState = (list, state) => list.filter(m => m.state === state);
+
+/** Says which models were skipped or have failed, and why. @type {(list: Update[]) => string[]} */
+const leftOut = list => list.filter(m => m.why).map(m => `${tag(m.model)} was left out: ${m.why}.`);
+
+/** Asks the registries, and then the user. @returns {Promise<void>} */
+export async function checkForUpdates() {
+  tell('Checking for updates…');
+  try {
+    offer((await call('GET', route)).models);
+  } catch (problem) {
+    tell(/** @type {Error} */ (problem).message);
+  }
+}
+
+/** @type {(all: Update[]) => void} */
+function offer(all) {
+  const outdated = inState(all, 'outdated');
+  if (outdated.length === 0) {
+    const failed = inState(all, 'failed');
+    tell(failed.length > 0 ? leftOut(failed).join(' ') : 'No model has a newer version.');
+    return;
+  }
+  const confirmed = outdated.flatMap(m =>
+    m.outdated.filter(r => r.needs_confirmation).map(r => ({ model: m.model, node: r.node, digest: r.digest })));
+  const own = confirmed.map(c => `${tag(c.model)} on ${c.node}`).join(', ');
+  const bytes = sum(outdated, (/** @type {Update} */ m) => m.download_size);
+  ask({
+    title: `Update ${names(outdated)}?`, yes: 'Update', same: 'ollamamax update', danger: confirmed.length > 0,
+    text: [
+      `This downloads ${size(bytes)} once for all nodes. The old versions serve until the new ones are ready.`,
+      own && `It also replaces these replicas, which users added and may have changed themselves: ${own}. That cannot be undone.`,
+      ...leftOut(all),
+    ],
+    run: async () => {
+      const request = { models: outdated.map(m => m.model), confirmed };
+      const { models } = await call('POST', route, request, undefined, undefined, updateTakes);
+      const begun = inState(models, 'begun');
+      return [begun.length > 0 ? `Updating ${names(begun)}.` : 'No update has begun.', ...leftOut(models)].join(' ');
+    },
+  });
+}
