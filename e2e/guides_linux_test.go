@@ -154,7 +154,7 @@ func TestTheGuides(t *testing.T) {
 	o.upgrade("mini", "tower")
 	o.follow([]step{{machine: "studio", command: "ollamamax stop llama3.2"}}) // the guide shows a model that is not loaded
 	o.follow(join[status:])
-	o.follow(steps(t, "models.md", "Pull a model once for all nodes", "Load, unload or preload a model"))
+	o.follow(steps(t, "models.md", "Pull a model once for all nodes", "Update models", "Load, unload or preload a model"))
 	o.follow(steps(t, "api-keys.md"))
 	o.follow(steps(t, "network.md", "Give the cluster one name"))
 	o.follow(steps(t, "nodes.md", "Change the configuration"))

@@ -89,9 +89,10 @@ func registryWithAGiant(t *testing.T) (url string) {
 		t.Fatal(err)
 	}
 	_, small := registry.Add("ann/small", weights, []byte("{}"))
+	_, copied := registry.Add("copied", weights, []byte("{}"))
 	manifest, giant := registry.Add("giant", make([]byte, 123_456), []byte("{}"))
 	files, _ := filepath.Glob(filepath.Join(dir, "manifests/*/library/giant/latest")) // the pattern is valid
-	if err := errors.Join(small, giant); err != nil || len(files) != 1 {
+	if err := errors.Join(small, copied, giant); err != nil || len(files) != 1 {
 		t.Fatal(err, files)
 	}
 	if err := os.WriteFile(files[0], bytes.Replace(manifest, []byte(":123456"), []byte(":9000000000000"), 1), 0o600); err != nil {

@@ -259,8 +259,24 @@ async function chat() {
   await text('first token after')
 }
 
+// The registry has a model named "copied". A user has made another one of that name.
+async function update() {
+  const digest = async () => (await (await fetch(ollama + '/api/tags')).json()).models.find((m) => m.name === 'copied:latest')?.digest
+  await fetch(ollama + '/api/copy', { method: 'POST', body: '{"source":"embed","destination":"copied"}' })
+  const own = await digest()
+  await link('Models')
+  await row('copied').waitFor()
+  await button('Check for updates').click()
+  await text(/users added and may have changed themselves: copied on studio/)
+  await text('embed was left out: no registry has it.')
+  await check('update')
+  await button('Update').click()
+  await text('Updating copied.')
+  while ([own, undefined].includes(await digest())) await page.waitForTimeout(200)
+}
+
 try {
-  for (const step of [proxies, roles, requests, fit, loadAndUnload, contextWindow, copy, replicas, chat]) await step()
+  for (const step of [proxies, roles, requests, fit, loadAndUnload, contextWindow, copy, replicas, update, chat]) await step()
   assert.deepEqual(problems, [])
 } catch (problem) {
   console.log(problems, (await page.locator('body').innerText()).replace(/\s+/g, ' '))
