@@ -55,6 +55,11 @@ func (g *Gateway) serve(x *exchange, req *request, isLastChoice bool) error {
 // prepare checks that some engine may get a request, and adds what depends on the engines with its model.
 func (g *Gateway) prepare(x *exchange, d *draft) error {
 	req := &d.request
+	if req.route.changes() {
+		if err := g.mustNotBeAlias(req.Model); err != nil {
+			return err
+		}
+	}
 	if err := cmp.Or(g.mustBeListed(x, req), g.mustStayInside(x, req), g.mustBeInMainEngine(req)); err != nil {
 		return err
 	}

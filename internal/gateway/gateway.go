@@ -30,7 +30,7 @@
 //   - batch.go: a large batch of embeddings goes to all engines with its model, in pieces.
 //   - alive.go: a silent stream gets keep-alives.
 //   - added.go, cloud.go: an added engine is never changed, and a prompt that must stay in the cluster does.
-//   - models.go, union.go, unload.go: the routes that list, change and unload models.
+//   - models.go, union.go, unload.go: the routes that list, change and unload models. alias.go: what they make of an alias.
 //   - speed_probe.go, speed_probe_unload.go: the scheduler measures an engine with a synthetic prompt.
 //   - sleepers.go: a model is described while its node sleeps.
 //   - fresh.go: the first request after an idle period waits for a fresh View.
@@ -145,6 +145,8 @@ type Deps struct {
 	// View returns the present picture of the cluster; never nil.
 	View func() *cluster.View
 	Scheduler
+	// Aliases returns the configured aliases with all their models. The caller must not change the map. It may be nil.
+	Aliases func() map[string][]string
 	// Waiting returns the place in the queue of each waiting request, by the request's id.
 	Waiting func() map[string]int
 	Engines Engines

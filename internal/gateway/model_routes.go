@@ -8,6 +8,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/gateway/catalog"
 )
 
 // extraRoutes returns the routes that name a model, and that only some engines have.
@@ -83,11 +84,15 @@ func (g *Gateway) forwardModel(x *exchange) {
 		g.fail(x, err)
 		return
 	}
+	x.w.Header().Set("X-Ollamamax-Node", g.selfName(v)) // an engine's response replaces it
+	if models := g.deps.Resolve(name); len(models) > 0 {
+		g.describeAlias(x, catalog.Alias{Name: name, Models: models})
+		return
+	}
 	m, held := v.Chosen(req.Key(), req.Path)
 	if r, found := g.onlyInReserve(x, name); found {
 		m, held = cluster.Model{V1: r.Model.V1}, true
 	}
-	x.w.Header().Set("X-Ollamamax-Node", g.selfName(v)) // an engine's response replaces it
 	slash := strings.Contains(name, "/")
 	switch {
 	case held && m.V1 != nil && (m.Tags == nil || slash):

@@ -38,6 +38,14 @@ func (g *Gateway) pull(x *exchange) {
 		return
 	}
 	wants, err := req.reread().PullOptions()
+	if alias, found := g.aliasToChange(req.Model); found && err == nil {
+		model := g.modelToPull(cluster.CallerOf(x.ctx), alias)
+		if model == "" {
+			g.pullNothing(x, req, alias)
+			return
+		}
+		req = req.forModel(model)
+	}
 	if g.deps.Models == nil || cluster.CloudModel(req.Model) || err != nil { // the engine answers with the error
 		g.forwardToSelf(x, req)
 		return
@@ -154,6 +162,10 @@ func (g *Gateway) create(x *exchange) {
 		return
 	}
 	from := req.base()
+	if err := g.mustNotBeAlias(from); err != nil {
+		g.fail(x, err)
+		return
+	}
 	held := g.deps.View().Replicas(from)
 	own := func(r cluster.Replica) bool { return r.Node.ID == g.deps.View().Self }
 	if len(held) == 0 || req.has(dialect.Files) || slices.ContainsFunc(held, own) {
@@ -188,6 +200,10 @@ func undeletable(v *cluster.View, model string) (engines []string) {
 func (g *Gateway) delete(x *exchange) {
 	req := g.read(x)
 	if req == nil {
+		return
+	}
+	if err := g.mustNotBeAlias(req.Model); err != nil {
+		g.fail(x, err)
 		return
 	}
 	err := error(cluster.ErrNotMember)

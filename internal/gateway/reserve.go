@@ -63,17 +63,6 @@ func holdersFor(v *cluster.View, req *request) []cluster.Replica {
 	return v.InReserves(req.Key())
 }
 
-// reserveModels returns the models of reserves that a list may show, beside those that it has. An alias keeps its meaning.
-func (g *Gateway) reserveModels(x *exchange, listed map[string]bool) []cluster.Replica {
-	if !x.hasPass() {
-		return nil
-	}
-	who := cluster.CallerOf(x.ctx)
-	return slices.DeleteFunc(g.deps.View().ReserveModels(), func(r cluster.Replica) bool {
-		return listed[cluster.CanonicalModel(r.Model.Name)] || !who.MayUse(r.Model.Name) || g.deps.Resolve(r.Model.Name) != nil
-	})
-}
-
 // onlyInReserve returns a reserve's replica of a model, or of an alias's models, if no own engine with it is up.
 func (g *Gateway) onlyInReserve(x *exchange, name string) (cluster.Replica, bool) {
 	if !x.hasPass() {
@@ -148,10 +137,14 @@ func (g *Gateway) requireDigest(x *exchange, d *draft) error {
 		return nil
 	}
 	holders := g.deps.View().Holders(d.Key())
-	switch {
-	case slices.ContainsFunc(holders, func(r cluster.Replica) bool { return r.Model.Digest == digest }):
-		d.Pinned, d.Digest = true, digest
-	case !slices.ContainsFunc(holders, func(r cluster.Replica) bool { return r.Model.Tags == nil && catalog.Digest(r.Model) == digest }):
+	hasIt := func(r cluster.Replica) bool { return r.Model.Digest != "" && d.asksForDigest(digest, r.Model.Digest) }
+	isListedSo := func(r cluster.Replica) bool {
+		return r.Model.Tags == nil && d.asksForDigest(digest, catalog.Digest(r.Model))
+	}
+	switch i := slices.IndexFunc(holders, hasIt); {
+	case i >= 0:
+		d.Pinned, d.Digest = true, holders[i].Model.Digest
+	case !slices.ContainsFunc(holders, isListedSo):
 		return refuse(http.StatusNotFound, fmt.Sprintf("model '%s' not found with the digest %s", shown(d.Model, 200), shown(digest, 12)))
 	}
 	return nil

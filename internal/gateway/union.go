@@ -84,10 +84,14 @@ func compareVersions(a, b string) int {
 }
 
 func (g *Gateway) lists(x *exchange) catalog.Lists {
-	return catalog.Lists{
+	l := catalog.Lists{
 		View: g.deps.View(), Now: time.Now(), Outages: g.outagesNow(), MayUse: cluster.CallerOf(x.r.Context()).MayUse,
-		Reserves: func(listed map[string]bool) []cluster.Replica { return g.reserveModels(x, listed) },
+		Aliases: g.aliases(), IsAlias: func(name string) bool { return g.deps.Resolve(name) != nil },
 	}
+	if x.hasPass() {
+		l.Reserves = l.View.ReserveModels()
+	}
+	return l
 }
 
 func (g *Gateway) tags(x *exchange) { x.answer(http.StatusOK, jsonType, g.lists(x).Tags()) }
@@ -121,8 +125,9 @@ func (g *Gateway) show(x *exchange) {
 	if req == nil {
 		return
 	}
-	other, found := catalog.Describer(g.replicasFor(req.Model))
-	for r := range g.replicasFor(req.Model) {
+	replicas := g.replicasFor(cmp.Or(g.servingModel(req.Model), req.Model))
+	other, found := catalog.Describer(replicas)
+	for r := range replicas {
 		found = found && !(r.Engine.Has(req.Path) && r.Serves())
 	}
 	if r, ok := g.onlyInReserve(x, req.Model); ok && !found {

@@ -170,6 +170,9 @@ func (s *Scheduler) Configure(cfg Config, limits Queue) {
 	s.settings.Store(next)
 }
 
+// Aliases returns Config.Aliases. The caller must not change the map.
+func (s *Scheduler) Aliases() map[string][]string { return s.settings.Load().Aliases }
+
 // Resolve returns the available models of an alias, or nil if the name is not an alias. If none is available, Resolve returns
 // the last one, so that the client learns that this model is missing. An existing model goes before an alias of the same name.
 // The models that only reserves have come last.

@@ -54,16 +54,21 @@ func Describer(replicas iter.Seq[cluster.Replica]) (best cluster.Replica, found 
 
 // describe returns the same values on every node, as long as the model stays the same. Its digest only looks like one.
 func describe(m cluster.Model) described {
-	name := m.Name
-	if !strings.Contains(name[strings.LastIndexByte(name, '/')+1:], ":") {
-		name += ":latest"
-	}
+	name := withTag(m.Name)
 	digest := sha256.Sum256(fmt.Appendf(nil, "%s %d %s", cluster.CanonicalModel(name), m.Size, m.Weights))
 	d := described{Name: name, Model: name, Size: m.Size, Digest: fmt.Sprintf("%x", digest), Details: details{Families: []string{}}}
 	if n := parameters(m); n > 0 {
 		d.Details.Format, d.Details.ParameterSize = "gguf", format.HumanNumber(n)
 	}
 	return d
+}
+
+// withTag returns a name as Ollama lists it.
+func withTag(name string) string {
+	if strings.Contains(name[strings.LastIndexByte(name, '/')+1:], ":") {
+		return name
+	}
+	return name + ":latest"
 }
 
 // Digest returns the digest under which a model is listed that its engine does not describe.

@@ -16,55 +16,89 @@ type Lists struct {
 	Now     time.Time
 	Outages Outages
 	MayUse  func(model string) bool
-	// Reserves returns the reserves' models that the caller may use, except those with a listed canonical name.
-	Reserves func(listed map[string]bool) []cluster.Replica
+	Aliases []Alias
+	IsAlias func(name string) bool // it goes before a fallback provider's model of that name
+	// Reserves has a replica of each model of the fallback providers, unless the caller's requests must stay in the cluster.
+	Reserves []cluster.Replica
+}
+
+// entry is a model of the cluster's own engines in a list.
+type entry struct {
+	key    string // the CanonicalModel
+	name   string
+	record json.RawMessage
 }
 
 // Tags lists the cluster's models as an Ollama does: the newest first, each name once. The models of other engines follow.
 func (l Lists) Tags() []byte {
-	var records []json.RawMessage
-	v, mayUse := l.View, l.MayUse
-	listed, twins := map[string]bool{}, v.Twins()
-	for _, m := range slices.Concat(l.listedModels("/api/tags"), l.listedModels("/v1/models")) {
-		key := cluster.CanonicalModel(m.Name)
-		if listed[key] || !mayUse(m.Name) {
-			continue
-		}
-		name, record := m.Name, withUsableContext(m.Tags, UsableContext(slices.Values(v.Holders(key))))
-		if r, found := Describer(slices.Values(v.Holders(key))); record == nil && found {
-			name, record = inTags(r)
-		}
-		if record != nil {
-			records, listed[key] = append(records, withTwins(name, record, twins[key], inTags)...), true
-		}
-	}
-	for _, r := range l.Reserves(listed) {
-		record := r.Model.Tags
-		if record == nil {
-			record = tagsRecord(r)
-		}
-		records = append(records, record)
-	}
-	return list(`{"models":[`, records, `]}`)
+	return list(`{"models":[`, l.records(l.ownInTags(), inTags, reserveInTags, l.aliasInTags), `]}`)
 }
 
 // V1Models lists the models of all kinds of engines, in OpenAI's form.
 func (l Lists) V1Models() []byte {
-	var records []json.RawMessage
-	v, mayUse := l.View, l.MayUse
-	listed, twins := map[string]bool{}, v.Twins()
+	return list(`{"object":"list","data":[`, l.records(l.ownInV1(), inV1, reserveInV1, l.aliasInV1), "]}\n")
+}
+
+// records returns what the caller may use of the own models, the fallback providers' models and the aliases.
+func (l Lists) records(
+	own []entry, ofTwin describeFunc, ofReserve func(cluster.Replica) json.RawMessage, ofAlias func(Alias, []entry) json.RawMessage,
+) (records []json.RawMessage) {
+	listed, twins := map[string]bool{}, l.View.Twins()
+	for _, e := range own {
+		listed[e.key] = true
+		if l.MayUse(e.name) {
+			records = append(records, withTwins(e.name, e.record, twins[e.key], ofTwin)...)
+		}
+	}
+	for _, r := range l.Reserves {
+		if !listed[cluster.CanonicalModel(r.Model.Name)] && !l.IsAlias(r.Model.Name) && l.MayUse(r.Model.Name) {
+			records = append(records, ofReserve(r))
+		}
+	}
+	for _, alias := range l.Aliases {
+		if l.MayUse(alias.Name) {
+			records = append(records, ofAlias(alias, own))
+		}
+	}
+	return slices.DeleteFunc(records, func(record json.RawMessage) bool { return record == nil })
+}
+
+func (l Lists) ownInTags() (own []entry) {
+	listed := map[string]bool{}
+	for _, m := range slices.Concat(l.listedModels("/api/tags"), l.listedModels("/v1/models")) {
+		key := cluster.CanonicalModel(m.Name)
+		if listed[key] {
+			continue
+		}
+		holders := slices.Values(l.View.Holders(key))
+		name, record := m.Name, withUsableContext(m.Tags, UsableContext(holders))
+		if r, found := Describer(holders); record == nil && found {
+			name, record = inTags(r)
+		}
+		if record != nil {
+			own = append(own, entry{key, name, record})
+			listed[key] = true
+		}
+	}
+	return own
+}
+
+func (l Lists) ownInV1() (own []entry) {
 	for _, m := range l.listedModels("/v1/models") {
-		if key := cluster.CanonicalModel(m.Name); m.V1 != nil && mayUse(m.Name) {
-			record := withContextLength(m.V1, UsableContext(slices.Values(v.Holders(key))))
-			records, listed[key] = append(records, withTwins(m.Name, record, twins[key], inV1)...), true
+		if key := cluster.CanonicalModel(m.Name); m.V1 != nil {
+			own = append(own, entry{key, m.Name, withContextLength(m.V1, UsableContext(slices.Values(l.View.Holders(key))))})
 		}
 	}
-	for _, r := range l.Reserves(listed) {
-		if r.Model.V1 != nil {
-			records = append(records, r.Model.V1)
-		}
+	return own
+}
+
+func reserveInV1(r cluster.Replica) json.RawMessage { return r.Model.V1 }
+
+func reserveInTags(r cluster.Replica) json.RawMessage {
+	if r.Model.Tags != nil {
+		return r.Model.Tags
 	}
-	return list(`{"object":"list","data":[`, records, "]}\n")
+	return tagsRecord(r)
 }
 
 // PS lists the models that are loaded in the cluster, each once.

@@ -1,0 +1,114 @@
+package gateway
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/catalog"
+)
+
+// Clients see aliases in the lists of models, and treat them as models. No engine may get an alias's name: Ollama would pull the
+// registry's model of that name, which would then take the alias's place.
+
+// aliases returns the aliases that no model takes precedence over, sorted by name.
+func (g *Gateway) aliases() (all []catalog.Alias) {
+	seen := map[string]bool{}
+	for _, name := range slices.Sorted(maps.Keys(g.configuredAliases())) {
+		key, models := cluster.CanonicalModel(name), g.deps.Resolve(name)
+		if len(models) > 0 && !seen[key] {
+			all = append(all, catalog.Alias{Name: name, Models: models})
+		}
+		seen[key] = true
+	}
+	return all
+}
+
+func (g *Gateway) configuredAliases() map[string][]string {
+	if g.deps.Aliases == nil {
+		return nil
+	}
+	return g.deps.Aliases()
+}
+
+// aliasToChange returns the alias that a name means in a request that changes models. The name means a model instead if the
+// alias lists it, as in "qwen3: [qwen3, llama3.2]".
+func (g *Gateway) aliasToChange(name string) (alias catalog.Alias, found bool) {
+	key := cluster.CanonicalModel(name)
+	isSame := func(other string) bool { return cluster.CanonicalModel(other) == key }
+	for _, a := range g.aliases() {
+		if isSame(a.Name) {
+			return a, !slices.ContainsFunc(g.configuredAliases()[a.Name], isSame)
+		}
+	}
+	return alias, false
+}
+
+// modelToPull returns the model that a pull of an alias fetches: the one that serves it, or its last one if it has none yet. It
+// returns "" if that model is not Ollama's to pull, or if the caller's key allows only the alias.
+func (g *Gateway) modelToPull(who cluster.Caller, alias catalog.Alias) string {
+	v, serving := g.deps.View(), g.servingModel(alias.Name)
+	model := cluster.WithoutLocal(cmp.Or(serving, alias.Models[0]))
+	if !who.MayUse(model) || who.ClosedRegistry(model) != "" || cluster.CloudModel(model) {
+		return ""
+	}
+	isOllamas := func(r cluster.Replica) bool { return r.Model.Of() != "" && r.Model.RemoteHost() == "" }
+	canUpdate := serving != "" && slices.ContainsFunc(v.Replicas(model), isOllamas)
+	isMissing := len(v.Holders(model)) == 0 && len(v.InReserves(cluster.CanonicalModel(model))) == 0
+	if canUpdate || isMissing {
+		return model
+	}
+	return ""
+}
+
+// pullNothing ends the pull of an alias that has no model to pull. It succeeds if the alias can serve requests.
+func (g *Gateway) pullNothing(x *exchange, req *request, alias catalog.Alias) {
+	available := cluster.CloudModel(alias.Models[0]) || g.lists(x).V1Alias(alias) != nil
+	switch {
+	case !available:
+		g.fail(x, refuse(http.StatusNotFound, fmt.Sprintf("'%s' is an alias, and none of its models is available", shown(req.Model, 200))))
+	case req.delivery == inOneBody:
+		x.answer(http.StatusOK, jsonType, []byte(`{"status":"success"}`))
+	default:
+		x.answer(http.StatusOK, "application/x-ndjson", []byte(`{"status":"success"}`+"\n"))
+	}
+}
+
+// mustNotBeAlias returns the error for a request that deletes, copies, pushes or builds on an alias, or nil for another name.
+func (g *Gateway) mustNotBeAlias(name string) error {
+	alias, found := g.aliasToChange(name)
+	if !found {
+		return nil
+	}
+	return refuse(http.StatusNotFound, fmt.Sprintf("'%s' is an alias, not a model, so nothing was changed: use the model's own name, "+
+		"or remove the alias with `ollamamax config unset schedule.aliases.%s`", shown(name, 200), alias.Name))
+}
+
+// describeAlias serves /v1/models/NAME for an alias.
+func (g *Gateway) describeAlias(x *exchange, alias catalog.Alias) {
+	record := g.lists(x).V1Alias(alias)
+	if record == nil {
+		g.fail(x, modelNotFound(alias.Name))
+		return
+	}
+	x.answer(http.StatusOK, "application/json", append(record, '\n'))
+}
+
+// servingModel returns the first model of an alias that the cluster's own engines can serve, or "".
+func (g *Gateway) servingModel(name string) string {
+	canServe := func(r cluster.Replica) bool { return r.Serves() || r.Node.Wakeable() }
+	for _, model := range g.deps.Resolve(name) {
+		if slices.ContainsFunc(g.deps.View().Holders(model), canServe) {
+			return model
+		}
+	}
+	return ""
+}
+
+// asksForDigest reports whether a digest from /api/tags, which may be that of the request's alias, means the model with the listed one.
+func (req *request) asksForDigest(digest, listed string) bool {
+	return listed == digest || req.renamed() && catalog.AliasDigest(req.fields.Model, listed) == digest
+}
