@@ -37,7 +37,8 @@ func modelPath(name, tail string) string { return "/api/v1/models/" + url.PathEs
 
 func modelsCommand() *cobra.Command {
 	cmd := listCommand("models", "List the models and their replicas", "/api/v1/models", printModels)
-	cmd.Long = cmd.Short + ".\nDESIRED is the placement that the cluster maintains. In REPLICAS, a * marks the nodes on which the model is loaded."
+	cmd.Long = cmd.Short + ".\nDESIRED is the placement that the cluster maintains. In REPLICAS, a * marks the nodes on which the model is loaded." +
+		"\nUNIQUE SIZE is the disk space that deleting the model frees on each node. LAST USED is unknown until a node has seen a use."
 	return cmd
 }
 
@@ -52,10 +53,11 @@ func deleteModel(ctx context.Context, c *api.Client, args []string) (string, err
 }
 
 func printModels(w *tabwriter.Writer, l api.Models) {
-	fmt.Fprintln(w, "MODEL\tSIZE\tDIGEST\tDESIRED\tREPLICAS")
+	fmt.Fprintln(w, "MODEL\tSIZE\tDIGEST\tDESIRED\tLAST USED\tUNIQUE SIZE\tREPLICAS") // scripts read the nodes from the end of a line
 	for _, m := range l.Models {
 		size, digest := sizeAndDigest(m)
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", m.Name, size, digest, wantedText(m.Wanted), replicasText(m))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
+			m.Name, size, digest, wantedText(m.Wanted), lastUsedText(m.LastUsed), uniqueSizeText(m.Replicas), replicasText(m))
 	}
 }
 

@@ -258,10 +258,10 @@ func TestModelsShowsWantedAndExistingCopies(t *testing.T) {
 	n := startFakeNode(t, 200, answer)
 	out, _, err := n.run(t, "models")
 	want := []string{
-		"MODEL SIZE DIGEST DESIRED REPLICAS",
-		"m:latest 2.0 kB conflict 2 on alpha,beta gpu=yes zone=a pinned preloaded alpha=aaaaaaaaaaaa* beta=bbbbbbbbbbbb(offline)",
-		"new:latest - cccccccccccc all none",
-		"stray:latest 5 B dddddddddddd - beta(corrupted)",
+		"MODEL SIZE DIGEST DESIRED LAST USED UNIQUE SIZE REPLICAS",
+		"m:latest 2.0 kB conflict 2 on alpha,beta gpu=yes zone=a pinned preloaded unknown 2.0 kB alpha=aaaaaaaaaaaa* beta=bbbbbbbbbbbb(offline)",
+		"new:latest - cccccccccccc all unknown - none",
+		"stray:latest 5 B dddddddddddd - unknown 5 B beta(corrupted)",
 	}
 	if got := table(out); err != nil || n.path != "GET /api/v1/models" || strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("%v\n%s", err, strings.Join(got, "\n"))

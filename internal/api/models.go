@@ -20,6 +20,10 @@ type Replica struct {
 	Size    int64  `json:"size"` // bytes
 	Loaded  bool   `json:"loaded"`
 	Damaged bool   `json:"damaged"` // a file of the model has changed on the disk
+	// SharedSize is the part of Size that other models on the node use too, and that a deletion does not free; 0 also when unknown.
+	SharedSize int64 `json:"shared_size,omitempty"`
+	// LastUsed is when the model was last used on the node. It is missing if that is unknown.
+	LastUsed time.Time `json:"last_used,omitzero"`
 	// AddedByUser says that a user pulled or created this replica.
 	AddedByUser bool `json:"added_by_user,omitempty"`
 	// Runner is what runs this variant in an Ollama, such as "mlx" or "llamacpp"; "" if the engine does not tell.
@@ -55,6 +59,8 @@ type Model struct {
 	InOtherEngines []Replica `json:"in_other_engines,omitempty"`
 	// OnlyCopy says that one node alone has the model, that nobody has chosen so, and that another node could take a copy.
 	OnlyCopy bool `json:"only_copy,omitempty"`
+	// LastUsed is the latest use on any node, also on one that no longer has the model. It is missing if no node knows of one.
+	LastUsed time.Time `json:"last_used,omitzero"`
 }
 
 // Models is the response of GET /api/v1/models.

@@ -164,6 +164,8 @@ type Node struct {
 	Deletions []Deletion `json:"deletions,omitempty"`
 	// Demand has the models that this node's clients use, whichever node answers. It is sorted by name.
 	Demand []Demand `json:"demand,omitempty"`
+	// LastUsed has the models that the node's engines have served, the latest first. Versions up to 0.5.0 do not report it.
+	LastUsed []Use `json:"last_used,omitempty"`
 	// Preload are the models that the node keeps loaded while it holds them, by CanonicalModel. Its owner chose them.
 	Preload []string `json:"preload,omitempty"`
 	// Unavailable is the reason why the owner does not let the cluster use the engine now; "" if the cluster may.

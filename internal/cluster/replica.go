@@ -23,6 +23,8 @@ type Model struct {
 	Called string `json:"called,omitempty"`
 	Size   int64  `json:"size"`             // bytes; 0 when unknown
 	Thinks bool   `json:"thinks,omitempty"` // thinks before it answers, unless the request turns that off
+	// Shared is the part of Size in blobs that other models of the engine use too; 0 also when unknown.
+	Shared int64 `json:"shared,omitempty"`
 	// Tools, Vision and Embeds are what an engine without Tags tells of the model: it calls tools, reads pictures, makes embeddings.
 	// False may mean that the engine does not tell, so it is no reason to refuse a request.
 	Tools  bool `json:"tools,omitempty"`

@@ -159,7 +159,8 @@ func models(v *cluster.View, s *cluster.State) []api.Model {
 			_, loaded := n.LoadedModel(name)
 			m := model(name)
 			m.Replicas = append(m.Replicas, api.Replica{Node: n.Name, Condition: n.Condition, Asleep: n.Asleep, Digest: held.Digest, Weights: held.Weights, Size: held.Size, Loaded: loaded, Damaged: held.Damaged,
-				Runner: held.Runner, Spread: held.Spread, CannotRun: held.CannotRun, AddedByUser: api.AddedByUser(held)})
+				Runner: held.Runner, Spread: held.Spread, CannotRun: held.CannotRun, AddedByUser: api.AddedByUser(held),
+				SharedSize: max(min(held.Shared, held.Size), 0), LastUsed: n.LastUse(name)})
 		}
 		for t := range n.Targets() {
 			if t.IsMain() || t.IsReserve() {
@@ -171,6 +172,7 @@ func models(v *cluster.View, s *cluster.State) []api.Model {
 				m.InOtherEngines = append(m.InOtherEngines, api.Replica{
 					Node: n.Name, Engine: t.Engine.Name, Condition: n.Condition, Asleep: n.Asleep,
 					Down: t.Engine.Condition == cluster.EngineDown, Digest: held.Digest, Size: held.Size, Loaded: loaded,
+					LastUsed: n.LastUse(m.Name),
 				})
 			}
 		}
@@ -178,6 +180,13 @@ func models(v *cluster.View, s *cluster.State) []api.Model {
 	for name, w := range s.Models {
 		if w.Deleted == nil {
 			model(name).Wanted = wanted(w, s)
+		}
+	}
+	for _, n := range v.Nodes {
+		for _, use := range n.LastUsed {
+			if m := byName[use.Name]; m != nil && use.At.After(m.LastUsed) {
+				m.LastUsed = use.At
+			}
 		}
 	}
 	list := make([]api.Model, 0, len(byName))

@@ -190,7 +190,7 @@ func modelsFor(who cluster.Caller, list []api.Model) []api.Model {
 }
 
 func safeModel(m api.Model) api.Model {
-	shown := api.Model{Name: m.Name, Conflict: m.Conflict, OnlyCopy: m.OnlyCopy}
+	shown := api.Model{Name: m.Name, Conflict: m.Conflict, OnlyCopy: m.OnlyCopy, LastUsed: m.LastUsed}
 	if w := m.Wanted; w != nil {
 		shown.Wanted = &api.Wanted{
 			Digest: w.Digest, Replicas: w.Replicas, Nodes: w.Nodes, Also: w.Also, Labels: w.Labels,
@@ -201,7 +201,7 @@ func safeModel(m api.Model) api.Model {
 		return api.Replica{
 			Node: r.Node, Engine: r.Engine, Down: r.Down, Condition: r.Condition, Asleep: r.Asleep, Digest: r.Digest, Weights: r.Weights, Size: r.Size,
 			Loaded: r.Loaded, Damaged: r.Damaged, Spread: safeSpread(r.Spread, r.CannotRun), CannotRun: r.CannotRun,
-			AddedByUser: r.AddedByUser,
+			AddedByUser: r.AddedByUser, LastUsed: r.LastUsed, // no SharedSize, which tells of other models
 		}
 	}
 	shown.Replicas, shown.InOtherEngines = each(m.Replicas, safe), each(m.InOtherEngines, safe)

@@ -38,6 +38,7 @@ const (
 	Absences  = "absences.json"        // how often this machine was off
 	Alerts    = "alerts.json"          // the faults of which the webhook is yet to hear the end
 	Loaded    = "loaded.json"          // which loaded models are the cluster's, and which have a grown context window
+	LastUsed  = "last-used.json"       // when each model was last used
 	Speeds    = "speeds.json"          // how fast each engine was
 )
 
@@ -85,7 +86,7 @@ func NextBoot(dir string, now time.Time) (uint64, error) {
 // lasting are the files and folders of a data directory that a node cannot make again.
 var lasting = []string{
 	member.IdentityFile, member.RaftFolder, member.RaftFolder + "-old", "boot", Ledger, Peers, Lent, Reserved, member.KeysFile, Faults, Versions, Forecasts,
-	engine.HeldFile, engine.AddedFile, engine.AddedFile + ".damaged", engine.OthersFolder, "tls.crt", "tls.key",
+	engine.HeldFile, engine.AddedFile, engine.AddedFile + ".damaged", engine.OthersFolder, "tls.crt", "tls.key", LastUsed,
 }
 
 // Files returns the names of a node's files and folders in its data directory, without its models.

@@ -15,6 +15,13 @@ type probe struct {
 	left     bool // the move has been tried
 }
 
+// selfTestHeader marks a request of the self-test for the engine's node.
+const selfTestHeader = "X-Ollamamax-Self-Test"
+
+func (x *exchange) isSelfTest() bool {
+	return x.probe != nil || (x.local && x.r.Header.Get(selfTestHeader) != "")
+}
+
 // moveAfter is the number of tokens after which a probe's response moves.
 const moveAfter = 2
 

@@ -21,7 +21,7 @@ type Engines interface {
 func (g *Gateway) call(ctx context.Context, x *exchange, req *request) local.Call {
 	c := local.Call{
 		HTTP: g.outgoing(ctx, x, req), Request: &req.Request, Fields: &req.fields, Body: req.body,
-		Length: req.length, Turn: req.turn, Memory: &g.bodies, SpeedProbe: x.isSpeedProbe(),
+		Length: req.length, Turn: req.turn, Memory: &g.bodies, SpeedProbe: x.isSpeedProbe(), SelfTest: x.isSelfTest(),
 	}
 	if req.encoding != "" {
 		c.Body = rawjson.Pieces{req.text}
@@ -62,6 +62,9 @@ func (g *Gateway) carry(to cluster.Target, c local.Call) (*http.Response, local.
 	}
 	if c.SpeedProbe {
 		header[speedProbeHeader] = []string{"1"}
+	}
+	if c.SelfTest {
+		header[selfTestHeader] = []string{"1"}
 	}
 	if l := c.Length; l.Most >= local.LeastWindow {
 		header[lengthHeader] = []string{fmt.Sprintf(lengthForm, l.Most, l.Likely, l.IfTooLong)}

@@ -32,6 +32,7 @@ type Told struct {
 	Deletions  []cluster.Deletion
 	Footprints map[string]*cluster.Footprint // by a model's digest
 	Damaged    map[string]bool               // digests of models with a damaged blob
+	Shared     map[string]int64              // see cluster.Model; by a model's digest
 	// Files are the models that a llama-server lists by the names of files which this node put into its folder. A Model without a name is not to be
 	// told: its file is on its way in or out.
 	Files map[string]cluster.Model
@@ -253,7 +254,7 @@ func (m *Models) tellNow() {
 	left := m.left()
 	files, way, deletions := m.files(), m.way.now(), m.inventory.deletions()
 	m.mu.Lock()
-	told := Told{Footprints: held.Footprints, Damaged: held.Damaged, Files: files, Deletions: deletions}
+	told := Told{Footprints: held.Footprints, Damaged: held.Damaged, Shared: held.Shared, Files: files, Deletions: deletions}
 	told.Contained, told.NoCopies = way.apart && way.local, way.obstacle
 	told.Blobs = slices.SortedFunc(maps.Values(held.Blobs), func(a, b cluster.Blob) int { return cmp.Compare(a.Digest, b.Digest) })
 	for of, j := range m.jobs {

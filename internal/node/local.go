@@ -23,6 +23,7 @@ func (n *Node) newLocal() *local.Engines {
 		Manifest: n.models.ManifestOf, Busy: n.engine.Busy, IsIdle: n.isIdle, HasOtherClients: n.hasOtherClients, Changed: n.touch,
 	})
 	engines.Resume(n.readClaims())
+	engines.ResumeLastUsed(n.readLastUsed())
 	return engines
 }
 

@@ -118,6 +118,7 @@ func (n *Node) describeModels(self *cluster.Node) {
 	for i := range self.Models {
 		self.Models[i].Footprint = cmp.Or(told.Footprints[self.Models[i].Digest], self.Models[i].Footprint)
 		self.Models[i].Damaged = told.Damaged[self.Models[i].Digest]
+		self.Models[i].Shared = told.Shared[self.Models[i].Digest]
 		n.models.Mark(&self.Models[i])
 		self.Models[i].Spread, self.Models[i].CannotRun = n.split.Spread(cluster.CanonicalModel(self.Models[i].Name))
 	}

@@ -338,7 +338,7 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 	}
 	for _, run := range []func(context.Context){
 		n.presence.Run, n.waker.Run, n.sleeper.Run, n.reserves.Run, n.local.Run, n.ledgers.Run, n.history.Own.Run,
-		n.keepPace, n.runRounds, n.settings.FollowCluster,
+		n.keepPace, n.keepLastUsed, n.runRounds, n.settings.FollowCluster,
 		func(ctx context.Context) { n.front.CacheShows(ctx, n.viewChanged) },
 		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.front.Run, n.runSplit,
 		n.keepAvailable, n.keepName, n.keepSpeeds, n.tellDemand, n.watchCache, n.survey.Run, n.settings.Run, n.webhook.Run,

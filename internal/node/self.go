@@ -70,6 +70,7 @@ func (n *Node) self() *cluster.Node {
 	n.describeModels(self)
 	n.describeCache(self)
 	n.local.Describe(self)
+	self.LastUsed = n.local.LastUsed()
 	self.Spare = n.spare(self)
 	n.describeSleep(self)
 	n.describePresence(self)

@@ -63,6 +63,7 @@ func isUrgent(before, after *cluster.Node) bool {
 func withoutFigures(n cluster.Node) *cluster.Node {
 	n.Paces, n.Demand, n.Load, n.Memory.Free = nil, nil, cluster.Load{}, 0
 	n.CacheOff, n.Reprocessed = nil, nil
+	n.LastUsed = nil
 	n.Loaded = withoutExpiry(n.Loaded)
 	n.OtherEngines = slices.Clone(n.OtherEngines)
 	for i, e := range n.OtherEngines {

@@ -118,6 +118,7 @@ func (b *Builder) parse(id cluster.NodeID, data []byte) (told cluster.Node, ok b
 	told.Deletions = told.Deletions[:min(len(told.Deletions), maxModels)]
 	told.Preload = told.Preload[:min(len(told.Preload), maxModels)]
 	told.Demand = told.Demand[:min(len(told.Demand), maxModels)]
+	told.LastUsed = told.LastUsed[:min(len(told.LastUsed), cluster.MaxUses)]
 	told.P2PAddrs = told.P2PAddrs[:min(len(told.P2PAddrs), MaxAddrs)]
 	told.Machine = told.Machine.Bounded()
 	return told, true

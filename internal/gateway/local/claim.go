@@ -75,6 +75,9 @@ func (e *Engines) followClaims(t cluster.Target, now time.Time) {
 			c.ours = true
 		}
 		c.follow(l, e.usualKeepAlive(), now)
+		if c.PromptedAt.Equal(now) {
+			e.recordUse(cluster.CanonicalModel(l.Name), now)
+		}
 	}
 	maps.DeleteFunc(e.claims, func(key string, c *claim) bool {
 		_, loaded := loadedIn(t, key)

@@ -16,6 +16,7 @@
 //   - restore.go: a model gets back what a large window has cost it.
 //   - own.go: the node's own loads and unloads.
 //   - claim.go tells the cluster's models from the owner's, for release.go, which frees the memory, and for speed_probe.go.
+//   - last_used.go: when each model was last used.
 //   - snapshot.go: what the node keeps across its restart.
 package local
 
@@ -70,6 +71,7 @@ type Engines struct {
 	uses      map[string]use     // of the loaded models, by keyIn; nil before the engine has listed them
 	claims    map[string]*claim  // by keyOf
 	earlier   Snapshot           // see Resume
+	lastUsed  []cluster.Use      // the latest first
 	restarts  int64              // see cluster.Engine
 	keepAlive serverKeepAlive
 	capacity  capacity
@@ -105,6 +107,8 @@ type Call struct {
 	Memory  Budget
 	// SpeedProbe marks a speed probe or a background load, which fails unless the engine is plainly free.
 	SpeedProbe bool
+	// SelfTest marks a request of the self-test, which does not count as a use of its model.
+	SelfTest bool
 
 	own bool // see Engines.Load
 }
@@ -167,6 +171,7 @@ func (e *Engines) Send(to cluster.Target, c Call) (*http.Response, Report, error
 	if err != nil || resp.StatusCode != http.StatusOK {
 		v.end()
 	} else {
+		v.noteUse()
 		resp.Body = &visitBody{ReadCloser: resp.Body, visit: v}
 	}
 	return resp, v.report, err

@@ -71,6 +71,7 @@ type Stock struct {
 	blobs      map[string]int64
 	models     map[string]Model
 	used       map[string]bool               // the blobs of models
+	shared     map[string]int64              // see sharedBytes; never changed
 	footprints map[string]*cluster.Footprint // nil: the model's file does not say
 	damaged    map[string]fs.FileInfo        // blobs whose content is wrong, with the files that were found so
 	checked    map[string]time.Time          // when blobs were last right
@@ -136,6 +137,7 @@ func (s *Stock) Look(ctx context.Context) bool {
 	}
 	s.mu.Lock()
 	s.folder, s.locked, s.blobs, s.models, s.used = dir, locked, blobs, models, used
+	s.shared = sharedBytes(listed, models)
 	gone := len(s.damaged)
 	maps.DeleteFunc(s.damaged, func(digest string, _ fs.FileInfo) bool { _, there := blobs[digest]; return !there })
 	gone -= len(s.damaged)
@@ -455,6 +457,7 @@ type Told struct {
 	Blobs      map[string]cluster.Blob       // by digest
 	Footprints map[string]*cluster.Footprint // by the model's digest
 	Damaged    map[string]bool               // digests of models with a damaged blob
+	Shared     map[string]int64              // see cluster.Model; by the model's digest
 }
 
 // Tell returns what other nodes are told.
@@ -462,6 +465,7 @@ func (s *Stock) Tell() Told {
 	t := Told{Blobs: map[string]cluster.Blob{}, Footprints: map[string]*cluster.Footprint{}, Damaged: map[string]bool{}}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	t.Shared = s.shared
 	for model, m := range s.models {
 		if f := s.footprints[model]; f != nil {
 			t.Footprints[model] = f

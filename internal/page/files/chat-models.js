@@ -38,7 +38,7 @@ const answers = r => !r.down && (r.condition !== 'dead' || Boolean(r.asleep));
 /** Returns the models that can chat, or undefined until they are known. It asks again when the cluster's models have changed. */
 export function chatModels() {
   const models = /** @type {import('./engines.js').Model[]} */ (now.models);
-  const state = JSON.stringify([me.user, models.map(m => [m.name, holders(m).map(r => ({ ...r, loaded: undefined }))])]);
+  const state = JSON.stringify([me.user, models.map(m => [m.name, holders(m).map(r => ({ ...r, loaded: undefined, last_used: undefined }))])]);
   if (state !== askedFor && !asking && !now.lost && Date.now() >= notBefore) {
     asking = true;
     ask().then(found => { [offers, askedFor] = [found, state]; }, () => { notBefore = Date.now() + 2000; })

@@ -1,6 +1,6 @@
 // @ts-check
 // One model: its details, its replicas, and what users can do with it.
-import { h, sign, num, size, factList, table, ask, tell, tag } from './parts.js';
+import { h, sign, num, size, factList, table, ask, tell, tag, when } from './parts.js';
 import { may, self, call, redraw } from './feed.js';
 import { nodes, looking } from './overview.js';
 import { holders, where } from './engines.js';
@@ -12,7 +12,7 @@ import { addReplica, canAdd, editReplicas, keptNotices, removeReplica, replicate
 
 /**
  * @typedef {import('./engines.js').Replica & {digest?: string, spread?: string, down?: boolean}} Replica
- * @typedef {{name: string, replicas: Replica[], in_other_engines?: Replica[], conflict?: boolean, only_copy?: boolean,
+ * @typedef {{name: string, replicas: Replica[], in_other_engines?: Replica[], conflict?: boolean, only_copy?: boolean, last_used?: string,
  *   wanted: {replicas: number | 'all', preload?: boolean, nodes?: string[], also?: string[], version?: number} | null}} Model
  * @typedef {import('./hardware.js').Machine & {name: string, asleep?: boolean}} Machine
  * @typedef {{details?: Record<string, unknown>, model_info?: Record<string, unknown>, capabilities?: unknown, parameters?: unknown,
@@ -119,7 +119,7 @@ function facts(m, { details, model_info: info, capabilities }) {
   const all = [
     ['Size', sizeOf(m) > 0 && size(sizeOf(m))], ['Family', details?.family], ['Parameters', details?.parameter_size],
     ['Quantization', details?.quantization_level], ['Context length', typeof context === 'number' && num(context) + ' tokens'],
-    ['Capabilities', Array.isArray(capabilities) && capabilities.join(', ')],
+    ['Capabilities', Array.isArray(capabilities) && capabilities.join(', ')], ['Last used', m.last_used ? when(m.last_used) : 'unknown'],
     ['Desired replicas', m.wanted?.replicas], ['Preload', m.wanted && (m.wanted.preload ? 'on' : 'off')],
   ];
   return factList(all.filter(([, value]) => value));
