@@ -88,6 +88,14 @@ func (v *View) SetWanted(models map[string]Wanted) {
 	}
 }
 
+// IsPulled reports whether the cluster manages a model that nobody created through it, and all its replicas are that model.
+func (v *View) IsPulled(model string) bool {
+	key := CanonicalModel(model)
+	digest, replicas := v.Wanted[key], v.Replicas(key)
+	differs := func(r Replica) bool { return !r.Is(digest) }
+	return digest != "" && v.made[key] == "" && len(replicas) > 0 && !slices.ContainsFunc(replicas, differs)
+}
+
 // markSpared marks each damaged replica that a good one can replace.
 func markSpared(replicas []Replica) {
 	for i, r := range replicas {

@@ -48,15 +48,14 @@ func (g *Gateway) aliasToChange(name string) (alias catalog.Alias, found bool) {
 }
 
 // modelToPull returns the model that a pull of an alias fetches: the one that serves it, or its last one if it has none yet. It
-// returns "" if that model is not Ollama's to pull, or if the caller's key allows only the alias.
+// returns "" if the caller's key allows only the alias, or if that model may be a user's own work under a name of the registry.
 func (g *Gateway) modelToPull(who cluster.Caller, alias catalog.Alias) string {
 	v, serving := g.deps.View(), g.servingModel(alias.Name)
 	model := cluster.WithoutLocal(cmp.Or(serving, alias.Models[0]))
 	if !who.MayUse(model) || who.ClosedRegistry(model) != "" || cluster.CloudModel(model) {
 		return ""
 	}
-	isOllamas := func(r cluster.Replica) bool { return r.Model.Of() != "" && r.Model.RemoteHost() == "" }
-	canUpdate := serving != "" && slices.ContainsFunc(v.Replicas(model), isOllamas)
+	canUpdate := serving != "" && v.IsPulled(model)
 	isMissing := len(v.Holders(model)) == 0 && len(v.InReserves(cluster.CanonicalModel(model))) == 0
 	if canUpdate || isMissing {
 		return model
@@ -73,7 +72,8 @@ func (g *Gateway) pullNothing(x *exchange, req *request, alias catalog.Alias) {
 	case req.delivery == inOneBody:
 		x.answer(http.StatusOK, jsonType, []byte(`{"status":"success"}`))
 	default:
-		x.answer(http.StatusOK, "application/x-ndjson", []byte(`{"status":"success"}`+"\n"))
+		const records = `{"status":"this is an alias: to update its model, pull that by its own name"}` + "\n" + `{"status":"success"}` + "\n"
+		x.answer(http.StatusOK, "application/x-ndjson", []byte(records))
 	}
 }
 

@@ -72,11 +72,11 @@ func TestAnAliasOfAnAddedEnginesModelIsShownAsThatAndPullsNothing(t *testing.T) 
 	if w := do(h, "POST", "/api/show", `{"model":"fast"}`); !strings.Contains(w.Body.String(), "777") {
 		t.Errorf("shown is %d %s", w.Code, w.Body)
 	}
-	if w := do(h, "POST", "/api/pull", `{"model":"fast"}`); w.Code != 200 || w.Body.String() != `{"status":"success"}`+"\n" {
+	if w := do(h, "POST", "/api/pull", `{"model":"fast"}`); w.Code != 200 || !strings.HasSuffix(w.Body.String(), `{"status":"success"}`+"\n") {
 		t.Errorf("the pull gave %d %s", w.Code, w.Body)
 	}
-	do(h, "POST", "/api/pull", `{"model":"code"}`) // outside a cluster, the engine pulls
-	if got := strings.Join(*sent, ","); got != "/api/pull n" {
+	do(h, "POST", "/api/pull", `{"model":"gone"}`) // outside a cluster, the engine pulls
+	if got := strings.Join(*sent, ","); got != "/api/pull missing" {
 		t.Errorf("the engine got %q", got)
 	}
 }

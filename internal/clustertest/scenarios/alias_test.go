@@ -73,10 +73,15 @@ func TestAliasesAreListedWithTheDetailsOfTheirModels(t *testing.T) {
 
 func TestAnAliasIsNeverTakenForAModelOfTheRegistry(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		for _, name := range []string{"chat", "later", "small", "own"} {
-			if _, err := enginetest.WriteModel(c.Registry().Dir, name, 1<<16, 1); err != nil {
+		publish := func(name string, seed uint64) string {
+			digest, err := enginetest.WriteModel(c.Registry().Dir, name, 1<<16, seed)
+			if err != nil {
 				t.Fatal(err)
 			}
+			return digest
+		}
+		for _, name := range []string{"chat", "later", "small", "own"} {
+			publish(name, 1)
 		}
 		aliases := withAliases(map[string][]string{"chat": {"huge", "m"}, "later": {"huge", "small"}, "own": {"own", "m"}})
 		a := c.Start(2, aliases, func(s *clustertest.Setup) {
@@ -96,6 +101,13 @@ func TestAnAliasIsNeverTakenForAModelOfTheRegistry(t *testing.T) {
 		pull("own")         // it names itself
 		if holds("chat") || holds("later") || !holds("small") || !holds("own") {
 			t.Errorf("after the pulls, the cluster has %s", listedAt(a, "/v1/models"))
+		}
+		has := func(name, digest string) bool { return a.View().Holds(a.View().Self, name, digest) }
+		newer, unrelated := publish("small", 3), publish("m", 3)
+		pull("later")
+		pull("chat")
+		if !has("small", newer) || has("m", unrelated) {
+			t.Errorf("the pulled model is updated: %v; a user's model is replaced: %v", has("small", newer), has("m", unrelated))
 		}
 		for _, change := range [][3]string{
 			{"DELETE", "/api/delete", `{"model":"chat:latest"}`},
