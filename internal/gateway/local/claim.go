@@ -30,6 +30,7 @@ type claim struct {
 	ours         bool
 	calls        int
 	endedAt      time.Time // of the last call
+	unloadedAt   time.Time // by a call; the engine may list the model a little longer
 	setKeepAlive bool      // by a call since the claim was last settled
 }
 
@@ -75,7 +76,8 @@ func (e *Engines) followClaims(t cluster.Target, now time.Time) {
 			c.ours = true
 		}
 		c.follow(l, e.usualKeepAlive(), now)
-		if c.PromptedAt.Equal(now) {
+		isLeaving := now.Sub(c.unloadedAt) <= expiryLag || !l.ExpiresAt.After(now)
+		if c.PromptedAt.Equal(now) && !isLeaving {
 			e.recordUse(cluster.CanonicalModel(l.Name), now)
 		}
 	}
@@ -112,7 +114,7 @@ func (e *Engines) endCall(c *claim, unloaded bool) {
 	c.calls--
 	c.endedAt = time.Now()
 	if unloaded {
-		*c = claim{calls: c.calls}
+		*c = claim{calls: c.calls, unloadedAt: c.endedAt}
 	}
 }
 
