@@ -176,6 +176,14 @@ func (s *Scheduler) roomiest(round *round, offers []offer, r *cluster.Claim) []o
 	return keepOffers(offers, func(o *offer) bool { return o.window.tokens == largest })
 }
 
+// followVersion forgets what an earlier version of the model has added to each prompt. Its system prompt may have been longer.
+func (m *model) followVersion(digest string) {
+	if m.digest != "" && digest != "" && digest != m.digest {
+		m.ownTokens = 0
+	}
+	m.digest = cmp.Or(digest, m.digest)
+}
+
 // learnLength learns from an answer how many tokens the model makes of a prompt.
 func (m *model) learnLength(r *cluster.Claim, o cluster.Outcome) {
 	if o.PromptTokens <= 0 || r.PromptBytes <= 0 || o.MayBeCut {

@@ -46,6 +46,7 @@ func (p *pair) defaultContext(m cluster.Model) (tokens int, looked bool) {
 // leaseContext returns what the holder of a lease needs to keep the prompt whole.
 func (s *Scheduler) leaseContext(o *offer, r *cluster.Claim) cluster.LeaseContext {
 	m := s.model(r.Key())
+	m.followVersion(o.model.Digest)
 	c := cluster.LeaseContext{Tokens: o.window.tokens, MostTokens: m.mostTokens(r), LikelyTokens: m.likelyTokens(r)}
 	c.MostTokens = max(c.MostTokens, r.Tokens(1)+cluster.BoundedTokens(o.model.OwnText))
 	c.Unsure = o.window.unsure && c.MostTokens > leastContext && !r.Loads

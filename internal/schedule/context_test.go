@@ -101,3 +101,18 @@ func TestMarkupInALongPromptIsNotTakenForTheModelsOwnText(t *testing.T) {
 		t.Errorf("a prompt of 1,000 bytes is expected to have %d tokens", likely)
 	}
 }
+
+func TestAnEarlierVersionsSystemPromptDoesNotLengthenAPrompt(t *testing.T) {
+	var m model
+	short := &cluster.Claim{Request: cluster.Request{PromptBytes: 100}}
+	m.followVersion("long")
+	m.learnLength(short, cluster.Outcome{PromptTokens: 5100})
+	m.followVersion("long")
+	if likely := m.likelyTokens(short); likely < 5000 {
+		t.Errorf("with a system prompt of 5,000 tokens, %d are expected", likely)
+	}
+	m.followVersion("short")
+	if likely := m.likelyTokens(short); likely > 1000 {
+		t.Errorf("without it, %d are still expected", likely)
+	}
+}

@@ -83,6 +83,7 @@ type model struct {
 	bytesPerToken     float64 // of a prompt
 	longBytesPerToken float64 // of a long one
 	ownTokens         int     // that the model adds to each prompt, such as a long system prompt, as far as they have shown
+	digest            string  // of the version that got the last lease
 }
 
 func (s *Scheduler) engineState(id cluster.EngineID) *engineState {
