@@ -23,6 +23,7 @@ func TestUpdateReachesRealOllamasAlsoUnderAHuggingFaceName(t *testing.T) {
 	t.Cleanup(proxy.Close)
 	members := []*member{realMember(t, "a"), memberOf(t, "b", older(t))}
 	for _, m := range members {
+		m.models = "replicas: 2"
 		m.env = append(m.env, "HTTP_PROXY="+proxy.URL, "HTTPS_PROXY="+proxy.URL)
 	}
 	c := form(t, members...)
