@@ -140,6 +140,10 @@ type Node struct {
 	NewlyIntermittent bool `json:"newly_intermittent,omitempty"`
 	// StaysOn says that node.always_on or days of uptime show that the node stays on. Versions up to 0.5.0 do not report it.
 	StaysOn bool `json:"stays_on,omitempty"`
+	// CoversNightsSince limits the models of which the node gets an extra replica while only intermittent nodes have them: one of their
+	// replicas must be newer. It is the time of the upgrade from 0.5.0 or older, which so copies nothing by itself, or else the Unix epoch.
+	// Those versions report the zero time, and get no such replica.
+	CoversNightsSince time.Time `json:"covers_nights_since,omitzero"`
 	// Sleep is nil unless the owner lets the cluster wake the machine.
 	Sleep *Sleep `json:"sleep,omitempty"`
 	// Asleep says that the viewer takes the node's silence for sleep, which is no fault. Its Condition is Dead.

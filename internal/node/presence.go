@@ -9,6 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/consensus"
 	"github.com/ollamamax/ollamamax/internal/datadir"
+	"github.com/ollamamax/ollamamax/internal/member"
 	"github.com/ollamamax/ollamamax/internal/member/presence"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
@@ -26,6 +27,7 @@ func (n *Node) newPresence() *presence.Tracker {
 	}
 	return presence.New(presence.Deps{
 		Log: n.log, File: filepath.Join(n.cfg.Node.DataDir, datadir.Absences), View: n.View, Changed: n.touch, Wall: wall,
+		IsNewcomer:  !member.IsMember(n.cfg.Node.DataDir),
 		RepairAfter: func() time.Duration { return n.settings.Now().Models.RepairAfter },
 		Report: func(ctx context.Context, peer cluster.NodeID, d time.Duration) error {
 			return n.peers.Call(ctx, peer, http.MethodPost, absencePath, absence{For: d}, &struct{}{})
@@ -56,6 +58,7 @@ func (n *Node) describePresence(self *cluster.Node) {
 	}
 	self.StaysOn = !self.Intermittent && (alwaysOn == "on" || habit.StaysOn)
 	self.NewlyIntermittent = self.IsTakenForIntermittent() && habit.IsNoticeDue
+	self.CoversNightsSince = n.presence.CoversNightsSince()
 }
 
 // presenceOf returns what the choice of the voters needs to know about a member.

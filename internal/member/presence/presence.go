@@ -40,6 +40,8 @@ type Deps struct {
 	View func() *cluster.View
 	// RepairAfter returns models.repair_after.
 	RepairAfter func() time.Duration
+	// IsNewcomer says that the node has belonged to no cluster before this start.
+	IsNewcomer bool
 	// Wall returns the time of day. It keeps running while the machine is suspended, and may jump.
 	Wall func() time.Time
 	// Report calls Missed on a peer.
@@ -57,6 +59,8 @@ type history struct {
 	Noticed time.Duration `json:"noticed,omitempty"`
 	// Silent are the peers that had fallen silent when this node stopped.
 	Silent []cluster.NodeID `json:"silent,omitempty"`
+	// CoversNightsSince is as in cluster.Node. Versions up to 0.5.0 do not write it.
+	CoversNightsSince time.Time `json:"covers_nights_since,omitzero"`
 }
 
 // Habit is what a node has learned about itself.
@@ -91,6 +95,11 @@ func New(deps Deps) *Tracker {
 		deps.Log.Warn("cannot read this node's past absences; counting them again", "err", err)
 		t.history = history{}
 	}
+	if deps.IsNewcomer {
+		t.history.CoversNightsSince = time.Unix(0, 0).UTC()
+	} else if t.history.CoversNightsSince.IsZero() {
+		t.history.CoversNightsSince = t.looked.UTC()
+	}
 	for _, id := range t.history.Silent {
 		t.peers[id] = &peer{gone: true, isSilent: true}
 	}
@@ -111,6 +120,13 @@ func (t *Tracker) habit() Habit {
 		StaysOn:      t.history.Uptime/staysOnFactor >= long,
 		IsNoticeDue:  t.history.Noticed/noticeFactor < long,
 	}
+}
+
+// CoversNightsSince returns the value for cluster.Node.
+func (t *Tracker) CoversNightsSince() time.Time {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.history.CoversNightsSince
 }
 
 // HasJustResumed reports whether the machine was suspended until a moment ago, so that its network may not be back yet. That is
@@ -177,6 +193,7 @@ func (t *Tracker) noteStart() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.history.Stopped.IsZero() {
+		t.save() // New may have set CoversNightsSince
 		return
 	}
 	t.hadCleanStop = true
@@ -245,7 +262,7 @@ func (t *Tracker) noteRunning(lasted time.Duration, v *cluster.View) {
 		t.history.Noticed += lasted
 	}
 	if t.history.Absences > 0 && t.history.Uptime/forgetFactor >= t.deps.RepairAfter() {
-		t.history = history{Uptime: t.history.Uptime}
+		t.history = history{Uptime: t.history.Uptime, CoversNightsSince: t.history.CoversNightsSince}
 		t.save()
 	}
 }

@@ -147,3 +147,24 @@ func TestANodeHasJustResumedThroughoutModernStandby(t *testing.T) {
 		}
 	}
 }
+
+func TestANodeRemembersSinceWhenItCoversNights(t *testing.T) {
+	p := newPC(t) // a member whose file is from 0.5.0 or missing
+	upgraded := p.now
+	p.noteStart()
+	p.crash()
+	p.history.Absences = 1
+	p.run(15 * day) // its absences are cleared
+	p.shutDown()
+	if got := p.CoversNightsSince(); !got.Equal(upgraded) {
+		t.Errorf("after an upgrade at %v: %v", upgraded, got)
+	}
+
+	p.deps.IsNewcomer = true
+	p.crash()
+	p.deps.IsNewcomer = false
+	p.crash()
+	if got := p.CoversNightsSince(); got.Unix() != 0 {
+		t.Errorf("after joining: %v", got)
+	}
+}

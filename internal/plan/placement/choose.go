@@ -137,6 +137,7 @@ type candidate struct {
 	postponed bool // its outdated replica counts, and is updated when the node is available again
 	domains   domains
 	score     []int64 // see keepScore and fetchScore
+	rating    rating
 }
 
 // isNamed reports whether an operator has asked for the model on this very node.
@@ -170,6 +171,9 @@ func pick(all []*candidate, w cluster.Wanted) (chosen []*candidate) {
 	}
 	for want := min(len(able), minReplicas(w)); len(chosen) < want; {
 		best := slices.MinFunc(able, rank.compare)
+		if len(chosen) == want-1 {
+			best = lastReplica(best, chosen, able)
+		}
 		rank.addChosen(best)
 		chosen = append(chosen, best)
 		able = slices.DeleteFunc(able, func(c *candidate) bool { return c == best })
@@ -219,10 +223,11 @@ func (p *planner) candidates(key string, w cluster.Wanted) []*candidate {
 		if !c.excluded && !c.postponed {
 			c.refusal = p.refusal(key, w, c)
 		}
+		c.rating = p.rate(n, w.Digest)
 		if c.holding == holdsModel {
 			c.score = p.keepScore(c.replica)
 		} else {
-			c.score = p.fetchScore(n, w.Digest)
+			c.score = p.fetchScore(c, w.Digest)
 		}
 		c.unplugged = n.OnBattery && !c.isNamed(w) && c.holding > holdsUnderOtherName && !c.outdated
 		all = append(all, c)

@@ -8,24 +8,19 @@ import (
 
 const whyFaster = "the model is in use, and runs much faster on this node"
 
-// Repairs reports whether the action fetches a replica that is missing, and does not just move one to a faster node.
-func (a Action) Repairs() bool { return a.Kind == Fetch && a.Why != whyFaster }
+// Repairs reports whether the action fetches a replica that is missing, and does not just put one on a better node.
+func (a Action) Repairs() bool { return a.Kind == Fetch && a.Why != whyFaster && a.Why != whyNights }
 
 // followHardware plans to copy a model in use to a much faster node. A later plan removes the slowest replica as a surplus.
 func (p *planner) followHardware(key string, w cluster.Wanted) {
-	if w.Pin || w.Split || p.changing[key] || !p.inUse(key) {
-		return
-	}
-	sources, _ := p.sources(w.Digest)
-	if len(sources) == 0 || len(sources) == 1 && p.isBusySource(sources[0], w.Digest) {
+	if w.Pin || w.Split || !p.inUse(key) || !p.mayCopyNow(key, w) {
 		return
 	}
 	all := p.candidates(key, w)
 	holders := slices.DeleteFunc(slices.Clone(all), func(c *candidate) bool { return c.holding != holdsModel || c.refusal != "" })
 	faster := slices.DeleteFunc(all, func(c *candidate) bool {
-		free := c.refusal == "" && c.available && c.replica == nil && p.node(c.node.ID).fetches < maxFetches
 		mayHaveDeleted := c.node.Deletion(key).Kind != "" || c.node.PresenceFrom == "" // 0.4.0 reports neither
-		return !free || mayHaveDeleted || !p.muchFaster(c.node, holders, w.Digest)
+		return !p.isFree(c) || mayHaveDeleted || !p.muchFaster(c.node, holders, w.Digest)
 	})
 	if len(faster) == 0 || len(holders) == 0 {
 		return
@@ -41,6 +36,20 @@ func (p *planner) followHardware(key string, w cluster.Wanted) {
 	if slices.Contains(pick(append(holders, best), w), best) {
 		p.addAction(Action{Kind: Fetch, Node: best.node.ID, Name: w.Name, Digest: w.Digest, Why: whyFaster})
 	}
+}
+
+// mayCopyNow reports whether a copy that is no repair can begin: nothing else happens to the model, and a node can send it.
+func (p *planner) mayCopyNow(key string, w cluster.Wanted) bool {
+	sources, _ := p.sources(w.Digest)
+	if len(sources) == 1 && p.isBusySource(sources[0], w.Digest) {
+		return false
+	}
+	return len(sources) > 0 && !p.changing[key]
+}
+
+// isFree reports whether the node has nothing under the model's name, and can fetch the model now.
+func (p *planner) isFree(c *candidate) bool {
+	return c.refusal == "" && c.available && c.replica == nil && p.node(c.node.ID).fetches < maxFetches
 }
 
 func (p *planner) inUse(key string) bool {

@@ -259,7 +259,7 @@ func TestTheModelWithTheFewestReplicasComesFirst(t *testing.T) {
 	b := in.View.Node("b")
 	named("m00:latest", fmt.Sprintf("%064d", 0), gb)(b)
 	in.View = cluster.NewView("a", now, in.View.Nodes)
-	expect(t, in, "fetch b m01:latest", "fetch c m01:latest", "fetch b m02:latest", "fetch c m02:latest")
+	expect(t, in, "fetch c m01:latest", "fetch b m01:latest", "fetch c m02:latest", "fetch b m02:latest")
 }
 
 func TestAnEmptyViewAndZeroValuesPlanNothingAndDoNotPanic(t *testing.T) {

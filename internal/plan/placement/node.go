@@ -49,16 +49,6 @@ func (p *planner) countsWhileOut(n *cluster.Node, key, digest string) bool {
 	return !p.goneTooLong(n)
 }
 
-// coversNights reports whether a replica on a node that stays on stands in for a chosen node that does not.
-// It would be copied again in each long absence or failure.
-func coversNights(c *candidate, chosen, all []*candidate) bool {
-	steady := slices.DeleteFunc(slices.Clone(all), func(c *candidate) bool {
-		return c.holding != holdsModel || c.excluded || c.node.Intermittent
-	})
-	goes := func(c *candidate) bool { return c.node.Intermittent }
-	return slices.Contains(steady, c) && len(steady) <= len(chosen) && slices.ContainsFunc(chosen, goes)
-}
-
 func isOllama(n *cluster.Node) bool { return n.Engine.Can().Stores }
 
 // mayRunMLX reports whether the node's engine may have MLX. An Ollama has it on Apple silicon, and for NVIDIA cards if somebody has added it.

@@ -14,7 +14,9 @@
 //     Ollama's replica is removed only if another Ollama keeps one: the model cannot be restored from its weights.
 //   - Memory and disk limit which nodes get a replica, not which nodes keep one. An existing replica is assumed to
 //     run: its engine may have memory that nobody reports. A node that a person names is never refused for memory.
-//   - A new replica goes where the model runs fastest. A replica moves only if it is in use, and a much faster node has come.
+//   - A new replica goes where the model runs fastest, and equal nodes share the models.
+//   - A model with two or more replicas gets one on a node that stays on, if need be an extra one.
+//   - A replica moves only to such a node, or if it is in use and a much faster node has come.
 //   - A replica that its owner has deleted is not replaced, and makes no other one a surplus.
 //   - The variant of a model for another runner counts as a replica. It is not replaced, and is never a surplus.
 //   - A drained node gets nothing new and keeps its replicas. A node that its owner reserves gets nothing new.
@@ -119,6 +121,7 @@ func Plan(cfg Config, in Input) []Action {
 	}
 	for _, key := range keys {
 		p.followHardware(key, in.State.Models[key])
+		p.addNightReplica(key, in.State.Models[key])
 		p.preload(key, in.State.Models[key])
 	}
 	return p.plan

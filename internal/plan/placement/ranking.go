@@ -21,18 +21,22 @@ func domainsOf(n *cluster.Node) (d domains) {
 	return d
 }
 
-// ranking orders candidates. It counts the chosen nodes of each zone, rack and host, so that the next replica goes elsewhere.
-type ranking [3]map[string]int
+// ranking orders candidates for the next replica, by what the chosen nodes lack.
+type ranking struct {
+	chosen [len(domains{})]map[string]int // how many are in each zone, rack and host
+	vram   int64                          // the greatest rating.vram among them
+}
 
 func (r *ranking) addChosen(c *candidate) {
 	for i, name := range c.domains {
-		if r[i] == nil {
-			r[i] = map[string]int{}
+		if r.chosen[i] == nil {
+			r.chosen[i] = map[string]int{}
 		}
 		if name != "" {
-			r[i][name]++
+			r.chosen[i][name]++
 		}
 	}
+	r.vram = max(r.vram, c.rating.vram)
 }
 
 // compare sorts the best next node first.
@@ -41,10 +45,16 @@ func (r *ranking) compare(a, b *candidate) int {
 		trueFirst(a.required, b.required), trueFirst(!a.unplugged, !b.unplugged),
 		cmp.Compare(a.holding, b.holding), trueFirst(a.available, b.available),
 	)
-	for i := range r {
-		order = cmp.Or(order, cmp.Compare(r[i][a.domains[i]], r[i][b.domains[i]]))
+	for i, count := range r.chosen {
+		order = cmp.Or(order, cmp.Compare(count[a.domains[i]], count[b.domains[i]]))
 	}
-	return cmp.Or(order, slices.Compare(b.score, a.score), cmp.Compare(a.node.ID, b.node.ID))
+	order = cmp.Or(order, slices.Compare(b.score, a.score))
+	if order == 0 && a.holding != holdsModel {
+		// The largest GPU gets one replica. For the others, any GPU that is as fast will do.
+		largerGPU := cmp.Compare(max(b.rating.vram, r.vram), max(a.rating.vram, r.vram))
+		order = cmp.Or(largerGPU, slices.Compare(b.rating.spare[:], a.rating.spare[:]))
+	}
+	return cmp.Or(order, cmp.Compare(a.node.ID, b.node.ID))
 }
 
 func trueFirst(a, b bool) int { return cmp.Compare(toInt(b), toInt(a)) }
@@ -72,20 +82,54 @@ func (p *planner) keepScore(r *cluster.Replica) []int64 {
 	}
 }
 
-// fetchScore rates a node that lacks the model: which one should fetch it. Figures that change all the time are rounded, or come last.
-func (p *planner) fetchScore(n *cluster.Node, digest string) []int64 {
-	need, free := p.memoryNeeded(digest), memoryOf(n).Free
+// fetchScore rates a node that lacks the model: which one should fetch it. Among equals, their rating decides.
+func (p *planner) fetchScore(c *candidate, digest string) []int64 {
 	allAway := p.digest(digest).listed && len(p.digest(digest).holders) == 0
 	return []int64{
-		toInt(p.memoryRefusal(n, digest) == ""), // a named node may have too little
-		toInt(allAway && !n.Intermittent),
-		speed(n, need),
-		ratio(free, need),
-		ratio(n.DiskFree, p.diskNeeded(digest)),
-		-int64(p.node(n.ID).fetches),
-		-int64(n.Slots.Busy) * 1000 / int64(max(1, n.Slots.Total)),
-		free,
+		toInt(c.rating.fits), // a named node may have too little
+		toInt(allAway && isSteady(c)),
+		c.rating.speed,
 	}
+}
+
+// rating says how well a node suits a model, whether or not it has a replica.
+type rating struct {
+	fits  bool  // into its memory
+	speed int64 // see speed
+	vram  int64 // in steps of vramStep, so that equal GPUs get the same figure
+	// spare is the node's capacity for one more model. The most important figure comes first, and more is better. Those that change all
+	// the time come after the number of models, so that equal nodes share the models.
+	spare [7]int64
+}
+
+const (
+	vramStep    = 2 << 30
+	ampleMemory = 4 // the ratio of a node with four times the memory that a model needs; more is no better
+)
+
+func (p *planner) rate(n *cluster.Node, digest string) rating {
+	need := p.memoryNeeded(digest)
+	memory := memoryOf(n)
+	fetches := p.node(n.ID).fetches
+	return rating{
+		fits:  p.memoryRefusal(n, digest) == "",
+		speed: speed(n, need),
+		vram:  add(n.ForModels().Fast.Total, vramStep/2) / vramStep,
+		spare: [...]int64{
+			min(ratio(memory.Total, need), ampleMemory),
+			-int64(len(n.Models) + fetches),
+			ratio(memory.Free, need),
+			ratio(n.DiskFree, p.diskNeeded(digest)),
+			-int64(fetches),
+			-int64(n.Slots.Busy) * 1000 / int64(max(1, n.Slots.Total)),
+			memory.Free,
+		},
+	}
+}
+
+// compareGPU is positive if r has the better GPU for the model.
+func (r rating) compareGPU(other rating) int {
+	return cmp.Or(cmp.Compare(r.speed, other.speed), cmp.Compare(r.vram, other.vram))
 }
 
 // speed rates how fast a model that needs so many bytes runs on a node: 0 on the processor, 1 to 4 partly on an accelerator, 5 wholly.
