@@ -69,7 +69,7 @@ func doctorCommand() *cobra.Command {
 	return cmd
 }
 
-// withFurtherChecks adds the findings about OLLAMA_HOST, unused engines, settings and models with one replica.
+// withFurtherChecks adds the findings about OLLAMA_HOST, unused engines, settings, and models that lack replicas.
 func withFurtherChecks(ctx context.Context, f *clientFlags, c *api.Client, status api.Status, findings []doctor.Finding) []doctor.Finding {
 	findings = append(findings, examineEngines(ctx, c, status, f.onThisMachine())...)
 	if f.onThisMachine() {
@@ -80,6 +80,7 @@ func withFurtherChecks(ctx context.Context, f *clientFlags, c *api.Client, statu
 	findings = append(findings, doctor.WarnOfSettings(settings.Conflicts)...)
 	var list api.Models
 	_ = c.Get(ctx, "/api/v1/models", &list) // a warning is not worth an error
+	findings = append(findings, doctor.WarnOfOldOllamas(status.Nodes, list.Models)...)
 	return append(findings, doctor.WarnOfOnlyCopies(list.Models)...)
 }
 

@@ -36,6 +36,8 @@ type Model struct {
 	Slots int `json:"slots,omitempty"`
 	// Runner is what runs this variant of the model in an Ollama, such as "mlx" or "llamacpp"; "" if the engine does not tell.
 	Runner string `json:"runner,omitempty"`
+	// Requires is the oldest Ollama that runs the model, such as "0.40.0"; "" if the model names none. Nodes up to 0.5.0 do not report it.
+	Requires string `json:"requires,omitempty"`
 	// Context is the number of tokens that the engine gives a request which names no number; 0 when unknown.
 	Context int `json:"context,omitempty"`
 	// MaxContext is the node's estimate of the largest context window that it can give a prompt, in tokens. It is 0 unless the node

@@ -7,6 +7,8 @@ type Wish struct {
 	Footprint *Footprint `json:"footprint,omitempty"`
 	// Runner is the part of Ollama that runs the model, as in Model; empty: unknown.
 	Runner string `json:"runner,omitempty"`
+	// Requires is as in Model.
+	Requires string `json:"requires,omitempty"`
 	// Strict makes it an error if fewer nodes can hold the model than are wanted.
 	Strict bool `json:"strict,omitempty"`
 	// Awake says that replicas on sleeping nodes do not count: a broken machine looks the same.

@@ -28,6 +28,7 @@ type shownModel struct {
 	ownOptions uint64
 	context    int
 	blob       string
+	requires   string
 	footprint  *cluster.Footprint
 }
 
@@ -55,6 +56,7 @@ func (e *Engine) addShown(ctx context.Context, models []cluster.Model, loaded []
 		models[i].Context, models[i].Footprint = shown.context, shown.footprint
 		models[i].Blob, models[i].OwnText = shown.blob, shown.ownText
 		models[i].OwnContext, models[i].OwnOptions = shown.ownContext, shown.ownOptions
+		models[i].Requires = shown.requires
 		complete = complete && known
 	}
 	for _, l := range loaded { // a runner outlives a change of its model
@@ -114,6 +116,7 @@ func readShown(body []byte) shownModel {
 	if m.ownContext >= leastKept && m.footprint != nil {
 		m.context = min(m.ownContext, m.footprint.Context)
 	}
+	m.requires = cluster.ParseRequires(gjson.GetBytes(body, "requires").Str)
 	m.ownText = len(gjson.GetBytes(body, "system").Str) + len(gjson.GetBytes(body, "messages").Raw)
 
 	options := runnerParameter.FindAllString(parameters, -1)

@@ -102,3 +102,9 @@ func TestAnOllamaShowsTheShapeAndTheDefaultWindowOfAModel(t *testing.T) {
 		}
 	}
 }
+
+func TestAnOllamaShowsWhichVersionAModelRequires(t *testing.T) {
+	if got := readShown([]byte(`{"requires":"0.40.0"}`)).requires; got != "0.40.0" {
+		t.Errorf("requires %q", got)
+	}
+}

@@ -21,6 +21,9 @@ func (m *Models) bring(ctx context.Context, j *job, name manifest.Name) error {
 	release, err := m.gather(ctx, j, name)
 	defer func() { release() }()
 	if err == nil {
+		err = m.checkOwnOllama(ctx, j, name)
+	}
+	if err == nil {
 		err = m.lend(ctx, j)
 	}
 	if err != nil {

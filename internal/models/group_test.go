@@ -73,6 +73,7 @@ type member struct {
 	proxy    http.RoundTripper // of the engine alone; nil: none
 	os       string            // as runtime.GOOS; its processor is arm64
 	noOllama bool              // its engine is of another kind
+	ollama   string            // its engine's version; "": unknown
 	memory   int64             // bytes; 0: unknown
 	engine   *httptest.Server
 	http     *http.Transport
@@ -372,7 +373,7 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 	for id, n := range g.members {
 		node := &cluster.Node{ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active, Boot: 1, EngineState: cluster.EngineState{
 			Models: slices.Clone(n.held),
-			Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady},
+			Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady, Version: n.ollama},
 		}}
 		node.Memory.Total, node.OS, node.Arch = n.memory, n.os, "arm64"
 		if n.dead {

@@ -34,8 +34,10 @@ func (m *Models) Preview(ctx context.Context, text string) (cluster.Model, error
 	if err != nil {
 		return cluster.Model{}, fmt.Errorf("ask the registry for %s: %w", text, err)
 	}
-	footprint := m.previewFootprint(ctx, name, model.Manifest)
-	return cluster.Model{Name: text, Digest: model.Model, Size: model.Size(), Runner: p.runnerOf(model), Footprint: footprint}, nil
+	preview := cluster.Model{Name: text, Digest: model.Model, Size: model.Size(), Runner: p.runnerOf(model)}
+	preview.Requires = m.requiredOllama(ctx, name, model.Manifest)
+	preview.Footprint = m.previewFootprint(ctx, name, model.Manifest)
+	return preview, nil
 }
 
 // previewFootprint is footprintForPull with the sizes from the model's headers in the registry, if those can be read in time.

@@ -74,6 +74,7 @@ type pull struct {
 	update  *update // nil unless this is a part of Models.Update
 
 	variants manifest.List // that the registry has under the name; nil: it has no list
+	requires string        // the cluster.Model.Requires of what the registry has under the name
 	warnings []string
 
 	mu   sync.Mutex
@@ -154,6 +155,9 @@ func (p *pull) fromAnywhere(ctx context.Context) error {
 		return err
 	}
 	model, err := p.resolve(ctx)
+	if err == nil {
+		p.requires = p.m.requiredOllama(ctx, p.name, model.Manifest)
+	}
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
@@ -230,7 +234,7 @@ func (p *pull) settle(ctx context.Context, a outcome, err error) error {
 func (p *pull) engineMayHelp(ctx context.Context, a outcome) bool {
 	var failed *failure
 	switch {
-	case ctx.Err() != nil:
+	case ctx.Err() != nil, p.tooOldHere() != nil:
 		return false
 	case errors.Is(a.err, cluster.ErrTooLarge): // why the engine cannot try would only distract from the sizes
 		_, unable := p.ownPull()
@@ -249,7 +253,7 @@ func (p *pull) engineMayHelp(ctx context.Context, a outcome) bool {
 
 // variantByEngine lets the engine choose from a list: only it knows what it can run. If it does not reach the registry, the cluster gets the model.
 func (p *pull) variantByEngine(ctx context.Context, likely stock.Model) error {
-	if !p.m.engineHasRoom(ctx, likely) {
+	if !p.m.engineHasRoom(ctx, likely) || p.tooOldHere() != nil {
 		return p.byCluster(ctx, likely)
 	}
 	final, err := p.byEngine(ctx, errors.New("the name has several variants"))

@@ -32,13 +32,17 @@ func (p *pull) share(ctx context.Context, model stock.Model) outcome {
 	if a.agreed {
 		m.noteAgreed(p.running, before, a.placed.Version)
 	}
+	if a.err == nil && !a.agreed { // the model would come to this node alone
+		a.err = p.tooOldHere()
+	}
 	if a.err == nil {
 		a.err = p.tellPlaced(a.placed)
 	}
 	if a.err == nil {
 		p.begun()
 		own, here := m.heldHere(p.key)
-		if here && own.Digest != model.Model && p.req.Here && !slices.Contains(a.placed.Nodes, m.deps.Self) {
+		isOutdated := here && own.Digest != model.Model && p.tooOldHere() == nil
+		if isOutdated && p.req.Here && !slices.Contains(a.placed.Nodes, m.deps.Self) {
 			a.placed.Nodes = append(slices.Clone(a.placed.Nodes), m.deps.Self) // else the name would still mean the old model here
 		}
 		a.placed, a.err = follower{m, p.req.Detach && a.agreed}.follow(ctx, a.wish, a.placed, progress.New(), p.say)
@@ -127,6 +131,7 @@ func (p *pull) wishFor(ctx context.Context, model stock.Model) cluster.Wish {
 		Size: model.Size(), Footprint: m.footprintForPull(ctx, name, model.Manifest),
 		Strict: req.Replicas != nil || req.Nodes != nil, Manifest: m.deps.Self}
 	wish.Runner = p.runnerOf(model)
+	wish.Requires = p.requires
 	if req.Replicas == nil {
 		wish.Place.Replicas = oneOnEach(req.Nodes)
 	}

@@ -27,7 +27,7 @@ func (r modelRoom) Fit(ctx context.Context, name string) (api.Fit, error) {
 	if err != nil {
 		return api.Fit{}, err
 	}
-	cfg, in := r.n.placementConfig(), placement.Input{View: r.n.View(), Runner: m.Runner}
+	cfg, in := r.n.placementConfig(), placement.Input{View: r.n.View(), Runner: m.Runner, Requires: m.Requires}
 	wanted := cluster.Wanted{Name: name, Digest: m.Digest}
 	in.Requested = true
 	memory, verdicts := placement.Fit(cfg, in, wanted, m.Size, m.Footprint)

@@ -118,7 +118,7 @@ func (p *Planner) place(ctx context.Context, wish cluster.Wish) (placed cluster.
 	if now := state.Models[cluster.CanonicalModel(name)]; wish.Deferred && now.Version != wish.Place.Seen {
 		return placed, fmt.Errorf("place model %s: a different model with that name was placed in the meantime: %w", name, cluster.ErrChanged)
 	}
-	in := placement.Input{View: view, Asked: wish.Asked, Puller: puller(wish), Runner: wish.Runner, Awake: wish.Awake}
+	in := placement.Input{View: view, Asked: wish.Asked, Puller: puller(wish), Runner: wish.Runner, Requires: wish.Requires, Awake: wish.Awake}
 	in.Requested = !wish.Awake && !wish.Update && (wish.Place.Digest != nil || wish.Strict || len(wish.Place.Also) > 0)
 	steps := p.steps.Load()
 	if steps != nil {

@@ -80,7 +80,8 @@ func Choose(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *
 	return nodes, refusals, err
 }
 
-// Warnings returns a sentence for each of the nodes that gets a model although it has too little memory. The other arguments are as for Choose.
+// Warnings returns a sentence for each of the nodes that gets a model although it has too little memory, and one about the
+// Ollamas that are too old for it. The other arguments are as for Choose.
 func Warnings(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cluster.Footprint, nodes []cluster.NodeID) (all []string) {
 	p := plannerFor(cfg, in, wanted.Digest, size, footprint)
 	for _, id := range nodes {
@@ -89,7 +90,7 @@ func Warnings(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint
 			all = append(all, fmt.Sprintf("%s may be too large for %s: it %s", wanted.Name, n.Name, why))
 		}
 	}
-	return all
+	return append(all, p.upgradeWarnings(wanted)...)
 }
 
 // plannerFor returns a planner that knows a model which no node may hold yet.
@@ -100,6 +101,7 @@ func plannerFor(cfg Config, in Input, digest string, size int64, footprint *clus
 	p := newPlanner(cfg, in)
 	d := p.digest(digest)
 	d.size, d.footprint, d.mlx = max(d.size, size), cmp.Or(footprint, d.footprint), d.mlx || in.Runner == cluster.MLX
+	d.requires = cmp.Or(d.requires, cluster.ParseRequires(in.Requires))
 	return p
 }
 

@@ -34,6 +34,8 @@ func Kept(cfg Config, in Input, w cluster.Wanted) (kept []Leftover) {
 		}
 		if why, removable := whyKept(r, w, ollamaKeepsOne); why != "" {
 			kept = append(kept, Leftover{Node: r.Node, Why: why, Removable: removable})
+		} else if p.keepsOldVersion(c, w) {
+			kept = append(kept, Leftover{Node: r.Node, Why: "its Ollama is too old for the current version of the model"})
 		} else if coversNights(c, chosen, all) {
 			kept = append(kept, Leftover{Node: r.Node, Why: "another node with the model is not always on", Removable: true})
 		}

@@ -11,12 +11,8 @@ import (
 // Lead returns the node that should lead a model which runs on several machines: it holds the files, and others lend it memory (cluster.Node.Lends). Size and
 // footprint are as for Choose. Lead only compares sums. The lead itself plans with the sizes of the layers when it has the files.
 func Lead(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cluster.Footprint) (cluster.NodeID, error) {
-	p := newPlanner(cfg, in)
+	p := plannerFor(cfg, in, wanted.Digest, size, footprint)
 	d := p.digest(wanted.Digest)
-	d.size = max(d.size, size)
-	if footprint != nil {
-		d.footprint = footprint
-	}
 	wanted.Split = true
 	_, all := p.choose(cluster.CanonicalModel(wanted.Name), wanted)
 	var rank ranking

@@ -125,6 +125,7 @@ func TestAnUpgradeMovesNoReplica(t *testing.T) {
 				n := nodes[i]
 				named(nameOf(m), digestOf(m, 0), sizeOf(m))(n)
 				n.Models[len(n.Models)-1].Placed = r.IntN(3) > 0
+				n.Models[len(n.Models)-1].Requires = "0.40.0"
 			}
 		}
 		in := placement.Input{View: cluster.NewView("n0", now, nodes), State: state, Now: now}

@@ -19,6 +19,7 @@
 //   - A replica moves only to such a node, or if it is in use and a much faster node has come.
 //   - A replica that its owner has deleted is not replaced, and makes no other one a surplus.
 //   - The variant of a model for another runner counts as a replica. It is not replaced, and is never a surplus.
+//   - An Ollama that is too old for a model gets no replica, and keeps the version that it has.
 //   - A drained node gets nothing new and keeps its replicas. A node that its owner reserves gets nothing new.
 //   - Models that were not placed through the cluster are left alone.
 //   - Equal inputs give equal plans, and carrying out a plan leads to an empty one.
@@ -89,6 +90,8 @@ type Input struct {
 	Anyway cluster.NodeID
 	// Runner is the cluster.Model.Runner of the model for Choose, which no node may hold yet; "" if unknown.
 	Runner string
+	// Requires is that model's cluster.Model.Requires.
+	Requires string
 	// Requested says that a person asks for replicas now, so nodes whose owners have deleted the model may get it again.
 	Requested bool
 	// Awake is as in cluster.Wish.

@@ -25,6 +25,7 @@ type digestInfo struct {
 	footprint *cluster.Footprint
 	listed    bool            // some node holds it, also a dead one
 	mlx       bool            // it needs an Ollama with MLX
+	requires  string          // as in cluster.Model
 	holders   []*cluster.Node // Ollamas with undamaged files, on nodes that are not dead
 }
 
@@ -118,6 +119,9 @@ func (p *planner) readModels(n *cluster.Node) {
 		}
 		d := p.digest(m.Digest)
 		d.size, d.listed, d.mlx = max(d.size, m.Size), true, d.mlx || m.MLX()
+		if d.requires == "" && m.Requires != "" {
+			d.requires = cluster.ParseRequires(m.Requires)
+		}
 		if m.Footprint != nil && m.Footprint.Memory(p.cfg.Context) > d.footprint.Memory(p.cfg.Context) {
 			d.footprint = m.Footprint
 		}

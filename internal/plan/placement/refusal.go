@@ -59,6 +59,8 @@ func (p *planner) refusal(key string, w cluster.Wanted, c *candidate) string {
 		return fmt.Sprintf("has a different model with that name, which a user added (%.12s)", c.replica.Model.Of())
 	case c.replica != nil && p.mayBeVariant(c.replica.Model, w) && n.ID != p.in.Asked:
 		return "has the model's variant for another runner"
+	case p.versionRefusal(n, w.Digest) != "":
+		return p.versionRefusal(n, w.Digest)
 	case n.Engine.NoCopies != nil:
 		return n.Engine.NoCopies.Why + ": " + n.Engine.NoCopies.Remedy
 	case n.Unavailable != "":

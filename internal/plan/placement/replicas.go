@@ -140,7 +140,7 @@ func (p *planner) removeSurplus(key string, w cluster.Wanted, chosen, all []*can
 			continue
 		case isOllama(c.node) && !ollamaKeepsOne: // a llama-server's weights do not replace the whole model
 			continue
-		case coversNights(c, chosen, all):
+		case coversNights(c, chosen, all), p.keepsOldVersion(c, w):
 			continue
 		case !c.excluded && !c.available && p.muchFaster(c.node, chosen, w.Digest): // it would be copied again after the game
 			continue

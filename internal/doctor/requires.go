@@ -1,0 +1,53 @@
+package doctor
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
+)
+
+// WarnOfOldOllamas returns a warning for each placed model that some Ollamas are too old for, if they have a replica, or if replicas are missing.
+func WarnOfOldOllamas(nodes []*cluster.Node, models []api.Model) (findings []Finding) {
+	view := cluster.NewView("", time.Time{}, slices.Clone(nodes))
+	for _, m := range models {
+		if m.Wanted == nil {
+			continue
+		}
+		requires := view.Requires(m.Wanted.Digest)
+		var old []*cluster.Node
+		for _, n := range view.Nodes {
+			if n.Engine.TooOldFor(requires) && needsModel(n, m) {
+				old = append(old, n)
+			}
+		}
+		if len(old) > 0 {
+			what := plaintext.Line(cluster.UpgradeAdvice(m.Name, requires, old...))
+			findings = append(findings, Finding{Where: "cluster", What: what, Warning: true})
+		}
+	}
+	return findings
+}
+
+// needsModel reports whether a node has a replica of a placed model, or could make up for a missing one.
+func needsModel(n *cluster.Node, m api.Model) bool {
+	w := m.Wanted
+	var current cluster.Replicas
+	for _, r := range m.Replicas {
+		if r.Node == n.Name {
+			return true
+		}
+		if r.Of() == w.Digest {
+			current++
+		}
+	}
+	for label, value := range w.Labels {
+		if n.Labels[label] != value {
+			return false
+		}
+	}
+	isAllowed := len(w.Nodes) == 0 || slices.Contains(w.Nodes, n.Name)
+	return isAllowed && (w.Replicas == cluster.EveryNode || current < w.Replicas)
+}

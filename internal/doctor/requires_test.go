@@ -1,0 +1,33 @@
+package doctor
+
+import (
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestAnOldOllamaIsNamedWhereItCostsAReplica(t *testing.T) {
+	node := func(name, version string, models ...cluster.Model) *cluster.Node {
+		engine := &cluster.Engine{Kind: cluster.Ollama, Version: version}
+		return &cluster.Node{ID: cluster.NodeID(name), Name: name, EngineState: cluster.EngineState{Engine: engine, Models: models}}
+	}
+	nodes := []*cluster.Node{node("nas", "0.33.0"), node("pc", "0.40.4", cluster.Model{Name: "m:latest", Digest: "new", Requires: "0.40.0"})}
+	onPC := api.Replica{Node: "pc", Digest: "new"}
+	for name, c := range map[string]struct {
+		wanted   api.Wanted
+		replicas []api.Replica
+		warns    bool
+	}{
+		"a replica is missing":     {api.Wanted{Replicas: 2}, []api.Replica{onPC}, true},
+		"it keeps the old version": {api.Wanted{Replicas: 1}, []api.Replica{onPC, {Node: "nas", Digest: "old"}}, true},
+		"it is not needed":         {api.Wanted{Replicas: 1}, []api.Replica{onPC}, false},
+		"it is not allowed":        {api.Wanted{Replicas: 2, Nodes: []string{"pc", "mac"}}, []api.Replica{onPC}, false},
+	} {
+		c.wanted.Digest = "new"
+		got := WarnOfOldOllamas(nodes, []api.Model{{Name: "m:latest", Wanted: &c.wanted, Replicas: c.replicas}, {Name: "unplaced:latest"}})
+		if (len(got) == 1) != c.warns || c.warns && got[0].What != "m:latest requires Ollama 0.40.0 or newer: upgrade Ollama on nas (0.33.0)" {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+}

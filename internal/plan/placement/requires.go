@@ -1,0 +1,48 @@
+package placement
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// versionRefusal says why the node's Ollama is too old for a digest; "" if it is not.
+func (p *planner) versionRefusal(n *cluster.Node, digest string) string {
+	requires := p.digest(digest).requires
+	if !n.Engine.TooOldFor(requires) {
+		return ""
+	}
+	return fmt.Sprintf("needs Ollama %s or newer, has %s: upgrade Ollama on that node", requires, n.Engine.OllamaRelease())
+}
+
+// keepsOldVersion reports whether the node has another version of the model, and an Ollama that is too old for the wanted one.
+// That replica stays until the Ollama is upgraded, unless the placement excludes the node.
+func (p *planner) keepsOldVersion(c *candidate, w cluster.Wanted) bool {
+	isOutdated := c.replica != nil && !c.replica.Is(w.Digest)
+	return isOutdated && !c.excluded && p.versionRefusal(c.node, w.Digest) != ""
+}
+
+// upgradeWarnings names the nodes that are too old for a model, if they have a replica or would get one.
+func (p *planner) upgradeWarnings(w cluster.Wanted) []string {
+	d := p.digest(w.Digest)
+	requires := d.requires
+	if requires == "" {
+		return nil
+	}
+	d.requires = ""
+	chosen, all := p.choose(cluster.CanonicalModel(w.Name), w)
+	d.requires = requires
+
+	var old []*cluster.Node
+	for _, c := range all {
+		hasReplica := c.replica != nil && !c.excluded
+		if c.node.Engine.TooOldFor(requires) && (hasReplica || slices.Contains(chosen, c)) {
+			old = append(old, c.node)
+		}
+	}
+	if len(old) == 0 {
+		return nil
+	}
+	return []string{cluster.UpgradeAdvice(w.Name, requires, old...)}
+}
