@@ -33,7 +33,7 @@ func memberCommands() []*cobra.Command {
 			return http.MethodDelete, node(args[0], ""), "removed " + args[0] + "; to see how it can rejoin, run `ollamamax doctor` there"
 		}),
 		removalCommand("leave", "Remove this node from the cluster", 0, "no arguments", func([]string) (string, string, string) {
-			return http.MethodPost, "/api/v1/cluster/leave", "left the cluster"
+			return http.MethodPost, leavePath, "left the cluster"
 		}),
 		actionCommand("leader NODE", "Make another node the leader", 1, "one NODE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
 			_, err := c.Do(ctx, http.MethodPost, "/api/v1/cluster/leader", api.NodeName{Node: args[0]})
@@ -62,7 +62,7 @@ func removalCommand(use, short string, args int, description string, request fun
 	var cmd *cobra.Command
 	cmd = actionCommand(use, short, args, description, func(ctx context.Context, c *api.Client, args []string) (string, error) {
 		method, path, done := request(args)
-		return done, requestRemoval(ctx, cmd, c, method, path, copies, force)
+		return done, removeNode(ctx, cmd, c, method, path, copies, force)
 	})
 	addRemovalFlags(cmd, &copies, &force)
 	return cmd

@@ -118,5 +118,5 @@ func leaveCluster(cmd *cobra.Command, s service.Service, copies, force bool) err
 		}
 		return err
 	}
-	return requestRemoval(cmd.Context(), cmd, c, http.MethodPost, "/api/v1/cluster/leave", copies, force)
+	return removeNode(cmd.Context(), cmd, c, http.MethodPost, leavePath, copies, force)
 }

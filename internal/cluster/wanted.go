@@ -69,6 +69,10 @@ func (r Replicas) Of(nodes int) int {
 	return int(r)
 }
 
+// NeedsAllOf reports whether a placement that names so many nodes loses a replica if one of them is removed. If the only one is removed,
+// any node may hold the model.
+func (r Replicas) NeedsAllOf(named int) bool { return named > 1 && r.Of(named) >= named }
+
 // Wanted says which digest of a model the cluster wants, how many replicas, and on which nodes. A deleted model has one
 // too.
 type Wanted struct {

@@ -79,6 +79,7 @@ func (m *Member) Apply(ctx context.Context, c cluster.Command) error {
 	if checkSupported(m.deps.View(), 0, cluster.Command{ID: c.ID}.Format()) != nil { // an earlier version does not know ids
 		c.ID = ""
 	}
+	before := m.State()
 	leaves := c.Remove != nil && c.Remove.ID == m.id
 	if leaves {
 		err = m.stepDown(ctx, agreement)
@@ -91,6 +92,9 @@ func (m *Member) Apply(ctx context.Context, c cluster.Command) error {
 	}
 	if err != nil {
 		return err
+	}
+	if c.Remove != nil {
+		m.logLoweredReplicas(before, c.Remove.ID)
 	}
 	if c.Remove != nil && !leaves { // the operator may switch that machine off as soon as this returns
 		agreement.AwaitLossOfVote(ctx, c.Remove.ID)

@@ -2,6 +2,7 @@ package member
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -14,6 +15,16 @@ func (m *Member) Leave(ctx context.Context) error {
 	}
 	m.noteRemoval("left by itself")
 	return nil
+}
+
+// logLoweredReplicas names the models that have lost a desired replica with a removed node. Only the command line tells that itself.
+func (m *Member) logLoweredReplicas(before *cluster.State, id cluster.NodeID) {
+	for _, w := range before.Models {
+		if slices.Contains(w.Nodes, id) && w.Replicas.NeedsAllOf(len(w.Nodes)) {
+			m.log.Warn("a model has one desired replica less, because its placement named a node that was removed. "+
+				"To add one, run `ollamamax place MODEL --also NODE`", "model", w.Name, "removed", before.Members[id].Name)
+		}
+	}
 }
 
 // noteRemoval notes that this node is no member any more. From now on it serves from its own engine alone.

@@ -1,0 +1,62 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
+)
+
+const leavePath = "/api/v1/cluster/leave"
+
+// removeNode is requestRemoval for a node that leaves the cluster. It names the models whose desired replicas that lowers.
+func removeNode(ctx context.Context, cmd *cobra.Command, c *api.Client, method, path string, copies, force bool) error {
+	warnings := loweredReplicas(ctx, c, leavingNode(ctx, c, path)) // afterwards, no placement names the node
+	if err := requestRemoval(ctx, cmd, c, method, path, copies, force); err != nil {
+		return err
+	}
+	for _, text := range warnings {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning: "+plaintext.Line(text))
+	}
+	return nil
+}
+
+// leavingNode returns the name of the node that a request to this path removes; "" if it is unknown.
+func leavingNode(ctx context.Context, c *api.Client, path string) string {
+	if path == leavePath {
+		var status api.Status
+		if c.Get(ctx, "/api/v1/cluster/status", &status) != nil {
+			return ""
+		}
+		path = "/api/v1/nodes/" + url.PathEscape(string(status.Self))
+	}
+	var n cluster.Node
+	_ = c.Get(ctx, path, &n) // the removal reports what is wrong
+	return n.Name
+}
+
+// loweredReplicas returns a sentence for each model that loses a replica with a node, because its placement allows no other node.
+func loweredReplicas(ctx context.Context, c *api.Client, name string) (warnings []string) {
+	var list api.Models
+	if name == "" || c.Get(ctx, "/api/v1/models", &list) != nil {
+		return nil
+	}
+	for _, m := range list.Models {
+		w := m.Wanted
+		if w == nil || !slices.Contains(w.Nodes, name) || !w.Replicas.NeedsAllOf(len(w.Nodes)) {
+			continue
+		}
+		others := slices.DeleteFunc(slices.Clone(w.Nodes), func(other string) bool { return other == name })
+		warnings = append(warnings, fmt.Sprintf(
+			"the desired replicas of %s went from %d to %d, because it may only be on %s. To add one, run `ollamamax place %[1]s --also NODE`",
+			m.Name, len(w.Nodes), len(others), strings.Join(others, ", ")))
+	}
+	return warnings
+}
