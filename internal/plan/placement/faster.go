@@ -18,6 +18,12 @@ func (p *planner) followHardware(key string, w cluster.Wanted) {
 	}
 	all := p.candidates(key, w)
 	holders := slices.DeleteFunc(slices.Clone(all), func(c *candidate) bool { return c.holding != holdsModel || c.refusal != "" })
+	wasDeleted := func(c *candidate) bool {
+		return c.node.Deletion(key).Kind == cluster.ByOwner && p.muchFaster(c.node, holders, w.Digest)
+	}
+	if slices.ContainsFunc(all, wasDeleted) {
+		return // a copy to another fast node would replace the replica that an owner has deleted
+	}
 	faster := slices.DeleteFunc(all, func(c *candidate) bool {
 		mayHaveDeleted := c.node.Deletion(key).Kind != "" || c.node.PresenceFrom == "" // 0.4.0 reports neither
 		return !p.isFree(c) || mayHaveDeleted || !p.muchFaster(c.node, holders, w.Digest)

@@ -45,6 +45,8 @@ func TestReplicasInAHome(t *testing.T) {
 		"other nodes are named":       {want(2, also("nas", "laptop")), nodes{nas(has, used), laptop(has), pc()}, ""},
 		"an operator removed it":      {want(1), nodes{nas(has, used), pc(gone(cluster.ByOperator))}, ""},
 		"its owner deleted it":        {want(2), nodes{nas(has, used), laptop(), pc(gone(cluster.ByOwner))}, ""},
+		"nor does another GPU get it": {want(2), nodes{nas(has, used), pc(gone(cluster.ByOwner)), node("z", card(24*gb, 24*gb), nightly)}, ""},
+		"a slow node's deletion":      {want(2), nodes{nas(has, used), laptop(gone(cluster.ByOwner)), pc()}, "fetch pc M"},
 		"a deletion makes no surplus": {want(2), nodes{nas(has), laptop(has), pc(gone(cluster.ByOwner))}, ""},
 		"the last one was deleted":    {want(2), nodes{nas(), pc(gone(cluster.ByOwner))}, ""},
 		"a GPU on battery":            {want(2), nodes{nas(has), laptop(), pc(unplugged)}, "fetch laptop M"},
