@@ -87,12 +87,14 @@ func (n *Node) engineFiles() *models.Files {
 	return &models.Files{Dir: n.engine.Folder(), Reload: n.engine.Reload, Ended: n.engine.Ended, Lists: n.engine.Listed}
 }
 
-// upstreamTransport carries requests to registries, through the proxy that the environment names.
+// upstreamTransport carries requests to registries, through the proxy that the environment names. It uses only HTTP/1.1, because HTTP/2 would
+// put all ranges of a download on one connection.
 func (n *Node) upstreamTransport() http.RoundTripper {
+	var protocols http.Protocols
+	protocols.SetHTTP1(true)
 	return &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DialContext: n.on.Network.Dial,
-		ForceAttemptHTTP2:   true, // net/http turns it off for a transport with a dialer
-		TLSHandshakeTimeout: 10 * time.Second, MaxIdleConns: 16, MaxIdleConnsPerHost: 16, IdleConnTimeout: 30 * time.Second,
+		Proxy: http.ProxyFromEnvironment, DialContext: n.on.Network.Dial, Protocols: &protocols,
+		TLSHandshakeTimeout: 10 * time.Second, MaxIdleConns: 64, MaxIdleConnsPerHost: 32, IdleConnTimeout: 30 * time.Second,
 	}
 }
 

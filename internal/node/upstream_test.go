@@ -10,8 +10,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx/memnet"
 )
 
-// net/http turns HTTP/2 off for a transport with a dialer, unless it is told otherwise.
-func TestRegistriesAreAskedOverHTTP2(t *testing.T) {
+// HTTP/2 would put all ranges of a download on one connection.
+func TestRegistriesAreAskedOverHTTP1(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New()
 		listener, err := network.AddHost("example.com").Listen("tcp", ":443") // the name in httptest's certificate
@@ -30,7 +30,7 @@ func TestRegistriesAreAskedOverHTTP2(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer resp.Body.Close()
-		if resp.ProtoMajor != 2 {
+		if resp.ProtoMajor != 1 {
 			t.Errorf("the registry was asked over %s", resp.Proto)
 		}
 	})

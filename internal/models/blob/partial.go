@@ -49,6 +49,7 @@ type Partial struct {
 	pieces   []byte // absent, written or synced
 	missing  int
 	unsynced int // written pieces
+	drops    int // how often all pieces were dropped, because the blob was wrong
 	verified bool
 	closed   bool
 	changed  chan struct{}

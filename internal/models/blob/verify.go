@@ -20,23 +20,80 @@ func (p *Partial) Verify(ctx context.Context) error {
 	if n := p.Missing(); n > 0 {
 		return fmt.Errorf("verify blob %.12s: %d pieces: %w", p.digest, n, ErrAbsent)
 	}
-	h := sha256.New()
-	if _, err := io.Copy(h, p.reader(ctx)); err != nil {
+	return p.VerifyAsItArrives(ctx)
+}
+
+// VerifyAsItArrives is like Verify, but waits for the missing pieces. It hashes each piece as soon as all earlier ones are stored.
+func (p *Partial) VerifyAsItArrives(ctx context.Context) error {
+	p.mu.Lock()
+	verified, drops := p.verified, p.drops
+	p.mu.Unlock()
+	if verified {
+		return nil
+	}
+	sum, err := p.hash(ctx, drops)
+	if err != nil {
 		return fmt.Errorf("verify blob %.12s: %w", p.digest, err)
 	}
-	matches := hex.EncodeToString(h.Sum(nil)) == p.digest
+	matches := sum == p.digest
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.drops != drops {
+		return fmt.Errorf("verify blob %.12s: %w", p.digest, ErrWrong)
+	}
 	if matches {
 		p.verified = true
 		_, err := p.state.WriteAt([]byte{1}, headerSize-1)
 		return err
 	}
 	clear(p.pieces)
+	p.drops++
 	p.missing, p.unsynced = len(p.pieces), 0
 	p.notify()
-	_, err := p.state.WriteAt(p.pieces, headerSize)
+	_, err = p.state.WriteAt(p.pieces, headerSize)
 	return errors.Join(fmt.Errorf("verify blob %.12s: %w", p.digest, ErrWrong), err)
+}
+
+// hash returns the digest of the pieces, and waits for each of them.
+func (p *Partial) hash(ctx context.Context, drops int) (string, error) {
+	buf := buffers.Get().(*[256 << 10]byte)
+	defer buffers.Put(buf)
+	h := sha256.New()
+	for i := range p.Len() {
+		if err := p.await(ctx, i, drops); err != nil {
+			return "", err
+		}
+		offset, n := p.Span(i)
+		if _, err := io.CopyBuffer(h, contextReader{ctx, io.NewSectionReader(p, offset, n)}, buf[:]); err != nil {
+			return "", err
+		}
+	}
+	return hex.EncodeToString(h.Sum(nil)), nil
+}
+
+// await returns when piece i is stored. It returns ErrWrong if another caller has found the blob wrong, and has dropped the pieces.
+func (p *Partial) await(ctx context.Context, i, drops int) error {
+	for {
+		p.mu.Lock()
+		stored := p.pieces[i] != absent
+		dropped := p.drops != drops
+		closed := p.closed
+		changed := p.changed
+		p.mu.Unlock()
+		switch {
+		case dropped:
+			return ErrWrong
+		case closed:
+			return fs.ErrClosed
+		case stored:
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
 }
 
 // reader reads the whole blob until ctx ends.

@@ -20,6 +20,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
@@ -27,6 +28,10 @@ import (
 type Faults struct {
 	Token    string // required in each request; clients get the token from /token
 	Redirect bool   // redirect requests for blobs to another path
+	// MaxDownloads is how many blob responses are sent at a time; more requests get the status Refusal. 0: any number.
+	MaxDownloads int
+	Refusal      int
+	RetryAfter   string // the header of error responses
 
 	Times          int   // how many requests the faults below affect; 0: all
 	Status         int   // answer with this error status
@@ -47,6 +52,8 @@ type Registry struct {
 	faults   Faults
 	sent     map[string]int64 // bytes, by digest
 	requests int
+	sending  int // blob responses
+	peak     int // of sending
 }
 
 // New returns a registry that serves the models in dir.
@@ -81,6 +88,13 @@ func (r *Registry) Requests() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.requests
+}
+
+// Downloads returns how many blob responses are being sent now, and the most that were sent at a time.
+func (r *Registry) Downloads() (now, peak int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.sending, r.peak
 }
 
 // Add writes a model into the folder and returns the bytes of its manifest. The last blob is the configuration.
@@ -173,7 +187,7 @@ func (r *Registry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		<-req.Context().Done()
 		return
 	case faults.Status != 0:
-		http.Error(w, "out of order", faults.Status)
+		refuse(w, faults.Status, faults)
 		return
 	}
 	parts := strings.Split(strings.TrimPrefix(strings.TrimPrefix(path, "/stored"), "/v2/"), "/")
@@ -189,6 +203,13 @@ func (r *Registry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	default:
 		http.NotFound(w, req)
 	}
+}
+
+func refuse(w http.ResponseWriter, status int, faults Faults) {
+	if faults.RetryAfter != "" {
+		w.Header().Set("Retry-After", faults.RetryAfter)
+	}
+	http.Error(w, "out of order", status)
 }
 
 // nextFaults returns the faults for this request, and counts Faults.Times down.
@@ -239,13 +260,37 @@ func (r *Registry) serveBlob(w http.ResponseWriter, req *http.Request, text stri
 		status = http.StatusPartialContent
 		w.Header().Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", offset, last, len(data)))
 	}
+	if !r.beginDownload(faults.MaxDownloads) {
+		refuse(w, faults.Refusal, faults)
+		return
+	}
+	ended := sync.OnceFunc(r.endDownload)
+	defer ended()
 	data = data[offset:end]
 	w.Header().Set("Content-Length", strconv.Itoa(len(data)))
 	w.WriteHeader(status)
 	if req.Method == http.MethodHead {
 		return
 	}
-	r.send(w, req, digest, data, faults)
+	r.send(w, req, digest, data, faults, ended)
+}
+
+// beginDownload counts a blob response, unless limit is reached.
+func (r *Registry) beginDownload(limit int) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if limit > 0 && r.sending >= limit {
+		return false
+	}
+	r.sending++
+	r.peak = max(r.peak, r.sending)
+	return true
+}
+
+func (r *Registry) endDownload() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.sending--
 }
 
 func (r *Registry) countSent(digest string, n int64) {
@@ -254,8 +299,8 @@ func (r *Registry) countSent(digest string, n int64) {
 	r.sent[digest] += n
 }
 
-// send writes the bytes of a blob with the given faults.
-func (r *Registry) send(w http.ResponseWriter, req *http.Request, digest string, data []byte, faults Faults) {
+// send writes the bytes of a blob with the given faults. It calls ended before the last write, after which the client may ask again.
+func (r *Registry) send(w http.ResponseWriter, req *http.Request, digest string, data []byte, faults Faults, ended func()) {
 	out := http.NewResponseController(w)
 	for at := int64(0); len(data) > 0; {
 		n := min(int64(len(data)), 16<<10)
@@ -270,6 +315,16 @@ func (r *Registry) send(w http.ResponseWriter, req *http.Request, digest string,
 			}
 			panic(http.ErrAbortHandler)
 		}
+		if faults.BytesPerSecond > 0 {
+			n = min(n, faults.BytesPerSecond)
+			_ = out.Flush() // the header; if this fails, the write does too
+			if !periodic.Sleep(req.Context(), time.Duration(n)*time.Second/time.Duration(faults.BytesPerSecond)) {
+				return
+			}
+		}
+		if n == int64(len(data)) {
+			ended()
+		}
 		piece := data[:n]
 		if faults.Lie {
 			piece = append([]byte{^piece[0]}, piece[1:]...)
@@ -283,14 +338,5 @@ func (r *Registry) send(w http.ResponseWriter, req *http.Request, digest string,
 			return
 		}
 		data, at = data[n:], at+n
-		if faults.BytesPerSecond > 0 {
-			timer := time.NewTimer(time.Duration(n) * time.Second / time.Duration(faults.BytesPerSecond))
-			select {
-			case <-timer.C:
-			case <-req.Context().Done():
-				timer.Stop()
-				return
-			}
-		}
 	}
 }

@@ -273,33 +273,6 @@ func (x *Supplier) fromRegistry(ctx context.Context, s *Supply, members error) (
 	return fmt.Errorf("no node has blob %s: %w", short(s.Blob.Digest), err)
 }
 
-// download asks the registry for each run of missing pieces.
-func (x *Supplier) download(ctx context.Context, s *Supply) error {
-	p, remote := s.partial, x.deps.Upstream.Remote(s.origin)
-	for i := 0; i < p.Len(); i++ {
-		if p.Has(i) {
-			continue
-		}
-		end := i + 1
-		for end < p.Len() && !p.Has(end) {
-			end++
-		}
-		offset, _ := p.Span(i)
-		last, n := p.Span(end - 1)
-		body, err := remote.Open(ctx, s.Blob.Digest, offset, last+n-offset)
-		if err != nil {
-			return err
-		}
-		for ; i < end && err == nil; i++ {
-			err = p.Fill(i, body)
-		}
-		if body.Close(); err != nil { // it was only read
-			return err
-		}
-	}
-	return p.Verify(ctx)
-}
-
 // wrongBlob is a blob of which a registry has other bytes.
 type wrongBlob struct {
 	digest string

@@ -94,7 +94,7 @@ func (r *Remote) requestToken(ctx context.Context, c challenge) (string, error) 
 	}
 	defer resp.Close()
 	if resp.StatusCode != http.StatusOK {
-		return "", statusError(resp)
+		return "", r.statusError(resp)
 	}
 	const maxAnswer = 64 << 10 // bytes
 	data, err := bounded.ReadAll(resp, maxAnswer)

@@ -1,12 +1,13 @@
 // Package upstream downloads manifests and ranges of blobs from public registries, such as Ollama's own.
 //
 // It stores nothing, and the caller must verify the blobs. If a read fails or stalls, it continues where it stopped, a few
-// times. So an error of this package is final, and says which registry did what.
+// times. So an error of this package is final, and says which registry did what. All downloads share a limit on the connections to a registry,
+// and obey its Retry-After together (throttle.go).
 //
 // It uses TLS unless the model's name or the configuration says http. It never sends a password, and sends a registry's token to no other
 // host.
 //
-// Start reading at Client.Remote and Remote.Open.
+// Start reading at Client.Remote and Blob.Open.
 package upstream
 
 import (
@@ -18,7 +19,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -59,16 +59,18 @@ const (
 
 // A Remote wraps these errors.
 var (
-	ErrNoModel = errors.New("no such model")
-	ErrDenied  = errors.New("registry requires a login")
-	ErrStalled = errors.New("registry is not responding")
+	ErrNoModel  = errors.New("no such model")
+	ErrDenied   = errors.New("registry requires a login")
+	ErrStalled  = errors.New("registry is not responding")
+	ErrNoRanges = errors.New("registry does not support range requests")
 )
 
 // Client downloads from registries. It is safe for concurrent use.
 type Client struct {
-	cfg    Config
-	mirror *url.URL
-	http   *http.Client
+	cfg      Config
+	mirror   *url.URL
+	http     *http.Client
+	throttle throttle
 }
 
 // New returns a Client that sends its requests with transport.
@@ -80,7 +82,12 @@ func New(cfg Config, transport http.RoundTripper) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("parse models.mirror: %w", err)
 	}
-	return &Client{cfg: cfg, mirror: mirror, http: &http.Client{Transport: transport, CheckRedirect: checkRedirect}}, nil
+	return &Client{
+		cfg:      cfg,
+		mirror:   mirror,
+		http:     &http.Client{Transport: transport, CheckRedirect: checkRedirect},
+		throttle: throttle{hosts: map[string]*hostLoad{}},
+	}, nil
 }
 
 // checkRedirect allows redirects, except from https to http.
@@ -151,6 +158,9 @@ func (r *Remote) manifest(ctx context.Context, accept string) ([]byte, error) {
 // document reads a manifest or a list, and at most one byte beyond their limit.
 func (r *Remote) document(ctx context.Context, at *url.URL, accept string) (data []byte, err error) {
 	err = r.retry(ctx, func() error {
+		if err := r.client.throttle.wait(ctx, r.base.Host); err != nil {
+			return err
+		}
 		resp, err := r.get(ctx, at, http.Header{"Accept": {accept}})
 		if unreachable := new(net.OpError); errors.As(err, &unreachable) && unreachable.Op == "dial" {
 			return finalError{err} // a person waits for the result, and may have no internet
@@ -160,7 +170,7 @@ func (r *Remote) document(ctx context.Context, at *url.URL, accept string) (data
 		}
 		defer resp.Close()
 		if resp.StatusCode != http.StatusOK {
-			return statusError(resp)
+			return r.statusError(resp)
 		}
 		data, err = io.ReadAll(io.LimitReader(resp, manifest.MaxSize+1))
 		return err
@@ -182,12 +192,7 @@ func (r *Remote) retry(ctx context.Context, try func() error) error {
 		if failed >= maxAttempts {
 			return fmt.Errorf("failed %d times: %w", failed, err)
 		}
-		wait := pause/2 + rand.N(pause/2)
-		var status *StatusError
-		if errors.As(err, &status) {
-			wait = max(wait, min(status.retryAfter, maxPause))
-		}
-		timer := time.NewTimer(wait)
+		timer := time.NewTimer(pause/2 + rand.N(pause/2))
 		select {
 		case <-timer.C:
 		case <-ctx.Done():
@@ -200,9 +205,8 @@ func (r *Remote) retry(ctx context.Context, try func() error) error {
 
 // StatusError is a response with an unexpected status.
 type StatusError struct {
-	Status     int
-	Text       string // the beginning of the body
-	retryAfter time.Duration
+	Status int
+	Text   string // the beginning of the body
 }
 
 func (e *StatusError) Error() string {
@@ -230,21 +234,24 @@ type finalError struct{ error }
 func (e finalError) Unwrap() error { return e.error }
 
 func isFinal(err error) bool {
-	var final finalError
+	if errors.As(err, new(finalError)) {
+		return true
+	}
 	var status *StatusError
 	if errors.As(err, &status) {
 		return status.Status < 500 && status.Status != http.StatusTooManyRequests && status.Status != http.StatusRequestTimeout
 	}
-	return errors.As(err, &final)
+	return false
 }
 
-func statusError(resp *response) error {
+// statusError returns the error of a response. If the response has a Retry-After, all requests to the registry wait.
+func (r *Remote) statusError(resp *response) error {
 	text, _ := io.ReadAll(io.LimitReader(resp, 512)) // if this fails, the status is enough
-	e := &StatusError{Status: resp.StatusCode, Text: printable(string(text))}
-	if seconds, err := strconv.Atoi(resp.Header.Get("Retry-After")); err == nil && seconds > 0 {
-		e.retryAfter = time.Duration(min(seconds, 3600)) * time.Second
+	err := &StatusError{Status: resp.StatusCode, Text: printable(string(text))}
+	if !isFinal(err) {
+		r.client.throttle.pause(r.base.Host, retryAfter(resp.Header), err)
 	}
-	return e
+	return err
 }
 
 // printable joins a text to one short line without control characters.

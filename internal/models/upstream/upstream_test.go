@@ -283,3 +283,63 @@ func TestAnInvalidMirrorIsRefused(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestRangesAreRequestedFromTheCDNUntilItsURLExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		redirects, signature := 0, "first"
+		transport := roundTripFunc(func(r *http.Request) (*http.Response, error) {
+			resp := &http.Response{StatusCode: 200, Header: http.Header{}, Request: r, Body: io.NopCloser(strings.NewReader("x"))}
+			hasToken := r.Header.Get("Authorization") != ""
+			switch {
+			case r.URL.Host == "cdn" && hasToken:
+				t.Errorf("the token went to %s", r.URL)
+			case r.URL.Host == "cdn" && r.URL.RawQuery != signature:
+				resp.StatusCode = 403
+			case r.URL.Host == "cdn":
+				resp.StatusCode = 206
+				resp.Header.Set("Content-Range", strings.Replace(r.Header.Get("Range"), "=", " ", 1)+"/8")
+			case r.URL.Path == "/token":
+				resp.Body = io.NopCloser(strings.NewReader(`{"token":"secret"}`))
+			case !hasToken:
+				resp.StatusCode = 401
+				resp.Header.Set("Www-Authenticate", `Bearer realm="https://registry/token"`)
+			default:
+				redirects++
+				resp.StatusCode = 307
+				resp.Header.Set("Location", "https://cdn/x?"+signature)
+			}
+			return resp, nil
+		})
+		client, err := upstream.New(upstream.Default(), transport)
+		if err != nil {
+			t.Fatal(err)
+		}
+		blob := client.Remote(manifest.Name{Host: "registry", Namespace: "n", Model: "m", Tag: "t"}).Blob(strings.Repeat("0", 64), 8)
+		for offset := range int64(8) {
+			if offset == 4 {
+				signature = "second"
+			}
+			r, err := blob.Open(t.Context(), offset, 1)
+			if err != nil {
+				t.Fatal(err)
+			}
+			r.Close()
+		}
+		if redirects != 2 {
+			t.Errorf("the registry redirected %d times", redirects)
+		}
+	})
+}
+
+func TestAManifestIsNotRequestedAgainBeforeRetryAfter(t *testing.T) {
+	for header, wait := range map[string]time.Duration{"90": 90 * time.Second, "-5": 0, "soon": 0, "Mon, 01 Jan 1990 00:00:00 GMT": 0} {
+		inWorld(t, func(t *testing.T, w *world) {
+			w.Set(registrytest.Faults{Status: 429, Times: 1, RetryAfter: header})
+			began := time.Now()
+			_, err := w.remote(t, "Some/Model.x:1B").Manifest(t.Context())
+			if took := time.Since(began); err != nil || took < wait || took > wait+time.Second {
+				t.Errorf("Retry-After %q: after %v: %v", header, took, err)
+			}
+		})
+	}
+}

@@ -1,0 +1,123 @@
+package supply
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ollamamax/ollamamax/internal/models/blob"
+	"github.com/ollamamax/ollamamax/internal/models/upstream"
+)
+
+// A blob gets one connection for each 64 MiB, up to 16. Ollama opens one for each 100 MB, up to 16.
+const (
+	piecesPerConnection = 16
+	maxConnections      = 16
+	maxRangePieces      = 8 // in one request
+)
+
+// download gets the missing pieces from the registry, and verifies the blob while they arrive.
+func (x *Supplier) download(ctx context.Context, s *Supply) error {
+	from := x.deps.Upstream.Remote(s.origin).Blob(s.Blob.Digest, s.Blob.Size)
+	work, ctx := errgroup.WithContext(ctx)
+	work.Go(func() error { return s.partial.VerifyAsItArrives(ctx) })
+	work.Go(func() error {
+		err := downloadRanges(ctx, from, s.partial)
+		if errors.Is(err, upstream.ErrNoRanges) {
+			return downloadWhole(ctx, from, s.partial)
+		}
+		return err
+	})
+	return work.Wait()
+}
+
+// downloadRanges downloads the missing pieces over several connections. The first error ends them all.
+func downloadRanges(ctx context.Context, from *upstream.Blob, to *blob.Partial) error {
+	todo := newRanges(to)
+	work, ctx := errgroup.WithContext(ctx)
+	download := func(opened func()) error {
+		for first, end := todo.next(); first < end; first, end = todo.next() {
+			offset, _ := to.Span(first)
+			last, n := to.Span(end - 1)
+			body, err := from.Open(ctx, offset, last+n-offset)
+			if err != nil {
+				return err
+			}
+			opened()
+			if err := fill(to, first, end, body); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	// The first request goes alone. It gets the token and the redirect for the others, and shows whether the registry supports ranges.
+	startOthers := sync.OnceFunc(func() {
+		for range todo.connections - 1 {
+			work.Go(func() error { return download(func() {}) })
+		}
+	})
+	work.Go(func() error { return download(startOthers) })
+	return work.Wait()
+}
+
+// downloadWhole downloads a blob from its start, and drops the bytes of pieces that are stored already.
+func downloadWhole(ctx context.Context, from *upstream.Blob, to *blob.Partial) error {
+	body, err := from.OpenWhole(ctx)
+	if err != nil {
+		return err
+	}
+	return fill(to, 0, to.Len(), body)
+}
+
+// fill stores the pieces from first to before end, and closes the body.
+func fill(to *blob.Partial, first, end int, body io.ReadCloser) error {
+	defer body.Close()
+	for i := first; i < end && to.Missing() > 0; i++ {
+		if err := to.Fill(i, body); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ranges hands out the missing pieces of a blob to its connections. It does so in order, so that the hash can follow the download.
+type ranges struct {
+	of          *blob.Partial
+	connections int
+
+	mu    sync.Mutex
+	first int // the next piece
+}
+
+func newRanges(of *blob.Partial) *ranges {
+	connections := (of.Len() + piecesPerConnection - 1) / piecesPerConnection
+	return &ranges{of: of, connections: min(connections, maxConnections)}
+}
+
+// next returns a run of missing pieces, from first to before end. It is empty if none are left.
+func (r *ranges) next() (first, end int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for r.first < r.of.Len() && r.of.Has(r.first) {
+		r.first++
+	}
+	first = r.first
+	limit := min(first+r.length(), r.of.Len())
+	for r.first < limit && !r.of.Has(r.first) {
+		r.first++
+	}
+	return first, r.first
+}
+
+// length returns the most pieces of the next range. Ranges get shorter towards the end, so that all connections finish together (guided
+// self-scheduling).
+func (r *ranges) length() int {
+	left := r.of.Len() - r.first
+	if r.connections <= 1 {
+		return left
+	}
+	return min(max(left/(2*r.connections), 1), maxRangePieces)
+}

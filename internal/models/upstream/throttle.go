@@ -1,0 +1,180 @@
+package upstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+)
+
+// MaxConnections is how many blob requests a Client sends to one registry at a time, for all downloads together.
+const MaxConnections = 32
+
+const (
+	maxWait       = 5 * time.Minute  // a longer Retry-After is an error
+	maxRetryAfter = time.Hour        // a longer one counts as this
+	raiseAfter    = 30 * time.Second // without a refusal; then a lowered connection limit grows again
+)
+
+// throttle limits the requests to each registry. It is safe for concurrent use.
+//
+// After a Retry-After, no request is sent until that time. If a registry refuses a request while it serves others, it probably limits the
+// connections of a client, so the limit is lowered to the number that are open.
+type throttle struct {
+	mu    sync.Mutex
+	hosts map[string]*hostLoad
+}
+
+// hostLoad is the state of one registry. It is forgotten when the registry is idle.
+type hostLoad struct {
+	limit   int
+	open    int             // connections that were granted
+	serving int             // those of them that receive a blob
+	queue   []chan struct{} // requests that wait for a connection, the oldest first
+	lowered time.Time
+
+	retryAt time.Time
+	refusal error // the response that set retryAt
+}
+
+// load returns the state of a registry. The caller holds the lock.
+func (t *throttle) load(host string) *hostLoad {
+	maps.DeleteFunc(t.hosts, func(_ string, h *hostLoad) bool { return h.open == 0 && !time.Now().Before(h.retryAt) })
+	if t.hosts[host] == nil {
+		t.hosts[host] = &hostLoad{limit: MaxConnections}
+	}
+	return t.hosts[host]
+}
+
+// pause makes all requests to a registry wait, because of a refusal.
+func (t *throttle) pause(host string, wait time.Duration, refusal error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := t.load(host)
+	if at := time.Now().Add(wait); at.After(h.retryAt) {
+		h.retryAt = at
+		h.refusal = refusal
+	}
+}
+
+// wait returns when the registry may be asked. It fails at once if that is more than maxWait away.
+func (t *throttle) wait(ctx context.Context, host string) error {
+	for {
+		t.mu.Lock()
+		h := t.load(host)
+		retryAt, refusal := h.retryAt, h.refusal
+		t.mu.Unlock()
+		left := time.Until(retryAt)
+		if left <= 0 {
+			return nil
+		}
+		if left > maxWait {
+			return finalError{fmt.Errorf("%w; try again after %s", refusal, retryAt.Format(time.TimeOnly))}
+		}
+		if !periodic.Sleep(ctx, left) {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// connection is the right to send one blob request. The caller must release it.
+type connection struct {
+	throttle *throttle
+	host     *hostLoad
+	serving  bool
+}
+
+// acquire waits for a connection. Requests get theirs in order, so that a small blob does not wait for the end of large ones.
+func (t *throttle) acquire(ctx context.Context, host string) (*connection, error) {
+	granted := make(chan struct{})
+	t.mu.Lock()
+	h := t.load(host)
+	h.queue = append(h.queue, granted)
+	h.grant()
+	t.mu.Unlock()
+	select {
+	case <-granted:
+		return &connection{throttle: t, host: h}, nil
+	case <-ctx.Done():
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if i := slices.Index(h.queue, granted); i >= 0 {
+		h.queue = slices.Delete(h.queue, i, i+1)
+	} else { // it was granted meanwhile
+		h.open--
+		h.grant()
+	}
+	return nil, context.Cause(ctx)
+}
+
+// grant gives the free connections to waiting requests. The caller holds the lock.
+func (h *hostLoad) grant() {
+	for h.open < h.limit && len(h.queue) > 0 {
+		close(h.queue[0])
+		h.queue = h.queue[1:]
+		h.open++
+	}
+}
+
+// accepted records that the registry has begun to send the blob.
+func (c *connection) accepted() {
+	c.throttle.mu.Lock()
+	defer c.throttle.mu.Unlock()
+	h := c.host
+	c.serving = true
+	h.serving++
+	if h.limit < MaxConnections && time.Since(h.lowered) >= raiseAfter {
+		h.limit++
+		h.grant()
+	}
+}
+
+// release frees the connection. Err is why its request failed, or nil.
+func (c *connection) release(err error) {
+	c.throttle.mu.Lock()
+	defer c.throttle.mu.Unlock()
+	h := c.host
+	h.open--
+	if c.serving {
+		h.serving--
+	}
+	if isRefusal(err) && h.serving > 0 {
+		h.limit = min(h.limit, h.open)
+		h.lowered = time.Now()
+	}
+	h.grant()
+}
+
+// isRefusal reports whether a registry has said that it gets too many requests.
+func isRefusal(err error) bool {
+	var status *StatusError
+	if !errors.As(err, &status) {
+		return false
+	}
+	return status.Status == http.StatusTooManyRequests || status.Status == http.StatusServiceUnavailable
+}
+
+// retryAfter returns the wait that a response asks for, in seconds or as a date; 0 if it asks for none.
+func retryAfter(header http.Header) time.Duration {
+	text := header.Get("Retry-After")
+	if seconds, err := strconv.ParseUint(text, 10, 31); err == nil || errors.Is(err, strconv.ErrRange) {
+		return min(time.Duration(seconds)*time.Second, maxRetryAfter)
+	}
+	at, err := http.ParseTime(text)
+	if err != nil {
+		return 0
+	}
+	now, err := http.ParseTime(header.Get("Date")) // this machine's clock may differ from the registry's
+	if err != nil {
+		now = time.Now()
+	}
+	return min(max(at.Sub(now), 0), maxRetryAfter)
+}
