@@ -53,11 +53,11 @@ func (m *Models) bring(ctx context.Context, j *job, name manifest.Name) error {
 			m.dropHeld(b.Digest)
 		}
 	}
-	if !j.manifest.HasTensors() {
+	if !j.manifest.HasTensors() && !m.isLarge(j.manifest.Size()) {
 		drop(ctx)
 		return nil
 	}
-	m.life.Go(func(ctx context.Context) { // only the next fetch, which may need the space, waits until thousands of files are deleted
+	m.life.Go(func(ctx context.Context) { // only the next fetch, which may need the space, waits until gigabytes or thousands of files are deleted
 		m.admitting.Lock()
 		defer m.admitting.Unlock()
 		drop(ctx)
@@ -86,6 +86,9 @@ func (m *Models) gather(ctx context.Context, j *job, origin manifest.Name) (rele
 	if m.stock.Locked() {
 		return release, nil
 	}
+	ctx, endUploads := context.WithCancel(ctx)
+	defer endUploads()
+	var uploads []<-chan struct{}
 	ended := make(chan *supply.Supply, len(j.missing)) // nobody waits to send
 	for i, digest := range j.missing {
 		if i >= maxSupplies {
@@ -99,34 +102,45 @@ func (m *Models) gather(ctx context.Context, j *job, origin manifest.Name) (rele
 		m.mu.Lock()
 		j.supplies = append(j.supplies, s)
 		m.mu.Unlock()
+		if uploaded := m.beginUpload(ctx, s); uploaded != nil {
+			uploads = append(uploads, uploaded)
+		}
 		m.life.Go(func(context.Context) {
 			<-s.Done()
 			ended <- s
 		})
 	}
+	var awaited []<-chan struct{}
 	for _, s := range j.supplies {
-		for coming := false; !coming; {
-			select {
-			case <-s.Coming():
-				coming = true
-			default:
-				if err := m.awaitSupply(ctx, j, s.Coming(), ended); err != nil {
-					return release, err
-				}
+		awaited = append(awaited, s.Coming())
+	}
+	for _, event := range append(awaited, uploads...) {
+		for !isClosed(event) {
+			if err := m.awaitSupply(ctx, j, event, ended); err != nil {
+				return release, err
 			}
 		}
 	}
 	return release, nil
 }
 
-// awaitSupply returns when a blob is coming, or any supply has ended. Meanwhile it tells the job's progress.
-func (m *Models) awaitSupply(ctx context.Context, j *job, coming <-chan struct{}, ended <-chan *supply.Supply) error {
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// awaitSupply returns when event is closed, or any supply has ended. Meanwhile it tells the job's progress.
+func (m *Models) awaitSupply(ctx context.Context, j *job, event <-chan struct{}, ended <-chan *supply.Supply) error {
 	for {
 		if time.Since(j.reported) >= sayEvery {
 			m.sayProgress(j)
 		}
 		select {
-		case <-coming:
+		case <-event:
 			return nil
 		case s := <-ended:
 			return s.Err()

@@ -202,6 +202,7 @@ type Models struct {
 	registry *registry.Registry
 	way      *way               // from the engine to the registry
 	pushes   singleflight.Group // of blobs that the engine pushes
+	uploads  sync.Map           // the *upload of each blob that is being sent to the engine, by digest
 
 	inventory inventory // its lock comes before mu
 

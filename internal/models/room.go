@@ -48,7 +48,7 @@ func (m *Models) toCome(jobs ...*job) (spool, engine int64) {
 		if dir != nil {
 			size -= blob.Folder(dir.Dir()).OnDisk(digest)
 		}
-		engine = plus(engine, size)
+		engine = plus(engine, size-m.uploaded(digest))
 	}
 	return spool, engine
 }

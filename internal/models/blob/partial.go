@@ -180,6 +180,13 @@ func (p *Partial) Verified() bool {
 	return p.verified
 }
 
+// Drops returns how often all pieces were dropped because the blob was wrong. Bytes that were read before a drop may be wrong.
+func (p *Partial) Drops() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.drops
+}
+
 // Came returns the number of bytes received, including those of incomplete pieces.
 func (p *Partial) Came() (n int64) {
 	for i := range p.Len() {

@@ -42,7 +42,7 @@ func (e *EngineError) Is(target error) bool {
 	return target == ErrNoModel && e.Status == http.StatusNotFound
 }
 
-// send sends the body as JSON. It returns the response if its status is 200, else an EngineError.
+// send sends the body as JSON. It returns the response of a success, else an EngineError.
 func (i *Installer) send(ctx context.Context, method, route string, body any) (*http.Response, error) {
 	var data []byte
 	if body != nil {
@@ -56,11 +56,17 @@ func (i *Installer) send(ctx context.Context, method, route string, body any) (*
 		return nil, fmt.Errorf("call the engine: %w", err)
 	}
 	req.Header.Set("Content-Type", "application/json")
+	return i.roundTrip(req)
+}
+
+// roundTrip returns the engine's response if its status is 200 or 201, else an EngineError.
+func (i *Installer) roundTrip(req *http.Request) (*http.Response, error) {
+	ctx, route := req.Context(), req.URL.Path
 	resp, err := i.deps.Engine.RoundTrip(req)
 	if err != nil {
 		return nil, fmt.Errorf("call the engine: %w", causeOf(ctx, err))
 	}
-	if resp.StatusCode == http.StatusOK {
+	if resp.StatusCode == http.StatusOK || resp.StatusCode == http.StatusCreated {
 		return resp, nil
 	}
 	defer resp.Body.Close()

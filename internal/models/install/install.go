@@ -120,6 +120,36 @@ func (i *Installer) Install(ctx context.Context, name manifest.Name, model strin
 	return progress(success)
 }
 
+// Upload sends a blob to the engine, which verifies and stores it. A later Install does not pull that blob.
+func (i *Installer) Upload(ctx context.Context, b manifest.Blob, content io.Reader) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "/api/blobs/sha256:"+b.Digest, cancellingReader{content, cancel})
+	if err != nil {
+		return fmt.Errorf("upload blob %.12s: %w", b.Digest, err)
+	}
+	req.ContentLength = b.Size
+	resp, err := i.roundTrip(req)
+	if err != nil {
+		return fmt.Errorf("upload blob %.12s: %w", b.Digest, err)
+	}
+	return resp.Body.Close()
+}
+
+// cancellingReader cancels a request whose body cannot be read. Otherwise the engine would wait for the rest, and the node for its response.
+type cancellingReader struct {
+	from   io.Reader
+	cancel context.CancelCauseFunc
+}
+
+func (r cancellingReader) Read(p []byte) (int, error) {
+	n, err := r.from.Read(p)
+	if err != nil && err != io.EOF {
+		r.cancel(err)
+	}
+	return n, err
+}
+
 // Probe makes the engine pull a name that no model has. The error tells how far the engine got.
 func (i *Installer) Probe(ctx context.Context, name manifest.Name) error {
 	return i.stream(ctx, "/api/pull", map[string]any{"model": name.String(), "insecure": true}, func([]byte) error { return nil })

@@ -122,13 +122,16 @@ func (x *Supplier) bring(ctx context.Context, s *Supply) error {
 func short(digest string) string { return digest[:min(12, len(digest))] }
 
 // comes tells those who wait that the blob can be read while it comes.
-func (x *Supplier) comes(s *Supply) {
+func (x *Supplier) comes(s *Supply) { x.signal(s.coming) }
+
+// signal closes a channel of a Supply, unless it is closed already.
+func (x *Supplier) signal(c chan struct{}) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	select {
-	case <-s.coming:
+	case <-c:
 	default:
-		close(s.coming)
+		close(c)
 	}
 }
 
@@ -246,6 +249,7 @@ func (x *Supplier) fromRegistry(ctx context.Context, s *Supply, members error) (
 	x.mu.Lock()
 	s.registry = true
 	x.mu.Unlock()
+	x.signal(s.downloading)
 	x.deps.Changed()
 	all := s.partial.Missing() == s.partial.Len()
 	if err = x.download(leased, s); errors.Is(err, blob.ErrWrong) && !all { // perhaps an earlier piece was wrong

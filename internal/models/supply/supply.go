@@ -60,13 +60,14 @@ func New(deps Deps) *Supplier {
 
 // Supply is one blob on its way into the spool.
 type Supply struct {
-	Blob   manifest.Blob
-	origin manifest.Name // the model whose registry has the blob
-	since  time.Time
-	cancel context.CancelCauseFunc
-	coming chan struct{}
-	done   chan struct{}
-	before *Supply // of the same blob: it was given up, and has not ended yet
+	Blob        manifest.Blob
+	origin      manifest.Name // the model whose registry has the blob
+	since       time.Time
+	cancel      context.CancelCauseFunc
+	coming      chan struct{}
+	downloading chan struct{}
+	done        chan struct{}
+	before      *Supply // of the same blob: it was given up, and has not ended yet
 
 	// Only the goroutine of the Supply uses these.
 	suspects []cluster.NodeID // one of them sent wrong bytes: each is asked alone
@@ -88,7 +89,10 @@ func (x *Supplier) Get(b manifest.Blob, origin manifest.Name) (s *Supply, done f
 	defer x.mu.Unlock()
 	s = x.supplies[b.Digest]
 	if s == nil || s.users == 0 || s.ended() {
-		s = &Supply{Blob: b, origin: origin, since: time.Now(), coming: make(chan struct{}), done: make(chan struct{}), before: s, liars: map[cluster.NodeID]bool{}}
+		s = &Supply{
+			Blob: b, origin: origin, since: time.Now(), before: s, liars: map[cluster.NodeID]bool{},
+			coming: make(chan struct{}), downloading: make(chan struct{}), done: make(chan struct{}),
+		}
 		x.supplies[b.Digest] = s
 		x.begin(s)
 	}
@@ -155,13 +159,16 @@ func (x *Supplier) Has(digest string) bool {
 // Coming is closed when members have begun to send the blob, or all of it is there. It can be read while it comes then.
 func (s *Supply) Coming() <-chan struct{} { return s.coming }
 
+// Downloading is closed when this node has begun to download the blob from the registry. Then its pieces arrive roughly in order.
+func (s *Supply) Downloading() <-chan struct{} { return s.downloading }
+
 // Done is closed when the Supply has ended: the blob is in the spool, or Err tells why not.
 func (s *Supply) Done() <-chan struct{} { return s.done }
 
 // Err is the error of a Supply that has ended.
 func (s *Supply) Err() error { return s.err }
 
-// Partial is the blob in the spool, once it is coming.
+// Partial is the blob in the spool, once it is coming or downloading.
 func (s *Supply) Partial() *blob.Partial { return s.partial }
 
 func (s *Supply) ended() bool {
