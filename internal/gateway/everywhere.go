@@ -55,7 +55,7 @@ func (g *Gateway) onEveryEngine(x *exchange, req *request, concerns func(cluster
 	}
 	slices.SortStableFunc(targets, func(a, b cluster.Target) int { return ownRank(v, a.Node) - ownRank(v, b.Node) })
 	if name := req.newModel(); name != "" { // on one machine only, and without replacing somebody's model
-		maker, err := makerOf(v, targets, req.Model, name)
+		maker, err := g.chooseMaker(x.ctx, req.Model, name)
 		if err != nil {
 			g.fail(x, err)
 			return
@@ -120,32 +120,6 @@ func (g *Gateway) targets(meets func(cluster.Target) bool) (found []cluster.Targ
 		}
 	}
 	return found
-}
-
-// makerOf returns the first node with a model that may make a new model of it under a name. The asked node always may.
-// Another node may not if people there use the name for a model of their own. It may not either if people here do, because
-// they would still get their old model.
-func makerOf(v *cluster.View, holders []cluster.Target, from, name string) (cluster.Target, error) {
-	taken := func(n *cluster.Node) bool {
-		held, there := n.Model(cluster.CanonicalModel(name))
-		return there && !held.Placed
-	}
-	self := v.SelfNode()
-	if self != nil && slices.Contains(holders, self.Main()) {
-		return self.Main(), nil
-	}
-	if self != nil && taken(self) {
-		return cluster.Target{}, refuse(http.StatusConflict, fmt.Sprintf(
-			"a user added a model named '%s' to this node, and the base model '%s' is not here to replace it: "+
-				"run `ollama pull %s` on this node first, or choose another name", name, from, from))
-	}
-	for _, t := range holders {
-		if t.Node.Condition != cluster.Dead && t.Engine != nil && t.Engine.Condition == cluster.EngineReady && !taken(t.Node) {
-			return t, nil
-		}
-	}
-	return cluster.Target{}, refuse(http.StatusConflict,
-		"the nodes that have the base model already have a different model named '"+name+"': choose another name")
 }
 
 // onEngine sends the request to one of several engines.

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
-	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
@@ -25,6 +24,8 @@ type Models interface {
 	Made(ctx context.Context, on cluster.NodeID, name, digest string, size int64) error
 	// MadeForPeer tells that a client of another node created or copied a model on this node.
 	MadeForPeer(ctx context.Context, name, digest string)
+	// FetchBase copies a model from another node to this one, so that a model can be created from it here.
+	FetchBase(ctx context.Context, base cluster.Replica) error
 	// Delete deletes a model on this node and the cluster's copies of it. Copies on unreachable nodes are deleted later.
 	// Copies that people put on other nodes stay; kept names these nodes. The error is cluster.ErrUnknownModel if no node has
 	// the model, and cluster.ErrTheirs if only other people have it.
@@ -125,14 +126,12 @@ func (g *Gateway) reportMade(ctx context.Context, req *request, before *cluster.
 	}
 	was, _ := before.Model(key)
 	is, ok := now.Model(key)
-	if !ok || is.Digest == "" {
+	unchanged := is.Digest == was.Digest && is.ModifiedAt.Equal(was.ModifiedAt) // as after an error
+	if !ok || is.Digest == "" || unchanged {
 		return
 	}
-	if req.origin == fromPeer { // even with an unchanged digest, since the modification time is new
+	if req.origin == fromPeer {
 		g.deps.Models.MadeForPeer(ctx, name, is.Digest)
-		return
-	}
-	if is.Digest == was.Digest {
 		return
 	}
 	err := g.deps.Models.Made(ctx, before.ID, name, is.Digest, is.Size)
@@ -155,7 +154,7 @@ func whyProtected(own cluster.Target, req *request) string {
 }
 
 // create serves /api/create. The asked node has the blobs that were sent for the new model, so it creates the model. If the
-// new model is made from one that only other nodes have, one of these creates it.
+// new model is made from one that only other nodes have, see chooseMaker.
 func (g *Gateway) create(x *exchange) {
 	req := g.read(x)
 	if req == nil {
@@ -166,19 +165,17 @@ func (g *Gateway) create(x *exchange) {
 		g.fail(x, err)
 		return
 	}
-	held := g.deps.View().Replicas(from)
-	own := func(r cluster.Replica) bool { return r.Node.ID == g.deps.View().Self }
-	if len(held) == 0 || req.has(dialect.Files) || slices.ContainsFunc(held, own) {
+	if len(g.deps.View().Replicas(from)) == 0 || req.has(dialect.Files) {
 		g.forwardToSelf(x, req)
 		return
 	}
-	var holders []cluster.Target
-	for _, r := range held {
-		holders = append(holders, r.Target)
-	}
-	maker, err := makerOf(g.deps.View(), holders, from, req.newModel())
+	maker, err := g.chooseMaker(x.ctx, from, req.newModel())
 	if err != nil {
 		g.fail(x, err)
+		return
+	}
+	if maker.Node.ID == g.deps.View().Self { // even while its owner has reserved it
+		g.forwardToSelf(x, req.onlyFor(maker))
 		return
 	}
 	d := req.edit()

@@ -55,6 +55,11 @@ func (k *keeper) MadeForPeer(_ context.Context, name, digest string) {
 	k.said = append(k.said, fmt.Sprintf("made %s for a peer: %s", name, digest))
 }
 
+func (k *keeper) FetchBase(_ context.Context, base cluster.Replica) error {
+	k.said = append(k.said, "fetch "+base.Model.Name+" from "+base.Node.Name)
+	return k.err
+}
+
 func (k *keeper) Delete(_ context.Context, name string) ([]string, error) {
 	k.said = append(k.said, "delete "+name)
 	return k.kept, k.err
@@ -214,21 +219,35 @@ func TestACopyWithoutADestinationIsRefusedBeforeAnyNodeIsAsked(t *testing.T) {
 	}
 }
 
-func TestNothingIsMadeElsewhereUnderTheNameOfAnOwnModel(t *testing.T) {
-	nodes, asked := testNodes("a", "b"), 0
-	nodes[0].Models = append(nodes[0].Models, cluster.Model{Name: "mario", Digest: "5"}, cluster.Model{Name: "copy", Digest: "6", Placed: true})
-	nodes[1].Models = append(nodes[1].Models, cluster.Model{Name: "big", Digest: "7"})
-	g := newGateway(t, holding{nodes}, nodes, func(string, *http.Request) (*http.Response, error) { asked++; return respond(200, ""), nil })
-	mux := http.NewServeMux()
-	g.Register(mux)
-	const why = "{\"error\":\"a user added a model named 'mario' to this node, and the base model 'big' is not here to replace it: run `ollama pull big` on this node first, or choose another name\"}"
-	for path, body := range map[string]string{"/api/create": `{"model":"%s","from":"big"}`, "/api/copy": `{"source":"big","destination":"%s"}`} {
-		asked = 0
-		if w := do(mux, "POST", path, fmt.Sprintf(body, "mario")); w.Code != 409 || w.Body.String() != why || asked > 0 {
-			t.Errorf("%s: %d %s, engines asked %d times", path, w.Code, w.Body, asked)
-		}
-		if w := do(mux, "POST", path, fmt.Sprintf(body, "copy")); w.Code != 200 || asked != 1 { // the cluster brings the new one
-			t.Errorf("%s in the place of the cluster's copy: %d %s, engines asked %d times", path, w.Code, w.Body, asked)
+func TestAModelIsCreatedOnTheEntryNodeIfAUserHasAModelOfThatName(t *testing.T) {
+	const noRoom = "a user added a model named 'mario', so it can only be created on this node, " +
+		"which lacks the base model 'big' and cannot get it: no room"
+	for what, tc := range map[string]struct {
+		name, asked, said string
+		err               error
+	}{
+		"on the entry node":       {name: "mario", asked: "a", said: "fetch big from b"},
+		"on the base's node":      {name: "big", asked: "a", said: "fetch big from b"},
+		"the cluster's replica":   {name: "copy", asked: "b"},
+		"the base cannot be sent": {name: "mario", said: "fetch big from b", err: errors.New("no room")},
+	} {
+		for path, body := range map[string]string{"/api/create": `{"model":"%s","from":"big"}`, "/api/copy": `{"source":"big","destination":"%s"}`} {
+			nodes, asked := testNodes("a", "b"), ""
+			nodes[0].Models = append(nodes[0].Models, cluster.Model{Name: "mario", Digest: "5"}, cluster.Model{Name: "copy", Digest: "6", Placed: true})
+			nodes[1].Models = append(nodes[1].Models, cluster.Model{Name: "big", Digest: "7"})
+			g := newGateway(t, inOrder(nodes), nodes, func(node string, _ *http.Request) (*http.Response, error) {
+				asked += node
+				return respond(200, ""), nil
+			})
+			k := keeper{err: tc.err}
+			g.deps.Models = &k
+			mux := http.NewServeMux()
+			g.Register(mux)
+			w := do(mux, "POST", path, fmt.Sprintf(body, tc.name))
+			refused := w.Code == 409 && strings.Contains(w.Body.String(), noRoom)
+			if refused != (tc.err != nil) || asked != tc.asked || strings.Join(k.said, ", ") != tc.said {
+				t.Errorf("%s, %s: %d %s, asked %q, told %q", what, path, w.Code, w.Body, asked, k.said)
+			}
 		}
 	}
 }

@@ -397,7 +397,8 @@ func (w *stores) node(id cluster.NodeID, s *shelf, dataDir string, upstream http
 		State: func() *cluster.State { w.mu.Lock(); defer w.mu.Unlock(); return w.state }, Apply: w.apply,
 		Engine: s, EngineModels: func() ([]cluster.Model, bool) { return s.models(), true }, ModelsDir: s.dir,
 		Refresh: func(context.Context) {}, RefreshNode: func(context.Context, cluster.NodeID) {}, Changed: func() {},
-		Peers: peercall.Caller{Transport: w, Name: func(id cluster.NodeID) string { return string(id) }}, Busy: func() bool { return false },
+		CatchUp: func(context.Context) error { return nil },
+		Peers:   peercall.Caller{Transport: w, Name: func(id cluster.NodeID) string { return string(id) }}, Busy: func() bool { return false },
 		Mesh: w.mesh.Node(id, mesh.Deps{Admit: func(cluster.NodeID) error { return nil }}),
 		Upstream: roundTrip(func(r *http.Request) (*http.Response, error) {
 			if upstream == nil {

@@ -1,6 +1,8 @@
 package models
 
 import (
+	"errors"
+	"strconv"
 	"testing"
 	"time"
 
@@ -105,9 +107,9 @@ func TestWhatWasAgreedMeanwhileWinsOverADeferredPull(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		for key, wish := range b.deferred {
-			if !b.agreeDeferred(t.Context(), key, wish) {
-				t.Errorf("%s is to be agreed again", key)
+		for key, d := range b.allDeferred() {
+			if err := b.agreeDeferred(t.Context(), key, d); err != nil {
+				t.Errorf("%s is to be agreed again: %v", key, err)
 			}
 		}
 		if w, _ := g.agreed().WantedModel("placed"); w.Replicas != cluster.EveryNode {
@@ -118,4 +120,80 @@ func TestWhatWasAgreedMeanwhileWinsOverADeferredPull(t *testing.T) {
 		}
 		b.holdsStill("deleted", deleted)
 	})
+}
+
+func TestADeletionWithoutAQuorumReachesTheReplicasLater(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b", "c")
+		m := g.publish("m", some(3000, 1), some(300, 2))
+		nodes := g.follows()
+		a, b, c := nodes[0], nodes[1], nodes[2]
+		g.grants("a")
+		g.want("m", m)
+		a.place("m", m)
+		b.place("m", m)
+		g.setCut(true)
+		if _, err := c.Delete(t.Context(), "m"); !errors.Is(err, cluster.ErrNoQuorum) {
+			t.Errorf("on a node that lacks the model: %v", err)
+		}
+		b.holdsStill("m", m)
+		if _, err := b.Delete(t.Context(), "m"); err != nil {
+			t.Fatal(err)
+		}
+		if _, left := b.heldHere("m:latest"); left {
+			t.Error("it is left on the entry node")
+		}
+		b.stop()
+		g.open(b)
+		g.setCut(false)
+		g.lead(a)
+		until(t, "no replica is left", func() bool { return len(g.view(a.id).Replicas("m")) == 0 })
+		if _, wanted := g.agreed().WantedModel("m"); wanted {
+			t.Error("it is still wanted")
+		}
+	})
+}
+
+func TestTheLaterOfTwoChangesWins(t *testing.T) {
+	at := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
+	before, after := at.Add(-time.Hour), at.Add(time.Hour)
+	users := func(at time.Time) cluster.Model { return cluster.Model{Name: "m", Digest: "agreed", ModifiedAt: at} }
+	clusters := func(at time.Time) cluster.Model {
+		return cluster.Model{Name: "m", Digest: "agreed", ModifiedAt: at, Placed: true}
+	}
+	const seen, newer = 5, 6
+	for what, tc := range map[string]struct {
+		version   uint64
+		deleted   *time.Time
+		replicas  []cluster.Model
+		ofOldNode bool
+		overruled bool
+	}{
+		"only repaired since":         {version: seen, replicas: []cluster.Model{clusters(after)}},
+		"pulled again later":          {version: seen, replicas: []cluster.Model{users(before), users(after)}, overruled: true},
+		"missed an earlier change":    {version: newer, replicas: []cluster.Model{users(before), clusters(after)}},
+		"changed later":               {version: newer, replicas: []cluster.Model{users(after)}, overruled: true},
+		"only placed elsewhere":       {version: newer, replicas: []cluster.Model{clusters(before), clusters(after)}},
+		"pulled later to other nodes": {version: newer, replicas: []cluster.Model{clusters(after)}, overruled: true},
+		"is being pulled":             {version: newer, overruled: true},
+		"missed an earlier deletion":  {version: newer, deleted: &before},
+		"deleted later":               {version: newer, deleted: &after, overruled: true},
+		"deferred by 0.5.0":           {version: seen, replicas: []cluster.Model{users(before)}, ofOldNode: true},
+		"deferred by 0.5.0, changed":  {version: newer, replicas: []cluster.Model{users(before)}, ofOldNode: true, overruled: true},
+	} {
+		var nodes []*cluster.Node
+		for i, held := range tc.replicas {
+			state := cluster.EngineState{Engine: &cluster.Engine{Kind: cluster.Ollama}, Models: []cluster.Model{held}}
+			nodes = append(nodes, &cluster.Node{ID: cluster.NodeID(strconv.Itoa(i)), EngineState: state})
+		}
+		m := &Models{deps: Deps{View: func() *cluster.View { return cluster.NewView("self", at, nodes) }}}
+		d := deferredChange{Wish: cluster.Wish{Place: cluster.Place{Seen: seen}}}
+		if !tc.ofOldNode {
+			d.At = at
+		}
+		w := cluster.Wanted{Name: "m", Digest: "agreed", Version: tc.version, Deleted: tc.deleted}
+		if got := m.isOverruled(d, w); got != tc.overruled {
+			t.Errorf("%s: overruled is %v", what, got)
+		}
+	}
 }

@@ -14,30 +14,33 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/supply"
 )
 
-// Delete deletes a model because a person at this machine wants that: the copy of this machine's engine, whoever put it there, and the copies that the
-// cluster made. Nodes that are away delete theirs when they come back. Copies that people put on other machines stay: kept has the names of these nodes. If a
-// person has put another model here than the one that the cluster means by the name, only that one is deleted.
+// Delete deletes a model because a user of this node wants that: this node's replica, whoever added it, and the replicas that the
+// cluster made. Nodes that are away delete theirs when they come back. Without a quorum, the deletion of a model that is here is
+// deferred, and any other is refused. Replicas that users added on other nodes stay: kept has the names of these nodes.
 //
 // The error is cluster.ErrUnknownModel if nobody has the model, and cluster.ErrTheirs if only other people have it.
 func (m *Models) Delete(ctx context.Context, name string) (kept []string, err error) {
 	key := cluster.CanonicalModel(name)
+	hasQuorum := m.catchUp(ctx)
 	view := m.deps.View()
 	w, wanted := m.deps.State().WantedModel(key)
 	if !wanted { // but the person may have made it through this node
 		w = cluster.Wanted{Digest: m.owners.Made(key)}
 	}
+	own := "" // the digest of this node's replica, if a user added it
+	if held, _ := view.SelfNode().Model(key); !held.Placed {
+		own = held.Digest
+	}
+	onlyHere := m.sparesCreated(w, own)
 	here, placed := false, false
 	stays := map[cluster.NodeID]bool{}
-	private := slices.ContainsFunc(view.Replicas(key), func(r cluster.Replica) bool {
-		return r.Node.ID == m.deps.Self && r.Node.Engine.Has("/api/delete") && !r.Model.Placed && !r.Is(w.Digest)
-	})
 	for _, r := range view.Replicas(key) {
 		switch {
 		case !r.Node.Engine.Has("/api/delete") && r.Model.Weights == "": // an engine that deletes nothing
 			stays[r.Node.ID] = true
 		case r.Node.ID == m.deps.Self:
 			here = true
-		case !private && w.Takes(r.Model):
+		case !onlyHere && w.Takes(r.Model):
 			placed = true
 		default:
 			stays[r.Node.ID] = true
@@ -45,7 +48,9 @@ func (m *Models) Delete(ctx context.Context, name string) (kept []string, err er
 		}
 	}
 	switch {
-	case private:
+	case here && !hasQuorum:
+		return kept, m.deferDeletion(ctx, name, own)
+	case onlyHere:
 		return kept, m.discard(ctx, name)
 	case !here && !placed && len(kept) > 0:
 		return nil, cluster.Explained(cluster.ErrTheirs, fmt.Sprintf(
@@ -55,17 +60,37 @@ func (m *Models) Delete(ctx context.Context, name string) (kept []string, err er
 		return nil, cluster.Explained(cluster.ErrUnknownModel, "no node has "+name)
 	case placed || wanted:
 		err := m.agreeDeleted(ctx, name, w.Digest)
-		if here && errors.Is(err, cluster.ErrNoQuorum) { // what is on this machine needs nobody's agreement
-			if failed := m.discard(ctx, name); failed != nil {
-				return nil, errors.Join(failed, err)
-			}
-			return nil, fmt.Errorf("model '%s' was deleted on this node, but not from the cluster; delete it again when the cluster has a quorum: %w", name, err)
+		if here && isUnagreed(err) {
+			return kept, m.deferDeletion(ctx, name, own)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
-	return kept, m.deleteOn(ctx, name, slices.DeleteFunc(slices.Clone(view.Nodes), func(n *cluster.Node) bool { return n.Condition == cluster.Dead || stays[n.ID] }))
+	isSkipped := func(n *cluster.Node) bool { return n.Condition == cluster.Dead || stays[n.ID] }
+	return kept, m.deleteOn(ctx, name, slices.DeleteFunc(slices.Clone(view.Nodes), isSkipped))
+}
+
+// sparesCreated reports whether a user who deletes their own replica, of this digest, must leave the cluster's. That is so if these
+// are all that is left of another model, which somebody created and no registry has.
+func (m *Models) sparesCreated(w cluster.Wanted, own string) bool {
+	if own == "" || own == w.Digest || !w.Made {
+		return false
+	}
+	survives := func(r cluster.Replica) bool { return r.Model.Digest == w.Digest && !w.Takes(r.Model) }
+	return !slices.ContainsFunc(m.deps.View().Replicas(w.Name), survives)
+}
+
+// deferDeletion deletes this node's replica now, and the cluster's when there is a quorum.
+func (m *Models) deferDeletion(ctx context.Context, name, own string) error {
+	if err := m.discardAs(ctx, name, cluster.ByOwner); err != nil { // the leader does not copy such a replica back
+		return err
+	}
+	m.deps.Log.Info("the model was deleted on this node, and its replicas will be when the cluster has a quorum again", "model", name)
+	seen := m.deps.State().Models[cluster.CanonicalModel(name)].Version
+	wish := cluster.Wish{Place: cluster.Place{Model: name, Digest: &own, Seen: seen}}
+	m.deferChange(deferredChange{Wish: wish, Deletes: true, At: time.Now()})
+	return nil
 }
 
 // deleteOn deletes a model on some nodes at the same time.

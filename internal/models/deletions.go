@@ -101,11 +101,15 @@ func (m *Models) newDeletions(held map[string]listedCopy, state *cluster.State, 
 		}
 		asked, byNode := m.inventory.removals.LoadAndDelete(was)
 		w, wanted := state.WantedModel(key)
-		wasReplica := wanted && (was.Digest == w.Digest || was.MLX)
-		if !wasReplica && !view.Quorum && !byNode { // the node may have missed a pull
-			wasReplica, w.Version = true, state.Version
-		}
-		if !wasReplica || m.isDeleted(was.Digest) || m.isFetching(was.Digest) {
+		switch {
+		case m.isDeleted(was.Digest), m.isFetching(was.Digest):
+			continue
+		case wanted && (was.Digest == w.Digest || was.MLX):
+		case !view.Quorum && !byNode: // the node may have missed a pull
+			w.Version = state.Version
+		case wanted: // another version: the name must not come back, but no desired replica is missing
+			w.Version = 0
+		default:
 			continue
 		}
 		kind, _ := asked.(cluster.DeletionKind)

@@ -45,6 +45,25 @@ func TestAnOwnersDeletionOutlivesARestartAndEndsWithAPull(t *testing.T) {
 	})
 }
 
+func TestAnOwnersDeletionOfAnOlderVersionKeepsTheNewOneAway(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		all := g.start(func(n *member) { n.write("m", 1000, 1) })
+		a, b := all[0], all[1]
+		g.publish("m", some(1000, 1), some(100, 2))
+		if err := a.pullHere("m"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		b.engineDoesDelete("m")
+		b.EngineChanged()
+		time.Sleep(time.Minute)
+		if _, back := b.heldHere("m:latest"); back {
+			t.Error("the model is back on the node whose owner has deleted it")
+		}
+	})
+}
+
 // The node has slept through a pull, and wakes up without a quorum.
 func TestAnOwnersDeletionCountsOnANodeWithAnOutdatedState(t *testing.T) {
 	simulate(t, func(t *testing.T) {

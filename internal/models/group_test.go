@@ -204,7 +204,7 @@ func (g *group) open(n *member) {
 		},
 		Files: n.files, OwnFolder: n.own, ModelsDir: map[bool]string{true: n.folder}[n.own], Engine: n, EngineModels: func() ([]cluster.Model, bool) { g.mu.Lock(); defer g.mu.Unlock(); return n.held, !n.noOllama },
 		Refresh: n.refresh, RefreshNode: g.seen, Changed: func() { n.changes.Add(1) }, Peers: caller, Mesh: in, Upstream: n.http,
-		Network: g.host,
+		Network: g.host, CatchUp: g.catchUp,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -350,6 +350,15 @@ func (g *group) agreed() *cluster.State {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.state
+}
+
+func (g *group) catchUp(context.Context) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.cut {
+		return cluster.ErrNoQuorum
+	}
+	return nil
 }
 
 func (g *group) apply(_ context.Context, c cluster.Command) error {

@@ -170,6 +170,8 @@ type Deps struct {
 	Refresh func(context.Context)
 	// RefreshNode reads anew what another node tells, so that the View shows what that node has just done.
 	RefreshNode func(context.Context, cluster.NodeID)
+	// CatchUp returns when State has all that the cluster agreed on before the call.
+	CatchUp func(context.Context) error
 	// Changed is called when Told may say something else. It must not block.
 	Changed func()
 	Peers   peercall.Caller
@@ -223,7 +225,7 @@ type Models struct {
 	pulls     []*runningPull
 	paused    map[string]time.Time // the digests of models whose downloads were stopped, and when
 	repairs   repairs
-	deferred  map[string]cluster.Wish // to be agreed when that is possible, by canonical name; never changed in place
+	deferred  map[string]deferredChange // to be agreed when that is possible, by canonical name; never changed in place
 	told      Told
 	telling   bool // somebody makes told anew
 	tellAgain bool // and it may be outdated by then

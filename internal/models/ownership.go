@@ -88,7 +88,7 @@ func (m *Models) Mark(of *cluster.Model) {
 // Disown makes all models people's, as before this node belonged to the cluster.
 func (m *Models) Disown() error {
 	m.mu.Lock()
-	m.deferred = map[string]cluster.Wish{}
+	m.deferred = map[string]deferredChange{}
 	m.mu.Unlock()
 	return errors.Join(m.owners.Disown(), Disown(m.deps.DataDir))
 }

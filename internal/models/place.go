@@ -97,57 +97,6 @@ func (m *Models) addReplicas(p *cluster.Place, w cluster.Wanted) {
 	p.Replicas, p.Seen = &n, cmp.Or(p.Seen, w.Version)
 }
 
-// Made is called when a person has made or copied a model through this node. If nobody else has another model of that name, the cluster makes copies; else
-// the model stays where it was made. Made returns before the copies are there.
-func (m *Models) Made(ctx context.Context, on cluster.NodeID, name, digest string, size int64) error {
-	key := cluster.CanonicalModel(name)
-	w, wanted := m.deps.State().WantedModel(key)
-	if wanted && m.owners.Made(key) != w.Digest || m.othersHave(key, digest, on) {
-		m.deps.Log.Info("a newly created model is not replicated, because other nodes have a different model with that name", "model", name, "node", m.nameOf(on))
-		return m.owners.SetMade(key, digest)
-	}
-	wish := cluster.Wish{Place: cluster.Place{Model: name, Digest: &digest, Made: true}, Size: size, Manifest: on}
-	if !wanted {
-		wish.Place.Replicas = &m.config.Load().Replicas
-	}
-	place := m.deps.Place
-	if on == m.deps.Self {
-		place = m.placeSoon
-		m.stock.Look(ctx) // the other nodes are to find the model
-		m.tell()
-		m.deps.Refresh(ctx)
-	}
-	_, err := place(ctx, wish)
-	if errors.Is(err, errUnagreed) {
-		wish.Place.Seen, wish.Deferred = w.Version, true
-		m.deferWish(wish)
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return m.owners.SetMade(key, digest)
-}
-
-// othersHave tells whether people have another model of that name on other nodes than the named one.
-func (m *Models) othersHave(key, digest string, than cluster.NodeID) bool {
-	return slices.ContainsFunc(m.deps.View().Replicas(key), func(r cluster.Replica) bool {
-		return r.Node.ID != than && !r.Model.Placed && r.Model.Of() != digest
-	})
-}
-
-// MadeForPeer is called when a client of another node has made a model here. Nobody at this machine put it there, and who made it may delete it.
-func (m *Models) MadeForPeer(ctx context.Context, name, digest string) {
-	held, there := m.heldHere(cluster.CanonicalModel(name))
-	if !there || held.Digest != digest || held.ModifiedAt.IsZero() {
-		return
-	}
-	if err := m.owners.Placed(held, m.deps.State().Version, true); err != nil {
-		m.deps.Log.Warn("cannot record that a model was created here through another node; it stays until a user deletes it", "model", name, "err", err)
-	}
-	m.deps.Refresh(ctx) // before the client's node reads what is here
-}
-
 // Evacuate copies each of the held models from a node to one other node, and returns when the copies are complete. It reports progress as Pull does. The
 // cluster keeps the copies, whatever happens to the node.
 func (m *Models) Evacuate(ctx context.Context, from cluster.NodeID, held []cluster.Model, to func(record []byte) error) error {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -324,7 +325,9 @@ func TestWhatAnotherNodesClientMadeStaysUntilAPersonDeletesIt(t *testing.T) {
 		g.grants("a")
 		made := b.file("m", some(3000, 3), some(300, 4))
 		b.refresh(t.Context())
+		g.setCut(true) // so it is not replicated
 		b.MadeForPeer(t.Context(), "m", made.Model)
+		g.setCut(false)
 		g.want("m", newer)
 		a.place("m", newer)
 		b.learnAll("m")
@@ -382,66 +385,70 @@ func TestADeletionLeavesWhatAnotherNodesClientMadeUnderANameThatWasNeverAgreed(t
 	})
 }
 
-func TestADeletionOfAPrivateModelLeavesTheClustersOfThatName(t *testing.T) {
+func TestADeletionOfAnotherVersionSparesOnlyTheLastReplicasOfACreatedModel(t *testing.T) {
+	for _, created := range []bool{false, true} {
+		t.Run(fmt.Sprint("created ", created), func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				g := newGroup(t, "a", "b")
+				m := g.publish("m", some(3000, 1), some(300, 2))
+				nodes := g.follows()
+				a, b := nodes[0], nodes[1]
+				g.grants("a")
+				place := cluster.Place{Model: "m", Digest: &m.Model, Made: created}
+				if err := g.apply(t.Context(), cluster.Command{At: time.Now(), Place: &place}); err != nil {
+					t.Fatal(err)
+				}
+				a.place("m", m)
+				b.file("m", some(3000, 3), some(300, 4))
+				b.refresh(t.Context())
+				if kept, err := b.Delete(t.Context(), "m"); err != nil || slices.Equal(kept, []string{"a"}) != created {
+					t.Errorf("kept on %v: %v", kept, err)
+				}
+				if _, left := b.heldHere("m:latest"); left {
+					t.Error("the user's replica is left")
+				}
+				if created {
+					a.holdsStill("m", m)
+					if kept, err := b.Delete(t.Context(), "m"); err != nil || len(kept) > 0 { // it means the cluster's now
+						t.Errorf("kept on %v: %v", kept, err)
+					}
+				}
+				if _, left := a.heldHere("m:latest"); left {
+					t.Error("the cluster's replica is left")
+				}
+			})
+		})
+	}
+}
+
+func TestWhatWasCreatedThroughAnotherNodeFollowsTheNextCreate(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
-		m := g.publish("m", some(3000, 1), some(300, 2))
-		nodes := g.follows()
+		nodes := g.start()
 		a, b := nodes[0], nodes[1]
-		g.grants("a")
-		g.want("m", m)
-		a.place("m", m)
-		b.file("m", some(3000, 3), some(300, 4))
+		first := b.file("m", some(3000, 1), some(300, 2))
 		b.refresh(t.Context())
-		if kept, err := b.Delete(t.Context(), "m"); err != nil || !slices.Equal(kept, []string{"a"}) {
-			t.Errorf("kept on %v: %v", kept, err)
+		b.MadeForPeer(t.Context(), "m", first.Model)
+		a.hasSoon("m", first)
+		second := a.file("m", some(3000, 3), some(300, 4))
+		a.refresh(t.Context())
+		if err := a.Made(t.Context(), a.id, "m", second.Model, second.Size()); err != nil {
+			t.Fatal(err)
 		}
-		if _, left := b.heldHere("m:latest"); left {
-			t.Error("the private one is left")
-		}
-		a.holdsStill("m", m)
-		if _, wanted := g.agreed().WantedModel("m"); !wanted {
-			t.Error("the cluster wants its model no more")
-		}
-		if kept, err := b.Delete(t.Context(), "m"); err != nil || len(kept) > 0 { // it means the cluster's now
-			t.Errorf("kept on %v: %v", kept, err)
-		}
-		if _, left := a.heldHere("m:latest"); left {
-			t.Error("the cluster's cannot be deleted")
-		}
+		b.hasSoon("m", second)
 	})
 }
 
-func TestADeletionThatCannotBeAgreedOnTakesWhatIsOnTheAskedMachine(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		g := newGroup(t, "a", "b")
-		m := g.publish("m", some(3000, 1), some(300, 2))
-		nodes := g.follows()
-		a, b := nodes[0], nodes[1]
-		g.grants("a")
-		g.want("m", m)
-		a.place("m", m)
-		b.place("m", m)
-		b.claim("m", m.Model)
-		b.deps.Apply = func(context.Context, cluster.Command) error { return cluster.ErrNoQuorum }
-		if _, err := b.Delete(t.Context(), "m"); !errors.Is(err, cluster.ErrNoQuorum) || !strings.Contains(err.Error(), "was deleted on this node") {
-			t.Error(err)
-		}
-		if _, left := b.heldHere("m:latest"); left {
-			t.Error("it is left on the asked machine")
-		}
-		a.holdsStill("m", m)
-	})
-}
-
-func TestWhatIsMadeOnOneMachineRedefinesNoNameElsewhere(t *testing.T) {
+func TestWhatIsMadeReachesTheClustersReplicasAndNoUsers(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
 		pulled := g.publish("pulled", some(3000, 1), some(300, 2))
 		nodes := g.start()
 		a, b := nodes[0], nodes[1]
-		g.want("pulled", pulled)
-		b.place("pulled", pulled)
+		if err := a.pullHere("pulled"); err != nil {
+			t.Fatal(err)
+		}
+		b.hasSoon("pulled", pulled)
 		theirs := b.file("theirs", some(3000, 3), some(300, 4))
 		b.refresh(t.Context())
 		make := func(name string, seed byte) manifest.Manifest {
@@ -452,11 +459,8 @@ func TestWhatIsMadeOnOneMachineRedefinesNoNameElsewhere(t *testing.T) {
 			}
 			return m
 		}
-		make("pulled", 10)
+		b.hasSoon("pulled", make("pulled", 10))
 		make("theirs", 20)
-		if w, _ := g.agreed().WantedModel("pulled"); w.Digest != pulled.Model {
-			t.Error("what others pulled means another model now")
-		}
 		if w, wanted := g.agreed().WantedModel("theirs"); wanted {
 			t.Errorf("what somebody has elsewhere is to be %+v", w)
 		}
@@ -466,7 +470,6 @@ func TestWhatIsMadeOnOneMachineRedefinesNoNameElsewhere(t *testing.T) {
 		g.open(a)
 		g.lead(a)
 		b.hasSoon("mine", make("mine", 40))
-		b.holdsStill("pulled", pulled)
 		b.holdsStill("theirs", theirs)
 	})
 }

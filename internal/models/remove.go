@@ -116,6 +116,11 @@ func (m *Models) mayRemove(key string, c owner.Copy) (others []cluster.Replica, 
 
 // discard deletes what this node's engine has under a name, whoever put it there: a person at this machine wants it.
 func (m *Models) discard(ctx context.Context, name string) error {
+	return m.discardAs(ctx, name, cluster.ByOperator)
+}
+
+// discardAs is discard, and tells the leader that the deletion was of this kind.
+func (m *Models) discardAs(ctx context.Context, name string, kind cluster.DeletionKind) error {
 	parsed, err := manifest.ParseName(name)
 	if err != nil {
 		return err
@@ -131,7 +136,7 @@ func (m *Models) discard(ctx context.Context, name string) error {
 		return errors.Join(err, m.removeFile(ctx, key, ""))
 	}
 	if held, there := m.heldHere(key); there {
-		m.inventory.expectRemoval(held, cluster.ByOperator)
+		m.inventory.expectRemoval(held, kind)
 		err = errors.Join(err, m.removeFromOllama(ctx, parsed, install.Held{Digest: held.Digest}))
 	}
 	m.deps.Refresh(ctx)

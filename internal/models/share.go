@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/progress"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
@@ -88,6 +89,10 @@ func (p *pull) agree(ctx context.Context, model stock.Model) outcome {
 	here := func() cluster.Placed {
 		return cluster.Placed{Nodes: []cluster.NodeID{m.deps.Self}, Version: m.deps.State().Version}
 	}
+	seen := m.deps.State().Models[p.key].Version
+	if alone {
+		a.wish.Place.Seen, a.wish.Deferred = seen, true
+	}
 	if alone || p.keepsAgreedVariant(a.wish) {
 		a.placed = here()
 		return a
@@ -96,11 +101,11 @@ func (p *pull) agree(ctx context.Context, model stock.Model) outcome {
 	if _, ready := m.deps.EngineModels(); !p.req.Here || p.req.Detach || !ready {
 		place = m.deps.Place
 	}
-	seen := m.deps.State().Models[p.key].Version
 	a.placed, a.err = place(ctx, a.wish)
 	switch {
 	case a.err == nil:
 		a.agreed = true
+		m.dropDeferred(p.key)
 	case errors.Is(a.err, errUnagreed): // the model comes to this machine alone
 		a.wish.Place.Seen, a.wish.Deferred = seen, true
 		a.placed, a.err = here(), nil
@@ -141,16 +146,22 @@ func (p *pull) wishFor(ctx context.Context, model stock.Model) cluster.Wish {
 	return wish
 }
 
-// othersMade tells whether the cluster holds another model under the name which somebody made through another node. No registry has that one: a model that
-// is pulled comes to the asked machine alone, and not in the place of the last copy that answers.
+// othersMade tells whether a pull must wait before it replaces the replicas of a model that somebody created through another node.
+// No registry has that model, so they are replaced only while its original is online. Until then the pull comes to this node alone.
 func (m *Models) othersMade(req Request, digest string) (bool, error) {
 	key := cluster.CanonicalModel(req.Name)
 	w, wanted := m.deps.State().WantedModel(key)
 	if !wanted || !w.Made || w.Digest == digest || m.owners.Made(key) == w.Digest {
 		return false, nil
 	}
-	if !req.Here {
+	originals := slices.DeleteFunc(slices.Clone(m.deps.View().Replicas(key)), func(r cluster.Replica) bool {
+		return r.Model.Digest != w.Digest || !api.AddedByUser(r.Model)
+	})
+	if !req.Here || len(originals) == 0 {
 		return true, fmt.Errorf("pull %s: it would replace a different model with that name that a user created in the cluster: remove that one with `ollama rm` first", req.Name)
+	}
+	if slices.ContainsFunc(originals, func(r cluster.Replica) bool { return r.Node.Condition != cluster.Dead }) {
+		return false, nil
 	}
 	held, _ := m.heldHere(key)
 	_, placed := m.owners.CopyOf(held)

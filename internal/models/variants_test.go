@@ -18,7 +18,11 @@ func onTheMac(state *cluster.State, placedOnPC bool) *Models {
 		holder("mac", cluster.Model{Name: "q", Digest: "mlx", Runner: cluster.MLX}),
 		holder("pc", cluster.Model{Name: "q", Digest: "gguf", Placed: placedOnPC}),
 	})
-	return &Models{deps: Deps{Self: "mac", View: func() *cluster.View { return view }, State: func() *cluster.State { return state }}}
+	view.Leader = "mac"
+	return &Models{deps: Deps{
+		Self: "mac", View: func() *cluster.View { return view }, State: func() *cluster.State { return state },
+		CatchUp: func(context.Context) error { return nil },
+	}}
 }
 
 func TestPlacingAModelWithVariantsAgreesOnTheOneThatAllMachinesRun(t *testing.T) {

@@ -50,6 +50,7 @@ func (n *Node) openModels() (err error) {
 		EngineHost: n.cfg.Engine.Host(), EngineModels: n.engine.Stored,
 		Refresh:     func(ctx context.Context) { n.engines.Refresh(ctx, ""); n.rebuild() },
 		RefreshNode: refreshNode,
+		CatchUp:     func(ctx context.Context) error { return n.member.CatchUp(ctx) },
 		Changed:     n.touch,
 		Peers:       n.peers, Mesh: n.host, Links: n.linkMeter,
 		Loader:  loader{n},
@@ -158,6 +159,14 @@ func (c clientModels) MadeForPeer(ctx context.Context, name, digest string) {
 	if c.n.member.Check() == nil {
 		c.n.models.MadeForPeer(ctx, name, digest)
 	}
+}
+
+// FetchBase copies a model to this node.
+func (c clientModels) FetchBase(ctx context.Context, base cluster.Replica) error {
+	if err := c.n.member.Check(); err != nil {
+		return err
+	}
+	return c.n.models.FetchBase(ctx, base)
 }
 
 // Delete deletes a model for a person at this machine.

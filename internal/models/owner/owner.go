@@ -42,8 +42,10 @@ type Copy struct {
 	Digest  string `json:"digest"`            // the model's
 	// Version is that of the State at which the copy was wanted. An older State (from a backup, say) decides nothing about the copy.
 	Version uint64 `json:"version,omitempty"`
-	// Made: a client of another node made the model here, and this is perhaps its only copy. It goes only when a person deletes the model.
-	Made bool `json:"made,omitempty"`
+	// Made: a client of another node made the model here, and this is perhaps its only copy. It goes only when a person deletes the model,
+	// or creates it again after the cluster had Agreed on this version.
+	Made   bool `json:"made,omitempty"`
+	Agreed bool `json:"agreed,omitempty"`
 	// Modified is when the engine's name or the file last changed. The zero time matches no copy of an Ollama; a file may not be there yet.
 	Modified time.Time `json:"modified"`
 
@@ -145,6 +147,24 @@ func (o *Owners) Set(key string, c *Copy) error {
 	} else {
 		o.copies[key] = *c
 	}
+	return o.save()
+}
+
+// Release makes a copy that another node's client made an ordinary one of the cluster's, unless it has another digest by now.
+func (o *Owners) Release(key, digest string) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	c := o.copies[key]
+	if c.Digest != digest || !c.Agreed {
+		return nil
+	}
+	c.Made = false
+	o.copies[key] = c
+	return o.save()
+}
+
+// save needs the lock.
+func (o *Owners) save() error {
 	all := slices.SortedFunc(maps.Values(o.copies), func(a, b Copy) int { return strings.Compare(a.Model, b.Model) })
 	if err := atomicfile.WriteJSON(o.file(copiesFile), all); err != nil {
 		// An old entry could give the cluster a copy that is a person's by now. A file can be deleted on a full disk too.
