@@ -20,8 +20,7 @@ type key struct {
 
 // change sends a change to the management API, and reports whether it was accepted.
 func (h *home) change(m *machine, method, path string, body, result any) bool {
-	hasQuorum := h.hasNAS() && h.now >= learning && h.intact() && time.Since(h.leaderLeft) > electionTime
-	promised := hasQuorum || len(h.machines) == 1 || m.handedOver
+	promised := h.promisesQuorum(m)
 	var err error
 	if result == nil {
 		_, err = m.API().Do(h.t.Context(), method, path, body)
@@ -40,6 +39,12 @@ func (h *home) change(m *machine, method, path string, body, result any) bool {
 		h.reached["change: refused in the first days, a failure or an election"]++
 	}
 	return err == nil
+}
+
+// promisesQuorum reports whether a machine at home must accept a change now.
+func (h *home) promisesQuorum(m *machine) bool {
+	hasQuorum := h.hasNAS() && h.now >= learning && h.intact() && time.Since(h.leaderLeft) > electionTime
+	return hasQuorum || len(h.machines) == 1 || m.handedOver
 }
 
 // noteShutdown comes before a clean stop. The other machine of a pair must then accept changes, if both had time to agree.

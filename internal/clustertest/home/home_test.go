@@ -1,6 +1,7 @@
 // Package home_test runs a month in a home, with whole nodes in virtual time. Most homes have a NAS that stays on, and the other
 // machines follow their owners' habits. Some have only one machine, or two of which neither stays on. There are suspends, games,
-// trips, a holiday, pulls, deletions, revocations, restarts, partitions, power cuts, and a day on which the NAS is dead.
+// trips, a holiday, revocations, restarts, partitions, power cuts, and a day on which the NAS is dead. The registry publishes new
+// versions, and users pull, create, copy and delete models through any node (edits_test.go).
 //
 // The cluster has three days to learn the habits. From then on:
 //
@@ -15,6 +16,8 @@
 //   - Prompts are served (prompts_test.go).
 //   - Revoked keys stay revoked, only one side of a partition accepts changes, and a node that is shut down leaves the other one
 //     of a pair able to accept them (changes_test.go).
+//   - An accepted change of a model reaches every replica that the cluster made, and is never undone. A refused one changes nothing,
+//     and a user's replica changes only through its own node (versions_test.go).
 //   - No alert names a node that was up, and each alert gets its end (alerts_test.go).
 //   - Each command that a fault advises works (advice_test.go).
 //   - Only a client's request evicts what an owner has loaded, and a reserved node frees its VRAM (owner_test.go).
@@ -42,6 +45,8 @@ var mechanisms = []string{
 	"home: one machine", "home: a pair", "change: accepted after the other one was shut down",
 	"alert: sent", "alert: ended", "advice: followed", "owner: the model stayed", "owner: the VRAM was freed",
 	"model: pulled", "model: copied", "model: deleted", "model: removed by its owner", "model: described",
+	"model: published", "model: created", "model: overwritten by a copy", "model: changed where it is missing",
+	"model: changed without a quorum", "model: change refused", "model: a replica has followed",
 	"change: accepted", "change: accepted with most nodes off", "partition: change accepted", "partition: change refused",
 	"prompt: served", "key: revoked", "key: rejected after its revocation", "alert: the dead NAS was reported",
 }
@@ -75,7 +80,7 @@ type home struct {
 	packets  chan packet
 	family   api.Key // for all prompts
 	keys     []*key
-	pulled   map[string]bool
+	models   map[string]*model
 
 	learned    time.Time // the end of the third day
 	divided    time.Time // when the last partition ended
@@ -90,7 +95,7 @@ type home struct {
 func runSeed(t *testing.T, seed uint64) seeds.Reach {
 	h := &home{
 		plan: drawPlan(seed), random: rand.New(rand.NewPCG(seed, 1)),
-		alerts: map[alertKey]call{}, reached: seeds.Reach{}, broken: map[string]int{}, pulled: map[string]bool{},
+		alerts: map[alertKey]call{}, reached: seeds.Reach{}, broken: map[string]int{}, models: map[string]*model{},
 	}
 	t.Logf("`make home SEED=%d` runs this again\n%v", seed, h.plan)
 	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
@@ -113,7 +118,10 @@ func (h *home) run() {
 		h.turnOn(m)
 		h.setAway(m, false)
 	}
-	time.Sleep(2 * time.Minute)
+	for range 2 * time.Minute / hour {
+		time.Sleep(hour)
+		h.checkModels()
+	}
 	h.checkAlerts()
 	h.checkAlertsHaveEnded()
 	for _, m := range h.machines {
@@ -140,6 +148,7 @@ func (h *home) runHour() {
 	time.Sleep(time.Until(end))
 	h.deliverPackets()
 	h.checkAlerts()
+	h.checkModels()
 	for _, m := range h.running() {
 		h.checkCopies(m)
 		h.checkOwnersModel(m)
@@ -161,7 +170,7 @@ func (h *home) useCluster(m *machine) {
 		h.changeKey(m)
 	case n < 38 && len(h.keys) > 0:
 		h.checkKey(m, oneOf(h.random, h.keys[max(0, len(h.keys)-3):]...))
-	case n < 41:
+	case n >= 38 && n < 48:
 		h.changeModel(m)
 	}
 }

@@ -38,14 +38,22 @@ type machine struct {
 	held    []string        // the models at the last check
 	copied  map[string]bool // since the model's last pull
 	removed map[string]bool // by its owner, likewise
+
+	folder      string            // of its Ollama
+	own         map[string]string // the digests of the replicas that users have added here
+	asked       map[string]bool   // the models that users have ever pulled or changed here
+	steadySince time.Time         // see noteSteady; zero if it is not
 }
 
 func (h *home) install() {
 	for _, name := range registryModels {
-		h.writeModel(h.cluster.Registry().Dir, name)
+		h.models[name] = &model{name: name}
+		h.publish(h.models[name])
 	}
 	for _, habits := range h.habits {
 		m := &machine{habits: habits, copied: map[string]bool{}, removed: map[string]bool{}}
+		m.own = map[string]string{}
+		m.asked = map[string]bool{}
 		m.Node = h.cluster.New(func(s *clustertest.Setup) { h.setUp(m, s) })
 		m.OnWakePacket = func(from *clustertest.Node) { h.packets <- packet{from, m, time.Now()} }
 		m.held = m.models()
@@ -66,7 +74,7 @@ func (h *home) install() {
 	}
 	time.Sleep(electionTime)
 	h.change(h.machines[0], http.MethodPost, "/api/v1/keys", api.KeyRequest{User: "family"}, &h.family)
-	h.pull(h.machines[min(1, len(h.machines)-1)], registryModels[0])
+	h.pull(h.machines[min(1, len(h.machines)-1)], h.models[registryModels[0]])
 }
 
 func (h *home) setUp(m *machine, s *clustertest.Setup) {
@@ -81,6 +89,8 @@ func (h *home) setUp(m *machine, s *clustertest.Setup) {
 	cfg.Fault.Webhook = "http://" + webhookAddr
 	s.WrapEngine = m.noticePrompts
 	s.Engine = enginetest.Config{Slots: 2, Memory: 1 + s.Index%2, Folder: filepath.Join(s.Dir, "models"), TokenGap: 100 * time.Millisecond}
+	s.Engine.Now = time.Now
+	m.folder = s.Engine.Folder
 	h.writeModel(s.Engine.Folder, ownModel(name))
 
 	computer := machinetest.New(name, "linux", "amd64", 32).Disk(500)
@@ -111,6 +121,10 @@ func (h *home) giveUptime(dataDir string) {
 func (m *machine) isUp() bool { return m.Running() && !m.suspended }
 
 func (m *machine) isAtHome() bool { return m.isUp() && !m.away }
+
+func (h *home) machine(name string) *machine {
+	return h.machines[slices.IndexFunc(h.machines, func(m *machine) bool { return m.Name == name })]
+}
 
 func (h *home) running() []*machine {
 	return slices.DeleteFunc(slices.Clone(h.machines), func(m *machine) bool { return !m.isUp() })

@@ -1,31 +1,35 @@
 package home_test
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"hash/crc32"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/tidwall/gjson"
 
-	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
-// registryModels can be pulled. The first one is pulled on the first evening, and is never deleted from the cluster.
+// registryModels can be pulled. The first one is pulled on the first evening, and is only ever pulled and updated.
 var registryModels = []string{"favorite", "coder", "novelty"}
 
 // ownModel names the model that a machine had before it joined.
 func ownModel(machine string) string { return "own-" + machine }
 
-func (h *home) writeModel(folder, name string) {
-	_, err := enginetest.WriteModel(folder, name, 20<<10, uint64(crc32.ChecksumIEEE([]byte(name))))
+// writeModel writes another version in every hour, and returns its digest.
+func (h *home) writeModel(folder, name string) string {
+	digest, err := enginetest.WriteModel(folder, name, 20<<10, uint64(crc32.ChecksumIEEE([]byte(name)))+uint64(h.now))
 	if err != nil {
 		h.t.Fatal(err)
 	}
+	return digest
 }
 
 func (m *machine) askOllama(method, path, body string) *httptest.ResponseRecorder {
@@ -36,6 +40,15 @@ func (m *machine) askOllama(method, path, body string) *httptest.ResponseRecorde
 
 func (m *machine) models() []string {
 	return modelNames(m.askOllama(http.MethodGet, "/api/tags", "").Body.String())
+}
+
+// digest returns what the machine's Ollama has under a name, even while the machine is off; "" for nothing.
+func (m *machine) digest(name string) string {
+	manifest, err := os.ReadFile(filepath.Join(m.folder, "manifests", "registry.ollama.ai", "library", name, "latest"))
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprintf("%x", sha256.Sum256(manifest))
 }
 
 // modelNames reads a response of /api/tags. It leaves out the temporary names of copies in progress.
@@ -50,49 +63,16 @@ func modelNames(tags string) (names []string) {
 
 func modelBody(name string) string { return fmt.Sprintf(`{"model":%q}`, name) }
 
-func (h *home) changeModel(m *machine) {
-	name := oneOf(h.random, registryModels...)
-	switch {
-	case !h.pulled[name]:
-		h.pull(m, name)
-	case m != h.nas && slices.Contains(m.held, name):
-		h.removeAsOwner(m, name)
-	case name != registryModels[0]:
-		h.delete(m, name)
-	}
-}
-
-func (h *home) pull(m *machine, name string) {
-	for _, other := range h.machines {
-		h.checkCopies(other)
-		delete(other.copied, name)
-		delete(other.removed, name)
-	}
-	h.pulled[name] = h.change(m, http.MethodPost, "/api/v1/models/"+name+"/download", api.Download{Insecure: true}, nil)
-	if h.pulled[name] {
-		h.reached["model: pulled"]++
-	}
-}
-
-// delete deletes a model from the cluster, on a machine that has it. Elsewhere the cluster may answer that it is somebody else's.
-func (h *home) delete(m *machine, name string) {
-	if !slices.Contains(m.held, name) {
-		return
-	}
-	h.pulled[name] = false
-	deleted := h.change(m, http.MethodDelete, "/api/v1/models/"+name, nil, nil)
-	if deleted {
-		h.reached["model: deleted"]++
-	}
-}
-
 // removeAsOwner runs `ollama rm` on the machine's own Ollama.
 func (h *home) removeAsOwner(m *machine, name string) {
+	isOutdated := m.own[name] == "" && h.exists(name) && m.digest(name) != h.models[name].last.digest
 	w := m.askOllama(http.MethodDelete, "/api/delete", modelBody(name))
 	h.logf("ollama rm %s on %s: %d", name, m.Name, w.Code)
 	if w.Code == http.StatusOK {
 		h.checkCopies(m)
-		m.copied[name], m.removed[name] = true, true
+		m.copied[name] = !isOutdated // the leader may replace such a replica before the node has noticed that it is gone
+		m.removed[name] = true
+		h.noteRemoval(m, name)
 		h.reached["model: removed by its owner"]++
 	}
 }

@@ -23,7 +23,7 @@ func (h *home) servable(entry *machine) (names []string) {
 			continue
 		}
 		for _, name := range m.held {
-			if h.pulled[name] || name == ownModel(m.Name) {
+			if h.exists(name) || name == ownModel(m.Name) {
 				names = append(names, name)
 			}
 		}

@@ -33,6 +33,8 @@ type Config struct {
 	// instead of Models, and pulls and pushes move files. WriteModel writes a model into such a folder. Models then only
 	// says what the folder's models of the same names can do, and which Size they pretend to have.
 	Folder string
+	// Now gives a model in the Folder its modification time; nil means the file system's clock, which knows no virtual time.
+	Now func() time.Time
 	// Transport carries the requests to registries; nil means http.DefaultTransport.
 	Transport http.RoundTripper
 

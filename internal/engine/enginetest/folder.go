@@ -29,6 +29,7 @@ const (
 	mediaManifest = "application/vnd.docker.distribution.manifest.v2+json"
 	mediaConfig   = "application/vnd.docker.container.image.v1+json"
 	mediaWeights  = "application/vnd.ollama.image.model"
+	mediaSystem   = "application/vnd.ollama.image.system"
 )
 
 // folder is a store in the folder of an Ollama 0.33. It remembers nothing: others may change the folder at any time.
@@ -36,6 +37,7 @@ type folder struct {
 	dir    string
 	part   int64 // bytes that a pull or a push moves in one request
 	client *http.Client
+	now    func() time.Time // see Config.Now
 
 	described []Model // what the models of these names can do
 
@@ -135,6 +137,22 @@ func (f *folder) copy(from, to string) error {
 	return f.put(to, data)
 }
 
+// create makes a model from another one and a system prompt.
+func (f *folder) create(from, to, system string) error {
+	m, _, err := f.read(f.existing(from))
+	if err != nil {
+		return err
+	}
+	prompt, err := f.write(strings.NewReader(system), f.blobPath)
+	if err != nil {
+		return err
+	}
+	prompt.MediaType = mediaSystem
+	m.Layers = slices.DeleteFunc(m.Layers, func(l layer) bool { return l.MediaType == mediaSystem })
+	m.Layers = append(m.Layers, prompt)
+	return f.put(f.existing(to), append(marshal(m), '\n'))
+}
+
 // put writes a manifest under a name.
 func (f *folder) put(name string, data []byte) error {
 	f.mu.Lock()
@@ -188,7 +206,7 @@ func (f *folder) write(from io.Reader, place func(digest string) string) (layer,
 	sum := sha256.New()
 	size, err := io.Copy(io.MultiWriter(file, sum), from)
 	l := layer{Digest: "sha256:" + hex.EncodeToString(sum.Sum(nil)), Size: size}
-	if err = errors.Join(err, file.Chmod(0o644), file.Close(), makeTimeUnique(file.Name())); err == nil {
+	if err = errors.Join(err, file.Chmod(0o644), file.Close(), f.makeTimeUnique(file.Name())); err == nil {
 		err = os.Rename(file.Name(), place(l.Digest))
 	}
 	if err != nil {
@@ -201,13 +219,17 @@ var filesWritten atomic.Int64
 
 // makeTimeUnique gives a new file a modification time that no other has. A kernel's clock for files ticks only every few
 // milliseconds, and nodes take replicas with equal times for one file in a shared folder.
-func makeTimeUnique(path string) error {
+func (f *folder) makeTimeUnique(path string) error {
 	info, err := os.Stat(path)
 	if err != nil {
 		return err
 	}
+	modified := info.ModTime()
+	if f.now != nil {
+		modified = f.now()
+	}
 	const step = 100 * time.Nanosecond // the resolution of NTFS
-	return os.Chtimes(path, time.Time{}, info.ModTime().Add(time.Duration(filesWritten.Add(1)%1000)*step))
+	return os.Chtimes(path, time.Time{}, modified.Add(time.Duration(filesWritten.Add(1)%1000)*step))
 }
 
 // WriteModel writes a model into a folder of Ollama's form and returns its digest. It replaces a model of that name. The weights have size

@@ -193,6 +193,19 @@ func (s *Server) copyModel(a *answer) {
 	a.changed(req.Source, s.models.copy(shortName(req.Source), shortName(req.Destination)))
 }
 
+// createModel knows only the fields model, from and system.
+func (s *Server) createModel(a *answer) {
+	var req api.CreateRequest
+	if !a.decode(&req) {
+		return
+	}
+	if err := s.folder.create(shortName(req.From), shortName(req.Model), req.System); err != nil {
+		a.changed(req.From, err)
+		return
+	}
+	a.json(api.ProgressResponse{Status: "success"})
+}
+
 func (s *Server) deleteModel(a *answer) {
 	var req api.DeleteRequest
 	if !a.decode(&req) {

@@ -48,6 +48,7 @@ func New(cfg Config) *Server {
 	if cfg.Folder != "" {
 		s.folder = newFolder(cfg.Folder, cfg.Transport)
 		s.folder.described = cfg.Models
+		s.folder.now = cfg.Now
 		s.models = s.folder
 	} else {
 		s.models = newShelf(cfg)
@@ -120,6 +121,9 @@ func (s *Server) ollamaRoutes() {
 	s.management("DELETE /api/delete", s.deleteModel)
 	s.management("POST /api/pull", s.pull)
 	s.management("POST /api/push", s.push)
+	if s.folder != nil {
+		s.management("POST /api/create", s.createModel)
+	}
 	if s.cfg.GPU != nil && s.folder != nil {
 		s.management("POST /api/blobs/{digest}", s.uploadBlob)
 	}

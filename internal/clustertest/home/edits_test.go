@@ -1,0 +1,112 @@
+package home_test
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+)
+
+// changeModel does one thing to a model, through a node.
+func (h *home) changeModel(m *machine) {
+	mod := h.models[oneOf(h.random, registryModels...)]
+	if h.random.IntN(2) == 0 {
+		h.publish(mod)
+	}
+	switch n := h.random.IntN(10); {
+	case n < 3 || !h.exists(mod.name):
+		h.pull(m, mod)
+	case n == 3 && m != h.nas:
+		h.removeAsOwner(m, mod.name)
+	case mod.name == registryModels[0]:
+		h.pull(m, mod)
+	case n < 7:
+		h.create(m, mod)
+	case n == 7:
+		h.copy(m, mod)
+	default:
+		h.delete(m, mod)
+	}
+}
+
+func (h *home) publish(mod *model) {
+	mod.published = h.writeModel(h.cluster.Registry().Dir, mod.name)
+	h.logf("the registry has %s as %.12s", mod.name, mod.published)
+	h.reached["model: published"]++
+}
+
+func (h *home) pull(m *machine, mod *model) {
+	e := h.beginEdit(m, mod, "pull")
+	r := h.operate(m, http.MethodPost, "/api/pull", fmt.Sprintf(`{"model":%q,"insecure":true,"stream":false}`, mod.name))
+	if r.Status != http.StatusOK {
+		keepsCreated := mod.wasCreated && strings.Contains(r.Body, "that a user created")
+		h.noteRefused(e, r, keepsCreated)
+		return
+	}
+	e.digest = mod.published
+	h.noteAccepted(e)
+	h.reached["model: pulled"]++
+}
+
+// create gives a model a new system prompt. Its base is the model itself, or a model that some machine has always had.
+func (h *home) create(m *machine, mod *model) {
+	base := oneOf(h.random, mod.name, mod.name, ownModel(oneOf(h.random, h.machines...).Name))
+	body := fmt.Sprintf(`{"model":%q,"from":%q,"system":%q,"stream":false}`, mod.name, base, date(h.now))
+	if h.overwrite(m, mod, base, "create", body) {
+		h.reached["model: created"]++
+	}
+}
+
+func (h *home) copy(m *machine, mod *model) {
+	base := ownModel(oneOf(h.random, h.machines...).Name)
+	if h.overwrite(m, mod, base, "copy", fmt.Sprintf(`{"source":%q,"destination":%q}`, base, mod.name)) {
+		h.reached["model: overwritten by a copy"]++
+	}
+}
+
+// overwrite creates or copies a model from a base that is within reach, and reports whether that was accepted.
+func (h *home) overwrite(m *machine, mod *model, base, verb, body string) bool {
+	isSource := func(other *machine) bool { return h.isSteady(m) && h.isSteady(other) && other.digest(base) != "" }
+	if m.digest(base) == "" && !slices.ContainsFunc(h.machines, isSource) {
+		return false
+	}
+	e := h.beginEdit(m, mod, verb)
+	r := h.operate(m, http.MethodPost, "/api/"+verb, body)
+	if r.Status != http.StatusOK {
+		h.noteRefused(e, r, false)
+		return false
+	}
+	e.maker = h.machine(r.Node)
+	e.digest = e.maker.digest(mod.name)
+	h.noteAccepted(e)
+	if e.before == "" {
+		h.reached["model: changed where it is missing"]++
+	}
+	return true
+}
+
+func (h *home) delete(m *machine, mod *model) {
+	e := h.beginEdit(m, mod, "delete")
+	r := h.operate(m, http.MethodDelete, "/api/delete", modelBody(mod.name))
+	kept := strings.Split(r.Header.Get("X-Ollamamax-Kept"), ",")
+	if r.Status != http.StatusOK && kept[0] == "" {
+		h.noteRefused(e, r, e.before == "" && (!e.hadQuorum || r.Status != http.StatusServiceUnavailable))
+		return
+	}
+	if last := mod.last; e.before != last.digest && last.maker != nil && last.maker.own[mod.name] != last.digest {
+		// The cluster has the only replicas of what was created, and the user sees another model. So only that one may be deleted.
+		e.inDoubt = true
+	}
+	h.noteAccepted(e)
+	h.reached["model: deleted"]++
+}
+
+// operate sends a request of Ollama's API with an operator's rights.
+func (h *home) operate(m *machine, method, path, body string) clustertest.Response {
+	r := m.Ask(method, path, body, "Authorization", "Bearer "+m.Secret())
+	h.logf("%s %s %s on %s after %v: %v", method, path, body, m.Name, r.Took.Round(time.Millisecond), r)
+	return r
+}
