@@ -40,6 +40,7 @@ func (h *home) publish(mod *model) {
 
 func (h *home) pull(m *machine, mod *model) {
 	e := h.beginEdit(m, mod, "pull")
+	e.freeGPUs = h.freeGPUs(mod.name)
 	r := h.operate(m, http.MethodPost, "/api/pull", fmt.Sprintf(`{"model":%q,"insecure":true,"stream":false}`, mod.name))
 	if r.Status != http.StatusOK {
 		keepsCreated := mod.wasCreated && strings.Contains(r.Body, "that a user created")

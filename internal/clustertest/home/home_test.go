@@ -8,6 +8,7 @@
 //   - There is no critical fault without a real failure (faults_test.go).
 //   - The death of the NAS reaches the webhook (alerts_test.go).
 //   - No model is copied twice to one node without a new pull or a failure (models_test.go).
+//   - A pulled model gets a replica on a free GPU and one on a node that stays on, and its desired replicas stay (placement_test.go).
 //   - Only a prompt wakes a machine (wake_test.go).
 //   - No change is refused while the NAS is up, outside partitions and elections (changes_test.go).
 //
@@ -47,6 +48,7 @@ var mechanisms = []string{
 	"model: pulled", "model: copied", "model: deleted", "model: removed by its owner", "model: described",
 	"model: published", "model: created", "model: overwritten by a copy", "model: changed where it is missing",
 	"model: changed without a quorum", "model: change refused", "model: a replica has followed",
+	"placement: on a GPU", "placement: usable at night",
 	"change: accepted", "change: accepted with most nodes off", "partition: change accepted", "partition: change refused",
 	"prompt: served", "key: revoked", "key: rejected after its revocation", "alert: the dead NAS was reported",
 }
@@ -155,6 +157,7 @@ func (h *home) runHour() {
 		if h.now%6 == 0 { // the list includes faults that have ended
 			h.checkFaults(m)
 			h.followAdvice(m)
+			h.checkDesiredReplicas(m)
 		}
 	}
 }

@@ -31,8 +31,9 @@ type edit struct {
 	entry     *machine
 	maker     *machine // that has created or copied the model
 	hadQuorum bool
-	before    string // the entry node's digest
-	digest    string // "" after a deletion
+	freeGPUs  []*machine // before the first pull
+	before    string     // the entry node's digest
+	digest    string     // "" after a deletion
 
 	accepted time.Time
 	agreedBy time.Time // zero while it may be deferred
@@ -191,6 +192,7 @@ func (h *home) checkReplicasFollow(e *edit) {
 	if e.digest != "" && !slices.ContainsFunc(steady, holds) {
 		return // there is no source
 	}
+	h.checkPlacement(e, steady)
 	for _, m := range steady {
 		switch here := m.digest(e.name); {
 		case here == e.digest:
