@@ -16,16 +16,16 @@ func (h *home) changeModel(m *machine) {
 	if h.random.IntN(2) == 0 {
 		h.publish(mod)
 	}
-	switch n := h.random.IntN(10); {
+	switch n := h.random.IntN(12); {
 	case n < 3 || !h.exists(mod.name):
 		h.pull(m, mod)
 	case n == 3 && m != h.nas:
 		h.removeAsOwner(m, mod.name)
-	case mod.name == registryModels[0]:
-		h.pull(m, mod)
-	case n < 7:
+	case n < 6 || mod.name == registryModels[0]:
+		h.update(m, mod)
+	case n < 9:
 		h.create(m, mod)
-	case n == 7:
+	case n == 9:
 		h.copy(m, mod)
 	default:
 		h.delete(m, mod)

@@ -1,7 +1,7 @@
 // Package home_test runs a month in a home, with whole nodes in virtual time. Most homes have a NAS that stays on, and the other
 // machines follow their owners' habits. Some have only one machine, or two of which neither stays on. There are suspends, games,
 // trips, a holiday, revocations, restarts, partitions, power cuts, and a day on which the NAS is dead. The registry publishes new
-// versions, and users pull, create, copy and delete models through any node (edits_test.go).
+// versions, and users pull, update, create, copy and delete models through any node (edits_test.go, updates_test.go).
 //
 // The cluster has three days to learn the habits. From then on:
 //
@@ -18,7 +18,7 @@
 //   - Revoked keys stay revoked, only one side of a partition accepts changes, and a node that is shut down leaves the other one
 //     of a pair able to accept them (changes_test.go).
 //   - An accepted change of a model reaches every replica that the cluster made, and is never undone. A refused one changes nothing,
-//     and a user's replica changes only through its own node (versions_test.go).
+//     and a user's replica changes only through its own node or with a confirmation (versions_test.go).
 //   - No alert names a node that was up, and each alert gets its end (alerts_test.go).
 //   - Each command that a fault advises works (advice_test.go).
 //   - Only a client's request evicts what an owner has loaded, and a reserved node frees its VRAM (owner_test.go).
@@ -48,7 +48,7 @@ var mechanisms = []string{
 	"model: pulled", "model: copied", "model: deleted", "model: removed by its owner", "model: described",
 	"model: published", "model: created", "model: overwritten by a copy", "model: changed where it is missing",
 	"model: changed without a quorum", "model: change refused", "model: a replica has followed",
-	"placement: on a GPU", "placement: usable at night",
+	"placement: on a GPU", "placement: usable at night", "update: accepted", "update: a user's replica confirmed",
 	"change: accepted", "change: accepted with most nodes off", "partition: change accepted", "partition: change refused",
 	"prompt: served", "key: revoked", "key: rejected after its revocation", "alert: the dead NAS was reported",
 }

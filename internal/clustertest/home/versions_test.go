@@ -31,6 +31,7 @@ type edit struct {
 	entry     *machine
 	maker     *machine // that has created or copied the model
 	hadQuorum bool
+	confirmed []*machine // whose users' replicas an update may replace
 	freeGPUs  []*machine // before the first pull
 	before    string     // the entry node's digest
 	digest    string     // "" after a deletion
@@ -164,7 +165,7 @@ func (h *home) noteAgreed(mod *model) {
 		switch {
 		case e.verb == "pull" && mod.wasCreated: // it waits for the node that has the created model
 			needed = h.machines
-		case e.hadQuorum:
+		case e.hadQuorum, e.verb == "update": // an update is never deferred
 			needed = nil
 		case e.maker != nil:
 			needed = append(needed, e.maker)
@@ -184,20 +185,23 @@ func (h *home) noteAgreed(mod *model) {
 // checkReplicasFollow checks the cluster's replicas on the nodes that have had time to follow the last edit.
 func (h *home) checkReplicasFollow(e *edit) {
 	holds := func(m *machine) bool { return m.digest(e.name) == e.digest }
-	if e.digest != "" && !e.removed && !slices.ContainsFunc(h.machines, holds) {
+	hasArrived := e.digest != "" && e.verb != "update" // an update may wait for a node that is off
+	if hasArrived && !e.removed && !slices.ContainsFunc(h.machines, holds) {
 		h.violate("lost model", "no machine has the result of the %v", e)
 		e.inDoubt = true
 	}
 	steady := slices.DeleteFunc(slices.Clone(h.machines), func(m *machine) bool { return !h.isSteadyAfter(m, e.agreedBy) })
-	if e.digest != "" && !slices.ContainsFunc(steady, holds) {
-		return // there is no source
+	hasSource := e.digest == "" || slices.ContainsFunc(steady, holds)
+	isInRegistry := e.verb == "update" && e.digest == e.published && !slices.ContainsFunc(h.machines, holds)
+	if !hasSource && !isInRegistry {
+		return
 	}
 	h.checkPlacement(e, steady)
 	for _, m := range steady {
 		switch here := m.digest(e.name); {
 		case here == e.digest:
 			h.reached["model: a replica has followed"]++
-		case here != "" && m.mustFollow(e):
+		case here != "" && (m.mustFollow(e) || slices.Contains(e.confirmed, m)):
 			h.violate("outdated replica", "%s has %.12s after the %v", m.Name, here, e)
 			e.inDoubt = true
 		}
