@@ -149,6 +149,20 @@ func TestANodeThatIsOffFollowsAnUpdate(t *testing.T) {
 	})
 }
 
+func TestAnUpdateWaitsIfNoNodeCanTakeItNow(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		first := l.publish("m", 1)
+		command(l.t, l.a, "pull m --nodes c", 0)
+		l.c.Stop()
+		second := l.publish("m", 2)
+		time.Sleep(20 * time.Second)
+		command(l.t, l.a, "update", 0, "begun", "follows when it is back")
+		l.want("m", "", "", first)
+		l.c.Start()
+		l.want("m", "", "", second)
+	})
+}
+
 func TestAUsersWorkThatTheClusterReplicatesNeedsAConfirmation(t *testing.T) {
 	simulateLibrary(t, func(l *library) {
 		own := l.addAsUser(l.a, "m", 7)

@@ -4,7 +4,7 @@ package api
 const (
 	UpdateCurrent  = "current"  // every replica has the registry's version
 	UpdateOutdated = "outdated" // a replica has another version
-	UpdateBegun    = "begun"    // only in the response to an UpdateRequest without a stream
+	UpdateBegun    = "begun"    // the request has no stream, or all nodes with the model follow later
 	UpdateDone     = "updated"
 	UpdateSkipped  = "skipped" // no registry has a model of that name, or it requires a login
 	UpdateFailed   = "failed"

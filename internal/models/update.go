@@ -78,7 +78,7 @@ func (m *Models) runUpdate(ctx context.Context, u *update, to func(api.UpdatePro
 	switch {
 	case err != nil:
 		u.end(api.UpdateFailed, err.Error())
-	case u.request.Detach:
+	case u.request.Detach, !m.isDownloaded(u.Model, u.Digest) && m.awaitsNodes(u):
 		u.end(api.UpdateBegun, "")
 	default:
 		u.end(api.UpdateDone, "")
@@ -94,9 +94,17 @@ func (m *Models) runUpdate(ctx context.Context, u *update, to func(api.UpdatePro
 	}
 }
 
+// awaitsNodes reports whether every outdated replica has a reason to stay for now.
+func (m *Models) awaitsNodes(u *update) bool {
+	return !slices.ContainsFunc(m.outdatedReplicas(u), func(o api.OutdatedReplica) bool { return o.Why == "" && !o.NeedsConfirmation })
+}
+
 // agreeOnUpdate has the cluster want the new version. A model that it did not manage keeps its number of replicas.
 func (p *pull) agreeOnUpdate(ctx context.Context, a outcome) outcome {
 	a.wish.Update = true
+	if !p.req.Detach { // a detached pull runs beside the caller
+		p.update.requires = a.wish.Requires
+	}
 	a.wish.Place.Replaces = p.update.consents
 	w, wanted := p.m.deps.State().WantedModel(p.key)
 	if !wanted {
@@ -108,6 +116,9 @@ func (p *pull) agreeOnUpdate(ctx context.Context, a outcome) outcome {
 	}
 	a.placed, a.err = p.m.deps.Place(ctx, a.wish)
 	a.agreed = a.err == nil
+	if a.agreed {
+		p.m.dropDeferred(p.key)
+	}
 	if errors.Is(a.err, cluster.ErrNotAllowed) {
 		a.err = fmt.Errorf("%w, or pull the model on each node where a user added it", a.err)
 	}

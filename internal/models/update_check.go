@@ -33,6 +33,7 @@ type update struct {
 	request  Request // pulls the model
 	latest   stock.Model
 	isMLX    bool
+	requires string // the oldest Ollama that runs the latest version; "" if unknown
 	variants manifest.List
 	current  map[string]bool // the digests that need no update
 
@@ -189,6 +190,8 @@ func (m *Models) outdatedReplicas(u *update) []api.OutdatedReplica {
 		switch {
 		case r.Model.MLX() != u.isMLX:
 			o.Why = "it is the variant for another runner: pull the model on that node"
+		case r.Node.Engine.TooOldFor(u.requires):
+			o.Why = "the new version needs Ollama " + u.requires + " or newer: upgrade Ollama on that node"
 		case r.Node.Condition == cluster.Dead:
 			o.Why = fmt.Sprintf("the node is %s, and follows when it is back", r.Node.Unreachable(time.Now()))
 		case r.Node.Unavailable != "":

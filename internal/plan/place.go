@@ -140,9 +140,12 @@ func (p *Planner) place(ctx context.Context, wish cluster.Wish) (placed cluster.
 		return placed, err
 	}
 	nodes, refusals, err := placement.Choose(cfg, in, wanted, wish.Size, wish.Footprint)
+	if noRoom, is := errors.AsType[*placement.NoRoomError](err); is && wish.Update && noRoom.Later > 0 {
+		err = nil // the nodes follow when they are back
+	}
 	// Only a person splits a model that has whole copies. Their machines may just be away, and would lose the copies when they return.
 	_, managed := state.WantedModel(name)
-	hasCopies := managed && len(view.Replicas(name)) > 0
+	hasCopies := wish.Update || managed && len(view.Replicas(name)) > 0
 	var noSplit error // why several machines do not run the model together
 	if len(nodes) == 0 && !wish.Strict && len(wanted.Nodes) == 0 && !hasCopies {
 		if over, impossible := spread(cfg, in, state, wish); impossible == nil { // it fits nowhere whole

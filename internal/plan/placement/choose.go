@@ -14,6 +14,7 @@ type NoRoomError struct {
 	Model  string
 	Wanted cluster.Replicas
 	Room   int // how many nodes can hold it
+	Later  int // how many more have an outdated replica, and can take the model when they are available again
 	// Refusals say why the other nodes cannot, in the order of the View. If only some nodes may hold the model, the others are left out.
 	Refusals []cluster.Refusal
 }
@@ -69,13 +70,13 @@ func Choose(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *
 			refusals = append(refusals, cluster.Refusal{Node: id, Name: string(id), Why: "is not known to the cluster"})
 		}
 	}
-	if len(nodes) == 0 && len(wanted.Nodes) == 0 {
+	if len(chosen) == 0 && len(wanted.Nodes) == 0 {
 		if err := p.fitsNoDisk(wanted, all); err != nil {
 			return nil, refusals, err
 		}
 	}
 	if len(chosen) < minReplicas(wanted) || len(nodes) == 0 {
-		err = &NoRoomError{Model: wanted.Name, Wanted: wanted.Replicas, Room: len(nodes), Refusals: refusals}
+		err = &NoRoomError{Model: wanted.Name, Wanted: wanted.Replicas, Room: len(nodes), Later: len(chosen) - len(nodes), Refusals: refusals}
 	}
 	return nodes, refusals, err
 }

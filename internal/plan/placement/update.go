@@ -18,6 +18,9 @@ func (p *planner) isOutdated(c *candidate, w cluster.Wanted) bool {
 
 // mustPostpone reports whether a node cannot take a new version now, but is expected to do so later.
 func (p *planner) mustPostpone(key string, w cluster.Wanted, n *cluster.Node) bool {
+	if p.versionRefusal(n, w.Digest) != "" {
+		return false
+	}
 	if n.Condition == cluster.Dead || !inService(n) {
 		return p.countsWhileOut(n, key, w.Digest)
 	}
@@ -38,16 +41,18 @@ func postponeOnBattery(all []*candidate, w cluster.Wanted) {
 	}
 }
 
-// withUpdates adds the outdated replicas that must not become a surplus: those that users added, and those that serve at night.
-// If all chosen nodes must wait, one more node gets the model now.
+// withUpdates adds the outdated replicas that no plan would remove as a surplus: those that users added, those that serve at night,
+// and all while a chosen node is away. If all chosen nodes must wait, one more node gets the model now.
 func withUpdates(chosen, others []*candidate, rank *ranking) []*candidate {
 	mayBeOff := slices.ContainsFunc(chosen, func(c *candidate) bool { return c.node.Intermittent })
+	isAway := slices.ContainsFunc(chosen, func(c *candidate) bool { return c.postponed || c.node.Condition == cluster.Dead })
 	var ready []*candidate
 	for _, c := range others {
-		servesAtNight := mayBeOff && !c.node.Intermittent
+		servesAtNight := mayBeOff && isSteady(c)
+		isUsers := c.outdated && (!c.replica.Model.Placed || c.replica.Model.Made)
 		switch {
 		case slices.Contains(chosen, c):
-		case c.outdated && (!c.replica.Model.Placed || c.replica.Model.Made || servesAtNight):
+		case isUsers, c.outdated && (servesAtNight || isAway):
 			chosen = append(chosen, c)
 		case !c.postponed:
 			ready = append(ready, c)
