@@ -131,7 +131,10 @@ func TestUpdateReplacesAUsersReplicaOnlyAfterAConfirmation(t *testing.T) {
 		if l.digestOn(l.c, "m") != own {
 			l.t.Error("the user's model was replaced again")
 		}
-		command(l.t, l.b, "update nothing", 1, "no node's Ollama has nothing")
+		command(l.t, l.b, "update nothing", 1, "no node has it")
+		command(l.t, l.b, "config set schedule.aliases.chat mine", 0)
+		time.Sleep(10 * time.Second)
+		command(l.t, l.b, "update chat mine", 0, "it is an alias")
 	})
 }
 
@@ -158,6 +161,7 @@ func TestAnUpdateWaitsIfNoNodeCanTakeItNow(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		command(l.t, l.a, "update", 0, "begun", "follows when it is back")
 		l.want("m", "", "", first)
+		l.publish("m", 3) // the registry no longer has the manifest
 		l.c.Start()
 		l.want("m", "", "", second)
 	})
@@ -189,6 +193,9 @@ func TestTwoUpdatesAtOnceShareTheDownload(t *testing.T) {
 			l.t.Errorf("the other update has status %d, and the registry has sent %d bytes", status, l.Registry().Total())
 		}
 		l.want("m", "", second, second)
+		if wanted := l.model("m").Get("wanted"); wanted.IsObject() {
+			l.t.Errorf("the update has given the users' model a placement: %s", wanted)
+		}
 	})
 }
 

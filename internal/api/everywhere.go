@@ -1,7 +1,5 @@
 package api
 
-import "github.com/ollamamax/ollamamax/internal/cluster"
-
 // DeleteEverywhere is the body of POST /api/v1/models/{model}/delete. Nothing is deleted if the model has a replica that it lacks.
 type DeleteEverywhere struct {
 	Replicas []ConfirmedReplica `json:"replicas"`
@@ -19,6 +17,3 @@ type DeletedEverywhere struct {
 	Deleted []string `json:"deleted"` // names of nodes
 	Kept    []Kept   `json:"kept"`
 }
-
-// AddedByUser reports whether a user pulled or created a replica, so that it is not one of the cluster's copies.
-func AddedByUser(m cluster.Model) bool { return !m.Placed || m.Made }

@@ -29,9 +29,11 @@ func (w Wanted) HasConsent(node NodeID, m Model) bool {
 
 // MayReplace reports whether the wanted version may take the place of a replica: the cluster manages it, or an operator has confirmed it.
 func (w Wanted) MayReplace(node NodeID, m Model) bool {
-	isManaged := m.Placed && !m.Made
-	return isManaged || w.HasConsent(node, m)
+	return !m.AddedByUser() || w.HasConsent(node, m)
 }
+
+// AddedByUser reports whether a user pulled or created a replica, so that it is not one of the cluster's copies.
+func (m Model) AddedByUser() bool { return !m.Placed || m.Made }
 
 func validConsents(all []Consent) bool {
 	isInvalid := func(c Consent) bool { return !validID(string(c.Node)) || !validDigest(c.Digest) }

@@ -19,8 +19,8 @@ type Wish struct {
 	Manifest NodeID `json:"manifest,omitempty"`
 	// Asked is the machine on which a person asked for the model; empty: none.
 	Asked NodeID `json:"asked,omitempty"`
-	// Deferred: the cluster had no majority when the person asked. Place.Seen is the version of the name's Wanted at that time, 0 if there was none.
-	// The leader refuses the wish if the cluster has agreed on another model of that name since.
+	// Deferred: the change was made without a quorum. The leader refuses it unless the name's Wanted still has the version Place.Seen,
+	// which is 0 if there was none.
 	Deferred bool `json:"deferred,omitempty"`
 }
 

@@ -159,7 +159,7 @@ func models(v *cluster.View, s *cluster.State) []api.Model {
 			_, loaded := n.LoadedModel(name)
 			m := model(name)
 			m.Replicas = append(m.Replicas, api.Replica{Node: n.Name, Condition: n.Condition, Asleep: n.Asleep, Digest: held.Digest, Weights: held.Weights, Size: held.Size, Loaded: loaded, Damaged: held.Damaged,
-				Runner: held.Runner, Spread: held.Spread, CannotRun: held.CannotRun, AddedByUser: api.AddedByUser(held),
+				Runner: held.Runner, Spread: held.Spread, CannotRun: held.CannotRun, AddedByUser: held.AddedByUser(),
 				SharedSize: max(min(held.Shared, held.Size), 0), LastUsed: n.LastUse(name)})
 		}
 		for t := range n.Targets() {

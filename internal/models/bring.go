@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/stock"
 	"github.com/ollamamax/ollamamax/internal/models/supply"
@@ -223,9 +224,30 @@ func (m *Models) manifestFromAnywhere(ctx context.Context, name manifest.Name, r
 	}
 	data, err := m.upstream.Remote(name).ManifestOf(ctx, req.Digest)
 	if err != nil {
+		if kept := m.manifestFromAnyNode(ctx, req.Digest); kept != nil { // the tag has changed while the model's nodes were off
+			return m.stock.Learn(req.Digest, kept)
+		}
 		return stock.Model{}, fmt.Errorf("find manifest %s of %s: %w", short(req.Digest), name, errors.Join(append(said, err)...))
 	}
 	return m.stock.Learn(req.Digest, data)
+}
+
+// manifestFromAnyNode also asks the nodes without the model. One that has looked a manifest up keeps it while the cluster wants it.
+func (m *Models) manifestFromAnyNode(ctx context.Context, digest string) []byte {
+	found, _ := peercall.Gather(ctx, m.deps.View().Nodes, func(ctx context.Context, n *cluster.Node) ([][]byte, error) {
+		if n.ID == m.deps.Self {
+			return nil, nil
+		}
+		data, err := m.askForManifest(ctx, n.ID, digest)
+		if err != nil || manifest.DigestOf(data) != digest {
+			return nil, err
+		}
+		return [][]byte{data}, nil
+	})
+	if len(found) == 0 {
+		return nil
+	}
+	return found[0]
 }
 
 // manifestHolders returns the members that have a model's manifest, the requested one first.

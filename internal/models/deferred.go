@@ -11,7 +11,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
@@ -139,8 +138,10 @@ func (m *Models) agreeAllDeferred(ctx context.Context) (ok bool) {
 	ok = true
 	for key, d := range m.allDeferred() {
 		_, ready := m.deps.EngineModels()
-		canAgree := ready && m.deps.View().Quorum && m.catchUp(ctx)
-		if !canAgree || m.awaitsOriginal(d) {
+		if !ready || !m.deps.View().Quorum || m.awaitsOriginal(d) { // catching up would write to the voters' disks each time
+			continue
+		}
+		if !m.catchUp(ctx) || m.awaitsOriginal(d) {
 			continue
 		}
 		if err := m.agreeDeferred(ctx, key, d); err != nil {
@@ -213,7 +214,7 @@ func (m *Models) isOverruled(d deferredChange, w cluster.Wanted) bool {
 	for _, r := range m.deps.View().Replicas(w.Name) {
 		switch {
 		case r.Model.Of() != w.Digest:
-		case api.AddedByUser(r.Model):
+		case r.Model.AddedByUser():
 			byUsers = append(byUsers, r.Model.ModifiedAt)
 		default:
 			byCluster = append(byCluster, r.Model.ModifiedAt)

@@ -67,7 +67,7 @@ func (m *Models) DeleteEverywhere(ctx context.Context, name string, confirmed []
 
 // checkConfirmed returns an error if a replica differs from what the operator saw, or if its node would refuse to delete it.
 func (m *Models) checkConfirmed(ctx context.Context, r cluster.Replica, confirmed []api.ConfirmedReplica) error {
-	now := api.ConfirmedReplica{Node: r.Node.Name, Digest: r.Model.Of(), AddedByUser: api.AddedByUser(r.Model)}
+	now := api.ConfirmedReplica{Node: r.Node.Name, Digest: r.Model.Of(), AddedByUser: r.Model.AddedByUser()}
 	changed := conflict("nothing was deleted, because the replica on "+r.Node.Name+" is new or has changed",
 		"check the model's replicas, and confirm again")
 	if !slices.Contains(confirmed, now) {
@@ -89,7 +89,7 @@ func (m *Models) checkConfirmed(ctx context.Context, r cluster.Replica, confirme
 
 func whyUndeletable(r cluster.Replica) error {
 	switch {
-	case r.Node.Condition == cluster.Dead && api.AddedByUser(r.Model):
+	case r.Node.Condition == cluster.Dead && r.Model.AddedByUser():
 		return fmt.Errorf("the node is %s, so delete the model again when it is back", r.Node.Unreachable(time.Now()))
 	case r.Node.Condition == cluster.Dead:
 		return fmt.Errorf("the node is %s, and will delete its replica when it is back", r.Node.Unreachable(time.Now()))
@@ -103,7 +103,7 @@ func (m *Models) deleteConfirmed(ctx context.Context, r cluster.Replica) error {
 	if err := whyUndeletable(r); err != nil {
 		return err
 	}
-	if api.AddedByUser(r.Model) {
+	if r.Model.AddedByUser() {
 		return m.discardOn(ctx, r.Node.ID, discarding{Name: r.Model.Name, Digest: r.Model.Of()})
 	}
 	return m.RemoveOn(ctx, r.Node.ID, r.Model.Name, r.Model.Of())

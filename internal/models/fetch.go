@@ -154,7 +154,7 @@ func (m *Models) run(ctx context.Context, j *job) {
 	m.mu.Lock()
 	delete(m.jobs, j.target)
 	j.err = err
-	if errors.Is(err, supply.ErrUnwanted) {
+	if errors.Is(err, supply.ErrUnwanted) || errors.Is(err, ErrCancelled) {
 		m.paused[j.digest] = time.Now()
 	}
 	m.mu.Unlock()

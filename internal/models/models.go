@@ -154,6 +154,8 @@ type Deps struct {
 	// FetchOn and RemoveOn have the leader do that on another node, and return when it is done. To gets records of the progress.
 	FetchOn  func(ctx context.Context, id cluster.NodeID, req FetchRequest, to func(record []byte) error) error
 	RemoveOn func(ctx context.Context, id cluster.NodeID, name string) error
+	// IsAlias tells whether a canonical name is an alias. Only updates need it.
+	IsAlias func(name string) bool
 	// Engine sends a request to the own engine, which does not count as a client's. Its URL has a path only.
 	Engine http.RoundTripper
 	// EngineHost is the host of the engine's URL. "": the engine is known to share this process's loopback.

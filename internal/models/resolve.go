@@ -38,6 +38,11 @@ func (p *pull) resolve(ctx context.Context) (stock.Model, error) {
 		ctx, cancel = context.WithTimeoutCause(ctx, wait, fmt.Errorf("no manifest within %v", wait))
 		defer cancel()
 	}
+	return p.lookUp(ctx)
+}
+
+// lookUp is resolve without a time limit of its own.
+func (p *pull) lookUp(ctx context.Context) (stock.Model, error) {
 	remote := p.m.upstream.Remote(p.name)
 	data, err := remote.Manifest(ctx)
 	if list, is := manifest.ParseList(data); is {

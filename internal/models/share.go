@@ -7,10 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/progress"
-	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/stock"
 )
@@ -110,7 +108,7 @@ func (p *pull) agree(ctx context.Context, model stock.Model) outcome {
 		a.wish.Place.Seen, a.wish.Deferred = seen, true
 		a.placed, a.err = here(), nil
 	default:
-		a.refused = !peercall.LeaderLost(a.err) && !errors.Is(a.err, cluster.ErrUncertain)
+		a.refused = !isUnagreed(a.err)
 	}
 	return a
 }
@@ -155,7 +153,7 @@ func (m *Models) othersMade(req Request, digest string) (bool, error) {
 		return false, nil
 	}
 	originals := slices.DeleteFunc(slices.Clone(m.deps.View().Replicas(key)), func(r cluster.Replica) bool {
-		return r.Model.Digest != w.Digest || !api.AddedByUser(r.Model)
+		return r.Model.Digest != w.Digest || !r.Model.AddedByUser()
 	})
 	if !req.Here || len(originals) == 0 {
 		return true, fmt.Errorf("pull %s: it would replace a different model with that name that a user created in the cluster: remove that one with `ollama rm` first", req.Name)

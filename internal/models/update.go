@@ -54,7 +54,7 @@ func (m *Models) confirm(u *update, confirmed []api.ConfirmedUpdate) (replacesAn
 		default:
 			u.replicas++
 			replacesAny = true
-			if api.AddedByUser(r.Model) {
+			if r.Model.AddedByUser() {
 				u.consents = append(u.consents, cluster.ConsentTo(r.Node.ID, r.Model))
 			}
 		}
@@ -73,7 +73,8 @@ func (m *Models) runUpdate(ctx context.Context, u *update, to func(api.UpdatePro
 	if err == nil {
 		p.update = u
 		p.variants = u.variants
-		err = p.start(ctx, func(ctx context.Context) error { return p.share(ctx, u.latest).err })
+		p.requires = u.requires
+		err = p.start(ctx, p.shareUpdate)
 	}
 	switch {
 	case err != nil:
@@ -94,6 +95,24 @@ func (m *Models) runUpdate(ctx context.Context, u *update, to func(api.UpdatePro
 	}
 }
 
+// shareUpdate brings the new version to the nodes. A model that the cluster did not manage is released again when all have it.
+func (p *pull) shareUpdate(ctx context.Context) error {
+	_, wasKnown := p.m.deps.State().Models[p.key]
+	a := p.share(ctx, p.update.latest)
+	if a.err != nil || wasKnown {
+		return a.err
+	}
+	w, _ := p.m.deps.State().WantedModel(p.key)
+	needsCluster := func(r cluster.Replica) bool { return w.MayReplace(r.Node.ID, r.Model) }
+	if slices.ContainsFunc(p.m.deps.View().Replicas(p.key), needsCluster) {
+		return nil
+	}
+	if err := p.m.apply(ctx, cluster.Command{Forget: &cluster.Forget{Model: p.key, Kept: true, Seen: a.placed.Version}}); err != nil {
+		p.m.deps.Log.Debug("an updated model stays managed by the cluster", "model", p.key, "why", err)
+	}
+	return nil
+}
+
 // awaitsNodes reports whether every outdated replica has a reason to stay for now.
 func (m *Models) awaitsNodes(u *update) bool {
 	return !slices.ContainsFunc(m.outdatedReplicas(u), func(o api.OutdatedReplica) bool { return o.Why == "" && !o.NeedsConfirmation })
@@ -102,9 +121,6 @@ func (m *Models) awaitsNodes(u *update) bool {
 // agreeOnUpdate has the cluster want the new version. A model that it did not manage keeps its number of replicas.
 func (p *pull) agreeOnUpdate(ctx context.Context, a outcome) outcome {
 	a.wish.Update = true
-	if !p.req.Detach { // a detached pull runs beside the caller
-		p.update.requires = a.wish.Requires
-	}
 	a.wish.Place.Replaces = p.update.consents
 	w, wanted := p.m.deps.State().WantedModel(p.key)
 	if !wanted {

@@ -52,10 +52,7 @@ func (m *Models) CheckUpdates(ctx context.Context, names []string, insecure bool
 }
 
 func (m *Models) checkAll(ctx context.Context, names []string, insecure bool) ([]*update, error) {
-	keys, err := m.modelsToUpdate(names)
-	if err != nil {
-		return nil, err
-	}
+	keys := m.modelsToUpdate(names)
 	updates := make([]*update, len(keys))
 	limited, cancel := context.WithTimeoutCause(ctx, checkWithin, errSlowRegistry)
 	defer cancel()
@@ -71,14 +68,10 @@ func (m *Models) checkAll(ctx context.Context, names []string, insecure bool) ([
 }
 
 // modelsToUpdate returns canonical names, sorted.
-func (m *Models) modelsToUpdate(names []string) ([]string, error) {
+func (m *Models) modelsToUpdate(names []string) []string {
 	keys := map[string]bool{}
 	for _, name := range names {
-		key := cluster.CanonicalModel(name)
-		if len(m.versioned(key)) == 0 {
-			return nil, cluster.Explained(cluster.ErrUnknownModel, "no node's Ollama has "+plaintext.Line(name))
-		}
-		keys[key] = true
+		keys[plaintext.Line(cluster.CanonicalModel(name))] = true
 	}
 	if len(names) == 0 {
 		for _, n := range m.deps.View().Nodes {
@@ -89,7 +82,7 @@ func (m *Models) modelsToUpdate(names []string) ([]string, error) {
 			}
 		}
 	}
-	return slices.Sorted(maps.Keys(keys)), nil
+	return slices.Sorted(maps.Keys(keys))
 }
 
 // versioned returns the replicas of a model that have a digest, and are not about to be deleted.
@@ -104,8 +97,12 @@ func (m *Models) check(ctx context.Context, key string, insecure bool) *update {
 	u := &update{Update: api.Update{Model: key, Outdated: []api.OutdatedReplica{}}}
 	replicas := m.versioned(key)
 	switch {
+	case len(replicas) == 0 && m.deps.IsAlias(key): // a script may name every listed model
+		return u.end(api.UpdateSkipped, "it is an alias")
+	case len(replicas) == 0 && len(m.deps.View().Holders(key)) > 0:
+		return u.end(api.UpdateSkipped, "its engine cannot pull models")
 	case len(replicas) == 0:
-		return u.end(api.UpdateSkipped, "it has just been deleted")
+		return u.end(api.UpdateFailed, "no node has it: pull it first")
 	case replicas[0].Model.RemoteHost() != "":
 		return u.end(api.UpdateSkipped, "it is a cloud model")
 	}
@@ -121,7 +118,7 @@ func (m *Models) check(ctx context.Context, key string, insecure bool) *update {
 	if err != nil {
 		return u.end(api.UpdateSkipped, "no registry can have a model of that name")
 	}
-	u.latest, err = p.resolve(ctx)
+	u.latest, err = p.lookUp(ctx)
 	switch {
 	case errors.Is(err, upstream.ErrNoModel):
 		return u.end(api.UpdateSkipped, "no registry has it")
@@ -142,6 +139,8 @@ func (m *Models) check(ctx context.Context, key string, insecure bool) *update {
 	if len(u.Outdated) == 0 {
 		return u.end(api.UpdateCurrent, "")
 	}
+	u.requires = m.requiredOllama(ctx, p.name, u.latest.Manifest)
+	u.Outdated = m.outdatedReplicas(u) // now with the nodes whose Ollama is too old
 	u.DownloadSize = m.downloadSize(u.latest)
 	return u.end(api.UpdateOutdated, "")
 }
@@ -215,5 +214,5 @@ func (m *Models) needsConfirmation(u *update, r cluster.Replica) bool {
 	case wanted && w.Digest == u.Digest && w.HasConsent(r.Node.ID, r.Model):
 		return false
 	}
-	return api.AddedByUser(r.Model)
+	return r.Model.AddedByUser()
 }

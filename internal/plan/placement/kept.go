@@ -45,7 +45,7 @@ func Kept(cfg Config, in Input, w cluster.Wanted) (kept []Leftover) {
 
 // whyKept says why no plan removes a replica that was not chosen; "" if a plan does.
 func whyKept(r cluster.Replica, w cluster.Wanted, ollamaKeepsOne bool) (why string, removable bool) {
-	byUser := !r.Model.Placed || r.Model.Made
+	byUser := r.Model.AddedByUser()
 	switch {
 	case byUser && !r.Is(w.Digest):
 		return "it is a different version of the model, which a user added", false

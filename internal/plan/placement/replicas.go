@@ -170,7 +170,7 @@ func (p *planner) removeSurplus(key string, w cluster.Wanted, chosen, all []*can
 
 // isRemovable reports whether the candidate's replica is the cluster's own, and can be removed now.
 func (p *planner) isRemovable(key string, c *candidate) bool {
-	if c.replica == nil || !c.replica.Model.Placed || c.replica.Model.Made || !isReady(c.node) || !inService(c.node) {
+	if c.replica == nil || c.replica.Model.AddedByUser() || !isReady(c.node) || !inService(c.node) {
 		return false
 	}
 	t := target{c.node.ID, key}

@@ -49,7 +49,7 @@ func withUpdates(chosen, others []*candidate, rank *ranking) []*candidate {
 	var ready []*candidate
 	for _, c := range others {
 		servesAtNight := mayBeOff && isSteady(c)
-		isUsers := c.outdated && (!c.replica.Model.Placed || c.replica.Model.Made)
+		isUsers := c.outdated && c.replica.Model.AddedByUser()
 		switch {
 		case slices.Contains(chosen, c):
 		case isUsers, c.outdated && (servesAtNight || isAway):
