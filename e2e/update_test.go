@@ -40,18 +40,17 @@ func TestUpdateReachesRealOllamasAlsoUnderAHuggingFaceName(t *testing.T) {
 
 	registry.Store(second)
 	want(0, "a (a user added it), b", "update", "--check")
-	if second.Total() > 0 {
-		t.Errorf("the check has downloaded %d bytes", second.Total())
+	weights := latest.Blobs[0]
+	if sent := second.Sent(weights.Digest); sent > 0 {
+		t.Errorf("the check has downloaded %d bytes of the weights", sent)
 	}
 	want(0, "updated", "update", "--yes")
 	eventually(t, 10*time.Second, "both Ollamas have the new version", func() bool {
 		held := heldBy(t, c[1], path)
 		return held["a"] == latest.Model && held["b"] == latest.Model
 	})
-	for _, b := range latest.Blobs {
-		if sent := second.Sent(b.Digest); sent > b.Size {
-			t.Errorf("the registry has sent %d bytes of a blob of %d", sent, b.Size)
-		}
+	if sent := second.Sent(weights.Digest); sent != weights.Size {
+		t.Errorf("the registry has sent %d bytes of the weights, which have %d", sent, weights.Size)
 	}
 	if out, err := runOllama(t, c[1], "run", name, "Hello"); err != nil {
 		t.Errorf("%v: %s", err, out)

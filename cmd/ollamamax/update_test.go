@@ -15,7 +15,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
-const editionSize = 500_000
+const (
+	editionSize = 500_000
+	configReads = 1000 // bytes; each check reads which Ollama the model needs
+)
 
 // library is a cluster whose nodes have no models, and its registry.
 type library struct {
@@ -118,7 +121,7 @@ func TestUpdateReplacesAUsersReplicaOnlyAfterAConfirmation(t *testing.T) {
 
 		command(l.t, l.b, "update m --yes", 0, "updated")
 		l.Await("the update", func() bool { return l.digestOn(l.c, "m") == second })
-		if sent = l.Registry().Total() - sent; sent != editionSize {
+		if sent = l.Registry().Total() - sent; sent < editionSize || sent > editionSize+configReads {
 			l.t.Errorf("the registry has sent %d bytes for a model of %d", sent, editionSize)
 		}
 		if !l.model("m").Get(`replicas.#(node=="c").added_by_user`).Bool() {
@@ -189,7 +192,7 @@ func TestTwoUpdatesAtOnceShareTheDownload(t *testing.T) {
 		other := make(chan int)
 		go func() { status, _ := askNode(l.t, l.b, "update", "--yes"); other <- status }()
 		command(l.t, l.a, "update --yes", 0)
-		if status := <-other; status != 0 || l.Registry().Total() > editionSize+1000 {
+		if status := <-other; status != 0 || l.Registry().Total() > editionSize+configReads {
 			l.t.Errorf("the other update has status %d, and the registry has sent %d bytes", status, l.Registry().Total())
 		}
 		l.want("m", "", second, second)
