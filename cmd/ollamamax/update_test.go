@@ -311,3 +311,84 @@ func TestACancelledPullDoesNotUndoADeletion(t *testing.T) {
 		l.want("m", "", "", "")
 	})
 }
+
+// cancelAfter begins a detached pull or update at c, and cancels it after c has ended.
+func (l *library) cancelAfter(end func(*clustertest.Node), path, body string) {
+	l.slowDown()
+	wantStatus(l.t, l.c.Ask("POST", path, body), 202)
+	end(l.c)
+	time.Sleep(20 * time.Second)
+	command(l.t, l.a, "pull --cancel m", 0)
+	l.Registry().Set(registrytest.Faults{})
+}
+
+func TestACancelledPullLeavesAUsersWorkAsItWas(t *testing.T) {
+	for name, end := range map[string]func(*clustertest.Node){"restart": (*clustertest.Node).Restart, "death": (*clustertest.Node).Kill} {
+		t.Run("a private model, after the entry node's "+name, func(t *testing.T) {
+			simulateLibrary(t, func(l *library) {
+				own := l.addAsUser(l.a, "m", 7)
+				l.publish("m", 1)
+				l.cancelAfter(end, "/api/v1/models/m/download", `{}`)
+				l.want("m", own, "", "")
+			})
+		})
+		t.Run("its last replica, after the entry node's "+name, func(t *testing.T) {
+			simulateLibrary(t, func(l *library) {
+				own := l.addAsUser(l.a, "m", 7)
+				command(l.t, l.a, "place m --nodes a,b", 0)
+				l.want("m", own, own, "")
+				command(l.t, l.a, "place m --remove a", 0)
+				l.publish("m", 1)
+				l.cancelAfter(end, "/api/v1/updates", `{"confirmed":[{"model":"m","node":"b","digest":"`+own+`"}]}`)
+				command(l.t, l.a, "update", 1, "m:latest  on b")
+				l.want("m", "", own, "")
+			})
+		})
+	}
+}
+
+func TestAStoppedUpdateKeepsAPlacementThatWasChangedMeanwhile(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		first := l.publish("m", 1)
+		command(l.t, l.a, "pull m --nodes a", 0)
+		l.publish("m", 2)
+		l.slowDown()
+		leave, _ := l.beginPull(l.a, "m")
+		command(l.t, l.b, "place m --nodes a,b", 0)
+		leave()
+		l.wantDownloading(false)
+		l.want("m", first, first, "")
+	})
+}
+
+func TestALongUpdateDoesNotUndoAPullThatCameMeanwhile(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		for i, name := range []string{"early", "late"} {
+			l.publish(name, uint64(i))
+			command(l.t, l.a, "pull --nodes a "+name, 0)
+			l.publish(name, uint64(10+i))
+		}
+		l.Registry().Set(registrytest.Faults{BytesPerSecond: 10 << 10})
+		ended := make(chan int)
+		go func() { status, _ := askNode(l.t, l.b, "update"); ended <- status }()
+		time.Sleep(10 * time.Second)
+		l.Registry().Set(registrytest.Faults{})
+		third := l.publish("late", 20)
+		command(l.t, l.a, "pull --nodes a late", 0)
+		if status := <-ended; status != 0 {
+			l.t.Errorf("the update has status %d", status)
+		}
+		l.want("late", third, "", "")
+	})
+}
+
+func TestAFailedUpdateFromTheWebUIIsNotRetried(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		first := l.publish("m", 1)
+		command(l.t, l.a, "pull m --nodes a,b", 0)
+		l.publish("m", 2)
+		l.Registry().Set(registrytest.Faults{Lie: true})
+		wantStatus(l.t, l.c.Ask("POST", "/api/v1/updates", `{}`), 202)
+		l.Await("the old placement", func() bool { return l.model("m").Get("wanted.digest").Str == first })
+	})
+}

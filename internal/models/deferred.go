@@ -28,7 +28,8 @@ type deferredChange struct {
 	// deleted replica if a user had added it, and otherwise "".
 	cluster.Wish
 	Deletes bool      `json:"deletes,omitempty"`
-	At      time.Time `json:"at"` // zero in a file of 0.5.0 or older
+	Removed string    `json:"removed,omitempty"` // the digest of the deleted replica, whoever had added it
+	At      time.Time `json:"at"`                // zero in a file of 0.5.0 or older
 }
 
 const deferredFile = "deferred.json"
@@ -184,6 +185,8 @@ func (m *Models) agreeDeferred(ctx context.Context, key string, d deferredChange
 		m.deps.Log.Info("a change of a model stays on this node, because the model was changed later through another node", "model", key)
 		return nil
 	case d.Deletes && (!known || m.sparesCreated(w, *d.Place.Digest)):
+		return nil
+	case d.Deletes && w.Version != d.Place.Seen && m.sparesCreated(w, d.Removed): // the user has never seen that model
 		return nil
 	case d.Deletes:
 		return m.deps.Apply(ctx, cluster.Command{At: d.At, Forget: &cluster.Forget{Model: d.Place.Model, Seen: w.Version}})

@@ -83,13 +83,14 @@ func (m *Models) sparesCreated(w cluster.Wanted, own string) bool {
 
 // deferDeletion deletes this node's replica now, and the cluster's when there is a quorum.
 func (m *Models) deferDeletion(ctx context.Context, name, own string) error {
+	removed, _ := m.heldHere(cluster.CanonicalModel(name))
 	if err := m.discardAs(ctx, name, cluster.ByOwner); err != nil { // the leader does not copy such a replica back
 		return err
 	}
 	m.deps.Log.Info("the model was deleted on this node, and its replicas will be when the cluster has a quorum again", "model", name)
 	seen := m.deps.State().Models[cluster.CanonicalModel(name)].Version
 	wish := cluster.Wish{Place: cluster.Place{Model: name, Digest: &own, Seen: seen}}
-	m.deferChange(deferredChange{Wish: wish, Deletes: true, At: time.Now()})
+	m.deferChange(deferredChange{Wish: wish, Deletes: true, Removed: removed.Digest, At: time.Now()})
 	return nil
 }
 

@@ -208,6 +208,7 @@ type Models struct {
 	pushes   singleflight.Group // of blobs that the engine pushes
 	uploads  sync.Map           // the *upload of each blob that is being sent to the engine, by digest
 
+	undos     *undos
 	inventory inventory // its lock comes before mu
 
 	nudge     chan struct{}           // asks for a look at the engine
@@ -275,6 +276,7 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 	if err := m.removePassing(); err != nil {
 		return nil, err
 	}
+	m.undos = openUndos(deps.Log, filepath.Join(dir, undosFile))
 	m.loadDeferred()
 	m.loadInventory()
 	if m.spool, err = blob.OpenSpool(filepath.Join(dir, blobsDir)); err != nil {

@@ -126,16 +126,17 @@ func (p *pull) run(ctx context.Context, work func(context.Context) error) error 
 	defer cancel(nil)
 	p.running = p.m.beginPull(p.key, cancel)
 	err := work(cancellable)
-	u := p.m.endPull(p.running)
+	p.m.endPull(p.running)
 	isStopping := p.req.Stopping != nil && p.req.Stopping()
 	failed, hasFailed := errors.AsType[*failure](err)
 	switch {
-	case err == nil, u == nil, isStopping:
-	case p.req.Detach: // nobody reads the error, so the cluster goes on trying and shows the fault
+	case err == nil, isStopping:
+	case ctx.Err() == nil && cancellable.Err() != nil: // CancelPull restores it
+	case p.req.Detach && (p.update == nil || ctx.Err() != nil): // nobody reads the error, so the cluster goes on trying and shows the fault
 	case ctx.Err() != nil, p.isGone():
-		p.m.withdraw(ctx, *u, "its last client has left")
+		p.m.withdraw(ctx, p.running, "its last client has left")
 	case hasFailed && failed.lost == 0:
-		p.m.withdraw(ctx, *u, "it has failed")
+		p.m.withdraw(ctx, p.running, "it has failed")
 	}
 	if err != nil && ctx.Err() == nil && cancellable.Err() != nil {
 		return fmt.Errorf("pull %s: %w", p.name, context.Cause(cancellable))

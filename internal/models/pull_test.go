@@ -21,7 +21,7 @@ func TestWhatIsCancelledIsWantedAsItIsHeld(t *testing.T) {
 		return cluster.Command{Place: &cluster.Place{Model: "m", Digest: &digest, Replicas: &n, Seen: 7}}
 	}
 	forget := cluster.Command{Forget: &cluster.Forget{Model: "m", Kept: true, Seen: 7}}
-	goBack := cluster.Command{Place: &cluster.Place{Model: "m", Digest: new("old"), Seen: 7}}
+	goBack := cluster.Command{Place: &cluster.Place{Model: "m", Digest: new("old"), Made: true, Seen: 7}}
 	for name, c := range map[string]struct {
 		held   map[cluster.NodeID]string
 		wanted cluster.Wanted
@@ -40,7 +40,7 @@ func TestWhatIsCancelledIsWantedAsItIsHeld(t *testing.T) {
 		var nodes []*cluster.Node
 		for id, digest := range c.held {
 			n := &cluster.Node{ID: id, Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
-				Models: []cluster.Model{{Name: "M:latest", Digest: digest}},
+				Models: []cluster.Model{{Name: "M:latest", Digest: digest, Placed: true}},
 				Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady},
 			}}
 			if id == "dead" {

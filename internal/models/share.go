@@ -29,7 +29,7 @@ func (p *pull) share(ctx context.Context, model stock.Model) outcome {
 	m.noteDigest(p.running, model.Model)
 	a := p.agree(ctx, model)
 	if a.agreed {
-		m.noteAgreed(p.running, before, a.placed.Version)
+		m.noteAgreed(p.key, model.Model, a.placed.Version, before)
 	}
 	if a.err == nil && !a.agreed { // the model would come to this node alone
 		a.err = p.tooOldHere()

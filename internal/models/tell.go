@@ -127,6 +127,7 @@ func (m *Models) watch(ctx context.Context) {
 
 // sweep deletes what lies in the spool and is of no use there any more.
 func (m *Models) sweep(now time.Time) {
+	m.undos.keep(m.isDownloading)
 	paused := m.pausedAt(now)
 	coming := m.coming(paused)
 	if err := m.spool.Sweep(now, keepUnused, func(digest string) bool { return coming[digest] || m.isRepairing(digest) }); err != nil {

@@ -146,14 +146,14 @@ func (m *Models) CancelOn(ctx context.Context, id cluster.NodeID, transfer strin
 }
 
 // asHeld returns the command after which the cluster wants the replicas of a model that there are. If none has the wanted digest yet, it wants the one that
-// most nodes hold.
+// most of the cluster's replicas have. That may be a user's work, so it counts as such.
 func asHeld(view *cluster.View, w cluster.Wanted) cluster.Command {
 	held := map[string]int{}
 	for _, r := range view.Replicas(w.Name) {
 		if r.Model.Of() != "" && r.Node.Condition != cluster.Dead && (len(w.Nodes) == 0 || slices.Contains(w.Nodes, r.Node.ID)) {
 			if r.Is(w.Digest) {
 				held[w.Digest]++
-			} else {
+			} else if !r.Model.AddedByUser() {
 				held[r.Model.Of()]++
 			}
 		}
@@ -166,7 +166,7 @@ func asHeld(view *cluster.View, w cluster.Wanted) cluster.Command {
 		digest = slices.MaxFunc(slices.Sorted(maps.Keys(held)), func(a, b string) int { return cmp.Compare(held[a], held[b]) })
 	}
 	if w.Split || digest != w.Digest { // a number of replicas would ask for whole copies, or change the old version's placement
-		return cluster.Command{Place: &cluster.Place{Model: w.Name, Digest: &digest, Seen: w.Version}}
+		return cluster.Command{Place: &cluster.Place{Model: w.Name, Digest: &digest, Made: digest != w.Digest, Seen: w.Version}}
 	}
 	n := cluster.Replicas(held[digest])
 	if w.Replicas != cluster.EveryNode {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -19,7 +20,11 @@ func (m *Models) Update(ctx context.Context, req api.UpdateRequest, stopping fun
 		return nil, err
 	}
 	results := []api.Update{}
+	checked := time.Now()
 	for _, u := range updates {
+		if u.State == api.UpdateOutdated && time.Since(checked) > checkLasts {
+			u = m.checkAgain(ctx, u)
+		}
 		if u.State == api.UpdateOutdated && m.confirm(u, req.Confirmed) {
 			u.request.Detach = !req.Stream
 			u.request.Stopping = stopping
@@ -34,6 +39,15 @@ func (m *Models) Update(ctx context.Context, req api.UpdateRequest, stopping fun
 		}
 	}
 	return results, nil
+}
+
+// checkLasts is how long a check counts. While other models are updated, a user may pull an even newer version.
+const checkLasts = 2 * time.Second
+
+func (m *Models) checkAgain(ctx context.Context, u *update) *update {
+	ctx, cancel := context.WithTimeoutCause(ctx, checkWithin, errSlowRegistry)
+	defer cancel()
+	return m.check(ctx, u.Model, u.request.Insecure)
 }
 
 // confirm turns the confirmations into consents. It returns false if no replica may be replaced.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -18,24 +17,14 @@ import (
 
 const (
 	handOverPath  = "/internal/models/pulls/hand-over" // POST an undo: true if a pull of that node has taken it
-	stopPullsPath = "/internal/models/pulls/stop"      // POST a canonical name: the undos of the pulls that have ended
+	stopPullsPath = "/internal/models/pulls/stop"      // POST a canonical name: stoppedPulls
 )
-
-// undo takes back the change that a pull has made to a placement.
-type undo struct {
-	Digest  string         `json:"digest"`          // that is being downloaded
-	Version uint64         `json:"version"`         // of the Wanted after the change; a later change by somebody else is not undone
-	Name    string         `json:"name"`            // canonical
-	Before  cluster.Wanted `json:"before,omitzero"` // the zero value if the cluster did not know the name
-}
 
 // runningPull is what other pulls and nodes need to know of one. Models.mu guards it.
 type runningPull struct {
-	key     string
-	stop    context.CancelCauseFunc
-	digest  string // "" until the registry has answered
-	version uint64 // of the Wanted; 0 until the cluster has agreed
-	undo    *undo  // nil if the cluster wanted this digest already
+	key    string
+	stop   context.CancelCauseFunc
+	digest string // "" until the registry has answered
 }
 
 func (m *Models) beginPull(key string, stop context.CancelCauseFunc) *runningPull {
@@ -53,41 +42,25 @@ func (m *Models) noteDigest(r *runningPull, digest string) {
 	r.digest = digest
 }
 
-// noteAgreed comes when the cluster has changed a model's placement from before to this version.
-func (m *Models) noteAgreed(r *runningPull, before cluster.Wanted, version uint64) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	r.version = version
-	wasWanted := before.Deleted == nil && before.Digest == r.digest
-	if r.undo == nil && !wasWanted {
-		r.undo = &undo{Name: r.key, Digest: r.digest, Before: before}
-	}
-}
-
-// endPull returns how to undo the pull; nil if there is nothing to undo.
-func (m *Models) endPull(r *runningPull) *undo {
+func (m *Models) endPull(r *runningPull) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.pulls = slices.DeleteFunc(m.pulls, func(other *runningPull) bool { return other == r })
-	if r.undo != nil {
-		r.undo.Version = max(r.undo.Version, r.version)
-	}
-	return r.undo
 }
 
 // withdraw undoes a pull that has lost its client or has failed, unless another one waits for the same download.
-func (m *Models) withdraw(ctx context.Context, u undo, why string) {
+func (m *Models) withdraw(ctx context.Context, r *runningPull, why string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), askTimeout)
 	defer cancel()
-	if m.isDownloaded(u.Name, u.Digest) || m.handOver(ctx, u) {
+	u, has := m.undos.get(r.key)
+	if !has || u.Digest != r.digest || !m.isDownloading(u) || m.handOver(ctx, u) {
 		return
 	}
-	switch err := m.apply(ctx, u.command()); {
-	case err == nil:
-		m.deps.Log.Info("stopped a download", "model", u.Name, "why", why)
-	case !errors.Is(err, cluster.ErrChanged):
+	if err := m.revert(ctx, u); err != nil {
 		m.deps.Log.Warn("cannot stop a download; `ollamamax pull --cancel` tries again", "model", u.Name, "err", err)
+		return
 	}
+	m.deps.Log.Info("stopped a download", "model", u.Name, "why", why)
 }
 
 func (m *Models) isDownloaded(key, digest string) bool {
@@ -117,31 +90,20 @@ func (m *Models) handOver(ctx context.Context, u undo) bool {
 	return slices.Contains(waits, true)
 }
 
-func (m *Models) takeOver(u undo) (taken bool) {
+func (m *Models) takeOver(u undo) bool {
 	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, r := range m.pulls {
-		if r.key == u.Name && r.digest == u.Digest {
-			own := u
-			r.undo = &own
-			taken = true
-		}
+	waits := slices.ContainsFunc(m.pulls, func(r *runningPull) bool { return r.key == u.Name && r.digest == u.Digest })
+	m.mu.Unlock()
+	if waits {
+		m.undos.set(u)
 	}
-	return taken
+	return waits
 }
 
-func (u undo) command() cluster.Command {
-	was := u.Before
-	if was.Name == "" || was.Deleted != nil { // a node that was off must still learn of a deletion
-		return cluster.Command{Forget: &cluster.Forget{Model: u.Name, Kept: was.Deleted == nil, Seen: u.Version}}
-	}
-	nodes := append([]cluster.NodeID{}, was.Nodes...) // nil would change nothing
-	labels := map[string]string{}
-	maps.Copy(labels, was.Labels)
-	return cluster.Command{Place: &cluster.Place{
-		Model: was.Name, Digest: &was.Digest, Made: was.Made, Replaces: was.Replaces, Seen: u.Version,
-		Replicas: &was.Replicas, Nodes: &nodes, Also: was.Also, Labels: &labels, Split: &was.Split, OrWhole: was.OrWhole,
-	}}
+// stoppedPulls is what a node answers when it is told to stop its pulls of a model.
+type stoppedPulls struct {
+	Count int   `json:"count"`
+	Undo  *undo `json:"undo,omitempty"`
 }
 
 // CancelPull stops the download of a model, whoever has begun it. A version that the cluster had before stays, with its placement.
@@ -153,40 +115,42 @@ func (m *Models) CancelPull(ctx context.Context, name string) error {
 	if downloading && !view.Quorum {
 		return fmt.Errorf("cancel the pull of %s: %w", name, cluster.ErrNoQuorum)
 	}
-	undos, _ := peercall.Gather(ctx, view.Nodes, func(ctx context.Context, n *cluster.Node) (stopped []*undo, err error) {
+	answers, _ := peercall.Gather(ctx, view.Nodes, func(ctx context.Context, n *cluster.Node) ([]stoppedPulls, error) {
 		if n.ID == m.deps.Self {
-			return m.stopPulls(key), nil
+			return []stoppedPulls{m.stopPulls(key)}, nil
 		}
-		err = m.deps.Peers.Call(ctx, n.ID, http.MethodPost, stopPullsPath, key, &stopped)
-		return stopped, err
+		var stopped stoppedPulls
+		err := m.deps.Peers.Call(ctx, n.ID, http.MethodPost, stopPullsPath, key, &stopped)
+		return []stoppedPulls{stopped}, err
 	})
-	switch {
-	case !downloading && len(undos) == 0:
-		return ErrNoDownload
-	case !downloading: // an Ollama was pulling by itself, or the cluster had no quorum when the pull began
+	if !downloading { // an Ollama may have been pulling by itself, or the pull began without a quorum
+		if !slices.ContainsFunc(answers, func(s stoppedPulls) bool { return s.Count > 0 }) {
+			return ErrNoDownload
+		}
 		return nil
 	}
-	for _, u := range undos {
-		if u != nil && u.Digest == w.Digest {
-			u.Version = w.Version
-			return m.apply(ctx, u.command())
+	for _, s := range answers {
+		if s.Undo != nil && s.Undo.Digest == w.Digest {
+			return m.revert(ctx, *s.Undo)
 		}
 	}
 	return m.apply(ctx, asHeld(view, w)) // the node that began the pull is gone
 }
 
-// stopPulls ends this node's pulls of a model that are still downloading. It returns an undo for each, which may be nil.
-func (m *Models) stopPulls(key string) (undos []*undo) {
+// stopPulls ends this node's pulls of a model that are still downloading.
+func (m *Models) stopPulls(key string) (stopped stoppedPulls) {
+	if u, has := m.undos.get(key); has {
+		stopped.Undo = &u
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, r := range m.pulls {
 		if r.key == key && (r.digest == "" || !m.isDownloaded(key, r.digest)) {
 			r.stop(ErrCancelled)
-			undos = append(undos, r.undo)
-			r.undo = nil
+			stopped.Count++
 		}
 	}
-	return undos
+	return stopped
 }
 
 func (m *Models) registerWithdrawals(mux *http.ServeMux) {
