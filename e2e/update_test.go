@@ -39,7 +39,7 @@ func TestUpdateReachesRealOllamasAlsoUnderAHuggingFaceName(t *testing.T) {
 	want(0, "current", "update", "--check")
 
 	registry.Store(second)
-	want(0, "a (a user added it), b", "update", "--check")
+	want(0, "a (a user's replica), b", "update", "--check")
 	weights := latest.Blobs[0]
 	if sent := second.Sent(weights.Digest); sent > 0 {
 		t.Errorf("the check has downloaded %d bytes of the weights", sent)

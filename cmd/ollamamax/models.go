@@ -161,7 +161,7 @@ func pullCommand() *cobra.Command {
 		bar.end()
 		switch {
 		case ctx.Err() != nil:
-			err = fmt.Errorf("pull %s: interrupted; pull it again to continue the download", args[0])
+			err = fmt.Errorf("pull %s: interrupted; the next pull continues it. If `ollamamax transfers` still lists it, add --cancel to stop it", args[0])
 		case err == nil && !bar.success:
 			err = fmt.Errorf("pull %s: the connection closed before the pull finished. The download may continue: see `ollamamax transfers`, or pull the model again", args[0])
 		case err == nil && (len(nodes) > 0 || replicas != ""):

@@ -133,7 +133,11 @@ func (u *updater) confirm(ctx context.Context, checked []api.Update) (confirmed 
 	if u.yes {
 		return confirmed
 	}
-	answer := askPerson(ctx, u.cmd.InOrStdin(), u.cmd.ErrOrStderr(), "Replace them with the registry's versions? This cannot be undone. [y/N] ")
+	answer := askPerson(ctx, u.cmd.InOrStdin(), u.cmd.ErrOrStderr(),
+		"Replace them too? This cannot be undone. The cluster's own replicas are updated either way. [y/N] ")
+	if !isTerminal(u.cmd.InOrStdin()) {
+		fmt.Fprintln(u.cmd.ErrOrStderr())
+	}
 	if answer == "y" || answer == "yes" {
 		return confirmed
 	}
@@ -161,7 +165,7 @@ func updateNotes(m api.Update) string {
 	for _, r := range m.Outdated {
 		switch {
 		case r.NeedsConfirmation:
-			nodes = append(nodes, r.Node+" (a user added it)")
+			nodes = append(nodes, r.Node+" (a user's replica)")
 		case r.Why != "":
 			nodes = append(nodes, r.Node+" ("+r.Why+")")
 		default:
@@ -171,7 +175,7 @@ func updateNotes(m api.Update) string {
 	if len(nodes) == 0 {
 		return "-"
 	}
-	return "another version is on " + strings.Join(nodes, ", ")
+	return "outdated on " + strings.Join(nodes, ", ")
 }
 
 // verdict returns an error if a model has failed, or has kept a replica for lack of a confirmation.

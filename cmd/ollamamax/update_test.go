@@ -112,7 +112,7 @@ func TestUpdateReplacesAUsersReplicaOnlyAfterAConfirmation(t *testing.T) {
 		l.addAsUser(l.c, "mine", 8)
 		second := l.publish("m", 2)
 		sent := l.Registry().Total()
-		command(l.t, l.b, "update --check", 0, "outdated  500.0 kB", "a, b, c (a user added it)", "mine:latest  skipped")
+		command(l.t, l.b, "update --check", 0, "outdated  500.0 kB", "a, b, c (a user's replica)", "mine:latest  skipped")
 		l.want("m", first, first, own)
 
 		command(l.t, l.b, "update", 1, "m:latest  on c  "+own[:12], "kept the replicas of m:latest that users added")
@@ -358,6 +358,38 @@ func TestAStoppedUpdateKeepsAPlacementThatWasChangedMeanwhile(t *testing.T) {
 		leave()
 		l.wantDownloading(false)
 		l.want("m", first, first, "")
+	})
+}
+
+func TestStoppingAPullDoesNotResumeTheOneThatItReplaced(t *testing.T) {
+	for _, entry := range []string{"a", "b"} {
+		t.Run("through "+entry, func(t *testing.T) {
+			simulateLibrary(t, func(l *library) {
+				first := l.publish("m", 1)
+				command(l.t, l.a, "pull m --nodes a,b", 0)
+				l.publish("m", 2)
+				l.slowDown()
+				wantStatus(l.t, l.a.Ask("POST", "/api/v1/models/m/download", `{"nodes":["a","b"]}`), 202)
+				l.publish("m", 3)
+				leave, _ := l.beginPull(l.Node(entry), "m")
+				leave()
+				l.wantDownloading(false)
+				l.want("m", first, first, "")
+			})
+		})
+	}
+}
+
+func TestAPullObeysALongRetryAfter(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		l.publish("m", 1)
+		l.Registry().Set(registrytest.Faults{Status: http.StatusTooManyRequests, RetryAfter: "900"})
+		for range 2 {
+			command(l.t, l.a, "pull m", 1, "try again after")
+		}
+		if asked := l.Registry().Requests(); asked != 1 {
+			l.t.Errorf("the registry was asked %d times", asked)
+		}
 	})
 }
 

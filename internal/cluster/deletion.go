@@ -38,10 +38,15 @@ func (v *View) DeletedByOwners(key string, w Wanted) (count int) {
 	return count
 }
 
+// IsKeptBy reports whether a replica has the wanted version, or will get it from the registry. A user's other model of that name does neither.
+func (w Wanted) IsKeptBy(r Replica) bool {
+	return r.Is(w.Digest) || (!w.Made && w.MayReplace(r.Node.ID, r.Model))
+}
+
 // Abandoned reports whether a model has no replica because owners have deleted the last ones. It is false if a replica
 // outlived their deletions and was then lost.
 func (v *View) Abandoned(key string, w Wanted) bool {
-	if len(v.Replicas(key)) > 0 {
+	if slices.ContainsFunc(v.Replicas(key), w.IsKeptBy) {
 		return false
 	}
 	var left []int

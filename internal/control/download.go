@@ -2,7 +2,9 @@ package control
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -36,13 +38,23 @@ func (c *Control) download(w http.ResponseWriter, r *http.Request) {
 	}
 	s := &stream{w: w, r: r, control: http.NewResponseController(w)}
 	who := cluster.CallerOf(r.Context())
-	c.end(s, c.deps.Pull(r.Context(), name, wish, func(record []byte) error { return s.write(progressFor(who, record)) }))
+	c.end(s, c.pull(r.Context(), name, wish, func(record []byte) error { return s.write(progressFor(who, record)) }))
+}
+
+// pull leaves out the hints about changing a placement, unless the caller has given one.
+func (c *Control) pull(ctx context.Context, name string, wish api.Download, progress func([]byte) error) error {
+	err := c.deps.Pull(ctx, name, wish, progress)
+	hasPlacement := wish.Replicas != nil || len(wish.Nodes) > 0
+	if errors.Is(err, cluster.ErrChanged) || (errors.Is(err, cluster.ErrContradiction) && !hasPlacement) {
+		return withoutHint{err}
+	}
+	return err
 }
 
 // beginDownload answers when a download has begun.
 func (c *Control) beginDownload(w http.ResponseWriter, r *http.Request, name string, wish api.Download) {
 	var warnings []string
-	err := c.deps.Pull(r.Context(), name, wish, func(record []byte) error {
+	err := c.pull(r.Context(), name, wish, func(record []byte) error {
 		var said struct{ Status, Warning string }
 		if json.Unmarshal(record, &said) == nil && said.Warning != "" && said.Status != api.Success { // the success repeats them
 			warnings = append(warnings, said.Warning)

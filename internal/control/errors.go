@@ -87,11 +87,19 @@ func explain(err error) (int, *api.Error) {
 	case is(cluster.ErrLastMember, cluster.ErrBarred, cluster.ErrObserver, cluster.ErrAmbiguousNode, cluster.ErrNotMember, cluster.ErrAlreadyFounded, cluster.ErrKeyTaken, cluster.ErrTooLarge):
 		status = http.StatusConflict
 	}
+	if errors.As(err, new(withoutHint)) {
+		e.Hint = ""
+	}
 	if e.Code == "" {
 		e.Code = api.CodeInternal
 	}
 	return status, e
 }
+
+// withoutHint is an error for which the usual hint would mislead.
+type withoutHint struct{ error }
+
+func (e withoutHint) Unwrap() error { return e.error }
 
 // statusOf returns the HTTP status for the code of an api.Error.
 func statusOf(code string) int {

@@ -23,7 +23,7 @@ func diagnoseModelVersions(nodes []*cluster.Node, add addFunc) {
 		if versions := versionsOf(v.Holders(name)); len(versions) > 1 && !cluster.CloudModel(name) {
 			add("cluster", "the nodes have different versions of "+name+": "+strings.Join(versions, "; ")+
 				". Their responses may differ, and embedding requests never fail over to a different version. "+
-				"To get the same version everywhere, pull it again on each node, or give the other versions their own names", "")
+				"To get the same version everywhere, run `ollamamax update "+name+"`, or give the other versions their own names", "")
 		}
 	}
 }

@@ -197,3 +197,30 @@ func TestTheLaterOfTwoChangesWins(t *testing.T) {
 		}
 	}
 }
+
+func TestADeferredDeletionSparesAModelThatWasCreatedMeanwhile(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		old := g.publish("m", some(3000, 1), some(300, 2))
+		nodes := g.follows()
+		a, b := nodes[0], nodes[1]
+		g.grants("a")
+		g.want("m", old)
+		seen := g.agreed().Models["m:latest"].Version
+		created := g.publish("m", some(3000, 3), some(300, 4))
+		err := g.apply(t.Context(), cluster.Command{At: time.Now(), Place: &cluster.Place{Model: "m", Digest: &created.Model, Made: true}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		a.place("m", created)
+		later := time.Now().AddDate(100, 0, 0) // than the files' times, which are not simulated
+		deletion := deferredChange{Deletes: true, Removed: old.Model, At: later}
+		deletion.Place = cluster.Place{Model: "m", Digest: new(""), Seen: seen}
+		if err := b.agreeDeferred(t.Context(), "m:latest", deletion); err != nil {
+			t.Fatal(err)
+		}
+		if _, wanted := g.agreed().WantedModel("m"); !wanted {
+			t.Error("the created model was deleted")
+		}
+	})
+}

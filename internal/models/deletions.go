@@ -118,15 +118,15 @@ func (m *Models) newDeletions(held map[string]listedCopy, state *cluster.State, 
 		}
 		if kind != "" {
 			m.deps.Log.Info("a replica was deleted on this node; pull the model to get it back", "model", key, "kind", kind)
-			found = append(found, cluster.Deletion{Name: key, Kind: kind, Version: w.Version, Left: replicasElsewhere(view, key)})
+			found = append(found, cluster.Deletion{Name: key, Kind: kind, Version: w.Version, Left: replicasElsewhere(view, key, w)})
 		}
 	}
 	return found
 }
 
-func replicasElsewhere(view *cluster.View, key string) (count int) {
+func replicasElsewhere(view *cluster.View, key string, w cluster.Wanted) (count int) {
 	for _, r := range view.Replicas(key) {
-		if r.Node.ID != view.Self {
+		if r.Node.ID != view.Self && w.IsKeptBy(r) {
 			count++
 		}
 	}

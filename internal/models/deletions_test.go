@@ -90,6 +90,29 @@ func TestAnOwnersDeletionCountsOnANodeWithAnOutdatedState(t *testing.T) {
 	})
 }
 
+func TestDeletingTheLastReplicaEndsAPlacementDespiteAUsersOtherModel(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		a := g.start(func(n *member) {
+			if n.id == "b" {
+				n.write("m", 1000, 7)
+			}
+		})[0]
+		g.publish("m", some(1000, 1), some(100, 2))
+		a.runPlan()
+		if err := a.pull("m", 1); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		a.engineDoesDelete("m")
+		a.EngineChanged()
+		time.Sleep(time.Minute)
+		if _, wanted := g.agreed().WantedModel("m"); wanted {
+			t.Error("the model is still wanted")
+		}
+	})
+}
+
 func (g *group) setCut(cut bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

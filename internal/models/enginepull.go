@@ -69,6 +69,9 @@ func (p *pull) byEngine(ctx context.Context, why error) (final bool, err error) 
 	if err != nil {
 		return false, err
 	}
+	if errors.Is(why, upstream.ErrComeBackLater) {
+		return false, errors.New("this node's Ollama was not tried either")
+	}
 	if errors.Is(why, manifest.ErrNoLayers) && p.anybodyHasFiles() {
 		return false, errors.New("this node's Ollama was not tried, because it would replace the model with an empty one")
 	}

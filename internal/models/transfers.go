@@ -153,7 +153,7 @@ func asHeld(view *cluster.View, w cluster.Wanted) cluster.Command {
 		if r.Model.Of() != "" && r.Node.Condition != cluster.Dead && (len(w.Nodes) == 0 || slices.Contains(w.Nodes, r.Node.ID)) {
 			if r.Is(w.Digest) {
 				held[w.Digest]++
-			} else if !r.Model.AddedByUser() {
+			} else if !r.Model.AddedByUser() || w.Split { // a split model is on one node, and spreads nowhere
 				held[r.Model.Of()]++
 			}
 		}

@@ -71,9 +71,13 @@ func (s *undos) save() {
 // noteAgreed comes when a pull has changed a model's placement from before to this digest and version.
 func (m *Models) noteAgreed(key, digest string, version uint64, before cluster.Wanted) {
 	wasWanted := before.Deleted == nil && before.Digest == digest
-	if !wasWanted && !m.isDownloaded(key, digest) {
-		m.undos.set(undo{Name: key, Digest: digest, Version: version, Before: before})
+	if wasWanted || m.isDownloaded(key, digest) {
+		return
 	}
+	if earlier, has := m.undos.get(key); has && earlier.Digest == before.Digest && !m.isDownloaded(key, before.Digest) {
+		before = earlier.Before // this pull has ended that download
+	}
+	m.undos.set(undo{Name: key, Digest: digest, Version: version, Before: before})
 }
 
 // isDownloading reports whether the cluster still waits for the download that u would undo.
@@ -96,6 +100,9 @@ func (m *Models) revert(ctx context.Context, u undo) error {
 	was := u.Before
 	if was.Name == "" || was.Deleted != nil {
 		return m.forgetAgain(ctx, was, now)
+	}
+	if !m.isDownloaded(u.Name, was.Digest) { // this pull has ended another node's download, which must not begin again
+		return m.apply(ctx, asHeld(m.deps.View(), now))
 	}
 	place := &cluster.Place{Model: was.Name, Digest: &was.Digest, Made: was.Made, Replaces: was.Replaces, Seen: now.Version}
 	if now.Version == u.Version {

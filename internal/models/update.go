@@ -104,7 +104,7 @@ func (m *Models) runUpdate(ctx context.Context, u *update, to func(api.UpdatePro
 	}
 	for i, o := range u.Outdated {
 		if o.Why == "" && !o.NeedsConfirmation {
-			u.Outdated[i].Why = "it could not take the new version yet: see `ollamamax transfers` and `ollamamax doctor`"
+			u.Outdated[i].Why = "it could not take the new version yet: `ollamamax plans` says why"
 		}
 	}
 }

@@ -58,7 +58,7 @@ func (f Facts) copies(away []*finding) []*finding {
 		coming := func(n *cluster.Node) bool {
 			return slices.ContainsFunc(n.Fetches, func(x cluster.Fetch) bool { return x.Digest == w.Digest })
 		}
-		abandoned := f.View.Abandoned(key, w) || len(f.View.Replicas(key)) == 0 && f.mayBeDeleted(key)
+		abandoned := f.View.Abandoned(key, w) || !slices.ContainsFunc(f.View.Replicas(key), w.IsKeptBy) && f.mayBeDeleted(key)
 		if w.Deleted == nil && w.Digest != "" && !good && !abandoned && !slices.ContainsFunc(f.View.Nodes, coming) {
 			missing.Models = append(missing.Models, key)
 			missing.Severity = cluster.Critical

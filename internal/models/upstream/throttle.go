@@ -76,7 +76,7 @@ func (t *throttle) wait(ctx context.Context, host string) error {
 			return nil
 		}
 		if left > maxWait {
-			return finalError{fmt.Errorf("%w; try again after %s", refusal, retryAt.Format(time.TimeOnly))}
+			return finalError{fmt.Errorf("%w; %w after %s", refusal, ErrComeBackLater, retryAt.Format(time.TimeOnly))}
 		}
 		if !periodic.Sleep(ctx, left) {
 			return context.Cause(ctx)

@@ -59,10 +59,12 @@ const (
 
 // A Remote wraps these errors.
 var (
-	ErrNoModel  = errors.New("no such model")
-	ErrDenied   = errors.New("registry requires a login")
-	ErrStalled  = errors.New("registry is not responding")
-	ErrNoRanges = errors.New("registry does not support range requests")
+	ErrNoModel = errors.New("no such model")
+	ErrDenied  = errors.New("registry requires a login")
+	// ErrComeBackLater says that the registry's Retry-After is too far away to wait for.
+	ErrComeBackLater = errors.New("try again")
+	ErrStalled       = errors.New("registry is not responding")
+	ErrNoRanges      = errors.New("registry does not support range requests")
 )
 
 // Client downloads from registries. It is safe for concurrent use.
