@@ -134,10 +134,17 @@ func (g *Gateway) describeAsleep(x *exchange, req *request, isLastChoice bool, p
 	if slices.ContainsFunc(holders, present) {
 		return false
 	}
+	// The version that the name means comes first. But it may be on a node that is no longer listed.
+	holders = slices.Clone(holders)
+	slices.SortStableFunc(holders, func(a, b cluster.Replica) int {
+		return cmp.Compare(meant.Fit(b, &req.Request), meant.Fit(a, &req.Request))
+	})
 	for _, r := range holders {
+		isOtherVersion := r.Model.Digest != "" && !req.Pinned
+		mayDescribe := isOtherVersion || meant.Fit(r, &req.Request) == cluster.Shares
 		listed := g.outagesNow().StillListed(r.Target, time.Now())
 		passedOver := !isLastChoice && !r.Node.Wakeable() // an alias's prompts go to its next model
-		if !listed || passedOver || r.Engine == nil || meant.Fit(r, &req.Request) != cluster.Shares {
+		if !listed || passedOver || r.Engine == nil || !mayDescribe {
 			continue
 		}
 		body := slices.Clone((*g.shows.Load())[showKeyOf(r.Target, r.Model)])

@@ -77,7 +77,10 @@ func (h *home) overwrite(m *machine, mod *model, base, verb, body string) bool {
 	e := h.beginEdit(m, mod, verb)
 	r := h.operate(m, http.MethodPost, "/api/"+verb, body)
 	if r.Status != http.StatusOK {
-		h.noteRefused(e, r, false)
+		hasLeft := func(other *machine) bool {
+			return !other.isUp() && strings.Contains(r.Body, "node "+other.Name+" failed")
+		}
+		h.noteRefused(e, r, slices.ContainsFunc(h.machines, hasLeft)) // the entry node could not know that yet
 		return false
 	}
 	e.maker = h.machine(r.Node)

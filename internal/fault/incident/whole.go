@@ -52,8 +52,7 @@ func (f Facts) copies(away []*finding) []*finding {
 	missing.after = f.RepairAfter + time.Minute
 	for key, w := range f.Wanted {
 		good := slices.ContainsFunc(f.View.Replicas(key), func(r cluster.Replica) bool {
-			awaitsUpdate := w.MayReplace(r.Node.ID, r.Model) // the old version serves meanwhile
-			return (r.Is(w.Digest) || awaitsUpdate) && !r.Model.Damaged
+			return r.Model.Of() != "" && !r.Model.Damaged // another version serves until the wanted one is there
 		})
 		coming := func(n *cluster.Node) bool {
 			return slices.ContainsFunc(n.Fetches, func(x cluster.Fetch) bool { return x.Digest == w.Digest })

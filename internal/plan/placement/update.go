@@ -10,7 +10,7 @@ import (
 
 // isOutdated reports whether the node has another version under the name, which the wanted one may replace.
 func (p *planner) isOutdated(c *candidate, w cluster.Wanted) bool {
-	if c.replica == nil || c.holding <= fetchesModel || c.replica.Is(w.Digest) {
+	if c.replica == nil || c.replica.Is(w.Digest) {
 		return false
 	}
 	return w.MayReplace(c.node.ID, c.replica.Model) && !p.mayBeVariant(c.replica.Model, w)

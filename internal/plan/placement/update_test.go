@@ -1,6 +1,7 @@
 package placement_test
 
 import (
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -8,6 +9,16 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
+
+func TestANodeThatFallsAsleepDuringItsUpdateKeepsItsPlace(t *testing.T) {
+	asleep := func(n *cluster.Node) { n.Condition, n.Asleep = cluster.Dead, true }
+	in := input(want(1), node("pc", with(wrong), asleep))
+	in.Running = []placement.Action{{Kind: placement.Fetch, Node: "pc", Name: "m", Digest: right}}
+	_, _, err := placement.Choose(placement.Config{RepairAfter: time.Minute}, in, want(1), 0, nil)
+	if noRoom, is := errors.AsType[*placement.NoRoomError](err); !is || noRoom.Later != 1 {
+		t.Errorf("%v, want one node that follows later", err)
+	}
+}
 
 func TestANewVersionGoesToTheNodesThatHaveTheOldOne(t *testing.T) {
 	type nodes = []*cluster.Node
