@@ -91,7 +91,9 @@ func TestOnlyThePersonGivesUpTheLastCopyOfAModel(t *testing.T) {
 	} {
 		var requests []string
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			requests = append(requests, r.Method+" "+r.URL.String())
+			if r.Method != http.MethodGet { // a look at the node changes nothing
+				requests = append(requests, r.Method+" "+r.URL.String())
+			}
 			if r.URL.RawQuery == "" {
 				w.WriteHeader(http.StatusConflict)
 				_, _ = io.WriteString(w, `{"error":{"code":"last_copy","message":"only house can answer for m","hint":"--copy"}}`)

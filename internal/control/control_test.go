@@ -274,8 +274,8 @@ func TestErrorsOfModelsSayWhatToDo(t *testing.T) {
 		h := newRoom(t)
 		h.err = fmt.Errorf("do it: %w", tc.err)
 		h.pull = func(context.Context, func([]byte) error) error { return h.err }
-		for _, call := range [][2]string{{"POST", "/m/download"}, {"PUT", "/m/placement"}, {"DELETE", "/m"}} {
-			h.refused(t, call[0], "/api/v1/models"+call[1], "", tc.status, tc.code, tc.says)
+		for _, call := range [][3]string{{"POST", "/m/download", `{"replicas":2}`}, {"PUT", "/m/placement"}, {"DELETE", "/m"}} {
+			h.refused(t, call[0], "/api/v1/models"+call[1], call[2], tc.status, tc.code, tc.says)
 		}
 	}
 }

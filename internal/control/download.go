@@ -41,12 +41,15 @@ func (c *Control) download(w http.ResponseWriter, r *http.Request) {
 	c.end(s, c.pull(r.Context(), name, wish, func(record []byte) error { return s.write(progressFor(who, record)) }))
 }
 
-// pull leaves out the hints about changing a placement, unless the caller has given one.
+// pull replaces the hints about changing a placement, unless the caller has given one.
 func (c *Control) pull(ctx context.Context, name string, wish api.Download, progress func([]byte) error) error {
 	err := c.deps.Pull(ctx, name, wish, progress)
-	hasPlacement := wish.Replicas != nil || len(wish.Nodes) > 0
-	if errors.Is(err, cluster.ErrChanged) || (errors.Is(err, cluster.ErrContradiction) && !hasPlacement) {
-		return withoutHint{err}
+	switch hasPlacement := wish.Replicas != nil || len(wish.Nodes) > 0; {
+	case hasPlacement:
+	case errors.Is(err, cluster.ErrChanged):
+		return withHint{err, "pull it again if you still want it"}
+	case errors.Is(err, cluster.ErrContradiction):
+		return withHint{err, "`ollamamax doctor` checks each node"}
 	}
 	return err
 }

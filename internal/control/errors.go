@@ -87,8 +87,8 @@ func explain(err error) (int, *api.Error) {
 	case is(cluster.ErrLastMember, cluster.ErrBarred, cluster.ErrObserver, cluster.ErrAmbiguousNode, cluster.ErrNotMember, cluster.ErrAlreadyFounded, cluster.ErrKeyTaken, cluster.ErrTooLarge):
 		status = http.StatusConflict
 	}
-	if errors.As(err, new(withoutHint)) {
-		e.Hint = ""
+	if hinted, is := errors.AsType[withHint](err); is {
+		e.Hint = hinted.hint
 	}
 	if e.Code == "" {
 		e.Code = api.CodeInternal
@@ -96,10 +96,13 @@ func explain(err error) (int, *api.Error) {
 	return status, e
 }
 
-// withoutHint is an error for which the usual hint would mislead.
-type withoutHint struct{ error }
+// withHint is an error for which the usual hint would mislead.
+type withHint struct {
+	error
+	hint string
+}
 
-func (e withoutHint) Unwrap() error { return e.error }
+func (e withHint) Unwrap() error { return e.error }
 
 // statusOf returns the HTTP status for the code of an api.Error.
 func statusOf(code string) int {

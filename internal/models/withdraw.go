@@ -57,7 +57,7 @@ func (m *Models) withdraw(ctx context.Context, r *runningPull, why string) {
 		return
 	}
 	if err := m.revert(ctx, u); err != nil {
-		m.deps.Log.Warn("cannot stop a download; `ollamamax pull --cancel` tries again", "model", u.Name, "err", err)
+		m.deps.Log.Warn("cannot stop a download; `ollamamax pull MODEL --cancel` tries again", "model", u.Name, "err", err)
 		return
 	}
 	m.deps.Log.Info("stopped a download", "model", u.Name, "why", why)
@@ -83,7 +83,7 @@ func (m *Models) handOver(ctx context.Context, u undo) bool {
 		cannotTell := err != nil && !errors.Is(err, peercall.ErrNoAnswer) // it runs 0.5.0 or older
 		if cannotTell {
 			m.deps.Log.Info("a download goes on without its client, because a node of an older version may wait for it; "+
-				"`ollamamax pull --cancel` stops it", "model", u.Name, "node", n.Name)
+				"`ollamamax pull MODEL --cancel` stops it", "model", u.Name, "node", n.Name)
 		}
 		return []bool{taken || cannotTell}, nil
 	})
