@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
+	"net/http/httptrace"
 	"os"
 	"path/filepath"
 	"strings"
@@ -25,13 +27,13 @@ func TestARealOllamaThatIsOnlySlowAnswersEverybody(t *testing.T) {
 		"five people wait for long answers": func(_ *slowDisk, door string) error {
 			var people errgroup.Group
 			for range 5 {
-				people.Go(func() error { return talk(door, 4500*time.Millisecond) })
+				people.Go(func() error { return talk(context.Background(), door, 4500*time.Millisecond, func() {}) })
 			}
 			return people.Wait()
 		},
 		"somebody uses the engine directly": func(engine *slowDisk, door string) error {
 			var people errgroup.Group
-			people.Go(func() error { return talk(engine.url, 13*time.Second) })
+			people.Go(func() error { return talkDirectly(engine.url, 13*time.Second) })
 			time.Sleep(time.Second)
 			people.Go(func() error { return short(door, "noise") })
 			return people.Wait()
@@ -78,9 +80,19 @@ func short(url, model string, more ...string) error {
 	return nil
 }
 
+// talkDirectly is talk with an Ollama, which can hang for ever after a plain disconnect. See internal/engine/disconnect.go.
+func talkDirectly(url string, lasts time.Duration) error {
+	var conn net.Conn
+	trace := &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { conn = got.Conn }}
+	return talk(httptrace.WithClientTrace(context.Background(), trace), url, lasts, func() {
+		_, _ = conn.Write([]byte("\r\n")) // a broken connection has ended the answer anyway
+		time.Sleep(500 * time.Millisecond)
+	})
+}
+
 // talk asks for an endless answer, and leaves the given time after the first word.
-func talk(url string, lasts time.Duration) error {
-	ctx, leave := context.WithCancel(context.Background())
+func talk(ctx context.Context, url string, lasts time.Duration, beforeLeaving func()) error {
+	ctx, leave := context.WithCancel(ctx)
 	defer leave()
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, url+"/api/generate",
 		strings.NewReader(`{"model":"noise","prompt":"Hello","options":{"num_predict":-1,"num_thread":1,"temperature":1}}`))
@@ -101,6 +113,7 @@ func talk(url string, lasts time.Duration) error {
 			first = time.Now()
 		}
 		if time.Since(first) >= lasts {
+			beforeLeaving()
 			return nil
 		}
 	}
