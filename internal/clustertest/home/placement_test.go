@@ -3,6 +3,7 @@ package home_test
 import (
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -59,7 +60,9 @@ func (h *home) checkDesiredReplicas(m *machine) {
 		h.t.Fatalf("get the models of %s: %v", m.Name, err)
 	}
 	for _, listed := range list.Models {
-		if listed.Wanted != nil && listed.Wanted.Replicas != defaultReplicas {
+		mod := h.models[strings.TrimSuffix(listed.Name, ":latest")]
+		wasAdopted := mod != nil && mod.wasAdopted
+		if listed.Wanted != nil && listed.Wanted.Replicas != defaultReplicas && !wasAdopted {
 			h.violate("the desired replicas have changed", "%s has %v on %s", listed.Name, listed.Wanted.Replicas, m.Name)
 		}
 	}

@@ -19,6 +19,10 @@ func (h *home) update(m *machine, mod *model) {
 			request.Confirmed = append(request.Confirmed, api.ConfirmedUpdate{Model: check.Model, Node: r.Node, Digest: r.Digest})
 		}
 	}
+	var before api.Model
+	if err := m.API().Get(h.t.Context(), "/api/v1/models/"+mod.name, &before); err == nil && before.Wanted == nil {
+		mod.wasAdopted = true
+	}
 	e := h.beginEdit(m, mod, "update")
 	var result api.Updates
 	err := m.API().Call(h.t.Context(), http.MethodPost, "/api/v1/updates", request, &result)

@@ -21,6 +21,7 @@ type model struct {
 	pending    []*edit
 	agreed     string // the digest of the last edit that is surely agreed
 	wasCreated bool
+	wasAdopted bool // an update has found it unmanaged, and so kept its number of replicas
 }
 
 // edit is a pull, an update, a create, a copy or a deletion.

@@ -76,7 +76,7 @@ func Choose(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *
 		}
 	}
 	if len(chosen) < minReplicas(wanted) || len(nodes) == 0 {
-		err = &NoRoomError{Model: wanted.Name, Wanted: wanted.Replicas, Room: len(nodes), Later: len(chosen) - len(nodes), Refusals: refusals}
+		err = &NoRoomError{Model: wanted.Name, Wanted: wanted.Replicas, Room: len(nodes), Later: followLater(all), Refusals: refusals}
 	}
 	return nodes, refusals, err
 }

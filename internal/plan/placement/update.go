@@ -64,3 +64,13 @@ func withUpdates(chosen, others []*candidate, rank *ranking) []*candidate {
 	}
 	return append(chosen, slices.MinFunc(ready, rank.compare))
 }
+
+// followLater counts the nodes that get a new version when they are available again, also those whose replicas no longer count.
+func followLater(all []*candidate) (count int) {
+	for _, c := range all {
+		if c.postponed || (c.outdated && c.node.Condition == cluster.Dead) {
+			count++
+		}
+	}
+	return count
+}

@@ -20,6 +20,14 @@ func TestANodeThatFallsAsleepDuringItsUpdateKeepsItsPlace(t *testing.T) {
 	}
 }
 
+func TestAnUpdateWaitsForANodeWhoseReplicaNoLongerCounts(t *testing.T) {
+	gone := func(n *cluster.Node) { n.Condition, n.LastSeen = cluster.Dead, now.Add(-1000*time.Hour) }
+	_, _, err := placement.Choose(placement.Config{RepairAfter: time.Minute}, input(want(1), node("pc", with(wrong), gone)), want(1), 0, nil)
+	if noRoom, is := errors.AsType[*placement.NoRoomError](err); !is || noRoom.Later != 1 {
+		t.Errorf("%v, want one node that follows later", err)
+	}
+}
+
 func TestANewVersionGoesToTheNodesThatHaveTheOldOne(t *testing.T) {
 	type nodes = []*cluster.Node
 	nightly := func(n *cluster.Node) { n.Intermittent, n.PresenceFrom = true, "setting" }
