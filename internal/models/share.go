@@ -138,8 +138,8 @@ func (p *pull) wishFor(ctx context.Context, model stock.Model) cluster.Wish {
 	if req.Replicas == nil {
 		wish.Place.Replicas = oneOnEach(req.Nodes)
 	}
-	if _, wanted := m.deps.State().WantedModel(req.Name); !wanted && wish.Place.Replicas == nil {
-		wish.Place.Replicas = &m.config.Load().Replicas
+	if wish.Place.Replicas == nil {
+		wish.Place.Replicas = m.replicasIfNew(p.key)
 	}
 	return wish
 }

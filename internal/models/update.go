@@ -50,7 +50,7 @@ func (m *Models) checkAgain(ctx context.Context, u *update) *update {
 	return m.check(ctx, u.Model, u.request.Insecure)
 }
 
-// confirm turns the confirmations into consents. It returns false if no replica may be replaced.
+// confirm records which of the users' replicas the operator has confirmed. It returns false if no replica may be replaced.
 func (m *Models) confirm(u *update, confirmed []api.ConfirmedUpdate) (replacesAny bool) {
 	w, wanted := m.deps.State().WantedModel(u.Model)
 	for _, r := range m.versioned(u.Model) {
@@ -127,7 +127,7 @@ func (p *pull) shareUpdate(ctx context.Context) error {
 	return nil
 }
 
-// awaitsNodes reports whether every outdated replica has a reason to stay for now.
+// awaitsNodes reports whether no outdated replica can be replaced now, because its node is unavailable or it needs a confirmation.
 func (m *Models) awaitsNodes(u *update) bool {
 	return !slices.ContainsFunc(m.outdatedReplicas(u), func(o api.OutdatedReplica) bool { return o.Why == "" && !o.NeedsConfirmation })
 }

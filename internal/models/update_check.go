@@ -151,7 +151,7 @@ func (u *update) end(state, why string) *update {
 	return u
 }
 
-// hasSameFiles reports whether a digest differs from the model only in its manifest's form. Some Ollamas write that anew after a pull.
+// hasSameFiles reports whether a digest has the same blobs as the model. Some Ollamas reformat a manifest after a pull, which changes its digest.
 func (m *Models) hasSameFiles(ctx context.Context, digest string, model stock.Model) bool {
 	ctx, cancel := context.WithTimeout(ctx, peercall.GatherTimeout)
 	defer cancel()

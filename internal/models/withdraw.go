@@ -12,8 +12,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
-// A pull changes what the cluster wants before its download begins. So the download stops only if that change is undone. The last client
-// that leaves has that done. Nobody does it if the entry node dies, and so the download goes on.
+// A pull changes the model's desired state before its download begins, so the download stops only if that change is undone. The entry
+// node undoes it when the last client disconnects. If the entry node dies, the download goes on.
 
 const (
 	handOverPath  = "/internal/models/pulls/hand-over" // POST an undo: true if a pull of that node has taken it

@@ -16,6 +16,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/models"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
+	"github.com/ollamamax/ollamamax/internal/models/upstream"
 	"github.com/ollamamax/ollamamax/internal/plan"
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
@@ -96,7 +97,7 @@ func (n *Node) upstreamTransport() http.RoundTripper {
 	protocols.SetHTTP1(true)
 	return &http.Transport{
 		Proxy: http.ProxyFromEnvironment, DialContext: n.on.Network.Dial, Protocols: &protocols,
-		TLSHandshakeTimeout: 10 * time.Second, MaxIdleConns: 64, MaxIdleConnsPerHost: 32, IdleConnTimeout: 30 * time.Second,
+		TLSHandshakeTimeout: 10 * time.Second, MaxIdleConns: 64, MaxIdleConnsPerHost: upstream.MaxConnections, IdleConnTimeout: 30 * time.Second,
 	}
 }
 
