@@ -73,8 +73,10 @@ quick: formatted              ## before a commit: go vet, and the tests of the c
 
 inside: concurrent sequential # the tests of the packages
 
+# Go's race detector crashes when two threads fire timers of one synctest bubble at once (golang/go#78156), so each package gets
+# one thread. The detector finds races by missing synchronization, and does not need goroutines to run at the same moment.
 concurrent: clients
-	$(PARTS) $(TEST) -race -p 4 -parallel 6 -skip '$(COMPUTING)' $(LONGEST) \
+	$(PARTS) $(TEST) -race -cpu 1 -p 4 -parallel 6 -skip '$(COMPUTING)' $(LONGEST) \
 	  $$($(GO) list ./cmd/... ./internal/... | grep -vxF "$$($(GO) list $(SEQUENTIAL) $(SCENARIOS))")
 	$(PLAIN) $(TEST) $(SCENARIOS)
 	$(PLAIN) $(TEST) -run '$(COMPUTING)' $(COMPUTING_IN)
