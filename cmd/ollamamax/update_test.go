@@ -183,6 +183,21 @@ func TestAUsersWorkThatTheClusterReplicatesNeedsAConfirmation(t *testing.T) {
 	})
 }
 
+func TestAnUpdateDoesNotGiveAReplicaToAUserWhoNeverAskedOnItsNode(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		l.addAsUser(l.b, "base", 1)
+		if r := l.a.Ask("POST", "/api/create", `{"model":"m","from":"base","system":"mine","stream":false}`); r.Status != http.StatusOK {
+			l.t.Fatal(r)
+		}
+		second := l.publish("m", 2)
+		command(l.t, l.a, "update m --yes", 0)
+		l.Await("the update on b", func() bool { return l.digestOn(l.b, "m") == second })
+
+		l.a.Ask("DELETE", "/api/delete", `{"model":"m"}`)
+		l.Await("the deletion on b", func() bool { return l.digestOn(l.b, "m") == "" })
+	})
+}
+
 func TestTwoUpdatesAtOnceShareTheDownload(t *testing.T) {
 	simulateLibrary(t, func(l *library) {
 		l.addAsUser(l.b, "m", 1)

@@ -180,8 +180,9 @@ func (m *Models) agreeDeferred(ctx context.Context, key string, d deferredChange
 	}
 	m.heldByNow(ctx, key) // the View must have the other nodes' replicas
 	w, known := m.deps.State().Models[key]
+	last := m.exchangeLastWanted(ctx, lastWanted{Name: key})
 	switch {
-	case known && m.isOverruled(d, w):
+	case known && (m.isOverruled(d, w) || last.overrules(d)):
 		m.deps.Log.Info("a change of a model stays on this node, because the model was changed later through another node", "model", key)
 		return nil
 	case d.Deletes && (!known || m.sparesCreated(w, *d.Place.Digest)):

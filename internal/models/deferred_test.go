@@ -154,6 +154,56 @@ func TestADeletionWithoutAQuorumReachesTheReplicasLater(t *testing.T) {
 	})
 }
 
+func TestADeferredDeletionUndoesOnlyWhatCameBeforeIt(t *testing.T) {
+	pull := func(n *member) error {
+		return n.Pull(n.g.t.Context(), Request{Name: "m"}, func([]byte) error { return nil })
+	}
+	place := func(n *member) error {
+		n.NotePlaced("m")
+		return nil
+	}
+	for name, c := range map[string]struct {
+		ask     func(*member) error
+		isLater bool
+	}{
+		"an earlier pull that finds nothing new": {pull, false},
+		"a later pull that finds nothing new":    {pull, true},
+		"an earlier placement":                   {place, false},
+		"a later placement":                      {place, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				g := newGroup(t, "a", "b", "c")
+				m := g.publish("m", some(3000, 1), some(300, 2))
+				nodes := g.follows()
+				a, b, entry := nodes[0], nodes[1], nodes[2]
+				g.grants("a")
+				g.want("m", m)
+				a.place("m", m)
+				deletion := deferredChange{Deletes: true, Removed: m.Model, At: time.Now().Add(time.Minute)}
+				deletion.Place = cluster.Place{Model: "m", Digest: new(""), Seen: g.agreed().Models["m:latest"].Version}
+				if c.isLater {
+					time.Sleep(2 * time.Minute)
+				}
+				if err := c.ask(entry); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(2 * time.Minute)
+				entry.stop()
+				a.stop()
+				g.open(a)
+
+				if err := b.agreeDeferred(t.Context(), "m:latest", deletion); err != nil {
+					t.Fatal(err)
+				}
+				if _, wanted := g.agreed().WantedModel("m"); wanted != c.isLater {
+					t.Errorf("the model is wanted: %v", wanted)
+				}
+			})
+		})
+	}
+}
+
 func TestTheLaterOfTwoChangesWins(t *testing.T) {
 	at := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	before, after := at.Add(-time.Hour), at.Add(time.Hour)

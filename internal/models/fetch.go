@@ -66,6 +66,9 @@ type job struct {
 	manifest  *manifest.Manifest // nil: not here yet
 	missing   []string           // blobs that the engine did not have
 	supplies  []*supply.Supply
+	// staysManaged says that a confirmed update replaces a model which was created here through another node. Nobody has asked for it on
+	// this node, so the cluster manages the new version. Otherwise the new version is that of the user who had added the old one.
+	staysManaged bool
 }
 
 // Fetch brings a model into the own engine under a name, and returns when it is there. All who fetch the same model at the same time share one job. To
@@ -308,9 +311,13 @@ func (m *Models) fetch(ctx context.Context, j *job) error {
 		return m.fetchFile(ctx, j, name, model.Manifest)
 	}
 	if held, there := m.heldHere(j.name); there && held.Digest != j.digest { // before its blobs come for nothing
-		if m.hasConsent(ctx, j, held) { // the new version is that user's too
+		if m.hasConsent(ctx, j, held) {
 			m.claim(j.request.Name, j.digest)
 			defer m.owners.Unclaim(j.request.Name, j.digest)
+			_, isManaged := m.owners.CopyOf(held)
+			m.mu.Lock()
+			j.staysManaged = isManaged
+			m.mu.Unlock()
 		}
 		if err := m.mayReplace(name, install.Held{Digest: held.Digest, Modified: held.ModifiedAt}, j.digest); err != nil {
 			return err

@@ -208,8 +208,9 @@ type Models struct {
 	pushes   singleflight.Group // of blobs that the engine pushes
 	uploads  sync.Map           // the *upload of each blob that is being sent to the engine, by digest
 
-	undos     *undos
-	inventory inventory // its lock comes before mu
+	undos      *undos
+	lastWanted *lastWantedTimes
+	inventory  inventory // its lock comes before mu
 
 	nudge     chan struct{}           // asks for a look at the engine
 	untold    chan struct{}           // see tellSoon
@@ -277,6 +278,7 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 		return nil, err
 	}
 	m.undos = openUndos(deps.Log, filepath.Join(dir, undosFile))
+	m.lastWanted = openLastWanted(deps.Log, filepath.Join(dir, lastWantedFile), deps.State)
 	m.loadDeferred()
 	m.loadInventory()
 	if m.spool, err = blob.OpenSpool(filepath.Join(dir, blobsDir)); err != nil {

@@ -46,13 +46,16 @@ func (m *Models) noteNamed(name manifest.Name, now install.Held) {
 	m.mu.Lock()
 	j := m.jobs[target{key, now.Digest}]
 	version := uint64(0)
+	staysManaged := false
 	if j != nil {
 		version = j.version
+		staysManaged = j.staysManaged
 	}
 	m.mu.Unlock()
+	isClaimed := m.owners.EndClaim(key, now.Digest)
 	var err error
 	switch {
-	case m.owners.EndClaim(key, now.Digest), j == nil, now.Modified.IsZero():
+	case isClaimed && !staysManaged, j == nil, now.Modified.IsZero():
 		err = m.owners.Set(key, nil)
 	default:
 		was, _ := m.owners.Get(key) // a repair brings it back

@@ -25,6 +25,7 @@ type outcome struct {
 // share has the cluster agree on a model, and waits until it is where it is wanted.
 func (p *pull) share(ctx context.Context, model stock.Model) outcome {
 	m := p.m
+	asked := time.Now()
 	before := m.deps.State().Models[p.key]
 	m.noteDigest(p.running, model.Model)
 	a := p.agree(ctx, model)
@@ -45,6 +46,9 @@ func (p *pull) share(ctx context.Context, model stock.Model) outcome {
 			a.placed.Nodes = append(slices.Clone(a.placed.Nodes), m.deps.Self) // else the name would still mean the old model here
 		}
 		a.placed, a.err = follower{m, p.req.Detach && a.agreed}.follow(ctx, a.wish, a.placed, progress.New(), p.say)
+	}
+	if a.err == nil && a.agreed {
+		m.noteWanted(lastWanted{Name: p.key, Pulled: asked})
 	}
 	if a.err == nil && a.wish.Deferred {
 		m.deferWish(a.wish)

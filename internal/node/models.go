@@ -260,6 +260,9 @@ func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (no
 		}
 	}
 	placed, err := n.models.Place(ctx, place)
+	if err == nil {
+		n.models.NotePlaced(name)
+	}
 	notes.Warning = strings.Join(placed.Warnings, "; ")
 	for _, r := range placed.Refusals {
 		notes.LeftOut = append(notes.LeftOut, api.LeftOut{Node: r.Name, Why: r.Why})
