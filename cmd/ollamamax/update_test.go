@@ -198,6 +198,22 @@ func TestAnUpdateDoesNotGiveAReplicaToAUserWhoNeverAskedOnItsNode(t *testing.T) 
 	})
 }
 
+func TestAReservedNodeDoesNotLoadTheNewVersionToUnloadTheOldOne(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		first := l.publish("m", 1)
+		command(l.t, l.a, "pull m --nodes b", 0)
+		wantServed(l.t, l.a, "m", l.b)
+		l.publish("m", 2)
+		command(l.t, l.a, "update", 0)
+		command(l.t, l.b, "drain --for 3h", 0)
+		time.Sleep(time.Minute)
+		command(l.t, l.a, "status", 0, "b: m:latest stays loaded until its keep-alive ends")
+		if loaded := l.b.View().SelfNode().Loaded; len(loaded) != 1 || loaded[0].Digest != first {
+			l.t.Errorf("b has loaded %v, want only the old version", loaded)
+		}
+	})
+}
+
 func TestTwoUpdatesAtOnceShareTheDownload(t *testing.T) {
 	simulateLibrary(t, func(l *library) {
 		l.addAsUser(l.b, "m", 1)

@@ -41,9 +41,13 @@ func (e *Engines) Release(ctx context.Context) (released bool, kept []string) {
 // whyKept returns "" if nothing is known against unloading a model.
 func (e *Engines) whyKept(t cluster.Target, l cluster.Loaded) string {
 	busy := e.deps.Busy() > 0 // a busy engine saves no KV cache
+	held, _ := t.Model(cluster.CanonicalModel(l.Name))
+	isReplaced := keyIn(t, l) != keyOf(held) // a call for its name would load the new version
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	switch c := e.claimOf(keyIn(t, l)); {
+	case isReplaced:
+		return "stays loaded until its keep-alive ends, because Ollama cannot unload a version that was replaced or deleted"
 	case !c.ours:
 		return fmt.Sprintf("stays loaded, because it may be the owner's: `ollamamax stop %s` unloads it", l.Name)
 	case busy, c.calls > 0:
