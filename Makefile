@@ -50,13 +50,16 @@ PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 win
 MODEL ?= smollm2:135m
 
 .PHONY: demo test everything quick inside concurrent sequential outside figures storm home parity workloads chaos fuzz field bench build parts chromium trained engine clients debian formatted lint lint-windows share package clean
-.PHONY: idle lint-workflows govulncheck reproducible smoke smoke-docker compatibility check-tag publish
+.PHONY: help idle lint-workflows govulncheck reproducible smoke smoke-docker compatibility check-tag publish
 
 demo: build                   ## a real cluster on this machine
 	tools/engine.sh --demo
 # Without the download, the demo uses its own small model and says so.
 	@tools/trained.sh --within 180 chat || true
 	bin/ollamamax demo
+
+help:                         ## lists these targets
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-14s %s\n", $$1, $$2 }' Makefile
 
 test:                         ## every test and linter; ends with a list of those that this machine cannot run
 	@tools/skips.sh $(MAKE) --no-print-directory everything
@@ -138,7 +141,7 @@ bench:                        ## beside ollama-herd, nginx, HAProxy and Caddy: d
 idle: engine                  ## what three idle nodes cost; needs root
 	OLLAMAMAX_FIGURES=1 $(PARTS) $(PLAIN) $(TEST) -count=1 -v -run FiguresOfIdleNodes ./e2e
 
-build:                        ## bin/ollamamax
+build:                        ## builds bin/ollamamax
 	CGO_ENABLED=0 $(GO) build $(BUILD) -o bin/ollamamax ./cmd/ollamamax
 
 parts: engine clients debian chromium
@@ -171,7 +174,7 @@ clients:                      ## npm's clients of Ollama, OpenAI and Anthropic i
 formatted:
 	@test -z "$$(gofmt -l cmd internal e2e tools bench)" || { gofmt -l cmd internal e2e tools bench; echo 'gofmt -w these files'; exit 1; }
 
-lint: formatted lint-workflows .cache/bin/staticcheck
+lint: formatted lint-workflows .cache/bin/staticcheck ## the linters and type checkers alone
 	$(PLAIN) $(GO) vet ./...
 	$(PLAIN) $(GO) vet -C tools ./...
 	$(PLAIN) $(GO) vet -C tools/image .
@@ -258,5 +261,5 @@ publish: check-tag            ## pushes the images of dist/ to IMAGE, and drafts
 	$(PLAIN) $(GO) build -C tools/nfpm -ldflags '-s -w' -o ../../$@ github.com/goreleaser/nfpm/v2/cmd/nfpm
 	touch $@
 
-clean:
+clean:                        ## deletes bin, dist and .cache
 	rm -rf bin dist .cache
