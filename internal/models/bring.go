@@ -183,6 +183,18 @@ func (m *Models) sayProgress(j *job) {
 	}
 }
 
+// sayOrphaned tells the clients that wait for a blob why their pull has stalled.
+func (m *Models) sayOrphaned(digest string, by *cluster.Node) {
+	record := status("node " + by.Name + " is offline, so another node takes over the download")
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, j := range m.jobs {
+		if slices.Contains(j.missing, digest) {
+			j.progress.Say(record)
+		}
+	}
+}
+
 // dropHeld deletes a blob from the spool if a model of the engine's has it now, and nobody waits for it. What lies in the engine's folder without belonging
 // to a model is deleted at the next start of the engine: it does not count.
 func (m *Models) dropHeld(digest string) {

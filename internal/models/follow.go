@@ -101,6 +101,9 @@ func (m follower) awaitNodes(ctx context.Context, wish cluster.Wish, placed clus
 			default:
 				errs[i] = m.deps.FetchOn(ctx, id, fetch, to)
 			}
+			if errs[i] != nil {
+				merged.forget(id)
+			}
 		})
 	}
 	running.Wait()

@@ -296,7 +296,7 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 	m.exchange = exchange.New(exchange.Config{In: cfg.Bandwidth, Out: cfg.Bandwidth}, exchange.Deps{Transport: deps.Mesh, Links: deps.Links, Hold: m.hold, Busy: deps.Busy})
 	m.supplier = supply.New(supply.Deps{
 		Log: deps.Log, Self: deps.Self, View: deps.View, Peers: deps.Peers, Refresh: deps.RefreshNode, Spool: m.spool, Exchange: m.exchange, Upstream: m.upstream,
-		Go: m.life.Go, Changed: m.tellSoon, Unused: m.dropHeld,
+		Go: m.life.Go, Changed: m.tellSoon, Orphaned: m.sayOrphaned, Unused: m.dropHeld,
 	})
 	m.checker = &check.Checker{Log: deps.Log, Busy: deps.Busy, Items: m.checks, Config: func() check.Config {
 		cfg := m.config.Load()

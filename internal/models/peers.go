@@ -104,7 +104,9 @@ func (m *Models) FetchOn(ctx context.Context, id cluster.NodeID, req FetchReques
 	if id == m.deps.Self {
 		return m.Fetch(ctx, req, to)
 	}
-	err := m.deps.Peers.Stream(ctx, id, fetchPath, req, to)
+	alive, cancel := peercall.WhileAlive(ctx, m.deps.View, id)
+	defer cancel()
+	err := m.deps.Peers.Stream(alive, id, fetchPath, req, to)
 	if !errors.Is(err, peercall.ErrNoAnswer) && ctx.Err() == nil {
 		m.deps.RefreshNode(ctx, id)
 	}

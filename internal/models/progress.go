@@ -62,6 +62,15 @@ func (m *merged) say(id cluster.NodeID, record []byte) {
 	m.said.Say(pulling(hex, r.Get("total").Int(), completed))
 }
 
+// forget drops a node that has failed, so that it does not hold back the progress of the others.
+func (m *merged) forget(id cluster.NodeID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, of := range m.blobs {
+		delete(of, id)
+	}
+}
+
 func status(text string) []byte {
 	data, _ := json.Marshal(map[string]string{"status": text}) // a string always has a form
 	return data

@@ -48,8 +48,12 @@ func (p *Planner) Do(ctx context.Context, s Step, to func(record []byte) error) 
 	case p.deps.Self:
 		return p.await(ctx, s, to)
 	default:
-		err := p.deps.Peers.Stream(ctx, leader, stepPath, s, to)
-		p.deps.Refresh(ctx, s.Node) // so that the caller sees what it did
+		alive, cancel := peercall.WhileAlive(ctx, p.deps.View, leader)
+		defer cancel()
+		err := p.deps.Peers.Stream(alive, leader, stepPath, s, to)
+		if !errors.Is(err, peercall.ErrNoAnswer) {
+			p.deps.Refresh(ctx, s.Node) // so that the caller sees what it did
+		}
 		return err
 	}
 }

@@ -20,6 +20,9 @@ import (
 // ErrNobody says that no source sent anything for Config.Patience, or that no source has the missing pieces.
 var ErrNobody = errors.New("no node has sent it")
 
+// ErrNoSources says that the caller's list of sources has become empty.
+var ErrNoSources = errors.New("the nodes that had it are offline, or have it no longer")
+
 const (
 	requestsPerSource = 2                      // at a time
 	refreshEvery      = 250 * time.Millisecond // ask a source that is fetching the blob itself which pieces it has now
@@ -101,7 +104,8 @@ func (x *Exchange) Transfer(digest string, to *blob.Partial, sources func() []cl
 	return &Transfer{x: x, digest: digest, to: to, sources: sources, ended: make(chan struct{}, 1), nodes: map[cluster.NodeID]*source{}, inFlight: map[int]flight{}}
 }
 
-// Run fetches the pieces and returns when all are stored. It fails with ErrNobody, blob.ErrWrite, or the context's cause. Pieces that have arrived stay.
+// Run fetches the pieces and returns when all are stored. It fails with ErrNobody, ErrNoSources, blob.ErrWrite, or the context's cause.
+// Pieces that have arrived stay.
 func (t *Transfer) Run(ctx context.Context) error {
 	var work sync.WaitGroup
 	defer work.Wait()
@@ -136,11 +140,14 @@ func (t *Transfer) sendRequests(ctx context.Context, work *sync.WaitGroup) error
 	if t.diskErr != nil {
 		return t.diskErr
 	}
+	if len(ids) == 0 {
+		return ErrNoSources
+	}
 	if now.Sub(t.lastByte) > t.x.config.Patience {
 		return t.silentError()
 	}
 	t.updateRates(now)
-	stored, allKnown := t.to.Have(), len(ids) > 0
+	stored, allKnown := t.to.Have(), true
 	for _, id := range ids {
 		if t.nodes[id] == nil {
 			t.nodes[id] = &source{}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/exchange"
@@ -27,6 +28,8 @@ const (
 	giveUpAfter = 5 * time.Minute // of failures without a single byte
 	// electedWithin is how long this node waits for a leader before it asks the registry without a lease.
 	electedWithin = 2 * time.Second
+	// returnsWithin is how long this node waits for the members that it was copying from, if the registry cannot replace them.
+	returnsWithin = time.Minute
 )
 
 // bring gets a blob into the spool.
@@ -40,8 +43,9 @@ func (x *Supplier) bring(ctx context.Context, s *Supply) error {
 	x.mu.Unlock()
 	asked := map[cluster.NodeID]time.Time{} // nodes whose engines were to push the blob
 	var last error
-	var failing time.Time // since when nothing has come
-	stuck := false        // the members that have some of it gave nothing
+	var failing time.Time  // since when nothing has come
+	var deserted time.Time // when a transfer last lost all its sources
+	stuck := false         // the members that have some of it gave nothing
 	for {
 		if p.Missing() == 0 {
 			if err := p.Verify(ctx); !errors.Is(err, blob.ErrWrong) {
@@ -62,6 +66,9 @@ func (x *Supplier) bring(ctx context.Context, s *Supply) error {
 			if err == nil {
 				continue
 			}
+			if errors.Is(err, exchange.ErrNoSources) {
+				deserted = time.Now()
+			}
 			if came > 0 {
 				failing = time.Time{}
 			}
@@ -71,6 +78,9 @@ func (x *Supplier) bring(ctx context.Context, s *Supply) error {
 		default:
 			if err := x.cameWrong(s); err != nil {
 				return err
+			}
+			if dead := x.deadDownloader(s.Blob.Digest); dead != nil {
+				x.deps.Orphaned(s.Blob.Digest, dead)
 			}
 			without := maps.Clone(s.liars)
 			if stuck {
@@ -93,6 +103,7 @@ func (x *Supplier) bring(ctx context.Context, s *Supply) error {
 				case errors.Is(err, errLeaseLost):
 					err = nil
 				case len(have.all)+len(have.locked) > 0: // a member has told meanwhile that it has all of it
+				case x.awaitHolder(ctx, s.Blob.Digest, without, deserted.Add(returnsWithin)): // it has only restarted, say
 				case !errors.Is(err, upstream.ErrNoModel) || time.Since(s.since) >= UntilTold:
 					return err
 				}
@@ -192,6 +203,27 @@ func (x *Supplier) holders(digest string, without map[cluster.NodeID]bool) (have
 		}
 	}
 	return have
+}
+
+// awaitHolder reports whether a member has the whole blob before a deadline.
+func (x *Supplier) awaitHolder(ctx context.Context, digest string, without map[cluster.NodeID]bool, deadline time.Time) bool {
+	for time.Now().Before(deadline) && periodic.Sleep(ctx, LookEvery) {
+		if have := x.holders(digest, without); len(have.all)+len(have.locked) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// deadDownloader returns a dead member that was fetching a model and had some of the blob, or nil.
+func (x *Supplier) deadDownloader(digest string) *cluster.Node {
+	isBlob := func(b cluster.Blob) bool { return b.Digest == digest }
+	for _, n := range x.deps.View().Nodes {
+		if n.Condition == cluster.Dead && len(n.Fetches) > 0 && slices.ContainsFunc(n.Blobs, isBlob) {
+			return n
+		}
+	}
+	return nil
 }
 
 // fromMembers gets the missing pieces from all members that have some, and returns how many bytes came.
@@ -316,6 +348,8 @@ func (x *Supplier) askToPush(ctx context.Context, digest string, members []clust
 		asked[id] = time.Now()
 		ctx, cancel := context.WithTimeout(ctx, pushTimeout)
 		defer cancel()
+		ctx, stop := peercall.WhileAlive(ctx, x.deps.View, id)
+		defer stop()
 		if err := x.deps.Peers.Call(ctx, id, http.MethodPost, PushPath+digest, nil, &peercall.Failure{}); err != nil {
 			return err
 		}

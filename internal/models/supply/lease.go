@@ -130,6 +130,8 @@ func (x *Supplier) askForLease(ctx context.Context, digest string, req leaseRequ
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
+	ctx, stop := peercall.WhileAlive(ctx, x.deps.View, leader)
+	defer stop()
 	var answer leaseAnswer
 	err := x.deps.Peers.Call(ctx, leader, http.MethodPost, leasePath+digest, req, &answer)
 	return answer.Granted, err

@@ -39,6 +39,8 @@ type Deps struct {
 	Go func(work func(context.Context)) (cancel context.CancelCauseFunc, running bool)
 	// Changed is called when this node has something new to tell about its blobs.
 	Changed func()
+	// Orphaned is called, perhaps many times, while a blob whose download a dead node had begun waits for another node to continue it.
+	Orphaned func(digest string, by *cluster.Node)
 	// Unused is called when nobody needs a blob any more, and its Supply has ended.
 	Unused func(digest string)
 }
