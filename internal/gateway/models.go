@@ -18,8 +18,8 @@ import (
 type Models interface {
 	// Valid tells whether a model can be pulled by the name.
 	Valid(name string) bool
-	// Pull brings a model into the cluster. It reports progress in records of Ollama's form. runner asks for a variant; it is mostly empty.
-	Pull(ctx context.Context, name, runner string, insecure bool, progress func(record []byte) error) error
+	// Pull brings a model into the cluster. It reports progress in records of Ollama's form.
+	Pull(ctx context.Context, req PullRequest, progress func(record []byte) error) error
 	// Made tells that a client of this node created or copied a model on a node.
 	Made(ctx context.Context, on cluster.NodeID, name, digest string, size int64) error
 	// MadeForPeer tells that a client of another node created or copied a model on this node.
@@ -32,6 +32,14 @@ type Models interface {
 	Delete(ctx context.Context, name string) (kept []string, err error)
 }
 
+// PullRequest is what a client of /api/pull asks for.
+type PullRequest struct {
+	Name     string
+	Runner   string // asks for a variant; it is mostly empty
+	Insecure bool
+	ByAlias  bool // the client has named an alias, and Name is its model
+}
+
 // pull serves /api/pull. The cluster fetches the model once.
 func (g *Gateway) pull(x *exchange) {
 	req := g.read(x)
@@ -39,7 +47,8 @@ func (g *Gateway) pull(x *exchange) {
 		return
 	}
 	wants, err := req.reread().PullOptions()
-	if alias, found := g.aliasToChange(req.Model); found && err == nil {
+	alias, isAlias := g.aliasToChange(req.Model)
+	if isAlias && err == nil {
 		model := g.modelToPull(cluster.CallerOf(x.ctx), alias)
 		if model == "" {
 			g.pullNothing(x, req, alias)
@@ -67,7 +76,7 @@ func (g *Gateway) pull(x *exchange) {
 	if req.delivery == inOneBody {
 		said = func(record []byte) error { last = append(last[:0], record...); return nil }
 	}
-	err = g.deps.Models.Pull(x.ctx, req.Model, wants.Runner, wants.Insecure, said)
+	err = g.deps.Models.Pull(x.ctx, PullRequest{Name: req.Model, Runner: wants.Runner, Insecure: wants.Insecure, ByAlias: isAlias}, said)
 	if err != nil && x.ctx.Err() != nil { // the deadline has passed, or an operator has cancelled the request
 		if err = context.Cause(x.ctx); x.status != 0 && errors.Is(err, context.DeadlineExceeded) {
 			err = errors.New("the request's deadline passed before the pull finished")

@@ -30,8 +30,8 @@ type keeper struct {
 
 func (k *keeper) Valid(name string) bool { return !strings.Contains(name, " ") }
 
-func (k *keeper) Pull(ctx context.Context, name, runner string, insecure bool, progress func([]byte) error) error {
-	k.said = append(k.said, fmt.Sprintf("pull %s%s %v", name, runner, insecure))
+func (k *keeper) Pull(ctx context.Context, req PullRequest, progress func([]byte) error) error {
+	k.said = append(k.said, fmt.Sprintf("pull %s%s %v", req.Name, req.Runner, req.Insecure))
 	for _, record := range k.says {
 		if err := progress([]byte(record)); err != nil {
 			return err

@@ -24,7 +24,7 @@ import (
 // ownPull is what a job needs to let the engine pull.
 type ownPull struct {
 	install.Own
-	here bool // as in Request: the copy is a person's
+	here bool // the copy is a person's
 }
 
 // ownPull returns how the engine would pull the model, or why it cannot.
@@ -39,7 +39,7 @@ func (p *pull) ownPull() (*ownPull, error) {
 	if _, err := p.m.othersMade(p.req, ""); err != nil {
 		return nil, errors.New("this node's Ollama was not tried, because it could replace a model that a user created")
 	}
-	own := &ownPull{Own: install.Own{Name: p.name, From: from, Runner: p.req.Runner, Patience: engineWaits}, here: p.req.Here}
+	own := &ownPull{Own: install.Own{Name: p.name, From: from, Runner: p.req.Runner, Patience: engineWaits}, here: p.claims}
 	if p.held() != "" {
 		own.Patience = engineWaitsIfHeld
 	}

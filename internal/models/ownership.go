@@ -22,6 +22,13 @@ func (m *Models) heldHere(key string) (cluster.Model, bool) {
 	return cluster.Model{}, false
 }
 
+// hasUsersReplica reports whether the own Ollama has a model under a canonical name that the cluster does not manage.
+func (m *Models) hasUsersReplica(key string) bool {
+	held, there := m.heldHere(key)
+	c, placed := m.owners.CopyOf(held)
+	return there && (!placed || c.Made)
+}
+
 // mayReplace is asked by the installer before another model takes the place of one that the engine has.
 func (m *Models) mayReplace(name manifest.Name, old install.Held, by string) error {
 	m.mu.Lock()

@@ -26,6 +26,8 @@ type Request struct {
 	Labels   *map[string]string
 	// Here: a person wants the model on this machine, as with `ollama pull`, and does not order how the cluster holds it.
 	Here bool
+	// ByAlias: that person has named an alias of the model. So the replica here becomes a user's only if it is one already.
+	ByAlias bool
 	// Detach: Pull returns when the download has begun, and the rest goes on without the caller.
 	Detach bool
 	// Stopping reports whether this node is shutting down. A caller that it disconnects has not left. It may be nil.
@@ -59,7 +61,9 @@ func (m *Models) newPull(req Request, to func(record []byte) error) (*pull, erro
 	}
 	name.Plain = name.Plain || req.Insecure
 	req.Detach = req.Detach || to == nil
-	return &pull{m: m, req: req, name: name, key: cluster.CanonicalModel(req.Name), to: to, begun: func() {}}, nil
+	p := &pull{m: m, req: req, name: name, key: cluster.CanonicalModel(req.Name), to: to, begun: func() {}}
+	p.claims = req.Here && (!req.ByAlias || m.hasUsersReplica(p.key))
+	return p, nil
 }
 
 // pull is one call of Pull.
@@ -69,6 +73,8 @@ type pull struct {
 	name  manifest.Name
 	key   string // the canonical name
 	begun func() // is called when a download has begun
+
+	claims bool // the replica on this node is to be a user's
 
 	running *runningPull
 	update  *update // nil unless this is a part of Models.Update

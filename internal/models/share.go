@@ -18,6 +18,7 @@ type outcome struct {
 	wish    cluster.Wish
 	placed  cluster.Placed
 	agreed  bool // placed.Version is that of the name's Wanted
+	claimed bool // the replica that comes to this node is a user's
 	refused bool // the leader has found no place for the model
 	err     error
 }
@@ -34,6 +35,10 @@ func (p *pull) share(ctx context.Context, model stock.Model) outcome {
 	}
 	if a.err == nil && !a.agreed { // the model would come to this node alone
 		a.err = p.tooOldHere()
+		if !a.claimed && before.Digest != model.Model { // the leader would undo a managed replica that it does not want
+			a.claimed = true
+			m.claim(p.req.Name, model.Model)
+		}
 	}
 	if a.err == nil {
 		a.err = p.tellPlaced(a.placed)
@@ -53,7 +58,7 @@ func (p *pull) share(ctx context.Context, model stock.Model) outcome {
 	if a.err == nil && a.wish.Deferred {
 		m.deferWish(a.wish)
 	}
-	if a.err != nil && a.wish.Asked == m.deps.Self {
+	if a.err != nil && a.claimed {
 		m.owners.Unclaim(p.req.Name, model.Model)
 	}
 	return a
@@ -86,6 +91,9 @@ func (p *pull) agree(ctx context.Context, model stock.Model) outcome {
 	}
 	if p.req.Here {
 		a.wish.Asked = m.deps.Self
+	}
+	if p.claims {
+		a.claimed = true
 		m.claim(p.req.Name, model.Model)
 	}
 	here := func() cluster.Placed {

@@ -14,6 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/control"
 	"github.com/ollamamax/ollamamax/internal/engine"
+	"github.com/ollamamax/ollamamax/internal/gateway"
 	"github.com/ollamamax/ollamamax/internal/models"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/upstream"
@@ -139,12 +140,14 @@ func (c clientModels) Valid(name string) bool {
 }
 
 // Pull brings a model into the cluster.
-func (c clientModels) Pull(ctx context.Context, name, runner string, insecure bool, progress func([]byte) error) error {
+func (c clientModels) Pull(ctx context.Context, pull gateway.PullRequest, progress func([]byte) error) error {
 	if err := c.n.member.Check(); err != nil {
 		return err
 	}
 	c.n.wakeVoters(ctx)
-	req := models.Request{Name: name, Runner: runner, Insecure: insecure, Here: true, Stopping: c.n.stopping.Load}
+	req := models.Request{
+		Name: pull.Name, Runner: pull.Runner, Insecure: pull.Insecure, ByAlias: pull.ByAlias, Here: true, Stopping: c.n.stopping.Load,
+	}
 	return c.n.member.SpreadAfter(ctx, c.n.models.Pull(ctx, req, progress))
 }
 

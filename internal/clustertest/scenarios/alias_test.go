@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
@@ -123,5 +124,56 @@ func TestAnAliasIsNeverTakenForAModelOfTheRegistry(t *testing.T) {
 		if !holds("m") || holds("chat") || holds("new") {
 			t.Errorf("after the changes, the cluster has %s", listedAt(a, "/v1/models"))
 		}
+	})
+}
+
+func TestAPullOfAnAliasLeavesEachReplicaItsOwner(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		publish := func(seed uint64) string {
+			digest, err := enginetest.WriteModel(c.Registry().Dir, "small", 1<<16, seed)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return digest
+		}
+		nodes := c.Start(2, withAliases(map[string][]string{"chat": {"small"}}), func(s *clustertest.Setup) {
+			s.Config.Models.Mirror = c.Registry().URL
+			s.Engine.Folder = t.TempDir()
+		})
+		a, b := nodes[0], nodes[1]
+		pull := func(through *clustertest.Node, name, digest, wantUsers string) {
+			t.Helper()
+			expect(t, http.StatusOK, through.Ask("POST", "/api/pull", `{"model":"`+name+`","stream":false}`))
+			time.Sleep(time.Minute)
+			var users []string
+			for _, r := range through.View().Replicas("small") {
+				if r.Node.Condition == cluster.Dead {
+					continue
+				}
+				if r.Model.AddedByUser() {
+					users = append(users, r.Node.Name)
+				}
+				if r.Model.Digest != digest {
+					t.Errorf("after a pull of %s, %s has another version", name, r.Node.Name)
+				}
+			}
+			if got := strings.Join(users, " "); got != wantUsers {
+				t.Errorf("after a pull of %s, users' replicas are on %q, want %q", name, got, wantUsers)
+			}
+		}
+		digest := publish(1)
+		pull(a, "chat", digest, "") // the model is new
+		pull(b, "chat", digest, "") // it is up to date
+		digest = publish(2)
+		pull(b, "chat", digest, "")
+		pull(a, "small", digest, "a") // the cluster must not remove it from a
+		digest = publish(3)
+		pull(a, "chat", digest, "a")
+
+		a.Kill() // the only voter
+		time.Sleep(time.Minute)
+		pull(b, "chat", digest, "")
+		digest = publish(4)
+		pull(b, "chat", digest, "b") // the cluster has not agreed on this version, and would undo it
 	})
 }
