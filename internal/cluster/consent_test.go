@@ -1,0 +1,36 @@
+package cluster
+
+import (
+	"os"
+	"strings"
+	"testing"
+	"time"
+)
+
+// The file was written by Encode, and must never change. In it, an update may replace the replica that a user added on node b.
+func TestReadsAStoredStateWithAConfirmedUpdate(t *testing.T) {
+	stored, err := os.ReadFile("testdata/state-12.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := DecodeState(stored)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w, _ := s.WantedModel("m")
+	confirmed := Model{Name: "m:latest", Digest: strings.Repeat("a", 64), ModifiedAt: time.Date(2026, 3, 4, 5, 6, 7, 890, time.UTC)}
+	pulledAgain := confirmed
+	pulledAgain.ModifiedAt = confirmed.ModifiedAt.Add(time.Nanosecond)
+	if !w.MayReplace("b", confirmed) || w.MayReplace("a", confirmed) || w.MayReplace("b", pulledAgain) {
+		t.Errorf("the confirmation does not cover exactly its replica: %+v", w)
+	}
+	if written, err := s.Encode(); err != nil || string(written) != strings.TrimSpace(string(stored)) {
+		t.Errorf("it is written again as %s: %v", written, err)
+	}
+
+	s = must(t, s, placed("m", func(p *Place) { p.Digest = ref(strings.Repeat("c", 64)) }))
+	written, err := s.Encode()
+	if err != nil || strings.Contains(string(written), "replaces") || !strings.HasPrefix(string(written), `{"format":12,`) {
+		t.Errorf("the next version must end the confirmation, and keep the format of the log: %s: %v", written, err)
+	}
+}
