@@ -55,7 +55,7 @@ func (u *updater) run(ctx context.Context, models []string, asJSON bool) error {
 	query := url.Values{"model": models, "insecure": {fmt.Sprint(u.insecure)}}
 	var updates api.Updates
 	if err := u.client.Get(ctx, updatesPath+"?"+query.Encode(), &updates); err != nil {
-		return err
+		return explainNoRoute(err, "update models")
 	}
 	out := u.cmd.OutOrStdout()
 	if !u.check {
@@ -155,20 +155,23 @@ func printUpdates(out io.Writer, updates []api.Update) {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", m.Model, m.State, download, updateNotes(m))
 	}
 	_ = w.Flush() // there is nowhere to report the error
+	if reasons := longReasons(updates); len(reasons) > 0 {
+		fmt.Fprintf(out, "\n%s\n", strings.Join(reasons, "\n"))
+	}
 }
 
 func updateNotes(m api.Update) string {
+	if m.State == api.UpdateFailed {
+		return "see below"
+	}
 	if m.Why != "" {
 		return m.Why
 	}
 	var nodes []string
 	for _, r := range m.Outdated {
-		switch {
-		case r.NeedsConfirmation:
+		if r.NeedsConfirmation {
 			nodes = append(nodes, r.Node+" (a user's replica)")
-		case r.Why != "":
-			nodes = append(nodes, r.Node+" ("+r.Why+")")
-		default:
+		} else {
 			nodes = append(nodes, r.Node)
 		}
 	}
@@ -176,6 +179,22 @@ func updateNotes(m api.Update) string {
 		return "-"
 	}
 	return "outdated on " + strings.Join(nodes, ", ")
+}
+
+// longReasons says why models have failed, and why replicas are not replaced at once. These texts would not fit into the table.
+func longReasons(updates []api.Update) (lines []string) {
+	for _, m := range updates {
+		if m.State == api.UpdateFailed {
+			lines = append(lines, m.Model+": "+m.Why)
+			continue
+		}
+		for _, r := range m.Outdated {
+			if r.Why != "" && !r.NeedsConfirmation {
+				lines = append(lines, m.Model+" on "+r.Node+": "+r.Why)
+			}
+		}
+	}
+	return lines
 }
 
 // verdict returns an error if a model has failed, or has kept a replica for lack of a confirmation.
