@@ -28,15 +28,16 @@ type library struct {
 	folders map[string]string
 }
 
-func simulateLibrary(t *testing.T, test func(l *library)) {
+func simulateLibrary(t *testing.T, test func(l *library), options ...clustertest.Option) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		l := &library{t: t, Cluster: c, folders: map[string]string{}}
-		nodes := c.Start(3, clustertest.Models(), func(s *clustertest.Setup) {
+		useRegistry := func(s *clustertest.Setup) {
 			s.Engine.Folder = t.TempDir()
 			s.Config.Engine.ModelsDir = s.Engine.Folder
 			s.Config.Models.Mirror = c.Registry().URL
 			l.folders[s.Config.Node.Name] = s.Engine.Folder
-		})
+		}
+		nodes := c.Start(3, append([]clustertest.Option{clustertest.Models(), useRegistry}, options...)...)
 		l.a, l.b, l.c = nodes[0], nodes[1], nodes[2]
 		test(l)
 	})

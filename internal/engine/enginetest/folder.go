@@ -108,6 +108,15 @@ func (f *folder) list() (all []held) {
 	return all
 }
 
+// requires returns the oldest Ollama that a model's configuration allows; "" if it names none, or cannot be read.
+func (f *folder) requires(name string) string {
+	m, _, _ := f.read(name)
+	data, _ := os.ReadFile(f.blobPath(m.Config.Digest))
+	var config struct{ Requires string }
+	_ = json.Unmarshal(data, &config)
+	return config.Requires
+}
+
 // description returns what the model of a name can do.
 func (f *folder) description(name string) Model {
 	for _, m := range f.described {
@@ -235,6 +244,15 @@ func (f *folder) makeTimeUnique(path string) error {
 // WriteModel writes a model into a folder of Ollama's form and returns its digest. It replaces a model of that name. The weights have size
 // bytes, which depend on the seed and cannot be compressed. A Server with this Config.Folder holds the model at once.
 func WriteModel(dir, name string, size int64, seed uint64) (digest string, err error) {
+	return writeModel(dir, name, size, seed, `{"model_format":"gguf","model_family":"fake"}`)
+}
+
+// WriteModelRequiring is WriteModel for a model whose configuration names the oldest Ollama that runs it, such as "0.40.0".
+func WriteModelRequiring(dir, name string, size int64, seed uint64, ollama string) (digest string, err error) {
+	return writeModel(dir, name, size, seed, fmt.Sprintf(`{"model_format":"gguf","model_family":"fake","requires":%q}`, ollama))
+}
+
+func writeModel(dir, name string, size int64, seed uint64, configuration string) (digest string, err error) {
 	f := newFolder(dir, nil)
 	var key [32]byte
 	binary.LittleEndian.PutUint64(key[:], seed)
@@ -243,7 +261,7 @@ func WriteModel(dir, name string, size int64, seed uint64) (digest string, err e
 	if err != nil {
 		return "", fmt.Errorf("write model %s: %w", name, err)
 	}
-	config, err := f.write(strings.NewReader(`{"model_format":"gguf","model_family":"fake"}`), f.blobPath)
+	config, err := f.write(strings.NewReader(configuration), f.blobPath)
 	if err != nil {
 		return "", fmt.Errorf("write model %s: %w", name, err)
 	}

@@ -168,6 +168,9 @@ func (s *Server) show(a *answer) {
 	}
 	resp := api.ShowResponse{Modelfile: "FROM " + filepath.ToSlash(m.file) + "\n", Details: m.details(), Capabilities: m.capabilities(), ModifiedAt: m.modified,
 		ModelInfo: map[string]any{"general.architecture": "fake", "fake.context_length": m.ContextLength}}
+	if s.folder != nil {
+		resp.Requires = s.folder.requires(m.Name)
+	}
 	if m.NumCtx > 0 {
 		resp.Parameters = fmt.Sprint("num_ctx ", m.NumCtx)
 	}

@@ -1,0 +1,138 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/models/registrytest"
+	"github.com/ollamamax/ollamamax/internal/netx/memnet"
+)
+
+// generatesEvery sets the time between two tokens of a node's engine.
+func generatesEvery(gap time.Duration) clustertest.Option {
+	return func(s *clustertest.Setup) { s.Engine.TokenGap = gap }
+}
+
+// Node a downloads, and has the new version long before b. The requests must stay on the GPU, whichever of them has it.
+func TestRequestsStayOnTheGPUThroughoutAnUpdate(t *testing.T) {
+	for name, pc := range map[string]string{"the PC is updated first": "a", "the NAS is updated first": "b"} {
+		t.Run(name, func(t *testing.T) {
+			hardware := []clustertest.Option{
+				generatesEvery(time.Second),
+				clustertest.Only(pc, clustertest.GPU(12), generatesEvery(10*time.Millisecond)),
+			}
+			simulateLibrary(t, func(l *library) {
+				l.publish("m", 1)
+				command(l.t, l.a, "pull m --nodes a,b", 0)
+				for _, action := range []string{"drain", "undrain"} { // an engine whose speed is unknown would be tried when the link is full
+					command(l.t, l.a, action+" "+pc, 0)
+					for i := range 15 {
+						l.prompt(i)
+					}
+				}
+				second := l.publish("m", 2)
+				l.Registry().Set(registrytest.Faults{BytesPerSecond: 40 << 10})
+				l.Net.SetLink(l.a.Host, l.b.Host, memnet.Link{Latency: time.Millisecond, Bandwidth: 12 << 10})
+
+				ended := make(chan int, 1)
+				go func() { status, _ := askNode(l.t, l.a, "update"); ended <- status }()
+				whileMixed := 0
+				for i, afterwards := 0, 0; afterwards < 30; i++ {
+					if r := l.prompt(i); r.Status != http.StatusOK || r.Node != pc {
+						l.t.Errorf("request %d has status %d from %q, want 200 from %s", i, r.Status, r.Node, pc)
+					}
+					if l.digestOn(l.a, "m") == second && l.digestOn(l.b, "m") != second {
+						whileMixed++
+					}
+					afterwards += len(ended)
+				}
+				if status := <-ended; status != 0 || whileMixed < 10 {
+					l.t.Errorf("the update has status %d, and %d requests came while only a had the new version", status, whileMixed)
+				}
+				l.want("m", second, second, "")
+			}, hardware...)
+		})
+	}
+}
+
+// prompt sends the i-th request of a series, which goes through all nodes in turn.
+func (l *library) prompt(i int) clustertest.Response {
+	time.Sleep(300 * time.Millisecond)
+	nodes := l.Nodes()
+	return nodes[i%len(nodes)].Generate("m", fmt.Sprint("prompt ", i))
+}
+
+// reportsVersion makes a node's engine claim to be Ollama 0.40 while upgraded is true. It is 0.33 otherwise.
+func reportsVersion(upgraded *atomic.Bool) clustertest.Option {
+	return func(s *clustertest.Setup) {
+		s.WrapEngine = func(engine http.Handler) http.Handler {
+			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == "/api/version" && upgraded.Load() {
+					fmt.Fprint(w, `{"version":"0.40.0"}`)
+					return
+				}
+				engine.ServeHTTP(w, r)
+			})
+		}
+	}
+}
+
+func (l *library) publishForNewOllama(name string, edition uint64) (digest string) {
+	l.t.Helper()
+	digest, err := enginetest.WriteModelRequiring(l.Registry().Dir, name, editionSize, edition, "0.40.0")
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	return digest
+}
+
+func TestAnUpdateNamesTheNodeWhoseOllamaIsTooOld(t *testing.T) {
+	const advice = "m:latest on b: the new version needs Ollama 0.40.0 or newer: upgrade Ollama on that node"
+	var aUpgraded, bUpgraded atomic.Bool
+	aUpgraded.Store(true)
+	simulateLibrary(t, func(l *library) {
+		first := l.publish("m", 1)
+		command(l.t, l.a, "pull m --nodes a,b", 0)
+		second := l.publishForNewOllama("m", 2)
+		command(l.t, l.c, "update --check", 0, "outdated on a, b\n", advice)
+		command(l.t, l.c, "update", 0, "updated", "outdated on b\n", advice)
+		l.want("m", second, first, "")
+		command(l.t, l.c, "update --check", 0, "outdated on b\n", advice)
+		wantServed(l.t, l.c, "m", l.a)
+
+		l.a.StopEngine()
+		time.Sleep(20 * time.Second)
+		wantServed(l.t, l.c, "m", l.b)
+		l.a.StartEngine()
+
+		l.b.StopEngine()
+		bUpgraded.Store(true)
+		time.Sleep(20 * time.Second)
+		l.b.StartEngine()
+		l.want("m", second, second, "")
+	}, clustertest.Only("a", reportsVersion(&aUpgraded)), clustertest.Only("b", reportsVersion(&bUpgraded)))
+}
+
+func TestAnUpdateChangesNothingIfEveryOllamaIsTooOld(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		first := l.publish("m", 1)
+		command(l.t, l.a, "pull m --nodes a,b", 0)
+		l.publishForNewOllama("m", 2)
+		sent := l.Registry().Total()
+		command(l.t, l.c, "update --check", 0, "on a: the new version needs Ollama 0.40.0", "on b: the new version needs Ollama 0.40.0")
+		command(l.t, l.c, "update", 1, "a: needs Ollama 0.40.0", "b: needs Ollama 0.40.0", "the old version goes on serving")
+		l.want("m", first, first, "")
+		wantStatus(l.t, l.c.Generate("m", "x"), http.StatusOK)
+		if wanted := l.model("m").Get("wanted.digest").Str; wanted != first {
+			l.t.Errorf("the desired version is %.8s, want %.8s", wanted, first)
+		}
+		if sent = l.Registry().Total() - sent; sent > configReads {
+			l.t.Errorf("the registry has sent %d bytes of a version that no node can run", sent)
+		}
+	})
+}
