@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -64,7 +65,7 @@ func warnOfUnmatched(ctx context.Context, cmd *cobra.Command, c *api.Client, pat
 	if len(patterns) == 0 || c.Get(ctx, "/api/v1/models", &l) != nil { // a warning is not worth an error
 		return
 	}
-	names := providersModels(ctx, c)
+	names := slices.Concat(providersModels(ctx, c), aliasNames(ctx, c))
 	for _, m := range l.Models {
 		names = append(names, m.Name)
 	}
@@ -86,6 +87,19 @@ func providersModels(ctx context.Context, c *api.Client) (names []string) {
 		}
 	}
 	return names
+}
+
+// aliasNames returns the node's aliases, which the cluster's list of models lacks too.
+func aliasNames(ctx context.Context, c *api.Client) []string {
+	var settings struct {
+		Config struct {
+			Schedule struct {
+				Aliases map[string][]string `json:"aliases"`
+			} `json:"schedule"`
+		} `json:"config"`
+	}
+	_ = c.Get(ctx, "/api/v1/config", &settings) // a warning is not worth an error
+	return slices.Collect(maps.Keys(settings.Config.Schedule.Aliases))
 }
 
 // patterns collects the values of --models.

@@ -108,6 +108,8 @@ type Deps struct {
 	Pull func(ctx context.Context, model string, wish api.Download, progress func(record []byte) error) error
 	// CancelPull stops the download of a model on all nodes.
 	CancelPull func(ctx context.Context, model string) error
+	// Aliases, if set, returns this node's aliases.
+	Aliases func() map[string][]string
 	// CheckUpdates compares the named models, or all, with their registries.
 	CheckUpdates func(ctx context.Context, models []string, insecure bool) ([]api.Update, error)
 	// Update updates models, and calls progress with each one's result.

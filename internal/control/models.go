@@ -2,6 +2,8 @@ package control
 
 import (
 	"cmp"
+	"errors"
+	"maps"
 	"net/http"
 	"reflect"
 	"slices"
@@ -17,8 +19,11 @@ func (c *Control) registerModels(routes *catalog) {
 	})
 	routes.add("GET /api/v1/models/{model}", does("Get a model").gives(200, api.Placed{}), c.handle(func(r *http.Request) (int, any, error) {
 		m, ok := c.find(r.PathValue("model"))
-		ok = ok && cluster.CallerOf(r.Context()).MayUse(m.Name)
-		if !ok {
+		mayUse := cluster.CallerOf(r.Context()).MayUse(m.Name)
+		if alias := c.aliasNamed(m.Name); alias != "" && mayUse && !ok {
+			return 0, nil, &api.Error{Code: api.CodeNotFound, Message: alias + isAliasText, Hint: removeAliasHint(alias)}
+		}
+		if !ok || !mayUse {
 			return 0, nil, &api.Error{Code: api.CodeNotFound, Message: "no node has the model " + r.PathValue("model"), Hint: "`ollamamax models` lists the models"}
 		}
 		return http.StatusOK, c.placed(m, api.PlacementNotes{}), nil
@@ -36,11 +41,34 @@ func (c *Control) registerModels(routes *catalog) {
 			return 0, nil, err
 		}
 		kept, err := c.deps.Delete(r.Context(), name)
+		if alias := c.aliasNamed(name); alias != "" && errors.Is(err, cluster.ErrUnknownModel) {
+			return 0, nil, withHint{cluster.Explained(cluster.ErrUnknownModel, alias+isAliasText), removeAliasHint(alias)}
+		}
 		if err != nil || len(kept) == 0 {
 			return http.StatusNoContent, nil, err
 		}
 		return http.StatusOK, api.Deleted{Kept: kept}, nil
 	}))
+}
+
+// aliasNamed returns the alias of a name as the configuration spells it; "" if there is none.
+func (c *Control) aliasNamed(name string) string {
+	if c.deps.Aliases == nil {
+		return ""
+	}
+	for _, alias := range slices.Sorted(maps.Keys(c.deps.Aliases())) {
+		if cluster.CanonicalModel(alias) == cluster.CanonicalModel(name) {
+			return alias
+		}
+	}
+	return ""
+}
+
+// isAliasText explains why a route about models does not find a name.
+const isAliasText = " is an alias, not a model"
+
+func removeAliasHint(alias string) string {
+	return "to remove it, run `ollamamax config unset schedule.aliases." + alias + "`, or delete it from the configuration file that has it"
 }
 
 // modelOf returns the model's name from the path, if the caller's key allows this model. It keeps upper case, which may matter to the registry.

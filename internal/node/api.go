@@ -86,7 +86,7 @@ func (n *Node) openAPI() error {
 		},
 
 		Engines: peoplesEngines{n}, DeleteEverywhere: n.deleteEverywhere,
-		CancelPull: n.cancelPull, CheckUpdates: n.models.CheckUpdates, Update: n.updateModels,
+		CancelPull: n.cancelPull, CheckUpdates: n.models.CheckUpdates, Update: n.updateModels, Aliases: n.scheduler.Aliases,
 		Lend: n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.models.AllTransfers, CancelTransfer: n.cancelTransfer,
 		InRegistry: n.models.InRegistry, Room: modelRoom{n}, CancelAt: n.cancelAt, Hold: n.holdAt, Selftest: n.newSelftest().Run,
 		History: n.history.Search,
