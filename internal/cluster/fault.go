@@ -16,10 +16,11 @@ const (
 	ModelFails    FaultClass = "model_fails"    // the engine cannot load a model, or crashes with it
 	OutOfMemory   FaultClass = "out_of_memory"  // the machine swaps hard, or its system has killed a process
 	DiskFull      FaultClass = "disk_full"
-	DiskFailing   FaultClass = "disk_failing" // reading or writing gives errors
-	Overheating   FaultClass = "overheating"  // a part is too hot, or was slowed down because of that
-	Failing       FaultClass = "failing"      // the machine will probably be too hot or out of memory within minutes
-	PromptCut     FaultClass = "prompt_cut"   // a client's prompt was longer than the context of every machine
+	DiskFailing   FaultClass = "disk_failing"  // reading or writing gives errors
+	Overheating   FaultClass = "overheating"   // a part is too hot, or was slowed down because of that
+	Failing       FaultClass = "failing"       // the machine will probably be too hot or out of memory within minutes
+	PromptCut     FaultClass = "prompt_cut"    // a client's prompt was longer than the context of every machine
+	UpdateFailed  FaultClass = "update_failed" // an update for which no client waited has failed
 
 	AddedEngineDown FaultClass = "added_engine_down" // an engine beside a node's main one does not work
 

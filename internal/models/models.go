@@ -208,6 +208,8 @@ type Models struct {
 	pushes   singleflight.Group // of blobs that the engine pushes
 	uploads  sync.Map           // the *upload of each blob that is being sent to the engine, by digest
 
+	failedUpdates sync.Map // the last *failedUpdate of each model, by canonical name
+
 	undos      *undos
 	lastWanted *lastWantedTimes
 	inventory  inventory // its lock comes before mu

@@ -113,6 +113,9 @@ func (m *Models) runUpdate(ctx context.Context, u *update, to func(api.UpdatePro
 func (p *pull) shareUpdate(ctx context.Context) error {
 	_, wasKnown := p.m.deps.State().Models[p.key]
 	a := p.share(ctx, p.update.latest)
+	if p.req.Detach {
+		p.noteFailedUpdate(ctx, a.err)
+	}
 	if a.err != nil || wasKnown {
 		return a.err
 	}

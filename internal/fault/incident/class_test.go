@@ -111,6 +111,11 @@ var faults = map[cluster.FaultClass]func(w *world, r *rand.Rand, victims []*clus
 			symptom(n, cluster.PromptCut, "of-"+n.Name)
 		}
 	},
+	cluster.UpdateFailed: func(w *world, r *rand.Rand, v []*cluster.Node) {
+		for _, n := range v[:1+r.IntN(3)] { // each was asked for the update
+			symptom(n, cluster.UpdateFailed, "shared")
+		}
+	},
 	cluster.QuorumAtRisk: func(w *world, r *rand.Rand, v []*cluster.Node) { w.quorum = false },
 	cluster.Overload: func(w *world, r *rand.Rand, v []*cluster.Node) {
 		for i := range 2 + r.IntN(20) {

@@ -1,0 +1,67 @@
+package models
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
+)
+
+// No client reads the error of a detached update. The update is also undone, so no replica is missing afterwards. The entry node
+// therefore reports it as a fault of its own kind.
+
+const (
+	failedUpdateLasts = time.Hour
+	maxFailureText    = 200 // bytes; a fault shows no more
+)
+
+type failedUpdate struct {
+	symptom  cluster.Symptom
+	versions []string // that the nodes had then
+}
+
+// FailedUpdates returns the detached updates that have failed lately, sorted by model. One no longer counts when the model has been
+// updated or deleted.
+func (m *Models) FailedUpdates() (symptoms []cluster.Symptom) {
+	for key, value := range m.failedUpdates.Range {
+		f := value.(*failedUpdate)
+		isOver := time.Since(f.symptom.Since) > failedUpdateLasts || !slices.Equal(f.versions, m.versionsOf(f.symptom.Model))
+		if isOver {
+			m.failedUpdates.CompareAndDelete(key, f)
+			continue
+		}
+		symptoms = append(symptoms, f.symptom)
+	}
+	slices.SortFunc(symptoms, func(a, b cluster.Symptom) int { return cmp.Compare(a.Model, b.Model) })
+	return symptoms
+}
+
+// noteFailedUpdate records the error of a detached update, unless it was cancelled or its nodes may still get the model.
+func (p *pull) noteFailedUpdate(ctx context.Context, err error) {
+	m, key := p.m, p.key
+	failed, hasFailed := errors.AsType[*failure](err)
+	if !hasFailed || failed.lost > 0 || ctx.Err() != nil {
+		return
+	}
+	m.catchUp(ctx) // this node may not have heard yet of a cancellation or a deletion
+	if w, wanted := m.deps.State().WantedModel(key); !wanted || w.Digest != p.update.Digest {
+		return
+	}
+	text := plaintext.Cut(plaintext.Line(failed.texts[0]), maxFailureText) // the other nodes usually have the same error
+	symptom := cluster.Symptom{Class: cluster.UpdateFailed, Model: key, Since: time.Now(), Text: text}
+	m.failedUpdates.Store(key, &failedUpdate{symptom: symptom, versions: m.versionsOf(key)})
+	m.deps.Changed()
+}
+
+// versionsOf returns the digests that the nodes have under a name, sorted.
+func (m *Models) versionsOf(key string) (digests []string) {
+	for _, r := range m.versioned(key) {
+		digests = append(digests, r.Model.Of())
+	}
+	slices.Sort(digests)
+	return slices.Compact(digests)
+}
