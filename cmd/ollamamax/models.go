@@ -148,8 +148,11 @@ func pullCommand() *cobra.Command {
 	var cmd *cobra.Command
 	cmd = actionCommand("pull MODEL", "Pull a model once and replicate it to other nodes", 1, "one MODEL", func(ctx context.Context, c *api.Client, args []string) (string, error) {
 		if cancel {
+			if err := checkCanCancel(ctx, c); err != nil {
+				return "", err
+			}
 			_, err := c.Do(ctx, http.MethodDelete, modelPath(args[0], "/download"), nil)
-			return "cancelled the pull of " + args[0], explainNoRoute(err, "cancel a pull")
+			return "cancelled the pull of " + args[0], err
 		}
 		wish := api.Download{Nodes: nodes, Stream: true, Insecure: insecure}
 		var err error

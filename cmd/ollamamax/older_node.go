@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -14,5 +15,25 @@ func explainNoRoute(err error, action string) error {
 	if !isOfNode || e.Code != api.CodeNotFound || !strings.HasPrefix(e.Message, "no route ") {
 		return err
 	}
-	return fmt.Errorf("%s runs an older version of OllamaMax, which cannot %s: upgrade it, or name a newer node with --api", e.Origin, action)
+	return olderNodeError(e.Origin, action)
+}
+
+// checkCanCancel returns an error if the node is too old to cancel a pull. The request itself must not find that out: 0.5.0 takes
+// DELETE /api/v1/models/m/download for the deletion of a model named "m/download".
+func checkCanCancel(ctx context.Context, c *api.Client) error {
+	const firstFormat = 12 // of the version that brought the route
+	var status api.Status
+	if err := c.Get(ctx, "/api/v1/cluster/status", &status); err != nil {
+		return err
+	}
+	for _, n := range status.Nodes {
+		if n.ID == status.Self && n.StateFormat < firstFormat {
+			return olderNodeError(n.Name, "cancel a pull")
+		}
+	}
+	return nil
+}
+
+func olderNodeError(node, action string) error {
+	return fmt.Errorf("%s runs an older version of OllamaMax, which cannot %s: upgrade it, or name a newer node with --api", node, action)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -11,6 +12,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
@@ -59,8 +61,15 @@ func TestCommandsKnowAnAlias(t *testing.T) {
 func TestACommandThatAnOlderNodeLacksAsksForAnUpgrade(t *testing.T) {
 	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		w.WriteHeader(http.StatusNotFound)
-		fmt.Fprintf(w, `{"error":{"code":"not_found","message":"no route %s %s","origin":"nas"}}`, r.Method, r.URL.Path) // as 0.5.0 does
+		switch { // as 0.5.0 does
+		case r.URL.Path == "/api/v1/cluster/status":
+			_ = json.NewEncoder(w).Encode(api.Status{Self: "id", Nodes: []*cluster.Node{{ID: "id", Name: "nas", StateFormat: 11}}})
+		case r.Method == http.MethodDelete:
+			t.Errorf("the node deletes the model %s", strings.TrimPrefix(r.URL.Path, "/api/v1/models/"))
+		default:
+			w.WriteHeader(http.StatusNotFound)
+			fmt.Fprintf(w, `{"error":{"code":"not_found","message":"no route %s %s","origin":"nas"}}`, r.Method, r.URL.Path)
+		}
 	}))
 	defer old.Close()
 	for _, line := range []string{"update", "update --check m", "pull --cancel m"} {
