@@ -29,6 +29,7 @@ func memberCommands() []*cobra.Command {
 			err := c.Call(ctx, http.MethodPost, node(args[0], "/undrain"), nil, &n)
 			return undrainedText(n), err
 		}),
+		renameCommand(),
 		removalCommand("remove NODE", "Remove a node from the cluster", 1, "one NODE", func(args []string) (string, string, string) {
 			return http.MethodDelete, node(args[0], ""), "removed " + args[0] + "; to see how it can rejoin, run `ollamamax doctor` there"
 		}),

@@ -132,6 +132,7 @@ var Permissions = withModelRoutes(cluster.User, map[string]cluster.UserRole{
 	"PATCH /api/v1/users/{user}":  cluster.Administrator,
 	"PATCH /api/v1/keys/{id}":     cluster.Administrator,
 
+	"POST /api/v1/nodes/{node}/rename":     cluster.Administrator,
 	"GET /api/v1/nodes/{node}/config":      cluster.Administrator,
 	"GET /api/v1/nodes/{node}/logs":        cluster.Administrator,
 	"GET /api/v1/nodes/{node}/diagnostics": cluster.Administrator,

@@ -97,6 +97,11 @@ type Reservation struct {
 	For string `json:"for"` // a duration such as 3h
 }
 
+// NewName is the body of POST /api/v1/nodes/{node}/rename.
+type NewName struct {
+	Name string `json:"name"`
+}
+
 // NodeName is the body of requests that name a node, by name or id.
 type NodeName struct {
 	Node string `json:"node"`

@@ -65,6 +65,8 @@ var (
 	ErrKeyExpired = errors.New("API key has expired")
 	// ErrKeyTaken: the key exists already, for another user or with other rights.
 	ErrKeyTaken = errors.New("API key already exists")
+	// ErrNotRenamed: the node cannot take the name, and keeps its old one.
+	ErrNotRenamed = errors.New("node cannot be renamed")
 	// ErrChanged: the data on which the caller based its request has changed.
 	ErrChanged = errors.New("changed in the meantime")
 )
@@ -116,6 +118,7 @@ func codes() []coded {
 		{"key_unknown", ErrKeyUnknown},
 		{"key_expired", ErrKeyExpired},
 		{"key_taken", ErrKeyTaken},
+		{"not_renamed", ErrNotRenamed},
 	}
 }
 

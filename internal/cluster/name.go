@@ -34,6 +34,27 @@ func validNameByte(r rune) bool {
 	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
 }
 
+// CheckNewName returns an ErrNotRenamed if the name, ignoring case, stands for a member other than id.
+func (s *State) CheckNewName(id NodeID, name string) error {
+	for _, m := range s.Members {
+		if m.ID != id && (strings.EqualFold(m.Name, name) || string(m.ID) == name) {
+			return NameTaken(m.Name)
+		}
+	}
+	return nil
+}
+
+// NameTaken returns the ErrNotRenamed for a name that another member has.
+func NameTaken(name string) error {
+	return Explained(ErrNotRenamed, "another node is already named "+name)
+}
+
+// NameAdvice tells how a node gets the name that it wants, and that another node has.
+func NameAdvice(name, wanted string) string {
+	return name + " has that name because another node is already named " + wanted + ". If it replaces that node, run `ollamamax remove " +
+		wanted + "`, and it takes over the name. Otherwise you can run `ollamamax rename " + name + " NEW-NAME`"
+}
+
 // freeName returns name if no member other than id has it. Otherwise it returns the first free one of name-2, name-3
 // and so on.
 func (s *State) freeName(name string, id NodeID) string {

@@ -194,6 +194,14 @@ func Default() Config {
 	return c
 }
 
+// ExplicitName returns node.name if a file or a flag sets it, and "" if the node is named after its host.
+func (c Config) ExplicitName() string {
+	if c.Sources["node.name"] == "" {
+		return ""
+	}
+	return c.Node.Name
+}
+
 // LoopbackOnly reports whether only this machine can reach the API.
 func (c Config) LoopbackOnly() bool {
 	host, _, err := net.SplitHostPort(c.API.Listen)

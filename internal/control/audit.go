@@ -24,6 +24,7 @@ var auditTexts = map[string]string{
 	"POST /api/v1/nodes/{node}/drain":        "drain {node}",
 	"POST /api/v1/nodes/{node}/undrain":      "undrain {node}",
 	"POST /api/v1/nodes/{node}/reserve":      "reserve {node} for its owner",
+	"POST /api/v1/nodes/{node}/rename":       "rename {node}",
 	"POST /api/v1/engines":                   "add an engine",
 	"DELETE /api/v1/engines/{engine}":        "remove engine {engine}",
 	"POST /api/v1/models/{model}/download":   "pull {model}",

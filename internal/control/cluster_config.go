@@ -18,6 +18,8 @@ type ClusterConfig struct {
 	Check func(cluster.Settings) error
 	// CheckNew finds the mistakes in a new value that Check must tolerate in stored ones.
 	CheckNew func(cluster.Setting) error
+	// CheckRename returns an error if a node's configuration file depends on a name that is about to change.
+	CheckRename func(ctx context.Context, from, to string) error
 }
 
 const (
@@ -35,7 +37,7 @@ func (c *Control) registerClusterConfig(routes *catalog) {
 	routes.add("PATCH /api/v1/cluster/config", changes, c.handle(c.changeSetting))
 }
 
-func (c *Control) changeSetting(r *http.Request) (status int, _ any, err error) {
+func (c *Control) changeSetting(r *http.Request) (int, any, error) {
 	var wish api.SettingChange
 	if err := decode(r, &wish); err != nil {
 		return 0, nil, err
@@ -60,13 +62,7 @@ func (c *Control) changeSetting(r *http.Request) (status int, _ any, err error) 
 		change.Node, note = member.ID, note+" on "+member.Name
 	}
 	c.deps.WakeVoters(r.Context())
-	for range configureTries {
-		err = c.configure(r, change)
-		if !errors.Is(err, cluster.ErrChanged) {
-			break
-		}
-	}
-	if err != nil {
+	if err := c.configureInTurn(r, change); err != nil {
 		return 0, nil, err
 	}
 	cluster.Note(r.Context(), note) // only now: a refused value may be a secret under a misspelled name
@@ -83,6 +79,17 @@ func withoutQuotes(value string) string {
 		}
 	}
 	return value
+}
+
+// configureInTurn repeats a change while other admins change the settings at the same moment.
+func (c *Control) configureInTurn(r *http.Request, change cluster.Configure) (err error) {
+	for range configureTries {
+		err = c.configure(r, change)
+		if !errors.Is(err, cluster.ErrChanged) {
+			break
+		}
+	}
+	return err
 }
 
 // configure validates a change together with the newest settings, and proposes it.

@@ -96,6 +96,8 @@ type Deps struct {
 	Lend func(context.Context, api.Lend) error
 	// Hold gives a machine to its owner for a while. A duration of 0 ends that.
 	Hold func(context.Context, *cluster.Node, time.Duration) error
+	// Rename has a node store a new name and have it agreed. After an error the name is as before, unless that is cluster.ErrUncertain.
+	Rename func(ctx context.Context, node *cluster.Node, name string) error
 	// Cancel ends the requests with this id in this node's gateway. It returns false if there are none.
 	Cancel func(id string) bool
 	// CancelAt does the same in the gateway of another node.

@@ -80,6 +80,8 @@ func explain(err error) (int, *api.Error) {
 		status, e.Hint = http.StatusConflict, "name more nodes, or ask for fewer replicas; --nodes '' allows all nodes"
 	case is(cluster.ErrChanged):
 		status, e.Hint = http.StatusConflict, "somebody else has changed it in the meantime: fetch it again, then repeat the change with the new version"
+	case is(cluster.ErrNotRenamed):
+		status, e.Code = http.StatusConflict, api.CodeConflict
 	case is(cluster.ErrNotAllowed):
 		status = http.StatusForbidden
 	case is(cluster.ErrBadCommand):

@@ -39,6 +39,7 @@ func (c *Control) registerMembers(routes *catalog) {
 	routes.add("POST /api/v1/nodes/{node}/undrain", does("Undrain a node").gives(200, cluster.Node{}), c.handle(c.undrain))
 	routes.add("POST /api/v1/nodes/{node}/reserve", does("Drain a node for a while, and unload the cluster's models").
 		takes(api.Reservation{}).gives(200, cluster.Node{}), c.handle(c.hold))
+	routes.add("POST /api/v1/nodes/{node}/rename", does("Rename a node").takes(api.NewName{}).gives(200, cluster.Node{}), c.handle(c.rename))
 }
 
 // guardLastCopies protects models that only one node has. It wraps requests after which the cluster can no longer use the models of a node:

@@ -30,7 +30,7 @@ func processCPU(b *testing.B) time.Duration {
 func BenchmarkHistoryCost(b *testing.B) {
 	const batch = 2000 // a busy node saves less often
 	store := history.New(history.Default(), history.Deps{Log: slog.Default(), File: filepath.Join(b.TempDir(), "history.db"),
-		FindDamage: func(string) error { return nil }})
+		Node: func() string { return "a" }, FindDamage: func(string) error { return nil }})
 	gateways := []http.Handler{
 		benchGateway(b, benchLast, "application/json", nil), benchGateway(b, benchLast, "application/json", store.Add),
 	}

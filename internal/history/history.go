@@ -26,7 +26,7 @@ const (
 type Deps struct {
 	Log  *slog.Logger
 	File string
-	Node string // this node's name
+	Node func() string // this node's present name
 	// FindDamage checks the pages of a bbolt file.
 	FindDamage func(path string) error
 	// NoSync is for simulated nodes.
@@ -76,7 +76,7 @@ func (s *Store) Add(e api.HistoryEntry) {
 // clientName replaces a loopback address, which is the same on every node, with this node's name.
 func (s *Store) clientName(address string) string {
 	if address == "::1" || strings.HasPrefix(address, "127.") {
-		return s.deps.Node
+		return s.deps.Node()
 	}
 	return address
 }
@@ -141,13 +141,13 @@ func (s *Store) save() {
 func (s *Store) Search(ctx context.Context, q Query) api.History {
 	found := newResult(q)
 	if !s.cfg.Enabled {
-		found.gap(s.deps.Node, "its history is turned off")
+		found.gap(s.deps.Node(), "its history is turned off")
 		return found.done()
 	}
 	s.disk.Lock()
 	defer s.disk.Unlock()
 	if ctx.Err() != nil {
-		found.gap(s.deps.Node, "it is busy with other searches")
+		found.gap(s.deps.Node(), "it is busy with other searches")
 		return found.done()
 	}
 	if oldest := time.Now().Add(-s.cfg.Age); q.Since.Before(oldest) {
@@ -167,9 +167,9 @@ func (s *Store) Search(ctx context.Context, q Query) api.History {
 	err := s.read(q.Since, visit)
 	switch {
 	case s.failing:
-		found.gap(s.deps.Node, "it cannot save its history; its log says why")
+		found.gap(s.deps.Node(), "it cannot save its history; its log says why")
 	case err != nil:
-		found.gap(s.deps.Node, "its history file is damaged or unreadable")
+		found.gap(s.deps.Node(), "its history file is damaged or unreadable")
 	}
 	return found.done()
 }

@@ -24,7 +24,7 @@ import (
 
 func newStore(t testing.TB) *Store {
 	return New(Default(), Deps{Log: slog.New(slog.DiscardHandler), File: filepath.Join(t.TempDir(), "history.db"),
-		FindDamage: consensus.FindDamage, NoSync: true})
+		Node: func() string { return "a" }, FindDamage: consensus.FindDamage, NoSync: true})
 }
 
 func must(t testing.TB, err error) {

@@ -40,7 +40,7 @@ func (l *Ledger) Record(d api.AuditEntry) {
 		}
 		file = others
 	}
-	d.At, d.Node = time.Now().UTC(), l.self
+	d.At, d.Node = time.Now().UTC(), l.self()
 	data, err := json.Marshal(d)
 	if err == nil {
 		err = l.append(file, data)

@@ -36,7 +36,7 @@ type Ledger struct {
 	config atomic.Pointer[Config]
 	log    *slog.Logger
 	dir    string
-	self   string // the node's name
+	self   func() string // the node's present name
 
 	mu       sync.Mutex
 	accounts map[string]*account // by holder.account
@@ -53,7 +53,7 @@ type Ledger struct {
 }
 
 // Open loads the usage from a folder, and creates the folder if necessary.
-func Open(cfg Config, dir, self string, log *slog.Logger) (*Ledger, error) {
+func Open(cfg Config, dir string, self func() string, log *slog.Logger) (*Ledger, error) {
 	l := &Ledger{log: log, dir: dir, self: self, accounts: map[string]*account{}, days: map[string]*day{}, refusals: rate.NewLimiter(1, 100), strangers: rate.NewLimiter(1, 100)}
 	l.Configure(cfg)
 	if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -17,9 +17,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
+func nodeName() string { return "node" }
+
 func open(t *testing.T, dir string, cfg Config) *Ledger {
 	t.Helper()
-	l, err := Open(cfg, dir, "node", slog.New(slog.DiscardHandler))
+	l, err := Open(cfg, dir, nodeName, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -430,7 +432,7 @@ func TestRefusedRequestsDoNotPushChangesOutOfTheAudit(t *testing.T) {
 
 // BenchmarkLedger measures how much time limits and counting add to a request.
 func BenchmarkLedger(b *testing.B) {
-	l, err := Open(Config{}, b.TempDir(), "node", slog.New(slog.DiscardHandler))
+	l, err := Open(Config{}, b.TempDir(), nodeName, slog.New(slog.DiscardHandler))
 	if err != nil {
 		b.Fatal(err)
 	}

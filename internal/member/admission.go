@@ -90,7 +90,7 @@ func redeem(ctx context.Context, newcomer join.Newcomer, token cluster.JoinToken
 
 // newcomer is this machine as it asks to join a cluster.
 func (m *Member) newcomer() join.Newcomer {
-	return join.Newcomer{Mesh: m.host, Log: m.log, Name: m.cfg.Name, Addrs: m.Addrs()}
+	return join.Newcomer{Mesh: m.host, Log: m.log, Name: m.WantedName(), Addrs: m.Addrs()}
 }
 
 // answerJoin answers a newcomer.

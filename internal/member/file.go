@@ -39,6 +39,8 @@ type membership struct {
 	Addrs       map[cluster.NodeID][]string `json:"addrs,omitempty"`   // where peers were last reached
 	Token       string                      `json:"token,omitempty"`   // the id of the join token that made this node a member
 	Removed     string                      `json:"removed,omitempty"` // why we are no member any more
+	// Name is set while a rename overrides the configured name. It stays when the node changes to another cluster.
+	Name *givenName `json:"name,omitempty"`
 	// Home is where the node ran last. If it runs elsewhere now, the data directory may be a copy.
 	Home *home `json:"home,omitempty"`
 }

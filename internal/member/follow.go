@@ -36,6 +36,9 @@ func (m *Member) follow(ctx context.Context, before, state *cluster.State) {
 		}
 	}
 	m.deps.Changed()
+	if m.namesakeRemoved(before, state) {
+		m.announced.Store(false)
+	}
 	if member, ok := state.Members[m.id]; ok && m.announced.CompareAndSwap(false, true) {
 		m.handlers.Go(func() { m.announce(ctx, member) })
 	}
@@ -54,7 +57,7 @@ const farewell = 5 * time.Second
 
 // announce tells the cluster this node's name and addresses if they have changed since it was last here.
 func (m *Member) announce(ctx context.Context, member cluster.Member) {
-	addrs, name := m.Addrs(), cluster.CleanName(m.cfg.Name)
+	addrs, name := m.Addrs(), m.WantedName()
 	if cluster.OnlyLocal(addrs) && !cluster.OnlyLocal(member.Addrs) { // the machine has started before its network
 		addrs = member.Addrs
 	}
@@ -67,11 +70,7 @@ func (m *Member) announce(ctx context.Context, member cluster.Member) {
 	ticker := time.NewTicker(announceEvery)
 	defer ticker.Stop()
 	for {
-		err := m.Apply(ctx, cluster.Command{At: time.Now(), Update: &cluster.Update{ID: m.id, Name: &name, Addrs: &addrs}})
-		if called := m.State().Members[m.id].Name; err == nil && called != name {
-			m.log.Warn("this node is named "+called+" in the cluster, because another node is already named "+name+
-				". If that node is permanently gone, run `ollamamax remove "+name+"` and restart this one", "name", called)
-		}
+		err := m.announceOnce(ctx, addrs)
 		if err == nil || ctx.Err() != nil || errors.Is(err, cluster.ErrNotMember) || errors.Is(err, cluster.ErrBarred) {
 			return
 		}
@@ -82,6 +81,18 @@ func (m *Member) announce(ctx context.Context, member cluster.Member) {
 		case <-ticker.C:
 		}
 	}
+}
+
+// announceOnce proposes the addresses together with the name that this node wants now.
+func (m *Member) announceOnce(ctx context.Context, addrs []string) error {
+	m.naming.Lock()
+	defer m.naming.Unlock()
+	name := m.WantedName()
+	err := m.Apply(ctx, cluster.Command{At: time.Now(), Update: &cluster.Update{ID: m.id, Name: &name, Addrs: &addrs}})
+	if called := m.State().Members[m.id].Name; err == nil && called != name {
+		m.log.Warn(cluster.NameAdvice(called, name))
+	}
+	return err
 }
 
 const (

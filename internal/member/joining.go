@@ -60,7 +60,7 @@ func (m *Member) joinAgain(ctx context.Context) error {
 		return err
 	}
 	defer host.Close()
-	member, err := redeem(ctx, join.Newcomer{Mesh: host, Log: m.log, Name: m.cfg.Name}, token)
+	member, err := redeem(ctx, join.Newcomer{Mesh: host, Log: m.log, Name: m.WantedName()}, token)
 	if err != nil {
 		m.log.Warn("cannot rejoin the cluster", "err", err)
 		return nil
@@ -71,6 +71,7 @@ func (m *Member) joinAgain(ctx context.Context) error {
 	if err := os.Rename(next, filepath.Join(m.cfg.DataDir, IdentityFile)); err != nil {
 		return fmt.Errorf("rejoin the cluster: %w", err)
 	}
+	member.Name = m.kept.read().Name
 	return m.kept.change(func(k *membership) { *k = *member })
 }
 
@@ -149,7 +150,7 @@ func (m *Member) foundCluster(ctx context.Context) error {
 	}
 	c := m.consensus.Load()
 	if !c.State().Founded() {
-		if err := c.Found(ctx, cluster.NewFound(time.Now(), m.id, m.cfg.Name, m.Addrs())); err != nil {
+		if err := c.Found(ctx, cluster.NewFound(time.Now(), m.id, m.WantedName(), m.Addrs())); err != nil {
 			return fmt.Errorf("create a cluster: %w", err)
 		}
 	}
@@ -164,6 +165,7 @@ func (m *Member) writeMembership(next *membership) error {
 	}
 	return m.kept.change(func(k *membership) {
 		next.Home = k.Home
+		next.Name = k.Name
 		*k = *next
 	})
 }

@@ -38,6 +38,8 @@ type Config struct {
 	Token   string // the join token that the node was started with; may be ""
 	Voters  int    // at most
 
+	NameIsSet bool // Name comes from a file or a flag, and not from the host
+
 	Secret   join.Secret // lets machines in without a token; may be ""
 	Founders []string    // the names of the machines that begin such a cluster
 }
@@ -97,6 +99,7 @@ type Member struct {
 	moves        chan move
 	branches     chan struct{}  // has a value when changeBranch is due
 	admitting    sync.RWMutex   // read while a newcomer is admitted, written while this node changes to another cluster
+	naming       sync.Mutex     // held while this node proposes a name for itself
 	announced    atomic.Bool    // the own addresses are agreed, or being told
 	withoutState atomic.Bool    // it started as a member, but with an empty agreed state: see lost_state.go
 	handlers     sync.WaitGroup // short work that must end before Run returns
@@ -117,6 +120,9 @@ func Open(ctx context.Context, cfg Config, deps Deps) (*Member, error) {
 	m.admission = m.newAdmission()
 	m.loadSeenKeys()
 	if err := m.checkCopy(ctx); err != nil {
+		return nil, err
+	}
+	if err := m.dropOutdatedName(); err != nil && !atomicfile.DiskFull(err) { // then the next start tries again
 		return nil, err
 	}
 	if err := m.joinAgain(ctx); err != nil {

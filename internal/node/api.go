@@ -37,7 +37,7 @@ func (n *Node) openAPI() error {
 	if err := n.cfg.Engine.CheckNotAt(n.Addr()); err != nil {
 		return err
 	}
-	if n.ledger, err = ledger.Open(n.cfg.Access.Limits, filepath.Join(n.cfg.Node.DataDir, datadir.Ledger), n.cfg.Node.Name, n.log); err != nil {
+	if n.ledger, err = ledger.Open(n.cfg.Access.Limits, filepath.Join(n.cfg.Node.DataDir, datadir.Ledger), n.name, n.log); err != nil {
 		return err
 	}
 	n.history = n.newHistory()
@@ -83,7 +83,9 @@ func (n *Node) openAPI() error {
 
 		ClusterConfig: control.ClusterConfig{
 			Show: n.clusterConfig, Name: settings.Name, Check: config.CheckShared, CheckNew: config.CheckMeaning,
+			CheckRename: n.checkRename,
 		},
+		Rename: n.renameAt,
 
 		Engines: peoplesEngines{n}, DeleteEverywhere: n.deleteEverywhere,
 		CancelPull: n.cancelPull, CheckUpdates: n.models.CheckUpdates, Update: n.updateModels, Aliases: n.scheduler.Aliases,

@@ -19,7 +19,7 @@ import (
 func (n *Node) openMember(ctx context.Context) (*member.Member, error) {
 	cfg := member.Config{
 		DataDir: n.cfg.Node.DataDir, Name: n.cfg.Node.Name, Token: n.cfg.Cluster.Join, Voters: n.cfg.Cluster.Voters,
-		Secret: join.Secret(n.cfg.Cluster.Secret), Founders: n.cfg.Cluster.Founders,
+		Secret: join.Secret(n.cfg.Cluster.Secret), Founders: n.cfg.Cluster.Founders, NameIsSet: n.cfg.ExplicitName() != "",
 	}
 	return member.Open(ctx, cfg, member.Deps{
 		Log: n.log, View: n.View, Changed: n.touch, Publish: n.rebuild, Meet: n.meet, Healthy: n.awake, Presence: n.presenceOf, Lead: n.lead,

@@ -162,6 +162,8 @@ func TestRealRequestsAndAnswersFitTheOpenAPISchemas(t *testing.T) {
 		try(200, "POST /api/v1/cluster/leader", "", `{"node":"a"}`)
 		try(200, "POST /api/v1/nodes/{node}/drain", "b", "")
 		try(200, "POST /api/v1/nodes/{node}/undrain", "b", "")
+		try(200, "POST /api/v1/nodes/{node}/rename", "b", `{"name":"b"}`)
+		try(409, "POST /api/v1/nodes/{node}/rename", "b", `{"name":"a"}`)
 		try(409, "POST /api/v1/nodes/{node}/drain", "a", "")
 		try(200, "GET /api/v1/requests?recent=true", "", "")
 		for pattern, o := range operations { // also routes that are added later

@@ -33,6 +33,7 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	mux.HandleFunc("GET "+faultsPath, n.serveFaults)
 	mux.HandleFunc("POST "+cancelPath, n.serveCancel)
 	mux.HandleFunc("POST "+holdPath, n.serveHold)
+	mux.HandleFunc("POST "+renamePath, n.serveRename)
 	n.survey.RegisterPeers(mux)
 	n.ledgers.RegisterPeers(mux)
 	n.history.RegisterPeers(mux)

@@ -52,7 +52,7 @@ func (n *Node) rebuild() { n.view.Publish() }
 // self describes this machine for the View.
 func (n *Node) self() *cluster.Node {
 	self := &cluster.Node{
-		ID: n.id, Name: n.cfg.Node.Name, Version: n.version, APIAddr: hostaddr.OnNetwork(n.on.Network, n.Addr()), APITLS: n.cfg.API.TLS.On(),
+		ID: n.id, Name: n.member.WantedName(), Version: n.version, APIAddr: hostaddr.OnNetwork(n.on.Network, n.Addr()), APITLS: n.cfg.API.TLS.On(),
 		StateFormat: cluster.StateFormat, Incarnation: n.member.Incarnation(), P2PAddrs: n.member.Addrs(),
 		Boot: n.boot, Labels: n.settings.Now().Node.Labels, Machine: n.counted(n.machine.Latest()),
 		EngineState: n.engines.MainState(), OtherEngines: n.engines.Others(),

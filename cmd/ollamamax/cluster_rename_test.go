@@ -1,0 +1,192 @@
+package main
+
+import (
+	"crypto/rand"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/member"
+)
+
+// wantName fails the test unless every running node knows a node by this name.
+func wantName(t *testing.T, c *clustertest.Cluster, id cluster.NodeID, name string) {
+	t.Helper()
+	for _, n := range c.Running() {
+		if got := n.View().NameOrID(id); got != name {
+			t.Fatalf("%s knows the node as %s, want %s", n.Name, got, name)
+		}
+	}
+}
+
+// restartAndSettle restarts a node, and gives it the time to announce a name.
+func restartAndSettle(c *clustertest.Cluster, n *clustertest.Node) {
+	n.Restart()
+	c.AwaitSettled()
+	time.Sleep(10 * time.Second)
+}
+
+// setName gives a node a name for its next start, as --name does.
+func setName(n *clustertest.Node, name string) {
+	n.Config.Node.Name = name
+	n.Config.Sources = config.Sources{"node.name": "--name"}
+}
+
+func TestARenamedNodeKeepsItsPlacementsAndSettingsAcrossARestart(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(3)
+		a, b := nodes[0], nodes[1]
+		command(t, a, "place m --nodes b", 0)
+		command(t, a, "config set --node b node.labels.room cellar", 0)
+		command(t, a, "config set schedule.weights.B 3", 0)
+
+		command(t, a, "rename b tower", 0, "renamed b to tower")
+		wantName(t, c, b.ID(), "tower")
+		command(t, a, "audit", 0, "rename b to tower")
+		command(t, b, "config set context.max 8k", 0)
+		wantStatus(t, a.Ask("GET", "/api/v1/audit", ""), http.StatusOK, `"node":"tower"`)
+		if r := b.Generate("m", "hi"); r.Status != http.StatusOK {
+			t.Fatal(r)
+		}
+		wantStatus(t, b.Ask("GET", "/api/v1/history", ""), http.StatusOK, `"client":"tower"`)
+
+		b.Config.Node.Name = "another-host-name"
+		restartAndSettle(c, b)
+		wantName(t, c, b.ID(), "tower")
+		wantStatus(t, a.Ask("GET", "/api/v1/models", ""), http.StatusOK, `"nodes":["tower"]`)
+		if labels := a.Sees("tower").Labels; labels["room"] != "cellar" {
+			t.Errorf("its labels are %v", labels)
+		}
+		settings := a.Ask("GET", "/api/v1/cluster/config", "")
+		wantStatus(t, settings, http.StatusOK, `{"name":"schedule.weights.tower","value":"3"}`)
+		if strings.Contains(settings.Body, "weights.B") {
+			t.Errorf("the old name still has a weight: %v", settings)
+		}
+	})
+}
+
+func TestARenameOverridesAConfiguredNameUntilThatChanges(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.New()
+		setName(a, "first")
+		a.Start()
+		command(t, a, "rename first studio", 0)
+		restartAndSettle(c, a)
+		wantName(t, c, a.ID(), "studio")
+		for _, name := range []string{"second", "first"} {
+			setName(a, name)
+			restartAndSettle(c, a)
+			wantName(t, c, a.ID(), name)
+		}
+	})
+}
+
+func TestARenamedNodeTakesItsNameToAnotherCluster(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		c.Start(1)
+		token := c.Token()
+		b := c.Add(func(s *clustertest.Setup) { s.Alone = true })
+		command(t, b, "rename b tower", 0)
+		b.Config.Cluster.Join = token
+		restartAndSettle(c, b)
+		wantName(t, c, b.ID(), "tower")
+	})
+}
+
+func TestARefusedRenameChangesNothing(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(3)
+		a, b, third := nodes[0], nodes[1], nodes[2]
+		command(t, a, "config set schedule.weights.b 3", 0)
+		operator := regexp.MustCompile(`omx_[\w-]+`).FindString(command(t, a, "key create --name ann --role operator", 0, "omx_"))
+		const path = "/api/v1/nodes/b/rename"
+		wantStatus(t, a.Ask("POST", path, `{"name":"new"}`, "Authorization", "Bearer "+operator), http.StatusForbidden)
+		wantStatus(t, a.Ask("POST", path, `{}`), http.StatusBadRequest, "empty")
+		wantStatus(t, a.Ask("POST", path, `{"name":"C"}`), http.StatusConflict, "another node is already named c")
+		command(t, a, "rename b <b>x</b>", 1, "is not a valid name", "letters")
+		command(t, a, "rename b "+strings.Repeat("x", 64), 1, "too long")
+		command(t, a, "rename b "+operator, 1, "API key")
+		command(t, a, "rename nobody new", 1, `no node named "nobody"`)
+		command(t, a, "rename b", 2, "NEW-NAME")
+
+		file := filepath.Join(b.Config.Node.DataDir, member.File)
+		if err := os.Rename(file, file+".aside"); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.MkdirAll(filepath.Join(file, "obstacle"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		command(t, a, "rename b new", 1, "b cannot store its new name")
+		if err := os.RemoveAll(file); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.Rename(file+".aside", file); err != nil {
+			t.Fatal(err)
+		}
+
+		third.Kill()
+		c.Await("c to be dead", func() bool { return a.Sees("c").Condition == cluster.Dead })
+		command(t, a, "rename c new", 1, "c is unreachable", "when it is online")
+		command(t, a, "rename b c", 1, "already named c", "ollamamax remove c")
+		b.Isolate()
+		c.Await("b to lose the quorum", func() bool { return b.Sees("a").Condition == cluster.Dead })
+		command(t, b, "rename b new", 1, "no quorum")
+		b.Rejoin()
+		third.Start()
+		restartAndSettle(c, b)
+		wantName(t, c, b.ID(), "b")
+		settings := a.Ask("GET", "/api/v1/cluster/config", "")
+		wantStatus(t, settings, http.StatusOK, `"values":[{"name":"schedule.weights.b","value":"3"}]`)
+	})
+}
+
+func TestOfTwoNodesThatAreGivenOneNameOneKeepsItsOwn(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(3)
+		var renames sync.WaitGroup
+		statuses := make([]int, 2)
+		for i, n := range nodes[1:] {
+			renames.Go(func() { statuses[i] = n.Ask("POST", "/api/v1/nodes/"+n.Name+"/rename", `{"name":"tower"}`).Status })
+		}
+		renames.Wait()
+		loser := slices.Index(statuses, http.StatusConflict)
+		if loser < 0 || statuses[1-loser] != http.StatusOK {
+			t.Fatalf("the statuses are %v", statuses)
+		}
+		lost := nodes[1+loser]
+		restartAndSettle(c, lost)
+		wantName(t, c, lost.ID(), lost.Name)
+		wantName(t, c, nodes[2-loser].ID(), "tower")
+	})
+}
+
+func TestANodeWithAWeightInAFileIsNotRenamed(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(2, clustertest.Only("a", func(s *clustertest.Setup) {
+			s.Config.Schedule.Policy = "weighted"
+			s.Config.Schedule.Weights = map[string]float64{"b": 0, "mini": 0}
+			s.Config.Sources = config.Sources{"schedule.weights": "config.yaml:3"}
+		}))[0]
+		command(t, a, "rename b tower", 1, "b would lose its weight", "the configuration file of a", "add a weight for tower")
+		command(t, a, "rename b mini", 0)
+	})
+}
+
+func TestANodeThatJoinsWithTheSecretIsNotRenamed(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Add()
+		a.Config.Cluster.Secret = rand.Text() + rand.Text()
+		a.Config.P2P.DNS = []string{"nodes.test"}
+		a.Restart()
+		command(t, a, "rename a tower", 1, "cluster.secret", "node.name")
+	})
+}

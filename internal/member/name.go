@@ -1,0 +1,96 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// Only a node itself may change its name in the State, and at each start it announces the name that it wants. So a rename runs on the
+// renamed node, which stores the name first. It needs no new command, and works beside nodes of every version.
+
+// givenName is a name that an administrator has given to this node.
+type givenName struct {
+	Name string `json:"name"`
+	// Overrides is the node.name at the time of the rename; "" if the node was named after its host.
+	Overrides string `json:"overrides,omitempty"`
+}
+
+// WantedName returns the name that this node asks for. In the cluster it has another one if this one was taken.
+func (m *Member) WantedName() string {
+	if given := m.kept.read().Name; given != nil {
+		return given.Name
+	}
+	return cluster.CleanName(m.cfg.Name)
+}
+
+// dropOutdatedName ends a rename if somebody has set another node.name since then: the later change wins. A new host name is no such change.
+func (m *Member) dropOutdatedName() error {
+	given := m.kept.read().Name
+	if given == nil || !m.cfg.NameIsSet || m.cfg.Name == given.Overrides {
+		return nil
+	}
+	return m.storeName(nil)
+}
+
+func (m *Member) storeName(given *givenName) error {
+	return m.kept.change(func(k *membership) { k.Name = given })
+}
+
+// Rename gives this node another name, which lasts until node.name is set to something other than configured. After an error the name is
+// as before, unless the error wraps cluster.ErrUncertain.
+func (m *Member) Rename(ctx context.Context, name, configured string) error {
+	m.naming.Lock()
+	defer m.naming.Unlock()
+	if err := m.CatchUp(ctx); err != nil {
+		return err
+	}
+	old := m.State().Members[m.id].Name
+	if m.cfg.Secret != "" { // see removeNamesake
+		const why = " joins with cluster.secret, so the cluster recognizes it by its name if it loses its data: change its node.name instead"
+		return cluster.Explained(cluster.ErrNotRenamed, old+why)
+	}
+	if err := m.State().CheckNewName(m.id, name); err != nil {
+		return err
+	}
+	before := m.kept.read().Name
+	if err := m.storeName(&givenName{Name: name, Overrides: configured}); err != nil {
+		return cluster.Explained(cluster.ErrNotRenamed, fmt.Sprintf("%s cannot store its new name: %v", old, err))
+	}
+	err := m.proposeName(ctx, name)
+	if err == nil && m.State().Members[m.id].Name != name { // another node was faster, so the State has added a number
+		err = errors.Join(cluster.NameTaken(name), m.proposeName(ctx, old))
+	}
+	switch {
+	case err == nil:
+		m.log.Info("this node was renamed", "from", old, "to", name)
+		return nil
+	case errors.Is(err, cluster.ErrUncertain) && !errors.Is(err, cluster.ErrNotRenamed):
+		m.announced.Store(false) // the name stays stored, because a restart must not undo a rename that took effect
+		return err
+	}
+	return errors.Join(err, m.storeName(before))
+}
+
+func (m *Member) proposeName(ctx context.Context, name string) error {
+	err := m.Apply(ctx, cluster.Command{At: time.Now(), Update: &cluster.Update{ID: m.id, Name: &name}})
+	if errors.Is(err, context.DeadlineExceeded) { // it is agreed, but has not arrived here
+		return cluster.Explained(cluster.ErrUncertain, err.Error())
+	}
+	return err
+}
+
+// namesakeRemoved reports whether the node that had this node's wanted name has been removed between two States.
+func (m *Member) namesakeRemoved(before, now *cluster.State) bool {
+	wanted := m.WantedName()
+	for id, member := range before.Members {
+		if _, stays := now.Members[id]; !stays && strings.EqualFold(member.Name, wanted) {
+			return true
+		}
+	}
+	return false
+}
