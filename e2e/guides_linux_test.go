@@ -157,6 +157,8 @@ func TestTheGuides(t *testing.T) {
 	o.follow(steps(t, "models.md", "Pull a model once for all nodes", "Update models", "Load, unload or preload a model"))
 	o.follow(steps(t, "api-keys.md"))
 	o.follow(steps(t, "network.md", "Give the cluster one name"))
+	o.follow(steps(t, "nodes.md", "Rename or replace a node"))
+	o.follow([]step{{machine: "studio", command: "ollamamax rename laptop mini"}})
 	o.follow(steps(t, "nodes.md", "Change the configuration"))
 	o.follow(steps(t, "models.md", "Give a model an alias"))
 	o.follow(steps(t, "clients.md", "Call the API with curl"))

@@ -2,6 +2,7 @@ package main
 
 import (
 	"crypto/rand"
+	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -188,5 +189,51 @@ func TestANodeThatJoinsWithTheSecretIsNotRenamed(t *testing.T) {
 		a.Config.P2P.DNS = []string{"nodes.test"}
 		a.Restart()
 		command(t, a, "rename a tower", 1, "cluster.secret", "node.name")
+	})
+}
+
+func TestANewPCTakesOverTheNameOfTheDeadOneInEitherOrder(t *testing.T) {
+	gaming := func(s *clustertest.Setup) { s.Config.Node.Name = "gaming" }
+	for _, joinsFirst := range []bool{true, false} {
+		t.Run(fmt.Sprintf("joins first: %v", joinsFirst), func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				a := c.Start(2)[0]
+				dead := c.Add(gaming)
+				c.AwaitSettled()
+				dead.Kill()
+				c.Await("gaming to be dead", func() bool { return a.Sees("gaming").Condition == cluster.Dead })
+				if !joinsFirst {
+					command(t, a, "remove gaming", 0)
+				}
+				pc := c.New(gaming)
+				pc.Start()
+				if joinsFirst {
+					c.Await("gaming-2 to report", func() bool { return a.Sees("gaming-2").WantedName == "gaming" })
+					const advice = "If gaming-2 replaces gaming, run `ollamamax remove gaming"
+					command(t, a, "doctor", 1, "WARN  gaming-2", advice)
+					var installed strings.Builder
+					printMembership(&installed, pc.Status(), true)
+					if !strings.Contains(installed.String(), advice) {
+						t.Errorf("install says %q", &installed)
+					}
+					command(t, a, "remove gaming", 0, "gaming-2 takes over the name gaming")
+				}
+				c.AwaitWithin(news, "the old name", func() bool { return a.View().NameOrID(pc.ID()) == "gaming" })
+				restartAndSettle(c, pc)
+				wantName(t, c, pc.ID(), "gaming")
+			})
+		})
+	}
+}
+
+func TestRenamingOneOfTwoNamesakesLeavesTheOtherItsName(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Add()
+		second := c.New(func(s *clustertest.Setup) { s.Config.Node.Name = "a" })
+		second.Start()
+		c.Await("a-2 to report", func() bool { return a.Sees("a-2").WantedName == "a" })
+		command(t, a, "rename a studio", 0)
+		time.Sleep(time.Minute)
+		command(t, a, "rename a-2 tower", 0)
 	})
 }

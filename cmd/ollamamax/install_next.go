@@ -21,12 +21,14 @@ func printMembership(out io.Writer, status api.Status, joined bool) {
 	if !joined {
 		what = "was already a member of the cluster"
 	}
+	note := ""
 	for _, n := range status.Nodes {
 		if n.ID == status.Self {
 			what += " as " + n.Name
+			note = takenNameNote(n, status.Nodes)
 		}
 	}
-	fmt.Fprintf(out, "This node %s.\n", what)
+	fmt.Fprintf(out, "This node %s.\n%s", what, note)
 }
 
 // printNextSteps says what the user can do next, with the service that answers at a URL.

@@ -16,11 +16,17 @@ import (
 
 const leavePath = "/api/v1/cluster/leave"
 
-// removeNode is requestRemoval for a node that leaves the cluster. It names the models whose desired replicas that lowers.
+// removeNode is requestRemoval for a node that leaves the cluster. It names the models whose desired replicas that lowers,
+// and the node that takes over its name.
 func removeNode(ctx context.Context, cmd *cobra.Command, c *api.Client, method, path string, copies, force bool) error {
-	warnings := loweredReplicas(ctx, c, leavingNode(ctx, c, path)) // afterwards, no placement names the node
+	name := leavingNode(ctx, c, path)
+	warnings := loweredReplicas(ctx, c, name) // afterwards, no placement names the node
+	successor := successorNote(ctx, c, name)
 	if err := requestRemoval(ctx, cmd, c, method, path, copies, force); err != nil {
 		return err
+	}
+	if successor != "" {
+		fmt.Fprintln(cmd.ErrOrStderr(), "note: "+successor)
 	}
 	for _, text := range warnings {
 		fmt.Fprintln(cmd.ErrOrStderr(), "warning: "+plaintext.Line(text))

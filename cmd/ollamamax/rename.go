@@ -2,13 +2,16 @@ package main
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/url"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/doctor"
 )
 
 func renameCommand() *cobra.Command {
@@ -22,5 +25,35 @@ func renameCommand() *cobra.Command {
 func renameNode(ctx context.Context, c *api.Client, args []string) (string, error) {
 	var n cluster.Node
 	err := c.Call(ctx, http.MethodPost, "/api/v1/nodes/"+url.PathEscape(args[0])+"/rename", api.NewName{Name: args[1]}, &n)
+	if e, is := errors.AsType[*api.Error](err); is && e.Code == api.CodeNotFound && e.Hint == "" { // an unknown route
+		return "", errors.New(e.Origin + " runs an older version of OllamaMax, which cannot rename nodes: upgrade it first")
+	}
 	return "renamed " + args[0] + " to " + n.Name, err
+}
+
+// takenNameNote returns a line for a node that did not get its name because another one has it, and otherwise "".
+func takenNameNote(n *cluster.Node, nodes []*cluster.Node) string {
+	other := doctor.Namesake(n, nodes)
+	if other == nil {
+		return ""
+	}
+	return "Another node is already named " + other.Name + ". " + cluster.NameRemedy(n.Name, other.Name) + ".\n"
+}
+
+// successorNote returns a sentence that says which node will take over the name of a node that is about to be removed, or "".
+func successorNote(ctx context.Context, c *api.Client, name string) string {
+	var status api.Status
+	if name == "" || c.Get(ctx, "/api/v1/cluster/status", &status) != nil {
+		return ""
+	}
+	var successors []string
+	for _, n := range status.Nodes {
+		if other := doctor.Namesake(n, status.Nodes); other != nil && other.Name == name {
+			successors = append(successors, n.Name)
+		}
+	}
+	if len(successors) == 0 {
+		return ""
+	}
+	return strings.Join(successors, " or ") + " takes over the name " + name
 }

@@ -49,10 +49,10 @@ func NameTaken(name string) error {
 	return Explained(ErrNotRenamed, "another node is already named "+name)
 }
 
-// NameAdvice tells how a node gets the name that it wants, and that another node has.
-func NameAdvice(name, wanted string) string {
-	return name + " has that name because another node is already named " + wanted + ". If it replaces that node, run `ollamamax remove " +
-		wanted + "`, and it takes over the name. Otherwise you can run `ollamamax rename " + name + " NEW-NAME`"
+// NameRemedy says what to do about a node that got a numbered name because the one that it wants is taken.
+func NameRemedy(name, wanted string) string {
+	return "If " + name + " replaces " + wanted + ", run `ollamamax remove " + wanted + "`, and it takes over the name. " +
+		"Otherwise you can choose a name with `ollamamax rename " + name + " NEW-NAME`"
 }
 
 // freeName returns name if no member other than id has it. Otherwise it returns the first free one of name-2, name-3

@@ -76,6 +76,7 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 	}
 	diagnoseSharedEngines(s.Nodes, add)
 	diagnoseContexts(s.Nodes, add)
+	diagnoseNames(s.Nodes, warn)
 	diagnoseModelVersions(s.Nodes, add)
 	diagnoseVersions(s, add)
 	diagnoseDiscovery(s, network, add)

@@ -90,7 +90,8 @@ func (m *Member) announceOnce(ctx context.Context, addrs []string) error {
 	name := m.WantedName()
 	err := m.Apply(ctx, cluster.Command{At: time.Now(), Update: &cluster.Update{ID: m.id, Name: &name, Addrs: &addrs}})
 	if called := m.State().Members[m.id].Name; err == nil && called != name {
-		m.log.Warn(cluster.NameAdvice(called, name))
+		why := "this node is named " + called + " in the cluster, because another node is already named " + name
+		m.log.Warn(why+". "+cluster.NameRemedy(called, name), "name", called)
 	}
 	return err
 }

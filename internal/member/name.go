@@ -67,7 +67,7 @@ func (m *Member) Rename(ctx context.Context, name, configured string) error {
 	}
 	switch {
 	case err == nil:
-		m.log.Info("this node was renamed", "from", old, "to", name)
+		m.log.Info("this node was renamed", "old_name", old, "new_name", name)
 		return nil
 	case errors.Is(err, cluster.ErrUncertain) && !errors.Is(err, cluster.ErrNotRenamed):
 		m.announced.Store(false) // the name stays stored, because a restart must not undo a rename that took effect

@@ -12,7 +12,7 @@ import (
 // nameKinds has the JSON fields and log attributes whose values are names, with the kind of their aliases.
 var nameKinds = map[string]string{
 	"node": "node", "peer": "node", "leader": "node", "founders": "node", "lost": "node", "away": "node",
-	"failed": "node", "next": "node", "broke": "node",
+	"failed": "node", "next": "node", "broke": "node", "wanted_name": "node", "old_name": "node", "new_name": "node",
 	"user": "user", "caller": "user",
 	"host": "host", "dns": "host", "dns_server": "host", "stun_servers": "host", "allowed_origins": "host",
 	"bootstrap": "host", "announce": "host", "listen": "host", "registry_listen": "host", "api_addr": "host",

@@ -231,7 +231,8 @@ func (b *Builder) describeSelf(state *cluster.State) *cluster.Node {
 	self.Slots, self.Queue = b.load.Slots, b.load.Queue
 	self.Condition, self.LastSeen = cluster.Alive, time.Now().UTC()
 	m, member := state.Members[self.ID]
-	if member {
+	if member && m.Name != self.Name {
+		self.WantedName = self.Name
 		self.Name = m.Name
 	}
 	switch {
