@@ -3,11 +3,9 @@ package main
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/clustertest"
@@ -78,20 +76,4 @@ func TestCacheOnIsNotAdvisedWhereItCannotWork(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestOnlyAYesTurnsTheCacheOn(t *testing.T) {
-	for answer, want := range map[string]bool{"y\n": true, "Yes\r\n": true, "\n": false, "n\n": false, "ollamamax status\n": false, "": false} {
-		if got := agreesToCache(t.Context(), strings.NewReader(answer), io.Discard); got != want {
-			t.Errorf("%q: %v", answer, got)
-		}
-	}
-	synctest.Test(t, func(t *testing.T) {
-		silent, keyboard := io.Pipe()
-		defer keyboard.Close()
-		began := time.Now()
-		if agreesToCache(t.Context(), silent, io.Discard) || time.Since(began) != answerTimeout {
-			t.Errorf("without an answer, it has waited %v", time.Since(began))
-		}
-	})
 }

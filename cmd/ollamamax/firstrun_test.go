@@ -13,10 +13,34 @@ func TestTheJoinTokenIsPrintedOnce(t *testing.T) {
 	token := api.Token{Token: "omx1-long"}
 	token.Command, token.WindowsCommand = api.JoinCommands(token.Token, nil)
 	var out strings.Builder
-	printJoinCommands(&out, token)
+	printJoinCommands(&out, token, nil)
 	for _, want := range []string{"\n" + token.Command + "\n", "serve --join TOKEN", `echo TOKEN | .\ollamamax.exe`} {
 		if !strings.Contains(out.String(), want) || strings.Count(out.String(), token.Token) != 1 {
 			t.Errorf("want %q, and the token once, in\n%s", want, &out)
+		}
+	}
+}
+
+func TestEveryJoinCommandOfAnExposedNodeExposesTheNewOneAndSaysSo(t *testing.T) {
+	for addr, want := range map[string]int{"192.0.2.1:11435": 3, "127.0.0.1:11435": 0} {
+		asked, token := &cluster.Node{APIAddr: addr}, api.Token{Token: "omx1-long"}
+		token.Command, token.WindowsCommand = api.JoinCommands(token.Token, asked)
+		var out strings.Builder
+		printJoinCommands(&out, token, asked)
+		saysSo := strings.Contains(out.String(), "exposes the new node")
+		if strings.Count(out.String(), " --listen :11435\n") != want || saysSo != (want > 0) {
+			t.Errorf("at %s:\n%s", addr, &out)
+		}
+	}
+}
+
+func TestServeGivesTheLineForTheOllamaCommandIfItNeedsAKey(t *testing.T) {
+	for _, keys := range []bool{true, false} {
+		var out strings.Builder
+		log := slog.New(terminalLog{out: &out, level: slog.LevelInfo, keys: keys, adviser: newAdviser(root())})
+		log.Info("serving", "api", "http://127.0.0.1:11435", "data_dir", "/data")
+		if strings.Contains(out.String(), `"http://127.0.0.1:11435/key/$(`) != keys {
+			t.Errorf("keys: %v\n%s", keys, &out)
 		}
 	}
 }

@@ -51,6 +51,7 @@ func installCommand() *cobra.Command {
 		Use:   "install",
 		Short: "Install OllamaMax as a service that starts at boot",
 		Long: "Installs OllamaMax as a service that starts at boot. Ollama is not changed, unless you agree to turn on its persistent KV cache.\n" +
+			"At a terminal, a first installation without --listen asks whether other devices should connect.\n" +
 			"Run it again to upgrade the service to this binary, to join a cluster, or to change the listen address or the engine,\n" +
 			"which are both saved in the configuration file. To undo it, run `ollamamax uninstall`.\n" +
 			"With --connect, the service runs `ollamamax connect` instead of a node, and clients at its --listen address need no API key.",
@@ -90,6 +91,18 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 	if err := s.Able(); err != nil {
 		return err
 	}
+	var ask questions
+	if !s.Installed() {
+		ask = questionsAt(cmd)
+	}
+	own := filepath.Join(who.Home, ".ollamamax")
+	if at := datadir.LocalAPI(own); !s.Installed() && at != "" && answers(ctx, at) {
+		return fmt.Errorf("\"ollamamax serve\" is running on this machine, at %s: stop it, and run this command again. "+
+			"The service then takes its place in the cluster", at)
+	}
+	if err := offerExposure(ctx, &ask, s, wanted); err != nil {
+		return err
+	}
 	settings, cfg, err := serviceSettings(s, wanted)
 	if err != nil {
 		return err
@@ -100,12 +113,8 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 		}
 		s.Data = dir
 	}
-	own := filepath.Join(who.Home, ".ollamamax")
-	first := !s.Installed()
-	if !first {
+	if s.Installed() {
 		err = waitUntilIdle(ctx, cmd.ErrOrStderr(), s)
-	} else if at := datadir.LocalAPI(own); at != "" && answers(ctx, at) {
-		err = fmt.Errorf("\"ollamamax serve\" is running on this machine, at %s: stop it, and run this command again. The service then takes its place in the cluster", at)
 	}
 	if err == nil {
 		err = withOllamaHost(portsFree(s, cfg), cfg)
@@ -148,7 +157,7 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 			return err
 		}
 	}
-	offerCache(cmd, status, first)
+	offerCache(cmd, status, &ask)
 	return nil
 }
 

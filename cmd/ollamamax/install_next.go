@@ -43,7 +43,7 @@ func printNextSteps(cmd *cobra.Command, s service.Service, cfg config.Config, st
   Troubleshoot      ollamamax doctor
   Configuration     %s
   Log               %s
-`, firstLine(runtime.GOOS, at, cfg), s.Config, s.Log)
+`, firstLine(runtime.GOOS, "ollamamax", at, needsKeys(cfg)), s.Config, s.Log)
 	if runtime.GOOS == "windows" {
 		fmt.Fprintln(out, "\nOpen a new PowerShell window to use these commands.")
 	}
@@ -57,19 +57,24 @@ func printNextSteps(cmd *cobra.Command, s service.Service, cfg config.Config, st
 		if note := doctor.DescribeTarget(n.Main()).Note(); n.ID == status.Self && note != "" {
 			fmt.Fprintf(out, "\n%s.\n", note)
 		}
-		if _, open := n.OnNetwork(); n.ID == status.Self && !open {
-			fmt.Fprintf(out, "\nOnly clients on this machine can connect. To expose it on the network, with API keys, run %s.\n",
-				asAdministrator("ollamamax install --listen :11435"))
+		if addr, open := n.OnNetwork(); n.ID == status.Self && open {
+			fmt.Fprintf(out, "\nThis node is exposed on the network: other devices connect to %s%s.\n", cluster.Scheme(n.APITLS), addr)
 		}
+	}
+	if cfg.LoopbackOnly() {
+		fmt.Fprintf(out, "\nOnly clients on this machine can connect. To expose it on the network, with API keys, run %s.\n",
+			asAdministrator("ollamamax install --listen :11435"))
+	}
+	if needsKeys(cfg) {
+		printKeyAdvice(out)
 	}
 }
 
-// firstLine returns a line that points the terminal's ollama command at the service, and lists the models. If the service
-// asks for a key, the line creates one.
-func firstLine(system, at string, cfg config.Config) string {
-	mode := cfg.Access.Mode
-	if mode == config.AccessRequired || mode == config.AccessAuto && !cfg.LoopbackOnly() {
-		at += "/key/$(ollamamax key create ollama --role operator)"
+// firstLine returns a line that points the terminal's ollama command at a node, and lists the models. If the node
+// asks for a key, the line creates one with the given program.
+func firstLine(system, program, at string, withKey bool) string {
+	if withKey {
+		at += "/key/$(" + program + " key create ollama --role operator)"
 	}
 	if system == "windows" {
 		return `$env:OLLAMA_HOST = "` + at + `"; ollama list`
@@ -85,7 +90,7 @@ func inviteInstaller(cmd *cobra.Command, c *api.Client, who service.Person) erro
 	if err != nil || slices.ContainsFunc(people.Users, func(p api.Person) bool { return p.Keys > 0 || p.Invited }) {
 		return err
 	}
-	fmt.Fprintln(out, "\nOllamaMax is exposed on the network, so clients need an API key. Open this link to get yours. "+
+	fmt.Fprintln(out, "\nThis invitation signs you in to the web UI as an admin, on any device. "+
 		"To invite other users, run `ollamamax invite NAME`.")
 	link, err := invite(ctx, cmd, c, api.InvitationRequest{User: cluster.SimilarName(who.Name, "admin"), Role: string(cluster.Administrator)})
 	if err == nil {

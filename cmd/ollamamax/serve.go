@@ -64,7 +64,7 @@ func serveCommand() *cobra.Command {
 					return err
 				}
 				if !asService && isTerminal(output) && wantsTerminalLog(cfg.Telemetry) {
-					log = slog.New(terminalLog{out: output, level: level, adviser: logAdviser(cmd, cfg)})
+					log = slog.New(terminalLog{out: output, level: level, keys: needsKeys(cfg), adviser: logAdviser(cmd, cfg)})
 				} else if !asService {
 					log = slog.New(adviceHandler{log.Handler(), logAdviser(cmd, cfg)})
 				}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -20,6 +21,7 @@ type terminalLog struct {
 	out   io.Writer // gets one Write for each record
 	level slog.Leveler
 	attrs []slog.Attr
+	keys  bool // the node needs API keys
 	adviser
 }
 
@@ -63,6 +65,9 @@ func (h terminalLog) Handle(_ context.Context, r slog.Record) error {
 	text := r.Time.Format(time.TimeOnly) + " " + prefix + h.complete(plaintext.Line(r.Message)) + details + "\n"
 	if values["api"] != "" && values["data_dir"] != "" { // the record with which a node starts serving
 		text = h.complete(greeting(values))
+		if h.keys {
+			text += keyGreeting(values["api"])
+		}
 	}
 	_, err := io.WriteString(h.out, text)
 	return err
@@ -78,4 +83,10 @@ func greeting(values map[string]string) string {
 	return fmt.Sprintf("\nOllamaMax %s is running as node %s. Press Ctrl-C to stop it.\n\n", values["version"], values["node"]) +
 		fmt.Sprintf("  API      %s\n  Engine   %s\n  Data     %s\n", values["api"], cmp.Or(values["engine"], "none"), values["data_dir"]) +
 		"  Web UI   run `ollamamax ui` in another terminal\n\n"
+}
+
+// keyGreeting says how the user's own ollama command can use the node at a URL, which needs API keys.
+func keyGreeting(at string) string {
+	line := firstLine(runtime.GOOS, programName(false), at, true)
+	return "Every client needs an API key, even on this machine. This line creates one for your ollama command:\n\n  " + line + "\n\n"
 }

@@ -79,12 +79,17 @@ func tokenCommand() *cobra.Command {
 }
 
 // printJoinCommands prints the commands for the new machine. Only the first has the token, which fills several lines of a terminal.
-func printJoinCommands(out io.Writer, t api.Token) {
+// If asked is exposed on the network, so is the new node.
+func printJoinCommands(out io.Writer, t api.Token, asked *cluster.Node) {
 	const placeholder = "TOKEN"
 	fmt.Fprintln(out, "Put OllamaMax on the new machine: the package for its system, or a copy of this binary.")
 	fmt.Fprintf(out, "On Linux or macOS, paste this command there before %s:\n\n", t.ExpiresAt.Local().Format("15:04 on Jan 2"))
-	fmt.Fprintf(out, "%s\n\nThat command contains the join token. In the commands below, replace %s with it.\n", t.Command, placeholder)
-	fmt.Fprintf(out, "To try it without installing a service:\n  %s\n", api.ServeCommand(placeholder))
+	fmt.Fprintf(out, "%s\n\n", t.Command)
+	if _, exposed := asked.OnNetwork(); exposed {
+		fmt.Fprintln(out, "Its --listen exposes the new node on the network too, so that clients can fail over to it.")
+	}
+	fmt.Fprintf(out, "That command contains the join token. In the commands below, replace %s with it.\n", placeholder)
+	fmt.Fprintf(out, "To try it without installing a service:\n  %s\n", api.ServeCommand(placeholder, asked))
 	if t.WindowsCommand != "" { // an older node has none
 		windows := strings.Replace(t.WindowsCommand, t.Token, placeholder, 1)
 		fmt.Fprintf(out, "On Windows, in an administrator's PowerShell, in the folder of the unpacked .zip:\n  %s\n", windows)
@@ -107,10 +112,14 @@ func waitForNodes(ctx context.Context, out io.Writer, c *api.Client, t api.Token
 		return err
 	}
 	known := map[cluster.NodeID]bool{}
+	var asked *cluster.Node
 	for _, n := range before.Nodes {
 		known[n.ID] = true
+		if n.ID == before.Self && at == "" { // a node on the internet is never exposed by default
+			asked = n
+		}
 	}
-	printJoinCommands(out, t)
+	printJoinCommands(out, t, asked)
 
 	hint, heard, joined := time.Now().Add(hintAfter), time.Now(), 0
 	for joined < t.Uses {

@@ -9,18 +9,31 @@ import (
 // anyProgram is OllamaMax in a shell of Linux or macOS: from a package, or just unpacked.
 const anyProgram = `"$(command -v ollamamax || echo ./ollamamax)"`
 
-// ServeCommand returns what a person types on a new machine with Linux or macOS to join without a service.
-func ServeCommand(token string) string { return anyProgram + " serve --join " + token }
+// JoinListen returns the --listen option that exposes a new node as the asked one is, with a space before it. It returns "" if the
+// asked node is nil or not exposed.
+func JoinListen(asked *cluster.Node) string {
+	const ollamaPort, usualPort = 11434, 11435
+	addr, exposed := asked.OnNetwork()
+	if !exposed {
+		return ""
+	}
+	port := addr.Port()
+	if port == ollamaPort { // the asked node has taken it over, but the new machine's Ollama still has it
+		port = usualPort
+	}
+	return fmt.Sprintf(" --listen :%d", port)
+}
 
-// JoinCommands returns what a person types on a new machine: in a shell of Linux or macOS, and in an administrator's PowerShell. If the network
-// can reach the API of the asked node, the new node opens its API too.
+// ServeCommand returns what a person types on a new machine with Linux or macOS to join without a service.
+func ServeCommand(token string, asked *cluster.Node) string {
+	return anyProgram + " serve --join " + token + JoinListen(asked)
+}
+
+// JoinCommands returns what a person types on a new machine: in a shell of Linux or macOS, and in an administrator's PowerShell.
 //
 // The token is never an argument of a program: all users of a machine can read those.
 func JoinCommands(token string, asked *cluster.Node) (unix, windows string) {
-	listen := ""
-	if addr, open := asked.OnNetwork(); open {
-		listen = fmt.Sprintf(" --listen :%d", addr.Port())
-	}
+	listen := JoinListen(asked)
 	windows = "echo " + token + ` | .\ollamamax.exe install --join -` + listen
 	return "echo " + token + " | sudo " + anyProgram + " install --join -" + listen, windows
 }

@@ -13,7 +13,8 @@ import (
 func TestTheJoinCommandsOpenTheNewMachineIfTheAskedOneIsOpen(t *testing.T) {
 	const copied = `echo T | sudo "$(command -v ollamamax || echo ./ollamamax)" install --join -`
 	open, closed := &cluster.Node{APIAddr: "192.0.2.1:11435"}, &cluster.Node{APIAddr: "127.0.0.1:11435"}
-	for asked, listen := range map[*cluster.Node]string{closed: "", nil: "", open: " --listen :11435"} {
+	onOllamasPort := &cluster.Node{APIAddr: "192.0.2.1:11434"}
+	for asked, listen := range map[*cluster.Node]string{closed: "", nil: "", open: " --listen :11435", onOllamasPort: " --listen :11435"} {
 		unix, windows := JoinCommands("T", asked)
 		if unix != copied+listen || windows != `echo T | .\ollamamax.exe install --join -`+listen {
 			t.Errorf("%v:\n%s\n%s", asked, unix, windows)

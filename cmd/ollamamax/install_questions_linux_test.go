@@ -48,7 +48,8 @@ func TestInputThatWasTypedAheadIsLeftForTheScript(t *testing.T) {
 	for _, line := range []string{"ollamamax pull llama3.2\n", "y\n"} {
 		keyboard, terminal := openTerminal(t)
 		fmt.Fprint(keyboard, line+"exit\n")
-		if agreesToCache(t.Context(), terminal, t.Output()) {
+		ask := questions{in: terminal, out: t.Output(), attended: true}
+		if ask.agrees(t.Context(), "", "") {
 			t.Errorf("%q counts as consent", line)
 		}
 		next := make([]byte, 100)
@@ -57,7 +58,8 @@ func TestInputThatWasTypedAheadIsLeftForTheScript(t *testing.T) {
 		}
 	}
 	keyboard, terminal := openTerminal(t)
-	if !agreesToCache(t.Context(), terminal, answering{keyboard, "y\n"}) {
+	ask := questions{in: terminal, out: answering{keyboard, "y\n"}, attended: true}
+	if !ask.agrees(t.Context(), "", "") {
 		t.Error("a yes after the question does not count")
 	}
 }

@@ -1,0 +1,45 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+
+	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/service"
+)
+
+// offerExposure asks whether other devices should connect, and adds a yes to the wanted settings. It does not ask if --listen or
+// a configuration file has decided already.
+func offerExposure(ctx context.Context, ask *questions, s service.Service, wanted map[string]string) error {
+	_, err := os.Stat(s.Config)
+	if wanted["api.listen"] != "" || !errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	const explanation = "Other devices, such as a phone or a laptop, can connect only if this node is exposed on the network, at port 11435.\n" +
+		"Every client of that port then needs an API key, even on this machine. Ollama's own port stays as it is."
+	if ask.agrees(ctx, explanation, "Let other devices connect?") {
+		wanted["api.listen"] = ":" + usualPort
+	}
+	if ctx.Err() != nil {
+		return errors.New("interrupted: nothing was installed")
+	}
+	return nil
+}
+
+// needsKeys reports whether a node with these settings refuses the programs of its own machine without an API key.
+func needsKeys(cfg config.Config) bool {
+	mode := cfg.Access.Mode
+	return mode == config.AccessRequired || (mode == config.AccessAuto && !cfg.LoopbackOnly())
+}
+
+// printKeyAdvice says how the user's own clients go on working with a node that needs API keys. It refers to printNextSteps' lines.
+func printKeyAdvice(out io.Writer) {
+	fmt.Fprint(out, "\nEvery client needs an API key, even on this machine:\n"+
+		"  - For your ollama command, paste the line \"Use it\". It creates a key, so reuse its OLLAMA_HOST in other terminals.\n"+
+		"  - To sign in to the web UI, also in a tab that was open, run `ollamamax ui`.\n"+
+		"  - For any other program, run `ollamamax key create NAME`.\n")
+}

@@ -1,0 +1,46 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+// answerTimeout is how long install waits for an answer, because a script may run it at a terminal that nobody watches.
+const answerTimeout = 30 * time.Second
+
+// questions asks the user at a terminal. The zero value asks nothing, and its answer is always no.
+type questions struct {
+	in       io.Reader
+	out      io.Writer
+	attended bool // somebody may answer
+}
+
+// questionsAt returns the questions of a command. They are asked only if it runs in the foreground of a terminal.
+func questionsAt(cmd *cobra.Command) questions {
+	in, out := cmd.InOrStdin(), cmd.OutOrStdout()
+	return questions{in: in, out: out, attended: isTerminal(in) && isTerminal(out) && inForeground()}
+}
+
+// agrees prints an explanation and a question, and reports whether the answer is yes.
+// It does not ask if input is waiting already, because that is meant for the next command of a script.
+func (q *questions) agrees(ctx context.Context, explanation, question string) bool {
+	if !q.attended {
+		return false
+	}
+	if terminal, is := q.in.(*os.File); is && hasInput(terminal) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	answer := askPerson(ctx, q.in, q.out, fmt.Sprintf("%s\n%s After %v, the answer is no. [y/N] ", explanation, question, answerTimeout))
+	if ctx.Err() != nil {
+		q.attended = false // this question's read goes on, and would take the next answer
+		fmt.Fprintln(q.out)
+	}
+	return answer == "y" || answer == "yes"
+}
