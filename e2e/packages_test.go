@@ -89,7 +89,7 @@ func TestThePackagesWorkOutsideTheCheckout(t *testing.T) {
 		}
 		return outputWith(t, []string{"HOME=" + unpacked, "PATH=/usr/bin:/bin"}, "sh", "-c", "cd; "+s.command), nil
 	}}
-	person.follow(steps(t, "install.md"))
+	person.follow(steps(t, "install.md", "Run the demo", "Shell completion and the man page"))
 	for _, file := range []string{"share/bash-completion/completions/ollamamax", "share/man/man1/ollamamax.1"} {
 		if !bytes.Equal(contentOf(t, unpacked, ".local", file), contentOf(t, unpacked, file)) {
 			t.Errorf("the program prints another %s than its archive has", file)

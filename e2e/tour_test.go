@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -12,13 +13,11 @@ import (
 // tourist follows the guides that need no service, at the terminals of a home.
 type tourist struct {
 	reader
-	home    *home
-	waiting *program // `token create`, which waits for the new machines
+	home *home
 }
 
-// TestTheFirstHour does what docs/start.md says, line by line, and compares all that the terminals print. Sections of two more
-// guides continue on the same machines.
-func TestTheFirstHour(t *testing.T) {
+// TestTheGuidesWithoutAService forms a cluster with `serve`. Sections of two more guides continue on the same machines.
+func TestTheGuidesWithoutAService(t *testing.T) {
 	t.Parallel()
 	h := newHome(t, "studio", "tower", "mini", "phone")
 	h.machines["laptop"] = h.machines["phone"]
@@ -27,13 +26,15 @@ func TestTheFirstHour(t *testing.T) {
 		h.ownOllama(h.machines[name], model, "FROM "+story+"\nPARAMETER temperature 0\nPARAMETER num_predict 100\nSYSTEM I am "+model+"\n")
 	}
 	p := &tourist{home: h}
-	p.reader = reader{t: t, types: p.run, sets: p.writeSettings, strict: true}
-	p.follow(steps(t, "start.md"))
-	for _, said := range []string{"tower has joined the cluster.", "mini has joined the cluster."} {
-		eventually(t, time.Minute, "token create prints "+said, func() bool { return strings.Contains(p.waiting.output.String(), said) })
-	}
-	p.strict = false
+	p.reader = reader{t: t, types: p.run, sets: p.writeSettings}
+	p.follow(steps(t, "install.md", "Try it without installing"))
+	p.follow([]step{
+		{machine: "studio", command: "ollamamax place llama3.2 --nodes studio,tower"},
+		{machine: "studio", command: "ollamamax models", shows: []string{"llama3.2:latest … 2 on studio,tower … studio tower"}},
+	})
 	p.follow(steps(t, "clients.md", "Connect clients and coding agents", "Use the ollama command"))
+	const generate = `curl http://mini:11435/api/generate -H "Authorization: Bearer %s" -d '{"model":"llama3.2","prompt":"Tell me a story."}'`
+	h.losesTheWriter(h.machines["phone"], fmt.Sprintf(generate, p.key))
 	p.follow(steps(t, "models.md", "Split a large model across machines"))
 }
 
@@ -49,8 +50,6 @@ var invitationLink = regexp.MustCompile(`http://\S+/ui/invite#\S+`)
 func (p *tourist) run(s step) (string, error) {
 	h, m := p.home, p.home.machines[s.machine]
 	switch {
-	case s.given != "":
-		return h.losesTheWriter(m, s.command), nil
 	case strings.HasPrefix(s.command, "export "):
 		return h.types(m, s.command)
 	case strings.HasPrefix(s.command, "ollamamax serve"):
@@ -64,24 +63,20 @@ func (p *tourist) run(s step) (string, error) {
 		})
 		return p.awaits(s, m.serves), nil
 	case strings.HasPrefix(s.command, "ollamamax token create"):
-		p.waiting = h.background(m, atATerminal(s.command))
-		return p.awaits(s, p.waiting), nil
+		return h.types(m, s.command) // without a terminal, it does not wait
 	}
 	text, err := h.types(m, atATerminal(s.command))
 	if err != nil && strings.Contains(text, "slower than people read") { // a busy computer; models.md says what to do then
 		text, err = h.types(m, atATerminal(s.command+" --force"))
 	}
-	if link := invitationLink.FindString(text); link != "" {
-		p.key = h.accepts(h.machines["phone"], link)
-	}
 	return onScreen(text), err
 }
 
 // awaits returns the output of a command that goes on running, as soon as that is what the guide shows.
-func (p *tourist) awaits(s step, running *program) string {
+func (r *reader) awaits(s step, running *program) string {
 	for end := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
 		text := onScreen(running.output.String())
-		if !p.strict || s.isAll(text) || time.Now().After(end) {
+		if s.isAll(text) || (!r.strict && s.isIn(text)) || time.Now().After(end) {
 			return text
 		}
 	}

@@ -1,0 +1,252 @@
+package e2e
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidwall/gjson"
+)
+
+// maxCommands is what the quick start promises. A command that has to be repeated counts again.
+const maxCommands = 9
+
+// newcomer follows the quick start on three computers with systemd and a real Ollama, a laptop, and a phone with a real browser.
+type newcomer struct {
+	reader
+	home       *home
+	nodes      map[string]*household
+	commands   int
+	screens    map[string]string // what install has printed on each node
+	waiting    *program          // `token create`
+	invitation string            // the last one that was printed
+	phone      *program
+	scripts    string // the phone's folder
+}
+
+// TestTheFirstHour does what docs/start.md says, line by line, and compares all that the terminals print.
+func TestTheFirstHour(t *testing.T) {
+	t.Parallel()
+	debianTree(t)
+	chromium, npm := browser(t), newNPMClients(t)
+	h := newHome(t, "phone", "laptop")
+	p := &newcomer{home: h, nodes: map[string]*household{}, screens: map[string]string{}, scripts: npm.dir}
+	p.reader = reader{t: t, types: p.run, strict: true}
+	for i, name := range []string{"studio", "tower", "mini"} {
+		c := &household{h.newComputer(name, i+3), t.TempDir()}
+		p.nodes[name] = c
+		c.must(exec.Command("cp", binary, filepath.Join(c.tree, "home/alice")))
+		c.runOllama()
+	}
+	outputOf(t, "cp", binary, h.machines["laptop"].home)
+	phone := h.machines["phone"]
+	phone.env = append(phone.env, "BROWSER="+chromium, "STORY="+p.nodes["studio"].learnsAStory("llama3.2"))
+
+	p.follow(steps(t, "start.md"))
+	t.Logf("%d commands", p.commands)
+	for _, name := range []string{"tower", "mini"} {
+		if said := p.waiting.output.String(); !strings.Contains(said, name+" has joined the cluster.") {
+			t.Errorf("token create does not say that %s has joined:\n%s", name, said)
+		}
+	}
+
+	studio := p.nodes["studio"]
+	h.within(h.network, "ip link set studio up")
+	patiently(t, "studio is back", studio.seesAllWell)
+	for name, c := range p.nodes {
+		useIt := regexp.MustCompile(`Use it +(.*)ollama list`).FindStringSubmatch(p.screens[name])
+		if useIt == nil {
+			t.Fatalf("install does not say how to use %s:\n%s", name, p.screens[name])
+		}
+		patiently(t, "the line that install has printed lists the models on "+name, func() bool {
+			text, _ := c.run("alice", useIt[1]+`curl -fsS "$OLLAMA_HOST/api/tags"`)
+			return strings.Contains(text, "llama3.2")
+		})
+	}
+}
+
+// learnsAStory creates a model that tells one story, slowly enough to pull a plug meanwhile. It returns the story.
+func (c *household) learnsAStory(model string) string {
+	c.t.Helper()
+	file := filepath.Join(c.ollamaHome, "Modelfile")
+	from := "FROM " + testModel(c.t, "-model", "sentence", "-layers", "150") + "\n"
+	if err := os.WriteFile(file, []byte(from), 0o644); err != nil {
+		c.t.Fatal(err)
+	}
+	outputOf(c.t, "nsenter", "-t", c.pid, "-n", "env", "-i", "HOME="+c.ollamaHome, newest(c.t), "create", model, "-f", file)
+	request := `{"model":"` + model + `","messages":[{"role":"user","content":"Tell me a story."}],"stream":false}`
+	return gjson.Get(c.alice("curl -fsS 127.0.0.1:11434/api/chat -d '"+request+"'"), "message.content").Str
+}
+
+var invitationInGuide = regexp.MustCompile(`http://\S+/ui/invite#\w*`)
+
+// run types a step, and returns what the terminal shows.
+func (p *newcomer) run(s step) (string, error) {
+	p.commands++
+	if p.commands > maxCommands {
+		p.t.Fatalf("%s: %s is command number %d", s.place, s.command, p.commands)
+	}
+	if name, is := strings.CutPrefix(s.given, "unplugged: "); is {
+		p.pullsThePlug(name)
+	}
+	if s.machine == "laptop" {
+		return p.onTheLaptop(s)
+	}
+	c := p.nodes[s.machine]
+	if strings.HasPrefix(s.command, "ollamamax token create") {
+		p.waiting = start(p.t, nil, "nsenter", c.command("alice", atATerminal(s.command)).Args[1:]...)
+		return p.awaits(s, p.waiting), nil
+	}
+	if strings.Contains(s.command, "--join") && !strings.Contains(p.waiting.output.String(), s.command+"\r\n") {
+		p.t.Fatalf("%s: token create has printed another command:\n%s", s.place, p.waiting.output)
+	}
+	text, err := c.answering(s.command, answersIn(s)...)
+	if err != nil || !s.isAll(text) {
+		p.t.Fatalf("%s: %s: %v\n%s\nThe guide shows:\n%s", s.place, s.command, err, text, strings.Join(s.shows, "\n"))
+	}
+	p.screens[s.machine] += text
+	p.invitation = invitationLink.FindString(text)
+	if s.command == "ollamamax invite phone" {
+		phone := p.home.machines["phone"]
+		phone.env = append(phone.env, "LINK="+p.invitation)
+		p.phone = p.home.background(phone, "sh -c 'cd "+p.scripts+" && exec node tour.mjs'")
+		p.phoneReaches("open")
+	}
+	return text, nil
+}
+
+func (p *newcomer) onTheLaptop(s step) (string, error) {
+	laptop := p.home.machines["laptop"]
+	command := invitationInGuide.ReplaceAllLiteralString(s.command, p.invitation)
+	if strings.HasPrefix(command, "./ollamamax connect") {
+		return p.awaits(s, p.home.background(laptop, atATerminal("exec "+command))), nil
+	}
+	text, err := p.home.types(laptop, atATerminal(command))
+	if err != nil || !strings.Contains(onScreen(text), "village") {
+		p.t.Fatalf("%s: %v\n%s", s.place, err, onScreen(text))
+	}
+	return onScreen(text), nil
+}
+
+// pullsThePlug unplugs a node while a response streams to the phone, and expects the phone to get all of it.
+func (p *newcomer) pullsThePlug(name string) {
+	patiently(p.t, "the replica is complete", p.nodes[name].seesAllWell)
+	if err := os.WriteFile(filepath.Join(p.scripts, "ask"), nil, 0o644); err != nil {
+		p.t.Fatal(err)
+	}
+	p.phoneReaches("streaming")
+	p.home.within(p.home.network, "ip link set "+name+" down")
+	at := time.Now()
+	<-p.phone.exited
+	if p.phone.err != nil {
+		p.t.Fatalf("the phone has not survived the loss of %s: %v\n%s", name, p.phone.err, p.phone.output)
+	}
+	p.t.Logf("the phone's response ended %.1f s after %s was unplugged, whole", time.Since(at).Seconds(), name)
+}
+
+func (p *newcomer) phoneReaches(step string) {
+	for !strings.Contains(p.phone.output.String(), "step: "+step+"\n") {
+		select {
+		case <-p.phone.exited: // the script has its own time limits
+			p.t.Fatalf("the phone did not reach the step %q: %v\n%s", step, p.phone.err, p.phone.output)
+		case <-time.After(10 * time.Millisecond):
+		}
+	}
+}
+
+const endOfQuestion = "[y/N] "
+
+// answersIn returns what a guide shows behind each question of a step.
+func answersIn(s step) (answers []string) {
+	for _, line := range s.shows {
+		if _, answer, is := strings.Cut(line, endOfQuestion); is {
+			answers = append(answers, answer)
+		}
+	}
+	return answers
+}
+
+// answering runs a command of alice, which may have sudo, in a pseudo-terminal, and returns what that shows. It types each answer
+// once its question is on the screen, and Enter at any further question.
+func (c *computer) answering(command string, answers ...string) (string, error) {
+	c.t.Helper()
+	user := "alice"
+	if strings.Contains(command, "sudo ") { // the computers have no sudo
+		user = "root"
+		command = strings.Replace(command, "sudo ", "", 1)
+	}
+	cmd := c.command(user, "cd /home/alice; "+atATerminal(command))
+	screen := &lockedBuffer{}
+	cmd.Stdout = screen
+	cmd.Stderr = screen
+	keyboard, err := cmd.StdinPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return "", err
+	}
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
+	for answered := 0; ; {
+		select {
+		case err := <-exited:
+			return onScreen(screen.String()), err
+		case <-time.After(50 * time.Millisecond):
+		}
+		if strings.Count(screen.String(), endOfQuestion) == answered {
+			continue
+		}
+		answer := ""
+		if answered < len(answers) {
+			answer = answers[answered]
+		}
+		answered++
+		if _, err := keyboard.Write([]byte(answer + "\n")); err != nil {
+			return onScreen(screen.String()), err
+		}
+	}
+}
+
+// TestWhoeverExposesANodeLaterIsToldWhatTheirOwnClientsNeed begins with a no to install's question.
+func TestWhoeverExposesANodeLaterIsToldWhatTheirOwnClientsNeed(t *testing.T) {
+	t.Parallel()
+	debianTree(t)
+	c := newHome(t).newComputer("studio", 1)
+	c.installOllama()
+	c.root("ln -s /opt/ollama/bin/ollama /usr/bin")
+	c.must(exec.Command("cp", binary, filepath.Join(c.tree, "home/alice")))
+	text, err := c.answering("sudo ./ollamamax install", "n", "n")
+	if err != nil || strings.Count(text, endOfQuestion) != 2 || !strings.Contains(text, "Only clients on this machine") {
+		t.Fatalf("%v\n%s", err, text)
+	}
+	c.refuses("alice", "ollamamax invite phone", "`sudo ollamamax install --listen :11435`")
+	c.refuses("alice", "ollamamax invite phone", "then needs an API key")
+
+	exported := ""
+	person := reader{t: t, types: func(s step) (string, error) {
+		if strings.HasPrefix(s.command, "export ") {
+			exported = "export OLLAMA_HOST=" + strings.TrimSpace(c.alice(s.command+"; echo $OLLAMA_HOST")) + "; "
+			return "", nil
+		}
+		if strings.HasPrefix(s.command, "sudo ") {
+			text, err = c.answering(s.command)
+			return text, err
+		}
+		return c.answering(exported + s.command)
+	}}
+	guide := steps(t, "network.md", "Expose a node on the network")
+	person.follow(guide[1:]) // README's lines, which must work whatever the answer was
+	before := exported
+	person.follow(guide)
+	if strings.Contains(text, endOfQuestion) || !strings.Contains(text, guide[1].command) {
+		t.Errorf("install asks again, or prints another line than the guide's:\n%s", text)
+	}
+	c.alice(before + "ollama list")
+	c.refuses("alice", "OLLAMA_HOST=127.0.0.1:11435 ollama list", "ollamamax key create")
+	c.alice("ollamamax invite phone")
+}
