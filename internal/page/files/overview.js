@@ -5,6 +5,7 @@ import { kind, steps, troubles, silent, mayVanish } from './problems.js';
 import { room as memory, used, takes, lies, inMemory } from './hardware.js';
 import { enginesOf, holders, where } from './engines.js';
 import { cacheAdvice } from './kv-cache.js';
+import { joinCommand } from './join.js';
 
 export const nodes = () => now.nodes.nodes;
 export const dead = n => n.condition === 'dead';
@@ -71,10 +72,7 @@ function shelf() {
 // looking tells a person who can read without signing in how to get the right to change things.
 export const looking = () => !me.role && h('p', { class: 'advice' }, 'You are not signed in, so you can only view the cluster and chat. To make changes, run ', h('code', {}, 'ollamamax ui'), ' on this machine.');
 
-// joinCommand shows the command for a new machine. A click on Copy creates the token, because the API returns a token only once.
-export const joinCommand = () => command('ollamamax install --join omx1-…', { note: 'Download OllamaMax to the new machine and run this there (on Windows, as administrator). The join token is valid for one hour.',
-  make: async () => (await call('POST', '/api/v1/tokens', {})).command,
-  other: { label: 'For Windows', make: async () => { const token = await call('POST', '/api/v1/tokens', {}); return token.windows_command || token.command; } } });
+export { joinCommand };
 
 // fitNames moves a model's name out of a block that is too short for it: behind the last block, else behind the machine's end, else below. It measures
 // everything before it changes anything, because the browser calculates the layout again after each change.

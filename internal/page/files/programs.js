@@ -1,7 +1,7 @@
 // @ts-check
 // What a person enters in a program, so that it uses the cluster.
-import { h, command } from './parts.js';
-import { home } from './feed.js';
+import { h, code, command } from './parts.js';
+import { exposedURL, home, now, self } from './feed.js';
 
 const powerShell = navigator.userAgent.includes('Windows');
 
@@ -14,13 +14,50 @@ function quote(value) {
 /** @type {(name: string, value: string) => string} */
 const set = (name, value) => powerShell ? `$env:${name} = ${quote(value)}` : `export ${name}=${quote(value)}`;
 
-// The versions of PowerShell pass an empty argument in different ways, so cmd does it.
-const keygen = powerShell
-  ? 'mkdir -Force $HOME\\.ollama; cd $HOME\\.ollama; cmd --% /c ssh-keygen -t ed25519 -N "" -f id_ed25519'
-  : "mkdir -p ~/.ollama; ssh-keygen -t ed25519 -N '' -f ~/.ollama/id_ed25519";
-
 /** @type {(title: string, lines: string[], ...more: (HTMLElement | false)[]) => HTMLElement} */
 const program = (title, lines, ...more) => h('details', {}, h('summary', {}, title), command(lines.join('\n')), more);
+
+/** @type {(text: string) => HTMLElement} */
+const remark = text => h('p', { class: 'dim' }, code(text));
+
+/** @type {(url: string) => boolean} */
+const isLoopback = url => /^((.+\.)?localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])$/.test(new URL(url).hostname);
+
+/** Returns the URL of a node that is exposed and online, preferably this one, or '' if none is known. @returns {string} */
+function exposedNode() {
+  const nodes = /** @type {{nodes: {condition: string}[]} | null} */ (now.nodes)?.nodes || [];
+  const online = [self(), ...nodes].filter(n => n?.condition === 'alive');
+  return online.map(exposedURL).find(Boolean) || '';
+}
+
+/** Says from where a base URL works. @type {(url: string) => HTMLElement | false} */
+function reachOf(url) {
+  if (isLoopback(url)) {
+    return remark('These addresses work only on this machine. For other machines and for containers, expose a node on the network: '
+      + 'run `ollamamax install --listen :11435` there, with sudo or as administrator.');
+  }
+  const { hostname, origin } = new URL(url);
+  const onLAN = /^(10|172\.(1[6-9]|2\d|3[01])|192\.168)(\.\d+)+$/.test(hostname) && url === origin;
+  const anyNode = url.replace(hostname, 'ollamamax.local');
+  return onLAN && remark(`On most home networks, \`${anyNode}\` works as long as any exposed node is online.`);
+}
+
+/** @type {(url: string, secret: string) => HTMLElement} */
+function openWebUI(url, secret) {
+  if (isLoopback(url)) {
+    return program('Open WebUI', [set('OLLAMA_BASE_URL', `${url}/key/${secret}`), 'open-webui serve'],
+      remark('In Docker, Open WebUI cannot reach this address. Expose a node first.'));
+  }
+  const needsMDNS = new URL(url).hostname.endsWith('.local'); // which containers lack
+  const base = needsMDNS ? exposedNode() || url : url;
+  const run = [
+    'docker run -d -p 3000:8080 --name open-webui -v open-webui:/app/backend/data',
+    '-e ' + quote(`OLLAMA_BASE_URL=${base}/key/${secret}`),
+    'ghcr.io/open-webui/open-webui:main',
+  ];
+  return program('Open WebUI', [run.join(' ')],
+    remark(`In an existing Open WebUI, add an Ollama connection with \`${base}\` and the API key in the admin settings instead.`));
+}
 
 /**
  * The section with the address and the lines for each kind of program.
@@ -29,24 +66,22 @@ const program = (title, lines, ...more) => h('details', {}, h('summary', {}, tit
  */
 export function programs(key) {
   const secret = key || 'YOUR_KEY';
-  const connection = `${quote(home)} --token ${secret}`;
-  const atHome = /^(10|172\.(1[6-9]|2\d|3[01])|192\.168)(\.\d+)+$/.test(location.hostname) && home === location.origin;
-  const anyMachine = home.replace(location.hostname, 'ollamamax.local');
+  const url = isLoopback(home) ? exposedNode() || home : home; // the lines are often for another machine than the browser's
+  const connection = `${quote(url)} --token ${secret}`;
   return h('section', { class: 'programs' }, h('h2', {}, 'Connect a client'),
-    command(home, { said: 'Copied.', note: 'Use this base URL in any Ollama, OpenAI or Anthropic client.' }),
-    atHome && h('p', { class: 'dim' }, 'On most home networks, ', h('code', {}, anyMachine),
-      ' works as long as any node is online.'),
+    command(url, { said: 'Copied.', note: 'The base URL for Ollama and Anthropic clients.' }),
+    command(url + '/v1', { said: 'Copied.', note: 'The base URL for OpenAI clients, which need the /v1.' }),
+    reachOf(url),
     program('Every program on your computer, with failover', [`ollamamax connect ${connection}`],
       h('p', { class: 'dim' }, 'Your programs then find the cluster at ', h('code', {}, 'localhost:11434'),
         ' without a key, even if a node fails. Ask your admin for the ollamamax binary. To start it at boot, run this instead',
         powerShell ? ', as administrator:' : ':'),
       command(`${powerShell ? '' : 'sudo '}ollamamax install --connect ${connection}`)),
-    program('OpenAI-compatible clients', [set('OPENAI_BASE_URL', home + '/v1'), set('OPENAI_API_KEY', secret)]),
+    openWebUI(url, secret),
+    program('OpenAI-compatible clients', [set('OPENAI_BASE_URL', url + '/v1'), set('OPENAI_API_KEY', secret)]),
     program('Claude Code and other Anthropic-compatible clients',
-      [set('ANTHROPIC_BASE_URL', home), set('ANTHROPIC_API_KEY', secret)]),
-    program('The ollama CLI', [set('OLLAMA_HOST', home), set('OLLAMA_AUTH', '1'), 'ollama list'],
-      h('p', { class: 'dim' }, 'On first use, it prints a command that an admin must run to grant access. If it reports that id_ed25519 is missing, run this first:'),
-      command(keygen)),
+      [set('ANTHROPIC_BASE_URL', url), set('ANTHROPIC_API_KEY', secret)]),
+    program('The ollama CLI', [set('OLLAMA_HOST', `${url}/key/${secret}`), 'ollama list']),
     !key && h('p', { class: 'dim' },
       'Replace YOUR_KEY with your API key. If you have lost it, an admin can create a new one.'));
 }
