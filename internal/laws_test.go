@@ -42,7 +42,7 @@ var mayImport = map[string][]string{
 	"internal/gateway/catalog":   {"internal/cluster", "internal/lib/rawjson"},
 	"internal/gateway/local":     {"internal/cluster", "internal/lib/rawjson", "internal/gateway/resume", "internal/dialect/native", "internal/window"},
 	"internal/gateway/failover":  {"internal/cluster"},
-	"internal/control":           {"internal/history", "internal/fault/incident", "internal/cluster", "internal/api", "internal/control/backup"},
+	"internal/control":           {"internal/history", "internal/fault/incident", "internal/cluster", "internal/api", "internal/control/backup", "internal/doctor"},
 	"internal/schedule":          {"internal/cluster"},
 	// The wire forms of answers, and how the rest of one is asked for: values only.
 	"internal/lib/rawjson":    {},

@@ -97,6 +97,7 @@ var Permissions = withModelRoutes(cluster.User, map[string]cluster.UserRole{
 	"POST /api/v1/plans/{id}/approve":        cluster.Operator,
 	"POST /api/v1/plans/{id}/cancel":         cluster.Operator,
 	"POST /api/v1/selftest":                  cluster.Operator,
+	"GET /api/v1/doctor":                     cluster.Operator,
 	"GET /api/v1/network":                    cluster.Operator,
 	"POST /api/v1/nodes/{node}/drain":        cluster.Operator,
 	"POST /api/v1/nodes/{node}/reserve":      cluster.Operator,

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -163,6 +164,8 @@ type Control struct {
 	feed *feed
 
 	replacing sync.RWMutex // see replaceKeys
+
+	lastSurvey atomic.Pointer[networkSurvey] // see recentNetwork
 }
 
 // New returns the operators' API.
@@ -223,6 +226,7 @@ func (c *Control) Register(to Routes) {
 	c.registerRights(routes)
 	c.registerBackup(routes)
 	c.registerFaults(routes)
+	c.registerDoctor(routes)
 	c.registerPlans(routes)
 	c.registerSelftest(routes)
 	routes.add("GET /api/v1/ws", does("Open a WebSocket that streams changes of the cluster").gives(101, nil), c.feed.serve)

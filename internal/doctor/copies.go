@@ -26,5 +26,5 @@ func WarnOfOnlyCopies(models []api.Model) []Finding {
 		what = "one model has only one replica, and is unavailable while its node is offline"
 	}
 	lines = append(lines, "To keep a single replica and silence this warning, use --replicas 1")
-	return []Finding{{Where: "cluster", What: what, Remedy: strings.Join(lines, nextLine), Warning: true}}
+	return []Finding{{Where: "cluster", What: what, Remedy: strings.Join(lines, nextLine), Warning: true, Topic: TopicReplicas}}
 }

@@ -1,6 +1,6 @@
 // Package doctor has the rules of `ollamamax doctor`. It turns what the API tells about a cluster into findings with remedies.
 //
-// It asks nobody and changes nothing: the command collects the values, and prints the findings. The package also has the words for the
+// It asks nobody and changes nothing: the command and GET /api/v1/doctor collect the values. The package also has the words for the
 // state of a machine, its engine and its cards, so that `status` and `top` say the same as the doctor.
 //
 // A new rule is a function that calls add. Start reading at Diagnose.
@@ -20,7 +20,23 @@ type Finding struct {
 	Where, What string
 	Remedy      string // "": all is well
 	Warning     bool   // the remedy is optional, and the command does not fail
+	Topic       Topic
 }
+
+// Topic marks a finding that also follows from the cluster's status, so that a client which shows the status can leave it out.
+// Other findings have none.
+type Topic string
+
+// The topics of findings.
+const (
+	TopicQuorum   Topic = "quorum"
+	TopicOffline  Topic = "offline"
+	TopicDrained  Topic = "drained"
+	TopicFault    Topic = "fault"
+	TopicOffload  Topic = "offload"
+	TopicKVCache  Topic = "kv_cache"
+	TopicReplicas Topic = "replicas"
+)
 
 // Problem reports whether there is something to fix.
 func (f Finding) Problem() bool { return f.Remedy != "" && !f.Warning }
@@ -44,35 +60,27 @@ type addFunc func(where, what, remedy string)
 
 // Diagnose checks the machines of a running cluster. Problems come last, where people look first.
 func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Finding {
-	var well, warnings, problems []Finding
-	warn := func(where, what, remedy string) {
-		warnings = append(warnings, Finding{Where: where, What: what, Remedy: remedy, Warning: true})
-	}
-	add := func(where, what, remedy string) {
-		if f := (Finding{Where: where, What: what, Remedy: remedy}); f.Problem() {
-			problems = append(problems, f)
-		} else {
-			well = append(well, f)
-		}
-	}
-	diagnoseAgreement(s, add)
+	var found collector
+	add, warn := found.add(""), found.warn("")
+	diagnoseAgreement(s, found.add(TopicQuorum))
 	for _, n := range s.Nodes {
 		diagnoseSleep(s, n, add)
 		if what, remedy, absent := absence(s, network, n); absent {
-			add(n.Name, what, remedy)
+			found.add(TopicOffline)(n.Name, what, remedy)
 			continue
 		}
+		diagnoseDrain(n, found.add(TopicDrained))
 		diagnoseService(n, add)
 		for t := range n.Targets() {
 			diagnoseEngine(t, add)
 			diagnoseExposure(t, network.Exposed, warn)
 		}
-		diagnoseHardware(n, faults, add, warn)
+		diagnoseHardware(n, faults, add, found.warn(TopicOffload))
 		diagnoseModelFolder(n, warn)
 		diagnoseLending(n, add)
 		diagnoseSplitModels(n, add)
 		diagnoseDisk(n, add)
-		diagnosePromptCache(n, add, warn)
+		diagnosePromptCache(n, add, found.warn(TopicKVCache))
 	}
 	diagnoseSharedEngines(s.Nodes, add)
 	diagnoseContexts(s.Nodes, add)
@@ -85,8 +93,28 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 	diagnoseReachability(network, add)
 	diagnoseLocalNetwork(s, network, add)
 	diagnoseLinks(s, network, add)
-	diagnoseFaults(faults, add)
-	return slices.Concat(well, warnings, problems)
+	diagnoseFaults(faults, found.add(TopicFault))
+	return slices.Concat(found.well, found.warnings, found.problems)
+}
+
+// collector sorts the findings of the rules by their severity.
+type collector struct{ well, warnings, problems []Finding }
+
+func (c *collector) add(topic Topic) addFunc {
+	return func(where, what, remedy string) {
+		f := Finding{Where: where, What: what, Remedy: remedy, Topic: topic}
+		if f.Problem() {
+			c.problems = append(c.problems, f)
+		} else {
+			c.well = append(c.well, f)
+		}
+	}
+}
+
+func (c *collector) warn(topic Topic) addFunc {
+	return func(where, what, remedy string) {
+		c.warnings = append(c.warnings, Finding{Where: where, What: what, Remedy: remedy, Warning: true, Topic: topic})
+	}
 }
 
 // diagnoseFaults adds what the cluster has noticed by itself, as `ollamamax faults` shows it. The doctor looks for some faults itself, and sees them

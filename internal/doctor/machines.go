@@ -68,11 +68,15 @@ func absence(s api.Status, network api.Network, n *cluster.Node) (what, remedy s
 	return "", "", false
 }
 
-// diagnoseService finds a machine that is drained or removed, or has a mistake in its settings.
-func diagnoseService(n *cluster.Node, add addFunc) {
+// diagnoseDrain finds a node that is drained.
+func diagnoseDrain(n *cluster.Node, add addFunc) {
 	if n.State == cluster.Draining && !n.Leaving || n.State == cluster.Drained {
 		add(n.Name, "it is drained, so it gets no new requests", "To send it requests again, run `ollamamax undrain "+n.Name+"`")
 	}
+}
+
+// diagnoseService finds a machine that is removed, or has a mistake in its settings.
+func diagnoseService(n *cluster.Node, add addFunc) {
 	if n.State == cluster.Removed {
 		add(n.Name, "it is no longer in the cluster", "To rejoin it, run "+cluster.AsAdministrator(n.OS, "ollamamax uninstall")+
 			" there, then "+cluster.AsAdministrator(n.OS, "ollamamax install --join TOKEN")+". Without the service, run `ollamamax serve --join TOKEN`")

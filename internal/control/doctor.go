@@ -1,0 +1,69 @@
+package control
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/doctor"
+)
+
+// surveyLasts is how long a test of the network is reused. In such a test every node connects to all others, and an open web UI asks
+// for the findings twice a minute.
+const surveyLasts = time.Hour
+
+// networkSurvey is a test of the network, and the nodes that were alive when it began.
+type networkSurvey struct {
+	network api.Network
+	at      time.Time
+	alive   []string
+}
+
+func (c *Control) registerDoctor(routes *catalog) {
+	described := does("Diagnose problems on all nodes and suggest fixes").gives(200, doctor.Result{}).
+		query("fresh", "boolean", "Test the connections between the nodes now. Otherwise a test of the last hour is reused.")
+	routes.add("GET /api/v1/doctor", described, c.handle(c.diagnose))
+}
+
+// diagnose applies the rules of `ollamamax doctor`. Only the command checks its own machine's environment and ports, and the settings
+// that only admins may read.
+func (c *Control) diagnose(r *http.Request) (int, any, error) {
+	asked, err := switches(r.URL.Query(), "fresh")
+	if err != nil {
+		return 0, nil, err
+	}
+	status := statusOfView(c.deps.View(), nil)
+	network := c.recentNetwork(r.Context(), status.Nodes, asked["fresh"])
+	models := listModels(c.deps)
+	findings := slices.Concat(
+		doctor.Diagnose(status, network, c.deps.Faults()),
+		doctor.DiagnoseAdded(status, nil, c.deps.Engines.Problems()),
+		doctor.WarnOfOldOllamas(status.Nodes, models),
+		doctor.WarnOfOnlyCopies(models),
+	)
+	return http.StatusOK, doctor.NewResult(findings), nil
+}
+
+// recentNetwork tests the network, unless the last test still holds. A test ends with any change of the living nodes: a node that was
+// off then would seem to be behind a firewall now.
+func (c *Control) recentNetwork(ctx context.Context, nodes []*cluster.Node, fresh bool) api.Network {
+	var alive []string
+	for _, n := range nodes {
+		if n.Condition == cluster.Alive {
+			alive = append(alive, n.Name)
+		}
+	}
+	now, last := c.deps.Now(), c.lastSurvey.Load()
+	holds := last != nil && now.Sub(last.at) < surveyLasts && slices.Equal(last.alive, alive)
+	if holds && !fresh {
+		return last.network
+	}
+	network := c.deps.Network(ctx)
+	if ctx.Err() == nil { // otherwise the nodes had no time to respond
+		c.lastSurvey.Store(&networkSurvey{network: network, at: now, alive: alive})
+	}
+	return network
+}
