@@ -17,8 +17,8 @@ import (
 	"testing"
 )
 
-// TestScreenshots takes the manual's screenshots with OLLAMAMAX_PICTURES=DIR. The nodes and the page are real. The engines are fakes
-// with the names and sizes of popular models, because the real test models are too small to be seen beside a machine's memory.
+// TestScreenshots takes the manual's screenshots with OLLAMAMAX_PICTURES=DIR. The nodes and the page are real. The GPUs are simulated,
+// and the engines are fakes with the names and sizes of popular models, because the real test models are too small to be seen.
 func TestScreenshots(t *testing.T) {
 	dir := os.Getenv("OLLAMAMAX_PICTURES")
 	if dir == "" {
@@ -27,7 +27,7 @@ func TestScreenshots(t *testing.T) {
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
 	gigabytes := map[string]int64{"gpt-oss:120b": 65, "qwen3:30b": 19, "gemma3:27b": 17, "qwen2.5-coder:14b": 9, "llama3.1:8b": 5}
-	machine := func(name, memory, tokenGap string, models ...string) *member {
+	machine := func(name string, hardware []string, tokenGap string, models ...string) *member {
 		addr, config := freeAddr(t), filepath.Join(t.TempDir(), "config.yaml")
 		args := []string{"-listen", addr, "-slots", "2", "-token-gap", tokenGap, "-first-token", "300ms"}
 		for _, model := range models {
@@ -35,16 +35,20 @@ func TestScreenshots(t *testing.T) {
 		}
 		start(t, nil, fakeBinary, args...)
 		policy := strings.Replace(quietModels, "repair_after: 1s", "repair_after: 10m", 1) // the Faults view shows it
-		settings := "p2p: {mdns: false}\nmodels: {" + policy + "}\nengine: {memory: " + memory + "}\n"
+		settings := "p2p: {mdns: false}\nmodels: {" + policy + "}\n"
 		if err := os.WriteFile(config, []byte(settings), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		return &member{name: name, dataDir: filepath.Join(t.TempDir(), name), args: []string{"--engine-url", "http://" + addr, "--config", config}}
+		flags := []string{"--engine-url", "http://" + addr, "--config", config}
+		return &member{name: name, dataDir: filepath.Join(t.TempDir(), name), args: flags, env: hardware}
 	}
+	rtx6000 := simulatedGPU{"NVIDIA RTX PRO 6000", 97887, 97280}
+	rtx3090 := simulatedGPU{"NVIDIA GeForce RTX 3090", 24576, 24576}
+	rtx5090 := simulatedGPU{"NVIDIA GeForce RTX 5090", 32607, 32512}
 	c := form(t,
-		machine("studio", "96GB", "25ms", "gpt-oss:120b", "qwen3:30b", "llama3.1:8b"),
-		machine("tower", "64GB", "20ms", "qwen3:30b", "gemma3:27b", "qwen2.5-coder:14b"),
-		machine("mini", "32GB", "40ms", "gemma3:27b", "qwen2.5-coder:14b", "llama3.1:8b"))
+		machine("studio", simulatedHardware(t, 64, rtx6000), "25ms", "gpt-oss:120b", "qwen3:30b", "llama3.1:8b"),
+		machine("tower", simulatedHardware(t, 64, rtx3090, rtx3090), "20ms", "qwen3:30b", "gemma3:27b", "qwen2.5-coder:14b"),
+		machine("mini", simulatedHardware(t, 32, rtx5090), "40ms", "gemma3:27b", "qwen2.5-coder:14b", "llama3.1:8b"))
 	link, code := run(t, "ui", "--api", c[0].url)
 	if code != 0 {
 		t.Fatal(link)

@@ -7,8 +7,9 @@ const evil = '<img src=x onerror="document.title=1">' + 'x'.repeat(200)
 const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
 
 // The first machine has two cards, and a model that lies partly on them.
-const card = { maker: 'NVIDIA', name: 'RTX 4090', memory: { total: 24e9, free: 4e9 }, use: 'used', busy: 40, heat: 60 }
-const hardware = { accelerators: [card, { ...card, name: evil, why: evil }], room: { all: { total: 80e9 }, fast: { total: 48e9 } }, loaded: [{ name: 'model-0:latest', size: 10e9, vram: 3e8 }] }
+const GiB = 2 ** 30
+const card = { maker: 'NVIDIA', name: 'RTX 4090', memory: { total: 24 * GiB, free: 4 * GiB }, use: 'used', busy: 40, heat: 60 }
+const hardware = { accelerators: [card, { ...card, name: evil, why: evil }], room: { all: { total: 80e9 }, fast: { total: 48 * GiB } }, loaded: [{ name: 'model-0:latest', size: 10 * GiB, vram: 0.35 * GiB }] }
 // The nodes are not exposed on the network. Otherwise the web UI would try to fail over to each of them before it reconnects.
 const machine = (i, step) => ({ id: `n${i}`, name: i === 3 ? evil : `machine-${i}`, condition: i % 17 === 5 ? 'dead' : 'alive', state: 'active', version: '1', api_addr: `127.0.0.1:${11435 + i}`, last_seen: '2026-01-01T00:00:00Z',
   engine: { kind: 'ollama', version: '0.40', condition: 'ready' }, loaded: [{ name: `model-${i % 9}:latest`, vram: 8e9 }, { name: i === 4 ? evil : 'small', vram: 1e9 }], memory: { total: 32e9, free: 1e9 + step }, disk_free: 1e11, slots: { busy: step % 4, total: 4 }, ...(i === 0 && hardware) })
@@ -82,13 +83,13 @@ try {
     assert(frames[30] < 50, `${view} is not smooth`)
   }
 
-  // A machine's cards, and sizes in thousands.
+  // A machine's cards.
   await page.evaluate(() => { location.hash = '#/nodes/machine-0' })
   assert.match(await page.locator('.gpus tbody tr').first().innerText(), /RTX 4090\s+In use\s+20 of 24 GB\s+40 %\s+60 °C/)
   await page.locator('.facts div', { hasText: 'Memory for models' }).getByText('80 GB').waitFor()
   assert.equal(await page.locator('img[src=x]').count(), 0, 'a name became a part of the page')
   await page.evaluate(() => { location.hash = '#/' })
-  await page.locator('.model[title*="10 GB (3 % on the GPU)"]').waitFor()
+  await page.locator('.model[title*="10 GB (3 % on the GPU)"]').first().waitFor()
 
   // Few machines, or one; names of 200 letters stay inside, also on a phone.
   for (count of [40, 1]) {
@@ -123,7 +124,7 @@ try {
     await page.getByText('machine-1 is not responding.').waitFor()
     assert.doesNotMatch(await page.locator('main').innerText(), /No active faults|is healthy/)
   }
-  await page.locator('.machine').getByText('12 MB of 80 GB').waitFor()
+  await page.locator('.machine').getByText('12 MB of 48 GB VRAM').waitFor()
 
   // The persistent KV cache is advised only where it is worth it, and can work.
   const offs = [{ seconds: 900, costly: true, why: 'in a container' }, { seconds: 5 }, { seconds: 40, costly: true }, { seconds: 240, costly: true }]

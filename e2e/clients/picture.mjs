@@ -54,10 +54,11 @@ async function shoot(name, height) {
   await page.setViewportSize({ width: 1280, height })
 }
 
-/** Replaces what would only distract: the details of a fake model, and the path of a temporary file. */
+/** Replaces what would only distract: the details of a fake model, the path of a temporary file, and warnings about the fakes. */
 async function hideTheFakes() {
   const details = { family: 'qwen3moe', parameter_size: '30.5B', quantization_level: 'Q4_K_M' }
   await page.route('**/api/show', (route) => route.fulfill({ json: { details, capabilities: ['completion', 'tools', 'thinking'] } }))
+  await page.route('**/api/v1/doctor', (route) => route.fulfill({ json: { problems: 0, findings: [] } }))
   await page.route('**/config', async (route) =>
     route.fulfill({ json: { ...await (await route.fetch()).json(), file: '/etc/ollamamax/config.yaml' } }))
 }

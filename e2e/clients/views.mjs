@@ -165,7 +165,7 @@ async function loadAndUnload() {
   await text('Loaded', row('studio/llama'))
   assert.deepEqual(await page.locator('main button').allTextContents(), [])
   await link('Overview')
-  await page.locator('.model[title^="fixed in llama, 4 GB"]').waitFor()
+  await page.locator('.model[title^="fixed in llama, 3.7 GB"]').waitFor()
   await page.locator('.machine .name', { hasText: 'studio' }).click()
   await text('Added engines')
   await check('node')

@@ -1,8 +1,10 @@
 // The first screen: whether all is well, which machine has which models in memory, who gets answers, and how fast.
-import { h, sign, num, gb, size as sizeText, amount, plural, sum, when, chart, command, tag } from './parts.js';
+import { h, sign, num, plural, sum, when, chart, command, tag } from './parts.js';
 import { now, me, may, self, call } from './feed.js';
 import { kind, steps, troubles, silent, mayVanish } from './problems.js';
-import { room as memory, used, takes, lies, inMemory } from './hardware.js';
+import { longestPool, memoryBars, memoryHead } from './memory-bars.js';
+import { spillsOn, spillSentence, spillWarnings } from './spills.js';
+import { findings, problemsFound } from './findings.js';
 import { enginesOf, holders, where } from './engines.js';
 import { cacheAdvice } from './kv-cache.js';
 import { joinCommand } from './join.js';
@@ -35,6 +37,7 @@ export function how(n) {
   if (addedOff) return ['look', 'Engine offline'];
   const trouble = troubles().find(f => f.machines.some(m => m.id === n.id));
   if (trouble) return [kind(trouble), 'Degraded'];
+  if (spillsOn(n).length) return ['look', 'Model on CPU'];
   return ['fine', n.engine.condition === 'silent' ? 'Busy' : 'Healthy'];
 }
 export const state = n => { const [kind, word] = how(n); return h('span', { class: 'state ' + kind }, sign(kind), word); };
@@ -42,30 +45,19 @@ export const state = n => { const [kind, word] = how(n); return h('span', { clas
 // With alarm, sub says what needs attention and stands out. Otherwise sub reassures and stays quiet.
 const verdict = (kind, title, sub, alarm) => h('div', { class: `verdict ${kind}${alarm ? ' alarm' : ''}` }, sign(kind), h('h1', {}, title, sub && [' ', h('span', {}, sub)]));
 
-// shelf draws each machine as a bar as long as its memory, and in it each loaded model as long as the memory that it uses. A model that is answering is solid,
-// and each of its answers is a line that moves as fast as the tokens come.
+// shelf draws a row for each node, with its GPUs, its memory and its speed.
 function shelf() {
-  const all = nodes(), longest = Math.max(1, ...all.map(memory));
+  const all = nodes(), longest = longestPool(all);
   // Up to 8 machines keep their order, so that people find them again. Of more machines, the ones that need attention come first.
   const order = all.length > 8 ? all.toSorted((a, b) => (how(a)[0] === 'fine') - (how(b)[0] === 'fine')) : all;
   const rows = order.map(n => {
-    const gone = dead(n), size = memory(n) || longest / 4, scale = Math.max(1, used(n) / size);
-    const tank = h('div', { class: 'tank' + (gone ? ' gone' : ''), css: { width: size / longest * 100 + '%' } },
-      !gone && inMemory(n).map(m => {
-        const answers = answersOn(n.name, m.name).filter(r => (r.engine || '') === m.engine), name = tag(m.name) + (m.engine && ` in ${m.engine}`);
-        return h('a', { class: 'model' + (answers.length ? ' busy' : ''), href: '#/models', css: { width: takes(m) / size / scale * 100 + '%' }, 'data-name': name, 'data-key': name,
-          title: `${name}, ${takes(m) ? sizeText(takes(m)) : 'size unknown'}${lies(n, m)}, ` + (answers.length ? `generating ${plural(answers.length, 'response')}` : 'loaded') },
-        h('span', { class: 'what' }, name), answers.map(r => h('i', { class: 'flow', 'data-key': r.id, css: { '--pace': Math.round(2400 / Math.max(2, Math.round(r.rate / 10) * 10)) + 'ms' } })));
-      }), h('span', { class: 'rest', 'data-own': '1' }));
+    const gone = dead(n);
     return h('li', { class: 'machine', 'data-key': n.id }, h('a', { class: 'name', href: '#/nodes/' + encodeURIComponent(n.name) }, h('b', {}, n.name), state(n)),
-      h('div', { class: 'room' }, tank, h('div', { class: 'names', 'data-own': '1' }), gone && n.last_seen > '1' && h('span', { class: 'heard' }, 'last seen ', when(n.last_seen))),
-      h('span', { class: 'mem num' }, gone || !memory(n) ? '–' : [h('b', {}, used(n) || !inMemory(n).length ? amount(used(n)) : '?'), ` of ${gb(memory(n))}`]),
+      memoryBars(n, longest, answersOn(n.name)),
       h('span', { class: 'rate num' }, gone ? '–' : [h('b', {}, num(Math.round(sum(answersOn(n.name), r => r.rate)))), ' tok/s']));
   });
-  const alive = all.filter(n => !dead(n));
-  return h('section', { class: 'shelf' + (all.length > 8 ? ' many' : '') },
-    h('div', { class: 'over' }, h('h2', {}, 'Memory ', h('span', { class: 'num' }, h('b', {}, amount(sum(alive, used))), ` of ${gb(sum(alive, memory))}`)),
-      h('p', { class: 'key', 'aria-hidden': 'true' }, h('i', { class: 'busy' }), 'generating', h('i', { class: 'idle' }), 'loaded', h('i', { class: 'free' }), 'free')),
+  return h('section', { 'data-key': 'shelf', class: 'shelf' + (all.length > 8 ? ' many' : '') },
+    memoryHead(all.filter(n => !dead(n))),
     h('ul', {}, rows, may('administrator') && now.nodes.quorum && h('li', { class: 'machine join', 'data-key': 'join' }, h('span', { class: 'name' }, h('b', {}, 'Add a node')), joinCommand())));
 }
 
@@ -120,9 +112,10 @@ function single() {
 
 export function overview() {
   const all = nodes(), mine = self(), gone = all.filter(n => dead(n) && !n.asleep && !n.leaving && !mayVanish(n)), parts = [], link = n => h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, n.name);
-  if (now.lost) return [verdict('unknown', 'The state of the cluster is unknown.'), shelf(), h('div', { class: 'two' }, nowList(), speedNow())];
+  if (now.lost) return [verdict('unknown', 'The state of the cluster is unknown.'), shelf(), h('div', { class: 'two', 'data-key': 'two' }, nowList(), speedNow())];
   const online = all.filter(n => !dead(n)).length, engines = all.filter(n => (!dead(n) || n.asleep) && enginesOf(n).some(e => ['ready', 'silent', 'starting'].includes(e.condition)));
   if (!engines.length && mine?.state !== 'removed') return noEngine(mine);
+  const spills = all.flatMap(spillsOn), toFix = problemsFound();
   if (mine?.state === 'removed') parts.push(verdict('look', `${mine.name} is no longer in a cluster.`, 'It only serves its own models.'));
   else if (now.nodes.apart) parts.push(verdict('look', `${mine.name} serves requests, but cannot take part in configuration changes.`, now.nodes.apart + '.', true));
   else if (all.length > 1 && all.every(n => dead(n) && !n.asleep && !ended(n) || n.id === mine?.id)) {
@@ -134,9 +127,11 @@ export function overview() {
   else if (troubles().length) parts.push(verdict(kind(troubles()[0]), troubles()[0].what + '.', troubles().length > 1 && h('a', { href: '#/faults' }, `And ${troubles().length - 1} more.`)), steps(troubles()[0]));
   else if (silent().length) parts.push(verdict('look', [link(silent()[0]), ' is not responding.'], silent().length > 1 && `Neither ${silent().length > 2 ? 'are' : 'is'} ${plural(silent().length - 1, 'other node')}.`));
   else if (!now.nodes.quorum && !all.some(n => n.asleep && !n.no_wake && n.role === 'voter')) parts.push(verdict('look', 'The cluster has no quorum.', 'Requests are served, but configuration changes must wait until more nodes are back.'));
+  else if (spills.length) parts.push(verdict('look', ...spillSentence(spills)));
+  else if (toFix) parts.push(verdict('look', `The cluster has ${plural(toFix, 'problem')} to fix.`));
   else if (!now.models.some(m => holders(m).length)) parts.push(verdict('fine', `${mine.name} is ready.`, 'It has no models yet.'), h('p', { class: 'advice' }, h('a', { href: '#/models' }, 'Pull a model'), ' to get started.'));
   else parts.push(verdict('fine', 'The cluster is healthy.', `${plural(all.length, 'node')}, ${plural(now.models.length, 'model')}.`), single(), cacheAdvice(all));
-  return [...parts, looking(), shelf(), h('div', { class: 'two' }, nowList(), speedNow())];
+  return [...parts, spillWarnings(spills), findings(), looking(), shelf(), h('div', { class: 'two', 'data-key': 'two' }, nowList(), speedNow())];
 }
 
 const noEngine = mine => h('div', { class: 'lone' }, verdict('look', `Ollama was not found on ${mine?.name || 'this node'}.`, 'OllamaMax needs an engine to serve requests.'),

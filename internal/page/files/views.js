@@ -1,11 +1,12 @@
 // The view Nodes, and the marks that show a model on a machine.
-import { h, num, gb, sum, head, table, meter, ask, tell, tag } from './parts.js';
+import { h, num, gb, sum, head, table, ask, tell, tag } from './parts.js';
 import { now, may, self, call } from './feed.js';
 import { nodes, dead, state, answersOn, joinCommand, looking } from './overview.js';
 import { links } from './links.js';
-import { room, used, lies, loaded, accelerators } from './hardware.js';
+import { room, lies, loaded, accelerators } from './hardware.js';
 import { called, holders, otherEngines } from './engines.js';
 import { lazy } from './lazy.js';
+import { hardwareCells, versionCell, address, whoAcceptsClients } from './node-list.js';
 
 const logs = lazy('Logs', async () => (await import('./logs.js')).logs, 'logs.css');
 const path = n => '/api/v1/nodes/' + encodeURIComponent(n.name);
@@ -40,7 +41,6 @@ const acts = (n, all) => h('span', { class: 'row end' },
     h('button', { type: 'button', onclick: () => reserve(n) }, 'Reserve for 3 hours'),
   !dead(n) && may('operator') && (n.state === 'active' && !n.reserved_until ? h('button', { type: 'button', onclick: () => pause(n) }, 'Drain') : n.state !== 'removed' && h('button', { type: 'button', onclick: () => goOn(n) }, 'Undrain')),
   (all || dead(n)) && may('administrator') && nodes().length > 1 && h('button', { type: 'button', onclick: () => remove(n) }, 'Remove…'));
-const memory = n => room(n) > 0 && !dead(n) ? meter(used(n), room(n)) : '–';
 export const disk = n => Math.min(...[n.disk_free, n.models_disk_free].filter(x => x > 0));
 
 export function machines(name) {
@@ -48,11 +48,17 @@ export function machines(name) {
   const one = nodes().find(n => n.name === name);
   if (one) return machine(one);
   const near = now.nodes.pending || [];
+  const columns = [['Node'], ['GPU'], ['VRAM', 'num'], ['RAM', 'num'], ['Free disk', 'num opt'], ['Requests', 'num opt'], ['Versions'],
+    ['Actions', 'mute']];
   return [
-    head('Nodes', 'Clients can connect to any node and use every model.'), looking(),
-    table('list', [['Node'], ['Memory', 'num'], ['Free disk', 'num opt'], ['Requests', 'num opt'], ['Actions', 'mute']], nodes().map(n => h('tr', { 'data-key': n.id },
-      h('th', { scope: 'row' }, h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, n.name), state(n)),
-      h('td', { class: 'num' }, memory(n)), h('td', { class: 'num opt' }, !dead(n) && disk(n) < Infinity ? gb(disk(n)) : '–'), h('td', { class: 'num opt' }, answersOn(n.name).length || '–'), h('td', { class: 'num' }, acts(n))))),
+    head('Nodes', whoAcceptsClients(nodes())), looking(),
+    table('list nodes', columns, nodes().map(n => h('tr', { 'data-key': n.id },
+      h('th', { scope: 'row' }, h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, n.name), state(n), address(n)),
+      hardwareCells(n),
+      h('td', { class: 'num opt' }, !dead(n) && disk(n) < Infinity ? gb(disk(n)) : '–'),
+      h('td', { class: 'num opt' }, answersOn(n.name).length || '–'),
+      versionCell(n),
+      h('td', { class: 'num acts' }, acts(n))))),
     links(),
     may('administrator') && h('section', {}, h('h2', {}, near.length ? 'Discovered on your network' : 'Add a node'),
       near.length > 0 && h('p', { class: 'near' }, h('b', {}, near.map(p => p.name || 'an unnamed node').join(', ')), near.length > 1 ? ' run OllamaMax but are' : ' runs OllamaMax but is', ' not in this cluster.'), joinCommand()),
