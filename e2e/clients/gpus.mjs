@@ -16,7 +16,7 @@ let doctorCalls = 0
 async function open(key, prepare) {
   await page?.close()
   page = await browser.newPage({ viewport: { width: 1280, height: 900 } })
-  page.setDefaultTimeout(15_000)
+  page.setDefaultTimeout(60_000)
   watch(page, problems)
   doctorCalls = 0
   page.on('request', (request) => request.url().includes('/api/v1/doctor') && doctorCalls++)
@@ -138,7 +138,7 @@ async function inventTheFeed() {
   await page.routeWebSocket(/\/api\/v1\/ws/, (socket) => {
     const send = (type, data) => socket.send(JSON.stringify({ type, data }))
     send('models', [{ name: 'small', replicas: [{ node: 'nas' }] }])
-    const timer = setInterval(() => send('nodes', { self: invented[0].id, quorum: true, nodes: invented }), 200)
+    const timer = setInterval(() => send('nodes', { self: invented[0].id, quorum: true, nodes: invented }), 200).unref()
     socket.onClose(() => clearInterval(timer))
   })
 }

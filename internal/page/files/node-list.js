@@ -40,7 +40,7 @@ function memoryCell(n, label, pool) {
   if (!pool) return h('td', { class: 'num none' }, '–');
   return h('td', { class: 'num', 'data-label': label }, usage(n, pool),
     pool.kind === 'unified' && h('small', {}, 'unified memory'),
-    pool.kind === 'memory' && h('small', {}, 'may include VRAM'));
+    pool.kind === 'memory' && pool.total > 0 && h('small', {}, 'may include VRAM'));
 }
 
 /** The cells for the GPUs, the VRAM and the RAM. @type {(n: Machine) => HTMLElement[]} */
