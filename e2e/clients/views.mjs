@@ -253,7 +253,7 @@ async function replicas() {
 
 async function chat() {
   await link('Chat')
-  await page.getByLabel('Model').selectOption('sentence')
+  await page.locator('.v-chat').getByLabel('Model').selectOption('sentence')
   await page.getByLabel('Message').fill('Hello')
   await page.keyboard.press('Enter')
   await text('first token after')
