@@ -1,109 +1,129 @@
 // @ts-check
-// The settings of the whole cluster. The node describes them, so a new setting needs no code here.
-import { h, ask, code, sign } from './parts.js';
-import { call } from './feed.js';
-import { button, choice, field, fillIn } from './forms.js';
-import { gaps, loaded, reload } from './loaded.js';
-import { groups } from './settingwords.js';
+// The rows of the settings that the cluster keeps: those of all nodes, and those of one node.
+import { h, code, sign } from './parts.js';
+import { isOn, onOff, plainText } from './controls.js';
+import { button } from './forms.js';
+import { gaps, reload } from './loaded.js';
+import { inFile, nodeConfig } from './node-config.js';
+import { clusterConfig, edit, editEntry, flip, keyOf, unset } from './setting-dialogs.js';
+import { common, inWords, known } from './settingwords.js';
 
 /**
- * @typedef {{name: string, description: string, default: string, entries?: boolean, per_node?: boolean, secret?: boolean}} Info
- * @typedef {{name: string, node?: string, value?: string, unset?: boolean}} Value
- * @typedef {{name: string, what: string, remedy: string}} Conflict
- * @typedef {{settings: Info[], values: Value[], conflicts: Conflict[], missing: string[]}} Config
+ * @typedef {import('./setting-dialogs.js').Config} Config
+ * @typedef {import('./setting-dialogs.js').Conflict} Conflict
+ * @typedef {import('./setting-dialogs.js').Target} Target
+ * @typedef {import('./node-config.js').Machine} Machine
  */
 
-const path = '/api/v1/cluster/config';
-const labels = new Map(groups.flatMap(([, list]) => list.map(([name, label]) => [name, label])));
-
-/** Examples for the values whose form is not obvious. @type {Record<string, string>} */
-const hints = {
-  'schedule.aliases': 'One or more models, separated by commas, such as qwen3:30b, llama3.2',
-  'context.max': 'A number of tokens, such as 16384 or 16k',
-};
-
-/** Replaces the YAML key that begins a description with the setting's full name. @type {(info: Info) => string} */
-const described = ({ name, description }) => description.replace(/^\w+/, key => name.endsWith('.' + key) ? name : key);
-
-/** @type {(word: string) => string} */
-const quoted = word => /^[\w.,:/-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
-
-/** @type {(change: Value) => string} */
-const commandFor = ({ name, node, value = '', unset }) =>
-  ['ollamamax config', unset ? 'unset' : 'set', node && '--node ' + node, quoted(name), !unset && quoted(value)]
-    .filter(Boolean).join(' ');
-
-/** Makes a change, and returns what to tell the person. @type {(change: Value) => Promise<string>} */
-async function send(change) {
-  /** @type {Config} */
-  const { conflicts, missing } = await call('PATCH', path, change);
-  return [
-    `${change.name} was ${change.unset ? 'unset' : 'saved'}.`,
-    ...conflicts.filter(c => c.name === change.name).map(c => c.what + '.'),
-    ...missing.filter(name => !change.node || name === change.node).map(name => `${name} will follow when it is back.`),
-  ].join(' ');
+/** Returns the settings of one node, or of all, in the order of their labels. @type {(config: Config, node?: string) => Target[]} */
+function targets(config, node) {
+  const order = Object.keys(known);
+  const infos = config.settings.filter(info => !!info.per_node === !!node);
+  return infos.sort((a, b) => order.indexOf(a.name) - order.indexOf(b.name)).map(info => ({
+    ...info,
+    ...known[info.name] || { label: info.name, control: plainText },
+    node,
+    values: config.values.filter(v => v.node === node && `${v.name}.`.startsWith(info.name + '.')),
+  }));
 }
 
-/** @type {(info: Info, nodes: string[], old?: Value) => void} */
-function edit(info, nodes, old) {
-  /** @type {(form: import('./forms.js').Values) => Value} */
-  const change = ({ entry, node, value }) => ({ name: info.entries ? `${info.name}.${entry || 'NAME'}` : info.name, node, ...old, value });
-  const value = info.secret ? '' : old?.value ?? info.default;
-  fillIn({
-    title: labels.get(info.name) || info.name, yes: 'Save',
-    text: [described(info), `The change applies to ${old?.node || (info.per_node ? 'one node' : 'all nodes')} without a restart.`],
-    fields: [
-      !old && info.per_node && choice('Node', 'node', nodes.map(name => [name, name])),
-      !old && info.entries && field('Name', 'entry', { required: true }),
-      ['true', 'false'].includes(info.default) && ['true', 'false'].includes(value)
-        ? choice('Value', 'value', [['true', 'true'], ['false', 'false']], value)
-        : field('Value', 'value', { value, required: true }, hints[info.name]),
-    ],
-    same: form => commandFor(change(info.secret ? { value: 'URL' } : form)),
-    run: form => send(change(form)),
+/** @type {(key: string, text: unknown, ...buttons: unknown[]) => HTMLElement} */
+const line = (key, text, ...buttons) => h('div', { class: 'value', 'data-key': key }, h('span', {}, text), buttons);
+
+/** @type {(target: Target) => HTMLElement} */
+function single(target) {
+  const { name, label, control, values: [old] } = target;
+  const text = old?.value ?? target.default;
+  const words = h(old ? 'b' : 'span', {}, inWords(name, text));
+  if (control === onOff) {
+    const state = { role: 'switch', 'aria-checked': String(isOn(text)), 'aria-label': label };
+    return line('value', words, h('button', { type: 'button', ...state, onclick: () => flip(target) }));
+  }
+  // The keys keep the focus on Edit when Reset appears beside it.
+  return line('value', words,
+    h('span', { 'data-key': 'reset' }, old && button('Reset', () => unset(target, old), label)),
+    h('span', { 'data-key': 'edit' }, button('Edit', () => edit(target), label)));
+}
+
+/** @type {(target: Target, hasLocal: boolean) => HTMLElement[]} */
+function entries(target, hasLocal) {
+  const noun = target.entry?.noun || 'entry';
+  const lines = target.values.map(old => {
+    const key = keyOf(target, old);
+    return line(old.name, h('b', {}, `${key}: ${inWords(target.name, old.value)}`),
+      button('Remove', () => unset(target, old), `${noun} ${key}`),
+      button('Edit', () => editEntry(target, old), `${noun} ${key}`));
   });
+  const isEmpty = lines.length === 0 && !hasLocal;
+  return [...lines, line('add', isEmpty && 'none', button('Add', () => editEntry(target), noun))];
 }
 
-/** @type {(old: Value) => void} */
-function unset({ name, node }) {
-  const change = { name, node, unset: true };
-  ask({
-    title: `Unset ${name}?`, yes: 'Unset', same: commandFor(change), run: () => send(change).finally(reload),
-    text: `The default will apply on ${node || 'all nodes'}, unless a configuration file has a value.`,
-  });
+/** @type {(target: Target, machine: Machine) => HTMLElement} */
+function row(target, machine) {
+  const { name, label, node, values: [old] } = target;
+  const local = inFile(machine, name);
+  let content;
+  if (local && node && !target.entries) { // a control would have no effect
+    content = [
+      line('value', h('b', {}, inWords(name, local.value)), old && button('Reset', () => unset(target, old), label)),
+      h('small', {}, `This is set by ${local.origin} on ${node}. Remove it there to change it here.`),
+    ];
+  } else {
+    content = [
+      target.entries ? entries(target, !!local) : single(target),
+      local && h('small', {}, `${machine.name} uses `, h('b', {}, inWords(name, local.value)), ` (see ${local.origin}).`),
+    ];
+  }
+  const ignored = !local && old && nodeConfig(machine).value?.ignored?.[old.name];
+  return h('div', { 'data-key': name },
+    h('dt', {}, label, label !== name && h('code', {}, name)),
+    h('dd', {}, content, ignored && h('small', {}, sign('look', 'Warning'), ` ${machine.name} does not use this value: ${ignored}`)));
 }
 
-/** @type {(info: Info, config: Config) => Value[]} */
-const valuesOf = (info, config) => config.values.filter(v => `${v.name}.`.startsWith(info.name + '.'));
+/** @type {(list: Target[], machine: Machine) => HTMLElement} */
+const rows = (list, machine) => h('dl', { 'data-key': 'rows' }, list.map(target => row(target, machine)));
 
-/** @type {(info: Info, values: Value[], nodes: string[]) => HTMLElement} */
-function row(info, values, nodes) {
-  const several = info.entries || info.per_node;
-  const shown = (/** @type {Value} */ v) => h('div', { class: 'row' },
-    h('b', {}, [v.node, v.name.slice(info.name.length + 1), v.value || 'none'].filter(Boolean).join(': ')),
-    button('Edit', () => edit(info, nodes, v), v.name), button('Unset', () => unset(v), v.name));
-  return h('div', { 'data-key': 'cluster ' + info.name },
-    h('dt', {}, labels.get(info.name), h('code', {}, info.name)),
-    h('dd', {}, values.map(shown), (several || values.length === 0) && h('div', { class: 'row' },
-      h('span', {}, values.length === 0 && (info.default || 'none')),
-      button(several ? 'Add' : 'Edit', () => edit(info, nodes), info.name))));
+/** @type {(conflict: Conflict) => HTMLElement} */
+const warning = ({ what, remedy }) => h('p', {}, sign('look', 'Warning'), ` ${what}. `, code(remedy + '.'));
+
+/** @type {(title: string, notes: unknown[], content: unknown) => HTMLElement} */
+const section = (title, notes, content) => h('section', { class: 'set shared', 'data-key': title }, h('h2', {}, title),
+  h('div', {}, h('div', {}, notes), content)); // the notes have their own element, so that a new one moves no control
+
+/** The settings of all nodes. A row also says if the given node's file overrides it. @type {(machine: Machine) => HTMLElement} */
+export function clusterSettings(machine) {
+  const entry = clusterConfig();
+  /** @type {Config | undefined} */
+  const config = entry.value;
+  if (!config) return section('Cluster settings', [gaps(entry)], false);
+  const all = targets(config);
+  const isCommon = (/** @type {Target} */ target) => target.name in common;
+  const others = all.filter(target => !isCommon(target));
+  const changed = others.filter(target => target.values.length > 0 || inFile(machine, target.name)).length;
+  return section('Cluster settings', [gaps(entry), config.conflicts.map(warning)], [
+    rows(all.filter(isCommon), machine),
+    h('details', { 'data-key': 'advanced' },
+      h('summary', {}, 'Advanced cluster settings', changed > 0 && ` (${changed} changed)`), rows(others, machine)),
+  ]);
 }
 
-/** @type {(config: Config, nodes: string[]) => unknown[]} */
-function form(config, nodes) {
-  const common = (/** @type {Info} */ info) => labels.has(info.name) || valuesOf(info, config).length > 0;
-  const list = (/** @type {Info[]} */ infos) => h('dl', {}, infos.map(info => row(info, valuesOf(info, config), nodes)));
-  return [
-    config.conflicts.map(c => h('p', {}, sign('look', 'Warning'), ` ${c.what}. `, code(c.remedy + '.'))),
-    list(config.settings.filter(common)),
-    h('details', { 'data-key': 'more cluster settings' }, h('summary', {}, 'Other cluster settings'),
-      list(config.settings.filter(info => !common(info)))),
-  ];
-}
+/** The node whose settings were drawn last. @type {Machine | undefined} */
+let drawn;
 
-/** @type {(nodes: string[]) => HTMLElement} */
-export function clusterSettings(nodes) {
-  const entry = loaded(path, 15000);
-  return h('section', { class: 'set shared', 'data-key': 'cluster settings' }, h('h2', {}, 'Cluster settings'),
-    h('div', {}, gaps(entry), entry.value && form(entry.value, nodes)));
+/** The availability and the labels of one node. @type {(machine: Machine) => HTMLElement} */
+export function nodeSettings(machine) {
+  const title = 'Availability and labels';
+  const wasRenamed = drawn?.id === machine.id && drawn.name !== machine.name;
+  drawn = machine;
+  if (wasRenamed) { // the values that are at hand may be under its old name
+    reload();
+    clusterConfig().value = undefined;
+  }
+  const entry = clusterConfig();
+  /** @type {Config | undefined} */
+  const config = entry.value;
+  if (!config) return section(title, [gaps(entry)], false);
+  const unknownFile = nodeConfig(machine).problem && h('p', { class: 'dim' },
+    `The configuration file of ${machine.name} cannot be read now, and may override these settings.`);
+  return section(title, [unknownFile], rows(targets(config, machine.name), machine));
 }

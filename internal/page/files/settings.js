@@ -1,17 +1,18 @@
 // @ts-check
-// The view Settings: the colours of this page, each machine's settings and engines, and backups.
+// The view Settings: the cluster's settings, each node's settings and engines, the theme, and backups.
 import { h, code, head, sign } from './parts.js';
 import { may, me, now, self } from './feed.js';
 import { backups } from './backup.js';
-import { clusterSettings } from './cluster-settings.js';
+import { clusterSettings, nodeSettings } from './cluster-settings.js';
 import { gaps, loaded } from './loaded.js';
+import { configurationFile, nodeConfig } from './node-config.js';
 import { enginesAndReserves } from './reserves.js';
-import { groups, inWords } from './settingwords.js';
+import { clusterConfig } from './setting-dialogs.js';
 import { chooseTheme, theme } from './theme.js';
 
 /**
- * @typedef {{id: string, name: string, bad_settings?: string}} Machine
- * @typedef {{config: object, sources: Record<string, string> | null, waiting: string[] | null, file?: string}} Settings
+ * @typedef {import('./node-config.js').Machine} Machine
+ * @typedef {import('./node-config.js').Settings} Settings
  */
 
 const themes = [['', 'System'], ['light', 'Light'], ['dark', 'Dark']];
@@ -37,19 +38,25 @@ export function settings(name) {
   const machine = name ? machines.find(n => n.name === name) : self();
   const manages = may('administrator'), here = machine === self();
   if (!machine) return [head('Settings', `There is no node named ${name}.`), chooser(machines)];
-  const entry = manages && loaded(`/api/v1/nodes/${machine.id}/config`);
-  const text = entry ? whereFrom(machine.name, entry.value)
-    : 'Only admins can view node settings.';
+  const engines = enginesAndReserves(machine.name, manages, here);
+  const whichNode = h('div', { class: 'which-node', 'data-key': 'node' },
+    h('h2', {}, 'Settings of ' + machine.name), machines.length > 1 && chooser(machines, machine));
+  if (!manages) return [head('Settings', 'Only admins can view node settings.'), colours(), whichNode, engines];
+
+  const withCluster = !name;
+  /** @type {import('./setting-dialogs.js').Info[]} */
+  const shared = clusterConfig().value?.settings || [];
+  const withControls = shared.filter(info => withCluster || info.per_node).map(info => info.name);
   return [
-    head('Settings', code(text)),
-    entry && notices(machine, entry.value),
-    manages && !name && clusterSettings(machines.map(n => n.name)),
-    machines.length > 1 && chooser(machines, machine),
-    manages && !!name && h('p', {}, h('a', { href: '#/settings' }, 'Change cluster settings, availability and labels')),
-    colours(),
-    enginesAndReserves(machine.name, manages, here),
-    entry && [gaps(entry), entry.value && inEffect(entry.value)],
-    manages && backups(),
+    head('Settings', withCluster
+      ? 'Cluster settings apply to all nodes without a restart. A node’s configuration file overrides them.'
+      : h('a', { href: '#/settings' }, 'Back to the cluster settings')),
+    h('div', { class: 'notices' }, notices(machine, nodeConfig(machine).value)),
+    withCluster && [clusterSettings(machine), backups(), colours()],
+    whichNode,
+    nodeSettings(machine),
+    engines,
+    configurationFile(machine, withControls),
   ];
 }
 
@@ -65,57 +72,5 @@ function notices({ name, bad_settings: mistake }, s) {
     mistake && notice(`The configuration file has an error, so ${name} would fail to restart`, mistake),
     !!s?.waiting?.length && notice(`Restart OllamaMax on ${name}`,
       `These settings have changed and take effect after a restart: \`${s.waiting.join('`, `')}\``),
-  ];
-}
-
-/**
- * All values in a tree, by their paths.
- * @type {(tree: object, before?: string) => [string, unknown][]}
- */
-const flat = (tree, before = '') => Object.entries(tree).flatMap(([name, value]) =>
-  value?.constructor === Object && !maps.includes(before + name)
-    ? flat(value, `${before}${name}.`) : [[before + name, value]]);
-
-// These settings are maps of names that a person has chosen, and no sections.
-const maps = ['node.labels', 'context.models', 'engine.env', 'schedule.weights', 'schedule.aliases', 'telemetry.traces.headers'];
-
-/** Words for FILE:LINE:COLUMN or a flag. @type {(source: string) => string} */
-function origin(source) {
-  if (source === 'cluster') return 'cluster setting';
-  if (source.startsWith('cluster and ')) return 'cluster setting and ' + origin(source.replace('cluster and ', ''));
-  const line = source.match(/:(\d+):\d+$/)?.[1];
-  return line ? `line ${line} of the configuration file` : 'set by ' + source;
-}
-
-/** @type {(name: string, s?: Settings) => string} */
-function whereFrom(name, s) {
-  const order = 'A node’s configuration file overrides the cluster settings. ';
-  if (!s) return order;
-  const file = s.file ? `To change local settings, edit \`${s.file}\` on ${name}. It is reloaded within seconds.`
-    : `${name} has no configuration file yet. To use one, start it with \`--config FILE\`.`;
-  return order + file;
-}
-
-/** @type {(s: Settings) => unknown[]} */
-function inEffect(s) {
-  const values = new Map(flat(s.config)), sources = s.sources || {};
-  /** @type {(path: string, label?: string, say?: import('./settingwords.js').Say) => HTMLElement} */
-  const row = (path, label, say) => h('div', { 'data-key': path },
-    h('dt', {}, label, h('code', {}, path)),
-    h('dd', {}, h(sources[path] ? 'b' : 'span', {}, inWords(values.get(path), say)),
-      s.waiting?.includes(path) && ', after a restart',
-      sources[path] && h('small', {}, origin(sources[path]))));
-  const named = new Set(['engines', ...groups.flatMap(([, list]) => list.map(([path]) => path))]);
-  const others = [...values.keys()].filter(path => !named.has(path)), changed = others.filter(path => sources[path]);
-  const section = (/** @type {string} */ title, /** @type {unknown} */ content) =>
-    h('section', { class: 'set', 'data-key': title }, h('h2', {}, title), content);
-  return [
-    groups.map(([title, list]) => section(title,
-      h('dl', {}, list.filter(([path]) => values.has(path)).map(one => row(...one))))),
-    section('Other settings', h('div', {}, changed.length > 0 && h('dl', {}, changed.map(path => row(path))),
-      h('details', { 'data-key': 'defaults' },
-        h('summary', {}, `${others.length - changed.length} more settings with default values`),
-        h('dl', {}, others.filter(path => !sources[path]).map(path => row(path)))),
-      h('p', { class: 'dim' }, code('`ollamamax config example` explains each setting.')))),
   ];
 }

@@ -1,86 +1,139 @@
 // @ts-check
-// The settings that most people care about, in plain words. The view lists all others by their names in the file.
+// The label, the control and the explanation of each setting.
+import { duration, gpuThreshold, limits, number, oneOf, onOff, plainText, secretURL, size, zeroMeans } from './controls.js';
+import { hours } from './hours.js';
 
-/** @typedef {(value: any) => string | undefined} Say the words for a value; undefined leaves it as it is written */
+/**
+ * @typedef {object} Setting
+ * @property {string} label
+ * @property {import('./controls.js').Control} control
+ * @property {string} [help] replaces the node's description, which is written for the configuration file
+ * @property {{noun: string, key: string, value: string}} [entry] for a map: what an entry is called, and the labels of its fields
+ */
 
-/** @type {(words: Record<string, string>) => Say} */
-const oneOf = words => value => Object.hasOwn(words, value) ? words[value] : undefined;
+const contextWindow = number('tokens', {}, 1024);
+const replicas = oneOf({ 1: '1', 2: '2', 3: '3', 4: '4', 5: '5', all: 'one on every node' });
 
-/** @type {(words: string, otherwise?: Say) => Say} */
-const unset = (words, otherwise) => value =>
-  isEmpty(value) || value === 0 || value === '0s' ? words : otherwise?.(value);
+/** The cluster settings that most people care about. @type {Record<string, Setting>} */
+export const common = {
+  'models.replicas': {
+    label: 'Default replicas per model', control: replicas,
+    help: 'A model that is pulled or created through the cluster is stored on this many nodes.',
+  },
+  'models.repair_after': { label: 'Replace a lost replica after', control: duration },
+  'context.max': { label: 'Largest context window', control: contextWindow },
+  'schedule.aliases': {
+    label: 'Model aliases', control: plainText, entry: { noun: 'alias', key: 'Alias', value: 'Models' },
+    help: 'An alias is another name for a model. If you list several models, separated by commas, the first available one is used.',
+  },
+  'schedule.background_work': { label: 'Speed probes and background loads', control: onOff },
+  'access.limits.person': {
+    label: 'Rate limits and quotas per user', control: limits,
+    help: 'These limits apply to each user, across all of that user’s API keys.',
+  },
+  'access.limits.address': {
+    label: 'Rate limits and quotas per IP address', control: limits,
+    help: 'These limits apply to each IP address that sends requests without an API key.',
+  },
+  'fault.healing': {
+    label: 'Self-healing', control: oneOf({ act: 'automatic', propose: 'repairs need approval', off: 'off' }),
+    help: 'Repairs that need approval wait under Faults. Failover always stays on.',
+  },
+  'fault.webhook': { label: 'Webhook', control: secretURL },
+};
 
-/** @type {(value: unknown) => boolean} */
-const isEmpty = value => value === null || value === '' || typeof value === 'object' && Object.keys(value).length === 0;
+/** The cluster settings of one node. @type {Record<string, Setting>} */
+export const perNode = {
+  'schedule.availability.not_during': {
+    label: 'Unavailable hours', control: hours,
+    help: 'During these hours, the node gets no requests and unloads the cluster’s models. Times are in the node’s local time, '
+      + 'and hours that pass midnight end on the next day.',
+  },
+  'schedule.availability.not_above_gpu_percent': {
+    label: 'Unavailable during games', control: gpuThreshold,
+    help: 'The node gets no requests while a game or any other program keeps the GPU utilization at or above this percentage.',
+  },
+  'schedule.availability.not_on_battery': { label: 'Unavailable on battery', control: onOff },
+  'node.always_on': {
+    label: 'Always on', control: oneOf({ auto: 'detected automatically', on: 'yes, it stays on', off: 'no, it comes and goes' }),
+    help: 'The nodes that stay on hold the quorum. A node that comes and goes, such as a PC that is off at night, is expected to be away.',
+  },
+  'node.labels': {
+    label: 'Labels', control: plainText, entry: { noun: 'label', key: 'Label name', value: 'Label value' },
+    help: 'Labels describe the node, and can be used to place models. An example is the name zone with the value cellar.',
+  },
+};
 
-/** @type {Say} */
-function size(bytes) {
-  if (typeof bytes !== 'number') return undefined;
-  const [unit, name] = bytes >= 1e9 ? [1e9, 'GB'] : bytes >= 1e6 ? [1e6, 'MB'] : [1e3, 'kB'];
-  return `${(bytes / unit).toLocaleString('en', { maximumFractionDigits: 1 })} ${name}`;
-}
+/** @type {Record<string, Setting>} */
+const advanced = {
+  'schedule.policy': { label: 'Load balancing policy', control: oneOf({ soonest: 'soonest response', weighted: 'weighted' }) },
+  'schedule.weights': {
+    label: 'Node weights', control: number('', { step: 'any' }), entry: { noun: 'weight', key: 'Node', value: 'Weight' },
+  },
+  'schedule.affinity': { label: 'Session affinity', control: onOff },
+  'context.enabled': { label: 'Grow context windows automatically', control: onOff },
+  'context.models': {
+    label: 'Largest context window per model', control: contextWindow,
+    entry: { noun: 'context limit', key: 'Model', value: 'Largest context window' },
+    help: 'This replaces the largest context window for one model. With 0, its context window never grows.',
+  },
+  'gateway.queue.max': { label: 'Longest queue', control: number('requests') },
+  'gateway.queue.wait': { label: 'Longest wait in the queue', control: zeroMeans('no limit', duration) },
+  'gateway.resume.attempts': { label: 'Mid-stream failovers per response', control: zeroMeans('off', number()) },
+  'gateway.resume.max_bytes': { label: 'Failover buffer per response', control: size },
+  'gateway.resume.wait': { label: 'Wait for a node to resume a response', control: duration },
+  'gateway.resume.drain_grace': { label: 'Grace period of a drain', control: duration },
+  'gateway.resume.thinking': {
+    label: 'Failover during thinking', control: oneOf({ restart: 'restart the thinking', error: 'return an error' }),
+  },
+  'gateway.resume.seed': { label: 'Add a seed for failover', control: onOff },
+  'gateway.stall.floor': { label: 'Shortest pause that can be a stall', control: duration },
+  'gateway.stall.ceiling': { label: 'Pause that is always a stall', control: duration },
+  'gateway.max_body_bytes': { label: 'Largest request body', control: size },
+  'gateway.timeouts.read': { label: 'Client read timeout', control: duration },
+  'gateway.timeouts.write': { label: 'Client write timeout', control: duration },
+  'telemetry.log_level': { label: 'Log level', control: oneOf({ debug: 'debug', info: 'info', warn: 'warn', error: 'error' }) },
+};
 
-/** Such as "1 h 30 min" for 1h30m0s. @type {Say} */
-const time = text => [...String(text).matchAll(/([\d.]+)([^\d.]+)/g)]
-  .filter(([, n]) => n !== '0').map(([, n, unit]) => `${n} ${unit === 'm' ? 'min' : unit}`).join(' ') || '0 s';
+/** @type {(address: string) => string} */
+const exposure = address => /^(127\.|localhost:|\[::1\])/.test(address) ? 'this machine only' : 'exposed on the network';
 
-/** @type {(value: unknown, say?: Say) => string} */
-export function inWords(value, say) {
-  const words = say?.(value);
-  if (words !== undefined) return words;
-  if (isEmpty(value)) return 'none';
-  if (typeof value === 'boolean') return value ? 'yes' : 'no';
-  if (Array.isArray(value)) return value.map(one => inWords(one)).join(', ');
-  if (value instanceof Object) return Object.entries(value).map(([name, one]) => `${name}: ${inWords(one)}`).join('; ');
-  return String(value);
-}
-
-/** @type {[title: string, settings: [path: string, label: string, say?: Say][]][]} */
-export const groups = [
-  ['Access', [
-    ['access.mode', 'API key required', oneOf({
+/** Settings that only a node's file can change. @type {Record<string, Setting>} */
+export const fileOnly = {
+  'access.mode': {
+    label: 'API key required',
+    control: oneOf({
       auto: 'if the node is exposed on the network', required: 'always',
       open: 'not to use, pull or delete models', trusted: 'for browsers only',
-    })],
-    ['api.listen', 'Listen address', value =>
-      `${value} (${/^(127\.|localhost:|\[::1\])/.test(value) ? 'this machine only' : 'exposed on the network'})`],
-    ['api.tls.cert_file', 'TLS certificate'],
-    ['api.tls.self_signed', 'Self-signed TLS certificate'],
-    ['api.cors.allowed_origins', 'Allowed origins (CORS)'],
-    ['access.limits.person', 'Rate limits and quotas per user'],
-    ['access.limits.address', 'Rate limits and quotas per IP address without an API key'],
-  ]],
-  ['Models', [
-    ['models.replicas', 'Default replicas per model'],
-    ['models.preload', 'Preloaded models'],
-    ['models.repair_after', 'Replace a lost replica after', time],
-    ['models.disk_reserve_bytes', 'Minimum free disk space', size],
-    ['models.bandwidth', 'Replication bandwidth limit', unset('no limit', bytes => `${size(bytes) || bytes}/s`)],
-    ['schedule.aliases', 'Model aliases'],
-    ['schedule.background_work', 'Speed probes and background loads'],
-    ['context.max', 'Largest context window'],
-  ]],
-  ['Node', [
-    ['node.labels', 'Labels'],
-    ['node.always_on', 'Always on', oneOf({ auto: 'detected automatically', on: 'yes', off: 'no' })],
-    ['engine.memory', 'Memory for models', unset('detected automatically', size)],
-    ['engine.lend', 'Memory lent to split models', unset('none', size)],
-    ['schedule.availability.not_during', 'Unavailable hours'],
-    ['schedule.availability.not_on_battery', 'Unavailable on battery'],
-    ['schedule.availability.not_above_gpu_percent', 'Yield the GPU to other programs',
-      unset('never', n => `when they use ${n} % of it`)],
-    ['sleep.wake', 'Wake-on-LAN'],
-    ['sleep.after', 'Sleep when idle', unset('left to the operating system', value => 'after ' + time(value))],
-  ]],
-  ['Failover and self-healing', [
-    ['fault.healing', 'Self-healing', oneOf({ act: 'automatic', propose: 'repairs need approval', off: 'off' })],
-    ['gateway.resume.attempts', 'Mid-stream failover',
-      unset('off', n => n === 1 ? 'once per response' : `up to ${n} times per response`)],
-    ['fault.webhook', 'Webhook', unset('none', () => 'set (the URL is hidden)')],
-  ]],
-  ['Network', [
-    ['p2p.mdns', 'Local discovery (mDNS)'],
-    ['p2p.relay', 'Relay for remote nodes', oneOf({ auto: 'when needed', on: 'always', off: 'never' })],
-    ['p2p.port_mapping', 'Port mapping (UPnP, NAT-PMP)'],
-  ]],
-];
+    }),
+  },
+  'api.listen': { label: 'Listen address', control: { ...plainText, words: address => `${address} (${exposure(address)})` } },
+  'api.tls.cert_file': { label: 'TLS certificate', control: plainText },
+  'api.tls.self_signed': { label: 'Self-signed TLS certificate', control: onOff },
+  'api.cors.allowed_origins': { label: 'Allowed origins (CORS)', control: plainText },
+  'models.preload': { label: 'Preloaded models', control: plainText },
+  'models.disk_reserve_bytes': { label: 'Minimum free disk space', control: size },
+  'models.bandwidth': { label: 'Replication limit per second', control: zeroMeans('no limit', size) },
+  'engine.memory': { label: 'Memory for models', control: zeroMeans('detected automatically', size) },
+  'engine.lend': { label: 'Memory lent to split models', control: zeroMeans('none', size) },
+  'sleep.wake': { label: 'Wake-on-LAN', control: onOff },
+  'sleep.after': { label: 'Sleep when idle for', control: zeroMeans('left to the operating system', duration) },
+  'p2p.mdns': { label: 'Local discovery (mDNS)', control: onOff },
+  'p2p.relay': { label: 'Relay for remote nodes', control: oneOf({ auto: 'when needed', on: 'always', off: 'never' }) },
+  'p2p.port_mapping': { label: 'Port mapping (UPnP, NAT-PMP)', control: onOff },
+};
+
+/** @type {Record<string, Setting | undefined>} */
+export const known = { ...common, ...perNode, ...advanced, ...fileOnly };
+
+/**
+ * Describes a value: the text of a cluster setting, or a part of a node's configuration.
+ * @type {(path: string, value: unknown) => string}
+ */
+export function inWords(path, value) {
+  if (value?.constructor === Object) {
+    return Object.entries(value).map(([name, one]) => `${name}: ${inWords(path, one)}`).join('; ') || 'none';
+  }
+  const text = [value].flat().join(', ');
+  return (known[path]?.control.words(text) ?? text) || 'none';
+}

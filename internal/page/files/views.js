@@ -1,14 +1,15 @@
 // The view Nodes, and the marks that show a model on a machine.
-import { h, num, gb, sum, head, table, ask, tell, tag } from './parts.js';
-import { now, may, self, call } from './feed.js';
+import { h, gb, head, table, ask, tell, tag } from './parts.js';
+import { now, may, call } from './feed.js';
 import { nodes, dead, state, answersOn, joinCommand, looking } from './overview.js';
 import { links } from './links.js';
-import { room, lies, loaded, accelerators } from './hardware.js';
-import { called, holders, otherEngines } from './engines.js';
+import { holders } from './engines.js';
 import { lazy } from './lazy.js';
 import { hardwareCells, versionCell, address, whoAcceptsClients } from './node-list.js';
 
 const logs = lazy('Logs', async () => (await import('./logs.js')).logs, 'logs.css');
+const nodePage = lazy('Node', async () => (await import('./node.js')).nodePage, 'settings.css');
+setTimeout(nodePage.get, 3000); // it must be there when the node that serves the UI has failed
 const path = n => '/api/v1/nodes/' + encodeURIComponent(n.name);
 const pause = n => ask({ title: `Drain ${n.name}?`, text: ['The node gets no new requests. Running responses either finish there or are resumed on another node.', 'It stays in the cluster and keeps its models.'], yes: 'Drain node', same: 'ollamamax drain ' + n.name,
   run: () => leaves('POST', path(n) + '/drain', n, `Draining ${n.name}.`) });
@@ -35,7 +36,7 @@ async function leaves(method, route, n, done) {
   return done;
 }
 const goOn = n => call('POST', path(n) + '/undrain').then(() => tell(`${n.name} accepts requests again.`), problem => tell(problem.message));
-const acts = (n, all) => h('span', { class: 'row end' },
+export const acts = (n, all) => h('span', { class: 'row end' },
   all && may('administrator') && h('a', { href: `#/nodes/${encodeURIComponent(n.name)}/logs` }, 'Logs'),
   all && !dead(n) && may('operator') && n.engine && n.state === 'active' && !n.reserved_until &&
     h('button', { type: 'button', onclick: () => reserve(n) }, 'Reserve for 3 hours'),
@@ -45,8 +46,7 @@ export const disk = n => Math.min(...[n.disk_free, n.models_disk_free].filter(x 
 
 export function machines(name) {
   if (name.endsWith('/logs')) return logs(name.slice(0, -'/logs'.length));
-  const one = nodes().find(n => n.name === name);
-  if (one) return machine(one);
+  if (name) return nodePage(name);
   const near = now.nodes.pending || [];
   const columns = [['Node'], ['GPU'], ['VRAM', 'num'], ['RAM', 'num'], ['Free disk', 'num opt'], ['Requests', 'num opt'], ['Versions'],
     ['Actions', 'mute']];
@@ -62,31 +62,6 @@ export function machines(name) {
     links(),
     may('administrator') && h('section', {}, h('h2', {}, near.length ? 'Discovered on your network' : 'Add a node'),
       near.length > 0 && h('p', { class: 'near' }, h('b', {}, near.map(p => p.name || 'an unnamed node').join(', ')), near.length > 1 ? ' run OllamaMax but are' : ' runs OllamaMax but is', ' not in this cluster.'), joinCommand()),
-  ];
-}
-
-async function lend(event) {
-  event.preventDefault();
-  const bytes = Math.round(event.target.elements.gigabytes.valueAsNumber * 1e9);
-  try { await call('PUT', '/api/v1/lend', { bytes }); tell(bytes ? `This node now lends ${gb(bytes)} to split models.` : 'This node no longer lends memory.'); } catch (problem) { tell(problem.message); }
-}
-const lending = n => may('administrator') && h('section', {}, h('h2', {}, 'Lend memory to split models'),
-  h('p', { class: 'dim' }, 'A model that fits on no single node can be split across worker nodes that lend their memory. The memory is only used while such a model is loaded.'),
-  n.lends && !n.lends.version && h('p', { class: 'advice' }, 'This requires ggml-rpc-server. ', h('code', {}, 'ollamamax doctor'), ' explains how to install it.'),
-  n === self() ? h('form', { class: 'pull', onsubmit: lend }, h('label', {}, 'Memory in GB', h('input', { name: 'gigabytes', type: 'number', min: '0', step: 'any', required: true })), h('button', {}, 'Lend'))
-    : h('p', { class: 'dim' }, 'This can only be changed on the node itself. Run ', h('code', {}, 'ollamamax ui'), ` on ${n.name}.`));
-
-function machine(n) {
-  const here = now.models.filter(m => m.replicas.some(r => r.node === n.name));
-  return [
-    h('div', { class: 'head' }, h('div', {}, h('p', { class: 'crumb' }, h('a', { href: '#/nodes' }, 'All nodes')), h('h1', {}, n.name), state(n)), acts(n, true)),
-    (n.why || n.engine?.why || n.unavailable) && h('p', { class: 'advice' }, [n.why, n.engine?.why, n.unavailable].filter(Boolean).join('. ')),
-    h('section', {}, h('h2', {}, 'Models ', h('span', { class: 'num' }, h('b', {}, here.length))), here.length > 0 && h('table', {}, h('tbody', {}, here.map(m => h('tr', { 'data-key': m.name }, h('th', { scope: 'row' }, h('a', { href: '#/models/' + encodeURIComponent(m.name) }, tag(m.name))), h('td', {}, cell(m, n), lies(n, loaded(n, m.name))),
-      h('td', { class: 'num' }, answersOn(n.name, m.name).length > 0 && num(Math.round(sum(answersOn(n.name, m.name), r => r.rate))) + ' tok/s')))))),
-    h('dl', { class: 'facts' }, [['Address', n.api_addr || '–'], ['Version', n.version || '–'], ['Engine', n.engine ? called(n.engine) : 'none'], ['Memory for models', room(n) ? gb(room(n)) : '–'], ['Lent to split models', n.lends ? gb(n.lends.total) : 'none'],
-      ['Presence', n.intermittent ? 'intermittent' : 'always on'],
-      ['Free disk', !dead(n) && disk(n) < Infinity ? gb(disk(n)) : '–'], ['Quorum role', n.role === 'voter' ? (n.leader ? 'leader' : 'voter') : 'non-voter']].map(([k, v]) => h('div', {}, h('dt', {}, k), h('dd', { class: 'num' }, v)))),
-    otherEngines(n, now.models), accelerators(n), links(n), lending(n),
   ];
 }
 
