@@ -6,7 +6,7 @@ import { redraw } from './feed.js';
 /** @typedef {(rest: string) => unknown} View */
 
 /** @type {(href: string) => Promise<unknown>} */
-const styles = href => new Promise((onload, onerror) =>
+export const styles = href => new Promise((onload, onerror) =>
   document.head.append(h('link', { rel: 'stylesheet', href, onload, onerror })));
 
 /**

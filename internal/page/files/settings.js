@@ -4,6 +4,7 @@ import { h, code, head, sign } from './parts.js';
 import { may, me, now, self } from './feed.js';
 import { backups } from './backup.js';
 import { clusterSettings, nodeSettings } from './cluster-settings.js';
+import { styles } from './lazy.js';
 import { gaps, loaded } from './loaded.js';
 import { configurationFile, nodeConfig } from './node-config.js';
 import { enginesAndReserves } from './reserves.js';
@@ -14,6 +15,8 @@ import { chooseTheme, theme } from './theme.js';
  * @typedef {import('./node-config.js').Machine} Machine
  * @typedef {import('./node-config.js').Settings} Settings
  */
+
+await styles('settings.css'); // the view also uses access.css, which app.js loads
 
 const themes = [['', 'System'], ['light', 'Light'], ['dark', 'Dark']];
 
