@@ -92,7 +92,7 @@ function periodFields({ days, from, until }, id, remove) {
     h('label', {}, h('input', { type: 'checkbox', name: `day-${id}-${day}`, checked: days.includes(day) }), dayNames[day]);
   return h('fieldset', { class: 'period', 'aria-label': `Period ${id + 1}` },
     h('div', { class: 'weekdays' }, week.map(dayBox)),
-    h('div', { class: 'times' },
+    h('div', { class: 'period-times' },
       field('From', 'from-' + id, { ...time, value: from }),
       field('Until', 'until-' + id, { ...time, value: until }),
       button('Remove', remove, `period ${id + 1}`)));
