@@ -377,6 +377,7 @@ try {
   await go(page, 'Settings')
   await engines(page)
   await otherMachine(page)
+  await go(page, 'Settings')
   await page.getByLabel('Dark').check()
   await page.reload()
   await page.getByRole('radio', { name: 'Dark', checked: true }).waitFor()

@@ -29,7 +29,7 @@ async function signIn() {
   await click('Open OllamaMax')
   await page.getByText('Connected to mini').waitFor()
   await open('settings') // some views load their files on first use
-  await page.getByText('fault.webhook').nth(1).waitFor()
+  await page.getByText('api.listen').waitFor()
   await open('access')
   await page.locator('.people').waitFor()
 }

@@ -1,0 +1,228 @@
+// Uses Settings and a node's page in a real browser. The page is served by studio, and each change must arrive at tower.
+import assert from 'node:assert/strict'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
+import { chromium } from 'playwright-core'
+import { flaws, watch } from './checks.mjs'
+
+/** @typedef {import('playwright-core').Locator} Locator */
+
+const { BROWSER: executablePath, OLLAMAMAX_SHOTS: shots } = process.env
+const { node, admin, operator, markup } = JSON.parse(process.env.GIVEN)
+const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--no-proxy-server'] })
+const page = await browser.newPage({ viewport: { width: 1280, height: 900 } })
+const dialog = page.getByRole('dialog')
+const hours = 'schedule.availability.not_during'
+/** @type {string[]} */
+const problems = []
+page.setDefaultTimeout(60_000)
+watch(page, problems)
+
+/** @type {(name: string, within?: Locator) => Promise<void>} */
+const click = (name, within = page) => within.getByRole('button', { name, exact: true }).click()
+/** @type {(label: string, within?: Locator) => Locator} */
+const input = (label, within = dialog) => within.getByLabel(label, { exact: true })
+/** @type {(text: string | RegExp, within?: Locator) => Promise<void>} */
+const sees = (text, within = page) => within.getByText(text).first().waitFor()
+/** @param {string} path */
+const row = (path) => page.locator(`[data-key="${path}"]`)
+/** @param {string} view */
+const open = (view) => page.goto(`${node}/ui/#/${view}`)
+
+/** @type {(method: string, path: string, body?: object) => Promise<any>} */
+async function api(method, path, body) {
+  const response = await fetch(`${node}/api/v1/${path}`, { method, headers: { Authorization: 'Bearer ' + admin }, body: JSON.stringify(body) })
+  assert(response.ok, `${method} ${path}: ${response.status}`)
+  return response.json()
+}
+
+const tower = (await api('GET', 'nodes')).nodes.find((n) => n.name === 'tower').id
+
+/** Waits until tower uses a value. @type {(path: string, want: unknown) => Promise<void>} */
+async function inEffect(path, want) {
+  const read = async () => path.split('.').reduce((section, name) => section[name], (await api('GET', `nodes/${tower}/config`)).config)
+  const deadline = Date.now() + 30_000
+  while (!isDeepStrictEqual(await read(), want) && Date.now() < deadline) await sleep(100)
+  assert.deepEqual(await read(), want, path)
+}
+
+async function submit(label = 'Save') {
+  await click(label, dialog)
+  await dialog.waitFor({ state: 'hidden' })
+}
+
+/** Checks what the page shows now: on a phone in dark colours, and wide in light ones. @param {string} name */
+async function check(name) {
+  for (const [colorScheme, width] of [['dark', 360], ['light', 1280]]) {
+    await page.emulateMedia({ colorScheme })
+    await page.setViewportSize({ width, height: 900 })
+    if (shots) await page.screenshot({ path: `${shots}/${name}-${width}.png`, fullPage: !await dialog.count() })
+    assert.deepEqual(await flaws(page, 'dialog, .scroll'), [], `${name} at ${width}`)
+  }
+}
+
+/** @param {string} key */
+async function signIn(key) {
+  await page.getByLabel('Your key').fill(key)
+  await click('Sign in')
+  await sees('Connected to studio')
+}
+
+async function eachSettingStandsOnce() {
+  await open('settings')
+  await row('api.listen').waitFor()
+  await row('fault.healing').getByRole('button').waitFor()
+  const paths = await page.locator('dt code').allTextContents()
+  assert.deepEqual(paths.filter((path, i) => paths.indexOf(path) !== i), [], 'these stand twice')
+  const { settings } = await api('GET', 'cluster/config')
+  assert.deepEqual(settings.filter(({ name }) => !paths.includes(name)), [], 'these lack a label in settingwords.js')
+  await sees('This is set by line', row(hours))
+  assert.equal(await row(hours).getByRole('button').count(), 0, 'the file would override this control')
+  await check('settings')
+}
+
+async function eachTypeHasItsControl() {
+  await click('Edit Self-healing')
+  await dialog.getByRole('combobox', { name: 'Self-healing' }).selectOption('repairs need approval')
+  await submit()
+  await inEffect('fault.healing', 'propose')
+
+  await page.getByRole('switch', { name: 'Speed probes and background loads', checked: true }).click()
+  await inEffect('schedule.background_work', false)
+  await page.getByRole('switch', { name: 'Speed probes and background loads', checked: false }).click()
+  await inEffect('schedule.background_work', true)
+
+  await click('Edit Replace a lost replica after')
+  assert.equal(await input('Unit').inputValue(), 'min')
+  await input('Replace a lost replica after').fill('1.5')
+  await input('Unit').selectOption('h')
+  await submit()
+  await inEffect('models.repair_after', '1h30m0s')
+  await click('Reset Replace a lost replica after')
+  await submit('Reset')
+  await inEffect('models.repair_after', '10m0s')
+
+  await click('Edit Rate limits and quotas per user')
+  await input('Requests per minute').fill('600')
+  await input('Tokens per day').fill('2000000')
+  await submit()
+  await inEffect('access.limits.person', ['600/m', '2000000 tokens/d'])
+
+  await page.getByText('Advanced cluster settings').click()
+  await click('Edit Largest request body')
+  assert.equal(await input('Largest request body').inputValue(), '128')
+  await input('Unit').selectOption('B')
+  await click('Save', dialog)
+  await sees('at least 1024', dialog)
+  await input('Unit').selectOption('MB')
+  await submit()
+  await inEffect('gateway.max_body_bytes', 128e6)
+}
+
+async function twoEveningsAndThenAThird() {
+  await open('nodes/tower')
+  await click('Edit Unavailable hours')
+  await click('Save', dialog)
+  await sees('Choose at least one day', dialog)
+  await input('Tue').check()
+  await input('Thu').check()
+  await submit()
+  await click('Edit Unavailable hours')
+  await input('Sat').check()
+  await submit()
+  const evenings = ['Tue 18:00-23:00', 'Thu 18:00-23:00', 'Sat 18:00-23:00']
+  await inEffect(hours, evenings)
+
+  await click('Edit Unavailable hours')
+  await click('Add other hours')
+  const second = dialog.getByRole('group', { name: 'Period 2' })
+  await input('Sun', second).check()
+  await input('From', second).fill('930')
+  await input('Until', second).fill('24')
+  await check('hours')
+  await submit()
+  await inEffect(hours, [...evenings, 'Sun 09:30-00:00'])
+  await sees('Tue, Thu, Sat 18:00–23:00; Sun 09:30–24:00', row(hours))
+}
+
+async function hoursFromTheCommandLineKeepTheirMeaning() {
+  await api('PATCH', 'cluster/config', { name: hours, node: 'tower', value: '["Friday – Mon, wed 22:00 - 6:00", 12:00-13:00]' })
+  await page.reload()
+  await click('Edit Unavailable hours')
+  await submit()
+  await inEffect(hours, ['Mon 22:00-06:00', 'Wed 22:00-06:00', 'Fri-Sun 22:00-06:00', 'Mon-Sun 12:00-13:00'])
+  await click('Edit Unavailable hours')
+  await click('Remove period 1')
+  await input('From').fill('0')
+  await input('Until').fill('24:00')
+  await submit()
+  await sees('Reserved by owner', page.locator('.head'))
+}
+
+async function theOtherControlsOfANode() {
+  await page.getByRole('switch', { name: 'Unavailable on battery' }).click()
+  await inEffect('schedule.availability.not_on_battery', true)
+  await click('Edit Unavailable during games')
+  await input('Unavailable during games').check()
+  await submit()
+  await inEffect('schedule.availability.not_above_gpu_percent', 50)
+  await click('Edit Always on')
+  await input('Always on').selectOption('no, it comes and goes')
+  await submit()
+  await sees('intermittent', page.locator('.facts'))
+
+  await click('Add label')
+  await input('Label name').fill('zone')
+  await input('Label value').fill(markup)
+  await submit('Add')
+  await click('Add label')
+  await input('Label name').fill('zone')
+  await input('Label value').fill('attic')
+  await click('Add', dialog)
+  await sees('The label zone already exists', dialog)
+  await submit('Cancel')
+  await inEffect('node.labels', { zone: markup })
+  assert.match(await page.locator('.node-models').innerText(), /large\s.*\s9 GB\s+small\s.*\s0\.7 GB/s)
+  await check('node')
+}
+
+async function thePageFollowsARenamedNode() {
+  await click('Rename…')
+  await input('Name').fill('studio')
+  await click('Rename', dialog)
+  await sees('studio', dialog.getByRole('alert'))
+  await input('Name').fill(markup)
+  await click('Rename', dialog)
+  await sees('letters', dialog.getByRole('alert'))
+  await check('rename')
+  await input('Name').fill('gaming')
+  await submit('Rename')
+  await page.getByRole('heading', { name: 'gaming', level: 1 }).waitFor()
+  assert.equal(new URL(page.url()).hash, '#/nodes/gaming')
+  await sees('Every day 00:00–24:00', row(hours))
+}
+
+async function anOperatorHasNoSuchControls() {
+  await click('Sign out')
+  await signIn(operator)
+  await sees('zone: ' + markup, page.locator('.facts'))
+  assert.deepEqual(await page.locator('main button').allTextContents(), ['Reserve for 3 hours', 'Drain'])
+}
+
+try {
+  await open('')
+  await signIn(admin)
+  await eachSettingStandsOnce()
+  await eachTypeHasItsControl()
+  await twoEveningsAndThenAThird()
+  await hoursFromTheCommandLineKeepTheirMeaning()
+  await theOtherControlsOfANode()
+  await thePageFollowsARenamedNode()
+  await anOperatorHasNoSuchControls()
+  assert.deepEqual(problems, [])
+} catch (error) {
+  console.log(page.url(), await page.locator('body').innerText(), problems)
+  throw error
+} finally {
+  await browser.close()
+}
