@@ -113,6 +113,7 @@ func (s *Server) ollamaRoutes() {
 	s.management("GET /api/version", func(a *answer) { a.json(map[string]string{"version": ollamaVersion}) })
 	s.management("GET /api/tags", func(a *answer) { a.json(s.tags()) })
 	s.management("GET /api/ps", s.ps)
+	s.management("GET /api/experimental/model-recommendations", recommendations)
 	s.management("POST /api/show", s.show)
 	s.inference("POST /api/chat", s.apiChat)
 	s.inference("POST /api/generate", s.apiGenerate)
