@@ -123,6 +123,11 @@ async function requests() {
 async function fit() {
   const ask = async (name) => { await page.getByLabel('Pull a model').fill(name); await button('Check fit').click() }
   await link('Models')
+  await button('Suggest models').click() // a real Ollama's built-in list, which has cloud models too
+  await text(/Needs about [\d.]+ GB of VRAM/, page.locator('.suggestions'))
+  assert.doesNotMatch(await page.locator('.suggestions').innerText(), /cloud/)
+  await check('suggestions')
+  await button('Hide suggestions').click()
   const selftest = { method: 'POST', headers: { Authorization: 'Bearer ' + keys.operator }, body: '{"model":"sentence"}' }
   assert.match(await (await fetch(closet + '/api/v1/selftest', selftest)).text(), /"check":"speed"/)
   await ask('ann/small')

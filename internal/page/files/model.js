@@ -1,19 +1,22 @@
 // @ts-check
 // One model: its details, its replicas, and what users can do with it.
 import { h, sign, num, size, factList, table, ask, tell, tag, when } from './parts.js';
-import { may, self, call, redraw } from './feed.js';
+import { may, call, redraw } from './feed.js';
 import { nodes, looking } from './overview.js';
 import { holders, where } from './engines.js';
 import { loaded, lies, takes } from './hardware.js';
 import { cell, coming } from './views.js';
 import { button } from './forms.js';
-import { deleteEverywhere } from './delete-everywhere.js';
+import { canDelete, deleteModel } from './delete-model.js';
+import { pullOf, pullProgress } from './pulling.js';
+import { shortage } from './shortage.js';
 import { addReplica, canAdd, editReplicas, keptNotices, removeReplica, replicateOnce } from './replicas.js';
 
 /**
- * @typedef {import('./engines.js').Replica & {digest?: string, spread?: string, down?: boolean}} Replica
+ * @typedef {import('./engines.js').Replica & {digest?: string, weights?: string, spread?: string, down?: boolean,
+ *   shared_size?: number, added_by_user?: boolean}} Replica
  * @typedef {{name: string, replicas: Replica[], in_other_engines?: Replica[], conflict?: boolean, only_copy?: boolean, last_used?: string,
- *   wanted: {replicas: number | 'all', preload?: boolean, nodes?: string[], also?: string[], version?: number} | null}} Model
+ *   wanted: {digest?: string, replicas: number | 'all', preload?: boolean, nodes?: string[], also?: string[], version?: number} | null}} Model
  * @typedef {import('./hardware.js').Machine & {name: string, asleep?: boolean}} Machine
  * @typedef {{details?: Record<string, unknown>, model_info?: Record<string, unknown>, capabilities?: unknown, parameters?: unknown,
  *   system?: unknown, template?: unknown, license?: unknown}} Shown what an engine answers to /api/show
@@ -29,17 +32,8 @@ export const sizeOf = m => Math.max(0, ...holders(m).map(r => r.size));
 /** A model's name for a command. An engine may list any text. @type {(m: Model) => string} */
 export const typed = m => /^\w[\w.:/-]*$/.test(m.name) ? tag(m.name) : 'MODEL';
 
-/** @type {(m: Model) => void} */
-export const forget = m => ask({
-  title: `Delete ${tag(m.name)}?`, yes: 'Delete model', same: 'ollamamax rm ' + typed(m), danger: true,
-  text: [`This deletes the model from ${self().name}, and all replicas that the cluster manages. Replicas that users added on other nodes stay.`,
-    'To delete those too, use Delete everywhere on the page of the model.',
-    m.replicas.length === 1 && 'This is the only replica.'],
-  run: async () => {
-    const kept = (await call('DELETE', path(m.name)))?.kept;
-    return kept ? `Deleted, except for the replicas that users added on ${kept.join(', ')}.` : `Deleted ${tag(m.name)}.`;
-  },
-});
+/** A first pull is cancelled instead. @type {(m: Model) => boolean} */
+export const offersDelete = m => may('operator') && canDelete(m) && (m.replicas.length > 0 || !pullOf(m));
 
 /** The names of the models that this page is loading. @type {Set<string>} */
 const loading = new Set();
@@ -96,8 +90,8 @@ function loadOrUnload(m) {
 /** @type {(m: Model) => HTMLElement} */
 const actions = m => h('span', { class: 'row end' },
   may('user') && loadOrUnload(m),
-  may('operator') && m.replicas.length > 0 && [button('Replicas…', () => editReplicas(m)), button('Delete…', () => forget(m)),
-    button('Delete everywhere…', () => deleteEverywhere(m))]);
+  may('operator') && m.replicas.length > 0 && button('Replicas…', () => editReplicas(m)),
+  offersDelete(m) && button('Delete…', () => deleteModel(m)));
 
 /** The details of the model that was shown last. @type {{name?: string, key?: string, shown?: Shown, problem?: string}} */
 let last = {};
@@ -166,9 +160,9 @@ export function model(m) {
   const texts = [['Default options', shown?.parameters], ['System prompt', shown?.system], ['Template', shown?.template], ['License', shown?.license]];
   const crumb = h('p', { class: 'crumb' }, h('a', { href: '#/models' }, 'All models'));
   return [
-    h('div', { class: 'head' }, h('div', {}, crumb, h('h1', {}, tag(m.name))), actions(m)), looking(),
+    h('div', { class: 'head' }, h('div', {}, crumb, h('h1', {}, tag(m.name)), pullProgress(m)), actions(m)), looking(),
     facts(m, shown || {}), !shown && h('p', { class: 'dim' }, problem || 'Loading details…'), warning(m),
-    keptNotices(m), replicaTable(m),
+    shortage([m]), keptNotices(m), replicaTable(m),
     h('div', { class: 'texts', 'data-key': 'texts ' + m.name }, texts.filter(([, text]) => text).map(([name, text]) =>
       h('details', { 'data-key': name }, h('summary', {}, name), h('pre', {}, String(text))))),
   ];

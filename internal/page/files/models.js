@@ -1,14 +1,20 @@
 // @ts-check
 // The view Models: what lies where, and how to get more. model.js has the page of one model.
-import { h, sign, pie, gb, size, sum, head, table, tell, tag, code } from './parts.js';
+import { h, sign, pie, gb, size, sum, head, table, tell, tag, code, when } from './parts.js';
 import { now, may, call, redraw } from './feed.js';
 import { nodes, dead, looking } from './overview.js';
 import { holders, where } from './engines.js';
 import { cell, coming, kinds, disk } from './views.js';
-import { model, path, link, sizeOf, forget } from './model.js';
+import { model, path, link, sizeOf, offersDelete } from './model.js';
 import { addReplica, canAdd, editReplicas, replicateOnce } from './replicas.js';
 import { fitOf, fitSection } from './fit.js';
 import { checkForUpdates } from './update.js';
+import { button } from './forms.js';
+import { deleteModel, freed } from './delete-model.js';
+import { pullProgress } from './pulling.js';
+import { available, shortage } from './shortage.js';
+import { forgetSuggestions, suggestions } from './suggestions.js';
+import { aliasSection } from './aliases.js';
 
 /**
  * @typedef {import('./model.js').Model} Model
@@ -22,7 +28,10 @@ let pullProblem = '';
 
 /** The result of "Check fit". @type {import('./fit.js').Asked | null} */
 let checked = null;
-addEventListener('hashchange', () => { [pullProblem, checked] = ['', null]; });
+
+/** Whether the user has opened or closed the suggestions. Until then, only an empty cluster shows them. @type {boolean | null} */
+let suggesting = null;
+addEventListener('hashchange', () => { [pullProblem, checked, suggesting] = ['', null, null]; });
 
 /** @type {(form: HTMLFormElement, name: string) => HTMLInputElement} */
 const field = (form, name) => /** @type {HTMLInputElement} */ (form.elements.namedItem(name));
@@ -36,10 +45,9 @@ function check(form) {
   redraw();
 }
 
-/** @type {(event: SubmitEvent & {target: HTMLFormElement}) => Promise<void>} */
-async function get(event) {
-  event.preventDefault();
-  const name = field(event.target, 'model'), wanted = name.value.trim(), count = field(event.target, 'replicas').value;
+/** @type {(form: HTMLFormElement) => Promise<void>} */
+async function get(form) {
+  const name = field(form, 'model'), wanted = name.value.trim(), count = field(form, 'replicas').value;
   if (!wanted) return name.focus();
   pullProblem = '';
   tell(`Looking up ${wanted}…`);
@@ -55,18 +63,38 @@ async function get(event) {
   redraw();
 }
 
-/** @type {(machines: number) => HTMLElement} */
-function pullForm(machines) {
+/** Enters a model's name into the pull form, and returns the form. @type {(name: string) => HTMLFormElement} */
+function formWith(name) {
+  const form = /** @type {HTMLFormElement} */ (document.querySelector('form.pull'));
+  field(form, 'model').value = name;
+  return form;
+}
+
+/** @type {import('./suggestions.js').Actions} */
+const onSuggestion = { pull: name => get(formWith(name)), checkFit: name => check(formWith(name)) };
+
+/** @type {(machines: number, suggests: boolean) => HTMLElement} */
+function pullForm(machines, suggests) {
   const counts = [['', 'Default'], ['1', '1'], ['2', '2'], ['3', '3'], ['all', 'All nodes']]
     .filter(([count]) => count === 'all' || Number(count) <= Math.max(1, machines));
   /** @type {(event: {target: {form: HTMLFormElement}}) => void} */
   const onclick = event => check(event.target.form);
-  return h('form', { class: 'pull', 'data-key': 'pull', onsubmit: get },
+  /** @type {(event: SubmitEvent & {target: HTMLFormElement}) => void} */
+  const onsubmit = event => {
+    event.preventDefault();
+    get(event.target);
+  };
+  const toggle = () => {
+    suggesting = !suggests;
+    forgetSuggestions();
+    redraw();
+  };
+  return h('form', { class: 'pull', 'data-key': 'pull', onsubmit },
     h('label', {}, 'Pull a model', h('input', { name: 'model', placeholder: 'llama3.2', autocomplete: 'off', spellcheck: 'false' })),
     h('label', {}, 'Replicas', h('select', { name: 'replicas' }, counts.map(([value, text]) => h('option', { value }, text)))),
     h('button', { class: 'main' }, 'Pull'),
     h('button', { type: 'button', onclick }, 'Check fit'),
-    h('button', { type: 'button', onclick: checkForUpdates }, 'Check for updates'),
+    h('button', { type: 'button', 'aria-expanded': String(suggests), onclick: toggle }, suggests ? 'Hide suggestions' : 'Suggest models'),
     pullProblem && h('p', { class: 'problem', role: 'alert' }, code(pullProblem)));
 }
 
@@ -98,7 +126,7 @@ function place(m, n) {
 
 /** @type {(m: Model, all: Machine[]) => HTMLElement} */
 function copies(m, all) {
-  const has = m.replicas.filter(r => r.condition !== 'dead' || r.asleep).length;
+  const has = available(m);
   const wanted = m.wanted?.replicas === 'all' ? all.length : m.wanted?.replicas || 0;
   const few = has < wanted && (all.some(n => coming(m, n)) ? pie(0.5) : sign('look', 'fewer than desired'));
   const elsewhere = !m.replicas.length && !wanted && m.in_other_engines;
@@ -112,13 +140,20 @@ function copies(m, all) {
 function row(m, all) {
   const names = () => holders(m).map((r, i) => [i > 0 && ', ', h('a', { href: '#/nodes/' + encodeURIComponent(r.node) }, where(r))]);
   const held = m.replicas.length > 0;
+  const remove = offersDelete(m)
+    && h('button', { type: 'button', class: 'plain', 'aria-label': `Delete… ${tag(m.name)}`, onclick: () => deleteModel(m) }, 'Delete…');
+  const lastUse = () => m.last_used ? when(m.last_used) : 'unknown';
+  const onPhone = held && h('small', { class: 'phone num' }, size(sizeOf(m)), m.last_used && [', used ', lastUse()]);
   return h('tr', { 'data-key': m.name },
     h('th', { scope: 'row' }, link(m), m.conflict && h('small', {}, 'differs between nodes'),
-      m.wanted?.preload && h('small', {}, 'preloaded'), m.replicas.map(r => r.spread && h('small', {}, r.spread))),
+      m.wanted?.preload && h('small', {}, 'preloaded'), m.replicas.map(r => r.spread && h('small', {}, r.spread)),
+      onPhone, pullProgress(m)),
     h('td', { class: 'num dim opt' }, held && size(sizeOf(m))),
     all.length > most ? h('td', {}, names()) : all.map(n => place(m, n)),
     copies(m, all),
-    h('td', { class: 'num opt' }, may('operator') && held && h('button', { type: 'button', class: 'plain', onclick: () => forget(m) }, 'Delete…')));
+    h('td', { class: 'num dim opt usage' }, holders(m).length > 0 && lastUse()),
+    h('td', { class: 'num dim opt usage' }, held && freed(m.replicas)),
+    h('td', { class: 'num opt' }, remove));
 }
 
 /** The cluster's models, and then those that are on their way. @returns {Model[]} */
@@ -134,13 +169,18 @@ export function models(name) {
   const all = nodes(), list = listed();
   const one = list.find(m => m.name === name);
   if (one) return model(one);
-  const columns = [['Model'], ['Size', 'num opt'], ...all.length > most ? [['Nodes']] : all.map(column), ['Replicas', 'num'], ['Actions', 'mute opt']];
+  const columns = [['Model'], ['Size', 'num opt'], ...all.length > most ? [['Nodes']] : all.map(column), ['Replicas', 'num'],
+    ['Last used', 'num opt usage'], ['Deleting frees', 'num opt usage'], ['Actions', 'mute opt']];
+  const suggests = suggesting ?? list.length === 0;
+  const title = head('Models', 'Each model is pulled once and then replicated between the nodes. Open a model to manage its replicas.');
+  if (may('operator') && list.some(m => m.replicas.length > 0)) title.append(button('Check for updates', checkForUpdates));
   const legend = Object.entries(kinds).filter(([kind]) => kind !== 'bad').map(([kind, word]) => h('span', { class: 'cell ' + kind }, h('i', {}), word));
   return [
-    head('Models', 'Each model is pulled once and then replicated between the nodes. Open a model to manage its replicas.'), looking(),
-    onlyCopies(list),
-    may('operator') && [pullForm(all.length), checked && fitSection(checked)],
-    h('p', { class: 'legend', 'aria-hidden': 'true', 'data-key': 'legend' }, legend),
+    title, looking(),
+    shortage(list), onlyCopies(list),
+    may('operator') && [pullForm(all.length, suggests), checked && fitSection(checked), suggests && suggestions(onSuggestion)],
+    list.length > 0 && h('p', { class: 'legend', 'aria-hidden': 'true', 'data-key': 'legend' }, legend),
     list.length ? table(all.length > 6 ? 'matrix many' : 'matrix', columns, list.map(m => row(m, all))) : h('p', { class: 'dim' }, 'There are no models yet.'),
+    may('administrator') && aliasSection(),
   ];
 }

@@ -122,7 +122,7 @@ export function tell(text) { const el = document.getElementById('say'); el.repla
 export function ask({ title, text = [], yes, same, run, danger }) {
   const box = document.getElementById('ask');
   const go = async () => { box.close(); try { const said = await run(); if (said) tell(said); } catch (problem) { tell(problem.message); } };
-  box.replaceChildren(h('h2', { id: 'ask-title' }, title), ...[].concat(text).filter(Boolean).map(t => h('p', {}, t)));
+  box.replaceChildren(h('h2', { id: 'ask-title' }, title), ...[].concat(text).filter(Boolean).map(t => t instanceof Node ? t : h('p', {}, t)));
   if (same) box.append(h('p', { class: 'same' }, 'Equivalent command: ', h('code', {}, same)));
   box.append(h('div', { class: 'row end' }, h('button', { type: 'button', autofocus: danger, onclick: () => box.close() }, 'Cancel'),
     h('button', { type: 'button', class: danger ? 'main danger' : 'main', autofocus: !danger, onclick: go }, yes)));

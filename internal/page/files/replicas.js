@@ -6,6 +6,7 @@ import { nodes, dead } from './overview.js';
 import { coming } from './views.js';
 import { button, choice, fillIn, tick } from './forms.js';
 import { path, sizeOf, typed } from './model.js';
+import { freed } from './delete-model.js';
 
 /**
  * @typedef {import('./model.js').Model} Model
@@ -62,6 +63,7 @@ export const removeReplica = (m, node) => ask({
   title: `Remove the replica of ${tag(m.name)} from ${node}?`, yes: 'Remove replica', danger: true,
   same: `ollamamax place ${typed(m)} --remove ${node}`,
   text: [`The model is deleted from ${node}, even if a user added it there. The other replicas stay.`,
+    `That frees ${freed(m.replicas.filter(r => r.node === node))} on its disk.`,
     m.wanted && 'The number of desired replicas drops to the number that remain, so the cluster does not recreate it.',
     m.replicas.length === 2 && 'Only one replica will be left, so the model will be unavailable while that node is offline.'],
   run: () => place(m, { remove: node }, `Removed ${tag(m.name)} from ${node}.`),

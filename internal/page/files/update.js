@@ -43,7 +43,7 @@ function offer(all) {
   const own = confirmed.map(c => `${tag(c.model)} on ${c.node}`).join(', ');
   const bytes = sum(outdated, (/** @type {Update} */ m) => m.download_size);
   ask({
-    title: `Update ${names(outdated)}?`, yes: 'Update', same: 'ollamamax update', danger: confirmed.length > 0,
+    title: `Update ${names(outdated)}?`, yes: outdated.length > 1 ? 'Update all' : 'Update', same: 'ollamamax update', danger: confirmed.length > 0,
     text: [
       `This downloads ${size(bytes)} once for all nodes. The old versions serve until the new ones are ready.`,
       own && `It also replaces these replicas, which users added and may have changed themselves: ${own}. That cannot be undone.`,

@@ -1,0 +1,243 @@
+// Maintains the models of three nodes in a real browser: chooses, pulls, cancels, updates, names and deletes them, and loses a node.
+import assert from 'node:assert/strict'
+import { chromium } from 'playwright-core'
+import { flaws, watch } from './checks.mjs'
+
+/** @typedef {import('playwright-core').Locator} Locator */
+
+const { BROWSER: executablePath, LINK: start, REGISTRY: registry, OLLAMAMAX_SHOTS: shots } = process.env
+const engines = JSON.parse(process.env.ENGINES), pids = JSON.parse(process.env.PIDS)
+const studio = new URL(start).origin, markup = '<img/src=x/onerror=alert(1)>'
+const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+const page = await browser.newPage({ viewport: { width: 1440, height: 900 } }), problems = []
+const dialog = page.getByRole('dialog')
+page.setDefaultTimeout(120000)
+watch(page, problems)
+
+/** @type {(name: string, within?: Locator) => Locator} */
+const button = (name, within = page) => within.getByRole('button', { name, exact: true })
+/** @type {(what: string | RegExp, within?: Locator) => Promise<void>} */
+const text = (what, within = page) => within.getByText(what).filter({ visible: true }).first().waitFor()
+/** @type {(name: string, within?: string) => Locator} */
+const row = (name, within = '.matrix') => page.locator(within).locator('tr', { has: page.locator('th', { hasText: name }) })
+/** @type {(url: string, body?: object) => Promise<string>} */
+const post = async (url, body) => (await fetch(url, { method: 'POST', body: JSON.stringify(body) })).text()
+/** @type {(path: string) => Promise<any>} */
+const get = async (path) => (await fetch(studio + path)).json()
+
+/** The digests of a model in the engines themselves, by node. @type {(model: string) => Promise<Record<string, string>>} */
+async function onDisk(model) {
+  const found = {}
+  for (const [node, url] of Object.entries(engines)) {
+    const held = (await (await fetch(url + '/api/tags')).json()).models.find((m) => m.name === model + ':latest')
+    if (held) found[node] = held.digest
+  }
+  return found
+}
+
+/** @type {(what: string, holds: () => Promise<boolean>) => Promise<void>} */
+async function until(what, holds) {
+  const deadline = Date.now() + 120000
+  while (!await holds()) {
+    assert(Date.now() < deadline, what)
+    await page.waitForTimeout(100)
+  }
+}
+
+/** Checks what the page shows now: on a phone in dark colours, and wide in light ones. @param {string} name */
+async function check(name) {
+  for (const [colorScheme, width] of [['dark', 390], ['light', 1440]]) {
+    await page.emulateMedia({ colorScheme })
+    await page.setViewportSize({ width, height: 900 })
+    if (shots) await page.screenshot({ path: `${shots}/${name}-${width}.png`, fullPage: true })
+    assert.deepEqual(await flaws(page, '.scroll'), [], `${name} at ${width}`)
+  }
+}
+
+// The test's machine may have any GPU, so the page is told of others. Everything else is the nodes' own data.
+let gpus = {}, resend = () => {}
+await page.routeWebSocket(/\/api\/v1\/ws/, (socket) => {
+  socket.connectToServer().onMessage((message) => {
+    const { type, data } = JSON.parse(message)
+    if (type !== 'nodes') return socket.send(message)
+    resend = () => socket.send(JSON.stringify({ type, data: { ...data, nodes: data.nodes.map(withGPU) } }))
+    resend()
+  })
+})
+
+/** @param {{name: string, room: object}} node */
+function withGPU(node) {
+  const memory = { total: gpus[node.name] || 0, free: gpus[node.name] || 0 }
+  const accelerators = node.name in gpus ? [{ maker: 'NVIDIA', name: 'GeForce', use: 'expected', memory }] : []
+  return { ...node, accelerators, room: { ...node.room, fast: memory } }
+}
+
+/** @param {Record<string, number>} vram bytes by node; 0 is unknown */
+function install(vram) {
+  gpus = vram
+  resend()
+}
+
+/** @param {object} response what the engine says instead of its recommendations */
+async function suggestWith(response) {
+  await button('Hide suggestions').click()
+  await page.route('**/model-recommendations', (route) => route.fulfill(response), { times: 1 })
+  await button('Suggest models').click()
+}
+
+/** @param {string} name */
+async function pull(name) {
+  await page.getByLabel('Pull a model').fill(name)
+  await button('Pull').click()
+}
+
+async function choose() {
+  await post(registry + '/publish/gemma4/a/1')
+  await page.goto(start)
+  await page.getByRole('link', { name: 'Pull a model' }).click()
+  const gemma = row('gemma4', '.suggestions'), qwen = row('qwen3.5', '.suggestions')
+  await text('No online node uses a GPU', gemma)
+  assert.doesNotMatch(await page.locator('.suggestions').innerText(), /cloud/)
+  install({ tower: 8 * 2 ** 30, mini: 0 })
+  await text('the VRAM of mini is unknown', gemma)
+  assert.equal(await button('Pull gemma4').count(), 0)
+  install({ tower: 12 * 2 ** 30 })
+  await text('Fits in the VRAM of tower.', gemma)
+  await text('No online node has that much VRAM', qwen)
+  await check('suggestions')
+  await button('Check fit of gemma4').click()
+  await text('gemma4 fits on 3 of 3 nodes.')
+  await button('Pull gemma4').click()
+  await text('2 of 2', row('gemma4'))
+
+  await button('Suggest models').click()
+  await text('In the cluster', gemma)
+  await suggestWith({ status: 404, body: '404 page not found' })
+  await text('recommend no models')
+  await suggestWith({ json: { recommendations: [{ model: 'big:120b-cloud' }, { model: markup, description: markup }] } })
+  await text('does not say how much VRAM', row(markup, '.suggestions'))
+  assert.equal(await page.locator('.suggestions tbody tr').count(), 1)
+  await button('Hide suggestions').click()
+}
+
+async function cancel() {
+  await post(registry + '/publish/mistake/b/1')
+  await post(registry + '/slow')
+  await pull('mistake')
+  await text(/Pulling: \d+ % of 3 MB/, row('mistake'))
+  await button('Cancel the pull of mistake').click()
+  await button('Stop the pull').click()
+  await row('mistake').waitFor({ state: 'detached' })
+  assert.deepEqual((await get('/api/v1/transfers')).transfers, [])
+  await post(registry + '/fast')
+}
+
+async function updateAll() {
+  await post(registry + '/publish/coder/c/1')
+  await pull('coder')
+  await text('2 of 2', row('coder'))
+  const old = [...Object.values(await onDisk('gemma4')), ...Object.values(await onDisk('coder'))]
+  await post(registry + '/publish/gemma4/d/2')
+  await post(registry + '/publish/coder/e/2')
+  await post(registry + '/slow')
+  await button('Check for updates').click()
+  await button('Update all').click()
+  await text('Updating', row('gemma4'))
+  await check('updating')
+  for (const model of ['gemma4', 'coder']) {
+    await button('Cancel the update of ' + model).click()
+    await button('Stop the update').click()
+    await text('Cancelled the update of ' + model)
+  }
+  await until('the downloads stop', async () => (await get('/api/v1/transfers')).transfers.length === 0)
+  await post(registry + '/fast')
+
+  await button('Check for updates').click()
+  await text(/coder, gemma4/, dialog)
+  await button('Update all').click()
+  for (const model of ['gemma4', 'coder']) {
+    await until(model + ' is updated', async () => Object.values(await onDisk(model)).filter((digest) => !old.includes(digest)).length === 2)
+  }
+}
+
+async function aliases() {
+  const add = async (name) => {
+    await page.getByLabel('Alias', { exact: true }).fill(name)
+    await button('Add alias').click()
+  }
+  await text('Set in the configuration file of studio', row('from-file', '.aliases'))
+  await button('Add an alias…').click()
+  await add('Gemma4:latest')
+  await text('A model is already named', dialog)
+  await add('from-file')
+  await text('already exists', dialog)
+  await page.getByLabel('Model', { exact: true }).selectOption('gemma4')
+  await page.getByLabel('Fallback').selectOption('coder')
+  await add('gpt-4.1')
+  await text('gemma4, coder', row('gpt-4.1', '.aliases'))
+  assert.match(await post(studio + '/api/generate', { model: 'gpt-4.1', prompt: 'Hello', stream: false }), /"model":"gemma4"/)
+  await text(/s ago/, row('gemma4'))
+  await text('unknown', row('coder'))
+
+  await button('Add an alias…').click()
+  await add(markup)
+  await button('Remove… the alias gpt-4.1').click()
+  await button('Remove alias').click()
+  await row('gpt-4.1', '.aliases').waitFor({ state: 'detached' })
+  assert.match(await post(studio + '/api/generate', { model: 'gpt-4.1', prompt: 'Hello' }), /not found/)
+  await row(markup, '.aliases').waitFor()
+}
+
+/** A user has made a model in the Ollama of another node than the page's. It shares all its files with coder. */
+async function freeSpace() {
+  const owner = Object.keys(await onDisk('coder')).find((node) => node !== 'studio')
+  await text('up to 5 MB', row('coder'))
+  await post(engines[owner] + '/api/copy', { source: 'coder', destination: 'mine' })
+  await text('up to 3 MB', row('coder'))
+  await button('Delete… mine').click()
+  await text(/Deleted, which frees no space.*A user added this replica. Other models still use 3 MB/, row(owner, 'dialog'))
+  await check('delete')
+
+  const other = Object.keys(await onDisk('coder')).find((node) => node !== owner)
+  await post(engines[other] + '/api/copy', { source: 'coder', destination: 'mine' })
+  await until('the cluster knows both', async () => (await get('/api/v1/models/mine')).replicas.length === 2)
+  await button('Delete model').click()
+  await text(`nothing was deleted, because the replica on ${other} is new`)
+  await text(/^2$/, row('mine'))
+  await button('Delete… mine').click()
+  await button('Delete model').click()
+  await text(`Deleted mine from ${[owner, other].sort().join(', ')}.`)
+  assert.deepEqual(await onDisk('mine'), {})
+}
+
+async function loseANode() {
+  const lost = Object.keys(await onDisk('gemma4')).find((node) => node !== 'studio')
+  process.kill(pids[lost], 'SIGKILL')
+  await text(new RegExp(`too few replicas. ${lost} is offline, which affects .*gemma4 \\(1 left\\)`))
+  await text('1 of 2', row('gemma4'))
+  await check('shortage')
+  await button('Delete… gemma4').click()
+  await text('Deleted when the node is back', row(lost, 'dialog'))
+  await button('Cancel').click()
+  await page.getByRole('link', { name: 'remove ' + lost }).click()
+  await button('Remove…').click()
+  await button('Remove node').click()
+  await text(`Removed ${lost}.`)
+  await page.getByRole('link', { name: 'Models', exact: true }).click()
+  await text('2 of 2', row('gemma4'))
+  assert.equal(await page.locator('.shortage').count(), 0)
+}
+
+try {
+  for (const step of [choose, cancel, updateAll, aliases, freeSpace, loseANode]) {
+    const began = Date.now()
+    await step()
+    console.log(`${step.name}: ${Date.now() - began} ms`)
+  }
+  assert.deepEqual(problems, [])
+} catch (problem) {
+  console.log(problems, (await page.locator('body').innerText()).replace(/\s+/g, ' '))
+  throw problem
+} finally {
+  await browser.close()
+}

@@ -1,0 +1,45 @@
+// @ts-check
+// A pull or update that is running: its progress, and the button that cancels it.
+import { h, ask, size, tag } from './parts.js';
+import { now, may, call } from './feed.js';
+import { path, typed } from './model.js';
+
+/**
+ * @typedef {import('./model.js').Model} Model
+ * @typedef {{model: string, node: string, digest: string, size: number, have: number}} Transfer
+ */
+
+/** The transfer that is furthest with a version that no node has yet. Others are replications. @type {(m: Model) => Transfer | undefined} */
+export function pullOf(m) {
+  const wanted = m.wanted?.digest;
+  const isHeld = (/** @type {string | undefined} */ digest) => Boolean(digest) && m.replicas.some(r => (r.digest || r.weights) === digest);
+  const transfers = /** @type {Transfer[]} */ (now.transfers).filter(t => tag(t.model).toLowerCase() === tag(m.name).toLowerCase());
+  const pulls = transfers.filter(t => !t.digest || !(isHeld(t.digest) || isHeld(wanted)));
+  return pulls.sort((a, b) => b.have - a.have)[0];
+}
+
+/** @type {(m: Model, kind: string) => void} */
+function cancel(m, kind) {
+  ask({
+    title: `Cancel the ${kind} of ${tag(m.name)}?`,
+    yes: `Stop the ${kind}`, // the dialog's other button is Cancel
+    same: `ollamamax pull ${typed(m)} --cancel`,
+    text: ['The download stops on all nodes, whoever started it.', kind === 'update' && 'The version that the nodes have now stays.'],
+    run: async () => {
+      await call('DELETE', path(m.name) + '/download');
+      return `Cancelled the ${kind} of ${tag(m.name)}.`;
+    },
+  });
+}
+
+/** @type {(m: Model) => HTMLElement | false} */
+export function pullProgress(m) {
+  const pull = pullOf(m);
+  if (!pull) return false;
+  const [kind, doing] = m.replicas.length > 0 ? ['update', 'Updating'] : ['pull', 'Pulling'];
+  const progress = pull.size > 0 ? `: ${Math.floor(100 * pull.have / pull.size)} % of ${size(pull.size)}` : '…';
+  const label = `Cancel the ${kind} of ${tag(m.name)}`;
+  return h('small', { class: 'pulling num', 'data-key': 'pulling' },
+    h('span', {}, doing + progress), ' ',
+    may('operator') && h('button', { type: 'button', class: 'plain', 'aria-label': label, onclick: () => cancel(m, kind) }, 'Cancel…'));
+}
