@@ -185,6 +185,13 @@ type Request struct {
 	Error string `json:"error,omitempty"`
 	// FailedNode is the last node that failed before the response was resumed or the request was retried.
 	FailedNode string `json:"failed_node,omitempty"`
+	// WakeMS is the part of Waited in which Node was seen to be asleep, after it was told to wake up.
+	WakeMS int64 `json:"wake_ms,omitempty"`
+	// CPUPercent is the share of the loaded model that its engine reported outside VRAM. It is 0 if there is none, or if it is unknown.
+	CPUPercent int64 `json:"cpu_percent,omitempty"`
+	// Result and Timings are as in the history, even if that is turned off. Only finished requests have them.
+	Result  string   `json:"result,omitempty"`
+	Timings *Timings `json:"timings,omitempty"`
 }
 
 // RestoredPrompt says which part of a prompt an engine has got from a file instead of reading it.

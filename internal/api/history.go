@@ -33,6 +33,32 @@ type HistoryEntry struct {
 	GenerateMS   int64     `json:"generate_ms"`
 	FirstTokenMS int64     `json:"first_token_ms"`
 	TotalMS      int64     `json:"total_ms"`
+
+	EntryNode string `json:"entry_node,omitempty"` // the node that got the request from the client
+
+	// Versions up to 0.5.0 did not record the following. Those without a comment are as in Request.
+	Engine     string `json:"engine,omitempty"`
+	Why        string `json:"why,omitempty"`
+	FailedNode string `json:"failed_node,omitempty"`
+	Resumes    int64  `json:"resumes,omitempty"`
+	WakeMS     int64  `json:"wake_ms,omitempty"`
+	CPUPercent int64  `json:"cpu_percent,omitempty"`
+	TimedBy    string `json:"timed_by,omitempty"` // TimedByEngine or ""
+}
+
+// TimedByEngine says that the engine has reported the times of the prompt and of the generation. Otherwise they were measured from
+// outside, so the prompt's time may include loading the model and a failed attempt.
+const TimedByEngine = "engine"
+
+// Timings has the fields of a HistoryEntry that say what the engine's time was spent on.
+type Timings struct {
+	PromptTokens int64  `json:"prompt_tokens,omitempty"`
+	OutputTokens int64  `json:"output_tokens,omitempty"`
+	Loads        int64  `json:"loads,omitempty"`
+	LoadMS       int64  `json:"load_ms,omitempty"`
+	PromptMS     int64  `json:"prompt_ms,omitempty"`
+	GenerateMS   int64  `json:"generate_ms,omitempty"`
+	TimedBy      string `json:"timed_by,omitempty"`
 }
 
 // HistoryPoint has the sums of a group's requests that arrived in one step of time.

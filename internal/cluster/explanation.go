@@ -15,6 +15,9 @@ type Choice struct {
 	Silent  string  // the node that got the request first and sent nothing
 	Home    string  // why the request's conversation stays or moves, or why the scheduler passes over a quicker node; may be ""
 	Left    string  // why the request goes to a reserve; "" if it does not
+
+	// Asleep is how long the request saw the node asleep while it was being woken. The scheduler looks about once a second.
+	Asleep time.Duration
 }
 
 // Text returns the reason in one short sentence, or "" if no node had the model. Waited is how long the request waited
@@ -30,6 +33,8 @@ func (c *Choice) Text(node string, waited time.Duration) string {
 		return ""
 	case c.Holders == 1:
 		why = "only node with the model"
+	case c.Asleep > 0:
+		why = "it was woken to serve the request"
 	case c.Home != "":
 		why = c.Home
 	case c.Able == 1:

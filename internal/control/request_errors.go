@@ -10,15 +10,22 @@ import (
 const othersError = "the error is shown only to operators and to the user who sent the request"
 
 // withoutOthersErrors hides the errors of other users' requests from a user who is not an operator. An engine may repeat a prompt or a
-// response in its error, and the gateway cannot recognize every such quotation.
+// response in its error, and the gateway cannot recognize every such quotation. It also hides their timings and token
+// counts, as the history does.
 func withoutOthersErrors(who cluster.Caller, list []api.Request) []api.Request {
 	if who.User == "" || who.Role.Includes(cluster.Operator) {
 		return list
 	}
 	return each(list, func(r api.Request) api.Request {
-		if sender, _, _ := strings.Cut(r.Caller, " at "); sender != who.User {
+		if !sentBy(who, r) {
 			r.Error = instead(r.Error, othersError)
+			r.Timings = nil
 		}
 		return r
 	})
+}
+
+func sentBy(who cluster.Caller, r api.Request) bool {
+	sender, _, _ := strings.Cut(r.Caller, " at ")
+	return sender == who.User
 }

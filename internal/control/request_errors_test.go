@@ -9,10 +9,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-func TestOnlyItsSenderAndOperatorsSeeARequestsError(t *testing.T) {
+func TestOnlyItsSenderAndOperatorsSeeARequestsErrorAndTimings(t *testing.T) {
 	n := newTalkative()
 	n.control.deps.Requests = func(context.Context, bool, bool) ([]api.Request, []string) {
-		return []api.Request{{ID: "1", Model: "llama3", Caller: "anna at 10.0.0.2 curl", Error: "cannot process my pin 4711"}}, nil
+		return []api.Request{{ID: "1", Model: "llama3", Caller: "anna at 10.0.0.2 curl", Error: "cannot process my pin 4711",
+			Timings: &api.Timings{PromptTokens: 815}}}, nil
 	}
 	for _, tc := range []struct {
 		user string
@@ -25,6 +26,9 @@ func TestOnlyItsSenderAndOperatorsSeeARequestsError(t *testing.T) {
 		_, text := n.ask(cluster.Caller{User: tc.user, Role: tc.role}, "GET /api/v1/requests?recent", "")
 		if !strings.Contains(text, "llama3") || strings.Contains(text, "4711") != tc.sees {
 			t.Errorf("%+v gets %s", tc, text)
+		}
+		if strings.Contains(text, "815") != tc.sees {
+			t.Errorf("%+v gets these timings: %s", tc, text)
 		}
 	}
 }

@@ -210,6 +210,9 @@ func safeModel(m api.Model) api.Model {
 
 func requestsFor(who cluster.Caller, list []api.Request) []api.Request {
 	return each(allowed(who, list, func(r api.Request) string { return r.Model }), func(r api.Request) api.Request {
+		if !sentBy(who, r) {
+			r.Timings = nil
+		}
 		return api.Request{
 			ID: r.ID, Path: r.Path, Model: r.Model, Caller: r.Caller, Asked: r.Asked, State: r.State, Place: r.Place, Node: r.Node, Engine: r.Engine,
 			Cut: r.Cut, Reserve: r.Reserve,
@@ -217,6 +220,7 @@ func requestsFor(who cluster.Caller, list []api.Request) []api.Request {
 			Priority: r.Priority, Since: r.Since, Deadline: r.Deadline, Pieces: r.Pieces, Resumes: r.Resumes, Resumed: r.Resumed,
 			FailedNode: r.FailedNode, Error: instead(r.Error, askWhy),
 			Broke: r.Broke, Waited: r.Waited, First: r.First, Took: r.Took, Status: r.Status,
+			WakeMS: r.WakeMS, CPUPercent: r.CPUPercent, Result: r.Result, Timings: r.Timings,
 		}
 	})
 }
@@ -282,6 +286,8 @@ func safeHistoryEntry(e api.HistoryEntry) api.HistoryEntry {
 		At: e.At, User: e.User, Client: e.Client, Model: e.Model, Node: e.Node, Result: e.Result, Status: e.Status,
 		PromptTokens: e.PromptTokens, OutputTokens: e.OutputTokens, Context: e.Context, Loads: e.Loads, QueueMS: e.QueueMS,
 		LoadMS: e.LoadMS, PromptMS: e.PromptMS, GenerateMS: e.GenerateMS, FirstTokenMS: e.FirstTokenMS, TotalMS: e.TotalMS,
+		EntryNode: e.EntryNode, Engine: e.Engine, Why: e.Why, FailedNode: e.FailedNode, Resumes: e.Resumes,
+		WakeMS: e.WakeMS, CPUPercent: e.CPUPercent, TimedBy: e.TimedBy,
 	}
 }
 

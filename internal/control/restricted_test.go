@@ -30,6 +30,7 @@ var harmless = strings.Fields(`
 	HistoryEntry.User HistoryEntry.Client HistoryEntry.Node HistoryEntry.Result
 	Node.ID Node.Name Node.Version Node.APIAddr Node.Labels Node.P2PAddrs Node.Role Node.Condition Node.State Node.Why Node.Cause Machine.GPUs
 	Request.Engine Candidate.Engine Engine.Name Replica.Engine Engine.Kind Engine.Product Engine.Version Engine.Condition Engine.Cause Lends.Version Model.Digest Model.Weights Loaded.Digest
+	HistoryEntry.EntryNode HistoryEntry.Engine HistoryEntry.Why HistoryEntry.FailedNode HistoryEntry.TimedBy Request.Result Timings.TimedBy
 	Request.FailedNode Node.APIFingerprint
 	Request.ID Request.Path Request.Caller Request.Asked Request.State Request.Node Request.Why Request.Priority Request.Broke Request.Reserve
 	Transfer.ID Transfer.Node Transfer.Digest Transfer.State Transfer.ETA TransferSource.Node LeftOut.Node NodeFit.Node

@@ -118,7 +118,6 @@ func (g *Gateway) finish(x *exchange) {
 	}
 	if x.route.infers() && !x.progress.unlisted.Load() {
 		g.remember(x, took)
-		g.record(x, took)
 	}
 	if x.route.changes() {
 		cluster.Note(x.ctx, strings.TrimPrefix(x.route.path, "/api/")+" "+shown(x.model, 200))

@@ -51,11 +51,9 @@ func (x *exchange) result() string {
 	return api.ResultDone
 }
 
-// record adds a finished request to the history.
-func (g *Gateway) record(x *exchange, took time.Duration) {
-	if g.deps.Record == nil {
-		return
-	}
+// historyEntry returns what the history keeps of a finished request.
+func (g *Gateway) historyEntry(x *exchange, listed *api.Request) api.HistoryEntry {
+	took := time.Duration(listed.Took)
 	p, spent := x.phases, x.believable(x.spent.total(took))
 	queue, first := time.Duration(x.progress.waited.Load()), cmp.Or(time.Duration(x.progress.first.Load()), p.first)
 	switch {
@@ -74,6 +72,11 @@ func (g *Gateway) record(x *exchange, took time.Duration) {
 		PromptTokens: spent.PromptTokens, OutputTokens: spent.OutputTokens, Context: cmp.Or(x.progress.context.Load(), int64(p.context)),
 		QueueMS: ms(queue), LoadMS: ms(p.load), PromptMS: ms(p.prompt), GenerateMS: ms(p.generate),
 		FirstTokenMS: ms(first), TotalMS: ms(took),
+		Engine: listed.Engine, Why: listed.Why, FailedNode: listed.FailedNode, Resumes: int64(listed.Resumes),
+		WakeMS: listed.WakeMS, CPUPercent: listed.CPUPercent,
+	}
+	if x.phases.generate > 0 {
+		e.TimedBy = api.TimedByEngine
 	}
 	if at := x.progress.target.Load(); at != nil {
 		e.Node = at.Node.Name
@@ -87,5 +90,5 @@ func (g *Gateway) record(x *exchange, took time.Duration) {
 	if e.LoadMS >= minLoadMS || unreported && ms(first-queue) >= minLoadMS {
 		e.Loads = 1
 	}
-	g.deps.Record(e)
+	return e
 }

@@ -77,7 +77,45 @@ func TestTheHistoryHasThePhasesAndWindowOfAModelsFirstRequest(t *testing.T) {
 				if got != tc.want || e.QueueMS != 1000 || e.Context != 4096 || e.Result != api.ResultDone {
 					t.Errorf("%+v, want %+v", e, tc.want)
 				}
+				if reportsTimes := tc.path == "/api/generate"; reportsTimes != (e.TimedBy == api.TimedByEngine) {
+					t.Errorf("timed by %q", e.TimedBy)
+				}
 			})
+		})
+	}
+}
+
+func TestARequestHasTheShareOfItsModelOnTheCPU(t *testing.T) {
+	for name, tc := range map[string]struct {
+		size, vram int64
+		spread     string
+		want       int64
+	}{
+		"on the GPU":    {size: 1000, vram: 1000},
+		"partly":        {size: 1000, vram: 600, want: 40},
+		"one layer":     {size: 1000, vram: 999, want: 1},
+		"without a GPU": {size: 1000, want: 100},
+		"unknown sizes": {},
+		"a split model": {size: 1000, spread: "a, b"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			nodes, later := testNodes("a"), testNodes("a")
+			later[0].Loaded = []cluster.Loaded{{Name: "m", Size: tc.size, VRAM: tc.vram}}
+			later[0].Models[0].Spread = tc.spread
+			view := cluster.NewView("a", time.Time{}, nodes)
+			g := newGateway(t, inOrder(nodes), nodes, func(string, *http.Request) (*http.Response, error) {
+				view = cluster.NewView("a", time.Time{}, later)
+				return respond(200, benchLast, "Content-Type", "application/x-ndjson"), nil
+			})
+			var e api.HistoryEntry
+			g.deps.Record = func(recorded api.HistoryEntry) { e = recorded }
+			g.deps.View = func() *cluster.View { return view }
+			mux := http.NewServeMux()
+			g.Register(mux)
+			do(mux, "POST", "/api/generate", `{"model":"m","prompt":"x"}`)
+			if listed := g.Requests(true)[0]; e.CPUPercent != tc.want || listed.CPUPercent != tc.want {
+				t.Errorf("the history has %d %% and the list %d %%, want %d %%", e.CPUPercent, listed.CPUPercent, tc.want)
+			}
 		})
 	}
 }

@@ -1,8 +1,10 @@
 package gateway
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"net/http"
 	"slices"
@@ -151,6 +153,7 @@ func (x *exchange) listed() api.Request {
 	}
 	if why := p.why.Load(); why != nil {
 		r.Why = why.Text(r.Node, time.Duration(r.Waited))
+		r.WakeMS = why.Asleep.Milliseconds()
 	}
 	if x.isSpeedProbe() {
 		r.Why = "speed probe: loads the model in the background, or measures this node with a synthetic prompt"
@@ -205,7 +208,7 @@ func shown(text string, most int) string {
 	return cluster.HideKeys(strings.Map(printable, text[:min(len(text), most)]))
 }
 
-// remember keeps a finished request. It copies the texts, which may be parts of a long body.
+// remember keeps a finished request in the list and in the history. It copies the texts, which may be parts of a long body.
 func (g *Gateway) remember(x *exchange, took time.Duration) {
 	r := x.listed()
 	r.ID, r.Model = strings.Clone(r.ID), strings.Clone(r.Model)
@@ -218,7 +221,47 @@ func (g *Gateway) remember(x *exchange, took time.Duration) {
 	default:
 		r.State = api.RequestDone
 	}
+	model := r.Model
+	if x.phases.request != nil {
+		model = x.phases.request.Key()
+	}
+	r.CPUPercent = g.cpuPercent(x, model)
+	e := g.historyEntry(x, &r)
+	r.Result = e.Result
+	r.Timings = &api.Timings{PromptTokens: e.PromptTokens, OutputTokens: e.OutputTokens, Loads: e.Loads,
+		LoadMS: e.LoadMS, PromptMS: e.PromptMS, GenerateMS: e.GenerateMS, TimedBy: e.TimedBy}
 	g.requests.recent.add(r)
+	if g.deps.Record != nil {
+		g.deps.Record(e)
+	}
+}
+
+// cpuPercent returns how much of a model the request's engine has loaded outside VRAM, or 0 if the View does not show that.
+func (g *Gateway) cpuPercent(x *exchange, model string) int64 {
+	at := x.progress.target.Load()
+	if at == nil {
+		return 0
+	}
+	engine, found := g.deps.View().Target(at.ID())
+	if !found || !engine.Engine.Can().TellsSizes {
+		return 0
+	}
+	key := cluster.CanonicalModel(model)
+	held, _ := engine.Model(key)
+	loaded, _ := engine.RunnerOf(key)
+	window := cmp.Or(int(x.progress.context.Load()), loaded.ContextLength)
+	switch {
+	case held.Spread != "": // a split model reports no VRAM
+		return 0
+	case window != loaded.ContextLength: // the View still shows an earlier load
+		return 0
+	case loaded.VRAM >= loaded.Size:
+		return 0
+	case loaded.VRAM == 0:
+		return 100
+	}
+	percent := math.Round(100 * float64(loaded.Size-loaded.VRAM) / float64(loaded.Size))
+	return min(max(int64(percent), 1), 99)
 }
 
 // Requests lists the requests in progress, the oldest first. With recent, it also lists the last finished prompts.
@@ -233,6 +276,7 @@ func (g *Gateway) Requests(recent bool) []api.Request {
 			return
 		}
 		r := x.listed()
+		r.CPUPercent = g.cpuPercent(x, r.Model)
 		if x.progress.waiting.Load() {
 			r.State, r.Place, r.Waited = api.RequestWaiting, places[x.id], api.Duration(time.Since(x.began)) // so far
 		}

@@ -3,6 +3,7 @@ package history
 import (
 	"encoding/binary"
 	"hash/crc32"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
@@ -15,26 +16,63 @@ type block struct {
 	data   []byte
 }
 
-func texts(e *api.HistoryEntry) [5]*string {
-	return [...]*string{&e.User, &e.Client, &e.Model, &e.Node, &e.Result}
+// fields points to the values of one record, which follow its time. A nil is a free place, and is stored as a zero.
+type fields struct {
+	numbers [11]*int64
+	texts   [5]*string
 }
 
-func numbers(e *api.HistoryEntry) [11]*int64 {
-	return [...]*int64{&e.Status, &e.PromptTokens, &e.OutputTokens, &e.Context, &e.Loads,
-		&e.QueueMS, &e.LoadMS, &e.PromptMS, &e.GenerateMS, &e.FirstTokenMS, &e.TotalMS}
+// basics is the record that every entry has.
+func basics(e *api.HistoryEntry) fields {
+	return fields{
+		numbers: [...]*int64{&e.Status, &e.PromptTokens, &e.OutputTokens, &e.Context, &e.Loads,
+			&e.QueueMS, &e.LoadMS, &e.PromptMS, &e.GenerateMS, &e.FirstTokenMS, &e.TotalMS},
+		texts: [...]*string{&e.User, &e.Client, &e.Model, &e.Node, &e.Result},
+	}
 }
+
+// details is a record with what 0.5.0 did not store. It stands before the basics of its entry, and has the time detailsMark.
+func details(e *api.HistoryEntry) fields {
+	return fields{
+		numbers: [11]*int64{&e.Resumes, &e.WakeMS, &e.CPUPercent},
+		texts:   [5]*string{&e.Engine, &e.Why, &e.FailedNode, &e.TimedBy},
+	}
+}
+
+// detailsMark is a time thousands of years ago. After a downgrade, 0.5.0 takes details for a request that is too old to show.
+const detailsMark = -1 << 47
 
 func (b *block) add(e *api.HistoryEntry) {
 	b.newest = max(b.newest, e.At.UnixMilli())
-	data := binary.AppendVarint(b.data, e.At.UnixMilli())
-	for _, n := range numbers(e) {
-		data = binary.AppendVarint(data, *n)
+	if more := details(e); !more.empty() {
+		b.data = more.appendTo(b.data, detailsMark)
 	}
-	for _, text := range texts(e) {
-		data = binary.AppendVarint(data, int64(len(*text)))
-		data = append(data, *text...)
+	b.data = basics(e).appendTo(b.data, e.At.UnixMilli())
+}
+
+func (f fields) empty() bool {
+	hasNumber := slices.ContainsFunc(f.numbers[:], func(n *int64) bool { return value(n) != 0 })
+	hasText := slices.ContainsFunc(f.texts[:], func(text *string) bool { return value(text) != "" })
+	return !hasNumber && !hasText
+}
+
+func (f fields) appendTo(data []byte, at int64) []byte {
+	data = binary.AppendVarint(data, at)
+	for _, n := range f.numbers {
+		data = binary.AppendVarint(data, value(n))
 	}
-	b.data = data
+	for _, text := range f.texts {
+		data = binary.AppendVarint(data, int64(len(value(text))))
+		data = append(data, value(text)...)
+	}
+	return data
+}
+
+func value[T any](field *T) (v T) {
+	if field != nil {
+		v = *field
+	}
+	return v
 }
 
 // decode visits the entries of a block. It reuses the entry, whose texts share the memory of the whole block.
@@ -45,18 +83,33 @@ func decode(data []byte, visit func(*api.HistoryEntry)) {
 		at += max(width, 1)
 		return n
 	}
-	var e api.HistoryEntry
-	for at < len(data) {
-		e.At = time.UnixMilli(next()).UTC()
-		for _, n := range numbers(&e) {
-			*n = next()
+	read := func(f *fields) {
+		for _, field := range f.numbers {
+			n := next()
+			if field != nil {
+				*field = n
+			}
 		}
-		for _, text := range texts(&e) {
+		for _, field := range f.texts {
 			length := int(next())
-			*text = all[at : at+length]
+			if field != nil {
+				*field = all[at : at+length]
+			}
 			at += length
 		}
+	}
+	var e api.HistoryEntry
+	basic, more := basics(&e), details(&e)
+	for at < len(data) {
+		arrival := next()
+		if arrival == detailsMark {
+			read(&more)
+			continue
+		}
+		e.At = time.UnixMilli(arrival).UTC()
+		read(&basic)
 		visit(&e)
+		e = api.HistoryEntry{}
 	}
 }
 

@@ -36,16 +36,21 @@ func (c Cluster) Search(ctx context.Context, q Query) api.History {
 	}
 	view := c.View()
 	parts, missing := peercall.Gather(ctx, view.Nodes, func(ctx context.Context, node *cluster.Node) ([]api.History, error) {
-		if node.ID == view.Self {
-			return []api.History{c.Own.Search(ctx, q)}, nil
-		}
 		var part api.History
-		err := c.Peers.Call(ctx, node.ID, http.MethodPost, searchPath, q, &part)
+		var err error
+		if node.ID == view.Self {
+			part = c.Own.Search(ctx, q)
+		} else {
+			err = c.Peers.Call(ctx, node.ID, http.MethodPost, searchPath, q, &part)
+		}
 		if errors.Is(err, peercall.ErrNoAnswer) {
 			return nil, err
 		}
 		if err != nil {
 			part = api.History{Gaps: []api.HistoryGap{{Node: node.Name, Reason: "it sent no history, and may need an upgrade"}}}
+		}
+		for i := range part.Entries {
+			part.Entries[i].EntryNode = node.Name
 		}
 		return []api.History{part}, nil
 	})

@@ -58,8 +58,12 @@ func (r *result) add(e *api.HistoryEntry) {
 }
 
 func (r *result) list(e api.HistoryEntry) {
-	for _, text := range texts(&e) {
-		*text = strings.Clone(*text)
+	for _, record := range []fields{basics(&e), details(&e)} {
+		for _, text := range record.texts {
+			if text != nil {
+				*text = strings.Clone(*text)
+			}
+		}
 	}
 	r.Entries = append(r.Entries, e)
 	if len(r.Entries) >= 2*r.q.Limit {

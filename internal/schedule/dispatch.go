@@ -63,8 +63,9 @@ func (s *Scheduler) sendNext(round *round) bool {
 		if out != nil {
 			return s.leave(w, out)
 		}
-		waking := s.wakeFor(round, w.r, w.since, offers)
-		if len(offers) == 0 && !later && !waking {
+		woken := s.wakeFor(round, w.r, w.since, offers)
+		w.waking.note(woken, round.now)
+		if len(offers) == 0 && !later && woken == nil {
 			if w.nobodySince.IsZero() {
 				w.nobodySince = round.now
 			}
@@ -78,7 +79,9 @@ func (s *Scheduler) sendNext(round *round) bool {
 		w.nobodySince = time.Time{}
 		if o := s.choose(round, w.r, w.since, offers); o != nil {
 			s.queue.serve(w)
-			w.granted <- grant{lease: s.newLease(round, o, w.r)}
+			lease := s.newLease(round, o, w.r)
+			lease.Why.Asleep = w.waking.asleep(lease.Node)
+			w.granted <- grant{lease: lease}
 			return true
 		}
 		if out := s.leaveIfBusy(round, w.r, w.tried, 0); out != nil {

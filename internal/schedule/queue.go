@@ -72,6 +72,7 @@ type waiter struct {
 	order       uint64 // decides between equal tags
 	since       time.Time
 	nobodySince time.Time // time since which no node can serve the request, now or soon; the zero time if one can
+	waking      waking
 	granted     chan grant
 }
 

@@ -242,7 +242,7 @@ func (s *Scheduler) acquireOrQueue(r *cluster.Claim, tried []cluster.EngineID) (
 	if out != nil {
 		return out, nil, nil
 	}
-	waking := s.wakeFor(round, r, now, offers)
+	waking := s.wakeFor(round, r, now, offers) != nil
 	if len(s.queue.waiters) == 0 || !r.Infers || r.Loads || r.Purpose == cluster.ForTakeover {
 		if o := s.choose(round, r, now, offers); o != nil {
 			return s.newLease(round, o, r), nil, nil

@@ -14,12 +14,12 @@ const (
 	wakeGain = 1.5
 )
 
-// wakeFor wakes one of round.sleepers if there are no offers, or if it would complete the answer much sooner. It returns whether a machine is being woken.
+// wakeFor wakes one of round.sleepers if there are no offers, or if it would complete the answer much sooner. It returns that node, or nil.
 // The request is not bound to that machine: it takes the first good slot.
-func (s *Scheduler) wakeFor(round *round, r *cluster.Claim, since time.Time, offers []offer) bool {
+func (s *Scheduler) wakeFor(round *round, r *cluster.Claim, since time.Time, offers []offer) *cluster.Node {
 	nobody := len(offers) == 0
 	if len(round.sleepers) == 0 || !r.Infers && !(nobody && needsModel(r)) {
-		return false
+		return nil
 	}
 	var best *cluster.Node
 	soonest := math.Inf(1)
@@ -38,10 +38,35 @@ func (s *Scheduler) wakeFor(round *round, r *cluster.Claim, since time.Time, off
 		sooner = sooner && (offers[i].pair.gap > 0 || offers[i].blocked > 0) && worth(offers[i].total()-offers[i].penalty) // a guess wakes nobody
 	}
 	if best == nil || !nobody && !sooner && !worth(round.now.Sub(since).Seconds()) {
-		return false
+		return nil
 	}
 	s.deps.Wake(best)
-	return true
+	return best
+}
+
+// waking is the node that is being woken for a waiting request, and the first and last time that the request saw it asleep.
+type waking struct {
+	node        cluster.NodeID
+	first, last time.Time
+}
+
+// note records the result of wakeFor.
+func (w *waking) note(n *cluster.Node, now time.Time) {
+	if n == nil {
+		return
+	}
+	if n.ID != w.node {
+		*w = waking{node: n.ID, first: now}
+	}
+	w.last = now
+}
+
+// asleep returns how long the request saw a node asleep.
+func (w *waking) asleep(n *cluster.Node) time.Duration {
+	if n.ID != w.node {
+		return 0
+	}
+	return w.last.Sub(w.first)
 }
 
 // needsModel reports whether a request that takes no slot is worth waking a machine. `ollama run` begins with a load,

@@ -119,3 +119,32 @@ func TestAMachineIsWokenForAPromptThatOnlyItHasRoomFor(t *testing.T) {
 		})
 	}
 }
+
+func TestALeaseSaysHowLongItsNodeWasAsleep(t *testing.T) {
+	for first, want := range map[string]time.Duration{"tower": 7 * time.Second, "self": 0} {
+		synctest.Test(t, func(t *testing.T) {
+			tower := ready("tower", "m")
+			tower.Condition, tower.Asleep, tower.Sleep = cluster.Dead, true, &cluster.Sleep{}
+			s := scheduler(t, Default(), ready("self"), tower)
+			s.deps.Wake = func(*cluster.Node) {}
+			time.AfterFunc(7500*time.Millisecond, func() {
+				nodes := []*cluster.Node{ready("self"), ready("tower", "m")}
+				if first == "self" { // it gets the model before tower is awake
+					nodes = []*cluster.Node{ready("self", "m"), tower}
+				}
+				v := cluster.NewView("self", time.Now(), nodes)
+				s.mu.Lock()
+				s.deps.View = func() *cluster.View { return v }
+				s.mu.Unlock()
+				s.Notify()
+			})
+			lease, err := s.Acquire(t.Context(), prompt(10), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if lease.Node.Name != first || lease.Why.Asleep != want {
+				t.Errorf("%s was asleep for %v, want %s and %v", lease.Node.Name, lease.Why.Asleep, first, want)
+			}
+		})
+	}
+}
