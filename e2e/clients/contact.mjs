@@ -53,6 +53,10 @@ async function failOverToANewNode() {
   await click('Send')
   await page.getByText('first token after').waitFor()
   await warning.waitFor({ state: 'hidden' })
+  await open('requests') // for the first time, although the node with its files has failed
+  await page.locator('.reqs .finished').getByRole('button', { name: 'Details' }).click()
+  await page.getByText('Routed to studio').waitFor()
+  await page.locator('.plots').waitFor()
 }
 
 async function loseContact() {

@@ -101,9 +101,9 @@ async function chat() {
 
 /** Shows a request that fails, and then a node that fails. */
 async function failures() {
-  await open('requests', 'Finished')
+  await open('requests', 'The last day')
   await generate('open-webui', { model: 'llama3.3', prompt: 'Hello' })
-  await page.locator('.finished tr', { hasText: 'Failed' }).first().getByRole('button', { name: 'Details' }).click()
+  await page.locator('.reqs .finished', { hasText: 'Rejected' }).first().getByRole('button', { name: 'Details' }).click()
   await shoot('requests', 1000)
   process.kill(Number(process.env.VICTIM), 'SIGKILL')
   await open('faults', 'What you can do')

@@ -1,4 +1,4 @@
-// Restarts a node while its owner looks at History.
+// Restarts a node while its owner looks at Requests.
 import { spawn } from 'node:child_process'
 import { setTimeout as pause } from 'node:timers/promises'
 import { chromium } from 'playwright-core'
@@ -17,8 +17,9 @@ function nodeRuns() {
 
 try {
   await page.goto(link)
-  await page.getByRole('link', { name: 'History' }).click()
-  await page.getByText('requests of the whole cluster').waitFor()
+  await page.getByRole('link', { name: 'Requests' }).click()
+  await page.getByText('No requests are running.').waitFor()
+  await page.getByRole('button', { name: 'Sign out' }).waitFor()
 
   process.kill(pid, 'SIGKILL')
   while (nodeRuns()) await pause(20)

@@ -28,6 +28,8 @@ const link = (name) => page.getByRole('link', { name, exact: true }).click()
 const text = (what, within = page) => within.getByText(what).first().waitFor()
 /** @type {(hasText: string, within?: string) => Locator} */
 const row = (hasText, within = 'main') => page.locator(within).locator('tr', { hasText })
+/** @param {string} hasText */
+const finished = (hasText) => page.locator('.reqs .finished', { hasText })
 /** @type {(at: string, model: string, more?: RequestInit) => Promise<Response>} */
 const generate = (at, model, more) =>
   fetch(at + '/api/generate', { method: 'POST', body: JSON.stringify({ model, prompt: 'Hello', keep_alive: '1h' }), ...more })
@@ -91,13 +93,13 @@ async function roles() {
   await text('Only studio has embed.')
   assert.doesNotMatch(await page.locator('main').innerText(), /sentence|<img|Replicate\b/)
   await link('Requests')
-  await text('No requests have finished since the nodes started.')
+  await text('No requests match.')
   await signOut()
 }
 
 async function requests() {
   await signIn(keys.operator)
-  const done = row('sentence', '.finished'), failed = row('Failed', '.finished')
+  const done = finished('sentence'), failed = finished('Rejected')
   await text('only node with the model', done)
   await button('Details', done).click()
   await text(/studio: .*only node with the model/, page.locator('.why'))
@@ -107,13 +109,13 @@ async function requests() {
 
   const long = generate(closet, odd, { headers: { 'User-Agent': markup, 'X-Request-Id': markup } }).then((answer) => answer.text())
   await button('Details', row('tok/s')).click()
-  await text('generating', page.locator('main > .scroll .why'))
+  await text('has been generating', page.locator('.why'))
   await check('requests')
   await button('Stop').click() // the page cannot reach closet
   await button('Stop request').click()
   await text('The request was stopped.')
   await long
-  await row('studio/other', '.finished').first().waitFor()
+  await finished('studio/other').first().waitFor()
 
   for (let i = 0; i < 20; i++) await (await generate(studio, 'missing')).text()
   await button('Show more').click()
@@ -198,7 +200,7 @@ async function contextWindow() {
   const body = JSON.stringify({ model: 'sentence', prompt: 'Hello', options: { num_ctx: 512, num_predict: 2 } })
   await (await generate(closet, 'sentence', { body, headers: { 'User-Agent': 'small-window' } })).text()
   await link('Requests')
-  await button('Details', row('small-window', '.finished')).click()
+  await button('Details', finished('small-window')).click()
   await text(new RegExp('Context window\\s*' + shown), page.locator('.why'))
   await check('context')
   await link('Models')

@@ -12,15 +12,15 @@ const requests = lazy('Requests', async () => (await import('./requests.js')).re
 setTimeout(() => { models.get(); requests.get(); }, 3000); // people need these views most when the page's own machine has failed
 const chat = lazy('Chat', async () => (await import('./chat.js')).chat, 'chat.css');
 const routes = [['', 'Overview', overview], ['nodes', 'Nodes', machines], ['models', 'Models', models], ['requests', 'Requests', requests], ['faults', 'Faults', problems], ['chat', 'Chat', chat],
-  ['history', 'History', lazy('History', async () => (await import('./history.js')).history, 'history.css')],
   ['access', 'Access', lazy('Access', async () => (await import('./access.js')).access, 'access.css')],
   ['settings', 'Settings', lazy('Settings', async () => (await import('./settings.js')).settings, 'access.css')]];
-const rare = ['requests', 'history', 'faults', 'access', 'settings']; // a phone shows these behind More
+const rare = ['requests', 'faults', 'access', 'settings']; // a phone shows these behind More
 let more = false;
 const main = document.getElementById('main');
 let shown;
 
 function draw() {
+  if (/^#\/?history(\/|$)/.test(location.hash)) history.replaceState(null, '', '#/requests'); // a view of 0.5.0
   const [, at, rest] = location.hash.match(/^#?\/?([^/]*)\/?(.*)$/), [route, title, view] = routes.find(r => r[0] === at) || routes[0];
   const open = troubles().length, count = () => open > 0 && h('span', { class: 'count num', 'aria-label': open + ' active' }, open);
   const link = ([k, t]) => h('a', { href: '#/' + k, class: rare.includes(k) && 'rare', 'aria-current': k === route && 'page' }, t, k === 'faults' && count());
@@ -36,7 +36,9 @@ function draw() {
   shown = name;
   const kids = [me.out ? door() : view(decodeURIComponent(rest))].flat(Infinity).filter(Boolean);
   main.className = 'v-' + name;
+  const focused = document.activeElement;
   if (other) main.replaceChildren(...kids); else morphKids(main, kids);
+  if (document.activeElement !== focused) focused.focus({ preventScroll: true }); // a row loses the focus when it moves in its list
   document.title = (rest && ['nodes', 'models'].includes(route) ? decodeURIComponent(rest) : title) + ' · OllamaMax';
   showContact();
   fitNames();

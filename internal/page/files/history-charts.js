@@ -1,5 +1,5 @@
 // @ts-check
-// The charts of the view History, and its table of totals.
+// The charts of the request history, and its table of totals.
 import { h, num, sum, table, tag } from './parts.js';
 import { short } from './rights.js';
 import { grouped } from './usage.js';
@@ -9,7 +9,7 @@ import { grouped } from './usage.js';
 /** @typedef {{at: number, points: Point[]}} Step */
 
 /** @type {(ms: number) => string} */
-export const duration = ms => ms ? ms < 1000 ? `${Math.round(ms)} ms` : `${num(ms / 1000)} s` : '–';
+const duration = ms => ms ? ms < 1000 ? `${Math.round(ms)} ms` : `${num(ms / 1000)} s` : '–';
 
 /** @type {(at: number) => string} */
 export const moment = at =>
@@ -60,7 +60,9 @@ export function totals(title, points, choose) {
   const ranked = [...grouped(points, p => p.group)].sort((a, b) => tokens(b[1]) - tokens(a[1]));
   const name = (/** @type {string} */ group) => group && group !== '(others)'
     ? h('button', { type: 'button', class: 'plain', onclick: () => choose(group) }, tag(group)) : group || 'none';
-  return table('totals', [[title], ...measures.map(m => [m.title, 'num'])], ranked.map(([group, list]) =>
+  const scroller = table('totals', [[title], ...measures.map(m => [m.title, 'num'])], ranked.map(([group, list]) =>
     h('tr', {}, h('th', { scope: 'row' }, name(group)),
       measures.map(m => h('td', { class: 'num' }, m.text(m.of(list)))))));
+  scroller.tabIndex = 0;
+  return scroller;
 }

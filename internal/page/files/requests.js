@@ -1,178 +1,224 @@
 // @ts-check
-// The view Requests: who gets an answer, who waits, what has finished, and why each request went where it did.
-import { h, sign, num, span, when, head, factList, table, ask, tag } from './parts.js';
-import { now, may, call, urlOf, redraw } from './feed.js';
-import { who, running, waiting } from './overview.js';
-import { where } from './engines.js';
+// The view Requests: filters, the history's charts, and one list of running, queued and finished requests.
+import { h, code, head, num } from './parts.js';
+import { now, may, me, redraw } from './feed.js';
+import { running, waiting } from './overview.js';
+import { button, choice, field } from './forms.js';
 import { gaps, lacking, loaded } from './loaded.js';
+import { charts, moment, totals } from './history-charts.js';
+import { finished, fromListed, isLive, matches } from './request-records.js';
+import { opened, requestTable, results } from './request-rows.js';
 
-/**
- * @typedef {{id: string, path: string, model: string, caller: string, asked: string, state: string, place?: number, node: string,
- *   engine?: string, why: string, priority: string, since: string, pieces: number, resumes: number, rate?: number,
- *   waited?: string, first?: string, took?: string, status?: number, error?: string, failed_node?: string,
- *   context?: number}} Request
- */
+/** @typedef {import('./history-charts.js').Point} Point */
+/** @typedef {import('./loaded.js').Entry} Loaded */
+/** @typedef {import('./request-records.js').Listed} Listed */
+/** @typedef {import('./request-records.js').Request} Request */
+/** @typedef {{since: number, until: number}} Span */
 
-const step = 20; // finished requests that one click adds
-let most = step;
-/** The requests whose reason is shown. @type {Set<string>} */
-const opened = new Set();
-
-/** Clients choose the ids, so two requests may have the same. @type {(r: Request) => string} */
-const keyOf = r => [r.asked, r.since, r.id].join(' ');
-
-/** @type {Record<string, number>} */
-const units = { h: 3600e3, m: 60e3, s: 1e3, ms: 1, µs: 1e-3, ns: 1e-6 };
-/** The milliseconds of a duration such as 1m2.5s. @type {(text?: string) => number} */
-const ms = (text = '') => [...text.matchAll(/([\d.]+)([^\d.]+)/g)].reduce((all, [, n, unit]) => all + Number(n) * (units[unit] || 0), 0);
-/** @type {(time: number) => string} */
-const brief = time => time < 100 ? 'under 0.1 s' : span(time);
-/** @type {(r: Request) => number} */
-const endOf = r => Date.parse(r.since) + ms(r.took);
-
-/** The finished requests in the last response, newest first. @type {{of?: unknown, list: Request[]}} */
-let sorted = { list: [] };
-
-/** @type {(response?: {requests: Request[]}) => Request[]} */
-function finishedIn(response) {
-  if (response !== sorted.of) {
-    const list = (response?.requests || []).filter(r => !['running', 'waiting'].includes(r.state));
-    sorted = { of: response, list: list.sort((a, b) => endOf(b) - endOf(a)) };
-  }
-  return sorted.list;
-}
-
-/** @type {Record<number, string>} */
-const failures = {
-  400: 'The request was not valid.', 403: 'The API key does not allow this request.', 404: 'No node has this model.', 413: 'The request was too large.',
-  429: 'A rate limit or quota was reached.', 503: 'No node could serve the request.', 504: 'The request timed out.',
+const minute = 60_000;
+/** @type {Record<string, {step: number, steps: number}>} */
+const periods = {
+  hour: { step: 2 * minute, steps: 30 },
+  day: { step: 60 * minute, steps: 24 },
+  week: { step: 240 * minute, steps: 42 },
 };
+/** @type {Record<string, string>} */
+const groups = { user: 'User', model: 'Model', node: 'Node' };
 
-/** Says how a request that is not done has ended, or "". @type {(r: Request) => string} */
-function ending({ state, status = 0, error }) {
-  if (state === 'left') return 'The client disconnected before the response was complete.';
-  if (state !== 'failed') return '';
-  if (status < 400) return error ? `The response was interrupted: ${error}` : 'The response was interrupted.';
-  return `${error || failures[status] || 'The request failed.'} (status ${status})`;
+const pageSize = 20; // finished requests that one click adds
+const mostFinished = 1000; // the history lists no more at once
+const mostQueued = 200; // a queue can hold thousands of requests, which are too many to draw every second
+
+/** @type {Record<string, string>} */
+const filters = { period: 'day', by: 'user', user: '', model: '', node: '', result: '' };
+let chosen = 0; // the start of the bar whose requests are listed; 0 for the whole period
+let shown = pageSize;
+let chartsShown = matchMedia('(min-width: 761px)').matches; // on a phone they would push the list off the screen
+
+/** @type {(name: string, value: string) => void} */
+function filter(name, value) {
+  filters[name] = value.trim();
+  /** @type {HTMLInputElement} */ (document.querySelector(`.filters [name=${name}]`)).value = value;
+  if (name === 'period') chosen = 0;
+  shown = pageSize;
+  redraw();
 }
 
-/** Says that a request failed over, or "". @type {(r: Request) => string} */
-function failover({ resumes, failed_node: failed }) {
-  if (!failed) return resumes > 0 ? 'resumed from another node' : '';
-  return `${resumes > 0 ? 'resumed' : 'retried'} after ${failed} failed`;
+/** @type {(at: number) => void} */
+function choose(at) {
+  chosen = at === chosen ? 0 : at;
+  shown = pageSize;
+  if (chosen) document.querySelector('.found h2')?.scrollIntoView({ block: 'nearest' });
+  redraw();
 }
 
-/** Draws how a request spent its time. @type {(r: Request) => HTMLElement} */
-function times(r) {
-  const all = r.took ? ms(r.took) : Math.max(0, Date.now() - Date.parse(r.since));
-  const waited = Math.min(all, ms(r.waited)), first = r.first ? Math.max(waited, ms(r.first)) : all;
-  /** @type {[string, string, number][]} */
-  const parts = [
-    ['wait', 'in the queue', waited < 100 ? 0 : waited],
-    ['read', r.first ? 'to first token' : 'processing', r.node ? first - waited : 0],
-    ['write', 'generating', all - first],
-  ];
-  const spent = parts.filter(([, , time]) => time > 0);
-  return h('div', {},
-    h('p', { class: 'times', 'aria-hidden': 'true' }, spent.map(([kind, , time]) => h('i', { class: kind, css: { 'flex-grow': time } }))),
-    h('p', { class: 'spent num' }, spent.map(([kind, word, time]) => h('span', {}, h('i', { class: kind }), `${brief(time)} ${word}`))));
+/** @type {(event: {target: HTMLInputElement}) => void} */
+const onchange = ({ target }) => filter(target.name, target.value);
+
+function form() {
+  const anyResult = [['', 'All'], ['error', 'Any error']];
+  const eachResult = Object.entries(results).map(([name, [, word]]) => [name, word]);
+  return h('div', { class: 'filters', 'data-key': 'filters', onchange },
+    choice('Period', 'period', Object.keys(periods).map(name => [name, 'Last ' + name]), filters.period),
+    Object.entries(groups).map(([name, title]) => field(title, name, { type: 'search', placeholder: 'all', value: filters[name] })),
+    choice('Result', 'result', [...anyResult, ...eachResult], filters.result));
 }
 
-/** @type {(r: Request) => HTMLElement} */
-function reason(r) {
-  const routed = r.node && r.why ? `Routed to ${where(r)}: ${r.why}.` : r.why;
-  const routing = r.state === 'waiting' ? 'Queued until a node with this model has a free slot.' : routed;
-  const [title, ...rest] = [ending(r), routing].filter(Boolean);
-  const facts = [['Client', r.caller], ['Entry node', r.asked], ['Failover', failover(r)],
-    ['Context window', r.context ? num(r.context) + ' tokens' : ''], ['Route', r.path], ['Request ID', r.id]];
-  return h('div', { class: 'why' }, h('p', {}, h('b', {}, title)), rest.map(text => h('p', {}, text)), times(r),
-    factList(facts.filter(([, value]) => value)));
+/** The last response for the period and for a bar. @type {Record<string, {question: string, value: unknown}>} */
+const previous = {};
+
+/**
+ * Searches the history. While the period moves on or the list grows, the previous response stays, so that nothing flickers.
+ * @param {Span} span
+ * @param {number} bar 0 for the whole period
+ * @returns {Loaded}
+ */
+function search({ since, until }, bar) {
+  const { period, ...rest } = filters;
+  const query = new URLSearchParams({
+    ...rest,
+    limit: String(Math.ceil(shown / 100) * 100),
+    step: periods[period].step + 'ms',
+    since: new Date(since).toISOString(),
+    until: new Date(until).toISOString(),
+  });
+  const entry = loaded('/api/v1/history?' + query, 15_000);
+  const slot = bar ? 'bar' : 'period';
+  const question = JSON.stringify([{ ...filters, by: '' }, bar, me.user, me.role]);
+  if (entry.value) previous[slot] = { question, value: entry.value };
+  const isAwaited = !entry.value && !entry.problem;
+  return isAwaited && previous[slot]?.question === question ? { ...entry, value: previous[slot].value } : entry;
+}
+
+/** Each node remembers hundreds of finished requests. They are not in the feed, so the view polls them. */
+const recentRequests = () => loaded('/api/v1/requests?recent&all', 2000);
+
+/** @type {{recent?: unknown, history?: unknown, list: Request[]}} */
+let joined = { list: [] };
+
+/** Joins two responses once, and not for each frame. @type {(recent: Loaded, history?: Loaded) => Request[]} */
+function finishedIn(recent, history) {
+  if (recent.value !== joined.recent || history?.value !== joined.history) {
+    const list = finished(recent.value?.requests || [], history?.value?.entries || []);
+    joined = { recent: recent.value, history: history?.value, list };
+  }
+  return joined.list;
 }
 
 /**
- * The row of a request, and below it the reason if somebody has asked for it.
- * @param {Request} r
- * @param {HTMLElement[]} cells
- * @param {HTMLElement | false} action
- * @returns {(HTMLElement | false)[]}
+ * Returns the running requests, and then the queued ones. One that has just left the feed is not yet listed as finished, so it stays
+ * until then if somebody is reading it.
+ * @param {Loaded} recent
+ * @param {Request[]} ended
+ * @param {(r: Request) => boolean} isRead
+ * @returns {Request[]}
  */
-function rows(r, cells, action) {
-  const key = keyOf(r), open = opened.has(key);
-  const toggle = () => { if (!opened.delete(key)) opened.add(key); redraw(); };
+function liveIn(recent, ended, isRead) {
+  /** @type {Listed[]} */
+  const polled = recent.value?.requests || [];
+  const fed = [...running(), ...waiting()].map(fromListed);
+  const fedKeys = new Set(fed.map(r => r.key));
+  const endedKeys = new Set(ended.map(r => r.key));
+  const leaving = polled.filter(r => isLive({ result: r.state })).map(fromListed).filter(r => isRead(r) && !fedKeys.has(r.key));
+  return [...leaving, ...fed].filter(r => !endedKeys.has(r.key));
+}
+
+/** @type {(span: Span, history: Loaded, listed: Loaded) => HTMLElement | false} */
+function chartSection({ since }, history, listed) {
+  if (!history.value?.total) return false;
+  const { step, steps } = periods[filters.period];
+  const bars = Array.from({ length: steps }, (_, i) => ({ at: since + i * step, points: /** @type {Point[]} */ ([]) }));
+  for (const point of history.value.points) bars[(Date.parse(point.at) - since) / step]?.points.push(point);
+  const toggle = () => {
+    chartsShown = !chartsShown;
+    redraw();
+  };
+  const whose = may('operator') ? 'the finished requests of the whole cluster' : 'your own finished requests';
+  return h('section', { class: 'charts', 'data-key': 'charts' },
+    h('h2', {}, 'Charts ', h('button', { type: 'button', onclick: toggle }, chartsShown ? 'Hide charts' : 'Show charts')),
+    chartsShown && [
+      h('p', { class: 'dim' }, `They count ${whose}. Click a bar to list its requests.`),
+      charts(bars, chosen, choose),
+      h('details', {}, h('summary', {}, 'Totals by user, model or node'),
+        h('div', { class: 'filters', onchange }, choice('Group by', 'by', Object.entries(groups), filters.by)),
+        totals(groups[filters.by], listed.value?.points || [], group => filter(filters.by, group))),
+    ]);
+}
+
+/** Says which requests the list lacks. @type {(recent: Loaded, history: Loaded) => HTMLElement} */
+function missing(recent, history) {
+  /** @type {{node: string, reason: string}[]} */
+  const historyGaps = history.value?.gaps || [];
+  const silent = [...new Set([...now.missing, ...recent.value?.missing || []])];
+  const unanswered = [recent, history].find(entry => !entry.value);
+  return h('div', { class: 'missing', 'data-key': 'missing' },
+    unanswered && gaps(unanswered),
+    lacking(silent),
+    historyGaps.filter(gap => !silent.includes(gap.node)).map(gap =>
+      h('p', { class: 'dim' }, `Older requests sent to ${gap.node} may be missing, also from the charts: ${gap.reason}.`)));
+}
+
+/** @type {(span: Span, history: Loaded) => HTMLElement} */
+function listSection({ since, until }, history) {
+  const recent = recentRequests();
+  const all = finishedIn(recent, history);
+  const inSpan = (/** @type {Request} */ r) => r.start >= since && (!chosen || r.start < until); // a node's clock may be ahead
+  const ended = all.filter(r => inSpan(r) && matches(r, filters));
+  const live = liveIn(recent, all, r => opened.has(r.key)).filter(r => (!chosen || inSpan(r)) && matches(r, filters));
+  const queued = live.filter(r => r.result === 'waiting');
+  const list = [...live.filter(r => r.result === 'running'), ...queued.slice(0, mostQueued), ...ended.slice(0, shown)];
+  const hasMore = Math.max(ended.length, history.value?.total || 0) > shown;
+  const showMore = () => {
+    shown += pageSize;
+    redraw();
+  };
+  const title = chosen ? `${moment(since)} to ${moment(until)}` : 'The last ' + filters.period;
+  return h('section', { class: 'found', 'data-key': 'found' },
+    h('h2', {}, title, ' ', chosen > 0 && button('Show the whole period', () => choose(0))),
+    missing(recent, history),
+    list.length > 0 && requestTable(list),
+    list.length === 0 && recent.value && history.value && h('p', { class: 'dim' }, 'No requests match.'),
+    queued.length > mostQueued && h('p', { class: 'dim' }, `The first ${mostQueued} queued requests are shown.`),
+    hasMore && h('p', { 'data-key': 'more' }, shown < mostFinished
+      ? button('Show more', showMore)
+      : `These are the newest ${num(mostFinished)} requests. Use a filter or click a bar to see older ones.`));
+}
+
+/** Shows the requests with an ID. @type {(id: string) => unknown[]} */
+function oneRequest(id) {
+  const recent = recentRequests();
+  const ended = finishedIn(recent);
+  const hasID = (/** @type {Request} */ r) => r.listed?.id === id;
+  const list = [...liveIn(recent, ended, hasID), ...ended].filter(hasID).slice(0, pageSize);
+  const gone = 'No running or recent request has this ID. The history keeps no IDs, so look for an older request by its time.';
   return [
-    h('tr', { 'data-key': key },
-      h('th', { scope: 'row' }, who(r), r.priority === 'low' && h('small', {}, 'low priority'), h('small', { class: 'phone' }, tag(r.model))),
-      h('td', {}, tag(r.model)), cells,
-      h('td', { class: 'num acts' }, h('button', { type: 'button', class: 'plain', 'aria-expanded': String(open), onclick: toggle }, 'Details'), action)),
-    open && h('tr', { class: 'below', 'data-key': 'why ' + key }, h('td', { colspan: 7 }, reason(r))),
+    h('div', { class: 'head' },
+      h('div', {}, h('p', { class: 'crumb' }, h('a', { href: '#/requests' }, 'All requests')), h('h1', {}, 'Request ' + id))),
+    h('section', { class: 'found', 'data-key': 'one' },
+      h('h2', { class: 'hide' }, 'Details'),
+      gaps(recent),
+      list.length > 0 ? requestTable(list, true) : recent.value && h('p', { class: 'dim' }, gone)),
   ];
 }
 
-/** @type {(r: Request) => void} */
-const stop = r => ask({
-  title: `Stop the request from ${who(r)}?`, danger: true, yes: 'Stop request',
-  text: ['Generation stops immediately. The client keeps what it has received so far, and can send the request again.'],
-  run: async () => {
-    const path = `/api/v1/requests/${encodeURIComponent(r.id)}?node=${encodeURIComponent(r.asked)}`;
-    await call('DELETE', path).catch(problem => {
-      if (![404, 409].includes(problem.status)) throw problem;
-      return call('DELETE', path, undefined, urlOf(r.asked)); // an older node passes nothing on, and takes it only from the page itself
-    });
-    return 'The request was stopped.';
-  },
-});
-
-/** @type {(r: Request) => (HTMLElement | false)[]} */
-function liveRows(r) {
-  const runs = r.state === 'running', place = r.place === 1 ? 'next in the queue' : r.place ? `number ${r.place} in the queue` : 'queued';
-  return rows(r, [
-    h('td', {}, runs ? [where(r), h('small', {}, failover(r))] : h('b', {}, place)),
-    h('td', { class: 'num' }, runs && num(Math.round(r.rate || 0)) + ' tok/s'),
-    h('td', { class: 'num opt' }, r.pieces > 0 && num(r.pieces) + ' tokens'),
-    h('td', { class: 'num opt' }, when(r.since, '')),
-  ], may('operator') && h('button', { type: 'button', class: 'opt', onclick: () => stop(r) }, 'Stop'));
-}
-
-/** @type {Record<string, [string, string]>} */
-const results = { done: ['fine', 'Done'], failed: ['down', 'Failed'], left: ['rest', 'Cancelled'] };
-
-/** @type {(r: Request) => (HTMLElement | false)[]} */
-function finishedRows(r) {
-  const [kind, word] = results[r.state] || ['rest', 'Ended'];
-  return rows(r, [
-    h('td', {}, where(r) || '–', h('small', { class: 'opt' }, r.error || failover(r) || r.why)),
-    h('td', {}, h('span', { class: 'state ' + kind }, sign(kind), word)),
-    h('td', { class: 'num opt' }, brief(ms(r.took))),
-    h('td', { class: 'num opt' }, when(endOf(r))),
-  ], false);
-}
-
-/** The feed has only running requests. Each node remembers hundreds of finished ones, so the view polls them while it is open. */
-function finishedSection() {
-  const entry = loaded('/api/v1/requests?recent&all', 2000), list = finishedIn(entry.value);
-  const columns = [['Client'], ['Model'], ['Node'], ['Result'], ['Duration', 'num opt'], ['Ended', 'num opt'], ['Actions', 'mute']];
-  const more = () => { most += step; redraw(); };
-  return h('section', { class: 'finished', 'data-key': 'finished' }, h('h2', {}, 'Finished'), gaps(entry),
-    entry.value && list.length === 0 && h('p', { class: 'dim' }, 'No requests have finished since the nodes started.'),
-    list.length > 0 && table('reqs', columns, list.slice(0, most).map(finishedRows)),
-    list.length > most && h('p', {}, h('button', { type: 'button', onclick: more }, 'Show more')));
-}
-
-/** A queue can hold thousands of requests, which are too many to draw every second. */
-const queuedShown = 200;
-
-/** @returns {(HTMLElement | false)[]} */
-export function requests() {
-  /** @type {Request[][]} */
-  const [go, wait] = [running(), waiting()];
-  const columns = [['Client'], ['Model'], ['Node'], ['Speed', 'num'], ['Generated', 'num opt'], ['Time', 'num opt'], ['Actions', 'mute']];
-  const line = wait.length > 0 && h('tr', { class: 'split' }, h('th', { colspan: 7, scope: 'colgroup' }, 'Queued'));
-  const any = go.length + wait.length > 0;
+/** @type {(id: string) => unknown[]} */
+export function requests(id) {
+  if (id) return oneRequest(id);
+  const { step, steps } = periods[filters.period];
+  const until = Math.ceil(Date.now() / step) * step;
+  const period = { since: until - steps * step, until };
+  const span = chosen ? { since: chosen, until: chosen + step } : period;
+  const history = search(period, 0);
+  const listed = chosen ? search(span, chosen) : history;
+  const isBusy = running().length + waiting().length > 0;
+  const activity = isBusy ? `${running().length} running, ${waiting().length} queued.` : 'No requests are running.';
+  const scope = may('operator') ? '' : ' Of older requests, you see only your own.';
   return [
-    head('Requests', any ? `${go.length} running, ${wait.length} queued.` : 'No requests are running.'),
-    lacking(now.missing),
-    any && table('reqs', columns, [go.map(liveRows), line, wait.slice(0, queuedShown).map(liveRows)]),
-    wait.length > queuedShown && h('p', { class: 'dim' }, `The first ${queuedShown} queued requests are shown.`),
-    finishedSection(),
+    head('Requests', activity + scope),
+    !me.role && h('p', { class: 'advice' },
+      code('You are not signed in. To see the requests of all users, run `ollamamax ui` on this machine.')),
+    form(),
+    chartSection(period, history, listed),
+    listSection(span, listed),
   ];
 }

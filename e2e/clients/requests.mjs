@@ -1,0 +1,197 @@
+// Uses the view Requests, its charts and a node's logs in a real browser.
+import assert from 'node:assert/strict'
+import { chromium } from 'playwright-core'
+import { flaws, watch } from './checks.mjs'
+
+/** @typedef {import('playwright-core').Locator} Locator */
+
+const { BROWSER: executablePath, STUDIO: studio, CLOSET: closet, MARKUP: markup, OLLAMAMAX_SHOTS: shots } = process.env
+const keys = JSON.parse(process.env.KEYS)
+const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--no-proxy-server'] })
+const page = await browser.newPage({ viewport: { width: 1440, height: 900 } })
+/** @type {string[]} */
+const problems = []
+page.setDefaultTimeout(30_000)
+watch(page, problems)
+
+/** @type {(name: string, within?: Locator) => Locator} */
+const button = (name, within = page) => within.getByRole('button', { name, exact: true })
+/** @type {(what: string | RegExp, within?: Locator) => Promise<void>} */
+const text = (what, within = page) => within.getByText(what).filter({ visible: true }).first().waitFor()
+/** @param {string | RegExp} hasText */
+const row = (hasText) => page.locator('.reqs tr:is(.live, .finished)', { hasText })
+/** @param {number} count */
+const rowsAre = (count) => page.waitForFunction((n) => document.querySelectorAll('.reqs .finished').length === n, count)
+/** @param {string} hash */
+const open = (hash) => page.evaluate((hash) => { location.hash = hash }, hash)
+const why = page.locator('.why')
+
+/** @type {(at: string, id: string, body: object, more?: {key?: string, path?: string, signal?: AbortSignal}) => Promise<string>} */
+async function send(at, id, body, { key, path = '/api/generate', signal } = {}) {
+  const headers = { 'X-Request-Id': id, 'User-Agent': id, ...key && { Authorization: 'Bearer ' + key } }
+  const response = await fetch(at + path, { method: 'POST', headers, signal, body: JSON.stringify({ prompt: 'Hello', ...body }) })
+  return response.text()
+}
+
+/** A page on the node's own machine has no form to sign in. @type {(key: string, hash: string) => Promise<void>} */
+async function signIn(key, hash) {
+  await page.goto('about:blank')
+  await page.goto(studio + '/ui/' + hash)
+  await text('Connected to studio')
+  await page.evaluate(async (key) => (await import('./feed.js')).signIn(key), key)
+  await page.reload()
+  await button('Sign out').waitFor()
+}
+
+/** Checks the page on a phone in dark colours, and wide in light ones. @param {string} name */
+async function check(name) {
+  for (const [colorScheme, width] of [['dark', 390], ['light', 1440]]) {
+    await page.emulateMedia({ colorScheme })
+    await page.setViewportSize({ width, height: 900 })
+    if (shots) await page.screenshot({ path: `${shots}/${name}-${width}.png`, fullPage: true })
+    assert.deepEqual(await flaws(page, '.found .scroll'), [], `${name} at ${width}`)
+  }
+}
+
+/** Opens a row, waits for its sentences, and closes it. @type {(of: Locator, ...sentences: (string | RegExp)[]) => Promise<string>} */
+async function explains(of, ...sentences) {
+  await button('Details', of).click()
+  for (const sentence of sentences) await text(sentence, why)
+  const all = await why.innerText()
+  await button('Details', of).click()
+  await why.waitFor({ state: 'detached' })
+  return all
+}
+
+async function aRequestFromBeforeTheRestart() {
+  await send(studio, 'spilled', { model: 'big' }, { key: keys.user })
+  await send(closet, 'unstored', { model: 'big' })
+  await send(studio, markup, { model: 'absent' })
+  await signIn(keys.admin, '#/history')
+  assert.equal(new URL(page.url()).hash, '#/requests')
+  await text('Older requests sent to closet may be missing, also from the charts: its history is turned off.')
+  await row('unstored').waitFor()
+  await rowsAre(4) // two of them are both in the history and among the recent requests
+  await explains(row('mostly loading the model'), /Loading the model took 3(\.\d)? s\./, /Processing the prompt of \d+ tokens took/,
+    /Generating 10 tokens took .* s, at \d+ tokens\/s\./, 'Routed to studio: only node with the model.')
+}
+
+async function recentRequests() {
+  await explains(row('uma'), '50 % of the model ran on the CPU of studio')
+  await explains(row('unstored'), /Generating 10 tokens took/, /Entry node\s*closet/)
+  await explains(row('Rejected'), /absent.*\(status 404\)/)
+}
+
+async function chartsAndFilters() {
+  const errors = page.locator('.plots .errors')
+  await text('peak 1', errors)
+  await errors.getByRole('button').click()
+  await button('Show the whole period').click()
+  await page.getByLabel('Result').selectOption('error')
+  await rowsAre(1)
+  await page.getByLabel('Result').selectOption('')
+  await rowsAre(4)
+  await page.getByText('Totals by user, model or node').click()
+  await button('uma', page.locator('.totals')).click()
+  await rowsAre(1)
+  assert.equal(await page.getByLabel('User').inputValue(), 'uma')
+  await page.getByLabel('User').fill('')
+  await page.getByLabel('Model').fill('BIG')
+  await page.keyboard.press('Enter')
+  await rowsAre(3)
+  await page.getByLabel('Model').fill('')
+  await page.keyboard.press('Enter')
+  await rowsAre(4)
+}
+
+/** The row of a running request stays open, and keeps the focus, when it ends and moves below another one. */
+async function aRunningRequest() {
+  const [first, second] = [new AbortController(), new AbortController()]
+  const long = { model: 'big', options: { num_predict: 3000 } }
+  send(studio, 'early', long, { signal: first.signal }).catch(() => {})
+  await text('tok/s', row('early'))
+  send(studio, 'late', long, { signal: second.signal }).catch(() => {})
+  await row('late').waitFor()
+  await button('Details', row('early')).click()
+  await text('It has been generating for', why)
+  await check('running')
+  first.abort()
+  await text('The client disconnected', why)
+  assert(await button('Details', row('early')).evaluate((e) => e === document.activeElement), 'the focus stays')
+  second.abort()
+  await button('Details', row('early')).click()
+}
+
+async function links() {
+  await open('#/requests/' + encodeURIComponent(markup))
+  await text('(status 404)', why)
+  await open('#/requests/unknown')
+  await text('No running or recent request has this ID.')
+}
+
+/** No node here sleeps, fails or runs 0.5.0, so the history is invented. */
+async function inventedHistory() {
+  const at = new Date(Date.now() - 5 * 3600e3).toISOString()
+  const entry = { at, client: '10.0.0.9', model: 'big', node: 'tower', result: 'done', status: 200, queue_ms: 0, output_tokens: 100 }
+  const entries = [
+    { ...entry, user: 'sleepy', why: markup, timed_by: 'engine', queue_ms: 20000, wake_ms: 18000, generate_ms: 2000, total_ms: 22000 },
+    { ...entry, user: 'moved', timed_by: 'engine', failed_node: 'pc', resumes: 1, generate_ms: 1000, total_ms: 9000 },
+    { ...entry, user: 'older', prompt_ms: 6000, first_token_ms: 6000, generate_ms: 2000, total_ms: 8000 },
+  ]
+  await page.route('**/api/v1/history?*', async (route) => {
+    const query = new URL(route.request().url()).searchParams
+    const points = [{ at: new Date(Math.floor(Date.parse(at) / 3600e3) * 3600e3), group: '', requests: 3, errors: 0, loads: 0,
+      prompt_tokens: 0, output_tokens: 300, first_token_ms: 0, first_tokens: 0, timed_tokens: 0, generate_ms: 0 }]
+    const found = query.get('since') <= at && at < query.get('until')
+    await route.fulfill({ json: { total: found ? 3 : 0, entries: found ? entries : [], points, gaps: [] } })
+  })
+  await open('#/requests')
+  await text('peak 300')
+  await page.locator('.plots').getByRole('button').first().click()
+  await rowsAre(3) // the recent requests are in another bar
+  await explains(row('sleepy'), 'mostly waking the node', 'tower was asleep, and waking it took at least 18 s.', 'another 2 s in the queue')
+  const moved = await explains(row('moved'), 'pc failed, so the response was resumed.', 'the remaining 8 s')
+  assert.doesNotMatch(moved, /tokens\/s/, 'the speed of a resumed response is unknown')
+  await explains(row('older'), 'That may include', 'The reason was not recorded.', 'about 50 tokens/s')
+  await page.unrouteAll()
+}
+
+async function logs() {
+  const entries = page.locator('.log-entries li')
+  await open('#/nodes/closet')
+  await page.getByRole('link', { name: 'Logs', exact: true }).click()
+  await page.getByLabel('Filter the log').fill('logged<')
+  await text('No entries match.')
+  await send(closet, 'logged' + markup, { model: 'small' })
+  await text(markup, entries)
+  await check('logs')
+  await button('Pause').click()
+  await text('Updates are paused.')
+  await page.getByLabel('Only warnings and errors').check()
+  await text('No entries match.')
+}
+
+async function roles() {
+  await signIn(keys.user, '#/requests')
+  await text('They count your own finished requests.')
+  await explains(row('uma'), /Generating 10 tokens/)
+  assert.doesNotMatch(await explains(row('unstored'), 'Routed to studio'), /10 tokens/, "another user's token counts")
+  assert.equal(await row('mostly loading the model').count(), 0, "another user's history")
+
+  await signIn(keys.viewer, '#/requests')
+  await row('uma').waitFor()
+  await open('#/nodes/closet/logs')
+  await text('Only admins can read logs.')
+}
+
+try {
+  for (const step of [aRequestFromBeforeTheRestart, recentRequests, chartsAndFilters, aRunningRequest, links, inventedHistory, logs, roles]) {
+    await step()
+  }
+  assert.deepEqual(problems, [])
+} catch (problem) {
+  console.log(problems, (await page.locator('body').innerText()).replace(/\s+/g, ' '))
+  throw problem
+} finally {
+  await browser.close()
+}
