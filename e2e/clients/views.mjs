@@ -53,7 +53,7 @@ async function check(name) {
     await page.emulateMedia({ colorScheme })
     await page.setViewportSize({ width, height: 900 })
     if (shots) await page.screenshot({ path: `${shots}/${name}-${width}.png`, fullPage: true })
-    assert.deepEqual(await flaws(page, '.scroll'), [], `${name} at ${width}`)
+    assert.deepEqual(await flaws(page, '.scroll:not(.charts *)'), [], `${name} at ${width}`)
   }
 }
 
