@@ -86,7 +86,7 @@ try {
   // A machine's cards.
   await page.evaluate(() => { location.hash = '#/nodes/machine-0' })
   assert.match(await page.locator('.gpus tbody tr').first().innerText(), /RTX 4090\s+In use\s+20 of 24 GB\s+40 %\s+60 °C/)
-  await page.locator('.facts div', { hasText: 'Memory for models' }).getByText('80 GB').waitFor()
+  await page.locator('.facts div', { hasText: 'Memory for models' }).getByText('75 GB').waitFor()
   assert.equal(await page.locator('img[src=x]').count(), 0, 'a name became a part of the page')
   await page.evaluate(() => { location.hash = '#/' })
   await page.locator('.model[title*="10 GB (3 % on the GPU)"]').first().waitFor()

@@ -1,9 +1,10 @@
 // @ts-check
 // Where a model would fit, before it is downloaded.
-import { h, sign, gb, size, plural, when, code, table, tag } from './parts.js';
+import { h, sign, size, plural, when, code, table, tag } from './parts.js';
 import { call, redraw } from './feed.js';
 import { nodes } from './overview.js';
 import { room } from './hardware.js';
+import { memorySize } from './memory-units.js';
 import { path } from './model.js';
 
 /**
@@ -46,7 +47,7 @@ function row(f) {
   return h('tr', { 'data-key': f.node }, h('th', { scope: 'row' }, f.node),
     h('td', {}, h('span', { class: 'state ' + kind }, sign(kind), word)),
     h('td', {}, f.why ? code(f.why) : details(f)),
-    h('td', { class: 'num opt' }, memory ? gb(memory) : 'unknown'));
+    h('td', { class: 'num opt' }, memory ? memorySize(memory) : 'unknown'));
 }
 
 /** @type {(fit: Fit) => string} */
@@ -58,7 +59,7 @@ function verdict(fit) {
 
 /** @type {(asked: Asked) => HTMLElement} */
 export function fitSection({ name, at, fit, problem }) {
-  const needs = fit && ` It needs ${size(fit.size)} of disk space and at least ${size(fit.memory)} of memory, or more with a large context window.`;
+  const needs = fit && ` It needs ${size(fit.size)} of disk space and at least ${memorySize(fit.memory)} of memory, or more with a large context window.`;
   const unmeasured = fit?.nodes.some(f => f.context && !f.speed);
   return h('section', { class: 'fit', 'data-key': 'fit' },
     h('p', { role: 'status' }, fit ? [h('b', {}, verdict(fit)), needs] : problem || `Looking up ${name}…`),

@@ -5,6 +5,7 @@ import { may, call, redraw } from './feed.js';
 import { nodes, looking } from './overview.js';
 import { holders, where } from './engines.js';
 import { loaded, lies, takes } from './hardware.js';
+import { memorySize } from './memory-units.js';
 import { cell, coming } from './views.js';
 import { button } from './forms.js';
 import { canDelete, deleteModel } from './delete-model.js';
@@ -129,7 +130,7 @@ function replicaRow(m, r) {
   const removable = may('operator') && online && !r.engine && m.replicas.length > 1;
   return h('tr', { 'data-key': where(r) }, nodeHeader(r.node, where(r)),
     h('td', {}, n && cell({ name: m.name, replicas: [r] }, n), r.spread && h('small', {}, r.spread)),
-    h('td', { class: 'opt' }, n && bytes ? size(bytes) + lies(n, inMemory) : '–',
+    h('td', { class: 'opt' }, n && bytes ? memorySize(bytes) + lies(n, inMemory) : '–',
       !!inMemory?.context_length && h('small', {}, `Context window: ${num(inMemory.context_length)} tokens`)),
     h('td', { class: 'opt' }, r.digest ? h('code', {}, r.digest.slice(0, 12)) : '–'),
     h('td', { class: 'num' }, removable && button('Remove…', () => removeReplica(m, r.node), 'the replica on ' + r.node)));

@@ -7,6 +7,7 @@ import { called, otherEngines } from './engines.js';
 import { button, field, fillIn } from './forms.js';
 import { accelerators, lies, loaded, room } from './hardware.js';
 import { links } from './links.js';
+import { memorySize } from './memory-units.js';
 import { answersOn, dead, nodes, state } from './overview.js';
 import { quoted } from './rights.js';
 import { acts, cell, disk, machines } from './views.js';
@@ -76,7 +77,7 @@ function facts(n, manages) {
     ['Address', n.api_addr || '–'],
     ['Version', n.version || '–'],
     ['Engine', n.engine ? called(n.engine) : 'none'],
-    ['Memory for models', room(n) ? gb(room(n)) : '–'],
+    ['Memory for models', room(n) ? memorySize(room(n)) : '–'],
     ['Lent to split models', n.lends ? gb(n.lends.total) : 'none'],
     ['Presence', n.intermittent ? 'intermittent' : 'always on'],
     ['Free disk', !dead(n) && disk(n) < Infinity ? gb(disk(n)) : '–'],
