@@ -216,7 +216,10 @@ func TestANewPCTakesOverTheNameOfTheDeadOneInEitherOrder(t *testing.T) {
 					if !strings.Contains(installed.String(), advice) {
 						t.Errorf("install says %q", &installed)
 					}
-					command(t, a, "remove gaming", 0, "gaming-2 takes over the name gaming")
+					command(t, a, "remove gaming", 0, "run `ollamamax rename gaming-2 gaming")
+					time.Sleep(news)
+					command(t, a, "remove gaming", 1) // a repeated command must not remove the new PC
+					command(t, a, "rename gaming-2 gaming", 0)
 				}
 				c.AwaitWithin(news, "the old name", func() bool { return a.View().NameOrID(pc.ID()) == "gaming" })
 				restartAndSettle(c, pc)

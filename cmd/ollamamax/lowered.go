@@ -17,7 +17,7 @@ import (
 const leavePath = "/api/v1/cluster/leave"
 
 // removeNode is requestRemoval for a node that leaves the cluster. It names the models whose desired replicas that lowers,
-// and the node that takes over its name.
+// and the node that wants its name.
 func removeNode(ctx context.Context, cmd *cobra.Command, c *api.Client, method, path string, copies, force bool) error {
 	name := leavingNode(ctx, c, path)
 	warnings := loweredReplicas(ctx, c, name) // afterwards, no placement names the node

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -40,7 +39,7 @@ func takenNameNote(n *cluster.Node, nodes []*cluster.Node) string {
 	return "Another node is already named " + other.Name + ". " + cluster.NameRemedy(n.Name, other.Name) + ".\n"
 }
 
-// successorNote returns a sentence that says which node will take over the name of a node that is about to be removed, or "".
+// successorNote returns a sentence that says how another node gets the name of a node that is about to be removed, or "".
 func successorNote(ctx context.Context, c *api.Client, name string) string {
 	var status api.Status
 	if name == "" || c.Get(ctx, "/api/v1/cluster/status", &status) != nil {
@@ -55,5 +54,5 @@ func successorNote(ctx context.Context, c *api.Client, name string) string {
 	if len(successors) == 0 {
 		return ""
 	}
-	return strings.Join(successors, " or ") + " takes over the name " + name
+	return "to reuse its name, run `ollamamax rename " + successors[0] + " " + name + "`"
 }

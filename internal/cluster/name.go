@@ -51,8 +51,8 @@ func NameTaken(name string) error {
 
 // NameRemedy says what to do about a node that got a numbered name because the one that it wants is taken.
 func NameRemedy(name, wanted string) string {
-	return "If " + name + " replaces " + wanted + ", run `ollamamax remove " + wanted + "`, and it takes over the name. " +
-		"Otherwise you can choose a name with `ollamamax rename " + name + " NEW-NAME`"
+	return "If " + name + " replaces " + wanted + ", run `ollamamax remove " + wanted + "`, and then " +
+		"`ollamamax rename " + name + " " + wanted + "`"
 }
 
 // freeName returns name if no member other than id has it. Otherwise it returns the first free one of name-2, name-3

@@ -105,7 +105,7 @@ type Node struct {
 	Name    string `json:"name"`
 	Version string `json:"version"`
 	APIAddr string `json:"api_addr"`
-	// WantedName is the name that the node asks for, if it has got another one. It takes that name when the node that has it is removed.
+	// WantedName is the name that the node asks for, if it has got another one. It takes that name at a later start, if it is free then.
 	WantedName string `json:"wanted_name,omitempty"`
 	// StateFormat is the newest format of the State that the node reads; 0 when unknown.
 	StateFormat int `json:"state_format,omitempty"`

@@ -36,9 +36,6 @@ func (m *Member) follow(ctx context.Context, before, state *cluster.State) {
 		}
 	}
 	m.deps.Changed()
-	if m.namesakeRemoved(before, state) {
-		m.announced.Store(false)
-	}
 	if member, ok := state.Members[m.id]; ok && m.announced.CompareAndSwap(false, true) {
 		m.handlers.Go(func() { m.announce(ctx, member) })
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -82,15 +81,4 @@ func (m *Member) proposeName(ctx context.Context, name string) error {
 		return cluster.Explained(cluster.ErrUncertain, err.Error())
 	}
 	return err
-}
-
-// namesakeRemoved reports whether the node that had this node's wanted name has been removed between two States.
-func (m *Member) namesakeRemoved(before, now *cluster.State) bool {
-	wanted := m.WantedName()
-	for id, member := range before.Members {
-		if _, stays := now.Members[id]; !stays && strings.EqualFold(member.Name, wanted) {
-			return true
-		}
-	}
-	return false
 }

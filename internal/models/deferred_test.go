@@ -162,6 +162,10 @@ func TestADeferredDeletionUndoesOnlyWhatCameBeforeIt(t *testing.T) {
 		n.NotePlaced("m")
 		return nil
 	}
+	ahead := func(n *member) error {
+		n.noteWanted(lastWanted{Name: "m:latest", Placed: time.Now().AddDate(1, 0, 0)})
+		return nil
+	}
 	for name, c := range map[string]struct {
 		ask     func(*member) error
 		isLater bool
@@ -169,6 +173,7 @@ func TestADeferredDeletionUndoesOnlyWhatCameBeforeIt(t *testing.T) {
 		"an earlier pull that finds nothing new": {pull, false},
 		"a later pull that finds nothing new":    {pull, true},
 		"an earlier placement":                   {place, false},
+		"a clock that was a year ahead":          {ahead, false},
 		"a later placement":                      {place, true},
 	} {
 		t.Run(name, func(t *testing.T) {

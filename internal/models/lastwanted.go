@@ -29,7 +29,21 @@ type lastWanted struct {
 	Placed time.Time `json:"placed,omitzero"`
 }
 
+// withoutFuture forgets the times of a clock that was ahead, which would overrule every deferred change until they have passed.
+func (l lastWanted) withoutFuture() lastWanted {
+	limit := time.Now().Add(time.Minute)
+	if l.Pulled.After(limit) {
+		l.Pulled = time.Time{}
+	}
+	if l.Placed.After(limit) {
+		l.Placed = time.Time{}
+	}
+	return l
+}
+
 func (l lastWanted) merge(other lastWanted) lastWanted {
+	l = l.withoutFuture()
+	other = other.withoutFuture()
 	if other.Pulled.After(l.Pulled) {
 		l.Pulled = other.Pulled
 	}

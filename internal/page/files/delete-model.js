@@ -75,6 +75,7 @@ export function deleteModel(m) {
     same: `ollamamax rm ${typed(m)} --everywhere`,
     text: [
       m.replicas.length > 0 ? 'This cannot be undone.' : 'No node has a replica. The cluster stops trying to get one.',
+      m.replicas.some(r => r.added_by_user) && 'If a user created this model, it cannot be pulled again.',
       rows.length > 0 && table('outcomes', [['Node'], ['Replica']], rows),
       m.replicas.length > 1 && 'To delete only one replica, open the model and choose Remove.',
     ],

@@ -20,7 +20,23 @@ const reserve = n => ask({
     'Models that only this node has are unavailable meanwhile. Choose Undrain to end the reservation early.'],
   run: () => call('POST', path(n) + '/reserve', { for: '3h' }).then(() => `${n.name} is reserved for 3 hours.`),
 });
-const remove = n => ask({ title: `Remove ${n.name} from the cluster?`, danger: true, text: ['It will need a new join token to rejoin.', !dead(n) && 'For maintenance, drain it instead.'], yes: 'Remove node', same: 'ollamamax remove ' + n.name,
+/**
+ * Returns a sentence for each model that loses a desired replica with a node, because its placement allows no other node.
+ * @param {{name: string}} n
+ * @returns {string[]}
+ */
+function loweredReplicas(n) {
+  const sentences = [];
+  for (const m of now.models) {
+    const named = m.wanted?.nodes || [];
+    const needsAll = named.length > 1 && (m.wanted.replicas === 'all' || m.wanted.replicas >= named.length);
+    if (!needsAll || !named.includes(n.name)) continue;
+    sentences.push(`The desired replicas of ${tag(m.name)} go from ${named.length} to ${named.length - 1}, because its placement ` +
+      'names this node. To get another one, choose Add replica on the model\'s page.');
+  }
+  return sentences;
+}
+const remove = n => ask({ title: `Remove ${n.name} from the cluster?`, danger: true, text: ['It will need a new join token to rejoin.', !dead(n) && 'For maintenance, drain it instead.', ...loweredReplicas(n)], yes: 'Remove node', same: 'ollamamax remove ' + n.name,
   run: () => leaves('DELETE', path(n), n, `Removed ${n.name}.`) });
 // leaves sends a request that takes a machine out of use. If only that machine has some models, it asks once more.
 async function leaves(method, route, n, done) {
