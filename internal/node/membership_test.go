@@ -107,6 +107,8 @@ func TestAMachineGetsTheNameOfOneThatWasRemoved(t *testing.T) {
 		awaitVoters(t, c, toGetAVote, a, first, second)
 		first.Stop()
 		remove(t, a, first)
+		second.Stop() // only now: a alone is no majority of three
+		second.Start()
 		awaitName(toRejoin, second, "mini")
 	})
 }
