@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"net/url"
 
@@ -24,10 +23,7 @@ func renameCommand() *cobra.Command {
 func renameNode(ctx context.Context, c *api.Client, args []string) (string, error) {
 	var n cluster.Node
 	err := c.Call(ctx, http.MethodPost, "/api/v1/nodes/"+url.PathEscape(args[0])+"/rename", api.NewName{Name: args[1]}, &n)
-	if e, is := errors.AsType[*api.Error](err); is && e.Code == api.CodeNotFound && e.Hint == "" { // an unknown route
-		return "", errors.New(e.Origin + " runs an older version of OllamaMax, which cannot rename nodes: upgrade it first")
-	}
-	return "renamed " + args[0] + " to " + n.Name, err
+	return "renamed " + args[0] + " to " + n.Name, explainNoRoute(err, "rename nodes")
 }
 
 // takenNameNote returns a line for a node that did not get its name because another one has it, and otherwise "".
@@ -45,14 +41,10 @@ func successorNote(ctx context.Context, c *api.Client, name string) string {
 	if name == "" || c.Get(ctx, "/api/v1/cluster/status", &status) != nil {
 		return ""
 	}
-	var successors []string
 	for _, n := range status.Nodes {
 		if other := doctor.Namesake(n, status.Nodes); other != nil && other.Name == name {
-			successors = append(successors, n.Name)
+			return "to reuse its name, run `ollamamax rename " + n.Name + " " + name + "`"
 		}
 	}
-	if len(successors) == 0 {
-		return ""
-	}
-	return "to reuse its name, run `ollamamax rename " + successors[0] + " " + name + "`"
+	return ""
 }
