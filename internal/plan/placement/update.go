@@ -45,7 +45,7 @@ func postponeOnBattery(all []*candidate, w cluster.Wanted) {
 // and all while a chosen node is away. If all chosen nodes must wait, one more node gets the model now.
 func withUpdates(chosen, others []*candidate, rank *ranking) []*candidate {
 	mayBeOff := slices.ContainsFunc(chosen, func(c *candidate) bool { return c.node.Intermittent })
-	isAway := slices.ContainsFunc(chosen, func(c *candidate) bool { return c.postponed || c.node.Condition != cluster.Alive })
+	isAway := slices.ContainsFunc(chosen, func(c *candidate) bool { return c.postponed || c.node.Condition == cluster.Dead })
 	var ready []*candidate
 	for _, c := range others {
 		servesAtNight := mayBeOff && isSteady(c)

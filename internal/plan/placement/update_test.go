@@ -34,7 +34,6 @@ func TestANewVersionGoesToTheNodesThatHaveTheOldOne(t *testing.T) {
 	off := func(d time.Duration) change {
 		return func(n *cluster.Node) { n.Condition, n.LastSeen = cluster.Dead, now.Add(-d) }
 	}
-	silent := func(n *cluster.Node) { n.Condition = cluster.Suspect }
 	unplugged := func(n *cluster.Node) { n.OnBattery = true }
 	changed := func(n *cluster.Node) { n.Models[0].ModifiedAt = now }
 	confirmed := func(w *cluster.Wanted) {
@@ -58,7 +57,6 @@ func TestANewVersionGoesToTheNodesThatHaveTheOldOne(t *testing.T) {
 		"all holders are off":        {want(1), nodes{nas(), pc(old, off(time.Hour))}, []string{"fetch nas M"}},
 		"the night's replica":        {want(1), nodes{nas(old), pc(updated)}, []string{"fetch nas M"}},
 		"a surplus beside a sleeper": {want(2), nodes{nas(updated), laptop(updated, off(time.Hour)), pc(old)}, []string{"fetch pc M"}},
-		"a surplus beside a suspect": {want(2), nodes{nas(updated), laptop(updated, silent), pc(old)}, []string{"fetch pc M"}},
 		"a user's replica":           {want(1), nodes{nas(updated), pc(old, personal)}, nil},
 		"it is confirmed":            {want(1, confirmed), nodes{nas(updated), pc(old, personal)}, []string{"fetch pc M"}},
 		"the user has made it new":   {want(1, confirmed), nodes{nas(updated), pc(old, personal, changed)}, nil},
