@@ -61,6 +61,21 @@ async function check(name) {
   }
 }
 
+/** Runs steps on a page that is too busy to draw itself again. @param {() => Promise<void>} steps */
+async function withoutRedrawing(steps) {
+  const release = await page.evaluateHandle(() => {
+    const original = globalThis.requestAnimationFrame
+    const held = []
+    globalThis.requestAnimationFrame = (draw) => held.push(draw)
+    return () => {
+      globalThis.requestAnimationFrame = original
+      held.forEach((draw) => globalThis.requestAnimationFrame(draw))
+    }
+  })
+  await steps()
+  await release.evaluate((run) => run())
+}
+
 /** @param {string} key */
 async function signIn(key) {
   await page.getByLabel('Your key').fill(key)
@@ -126,8 +141,10 @@ async function twoEveningsAndThenAThird() {
   await sees('Choose at least one day', dialog)
   await input('Tue').check()
   await input('Thu').check()
-  await submit()
-  await click('Edit Unavailable hours')
+  await withoutRedrawing(async () => {
+    await submit()
+    await click('Edit Unavailable hours')
+  })
   await input('Sat').check()
   await submit()
   const evenings = ['Tue 18:00-23:00', 'Thu 18:00-23:00', 'Sat 18:00-23:00']

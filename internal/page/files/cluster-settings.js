@@ -5,7 +5,7 @@ import { isOn, onOff, plainText } from './controls.js';
 import { button } from './forms.js';
 import { gaps, reload } from './loaded.js';
 import { inFile, nodeConfig } from './node-config.js';
-import { clusterConfig, edit, editEntry, flip, keyOf, unset } from './setting-dialogs.js';
+import { clusterConfig, edit, editEntry, flip, keyOf, unset, valuesOf } from './setting-dialogs.js';
 import { common, inWords, known } from './settingwords.js';
 
 /**
@@ -23,7 +23,7 @@ function targets(config, node) {
     ...info,
     ...known[info.name] || { label: info.name, control: plainText },
     node,
-    values: config.values.filter(v => v.node === node && `${v.name}.`.startsWith(info.name + '.')),
+    values: valuesOf({ name: info.name, node }),
   }));
 }
 

@@ -21,6 +21,17 @@ const path = '/api/v1/cluster/config';
 
 export const clusterConfig = () => loaded(path, 15000);
 
+/**
+ * Returns the values that the cluster keeps for a setting now. A row's own values are those of its last drawing, which can be from before
+ * the last change.
+ * @type {(setting: {name: string, node?: string}) => Value[]}
+ */
+export function valuesOf({ name, node }) {
+  /** @type {Value[]} */
+  const all = clusterConfig().value?.values || [];
+  return all.filter(v => v.node === node && `${v.name}.`.startsWith(name + '.'));
+}
+
 /** The name of an entry in a map. @type {(target: Target, value: Value) => string} */
 export const keyOf = (target, value) => value.name.slice(target.name.length + 1);
 
@@ -60,7 +71,8 @@ function controlFor({ control }, label, text) {
 
 /** @type {(target: Target) => void} */
 export function edit(target) {
-  const { name, node, label, values: [old] } = target;
+  const { name, node, label } = target;
+  const [old] = valuesOf(target);
   const [control, fields] = controlFor(target, label, old?.value ?? target.default);
   /** @type {(value: string) => Value} */
   const change = value => value ? { name, node, value } : { name, node, unset: true };
@@ -79,7 +91,8 @@ export function edit(target) {
 /** Adds an entry to a map, or edits an old one. @type {(target: Target, old?: Value) => void} */
 export function editEntry(target, old) {
   const { node, entry = { noun: 'entry', key: 'Name', value: target.label } } = target;
-  const [control, fields] = controlFor(target, entry.value, old?.value ?? '');
+  const current = valuesOf(target).find(value => value.name === old?.name);
+  const [control, fields] = controlFor(target, entry.value, current?.value ?? '');
   /** @type {(form: import('./forms.js').Values) => Value} */
   const change = form => ({ name: old?.name ?? `${target.name}.${form.key || 'NAME'}`, node, value: control.read(form) });
   const keyField = field(entry.key, 'key', { required: true, pattern: '\\s*\\S+\\s*', title: 'A name without spaces' });
@@ -89,7 +102,7 @@ export function editEntry(target, old) {
     fields: [old ? fields : h('div', { class: 'pairs quantity' }, keyField, fields)],
     same: form => commandFor(change(form)),
     async run(form) {
-      const taken = !old && target.values.some(value => tag(keyOf(target, value)) === tag(form.key));
+      const taken = !old && valuesOf(target).some(value => tag(keyOf(target, value)) === tag(form.key));
       if (taken) throw new Error(`The ${entry.noun} ${form.key} already exists. Edit it, or choose another name.`);
       return send(target, change(form));
     },
@@ -111,7 +124,8 @@ const switching = new Set();
 
 /** Flips a switch. The cluster keeps no value for one that is back at its default. @type {(target: Target) => Promise<void>} */
 export async function flip(target) {
-  const { name, node, values: [old] } = target;
+  const { name, node } = target;
+  const [old] = valuesOf(target);
   if (switching.has(name)) return;
   switching.add(name);
   const on = !isOn(old?.value ?? target.default);
