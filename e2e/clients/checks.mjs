@@ -1,4 +1,5 @@
 // What the scripts for the chat, for Access and for Models check on every page.
+import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 
 /** @typedef {import('playwright-core').Page} Page */
@@ -32,4 +33,18 @@ export async function flaws(page, selector = 'html') {
       ...boxes.filter((box) => box.scrollWidth > box.clientWidth).map((box) => 'too wide: ' + box.outerHTML.slice(0, 60)),
     ]
   }, selector)
+}
+
+/**
+ * Asserts that a page has no flaws on a phone in dark colours, and wide in light ones. With OLLAMAMAX_SHOTS=DIR it saves both.
+ * @type {(page: Page, name: string, selector: string, widths?: {phone?: number, wide?: number}) => Promise<void>}
+ */
+export async function checkLooks(page, name, selector, { phone = 390, wide = 1440 } = {}) {
+  const shots = process.env.OLLAMAMAX_SHOTS
+  for (const [colorScheme, width] of [['dark', phone], ['light', wide]]) {
+    await page.emulateMedia({ colorScheme })
+    await page.setViewportSize({ width, height: 900 })
+    if (shots) await page.screenshot({ path: `${shots}/${name}-${width}.png`, fullPage: !await page.getByRole('dialog').count() })
+    assert.deepEqual(await flaws(page, selector), [], `${name} at ${width}`)
+  }
 }

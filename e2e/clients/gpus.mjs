@@ -1,9 +1,9 @@
 // Reads the Overview and the list of nodes in a real browser: first of a real cluster, and then of invented machines.
 import assert from 'node:assert/strict'
 import { chromium } from 'playwright-core'
-import { flaws, watch } from './checks.mjs'
+import { checkLooks, watch } from './checks.mjs'
 
-const { BROWSER: executablePath, PC: pc, MARKUP: markup, OLLAMAMAX_SHOTS: shots } = process.env
+const { BROWSER: executablePath, PC: pc, MARKUP: markup } = process.env
 const keys = JSON.parse(process.env.KEYS)
 const GiB = 2 ** 30
 const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--host-resolver-rules=MAP *.invalid ~NOTFOUND'] })
@@ -40,15 +40,8 @@ async function shows(selector, text) {
 /** @type {(view: string) => Promise<void>} */
 const go = (view) => page.evaluate((view) => { location.hash = '#/' + view }, view)
 
-/** Checks what the page shows now: on a phone in dark colours, and wide in light ones. @type {(name: string) => Promise<void>} */
-async function check(name) {
-  for (const [colorScheme, width] of [['dark', 390], ['light', 1280]]) {
-    await page.emulateMedia({ colorScheme })
-    await page.setViewportSize({ width, height: 900 })
-    assert.deepEqual(await flaws(page, '.scroll:has(.nodes)'), [], `${name} at ${width}`)
-    if (shots) await page.screenshot({ path: `${shots}/gpus-${name}-${width}.png`, fullPage: true })
-  }
-}
+/** @type {(name: string) => Promise<void>} */
+const check = (name) => checkLooks(page, 'gpus-' + name, '.scroll:has(.nodes)', { wide: 1280 })
 
 async function realCluster() {
   await open(keys.operator)

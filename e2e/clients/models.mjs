@@ -1,11 +1,11 @@
 // Maintains the models of three nodes in a real browser: chooses, pulls, cancels, updates, names and deletes them, and loses a node.
 import assert from 'node:assert/strict'
 import { chromium } from 'playwright-core'
-import { flaws, watch } from './checks.mjs'
+import { checkLooks, watch } from './checks.mjs'
 
 /** @typedef {import('playwright-core').Locator} Locator */
 
-const { BROWSER: executablePath, LINK: start, REGISTRY: registry, OLLAMAMAX_SHOTS: shots } = process.env
+const { BROWSER: executablePath, LINK: start, REGISTRY: registry } = process.env
 const engines = JSON.parse(process.env.ENGINES), pids = JSON.parse(process.env.PIDS)
 const studio = new URL(start).origin, markup = '<img/src=x/onerror=alert(1)>'
 const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
@@ -44,15 +44,8 @@ async function until(what, holds) {
   }
 }
 
-/** Checks what the page shows now: on a phone in dark colours, and wide in light ones. @param {string} name */
-async function check(name) {
-  for (const [colorScheme, width] of [['dark', 390], ['light', 1440]]) {
-    await page.emulateMedia({ colorScheme })
-    await page.setViewportSize({ width, height: 900 })
-    if (shots) await page.screenshot({ path: `${shots}/${name}-${width}.png`, fullPage: true })
-    assert.deepEqual(await flaws(page, '.scroll'), [], `${name} at ${width}`)
-  }
-}
+/** @type {(name: string) => Promise<void>} */
+const check = (name) => checkLooks(page, name, '.scroll')
 
 // The test's machine may have any GPU, so the page is told of others. Everything else is the nodes' own data.
 let gpus = {}, resend = () => {}
@@ -212,6 +205,10 @@ async function freeSpace() {
 
 async function loseANode() {
   const lost = Object.keys(await onDisk('gemma4')).find((node) => node !== 'studio')
+  const [spare] = Object.keys(engines).filter((node) => node !== 'studio' && node !== lost)
+  await post(registry + '/publish/named/n/1')
+  await post(studio + '/api/v1/models/named/download', { nodes: ['studio', lost] })
+  await until('both named nodes have it', async () => (await get('/api/v1/models/named')).replicas?.length === 2)
   process.kill(pids[lost], 'SIGKILL')
   await text(new RegExp(`too few replicas. ${lost} is offline, which affects .*gemma4 \\(1 left\\)`))
   await text('1 of 2', row('gemma4'))
@@ -221,10 +218,16 @@ async function loseANode() {
   await button('Cancel').click()
   await page.getByRole('link', { name: 'remove ' + lost }).click()
   await button('Remove…').click()
+  await text('The desired replicas of named go from 2 to 1', dialog)
   await button('Remove node').click()
   await text(`Removed ${lost}.`)
+  await text(`ollamamax place named --nodes studio,${spare}`, dialog)
+  await check('replace')
+  await button('Replace replicas').click()
+  await until('the third node has a replica', async () => spare in await onDisk('named'))
   await page.getByRole('link', { name: 'Models', exact: true }).click()
   await text('2 of 2', row('gemma4'))
+  await text('2 of 2', row('named'))
   assert.equal(await page.locator('.shortage').count(), 0)
 }
 

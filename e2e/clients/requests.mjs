@@ -1,11 +1,11 @@
 // Uses the view Requests, its charts and a node's logs in a real browser.
 import assert from 'node:assert/strict'
 import { chromium } from 'playwright-core'
-import { flaws, watch } from './checks.mjs'
+import { checkLooks, watch } from './checks.mjs'
 
 /** @typedef {import('playwright-core').Locator} Locator */
 
-const { BROWSER: executablePath, STUDIO: studio, CLOSET: closet, MARKUP: markup, OLLAMAMAX_SHOTS: shots } = process.env
+const { BROWSER: executablePath, STUDIO: studio, CLOSET: closet, MARKUP: markup } = process.env
 const keys = JSON.parse(process.env.KEYS)
 const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--no-proxy-server'] })
 const page = await browser.newPage({ viewport: { width: 1440, height: 900 } })
@@ -43,15 +43,8 @@ async function signIn(key, hash) {
   await button('Sign out').waitFor()
 }
 
-/** Checks the page on a phone in dark colours, and wide in light ones. @param {string} name */
-async function check(name) {
-  for (const [colorScheme, width] of [['dark', 390], ['light', 1440]]) {
-    await page.emulateMedia({ colorScheme })
-    await page.setViewportSize({ width, height: 900 })
-    if (shots) await page.screenshot({ path: `${shots}/${name}-${width}.png`, fullPage: true })
-    assert.deepEqual(await flaws(page, '.found .scroll'), [], `${name} at ${width}`)
-  }
-}
+/** @type {(name: string) => Promise<void>} */
+const check = (name) => checkLooks(page, name, '.found .scroll')
 
 /** Opens a row, waits for its sentences, and closes it. @type {(of: Locator, ...sentences: (string | RegExp)[]) => Promise<string>} */
 async function explains(of, ...sentences) {

@@ -3,11 +3,11 @@ import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { chromium } from 'playwright-core'
-import { flaws, watch } from './checks.mjs'
+import { checkLooks, watch } from './checks.mjs'
 
 /** @typedef {import('playwright-core').Locator} Locator */
 
-const { BROWSER: executablePath, OLLAMAMAX_SHOTS: shots } = process.env
+const { BROWSER: executablePath } = process.env
 const { node, admin, operator, markup } = JSON.parse(process.env.GIVEN)
 const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--no-proxy-server'] })
 const page = await browser.newPage({ viewport: { width: 1280, height: 900 } })
@@ -51,15 +51,8 @@ async function submit(label = 'Save') {
   await dialog.waitFor({ state: 'hidden' })
 }
 
-/** Checks what the page shows now: on a phone in dark colours, and wide in light ones. @param {string} name */
-async function check(name) {
-  for (const [colorScheme, width] of [['dark', 360], ['light', 1280]]) {
-    await page.emulateMedia({ colorScheme })
-    await page.setViewportSize({ width, height: 900 })
-    if (shots) await page.screenshot({ path: `${shots}/${name}-${width}.png`, fullPage: !await dialog.count() })
-    assert.deepEqual(await flaws(page, 'dialog, .scroll'), [], `${name} at ${width}`)
-  }
-}
+/** @type {(name: string) => Promise<void>} */
+const check = (name) => checkLooks(page, name, 'dialog, .scroll', { phone: 360, wide: 1280 })
 
 /** Runs steps on a page that is too busy to draw itself again. @param {() => Promise<void>} steps */
 async function withoutRedrawing(steps) {

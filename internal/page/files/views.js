@@ -4,6 +4,7 @@ import { now, may, call } from './feed.js';
 import { nodes, dead, state, answersOn, joinCommand, looking } from './overview.js';
 import { links } from './links.js';
 import { holders } from './engines.js';
+import { lossesWith, lossNotice, offerReplacement } from './replace-node.js';
 import { lazy } from './lazy.js';
 import { hardwareCells, versionCell, address, whoAcceptsClients } from './node-list.js';
 
@@ -20,28 +21,19 @@ const reserve = n => ask({
     'Models that only this node has are unavailable meanwhile. Choose Undrain to end the reservation early.'],
   run: () => call('POST', path(n) + '/reserve', { for: '3h' }).then(() => `${n.name} is reserved for 3 hours.`),
 });
-/**
- * Returns a sentence for each model that loses a desired replica with a node, because its placement allows no other node.
- * @param {{name: string}} n
- * @returns {string[]}
- */
-function loweredReplicas(n) {
-  const sentences = [];
-  for (const m of now.models) {
-    const named = m.wanted?.nodes || [];
-    const needsAll = named.length > 1 && (m.wanted.replicas === 'all' || m.wanted.replicas >= named.length);
-    if (!needsAll || !named.includes(n.name)) continue;
-    sentences.push(`The desired replicas of ${tag(m.name)} go from ${named.length} to ${named.length - 1}, because its placement ` +
-      'names this node. To get another one, choose Add replica on the model\'s page.');
-  }
-  return sentences;
+/** @param {{name: string}} n */
+function remove(n) {
+  const losses = lossesWith(n.name);
+  ask({
+    title: `Remove ${n.name} from the cluster?`, danger: true, yes: 'Remove node', same: 'ollamamax remove ' + n.name,
+    text: ['It will need a new join token to rejoin.', !dead(n) && 'For maintenance, drain it instead.', ...losses.map(lossNotice)],
+    run: () => leaves('DELETE', path(n), n, `Removed ${n.name}.`, () => offerReplacement(n.name, losses)),
+  });
 }
-const remove = n => ask({ title: `Remove ${n.name} from the cluster?`, danger: true, text: ['It will need a new join token to rejoin.', !dead(n) && 'For maintenance, drain it instead.', ...loweredReplicas(n)], yes: 'Remove node', same: 'ollamamax remove ' + n.name,
-  run: () => leaves('DELETE', path(n), n, `Removed ${n.name}.`) });
 // leaves sends a request that takes a machine out of use. If only that machine has some models, it asks once more.
-async function leaves(method, route, n, done) {
+async function leaves(method, route, n, done, after = () => {}) {
   try { await call(method, route); } catch (problem) {
-    const again = query => async () => { await call(method, route + query); return done; };
+    const again = query => async () => { await call(method, route + query); after(); return done; };
     const same = `ollamamax ${method === 'DELETE' ? 'remove' : 'drain'} ${n.name}`;
     if (problem.code === 'last_lender') return void ask({ title: `A split model needs ${n.name}`, text: [problem.message.split(': ')[0] + '.', 'If you continue, that model cannot run.'], danger: true, yes: 'Continue anyway', same: same + ' --force', run: again('?force=true') });
     if (problem.code !== 'last_copy') throw problem;
@@ -49,6 +41,7 @@ async function leaves(method, route, n, done) {
       ? { title: `${n.name} has the only replica of some models`, text: problem.message, danger: true, yes: 'Continue without them', same: same + ' --force', run: again('?force=true') }
       : { title: `${n.name} has the only replica of some models`, text: [problem.message.split(':')[0] + '.', 'They will be replicated to other nodes first, which can take a while.'], yes: 'Replicate them first', same: same + ' --copy', run: again('?copy=true') });
   }
+  after();
   return done;
 }
 const goOn = n => call('POST', path(n) + '/undrain').then(() => tell(`${n.name} accepts requests again.`), problem => tell(problem.message));
