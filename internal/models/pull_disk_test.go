@@ -26,3 +26,15 @@ func TestAPullThatFitsNoDiskSaysOnlyThat(t *testing.T) {
 		}
 	})
 }
+
+func TestADetachedPullReturnsTheClustersRefusal(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a")
+		g.publish("m", some(3000, 1), some(30, 2))
+		g.refusal = errNoDisk
+		a := g.start()[0]
+		if err := a.Pull(t.Context(), Request{Name: "m", Here: true}, nil); !errors.Is(err, errNoDisk) {
+			t.Errorf("got %v, want %v", err, errNoDisk)
+		}
+	})
+}
