@@ -119,7 +119,7 @@ func TestTopShowsTheRateAndTheModelsIn80Columns(t *testing.T) {
 		s.status.at, s.faults.at, s.requests.at, s.models.at = now, now, now, now
 		pc := &cluster.Node{Name: "desktop-pc", Condition: cluster.Alive}
 		pc.Slots, pc.Loaded = cluster.Slots{Busy: 2, Total: 4}, []cluster.Loaded{{Name: "llama3.2:latest"}}
-		pc.Room = &cluster.Room{Fast: cluster.Memory{Total: 24e9, Free: 12e9}}
+		pc.Room = &cluster.Room{Fast: cluster.Memory{Total: 24 << 30, Free: 12 << 30}}
 		s.status.value.Nodes = []*cluster.Node{pc, {Name: "mini", Condition: cluster.Dead, LastSeen: now}}
 		old := api.Request{ID: "a", Node: pc.Name, State: api.RequestRunning, Priority: "normal", Model: "llama3.2", Caller: "ann"}
 		old.Since, old.Pieces = now.Add(-time.Minute), 100
@@ -129,7 +129,7 @@ func TestTopShowsTheRateAndTheModelsIn80Columns(t *testing.T) {
 		old.Pieces += 60
 		s.requests.value.Requests = []api.Request{old, fresh}
 		screen := strings.Join(table(ansi.Strip(s.View().Content)), "\n")
-		for _, want := range []string{"2 of 4 0 42 12.0 GB VRAM llama3.2", "desktop-pc running 30 1m0s llama3.2 ann", "running 12 3s"} {
+		for _, want := range []string{"2 of 4 0 42 12 GB VRAM llama3.2", "desktop-pc running 30 1m0s llama3.2 ann", "running 12 3s"} {
 			if !strings.Contains(screen, want) {
 				t.Errorf("no %q in\n%s", want, screen)
 			}

@@ -33,7 +33,7 @@ func TestTheDoctorSaysWhereAModelLies(t *testing.T) {
 	updated.Cause, updated.Why = cluster.CauseDriverUpdated, "its driver was updated"
 	twoUpdated, contained := pcWith(updated, 10e9), pcWith(rtx(cluster.Used), 10e9)
 	twoUpdated.Accelerators = append(twoUpdated.Accelerators, updated)
-	contained.Room.Container = 8e9
+	contained.Room.Container = 8 << 30
 	overstated := pcWith(rtx(cluster.Expected), 0)
 	overstated.Room.Cause, overstated.Room.Why = cluster.CauseOverstated, "the engine reports more memory than exists"
 	builtIn := cluster.Accelerator{Maker: cluster.AMD, BuiltIn: true, Use: cluster.Unused}
@@ -52,7 +52,7 @@ func TestTheDoctorSaysWhereAModelLies(t *testing.T) {
 		"slipped":                      {pcWith(rtx(cluster.Used), 0), slipped, 1, "FIX   pc: m has slipped"},
 		"never on the card":            {pcWith(rtx(cluster.Unused), 0), nil, 1, "Ollama's log lists the GPUs"},
 		"a driver was updated":         {twoUpdated, nil, 1, "Reboot pc to load the new GPU driver"},
-		"a container":                  {contained, nil, 0, "its container has a memory limit of 8.0 GB"},
+		"a container":                  {contained, nil, 0, "its container has a memory limit of 8 GB"},
 		"named by a fault already":     {pcWith(rtx(cluster.Expected), 0), slipped, 1, "FIX   pc: m has slipped"},
 		"too much memory":              {overstated, nil, 0, "pc: the engine reports more memory than exists"},
 		"no GPU":                       {noGPU, nil, 0, "no GPU was detected, so models run on the CPU"},
@@ -82,5 +82,12 @@ func TestTheDoctorNamesMachinesWhoseContextsDiffer(t *testing.T) {
 	want := "ok    cluster: the context length of a:latest, b:latest differs between nodes: 4096 tokens on nas, 32768 tokens on pc. "
 	if wrong != 0 || !strings.HasPrefix(out.String(), want) || strings.Count(out.String(), "\n") != 1 {
 		t.Errorf("%d found:\n%s", wrong, out.String())
+	}
+}
+
+func TestAGPUHasTheSizeThatItsBoxSays(t *testing.T) {
+	gpu := cluster.Accelerator{Name: "RTX 4080", Memory: cluster.Memory{Total: 16 << 30}}
+	if got, want := AcceleratorText(gpu), "RTX 4080, 16 GB of VRAM"; !strings.HasPrefix(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
