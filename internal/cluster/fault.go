@@ -20,6 +20,7 @@ const (
 	Overheating   FaultClass = "overheating"   // a part is too hot, or was slowed down because of that
 	Failing       FaultClass = "failing"       // the machine will probably be too hot or out of memory within minutes
 	PromptCut     FaultClass = "prompt_cut"    // a client's prompt was longer than the context of every machine
+	PullFailed    FaultClass = "pull_failed"   // a pull for which no client waited has failed
 	UpdateFailed  FaultClass = "update_failed" // an update for which no client waited has failed
 
 	AddedEngineDown FaultClass = "added_engine_down" // an engine beside a node's main one does not work

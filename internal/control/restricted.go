@@ -257,7 +257,8 @@ func faultsFor(who cluster.Caller, list []cluster.Incident) []cluster.Incident {
 // concerns reports whether a fault is about a machine as a whole, or about a model that the caller may use.
 func concerns(who cluster.Caller, f cluster.Incident) bool {
 	aboutModels := slices.Contains([]cluster.FaultClass{
-		cluster.OffGPU, cluster.ModelFails, cluster.ReplicaMissing, cluster.ReplicaVanished, cluster.PromptCut, cluster.UpdateFailed,
+		cluster.OffGPU, cluster.ModelFails, cluster.ReplicaMissing, cluster.ReplicaVanished, cluster.PromptCut,
+		cluster.PullFailed, cluster.UpdateFailed,
 	}, f.Class)
 	return !aboutModels || len(f.Models) == 0 || slices.ContainsFunc(f.Models, who.MayUse)
 }

@@ -209,6 +209,7 @@ type Models struct {
 	uploads  sync.Map           // the *upload of each blob that is being sent to the engine, by digest
 
 	failedUpdates sync.Map // the last *failedUpdate of each model, by canonical name
+	failedPulls   sync.Map // the last *failedPull of each model, by canonical name
 
 	undos      *undos
 	lastWanted *lastWantedTimes

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
@@ -99,7 +100,12 @@ func (p *pull) start(ctx context.Context, work func(context.Context) error) erro
 // detach returns when the download has begun, or the pull has ended.
 func (p *pull) detach(ctx context.Context, work func(context.Context) error) error {
 	begun, ended := make(chan struct{}), make(chan error, 1)
-	p.begun = sync.OnceFunc(func() { close(begun) })
+	var hasBegun atomic.Bool
+	p.begun = sync.OnceFunc(func() {
+		hasBegun.Store(true)
+		p.m.failedPulls.Delete(p.key)
+		close(begun)
+	})
 	defer func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -109,6 +115,9 @@ func (p *pull) detach(ctx context.Context, work func(context.Context) error) err
 		err := p.run(ctx, work)
 		if err != nil && ctx.Err() == nil && !errors.Is(err, ErrCancelled) {
 			p.m.deps.Log.Warn("cannot pull a model", "model", p.name, "err", err)
+			if hasBegun.Load() && p.update == nil {
+				p.noteFailedPull(ctx, err)
+			}
 		}
 		ended <- err
 	})
@@ -213,7 +222,7 @@ func (p *pull) byCluster(ctx context.Context, model stock.Model) error {
 }
 
 // bothFailed returns the error of a pull that neither the cluster nor the engine could do. An engine that ran out of disk space only
-// confirms the cluster's error, which has the sizes.
+// confirms the cluster's error, which has the sizes. A pull that was cancelled has not failed.
 func bothFailed(byCluster, byEngine error) error {
 	text := strings.ToLower(byEngine.Error())
 	diskFull := slices.ContainsFunc([]string{"no space left", "not enough space", "file too large", "disk quota"}, func(words string) bool {
@@ -221,6 +230,9 @@ func bothFailed(byCluster, byEngine error) error {
 	})
 	if diskFull && errors.Is(byCluster, cluster.ErrTooLarge) {
 		return byCluster
+	}
+	if errors.Is(byEngine, ErrCancelled) {
+		return byEngine
 	}
 	return fmt.Errorf("%w; %v", byCluster, byEngine)
 }

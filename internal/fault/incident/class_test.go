@@ -111,6 +111,11 @@ var faults = map[cluster.FaultClass]func(w *world, r *rand.Rand, victims []*clus
 			symptom(n, cluster.PromptCut, "of-"+n.Name)
 		}
 	},
+	cluster.PullFailed: func(w *world, r *rand.Rand, v []*cluster.Node) {
+		for _, n := range v[:1+r.IntN(3)] { // each was asked for the pull
+			symptom(n, cluster.PullFailed, "shared")
+		}
+	},
 	cluster.UpdateFailed: func(w *world, r *rand.Rand, v []*cluster.Node) {
 		for _, n := range v[:1+r.IntN(3)] { // each was asked for the update
 			symptom(n, cluster.UpdateFailed, "shared")

@@ -155,7 +155,8 @@ func (f Facts) reachedBy(n *cluster.Node) *cluster.Node {
 
 // told are the classes that a machine can notice about itself. Slow is not one of them: that needs a comparison with the others.
 var told = []cluster.FaultClass{cluster.EngineCrashed, cluster.EngineFrozen, cluster.GPULost, cluster.OffGPU, cluster.ModelFails,
-	cluster.OutOfMemory, cluster.DiskFull, cluster.DiskFailing, cluster.Overheating, cluster.Failing, cluster.PromptCut, cluster.UpdateFailed}
+	cluster.OutOfMemory, cluster.DiskFull, cluster.DiskFailing, cluster.Overheating, cluster.Failing, cluster.PromptCut,
+	cluster.PullFailed, cluster.UpdateFailed}
 
 // symptoms returns what a machine tells about itself. It may be wrong or malicious: everything is bounded, and its times are ignored.
 func (f Facts) symptoms(n *cluster.Node) (found []*finding) {
@@ -173,7 +174,7 @@ func (f Facts) symptoms(n *cluster.Node) (found []*finding) {
 		if s.Class == cluster.PromptCut { // the machine that received the prompt is well, and one fault is enough for all models
 			symptom = newFinding(s.Class, model, nil)
 		}
-		if s.Class == cluster.UpdateFailed { // the node that began the update is well too
+		if s.Class == cluster.PullFailed || s.Class == cluster.UpdateFailed { // the node that began the download is well too
 			symptom = newFinding(s.Class, model, nil, model)
 		}
 		if s.Class == cluster.Overheating && n.Portable {

@@ -55,6 +55,8 @@ var vocabulary = map[cluster.FaultClass]words{
 		"Run `ollamamax pull {first}` to get it back, or `ollamamax rm {first}` to delete it everywhere"},
 	cluster.ReplicaMissing: {cluster.Warning, "There are too few replicas of {model}", "Replication keeps failing",
 		"The cluster keeps retrying the replication", "Run `ollamamax plans` to see why, or `ollamamax pull {first}` to pull the model again"},
+	cluster.PullFailed: {cluster.Warning, "The pull of {model} has failed", "The model could not be downloaded or installed",
+		"The download is retried only if the cluster has placed the model", "Run `ollamamax pull {first}` to try again"},
 	cluster.UpdateFailed: {cluster.Warning, "The update of {model} has failed", "The new version could not be downloaded or installed",
 		"The old version goes on serving, and the update is not retried", "Run `ollamamax update {first}` to try again"},
 	cluster.QuorumAtRisk: {cluster.Warning, "The cluster has no quorum, so configuration changes must wait", "Too many voters are offline",

@@ -11,7 +11,7 @@ import { fitOf, fitSection } from './fit.js';
 import { checkForUpdates } from './update.js';
 import { button } from './forms.js';
 import { deleteModel, freed } from './delete-model.js';
-import { pullProgress } from './pulling.js';
+import { failedPulls, pullProgress } from './pulling.js';
 import { available, shortage } from './shortage.js';
 import { forgetSuggestions, suggestions } from './suggestions.js';
 import { aliasSection } from './aliases.js';
@@ -177,7 +177,7 @@ export function models(name) {
   const legend = Object.entries(kinds).filter(([kind]) => kind !== 'bad').map(([kind, word]) => h('span', { class: 'cell ' + kind }, h('i', {}), word));
   return [
     title, looking(),
-    shortage(list), onlyCopies(list),
+    failedPulls(), shortage(list), onlyCopies(list),
     may('operator') && [pullForm(all.length, suggests), checked && fitSection(checked), suggests && suggestions(onSuggestion)],
     list.length > 0 && h('p', { class: 'legend', 'aria-hidden': 'true', 'data-key': 'legend' }, legend),
     list.length ? table(all.length > 6 ? 'matrix many' : 'matrix', columns, list.map(m => row(m, all))) : h('p', { class: 'dim' }, 'There are no models yet.'),

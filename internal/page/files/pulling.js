@@ -1,5 +1,5 @@
 // @ts-check
-// A pull or update that is running: its progress, and the button that cancels it.
+// A pull or update that is running: its progress, and the button that cancels it. Also why a pull has failed.
 import { h, ask, size, tag } from './parts.js';
 import { now, may, call } from './feed.js';
 import { path, typed } from './model.js';
@@ -42,4 +42,15 @@ export function pullProgress(m) {
   return h('small', { class: 'pulling num', 'data-key': 'pulling' },
     h('span', {}, doing + progress), ' ',
     may('operator') && h('button', { type: 'button', class: 'plain', 'aria-label': label, onclick: () => cancel(m, kind) }, 'Cancel…'));
+}
+
+/** @typedef {{id: string, class: string, what: string, ended?: string, timeline: {text: string}[]}} Fault */
+
+/** The pulls that have failed after their download had begun, each with its error. @returns {HTMLElement[]} */
+export function failedPulls() {
+  const faults = /** @type {Fault[]} */ (now.faults).filter(f => f.class === 'pull_failed' && !f.ended);
+  return faults.map(f => {
+    const error = f.timeline.findLast(e => e.text.includes(': ')); // an error follows its node's name, unlike the fault's own events
+    return h('p', { class: 'problem', role: 'alert', 'data-key': f.id }, `${f.what}. `, error?.text);
+  });
 }

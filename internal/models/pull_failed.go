@@ -1,0 +1,74 @@
+package models
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
+)
+
+// No client reads the error of a detached pull whose download has begun, so the entry node reports it as a fault.
+
+const failedPullLasts = time.Hour
+
+type failedPull struct {
+	symptom cluster.Symptom
+	wanted  string // the desired digest at that time; "" if the engine pulled by itself
+	held    int    // how many nodes had it
+}
+
+// FailedPulls returns the detached pulls that have failed lately, sorted by model. One no longer counts when another node has got the
+// model, or when the cluster no longer wants that version.
+func (m *Models) FailedPulls() (symptoms []cluster.Symptom) {
+	for key, value := range m.failedPulls.Range {
+		f := value.(*failedPull)
+		wanted, held := m.wantedAndHeld(f.symptom.Model)
+		if time.Since(f.symptom.Since) > failedPullLasts || wanted != f.wanted || held > f.held {
+			m.failedPulls.CompareAndDelete(key, f)
+			continue
+		}
+		symptoms = append(symptoms, f.symptom)
+	}
+	slices.SortFunc(symptoms, func(a, b cluster.Symptom) int { return cmp.Compare(a.Model, b.Model) })
+	return symptoms
+}
+
+// noteFailedPull records the error of a detached pull, unless somebody has stopped it or its nodes may still get the model.
+func (p *pull) noteFailedPull(ctx context.Context, err error) {
+	m := p.m
+	failed, byCluster := errors.AsType[*failure](err)
+	if errors.Is(err, cluster.ErrChanged) || byCluster && (failed.stopped || failed.lost > 0) {
+		return
+	}
+	m.catchUp(ctx) // this node may not have heard yet of a cancellation or a deletion
+	wanted, held := m.wantedAndHeld(p.key)
+	if byCluster && wanted != p.running.digest {
+		return
+	}
+	text := strings.TrimPrefix(err.Error(), "pull "+p.name.String()+": ")
+	if byCluster { // the longer errors are of nodes that waited for the one with the cause
+		text = slices.MinFunc(failed.texts, func(a, b string) int { return cmp.Compare(len(a), len(b)) })
+	}
+	text = plaintext.Cut(plaintext.Line(text), maxFailureText)
+	symptom := cluster.Symptom{Class: cluster.PullFailed, Model: p.key, Since: time.Now(), Text: text}
+	m.failedPulls.Store(p.key, &failedPull{symptom: symptom, wanted: wanted, held: held})
+	m.deps.Changed()
+}
+
+// wantedAndHeld returns the desired digest of a model, and how many nodes have it. Without a desired digest, any version counts.
+func (m *Models) wantedAndHeld(key string) (digest string, held int) {
+	if w, isWanted := m.deps.State().WantedModel(key); isWanted {
+		digest = w.Digest
+	}
+	for _, r := range m.versioned(key) {
+		if digest == "" || r.Is(digest) {
+			held++
+		}
+	}
+	return digest, held
+}
