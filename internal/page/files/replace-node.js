@@ -3,12 +3,13 @@
 import { tag } from './parts.js';
 import { now, call } from './feed.js';
 import { nodes, dead } from './overview.js';
+import { usesGPU } from './hardware.js';
 import { choice, fillIn } from './forms.js';
 import { path, typed } from './model.js';
 
 /**
  * @typedef {import('./model.js').Model} Model
- * @typedef {import('./model.js').Machine} Machine
+ * @typedef {import('./model.js').Machine & import('./hardware.js').Machine} Machine
  * @typedef {{model: Model, remaining: string[]}} Loss a model that loses a desired replica, and the nodes that it may still use
  */
 
@@ -26,12 +27,17 @@ export function lossesWith(name) {
 
 /** @type {(loss: Loss) => string} */
 export const lossNotice = ({ model, remaining }) =>
-  `The desired replicas of ${tag(model.name)} go from ${remaining.length + 1} to ${remaining.length}, because its placement names this node.`;
+  `The desired replicas of ${tag(model.name)} go from ${remaining.length + 1} to ${remaining.length}, because its placement names this node. ` +
+  'If another node can take its place, you can choose it in the next step.';
+
+/** @type {(n: Machine) => string[]} */
+const option = n => [n.name, usesGPU(n) ? n.name : `${n.name} (no GPU)`];
 
 /** Asks which node replaces a removed one in each placement, unless no other node could. @type {(removed: string, losses: Loss[]) => void} */
 export function offerReplacement(removed, losses) {
-  const usable = /** @type {Machine[]} */ (nodes()).filter(n => n.name !== removed && !dead(n) && n.engine).map(n => n.name);
-  const offers = losses.map(loss => ({ ...loss, candidates: usable.filter(name => !loss.remaining.includes(name)) }))
+  const usable = /** @type {Machine[]} */ (nodes()).filter(n => n.name !== removed && !dead(n) && n.engine);
+  const gpusFirst = [...usable.filter(usesGPU), ...usable.filter(n => !usesGPU(n))];
+  const offers = losses.map(loss => ({ ...loss, candidates: gpusFirst.filter(n => !loss.remaining.includes(n.name)) }))
     .filter(offer => offer.candidates.length > 0);
   if (offers.length === 0) return;
 
@@ -42,7 +48,7 @@ export function offerReplacement(removed, losses) {
     yes: 'Replace replicas',
     text: [`These models were placed on ${removed} by name. Choose the node that takes its place.`],
     fields: offers.map(({ model, candidates }, i) =>
-      choice(tag(model.name), String(i), [...candidates.map(name => [name, name]), ['', 'No replacement']])),
+      choice(tag(model.name), String(i), [...candidates.map(option), ['', 'No replacement']])),
     same: values => chosen(values).map(({ model, named }) => `ollamamax place ${typed(model)} --nodes ${named.join(',')}`).join('; '),
     run: async values => {
       const changes = chosen(values);
