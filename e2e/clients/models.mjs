@@ -145,6 +145,15 @@ async function updateAll() {
   await until('the downloads stop', async () => (await get('/api/v1/transfers')).transfers.length === 0)
   await post(registry + '/fast')
 
+  const [resting] = Object.keys(await onDisk('gemma4')).filter((node) => node !== 'studio')
+  await post(`${studio}/api/v1/nodes/${resting}/reserve`, { for: '1h' })
+  await until('the node is reserved', async () => (await get('/api/v1/nodes')).nodes.some((n) => n.unavailable))
+  await button('Check for updates').click()
+  await text(`gemma4 on ${resting} is not updated now: the node is reserved`, dialog)
+  await button('Cancel').click()
+  await post(`${studio}/api/v1/nodes/${resting}/undrain`, {})
+  await until('the node is free', async () => (await get('/api/v1/nodes')).nodes.every((n) => !n.unavailable))
+
   await button('Check for updates').click()
   await text(/coder, gemma4/, dialog)
   await button('Update all').click()
@@ -171,6 +180,9 @@ async function aliases() {
   assert.match(await post(studio + '/api/generate', { model: 'gpt-4.1', prompt: 'Hello', stream: false }), /"model":"gemma4"/)
   await text(/s ago/, row('gemma4'))
   await text('unknown', row('coder'))
+  await button('Delete… coder').click()
+  await text('These aliases can no longer use it: gpt-4.1.', dialog)
+  await button('Cancel').click()
 
   await button('Add an alias…').click()
   await add(markup)

@@ -90,6 +90,11 @@ function row(alias, cluster) {
 
 /** The models at the time of the last request. The node's warnings depend on them. */
 let lastModels = '';
+/** @type {Alias[]} */
+let lastAliases = [];
+
+/** Returns the names of the aliases that use a model, as the view Models last showed them. @type {(model: string) => string[]} */
+export const aliasesOf = model => lastAliases.filter(a => a.models.split(',').some(name => isSame(name.trim(), model))).map(a => a.name);
 
 /** @returns {HTMLElement | false} */
 export function aliasSection() {
@@ -99,6 +104,7 @@ export function aliasSection() {
   const entry = loaded(route, askEvery);
   const node = loaded('/api/v1/config', askEvery);
   const aliases = entry.value ? listed(entry.value, node.value) : [];
+  lastAliases = aliases;
   const hasModels = models !== '';
   if (!hasModels && aliases.length === 0) return false;
   const columns = [['Alias'], ['Models'], ['Actions', 'mute']];

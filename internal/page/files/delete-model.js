@@ -3,6 +3,7 @@
 import { h, ask, size, sum, table, tag } from './parts.js';
 import { call } from './feed.js';
 import { nodes } from './overview.js';
+import { aliasesOf } from './aliases.js';
 import { where } from './engines.js';
 import { path, typed } from './model.js';
 
@@ -68,6 +69,7 @@ async function deleteAsShown(m) {
 /** @type {(m: Model) => void} */
 export function deleteModel(m) {
   const rows = [...m.replicas, ...m.in_other_engines || []].map(row);
+  const aliases = aliasesOf(m.name);
   ask({
     title: `Delete ${tag(m.name)}?`,
     yes: 'Delete model',
@@ -76,6 +78,7 @@ export function deleteModel(m) {
     text: [
       m.replicas.length > 0 ? 'This cannot be undone.' : 'No node has a replica. The cluster stops trying to get one.',
       m.replicas.some(r => r.added_by_user) && 'If a user created this model, it cannot be pulled again.',
+      aliases.length > 0 && `These aliases can no longer use it: ${aliases.join(', ')}.`,
       rows.length > 0 && table('outcomes', [['Node'], ['Replica']], rows),
       m.replicas.length > 1 && 'To delete only one replica, open the model and choose Remove.',
     ],

@@ -43,7 +43,8 @@ function details({ on_card, context, speed }) {
 /** @type {(f: NodeFit) => HTMLElement} */
 function row(f) {
   const n = /** @type {import('./model.js').Machine[]} */ (nodes()).find(n => n.name === f.node), memory = n ? room(n) : 0;
-  const [kind, word] = f.why ? ['look', 'No'] : ['fine', f.holds ? 'Has a replica' : memory ? 'Fits' : 'May fit'];
+  const refusal = n?.unavailable ? 'Not now' : 'No';
+  const [kind, word] = f.why ? ['look', refusal] : ['fine', f.holds ? 'Has a replica' : memory ? 'Fits' : 'May fit'];
   return h('tr', { 'data-key': f.node }, h('th', { scope: 'row' }, f.node),
     h('td', {}, h('span', { class: 'state ' + kind }, sign(kind), word)),
     h('td', {}, f.why ? code(f.why) : details(f)),

@@ -18,7 +18,7 @@ import { addReplica, canAdd, editReplicas, keptNotices, removeReplica, replicate
  *   shared_size?: number, added_by_user?: boolean}} Replica
  * @typedef {{name: string, replicas: Replica[], in_other_engines?: Replica[], conflict?: boolean, only_copy?: boolean, last_used?: string,
  *   wanted: {digest?: string, replicas: number | 'all', preload?: boolean, nodes?: string[], also?: string[], version?: number} | null}} Model
- * @typedef {import('./hardware.js').Machine & {name: string, asleep?: boolean}} Machine
+ * @typedef {import('./hardware.js').Machine & {name: string, asleep?: boolean, unavailable?: string}} Machine
  * @typedef {{details?: Record<string, unknown>, model_info?: Record<string, unknown>, capabilities?: unknown, parameters?: unknown,
  *   system?: unknown, template?: unknown, license?: unknown}} Shown what an engine answers to /api/show
  */

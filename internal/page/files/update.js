@@ -4,7 +4,7 @@ import { ask, size, sum, tag, tell } from './parts.js';
 import { call } from './feed.js';
 
 /**
- * @typedef {{node: string, digest: string, needs_confirmation?: boolean}} OutdatedReplica
+ * @typedef {{node: string, digest: string, needs_confirmation?: boolean, why?: string}} OutdatedReplica
  * @typedef {{model: string, state: string, why?: string, download_size: number, outdated: OutdatedReplica[]}} Update
  */
 
@@ -19,6 +19,9 @@ const inState = (list, state) => list.filter(m => m.state === state);
 
 /** Says which models were skipped or have failed, and why. @type {(list: Update[]) => string[]} */
 const leftOut = list => list.filter(m => m.why).map(m => `${tag(m.model)} was left out: ${m.why}.`);
+
+/** Says which replicas are not updated now, and why. @type {(list: Update[]) => string[]} */
+const delayed = list => list.flatMap(m => m.outdated.filter(r => r.why).map(r => `${tag(m.model)} on ${r.node} is not updated now: ${r.why}.`));
 
 /** Asks the registries, and then the user. @returns {Promise<void>} */
 export async function checkForUpdates() {
@@ -46,7 +49,8 @@ function offer(all) {
     title: `Update ${names(outdated)}?`, yes: outdated.length > 1 ? 'Update all' : 'Update', same: 'ollamamax update', danger: confirmed.length > 0,
     text: [
       `This downloads ${size(bytes)} once for all nodes. The old versions serve until the new ones are ready.`,
-      own && `It also replaces these replicas, which users added and may have changed themselves: ${own}. That cannot be undone.`,
+      own && `It also replaces these replicas, which a user pulled or created on their nodes: ${own}. Any change made to them by hand is lost.`,
+      ...delayed(outdated),
       ...leftOut(all),
     ],
     run: async () => {
