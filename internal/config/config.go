@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/access"
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -72,6 +73,11 @@ type Node struct {
 	// AlwaysOn is true for a machine that stays on, and false for one that comes and goes, such as a PC that is off at night.
 	// Default auto: a battery, sleep.wake or repeated absences mean false.
 	AlwaysOn string `yaml:"always_on"`
+	// StopDelay is how long a node that is told to stop goes on serving while /readyz fails, so that a load balancer can take it out.
+	// At most 5m. Default 0s.
+	StopDelay time.Duration `yaml:"stop_delay"`
+	// StopGrace is how long a stopping node then waits for running responses, from 1s to 1h. Default 30s.
+	StopGrace time.Duration `yaml:"stop_grace"`
 	// RunDir is the folder where a service leaves its address and a secret for the person who installed it. It is "" if a person runs the node.
 	RunDir string `yaml:"-"`
 }
@@ -181,7 +187,7 @@ func Default() Config {
 		Sleep:       wake.Default(),
 		Models:      models.Default(),
 		Access:      Access{Mode: AccessAuto},
-		Node:        Node{AlwaysOn: "auto"},
+		Node:        Node{AlwaysOn: "auto", StopGrace: 30 * time.Second},
 		Fault:       Fault{Healing: HealingAct},
 		Telemetry:   telemetry.Default(),
 	}

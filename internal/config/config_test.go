@@ -37,7 +37,7 @@ func TestMissingSettingsKeepTheirDefaults(t *testing.T) {
 
 func TestAMistakeIsReportedWithItsPlace(t *testing.T) {
 	for text, want := range map[string]string{
-		"node:\n  nmae: x\n":             `c.yaml:2:3: unknown setting node.nmae: use always_on, data_dir, labels, name`,
+		"node:\n  nmae: x\n":             `c.yaml:2:3: unknown setting node.nmae: use always_on, data_dir, labels, name, stop_delay, stop_grace`,
 		"cluster: {voters: many}\n":      "c.yaml:1:19: cluster.voters: \"many\" is not a whole number",
 		"node: {name: ${OMX_NOT_SET}}\n": "OMX_NOT_SET is not set",
 		"api: [":                         "c.yaml:1:6: ",
@@ -94,6 +94,22 @@ func TestValuesOutOfRangeAreRefused(t *testing.T) {
 		c.Node.Name, c.API.Listen, c.Access.Mode = "box", "0.0.0.0:11435", mode
 		if err := c.Validate(); err != nil {
 			t.Errorf("%s: %v", mode, err)
+		}
+	}
+}
+
+func TestTheTimesOfAStopHaveLimits(t *testing.T) {
+	for text, want := range map[string]string{
+		"node: {stop_grace: 0}\n":   "node.stop_grace is 0s: use 1s to 1h",
+		"node: {stop_grace: 61m}\n": "node.stop_grace is 1h1m0s: use 1s to 1h",
+		"node: {stop_delay: 6m}\n":  "node.stop_delay is 6m0s: use 0s to 5m",
+	} {
+		cfg, err := Load(write(t, text))
+		if err == nil {
+			err = cfg.Validate()
+		}
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v", text, err)
 		}
 	}
 }

@@ -18,6 +18,13 @@ node:
   # Default auto: a battery, sleep.wake or repeated absences mean false. Takes effect at once.
   always_on: auto
 
+  # stop_delay is how long a node that is told to stop goes on serving while /readyz fails, so that a load balancer can take it out.
+  # At most 5m. Default 0s. Takes effect at once.
+  stop_delay: 0s
+
+  # stop_grace is how long a stopping node then waits for running responses, from 1s to 1h. Default 30s. Takes effect at once.
+  stop_grace: 30s
+
 api:
 
   # listen is the address of the API and the web UI, as HOST:PORT. ":11435" exposes the node on the network.

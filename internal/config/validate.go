@@ -66,6 +66,7 @@ func (c Config) mistakes() []error {
 	f.add(!slices.Contains(healings, c.Fault.Healing), "fault.healing is %q: use act, propose or off", c.Fault.Healing)
 	f.add(c.Fault.Webhook != "" && !isURL(c.Fault.Webhook), "fault.webhook must be a URL that begins with http:// or https://")
 	f.add(c.Cluster.Voters < 1 || c.Cluster.Voters > maxVoters, "cluster.voters is %d: use 1 to %d (3 or 5 is recommended)", c.Cluster.Voters, maxVoters)
+	c.validateStop(&f)
 	c.validateCluster(&f)
 	c.validateListeners(&f)
 	c.validateRanges(&f)
@@ -79,6 +80,18 @@ func (c Config) mistakes() []error {
 	}
 	f.join(c.Models.Validate())
 	return f.placed(c.Sources)
+}
+
+// The limits of node.stop_delay and node.stop_grace.
+const (
+	MaxStopDelay = 5 * time.Minute
+	MaxStopGrace = time.Hour
+)
+
+func (c Config) validateStop(f *findings) {
+	delay, grace := c.Node.StopDelay, c.Node.StopGrace
+	f.add(delay < 0 || delay > MaxStopDelay, "node.stop_delay is %v: use 0s to 5m", delay)
+	f.add(grace < time.Second || grace > MaxStopGrace, "node.stop_grace is %v: use 1s to 1h", grace)
 }
 
 func isURL(text string) bool {

@@ -31,7 +31,7 @@ type Deps struct {
 	Log      *slog.Logger
 	Gatherer prometheus.Gatherer
 	View     func() *cluster.View
-	// Stopping reports whether the node is shutting down and takes no more work.
+	// Stopping reports whether the node was told to stop, so that clients should turn to another one.
 	Stopping func() bool
 	Now      func() time.Time
 	// State returns the agreed state.

@@ -73,7 +73,7 @@ func (n *Node) openAPI() error {
 		return err
 	}
 	operators := control.New(control.Deps{
-		Log: n.log, Gatherer: registry, Roles: access.Permissions, View: n.View, State: n.member.State, Stopping: n.stopping.Load, Now: time.Now,
+		Log: n.log, Gatherer: registry, Roles: access.Permissions, View: n.View, State: n.member.State, Stopping: n.unready.Load, Now: time.Now,
 		CatchUp: n.member.CatchUp, WakeVoters: n.wakeVoters, Supported: n.member.Supported,
 		ApplyBoth: n.applyBoth, SettingsOf: n.settingsOf, DiagnosticsOf: n.diagnosticsOf,
 		Apply: n.applyForPerson, Transfer: n.transferForPerson, Join: n.joinForPerson, Leave: n.member.Leave, Evacuate: n.evacuate, Addrs: n.member.TokenAddrs, Call: n.callNewcomer, Strangers: n.member.Strangers,
@@ -105,7 +105,7 @@ func (n *Node) openAPI() error {
 	}
 	n.guard = guard
 	n.openDoor(n.cfg)
-	n.server = n.newServer(http.HandlerFunc(n.throughDoor))
+	n.server = n.newServer(n.closeWhenUnready(http.HandlerFunc(n.throughDoor)))
 	n.gate = newStartGate(n.server.Handler) // outermost: the time to read a body begins after the start
 	n.server.Handler = n.gate
 	n.server.ConnState = connections.New(n.cfg.API.MaxConnections).Changed

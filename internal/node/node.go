@@ -64,13 +64,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/wake"
 )
 
-const (
-	// StopGrace is how long running answers may take to end once the node is told to stop.
-	StopGrace = 30 * time.Second
-
-	lastWords = time.Second // then, for those who wait
-)
-
 // Node is one OllamaMax node.
 type Node struct {
 	log      *slog.Logger
@@ -155,6 +148,7 @@ type Node struct {
 	member    *member.Member
 	newMember bool // it has joined at this start
 
+	unready  atomic.Bool // the node was told to stop; it serves as usual until stopping
 	stopping atomic.Bool
 	hurried  context.Context // ends when Hurry is called
 	hurry    context.CancelFunc
@@ -287,14 +281,15 @@ func (n *Node) openMesh() error {
 // Follow has the node read its configuration again when it changes, and when somebody asks for that. It comes before Run.
 func (n *Node) Follow(f settings.File) { n.settings.Follow(f) }
 
-// Hurry makes a node that is being stopped cut the answers that still run, instead of waiting for them.
+// Hurry makes a node that is being stopped skip its delay and cut the answers that still run, instead of waiting for them.
 func (n *Node) Hurry() { n.hurry() }
 
 // Run serves until ctx ends. Then it stops in an order that harms nobody:
-//  1. The other nodes hear that this one is about to go, and send nothing new here.
-//  2. The running answers end, within StopGrace. The caches of their prompts are saved.
-//  3. The leadership is handed over, which needs the other nodes.
-//  4. The node falls silent, and the engine stops, which the answers needed.
+//  1. For node.stop_delay, the node serves as usual but is not ready, so that a load balancer takes it out.
+//  2. The other nodes hear that this one is about to go, and send nothing new here.
+//  3. The running answers end, within node.stop_grace. The caches of their prompts are saved.
+//  4. The leadership is handed over, which needs the other nodes.
+//  5. The node falls silent, and the engine stops, which the answers needed.
 func (n *Node) Run(ctx context.Context) error {
 	base, stopBase := context.WithCancel(context.WithoutCancel(ctx)) // outlives the answers
 	defer stopBase()
@@ -313,12 +308,17 @@ func (n *Node) Run(ctx context.Context) error {
 	n.logAccess()
 
 	<-groupCtx.Done()
+	limits := n.settings.Now().Node
+	n.unready.Store(true)
+	if ctx.Err() != nil { // else a component has failed
+		n.delayStop(limits.StopDelay)
+	}
 	n.stopping.Store(true)
 	n.front.EndSpeedProbes()
 	n.pace.Activate()
 	n.heartbeats.Notify()
 	n.retract()
-	n.endAnswers(base)
+	n.endAnswers(base, limits.StopGrace)
 	n.savePrompts(base)
 	n.saveLastClaims(base)
 	n.member.HandOver(base)
@@ -353,42 +353,6 @@ func serve(s *http.Server, l net.Listener) error {
 		return fmt.Errorf("serve %s: %w", l.Addr(), err)
 	}
 	return nil
-}
-
-// endAnswers takes no new requests and waits for the running answers. After StopGrace, or Hurry, it cuts them.
-func (n *Node) endAnswers(ctx context.Context) {
-	if running := max(len(n.front.Requests(false)), n.engines.AllBusy()); running > 0 {
-		n.log.Info("stopping when the running requests have finished; a second Ctrl-C aborts them", "answers", running, "grace", StopGrace)
-	} else {
-		n.log.Info("stopping")
-	}
-	ctx, cancel := context.WithTimeout(ctx, StopGrace)
-	defer cancel()
-	defer context.AfterFunc(n.hurried, cancel)()
-	patience, end := context.WithTimeout(ctx, StopGrace-lastWords) // whoever still waits then gets a status, not a broken connection
-	defer end()
-	defer context.AfterFunc(patience, func() { n.scheduler.RefuseAll("this node is shutting down") })()
-	defer context.AfterFunc(ctx, n.disconnectSilent)()
-	var ending sync.WaitGroup
-	defer ending.Wait()
-	for _, s := range []*http.Server{n.server, n.inner} {
-		ending.Go(func() {
-			if err := s.Shutdown(ctx); err != nil && ctx.Err() != nil {
-				n.log.Warn("aborted the requests that were still running")
-				_ = s.Close() // its only error is that of closing sockets that are gone
-			}
-		})
-	}
-}
-
-// disconnectSilent ends the connections to silent nodes. An answer fills the buffers of such a connection, and closing any of its
-// streams would then wait for minutes.
-func (n *Node) disconnectSilent() {
-	for _, other := range n.View().Nodes {
-		if other.Condition != cluster.Alive {
-			n.host.Disconnect(other.ID)
-		}
-	}
 }
 
 // close releases what Open took.

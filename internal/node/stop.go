@@ -1,0 +1,72 @@
+package node
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// lastWords is the end of the grace period, in which queued requests get their error.
+const lastWords = time.Second
+
+// delayStop waits until a load balancer has seen that this node is not ready, or until Hurry.
+func (n *Node) delayStop(delay time.Duration) {
+	if delay == 0 {
+		return
+	}
+	n.log.Info("reporting not ready, and serving until node.stop_delay has passed; a second Ctrl-C stops at once", "delay", delay)
+	select {
+	case <-time.After(delay):
+	case <-n.hurried.Done():
+	}
+}
+
+// closeWhenUnready ends a client's connection after the response once the node was told to stop, so that the client's next request
+// goes through the load balancer again. Server.SetKeepAlivesEnabled would also close idle connections, on which a request may be under way.
+func (n *Node) closeWhenUnready(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if n.unready.Load() {
+			w.Header().Set("Connection", "close")
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// endAnswers takes no new requests and waits for the running answers. After grace, or Hurry, it cuts them.
+func (n *Node) endAnswers(ctx context.Context, grace time.Duration) {
+	if running := max(len(n.front.Requests(false)), n.engines.AllBusy()); running > 0 {
+		n.log.Info("stopping when the running requests have finished; a second Ctrl-C aborts them", "answers", running, "grace", grace)
+	} else {
+		n.log.Info("stopping")
+	}
+	ctx, cancel := context.WithTimeout(ctx, grace)
+	defer cancel()
+	defer context.AfterFunc(n.hurried, cancel)()
+	patience, end := context.WithTimeout(ctx, grace-lastWords) // whoever still waits then gets a status, not a broken connection
+	defer end()
+	defer context.AfterFunc(patience, func() { n.scheduler.RefuseAll("this node is shutting down") })()
+	defer context.AfterFunc(ctx, n.disconnectSilent)()
+	var ending sync.WaitGroup
+	defer ending.Wait()
+	for _, s := range []*http.Server{n.server, n.inner} {
+		ending.Go(func() {
+			if err := s.Shutdown(ctx); err != nil && ctx.Err() != nil {
+				n.log.Warn("aborted the requests that were still running")
+				_ = s.Close() // its only error is that of closing sockets that are gone
+			}
+		})
+	}
+}
+
+// disconnectSilent ends the connections to silent nodes. An answer fills the buffers of such a connection, and closing any of its
+// streams would then wait for minutes.
+func (n *Node) disconnectSilent() {
+	for _, other := range n.View().Nodes {
+		if other.Condition != cluster.Alive {
+			n.host.Disconnect(other.ID)
+		}
+	}
+}
