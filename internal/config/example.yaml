@@ -406,6 +406,10 @@ models:
   # immediately. Default 10m. Takes effect at once.
   repair_after: 10m0s
 
+  # pull lists models that the cluster pulls and replicates if it does not have them yet. A pull that fails is retried.
+  # Remove a model from the list before you delete it. Default none. Takes effect at once.
+  pull: []
+
   # preload lists models that this node keeps loaded whenever it has them. Default none. Takes effect at once.
   preload: []
 

@@ -56,6 +56,9 @@ type Config struct {
 	// An expected absence may last 30 days, or one if no other node has the model. An operator's changes are applied
 	// immediately. Default 10m.
 	RepairAfter time.Duration `yaml:"repair_after"`
+	// Pull lists models that the cluster pulls and replicates if it does not have them yet. A pull that fails is retried.
+	// Remove a model from the list before you delete it. Default none.
+	Pull []string `yaml:"pull"`
 	// Preload lists models that this node keeps loaded whenever it has them. Default none.
 	Preload []string `yaml:"preload"`
 	// RegistryListen is the address of the internal registry that this node's Ollama pulls from: an IPv4 address of this
@@ -103,10 +106,8 @@ func (c Config) Validate() error {
 	if c.CheckEvery < time.Second {
 		return fmt.Errorf("models.check_every is %v: use a duration of at least 1s, such as 24h", c.CheckEvery)
 	}
-	for _, name := range c.Preload {
-		if parsed, err := manifest.ParseName(name); err != nil || parsed.IsPassing() {
-			return fmt.Errorf("models.preload contains %q, which is not a valid model name: use a name such as llama3.2:1b", name)
-		}
+	if err := cmp.Or(checkNames("models.pull", c.Pull), checkNames("models.preload", c.Preload)); err != nil {
+		return err
 	}
 	if c.RegistryListen != "" {
 		host, _, err := net.SplitHostPort(c.RegistryListen)
@@ -115,6 +116,15 @@ func (c Config) Validate() error {
 		}
 	}
 	return c.upstream().Validate()
+}
+
+func checkNames(setting string, names []string) error {
+	for _, name := range names {
+		if parsed, err := manifest.ParseName(name); err != nil || parsed.IsPassing() {
+			return fmt.Errorf("%s contains %q, which is not a valid model name: use a name such as llama3.2:1b", setting, name)
+		}
+	}
+	return nil
 }
 
 // registryAddr returns RegistryListen; it is invalid if that is not set.
@@ -361,7 +371,10 @@ func (m *Models) Run(ctx context.Context) error {
 	defer m.life.end()
 	group.Go(func() error { return m.exchange.Run(ctx) })
 	group.Go(func() error { return m.registry.Serve(ctx, m.way.listener) })
-	for _, work := range []func(context.Context){m.watch, m.keepTelling, m.keepWay, m.checker.Run, m.keepRepairing, m.keepLoaded, m.keepDeferred} {
+	loops := []func(context.Context){
+		m.watch, m.keepTelling, m.keepWay, m.checker.Run, m.keepRepairing, m.keepLoaded, m.keepDeferred, m.pullListed,
+	}
+	for _, work := range loops {
 		group.Go(func() error { work(ctx); return nil })
 	}
 	return group.Wait()

@@ -111,6 +111,7 @@ export const fileOnly = {
   'api.tls.cert_file': { label: 'TLS certificate', control: plainText },
   'api.tls.self_signed': { label: 'Self-signed TLS certificate', control: onOff },
   'api.cors.allowed_origins': { label: 'Allowed origins (CORS)', control: plainText },
+  'models.pull': { label: 'Models to pull', control: plainText },
   'models.preload': { label: 'Preloaded models', control: plainText },
   'models.disk_reserve_bytes': { label: 'Minimum free disk space', control: size },
   'models.bandwidth': { label: 'Replication limit per second', control: zeroMeans('no limit', size) },
