@@ -50,7 +50,7 @@ PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 win
 MODEL ?= smollm2:135m
 
 .PHONY: demo test everything quick inside concurrent sequential outside figures storm home parity workloads chaos fuzz field bench build parts chromium trained engine clients debian formatted lint lint-windows share package clean
-.PHONY: help idle lint-workflows govulncheck reproducible smoke smoke-docker compatibility check-tag publish
+.PHONY: help idle lint-workflows govulncheck reproducible smoke smoke-docker compatibility check-tag publish manifest
 
 demo: build                   ## a real cluster on this machine
 	tools/engine.sh --demo
@@ -182,6 +182,7 @@ lint: formatted lint-workflows .cache/bin/staticcheck ## the linters and type ch
 	tools/ruff.sh
 	tools/javascript.sh
 	tools/libraries.sh
+	tools/manifest.sh --check
 	$(PLAIN) GOGC=300 .cache/bin/staticcheck ./...
 
 lint-workflows: .cache/bin/actionlint
@@ -237,7 +238,11 @@ package: .cache/bin/nfpm share  ## release archives and packages for every platf
 	done
 	cp deploy/install.sh dist
 	$(PLAIN) $(GO) run -C tools/image . -root ../.. -version $(VERSION) $(PLATFORMS) && cp deploy/compose*.yaml deploy/kubernetes.yaml dist
+	git -C deploy/helm -c tar.umask=022 archive -o $(CURDIR)/dist/ollamamax-chart.tgz HEAD ollamamax
 	cd dist && sha256sum * >checksums.txt
+
+manifest:                     ## renders deploy/kubernetes.yaml from the Helm chart; needs helm or micromamba
+	tools/manifest.sh
 
 reproducible: .cache/bin/nfpm ## packages HEAD in two clones, and compares the checksums
 	tools/release/reproducible.sh $(PLATFORMS)

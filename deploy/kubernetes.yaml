@@ -1,4 +1,14 @@
+# Rendered from the Helm chart by `make manifest`, checksum ce32f7882d8c5a18.
 # OllamaMax on Kubernetes 1.29 or later: pods with an Ollama each, which form one cluster. docs/containers.md says how to use it.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: ollamamax
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: ollamamax}
+---
 apiVersion: v1
 kind: Secret
 metadata:
@@ -9,18 +19,26 @@ stringData:
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: ollamamax
+  name: ollamamax-config
 data:
+  # The first start needs all of cluster.founders. Keep the list when you scale.
   config.yaml: |
     api:
-      listen: ":11435"
-    p2p:
-      dns: [ollamamax-pods]
-      mdns: false
+      listen: :11435
     cluster:
+      founders:
+      - ollamamax-0
+      - ollamamax-1
+      - ollamamax-2
       secret: "${CLUSTER_SECRET}"
-      # The first start needs all of these. Keep the list when you add pods.
-      founders: [ollamamax-0, ollamamax-1, ollamamax-2]
+    node:
+      always_on: true
+      stop_delay: 5s
+      stop_grace: 10m0s
+    p2p:
+      dns:
+      - ollamamax-pods
+      mdns: false
 ---
 # The pods find each other by this name, before they are ready.
 apiVersion: v1
@@ -39,7 +57,9 @@ apiVersion: v1
 kind: Service
 metadata:
   name: ollamamax
+  labels: {app.kubernetes.io/name: ollamamax}
 spec:
+  type: ClusterIP
   selector: {app.kubernetes.io/name: ollamamax}
   ports:
     - {name: api, port: 11435, targetPort: api}
@@ -58,11 +78,13 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: ollamamax}
-      annotations: {kubectl.kubernetes.io/default-container: ollamamax}
+      annotations:
+        kubectl.kubernetes.io/default-container: ollamamax
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 45 # running responses get 30 s to finish
+      # This must be longer than node.stop_delay and node.stop_grace together. An idle pod stops within seconds.
+      terminationGracePeriodSeconds: 635
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -102,13 +124,15 @@ spec:
           env:
             - name: CLUSTER_SECRET
               valueFrom:
-                secretKeyRef: {name: ollamamax, key: secret}
+                secretKeyRef: {name: "ollamamax", key: secret}
           ports:
             - {name: api, containerPort: 11435}
             - {name: p2p, containerPort: 11436}
             - {name: quic, containerPort: 11436, protocol: UDP}
           resources:
-            requests: {cpu: 100m, memory: 256Mi}
+            requests:
+              cpu: 100m
+              memory: 256Mi
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: config, mountPath: /etc/ollamamax, readOnly: true}
@@ -133,7 +157,7 @@ spec:
             capabilities: {drop: [ALL]}
       volumes:
         - name: config
-          configMap: {name: ollamamax}
+          configMap: {name: ollamamax-config}
   volumeClaimTemplates:
     - metadata:
         name: data

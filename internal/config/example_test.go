@@ -16,7 +16,7 @@ import (
 	"github.com/goccy/go-yaml"
 )
 
-var update = flag.Bool("update", false, "rewrite example.yaml")
+var update = flag.Bool("update", false, "rewrite example.yaml and the Helm chart's settings.txt")
 
 // TestTheExampleMatchesTheCode generates the example file from the comments and defaults of the configuration's types, and compares.
 func TestTheExampleMatchesTheCode(t *testing.T) {

@@ -1,0 +1,10 @@
+{{- if not .Values.existingSecret }}
+{{- $name := include "ollamamax.name" . }}
+{{- $installed := lookup "v1" "Secret" .Release.Namespace $name | dig "data" "secret" "" | b64dec -}}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}
+stringData:
+  secret: {{ $installed | default (randBytes 32 | sha256sum) | quote }}
+{{- end }}
