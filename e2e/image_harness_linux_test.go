@@ -36,7 +36,7 @@ type mount struct {
 func released(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	for _, name := range []string{"ollamamax-linux-" + runtime.GOARCH + ".image.tar", "compose.yaml", "kubernetes.yaml"} {
+	for _, name := range []string{"ollamamax-linux-" + runtime.GOARCH + ".image.tar", "compose.yaml", "kubernetes.yaml", chartFile} {
 		file, err := filepath.Abs("../dist/" + name)
 		if err == nil {
 			_, err = os.Stat(file)
@@ -180,7 +180,7 @@ func yamlFile(t *testing.T, file string) (documents []gjson.Result) {
 	return documents
 }
 
-// containerGuide returns the lines of docs/containers.md that these machines type, without those that need a real Docker.
+// containerGuide returns the lines of docs/containers.md that these machines type, without those that need a real Docker or Kubernetes.
 func containerGuide(t *testing.T, machines ...string) []step {
 	t.Helper()
 	all := steps(t, "containers.md")
@@ -190,6 +190,8 @@ func containerGuide(t *testing.T, machines ...string) []step {
 		case !slices.Contains([]string{"studio", "tower", "laptop", "server"}, other):
 			t.Errorf("%s: no test follows the lines of %s", all[i].place, other)
 		case !slices.Contains(machines, other), all[i].section == composeUpgrade, all[i].section == composeBackup:
+			leftToAnotherTest(all[i])
+		case slices.Contains([]string{helmInstall, helmScale, helmUpdate, manifestUpdate}, all[i].section):
 			leftToAnotherTest(all[i])
 		}
 	}

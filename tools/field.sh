@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs the tests with other people's software: the tests in e2e whose names begin with TestField. Then it runs the parity
-# test on simulated GPUs (-run Parity), and TestTheShow and TestRealDocker, which need root, and are skipped without.
+# test on simulated GPUs (-run Parity), and TestTheShow, TestRealDocker and TestRealKubernetes, which need root, and are
+# skipped without. The last one also needs the script that WITH_KUBERNETES names, which starts a private Kubernetes.
 #
 #   tools/field.sh [FLAG...]   installs what is missing, and runs the tests; the flags go to `go test`, such as -run FieldClients/openai
 #   tools/field.sh --lock      writes the lock files again, after a change to an .in file in e2e/field/packages or to package.json
@@ -18,6 +19,7 @@ packages=e2e/field/packages
 agents=e2e/field/agents
 uv_version=0.13.15
 python=${PYTHON:-python3}
+with_kubernetes=${WITH_KUBERNETES:-../shared/tools/with-kubernetes}
 
 # In namespaces for users, network and processes. When the first process ends, the system ends all others.
 isolate=(unshare --map-root-user --net --pid --fork --kill-child --mount-proc sh -c 'ip link set lo up && "$@"; exit' sh)
@@ -36,6 +38,7 @@ main() {
 	tools/trained.sh
 	tools/systems.sh
 	tools/containers.sh
+	tools/helm.sh
 	make --silent clients debian chromium package PLATFORMS="linux/$(go env GOARCH) windows/amd64"
 	(install_all) # in a subshell, which holds the folder's lock
 	local failed=0
@@ -43,6 +46,7 @@ main() {
 	if [[ $* != *-run* || $* == *Parity* ]]; then run_isolated ./e2e/parity -parallel 8 -gpu -seeds 8 || failed=1; fi
 	if [[ $* != *-run* || $* == *Show* ]]; then run_as_root TestTheShow "$@" || failed=1; fi
 	if [[ $* != *-run* || $* == *Docker* ]]; then run_as_root TestRealDocker "$@" || failed=1; fi
+	if [[ $* != *-run* || $* == *RealKubernetes* ]]; then run_in_kubernetes "$@" || failed=1; fi
 	return $failed
 }
 
@@ -118,6 +122,17 @@ run_as_root() {
 		OLLAMAMAX_ENGINE="$PWD/.cache/engine" OLLAMAMAX_CLIENTS="$PWD/.cache/clients" OLLAMAMAX_DEBIAN="$PWD/.cache/debian/root" \
 		OLLAMAMAX_BROWSER="$PWD/.cache/chromium/chromium" OLLAMAMAX_SHOW=1 OLLAMAMAX_DOCKER="$PWD/.cache/containers/docker" \
 		go test ./e2e -count=1 -v -timeout 1h "$@" -run "^$name\$"
+}
+
+# run_in_kubernetes FLAG... runs TestRealKubernetes in the network of a private Kubernetes. The flags may choose its subtests.
+run_in_kubernetes() {
+	if ((EUID != 0)) || [[ ! -x $with_kubernetes || ! -x .cache/helm/helm ]] || ! command -v nft >/dev/null; then
+		say "TestRealKubernetes needs root, micromamba, nftables and $with_kubernetes (or WITH_KUBERNETES=FILE), and is skipped"
+		return
+	fi
+	# The script may have to download its programs, so it keeps this environment. The test gives its own programs an empty one.
+	OLLAMAMAX_KUBERNETES=1 OLLAMAMAX_ENGINE="$PWD/.cache/engine" GOFLAGS=-trimpath CGO_ENABLED=0 \
+		"$with_kubernetes" go test ./e2e -count=1 -v -timeout 1h -run '^TestRealKubernetes$' "$@"
 }
 
 main "$@"
