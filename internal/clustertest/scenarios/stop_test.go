@@ -44,6 +44,7 @@ func TestDuringItsStopDelayANodeServesButIsNotReady(t *testing.T) {
 		servedBy(t, "b", peer.Generate("m", "hi"))
 
 		const body = `{"model":"m","prompt":"hi"}`
+		_ = idle.SetReadDeadline(time.Time{}) // if the connection is closed, writing fails too
 		if _, err := io.WriteString(idle, post("/api/generate", len(body), body)); err != nil {
 			t.Fatal(err)
 		}
