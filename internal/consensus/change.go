@@ -26,6 +26,7 @@ type situation struct {
 	uninformed map[cluster.NodeID]bool // removed members that have not yet received their removal
 	self       cluster.NodeID          // the leader, a voter; always up
 	leaving    bool                    // the leader will stop soon; see HandOver
+	finishing  bool                    // the leader has announced its stop, and finishes its responses. It takes no commands from other nodes.
 	maxVoters  int                     // Config.Voters
 	nonvoting  map[cluster.NodeID]bool // members that must not be voters; see Deps.Votes
 	stopping   []cluster.NodeID        // voters that are not up, but still vote; see awaitDemotion
@@ -64,7 +65,7 @@ type change struct {
 //  5. If it is safe, a removed member loses its vote before any member does, because its machine may be switched off at
 //     any moment.
 //  6. A leader hands over the leadership if it is leaving, was removed, or must not vote. If no other voter is up, it
-//     promotes one first.
+//     promotes one first. A finishing leader hands over only if the other voters are a majority.
 func nextChange(p situation) (change, bool) {
 	server, member := map[cluster.NodeID]bool{}, map[cluster.NodeID]bool{}
 	for _, s := range p.servers {
@@ -90,7 +91,8 @@ func nextChange(p situation) (change, bool) {
 	}
 	mustHandOver := p.leaving || !member[p.self] || p.nonvoting[p.self]
 	successor, others := p.successor(votes)
-	if mustHandOver && successor != "" && (!member[p.self] || others >= len(votes)/2+1) {
+	wantsHandOver := mustHandOver || p.finishing
+	if wantsHandOver && successor != "" && (!member[p.self] || others >= len(votes)/2+1) {
 		return change{transfer, successor}, true
 	}
 

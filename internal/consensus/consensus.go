@@ -54,9 +54,10 @@ type Consensus struct {
 	store  *store
 	fsm    *fsm
 
-	changed signal      // after a change of State, of the leader, or of Raft's configuration
-	leaving atomic.Bool // HandOver was called
-	fork    atomic.Pointer[Comparison]
+	changed   signal      // after a change of State, of the leader, or of Raft's configuration
+	leaving   atomic.Bool // HandOver was called
+	finishing atomic.Bool // see AnnounceStop
+	fork      atomic.Pointer[Comparison]
 
 	incarnation uint64        // see Incarnation
 	closing     chan struct{} // closed when this node sends no more messages

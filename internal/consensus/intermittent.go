@@ -21,7 +21,7 @@ type Presence struct {
 }
 
 // hasIntermittent reports whether a member that could vote comes and goes, or has stopped and may not be back soon. Otherwise all are
-// servers, whose votes stay during a stop.
+// servers; see limitStoppedServers.
 func (c *Consensus) hasIntermittent(members []cluster.NodeID) bool {
 	return c.deps.Presence != nil && slices.ContainsFunc(members, func(id cluster.NodeID) bool {
 		presence := c.deps.Presence(id)
@@ -34,6 +34,7 @@ func (c *Consensus) hasIntermittent(members []cluster.NodeID) bool {
 // stays on is there to lead, it does so only for those that were stopped.
 func (c *Consensus) limitIntermittent(p *situation, seen map[cluster.NodeID]reachability, now time.Time) {
 	if !c.hasIntermittent(p.members) {
+		c.limitStoppedServers(p, seen)
 		return
 	}
 	if !c.limitVoters(p, seen, now, func(m Presence) bool { return m.Intermittent || m.Left }) && !c.hasAlwaysOn(p.members) {
@@ -85,7 +86,9 @@ func (c *Consensus) limitVoters(p *situation, seen map[cluster.NodeID]reachabili
 
 // awaitDemotion keeps a stopping follower in Raft while the leader needs its vote to move the votes to the members that stay.
 func (c *Consensus) awaitDemotion(ctx context.Context) {
-	if !c.hasIntermittent(c.Status().Voters) {
+	st := c.Status()
+	amongServers := c.runningServers(slices.Concat(st.Voters, st.Observers)) > 0
+	if !amongServers && !c.hasIntermittent(st.Voters) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, demotionWait)
@@ -98,7 +101,8 @@ func (c *Consensus) awaitDemotion(ctx context.Context) {
 	}
 }
 
-// voteIsNeeded reports whether other voters stay on, but are no majority. An intermittent voter may be gone already, and still seem healthy.
+// voteIsNeeded reports whether other members stay on, but are no majority of the voters.
+// An intermittent voter may be gone already, and still seem healthy.
 func (c *Consensus) voteIsNeeded() bool {
 	st, steady := c.Status(), 0
 	hasAlwaysOn := c.hasAlwaysOn(st.Voters)
@@ -107,5 +111,6 @@ func (c *Consensus) voteIsNeeded() bool {
 			steady++
 		}
 	}
-	return st.Quorum && slices.Contains(st.Voters, c.deps.Self) && steady > 0 && steady <= len(st.Voters)/2
+	hasHeir := steady > 0 || c.runningServers(st.Observers) > 0
+	return st.Quorum && slices.Contains(st.Voters, c.deps.Self) && hasHeir && steady <= len(st.Voters)/2
 }

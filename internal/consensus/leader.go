@@ -123,6 +123,13 @@ func (c *Consensus) Transfer(ctx context.Context, to cluster.NodeID) error {
 	}
 }
 
+// AnnounceStop says that this node only finishes its responses. A leader then lets another voter lead if that is safe, because
+// other nodes can no longer send it commands. HandOver does the rest.
+func (c *Consensus) AnnounceStop() {
+	c.finishing.Store(true)
+	c.changed.notify()
+}
+
 // HandOver prepares a leader for its stop. It hands the leadership to another node. If the others would have no
 // majority without this node, it first makes more of them voters. Call HandOver before Close, and propose no more
 // commands after it. Its effect lasts until Stay or the next Open.

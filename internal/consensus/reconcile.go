@@ -88,6 +88,7 @@ func (c *Consensus) situation(seen map[cluster.NodeID]reachability, now time.Tim
 			delete(seen, id)
 		}
 	}
+	p.finishing = c.finishing.Load()
 	c.limitIntermittent(&p, seen, now)
 	return p
 }

@@ -211,6 +211,13 @@ func keepsVote(v *cluster.View) bool {
 	return isNeeded && v.Leader == v.Self && v.SelfNode().StaysOn
 }
 
+// AnnounceStop lets another node lead while this one finishes its responses, if the others have a quorum without it.
+func (m *Member) AnnounceStop() {
+	if c := m.consensus.Load(); c != nil {
+		c.AnnounceStop()
+	}
+}
+
 // HandOver lets another node lead, if this one does.
 func (m *Member) HandOver(ctx context.Context) {
 	if keepsVote(m.deps.View()) {

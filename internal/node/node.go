@@ -288,7 +288,7 @@ func (n *Node) Hurry() { n.hurry() }
 //  1. For node.stop_delay, the node serves as usual but is not ready, so that a load balancer takes it out.
 //  2. The other nodes hear that this one is about to go, and send nothing new here.
 //  3. The running answers end, within node.stop_grace. The caches of their prompts are saved.
-//  4. The leadership is handed over, which needs the other nodes.
+//  4. The leadership and the vote are handed over, which needs the other nodes.
 //  5. The node falls silent, and the engine stops, which the answers needed.
 func (n *Node) Run(ctx context.Context) error {
 	base, stopBase := context.WithCancel(context.WithoutCancel(ctx)) // outlives the answers
@@ -317,10 +317,15 @@ func (n *Node) Run(ctx context.Context) error {
 	n.front.EndSpeedProbes()
 	n.pace.Activate()
 	n.heartbeats.Notify()
+	n.member.AnnounceStop()
+	announced := time.Now()
 	n.retract()
 	n.endAnswers(base, limits.StopGrace)
 	n.savePrompts(base)
 	n.saveLastClaims(base)
+	if limits.AlwaysOn == "on" {
+		n.hearOtherStops(announced)
+	}
 	n.member.HandOver(base)
 	stopBase()
 	err := group.Wait()

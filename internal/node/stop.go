@@ -7,10 +7,15 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
-// lastWords is the end of the grace period, in which queued requests get their error.
-const lastWords = time.Second
+const (
+	// lastWords is the end of the grace period, in which queued requests get their error.
+	lastWords = time.Second
+	// stopIsHeardIn is how long the news of a stop may take to reach the other nodes.
+	stopIsHeardIn = 250 * time.Millisecond
+)
 
 // delayStop waits until a load balancer has seen that this node is not ready, or until Hurry.
 func (n *Node) delayStop(delay time.Duration) {
@@ -18,10 +23,7 @@ func (n *Node) delayStop(delay time.Duration) {
 		return
 	}
 	n.log.Info("reporting not ready, and serving until node.stop_delay has passed; a second Ctrl-C stops at once", "delay", delay)
-	select {
-	case <-time.After(delay):
-	case <-n.hurried.Done():
-	}
+	periodic.Sleep(n.hurried, delay)
 }
 
 // closeWhenUnready ends a client's connection after the response once the node was told to stop, so that the client's next request
@@ -58,6 +60,14 @@ func (n *Node) endAnswers(ctx context.Context, grace time.Duration) {
 				_ = s.Close() // its only error is that of closing sockets that are gone
 			}
 		})
+	}
+}
+
+// hearOtherStops waits until this node knows which others were stopped at the same moment, as when a cluster is scaled down.
+// Otherwise each would count on the votes of the others, and end before it has handed over its own.
+func (n *Node) hearOtherStops(announced time.Time) {
+	if n.View().Voters > 1 {
+		periodic.Sleep(n.hurried, stopIsHeardIn-time.Since(announced))
 	}
 }
 

@@ -1,0 +1,61 @@
+package consensus
+
+import (
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// runningServers counts the members that could vote and go on running, if all of them are known to stay on. Otherwise it returns 0:
+// a vote must not go to a PC, which might suspend with it.
+func (c *Consensus) runningServers(members []cluster.NodeID) (n int) {
+	if c.deps.Presence == nil {
+		return 0
+	}
+	for _, id := range members {
+		presence := c.deps.Presence(id)
+		goesOn := presence.Running && !c.isStopped(id) && c.deps.Votes(id)
+		switch {
+		case goesOn && !presence.StaysOn:
+			return 0
+		case goesOn:
+			n++
+		}
+	}
+	return n
+}
+
+// isStopped reports whether a member has announced its stop. Presence does not say so of this node, or of a drained one.
+func (c *Consensus) isStopped(id cluster.NodeID) bool {
+	if id == c.deps.Self {
+		return c.finishing.Load()
+	}
+	presence := c.deps.Presence(id)
+	return presence.Left || (presence.Running && !c.deps.Healthy(id))
+}
+
+// limitStoppedServers moves the votes of stopped servers to those that go on running, so that scaling down keeps the quorum.
+// One stopped server keeps its vote if that makes the number of voters odd. So a restart of one of three or five moves no vote.
+func (c *Consensus) limitStoppedServers(p *situation, seen map[cluster.NodeID]reachability) {
+	running := c.runningServers(p.members)
+	if running == 0 {
+		return
+	}
+	needsTieBreaker := running%2 == 0 && running < p.maxVoters
+	for _, id := range p.members {
+		votes := slices.Contains(p.voters(), id)
+		switch {
+		case !c.isStopped(id):
+			continue
+		case votes && needsTieBreaker:
+			needsTieBreaker = false
+		default:
+			p.nonvoting[id] = true
+		}
+		if votes && c.deps.Presence(id).Running {
+			p.stopping = append(p.stopping, id)
+		}
+	}
+	// The first to announce its stop may have seen a majority without itself, and be about to end. The later ones wait.
+	slices.SortStableFunc(p.stopping, func(a, b cluster.NodeID) int { return seen[a].since.Compare(seen[b].since) })
+}
