@@ -131,6 +131,7 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 		return err
 	}
 	s.Suspends, s.Files = cfg.Sleep.After > 0, datadir.Files()
+	s.StopTime = cfg.Node.StopTime()
 	if err := s.Install(ctx, who); err != nil {
 		return fmt.Errorf("install the service: %w", err)
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/telemetry"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 	"github.com/ollamamax/ollamamax/internal/node"
+	"github.com/ollamamax/ollamamax/internal/service"
 )
 
 func serveCommand() *cobra.Command {
@@ -92,6 +93,7 @@ func serveCommand() *cobra.Command {
 				n.Follow(settings.File{Source: config.Source{File: file, Load: load}, Level: level})
 				defer hurryOnSecondSignal(n)()
 				defer reloadOnHangUp(n, log)()
+				defer context.AfterFunc(ctx, func() { extendStop(n, log) })()
 				return n.Run(ctx)
 			}
 			if asService {
@@ -194,6 +196,13 @@ func hurryOnSecondSignal(n *node.Node) (stop func()) {
 		signal.Stop(signals)
 	}()
 	return func() { signal.Stop(signals); close(done) }
+}
+
+// extendStop has systemd wait as long as the node may take to stop.
+func extendStop(n *node.Node, log *slog.Logger) {
+	if err := service.ExtendStop(n.StopTime()); err != nil {
+		log.Warn("systemd may kill this node before its responses have finished; raise TimeoutStopSec in its unit", "err", err)
+	}
 }
 
 // reloadOnHangUp reloads the configuration on SIGHUP, as other services do. At a terminal, SIGHUP means that the window was closed, and

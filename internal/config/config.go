@@ -82,6 +82,10 @@ type Node struct {
 	RunDir string `yaml:"-"`
 }
 
+// StopTime returns the longest that the node takes to stop. After its responses, it needs up to 30 s to save the KV cache,
+// hand over its vote and stop its engine.
+func (n Node) StopTime() time.Duration { return n.StopDelay + n.StopGrace + 30*time.Second }
+
 // API is the listener for clients and operators.
 type API struct {
 	// Listen is the address of the API and the web UI, as HOST:PORT. ":11435" exposes the node on the network.

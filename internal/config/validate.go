@@ -82,16 +82,16 @@ func (c Config) mistakes() []error {
 	return f.placed(c.Sources)
 }
 
-// The limits of node.stop_delay and node.stop_grace.
+// The limits of node.stop_delay and node.stop_grace. deploy/compose.yaml and package service wait for their sum.
 const (
-	MaxStopDelay = 5 * time.Minute
-	MaxStopGrace = time.Hour
+	maxStopDelay = 5 * time.Minute
+	maxStopGrace = time.Hour
 )
 
 func (c Config) validateStop(f *findings) {
 	delay, grace := c.Node.StopDelay, c.Node.StopGrace
-	f.add(delay < 0 || delay > MaxStopDelay, "node.stop_delay is %v: use 0s to 5m", delay)
-	f.add(grace < time.Second || grace > MaxStopGrace, "node.stop_grace is %v: use 1s to 1h", grace)
+	f.add(delay < 0 || delay > maxStopDelay, "node.stop_delay is %v: use 0s to 5m", delay)
+	f.add(grace < time.Second || grace > maxStopGrace, "node.stop_grace is %v: use 1s to 1h", grace)
 }
 
 func isURL(text string) bool {

@@ -17,6 +17,9 @@ const (
 	stopIsHeardIn = 250 * time.Millisecond
 )
 
+// StopTime returns the longest that a stop takes with the present settings.
+func (n *Node) StopTime() time.Duration { return n.settings.Now().Node.StopTime() }
+
 // delayStop waits until a load balancer has seen that this node is not ready, or until Hurry.
 func (n *Node) delayStop(delay time.Duration) {
 	if delay == 0 {

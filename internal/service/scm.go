@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"time"
 
 	"github.com/kardianos/service"
 
@@ -167,7 +168,7 @@ func (s Service) Run(ctx context.Context, serve func(context.Context) error) err
 	// Windows also sends a signal to services when a user logs off. Ignore it: only the service manager may stop this service.
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
-	p := &program{stop: stop, ended: make(chan struct{})}
+	p := &program{stop: stop, report: reportStopping, ended: make(chan struct{})}
 	p.serve = func() {
 		defer close(p.ended)
 		if err := serve(ctx); err != nil {
@@ -184,11 +185,25 @@ func (s Service) Run(ctx context.Context, serve func(context.Context) error) err
 
 type program struct {
 	serve, stop func()
+	report      func(checkpoint uint32, waitHint time.Duration)
 	ended       chan struct{}
 }
 
 func (p *program) Start(service.Service) error { go p.serve(); return nil }
-func (p *program) Stop(service.Service) error  { p.stop(); <-p.ended; return nil }
+
+// Stop reports progress until the node has ended. Otherwise `net stop` and the Services window would take a long stop for a hang.
+func (p *program) Stop(service.Service) error {
+	const reportEvery, waitHint = time.Second, 10 * time.Second
+	p.stop()
+	for checkpoint := uint32(1); ; checkpoint++ {
+		select {
+		case <-p.ended:
+			return nil
+		case <-time.After(reportEvery):
+			p.report(checkpoint, waitHint)
+		}
+	}
+}
 
 // Output returns the writer for the log of the running service.
 func (s Service) Output() io.Writer {

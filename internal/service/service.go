@@ -45,6 +45,8 @@ type Service struct {
 	Suspends bool
 	// Files are the names of the service's own files in Data. On Windows, Install gives it the rights for them.
 	Files []string
+	// StopTime is the longest that the node takes to stop. On macOS, Install tells it to launchd, which cannot learn it later.
+	StopTime time.Duration
 
 	manager  manager
 	connects bool // it runs `ollamamax connect`, not a node
@@ -228,7 +230,11 @@ func removeIfThere(path string) error {
 
 // run runs a command of the system. If the command fails, the error has its output.
 func run(ctx context.Context, name string, args ...string) error {
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	return runWithin(ctx, commandTimeout, name, args...)
+}
+
+func runWithin(ctx context.Context, limit time.Duration, name string, args ...string) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	text, err := bounded.CombinedOutput(exec.CommandContext(ctx, name, args...))
 	if err != nil {
@@ -237,5 +243,5 @@ func run(ctx context.Context, name string, args ...string) error {
 	return nil
 }
 
-// commandTimeout must be longer than the service takes to stop.
+// commandTimeout limits a command that does not wait for the service to stop.
 const commandTimeout = 2 * time.Minute

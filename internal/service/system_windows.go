@@ -2,10 +2,12 @@ package service
 
 import (
 	"fmt"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/windows"
 	"golang.org/x/sys/windows/registry"
+	"golang.org/x/sys/windows/svc"
 )
 
 // elevated reports whether this process has an administrator's rights.
@@ -37,4 +39,13 @@ func setOnPath(folder string, wanted bool) error {
 		_, _, _ = send.Call(allWindows, settingChange, 0, uintptr(unsafe.Pointer(what)), abortIfHung, milliseconds, 0)
 	}
 	return nil
+}
+
+// reportStopping tells the service manager that the stop goes on, and when to expect the next report at the latest.
+func reportStopping(checkpoint uint32, waitHint time.Duration) {
+	status := windows.SERVICE_STATUS{
+		ServiceType: windows.SERVICE_WIN32_OWN_PROCESS, CurrentState: windows.SERVICE_STOP_PENDING,
+		CheckPoint: checkpoint, WaitHint: uint32(waitHint.Milliseconds()),
+	}
+	_ = windows.SetServiceStatus(svc.StatusHandle(), &status) // fails in a process that the service manager has not started
 }

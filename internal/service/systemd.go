@@ -103,12 +103,12 @@ func (systemd) start(ctx context.Context, s Service, content string) error {
 	if err := os.Rename(text, unitFile(s)); err != nil {
 		return err
 	}
-	for _, args := range [][]string{{"daemon-reload"}, {"enable", "--quiet", s.name()}, {"restart", s.name()}} {
+	for _, args := range [][]string{{"daemon-reload"}, {"enable", "--quiet", s.name()}} {
 		if err := run(ctx, "systemctl", args...); err != nil {
 			return err
 		}
 	}
-	return nil
+	return runWithin(ctx, stopTimeout, "systemctl", "restart", s.name())
 }
 
 // installedBy finds the id of the person who first installed the service, in the unit file.
@@ -135,8 +135,9 @@ StateDirectoryMode=0700
 RuntimeDirectory=` + Name + `
 Restart=always
 RestartSec=3
-# Gives responses in progress time to finish.
+# Gives responses in progress time to finish. The node asks for more if node.stop_delay and node.stop_grace need it.
 TimeoutStopSec=60
+NotifyAccess=main
 KillMode=mixed
 LimitNOFILE=65536
 NoNewPrivileges=yes
@@ -150,7 +151,7 @@ WantedBy=multi-user.target
 
 func (m systemd) uninstall(ctx context.Context, s Service) error {
 	if m.installed(s) {
-		if err := run(ctx, "systemctl", "disable", "--quiet", "--now", s.name()); err != nil {
+		if err := runWithin(ctx, stopTimeout, "systemctl", "disable", "--quiet", "--now", s.name()); err != nil {
 			return err
 		}
 		if err := errors.Join(os.Remove(unitFile(s)), run(ctx, "systemctl", "daemon-reload")); err != nil {

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"io"
 	"net/http"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -88,6 +89,25 @@ func TestRunningResponsesGetTheStopGrace(t *testing.T) {
 		servedBy(t, "b", ofPeer.wait())
 		if r := tooLong.wait(); r.Status == 200 && r.Err == nil {
 			t.Errorf("a response outlived the grace period: %v", r)
+		}
+	})
+}
+
+func TestQueuedRequestsAreServedByAStoppingNode(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		only := clustertest.Only("b", clustertest.Models("m"), stopTimes(0, time.Minute))
+		nodes := c.Start(2, slots(1), tokenGap(time.Second), clustertest.Models("other"), only)
+		queued := orderMany(t, nodes[1], "queued", 3, 15)
+		queued = append(queued, order(t, nodes[0], "peer", 2))
+		time.Sleep(time.Second)
+		stopped := beginStop(nodes[1])
+		time.Sleep(time.Second)
+		if r := nodes[0].Generate("m", "late"); r.Status != 503 || !strings.Contains(r.Body, "which is stopping") {
+			t.Errorf("a new request: %v", r)
+		}
+		stopped()
+		for _, p := range queued {
+			servedBy(t, "b", p.wait())
 		}
 	})
 }
