@@ -83,7 +83,7 @@ func TestTheDocsNameOnlyCommandsThatATestRuns(t *testing.T) {
 func TestTheSettingsInTheDocsExist(t *testing.T) {
 	for _, pattern := range []string{"(?s)```yaml\n(.*?)```", "`(\\w+: \\{.*?\\})`"} {
 		inPages(t, manual(t), pattern, func(file, settings string) {
-			if strings.HasPrefix(settings, "# ~/") { // the file of another program
+			if strings.HasPrefix(settings, "# ~/") || strings.Contains(settings, "in values.yaml\n") { // the file of another program
 				return
 			}
 			if _, err := config.Parse(file, []byte(settings)); err != nil {
