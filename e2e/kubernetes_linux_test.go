@@ -168,6 +168,10 @@ func (k *privateKubernetes) startsWithOnePodAndBadModels(t *testing.T) {
 		t.Errorf("the log does not name the missing model:\n%s", log)
 	}
 
+	t.Log("the running pod gets another list")
+	u.must(changeValues + "--set 'models={llama3.2," + k.mirror + "/library/llama3.2}'")
+	patiently(t, "the new model arrives", func() bool { return u.ask("models").Get("models.#").Int() == 2 })
+
 	u.must(changeValues + "--set replicas=2")
 	if u.formed(2) != id || u.must(readFounders) != "2" {
 		t.Error("the second pod is in another cluster, or is no founder")

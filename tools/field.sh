@@ -126,8 +126,9 @@ run_as_root() {
 
 # run_in_kubernetes FLAG... runs TestRealKubernetes in the network of a private Kubernetes. The flags may choose its subtests.
 run_in_kubernetes() {
-	if ((EUID != 0)) || [[ ! -x $with_kubernetes || ! -x .cache/helm/helm ]] || ! command -v nft >/dev/null; then
-		say "TestRealKubernetes needs root, micromamba, nftables and $with_kubernetes (or WITH_KUBERNETES=FILE), and is skipped"
+	local base=.cache/containers/docker/base # for Ollama's image
+	if ((EUID != 0)) || [[ ! -x $with_kubernetes || ! -x .cache/helm/helm || ! -d $base ]] || ! command -v nft >/dev/null; then
+		say "TestRealKubernetes needs root on Debian, micromamba, nftables and $with_kubernetes (or WITH_KUBERNETES=FILE), and is skipped"
 		return
 	fi
 	# The script may have to download its programs, so it keeps this environment. The test gives its own programs an empty one.
