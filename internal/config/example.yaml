@@ -18,6 +18,13 @@ node:
   # Default auto: a battery, sleep.wake or repeated absences mean false. Takes effect at once.
   always_on: auto
 
+  # stop_delay is how long a node that is told to stop goes on serving while /readyz fails, so that a load balancer can take it out.
+  # At most 5m. Default 0s. Takes effect at once.
+  stop_delay: 0s
+
+  # stop_grace is how long a stopping node then waits for running responses, from 1s to 1h. Default 30s. Takes effect at once.
+  stop_grace: 30s
+
 api:
 
   # listen is the address of the API and the web UI, as HOST:PORT. ":11435" exposes the node on the network.
@@ -398,6 +405,10 @@ models:
   # An expected absence may last 30 days, or one if no other node has the model. An operator's changes are applied
   # immediately. Default 10m. Takes effect at once.
   repair_after: 10m0s
+
+  # pull lists models that the cluster pulls and replicates if it does not have them yet. A pull that fails is retried.
+  # Remove a model from the list before you delete it. Default none. Takes effect at once.
+  pull: []
 
   # preload lists models that this node keeps loaded whenever it has them. Default none. Takes effect at once.
   preload: []

@@ -1,0 +1,85 @@
+package node
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+)
+
+const (
+	// lastWords is the end of the grace period, in which queued requests get their error.
+	lastWords = time.Second
+	// stopIsHeardIn is how long the news of a stop may take to reach the other nodes.
+	stopIsHeardIn = 250 * time.Millisecond
+)
+
+// StopTime returns the longest that a stop takes with the present settings.
+func (n *Node) StopTime() time.Duration { return n.settings.Now().Node.StopTime() }
+
+// delayStop waits until a load balancer has seen that this node is not ready, or until Hurry.
+func (n *Node) delayStop(delay time.Duration) {
+	if delay == 0 {
+		return
+	}
+	n.log.Info("reporting not ready, and serving until node.stop_delay has passed; a second Ctrl-C stops at once", "delay", delay)
+	periodic.Sleep(n.hurried, delay)
+}
+
+// closeWhenUnready ends a client's connection after the response once the node was told to stop, so that the client's next request
+// goes through the load balancer again. Server.SetKeepAlivesEnabled would also close idle connections, on which a request may be under way.
+func (n *Node) closeWhenUnready(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if n.unready.Load() {
+			w.Header().Set("Connection", "close")
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// endAnswers takes no new requests and waits for the running answers. After grace, or Hurry, it cuts them.
+func (n *Node) endAnswers(ctx context.Context, grace time.Duration) {
+	if running := max(len(n.front.Requests(false)), n.engines.AllBusy()); running > 0 {
+		n.log.Info("stopping when the running requests have finished; a second Ctrl-C aborts them", "answers", running, "grace", grace)
+	} else {
+		n.log.Info("stopping")
+	}
+	ctx, cancel := context.WithTimeout(ctx, grace)
+	defer cancel()
+	defer context.AfterFunc(n.hurried, cancel)()
+	patience, end := context.WithTimeout(ctx, grace-lastWords) // whoever still waits then gets a status, not a broken connection
+	defer end()
+	defer context.AfterFunc(patience, func() { n.scheduler.RefuseAll("this node is shutting down") })()
+	defer context.AfterFunc(ctx, n.disconnectSilent)()
+	var ending sync.WaitGroup
+	defer ending.Wait()
+	for _, s := range []*http.Server{n.server, n.inner} {
+		ending.Go(func() {
+			if err := s.Shutdown(ctx); err != nil && ctx.Err() != nil {
+				n.log.Warn("aborted the requests that were still running")
+				_ = s.Close() // its only error is that of closing sockets that are gone
+			}
+		})
+	}
+}
+
+// hearOtherStops waits until this node knows which others were stopped at the same moment, as when a cluster is scaled down.
+// Otherwise each would count on the votes of the others, and end before it has handed over its own.
+func (n *Node) hearOtherStops(announced time.Time) {
+	if n.View().Voters > 1 {
+		periodic.Sleep(n.hurried, stopIsHeardIn-time.Since(announced))
+	}
+}
+
+// disconnectSilent ends the connections to silent nodes. An answer fills the buffers of such a connection, and closing any of its
+// streams would then wait for minutes.
+func (n *Node) disconnectSilent() {
+	for _, other := range n.View().Nodes {
+		if other.Condition != cluster.Alive {
+			n.host.Disconnect(other.ID)
+		}
+	}
+}
