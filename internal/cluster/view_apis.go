@@ -57,10 +57,11 @@ func (v *View) ServingAddrs() (all []netip.Addr) {
 
 // HasAddr reports whether an address is that of a member, as far as this node knows.
 func (v *View) HasAddr(addr netip.Addr) bool {
+	inMultiaddr := "/" + addr.String() + "/"
 	return slices.ContainsFunc(v.Nodes, func(node *Node) bool {
 		api, _ := node.OnNetwork()
 		return api.Addr().Unmap() == addr || slices.ContainsFunc(node.P2PAddrs, func(a string) bool {
-			return strings.Contains(a, "/"+addr.String()+"/")
+			return strings.Contains(a, inMultiaddr)
 		})
 	})
 }

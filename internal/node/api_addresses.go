@@ -6,9 +6,11 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/access"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 	"github.com/ollamamax/ollamamax/internal/netx/localname"
@@ -54,6 +56,11 @@ func (n *Node) fingerprint() string {
 func (n *Node) keepName(ctx context.Context) {
 	if n.cfg.LoopbackOnly() || !n.cfg.P2P.MDNS || !netx.IsSystem(n.on.Network) {
 		return
+	}
+	for !n.member.State().Founded() { // until a newcomer knows the members, it would take them for strangers that use the name
+		if !periodic.Sleep(ctx, time.Second) {
+			return
+		}
 	}
 	err := localname.Run(ctx, localname.Deps{
 		Log:    n.log,

@@ -1,12 +1,14 @@
 // Package localname makes the cluster reachable as ollamamax.local on the local network, by mDNS (RFC 6762).
 //
-// Every node answers with the addresses of all living nodes. When a node dies, the others withdraw its address. If a
-// machine outside the cluster uses the name, this node stops answering for it.
+// Every node answers with the addresses of all living nodes. When a node dies, the others withdraw its address. In a
+// large cluster they take turns, so that only a few announce each change. If a machine outside the cluster uses the name,
+// this node stops answering for it.
 //
 // Start reading at Run. responder.go decides what to send.
 package localname
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +17,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/miekg/dns"
@@ -123,6 +126,9 @@ func receive(ctx context.Context, s *socket, to chan<- packet) {
 			}
 			continue
 		}
+		if !mayHaveName(buf[:n]) {
+			continue
+		}
 		m := new(dns.Msg)
 		client, ok := from.(*net.UDPAddr)
 		if !ok || m.Unpack(buf[:n]) != nil { // ignore packets that are not DNS
@@ -138,6 +144,12 @@ func receive(ctx context.Context, s *socket, to chan<- packet) {
 			return
 		}
 	}
+}
+
+// mayHaveName reports whether a packet has the first label of Name. Most mDNS packets of a network do not, and need not be parsed.
+func mayHaveName(packet []byte) bool {
+	label, _, _ := strings.Cut(Name, ".")
+	return bytes.Contains(bytes.ToLower(packet), append([]byte{byte(len(label))}, label...))
 }
 
 // onNetwork reports whether an address belongs to the network of the interface.

@@ -1,6 +1,7 @@
 package localname
 
 import (
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"slices"
@@ -22,6 +23,9 @@ const (
 	strangerTimeout = 10 * time.Second
 	// probeAgainAfter is the time until the next probe if a stranger uses the name.
 	probeAgainAfter = time.Minute
+
+	// nodesPerTick is about how many nodes announce a change at once. The others wait, and leave out what they hear meanwhile.
+	nodesPerTick = 4
 )
 
 // phase is a step on the way to using the name.
@@ -39,7 +43,9 @@ type responder struct {
 	phase     phase
 	next      time.Time
 	announced []netip.Addr
-	repeat    *dns.Msg // the last announcement, which is sent twice because the first may be lost
+	unsent    []dns.RR  // of the next announcement
+	sendAt    time.Time // of unsent
+	repeat    *dns.Msg  // the last announcement, which is sent twice because the first may be lost
 
 	// stranger is an address outside the cluster for which another machine has announced the name.
 	stranger       netip.Addr
@@ -64,19 +70,51 @@ func (r *responder) tick(now time.Time) (all []*dns.Msg) {
 		return all
 	case r.phase == waiting:
 		r.phase, r.next = probing, now.Add(probeTime)
-		return append(all, probeQuery())
+		return append(all, r.probe())
 	case r.phase == probing:
 		r.phase, r.warned = answering, false
 		r.deps.Log.Info("clients in this network can reach the cluster as " + Name)
 	}
-	living := r.deps.Living()
-	gone := slices.DeleteFunc(slices.Clone(r.announced), func(a netip.Addr) bool { return slices.Contains(living, a) })
-	if len(gone) == 0 && len(living) == len(r.announced) {
+	r.followLiving(now)
+	if len(r.unsent) == 0 || now.Before(r.sendAt) {
 		return all
 	}
-	r.announced = slices.Clone(living)
-	r.repeat = response(append(records(living, ttl), records(gone, 0)...))
+	r.repeat = response(r.unsent)
+	r.unsent = nil
 	return append(all, r.repeat)
+}
+
+// followLiving prepares an announcement if the addresses have changed.
+func (r *responder) followLiving(now time.Time) {
+	living := r.deps.Living()
+	if slices.Equal(living, r.announced) {
+		return
+	}
+	if len(r.unsent) == 0 {
+		turns := max((len(living)+nodesPerTick-1)/nodesPerTick, 1)
+		r.sendAt = now.Add(time.Duration(rand.IntN(turns)) * tickEvery)
+	}
+	gone := r.announced
+	for _, rr := range r.unsent {
+		if rr.Header().Ttl == 0 {
+			gone = append(gone, addrOf(rr))
+		}
+	}
+	gone = slices.DeleteFunc(gone, func(a netip.Addr) bool { return slices.Contains(living, a) })
+	r.announced = slices.Clone(living)
+	r.unsent = append(records(living, ttl), records(gone, 0)...)
+}
+
+// dropDuplicates removes from the next announcement what another node has just sent (RFC 6762, section 7.4).
+func (r *responder) dropDuplicates(heard []dns.RR) {
+	if len(r.unsent) == 0 {
+		return
+	}
+	ttls := ttlsOf(heard)
+	r.unsent = slices.DeleteFunc(r.unsent, func(rr dns.RR) bool {
+		seconds, sent := ttls[addrOf(rr)]
+		return sent && seconds == rr.Header().Ttl
+	})
 }
 
 // checkStranger gives the name up if the stranger still uses the name after strangerTimeout, and has answered a second probe.
@@ -95,7 +133,7 @@ func (r *responder) checkStranger(now time.Time) []*dns.Msg {
 		}
 	case since >= strangerTimeout-probeTime && !r.strangerProbed:
 		r.strangerProbed = true
-		return []*dns.Msg{probeQuery()}
+		return []*dns.Msg{r.probe()}
 	}
 	return nil
 }
@@ -105,6 +143,7 @@ func (r *responder) handle(m *dns.Msg, legacy bool, now time.Time) *dns.Msg {
 	if m.Response {
 		if !legacy { // valid mDNS responses come from the port of mDNS
 			r.noteStrangers(slices.Concat(m.Answer, m.Extra), now)
+			r.dropDuplicates(m.Answer)
 		}
 		return nil
 	}
@@ -116,12 +155,12 @@ func (r *responder) handle(m *dns.Msg, legacy bool, now time.Time) *dns.Msg {
 	if legacy {
 		seconds = legacyTTL
 	}
+	known := ttlsOf(m.Answer)
 	for _, rr := range records(r.announced, seconds) {
 		wanted := slices.ContainsFunc(m.Question, func(q dns.Question) bool {
-			return strings.EqualFold(q.Name, dns.Fqdn(Name)) && (q.Qtype == dns.TypeANY || q.Qtype == rr.Header().Rrtype)
+			return isName(q.Name) && (q.Qtype == dns.TypeANY || q.Qtype == rr.Header().Rrtype)
 		})
-		known := slices.ContainsFunc(m.Answer, func(known dns.RR) bool { return addrOf(known) == addrOf(rr) && known.Header().Ttl >= ttl/2 })
-		if wanted && !known {
+		if wanted && known[addrOf(rr)] < ttl/2 {
 			answer = append(answer, rr)
 		}
 	}
@@ -140,7 +179,7 @@ func (r *responder) handle(m *dns.Msg, legacy bool, now time.Time) *dns.Msg {
 func (r *responder) noteStrangers(answer []dns.RR, now time.Time) {
 	for _, rr := range answer {
 		a := addrOf(rr)
-		if !a.IsValid() || rr.Header().Ttl == 0 || r.deps.Ours(a) {
+		if !a.IsValid() || rr.Header().Ttl == 0 || slices.Contains(r.announced, a) || r.deps.Ours(a) {
 			continue
 		}
 		if !r.stranger.IsValid() {
@@ -150,10 +189,13 @@ func (r *responder) noteStrangers(answer []dns.RR, now time.Time) {
 	}
 }
 
-func probeQuery() *dns.Msg {
+// probe returns a query for the name. It lists the cluster's addresses as known answers, so that members need not respond.
+func (r *responder) probe() *dns.Msg {
 	m := new(dns.Msg)
 	m.SetQuestion(dns.Fqdn(Name), dns.TypeANY)
 	m.Id, m.RecursionDesired = 0, false
+	m.Answer = records(r.deps.Living(), ttl)
+	m.Compress = true
 	return m
 }
 
@@ -164,11 +206,12 @@ func (r *responder) withdraw() *dns.Msg {
 	}
 	m := response(records(r.announced, 0))
 	r.announced = nil
+	r.unsent = nil
 	return m
 }
 
 func response(answer []dns.RR) *dns.Msg {
-	return &dns.Msg{MsgHdr: dns.MsgHdr{Response: true, Authoritative: true}, Answer: answer}
+	return &dns.Msg{MsgHdr: dns.MsgHdr{Response: true, Authoritative: true}, Compress: true, Answer: answer}
 }
 
 func records(addrs []netip.Addr, seconds uint32) (all []dns.RR) {
@@ -185,9 +228,20 @@ func records(addrs []netip.Addr, seconds uint32) (all []dns.RR) {
 	return all
 }
 
+// ttlsOf returns the TTL of each address in the records for Name.
+func ttlsOf(all []dns.RR) map[netip.Addr]uint32 {
+	ttls := make(map[netip.Addr]uint32, len(all))
+	for _, rr := range all {
+		ttls[addrOf(rr)] = rr.Header().Ttl
+	}
+	return ttls
+}
+
+func isName(name string) bool { return strings.EqualFold(name, Name+".") }
+
 // addrOf returns the address in a record for Name, or the zero Addr for any other record.
 func addrOf(rr dns.RR) netip.Addr {
-	if !strings.EqualFold(rr.Header().Name, dns.Fqdn(Name)) {
+	if !isName(rr.Header().Name) {
 		return netip.Addr{}
 	}
 	var a netip.Addr

@@ -17,6 +17,7 @@ type network struct {
 	living   []netip.Addr
 	nodes    []*responder
 	phone    map[netip.Addr]uint32 // the addresses that a phone has cached, with their TTL
+	messages int                   // that were delivered
 	stranger func()                // called at each probe; it may be nil
 }
 
@@ -31,6 +32,7 @@ func newNetwork(nodes int, ours func(netip.Addr) bool) *network {
 
 // deliver sends a message to all machines, and returns the responses.
 func (h *network) deliver(m *dns.Msg) (answers []*dns.Msg) {
+	h.messages++
 	data, err := m.Pack()
 	if err != nil {
 		panic(err)
@@ -55,14 +57,16 @@ func (h *network) deliver(m *dns.Msg) (answers []*dns.Msg) {
 
 func (h *network) run(d time.Duration) {
 	for end := h.now.Add(d); h.now.Before(end); h.now = h.now.Add(tickEvery) {
+		var sent []*dns.Msg // all nodes tick at the same moment
 		for _, n := range h.nodes {
-			for _, m := range n.tick(h.now) {
-				if !m.Response && h.stranger != nil {
-					h.stranger()
-				}
-				for _, a := range h.deliver(m) {
-					h.deliver(a)
-				}
+			sent = append(sent, n.tick(h.now)...)
+		}
+		for _, m := range sent {
+			if !m.Response && h.stranger != nil {
+				h.stranger()
+			}
+			for _, a := range h.deliver(m) {
+				h.deliver(a)
 			}
 		}
 	}
@@ -113,6 +117,51 @@ func TestTheNameHasTheAddressesOfAllLivingNodes(t *testing.T) {
 	}
 	if len(h.phone) != 0 {
 		t.Errorf("after the end a phone knows %v", h.phone)
+	}
+}
+
+func TestInALargeClusterFewNodesAnnounceAChange(t *testing.T) {
+	const size, changes = 30, 10
+	h := newNetwork(size, members)
+	h.run(time.Minute)
+	h.messages = 0
+	for range changes {
+		h.living = h.living[1:]
+		h.nodes = h.nodes[1:]
+		h.run(5 * time.Second)
+		if len(h.phone) != len(h.living) {
+			t.Fatalf("%d nodes are left, and a phone knows %v", len(h.living), h.phone)
+		}
+	}
+	if each := h.messages / changes; each > 20 {
+		t.Errorf("a change takes %d messages", each)
+	}
+	if got := h.deliver(h.nodes[0].probe()); got != nil {
+		t.Errorf("%d members respond to a member's probe", len(got))
+	}
+}
+
+func TestAnAddressIsWithdrawnAlsoIfAnotherChangeFollowsAtOnce(t *testing.T) {
+	h := newNetwork(30, members)
+	h.run(time.Minute)
+	h.nodes = h.nodes[:1] // the others are in another network
+	for range 10 {
+		h.living = h.living[:len(h.living)-1]
+		h.run(tickEvery)
+	}
+	h.run(5 * time.Second)
+	if len(h.phone) != 20 {
+		t.Errorf("a phone knows %d addresses, want 20", len(h.phone))
+	}
+}
+
+func TestOnlyPacketsWithTheNameAreParsed(t *testing.T) {
+	for name, want := range map[string]bool{"OllamaMax.local.": true, "_ollamamax._udp.local.": false, "printer.local.": false} {
+		query := new(dns.Msg).SetQuestion(name, dns.TypeA)
+		query.Id = 0xe2f0 // no valid UTF-8
+		if packet, err := query.Pack(); err != nil || mayHaveName(packet) != want {
+			t.Errorf("%s: mayHaveName is not %t; %v", name, want, err)
+		}
 	}
 }
 
