@@ -2,14 +2,14 @@ package mesh
 
 import (
 	"context"
+	"crypto/rand"
+	"errors"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/host"
-	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/libp2p/go-libp2p/p2p/discovery/mdns"
+	"github.com/libp2p/zeroconf/v2"
 	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -18,8 +18,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 )
 
-// mdnsService is the same for all clusters, so the network does not see which node belongs to which cluster.
-const mdnsService = "_ollamamax._udp"
+// The records are those of libp2p's mDNS discovery, which earlier versions use. Its own service asks too often: see mdns_browse.go.
+const (
+	// mdnsService is the same for all clusters, so the network does not see which node belongs to which cluster.
+	mdnsService = "_ollamamax._udp"
+	mdnsDomain  = "local"
+	addrPrefix  = "dnsaddr=" // of a TXT record with a multiaddr
+	unusedPort  = 4001       // a service must have one, but only the TXT records count
+)
 
 // runMDNS shows this node's addresses on the local network, and reports other nodes' addresses to Deps.Found, until
 // ctx ends. A failure is only logged, because the mesh also works without multicast.
@@ -27,8 +33,7 @@ func (h *Host) runMDNS(ctx context.Context) {
 	logged, began := false, time.Now()
 	for ctx.Err() == nil {
 		before := h.Addrs()
-		service := mdns.NewMdnsService(named{h.p2p, h}, mdnsService, mdnsListener(h.deps.Found))
-		err := service.Start()
+		stop, err := h.startMDNS(ctx)
 		if err != nil && !logged {
 			logged = true
 			h.log.Warn("mDNS is not working yet; until it does, nodes are found only at their known addresses", "err", err)
@@ -40,42 +45,67 @@ func (h *Host) runMDNS(ctx context.Context) {
 				break
 			}
 		}
-		service.Close()
+		if err == nil {
+			stop()
+		}
 	}
 }
 
 // mdnsCheck is the time between checks for new addresses: the machine may have started before its network.
 const mdnsCheck = 10 * time.Second
 
-// named is a host that also shows its name. libp2p's mDNS shows only addresses, so the name is sent as one:
-// /dns/NAME.local. Nobody dials it.
-type named struct {
-	host.Host
-	of *Host
-}
-
-// Network returns the network whose addresses mDNS shows.
-func (n named) Network() network.Network { return namedNetwork{n.Host.Network(), n.of} }
-
-type namedNetwork struct {
-	network.Network
-	of *Host
-}
-
-// InterfaceListenAddresses returns the host's addresses, and its name.
-func (n namedNetwork) InterfaceListenAddresses() ([]ma.Multiaddr, error) {
-	addrs := usefulAddrs(n.of.listening(), hostaddr.All(netx.System{}))
-	if name, invalid := ma.NewComponent("dns", n.of.deps.Name+localDomain); n.of.deps.Name != "" && invalid == nil {
-		addrs = append(addrs, name.Multiaddr())
+// startMDNS announces this node's present addresses, and looks for other nodes until stop is called.
+func (h *Host) startMDNS(ctx context.Context) (stop func(), err error) {
+	ips, texts := h.mdnsRecords()
+	if len(ips) == 0 {
+		return nil, errors.New("this machine has no IP address")
 	}
-	return addrs, nil
+	instance := strings.ToLower(rand.Text()) // a new one, because the other nodes read the records of an instance only once
+	server, err := zeroconf.RegisterProxy(instance, mdnsService, mdnsDomain, unusedPort, instance, ips, texts, nil)
+	if err != nil {
+		return nil, err
+	}
+	browsing, cancel := context.WithCancel(ctx)
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		browse(browsing, h.p2p.ID(), h.deps.Found)
+	}()
+	return func() {
+		cancel()
+		server.Shutdown()
+		<-ended
+	}, nil
+}
+
+// mdnsRecords returns this node's first address of each IP version, and its TXT records. Those hold only multiaddrs, so the node's name
+// is sent as one: /dns/NAME.local. Nobody dials it.
+func (h *Host) mdnsRecords() (ips, texts []string) {
+	add := func(a ma.Multiaddr) { texts = append(texts, addrPrefix+a.String()+"/p2p/"+h.p2p.ID().String()) }
+	hasVersion := map[int]bool{}
+	for _, a := range usefulAddrs(h.listening(), hostaddr.All(netx.System{})) {
+		version := a[0].Code()
+		_, notRelayed := a.ValueForProtocol(ma.P_CIRCUIT)
+		if (version != ma.P_IP4 && version != ma.P_IP6) || notRelayed == nil {
+			continue
+		}
+		add(a)
+		if !hasVersion[version] {
+			hasVersion[version] = true
+			ips = append(ips, a[0].Value())
+		}
+	}
+	if name, invalid := ma.NewComponent("dns", h.deps.Name+localDomain); h.deps.Name != "" && invalid == nil {
+		add(name.Multiaddr())
+	}
+	return ips, texts
 }
 
 const localDomain = ".local"
 
 type mdnsListener func(id cluster.NodeID, name string, addrs []string)
 
-// HandlePeerFound is called by libp2p, in a goroutine of its own.
+// HandlePeerFound separates the name of a node from its addresses.
 func (found mdnsListener) HandlePeerFound(info peer.AddrInfo) {
 	name, addrs := "", make([]string, 0, min(len(info.Addrs), maxAddrs))
 	for _, a := range info.Addrs[:min(len(info.Addrs), maxAddrs)] {

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/p2p/discovery/mdns"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
@@ -39,25 +39,63 @@ func TestMDNSFindsANeighbour(t *testing.T) {
 		})
 		return h
 	}
-	run(Deps{Found: func(id cluster.NodeID, name string, addrs []string) {
-		select {
-		case found <- sighting{id, name, addrs}:
-		default:
-		}
-	}})
-	b := run(Deps{Name: "box.home", Found: func(cluster.NodeID, string, []string) {}})
-	timeout := time.After(30 * time.Second)
-	for {
-		select {
-		case s := <-found:
-			if s.id == b.ID() {
-				if len(s.addrs) == 0 || slices.ContainsFunc(s.addrs, func(a string) bool { return !strings.HasPrefix(a, "/ip") }) || s.name != "box.home" {
-					t.Errorf("found %+v", s)
-				}
-				return
+	reportTo := func(to chan sighting) func(cluster.NodeID, string, []string) {
+		return func(id cluster.NodeID, name string, addrs []string) {
+			select {
+			case to <- sighting{id, name, addrs}:
+			default:
 			}
-		case <-timeout:
-			testenv.Missing(t, "mDNS", "connect to a network, and allow UDP port 5353 in the firewall")
+		}
+	}
+	run(Deps{Found: reportTo(found)})
+	b := run(Deps{Name: "box.home", Found: func(cluster.NodeID, string, []string) {}})
+	await := func(in chan sighting, id cluster.NodeID) (sighting, bool) {
+		timeout := time.After(30 * time.Second)
+		for {
+			select {
+			case s := <-in:
+				if s.id == id {
+					return s, true
+				}
+			case <-timeout:
+				return sighting{}, false
+			}
+		}
+	}
+	check := func(s sighting) {
+		isNoIP := func(a string) bool { return !strings.HasPrefix(a, "/ip") }
+		if len(s.addrs) == 0 || slices.ContainsFunc(s.addrs, isNoIP) || s.name != "box.home" {
+			t.Errorf("found %+v", s)
+		}
+	}
+	s, ok := await(found, b.ID())
+	if !ok {
+		testenv.Missing(t, "mDNS", "connect to a network, and allow UDP port 5353 in the firewall")
+	}
+	check(s)
+
+	// Earlier versions use libp2p's service.
+	older, foundByOlder := run(Deps{}), make(chan sighting, 100)
+	service := mdns.NewMdnsService(older.p2p, mdnsService, mdnsListener(reportTo(foundByOlder)))
+	if err := service.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer service.Close()
+	s, _ = await(foundByOlder, b.ID())
+	check(s)
+	if _, ok := await(found, older.ID()); !ok {
+		t.Error("a node of an earlier version is not found")
+	}
+}
+
+func TestTheNodesOfANetworkShareTheQueries(t *testing.T) {
+	for _, nodes := range []int{1, 3, 30} {
+		var total time.Duration
+		for range 1000 {
+			total += queryPause(time.Minute, nodes-1)
+		}
+		if between := total / time.Duration(1000*nodes); between < 50*time.Second || between > 70*time.Second {
+			t.Errorf("%d nodes send a query every %v", nodes, between)
 		}
 	}
 }
@@ -74,14 +112,15 @@ func TestTheAnnouncedNameIsNoAddress(t *testing.T) {
 	}
 	for _, name := range []string{"box.home", "", strings.Repeat("x", 64)} {
 		h.deps.Name = name
-		announced, err := named{h.p2p, h}.Network().InterfaceListenAddresses()
-		if err != nil {
-			t.Fatal(err)
+		_, texts := h.mdnsRecords()
+		announced := peersIn(append(texts, "dnsaddr=nonsense", "other=text"))
+		if len(announced) != 1 {
+			t.Fatalf("%q is read as %v", texts, announced)
 		}
 		mdnsListener(func(id cluster.NodeID, heard string, addrs []string) {
 			if id != h.ID() || heard != name || len(addrs) != len(own) {
 				t.Errorf("%q is heard as %q at %v", name, heard, addrs)
 			}
-		}).HandlePeerFound(peer.AddrInfo{ID: h.p2p.ID(), Addrs: announced})
+		}).HandlePeerFound(announced[0])
 	}
 }
