@@ -10,11 +10,15 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/control"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+	"github.com/ollamamax/ollamamax/internal/mesh/heartbeat"
 )
 
 // An idle node rarely probes its engines, so what it has told may be outdated. The first request after a pause therefore starts a round,
 // in which this node fetches the entry of each live node. That node probes its engines first, and stays active for periodic.IdleAfter.
 // While requests keep coming, further rounds run in the background.
+//
+// A round skips the nodes whose heartbeats say that they are fresh already, and this node's heartbeats keep those active. So the rounds of
+// a cluster that is in use send nothing, however many entry nodes it has.
 
 const (
 	freshFor   = periodic.IdleAfter - 2*time.Second // after the start of a round
@@ -22,6 +26,8 @@ const (
 	// roundWait is the longest that requests wait for a round, since a node may have gone to sleep a moment ago.
 	roundWait    = 4 * time.Second
 	operatorWait = 500 * time.Millisecond
+	// pulseSpan is a time within which a live node sends a heartbeat, even a late one.
+	pulseSpan = 1500 * time.Millisecond
 )
 
 // freshness is the state of the rounds.
@@ -34,8 +40,43 @@ type freshness struct {
 	ready <-chan struct{} // closed when requests need not wait any more
 	done  func()          // closes ready
 
+	heard sync.Map // by cluster.NodeID: the time of the last heartbeat, if it said Fresh
+
 	probing sync.Mutex
-	probed  int // the number of the last idle period after which the engines were probed
+	probed  atomic.Int64 // the number of the last idle period after which the engines were probed
+}
+
+// inUse reports whether a round has just begun.
+func (f *freshness) inUse() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return isWithinPulse(f.began)
+}
+
+// saysFresh reports whether another node has just said that it is fresh.
+func (f *freshness) saysFresh(id cluster.NodeID) bool {
+	at, ok := f.heard.Load(id)
+	return ok && isWithinPulse(at.(time.Time))
+}
+
+// isWithinPulse uses the wall clock, which goes on while this machine sleeps.
+func isWithinPulse(at time.Time) bool { return time.Since(at.Round(0)).Abs() < pulseSpan }
+
+// isFresh reports whether this node is active, and has probed its engines since it was last idle.
+func (n *Node) isFresh() bool {
+	return !n.pace.Idle() && int64(n.pace.IdlePeriods()) == n.fresh.probed.Load()
+}
+
+// hearFreshness takes what a heartbeat says about the rounds.
+func (n *Node) hearFreshness(id cluster.NodeID, pulse heartbeat.Pulse, at time.Time) {
+	if pulse.InUse {
+		n.pace.Activate()
+	}
+	if pulse.Fresh {
+		n.fresh.heard.Store(id, at)
+	} else {
+		n.fresh.heard.Delete(id)
+	}
 }
 
 // freshFacts returns a channel that is closed when the View is fresh enough for a request.
@@ -72,16 +113,25 @@ func (n *Node) runRounds(ctx context.Context) {
 		n.fresh.mu.Lock()
 		done := n.fresh.done
 		n.fresh.mu.Unlock()
-		var asking sync.WaitGroup
-		for _, other := range n.View().Nodes {
-			if other.ID != n.id && other.Condition == cluster.Alive {
-				asking.Go(func() { n.refreshNode(ctx, other) })
-			}
-		}
-		n.catchUp(ctx)
-		asking.Wait()
+		n.runRound(ctx)
 		done()
 	}
+}
+
+// runRound returns when the View has the entries of all live nodes that may have been idle. It need not wait for a slow node to show the
+// others, because an entry with news asks for a new View by itself.
+func (n *Node) runRound(ctx context.Context) {
+	limited, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	var asking sync.WaitGroup
+	for _, other := range n.View().Nodes {
+		if other.ID != n.id && other.Condition == cluster.Alive && !n.fresh.saysFresh(other.ID) {
+			asking.Go(func() { _ = n.askForEntry(limited, other.ID) }) // after an error the next heartbeat brings it
+		}
+	}
+	n.catchUp(ctx)
+	asking.Wait()
+	n.rebuild()
 }
 
 // catchUp ends an idle period, and returns when this node's entry shows what has happened to its engines meanwhile.
@@ -89,13 +139,13 @@ func (n *Node) catchUp(ctx context.Context) {
 	n.pace.Activate()
 	n.fresh.probing.Lock()
 	defer n.fresh.probing.Unlock()
-	period := n.pace.IdlePeriods()
-	if period == n.fresh.probed {
+	period := int64(n.pace.IdlePeriods())
+	if period == n.fresh.probed.Load() {
 		return
 	}
 	n.engines.CatchUp(context.WithoutCancel(ctx)) // other callers rely on it
 	n.rebuild()
-	n.fresh.probed = period
+	n.fresh.probed.Store(period)
 }
 
 // useFacts keeps the cluster active until release is called. See freshFacts for ready.

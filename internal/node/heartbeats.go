@@ -22,10 +22,12 @@ func (n *Node) heartbeatDeps() heartbeat.Deps {
 			now := n.load()
 			return heartbeat.Pulse{
 				Busy: now.Slots.Busy, Total: now.Slots.Total, Queue: now.Queue, Leaving: now.Leaving, Slots: n.scheduler.Slots(),
+				Fresh: n.isFresh(), InUse: n.fresh.inUse(),
 			}
 		},
 		Entry: limit.Entry, Changes: limit.Changes,
 		Heard: func(id cluster.NodeID, pulse heartbeat.Pulse, at time.Time) {
+			n.hearFreshness(id, pulse, at)
 			n.scheduler.Heard(id, pulse.Busy, pulse.Slots)
 			n.health.Heard(id, pulse.Leaving, at)
 			n.view.Heard(id, view.Load{

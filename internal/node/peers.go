@@ -89,6 +89,15 @@ func (n *Node) refresh(ctx context.Context, t cluster.Target) {
 
 // fetchEntry puts the newest entry of another node into the View.
 func (n *Node) fetchEntry(ctx context.Context, id cluster.NodeID) error {
+	if err := n.askForEntry(ctx, id); err != nil {
+		return err
+	}
+	n.rebuild()
+	return nil
+}
+
+// askForEntry gets the newest entry of another node. The next View has it.
+func (n *Node) askForEntry(ctx context.Context, id cluster.NodeID) error {
 	var e entryNow
 	path := entryPath + "?" + knownQuery(n.view.Stamps()[id])
 	if err := n.peers.Call(ctx, id, http.MethodGet, path, nil, &e); err != nil {
@@ -97,7 +106,6 @@ func (n *Node) fetchEntry(ctx context.Context, id cluster.NodeID) error {
 	if string(e.Entry) != "null" {
 		n.entryReceived(id, e.Boot, e.Version, e.Entry)
 	}
-	n.rebuild()
 	return nil
 }
 

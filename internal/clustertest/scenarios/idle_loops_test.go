@@ -1,6 +1,7 @@
 package scenarios
 
 import (
+	"fmt"
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
@@ -145,6 +146,34 @@ func TestAPromptForALoadedModelDoesNotWaitForIdleNodes(t *testing.T) {
 		nodes[1].Isolate()
 		if r := nodes[0].Generate("m", "hello"); r.Status != http.StatusOK || r.Took > usual {
 			t.Errorf("took %v instead of %v: %v", r.Took, usual, r)
+		}
+	})
+}
+
+func TestOneEntryNodeInUseKeepsTheOtherNodesFresh(t *testing.T) {
+	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(2)
+		time.Sleep(untilIdle)
+		for i := range 20 {
+			name := fmt.Sprint("copy-", i)
+			behindTheNode(t, nodes[1], "POST", "/api/copy", `{"source":"m","destination":"`+name+`"}`)
+			time.Sleep(6 * time.Second)
+			if r := nodes[0].Ask("GET", "/api/tags", ""); !strings.Contains(r.Body, name+":") {
+				t.Fatalf("%s is not listed: %v", name, r)
+			}
+		}
+	})
+}
+
+func TestAFurtherEntryNodeDoesNotAskTheNodesThatAreFresh(t *testing.T) {
+	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(3)
+		time.Sleep(untilIdle)
+		nodes[0].Ask("GET", "/api/tags", "")
+		time.Sleep(5 * time.Second)
+		nodes[2].Isolate() // asking it would take long
+		if r := nodes[1].Ask("GET", "/api/tags", ""); r.Status != http.StatusOK || r.Took > 100*time.Millisecond {
+			t.Errorf("took %v: %v", r.Took, r)
 		}
 	})
 }

@@ -13,6 +13,12 @@ type Pulse struct {
 	Queue       int  // requests that wait
 	Draining    bool // takes no new requests
 	Leaving     bool // is about to stop, so its silence is no fault
+
+	// Fresh says that the node is not idle, so that its entry is up to date. It is false from older versions.
+	Fresh bool
+	// InUse asks the other nodes not to become idle, because this one has clients. Every node that says Fresh obeys it.
+	InUse bool
+
 	// Slots has details for the other nodes' schedulers, at most MaxSlots bytes. It is "" from older versions.
 	Slots string
 }
@@ -40,6 +46,9 @@ const (
 
 	flagTakesChanges = 1 << 2
 	flagHasChanges   = 1 << 3
+
+	flagFresh = 1 << 4
+	flagInUse = 1 << 5
 )
 
 func (b beat) append(to []byte) []byte {
@@ -57,6 +66,12 @@ func (b beat) append(to []byte) []byte {
 	}
 	if b.pulse.Leaving {
 		flags |= flagLeaving
+	}
+	if b.pulse.Fresh {
+		flags |= flagFresh
+	}
+	if b.pulse.InUse {
+		flags |= flagInUse
 	}
 	if b.takesChanges {
 		flags |= flagTakesChanges
@@ -87,6 +102,7 @@ func readBeat(r io.Reader) (beat, error) {
 		pulse: Pulse{
 			Busy: count(24), Total: count(28), Queue: count(32),
 			Draining: buf[36]&flagDraining != 0, Leaving: buf[36]&flagLeaving != 0,
+			Fresh: buf[36]&flagFresh != 0, InUse: buf[36]&flagInUse != 0,
 			Slots: string(buf[beatSize:size]),
 		},
 		takesChanges: buf[36]&flagTakesChanges != 0, hasChanges: buf[36]&flagHasChanges != 0,
