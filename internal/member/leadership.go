@@ -18,6 +18,9 @@ import (
 // unknownFor is how long a member may refuse this node as unknown before another node is to lead.
 const unknownFor = 3 * time.Second
 
+// newcomerFor is how long it may take until a new member and all others know of each other.
+const newcomerFor = 2 * time.Minute
+
 // lostFor is how long the leader must have heard nothing from a machine that another one reaches. Otherwise the machine may have died, and the other one
 // may not know that yet.
 const lostFor = 30 * time.Second
@@ -74,7 +77,7 @@ func (m *Member) keepReachingAll(ctx context.Context) {
 				delete(refused, id)
 				if m.Agreed().Quorum {
 					m.letKnownLead(ctx, id)
-				} else if m.askByToken(ctx) == nil && !advised {
+				} else if m.askByToken(ctx) == nil && !advised && haveMet(m.State(), m.id, id, time.Now()) {
 					advised = true
 					m.log.Error("another node no longer knows this one: was it restored from an old backup? "+
 						"To bring both back in sync, run `ollamamax token create` there, and start this node with --join and that token", "machine", m.State().Members[id].Name)
@@ -82,6 +85,16 @@ func (m *Member) keepReachingAll(ctx context.Context) {
 			}
 		}
 	}
+}
+
+// haveMet reports whether two members have both belonged to the cluster for so long that each must have known the other. Nodes that join
+// at the same moment refuse each other until both have the State.
+func haveMet(state *cluster.State, a, b cluster.NodeID, now time.Time) bool {
+	isSettled := func(id cluster.NodeID) bool {
+		member, known := state.Members[id]
+		return known && now.Sub(member.JoinedAt).Abs() > newcomerFor // the time is from another node's clock
+	}
+	return isSettled(a) && isSettled(b)
 }
 
 // reachesMore returns a voter that reaches a machine that this node has lost, and everybody whom this node reaches. So the leadership cannot go

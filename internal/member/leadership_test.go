@@ -47,3 +47,26 @@ func TestTheLeaderLetsAMachineLeadThatReachesMore(t *testing.T) {
 		})
 	}
 }
+
+func TestARefusalSuggestsAnOldBackupOnlyAmongNodesThatHaveMet(t *testing.T) {
+	now := time.Now()
+	state := cluster.NewState()
+	for id, age := range map[cluster.NodeID]time.Duration{"old": time.Hour, "older": 2 * time.Hour, "new": 20 * time.Second, "ahead": -time.Hour} {
+		state.Members[id] = cluster.Member{ID: id, JoinedAt: now.Add(-age)}
+	}
+	for _, tc := range []struct {
+		name           string
+		self, refusing cluster.NodeID
+		want           bool
+	}{
+		{"both joined long ago", "old", "older", true},
+		{"a clock was wrong at the join", "old", "ahead", true},
+		{"this node has just joined", "new", "old", false},
+		{"the other node has just joined", "old", "new", false},
+		{"this node has not heard of its own join yet", "unheard", "old", false},
+	} {
+		if got := haveMet(state, tc.self, tc.refusing, now); got != tc.want {
+			t.Errorf("%s: haveMet is %t", tc.name, got)
+		}
+	}
+}
