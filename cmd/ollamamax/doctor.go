@@ -56,7 +56,7 @@ func doctorCommand() *cobra.Command {
 				text, _ := json.Marshal(result) // our own types always marshal
 				fmt.Fprintf(cmd.OutOrStdout(), "%s\n", plaintext.EscapeJSON(text))
 			} else {
-				printFindings(cmd.OutOrStdout(), findings)
+				printFindings(cmd.OutOrStdout(), doctor.MergeShared(findings, status.Nodes))
 			}
 			if result.Problems > 0 {
 				return fmt.Errorf("problems to fix: %d", result.Problems)

@@ -36,7 +36,11 @@ func modelCommands() []*cobra.Command {
 func modelPath(name, tail string) string { return "/api/v1/models/" + url.PathEscape(name) + tail }
 
 func modelsCommand() *cobra.Command {
-	cmd := listCommand("models", "List the models and their replicas", "/api/v1/models", printModels)
+	var all bool
+	cmd := listCommand("models", "List the models and their replicas", "/api/v1/models", func(w *tabwriter.Writer, l api.Models) {
+		printModels(w, l, all)
+	})
+	cmd.Flags().BoolVar(&all, "all", false, "name the node of every replica, also if a model has many")
 	cmd.Long = cmd.Short + ".\nDESIRED is the placement that the cluster maintains. In REPLICAS, a * marks the nodes on which the model is loaded." +
 		"\nUNIQUE SIZE is the disk space that deleting the model frees on each node. LAST USED is unknown until a node has seen a use."
 	return cmd
@@ -52,12 +56,16 @@ func deleteModel(ctx context.Context, c *api.Client, args []string) (string, err
 	return "removed " + args[0] + keptByDelete(ctx, c, args[0], deleted.Kept), nil
 }
 
-func printModels(w *tabwriter.Writer, l api.Models) {
+func printModels(w *tabwriter.Writer, l api.Models, all bool) {
 	fmt.Fprintln(w, "MODEL\tSIZE\tDIGEST\tDESIRED\tLAST USED\tUNIQUE SIZE\tREPLICAS") // scripts read the nodes from the end of a line
 	for _, m := range l.Models {
 		size, digest := sizeAndDigest(m)
+		wanted, replicas := wantedSummary(m.Wanted), replicasSummary(m)
+		if all {
+			wanted, replicas = wantedText(m.Wanted), replicasText(m)
+		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
-			m.Name, size, digest, wantedText(m.Wanted), lastUsedText(m.LastUsed), uniqueSizeText(m.Replicas), replicasText(m))
+			m.Name, size, digest, wanted, lastUsedText(m.LastUsed), uniqueSizeText(m.Replicas), replicas)
 	}
 }
 

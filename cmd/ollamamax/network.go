@@ -13,10 +13,17 @@ import (
 )
 
 func networkCommand() *cobra.Command {
-	var measure bool
+	var measure, all bool
 	cmd := showCommand("network", "Show the path, latency, packet loss and bandwidth between nodes", noArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
 		return f.get(ctx, fmt.Sprintf("/api/v1/network?measure=%t", measure))
-	}, printLinks)
+	}, func(w *tabwriter.Writer, n api.Network) {
+		if hasManyLinks(n) && !all {
+			printLinkSummary(w, n)
+		} else {
+			printLinks(w, n)
+		}
+	})
+	cmd.Flags().BoolVar(&all, "all", false, "list every link, also in a large cluster")
 	cmd.Flags().BoolVar(&measure, "measure", false, "first measure the bandwidth between this node and every other node; sends up to 1.1 MB each way")
 	return cmd
 }
@@ -29,21 +36,8 @@ func printLinks(w *tabwriter.Writer, n api.Network) {
 	fmt.Fprintln(w, "FROM\tTO\tPATH\tROUND TRIP\tLOSS\tBANDWIDTH\tADDRESS")
 	note := ""
 	for _, l := range n.Links {
-		path, trip, loss, bandwidth := cmp.Or(string(l.Path), "-"), "-", "-", "-"
-		if l.Relay != "" {
-			path += " via " + l.Relay
-		} else if l.Path == "" && l.Error != "" {
-			path = "none"
-		}
-		if l.RoundTrip > 0 {
-			trip = l.RoundTrip.String()
-		}
-		if l.Loss != nil {
-			loss = fmt.Sprintf("%.1f%%", 100**l.Loss)
-		}
-		if l.Bandwidth > 0 {
-			bandwidth = cluster.FormatSize(l.Bandwidth) + "/s"
-		} else if l.Path != "" {
+		trip, loss, bandwidth := linkFigures(l)
+		if l.Bandwidth <= 0 && l.Path != "" {
 			note = "\nBandwidth is shown once a model transfer has saturated the link. " +
 				"To measure it now, run `ollamamax network --measure` on one of the link's two nodes.\n"
 		}
@@ -51,8 +45,34 @@ func printLinks(w *tabwriter.Writer, n api.Network) {
 		if l.VPN != "" {
 			address += " (" + l.VPN + ")"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", l.From, l.To, path, trip, loss, bandwidth, address)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", l.From, l.To, pathText(l), trip, loss, bandwidth, address)
 	}
 	fmt.Fprint(w, note)
 	printMissing(w, n.Missing)
+}
+
+func pathText(l api.Link) string {
+	path := cmp.Or(string(l.Path), "-")
+	switch {
+	case l.Relay != "":
+		return path + " via " + l.Relay
+	case l.Path == "" && l.Error != "":
+		return "none"
+	}
+	return path
+}
+
+// linkFigures formats a link's figures. An unknown one is "-".
+func linkFigures(l api.Link) (trip, loss, bandwidth string) {
+	trip, loss, bandwidth = "-", "-", "-"
+	if l.RoundTrip > 0 {
+		trip = l.RoundTrip.String()
+	}
+	if l.Loss != nil {
+		loss = fmt.Sprintf("%.1f%%", 100**l.Loss)
+	}
+	if l.Bandwidth > 0 {
+		bandwidth = cluster.FormatSize(l.Bandwidth) + "/s"
+	}
+	return trip, loss, bandwidth
 }

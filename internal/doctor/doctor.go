@@ -21,6 +21,8 @@ type Finding struct {
 	Remedy      string // "": all is well
 	Warning     bool   // the remedy is optional, and the command does not fail
 	Topic       Topic
+
+	whatOfSeveral string // replaces What if several nodes share the finding; "" if What has no details of one node
 }
 
 // Topic marks a finding that also follows from the cluster's status, so that a client which shows the status can leave it out.
@@ -73,7 +75,7 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 		diagnoseService(n, add)
 		for t := range n.Targets() {
 			diagnoseEngine(t, add)
-			diagnoseExposure(t, network.Exposed, warn)
+			found.warnings = append(found.warnings, diagnoseExposure(t, network.Exposed)...)
 		}
 		diagnoseHardware(n, faults, add, found.warn(TopicOffload))
 		diagnoseModelFolder(n, warn)

@@ -9,16 +9,20 @@ import (
 )
 
 // diagnoseExposure warns of an engine that is open to the network. Its owner may want that, or have a firewall, so it is no problem.
-func diagnoseExposure(t cluster.Target, exposed []api.ExposedEngine, warn addFunc) {
+func diagnoseExposure(t cluster.Target, exposed []api.ExposedEngine) (warnings []Finding) {
 	for _, e := range exposed {
 		address, err := netip.ParseAddrPort(e.Address)
 		if err != nil || e.Node != t.Node.Name || e.Engine != t.Engine.Name {
 			continue
 		}
-		what := fmt.Sprintf("%s accepts requests without an API key at %s, so anybody who reaches that address bypasses "+
-			"the cluster's access control", t.Engine.Called(), address)
-		warn(t.Name(), what, howToClose(t.Engine, address.Port()))
+		const what = "%s accepts requests without an API key at %s, so anybody who reaches that address bypasses " +
+			"the cluster's access control"
+		warnings = append(warnings, Finding{
+			Where: t.Name(), What: fmt.Sprintf(what, t.Engine.Called(), address), Remedy: howToClose(t.Engine, address.Port()), Warning: true,
+			whatOfSeveral: fmt.Sprintf(what, t.Engine.Called(), "the node's network address"),
+		})
 	}
+	return warnings
 }
 
 func howToClose(e *cluster.Engine, port uint16) string {

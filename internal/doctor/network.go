@@ -58,6 +58,8 @@ func diagnoseLinks(s api.Status, network api.Network, add addFunc) {
 		}
 		port := "TCP and UDP port " + cluster.PortOf(n.P2PAddrs)
 		switch {
+		case len(s.Nodes) > SmallCluster && len(fail) == 0 && len(reach) > 0:
+			add(n.Name, fmt.Sprintf("reachable from %d of the other nodes", len(reach)), "")
 		case len(fail) == 0 && len(reach) > 0:
 			add(n.Name, "reachable from "+strings.Join(reach, ", "), "")
 		case len(fail) > 0 && len(reach) == 0:
