@@ -76,10 +76,15 @@ func TestFiguresOfTenTimesTheSize(t *testing.T) {
 }
 
 func measureCosts(t *testing.T, size int) (found costs) {
-	c := form(t, scaleMember(t, 0))
+	var names []string
+	for number := range size - 1 + scaleSamples {
+		names = append(names, fmt.Sprint("node-", number))
+	}
+	lab := newExposedCluster(t, names...)
+	c := form(t, scaleMember(t, lab, 0))
 	token := scaleToken(t, c[0])
 	for len(c) < size-1 {
-		m := scaleMember(t, len(c))
+		m := scaleMember(t, lab, len(c))
 		m.start(t, "--join", token)
 		c = append(c, m)
 	}
@@ -91,14 +96,14 @@ func measureCosts(t *testing.T, size int) (found costs) {
 
 	var joins []cost
 	for i := range scaleSamples {
-		m := scaleMember(t, size+i)
+		m := scaleMember(t, lab, size-1+i)
 		joins = append(joins, costOfJoin(t, c, m, token))
 		if i == scaleSamples-1 {
 			c = append(c, m)
 			break
 		}
-		if text, code := run(t, "remove", m.name, "--api", c[0].url); code != 0 {
-			t.Fatalf("remove %s: %s", m.name, text)
+		if _, err := lab.runOn(c[0].name, binary, "remove", m.name, "--api", c[0].url); err != nil {
+			t.Fatal(err)
 		}
 		m.stop(t)
 		c.settled(t)
@@ -126,16 +131,24 @@ func measureCosts(t *testing.T, size int) (found costs) {
 	return found
 }
 
-func scaleMember(t *testing.T, number int) *member {
-	m := &member{name: fmt.Sprint("node-", number), dataDir: filepath.Join(t.TempDir(), "data")}
-	addr := freeAddr(t)
+// scaleMember prepares a node with mDNS on. All nodes are exposed on the same port, so that each is an address of ollamamax.local.
+func scaleMember(t *testing.T, lab *exposedCluster, number int) *member {
+	m := lab.nodes[number]
+	m.api = fmt.Sprintf("127.0.0.%d:11435", number+1) // the test's client tells the machines apart by this address
+	machines.Store(m.api, m.machine)
+	t.Cleanup(func() { machines.Delete(m.api) })
+	config := filepath.Join(t.TempDir(), "config.yaml")
+	if err := os.WriteFile(config, []byte("p2p: {mdns: true}\naccess: {mode: trusted}\nmodels: {"+quietModels+"}\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	addr := lab.addrOn(m.name)
 	// Without a time to load, models would go on spreading to more nodes during the measurement.
-	args := []string{"-listen", addr, "-slots", "4", "-load-time", "300ms"}
+	args := []string{fakeBinary, "-listen", addr, "-slots", "4", "-load-time", "300ms"}
 	for model := range scaleModels {
 		args = append(args, "-model", fmt.Sprint("model-", model))
 	}
-	m.fake, m.engine = start(t, nil, fakeBinary, args...), "http://"+addr
-	m.args = []string{"--engine-url", m.engine, "--log-level", "info"}
+	m.fake, m.engine = lab.startOn(m.name, args...), "http://"+addr
+	m.args = []string{"--engine-url", m.engine, "--config", config, "--listen", "0.0.0.0:11435", "--log-level", "info"}
 	eventually(t, 20*time.Second, "the fake engine answers", func() bool { return answers(m.engine + "/api/version") })
 	return m
 }
