@@ -56,6 +56,7 @@ func (a *attempt) start(now time.Time) {
 	n.addRequestSeconds(now)
 	n.running = append(n.running, a)
 	p.busy++
+	p.noteLoaded() // the engine loads it if it must
 	a.secondsAtBegin = n.requestSeconds
 	a.nodeRequests, a.modelRequests, a.onlyOwn = n.requests(), p.busy+n.foreign, n.foreign == 0
 	if a.probe {

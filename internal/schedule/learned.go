@@ -19,6 +19,10 @@ type engineState struct {
 	boot          uint64         // see doubtContexts
 	pairs         map[string]*pair
 
+	// See noteLoaded.
+	everLoaded   []*pair
+	everLoadedOf map[string][]*pair // of the Scheduler
+
 	// See speeds.go.
 	factor     speed
 	contention float64 // n concurrent requests take n^contention times as long
@@ -37,6 +41,7 @@ type engineState struct {
 // pair is what this gateway knows of one model in one engine. Times are in seconds. Zero means unknown.
 type pair struct {
 	name   string // of the model
+	digest string // stands for name in the node's heartbeats
 	engine *engineState
 
 	speed               // without a setback
@@ -90,6 +95,7 @@ func (s *Scheduler) engineState(id cluster.EngineID) *engineState {
 	n := s.engines[id]
 	if n == nil {
 		n = &engineState{id: id, conversations: &s.conversations, contention: guessContention, pairs: map[string]*pair{}}
+		n.everLoadedOf = s.everLoadedOf
 		n.refusedAt = map[cluster.NodeID]time.Time{}
 		s.engines[id] = n
 	}
@@ -99,7 +105,7 @@ func (s *Scheduler) engineState(id cluster.EngineID) *engineState {
 func (n *engineState) pair(model string) *pair {
 	p := n.pairs[model]
 	if p == nil {
-		p = &pair{name: model, engine: n, capacity: capacity{limit: 1, probeBackoff: firstBackoff}}
+		p = &pair{name: model, digest: nameDigest(n.id.Name, model), engine: n, capacity: capacity{limit: 1, probeBackoff: firstBackoff}}
 		p.fastest, p.home = map[sizeClass]sample{}, n.conversations.homeAt(placeOf(n.id, model))
 		n.pairs[model], p.home.pair = p, p
 	}

@@ -16,6 +16,7 @@ type memory struct {
 
 	renewedAt        time.Time // when its expiry last changed, which shows anybody's use
 	pinned           bool      // it was to stay loaded for ever when a View last showed it
+	everLoaded       bool      // see noteLoaded
 	defaultKeepAlive bool      // this gateway has loaded it, and no request has named a keep_alive since
 
 	// The View shows loads and evictions late. For those that this gateway causes or hears of, assumedLoaded counts until
@@ -46,6 +47,18 @@ func (a *attempt) assumeLoad(now time.Time, o *offer) {
 		p.assumedLoaded, p.assumedUntil = p == a.pair, now.Add(longestLoad)
 	}
 	a.pair.loadingSince = now
+	a.pair.noteLoaded()
+}
+
+// noteLoaded adds a pair to the lists of those that may be in memory. A large cluster has many pairs, and most are never loaded.
+func (p *pair) noteLoaded() {
+	if p.everLoaded {
+		return
+	}
+	n := p.engine
+	p.everLoaded = true
+	n.everLoaded = append(n.everLoaded, p)
+	n.everLoadedOf[p.name] = append(n.everLoadedOf[p.name], p)
 }
 
 // endLoad records that the load is over. lag is the time until the View shows it.
@@ -77,16 +90,16 @@ func (s *Scheduler) refreshView(now time.Time) *cluster.View {
 		for t := range n.Targets() {
 			s.showsGPU = s.showsGPU || showsGPU(t.Machine())
 			if len(t.Loaded) > 0 || s.engines[t.ID()] != nil {
-				s.engineState(t.ID()).applyView(v, t, now)
+				s.engineState(t.ID()).applyView(t, now)
 			}
 		}
 	}
 	return v
 }
 
-func (n *engineState) applyView(v *cluster.View, shown cluster.Target, now time.Time) {
+func (n *engineState) applyView(shown cluster.Target, now time.Time) {
 	was := map[*pair]*cluster.Loaded{} // the loaded models of the last View
-	for _, p := range n.pairs {
+	for _, p := range n.everLoaded {
 		if p.loaded != nil {
 			was[p], p.loaded = p.loaded, nil
 		}
@@ -96,16 +109,15 @@ func (n *engineState) applyView(v *cluster.View, shown cluster.Target, now time.
 		l := &shown.Loaded[i]
 		key := cluster.CanonicalModel(l.Name)
 		p := n.pair(key)
+		p.noteLoaded()
 		p.loaded, p.pinned = l, l.ExpiresAt.Sub(now) > keptForever
 		p.defaultKeepAlive = p.defaultKeepAlive && p.pinned
 		if was[p] == nil || !was[p].ExpiresAt.Equal(l.ExpiresAt) {
 			p.renewedAt = now
 		}
 		if p.size = l.VRAM; p.size == 0 { // an Ollama without a GPU
-			for _, r := range v.Holders(key) {
-				if r.Target == shown {
-					p.size = memoryOf(r.Model, l.ContextLength)
-				}
+			if m, listed := shown.Model(key); listed {
+				p.size = memoryOf(m, l.ContextLength)
 			}
 		}
 		if p.runner == 0 && p.numCtx == 0 {
@@ -114,7 +126,7 @@ func (n *engineState) applyView(v *cluster.View, shown cluster.Target, now time.
 		after += p.size
 	}
 	evicted := false
-	for _, p := range n.pairs {
+	for _, p := range n.everLoaded {
 		old := was[p]
 		if old != nil {
 			before += p.size
@@ -153,7 +165,7 @@ func (n *engineState) victims(p *pair, machine *cluster.Machine, now time.Time) 
 	// An Ollama loads a second model if it takes at most four fifths of the card's free memory.
 	free := cmp.Or(n.memoryLimit, max(n.mostLoaded, machine.ForModels().Fast.Total/5*4)) - p.size
 	var loaded []*pair
-	for _, other := range n.pairs {
+	for _, other := range n.everLoaded {
 		if (other.isLoaded(now) || other.busy > 0 && other != p) && other.size > 0 { // a request inside the engine will load it
 			loaded = append(loaded, other)
 			free -= other.size
@@ -209,9 +221,12 @@ const spareShare = 0.6
 
 // isLoadedElsewhere reports whether another engine has the pair's model in memory too.
 func (s *Scheduler) isLoadedElsewhere(p *pair, now time.Time) bool {
-	return slices.ContainsFunc(s.view.Holders(p.name), func(r cluster.Replica) bool {
-		other := s.engines[r.ID()]
-		return other != nil && other != p.engine && r.Serves() && other.pair(p.name).isLoaded(now)
+	return slices.ContainsFunc(s.everLoadedOf[p.name], func(other *pair) bool {
+		if other == p || !other.isLoaded(now) {
+			return false
+		}
+		t, known := s.view.Target(other.engine.id)
+		return known && t.Serves() && !t.IsReserve()
 	})
 }
 

@@ -109,7 +109,11 @@ func findEntry(report, engine, name string) (value int, found bool) {
 	if report == "" {
 		return 0, false
 	}
-	for digest := nameDigest(engine, name); len(report) >= entrySize; report = report[entrySize:] {
+	return findDigest(report, nameDigest(engine, name))
+}
+
+func findDigest(report, digest string) (value int, found bool) {
+	for ; len(report) >= entrySize; report = report[entrySize:] {
 		if report[:len(digest)] == digest {
 			return int(report[4])<<8 | int(report[5]), true
 		}
@@ -126,13 +130,14 @@ func (n *engineState) reportSlots(report string, now time.Time) {
 }
 
 func (n *engineState) reportModel(report string, p *pair, now time.Time) {
-	value, found := findEntry(report, n.id.Name, p.name)
+	value, found := findDigest(report, p.digest)
 	if found != p.reported && p.loadingSince.IsZero() {
 		p.assumedLoaded, p.assumedUntil = found, now.Add(viewLag)
 	}
 	if p.reported = found; !found {
 		return
 	}
+	p.noteLoaded()
 	more := func(suffix string) int {
 		value, _ := findEntry(report, n.id.Name, p.name+suffix)
 		return value

@@ -52,7 +52,7 @@ func (s *Scheduler) planSpeedProbes(round *round, taken *offer, r *cluster.Claim
 	for i := range round.able {
 		o := &round.able[i]
 		switch {
-		case o.pair == taken.pair, !o.isIdle(), !o.takesBackgroundWork(round.now):
+		case o.pair == taken.pair, !o.takesBackgroundWork(round.now), !o.isIdle():
 		case o.isDueForProbe() && o.mayBeProbed(taken, round.now):
 			s.startSpeedProbe(o, r, true)
 		case o.shouldTakeOver(taken) && (successor == nil || o.onceLoaded() < successor.onceLoaded()):
@@ -83,7 +83,7 @@ func (o *offer) takesBackgroundWork(now time.Time) bool {
 	if o.Spare != cluster.IsSpare || o.warm {
 		return o.Spare == cluster.IsSpare
 	}
-	for _, p := range o.state.pairs {
+	for _, p := range o.state.everLoaded {
 		if p.isLoaded(now) {
 			return false
 		}

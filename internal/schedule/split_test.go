@@ -17,7 +17,7 @@ func TestASplitModelEvictsNoOtherModelOfItsLead(t *testing.T) {
 			Models: []cluster.Model{{Name: "big:latest", Size: 40e9, Spread: "about 6 tokens a second"}, {Name: "small:latest", Size: 4e9}, {Name: "other:latest", Size: 4e9}},
 		},
 	}
-	n.applyView(cluster.NewView("lead", time.Now(), []*cluster.Node{lead}), lead.Main(), time.Now())
+	n.applyView(lead.Main(), time.Now())
 	other := n.pair("other:latest")
 	other.size = 4e9
 	if victims, _ := n.victims(other, &cluster.Machine{}, time.Now()); len(victims) > 0 {
