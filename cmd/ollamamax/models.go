@@ -37,8 +37,9 @@ func modelPath(name, tail string) string { return "/api/v1/models/" + url.PathEs
 
 func modelsCommand() *cobra.Command {
 	var all bool
-	cmd := listCommand("models", "List the models and their replicas", "/api/v1/models", func(w *tabwriter.Writer, l api.Models) {
-		printModels(w, l, all)
+	var cmd *cobra.Command
+	cmd = listCommand("models", "List the models and their replicas", "/api/v1/models", func(w *tabwriter.Writer, l api.Models) {
+		printModels(w, l, all || !isTerminal(cmd.OutOrStdout()))
 	})
 	cmd.Flags().BoolVar(&all, "all", false, "name the node of every replica, also if a model has many")
 	cmd.Long = cmd.Short + ".\nDESIRED is the placement that the cluster maintains. In REPLICAS, a * marks the nodes on which the model is loaded." +

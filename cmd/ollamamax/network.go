@@ -14,10 +14,11 @@ import (
 
 func networkCommand() *cobra.Command {
 	var measure, all bool
-	cmd := showCommand("network", "Show the path, latency, packet loss and bandwidth between nodes", noArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
+	var cmd *cobra.Command
+	cmd = showCommand("network", "Show the path, latency, packet loss and bandwidth between nodes", noArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
 		return f.get(ctx, fmt.Sprintf("/api/v1/network?measure=%t", measure))
 	}, func(w *tabwriter.Writer, n api.Network) {
-		if hasManyLinks(n) && !all {
+		if hasManyLinks(n) && !all && isTerminal(cmd.OutOrStdout()) {
 			printLinkSummary(w, n)
 		} else {
 			printLinks(w, n)

@@ -2,10 +2,10 @@ package mesh
 
 import (
 	"context"
+	"maps"
 	"math/rand/v2"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -20,8 +20,9 @@ import (
 // each asks. A node that starts or moves announces itself, and asks at once.
 const (
 	firstQueryPause   = 4 * time.Second
-	longestQueryPause = time.Minute // for the network as a whole
-	maxAskers         = 30          // that count, because anybody can invent any number
+	longestQueryPause = time.Minute     // for the network as a whole
+	maxAskers         = 30              // that count, because anybody can invent any number
+	askerLasts        = 5 * time.Minute // without a response; then that node is off, and the others must ask more often
 
 	// unansweredSubtype makes zeroconf only listen. It always repeats its query, but no node has this subtype.
 	unansweredSubtype = ",_listening"
@@ -30,19 +31,15 @@ const (
 
 // browse reports the other nodes of the local network until ctx ends.
 func browse(ctx context.Context, self peer.ID, found mdnsListener) {
-	var askers atomic.Int64 // the other nodes that were heard
+	others := askers{heardAt: map[peer.ID]time.Time{}}
 	var work sync.WaitGroup
 	defer work.Wait()
 	work.Go(func() {
-		heard := map[peer.ID]bool{}
 		readEntries(ctx, mdnsService+unansweredSubtype, func(info peer.AddrInfo) {
 			if info.ID == self {
 				return
 			}
-			if len(heard) < maxAskers {
-				heard[info.ID] = true
-				askers.Store(int64(len(heard)))
-			}
+			others.hear(info.ID)
 			found.HandlePeerFound(info)
 		})
 	})
@@ -54,8 +51,29 @@ func browse(ctx context.Context, self peer.ID, found mdnsListener) {
 			}
 		})
 		cancel()
-		periodic.Sleep(ctx, queryPause(pause, int(askers.Load())))
+		periodic.Sleep(ctx, queryPause(pause, others.count()))
 	}
+}
+
+// askers are the other nodes that share the queries.
+type askers struct {
+	mu      sync.Mutex
+	heardAt map[peer.ID]time.Time
+}
+
+func (a *askers) hear(id peer.ID) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if _, isKnown := a.heardAt[id]; isKnown || len(a.heardAt) < maxAskers {
+		a.heardAt[id] = time.Now()
+	}
+}
+
+func (a *askers) count() int {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	maps.DeleteFunc(a.heardAt, func(_ peer.ID, at time.Time) bool { return time.Since(at) > askerLasts })
+	return len(a.heardAt)
 }
 
 // queryPause returns a random time until this node's next query, so that the network as a whole sends about one in each pause.

@@ -6,8 +6,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/discovery/mdns"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -123,4 +125,19 @@ func TestTheAnnouncedNameIsNoAddress(t *testing.T) {
 			}
 		}).HandlePeerFound(announced[0])
 	}
+}
+
+func TestANodeThatIsOffNoLongerSharesTheQueries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		others := askers{heardAt: map[peer.ID]time.Time{}}
+		others.hear("off")
+		others.hear("on")
+		time.Sleep(askerLasts)
+		others.hear("on")
+		before := others.count()
+		time.Sleep(time.Second)
+		if after := others.count(); before != 2 || after != 1 {
+			t.Errorf("counted %d nodes and then %d, want 2 and then 1", before, after)
+		}
+	})
 }

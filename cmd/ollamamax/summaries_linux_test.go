@@ -3,9 +3,12 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -14,6 +17,7 @@ import (
 )
 
 // showLab runs a command against a cluster in which every node has the model m. The link from pc-0 to pc-1 is slow, and pc-2 is offline.
+// The output goes to a terminal, unless an argument is "|".
 func showLab(t *testing.T, size int, args ...string) string {
 	t.Helper()
 	var network api.Network
@@ -37,8 +41,21 @@ func showLab(t *testing.T, size int, args ...string) string {
 		_ = json.NewEncoder(w).Encode(responses[r.URL.Path])
 	}))
 	defer server.Close()
+	args, isPiped := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return arg == "|" }), slices.Contains(args, "|")
+	args = append(args, "--api", server.URL, "--token", "key")
 	var out strings.Builder
-	if status := runPiped(t.Context(), "", &out, append(args, "--api", server.URL, "--token", "key")...); status != 0 {
+	status := 0
+	if isPiped {
+		status = runPiped(t.Context(), "", &out, args...)
+	} else {
+		screen, terminal := openTerminal(t)
+		var reading sync.WaitGroup
+		reading.Go(func() { _, _ = io.Copy(&out, screen) }) // it ends with an error when the terminal is closed
+		status = runPiped(t.Context(), "", terminal, args...)
+		_ = terminal.Close()
+		reading.Wait()
+	}
+	if status != 0 {
 		t.Fatalf("%v: status %d: %s", args, status, &out)
 	}
 	return out.String()
@@ -55,6 +72,8 @@ func TestALargeClusterFitsATerminal(t *testing.T) {
 		{30, "models", 2, "30 (2 loaded, 1 offline)"},
 		{30, "network --all", 873, "pc-0 pc-1 direct 80ms"},
 		{30, "models --all", 2, "pc-28 pc-29"},
+		{30, "network |", 873, "pc-0 pc-1 direct 80ms"},
+		{30, "models |", 2, "pc-28 pc-29"},
 		{6, "network", 33, "pc-0 pc-1 direct 80ms"},
 		{6, "models", 2, "pc-0* pc-1* pc-2(offline) pc-3 pc-4 pc-5"},
 	} {
@@ -64,7 +83,7 @@ func TestALargeClusterFitsATerminal(t *testing.T) {
 		}
 		for line := range strings.Lines(text) {
 			isAdvice := strings.Contains(line, "`") // it has the test binary's path
-			if tc.size == 30 && !strings.Contains(tc.args, "--all") && !isAdvice && len(line) > 110 {
+			if tc.size == 30 && !strings.Contains(tc.args, " ") && !isAdvice && len(line) > 110 {
 				t.Errorf("%s prints a line of %d columns: %s", tc.args, len(line), line)
 			}
 		}
