@@ -1,4 +1,4 @@
-# Rendered from the Helm chart by `make manifest`, checksum ce32f7882d8c5a18.
+# Rendered from the Helm chart by `make manifest`, checksum 20e67e3f4a916500.
 # OllamaMax on Kubernetes 1.29 or later: pods with an Ollama each, which form one cluster. docs/containers.md says how to use it.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -13,6 +13,7 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: ollamamax
+  annotations: {helm.sh/resource-policy: keep} # like the volumes, and so that existingSecret may name it
 stringData:
   secret: "REPLACE-ME" # with the output of `openssl rand -hex 32`; whoever knows it can join the cluster
 ---

@@ -29,6 +29,7 @@ func TestFieldChartRefusesWrongValues(t *testing.T) {
 		"config: {models: [llama3.2]}":       "config.models is not a setting",
 		"config: {api: {listen: ':80'}}":     "config.api.listen is managed by the chart",
 		"ollama: {env: {OLLAMA_HOST: ':1'}}": "ollama.env.OLLAMA_HOST is managed by the chart",
+		"ollama: {env: {OLLAMA_MODELS: /m}}": "ollama.env.OLLAMA_MODELS is managed by the chart",
 		"ingress: {enabled: true}":           "needs ingress.host",
 		"serviceMonitor: {enabled: true}":    "needs serviceMonitor.keySecret",
 	} {
@@ -50,6 +51,7 @@ tolerations: [{key: gpu, operator: Exists}]
 models: [llama3.2, "hf.co/user/Model-GGUF:Q4_K_M"]
 config: {models: {replicas: all, disk_reserve_bytes: 5000000000}, context: {models: {"qwen3:8b": 1048576}}}
 stopGraceSeconds: 3600
+envFrom: [{secretRef: {name: webhook}}]
 serviceMonitor: {enabled: true, keySecret: viewer}`)
 	if err != nil {
 		t.Fatal(text, err)
@@ -71,6 +73,8 @@ serviceMonitor: {enabled: true, keySecret: viewer}`)
 		{"StatefulSet", pod + "tolerations.0.key", "gpu"},
 		{"StatefulSet", pod + "terminationGracePeriodSeconds", "3635"},
 		{"StatefulSet", "spec.volumeClaimTemplates.0.spec.storageClassName", "fast"},
+		{"StatefulSet", pod + "containers.0.envFrom.0.secretRef.name", "webhook"},
+		{"Secret", `metadata.annotations.helm\.sh/resource-policy`, "keep"},
 		{"ServiceMonitor", "spec.endpoints.0.authorization.credentials.name", "viewer"},
 	} {
 		if got := objects[check.kind].Get(check.path).String(); got != check.want {

@@ -41,6 +41,8 @@ models: []
 
 # OllamaMax's configuration file, such as {models: {replicas: all}, engine: {memory: 24GB}}. A change restarts the pods one by one.
 config: {}
+# The sources of variables for `${NAME}` in config, which keep secrets out of it, such as [{secretRef: {name: webhook}}].
+envFrom: []
 
 # How long a stopping pod waits for its running responses.
 stopGraceSeconds: 600

@@ -61,7 +61,7 @@
     {{- fail (printf "models has %q: write each name like llama3.2:1b, USER/MODEL:TAG or HOST/USER/MODEL:TAG" .) -}}
   {{- end -}}
 {{- end -}}
-{{- range list "OLLAMA_HOST" "HOME" -}}
+{{- range list "OLLAMA_HOST" "OLLAMA_MODELS" "HOME" -}}
   {{- if hasKey ($.Values.ollama.env | default dict) . }}{{ fail (printf "ollama.env.%s is managed by the chart: remove it" .) }}{{ end -}}
 {{- end -}}
 {{- end -}}

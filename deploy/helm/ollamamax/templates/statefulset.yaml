@@ -78,6 +78,9 @@ spec:
             - name: CLUSTER_SECRET
               valueFrom:
                 secretKeyRef: {name: {{ .Values.existingSecret | default $name | quote }}, key: secret}
+          {{- with .Values.envFrom }}
+          envFrom: {{- toYaml . | nindent 12 }}
+          {{- end }}
           ports:
             - {name: api, containerPort: 11435}
             - {name: p2p, containerPort: 11436}
