@@ -20,6 +20,7 @@ import (
 const (
 	scaleModels  = 20 // on each node
 	scaleSamples = 3  // of each figure
+	scaleBatch   = 5  // nodes that join at once
 	scaleWindow  = 2 * time.Second
 )
 
@@ -87,10 +88,11 @@ func measureCosts(t *testing.T, size int) (found costs) {
 		m := scaleMember(t, lab, len(c))
 		m.start(t, "--join", token)
 		c = append(c, m)
+		if len(c)%scaleBatch == 0 { // else two cores are so overloaded that the leader loses its voters
+			c.allUp(t)
+		}
 	}
-	for _, m := range c[1:] {
-		m.up(t)
-	}
+	c.allUp(t)
 	c.settled(t)
 	time.Sleep(3 * scaleWindow) // new links are pinged more often
 
@@ -129,6 +131,12 @@ func measureCosts(t *testing.T, size int) (found costs) {
 		found.requests = append(found.requests, medianCost(samples))
 	}
 	return found
+}
+
+func (c testCluster) allUp(t *testing.T) {
+	for _, m := range c {
+		m.up(t)
+	}
 }
 
 // scaleMember prepares a node with mDNS on. All nodes are exposed on the same port, so that each is an address of ollamamax.local.
