@@ -65,3 +65,14 @@ func (v *View) HasAddr(addr netip.Addr) bool {
 		})
 	})
 }
+
+// HasAddr reports whether a member has joined from an address, or has moved there. The State knows that before the member's entry comes.
+func (s *State) HasAddr(addr netip.Addr) bool {
+	inMultiaddr := "/" + addr.String() + "/"
+	for _, m := range s.Members {
+		if slices.ContainsFunc(m.Addrs, func(a string) bool { return strings.Contains(a, inMultiaddr) }) {
+			return true
+		}
+	}
+	return false
+}

@@ -65,7 +65,7 @@ func (n *Node) keepName(ctx context.Context) {
 	err := localname.Run(ctx, localname.Deps{
 		Log:    n.log,
 		Living: func() []netip.Addr { return n.View().ServingAddrs() },
-		Ours:   func(addr netip.Addr) bool { return n.View().HasAddr(addr) },
+		Ours:   func(addr netip.Addr) bool { return n.View().HasAddr(addr) || n.member.State().HasAddr(addr) },
 	})
 	if err != nil {
 		n.log.Warn("clients on this network have to use a node's own address", "err", err)
