@@ -2,10 +2,13 @@ package models
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
@@ -13,18 +16,21 @@ const (
 	listedEvery = 2 * time.Second
 	// leaderFirst is how long other nodes leave a listed model to the leader, which usually has the same list.
 	leaderFirst = time.Minute
+	// longestListedWait is long because a failed pull may have downloaded the whole model.
+	longestListedWait = 6 * time.Hour
 )
 
 // listedModel is a model of Config.Pull that has no desired state yet.
 type listedModel struct {
 	since   time.Time
+	isUsers bool        // a user has added a model of this name
 	pulling atomic.Bool // while it is set, the pull owns the fields below
-	tries   int
+	wait    time.Duration
 	retryAt time.Time
 }
 
 // pullListed pulls each model of Config.Pull that has no desired state, until ctx ends. The pulls do not wait for each other, and
-// one that fails is tried less and less often. A model that has a desired state is never updated.
+// one that fails is tried less and less often. A model that the cluster has is never updated.
 func (m *Models) pullListed(ctx context.Context) {
 	var pulls sync.WaitGroup
 	defer pulls.Wait()
@@ -38,12 +44,23 @@ func (m *Models) pullListed(ctx context.Context) {
 				missing[name] = &listedModel{since: time.Now()}
 			}
 			model := missing[name]
-			if m.isDue(model) {
+			m.noteUsersModel(name, model)
+			if !model.isUsers && m.isDue(model) {
 				model.pulling.Store(true)
 				pulls.Go(func() { m.pullOneListed(ctx, name, model) })
 			}
 		}
 	})
+}
+
+// noteUsersModel looks for a replica that a user added. The registry may have another model under its name.
+func (m *Models) noteUsersModel(name string, model *listedModel) {
+	isUsers := slices.ContainsFunc(m.deps.View().Replicas(name), func(r cluster.Replica) bool { return r.Model.AddedByUser() })
+	if isUsers && !model.isUsers {
+		m.deps.Log.Info("not pulling a model of models.pull, because a user added one with that name; `ollamamax place MODEL` replicates it",
+			"model", name)
+	}
+	model.isUsers = isUsers
 }
 
 func (m *Models) isDue(model *listedModel) bool {
@@ -57,14 +74,20 @@ func (m *Models) isDue(model *listedModel) bool {
 func (m *Models) pullOneListed(ctx context.Context, name string, model *listedModel) {
 	defer model.pulling.Store(false)
 	err := m.deps.CatchUp(ctx) // with an old State, the pull could update a model
-	if _, isWanted := m.deps.State().WantedModel(name); err == nil && !isWanted {
+	if _, isWanted := m.deps.State().WantedModel(name); err == nil && !isWanted && !m.isOnItsWay(ctx, name) {
+		m.deps.Log.Info("pulling a model because models.pull lists it", "model", name)
 		req := Request{Name: name, Stopping: func() bool { return ctx.Err() != nil }}
 		err = m.Pull(ctx, req, func([]byte) error { return nil })
 	}
-	wait := backoff(model.tries)
-	model.tries++
-	model.retryAt = time.Now().Add(wait)
+	model.wait = min(max(2*model.wait, firstBackoff), longestListedWait)
+	model.retryAt = time.Now().Add(model.wait)
 	if err != nil && ctx.Err() == nil {
-		m.deps.Log.Warn("cannot pull a model of models.pull; will retry", "model", name, "err", err, "in", wait)
+		m.deps.Log.Warn("cannot pull a model of models.pull; will retry", "model", name, "err", err, "in", model.wait)
 	}
+}
+
+// isOnItsWay reports whether a node downloads the model. While an Ollama pulls by itself, the model has no desired state.
+func (m *Models) isOnItsWay(ctx context.Context, name string) bool {
+	transfers, _ := m.AllTransfers(ctx)
+	return slices.ContainsFunc(transfers, func(t api.Transfer) bool { return cluster.CanonicalModel(t.Model) == cluster.CanonicalModel(name) })
 }
