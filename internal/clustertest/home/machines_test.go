@@ -81,6 +81,9 @@ func (h *home) setUp(m *machine, s *clustertest.Setup) {
 	name, cfg := h.name(s.Index), &s.Config
 	cfg.Node.Name = name
 	cfg.Models.Mirror, cfg.Models.RepairAfter = h.cluster.Registry().URL, h.repairAfter
+	if s.Index == 0 { // none of these may change a replica, wake a machine or raise an alert
+		cfg.Models.Pull = []string{registryModels[0], ownModel(name), "mistyped"}
+	}
 	cfg.Access.Mode = config.AccessRequired
 	cfg.Sleep.Wake = m.kind == wakeable
 	if m.kind == server {
