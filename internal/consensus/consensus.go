@@ -35,6 +35,8 @@ type Deps struct {
 	Healthy func(cluster.NodeID) bool
 	// Presence describes a member for limitIntermittent. It may be nil.
 	Presence func(cluster.NodeID) Presence
+	// IsScalable says that an orchestrator adds and stops the nodes, so that a stopped one may never return. See servers.go.
+	IsScalable bool
 	// Votes reports whether a member may be a voter. A member that may not is an observer, unless it is the only member.
 	Votes func(cluster.NodeID) bool
 	Log   *slog.Logger

@@ -6,10 +6,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
+// In a scalable cluster, stopped servers hand their votes to those that go on running. Elsewhere they keep them, because any majority
+// must be able to start again after a shutdown, whichever server was stopped last.
+
 // runningServers counts the members that could vote and go on running, if all of them are known to stay on. Otherwise it returns 0:
 // a vote must not go to a PC, which might suspend with it.
 func (c *Consensus) runningServers(members []cluster.NodeID) (n int) {
-	if c.deps.Presence == nil {
+	if c.deps.Presence == nil || !c.deps.IsScalable {
 		return 0
 	}
 	for _, id := range members {

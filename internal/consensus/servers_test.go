@@ -11,6 +11,7 @@ import (
 // A voter's first letter says that it runs and stays on (o), runs and may be a PC (p), is a stopped server (s), or a dead one (d).
 func TestStoppedServersHandTheirVotesOnlyToServers(t *testing.T) {
 	c := &Consensus{}
+	c.deps.IsScalable = true
 	c.deps.Votes = func(cluster.NodeID) bool { return true }
 	c.deps.Healthy = func(id cluster.NodeID) bool { return id[0] == 'o' || id[0] == 'p' }
 	c.deps.Presence = func(id cluster.NodeID) Presence {

@@ -47,7 +47,7 @@ func (m *Member) openConsensus() error {
 		Position: func(ctx context.Context, id cluster.NodeID) (p cluster.Position, err error) {
 			return p, m.peers.Call(ctx, id, http.MethodGet, positionPath, nil, &p)
 		},
-		Healthy: m.deps.Healthy, Presence: m.deps.Presence,
+		Healthy: m.deps.Healthy, Presence: m.deps.Presence, IsScalable: m.cfg.Secret != "",
 		Votes: func(id cluster.NodeID) bool { return m.deps.View().MayVote(id) },
 		Log:   m.log,
 	})

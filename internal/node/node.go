@@ -323,7 +323,7 @@ func (n *Node) Run(ctx context.Context) error {
 	n.endAnswers(base, limits.StopGrace)
 	n.savePrompts(base)
 	n.saveLastClaims(base)
-	if limits.AlwaysOn == "on" {
+	if n.cfg.Cluster.Secret != "" { // see consensus.Deps.IsScalable
 		n.hearOtherStops(announced)
 	}
 	n.member.HandOver(base)

@@ -137,8 +137,8 @@ func TestNodesThatAreShutDownLeaveTheirVotesToTheLastOne(t *testing.T) {
 					n.Stop()
 				}
 				time.Sleep(shortNight)
-				if !nodes[0].View().Quorum {
-					t.Error("no quorum")
+				if hasQuorum := nodes[0].View().Quorum; hasQuorum != (alwaysOn != "on") {
+					t.Errorf("quorum: %v", hasQuorum)
 				}
 				nodes[1].Start()
 				nodes[2].Start()

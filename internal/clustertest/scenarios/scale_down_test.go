@@ -2,6 +2,7 @@ package scenarios
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"testing"
 	"time"
@@ -13,6 +14,24 @@ import (
 // startServers starts nodes that stay on, and lets the cluster become idle. The leader comes first, then the other voters.
 func startServers(c *clustertest.Cluster, size int, options ...clustertest.Option) []*clustertest.Node {
 	c.Start(size, append(options, staysOn)...)
+	return leaderFirst(c)
+}
+
+// startPods is startServers for nodes that join with cluster.secret, as in Kubernetes.
+func startPods(c *clustertest.Cluster, size int) []*clustertest.Node {
+	var addrs []netip.Addr
+	for range size {
+		n := c.New(staysOn)
+		n.Config.Cluster.Secret, n.Config.Cluster.Founders = "5f0c9a7e31b8d2466ea1c7f903d5b84e", []string{"a"}
+		n.Config.P2P.DNS = []string{"pods.test"}
+		addrs = append(addrs, n.Host.IP())
+		c.Net.AddName("pods.test", addrs...)
+		n.Start()
+	}
+	return leaderFirst(c)
+}
+
+func leaderFirst(c *clustertest.Cluster) []*clustertest.Node {
 	time.Sleep(2 * time.Minute)
 	nodes := []*clustertest.Node{c.Leader()}
 	for _, role := range []cluster.Role{cluster.Voter, cluster.Observer} {
@@ -53,7 +72,7 @@ func TestScalingDownKeepsTheQuorum(t *testing.T) {
 			for _, gap := range []time.Duration{0, 260 * time.Millisecond} {
 				t.Run(fmt.Sprintf("%d to %d, leader stops: %v, %v apart", size.from, size.to, leaderStops, gap), func(t *testing.T) {
 					simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-						nodes := startServers(c, size.from)
+						nodes := startPods(c, size.from)
 						if !leaderStops {
 							nodes = append(nodes[1:], nodes[0])
 						}
@@ -85,7 +104,7 @@ func checkScaleDown(t *testing.T, c *clustertest.Cluster, gap time.Duration, sto
 
 func TestScalingDownAfterADrainKeepsTheQuorum(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		nodes := startServers(c, 3)
+		nodes := startPods(c, 3)
 		for _, n := range nodes[:2] {
 			expect(t, 200, n.Ask("POST", "/api/v1/nodes/"+n.Name+"/drain", ""))
 		}
@@ -96,7 +115,7 @@ func TestScalingDownAfterADrainKeepsTheQuorum(t *testing.T) {
 // A node does not know that those which were stopped before its own start have left.
 func TestScalingDownAgainAfterARollingRestart(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		nodes := startServers(c, 5)
+		nodes := startPods(c, 5)
 		beginStop(nodes[3:]...)()
 		for _, n := range slices.Backward(nodes[:3]) {
 			n.Stop()
@@ -117,7 +136,7 @@ func TestServersThatAllStopStartAgainWithAllVotes(t *testing.T) {
 	for _, gap := range []time.Duration{0, 260 * time.Millisecond, 10 * time.Second} {
 		t.Run(fmt.Sprint(gap, " apart"), func(t *testing.T) {
 			simulate(t, func(_ *testing.T, c *clustertest.Cluster) {
-				nodes := startServers(c, 5)
+				nodes := startPods(c, 5)
 				stopApart(gap, nodes)
 				for _, n := range nodes {
 					n.Start()
