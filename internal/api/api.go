@@ -185,6 +185,8 @@ type Request struct {
 	Error string `json:"error,omitempty"`
 	// FailedNode is the last node that failed before the response was resumed or the request was retried.
 	FailedNode string `json:"failed_node,omitempty"`
+	// Pauses is how often the request gave way to one of higher priority. Waited includes the time of that.
+	Pauses int `json:"pauses,omitempty"`
 	// WakeMS is the part of Waited in which Node was seen to be asleep, after it was told to wake up.
 	WakeMS int64 `json:"wake_ms,omitempty"`
 	// CPUPercent is the share of the loaded model that its engine reported outside VRAM. It is 0 if there is none, or if it is unknown.

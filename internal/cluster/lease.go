@@ -33,6 +33,10 @@ type Claim struct {
 	Idle bool
 	// Yield cancels a hedge when another request needs its slot. It must return at once. If it is nil, the hedge keeps the slot.
 	Yield func()
+	// Pauser is set for a background job that may give way to a request of higher priority.
+	Pauser Pauser
+	// YieldsUntil is set after a pause. Until then, requests of higher priority go first.
+	YieldsUntil time.Time
 	// Besides has the engines that a Piece does not want. Unlike tried ones, they count when the best context is looked for.
 	Besides []EngineID
 
@@ -41,6 +45,17 @@ type Claim struct {
 
 // Waits reports whether the claim may wait in the queue for any engine that can serve it.
 func (c *Claim) Waits() bool { return c.Purpose == ForFirstAttempt || c.Purpose == ForRetry }
+
+// WasPaused reports whether the claim is for a background job that has given way.
+func (c *Claim) WasPaused() bool { return !c.YieldsUntil.IsZero() }
+
+// Pauser lets the scheduler pause a running background job. Its methods must return at once.
+type Pauser interface {
+	// MayPause reports whether Pause would take effect at once.
+	MayPause() bool
+	// Pause has the job leave its engine as soon as it safely can, which may be never.
+	Pause()
+}
 
 // Ticket is the part of a Claim that the scheduler writes. With it, a later claim for the same request keeps its place.
 type Ticket struct {
@@ -125,6 +140,8 @@ type Outcome struct {
 	Restored *Restored
 	// MayBeCut says that PromptTokens may count only a part of the prompt.
 	MayBeCut bool
+	// Paused says that the attempt was abandoned because its job gave way. It says nothing about the engine.
+	Paused bool
 }
 
 // ErrNobody means that no node can serve the request, even after waiting.

@@ -27,6 +27,7 @@ type attempt struct {
 	sent     time.Time
 	span     trace.Span // nil without traces
 	watch    watch
+	pauser   *pauser // nil unless its stream may be paused
 
 	attemptContext
 	dropped []string // the fields that the request's translation has left out
@@ -109,6 +110,7 @@ func (g *Gateway) sendAttempt(ctx context.Context, req *request, a *attempt) (*h
 	c := g.call(ctx, a.x, g.asCalled(a.target, req).withoutSlowSeed(a.target.Engine))
 	if !a.admitted && a.target.Node.ID != g.deps.View().Self {
 		a.askForSlot(c.HTTP)
+		a.markBackground(c.HTTP)
 	}
 	resp, report, err := g.send(a.target, c)
 	a.noteFit(report.Fit)

@@ -56,6 +56,8 @@ func (f *failure) label() string {
 		return "frozen"
 	case f.kind == failover.Drained:
 		return "drained"
+	case f.kind == failover.Paused: // and no engine took it from the queue
+		return "error"
 	case is[garbageError](f.err):
 		return "garbage"
 	case errors.Is(f.err, errNoFinalChunk):
@@ -152,6 +154,7 @@ func (a *attempt) classify(ctx context.Context, req *request, err error) *failur
 
 func (a *attempt) classifyError(ctx context.Context, err error) *failure {
 	if over := contextError(ctx); over != nil { // the engine is not to blame
+		a.outcome.Paused = errors.Is(over, errPaused)
 		return failedAt(a.target, over)
 	}
 	f := failedAt(a.target, err)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"sync/atomic"
+	"time"
 
 	"github.com/tidwall/gjson"
 
@@ -79,6 +80,7 @@ func (s *stream) takeoverClaim() *cluster.Claim {
 	c.MinContext = min(window, prompt+cmp.Or(c.MaxTokens, s.pieces+defaultRest))
 	c.Purpose, c.Pinned, c.Digest = cluster.ForTakeover, true, s.digest()
 	c.Refusable = false
+	c.Pauser, c.YieldsUntil = nil, time.Time{}
 	c.PromptBytes += len(s.text)
 	return &c
 }

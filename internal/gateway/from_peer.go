@@ -14,6 +14,7 @@ import (
 // RegisterLocal adds the routes for other nodes' gateways to the mux of the mesh's listener. An own engine serves these
 // requests, or the node refuses them. They are never forwarded again.
 func (g *Gateway) RegisterLocal(mux *http.ServeMux) {
+	mux.HandleFunc("POST "+pausePath, g.servePause)
 	for _, rt := range routes() {
 		if strings.HasPrefix(rt.path, "/api/v1/") {
 			continue // the asking gateway uses Ollama's name of the route
@@ -107,6 +108,7 @@ func (g *Gateway) admit(x *exchange, req *request, own cluster.Target) (granted 
 	granted.claim = req.claim()
 	granted.claim.Gateway = cluster.NodeID(x.r.RemoteAddr)
 	granted.claim.Yield = x.yield
+	g.readBackground(x, granted.claim)
 	granted.claim.Since = x.began.Add(-time.Duration(waited) * time.Millisecond)
 	granted.Lease, slots = g.deps.Admit(granted.claim, own, asks == slotTry)
 	return granted, slots

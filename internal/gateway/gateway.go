@@ -23,6 +23,7 @@
 //
 //   - watch.go, silence.go, hedge.go: a second engine is asked while the first is silent.
 //   - continuation.go, takeover.go, splice.go: another engine goes on with a stream.
+//   - job_pause.go, pauser.go, pause_peers.go: a background job gives way, and is resumed.
 //   - translate.go, rewrite.go, names.go: the body is changed where it must be.
 //   - context.go, cut.go: a long prompt stays whole, or the client is told that it was truncated.
 //   - fit.go: the engine's node gives the prompt the context window that it needs.
@@ -208,6 +209,7 @@ type Gateway struct {
 	requests *requests
 	drains   drains
 	paces    paces
+	debts    debts
 	filed    atomic.Int64 // bytes of vectors in files
 	outages  atomic.Pointer[catalog.Outages]
 	shows    atomic.Pointer[showCache]

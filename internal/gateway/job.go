@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"errors"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/gateway/failover"
@@ -22,6 +23,7 @@ type job struct {
 	retried  bool     // see failover.State.Retried
 	wasted   int      // failed retries, which count against the retry budget unless the request succeeds after all
 	fallback fallback
+	pauser   *pauser // nil unless the request is a background job that may be paused
 
 	stream *stream // nil until an engine has begun one
 	search search  // for an engine that goes on with the stream
@@ -39,13 +41,15 @@ func (j *job) serve() error {
 // run is the loop.
 func (j *job) run() error {
 	defer j.close()
+	j.makePausable()
 	step := failover.Step{Action: failover.Begin}
 	for step.Action != failover.GiveUp {
 		failed := j.do(step.Action)
+		yieldsUntil := j.pauser.end()
 		if failed == nil {
 			return nil
 		}
-		j.note(failed)
+		j.note(failed, yieldsUntil)
 		step = failover.Decide(j.state(), failed.kind)
 	}
 	if j.stream != nil {
@@ -61,6 +65,8 @@ func (j *job) do(action failover.Action) *failure {
 	switch action {
 	case failover.Resume:
 		return j.resume()
+	case failover.Unpause:
+		return j.unpause()
 	case failover.Move:
 		return j.move()
 	case failover.Switch:
@@ -79,8 +85,11 @@ func (j *job) do(action failover.Action) *failure {
 }
 
 // note records what a failure says about its engine and about the request.
-func (j *job) note(failed *failure) {
+func (j *job) note(failed *failure, yieldsUntil time.Time) {
 	switch {
+	case failed.kind == failover.Paused:
+		j.notePause(failed, yieldsUntil)
+	case failed.kind == failover.Full && j.last == failover.Unpause: // it goes back to the queue
 	case j.stream == nil:
 		j.noteAttempt(failed)
 	case j.last == failover.Relay:

@@ -79,7 +79,9 @@ func (j *job) attempt(granted grant) (*attempt, *failure) {
 	x.attempts++
 	x.progress.at(granted.Target)
 	x.progress.why.Store(&granted.Why)
-	a, failed := j.g.start(x.ctx, x, j.req, granted, mayHedge)
+	a, failed := j.runPausable(granted, func(ctx context.Context) (*attempt, *failure) {
+		return j.g.start(ctx, x, j.req, granted, mayHedge)
+	})
 	if over := contextError(x.ctx); over != nil {
 		x.spent.worked.Store(true)
 		a.close()

@@ -109,6 +109,8 @@ type progress struct {
 	pieces   atomic.Int64
 	said     atomic.Int64 // when the last token came, in Unix nanoseconds; 0 before the first
 	resumes  atomic.Int32
+	pauses   atomic.Int32
+	pauser   atomic.Pointer[pauser]                  // of the present job; nil if it has none
 	context  atomic.Int64                            // the window that the engine's node has chosen; 0 if it has not
 	cut      atomic.Int64                            // the context for which the engine has cut the prompt; 0 if it has not
 	cutting  atomic.Int64                            // the same for the present attempt, known before its answer
@@ -164,6 +166,9 @@ func (x *exchange) listed() api.Request {
 	if broke := p.broke.Load(); broke != nil {
 		r.Broke = *broke
 		r.Why = "resumed here after the stream from another node was interrupted (" + r.Broke + ")"
+	}
+	if r.Pauses = int(p.pauses.Load()); r.Pauses > 0 {
+		r.Why = strings.TrimSuffix(fmt.Sprintf("paused for requests of higher priority (%d×); %s", r.Pauses, r.Why), "; ")
 	}
 	if got := p.restored.Load(); got != nil {
 		r.Restored = &api.RestoredPrompt{Tokens: got.Tokens, From: got.From, Took: api.Duration(got.Took), Saved: api.Duration(got.Saved)}

@@ -23,6 +23,8 @@ type Resume struct {
 	Thinking string `yaml:"thinking"`
 	// Seed adds a seed to requests whose responses could not be regenerated identically without one. Default true.
 	Seed bool `yaml:"seed"`
+	// Pause lets a running request with low priority give way to one of higher priority, and resume afterwards. Default true.
+	Pause bool `yaml:"pause"`
 }
 
 // The values of gateway.resume.thinking.
@@ -32,7 +34,10 @@ const (
 )
 
 func defaultResume() Resume {
-	return Resume{Attempts: 3, MaxBytes: 1 << 20, Wait: 15 * time.Second, DrainGrace: 30 * time.Second, Thinking: thinkingRestart, Seed: true}
+	return Resume{
+		Attempts: 3, MaxBytes: 1 << 20, Wait: 15 * time.Second, DrainGrace: 30 * time.Second,
+		Thinking: thinkingRestart, Seed: true, Pause: true,
+	}
 }
 
 // Validate returns what is wrong with the settings, for an operator.

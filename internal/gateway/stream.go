@@ -36,6 +36,8 @@ type stream struct {
 	hidden  hiddenErrors
 	refused *atomic.Uint32 // the resume.Methods that have not worked; hedges share it
 	drain   drainState
+
+	continues *bool // see continuesText; nil until that is known
 }
 
 // beginStream makes an attempt's stream the client's response.
@@ -142,8 +144,8 @@ func (s *stream) next() ([]byte, *failure) {
 			return nil, &failure{kind: failover.Drained, err: errors.New("the node is drained"), target: a.target}
 		}
 		a.watch.setLimit(s.gaps.limit(s.g.cfg().Stall))
-		if err := a.readMore(); err != nil {
-			return nil, s.broken(err)
+		if broken := s.readPausable(); broken != nil {
+			return nil, broken
 		}
 	}
 }

@@ -108,5 +108,6 @@ func (a *attempt) nodeWasFull(has cluster.Slots) {
 	p := a.pair
 	p.setReportedSlots(has.Busy+1, has.Total) // the refused request still counts as this gateway's
 	a.refused, p.full, p.quick = true, true, 0
+	a.engine.foreignPausable = 0
 	a.engine.setForeign(max(a.engine.foreign, has.Busy-len(a.engine.running)+1), time.Now())
 }

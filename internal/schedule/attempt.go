@@ -31,6 +31,7 @@ type attempt struct {
 	loading                      bool    // the request waits for a load of the model, its own or another request's
 	foreign                      bool    // another gateway sent the request to this node, and learns speeds from it
 	yielded                      bool    // the hedge was told to give its slot back
+	pausing                      bool    // the job was told to pause
 	assumedPairs                 []*pair // the models that this load brings or evicts; nil after the load
 
 	beganAt        time.Time // first token; the zero time if there was none yet, or the answer is not a stream
@@ -105,6 +106,9 @@ func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Claim, forei
 	lease.Try = a.probe
 	if o.busy+1 < o.limit || a.hasSlot && round.now.Sub(o.state.freedAt) > heartbeatLag {
 		o.pair.sparedAt = round.now
+	}
+	if !a.synthetic {
+		o.pauseJobs(r)
 	}
 	a.start(round.now)
 	s.settle(round, a, o)
@@ -181,6 +185,10 @@ func (s *Scheduler) finishAttempt(a *attempt, o cluster.Outcome) {
 }
 
 func (s *Scheduler) learnOutcome(a *attempt, o cluster.Outcome, now time.Time) {
+	if o.Paused {
+		a.notePause(now)
+		return
+	}
 	switch o.Result {
 	case cluster.TooLong: // the engine has only loaded the model
 		a.endLoad(now, viewLag)
@@ -188,7 +196,7 @@ func (s *Scheduler) learnOutcome(a *attempt, o cluster.Outcome, now time.Time) {
 	case cluster.Answered:
 		// Without a first token, the engine has refused the request. The pace of a slow client, or of a replay, is no speed.
 		worked := o.First > 0 && !a.r.Piece && !a.slotReturned
-		if worked && !a.foreign && a.r.Purpose != cluster.ForTakeover {
+		if worked && !a.foreign && a.r.Purpose != cluster.ForTakeover && !a.r.WasPaused() {
 			s.learn(a, o, now)
 		}
 		if worked && !a.r.Loads {

@@ -45,7 +45,7 @@ func (s *Scheduler) sendNext(round *round) bool {
 	for _, waiting := range s.queue.perKind {
 		left = min(left+min(waiting, maxPerKind), maxChecked)
 	}
-	for _, w := range s.queue.waiters {
+	for _, w := range s.queue.inTurn(round.now) {
 		if left == 0 {
 			break
 		}

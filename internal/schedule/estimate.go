@@ -52,6 +52,7 @@ type offer struct {
 	free    bool // the node has a free slot
 	probe   bool // the request may be sent as a probe; see slots.go
 	crowded bool // the engine would refuse the request; see crowded.go
+	yields  bool // the request stands back for higher priorities; see pause.go
 	busy    int
 	limit   int
 
@@ -144,6 +145,7 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 		earlier.read = float64(o.promptTokens)
 	}
 	delay := p.delay.expected(round.now)
+	o.yields = s.queue.yields(r, round.now)
 	slowdown := o.findSlot(round, r, earlier.at(o.speed)+delay)
 	o.idlePrefill = fresh * prefill
 	o.takeSaved(r, prefill/bytesPerToken)
@@ -215,16 +217,20 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, answer float64) (slowdo
 	}
 	o.limit = min(o.limit, max(accepts, 1))
 	busy := o.busy + round.reserved[p]
-	o.free = busy < o.limit && !o.crowded
+	o.free = busy < o.limit && !o.crowded && !o.awaitsHeartbeat(round)
 	if o.free {
 		return n.slowdown(float64(n.requests() + 1))
 	}
 	slowdown = n.slowdown(float64(n.requests()))
+	if gained := o.slotsByPausing(r); gained > 0 && busy-gained < o.limit && !o.crowded {
+		o.free, o.wait = true, pauseCost
+		return slowdown
+	}
 	o.wait = answer * slowdown * float64(max(busy-o.limit, 0)+1) / float64(o.limit)
 	if p.busy+n.foreign > 0 { // a response that has taken long will probably go on for as long again
 		o.wait = max(o.wait, min(round.now.Sub(p.usedAt), round.now.Sub(n.foreignSince)).Seconds())
 	}
-	if o.crowded {
+	if o.crowded || o.yields {
 		return slowdown
 	}
 	// Each gateway may always have one request on a node, because the engine's own queue is fair between gateways.

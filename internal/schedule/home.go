@@ -174,7 +174,7 @@ func (o *offer) mayQueue(round *round) bool {
 		}
 		shared = shared || a.foreign
 	}
-	return shared && o.warm && !o.crowded && round.reserved[o.pair] == 0
+	return shared && o.warm && !o.crowded && !o.yields && round.reserved[o.pair] == 0
 }
 
 // cheapest returns the offer that costs everybody least. A conversation that can stay at home does not move to an engine on trial.

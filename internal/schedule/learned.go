@@ -8,16 +8,18 @@ import (
 
 // engineState is what this gateway knows of an engine in addition to the View.
 type engineState struct {
-	id            cluster.EngineID
-	conversations *conversations // of the Scheduler
-	running       []*attempt     // this gateway's requests there, the oldest first
-	foreign       int            // requests of other gateways there, according to the last heartbeat
-	foreignSince  time.Time      // when foreign last changed
-	freedAt       time.Time      // when this gateway's last request there ended
-	memoryLimit   int64          // bytes for models, estimated from the smallest total that evicted a model; 0 means unknown
-	mostLoaded    int64          // the largest total that it has had loaded
-	boot          uint64         // see doubtContexts
-	pairs         map[string]*pair
+	id              cluster.EngineID
+	conversations   *conversations // of the Scheduler
+	running         []*attempt     // this gateway's requests there, the oldest first
+	foreign         int            // requests of other gateways there, according to the last heartbeat
+	foreignSince    time.Time      // when foreign last changed
+	foreignPausable int            // how many of those are background jobs that can pause
+	pausedAt        time.Time      // when the engine's node last paused one of this gateway's jobs
+	freedAt         time.Time      // when this gateway's last request there ended
+	memoryLimit     int64          // bytes for models, estimated from the smallest total that evicted a model; 0 means unknown
+	mostLoaded      int64          // the largest total that it has had loaded
+	boot            uint64         // see doubtContexts
+	pairs           map[string]*pair
 
 	// See noteLoaded.
 	everLoaded   []*pair

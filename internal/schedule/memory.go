@@ -238,11 +238,14 @@ func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim) bool {
 		return r.Idle && o.state.requests() == 0 && len(victims) == 0
 	}
 	o.victims, o.repaid = victims, o.pair.worthNow(round.now)
+	if o.interruptsConversation(victims, round.now) {
+		return false
+	}
 	if len(victims) == 0 {
 		return true
 	}
 	waitedBy, own := round.waitedByVariant(&s.queue), variant{r.Key(), r.Runner, r.NumCtx}
-	inUse, running := false, o.state.foreign > 0
+	inUse, running := false, false
 	// If loads dwarf the responses in a busy cluster, a model that was just used is kept for the requests that are on their way.
 	batches := round.peers.busy > 0 && o.load > 4*(o.prefill+o.write)
 	for _, v := range victims {
@@ -258,7 +261,7 @@ func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim) bool {
 		if _, waits := waitedBy[own]; waits && v == o.pair { // the victim is this model with other options
 			wanted--
 		}
-		running = running || v.busy > 0
+		running = running || o.keepsRunning(v, r)
 		awaitedElsewhere := demand >= 1 && waitedBy[own] < 3*float64(s.otherQueues)*load // other gateways' queues may want it
 		justUsed := batches && round.now.Sub(v.usedAt).Seconds() < min(2*o.load, 4)
 		awaited := wanted > 0 || awaitedElsewhere

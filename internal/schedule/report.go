@@ -50,6 +50,9 @@ func (s *Scheduler) Slots() string {
 		if n.foreign > 0 && s.deps.Busy != nil {
 			n.setForeign(min(n.foreign, s.deps.Busy(n.id.Name)-len(n.running)), now)
 		}
+		if jobs := n.pausable(nil); jobs > 0 {
+			report = appendEntry(report, n.id.Name, pausableSuffix, jobs)
+		}
 		for _, p := range n.pairs {
 			if p.isLoaded(now) {
 				loaded = append(loaded, p)
@@ -123,6 +126,8 @@ func findDigest(report, digest string) (value int, found bool) {
 
 // reportSlots takes another node's Slots. They show other gateways' loads and evictions before the View does.
 func (n *engineState) reportSlots(report string, now time.Time) {
+	jobs, _ := findEntry(report, n.id.Name, pausableSuffix)
+	n.foreignPausable = max(jobs-n.pausable(nil), 0)
 	for _, p := range n.pairs {
 		n.reportModel(report, p, now)
 		p.full = p.full && p.reported && p.busy+p.others >= p.limit

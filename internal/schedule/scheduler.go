@@ -14,6 +14,7 @@
 //   - wake.go: a sleeping node is woken if no other one has the model, or if it would be much quicker.
 //   - reserve.go: a request goes to a reserve only if no own engine can take it in time.
 //   - queue.go: the queue is fair between callers.
+//   - pause.go: a background job gives way to a request of higher priority.
 //   - admit.go: each node can refuse requests of other gateways while its own engine is busy.
 //
 // The package sends nothing itself. One mutex guards all state, and each decision uses one View.

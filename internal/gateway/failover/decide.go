@@ -21,6 +21,8 @@ func Decide(s State, failure Kind) Step {
 		return Step{Action: duringSilence(s, failure)}
 	case s.Sent == Nothing:
 		return Step{Action: beforeResponse(s, failure)}
+	case failure == Paused, s.Last == Unpause:
+		return afterPause(s, failure)
 	case failure == Drained, s.Last == Move:
 		return Step{Action: duringDrain(s, failure)}
 	case s.Last == Resume:
@@ -46,6 +48,8 @@ func retry(s State, failure Kind) Action {
 	switch {
 	case failure == Full, failure == MayNotFit:
 		return Requeue
+	case failure == Paused:
+		return Retry
 	case s.Repeat == Never:
 		return GiveUp
 	case failure == Refused, failure == Unreachable:
@@ -125,6 +129,17 @@ func afterFailedResume(s State, failure Kind) Step {
 		}
 	}
 	return Step{Action: Resume}
+}
+
+// afterPause decides when a response was paused, or an engine has not resumed it afterwards. A pause uses up no attempt.
+func afterPause(s State, failure Kind) Step {
+	switch failure {
+	case Paused, Full:
+		return Step{Action: Unpause}
+	case NoEngine, NoSlot: // the queue has given up, but the search for a successor has yet to try
+		return Step{Action: Resume}
+	}
+	return afterFailedResume(s, failure)
 }
 
 // notResumed decides about a broken response that nobody resumes.

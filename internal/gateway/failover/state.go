@@ -96,6 +96,7 @@ const (
 	Hedge                                              // ask a second engine, and keep the first
 	Switch                                             // go on with the engine that has overtaken
 	Resume                                             // have another engine resume the broken response
+	Unpause                                            // wait in the queue, and then have any engine resume the paused response
 	Move                                               // have another engine take over, and keep the first until it has
 	EndTurn                                            // write the closing chunks without an engine
 	GiveUp                                             // give the client the error

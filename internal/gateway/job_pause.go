@@ -1,0 +1,167 @@
+package gateway
+
+import (
+	"context"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/gateway/failover"
+	"github.com/ollamamax/ollamamax/internal/gateway/resume"
+)
+
+// A background job, which is a request with low priority, is paused when the scheduler needs its engine for a higher one. The pause
+// breaks its attempt, and the failover loop resumes it. pauser.go decides whether it can afford that.
+
+// endsSoon is the remaining time of a response below which a pause is not worth it.
+const endsSoon = time.Second
+
+// makePausable gives a background job its pauser. A client with a deadline has said that it cannot wait.
+func (j *job) makePausable() {
+	req, settings := j.req, j.g.cfg().Resume
+	_, generates := dialect.FormOf(req.Path)
+	isStreamed := generates && req.delivery != inOneBody && !req.Loads
+	if req.Priority != cluster.Low || !settings.Pause || settings.Attempts == 0 || !isStreamed || !req.Deadline.IsZero() {
+		return
+	}
+	_, getsKeepAlives := j.x.w.(*aliveWriter)
+	j.pauser = &pauser{debts: &j.g.debts, caller: req.Caller, isSilent: !getsKeepAlives}
+	j.claim.Pauser = j.pauser
+	j.x.progress.pauser.Store(j.pauser)
+}
+
+// runPausable runs the beginning of an attempt, which returns nil after a failure. If the job is paused meanwhile, it drops the attempt.
+func (j *job) runPausable(granted grant, begin func(context.Context) (*attempt, *failure)) (*attempt, *failure) {
+	if j.pauser == nil || granted.IsReserve() || isEntry(granted.Target) {
+		return begin(j.x.ctx)
+	}
+	ctx := j.pauser.begin(j.x.ctx, granted.Node.ID)
+	if granted.Why.Loaded { // Ollama would give up a load with its request
+		j.pauser.offer(repeatsPrompt, false)
+	}
+	a, failed := begin(ctx)
+	if j.pauser.withdraw() {
+		a.closePaused()
+		return nil, pausedAt(granted.Target)
+	}
+	if failed == nil && a != nil && a.lease == granted.Lease { // otherwise a hedge has won
+		a.pauser = j.pauser
+	}
+	return a, failed
+}
+
+func pausedAt(engine cluster.Target) *failure {
+	return &failure{kind: failover.Paused, err: errPaused, target: engine}
+}
+
+// closePaused ends an attempt without blaming its engine. It may be called on nil.
+func (a *attempt) closePaused() {
+	if a != nil {
+		a.outcome = cluster.Outcome{Paused: true}
+		a.close()
+	}
+}
+
+// readPausable is readMore, during which a background job may be paused.
+func (s *stream) readPausable() *failure {
+	a := s.from
+	if a.pauser != nil {
+		a.pauser.offer(s.pauseCost(), a.outcome.First > 0)
+	}
+	err := a.readMore()
+	switch {
+	case a.pauser != nil && a.pauser.withdraw():
+		s.dropHalf()
+		return pausedAt(a.target)
+	case err != nil:
+		return s.broken(err)
+	}
+	return nil
+}
+
+// pauseCost returns what the response would lose by a pause. The client of a stream needs the exact rest, so its response is paused
+// only where no tool call, thinking or grammar would have to be generated again.
+func (s *stream) pauseCost() pauseCost {
+	left := time.Duration(s.req.MaxTokens-s.pieces) * s.gaps.mean()
+	isNearEnd := s.req.MaxTokens > 0 && s.gaps.n >= minGaps && left < endsSoon
+	switch {
+	case isNearEnd, s.sent() != failover.Text:
+		return cannotPause
+	case len(s.text) > 0 && s.continuesText():
+		return repeatsPrompt
+	case s.sink.aggregates(), len(s.text)+len(s.thinking) == 0:
+		return repeatsResponse
+	}
+	return cannotPause
+}
+
+// continuesText reports whether an engine can go on behind the response's text. It asks the engine only once.
+func (s *stream) continuesText() bool {
+	if s.foreign || s.refused.Load() != 0 || s.req.has(dialect.Tools|dialect.Format) {
+		return false
+	}
+	if s.continues == nil {
+		s.continues = new(s.resumer().canContinue(s.from.lease))
+	}
+	return *s.continues
+}
+
+func (r *resumer) canContinue(lease *cluster.Lease) bool {
+	memory := loan{of: &r.g.bodies}
+	defer memory.giveBack()
+	facts, err := r.facts(r.x.ctx, lease)
+	if err != nil {
+		return false
+	}
+	before, _, err := r.answerFor(lease.Target, &memory)
+	if err != nil {
+		return false
+	}
+	method, _ := resume.Decide(before, facts)
+	return method == resume.Raw || method == resume.Probe || method == resume.Prefill
+}
+
+// notePause frees the slot of a paused job, and prepares its claim for the wait. A pause is no reason to leave the cluster.
+func (j *job) notePause(paused *failure, yieldsUntil time.Time) {
+	claim := j.narrow()
+	claim.YieldsUntil = yieldsUntil
+	claim.Leaving = min(claim.Leaving, cluster.LeavesIfAlone)
+	if s := j.stream; s != nil {
+		j.cause, s.window = paused, s.firstWindow()
+		s.from.closePaused()
+	} else {
+		j.x.attempts--
+	}
+	j.x.progress.pauses.Add(1)
+	j.g.deps.Log.Info("paused a background job for a request of higher priority", "id", j.x.id, "node", paused.target.Name())
+}
+
+// unpause waits for an engine, and has it go on with the stream. If that fails, the search for a successor begins.
+func (j *job) unpause() *failure {
+	s := j.stream
+	claim := s.takeoverClaim()
+	claim.Purpose, claim.Leaving = cluster.ForRetry, j.claim.Leaving
+	claim.Pauser, claim.YieldsUntil = j.pauser, j.claim.YieldsUntil
+	granted, err := j.g.lease(j.x, claim, j.tried.Paused(time.Now()), inQueue)
+	j.search = search{began: time.Now(), deadline: time.Now().Add(j.patience())}
+	if err != nil {
+		return noLease(err)
+	}
+	var next *continuation
+	_, failed := j.runPausable(granted, func(ctx context.Context) (_ *attempt, failed *failure) {
+		if next, failed = s.resumer().continueOn(ctx, granted, mayHedge); failed != nil {
+			return nil, failed
+		}
+		return next.attempt, nil
+	})
+	switch {
+	case failed != nil:
+		return failed
+	case next.attempt == nil:
+		s.writeEnd(s.missingEnd(next.count))
+		return nil
+	}
+	j.x.progress.at(next.target)
+	s.splice(next)
+	return j.relay()
+}

@@ -1,0 +1,202 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// errPaused ends the attempt of a background job that gives way.
+var errPaused = errors.New("it was paused for a request of higher priority")
+
+const (
+	// maxDebt is how much time a caller's jobs may have lost to pauses. Beyond it, they run to their ends.
+	maxDebt = time.Minute
+	// repayRate is how many seconds of that debt a second of work repays. So the jobs keep a fifth of the time, as in the queue.
+	repayRate = 4
+	// silentDelay, plus a quarter of its working time, is the most that pauses may delay a client that gets no keep-alives.
+	silentDelay = 20 * time.Second
+	// leastPause is the time for which a job must be able to wait, or else it is not paused.
+	leastPause = 5 * time.Second
+	// maxDebtors bounds the table of debts. Beyond it, all are forgotten.
+	maxDebtors = 1000
+)
+
+// debts has the time that each caller's jobs have lost to pauses, and have not made up for.
+type debts struct {
+	mu       sync.Mutex
+	byCaller map[string]time.Duration
+}
+
+func (d *debts) of(caller string) time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.byCaller[caller]
+}
+
+func (d *debts) add(caller string, change time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	debt := min(d.byCaller[caller]+change, maxDebt)
+	if debt <= 0 {
+		delete(d.byCaller, caller)
+		return
+	}
+	if d.byCaller == nil || len(d.byCaller) >= maxDebtors {
+		d.byCaller = map[string]time.Duration{}
+	}
+	d.byCaller[caller] = debt
+}
+
+// pauseCost says what a response would lose if it were paused now.
+type pauseCost uint8
+
+const (
+	cannotPause     pauseCost = iota
+	repeatsPrompt             // the engine must process the prompt again
+	repeatsResponse           // the response starts over, which its client does not notice
+)
+
+// pauser is the cluster.Pauser of a background job. It ends an attempt only between offer and withdraw, while the job waits for the
+// engine. So the response is exactly as the job has described it.
+type pauser struct {
+	debts    *debts
+	caller   string
+	isSilent bool // the client gets no keep-alives
+
+	mu           sync.Mutex
+	lost, worked time.Duration // by this request, without the present attempt
+	pausedAt     time.Time     // zero unless the job is waiting after a pause
+	pausable
+}
+
+// pausable is the state of the present attempt.
+type pausable struct {
+	cancel    context.CancelCauseFunc // nil between attempts
+	node      cluster.NodeID
+	sent      time.Time
+	prefill   time.Duration // until the first token; 0 before it
+	cost      pauseCost
+	isOffered bool
+	isWanted  bool
+	isPaused  bool
+}
+
+// MayPause reports whether Pause would take effect at once.
+func (p *pauser) MayPause() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.mayPause()
+}
+
+func (p *pauser) mayPause() bool {
+	return p.cancel != nil && p.cost != cannotPause && p.allowance(time.Since(p.sent))-p.repeatedWork() >= leastPause
+}
+
+// Pause ends the present attempt as soon as that is safe.
+func (p *pauser) Pause() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.isWanted = true
+	p.pauseIfDue()
+}
+
+func (p *pauser) pauseIfDue() {
+	if p.isWanted && p.isOffered && !p.isPaused && p.mayPause() {
+		p.isPaused = true
+		p.cancel(errPaused)
+	}
+}
+
+// allowance returns how much more time the request may lose. running is the time of its present attempt.
+func (p *pauser) allowance(running time.Duration) time.Duration {
+	left := maxDebt - p.debts.of(p.caller)
+	if p.isSilent {
+		return min(left, silentDelay+(p.worked+running)/4-p.lost)
+	}
+	return left
+}
+
+// hasAllowance reports whether the present attempt may be paused at some time.
+func (p *pauser) hasAllowance() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.allowance(0) >= leastPause
+}
+
+// repeatedWork returns the time of the work that an engine would have to do again after a pause.
+func (p *pauser) repeatedWork() time.Duration {
+	if p.cost == repeatsPrompt && p.prefill > 0 {
+		return p.prefill
+	}
+	return time.Since(p.sent)
+}
+
+// begin returns the context for an attempt that has got its lease.
+func (p *pauser) begin(ctx context.Context, node cluster.NodeID) context.Context {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.pausedAt.IsZero() {
+		p.lose(time.Since(p.pausedAt))
+		p.pausedAt = time.Time{}
+	}
+	ctx, p.cancel = context.WithCancelCause(ctx)
+	p.node, p.sent = node, time.Now()
+	return ctx
+}
+
+func (p *pauser) runsOn(node cluster.NodeID) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.node == node
+}
+
+// offer says that the job now waits for the engine, and may be paused at this cost.
+func (p *pauser) offer(cost pauseCost, hasFirstToken bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if hasFirstToken && p.prefill == 0 {
+		p.prefill = max(time.Since(p.sent), 1)
+	}
+	p.cost, p.isOffered = cost, true
+	p.pauseIfDue()
+}
+
+// withdraw ends an offer, and reports whether the job was paused. The job must then drop what the engine has sent meanwhile.
+func (p *pauser) withdraw() (isPaused bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.isOffered = false
+	return p.isPaused
+}
+
+// end books an attempt that is over. After a pause, it returns until when the job lets higher priorities go first.
+// It may be called on nil.
+func (p *pauser) end() (yieldsUntil time.Time) {
+	if p == nil {
+		return time.Time{}
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.cancel == nil {
+		return time.Time{}
+	}
+	var repeated time.Duration
+	if p.isPaused {
+		repeated, p.pausedAt = p.repeatedWork(), time.Now()
+	}
+	useful := max(time.Since(p.sent)-repeated, 0)
+	p.worked += useful
+	p.debts.add(p.caller, -repayRate*useful)
+	p.lose(repeated)
+	p.pausable = pausable{}
+	return time.Now().Add(p.allowance(0))
+}
+
+func (p *pauser) lose(d time.Duration) {
+	p.lost += d
+	p.debts.add(p.caller, d)
+}

@@ -1,0 +1,172 @@
+package schedule
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// A background job is a request with low priority. One that can be paused leaves its engine to a request of higher priority:
+//
+//  1. For that request, the job's slot counts as free, and so does its model's memory.
+//  2. When the request is sent, the job is told to pause. If it cannot, the request waits inside the engine, as with Ollama alone.
+//  3. The paused job waits at the head of the queue, but yields to higher priorities until Claim.YieldsUntil.
+
+const (
+	// pauseCost is added to an offer that pauses a job, in seconds. So an idle engine is preferred, unless it is noticeably slower.
+	pauseCost = 1.0
+	// turnGap is how long a paused job leaves another model loaded after its last use, for the conversation's next turn.
+	turnGap = 30 * time.Second
+	// pauseIsHeardIn is how long it may take until a heartbeat shows the request for which another node has paused a job.
+	pauseIsHeardIn = 1500 * time.Millisecond
+	// pausableSuffix names the entry of a report that counts an engine's pausable jobs.
+	pausableSuffix = "\npausable"
+)
+
+// pausesJobs reports whether background jobs give way to a request. Hedges, speed probes and plain loads keep nobody waiting.
+func pausesJobs(r *cluster.Claim) bool {
+	return r.Priority > cluster.Low && r.Purpose != cluster.ForHedge && r.Yield == nil && !r.Loads
+}
+
+func (a *attempt) mayPause() bool { return a.r.Pauser != nil && !a.pausing && a.r.Pauser.MayPause() }
+
+// pausable counts this gateway's jobs that would pause at once. With a nil pair, it counts those of all models.
+func (n *engineState) pausable(p *pair) (jobs int) {
+	for _, a := range n.running {
+		if (p == nil || a.pair == p) && a.mayPause() {
+			jobs++
+		}
+	}
+	return jobs
+}
+
+// slotGroup returns the pair whose requests compete for the offer's slots, or nil if all models share them.
+func (o *offer) slotGroup() *pair {
+	if o.Slots.Total > 0 {
+		return nil
+	}
+	return o.pair
+}
+
+// slotsByPausing returns how many slots a request could get by pausing jobs, including those of other gateways.
+func (o *offer) slotsByPausing(r *cluster.Claim) int {
+	if !pausesJobs(r) {
+		return 0
+	}
+	return o.state.pausable(o.slotGroup()) + min(o.state.foreignPausable, o.state.foreign)
+}
+
+// keepsRunning reports whether a victim of the offer's load has requests that would not pause for this one.
+func (o *offer) keepsRunning(victim *pair, r *cluster.Claim) bool {
+	if !pausesJobs(r) {
+		return victim.busy > 0 || o.state.foreign > 0
+	}
+	return victim.busy > o.state.pausable(victim) || o.state.foreign > o.state.foreignPausable
+}
+
+// pauseJobs pauses the jobs that are in the way of a request that takes this offer: all whose model it evicts, and enough for a slot.
+// The engine's own node does the same for the jobs of other gateways.
+func (o *offer) pauseJobs(r *cluster.Claim) {
+	if !pausesJobs(r) {
+		return
+	}
+	missing := o.busy + 1 - o.limit // slots
+	var atOnce, later []*attempt
+	for _, a := range slices.Backward(o.state.running) { // the newest job has the least to lose
+		if a.r.Pauser != nil && !a.pausing && slices.Contains(o.victims, a.pair) {
+			a.pause()
+		}
+		switch competes := o.slotGroup() == nil || a.pair == o.pair; {
+		case a.r.Pauser == nil || !competes:
+		case a.pausing:
+			missing--
+		case a.mayPause():
+			atOnce = append(atOnce, a)
+		default:
+			later = append(later, a)
+		}
+	}
+	for _, a := range append(atOnce, later...) {
+		if missing > 0 {
+			a.pause()
+			missing--
+		}
+	}
+	if missing > 0 {
+		o.state.foreignPausable = max(o.state.foreignPausable-missing, 0)
+	}
+}
+
+func (a *attempt) pause() {
+	a.pausing = true
+	a.r.Pauser.Pause()
+}
+
+// notePause learns from a job that its engine's node has paused: the slot has gone to another gateway's request.
+func (a *attempt) notePause(now time.Time) {
+	if !a.pausing {
+		a.engine.pausedAt = now
+	}
+}
+
+// hasYielding reports whether a paused job still lets higher priorities go first. Paused jobs are at the head of the queue.
+func (q *queue) hasYielding(now time.Time) bool {
+	for _, w := range q.waiters {
+		if w.r.Purpose != cluster.ForRetry {
+			return false
+		}
+		if now.Before(w.r.YieldsUntil) {
+			return true
+		}
+	}
+	return false
+}
+
+// yields reports whether a request must stand back. While one job is paused, all do: otherwise the next one would take its place.
+func (q *queue) yields(r *cluster.Claim, now time.Time) bool {
+	if r.Priority != cluster.Low {
+		return false
+	}
+	if r.WasPaused() {
+		return now.Before(r.YieldsUntil)
+	}
+	return q.hasYielding(now)
+}
+
+// inTurn returns the waiters in the order in which they may go. The caller must not change the list.
+func (q *queue) inTurn(now time.Time) []*waiter {
+	if !q.hasYielding(now) {
+		return q.waiters
+	}
+	var first, last []*waiter
+	for _, w := range q.waiters {
+		if w.r.Priority == cluster.Low && (!w.r.WasPaused() || now.Before(w.r.YieldsUntil)) {
+			last = append(last, w)
+		} else {
+			first = append(first, w)
+		}
+	}
+	return append(first, last...)
+}
+
+// awaitsHeartbeat reports whether a job that yields cannot know yet what has taken its slot.
+func (o *offer) awaitsHeartbeat(round *round) bool {
+	left := pauseIsHeardIn - round.now.Sub(o.state.pausedAt)
+	if !o.yields || left <= 0 {
+		return false
+	}
+	round.recheckIn = min(round.recheckIn, left)
+	return true
+}
+
+// interruptsConversation reports whether a job that yields would evict a model whose next turn may follow.
+// The View may not show the model yet for which the job was paused.
+func (o *offer) interruptsConversation(victims []*pair, now time.Time) bool {
+	if !o.yields {
+		return false
+	}
+	isRecent := func(at time.Time) bool { return now.Sub(at) < turnGap }
+	inUse := func(p *pair) bool { return p.busy > 0 || isRecent(p.usedAt) || isRecent(p.renewedAt) }
+	return isRecent(o.state.pausedAt) || slices.ContainsFunc(victims, inUse)
+}
