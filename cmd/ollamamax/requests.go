@@ -141,6 +141,11 @@ func progressText(r api.Request) string {
 	if r.Priority != "normal" {
 		state += ", " + r.Priority + " priority"
 	}
+	if r.Pauses == 1 {
+		state += ", paused once"
+	} else if r.Pauses > 1 {
+		state += fmt.Sprintf(", paused %d times", r.Pauses)
+	}
 	if r.Resumes == 1 {
 		state += ", resumed once"
 	} else if r.Resumes > 1 {

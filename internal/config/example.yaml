@@ -277,6 +277,9 @@ gateway:
     # seed adds a seed to requests whose responses could not be regenerated identically without one. Default true.
     seed: true
 
+    # pause lets a running request with low priority give way to one of higher priority, and resume afterwards. Default true.
+    pause: true
+
   # stall controls when a request is also sent to a second node because the first one has stopped sending. Takes effect at once.
   stall:
 

@@ -48,8 +48,6 @@ func retry(s State, failure Kind) Action {
 	switch {
 	case failure == Full, failure == MayNotFit:
 		return Requeue
-	case failure == Paused:
-		return Retry
 	case s.Repeat == Never:
 		return GiveUp
 	case failure == Refused, failure == Unreachable:
@@ -60,7 +58,7 @@ func retry(s State, failure Kind) Action {
 		return GiveUp
 	}
 	switch failure {
-	case Broke, EngineError, Unsuited:
+	case Broke, EngineError, Unsuited, Paused:
 		return Retry
 	case TooLong:
 		if !s.OwnContext {

@@ -9,9 +9,9 @@ import (
 // The names in the tables, in the order of the constants.
 var (
 	kindNames = strings.Fields(`- Full MayNotFit TooLong Refused Unreachable Broke EngineError Crashed ServerError Unsuited Rejected
-		BadOutput HiddenError Untranslatable Silent Hung Overtaken Drained MethodFailed CannotResume NoEngine NoSlot Ended`)
+		BadOutput HiddenError Untranslatable Silent Hung Overtaken Drained Paused MethodFailed CannotResume NoEngine NoSlot Ended`)
 	actionNames = strings.Fields(`Begin Requeue Retry RetryInBudget RetryAfterPause Fallback StartOver StartOverUnstreamed
-		Relay RelayToEnd Hedge Switch Resume Move EndTurn GiveUp`)
+		Relay RelayToEnd Hedge Switch Resume Unpause Move EndTurn GiveUp`)
 )
 
 // checkTable checks a table with a column for each State. A row has the actions, then a colon and its kinds; further lines without a
@@ -58,7 +58,7 @@ func TestWhileTheClientHasNothing(t *testing.T) {
 	checkTable(t, columns, `
 		Requeue        Requeue  Requeue  Requeue       : Full MayNotFit
 		Retry          Retry    GiveUp   Retry         : Refused Unreachable
-		Retry          GiveUp   GiveUp   Retry         : Broke EngineError Unsuited TooLong
+		Retry          GiveUp   GiveUp   Retry         : Broke EngineError Unsuited TooLong Paused
 		RetryInBudget  GiveUp   GiveUp   RetryInBudget : Crashed ServerError
 		Hedge          Relay    Relay    Hedge         : Silent Hung
 		GiveUp         GiveUp   GiveUp   GiveUp        : Ended
@@ -77,6 +77,7 @@ func TestWhenAStreamStops(t *testing.T) {
 		Hedge   EndTurn     Relay       Relay       EndTurn    : Hung
 		Switch  Switch      Switch      Switch      Switch     : Overtaken
 		Move    RelayToEnd  RelayToEnd  RelayToEnd  RelayToEnd : Drained
+		Unpause Unpause     Unpause     Unpause     Unpause    : Paused
 		GiveUp  GiveUp      GiveUp      GiveUp      GiveUp     : BadOutput Untranslatable Ended`)
 }
 
@@ -88,6 +89,7 @@ func TestWhenAnAggregatedResponseStops(t *testing.T) {
 		Hedge   Hedge       Hedge       Relay       EndTurn    : Silent Hung
 		Switch  Switch      Switch      Switch      Switch     : Overtaken
 		Move    RelayToEnd  RelayToEnd  RelayToEnd  RelayToEnd : Drained
+		Unpause Unpause     Unpause     Unpause     Unpause    : Paused
 		GiveUp  GiveUp      GiveUp      GiveUp      GiveUp     : BadOutput Untranslatable Ended
 		StartOverUnstreamed StartOverUnstreamed StartOverUnstreamed StartOverUnstreamed EndTurn : HiddenError`)
 }
@@ -99,6 +101,7 @@ func TestWhenAMoveOffADrainedNodeFails(t *testing.T) {
 		                                                             Untranslatable Overtaken Drained MethodFailed
 		Relay       RelayToEnd  RelayToEnd  RelayToEnd  RelayToEnd : NoEngine NoSlot
 		RelayToEnd  RelayToEnd  RelayToEnd  RelayToEnd  RelayToEnd : CannotResume
+		Unpause     Unpause     Unpause     Unpause     Unpause    : Paused
 		Hedge       Relay       Relay       Relay       EndTurn    : Silent
 		Hedge       EndTurn     Relay       Relay       EndTurn    : Hung
 		GiveUp      GiveUp      GiveUp      GiveUp      GiveUp     : Ended`)
@@ -116,7 +119,17 @@ func TestWhenAResumeFails(t *testing.T) {
 		GiveUp  GiveUp  StartOver : CannotResume NoEngine NoSlot
 		GiveUp  GiveUp  GiveUp    : BadOutput Ended
 		Hedge   Hedge   Hedge     : Silent Hung
+		Unpause Unpause Unpause   : Paused
 		Move    Move    Move      : Drained`)
+}
+
+func TestWhenAPausedResponseIsNotResumed(t *testing.T) {
+	checkTable(t, []State{{Sent: Text, Last: Unpause, MaxResumes: 3}}, `
+		Unpause : Paused Full
+		Resume  : Broke EngineError HiddenError Crashed ServerError Unsuited Rejected MayNotFit TooLong Refused Unreachable
+		          Untranslatable Overtaken Drained MethodFailed NoEngine NoSlot
+		GiveUp  : CannotResume BadOutput Ended
+		Hedge   : Silent Hung`)
 }
 
 func TestTheHistoryOfARequestLimitsItsRetries(t *testing.T) {

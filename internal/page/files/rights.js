@@ -66,7 +66,7 @@ export function rightsFields(r, ...more) {
         'Names or patterns, such as llama*, qwen3:8b'),
       h('div', { class: 'pairs' }, others),
       choice('Queue priority', 'priority',
-        [['high', 'High'], ['normal', 'Normal'], ['low', 'Low']], r.priority || 'normal'),
+        [['high', 'High'], ['normal', 'Normal'], ['low', 'Low: a background job, which pauses for other requests']], r.priority || 'normal'),
       more,
       tick('Never send requests to a fallback provider', 'no_reserve', r.no_reserve))),
   ];

@@ -86,6 +86,7 @@ const advanced = {
   'gateway.resume.thinking': {
     label: 'Failover during thinking', control: oneOf({ restart: 'restart the thinking', error: 'return an error' }),
   },
+  'gateway.resume.pause': { label: 'Pause background jobs for other requests', control: onOff },
   'gateway.resume.seed': { label: 'Add a seed for failover', control: onOff },
   'gateway.stall.floor': { label: 'Shortest pause that can be a stall', control: duration },
   'gateway.stall.ceiling': { label: 'Pause that is always a stall', control: duration },
