@@ -116,3 +116,47 @@ func TestAnEarlierVersionsSystemPromptDoesNotLengthenAPrompt(t *testing.T) {
 		t.Errorf("without it, %d are still expected", likely)
 	}
 }
+
+// keptBesideGrown has two nodes keep the model loaded. The window has grown on "grown", and is still small on "small".
+func keptBesideGrown(t *testing.T, keep func(*cluster.Node)) *Scheduler {
+	grown, small := slots(growing(ready("grown", "m"), 32768), 1), slots(growing(ready("small", "m"), 32768), 1)
+	keep(grown)
+	keep(small)
+	grown.Loaded[0].ContextLength = 16384
+	return scheduler(t, Default(), grown, small)
+}
+
+func pin(n *cluster.Node) { keepInVRAM(n, "m", 2*keptForever) }
+
+func TestAWindowGrowsHoweverItsModelIsKeptLoaded(t *testing.T) {
+	for name, keep := range map[string]func(*cluster.Node){
+		"for an hour": func(n *cluster.Node) { keepInVRAM(n, "m", time.Hour) },
+		"pinned":      pin,
+		"preloaded": func(n *cluster.Node) {
+			keepInVRAM(n, "m", time.Hour)
+			n.Preload = []string{"m:latest"}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := keptBesideGrown(t, keep)
+				s.Try(promptOfTokens(12_000), nil)
+				if lease := s.Try(promptOfTokens(12_000), nil); lease == nil || lease.Node.ID != "small" {
+					t.Error("the second long prompt does not go to the idle node")
+				}
+			})
+		})
+	}
+}
+
+func TestAClientsOwnOptionsDoNotCostASecondNodeItsPin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := keptBesideGrown(t, pin)
+		r := prompt(48_000)
+		r.NumCtx = 16384
+		s.Try(r, nil)
+		if lease := s.Try(r, nil); lease != nil {
+			t.Errorf("the second request went to %s, where Ollama would forget the pin", lease.Node.ID)
+		}
+	})
+}

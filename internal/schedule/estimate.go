@@ -49,6 +49,7 @@ type offer struct {
 	window     window        // the context that the request would have
 
 	warm    bool // the model is loaded with the options that the request needs
+	grows   bool // it would be warm, but its node will reload it with a larger window
 	free    bool // the node has a free slot
 	probe   bool // the request may be sent as a probe; see slots.go
 	crowded bool // the engine would refuse the request; see crowded.go

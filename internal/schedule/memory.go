@@ -208,6 +208,9 @@ func (round *round) waitedByVariant(q *queue) map[variant]float64 {
 
 // mustKeep reports whether a victim of the offer's load should stay loaded even while it is idle.
 func (o *offer) mustKeep(v *pair, isSpare bool, all *peers) bool {
+	if o.grows { // the victim is the model itself, and its node carries the keep-alive over the reload
+		return false
+	}
 	// As with OLLAMA_KEEP_ALIVE=-1. A second model must confirm that, unless a spare copy is in the way of a first one.
 	isConfirmed := o.pair.pinned || (isSpare && all.loaded == 0)
 	pinsAll := v.defaultKeepAlive && isConfirmed && v != o.pair

@@ -17,7 +17,8 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.C
 	}
 	o.warm = o.pair.isLoaded(round.now) && !o.reloadsFor(r)
 	o.window = windowOf(&o, r, round.now)
-	o.warm = o.warm && !s.model(r.Key()).growsFor(&o, r)
+	o.grows = o.warm && s.model(r.Key()).growsFor(&o, r)
+	o.warm = o.warm && !o.grows
 	o.ejectedFor = max(o.pair.breaker.ejectedFor(round.now), o.pair.avoidUntil.Sub(round.now))
 	// The rank counts more than any time: first whether the engine answers its node, then whether this node has ever
 	// heard the other one.
