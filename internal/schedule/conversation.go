@@ -308,6 +308,9 @@ func (all *conversations) presence(c *conversation, now time.Time) float64 {
 		return 0
 	}
 	usual := fadeAfter * cmp.Or(c.pause, guessPause)
+	if !c.own { // its next turn may have begun, and no note has told that yet
+		usual += toldWithin.Seconds()
+	}
 	if idle := now.Sub(c.idleSince).Seconds(); idle > usual {
 		weight *= usual * usual / (idle * idle)
 	}

@@ -186,3 +186,23 @@ func TestConversationsAndNotesTakeBoundedMemory(t *testing.T) {
 		takeTurn(t, s, talk(1, 2, 3), 0)
 	})
 }
+
+func TestAQuickConversationOfAnotherGatewayDoesNotFadeBetweenTwoHeartbeats(t *testing.T) {
+	now := time.Now()
+	theirs, ours := newConversations(), newConversations()
+	c := theirs.add(1, now)
+	c.own, c.turns, c.pause = true, 5, 0.2
+	c.moveTo(theirs.homeAt(7))
+	ours.hearNote(c.appendNote(nil, now), now)
+	heard := ours.byID[c.id]
+
+	if got := ours.presence(heard, now.Add(time.Second)); got != 1 {
+		t.Errorf("when the next heartbeat is due, it counts %.2f", got)
+	}
+	if got := ours.presence(heard, now.Add(10*time.Second)); got > 0.1 {
+		t.Errorf("after ten heartbeats without a turn, it still counts %.2f", got)
+	}
+	if got := theirs.presence(c, now.Add(time.Second)); got > 0.2 {
+		t.Errorf("its own gateway has seen no turn for five pauses, but counts it %.2f", got)
+	}
+}

@@ -28,6 +28,8 @@ const (
 	maxTurns   = 1<<6 - 1 // in a note; the count then goes on with firstLap. Older versions use the next bit.
 	firstLap   = 32
 
+	// toldWithin is how long a note may wait for the next heartbeat.
+	toldWithin = time.Second
 	// toldFor is how long heartbeats repeat the end of a turn.
 	toldFor = 2500 * time.Millisecond
 	// busyFor is how long a turn counts as running after the last note that says so.
