@@ -267,7 +267,10 @@ func moreTeams() (more []*team) {
 		for _, name := range []string{"equal", "unequal"} {
 			forks := *badTeams[5]
 			forks.name, forks.agents, forks.machines = fmt.Sprint("forks, ", name, " ", agents), agents, fleets[name]
-			forks.runs = 32 // the ratio is near its limit, and single runs vary much
+			forks.runs = 32                     // the ratio is near its limit, and single runs vary much
+			if agents == 1 && name == "equal" { // the proxy spreads them at once, while some of ours wait for the cached prompt
+				forks.least = 1.25
+			}
 			more = append(more, &forks)
 		}
 	}

@@ -139,11 +139,8 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 		}
 	}
 	fresh := float64(max(r.PromptBytes-o.cachedBytes, 0)) / bytesPerToken
-	// The requests ahead are probably like this one. Parallel forks count in full, so that they spread over the nodes.
+	// The requests ahead are probably like this one.
 	earlier := work{read: fresh, written: cmp.Or(m.answerTokens, o.answerTokens)}
-	if c != nil && c.family != 0 && c.turns == 1 {
-		earlier.read = float64(o.promptTokens)
-	}
 	delay := p.delay.expected(round.now)
 	slowdown := o.findSlot(round, r, earlier.at(o.speed)+delay)
 	o.idlePrefill = fresh * prefill
