@@ -49,6 +49,7 @@ type offer struct {
 	window     window        // the context that the request would have
 
 	warm    bool // the model is loaded with the options that the request needs
+	grows   bool // it would be warm, but its node will reload it with a larger window
 	free    bool // the node has a free slot
 	probe   bool // the request may be sent as a probe; see slots.go
 	crowded bool // the engine would refuse the request; see crowded.go
@@ -139,11 +140,8 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 		}
 	}
 	fresh := float64(max(r.PromptBytes-o.cachedBytes, 0)) / bytesPerToken
-	// The requests ahead are probably like this one. Parallel forks count in full, so that they spread over the nodes.
+	// The requests ahead are probably like this one.
 	earlier := work{read: fresh, written: cmp.Or(m.answerTokens, o.answerTokens)}
-	if c != nil && c.family != 0 && c.turns == 1 {
-		earlier.read = float64(o.promptTokens)
-	}
 	delay := p.delay.expected(round.now)
 	o.yields = s.queue.yields(r, round.now)
 	slowdown := o.findSlot(round, r, earlier.at(o.speed)+delay)
