@@ -58,6 +58,7 @@ func (s *storm) startClients() {
 
 func (s *storm) runClient(c *client) {
 	random := rand.New(rand.NewPCG(s.plan.seed, uint64(100+c.index)))
+	priorities := rand.New(rand.NewPCG(s.plan.seed, uint64(200+c.index)))
 	var first request
 	for n := 0; s.rest(between(random, 0, c.pause)); n++ {
 		r := drawRequest(random, s.plan, c.clientPlan, fmt.Sprintf("request-%d-%d", c.index, n))
@@ -69,6 +70,7 @@ func (s *storm) runClient(c *client) {
 			r = first
 			r.model, r.turns = plainModel, 3+n*c.growth%30
 		}
+		r.low = chance(priorities, 30)
 		entry, life := s.entry(random.IntN(len(s.members)))
 		if entry == nil {
 			continue
@@ -111,6 +113,9 @@ func (s *storm) send(ctx context.Context, x *exchange) received {
 	r.Header.Set("X-Request-Id", x.id)
 	if x.private {
 		r.Header.Set("X-Fallback", "no")
+	}
+	if x.low {
+		r.Header.Set("X-Priority", "low")
 	}
 	if x.deadline > 0 {
 		r.Header.Set("X-Deadline", x.deadline.String())
@@ -158,8 +163,8 @@ func (r received) read(of request) (response, error) {
 
 func (x *exchange) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%v\nsent to %s at %s, ended at %s with status %d (%v); patience %v, deadline %v, private %v\n",
-		x.request, x.entry.name, clock(x.began), clock(x.ended), x.status, x.err, x.patience, x.deadline, x.private)
+	fmt.Fprintf(&b, "%v\nsent to %s at %s, ended at %s with status %d (%v); patience %v, deadline %v, private %v, low %v\n",
+		x.request, x.entry.name, clock(x.began), clock(x.ended), x.status, x.err, x.patience, x.deadline, x.private, x.low)
 	for _, v := range x.visits[:min(len(x.visits), 12)] {
 		fmt.Fprintln(&b, " ", v)
 	}

@@ -16,7 +16,7 @@ import (
 // mechanisms must be reached by any run of 500 seeds together.
 var mechanisms = []string{
 	"response: complete", "response: honest error", "response: the client hung up",
-	"attempts: failed", "request: hedged before its first token", "request: translated", "request: fell back",
+	"attempts: failed", "request: hedged before its first token", "request: translated", "request: fell back", "request: paused",
 	"resumed after: reset", "resumed after: error", "resumed after: truncated", "resumed after: frozen", "resumed after: drained",
 	"resumed by: raw", "resumed by: probe", "resumed by: prefill", "resumed by: replay",
 	"batch: split over engines", "batch: repeated a text",
@@ -60,6 +60,7 @@ func (s *storm) collectMetrics(m *member) {
 // countMechanisms counts what the engines have seen of a request, and no metric tells.
 func (s *storm) countMechanisms(x *exchange) {
 	happened := map[string]bool{"request: had to succeed during a fault": s.mustSucceed(x) && s.disturbed(x)}
+	happened["request: paused"] = s.wasPaused(x)
 	embedded := map[string]bool{}
 	for _, v := range x.visits {
 		first := x.visits[0]

@@ -37,6 +37,7 @@ type request struct {
 	turns   int  // of the conversation before its last message
 	texts   int  // to embed
 
+	low      bool          // it is a background job, which may be paused
 	private  bool          // it must not go to the fallback provider
 	patience time.Duration // the client hangs up after it; 0 for never
 	deadline time.Duration // X-Deadline; 0 for none

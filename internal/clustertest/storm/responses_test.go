@@ -254,16 +254,23 @@ func (s *storm) judgeVisits(x *exchange) error {
 		if x.private && v.engine == providerIndex {
 			return errors.New("a private prompt has left the cluster")
 		}
-		measures := x.turns > 0 && v.measures()
+		measures := (x.turns > 0 || x.low) && v.measures()
 		failedToLoad := s.plan.gpus && v.status == http.StatusInternalServerError
 		if !measures && !failedToLoad && v.status != http.StatusServiceUnavailable && v.engine != providerIndex {
 			worked++
 		}
 	}
-	if len(s.plan.rounds) == 0 && x.texts == 0 && worked > 1 && !s.mayOverflow(x) && !s.waitedForVRAM(x) {
+	if len(s.plan.rounds) == 0 && x.texts == 0 && worked > 1 && !s.mayOverflow(x) && !s.waitedForVRAM(x) && !s.wasPaused(x) {
 		return errors.New("the request was sent twice, although nothing was wrong")
 	}
 	return nil
+}
+
+// pauseMessage is what a node logs for each pause.
+const pauseMessage = "paused a background job"
+
+func (s *storm) wasPaused(x *exchange) bool {
+	return x.low && strings.Contains(s.logAbout(x), pauseMessage)
 }
 
 // mayOverflow tells whether a request has waited inside its first engine for longer than the fallback provider's max_wait.
