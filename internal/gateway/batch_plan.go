@@ -85,13 +85,14 @@ func (b *batch) runsOn(id cluster.EngineID) bool {
 }
 
 // isBetterWhole tells whether there is only one engine, and each piece might cost it much time. An Ollama that does not have the model
-// loaded may be one that keeps no model loaded.
+// loaded may be one that keeps no model loaded. A background job takes that risk, because only pieces can give way.
 func (p plan) isBetterWhole() bool {
 	if len(p.engines) != 1 {
 		return false
 	}
 	only := p.engines[0]
-	return !only.loaded || only.pace.overhead > pieceTime
+	givesWay := p.req.Priority == cluster.Low && p.g.cfg().Resume.Pause
+	return !only.loaded && !givesWay || only.pace.overhead > pieceTime
 }
 
 // hasWork tells whether a further engine could get texts.

@@ -72,6 +72,10 @@ func (s *stream) readPausable() *failure {
 	switch {
 	case a.pauser != nil && a.pauser.withdraw():
 		s.dropHalf()
+		if a.watch.overtaken() { // a hedge has won at the same moment, and holds a slot
+			next, _ := a.watch.successor()
+			next.drop()
+		}
 		return pausedAt(a.target)
 	case err != nil:
 		return s.broken(err)
@@ -106,10 +110,16 @@ func (s *stream) continuesText() bool {
 	return *s.continues
 }
 
+// checkTimeout bounds canContinue, during which the job's stream is not read.
+const checkTimeout = 2 * time.Second
+
+// canContinue tells whether the engine can continue the response. Where that depends on the model's template, it has the prompt rendered.
 func (r *resumer) canContinue(lease *cluster.Lease) bool {
+	ctx, cancel := context.WithTimeout(r.x.ctx, checkTimeout)
+	defer cancel()
 	memory := loan{of: &r.g.bodies}
 	defer memory.giveBack()
-	facts, err := r.facts(r.x.ctx, lease)
+	facts, err := r.facts(ctx, lease)
 	if err != nil {
 		return false
 	}
@@ -117,8 +127,26 @@ func (r *resumer) canContinue(lease *cluster.Lease) bool {
 	if err != nil {
 		return false
 	}
-	method, _ := resume.Decide(before, facts)
-	return method == resume.Raw || method == resume.Probe || method == resume.Prefill
+	for {
+		method, _ := resume.Decide(before, facts)
+		switch {
+		case method == resume.Raw && r.req.ImageBytes == 0:
+			return true
+		case method == resume.Raw, method == resume.Probe:
+			var prompt rawPrompt
+			if prompt, err = r.rawPrompt(ctx, lease, method, before, facts); err == nil {
+				_, err = prompt.continued(before)
+			}
+		case method == resume.Prefill:
+			_, err = r.prefilled(ctx, lease, new(continuation), before, facts)
+		default:
+			return false
+		}
+		if err == nil {
+			return true
+		}
+		before.Refused |= method.Set()
+	}
 }
 
 // notePause frees the slot of a paused job, and prepares its claim for the wait. A pause is no reason to leave the cluster.

@@ -214,7 +214,7 @@ func (s *Scheduler) Acquire(ctx context.Context, r *cluster.Claim, tried []clust
 	}
 	var timeout <-chan time.Time
 	limit := s.settings.Load().queue.Wait
-	if limit > 0 {
+	if limit > 0 && !r.WasPaused() { // a paused job was admitted, and its wait has its own bound
 		timeout = time.After(limit)
 	}
 	select {

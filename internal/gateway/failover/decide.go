@@ -134,7 +134,7 @@ func afterFailedResume(s State, failure Kind) Step {
 // afterPause decides when a response was paused, or an engine has not resumed it afterwards. A pause uses up no attempt.
 func afterPause(s State, failure Kind) Step {
 	switch failure {
-	case Paused, Full:
+	case Paused, Full, MethodFailed:
 		return Step{Action: Unpause}
 	case NoEngine, NoSlot: // the queue has given up, but the search for a successor has yet to try
 		return Step{Action: Resume}

@@ -1,0 +1,120 @@
+package scenarios
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+)
+
+func sendJob(t *testing.T, entry *clustertest.Node, path, body string) pending {
+	return send(t, entry, "job", path, body, "X-Priority", "low")
+}
+
+// The mock's prompt does not show images, and its template closes a begun response. So such a response can only be generated again.
+func closedVisionModel(s *clustertest.Setup) {
+	s.Engine.Models, s.Engine.ClosesAssistant = []enginetest.Model{{Name: "m", Vision: true}}, true
+}
+
+func TestAStreamIsNotPausedIfTheTemplateCannotContinueIt(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		n := c.Start(1, plainOllama, closedVisionModel, func(s *clustertest.Setup) { s.Engine.Sampling = true })[0]
+		c.Load("m", n)
+		const image = `{"type":"image","source":{"type":"base64","media_type":"image/png","data":"aGVsbG8="}}`
+		job := sendJob(t, n, "/v1/messages", // which has no seed
+			`{"model":"m","stream":true,"max_tokens":200,"temperature":1,"messages":[{"role":"user","content":[`+image+`]}]}`)
+		time.Sleep(5 * time.Second)
+		askQuestion(t, n)
+		expect(t, 200, job.wait())
+		if job := finishedJob(t, n); job.Error != "" || job.Pauses > 0 {
+			t.Errorf("the job is listed as %+v", job)
+		}
+	})
+}
+
+func TestAJobThatStartsOverAfterEachPauseEnds(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		n := c.Start(1, plainOllama, closedVisionModel)[0]
+		c.Load("m", n)
+		job := sendJob(t, n, "/api/chat",
+			`{"model":"m","stream":false,"messages":[{"role":"user","content":"x","images":["aGVsbG8="]}],"options":{"num_predict":300}}`)
+		for range 15 {
+			time.Sleep(10 * time.Second)
+			askQuestion(t, n)
+		}
+		if took := expect(t, 200, job.wait()).Took; took > time.Minute {
+			t.Errorf("a job of 30 s took %v", took)
+		}
+	})
+}
+
+func TestAJobWithAThinkingModelIsPausedInItsText(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		n := c.Start(1, plainOllama, func(s *clustertest.Setup) { s.Engine.Models = []enginetest.Model{{Name: "m", Thinking: true}} })[0]
+		c.Load("m", n)
+		job := sendJob(t, n, "/api/chat", `{"model":"m","messages":[{"role":"user","content":"x"}],"options":{"num_predict":200}}`)
+		time.Sleep(10 * time.Second)
+		if took := askQuestion(t, n); took > quickAnswer {
+			t.Errorf("the question took %v", took)
+		}
+		expect(t, 200, job.wait())
+		if job := finishedJob(t, n); job.Error != "" || job.Pauses != 1 {
+			t.Errorf("the job is listed as %+v", job)
+		}
+	})
+}
+
+func TestAPauseDoesNotCountAgainstTheQueuesWaitLimit(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		n := c.Start(1, plainOllama, func(s *clustertest.Setup) {
+			s.Config.Gateway.Queue.Wait, s.Engine.FirstToken = 5*time.Second, 3*time.Second
+		})[0]
+		c.Load("m", n)
+		job := order(t, n, "job", 100, "X-Priority", "low")
+		time.Sleep(time.Second)
+		expect(t, 200, order(t, n, "question", 80).wait())
+		expect(t, 200, job.wait())
+		if pauses := finishedJob(t, n).Pauses; pauses != 1 {
+			t.Errorf("%d pauses", pauses)
+		}
+	})
+}
+
+func TestAPausedJobThatNeedsAnotherMethodBlamesNoNode(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		n := c.Start(1, plainOllama)[0] // its model does not finish JSON without the grammar
+		c.Load("m", n)
+		job := sendJob(t, n, "/api/generate", `{"model":"m","prompt":"x","format":"json","stream":false,"options":{"num_predict":200}}`)
+		time.Sleep(3 * time.Second)
+		askQuestion(t, n)
+		expect(t, 200, job.wait())
+		if job := finishedJob(t, n); job.Pauses != 1 || job.Resumes > 0 || job.FailedNode != "" {
+			t.Errorf("the job is listed as %+v", job)
+		}
+	})
+}
+
+func TestABatchGivesWayEvenIfItsModelWasNotLoaded(t *testing.T) {
+	t.Parallel()
+	for _, room := range []int{1, 2} {
+		t.Run(fmt.Sprint("room for ", room), func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				n := c.Start(1, plainOllama, func(s *clustertest.Setup) {
+					s.Engine.Models = []enginetest.Model{{Name: "m"}, {Name: "e", Embedding: true}}
+					s.Engine.Memory, s.Engine.Prefill = room, 100
+				})[0]
+				c.Load("m", n)
+				const text = `"a b c d e f g h i j"`
+				job := sendJob(t, n, "/api/embed", `{"model":"e","input":[`+strings.Repeat(text+",", 600)+text+`]}`)
+				time.Sleep(8 * time.Second)
+				if took := askQuestion(t, n); took > 2*time.Second+quickAnswer { // with a load
+					t.Errorf("the question took %v", took)
+				}
+				expect(t, 200, job.wait())
+			})
+		})
+	}
+}
