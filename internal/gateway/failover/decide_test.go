@@ -125,9 +125,9 @@ func TestWhenAResumeFails(t *testing.T) {
 
 func TestWhenAPausedResponseIsNotResumed(t *testing.T) {
 	checkTable(t, []State{{Sent: Text, Last: Unpause, MaxResumes: 3}}, `
-		Unpause : Paused Full
+		Unpause : Paused Full MethodFailed
 		Resume  : Broke EngineError HiddenError Crashed ServerError Unsuited Rejected MayNotFit TooLong Refused Unreachable
-		          Untranslatable Overtaken Drained MethodFailed NoEngine NoSlot
+		          Untranslatable Overtaken Drained NoEngine NoSlot
 		GiveUp  : CannotResume BadOutput Ended
 		Hedge   : Silent Hung`)
 }
