@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -81,36 +82,46 @@ func (g *gateway) agentClient(i int) *http.Client {
 // agent holds a conversation, and returns the seconds of each turn.
 func agent(ctx context.Context, g *gateway, client *http.Client, system string, random *rand.Rand) (turns []float64, err error) {
 	id, messages := fmt.Sprint(random.Uint64()), []message{{"system", system}}
+	header := http.Header{}
+	if g.name == nginxHash {
+		header.Set("X-Conversation", id)
+	}
 	for range agentTurns {
 		messages = append(messages, message{"user", words(random, 200+random.IntN(2600))})
 		began := time.Now()
-		answer, err := g.chat(ctx, client, id, messages)
+		answer, err := g.chat(ctx, client, map[string]any{"model": "m", "messages": messages}, header)
 		if err != nil {
 			return nil, err
 		}
 		turns = append(turns, time.Since(began).Seconds())
-		messages = append(messages, message{"assistant", answer})
+		messages = append(messages, message{"assistant", answer.text})
 		time.Sleep(time.Duration(100+random.IntN(800)) * time.Millisecond) // a tool runs
 	}
 	return turns, nil
 }
 
-// chat returns the text of a streamed answer.
-func (g *gateway) chat(ctx context.Context, client *http.Client, conversation string, messages []message) (string, error) {
-	body, _ := json.Marshal(map[string]any{"model": "m", "messages": messages}) // only strings
+// reply is a streamed response.
+type reply struct {
+	text       string
+	firstToken time.Duration
+}
+
+// chat sends a request to /api/chat, and reads the stream to its end.
+func (g *gateway) chat(ctx context.Context, client *http.Client, request map[string]any, header http.Header) (reply, error) {
+	body, _ := json.Marshal(request) // only strings and numbers
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+g.addr+"/api/chat", bytes.NewReader(body))
 	if err != nil {
-		return "", err
+		return reply{}, err
 	}
-	if g.name == nginxHash {
-		r.Header.Set("X-Conversation", conversation)
-	}
+	maps.Copy(r.Header, header)
+	began := time.Now()
 	response, err := client.Do(r)
 	if err != nil {
-		return "", err
+		return reply{}, err
 	}
 	defer response.Body.Close()
 	var text strings.Builder
+	var firstToken time.Duration
 	for records := json.NewDecoder(response.Body); ; {
 		var record struct {
 			Message message
@@ -118,12 +129,15 @@ func (g *gateway) chat(ctx context.Context, client *http.Client, conversation st
 			Error   string
 		}
 		if err := records.Decode(&record); err != nil || record.Error != "" {
-			return "", fmt.Errorf("the response was interrupted: %s: %v %s", response.Status, err, record.Error)
+			return reply{}, fmt.Errorf("the response was interrupted: %s: %v %s", response.Status, err, record.Error)
+		}
+		if text.Len() == 0 {
+			firstToken = time.Since(began)
 		}
 		text.WriteString(record.Message.Content)
 		if record.Done {
 			_, err := io.Copy(io.Discard, response.Body)
-			return text.String(), err
+			return reply{text.String(), firstToken}, err
 		}
 	}
 }

@@ -28,6 +28,7 @@ const (
 	ollamamax = "OllamaMax"
 	second    = "OllamaMax, two nodes" // the entry node lacks the model, and forwards each request to another node
 	nginxHash = "nginx hash"           // keeps each conversation on one engine
+	unpaused  = "OllamaMax without pausing"
 )
 
 var gateways = []string{direct, ollamamax, second, alone, herd, "nginx", nginxHash, "HAProxy", "Caddy"}
@@ -158,7 +159,7 @@ func (s *stage) start(ctx context.Context, name string, w workload) (*gateway, e
 	case direct, alone:
 	case herd:
 		err = s.herd(ctx, g, engines, w)
-	case ollamamax, second:
+	case ollamamax, second, unpaused:
 		err = s.cluster(g, engines, w.name == slowStreams)
 	default:
 		g.addr = freeAddr()
@@ -203,7 +204,8 @@ func (s *stage) cluster(g *gateway, engines []string, unlimited bool) error {
 			}
 			args = append(args, "--join", strings.TrimSpace(string(token)))
 		}
-		id, err := s.run(addr, "ollamamax", "config.yaml", map[string]any{"Unlimited": unlimited}, args...)
+		values := map[string]any{"Unlimited": unlimited, "Unpaused": g.name == unpaused}
+		id, err := s.run(addr, "ollamamax", "config.yaml", values, args...)
 		if err != nil {
 			return err
 		}

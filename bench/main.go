@@ -99,21 +99,24 @@ func main() {
 	}
 	rows := slices.DeleteFunc(slices.Clone(workloads), func(w workload) bool { return !w.matches(chosen) })
 	others := slices.DeleteFunc(slices.Clone(sections), func(s section) bool { return !chosen.MatchString(s.title) })
+	isIsolated := os.Args[0] == isolatedName
 	switch {
 	case *rounds < 1:
 		err = errors.New("-rounds must be at least 1")
 	case len(rows)+len(others) == 0:
 		err = fmt.Errorf("-only %q matches nothing: name a row or a section of %s", *only, pageFile)
-	case os.Args[0] == isolatedName:
-		others = nil // they need the network or root, so the parent measures them
+	case isIsolated:
 		err = compare(ctx, rows, *rounds)
-	case len(rows) > 0:
+	case len(rows) > 0 || slices.ContainsFunc(others, func(s section) bool { return s.isolated }):
 		err = runIsolated(ctx)
 	}
 	if err != nil {
 		log.Fatal(err)
 	}
 	for _, s := range others {
+		if s.isolated != isIsolated {
+			continue
+		}
 		if err := s.measure(ctx, *rounds > 1); err != nil {
 			log.Fatal(err)
 		}

@@ -10,15 +10,18 @@ import (
 	"strings"
 )
 
-// section is a part of the report whose table another make target prints.
+// section is a part of the report that is measured once, and not in rounds.
 type section struct {
 	title, method string
-	make          []string
+	table         func(context.Context) (string, error) // returns "" if this machine cannot measure it
+	// isolated marks sections that run in the network namespace. The others need the network or root.
+	isolated bool
 }
 
 var sections = []section{
-	{"Random workloads", randomMethod, []string{"workloads", "FIRST=900001", "SEEDS=300", "NODES="}},
-	{"Idle nodes", idleMethod, []string{"idle"}},
+	{title: "Background jobs", method: jobsMethod, table: measureJobs, isolated: true},
+	{title: "Random workloads", method: randomMethod, table: printedBy("workloads", "FIRST=900001", "SEEDS=300", "NODES=")},
+	{title: "Idle nodes", method: idleMethod, table: printedBy("idle")},
 }
 
 const randomMethod = `OllamaMax's mean response time divided by that of another load balancer, on 300 simulated clusters. Lower is better.
@@ -38,19 +41,9 @@ minutes. Wake-ups are the voluntary context switches of all threads, and traffic
 
 // measure prints the section, and with write also puts it on the page.
 func (s section) measure(ctx context.Context, write bool) error {
-	output, err := exec.CommandContext(ctx, "make", s.make...).CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("make %s: %w\n%s", s.make[0], err, output)
-	}
-	var table string
-	for line := range strings.Lines(string(output)) {
-		if strings.HasPrefix(line, "|") {
-			table += line
-		}
-	}
-	if table == "" {
-		log.Printf("%s: not measured; `make %s` says what it needs", s.title, s.make[0])
-		return nil
+	table, err := s.table(ctx)
+	if err != nil || table == "" {
+		return err
 	}
 	markdown := fmt.Sprintf("\n## %s\n\n%s\n\n%s", s.title, s.method, table)
 	fmt.Print(markdown)
@@ -58,4 +51,24 @@ func (s section) measure(ctx context.Context, write bool) error {
 		return nil
 	}
 	return publish(s.title, markdown)
+}
+
+// printedBy returns a function that runs make, and returns the table in its output.
+func printedBy(args ...string) func(context.Context) (string, error) {
+	return func(ctx context.Context) (string, error) {
+		output, err := exec.CommandContext(ctx, "make", args...).CombinedOutput()
+		if err != nil {
+			return "", fmt.Errorf("make %s: %w\n%s", args[0], err, output)
+		}
+		var table string
+		for line := range strings.Lines(string(output)) {
+			if strings.HasPrefix(line, "|") {
+				table += line
+			}
+		}
+		if table == "" {
+			log.Printf("a section was not measured; `make %s` says what it needs", args[0])
+		}
+		return table, nil
+	}
 }
