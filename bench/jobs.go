@@ -31,10 +31,10 @@ sends four requests, one after the other. Each has a prompt of 2,000 tokens and 
 a minute. Until the job ends, a question of 30 tokens with a response of 30 arrives every 30 s, the first after 15 s.
 
 The question's delay is the 95th percentile of its time to first token, minus the median on the idle engine without a gateway.
-With so few questions, that is the slowest one. The job's time is compared with that under
-` + "`gateway: {resume: {pause: false}}`" + `, where its text must be the same. With a prompt cache, the engine keeps the job's
-prompt during a question. Without one, it processes the prompt and the generated text again after each pause.
-All gateways run once, side by side, each with its own engine.`
+With so few questions, that is the slowest one. A response that will end within a second is not paused, so a question can wait
+that long. "Without pausing" is ` + "`gateway: {resume: {pause: false}}`" + `; the benchmark fails if the pauses change the job's text.
+With a prompt cache, the engine keeps the job's prompt during a question. Without one, it processes the prompt and the
+generated text again after each pause. All gateways run once, side by side, each with its own engine. Lower is better.`
 
 var jobGateways = []string{ollamamax, unpaused, direct, "nginx", herd}
 
@@ -167,6 +167,7 @@ func jobsTable(all []jobRun) (string, error) {
 		}
 		for _, name := range jobGateways {
 			r := of(name)
+			log.Printf("%s, %s: seconds to the first token of each question: %.2f", w.name, name, r.busy)
 			delay := percentile(r.busy, 95) - median(of(direct).idle)
 			ratio := r.total / of(unpaused).total
 			fmt.Fprintf(&table, "| %s | %s | %d | %.3f | %.1f | %.3f |\n", w.name, name, len(r.busy), delay, r.total, ratio)
