@@ -137,10 +137,9 @@ func (h *household) set(change func(a, b *cluster.Node)) {
 
 func homeIsDown(a, _ *cluster.Node) { a.Engine.Condition = cluster.EngineDown }
 
-// writtenBy returns a response of ten tokens. As in Ollama, eval_duration does not cover the first one.
 func writtenBy(who string, took time.Duration) *http.Response {
 	return respond(200, fmt.Sprintf(`{"model":"m","response":%q,"done":true,"prompt_eval_count":5,"eval_count":10,"prompt_eval_duration":1,`+
-		`"eval_duration":%d,"total_duration":%d}`+"\n", who, took*9/10, took+1), "Content-Type", "application/x-ndjson")
+		`"eval_duration":%d,"total_duration":%d}`+"\n", who, took, took+1), "Content-Type", "application/x-ndjson")
 }
 
 func take(ctx context.Context, d time.Duration) error {
