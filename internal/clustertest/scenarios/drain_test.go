@@ -7,6 +7,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
+	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
 func drainGrace(grace time.Duration) clustertest.Option {
@@ -20,9 +21,11 @@ func TestStreamsOfADrainedNodeGoOnElsewhere(t *testing.T) {
 		a, b := nodes[0], nodes[1]
 		c.Load("m", nodes...)
 		all := []*streams{begin(t, a, clienttest.Mixed(12, "m", 80)), begin(t, b, clienttest.Mixed(12, "m", 80))}
+		// The grace begins on each node when it hears of the drain. The command returns only when the last one has.
+		beforeTheEnd := make(chan enginetest.Stats, 1)
+		time.AfterFunc(grace-tokenTime, func() { beforeTheEnd <- b.Engine.Stats() })
 		expect(t, 200, nodes[2].Ask("POST", "/api/v1/nodes/b/drain", ""))
-		time.Sleep(grace - tokenTime)
-		if left := b.Engine.Stats().InFlight; left != 24 {
+		if left := (<-beforeTheEnd).InFlight; left != 24 {
 			t.Errorf("before the end of the grace, b has only %d streams", left)
 		}
 		c.AwaitWithin(news, "b is drained while its streams go on", func() bool {
