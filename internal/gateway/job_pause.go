@@ -114,6 +114,7 @@ func (s *stream) continuesText() bool {
 const checkTimeout = 2 * time.Second
 
 // canContinue tells whether the engine can continue the response. Where that depends on the model's template, it has the prompt rendered.
+// It cannot call descend, which also counts tokens, and would wait for the job's own slot to do so.
 func (r *resumer) canContinue(lease *cluster.Lease) bool {
 	ctx, cancel := context.WithTimeout(r.x.ctx, checkTimeout)
 	defer cancel()
