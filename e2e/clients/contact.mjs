@@ -53,9 +53,18 @@ async function failOverToANewNode() {
   await click('Send')
   await page.getByText('first token after').waitFor()
   await warning.waitFor({ state: 'hidden' })
+}
+
+async function aRowStaysOpen() {
+  const recent = /\/api\/v1\/requests\?recent/
+  const row = page.locator('.reqs .finished')
+  await page.route(recent, (route) => route.abort()) // so that the row comes from the history first
   await open('requests') // for the first time, although the node with its files has failed
-  await page.locator('.reqs .finished').getByRole('button', { name: 'Details' }).click()
+  await row.getByRole('button', { name: 'Details' }).click()
   await page.getByText('Routed to studio').waitFor()
+  await page.unrouteAll()
+  await page.locator('.reqs .finished[data-key^="studio "]').waitFor()
+  assert.ok(await page.getByText('Routed to studio').isVisible(), 'the row has closed')
   await page.locator('.plots').waitFor()
 }
 
@@ -84,7 +93,7 @@ async function loseContact() {
 }
 
 try {
-  for (const step of [signIn, aRefreshFails, failOverToANewNode, loseContact]) await step()
+  for (const step of [signIn, aRefreshFails, failOverToANewNode, aRowStaysOpen, loseContact]) await step()
   assert.deepEqual(problems, [])
 } catch (problem) {
   console.log(problems, (await page.locator('body').innerText()).replace(/\s+/g, ' '))

@@ -21,8 +21,8 @@ import { who } from './overview.js';
  */
 
 /**
- * All that is known of a request. Its result may also be running or waiting.
- * @typedef {Entry & {key: string, start: number, sender: string, listed?: Listed}} Request
+ * All that is known of a request. Its result may also be running or waiting. historyKey is the key that it has while only the history lists it.
+ * @typedef {Entry & {key: string, historyKey?: string, start: number, sender: string, listed?: Listed}} Request
  */
 
 /** @type {Record<string, number>} */
@@ -95,13 +95,13 @@ export function finished(recent, entries) {
     const start = Date.parse(e.at);
     const candidates = unmatched.get(start) || [];
     const index = candidates.findIndex(r => isSame(r, e));
-    if (index >= 0) {
-      Object.assign(candidates.splice(index, 1)[0], e);
-      continue;
-    }
     let key = `${e.at} ${e.total_ms}`;
     while (keys.has(key)) key += '+';
     keys.add(key);
+    if (index >= 0) {
+      Object.assign(candidates.splice(index, 1)[0], e, { historyKey: key });
+      continue;
+    }
     all.push({ ...e, key, start, sender: e.user || e.client });
   }
   return all.sort((a, b) => b.start - a.start);

@@ -56,9 +56,13 @@ function state({ result, listed }) {
 /** Returns the row of a request, and the explanation below it. @type {(r: Request, alone: boolean) => (HTMLElement | false)[]} */
 function rows(r, alone) {
   const { key, listed } = r;
-  const open = alone || opened.has(key);
+  const keys = [key, r.historyKey ?? key]; // the history may respond before the nodes do, and remembers a request longer
+  const open = alone || keys.some(k => opened.has(k));
   const toggle = () => {
-    if (!opened.delete(key)) opened.add(key);
+    for (const k of keys) {
+      if (open) opened.delete(k);
+      else opened.add(k);
+    }
     redraw();
   };
   const mayStop = listed && isLive(r) && may('operator');
