@@ -255,8 +255,6 @@ func (p *pull) engineMayHelp(ctx context.Context, a outcome) bool {
 	switch {
 	case ctx.Err() != nil, p.tooOldHere() != nil:
 		return false
-	case p.req.Detach && a.refused: // the caller would be told that the pull has begun, and leave before the engine fails too
-		return false
 	case errors.Is(a.err, cluster.ErrTooLarge): // why the engine cannot try would only distract from the sizes
 		_, unable := p.ownPull()
 		return p.req.Here && unable == nil

@@ -3,6 +3,7 @@ package models
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -27,14 +28,18 @@ func TestAPullThatFitsNoDiskSaysOnlyThat(t *testing.T) {
 	})
 }
 
-func TestADetachedPullReturnsTheClustersRefusal(t *testing.T) {
+func TestTheEngineTriesADetachedPullThatTheClusterHasRefused(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a")
 		g.publish("m", some(3000, 1), some(30, 2))
 		g.refusal = errNoDisk
 		a := g.start()[0]
-		if err := a.Pull(t.Context(), Request{Name: "m", Here: true}, nil); !errors.Is(err, errNoDisk) {
-			t.Errorf("got %v, want %v", err, errNoDisk)
+		if err := a.Pull(t.Context(), Request{Name: "m", Here: true, Detach: true}, nil); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if _, held := a.wantedAndHeld("m:latest"); held != 1 {
+			t.Errorf("%d nodes have the model; failed pulls: %v", held, a.FailedPulls())
 		}
 	})
 }
