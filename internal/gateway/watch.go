@@ -24,9 +24,11 @@ type watch struct {
 	askedAt time.Duration // the silence at which the last hedge began; 0 after a token
 
 	watched
-	timer      *time.Timer   // nil if no other engine may be asked
-	busyChecks int           // checks in a row that found the reader busy with the client
-	pause      time.Duration // before the next hedge, doubled after each that failed
+	timer *time.Timer   // nil if no other engine may be asked
+	pause time.Duration // before the next hedge, doubled after each that failed
+
+	wasBusy          bool          // the last check found the reader busy with the client
+	waitedSinceCheck time.Duration // for the engine
 
 	cancelHedge context.CancelFunc // nil if no hedge is running
 	hedgeDone   chan struct{}      // closed when the hedge has ended
@@ -89,7 +91,9 @@ func (w *watch) waitEnds() (overtaken bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := time.Now()
-	w.waiting, w.waited, w.since = false, w.waited+now.Sub(w.since), now
+	w.waited += now.Sub(w.since)
+	w.waitedSinceCheck += now.Sub(w.since)
+	w.waiting, w.since = false, now
 	return w.next != nil
 }
 
@@ -175,14 +179,11 @@ func (w *watch) beginHedge(settled *atomic.Bool) (context.Context, hedge) {
 		return nil, nil
 	}
 	if !w.waiting || w.findHedge == nil { // the reader waits for the client, not for the engine
-		w.busyChecks++
-		if w.busyChecks > 1 && w.slow != nil { // for more than a second
-			w.slow()
-		}
+		w.checkClient()
 		w.timer.Reset(hedgePause)
 		return nil, nil
 	}
-	w.busyChecks = 0
+	w.wasBusy = false
 	silent, patience := w.waited+time.Since(w.since), w.patience()
 	switch {
 	case silent < w.floor:
@@ -206,6 +207,16 @@ func (w *watch) beginHedge(settled *atomic.Bool) (context.Context, hedge) {
 	w.cancelHedge, w.hedgeDone, w.askedAt = cancel, make(chan struct{}), silent
 	w.x.running.Add(1)
 	return ctx, ask
+}
+
+// checkClient reports a client that has kept the reader busy since the last check. Two checks may also find it in two short writes,
+// as on a loaded machine. Then the reader has waited for the engine in between, so the engine is still working.
+func (w *watch) checkClient() {
+	hardlyWaited := w.waitedSinceCheck < hedgePause/10
+	if w.wasBusy && hardlyWaited && w.slow != nil {
+		w.slow()
+	}
+	w.wasBusy, w.waitedSinceCheck = true, 0
 }
 
 // patience returns the silence after which another engine is asked, as long as this one responds. A hedge beside an engine that may be

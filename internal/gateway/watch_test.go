@@ -43,3 +43,33 @@ func TestAHedgeWinsOnlyIfTheFirstEngineHasAddedNothing(t *testing.T) {
 		})
 	}
 }
+
+// A slow client's slot counts as free, so its background job could no longer be paused.
+func TestAClientIsSlowOnlyIfItsReaderHardlyWaitsForTheEngine(t *testing.T) {
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		writing, waiting time.Duration // for each token
+		isSlow           bool
+	}{
+		"each check happens to fall into a write": {writing: 10 * ms, waiting: 40 * ms},
+		"each write blocks":                       {writing: 50 * ms, isSlow: true},
+		"one write blocks for long":               {writing: 5 * time.Second, isSlow: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var w watch
+			var isSlow atomic.Bool
+			second := secondEngine{findHedge: func(time.Duration, func()) hedge { return nil }}
+			w.start(watched{secondEngine: second, floor: time.Second + 5*ms, slow: func() { isSlow.Store(true) }}, time.Minute)
+			defer w.stop()
+			for end := time.Now().Add(5 * time.Second); time.Now().Before(end); {
+				time.Sleep(c.writing)
+				w.waitBegins()
+				time.Sleep(c.waiting)
+				w.waitEnds()
+			}
+			if isSlow.Load() != c.isSlow {
+				t.Errorf("%s: slow is %t", name, isSlow.Load())
+			}
+		})
+	}
+}
