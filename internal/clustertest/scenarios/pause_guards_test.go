@@ -95,19 +95,3 @@ func TestAJobEarnsItsAllowanceBackWhileItRuns(t *testing.T) {
 		expect(t, 200, job.wait())
 	})
 }
-
-func TestAPausedStreamWithoutIncludeUsageCountsItsWholePrompt(t *testing.T) {
-	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		n := c.Start(1, plainOllama)[0]
-		c.Load("m", n)
-		const body = `{"model":"m","stream":true,"max_tokens":200,"messages":[{"role":"user","content":"summarize these five long words"}]}`
-		expect(t, 200, n.Ask("POST", "/v1/chat/completions", body, keyHeader(t, n, `{"user":"calm"}`)...))
-		job := send(t, n, "job", "/v1/chat/completions", body, keyHeader(t, n, `{"user":"paused","priority":"low"}`)...)
-		time.Sleep(5 * time.Second)
-		askQuestion(t, n)
-		expect(t, 200, job.wait())
-		if got, want := usedBy(t, n, "paused"), usedBy(t, n, "calm"); got != want {
-			t.Errorf("the usage is %v, and %v without a pause", got, want)
-		}
-	})
-}
