@@ -70,8 +70,12 @@ func msText(n int64) string { return seconds(time.Duration(n) * time.Millisecond
 func printHistoryEntries(w *tabwriter.Writer, h api.History) {
 	fmt.Fprintln(w, "STARTED\tUSER\tMODEL\tNODE\tRESULT\tTOKENS IN\tOUT\tCONTEXT\tQUEUED\tLOAD\tPROMPT\tGENERATE\tTOTAL")
 	for _, e := range slices.Backward(h.Entries) {
+		result := e.Result
+		if e.Pauses > 0 {
+			result += ", paused"
+		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\t%s\n",
-			e.At.Local().Format(time.Stamp), cmp.Or(e.User, e.Client), cmp.Or(e.Model, "-"), cmp.Or(e.Node, "-"), e.Result,
+			e.At.Local().Format(time.Stamp), cmp.Or(e.User, e.Client), cmp.Or(e.Model, "-"), cmp.Or(e.Node, "-"), result,
 			e.PromptTokens, e.OutputTokens, contextText(int(e.Context), 0),
 			msText(e.QueueMS), msText(e.LoadMS), msText(e.PromptMS), msText(e.GenerateMS), msText(e.TotalMS))
 	}

@@ -30,6 +30,9 @@ func TestHistoryTables(t *testing.T) {
 			May 15 22:00:00 ann m a done 30 20 4096 5ms 600ms 700ms 4s 5.3s
 			May 15 22:01:00 pc - - rejected 0 0 - - - - - -
 			The newest 2 of 3 requests; --limit lists more, and --by user sums them all`},
+		{api.History{Total: 1, Entries: []api.HistoryEntry{{At: at, User: "job", Result: api.ResultDone, Pauses: 2}}}, `
+			STARTED USER MODEL NODE RESULT TOKENS IN OUT CONTEXT QUEUED LOAD PROMPT GENERATE TOTAL
+			May 15 22:00:00 job - - done, paused 0 0 - - - - - -`},
 		{api.History{Total: 4, Entries: entries, Points: points}, `
 			NAME REQUESTS ERRORS LOADS TOKENS IN OUT MEAN FIRST TOKEN TOKENS/S
 			ann 3 1 2 30 20 300ms 2.5

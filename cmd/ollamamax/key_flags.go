@@ -21,7 +21,7 @@ func keyFlags(cmd *cobra.Command, request *api.KeyRequest) {
 	cmd.Flags().BoolVar(&request.NoReserve, "no-fallback", false, "never send this key's requests to a fallback provider or to Ollama's cloud")
 	cmd.Flags().BoolVar(&request.NoReserve, "no-reserve", false, "same as --no-fallback")
 	cmd.Flags().BoolVar(&request.NoInherit, "no-inherit", false, "do not default to the restrictions that the user already has")
-	cmd.Flags().Var((*wordFlag)(&request.Priority), "priority", "queue `PRIORITY` of this key's requests: high, normal or low (default: normal)")
+	cmd.Flags().Var((*wordFlag)(&request.Priority), "priority", "queue `PRIORITY` of this key's requests: high, normal, or low, which is paused for others (default: normal)")
 	cmd.Flags().Var((*role)(&request.Role), "role", "the key's `ROLE`: viewer, user, operator or admin (default: user; a user restored from a backup keeps their role)")
 }
 

@@ -81,7 +81,7 @@ func changeCommand(use, short, description string, pathOf func(context.Context, 
 	flags.BoolVar(&noLimits, "no-limits", false, "remove all rate limits and quotas")
 	flags.Var((*patterns)(&given.Models), "models", "allow only models that match a `PATTERN`, such as 'llama*,qwen3'; may be repeated")
 	flags.BoolVar(&allModels, "all-models", false, "allow all models")
-	flags.Var((*wordFlag)(&given.Priority), "priority", "queue `PRIORITY`: high, normal or low")
+	flags.Var((*wordFlag)(&given.Priority), "priority", "queue `PRIORITY`: high, normal, or low, which is paused for others")
 	flags.BoolVar(&given.NoReserve, "no-fallback", false, "never send requests to a fallback provider; --no-fallback=false allows it again")
 	flags.BoolVar(&given.NoReserve, "no-reserve", false, "same as --no-fallback")
 	return cmd

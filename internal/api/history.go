@@ -41,6 +41,7 @@ type HistoryEntry struct {
 	Why        string `json:"why,omitempty"`
 	FailedNode string `json:"failed_node,omitempty"`
 	Resumes    int64  `json:"resumes,omitempty"`
+	Pauses     int64  `json:"pauses,omitempty"`
 	WakeMS     int64  `json:"wake_ms,omitempty"`
 	CPUPercent int64  `json:"cpu_percent,omitempty"`
 	TimedBy    string `json:"timed_by,omitempty"` // TimedByEngine or ""

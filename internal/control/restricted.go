@@ -218,7 +218,7 @@ func requestsFor(who cluster.Caller, list []api.Request) []api.Request {
 			Cut: r.Cut, Reserve: r.Reserve,
 			Why:      r.Why, // from cluster.Choice, which knows no models
 			Priority: r.Priority, Since: r.Since, Deadline: r.Deadline, Pieces: r.Pieces, Resumes: r.Resumes, Resumed: r.Resumed,
-			FailedNode: r.FailedNode, Error: instead(r.Error, askWhy),
+			Pauses: r.Pauses, FailedNode: r.FailedNode, Error: instead(r.Error, askWhy),
 			Broke: r.Broke, Waited: r.Waited, First: r.First, Took: r.Took, Status: r.Status,
 			WakeMS: r.WakeMS, CPUPercent: r.CPUPercent, Result: r.Result, Timings: r.Timings,
 		}

@@ -73,7 +73,7 @@ func (g *Gateway) historyEntry(x *exchange, listed *api.Request) api.HistoryEntr
 		QueueMS: ms(queue), LoadMS: ms(p.load), PromptMS: ms(p.prompt), GenerateMS: ms(p.generate),
 		FirstTokenMS: ms(first), TotalMS: ms(took),
 		Engine: listed.Engine, Why: listed.Why, FailedNode: listed.FailedNode, Resumes: int64(listed.Resumes),
-		WakeMS: listed.WakeMS, CPUPercent: listed.CPUPercent,
+		Pauses: int64(listed.Pauses), WakeMS: listed.WakeMS, CPUPercent: listed.CPUPercent,
 	}
 	if x.phases.generate > 0 {
 		e.TimedBy = api.TimedByEngine

@@ -162,7 +162,7 @@ func (j *job) notePause(paused *failure, yieldsUntil time.Time) {
 		j.x.attempts--
 	}
 	j.x.progress.pauses.Add(1)
-	j.g.deps.Log.Info("paused a background job for a request of higher priority", "id", j.x.id, "node", paused.target.Name())
+	j.g.deps.Log.Info("paused a background job for a request of higher priority", "id", j.x.id, "on", paused.target.Name())
 }
 
 // unpause waits for an engine, and has it go on with the stream. If that fails, the search for a successor begins.

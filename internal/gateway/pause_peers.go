@@ -76,9 +76,10 @@ func (p peerPauser) askEntry() error {
 
 func (g *Gateway) servePause(w http.ResponseWriter, r *http.Request) {
 	id, asker := r.Header.Get("X-Request-Id"), cluster.NodeID(r.RemoteAddr)
+	isFound := false // clients choose the IDs, so several jobs may match
 	g.requests.each(func(x *exchange) {
-		if p := x.progress.pauser.Load(); p != nil && x.id == id && p.runsOn(asker) {
-			p.Pause()
+		if p := x.progress.pauser.Load(); !isFound && p != nil && x.id == id {
+			isFound = p.pauseOn(asker)
 		}
 	})
 	w.WriteHeader(http.StatusNoContent)

@@ -13,8 +13,10 @@ import (
 var errPaused = errors.New("it was paused for a request of higher priority")
 
 const (
-	// maxDebt is how much time a caller's jobs may have lost to pauses. Beyond it, they run to their ends.
-	maxDebt = time.Minute
+	// debtLimit is how much time a caller's jobs may have lost to pauses. Beyond it, they are not paused until they have made up for it.
+	debtLimit = time.Minute
+	// maxDebt bounds the debt from a single long wait, for a response that was already running.
+	maxDebt = 10 * time.Minute
 	// repayRate is how many seconds of that debt a second of work repays. So the jobs keep a fifth of the time, as in the queue.
 	repayRate = 4
 	// silentDelay, plus a quarter of its working time, is the most that pauses may delay a client that gets no keep-alives.
@@ -93,7 +95,11 @@ func (p *pauser) MayPause() bool {
 }
 
 func (p *pauser) mayPause() bool {
-	return p.cancel != nil && p.cost != cannotPause && p.allowance(time.Since(p.sent))-p.repeatedWork() >= leastPause
+	if p.cancel == nil || p.cost == cannotPause {
+		return false
+	}
+	running, repeated := time.Since(p.sent), p.repeatedWork()
+	return p.allowance(running, running-repeated)-repeated >= leastPause
 }
 
 // Pause ends the present attempt as soon as that is safe.
@@ -111,9 +117,13 @@ func (p *pauser) pauseIfDue() {
 	}
 }
 
-// allowance returns how much more time the request may lose. running is the time of its present attempt.
-func (p *pauser) allowance(running time.Duration) time.Duration {
-	left := maxDebt - p.debts.of(p.caller)
+// allowance returns how much more time the request may lose. running is the time of its present attempt, and useful is the part
+// of that which a pause would not waste. It counts only once it repays the whole debt, so that a job is not paused again at once.
+func (p *pauser) allowance(running, useful time.Duration) time.Duration {
+	left := debtLimit
+	if debt := p.debts.of(p.caller); debt > repayRate*useful {
+		left -= debt
+	}
 	if p.isSilent {
 		return min(left, silentDelay+(p.worked+running)/4-p.lost)
 	}
@@ -124,7 +134,7 @@ func (p *pauser) allowance(running time.Duration) time.Duration {
 func (p *pauser) hasAllowance() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.allowance(0) >= leastPause
+	return p.allowance(0, 0) >= leastPause
 }
 
 // repeatedWork returns the time of the work that an engine would have to do again after a pause.
@@ -148,10 +158,16 @@ func (p *pauser) begin(ctx context.Context, node cluster.NodeID) context.Context
 	return ctx
 }
 
-func (p *pauser) runsOn(node cluster.NodeID) bool {
+// pauseOn is Pause if the job runs on that node and has not been asked yet. Otherwise it returns false.
+func (p *pauser) pauseOn(node cluster.NodeID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.node == node
+	if p.node != node || p.isWanted {
+		return false
+	}
+	p.isWanted = true
+	p.pauseIfDue()
+	return true
 }
 
 // offer says that the job now waits for the engine, and may be paused at this cost.
@@ -193,7 +209,7 @@ func (p *pauser) end() (yieldsUntil time.Time) {
 	p.debts.add(p.caller, -repayRate*useful)
 	p.lose(repeated)
 	p.pausable = pausable{}
-	return time.Now().Add(p.allowance(0))
+	return time.Now().Add(p.allowance(0, 0))
 }
 
 func (p *pauser) lose(d time.Duration) {

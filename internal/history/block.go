@@ -34,7 +34,7 @@ func basics(e *api.HistoryEntry) fields {
 // details is a record with what 0.5.0 did not store. It stands before the basics of its entry, and has the time detailsMark.
 func details(e *api.HistoryEntry) fields {
 	return fields{
-		numbers: [11]*int64{&e.Resumes, &e.WakeMS, &e.CPUPercent},
+		numbers: [11]*int64{&e.Resumes, &e.WakeMS, &e.CPUPercent, &e.Pauses},
 		texts:   [5]*string{&e.Engine, &e.Why, &e.FailedNode, &e.TimedBy},
 	}
 }

@@ -16,7 +16,7 @@ func detailed() api.HistoryEntry {
 	e.FailedNode = "tower"
 	e.TimedBy = api.TimedByEngine
 	e.Resumes = 1
-	e.WakeMS = 14_000
+	e.WakeMS, e.Pauses = 14_000, 2
 	e.CPUPercent = 40
 	return e
 }

@@ -143,7 +143,7 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 	// The requests ahead are probably like this one.
 	earlier := work{read: fresh, written: cmp.Or(m.answerTokens, o.answerTokens)}
 	delay := p.delay.expected(round.now)
-	o.yields = s.queue.yields(r, round.now)
+	o.yields = s.queue.yields(r, o.state, round.now)
 	slowdown := o.findSlot(round, r, earlier.at(o.speed)+delay)
 	o.idlePrefill = fresh * prefill
 	o.takeSaved(r, prefill/bytesPerToken)

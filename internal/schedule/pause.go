@@ -110,33 +110,36 @@ func (a *attempt) notePause(now time.Time) {
 	}
 }
 
-// hasYielding reports whether a paused job still lets higher priorities go first. Paused jobs are at the head of the queue.
-func (q *queue) hasYielding(now time.Time) bool {
+// hasYielding reports whether a paused job that could run on an engine still lets higher priorities go first. With a nil engine,
+// any job counts. Paused jobs are at the head of the queue.
+func (q *queue) hasYielding(engine *engineState, now time.Time) bool {
 	for _, w := range q.waiters {
 		if w.r.Purpose != cluster.ForRetry {
 			return false
 		}
-		if now.Before(w.r.YieldsUntil) {
+		couldRun := engine == nil || engine.pairs[w.r.Key()] != nil
+		if couldRun && now.Before(w.r.YieldsUntil) {
 			return true
 		}
 	}
 	return false
 }
 
-// yields reports whether a request must stand back. While one job is paused, all do: otherwise the next one would take its place.
-func (q *queue) yields(r *cluster.Claim, now time.Time) bool {
+// yields reports whether a request must stand back at an engine. While a job for that engine is paused, all jobs do: otherwise the
+// next one would take its place.
+func (q *queue) yields(r *cluster.Claim, engine *engineState, now time.Time) bool {
 	if r.Priority != cluster.Low {
 		return false
 	}
 	if r.WasPaused() {
 		return now.Before(r.YieldsUntil)
 	}
-	return q.hasYielding(now)
+	return q.hasYielding(engine, now)
 }
 
 // inTurn returns the waiters in the order in which they may go. The caller must not change the list.
 func (q *queue) inTurn(now time.Time) []*waiter {
-	if !q.hasYielding(now) {
+	if !q.hasYielding(nil, now) {
 		return q.waiters
 	}
 	var first, last []*waiter
