@@ -55,7 +55,7 @@ func (o *offer) expectSpill(tokens int) {
 	}
 	grown := cluster.Footprint{Weights: memoryOf(o.model, usual), PerToken: cmp.Or(f.PerLaterToken, f.PerToken)}
 	share, before := o.cpuShareOf(grown.Memory(tokens-usual)), o.onCPU
-	if p.gap > 0 {
+	if p.speed.isKnown() {
 		before = p.onCPU
 	}
 	if share > before {
@@ -68,7 +68,7 @@ func (o *offer) expectSpill(tokens int) {
 // VRAM is expected not to fit for some minutes.
 func (p *pair) followOffload(onCPU float64, now time.Time) {
 	sure := p.loaded != nil || onCPU == 1 || onCPU == 0 && now.Sub(p.usedAt) > keepAlive
-	if sure && p.gap > 0 && math.Abs(onCPU-p.onCPU) >= 0.05 {
+	if sure && p.speed.isKnown() && math.Abs(onCPU-p.onCPU) >= 0.05 {
 		p.speed, p.onCPU = speed{}, onCPU
 	}
 }

@@ -73,7 +73,10 @@ func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 // writing returns the length of a response, and the time of its generation if that is known. An embedding counts as one token.
 func (a *attempt) writing(o cluster.Outcome, now time.Time) work {
 	tokens := float64(o.OutputTokens)
-	if o.Eval > 0 && tokens > 0 {
+	switch {
+	case o.Eval > 0 && tokens == 1: // the first token comes with the prefill, so nothing was timed
+		return work{written: 1}
+	case o.Eval > 0 && tokens > 1:
 		return work{written: tokens, took: o.Eval.Seconds()}
 	}
 	if gap := o.MeanGap.Seconds(); gap > 0 {
@@ -98,7 +101,11 @@ func (a *attempt) learnSpeed(w work, requests float64, now time.Time) {
 	}
 	surprise := math.Log(w.took / (w.at(p.speed) * n.slowdown(requests) * slower))
 	if isFirst {
-		p.speed, p.logRequests = p.speed.scaled(math.Exp(surprise)), math.Log(requests)
+		p.gap *= math.Exp(surprise)
+		if w.read > 0 { // otherwise it may be known from responses of one token
+			p.prefill *= math.Exp(surprise)
+		}
+		p.logRequests = math.Log(requests)
 		return
 	}
 	busier := math.Log(requests) - p.logRequests

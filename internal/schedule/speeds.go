@@ -30,6 +30,9 @@ func (a speed) times(b speed) speed    { return speed{a.gap * b.gap, a.prefill *
 func (a speed) scaled(f float64) speed { return speed{a.gap * f, a.prefill * f} }
 func (a speed) or(b speed) speed       { return speed{cmp.Or(a.gap, b.gap), cmp.Or(a.prefill, b.prefill)} }
 
+// isKnown reports whether at least one of the two is known.
+func (a speed) isKnown() bool { return a != speed{} }
+
 // peers is what the holders of a model have shown together.
 type peers struct {
 	factor   speed   // the best one
@@ -44,7 +47,7 @@ func peersOf(offers []offer) (all peers) {
 	for i := range offers {
 		o := &offers[i]
 		all.factor = speed{least(all.factor.gap, o.state.factor.gap), least(all.factor.prefill, o.state.factor.prefill)}
-		if o.pair.gap > 0 {
+		if o.pair.speed.isKnown() {
 			all.measured++
 		}
 		all.load = least(all.load, o.pair.loadTime)
@@ -76,6 +79,7 @@ func (o *offer) expectedSpeed(m *model, all *peers, probed bool, now time.Time) 
 	factor := cmp.Or(n.factor, all.factor.scaled(unknown), speed{1, 1})
 	cost := m.cost.or(speed{guessGap, cmp.Or(m.cost.gap, guessGap) / 50})
 	factor.prefill = cmp.Or(factor.prefill, factor.gap)
+	factor.gap = cmp.Or(factor.gap, factor.prefill) // responses of one token show only the prefill
 	guess := cost.times(factor).times(withOnCPU(o.onCPU)).scaled(1 + n.slowed.expected(now))
 	if cold := o.pair.coldStart; cold.read > 0 { // its time includes a load, so it is an upper bound
 		guess.prefill = min(guess.prefill, cold.took/cold.read)
