@@ -75,6 +75,11 @@ type Model struct {
 	V1   json.RawMessage `json:"v1,omitempty"`
 }
 
+// IsEmbedding reports whether the engine says that the model makes embeddings.
+func (m Model) IsEmbedding() bool {
+	return m.Embeds || gjson.GetBytes(m.Tags, `capabilities.#(=="embedding")`).Exists()
+}
+
 // Of returns the digest of the model that the replica holds, whole or only its weights; "" if unknown.
 func (m Model) Of() string { return cmp.Or(m.Digest, m.Weights) }
 

@@ -10,8 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidwall/gjson"
-
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/engine/runner"
 	"github.com/ollamamax/ollamamax/internal/engine/slotfolder"
@@ -175,5 +173,5 @@ func whyNothingIsSaved(self *cluster.Node, hidden bool) string {
 
 // generates reports whether a model generates text in its engine, and so has a KV cache there.
 func generates(m cluster.Model) bool {
-	return !m.Embeds && !cluster.CloudModel(m.Name) && !gjson.GetBytes(m.Tags, `capabilities.#(=="embedding")`).Exists()
+	return !m.IsEmbedding() && !cluster.CloudModel(m.Name)
 }

@@ -62,9 +62,8 @@ func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 	}
 	s.learnLoad(a, o, first)
 	p.onCPU = a.onCPU
-	if m.cost.gap == 0 && a.engine.factor.gap == 0 && output.written >= sureTokens && p.size > 0 { // a new model on a new engine
-		s.gapPerByte = cmp.Or(s.gapPerByte, p.gap/withOnCPU(p.onCPU).gap/float64(p.size))
-		m.cost.gap = s.gapPerByte * float64(p.size)
+	if output.written >= sureTokens {
+		s.guessCost(p, p.size)
 	}
 	p.relate(m)
 	s.conversations.noteSpeed(p.home, now)

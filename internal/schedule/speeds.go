@@ -119,6 +119,18 @@ func (p *pair) relate(m *model) {
 	fit(&factor.prefill, &m.cost.prefill, p.prefill/cpu.prefill, factor.gap)
 }
 
+// guessCost derives the cost of a new model on a new engine from its size in memory. The pair's speed cannot tell a slow engine from a
+// costly model, so two engines that were each measured with another model would seem equally fast.
+func (s *Scheduler) guessCost(p *pair, size int64) {
+	m := s.model(p.name)
+	bothNew := m.cost.gap == 0 && p.engine.factor.gap == 0
+	if !bothNew || size <= 0 {
+		return
+	}
+	s.gapPerByte = cmp.Or(s.gapPerByte, p.gap/withOnCPU(p.onCPU).gap/float64(size))
+	m.cost.gap = s.gapPerByte * float64(size)
+}
+
 // hearSpeed takes the speeds that another gateway has measured. This gateway's own measurements take precedence.
 func (s *Scheduler) hearSpeed(p *pair, told speed) {
 	if slices.Contains(s.conversations.measured, p.home) {
@@ -128,12 +140,15 @@ func (s *Scheduler) hearSpeed(p *pair, told speed) {
 	if !known || !told.plausible() || told.or(p.speed) == p.speed {
 		return
 	}
+	held, _ := target.Model(p.name)
 	if s.showsGPU && p.gap == 0 {
-		o := offer{Target: target, pair: p}
-		o.model, _ = target.Model(p.name)
+		o := offer{Target: target, pair: p, model: held}
 		p.onCPU = o.cpuShare()
 	}
 	p.speed, p.engine.interval = told.or(p.speed), max(p.engine.interval, firstInterval)
+	if !held.IsEmbedding() { // which generates no tokens
+		s.guessCost(p, cmp.Or(p.size, memoryOf(held, 0)))
+	}
 	p.relate(s.model(p.name))
 }
 

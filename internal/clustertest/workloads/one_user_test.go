@@ -31,6 +31,15 @@ func TestOneUserDoesNotGetStuckOnASlowerNode(t *testing.T) {
 	sideModel.machines[0].memory, sideModel.machines[1].memory = 24e9, 24e9
 	small := &sideModel.models[0]
 	small.size, small.gap, small.prefill, small.load = 1e9, small.gap/8, small.prefill/8, 2
+	twoEntries := fixedDraw(2, gpus(8, 1)).add(clients{count: 1, requests: 200, pause: 2})
+	for i := range twoEntries.machines { // both models fit, but without a GPU nothing shows that
+		twoEntries.machines[i].memory = 24e9
+		twoEntries.machines[i].gpu = false
+	}
+	for i, q := range twoEntries.sessions[0].requests {
+		q.model = &twoEntries.models[i%2]
+		q.gateway = i % 2
+	}
 	afterAGame := fixedDraw(1, gpus(2, 1, 3)).add(clients{count: 3, requests: 3, promptTokens: 600}).during(event{slow, 1, 0, 100}).
 		add(clients{count: 1, requests: 100, begin: 100, pause: 5}).add(clients{count: 1, requests: 20, begin: 1500, pause: 5})
 	for _, q := range afterAGame.sessions[4].requests {
@@ -50,6 +59,7 @@ func TestOneUserDoesNotGetStuckOnASlowerNode(t *testing.T) {
 		{"single documents come beside a chat", 0, 1,
 			fixedDraw(1, gpus(1, 1.5)).add(chat(20, 20, 60)).add(clients{count: 1, requests: 150, pause: 0.5, promptTokens: 4000})},
 		{"each node was first measured with another model", 1, 1.1, sideModel},
+		{"each entry node has only heard of the other model's speed", 1, 1.1, twoEntries},
 		{"another entry node first heard of a speed during a game", 1, 1.035, afterAGame},
 	} {
 		alone := *tc.draw
