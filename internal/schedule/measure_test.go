@@ -71,3 +71,19 @@ func TestResponsesOfOneTokenEarnAnotherNodeCredit(t *testing.T) {
 		}
 	})
 }
+
+func TestAHeardEmbeddingSpeedDoesNotPriceOtherModels(t *testing.T) {
+	for _, embeds := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			node := ready("a", "m")
+			node.Models[0].Size = 1 << 30
+			node.Models[0].Embeds = embeds
+			s := scheduler(t, Default(), node)
+			s.refreshView(time.Now())
+			s.hearSpeed(pairOn(s, "a", "m:latest"), speed{gap: 0.01, prefill: 0.001})
+			if priced := s.gapPerByte > 0; priced == embeds {
+				t.Errorf("embedding model: %t; a byte of a model costs %v s", embeds, s.gapPerByte)
+			}
+		})
+	}
+}
