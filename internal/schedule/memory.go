@@ -233,6 +233,20 @@ func (s *Scheduler) isLoadedElsewhere(p *pair, now time.Time) bool {
 	})
 }
 
+// isBetweenTurns reports whether an idle victim expects the next turn of a session with short pauses, such as an agent's.
+// After an eviction that session would need a load and its whole prompt again, and would evict another session's model for it.
+func (s *Scheduler) isBetweenTurns(round *round, o *offer, v *pair) bool {
+	// While requests run, keepsRunning decides, because a background job gives way.
+	isIdle := v.busy == 0 && o.state.foreign == 0
+	// In an idle cluster, a request for a model that is loaded nowhere probably comes from the session's own user.
+	userChangesModel := !round.peers.working && round.peers.loaded == 0
+	if userChangesModel || !isIdle || v == o.pair {
+		return false
+	}
+	isPresent := func(c *conversation) bool { return s.conversations.presence(c, round.now) == 1 }
+	return slices.ContainsFunc(v.home.residents, isPresent)
+}
+
 // mayLoad decides whether the request may load its model on a node now, and adds to the offer what the load costs and repays. It must
 // not evict a model in use if another node has its own one loaded.
 func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim) bool {
@@ -267,7 +281,7 @@ func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim) bool {
 		running = running || o.keepsRunning(v, r)
 		awaitedElsewhere := demand >= 1 && waitedBy[own] < 3*float64(s.otherQueues)*load // other gateways' queues may want it
 		justUsed := batches && round.now.Sub(v.usedAt).Seconds() < min(2*o.load, 4)
-		awaited := wanted > 0 || awaitedElsewhere
+		awaited := wanted > 0 || awaitedElsewhere || s.isBetweenTurns(round, o, v)
 		inUse = inUse || running || justUsed || awaited || o.mustKeep(v, isSpare, &round.peers)
 		usedByOthers := round.now.Sub(v.renewedAt) < keepAlive && round.now.Sub(v.usedAt) > keepAlive
 		o.disturbs = o.disturbs || inUse || v.pinned || usedByOthers

@@ -39,6 +39,7 @@ type peers struct {
 	load     float64 // the shortest one
 	measured int     // number of engines on which the model was measured
 	busy     int     // number of this gateway's requests there, for any model
+	working  bool    // one of them has a request of any gateway
 	loaded   int     // number of engines that have the model loaded
 }
 
@@ -52,6 +53,7 @@ func peersOf(offers []offer) (all peers) {
 		}
 		all.load = least(all.load, o.pair.loadTime)
 		all.busy += len(o.state.running)
+		all.working = all.working || o.state.requests() > 0
 		if o.warm {
 			all.loaded++
 		}

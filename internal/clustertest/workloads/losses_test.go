@@ -54,3 +54,12 @@ func TestFiveGatewaysDoNotUndoEachOthersLoads(t *testing.T) {
 		t.Errorf("%d requests caused %d loads", len(d.sessions), loads)
 	}
 }
+
+func TestAnAgentKeepsItsModelBetweenTwoTurns(t *testing.T) {
+	agent := clients{count: 1, requests: 60, turns: 60, pause: 8, promptTokens: 600}
+	others := clients{count: 5, requests: 30, model: 1, begin: 60}
+	d := fixedDraw(2, gpus(1, 1)).add(agent).add(others)
+	if loads := playSchedulers(t, d).loads; loads > 10 {
+		t.Errorf("two models on two nodes were loaded %d times", loads)
+	}
+}
