@@ -25,7 +25,8 @@ var sections = []section{
 }
 
 const randomMethod = `OllamaMax's mean response time divided by that of another load balancer, on 300 simulated clusters. Lower is better.
-The scheduler was not tuned on these seeds, and each runs once. The simulation runs each node's real scheduler in virtual
+The scheduler was tuned on other seeds, except that one of these led to a rule about evictions. Each runs once, and the worst
+cases vary from run to run. The simulation runs each node's real scheduler in virtual
 time, without HTTP; the other load balancers are simulated too.
 
 A cluster has 2 to 10 nodes with GPUs or CPUs, and 1 to 4 models, which load in 5 to 60 s and are unloaded after five idle
