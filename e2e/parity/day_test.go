@@ -109,6 +109,8 @@ type outcome struct {
 	loads   []record
 	prompts []record
 	counted int // the longest text that Ollama had tokenized
+
+	wasPaused bool
 }
 
 func (o *outcome) add(records []record) {

@@ -9,7 +9,8 @@
 //     that docs/reference/context.md names.
 //  4. A prompt that was read whole is read whole again under the same conditions.
 //  5. The keep-alive, the model list and the owner's pinned models are as with Ollama alone.
-//  6. Beyond Ollama's own loads, there are only those that a larger window needs.
+//  6. Beyond Ollama's own loads, there are only those that a larger window needs, and those of a pause if Ollama keeps no model.
+//  7. A background job gives way to a question, and its response is still that of Ollama alone, but for the fields in lostByPause.
 //
 // Run it with `make parity`. Start reading at draw_test.go, and then at rules_test.go.
 package parity

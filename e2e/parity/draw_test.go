@@ -90,6 +90,12 @@ func drawDay(seed int, gpu bool) (setup, []step) {
 	for number := 1; number <= stepsInADay; number++ {
 		steps = append(steps, step{number, w.action(number)})
 	}
+	// Every day has background jobs, so that a few seeds are enough to see a pause.
+	const jobsInADay = 2
+	for i := range jobsInADay {
+		number := stepsInADay + 1 + i
+		steps = slices.Insert(steps, r.between(1, len(steps)), step{number, w.backgroundJob(number)})
+	}
 	return s, steps
 }
 
@@ -189,6 +195,18 @@ func (w writer) turn(number int, c *client) turn {
 		t.thought = oneOf(w.dice, 50, 500, 3000)
 	}
 	return t
+}
+
+// backgroundJob draws a job without tools or a format, which would rule out a pause.
+func (w writer) backgroundJob(number int) backgroundJob {
+	routes := append(chatRoutes, generateRoute, completionsRoute)
+	job := &client{
+		name: "a background job", route: oneOf(w.dice, routes...), model: oneOf(w.dice, w.models[:2]...),
+		system: w.chance(0.6), stream: w.chance(0.5),
+		limit: w.maybe(0.3, 4096), temperature: w.maybe(0.3, 0, 0.3), seed: w.maybe(0.2, 7), stop: w.maybe(0.2, []string{"END"}),
+	}
+	asker := &client{name: "a question", route: oneOf(w.dice, routes...), model: job.model, stream: w.chance(0.5)}
+	return backgroundJob{job: job, asker: asker, number: number, style: oneOf(w.dice, styles...), tokens: oneOf(w.dice, 10, 200, 1000)}
 }
 
 // tokens draws the length of what a turn adds: mostly a little, and sometimes more than any window holds.

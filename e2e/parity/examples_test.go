@@ -2,8 +2,6 @@ package parity
 
 import (
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -166,11 +164,7 @@ func (d *day) derive(parameters object) {
 // operate sends an administrator's request to the node, and ends the test if that fails.
 func (d *day) operate(method, route string, body object) {
 	d.t.Helper()
-	secret, err := os.ReadFile(filepath.Join(d.node.folder, ".ollamamax", "run", d.node.address()))
-	if err != nil {
-		d.t.Fatal(err)
-	}
-	r := call(method, d.node.url+route, encode(body), "Authorization", "Bearer "+strings.TrimSpace(string(secret)))
+	r := d.node.callAsAdmin(method, route, encode(body))
 	if r.status/100 != 2 {
 		d.t.Fatalf("%s %s: %d %s", method, route, r.status, r.text)
 	}

@@ -42,6 +42,7 @@ func TestMain(m *testing.M) {
 
 func TestANodeIsNeverWorseThanOllamaAlone(t *testing.T) {
 	install(t)
+	t.Cleanup(func() { t.Logf("%d of %d background jobs were paused", jobsPaused.Load(), jobsPlayed.Load()) })
 	for seed := *firstSeed; seed < *firstSeed+*seedCount; seed++ {
 		t.Run(strconv.Itoa(seed), func(t *testing.T) {
 			t.Parallel()

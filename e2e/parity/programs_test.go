@@ -151,8 +151,12 @@ func (o *ollama) serve(s settings) {
 		models = "/proc/self/cwd/models"
 	}
 	env := []string{"OLLAMA_HOST=" + o.address(), "OLLAMA_MODELS=" + models, "SCRIPTED_LOG=" + o.records.Name()}
+	env = append(env, "SCRIPTED_HOLD="+o.holdFile())
 	o.start("/api/version", slices.Concat(env, s, o.gpuSettings()), filepath.Join(programs, "bin", o.setup.ollama), "serve")
 }
+
+// holdFile stops the runner in the middle of a response that counts, for as long as it exists.
+func (o *ollama) holdFile() string { return filepath.Join(o.folder, "hold") }
 
 // record is a line of the scripted runner's log.
 type record struct {
@@ -205,10 +209,13 @@ context: {max: %d}`, s.maxWindow))
 func (n *node) serve(args ...string) { n.start("/readyz", n.env, slices.Concat(n.command, args)...) }
 
 func (n *node) joinToken() string {
+	return gjson.Get(n.callAsAdmin(http.MethodPost, "/api/v1/tokens", "{}").text, "token").Str
+}
+
+func (n *node) callAsAdmin(method, route, body string) response {
 	secret, err := os.ReadFile(filepath.Join(n.folder, ".ollamamax", "run", n.address()))
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	created := call(http.MethodPost, n.url+"/api/v1/tokens", "{}", "Authorization", "Bearer "+strings.TrimSpace(string(secret)))
-	return gjson.Get(created.text, "token").Str
+	return call(method, n.url+route, body, "Authorization", "Bearer "+strings.TrimSpace(string(secret)))
 }

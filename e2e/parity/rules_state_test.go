@@ -60,7 +60,7 @@ func (d *day) checkAfter(r request, alone, ours outcome) {
 		d.awaitLoaded()
 	}
 	ours.add(d.behind.newRecords()) // the node may have loaded a model by itself
-	allowed := len(alone.loads) + d.loadsForWindows(r, alone, ours)
+	allowed := len(alone.loads) + d.loadsForWindows(r, alone, ours) + d.loadsForPause(ours)
 	if d.sparedLoad[weights] { // the node may make it later
 		allowed++
 	}
@@ -187,6 +187,15 @@ func (d *day) loadsForDefault(r request) int {
 		return thereAndBack
 	}
 	return 1
+}
+
+// loadsForPause returns how many loads a pause may cost. An Ollama that keeps no model loads it for each request that resumes the job.
+func (d *day) loadsForPause(ours outcome) int {
+	if !ours.wasPaused || d.settings.get("OLLAMA_KEEP_ALIVE") != "0" {
+		return 0
+	}
+	const renderings, tokenCounts, continuation = 3, 2, 1
+	return renderings + tokenCounts + continuation
 }
 
 // loadsForWindows returns how many of a step's loads a larger window may have needed.

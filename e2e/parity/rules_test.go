@@ -28,6 +28,7 @@ const (
 	otherList     = "5 (model list)"
 	moreLoads     = "6 (loads)"
 	moreWork      = "6 (prompts)"
+	notPaused     = "7 (the question waits)"
 )
 
 const cutHeader = "X-Ollamamax-Cut"
@@ -137,17 +138,31 @@ var (
 	// newFields are what a converted response may have beyond that of Ollama 0.33, or lack although it is null there.
 	newFields = []string{"timings", "prompt_tokens_details", "cache_read_input_tokens", "description", "strict"}
 	counts    = regexp.MustCompile(`^((prompt|input|total)_tokens|prompt_eval_count|prompt_n|context)$`)
+	// lostByPause are the fields that a paused response may lack.
+	lostByPause  = []string{"context", "timings", "prompt_eval_cached_count", "prompt_tokens_details", "cache_read_input_tokens"}
+	outputCounts = regexp.MustCompile(`^((completion|output|total)_tokens|eval_count)$`)
 )
 
 // checkResponse compares all fields but ids and times. If the models have read different prompts, their counts may differ too.
 func (d *day) checkResponse(alone, ours outcome, samePrompt bool) {
-	masked := func(key string) bool { return varying.MatchString(key) || !samePrompt && counts.MatchString(key) }
+	// After a pause, the thinking is counted as part of a prompt, where the scripted runner needs several tokens for </think>.
+	recounted := ours.wasPaused && strings.Contains(lastOfJob(ours).Text, "</think>")
+	masked := func(key string) bool {
+		return varying.MatchString(key) || (!samePrompt && counts.MatchString(key)) || (recounted && outputCounts.MatchString(key))
+	}
+	var ignored []string
+	if d.setup.ollama == oldOllama {
+		ignored = append(ignored, newFields...)
+	}
+	if ours.wasPaused {
+		ignored = append(ignored, lostByPause...)
+	}
 	describe := func(o outcome) string {
 		lines := []string{o.header.Get("Content-Type")}
 		for line := range strings.Lines(signsOfWaiting.Replace(o.text)) {
 			var value any
 			if json.Unmarshal([]byte(strings.TrimPrefix(line, "data: ")), &value) == nil {
-				line = encode(d.mask(value, masked))
+				line = encode(mask(value, ignored, masked))
 			}
 			if line = strings.TrimSpace(line); line != "" {
 				lines = append(lines, line)
@@ -160,22 +175,22 @@ func (d *day) checkResponse(alone, ours outcome, samePrompt bool) {
 	}
 }
 
-func (d *day) mask(value any, masked func(key string) bool) any {
+func mask(value any, ignored []string, masked func(key string) bool) any {
 	switch value := value.(type) {
 	case object:
 		for key, field := range value {
 			switch {
-			case d.setup.ollama == oldOllama && slices.Contains(newFields, key):
+			case slices.Contains(ignored, key):
 				delete(value, key)
 			case masked(key):
 				value[key] = "*"
 			default:
-				d.mask(field, masked)
+				mask(field, ignored, masked)
 			}
 		}
 	case []any:
 		for _, element := range value {
-			d.mask(element, masked)
+			mask(element, ignored, masked)
 		}
 	}
 	return value

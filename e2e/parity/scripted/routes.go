@@ -155,6 +155,7 @@ func (s *server) complete(w http.ResponseWriter, q gjson.Result) {
 	}
 	words, limited := respond(q, p.text)
 	for _, word := range words {
+		holdBefore(w, word)
 		sendEvent(w, object{"content": word, "stop": false})
 	}
 	stop := "eos"
@@ -172,6 +173,7 @@ func (s *server) chat(w http.ResponseWriter, q gjson.Result) {
 	}
 	words, limited := respond(q, p.text)
 	for _, word := range words {
+		holdBefore(w, word)
 		sendEvent(w, object{"choices": []object{{"delta": object{"content": word}}}})
 	}
 	stop := "stop"
@@ -186,7 +188,7 @@ func timings(prompt, output int) object {
 }
 
 // respond returns the tokens of a response, and whether its limit has ended it. It depends only on the end of the prompt: the
-// model thinks after an open <think>, and calls the tool write after one of the words in calls.
+// model thinks after an open <think>, and calls the tool write after one of the words in calls. With COUNT anywhere, it counts.
 func respond(q gjson.Result, text string) (words []string, limited bool) {
 	if strings.Contains(text, "SLOWLY") { // as long as a real load and a short response take together
 		time.Sleep(2 * time.Second)
@@ -194,9 +196,12 @@ func respond(q gjson.Result, text string) (words []string, limited bool) {
 	if strings.HasSuffix(text, "<think>\n") {
 		words = []string{"Let", " me", " see.", "</think>", "\n\n"}
 	}
-	if q.Get("grammar").Str != "" || q.Get("json_schema").Exists() || q.Get("response_format").Exists() {
+	switch {
+	case q.Get("grammar").Str != "", q.Get("json_schema").Exists(), q.Get("response_format").Exists():
 		words = append(words, `{"a":`, `"世界"`, "}")
-	} else {
+	case strings.Contains(text, "COUNT"):
+		words = append(words, countOn(text)...)
+	default:
 		words = append(words, "Grüße,", " <b>", "世界", "</b>", " 🙂", ` "one"`, "\n", "two", ".")
 	}
 	for word, call := range calls {
