@@ -34,7 +34,9 @@ func (n *Node) UnmarshalJSON(data []byte) error {
 	}
 	for i, l := range n.Loaded {
 		if l.Size == 0 {
-			var ps struct{ Size int64 }
+			var ps struct {
+				Size int64 `json:"Size"`
+			}
 			_ = json.Unmarshal(l.PS, &ps) // else the size stays unknown
 			n.Loaded[i].Size = ps.Size
 		}

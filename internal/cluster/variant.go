@@ -21,10 +21,12 @@ func (m Model) MLX() bool { return m.Runner == MLX }
 
 // description is the part of an element of /api/tags that tells variants apart.
 type description struct {
-	Runner  string
+	Runner  string `json:"Runner"`
 	Details struct {
-		Runner, Format, Family string
-	}
+		Runner string `json:"Runner"`
+		Format string `json:"Format"`
+		Family string `json:"Family"`
+	} `json:"Details"`
 }
 
 func describe(tags json.RawMessage) (d description) {

@@ -58,7 +58,10 @@ func (c *Control) pull(ctx context.Context, name string, wish api.Download, prog
 func (c *Control) beginDownload(w http.ResponseWriter, r *http.Request, name string, wish api.Download) {
 	var warnings []string
 	err := c.pull(r.Context(), name, wish, func(record []byte) error {
-		var said struct{ Status, Warning string }
+		var said struct {
+			Status  string `json:"Status"`
+			Warning string `json:"Warning"`
+		}
 		if json.Unmarshal(record, &said) == nil && said.Warning != "" && said.Status != api.Success { // the success repeats them
 			warnings = append(warnings, said.Warning)
 		}

@@ -81,8 +81,10 @@ type demoAnswer struct {
 func (a *demoAnswer) read() error {
 	for a.records.Scan() {
 		var r struct {
-			Response, Thinking, Error string
-			Done                      bool
+			Response string `json:"Response"`
+			Thinking string `json:"Thinking"`
+			Error    string `json:"Error"`
+			Done     bool   `json:"Done"`
 		}
 		if err := json.Unmarshal(a.records.Bytes(), &r); err != nil {
 			return fmt.Errorf("read response: %w", err)

@@ -64,16 +64,17 @@ func LargestCount(object rawjson.Value, names ...string) (most int64) {
 
 // PullOptions are the options of /api/pull.
 type PullOptions struct {
-	Runner   string
-	Insecure bool
+	Runner   string `json:"Runner"`
+	Insecure bool   `json:"Insecure"`
 }
 
 // PullOptions reads them. It fails if Ollama would refuse the type of a field.
 func (r *Request) PullOptions() (PullOptions, error) {
 	var pull struct {
 		PullOptions
-		Model, Name string
-		Stream      *bool
+		Model  string `json:"Model"`
+		Name   string `json:"Name"`
+		Stream *bool  `json:"Stream"`
 	}
 	err := json.Unmarshal(r.Object, &pull)
 	return pull.PullOptions, err

@@ -175,9 +175,12 @@ func isPlainShow(req *request) bool {
 		return false
 	}
 	var fields struct {
-		Model, Name, System, Template string
-		Verbose                       bool
-		Options                       struct{}
+		Model    string   `json:"Model"`
+		Name     string   `json:"Name"`
+		System   string   `json:"System"`
+		Template string   `json:"Template"`
+		Verbose  bool     `json:"Verbose"`
+		Options  struct{} `json:"Options"`
 	}
 	decoder := json.NewDecoder(bytes.NewReader(req.text))
 	decoder.DisallowUnknownFields()

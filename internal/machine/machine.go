@@ -31,10 +31,10 @@ const (
 // Engine is what the Meter needs to know about the node's engine.
 type Engine struct {
 	cluster.Engine
-	Models []cluster.Model
-	Loaded []cluster.Loaded
+	Models []cluster.Model  `json:"Models"`
+	Loaded []cluster.Loaded `json:"Loaded"`
 	// Elsewhere says that the engine runs on another host. This machine's parts say nothing about it then.
-	Elsewhere bool
+	Elsewhere bool `json:"Elsewhere"`
 }
 
 // Deps is what a Meter needs.

@@ -46,15 +46,15 @@ type System struct {
 
 // Adapter is a display adapter as Windows lists it.
 type Adapter struct {
-	ID     string // such as PCI\VEN_10DE&DEV_2684&SUBSYS_88E21043&REV_A1\4&2283F625&0&0019
-	Name   string
-	Memory uint64 // bytes of its own; 0 when unknown
+	ID     string `json:"ID"` // such as PCI\VEN_10DE&DEV_2684&SUBSYS_88E21043&REV_A1\4&2283F625&0&0019
+	Name   string `json:"Name"`
+	Memory uint64 `json:"Memory"` // bytes of its own; 0 when unknown
 }
 
 // PowerStatus has two fields of Windows' SYSTEM_POWER_STATUS.
 type PowerStatus struct {
-	ACLineStatus byte // 0: offline; 1: online; 255: unknown
-	BatteryFlag  byte // 128: no battery; 255: unknown
+	ACLineStatus byte `json:"ACLineStatus"` // 0: offline; 1: online; 255: unknown
+	BatteryFlag  byte `json:"BatteryFlag"`  // 128: no battery; 255: unknown
 }
 
 // ThisSystem returns the system on which this program runs.

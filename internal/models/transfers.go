@@ -24,28 +24,28 @@ var (
 
 // Transfer is a model on its way to a node.
 type Transfer struct {
-	ID       string
-	Model    string
-	Digest   string // "" while the engine pulls by itself
-	Waiting  bool   // others are fetched before it
-	Repair   bool   // it brings back what a repair deleted
-	Size     int64  // bytes of the model; 0 until its manifest is here
-	Have     int64
-	Rate     float64 // bytes a second
-	ETA      time.Duration
-	Upstream bool // some of it comes from the registry
-	Sources  []Source
-	Since    time.Time
+	ID       string        `json:"ID"`
+	Model    string        `json:"Model"`
+	Digest   string        `json:"Digest"`  // "" while the engine pulls by itself
+	Waiting  bool          `json:"Waiting"` // others are fetched before it
+	Repair   bool          `json:"Repair"`  // it brings back what a repair deleted
+	Size     int64         `json:"Size"`    // bytes of the model; 0 until its manifest is here
+	Have     int64         `json:"Have"`
+	Rate     float64       `json:"Rate"` // bytes a second
+	ETA      time.Duration `json:"ETA"`
+	Upstream bool          `json:"Upstream"` // some of it comes from the registry
+	Sources  []Source      `json:"Sources"`
+	Since    time.Time     `json:"Since"`
 }
 
 // Source is a node from which a Transfer gets something.
 type Source struct {
-	Node      cluster.NodeID
-	Bytes     int64
-	Rate      float64
-	Connected bool
-	Banned    bool
-	Failure   string
+	Node      cluster.NodeID `json:"Node"`
+	Bytes     int64          `json:"Bytes"`
+	Rate      float64        `json:"Rate"`
+	Connected bool           `json:"Connected"`
+	Banned    bool           `json:"Banned"`
+	Failure   string         `json:"Failure"`
 }
 
 // Transfers returns the models that are on their way to this node.

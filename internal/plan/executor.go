@@ -17,11 +17,11 @@ import (
 type Step struct {
 	placement.Action
 	// Version is that of the model's Wanted which a Fetch fulfils.
-	Version uint64
+	Version uint64 `json:"Version"`
 	// Remedy is what a step of the kind Treat carries out.
-	Remedy cluster.Remedy
+	Remedy cluster.Remedy `json:"Remedy"`
 	// Manifest is a node that has the manifest of the model to fetch; empty: any that holds the model.
-	Manifest cluster.NodeID
+	Manifest cluster.NodeID `json:"Manifest"`
 }
 
 const (

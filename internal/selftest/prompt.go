@@ -105,9 +105,12 @@ func (r *run) send(ctx context.Context, from, to *subject, data []byte, room int
 
 // record is a line of a response of /api/chat.
 type record struct {
-	Message      struct{ Content, Thinking string }
-	Done         bool
-	Error        string
+	Message struct {
+		Content  string `json:"Content"`
+		Thinking string `json:"Thinking"`
+	} `json:"Message"`
+	Done         bool          `json:"Done"`
+	Error        string        `json:"Error"`
 	PromptTokens int           `json:"prompt_eval_count"`
 	CachedTokens int           `json:"prompt_eval_cached_count"`
 	OutputTokens int           `json:"eval_count"`

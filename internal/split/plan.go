@@ -72,23 +72,23 @@ type Link struct {
 // Plan says which machine computes which layers of a model.
 type Plan struct {
 	// Whole says that the model is not spread: the lead's usual engine runs it. Such a plan has no layers.
-	Whole      bool
-	LeadLayers int     // the first ones; the lead also has Layout.Rest
-	LeadSizes  []int64 `json:"-"` // bytes of memory for each of them
-	Parts      []Part
-	Context    int           // tokens
-	Speed      float64       // expected tokens a second, for one short chat
-	Slow       bool          // too slow to be chosen unless a person insists
-	Load       time.Duration // to send the lenders their layers; they keep them for the next start
-	Text       string        // what to expect, for people
+	Whole      bool          `json:"Whole"`
+	LeadLayers int           `json:"LeadLayers"` // the first ones; the lead also has Layout.Rest
+	LeadSizes  []int64       `json:"-"`          // bytes of memory for each of them
+	Parts      []Part        `json:"Parts"`
+	Context    int           `json:"Context"` // tokens
+	Speed      float64       `json:"Speed"`   // expected tokens a second, for one short chat
+	Slow       bool          `json:"Slow"`    // too slow to be chosen unless a person insists
+	Load       time.Duration `json:"Load"`    // to send the lenders their layers; they keep them for the next start
+	Text       string        `json:"Text"`    // what to expect, for people
 }
 
 // Part is the memory of a lender, for the layers behind those of the Part before it.
 type Part struct {
-	Lender cluster.NodeID
-	Layers int
-	Bytes  int64   // that the lender needs for it
-	Sizes  []int64 `json:"-"` // bytes of memory for each layer
+	Lender cluster.NodeID `json:"Lender"`
+	Layers int            `json:"Layers"`
+	Bytes  int64          `json:"Bytes"` // that the lender needs for it
+	Sizes  []int64        `json:"-"`     // bytes of memory for each layer
 }
 
 // Choose spreads a model over as few machines as possible, at least two, and over the fastest ones of that number. It takes more machines only if fewer are

@@ -19,9 +19,12 @@ const (
 
 // Name is a model's name in Ollama's form: host/namespace/model:tag. Compare names with Equal, because their case does not matter.
 type Name struct {
-	Host, Namespace, Model, Tag string
+	Host      string `json:"Host"`
+	Namespace string `json:"Namespace"`
+	Model     string `json:"Model"`
+	Tag       string `json:"Tag"`
 	// Plain is true if the name was written with http://.
-	Plain bool
+	Plain bool `json:"Plain"`
 }
 
 // ParseName parses a name. Missing parts get their default values.
