@@ -4,7 +4,7 @@ import (
 	"encoding"
 	"encoding/json"
 	"errors"
-	"path"
+	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -13,7 +13,6 @@ import (
 	"github.com/google/jsonschema-go/jsonschema"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
 // schemas makes JSON Schemas of Go types. It describes each named struct once, so that generated clients get one type for it.
@@ -34,7 +33,7 @@ func (s *schemas) of(t reflect.Type) *jsonschema.Schema {
 
 // refuseUnknownFields closes the schema of a request's body, as decode does.
 func (s *schemas) refuseUnknownFields(t reflect.Type) {
-	if named := s.named[schemaName(t)]; named != nil {
+	if named := s.named[schemaNames[t]]; named != nil {
 		named.AdditionalProperties = &jsonschema.Schema{Not: &jsonschema.Schema{}}
 	}
 }
@@ -55,7 +54,10 @@ func (s *schemas) special(t reflect.Type) *jsonschema.Schema {
 	case t.Implements(reflect.TypeFor[encoding.TextMarshaler]()):
 		return &jsonschema.Schema{Type: "string"}
 	case t.Kind() == reflect.Struct && t.Name() != "":
-		name := schemaName(t)
+		name, listed := schemaNames[t]
+		if !listed {
+			s.err = errors.Join(s.err, fmt.Errorf("%v has no schema name: add it to schemaNames in package control", t))
+		}
 		if _, begun := s.named[name]; !begun {
 			s.named[name] = nil
 			s.named[name] = s.infer(t)
@@ -124,12 +126,4 @@ func loosen(s *jsonschema.Schema) {
 	for _, p := range s.Properties {
 		loosen(p)
 	}
-}
-
-// schemaName returns Model for api.Model, and ClusterModel for cluster.Model.
-func schemaName(t reflect.Type) string {
-	if pkg := path.Base(t.PkgPath()); pkg != "api" {
-		return plaintext.Capital(pkg) + t.Name()
-	}
-	return t.Name()
 }

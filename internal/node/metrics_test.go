@@ -24,7 +24,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 )
 
-var update = flag.Bool("update", false, "rewrite docs/reference/metrics.md")
+var update = flag.Bool("update", false, "rewrite the generated reference and the recorded schema names")
 
 type declaredMetric struct {
 	kind, help string
