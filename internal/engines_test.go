@@ -27,8 +27,8 @@ var (
 		`v1/(chat/completions|completions|embeddings|messages|responses)|completion)$`)
 	routeName = regexp.MustCompile(`(?i)^(generate|chat|\w*completions|messages|responses|\w*embed\w*)Route$`)
 	// engineTransport matches the transports that package node has, and nearEngines the packages that have or get one.
-	engineTransport = regexp.MustCompile(`\bn\.(engine|engines|reserves|split)(\.(Own|Main|RoundTrip))?$`)
-	nearEngines     = regexp.MustCompile(`^internal/(node|engine|models|reserve|split|promptcache)/`)
+	engineTransport = regexp.MustCompile(`\bn\.(engine|engines|fallbacks|split)(\.(Own|Main|RoundTrip))?$`)
+	nearEngines     = regexp.MustCompile(`^internal/(node|engine|models|fallback|split|promptcache)/`)
 )
 
 var mayBypassSend = []exception{
@@ -54,7 +54,7 @@ var mayBypassSend = []exception{
 	{"internal/engine/routes.go", namesRoute, "it looks for routes with requests that name no model"},
 	{"internal/split/planner/planner.go", namesWindow, "it reads the engine's settings"},
 	{"internal/engine/requests.go", namesRoute, "it counts the requests that come from Send"},
-	{"internal/reserve/order.go", namesRoute, "it prices the requests that come from Send"},
+	{"internal/fallback/order.go", namesRoute, "it prices the requests that come from Send"},
 }
 
 // A load that Send does not see saves no KV cache first, and may shrink a window that an agent needs.
@@ -89,7 +89,7 @@ func TestWaysAroundSendAreFound(t *testing.T) {
 		"struct{ N int `json:\"num_ctx,omitempty\"` }{}":     namesWindow,
 		`n.prompts.MakeWay`:                                  makesWay,
 		`Deps{Engine: n.engines.Own()}`:                      takesTransport,
-		`Deps{Engine: n.reserves}`:                           takesTransport,
+		`Deps{Engine: n.fallbacks}`:                          takesTransport,
 		`n.engine.RoundTrip(r)`:                              takesTransport,
 		`do(dialect.EmbedRoute)`:                             namesRoute,
 		`post("http://engine/api/generate")`:                 namesRoute,

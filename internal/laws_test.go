@@ -34,7 +34,7 @@ var mayImport = map[string][]string{
 	"internal/promptcache/delta": {},
 	"internal/promptcache":       {"internal/cluster", "internal/lib/atomicfile", "internal/mesh/peercall", "internal/promptcache/delta", "internal/engine/runner", "internal/engine/slotfolder"},
 	"internal/engine":            {"internal/lib/logfile", "internal/cluster", "internal/engine/runner", "internal/engine/slotfolder", "internal/lib/atomicfile", "internal/lib/process", "internal/models/gguf", "internal/netx/roundtrip", "internal/netx/socket"},
-	"internal/reserve":           {"internal/cluster", "internal/lib/atomicfile", "internal/dialect", "internal/lib/rawjson"},
+	"internal/fallback":          {"internal/cluster", "internal/lib/atomicfile", "internal/dialect", "internal/lib/rawjson"},
 	"internal/netx/localname":    {}, // mDNS only
 	"internal/history":           {"internal/cluster", "internal/mesh/peercall", "internal/api"},
 	"internal/ledger":            {"internal/cluster", "internal/mesh/peercall", "internal/api", "internal/lib/atomicfile"},

@@ -64,7 +64,7 @@ func engineAddCommand() *cobra.Command {
 	cmd.Flags().StringVar(&keyFile, "api-key-file", "",
 		"read the API key from a `FILE` (- for standard input), which keeps it out of the process list and the shell history")
 	cmd.Flags().Var((*intFlag)(&wish.Slots), "slots", "concurrency: the `NUMBER` of requests that the engine serves at once (default: detected)")
-	reserveFlags(cmd, &wish)
+	fallbackFlags(cmd, &wish)
 	return cmd
 }
 
@@ -82,8 +82,8 @@ func targetOf(e api.Engine) cluster.Target {
 func printAdded(w *tabwriter.Writer, e api.Engine) {
 	t := targetOf(e)
 	fmt.Fprintf(w, "added %s: %s at %s, with %s\n", t.Name(), e.Engine.Called(), e.Address, someModels(e.Models))
-	if t.IsReserve() {
-		printReserveRules(w, e.Engine.Reserve)
+	if t.IsFallback() {
+		printFallbackRules(w, e.Engine.Fallback)
 	}
 	printEngineNotes(w, e)
 }
@@ -95,8 +95,8 @@ func printEngines(w *tabwriter.Writer, list api.Engines) {
 		t := targetOf(e)
 		described := doctor.DescribeTarget(t)
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", e.Node, e.Name, described.Short, cmp.Or(e.Address, "-"), slotsText(e.Slots), someModels(e.Models))
-		if t.IsReserve() {
-			printReserveUse(&notes, t)
+		if t.IsFallback() {
+			printFallbackUse(&notes, t)
 		}
 		printEngineNotes(&notes, e)
 	}

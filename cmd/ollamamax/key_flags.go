@@ -18,8 +18,8 @@ import (
 func keyFlags(cmd *cobra.Command, request *api.KeyRequest) {
 	cmd.Flags().Var((*patterns)(&request.Models), "models", "allow only models that match a `PATTERN`, such as 'llama*,qwen3'; may be repeated (default: all models)")
 	cmd.Flags().Var((*limits)(&request.Limits), "limit", "set a rate `LIMIT` or a daily quota, such as 600/m, 5000/d, '100k tokens/m' or '4 streams'; may be repeated")
-	cmd.Flags().BoolVar(&request.NoReserve, "no-fallback", false, "never send this key's requests to a fallback provider or to Ollama's cloud")
-	cmd.Flags().BoolVar(&request.NoReserve, "no-reserve", false, "same as --no-fallback")
+	cmd.Flags().BoolVar(&request.NoFallback, "no-fallback", false, "never send this key's requests to a fallback provider or to Ollama's cloud")
+	cmd.Flags().BoolVar(&request.NoFallback, "no-reserve", false, "same as --no-fallback")
 	cmd.Flags().BoolVar(&request.NoInherit, "no-inherit", false, "do not default to the restrictions that the user already has")
 	cmd.Flags().Var((*wordFlag)(&request.Priority), "priority", "queue `PRIORITY` of this key's requests: high, normal, or low, which is paused for others (default: normal)")
 	cmd.Flags().Var((*role)(&request.Role), "role", "the key's `ROLE`: viewer, user, operator or admin (default: user; a user restored from a backup keeps their role)")
@@ -82,7 +82,7 @@ func providersModels(ctx context.Context, c *api.Client) (names []string) {
 	var l api.Engines
 	_ = c.Get(ctx, enginesPath, &l) // an older node lacks the route, and has no providers
 	for _, e := range l.Engines {
-		if e.Engine.Reserve != nil {
+		if e.Engine.Fallback != nil {
 			names = append(names, e.Models...)
 		}
 	}

@@ -31,7 +31,7 @@ func printLoaded(w *tabwriter.Writer, l api.Nodes) {
 			continue
 		}
 		for t := range n.Targets() {
-			if t.Standby || t.IsReserve() {
+			if t.Standby || t.IsFallback() {
 				continue
 			}
 			for _, m := range t.Loaded {

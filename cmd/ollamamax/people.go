@@ -26,7 +26,7 @@ func inviteCommand() *cobra.Command {
 	var cmd *cobra.Command
 	cmd = actionCommand("invite NAME", "Invite a user with a one-time link that creates their API key", 1, "one NAME", func(ctx context.Context, c *api.Client, _ []string) (string, error) {
 		return invite(ctx, cmd, c, api.InvitationRequest{
-			User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits, NoReserve: request.NoReserve,
+			User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits, NoFallback: request.NoFallback,
 			Priority: request.Priority, NoInherit: request.NoInherit, Address: withScheme(address),
 		})
 	})
@@ -114,7 +114,7 @@ func printKeys(w *tabwriter.Writer, l api.Keys) {
 			expires = k.ExpiresAt.Format(time.RFC3339)
 		}
 		models, limited := cmp.Or(strings.Join(k.Models, ", "), "all"), (*limits)(&k.Limits).String()
-		if k.NoReserve {
+		if k.NoFallback {
 			limited = strings.TrimPrefix(limited+", no fallback", ", ")
 		}
 		if k.Priority != "" {

@@ -72,13 +72,13 @@ func explainCommand() *cobra.Command {
 		}
 		return c.Do(ctx, http.MethodPost, "/api/v1/schedule/explain", map[string]any{"model": args[0], "messages": []map[string]string{{"role": "user", "content": "Hello"}}})
 	}, func(w *tabwriter.Writer, e cluster.Explanation) {
-		leaves := slices.ContainsFunc(e.Reserves, func(r cluster.ReserveVerdict) bool { return r.Used })
+		leaves := slices.ContainsFunc(e.Fallbacks, func(r cluster.FallbackVerdict) bool { return r.Used })
 		if e.Chosen == "" || len(e.Candidates) == 0 && !leaves {
 			fmt.Fprintf(w, "%s: %s\n", e.Model, e.Reason)
 		} else {
 			fmt.Fprintf(w, "%s would serve %s now: %s\n", e.Chosen, e.Model, e.Reason)
 		}
-		for _, r := range e.Reserves {
+		for _, r := range e.Fallbacks {
 			if r.Used {
 				fmt.Fprintf(w, "%s is a fallback provider: the prompt would leave this cluster\n", r.Name)
 			} else {

@@ -45,9 +45,9 @@ func changeCommand(use, short, description string, pathOf func(context.Context, 
 		}
 		wish := api.Rights{
 			Role: onlyIf(has("role"), given.Role), Priority: onlyIf(has("priority"), given.Priority),
-			Limits:    onlyIf(noLimits || has("limit"), append([]cluster.Limit{}, given.Limits...)),
-			Models:    onlyIf(allModels || has("models"), append([]string{}, given.Models...)),
-			NoReserve: onlyIf(has("no-fallback") || has("no-reserve"), given.NoReserve),
+			Limits:     onlyIf(noLimits || has("limit"), append([]cluster.Limit{}, given.Limits...)),
+			Models:     onlyIf(allModels || has("models"), append([]string{}, given.Models...)),
+			NoFallback: onlyIf(has("no-fallback") || has("no-reserve"), given.NoFallback),
 		}
 		if wish == (api.Rights{}) {
 			return "", usageError{errors.New("nothing to change: add a flag such as --role operator or --limit '2M tokens/d'")}
@@ -82,8 +82,8 @@ func changeCommand(use, short, description string, pathOf func(context.Context, 
 	flags.Var((*patterns)(&given.Models), "models", "allow only models that match a `PATTERN`, such as 'llama*,qwen3'; may be repeated")
 	flags.BoolVar(&allModels, "all-models", false, "allow all models")
 	flags.Var((*wordFlag)(&given.Priority), "priority", "queue `PRIORITY`: high, normal, or low, which is paused for others")
-	flags.BoolVar(&given.NoReserve, "no-fallback", false, "never send requests to a fallback provider; --no-fallback=false allows it again")
-	flags.BoolVar(&given.NoReserve, "no-reserve", false, "same as --no-fallback")
+	flags.BoolVar(&given.NoFallback, "no-fallback", false, "never send requests to a fallback provider; --no-fallback=false allows it again")
+	flags.BoolVar(&given.NoFallback, "no-reserve", false, "same as --no-fallback")
 	return cmd
 }
 

@@ -19,10 +19,10 @@ func usageCommand() *cobra.Command {
 	cmd := showCommand("usage", "Show requests and tokens by day, user, API key and model", noArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
 		return f.get(ctx, fmt.Sprintf("/api/v1/usage?days=%d", days))
 	}, func(w *tabwriter.Writer, l api.UsageList) {
-		anyLeft := slices.ContainsFunc(l.Usage, func(u api.Usage) bool { return u.ToReserve > 0 })
-		endLine := func(toReserve any) {
+		anyLeft := slices.ContainsFunc(l.Usage, func(u api.Usage) bool { return u.ToFallback > 0 })
+		endLine := func(toFallback any) {
 			if anyLeft {
-				fmt.Fprint(w, "\t", toReserve)
+				fmt.Fprint(w, "\t", toFallback)
 			}
 			fmt.Fprintln(w)
 		}
@@ -31,7 +31,7 @@ func usageCommand() *cobra.Command {
 		for _, u := range l.Usage {
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t", u.Day, cmp.Or(u.User, "-"), cmp.Or(u.Key, "-"), u.Model)
 			fmt.Fprintf(w, "%d\t%d\t%d\t%s", u.Requests, u.PromptTokens, u.OutputTokens, seconds(time.Duration(u.Took)))
-			endLine(u.ToReserve)
+			endLine(u.ToFallback)
 		}
 		printMissing(w, l.Missing)
 	})

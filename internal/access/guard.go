@@ -259,5 +259,5 @@ func RunsThisMachine(c cluster.Caller) bool { return c.Key == machineKey }
 
 func callerOf(k cluster.Key) cluster.Caller {
 	models, barred := cluster.SplitBar(k.Models)
-	return cluster.Caller{User: k.User, Key: k.ID, Role: k.Role, Models: models, Limits: k.Limits, NoReserve: barred, Priority: k.Priority}
+	return cluster.Caller{User: k.User, Key: k.ID, Role: k.Role, Models: models, Limits: k.Limits, NoFallback: barred, Priority: k.Priority}
 }

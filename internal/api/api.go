@@ -173,7 +173,7 @@ type Request struct {
 	Broke    string          `json:"broke,omitempty"`         // why the answer was last resumed: reset, error, truncated, frozen, garbage or drained
 	Context  int             `json:"context,omitempty"`       // the request's context window in tokens, if its node has chosen one
 	Cut      int             `json:"cut,omitempty"`           // the context in tokens for which the engine has cut the prompt
-	Reserve  string          `json:"reserve,omitempty"`       // the reserve to which the prompt was sent, even if no answer came
+	Fallback string          `json:"reserve,omitempty"`       // the fallback provider to which the prompt was sent, even if no answer came
 	Restored *RestoredPrompt `json:"restored,omitempty"`      // what the engine did not have to read
 	Waited   Duration        `json:"waited,omitempty"`        // time in the queue
 	First    Duration        `json:"first,omitempty"`         // from the request's arrival to the answer's first token

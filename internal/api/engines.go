@@ -32,8 +32,8 @@ type NewEngine struct {
 	APIKey string `json:"api_key,omitempty"` // the engine gets it as a bearer token
 	Slots  int    `json:"slots,omitempty"`   // requests that the engine serves at once; 0: it is found out
 
-	// Reserve says that the engine is another cluster or a service. The other three are as in cluster.Reserve; 0 means the default.
-	Reserve     bool     `json:"reserve,omitempty"`
+	// Fallback says that the engine is another cluster or a service. The other three are as in cluster.Fallback; 0 means the default.
+	Fallback    bool     `json:"reserve,omitempty"`
 	DailyTokens int64    `json:"daily_tokens,omitempty"`
 	MaxWait     Duration `json:"max_wait,omitempty"`
 	Timeout     Duration `json:"timeout,omitempty"`

@@ -12,8 +12,8 @@ type Usage struct {
 	PromptTokens int64    `json:"prompt_tokens"`
 	OutputTokens int64    `json:"output_tokens"`
 	Took         Duration `json:"took"` // the sum over all requests, each from arrival to end
-	// ToReserve is the number of requests whose prompt was sent to a reserve, even if no answer came.
-	ToReserve int64 `json:"to_reserve,omitempty"`
+	// ToFallback is the number of requests whose prompt was sent to a fallback provider, even if no answer came.
+	ToFallback int64 `json:"to_reserve,omitempty"`
 }
 
 // UsageList is the response of GET /api/v1/usage.

@@ -15,8 +15,8 @@ type KeyRequest struct {
 	Models []string `json:"models,omitempty"`
 	// Limits has texts such as "600/m": see cluster.Limit.
 	Limits []cluster.Limit `json:"limits,omitempty"`
-	// NoReserve bars the key from reserves. A key is also barred if a barred key creates it, or if its user was barred in the backup.
-	NoReserve bool `json:"no_reserve,omitempty"`
+	// NoFallback bars the key from reserves. A key is also barred if a barred key creates it, or if its user was barred in the backup.
+	NoFallback bool `json:"no_reserve,omitempty"`
 	// Priority is high, normal or low: that of the key's requests without X-Priority. A key with a low priority cannot raise it.
 	Priority string `json:"priority,omitempty"`
 	// NoInherit keeps the fields that are left out from defaulting to the restrictions of the user's other keys.
@@ -37,8 +37,8 @@ type Key struct {
 	Limits    []cluster.Limit  `json:"limits"`
 	CreatedAt time.Time        `json:"created_at"`
 	ExpiresAt *time.Time       `json:"expires_at,omitempty"`
-	// NoReserve says that no request with this key goes to a reserve.
-	NoReserve bool `json:"no_reserve,omitempty"`
+	// NoFallback says that no request with this key goes to a fallback provider.
+	NoFallback bool `json:"no_reserve,omitempty"`
 	// Priority is high or low; "": normal.
 	Priority string `json:"priority,omitempty"`
 	// OtherKeys is the number of the user's other keys.
@@ -86,13 +86,13 @@ type People struct {
 // InvitationRequest is the body of POST /api/v1/invitations.
 type InvitationRequest struct {
 	User string `json:"user"`
-	// Role, Models, Limits, Priority and NoReserve are for the key that the person gets, as in KeyRequest.
-	Role      string          `json:"role,omitempty"`
-	Models    []string        `json:"models,omitempty"`
-	Limits    []cluster.Limit `json:"limits,omitempty"`
-	Priority  string          `json:"priority,omitempty"`
-	NoReserve bool            `json:"no_reserve,omitempty"`
-	NoInherit bool            `json:"no_inherit,omitempty"`
+	// Role, Models, Limits, Priority and NoFallback are for the key that the person gets, as in KeyRequest.
+	Role       string          `json:"role,omitempty"`
+	Models     []string        `json:"models,omitempty"`
+	Limits     []cluster.Limit `json:"limits,omitempty"`
+	Priority   string          `json:"priority,omitempty"`
+	NoFallback bool            `json:"no_reserve,omitempty"`
+	NoInherit  bool            `json:"no_inherit,omitempty"`
 	// Address is the URL with which the link begins, such as that of a proxy. Default: the address of a machine.
 	Address string `json:"address,omitempty"`
 }

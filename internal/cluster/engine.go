@@ -47,8 +47,8 @@ type Engine struct {
 	Abilities *Abilities `json:"abilities,omitempty"`
 	// LeftOut says which of the engine's models the node does not use, and why. It is for a person.
 	LeftOut string `json:"left_out,omitempty"`
-	// Reserve is set for an engine outside this cluster.
-	Reserve *Reserve `json:"reserve,omitempty"`
+	// Fallback is set for an engine outside this cluster.
+	Fallback *Fallback `json:"reserve,omitempty"`
 	// Site is nil for an older node, and while an engine that the node starts does not run.
 	Site *Site `json:"site,omitempty"`
 	// Ours says that the node has started the engine, and can restart it.

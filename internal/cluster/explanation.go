@@ -14,7 +14,7 @@ type Choice struct {
 	Faster  float64 // the node's expected speed divided by the best free node's; 0 if no other node was free
 	Silent  string  // the node that got the request first and sent nothing
 	Home    string  // why the request's conversation stays or moves, or why the scheduler passes over a quicker node; may be ""
-	Left    string  // why the request goes to a reserve; "" if it does not
+	Left    string  // why the request goes to a fallback provider; "" if it does not
 
 	// Asleep is how long the request saw the node asleep while it was being woken. The scheduler looks about once a second.
 	Asleep time.Duration
@@ -66,8 +66,8 @@ type Explanation struct {
 	Reason     string      `json:"reason"`  // one sentence for people
 	Waiting    int         `json:"waiting"` // requests in the queue
 	Candidates []Candidate `json:"candidates"`
-	// Reserves has each reserve of the cluster.
-	Reserves []ReserveVerdict `json:"reserves,omitempty"`
+	// Fallbacks has each fallback provider of the cluster.
+	Fallbacks []FallbackVerdict `json:"reserves,omitempty"`
 	// Conversations has the model's conversations of the last minutes.
 	Conversations []Conversation `json:"conversations,omitempty"`
 }
@@ -83,8 +83,8 @@ type Conversation struct {
 	Restored string `json:"restored,omitempty"`
 }
 
-// ReserveVerdict says whether a reserve would get the request now, and why.
-type ReserveVerdict struct {
+// FallbackVerdict says whether a fallback provider would get the request now, and why.
+type FallbackVerdict struct {
 	Name string `json:"name"`
 	Used bool   `json:"used"`
 	Why  string `json:"why"`

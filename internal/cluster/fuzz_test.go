@@ -82,7 +82,7 @@ func seedCommands() []Command {
 		{Join: &Join{ID: "b", Name: "alpha", TokenID: "t", SecretHash: hash}},
 		{Place: &Place{Model: "m", Digest: &digest, Replicas: ref(EveryNode), Also: []NodeID{"b"}, Labels: &map[string]string{"k": "v"}}},
 		{CreateKey: &CreateKey{Key: invitation}},
-		{ChangeRights: &ChangeRights{User: "u", Role: new(Operator), Models: &[]string{}, NoReserve: new(true), Limits: &[]Limit{}}},
+		{ChangeRights: &ChangeRights{User: "u", Role: new(Operator), Models: &[]string{}, NoFallback: new(true), Limits: &[]Limit{}}},
 		// FuzzCommands begins with the State at this point.
 		{CreateKey: &CreateKey{Key: Key{Kind: SecretKey, Hash: HashSecret("other")}, Invitation: hash}},
 		{Drain: &Drain{ID: "b", On: true}, ID: "c", Since: 1, Again: true},

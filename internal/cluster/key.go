@@ -260,8 +260,8 @@ type Caller struct {
 	Models   []string // as in Key, without the bar
 	Limits   []Limit  // as in Key
 	Priority Priority // as in Key
-	// NoReserve says that no request of the caller may go to a reserve.
-	NoReserve bool
+	// NoFallback says that no request of the caller may go to a fallback provider.
+	NoFallback bool
 	// Trusted marks a program without a key that access.mode: trusted has let in. It may have been written before there were keys.
 	Trusted bool
 }

@@ -88,7 +88,7 @@ type Lease struct {
 	// Crowded reports that the engine has refused the request for lack of a slot; Done must follow. It returns how many other
 	// requests fill the engine. If there are any, the request should wait for their end. Crowded may be nil.
 	Crowded func(retryAfter time.Duration) (others int)
-	// Overflow is set if the request may have to wait inside the engine, and may go to a reserve. It leases one that is not in tried, if
+	// Overflow is set if the request may have to wait inside the engine, and may go to a fallback provider. It leases one that is not in tried, if
 	// that wait still lasts after OverflowAfter. Otherwise it returns nil.
 	Overflow      func(tried []EngineID) *Lease
 	OverflowAfter time.Duration

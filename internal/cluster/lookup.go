@@ -99,11 +99,11 @@ func (v *View) OnlyModel(path string) (name string, several bool) {
 	return name, false
 }
 
-// ownEngines yields all engines but the reserves.
+// ownEngines yields all engines but the fallback providers.
 func (v *View) ownEngines(yield func(Target) bool) {
 	for _, n := range v.Nodes {
 		for t := range n.Targets() {
-			if !t.IsReserve() && !yield(t) {
+			if !t.IsFallback() && !yield(t) {
 				return
 			}
 		}

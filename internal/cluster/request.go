@@ -61,8 +61,8 @@ type Request struct {
 	Since      time.Time         // arrival; the zero time means long ago
 	Priority   Priority
 	Deadline   time.Time // the zero time means none
-	// Leaving says when the request may go to a reserve.
-	Leaving Leaving
+	// FallbackPolicy says when the request may go to a fallback provider.
+	FallbackPolicy FallbackPolicy
 	// Piece marks a part of a large batch of embeddings. It is short, and evicts no model if another engine has its own loaded.
 	Piece bool
 }

@@ -13,11 +13,11 @@ type ChangeRights struct {
 	ID   string `json:"id,omitempty"`
 	User string `json:"user,omitempty"`
 
-	Role      *UserRole `json:"role,omitempty"`
-	Models    *[]string `json:"models,omitempty"` // without the bar; empty: all models
-	NoReserve *bool     `json:"no_reserve,omitempty"`
-	Limits    *[]Limit  `json:"limits,omitempty"`
-	Priority  *Priority `json:"priority,omitempty"`
+	Role       *UserRole `json:"role,omitempty"`
+	Models     *[]string `json:"models,omitempty"` // without the bar; empty: all models
+	NoFallback *bool     `json:"no_reserve,omitempty"`
+	Limits     *[]Limit  `json:"limits,omitempty"`
+	Priority   *Priority `json:"priority,omitempty"`
 
 	// KeepAdministrator refuses the change if no key could manage people afterwards.
 	KeepAdministrator bool `json:"keep_administrator,omitempty"`
@@ -37,7 +37,7 @@ func (c *ChangeRights) malformed() string {
 // changed returns a person with the new rights.
 func (c *ChangeRights) changed(p Person) Person {
 	models, barred := SplitBar(p.Models)
-	p.Models = JoinBar(slices.Clone(valueOr(c.Models, models)), valueOr(c.NoReserve, barred))
+	p.Models = JoinBar(slices.Clone(valueOr(c.Models, models)), valueOr(c.NoFallback, barred))
 	p.Role, p.Priority = valueOr(c.Role, p.Role), valueOr(c.Priority, p.Priority)
 	p.Limits = slices.Clone(valueOr(c.Limits, p.Limits))
 	if len(p.Models) == 0 { // as after DecodeState
@@ -122,8 +122,8 @@ func (c *ChangeRights) String() string {
 	if c.Priority != nil {
 		parts = append(parts, c.Priority.String()+" priority")
 	}
-	if c.NoReserve != nil {
-		parts = append(parts, map[bool]string{true: "no fallback", false: "fallback allowed"}[*c.NoReserve])
+	if c.NoFallback != nil {
+		parts = append(parts, map[bool]string{true: "no fallback", false: "fallback allowed"}[*c.NoFallback])
 	}
 	return strings.Join(parts, ", ")
 }

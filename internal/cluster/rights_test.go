@@ -73,7 +73,7 @@ func TestTheLastAdministratorStays(t *testing.T) {
 		{"one of two", ChangeRights{User: "bob", Role: new(User), KeepAdministrator: true}, nil},
 		{"the last one", ChangeRights{User: "ann", Role: new(Operator), KeepAdministrator: true}, ErrNotAllowed},
 		{"her models", ChangeRights{ID: idOf("ann"), Models: &[]string{"m"}, KeepAdministrator: true}, ErrNotAllowed},
-		{"her reserves", ChangeRights{User: "ann", NoReserve: new(true), KeepAdministrator: true}, nil},
+		{"her reserves", ChangeRights{User: "ann", NoFallback: new(true), KeepAdministrator: true}, nil},
 		{"by the owner of a machine", ChangeRights{User: "ann", Role: new(User)}, nil},
 	} {
 		if err := change(step.change); !errors.Is(err, step.want) {

@@ -55,7 +55,7 @@ func MarkTwins(nodes []*Node) {
 		n.OtherEngines = slices.Clone(n.OtherEngines)
 		for i := range n.OtherEngines {
 			t := Target{n, &n.OtherEngines[i]}
-			if site := t.Engine.Site; site != nil && t.Engine.Reserve == nil {
+			if site := t.Engine.Site; site != nil && t.Engine.Fallback == nil {
 				t.markTwin(earlier[site.Port])
 				earlier[site.Port] = append(earlier[site.Port], t)
 			}

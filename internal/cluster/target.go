@@ -135,7 +135,7 @@ func (t Target) Name() string {
 // uses them only if there is no other. A removed node appears only in its own View, and serves its own clients.
 func (t Target) Serves() bool {
 	n := t.Node
-	lent := n.Unavailable == "" || t.IsReserve() // a reserve costs the machine's owner nothing
+	lent := n.Unavailable == "" || t.IsFallback() // a fallback provider costs the machine's owner nothing
 	return n.Condition != Dead && lent && (n.State == Active || n.State == Removed) && t.Engine != nil && !t.Standby &&
 		(t.Engine.Condition == EngineReady || t.Engine.Condition == EngineSilent)
 }

@@ -25,13 +25,13 @@ type View struct {
 	// Wanted holds the agreed digests of models, by CanonicalModel. It may be nil.
 	Wanted map[string]string
 
-	byID     map[NodeID]*Node
-	engines  []Target                    // all but the reserves, in the order of Nodes
-	catalog  *catalog                    // of engines
-	loaded   []map[string]*Loaded        // for each of engines, by CanonicalModel
-	holders  []atomic.Pointer[[]Replica] // by the catalog's numbers; see holdersOf
-	made     map[string]string           // the wanted digests that people have made, by CanonicalModel
-	reserves reserveIndex
+	byID      map[NodeID]*Node
+	engines   []Target                    // all but the fallback providers, in the order of Nodes
+	catalog   *catalog                    // of engines
+	loaded    []map[string]*Loaded        // for each of engines, by CanonicalModel
+	holders   []atomic.Pointer[[]Replica] // by the catalog's numbers; see holdersOf
+	made      map[string]string           // the wanted digests that people have made, by CanonicalModel
+	fallbacks fallbackIndex
 }
 
 // Replica is a model in one engine.
@@ -65,8 +65,8 @@ func newView(self NodeID, at time.Time, nodes []*Node, earlier *View) *View {
 		v.byID[n.ID] = n
 		v.engines = append(v.engines, n.Main())
 		for i := range n.OtherEngines {
-			if t := (Target{n, &n.OtherEngines[i]}); t.IsReserve() {
-				v.reserves.add(t)
+			if t := (Target{n, &n.OtherEngines[i]}); t.IsFallback() {
+				v.fallbacks.add(t)
 			} else {
 				v.engines = append(v.engines, t)
 			}

@@ -52,10 +52,10 @@ func (r *reader) engine(node ast.Node) (other engine.Other, err error) {
 		}
 		r.warnOfEntry(e, field)
 		if e.name == "fallback" || e.name == "reserve" {
-			fallback = append(fallback, other.Reserve)
+			fallback = append(fallback, other.Fallback)
 		}
 	}
-	if slices.Contains(fallback, !other.Reserve) {
+	if slices.Contains(fallback, !other.Fallback) {
 		return other, errors.New("fallback and reserve are two names of one setting, but their values differ: remove reserve")
 	}
 	if strings.HasSuffix(strings.TrimRight(other.URL, "/ "), "/api") {

@@ -130,12 +130,12 @@ func (c *Control) withRestoredRights(request api.KeyRequest) (api.KeyRequest, st
 		request.Models = models
 	}
 	request.Role = cmp.Or(request.Role, string(p.Role))
-	request.NoReserve = request.NoReserve || barred
+	request.NoFallback = request.NoFallback || barred
 	if request.Limits == nil {
 		request.Limits = p.Limits
 	}
 	request.Priority = cmp.Or(request.Priority, p.Priority.String())
-	p.Role, p.Models, p.Limits = cluster.UserRole(request.Role), cluster.JoinBar(request.Models, request.NoReserve), request.Limits
+	p.Role, p.Models, p.Limits = cluster.UserRole(request.Role), cluster.JoinBar(request.Models, request.NoFallback), request.Limits
 	p.Priority, _ = cluster.ParsePriority(request.Priority) // newKey reports the error
 	return request, backup.Rights(p)
 }

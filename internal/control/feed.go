@@ -259,7 +259,7 @@ func loadedForPage(e *cluster.EngineState) []cluster.Loaded {
 
 // usesNodeMemory reports whether an added engine runs on its node's machine, and is not already counted under another name.
 func usesNodeMemory(e cluster.EngineState) bool {
-	if e.Engine == nil || e.Engine.Reserve != nil || e.SameAs != "" {
+	if e.Engine == nil || e.Engine.Fallback != nil || e.SameAs != "" {
 		return false
 	}
 	return e.Engine.Site != nil && e.Engine.Site.Machine != ""

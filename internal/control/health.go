@@ -78,7 +78,7 @@ func (c *Control) health(w http.ResponseWriter, _ *http.Request) {
 }
 
 func isDown(e cluster.EngineState) bool {
-	return e.Engine.Condition == cluster.EngineDown && e.Engine.Reserve == nil
+	return e.Engine.Condition == cluster.EngineDown && e.Engine.Fallback == nil
 }
 
 // engines counts the engines that take work, if need be after their machine is woken.

@@ -31,8 +31,8 @@ func (c *Control) withInheritedRights(request api.KeyRequest) (api.KeyRequest, s
 	if request.Priority == "" && from.Priority == cluster.Low {
 		request.Priority, inherits = from.Priority.String(), true
 	}
-	if !request.NoReserve && barred {
-		request.NoReserve, inherits = true, true
+	if !request.NoFallback && barred {
+		request.NoFallback, inherits = true, true
 	}
 	if !inherits {
 		return request, ""

@@ -191,7 +191,7 @@ func models(v *cluster.View, s *cluster.State) []api.Model {
 				SharedSize: max(min(held.Shared, held.Size), 0), LastUsed: n.LastUse(name)})
 		}
 		for t := range n.Targets() {
-			if t.IsMain() || t.IsReserve() {
+			if t.IsMain() || t.IsFallback() {
 				continue
 			}
 			for _, held := range t.Models {

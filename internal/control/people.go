@@ -92,7 +92,7 @@ func (c *Control) invite(r *http.Request) (int, any, error) {
 	}
 	secret := cluster.NewSecret()
 	rights := api.KeyRequest{User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits, Priority: request.Priority}
-	rights.NoReserve = request.NoReserve || cluster.CallerOf(r.Context()).NoReserve
+	rights.NoFallback = request.NoFallback || cluster.CallerOf(r.Context()).NoFallback
 	rights.NoInherit = request.NoInherit
 	rights, inherited := c.withInheritedRights(rights)
 	rights, restored := c.withRestoredRights(rights)
@@ -161,7 +161,7 @@ func (c *Control) createKey(r *http.Request) (int, any, error) {
 		}
 		hash = cluster.HashSecret(string(public.Marshal()))
 	}
-	request.NoReserve = request.NoReserve || cluster.CallerOf(r.Context()).NoReserve
+	request.NoFallback = request.NoFallback || cluster.CallerOf(r.Context()).NoFallback
 	request, inherited := c.withInheritedRights(request)
 	request, restored := c.withRestoredRights(request)
 	k, err := newKey(request, kind, hash)
@@ -210,7 +210,7 @@ func newKey(request api.KeyRequest, kind cluster.KeyKind, hash []byte) (cluster.
 	if err := checkPatterns(request.Models); err != nil {
 		return cluster.Key{}, err
 	}
-	models := cluster.JoinBar(request.Models, request.NoReserve)
+	models := cluster.JoinBar(request.Models, request.NoFallback)
 	return cluster.Key{
 		User: strings.ToLower(user), Role: role, Kind: kind, Hash: hash, Models: models, Limits: request.Limits, Priority: priority,
 	}, nil
@@ -233,7 +233,7 @@ func keyForAPI(k cluster.Key) api.Key {
 	models, barred := cluster.SplitBar(k.Models)
 	key := api.Key{
 		ID: k.ID, User: k.User, Role: k.Role, Kind: k.Kind, CreatedAt: k.CreatedAt.UTC(),
-		Models: append([]string{}, models...), Limits: append([]cluster.Limit{}, k.Limits...), NoReserve: barred,
+		Models: append([]string{}, models...), Limits: append([]cluster.Limit{}, k.Limits...), NoFallback: barred,
 	}
 	if k.Priority != cluster.Normal {
 		key.Priority = k.Priority.String()

@@ -215,7 +215,7 @@ func requestsFor(who cluster.Caller, list []api.Request) []api.Request {
 		}
 		return api.Request{
 			ID: r.ID, Path: r.Path, Model: r.Model, Caller: r.Caller, Asked: r.Asked, State: r.State, Place: r.Place, Node: r.Node, Engine: r.Engine,
-			Cut: r.Cut, Reserve: r.Reserve,
+			Cut: r.Cut, Fallback: r.Fallback,
 			Why:      r.Why, // from cluster.Choice, which knows no models
 			Priority: r.Priority, Since: r.Since, Deadline: r.Deadline, Pieces: r.Pieces, Resumes: r.Resumes, Resumed: r.Resumed,
 			Pauses: r.Pauses, FailedNode: r.FailedNode, Error: instead(r.Error, askWhy),
@@ -295,7 +295,7 @@ func safeHistoryEntry(e api.HistoryEntry) api.HistoryEntry {
 func safeUsage(u api.Usage) api.Usage {
 	return api.Usage{
 		Day: u.Day, User: u.User, Key: u.Key, Model: u.Model,
-		Requests: u.Requests, PromptTokens: u.PromptTokens, OutputTokens: u.OutputTokens, Took: u.Took, ToReserve: u.ToReserve,
+		Requests: u.Requests, PromptTokens: u.PromptTokens, OutputTokens: u.OutputTokens, Took: u.Took, ToFallback: u.ToFallback,
 	}
 }
 

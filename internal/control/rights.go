@@ -73,14 +73,14 @@ func readChange(r *http.Request) (*cluster.ChangeRights, error) {
 		return nil, badRequest("the request changes nothing", "give role, limits, models, priority or no_reserve")
 	case wish.Models != nil && len(*wish.Models) > maxPatterns:
 		return nil, badRequest(fmt.Sprintf("there are more than %d model patterns", maxPatterns), "give fewer, such as llama*")
-	case who.NoReserve && wish.NoReserve != nil && !*wish.NoReserve:
+	case who.NoFallback && wish.NoFallback != nil && !*wish.NoFallback:
 		return nil, &api.Error{
 			Code: api.CodeForbidden, Message: "an API key without access to fallback providers cannot grant that access", Hint: "ask another admin",
 		}
 	}
 	change := &cluster.ChangeRights{
 		ID: r.PathValue("id"), User: strings.ToLower(r.PathValue("user")),
-		Models: wish.Models, Limits: wish.Limits, NoReserve: wish.NoReserve,
+		Models: wish.Models, Limits: wish.Limits, NoFallback: wish.NoFallback,
 		KeepAdministrator: who.User != "", // the person who runs the machine needs no key to get in again
 	}
 	if strings.HasPrefix(change.ID, cluster.KeyPrefix) { // an error must not repeat a key

@@ -137,7 +137,7 @@ func TestARefusedChangeOfRightsChangesNothing(t *testing.T) {
 			{path: "users/ann", body: `{"no_reserve":true,"models":[` + strings.Repeat(`"m",`, 99) + `"m"]}`, status: 400, says: "give fewer"},
 			{path: "users/eve", body: `{"role":"user"}`, status: 404, says: "no user named eve"},
 			{path: "keys/" + secret, body: `{"role":"user"}`, status: 400, says: "not the id"},
-			{who: cluster.Caller{NoReserve: true}, path: "users/ann", body: `{"no_reserve":false}`, status: 403, says: "without access to fallback providers"},
+			{who: cluster.Caller{NoFallback: true}, path: "users/ann", body: `{"no_reserve":false}`, status: 403, says: "without access to fallback providers"},
 		} {
 			k := newKeyring(t, format)
 			before := k.state

@@ -39,7 +39,7 @@ func (c *Control) rotateKey(r *http.Request) (int, any, error) {
 	k := old
 	k.ID, k.CreatedAt = "", time.Time{}
 	k.Hash, k.ExpiresAt = cluster.HashSecret(secret), cmp.Or(expiry, old.ExpiresAt)
-	k.Models = cluster.JoinBar(models, barred || cluster.CallerOf(r.Context()).NoReserve)
+	k.Models = cluster.JoinBar(models, barred || cluster.CallerOf(r.Context()).NoFallback)
 	if err := c.apply(r, cluster.Command{CreateKey: &cluster.CreateKey{Key: k}}); err != nil {
 		return 0, nil, err
 	}

@@ -16,7 +16,7 @@ import (
 func diagnoseEngine(t cluster.Target, add addFunc) {
 	engine, where := DescribeTarget(t), t.Name()
 	switch {
-	case t.Engine.Condition == cluster.EngineSilent && !t.IsReserve(), t.Standby && t.Engine.Condition == cluster.EngineReady:
+	case t.Engine.Condition == cluster.EngineSilent && !t.IsFallback(), t.Standby && t.Engine.Condition == cluster.EngineReady:
 		add(where, engine.What, "")
 		return
 	case engine.What != "":
@@ -121,8 +121,8 @@ func DescribeTarget(t cluster.Target) EngineWords {
 	switch {
 	case n.Condition == cluster.Dead:
 		return EngineWords{Short: "-"}
-	case t.IsReserve():
-		return describeReserve(t)
+	case t.IsFallback():
+		return describeFallback(t)
 	case e.Condition == cluster.EngineReady && t.Standby:
 		return EngineWords{Short: "standby", What: "it is the same engine as " + t.SameAs + ", and gets requests only while that one is unavailable"}
 	case e.Condition == cluster.EngineReady:

@@ -26,8 +26,8 @@ type Other struct {
 	ModelsDir string             `yaml:"models_dir,omitempty" json:"-"` // "": that of the main engine
 	Env       map[string]string  `yaml:"env,omitempty" json:"-"`
 
-	// Reserve says that the engine is outside this cluster. The other three are as in cluster.Reserve; 0 means the default.
-	Reserve     bool           `yaml:"reserve,omitempty" json:"reserve,omitempty"`
+	// Fallback says that the engine is outside this cluster. The other three are as in cluster.Fallback; 0 means the default.
+	Fallback    bool           `yaml:"reserve,omitempty" json:"reserve,omitempty"`
 	DailyTokens cluster.Tokens `yaml:"daily_tokens,omitempty" json:"daily_tokens,omitempty"`
 	MaxWait     time.Duration  `yaml:"max_wait,omitempty" json:"max_wait,omitempty"`
 	Timeout     time.Duration  `yaml:"timeout,omitempty" json:"timeout,omitempty"`
@@ -70,7 +70,7 @@ func (o Other) Validate() error {
 	if err := o.config("").Validate(); err != nil {
 		return errors.New(strings.NewReplacer("engine.", "", "--engine-url", "url").Replace(err.Error()))
 	}
-	return o.validateReserve()
+	return o.validateFallback()
 }
 
 // ValidateOthers returns the mistakes in the settings' engines, beside this main engine.

@@ -118,7 +118,7 @@ func (e *Engine) fetch(ctx context.Context, path string) ([]byte, http.Header, e
 		return nil, nil, err
 	}
 	if e.deps.OtherCluster != nil {
-		r.Header.Set(cluster.BarHeader, "no") // the other cluster must not list the models of its own reserves
+		r.Header.Set(cluster.NoFallbackHeader, "no") // the other cluster must not list the models of its own fallback providers
 	}
 	resp, err := e.send(r)
 	if err != nil {

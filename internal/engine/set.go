@@ -212,8 +212,8 @@ func (m *member) told() cluster.EngineState {
 	state := m.state()
 	state.Engine.Name = m.entry.Name
 	state.Engine.Folder = false // the cluster puts models only into the main engine
-	if m.entry.Reserve {
-		m.entry.asReserve(&state)
+	if m.entry.Fallback {
+		m.entry.asFallback(&state)
 	}
 	return state
 }

@@ -56,7 +56,7 @@ func (g *Gateway) modelToPull(who cluster.Caller, alias catalog.Alias) string {
 		return ""
 	}
 	canUpdate := serving != "" && v.IsPulled(model)
-	isMissing := len(v.Holders(model)) == 0 && len(v.InReserves(cluster.CanonicalModel(model))) == 0
+	isMissing := len(v.Holders(model)) == 0 && len(v.InFallbacks(cluster.CanonicalModel(model))) == 0
 	if canUpdate || isMissing {
 		return model
 	}

@@ -15,9 +15,9 @@ import (
 // quietLimit is the longest silence that the client of a stream hears. Proxies give up after 60 s, and Node after 300 s.
 const quietLimit = 30 * time.Second
 
-// reserveGrace delays the first sign for a request that may go to a reserve. By default it does so after 30 s too, and
+// fallbackGrace delays the first sign for a request that may go to a fallback provider. By default it does so after 30 s too, and
 // the header should tell that.
-const reserveGrace = 5 * time.Second
+const fallbackGrace = 5 * time.Second
 
 // aliveWriter is the ResponseWriter of a stream. It sends a sign of life whenever nothing was written for quietLimit.
 //
@@ -57,14 +57,14 @@ func (x *exchange) keepAlive(req *request) *aliveWriter {
 		return nil
 	case req.Loads: // the answer is one body
 		return nil
-	case x.r.UserAgent() == cluster.ReserveAgent: // another cluster keeps its own client, and acts on the status
+	case x.r.UserAgent() == cluster.FallbackAgent: // another cluster keeps its own client, and acts on the status
 		return nil
 	}
 	w := &aliveWriter{x: x, to: x.w, form: form, req: req, pending: maps.Clone(x.w.Header()), wrote: time.Now()}
 	w.mu = make(writeLock, 1)
 	first := quietLimit
-	if req.Leaving != cluster.Stays {
-		first += reserveGrace
+	if req.FallbackPolicy != cluster.NeverFallBack {
+		first += fallbackGrace
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -158,7 +158,7 @@ func (w *aliveWriter) beginEarly() {
 		}
 	}
 	if name := p.leftFor(); name != "" {
-		h.Set(reserveHeader, name)
+		h.Set(fallbackHeader, name)
 	}
 	w.to.WriteHeader(http.StatusOK)
 }

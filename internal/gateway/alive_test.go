@@ -180,7 +180,7 @@ func TestOnlyAStreamThatWaitsLongLosesItsStatus(t *testing.T) {
 		{"embeddings", dialect.EmbedRoute, anyStream, "", time.Hour},
 		{"Open WebUI", dialect.ChatRoute, anyStream, "Python/3.11 aiohttp/3.13.5", time.Hour},
 		{"an unknown client", dialect.GenerateRoute, anyStream, "curl/8.5.0", time.Hour},
-		{"a cluster whose reserve this is", dialect.ChatRoute, anyStream, cluster.ReserveAgent, time.Hour},
+		{"a cluster whose reserve this is", dialect.ChatRoute, anyStream, cluster.FallbackAgent, time.Hour},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -20,15 +20,15 @@ func TestARequestThatMayNotFallBackIsToldWhyItsModelIsMissing(t *testing.T) {
 			{errand{header: []string{"X-Fallback", "no", "X-Reserve", "yes"}}, http.StatusNotFound, cause},
 			{errand{header: []string{"X-Fallback", "yes", "X-Reserve", "no"}}, http.StatusNotFound, cause},
 			{errand{header: []string{"X-Fallback", "never"}}, http.StatusBadRequest, "X-Fallback is"},
-			{errand{who: cluster.Caller{NoReserve: true}}, http.StatusNotFound, cause},
-			{errand{who: cluster.Caller{NoReserve: true, Models: []string{"far"}}}, http.StatusNotFound, cause},
+			{errand{who: cluster.Caller{NoFallback: true}}, http.StatusNotFound, cause},
+			{errand{who: cluster.Caller{NoFallback: true, Models: []string{"far"}}}, http.StatusNotFound, cause},
 		} {
 			tc.model = "far"
 			if w := h.ask(tc.errand); w.Code != tc.status || !strings.Contains(w.Body.String(), tc.says) {
 				t.Errorf("%+v: %d %s", tc.errand, w.Code, w.Body)
 			}
 		}
-		other := cluster.Caller{NoReserve: true, Models: []string{"m"}}
+		other := cluster.Caller{NoFallback: true, Models: []string{"m"}}
 		if w := h.ask(errand{who: other, model: "far"}); strings.Contains(w.Body.String(), cause) {
 			t.Errorf("a key for other models learns of this one: %s", w.Body)
 		}

@@ -61,7 +61,7 @@ var errWhole = errors.New("the request is not split into sub-batches")
 // serveInPieces is serve for a large batch. It returns errWhole for other requests, and if pieces do not work.
 func (g *Gateway) serveInPieces(x *exchange, req *request) error {
 	v := g.deps.View()
-	if !req.mayBeBatch() || len(v.Holders(req.Key())) == 0 || req.mayNeedReserve(v) {
+	if !req.mayBeBatch() || len(v.Holders(req.Key())) == 0 || req.mayNeedFallback(v) {
 		return errWhole
 	}
 	texts := dialect.ReadBatch(req.Path, req.text)
@@ -77,7 +77,7 @@ func (g *Gateway) serveInPieces(x *exchange, req *request) error {
 	if b.weight(b.open[0]) < leastBatch || b.plan().isBetterWhole() {
 		return errWhole
 	}
-	b.needs.Piece, b.needs.Prefix, b.needs.Leaving = true, nil, cluster.Stays
+	b.needs.Piece, b.needs.Prefix, b.needs.FallbackPolicy = true, nil, cluster.NeverFallBack
 	b.needs.PromptBytes = min(req.PromptBytes, leastBatch) // a piece is cut only when its engine is known
 	defer b.vectors.close()
 	defer func() { b.refusal.close() }()
@@ -95,9 +95,9 @@ func (req *request) mayBeBatch() bool {
 	return several && !cluster.CloudModel(req.Key())
 }
 
-// mayNeedReserve tells whether a reserve could take the request, and no own engine is ready for it. Pieces never go to a reserve.
-func (req *request) mayNeedReserve(v *cluster.View) bool {
-	if req.Leaving == cluster.Stays || len(v.InReserves(req.Key())) == 0 {
+// mayNeedFallback tells whether a fallback provider could take the request, and no own engine is ready for it. Pieces never go to a fallback provider.
+func (req *request) mayNeedFallback(v *cluster.View) bool {
+	if req.FallbackPolicy == cluster.NeverFallBack || len(v.InFallbacks(req.Key())) == 0 {
 		return false
 	}
 	return !slices.ContainsFunc(v.Holders(req.Key()), func(holder cluster.Replica) bool {

@@ -31,7 +31,7 @@ type budget struct {
 	floor  atomic.Int64 // when the floor was last used, in Unix nanoseconds
 }
 
-// maxSaved is the reserve, in retries.
+// maxSaved is the fallback provider, in retries.
 const maxSaved = 10
 
 func newBudget(r Retry) *budget {
@@ -60,7 +60,7 @@ func (b *budget) floorIsDue() bool {
 	return b.every > 0 && time.Now().UnixNano()-b.floor.Load() >= b.every
 }
 
-// charge counts a retry that has failed too. Retries that ran at the same time can leave a debt, up to the size of the reserve.
+// charge counts a retry that has failed too. Retries that ran at the same time can leave a debt, up to the size of the fallback provider.
 func (b *budget) charge() {
 	switch saved := b.saved.Load(); {
 	case saved < 1000 && b.floorIsDue():

@@ -120,7 +120,7 @@ func (a *attempt) kindOfResponse(req *request) (failover.Kind, error) {
 // anotherMayAccept reports whether an engine's error response says more about that engine than about the request, whatever its kind.
 func (a *attempt) anotherMayAccept(req *request) bool {
 	switch status := a.resp.StatusCode; {
-	case a.target.IsReserve(): // whatever a fallback provider refuses, an own engine may serve
+	case a.target.IsFallback(): // whatever a fallback provider refuses, an own engine may serve
 		return true
 	case req.view == nil:
 		return false
@@ -145,7 +145,7 @@ func (a *attempt) classify(ctx context.Context, req *request, err error) *failur
 	switch {
 	case err != nil:
 		return a.classifyError(ctx, err)
-	case a.resp.StatusCode >= http.StatusBadRequest, a.resp.StatusCode != http.StatusOK && a.target.IsReserve():
+	case a.resp.StatusCode >= http.StatusBadRequest, a.resp.StatusCode != http.StatusOK && a.target.IsFallback():
 		return a.classifyResponse(req)
 	}
 	a.outcome.Result = cluster.Answered
@@ -169,7 +169,7 @@ func (a *attempt) classifyError(ctx context.Context, err error) *failure {
 	default:
 		a.outcome.Result = cluster.Failed
 	}
-	if a.target.IsReserve() { // an own engine may do better, so neither kind may end the request
+	if a.target.IsFallback() { // an own engine may do better, so neither kind may end the request
 		switch f.kind {
 		case failover.Crashed:
 			f.kind = failover.Broke

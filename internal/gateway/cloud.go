@@ -28,8 +28,8 @@ const errCloudReplica = refusedError("it does not list a local model of that nam
 // mustStayInside refuses a prompt that must stay inside the cluster if no engine runs its model. X-Fallback only forbids falling back, so
 // it does not apply to a model that the client has named itself.
 func (g *Gateway) mustStayInside(x *exchange, req *request) error {
-	byHeader, _ := cluster.Barring(x.r.Header) // issuePass has checked it
-	applies := cluster.CallerOf(x.ctx).NoReserve || byHeader && req.renamed()
+	byHeader, _ := cluster.ForbidsFallback(x.r.Header) // issuePass has checked it
+	applies := cluster.CallerOf(x.ctx).NoFallback || byHeader && req.renamed()
 	if !applies || !req.Infers {
 		return nil
 	}
@@ -63,7 +63,7 @@ func (req *request) namesSeveralModels() bool {
 // leaksToCloud reports whether an engine might forward a prompt whose API key forbids that.
 func leaksToCloud(ctx context.Context, to cluster.Target) bool {
 	prompt := cluster.RequestOf(ctx)
-	if prompt == nil || !cluster.CallerOf(ctx).NoReserve {
+	if prompt == nil || !cluster.CallerOf(ctx).NoFallback {
 		return false
 	}
 	model, listed := to.Model(prompt.Key())
@@ -78,7 +78,7 @@ func hasCloud(t cluster.Target) bool { return t.Engine != nil && t.Engine.Can().
 // is served, because agents such as Codex always declare that tool.
 func forbidWebSearch(x *exchange, d *draft) error {
 	switch {
-	case !cluster.CallerOf(x.ctx).NoReserve:
+	case !cluster.CallerOf(x.ctx).NoFallback:
 		return nil
 	case d.route.effect == searches:
 		return errOutsideRoute

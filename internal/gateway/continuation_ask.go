@@ -66,7 +66,7 @@ func (r *resumer) facts(ctx context.Context, lease *cluster.Lease) (resume.Facts
 			return resume.Facts{}, err
 		}
 		if !more || verbose {
-			if !lease.IsReserve() { // its word must not count for own engines
+			if !lease.IsFallback() { // its word must not count for own engines
 				r.g.shown.Store(model.Digest, facts)
 			}
 			return facts, nil

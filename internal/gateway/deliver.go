@@ -109,7 +109,7 @@ func (g *Gateway) copy(x *exchange, req *request, a *attempt) {
 // refresh reads the engine's lists again if the request has changed them. It does so before the client sees the end of the
 // response, so that the client's next request finds the model created, deleted, loaded or unloaded.
 func (g *Gateway) refresh(ctx context.Context, req *request, target cluster.Target) {
-	if isEntry(target) || req.route.isUnknown() || target.IsReserve() {
+	if isEntry(target) || req.route.isUnknown() || target.IsFallback() {
 		return
 	}
 	if !req.route.changes() && !req.has(dialect.NoKeepAlive) {
@@ -144,7 +144,7 @@ func (x *exchange) answer(status int, contentType string, body []byte) {
 
 // start sends the status and headers.
 func (x *exchange) start(status int) {
-	x.tellLeaving()
+	x.tellFallback()
 	x.status, x.first = status, time.Now()
 	x.w.WriteHeader(status)
 }

@@ -75,7 +75,7 @@ func (s *stream) mustLeaveDrained() bool {
 	if over == nil || !slices.Contains(*over, s.from.target.Node.ID) {
 		return false
 	}
-	if t := s.from.target; t.IsReserve() { // it serves on a node that is only unavailable
+	if t := s.from.target; t.IsFallback() { // it serves on a node that is only unavailable
 		if now, there := s.g.deps.View().Target(t.ID()); there && now.Serves() {
 			return false
 		}
@@ -110,7 +110,7 @@ func (j *job) askToMove() (*continuation, *failure) {
 		return nil, noLease(errNoSlot)
 	}
 	claim := j.stream.takeoverClaim()
-	claim.Leaving = cluster.Stays // the drained node still works
+	claim.FallbackPolicy = cluster.NeverFallBack // the drained node still works
 	granted, err := j.g.lease(j.x, claim, append(slices.Clip(j.search.passed), j.cause.target.ID()), ifFree)
 	if err != nil {
 		return nil, noLease(err)

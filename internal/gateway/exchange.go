@@ -106,7 +106,7 @@ func (g *Gateway) handler(rt *route) http.Handler {
 // finish counts an exchange and logs it in one line.
 func (g *Gateway) finish(x *exchange) {
 	took := time.Since(x.began)
-	x.tellLeaving()
+	x.tellFallback()
 	g.requests.remove(x)
 	g.endExchangeSpan(x)
 	g.bodies.release(x)

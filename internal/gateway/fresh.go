@@ -87,7 +87,7 @@ func (g *Gateway) recheckOwnEngine(x *exchange, model string) {
 		outdated = isDown
 	case holds:
 		outdated = !slices.ContainsFunc(holders, cluster.Replica.Serves)
-	case len(holders) > 0, len(view.InReserves(key)) > 0, cluster.CloudModel(key):
+	case len(holders) > 0, len(view.InFallbacks(key)) > 0, cluster.CloudModel(key):
 	default:
 		outdated = own.Engine.Condition != cluster.EngineSilent && len(g.deps.Resolve(model)) == 0
 	}

@@ -133,7 +133,7 @@ func calledAs(who cluster.Caller, next http.Handler) http.Handler {
 	})
 }
 
-var noFallback = cluster.Caller{User: "ann", NoReserve: true}
+var noFallback = cluster.Caller{User: "ann", NoFallback: true}
 
 func TestANoFallbackKeyReachesNoCloudModelUnderAnyName(t *testing.T) {
 	for name, status := range map[string]int{
@@ -191,7 +191,7 @@ func TestANoFallbackKeyGetsTheModelsThatRunInTheCluster(t *testing.T) {
 
 func TestAnAliasDoesNotFallBackToTheCloudIfTheHeaderForbidsIt(t *testing.T) {
 	for model, sent := range map[string]bool{"only": false, "first": false, "big:cloud": true} {
-		w, engines := askAs(t, cluster.Caller{}, "/api/generate", `{"model":"`+model+`"}`, cluster.BarHeader, "no")
+		w, engines := askAs(t, cluster.Caller{}, "/api/generate", `{"model":"`+model+`"}`, cluster.NoFallbackHeader, "no")
 		if engines.saw("cloud") != sent {
 			t.Errorf("%s: %d %s; the engines got %q", model, w.Code, w.Body, engines.got)
 		}

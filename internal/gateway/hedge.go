@@ -98,7 +98,7 @@ func (s *stream) hedgeStream(silent time.Duration, yield func()) hedge {
 // room for the model will do too. Only if the engine does not even respond to its own node, the request takes the best other one.
 func (g *Gateway) leaseForHedge(x *exchange, c cluster.Claim, silent cluster.Target, excluded []cluster.EngineID, yield func()) (grant, error) {
 	c.Purpose, c.Pauser = cluster.ForTakeover, nil
-	c.Leaving = min(c.Leaving, cluster.LeavesIfAlone) // the silent engine is not down
+	c.FallbackPolicy = min(c.FallbackPolicy, cluster.FallBackIfAlone) // the silent engine is not down
 	if !g.unresponsive(silent) {
 		c.Purpose, c.Idle, c.Yield = cluster.ForHedge, g.streamsStuck(silent), yield
 		// A long prompt is processed in silence. An engine that truncates it would always begin first.

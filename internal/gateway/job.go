@@ -22,7 +22,7 @@ type job struct {
 	cause    *failure // what the job is trying to overcome; nil while all is well
 	retried  bool     // see failover.State.Retried
 	wasted   int      // failed retries, which count against the retry budget unless the request succeeds after all
-	fallback fallback
+	fallback fallbackState
 	pauser   *pauser // nil unless the request is a background job that may be paused
 
 	stream *stream // nil until an engine has begun one

@@ -11,9 +11,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/gateway/failover"
 )
 
-// fallback is what a job knows about its last resort. If no own engine could be reached, they are down, although the View may not
+// fallbackState is what a job knows about its last resort. If no own engine could be reached, they are down, although the View may not
 // say so yet. The request then goes to a fallback provider.
-type fallback struct {
+type fallbackState struct {
 	reach         reach
 	ownError      error // with which the own engines have failed; nil before the last resort
 	providerError error // of the last fallback provider that had the request
@@ -30,15 +30,15 @@ const (
 
 // reachOf returns what a good response of this engine shows about the own engines.
 func reachOf(engine cluster.Target) reach {
-	if engine.IsReserve() {
+	if engine.IsFallback() {
 		return notAsked
 	}
 	return reached
 }
 
 // noteFailure keeps a fallback provider's error. For an own engine, it returns whether that was reached.
-func (f *fallback) noteFailure(failed *failure) reach {
-	if failed.target.IsReserve() {
+func (f *fallbackState) noteFailure(failed *failure) reach {
+	if failed.target.IsFallback() {
 		f.providerError = failed.err
 		return notAsked
 	}
@@ -59,20 +59,20 @@ func (j *job) mayFallBack() bool {
 
 // hasFallback reports whether a fallback provider has the model, and may stand in for the own engines.
 func (j *job) hasFallback() bool {
-	return j.claim.Leaving >= cluster.LeavesIfAlone && len(j.g.deps.View().InReserves(j.req.Key())) > 0
+	return j.claim.FallbackPolicy >= cluster.FallBackIfAlone && len(j.g.deps.View().InFallbacks(j.req.Key())) > 0
 }
 
 // allowFallback gives up on the own engines that were tried.
 func (j *job) allowFallback() {
 	j.fallback.ownError, j.retried, j.errors = j.clientError(), false, failover.Errors{}
 	j.moveOn()
-	j.narrow().Leaving = cluster.LeavesIfTried
+	j.narrow().FallbackPolicy = cluster.FallBackIfTried
 }
 
 // mayStartOverOutside reports whether a fallback provider could regenerate a broken response. The scheduler may still refuse it.
 func (j *job) mayStartOverOutside(v *cluster.View) bool {
-	return j.claim.Leaving != cluster.Stays && slices.ContainsFunc(v.InReserves(j.req.Key()), func(r cluster.Replica) bool {
-		return !j.tried.Has(r.ID()) && v.WhyNotReserve(r, &j.claim.Request) == ""
+	return j.claim.FallbackPolicy != cluster.NeverFallBack && slices.ContainsFunc(v.InFallbacks(j.req.Key()), func(r cluster.Replica) bool {
+		return !j.tried.Has(r.ID()) && v.WhyNotFallback(r, &j.claim.Request) == ""
 	})
 }
 
@@ -80,14 +80,14 @@ func (j *job) mayStartOverOutside(v *cluster.View) bool {
 // model's digest can resume its own response, and not if its quota has ended it.
 func (j *job) lostOutside(v *cluster.View) bool {
 	failed, key := j.cause.target, j.req.Key()
-	if !j.cause.fromEngine() || !failed.IsReserve() {
+	if !j.cause.fromEngine() || !failed.IsFallback() {
 		return false
 	}
 	if m, _ := failed.Model(key); m.Digest != "" && quotaReason(failed, j.cause.err) == "" {
 		return false
 	}
-	return !slices.ContainsFunc(slices.Concat(v.Holders(key), v.InReserves(key)), func(r cluster.Replica) bool {
-		known := !r.IsReserve() || r.Model.Digest != ""
+	return !slices.ContainsFunc(slices.Concat(v.Holders(key), v.InFallbacks(key)), func(r cluster.Replica) bool {
+		known := !r.IsFallback() || r.Model.Digest != ""
 		return known && r.ID() != failed.ID() && r.Serves() && r.Model.IsKin(j.stream.digest())
 	})
 }
@@ -101,9 +101,9 @@ func (j *job) explainFallback(err error) error {
 	v, req := j.g.deps.View(), j.req
 	var reasons []string
 	usedUp, limited, noRoute := true, true, true // of all providers
-	for _, r := range v.InReserves(req.Key()) {
+	for _, r := range v.InFallbacks(req.Key()) {
 		quota := quotaReason(r.Target, j.fallback.providerError) // the View may not have it yet
-		switch why := v.WhyNotReserve(r, &j.claim.Request); {
+		switch why := v.WhyNotFallback(r, &j.claim.Request); {
 		case quota != "":
 			reasons = append(reasons, quota)
 		case why != "":
@@ -111,7 +111,7 @@ func (j *job) explainFallback(err error) error {
 		case j.fallback.providerError != nil && j.tried.Has(r.ID()):
 			reasons = append(reasons, fmt.Sprintf("the request to the fallback provider %s failed: %v", r.Engine.Name, j.fallback.providerError))
 		}
-		usedUp = usedUp && (quota != "" || r.Engine.Reserve.Cause == cluster.CauseUsedUp)
+		usedUp = usedUp && (quota != "" || r.Engine.Fallback.Cause == cluster.CauseUsedUp)
 		limited = limited && (quota != "" || r.Limited())
 		noRoute = noRoute && r.Engine.RouteFor(&req.Request) == ""
 	}

@@ -32,7 +32,7 @@ func (j *job) makePausable() {
 
 // runPausable runs the beginning of an attempt, which returns nil after a failure. If the job is paused meanwhile, it drops the attempt.
 func (j *job) runPausable(granted grant, begin func(context.Context) (*attempt, *failure)) (*attempt, *failure) {
-	if j.pauser == nil || granted.IsReserve() || isEntry(granted.Target) {
+	if j.pauser == nil || granted.IsFallback() || isEntry(granted.Target) {
 		return begin(j.x.ctx)
 	}
 	ctx := j.pauser.begin(j.x.ctx, granted.Node.ID)
@@ -154,7 +154,7 @@ func (r *resumer) canContinue(lease *cluster.Lease) bool {
 func (j *job) notePause(paused *failure, yieldsUntil time.Time) {
 	claim := j.narrow()
 	claim.YieldsUntil = yieldsUntil
-	claim.Leaving = min(claim.Leaving, cluster.LeavesIfAlone)
+	claim.FallbackPolicy = min(claim.FallbackPolicy, cluster.FallBackIfAlone)
 	if s := j.stream; s != nil {
 		j.cause, s.window = paused, s.firstWindow()
 		s.from.closePaused()
@@ -169,7 +169,7 @@ func (j *job) notePause(paused *failure, yieldsUntil time.Time) {
 func (j *job) unpause() *failure {
 	s := j.stream
 	claim := s.takeoverClaim()
-	claim.Purpose, claim.Leaving = cluster.ForRetry, j.claim.Leaving
+	claim.Purpose, claim.FallbackPolicy = cluster.ForRetry, j.claim.FallbackPolicy
 	claim.Pauser, claim.YieldsUntil = j.pauser, j.claim.YieldsUntil
 	granted, err := j.g.lease(j.x, claim, j.tried.Paused(time.Now()), inQueue)
 	j.search = search{began: time.Now(), deadline: time.Now().Add(j.patience())}

@@ -236,7 +236,7 @@ func (j *job) failUnresumed(why string) {
 		return
 	}
 	who := "node " + failed.Name()
-	if failed.IsReserve() {
+	if failed.IsFallback() {
 		who = "the fallback provider " + failed.Engine.Name
 	}
 	j.stream.failForRetry(fmt.Sprintf("%s failed in the middle of the response (%v), and no other node could resume it: %s",

@@ -33,8 +33,8 @@ func (j *job) ask(action failover.Action) *failure {
 		return failed
 	}
 	j.noteTried(granted.ID(), reachOf(a.target))
-	if j.claim.Leaving == cluster.LeavesIfBusy { // from now on no other model of an alias can help
-		j.narrow().Leaving = cluster.LeavesIfAlone
+	if j.claim.FallbackPolicy == cluster.FallBackIfBusy { // from now on no other model of an alias can help
+		j.narrow().FallbackPolicy = cluster.FallBackIfAlone
 	}
 	return j.deliver(a)
 }
@@ -136,8 +136,8 @@ func (j *job) noteAttempt(failed *failure) {
 func (j *job) noteTried(id cluster.EngineID, r reach) {
 	j.tried.Add(id)
 	j.fallback.reach = max(j.fallback.reach, r)
-	if j.claim.Leaving == cluster.LeavesIfTried { // that was for one attempt
-		j.narrow().Leaving = cluster.LeavesIfAlone
+	if j.claim.FallbackPolicy == cluster.FallBackIfTried { // that was for one attempt
+		j.narrow().FallbackPolicy = cluster.FallBackIfAlone
 	}
 }
 

@@ -78,7 +78,7 @@ func TestAResponseThatBreaksAtTheLastResortStartsOverAtTheNextProvider(t *testin
 			b.OtherEngines[0].Models[0].Digest = ""
 			second := b.OtherEngines[0]
 			second.Engine = new(*second.Engine)
-			second.Engine.Name, second.Engine.Reserve = "second", new(*second.Engine.Reserve)
+			second.Engine.Name, second.Engine.Fallback = "second", new(*second.Engine.Fallback)
 			b.OtherEngines = append(b.OtherEngines, second)
 		})
 		h.home = refusedDial

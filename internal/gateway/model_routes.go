@@ -90,7 +90,7 @@ func (g *Gateway) forwardModel(x *exchange) {
 		return
 	}
 	m, held := v.Chosen(req.Key(), req.Path)
-	if r, found := g.onlyInReserve(x, name); found {
+	if r, found := g.onlyInFallback(x, name); found {
 		m, held = cluster.Model{V1: r.Model.V1}, true
 	}
 	slash := strings.Contains(name, "/")

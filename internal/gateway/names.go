@@ -91,7 +91,7 @@ const otherVersionHeader = "X-Ollamamax-Other-Version"
 
 // noteVersion sets otherVersionHeader if the engine that answers stands in for the chosen model.
 func (g *Gateway) noteVersion(h http.Header, req *request, t cluster.Target) {
-	if req.origin == fromPeer || req.Accepts < cluster.ChosenFirst || t.IsReserve() {
+	if req.origin == fromPeer || req.Accepts < cluster.ChosenFirst || t.IsFallback() {
 		return
 	}
 	v := g.deps.View()

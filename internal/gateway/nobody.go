@@ -22,8 +22,8 @@ func modelNotFound(name string) error {
 
 // barredFromModel reports whether only fallback providers have the model, and the request may not go there.
 func (req *request) barredFromModel(v *cluster.View) bool {
-	return req.Leaving == cluster.Stays && !req.route.changes() && !req.isUnload() &&
-		len(v.InReserves(req.Key())) > 0 && len(v.Holders(req.Key())) == 0
+	return req.FallbackPolicy == cluster.NeverFallBack && !req.route.changes() && !req.isUnload() &&
+		len(v.InFallbacks(req.Key())) > 0 && len(v.Holders(req.Key())) == 0
 }
 
 // notFound is modelNotFound, with the cause if the request is barred from its model.

@@ -65,7 +65,7 @@ func (g *Gateway) Probe(
 			panic(p)
 		}
 	}()
-	r.Header.Set(cluster.BarHeader, "no")
+	r.Header.Set(cluster.NoFallbackHeader, "no")
 	g.handler(&rt).ServeHTTP(w, r)
 	return resumed, stayed
 }

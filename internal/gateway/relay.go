@@ -122,7 +122,7 @@ func (x *exchange) tellRelay(header http.Header, t cluster.Target, req *request)
 		return
 	}
 	model, _ := t.Model(req.Key())
-	if t.IsReserve() { // no holder has that digest
+	if t.IsFallback() { // no holder has that digest
 		model.Digest = ""
 	}
 	header.Set(servedHeader, fmt.Sprintf(servedFormat, t.Engine.Can().Continues, model.Digest, cmp.Or(req.translatesFor(t.Engine), req.Path)))

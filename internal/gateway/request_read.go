@@ -56,7 +56,7 @@ func (g *Gateway) complete(x *exchange, d *draft) error {
 	if err := forbidWebSearch(x, d); err != nil {
 		return err
 	}
-	d.Leaving = d.leaving(x)
+	d.FallbackPolicy = d.fallbackPolicy(x)
 	d.DefaultContext = d.Infers && !d.has(dialect.OwnContext) && !d.isUnload()
 	if d.Infers && d.origin == fromClient {
 		if err := g.describePrompt(x, d); err != nil {

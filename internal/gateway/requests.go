@@ -122,8 +122,8 @@ type progress struct {
 	failed   atomic.Pointer[string]                  // the last node that failed before a resume or retry
 	unlisted atomic.Bool                             // the request only unloads a model
 	restored atomic.Pointer[cluster.Restored]        // the last time that an engine got the prompt from a file
-	left     atomic.Int32                            // how often the prompt was sent to a reserve
-	reserve  atomic.Pointer[string]                  // the name of the last one
+	left     atomic.Int32                            // how often the prompt was sent to a fallback provider
+	fallback atomic.Pointer[string]                  // the name of the last one
 }
 
 // at notes the engine that has the request now.
@@ -177,8 +177,8 @@ func (x *exchange) listed() api.Request {
 	if r.Cut = int(p.cut.Load()); r.Cut > 0 {
 		r.Why = strings.TrimSuffix(fmt.Sprintf("prompt truncated to fit a context window of %d tokens; %s", r.Cut, r.Why), "; ")
 	}
-	if r.Reserve = p.leftFor(); r.Reserve != "" {
-		r.Why = strings.TrimSuffix("sent to the fallback provider "+r.Reserve+"; "+r.Why, "; ")
+	if r.Fallback = p.leftFor(); r.Fallback != "" {
+		r.Why = strings.TrimSuffix("sent to the fallback provider "+r.Fallback+"; "+r.Why, "; ")
 	}
 	if at, ok := x.ctx.Deadline(); ok {
 		at = at.UTC()

@@ -135,7 +135,7 @@ func (g *Gateway) forwardUnknown(x *exchange) {
 		x.answer(http.StatusNotFound, textType, []byte("404 page not found\n"))
 		return
 	}
-	if who.NoReserve && x.r.ContentLength != 0 {
+	if who.NoFallback && x.r.ContentLength != 0 {
 		g.fail(x, errOutsideRoute)
 		return
 	}

@@ -36,7 +36,7 @@ func (g *Gateway) send(to cluster.Target, c local.Call) (resp *http.Response, re
 		return nil, report, errAddedEngine
 	case leaksToCloud(c.HTTP.Context(), to):
 		return nil, report, errCloudReplica
-	case to.IsReserve():
+	case to.IsFallback():
 		resp, err = g.sendOut(to, c.HTTP)
 		return resp, report, err
 	}

@@ -76,7 +76,7 @@ const (
 
 // beforeFirstToken returns how long a healthy engine may need for the first token. The answer may begin with a tool call.
 func (g *Gateway) beforeFirstToken(req *request, a *attempt) time.Duration {
-	if a.lease.Overflow != nil { // the request may be waiting inside the engine, and the reserve has its own time
+	if a.lease.Overflow != nil { // the request may be waiting inside the engine, and the fallback provider has its own time
 		return 0
 	}
 	reading := readingMargin * a.lease.Reading

@@ -79,7 +79,7 @@ func (g *Gateway) refreshShows(ctx context.Context) (complete bool) {
 	}
 	complete = true
 	for _, t := range g.targets(func(t cluster.Target) bool { return t.Node.Sleep != nil && t.Node.ID != v.Self }) {
-		if t.Engine == nil || !t.Engine.Has("/api/show") || t.IsReserve() {
+		if t.Engine == nil || !t.Engine.Has("/api/show") || t.IsFallback() {
 			continue
 		}
 		responds := t.Serves() && t.Engine.Condition == cluster.EngineReady

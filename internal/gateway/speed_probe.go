@@ -26,7 +26,7 @@ const speedProbeCaller = "speed probe"
 // probe was cancelled, refused or interrupted, because a node that needs the slot breaks the connection.
 func (g *Gateway) Measure(ctx context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome {
 	held, listed := to.Model(r.Key())
-	runsElsewhere := to.IsReserve() || cluster.CloudModel(r.Key()) || held.RemoteHost() != ""
+	runsElsewhere := to.IsFallback() || cluster.CloudModel(r.Key()) || held.RemoteHost() != ""
 	if !listed || !to.Serves() || runsElsewhere || g.deps.Stopping() {
 		return cluster.Outcome{}
 	}

@@ -13,7 +13,7 @@ func TestASpeedProbeIsSentOnceAndOnlyToAnAvailableEngineOfTheCluster(t *testing.
 		want   int
 	}{
 		"a failing engine":    {func(*cluster.Node) {}, 1},
-		"a fallback provider": {func(n *cluster.Node) { n.Engine.Reserve = &cluster.Reserve{} }, 0},
+		"a fallback provider": {func(n *cluster.Node) { n.Engine.Fallback = &cluster.Fallback{} }, 0},
 		"a cloud model":       {func(n *cluster.Node) { n.Models[0].Tags = []byte(`{"remote_host":"https://cloud.test"}`) }, 0},
 		"an unavailable node": {func(n *cluster.Node) { n.Unavailable = "on battery" }, 0},
 		"a dead node":         {func(n *cluster.Node) { n.Condition = cluster.Dead }, 0},

@@ -39,7 +39,7 @@ func (g *Gateway) version(x *exchange) {
 			version = n.Engine.Version
 		}
 	}
-	if version == "" && len(v.Models("/v1/models"))+len(v.Reserves()) > 0 {
+	if version == "" && len(v.Models("/v1/models"))+len(v.Fallbacks()) > 0 {
 		version = translatedVersion
 	}
 	if version == "" {
@@ -89,7 +89,7 @@ func (g *Gateway) lists(x *exchange) catalog.Lists {
 		Aliases: g.aliases(), IsAlias: func(name string) bool { return g.deps.Resolve(name) != nil },
 	}
 	if x.hasPass() {
-		l.Reserves = l.View.ReserveModels()
+		l.Fallbacks = l.View.FallbackModels()
 	}
 	return l
 }
@@ -100,7 +100,7 @@ func (g *Gateway) ps(x *exchange)   { x.answer(http.StatusOK, jsonType, g.lists(
 func (g *Gateway) v1Models(x *exchange) {
 	v := g.deps.View()
 	x.w.Header().Set("X-Ollamamax-Node", g.selfName(v)) // tells a node whose engine address is a gateway's
-	if x.r.Header[cluster.BarHeader] != nil {           // another cluster may ask, or this one
+	if x.r.Header[cluster.NoFallbackHeader] != nil {    // another cluster may ask, or this one
 		x.w.Header().Set(cluster.IDHeader, v.ClusterID)
 	}
 	x.answer(http.StatusOK, "application/json", g.lists(x).V1Models())
@@ -130,7 +130,7 @@ func (g *Gateway) show(x *exchange) {
 	for r := range replicas {
 		found = found && !(r.Engine.Has(req.Path) && r.Serves())
 	}
-	if r, ok := g.onlyInReserve(x, req.Model); ok && !found {
+	if r, ok := g.onlyInFallback(x, req.Model); ok && !found {
 		other, found = r, !r.Engine.Has(req.Path)
 	}
 	if !found {

@@ -53,7 +53,7 @@ func mayUnload(x *exchange) bool {
 func (g *Gateway) stillLoaded(req *request) (names []string) {
 	keeps := func(t cluster.Target) bool {
 		_, loaded := t.LoadedModel(req.Key())
-		return loaded && t.Node.Condition != cluster.Dead && !t.Standby && !t.IsReserve() && !t.Engine.Can().Stores
+		return loaded && t.Node.Condition != cluster.Dead && !t.Standby && !t.IsFallback() && !t.Engine.Can().Stores
 	}
 	for _, t := range g.targets(keeps) {
 		names = append(names, t.Name())

@@ -21,7 +21,7 @@ import (
 type line struct{ user, key, model string }
 
 type totals struct {
-	requests, toReserve int64
+	requests, toFallback int64
 	cluster.Spent
 }
 
@@ -47,14 +47,14 @@ func (l *Ledger) open(date string) *day {
 		d = &day{lines: map[line]*totals{}}
 		for _, u := range l.read(date) {
 			spent := cluster.Spent{PromptTokens: u.PromptTokens, OutputTokens: u.OutputTokens, Took: time.Duration(u.Took)}
-			d.lines[line{u.User, u.Key, u.Model}] = &totals{u.Requests, u.ToReserve, spent}
+			d.lines[line{u.User, u.Key, u.Model}] = &totals{u.Requests, u.ToFallback, spent}
 		}
 		l.days[date] = d
 	}
 	return d
 }
 
-// addUsage counts one prompt on which an engine has worked, or which was sent to a reserve.
+// addUsage counts one prompt on which an engine has worked, or which was sent to a fallback provider.
 func (l *Ledger) addUsage(c cluster.Caller, model string, spent cluster.Spent, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -69,7 +69,7 @@ func (l *Ledger) addUsage(c cluster.Caller, model string, spent cluster.Spent, n
 	}
 	t.requests++
 	if spent.Left {
-		t.toReserve++
+		t.toFallback++
 	}
 	t.PromptTokens += spent.PromptTokens
 	t.OutputTokens += spent.OutputTokens
@@ -81,7 +81,7 @@ func (d *day) list(date string) []api.Usage {
 	all := make([]api.Usage, 0, len(d.lines))
 	for of, t := range d.lines {
 		all = append(all, api.Usage{Day: date, User: of.user, Key: of.key, Model: of.model, Requests: t.requests,
-			PromptTokens: t.PromptTokens, OutputTokens: t.OutputTokens, Took: api.Duration(t.Took), ToReserve: t.toReserve})
+			PromptTokens: t.PromptTokens, OutputTokens: t.OutputTokens, Took: api.Duration(t.Took), ToFallback: t.toFallback})
 	}
 	return all
 }
@@ -177,7 +177,7 @@ func Sum(all []api.Usage) []api.Usage {
 		k := key{u.Day, line{u.User, u.Key, u.Model}}
 		if sum := by[k]; sum != nil {
 			sum.Requests += u.Requests
-			sum.ToReserve += u.ToReserve
+			sum.ToFallback += u.ToFallback
 			sum.PromptTokens += u.PromptTokens
 			sum.OutputTokens += u.OutputTokens
 			sum.Took += u.Took

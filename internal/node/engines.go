@@ -16,7 +16,7 @@ type peoplesEngines struct{ n *Node }
 // Add adds an engine, and returns when all nodes can use it.
 func (p peoplesEngines) Add(ctx context.Context, wish api.NewEngine) (string, error) {
 	name, err := p.n.engines.Add(ctx, engine.Other{
-		Name: wish.Name, URL: wish.URL, APIKey: engine.APIKey(wish.APIKey), Slots: wish.Slots, Reserve: wish.Reserve,
+		Name: wish.Name, URL: wish.URL, APIKey: engine.APIKey(wish.APIKey), Slots: wish.Slots, Fallback: wish.Fallback,
 		DailyTokens: cluster.Tokens(wish.DailyTokens), MaxWait: time.Duration(wish.MaxWait), Timeout: time.Duration(wish.Timeout),
 	})
 	return name, p.n.member.SpreadAfter(ctx, engineError(err))

@@ -19,7 +19,7 @@ import (
 
 func (n *Node) newLocal() *local.Engines {
 	engines := local.New(n.cfg.Context, local.Deps{
-		Log: n.log, View: n.View, Engines: n.reserves, Own: n.engines.Own(), Refresh: n.refresh, Prompts: n.prompts,
+		Log: n.log, View: n.View, Engines: n.fallbacks, Own: n.engines.Own(), Refresh: n.refresh, Prompts: n.prompts,
 		Manifest: n.models.ManifestOf, Busy: n.engine.Busy, IsIdle: n.isIdle, HasOtherClients: n.hasOtherClients, Changed: n.touch,
 	})
 	engines.Resume(n.readClaims())

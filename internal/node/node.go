@@ -31,6 +31,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/control/survey"
 	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/engine"
+	"github.com/ollamamax/ollamamax/internal/fallback"
 	"github.com/ollamamax/ollamamax/internal/fault/heal"
 	"github.com/ollamamax/ollamamax/internal/fault/health"
 	"github.com/ollamamax/ollamamax/internal/fault/incident"
@@ -54,7 +55,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 	"github.com/ollamamax/ollamamax/internal/plan"
 	"github.com/ollamamax/ollamamax/internal/promptcache"
-	"github.com/ollamamax/ollamamax/internal/reserve"
 	"github.com/ollamamax/ollamamax/internal/schedule"
 	"github.com/ollamamax/ollamamax/internal/schedule/availability"
 	"github.com/ollamamax/ollamamax/internal/split"
@@ -112,23 +112,23 @@ type Node struct {
 	sleeper *wake.Sleeper
 
 	// For clients and operators.
-	listener net.Listener
-	apiTLS   atomic.Pointer[tls.Config]
-	clients  net.Listener // listener, with TLS if the API speaks HTTPS
-	server   *http.Server
-	served   chan error                   // gets the result of the server, once it has been started
-	gate     *startGate                   // before door
-	retracts []func()                     // remove the files that announce has written
-	door     atomic.Pointer[http.Handler] // before guard
-	guard    *access.Guard
-	metrics  metrics
-	sessions access.Sessions
-	secret   string // makes the commands on this machine an administrator's
-	front    *gateway.Gateway
-	ledger   *ledger.Ledger
-	ledgers  ledger.Cluster
-	history  history.Cluster
-	reserves *reserve.Guard
+	listener  net.Listener
+	apiTLS    atomic.Pointer[tls.Config]
+	clients   net.Listener // listener, with TLS if the API speaks HTTPS
+	server    *http.Server
+	served    chan error                   // gets the result of the server, once it has been started
+	gate      *startGate                   // before door
+	retracts  []func()                     // remove the files that announce has written
+	door      atomic.Pointer[http.Handler] // before guard
+	guard     *access.Guard
+	metrics   metrics
+	sessions  access.Sessions
+	secret    string // makes the commands on this machine an administrator's
+	front     *gateway.Gateway
+	ledger    *ledger.Ledger
+	ledgers   ledger.Cluster
+	history   history.Cluster
+	fallbacks *fallback.Guard
 
 	tracer     trace.Tracer // nil if traces are off
 	stopTracer func()
@@ -202,15 +202,15 @@ func OpenOn(ctx context.Context, on Host, cfg config.Config, version string, log
 		Log: n.log, Network: on.Network, DataDir: cfg.Node.DataDir, Environ: os.Environ(),
 		Changed: n.engineChanged, Hidden: passing, SavesIn: n.savesIn(),
 		Answered:     func(a engine.Answer) { n.signals.Answered(signals.Answer(a)) },
-		OtherCluster: func(h http.Header) error { return reserve.CheckOther(n.View(), h) },
+		OtherCluster: func(h http.Header) error { return fallback.CheckOther(n.View(), h) },
 	})
 	if err != nil {
 		return nil, err
 	}
 	n.engine = n.engines.Main()
-	n.reserves = reserve.Open(reserve.Deps{
+	n.fallbacks = fallback.Open(fallback.Deps{
 		Log: n.log, File: filepath.Join(cfg.Node.DataDir, datadir.Ledger, "reserves.json"),
-		Engines: n.engines, Reserve: n.engines.Reserve, Changed: n.touch,
+		Engines: n.engines, Fallback: n.engines.Fallback, Changed: n.touch,
 	})
 	n.split = n.newSplit()
 	n.engines.AddSplit(n.split)
@@ -342,7 +342,7 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 		group.Go(func() error { return run(ctx) })
 	}
 	for _, run := range []func(context.Context){
-		n.presence.Run, n.waker.Run, n.sleeper.Run, n.reserves.Run, n.local.Run, n.ledgers.Run, n.history.Own.Run,
+		n.presence.Run, n.waker.Run, n.sleeper.Run, n.fallbacks.Run, n.local.Run, n.ledgers.Run, n.history.Own.Run,
 		n.keepPace, n.keepLastUsed, n.runRounds, n.settings.FollowCluster,
 		func(ctx context.Context) { n.front.CacheShows(ctx, n.viewChanged) },
 		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.front.Run, n.runSplit,

@@ -58,7 +58,7 @@ func (n *Node) self() *cluster.Node {
 		EngineState: n.engines.MainState(), OtherEngines: n.engines.Others(),
 		Symptoms: n.symptoms(), Paces: n.signals.Paces(), Forecasts: n.forecasts.Forecasts(), Unusual: n.forecasts.Unusual(), Lends: n.lender.Lends(),
 	}
-	n.reserves.Describe(self.OtherEngines)
+	n.fallbacks.Describe(self.OtherEngines)
 	self.Loaded = append(n.machine.Believed(self.Loaded), n.split.Loaded()...)
 	if n.front != nil { // the first View is older than the gateway
 		self.Demand = n.front.Demand()

@@ -59,9 +59,9 @@ func (s *Scheduler) sendNext(round *round) bool {
 			round.standsFor = s.queue.perKind[w.kind] - perKind[w.kind]
 		}
 		offers, later := s.offers(round, w.r, w.tried)
-		out, offers, later := s.leaveIfAlone(round, w.r, w.tried, offers, later)
+		out, offers, later := s.fallBackIfAlone(round, w.r, w.tried, offers, later)
 		if out != nil {
-			return s.leave(w, out)
+			return s.fallBack(w, out)
 		}
 		woken := s.wakeFor(round, w.r, w.since, offers)
 		w.waking.note(woken, round.now)
@@ -84,8 +84,8 @@ func (s *Scheduler) sendNext(round *round) bool {
 			w.granted <- grant{lease: lease}
 			return true
 		}
-		if out := s.leaveIfBusy(round, w.r, w.tried, 0); out != nil {
-			return s.leave(w, out)
+		if out := s.fallBackIfBusy(round, w.r, w.tried, 0); out != nil {
+			return s.fallBack(w, out)
 		}
 		for i := range offers {
 			if o := &offers[i]; !o.keepsSpeedProbe(offers) {

@@ -68,7 +68,7 @@ func (s *Scheduler) Explain(r *cluster.Claim) cluster.Explanation {
 		})
 		s.explainHome(&e, &o, r, now)
 	}
-	s.explainReserves(&e, r, now)
+	s.explainFallbacks(&e, r, now)
 	return e
 }
 

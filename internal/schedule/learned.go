@@ -36,7 +36,7 @@ type engineState struct {
 	requestSeconds float64 // the sum of requests × seconds, to compute the mean number of requests
 	countedAt      time.Time
 
-	reserve     reserveState
+	fallback    fallbackState
 	reprocessed float64 // seconds; see reprocessed.go
 }
 

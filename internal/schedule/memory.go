@@ -229,7 +229,7 @@ func (s *Scheduler) isLoadedElsewhere(p *pair, now time.Time) bool {
 			return false
 		}
 		t, known := s.view.Target(other.engine.id)
-		return known && t.Serves() && !t.IsReserve()
+		return known && t.Serves() && !t.IsFallback()
 	})
 }
 

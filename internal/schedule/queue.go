@@ -86,13 +86,13 @@ type grant struct {
 type kind struct {
 	model, path, digest string
 	length              int // grows as the prompt doubles: long prompts wait for other nodes than short ones
-	leaving             cluster.Leaving
+	fallbackPolicy      cluster.FallbackPolicy
 	rest                string // labels and tried nodes
 }
 
 func kindOf(r *cluster.Claim, tried []cluster.EngineID) kind {
 	k := kind{model: r.Key(), path: r.Path, digest: r.Digest, length: bits.Len(uint(r.Tokens(1) / cluster.UsualContext))}
-	k.leaving = r.Leaving
+	k.fallbackPolicy = r.FallbackPolicy
 	if len(r.Labels)+len(tried) > 0 {
 		k.rest = fmt.Sprint(r.Labels, tried)
 	}

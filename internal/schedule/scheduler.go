@@ -12,7 +12,7 @@
 //   - speed_probe.go: idle nodes are measured, and faster ones load the model, without a client waiting for that.
 //   - speeds.go, gpu.go: the speed model. measure.go, reading.go, slots.go and keeping.go learn from responses.
 //   - wake.go: a sleeping node is woken if no other one has the model, or if it would be much quicker.
-//   - reserve.go: a request goes to a reserve only if no own engine can take it in time.
+//   - fallback.go: a request goes to a fallback provider only if no own engine can take it in time.
 //   - queue.go: the queue is fair between callers.
 //   - pause.go: a background job gives way to a request of higher priority.
 //   - admit.go: each node can refuse requests of other gateways while its own engine is busy.
@@ -192,7 +192,7 @@ func (s *Scheduler) Resolve(model string) []string {
 	}
 	available := slices.DeleteFunc(slices.Clone(chain), func(m string) bool { return len(v.Holders(m)) == 0 && !cluster.CloudModel(m) })
 	for _, m := range chain {
-		if len(v.Holders(m)) == 0 && len(v.InReserves(cluster.CanonicalModel(m))) > 0 {
+		if len(v.Holders(m)) == 0 && len(v.InFallbacks(cluster.CanonicalModel(m))) > 0 {
 			available = append(available, m)
 		}
 	}
@@ -242,7 +242,7 @@ func (s *Scheduler) acquireOrQueue(r *cluster.Claim, tried []cluster.EngineID) (
 	defer s.mu.Unlock()
 	now := time.Now()
 	round, offers, later := s.evaluate(r, tried, now)
-	out, offers, later := s.leaveIfAlone(round, r, tried, offers, later)
+	out, offers, later := s.fallBackIfAlone(round, r, tried, offers, later)
 	if out != nil {
 		return out, nil, nil
 	}
@@ -316,7 +316,7 @@ func (s *Scheduler) Try(r *cluster.Claim, tried []cluster.EngineID) *cluster.Lea
 	if r.Purpose == cluster.ForTakeover && len(offers) == 0 { // for the next try
 		s.wakeFor(round, r, now, nil)
 	}
-	out, offers, _ := s.leaveIfAlone(round, r, tried, offers, false)
+	out, offers, _ := s.fallBackIfAlone(round, r, tried, offers, false)
 	if out != nil {
 		return out
 	}

@@ -74,7 +74,7 @@ func (s *Scheduler) loadsInBackground(r *cluster.Claim) bool {
 
 // isIdle also requires what no probe may do without: an engine of the cluster's own that is awake, and that runs the model alone.
 func (o *offer) isIdle() bool {
-	own := !o.IsReserve() && o.model.RemoteHost() == "" && o.model.Spread == ""
+	own := !o.IsFallback() && o.model.RemoteHost() == "" && o.model.Spread == ""
 	return own && o.Node.Condition == cluster.Alive && o.free && o.state.requests() == 0 && o.state.speedProbe == nil
 }
 

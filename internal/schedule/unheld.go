@@ -15,7 +15,7 @@ func inCloud(v *cluster.View, r *cluster.Claim) bool {
 // engineFor returns the engine for a model that no engine runs, false if there is none. That engine returns the right error, or uses
 // Ollama's cloud. The own engine comes first, so that it does what it would do alone, and with its own account.
 func engineFor(v *cluster.View, r *cluster.Claim, tried []cluster.EngineID, cloud bool) (cluster.Target, bool) {
-	if r.Pinned && !r.Waits() && !cloud && len(v.InReserves(r.Key())) > 0 {
+	if r.Pinned && !r.Waits() && !cloud && len(v.InFallbacks(r.Key())) > 0 {
 		return cluster.Target{}, false // a llama-server would resume the fallback provider's response with its own model
 	}
 	able := func(t cluster.Target) bool {

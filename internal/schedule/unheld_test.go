@@ -13,7 +13,7 @@ func TestALlamaServerDoesNotResumeAFallbackProvidersModel(t *testing.T) {
 	node.Engine = &cluster.Engine{Kind: cluster.LlamaServer, Condition: cluster.EngineReady, Routes: []string{path}}
 	node.Models = []cluster.Model{{Name: "own"}}
 	node.OtherEngines = []cluster.EngineState{{
-		Engine: &cluster.Engine{Name: "provider", Kind: cluster.OpenAI, Condition: cluster.EngineReady, Reserve: &cluster.Reserve{}},
+		Engine: &cluster.Engine{Name: "provider", Kind: cluster.OpenAI, Condition: cluster.EngineReady, Fallback: &cluster.Fallback{}},
 		Models: []cluster.Model{{Name: "remote"}},
 	}}
 	v := cluster.NewView("a", time.Time{}, []*cluster.Node{node})

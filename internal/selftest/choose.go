@@ -27,7 +27,7 @@ func (t *Tester) candidates(asked string) ([]string, error) {
 	for _, n := range v.Nodes {
 		for engine := range n.Targets() {
 			for _, m := range engine.Models {
-				if !engine.IsReserve() && t.suits(m) {
+				if !engine.IsFallback() && t.suits(m) {
 					sizes[cluster.CanonicalModel(m.Name)] = m.Size
 				}
 			}

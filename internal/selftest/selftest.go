@@ -94,7 +94,7 @@ func (t *Tester) Run(ctx context.Context, model, remoteAddr string, progress fun
 		}
 		for engine := range n.Targets() {
 			switch {
-			case engine.IsReserve(), engine.Standby:
+			case engine.IsFallback(), engine.Standby:
 			case model == "" && mayCharge(engine.Engine):
 				r.add(engine.Name(), "prompt", skipped("it may charge for prompts; name one of its models to test it"))
 			default:

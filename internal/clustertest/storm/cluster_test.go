@@ -127,7 +127,7 @@ func (s *storm) setUp(m *member, setup *clustertest.Setup) {
 	}
 	cfg.Gateway.Resume.DrainGrace = s.plan.drainGrace
 	if p := s.plan.provider; p != nil && p.node == m.index {
-		cfg.Engines = []engine.Other{{Name: "provider", URL: "http://provider.test", Reserve: true, DailyTokens: 1e9, MaxWait: p.maxWait}}
+		cfg.Engines = []engine.Other{{Name: "provider", URL: "http://provider.test", Fallback: true, DailyTokens: 1e9, MaxWait: p.maxWait}}
 	}
 	if s.plan.gpus {
 		s.setUpGPU(m, setup)
@@ -243,7 +243,7 @@ func (s *storm) healthIn(v *cluster.View, m *member) error {
 		}
 	}
 	if p := s.plan.provider; p != nil && p.node == m.index {
-		offers := v.InReserves(cluster.CanonicalModel(remoteModel))
+		offers := v.InFallbacks(cluster.CanonicalModel(remoteModel))
 		if len(offers) == 0 || !offers[0].Serves() {
 			return errors.New("has no working fallback provider")
 		}

@@ -84,7 +84,7 @@ func (w warnings) addModels(v *cluster.View, settings naming) {
 			w.add(name, "has no effect, because a model has that name", "Choose another name for the alias, or delete that model")
 		}
 		for _, model := range models {
-			elsewhere := cluster.CloudModel(model) || len(v.InReserves(cluster.CanonicalModel(model))) > 0
+			elsewhere := cluster.CloudModel(model) || len(v.InFallbacks(cluster.CanonicalModel(model))) > 0
 			if len(v.Holders(model)) == 0 && !elsewhere {
 				w.add(name, "names the model "+model+", which no node has", checkName)
 			}

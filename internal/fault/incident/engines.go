@@ -33,7 +33,7 @@ func (f Facts) addedEngines(n *cluster.Node) (found []*finding) {
 
 // troubled reports whether an added engine has a fault that no other finding shows. A silent engine may only be slow.
 func (f Facts) troubled(t cluster.Target) bool {
-	if r := t.Engine.Reserve; r != nil && (r.Cause == cluster.CauseKeyRefused || r.Cause == cluster.CauseHangs) {
+	if r := t.Engine.Fallback; r != nil && (r.Cause == cluster.CauseKeyRefused || r.Cause == cluster.CauseHangs) {
 		return true
 	}
 	if t.Engine.Condition != cluster.EngineDown || t.Engine.Cause == cluster.CauseNotAsked || t.SameAs != "" {
@@ -46,8 +46,8 @@ func (f Facts) troubled(t cluster.Target) bool {
 
 // ofEngine fills in the words for an added engine.
 func (w *words) ofEngine(v *cluster.View, t cluster.Target) {
-	if t.IsReserve() {
-		what, remedy := t.ReserveTrouble()
+	if t.IsFallback() {
+		what, remedy := t.FallbackTrouble()
 		w.what, w.cause = "The fallback provider "+t.Name()+" "+Clean(what), "The provider changed something, or the connection to it failed"
 		w.cluster, w.person = "Requests that it cannot serve wait for one of the cluster's nodes, or fail if no node has the model", plaintext.Capital(remedy)
 		return

@@ -43,7 +43,7 @@ func TestAMachineWithSeveralEnginesFailsOnce(t *testing.T) {
 	}
 }
 
-func TestAReserveIsNamedIfSomebodyMustAct(t *testing.T) {
+func TestAFallbackProviderIsNamedIfSomebodyMustAct(t *testing.T) {
 	for cause, want := range map[cluster.Cause]string{
 		cluster.CauseKeyRefused: "The fallback provider b/vllm rejects the configured API key",
 		cluster.CauseHangs:      "The fallback provider b/vllm hangs",
@@ -53,7 +53,7 @@ func TestAReserveIsNamedIfSomebodyMustAct(t *testing.T) {
 		w := newWorld("self", "b", "c")
 		addEngine(w.node("b"), cluster.EngineReady)
 		e := w.node("b").OtherEngines[0].Engine
-		e.Cause, e.Reserve = "", &cluster.Reserve{Cause: cause, Why: "hangs"}
+		e.Cause, e.Fallback = "", &cluster.Fallback{Cause: cause, Why: "hangs"}
 		w.pass(time.Minute)
 		got := ""
 		for _, incident := range w.book.list() {

@@ -129,7 +129,7 @@ func (f *finding) write(facts Facts) {
 			}
 		}
 		for t := range n.Targets() {
-			if whole && len(f.explains) == 0 && !t.IsMain() && !t.IsReserve() {
+			if whole && len(f.explains) == 0 && !t.IsMain() && !t.IsFallback() {
 				only = append(only, onlyIn(facts.View, t, f.Machines)...)
 			}
 		}

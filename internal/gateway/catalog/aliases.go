@@ -33,7 +33,7 @@ func (l Lists) V1Alias(alias Alias) json.RawMessage {
 }
 
 func (l Lists) aliasInV1(alias Alias, own []entry) json.RawMessage {
-	record := l.recordFor(alias, own, reserveInV1)
+	record := l.recordFor(alias, own, fallbackInV1)
 	if record == nil {
 		return nil
 	}
@@ -41,7 +41,7 @@ func (l Lists) aliasInV1(alias Alias, own []entry) json.RawMessage {
 }
 
 func (l Lists) aliasInTags(alias Alias, own []entry) json.RawMessage {
-	record := l.recordFor(alias, own, reserveInTags)
+	record := l.recordFor(alias, own, fallbackInTags)
 	if record == nil {
 		return nil
 	}
@@ -51,7 +51,7 @@ func (l Lists) aliasInTags(alias Alias, own []entry) json.RawMessage {
 }
 
 // recordFor returns the record of an alias's first listed model, or nil. As for a request, fallback providers come last.
-func (l Lists) recordFor(alias Alias, own []entry, ofReserve func(cluster.Replica) json.RawMessage) json.RawMessage {
+func (l Lists) recordFor(alias Alias, own []entry, ofFallback func(cluster.Replica) json.RawMessage) json.RawMessage {
 	for _, model := range alias.Models {
 		key := cluster.CanonicalModel(model)
 		if i := slices.IndexFunc(own, func(e entry) bool { return e.key == key }); i >= 0 {
@@ -60,8 +60,8 @@ func (l Lists) recordFor(alias Alias, own []entry, ofReserve func(cluster.Replic
 	}
 	for _, model := range alias.Models {
 		key := cluster.CanonicalModel(model)
-		if i := slices.IndexFunc(l.Reserves, func(r cluster.Replica) bool { return cluster.CanonicalModel(r.Model.Name) == key }); i >= 0 {
-			return ofReserve(l.Reserves[i])
+		if i := slices.IndexFunc(l.Fallbacks, func(r cluster.Replica) bool { return cluster.CanonicalModel(r.Model.Name) == key }); i >= 0 {
+			return ofFallback(l.Fallbacks[i])
 		}
 	}
 	return nil

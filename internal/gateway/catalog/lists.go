@@ -18,8 +18,8 @@ type Lists struct {
 	MayUse  func(model string) bool
 	Aliases []Alias
 	IsAlias func(name string) bool // it goes before a fallback provider's model of that name
-	// Reserves has a replica of each model of the fallback providers, unless the caller's requests must stay in the cluster.
-	Reserves []cluster.Replica
+	// Fallbacks has a replica of each model of the fallback providers, unless the caller's requests must stay in the cluster.
+	Fallbacks []cluster.Replica
 }
 
 // entry is a model of the cluster's own engines in a list.
@@ -31,17 +31,17 @@ type entry struct {
 
 // Tags lists the cluster's models as an Ollama does: the newest first, each name once. The models of other engines follow.
 func (l Lists) Tags() []byte {
-	return list(`{"models":[`, l.records(l.ownInTags(), inTags, reserveInTags, l.aliasInTags), `]}`)
+	return list(`{"models":[`, l.records(l.ownInTags(), inTags, fallbackInTags, l.aliasInTags), `]}`)
 }
 
 // V1Models lists the models of all kinds of engines, in OpenAI's form.
 func (l Lists) V1Models() []byte {
-	return list(`{"object":"list","data":[`, l.records(l.ownInV1(), inV1, reserveInV1, l.aliasInV1), "]}\n")
+	return list(`{"object":"list","data":[`, l.records(l.ownInV1(), inV1, fallbackInV1, l.aliasInV1), "]}\n")
 }
 
 // records returns what the caller may use of the own models, the fallback providers' models and the aliases.
 func (l Lists) records(
-	own []entry, ofTwin describeFunc, ofReserve func(cluster.Replica) json.RawMessage, ofAlias func(Alias, []entry) json.RawMessage,
+	own []entry, ofTwin describeFunc, ofFallback func(cluster.Replica) json.RawMessage, ofAlias func(Alias, []entry) json.RawMessage,
 ) (records []json.RawMessage) {
 	listed, twins := map[string]bool{}, l.View.Twins()
 	for _, e := range own {
@@ -50,9 +50,9 @@ func (l Lists) records(
 			records = append(records, withTwins(e.name, e.record, twins[e.key], ofTwin)...)
 		}
 	}
-	for _, r := range l.Reserves {
+	for _, r := range l.Fallbacks {
 		if !listed[cluster.CanonicalModel(r.Model.Name)] && !l.IsAlias(r.Model.Name) && l.MayUse(r.Model.Name) {
-			records = append(records, ofReserve(r))
+			records = append(records, ofFallback(r))
 		}
 	}
 	for _, alias := range l.Aliases {
@@ -92,9 +92,9 @@ func (l Lists) ownInV1() (own []entry) {
 	return own
 }
 
-func reserveInV1(r cluster.Replica) json.RawMessage { return r.Model.V1 }
+func fallbackInV1(r cluster.Replica) json.RawMessage { return r.Model.V1 }
 
-func reserveInTags(r cluster.Replica) json.RawMessage {
+func fallbackInTags(r cluster.Replica) json.RawMessage {
 	if r.Model.Tags != nil {
 		return r.Model.Tags
 	}

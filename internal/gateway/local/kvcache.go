@@ -23,7 +23,7 @@ type Prompts interface {
 }
 
 func (v *visit) savesCaches() bool {
-	return v.e.deps.Prompts != nil && v.to.Node.PromptCache != nil && !v.to.IsReserve()
+	return v.e.deps.Prompts != nil && v.to.Node.PromptCache != nil && !v.to.IsFallback()
 }
 
 // enterLine lets the engine save its conversations before the call loads or unloads a model, or takes their slot. leave may be nil.

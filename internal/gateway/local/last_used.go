@@ -31,7 +31,7 @@ func (e *Engines) ResumeLastUsed(uses []cluster.Use) {
 func (v *visit) noteUse() {
 	_, listed := v.to.Model(v.Request.Key())
 	isClients := !v.own && !v.SpeedProbe && !v.SelfTest
-	if !listed || !isClients || v.unloads() || v.to.IsReserve() {
+	if !listed || !isClients || v.unloads() || v.to.IsFallback() {
 		return
 	}
 	v.e.mu.Lock()

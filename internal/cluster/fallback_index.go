@@ -1,0 +1,24 @@
+package cluster
+
+// IsFallback reports whether the engine is outside this cluster.
+func (t Target) IsFallback() bool { return t.Engine != nil && t.Engine.Fallback != nil }
+
+// fallbackIndex has the fallback providers of a View, apart from the own engines.
+type fallbackIndex struct {
+	all      []Target
+	replicas map[string][]Replica // by CanonicalModel
+}
+
+// add adds a fallback provider and its models. Models of Ollama's cloud are left out: they belong to an account at home.
+func (x *fallbackIndex) add(t Target) {
+	if x.replicas == nil {
+		x.replicas = map[string][]Replica{}
+	}
+	x.all = append(x.all, t)
+	for _, m := range t.Models {
+		key := CanonicalModel(m.Name)
+		if held := x.replicas[key]; !CloudModel(key) && (len(held) == 0 || held[len(held)-1].Target != t) {
+			x.replicas[key] = append(held, Replica{Target: t, Model: m})
+		}
+	}
+}

@@ -1,0 +1,84 @@
+package cluster
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+)
+
+// Fallbacks returns the cluster's fallback providers, in the order of Nodes. The slice belongs to the View.
+func (v *View) Fallbacks() []Target { return v.fallbacks.all }
+
+// InFallbacks returns the replicas of a CanonicalModel in the fallback providers, in their order. The slice belongs to the View.
+func (v *View) InFallbacks(canonical string) []Replica { return v.fallbacks.replicas[canonical] }
+
+// FallbackModels returns one replica of each model that a fallback provider which answers has, sorted by name.
+func (v *View) FallbackModels() (all []Replica) {
+	for _, key := range slices.Sorted(maps.Keys(v.fallbacks.replicas)) {
+		if i := slices.IndexFunc(v.fallbacks.replicas[key], func(r Replica) bool { return r.Serves() }); i >= 0 {
+			all = append(all, v.fallbacks.replicas[key][i])
+		}
+	}
+	return all
+}
+
+// WhyClosed returns why a fallback provider gets no requests now, or "". The text goes on behind "the fallback provider NAME".
+func (t Target) WhyClosed() string {
+	switch n, e := t.Node, t.Engine; {
+	case n.Condition == Dead:
+		return "is configured only on " + n.Name + ", which is unreachable"
+	case !t.Serves() && e.Condition == EngineReady:
+		return "is configured only on " + n.Name + ", which is not accepting new requests"
+	case e.Cause == CauseKeyRefused:
+		return "rejects the configured API key"
+	case e.Condition != EngineReady:
+		return "is " + string(e.Condition)
+	case e.Fallback.Closed && e.Fallback.Why != "":
+		return e.Fallback.Why
+	case e.Fallback.Closed:
+		return "is not accepting requests"
+	}
+	return ""
+}
+
+// WhyNotFallback returns why a fallback provider's replica cannot serve a request now, or "". The text is as that of WhyClosed.
+func (v *View) WhyNotFallback(fallback Replica, r *Request) string {
+	switch {
+	case fallback.Engine.RouteFor(r) == "":
+		return "does not support this API endpoint"
+	case r.Pinned && (fallback.Model.Digest == "" || fallback.Model.Digest != r.Digest):
+		return "is not known to have exactly the same model"
+	case (r.Accepts == ExactModel || r.OneVariant) && !v.hasSameModel(fallback, r.Key()):
+		return "is not known to have exactly the same model, so its results might not be comparable with earlier ones"
+	case fallback.paused() == CauseThrottled:
+		return "is rate limiting this cluster's requests for the model (status 429)"
+	case fallback.paused() != "":
+		return "denies access to the model (status 403)"
+	}
+	return fallback.WhyClosed()
+}
+
+// paused returns why a fallback provider's model gets no requests now although its other models do, or "".
+func (r Replica) paused() Cause {
+	if len(r.Engine.Fallback.PausedModels) == 0 {
+		return ""
+	}
+	return r.Engine.Fallback.PausedModels[CanonicalModel(cmp.Or(r.Model.Called, r.Model.Name))]
+}
+
+// Limited reports whether a quota or a rate limit keeps requests from a fallback provider's model.
+func (r Replica) Limited() bool {
+	state := r.Engine.Fallback
+	return r.paused() == CauseThrottled || state.Closed && (state.Cause == CauseUsedUp || state.Cause == CauseThrottled)
+}
+
+// hasSameModel reports whether a fallback provider has the same model as all own engines with that name. If none has it, the first fallback provider decides.
+func (v *View) hasSameModel(fallback Replica, canonical string) bool {
+	others := v.Holders(canonical)
+	if len(others) == 0 {
+		others = v.fallbacks.replicas[canonical][:1]
+	}
+	return !slices.ContainsFunc(others, func(o Replica) bool {
+		return o.Target != fallback.Target && (o.Model.Digest == "" || o.Model.Digest != fallback.Model.Digest)
+	})
+}

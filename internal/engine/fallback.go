@@ -1,0 +1,81 @@
+package engine
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// A fallback provider is probed as any other engine. Only what the node tells of it differs. Package reserve guards the requests to it.
+
+// validateFallback returns the mistake in an entry's settings for a fallback provider.
+func (o Other) validateFallback() error {
+	switch {
+	case !o.Fallback && (o.DailyTokens != 0 || o.MaxWait != 0 || o.Timeout != 0):
+		return errors.New("daily_tokens, max_wait and timeout apply only to a fallback provider: remove them, or set fallback: true")
+	case o.Fallback && o.Command != "":
+		return errors.New("a fallback provider is not started by this node: set url instead of command")
+	case o.DailyTokens < 0:
+		return fmt.Errorf("daily_tokens is %d: use a number such as 200k", o.DailyTokens)
+	case o.MaxWait < 0 || o.MaxWait > cluster.PerDay:
+		return fmt.Errorf("max_wait is %v: it must be at most one day, such as %v", o.MaxWait, cluster.DefaultMaxWait)
+	case o.Timeout != 0 && (o.Timeout < time.Second || o.Timeout > cluster.PerDay):
+		return fmt.Errorf("timeout is %v: it must be between one second and one day, such as %v", o.Timeout, cluster.DefaultTimeout)
+	}
+	return nil
+}
+
+// otherCluster returns the Deps.OtherCluster for an entry. Only a fallback provider may be an OllamaMax.
+func (s *Set) otherCluster(o Other) func(http.Header) error {
+	if !o.Fallback {
+		return nil
+	}
+	return s.deps.OtherCluster
+}
+
+// Fallback returns the description of a fallback provider, and its number of slots; nil if no fallback provider has that name.
+func (s *Set) Fallback(name string) (*cluster.Engine, int) {
+	for _, m := range s.members.Load().serving {
+		if m.entry.Fallback && m.entry.Name == name {
+			state := m.told()
+			return state.Engine, state.Slots.Total
+		}
+	}
+	return nil, 0
+}
+
+// asFallback changes an engine's state into that of a fallback provider. A fallback provider has only the routes that use a model, whatever its kind: nothing
+// changes it, and the gateway asks it nothing about contexts. What it has loaded is its owner's business.
+func (o Other) asFallback(state *cluster.EngineState) {
+	e, timeout := state.Engine, cluster.DefaultTimeout
+	if e.Can().Stores {
+		timeout = cluster.DefaultSlowTimeout
+	}
+	e.Fallback = &cluster.Fallback{
+		DailyTokens:    int64(cmp.Or(o.DailyTokens, cluster.DefaultDailyTokens)),
+		MaxWaitSeconds: cmp.Or(o.MaxWait, cluster.DefaultMaxWait).Seconds(),
+		TimeoutSeconds: cmp.Or(o.Timeout, timeout).Seconds(),
+	}
+	can := e.Can()
+	if can.AnyRoute {
+		e.Routes = slices.DeleteFunc(routesOfACluster(), func(path string) bool { return !e.Has(path) })
+	}
+	can.AnyRoute, can.Cloud, can.Cuts, can.TellsContext, can.TellsSizes = false, false, false, false, false
+	e.Abilities, state.Loaded = &can, []cluster.Loaded{}
+}
+
+// throttled reports whether a fallback provider has refused a probe because it gets too many. That is no news: an OllamaMax also says it after
+// many wrong keys.
+func (e *Engine) throttled(err error) bool {
+	var wrong *probeError
+	if e.deps.OtherCluster == nil || !errors.As(err, &wrong) || wrong.status != http.StatusTooManyRequests {
+		return false
+	}
+	now := e.Status().Engine
+	return now.Condition == cluster.EngineReady || now.Cause == cluster.CauseKeyRefused
+}

@@ -1,0 +1,164 @@
+// Package fallback checks what leaves the cluster. Every request to a fallback provider passes the Guard of the node that has the fallback provider. So the
+// daily limit of tokens holds for the whole cluster, without agreement.
+//
+// The package does not decide which requests leave: schedule does. It does not probe the fallback provider or know its key: engine does.
+//
+// Invariants: only a request that a gateway has marked leaves. No header of a client leaves, except those that describe the body. A request's
+// worst case is reserved, and saved, before it is sent, so a day's tokens exceed the quota by at most a tenth.
+// A fallback provider's word for its usage is believed only as far as it can be true.
+//
+// Start reading at Guard.RoundTrip.
+package fallback
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+)
+
+// Deps is what a Guard needs of its node.
+type Deps struct {
+	Log *slog.Logger
+	// File keeps today's counts.
+	File string
+	// Engines carries requests to this node's engines. The URL's host is the engine's name.
+	Engines http.RoundTripper
+	// Fallback describes one of them, with its number of slots; nil if it is no fallback provider.
+	Fallback func(name string) (e *cluster.Engine, slots int)
+	// Changed is called when Describe would tell something new. It must not block.
+	Changed func()
+}
+
+// Guard stands before a node's engines, and checks the requests to those that are reserves.
+type Guard struct {
+	deps    Deps
+	news    chan struct{} // wakes Run
+	stopped chan struct{} // closed when Run ends
+
+	mu       sync.Mutex
+	accounts map[string]*account // by the fallback provider's name
+
+	saving  sync.Mutex
+	saved   []byte // what the file has
+	saveErr error  // of the last try
+}
+
+// Open returns a Guard with the counts of its file.
+func Open(deps Deps) *Guard {
+	g := &Guard{deps: deps, news: make(chan struct{}, 1), stopped: make(chan struct{}), accounts: map[string]*account{}}
+	g.load()
+	return g
+}
+
+const (
+	// lookEvery is how often Run looks for what changes by itself: a pause that ends, a new day, a stream beyond its reservation.
+	lookEvery = time.Second
+	// tellEvery is the least time between two reports. All other nodes fetch each one.
+	tellEvery = 200 * time.Millisecond
+)
+
+// Run saves the counts and reports changes, until ctx ends.
+func (g *Guard) Run(ctx context.Context) {
+	defer g.save()
+	defer close(g.stopped)
+	ticker := periodic.NewTicker(ctx, lookEvery)
+	defer ticker.Stop()
+	var told map[string]report
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		case <-g.news:
+		}
+		if now := g.reports(); !maps.EqualFunc(now, told, report.equal) {
+			told = now
+			g.deps.Changed()
+		}
+		g.save()
+		select {
+		case <-ctx.Done():
+		case <-time.After(tellEvery):
+		}
+	}
+}
+
+func (g *Guard) wake() {
+	select {
+	case g.news <- struct{}{}:
+	default:
+	}
+}
+
+func (g *Guard) reports() map[string]report {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	all, now := map[string]report{}, time.Now()
+	for name := range g.accounts {
+		all[name] = g.account(name, now).report(now)
+	}
+	return all
+}
+
+// Describe adds today's state to the fallback providers among all of a node's other engines. It replaces their Engine, and changes nothing
+// that this pointed to. The troubles of a fallback provider that is gone are forgotten, and its tokens are not.
+func (g *Guard) Describe(engines []cluster.EngineState) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	present, now := map[string]bool{}, time.Now()
+	for i, state := range engines {
+		if state.Engine.Fallback == nil {
+			continue
+		}
+		e, r := *state.Engine, *state.Engine.Fallback
+		a := g.account(e.Name, now)
+		told := a.report(now)
+		r.UsedTokens, r.Cause, r.Why, r.Closed = told.used, told.trouble.Cause, told.trouble.Text, told.paused
+		r.PausedModels = told.models
+		if told.used >= r.DailyTokens {
+			r.Cause, r.Why, r.Closed = cluster.CauseUsedUp, usedUp(r.DailyTokens), true
+		}
+		e.Fallback, present[e.Name] = &r, true
+		engines[i].Engine = &e
+	}
+	for name, a := range g.accounts {
+		if !present[name] {
+			a.forget()
+		}
+	}
+}
+
+// account returns today's account of a fallback provider. The caller holds g.mu.
+func (g *Guard) account(name string, now time.Time) *account {
+	a := g.accounts[name]
+	if a == nil {
+		a = &account{}
+		g.accounts[name] = a
+	}
+	a.turnTo(now.UTC().Format(time.DateOnly))
+	return a
+}
+
+// RoundTrip sends a request to one of the node's engines. If a fallback provider has got nothing of it, the error is cluster.ErrFallbackFull, wraps
+// cluster.ErrFallbackRefused, or is that of a dial.
+func (g *Guard) RoundTrip(r *http.Request) (*http.Response, error) {
+	e, slots := g.deps.Fallback(r.URL.Host)
+	if e == nil {
+		return g.deps.Engines.RoundTrip(r)
+	}
+	c := &call{guard: g, engine: e}
+	r = r.WithContext(r.Context()) // a copy, whose body admit may replace
+	if err := c.admit(r, slots); err != nil {
+		if r.Body != nil {
+			_ = r.Body.Close() // only read from
+		}
+		return nil, err
+	}
+	return c.send(r)
+}

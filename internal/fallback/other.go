@@ -1,0 +1,22 @@
+package fallback
+
+import (
+	"fmt"
+	"net/http"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// CheckOther returns an error if the header of a list of models comes from a node of the viewer's own cluster. A node of 466aa22 does not
+// tell its cluster, so its name decides.
+func CheckOther(v *cluster.View, h http.Header) error {
+	const advice = "the nodes of a cluster already use each other's engines. A fallback provider must be another cluster or a hosted API"
+	id, member := h.Get(cluster.IDHeader), v.Find(h.Get("X-Ollamamax-Node"))
+	switch {
+	case id != "" && id == v.ClusterID:
+		return fmt.Errorf("it is a node of this cluster: %s", advice)
+	case id == "" && member != nil:
+		return fmt.Errorf("it seems to be the node %s of this cluster: %s. If it is a different node with the same name, upgrade it", member.Name, advice)
+	}
+	return nil
+}
