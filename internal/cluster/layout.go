@@ -28,8 +28,8 @@ type Layer struct {
 // MaxLenders is the most machines that lend memory for one model. Each one costs a round trip for each token, and the answer pauses if any of them fails.
 const MaxLenders = 3
 
-// CardReserve is the bytes of a graphics card that a split model leaves for what is no layer.
-const CardReserve = 1 << 30
+// GPUHeadroom is the bytes of a graphics card that a split model leaves for what is no layer.
+const GPUHeadroom = 1 << 30
 
 // Card is a graphics card that may compute layers of a split model.
 type Card struct {
@@ -48,7 +48,7 @@ type LoanWish struct {
 func FillCards(cards []Card, layers []int64) []int {
 	counts := make([]int, len(cards))
 	for i, card := range cards {
-		for left := card.Free - CardReserve; len(layers) > 0 && layers[0] <= left; layers = layers[1:] {
+		for left := card.Free - GPUHeadroom; len(layers) > 0 && layers[0] <= left; layers = layers[1:] {
 			left -= layers[0]
 			counts[i]++
 		}

@@ -190,7 +190,7 @@ func (g *group) open(n *member) {
 		Remedies: func(_, _ []cluster.NodeID) ([]plan.Step, bool) { return nil, false },
 		Log:      log, Self: n.id, View: view, State: g.agreed, Apply: g.apply, Refresh: g.seen, Peers: caller, Do: n.do,
 		Config: func() placement.Config {
-			return placement.Config{Reserve: g.cfg.DiskReserveBytes, RepairAfter: g.cfg.RepairAfter}
+			return placement.Config{DiskReserve: g.cfg.DiskReserveBytes, RepairAfter: g.cfg.RepairAfter}
 		},
 	})
 	m, err := Open(g.cfg, Deps{

@@ -98,15 +98,15 @@ func plus(a, b int64) int64 {
 
 // checkRoom returns a *blob.NoRoomError unless there is space in the data directory and in the engine's folder.
 func (m *Models) checkRoom(ctx context.Context, spool, engine int64) error {
-	reserve := m.config.Load().DiskReserveBytes
+	diskReserve := m.config.Load().DiskReserveBytes
 	if dir := m.otherDisk(ctx); dir != "" {
-		if err := blob.CheckRoom(ctx, dir, engine, reserve); err != nil {
+		if err := blob.CheckRoom(ctx, dir, engine, diskReserve); err != nil {
 			return err
 		}
 	} else {
 		spool = plus(spool, engine)
 	}
-	return blob.CheckRoom(ctx, m.deps.DataDir, spool, reserve)
+	return blob.CheckRoom(ctx, m.deps.DataDir, spool, diskReserve)
 }
 
 // otherDisk returns the folder of the engine's models if it is known to lie on another disk than the data directory. A folder that this process cannot look

@@ -315,5 +315,5 @@ func (n *Node) cancelTransfer(ctx context.Context, id string) error {
 
 func (n *Node) placementConfig() placement.Config {
 	cfg := n.settings.Now().Models
-	return placement.Config{Reserve: cfg.DiskReserveBytes, RepairAfter: cfg.RepairAfter}
+	return placement.Config{DiskReserve: cfg.DiskReserveBytes, RepairAfter: cfg.RepairAfter}
 }

@@ -145,7 +145,7 @@ func (s *Scheduler) choose(round *round, r *cluster.Claim, since time.Time, offe
 		}
 		round.recheckIn = min(round.recheckIn, slotGrace-round.now.Sub(free.state.freedAt))
 	}
-	round.reserve(best.pair)
+	round.holdSlot(best.pair)
 	return nil
 }
 

@@ -17,7 +17,7 @@ const guessBandwidth = 2.5e6
 type round struct {
 	view      *cluster.View
 	now       time.Time
-	reserved  map[*pair]int       // slots for requests that wait for this node although another one is free
+	heldSlots map[*pair]int       // slots for requests that wait for this node although another one is free
 	waited    map[variant]float64 // see waitedByVariant
 	variants  map[string]int      // number of variants of each model that waiting requests need
 	able      []offer             // for the last request: the nodes that can serve it
@@ -30,12 +30,12 @@ type round struct {
 
 func (s *Scheduler) newRound(now time.Time) *round { return &round{view: s.refreshView(now), now: now} }
 
-// reserve keeps a slot for a request that waits for it.
-func (round *round) reserve(p *pair) {
-	if round.reserved == nil {
-		round.reserved = map[*pair]int{}
+// holdSlot keeps a slot for a request that waits for it.
+func (round *round) holdSlot(p *pair) {
+	if round.heldSlots == nil {
+		round.heldSlots = map[*pair]int{}
 	}
-	round.reserved[p] += max(round.standsFor, 1)
+	round.heldSlots[p] += max(round.standsFor, 1)
 }
 
 // offer estimates how an engine would serve a request. Times are in seconds.
@@ -214,7 +214,7 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, answer float64) (slowdo
 		round.recheckIn = min(round.recheckIn, p.relaxEvery)
 	}
 	o.limit = min(o.limit, max(accepts, 1))
-	busy := o.busy + round.reserved[p]
+	busy := o.busy + round.heldSlots[p]
 	o.free = busy < o.limit && !o.crowded && !o.awaitsHeartbeat(round)
 	if o.free {
 		return n.slowdown(float64(n.requests() + 1))
@@ -233,7 +233,7 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, answer float64) (slowdo
 	}
 	// Each gateway may always have one request on a node, because the engine's own queue is fair between gateways.
 	// Heartbeats can be a second old. If the node is still full, it refuses the request, and reports its next free slot.
-	o.free = len(n.running) == 0 && round.reserved[p] == 0 && (!p.full || round.now.Sub(r.Since) >= refusableFor)
+	o.free = len(n.running) == 0 && round.heldSlots[p] == 0 && (!p.full || round.now.Sub(r.Since) >= refusableFor)
 	// A request that unloads its model waits inside the engine. Otherwise the next request would have to load the model again.
 	o.free = o.free || r.Unloads && busy == o.limit
 	o.probe = !o.free && !told && o.busy >= o.limit && o.busy < p.window() && n.mayProbe(p, round.now)

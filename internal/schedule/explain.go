@@ -31,7 +31,7 @@ func (s *Scheduler) Explain(r *cluster.Claim) cluster.Explanation {
 	if e.Reason == "" {
 		e.Reason = whyNone(round, r, offers)
 	}
-	round.reserved = nil
+	round.heldSlots = nil
 	meant := round.view.Meaning(&r.Request)
 	for _, replica := range round.view.Holders(r.Key()) {
 		o := s.newOffer(round, replica, r)

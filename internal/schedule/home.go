@@ -155,7 +155,7 @@ func (s *Scheduler) chooseHome(round *round, r *cluster.Claim, offers []offer) (
 		best.settles = true
 		return best, true
 	}
-	round.reserve(best.pair)
+	round.holdSlot(best.pair)
 	return nil, true
 }
 
@@ -174,7 +174,7 @@ func (o *offer) mayQueue(round *round) bool {
 		}
 		shared = shared || a.foreign
 	}
-	return shared && o.warm && !o.crowded && !o.yields && round.reserved[o.pair] == 0
+	return shared && o.warm && !o.crowded && !o.yields && round.heldSlots[o.pair] == 0
 }
 
 // cheapest returns the offer that costs everybody least. A conversation that can stay at home does not move to an engine on trial.

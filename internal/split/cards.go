@@ -22,7 +22,7 @@ func MachineOf(n *cluster.Node) Machine {
 	m.OnCards = room.Fast.Free
 	for _, a := range n.Accelerators {
 		if a.Works() {
-			m.OnCards = max(m.OnCards-cluster.CardReserve, 0)
+			m.OnCards = max(m.OnCards-cluster.GPUHeadroom, 0)
 		}
 	}
 	if n.Lends != nil && n.Unavailable == "" {
@@ -43,7 +43,7 @@ func LenderOf(n *cluster.Node, had int64) Machine {
 	if m.Cards > 0 {
 		free = min(free, n.ForModels().Fast.Free+had)
 	}
-	m.OnCards = max(free-int64(n.Lends.Cards)*cluster.CardReserve, 0)
+	m.OnCards = max(free-int64(n.Lends.Cards)*cluster.GPUHeadroom, 0)
 	return m
 }
 

@@ -32,7 +32,7 @@ func (f *Facts) bounds() bounds {
 	b := bounds{cost: f.Cost.corrected(f.Samples), expected: unbounded, tooLarge: unbounded, fails: unbounded}
 	onGPU := 0 // by the estimate
 	if f.Memory.VRAM > 0 {
-		onGPU = b.cost.tokensIn(float64(f.Memory.VRAM - gpuReserve))
+		onGPU = b.cost.tokensIn(float64(f.Memory.VRAM - gpuHeadroom))
 		b.expected = onGPU
 	}
 	allowed := min(f.Setting, f.Trained)

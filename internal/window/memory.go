@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// gpuReserve is the VRAM that llama.cpp leaves free, and that the driver takes for its process.
-	gpuReserve = 1280 << 20
+	// gpuHeadroom is the VRAM that llama.cpp leaves free, and that the driver takes for its process.
+	gpuHeadroom = 1280 << 20
 	// computeShare is the divisor of the weights that estimates a model's compute buffers.
 	computeShare = 32
 	// step is the multiple of tokens to which windows are rounded.

@@ -22,14 +22,14 @@ func (e *NoRoomError) Error() string {
 }
 
 // CheckRoom returns a *NoRoomError unless the folder's disk has space for more bytes and the reserve.
-func CheckRoom(ctx context.Context, dir string, bytes, reserve int64) error {
+func CheckRoom(ctx context.Context, dir string, bytes, diskReserve int64) error {
 	free, err := Free(ctx, dir)
 	if err != nil {
 		return err
 	}
 	need := int64(math.MaxInt64)
-	if bytes < math.MaxInt64-reserve { // else the sum would overflow: another node may report any size
-		need = bytes + reserve
+	if bytes < math.MaxInt64-diskReserve { // else the sum would overflow: another node may report any size
+		need = bytes + diskReserve
 	}
 	if free < need {
 		return &NoRoomError{Dir: dir, Free: free, Need: need}

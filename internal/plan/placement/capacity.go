@@ -25,22 +25,22 @@ func (p *planner) memoryToLoad(digest string) int64 {
 
 // diskNeeded is the free disk space for a fetch of which no byte has come: the model lies in the spool and in the engine's folder.
 func (p *planner) diskNeeded(digest string) int64 {
-	return add(add(p.size(digest), p.size(digest)), p.cfg.Reserve)
+	return add(add(p.size(digest), p.size(digest)), p.cfg.DiskReserve)
 }
 
 // memoryRefusal says why the node has too little memory for a digest; "" if the digest fits, or the node does not report its memory.
 // The cards and the main memory count together. A tenth must stay free.
 func (p *planner) memoryRefusal(n *cluster.Node, digest string) string {
 	need, total := p.memoryNeeded(digest), n.ForModels().All.Total
-	reserve := total / 10
+	diskReserve := total / 10
 	switch {
-	case total <= 0 || need <= total-reserve:
+	case total <= 0 || need <= total-diskReserve:
 		return ""
 	case need > total:
 		return fmt.Sprintf("needs %s of memory, has %s", cluster.FormatSize(need), cluster.FormatSize(total))
 	}
 	return fmt.Sprintf("needs %s of memory, has %s, of which %s is kept free",
-		cluster.FormatSize(need), cluster.FormatSize(total), cluster.FormatSize(reserve))
+		cluster.FormatSize(need), cluster.FormatSize(total), cluster.FormatSize(diskReserve))
 }
 
 // diskRefusal says why the node has too little disk space to fetch a digest besides the running fetches; "" if there is enough.
@@ -76,12 +76,12 @@ func (p *planner) diskShortage(n *cluster.Node, digest string) *shortage {
 	if n.ModelsDiskFree == 0 { // the spool and the engine's folder share a disk
 		need, promised = add(size, size), add(work.toSpool, work.toEngine)
 	}
-	need, free := add(need-have, p.cfg.Reserve), n.DiskFree-(promised-othersHave)
+	need, free := add(need-have, p.cfg.DiskReserve), n.DiskFree-(promised-othersHave)
 	needsSpool := n.ModelsDiskFree == 0 || n.ID != p.in.Puller
 	if needsSpool && n.DiskFree > 0 && free < need {
 		return &shortage{node: n, need: need, free: max(free, 0)}
 	}
-	need, free = add(size, p.cfg.Reserve), n.ModelsDiskFree-work.toEngine
+	need, free = add(size, p.cfg.DiskReserve), n.ModelsDiskFree-work.toEngine
 	if n.ModelsDiskFree > 0 && free < need {
 		return &shortage{node: n, need: need, free: max(free, 0), modelsDisk: true}
 	}

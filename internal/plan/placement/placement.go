@@ -61,8 +61,8 @@ type Action struct {
 
 // Config has the limits of a plan.
 type Config struct {
-	Reserve int64 // bytes of disk that stay free
-	Context int   // tokens of context that must fit into memory with the model; 0: 4096
+	DiskReserve int64 // bytes of disk that stay free
+	Context     int   // tokens of context that must fit into memory with the model; 0: 4096
 	// RepairAfter is how long the replicas of an unreachable node still count. If its absence is expected, they count
 	// for at least a day. 0: they stop counting as soon as the node is dead.
 	RepairAfter time.Duration

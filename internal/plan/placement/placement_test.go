@@ -244,7 +244,7 @@ func TestPlanFollowsEachRule(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			in := input(tt.want, tt.nodes...)
-			plan := placement.Plan(placement.Config{Reserve: 10 * gb}, in)
+			plan := placement.Plan(placement.Config{DiskReserve: 10 * gb}, in)
 			if diff := cmp.Diff(append([]string{}, tt.plan...), summary(plan)); diff != "" {
 				t.Errorf("plan (-want +got):\n%s", diff)
 			}
@@ -254,7 +254,7 @@ func TestPlanFollowsEachRule(t *testing.T) {
 				}
 			}
 			in.Running = plan
-			for _, a := range placement.Plan(placement.Config{Reserve: 10 * gb}, in) {
+			for _, a := range placement.Plan(placement.Config{DiskReserve: 10 * gb}, in) {
 				if slices.ContainsFunc(plan, func(b placement.Action) bool { return b.Node == a.Node }) {
 					t.Errorf("planned while %v are under way: %v", summary(plan), a)
 				}
@@ -289,7 +289,7 @@ func TestChoosePrefersTheBestNodes(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got, _, err := placement.Choose(placement.Config{Reserve: gb}, placement.Input{View: cluster.NewView("a", now, tt.nodes)}, tt.want, 4*gb, &cluster.Footprint{Weights: 4 * gb})
+			got, _, err := placement.Choose(placement.Config{DiskReserve: gb}, placement.Input{View: cluster.NewView("a", now, tt.nodes)}, tt.want, 4*gb, &cluster.Footprint{Weights: 4 * gb})
 			if diff := cmp.Diff(tt.get, got); diff != "" || err != nil {
 				t.Errorf("chosen (-want +got):\n%s%v", diff, err)
 			}
@@ -301,7 +301,7 @@ func TestAModelTooLargeForEveryNodeIsRefusedWithTheNumbers(t *testing.T) {
 	footprint := &cluster.Footprint{Weights: 40 * gb, PerToken: 300_000, Context: 8192}
 	nodes := []*cluster.Node{node("a", memory(16*gb, 0)), node("b", disk(20*gb)), node("c", state(cluster.Draining)), node("d", condition(cluster.Dead)),
 		node("e", engine(cluster.EngineDown)), node("f", llama), node("g", gatewayOnly), node("h", reserved), node("i", memory(44*gb, 0))}
-	got, _, err := placement.Choose(placement.Config{Reserve: 3 * gb}, placement.Input{View: cluster.NewView("a", now, nodes)}, want(2), 40*gb, footprint)
+	got, _, err := placement.Choose(placement.Config{DiskReserve: 3 * gb}, placement.Input{View: cluster.NewView("a", now, nodes)}, want(2), 40*gb, footprint)
 	var e *placement.NoRoomError
 	if len(got) != 0 || !errors.As(err, &e) {
 		t.Fatalf("chosen %v, error %v", got, err)

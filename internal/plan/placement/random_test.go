@@ -127,7 +127,7 @@ func (w *world) checkSettled() {
 			}
 			continue
 		}
-		chosen, _, err := placement.Choose(placement.Config{Reserve: reserve}, placement.Input{View: view}, wanted, 0, nil)
+		chosen, _, err := placement.Choose(placement.Config{DiskReserve: reserve}, placement.Input{View: view}, wanted, 0, nil)
 		whole, sources, model := true, false, false
 		for _, r := range view.Replicas(key) {
 			sources = sources || r.Node.Condition != cluster.Dead && r.Model.Digest == wanted.Digest

@@ -75,7 +75,7 @@ func (p *planner) keepScore(r *cluster.Replica) []int64 {
 		speed(n, need),
 		toInt(!n.Intermittent),
 		ratio(total, need),
-		toInt(n.DiskFree == 0 || n.DiskFree > p.cfg.Reserve),
+		toInt(n.DiskFree == 0 || n.DiskFree > p.cfg.DiskReserve),
 		toInt(r.Loaded != nil),
 		total,
 		n.DiskFree,

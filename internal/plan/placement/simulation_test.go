@@ -260,7 +260,7 @@ func (w *world) tick() []placement.Action {
 			in.Failed = append(in.Failed, actions...)
 		}
 	}
-	plan := placement.Plan(placement.Config{Reserve: reserve}, in)
+	plan := placement.Plan(placement.Config{DiskReserve: reserve}, in)
 	for i, a := range plan {
 		w.check(in, a, plan[:i])
 		takes := 1 + w.r.IntN(3)

@@ -33,7 +33,7 @@ func (l *Lender) measure(ctx context.Context) {
 	for _, loan := range l.loans {
 		room, listed = room-loan.toCome(), listed-loan.onCards
 	}
-	spare := int64(len(l.devices.cards)) * 2 * cluster.CardReserve // the reserve, and a gap that is too small for a layer
+	spare := int64(len(l.devices.cards)) * 2 * cluster.GPUHeadroom // the reserve, and a gap that is too small for a layer
 	room = max(room, 0) + max(min(onCards, listed)-spare, 0)
 	room = max(room/roomUnit*roomUnit, 1)
 	changed := l.room != room
