@@ -27,7 +27,7 @@ func onNode(t *testing.T, m *member, command string, status int, texts ...string
 func TestAnAnswerGoesOnInAnotherEngineOfItsNode(t *testing.T) {
 	t.Parallel()
 	folder, ollamas, addrs := t.TempDir(), map[string]*program{}, map[string]string{}
-	for _, name := range []string{"one", "two"} { // as for two cards
+	for _, name := range []string{"one", "two"} { // as for two GPUs
 		addrs[name] = freeAddr(t)
 		env := []string{"HOME=" + t.TempDir(), "OLLAMA_MODELS=" + folder, "OLLAMA_HOST=" + addrs[name], "OLLAMA_NO_CLOUD=1", "OLLAMA_NOPRUNE=1"}
 		ollamas[name] = start(t, slices.Concat(exact, env), newest(t), "serve")

@@ -78,7 +78,7 @@ type chaos struct {
 	*home
 	members testCluster
 	load    *load
-	fakes   string        // a folder of a machine's sensors, cards and programs for each member
+	fakes   string        // a folder of a machine's sensors, GPUs and programs for each member
 	slowest time.Duration // in which an engine that is well writes 20 tokens
 
 	mu   sync.Mutex
@@ -126,7 +126,7 @@ func (c *chaos) relayHalf(m *member, number int) {
 	}
 }
 
-// fakeHardware gives a machine a temperature sensor and an NVIDIA card that faults can change.
+// fakeHardware gives a machine a temperature sensor and an NVIDIA GPU that faults can change.
 func (c *chaos) fakeHardware(m *member) {
 	c.t.Helper()
 	dir := filepath.Join(c.fakes, m.name)

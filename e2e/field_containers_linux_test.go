@@ -49,8 +49,8 @@ func (c *containerTools) background(words ...string) {
 
 func TestFieldComposeReadsTheFile(t *testing.T) {
 	c := newContainerTools(t)
-	// Also with the line for graphics cards, which is a comment.
-	cards := c.must(`sed 's/# deploy:/deploy:/' compose.yaml >cards.yaml && JOIN=omx1-abc docker-compose -f cards.yaml config --format json`)
+	// Also with the line for GPUs, which is a comment.
+	gpus := c.must(`sed 's/# deploy:/deploy:/' compose.yaml >cards.yaml && JOIN=omx1-abc docker-compose -f cards.yaml config --format json`)
 	plain := c.must("docker-compose config --format json")
 	outputOf(t, "cp", "../deploy/compose.connect.yaml", c.home)
 	client := c.must("CLUSTER=http://studio:11435 KEY=omx_abc docker-compose -f compose.connect.yaml config --format json")
@@ -60,8 +60,8 @@ func TestFieldComposeReadsTheFile(t *testing.T) {
 		{client, "ollamamax.environment.OLLAMAMAX_TOKEN", "omx_abc"},
 		{again, "open-webui.ports.0.host_ip", "127.0.0.1"},
 		{plain, "ollamamax.command.3", "--join="},
-		{cards, "ollamamax.command.3", "--join=omx1-abc"},
-		{cards, "ollama.deploy.resources.reservations.devices.0.driver", "nvidia"},
+		{gpus, "ollamamax.command.3", "--join=omx1-abc"},
+		{gpus, "ollama.deploy.resources.reservations.devices.0.driver", "nvidia"},
 	} {
 		if !gjson.Valid(check.text) || gjson.Get(check.text, "services."+check.path).Str != check.want { // a warning is no JSON
 			t.Errorf("%s is not %s:\n%s", check.path, check.want, check.text)
@@ -119,5 +119,5 @@ func TestFieldKubernetesAcceptsTheManifest(t *testing.T) {
 	patiently(t, "Kubernetes makes three pods at once, with their claims", func() bool {
 		return strings.Join(strings.Fields(c.must("kubectl get pods,pvc -o name")), " ") == want
 	})
-	c.must(`sed 's/# resources:/resources:/' ollamamax.yaml | kubectl apply --dry-run=server -f -`) // the line for graphics cards
+	c.must(`sed 's/# resources:/resources:/' ollamamax.yaml | kubectl apply --dry-run=server -f -`) // the line for GPUs
 }

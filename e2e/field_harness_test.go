@@ -31,13 +31,13 @@ func fieldDir(t *testing.T) string {
 	if dir == "" {
 		t.Skip("needs other people's software and trained models: run `make field`")
 	}
-	cards, err := net.Interfaces()
+	gpus, err := net.Interfaces()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, card := range cards {
-		if card.Flags&net.FlagUp != 0 && card.Flags&net.FlagLoopback == 0 {
-			t.Fatalf("other people's software must not reach the network of %s: run `make field`, which gives it only loopback", card.Name)
+	for _, gpu := range gpus {
+		if gpu.Flags&net.FlagUp != 0 && gpu.Flags&net.FlagLoopback == 0 {
+			t.Fatalf("other people's software must not reach the network of %s: run `make field`, which gives it only loopback", gpu.Name)
 		}
 	}
 	return dir

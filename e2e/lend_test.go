@@ -35,8 +35,8 @@ func lentMemory(t *testing.T) string {
 	l := lend.New(lend.Deps{
 		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})), Mesh: lender, DataDir: t.TempDir(), Environ: os.Environ(), Changed: func() {},
 		Program: func() string { return program }, Memory: func() int64 { return 1e9 }, Free: func(context.Context) int64 { return 0 }, Closed: func() string { return "" }, Room: func(int64) bool { return true },
-		Leads:      func(cluster.NodeID, string) error { return nil },
-		CardMemory: func() cluster.Memory { return cluster.Memory{} }, OneDevice: func() bool { return false },
+		Leads: func(cluster.NodeID, string) error { return nil },
+		VRAM:  func() cluster.Memory { return cluster.Memory{} }, OneDevice: func() bool { return false },
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)

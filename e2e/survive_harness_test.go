@@ -30,7 +30,7 @@ func init() {
 	}
 	at := slices.Index(os.Args, "--port")
 	test, err := url.Parse(os.Getenv("SCRIPTED_TOKENS"))
-	if at < 0 || err != nil || !slices.Contains(os.Args, "--model") { // Ollama only looks for graphics cards
+	if at < 0 || err != nil || !slices.Contains(os.Args, "--model") { // Ollama only looks for GPUs
 		os.Exit(0)
 	}
 	proxy := httputil.NewSingleHostReverseProxy(test)

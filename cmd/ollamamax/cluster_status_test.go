@@ -55,8 +55,8 @@ func TestTheOwnersHoursAndGamesKeepANodeOut(t *testing.T) {
 			return func(s *clustertest.Setup) { s.Config.Schedule.Availability.NotDuring = []string{hours} }
 		}
 		gaming := func(s *clustertest.Setup) {
-			cards := machinetest.Prints("GPU-1,A,8192,8000,3,40\nGPU-2,B,8192,900,90,70\n", nil)
-			s.Machine = machinetest.New("c", "linux", "amd64", 64).Disk(500).Install("nvidia-smi", cards).System()
+			gpus := machinetest.Prints("GPU-1,A,8192,8000,3,40\nGPU-2,B,8192,900,90,70\n", nil)
+			s.Machine = machinetest.New("c", "linux", "amd64", 64).Disk(500).Install("nvidia-smi", gpus).System()
 			s.Config.Schedule.Availability.NotAboveGPUPercent = 50
 		}
 		hours := span(-2*time.Hour, 2*time.Hour)

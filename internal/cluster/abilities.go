@@ -12,7 +12,7 @@ type Abilities struct {
 	Stores bool `json:"stores,omitempty"`
 	// Cloud says that the engine passes requests on to Ollama's cloud.
 	Cloud bool `json:"cloud,omitempty"`
-	// TellsSizes says that the engine tells how much of a loaded model is on a graphics card.
+	// TellsSizes says that the engine tells how much of a loaded model is on a GPU.
 	TellsSizes bool `json:"tells_sizes,omitempty"`
 	// Cuts says that each request chooses its context, and that the engine cuts a longer prompt. Other engines refuse it.
 	Cuts bool `json:"cuts,omitempty"`

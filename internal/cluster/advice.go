@@ -37,16 +37,16 @@ func (n *Node) HowToRestartEngine() string {
 	return "restart Ollama on " + n.Name + " (on Linux: `sudo systemctl restart ollama`)"
 }
 
-// HowToFindTheCard says what helps if the engine computes on the processor although the machine has an accelerator. The steps for
-// NVIDIA's cards on Linux are those of Ollama's documentation.
-func (n *Node) HowToFindTheCard() string {
+// HowToFindTheGPU says what helps if the engine computes on the processor although the machine has an accelerator. The steps for
+// NVIDIA's GPUs on Linux are those of Ollama's documentation.
+func (n *Node) HowToFindTheGPU() string {
 	if a, ill := n.IllAccelerator(); ill {
-		return n.HowToMendTheCard(a)
+		return n.HowToRepairTheGPU(a)
 	}
 	restart := n.HowToRestartEngine() + ". If that does not help, "
-	nvidiaCard := n.OS == "linux" && slices.ContainsFunc(n.Accelerators, func(a Accelerator) bool { return a.Maker == NVIDIA && !a.Unified })
+	nvidiaGPU := n.OS == "linux" && slices.ContainsFunc(n.Accelerators, func(a Accelerator) bool { return a.Maker == NVIDIA && !a.Unified })
 	switch {
-	case !nvidiaCard:
+	case !nvidiaGPU:
 		return restart + "reboot " + n.Name
 	case n.Engine != nil && n.Engine.Contained:
 		return restart + "reboot " + n.Name + ". If it happens again, add " +
@@ -56,8 +56,8 @@ func (n *Node) HowToFindTheCard() string {
 		"and start the engine again (this is often needed after a suspend)"
 }
 
-// HowToMendTheCard says what helps against the Cause of one of the machine's accelerators.
-func (n *Node) HowToMendTheCard(a Accelerator) string {
+// HowToRepairTheGPU says what helps against the Cause of one of the machine's accelerators.
+func (n *Node) HowToRepairTheGPU(a Accelerator) string {
 	restart := "reboot " + n.Name
 	switch {
 	case a.Cause == CauseDriverUpdated:
@@ -82,7 +82,7 @@ func (n *Node) HowToMendTheCard(a Accelerator) string {
 // IllAccelerator returns an accelerator that the engine would use, and that is gone or has trouble with a driver which worked before.
 // A lost one comes before one whose driver was updated.
 func (m *Machine) IllAccelerator() (Accelerator, bool) {
-	for _, cause := range []Cause{CauseCardGone, CauseDriverHangs, CauseDriverFails, CauseDriverUpdated} {
+	for _, cause := range []Cause{CauseGPUGone, CauseDriverHangs, CauseDriverFails, CauseDriverUpdated} {
 		if i := slices.IndexFunc(m.Accelerators, func(a Accelerator) bool { return a.Cause == cause && a.Use != Unused }); i >= 0 {
 			return m.Accelerators[i], true
 		}

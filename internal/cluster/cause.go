@@ -29,12 +29,12 @@ const (
 	CauseLacksMemory Cause = "lacks_memory"
 
 	// Of an accelerator.
-	CauseCardGone      Cause = "card_gone"      // it was there, and the system lists it no more
+	CauseGPUGone       Cause = "card_gone"      // it was there, and the system lists it no more
 	CauseDriverHangs   Cause = "driver_hangs"   // the maker's program does not answer
-	CauseDriverFails   Cause = "driver_fails"   // the maker's program reports an error, or that the card needs a reset
-	CauseDriverUpdated Cause = "driver_updated" // programs that run keep the old driver, and new ones find no card until the machine restarts
-	CauseNoDriver      Cause = "no_driver"      // the system lists the card, and no driver has ever answered
-	CauseUnreadable    Cause = "unreadable"     // the maker's program prints nonsense; the card may be well
+	CauseDriverFails   Cause = "driver_fails"   // the maker's program reports an error, or that the GPU needs a reset
+	CauseDriverUpdated Cause = "driver_updated" // programs that run keep the old driver, and new ones find no GPU until the machine restarts
+	CauseNoDriver      Cause = "no_driver"      // the system lists the GPU, and no driver has ever answered
+	CauseUnreadable    Cause = "unreadable"     // the maker's program prints nonsense; the GPU may be well
 )
 
 // Reason is a Cause with its sentence. The zero value is no reason.

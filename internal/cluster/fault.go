@@ -10,8 +10,8 @@ type FaultClass string
 const (
 	EngineCrashed FaultClass = "engine_crashed" // the engine's process ended
 	EngineFrozen  FaultClass = "engine_frozen"  // the engine accepts connections and answers nothing, not even /api/version
-	GPULost       FaultClass = "gpu_lost"       // a graphics card is gone, or its driver hangs
-	OffGPU        FaultClass = "off_gpu"        // a model that ran on the graphics card now runs on the processor
+	GPULost       FaultClass = "gpu_lost"       // a GPU is gone, or its driver hangs
+	OffGPU        FaultClass = "off_gpu"        // a model that ran on the GPU now runs on the processor
 	Slow          FaultClass = "slow"           // the engine writes much slower than it used to, and its peers do not
 	ModelFails    FaultClass = "model_fails"    // the engine cannot load a model, or crashes with it
 	OutOfMemory   FaultClass = "out_of_memory"  // the machine swaps hard, or its system has killed a process

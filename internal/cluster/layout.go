@@ -28,11 +28,11 @@ type Layer struct {
 // MaxLenders is the most machines that lend memory for one model. Each one costs a round trip for each token, and the answer pauses if any of them fails.
 const MaxLenders = 3
 
-// GPUHeadroom is the bytes of a graphics card that a split model leaves for what is no layer.
+// GPUHeadroom is the bytes of a GPU that a split model leaves for what is no layer.
 const GPUHeadroom = 1 << 30
 
-// Card is a graphics card that may compute layers of a split model.
-type Card struct {
+// GPU is a GPU that may compute layers of a split model.
+type GPU struct {
 	Name string // as llama.cpp's programs call it
 	Free int64  // bytes of memory
 }
@@ -41,14 +41,14 @@ type Card struct {
 type LoanWish struct {
 	Bytes  int64   // of memory in all
 	Layers []int64 // bytes of memory for each layer; without them, one device computes the whole part
-	Cards  int     // the most graphics cards that the lender may use
+	GPUs   int     // the most GPUs that the lender may use
 }
 
-// FillCards gives consecutive layers to each card, as many as fit. Layers are bytes of memory. It returns the number of layers for each card.
-func FillCards(cards []Card, layers []int64) []int {
-	counts := make([]int, len(cards))
-	for i, card := range cards {
-		for left := card.Free - GPUHeadroom; len(layers) > 0 && layers[0] <= left; layers = layers[1:] {
+// FillGPUs gives consecutive layers to each GPU, as many as fit. Layers are bytes of memory. It returns the number of layers for each GPU.
+func FillGPUs(gpus []GPU, layers []int64) []int {
+	counts := make([]int, len(gpus))
+	for i, gpu := range gpus {
+		for left := gpu.Free - GPUHeadroom; len(layers) > 0 && layers[0] <= left; layers = layers[1:] {
 			left -= layers[0]
 			counts[i]++
 		}

@@ -26,7 +26,7 @@ type Machine struct {
 	// ModelsDiskFree is the free bytes on the disk with the engine's models; 0 if that is the same disk.
 	ModelsDiskFree int64 `json:"models_disk_free,omitempty"`
 	Load           Load  `json:"load"`
-	// GPUs are the makers of the graphics cards that an engine may use, as far as the system reports them.
+	// GPUs are the makers of the GPUs that an engine may use, as far as the system reports them.
 	GPUs []string `json:"gpus,omitempty"`
 	// Portable says that the machine has a battery. People often close such a machine or carry it away.
 	Portable bool `json:"portable,omitempty"`
@@ -35,7 +35,7 @@ type Machine struct {
 	// OS and Arch are as Go names them, such as "darwin" and "arm64". A node of 466aa22 does not tell them.
 	OS   string `json:"os,omitempty"`
 	Arch string `json:"arch,omitempty"`
-	// Accelerators are the graphics cards and the graphics that are built into the processor.
+	// Accelerators are the GPUs and the graphics that are built into the processor.
 	Accelerators []Accelerator `json:"accelerators,omitempty"`
 	// Room is nil for a node of 466aa22. Read it with ForModels.
 	Room *Room `json:"room,omitempty"`
@@ -44,7 +44,7 @@ type Machine struct {
 // Room is the memory that an engine has for models. It follows from the accelerators that the engine uses, the main memory, a
 // container's limit, what the engine has reported, and the setting engine.memory. A Total of zero means unknown.
 type Room struct {
-	// All is the memory of the cards and the main memory together. Unified memory counts once.
+	// All is the memory of the GPUs and the main memory together. Unified memory counts once.
 	All Memory `json:"all"`
 	// Fast is the part of All in which an accelerator computes; zero if there is none, or its size is unknown.
 	Fast Memory `json:"fast"`
@@ -63,7 +63,7 @@ func (m *Machine) ForModels() Room {
 	switch {
 	case m.Room != nil:
 		return *m.Room
-	case len(m.GPUs) > 0: // an older node does not tell how large its cards are
+	case len(m.GPUs) > 0: // an older node does not tell how large its GPUs are
 		return Room{}
 	}
 	return Room{All: m.Memory}
@@ -95,7 +95,7 @@ const (
 	Unused   AcceleratorUse = "unused"   // engines leave its kind alone, or this one has shown that it does
 )
 
-// Accelerator is a graphics card, or the graphics of a processor.
+// Accelerator is a GPU, or the graphics of a processor.
 type Accelerator struct {
 	Maker string `json:"maker"` // "" if the engine uses an accelerator that the system does not list
 	Name  string `json:"name"`  // "" when unknown
@@ -119,7 +119,7 @@ type Accelerator struct {
 
 // Works reports whether the engine would load its next model on the accelerator. If only the maker's program has trouble, it may.
 func (a Accelerator) Works() bool {
-	return a.Use != Unused && !slices.Contains([]Cause{CauseCardGone, CauseDriverFails, CauseDriverUpdated, CauseNoDriver}, a.Cause)
+	return a.Use != Unused && !slices.Contains([]Cause{CauseGPUGone, CauseDriverFails, CauseDriverUpdated, CauseNoDriver}, a.Cause)
 }
 
 // Limits of what a node tells about its machine.
@@ -153,8 +153,8 @@ func (m Memory) bounded() Memory {
 	return Memory{Total: total, Free: min(max(m.Free, 0), total)}
 }
 
-// CardMemory returns the memory that a machine's working cards have besides the main memory.
-func (m Machine) CardMemory() (sum Memory) {
+// VRAM returns the memory that a machine's working GPUs have besides the main memory.
+func (m Machine) VRAM() (sum Memory) {
 	for _, a := range m.Accelerators {
 		if a.Works() && !a.Unified {
 			sum.Total, sum.Free = sum.Total+a.Memory.Total, sum.Free+a.Memory.Free

@@ -92,10 +92,10 @@ type Lends struct {
 	Free  int64 `json:"free"` // for new loans
 	// Version is that of the protocol of the node's ggml-rpc-server; "" if the program is missing. Nodes can compute together if the first number is the same.
 	Version string `json:"version"`
-	// Cards is the number of graphics cards on which the ggml-rpc-server computes, and CardMemory their bytes in all. A node of 466aa22
+	// GPUs is the number of GPUs on which the ggml-rpc-server computes, and VRAM their bytes in all. A node of 466aa22
 	// does not tell them.
-	Cards      int   `json:"cards,omitempty"`
-	CardMemory int64 `json:"card_memory,omitempty"`
+	GPUs int   `json:"cards,omitempty"`
+	VRAM int64 `json:"card_memory,omitempty"`
 }
 
 // Node is a member of the cluster in a View: the node's own report, and the viewer's judgement of it. It is also the

@@ -140,7 +140,7 @@ func (t Target) Serves() bool {
 		(t.Engine.Condition == EngineReady || t.Engine.Condition == EngineSilent)
 }
 
-// Machine returns the computer of the engine. It is only known for a main engine: another one may run on another box, or have one card of several.
+// Machine returns the computer of the engine. It is only known for a main engine: another one may run on another box, or have one GPU of several.
 func (t Target) Machine() *Machine {
 	if t.IsMain() {
 		return &t.Node.Machine

@@ -7,8 +7,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// cards returns the host's network cards for Wake-on-LAN. All are in one LAN.
-func (n *Node) cards() []cluster.NetworkCard {
+// gpus returns the host's network cards for Wake-on-LAN. All are in one LAN.
+func (n *Node) gpus() []cluster.NetworkCard {
 	if n.OnWakePacket == nil {
 		return nil
 	}
@@ -19,7 +19,7 @@ func (n *Node) cards() []cluster.NetworkCard {
 
 func (n *Node) sendWake(to []cluster.NetworkCard) {
 	for _, other := range n.c.Nodes() {
-		if len(to) > 0 && slices.Equal(other.cards(), to) {
+		if len(to) > 0 && slices.Equal(other.gpus(), to) {
 			other.OnWakePacket(n)
 		}
 	}

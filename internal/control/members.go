@@ -123,9 +123,9 @@ func needLender(v *cluster.View, state *cluster.State, id cluster.NodeID) (model
 		for _, m := range lead.Models {
 			w, _ := state.WantedModel(m.Name)
 			room := lead.ForModels()
-			onCards := room.Fast.Total > 0 && m.Size <= room.Fast.Total
+			onGPUs := room.Fast.Total > 0 && m.Size <= room.Fast.Total
 			tooLittle := rest == 0 || room.All.Total > 0 && m.Size > room.All.Total+rest
-			if m.Spread != "" && !m.CannotRun && !w.OrWhole && !onCards && tooLittle {
+			if m.Spread != "" && !m.CannotRun && !w.OrWhole && !onGPUs && tooLittle {
 				models = append(models, m.Name)
 			}
 		}

@@ -50,7 +50,7 @@ func shownTo(who cluster.Caller, v any) (any, bool) {
 		return api.Placed{Model: safeModel(v.Model), LeftOut: left, Kept: kept}, who.MayUse(v.Name)
 	case api.Fit:
 		nodes := each(v.Nodes, func(n api.NodeFit) api.NodeFit {
-			return api.NodeFit{Node: n.Node, Holds: n.Holds, Why: instead(n.Why, askWhy), OnCard: n.OnCard, Context: n.Context}
+			return api.NodeFit{Node: n.Node, Holds: n.Holds, Why: instead(n.Why, askWhy), OnGPU: n.OnGPU, Context: n.Context}
 		})
 		return api.Fit{Model: v.Model, Size: v.Size, Memory: v.Memory, Nodes: nodes, Split: v.Split}, who.MayUse(v.Model)
 	case api.Deleted:
@@ -129,7 +129,7 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 		shown.Room = &cluster.Room{All: r.All, Fast: r.Fast}
 	}
 	if l := n.Lends; l != nil {
-		shown.Lends = &cluster.Lends{Total: l.Total, Free: l.Free, Version: l.Version, Cards: l.Cards, CardMemory: l.CardMemory}
+		shown.Lends = &cluster.Lends{Total: l.Total, Free: l.Free, Version: l.Version, GPUs: l.GPUs, VRAM: l.VRAM}
 	}
 	if c := n.PromptCache; c != nil {
 		shown.PromptCache = &cluster.PromptCache{

@@ -1,7 +1,7 @@
 // Package doctor has the rules of `ollamamax doctor`. It turns what the API tells about a cluster into findings with remedies.
 //
 // It asks nobody and changes nothing: the command and GET /api/v1/doctor collect the values. The package also has the words for the
-// state of a machine, its engine and its cards, so that `status` and `top` say the same as the doctor.
+// state of a machine, its engine and its GPUs, so that `status` and `top` say the same as the doctor.
 //
 // A new rule is a function that calls add. Start reading at Diagnose.
 package doctor

@@ -16,7 +16,7 @@ func diagnoseHardware(n *cluster.Node, faults []cluster.Incident, add, warn addF
 	for _, a := range n.Accelerators {
 		remedy := ""
 		if needsMending(a) && !reported {
-			remedy, reported = plaintext.Capital(n.HowToMendTheCard(a)), true
+			remedy, reported = plaintext.Capital(n.HowToRepairTheGPU(a)), true
 		}
 		add(n.Name, AcceleratorText(a), remedy)
 	}
@@ -70,8 +70,8 @@ func roomText(room cluster.Room) string {
 	return text
 }
 
-// diagnoseLoaded says where each loaded model lies. A model on the processor is only a problem if the engine has never used the card: the model
-// may be too large, or somebody may want it there. The faults report a model that has slipped off. reported says that the card has a remedy already.
+// diagnoseLoaded says where each loaded model lies. A model on the processor is only a problem if the engine has never used the GPU: the model
+// may be too large, or somebody may want it there. The faults report a model that has slipped off. reported says that the GPU has a remedy already.
 func diagnoseLoaded(n *cluster.Node, reported bool, add, warn addFunc) {
 	used := slices.ContainsFunc(n.Accelerators, func(a cluster.Accelerator) bool { return a.Use == cluster.Used })
 	if len(n.Loaded) == 0 && !used && !reported {
@@ -82,7 +82,7 @@ func diagnoseLoaded(n *cluster.Node, reported bool, add, warn addFunc) {
 			continue
 		}
 		if hasIdleNVIDIA(n) && !reported {
-			add(n.Name, l.Name+" runs on the CPU: the NVIDIA GPU is not used, and nothing is offloaded to its VRAM", howToUseTheCard(n))
+			add(n.Name, l.Name+" runs on the CPU: the NVIDIA GPU is not used, and nothing is offloaded to its VRAM", howToUseTheGPU(n))
 			return
 		}
 		if 0 < l.VRAM && l.VRAM < l.Size {
@@ -98,8 +98,8 @@ func needsMending(a cluster.Accelerator) bool {
 	return a.Cause != "" && a.Cause != cluster.CauseUnreadable && a.Use != cluster.Unused
 }
 
-// howToUseTheCard says what helps if an Ollama has never used its machine's NVIDIA card.
-func howToUseTheCard(n *cluster.Node) string {
+// howToUseTheGPU says what helps if an Ollama has never used its machine's NVIDIA GPU.
+func howToUseTheGPU(n *cluster.Node) string {
 	const log = ". Ollama's log lists the GPUs that it found"
 	switch {
 	case n.Engine.Contained:
@@ -107,10 +107,10 @@ func howToUseTheCard(n *cluster.Node) string {
 	case n.Room == nil || slices.ContainsFunc(n.Accelerators, func(a cluster.Accelerator) bool { return a.Cause == cluster.CauseNoDriver }):
 		return "Install the NVIDIA driver and restart Ollama" + log
 	}
-	return plaintext.Capital(n.HowToFindTheCard()) + log
+	return plaintext.Capital(n.HowToFindTheGPU()) + log
 }
 
-// hasIdleNVIDIA reports whether a machine has an NVIDIA card, and its engine has shown no use of any card. Ollama does not support all cards of
+// hasIdleNVIDIA reports whether a machine has an NVIDIA GPU, and its engine has shown no use of any GPU. Ollama does not support all GPUs of
 // other makers.
 func hasIdleNVIDIA(n *cluster.Node) bool {
 	used := slices.ContainsFunc(n.Accelerators, func(a cluster.Accelerator) bool { return a.Use == cluster.Used }) ||

@@ -8,18 +8,18 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// pcWith returns a healthy machine with one card and a loaded model of 10 GB. vram is the part of the model on the card.
-func pcWith(card cluster.Accelerator, vram int64) *cluster.Node {
+// pcWith returns a healthy machine with one GPU and a loaded model of 10 GB. vram is the part of the model on the GPU.
+func pcWith(gpu cluster.Accelerator, vram int64) *cluster.Node {
 	room := &cluster.Room{All: cluster.Memory{Total: 40e9}}
-	if card.Use != cluster.Unused {
-		room.Fast = card.Memory
+	if gpu.Use != cluster.Unused {
+		room.Fast = gpu.Memory
 	}
 	return &cluster.Node{ID: "pc", Name: "pc", Condition: cluster.Alive, State: cluster.Active,
 		EngineState: cluster.EngineState{
 			Engine: &cluster.Engine{Kind: cluster.Ollama, Version: "0.40.4", Condition: cluster.EngineReady},
 			Loaded: []cluster.Loaded{{Name: "m", Size: 10e9, VRAM: vram}},
 		},
-		Machine: cluster.Machine{GPUs: []string{card.Maker}, Accelerators: []cluster.Accelerator{card}, Room: room}}
+		Machine: cluster.Machine{GPUs: []string{gpu.Maker}, Accelerators: []cluster.Accelerator{gpu}, Room: room}}
 }
 
 func rtx(use cluster.AcceleratorUse) cluster.Accelerator {

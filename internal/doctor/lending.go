@@ -19,7 +19,7 @@ func diagnoseLending(n *cluster.Node, add addFunc) {
 	case room.All.Total > 0 && lends.Total > room.All.Total:
 		add(n.Name, "it is set to lend "+cluster.FormatSize(lends.Total)+" of memory, but has only "+cluster.FormatSize(room.All.Total)+" for models",
 			"Lower engine.lend in its configuration file, or raise engine.memory if that is set")
-	case room.Fast.Total > 0 && lends.Cards == 0:
+	case room.Fast.Total > 0 && lends.GPUs == 0:
 		add(n.Name, "it lends "+cluster.FormatSize(lends.Total)+" of memory, but its ggml-rpc-server finds no GPU, so it runs on the CPU. "+
 			"A build of llama.cpp for its GPU (CUDA, ROCm, Metal or Vulkan) would be faster", "")
 	default:

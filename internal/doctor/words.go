@@ -47,7 +47,7 @@ func AcceleratorText(a cluster.Accelerator) string {
 	return strings.Join(parts, ", ")
 }
 
-// whereLoaded says how much of a loaded model lies on the graphics cards.
+// whereLoaded says how much of a loaded model lies on the GPUs.
 func whereLoaded(l cluster.Loaded) string {
 	switch {
 	case l.VRAM <= 0:

@@ -68,8 +68,8 @@ type Deps struct {
 	// Answered is called after each answer to a client's prompt. It must not block. It may be nil.
 	Answered func(Answer)
 	// Elsewhere is for an engine whose model runs on several machines; else nil. It returns a number that grows while the others work, and whether any of the
-	// machines has a graphics card.
-	Elsewhere func() (work float64, cards bool)
+	// machines has a GPU.
+	Elsewhere func() (work float64, gpus bool)
 }
 
 // Status describes the engine at one moment. It is immutable.

@@ -15,8 +15,8 @@ import (
 const (
 	runnersEvery = 10 * time.Second
 	hungAfter    = time.Minute
-	// hungOnCardAfter is for programs that use a graphics card. They sleep while it computes. A small card needs minutes for a part of a long prompt.
-	hungOnCardAfter = 10 * time.Minute
+	// hungOnGPUAfter is for programs that use a GPU. They sleep while it computes. A small GPU needs minutes for a part of a long prompt.
+	hungOnGPUAfter = 10 * time.Minute
 )
 
 // errHangs: an Ollama answers, but the program with its model does not.
@@ -50,9 +50,9 @@ func (e *Engine) lookAtRunners(ctx context.Context) {
 	}
 	awaited := e.awaited.Load() > 0 && e.awaited.Load() == e.busy.Load() // else a client reads slowly, or a machine elsewhere answers
 	used, elsewhere := e.runners.used, 0.
-	cards := slices.ContainsFunc(e.Status().Loaded, func(l cluster.Loaded) bool { return l.VRAM > 0 })
+	gpus := slices.ContainsFunc(e.Status().Loaded, func(l cluster.Loaded) bool { return l.VRAM > 0 })
 	if e.deps.Elsewhere != nil {
-		elsewhere, cards = e.deps.Elsewhere()
+		elsewhere, gpus = e.deps.Elsewhere()
 	}
 	if e.pieces.Swap(0) > 0 { // they write an answer
 		used = math.NaN()
@@ -60,8 +60,8 @@ func (e *Engine) lookAtRunners(ctx context.Context) {
 		used = elsewhere + processorTime(ctx, int32(pid)) // which looks at all processes
 	}
 	after := hungAfter
-	if cards {
-		after = hungOnCardAfter
+	if gpus {
+		after = hungOnGPUAfter
 	}
 	e.hangs.Store(e.runners.hang(now, awaited, used, after))
 }

@@ -110,11 +110,11 @@ func TestASlowAnswerIsNoHang(t *testing.T) {
 
 func TestASlowLenderIsNoHang(t *testing.T) {
 	program(t, "--model", "m", "--port", "1")
-	lenders := func(work float64, cards bool) func(*Engine) {
+	lenders := func(work float64, gpus bool) func(*Engine) {
 		total := 0.
 		return func(e *Engine) {
 			total += work
-			e.deps.Elsewhere = func() (float64, bool) { return total, cards }
+			e.deps.Elsewhere = func() (float64, bool) { return total, gpus }
 		}
 	}
 	if !hangs(t, 2*time.Minute, lenders(0, false)) {

@@ -190,22 +190,22 @@ func TestTheSettingsWinOverAnAddedEngine(t *testing.T) {
 }
 
 func TestAnEngineThatReadsTheMainEnginesFolderLearnsOfAChangeAtOnce(t *testing.T) {
-	main, card, own := newBox(t, anOllama), newBox(t, anOllama), newBox(t, anOllama)
+	main, gpu, own := newBox(t, anOllama), newBox(t, anOllama), newBox(t, anOllama)
 	others := []Other{{Name: "card", Command: "ollama"}, {Name: "own", Command: "ollama", ModelsDir: t.TempDir()}}
 	s, err := OpenSet(Config{URL: main.URL, ModelsDir: t.TempDir()}, others, Deps{Log: slog.New(slog.DiscardHandler), Changed: func() {}, DataDir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, at := range map[string]*box{"card": card, "own": own} { // as if they had been started
+	for name, at := range map[string]*box{"card": gpu, "own": own} { // as if they had been started
 		s.find(name).base.Store(&url.URL{Scheme: "http", Host: at.Listener.Addr().String()})
 		s.Refresh(t.Context(), name)
 		at.requests()
 	}
 	s.Refresh(t.Context(), "")
-	if asked, _ := card.requests(); len(asked) > 0 {
+	if asked, _ := gpu.requests(); len(asked) > 0 {
 		t.Errorf("nothing has changed, and the main engine waits for %q", asked)
 	}
-	for _, at := range []*box{main, card} {
+	for _, at := range []*box{main, gpu} {
 		at.run(anOllama.with("/api/tags", `{"models":[]}`))
 	}
 	s.Refresh(t.Context(), "")

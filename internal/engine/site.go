@@ -101,9 +101,9 @@ var systemID = sync.OnceValue(func() string {
 	network, _ := os.Readlink("/proc/self/ns/net")
 	text := host + string(boot) + network
 	if len(boot) == 0 {
-		cards, _ := net.Interfaces()
-		for _, card := range cards {
-			text += fmt.Sprint(card.HardwareAddr)
+		gpus, _ := net.Interfaces()
+		for _, gpu := range gpus {
+			text += fmt.Sprint(gpu.HardwareAddr)
 		}
 	}
 	return shortHash(text)

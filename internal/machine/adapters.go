@@ -7,25 +7,25 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// The names of built-in graphics, such as "AMD Radeon(TM) Graphics" and "AMD Radeon 780M", and of Intel's cards.
+// The names of built-in graphics, such as "AMD Radeon(TM) Graphics" and "AMD Radeon 780M", and of Intel's GPUs.
 var (
 	amdBuiltInName = regexp.MustCompile(`Graphics|Radeon(\(TM\))? \d{3,4}[MS]\b`)
 	strixHaloName  = regexp.MustCompile(`\b80[456]0S\b`)
-	intelCardName  = regexp.MustCompile(`Arc.* (A\d{2,3}|B\d{2}|B[5-9]\d{2})M?\b`)
+	intelGPUName   = regexp.MustCompile(`Arc.* (A\d{2,3}|B\d{2}|B[5-9]\d{2})M?\b`)
 )
 
-// windowsCards reads Windows' display adapters. Windows does not tell simply how much of their memory is free.
-func windowsCards(adapters []Adapter) (cards []card) {
+// windowsGPUs reads Windows' display adapters. Windows does not tell simply how much of their memory is free.
+func windowsGPUs(adapters []Adapter) (gpus []gpu) {
 	makers := map[string]string{`PCI\VEN_10DE`: cluster.NVIDIA, `PCI\VEN_1002`: cluster.AMD, `PCI\VEN_8086`: cluster.Intel}
 	for _, a := range adapters {
 		vendor, _, _ := strings.Cut(strings.ToUpper(a.ID), "&")
 		if makers[vendor] == "" { // such as the adapter of a remote desktop
 			continue
 		}
-		c := card{id: a.ID}
+		c := gpu{id: a.ID}
 		c.Maker, c.Name, c.Use = makers[vendor], a.Name, cluster.Expected
 		c.BuiltIn = builtIn(c.Maker, a.Name)
-		if a.Memory <= maxCard {
+		if a.Memory <= maxVRAM {
 			c.Memory = cluster.Memory{Total: int64(a.Memory), Free: untold}
 		}
 		if c.BuiltIn && c.Memory.Total <= 4<<30 {
@@ -34,9 +34,9 @@ func windowsCards(adapters []Adapter) (cards []card) {
 		if c.BuiltIn && !strixHaloName.MatchString(a.Name) {
 			c.Use = cluster.Unused
 		}
-		cards = append(cards, c)
+		gpus = append(gpus, c)
 	}
-	return cards
+	return gpus
 }
 
 // builtIn tells by its name whether an accelerator is a part of the processor.
@@ -45,7 +45,7 @@ func builtIn(maker, name string) bool {
 	case cluster.AMD:
 		return amdBuiltInName.MatchString(name)
 	case cluster.Intel:
-		return !intelCardName.MatchString(name)
+		return !intelGPUName.MatchString(name)
 	case cluster.NVIDIA:
 		return nvidiaBuiltInName.MatchString(name)
 	}

@@ -35,24 +35,24 @@ func (s System) appleFreeMemory(ctx context.Context) (free int64, known bool) {
 	return free, true
 }
 
-// appleCards returns the graphics of Apple silicon. Ollama uses no graphics in a Mac with an Intel processor.
-func (s System) appleCards(ctx context.Context, main cluster.Memory) []card {
+// appleGPUs returns the graphics of Apple silicon. Ollama uses no graphics in a Mac with an Intel processor.
+func (s System) appleGPUs(ctx context.Context, main cluster.Memory) []gpu {
 	text := s.ask(ctx, "sysctl", "machdep.cpu.brand_string", "kern.osproductversion", "iogpu.wired_limit_mb")
 	name := after(text, "machdep.cpu.brand_string:")
 	if s.Arch != "arm64" && !strings.HasPrefix(name, "Apple") { // under Rosetta, only the name tells
 		return nil
 	}
 	limit := metalLimit(main.Total, after(text, "kern.osproductversion:"))
-	if set := numberUpTo(after(text, "iogpu.wired_limit_mb:"), maxCard>>20); set > 0 {
+	if set := numberUpTo(after(text, "iogpu.wired_limit_mb:"), maxVRAM>>20); set > 0 {
 		limit = set << 20
 	}
-	c := card{id: "apple"}
+	c := gpu{id: "apple"}
 	c.Maker, c.Name, c.Use, c.Unified, c.BuiltIn = cluster.Apple, name, cluster.Expected, true, true
 	c.Memory = cluster.Memory{Total: limit, Free: untold}
 	if match := appleBusy.FindStringSubmatch(s.ask(ctx, "ioreg", "-r", "-d", "1", "-w", "0", "-c", "IOAccelerator")); match != nil {
 		c.Busy = figure(numberUpTo(match[1], 100), 100)
 	}
-	return []card{c}
+	return []gpu{c}
 }
 
 // metalLimit returns how much of the RAM a version of macOS lets the GPU use by default: Metal's recommendedMaxWorkingSetSize, which

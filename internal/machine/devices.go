@@ -26,7 +26,7 @@ func ParseDevices(list string) (devices []Device) {
 		if match == nil || match[1] == "CPU" || strings.HasPrefix(match[1], "RPC") {
 			continue
 		}
-		total, free := numberUpTo(match[3], maxCard>>20), numberUpTo(match[4], maxCard>>20)
+		total, free := numberUpTo(match[3], maxVRAM>>20), numberUpTo(match[4], maxVRAM>>20)
 		if total <= 0 || len(devices) == cluster.MaxAccelerators { // a library such as BLAS has no memory
 			continue
 		}

@@ -7,72 +7,72 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// maxCard is more than the accelerators of any machine have together. It bounds a figure that nothing else can check.
-const maxCard = 4 << 40
+// maxVRAM is more than the accelerators of any machine have together. It bounds a figure that nothing else can check.
+const maxVRAM = 4 << 40
 
 // evidence is what the engine's reports have shown since the node started.
 type evidence struct {
 	version  string // of the engine
-	onCards  int64  // bytes now
+	onGPUs   int64  // bytes now
 	inAll    int64  // bytes now
 	peak     int64  // the most bytes on accelerators at once
 	peakMain int64  // the most bytes in main memory at once
 	spilled  bool   // a model was only partly on the accelerators, so peak is near their size
-	// offCard is a model that ran on the processor although a card had room. One model may do that on purpose.
-	offCard string
-	noCard  bool // a second model did so, or the engine has found no accelerator
+	// offGPU is a model that ran on the processor although a GPU had room. One model may do that on purpose.
+	offGPU string
+	noGPU  bool // a second model did so, or the engine has found no accelerator
 
-	failing bool // NVIDIA's program fails for all cards that the engine would use
+	failing bool // NVIDIA's program fails for all GPUs that the engine would use
 	despite bool // the engine has loaded a model on them since, so only the program has trouble
 
 	overstated string // for a person, while the engine reports more memory than exists
 }
 
 // learn takes the engine's report. exists is the most memory that its accelerators can have.
-func (ev *evidence) learn(e Engine, cards []card, exists int64) {
-	if e.Version != "" && e.Version != ev.version { // it may know more cards
-		ev.version, ev.offCard, ev.noCard = e.Version, "", false
+func (ev *evidence) learn(e Engine, gpus []gpu, exists int64) {
+	if e.Version != "" && e.Version != ev.version { // it may know more GPUs
+		ev.version, ev.offGPU, ev.noGPU = e.Version, "", false
 	}
-	before := ev.onCards
-	ev.onCards, ev.inAll, ev.overstated = 0, 0, ""
-	expected := slices.ContainsFunc(cards, isExpected)
-	taken := slices.ContainsFunc(cards, func(c card) bool { // as by a game
+	before := ev.onGPUs
+	ev.onGPUs, ev.inAll, ev.overstated = 0, 0, ""
+	expected := slices.ContainsFunc(gpus, isExpected)
+	taken := slices.ContainsFunc(gpus, func(c gpu) bool { // as by a game
 		return c.Use == cluster.Expected && c.Memory.Free != untold && c.Memory.Free < c.Memory.Total/2
 	})
-	var size int64 // of the expected cards; 0: unknown
-	for _, c := range cards {
+	var size int64 // of the expected GPUs; 0: unknown
+	for _, c := range gpus {
 		if isExpected(c) {
 			size += c.Memory.Total
 		}
 	}
 	for _, l := range e.Loaded {
-		if l.VRAM < 0 || l.Size < 0 || l.VRAM > exists-ev.onCards || l.Size > maxCard {
+		if l.VRAM < 0 || l.Size < 0 || l.VRAM > exists-ev.onGPUs || l.Size > maxVRAM {
 			ev.overstated = fmt.Sprintf("the engine reports %s of memory for a model, which is more than this machine has; the figure is ignored",
 				cluster.FormatSize(max(l.VRAM, l.Size, 0)))
 			continue
 		}
-		unlikely := !expected || size > 0 && ev.onCards+l.VRAM > size
+		unlikely := !expected || size > 0 && ev.onGPUs+l.VRAM > size
 		if unlikely && isFileSize(l, e.Models) {
 			continue
 		}
-		ev.onCards += l.VRAM
+		ev.onGPUs += l.VRAM
 		ev.inAll += max(l.Size, l.VRAM)
 		ev.spilled = ev.spilled || l.VRAM > 0 && l.VRAM < l.Size
 		if l.VRAM == 0 && e.Can().TellsSizes && !taken { // other engines tell no sizes
-			ev.noCard = ev.noCard || l.Size == 0 || ev.offCard != "" && ev.offCard != l.Name
-			ev.offCard = l.Name
+			ev.noGPU = ev.noGPU || l.Size == 0 || ev.offGPU != "" && ev.offGPU != l.Name
+			ev.offGPU = l.Name
 		}
 	}
-	ev.peak, ev.peakMain = max(ev.peak, ev.onCards), max(ev.peakMain, ev.inAll-ev.onCards)
+	ev.peak, ev.peakMain = max(ev.peak, ev.onGPUs), max(ev.peakMain, ev.inAll-ev.onGPUs)
 
-	failing := expected && !slices.ContainsFunc(cards, func(c card) bool { return isExpected(c) && c.Cause != cluster.CauseDriverFails })
-	onlyOffCard := len(e.Loaded) > 0 && ev.onCards == 0
-	loadedSince := ev.failing && ev.onCards > before
-	ev.failing, ev.despite = failing, failing && !onlyOffCard && (ev.despite || loadedSince)
+	failing := expected && !slices.ContainsFunc(gpus, func(c gpu) bool { return isExpected(c) && c.Cause != cluster.CauseDriverFails })
+	onlyOffGPU := len(e.Loaded) > 0 && ev.onGPUs == 0
+	loadedSince := ev.failing && ev.onGPUs > before
+	ev.failing, ev.despite = failing, failing && !onlyOffGPU && (ev.despite || loadedSince)
 }
 
 // isFileSize tells whether a model's sizes are only the size of its weights. Ollama reports that if it cannot read its runner's log,
-// also without a card.
+// also without a GPU.
 func isFileSize(l cluster.Loaded, models []cluster.Model) bool {
 	const smallFiles = 1 << 20 // such as the template and the licence
 	return l.VRAM == l.Size && slices.ContainsFunc(models, func(m cluster.Model) bool {
@@ -80,47 +80,47 @@ func isFileSize(l cluster.Loaded, models []cluster.Model) bool {
 	})
 }
 
-func isExpected(c card) bool { return c.Use == cluster.Expected }
+func isExpected(c gpu) bool { return c.Use == cluster.Expected }
 
-// mostOnCards returns the most memory that the engine can have on accelerators. Drivers can add main memory to a card's.
-func mostOnCards(cards []card, main cluster.Memory) int64 {
+// mostOnGPUs returns the most memory that the engine can have on accelerators. Drivers can add main memory to a GPU's.
+func mostOnGPUs(gpus []gpu, main cluster.Memory) int64 {
 	most, known := main.Total, false
-	for _, c := range cards {
+	for _, c := range gpus {
 		if !c.Unified && c.Memory.Total == 0 {
-			return maxCard
+			return maxVRAM
 		}
 		if !c.Unified {
 			most += c.Memory.Total
 		}
 		known = known || c.Use != cluster.Unused
 	}
-	if !known || main.Total == 0 { // the system may hide a card
-		return maxCard
+	if !known || main.Total == 0 { // the system may hide a GPU
+		return maxVRAM
 	}
 	return most
 }
 
 // judge corrects the system's list by the evidence: which accelerators the engine uses, and how large they are at least.
-func (ev *evidence) judge(cards []card, main cluster.Memory) []card {
+func (ev *evidence) judge(gpus []gpu, main cluster.Memory) []gpu {
 	if ev.peak == 0 {
-		for i := range cards {
-			if ev.offCard != "" {
-				cards[i].Use = cluster.Unused
+		for i := range gpus {
+			if ev.offGPU != "" {
+				gpus[i].Use = cluster.Unused
 			}
 		}
-		return cards
+		return gpus
 	}
-	if !slices.ContainsFunc(cards, isExpected) {
-		i := slices.IndexFunc(cards, func(c card) bool { return !c.BuiltIn || ev.peak <= main.Total+c.Memory.Total })
+	if !slices.ContainsFunc(gpus, isExpected) {
+		i := slices.IndexFunc(gpus, func(c gpu) bool { return !c.BuiltIn || ev.peak <= main.Total+c.Memory.Total })
 		if i < 0 {
-			i, cards = len(cards), append(cards, card{}) // the system hides it
+			i, gpus = len(gpus), append(gpus, gpu{}) // the system hides it
 		}
-		cards[i].Use = cluster.Expected
+		gpus[i].Use = cluster.Expected
 	}
 	var total int64
-	var last *card
-	for i := range cards {
-		if c := &cards[i]; isExpected(*c) {
+	var last *gpu
+	for i := range gpus {
+		if c := &gpus[i]; isExpected(*c) {
 			c.Use, total, last = cluster.Used, total+c.Memory.Total, c
 			if c.Cause == cluster.CauseNoDriver {
 				c.Cause, c.Why = "", ""
@@ -134,5 +134,5 @@ func (ev *evidence) judge(cards []card, main cluster.Memory) []card {
 		last.Unified = last.Unified || last.BuiltIn && ev.peak <= main.Total
 		last.Memory = cluster.Memory{Total: last.Memory.Total + ev.peak - total, Free: untold}
 	}
-	return cards
+	return gpus
 }

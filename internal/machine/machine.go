@@ -1,7 +1,7 @@
 // Package machine measures this machine: its memory, disks, load and battery, its accelerators, and the room that its engine has for models.
 // It only measures. Others decide what is a fault.
 //
-// What the engine reports counts more than what the system suggests. A figure that nobody tells stays unknown. A sleeping card is
+// What the engine reports counts more than what the system suggests. A figure that nobody tells stays unknown. A sleeping GPU is
 // not woken, and a driver that hangs delays nothing.
 //
 // Start reading at Meter.read. System has all calls to the operating system; package machinetest pretends them.
@@ -56,10 +56,10 @@ type Meter struct {
 	portable bool
 	nvidia   nvidia
 	latest   atomic.Pointer[cluster.Machine]
-	exists   atomic.Int64 // see mostOnCards
+	exists   atomic.Int64 // see mostOnGPUs
 
 	mu       sync.Mutex // is held during a measurement
-	listed   []card     // all that the system has ever listed
+	listed   []gpu      // all that the system has ever listed
 	evidence evidence
 }
 
@@ -114,16 +114,16 @@ func (m *Meter) due(engineActive bool) bool {
 	return engineActive || troubled || !mayBeAsleep && time.Since(m.nvidia.lastAsked()) >= idleEvery
 }
 
-// mayAsk tells whether NVIDIA's program can be asked without waking a card, which costs a laptop much power.
+// mayAsk tells whether NVIDIA's program can be asked without waking a GPU, which costs a laptop much power.
 // If one card is awake, the machine is at work, and the figures of that card are needed.
 func (m *Meter) mayAsk(ctx context.Context) bool {
 	s := m.deps.System
 	if s.OS != "linux" {
 		return s.OS == "windows"
 	}
-	cards := s.linuxCards(s.Memory(ctx))
-	asleep := count(cards, func(c card) bool { return isNVIDIA(c) && c.Asleep })
-	return asleep == 0 || asleep < count(cards, isNVIDIA)
+	gpus := s.linuxGPUs(s.Memory(ctx))
+	asleep := count(gpus, func(c gpu) bool { return isNVIDIA(c) && c.Asleep })
+	return asleep == 0 || asleep < count(gpus, isNVIDIA)
 }
 
 // Measure measures the machine now. If NVIDIA's program needs more than three seconds, its last answer counts.
@@ -155,7 +155,7 @@ func (m *Meter) OnBattery(ctx context.Context) bool {
 func (m *Meter) Busiest(ctx context.Context) (percent int, known bool) {
 	m.askAndWait(ctx)
 	s := m.deps.System
-	for _, c := range m.nvidia.describe(s.cards(ctx, s.Memory(ctx))) {
+	for _, c := range m.nvidia.describe(s.gpus(ctx, s.Memory(ctx))) {
 		if c.Busy != nil {
 			percent, known = max(percent, *c.Busy), true
 		}
@@ -167,7 +167,7 @@ func (m *Meter) Busiest(ctx context.Context) (percent int, known bool) {
 func (m *Meter) Believed(loaded []cluster.Loaded) []cluster.Loaded {
 	loaded = slices.Clone(loaded)
 	for i, l := range loaded {
-		if l.VRAM < 0 || l.Size < 0 || l.VRAM > m.exists.Load() || l.Size > maxCard {
+		if l.VRAM < 0 || l.Size < 0 || l.VRAM > m.exists.Load() || l.Size > maxVRAM {
 			loaded[i].Size, loaded[i].VRAM = 0, 0
 		}
 	}
@@ -211,34 +211,34 @@ func (m *Meter) read(ctx context.Context) {
 // readAccelerators fills in the accelerators, and the room that follows from them.
 func (m *Meter) readAccelerators(ctx context.Context, now *cluster.Machine) {
 	engine, main, ev := m.deps.Engine(), now.Memory, &m.evidence
-	m.listed = withMissing(m.deps.System.cards(ctx, main), m.listed, gone)
-	cards := m.nvidia.describe(m.listed)
-	for _, c := range cards {
+	m.listed = withMissing(m.deps.System.gpus(ctx, main), m.listed, gone)
+	gpus := m.nvidia.describe(m.listed)
+	for _, c := range gpus {
 		if c.Maker == cluster.NVIDIA || c.Maker == cluster.AMD {
 			now.GPUs = append(now.GPUs, c.Maker)
 		}
 	}
 	if engine.Elsewhere {
-		cards, main = nil, cluster.Memory{}
+		gpus, main = nil, cluster.Memory{}
 	}
-	m.exists.Store(mostOnCards(cards, main))
-	ev.learn(engine, cards, m.exists.Load())
-	cards = ev.judge(cards, main)
-	if m.portable { // a laptop switches its card off, or leaves its dock
-		cards = slices.DeleteFunc(cards, isGone)
+	m.exists.Store(mostOnGPUs(gpus, main))
+	ev.learn(engine, gpus, m.exists.Load())
+	gpus = ev.judge(gpus, main)
+	if m.portable { // a laptop switches its GPU off, or leaves its dock
+		gpus = slices.DeleteFunc(gpus, isGone)
 	}
-	fillMemory(cards, main, ev.onCards)
+	fillMemory(gpus, main, ev.onGPUs)
 
 	var container int64
 	if limit := m.deps.System.engineLimit(engine); limit.Total > ev.peakMain && limit.Total < main.Total {
 		main, container = atMost(main, limit), limit.Total
 	}
-	r := room(cards, main, ev)
+	r := room(gpus, main, ev)
 	now.Room = &cluster.Room{All: roundMemory(r.All), Fast: roundMemory(r.Fast), Container: container}
 	if ev.overstated != "" {
 		now.Room.Cause, now.Room.Why = cluster.CauseOverstated, ev.overstated
 	}
-	for _, c := range cards {
+	for _, c := range gpus {
 		now.Accelerators = append(now.Accelerators, roundAccelerator(c.Accelerator))
 	}
 }

@@ -29,8 +29,8 @@ func brief(m cluster.Machine) string {
 	return strings.Join(parts, ", ")
 }
 
-func model(name string, gib, onCard int64) cluster.Loaded {
-	return cluster.Loaded{Name: name, Size: gib << 30, VRAM: onCard << 30}
+func model(name string, gib, onGPU int64) cluster.Loaded {
+	return cluster.Loaded{Name: name, Size: gib << 30, VRAM: onGPU << 30}
 }
 
 func linux(gib int64) *pretend.Computer { return pretend.New("linux", "linux", "amd64", gib) }
@@ -40,14 +40,14 @@ func windows(vendor, name string, gib uint64) *pretend.Computer {
 }
 
 func TestEachMachineTellsItsAcceleratorsAndItsRoom(t *testing.T) {
-	const card = "sys/class/drm/card0/device"
+	const gpu = "sys/class/drm/card0/device"
 	for _, tc := range []struct {
 		computer *pretend.Computer
 		want     string
 	}{
 		{pretend.WindowsPC(), "40/24, NVIDIA 24 expected"},
-		{pretend.TwoCards(), "80/48, NVIDIA 24 expected, NVIDIA 24 expected"},
-		{pretend.CardBesideRyzen(), "56/24, NVIDIA 24 expected, AMD 16 unused"},
+		{pretend.TwoGPUs(), "80/48, NVIDIA 24 expected, NVIDIA 24 expected"},
+		{pretend.GPUBesideRyzen(), "56/24, NVIDIA 24 expected, AMD 16 unused"},
 		{pretend.Mac(), "64/48, Apple 48 expected"},
 		{pretend.StrixHalo(), "128/96, AMD 96 expected"},
 		{pretend.StrixHaloGTT(), "128/120, AMD 120 expected"},
@@ -60,7 +60,7 @@ func TestEachMachineTellsItsAcceleratorsAndItsRoom(t *testing.T) {
 		{pretend.Mac().Install("sysctl", pretend.Prints("iogpu.wired_limit_mb: 57344\n", nil)), "64/56, Apple 56 expected"},
 		{pretend.New("intel-mac", "darwin", "amd64", 16), "16/0"},
 		{linux(32).AMD("0x744c", 24<<30, 16<<30), "56/24, AMD 24 expected"},
-		{linux(48).AMD("0x15bf", 16<<30, 24<<30).Write(card, "hwmon/hwmon4/in1_label", "vddnb"), "48/0, AMD 24 unused"},
+		{linux(48).AMD("0x15bf", 16<<30, 24<<30).Write(gpu, "hwmon/hwmon4/in1_label", "vddnb"), "48/0, AMD 24 unused"},
 		{linux(32).PCI("0000:03:00.0", "0x8086", "xe"), "0/0, Intel 0 expected"},
 		{linux(32).PCI("0000:01:00.0", "0x10de", "nouveau"), "32/0, NVIDIA 0 unused no_driver"},
 		{linux(32).PCI("0000:01:00.0", "0x10de", "vfio-pci"), "32/0"},
@@ -77,7 +77,7 @@ func TestEachMachineTellsItsAcceleratorsAndItsRoom(t *testing.T) {
 		{linux(64).Write("sys/fs/cgroup/memory", "memory.limit_in_bytes", int64(6<<30)), "6/0"},
 		{linux(64).Write("sys/fs/cgroup/memory", "memory.limit_in_bytes", "9223372036854771712"), "64/0"},
 		{pretend.NAS().Write("proc/900", "comm", "ollama", "cmdline", "ollama\x00serve", "cgroup", "0::/"), "32/0, Intel 32 unused"},
-		{pretend.TwoCards().EngineElsewhere(), "0/0"},
+		{pretend.TwoGPUs().EngineElsewhere(), "0/0"},
 	} {
 		if got := brief(tc.computer.Machine(t.Context())); got != tc.want {
 			t.Errorf("%s: got %q, want %q", tc.computer.Name, got, tc.want)
@@ -86,7 +86,7 @@ func TestEachMachineTellsItsAcceleratorsAndItsRoom(t *testing.T) {
 }
 
 func TestFiguresAreReadAndRounded(t *testing.T) {
-	m := pretend.CardBesideRyzen().Machine(t.Context())
+	m := pretend.GPUBesideRyzen().Machine(t.Context())
 	a := m.Accelerators[0]
 	if a.Name != "NVIDIA GeForce RTX 4090" || a.Memory.Free != 23<<30 || *a.Busy != 0 || *a.Heat != 40 || *m.Accelerators[1].Heat != 35 {
 		t.Errorf("%+v", m.Accelerators)
@@ -100,7 +100,7 @@ func TestFiguresAreReadAndRounded(t *testing.T) {
 	if r := pretend.Mac().Load(model("m", 10, 10)).Machine(t.Context()).Room; r.Fast.Free != 38<<30 {
 		t.Errorf("a Mac with a model: %+v", r)
 	}
-	for want, c := range map[int]*pretend.Computer{3: pretend.TwoCards(), 8: pretend.Mac(), 77: pretend.StrixHalo().Write("sys/class/drm/card0/device", "gpu_busy_percent", 77)} {
+	for want, c := range map[int]*pretend.Computer{3: pretend.TwoGPUs(), 8: pretend.Mac(), 77: pretend.StrixHalo().Write("sys/class/drm/card0/device", "gpu_busy_percent", 77)} {
 		if got, known := c.Meter(t.Context()).Busiest(t.Context()); got != want || !known {
 			t.Errorf("%s is %d%% busy", c.Name, got)
 		}
@@ -114,7 +114,7 @@ func TestTheEnginesReportsCountMoreThanTheSystem(t *testing.T) {
 		reports  models // one after the other
 		want     string
 	}{
-		"it proves use":             {pretend.CardBesideRyzen(), models{model("m", 9, 9)}, "56/24, NVIDIA 24 used, AMD 16 unused"},
+		"it proves use":             {pretend.GPUBesideRyzen(), models{model("m", 9, 9)}, "56/24, NVIDIA 24 used, AMD 16 unused"},
 		"a slip undoes no proof":    {pretend.WindowsPC(), models{model("m", 9, 9), model("m", 0, 0)}, "40/24, NVIDIA 24 used"},
 		"it finds no card":          {pretend.WindowsPC(), models{model("m", 0, 0)}, "16/0, NVIDIA 24 unused"},
 		"one model off the card":    {pretend.WindowsPC(), models{model("m", 9, 0)}, "40/0, NVIDIA 24 unused"},
@@ -148,7 +148,7 @@ func TestTheEnginesReportsCountMoreThanTheSystem(t *testing.T) {
 	}
 }
 
-func TestTroubleWithACardIsNamed(t *testing.T) {
+func TestTroubleWithAGPUIsNamed(t *testing.T) {
 	says := func(text string, err error) func(*pretend.Computer) *pretend.Computer {
 		return func(c *pretend.Computer) *pretend.Computer { return c.FailDriver(text, err) }
 	}
@@ -158,17 +158,17 @@ func TestTroubleWithACardIsNamed(t *testing.T) {
 		fault    func(*pretend.Computer) *pretend.Computer
 		want     string
 	}{
-		"NVIDIA's card vanishes":   {pretend.WindowsPC(), (*pretend.Computer).LoseCards, "16/0, NVIDIA 24 expected card_gone"},
-		"AMD's card vanishes":      {pretend.StrixHalo(), (*pretend.Computer).LoseCards, "32/0, AMD 96 expected card_gone"},
-		"a laptop's is turned off": {pretend.WindowsLaptop(), (*pretend.Computer).LoseCards, "16/0"},
-		"one of two vanishes":      {pretend.TwoCards(), says(pretend.RTX3090, nil), "56/24, NVIDIA 24 expected, NVIDIA 24 expected card_gone"},
-		"one of two fails":         {pretend.TwoCards(), says(lost+pretend.RTX3090, pretend.Exit(15)), "56/24, NVIDIA 24 expected, NVIDIA 24 expected driver_fails"},
+		"NVIDIA's card vanishes":   {pretend.WindowsPC(), (*pretend.Computer).LoseGPUs, "16/0, NVIDIA 24 expected card_gone"},
+		"AMD's card vanishes":      {pretend.StrixHalo(), (*pretend.Computer).LoseGPUs, "32/0, AMD 96 expected card_gone"},
+		"a laptop's is turned off": {pretend.WindowsLaptop(), (*pretend.Computer).LoseGPUs, "16/0"},
+		"one of two vanishes":      {pretend.TwoGPUs(), says(pretend.RTX3090, nil), "56/24, NVIDIA 24 expected, NVIDIA 24 expected card_gone"},
+		"one of two fails":         {pretend.TwoGPUs(), says(lost+pretend.RTX3090, pretend.Exit(15)), "56/24, NVIDIA 24 expected, NVIDIA 24 expected driver_fails"},
 		"an update":                {pretend.WindowsPC(), (*pretend.Computer).UpdateDriver, "16/0, NVIDIA 24 expected driver_updated"},
 		"a reset":                  {pretend.WindowsPC(), says("GPU-1, A, 24564, 24000, [N/A], [GPU requires reset]", nil), "16/0, NVIDIA 24 expected driver_fails"},
 		"a hang":                   {pretend.WindowsPC(), says("", context.DeadlineExceeded), "40/24, NVIDIA 24 expected driver_hangs"},
 		"nonsense":                 {pretend.WindowsPC(), says("\x1b[2J,,,,,,\xff"+strings.Repeat("x", 9000), nil), "40/24, NVIDIA 24 expected unreadable"},
 		"nothing at all":           {pretend.WindowsPC(), says("", nil), "40/24, NVIDIA 24 expected unreadable"},
-		"one line of nonsense":     {pretend.TwoCards(), says(pretend.RTX3090+"\nGPU-5b1c, NVI", nil), "80/48, NVIDIA 24 expected, NVIDIA 24 expected unreadable"},
+		"one line of nonsense":     {pretend.TwoGPUs(), says(pretend.RTX3090+"\nGPU-5b1c, NVI", nil), "80/48, NVIDIA 24 expected, NVIDIA 24 expected unreadable"},
 		"an impossible size":       {pretend.WindowsPC(), says("GPU-1, A, 99999999999999, -5, 900, -3", nil), "0/0, NVIDIA 0 expected unreadable"},
 		"no figures":               {pretend.WindowsPC(), says("GPU-1, A, [N/A], [N/A], [N/A], [N/A]", nil), "0/0, NVIDIA 0 expected"},
 	} {
@@ -222,7 +222,7 @@ func TestAHangingDriverDelaysNothingAndIsAskedOnce(t *testing.T) {
 
 func TestASlowDriverIsNoTrouble(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, _ := run(t, pretend.TwoCards().Load(model("m", 9, 9)), func(ctx context.Context) (string, error) {
+		m, _ := run(t, pretend.TwoGPUs().Load(model("m", 9, 9)), func(ctx context.Context) (string, error) {
 			select {
 			case <-time.After(25 * time.Second):
 			case <-ctx.Done():
@@ -238,12 +238,12 @@ func TestASlowDriverIsNoTrouble(t *testing.T) {
 	})
 }
 
-func TestCardsAreAskedOnlyAsOftenAsNeeded(t *testing.T) {
+func TestGPUsAreAskedOnlyAsOftenAsNeeded(t *testing.T) {
 	for name, tc := range map[string]struct {
 		computer *pretend.Computer
 		want     int64
 	}{
-		"asleep":        {pretend.CardBesideRyzen().Write("sys/bus/pci/devices/0000:01:00.0", "power/runtime_status", "suspended"), 0},
+		"asleep":        {pretend.GPUBesideRyzen().Write("sys/bus/pci/devices/0000:01:00.0", "power/runtime_status", "suspended"), 0},
 		"may be asleep": {pretend.WindowsLaptop(), 1},
 		"idle":          {pretend.WindowsPC(), 2},
 		"with a model":  {pretend.WindowsPC().Load(model("m", 9, 9)), 14},
@@ -320,10 +320,10 @@ func TestThisSystemTellsItsMemoryAndDisk(t *testing.T) {
 	}
 }
 
-// A container can lose its access to the driver, while the engine beside it still has the card.
-func TestALaterLoadOnTheCardCountsMoreThanAFailingProgram(t *testing.T) {
+// A container can lose its access to the driver, while the engine beside it still has the GPU.
+func TestALaterLoadOnTheGPUCountsMoreThanAFailingProgram(t *testing.T) {
 	const fails, works = "32/0, NVIDIA 24 used driver_fails, AMD 16 unused", "56/24, NVIDIA 24 used unreadable, AMD 16 unused"
-	c := pretend.CardBesideRyzen().Load(model("m", 9, 9))
+	c := pretend.GPUBesideRyzen().Load(model("m", 9, 9))
 	c.Machine(t.Context())
 	c.FailDriver("Failed to initialize NVML: Unknown Error", pretend.Exit(255))
 	for i, step := range []struct {

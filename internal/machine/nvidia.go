@@ -41,7 +41,7 @@ type nvidia struct {
 	asked   time.Time
 	running chan struct{} // closed at the program's end; nil: none runs
 	kill    context.CancelFunc
-	cards   []card         // all that it has ever listed
+	gpus    []gpu          // all that it has ever listed
 	trouble cluster.Reason // of its last run
 	output  Output         // of its last run
 }
@@ -69,7 +69,7 @@ func (n *nvidia) run(ctx context.Context) {
 		n.output = outputOf(text, err)
 		listed := parseSMI(string(text))
 		n.trouble = smiTrouble(string(text), err, len(listed))
-		n.cards = withMissing(listed, n.cards, cmp.Or(n.trouble, gone))
+		n.gpus = withMissing(listed, n.gpus, cmp.Or(n.trouble, gone))
 	}
 	n.kill()
 	close(n.running)
@@ -95,28 +95,28 @@ func (n *nvidia) lastAsked() time.Time {
 	return n.asked
 }
 
-// describe replaces NVIDIA's cards in the system's list by what the program said about them.
-func (n *nvidia) describe(all []card) []card {
+// describe replaces NVIDIA's GPUs in the system's list by what the program said about them.
+func (n *nvidia) describe(all []gpu) []gpu {
 	n.mu.Lock()
-	cards, trouble := slices.Clone(n.cards), n.trouble
+	gpus, trouble := slices.Clone(n.gpus), n.trouble
 	stuck := n.running != nil && time.Since(n.asked) >= smiTimeout
 	n.mu.Unlock()
 	if stuck {
 		trouble = hangs
 	}
-	listed := slices.DeleteFunc(slices.Clone(all), func(c card) bool { return !isNVIDIA(c) })
-	if len(cards) == 0 {
-		cards = neverTold(listed, trouble)
+	listed := slices.DeleteFunc(slices.Clone(all), func(c gpu) bool { return !isNVIDIA(c) })
+	if len(gpus) == 0 {
+		gpus = neverTold(listed, trouble)
 	} else {
-		sinceTold(cards, listed, stuck)
+		sinceTold(gpus, listed, stuck)
 	}
-	return append(cards, slices.DeleteFunc(slices.Clone(all), isNVIDIA)...)
+	return append(gpus, slices.DeleteFunc(slices.Clone(all), isNVIDIA)...)
 }
 
-// neverTold returns NVIDIA's cards as the system lists them, because the program has never listed one.
-func neverTold(listed []card, trouble cluster.Reason) []card {
-	if len(listed) == 0 && trouble.Cause == cluster.CauseDriverHangs { // only a card's driver can hang
-		listed = []card{{Accelerator: cluster.Accelerator{Maker: cluster.NVIDIA, Use: cluster.Expected}}}
+// neverTold returns NVIDIA's GPUs as the system lists them, because the program has never listed one.
+func neverTold(listed []gpu, trouble cluster.Reason) []gpu {
+	if len(listed) == 0 && trouble.Cause == cluster.CauseDriverHangs { // only a GPU's driver can hang
+		listed = []gpu{{Accelerator: cluster.Accelerator{Maker: cluster.NVIDIA, Use: cluster.Expected}}}
 	}
 	for i := range listed {
 		c := &listed[i]
@@ -132,14 +132,14 @@ func neverTold(listed []card, trouble cluster.Reason) []card {
 	return listed
 }
 
-// sinceTold adds to the program's cards what has happened since its answer.
-func sinceTold(cards, listed []card, stuck bool) {
+// sinceTold adds to the program's GPUs what has happened since its answer.
+func sinceTold(gpus, listed []gpu, stuck bool) {
 	lost := count(listed, isGone)
-	allAsleep := len(listed) > 0 && count(listed, func(c card) bool { return c.Asleep }) == len(listed)
-	for i := range cards {
-		c := &cards[i]
+	allAsleep := len(listed) > 0 && count(listed, func(c gpu) bool { return c.Asleep }) == len(listed)
+	for i := range gpus {
+		c := &gpus[i]
 		switch {
-		case i >= len(cards)-lost: // those that the program misses come last
+		case i >= len(gpus)-lost: // those that the program misses come last
 			c.fail(gone)
 		case stuck:
 			c.fail(hangs)
@@ -168,21 +168,21 @@ func smiTrouble(text string, err error, listed int) cluster.Reason {
 		return cluster.Reason{Cause: cluster.CauseUnreadable, Text: "cannot run nvidia-smi: " + err.Error()}
 	case said == "":
 		return cluster.Reason{Cause: cluster.CauseUnreadable, Text: "nvidia-smi printed nothing"}
-	case listed <= strings.Count(strings.TrimSpace(text), "\n"): // a line that is not understood may be a card's
+	case listed <= strings.Count(strings.TrimSpace(text), "\n"): // a line that is not understood may be a GPU's
 		return cluster.Reason{Cause: cluster.CauseUnreadable, Text: "cannot parse the output of nvidia-smi: " + said}
 	}
 	return cluster.Reason{}
 }
 
 // parseSMI reads lines such as "GPU-8f6d, NVIDIA GeForce RTX 4090, 24564, 23600, 3, 41". Any figure may be a note in brackets.
-func parseSMI(text string) (cards []card) {
+func parseSMI(text string) (gpus []gpu) {
 	for line := range strings.Lines(text) {
 		fields := strings.Split(strings.TrimSpace(line), ",")
-		if len(fields) < 6 || len(cards) == cluster.MaxAccelerators {
+		if len(fields) < 6 || len(gpus) == cluster.MaxAccelerators {
 			continue
 		}
 		figures := fields[len(fields)-4:] // a name may have commas
-		c := card{id: fields[0]}
+		c := gpu{id: fields[0]}
 		c.Maker, c.Use = cluster.NVIDIA, cluster.Expected
 		c.Name = strings.TrimSpace(strings.Join(fields[1:len(fields)-4], ","))
 		c.BuiltIn = builtIn(c.Maker, c.Name)
@@ -191,7 +191,7 @@ func parseSMI(text string) (cards []card) {
 			continue
 		}
 		c.Busy, c.Heat = figure(numberUpTo(figures[2], 100), 100), figure(numberUpTo(figures[3], maxHeat), maxHeat)
-		total, free := numberUpTo(figures[0], maxCard>>20), int64(untold)
+		total, free := numberUpTo(figures[0], maxVRAM>>20), int64(untold)
 		if n := numberUpTo(figures[1], total); n >= 0 {
 			free = n << 20
 		}
@@ -204,7 +204,7 @@ func parseSMI(text string) (cards []card) {
 		case total < 0 && !strings.ContainsAny(figures[0], "[/"): // neither a size nor [N/A]
 			c.Cause, c.Why = cluster.CauseUnreadable, "nvidia-smi reports an impossible VRAM size"
 		}
-		cards = append(cards, c)
+		gpus = append(gpus, c)
 	}
-	return cards
+	return gpus
 }

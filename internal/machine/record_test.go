@@ -86,8 +86,8 @@ func noError(t *testing.T, err error) {
 }
 
 func TestARecordingReplaysAsTheSameMachineAndHasNothingPrivate(t *testing.T) {
-	loaded := machinetest.TwoCards().Load(cluster.Loaded{Name: "private", Size: 8 << 30, VRAM: 4 << 30})
-	for _, c := range append(machinetest.Nine(), machinetest.TwoCards().UpdateDriver(), loaded) {
+	loaded := machinetest.TwoGPUs().Load(cluster.Loaded{Name: "private", Size: 8 << 30, VRAM: 4 << 30})
+	for _, c := range append(machinetest.Nine(), machinetest.TwoGPUs().UpdateDriver(), loaded) {
 		c.Write("proc/70", "comm", "private").Write("proc/71", "comm", "ollama", "cmdline", "ollama\x00run\x00m\x00private")
 		c.Write("proc/72", "comm", "ollama", "cmdline", "/home/private/ollama\x00serve", "cgroup", "0::/small")
 		c.Write("sys/fs/cgroup/small", "memory.max", int64(6<<30))
@@ -105,7 +105,7 @@ func TestARecordingReplaysAsTheSameMachineAndHasNothingPrivate(t *testing.T) {
 func TestRecordingAHangingDriverStartsNoSecondProgram(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int32
-		c := machinetest.TwoCards().Install("nvidia-smi", func(context.Context) (string, error) {
+		c := machinetest.TwoGPUs().Install("nvidia-smi", func(context.Context) (string, error) {
 			runs.Add(1)
 			<-t.Context().Done()
 			return "", nil

@@ -2,22 +2,22 @@ package machine
 
 import "github.com/ollamamax/ollamamax/internal/cluster"
 
-// untold stands for a card's free memory while the system does not tell it. fillMemory replaces it.
+// untold stands for a GPU's free memory while the system does not tell it. fillMemory replaces it.
 const untold = -1
 
-// fillMemory completes the figures that the system does not tell. onCards is what the engine has on the cards.
-func fillMemory(cards []card, main cluster.Memory, onCards int64) {
-	for i := range cards {
-		c := &cards[i]
+// fillMemory completes the figures that the system does not tell. onGPUs is what the engine has on the GPUs.
+func fillMemory(gpus []gpu, main cluster.Memory, onGPUs int64) {
+	for i := range gpus {
+		c := &gpus[i]
 		if c.Unified && (c.Memory.Total == 0 || c.Memory.Total > main.Total) {
 			c.Memory = main
 		}
 		if c.Memory.Free == untold {
 			taken := int64(0)
 			if c.Use != cluster.Unused {
-				taken = min(onCards, c.Memory.Total)
+				taken = min(onGPUs, c.Memory.Total)
 			}
-			c.Memory.Free, onCards = c.Memory.Total-taken, onCards-taken
+			c.Memory.Free, onGPUs = c.Memory.Total-taken, onGPUs-taken
 			c.FreeGuessed = !c.Unified // the free main memory bounds the figure of a unified one
 		}
 		if c.Unified {
@@ -27,12 +27,12 @@ func fillMemory(cards []card, main cluster.Memory, onCards int64) {
 }
 
 // room adds up the memory for models. main is the main memory that the engine may use.
-func room(cards []card, main cluster.Memory, ev *evidence) cluster.Room {
+func room(gpus []gpu, main cluster.Memory, ev *evidence) cluster.Room {
 	r := cluster.Room{All: main}
-	for _, c := range cards {
-		// One model on the processor proves too little to refuse a model that needs the card.
-		perhaps := ev.offCard != "" && !ev.noCard && ev.peak == 0 && !c.BuiltIn && c.Cause == ""
-		stillRuns := c.Use == cluster.Used && c.Cause == cluster.CauseDriverUpdated && ev.onCards > 0
+	for _, c := range gpus {
+		// One model on the processor proves too little to refuse a model that needs the GPU.
+		perhaps := ev.offGPU != "" && !ev.noGPU && ev.peak == 0 && !c.BuiltIn && c.Cause == ""
+		stillRuns := c.Use == cluster.Used && c.Cause == cluster.CauseDriverUpdated && ev.onGPUs > 0
 		fast := c.Works() || stillRuns
 		switch {
 		case !fast && !perhaps:

@@ -13,22 +13,22 @@ const (
 	intelBuiltIn    = "0000:00:02.0" // the address of the graphics in every Intel processor
 )
 
-// linuxCards lists the accelerators in /sys, also those without a driver.
-func (s System) linuxCards(main cluster.Memory) (cards []card) {
+// linuxGPUs lists the accelerators in /sys, also those without a driver.
+func (s System) linuxGPUs(main cluster.Memory) (gpus []gpu) {
 	if s.text("etc/nv_tegra_release") != "" { // a Jetson
 		name := s.text("sys/firmware/devicetree/base/model")
 		a := cluster.Accelerator{Maker: cluster.NVIDIA, Name: name, Unified: true, BuiltIn: true, Use: cluster.Expected}
-		return []card{{a, "tegra"}}
+		return []gpu{{a, "tegra"}}
 	}
 	for _, total := range s.glob("sys/class/drm/card*/device/mem_info_vram_total") {
-		cards = append(cards, s.amdCard(path.Dir(total), main))
+		gpus = append(gpus, s.amdGPU(path.Dir(total), main))
 	}
-	amdDriven := len(cards)
+	amdDriven := len(gpus)
 	for _, dir := range s.glob("sys/bus/pci/devices/*") {
 		if !strings.HasPrefix(s.text(dir, "class"), "0x03") { // no display controller
 			continue
 		}
-		c := card{id: path.Base(dir)}
+		c := gpu{id: path.Base(dir)}
 		c.Use, c.Asleep = cluster.Expected, s.asleep(dir)
 		event := s.text(dir, "uevent")
 		driver := after(event, "DRIVER=")
@@ -45,7 +45,7 @@ func (s System) linuxCards(main cluster.Memory) (cards []card) {
 			}
 			c.Maker, c.Use = cluster.AMD, cluster.Unused // its driver is too old for an engine
 		case "0x8086":
-			c.Maker, c.Name = cluster.Intel, "Intel Arc" // the driver tells its memory only to programs that open the card
+			c.Maker, c.Name = cluster.Intel, "Intel Arc" // the driver tells its memory only to programs that open the GPU
 			if c.id == intelBuiltIn {
 				c.Name, c.BuiltIn, c.Unified, c.Use = "", true, true, cluster.Unused
 			}
@@ -54,16 +54,16 @@ func (s System) linuxCards(main cluster.Memory) (cards []card) {
 			continue
 		}
 		if driver != "vfio-pci" { // else it belongs to a virtual machine
-			cards = append(cards, c)
+			gpus = append(gpus, c)
 		}
 	}
-	return cards
+	return gpus
 }
 
-// amdCard reads the files of the driver amdgpu. Built-in graphics have VRAM, which the firmware takes from the main memory before
+// amdGPU reads the files of the driver amdgpu. Built-in graphics have VRAM, which the firmware takes from the main memory before
 // Linux counts it, and GTT, which is a part of the main memory. Models go to the larger one.
-func (s System) amdCard(dir string, main cluster.Memory) card {
-	c := card{id: cmp.Or(after(s.text(dir, "uevent"), "PCI_SLOT_NAME="), dir)}
+func (s System) amdGPU(dir string, main cluster.Memory) gpu {
+	c := gpu{id: cmp.Or(after(s.text(dir, "uevent"), "PCI_SLOT_NAME="), dir)}
 	c.Maker, c.Use, c.Asleep = cluster.AMD, cluster.Expected, s.asleep(dir)
 	vram, gtt := s.amdMemory(dir, "vram"), s.amdMemory(dir, "gtt")
 	halo := s.text(dir, "device") == strixHaloDevice
@@ -88,13 +88,13 @@ func (s System) amdCard(dir string, main cluster.Memory) card {
 }
 
 func (s System) amdMemory(dir, kind string) cluster.Memory {
-	total := max(0, numberUpTo(s.text(dir, "mem_info_"+kind+"_total"), maxCard))
+	total := max(0, numberUpTo(s.text(dir, "mem_info_"+kind+"_total"), maxVRAM))
 	used := max(0, s.number(dir, "mem_info_"+kind+"_used"))
 	return cluster.Memory{Total: total, Free: max(0, total-used)}
 }
 
 // readHeat reads the first sensor of a card, unless that would wake the card.
-func (s System) readHeat(c *card, dir string) {
+func (s System) readHeat(c *gpu, dir string) {
 	sensors := s.glob(dir, "hwmon/*/temp[12]_input")
 	if c.Asleep || len(sensors) == 0 {
 		return

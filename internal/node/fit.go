@@ -36,7 +36,7 @@ func (r modelRoom) Fit(ctx context.Context, name string) (api.Fit, error) {
 	for _, v := range verdicts {
 		one := api.NodeFit{Node: v.Node.Name, Holds: v.Holds, Why: v.Why}
 		if share, known := v.Node.FastShare(memory); known {
-			one.OnCard = new(int(100 * share))
+			one.OnGPU = new(int(100 * share))
 		}
 		encoder := m.Footprint.Memory(0) > 0 && m.Footprint.PerToken == 0
 		if v.Why == "" && generates(m) && !encoder {

@@ -25,8 +25,8 @@ func (n *Node) newLender() *lend.Lender {
 		Room: func(bytes int64) bool {
 			return n.machine.Latest().DiskFree-n.settings.Now().Models.DiskReserveBytes > bytes
 		},
-		Free:       n.on.Machine.OwnFreeMemory, // the machine's report may be half a minute old
-		CardMemory: func() cluster.Memory { return n.machine.Latest().CardMemory() },
+		Free: n.on.Machine.OwnFreeMemory, // the machine's report may be half a minute old
+		VRAM: func() cluster.Memory { return n.machine.Latest().VRAM() },
 		OneDevice: func() bool { // only a node of 466aa22 tells its memory and no Room
 			return slices.ContainsFunc(n.View().Nodes, func(other *cluster.Node) bool { return other.Room == nil && other.Memory.Total > 0 })
 		},

@@ -33,7 +33,7 @@ func (n *Node) newSplitPlanner() *planner.Planner {
 	return planner.New(planner.Deps{
 		Log: n.log, Self: n.id, View: n.View, State: n.member.State, Peers: n.peers,
 		Meter: n.meter, Layout: n.models.Layout, Held: n.split.Held,
-		Latest: n.machine.Latest, Measure: n.machine.Measure, Counted: n.counted, Cards: n.lender.Cards,
+		Latest: n.machine.Latest, Measure: n.machine.Measure, Counted: n.counted, GPUs: n.lender.GPUs,
 		MainMemory: func(ctx context.Context) cluster.Memory { return n.machine.Space(ctx).Memory },
 		Variable:   func(name string) string { return cmp.Or(n.cfg.Engine.Env[name], os.Getenv(name)) },
 		Patched:    func() bool { return lend.LeadsWithPatches(cmp.Or(n.cfg.Engine.Command, "ollama")) },
@@ -55,7 +55,7 @@ func (n *Node) splitEngine(ctx context.Context, folder, loans string, environmen
 		return nil, errors.New("the folder of Ollama's models is unknown or cannot be read: set engine.models_dir")
 	}
 	all := filepath.Join(n.cfg.Node.DataDir, datadir.Split)
-	command, cards, err := lend.Leader(ctx, cmp.Or(cfg.Command, "ollama"), all, loans)
+	command, gpus, err := lend.Leader(ctx, cmp.Or(cfg.Command, "ollama"), all, loans)
 	if err != nil {
 		return nil, fmt.Errorf("on %s: %w", n.nameOf(n.id), err)
 	}
@@ -63,7 +63,7 @@ func (n *Node) splitEngine(ctx context.Context, folder, loans string, environmen
 	if err := os.MkdirAll(own, 0o700); err != nil {
 		return nil, err
 	}
-	env := environment(cards)
+	env := environment(gpus)
 	for key, value := range cfg.Env {
 		if _, planned := env[key]; !planned {
 			env[key] = value

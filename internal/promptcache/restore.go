@@ -253,7 +253,7 @@ func (k *Keeper) noteRefusal(ctx context.Context, s *seat, p *plan, err error) {
 		if f := k.store.find(p.file.ID); f != nil {
 			k.store.remove(f)
 		}
-		if p.from != k.deps.Self { // its cards may lay a cache out in another way
+		if p.from != k.deps.Self { // its GPUs may lay a cache out in another way
 			k.measured(p.from, 0, time.Second, measuredFor)
 		}
 	case k.mayBePushedOut(ctx, s):

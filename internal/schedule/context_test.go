@@ -57,8 +57,8 @@ func TestASleepingNodeIsWokenForAPromptThatOnlyItCanHold(t *testing.T) {
 
 func TestARequestGoesToTheGPUThatHoldsItsWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		small := growing(running(withCard("small", 12e9), 10e9), 16384)
-		large := growing(running(withCard("large", 24e9), 10e9), 65536)
+		small := growing(running(withGPU("small", 12e9), 10e9), 16384)
+		large := growing(running(withGPU("large", 24e9), 10e9), 65536)
 		small.Loaded[0].ContextLength, large.Loaded[0].ContextLength = 4096, 4096
 		s := scheduler(t, Default(), small, large)
 		answerOn(t, s, "small", 20*time.Millisecond)
@@ -71,7 +71,7 @@ func TestARequestGoesToTheGPUThatHoldsItsWindow(t *testing.T) {
 		expectChoice(t, s, r, "large", "the quicker one would spill")
 	})
 
-	small, large := growing(withCard("a", 12e9), 65536), growing(withCard("b", 24e9), 65536)
+	small, large := growing(withGPU("a", 12e9), 65536), growing(withGPU("b", 24e9), 65536)
 	small.Models[0].Context, large.Models[0].Context = 0, 0
 	expectChoice(t, scheduler(t, Default(), small, large), promptOfTokens(50_000), "b", "both still advertise the setting")
 }

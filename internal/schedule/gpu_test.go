@@ -9,20 +9,20 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// withCard returns a node with 64 GB of main memory, a card of so many bytes, and a model m of 9 GB.
-func withCard(id cluster.NodeID, card int64) *cluster.Node {
+// withGPU returns a node with 64 GB of main memory, a GPU of so many bytes, and a model m of 9 GB.
+func withGPU(id cluster.NodeID, gpu int64) *cluster.Node {
 	n := ready(id, "m")
 	n.Models[0].Size = 9e9
-	n.Room = &cluster.Room{All: cluster.Memory{Total: 64e9 + card}, Fast: cluster.Memory{Total: card}}
-	if card > 0 {
+	n.Room = &cluster.Room{All: cluster.Memory{Total: 64e9 + gpu}, Fast: cluster.Memory{Total: gpu}}
+	if gpu > 0 {
 		n.Accelerators = []cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Expected}}
 	}
 	return n
 }
 
-// running has the node report m as loaded, with so many of its 10 GB on the card.
-func running(n *cluster.Node, onCard int64) *cluster.Node {
-	n.Loaded = []cluster.Loaded{{Name: "m", Size: 10e9, VRAM: onCard}}
+// running has the node report m as loaded, with so many of its 10 GB on the GPU.
+func running(n *cluster.Node, onGPU int64) *cluster.Node {
+	n.Loaded = []cluster.Loaded{{Name: "m", Size: 10e9, VRAM: onGPU}}
 	return n
 }
 
@@ -48,11 +48,11 @@ func expectChoice(t *testing.T, s *Scheduler, r *cluster.Claim, want, when strin
 	}
 }
 
-func TestTheFirstPromptGoesToTheCard(t *testing.T) {
-	expectChoice(t, scheduler(t, Default(), withCard("a", 0), withCard("b", 4e9), withCard("c", 24e9)), prompt(400), "c", "all are cold")
-	expectChoice(t, scheduler(t, Default(), withCard("a", 0), withCard("b", 4e9)), prompt(400), "b", "a part fits the card")
+func TestTheFirstPromptGoesToTheGPU(t *testing.T) {
+	expectChoice(t, scheduler(t, Default(), withGPU("a", 0), withGPU("b", 4e9), withGPU("c", 24e9)), prompt(400), "c", "all are cold")
+	expectChoice(t, scheduler(t, Default(), withGPU("a", 0), withGPU("b", 4e9)), prompt(400), "b", "a part fits the card")
 
-	s := scheduler(t, Default(), running(withCard("a", 0), 0), withCard("b", 24e9))
+	s := scheduler(t, Default(), running(withGPU("a", 0), 0), withGPU("b", 24e9))
 	expectChoice(t, s, prompt(4000), "b", "the server has it loaded")
 	word := prompt(40)
 	word.MaxTokens = 2
@@ -61,7 +61,7 @@ func TestTheFirstPromptGoesToTheCard(t *testing.T) {
 
 func TestASlowMachineIsNotTriedOnlyToLearn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := scheduler(t, Default(), running(withCard("a", 0), 0), running(withCard("b", 24e9), 10e9))
+		s := scheduler(t, Default(), running(withGPU("a", 0), 0), running(withGPU("b", 24e9), 10e9))
 		answerOn(t, s, "b", 20*time.Millisecond)
 		expectChoice(t, s, prompt(8000), "b", "only the card is measured")
 		answerOn(t, s, "a", 10*time.Millisecond)
@@ -69,38 +69,38 @@ func TestASlowMachineIsNotTriedOnlyToLearn(t *testing.T) {
 	})
 }
 
-func TestAMachineThatMayHideItsCardIsTried(t *testing.T) {
+func TestAMachineThatMayHideItsGPUIsTried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		hidden := running(withCard("a", 0), 10e9)
+		hidden := running(withGPU("a", 0), 10e9)
 		hidden.Accelerators = []cluster.Accelerator{{Use: cluster.Used}}
-		s := scheduler(t, Default(), hidden, running(withCard("b", 0), 0))
+		s := scheduler(t, Default(), hidden, running(withGPU("b", 0), 0))
 		answerOn(t, s, "a", 20*time.Millisecond)
 		expectChoice(t, s, prompt(400), "b", "no system shows a card")
 
-		s = scheduler(t, Default(), running(withCard("a", 24e9), 10e9), loaded(ready("older", "m"), "m", 0))
+		s = scheduler(t, Default(), running(withGPU("a", 24e9), 10e9), loaded(ready("older", "m"), "m", 0))
 		answerOn(t, s, "a", 20*time.Millisecond)
 		expectChoice(t, s, prompt(400), "older", "a node of 466aa22 may be a Mac")
 	})
 }
 
-func TestAModelThatSlipsOffItsCardLosesItsSpeed(t *testing.T) {
+func TestAModelThatSlipsOffItsGPULosesItsSpeed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		pc := running(withCard("pc", 24e9), 10e9)
-		laptop := running(withCard("laptop", 12e9), 10e9)
+		pc := running(withGPU("pc", 24e9), 10e9)
+		laptop := running(withGPU("laptop", 12e9), 10e9)
 		s := scheduling(t, Default(), DefaultQueue(), func() *cluster.View { return cluster.NewView("self", time.Now(), []*cluster.Node{pc, laptop}) })
 		answerOn(t, s, "pc", 10*time.Millisecond)
 		answerOn(t, s, "laptop", 30*time.Millisecond)
-		pc = running(withCard("pc", 24e9), 9.9e9)
+		pc = running(withGPU("pc", 24e9), 9.9e9)
 		expectChoice(t, s, prompt(400), "pc", "on the card")
 		if !slices.ContainsFunc(s.Explain(prompt(400)).Candidates, func(c cluster.Candidate) bool { return c.Learned.Gap == "10ms" }) {
 			t.Error("a healthy card has lost its speed")
 		}
 
-		pc = running(withCard("pc", 24e9), 2e9)
+		pc = running(withGPU("pc", 24e9), 2e9)
 		expectChoice(t, s, prompt(400), "laptop", "slipped")
 		answerOn(t, s, "pc", 200*time.Millisecond)
 
-		pc, laptop = withCard("pc", 24e9), withCard("laptop", 12e9)
+		pc, laptop = withGPU("pc", 24e9), withGPU("laptop", 12e9)
 		time.Sleep(time.Minute)
 		expectChoice(t, s, prompt(400), "laptop", "unloaded a moment ago")
 		time.Sleep(keepAlive)
@@ -108,14 +108,14 @@ func TestAModelThatSlipsOffItsCardLosesItsSpeed(t *testing.T) {
 	})
 }
 
-func TestASecondModelThatFitsTheCardEvictsNothing(t *testing.T) {
-	for card, want := range map[int64]bool{12e9: false, 48e9: true} {
-		n := withCard("a", card)
+func TestASecondModelThatFitsTheGPUEvictsNothing(t *testing.T) {
+	for gpu, want := range map[int64]bool{12e9: false, 48e9: true} {
+		n := withGPU("a", gpu)
 		n.Loaded = []cluster.Loaded{{Name: "other", Size: 9e9, VRAM: 9e9}}
 		r := prompt(400)
 		r.Purpose, r.Idle = cluster.ForHedge, true
 		if got := scheduler(t, Default(), n).Try(r, nil) != nil; got != want {
-			t.Errorf("a second attempt loads the model on a card of %d bytes: %v", card, got)
+			t.Errorf("a second attempt loads the model on a card of %d bytes: %v", gpu, got)
 		}
 	}
 }

@@ -162,7 +162,7 @@ func (n *engineState) victims(p *pair, machine *cluster.Machine, now time.Time) 
 	if p.isLoaded(now) { // the engine reloads the model with other options
 		return []*pair{p}, true
 	}
-	// An Ollama loads a second model if it takes at most four fifths of the card's free memory.
+	// An Ollama loads a second model if it takes at most four fifths of the GPU's free memory.
 	free := cmp.Or(n.memoryLimit, max(n.mostLoaded, machine.ForModels().Fast.Total/5*4)) - p.size
 	var loaded []*pair
 	for _, other := range n.everLoaded {

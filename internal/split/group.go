@@ -162,7 +162,7 @@ func (g *group) run() {
 			g.set(state{whole: true, text: plan.Text})
 			select {
 			case <-g.ctx.Done():
-			case <-time.After(planEvery): // a card may get lost
+			case <-time.After(planEvery): // a GPU may get lost
 			}
 			continue
 		}

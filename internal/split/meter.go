@@ -91,9 +91,9 @@ func (m *Meter) Fill(ctx context.Context, view *cluster.View, machines []Machine
 			switch n := view.Node(machine.ID); {
 			case n == nil:
 			case n.Room != nil:
-				machine.CardSpeed = cardSpeed(n)
-			case machine.ID != m.host.ID(): // a lender of 466aa22 does not tell how many layers fit on its card
-				machine.Speed = max(found.speed, cardSpeed(n))
+				machine.GPUSpeed = gpuSpeed(n)
+			case machine.ID != m.host.ID(): // a lender of 466aa22 does not tell how many layers fit on its GPU
+				machine.Speed = max(found.speed, gpuSpeed(n))
 			}
 		})
 	}
@@ -128,9 +128,9 @@ func (m *Meter) measure(ctx context.Context, id cluster.NodeID) measurement {
 	return found
 }
 
-// cardSpeed returns how many bytes of weights a second a node's graphics card reads, as its Ollama's answers show; 0 if it has none, or nothing is known.
-// A lender's program uses the card, too.
-func cardSpeed(n *cluster.Node) (speed float64) {
+// gpuSpeed returns how many bytes of weights a second a node's GPU reads, as its Ollama's answers show; 0 if it has none, or nothing is known.
+// A lender's program uses the GPU, too.
+func gpuSpeed(n *cluster.Node) (speed float64) {
 	if !n.Accelerated() {
 		return 0
 	}

@@ -54,11 +54,11 @@ func (h *fakeHost) Link(id cluster.NodeID) cluster.Link {
 func TestAMeterFillsInWhatPlansNeed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := &fakeHost{links: map[cluster.NodeID]Link{"near": {time.Millisecond, 100e6}, "silent": {time.Hour, 1}}}
-		card := cluster.Node{ID: "old", Machine: cluster.Machine{GPUs: []string{"NVIDIA"}}, Paces: []cluster.Pace{{Model: "m:latest", Now: 50, Usual: 60}},
+		gpu := cluster.Node{ID: "old", Machine: cluster.Machine{GPUs: []string{"NVIDIA"}}, Paces: []cluster.Pace{{Model: "m:latest", Now: 50, Usual: 60}},
 			EngineState: cluster.EngineState{
 				Models: []cluster.Model{{Name: "m", Footprint: &cluster.Footprint{Weights: 20e9, Read: 4e9}}},
 			}}
-		view := cluster.NewView("lead", time.Now(), []*cluster.Node{&card})
+		view := cluster.NewView("lead", time.Now(), []*cluster.Node{&gpu})
 		meter := NewMeter(host, host)
 		for range 2 {
 			machines := []Machine{{ID: "lead"}, {ID: "near", Lent: 1}, {ID: "silent", Lent: 1}, {ID: "old", Lent: 1}, {ID: "lends nothing"}}
@@ -68,7 +68,7 @@ func TestAMeterFillsInWhatPlansNeed(t *testing.T) {
 			}
 			want := []Machine{
 				{ID: "silent", Lent: 1, Link: Link{RoundTrip: time.Second}},
-				{ID: "old", Lent: 1, Speed: 60 * 4e9}, // an older version, with a graphics card
+				{ID: "old", Lent: 1, Speed: 60 * 4e9}, // an older version, with a GPU
 				{ID: "lends nothing"},
 			}
 			if diff := cmp.Diff(want, machines[2:]); diff != "" {

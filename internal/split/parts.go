@@ -48,7 +48,7 @@ func (g *group) runPlan(plan Plan) error {
 	}
 	lent := strings.Join(addrs, ",")
 	work := &progress{group: g, plan: plan, loans: loans, waited: make([]time.Duration, len(loans))}
-	env := func(cards []cluster.Card) map[string]string { return environment(plan, lent, loans, cards) }
+	env := func(gpus []cluster.GPU) map[string]string { return environment(plan, lent, loans, gpus) }
 	e, err := g.deps.Start(g.ctx, g.folder(), lent, env, engine.Deps{Answered: work.answered, Elsewhere: work.elsewhere})
 	if err != nil {
 		for i, p := range plan.Parts {
@@ -97,9 +97,9 @@ func (g *group) borrow(lender cluster.NodeID, wish cluster.LoanWish) (Loan, erro
 }
 
 // environment returns what makes an Ollama, and the llama-server that it starts, use the loans at these addresses. Both take each device of a
-// loan for a graphics card.
-func environment(plan Plan, addrs string, loans []Loan, cards []cluster.Card) map[string]string {
-	devices, counts := tensorSplit(plan, loans, cards)
+// loan for a GPU.
+func environment(plan Plan, addrs string, loans []Loan, gpus []cluster.GPU) map[string]string {
+	devices, counts := tensorSplit(plan, loans, gpus)
 	var layers []string
 	sum := 0
 	for _, n := range counts {
@@ -107,7 +107,7 @@ func environment(plan Plan, addrs string, loans []Loan, cards []cluster.Card) ma
 	}
 	return map[string]string{
 		"LLAMA_ARG_RPC":                addrs,
-		"LLAMA_ARG_DEVICE":             strings.Join(devices, ","), // no other card of this machine, which would shift the split
+		"LLAMA_ARG_DEVICE":             strings.Join(devices, ","), // no other GPU of this machine, which would shift the split
 		"LLAMA_ARG_N_GPU_LAYERS":       strconv.Itoa(sum),
 		"LLAMA_ARG_TENSOR_SPLIT":       strings.Join(layers, ","),
 		"LLAMA_ARG_OVERRIDE_TENSOR":    "^(output|token_embd)=CPU",                         // else 500 kB cross the network for each token

@@ -11,7 +11,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// DefaultContext is how many tokens of context a model has if nobody says otherwise, as in an Ollama without a graphics card.
+// DefaultContext is how many tokens of context a model has if nobody says otherwise, as in an Ollama without a GPU.
 const DefaultContext = 4096
 
 const (
@@ -30,7 +30,7 @@ const (
 // Assumed for machines and networks that nobody has measured: an ordinary desktop, and a cable.
 const (
 	usualSpeed     = 10e9
-	usualCardSpeed = 100e9 // a small card
+	usualGPUSpeed  = 100e9 // a small GPU
 	usualRoundTrip = time.Millisecond
 	usualBandwidth = 100e6
 )
@@ -57,10 +57,10 @@ type Machine struct {
 	Lent int64 // bytes that it can lend now
 	// Speed is how many bytes of weights its engine reads in a second while it writes an answer; 0 when unknown. This limits the speed of every answer.
 	Speed float64
-	// Cards is the bytes of the graphics cards that its usual engine has, and OnCards the bytes of layers that fit on its cards now.
-	Cards, OnCards int64
-	CardSpeed      float64 // like Speed, for the layers on cards
-	Link           Link    // to the lead
+	// GPUs is the bytes of the GPUs that its usual engine has, and OnGPUs the bytes of layers that fit on its GPUs now.
+	GPUs, OnGPUs int64
+	GPUSpeed     float64 // like Speed, for the layers on GPUs
+	Link         Link    // to the lead
 }
 
 // Link is the connection between two machines. Zero means unknown.
@@ -94,7 +94,7 @@ type Part struct {
 // Choose spreads a model over as few machines as possible, at least two, and over the fastest ones of that number. It takes more machines only if fewer are
 // slower than people read. The error says in numbers why no plan is possible. With an ErrSlow there is a plan.
 //
-// A model that fits on the cards of the lead stays whole. So does one that a split cannot load; then the error is Input.Unreadable.
+// A model that fits on the GPUs of the lead stays whole. So does one that a split cannot load; then the error is Input.Unreadable.
 //
 // For each token, the machines compute one after the other. So a token takes the sum of their times, and a round trip from the lead to each lender. A machine
 // needs the time in which it reads the weights of its layers from its memory.
@@ -102,7 +102,7 @@ func Choose(in Input) (Plan, error) {
 	s := newSearch(in)
 	switch {
 	case s.lead == nil:
-	case len(s.Layout.Layers) > 0 && s.leadOverhead()+s.memory[len(s.memory)-1] <= s.lead.Cards:
+	case len(s.Layout.Layers) > 0 && s.leadOverhead()+s.memory[len(s.memory)-1] <= s.lead.GPUs:
 		return s.alone("it fits on that node's GPUs"), nil
 	case in.Unreadable != nil:
 		return s.alone("the llama.cpp that runs split models cannot read its file"), in.Unreadable
@@ -238,14 +238,14 @@ func (s *search) add(before *stage, m *Machine) *stage {
 }
 
 // seconds returns how long a machine computes if it reads so many bytes of weights. They are in layers that need so much memory, and fill its
-// cards first. Weights outside the layers stay on the processor.
+// GPUs first. Weights outside the layers stay on the processor.
 func (m *Machine) seconds(read, layers int64) float64 {
 	speed := cmp.Or(m.Speed, usualSpeed)
-	if layers == 0 || m.OnCards <= 0 {
+	if layers == 0 || m.OnGPUs <= 0 {
 		return float64(read) / speed
 	}
-	onCards := min(1, float64(m.OnCards)/float64(layers))
-	return float64(read) * (onCards/max(speed, cmp.Or(m.CardSpeed, usualCardSpeed)) + (1-onCards)/speed)
+	onGPUs := min(1, float64(m.OnGPUs)/float64(layers))
+	return float64(read) * (onGPUs/max(speed, cmp.Or(m.GPUSpeed, usualGPUSpeed)) + (1-onGPUs)/speed)
 }
 
 // exchange returns the seconds that the network needs for each token between the lead and a lender. The lead sends the state behind the last layer twice, with

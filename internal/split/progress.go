@@ -27,14 +27,14 @@ type progress struct {
 }
 
 // elsewhere tells the engine how much the lenders have worked. See engine.Deps.
-func (p *progress) elsewhere() (work float64, cards bool) {
+func (p *progress) elsewhere() (work float64, gpus bool) {
 	v := p.deps.View()
-	cards = v.SelfNode().Accelerated()
+	gpus = v.SelfNode().Accelerated()
 	for i, l := range p.loans {
 		n := v.Node(p.plan.Parts[i].Lender)
-		work, cards = work+float64(l.Work()), cards || n != nil && n.Accelerated()
+		work, gpus = work+float64(l.Work()), gpus || n != nil && n.Accelerated()
 	}
-	return work, cards
+	return work, gpus
 }
 
 // answered says in the model's description if an answer was far slower than planned, and which machine took the time. It changes nothing else.

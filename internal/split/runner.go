@@ -36,7 +36,7 @@ type Deps struct {
 	// Borrow has another node lend memory for a model of this node.
 	Borrow func(ctx context.Context, lender cluster.NodeID, model string, wish cluster.LoanWish) (Loan, error)
 	// Start returns an Ollama that can use the loans with these addresses, separated by commas. Its own data is in a folder of this name. Environment returns more
-	// variables for it, and needs this machine's graphics cards. The Engine uses Answered and Elsewhere of
+	// variables for it, and needs this machine's GPUs. The Engine uses Answered and Elsewhere of
 	// observers. Its Run starts it.
 	Start func(ctx context.Context, folder, loans string, environment Environment, observers engine.Deps) (Engine, error)
 	// WakeLenders wakes the lenders that sleep, and waits for them. It returns false if there are none. It may be nil.
@@ -49,8 +49,8 @@ type Deps struct {
 	Changed func()
 }
 
-// Environment returns the variables for an Ollama whose llama-server has these cards, the one with the most free memory first.
-type Environment func([]cluster.Card) map[string]string
+// Environment returns the variables for an Ollama whose llama-server has these GPUs, the one with the most free memory first.
+type Environment func([]cluster.GPU) map[string]string
 
 // Engine is a second Ollama on this machine.
 type Engine interface {

@@ -99,8 +99,8 @@ type lead struct {
 	refuses map[cluster.NodeID]bool
 	foreign string // the lender with another llama.cpp
 	orWhole atomic.Bool
-	whole   atomic.Bool              // the model fits on the cards of the lead
-	cards   []cluster.Card           // of the lead
+	whole   atomic.Bool              // the model fits on the GPUs of the lead
+	gpus    []cluster.GPU            // of the lead
 	layers  map[cluster.NodeID][]int // on the devices of each lender
 	lent    int                      // loans now
 	lends   time.Duration            // how long a lender needs
@@ -211,7 +211,7 @@ func (l *lead) start(_ context.Context, _, loans string, environment split.Envir
 	if l.foreign != "" && strings.Contains(loans, l.foreign) {
 		return nil, errors.New("ggml-rpc.cpp:653: RPC handshake failed for " + l.foreign)
 	}
-	e := &fakeEngine{observers: observers, lenders: loans, loads: l.loads, env: environment(l.cards)}
+	e := &fakeEngine{observers: observers, lenders: loans, loads: l.loads, env: environment(l.gpus)}
 	l.engines = append(l.engines, e)
 	return e, nil
 }
@@ -527,22 +527,22 @@ func TestTheNodesOwnRequestsForASplitModelDoNotLoadItWhole(t *testing.T) {
 	})
 }
 
-func TestTheLeadsGraphicsCardGetsTheLayersThatFit(t *testing.T) {
-	large, small := cluster.Card{Name: "CUDA1", Free: 4 << 30}, cluster.Card{Name: "CUDA0", Free: 2 << 30}
+func TestTheLeadsGPUGetsTheLayersThatFit(t *testing.T) {
+	large, small := cluster.GPU{Name: "CUDA1", Free: 4 << 30}, cluster.GPU{Name: "CUDA0", Free: 2 << 30}
 	for _, tc := range []struct {
-		cards []cluster.Card
-		a, b  []int
-		want  [3]string
+		gpus []cluster.GPU
+		a, b []int
+		want [3]string
 	}{
 		{want: [3]string{"RPC0,RPC1", "4,5", "9"}},
-		{cards: []cluster.Card{large}, want: [3]string{"CUDA1,RPC0,RPC1", "3,4,5", "12"}},
-		{cards: []cluster.Card{large, small}, want: [3]string{"CUDA0,CUDA1,RPC0,RPC1", "1,3,4,5", "13"}},
+		{gpus: []cluster.GPU{large}, want: [3]string{"CUDA1,RPC0,RPC1", "3,4,5", "12"}},
+		{gpus: []cluster.GPU{large, small}, want: [3]string{"CUDA0,CUDA1,RPC0,RPC1", "1,3,4,5", "13"}},
 		{a: []int{2, 1, 1}, want: [3]string{"RPC0,RPC1,RPC2,RPC3", "2,1,1,5", "9"}},
 		{b: []int{3, 1}, want: [3]string{"RPC0,RPC1,RPC2", "4,3,2", "9"}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := newLead(t)
-			l.cards, l.layers = tc.cards, map[cluster.NodeID][]int{"a": tc.a, "b": tc.b}
+			l.gpus, l.layers = tc.gpus, map[cluster.NodeID][]int{"a": tc.a, "b": tc.b}
 			l.expect("a,b")
 			env := l.started()[0].env
 			if got := [3]string{env["LLAMA_ARG_DEVICE"], env["LLAMA_ARG_TENSOR_SPLIT"], env["LLAMA_ARG_N_GPU_LAYERS"]}; got != tc.want {
@@ -552,7 +552,7 @@ func TestTheLeadsGraphicsCardGetsTheLayersThatFit(t *testing.T) {
 	}
 }
 
-func TestTheUsualEngineAnswersWhileTheModelFitsOnItsCards(t *testing.T) {
+func TestTheUsualEngineAnswersWhileTheModelFitsOnItsGPUs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLead(t)
 		l.whole.Store(true)
@@ -561,7 +561,7 @@ func TestTheUsualEngineAnswersWhileTheModelFitsOnItsCards(t *testing.T) {
 		if text, cannotRun := l.Spread("big:latest"); text != "alone" || cannotRun || len(l.started()) > 0 {
 			t.Errorf("%q, and %d engines", text, len(l.started()))
 		}
-		l.whole.Store(false) // a card is lost
+		l.whole.Store(false) // a GPU is lost
 		time.Sleep(2 * time.Minute)
 		l.expect("a,b")
 	})

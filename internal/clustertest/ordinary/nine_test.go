@@ -17,7 +17,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/split"
 )
 
-// kindOfMachine is what must happen on one of the nine machines. Beside it stands a server with 64 GiB and no card.
+// kindOfMachine is what must happen on one of the nine machines. Beside it stands a server with 64 GiB and no GPU.
 type kindOfMachine struct {
 	computer func() *machinetest.Computer
 	holds    int64 // the bytes of a model that it pulls without a warning
@@ -29,8 +29,8 @@ type kindOfMachine struct {
 
 var nine = []kindOfMachine{
 	{computer: machinetest.WindowsPC, holds: 20e9, faster: true, slipped: "taskbar", lost: "nvidia-smi"},
-	{computer: machinetest.TwoCards, holds: 45e9, faster: true, whole: true, slipped: "nvidia_uvm", lost: "nvidia-smi"},
-	{computer: machinetest.CardBesideRyzen, holds: 40e9, faster: true, slipped: "nvidia_uvm", lost: "nvidia-smi"},
+	{computer: machinetest.TwoGPUs, holds: 45e9, faster: true, whole: true, slipped: "nvidia_uvm", lost: "nvidia-smi"},
+	{computer: machinetest.GPUBesideRyzen, holds: 40e9, faster: true, slipped: "nvidia_uvm", lost: "nvidia-smi"},
 	{computer: machinetest.Mac, holds: 45e9, faster: true, whole: true, slipped: "menu bar"},
 	{computer: machinetest.StrixHalo, holds: 90e9, faster: true, whole: true, slipped: "systemctl", lost: "update its operating system"},
 	{computer: machinetest.Spark, holds: 100e9, faster: true, whole: true, slipped: "systemctl", lost: "update its operating system"},
@@ -45,7 +45,7 @@ func TestTheNineMachines(t *testing.T) {
 	}
 	situations := map[string]func(*testing.T, kindOfMachine){
 		"pull": pullOn, "placement": placeBeside, "choice": chooseBeside, "split": splitFrom,
-		"a healthy day": liveWell, "a slipped model": slipOff, "a lost card": loseCard,
+		"a healthy day": liveWell, "a slipped model": slipOff, "a lost card": loseGPU,
 	}
 	for _, kind := range nine {
 		for name, check := range situations {
@@ -158,7 +158,7 @@ func splitFrom(t *testing.T, kind kindOfMachine) {
 type onComputer struct {
 	*patient
 	computer *machinetest.Computer
-	onCard   int64 // the bytes of its model that are on the accelerators when all is well
+	onGPU    int64 // the bytes of its model that are on the accelerators when all is well
 }
 
 // startOn starts a patient with a person's own Ollama, which has a model of 4 GB loaded.
@@ -167,16 +167,16 @@ func startOn(t *testing.T, kind kindOfMachine) onComputer {
 	t.Cleanup(func() { p.shutdown() })
 	p.node.Engine.Ours = false
 	if kind.faster {
-		p.onCard = 4e9
+		p.onGPU = 4e9
 	}
-	p.runs(time.Minute, p.onCard, 4096)
+	p.runs(time.Minute, p.onGPU, 4096)
 	return p
 }
 
 // runs lets time pass while the engine writes answers, with so many bytes of the model on the accelerators.
-func (p onComputer) runs(d time.Duration, onCard int64, context int) {
+func (p onComputer) runs(d time.Duration, onGPU int64, context int) {
 	e := *p.engine.Load()
-	e.Loaded = []cluster.Loaded{{Name: "m", Digest: "d", Size: 4e9, VRAM: onCard, ContextLength: context}}
+	e.Loaded = []cluster.Loaded{{Name: "m", Digest: "d", Size: 4e9, VRAM: onGPU, ContextLength: context}}
 	p.engine.Store(&e)
 	p.computer.Load(e.Loaded...)
 	write := p.writes(40)
@@ -207,8 +207,8 @@ func (p onComputer) hasOnly(class cluster.FaultClass, remedy string) {
 // liveWell has what a day brings, with less time in between.
 func liveWell(t *testing.T, kind kindOfMachine) {
 	p := startOn(t, kind)
-	p.runs(5*time.Minute, p.onCard/3, 131072) // a longer context does not fit on the card
-	p.runs(2*time.Minute, p.onCard, 4096)
+	p.runs(5*time.Minute, p.onGPU/3, 131072) // a longer context does not fit on the GPU
+	p.runs(2*time.Minute, p.onGPU, 4096)
 	p.hasOnly("", "")
 }
 
@@ -218,14 +218,14 @@ func slipOff(t *testing.T, kind kindOfMachine) {
 	p.hasOnly(cluster.OffGPU, kind.slipped)
 }
 
-func loseCard(t *testing.T, kind kindOfMachine) {
+func loseGPU(t *testing.T, kind kindOfMachine) {
 	p := startOn(t, kind)
-	p.computer.LoseCards()
+	p.computer.LoseGPUs()
 	if kind.lost != "" {
-		p.onCard = 0
+		p.onGPU = 0
 	}
-	p.runs(3*time.Minute, p.onCard, 4096)
-	if p.machine().Portable { // laptops switch their card off by themselves, so only the model on the processor is a fault
+	p.runs(3*time.Minute, p.onGPU, 4096)
+	if p.machine().Portable { // laptops switch their GPU off by themselves, so only the model on the processor is a fault
 		p.hasOnly(cluster.OffGPU, kind.lost)
 	} else {
 		p.hasOnly(cluster.GPULost, kind.lost)

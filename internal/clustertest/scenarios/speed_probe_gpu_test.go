@@ -15,7 +15,7 @@ func TestASpeedProbeDoesNotTakeAnIdleIntegratedGPUForTheOneThatRunsModels(t *tes
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		fast, _ := fastAndSlow(c, clustertest.Only("b", func(s *clustertest.Setup) {
 			smi := machinetest.Prints("GPU-1, A, 24576, 24000, [N/A], 33\n", nil)
-			s.Machine = machinetest.CardBesideRyzen().Disk(500).Install("nvidia-smi", smi).System()
+			s.Machine = machinetest.GPUBesideRyzen().Disk(500).Install("nvidia-smi", smi).System()
 		}))
 		time.Sleep(time.Minute)
 		for i := range 20 {

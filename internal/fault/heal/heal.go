@@ -12,7 +12,7 @@
 //   - If more than a third of the machines fell ill at about the same time, and at least two, nothing is done for them: the cause is probably the
 //     network, or this program. See Suspended.
 //   - Only a frozen engine is restarted while it has requests. A remedy for one model never unloads others that work. Nothing keeps prompts away
-//     from the last machine that can serve a model. No remedy takes a model from a card to which it could not return.
+//     from the last machine that can serve a model. No remedy takes a model from a GPU to which it could not return.
 //
 // Start reading at Next.
 package heal
@@ -158,7 +158,7 @@ func choose(in Input, i *cluster.Incident, n *cluster.Node, learned func() []api
 		if count[kind] >= tries || kind == cluster.CheckModel && count[kind] > 0 || kind == cluster.RestartEngine && !n.Engine.Ours {
 			continue
 		}
-		if endangersCard(&n.Machine, i.Class, kind) {
+		if endangersGPU(&n.Machine, i.Class, kind) {
 			continue
 		}
 		if kind != cluster.CheckModel && i.Class == cluster.ModelFails && cannotLoad(i, n) {
@@ -172,10 +172,10 @@ func choose(in Input, i *cluster.Incident, n *cluster.Node, learned func() []api
 	return ""
 }
 
-// endangersCard reports whether a remedy would make the trouble with a driver worse. After an update of the driver, only programs that
-// run already have the card: a model that is loaded again runs on the processor. A new program gets stuck in a driver that hangs. Only
+// endangersGPU reports whether a remedy would make the trouble with a driver worse. After an update of the driver, only programs that
+// run already have the GPU: a model that is loaded again runs on the processor. A new program gets stuck in a driver that hangs. Only
 // a frozen engine has nothing to lose.
-func endangersCard(m *cluster.Machine, class cluster.FaultClass, kind cluster.RemedyKind) bool {
+func endangersGPU(m *cluster.Machine, class cluster.FaultClass, kind cluster.RemedyKind) bool {
 	if kind == cluster.CheckModel || kind == cluster.Rest || class == cluster.EngineFrozen {
 		return false
 	}
@@ -219,7 +219,7 @@ func hasOthers(n *cluster.Node, class cluster.FaultClass) bool {
 }
 
 // Spared reports whether other machines that are not ill can serve all models of a node, and nobody waits for a free one. Processors do not replace a
-// graphics card.
+// GPU.
 func Spared(v *cluster.View, n *cluster.Node, ill map[cluster.NodeID]bool) bool {
 	if slices.ContainsFunc(v.Nodes, func(other *cluster.Node) bool { return other.Condition == cluster.Alive && other.Queue > 0 }) {
 		return false

@@ -54,8 +54,8 @@ func course(class cluster.FaultClass, change func(n *cluster.Node)) (tried []clu
 	return tried
 }
 
-// card gives a machine a graphics card with some trouble.
-func card(trouble cluster.Cause) func(*cluster.Node) {
+// gpu gives a machine a GPU with some trouble.
+func gpu(trouble cluster.Cause) func(*cluster.Node) {
 	return func(n *cluster.Node) {
 		n.Accelerators = []cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Used, Cause: trouble}}
 	}
@@ -82,12 +82,12 @@ func TestRemediesGoFromGentleToHarshAndThenItIsAPersonsTurn(t *testing.T) {
 		{"all models fell off the graphics card", cluster.OffGPU, func(n *cluster.Node) {
 			n.Loaded, n.Symptoms = []cluster.Loaded{{Name: "m"}}, []cluster.Symptom{{Class: cluster.OffGPU, Model: "m:latest"}}
 		}, []cluster.RemedyKind{cluster.ReloadModel, cluster.ReloadModel, cluster.RestartEngine, cluster.RestartEngine}},
-		{"a card is gone", cluster.GPULost, card(cluster.CauseCardGone), []cluster.RemedyKind{cluster.RestartEngine, cluster.RestartEngine}},
-		{"a new engine would get stuck in the driver", cluster.GPULost, card(cluster.CauseDriverHangs), nil},
-		{"a model fell off its card after an update of the driver", cluster.OffGPU, card(cluster.CauseDriverUpdated), nil},
-		{"a model does not load after an update of the driver", cluster.ModelFails, card(cluster.CauseDriverUpdated), []cluster.RemedyKind{cluster.CheckModel}},
-		{"unloaded models would lose the card", cluster.OutOfMemory, card(cluster.CauseDriverUpdated), nil},
-		{"a frozen engine has no card to lose", cluster.EngineFrozen, card(cluster.CauseDriverUpdated), []cluster.RemedyKind{cluster.RestartEngine, cluster.RestartEngine}},
+		{"a card is gone", cluster.GPULost, gpu(cluster.CauseGPUGone), []cluster.RemedyKind{cluster.RestartEngine, cluster.RestartEngine}},
+		{"a new engine would get stuck in the driver", cluster.GPULost, gpu(cluster.CauseDriverHangs), nil},
+		{"a model fell off its card after an update of the driver", cluster.OffGPU, gpu(cluster.CauseDriverUpdated), nil},
+		{"a model does not load after an update of the driver", cluster.ModelFails, gpu(cluster.CauseDriverUpdated), []cluster.RemedyKind{cluster.CheckModel}},
+		{"unloaded models would lose the card", cluster.OutOfMemory, gpu(cluster.CauseDriverUpdated), nil},
+		{"a frozen engine has no card to lose", cluster.EngineFrozen, gpu(cluster.CauseDriverUpdated), []cluster.RemedyKind{cluster.RestartEngine, cluster.RestartEngine}},
 		{"somebody else's engine is never restarted", cluster.OffGPU, func(n *cluster.Node) { n.Engine.Ours = false }, []cluster.RemedyKind{cluster.ReloadModel, cluster.ReloadModel}},
 		{"a frozen engine with requests", cluster.EngineFrozen, func(n *cluster.Node) { n.Slots.Busy = 1 }, []cluster.RemedyKind{cluster.RestartEngine, cluster.RestartEngine}},
 		{"an engine that works", cluster.OffGPU, func(n *cluster.Node) { n.Slots.Busy = 1 }, nil},
@@ -155,7 +155,7 @@ func TestTheLastMachineWithAModelDoesNotRest(t *testing.T) {
 	}
 }
 
-func TestOnlyACardThatTheEngineUsesReplacesAnotherOne(t *testing.T) {
+func TestOnlyAGPUThatTheEngineUsesReplacesAnotherOne(t *testing.T) {
 	with := func(use cluster.AcceleratorUse, size int64) cluster.Machine {
 		return cluster.Machine{GPUs: []string{"any"}, Accelerators: []cluster.Accelerator{{Use: use}}, Room: &cluster.Room{Fast: cluster.Memory{Total: size}}}
 	}

@@ -158,7 +158,7 @@ func (w *Worker) do(ctx context.Context, r cluster.Remedy) error {
 	switch {
 	case recent >= maxAnHour:
 		return fmt.Errorf("%s: this node has already run %d repairs in the last hour and needs an operator's attention", r.Kind, recent)
-	case endangersCard(new(w.deps.Machine()), r.Class, r.Kind): // an older leader does not know that
+	case endangersGPU(new(w.deps.Machine()), r.Class, r.Kind): // an older leader does not know that
 		return fmt.Errorf("%s: the engine could lose its GPU, because the GPU driver needs a reboot of this machine", r.Kind)
 	case r.Class != cluster.EngineFrozen && r.Kind != cluster.CheckModel && r.Kind != cluster.Rest && !w.deps.Idle():
 		return ErrBusy

@@ -202,10 +202,10 @@ func TestARemedyOutlivesItsLeaderAndIsNotDoneTwice(t *testing.T) {
 }
 
 // A leader of 466aa22 knows nothing about drivers.
-func TestAMachineKeepsItsCardWhoeverLeads(t *testing.T) {
+func TestAMachineKeepsItsGPUWhoeverLeads(t *testing.T) {
 	idle, hot := flags(true, false)
 	w, n := worker(filepath.Join(t.TempDir(), "remedies.json"), idle, hot), &cluster.Node{}
-	card(cluster.CauseDriverUpdated)(n)
+	gpu(cluster.CauseDriverUpdated)(n)
 	w.deps.Machine = func() cluster.Machine { return n.Machine }
 	w.deps.Restart = func(context.Context, bool) error { return nil }
 	for _, kind := range []cluster.RemedyKind{cluster.ReloadModel, cluster.FreeMemory, cluster.RestartEngine} {

@@ -44,7 +44,7 @@ func TestARemedyNamesOnlyCommandsOfItsSystem(t *testing.T) {
 	}
 }
 
-func TestAnOlderNodeThatLostACardKeepsItsRemedy(t *testing.T) {
+func TestAnOlderNodeThatLostAGPUKeepsItsRemedy(t *testing.T) {
 	w := newWorld("self", "b")
 	symptom(w.node("b"), cluster.GPULost, "")
 	if w.pass(10 * time.Second); !strings.HasPrefix(w.book.list()[0].Person, "Reboot b; if `nvidia-smi`") {

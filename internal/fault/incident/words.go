@@ -192,29 +192,29 @@ const unlessBack = "If it does not come back by itself, "
 
 // advise sets the remedies that depend on the machine's system, and the causes that its accelerators show.
 func (w *words) advise(class cluster.FaultClass, n *cluster.Node) {
-	card, ill := n.IllAccelerator()
+	gpu, ill := n.IllAccelerator()
 	switch class {
 	case cluster.EngineCrashed, cluster.EngineFrozen:
 		w.person = unlessBack + n.HowToRestartEngine()
 		return
 	case cluster.GPULost:
 		if n.Room == nil && len(n.Accelerators) == 0 { // an older node notices only these
-			card.Maker = cluster.NVIDIA
+			gpu.Maker = cluster.NVIDIA
 		}
-		w.person = plaintext.Capital(n.HowToMendTheCard(card))
+		w.person = plaintext.Capital(n.HowToRepairTheGPU(gpu))
 	case cluster.OffGPU:
-		w.person = plaintext.Capital(n.HowToFindTheCard())
+		w.person = plaintext.Capital(n.HowToFindTheGPU())
 	default:
 		return
 	}
 	if ill {
-		w.cause = cardCauses[card.Cause]
+		w.cause = gpuCauses[gpu.Cause]
 	}
 }
 
-// cardCauses has a sentence for each Cause of an IllAccelerator.
-var cardCauses = map[cluster.Cause]string{
-	cluster.CauseCardGone:      "The operating system no longer lists the GPU: it has lost power or its connection, or its driver has failed",
+// gpuCauses has a sentence for each Cause of an IllAccelerator.
+var gpuCauses = map[cluster.Cause]string{
+	cluster.CauseGPUGone:       "The operating system no longer lists the GPU: it has lost power or its connection, or its driver has failed",
 	cluster.CauseDriverHangs:   "The GPU driver is not responding",
 	cluster.CauseDriverFails:   "The GPU or its driver has failed",
 	cluster.CauseDriverUpdated: "The GPU driver was updated, and newly started programs cannot find the GPU",

@@ -7,9 +7,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// lostCard returns the evidence that the machine has lost an accelerator. An updated driver is none: the engine may use the card for
+// lostGPU returns the evidence that the machine has lost an accelerator. An updated driver is none: the engine may use the GPU for
 // as long as it runs.
-func lostCard(m *cluster.Machine) cluster.Reason {
+func lostGPU(m *cluster.Machine) cluster.Reason {
 	a, ill := m.IllAccelerator()
 	if !ill || a.Cause == cluster.CauseDriverUpdated {
 		return cluster.Reason{}
@@ -41,45 +41,45 @@ func (p *place) learn(l cluster.Loaded, now time.Time) {
 	}
 }
 
-// cardsNow is what a model finds on the accelerators.
-type cardsNow struct {
+// gpusNow is what a model finds on the accelerators.
+type gpusNow struct {
 	machine *cluster.Machine
 	others  int64 // bytes that other models have there
 	peak    int64 // the most bytes that models had there at once
 }
 
 // slipped returns the evidence that a loaded model runs on the processor for no good reason, or "".
-func (p *place) slipped(l cluster.Loaded, cards cardsNow) string {
+func (p *place) slipped(l cluster.Loaded, gpus gpusNow) string {
 	const left = "the model used to run on the GPU and now runs on the CPU"
 	switch {
 	case !p.tuned.IsZero():
 		return "" // a client wants it so
-	case l.VRAM == 0 && cards.others == 0 && cards.peak > 0 && foundNoCard(l, cards.machine):
+	case l.VRAM == 0 && gpus.others == 0 && gpus.peak > 0 && foundNoGPU(l, gpus.machine):
 		return "the engine used to have a GPU and now finds none"
 	case p.vram == 0, l.VRAM > l.Size/2, l.VRAM > 0 && !p.whole:
 		return "" // it is about where it always was
-	case l.ContextLength > p.context, cards.others+p.vram > cards.peak:
+	case l.ContextLength > p.context, gpus.others+p.vram > gpus.peak:
 		return "" // a longer context, or another model, has taken its room
 	}
-	free, known := freeOnCards(cards.machine)
+	free, known := freeOnGPUs(gpus.machine)
 	switch {
 	case known && free+l.VRAM >= p.vram:
 		return left
-	case l.VRAM == 0 && (!known || onlyUnified(cards.machine)):
+	case l.VRAM == 0 && (!known || onlyUnified(gpus.machine)):
 		// A game leaves some room for a part of a model. Unified memory had room, because the processor has the model in it.
 		return left
 	}
 	return ""
 }
 
-// foundNoCard reports whether the engine surely had no accelerator when it loaded a model. Some Ollamas then report no size at all.
-func foundNoCard(l cluster.Loaded, m *cluster.Machine) bool {
+// foundNoGPU reports whether the engine surely had no accelerator when it loaded a model. Some Ollamas then report no size at all.
+func foundNoGPU(l cluster.Loaded, m *cluster.Machine) bool {
 	a, _ := m.IllAccelerator()
 	return l.Size == 0 || a.Cause == cluster.CauseDriverUpdated
 }
 
-// freeOnCards returns the bytes that no program uses on the engine's accelerators.
-func freeOnCards(m *cluster.Machine) (free int64, known bool) {
+// freeOnGPUs returns the bytes that no program uses on the engine's accelerators.
+func freeOnGPUs(m *cluster.Machine) (free int64, known bool) {
 	for _, a := range m.Accelerators {
 		switch {
 		case a.Use == cluster.Unused:

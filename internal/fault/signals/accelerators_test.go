@@ -8,19 +8,19 @@ import (
 	pretend "github.com/ollamamax/ollamamax/internal/machine/machinetest"
 )
 
-// Windows does not tell what is free on a card of AMD or Intel, so the memory that a game takes looks free.
-func TestAGameOnACardOfUnknownUseIsNoFault(t *testing.T) {
+// Windows does not tell what is free on a GPU of AMD or Intel, so the memory that a game takes looks free.
+func TestAGameOnAGPUOfUnknownUseIsNoFault(t *testing.T) {
 	whole := cluster.Loaded{Name: "m", Size: 12 << 30, VRAM: 12 << 30}
-	for onCard, isFault := range map[int64]bool{4 << 30: false, 0: true} {
+	for onGPU, isFault := range map[int64]bool{4 << 30: false, 0: true} {
 		pc := pretend.New("pc", "windows", "amd64", 32).Adapt(`PCI\VEN_1002&DEV_744C`, "AMD Radeon RX 7900 XTX", 24<<30)
 		pc.Load(whole).Machine(t.Context())
 		var p place
 		p.learn(whole, time.Now())
 
-		now := cluster.Loaded{Name: "m", Size: whole.Size, VRAM: onCard}
+		now := cluster.Loaded{Name: "m", Size: whole.Size, VRAM: onGPU}
 		m := pc.Load(now).Machine(t.Context())
-		if got := p.slipped(now, cardsNow{machine: &m, peak: whole.VRAM}); (got != "") != isFault {
-			t.Errorf("%d bytes on the card: %q", onCard, got)
+		if got := p.slipped(now, gpusNow{machine: &m, peak: whole.VRAM}); (got != "") != isFault {
+			t.Errorf("%d bytes on the card: %q", onGPU, got)
 		}
 	}
 }

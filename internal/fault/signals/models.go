@@ -45,7 +45,7 @@ type Answer struct {
 type models struct {
 	mu    sync.Mutex
 	known map[string]*model // by CanonicalModel
-	peak  int64             // the most memory on graphics cards that models took at once
+	peak  int64             // the most memory on GPUs that models took at once
 }
 
 type model struct {
@@ -231,13 +231,13 @@ func steady(told, value float64) float64 {
 func (m *models) judge(s sample, note func(class cluster.FaultClass, model string, evidence cluster.Reason, begins, ends time.Duration)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	onCards := int64(0)
+	onGPUs := int64(0)
 	loaded := map[string]cluster.Loaded{}
 	for _, l := range s.engine.Loaded {
 		loaded[cluster.CanonicalModel(l.Name)] = l
-		onCards += l.VRAM
+		onGPUs += l.VRAM
 	}
-	m.peak = max(m.peak, onCards)
+	m.peak = max(m.peak, onGPUs)
 	for name, l := range loaded {
 		of := m.get(name, s.now)
 		if of.digest != "" && of.digest != l.Digest { // the name has got another model
@@ -262,7 +262,7 @@ func (m *models) judge(s sample, note func(class cluster.FaultClass, model strin
 
 		text, ends := "", 10*time.Minute
 		if l, is := loaded[name]; is {
-			text = of.place.slipped(l, cardsNow{&s.machine, onCards - l.VRAM, m.peak})
+			text = of.place.slipped(l, gpusNow{&s.machine, onGPUs - l.VRAM, m.peak})
 			if text == "" {
 				ends = 5 * time.Second
 			}

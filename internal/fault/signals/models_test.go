@@ -175,7 +175,7 @@ func TestAClientMayRunAModelOnTheProcessor(t *testing.T) {
 	s, seen := newStory(), map[cluster.FaultClass]bool{}
 	loaded := func(vram int64) func(time.Duration, *sample) {
 		return func(_ time.Duration, next *sample) {
-			next.engine.Loaded, next.machine.Accelerators = []cluster.Loaded{onCard("M", 8e9, vram)}, cardWith(9e9)
+			next.engine.Loaded, next.machine.Accelerators = []cluster.Loaded{onGPU("M", 8e9, vram)}, gpuWith(9e9)
 		}
 	}
 	s.last(time.Minute, seen, loaded(8e9))

@@ -71,7 +71,7 @@ func (r *rules) judge(s sample) []cluster.Symptom {
 	r.judgeMemory(s.memory)
 	r.judgeDisk(s)
 	r.note(cluster.Overheating, "", cluster.Because(s.heat.text), 3*time.Minute, 3*time.Minute)
-	r.note(cluster.GPULost, "", lostCard(&s.machine), 45*time.Second, lookEvery) // the machine is read twice a minute
+	r.note(cluster.GPULost, "", lostGPU(&s.machine), 45*time.Second, lookEvery) // the machine is read twice a minute
 	r.judgeEngine(s.engine)
 	r.models.judge(s, r.note)
 	return r.symptoms()

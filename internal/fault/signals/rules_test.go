@@ -46,12 +46,12 @@ func (s *story) last(long time.Duration, seen map[cluster.FaultClass]bool, chang
 	return now
 }
 
-func onCard(name string, size, vram int64) cluster.Loaded {
+func onGPU(name string, size, vram int64) cluster.Loaded {
 	return cluster.Loaded{Name: name, Digest: "d", ContextLength: 4096, VRAM: vram, Size: size}
 }
 
-// cardWith returns a graphics card of 12 GB with so many free bytes.
-func cardWith(free int64) []cluster.Accelerator {
+// gpuWith returns a GPU of 12 GB with so many free bytes.
+func gpuWith(free int64) []cluster.Accelerator {
 	return []cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Used, Memory: cluster.Memory{Total: 12e9, Free: free}}}
 }
 
@@ -97,37 +97,37 @@ func TestASlowMachineIsNotAFaultyOne(t *testing.T) {
 			}
 		},
 		"a model that has no room on the card beside another one": func(at time.Duration, s *sample) {
-			s.engine.Loaded = []cluster.Loaded{onCard("big", 8e9, 8e9)}
+			s.engine.Loaded = []cluster.Loaded{onGPU("big", 8e9, 8e9)}
 			if at > time.Minute {
-				s.engine.Loaded = []cluster.Loaded{onCard("other", 6e9, 6e9), onCard("big", 8e9, 2e9)}
+				s.engine.Loaded = []cluster.Loaded{onGPU("other", 6e9, 6e9), onGPU("big", 8e9, 2e9)}
 			}
 		},
 		"a model that has no room beside a game": func(at time.Duration, s *sample) {
-			s.engine.Loaded, s.machine.Accelerators = []cluster.Loaded{onCard("big", 8e9, 8e9)}, cardWith(1e9)
+			s.engine.Loaded, s.machine.Accelerators = []cluster.Loaded{onGPU("big", 8e9, 8e9)}, gpuWith(1e9)
 			if at > time.Minute {
-				s.engine.Loaded = []cluster.Loaded{onCard("big", 8e9, 0)}
+				s.engine.Loaded = []cluster.Loaded{onGPU("big", 8e9, 0)}
 			}
 		},
 		"a model that has no room beside a game, on a system that does not tell what is free": func(at time.Duration, s *sample) {
-			s.engine.Loaded = []cluster.Loaded{onCard("big", 8e9, 8e9)}
+			s.engine.Loaded = []cluster.Loaded{onGPU("big", 8e9, 8e9)}
 			if at > time.Minute {
-				s.engine.Loaded = []cluster.Loaded{onCard("big", 8e9, 4e8)}
+				s.engine.Loaded = []cluster.Loaded{onGPU("big", 8e9, 4e8)}
 			}
 		},
 		"a model whose experts lie on the processor, sometimes more of them": func(at time.Duration, s *sample) {
-			s.engine.Loaded, s.machine.Accelerators = []cluster.Loaded{onCard("big", 40e9, 11e9)}, cardWith(9e9)
+			s.engine.Loaded, s.machine.Accelerators = []cluster.Loaded{onGPU("big", 40e9, 11e9)}, gpuWith(9e9)
 			if at > time.Minute {
-				s.engine.Loaded = []cluster.Loaded{onCard("big", 40e9, 3e9)}
+				s.engine.Loaded = []cluster.Loaded{onGPU("big", 40e9, 3e9)}
 			}
 		},
 		"a model whose Modelfile keeps it on the processor": func(at time.Duration, s *sample) {
-			s.engine.Loaded, s.machine.Accelerators = []cluster.Loaded{onCard("big", 8e9, 8e9)}, cardWith(11e9)
+			s.engine.Loaded, s.machine.Accelerators = []cluster.Loaded{onGPU("big", 8e9, 8e9)}, gpuWith(11e9)
 			if at > time.Minute {
-				s.engine.Loaded = []cluster.Loaded{onCard("small", 1e9, 0)}
+				s.engine.Loaded = []cluster.Loaded{onGPU("small", 1e9, 0)}
 			}
 		},
 		"trouble with graphics that the engine does not use": func(_ time.Duration, s *sample) {
-			s.machine.Accelerators = []cluster.Accelerator{{BuiltIn: true, Use: cluster.Unused, Cause: cluster.CauseCardGone}}
+			s.machine.Accelerators = []cluster.Accelerator{{BuiltIn: true, Use: cluster.Unused, Cause: cluster.CauseGPUGone}}
 		},
 		"cards without a driver, with a new one, and with one that prints nonsense": func(_ time.Duration, s *sample) {
 			for _, cause := range []cluster.Cause{cluster.CauseNoDriver, cluster.CauseDriverUpdated, cluster.CauseUnreadable} {
@@ -135,14 +135,14 @@ func TestASlowMachineIsNotAFaultyOne(t *testing.T) {
 			}
 		},
 		"a model that gets a longer context": func(at time.Duration, s *sample) {
-			l := onCard("big", 8e9, 8e9)
+			l := onGPU("big", 8e9, 8e9)
 			if at > time.Minute {
-				l = onCard("big", 20e9, 8e9)
+				l = onGPU("big", 20e9, 8e9)
 				l.ContextLength = 1 << 17
 			}
 			s.engine.Loaded = []cluster.Loaded{l}
 		},
-		"a model on a machine without a graphics card": func(_ time.Duration, s *sample) { s.engine.Loaded = []cluster.Loaded{onCard("m", 0, 0)} },
+		"a model on a machine without a graphics card": func(_ time.Duration, s *sample) { s.engine.Loaded = []cluster.Loaded{onGPU("m", 0, 0)} },
 		"figures that are nonsense": func(at time.Duration, s *sample) {
 			s.step = []time.Duration{0, -time.Hour, time.Hour}[int(at.Seconds())%3]
 			s.memory = memory{in: math.Inf(1), out: math.NaN(), stalled: math.NaN()}
@@ -161,7 +161,7 @@ func TestASlowMachineIsNotAFaultyOne(t *testing.T) {
 }
 
 func TestEachFaultIsNoticedAndIsOverAgain(t *testing.T) {
-	card := func(s *sample) { s.engine.Loaded = []cluster.Loaded{onCard("M", 8e9, 8e9)} }
+	gpu := func(s *sample) { s.engine.Loaded = []cluster.Loaded{onGPU("M", 8e9, 8e9)} }
 	for name, tc := range map[string]struct {
 		class        cluster.FaultClass
 		model        string
@@ -177,7 +177,7 @@ func TestEachFaultIsNoticedAndIsOverAgain(t *testing.T) {
 		"a disk that gives errors":        {class: cluster.DiskFailing, ill: func(s *sample) { s.disk = new("x") }, within: time.Second, ends: 15 * time.Minute},
 		"a hot processor":                 {class: cluster.Overheating, ill: func(s *sample) { s.heat.text = "x" }, within: 3 * time.Minute, ends: 3 * time.Minute},
 		"a lost graphics card": {class: cluster.GPULost, ill: func(s *sample) {
-			s.machine.Accelerators = []cluster.Accelerator{{Use: cluster.Used, Cause: cluster.CauseCardGone}}
+			s.machine.Accelerators = []cluster.Accelerator{{Use: cluster.Used, Cause: cluster.CauseGPUGone}}
 		}, within: time.Minute, ends: time.Minute},
 		"a crash of an engine that somebody else started": {class: cluster.EngineCrashed, ill: func(s *sample) {
 			s.engine.Condition, s.engine.Cause = cluster.EngineDown, cluster.CauseRefused
@@ -185,22 +185,22 @@ func TestEachFaultIsNoticedAndIsOverAgain(t *testing.T) {
 		"a crash of the node's own engine": {class: cluster.EngineCrashed, ill: func(s *sample) { s.engine.Crashes, s.engine.Condition = 1, cluster.EngineStarting }, within: time.Second, ends: time.Minute},
 		"a frozen engine":                  {class: cluster.EngineFrozen, ill: func(s *sample) { s.engine.Condition = cluster.EngineSilent }, within: time.Minute, ends: 5 * time.Second},
 		"a frozen engine with a request":   {class: cluster.EngineFrozen, ill: func(s *sample) { s.engine.Condition, s.engine.Busy = cluster.EngineSilent, true }, within: 3 * time.Minute, ends: 5 * time.Second},
-		"a model that left the card": {class: cluster.OffGPU, model: "m:latest", well: card, ill: func(s *sample) {
-			s.engine.Loaded, s.machine.Accelerators = []cluster.Loaded{onCard("M", 8e9, 1e9)}, cardWith(9e9)
+		"a model that left the card": {class: cluster.OffGPU, model: "m:latest", well: gpu, ill: func(s *sample) {
+			s.engine.Loaded, s.machine.Accelerators = []cluster.Loaded{onGPU("M", 8e9, 1e9)}, gpuWith(9e9)
 		}, within: time.Minute, ends: 5 * time.Second},
-		"an Ollama that lost all cards": {class: cluster.OffGPU, model: "m:latest", well: card, ill: func(s *sample) {
-			s.engine.Loaded = []cluster.Loaded{onCard("M", 0, 0)}
+		"an Ollama that lost all cards": {class: cluster.OffGPU, model: "m:latest", well: gpu, ill: func(s *sample) {
+			s.engine.Loaded = []cluster.Loaded{onGPU("M", 0, 0)}
 		}, within: time.Minute, ends: 5 * time.Second},
-		"a model that left a card of unknown size": {class: cluster.OffGPU, model: "m:latest", well: card, ill: func(s *sample) {
-			s.engine.Loaded = []cluster.Loaded{onCard("M", 8e9, 0)}
+		"a model that left a card of unknown size": {class: cluster.OffGPU, model: "m:latest", well: gpu, ill: func(s *sample) {
+			s.engine.Loaded = []cluster.Loaded{onGPU("M", 8e9, 0)}
 		}, within: time.Minute, ends: 5 * time.Second},
 		"a model that lay partly on the card, and left it": {class: cluster.OffGPU, model: "m:latest", well: func(s *sample) {
-			s.engine.Loaded = []cluster.Loaded{onCard("M", 40e9, 11e9)}
+			s.engine.Loaded = []cluster.Loaded{onGPU("M", 40e9, 11e9)}
 		}, ill: func(s *sample) {
-			s.engine.Loaded, s.machine.Accelerators = []cluster.Loaded{onCard("M", 40e9, 0)}, cardWith(11.5e9)
+			s.engine.Loaded, s.machine.Accelerators = []cluster.Loaded{onGPU("M", 40e9, 0)}, gpuWith(11.5e9)
 		}, within: time.Minute, ends: 5 * time.Second},
-		"another model finds no card after an update of the driver": {class: cluster.OffGPU, model: "new:latest", well: card, ill: func(s *sample) {
-			s.engine.Loaded = []cluster.Loaded{onCard("new", 8e9, 0)}
+		"another model finds no card after an update of the driver": {class: cluster.OffGPU, model: "new:latest", well: gpu, ill: func(s *sample) {
+			s.engine.Loaded = []cluster.Loaded{onGPU("new", 8e9, 0)}
 			s.machine.Accelerators = []cluster.Accelerator{{Use: cluster.Used, Cause: cluster.CauseDriverUpdated}}
 		}, within: time.Minute, ends: 10 * time.Minute},
 	} {

@@ -131,8 +131,8 @@ func (c *Computer) Power(line, battery byte) *Computer {
 	return c.change(func() { c.power = machine.PowerStatus{ACLineStatus: line, BatteryFlag: battery} })
 }
 
-// LoseCards makes all accelerators vanish from the system's lists. A Mac cannot lose its graphics.
-func (c *Computer) LoseCards() *Computer {
+// LoseGPUs makes all accelerators vanish from the system's lists. A Mac cannot lose its graphics.
+func (c *Computer) LoseGPUs() *Computer {
 	c.FailDriver("No devices were found\n", Exit(6))
 	return c.change(func() {
 		c.adapters, c.files = nil, maps.Clone(c.files)

@@ -2,7 +2,7 @@ package machinetest
 
 // Nine returns the nine kinds of machine that every rule must suit.
 func Nine() []*Computer {
-	return []*Computer{WindowsPC(), TwoCards(), CardBesideRyzen(), Mac(), StrixHalo(), Spark(), WindowsLaptop(), NAS(), OldServer()}
+	return []*Computer{WindowsPC(), TwoGPUs(), GPUBesideRyzen(), Mac(), StrixHalo(), Spark(), WindowsLaptop(), NAS(), OldServer()}
 }
 
 // RTX4090 and RTX3090 are lines of nvidia-smi, without their ends.
@@ -11,7 +11,7 @@ const (
 	RTX3090 = "GPU-9e4f2a17-31bc-48d0-a6e3-7d20c5b9f402, NVIDIA GeForce RTX 3090, 24576, 24250, 0, 33"
 )
 
-// WindowsPC has 16 GiB and an NVIDIA card of 24 GiB.
+// WindowsPC has 16 GiB and an NVIDIA GPU of 24 GiB.
 func WindowsPC() *Computer {
 	return New("windows-pc", "windows", "amd64", 16).
 		Adapt(`PCI\VEN_10DE&DEV_2684&SUBSYS_88E21043&REV_A1\4&2283F625&0&0019`, "NVIDIA GeForce RTX 4090", 24564<<20).
@@ -19,14 +19,14 @@ func WindowsPC() *Computer {
 		Install("nvidia-smi", Prints(RTX4090+"\r\n", nil))
 }
 
-// TwoCards runs Linux with 32 GiB and two NVIDIA cards of 24 GiB.
-func TwoCards() *Computer {
+// TwoGPUs runs Linux with 32 GiB and two NVIDIA GPUs of 24 GiB.
+func TwoGPUs() *Computer {
 	return New("two-cards", "linux", "amd64", 32).PCI("0000:01:00.0", "0x10de", "nvidia").PCI("0000:02:00.0", "0x10de", "nvidia").
 		Install("nvidia-smi", Prints(RTX4090+"\n"+RTX3090+"\n", nil))
 }
 
-// CardBesideRyzen runs Linux with 32 GiB, an NVIDIA card of 24 GiB, and the graphics of a Ryzen.
-func CardBesideRyzen() *Computer {
+// GPUBesideRyzen runs Linux with 32 GiB, an NVIDIA GPU of 24 GiB, and the graphics of a Ryzen.
+func GPUBesideRyzen() *Computer {
 	return New("card-beside-ryzen", "linux", "amd64", 32).PCI("0000:01:00.0", "0x10de", "nvidia").AMD("0x164e", 512<<20, 16<<30).
 		Install("nvidia-smi", Prints(RTX4090+"\n", nil))
 }
@@ -62,7 +62,7 @@ func Jetson() *Computer {
 		Write("sys/firmware/devicetree/base", "model", "Jetson AGX Orin Developer Kit\x00")
 }
 
-// WindowsLaptop has a battery, 16 GiB, Intel's graphics and an NVIDIA card of 6 GiB.
+// WindowsLaptop has a battery, 16 GiB, Intel's graphics and an NVIDIA GPU of 6 GiB.
 func WindowsLaptop() *Computer {
 	return New("windows-laptop", "windows", "amd64", 16).Power(1, 1).
 		Adapt(`PCI\VEN_8086&DEV_A7A0&SUBSYS_0C111028&REV_04\3&11583659&0&10`, "Intel(R) Iris(R) Xe Graphics", 0).

@@ -29,7 +29,7 @@ func (p *planner) diskNeeded(digest string) int64 {
 }
 
 // memoryRefusal says why the node has too little memory for a digest; "" if the digest fits, or the node does not report its memory.
-// The cards and the main memory count together. A tenth must stay free.
+// The GPUs and the main memory count together. A tenth must stay free.
 func (p *planner) memoryRefusal(n *cluster.Node, digest string) string {
 	need, total := p.memoryNeeded(digest), n.ForModels().All.Total
 	diskReserve := total / 10

@@ -24,7 +24,7 @@ func TestReplicasInAHome(t *testing.T) {
 	has, used := with(right), loaded(time.Minute)
 	nas := func(c ...change) *cluster.Node { return node("nas", append(c, server)...) }
 	laptop := func(c ...change) *cluster.Node { return node("laptop", append(c, server, nightly)...) }
-	pc := func(c ...change) *cluster.Node { return node("pc", append(c, card(24*gb, 24*gb), nightly)...) }
+	pc := func(c ...change) *cluster.Node { return node("pc", append(c, oneGPU(24*gb, 24*gb), nightly)...) }
 	for name, c := range map[string]struct {
 		want  cluster.Wanted
 		nodes nodes
@@ -45,7 +45,7 @@ func TestReplicasInAHome(t *testing.T) {
 		"other nodes are named":       {want(2, also("nas", "laptop")), nodes{nas(has, used), laptop(has), pc()}, ""},
 		"an operator removed it":      {want(1), nodes{nas(has, used), pc(gone(cluster.ByOperator))}, ""},
 		"its owner deleted it":        {want(2), nodes{nas(has, used), laptop(), pc(gone(cluster.ByOwner))}, ""},
-		"nor does another GPU get it": {want(2), nodes{nas(has, used), pc(gone(cluster.ByOwner)), node("z", card(24*gb, 24*gb), nightly)}, ""},
+		"nor does another GPU get it": {want(2), nodes{nas(has, used), pc(gone(cluster.ByOwner)), node("z", oneGPU(24*gb, 24*gb), nightly)}, ""},
 		"a slow node's deletion":      {want(2), nodes{nas(has, used), laptop(gone(cluster.ByOwner)), pc()}, "fetch pc M"},
 		"a deletion makes no surplus": {want(2), nodes{nas(has), laptop(has), pc(gone(cluster.ByOwner))}, ""},
 		"the last one was deleted":    {want(2), nodes{nas(), pc(gone(cluster.ByOwner))}, ""},

@@ -14,7 +14,7 @@ func lends(bytes int64) change {
 
 func TestAModelThatFitsNowhereGetsALeadWithEnoughLentMemory(t *testing.T) {
 	small := memory(16*gb, 12*gb)
-	withCard := func(n *cluster.Node) {
+	withGPU := func(n *cluster.Node) {
 		n.Room = &cluster.Room{All: cluster.Memory{Total: 40 * gb, Free: 36 * gb}, Fast: cluster.Memory{Total: 24 * gb, Free: 24 * gb}}
 	}
 	for _, tc := range []struct {
@@ -26,7 +26,7 @@ func TestAModelThatFitsNowhereGetsALeadWithEnoughLentMemory(t *testing.T) {
 		{"the largest machine leads", []*cluster.Node{node("a", small, lends(12*gb)), node("b", memory(32*gb, 30*gb)), node("c", small, lends(12*gb))}, "b", ""},
 		{"the machine with the files leads", []*cluster.Node{node("a", small, lends(12*gb), with(right)), node("b", memory(32*gb, 30*gb), lends(20*gb)), node("c", small, lends(12*gb))}, "a", ""},
 		{"a llama-server cannot lead", []*cluster.Node{node("a", memory(32*gb, 30*gb), ownLlama, lends(30*gb)), node("b", small)}, "b", ""},
-		{"the cards of the lead count", []*cluster.Node{node("a", small, withCard), node("b", small, lends(12*gb))}, "a", ""},
+		{"the cards of the lead count", []*cluster.Node{node("a", small, withGPU), node("b", small, lends(12*gb))}, "a", ""},
 		{"nobody lends", []*cluster.Node{node("a", small), node("b", small)}, "", "no other node lends it memory"},
 		{"a dead machine lends nothing", []*cluster.Node{node("a", small), node("b", small, lends(40*gb), condition(cluster.Dead))}, "", "no other node lends it memory"},
 		{"too little together", []*cluster.Node{node("a", small, lends(12*gb)), node("b", small, lends(12*gb))}, "", "a has 16.0 GB of memory, and other nodes lend 12.0 GB"},

@@ -10,8 +10,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
 
-// card adds a graphics card to the node's main memory.
-func card(total, free int64) change {
+// oneGPU adds a GPU to the node's main memory.
+func oneGPU(total, free int64) change {
 	return func(n *cluster.Node) {
 		fast := cluster.Memory{Total: total, Free: free}
 		n.OS, n.Arch, n.GPUs = "linux", "amd64", []string{cluster.NVIDIA}
@@ -29,17 +29,17 @@ func mac(n *cluster.Node) {
 
 func server(n *cluster.Node) { n.OS, n.Arch, n.Room = "linux", "amd64", &cluster.Room{All: n.Memory} }
 
-// olderWithCard makes it a node of 466aa22, which tells only the maker of its card.
-func olderWithCard(n *cluster.Node) { n.GPUs = []string{cluster.NVIDIA} }
+// olderWithGPU makes it a node of 466aa22, which tells only the maker of its GPU.
+func olderWithGPU(n *cluster.Node) { n.GPUs = []string{cluster.NVIDIA} }
 
 func TestCopiesGoWhereTheModelRunsFastest(t *testing.T) {
 	small := memory(16*gb, 8*gb)
 	nodes := []*cluster.Node{
 		node("server", memory(256*gb, 250*gb), server),
-		node("sliver", card(4*gb, 4*gb)),
-		node("half", card(12*gb, 12*gb)),
-		node("older", small, olderWithCard),
-		node("playing", small, card(24*gb, gb)), // a game ends, and the copy stays
+		node("sliver", oneGPU(4*gb, 4*gb)),
+		node("half", oneGPU(12*gb, 12*gb)),
+		node("older", small, olderWithGPU),
+		node("playing", small, oneGPU(24*gb, gb)), // a game ends, and the copy stays
 		node("studio", mac),
 		node("air", small, mac),
 	}
@@ -55,7 +55,7 @@ func TestCopiesGoWhereTheModelRunsFastest(t *testing.T) {
 
 func TestCopiesStayWhenAFasterMachineComes(t *testing.T) {
 	pc := func(changes ...change) *cluster.Node {
-		return node("pc", append(changes, memory(16*gb, 8*gb), card(8*gb, 8*gb))...)
+		return node("pc", append(changes, memory(16*gb, 8*gb), oneGPU(8*gb, 8*gb))...)
 	}
 	expect(t, input(want(2), node("a", with(right), server), node("b", with(right), server), pc()))
 	expect(t, input(want(2), node("a", with(right), server), node("b", fetching("m", right), server), pc()))
@@ -74,16 +74,16 @@ func TestAMachineThatAPersonNamesIsNotRefusedForMemory(t *testing.T) {
 	expect(t, input(want(2), node("a", with(right)), node("b", small)))
 	expect(t, input(want(2, also("b")), node("a", with(right)), node("b", small)), "fetch b M")
 	expect(t, input(want(2, only("a", "b")), node("a", with(right)), node("b", small)), "fetch b M")
-	expect(t, input(want(2, only("a", "b", "c")), node("a", with(right)), node("b", small, card(gb, gb)), node("c")), "fetch c M")
+	expect(t, input(want(2, only("a", "b", "c")), node("a", with(right)), node("b", small, oneGPU(gb, gb)), node("c")), "fetch c M")
 }
 
-func TestAPreloadPushesNoModelOffTheCard(t *testing.T) {
+func TestAPreloadPushesNoModelOffTheGPU(t *testing.T) {
 	other := func(n *cluster.Node) { n.Loaded = []cluster.Loaded{{Name: "other:latest"}} }
 	w, little := want(1, preloaded), memory(16*gb, gb)
-	expect(t, input(w, node("a", with(right), little, card(24*gb, 20*gb), other)), "load a m:latest")
-	expect(t, input(w, node("a", with(right), card(24*gb, 2*gb), other)))
-	expect(t, input(w, node("a", with(right), card(2*gb, 2*gb))), "load a m:latest") // partly on the processor
-	expect(t, input(w, node("a", with(right), little, card(2*gb, 2*gb))))
+	expect(t, input(w, node("a", with(right), little, oneGPU(24*gb, 20*gb), other)), "load a m:latest")
+	expect(t, input(w, node("a", with(right), oneGPU(24*gb, 2*gb), other)))
+	expect(t, input(w, node("a", with(right), oneGPU(2*gb, 2*gb))), "load a m:latest") // partly on the processor
+	expect(t, input(w, node("a", with(right), little, oneGPU(2*gb, 2*gb))))
 }
 
 func TestAnEngineThatGetsNoCopiesKeepsItsOwn(t *testing.T) {

@@ -52,8 +52,8 @@ func TestAModelCanBeUsedAtNight(t *testing.T) {
 		return func(more ...change) *cluster.Node { return node(id, slices.Concat(usual, more)...) }
 	}
 	nas := kind("nas", server, current)
-	pc := kind("pc", card(24*gb, 24*gb), current, intermittent)
-	laptop := kind("laptop", card(8*gb, 8*gb), current, intermittent)
+	pc := kind("pc", oneGPU(24*gb, 24*gb), current, intermittent)
+	laptop := kind("laptop", oneGPU(8*gb, 8*gb), current, intermittent)
 	slow := kind("slow", server, current, intermittent)
 	proven := func(n *cluster.Node) { n.StaysOn = true }
 	removed := func(n *cluster.Node) { n.Deletions = []cluster.Deletion{{Name: "m:latest", Kind: cluster.ByOperator}} }
@@ -67,12 +67,12 @@ func TestAModelCanBeUsedAtNight(t *testing.T) {
 		"three replicas":               {want(3), nodes{nas(), pc(), laptop(), slow()}, "fetch pc, fetch laptop, fetch nas"},
 		"a user's copy on the PC":      {want(2), nodes{nas(), pc(has, personal, used), laptop()}, "fetch nas"},
 		"a user's copy on the laptop":  {want(2), nodes{nas(), pc(), laptop(has, personal, used)}, "fetch pc, fetch nas"},
-		"the NAS is as fast":           {want(2), nodes{nas(card(12*gb, 12*gb)), pc(), laptop(has, personal)}, "fetch nas"},
+		"the NAS is as fast":           {want(2), nodes{nas(oneGPU(12*gb, 12*gb)), pc(), laptop(has, personal)}, "fetch nas"},
 		"the NAS comes later":          {want(2), nodes{nas(), pc(has, used), laptop(has)}, "fetch nas"},
 		"it replaces a slow node":      {want(2), nodes{nas(), pc(has), slow(has, used)}, "fetch nas, remove slow"},
 		"a faster node comes later":    {want(2), nodes{nas(has, used), pc(), slow(has, personal)}, "fetch pc"},
 		"days of uptime count":         {want(2), nodes{kind("new", server, current)(), nas(proven, memory(8*gb, gb), server), pc(has)}, "fetch nas"},
-		"a GPU that stays on":          {want(2), nodes{nas(), kind("rig", card(48*gb, 48*gb), current)(), pc()}, "fetch rig, fetch pc"},
+		"a GPU that stays on":          {want(2), nodes{nas(), kind("rig", oneGPU(48*gb, 48*gb), current)(), pc()}, "fetch rig, fetch pc"},
 		"the NAS is too small":         {want(2), nodes{nas(memory(2*gb, gb), server), pc(), laptop()}, "fetch pc, fetch laptop"},
 		"its disk is full":             {want(2), nodes{nas(disk(gb)), pc(), laptop()}, "fetch pc, fetch laptop"},
 		"one replica":                  {want(1), nodes{nas(), pc(), laptop()}, "fetch pc"},
@@ -106,7 +106,7 @@ func TestAnUpgradeMovesNoReplica(t *testing.T) {
 			total := int64(4<<r.IntN(6)) * gb
 			n := node(fmt.Sprint("n", i), memory(total, r.Int64N(total)), disk(r.Int64N(500*gb)), server, label("zone", fmt.Sprint(r.IntN(2))))
 			if vram := int64(r.IntN(4)) * 8 * gb; vram > 0 {
-				card(vram, r.Int64N(vram))(n)
+				oneGPU(vram, r.Int64N(vram))(n)
 			}
 			n.Intermittent = r.IntN(3) > 0
 			n.StaysOn = !n.Intermittent && r.IntN(2) == 0

@@ -19,8 +19,8 @@ func (p *planner) preload(key string, w cluster.Wanted) {
 	}
 }
 
-// fitsBeside reports whether the node can load a model without unloading another one. An Ollama with a card puts only a single model
-// partly into the main memory: for a second one, it makes room on the card.
+// fitsBeside reports whether the node can load a model without unloading another one. An Ollama with a GPU puts only a single model
+// partly into the main memory: for a second one, it makes room on the GPU.
 func (p *planner) fitsBeside(n *cluster.Node, need int64) bool {
 	loading, fast := p.node(n.ID).loading, n.ForModels().Fast
 	if fast.Total > 0 && (len(n.Loaded) > 0 || loading > 0) {

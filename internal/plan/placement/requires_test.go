@@ -29,7 +29,7 @@ func TestNoReplicaGoesToAnOllamaThatIsTooOld(t *testing.T) {
 		"a repair":          {want(2), nodes{node("a", withNew), node("b", tooOld), node("c")}, "fetch c"},
 		"no other node":     {want(2), nodes{node("a", withNew), node("b", tooOld)}, ""},
 		"a named node":      {want(2, also("b")), nodes{node("a", withNew), node("b", tooOld)}, ""},
-		"a faster node":     {want(1), nodes{node("a", withNew, loaded(time.Minute), server), node("b", tooOld, current, card(24*gb, 24*gb))}, ""},
+		"a faster node":     {want(1), nodes{node("a", withNew, loaded(time.Minute), server), node("b", tooOld, current, oneGPU(24*gb, 24*gb))}, ""},
 		"the night":         {want(2), nodes{node("a", withNew, intermittent), node("b", tooOld, current), node("c", withNew, intermittent)}, ""},
 		"an update":         {want(2), nodes{node("a", withNew), node("b", tooOld, with(wrong)), node("c")}, "fetch c"},
 		"a pinned update":   {want(1, pinned), nodes{node("a", withNew), node("b", tooOld, with(wrong))}, ""},

@@ -41,7 +41,7 @@ func TestEqualNodesShareTheModels(t *testing.T) {
 		for i := range 6 {
 			n := node(fmt.Sprint("n", i), memory(32*gb-r.Int64N(gb/10), r.Int64N(30*gb)), disk(60*gb+r.Int64N(900*gb)), slots(r.IntN(3), 2))
 			if seed%2 == 0 {
-				card(16<<30-r.Int64N(64<<20), r.Int64N(16*gb))(n)
+				oneGPU(16<<30-r.Int64N(64<<20), r.Int64N(16*gb))(n)
 			}
 			nodes = append(nodes, n)
 		}
@@ -53,7 +53,7 @@ func TestEqualNodesShareTheModels(t *testing.T) {
 
 func TestSharingKeepsTheBestGPUAndSparesSlowNodes(t *testing.T) {
 	nodes := []*cluster.Node{
-		node("a", card(12*gb, 12*gb)), node("b", card(12*gb, 12*gb)), node("best", card(24*gb, gb)), node("cpu", server),
+		node("a", oneGPU(12*gb, 12*gb)), node("b", oneGPU(12*gb, 12*gb)), node("best", oneGPU(24*gb, gb)), node("cpu", server),
 	}
 	if got := pullMany(t, 6, nodes); !slices.Equal(got, []int{3, 3, 6, 0}) {
 		t.Errorf("with GPUs, the nodes hold %v models", got)

@@ -42,7 +42,7 @@ func TestANewVersionGoesToTheNodesThatHaveTheOldOne(t *testing.T) {
 	updated, old := with(right), with(wrong)
 	nas := func(c ...change) *cluster.Node { return node("nas", append(c, server)...) }
 	laptop := func(c ...change) *cluster.Node { return node("laptop", append(c, server, nightly)...) }
-	pc := func(c ...change) *cluster.Node { return node("pc", append(c, card(24*gb, 24*gb), nightly)...) }
+	pc := func(c ...change) *cluster.Node { return node("pc", append(c, oneGPU(24*gb, 24*gb), nightly)...) }
 	for name, c := range map[string]struct {
 		want  cluster.Wanted
 		nodes nodes

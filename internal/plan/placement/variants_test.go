@@ -44,7 +44,7 @@ func TestNoMachineGetsAVariantThatItCannotRun(t *testing.T) {
 	intel := func(n *cluster.Node) { n.OS, n.Arch = "darwin", "amd64" }
 	docker := func(n *cluster.Node) { n.Engine.Contained = true }
 	runsMLX := func(n *cluster.Node) { n.Models = []cluster.Model{{Name: "other", Digest: wrong, Runner: cluster.MLX}} }
-	rtx := card(24*gb, 24*gb)
+	rtx := oneGPU(24*gb, 24*gb)
 	for name, c := range map[string]struct {
 		b           *cluster.Node
 		named, gets bool
@@ -58,7 +58,7 @@ func TestNoMachineGetsAVariantThatItCannotRun(t *testing.T) {
 		"a named PC may have MLX for CUDA":     {node("b", rtx), true, true},
 		"a PC that has shown MLX":              {node("b", rtx, runsMLX), false, true},
 		"an older node, which may be a Mac":    {node("b"), false, true},
-		"an older node tells cards from Linux": {node("b", olderWithCard), false, false},
+		"an older node tells cards from Linux": {node("b", olderWithGPU), false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w, plan := want(2), []string(nil)

@@ -51,7 +51,7 @@ func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string,
 	if wish.Bytes <= 0 {
 		return nil, fmt.Errorf("borrow %d bytes for %s: the amount must be greater than 0", wish.Bytes, group)
 	}
-	r := request{Group: group, Bytes: wish.Bytes, Cards: wish.Cards}
+	r := request{Group: group, Bytes: wish.Bytes, GPUs: wish.GPUs}
 	for _, size := range wish.Layers {
 		r.LayerMiB = append(r.LayerMiB, uint32((size+1<<20-1)>>20))
 	}
@@ -105,7 +105,7 @@ func fitsWish(layers []int, wish cluster.LoanWish) bool {
 		}
 		left -= n
 	}
-	return len(layers) == 0 || left == 0 && len(layers) <= wish.Cards+1
+	return len(layers) == 0 || left == 0 && len(layers) <= wish.GPUs+1
 }
 
 // Err returns why the loan has ended, or nil while it lasts.

@@ -13,29 +13,29 @@ import (
 	"github.com/ollamamax/ollamamax/internal/machine"
 )
 
-// processor is the name of the device that is no graphics card.
+// processor is the name of the device that is no GPU.
 const processor = "CPU"
 
-// listAgain is how long a list without cards counts. The owner may have installed another build of llama.cpp since.
+// listAgain is how long a list without GPUs counts. The owner may have installed another build of llama.cpp since.
 const listAgain = time.Minute
 
 // devices is what a ggml-rpc-server can compute on.
 type devices struct {
-	cards     []machine.Device
+	gpus      []machine.Device
 	processor bool // false: the program has listed nothing
 	at        time.Time
 }
 
-// Cards returns the graphics cards of this machine's ggml-rpc-server. Known is false if the program has listed no devices. A new list wakes
-// the cards, so Cards makes one only if it knows no card.
-func (l *Lender) Cards(ctx context.Context) (cards []cluster.Card, known bool) {
+// GPUs returns the graphics cards of this machine's ggml-rpc-server. Known is false if the program has listed no devices. A new list wakes
+// the GPUs, so GPUs makes one only if it knows no GPU.
+func (l *Lender) GPUs(ctx context.Context) (gpus []cluster.GPU, known bool) {
 	l.mu.Lock()
 	found := l.devices
 	l.mu.Unlock()
-	if len(found.cards) == 0 && time.Since(found.at) >= listAgain {
+	if len(found.gpus) == 0 && time.Since(found.at) >= listAgain {
 		found = l.list(ctx)
 	}
-	return asCards(found.cards), found.processor
+	return asGPUs(found.gpus), found.processor
 }
 
 // list asks the program for its devices, and remembers them.
@@ -52,9 +52,9 @@ func (l *Lender) list(ctx context.Context) devices {
 	if ctx.Err() != nil {
 		return devices{}
 	}
-	found := devices{cards: usable(string(said)), processor: strings.Contains(string(said), "  "+processor+": "), at: time.Now()}
+	found := devices{gpus: usable(string(said)), processor: strings.Contains(string(said), "  "+processor+": "), at: time.Now()}
 	l.mu.Lock()
-	changed := len(l.devices.cards) != len(found.cards)
+	changed := len(l.devices.gpus) != len(found.gpus)
 	l.devices = found
 	l.mu.Unlock()
 	if changed {
@@ -63,25 +63,25 @@ func (l *Lender) list(ctx context.Context) devices {
 	return found
 }
 
-// usable returns the cards that should compute, from a list that a program of llama.cpp has written. Built-in graphics count only without a
-// card. Vulkan lists cards that have a library of their maker a second time.
+// usable returns the GPUs that should compute, from a list that a program of llama.cpp has written. Built-in graphics count only without a
+// GPU. Vulkan lists GPUs that have a library of their maker a second time.
 func usable(list string) []machine.Device {
 	all := machine.ParseDevices(list)
 	vulkan := func(d machine.Device) bool { return strings.HasPrefix(d.Name, "Vulkan") }
-	hasCard := slices.ContainsFunc(all, func(d machine.Device) bool { return !d.BuiltIn })
+	hasGPU := slices.ContainsFunc(all, func(d machine.Device) bool { return !d.BuiltIn })
 	return slices.DeleteFunc(slices.Clone(all), func(d machine.Device) bool {
 		native := func(other machine.Device) bool { return !vulkan(other) && (other.Maker == d.Maker || d.Maker == "") }
-		return d.BuiltIn && hasCard || vulkan(d) && slices.ContainsFunc(all, native)
+		return d.BuiltIn && hasGPU || vulkan(d) && slices.ContainsFunc(all, native)
 	})
 }
 
-// asCards returns the devices with the most free memory first.
-func asCards(all []machine.Device) (cards []cluster.Card) {
+// asGPUs returns the devices with the most free memory first.
+func asGPUs(all []machine.Device) (gpus []cluster.GPU) {
 	for _, d := range all {
-		cards = append(cards, cluster.Card{Name: d.Name, Free: d.Memory.Free})
+		gpus = append(gpus, cluster.GPU{Name: d.Name, Free: d.Memory.Free})
 	}
-	slices.SortStableFunc(cards, func(a, b cluster.Card) int { return cmp.Compare(b.Free, a.Free) })
-	return cards
+	slices.SortStableFunc(gpus, func(a, b cluster.GPU) int { return cmp.Compare(b.Free, a.Free) })
+	return gpus
 }
 
 // share is the part of a loan on one device.
@@ -91,16 +91,16 @@ type share struct {
 	bytes  int64
 }
 
-// divide chooses the devices for a loan. The layers fill as few cards as possible, and the processor gets the rest. It returns nothing if the
+// divide chooses the devices for a loan. The layers fill as few GPUs as possible, and the processor gets the rest. It returns nothing if the
 // program has listed no devices.
 func (d devices) divide(r request) (shares []share) {
-	cards := asCards(d.cards)
-	if len(cards) == 0 && !d.processor {
+	gpus := asGPUs(d.gpus)
+	if len(gpus) == 0 && !d.processor {
 		return nil
 	}
 	if len(r.LayerMiB) == 0 { // a borrower of 466aa22 would take a second device for another machine
-		if len(cards) > 0 && cards[0].Free >= max(r.Bytes, 1) {
-			return []share{{device: cards[0].Name, bytes: r.Bytes}}
+		if len(gpus) > 0 && gpus[0].Free >= max(r.Bytes, 1) {
+			return []share{{device: gpus[0].Name, bytes: r.Bytes}}
 		}
 		return []share{{device: processor, bytes: r.Bytes}}
 	}
@@ -109,11 +109,11 @@ func (d devices) divide(r request) (shares []share) {
 		layers = append(layers, int64(mib)<<20)
 	}
 	left := r.Bytes
-	for i, n := range cluster.FillCards(cards, layers) {
-		if n == 0 || len(shares) >= r.Cards {
+	for i, n := range cluster.FillGPUs(gpus, layers) {
+		if n == 0 || len(shares) >= r.GPUs {
 			continue
 		}
-		s := share{device: cards[i].Name, layers: n}
+		s := share{device: gpus[i].Name, layers: n}
 		for _, size := range layers[:n] {
 			s.bytes = min(s.bytes+size, left)
 		}
@@ -128,17 +128,17 @@ func (d devices) divide(r request) (shares []share) {
 
 // unpromised returns the devices without the memory that loans have been promised, and may not have taken yet. The caller holds the lock.
 func (l *Lender) unpromised(d devices) devices {
-	d.cards = slices.Clone(d.cards)
-	for i, card := range d.cards {
-		left := card.Memory.Total
+	d.gpus = slices.Clone(d.gpus)
+	for i, gpu := range d.gpus {
+		left := gpu.Memory.Total
 		for _, loan := range l.loans {
 			for _, s := range loan.shares {
-				if s.device == card.Name {
+				if s.device == gpu.Name {
 					left -= s.bytes
 				}
 			}
 		}
-		d.cards[i].Memory.Free = max(min(card.Memory.Free, left), 0)
+		d.gpus[i].Memory.Free = max(min(gpu.Memory.Free, left), 0)
 	}
 	return d
 }

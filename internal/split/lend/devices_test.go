@@ -15,11 +15,11 @@ import (
 )
 
 // layersOf returns a wish for layers of 1 GiB.
-func layersOf(n, cards int) cluster.LoanWish {
-	return cluster.LoanWish{Bytes: int64(n)<<30 + 200e6, Layers: slices.Repeat([]int64{1 << 30}, n), Cards: cards}
+func layersOf(n, gpus int) cluster.LoanWish {
+	return cluster.LoanWish{Bytes: int64(n)<<30 + 200e6, Layers: slices.Repeat([]int64{1 << 30}, n), GPUs: gpus}
 }
 
-func TestALoanFillsTheCardsAndThenTheProcessor(t *testing.T) {
+func TestALoanFillsTheGPUsAndThenTheProcessor(t *testing.T) {
 	const (
 		small   = "  CUDA0: NVIDIA GeForce RTX 3060 (12288 MiB, 11264 MiB free)\r\n"
 		large   = "  CUDA1: NVIDIA GeForce RTX 4090 (24564 MiB, 23552 MiB free)\r\n"
@@ -28,9 +28,9 @@ func TestALoanFillsTheCardsAndThenTheProcessor(t *testing.T) {
 		mac     = "  MTL0: Apple M4 (10922 MiB, 10921 MiB free)\n  BLAS: Accelerate (0 MiB, 0 MiB free)\n"
 	)
 	for _, tc := range []struct {
-		name, list    string
-		layers, cards int // without cards, the borrower is of 466aa22
-		want          string
+		name, list   string
+		layers, gpus int // without GPUs, the borrower is of 466aa22
+		want         string
 	}{
 		{"one card is enough", small + large, 20, 3, "CUDA1:20"},
 		{"two cards", small + large, 30, 3, "CUDA1:22 CUDA0:8"},
@@ -43,13 +43,13 @@ func TestALoanFillsTheCardsAndThenTheProcessor(t *testing.T) {
 		{"an older lead, and one card is enough", small + large, 20, 0, "CUDA1:0"},
 		{"an older lead, and one card is too small", small + large, 30, 0, "CPU:0"},
 	} {
-		r := request{Bytes: layersOf(tc.layers, 0).Bytes, Cards: tc.cards}
-		if tc.cards > 0 {
+		r := request{Bytes: layersOf(tc.layers, 0).Bytes, GPUs: tc.gpus}
+		if tc.gpus > 0 {
 			r.LayerMiB = slices.Repeat([]uint32{1024}, tc.layers)
 		}
 		var got []string
 		var bytes int64
-		for _, s := range (devices{cards: usable(tc.list), processor: true}).divide(r) {
+		for _, s := range (devices{gpus: usable(tc.list), processor: true}).divide(r) {
 			got, bytes = append(got, fmt.Sprintf("%s:%d", s.device, s.layers)), bytes+s.bytes
 		}
 		if strings.Join(got, " ") != tc.want || bytes != r.Bytes {
@@ -58,12 +58,12 @@ func TestALoanFillsTheCardsAndThenTheProcessor(t *testing.T) {
 	}
 }
 
-func TestTheMemoryOfCardsIsLentOnce(t *testing.T) {
+func TestTheMemoryOfGPUsIsLentOnce(t *testing.T) {
 	t.Parallel()
 	m := mesh.NewMemory()
 	mini, studio := lender(t, m), node(t, m, "studio")
 	mini.free.Store(2e9)
-	mini.onCards.Store(9000 << 20)
+	mini.onGPUs.Store(9000 << 20)
 	mini.oneDevice.Store(true)
 	until(t, "it offers an older lead its main memory", func() bool { return mini.Lends().Free <= 2e9 })
 	mini.oneDevice.Store(false)
@@ -74,10 +74,10 @@ func TestTheMemoryOfCardsIsLentOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer loan.Release()
-	if lends := mini.Lends(); !slices.Equal(loan.Layers, []int{5, 1}) || lends.Cards != 2 {
+	if lends := mini.Lends(); !slices.Equal(loan.Layers, []int{5, 1}) || lends.GPUs != 2 {
 		t.Errorf("layers %v, and it lends %+v", loan.Layers, lends)
 	}
-	// The card still lists this memory as free.
+	// The GPU still lists this memory as free.
 	if _, err := Borrow(t.Context(), studio, "mini", "second", layersOf(4, 3)); err == nil || !strings.Contains(err.Error(), "of free memory") {
 		t.Errorf("a second loan: %v", err)
 	}
@@ -85,8 +85,8 @@ func TestTheMemoryOfCardsIsLentOnce(t *testing.T) {
 	<-loan.Lost
 }
 
-func TestTheLibrariesOfACardDoNotEndALoan(t *testing.T) {
-	if l := (loan{bytes: 4e9, onCards: 4e9, resident: 1.2e9}); l.used() > l.bytes {
+func TestTheLibrariesOfAGPUDoNotEndALoan(t *testing.T) {
+	if l := (loan{bytes: 4e9, onGPUs: 4e9, resident: 1.2e9}); l.used() > l.bytes {
 		t.Errorf("it uses %d bytes", l.used())
 	}
 }

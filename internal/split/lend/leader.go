@@ -16,18 +16,18 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/bounded"
 )
 
-// Leader returns the path of an Ollama whose llama-server can use the loans with these addresses, separated by commas, and the graphics cards that it can use, too. Ollama's own llama-server cannot, but
+// Leader returns the path of an Ollama whose llama-server can use the loans with these addresses, separated by commas, and the GPUs that it can use, too. Ollama's own llama-server cannot, but
 // that of llama.cpp's releases can. An Ollama looks for it only beside its own binary. So Leader puts a copy of the Ollama into the folder, with a link to the
 // other llama-server's folder, if necessary.
-func Leader(ctx context.Context, ollama, folder, loans string) (command string, cards []cluster.Card, err error) {
+func Leader(ctx context.Context, ollama, folder, loans string) (command string, gpus []cluster.GPU, err error) {
 	binary, err := realPath(ollama)
 	if err != nil {
 		return "", nil, fmt.Errorf("find Ollama: %w", err)
 	}
 	failure := errors.New("none was found")
 	for _, own := range besideOllama(binary, "llama-server") {
-		if cards, failure = canBorrow(ctx, own, loans); failure == nil {
-			return ollama, cards, nil
+		if gpus, failure = canBorrow(ctx, own, loans); failure == nil {
+			return ollama, gpus, nil
 		}
 	}
 	others := []string{"llama-server"} // on the PATH
@@ -39,9 +39,9 @@ func Leader(ctx context.Context, ollama, folder, loans string) (command string, 
 		if err != nil {
 			continue
 		}
-		if cards, failure = canBorrow(ctx, server, loans); failure == nil {
+		if gpus, failure = canBorrow(ctx, server, loans); failure == nil {
 			command, err = copyOllama(binary, server, folder)
-			return command, cards, err
+			return command, gpus, err
 		}
 	}
 	return "", nil, fmt.Errorf("no llama-server here can use the memory of other nodes (%w): install the same llama.cpp release as on the worker nodes, in a folder on OllamaMax's PATH", failure)
@@ -96,15 +96,15 @@ func besideOllama(binary, program string) (paths []string) {
 }
 
 // canBorrow returns why a llama-server cannot use loans: it lacks the library for that, or another version of llama.cpp is at the other end. It also returns its
-// graphics cards, the one with the most free memory first.
-func canBorrow(ctx context.Context, server, loans string) ([]cluster.Card, error) {
+// GPUs, the one with the most free memory first.
+func canBorrow(ctx context.Context, server, loans string) ([]cluster.GPU, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxWaiting)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, server, "--list-devices") // connects to the loans
 	cmd.Env = append(cmd.Environ(), "LLAMA_ARG_RPC="+loans, "GGML_NO_BACKTRACE=1")
 	said, err := bounded.CombinedOutput(cmd)
 	if err == nil {
-		return asCards(usable(string(said))), nil
+		return asGPUs(usable(string(said))), nil
 	}
 	lines := strings.Split(strings.TrimSpace(string(said)), "\n")
 	return nil, fmt.Errorf("%w: %.200s", err, lines[len(lines)-1])

@@ -3,7 +3,7 @@
 // The lender runs one ggml-rpc-server of llama.cpp for each group. A group is a model that several machines run together, and one of them leads. The server
 // listens on loopback only. The leading machine borrows: it gets an address on its own loopback, whose connections go through the mesh to the server.
 //
-// A loan fills as few graphics cards as possible, and the processor computes the rest. The borrower sees one device for each of them.
+// A loan fills as few GPUs as possible, and the processor computes the rest. The borrower sees one device for each of them.
 //
 // The package does not decide who lends how much to whom, and changes nothing that goes through.
 //
@@ -40,10 +40,10 @@ type request struct {
 	Group string `json:"group"`
 	// Bytes asks for a loan, which lasts as long as the stream. 0 connects to the server of an existing loan.
 	Bytes int64 `json:"bytes,omitempty"`
-	// LayerMiB is the memory for each layer, and Cards the most graphics cards that they may fill. A node of 466aa22 knows neither. It reads
+	// LayerMiB is the memory for each layer, and GPUs the most GPUs that they may fill. A node of 466aa22 knows neither. It reads
 	// only 4,096 bytes of a request, which is why the unit is so large.
 	LayerMiB []uint32 `json:"layer_mib,omitempty"`
-	Cards    int      `json:"cards,omitempty"`
+	GPUs     int      `json:"cards,omitempty"`
 }
 
 // reply is a line that the lender writes.
@@ -85,8 +85,8 @@ type Deps struct {
 	Memory func() int64
 	// Free returns how many bytes of main memory are free on this machine; 0 means unknown.
 	Free func(context.Context) int64
-	// CardMemory returns the memory that the machine's graphics cards have besides the main memory, as last measured.
-	CardMemory func() cluster.Memory
+	// VRAM returns the memory that the machine's GPUs have besides the main memory, as last measured.
+	VRAM func() cluster.Memory
 	// OneDevice reports whether a member may borrow that uses only one device of a lender. The lender then offers only main memory.
 	OneDevice func() bool
 	// Room reports whether the disk of DataDir has room for so many bytes. If so, the server keeps the weights there for its next start.
@@ -116,11 +116,11 @@ type loan struct {
 	group string
 	lead  cluster.NodeID
 	bytes int64
-	// shares say which devices compute, and onCards how many of the bytes need no main memory. Reserve sets both.
-	shares  []share
-	onCards int64
-	end     context.CancelCauseFunc
-	ended   chan struct{}
+	// shares say which devices compute, and onGPUs how many of the bytes need no main memory. Reserve sets both.
+	shares []share
+	onGPUs int64
+	end    context.CancelCauseFunc
+	ended  chan struct{}
 	// computes has a value if the server has used the processor since the borrower last heard so.
 	computes chan struct{}
 
@@ -176,9 +176,9 @@ func (l *Lender) Lends() *cluster.Lends {
 	if l.version == "" || l.deps.Closed() != "" {
 		free = 0
 	}
-	lends := &cluster.Lends{Total: total, Free: max(free, 0), Version: l.version, Cards: len(l.devices.cards)}
-	for _, card := range l.devices.cards {
-		lends.CardMemory += card.Memory.Total
+	lends := &cluster.Lends{Total: total, Free: max(free, 0), Version: l.version, GPUs: len(l.devices.gpus)}
+	for _, gpu := range l.devices.gpus {
+		lends.VRAM += gpu.Memory.Total
 	}
 	return lends
 }
@@ -293,16 +293,16 @@ func (l *Lender) reserve(ctx context.Context, loan *loan, r request) error {
 	for {
 		var found devices
 		if l.deps.Memory() > 0 {
-			found = l.list(ctx) // again after an earlier loan has left the cards
+			found = l.list(ctx) // again after an earlier loan has left the GPUs
 		}
-		ownMemory := l.deps.CardMemory().Total > 0
+		ownMemory := l.deps.VRAM().Total > 0
 		l.mu.Lock()
 		old := l.loans[loan.group]
 		if old == nil {
 			loan.shares = l.unpromised(found).divide(r)
 			for _, s := range loan.shares {
 				if ownMemory && s.device != processor {
-					loan.onCards += s.bytes
+					loan.onGPUs += s.bytes
 				}
 			}
 			err := l.refusal(ctx, loan)
@@ -345,8 +345,8 @@ func (l *Lender) refusal(ctx context.Context, loan *loan) error {
 		return fmt.Errorf("this node already lends memory to %d models", maxLoans)
 	case bytes < 0 || bytes > left:
 		return fmt.Errorf("this node lends %s, of which %s is left, but %s was requested", cluster.FormatSize(total), cluster.FormatSize(left), cluster.FormatSize(bytes))
-	case known && bytes-loan.onCards > max(free, 0):
-		has := cluster.FormatSize(max(free, 0) + loan.onCards)
+	case known && bytes-loan.onGPUs > max(free, 0):
+		has := cluster.FormatSize(max(free, 0) + loan.onGPUs)
 		return fmt.Errorf("this node has %s of free memory right now, but %s was requested", has, cluster.FormatSize(bytes))
 	}
 	return nil

@@ -52,7 +52,7 @@ type owner struct {
 	dir       string
 	memory    atomic.Int64
 	free      atomic.Int64
-	onCards   atomic.Int64 // free bytes; 0: the cards have no memory of their own
+	onGPUs    atomic.Int64 // free bytes; 0: the GPUs have no memory of their own
 	oneDevice atomic.Bool
 	leads     atomic.Value // the id of the node that leads each group
 	closed    atomic.Value
@@ -80,9 +80,9 @@ func lender(t *testing.T, m *mesh.Memory) *owner {
 			}
 			return nil
 		},
-		CardMemory: func() cluster.Memory { return cluster.Memory{Total: l.onCards.Load(), Free: l.onCards.Load()} },
-		OneDevice:  l.oneDevice.Load,
-		Closed:     func() string { return l.closed.Load().(string) },
+		VRAM:      func() cluster.Memory { return cluster.Memory{Total: l.onGPUs.Load(), Free: l.onGPUs.Load()} },
+		OneDevice: l.oneDevice.Load,
+		Closed:    func() string { return l.closed.Load().(string) },
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)

@@ -44,8 +44,8 @@ func (o *Offer) Set(to api.Lend) error {
 
 // CheckOffer returns an error if a person may not make this offer. configured is the setting engine.lend.
 func CheckOffer(to api.Lend, byOwner bool, configured cluster.Size, m cluster.Machine) error {
-	known := m.ForModels().All.Total > 0 // else a card has an unknown size
-	switch total := m.Memory.Total + m.CardMemory().Total; {
+	known := m.ForModels().All.Total > 0 // else a GPU has an unknown size
+	switch total := m.Memory.Total + m.VRAM().Total; {
 	case !byOwner:
 		return &api.Error{
 			Code: api.CodeForbidden, Message: "only the owner of this machine can lend its memory",

@@ -9,7 +9,7 @@ import (
 const (
 	// roomUnit keeps small changes from being told to all nodes.
 	roomUnit = 256 << 20
-	// driverSize is the main memory that a server may use for the libraries and buffers of its cards, besides its loan.
+	// driverSize is the main memory that a server may use for the libraries and buffers of its GPUs, besides its loan.
 	driverSize = 2 << 30
 )
 
@@ -18,23 +18,23 @@ func (l *Lender) measure(ctx context.Context) {
 	if l.deps.Memory() == 0 {
 		return
 	}
-	room, onCards := l.deps.Free(ctx), l.deps.CardMemory().Free
+	room, onGPUs := l.deps.Free(ctx), l.deps.VRAM().Free
 	if room == 0 {
 		return
 	}
 	if l.deps.OneDevice() {
-		onCards = 0
+		onGPUs = 0
 	}
 	l.mu.Lock()
 	var listed int64
-	for _, card := range l.devices.cards {
-		listed += card.Memory.Total
+	for _, gpu := range l.devices.gpus {
+		listed += gpu.Memory.Total
 	}
 	for _, loan := range l.loans {
-		room, listed = room-loan.toCome(), listed-loan.onCards
+		room, listed = room-loan.toCome(), listed-loan.onGPUs
 	}
-	spare := int64(len(l.devices.cards)) * 2 * cluster.GPUHeadroom // the reserve, and a gap that is too small for a layer
-	room = max(room, 0) + max(min(onCards, listed)-spare, 0)
+	spare := int64(len(l.devices.gpus)) * 2 * cluster.GPUHeadroom // the reserve, and a gap that is too small for a layer
+	room = max(room, 0) + max(min(onGPUs, listed)-spare, 0)
 	room = max(room/roomUnit*roomUnit, 1)
 	changed := l.room != room
 	l.room = room
@@ -45,12 +45,12 @@ func (l *Lender) measure(ctx context.Context) {
 }
 
 // toCome returns the bytes of main memory that the loan's server will still take.
-func (l *loan) toCome() int64 { return max(l.bytes-l.onCards-l.resident, 0) }
+func (l *loan) toCome() int64 { return max(l.bytes-l.onGPUs-l.resident, 0) }
 
-// used returns the bytes that count against what the owner lends. The system does not tell a program's memory on a card, so the promise counts.
+// used returns the bytes that count against what the owner lends. The system does not tell a program's memory on a GPU, so the promise counts.
 func (l *loan) used() int64 {
-	if l.onCards == 0 {
+	if l.onGPUs == 0 {
 		return l.resident
 	}
-	return l.onCards + max(l.resident-driverSize, 0)
+	return l.onGPUs + max(l.resident-driverSize, 0)
 }

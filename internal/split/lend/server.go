@@ -82,7 +82,7 @@ func (l *Lender) startOnce(ctx context.Context, loan *loan) (*process.Process, e
 		return nil, err
 	}
 	cmd := exec.Command(program, "--host", host, "--port", port, "--threads", l.threads(ctx))
-	if len(loan.shares) > 0 { // without a choice, it uses all graphics cards and nothing else
+	if len(loan.shares) > 0 { // without a choice, it uses all GPUs and nothing else
 		cmd.Args = append(cmd.Args, "--device", loan.deviceList())
 	}
 	// Without this, threads wait in busy loops. Beside an engine that also computes, that is many times slower.
@@ -219,12 +219,12 @@ func (l *Lender) watch(ctx context.Context) {
 	}
 }
 
-// try finds out the cards and the version of the program if they are not known, and there is memory to lend.
+// try finds out the GPUs and the version of the program if they are not known, and there is memory to lend.
 func (l *Lender) try(ctx context.Context) error {
 	if l.deps.Memory() == 0 {
 		return nil
 	}
-	l.Cards(ctx)
+	l.GPUs(ctx)
 	l.mu.Lock()
 	known, shares := l.version != "", l.devices.divide(request{})
 	l.mu.Unlock()

@@ -49,8 +49,8 @@ type Deps struct {
 	MainMemory func(context.Context) cluster.Memory
 	// Counted applies the setting engine.memory to a report of this machine.
 	Counted func(cluster.Machine) cluster.Machine
-	// Cards returns the cards that this machine's llama.cpp sees.
-	Cards func(context.Context) (cards []cluster.Card, known bool)
+	// GPUs returns the GPUs that this machine's llama.cpp sees.
+	GPUs func(context.Context) (gpus []cluster.GPU, known bool)
 }
 
 // Planner is safe for concurrent use.
@@ -82,7 +82,7 @@ func (p *Planner) Plan(ctx context.Context, m cluster.Model, had map[cluster.Nod
 		return plan, err
 	}
 	lead := machines[slices.IndexFunc(machines, func(m split.Machine) bool { return m.ID == p.deps.Self })] // each plan has its lead
-	unmeasured := lead.Cards == 0 || lead.CardSpeed == 0
+	unmeasured := lead.GPUs == 0 || lead.GPUSpeed == 0
 	if self := p.deps.View().SelfNode(); self.Accelerated() && unmeasured && plan.LeadLayers > 0 {
 		plan.Text += "; the GPU of " + self.Name + " makes it faster"
 	} else if err != nil { // better than nothing, once the model is split
@@ -118,18 +118,18 @@ func (p *Planner) machines(ctx context.Context, had map[cluster.NodeID]int64, wi
 func (p *Planner) asLead(ctx context.Context, self *cluster.Node, had map[cluster.NodeID]int64) split.Machine {
 	node := *self
 	now := p.deps.Latest()
-	if len(had) > 0 { // else the cards may sleep on
+	if len(had) > 0 { // else the GPUs may sleep on
 		now = p.deps.Measure(ctx)
 	}
 	node.Machine = p.deps.Counted(now)
 	lead := split.MachineOf(&node)
-	if now.Accelerated() { // llama.cpp's programs come together, so llama-server has the cards of ggml-rpc-server
-		if cards, known := p.deps.Cards(ctx); known && len(cards) == 0 {
-			lead.OnCards = 0
+	if now.Accelerated() { // llama.cpp's programs come together, so llama-server has the GPUs of ggml-rpc-server
+		if gpus, known := p.deps.GPUs(ctx); known && len(gpus) == 0 {
+			lead.OnGPUs = 0
 		}
 	}
-	own := now.CardMemory()
-	own.Free = min(own.Free, lead.OnCards)
+	own := now.VRAM()
+	own.Free = min(own.Free, lead.OnGPUs)
 	main := p.deps.MainMemory(ctx)
 	main.Free += had[p.deps.Self] - main.Total/20
 	now.Memory, now.Room = main, &cluster.Room{All: cluster.Memory{Total: main.Total + own.Total, Free: main.Free + own.Free}}

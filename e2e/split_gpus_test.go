@@ -11,9 +11,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/split/lend"
 )
 
-// twoCards is a ggml-rpc-server with two cards, which have room for two layers and for one. The real program computes for each of them, with
+// twoGPUs is a ggml-rpc-server with two GPUs, which have room for two layers and for one. The real program computes for each of them, with
 // one device on the processor. The arguments are the file for the names of the used devices, and the real program.
-const twoCards = `#!/bin/sh
+const twoGPUs = `#!/bin/sh
 if [ "$2" = "?" ]; then
 	echo "  CUDA0: NVIDIA GeForce RTX 3060 (8192 MiB, 1032 MiB free)"
 	echo "  CUDA1: NVIDIA GeForce RTX 3060 (8192 MiB, 1040 MiB free)"
@@ -24,14 +24,14 @@ echo "$8" >%q
 exec %q "$1" "$2" "$3" "$4" --threads 1 --device "$(echo "$8" | sed 's/CUDA./CPU/g')"
 `
 
-func TestAModelOverTwoCardsAndTheProcessorOfALenderSaysTheSameAsWhole(t *testing.T) {
+func TestAModelOverTwoGPUsAndTheProcessorOfALenderSaysTheSameAsWhole(t *testing.T) {
 	t.Parallel()
 	needsLending(t)
 	dir := t.TempDir()
 	used := filepath.Join(dir, "used")
 	program, err := filepath.Abs(lend.Find(newest(t)))
 	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, "ggml-rpc-server"), fmt.Appendf(nil, twoCards, used, program), 0o700)
+		err = os.WriteFile(filepath.Join(dir, "ggml-rpc-server"), fmt.Appendf(nil, twoGPUs, used, program), 0o700)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -46,7 +46,7 @@ func TestAModelOverTwoCardsAndTheProcessorOfALenderSaysTheSameAsWhole(t *testing
 	c.readWhole(t, a)
 	eventually(t, time.Minute, "all know the model and the lender", func() bool {
 		lead, lends := nodeOf(t, b, "a"), nodeOf(t, a, "b").Lends
-		return len(lead.Models) == 1 && lead.Models[0].Footprint != nil && lends != nil && lends.Free > 0 && lends.Cards == 2
+		return len(lead.Models) == 1 && lead.Models[0].Footprint != nil && lends != nil && lends.Free > 0 && lends.GPUs == 2
 	})
 	c.split(t)
 	if text, problem, _ := c.read(t, a, nil); text != c.whole || problem != "" {

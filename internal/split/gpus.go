@@ -18,11 +18,11 @@ const (
 func MachineOf(n *cluster.Node) Machine {
 	room := n.ForModels()
 	m := Machine{ID: n.ID, Name: n.Name, Free: max(room.All.Free-n.Memory.Total/20, 0)}
-	m.Cards = min(room.Fast.Total, max(room.All.Total-n.Memory.Total/10, 0)) // the system needs a part of unified memory
-	m.OnCards = room.Fast.Free
+	m.GPUs = min(room.Fast.Total, max(room.All.Total-n.Memory.Total/10, 0)) // the system needs a part of unified memory
+	m.OnGPUs = room.Fast.Free
 	for _, a := range n.Accelerators {
 		if a.Works() {
-			m.OnCards = max(m.OnCards-cluster.GPUHeadroom, 0)
+			m.OnGPUs = max(m.OnGPUs-cluster.GPUHeadroom, 0)
 		}
 	}
 	if n.Lends != nil && n.Unavailable == "" {
@@ -31,7 +31,7 @@ func MachineOf(n *cluster.Node) Machine {
 	return m
 }
 
-// LenderOf is like MachineOf, but counts only the cards that the node's ggml-rpc-server can use. The node has just got back had bytes, which
+// LenderOf is like MachineOf, but counts only the GPUs that the node's ggml-rpc-server can use. The node has just got back had bytes, which
 // its report may not show yet.
 func LenderOf(n *cluster.Node, had int64) Machine {
 	m := MachineOf(n)
@@ -39,18 +39,18 @@ func LenderOf(n *cluster.Node, had int64) Machine {
 		return m
 	}
 	m.Lent = min(n.Lends.Free+had, n.Lends.Total)
-	free := n.Lends.CardMemory
-	if m.Cards > 0 {
+	free := n.Lends.VRAM
+	if m.GPUs > 0 {
 		free = min(free, n.ForModels().Fast.Free+had)
 	}
-	m.OnCards = max(free-int64(n.Lends.Cards)*cluster.GPUHeadroom, 0)
+	m.OnGPUs = max(free-int64(n.Lends.GPUs)*cluster.GPUHeadroom, 0)
 	return m
 }
 
 // alone returns the plan for a model that the lead's usual engine runs. The reason follows the word "because".
 func (s *search) alone(reason string) Plan {
 	lead := *s.lead
-	lead.OnCards = lead.Cards
+	lead.OnGPUs = lead.GPUs
 	seconds := lead.seconds(s.Layout.Rest.Read+s.read[len(s.read)-1], s.memory[len(s.memory)-1])
 	text := fmt.Sprintf("runs on %s alone, because %s", lead.Name, reason)
 	return Plan{Whole: true, Context: s.Context, Speed: 1 / max(seconds, 1e-6), Text: text}
@@ -58,12 +58,12 @@ func (s *search) alone(reason string) Plan {
 
 // askFor returns what to ask of the lender of a part.
 func (p Plan) askFor(part Part) cluster.LoanWish {
-	return cluster.LoanWish{Bytes: part.Bytes, Layers: part.Sizes, Cards: maxLentDevices/len(p.Parts) - 1} // and its processor
+	return cluster.LoanWish{Bytes: part.Bytes, Layers: part.Sizes, GPUs: maxLentDevices/len(p.Parts) - 1} // and its processor
 }
 
 // tensorSplit returns the devices of a plan in the order of their layers, and the number of layers on each. The lead's processor is no such
-// device: it gets the first layers, as far as the lead's cards have no room for them. llama.cpp numbers the devices of all loans in one row.
-func tensorSplit(plan Plan, loans []Loan, cards []cluster.Card) (devices []string, layers []int) {
+// device: it gets the first layers, as far as the lead's GPUs have no room for them. llama.cpp numbers the devices of all loans in one row.
+func tensorSplit(plan Plan, loans []Loan, gpus []cluster.GPU) (devices []string, layers []int) {
 	var lent []int
 	for i, p := range plan.Parts {
 		if lent = append(lent, loans[i].Layers...); len(loans[i].Layers) == 0 {
@@ -72,12 +72,12 @@ func tensorSplit(plan Plan, loans []Loan, cards []cluster.Card) (devices []strin
 	}
 	lent[len(lent)-1]++ // the output layer, which LLAMA_ARG_OVERRIDE_TENSOR keeps on the lead
 
-	cards = cards[:min(len(cards), max(maxDevices-len(lent), 0))]
+	gpus = gpus[:min(len(gpus), max(maxDevices-len(lent), 0))]
 	lastFirst := slices.Clone(plan.LeadSizes)
 	slices.Reverse(lastFirst)
-	for i, n := range slices.Backward(cluster.FillCards(cards, lastFirst)) {
+	for i, n := range slices.Backward(cluster.FillGPUs(gpus, lastFirst)) {
 		if n > 0 {
-			devices, layers = append(devices, cards[i].Name), append(layers, n)
+			devices, layers = append(devices, gpus[i].Name), append(layers, n)
 		}
 	}
 	for i, n := range lent {
